@@ -218,12 +218,15 @@ async function startHost(
   children.add(child);
   const host = { http: 0, api: 0, gossip: "" };
   let said = "";
+  let isReady = false;
   for await (const line of createInterface({ input: child.stderr })) {
     said += `${line}\n`;
     const { event, name, port, gossip } = line.startsWith("{") ? JSON.parse(line) : {};
     if (event === "listening" && (name === "http" || name === "api")) host[name as "api"] = port;
     if (event === "replica-started") host.gossip = gossip;
-    if (event !== "edge-ready") continue;
+    if (event === "edge-ready") isReady = true;
+    // They come from two threads, in either order.
+    if (!isReady || host.gossip === "") continue;
     child.stderr.resume();
     return host;
   }

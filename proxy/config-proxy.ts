@@ -5,6 +5,7 @@
 import { availableParallelism } from "node:os";
 import { z } from "zod";
 import { hostPort, milliseconds, path, wholeNumber } from "../replica/config-fields.ts";
+import { health, share } from "./config-health.ts";
 import { isNetwork } from "./listeners/address-list.ts";
 
 const THREADS_MAX = 64;
@@ -341,6 +342,12 @@ const machines = {
         " Higher: longer bursts are absorbed, for more memory; lower: clients hear sooner that an" +
         " app is full.",
     ),
+  queue_share: share
+    .default(0.5)
+    .describe(
+      "Share of that queue which one app may have, rounded up. Higher: one app's burst leaves less" +
+        " room for others; lower: its clients hear sooner that it is full.",
+    ),
   queue_timeout_ms: milliseconds
     .default(5_000)
     .describe(
@@ -364,10 +371,7 @@ const repeats = {
       "Bodies kept at one time by all threads together; requests beyond that are not repeated" +
         " once their body was sent. Higher and lower: as for their size.",
     ),
-  retry_share: z
-    .number()
-    .min(0, "0 to 1")
-    .max(1, "0 to 1")
+  retry_share: share
     .default(0.2)
     .describe(
       "Idempotent requests that a machine took and broke off are repeated on another one, up to" +
@@ -430,6 +434,7 @@ export const proxySection = z.strictObject({
   tls: tls.prefault({}),
   upstream_tls: upstreamTls.prefault({}),
   ...machines,
+  ...health,
   ...repeats,
   ...table,
   ...accessLog,
@@ -445,6 +450,7 @@ export const PROXY_GROUPS = {
   draining,
   tls: { tls: proxySection.shape.tls, upstream_tls: proxySection.shape.upstream_tls },
   machines,
+  health,
   repeats: { ...attempts, ...repeats },
   table,
   "access log": accessLog,

@@ -4,6 +4,7 @@
  * one.
  */
 import type { MetricDeclaration } from "#base/metric-slots.ts";
+import { OUTLIER_CAUSES } from "../routing/outlier-detector.ts";
 import { PROXY_ERRORS } from "./http1/errors.ts";
 import { REFUSAL_CODES } from "./http1/core/refusal.ts";
 import type { AttemptResult } from "./types.ts";
@@ -103,6 +104,22 @@ export const PROXY_METRICS: readonly MetricDeclaration[] = [
   {
     name: "patina_log_lines_dropped_total",
     help: "Lines of the access log that were lost because the disk was too slow, or refused.",
+    type: "counter",
+  },
+  {
+    name: "patina_upstream_ejections_total",
+    help: "Ejections of machines for their answers, by cause.",
+    type: "counter",
+    labels: { cause: [...OUTLIER_CAUSES] },
+  },
+  {
+    name: "patina_upstream_ejection_overflows_total",
+    help: "Outliers that stayed, because as many of their app were ejected as may be.",
+    type: "counter",
+  },
+  {
+    name: "patina_route_panics_total",
+    help: "Picks in panic mode: too few machines of the app were healthy.",
     type: "counter",
   },
   {

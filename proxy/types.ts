@@ -64,6 +64,7 @@ export type NoPickCode =
   | "ROUTE_NO_MACHINE"
   | "ROUTE_NO_GATEWAY"
   | "ROUTE_ALL_FULL"
+  | "ROUTE_UNHEALTHY"
   | "ROUTE_NOT_READY";
 
 /**
@@ -81,6 +82,15 @@ export type Pick =
  */
 export type AttemptOutcome = "answered" | "aborted" | "failed" | "retried";
 
+/** A reused view: do not keep it. */
+export interface AnswerFacts {
+  readonly host: string;
+  /** A server error, a reset, an invalid response, or none in time. */
+  readonly isFailure: boolean;
+  /** From the request to the head of its response, without the network; negative = unknown. */
+  readonly latencyMs: number;
+}
+
 /**
  * Chooses upstreams. Calls for one attempt come in this order: `pick`, `started`, both again while
  * that says false, then optionally `connectRtt` or `connectFailed`, and `finished` exactly once for
@@ -96,6 +106,10 @@ export interface Router {
   started(upstream: Upstream): boolean;
   /** That attempt is over: one fewer in flight. */
   finished(upstream: Upstream, outcome: AttemptOutcome): void;
+  /** What an attempt has shown of the machine's health; not called where it has shown nothing. */
+  judge(upstream: Upstream, answer: AnswerFacts): void;
+  /** The app that a host belongs to; `""` = none. */
+  appOf(host: string): string;
   /**
    * A TCP connect failed before a byte was sent; `code` is the system's (`ECONNREFUSED`) or
    * `ETIMEDOUT`. The machine should leave this edge's picks at once. `finished` follows.
@@ -322,6 +336,8 @@ export interface SizeLimits {
    * Requests that wait for a machine below its hard limit, a count; 0 = none may. Default 1,000.
    */
   readonly queuedMax: number;
+  /** Of these, the share that one app may have. Default 1. */
+  readonly queueShare: number;
   /** Retries of requests that a machine may have acted on, per request: 0 to 1. Default 0.2. */
   readonly retryShare: number;
   /** Such retries per second that there are anyway. Default 10. */

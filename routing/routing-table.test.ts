@@ -422,7 +422,11 @@ describe("hostnames", () => {
   });
 
   test("an unknown hostname is said to have no app", () => {
-    expect(near2().pick("no.test", [], 0)).toEqual({ candidate: null, reason: "noApp" });
+    expect(near2().pick("no.test", [], 0)).toEqual({
+      candidate: null,
+      reason: "noApp",
+      isPanic: false,
+    });
   });
 });
 

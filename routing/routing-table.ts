@@ -24,6 +24,7 @@ import type { RegionEdge, SummarisedTable } from "./core/region-summary.ts";
 import { readAddress } from "./core/table/addresses.ts";
 import { Candidates } from "./core/table/candidates.ts";
 import { CellAllocator } from "./core/table/cell-allocator.ts";
+import { HealthCells } from "./core/table/health-cells.ts";
 import { HostCells } from "./core/table/host-cells.ts";
 import { HostCellAllocator } from "./core/table/host-cell-allocator.ts";
 import { isSameOwn } from "./core/table/candidate-inputs.ts";
@@ -165,8 +166,8 @@ export class RoutingTable {
     });
     // It looks at what is built here, whatever is in use.
     const active = new Int32Array(1);
-    const { reader } = shared;
-    this.reader = new TableReader({ memories: [memory], active, cells, hosts, epochs, reader });
+    const live = { cells, hosts, epochs, health: new HealthCells(shared.health) };
+    this.reader = new TableReader({ memories: [memory], active, reader: shared.reader, ...live });
     this.#goOn();
   }
 

@@ -1,5 +1,6 @@
 /** The memory that the threads of one process share to route by: one of them builds, all read. */
 import type { Salt } from "#base/salted-hash.ts";
+import { HealthCells } from "./core/table/health-cells.ts";
 import { HostCells } from "./core/table/host-cells.ts";
 import { ReaderEpochs } from "./core/table/reader-epochs.ts";
 import { ServiceCells, type ServiceCellsPlan } from "./core/table/service-cells.ts";
@@ -17,6 +18,7 @@ export interface SharedTablePlan {
   /** Number of the memory that is read, see `activePlace`. */
   readonly active: SharedArrayBuffer;
   readonly cells: ServiceCellsPlan;
+  readonly health: SharedArrayBuffer;
   readonly hosts: SharedArrayBuffer;
   readonly epochs: SharedArrayBuffer;
   /** Number of this thread among the readers. */
@@ -31,6 +33,7 @@ export function attachReader(plan: SharedTablePlan): TableReader {
     memories: place === 0 ? memories : memories.toReversed(),
     active: new Int32Array(active),
     cells: new ServiceCells(cells),
+    health: new HealthCells(plan.health),
     hosts: new HostCells(hosts),
     epochs: new ReaderEpochs(epochs),
     reader,
@@ -102,6 +105,7 @@ export function allocateSharedTable(options: SharedTableOptions): SharedTablePla
     place: 0,
     active: new SharedArrayBuffer(4),
     cells: ServiceCells.allocate(servicesMax),
+    health: HealthCells.allocate(servicesMax),
     hosts: HostCells.allocate(hostsMax),
     epochs: ReaderEpochs.allocate(readers),
     reader: 0,

@@ -90,7 +90,7 @@ export type PickReason =
   | "spill"
   /** All are at their soft limit: the nearest below its hard limit. */
   | "overSoft"
-  /** Nothing healthy is left: one that failed to connect lately, or whose host is down. */
+  /** Too little that is healthy is left: it may have failed lately, or its host may be down. */
   | "lastResort";
 
 /** Why there is no candidate. */
@@ -108,9 +108,9 @@ export interface CandidateView {
   readonly inFlight: number;
   readonly band: LoadBand;
   /**
-   * Empty, or why it is avoided: `connectFailed`, `hostDown`; `denied` = it takes nothing at all.
+   * Empty, or why it is avoided; `denied` = it takes nothing at all, `slowStart` = a part of its share.
    */
-  readonly avoidedFor: "" | "connectFailed" | "hostDown" | "denied";
+  readonly avoidedFor: "" | "connectFailed" | "hostDown" | "ejected" | "slowStart" | "denied";
 }
 
 /** A machine that takes no traffic, and why. */

@@ -165,5 +165,7 @@ const BANDS: Readonly<Record<string, string>> = {
 const AVOIDED: Readonly<Record<string, string>> = {
   connectFailed: "avoided: a connect failed",
   hostDown: "avoided: its host is down",
+  ejected: "ejected for its answers",
+  slowStart: "in slow start after an ejection",
   denied: "takes nothing: it went down by a change that is held",
 };

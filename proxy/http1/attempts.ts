@@ -1,9 +1,10 @@
 /** What one request has tried so far, and whether it tries again. Reused with its exchange. */
-import type { Upstream } from "../types.ts";
+import type { AttemptOutcome, AttemptResult, Upstream } from "../types.ts";
 import { isIdempotent } from "./core/methods.ts";
 import { decideRetry, type FailedAttempt, type RetryDecision } from "./core/retry.ts";
 import type { EngineParts } from "./engine-parts.ts";
 import type { ProxyErrorCode } from "./errors.ts";
+import type { ExchangeContext } from "./exchange-context.ts";
 import type { RequestRecord } from "./request-record.ts";
 import type { RequestUpload } from "./request-upload.ts";
 
@@ -15,8 +16,13 @@ export class Attempts {
   #wasMoved = false;
   #connectUntilMs = 0;
   readonly #parts: EngineParts;
+  readonly #record: RequestRecord;
+  readonly #upload: RequestUpload;
+  readonly #answer = { host: "", isFailure: false, latencyMs: -1 };
 
-  constructor(parts: EngineParts) {
+  constructor({ parts, record }: ExchangeContext, upload: RequestUpload) {
+    this.#record = record;
+    this.#upload = upload;
     this.#parts = parts;
   }
 
@@ -38,10 +44,9 @@ export class Attempts {
   }
 
   /** Decides after a failed attempt; `exclude` = what failed is left out of the next picks. */
-  judge(
-    stage: FailedAttempt["stage"],
-    { record, upload }: { readonly record: RequestRecord; readonly upload: RequestUpload },
-  ): RetryDecision {
+  judge(stage: FailedAttempt["stage"]): RetryDecision {
+    const record = this.#record;
+    const upload = this.#upload;
     const { retryBudget, settings } = this.#parts;
     const decision = decideRetry({
       stage,
@@ -65,6 +70,47 @@ export class Attempts {
     if (decision.kind === "again") this.wasRepeated = true;
     else record.excluded = [...record.excluded, ...this.#failedKeys(stage, record)];
     return decision;
+  }
+
+  /** The attempt is over: tells router, queue and observer. */
+  end(outcome: AttemptOutcome, result: AttemptResult): void {
+    const { router, observer } = this.#parts.settings;
+    const upstream = this.#record.upstream as Upstream;
+    if (this.#showsHealth(outcome, result)) this.#reportHealth(upstream, outcome);
+    router.finished(upstream, outcome);
+    this.#parts.queue.freed();
+    observer.upstreamAttempt(upstream, result);
+  }
+
+  /** Failed connects have rules of their own. */
+  #showsHealth(outcome: AttemptOutcome, result: AttemptResult): boolean {
+    switch (result) {
+      case "answered":
+      case "reset-mid-response":
+      case "bad-response":
+        return outcome !== "retried";
+      case "reset-before-response":
+        // A healthy machine may close an idle connection while a request is on its way.
+        return outcome === "failed" && !this.#record.wasReused;
+      case "timeout":
+        // An event stream may be silent on purpose.
+        return this.#record.status === 0;
+      default:
+        return false;
+    }
+  }
+
+  #reportHealth(upstream: Upstream, outcome: AttemptOutcome): void {
+    const { host, status, attempts, queueMs, connectMs, firstByteMs } = this.#record;
+    const answer = this.#answer;
+    answer.host = host;
+    // Any client can cause 501 and 505, by a method or a version that the app does not know.
+    answer.isFailure = outcome === "failed" || (status >= 500 && status !== 501 && status !== 505);
+    // The time of an upload is the client's.
+    const isTimed = attempts === 1 && !this.#upload.hasBody && !upstream.isGateway;
+    const sentMs = Math.max(queueMs, connectMs);
+    answer.latencyMs = isTimed ? Math.max(0, firstByteMs - sentMs - upstream.rttMs) : -1;
+    this.#parts.settings.router.judge(upstream, answer);
   }
 
   #failedKeys(stage: FailedAttempt["stage"], record: RequestRecord): readonly string[] {

@@ -15,21 +15,21 @@ import type {
 } from "../types.ts";
 import { Deadlines, type DeadlineEntry } from "./core/deadlines.ts";
 import { HeadWriter } from "./core/head-writer.ts";
+import type { LoadShedder } from "./core/load-shedder.ts";
 import { ReplayBuffers } from "./core/replay-buffers.ts";
 import { RequestHead } from "./core/request-head.ts";
 import { RetryBudget } from "./core/retry-budget.ts";
 import { ResponseHead } from "./core/response-head.ts";
 import { DateLines, RequestIds, TraceIds } from "./generated-headers.ts";
-import { RequestQueue } from "./request-queue.ts";
+import { type QueueLimits, RequestQueue } from "./request-queue.ts";
 
 /** Ports and limits, as `createEngine` got them. */
-export interface EngineSettings {
+export interface EngineSettings extends QueueLimits {
   readonly router: Router;
   readonly observer: EngineObserver;
   readonly pool: UpstreamPool;
   readonly buffers: ReadBuffers;
-  /** Of requests in the queue. */
-  readonly queueLimit: SharedLimit;
+  readonly shedder: LoadShedder;
   /** Of replay buffers in use. */
   readonly replayLimit: SharedLimit;
   /** What is spent of the retry budget. */
@@ -73,7 +73,7 @@ export class EngineParts {
   constructor(settings: EngineSettings) {
     this.settings = settings;
     const { observer, sizes } = settings;
-    this.queue = new RequestQueue(settings.queueLimit, (count) => observer.queueChanged(count));
+    this.queue = new RequestQueue(settings, (count) => observer.queueChanged(count));
     this.replayBuffers = new ReplayBuffers({
       bytesMax: sizes.replayBufferBytesMax,
       limit: settings.replayLimit,

@@ -8,6 +8,7 @@
 import type { Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
 
+import { KeyedCounts } from "#base/keyed-counts.ts";
 import { SharedLimit } from "#base/shared-counts.ts";
 
 import type { ProxyErrorCode } from "./errors.ts";
@@ -34,6 +35,7 @@ import { ClientConnection } from "./client-connection.ts";
 import { readIntoOf } from "./client-socket.ts";
 import { bytesOf } from "./core/bytes.ts";
 import { createListenerBlock } from "./core/forwarding-lines.ts";
+import { LoadShedder, type OverloadRules } from "./core/load-shedder.ts";
 import { refuseSocket } from "./refused-socket.ts";
 import { EngineParts, FreeList } from "./engine-parts.ts";
 import { Exchange } from "./exchange.ts";
@@ -56,6 +58,10 @@ export interface EngineOptions {
   readonly isSelf?: UpstreamPoolOptions["isSelf"];
   /** Limit of the request queue, shared with other engines. Default: `sizes.queuedMax` for itself. */
   readonly queueLimit?: SharedLimit;
+  /** Queued requests of each app, counted with other engines. Default: its own count. */
+  readonly queuedByApp?: KeyedCounts;
+  /** Default: no request is refused for overload. */
+  readonly overload?: OverloadRules;
   /** Limit of replay buffers, shared with other engines. Default: `sizes.replayBuffersMax` for itself. */
   readonly replayLimit?: SharedLimit;
   /** Retry budget spent, counted with other engines. Default: its own. */
@@ -128,6 +134,8 @@ export class Engine {
       pool: this.pool,
       buffers,
       queueLimit: options.queueLimit ?? SharedLimit.own(sizes.queuedMax),
+      queuedByApp: options.queuedByApp ?? KeyedCounts.own(),
+      shedder: new LoadShedder(options.overload ?? { loopDelayMs: 0, exemptPaths: [] }),
       replayLimit: options.replayLimit ?? SharedLimit.own(sizes.replayBuffersMax),
       retryCell: options.retryCell ?? new Int32Array(1),
       forwarding: { ...DEFAULT_FORWARDING, ...options.forwarding },
@@ -192,6 +200,7 @@ export class Engine {
 
   /** Judges deadlines at monotonic `nowMs`. Called by the engine's own timer; tests may call it. */
   tick(nowMs: number): void {
+    this.#parts.settings.shedder.tick(nowMs - this.#parts.deadlines.nowMs - TICK_MS);
     this.#parts.deadlines.sweep(nowMs);
     this.#parts.retryBudget.tick(nowMs);
     this.#parts.queue.serve();
@@ -277,6 +286,7 @@ export const DEFAULT_SIZES: SizeLimits = {
   requestsPerConnectionMax: 100_000,
   chunkOverheadBytesMax: 16_384,
   queuedMax: 1_000,
+  queueShare: 1,
   retryShare: 0.2,
   retriesPerSecond: 10,
   // As nginx has it, and more than browsers ask for at once.

@@ -21,6 +21,7 @@ export type EngineErrorCode =
   | "UPSTREAM_STALLED"
   | "PROXY_LOOP"
   | "PROXY_SHUTDOWN"
+  | "PROXY_OVERLOAD"
   | "REQUEST_BODY_TOO_LARGE"
   | "CLIENT_CONNECTIONS"
   | "CLIENT_HEAD_TIMEOUT"
@@ -102,6 +103,7 @@ export const PROXY_ERRORS: Readonly<Record<ProxyErrorCode, ProxyError>> = {
   ROUTE_NO_GATEWAY: unavailable("The app runs in other regions, and none has an edge to ask."),
   ROUTE_ALL_FULL: unavailable("All machines are at their hard limit, and so is the queue."),
   ROUTE_QUEUE_TIMEOUT: unavailable("All machines stayed at their hard limit for too long."),
+  ROUTE_UNHEALTHY: unavailable("Too few machines of the app are healthy."),
   ROUTE_NOT_READY: unavailable("The routing table is not loaded yet."),
   UPSTREAM_CONNECT: upstream(502, "No machine could be connected to."),
   UPSTREAM_CONNECT_TIMEOUT: upstream(504, "Connecting to machines took too long."),
@@ -120,6 +122,7 @@ export const PROXY_ERRORS: Readonly<Record<ProxyErrorCode, ProxyError>> = {
     effect: KEEPS,
     isRetryable: false,
   },
+  PROXY_OVERLOAD: unavailable("The edge has more requests than it can serve."),
   PROXY_SHUTDOWN: unavailable("The edge is draining and out of time."),
   CLIENT_HEAD_TIMEOUT: refused(408, "The request head did not arrive in time."),
   CLIENT_BODY_TIMEOUT: {
@@ -157,7 +160,7 @@ export const LIMITS_BY_CODE: Readonly<Partial<Record<ProxyErrorCode, readonly Li
   HEAD_TOO_MANY_LINES: ["header_lines_max"],
   REQUEST_TARGET_TOO_LONG: ["target_bytes_max"],
   REQUEST_BODY_TOO_LARGE: ["body_bytes_max"],
-  ROUTE_ALL_FULL: ["queued_max"],
+  ROUTE_ALL_FULL: ["queued_max", "queue_share"],
   ROUTE_QUEUE_TIMEOUT: ["queue_timeout_ms"],
   UPSTREAM_CONNECT_TIMEOUT: ["connect_timeout_ms", "connect_total_timeout_ms"],
   UPSTREAM_RESPONSE_TIMEOUT: ["response_timeout_ms"],

@@ -71,7 +71,7 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
     this.#upload = new RequestUpload(this);
     this.#relay = new ResponseRelay(this);
     this.#tunnel = new Tunnel(this);
-    this.#attempts = new Attempts(parts);
+    this.#attempts = new Attempts(this, this.#upload);
   }
 
   get client(): ExchangeClient {
@@ -151,6 +151,8 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
       this.#redirect(this.client.redirectPort);
     } else if (this.#upload.isTooLarge(head.framing.contentLength)) {
       this.#fail("REQUEST_BODY_TOO_LARGE");
+    } else if (settings.shedder.refuses(this.record)) {
+      this.#fail("PROXY_OVERLOAD");
     } else {
       this.#attempts.begin();
       this.parts.retryBudget.earn();
@@ -405,7 +407,7 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
     if (connection === null) return;
     this.connection = null;
     connection.destroy();
-    this.#countAttempt(outcome, result);
+    this.#attempts.end(outcome, result);
   }
 
   /** The response is whole: keeps the upstream connection if it can serve another request. */
@@ -419,7 +421,7 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
       if (relay.isUpstreamPersistent && this.isRequestWhole && !connection.isCongested) {
         this.parts.settings.pool.put(connection, this.parts.deadlines.nowMs);
       } else connection.destroy();
-      this.#countAttempt("answered", "answered");
+      this.#attempts.end("answered", "answered");
     }
     this.#finish(relay.isClientPersistent);
   }
@@ -478,7 +480,7 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
     const pick = isBehind ? ALL_FULL : pickUpstream(this.parts.settings, this.record);
     if (pick.kind === "upstream") return this.#use(pick);
     commitRequest(this.parts, this.record);
-    if (pick.code === "ROUTE_ALL_FULL" && queue.enter(this.record.host, this)) {
+    if (pick.code === "ROUTE_ALL_FULL" && this.#enterQueue()) {
       this.#phase = "queued";
       this.#queuedAtMs = this.record.elapsedMs();
       this.client.setDeadline(settings.times.queueMs);
@@ -497,8 +499,16 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
     return true;
   }
 
+  /** An overloaded thread takes on no work for later. */
+  #enterQueue(): boolean {
+    const { router, shedder, sizes } = this.parts.settings;
+    const { host } = this.record;
+    const place = { host, appId: router.appOf(host), share: sizes.queueShare };
+    return !shedder.isShedding && this.parts.queue.enter(this, place);
+  }
+
   #leaveQueue(): void {
-    this.parts.queue.leave(this.record.host, this);
+    this.parts.queue.leave(this);
     this.record.queueMs += this.record.elapsedMs() - this.#queuedAtMs;
   }
 
@@ -585,8 +595,8 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
     const connection = this.connection;
     this.connection = null;
     connection?.destroy();
-    const decision = this.#attempts.judge(stage, { record: this.record, upload: this.#upload });
-    this.#countAttempt(decision.kind === "again" ? "retried" : "failed", result);
+    const decision = this.#attempts.judge(stage);
+    this.#attempts.end(decision.kind === "again" ? "retried" : "failed", result);
     if (decision.kind === "skip") {
       this.record.retrySkipped = decision.reason;
       this.#fail(this.#attempts.lastCode ?? "UPSTREAM_RESET");
@@ -596,13 +606,6 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
     this.#phase = "connecting";
     this.#upload.drained();
     if (this.#attempt()) this.#sendAgain();
-  }
-
-  #countAttempt(outcome: AttemptOutcome, result: AttemptResult): void {
-    const upstream = this.record.upstream as Upstream;
-    this.parts.settings.router.finished(upstream, outcome);
-    this.parts.queue.freed();
-    this.parts.settings.observer.upstreamAttempt(upstream, result);
   }
 
   #finish(isPersistent: boolean): void {

@@ -3,6 +3,7 @@
  * try again when a request of this thread is over, once per turn of the loop, and at every tick,
  * because other threads free machines too and the table may bring new ones.
  */
+import type { KeyedCounts } from "#base/keyed-counts.ts";
 import type { SharedLimit } from "#base/shared-counts.ts";
 import { KeyedQueue } from "./core/keyed-queue.ts";
 
@@ -11,15 +12,31 @@ export interface QueuedRequest {
   tryAgain(): boolean;
 }
 
+/** Of all threads together. */
+export interface QueueLimits {
+  readonly queueLimit: SharedLimit;
+  readonly queuedByApp: KeyedCounts;
+}
+
+export interface QueuePlace {
+  readonly host: string;
+  readonly appId: string;
+  /** Of the whole queue, what the app may have. */
+  readonly share: number;
+}
+
 /** The request queue of one engine. */
 export class RequestQueue {
   readonly #queue: KeyedQueue<QueuedRequest>;
   readonly #onChange: (count: number) => void;
+  readonly #limits: QueueLimits;
+  readonly #placeByRequest = new Map<QueuedRequest, QueuePlace>();
   #isServing = false;
 
   /** `onChange` hears how many wait. */
-  constructor(limit: SharedLimit, onChange: (count: number) => void) {
-    this.#queue = new KeyedQueue(limit);
+  constructor(limits: QueueLimits, onChange: (count: number) => void) {
+    this.#queue = new KeyedQueue(limits.queueLimit);
+    this.#limits = limits;
     this.#onChange = onChange;
   }
 
@@ -28,16 +45,26 @@ export class RequestQueue {
     return this.#queue.has(host);
   }
 
-  /** Waits; false = the queue is full. */
-  enter(host: string, request: QueuedRequest): boolean {
-    const hasRoom = this.#queue.add(host, request);
-    if (hasRoom) this.#onChange(this.#queue.count);
-    return hasRoom;
+  /** Waits; false = the queue is full, or the app's share of it. */
+  enter(request: QueuedRequest, place: QueuePlace): boolean {
+    const { queueLimit, queuedByApp } = this.#limits;
+    if (!queuedByApp.take(place.appId, Math.ceil(queueLimit.max * place.share))) return false;
+    if (!this.#queue.add(place.host, request)) {
+      queuedByApp.give(place.appId);
+      return false;
+    }
+    this.#placeByRequest.set(request, place);
+    this.#onChange(this.#queue.count);
+    return true;
   }
 
   /** Waits no longer. Idempotent. */
-  leave(host: string, request: QueuedRequest): void {
-    this.#queue.remove(host, request);
+  leave(request: QueuedRequest): void {
+    const place = this.#placeByRequest.get(request);
+    if (place === undefined) return;
+    this.#placeByRequest.delete(request);
+    this.#limits.queuedByApp.give(place.appId);
+    this.#queue.remove(place.host, request);
     this.#onChange(this.#queue.count);
   }
 

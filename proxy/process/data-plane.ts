@@ -25,6 +25,7 @@ import { connectionLimitsOf } from "./host-limits.ts";
 import { OwnListeners, type BoundNews } from "../listeners/own-listeners.ts";
 import { sharedNowMs } from "./shared-clock.ts";
 import { GatewayTls } from "../upstream/gateway-tls.ts";
+import { routerHealthOf } from "../upstream/health-reports.ts";
 import { TableRouter } from "../upstream/table-router.ts";
 import type { PlaneNews } from "./news.ts";
 import { upstreamTlsOf } from "../upstream/upstream-tls.ts";
@@ -83,7 +84,8 @@ export class DataPlane {
     this.#connectionCounts = connectionCountsOf(new ConnectionSlots(options.load), this.#limits);
     this.#own = new OwnListeners({ config, log: null, onChange: () => undefined });
     const table = attachReader(options.table);
-    this.#router = new TableRouter({ table, nowMs: sharedNowMs, onHostMoved });
+    const health = routerHealthOf(config.proxy, options);
+    this.#router = new TableRouter({ table, nowMs: sharedNowMs, onHostMoved, health });
     this.#accessLog = openAccessLog(config.proxy, metrics);
     this.#engine = this.#createEngine();
     this.#stale = metrics.gauge("patina_route_stale");
@@ -179,6 +181,11 @@ export class DataPlane {
       router: withFaultPaths(this.#router, fault, this.#options.loop),
       observer,
       queueLimit: this.#limits.queuedRequests,
+      queuedByApp: this.#limits.queuedByApp,
+      overload: {
+        loopDelayMs: proxy.overload.loop_delay_ms,
+        exemptPaths: proxy.overload.exempt_paths,
+      },
       replayLimit: this.#limits.replayBuffers,
       retryCell: this.#limits.retryCell,
       connectionCounts: this.#connectionCounts,
@@ -216,6 +223,7 @@ export class DataPlane {
         openPerUpstreamMax: proxy.upstream_connections_max,
         idlePerUpstreamMax: proxy.upstream_idle_connections_max,
         http2StreamsMax: proxy.http2 ? proxy.http2_streams_max : 0,
+        queueShare: proxy.queue_share,
         retryShare: proxy.retry_share,
         retriesPerSecond: proxy.retries_per_second,
         threads: proxy.threads,

@@ -85,6 +85,8 @@ export async function startProxy(options: TestProxyOptions): Promise<TestProxy> 
       finished: () => void (inFlight -= 1),
       connectFailed: ({ machineId }, code) => log.connectFailures.push({ machineId, code }),
       connectRtt: (_upstream, ms) => log.connectRtts.push(ms),
+      judge: () => undefined,
+      appOf: (host) => host,
       isGone: () => false,
       keysElsewhere: ({ key }) => [key],
     },

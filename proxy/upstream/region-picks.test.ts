@@ -1,10 +1,15 @@
 /** Picks over the rows of two clusters: the region's own, and those that the global one makes of others. */
 import { expect, test } from "vitest";
+import { createLogger } from "#base/logger.ts";
+import { MetricSlots } from "#base/metric-slots.ts";
 import type { RowChange, SqlValue } from "../../replica/types.ts";
 import { gatewaysOf, tableRowsOf } from "../../routing/core/global-rows.ts";
 import { RoutingTable } from "../../routing/routing-table.ts";
 import type { Candidate } from "../../routing/types.ts";
+import { proxySection } from "../config.ts";
+import { PROXY_METRICS } from "../metrics.ts";
 import type { PickRequest, Upstream } from "../types.ts";
+import { routerHealthOf } from "./health-reports.ts";
 import { TableRouter } from "./table-router.ts";
 
 const FAR = [...region("nrt"), ...region("syd")];
@@ -71,6 +76,18 @@ test("a request from another region gets a machine of this one, or none", () => 
   expect(edge(rows, machine("m1")).pick({ isLocal: true })).toBe("m1");
 });
 
+test("a region whose answers for an app fail is ejected for that app, and its gateway is not", () => {
+  const { pick, router, table } = edge([...FAR, has("nrt"), has("syd")]);
+  table.sampleRtt({ nodeId: gatewaysOf("nrt") }, 1);
+  table.sampleRtt({ nodeId: gatewaysOf("syd") }, 300);
+  for (let count = 0; count < 5; count += 1) {
+    expect(pick()).toBe("gateway/nrt-1");
+    router.judge(upstreamOf(router, {}), { host: "a.test", isFailure: true, latencyMs: -1 });
+  }
+  expect(pick()).toBe("gateway/syd-1");
+  expect(table.explain(gatewaysOf("nrt"), 0).candidates).toMatchObject([{ avoidedFor: "" }]);
+});
+
 /** An edge in ams with these rows of the global cluster, and of its region's. */
 function edge(global: readonly RowChange[], own: readonly RowChange[] = []) {
   const table = new RoutingTable({ standpoint: { region: "ams" } });
@@ -82,6 +99,10 @@ function edge(global: readonly RowChange[], own: readonly RowChange[] = []) {
   const router = new TableRouter({
     table: table.reader,
     nowMs: () => 0,
+    health: routerHealthOf(proxySection.parse({}), {
+      metrics: MetricSlots.allocate(PROXY_METRICS, 1).writer(0),
+      log: createLogger({ level: "error", nowMs: () => 0, write: () => undefined }),
+    }),
     onHostMoved: (nodeId) => table.hostMoved(nodeId),
   });
   router.isReady = true;

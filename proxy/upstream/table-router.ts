@@ -6,8 +6,21 @@
  */
 import type { TableReader } from "../../routing/core/table/table-reader.ts";
 import { gatewaysBehindOf, gatewaysOf } from "../../routing/core/global-rows.ts";
+import {
+  OutlierDetector,
+  type OutlierRules,
+  type OutlierVerdict,
+} from "../../routing/outlier-detector.ts";
 import type { Candidate, NoPickReason } from "../../routing/types.ts";
-import type { AttemptOutcome, NoPickCode, Pick, PickRequest, Router, Upstream } from "../types.ts";
+import type {
+  AnswerFacts,
+  AttemptOutcome,
+  NoPickCode,
+  Pick,
+  PickRequest,
+  Router,
+  Upstream,
+} from "../types.ts";
 
 export interface TableRouterOptions {
   readonly table: TableReader;
@@ -15,6 +28,17 @@ export interface TableRouterOptions {
   readonly nowMs: () => number;
   /** The host is nearer or farther than the table's order says. */
   readonly onHostMoved: (nodeId: string) => void;
+  /** Absent: answers are not judged, and an app without a healthy machine uses all. */
+  readonly health?: RouterHealth;
+}
+
+/** Rules of outlier ejection and panic mode, and who hears of them. */
+export interface RouterHealth {
+  readonly outliers: OutlierRules;
+  readonly healthyShareMin: number;
+  readonly failsInPanic: boolean;
+  readonly onOutlier: (candidate: Candidate, verdict: OutlierVerdict) => void;
+  readonly onPanic: () => void;
 }
 
 /** Sends each request where the table says. */
@@ -22,6 +46,8 @@ export class TableRouter implements Router {
   readonly #table: TableReader;
   readonly #nowMs: () => number;
   readonly #onHostMoved: (nodeId: string) => void;
+  readonly #health: RouterHealth | undefined;
+  readonly #outliers: OutlierDetector | undefined;
   readonly #picked: { kind: "upstream"; upstream: Candidate; reason: string } = {
     kind: "upstream",
     upstream: NO_CANDIDATE,
@@ -32,15 +58,22 @@ export class TableRouter implements Router {
   /** Other regions by name, each as one of its apps has it: all have the same host. */
   readonly #regions = new Map<string, Candidate>();
 
-  constructor({ table, nowMs, onHostMoved }: TableRouterOptions) {
+  constructor({ table, nowMs, onHostMoved, health }: TableRouterOptions) {
     this.#table = table;
     this.#nowMs = nowMs;
     this.#onHostMoved = onHostMoved;
+    this.#health = health;
+    this.#outliers = health && new OutlierDetector(table, health.outliers);
+    table.healthyShareMin = health?.healthyShareMin ?? 0;
   }
 
   pick({ host, excluded, isLocal }: PickRequest): Pick {
     const nowMs = this.#nowMs();
-    const { candidate, reason } = this.#table.pick(host, excluded, nowMs, isLocal);
+    const { candidate, reason, isPanic } = this.#table.pick(host, excluded, nowMs, isLocal);
+    if (isPanic) {
+      this.#health?.onPanic();
+      if (this.#health?.failsInPanic === true) return UNHEALTHY;
+    }
     if (candidate === null) {
       return this.isReady ? NO_PICKS[reason as NoPickReason] : NOT_READY;
     }
@@ -97,6 +130,21 @@ export class TableRouter implements Router {
     this.#table.finished(upstream as Candidate);
   }
 
+  /** A gateway serves all apps: what comes through it is held against this app in its region. */
+  judge(upstream: Upstream, answer: AnswerFacts): void {
+    if (this.#outliers === undefined) return;
+    const judged = upstream.isGateway
+      ? this.#table.regionOf(answer.host, upstream.region)
+      : (upstream as Candidate);
+    if (judged === null) return;
+    const verdict = this.#outliers.judge(judged, answer, this.#nowMs());
+    if (verdict !== null) this.#health?.onOutlier(judged, verdict);
+  }
+
+  appOf(host: string): string {
+    return this.#table.routeOf(host)?.appId ?? "";
+  }
+
   connectFailed(upstream: Upstream, _code: string): void {
     this.#table.connectFailed(upstream as Candidate, this.#nowMs());
   }
@@ -124,6 +172,7 @@ const NO_PICKS: Readonly<Record<NoPickReason, Pick>> = {
   allFull: noPick("ROUTE_ALL_FULL"),
 };
 const NO_GATEWAY: Pick = noPick("ROUTE_NO_GATEWAY");
+const UNHEALTHY: Pick = noPick("ROUTE_UNHEALTHY");
 const NOT_READY: Pick = noPick("ROUTE_NOT_READY");
 /** Stands in the reused answer before the first pick. */
 const NO_CANDIDATE: Candidate = {

@@ -1,7 +1,8 @@
 import { expect, test } from "vitest";
 import { SaltedHash } from "#base/salted-hash.ts";
 import { SharedCounts } from "#base/shared-counts.ts";
-import { CLIENT_CELLS, ClientCounts, clientOf } from "./client-counts.ts";
+import { KEYED_CELLS } from "#base/keyed-counts.ts";
+import { ClientCounts, clientOf } from "./client-counts.ts";
 
 test.each([
   ["192.0.2.1", "192.0.2.1"],
@@ -90,7 +91,7 @@ test("another salt spreads clients over other cells", () => {
 type Salt = readonly [number, number];
 
 function countsOf(max: number, salt: Salt = [3, 4]) {
-  return clientsOf({ counts: SharedCounts.allocate(CLIENT_CELLS), share: null }, max, salt);
+  return clientsOf({ counts: SharedCounts.allocate(KEYED_CELLS), share: null }, max, salt);
 }
 
 function clientsOf(

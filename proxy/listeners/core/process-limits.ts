@@ -4,11 +4,13 @@
  * retries. Connections to each machine are counted elsewhere; here is who was refused one.
  *
  * Layout: counters `[connections | queued requests | replay buffers | retry budget | refused
- * connections to machines | connections to machines | clients x CLIENT_CELLS]`.
+ * connections to machines | connections to machines | clients x KEYED_CELLS | queued requests of apps x
+ * KEYED_CELLS]`.
  */
+import { KEYED_CELLS, KeyedCounts } from "#base/keyed-counts.ts";
 import { SaltedHash, type Salt } from "#base/salted-hash.ts";
 import { SharedCounts, SharedLimit, type SharedCountsPlan } from "#base/shared-counts.ts";
-import { CLIENT_CELLS, ClientCounts } from "./client-counts.ts";
+import { ClientCounts } from "./client-counts.ts";
 
 /** What a thread needs to count with the others. */
 export interface ProcessLimitsPlan extends SharedCountsPlan {
@@ -31,6 +33,7 @@ export class ProcessLimits {
   readonly clients: ClientCounts;
   /** Requests in the queues of all threads. */
   readonly queuedRequests: SharedLimit;
+  readonly queuedByApp: KeyedCounts;
   readonly replayBuffers: SharedLimit;
   /** For the retry budget. What a thread has spent stays spent when it ends. */
   readonly retryCell: Int32Array;
@@ -45,10 +48,12 @@ export class ProcessLimits {
     this.connections = new SharedLimit(counts, { at: CONNECTIONS, max: max.connections });
     this.queuedRequests = new SharedLimit(counts, { at: QUEUED_REQUESTS, max: max.queuedRequests });
     this.replayBuffers = new SharedLimit(counts, { at: REPLAY_BUFFERS, max: max.replayBuffers });
+    const hash = new SaltedHash(plan.salt);
+    this.queuedByApp = new KeyedCounts({ counts, at: QUEUED_BY_APP, hash });
     this.clients = new ClientCounts({
       counts,
       at: CLIENTS,
-      hash: new SaltedHash(plan.salt),
+      hash,
       max: max.connectionsPerClient,
     });
   }
@@ -78,7 +83,7 @@ export class ProcessLimits {
 
   /** Memory for a process; the plan of the thread that ends with it. */
   static allocate(salt: Salt): ProcessLimitsPlan {
-    return { counts: SharedCounts.allocate(CLIENTS + CLIENT_CELLS), share: null, salt };
+    return { counts: SharedCounts.allocate(QUEUED_BY_APP + KEYED_CELLS), share: null, salt };
   }
 }
 
@@ -89,3 +94,4 @@ const RETRIES = 3;
 const REFUSED_UPSTREAMS = 4;
 const UPSTREAMS = 5;
 const CLIENTS = 6;
+const QUEUED_BY_APP = CLIENTS + KEYED_CELLS;

@@ -13,7 +13,17 @@ import { chooseService } from "../service-choice.ts";
 import { portAt, readPlace } from "./addresses.ts";
 import type { CellAllocator } from "./cell-allocator.ts";
 import type { HostCells } from "./host-cells.ts";
-import { APP, CANDIDATE, DIRTY, FAR_MS, MACHINE, NODE, ROUTE, SERVICE } from "./layout.ts";
+import {
+  APP,
+  blockEnd,
+  CANDIDATE,
+  DIRTY,
+  FAR_MS,
+  MACHINE,
+  NODE,
+  ROUTE,
+  SERVICE,
+} from "./layout.ts";
 import type { Rows } from "./rows.ts";
 import type { ServiceCells } from "./service-cells.ts";
 import { isSameStandpoint, readCandidateInputs, writeCandidateInputs } from "./candidate-inputs.ts";
@@ -82,7 +92,7 @@ export class Candidates {
     const { words } = memory;
     for (let route = app; route !== 0;) {
       const block = words[route + APP.block] as number;
-      const end = block === 0 ? 0 : block + 1 + (words[block] as number) * CANDIDATE.words;
+      const end = blockEnd(words, block);
       for (let at = block + 1; at < end; at += CANDIDATE.words) {
         if (words[at + CANDIDATE.generation] === NEVER) return true;
       }
@@ -103,7 +113,7 @@ export class Candidates {
   isFull(app: number, { cells }: Pick<ServiceCells, "cells">): boolean {
     const { words, floats } = this.#parts.memory;
     const block = words[app + APP.block] as number;
-    const end = block === 0 ? 0 : block + 1 + (words[block] as number) * CANDIDATE.words;
+    const end = blockEnd(words, block);
     let count = 0;
     for (let at = block + 1; at < end; at += CANDIDATE.words) {
       if ((floats[at + CANDIDATE.rtt] as number) >= FAR_MS) break;

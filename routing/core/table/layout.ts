@@ -119,6 +119,11 @@ export const CANDIDATE = {
   words: 8,
 } as const;
 
+/** Position behind the last candidate of a block; `block` 0 = there are none. */
+export function blockEnd(words: Int32Array, block: number): number {
+  return block === 0 ? 0 : block + 1 + (words[block] as number) * CANDIDATE.words;
+}
+
 /** A row of the second stream that the first one has, too; its table and key follow. */
 export const COVERED = {
   /** Name whose text has the columns, with a tag. */

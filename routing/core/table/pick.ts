@@ -7,13 +7,16 @@
  * round trips differ by at most 1 ms or a tenth) are a tie, which the fewest requests in flight
  * decide, and after that a rotating start, so that equals share. A candidate that failed to connect
  * lately, or whose host is down, is used only when none other is left: being wrong about it costs a
- * retry, while refusing costs the request.
+ * retry, while refusing costs the request. An ejected one would answer badly, so a request rather waits
+ * for a healthy one that is full. In its slow start it counts as over its soft limit for a part of the
+ * picks. With too few healthy candidates (panic mode) health is ignored.
  *
  * One pass over a block sorted by distance; nothing is allocated.
  */
 import type { NoPickReason, PickReason } from "../../types.ts";
+import type { HealthCells } from "./health-cells.ts";
 import type { HostCells } from "./host-cells.ts";
-import { CANDIDATE, FAR_MS } from "./layout.ts";
+import { blockEnd, CANDIDATE, FAR_MS } from "./layout.ts";
 import type { ServiceCells } from "./service-cells.ts";
 import type { TableMemory } from "./table-memory.ts";
 
@@ -22,6 +25,9 @@ export interface PickContext {
   readonly memory: TableMemory;
   readonly cells: ServiceCells;
   readonly hosts: HostCells;
+  readonly health: HealthCells;
+  /** With a smaller share of healthy candidates, or none, a route is in panic mode. */
+  readonly healthyShareMin: number;
   /** Whether the request must not go to the candidate at this position. Asked where any is. */
   isExcluded(at: number, excluded: readonly string[]): boolean;
 }
@@ -31,6 +37,7 @@ export interface PickResult {
   /** Position of the candidate; 0 = none. */
   at: number;
   reason: PickReason | NoPickReason;
+  isPanic: boolean;
 }
 
 /** What a decision is asked for. The object is reused, too. */
@@ -49,12 +56,25 @@ export function pickFrom(
   question: Readonly<PickQuestion>,
   result: PickResult,
 ): void {
+  result.isPanic = context.healthyShareMin > 0 && hasTooFewHealthy(block, context, question);
+  if (!result.isPanic) scan(block, context, question, result);
+  if (!result.isPanic) return;
+  scan(block, context, question, result);
+  if (result.at !== 0) result.reason = "lastResort";
+}
+
+/** Ignores health where `result.isPanic` is set, and sets it where nothing healthy is left. */
+function scan(
+  block: number,
+  context: PickContext,
+  question: Readonly<PickQuestion>,
+  result: PickResult,
+): void {
   const { excluded, isLocal, nowMs, rotation } = question;
-  const { cells, hosts } = context;
+  const { cells, health } = context;
   const { words, floats } = context.memory;
   const live = cells.cells;
-  const isAnyAvoided = cells.isAnyAvoided(nowMs);
-  const isAnyDown = hosts.isAnyDown;
+  const mindsHealth = !result.isPanic && isAnyUnhealthy(context, nowMs);
   let soft = 0;
   let softNearestMs = 0;
   let softLoad = 0;
@@ -64,9 +84,10 @@ export function pickFrom(
   let hardLoad = 0;
   let hardTies = 0;
   let lastResort = 0;
+  let hasEjected = false;
   let full = 0;
   let skippedNearer = false;
-  const end = block === 0 ? 0 : block + 1 + (words[block] as number) * CANDIDATE.words;
+  const end = blockEnd(words, block);
   for (let at = block + 1; at < end; at += CANDIDATE.words) {
     const rttMs = floats[at + CANDIDATE.rtt] as number;
     if (soft !== 0 && !isTie(softNearestMs, rttMs)) break;
@@ -75,7 +96,8 @@ export function pickFrom(
     // Cell 0 counts nothing.
     const inFlight = cell === 0 ? 0 : (live[cell * 2] as number);
     // It takes no more traffic since this block was made.
-    if (live[cell * 2 + 1] !== words[at + CANDIDATE.generation]) continue;
+    const generation = words[at + CANDIDATE.generation] as number;
+    if (live[cell * 2 + 1] !== generation) continue;
     if (excluded.length > 0 && context.isExcluded(at, excluded)) continue;
     const hardLimit = words[at + CANDIDATE.hard] as number;
     if (hardLimit > 0 && inFlight >= hardLimit) {
@@ -83,14 +105,14 @@ export function pickFrom(
       skippedNearer ||= soft === 0;
       continue;
     }
-    if (
-      (isAnyAvoided && cells.isAvoided(cell, nowMs)) ||
-      (isAnyDown && hosts.isDown(words[at + CANDIDATE.host] as number))
-    ) {
+    const weight = mindsHealth ? health.weight(cell, generation, nowMs) : 1;
+    hasEjected ||= weight === 0;
+    if (weight === 0) continue;
+    if (mindsHealth && isUnreachable(at, context, nowMs)) {
       if (lastResort === 0) lastResort = at;
       continue;
     }
-    if (inFlight < (words[at + CANDIDATE.soft] as number)) {
+    if (inFlight < (words[at + CANDIDATE.soft] as number) && hasTurn(weight, rotation)) {
       if (soft === 0) softNearestMs = rttMs;
       softTies = soft !== 0 && inFlight === softLoad ? softTies + 1 : 1;
       if (soft === 0 || wins(inFlight, softLoad, rotation % softTies)) {
@@ -108,11 +130,44 @@ export function pickFrom(
       hardLoad = inFlight;
     }
   }
+  result.isPanic ||= soft + hard + full === 0 && (lastResort !== 0 || hasEjected);
   result.at = soft || hard || lastResort;
   if (soft !== 0) result.reason = skippedNearer ? "spill" : "nearest";
   else if (hard !== 0) result.reason = "overSoft";
   else if (lastResort !== 0) result.reason = "lastResort";
   else result.reason = full > 0 ? "allFull" : "noMachine";
+}
+
+function isAnyUnhealthy({ cells, hosts, health }: PickContext, nowMs: number): boolean {
+  return cells.isAnyAvoided(nowMs) || hosts.isAnyDown || health.isAnyReduced(nowMs);
+}
+
+function isUnreachable(at: number, { cells, hosts, memory }: PickContext, nowMs: number): boolean {
+  return (
+    cells.isAvoided(memory.words[at + CANDIDATE.cell] as number, nowMs) ||
+    hosts.isDown(memory.words[at + CANDIDATE.host] as number)
+  );
+}
+
+function hasTooFewHealthy(block: number, context: PickContext, { nowMs }: PickQuestion): boolean {
+  if (!isAnyUnhealthy(context, nowMs)) return false;
+  const { words } = context.memory;
+  let all = 0;
+  let healthy = 0;
+  for (let at = block + 1; at < blockEnd(words, block); at += CANDIDATE.words) {
+    const cell = words[at + CANDIDATE.cell] as number;
+    const generation = words[at + CANDIDATE.generation] as number;
+    if (!context.cells.isCurrent(cell, generation)) continue;
+    all += 1;
+    const isEjected = context.health.weight(cell, generation, nowMs) === 0;
+    if (!isEjected && !isUnreachable(at, context, nowMs)) healthy += 1;
+  }
+  return healthy < all * context.healthyShareMin;
+}
+
+/** Multiples of the golden ratio spread evenly, and independently of the turns of equals. */
+function hasTurn(weight: number, rotation: number): boolean {
+  return weight === 1 || (rotation * 0.618_033_988_75) % 1 < weight;
 }
 
 /** Whether two round trips are about the same: within 1 ms or a tenth of the nearer. */

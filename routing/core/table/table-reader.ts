@@ -9,8 +9,19 @@ import { GATEWAY_PROTOCOL, protocolMark, spokenAs } from "#base/http-protocols.t
 import { normaliseHost } from "#base/host-port.ts";
 import type { Candidate, CandidateView, LoadBand, NoPickReason, PickReason } from "../../types.ts";
 import { readAddress, readPlace } from "./addresses.ts";
+import type { HealthCells } from "./health-cells.ts";
 import type { HostCells } from "./host-cells.ts";
-import { APP, CANDIDATE, FAR_MS, HOSTNAME, MACHINE, NODE, ROUTE, SERVICE } from "./layout.ts";
+import {
+  APP,
+  blockEnd,
+  CANDIDATE,
+  FAR_MS,
+  HOSTNAME,
+  MACHINE,
+  NODE,
+  ROUTE,
+  SERVICE,
+} from "./layout.ts";
 import { textOfName } from "./names.ts";
 import { pickFrom, type PickContext, type PickQuestion, type PickResult } from "./pick.ts";
 import type { ReaderEpochs } from "./reader-epochs.ts";
@@ -26,6 +37,7 @@ export interface TableReaderOptions {
   /** Which of them is the table, in its first word; see `activePlace`. */
   readonly active: Int32Array;
   readonly cells: ServiceCells;
+  readonly health: HealthCells;
   readonly hosts: HostCells;
   readonly epochs: ReaderEpochs;
   /** Number of this thread in `epochs`. */
@@ -36,6 +48,7 @@ export interface TableReaderOptions {
 export interface PickSlot {
   candidate: Candidate | null;
   reason: PickReason | NoPickReason;
+  isPanic: boolean;
 }
 
 /** What a hostname leads to; `service` null = it names none. */
@@ -49,6 +62,8 @@ export class TableReader implements PickContext {
   memory: TableMemory;
   readonly cells: ServiceCells;
   readonly hosts: HostCells;
+  readonly health: HealthCells;
+  healthyShareMin = 0;
   readonly #memories: readonly TableMemory[];
   readonly #active: Int32Array;
   /** What it was at the last read; 0 = the first memory. */
@@ -63,8 +78,8 @@ export class TableReader implements PickContext {
    */
   readonly #kept: (Candidate | undefined)[] = [];
   readonly #ids = new Int32Array((KEPT_MASK + 1) * 4);
-  readonly #found: PickResult = { at: 0, reason: "noApp" };
-  readonly #pick: PickSlot = { candidate: null, reason: "noApp" };
+  readonly #found: PickResult = { at: 0, reason: "noApp", isPanic: false };
+  readonly #pick: PickSlot = { candidate: null, reason: "noApp", isPanic: false };
   readonly #question: PickQuestion = { excluded: [], isLocal: false, nowMs: 0, rotation: 0 };
 
   constructor(options: TableReaderOptions) {
@@ -72,6 +87,7 @@ export class TableReader implements PickContext {
     this.#active = options.active;
     this.memory = this.#memories[0] as TableMemory;
     this.cells = options.cells;
+    this.health = options.health;
     this.hosts = options.hosts;
     this.#epochs = options.epochs;
     this.#reader = options.reader;
@@ -91,15 +107,10 @@ export class TableReader implements PickContext {
   ): Readonly<PickSlot> {
     const result = this.#pick;
     result.candidate = null;
+    result.isPanic = false;
     this.#begin();
     const { words } = this.memory;
-    const changed = words[ROOT.hostnamesChanged] as number;
-    let hostname = this.#recent.find(host, changed);
-    if (hostname === 0) {
-      hostname = this.#find(host);
-      this.#recent.keep(host, hostname);
-    }
-    const route = hostname === 0 ? 0 : (words[hostname + HOSTNAME.route] as number);
+    const route = this.#routeAt(host);
     if (route === 0) {
       result.reason = "noApp";
     } else {
@@ -111,6 +122,7 @@ export class TableReader implements PickContext {
       question.rotation = (question.rotation + 1) % ROTATION_PERIOD;
       pickFrom(words[route + APP.block] as number, this, question, found);
       result.reason = found.reason;
+      result.isPanic = found.isPanic;
       if (found.at !== 0) result.candidate = this.#candidateAt(found.at);
     }
     this.#epochs.advance(this.#reader);
@@ -173,11 +185,8 @@ export class TableReader implements PickContext {
   candidates(host: string, nowMs: number): CandidateView[] {
     const views: CandidateView[] = [];
     this.#begin();
-    const hostname = this.#find(host);
-    const { words } = this.memory;
-    const route = hostname === 0 ? 0 : (words[hostname + HOSTNAME.route] as number);
-    const block = route === 0 ? 0 : (words[route + APP.block] as number);
-    const end = block === 0 ? 0 : block + 1 + (words[block] as number) * CANDIDATE.words;
+    const block = this.#blockOf(host);
+    const end = blockEnd(this.memory.words, block);
     for (let at = block + 1; at < end; at += CANDIDATE.words) {
       const candidate = this.#candidateAt(at);
       const inFlight = this.cells.inFlight(candidate.cell);
@@ -186,6 +195,35 @@ export class TableReader implements PickContext {
     }
     this.#epochs.advance(this.#reader);
     return views;
+  }
+
+  /** Calls for each service that takes traffic of a host; `visit` must not read the table. */
+  eachService(host: string, visit: (cell: number, generation: number) => void): void {
+    this.#begin();
+    const { words } = this.memory;
+    const block = this.#blockOf(host);
+    for (let at = block + 1; at < blockEnd(words, block); at += CANDIDATE.words) {
+      const cell = words[at + CANDIDATE.cell] as number;
+      const generation = words[at + CANDIDATE.generation] as number;
+      if (this.cells.isCurrent(cell, generation)) visit(cell, generation);
+    }
+    this.#epochs.advance(this.#reader);
+  }
+
+  /** The candidate of a host that stands for another region. */
+  regionOf(host: string, region: string): Candidate | null {
+    let found: Candidate | null = null;
+    this.#begin();
+    const block = this.#blockOf(host);
+    // Regions come last.
+    let at = blockEnd(this.memory.words, block) - CANDIDATE.words;
+    for (; at > block && found === null; at -= CANDIDATE.words) {
+      const candidate = this.#candidateAt(at);
+      if (!candidate.isRegion) break;
+      if (candidate.region === region) found = candidate;
+    }
+    this.#epochs.advance(this.#reader);
+    return found;
   }
 
   isExcluded(at: number, excluded: readonly string[]): boolean {
@@ -207,6 +245,23 @@ export class TableReader implements PickContext {
     this.#kept.length = 0;
     this.#ids.fill(0);
     this.#recent = new RecentHosts();
+  }
+
+  #blockOf(host: string): number {
+    const route = this.#routeAt(host);
+    return route === 0 ? 0 : (this.memory.words[route + APP.block] as number);
+  }
+
+  /** 0 = the host has none. */
+  #routeAt(host: string): number {
+    const { words } = this.memory;
+    const changed = words[ROOT.hostnamesChanged] as number;
+    let hostname = this.#recent.find(host, changed);
+    if (hostname === 0) {
+      hostname = this.#find(host);
+      this.#recent.keep(host, hostname);
+    }
+    return hostname === 0 ? 0 : (words[hostname + HOSTNAME.route] as number);
   }
 
   #find(host: string): number {
@@ -234,7 +289,10 @@ export class TableReader implements PickContext {
   #avoidance(at: number, { cell, generation }: Candidate, nowMs: number) {
     if (!this.cells.isCurrent(cell, generation)) return "denied";
     if (this.cells.isAvoided(cell, nowMs)) return "connectFailed";
-    return this.hosts.isDown(this.memory.words[at + CANDIDATE.host] as number) ? "hostDown" : "";
+    if (this.hosts.isDown(this.memory.words[at + CANDIDATE.host] as number)) return "hostDown";
+    const weight = this.health.weight(cell, generation, nowMs);
+    if (weight === 0) return "ejected";
+    return weight < 1 ? "slowStart" : "";
   }
 
   #candidateAt(at: number): Candidate {

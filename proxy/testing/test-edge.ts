@@ -1,0 +1,128 @@
+/**
+ * A data plane as an edge has it, from a config, in the test's own thread: its routing table is fed by
+ * hand, and its machines are real servers.
+ */
+import type { RequestListener } from "node:http";
+import type { z } from "zod";
+import { createLogger } from "#base/logger.ts";
+import { MetricSlots } from "#base/metric-slots.ts";
+import { RoutingTable } from "../../routing/routing-table.ts";
+import {
+  hostnameRow,
+  machineRows,
+  type MachineFacts,
+  rowsEvent,
+} from "../../routing/rows-fixture.ts";
+import { allocateSharedTable, planOfReader } from "../../routing/shared-table.ts";
+import type { RowChange } from "../../routing/types.ts";
+import { allocateLoops } from "../../watchdog/core/shared-layout.ts";
+import { attachLoop } from "../../watchdog/watchdog.ts";
+import { configFile, type proxySection } from "../config.ts";
+import { ProcessLimits } from "../listeners/core/process-limits.ts";
+import { PROXY_METRICS } from "../metrics.ts";
+import { DataPlane } from "../process/data-plane.ts";
+import { ConnectionSlots } from "../upstream/core/connection-slots.ts";
+import type { TestResponse } from "./test-client.ts";
+import type { TestStack } from "./test-stack.ts";
+
+export interface TestRequest {
+  readonly host?: string;
+  readonly method?: string;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: string;
+}
+
+/** In the region `ams`; the hostname of an app `a` is `a.test`. */
+export class TestEdge {
+  readonly table: RoutingTable;
+  readonly plane: DataPlane;
+  readonly metrics = MetricSlots.allocate(PROXY_METRICS, 1);
+  readonly logged: Record<string, unknown>[] = [];
+  readonly #stack: TestStack;
+
+  /** `proxy` is that section of a config file. */
+  static async start(
+    stack: TestStack,
+    proxy: z.input<typeof proxySection> = {},
+  ): Promise<TestEdge> {
+    const edge = new TestEdge(stack, proxy);
+    edge.plane.setReady();
+    edge.plane.prepare({ http: null, https: null });
+    await edge.plane.listen();
+    stack.defer(() => edge.plane.drain(0));
+    return edge;
+  }
+
+  constructor(stack: TestStack, proxy: z.input<typeof proxySection>) {
+    this.#stack = stack;
+    const size = { bytesMax: 2 ** 22, servicesMax: 256, hostsMax: 64 };
+    const shared = allocateSharedTable({ ...size, readers: 2, salt: [1, 2] });
+    this.table = new RoutingTable({ standpoint: { region: "ams" }, shared });
+    const loop = attachLoop({ buffer: allocateLoops(1), loop: 0 });
+    stack.defer(() => loop.leave());
+    this.plane = new DataPlane({
+      loop: "main",
+      config: configFile.parse({
+        db: { path: "unused.db" },
+        gossip: { addr: "127.0.0.1:0", plaintext: true },
+        proxy: { http: "127.0.0.1:0", ...proxy },
+        replica: { node: "edge", region: "ams" },
+      }),
+      metrics: this.metrics.writer(0),
+      beat: loop.beat,
+      log: createLogger({
+        level: "warn",
+        nowMs: () => Date.now(),
+        write: (line) => void this.logged.push(JSON.parse(line)),
+      }),
+      table: planOfReader(shared, 1),
+      load: ConnectionSlots.allocate({}),
+      limits: ProcessLimits.allocate([1, 2]),
+      ticketKeys: new Uint8Array(48),
+      onHostMoved: () => undefined,
+      onBound: () => undefined,
+    });
+  }
+
+  get port(): number {
+    return this.plane.address?.port ?? 0;
+  }
+
+  apply(rows: readonly RowChange[]): void {
+    this.table.apply(rowsEvent(rows));
+  }
+
+  /** Starts a server and publishes it, with its app's hostname; it names itself in `x-machine`. */
+  async machine(id: string, listener: RequestListener, facts: MachineFacts = {}): Promise<number> {
+    const port = await this.#stack.http((request, response) => {
+      response.setHeader("x-machine", id);
+      listener(request, response);
+    });
+    this.apply([hostnameRow(facts.app), ...machineRows(id, { ...facts, port })]);
+    return port;
+  }
+
+  /** One request on a connection of its own. */
+  async ask(target = "/", request: TestRequest = {}): Promise<TestResponse> {
+    const { host = "a.test", body, method = body === undefined ? "GET" : "POST" } = request;
+    const length = body === undefined ? {} : { "content-length": String(body.length) };
+    const headers = Object.entries({ host, ...length, ...request.headers });
+    const lines = headers.map(([name, value]) => `${name}: ${value}\r\n`).join("");
+    const client = await this.#stack.client(this);
+    client.write(`${method} ${target} HTTP/1.1\r\n${lines}\r\n${body ?? ""}`);
+    const response = await client.response();
+    client.socket.destroy();
+    return response;
+  }
+
+  /** Who answers so many requests, one after the other: a machine's id, or an error's code. */
+  async answerers(count: number, request: TestRequest = {}): Promise<string[]> {
+    const found: string[] = [];
+    while (found.length < count) found.push(answererOf(await this.ask("/", request)));
+    return found;
+  }
+}
+
+export function answererOf({ headers }: TestResponse): string {
+  return headers.get("x-machine") ?? headers.get("patina-error") ?? "";
+}

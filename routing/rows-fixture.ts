@@ -1,0 +1,37 @@
+/** Rows of a few machines and apps, as a change stream brings them. */
+import type { ChangeStreamEvent } from "../replica/types.ts";
+import type { RowChange } from "./types.ts";
+
+export interface MachineFacts {
+  readonly app?: string;
+  readonly region?: string;
+  readonly state?: string;
+  readonly port?: number;
+  readonly protocol?: string;
+  readonly soft?: number;
+  readonly hard?: number;
+}
+
+/** Without a host, so that its distance is a guess by its region, and no connect changes it. */
+export function machineRows(id: string, facts: MachineFacts = {}): RowChange[] {
+  const { app = "a", region = "ams", state = "started", port = 80, protocol = "http" } = facts;
+  const limits = { soft_limit: facts.soft ?? 0, hard_limit: facts.hard ?? 0 };
+  const service = { machine_id: id, name: "web", address: `127.0.0.1:${port}`, protocol };
+  return [
+    rowOf("machines", [id], { id, app_id: app, node_id: "", region, state }),
+    rowOf("services", [id, "web"], { ...service, ...limits }),
+  ];
+}
+
+/** `a.test` for the app `a`. */
+export function hostnameRow(app = "a"): RowChange {
+  return rowOf("hostnames", [`${app}.test`], { hostname: `${app}.test`, app_id: app });
+}
+
+export function rowOf(table: string, key: readonly string[], row: RowChange["row"]): RowChange {
+  return { table, key, row, actorId: "a", version: 1 };
+}
+
+export function rowsEvent(rows: readonly RowChange[]): ChangeStreamEvent {
+  return { kind: "rows", rows, watermark: { databaseId: "d", dbVersion: 1 } };
+}

@@ -204,6 +204,12 @@ export class Platform {
     });
   }
 
+  /** Has a machine answer every request with this status. */
+  async setMachineStatus(id: string, status: 200 | 500): Promise<void> {
+    const url = `http://127.0.0.1:${this.machine(id).port}/status/${status}`;
+    await (await request(url, { method: "PUT" })).body.dump();
+  }
+
   /** Kills a machine. Resolves when its worker host has published that. */
   async killMachine(id: string): Promise<void> {
     this.#processByName.get(id)?.kill("SIGKILL");

@@ -3,14 +3,13 @@
  * traffic on every PoP.
  */
 import { spawnSync } from "node:child_process";
-import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { request } from "undici";
 import { errorText } from "#base/errors.ts";
 import { PLACES } from "./geography.ts";
 import { DATABASE, POISON, STALL_PATH, type HostSpec } from "./host-config.ts";
 import { Traffic, type Answer, type TrafficCounts } from "./load.ts";
 import { eventually, type Platform } from "./platform.ts";
+import { blockLoop, stallEvidence } from "./stall.ts";
 import { STORM_APP, WriteStorm } from "./write-storm.ts";
 
 export interface Step {
@@ -58,7 +57,7 @@ export const MACHINES = [
 ] as const;
 
 /** Steps that change something; with `account` there is one more. */
-export const STEPS = 7;
+export const STEPS = 8;
 /** The PoP that joins late. */
 export const LATE_POP = "syd-pop";
 /** Requests per second and PoP, throughout. */
@@ -81,6 +80,8 @@ export class Tour {
   readonly results: StepResult[] = [];
   readonly #platform: Platform;
   readonly #listener: TourListener;
+  /** Answers of the machine that was made to fail. */
+  readonly #expectedFailuresByPop = new Map<string, number>();
 
   constructor(platform: Platform, listener: TourListener) {
     this.#platform = platform;
@@ -131,6 +132,13 @@ export class Tour {
         happens: "hello-ams in Amsterdam, which serves ams-pop, ends by kill -9 under traffic.",
         watch: "ams-pop goes on with the machine of the next region, and no request fails.",
         run: () => this.#machineKilled(),
+      },
+      {
+        title: "a machine begins to answer 500: it loses its traffic",
+        happens: "hello-iad in Ashburn runs on and takes connections, but fails every request.",
+        watch:
+          "a few requests of iad-pop fail; then it ejects the machine, and another region answers.",
+        run: () => this.#machineFails(),
       },
       {
         title: "a PoP's event loop is blocked for ever: it is bounced",
@@ -189,7 +197,8 @@ export class Tour {
       facts.push(`${pop}: ${total.sent} sent, ${total.answered} answered, ${failures} failed`);
       // Connections broke with the process that was killed; nothing was to be answered wrongly.
       const isExcused = pop === STALLED_POP && total.refused + wrongAnswers(total).length === 0;
-      if (!isExcused) faults.push(...failuresOf(pop, total));
+      const isExpected = failures === this.#expectedFailuresByPop.get(pop);
+      if (!isExcused && !isExpected) faults.push(...failuresOf(pop, total));
       if (total.sent !== total.answered + failures) faults.push(`${pop}: requests without an end`);
     }
     this.#conclude(title, { facts, faults });
@@ -292,6 +301,24 @@ export class Tour {
         "hello-ams is started again: ams-pop goes back to it",
         `failed requests: ${sum(this.#pops(), (counts) => counts.failed + counts.refused)}`,
       ],
+      faults,
+    };
+  }
+
+  async #machineFails(): Promise<Omit<StepResult, "title">> {
+    this.#startWindows();
+    const traffic = this.#traffic("iad-pop");
+    await this.#platform.setMachineStatus(LATE_MACHINE, 500);
+    const hasMoved = await this.#settlesOn(traffic, ["hello-ams", "hello-nrt"]);
+    await this.#platform.setMachineStatus(LATE_MACHINE, 200);
+    const counts = await traffic.endWindow();
+    const ofMachine = [...counts.failures].find(([kind]) => kind.startsWith("500"))?.[1] ?? 0;
+    this.#expectedFailuresByPop.set(traffic.pop, ofMachine);
+    const faults = this.#failures();
+    if (!hasMoved) faults.push(`iad-pop stayed with ${LATE_MACHINE}`);
+    if (counts.failed > ofMachine) faults.push(...failuresOf(traffic.pop, counts));
+    return {
+      facts: [`iad-pop -> ${traffic.lastMachineId} after ${ofMachine} answers of 500`],
       faults,
     };
   }
@@ -461,39 +488,6 @@ async function answers(traffic: Traffic, count: number): Promise<string[]> {
   return last === null
     ? [`${traffic.pop} answered ${seen} of ${count} requests, then fell silent`]
     : [];
-}
-
-/** Never answered: the loop that would is blocked, and its process is killed. */
-async function blockLoop(url: string, host: string): Promise<void> {
-  try {
-    const response = await request(url, { headers: { host } });
-    await response.body.dump();
-  } catch (error) {
-    if (!(error instanceof Error)) throw error;
-  }
-}
-
-/** The process that stands by answers before the stall is proven: the evidence comes after that. */
-async function stallEvidence(folder: string): Promise<string | null> {
-  let newest: string | undefined;
-  await eventually(
-    async () => {
-      const files = existsSync(folder) ? readdirSync(folder) : [];
-      newest = files
-        .filter((file) => file.endsWith(".json"))
-        .toSorted()
-        .at(-1);
-      return newest !== undefined;
-    },
-    () => true,
-  );
-  if (newest === undefined) return null;
-  const evidence = JSON.parse(readFileSync(join(folder, newest), "utf8")) as {
-    loop: string;
-    stack: { kind: string; frames?: { function: string }[] };
-  };
-  const top = evidence.stack.frames?.[0]?.function ?? evidence.stack.kind;
-  return `${newest}: loop ${evidence.loop} in ${top}`;
 }
 
 function failuresOf(pop: string, counts: TrafficCounts): string[] {

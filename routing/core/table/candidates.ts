@@ -132,10 +132,9 @@ export class Candidates {
     const { words } = this.#parts.memory;
     const before = words[app + APP.block] as number;
     const isPart = words[app + APP.dirty] === DIRTY.machines && apps.firstRoute(app) === 0;
-    const few = before === 0 ? 0 : (words[before] as number) >> 2;
-    if (isPart && few >= PATCH_MIN && changes.machines.size <= few && this.uncounted === 0) {
-      return this.#patch(app, before);
-    }
+    const changed = isPart && this.uncounted === 0 ? changes.machinesByApp.get(app) : undefined;
+    // The block lies in one piece; each machine that is not looked at spares several cache misses.
+    if (changed !== undefined) return this.#patch(app, before, changed);
     this.#count = 0;
     for (let machine = machines.first(app); machine !== 0; machine = machines.next(machine)) {
       this.#collect(app, machine);
@@ -149,19 +148,19 @@ export class Candidates {
   }
 
   /** Makes those of the machines that have changed, and takes over the others as they are. */
-  #patch(app: number, before: number): void {
+  #patch(app: number, before: number, changed: ReadonlySet<number>): void {
     const { memory, rows } = this.#parts;
     const { words } = memory;
     const { services, machines, changes } = rows;
     this.#count = 0;
-    for (const machine of changes.machines) {
+    for (const machine of changed) {
       let service = services.first(machine);
       for (; service !== 0; service = services.next(service)) changes.services.add(service);
       if (machines.isOf(machine, app)) this.#collect(app, machine);
     }
     this.#sort();
     const first = before + 1;
-    const countBefore = words[before] as number;
+    const countBefore = before === 0 ? 0 : (words[before] as number);
     const gone: number[] = [];
     for (let index = 0; index < countBefore; index += 1) {
       const service = words[first + index * CANDIDATE.words + CANDIDATE.service] as number;
@@ -175,7 +174,7 @@ export class Candidates {
     let skipped = 0;
     for (let index = 0; index <= this.#count; index += 1) {
       const one = index < this.#count ? (this.#taking[index] as Taking) : null;
-      const end = one === null ? countBefore : this.#placeOf(one, before);
+      const end = one === null || before === 0 ? countBefore : this.#placeOf(one, before);
       while (from < end) {
         const stop = Math.min(end, gone[skipped] ?? end);
         words.copyWithin(to, first + from * CANDIDATE.words, first + stop * CANDIDATE.words);
@@ -189,7 +188,7 @@ export class Candidates {
       to += CANDIDATE.words;
     }
     Atomics.store(words, app + APP.block, block);
-    this.#free(before);
+    if (before !== 0) this.#free(before);
   }
 
   /** Number of candidates in a block that come before a service. */
@@ -434,8 +433,6 @@ const EMPTY: Taking = {
 /** In place of the name of services. */
 const CHOSEN = -1;
 const NONE = -2;
-/** Changed machines of an app with four times as many, from which on the others are taken over. */
-const PATCH_MIN = 4;
 /** So many are put in order by insertion. */
 const FEW = 32;
 /** A generation that no service has while it takes traffic. */

@@ -4,14 +4,20 @@
  */
 
 export class MachineChanges {
-  /** Machines whose rows say something new, or are gone. */
-  readonly machines = new Set<number>();
+  /** Machines whose rows say something new, or are gone, by each app that they are or were of. */
+  readonly machinesByApp = new Map<number, Set<number>>();
   /** Services that were taken out. */
   readonly services = new Set<number>();
 
+  addMachine(app: number, machine: number): void {
+    const machines = this.machinesByApp.get(app);
+    if (machines === undefined) this.machinesByApp.set(app, new Set<number>().add(machine));
+    else machines.add(machine);
+  }
+
   /** All candidates are made. */
   clear(): void {
-    if (this.machines.size > 0) this.machines.clear();
+    if (this.machinesByApp.size > 0) this.machinesByApp.clear();
     if (this.services.size > 0) this.services.clear();
   }
 }

@@ -30,6 +30,9 @@ export class Machines {
   readonly #parts: MachineParts;
   readonly #memory: TableMemory;
   readonly #index: TextIndex;
+  /** A machine is published whole, so its rows come one after the other. */
+  #last = 0;
+  #lastId = "";
 
   constructor(parts: MachineParts) {
     this.#parts = parts;
@@ -110,18 +113,18 @@ export class Machines {
   /** Takes over the row of a check, in the same way; `status` null = it is deleted. */
   setCheck(
     id: string,
-    { status, ...key }: Omit<CheckRow, "status" | "machineId"> & { readonly status: string | null },
+    { service, name, status }: Omit<CheckRow, "status" | "machineId"> & { readonly status: string | null },
     tag: number,
   ): number {
     const { checks } = this.#parts;
     if (status !== null) {
       const machine = this.#need(id);
-      const row = { machineId: id, ...key, status };
+      const row = { machineId: id, service, name, status };
       if (checks.set(machine, row, tag)) this.touch(machine);
       return machine;
     }
     const machine = this.find(id);
-    const check = checks.find(machine, key);
+    const check = checks.find(machine, { service, name });
     if (check === 0) return machine;
     checks.remove(machine, check);
     this.touch(machine);
@@ -138,8 +141,9 @@ export class Machines {
   touch(machine: number): void {
     if (!this.#hasRow(machine)) return;
     const { apps, changes } = this.#parts;
-    changes.machines.add(machine);
-    apps.touch(this.#memory.words[machine + MACHINE.app] as number, DIRTY.machines);
+    const app = this.#memory.words[machine + MACHINE.app] as number;
+    changes.addMachine(app, machine);
+    apps.touch(app, DIRTY.machines);
   }
 
   /** Takes out the rows with this tag. */
@@ -167,11 +171,14 @@ export class Machines {
   }
 
   #need(id: string): number {
-    const known = this.#index.find(id);
-    if (known !== 0) return known;
-    const machine = this.#index.create();
-    this.#index.add(machine);
-    return machine;
+    if (this.#last !== 0 && id === this.#lastId) return this.#last;
+    let machine = this.#index.find(id);
+    if (machine === 0) {
+      machine = this.#index.create();
+      this.#index.add(machine);
+    }
+    this.#lastId = id;
+    return (this.#last = machine);
   }
 
   #setRow(machine: number, row: MachineRow, tag: number): number {
@@ -232,9 +239,7 @@ export class Machines {
       const link = words[previous + MACHINE.link] as number;
       words[previous + MACHINE.link] = (link & TAG) | next;
     }
-    const { apps, changes } = this.#parts;
-    changes.machines.add(machine);
-    apps.touch(app, DIRTY.machines);
+    this.touch(machine);
   }
 
   /**
@@ -259,6 +264,7 @@ export class Machines {
     const { services, checks, state } = MACHINE;
     if (words[machine + state] !== 0) return;
     if (words[machine + services] !== 0 || words[machine + checks] !== 0) return;
+    this.#last = 0;
     this.#index.remove(machine);
   }
 }

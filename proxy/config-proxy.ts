@@ -4,7 +4,13 @@
  */
 import { availableParallelism } from "node:os";
 import { z } from "zod";
-import { hostPort, milliseconds, path, wholeNumber } from "../replica/config-fields.ts";
+import {
+  appSettings,
+  hostPort,
+  milliseconds,
+  path,
+  wholeNumber,
+} from "../replica/config-fields.ts";
 import { health, share } from "./config-health.ts";
 import { isNetwork } from "./listeners/address-list.ts";
 
@@ -356,6 +362,20 @@ const machines = {
     ),
 };
 
+const apps = {
+  app_defaults: appSettings
+    .prefault({})
+    .describe("Settings of apps that have not set them themselves; see docs/apps.md."),
+  buffers_bytes_max: wholeNumber
+    .max(2 ** 40, "at most 1 TiB")
+    .default(268_435_456)
+    .describe(
+      "Memory for bodies that are buffered or kept to be sent again, of all threads together; one app" +
+        " may take half. Beyond it bodies pass as they come. Higher: more memory; lower: slow clients" +
+        " hold up an app's workers sooner.",
+    ),
+};
+
 const repeats = {
   kept_body_bytes_max: wholeNumber
     .max(1_048_576, "at most 1 MiB")
@@ -435,6 +455,7 @@ export const proxySection = z.strictObject({
   upstream_tls: upstreamTls.prefault({}),
   ...machines,
   ...health,
+  ...apps,
   ...repeats,
   ...table,
   ...accessLog,
@@ -451,6 +472,7 @@ export const PROXY_GROUPS = {
   tls: { tls: proxySection.shape.tls, upstream_tls: proxySection.shape.upstream_tls },
   machines,
   health,
+  apps,
   repeats: { ...attempts, ...repeats },
   table,
   "access log": accessLog,

@@ -35,6 +35,7 @@ export const PICK_REASONS = [
   "overSoft",
   "lastResort",
   "region",
+  "bound",
   "none",
 ] as const;
 

@@ -11,6 +11,8 @@
 
 import type { Socket } from "node:net";
 
+import type { AppSettings } from "#base/app-settings.ts";
+import type { Steering } from "../routing/steering.ts";
 import type { RefusalCode } from "./http1/core/refusal.ts";
 
 // ---------------------------------------------------------------- Router port
@@ -56,6 +58,7 @@ export interface PickRequest {
   readonly excluded: readonly string[];
   /** It has come from an edge of another region, and goes to a machine of this one or nowhere. */
   readonly isLocal: boolean;
+  readonly steering: Steering;
 }
 
 /** Why no upstream could be picked. */
@@ -110,6 +113,8 @@ export interface Router {
   judge(upstream: Upstream, answer: AnswerFacts): void;
   /** The app that a host belongs to; `""` = none. */
   appOf(host: string): string;
+  /** What that app has set, the same object while that stays; null = nothing. */
+  settingsOf(host: string): AppSettings | null;
   /**
    * A TCP connect failed before a byte was sent; `code` is the system's (`ECONNREFUSED`) or
    * `ETIMEDOUT`. The machine should leave this edge's picks at once. `finished` follows.

@@ -4,6 +4,7 @@
  */
 import { isIP } from "node:net";
 import { z } from "zod";
+import { readSettings } from "#base/app-settings.ts";
 import { splitHostPort } from "#base/host-port.ts";
 import { SECRET, shownOrigin, shownUrl } from "#base/secrets.ts";
 import { canonicalAddress } from "./core/swim/address.ts";
@@ -135,3 +136,17 @@ function shown<Field extends z.ZodType>(field: Field, show: (text: string) => st
 
 /** Where its nodes listen unless told otherwise. */
 const PORT_OF_CORROSION = 4001;
+
+/** Settings of an app. A misspelt name is refused: the app would run without what it asked for. */
+export const appSettings = z.record(z.string(), z.unknown()).transform((written, context) => {
+  const { settings, problems } = readSettings(written);
+  for (const { name, allowed: message } of problems) {
+    context.addIssue({
+      code: "custom",
+      path: name === "" ? [] : [name],
+      input: written[name],
+      message,
+    });
+  }
+  return settings;
+});

@@ -28,6 +28,10 @@ export function hostnameRow(app = "a"): RowChange {
   return rowOf("hostnames", [`${app}.test`], { hostname: `${app}.test`, app_id: app });
 }
 
+export function settingsRow(settings: object, id = "a"): RowChange {
+  return rowOf("apps", [id], { id, settings: JSON.stringify(settings) });
+}
+
 export function rowOf(table: string, key: readonly string[], row: RowChange["row"]): RowChange {
   return { table, key, row, actorId: "a", version: 1 };
 }

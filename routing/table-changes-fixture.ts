@@ -15,6 +15,7 @@ export const HOSTS = ["a.test", "b.test", "*.c.test", "ü.test"];
 export const id = (prefix: string, count: number) =>
   fc.nat(count - 1).map((at) => `${prefix}${at}`);
 const serviceName = fc.constantFrom("web", "admin", "ws");
+const settingsColumn = fc.constantFrom(null, null, '{"via":true}', '{"via":false}', "no JSON");
 const optional = <T>(row: fc.Arbitrary<T>) => fc.option(row, { freq: 4 });
 
 /** Any change; the machines are of so many. */
@@ -25,13 +26,17 @@ export const changeAmong = (machines: number): fc.Arbitrary<RowChange> =>
       const row = { id: node, actor_id: `actor-${node}`, region, kind: "worker", ...place };
       return changeOf("nodes", [node], region === null ? null : row);
     }),
-    fc.tuple(id("a", 3), optional(serviceName)).map(([app, default_service]) => {
-      return changeOf(
-        "apps",
-        [app],
-        default_service === null ? null : { id: app, default_service },
-      );
-    }),
+    fc
+      .tuple(id("a", 3), optional(serviceName), settingsColumn)
+      .map(([app, default_service, settings]) => {
+        if (settings !== null)
+          return changeOf("apps", [app], { id: app, default_service, settings });
+        return changeOf(
+          "apps",
+          [app],
+          default_service === null ? null : { id: app, default_service },
+        );
+      }),
     fc
       .tuple(fc.constantFrom(...HOSTS), optional(id("a", 3)), fc.option(serviceName))
       .map(([hostname, app_id, name]) => {

@@ -1,6 +1,8 @@
 /** `patina routes` and `patina explain`: what an edge's routing table says. */
 import { domainToASCII } from "node:url";
+import type { SettingProblem } from "#base/app-settings.ts";
 import { joinHostPort } from "#base/host-port.ts";
+import type { ExplainedSetting } from "../../proxy/apps/settings-view.ts";
 import { print, printJson, remark } from "../output.ts";
 import { alignColumns } from "../text-table.ts";
 import type { GlobalOptions } from "../targets.ts";
@@ -45,7 +47,11 @@ interface Explained {
     readonly hardLimit: number;
     readonly band: string;
     readonly avoidedFor: string;
+    readonly isPreferred?: boolean;
   }[];
+  /** Absent: the edge is of a version that knows none. */
+  readonly settings?: readonly ExplainedSetting[];
+  readonly ignoredSettings?: readonly SettingProblem[];
   readonly excluded: readonly {
     readonly machine: string;
     readonly service: string;
@@ -116,6 +122,7 @@ export async function explain(typed: string, options: RouteOptions): Promise<voi
     `${one.inFlight} in flight of ${limitText(one.softLimit)}/${limitText(one.hardLimit)}`,
     BANDS[one.band] ?? one.band,
     AVOIDED[one.avoidedFor] ?? one.avoidedFor,
+    one.isPreferred === true ? "by preferred_regions" : "",
   ]);
   const excluded = value.excluded.map(({ machine, service, reason }) => [
     "  -",
@@ -130,6 +137,23 @@ export async function explain(typed: string, options: RouteOptions): Promise<voi
     ]);
   }
   if (excluded.length > 0) print(["takes no traffic:", ...alignColumns(excluded)]);
+  printSettings(value);
+}
+
+function printSettings({ settings = [], ignoredSettings = [] }: Explained): void {
+  const rows = [
+    ...settings.map(({ name, value, from }) => [
+      `  ${name}`,
+      `set by ${from}`,
+      JSON.stringify(value),
+    ]),
+    ...ignoredSettings.map(({ name, allowed }) => [
+      `  ${name || "all"}`,
+      "ignored",
+      `allowed: ${allowed}`,
+    ]),
+  ];
+  if (rows.length > 0) print(["settings:", ...alignColumns(rows)]);
 }
 
 function serviceText(service: Explained["service"]): string {

@@ -1,10 +1,12 @@
-/** What one request has tried so far, and whether it tries again. Reused with its exchange. */
-import type { AttemptOutcome, AttemptResult, Upstream } from "../types.ts";
+/** The attempts of one request: its picks, its wait in the queue, and its retries. Reused. */
+import type { AttemptOutcome, AttemptResult, NoPickCode, Pick, Upstream } from "../types.ts";
 import { isIdempotent } from "./core/methods.ts";
 import { decideRetry, type FailedAttempt, type RetryDecision } from "./core/retry.ts";
 import type { EngineParts } from "./engine-parts.ts";
 import type { ProxyErrorCode } from "./errors.ts";
 import type { ExchangeContext } from "./exchange-context.ts";
+import { ALL_FULL, pickUpstream } from "./pick-upstream.ts";
+import type { QueuedRequest } from "./request-queue.ts";
 import type { RequestRecord } from "./request-record.ts";
 import type { RequestUpload } from "./request-upload.ts";
 
@@ -15,12 +17,19 @@ export class Attempts {
   wasRepeated = false;
   #wasMoved = false;
   #connectUntilMs = 0;
+  /** Since the request began; negative = it is not in the queue. */
+  #queuedAtMs = -1;
+  /** The client's connection is what counts on the machine, not this attempt. */
+  #isBound = false;
+  readonly #exchange: ExchangeContext & QueuedRequest;
   readonly #parts: EngineParts;
   readonly #record: RequestRecord;
   readonly #upload: RequestUpload;
   readonly #answer = { host: "", isFailure: false, latencyMs: -1 };
 
-  constructor({ parts, record }: ExchangeContext, upload: RequestUpload) {
+  constructor(exchange: ExchangeContext & QueuedRequest, upload: RequestUpload) {
+    const { parts, record } = exchange;
+    this.#exchange = exchange;
     this.#record = record;
     this.#upload = upload;
     this.#parts = parts;
@@ -41,6 +50,66 @@ export class Attempts {
   /** Milliseconds that are left for connecting. */
   get connectLeftMs(): number {
     return this.#connectUntilMs - this.#parts.deadlines.nowMs;
+  }
+
+  /** The upstream of the next attempt, on which it is counted until `end`. */
+  pick(): Pick {
+    const { bindings, queue, settings } = this.#parts;
+    const record = this.#record;
+    const { peer } = this.#exchange.client;
+    const upstream = bindings.find(peer, record);
+    if (upstream !== null) {
+      this.#isBound = true;
+      return settings.pool.reserve(upstream.key)
+        ? { kind: "upstream", upstream, reason: "bound" }
+        : ALL_FULL;
+    }
+    if (this.#queuedAtMs < 0 && queue.has(this.#queueKey)) return ALL_FULL;
+    const pick = pickUpstream(settings, record);
+    this.#isBound = pick.kind === "upstream" && bindings.bind(peer, record, pick.upstream);
+    return pick;
+  }
+
+  /** Waits for a machine, after a pick without one; false = that is of no use, or there is no room. */
+  enterQueue(code: NoPickCode): boolean {
+    const { queue, settings } = this.#parts;
+    // An overloaded thread takes on no work for later.
+    if (code !== "ROUTE_ALL_FULL" || settings.shedder.isShedding) return false;
+    const { host, policy } = this.#record;
+    const place = {
+      key: this.#queueKey,
+      appId: settings.router.appOf(host),
+      share: policy.queueShare,
+    };
+    if (!queue.enter(this.#exchange, place)) return false;
+    this.#queuedAtMs = this.#record.elapsedMs();
+    this.#exchange.client.setDeadline(policy.queueMs);
+    return true;
+  }
+
+  /** The pick of a request in the queue, which leaves it with that; null = it waits on. */
+  pickQueued(): Pick | null {
+    const pick = this.pick();
+    if (pick.kind === "none" && pick.code === "ROUTE_ALL_FULL") return null;
+    this.leaveQueue();
+    this.begin();
+    return pick;
+  }
+
+  /** Idempotent. */
+  leaveQueue(): void {
+    if (this.#queuedAtMs < 0) return;
+    this.#parts.queue.leave(this.#exchange);
+    this.#record.queueMs += this.#record.elapsedMs() - this.#queuedAtMs;
+    this.#queuedAtMs = -1;
+  }
+
+  /** A request that waits for one machine must not hold up those that could go to any. */
+  get #queueKey(): string {
+    const { host, steering } = this.#record;
+    const { forcedMachine, forcedRegions } = steering;
+    const isForced = forcedMachine !== "" || forcedRegions.length > 0;
+    return isForced ? `${host} ${forcedMachine} ${forcedRegions.join()}` : host;
   }
 
   /** Decides after a failed attempt; `exclude` = what failed is left out of the next picks. */
@@ -77,7 +146,10 @@ export class Attempts {
     const { router, observer } = this.#parts.settings;
     const upstream = this.#record.upstream as Upstream;
     if (this.#showsHealth(outcome, result)) this.#reportHealth(upstream, outcome);
-    router.finished(upstream, outcome);
+    if (!this.#isBound) router.finished(upstream, outcome);
+    // The next request is picked anew, or an ejected machine would keep its connections.
+    else if (outcome === "failed" || this.#record.status >= 500)
+      this.#parts.bindings.release(this.#exchange.client.peer);
     this.#parts.queue.freed();
     observer.upstreamAttempt(upstream, result);
   }

@@ -196,7 +196,9 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
     if (this.#state === "lingering") return this.#lingerOn();
     if (this.#state === "busy") {
       const at = this.#isHeldBack || this.#held !== null ? 0 : this.#passBody(bytes, 0, end);
-      if (at < end) this.#hold(bytes, at, end);
+      // The end of a buffered body may have brought an answer of our own.
+      if (at < end && this.isIdle) this.#parse(bytes, at, end);
+      else if (at < end) this.#hold(bytes, at, end);
       this.#updateReading();
     } else if (this.#isBehind) {
       this.#hold(bytes, 0, end);
@@ -332,7 +334,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
     this.#giveHead();
     this.#exchange?.clientClosed();
     this.#giveExchange();
-    this.#share.onClosed();
+    this.#share.onClosed(this.peer);
   }
 
   /** Nothing more comes; what is held is still served. */

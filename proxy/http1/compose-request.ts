@@ -24,8 +24,12 @@ export function composeRequest(
   { head, window, peer }: RequestSource,
 ): void {
   const { writer, requestSlab, ids } = parts;
+  const { requestEdits, hasVia } = record.policy;
+  requestEdits.drop(head.lines, window);
   const bodyRoom = Math.min(window.end - window.start - head.length, FIRST_BODY_BYTES_MAX);
-  requestSlab.reserve(head.length * 2 + REQUEST_ADDED_BYTES_MAX + bodyRoom);
+  requestSlab.reserve(
+    head.length * 2 + REQUEST_ADDED_BYTES_MAX + requestEdits.lines.length + bodyRoom,
+  );
   writer.source = window.bytes;
   writer.base = window.start;
   writer.target = requestSlab.bytes;
@@ -36,6 +40,8 @@ export function composeRequest(
     defaultHost: DEFAULT_HOST,
     traces: parts.traces,
     isHttp2: record.isHttp2,
+    hasVia,
+    appLines: requestEdits.lines,
   });
   record.idStart = writer.idStart - requestSlab.at;
   record.idEnd = writer.idEnd - requestSlab.at;

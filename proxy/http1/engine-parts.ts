@@ -6,17 +6,13 @@ import type { SharedLimit } from "#base/shared-counts.ts";
 
 import type { ReadBuffers } from "./read-buffers.ts";
 import type { UpstreamPool } from "../upstream/upstream-pool.ts";
-import type {
-  EngineObserver,
-  ForwardingOptions,
-  Router,
-  SizeLimits,
-  TimeLimits,
-} from "../types.ts";
+import type { EngineObserver, ForwardingOptions, Router } from "../types.ts";
+import { AppPolicies, type PolicyDefaults } from "../apps/app-policy.ts";
+import { ConnectionBindings } from "./connection-bindings.ts";
+import { type BlockLimits, BlockPool } from "./core/body-buffer.ts";
 import { Deadlines, type DeadlineEntry } from "./core/deadlines.ts";
 import { HeadWriter } from "./core/head-writer.ts";
 import type { LoadShedder } from "./core/load-shedder.ts";
-import { ReplayBuffers } from "./core/replay-buffers.ts";
 import { RequestHead } from "./core/request-head.ts";
 import { RetryBudget } from "./core/retry-budget.ts";
 import { ResponseHead } from "./core/response-head.ts";
@@ -24,7 +20,7 @@ import { DateLines, RequestIds, TraceIds } from "./generated-headers.ts";
 import { type QueueLimits, RequestQueue } from "./request-queue.ts";
 
 /** Ports and limits, as `createEngine` got them. */
-export interface EngineSettings extends QueueLimits {
+export interface EngineSettings extends QueueLimits, BlockLimits, PolicyDefaults {
   readonly router: Router;
   readonly observer: EngineObserver;
   readonly pool: UpstreamPool;
@@ -35,8 +31,6 @@ export interface EngineSettings extends QueueLimits {
   /** What is spent of the retry budget. */
   readonly retryCell: Int32Array;
   readonly forwarding: ForwardingOptions;
-  readonly times: TimeLimits;
-  readonly sizes: SizeLimits;
 }
 
 /** A client's connection as the engine sees it. */
@@ -53,6 +47,9 @@ export class EngineParts {
   readonly deadlines = new Deadlines<ConnectionOfEngine>();
   readonly requestHeads: FreeList<RequestHead>;
   readonly responseHeads: FreeList<ResponseHead>;
+  /** For heads that the edge has written, on their way into HTTP/2: it adds to what it has received. */
+  readonly ownRequestHeads: FreeList<RequestHead>;
+  readonly ownResponseHeads: FreeList<ResponseHead>;
   readonly writer: HeadWriter;
   readonly ids = new RequestIds();
   readonly dates = new DateLines();
@@ -64,7 +61,9 @@ export class EngineParts {
   readonly responseSlab = new Slab();
   readonly queue: RequestQueue;
   readonly retryBudget: RetryBudget;
-  readonly replayBuffers: ReplayBuffers;
+  readonly bindings: ConnectionBindings;
+  readonly blocks: BlockPool;
+  readonly policies: AppPolicies;
   /** No connection is kept after its current request. */
   isDraining = false;
   /** Idle connections are closed, tunnels are told to go away. */
@@ -74,15 +73,21 @@ export class EngineParts {
     this.settings = settings;
     const { observer, sizes } = settings;
     this.queue = new RequestQueue(settings, (count) => observer.queueChanged(count));
-    this.replayBuffers = new ReplayBuffers({
-      bytesMax: sizes.replayBufferBytesMax,
-      limit: settings.replayLimit,
-    });
+    this.bindings = new ConnectionBindings(settings.router, this.queue);
+    this.blocks = new BlockPool(settings);
+    this.policies = new AppPolicies(settings);
     const { retryShare: share, retriesPerSecond: perSecond, threads } = sizes;
     this.retryBudget = new RetryBudget({ share, perSecond, threads }, settings.retryCell);
     const { passesTrace, sendsVia, viaName } = settings.forwarding;
     this.requestHeads = new FreeList(() => new RequestHead({ ...sizes, passesTrace }));
     this.responseHeads = new FreeList(() => new ResponseHead(settings.sizes));
+    const own = {
+      headBytesMax: 2 ** 30,
+      targetBytesMax: 2 ** 30,
+      headerLinesMax: sizes.headerLinesMax + ADDED_LINES_MAX,
+    };
+    this.ownRequestHeads = new FreeList(() => new RequestHead({ ...own, passesTrace }));
+    this.ownResponseHeads = new FreeList(() => new ResponseHead(own));
     this.writer = new HeadWriter(viaName, sendsVia);
     this.traces = settings.forwarding.startsTraces ? new TraceIds() : null;
   }
@@ -138,6 +143,8 @@ export class Slab {
   }
 }
 
+/** More than the edge's own lines, those of an app, and those of the defaults. */
+const ADDED_LINES_MAX = 128;
 const SLAB_BYTES = 65_536;
 /** Parsers kept; beyond that they were for a burst of clients that send heads in pieces. */
 const SPARES_MAX = 64;

@@ -8,6 +8,7 @@
 import type { Socket } from "node:net";
 import type { TLSSocket } from "node:tls";
 
+import type { AppSettings } from "#base/app-settings.ts";
 import { KeyedCounts } from "#base/keyed-counts.ts";
 import { SharedLimit } from "#base/shared-counts.ts";
 
@@ -33,6 +34,7 @@ import { OutputTurn } from "../http2/output-turn.ts";
 import { StreamTools } from "../http2/stream-tools.ts";
 import { ClientConnection } from "./client-connection.ts";
 import { readIntoOf } from "./client-socket.ts";
+import type { BlockLimits } from "./core/body-buffer.ts";
 import { bytesOf } from "./core/bytes.ts";
 import { createListenerBlock } from "./core/forwarding-lines.ts";
 import { LoadShedder, type OverloadRules } from "./core/load-shedder.ts";
@@ -62,6 +64,9 @@ export interface EngineOptions {
   readonly queuedByApp?: KeyedCounts;
   /** Default: no request is refused for overload. */
   readonly overload?: OverloadRules;
+  /** Limits of buffered bodies, shared with other engines. Default: none. */
+  readonly blockLimits?: BlockLimits;
+  readonly appDefaults?: AppSettings;
   /** Limit of replay buffers, shared with other engines. Default: `sizes.replayBuffersMax` for itself. */
   readonly replayLimit?: SharedLimit;
   /** Retry budget spent, counted with other engines. Default: its own. */
@@ -136,6 +141,11 @@ export class Engine {
       queueLimit: options.queueLimit ?? SharedLimit.own(sizes.queuedMax),
       queuedByApp: options.queuedByApp ?? KeyedCounts.own(),
       shedder: new LoadShedder(options.overload ?? { loopDelayMs: 0, exemptPaths: [] }),
+      ...(options.blockLimits ?? {
+        blockLimit: SharedLimit.own(Infinity),
+        blocksByApp: KeyedCounts.own(),
+      }),
+      appDefaults: options.appDefaults ?? {},
       replayLimit: options.replayLimit ?? SharedLimit.own(sizes.replayBuffersMax),
       retryCell: options.retryCell ?? new Int32Array(1),
       forwarding: { ...DEFAULT_FORWARDING, ...options.forwarding },
@@ -176,7 +186,8 @@ export class Engine {
       redirectPort: listener.redirectPort ?? null,
       addedLines: bytesOf(listener.addedLines ?? ""),
       speakHttp2: sizes.http2StreamsMax === 0 ? null : speakHttp2,
-      onClosed: () => {
+      onClosed: (peer) => {
+        this.#parts.bindings.release(peer);
         observer.connectionClosed();
         if (this.connectionCount === 0) this.#whenEmpty?.();
       },

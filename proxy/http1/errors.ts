@@ -2,6 +2,7 @@
  * Every way a request can fail, once: stable code, meaning, effect on state, whether trying again
  * can help, and the HTTP status a client sees. `error-response.ts` makes the answers from it.
  */
+import type { AppSettings, SettingName } from "#base/app-settings.ts";
 import type { PatinaConfig } from "../config.ts";
 import { OPTIONS_MAX } from "./core/connection-header.ts";
 import type { RefusalCode } from "./core/refusal.ts";
@@ -178,6 +179,12 @@ export function limitTexts(proxy: PatinaConfig["proxy"]): ReadonlyMap<string, st
   return new Map(
     Object.entries(LIMITS_BY_CODE).map(([code, keys]) => [code, keys.map(textOf).join(", ")]),
   );
+}
+
+/** The same where it is a setting of the app that sets the limit; "" = none does. */
+export function settingLimitText(code: ProxyErrorCode, settings: AppSettings): string {
+  const name = LIMITS_BY_CODE[code]?.find((key): key is LimitKey & SettingName => key in settings);
+  return name === undefined ? "" : `app setting ${name} = ${settings[name]}`;
 }
 
 function refused(status: number, meaning: string): ProxyError {

@@ -3,6 +3,7 @@
  * of a machine and every ending are decided by the exchange.
  */
 import type { UpstreamLink } from "../upstream/upstream-link.ts";
+import { BodyBuffer } from "./core/body-buffer.ts";
 import type { EngineParts } from "./engine-parts.ts";
 import type { ExchangeClient } from "./exchange-client.ts";
 import type { RequestRecord } from "./request-record.ts";
@@ -20,4 +21,12 @@ export interface ExchangeContext {
   readonly canUpgrade: boolean;
   /** How long the response may be silent: `usualMs`, less if the client may be gone. */
   silenceMs(usualMs: number): number;
+}
+
+/** A buffer whose memory is counted for the app of the request at hand. */
+export function bodyBufferOf({ parts, record }: ExchangeContext): BodyBuffer {
+  return new BodyBuffer(parts.blocks, () => {
+    const { upstream, host } = record;
+    return upstream?.isGateway === false ? upstream.appId : parts.settings.router.appOf(host);
+  });
 }

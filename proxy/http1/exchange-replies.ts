@@ -11,12 +11,16 @@ import { redirectResponse } from "./redirect-response.ts";
 /** Only for codes with a status. */
 export function errorReply(context: ExchangeContext, code: ProxyErrorCode): Buffer {
   const { client, parts, record } = context;
+  const { sizes } = parts.settings;
   return errorResponse({
     code,
     ...factsOf(context),
     addedLines: String.fromCharCode(...client.addedLines),
     isHead: record.methodId === METHOD.head,
-    sizes: parts.settings.sizes,
+    sizes:
+      code === "REQUEST_BODY_TOO_LARGE"
+        ? { ...sizes, bodyBytesMax: record.policy.bodyBytesMax }
+        : sizes,
   });
 }
 

@@ -6,35 +6,29 @@
  *    │        ▲ │  ▲        │       │
  *    └► queued┘ └──┘ next   └► again└► tunnel (after 101)
  *
+ * With buffering, `buffering` (the request body) comes first, and `flushing` (the response) last.
+ *
  * Its parts carry bytes and answer with verdicts: `RequestUpload` to the machine, `ResponseRelay` to
  * the client, `Tunnel` both ways after a 101. The phase, retries and every ending are decided here.
  */
 import { statusOf } from "./error-response.ts";
-import type { ProxyErrorCode } from "./errors.ts";
+import { type ProxyErrorCode, settingLimitText } from "./errors.ts";
 import type { AttemptOutcome, AttemptResult, NoPickCode, Pick, Upstream } from "../types.ts";
-import { isAcmeChallenge, redirectStatus } from "./redirect-response.ts";
 import {
   REFUSED_STREAM,
   type UpstreamLink,
   type UpstreamOwner,
 } from "../upstream/upstream-link.ts";
+import { admit } from "./admission.ts";
 import { Attempts } from "./attempts.ts";
-import { commitRequest, composeRequest } from "./compose-request.ts";
-import { hasPassedHere } from "./core/request-head-writer.ts";
-import { METHOD } from "./core/methods.ts";
+import { commitRequest } from "./compose-request.ts";
 import type { HeadQuote, RequestHead } from "./core/request-head.ts";
 import type { RefusalCode } from "./core/refusal.ts";
 import type { FailedAttempt } from "./core/retry.ts";
 import type { EngineParts } from "./engine-parts.ts";
 import type { ExchangeClient, Window } from "./exchange-client.ts";
 import type { ExchangeContext } from "./exchange-context.ts";
-import {
-  errorReply,
-  finalRecipientReply,
-  grpcErrorReply,
-  redirectReply,
-} from "./exchange-replies.ts";
-import { ALL_FULL, pickUpstream } from "./pick-upstream.ts";
+import { errorReply, grpcErrorReply } from "./exchange-replies.ts";
 import { RequestUpload } from "./request-upload.ts";
 import { RequestRecord } from "./request-record.ts";
 import type { QueuedRequest } from "./request-queue.ts";
@@ -42,12 +36,20 @@ import type { LateSide } from "./response-pace.ts";
 import { ResponseRelay, type HeadVerdict } from "./response-relay.ts";
 import { Tunnel } from "./tunnel.ts";
 
-type Phase = "idle" | "queued" | "connecting" | "sent" | "answering" | "tunnel";
+type Phase =
+  | "idle"
+  | "buffering"
+  | "queued"
+  | "connecting"
+  | "sent"
+  | "answering"
+  | "flushing"
+  | "tunnel";
 
 /** One request at a time; lent to the client connection that it came on. */
 export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
   /** Facts of the request; also the view that routers and observers see. */
-  readonly record = new RequestRecord();
+  readonly record: RequestRecord;
   readonly parts: EngineParts;
   /** Where the head and what follows it were received; filled in for `start`. */
   readonly window: Window = { bytes: NO_BYTES, start: 0, end: 0 };
@@ -64,10 +66,10 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
   #wantsUpgrade = false;
   /** The client closed its sending side: it may be gone, or wait for the response. */
   #hasClientEnded = false;
-  #queuedAtMs = 0;
 
   constructor(parts: EngineParts) {
     this.parts = parts;
+    this.record = new RequestRecord(parts.policies.of(null));
     this.#upload = new RequestUpload(this);
     this.#relay = new ResponseRelay(this);
     this.#tunnel = new Tunnel(this);
@@ -102,9 +104,9 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
    * is one it looks like one that waits.
    */
   silenceMs(usualMs: number): number {
-    const { halfClosedMs, leavingMs, tunnelIdleMs } = this.parts.settings.times;
+    const { halfClosedMs, leavingMs } = this.parts.settings.times;
     // A stream of events may have none for long; calls have a time limit of their own.
-    if (this.client.isGrpc) return Math.max(usualMs, tunnelIdleMs);
+    if (this.client.isGrpc) return Math.max(usualMs, this.record.policy.tunnelIdleMs);
     if (!this.#hasClientEnded) return usualMs;
     return this.client.isLeaving ? leavingMs : halfClosedMs;
   }
@@ -136,28 +138,13 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
     this.record.start(head, window.bytes, window.start);
     const bodyAt = window.start + head.length;
     settings.observer.turnStarted(window);
-    composeRequest(this.parts, this.record, { head, window, peer: this.client.peer });
+    const answer = admit(this, head, window);
     let at = bodyAt;
-    const { viaName } = settings.forwarding;
-    // An edge of another region may have the same name by its config, and sends nothing twice.
-    const mayLoop = head.namesProxies && this.client.peer.isEdge !== true;
-    if (mayLoop && hasPassedHere(this.parts.writer, head.lines, viaName)) {
-      this.#fail("PROXY_LOOP");
-    } else if (head.maxForwards === 0) {
-      const isTrace = head.method === METHOD.trace;
-      const traced = isTrace ? window.bytes.toString("latin1", window.start, bodyAt) : null;
-      this.#reply(200, finalRecipientReply(this, traced));
-    } else if (this.client.redirectPort !== null && !isAcmeChallenge(this.record.target)) {
-      this.#redirect(this.client.redirectPort);
-    } else if (this.#upload.isTooLarge(head.framing.contentLength)) {
-      this.#fail("REQUEST_BODY_TOO_LARGE");
-    } else if (settings.shedder.refuses(this.record)) {
-      this.#fail("PROXY_OVERLOAD");
-    } else {
-      this.#attempts.begin();
-      this.parts.retryBudget.earn();
-      if (this.#attempt()) at = this.#sendFirst(window, bodyAt);
-    }
+    if (typeof answer === "string") this.#fail(answer);
+    else if (answer !== null) this.#reply(answer.status, answer.bytes);
+    // A call of gRPC may wait for an answer before it sends on.
+    else if (!this.#upload.isBuffered && !this.client.isGrpc) this.#startBuffering(head);
+    else if (this.#firstAttempt()) at = this.#sendFirst(window, bodyAt);
     window.bytes = NO_BYTES;
     settings.observer.turnEnded();
     return at;
@@ -182,14 +169,19 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
       return end;
     }
     const hasUpstream = this.#phase === "sent" || this.#phase === "answering";
-    if (!hasUpstream || upload.body.isComplete) return start;
-    const stop = upload.sendBody(bytes, start, end);
+    const isBuffering = this.#phase === "buffering";
+    if (!(hasUpstream || isBuffering) || upload.body.isComplete) return start;
+    const stop = isBuffering
+      ? upload.buffer(bytes, start, end)
+      : upload.sendBody(bytes, start, end);
     if (stop < 0) {
       this.#refuseBody();
       return end;
     }
-    if (this.#phase === "sent") this.#setSentDeadline();
-    else this.client.setDeadline(this.silenceMs(this.parts.settings.times.stalledBodyMs));
+    if (isBuffering && upload.isBuffered) {
+      if (this.#firstAttempt()) this.#sendAgain();
+    } else if (this.#phase !== "answering") this.#setSentDeadline();
+    else this.client.setDeadline(this.silenceMs(this.record.policy.stalledBodyMs));
     return stop;
   }
 
@@ -213,7 +205,6 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
   clientClosed(): void {
     if (this.#phase === "idle") return;
     const wasTunnel = this.#phase === "tunnel";
-    if (this.#phase === "queued") this.#leaveQueue();
     if (wasTunnel) this.#abandon("answered", "answered");
     else this.#abandon("aborted", "aborted");
     if (!wasTunnel && this.record.errorCode === "") this.record.errorCode = "CLIENT_GONE";
@@ -227,27 +218,32 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
 
   /** The client took everything that was held back. */
   clientDrained(): void {
-    if (this.#phase !== "tunnel") return this.#relay.clientDrained();
-    if (!this.#relay.isPaused) return;
-    this.#tunnel.touch();
-    this.#relay.resume();
+    const { output } = this.#relay;
+    if (this.#phase !== "tunnel") this.#relay.clientDrained();
+    else if (output.isPaused) {
+      this.#tunnel.touch();
+      output.resume();
+    }
+    if (this.#phase === "flushing" && !output.hasBuffered)
+      this.#finish(this.#relay.isClientPersistent);
   }
 
   /** The deadline of the current step has passed. */
   onDeadline(): void {
     switch (this.#phase) {
       case "queued":
-        this.#leaveQueue();
         this.#fail(this.#attempts.lastCode ?? "ROUTE_QUEUE_TIMEOUT");
         break;
       case "connecting":
         this.#connectFailed("ETIMEDOUT");
         break;
+      case "buffering":
       case "sent":
         if (this.#hasClientEnded) this.#leave();
         else this.#responseTimedOut();
         break;
       case "answering":
+      case "flushing":
         this.#responseHeldUp(this.#relay.judgeLate());
         break;
       default:
@@ -257,7 +253,6 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
 
   /** The time that the client gives its request is over, whatever it is at. */
   outOfTime(): void {
-    if (this.#phase === "queued") this.#leaveQueue();
     this.#abandon("aborted", "aborted");
     this.#fail("CLIENT_DEADLINE");
   }
@@ -281,7 +276,6 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
 
   /** The client is taken for gone: nobody waits for the response. */
   #leave(): void {
-    if (this.#phase === "queued") this.#leaveQueue();
     this.#abandon("aborted", "aborted");
     this.#fail("CLIENT_GONE");
   }
@@ -370,7 +364,7 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
   }
 
   #passTunnel(bytes: Buffer, start: number, end: number): void {
-    if (!this.#tunnel.pass(bytes, start, end)) this.#relay.pause();
+    if (!this.#tunnel.pass(bytes, start, end)) this.#relay.output.pause();
   }
 
   /** Bytes that an earlier exchange left on its connection: the answer to this one is still to come. */
@@ -414,7 +408,7 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
   #complete(): void {
     const { connection } = this;
     const relay = this.#relay;
-    relay.resume();
+    relay.output.resume();
     this.#upload.release();
     this.connection = null;
     if (connection !== null) {
@@ -423,12 +417,14 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
       } else connection.destroy();
       this.#attempts.end("answered", "answered");
     }
-    this.#finish(relay.isClientPersistent);
+    if (relay.output.hasBuffered) this.#phase = "flushing";
+    else this.#finish(relay.isClientPersistent);
   }
 
   /** Ends the request with an error: answered if no response head went out, cut off otherwise. */
   #fail(code: ProxyErrorCode): void {
     this.record.errorCode = code;
+    this.record.cause ||= settingLimitText(code, this.record.policy.settings);
     const status = statusOf(code);
     if (this.record.status !== 0 || status === 0) {
       this.#report();
@@ -437,14 +433,6 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
     }
     if (this.client.isGrpc) this.#reply(200, grpcErrorReply(this, code));
     else this.#reply(status, errorReply(this, code));
-  }
-
-  /** Sends the client on to HTTPS. */
-  #redirect(port: number): void {
-    const { host, methodId } = this.record;
-    if (host === "") return this.#fail("REQUEST_HOST_MISSING");
-    const isSafe = methodId === METHOD.get || methodId === METHOD.head;
-    this.#reply(redirectStatus(isSafe), redirectReply(this, { port, isSafe }));
   }
 
   /** Ends the request with a response of our own. */
@@ -473,43 +461,39 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
     this.#relay.reset();
   }
 
+  /** The body comes first, so that a slow client holds up no machine. */
+  #startBuffering({ expectsContinue }: RequestHead): void {
+    commitRequest(this.parts, this.record);
+    this.#phase = "buffering";
+    this.#setSentDeadline();
+    if (!expectsContinue) return;
+    this.record.hasContinued = true;
+    this.#relay.output.write(CONTINUE);
+  }
+
+  #firstAttempt(): boolean {
+    this.#attempts.begin();
+    this.parts.retryBudget.earn();
+    return this.#attempt();
+  }
+
   /** Picks and takes or dials a connection; true = it is there and nothing was sent on it yet. */
   #attempt(): boolean {
-    const { queue, settings } = this.parts;
-    const isBehind = queue.has(this.record.host);
-    const pick = isBehind ? ALL_FULL : pickUpstream(this.parts.settings, this.record);
+    const pick = this.#attempts.pick();
     if (pick.kind === "upstream") return this.#use(pick);
     commitRequest(this.parts, this.record);
-    if (pick.code === "ROUTE_ALL_FULL" && this.#enterQueue()) {
-      this.#phase = "queued";
-      this.#queuedAtMs = this.record.elapsedMs();
-      this.client.setDeadline(settings.times.queueMs);
-    } else this.#failWithout(pick.code);
+    if (this.#attempts.enterQueue(pick.code)) this.#phase = "queued";
+    else this.#failWithout(pick.code);
     return false;
   }
 
   /** A machine may have room for one more. */
   tryAgain(): boolean {
-    const pick = pickUpstream(this.parts.settings, this.record);
-    if (pick.kind === "none" && pick.code === "ROUTE_ALL_FULL") return false;
-    this.#leaveQueue();
-    this.#attempts.begin();
+    const pick = this.#attempts.pickQueued();
+    if (pick === null) return false;
     if (pick.kind === "none") this.#failWithout(pick.code);
     else if (this.#use(pick)) this.#sendAgain();
     return true;
-  }
-
-  /** An overloaded thread takes on no work for later. */
-  #enterQueue(): boolean {
-    const { router, shedder, sizes } = this.parts.settings;
-    const { host } = this.record;
-    const place = { host, appId: router.appOf(host), share: sizes.queueShare };
-    return !shedder.isShedding && this.parts.queue.enter(this, place);
-  }
-
-  #leaveQueue(): void {
-    this.parts.queue.leave(this);
-    this.record.queueMs += this.record.elapsedMs() - this.#queuedAtMs;
   }
 
   /** No machine is left to try. */
@@ -561,7 +545,7 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
 
   /** The deadline while the request is on its way, or the response to it is awaited. */
   #setSentDeadline(): void {
-    const { responseHeadMs } = this.parts.settings.times;
+    const { responseHeadMs } = this.record.policy;
     const isAwaited = this.isRequestWhole || this.client.isGrpc;
     this.client.setDeadline(isAwaited ? this.silenceMs(responseHeadMs) : this.#upload.leftMs);
   }
@@ -614,6 +598,7 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
   }
 
   #report(): void {
+    this.#attempts.leaveQueue();
     this.#phase = "idle";
     this.record.durationMs = this.record.elapsedMs();
     this.parts.settings.observer.requestFinished(this.record);
@@ -622,3 +607,4 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
 }
 
 const NO_BYTES = Buffer.alloc(0);
+const CONTINUE = Buffer.from("HTTP/1.1 100 Continue\r\n\r\n");

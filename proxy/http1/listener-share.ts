@@ -26,7 +26,7 @@ export interface ListenerShare {
   /** Takes over the socket of a client that speaks HTTP/2, with its first bytes; null = it is not spoken. */
   readonly speakHttp2: ((socket: Socket, client: ClientFacts, first: Window) => void) | null;
   /** A connection is closed; called once. */
-  readonly onClosed: () => void;
+  readonly onClosed: (peer: PeerBlock) => void;
 }
 
 /** A client, as every request of its connection needs it. */

@@ -22,7 +22,7 @@ export interface RefusedSocket {
 export function refuseSocket(parts: EngineParts, refused: RefusedSocket): void {
   const { socket, address, code, addedLines } = refused;
   const { forwarding, observer, sizes } = parts.settings;
-  const record = new RequestRecord();
+  const record = new RequestRecord(parts.policies.of(null));
   record.startRefused(parts.ids.next(), performance.now());
   record.clientAddress = clientAddress(address);
   record.errorCode = code;

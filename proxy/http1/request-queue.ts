@@ -19,7 +19,8 @@ export interface QueueLimits {
 }
 
 export interface QueuePlace {
-  readonly host: string;
+  /** Requests with one key wait for the same machines, and are served in order. */
+  readonly key: string;
   readonly appId: string;
   /** Of the whole queue, what the app may have. */
   readonly share: number;
@@ -40,16 +41,16 @@ export class RequestQueue {
     this.#onChange = onChange;
   }
 
-  /** Whether others wait for the same host. */
-  has(host: string): boolean {
-    return this.#queue.has(host);
+  /** Whether others wait for the same machines. */
+  has(key: string): boolean {
+    return this.#queue.has(key);
   }
 
   /** Waits; false = the queue is full, or the app's share of it. */
   enter(request: QueuedRequest, place: QueuePlace): boolean {
     const { queueLimit, queuedByApp } = this.#limits;
     if (!queuedByApp.take(place.appId, Math.ceil(queueLimit.max * place.share))) return false;
-    if (!this.#queue.add(place.host, request)) {
+    if (!this.#queue.add(place.key, request)) {
       queuedByApp.give(place.appId);
       return false;
     }
@@ -64,7 +65,7 @@ export class RequestQueue {
     if (place === undefined) return;
     this.#placeByRequest.delete(request);
     this.#limits.queuedByApp.give(place.appId);
-    this.#queue.remove(place.host, request);
+    this.#queue.remove(place.key, request);
     this.#onChange(this.#queue.count);
   }
 

@@ -4,6 +4,8 @@
  *
  * Texts are decoded from the head as it was composed for the upstream, and only when somebody asks.
  */
+import { NO_STEERING } from "../../routing/steering.ts";
+import type { AppPolicy } from "../apps/app-policy.ts";
 import type { ProxyErrorCode } from "./errors.ts";
 import type { PickRequest, RequestSummary, Upstream } from "../types.ts";
 import { METHOD } from "./core/methods.ts";
@@ -31,8 +33,12 @@ export class RequestRecord implements PickRequest, RequestSummary {
   firstByteMs = -1;
   excluded: readonly string[] = NOTHING;
   isLocal = false;
+  steering = NO_STEERING;
+  policy: AppPolicy;
 
   methodId: number = METHOD.other;
+  /** The client has had its `100 Continue`. */
+  hasContinued = false;
   startedAtMs = 0;
   /** The head as composed for the upstream, and behind it what else the first write took along. */
   head: Buffer = NO_BYTES;
@@ -46,6 +52,11 @@ export class RequestRecord implements PickRequest, RequestSummary {
   targetEnd = 0;
 
   readonly #host = new HostText();
+  readonly #defaultPolicy: AppPolicy;
+
+  constructor(defaultPolicy: AppPolicy) {
+    this.policy = this.#defaultPolicy = defaultPolicy;
+  }
 
   get host(): string {
     return this.#host.text;
@@ -91,12 +102,14 @@ export class RequestRecord implements PickRequest, RequestSummary {
     this.attempts = 0;
     this.retrySkipped = "";
     this.wasReused = false;
+    this.hasContinued = false;
     this.bytesIn = 0;
     this.bytesOut = 0;
     this.queueMs = 0;
     this.connectMs = -1;
     this.firstByteMs = -1;
     this.excluded = NOTHING;
+    this.policy = this.#defaultPolicy;
     this.methodId = METHOD.other;
     this.head = NO_BYTES;
     this.headLength = 0;
@@ -122,6 +135,12 @@ export class RequestRecord implements PickRequest, RequestSummary {
   release(): void {
     this.head = NO_BYTES;
     this.upstream = null;
+  }
+
+  /** Whether so many body bytes are more than the app allows. */
+  isTooLarge(bytes: number): boolean {
+    const { bodyBytesMax } = this.policy;
+    return bodyBytesMax > 0 && bytes > bodyBytesMax;
   }
 
   /** Milliseconds since the request began. */

@@ -3,16 +3,17 @@
  * with back-pressure and judged by its size and rate.
  *
  * What was sent is kept as long as it is short and may be repeated, so that it can be sent again to
- * another machine: in the head's memory what went with the head, in a replay buffer what came later.
+ * another machine: in the head's memory what went with the head, in a buffer what came later.
  */
 import { FIRST_BODY_BYTES_MAX } from "./compose-request.ts";
+import type { BodyBuffer } from "./core/body-buffer.ts";
 import { BodyRate } from "./core/body-rate.ts";
 import { Body, BODY } from "./core/body.ts";
 import { isIdempotent } from "./core/methods.ts";
 import type { RefusalCode } from "./core/refusal.ts";
 import type { RequestHead } from "./core/request-head.ts";
 import type { BodySent } from "./core/retry.ts";
-import type { ExchangeContext } from "./exchange-context.ts";
+import { bodyBufferOf, type ExchangeContext } from "./exchange-context.ts";
 
 /** The request side of one exchange; reused with it. */
 export class RequestUpload {
@@ -28,13 +29,15 @@ export class RequestUpload {
   readonly #context: ExchangeContext;
   readonly #rate: BodyRate;
   #bodyBytes = 0;
-  /** Body bytes that were sent after the first write; null = none, or none are kept. */
-  #replayBuffer: Uint8Array | null = null;
-  #replayBytes = 0;
+  /** Body bytes that were buffered, or sent after the first write. */
+  readonly #kept: BodyBuffer;
+  /** It counts among the bodies that are kept for a retry. */
+  #isCounted = false;
 
   constructor(context: ExchangeContext) {
     const { sizes, times } = context.parts.settings;
     this.#context = context;
+    this.#kept = bodyBufferOf(context);
     this.body = new Body(sizes.chunkOverheadBytesMax);
     this.#rate = new BodyRate({
       bytesPerSecondMin: sizes.bodyBytesPerSecondMin,
@@ -61,16 +64,28 @@ export class RequestUpload {
   /** The request will not be sent again. */
   release(): void {
     this.bodySent = "gone";
-    if (this.#replayBuffer === null) return;
-    this.#context.parts.replayBuffers.give(this.#replayBuffer);
-    this.#replayBuffer = null;
-    this.#replayBytes = 0;
+    this.#kept.clear();
+    if (this.#isCounted) this.#context.parts.settings.replayLimit.give();
+    this.#isCounted = false;
   }
 
-  /** Whether so many body bytes are more than allowed. */
-  isTooLarge(bytes: number): boolean {
-    const { bodyBytesMax } = this.#context.parts.settings.sizes;
-    return bodyBytesMax > 0 && bytes > bodyBytesMax;
+  /** No more of the body is to be buffered: it is time for a machine. */
+  get isBuffered(): boolean {
+    const { length, isOverLimit } = this.#kept;
+    return (
+      this.body.isComplete || isOverLimit || length >= this.#context.record.policy.bufferBytesMax
+    );
+  }
+
+  /** Keeps body bytes for `sendAgain`, before there is a machine. Answers as `sendBody` does. */
+  buffer(bytes: Buffer, start: number, end: number): number {
+    const stop = this.#judge(bytes, start, end);
+    if (stop < 0) return stop;
+    this.#kept.add(bytes, start, stop);
+    this.bodySent = "kept";
+    // The wait for a machine is not the client's.
+    if (this.isBuffered) this.#rate.rest(this.#context.parts.deadlines.nowMs);
+    return stop;
   }
 
   /**
@@ -98,8 +113,9 @@ export class RequestUpload {
     this.#rate.took(0, parts.deadlines.nowMs);
     const isWhole = this.bodySent === "kept";
     this.#send(isWhole ? record.head : record.head.subarray(0, record.headLength));
-    // A copy: the buffer may serve another request before the network has taken it.
-    if (this.#replayBuffer !== null) this.#send(this.#replayBuffer.slice(0, this.#replayBytes));
+    if (this.#kept.length === 0) return;
+    for (const { buffer, length } of this.#kept.pieces())
+      this.#send(Buffer.from(buffer, 0, length));
   }
 
   /**
@@ -155,7 +171,7 @@ export class RequestUpload {
 
   /** How long the client may take for its next bytes. */
   get leftMs(): number {
-    const { stalledBodyMs } = this.#context.parts.settings.times;
+    const { stalledBodyMs } = this.#context.record.policy;
     return this.isPaused ? stalledBodyMs : Math.min(stalledBodyMs, this.#rate.leftMs);
   }
 
@@ -166,20 +182,21 @@ export class RequestUpload {
 
   /** Keeps body bytes that are about to be sent; false = what was sent cannot be sent again. */
   #keep(bytes: Buffer, start: number, end: number): boolean {
-    if (this.bodySent === "gone") return false;
-    const { parts, record } = this.#context;
-    const replayBytes = this.#replayBytes + end - start;
-    // Over HTTP/2 a machine can say that it has not looked at a request: then any may be sent again.
-    if (isIdempotent(record.methodId) || record.upstream?.isHttp2 === true) {
-      this.#replayBuffer ??= parts.replayBuffers.take(replayBytes);
-      if (this.#replayBuffer !== null && replayBytes <= this.#replayBuffer.length) {
-        bytes.copy(this.#replayBuffer, this.#replayBytes, start, end);
-        this.#replayBytes = replayBytes;
-        return true;
-      }
+    if (this.#mayRetry(this.#kept.length + end - start)) {
+      this.#kept.add(bytes, start, end);
+      if (!this.#kept.isOverLimit) return true;
     }
     this.release();
     return false;
+  }
+
+  #mayRetry(keptBytes: number): boolean {
+    const { parts, record } = this.#context;
+    const { sizes, replayLimit } = parts.settings;
+    if (this.bodySent === "gone" || keptBytes > sizes.replayBufferBytesMax) return false;
+    // Over HTTP/2 a machine can say that it has not looked at a request: then any may be sent again.
+    if (!isIdempotent(record.methodId) && record.upstream?.isHttp2 !== true) return false;
+    return (this.#isCounted ||= replayLimit.take());
   }
 
   /** Judges body bytes by syntax, size and rate: where they end, -1 = refused. */
@@ -194,7 +211,7 @@ export class RequestUpload {
     record.bytesIn += stop - start;
     this.#bodyBytes += stop - start;
     this.#rate.took(stop - start, parts.deadlines.nowMs);
-    if (!this.isTooLarge(this.#bodyBytes)) return stop;
+    if (!record.isTooLarge(this.#bodyBytes)) return stop;
     this.refusal = "REQUEST_BODY_TOO_LARGE";
     return -1;
   }

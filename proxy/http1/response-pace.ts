@@ -38,8 +38,8 @@ export class ResponsePace {
 
   /** Something moved: sets the next deadline. */
   moved(): void {
-    const { client, parts } = this.#context;
-    const { stalledBodyMs } = parts.settings.times;
+    const { client, parts, record } = this.#context;
+    const { stalledBodyMs } = record.policy;
     const pending = client.pendingBytes;
     this.#stalledAtMs = parts.deadlines.nowMs + stalledBodyMs;
     this.#probeCount = 0;

@@ -5,6 +5,7 @@
  * What arrives together leaves together: a head and the body bytes behind it are one write. Longer
  * bodies are read into a buffer of their own and written from there without a copy.
  */
+import { stickyCookieLine } from "../apps/request-steering.ts";
 import { Body, BODY } from "./core/body.ts";
 import {
   CONNECTION_CLOSE,
@@ -23,6 +24,7 @@ import type { ResponseHead } from "./core/response-head.ts";
 import type { Window } from "./exchange-client.ts";
 import type { ExchangeContext } from "./exchange-context.ts";
 import { afterEmptyLines, readResponseHead } from "./read-response-head.ts";
+import { ResponseOutput } from "./response-output.ts";
 import { ResponsePace, type LateSide } from "./response-pace.ts";
 
 /**
@@ -42,8 +44,7 @@ export type HeadVerdict = BodyVerdict | "begun" | "upgraded" | "leftover" | "els
 export class ResponseRelay {
   /** A byte of a response has come, if only of an interim one: the machine has begun. */
   hasBegun = false;
-  /** The upstream is not read because the client is behind. */
-  isPaused = false;
+  readonly output: ResponseOutput;
   /** Why bytes were refused. */
   refusal: RefusalCode = "STATUS_LINE";
   /** Why the region behind a gateway has not served the request. */
@@ -67,6 +68,7 @@ export class ResponseRelay {
 
   constructor(context: ExchangeContext) {
     this.#context = context;
+    this.output = new ResponseOutput(context);
     this.#pace = new ResponsePace(context);
     this.#body = new Body(context.parts.settings.sizes.chunkOverheadBytesMax, { mends: true });
   }
@@ -74,7 +76,7 @@ export class ResponseRelay {
   reset(): void {
     this.hasBegun = false;
     this.#hasInterim = false;
-    this.isPaused = false;
+    this.output.reset();
     this.#pace.reset();
     this.#partial = null;
     this.#ranges = null;
@@ -125,16 +127,13 @@ export class ResponseRelay {
 
   /** Passes on body bytes, valid during the call. */
   passBody(bytes: Buffer, start: number, end: number): BodyVerdict {
-    const { connection, client, parts, record } = this.#context;
+    const { connection, parts } = this.#context;
     const stop = this.#body.advance(bytes, start, end);
     if (stop < 0) return this.#refuse(this.#body.refusal);
     if (stop < end) this.isUpstreamPersistent = false;
     const isAsItCame = this.#ranges === null && this.#editCount === 0;
     if (isAsItCame && connection !== null && connection.ownsBytes(bytes)) {
-      record.bytesOut += stop - start;
-      const keepsUp = client.write(bytes.subarray(start, stop));
-      if (client.holdsBytes) connection.releaseBytes(bytes);
-      if (!keepsUp) this.pause();
+      if (this.output.write(bytes.subarray(start, stop))) connection.releaseBytes(bytes);
     } else {
       const { writer, responseSlab } = parts;
       responseSlab.reserve(stop - start + this.#editCount);
@@ -154,24 +153,12 @@ export class ResponseRelay {
     return this.#body.endOfStream();
   }
 
-  /** Stops reading the upstream until `resume`. */
-  pause(): void {
-    if (this.isPaused) return;
-    this.isPaused = true;
-    this.#context.connection?.pause();
-  }
-
-  resume(): void {
-    if (!this.isPaused) return;
-    this.isPaused = false;
-    this.#context.connection?.resume();
-  }
-
   /** The client has taken what was held back. */
   clientDrained(): void {
-    if (!this.isPaused) return;
+    if (!this.output.isBehind) return;
+    this.output.flush();
     this.#pace.moved();
-    this.resume();
+    this.output.resumeIfRoom();
   }
 
   /** The client closed its sending side, and reads on or is gone. */
@@ -181,17 +168,21 @@ export class ResponseRelay {
 
   /** The deadline has passed: whose fault that is. */
   judgeLate(): LateSide {
-    return this.#pace.judge(this.#canProbe, this.isPaused);
+    return this.#pace.judge(this.#canProbe, this.output.isPaused);
   }
 
   get #canProbe(): boolean {
-    return this.#ranges === null && this.#body.isBetweenChunks;
+    return this.#ranges === null && this.#body.isBetweenChunks && !this.output.hasBuffered;
   }
 
   #passInterim(head: ResponseHead, window: Window): void {
     this.#hasInterim = true;
+    const { record } = this.#context;
+    // Some clients send their body once for each 100.
+    const isRepeated = head.status === 100 && record.hasContinued;
+    record.hasContinued ||= head.status === 100;
     // RFC 9110 section 15.2: never to an HTTP/1.0 client.
-    if (this.#context.record.httpMinor === 1) this.#writeHead(head, window, CONNECTION_NONE);
+    if (record.httpMinor === 1 && !isRepeated) this.#writeHead(head, window, CONNECTION_NONE);
     window.start += head.length;
     head.reset();
   }
@@ -258,7 +249,9 @@ export class ResponseRelay {
     const bodyAt = window.start + head.length;
     const bodyBytes = head.status < 200 ? 0 : window.end - bodyAt;
     const idBytes = record.idEnd - record.idStart;
-    const addedBytes = RESPONSE_ADDED_BYTES_MAX + idBytes + client.addedLines.length;
+    const appLines = this.#editForApp(head, window);
+    const addedBytes =
+      appLines.length + RESPONSE_ADDED_BYTES_MAX + idBytes + client.addedLines.length;
     responseSlab.reserve(head.length + addedBytes + bodyBytes + this.#editCount);
     writer.source = window.bytes;
     writer.base = window.start;
@@ -268,6 +261,8 @@ export class ResponseRelay {
       id: { bytes: record.head, start: record.idStart, end: record.idEnd },
       addedLines: client.addedLines,
       connection,
+      appLines,
+      hasVia: record.policy.hasVia,
       dates: parts.dates,
       dropsChunked: record.httpMinor === 0,
       keepsErrorCode: record.upstream?.isGateway === true,
@@ -276,14 +271,22 @@ export class ResponseRelay {
     this.#send(responseSlab.commit(writer.at));
   }
 
+  /** Drops the lines that the app's settings name, and gives those to add. A gateway has done both. */
+  #editForApp(head: ResponseHead, window: Window): Uint8Array {
+    const { policy, steering, upstream, status } = this.#context.record;
+    if (status === 0 || upstream === null || upstream.isGateway) return NO_LINES;
+    const { responseEdits, stickyCookie } = policy;
+    responseEdits.drop(head.lines, window);
+    const cookie = stickyCookie === "" ? "" : stickyCookieLine(stickyCookie, steering, upstream);
+    return cookie === ""
+      ? responseEdits.lines
+      : Buffer.concat([responseEdits.lines, Buffer.from(cookie)]);
+  }
+
   /** Writes bytes of the response slab; they are free again when the socket took them. */
   #send(taken: Buffer): void {
-    const { client, parts, record } = this.#context;
-    record.bytesOut += taken.length;
-    if (taken.length === 0) return;
-    const keepsUp = client.write(taken);
-    if (!client.holdsBytes) parts.responseSlab.rewind(taken);
-    if (!keepsUp) this.pause();
+    if (taken.length > 0 && !this.output.write(taken))
+      this.#context.parts.responseSlab.rewind(taken);
   }
 
   get #editCount(): number {
@@ -351,3 +354,4 @@ const RETRIED: readonly ProxyErrorCode[] = [
 ];
 /** A body with no more than this to come is copied; a longer one is worth a buffer of its own. */
 const COPIED_BODY_BYTES_MAX = 16_384;
+const NO_LINES = new Uint8Array(0);

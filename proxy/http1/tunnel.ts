@@ -44,8 +44,10 @@ export class Tunnel {
   /** Something moved: the idle limit begins anew. */
   touch(): void {
     if (this.#state === "told") return;
-    const { tunnelIdleMs, halfClosedMs } = this.#context.parts.settings.times;
-    this.#context.client.setDeadline(this.#isLeft ? halfClosedMs : tunnelIdleMs);
+    const { client, parts, record } = this.#context;
+    client.setDeadline(
+      this.#isLeft ? parts.settings.times.halfClosedMs : record.policy.tunnelIdleMs,
+    );
   }
 
   /**

@@ -147,7 +147,7 @@ export class ClientSession
   socketClosed(): void {
     this.share.parts.deadlines.remove(this);
     this.session.close();
-    this.share.onClosed();
+    this.share.onClosed(this.peer);
   }
 
   isLent(bytes: Buffer): boolean {

@@ -11,7 +11,7 @@ import type { StreamTools } from "./stream-tools.ts";
 
 /** What all sessions of a thread share. */
 export interface MachineShare {
-  readonly parts: Pick<EngineParts, "deadlines" | "requestHeads" | "settings">;
+  readonly parts: Pick<EngineParts, "deadlines" | "ownRequestHeads" | "settings">;
   readonly tools: StreamTools;
   readonly turn: OutputTurn;
   readonly limits: SessionLimits;

@@ -25,7 +25,7 @@ import type { StreamTools } from "./stream-tools.ts";
 /** The connection that a stream belongs to. */
 export interface MachineConnection {
   readonly session: Session;
-  readonly parts: Pick<EngineParts, "deadlines" | "requestHeads" | "settings">;
+  readonly parts: Pick<EngineParts, "deadlines" | "ownRequestHeads" | "settings">;
   readonly tools: StreamTools;
   ownsBytes(bytes: Buffer): boolean;
   releaseBytes(bytes: Buffer): void;
@@ -163,7 +163,7 @@ export class MachineStream implements UpstreamLink, StreamReceiver {
   /** Answers where the body begins. */
   #open(bytes: Buffer): number {
     const { parts, session } = this.#connection;
-    const head = parts.requestHeads.take();
+    const head = parts.ownRequestHeads.take();
     if (head.parse(bytes, 0, bytes.length) !== DONE) {
       throw new Error(`a request of ours is refused: ${head.refusal}`);
     }
@@ -177,7 +177,7 @@ export class MachineStream implements UpstreamLink, StreamReceiver {
       this.#body = new FramedBody(parts, { sender: new BodySender(session, stream), framing });
     }
     session.endFields(stream, { isLast: !hasBody });
-    parts.requestHeads.give(head);
+    parts.ownRequestHeads.give(head);
     return length;
   }
 

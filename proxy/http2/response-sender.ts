@@ -55,8 +55,8 @@ export class ResponseSender {
   }
 
   #takeHead(bytes: Buffer, at: number): number {
-    const { responseHeads } = this.#parts;
-    const head = responseHeads.take();
+    const { ownResponseHeads } = this.#parts;
+    const head = ownResponseHeads.take();
     if (head.parse(bytes, at, bytes.length) !== DONE) {
       throw new Error(`a response of ours is refused: ${head.refusal}`);
     }
@@ -70,7 +70,7 @@ export class ResponseSender {
     this.#session.endFields(this.#stream, { isLast, isInterim });
     if (isLast) this.body.hasEnded = true;
     if (isTunnel) this.#state = "tunnel";
-    responseHeads.give(head);
+    ownResponseHeads.give(head);
     return at + length;
   }
 

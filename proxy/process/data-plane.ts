@@ -11,6 +11,7 @@ import type { LoopBeat } from "../../watchdog/core/loop-beat.ts";
 import { AccessLog } from "../access-log/access-log.ts";
 import { noteRequest } from "./breadcrumbs.ts";
 import type { PatinaConfig } from "../config.ts";
+import { BLOCK_BYTES } from "../http1/core/body-buffer.ts";
 import { EngineMetrics } from "../http1/engine-metrics.ts";
 import { tcpDelays, withFaultPaths } from "./fault.ts";
 import { createEngine, type Engine } from "../http1/engine.ts";
@@ -80,6 +81,7 @@ export class DataPlane {
       connectionsPerClient: config.proxy.connections_per_client_max,
       queuedRequests: config.proxy.queued_max,
       replayBuffers: config.proxy.kept_bodies_max,
+      blocks: Math.ceil(config.proxy.buffers_bytes_max / BLOCK_BYTES),
     });
     this.#connectionCounts = connectionCountsOf(new ConnectionSlots(options.load), this.#limits);
     this.#own = new OwnListeners({ config, log: null, onChange: () => undefined });
@@ -186,6 +188,8 @@ export class DataPlane {
         loopDelayMs: proxy.overload.loop_delay_ms,
         exemptPaths: proxy.overload.exempt_paths,
       },
+      blockLimits: this.#limits.blocks,
+      appDefaults: proxy.app_defaults,
       replayLimit: this.#limits.replayBuffers,
       retryCell: this.#limits.retryCell,
       connectionCounts: this.#connectionCounts,

@@ -107,6 +107,7 @@ export function withFaultPaths(router: Router, fault: PatinaConfig["fault"], loo
     connectFailed: (upstream, code) => router.connectFailed(upstream, code),
     connectRtt: (upstream, ms) => router.connectRtt(upstream, ms),
     judge: (upstream, answer) => router.judge(upstream, answer),
+    settingsOf: (host) => router.settingsOf(host),
     appOf: (host) => router.appOf(host),
     isGone: (upstream) => router.isGone(upstream),
     keysElsewhere: (gateway) => router.keysElsewhere(gateway),

@@ -2,9 +2,11 @@
  * What an edge says of its routing table on the admin socket: plain data, because the replica's
  * thread serves that socket.
  */
+import type { AppSettings } from "#base/app-settings.ts";
 import type { EdgeQuestion } from "../../replica/replica.ts";
 import type { RoutingTable } from "../../routing/routing-table.ts";
 import type { Explanation } from "../../routing/types.ts";
+import { type SteeredExplanation, withSettings } from "../apps/settings-view.ts";
 
 export interface RouteLine {
   readonly hostname: string;
@@ -33,14 +35,16 @@ export function answerAdmin(
   table: RoutingTable,
   question: Exclude<EdgeQuestion, { kind: "quarantine" }>,
   nowMs: number,
+  defaults: AppSettings = {},
 ): unknown {
-  if (question.kind === "explain") return explanationView(table.explain(question.host, nowMs));
+  const explain = (host: string) => withSettings(table.explain(host, nowMs), table, defaults);
+  if (question.kind === "explain") return explanationView(explain(question.host));
   const { hostnames, next } = table.hostnamePage(question);
   // Hostnames of one app may be many, and so may its machines.
   const goalByRoute = new Map<string, RouteGoal>();
   const routes = hostnames.toSorted().map((hostname): RouteLine => {
     const route = JSON.stringify(table.routeOf(hostname));
-    const goal = goalByRoute.get(route) ?? goalOf(table.explain(hostname, nowMs));
+    const goal = goalByRoute.get(route) ?? goalOf(explain(hostname));
     goalByRoute.set(route, goal);
     return { hostname, ...goal };
   });
@@ -60,13 +64,13 @@ function goalOf({ appId, service, candidates, excluded }: Explanation): RouteGoa
   };
 }
 
-function explanationView(explanation: Explanation): unknown {
+function explanationView(explanation: SteeredExplanation): unknown {
   const { host, appId, service, candidates, excluded } = explanation;
   return {
     host,
     app: appId,
     service,
-    candidates: candidates.map(({ candidate, inFlight, band, avoidedFor }) => ({
+    candidates: candidates.map(({ candidate, inFlight, band, avoidedFor, isPreferred }) => ({
       machine: candidate.machineId,
       service: candidate.serviceName,
       address: { host: candidate.host, port: candidate.port },
@@ -80,7 +84,10 @@ function explanationView(explanation: Explanation): unknown {
       hardLimit: candidate.hardLimit,
       band,
       avoidedFor,
+      isPreferred,
     })),
+    settings: explanation.settings,
+    ignoredSettings: explanation.ignoredSettings,
     excluded: excluded.map(({ machineId, serviceName, reason }) => ({
       machine: machineId,
       service: serviceName,

@@ -138,7 +138,8 @@ function nameStatement(owner: string, { table, key, row }: NameRow): Statement {
   const id = String(key[0]);
   if (table === "apps") {
     if (row === null) return { sql: NO_APP, params: { id, owner } };
-    return { sql: APP, params: { id, service: row["default_service"] ?? null, owner } };
+    const { default_service: service = null, settings = null } = row;
+    return { sql: APP, params: { id, service, settings, owner } };
   }
   if (row === null) return { sql: NO_HOSTNAME, params: { id, owner } };
   const { app_id: appId = "", service = null } = row;
@@ -167,9 +168,11 @@ const ONLY_APPS = `DELETE FROM patina_apps
 const NO_APP = "DELETE FROM patina_apps WHERE id = :id AND node_id = :owner";
 const NO_HOSTNAME = "DELETE FROM patina_hostnames WHERE hostname = :id AND node_id = :owner";
 // The region that has a name first has it until it gives it up.
-const APP = `INSERT INTO patina_apps (id, default_service, node_id) VALUES (:id, :service, :owner)
-  ON CONFLICT (id) DO UPDATE SET default_service = excluded.default_service
-  WHERE node_id = excluded.node_id AND default_service IS NOT excluded.default_service`;
+const APP = `INSERT INTO patina_apps (id, default_service, settings, node_id)
+  VALUES (:id, :service, :settings, :owner)
+  ON CONFLICT (id) DO UPDATE SET default_service = excluded.default_service, settings = excluded.settings
+  WHERE node_id = excluded.node_id
+    AND (default_service, settings) IS NOT (excluded.default_service, excluded.settings)`;
 const HOSTNAME = `INSERT INTO patina_hostnames (hostname, app_id, service, node_id)
   VALUES (:id, :appId, :service, :owner)
   ON CONFLICT (hostname) DO UPDATE SET app_id = excluded.app_id, service = excluded.service

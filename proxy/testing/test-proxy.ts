@@ -86,6 +86,7 @@ export async function startProxy(options: TestProxyOptions): Promise<TestProxy> 
       connectFailed: ({ machineId }, code) => log.connectFailures.push({ machineId, code }),
       connectRtt: (_upstream, ms) => log.connectRtts.push(ms),
       judge: () => undefined,
+      settingsOf: () => null,
       appOf: (host) => host,
       isGone: () => false,
       keysElsewhere: ({ key }) => [key],

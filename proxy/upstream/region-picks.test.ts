@@ -5,6 +5,7 @@ import { MetricSlots } from "#base/metric-slots.ts";
 import type { RowChange, SqlValue } from "../../replica/types.ts";
 import { gatewaysOf, tableRowsOf } from "../../routing/core/global-rows.ts";
 import { RoutingTable } from "../../routing/routing-table.ts";
+import { NO_STEERING } from "../../routing/steering.ts";
 import type { Candidate } from "../../routing/types.ts";
 import { proxySection } from "../config.ts";
 import { PROXY_METRICS } from "../metrics.ts";
@@ -121,7 +122,14 @@ function upstreamOf(router: TableRouter, asked: Partial<PickRequest>): Upstream 
 }
 
 function request(asked: Partial<PickRequest>): PickRequest {
-  const request = { method: "GET", target: "/", attempt: 0, excluded: [], isLocal: false };
+  const request = {
+    method: "GET",
+    target: "/",
+    attempt: 0,
+    excluded: [],
+    isLocal: false,
+    steering: NO_STEERING,
+  };
   return { host: "a.test", ...request, ...asked };
 }
 

@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import type { RowChange } from "../../replica/types.ts";
 import { RoutingTable } from "../../routing/routing-table.ts";
+import { NO_STEERING } from "../../routing/steering.ts";
 import { TableRouter } from "./table-router.ts";
 import type { Pick, PickRequest, Upstream } from "../types.ts";
 
@@ -106,6 +107,7 @@ function request(asked: Partial<PickRequest>): PickRequest {
     attempt: 0,
     excluded: [],
     isLocal: false,
+    steering: NO_STEERING,
     ...asked,
   };
 }

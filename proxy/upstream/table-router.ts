@@ -4,6 +4,7 @@
  * A candidate is the upstream: the same object goes from the table to the engine and back, and the
  * answer to a pick is one reused object, so nothing is allocated per request.
  */
+import type { AppSettings } from "#base/app-settings.ts";
 import type { TableReader } from "../../routing/core/table/table-reader.ts";
 import { gatewaysBehindOf, gatewaysOf } from "../../routing/core/global-rows.ts";
 import {
@@ -11,6 +12,7 @@ import {
   type OutlierRules,
   type OutlierVerdict,
 } from "../../routing/outlier-detector.ts";
+import { SteeredPicker } from "../../routing/steering.ts";
 import type { Candidate, NoPickReason } from "../../routing/types.ts";
 import type {
   AnswerFacts,
@@ -44,6 +46,7 @@ export interface RouterHealth {
 /** Sends each request where the table says. */
 export class TableRouter implements Router {
   readonly #table: TableReader;
+  readonly #picker: SteeredPicker;
   readonly #nowMs: () => number;
   readonly #onHostMoved: (nodeId: string) => void;
   readonly #health: RouterHealth | undefined;
@@ -60,6 +63,7 @@ export class TableRouter implements Router {
 
   constructor({ table, nowMs, onHostMoved, health }: TableRouterOptions) {
     this.#table = table;
+    this.#picker = new SteeredPicker(table);
     this.#nowMs = nowMs;
     this.#onHostMoved = onHostMoved;
     this.#health = health;
@@ -67,9 +71,9 @@ export class TableRouter implements Router {
     table.healthyShareMin = health?.healthyShareMin ?? 0;
   }
 
-  pick({ host, excluded, isLocal }: PickRequest): Pick {
+  pick(request: PickRequest): Pick {
     const nowMs = this.#nowMs();
-    const { candidate, reason, isPanic } = this.#table.pick(host, excluded, nowMs, isLocal);
+    const { candidate, reason, isPanic } = this.#picker.pick(request, request.excluded, nowMs);
     if (isPanic) {
       this.#health?.onPanic();
       if (this.#health?.failsInPanic === true) return UNHEALTHY;
@@ -77,7 +81,7 @@ export class TableRouter implements Router {
     if (candidate === null) {
       return this.isReady ? NO_PICKS[reason as NoPickReason] : NOT_READY;
     }
-    if (candidate.isRegion) return this.#pickGateway(host, excluded, candidate);
+    if (candidate.isRegion) return this.#pickGateway(request, candidate);
     this.#picked.upstream = candidate;
     this.#picked.reason = reason;
     return this.#picked;
@@ -87,7 +91,8 @@ export class TableRouter implements Router {
    * The nearest gateway of the nearest region that is left. Regions without one that is well come after the
    * others, and gateways that are behind after all.
    */
-  #pickGateway(host: string, tried: readonly string[], first: Candidate): Pick {
+  #pickGateway(request: PickRequest, first: Candidate): Pick {
+    const tried = request.excluded;
     const nowMs = this.#nowMs();
     const regions: Candidate[] = [];
     let excluded = tried;
@@ -102,7 +107,7 @@ export class TableRouter implements Router {
         regions.push(next);
       }
       excluded = [...excluded, next.key];
-      next = this.#table.pick(host, excluded, nowMs).candidate;
+      next = this.#picker.pick(request, excluded, nowMs).candidate;
     }
     for (const { region } of regions) {
       const { candidate } = this.#table.pick(gatewaysBehindOf(region), tried, nowMs);
@@ -139,6 +144,10 @@ export class TableRouter implements Router {
     if (judged === null) return;
     const verdict = this.#outliers.judge(judged, answer, this.#nowMs());
     if (verdict !== null) this.#health?.onOutlier(judged, verdict);
+  }
+
+  settingsOf(host: string): AppSettings | null {
+    return this.#table.settingsOf(host);
   }
 
   appOf(host: string): string {

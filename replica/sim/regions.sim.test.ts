@@ -3,6 +3,7 @@
  * Once all is healed, every edge must know every app's regions, and no region another one's machines.
  */
 import { expect, test } from "vitest";
+import { NO_STEERING } from "../../routing/steering.ts";
 import { roundsOf } from "../../tests/rounds.ts";
 import type { Candidate } from "../../routing/types.ts";
 import {
@@ -168,7 +169,7 @@ function wrongPicks({ regions, edges }: RegionsWorld, edge: EdgeHost, host: stri
 
 function picksOf({ process }: EdgeHost, host: string, isLocal: boolean) {
   const excluded: string[] = [];
-  const request = { host, method: "GET", target: "/", isLocal };
+  const request = { host, method: "GET", target: "/", isLocal, steering: NO_STEERING };
   const picked = [];
   for (let attempt = 0; attempt < PICKS_MAX; attempt += 1) {
     const pick = process?.router.pick({ ...request, attempt, excluded: [...excluded] });

@@ -277,13 +277,13 @@ interface Doubt {
   waitMs: number;
 }
 
-/** Whether requests for a name go to the same app and service by both rows. */
+/** Whether requests for a name go to the same app and service, with the same settings, by both rows. */
 function isSameName(ours: TableRow["row"], theirs: TableRow["row"] | null): boolean {
   if (theirs === null) return false;
   return NAME_COLUMNS.every((column) => (ours[column] ?? null) === (theirs[column] ?? null));
 }
 
-const NAME_COLUMNS = ["app_id", "service", "default_service"];
+const NAME_COLUMNS = ["app_id", "service", "default_service", "settings"];
 const BANDS_MS = 5_000;
 /** Longer than a row takes to the database and back. */
 const DOUBT_MS = 5_000;

@@ -5,6 +5,7 @@
  * column's default, an address that cannot be dialled keeps its service out of the table, and
  * neither ever throws.
  */
+import { SETTINGS_LENGTH_MAX } from "#base/app-settings.ts";
 import { spokenAs } from "#base/http-protocols.ts";
 import { addressText, ipv4Bytes, ipv6Bytes } from "#base/ip-address.ts";
 import type { ImageRow, Place, RowChange } from "../types.ts";
@@ -20,6 +21,13 @@ export interface NodeRow {
   readonly kind: string;
   readonly latitude: number | null;
   readonly longitude: number | null;
+}
+
+/** An app; an empty text = it has none. */
+export interface AppRow {
+  readonly defaultService: string;
+  /** JSON, not checked. */
+  readonly settings: string;
 }
 
 /** A host name of an app. */
@@ -79,9 +87,10 @@ export function readHostname(row: Row): HostnameRow {
   return { appId, service: named === "" || named.includes("/") ? null : named };
 }
 
-/** Reads the default service of an `apps` row; null = it has none. */
-export function readDefaultService(row: Row): string | null {
-  return text(row.default_service) || null;
+/** Reads an `apps` row. Of settings that are too long, enough is kept to show it. */
+export function readApp(row: Row): AppRow {
+  const settings = text(row.settings).slice(0, SETTINGS_LENGTH_MAX + 1);
+  return { defaultService: text(row.default_service), settings };
 }
 
 /** Reads a `machines` row. */
@@ -123,6 +132,12 @@ export function writeNode(id: string, node: NodeRow): ImageRow {
   return { id, actor_id, region, kind, latitude, longitude };
 }
 
+/** The `apps` row that reads as this app; null = it says nothing to routing. */
+export function writeApp(id: string, { defaultService, settings }: AppRow): ImageRow | null {
+  if (settings !== "") return { id, default_service: defaultService || null, settings };
+  return defaultService === "" ? null : { id, default_service: defaultService };
+}
+
 /** The `hostnames` row that reads as this hostname. */
 export function writeHostname(hostname: string, { appId, service }: HostnameRow): ImageRow {
   return { hostname, app_id: appId, service: service === null ? null : `${appId}/${service}` };
@@ -152,10 +167,8 @@ export function imageOf({ table, key, row }: Pick<RowChange, "table" | "key" | "
   switch (table) {
     case "nodes":
       return writeNode(id, readNode(row));
-    case "apps": {
-      const default_service = readDefaultService(row);
-      return default_service === null ? null : { id, default_service };
-    }
+    case "apps":
+      return writeApp(id, readApp(row));
     case "hostnames": {
       const hostname = readHostname(row);
       return hostname.appId === "" ? null : writeHostname(id.toLowerCase(), hostname);

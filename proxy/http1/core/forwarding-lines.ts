@@ -13,6 +13,7 @@ import type { RequestHead } from "./request-head.ts";
 
 /** What is the same for all connections of one listener. */
 export interface ListenerBlock {
+  readonly isTls: boolean;
   readonly proto: Uint8Array;
   /** Where Host names no port. */
   readonly port: Uint8Array;
@@ -44,6 +45,7 @@ export function createListenerBlock(proto: "http" | "https", httpsPort: number):
   const port = proto === "https" ? String(httpsPort) : "80";
   const linesToPort = `\r\nx-forwarded-proto: ${proto}\r\nx-forwarded-port: `;
   return {
+    isTls: proto === "https",
     proto: bytesOf(proto),
     port: bytesOf(port),
     httpsPort: bytesOf(String(httpsPort)),

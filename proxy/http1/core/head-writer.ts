@@ -17,17 +17,18 @@ export class HeadWriter {
   /** Where the request id was written in the target. */
   idStart = 0;
   idEnd = 0;
-  /** `via: 1.x NAME` of responses, by minor version of what was received. */
-  readonly via: readonly [Uint8Array, Uint8Array];
-  /** What requests are known by if they come back: CDN-Loop, and Via where it is sent; 2 = HTTP/2. */
-  readonly passed: readonly [Uint8Array, Uint8Array, Uint8Array];
+  /** `via: 1.x NAME`, by minor version of what was received; 2 = HTTP/2. */
+  readonly via: readonly [Uint8Array, Uint8Array, Uint8Array];
+  /** What requests are known by if they come back. */
+  readonly cdnLoop: Uint8Array;
+  /** Requests carry Via too, unless their app says otherwise. */
+  readonly sendsVia: boolean;
 
-  /** `sendsVia`: requests carry Via too. */
   constructor(viaName: string, sendsVia = false) {
-    const via = [`via: 1.0 ${viaName}\r\n`, `via: 1.1 ${viaName}\r\n`] as const;
-    const passed = (line: string) => bytesOf(`${sendsVia ? line : ""}cdn-loop: ${viaName}\r\n`);
-    this.via = [bytesOf(via[0]), bytesOf(via[1])];
-    this.passed = [passed(via[0]), passed(via[1]), passed(`via: 2.0 ${viaName}\r\n`)];
+    const via = (version: string) => bytesOf(`via: ${version} ${viaName}\r\n`);
+    this.via = [via("1.0"), via("1.1"), via("2.0")];
+    this.cdnLoop = bytesOf(`cdn-loop: ${viaName}\r\n`);
+    this.sendsVia = sendsVia;
   }
 
   /** Copies source offsets `start..end`, counted from the head's first byte. */

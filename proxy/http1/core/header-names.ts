@@ -9,7 +9,7 @@ import { DASH, IS_ALPHANUMERIC, lowerOf } from "./bytes.ts";
 /** Number of a header name; `other` passes untouched. */
 export const NAME = {
   other: 0,
-  /** Dropped for a reason found in another line (listed in Connection). */
+  /** Dropped for a reason found in another line (listed in Connection), or by an app's settings. */
   nominated: 1,
   host: 2,
   contentLength: 3,
@@ -46,6 +46,8 @@ export const NAME = {
   xForwardedOther: 28,
   xRealIp: 29,
   patinaError: 30,
+  /** Says where a request is to go; only trusted clients may. */
+  steering: 31,
 } as const;
 
 const NAMES: readonly (readonly [string, number])[] = [
@@ -76,6 +78,14 @@ const NAMES: readonly (readonly [string, number])[] = [
   ["max-forwards", NAME.maxForwards],
   ["x-real-ip", NAME.xRealIp],
   ["patina-error", NAME.patinaError],
+  ["patina-prefer-region", NAME.steering],
+  ["patina-force-region", NAME.steering],
+  ["patina-prefer-machine", NAME.steering],
+  ["patina-force-machine", NAME.steering],
+  ["fly-prefer-region", NAME.steering],
+  ["fly-force-region", NAME.steering],
+  ["fly-prefer-instance-id", NAME.steering],
+  ["fly-force-instance-id", NAME.steering],
 ];
 
 const LONGEST = Math.max(...NAMES.map(([text]) => text.length));

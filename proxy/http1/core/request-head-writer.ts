@@ -46,6 +46,10 @@ export interface RequestParts {
   readonly traces?: TraceSource | null;
   /** It was received over HTTP/2. */
   readonly isHttp2?: boolean;
+  /** Default: as the writer has it. */
+  readonly hasVia?: boolean | undefined;
+  /** Of the app, each with its CRLF. */
+  readonly appLines?: Uint8Array;
 }
 
 /** Makes values of `traceparent`: bytes that change with the next call. */
@@ -88,7 +92,10 @@ export function writeRequestHead(out: HeadWriter, head: RequestHead, parts: Requ
   if (head.maxForwards > 0) out.text(`max-forwards: ${head.maxForwards - 1}\r\n`);
   if (head.connection.isUpgrade && head.minor === 1) out.all(CONNECTION_UPGRADE);
   else if (takesTrailers) out.all(TE_TRAILERS);
-  out.all(out.passed[parts.isHttp2 === true ? 2 : (head.minor as 0 | 1)]);
+  if (parts.appLines !== undefined) out.all(parts.appLines);
+  if (parts.hasVia ?? out.sendsVia)
+    out.all(out.via[parts.isHttp2 === true ? 2 : (head.minor as 0 | 1)]);
+  out.all(out.cdnLoop);
   putRequestId(out, { lines, index: idLine }, parts);
   out.all(HEAD_END);
 }
@@ -177,6 +184,7 @@ function isKept(name: number, peer: PeerBlock, hasTrace: boolean): boolean {
     case NAME.xForwardedOther:
     case NAME.xRealIp:
     case NAME.patinaError:
+    case NAME.steering:
       return peer.isTrusted;
     default:
       return false;

@@ -27,6 +27,10 @@ export interface ResponseParts {
   readonly dropsChunked: boolean;
   /** It comes from an edge of another region, which says what failed there. Default false. */
   readonly keepsErrorCode?: boolean;
+  /** Default true. */
+  readonly hasVia?: boolean | undefined;
+  /** Of the app, each with its CRLF. */
+  readonly appLines?: Uint8Array;
 }
 
 /** Writes the head of a response as it goes to the client, always HTTP/1.1. */
@@ -50,7 +54,8 @@ export function writeResponseHead(out: HeadWriter, head: ResponseHead, parts: Re
   }
   out.copy(from, lines.end);
   if (!head.hasDate && head.status >= 200) out.all(parts.dates.next());
-  out.all(out.via[head.minor as 0 | 1]);
+  if (parts.appLines !== undefined) out.all(parts.appLines);
+  if (parts.hasVia !== false) out.all(out.via[head.minor as 0 | 1]);
   out.all(X_REQUEST_ID);
   out.put(parts.id.bytes, parts.id.start, parts.id.end);
   out.all(LINE_END);

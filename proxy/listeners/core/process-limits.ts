@@ -4,8 +4,8 @@
  * retries. Connections to each machine are counted elsewhere; here is who was refused one.
  *
  * Layout: counters `[connections | queued requests | replay buffers | retry budget | refused
- * connections to machines | connections to machines | clients x KEYED_CELLS | queued requests of apps x
- * KEYED_CELLS]`.
+ * connections to machines | connections to machines | blocks of bodies | clients x KEYED_CELLS |
+ * queued requests of apps x KEYED_CELLS | blocks of apps x KEYED_CELLS]`.
  */
 import { KEYED_CELLS, KeyedCounts } from "#base/keyed-counts.ts";
 import { SaltedHash, type Salt } from "#base/salted-hash.ts";
@@ -25,6 +25,8 @@ export interface ProcessMaxima {
   readonly upstreams?: number | undefined;
   readonly queuedRequests: number;
   readonly replayBuffers: number;
+  /** Of buffered bodies; absent = any number. */
+  readonly blocks?: number;
 }
 
 /** The limits as one thread sees them. */
@@ -33,6 +35,7 @@ export class ProcessLimits {
   readonly clients: ClientCounts;
   /** Requests in the queues of all threads. */
   readonly queuedRequests: SharedLimit;
+  readonly blocks: { readonly blockLimit: SharedLimit; readonly blocksByApp: KeyedCounts };
   readonly queuedByApp: KeyedCounts;
   readonly replayBuffers: SharedLimit;
   /** For the retry budget. What a thread has spent stays spent when it ends. */
@@ -50,6 +53,10 @@ export class ProcessLimits {
     this.replayBuffers = new SharedLimit(counts, { at: REPLAY_BUFFERS, max: max.replayBuffers });
     const hash = new SaltedHash(plan.salt);
     this.queuedByApp = new KeyedCounts({ counts, at: QUEUED_BY_APP, hash });
+    this.blocks = {
+      blockLimit: new SharedLimit(counts, { at: BLOCKS, max: max.blocks ?? Infinity }),
+      blocksByApp: new KeyedCounts({ counts, at: BLOCKS_BY_APP, hash }),
+    };
     this.clients = new ClientCounts({
       counts,
       at: CLIENTS,
@@ -83,7 +90,7 @@ export class ProcessLimits {
 
   /** Memory for a process; the plan of the thread that ends with it. */
   static allocate(salt: Salt): ProcessLimitsPlan {
-    return { counts: SharedCounts.allocate(QUEUED_BY_APP + KEYED_CELLS), share: null, salt };
+    return { counts: SharedCounts.allocate(BLOCKS_BY_APP + KEYED_CELLS), share: null, salt };
   }
 }
 
@@ -93,5 +100,7 @@ const REPLAY_BUFFERS = 2;
 const RETRIES = 3;
 const REFUSED_UPSTREAMS = 4;
 const UPSTREAMS = 5;
-const CLIENTS = 6;
+const BLOCKS = 6;
+const CLIENTS = 7;
 const QUEUED_BY_APP = CLIENTS + KEYED_CELLS;
+const BLOCKS_BY_APP = QUEUED_BY_APP + KEYED_CELLS;

@@ -15,6 +15,7 @@ import { answerAdmin } from "../../routing-feed/admin-answers.ts";
 import { tableSources } from "../../routing-feed/table-sources.ts";
 import { TableWorker } from "../../routing-feed/table-worker.ts";
 import type { TableNews } from "../news.ts";
+import { sharedNowMs } from "../shared-clock.ts";
 import type {
   SourceName,
   TableCall,
@@ -115,7 +116,12 @@ async function carryOut(call: TableCall): Promise<unknown> {
     case "stopSaving":
       return await worker.stopSaving();
     case "ask":
-      return answerAdmin(worker.builder.table, call.question, performance.now());
+      return answerAdmin(
+        worker.builder.table,
+        call.question,
+        sharedNowMs(),
+        data.effective.config.proxy.app_defaults,
+      );
     case "stop":
       await worker.stop();
       for (const connection of connecting.values()) (await connection).close();

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import type { StoredObject } from "../store/objects.ts";
 import { parseJson } from "./api-json.ts";
 import { printObject, readDocument } from "./documents.ts";
-import { printDuration, readDuration } from "./duration.ts";
+import { printDuration, readDuration } from "#base/duration.ts";
 
 test.each([
   ["10s", 10_000],

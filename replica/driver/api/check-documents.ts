@@ -9,7 +9,7 @@ import { z } from "zod";
 import { splitHostPort } from "#base/host-port.ts";
 import { CHECK_TYPES, type CheckDefinition } from "../../core/checks/check-definition.ts";
 import type { CheckDocument, ServiceDocument } from "../store/objects.ts";
-import { printDuration, readDuration } from "./duration.ts";
+import { printDuration, readDuration } from "#base/duration.ts";
 
 const STATUSES = ["passing", "warning", "critical"] as const;
 const HEADERS_MAX = 20;

@@ -6,6 +6,8 @@
  * document, and nothing of it is written.
  */
 import { z } from "zod";
+import { readSettingsColumn, settingsColumnOf } from "#base/app-settings.ts";
+import { appSettings } from "../../config-fields.ts";
 import { failure, success, type Result } from "#base/machine.ts";
 import type {
   DocumentByKind,
@@ -91,7 +93,11 @@ const SCHEMAS = {
     longitude: degrees(180),
     address: text.default(""),
   }),
-  apps: z.object({ name: text.default(""), default_service: id.nullable().default(null) }),
+  apps: z.object({
+    name: text.default(""),
+    default_service: id.nullable().default(null),
+    settings: appSettings.nullable().default(null),
+  }),
   hostnames: z.object({ app: id, service: id.nullable().default(null) }),
   machines: z
     .object({
@@ -134,7 +140,12 @@ const TO_DOCUMENT: {
     longitude: body.longitude,
     address: body.address,
   }),
-  apps: (one, body) => ({ id: one, name: body.name, defaultService: body.default_service }),
+  apps: (one, body) => ({
+    id: one,
+    name: body.name,
+    defaultService: body.default_service,
+    settings: settingsColumnOf(body.settings ?? {}),
+  }),
   hostnames: (one, body) => ({
     id: one,
     appId: body.app,
@@ -172,6 +183,7 @@ const TO_JSON: { readonly [Kind in ObjectKind]: (stored: StoredObject<Kind>) => 
     id: app.id,
     name: app.name,
     default_service: app.defaultService ?? null,
+    settings: readSettingsColumn(app.settings ?? "").settings,
     node: app.nodeId,
     updated_at: app.updatedAtMs,
   }),

@@ -23,7 +23,11 @@ export const MIRRORED: readonly MirroredSpec[] = [
     key: ["id"],
     columns: { actor_id: "", region: "", kind: "", latitude: null, longitude: null, address: "" },
   },
-  { name: "apps", key: ["id"], columns: { name: "", default_service: null, node_id: "" } },
+  {
+    name: "apps",
+    key: ["id"],
+    columns: { name: "", default_service: null, settings: null, node_id: "" },
+  },
   { name: "hostnames", key: ["hostname"], columns: { app_id: "", service: null, node_id: "" } },
   { name: "machines", key: ["id"], columns: { app_id: "", node_id: "", region: "", state: "" } },
   {

@@ -33,6 +33,8 @@ export interface AppDocument {
   readonly name: string;
   /** Absent = null: it names none. */
   readonly defaultService?: string | null;
+  /** JSON; absent = null: it has none. */
+  readonly settings?: string | null;
 }
 
 /** A host name of an app; `id` is the host name itself. */
@@ -324,7 +326,7 @@ const SHAPES: Readonly<Record<ObjectKind, Shape>> = {
   apps: {
     key: "id",
     owner: "node_id",
-    columns: { name: "name", defaultService: "default_service" },
+    columns: { name: "name", defaultService: "default_service", settings: "settings" },
   },
   hostnames: {
     key: "hostname",

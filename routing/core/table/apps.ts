@@ -2,8 +2,10 @@
  * Apps in a table's memory, the routes that lead to them, and which of them have candidates to be
  * made anew.
  */
+import type { AppRow } from "../table-rows.ts";
 import { APP, DIRTY, ROUTE, TAG } from "./layout.ts";
 import type { Names } from "./names.ts";
+import { freeSettings, writeSettings } from "./settings-records.ts";
 import { ROOT, type TableMemory } from "./table-memory.ts";
 import { TextIndex } from "./text-index.ts";
 import { readText } from "./texts.ts";
@@ -79,18 +81,36 @@ export class Apps {
     const isNamed =
       words[app + APP.machines] !== 0 ||
       words[app + APP.hostnames] !== 0 ||
-      words[app + APP.service] !== 0 ||
+      this.hasRow(app) ||
       words[app + APP.routes] !== 0;
     if (isNamed) return;
     this.#index.remove(app);
   }
 
-  /** Takes over the default service that a row names; "" = none. */
-  setService(id: string, service: string, tag: number): void {
-    const app = service === "" ? this.find(id) : this.need(id);
+  /** Whether the app has a row that says anything to routing. */
+  hasRow(app: number): boolean {
+    const { words } = this.#memory;
+    return app !== 0 && (words[app + APP.service] !== 0 || words[app + APP.column] !== 0);
+  }
+
+  /** What its row says; nothing where there is none. */
+  row(app: number): AppRow {
+    if (app === 0) return NO_ROW;
+    const { words } = this.#memory;
+    return {
+      defaultService: this.#names.text(words[app + APP.service] as number),
+      settings: this.#names.text(words[app + APP.column] as number),
+    };
+  }
+
+  /** Takes over a row; null = it is deleted. */
+  set(id: string, row: AppRow | null, tag: number): void {
+    const { defaultService: service, settings } = row ?? NO_ROW;
+    const app = service === "" && settings === "" ? this.find(id) : this.need(id);
     if (app === 0) return;
     const { words } = this.#memory;
     words[app + APP.link] = tag;
+    this.#setSettings(app, settings);
     const before = words[app + APP.service] as number;
     const after = this.#names.take(service);
     this.#names.drop(before);
@@ -99,13 +119,23 @@ export class Apps {
     this.touch(app);
   }
 
-  /** Ends default services whose row has this tag. */
+  #setSettings(app: number, column: string): void {
+    const { words } = this.#memory;
+    const before = words[app + APP.column] as number;
+    if (before === this.#names.find(column)) return;
+    const record = writeSettings(this.#memory, column);
+    words[app + APP.column] = this.#names.take(column);
+    this.#names.drop(before);
+    freeSettings(this.#memory, Atomics.exchange(words, app + APP.settings, record));
+    this.touch(app);
+  }
+
+  /** Takes out the rows with this tag. */
   sweep(stale: number): void {
     const { words } = this.#memory;
     for (const app of this.all()) {
-      const hasRow = words[app + APP.service] !== 0;
-      if (hasRow && ((words[app + APP.link] as number) & TAG) === stale) {
-        this.setService(this.id(app), "", stale);
+      if (this.hasRow(app) && ((words[app + APP.link] as number) & TAG) === stale) {
+        this.set(this.id(app), null, stale);
       }
     }
   }
@@ -174,3 +204,5 @@ export class Apps {
     return route;
   }
 }
+
+const NO_ROW: AppRow = { defaultService: "", settings: "" };

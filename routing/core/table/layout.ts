@@ -3,8 +3,8 @@
  * the next record of a list, and in its highest bits the row's tag: which stream of changes it is
  * of, and whether it has come since that stream began.
  *
- * Readers in other threads follow hostname -> route -> block -> service -> machine -> texts and
- * nothing else: these fields change in one step each.
+ * Readers in other threads follow hostname -> route -> block -> service -> machine -> texts, and
+ * hostname -> app -> settings, and nothing else: these fields change in one step each.
  */
 
 /** A hostname; its text follows. */
@@ -31,7 +31,11 @@ export const APP = {
   hostnames: 5,
   /** Whether its candidates are older than its rows, see `DIRTY`. */
   dirty: 6,
-  text: 7,
+  /** Name whose text is the column `settings` as its row has it. */
+  column: 7,
+  /** What can be used of that, see `settings-records.ts`; 0 = nothing. */
+  settings: 8,
+  text: 9,
 } as const;
 
 /** How much of an app's candidates is to be made anew. */

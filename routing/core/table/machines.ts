@@ -113,7 +113,11 @@ export class Machines {
   /** Takes over the row of a check, in the same way; `status` null = it is deleted. */
   setCheck(
     id: string,
-    { service, name, status }: Omit<CheckRow, "status" | "machineId"> & { readonly status: string | null },
+    {
+      service,
+      name,
+      status,
+    }: Omit<CheckRow, "status" | "machineId"> & { readonly status: string | null },
     tag: number,
   ): number {
     const { checks } = this.#parts;

@@ -43,6 +43,8 @@ export interface PickResult {
 /** What a decision is asked for. The object is reused, too. */
 export interface PickQuestion {
   excluded: readonly string[];
+  /** `isExcluded` is to be asked though nothing was tried. */
+  isFiltered: boolean;
   /** Other regions are no choice: the request has come from one. */
   isLocal: boolean;
   nowMs: number;
@@ -98,7 +100,7 @@ function scan(
     // It takes no more traffic since this block was made.
     const generation = words[at + CANDIDATE.generation] as number;
     if (live[cell * 2 + 1] !== generation) continue;
-    if (excluded.length > 0 && context.isExcluded(at, excluded)) continue;
+    if ((excluded.length > 0 || question.isFiltered) && context.isExcluded(at, excluded)) continue;
     const hardLimit = words[at + CANDIDATE.hard] as number;
     if (hardLimit > 0 && inFlight >= hardLimit) {
       full++;

@@ -20,12 +20,13 @@ import {
 import type { RowChange, StreamNumber, TableRow } from "../../types.ts";
 import type { DenySet } from "../deny-set.ts";
 import {
+  readApp,
   readCheck,
-  readDefaultService,
   readHostname,
   readMachine,
   readNode,
   readService,
+  writeApp,
   writeCheck,
   writeHostname,
   writeMachine,
@@ -129,7 +130,7 @@ export class Rows {
         if (this.nodes.set(id, row && readNode(row), tag)) this.touchHost(id);
         return 0;
       case "apps":
-        this.apps.setService(id, (row && readDefaultService(row)) ?? "", tag);
+        this.apps.set(id, row && readApp(row), tag);
         return 0;
       case "hostnames": {
         const { appId, service } = row === null ? NO_GOAL : readHostname(row);
@@ -266,10 +267,8 @@ export class Rows {
         const node = this.nodes.row(this.nodes.find(id));
         return node ? writeNode(id, node) : null;
       }
-      case "apps": {
-        const default_service = this.defaultServiceOf(id);
-        return default_service === "" ? null : { id, default_service };
-      }
+      case "apps":
+        return writeApp(id, this.apps.row(this.apps.find(id)));
       case "hostnames": {
         const hostname = this.hostnames.find(id.toLowerCase());
         return hostname === 0 ? null : this.#hostnameRow(hostname);
@@ -303,8 +302,8 @@ export class Rows {
     }
     for (const app of this.apps.all()) {
       const id = this.apps.id(app);
-      const default_service = this.defaultServiceOf(id);
-      if (default_service !== "") yield { table: "apps", key: [id], row: { id, default_service } };
+      const row = writeApp(id, this.apps.row(app));
+      if (row !== null) yield { table: "apps", key: [id], row };
     }
     for (const hostname of this.hostnames.all()) {
       const key = [this.hostnames.text(hostname)];
@@ -335,8 +334,8 @@ export class Rows {
     for (const app of this.apps.all()) {
       if (!this.#isOf(app + APP.link, stream)) continue;
       const id = this.apps.id(app);
-      const default_service = this.defaultServiceOf(id);
-      if (default_service !== "") yield { table: "apps", key: [id], row: { id, default_service } };
+      const row = writeApp(id, this.apps.row(app));
+      if (row !== null) yield { table: "apps", key: [id], row };
     }
     for (const hostname of this.hostnames.all()) {
       if (!this.#isOf(hostname + HOSTNAME.link, stream)) continue;
@@ -407,7 +406,7 @@ export class Rows {
       }
       case "apps": {
         const app = this.apps.find(id);
-        return app === 0 || words[app + APP.service] === 0 ? 0 : app + APP.link;
+        return this.apps.hasRow(app) ? app + APP.link : 0;
       }
       case "hostnames": {
         const hostname = this.hostnames.find(id.toLowerCase());

@@ -50,6 +50,8 @@ export const ROOT = {
   denied: 146,
   /** Name whose text has the inputs of the candidates, see `candidate-inputs.ts`. */
   madeFor: 147,
+  /** Of the last record of settings that was written. */
+  settingsSerial: 148,
   /** Two of `STREAM`, one after the other. */
   streams: 150,
 } as const;
@@ -230,7 +232,7 @@ function sizeOf(sizeClass: number): number {
 }
 
 /** Changes with the meaning of anything in it. */
-export const FORMAT = 0x50_54_00_05;
+export const FORMAT = 0x50_54_00_06;
 const FREE = 8;
 const CLASSES = 128;
 const HEADER_WORDS = 168;

@@ -5,6 +5,7 @@
  * What a request needs after its pick is in an object of this thread. It is made when a service is
  * picked and kept for the next picks, so that these allocate nothing.
  */
+import type { AppSettings } from "#base/app-settings.ts";
 import { GATEWAY_PROTOCOL, protocolMark, spokenAs } from "#base/http-protocols.ts";
 import { normaliseHost } from "#base/host-port.ts";
 import type { Candidate, CandidateView, LoadBand, NoPickReason, PickReason } from "../../types.ts";
@@ -28,6 +29,7 @@ import type { ReaderEpochs } from "./reader-epochs.ts";
 import type { ServiceCells } from "./service-cells.ts";
 import { activePlace, ROOT, type TableMemory } from "./table-memory.ts";
 import { RecentHosts } from "./recent-hosts.ts";
+import { SettingsCache } from "./settings-records.ts";
 import { TextIndex } from "./text-index.ts";
 import { readText } from "./texts.ts";
 
@@ -51,6 +53,11 @@ export interface PickSlot {
   isPanic: boolean;
 }
 
+/** Narrows a pick; it must not read the table. */
+export interface CandidateFilter {
+  admits(candidate: Candidate): boolean;
+}
+
 /** What a hostname leads to; `service` null = it names none. */
 export interface RouteParts {
   readonly appId: string;
@@ -72,6 +79,8 @@ export class TableReader implements PickContext {
   readonly #reader: number;
   #hostnames: TextIndex;
   #recent = new RecentHosts();
+  #settings = new SettingsCache();
+  #filter: CandidateFilter | null = null;
   /**
    * Objects by cell, as far as there is room: two services may take turns in a place. `#ids` has
    * `[cell | generation | stamp | -]` for each: the service, and the version of its rows.
@@ -80,7 +89,13 @@ export class TableReader implements PickContext {
   readonly #ids = new Int32Array((KEPT_MASK + 1) * 4);
   readonly #found: PickResult = { at: 0, reason: "noApp", isPanic: false };
   readonly #pick: PickSlot = { candidate: null, reason: "noApp", isPanic: false };
-  readonly #question: PickQuestion = { excluded: [], isLocal: false, nowMs: 0, rotation: 0 };
+  readonly #question: PickQuestion = {
+    excluded: [],
+    isFiltered: false,
+    isLocal: false,
+    nowMs: 0,
+    rotation: 0,
+  };
 
   constructor(options: TableReaderOptions) {
     this.#memories = options.memories;
@@ -104,6 +119,7 @@ export class TableReader implements PickContext {
     excluded: readonly string[],
     nowMs: number,
     isLocal = false,
+    filter: CandidateFilter | null = null,
   ): Readonly<PickSlot> {
     const result = this.#pick;
     result.candidate = null;
@@ -117,6 +133,8 @@ export class TableReader implements PickContext {
       const found = this.#found;
       const question = this.#question;
       question.excluded = excluded;
+      this.#filter = filter;
+      question.isFiltered = filter !== null;
       question.isLocal = isLocal;
       question.nowMs = nowMs;
       question.rotation = (question.rotation + 1) % ROTATION_PERIOD;
@@ -181,6 +199,18 @@ export class TableReader implements PickContext {
     return route;
   }
 
+  /** The settings of a host's app, as a rule the same object until they change; null = it has none. */
+  settingsOf(host: string): AppSettings | null {
+    this.#begin();
+    const { words } = this.memory;
+    const hostname = words[ROOT.settingsSerial] === 0 ? 0 : this.#hostnameAt(host);
+    const app = hostname === 0 ? 0 : (words[hostname + HOSTNAME.app] as number);
+    const record = app === 0 ? 0 : (words[app + APP.settings] as number);
+    const settings = record === 0 ? null : this.#settings.read(this.memory, record);
+    this.#epochs.advance(this.#reader);
+    return settings;
+  }
+
   /** Every candidate for a host, nearest first, and how it stands. */
   candidates(host: string, nowMs: number): CandidateView[] {
     const views: CandidateView[] = [];
@@ -227,7 +257,8 @@ export class TableReader implements PickContext {
   }
 
   isExcluded(at: number, excluded: readonly string[]): boolean {
-    return excluded.includes(this.#candidateAt(at).key);
+    const candidate = this.#candidateAt(at);
+    return excluded.includes(candidate.key) || this.#filter?.admits(candidate) === false;
   }
 
   /**
@@ -245,6 +276,7 @@ export class TableReader implements PickContext {
     this.#kept.length = 0;
     this.#ids.fill(0);
     this.#recent = new RecentHosts();
+    this.#settings = new SettingsCache();
   }
 
   #blockOf(host: string): number {
@@ -254,6 +286,11 @@ export class TableReader implements PickContext {
 
   /** 0 = the host has none. */
   #routeAt(host: string): number {
+    const hostname = this.#hostnameAt(host);
+    return hostname === 0 ? 0 : (this.memory.words[hostname + HOSTNAME.route] as number);
+  }
+
+  #hostnameAt(host: string): number {
     const { words } = this.memory;
     const changed = words[ROOT.hostnamesChanged] as number;
     let hostname = this.#recent.find(host, changed);
@@ -261,7 +298,7 @@ export class TableReader implements PickContext {
       hostname = this.#find(host);
       this.#recent.keep(host, hostname);
     }
-    return hostname === 0 ? 0 : (words[hostname + HOSTNAME.route] as number);
+    return hostname;
   }
 
   #find(host: string): number {
@@ -323,6 +360,7 @@ export class TableReader implements PickContext {
     const machine = words[service + SERVICE.machine] as number;
     const app = words[machine + MACHINE.app] as number;
     const node = words[machine + MACHINE.node] as number;
+    const hostRegion = node === 0 ? 0 : (words[node + NODE.region] as number);
     const hostCell = words[at + CANDIDATE.host] as number;
     const soft = words[at + CANDIDATE.soft] as number;
     const distance = floats[at + CANDIDATE.rtt] as number;
@@ -343,7 +381,7 @@ export class TableReader implements PickContext {
       isRegion: distance >= FAR_MS,
       isGateway: protocol === GATEWAY_PROTOCOL,
       nodeId: node === 0 ? "" : readText(memory, node + NODE.text),
-      region: textOfName(memory, words[machine + MACHINE.region] as number),
+      region: textOfName(memory, (words[machine + MACHINE.region] as number) || hostRegion),
       softLimit: soft === NO_LIMIT ? Infinity : soft,
       hardLimit: words[at + CANDIDATE.hard] as number,
       rttMs: Math.round(rttMs * 1_000) / 1_000,

@@ -1,0 +1,89 @@
+/**
+ * How the requests of an app are served: its settings over the edge's defaults, in the form that the engine
+ * uses. A policy is made at the first request after a change; later ones only look it up.
+ */
+import { type AppSettings, withDefaults } from "#base/app-settings.ts";
+import { NO_STEERING, type Steering } from "../../routing/steering.ts";
+import { HeaderEdits } from "../http1/core/header-edits.ts";
+import type { SizeLimits, TimeLimits } from "../types.ts";
+
+export interface AppPolicy
+  extends
+    Pick<TimeLimits, "responseHeadMs" | "stalledBodyMs" | "tunnelIdleMs" | "queueMs">,
+    Pick<SizeLimits, "queueShare" | "bodyBytesMax"> {
+  /** What all the rest is made of. */
+  readonly settings: AppSettings;
+  /** Of a request body, and of a response that its client is behind with; 0 = neither is buffered. */
+  readonly bufferBytesMax: number;
+  /** A client's connection counts towards a machine's limits, in place of its requests. */
+  readonly limitsConnections: boolean;
+  /** "" = none. The header's name is in lower case. */
+  readonly stickyCookie: string;
+  readonly stickyHeader: string;
+  readonly steering: Steering;
+  /** Undefined = as listener and edge have it. */
+  readonly redirectsToHttps: boolean | undefined;
+  readonly hasVia: boolean | undefined;
+  readonly requestEdits: HeaderEdits;
+  readonly responseEdits: HeaderEdits;
+}
+
+export interface PolicyDefaults {
+  readonly times: TimeLimits;
+  readonly sizes: SizeLimits;
+  /** They count before the other two. */
+  readonly appDefaults: AppSettings;
+}
+
+/** The policies of one engine. */
+export class AppPolicies {
+  readonly #defaults: PolicyDefaults;
+  readonly #unset: AppPolicy;
+  readonly #policyBySettings = new WeakMap<AppSettings, AppPolicy>();
+
+  constructor(defaults: PolicyDefaults) {
+    this.#defaults = defaults;
+    this.#unset = policyOf({}, defaults);
+  }
+
+  of(settings: AppSettings | null): AppPolicy {
+    if (settings === null) return this.#unset;
+    let policy = this.#policyBySettings.get(settings);
+    if (policy === undefined) {
+      policy = policyOf(settings, this.#defaults);
+      this.#policyBySettings.set(settings, policy);
+    }
+    return policy;
+  }
+}
+
+function policyOf(own: AppSettings, { times, sizes, appDefaults }: PolicyDefaults): AppPolicy {
+  const settings = withDefaults(own, appDefaults);
+  return {
+    settings,
+    responseHeadMs: settings.response_timeout_ms ?? times.responseHeadMs,
+    stalledBodyMs: settings.body_timeout_ms ?? times.stalledBodyMs,
+    tunnelIdleMs: settings.tunnel_idle_timeout_ms ?? times.tunnelIdleMs,
+    queueMs: settings.queue_timeout_ms ?? times.queueMs,
+    queueShare: settings.queue_share ?? sizes.queueShare,
+    bodyBytesMax: settings.body_bytes_max ?? sizes.bodyBytesMax,
+    bufferBytesMax: settings.buffer_bytes_max ?? 0,
+    limitsConnections: settings.limit_by === "connections",
+    stickyCookie: settings.sticky_cookie ?? "",
+    stickyHeader: settings.sticky_header?.toLowerCase() ?? "",
+    steering: steeringOfSettings(settings),
+    redirectsToHttps: settings.redirect_https,
+    hasVia: settings.via,
+    requestEdits: new HeaderEdits(settings.request_headers ?? {}),
+    responseEdits: new HeaderEdits(settings.response_headers ?? {}),
+  };
+}
+
+export function steeringOfSettings(settings: AppSettings): Steering {
+  const regions = {
+    preferredRegions: settings.preferred_regions ?? [],
+    requiredRegions: settings.required_regions ?? [],
+    excludedRegions: settings.excluded_regions ?? [],
+  };
+  return Object.values(regions).flat().length === 0 ? NO_STEERING : { ...NO_STEERING, ...regions };
+}

@@ -1,0 +1,64 @@
+/** Where a request says that it should go: by a sticky session, or by the headers of a trusted client. */
+import { type Steering, tagOf } from "../../routing/steering.ts";
+import { type HeadBytes, headerValues } from "../http1/core/header-edits.ts";
+import type { HeaderLines } from "../http1/core/header-lines.ts";
+import type { Upstream } from "../types.ts";
+import type { AppPolicy } from "./app-policy.ts";
+
+/** The app's own steering, with the session of a request where it has one. */
+export function sessionSteering(policy: AppPolicy, lines: HeaderLines, head: HeadBytes): Steering {
+  const { stickyCookie, stickyHeader, steering } = policy;
+  const session = stickyHeader === "" ? "" : headerValues(lines, head, stickyHeader).join();
+  if (session !== "") return { ...steering, sessionTag: tagOf(session) };
+  if (stickyCookie === "") return steering;
+  const cookies = headerValues(lines, head, "cookie").join(";").split(";");
+  const cookie = cookies.find((one) => one.trimStart().startsWith(`${stickyCookie}=`));
+  const [, tag, region] =
+    STICKY_VALUE.exec(cookie?.trim().slice(stickyCookie.length + 1) ?? "") ?? [];
+  if (tag === undefined) return steering;
+  // With a cluster per region, only that region's edges know the machine.
+  const preferredRegions = [...(region ? [region] : []), ...steering.preferredRegions];
+  return { ...steering, machineTag: Number.parseInt(tag, 36), preferredRegions };
+}
+
+/** The line that binds a client to the machine that answers it; "" = its cookie does already. */
+export function stickyCookieLine(name: string, steering: Steering, upstream: Upstream): string {
+  const tag = tagOf(upstream.machineId);
+  if (tag === steering.machineTag) return "";
+  const whole = `${tag.toString(36)}.${upstream.region.toLowerCase()}`;
+  const value = STICKY_VALUE.test(whole) ? whole : `${tag.toString(36)}.`;
+  // Browsers refuse a cookie of such a name without it.
+  const secure = /^__(?:host|secure)-/i.test(name) ? "; Secure" : "";
+  return `set-cookie: ${name}=${value}; Path=/; HttpOnly; SameSite=Lax${secure}\r\n`;
+}
+
+/** Adds what the headers of a trusted client ask for. */
+export function askedSteering(steering: Steering, lines: HeaderLines, head: HeadBytes): Steering {
+  const valueOf = (ours: string, flys: string): string =>
+    headerValues(lines, head, ours).join() || headerValues(lines, head, flys).join();
+  const forcedRegions = readRegions(valueOf("patina-force-region", "fly-force-region"));
+  const preferred = readRegions(valueOf("patina-prefer-region", "fly-prefer-region"));
+  return {
+    ...steering,
+    forcedRegions: forcedRegions.includes(ANY_REGION) ? [] : forcedRegions,
+    preferredRegions: [...preferred, ...forcedRegions, ...steering.preferredRegions],
+    forcedMachine: valueOf("patina-force-machine", "fly-force-instance-id"),
+    preferredMachine: valueOf("patina-prefer-machine", "fly-prefer-instance-id"),
+    machineTag: preferred.length > 0 ? -1 : steering.machineTag,
+  };
+}
+
+function readRegions(list: string): string[] {
+  return list
+    .toLowerCase()
+    .split(/[\s,"]+/)
+    .filter(Boolean)
+    .slice(0, REGIONS_MAX);
+}
+
+/** Tag of the machine, and its region. */
+const STICKY_VALUE = /^([0-9a-z]{1,6})\.([\w.-]{0,64})$/;
+/** At the end of a list: where none of the others has a machine, any region will do. */
+const ANY_REGION = "any";
+/** Each costs a pick. */
+const REGIONS_MAX = 64;

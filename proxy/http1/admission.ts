@@ -1,0 +1,67 @@
+/** What happens to a request before a machine is picked: its app's policy, and whether the edge answers it. */
+import { askedSteering, sessionSteering } from "../apps/request-steering.ts";
+import { composeRequest } from "./compose-request.ts";
+import { headerValues } from "./core/header-edits.ts";
+import { METHOD } from "./core/methods.ts";
+import { hasPassedHere } from "./core/request-head-writer.ts";
+import type { RequestHead } from "./core/request-head.ts";
+import type { ProxyErrorCode } from "./errors.ts";
+import type { Window } from "./exchange-client.ts";
+import type { ExchangeContext } from "./exchange-context.ts";
+import { finalRecipientReply, redirectReply } from "./exchange-replies.ts";
+import { isAcmeChallenge, redirectStatus } from "./redirect-response.ts";
+
+export interface LocalReply {
+  readonly status: number;
+  readonly bytes: Buffer;
+}
+
+/** Fills in the record and composes the head; null = the request goes on to a machine. */
+export function admit(
+  context: ExchangeContext,
+  head: RequestHead,
+  window: Window,
+): ProxyErrorCode | LocalReply | null {
+  const { client, parts, record } = context;
+  const { forwarding, router, shedder } = parts.settings;
+  const { peer } = client;
+  record.policy = parts.policies.of(router.settingsOf(record.host));
+  record.steering = sessionSteering(record.policy, head.lines, window);
+  if (head.isSteered && peer.isTrusted)
+    record.steering = askedSteering(record.steering, head.lines, window);
+  composeRequest(parts, record, { head, window, peer });
+  // An edge of another region may have the same name by its config, and sends nothing twice.
+  const mayLoop = head.namesProxies && peer.isEdge !== true;
+  if (mayLoop && hasPassedHere(parts.writer, head.lines, forwarding.viaName)) return "PROXY_LOOP";
+  if (head.maxForwards === 0) {
+    const { bytes, start } = window;
+    const traced =
+      head.method === METHOD.trace ? bytes.toString("latin1", start, start + head.length) : null;
+    return { status: 200, bytes: finalRecipientReply(context, traced) };
+  }
+  const port = redirectPortOf(context, head, window);
+  if (port !== null && !isAcmeChallenge(record.target)) {
+    if (record.host === "") return "REQUEST_HOST_MISSING";
+    const isSafe = head.method === METHOD.get || head.method === METHOD.head;
+    return { status: redirectStatus(isSafe), bytes: redirectReply(context, { port, isSafe }) };
+  }
+  if (record.isTooLarge(head.framing.contentLength)) return "REQUEST_BODY_TOO_LARGE";
+  return shedder.refuses(record) ? "PROXY_OVERLOAD" : null;
+}
+
+/** Where HTTPS is, for a request that is sent on to it. */
+function redirectPortOf(
+  { client, record }: ExchangeContext,
+  { lines }: RequestHead,
+  window: Window,
+): number | null {
+  const { redirectsToHttps } = record.policy;
+  if (redirectsToHttps === undefined) return client.redirectPort;
+  const { isEdge, isTrusted, listener } = client.peer;
+  if (!redirectsToHttps || isEdge === true) return null;
+  // A proxy in front that does not say may have ended TLS: a redirect would be a loop.
+  const isPlain = isTrusted
+    ? /^http\b/i.test(headerValues(lines, window, "x-forwarded-proto").join())
+    : !listener.isTls;
+  return isPlain ? Number(String.fromCharCode(...listener.httpsPort)) : null;
+}

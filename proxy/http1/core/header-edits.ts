@@ -1,0 +1,69 @@
+/** Headers by the names that an app's settings give: set, removed, or read. */
+import { bytesOf, IS_ALPHANUMERIC, lowerOf, textOf } from "./bytes.ts";
+import {
+  type HeaderLines,
+  NAME_END,
+  NAME_ID,
+  NAME_START,
+  STRIDE,
+  valueRange,
+} from "./header-lines.ts";
+import { NAME } from "./header-names.ts";
+
+/** The bytes that a head begins in, at `start`. */
+export interface HeadBytes {
+  readonly bytes: Uint8Array;
+  readonly start: number;
+}
+
+export class HeaderEdits {
+  readonly names: readonly string[];
+  /** To be written in the place of the dropped ones, each with its CRLF. */
+  readonly lines: Uint8Array;
+
+  /** Checked values by lower-case name; null = the header is removed. */
+  constructor(valueByName: Readonly<Record<string, string | null>>) {
+    const set = Object.entries(valueByName).filter(([, value]) => value !== null);
+    this.names = Object.keys(valueByName);
+    this.lines = bytesOf(set.map(([name, value]) => `${name}: ${value}\r\n`).join(""));
+  }
+
+  /** Marks the lines with these names, so that a head is written without them. */
+  drop(lines: HeaderLines, head: HeadBytes): void {
+    for (const name of this.names) {
+      for (let index = 0; index < lines.count; index += 1) {
+        if (hasName(lines, index, head, name))
+          lines.entries[index * STRIDE + NAME_ID] = NAME.nominated;
+      }
+    }
+  }
+}
+
+/** The values of all lines with a lower-case name. */
+export function headerValues(lines: HeaderLines, head: HeadBytes, name: string): string[] {
+  const values: string[] = [];
+  for (let index = 0; index < lines.count; index += 1) {
+    if (!hasName(lines, index, head, name)) continue;
+    const { start, end } = valueRange(head.start, lines, index);
+    values.push(textOf(head.bytes, start, end));
+  }
+  return values;
+}
+
+/** To CGI and its heirs `X_User` is `X-User`: a client could bring back what an app has removed. */
+function hasName(
+  { entries }: HeaderLines,
+  index: number,
+  { bytes, start }: HeadBytes,
+  name: string,
+): boolean {
+  const from = entries[index * STRIDE + NAME_START] as number;
+  if ((entries[index * STRIDE + NAME_END] as number) - from !== name.length) return false;
+  for (let at = 0; at < name.length; at += 1) {
+    const byte = bytes[start + from + at] as number;
+    const wanted = name.charCodeAt(at);
+    if (IS_ALPHANUMERIC[wanted] === 1 ? lowerOf(byte) !== wanted : IS_ALPHANUMERIC[byte] === 1)
+      return false;
+  }
+  return true;
+}

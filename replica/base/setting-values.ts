@@ -1,0 +1,145 @@
+/**
+ * Readers of the values that settings have. Each takes a value as people write it, in JSON, TOML or on a
+ * command line, and gives its one form, which it reads as the same again. None throws.
+ */
+import { readDuration } from "./duration.ts";
+
+export interface ValueReader<Value> {
+  /** What it takes, to follow "allowed:" in a message. */
+  readonly allowed: string;
+  /** Undefined = it is no such value. */
+  readonly read: (written: unknown) => Value | undefined;
+}
+
+export const flag: ValueReader<boolean> = {
+  allowed: "true or false",
+  read: (written) => {
+    const word = wordOf(written);
+    if (["true", "on", "yes", "1"].includes(word)) return true;
+    return ["false", "off", "no", "0"].includes(word) ? false : undefined;
+  },
+};
+
+/** Milliseconds, as the name of the setting says, unless a unit is written. */
+export function duration(minMs: number): ValueReader<number> {
+  return {
+    allowed: `milliseconds from ${minMs}, or a time such as "90s" or "1h"; at most a day`,
+    read: (written) => {
+      const word = wordOf(written);
+      return within(/^\d+$/.test(word) ? Number(word) : readDuration(word), minMs, 86_400_000);
+    },
+  };
+}
+
+/** `10m` is 10 MiB, as in nginx; `10MB` is ten million. */
+export function bytes(max: number): ValueReader<number> {
+  return {
+    allowed: `bytes, or a size such as "64KiB" or "10MB"; at most ${max}`,
+    read: (written) => {
+      const [, count, prefix = "", unit] =
+        /^(\d+(?:\.\d+)?)(?:([kmg])(i|ib|b)?|b)?$/.exec(wordOf(written)) ?? [];
+      const factor = (unit === "b" ? 1_000 : 1_024) ** ["", "k", "m", "g"].indexOf(prefix);
+      return within(Math.ceil(Number(count) * factor), 0, max);
+    },
+  };
+}
+
+export const share: ValueReader<number> = {
+  allowed: 'a share from 0 to 1, or a percentage such as "10%"',
+  read: (written) => {
+    const [, count, percent] = /^(\d*\.?\d+(?:e-\d+)?)(%?)$/.exec(wordOf(written)) ?? [];
+    return within(Number(count) / (percent === "%" ? 100 : 1), 0, 1);
+  },
+};
+
+export function oneOf<const Word extends string>(...words: Word[]): ValueReader<Word> {
+  return {
+    allowed: words.map((word) => `"${word}"`).join(" or "),
+    read: (written) => words.find((word) => word === wordOf(written)),
+  };
+}
+
+/** A token of HTTP, with its letter case; the empty one turns a default off. */
+export const token: ValueReader<string> = {
+  allowed: 'a name without blanks or separators, of at most 64 characters, or "" for none',
+  read: (written) => {
+    const name = typeof written === "string" ? written.trim() : undefined;
+    return name === "" || TOKEN.test(name ?? "") ? name : undefined;
+  },
+};
+
+/** An array, or one text with commas. */
+export function list(
+  what: string,
+  normalise: (name: string) => string,
+): ValueReader<readonly string[]> {
+  return {
+    allowed: `a list of at most ${LIST_MAX} ${what}`,
+    read: (written) => {
+      const items: unknown =
+        typeof written === "string" ? written.split(/[,\s]+/).filter(Boolean) : written;
+      if (!Array.isArray(items) || items.length > LIST_MAX) return undefined;
+      const names = items.map((item) => (typeof item === "string" ? normalise(item.trim()) : ""));
+      return names.every((name) => /^[^\s,]{1,128}$/.test(name)) ? [...new Set(names)] : undefined;
+    },
+  };
+}
+
+/** Values by lower-case name; null = the header is removed, which TOML writes as `false`. */
+export const headers: ValueReader<Readonly<Record<string, string | null>>> = {
+  allowed:
+    "at most 32 header names, each with a value of printable ASCII, or null to remove it; none that" +
+    " the proxy writes itself (Host, Content-Length, Connection, Via, X-Forwarded-* and the like)",
+  read: (written) => {
+    if (!isObject(written) || Object.keys(written).length > 32) return undefined;
+    const entries: [string, string | null][] = [];
+    for (const [typed, value] of Object.entries(written)) {
+      const name = typed.toLowerCase();
+      if (!TOKEN.test(name) || isProxyHeader(name)) return undefined;
+      const text = value === null || value === false ? null : textOf(value)?.trim();
+      if (text === undefined || /[^\t -~]/.test(text ?? "")) return undefined;
+      entries.push([name, text]);
+    }
+    return Object.fromEntries(entries);
+  },
+};
+
+/** Whether the proxy reads or writes this lower-case header, or one that servers take for the same. */
+export function isProxyHeader(name: string): boolean {
+  const plain = name.replaceAll(/[^a-z0-9]/g, "-");
+  return (
+    PROXY_HEADERS.has(plain) ||
+    /^(?:x-forwarded-|proxy-|patina-|fly-(?:prefer|force|replay))/.test(plain)
+  );
+}
+
+export function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+function textOf(written: unknown): string | undefined {
+  if (typeof written === "string") return written;
+  const isPlain =
+    typeof written === "number" || typeof written === "bigint" || typeof written === "boolean";
+  return isPlain ? String(written) : undefined;
+}
+
+/** No longer one is a value, and patterns take little time on it. */
+function wordOf(written: unknown): string {
+  const text = textOf(written) ?? "";
+  return text.length > 64 ? "" : text.replaceAll(" ", "").toLowerCase();
+}
+
+function within(value: number | null, min: number, max: number): number | undefined {
+  return value !== null && value >= min && value <= max ? value : undefined;
+}
+
+const TOKEN = /^[\w!#$%&'*+.^`|~-]{1,64}$/;
+/** More regions than a platform has. */
+const LIST_MAX = 64;
+const PROXY_HEADERS = new Set(
+  (
+    "host content-length transfer-encoding connection keep-alive te upgrade expect http2-settings" +
+    " via x-request-id trailer forwarded traceparent tracestate date cdn-loop max-forwards x-real-ip"
+  ).split(" "),
+);

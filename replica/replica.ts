@@ -6,7 +6,7 @@
  * is started by whoever owns the process, because other threads read its change stream.
  */
 import type { MessagePort } from "node:worker_threads";
-import { errorText } from "#base/errors.ts";
+import { assert, errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/metric-slots.ts";
 import { createPrng } from "#base/prng.ts";
@@ -59,7 +59,14 @@ import {
   urgentColumnsOf,
   warnOfStrangers,
 } from "./gossip-options.ts";
-import type { ActorId, Address, Changeset, ReplicaEvents, Statement } from "./types.ts";
+import type {
+  ActorId,
+  Address,
+  Changeset,
+  DirectMessages,
+  ReplicaEvents,
+  Statement,
+} from "./types.ts";
 
 export type { VersionName } from "./core/quarantine.ts";
 export type { EdgeQuestion } from "./driver/admin/admin-commands.ts";
@@ -101,6 +108,7 @@ export interface Replica {
   readonly gossipAddress: Address;
   /** The first one at which the API is served. */
   readonly apiAddress: Address;
+  readonly direct: DirectMessages;
   /** Members, heads and needs, as plain JSON. */
   status(): unknown;
   /** Commits one version of ours and broadcasts it; false = own versions are in doubt, nothing is done. */
@@ -171,6 +179,11 @@ class RunningReplica implements Replica {
 
   get apiAddress(): Address {
     return this.#api?.addresses[0] ?? "";
+  }
+
+  get direct(): DirectMessages {
+    assert(this.#driver !== null, "the replica has started");
+    return this.#driver.direct;
   }
 
   async start(): Promise<void> {

@@ -189,6 +189,22 @@ export interface Transport {
   close(): Promise<void>;
 }
 
+/** Messages to one member, neither stored nor passed on. They may be lost or reordered. */
+export interface DirectMessages {
+  /** The members of this cluster that are alive or suspect. O(members). */
+  members(): ActorId[];
+  /**
+   * Sends at most `DIRECT_PAYLOAD_BYTES_MAX` bytes under a topic of at most 32 bytes. False = `target`
+   * is none of `members`. A member that does not know direct messages is sent nothing.
+   */
+  send(target: ActorId, topic: string, payload: Uint8Array): boolean;
+  /** Sets the one handler of a topic, which must not throw; the result removes it. */
+  listen(topic: string, handler: (sender: ActorId, payload: Uint8Array) => void): () => void;
+}
+
+/** With its header, a direct message fits a QUIC datagram at the least MTU. */
+export const DIRECT_PAYLOAD_BYTES_MAX = 1_024;
+
 // ---------------------------------------------------------------- ChangeStore port
 
 /** What became of one changeset handed to `apply`, in the order given. */

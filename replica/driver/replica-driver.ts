@@ -13,6 +13,7 @@ import type { EncodedBodies, GossipOrigin } from "../core/broadcast/types.ts";
 import { hasUrgentChange } from "../core/broadcast/urgency.ts";
 import { decodePacket, encodePacket } from "../core/swim/codec.ts";
 import type { SwimEvent } from "../core/swim/events.ts";
+import { isDirectMessage } from "../core/wire/direct-message.ts";
 import type { BroadcastBody } from "../core/wire/types.ts";
 import { decodeUniFrame } from "../core/wire/uni-payload.ts";
 import type {
@@ -27,6 +28,7 @@ import type {
   TransportEvents,
 } from "../types.ts";
 import { ApplyWatch } from "./apply-watch.ts";
+import { DirectMessenger } from "./direct-messenger.ts";
 import { IsolationWatch } from "./isolation-watch.ts";
 import { lagMsOf, LagWindow } from "./lag-window.ts";
 import { logBrake, logStranger } from "./limits-log.ts";
@@ -102,6 +104,7 @@ export class ReplicaDriver {
   /** Of changes that were broadcast; what is repaired by sync is late by its nature. */
   readonly lags = new LagWindow();
   readonly isolation: IsolationWatch;
+  readonly direct: DirectMessenger;
   readonly #core: ReplicaCore;
   readonly #options: ReplicaDriverOptions;
   #transport: Transport | null = null;
@@ -123,6 +126,9 @@ export class ReplicaDriver {
     this.#core = options.core;
     this.#syncLog = new SyncLog(options);
     this.#applies = new ApplyWatch({ log: options.log, limitMs: options.applyLimitMs });
+    this.direct = new DirectMessenger(options.core.swim, (target, bytes) =>
+      this.#transport?.sendDatagram(target, bytes),
+    );
     this.isolation = new IsolationWatch({
       log: options.log,
       self: () => options.core.swim.self,
@@ -438,6 +444,10 @@ export class ReplicaDriver {
   }
 
   #onDatagram(bytes: Uint8Array, actorId: ActorId | null): void {
+    if (isDirectMessage(bytes)) {
+      if (!this.#isStopped && !this.direct.receive(bytes, actorId)) this.stats.badPackets++;
+      return;
+    }
     const packet = decodePacket(bytes);
     // Nobody speaks as another, where certificates tell.
     if (!packet.ok || (actorId !== null && packet.value.source.id !== actorId)) {

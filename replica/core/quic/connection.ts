@@ -123,6 +123,10 @@ export class Connection {
     return this.#state.peer?.greaseQuicBit ?? false;
   }
 
+  get peerTakesDirectMessages(): boolean {
+    return this.#state.peer?.directMessages ?? false;
+  }
+
   /** Queues a datagram, which must not be changed afterwards. */
   sendDatagram(bytes: Uint8Array): "queued" | "too large" | "full" {
     const { datagramsOut, options, isAlive } = this.#state;

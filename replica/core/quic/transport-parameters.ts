@@ -31,6 +31,8 @@ export interface TransportParameters {
   readonly maxDatagramFrameSize: number;
   /** The fixed bit may be anything (RFC 9287). */
   readonly greaseQuicBit: boolean;
+  /** Patina's own: datagrams may be direct messages. A handshake without TLS has no ALPN to say so. */
+  readonly directMessages: boolean;
   readonly initialSourceConnectionId: Uint8Array | null;
   /** By a server only, as are the next two. */
   readonly originalDestinationConnectionId: Uint8Array | null;
@@ -54,6 +56,7 @@ export const DEFAULT_PARAMETERS: TransportParameters = {
   activeConnectionIdLimit: 2,
   maxDatagramFrameSize: 0,
   greaseQuicBit: false,
+  directMessages: false,
   initialSourceConnectionId: null,
   originalDestinationConnectionId: null,
   retrySourceConnectionId: null,
@@ -121,6 +124,7 @@ function readValue(
   switch (field) {
     case "disableActiveMigration":
     case "greaseQuicBit":
+    case "directMessages":
       parameters[field] = true;
       break;
     case "initialSourceConnectionId":
@@ -173,6 +177,8 @@ const FIELDS: ReadonlyMap<number, Field> = new Map<number, Field>([
   [0x10, "retrySourceConnectionId"],
   [0x20, "maxDatagramFrameSize"],
   [0x2ab2, "greaseQuicBit"],
+  // Arbitrary and unregistered; not of the reserved form 31 * N + 27.
+  [0x3061_7469, "directMessages"],
 ]);
 const OF_SERVERS: ReadonlySet<Field> = new Set([
   "originalDestinationConnectionId",

@@ -13,12 +13,13 @@
  * order: urgent streams first, then the others in turn.
  */
 import type { PatinaError } from "#base/errors.ts";
+import { isDirectMessage } from "../../core/wire/direct-message.ts";
 import type { ActorId, Address } from "../../types.ts";
 import { formatAddress, type HostPort } from "./address.ts";
 import { closedError, limitError, QuicBiStream, type StreamHost } from "./bi-stream.ts";
 import { BAD_CERTIFICATE, explainClose, noAnswerError } from "./connection-error.ts";
 import { DelayedAck } from "./delayed-ack.ts";
-import { READING, WRITING, type EngineConnection } from "./engine.ts";
+import { PROTOCOL_DIRECT, READING, WRITING, type EngineConnection } from "./engine.ts";
 import { HandshakeClock } from "./handshake-clock.ts";
 import type { TransportSettings } from "./options.ts";
 import type { OutboundStream } from "./outbound-stream.ts";
@@ -86,6 +87,7 @@ export class QuicConnection implements StreamHost {
   #state: "handshaking" | "open" | "closing" | "closed" = "handshaking";
   /** A short packet came, which a server sends only once its handshake is complete. */
   #isConfirmed = false;
+  #peerTakesDirect = false;
   /** What to close with as soon as that is safe. */
   #goodbye: { reason: string; untilMs: number } | null = null;
   /** Packets sent since the goodbye. */
@@ -219,8 +221,9 @@ export class QuicConnection implements StreamHost {
     this.wake();
   }
 
-  /** Queues one datagram. */
+  /** Queues one datagram, but no direct message for a peer that would take it for a bad SWIM packet. */
   sendDatagram(bytes: Uint8Array): void {
+    if (!this.#peerTakesDirect && isDirectMessage(bytes)) return;
     const { stats } = this.#parts;
     const bytesMax = this.#native.dgramMaxWritableLen();
     if (bytesMax !== null && bytes.length > bytesMax) {
@@ -365,6 +368,8 @@ export class QuicConnection implements StreamHost {
       return this.#end("closing", explainClose(this.#native, false));
     }
     this.peerActorId = verdict.actorId;
+    this.#peerTakesDirect =
+      Buffer.from(this.#native.applicationProto()).toString() === PROTOCOL_DIRECT;
     this.#state = "open";
     this.openedMs = nowMs;
     this.#parts.owner.established(this);

@@ -41,6 +41,8 @@ export interface EngineConnection {
   close(isApp: boolean, code: number, reason: Uint8Array): unknown;
   /** Whether the peer is a node of Corrosion's, once established. Absent: such a one cannot be. */
   peerIsCorrosion?(): boolean;
+  /** What both sides speak, once established: `PROTOCOL_BASE` or `PROTOCOL_DIRECT`. */
+  applicationProto(): Uint8Array;
   /** The peer's certificate and its intermediates, DER; `null` = it showed none. */
   peerCertChain(): Uint8Array[] | null;
   /** Packets taken. */
@@ -69,6 +71,11 @@ export interface EngineConnection {
   dgramSend(bytes: Uint8Array): unknown;
   dgramMaxWritableLen(): number | null;
 }
+
+/** Corrosion's FullV2 formats on streams, SWIM in datagrams. */
+export const PROTOCOL_BASE = "patina/1";
+/** The same, and datagrams may be direct messages. */
+export const PROTOCOL_DIRECT = "patina/2";
 
 /** Directions of a stream to give up. */
 export const READING = 0;

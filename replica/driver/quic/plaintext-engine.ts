@@ -14,7 +14,14 @@ import {
   type TransportParameters,
 } from "../../core/quic/transport-parameters.ts";
 import { MAX_ACK_DELAY_MS } from "./delayed-ack.ts";
-import type { Engine, EngineConnection, EngineError, EngineRequest } from "./engine.ts";
+import {
+  PROTOCOL_BASE,
+  PROTOCOL_DIRECT,
+  type Engine,
+  type EngineConnection,
+  type EngineError,
+  type EngineRequest,
+} from "./engine.ts";
 import type { PlaintextMode, TransportSettings } from "./options.ts";
 import { CONNECTION_ID_BYTES } from "./packet-header.ts";
 import { resetToken } from "./stateless.ts";
@@ -129,6 +136,10 @@ class PlaintextConnection implements EngineConnection {
   /** Its QUIC says so of itself, and ours never does. */
   peerIsCorrosion(): boolean {
     return this.#core.isFixedBitFree;
+  }
+
+  applicationProto(): Uint8Array {
+    return Buffer.from(this.#core.peerTakesDirectMessages ? PROTOCOL_DIRECT : PROTOCOL_BASE);
   }
 
   peerCertChain(): null {
@@ -249,6 +260,7 @@ function parametersOf(isClient: boolean, settings: TransportSettings): Transport
     disableActiveMigration: true,
     maxDatagramFrameSize: 65_535,
     greaseQuicBit: settings.isCorrosion,
+    directMessages: !settings.isCorrosion,
   };
 }
 

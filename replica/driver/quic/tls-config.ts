@@ -15,6 +15,7 @@ import {
   pemError,
   type TransportCertificates,
 } from "../certificates/certificate-check.ts";
+import { PROTOCOL_BASE, PROTOCOL_DIRECT } from "./engine.ts";
 import type { CertificatePems } from "../certificates/certificates.ts";
 import { MAX_ACK_DELAY_MS } from "./delayed-ack.ts";
 import type { TransportSettings } from "./options.ts";
@@ -70,7 +71,7 @@ export function createHandshakeConfig(
 }
 
 function setTransportParameters(config: Config, settings: TransportSettings): void {
-  config.setApplicationProtos([APPLICATION_PROTOCOL]);
+  config.setApplicationProtos(APPLICATION_PROTOCOLS);
   config.setMaxIdleTimeout(settings.idleTimeoutMs);
   config.setMaxAckDelay(MAX_ACK_DELAY_MS);
   config.setMaxSendUdpPayloadSize(settings.maxUdpPayload);
@@ -90,11 +91,10 @@ function setTransportParameters(config: Config, settings: TransportSettings): vo
 
 /**
  * quiche requires both sides to agree on an application protocol. Corrosion sets none, which is why
- * its nodes cannot shake hands with this transport; the formats above QUIC are the same. The number
- * changes with what travels on streams and datagrams.
- * 1: Corrosion's FullV2 formats.
+ * its nodes cannot shake hands with this transport; the formats above QUIC are the same. The preferred
+ * one is first.
  */
-const APPLICATION_PROTOCOL = "patina/1";
+const APPLICATION_PROTOCOLS = [PROTOCOL_DIRECT, PROTOCOL_BASE];
 
 /** The signatures of protocol reference, section 1.2. */
 const SIGNATURE_ALGORITHMS = [

@@ -61,6 +61,7 @@ test("parameters come back as they were written", () => {
     activeConnectionIdLimit: fc.integer({ min: 2 }),
     maxDatagramFrameSize: integer,
     greaseQuicBit: fc.boolean(),
+    directMessages: fc.boolean(),
     initialSourceConnectionId: id,
     originalDestinationConnectionId: id,
     retrySourceConnectionId: id,

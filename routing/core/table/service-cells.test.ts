@@ -7,7 +7,7 @@ test("what a thread that has ended counted is taken out, and that of others stay
   const allocator = new CellAllocator(plan);
   const services = Array.from({ length: 9 }, () => {
     const cell = allocator.take(() => expect.fail("there is no table before"));
-    return { cell, generation: allocator.admit(cell) };
+    return { cell, generation: allocator.admit(cell), key: `${cell}` };
   });
   const own = new ServiceCells(plan);
   const ended = own.planOfThread();

@@ -13,6 +13,7 @@
  * Cell 0 is for services beyond the number of cells: it counts nothing, so they are never over a
  * limit. Its first word is the last cell that was ever given out.
  */
+import { LimitCells, type LimitCellsPlan, type LimitedService } from "../limits/limit-cells.ts";
 
 /** What a thread needs to count with the others. */
 export interface ServiceCellsPlan {
@@ -27,6 +28,7 @@ export interface ServiceCellsPlan {
   readonly avoidedUntil: SharedArrayBuffer;
   /** Connects to each that failed in a row. */
   readonly failures: SharedArrayBuffer;
+  readonly limits: LimitCellsPlan;
 }
 
 /** The cells as one thread sees them. */
@@ -34,6 +36,8 @@ export class ServiceCells {
   readonly plan: ServiceCellsPlan;
   /** Read by picks; see `plan.cells`. */
   readonly cells: Int32Array;
+  /** This edge's part of each hard limit. */
+  readonly limits: LimitCells;
   readonly #share: Int32Array;
   readonly #avoidedUntil: Float64Array;
   readonly #failures: Int32Array;
@@ -41,6 +45,7 @@ export class ServiceCells {
   constructor(plan: ServiceCellsPlan) {
     this.plan = plan;
     this.cells = new Int32Array(plan.cells);
+    this.limits = new LimitCells(plan.limits);
     this.#share = new Int32Array(plan.share);
     this.#avoidedUntil = new Float64Array(plan.avoidedUntil);
     this.#failures = new Int32Array(plan.failures);
@@ -51,7 +56,13 @@ export class ServiceCells {
    */
   static allocate(capacity: number): ServiceCellsPlan {
     const buffer = (bytes: number): SharedArrayBuffer => new SharedArrayBuffer(capacity * bytes);
-    return { cells: buffer(8), share: buffer(4), avoidedUntil: buffer(8), failures: buffer(4) };
+    return {
+      cells: buffer(8),
+      share: buffer(4),
+      avoidedUntil: buffer(8),
+      failures: buffer(4),
+      limits: LimitCells.allocate(capacity),
+    };
   }
 
   /** A copy of the generations of all cells that were ever given out. */
@@ -87,10 +98,19 @@ export class ServiceCells {
   }
 
   /**
-   * Counts one request more, unless there are `max` in all threads (0 = any number), or the service
-   * takes no more traffic. False = nothing was counted.
+   * Whether this edge has used up its share of the hard limit (0 = none). Every pick must ask: `start`
+   * refuses a full service, and a true answer is how the edge comes to claim more.
    */
-  start({ cell, generation }: CountedService, max: number): boolean {
+  isFull(cell: number, hardLimit: number): boolean {
+    return hardLimit > 0 && this.limits.isFull(cell, this.inFlight(cell), hardLimit);
+  }
+
+  /**
+   * Counts one request more, unless the service is full at a hard limit of `max`, or takes no more
+   * traffic. False = nothing was counted.
+   */
+  start(service: LimitedService, max: number): boolean {
+    const { cell, generation } = service;
     if (cell === 0) return true;
     const { cells } = this;
     const at = cell * 2;
@@ -101,7 +121,8 @@ export class ServiceCells {
       if (found === before) break;
       before = found;
     }
-    if (Atomics.load(cells, at + 1) === generation) {
+    const isCurrent = Atomics.load(cells, at + 1) === generation;
+    if (isCurrent && (max <= 0 || this.limits.admits(service, before + 1, max))) {
       this.#share[cell] = (this.#share[cell] as number) + 1;
       return true;
     }

@@ -1,0 +1,254 @@
+/**
+ * Shares hard limits with the other edges of a cluster: finds them among the members, keeps a
+ * `ServiceShare` for each slot that the data planes have taken, and batches reports per tick.
+ *
+ * Without traffic to a service that has a hard limit, it sends nothing and has no deadline.
+ */
+import type { Machine } from "#base/machine.ts";
+import type { ServiceCells } from "../table/service-cells.ts";
+import {
+  decodeLimitMessage,
+  encodeLimitMessage,
+  REPORTS_MAX,
+  type Report,
+} from "./limit-message.ts";
+import { RemoteUsage } from "./remote-usage.ts";
+import { ServiceShare, type ReportSink } from "./service-share.ts";
+
+export type LimitInput =
+  | { readonly kind: "tick" }
+  /** See `SLOTS_TAKEN`. */
+  | { readonly kind: "slotTaken" }
+  | { readonly kind: "received"; readonly sender: string; readonly payload: Uint8Array }
+  /** The edge is shutting down: others need not wait for its leases to expire. */
+  | { readonly kind: "leave" };
+
+export interface LimitOutput {
+  readonly target: string;
+  readonly payload: Uint8Array;
+}
+
+export interface LimitSharingOptions {
+  readonly self: string;
+  readonly cells: ServiceCells;
+  /** The other live members of the cluster, edges or not. */
+  readonly members: () => readonly string[];
+  /** Above any that this edge sent before a restart; else it is ignored for one lease. */
+  readonly firstSequence: number;
+}
+
+export class LimitSharing implements Machine<LimitInput, LimitOutput> {
+  readonly #options: LimitSharingOptions;
+  /** Both by service id. */
+  readonly #shares = new Map<number, ServiceShare>();
+  readonly #remote = new Map<number, RemoteUsage>();
+  /** Members from which a message has come. */
+  readonly #edges = new Set<string>();
+  /** The other members: when each is greeted next. */
+  readonly #greetings = new Map<string, { atMs: number; pauseMs: number }>();
+  /** For the next flush, by edge; an empty list answers a greeting. */
+  readonly #reports = new Map<string, Report[]>();
+  readonly #outbox: LimitOutput[] = [];
+  /** The shares that a tick had no budget for. */
+  #round: MapIterator<ServiceShare> | null = null;
+  #sequence: number;
+  #hasNewSlots = true;
+  #tickedAtMs = -Infinity;
+  #sweepAtMs = 0;
+  #dropped = 0;
+
+  constructor(options: LimitSharingOptions) {
+    this.#options = options;
+    this.#sequence = options.firstSequence;
+    options.cells.limits.clearRemoteDemand();
+  }
+
+  handle(input: LimitInput, nowMs: number): void {
+    this.#options.cells.limits.markUpdated(nowMs);
+    switch (input.kind) {
+      case "tick":
+        return this.#tick(nowMs);
+      case "slotTaken":
+        this.#hasNewSlots = true;
+        return;
+      case "received":
+        return this.#receive(input.sender, input.payload, nowMs);
+      case "leave":
+        for (const share of this.#shares.values()) this.#release(share);
+        return this.#flush();
+    }
+  }
+
+  drain(): LimitOutput[] {
+    return this.#outbox.splice(0);
+  }
+
+  deadlineMs(): number {
+    const isSharing = this.#shares.size > 0 && this.#edges.size > 0;
+    if (isSharing || this.#hasNewSlots || this.#reports.size > 0) return this.#tickedAtMs + TICK_MS;
+    return this.#remote.size > 0 ? this.#sweepAtMs : Infinity;
+  }
+
+  /** `dropped` counts malformed messages, and reports beyond the bound. */
+  get stats(): { services: number; remoteServices: number; edges: number; dropped: number } {
+    const services = this.#shares.size;
+    const remoteServices = this.#remote.size - services;
+    return { services, remoteServices, edges: this.#edges.size, dropped: this.#dropped };
+  }
+
+  #receive(edge: string, payload: Uint8Array, nowMs: number): void {
+    const decoded = decodeLimitMessage(payload);
+    if (!decoded.ok) {
+      this.#dropped += 1;
+      return;
+    }
+    const { isGreeting, sequence, reports } = decoded.value;
+    if ((isGreeting || !this.#edges.has(edge)) && !this.#reports.has(edge)) {
+      this.#edges.add(edge);
+      this.#greetings.delete(edge);
+      this.#reports.set(edge, []);
+      for (const share of this.#shares.values()) share.heard(edge, true);
+    }
+    for (const report of reports) {
+      if (this.#remote.size >= SERVICES_MAX && !this.#remote.has(report.service)) {
+        this.#dropped += 1;
+        continue;
+      }
+      this.#remoteOf(report.service).take(report, { edge, sequence }, nowMs);
+      const share = this.#shares.get(report.service);
+      share?.heard(edge, report.wantsAck);
+      // It has missed that this edge left, or restarted.
+      if (share === undefined && report.wantsAck) this.#queue(edge, leaving(report.service));
+    }
+  }
+
+  #tick(nowMs: number): void {
+    this.#tickedAtMs = nowMs;
+    // These must not have the sequence of a later report on the same service.
+    this.#flush();
+    if (this.#hasNewSlots) this.#adoptSlots(nowMs);
+    if (nowMs >= this.#sweepAtMs) this.#sweep(nowMs);
+    const sink: ReportSink = {
+      sequence: this.#sequence,
+      edges: this.#edges,
+      report: (edge, { service, usage, remote }, wantsAck) =>
+        this.#queue(edge, { service, usage, ack: remote.edges.get(edge)?.sequence ?? 0, wantsAck }),
+    };
+    this.#tickShares(sink, nowMs);
+    this.#flush();
+  }
+
+  /** As many as the budget allows, beginning where the last tick stopped. */
+  #tickShares(sink: ReportSink, nowMs: number): void {
+    const { limits } = this.#options.cells;
+    let budget = TICK_BUDGET;
+    while (budget > 0) {
+      this.#round ??= this.#shares.values();
+      const share = this.#round.next().value;
+      if (share === undefined) {
+        this.#round = null;
+        return;
+      }
+      if (limits.idAt(share.slot) !== share.service) {
+        this.#hasNewSlots = true;
+        continue;
+      }
+      const outcome = share.tick(sink, nowMs);
+      if (outcome === "idle") this.#release(share);
+      if (outcome !== "unchanged") budget -= this.#edges.size + 1;
+    }
+  }
+
+  #adoptSlots(nowMs: number): void {
+    const { self, cells } = this.#options;
+    const { limits } = cells;
+    this.#hasNewSlots = false;
+    if (this.#shares.size === 0) this.#sweepAtMs = nowMs;
+    const adopted = new Set<number>();
+    for (const share of this.#shares.values()) {
+      if (limits.idAt(share.slot) === share.service) adopted.add(share.slot);
+      else this.#withdraw(share);
+    }
+    for (const slot of limits.slotsInUse()) {
+      if (adopted.has(slot)) continue;
+      const service = limits.idAt(slot);
+      // A service that was deleted and published again has another cell.
+      const previous = this.#shares.get(service);
+      if (previous !== undefined) limits.release(previous.slot);
+      const remote = this.#remoteOf(service);
+      this.#shares.set(service, new ServiceShare({ self, slot, cells, remote }, nowMs));
+    }
+  }
+
+  #sweep(nowMs: number): void {
+    this.#sweepAtMs = nowMs + SWEEP_MS;
+    for (const [service, remote] of this.#remote) {
+      remote.expire(nowMs);
+      if (remote.edges.size === 0 && !this.#shares.has(service)) this.#remote.delete(service);
+    }
+    const members = new Set(this.#options.members());
+    for (const known of [this.#edges, this.#greetings]) {
+      for (const member of known.keys()) if (!members.has(member)) known.delete(member);
+    }
+    if (this.#shares.size === 0) return;
+    for (const member of members.difference(this.#edges)) this.#greet(member, nowMs);
+  }
+
+  #greet(target: string, nowMs: number): void {
+    const { atMs, pauseMs } = this.#greetings.get(target) ?? { atMs: nowMs, pauseMs: SWEEP_MS };
+    if (nowMs < atMs) return;
+    const next = { atMs: nowMs + pauseMs, pauseMs: Math.min(2 * pauseMs, GREETING_PAUSE_MAX_MS) };
+    this.#greetings.set(target, next);
+    const payload = encodeLimitMessage({ isGreeting: true, sequence: this.#sequence, reports: [] });
+    this.#outbox.push({ target, payload });
+  }
+
+  #release(share: ServiceShare): void {
+    this.#options.cells.limits.release(share.slot);
+    this.#withdraw(share);
+  }
+
+  #withdraw({ service }: ServiceShare): void {
+    this.#shares.delete(service);
+    for (const edge of this.#edges) this.#queue(edge, leaving(service));
+  }
+
+  #remoteOf(service: number): RemoteUsage {
+    const remote =
+      this.#remote.get(service) ?? new RemoteUsage(service, this.#options.cells.limits);
+    this.#remote.set(service, remote);
+    return remote;
+  }
+
+  #queue(edge: string, report: Report): void {
+    const reports = this.#reports.get(edge);
+    if (reports === undefined) this.#reports.set(edge, [report]);
+    else reports.push(report);
+  }
+
+  #flush(): void {
+    const sequence = this.#sequence++;
+    for (const [target, queued] of this.#reports) {
+      do {
+        const reports = queued.splice(0, REPORTS_MAX);
+        const payload = encodeLimitMessage({ isGreeting: false, sequence, reports });
+        this.#outbox.push({ target, payload });
+      } while (queued.length > 0);
+    }
+    this.#reports.clear();
+  }
+}
+
+function leaving(service: number): Report {
+  return { service, usage: null, ack: 0, wantsAck: false };
+}
+
+/** Each step of a handover waits for a tick; reports of one tick share their datagrams. */
+const TICK_MS = 20;
+/** Updated services times edges: a few milliseconds, so that the thread keeps up with its replica. */
+const TICK_BUDGET = 2_000;
+const SWEEP_MS = 1_000;
+/** Worker hosts never answer. A member that becomes an edge greets by itself once it has traffic. */
+const GREETING_PAUSE_MAX_MS = 60_000;
+/** Those of eight edges that have all their slots in use, and no service in common. */
+const SERVICES_MAX = 32_768;

@@ -101,8 +101,7 @@ function scan(
     const generation = words[at + CANDIDATE.generation] as number;
     if (live[cell * 2 + 1] !== generation) continue;
     if ((excluded.length > 0 || question.isFiltered) && context.isExcluded(at, excluded)) continue;
-    const hardLimit = words[at + CANDIDATE.hard] as number;
-    if (hardLimit > 0 && inFlight >= hardLimit) {
+    if (cells.isFull(cell, words[at + CANDIDATE.hard] as number)) {
       full++;
       skippedNearer ||= soft === 0;
       continue;

@@ -9,6 +9,7 @@ import type { AppSettings } from "#base/app-settings.ts";
 import { GATEWAY_PROTOCOL, protocolMark, spokenAs } from "#base/http-protocols.ts";
 import { normaliseHost } from "#base/host-port.ts";
 import type { Candidate, CandidateView, LoadBand, NoPickReason, PickReason } from "../../types.ts";
+import { noteWaiting } from "../limits/limit-waiting.ts";
 import { readAddress, readPlace } from "./addresses.ts";
 import type { HealthCells } from "./health-cells.ts";
 import type { HostCells } from "./host-cells.ts";
@@ -138,7 +139,10 @@ export class TableReader implements PickContext {
       question.isLocal = isLocal;
       question.nowMs = nowMs;
       question.rotation = (question.rotation + 1) % ROTATION_PERIOD;
-      pickFrom(words[route + APP.block] as number, this, question, found);
+      const block = words[route + APP.block] as number;
+      pickFrom(block, this, question, found);
+      if (found.reason === "allFull" || found.reason === "lastResort")
+        noteWaiting(block, this, nowMs);
       result.reason = found.reason;
       result.isPanic = found.isPanic;
       if (found.at !== 0) result.candidate = this.#candidateAt(found.at);
@@ -221,7 +225,10 @@ export class TableReader implements PickContext {
       const candidate = this.#candidateAt(at);
       const inFlight = this.cells.inFlight(candidate.cell);
       const avoidedFor = this.#avoidance(at, candidate, nowMs);
-      views.push({ candidate, inFlight, band: bandOf(candidate, inFlight), avoidedFor });
+      const isShareUsed =
+        candidate.hardLimit > 0 && inFlight >= this.cells.limits.shareOf(candidate.cell);
+      const band = isShareUsed ? "full" : bandOf(candidate, inFlight);
+      views.push({ candidate, inFlight, band, avoidedFor });
     }
     this.#epochs.advance(this.#reader);
     return views;

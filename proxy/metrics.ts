@@ -129,6 +129,26 @@ export const PROXY_METRICS: readonly MetricDeclaration[] = [
     type: "gauge",
   },
   {
+    name: "patina_limit_services",
+    help: "Services with a hard limit and recent traffic at this edge; at most 4,096 are shared.",
+    type: "gauge",
+  },
+  {
+    name: "patina_limit_remote_services",
+    help: "Services with a hard limit that only other edges report on.",
+    type: "gauge",
+  },
+  {
+    name: "patina_limit_peers",
+    help: "Other edges that this one shares hard limits with.",
+    type: "gauge",
+  },
+  {
+    name: "patina_limit_dropped_total",
+    help: "Load reports of other edges that were malformed or too many.",
+    type: "counter",
+  },
+  {
     name: "patina_http_connections_refused_total",
     help: "Client connections closed as they arrived, by the limit that was reached.",
     type: "counter",

@@ -77,7 +77,7 @@ export class LimitDriver {
 function createExporter(metrics: MetricWriter): (stats: LimitSharing["stats"]) => void {
   const services = metrics.gauge("patina_limit_services");
   const remoteServices = metrics.gauge("patina_limit_remote_services");
-  const edges = metrics.gauge("patina_limit_members");
+  const edges = metrics.gauge("patina_limit_peers");
   const dropped = metrics.counter("patina_limit_dropped_total");
   let droppedBefore = 0;
   return (stats) => {

@@ -9,6 +9,7 @@ import { Cluster, type TestHost, type TestMachine } from "./cluster-fixture.ts";
 import { describeHealthChecks } from "./health-checks-suite.ts";
 import { describeHostileBytes } from "./hostile-bytes-suite.ts";
 import { describeKills } from "./kills-suite.ts";
+import { describeSharedLimits } from "./shared-limits-suite.ts";
 
 let cluster: Cluster;
 let east: TestHost;
@@ -167,6 +168,7 @@ describe("after hostile bytes", () => {
   describeHostileBytes(() => ({ edge: east, machine }));
 });
 
+describeSharedLimits(() => ({ worker: second, edges: [east, west] }));
 describeHealthChecks(() => ({ worker: second, edge: west }));
 describeKills(() => ({
   cluster,

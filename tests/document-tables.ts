@@ -59,7 +59,7 @@ export const ALL_METRICS: readonly MetricDeclaration[] = [
 /** Groups of the metrics' page, by what a name begins with after `patina_`. */
 const METRIC_GROUPS: Readonly<Record<string, RegExp>> = {
   requests: /^(?:http|tls|log)_/,
-  machines: /^(?:upstream|retries)_/,
+  machines: /^(?:upstream|retries|limit)_/,
   routing: /^(?:route|table_saves|quarantine|canary)_/,
   loops: /^(?:loop|watchdog|\w+_replacements)_/,
   process: /^(?:ready$|process_|alerts?_|waiting_alerts$)/,

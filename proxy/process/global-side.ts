@@ -129,6 +129,7 @@ export class GlobalSide {
         database: new DatabaseChange(this.#effective),
         held: await held(),
         apiFds: [],
+        cells: null,
         log,
         metrics: shared.metrics.writer(0),
         events: {

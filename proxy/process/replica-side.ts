@@ -37,6 +37,7 @@ export interface ReplicaSideOptions {
   readonly held: readonly VersionName[];
   /** See `ApiParts`. */
   readonly apiFds: readonly number[];
+  readonly cells: ReplicaThreadData["cells"];
   readonly events: ReplicaSideEvents;
   readonly log: Logger;
   readonly metrics: MetricWriter;
@@ -75,8 +76,8 @@ export class ReplicaSide {
     const { events } = options;
     store.onFailure((error) => this.#lose("store", error));
     const storePort = store.connect();
-    const { replica, held, apiFds } = options;
-    const data: ReplicaThreadData = { ...replica, storePort, held, apiFds };
+    const { replica, held, apiFds, cells } = options;
+    const data: ReplicaThreadData = { ...replica, storePort, held, apiFds, cells };
     const worker = new Worker(new URL("./threads/replica-thread.ts", import.meta.url), {
       name: "replica",
       workerData: data,

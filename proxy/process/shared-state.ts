@@ -103,8 +103,9 @@ export class SharedState {
   }
 
   /** What the replica's half gets, each time that it is opened. */
-  forReplica(): Pick<ReplicaSideOptions, "apiFds" | "database"> {
-    return { apiFds: this.apiSockets.take(), database: this.#database };
+  forReplica(): Pick<ReplicaSideOptions, "apiFds" | "database" | "cells"> {
+    const cells = this.#effective.mode === "edge" ? this.#table.cells : null;
+    return { apiFds: this.apiSockets.take(), database: this.#database, cells };
   }
 
   /** What every thread gets. */

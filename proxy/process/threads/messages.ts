@@ -33,6 +33,8 @@ export interface ReplicaThreadData extends ThreadData {
   readonly held: readonly VersionName[];
   /** See `ApiParts`. */
   readonly apiFds: readonly number[];
+  /** Of the services whose hard limits it shares with other edges; null = it shares none. */
+  readonly cells: SharedTablePlan["cells"] | null;
 }
 
 /** What the store's thread gets beside the store's own. */

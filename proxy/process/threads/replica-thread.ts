@@ -12,6 +12,7 @@ import type {
 import { startReplica, type Replica } from "../../../replica/replica.ts";
 import type { Changeset, Statement } from "../../../replica/types.ts";
 import type { LoopBeat } from "../../../watchdog/core/loop-beat.ts";
+import { LimitDriver } from "../../../routing/limit-driver.ts";
 import type { SharedTablePlan } from "../../../routing/shared-table.ts";
 import { attachLoop } from "../../../watchdog/watchdog.ts";
 import { adminPathOf } from "../effective-config.ts";
@@ -20,6 +21,7 @@ import { noteChangeset } from "../breadcrumbs.ts";
 import { UnattendedFeed } from "../../routing-feed/unattended-feed.ts";
 import { connectionLimitsOf } from "../host-limits.ts";
 import { readSchemaFiles } from "../schema-sources.ts";
+import { sharedNowMs } from "../shared-clock.ts";
 import { EdgeQuestions } from "./edge-questions.ts";
 import type { ReplicaThreadData, ReplicaThreadEvent, ThreadCommand } from "./messages.ts";
 import { tellLastBounce } from "../last-bounce.ts";
@@ -90,6 +92,7 @@ async function main(): Promise<void> {
     tellFailure(error);
     return;
   }
+  const limits = shareLimits(replica);
   const mirror = await openMirror(replica);
   const unattended = new UnattendedFeed({ changes: (options) => replica.changes(options) });
   loop.beat.enter("steady");
@@ -106,12 +109,19 @@ async function main(): Promise<void> {
     if (command.kind === "answer") questions.answered(command.id, command.value);
     if (command.kind !== "stop") return;
     mirror?.stop();
+    limits?.stop(command);
     void replica.stop({ leave: command.leave }).then(() => {
       loop.leave();
       tell({ kind: "stopped" });
       parentPort?.close();
     });
   });
+}
+
+function shareLimits({ actorId, direct }: Replica): LimitDriver | null {
+  if (data.cells === null) return null;
+  const metrics = MetricSlots.attach(data.metrics).writer(data.bank);
+  return new LimitDriver({ self: actorId, direct, cells: data.cells, nowMs: sharedNowMs, metrics });
 }
 
 /** Waits while own versions are in doubt. What the store refuses is logged, and comes again with the next. */

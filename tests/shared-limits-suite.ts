@@ -1,0 +1,84 @@
+/** Two real edges and a machine that counts its requests in flight. */
+import { once } from "node:events";
+import { createServer, type ServerResponse } from "node:http";
+import type { AddressInfo } from "node:net";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { until } from "./asking-fixture.ts";
+import type { TestHost } from "./cluster-fixture.ts";
+
+interface Hosts {
+  readonly worker: TestHost;
+  readonly edges: readonly [TestHost, TestHost];
+}
+
+/** Tests on a cluster that runs. */
+export function describeSharedLimits(hostsOf: () => Hosts): void {
+  describe("a hard limit between two edges", () => {
+    test("a limit of 1 lets one request in at a time, and the edges take turns", async () => {
+      const machine = await publish(hostsOf(), { name: "single", limit: 1 });
+      let isOver = false;
+      const clients = [...hostsOf().edges, ...hostsOf().edges].map(async (edge) => {
+        const statuses = new Set<number>();
+        for (;;) {
+          if (isOver) return [...statuses];
+          statuses.add((await edge.request("single.test", `/${edge.options.name}`)).status);
+        }
+      });
+      try {
+        // Edges that begin together overlap until they have heard of each other.
+        await until("four turns follow each other without an overlap", () => machine.turns >= 4);
+        machine.peak = 0;
+        await until("both have had another turn", () => machine.turns >= 6 || machine.peak > 1);
+      } finally {
+        isOver = true;
+      }
+      expect((await Promise.all(clients)).flat()).toEqual([200, 200, 200, 200]);
+      expect(machine.peak).toBe(1);
+    });
+
+    test("either edge gets the whole limit while the other is idle", async () => {
+      const { held } = await publish(hostsOf(), { name: "whole", limit: 6 });
+      for (const edge of hostsOf().edges) {
+        const answers = Array.from({ length: 6 }, () => edge.request("whole.test", "/hold"));
+        await until("all are at the machine", () => held.length === 6);
+        for (const response of held.splice(0)) response.end();
+        for (const { status } of await Promise.all(answers)) expect(status).toBe(200);
+        expect(await edge.metric("patina_limit_peers")).toBe(1);
+      }
+    });
+  });
+}
+
+/** `turns` counts changes of the path since two requests last overlapped. */
+async function publish({ worker, edges }: Hosts, { name, limit }: { name: string; limit: number }) {
+  const machine = { peak: 0, turns: 0, held: [] as ServerResponse[] };
+  let inFlight = 0;
+  let lastPath = "";
+  const server = createServer(({ url = "" }, response) => {
+    if (url === "/hold") return void machine.held.push(response);
+    inFlight += 1;
+    machine.peak = Math.max(machine.peak, inFlight);
+    if (url !== lastPath) machine.turns += 1;
+    if (inFlight > 1) machine.turns = 0;
+    lastPath = url;
+    setTimeout(() => {
+      inFlight -= 1;
+      response.end(name);
+    }, 40);
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  onTestFinished(() => server.close().closeAllConnections());
+  const address = `127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const services = [{ name: "web", address, soft_limit: limit, hard_limit: limit }];
+  await worker.put(`/v1/apps/${name}`, {});
+  await worker.put(`/v1/hostnames/${name}.test`, { app: name });
+  await worker.put(`/v1/machines/${name}`, {
+    app: name,
+    region: "test",
+    state: "started",
+    services,
+  });
+  for (const edge of edges) await edge.routes(`${name}.test`, name);
+  machine.turns = 0;
+  return machine;
+}

@@ -281,6 +281,18 @@ export interface IsolationState {
   readonly cause: string;
 }
 
+/** An edge whose lag has reached its budget. */
+export interface Staleness {
+  /** It gets no answers, or it lacks versions that it has heard of. */
+  readonly cause: "alone" | "behind";
+  /** False = it stays ready for the sake of the floor. */
+  readonly isWithdrawn: boolean;
+  /** Edges that have to stay ready. */
+  readonly floor: number;
+  /** Other edges that it counts on to be. */
+  readonly othersReady: number;
+}
+
 /** What a replica tells whoever started it. */
 export interface ReplicaEvents {
   /** A round trip to another replica's host, in ms. */

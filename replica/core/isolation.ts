@@ -104,6 +104,11 @@ export class Isolation implements Machine<IsolationInput, IsolationOutput> {
     return { sinceMs: this.#sinceMs, cause: this.#cause() };
   }
 
+  /** Since when an answer has been awaited; null = there is nobody to wait for. */
+  get silentSinceMs(): number | null {
+    return this.#sinceMs;
+  }
+
   get #isTold(): boolean {
     return this.#tellAfterMs > this.#limitMs;
   }

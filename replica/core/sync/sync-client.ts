@@ -102,6 +102,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
   readonly #window: RequestWindow;
   #isReadingPaused = false;
   readonly #recoveryPeers = new RecoveryPeers();
+  #stateAhead: SyncState | null = null;
 
   constructor(options: SyncClientOptions) {
     this.#identity = options.identity;
@@ -151,6 +152,13 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
   /** What answers brought and the store has not answered for; what it was given. */
   get queueStats(): ApplyQueueStats {
     return this.#queue.stats;
+  }
+
+  /** The state of the last server that had something to give; null = none since the last call. */
+  takeStateAhead(): SyncState | null {
+    const state = this.#stateAhead;
+    this.#stateAhead = null;
+    return state;
   }
 
   drain(): SyncClientOutput[] {
@@ -338,6 +346,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
       this.#outbox.push({ kind: "leave", sessionId: session.sessionId });
       return this.#endSession({ session, end: "nothing needed", nowMs });
     }
+    this.#stateAhead = serverState;
     session.phase = "asking";
     round.plan.addServer(session.sessionId, needs);
     this.#pump(nowMs);

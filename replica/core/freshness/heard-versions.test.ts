@@ -1,0 +1,49 @@
+import { expect, test } from "vitest";
+import { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
+import { HeardVersions } from "./heard-versions.ts";
+
+const NONE = { members: new Set(["owner", "server"]), versions: [] };
+
+test("a replica that applies each version three periods late lags by that much all the time", () => {
+  const books = new Bookkeeping();
+  const heard = new HeardVersions(books);
+  const lags = [1, 2, 3, 4, 5, 6, 7].map((period) => {
+    heard.addHead("owner", period);
+    if (period > 4) books.recordComplete("owner", { start: 1, end: period - 4 });
+    heard.endPeriod(period, NONE);
+    return period - heard.missingSinceMs;
+  });
+  expect(lags).toEqual([0, 1, 2, 3, 3, 3, 3]);
+});
+
+test("a gap counts if a sync server can fill it, and not if that lacks it too, or a part of it", () => {
+  const [ours, theirs] = [new Bookkeeping(), new Bookkeeping()];
+  for (const books of [ours, theirs]) books.recordComplete("owner", { start: 3, end: 3 });
+  const seqs = { start: 0, end: 0 };
+  theirs.recordPartial({ actorId: "owner", version: 2, seqs, lastSeq: 5, ts: 0n });
+  const heard = new HeardVersions(ours);
+  heard.addState(theirs.syncState("server"), "self");
+  heard.endPeriod(1, NONE);
+  expect(heard.missingSinceMs).toBe(Infinity);
+  theirs.recordComplete("owner", { start: 1, end: 1 });
+  heard.addState(theirs.syncState("server"), "self");
+  heard.endPeriod(2, NONE);
+  expect(heard.missingSinceMs).toBe(2);
+});
+
+test.each([
+  { when: "its owner is down", periods: 1, exempt: { ...NONE, members: new Set<string>() } },
+  {
+    when: "it is held",
+    periods: 1,
+    exempt: { ...NONE, versions: [{ actorId: "owner", version: 4 }] },
+  },
+  { when: "nobody offers it again", periods: 100, exempt: NONE },
+])("a version is no longer waited for when $when", ({ periods, exempt }) => {
+  const heard = new HeardVersions(new Bookkeeping());
+  heard.addHead("owner", 4);
+  heard.endPeriod(0, NONE);
+  expect(heard.missingSinceMs).toBe(0);
+  for (let period = 1; period <= periods; period++) heard.endPeriod(period, exempt);
+  expect(heard.missingSinceMs).toBe(Infinity);
+});

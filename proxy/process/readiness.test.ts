@@ -20,3 +20,25 @@ test("an isolated replica stays as ready as it is, and says so in the body", () 
     { isReady: true, reason: "last known table", details: { table: "stale" } },
   ]);
 });
+
+test("a withdrawn edge is not ready and still available, until its replica is replaced", () => {
+  const told: unknown[] = [];
+  const readiness = new Readiness(({ isReady, reason }, isAvailable) => {
+    told.push({ isReady, reason, isAvailable });
+  });
+  const stale = { cause: "behind", floor: 1 } as const;
+  readiness.ready("caught up");
+  readiness.hear({ kind: "staleness", state: { ...stale, isWithdrawn: false, othersReady: 0 } });
+  readiness.hear({ kind: "staleness", state: { ...stale, isWithdrawn: true, othersReady: 1 } });
+  readiness.replicaChanged();
+  readiness.hear({ kind: "storeFault", reason: "disk full" });
+  readiness.draining();
+  expect(told).toEqual([
+    { isReady: true, reason: "caught up", isAvailable: true },
+    { isReady: true, reason: "behind", isAvailable: true },
+    { isReady: false, reason: "behind", isAvailable: true },
+    { isReady: true, reason: "caught up", isAvailable: true },
+    { isReady: false, reason: "disk full", isAvailable: false },
+    { isReady: false, reason: "draining", isAvailable: false },
+  ]);
+});

@@ -1,20 +1,29 @@
 /** The state behind `/readyz`: whether this process is ready, and why, as far as the main thread knows. */
-import type { IsolationState } from "../../replica/types.ts";
+import type { IsolationState, Staleness } from "../../replica/types.ts";
 import type { ReadyState } from "../../watchdog/types.ts";
 import type { FirstTable } from "../routing-feed/first-table.ts";
 import type { ReplicaThreadEvent } from "./threads/messages.ts";
 
-/** The last word counts, unless nothing can be written, or the process drains. */
+/** `isAvailable`: it is ready, or would be if it had not withdrawn for being stale. */
+type Listener = (state: ReadyState, isAvailable: boolean) => void;
+
+/** The last call of `ready` counts, unless the process drains, cannot write, or has withdrawn. */
 export class Readiness {
-  readonly #tell: (state: ReadyState) => void;
+  readonly #tell: Listener;
   #state: ReadyState = { isReady: false, reason: "starting" };
   /** Why nothing can be written, when that lasts. */
   #storeFault: string | null = null;
   #isolation: IsolationState | null = null;
+  #staleness: Staleness | null = null;
   #isDraining = false;
 
-  constructor(tell: (state: ReadyState) => void) {
+  constructor(tell: Listener) {
     this.#tell = tell;
+  }
+
+  /** Behind or alone, withdrawn or not. */
+  get isStale(): boolean {
+    return this.#staleness !== null;
   }
 
   /** Requests are answered; `details` stand in the body. */
@@ -23,29 +32,39 @@ export class Readiness {
     this.#update();
   }
 
-  /**
-   * Nobody is sent here while the store cannot write. That no other replica lets this one in stands in
-   * the body alone: it serves by what it knows, and whoever is sent elsewhere may find the same there.
-   */
-  hear(event: Extract<ReplicaThreadEvent, { kind: "storeFault" | "isolation" }>): void {
+  /** Isolation stands in the body alone: it explains why an edge is alone, and knows of no floor. */
+  hear(
+    event: Extract<ReplicaThreadEvent, { kind: "storeFault" | "isolation" | "staleness" }>,
+  ): void {
     if (event.kind === "storeFault") this.#storeFault = event.reason;
-    else this.#isolation = event.state;
+    else if (event.kind === "isolation") this.#isolation = event.state;
+    else this.#staleness = event.state;
     this.#update();
+  }
+
+  /** A replica was closed or opened. A withdrawal ends with the replica that kept checking the floor. */
+  replicaChanged(): void {
+    this.hear({ kind: "staleness", state: null });
   }
 
   /** Nothing changes that any more. */
   draining(): void {
     this.#isDraining = true;
-    this.#tell({ isReady: false, reason: "draining" });
+    this.#tell({ isReady: false, reason: "draining" }, false);
   }
 
   #update(): void {
     if (this.#isDraining) return;
-    const fault = this.#storeFault;
-    const isolated = this.#isolation;
-    const details = { ...this.#state.details, ...(isolated === null ? {} : { isolated }) };
-    const state = { ...this.#state, details };
-    this.#tell(fault === null ? state : { ...state, isReady: false, reason: fault });
+    const [isolated, stale] = [this.#isolation, this.#staleness];
+    const details = {
+      ...this.#state.details,
+      ...(isolated === null ? {} : { isolated }),
+      ...(stale === null ? {} : { table: "stale", stale }),
+    };
+    const isAvailable = this.#state.isReady && this.#storeFault === null;
+    const cause = isAvailable ? stale?.cause : this.#storeFault;
+    const isReady = isAvailable && stale?.isWithdrawn !== true;
+    this.#tell({ isReady, reason: cause ?? this.#state.reason, details }, isAvailable);
   }
 }
 

@@ -46,6 +46,11 @@ export class IsolationWatch {
     return this.#state ?? null;
   }
 
+  /** See `Isolation.silentSinceMs`. */
+  get silentSinceMs(): number | null {
+    return this.#isolation.silentSinceMs;
+  }
+
   /** Whom the config names. */
   expect({ addresses, problems }: ResolvedBootstrap): void {
     this.#isolation.handle({ kind: "bootstrap", addresses, problems }, performance.now());

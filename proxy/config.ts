@@ -30,6 +30,7 @@ import {
 } from "../replica/config-fields.ts";
 import { type GlobalConfig, globalSection } from "./config-global.ts";
 import { proxySection } from "./config-proxy.ts";
+import { readinessSection } from "./config-readiness.ts";
 
 export { PROXY_GROUPS, proxySection } from "./config-proxy.ts";
 
@@ -285,6 +286,7 @@ const sections = {
         ),
     }),
   ),
+  readiness: prefaulted(readinessSection),
   fault: prefaulted(faultSection),
   global: globalSection.optional(),
 };

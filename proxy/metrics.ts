@@ -218,7 +218,7 @@ export const PROXY_METRICS: readonly MetricDeclaration[] = [
   },
   {
     name: "patina_route_stale",
-    help: "1 from a start until the replica has caught up: the routing table is the last known one.",
+    help: "1 from a start until the replica has caught up, and while it is behind or alone: the routing table is the last known one.",
     type: "gauge",
     combine: "max",
   },

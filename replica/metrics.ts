@@ -142,6 +142,15 @@ export const PATINA_METRICS: readonly MetricDeclaration[] = [
     "patina_api_refused_total",
     "Requests of the HTTP API refused: bad, unauthorised or in conflict.",
   ),
+  gauge(
+    "patina_readiness_lag_seconds",
+    "How long this edge has lacked a version, or had no answer from a worker host. Normally a tenth of its budget.",
+  ),
+  gauge("patina_readiness_stale", "1 while this edge is behind or alone, withdrawn or not."),
+  counter(
+    "patina_readiness_withdrawals_total",
+    "Times that it withdrew for being behind or alone.",
+  ),
   gauge("patina_health_checks", "Health checks of machines that this replica runs."),
   gauge("patina_health_critical_checks", "Those of them whose status is critical."),
   counter("patina_health_passes_total", "Answers to health checks that were as they should be."),

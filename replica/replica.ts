@@ -37,6 +37,7 @@ import { examineLater } from "./driver/books-examination.ts";
 import * as watching from "./driver/certificates/certificate-watch.ts";
 import { transportProtection } from "./driver/certificates/transport-certificates.ts";
 import { CheckRunner } from "./driver/checks/check-runner.ts";
+import { FreshnessWatch, type FreshnessOptions } from "./driver/freshness-watch.ts";
 import { fromRecords, toRecord } from "./driver/member-records.ts";
 import { OwnNode } from "./driver/own-node.ts";
 import type { FaultInjection } from "./driver/quic/options.ts";
@@ -91,6 +92,8 @@ export interface ReplicaOptions extends Pick<
   readonly recovery?: RecoveryConfig;
   /** After how long without an answer of another replica that is said; default: a minute. */
   readonly isolationLimitMs?: number;
+  /** Absent = heartbeats are neither sent nor answered. */
+  readonly freshness?: FreshnessOptions | undefined;
   /** Emulated network; demos and tests only. */
   readonly faults?: FaultInjection;
   readonly events: ReplicaEvents;
@@ -117,6 +120,8 @@ export interface Replica {
   changes(...options: Parameters<StoreClient["changes"]>): ReturnType<StoreClient["changes"]>;
   /** These versions, and no others, are not taken from anybody. */
   hold(versions: readonly VersionName[]): void;
+  /** Whether other edges may count on this one to be ready. */
+  setAvailable(isAvailable: boolean): void;
   /** Looks at certificates and applies schema files anew, all or nothing; logs what came of it. */
   reload(): Promise<void>;
   /** Saves the members, leaves the cluster if asked to, and closes everything but the store. */
@@ -154,6 +159,7 @@ class RunningReplica implements Replica {
   #node: OwnNode | null = null;
   #api: OpenApi | null = null;
   #admin: AdminServer | null = null;
+  #freshness: FreshnessWatch | null = null;
   #hasSynced = false;
   /** Members are restored: what SWIM knows may replace what was saved. */
   #hasJoined = false;
@@ -206,6 +212,8 @@ class RunningReplica implements Replica {
     this.hold(this.#options.held ?? []);
     driver.run({ kind: "start", bootstrap: bootstrap.addresses, members });
     this.#hasJoined = true;
+    const { freshness, log, metrics } = this.#options;
+    if (freshness) this.#freshness = new FreshnessWatch(freshness, { core, driver, log, metrics });
     await this.#node.publish();
     const others = members.filter(({ state }) => state !== "down").length;
     const { addresses, problems } = bootstrap;
@@ -245,6 +253,10 @@ class RunningReplica implements Replica {
     return this.#store.changes(...options);
   }
 
+  setAvailable(isAvailable: boolean): void {
+    this.#freshness?.setAvailable(isAvailable);
+  }
+
   async reload(): Promise<void> {
     this.#certificates?.look();
     const [{ admin, log }, core, driver] = [this.#options, this.#core, this.#driver];
@@ -261,6 +273,7 @@ class RunningReplica implements Replica {
   async stop(options: { leave: boolean }): Promise<void> {
     for (const timer of this.#timers) clearInterval(timer);
     this.#checks.stop();
+    this.#freshness?.stop(options);
     await this.#admin?.close();
     await this.#api?.close();
     // A store that fails must not keep the replica from leaving.

@@ -74,7 +74,12 @@ export class App {
   #handingOver: Promise<void> = Promise.resolve();
   /** Settles when HTTP is served. */
   readonly #serving = Promise.withResolvers<void>();
-  readonly #readiness = new Readiness((state) => this.#watchdog?.setReady(state));
+  readonly #readiness = new Readiness((state, isAvailable) => {
+    this.#watchdog?.setReady(state);
+    this.#side?.tell({ kind: "available", isAvailable });
+  });
+  /** The table has caught up since the replica was opened. */
+  #hasCaughtUp = false;
   #isStopping = false;
   /** The process is about to be killed. */
   #bouncing: Promise<void> | undefined;
@@ -181,6 +186,7 @@ export class App {
   async #leaveSide(): Promise<ReplicaSide | null> {
     const side = this.#side;
     this.#side = null;
+    this.#readiness.replicaChanged();
     this.#setCurrent(false);
     await this.#table?.pause();
     return side;
@@ -368,7 +374,9 @@ export class App {
   }
 
   /** Whether the routing table is as new as the region's cluster. */
-  #setCurrent(isCurrent: boolean): void {
+  #setCurrent(hasCaughtUp: boolean): void {
+    this.#hasCaughtUp = hasCaughtUp;
+    const isCurrent = hasCaughtUp && !this.#readiness.isStale;
     this.#plane?.setStale(!isCurrent);
     if (this.#global === null) return;
     this.#global.setCurrent(isCurrent);
@@ -404,6 +412,7 @@ export class App {
       },
     });
     this.#side = side;
+    this.#readiness.replicaChanged();
     this.#table?.follow(() => side.connect());
     return side;
   }
@@ -442,6 +451,9 @@ export class App {
       case "storeFault":
       case "isolation":
         return this.#readiness.hear(event);
+      case "staleness":
+        this.#readiness.hear(event);
+        return this.#setCurrent(this.#hasCaughtUp);
       case "ask": {
         const { id, question } = event;
         void this.#answer(question).then((value) =>

@@ -39,6 +39,7 @@ async function main(): Promise<void> {
         return plane.setReady();
       case "answer":
       case "holdVersions":
+      case "available":
       case "publish":
       case "unattended":
         // For the replica thread alone.

@@ -3,7 +3,7 @@ import type { MessagePort } from "node:worker_threads";
 import type { MetricSlotsPlan } from "#base/metric-slots.ts";
 import type { EdgeQuestion } from "../../../replica/replica.ts";
 import type { VersionName } from "../../../replica/replica.ts";
-import type { IsolationState, Statement } from "../../../replica/types.ts";
+import type { IsolationState, Staleness, Statement } from "../../../replica/types.ts";
 import type { ConnectionSlotsPlan } from "../../upstream/core/connection-slots.ts";
 import type { SharedTablePlan } from "../../../routing/shared-table.ts";
 import type { LoopBeatPlan } from "../../../watchdog/types.ts";
@@ -72,6 +72,8 @@ export type ReplicaThreadEvent =
   | { readonly kind: "storeFault"; readonly reason: string | null }
   /** No other replica lets this one in; null = one does again. */
   | { readonly kind: "isolation"; readonly state: IsolationState | null }
+  /** The edge is behind or alone; null = no longer. */
+  | { readonly kind: "staleness"; readonly state: Staleness | null }
   /** Asked on the admin socket; answered by `answer` with the same id. */
   | { readonly kind: "ask"; readonly id: number; readonly question: EdgeQuestion }
   | { readonly kind: "failed"; readonly code: string; readonly message: string }
@@ -90,6 +92,8 @@ export type ThreadCommand =
   | { readonly kind: "ready" }
   /** To the replica thread: these versions, and no others, are not taken from anybody. */
   | { readonly kind: "holdVersions"; readonly versions: readonly VersionName[] }
+  /** To the replica thread: whether other edges may count on this one to be ready. */
+  | { readonly kind: "available"; readonly isAvailable: boolean }
   /** To the replica thread: nobody builds this table for now; null = somebody does. */
   | { readonly kind: "unattended"; readonly table: SharedTablePlan | null }
   /** To a replica's thread: commits these, as soon as it can. */

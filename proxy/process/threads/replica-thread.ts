@@ -9,7 +9,7 @@ import type {
   CorrosionMirror,
   MirroredRow,
 } from "../../../replica/driver/corrosion/corrosion-mirror.ts";
-import { startReplica, type Replica } from "../../../replica/replica.ts";
+import { startReplica, type Replica, type ReplicaOptions } from "../../../replica/replica.ts";
 import type { Changeset, Statement } from "../../../replica/types.ts";
 import type { LoopBeat } from "../../../watchdog/core/loop-beat.ts";
 import { LimitDriver } from "../../../routing/limit-driver.ts";
@@ -55,6 +55,7 @@ async function main(): Promise<void> {
       log: createThreadLog(logLevel, "replica"),
       metrics: MetricSlots.attach(data.metrics).writer(data.bank),
       ...(faults ? { faults } : {}),
+      freshness: freshnessOptions(),
       held: data.held,
       apiFds: data.apiFds,
       onApiBound: (addresses) =>
@@ -101,6 +102,7 @@ async function main(): Promise<void> {
   parentPort?.on("message", (command: ThreadCommand) => {
     if (command.kind === "reload") void replica.reload();
     if (command.kind === "holdVersions") replica.hold(command.versions);
+    if (command.kind === "available") replica.setAvailable(command.isAvailable);
     if (command.kind === "unattended") feedUnattended(unattended, command.table);
     if (command.kind === "publish") {
       // In the order of the commands: the last one on a row is to count.
@@ -122,6 +124,19 @@ function shareLimits({ actorId, direct }: Replica): LimitDriver | null {
   if (data.cells === null) return null;
   const metrics = MetricSlots.attach(data.metrics).writer(data.bank);
   return new LimitDriver({ self: actorId, direct, cells: data.cells, nowMs: sharedNowMs, metrics });
+}
+
+/** None in the global cluster: a region serves on without that. */
+function freshnessOptions(): ReplicaOptions["freshness"] {
+  if (data.loop !== "replica") return undefined;
+  const { config, mode } = data.effective;
+  return {
+    isEdge: mode === "edge",
+    budgetMs: config.readiness.budget_ms,
+    minReadyPercent: config.readiness.min_ready_percent,
+    aloneLimitMs: config.readiness.alone_limit_ms,
+    onChange: (state) => tell({ kind: "staleness", state }),
+  };
 }
 
 /** Waits while own versions are in doubt. What the store refuses is logged, and comes again with the next. */

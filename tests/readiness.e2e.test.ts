@@ -1,0 +1,91 @@
+/**
+ * Edges that withdraw, as a load balancer sees them: a worker host and two edges, real processes. A host
+ * is cut off by a cluster id of its own.
+ */
+import { join } from "node:path";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { freePorts } from "../bin/demo/ports.ts";
+import { askAdmin } from "../replica/driver/admin/admin-client.ts";
+import { get, send, until } from "./asking-fixture.ts";
+import { Cluster, type TestHost } from "./cluster-fixture.ts";
+
+let cluster: Cluster;
+let worker: TestHost;
+/** The edges, by actor id. */
+let lower: TestHost;
+let higher: TestHost;
+/** Port of east's replica in the global cluster. */
+let globalApi = 0;
+
+beforeAll(async () => {
+  const ports = await freePorts(3);
+  globalApi = ports[0]!;
+  const [api, gossip, gateway] = ports.map((port) => ({ addr: `127.0.0.1:${port}` }));
+  const client = { cert_file: "client.pem", key_file: "client.key" };
+  const tls = { cert_file: "server.pem", key_file: "server.key", ca_file: "ca.pem", client };
+  const global = { api, gateway, gossip: { ...gossip, tls } };
+  const readiness = { budget_ms: 2_000 };
+  cluster = await Cluster.create([
+    { name: "worker", kind: "worker" },
+    { name: "east", kind: "edge", bootstrap: ["worker"], config: { readiness, global } },
+    { name: "west", kind: "edge", bootstrap: ["worker"], config: { readiness } },
+  ]);
+  await cluster.start("worker", "east", "west");
+  worker = cluster.host("worker");
+  const [east, west] = [cluster.host("east"), cluster.host("west")];
+  const isEastLower = (await east.status()).actor < (await west.status()).actor;
+  [lower, higher] = isEastLower ? [east, west] : [west, east];
+});
+
+afterAll(() => cluster.close());
+
+test("an edge that is cut off withdraws, the last one does not, and both return by themselves", async () => {
+  await worker.publish("shop.test", await cluster.startMachine("shop"));
+  await higher.routes("shop.test", "shop");
+  // An edge that had no heartbeat just before the cut rightly stays, as on a loaded machine: again, then.
+  await until("the edge that is cut off withdraws", async () => {
+    await setClusterId(higher, 0);
+    await says(higher, "caught up");
+    await setClusterId(higher, 1);
+    return (await says(higher, "alone")).status === 503;
+  });
+  expect(await higher.logged("edge-withdrawn")).toMatchObject({ floor: 1, othersReady: 1 });
+  expect(await higher.metric("patina_readiness_withdrawals_total")).toBeGreaterThan(0);
+  expect(await higher.request("shop.test")).toMatchObject({ status: 200, text: "shop" });
+
+  await setClusterId(lower, 2);
+  const stale = { cause: "alone", isWithdrawn: false, floor: 1, othersReady: 0 };
+  expect(await says(lower, "alone")).toMatchObject({ status: 200, table: "stale", stale });
+  expect(await lower.metric("patina_readiness_stale")).toBe(1);
+  await gatewayIs("behind");
+
+  for (const edge of [lower, higher]) await setClusterId(edge, 0);
+  for (const edge of [lower, higher]) {
+    expect(await says(edge, "caught up")).toMatchObject({ status: 200, table: "current" });
+    await edge.logged("edge-fresh");
+  }
+  await gatewayIs("ready");
+});
+
+/** Waits until `/readyz` gives this reason; its status and body. */
+async function says(edge: TestHost, reason: string): Promise<{ status: number }> {
+  let answer = { status: 0, reason: "" };
+  await until(`${edge.options.name} says ${reason}`, async () => {
+    const { status, text } = await get(edge.metricsPort, "/readyz");
+    answer = { ...(JSON.parse(text) as { reason: string }), status };
+    return answer.reason === reason;
+  });
+  return answer;
+}
+
+async function setClusterId(host: TestHost, id: number): Promise<void> {
+  const path = join(host.folder, "state", "admin.sock");
+  await Array.fromAsync(askAdmin({ path }, { Cluster: { SetId: id } }));
+}
+
+async function gatewayIs(state: string): Promise<void> {
+  const query = { method: "POST", body: JSON.stringify("SELECT state FROM patina_gateways") };
+  await until(`east's gateway is ${state}`, async () => {
+    return (await send(globalApi, "/v1/queries", query)).text.includes(`"${state}"`);
+  });
+}

@@ -8,13 +8,14 @@ import { freePorts } from "../bin/demo/ports.ts";
 import { askAdmin } from "../replica/driver/admin/admin-client.ts";
 import { get, send, until } from "./asking-fixture.ts";
 import { Cluster, type TestHost } from "./cluster-fixture.ts";
+import { IS_FULL } from "./rounds.ts";
 
 let cluster: Cluster;
 let worker: TestHost;
 /** The edges, by actor id. */
 let lower: TestHost;
 let higher: TestHost;
-/** Port of east's replica in the global cluster. */
+/** Port of east's replica in the global cluster, which `npm run test:full` alone starts. */
 let globalApi = 0;
 
 beforeAll(async () => {
@@ -25,9 +26,10 @@ beforeAll(async () => {
   const tls = { cert_file: "server.pem", key_file: "server.key", ca_file: "ca.pem", client };
   const global = { api, gateway, gossip: { ...gossip, tls } };
   const readiness = { budget_ms: 2_000 };
+  const ofEast = IS_FULL ? { readiness, global } : { readiness };
   cluster = await Cluster.create([
     { name: "worker", kind: "worker" },
-    { name: "east", kind: "edge", bootstrap: ["worker"], config: { readiness, global } },
+    { name: "east", kind: "edge", bootstrap: ["worker"], config: ofEast },
     { name: "west", kind: "edge", bootstrap: ["worker"], config: { readiness } },
   ]);
   await cluster.start("worker", "east", "west");
@@ -57,14 +59,14 @@ test("an edge that is cut off withdraws, the last one does not, and both return 
   const stale = { cause: "alone", isWithdrawn: false, floor: 1, othersReady: 0 };
   expect(await says(lower, "alone")).toMatchObject({ status: 200, table: "stale", stale });
   expect(await lower.metric("patina_readiness_stale")).toBe(1);
-  await gatewayIs("behind");
+  if (IS_FULL) await gatewayIs("behind");
 
   for (const edge of [lower, higher]) await setClusterId(edge, 0);
   for (const edge of [lower, higher]) {
     expect(await says(edge, "caught up")).toMatchObject({ status: 200, table: "current" });
     await edge.logged("edge-fresh");
   }
-  await gatewayIs("ready");
+  if (IS_FULL) await gatewayIs("ready");
 });
 
 /** Waits until `/readyz` gives this reason; its status and body. */

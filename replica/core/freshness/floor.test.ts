@@ -1,0 +1,16 @@
+import { expect, test } from "vitest";
+import { countFloor, type Peer } from "./floor.ts";
+
+test("an edge that went silent before the contact was lost is not counted, whatever SWIM says", () => {
+  const view = { self: "c", minReadyPercent: 50, periodMs: 1, contactMs: 100, isCutOff: true };
+  const count = (answeredMs: number) => {
+    const peers: Peer[] = [
+      { id: "a", role: "edge", answeredMs, leaseEndMs: 0 },
+      { id: "d", role: "edge", answeredMs: 100, leaseEndMs: 0 },
+      { id: "e", role: "worker", answeredMs: 100, leaseEndMs: 0 },
+    ];
+    return countFloor({ ...view, peers }, 110);
+  };
+  expect(count(97)).toEqual({ floor: 2, othersReady: 1 });
+  expect(count(96)).toEqual({ floor: 1, othersReady: 0 });
+});

@@ -1,4 +1,4 @@
-/** What happens to a request before a machine is picked: its app's policy, and whether the edge answers it. */
+/** Before a machine is picked: the policy of a request's app, and whether the edge answers by itself. */
 import { askedSteering, sessionSteering } from "../apps/request-steering.ts";
 import { composeRequest } from "./compose-request.ts";
 import { headerValues } from "./core/header-edits.ts";

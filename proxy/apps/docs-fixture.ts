@@ -1,0 +1,16 @@
+/** The examples of docs/apps.md, so that tests run what the page says. */
+import { readFileSync } from "node:fs";
+
+const PAGE = readFileSync(new URL("../../docs/apps.md", import.meta.url), "utf8");
+
+export function examplesOf(language: string): string[] {
+  const blocks = [...PAGE.matchAll(/^```(\w+)\n(.*?)^```/gms)];
+  return blocks.filter(([, of]) => of === language).map(([, , text = ""]) => text);
+}
+
+/** The first example that has this setting. */
+export function exampleWith(name: string): object {
+  const found = examplesOf("json").find((text) => text.includes(`"${name}"`));
+  if (found === undefined) throw new Error(`docs/apps.md has no example of ${name}`);
+  return JSON.parse(found) as object;
+}

@@ -1,0 +1,65 @@
+import { readFileSync } from "node:fs";
+import fc from "fast-check";
+import { expect, test } from "vitest";
+import { readSettings, readSettingsColumn, SETTING_READERS } from "./app-settings.ts";
+
+const NAMES = Object.keys(SETTING_READERS);
+
+test.each([
+  [{ "Body-Timeout-MS": "1m 30s" }, { body_timeout_ms: 90_000 }],
+  [{ responseTimeoutMs: 500n }, { response_timeout_ms: 500 }],
+  [{ body_bytes_max: "10m" }, { body_bytes_max: 10_485_760 }],
+  [{ body_bytes_max: "1.5 GB" }, { body_bytes_max: 1_500_000_000 }],
+  [
+    { queue_share: "10 %", via: "Off", sticky_cookie: null },
+    { queue_share: 0.1, via: false },
+  ],
+  [{ required_regions: "FRA, ams,fra" }, { required_regions: ["fra", "ams"] }],
+  [
+    { request_headers: { "X-A": 1, "X-B": false } },
+    { request_headers: { "x-a": "1", "x-b": null } },
+  ],
+])("%o is read as %o", (written, settings) => {
+  expect(readSettings(written)).toEqual({ settings, problems: [] });
+});
+
+test.each([
+  ["idle_timeout", 1_000],
+  ["body_timeout_ms", 60],
+  ["body_bytes_max", -1],
+  ["body_bytes_max", ""],
+  ["buffer_bytes_max", "1GB"],
+  ["queue_share", 50],
+  ["sticky_cookie", "a; Domain=example"],
+  ["request_headers", { Content_Length: "0" }],
+  ["request_headers", { "patina-force-region": "syd" }],
+  ["response_headers", { a: "1\r\nb: 2" }],
+])("%s = %j is a problem, and the other settings count", (name, value) => {
+  expect(readSettings({ [name]: value, via: true })).toEqual({
+    settings: { via: true },
+    problems: [{ name, allowed: expect.any(String) }],
+  });
+});
+
+test.each(["{", "[]", "null", "[".repeat(8_000), `{"via":true${" ".repeat(9_000)}}`])(
+  "a column that is no short object has no settings: case %#",
+  (column) => {
+    expect(readSettingsColumn(column)).toMatchObject({ settings: {}, problems: [{ name: "" }] });
+  },
+);
+
+test("whatever is written, what can be used of it reads as the same again", () => {
+  const value = fc.oneof(fc.jsonValue({ maxDepth: 2 }), fc.nat(), fc.double({ min: 0, max: 1 }));
+  fc.assert(
+    fc.property(fc.dictionary(fc.constantFrom(...NAMES), value), (written) => {
+      const { settings } = readSettings(written);
+      expect(readSettingsColumn(JSON.stringify(settings))).toEqual({ settings, problems: [] });
+    }),
+  );
+});
+
+test("the page of settings has each in its table", () => {
+  const page = readFileSync(new URL("../../docs/apps.md", import.meta.url), "utf8");
+  const firstCells = page.match(/^\| [^|]+/gm)?.join() ?? "";
+  expect(NAMES.filter((name) => !firstCells.includes(`\`${name}\``))).toEqual([]);
+});

@@ -11,6 +11,7 @@ import { bench as change } from "./change.ts";
 import { bench as checkpoint } from "./checkpoint.ts";
 import { bench as codec } from "./codec.ts";
 import { compareReports } from "./compare.ts";
+import { bench as deadHost } from "./dead-host.ts";
 import {
   describeMachine,
   describeResult,
@@ -38,6 +39,7 @@ const BENCHES: Readonly<Record<string, Bench>> = {
   change,
   checkpoint,
   codec,
+  "dead-host": deadHost,
   outage,
   plumtree,
   proxy,

@@ -1,7 +1,13 @@
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
 import { Announcer } from "./announcer.ts";
-import { lanPreset, maxTransmissions, suspectToDownMs, wanPreset } from "./config.ts";
+import {
+  corrosionPreset,
+  lanPreset,
+  maxTransmissions,
+  suspectToDownMs,
+  wanPreset,
+} from "./config.ts";
 
 test.each([
   [0, 1],
@@ -10,7 +16,7 @@ test.each([
   [100, 8],
   [1_000, 12],
 ])("with Corrosion's timing an update among %i members is sent %i times", (members, times) => {
-  expect(maxTransmissions(wanPreset, members)).toBe(times);
+  expect(maxTransmissions(corrosionPreset, members)).toBe(times);
 });
 
 test.each([

@@ -1,5 +1,5 @@
 /**
- * Timing and limits of SWIM: what each number is for, and two presets.
+ * Timing and limits of SWIM: what each number is for, and the presets.
  *
  * What depends on the size of the cluster is computed from the number of active members each time
  * it is used, so nothing is out of date after a change.
@@ -28,6 +28,18 @@ export interface AnnouncerConfig {
   readonly targetsMax: number;
 }
 
+/** See `heartbeat.ts`. A member is down after `intervalMs + attempts * retryMs` of silence. */
+export interface HeartbeatConfig {
+  /** Silence after which a monitored member is pinged. */
+  readonly intervalMs: number;
+  /** Time between attempts; above the longest round trip. */
+  readonly retryMs: number;
+  /** At least 5, or the helpers have no time to answer. */
+  readonly attempts: number;
+  /** Members asked to probe indirectly. */
+  readonly helpers: number;
+}
+
 /** Everything that can be set about SWIM. All replicas of a cluster should have the same timing. */
 export interface SwimConfig {
   /** One member is probed per period. */
@@ -43,6 +55,8 @@ export interface SwimConfig {
    * 0 = never longer.
    */
   readonly awarenessMax: number;
+  /** With it, news that a member is down are also passed on at once. `null` = random probes alone. */
+  readonly heartbeat: HeartbeatConfig | null;
   /** How long a down identity is remembered, so that stale news of it cannot bring it back. */
   readonly forgetDownAfterMs: number;
   /** Gossip of queued updates; silent while there is none. */
@@ -78,11 +92,12 @@ const AWARENESS_MAX = 7;
 const MEMBERS_MAX = 10_000;
 
 /** Corrosion's timing (foca's WAN preset; protocol reference, sections 2.7 and 2.8). */
-export const wanPreset: SwimConfig = {
+export const corrosionPreset: SwimConfig = {
   probePeriodMs: 5_000,
   probeRttMs: 3_000,
   indirectProbes: 3,
   suspicionPeriods: 6,
+  heartbeat: null,
   awarenessMax: AWARENESS_MAX,
   forgetDownAfterMs: 48 * 3_600_000,
   gossip: { periodMs: 500, members: 4 },
@@ -103,8 +118,19 @@ export const wanPreset: SwimConfig = {
 };
 
 /**
- * Five times faster than `wanPreset`, for one site, for loopback and for the demo with its emulated
- * round trips.
+ * The default. Of the 10 s in which a dead host is to be known, 3 pass until it is pinged (more often would
+ * exceed 3 kbit/s at rest), 5 are its time to answer, and 2 are left for gossip.
+ */
+export const wanPreset: SwimConfig = {
+  ...corrosionPreset,
+  heartbeat: { intervalMs: 3_000, retryMs: 500, attempts: 10, helpers: 5 },
+  // Whoever misses a verdict has no suspicion running, and would take a minute to find out.
+  transmissionsFactor: 8,
+};
+
+/**
+ * Five times faster than `corrosionPreset`, for one site, for loopback and for the demo with its
+ * emulated round trips.
  *
  * A probe to a peer not yet connected costs three round trips (both sides dial first), and emulated
  * ones reach 0.3 s: hence a period of 1 s, and no less. The direct ack of a connected peer has
@@ -119,6 +145,7 @@ export const lanPreset: SwimConfig = {
   probeRttMs: 400,
   indirectProbes: 3,
   suspicionPeriods: 5,
+  heartbeat: null,
   awarenessMax: AWARENESS_MAX,
   forgetDownAfterMs: 48 * 3_600_000,
   gossip: { periodMs: 100, members: 4 },
@@ -140,6 +167,9 @@ export const lanPreset: SwimConfig = {
   ...PACKET_LIMITS,
   membersMax: MEMBERS_MAX,
 };
+
+/** By the value of `gossip.preset`. */
+export const swimPresets = { wan: wanPreset, lan: lanPreset, corrosion: corrosionPreset } as const;
 
 /** How often one update is sent before it is dropped from the queue, in a cluster of `members`. */
 export function maxTransmissions(config: SwimConfig, members: number): number {

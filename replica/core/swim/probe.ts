@@ -31,8 +31,13 @@ export class Prober {
 
   /** Begins a probe of `target`, in place of one in flight; returns its number. */
   begin(target: Member): number {
+    this.#probe = { target, number: this.nextNumber(), helpers: [], isAcked: false };
+    return this.#probe.number;
+  }
+
+  /** A number for any ping: its ack is not mistaken for that of another. */
+  nextNumber(): number {
     this.#lastNumber = (this.#lastNumber + 1) % 256;
-    this.#probe = { target, number: this.#lastNumber, helpers: [], isAcked: false };
     return this.#lastNumber;
   }
 

@@ -25,6 +25,7 @@
  * - News that we know better than are answered with what we know, once.
  * - Losing the last member starts the bootstrap schedule anew.
  * - While we are late ourselves, probes and suspicions take longer (`awareness.ts`).
+ * - Two members are monitored all the time, and declared down without a suspicion (`heartbeat.ts`).
  *
  * Not here: sockets, names of bootstrap hosts, persistence (the driver's).
  */
@@ -40,6 +41,7 @@ import { Awareness } from "./awareness.ts";
 import type { SwimConfig } from "./config.ts";
 import type { IsReached } from "./credible.ts";
 import type { RenewalReason } from "./events.ts";
+import { Heartbeat, HEARTBEAT_SIDES, type HeartbeatSide } from "./heartbeat.ts";
 import { Identity } from "./identity.ts";
 import type { Member } from "./member-list.ts";
 import { Membership, type GossipState, type MemberTimer } from "./membership.ts";
@@ -83,6 +85,7 @@ type TimerName =
   | "gossip"
   | "announceToActive"
   | "announceToDown"
+  | HeartbeatSide
   | MemberTimer
   | "rejoin"
   | "renew";
@@ -100,6 +103,11 @@ export class Swim implements Machine<SwimInput, SwimOutput> {
   readonly #identity: Identity;
   #phase: "alone" | "connected" | "left" = "alone";
   readonly #prober = new Prober();
+  readonly #heartbeatBySide = new Map<HeartbeatSide, Heartbeat>();
+  /** A member went down in this turn. */
+  #hasUrgentNews = false;
+  /** No urgent gossip before this time: many members going down must not multiply the packets. */
+  #urgentAllowedMs = Number.NEGATIVE_INFINITY;
   /** No renewal before this time, except on request: two replicas of one id must not race. */
   #renewalAllowedMs = Number.NEGATIVE_INFINITY;
 
@@ -119,7 +127,10 @@ export class Swim implements Machine<SwimInput, SwimOutput> {
       identity,
       timers: this.#timers,
       stats: this.#stats,
-      notify: (event) => this.#outbox.notify(event),
+      notify: (event) => {
+        this.#hasUrgentNews ||= event.kind === "memberDown";
+        this.#outbox.notify(event);
+      },
     });
     this.#outbox = new Outbox({
       identity,
@@ -129,6 +140,19 @@ export class Swim implements Machine<SwimInput, SwimOutput> {
       sendBytesMax: options.config.sendBytesMax,
     });
     this.#announcer = new Announcer(this.#config.announcer, this.#prng);
+    if (options.config.heartbeat === null) return;
+    for (const side of HEARTBEAT_SIDES) {
+      const heartbeat = new Heartbeat({
+        side,
+        selfId: options.self.id,
+        config: options.config.heartbeat,
+        list: this.#membership.list,
+        outbox: this.#outbox,
+        prober: this.#prober,
+        timers: this.#timers,
+      });
+      this.#heartbeatBySide.set(side, heartbeat);
+    }
   }
 
   handle(input: SwimInput, nowMs: number): void {
@@ -138,6 +162,7 @@ export class Swim implements Machine<SwimInput, SwimOutput> {
     }
     this.#forgiveOversleep(nowMs);
     this.#dispatch(input, nowMs);
+    if (this.#hasUrgentNews) this.#gossipUrgently(nowMs);
     this.#armGossip(nowMs);
   }
 
@@ -244,7 +269,9 @@ export class Swim implements Machine<SwimInput, SwimOutput> {
     if (!isWelcome) return this.#onPacketFromDown(packet, nowMs);
     for (const member of packet.members ?? []) this.#apply(member, source.id, nowMs);
     this.#adjustPhase(nowMs);
-    if (this.#phase === "connected") this.#answer(source, message, nowMs);
+    if (this.#phase !== "connected") return;
+    for (const one of this.#heartbeatBySide.values()) one.receive(source, message, nowMs);
+    this.#answer(source, message, nowMs);
   }
 
   #isForUs(packet: SwimPacket): boolean {
@@ -389,6 +416,7 @@ export class Swim implements Machine<SwimInput, SwimOutput> {
       this.#timers.set("probe", nowMs + this.#prng.next() * probePeriodMs);
       this.#timers.set("announceToActive", nowMs + announceToActive.periodMs);
       this.#timers.set("announceToDown", nowMs + announceToDown.periodMs);
+      for (const heartbeat of this.#heartbeatBySide.values()) heartbeat.restart(nowMs);
       this.#outbox.notify({ kind: "connected" });
     } else if (this.#phase === "connected" && !hasActive) {
       this.#phase = "alone";
@@ -430,6 +458,9 @@ export class Swim implements Machine<SwimInput, SwimOutput> {
       case "announceToDown":
         this.#outbox.announceTo(this.#membership.list.sampleDown(announceToDown.members));
         return this.#timers.set("announceToDown", nowMs + announceToDown.periodMs);
+      case "successor":
+      case "predecessor":
+        return this.#onHeartbeat(timer.name, nowMs);
       case "suspicion":
         return this.#onSuspicionExpired(timer.key, nowMs);
       case "forgetDown":
@@ -481,7 +512,15 @@ export class Swim implements Machine<SwimInput, SwimOutput> {
     const member = this.#membership.list.get(id);
     if (member?.state !== "suspect") return;
     if (this.#membership.extendSuspicion(id, nowMs)) return;
-    const { actor, incarnation } = member;
+    this.#declareDown(member, nowMs);
+  }
+
+  #onHeartbeat(side: HeartbeatSide, nowMs: number): void {
+    const dead = this.#heartbeatBySide.get(side)?.tick(nowMs);
+    if (dead) this.#declareDown(dead, nowMs);
+  }
+
+  #declareDown({ actor, incarnation }: Member, nowMs: number): void {
     this.#apply({ actor, incarnation, state: "down" }, this.self.id, nowMs);
     this.#outbox.send(actor, { kind: "turnUndead" });
     this.#adjustPhase(nowMs);
@@ -500,6 +539,14 @@ export class Swim implements Machine<SwimInput, SwimOutput> {
       this.#prng.sample(this.records, FALLBACK_MEMBERS).map((member) => member.actor.addr);
     for (const address of this.#announcer.targets(known)) this.#outbox.announceToAddress(address);
     this.#timers.set("bootstrap", nowMs + this.#announcer.nextDelayMs());
+  }
+
+  /** Half of the transmissions at once reach nearly all; the rest follow by the gossip period. */
+  #gossipUrgently(nowMs: number): void {
+    this.#hasUrgentNews = false;
+    if (this.#config.heartbeat === null || nowMs < this.#urgentAllowedMs) return;
+    this.#urgentAllowedMs = nowMs + this.#config.gossip.periodMs;
+    this.#outbox.gossip(Math.ceil(this.gossip.transmissionsMax / 2));
   }
 
   #armGossip(nowMs: number): void {
@@ -522,4 +569,5 @@ const CONNECTED_TIMERS: readonly TimerName[] = [
   "gossip",
   "announceToActive",
   "announceToDown",
+  ...HEARTBEAT_SIDES,
 ];

@@ -311,3 +311,13 @@ export interface ReplicaEvents {
   /** The store cannot go on: the process should end and say why. */
   failed(error: Error): void;
 }
+
+/** What a routing table lacks of its database, though it has caught up with it. */
+export interface TableOmissions {
+  /** Versions of which the quarantine holds back a row. */
+  readonly versions: readonly { readonly actorId: ActorId; readonly version: number }[];
+  /** Actors of which it holds back every change. */
+  readonly origins: readonly ActorId[];
+  /** Rows have found no room. */
+  readonly isFull: boolean;
+}

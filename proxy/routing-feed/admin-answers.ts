@@ -33,7 +33,7 @@ type RouteGoal = Omit<RouteLine, "hostname">;
  */
 export function answerAdmin(
   table: RoutingTable,
-  question: Exclude<EdgeQuestion, { kind: "quarantine" }>,
+  question: Exclude<EdgeQuestion, { kind: "quarantine" | "omissions" }>,
   nowMs: number,
   defaults: AppSettings = {},
 ): unknown {

@@ -37,6 +37,26 @@ test("a machine that went down and came back while its edge changed stores gets 
   await followingAfter;
 });
 
+test("omissions are told only by a table that has caught up, also after a release", async () => {
+  const { builder } = createBuilder();
+  const store = new FakeStore();
+  const stats = async () => ({ dbVersion: 1 });
+  const following = builder.follow(Object.assign(store.client, { databaseId: "d", stats }));
+  const { signal } = new AbortController();
+  expect(await builder.omissions(AbortSignal.timeout(1))).toBeNull();
+  const asked = builder.omissions(signal);
+  store.push(...FIRST_ROWS);
+  expect(await asked).toEqual({ versions: [], origins: [], isFull: false });
+  builder.setQuarantine(NO_QUARANTINE, true);
+  expect(await builder.omissions(signal)).toBeNull();
+  await settled();
+  store.push(...FIRST_ROWS);
+  await settled();
+  expect(await builder.omissions(signal)).not.toBeNull();
+  await builder.stop();
+  await following;
+});
+
 test("what a store brought while the table was held is taken before anything of the next store", async () => {
   const { builder, machines } = createBuilder();
   const before = new FakeStore();

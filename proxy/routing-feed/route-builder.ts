@@ -5,8 +5,9 @@
 import { assert } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/metric-slots.ts";
+import { isStoreClosed } from "../../replica/driver/store/errors.ts";
 import type { StoreClient } from "../../replica/driver/store/store-client.ts";
-import type { Statement } from "../../replica/types.ts";
+import type { Statement, TableOmissions } from "../../replica/types.ts";
 import type { QuarantineState } from "../../routing/core/quarantine.ts";
 import type { SharedTablePlan } from "../../routing/shared-table.ts";
 import { RoutingTable } from "../../routing/routing-table.ts";
@@ -58,6 +59,12 @@ export interface FollowOptions {
   readonly source?: string;
 }
 
+interface CatchUpOptions extends FollowOptions {
+  readonly orHeld?: boolean;
+  /** Gives up, as `stop` does. */
+  readonly signal?: AbortSignal;
+}
+
 /** What a builder tells of its table. */
 export interface RouteBuilderEvents {
   /** Writes to the global cluster what there is in this region. */
@@ -83,6 +90,8 @@ export class RouteBuilder {
   /** Resolves when the table may change; null = it may. */
   #still: Promise<void> | null = null;
   #isStopped = false;
+  /** Rows have been left out; nothing brings them again when there is room. */
+  #wasFull = false;
   /** Null without a global cluster. */
   #region: RegionWriter | null = null;
 
@@ -115,6 +124,7 @@ export class RouteBuilder {
         if (fault) for (const row of rows) fault(row, "rebuild");
       },
       onFull: ({ bytesMax, rows }) => {
+        this.#wasFull = true;
         const text = `the routing table has no room for ${rows} changed rows: raise proxy.table_bytes_max`;
         log.error("table-full", text, { bytesMax, rows });
       },
@@ -155,11 +165,12 @@ export class RouteBuilder {
    */
   async caughtUp(
     store: StoreClient,
-    { orHeld = false, source }: FollowOptions & { readonly orHeld?: boolean } = {},
+    { orHeld = false, source, signal }: CatchUpOptions = {},
   ): Promise<boolean> {
     const follower = this.#followerOf(source);
     const { dbVersion: target } = await store.stats();
-    while (!this.#isStopped) {
+    signal?.addEventListener("abort", () => this.#wakeWaiting());
+    while (!this.#isStopped && signal?.aborted !== true) {
       const moved = new Promise<void>((resolve) => this.#waiting.add(resolve));
       if (orHeld && follower.isHeld) return true;
       // The next builder's table waits for the other source, too.
@@ -167,6 +178,22 @@ export class RouteBuilder {
       await moved;
     }
     return false;
+  }
+
+  /**
+   * What the table lacks of the first source once it has caught up with it. Null = it has not when
+   * `signal` aborts, or is between two stores: ask again.
+   */
+  async omissions(signal: AbortSignal): Promise<TableOmissions | null> {
+    const follower = this.#followerOf(undefined);
+    const { store } = follower;
+    try {
+      if (store === null || !(await this.caughtUp(store, { signal }))) return null;
+    } catch (error) {
+      if (isStoreClosed(error)) return null;
+      throw error;
+    }
+    return follower.isRefeeding ? null : { ...this.feed.held(), isFull: this.#wasFull };
   }
 
   /** Takes over what is kept out of the table; a refeed has all rows come again. */

@@ -51,6 +51,8 @@ export class StreamFollower {
   #hasFollowed = false;
   /** The stream is to start over. */
   #isRefeedAsked = false;
+  /** Until the stream has started over, the watermark may cover rows that were held back. */
+  #isResetDue = false;
 
   constructor(options: StreamFollowerOptions) {
     this.#options = options;
@@ -73,6 +75,16 @@ export class StreamFollower {
     return this.#taking;
   }
 
+  /** Whose change stream is followed, if any. */
+  get store(): StoreClient | null {
+    return this.#store;
+  }
+
+  /** Whether all rows are coming again, or are about to. */
+  get isRefeeding(): boolean {
+    return this.#isResetDue || this.#options.feed.isResetting(this.#options.stream);
+  }
+
   /** Whether a rebuild keeps its rows in the table as they are. */
   get isHeld(): boolean {
     return this.#hold.isOn;
@@ -91,6 +103,7 @@ export class StreamFollower {
   /** Has all rows come again. */
   refeed(): void {
     this.#isRefeedAsked = true;
+    this.#isResetDue = true;
     void this.#events?.return?.();
   }
 
@@ -132,7 +145,7 @@ export class StreamFollower {
     // The table may be held, and what it gets of an earlier store then is older. Its end has an owner.
     await before.catch(() => undefined);
     try {
-      let from = this.#isRefeedAsked ? null : feed.startPoint(stream);
+      let from = this.#isResetDue ? null : feed.startPoint(stream);
       while (this.#store === store) {
         await this.#followFrom(store, from);
         if (!this.#isRefeedAsked) return;
@@ -152,6 +165,7 @@ export class StreamFollower {
   async #followFrom(store: StoreClient, from: Watermark | null): Promise<void> {
     const { table, stream, held } = this.#options;
     this.#isRefeedAsked = false;
+    this.#isResetDue = from === null;
     const events = store.changes({ from, tables: this.#tables });
     this.#events = events;
     await readAhead(events, {
@@ -183,6 +197,7 @@ export class StreamFollower {
       // The loop beats between rows: what stalls is one of them, not their sum.
       if (part !== event) await new Promise((resolve) => setImmediate(resolve));
     }
+    if (event.kind === "reset") this.#isResetDue = this.#isRefeedAsked;
     this.#endCaution(event);
     onTaken();
   }

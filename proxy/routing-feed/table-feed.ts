@@ -73,6 +73,11 @@ export class TableFeed {
     return this.#at(stream).watermark;
   }
 
+  /** What the quarantine keeps out of the table, of one stream. */
+  held(stream: StreamNumber = 0): QuarantineGate["held"] {
+    return this.#at(stream).gate.held;
+  }
+
   /** Whether the stream's rows are coming anew: its watermark says nothing. */
   isResetting(stream: StreamNumber = 0): boolean {
     return this.#at(stream).isResetting;

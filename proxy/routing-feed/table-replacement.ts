@@ -153,7 +153,7 @@ export class TableReplacement {
 
   /** Answers from the table, for people. */
   async ask(question: Exclude<EdgeQuestion, { kind: "quarantine" }>): Promise<unknown> {
-    return await this.#ask((client) => client.ask(question));
+    return await this.#ask((client) => client.ask(question)).catch(nothingIfEnded);
   }
 
   /** The watchdog has proof, and evidence, that the thread stands still. */

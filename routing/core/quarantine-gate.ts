@@ -21,11 +21,15 @@ export interface GatedTable {
   isElsewhere(change: RowChange, stream: StreamNumber): boolean;
 }
 
+type RowVersion = Pick<RowChange, "actorId" | "version">;
+
 /** Decides row by row. */
 export class QuarantineGate {
   readonly #table: GatedTable;
   readonly #stream: StreamNumber;
   readonly #holdByRow = new Map<string, Hold>();
+  /** The latest version that each hold has kept out: a hold may not know it itself. */
+  readonly #keptOutByRow = new Map<string, RowVersion>();
   readonly #origins = new Set<string>();
   /** Holds whose row has come in a newer version. */
   readonly #superseded: string[] = [];
@@ -43,6 +47,11 @@ export class QuarantineGate {
     return this.#holdByRow.size > 0 || this.#origins.size > 0;
   }
 
+  /** Versions of which a row was kept out, and origins of which all are. */
+  get held(): { readonly versions: readonly RowVersion[]; readonly origins: readonly string[] } {
+    return { versions: [...this.#keptOutByRow.values()], origins: [...this.#origins] };
+  }
+
   /**
    * Takes over what is held. What is held no more reaches the table when its rows come again: the
    * owner has the stream start over.
@@ -56,6 +65,9 @@ export class QuarantineGate {
       if (hold.isDown) this.#deny(nameToRow(hold));
     }
     for (const { actorId } of state.origins) this.#origins.add(actorId);
+    for (const id of this.#keptOutByRow.keys()) {
+      if (!this.#holdByRow.has(id)) this.#keptOutByRow.delete(id);
+    }
   }
 
   /** What the table is given instead; null = nothing. */
@@ -65,6 +77,7 @@ export class QuarantineGate {
     const hold = this.#holdByRow.get(id);
     if (hold !== undefined && isHeld(hold, change)) {
       if (isDown(change)) return this.#deny(change);
+      this.#keptOutByRow.set(id, { actorId: change.actorId, version: change.version });
       return { ...change, row: hold.previous ?? this.#rowInUse(change) };
     }
     if (this.#origins.has(change.actorId)) {
@@ -74,6 +87,7 @@ export class QuarantineGate {
     }
     if (hold !== undefined) {
       this.#holdByRow.delete(id);
+      this.#keptOutByRow.delete(id);
       this.#superseded.push(hold.id);
     }
     return this.#pass(change);

@@ -1,6 +1,7 @@
 /** Questions of the replica thread to the edge's main thread, each with a timeout. */
 import { PatinaError } from "#base/errors.ts";
 import type { EdgeQuestion } from "../../../replica/replica.ts";
+import type { TableOmissions } from "../../../replica/types.ts";
 import type { ReplicaThreadEvent } from "./messages.ts";
 
 interface Waiting {
@@ -33,6 +34,17 @@ export class EdgeQuestions {
       this.#waiting.set(id, { resolve, timer });
       this.#tell({ kind: "ask", id, question });
     });
+  }
+
+  /** See `RouteBuilder.omissions`; null also while the table thread is stuck or being replaced. */
+  async awaitTable(): Promise<TableOmissions | null> {
+    try {
+      const limitMs = this.#answerMs / 2;
+      return (await this.ask({ kind: "omissions", limitMs })) as TableOmissions | null;
+    } catch (error) {
+      if (error instanceof PatinaError && error.code === "EDGE_SILENT") return null;
+      throw error;
+    }
   }
 
   /** Takes the answer to question `id`; one that comes too late is dropped. */

@@ -116,6 +116,9 @@ async function carryOut(call: TableCall): Promise<unknown> {
     case "stopSaving":
       return await worker.stopSaving();
     case "ask":
+      if (call.question.kind === "omissions") {
+        return await worker.builder.omissions(AbortSignal.timeout(call.question.limitMs));
+      }
       return answerAdmin(
         worker.builder.table,
         call.question,

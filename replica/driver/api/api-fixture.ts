@@ -7,6 +7,7 @@ import { request as httpRequest, type IncomingHttpHeaders } from "node:http";
 import { createLogger } from "#base/logger.ts";
 import { sqlDeadlinePath } from "../../../bin/setup/paths.js";
 import { readSchemaFolder } from "../../database/schema-folder.ts";
+import { Bookkeeping } from "../../core/bookkeeping/bookkeeping.ts";
 import type { LocalCommit } from "../../types.ts";
 import { QueryThread, type QueryThreadOptions } from "../query/query-thread.ts";
 import type { SchemaFile } from "../store/schema-files.ts";
@@ -21,6 +22,7 @@ import { ApiServer, type ApiServerOptions } from "./api-server.ts";
 import type { Health } from "./api-types.ts";
 import { Http2Client, type ClientRequest, type ReadableAnswer } from "./http2-fixture.ts";
 import { createStoreBackend } from "./store-backend.ts";
+import { VersionWaiters } from "./version-waiters.ts";
 
 /** What a test may set. */
 export interface ApiFixtureOptions {
@@ -89,6 +91,7 @@ export class ApiFixture {
       bearerToken: null,
       backend: createStoreBackend({
         store: parts.store,
+        versions: new VersionWaiters({ books: new Bookkeeping(), quarantine: { versions: [] } }),
         queries: parts.queries,
         streams: { open: (target) => this.streams.open(target) },
         health: () =>

@@ -23,6 +23,7 @@ import { handleObject, OBJECT_KINDS } from "./object-routes.ts";
 import { handleHealth, handleTableStats } from "./state-routes.ts";
 import { handleQuery, handleTransaction } from "./statement-routes.ts";
 import { handleSubscribe, handleSubscription, handleUpdates } from "./stream-routes.ts";
+import { handleWait } from "./wait-route.ts";
 import {
   requireMethod,
   sendJson,
@@ -275,6 +276,8 @@ async function dispatch(request: ApiRequest, route: string): Promise<void> {
       return handleTableStats(request);
     case "health":
       return handleHealth(request);
+    case "wait":
+      return handleWait(request);
     case "status":
       requireMethod(request, "GET");
       return sendJson(request.response, 200, request.backend.status());
@@ -312,7 +315,7 @@ const GONE: ReadonlySet<unknown> = new Set(["ECONNRESET", "ERR_STREAM_PREMATURE_
 const ALPNProtocols = ["h2", "http/1.1"];
 const ENDPOINT_NAME = "x-corrosion-requested-endpoint-name";
 const PLAIN_ROUTES: ReadonlySet<string> = new Set(
-  "transactions queries subscriptions table_stats health status".split(" "),
+  "transactions queries subscriptions table_stats health status wait".split(" "),
 );
 /** Corrosion's limit per route. */
 const CONCURRENT_MAX = 128;

@@ -7,6 +7,7 @@ import type { DocumentByKind, ListRequest, ObjectKind, StoredObject } from "../s
 import type { PackedOutcome, PackedStatements } from "../store/store-messages.ts";
 import type { StreamTarget } from "../subscriptions/subscription-messages.ts";
 import type { LineStream } from "../subscriptions/subscription-worker-handle.ts";
+import type { VersionWaiters } from "./version-waiters.ts";
 
 /** Answer to a put or delete: the version it made, or null when nothing changed. */
 export interface ObjectAnswer {
@@ -40,6 +41,7 @@ export interface Health {
 /** The replica as the API sees it. Every call may reject with a `PatinaError` of the store. */
 export interface ApiBackend {
   readonly actorId: ActorId;
+  readonly versions: Pick<VersionWaiters, "head" | "wait">;
   /** All or nothing, within `timeoutMs`, else `STORE_TIMEOUT`; 0 = no limit. */
   transact(
     statements: MaybeSerialized<PackedStatements>,

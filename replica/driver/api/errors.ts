@@ -26,6 +26,30 @@ export const API_ERRORS = {
     retryable: false,
     httpStatus: 403,
   },
+  WAIT_TIMEOUT: {
+    meaning: "the version has not arrived in time",
+    effect: "none; the write stands",
+    retryable: true,
+    httpStatus: 504,
+  },
+  WAIT_QUARANTINED: {
+    meaning: "the quarantine holds back the version, or all of its actor",
+    effect: "none; the write stands",
+    retryable: false,
+    httpStatus: 409,
+  },
+  WAIT_TABLE_FULL: {
+    meaning: "the routing table has left out rows, which may be of the version",
+    effect: "none; the write stands",
+    retryable: false,
+    httpStatus: 507,
+  },
+  WAIT_CLOSED: {
+    meaning: "the replica stops before the version has arrived",
+    effect: "none; the write stands",
+    retryable: true,
+    httpStatus: 503,
+  },
 } as const satisfies Record<string, StoreErrorKind>;
 
 /** The status of an error: its code's; 500 for a code that was not meant for clients. */

@@ -10,6 +10,7 @@ export interface ApiResponse {
   readonly req: ApiMessage;
   readonly destroyed: boolean;
   readonly headersSent: boolean;
+  setHeader(name: string, value: string): unknown;
   writeHead(status: number, headers: OutgoingHttpHeaders): unknown;
   flushHeaders(): void;
   /** Whether the client keeps up; else `drain` follows. */
@@ -39,6 +40,10 @@ export class Http2Response {
 
   get headersSent(): boolean {
     return this.#response.headersSent;
+  }
+
+  setHeader(name: string, value: string): void {
+    this.#response.setHeader(name, value);
   }
 
   /** Sends the head at once; without `connection`, which HTTP/2 does not have. */

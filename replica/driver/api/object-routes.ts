@@ -15,6 +15,7 @@ import { decodePart, requireMethod, sendJson, writeText, type ApiRequest } from 
 import { HttpProblem } from "./http-problem.ts";
 import { readHostname } from "./hostname.ts";
 import { serviceWarnings } from "./service-warnings.ts";
+import { setVersionHeader } from "./wait-route.ts";
 
 /** Loaded by the first request for an object: its schemas are a fifth of the thread's heap. */
 const loadDocuments = () => import("./documents.ts");
@@ -51,6 +52,7 @@ async function put(request: ApiRequest, kind: ObjectKind, id: string): Promise<v
     request.backend.put(kind, document),
     serviceWarnings(request.backend, kind, document),
   ]);
+  setVersionHeader(request, version);
   sendJson(request.response, 200, { version, warnings: [...warnings, ...ofServices] });
 }
 
@@ -63,6 +65,7 @@ async function get(request: ApiRequest, kind: ObjectKind, id: string): Promise<v
 
 async function remove(request: ApiRequest, kind: ObjectKind, id: string): Promise<void> {
   const { version, existed } = await request.backend.remove(kind, id);
+  setVersionHeader(request, version);
   if (!existed) return notFound(request, kind, id);
   sendJson(request.response, 200, { version });
 }

@@ -17,8 +17,9 @@ import type { ApiRequest } from "./api-request.ts";
 import { ApiServer } from "./api-server.ts";
 import type { Health } from "./api-types.ts";
 import { createStoreBackend } from "./store-backend.ts";
+import { type VersionSources, VersionWaiters } from "./version-waiters.ts";
 
-export interface ApiParts {
+export interface ApiParts extends Pick<VersionSources, "awaitTable"> {
   readonly api: ApiConfig;
   readonly db: DbConfig;
   /** Path of the cr-sqlite extension, for queries that read its tables. */
@@ -69,7 +70,10 @@ export async function openApi(parts: ApiParts): Promise<OpenApi> {
       store,
       onNotice: (text) => log.warn?.("subscriptions", text),
     });
+    const { books, quarantine } = core;
+    const versions = new VersionWaiters({ books, quarantine, awaitTable: parts.awaitTable });
     const backend = createStoreBackend({
+      versions,
       store,
       queries,
       streams,
@@ -107,6 +111,7 @@ export async function openApi(parts: ApiParts): Promise<OpenApi> {
       addresses: bound,
       close: async () => {
         clearInterval(looking);
+        versions.close();
         // Streams end by themselves never.
         await reading.close();
         await server.close();

@@ -16,6 +16,7 @@ import {
   type ApiRequest,
   type QueryResult,
 } from "./api-request.ts";
+import { setVersionHeader } from "./wait-route.ts";
 
 /** Runs a transaction: all or nothing. */
 export async function handleTransaction(request: ApiRequest): Promise<void> {
@@ -36,6 +37,7 @@ export async function handleTransaction(request: ApiRequest): Promise<void> {
     if (body.refusal !== null) throw recordToError(body.refusal);
     const answer = await request.backend.transact(body.statements, timeoutMs);
     const rest = { time: answer.timeMs / 1000, version: answer.commit?.version ?? null, actor_id };
+    setVersionHeader(request, rest.version);
     await sendResults(request, answer.results, rest);
   } catch (error) {
     if (!(error instanceof PatinaError)) throw error;

@@ -15,6 +15,7 @@ export interface StoreBackendOptions {
   >;
   readonly queries: Pick<QueryThread, "query" | "queryLines">;
   readonly streams: Pick<SubscriptionThread, "open">;
+  readonly versions: ApiBackend["versions"];
   readonly health: () => Health;
   /** Takes each commit in the order of versions as answered; must not throw. */
   readonly onCommit: (commit: LocalCommit) => void;
@@ -35,6 +36,7 @@ export function createStoreBackend(options: StoreBackendOptions): ApiBackend {
   };
   return {
     actorId,
+    versions: options.versions,
     transact: async (statements, timeoutMs) => {
       const answer = await store.transactPacked(statements, stamp(), timeoutMs);
       told(answer.commit);

@@ -72,7 +72,7 @@ test("a config with mistakes is an error that names each, and what is allowed", 
   const error = await failureOf(createEdge({ config }));
   expect(error).toMatchObject({ code: "config", exitCode: 2 });
   expect(error.message.split("\n")).toEqual([
-    'gossip.preset: found "lann"; allowed: "wan", "lan"',
+    'gossip.preset: found "lann"; allowed: "wan", "lan", "corrosion"',
     expect.stringMatching(/^proxy\.threads: found "many"; allowed: /),
   ]);
 });

@@ -173,11 +173,12 @@ export const gossipSection = z.strictObject({
         " one.",
     ),
   preset: z
-    .enum(["wan", "lan"])
+    .enum(["wan", "lan", "corrosion"])
     .default("wan")
     .describe(
       "Timing of failure detection and sync: `wan` between regions, `lan` within one site or" +
-        " machine.",
+        " machine. `corrosion` is `wan` without heartbeats: a replica may pause for 30 s rather" +
+        " than 4 s, and a dead host is known after a minute or so rather than within 10 s.",
     ),
   max_mtu: z
     .int()

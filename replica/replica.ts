@@ -24,7 +24,7 @@ import { RECOVERY_DEFAULTS, type RecoveryConfig } from "./core/recovery/recovery
 import type { VersionName } from "./core/quarantine.ts";
 import { ReplicaCore } from "./core/replica-core.ts";
 import { changesetsOf } from "./core/replica-messages.ts";
-import { lanPreset, wanPreset } from "./core/swim/config.ts";
+import { swimPresets } from "./core/swim/config.ts";
 import type { SwimEvent } from "./core/swim/events.ts";
 import { SYNC_CLIENT_LAN, SYNC_CLIENT_WAN } from "./core/sync/config.ts";
 import { reloadSchema } from "./driver/admin/admin-commands.ts";
@@ -75,7 +75,7 @@ export type { FaultInjection } from "./driver/quic/options.ts";
 
 export interface ReplicaOptions extends Pick<
   ApiParts,
-  "apiConnectionsMax" | "apiFds" | "onApiBound" | "extensionPath" | "deadlinePath"
+  "apiConnectionsMax" | "apiFds" | "onApiBound" | "awaitTable" | "extensionPath" | "deadlinePath"
 > {
   readonly db: DbConfig;
   readonly gossip: GossipConfig;
@@ -340,7 +340,7 @@ class RunningReplica implements Replica {
         clusterId,
         memberId: gossip.member_id ?? null,
       },
-      swim: isLan ? lanPreset : wanPreset,
+      swim: swimPresets[gossip.preset],
       broadcast: {
         ...BROADCAST_DEFAULTS,
         ...broadcastOf(gossip),

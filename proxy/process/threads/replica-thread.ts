@@ -40,6 +40,8 @@ async function main(): Promise<void> {
   const loop = attachLoop(data.beat);
   const faults = udpFaults(config.fault);
   const logLevel = new LogLevelCell(data.logLevel);
+  // Questions of the replica in the global cluster do not reach the table.
+  const hasTable = mode === "edge" && data.loop === "replica";
   let replica: Replica;
   try {
     const starting = startReplica({
@@ -61,6 +63,7 @@ async function main(): Promise<void> {
       onApiBound: (addresses) =>
         tell({ kind: "bound", name: "API", places: addresses.map(splitHostPort) }),
       apiConnectionsMax: connectionLimitsOf(config, mode).api,
+      awaitTable: hasTable ? () => questions.awaitTable() : undefined,
       onChangesets: (changesets) => noteChangesets(loop.beat, changesets),
       events: {
         rtt: (actorId, rttMs) => tell({ kind: "rtt", actorId, rttMs }),

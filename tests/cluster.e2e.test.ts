@@ -10,6 +10,7 @@ import { describeHealthChecks } from "./health-checks-suite.ts";
 import { describeHostileBytes } from "./hostile-bytes-suite.ts";
 import { describeKills } from "./kills-suite.ts";
 import { describeSharedLimits } from "./shared-limits-suite.ts";
+import { describeWait } from "./wait-suite.ts";
 
 let cluster: Cluster;
 let east: TestHost;
@@ -169,6 +170,7 @@ describe("after hostile bytes", () => {
 });
 
 describeSharedLimits(() => ({ worker: second, edges: [east, west] }));
+describeWait(() => ({ cluster, worker: first, edge: east }));
 describeHealthChecks(() => ({ worker: second, edge: west }));
 describeKills(() => ({
   cluster,

@@ -98,6 +98,13 @@ test("what comes later reaches the next table", async () => {
   for (const name of EDGES) await cluster.host(name).routes("later.test", "two");
 });
 
+test("a wait for the held version is refused, and one for a later version names it", async () => {
+  const wait = (version: number) => atRow.api("GET", `/v1/wait?version=${actorId}:${version}`);
+  expect((await wait(poisonVersion)).status).toBe(409);
+  const { text } = await wait(poisonVersion + 1);
+  expect(JSON.parse(text)).toEqual({ reached: "table", quarantined: [poisonVersion] });
+});
+
 test("one that is dropped stays out for good, and only when that is agreed to", async () => {
   const { configFile } = cluster.host("at-batch");
   const drop = ["quarantine", "drop", "c1", "--config", configFile];

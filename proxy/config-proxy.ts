@@ -366,6 +366,13 @@ const apps = {
   app_defaults: appSettings
     .prefault({})
     .describe("Settings of apps that have not set them themselves; see docs/apps.md."),
+  region_groups: z
+    .record(z.string(), z.array(z.string().min(1, "a region")).min(1, "at least one region"))
+    .default({})
+    .describe(
+      'Names that stand for several regions in replays and steering headers: `{ eu = ["fra", "ams"] }`.' +
+        " They are tried in this order.",
+    ),
   buffers_bytes_max: wholeNumber
     .max(2 ** 40, "at most 1 TiB")
     .default(268_435_456)

@@ -119,6 +119,16 @@ export const PROXY_METRICS: readonly MetricDeclaration[] = [
     type: "counter",
   },
   {
+    name: "patina_http_replays_total",
+    help: "Times that a machine had a request sent elsewhere.",
+    type: "counter",
+  },
+  {
+    name: "patina_http_replay_cache_hits_total",
+    help: "Requests that went to the target of a cached replay directly.",
+    type: "counter",
+  },
+  {
     name: "patina_route_panics_total",
     help: "Picks in panic mode: too few machines of the app were healthy.",
     type: "counter",
@@ -185,7 +195,7 @@ export const PROXY_METRICS: readonly MetricDeclaration[] = [
   },
   {
     name: "patina_retries_total",
-    help: "Attempts after the first of a request.",
+    help: "Attempts after the first of a request, without replays.",
     type: "counter",
   },
   {

@@ -48,6 +48,8 @@ export interface Upstream {
 export interface PickRequest {
   /** Host without port, lower case, no trailing dot; `""` for an HTTP/1.0 request without one. */
   readonly host: string;
+  /** What the table is asked for: the host, or after a replay to another app that app's route. */
+  readonly route: string;
   /** Method as received, case kept. */
   readonly method: string;
   /** Origin-form target with its query. Decoded when first read, so unread it costs nothing. */
@@ -182,6 +184,9 @@ export interface RequestSummary {
   readonly pickReason: string;
   /** Upstream attempts made, 0 when none was picked. */
   readonly attempts: number;
+  /** How often a machine has had it sent elsewhere; and whether the cache of replays has. */
+  readonly replays: number;
+  readonly isCachedReplay: boolean;
   /** Why a failed attempt was not retried (`core/retry.ts`); `""` when it did not come up. */
   readonly retrySkipped: string;
   /** Whether the last attempt used a pooled connection. */

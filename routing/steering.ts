@@ -16,6 +16,7 @@ export interface Steering {
   readonly excludedRegions: readonly string[];
   readonly forcedRegions: readonly string[];
   readonly forcedMachine: string;
+  readonly avoidedMachine: string;
   /** In order. */
   readonly preferredRegions: readonly string[];
   readonly preferredMachine: string;
@@ -30,6 +31,7 @@ export const NO_STEERING: Steering = {
   excludedRegions: [],
   forcedRegions: [],
   forcedMachine: "",
+  avoidedMachine: "",
   preferredRegions: [],
   preferredMachine: "",
   machineTag: -1,
@@ -37,7 +39,8 @@ export const NO_STEERING: Steering = {
 };
 
 export interface SteeredRequest {
-  readonly host: string;
+  /** A host, or `appRouteOf` an app. */
+  readonly route: string;
   readonly isLocal: boolean;
   readonly steering: Steering;
 }
@@ -45,7 +48,7 @@ export interface SteeredRequest {
 /** For one thread. */
 export class SteeredPicker implements CandidateFilter {
   readonly #table: TableReader;
-  #request: SteeredRequest = { host: "", isLocal: false, steering: NO_STEERING };
+  #request: SteeredRequest = { route: "", isLocal: false, steering: NO_STEERING };
   #excluded: readonly string[] = [];
   #nowMs = 0;
   /** What the pick at hand looks for, and where; "" = anywhere. */
@@ -63,8 +66,8 @@ export class SteeredPicker implements CandidateFilter {
 
   /** As `TableReader.pick`. */
   pick(request: SteeredRequest, excluded: readonly string[], nowMs: number): Readonly<PickSlot> {
-    const { host, isLocal, steering } = request;
-    if (steering === NO_STEERING) return this.#table.pick(host, excluded, nowMs, isLocal);
+    const { route, isLocal, steering } = request;
+    if (steering === NO_STEERING) return this.#table.pick(route, excluded, nowMs, isLocal);
     this.#request = request;
     this.#excluded = excluded;
     this.#nowMs = nowMs;
@@ -86,7 +89,8 @@ export class SteeredPicker implements CandidateFilter {
     const { steering } = this.#request;
     const region = written.toLowerCase();
     if (this.#region !== "" && region !== this.#region) return false;
-    if (regionRefusal(steering, region) !== null) return false;
+    if (regionRefusal(steering, region) !== null || machineId === steering.avoidedMachine)
+      return false;
     switch (this.#goal) {
       case "any":
         return true;
@@ -129,9 +133,9 @@ export class SteeredPicker implements CandidateFilter {
   }
 
   #pickFor(goal: Goal): Readonly<PickSlot> {
-    const { host, isLocal } = this.#request;
+    const { route, isLocal } = this.#request;
     this.#goal = goal;
-    return this.#table.pick(host, this.#excluded, this.#nowMs, isLocal, this);
+    return this.#table.pick(route, this.#excluded, this.#nowMs, isLocal, this);
   }
 }
 

@@ -3,10 +3,12 @@
  * loopback. A request goes to a machine of its region, else to the nearest region that has one.
  */
 import { rmSync } from "node:fs";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { text } from "node:stream/consumers";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 
 import { freePorts } from "../bin/demo/ports.ts";
 import { tableFileOf } from "../proxy/routing-feed/table-file.ts";
+import { TestStack } from "../proxy/testing/test-stack.ts";
 import { send, until } from "./asking-fixture.ts";
 import { Cluster, type HostOptions, type TestMachine } from "./cluster-fixture.ts";
 import { runPatina } from "./process-fixture.ts";
@@ -70,6 +72,33 @@ test("a request goes on to another region when the machines of the nearest are g
   expect(new Set(answers.map(({ status, text }) => `${status} ${text}`))).toEqual(
     new Set([`200 ${other}`]),
   );
+});
+
+test("a machine of one region has a request replayed to another app in a third one", async () => {
+  const stack = new TestStack();
+  onTestFinished(() => stack.close());
+  const port = await stack.http((request, response) => {
+    const source = request.headers["fly-replay-src"];
+    if (source === undefined)
+      response.setHeader("fly-replay", "app=back;region=syd;instance=back-1");
+    void text(request).then((body) => response.end(`${body} from ${String(source)}`));
+  });
+  const machine = { state: "started", services: [{ name: "web", address: `127.0.0.1:${port}` }] };
+  const [nrt, syd] = [cluster.host("worker-nrt"), cluster.host("worker-syd")];
+  await nrt.put("/v1/hostnames/front.test", { app: "front" });
+  await nrt.put("/v1/machines/front-1", { ...machine, app: "front", region: "nrt" });
+  await syd.put("/v1/apps/back", { settings: { replay_from: ["front"] } });
+  await syd.put("/v1/machines/back-1", { ...machine, app: "back", region: "syd" });
+  for (const region of REGIONS) {
+    const post = () =>
+      send(edge(region).httpPort, "/", {
+        method: "POST",
+        headers: { host: "front.test" },
+        body: "order",
+      });
+    await until(`${region} knows both apps`, async () => (await post()).status === 200);
+    expect((await post()).text).toMatch(/^order from instance=front-1;region=nrt;t=/);
+  }
 });
 
 test("a region that is out gets no requests from others until it is in again", async () => {

@@ -191,6 +191,8 @@ const SUMMARY: RequestSummary = {
     machineId: "m1",
     appId: "shop",
     isTls: false,
+    replays: 0,
+    isCachedReplay: false,
     isHttp2: false,
     isGateway: false,
     serviceName: "web",

@@ -26,6 +26,9 @@ export interface AppPolicy
   readonly hasVia: boolean | undefined;
   readonly requestEdits: HeaderEdits;
   readonly responseEdits: HeaderEdits;
+  /** False = `fly-replay` is a header like any other. */
+  readonly replays: boolean;
+  readonly replayBodyBytesMax: number;
 }
 
 export interface PolicyDefaults {
@@ -73,6 +76,8 @@ function policyOf(own: AppSettings, { times, sizes, appDefaults }: PolicyDefault
     stickyHeader: settings.sticky_header?.toLowerCase() ?? "",
     steering: steeringOfSettings(settings),
     redirectsToHttps: settings.redirect_https,
+    replays: settings.replay ?? true,
+    replayBodyBytesMax: settings.replay_body_bytes_max ?? REPLAY_BODY_BYTES_MAX,
     hasVia: settings.via,
     requestEdits: new HeaderEdits(settings.request_headers ?? {}),
     responseEdits: new HeaderEdits(settings.response_headers ?? {}),
@@ -87,3 +92,6 @@ export function steeringOfSettings(settings: AppSettings): Steering {
   };
   return Object.values(regions).flat().length === 0 ? NO_STEERING : { ...NO_STEERING, ...regions };
 }
+
+/** Forms and API calls. Every body up to it is copied, whether or not its app ever replays. */
+const REPLAY_BODY_BYTES_MAX = 65_536;

@@ -32,28 +32,56 @@ export function stickyCookieLine(name: string, steering: Steering, upstream: Ups
   return `set-cookie: ${name}=${value}; Path=/; HttpOnly; SameSite=Lax${secure}\r\n`;
 }
 
+/** Regions by the name of their group, all in lower case. */
+export type RegionGroups = ReadonlyMap<string, readonly string[]>;
+
+export function regionGroupsOf(written: Readonly<Record<string, readonly string[]>>): RegionGroups {
+  const lower = (name: string): string => name.toLowerCase();
+  return new Map(
+    Object.entries(written).map(([name, regions]) => [lower(name), regions.map(lower)]),
+  );
+}
+
 /** Adds what the headers of a trusted client ask for. */
-export function askedSteering(steering: Steering, lines: HeaderLines, head: HeadBytes): Steering {
-  const valueOf = (ours: string, flys: string): string =>
-    headerValues(lines, head, ours).join() || headerValues(lines, head, flys).join();
-  const forcedRegions = readRegions(valueOf("patina-force-region", "fly-force-region"));
-  const preferred = readRegions(valueOf("patina-prefer-region", "fly-prefer-region"));
+export function askedSteering(
+  own: Steering,
+  valueOf: (name: string) => string,
+  groups: RegionGroups,
+): Steering {
+  const steering = forceRegions(
+    own,
+    valueOf("patina-force-region") || valueOf("fly-force-region"),
+    groups,
+  );
+  const preferred = readRegions(
+    valueOf("patina-prefer-region") || valueOf("fly-prefer-region"),
+    groups,
+  );
   return {
     ...steering,
-    forcedRegions: forcedRegions.includes(ANY_REGION) ? [] : forcedRegions,
-    preferredRegions: [...preferred, ...forcedRegions, ...steering.preferredRegions],
-    forcedMachine: valueOf("patina-force-machine", "fly-force-instance-id"),
-    preferredMachine: valueOf("patina-prefer-machine", "fly-prefer-instance-id"),
+    preferredRegions: [...preferred, ...steering.preferredRegions],
+    forcedMachine: valueOf("patina-force-machine") || valueOf("fly-force-instance-id"),
+    preferredMachine: valueOf("patina-prefer-machine") || valueOf("fly-prefer-instance-id"),
     machineTag: preferred.length > 0 ? -1 : steering.machineTag,
   };
 }
 
-function readRegions(list: string): string[] {
-  return list
+/** Allows the regions of a list alone, the first before the second; an empty list says nothing. */
+export function forceRegions(steering: Steering, list: string, groups: RegionGroups): Steering {
+  const regions = readRegions(list, groups);
+  return {
+    ...steering,
+    forcedRegions: regions.includes(ANY_REGION) ? [] : regions,
+    preferredRegions: [...regions, ...steering.preferredRegions],
+  };
+}
+
+function readRegions(list: string, groups: RegionGroups): string[] {
+  const names = list
     .toLowerCase()
-    .split(/[\s,"]+/)
-    .filter(Boolean)
-    .slice(0, REGIONS_MAX);
+    .split(/[\s,"]+/, REGIONS_MAX)
+    .filter(Boolean);
+  return [...new Set(names.flatMap((name) => groups.get(name) ?? name))];
 }
 
 /** Tag of the machine, and its region. */

@@ -1,7 +1,10 @@
 /** Before a machine is picked: the policy of a request's app, and whether the edge answers by itself. */
 import { askedSteering, sessionSteering } from "../apps/request-steering.ts";
+import { readTarget } from "../replay/core/replay-header.ts";
+import { routeTo, TARGET_HEADER } from "../replay/replay-route.ts";
 import { composeRequest } from "./compose-request.ts";
 import { headerValues } from "./core/header-edits.ts";
+import type { HeaderLines } from "./core/header-lines.ts";
 import { METHOD } from "./core/methods.ts";
 import { hasPassedHere } from "./core/request-head-writer.ts";
 import type { RequestHead } from "./core/request-head.ts";
@@ -23,12 +26,9 @@ export function admit(
   window: Window,
 ): ProxyErrorCode | LocalReply | null {
   const { client, parts, record } = context;
-  const { forwarding, router, shedder } = parts.settings;
+  const { forwarding, shedder } = parts.settings;
   const { peer } = client;
-  record.policy = parts.policies.of(router.settingsOf(record.host));
-  record.steering = sessionSteering(record.policy, head.lines, window);
-  if (head.isSteered && peer.isTrusted)
-    record.steering = askedSteering(record.steering, head.lines, window);
+  steer(context, head, window);
   composeRequest(parts, record, { head, window, peer });
   // An edge of another region may have the same name by its config, and sends nothing twice.
   const mayLoop = head.namesProxies && peer.isEdge !== true;
@@ -47,6 +47,21 @@ export function admit(
   }
   if (record.isTooLarge(head.framing.contentLength)) return "REQUEST_BODY_TOO_LARGE";
   return shedder.refuses(record) ? "PROXY_OVERLOAD" : null;
+}
+
+function steer(context: ExchangeContext, { isSteered, lines }: RequestHead, window: Window): void {
+  const { client, parts, record } = context;
+  record.policy = parts.policies.of(parts.settings.router.settingsOf(record.host));
+  record.steering = sessionSteering(record.policy, lines, window);
+  if (isSteered && client.peer.isTrusted) steerAsAsked(context, lines, window);
+}
+
+function steerAsAsked(context: ExchangeContext, lines: HeaderLines, window: Window): void {
+  const { parts, record } = context;
+  const [target] = record.isLocal ? headerValues(lines, window, TARGET_HEADER) : [];
+  if (target !== undefined) return routeTo(context, readTarget(target));
+  const valueOf = (name: string): string => headerValues(lines, window, name).join();
+  record.steering = askedSteering(record.steering, valueOf, parts.settings.regionGroups);
 }
 
 /** Where HTTPS is, for a request that is sent on to it. */

@@ -1,5 +1,7 @@
 /** The attempts of one request: its picks, its wait in the queue, and its retries. Reused. */
 import type { AttemptOutcome, AttemptResult, NoPickCode, Pick, Upstream } from "../types.ts";
+import type { UpstreamLink } from "../upstream/upstream-link.ts";
+import { commitRequest } from "./compose-request.ts";
 import { isIdempotent } from "./core/methods.ts";
 import { decideRetry, type FailedAttempt, type RetryDecision } from "./core/retry.ts";
 import type { EngineParts } from "./engine-parts.ts";
@@ -14,8 +16,10 @@ export class Attempts {
   /** What the last failed attempt would be answered with. */
   lastCode: ProxyErrorCode | null = null;
   /** A stale pooled connection was made up for: the next one is dialled. */
-  wasRepeated = false;
+  #wasRepeated = false;
   #wasMoved = false;
+  /** Attempts before the last replay: each target has its own. */
+  #earlier = 0;
   #connectUntilMs = 0;
   /** Since the request began; negative = it is not in the queue. */
   #queuedAtMs = -1;
@@ -35,20 +39,24 @@ export class Attempts {
     this.#parts = parts;
   }
 
-  reset(): void {
+  reset(earlier = 0): void {
+    this.#earlier = earlier;
     this.lastCode = null;
-    this.wasRepeated = false;
+    this.#wasRepeated = false;
     this.#wasMoved = false;
   }
 
   /** Time for connecting counts from here. */
   begin(): void {
     const { deadlines, settings } = this.#parts;
-    this.#connectUntilMs = deadlines.nowMs + settings.times.connectTotalMs;
+    this.#connectUntilMs = Math.min(
+      deadlines.nowMs + settings.times.connectTotalMs,
+      this.#record.reachByMs,
+    );
   }
 
   /** Milliseconds that are left for connecting. */
-  get connectLeftMs(): number {
+  get #connectLeftMs(): number {
     return this.#connectUntilMs - this.#parts.deadlines.nowMs;
   }
 
@@ -70,20 +78,43 @@ export class Attempts {
     return pick;
   }
 
+  /** A pooled connection to what was picked (`record.wasReused`), or one that is being dialled. */
+  connect(
+    { upstream, reason }: Extract<Pick, { kind: "upstream" }>,
+    wantsUpgrade: boolean,
+  ): UpstreamLink {
+    const { pool, times } = this.#parts.settings;
+    const record = this.#record;
+    record.upstream = upstream;
+    record.pickReason = reason;
+    record.attempts += 1;
+    const pooled = this.#wasRepeated ? null : pool.take(upstream, wantsUpgrade);
+    record.wasReused = pooled !== null;
+    if (pooled !== null) {
+      if (record.connectMs < 0) record.connectMs = 0;
+      return pooled;
+    }
+    commitRequest(this.#parts, record);
+    this.#exchange.client.setDeadline(Math.min(times.connectMs, this.#connectLeftMs));
+    return pool.dial(upstream, wantsUpgrade);
+  }
+
   /** Waits for a machine, after a pick without one; false = that is of no use, or there is no room. */
   enterQueue(code: NoPickCode): boolean {
     const { queue, settings } = this.#parts;
     // An overloaded thread takes on no work for later.
     if (code !== "ROUTE_ALL_FULL" || settings.shedder.isShedding) return false;
-    const { host, policy } = this.#record;
+    const { route, policy, reachByMs } = this.#record;
     const place = {
       key: this.#queueKey,
-      appId: settings.router.appOf(host),
+      appId: settings.router.appOf(route),
       share: policy.queueShare,
     };
     if (!queue.enter(this.#exchange, place)) return false;
     this.#queuedAtMs = this.#record.elapsedMs();
-    this.#exchange.client.setDeadline(policy.queueMs);
+    this.#exchange.client.setDeadline(
+      Math.min(policy.queueMs, reachByMs - this.#parts.deadlines.nowMs),
+    );
     return true;
   }
 
@@ -106,10 +137,10 @@ export class Attempts {
 
   /** A request that waits for one machine must not hold up those that could go to any. */
   get #queueKey(): string {
-    const { host, steering } = this.#record;
-    const { forcedMachine, forcedRegions } = steering;
-    const isForced = forcedMachine !== "" || forcedRegions.length > 0;
-    return isForced ? `${host} ${forcedMachine} ${forcedRegions.join()}` : host;
+    const { route, steering } = this.#record;
+    const { forcedMachine, avoidedMachine, forcedRegions } = steering;
+    const isForced = forcedMachine !== "" || avoidedMachine !== "" || forcedRegions.length > 0;
+    return isForced ? `${route} ${forcedMachine} ${avoidedMachine} ${forcedRegions.join()}` : route;
   }
 
   /** Decides after a failed attempt; `exclude` = what failed is left out of the next picks. */
@@ -122,13 +153,14 @@ export class Attempts {
       wasReused: record.wasReused,
       isIdempotent: isIdempotent(record.methodId),
       hasBody: upload.hasBody,
-      bodySent: upload.bodySent,
-      attempts: record.attempts,
+      // A body that is kept for a replay can go to the next region, too.
+      bodySent: stage === "elsewhere" && upload.isAtHand ? "kept" : upload.bodySent,
+      attempts: record.attempts - this.#earlier,
       attemptsMax: settings.sizes.attemptsMax,
-      wasRepeated: this.wasRepeated,
+      wasRepeated: this.#wasRepeated,
       wasMoved: this.#wasMoved,
       isBudgetSpent: retryBudget.isSpent,
-      isOutOfTime: this.connectLeftMs <= 0,
+      isOutOfTime: this.#connectLeftMs <= 0,
     });
     if (decision.kind === "skip") return decision;
     const wasSent = stage === "sent" || stage === "lost-elsewhere";
@@ -136,7 +168,7 @@ export class Attempts {
     // Another thread may have had the last of the budget since it was looked at.
     if (isMoved && !retryBudget.spend()) return { kind: "skip", reason: "budget-spent" };
     if (isMoved) this.#wasMoved = true;
-    if (decision.kind === "again") this.wasRepeated = true;
+    if (decision.kind === "again") this.#wasRepeated = true;
     else record.excluded = [...record.excluded, ...this.#failedKeys(stage, record)];
     return decision;
   }
@@ -173,9 +205,9 @@ export class Attempts {
   }
 
   #reportHealth(upstream: Upstream, outcome: AttemptOutcome): void {
-    const { host, status, attempts, queueMs, connectMs, firstByteMs } = this.#record;
+    const { route, status, attempts, queueMs, connectMs, firstByteMs } = this.#record;
     const answer = this.#answer;
-    answer.host = host;
+    answer.host = route;
     // Any client can cause 501 and 505, by a method or a version that the app does not know.
     answer.isFailure = outcome === "failed" || (status >= 500 && status !== 501 && status !== 505);
     // The time of an upload is the client's.

@@ -53,6 +53,6 @@ export class ConnectionBindings {
 }
 
 /** Equal for requests that may go to the same machines. */
-function goalOf({ host, steering }: RequestRecord): string {
-  return steering === NO_STEERING ? host : `${host} ${JSON.stringify(steering)}`;
+function goalOf({ route, steering }: RequestRecord): string {
+  return steering === NO_STEERING ? route : `${route} ${JSON.stringify(steering)}`;
 }

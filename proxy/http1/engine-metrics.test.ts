@@ -116,6 +116,8 @@ function summaryOf(changed: Partial<RequestSummary>): RequestSummary {
     host: "a.test",
     target: "/",
     httpMinor: 1,
+    replays: 0,
+    isCachedReplay: false,
     isHttp2: false,
     clientAddress: "192.0.2.7",
     requestId: "r",

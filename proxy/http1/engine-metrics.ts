@@ -42,6 +42,8 @@ export class EngineMetrics implements EngineObserver {
   readonly #duration: MetricHistogram;
   readonly #bytesIn: MetricCounter;
   readonly #bytesOut: MetricCounter;
+  readonly #replays: MetricCounter;
+  readonly #cachedReplays: MetricCounter;
   readonly #retries: MetricCounter;
   readonly #connections: MetricGauge;
   readonly #queued: MetricGauge;
@@ -68,6 +70,8 @@ export class EngineMetrics implements EngineObserver {
     this.#duration = metrics.histogram("patina_http_request_duration_seconds");
     this.#bytesIn = metrics.counter("patina_http_received_bytes_total");
     this.#bytesOut = metrics.counter("patina_http_sent_bytes_total");
+    this.#replays = metrics.counter("patina_http_replays_total");
+    this.#cachedReplays = metrics.counter("patina_http_replay_cache_hits_total");
     this.#retries = metrics.counter("patina_retries_total");
     this.#queued = metrics.gauge("patina_http_queued_requests");
     this.#connections = metrics.gauge("patina_http_connections");
@@ -82,7 +86,7 @@ export class EngineMetrics implements EngineObserver {
   }
 
   requestFinished(summary: RequestSummary): void {
-    const { status, attempts, errorCode } = summary;
+    const { status, attempts, replays, errorCode } = summary;
     // What machines make up above 599 is an error of theirs (RFC 9110 section 15).
     const statusClass = status === 0 ? NO_STATUS : Math.min(Math.floor(status / 100), 5) - 1;
     this.#requestsByClass[statusClass]?.add();
@@ -90,7 +94,9 @@ export class EngineMetrics implements EngineObserver {
     this.#bytesIn.add(summary.bytesIn);
     this.#bytesOut.add(summary.bytesOut);
     this.#picksByReason.get(summary.pickReason === "" ? "none" : summary.pickReason)?.add();
-    if (attempts > 1) this.#retries.add(attempts - 1);
+    if (attempts > replays + 1) this.#retries.add(attempts - replays - 1);
+    if (replays > 0) this.#replays.add(replays);
+    if (summary.isCachedReplay) this.#cachedReplays.add();
     if (errorCode !== "") this.#errorsByCode.get(errorCode)?.add();
     this.#sinks.progressed();
     this.#sinks.accessLog?.(summary);

@@ -8,6 +8,8 @@ import type { ReadBuffers } from "./read-buffers.ts";
 import type { UpstreamPool } from "../upstream/upstream-pool.ts";
 import type { EngineObserver, ForwardingOptions, Router } from "../types.ts";
 import { AppPolicies, type PolicyDefaults } from "../apps/app-policy.ts";
+import type { RegionGroups } from "../apps/request-steering.ts";
+import { ReplayCache } from "../replay/core/replay-cache.ts";
 import { ConnectionBindings } from "./connection-bindings.ts";
 import { type BlockLimits, BlockPool } from "./core/body-buffer.ts";
 import { Deadlines, type DeadlineEntry } from "./core/deadlines.ts";
@@ -25,6 +27,7 @@ export interface EngineSettings extends QueueLimits, BlockLimits, PolicyDefaults
   readonly observer: EngineObserver;
   readonly pool: UpstreamPool;
   readonly buffers: ReadBuffers;
+  readonly regionGroups: RegionGroups;
   readonly shedder: LoadShedder;
   /** Of replay buffers in use. */
   readonly replayLimit: SharedLimit;
@@ -64,6 +67,7 @@ export class EngineParts {
   readonly bindings: ConnectionBindings;
   readonly blocks: BlockPool;
   readonly policies: AppPolicies;
+  readonly replayCache = new ReplayCache();
   /** No connection is kept after its current request. */
   isDraining = false;
   /** Idle connections are closed, tunnels are told to go away. */

@@ -12,6 +12,7 @@ import type { AppSettings } from "#base/app-settings.ts";
 import { KeyedCounts } from "#base/keyed-counts.ts";
 import { SharedLimit } from "#base/shared-counts.ts";
 
+import { regionGroupsOf } from "../apps/request-steering.ts";
 import type { ProxyErrorCode } from "./errors.ts";
 import type {
   ConnectionCounts,
@@ -66,6 +67,7 @@ export interface EngineOptions {
   readonly overload?: OverloadRules;
   /** Limits of buffered bodies, shared with other engines. Default: none. */
   readonly blockLimits?: BlockLimits;
+  readonly regionGroups?: Readonly<Record<string, readonly string[]>>;
   readonly appDefaults?: AppSettings;
   /** Limit of replay buffers, shared with other engines. Default: `sizes.replayBuffersMax` for itself. */
   readonly replayLimit?: SharedLimit;
@@ -145,6 +147,7 @@ export class Engine {
         blockLimit: SharedLimit.own(Infinity),
         blocksByApp: KeyedCounts.own(),
       }),
+      regionGroups: regionGroupsOf(options.regionGroups ?? {}),
       appDefaults: options.appDefaults ?? {},
       replayLimit: options.replayLimit ?? SharedLimit.own(sizes.replayBuffersMax),
       retryCell: options.retryCell ?? new Int32Array(1),

@@ -21,6 +21,8 @@ export interface ErrorResponseOptions {
   /** The answer to HEAD has no body. */
   readonly isHead: boolean;
   readonly sizes: SizeLimits;
+  /** Where a limit of the app is the cause. */
+  readonly limitBytes?: number | undefined;
 }
 
 /** Status that goes with a code; the table says 0 where none can be sent. */
@@ -31,7 +33,10 @@ export function statusOf(code: ProxyErrorCode): number {
 /** The whole response as bytes. Call it only for codes with a status. */
 export function errorResponse(options: ErrorResponseOptions): Buffer {
   const { status, meaning } = PROXY_ERRORS[options.code];
-  const limit = LIMIT_BY_CODE[options.code]?.(options.sizes);
+  const limit =
+    options.limitBytes !== undefined
+      ? `${options.limitBytes} bytes`
+      : LIMIT_BY_CODE[options.code]?.(options.sizes);
   const hint = limit === undefined ? "" : ` The limit is ${limit}.`;
   const body = `${status} ${options.code}: ${meaning}${hint}\n`;
   const lines = [
@@ -56,7 +61,6 @@ const LIMIT_BY_CODE: Readonly<Partial<Record<ProxyErrorCode, (sizes: SizeLimits)
   HEAD_TOO_LARGE: ({ headBytesMax }) => `${headBytesMax} bytes`,
   HEAD_TOO_MANY_LINES: ({ headerLinesMax }) => `${headerLinesMax} lines`,
   REQUEST_TARGET_TOO_LONG: ({ targetBytesMax }) => `${targetBytesMax} bytes`,
-  REQUEST_BODY_TOO_LARGE: ({ bodyBytesMax }) => `${bodyBytesMax} bytes`,
   BODY_OVERHEAD: ({ chunkOverheadBytesMax }) => `${chunkOverheadBytesMax} bytes`,
 };
 

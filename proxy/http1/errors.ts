@@ -20,6 +20,10 @@ export type EngineErrorCode =
   | "UPSTREAM_RESPONSE"
   | "UPSTREAM_RESPONSE_TIMEOUT"
   | "UPSTREAM_STALLED"
+  | "REPLAY_INVALID"
+  | "REPLAY_FORBIDDEN"
+  | "REPLAY_LOOP"
+  | "REPLAY_BODY_TOO_LARGE"
   | "PROXY_LOOP"
   | "PROXY_SHUTDOWN"
   | "PROXY_OVERLOAD"
@@ -117,6 +121,19 @@ export const PROXY_ERRORS: Readonly<Record<ProxyErrorCode, ProxyError>> = {
     effect: CUTS,
     isRetryable: true,
   },
+  REPLAY_INVALID: notReplayed(502, "The app asked for a replay with a malformed header."),
+  REPLAY_FORBIDDEN: notReplayed(
+    502,
+    "The app asked for a replay to an app that does not allow it (replay_from).",
+  ),
+  REPLAY_LOOP: notReplayed(
+    508,
+    "The request was replayed more than ten times, or again after a fallback.",
+  ),
+  REPLAY_BODY_TOO_LARGE: notReplayed(
+    413,
+    "The app asked for a replay, and the request body is too large to be kept for that.",
+  ),
   PROXY_LOOP: {
     status: 508,
     meaning: "The request has been through this edge before (CDN-Loop or Via).",
@@ -198,6 +215,10 @@ function refusedHttp2(meaning: string): ProxyError {
 
 function cut(meaning: string): ProxyError {
   return { status: 400, meaning, effect: CUTS, isRetryable: false };
+}
+
+function notReplayed(status: number, meaning: string): ProxyError {
+  return { status, meaning, effect: "The machine's response is dropped.", isRetryable: false };
 }
 
 function unavailable(meaning: string): ProxyError {

@@ -26,7 +26,7 @@ export interface ExchangeContext {
 /** A buffer whose memory is counted for the app of the request at hand. */
 export function bodyBufferOf({ parts, record }: ExchangeContext): BodyBuffer {
   return new BodyBuffer(parts.blocks, () => {
-    const { upstream, host } = record;
-    return upstream?.isGateway === false ? upstream.appId : parts.settings.router.appOf(host);
+    const { upstream, route } = record;
+    return upstream?.isGateway === false ? upstream.appId : parts.settings.router.appOf(route);
   });
 }

@@ -1,4 +1,5 @@
 /** Local replies of an exchange: each composed from the facts of its request. */
+import type { AppPolicy } from "../apps/app-policy.ts";
 import { METHOD } from "./core/methods.ts";
 import { errorResponse } from "./error-response.ts";
 import type { ProxyErrorCode } from "./errors.ts";
@@ -11,16 +12,13 @@ import { redirectResponse } from "./redirect-response.ts";
 /** Only for codes with a status. */
 export function errorReply(context: ExchangeContext, code: ProxyErrorCode): Buffer {
   const { client, parts, record } = context;
-  const { sizes } = parts.settings;
   return errorResponse({
     code,
     ...factsOf(context),
     addedLines: String.fromCharCode(...client.addedLines),
     isHead: record.methodId === METHOD.head,
-    sizes:
-      code === "REQUEST_BODY_TOO_LARGE"
-        ? { ...sizes, bodyBytesMax: record.policy.bodyBytesMax }
-        : sizes,
+    sizes: parts.settings.sizes,
+    limitBytes: appLimitOf(code, record.policy),
   });
 }
 
@@ -42,6 +40,11 @@ export function redirectReply(
 export function finalRecipientReply(context: ExchangeContext, traced: string | null): Buffer {
   const { passesTrace } = context.parts.settings.forwarding;
   return finalRecipientResponse({ traced, passesTrace, ...factsOf(context) });
+}
+
+function appLimitOf(code: ProxyErrorCode, policy: AppPolicy): number | undefined {
+  if (code === "REQUEST_BODY_TOO_LARGE") return policy.bodyBytesMax;
+  return code === "REPLAY_BODY_TOO_LARGE" ? policy.replayBodyBytesMax : undefined;
 }
 
 function factsOf({ isPersistent, parts, record }: ExchangeContext): LocalReplyFacts {

@@ -19,6 +19,7 @@ import {
   type UpstreamLink,
   type UpstreamOwner,
 } from "../upstream/upstream-link.ts";
+import { type ReplayAnswer, RequestReplays } from "../replay/request-replays.ts";
 import { admit } from "./admission.ts";
 import { Attempts } from "./attempts.ts";
 import { commitRequest } from "./compose-request.ts";
@@ -60,6 +61,7 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
   readonly #relay: ResponseRelay;
   readonly #tunnel: Tunnel;
   readonly #attempts: Attempts;
+  readonly #replays: RequestReplays;
   #client: ExchangeClient | null = null;
   /** The client wants to keep its connection. */
   #wantsPersistent = false;
@@ -74,6 +76,7 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
     this.#relay = new ResponseRelay(this);
     this.#tunnel = new Tunnel(this);
     this.#attempts = new Attempts(this, this.#upload);
+    this.#replays = new RequestReplays(this, this.#upload);
   }
 
   get client(): ExchangeClient {
@@ -139,6 +142,7 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
     const bodyAt = window.start + head.length;
     settings.observer.turnStarted(window);
     const answer = admit(this, head, window);
+    if (answer === null) this.#replays.useCache(head.lines, window);
     let at = bodyAt;
     if (typeof answer === "string") this.#fail(answer);
     else if (answer !== null) this.#reply(answer.status, answer.bytes);
@@ -340,10 +344,30 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
       case "refused":
         this.#responseRefused(this.#relay.refusal);
         break;
+      case "replay":
+        this.#replay(this.#relay.replay as ReplayAnswer);
+        break;
       case "elsewhere":
         this.#triedElsewhere(this.#relay.codeElsewhere);
         break;
     }
+  }
+
+  #replay(answer: ReplayAnswer): void {
+    this.#releaseUpstream();
+    const refusal = this.#replays.follow(answer);
+    if (refusal === null) this.#startOver();
+    else this.#fail(refusal);
+  }
+
+  /** The request has another route. */
+  #startOver(): void {
+    this.record.retrySkipped = this.record.cause = "";
+    this.#relay.reset();
+    this.#attempts.leaveQueue();
+    this.#attempts.reset(this.record.attempts);
+    this.#attempts.begin();
+    this.#nextAttempt();
   }
 
   /** A gateway has answered with an error of its own: another region may do better. */
@@ -404,25 +428,30 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
     this.#attempts.end(outcome, result);
   }
 
-  /** The response is whole: keeps the upstream connection if it can serve another request. */
-  #complete(): void {
+  /** The machine has answered: keeps its connection if that can serve another request. */
+  #releaseUpstream(): void {
     const { connection } = this;
-    const relay = this.#relay;
-    relay.output.resume();
-    this.#upload.release();
+    this.#relay.output.resume();
     this.connection = null;
-    if (connection !== null) {
-      if (relay.isUpstreamPersistent && this.isRequestWhole && !connection.isCongested) {
-        this.parts.settings.pool.put(connection, this.parts.deadlines.nowMs);
-      } else connection.destroy();
-      this.#attempts.end("answered", "answered");
-    }
+    if (connection === null) return;
+    if (this.#relay.isUpstreamPersistent && this.isRequestWhole && !connection.isCongested) {
+      this.parts.settings.pool.put(connection, this.parts.deadlines.nowMs);
+    } else connection.destroy();
+    this.#attempts.end("answered", "answered");
+  }
+
+  /** The response is whole. */
+  #complete(): void {
+    const relay = this.#relay;
+    this.#upload.release();
+    this.#releaseUpstream();
     if (relay.output.hasBuffered) this.#phase = "flushing";
     else this.#finish(relay.isClientPersistent);
   }
 
   /** Ends the request with an error: answered if no response head went out, cut off otherwise. */
   #fail(code: ProxyErrorCode): void {
+    if (this.#replays.fallBack(code)) return this.#startOver();
     this.record.errorCode = code;
     this.record.cause ||= settingLimitText(code, this.record.policy.settings);
     const status = statusOf(code);
@@ -458,6 +487,7 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
     this.#hasClientEnded = false;
     this.#upload.reset(head);
     this.#attempts.reset();
+    this.#replays.reset();
     this.#relay.reset();
   }
 
@@ -503,26 +533,10 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
   }
 
   #use(pick: Extract<Pick, { kind: "upstream" }>): boolean {
-    const { pool, times } = this.parts.settings;
-    const { upstream } = pick;
-    this.record.upstream = upstream;
-    this.record.pickReason = pick.reason;
-    this.record.attempts += 1;
-    const pooled = this.#attempts.wasRepeated ? null : pool.take(upstream, this.#wantsUpgrade);
-    this.record.wasReused = pooled !== null;
-    if (pooled !== null) {
-      pooled.owner = this;
-      this.connection = pooled;
-      this.#phase = "sent";
-      if (this.record.connectMs < 0) this.record.connectMs = 0;
-      return true;
-    }
-    commitRequest(this.parts, this.record);
-    this.#phase = "connecting";
-    this.client.setDeadline(Math.min(times.connectMs, this.#attempts.connectLeftMs));
-    this.connection = pool.dial(upstream, this.#wantsUpgrade);
+    this.connection = this.#attempts.connect(pick, this.#wantsUpgrade);
     this.connection.owner = this;
-    return false;
+    this.#phase = this.record.wasReused ? "sent" : "connecting";
+    return this.record.wasReused;
   }
 
   /** The first write on a pooled connection; answers how far the window was used up. */
@@ -586,10 +600,15 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
       this.#fail(this.#attempts.lastCode ?? "UPSTREAM_RESET");
       return;
     }
+    this.#nextAttempt();
+  }
+
+  #nextAttempt(): void {
     // Body bytes wait for the next connection, also those that were held back.
     this.#phase = "connecting";
     this.#upload.drained();
-    if (this.#attempt()) this.#sendAgain();
+    // That may have shown that the client is gone.
+    if (this.#phase === "connecting" && this.#attempt()) this.#sendAgain();
   }
 
   #finish(isPersistent: boolean): void {

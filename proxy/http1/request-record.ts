@@ -33,6 +33,13 @@ export class RequestRecord implements PickRequest, RequestSummary {
   firstByteMs = -1;
   excluded: readonly string[] = NOTHING;
   isLocal = false;
+  route = "";
+  replays = 0;
+  isCachedReplay = false;
+  /** Also by the cache, or at another edge. */
+  isReplayed = false;
+  /** Until when a machine may be waited for and connected to, on the clock of the deadlines. */
+  reachByMs = Infinity;
   steering = NO_STEERING;
   policy: AppPolicy;
 
@@ -88,6 +95,7 @@ export class RequestRecord implements PickRequest, RequestSummary {
     this.methodEnd = head.methodEnd - head.lineStart;
     this.targetEnd = this.methodEnd + 1 + target.length;
     this.#host.take(bytes, base + target.hostStart, base + target.nameEnd);
+    this.route = this.host;
   }
 
   /** Starts without a head: one that was refused, or never came whole. */
@@ -103,6 +111,9 @@ export class RequestRecord implements PickRequest, RequestSummary {
     this.retrySkipped = "";
     this.wasReused = false;
     this.hasContinued = false;
+    this.replays = 0;
+    this.isCachedReplay = this.isReplayed = false;
+    this.reachByMs = Infinity;
     this.bytesIn = 0;
     this.bytesOut = 0;
     this.queueMs = 0;

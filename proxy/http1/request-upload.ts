@@ -20,7 +20,10 @@ export class RequestUpload {
   readonly body: Body;
   /** Whether the request has a body at all. */
   hasBody = false;
+  /** As far as retries go; `isAtHand` may hold for longer. */
   bodySent: BodySent = "none";
+  /** All that was sent can be sent again. */
+  isAtHand = true;
   /** The upstream takes no more for the moment: the client is not read. */
   isPaused = false;
   /** Why body bytes were refused, after a -1. */
@@ -49,6 +52,7 @@ export class RequestUpload {
   reset(head: RequestHead | null): void {
     this.release();
     this.bodySent = "none";
+    this.isAtHand = true;
     this.isPaused = false;
     this.hasBody = false;
     this.#bodyBytes = 0;
@@ -64,9 +68,22 @@ export class RequestUpload {
   /** The request will not be sent again. */
   release(): void {
     this.bodySent = "gone";
+    this.isAtHand = false;
     this.#kept.clear();
     if (this.#isCounted) this.#context.parts.settings.replayLimit.give();
     this.#isCounted = false;
+  }
+
+  /** Size of the body; of a chunked one, so far. */
+  get knownBytes(): number {
+    return this.#bodyBytes + (this.body.kind === BODY.length ? this.body.left : 0);
+  }
+
+  /** Makes ready for a replay; false = the body is too large for one. */
+  rewind(): boolean {
+    if (!this.isAtHand || !this.#mayReplay) return false;
+    if (this.bodySent === "gone") this.bodySent = "kept";
+    return true;
   }
 
   /** No more of the body is to be buffered: it is time for a machine. */
@@ -95,6 +112,11 @@ export class RequestUpload {
   sendFirst(bytes: Buffer, bodyAt: number, end: number): number {
     const { parts, record } = this.#context;
     const { requestSlab, writer } = parts;
+    // Its head is not in the slab.
+    if (record.isCachedReplay) {
+      this.sendAgain();
+      return bodyAt;
+    }
     let at = bodyAt;
     if (!this.body.isComplete && end > bodyAt && end - bodyAt <= FIRST_BODY_BYTES_MAX) {
       at = this.#judge(bytes, bodyAt, end);
@@ -111,8 +133,7 @@ export class RequestUpload {
   sendAgain(): void {
     const { parts, record } = this.#context;
     this.#rate.took(0, parts.deadlines.nowMs);
-    const isWhole = this.bodySent === "kept";
-    this.#send(isWhole ? record.head : record.head.subarray(0, record.headLength));
+    this.#send(record.head);
     if (this.#kept.length === 0) return;
     for (const { buffer, length } of this.#kept.pieces())
       this.#send(Buffer.from(buffer, 0, length));
@@ -125,7 +146,7 @@ export class RequestUpload {
   sendBody(bytes: Buffer, start: number, end: number): number {
     const stop = this.#judge(bytes, start, end);
     if (stop < 0) return stop;
-    this.bodySent = this.#keep(bytes, start, stop) ? "kept" : "gone";
+    this.#keep(bytes, start, stop);
     // Behind the end of a body nothing has to be held back, and who does not read hears of no end.
     if (!this.pass(bytes, start, stop) && !this.body.isComplete) this.pause();
     return stop;
@@ -180,14 +201,19 @@ export class RequestUpload {
     if (connection?.write(bytes) === false && !this.body.isComplete) this.pause();
   }
 
-  /** Keeps body bytes that are about to be sent; false = what was sent cannot be sent again. */
-  #keep(bytes: Buffer, start: number, end: number): boolean {
-    if (this.#mayRetry(this.#kept.length + end - start)) {
-      this.#kept.add(bytes, start, end);
-      if (!this.#kept.isOverLimit) return true;
-    }
-    this.release();
-    return false;
+  /** Keeps body bytes that are about to be sent, where a retry or a replay may need them. */
+  #keep(bytes: Buffer, start: number, end: number): void {
+    if (!this.isAtHand) return;
+    this.bodySent = this.#mayRetry(this.#kept.length + end - start) ? "kept" : "gone";
+    const isWanted = this.bodySent === "kept" || this.#mayReplay;
+    if (isWanted) this.#kept.add(bytes, start, end);
+    if (!isWanted || this.#kept.isOverLimit) this.release();
+  }
+
+  /** By the declared length, so that the outcome does not depend on how soon a machine answers. */
+  get #mayReplay(): boolean {
+    const { policy, isLocal } = this.#context.record;
+    return policy.replays && !isLocal && this.knownBytes <= policy.replayBodyBytesMax;
   }
 
   #mayRetry(keptBytes: number): boolean {

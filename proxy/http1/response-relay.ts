@@ -6,6 +6,9 @@
  * bodies are read into a buffer of their own and written from there without a copy.
  */
 import { stickyCookieLine } from "../apps/request-steering.ts";
+import { writeFields } from "../replay/core/replay-header.ts";
+import { SOURCE_HEADER } from "../replay/replay-route.ts";
+import { readReplayAnswer, type ReplayAnswer } from "../replay/request-replays.ts";
 import { Body, BODY } from "./core/body.ts";
 import {
   CONNECTION_CLOSE,
@@ -36,9 +39,10 @@ export type BodyVerdict = "more" | "whole" | "refused";
 /**
  * The same of heads: `begun` = the final one is out, and its body follows; `upgraded` = a 101 is
  * out; `leftover` = they are no response, but of an earlier exchange on the same connection;
- * `elsewhere` = a gateway says that its region has no machine for the request.
+ * `elsewhere` = a gateway says that its region has no machine for the request; `replay` = the
+ * machine wants it sent to another.
  */
-export type HeadVerdict = BodyVerdict | "begun" | "upgraded" | "leftover" | "elsewhere";
+export type HeadVerdict = BodyVerdict | "begun" | "upgraded" | "leftover" | "elsewhere" | "replay";
 
 /** The response side of one exchange; reused with it. */
 export class ResponseRelay {
@@ -49,6 +53,8 @@ export class ResponseRelay {
   refusal: RefusalCode = "STATUS_LINE";
   /** Why the region behind a gateway has not served the request. */
   codeElsewhere: ProxyErrorCode | null = null;
+  /** After the verdict `replay`. */
+  replay: ReplayAnswer | null = null;
   /** Of a response that is whole: the upstream's connection can serve another request. */
   isUpstreamPersistent = false;
   /** The same of the client's connection. */
@@ -194,12 +200,13 @@ export class ResponseRelay {
     const stop = this.#body.advance(window.bytes, bodyAt, window.end);
     if (stop < 0) return this.#refuse(this.#body.refusal);
     record.firstByteMs = record.elapsedMs();
-    record.status = head.status;
     const mayBringBody = this.#body.kind === BODY.none && this.#announcesBody(head);
     this.isUpstreamPersistent = head.isPersistent && stop === window.end && !mayBringBody;
+    if (connection !== null) connection.keptIdleMs = head.keptIdleSeconds * 1000;
+    if (head.mayReplay && this.#takeReplay(head, window)) return "replay";
+    record.status = head.status;
     this.isClientPersistent =
       this.#context.isPersistent && this.#body.kind !== BODY.untilClose && this.#ranges === null;
-    if (connection !== null) connection.keptIdleMs = head.keptIdleSeconds * 1000;
     window.end = stop;
     this.#writeHead(head, window, this.#connectionValue());
     this.#giveHead();
@@ -210,6 +217,17 @@ export class ResponseRelay {
     }
     this.#pace.moved();
     return "begun";
+  }
+
+  #takeReplay({ lines }: ResponseHead, window: Window): boolean {
+    const { isLocal, policy, upstream } = this.#context.record;
+    if (isLocal || !policy.replays || upstream === null) return false;
+    this.replay = readReplayAnswer(lines, window, upstream);
+    if (this.replay === null) return false;
+    // Nobody waits for the rest of its body.
+    this.isUpstreamPersistent &&= this.#body.isComplete;
+    this.#body.edits?.clear();
+    return true;
   }
 
   /**
@@ -273,14 +291,18 @@ export class ResponseRelay {
 
   /** Drops the lines that the app's settings name, and gives those to add. A gateway has done both. */
   #editForApp(head: ResponseHead, window: Window): Uint8Array {
-    const { policy, steering, upstream, status } = this.#context.record;
+    const { policy, steering, upstream, status, isLocal, isReplayed } = this.#context.record;
     if (status === 0 || upstream === null || upstream.isGateway) return NO_LINES;
     const { responseEdits, stickyCookie } = policy;
     responseEdits.drop(head.lines, window);
-    const cookie = stickyCookie === "" ? "" : stickyCookieLine(stickyCookie, steering, upstream);
-    return cookie === ""
+    let own = "";
+    if (isLocal && head.mayReplay && policy.replays) {
+      own = `${SOURCE_HEADER}: ${writeFields({ machine: upstream.machineId })}\r\n`;
+    } else if (stickyCookie !== "" && !isReplayed)
+      own = stickyCookieLine(stickyCookie, steering, upstream);
+    return own === ""
       ? responseEdits.lines
-      : Buffer.concat([responseEdits.lines, Buffer.from(cookie)]);
+      : Buffer.concat([responseEdits.lines, Buffer.from(own)]);
   }
 
   /** Writes bytes of the response slab; they are free again when the socket took them. */

@@ -2,7 +2,8 @@
  * The table of repeats, on real sockets: method x what was sent x how it failed x pooled or fresh.
  *
  * Machine `a` is preferred; it fails once, as the row says, and answers everything else. Machine
- * `b` is well. A cell says who answered the client in the end, or why nobody was asked again.
+ * `b` is well. A cell says who answered the client in the end, or why nobody was asked again. Each row holds
+ * as well for a request that another app has replayed to them.
  */
 import { createHash } from "node:crypto";
 import { once } from "node:events";
@@ -86,6 +87,16 @@ test.each<[Failure, Connection, Sent, Cell, Cell]>([
         const got = await outcomeOf(machines, { method, connection, sent });
         expect(got, method).toBe(expected);
       }
+      // A body that was kept for a replay is at hand for a retry, too.
+      const replayed = await outcomeOf(machines, {
+        method: methods[0]!,
+        connection,
+        sent,
+        isReplayed: true,
+      });
+      expect(replayed, "replayed").toBe(
+        expected === "body-gone" ? { fresh: "b", pooled: "a" }[connection] : expected,
+      );
     }
   },
 );
@@ -149,7 +160,20 @@ async function startMachines(
   const isRefused = failure === "refused";
   const port = isRefused ? await stack.deadPort() : (a.address() as AddressInfo).port;
   const sizes = { retriesPerSecond: 1_000, ...more };
-  const proxy = await stack.proxy({ ports: [port, b], sizes });
+  const front = await stack.raw((socket) => {
+    let text = "";
+    socket.on("data", (bytes) => {
+      text += String(bytes);
+      if (!text.endsWith(`\r\n\r\n${bodyOf(sent)[0]}`)) return;
+      socket.write("HTTP/1.1 204 No Content\r\nfly-replay: app=a\r\n\r\n");
+    });
+  });
+  const proxy = await stack.proxy({
+    ports: [port, b],
+    portByRoute: { front },
+    sizes,
+    appDefaults: { replay_from: ["front"] },
+  });
   return {
     proxy,
     holdNext: () => new Promise((resolve) => (held = resolve)),
@@ -182,9 +206,14 @@ function breakOff({ socket }: IncomingMessage, failure: Failure, tell: () => voi
 /** Sends one request whose first machine fails, and says how it ended. */
 async function outcomeOf(
   { proxy, failNext }: Machines,
-  row: { readonly method: string; readonly connection: Connection; readonly sent: Sent },
+  row: {
+    readonly method: string;
+    readonly connection: Connection;
+    readonly sent: Sent;
+    readonly isReplayed?: boolean;
+  },
 ): Promise<string> {
-  const { method, connection, sent } = row;
+  const { method, connection, sent, isReplayed = false } = row;
   const { pool } = proxy.engine;
   pool.dropGone(() => true);
   const client = await stack.client(proxy);
@@ -195,13 +224,15 @@ async function outcomeOf(
   }
   const failed = failNext();
   const finished = proxy.finished.length;
-  const attempts = proxy.attempts.length;
+  const attempts = proxy.attempts.length + Number(isReplayed);
   const [now, later] = bodyOf(sent);
   const length = sent === "no body" ? "" : `Content-Length: ${now.length + later.length}\r\n`;
-  client.write(`${method} /x HTTP/1.1\r\nHost: a\r\n${length}\r\n${now}`);
+  client.write(
+    `${method} /x HTTP/1.1\r\nHost: ${isReplayed ? "front" : "a"}\r\n${length}\r\n${now}`,
+  );
   await failed;
   // The rest comes when the proxy knows of the failure, not on its heels.
-  while (proxy.attempts.length === attempts) await proxy.turn();
+  while (proxy.attempts.length <= attempts) await proxy.turn();
   if (later !== "") client.write(later);
   while (proxy.finished.length === finished) await proxy.turn();
   const { status, errorCode, retrySkipped, wasReused } = proxy.finished.at(-1)!;

@@ -189,6 +189,7 @@ export class DataPlane {
         exemptPaths: proxy.overload.exempt_paths,
       },
       blockLimits: this.#limits.blocks,
+      regionGroups: proxy.region_groups,
       appDefaults: proxy.app_defaults,
       replayLimit: this.#limits.replayBuffers,
       retryCell: this.#limits.retryCell,

@@ -9,6 +9,8 @@ import type { PickRequest, RequestSummary, Upstream } from "../types.ts";
 export interface TestProxyOptions extends Partial<Omit<EngineOptions, "router" | "observer">> {
   /** Ports on 127.0.0.1, in order of preference; machine `m<index>`. Host `unknown` has no app. */
   readonly ports: readonly number[];
+  /** Hosts with one machine of their own. */
+  readonly portByRoute?: Readonly<Record<string, number>>;
   /** Attempts in flight in all at which nothing more is picked; 0 = no limit. */
   readonly hardLimit?: number;
   /** Another thread is faster: what was picked is at its limit by then. Asked for each start. */
@@ -72,7 +74,9 @@ export async function startProxy(options: TestProxyOptions): Promise<TestProxy> 
         log.picks.push({ host, method, target });
         if (host === "unknown") return { kind: "none", code: "ROUTE_NO_APP" };
         const isFull = hardLimit > 0 && inFlight >= hardLimit;
-        const upstream = upstreams.find(({ key }) => !excluded.includes(key));
+        const own = options.portByRoute?.[request.route];
+        const choices = own === undefined ? upstreams : upstreamsOf([own], options);
+        const upstream = choices.find(({ key }) => !excluded.includes(key));
         if (isFull && upstream) return { kind: "none", code: "ROUTE_ALL_FULL" };
         if (upstream === undefined) return { kind: "none", code: "ROUTE_NO_MACHINE" };
         return { kind: "upstream", upstream, reason: "first" };

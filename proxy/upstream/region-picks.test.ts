@@ -128,6 +128,7 @@ function request(asked: Partial<PickRequest>): PickRequest {
     attempt: 0,
     excluded: [],
     isLocal: false,
+    route: "a.test",
     steering: NO_STEERING,
   };
   return { host: "a.test", ...request, ...asked };

@@ -36,6 +36,9 @@ export const SETTING_READERS = {
   via: flag,
   request_headers: headers,
   response_headers: headers,
+  replay: flag,
+  replay_body_bytes_max: bytes(2 ** 26),
+  replay_from: list('ids of apps, or "*"', (id) => id),
 } as const;
 
 export type SettingName = keyof typeof SETTING_READERS;

@@ -169,7 +169,7 @@ function wrongPicks({ regions, edges }: RegionsWorld, edge: EdgeHost, host: stri
 
 function picksOf({ process }: EdgeHost, host: string, isLocal: boolean) {
   const excluded: string[] = [];
-  const request = { host, method: "GET", target: "/", isLocal, steering: NO_STEERING };
+  const request = { host, method: "GET", target: "/", isLocal, route: host, steering: NO_STEERING };
   const picked = [];
   for (let attempt = 0; attempt < PICKS_MAX; attempt += 1) {
     const pick = process?.router.pick({ ...request, attempt, excluded: [...excluded] });

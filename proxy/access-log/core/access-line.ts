@@ -65,6 +65,8 @@ function writeJson(out: LineWriter, { summary, cause, time }: AccessLine): void 
   writeField(out, LABELS.pick, summary.pickReason);
   out.all(LABELS.attempts);
   out.whole(summary.attempts);
+  if (summary.replays > 0) out.text(`,"replays":${summary.replays}`);
+  if (summary.isCachedReplay) out.text(',"replay_cached":true');
   writeField(out, LABELS.retrySkipped, summary.retrySkipped);
   out.all(summary.wasReused ? LABELS.reused : LABELS.notReused);
   out.all(LABELS.bytesIn);

@@ -48,6 +48,8 @@ export const NAME = {
   patinaError: 30,
   /** Says where a request is to go; only trusted clients may. */
   steering: 31,
+  /** Asks for a replay, or tells of one; no client may. */
+  replay: 32,
 } as const;
 
 const NAMES: readonly (readonly [string, number])[] = [
@@ -86,6 +88,14 @@ const NAMES: readonly (readonly [string, number])[] = [
   ["fly-force-region", NAME.steering],
   ["fly-prefer-instance-id", NAME.steering],
   ["fly-force-instance-id", NAME.steering],
+  ...["", "-src", "-failed", "-cache-status"].flatMap(
+    (suffix) =>
+      [
+        [`fly-replay${suffix}`, NAME.replay],
+        [`patina-replay${suffix}`, NAME.replay],
+      ] as const,
+  ),
+  ["patina-replay-to", NAME.replay],
 ];
 
 const LONGEST = Math.max(...NAMES.map(([text]) => text.length));

@@ -178,6 +178,7 @@ function isKept(name: number, peer: PeerBlock, hasTrace: boolean): boolean {
     case NAME.xForwardedProto:
     case NAME.xForwardedHost:
     case NAME.xForwardedPort:
+    case NAME.replay:
       return peer.isEdge === true;
     case NAME.forwarded:
       return peer.isTrusted && (peer.isEdge === true || !peer.writesForwarded);

@@ -286,7 +286,7 @@ export class RequestHead {
         if (!connection.take(bytes, base, { lines, index })) return this.#refuse("HEAD_CONNECTION");
       } else if (name === NAME.upgrade) connection.takeUpgrade(bytes, base, { lines, index });
       else if (name === NAME.via || name === NAME.cdnLoop) this.namesProxies = true;
-      else if (name === NAME.steering) this.isSteered = true;
+      else if (name === NAME.steering || name === NAME.replay) this.isSteered = true;
       else if (name === NAME.maxForwards) this.#takeMaxForwards(bytes, base, index);
       else if (name === NAME.expect && !this.#takeExpect(bytes, base, index)) return REFUSED;
     }

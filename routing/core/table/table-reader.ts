@@ -65,6 +65,11 @@ export interface RouteParts {
   readonly service: string | null;
 }
 
+/** Leads to an app as a hostname without a service would. No request has such a host. */
+export function appRouteOf(appId: string): string {
+  return APP_ROUTE + appId;
+}
+
 /** A table as one thread reads it. */
 export class TableReader implements PickContext {
   memory: TableMemory;
@@ -79,6 +84,7 @@ export class TableReader implements PickContext {
   readonly #epochs: ReaderEpochs;
   readonly #reader: number;
   #hostnames: TextIndex;
+  #apps: TextIndex;
   #recent = new RecentHosts();
   #settings = new SettingsCache();
   #filter: CandidateFilter | null = null;
@@ -108,6 +114,7 @@ export class TableReader implements PickContext {
     this.#epochs = options.epochs;
     this.#reader = options.reader;
     this.#hostnames = new TextIndex(this.memory, ROOT.hostnames, HOSTNAME.text);
+    this.#apps = new TextIndex(this.memory, ROOT.apps, APP.text);
   }
 
   /**
@@ -196,6 +203,7 @@ export class TableReader implements PickContext {
 
   /** What a request's host belongs to: the exact name first, then `*.` of its parent. */
   routeOf(host: string): RouteParts | null {
+    if (host.startsWith(APP_ROUTE)) return { appId: host.slice(APP_ROUTE.length), service: null };
     this.#begin();
     const hostname = this.#find(host);
     const route = hostname === 0 ? null : this.#partsAt(hostname);
@@ -207,8 +215,7 @@ export class TableReader implements PickContext {
   settingsOf(host: string): AppSettings | null {
     this.#begin();
     const { words } = this.memory;
-    const hostname = words[ROOT.settingsSerial] === 0 ? 0 : this.#hostnameAt(host);
-    const app = hostname === 0 ? 0 : (words[hostname + HOSTNAME.app] as number);
+    const app = words[ROOT.settingsSerial] === 0 ? 0 : this.#routeAt(host, HOSTNAME.app);
     const record = app === 0 ? 0 : (words[app + APP.settings] as number);
     const settings = record === 0 ? null : this.#settings.read(this.memory, record);
     this.#epochs.advance(this.#reader);
@@ -279,6 +286,7 @@ export class TableReader implements PickContext {
     this.#activeBefore = active;
     this.memory = this.#memories[activePlace(active)] as TableMemory;
     this.#hostnames = new TextIndex(this.memory, ROOT.hostnames, HOSTNAME.text);
+    this.#apps = new TextIndex(this.memory, ROOT.apps, APP.text);
     // Stamps are those of one memory.
     this.#kept.length = 0;
     this.#ids.fill(0);
@@ -291,10 +299,11 @@ export class TableReader implements PickContext {
     return route === 0 ? 0 : (this.memory.words[route + APP.block] as number);
   }
 
-  /** 0 = the host has none. */
-  #routeAt(host: string): number {
+  /** 0 = the host has none. An app is a route itself, so `field` may be `HOSTNAME.app`, too. */
+  #routeAt(host: string, field: number = HOSTNAME.route): number {
+    if (host.startsWith(APP_ROUTE)) return this.#apps.find(host.slice(APP_ROUTE.length));
     const hostname = this.#hostnameAt(host);
-    return hostname === 0 ? 0 : (this.memory.words[hostname + HOSTNAME.route] as number);
+    return hostname === 0 ? 0 : (this.memory.words[hostname + field] as number);
   }
 
   #hostnameAt(host: string): number {
@@ -405,6 +414,7 @@ function bandOf({ softLimit, hardLimit }: Candidate, inFlight: number): LoadBand
   return inFlight < softLimit ? "belowSoft" : "softToHard";
 }
 
+const APP_ROUTE = "app/";
 const PLAIN = { isTls: false, isHttp2: false };
 const NOWHERE = { host: "", port: 0 };
 const NO_LIMIT = 0x7fff_ffff;

@@ -1,0 +1,78 @@
+/**
+ * Replays that an app has allowed to be remembered, by host and path prefix, so that later requests
+ * go to their target directly. Each thread has its own: a miss only costs the usual hop.
+ */
+import type { ReplayTarget } from "./replay-header.ts";
+
+export interface CachedReplay {
+  /** Whose word it is: the host may have become another app's since. */
+  readonly sourceApp: string;
+  readonly target: ReplayTarget;
+  readonly untilMs: number;
+  readonly allowsBypass: boolean;
+}
+
+/** The target is read only where something is cached for the host. */
+export interface RequestPlace {
+  readonly host: string;
+  readonly target: string;
+}
+
+export class ReplayCache {
+  /** By host and prefix, oldest first. */
+  readonly #replayByKey = new Map<string, CachedReplay>();
+  readonly #countByHost = new Map<string, number>();
+
+  /** The one with the longest prefix. */
+  find(request: RequestPlace, nowMs: number): CachedReplay | null {
+    if (this.#countByHost.size === 0 || !this.#countByHost.has(request.host)) return null;
+    for (const key of keysOf(request)) {
+      const replay = this.#replayByKey.get(key);
+      if (replay !== undefined && nowMs < replay.untilMs) return replay;
+      this.#delete(key);
+    }
+    return null;
+  }
+
+  /** `pattern` is `/prefix/*` or `host/prefix/*`; one that does not match the request is ignored. */
+  add(request: RequestPlace, pattern: string, replay: CachedReplay): void {
+    const { host } = request;
+    const pathAt = pattern.indexOf("/");
+    const key = host + pattern.slice(pathAt, -1);
+    const isOfHost = pathAt === 0 || pattern.slice(0, pathAt).toLowerCase() === host;
+    if (!isOfHost || !pattern.endsWith("/*") || !keysOf(request).includes(key)) return;
+    this.#delete(key);
+    const [oldest = ""] = this.#replayByKey.size === ENTRIES_MAX ? this.#replayByKey.keys() : [];
+    this.#delete(oldest);
+    this.#replayByKey.set(key, replay);
+    this.#countByHost.set(host, (this.#countByHost.get(host) ?? 0) + 1);
+  }
+
+  /** Forgets all that match a request. */
+  invalidate(request: RequestPlace): void {
+    for (const key of keysOf(request)) this.#delete(key);
+  }
+
+  #delete(key: string): void {
+    if (!this.#replayByKey.delete(key)) return;
+    const host = key.slice(0, key.indexOf("/"));
+    const left = (this.#countByHost.get(host) ?? 0) - 1;
+    if (left === 0) this.#countByHost.delete(host);
+    else this.#countByHost.set(host, left);
+  }
+}
+
+/** Longest first. None for `/public/../admin`: it would pass by the app that decides who gets there. */
+function keysOf({ host, target }: RequestPlace): string[] {
+  const path = `${target.split("?", 1)[0]}/`;
+  if (!path.startsWith("/") || /\.\.|%2e|%25/i.test(path)) return [];
+  const keys: string[] = [];
+  for (let at = 0; at >= 0 && at < PREFIX_LENGTH_MAX; at = path.indexOf("/", at + 1)) {
+    keys.unshift(host + path.slice(0, at + 1));
+  }
+  return keys;
+}
+
+/** A few megabytes. */
+const ENTRIES_MAX = 10_000;
+const PREFIX_LENGTH_MAX = 256;

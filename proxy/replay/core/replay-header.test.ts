@@ -1,0 +1,27 @@
+import fc from "fast-check";
+import { expect, test } from "vitest";
+import { ANYWHERE, readReplayHeader, readTarget, writeFields } from "./replay-header.ts";
+
+test("any id is written without a line break or a separator, and read as it was", () => {
+  fc.assert(
+    fc.property(
+      fc.string({ unit: "binary" }),
+      fc.string({ unit: "binary-ascii" }),
+      (app, machine) => {
+        const written = writeFields({ app, machine });
+        expect(written).toMatch(/^[!-~]*$/);
+        expect(readTarget(written)).toEqual({ ...ANYWHERE, app, machine });
+      },
+    ),
+  );
+});
+
+test("no state can add a field to the header that names the source", () => {
+  const pieces = fc.array(fc.constantFrom("state=", "instance=x", '"', ";", " ", "=", "a"));
+  fc.assert(
+    fc.property(pieces, (parts) => {
+      const state = readReplayHeader(`state=${parts.join("")}`, "m")?.state ?? "";
+      expect(readReplayHeader(`instance=m;state=${state}`, "")?.target.machine).toBe("m");
+    }),
+  );
+});

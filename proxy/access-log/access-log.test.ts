@@ -178,6 +178,8 @@ function headOf({ method = "GET", target = "/a", requestId = "r1" }) {
 const SUMMARY: RequestSummary = {
   ...headOf({}),
   host: "shop.test",
+  replays: 0,
+  isCachedReplay: false,
   httpMinor: 1,
   isHttp2: false,
   clientAddress: "192.0.2.7",
@@ -191,8 +193,6 @@ const SUMMARY: RequestSummary = {
     machineId: "m1",
     appId: "shop",
     isTls: false,
-    replays: 0,
-    isCachedReplay: false,
     isHttp2: false,
     isGateway: false,
     serviceName: "web",

@@ -67,6 +67,8 @@ export class ResponseRelay {
   readonly #body: Body;
   #head: ResponseHead | null = null;
   #hasInterim = false;
+  /** The edge, or an earlier machine, has told the client to continue. */
+  #wasContinued = false;
   /** A head that has not come whole. */
   #partial: Buffer | null = null;
   /** The client knows no chunks: data ranges of the bytes at hand go here. */
@@ -182,10 +184,11 @@ export class ResponseRelay {
   }
 
   #passInterim(head: ResponseHead, window: Window): void {
-    this.#hasInterim = true;
     const { record } = this.#context;
+    if (!this.#hasInterim) this.#wasContinued = record.hasContinued;
+    this.#hasInterim = true;
     // Some clients send their body once for each 100.
-    const isRepeated = head.status === 100 && record.hasContinued;
+    const isRepeated = head.status === 100 && this.#wasContinued;
     record.hasContinued ||= head.status === 100;
     // RFC 9110 section 15.2: never to an HTTP/1.0 client.
     if (record.httpMinor === 1 && !isRepeated) this.#writeHead(head, window, CONNECTION_NONE);

@@ -202,7 +202,7 @@ function sumText(sum: number): string {
 
 const FORMAT = "patina-table";
 /** 1 and 2: rows, see `table-rows-file.ts`. 3: the table's memory. 4: a watermark for each stream. */
-const VERSION = 5;
+const VERSION = 4;
 /** A reader of version 2 refuses a file that does not end with a line before it reads any further. */
 const SUM_BYTES = 8;
 /** Many times what it needs. */

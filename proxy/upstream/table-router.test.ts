@@ -107,7 +107,7 @@ function request(asked: Partial<PickRequest>): PickRequest {
     attempt: 0,
     excluded: [],
     isLocal: false,
-    route: "a.test",
+    route: asked.host ?? "a.test",
     steering: NO_STEERING,
     ...asked,
   };

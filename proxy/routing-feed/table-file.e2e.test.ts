@@ -98,7 +98,7 @@ test("a file of a later version, another layout or a larger table is refused by 
   };
   const [later, layout, format] = [
     read(/"version":4/, '"version":5'),
-    read(/"layout":-?\d/, '"layout":7'),
+    read(/"layout":-?\d+/, '"layout":7'),
     read(/patina-table/, "patina-tabby"),
   ];
   // Of another layout, and without rows: the database is read.

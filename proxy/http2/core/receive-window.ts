@@ -18,7 +18,7 @@ export class ReceiveWindow {
 
   /** Half of it is used up: it may be too small for the distance. */
   get isHalfUsed(): boolean {
-    return this.#left < this.#size / 2;
+    return this.#left <= this.#size / 2;
   }
 
   /** Bytes have come; false = more than were allowed. */

@@ -305,15 +305,16 @@ export class Session implements FrameTaker {
       return true;
     }
     const isLast = range.isLast && (flags & FLAG.endStream) !== 0;
+    // Before the receiver: one that passes the bytes on at once refills the window.
+    if (!isLast && stream.receiveWindow.isHalfUsed && this.#growth.ask()) {
+      this.output.words({ type: FRAME.ping, flags: 0, streamId: 0 }, 0, PING.growth);
+      this.#tellOutput();
+    }
     // Nobody passes on what fills a frame up.
     if (range.isLast && this.#dataBytes < length) this.passed(stream, length - this.#dataBytes);
     if (isLast) stream.hasReceivedAll = true;
     if (came > 0 || isLast) stream.receiver.dataCame(bytes, range, isLast);
     if (isLast) this.#closeIfDone(stream);
-    if (stream.receiveWindow.isHalfUsed && this.#growth.ask()) {
-      this.output.words({ type: FRAME.ping, flags: 0, streamId: 0 }, 0, PING.growth);
-      this.#tellOutput();
-    }
     return !this.isOver && (length > 0 || isLast || this.#spend("HTTP2_FRAMES"));
   }
 

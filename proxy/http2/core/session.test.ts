@@ -1,0 +1,178 @@
+/** Limits and flow control of a server's session, which real clients do not reach: frames in, frames out. */
+import { expect, test } from "vitest";
+import { BUDGETS } from "./frame-budget.ts";
+import { type BufferSource, FrameOutput } from "./frame-output.ts";
+import {
+  FLAG,
+  FRAME,
+  FRAME_BYTES_MAX,
+  FRAME_HEADER_BYTES,
+  HTTP2_ERROR,
+  PREFACE,
+  uint32,
+  WINDOW_BYTES,
+} from "./frames.ts";
+import { FieldBlock } from "./hpack/field-block.ts";
+import { Session } from "./session.ts";
+
+test.each([
+  { what: "SETTINGS", code: "HTTP2_SETTINGS", type: FRAME.settings, streamId: 0, words: [] },
+  { what: "PING", code: "HTTP2_FRAMES", type: FRAME.ping, streamId: 0, words: [0, 0] },
+  {
+    what: "WINDOW_UPDATE",
+    code: "HTTP2_FRAMES",
+    type: FRAME.windowUpdate,
+    streamId: 0,
+    words: [1],
+  },
+  { what: "empty DATA", code: "HTTP2_FRAMES", type: FRAME.data, streamId: 1, words: [] },
+  { what: "unknown", code: "HTTP2_FRAMES", type: 0xfe, streamId: 0, words: [] },
+] as const)(
+  "$what frames pass up to their burst and rate; one more is $code",
+  ({ code, type, streamId, words }) => {
+    const client = new Client();
+    client.open(1);
+    const send = (count: number, nowMs: number): Frame[] => {
+      for (let sent = 0; sent < count; sent += 1)
+        client.out.words({ type, flags: 0, streamId }, ...words);
+      return client.flush(nowMs);
+    };
+    send(BUDGETS[code].burst, 1_000);
+    send(BUDGETS[code].perSecond, 2_000);
+    expect(client.server.fault).toBeNull();
+    expect(send(1, 2_000).at(-1)).toMatchObject({
+      type: FRAME.goAway,
+      words: [1, HTTP2_ERROR.enhanceYourCalm],
+    });
+    expect(client.server.fault).toBe(code);
+  },
+);
+
+test("a stream beyond the limit is refused and counted, and the others stay open", () => {
+  const client = new Client();
+  expect([...client.open(1), ...client.open(3)]).toEqual([]);
+  expect(client.open(5)).toEqual([
+    { type: FRAME.resetStream, streamId: 5, words: [HTTP2_ERROR.refusedStream] },
+  ]);
+  expect(client.refusedCount).toBe(1);
+  expect(client.server).toMatchObject({ streamCount: 2, isOver: false });
+});
+
+test("the window of an upload that fills it in every round trip grows to its limit", () => {
+  const windows = upload(new Client(), 20);
+  expect(Math.max(...windows)).toBeGreaterThan(WINDOW_MAX / 2);
+  expect(Math.max(...windows)).toBeLessThanOrEqual(WINDOW_MAX);
+});
+
+test("an upload that the machine does not read gets no further window", () => {
+  const client = new Client();
+  client.isMachineReading = false;
+  expect(upload(client, 3)).toEqual([WINDOW_BYTES, 0, 0]);
+});
+
+/** Sends all that the stream's window allows in each round trip; the bytes of each. */
+function upload(client: Client, roundTrips: number): number[] {
+  const bytes = new Uint8Array(FRAME_BYTES_MAX);
+  const windows: number[] = [];
+  const send = (window: number): void => {
+    for (let left = window; left > 0; left -= bytes.length) {
+      client.out.data(1, { bytes, start: 0, end: Math.min(left, bytes.length) }, false);
+    }
+  };
+  client.open(1);
+  let window = WINDOW_BYTES;
+  send(window);
+  while (windows.push(window) < roundTrips) {
+    window = 0;
+    for (const { type, streamId, words } of client.flush(0)) {
+      if (type === FRAME.ping) client.out.words({ type, flags: FLAG.ack, streamId }, ...words);
+      if (type !== FRAME.windowUpdate || streamId !== 1) continue;
+      const [increment = 0] = words;
+      window += increment;
+      send(increment);
+    }
+  }
+  expect(client.server.fault).toBeNull();
+  return windows;
+}
+
+interface Frame {
+  readonly type: number;
+  readonly streamId: number;
+  readonly words: readonly number[];
+}
+
+/** A server's session behind its preface, and the frames for it. */
+class Client {
+  readonly out = new FrameOutput(BUFFERS);
+  refusedCount = 0;
+  isMachineReading = true;
+  readonly server: Session = new Session({
+    role: "server",
+    limits: {
+      streamsMax: 2,
+      windowBytes: WINDOW_BYTES,
+      windowBytesMax: WINDOW_MAX,
+      headBytesMax: 1_024,
+    },
+    buffers: BUFFERS,
+    fields: new FieldBlock({ bytesMax: 1_024, linesMax: 10 }),
+    owner: {
+      opened: (stream) => {
+        stream.receiver = {
+          ...stream.receiver,
+          dataCame: (_bytes, { start, end }) => {
+            if (this.isMachineReading) this.server.passed(stream, end - start);
+          },
+        };
+      },
+      refusedStream: () => void (this.refusedCount += 1),
+      hasOutput: ignore,
+      outputIsFull: ignore,
+      closed: ignore,
+      leaves: ignore,
+      hasLeft: ignore,
+      isAlive: ignore,
+    },
+  });
+
+  constructor() {
+    this.server.start();
+    this.out.raw(PREFACE);
+    this.out.settings([]);
+    this.flush(0);
+  }
+
+  open(streamId: number): Frame[] {
+    this.out.words({ type: FRAME.headers, flags: FLAG.endHeaders, streamId });
+    return this.flush(0);
+  }
+
+  /** Delivers `out`; the server's answer. */
+  flush(nowMs: number): Frame[] {
+    for (const { buffer, length } of this.out.take()) {
+      this.server.receive(buffer, { start: 0, end: length }, nowMs);
+    }
+    return this.server.output
+      .take()
+      .flatMap(({ buffer, length }) => framesOf(buffer.subarray(0, length)));
+  }
+}
+
+function framesOf(bytes: Uint8Array): Frame[] {
+  const frames: Frame[] = [];
+  for (let at = 0; at < bytes.length;) {
+    const length = uint32(bytes, at) >>> 8;
+    const start = at + FRAME_HEADER_BYTES;
+    const words = Array.from({ length: length >> 2 }, (_, index) =>
+      uint32(bytes, start + 4 * index),
+    );
+    frames.push({ type: bytes[at + 3] ?? 0, streamId: uint32(bytes, at + 5), words });
+    at = start + length;
+  }
+  return frames;
+}
+
+const ignore = (): void => undefined;
+const BUFFERS: BufferSource = { take: (length) => new Uint8Array(2 * length), give: ignore };
+const WINDOW_MAX = 1_048_576;

@@ -2,16 +2,20 @@
  * Three regions, each with a cluster of its own, whose edges are in a global one: real processes on
  * loopback. A request goes to a machine of its region, else to the nearest region that has one.
  */
-import { rmSync } from "node:fs";
+import { once } from "node:events";
+import { readFileSync, rmSync } from "node:fs";
+import type { IncomingHttpHeaders, RequestListener } from "node:http";
+import { join } from "node:path";
 import { text } from "node:stream/consumers";
-import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { connect } from "node:tls";
+import { afterAll, beforeAll, expect, test } from "vitest";
 
 import { freePorts } from "../bin/demo/ports.ts";
 import { tableFileOf } from "../proxy/routing-feed/table-file.ts";
 import { TestStack } from "../proxy/testing/test-stack.ts";
 import { send, until } from "./asking-fixture.ts";
 import { Cluster, type HostOptions, type TestMachine } from "./cluster-fixture.ts";
-import { runPatina } from "./process-fixture.ts";
+import { callPatina } from "./command-fixture.ts";
 
 const REGIONS = ["ams", "nrt", "syd"] as const;
 type Region = (typeof REGIONS)[number];
@@ -19,10 +23,13 @@ type Region = (typeof REGIONS)[number];
 let cluster: Cluster;
 /** Port of Amsterdam's replica in the global cluster. */
 let globalApi = 0;
+let sydneyGateway = 0;
+const stack = new TestStack();
 
 beforeAll(async () => {
   const ports = await freePorts(REGIONS.length * 3);
   globalApi = ports[1] ?? 0;
+  sydneyGateway = ports.at(-1) ?? 0;
   const addresses = ports.map((port) => `127.0.0.1:${port}`);
   const tls = {
     cert_file: "server.pem",
@@ -52,11 +59,77 @@ beforeAll(async () => {
   await cluster.start(...hosts.map(({ name }) => name));
 });
 
-afterAll(() => cluster.close());
+afterAll(async () => {
+  await cluster.close();
+  await stack.close();
+});
 
-test("a request for an app of another region goes to a machine there, as its client sent it", async () => {
+test("a request for an app of another region goes to a machine there", async () => {
   await run("shop", "syd");
   for (const region of REGIONS) await edge(region).routes("shop.test", "shop-syd");
+});
+
+test("the client's address, scheme, request id and deadline survive the hop", async () => {
+  let seen: IncomingHttpHeaders = {};
+  await serve("echo", "syd", (request, response) => {
+    seen = request.headers;
+    response.end("echo");
+  });
+  await edge("ams").routes("echo.test", "echo");
+  const headers = { host: "echo.test", "grpc-timeout": "100S" };
+  const answer = await send(edge("ams").httpPort, "/", { headers });
+  expect(seen).toMatchObject({
+    ...headers,
+    "x-forwarded-for": "127.0.0.1",
+    "x-forwarded-proto": "http",
+    "x-request-id": String(answer.headers["x-request-id"]),
+  });
+});
+
+test("a gateway refuses a client without a certificate", async () => {
+  const ca = readFileSync(join(edge("syd").folder, "ca.pem"));
+  const socket = connect({ host: "127.0.0.1", port: sydneyGateway, ca }).resume();
+  const [error] = await once(socket, "error");
+  expect(error).toMatchObject({ code: "ERR_SSL_TLSV13_ALERT_CERTIFICATE_REQUIRED" });
+});
+
+test("after a reset in another region a GET is retried in the next one, and a POST is not", async () => {
+  const seen: string[] = [];
+  for (const region of ["nrt", "syd"] as const) {
+    await serve("reset", region, ({ method = "", socket }, response) => {
+      if (seen.includes(method)) response.end(region);
+      else socket.destroy();
+      seen.push(method);
+    });
+  }
+  await knowsTwoRegions("reset.test");
+  const post = { method: "POST", headers: { host: "reset.test" } };
+  const { headers } = await send(edge("ams").httpPort, "/", post);
+  expect(headers["patina-error"]).toBe("UPSTREAM_RESET");
+  expect(await edge("ams").request("reset.test")).toMatchObject({ status: 200 });
+  expect(seen).toEqual(["POST", "GET", "GET"]);
+});
+
+test("a summary of a region that does not exist is an error, and is listed as unknown", async () => {
+  await inventRegion("ghost");
+  expect(await errorOf("ghost.test")).toBe("503 ROUTE_NO_GATEWAY");
+  const listed = await callPatina(["regions", "--config", edge("ams").configFile]);
+  expect(listed.stderr).toContain("no edge has announced this region");
+  expect(listed.stdout).toMatch(/^ghost +unknown +0 gateways +1 apps$/m);
+  const out = await callPatina(["regions", "out", "ghost", "--config", edge("ams").configFile]);
+  expect(out.stderr).toContain("no region ghost; there are: ams, nrt, syd");
+});
+
+test("a gateway that cannot be reached is a failed connect", async () => {
+  await inventRegion("closed", await stack.raw((socket) => socket.resetAndDestroy()));
+  expect(await errorOf("closed.test")).toBe("502 UPSTREAM_CONNECT");
+});
+
+test("a loop between regions ends after one hop", async () => {
+  // By Sydney's table, too, the app is behind Sydney's gateway.
+  await inventRegion("loop", sydneyGateway);
+  await edge("syd").serves("loop.test", "loop");
+  expect(await errorOf("loop.test")).toBe("503 ROUTE_NO_MACHINE");
 });
 
 test("a request goes on to another region when the machines of the nearest are gone", async () => {
@@ -75,8 +148,6 @@ test("a request goes on to another region when the machines of the nearest are g
 });
 
 test("a machine of one region has a request replayed to another app in a third one", async () => {
-  const stack = new TestStack();
-  onTestFinished(() => stack.close());
   const port = await stack.http((request, response) => {
     const source = request.headers["fly-replay-src"];
     if (source === undefined)
@@ -170,6 +241,38 @@ async function run(app: string, region: Region): Promise<TestMachine> {
   return machine;
 }
 
+/** The same for a machine in the test's own process. */
+async function serve(app: string, region: Region, listener: RequestListener): Promise<void> {
+  const services = [{ name: "web", address: `127.0.0.1:${await stack.http(listener)}` }];
+  const worker = cluster.host(`worker-${region}`);
+  await worker.put(`/v1/hostnames/${app}.test`, { app });
+  await worker.put(`/v1/machines/${app}-${region}`, { app, region, state: "started", services });
+}
+
+/** Writes to the global cluster that a region without edges runs the app of `NAME.test`. */
+async function inventRegion(name: string, gatewayPort?: number): Promise<void> {
+  const statements = [
+    `INSERT INTO hostnames (hostname, app_id) VALUES ('${name}.test', '${name}')`,
+    `INSERT INTO patina_region_apps (app_id, region, room) VALUES ('${name}', '${name}', 2)`,
+  ];
+  if (gatewayPort !== undefined) {
+    statements.push(
+      `INSERT INTO patina_regions (region) VALUES ('${name}')`,
+      `INSERT INTO patina_gateways (node_id, region, address, state)
+        VALUES ('${name}', '${name}', '127.0.0.1:${gatewayPort}', 'ready')`,
+    );
+  }
+  const request = { method: "POST", body: JSON.stringify(statements) };
+  expect(await send(globalApi, "/v1/transactions", request)).toMatchObject({ status: 200 });
+  await edge("ams").serves(`${name}.test`, name);
+}
+
+/** Status and error code of a request at Amsterdam's edge. */
+async function errorOf(host: string): Promise<string> {
+  const { status, headers } = await edge("ams").request(host);
+  return `${status} ${String(headers["patina-error"])}`;
+}
+
 function edge(region: Region) {
   return cluster.host(`edge-${region}`);
 }
@@ -184,7 +287,7 @@ async function knowsTwoRegions(host: string): Promise<void> {
 
 /** Runs a command beside Amsterdam's edge. */
 async function patina(...words: readonly string[]): Promise<{ stdout: string }> {
-  const { code, stdout, stderr } = await runPatina([...words, "--config", edge("ams").configFile]);
+  const { code, stdout, stderr } = await callPatina([...words, "--config", edge("ams").configFile]);
   expect({ code, stderr }).toEqual({ code: 0, stderr: "" });
   return { stdout };
 }

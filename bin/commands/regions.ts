@@ -27,6 +27,11 @@ export async function list(options: GlobalOptions & { readonly json?: boolean })
   ]);
   print(alignColumns(rows));
   if (rows.length === 0) remark("no region has told anything yet");
+  if (regions.some(({ state }) => state === UNKNOWN)) {
+    remark(
+      `${UNKNOWN}: no edge has announced this region; delete its rows from patina_region_apps in the global cluster`,
+    );
+  }
 }
 
 /** Takes a region out, or in again. */
@@ -35,7 +40,9 @@ export async function set(
   state: "in" | "out",
   options: GlobalOptions,
 ): Promise<void> {
-  const known = (await readRegions(options)).map((one) => one.region);
+  const known = (await readRegions(options))
+    .filter((one) => one.state !== UNKNOWN)
+    .map((one) => one.region);
   const name = known.find((one) => one.toLowerCase() === region.toLowerCase());
   if (name === undefined) {
     const text = `no region ${visibleText(region)}; there are: ${known.map(visibleText).join(", ")}`;
@@ -72,8 +79,11 @@ interface QueryEvent {
   readonly error?: string;
 }
 
-const REGIONS = `SELECT region, state,
+/** The state of a region that has a summary and no row of its own. */
+const UNKNOWN = "unknown";
+const REGIONS = `SELECT region, coalesce(state, '${UNKNOWN}'),
   (SELECT count(*) FROM patina_gateways g WHERE g.region = r.region),
   (SELECT count(*) FROM patina_gateways g WHERE g.region = r.region AND g.state = 'behind'),
   (SELECT count(*) FROM patina_region_apps a WHERE a.region = r.region AND a.room > 0)
-  FROM patina_regions r ORDER BY region`;
+  FROM (SELECT region FROM patina_regions UNION SELECT region FROM patina_region_apps) r
+  LEFT JOIN patina_regions USING (region) ORDER BY region`;

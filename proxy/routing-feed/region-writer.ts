@@ -97,7 +97,7 @@ export class RegionWriter {
       }
       case "mixed": {
         const { id, region: other } = output.edge;
-        const text = `edge ${id} of this region's cluster says region ${other}, this one says ${region}`;
+        const text = `edge ${id} of this region's cluster says region ${other}, this one says ${region}: give both the same replica.region`;
         return log.warn?.("regions-mixed", text, { edge: id, region: other });
       }
     }

@@ -1,0 +1,30 @@
+/** What an operator reads of a region's summary; its rules are tested with `RegionSummary`. */
+import { expect, test } from "vitest";
+import { createLogger } from "#base/logger.ts";
+import { RegionWriter } from "./region-writer.ts";
+
+test("edges that claim different regions for one cluster are logged with both names and the key", () => {
+  const lines: unknown[] = [];
+  const writer = new RegionWriter({
+    region: "ams",
+    node: "one",
+    table: {
+      isInUse: true,
+      edges: () => [{ id: "two", region: "fra", isCurrent: true }],
+      localApps: () => [],
+      fullApps: () => [],
+      namesOf: () => [],
+      rowsOfBoth: () => [null, null],
+    },
+    log: createLogger({
+      level: "warn",
+      nowMs: () => 0,
+      write: (line) => void lines.push(JSON.parse(line)),
+    }),
+    write: () => undefined,
+  });
+  writer.setCurrent(true);
+  writer.stop();
+  const msg = expect.stringMatching(/two .* fra, .* ams: .*replica\.region/);
+  expect(lines).toMatchObject([{ level: "warn", event: "regions-mixed", msg }]);
+});

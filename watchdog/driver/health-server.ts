@@ -5,13 +5,14 @@
  * `node:http` will do here: a scrape every few seconds is all it serves. prom-client is loaded with
  * the first scrape, so that it costs a start nothing.
  */
-import { type IncomingMessage, type Server, type ServerResponse, createServer } from "node:http";
+import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import { hostname } from "node:os";
 import type { Metric, Registry } from "prom-client";
 import { errorText } from "#base/errors.ts";
 import { refusalOf } from "#base/host-check.ts";
 import { isLoopbackHost } from "#base/host-port.ts";
 import type { MetricSnapshot, SeriesSnapshot } from "#base/metric-slots.ts";
+import { http } from "#base/node-http.ts";
 import type { HealthAddress } from "../types.ts";
 
 /** Answer of a probe: 200 or 503, and its body. */
@@ -30,7 +31,7 @@ export interface HealthSource {
 /** Creates the server; the caller listens and closes. */
 export function createHealthServer(source: HealthSource, address: HealthAddress): Server {
   const page = new MetricsPage(source);
-  const server = createServer((request, response) => {
+  const server = http.createServer((request, response) => {
     const foreign = foreignHost(request, address);
     if (foreign !== null) {
       const error = `health and metrics are not served as ${foreign}; telemetry.prometheus.allowed_hosts can add the name`;

@@ -6,12 +6,13 @@
  * allowed; more requests than a route can take are shed with 503 at once rather than queued.
  */
 import { timingSafeEqual } from "node:crypto";
-import { createServer, type RequestListener, type Server } from "node:http";
+import type { RequestListener, Server } from "node:http";
 import { createServer as createSecureServer, type Server as SecureServer } from "node:https";
 import { Server as NetServer, type AddressInfo } from "node:net";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
+import { http } from "#base/node-http.ts";
 import type { ApiCertificate } from "./api-certificate.ts";
 import type { ApiBackend } from "./api-types.ts";
 import { BodyReader } from "./body-reader.ts";
@@ -157,7 +158,7 @@ export class ApiServer {
     };
     const server =
       certificate === null
-        ? createServer({ noDelay: true }, serve)
+        ? http.createServer({ noDelay: true }, serve)
         : createSecureServer({ noDelay: true, ALPNProtocols, ...certificate.pems }, serve);
     this.#http2.push(
       new Http2Connections(server, (request, response) => this.#serve(request, response, guard)),

@@ -1,7 +1,7 @@
 /** Asks an HTTP server, as a check: any answer from 200 to 399 is a success. */
-import * as http from "node:http";
 import * as https from "node:https";
 import { errorText } from "#base/errors.ts";
+import { http } from "#base/node-http.ts";
 import type { Question } from "./check-question.ts";
 import { requestOverHttp2 } from "./http2-request.ts";
 

@@ -7,6 +7,12 @@ const SYSTEM = "{bin,proxy,replica,watchdog,routing,tests,bench}/**/*.e2e.test.t
 const PARTS = [
   "{bin,proxy,replica,tests/fuzz,watchdog/driver}/**/!(aborts|quic-hostile).e2e.test.ts",
 ];
+/** They drive other processes and leave nothing in their own, but for the umask that commands set. */
+const CLUSTERS = [
+  "tests/{broadcast-options,checkpoints,consul,corrosion-*,disk-failures,faults,https}.e2e.test.ts",
+  "tests/{mixed-versions,rebuild,region-move,regions,three-workers,user-tables-mixed}.e2e.test.ts",
+  "tests/http2/*.e2e.test.ts",
+];
 const SEEDED = ["./tests/seeded-properties.ts"];
 
 // A thread or process that a test starts loads the product in half the time. `patina dev` sets it, too.
@@ -15,8 +21,8 @@ process.env["NODE_COMPILE_CACHE"] ??= compileCacheFolder();
 /**
  * Three kinds of files by suffix: `.test.ts` (pure, milliseconds), `.sim.test.ts` (virtual time),
  * `.e2e.test.ts` (sockets, files, processes). Two workers, because the product is tested on two cores.
- * To start a process takes longer than most of them run: only those of the last kind that start, kill
- * or fill something have one of their own each.
+ * To start a process takes longer than most of them run: only those of the last kind that no list above
+ * names have one of their own each.
  */
 export default defineConfig({
   test: {
@@ -40,12 +46,13 @@ export default defineConfig({
         extends: true,
         test: { name: "parts", include: PARTS, isolate: false, setupFiles: SEEDED },
       },
+      { extends: true, test: { name: "clusters", include: CLUSTERS, isolate: false } },
       {
         extends: true,
         test: {
           name: "system",
           include: [SYSTEM],
-          exclude: [...configDefaults.exclude, ...PARTS],
+          exclude: [...configDefaults.exclude, ...PARTS, ...CLUSTERS],
         },
       },
     ],

@@ -219,7 +219,7 @@ function declareHistoryTests(open: OpenSubject): void {
 }
 
 /** Each opens three databases. */
-const HISTORIES = roundsOf("PATINA_HISTORIES", { usual: 4, full: 15 });
+const HISTORIES = roundsOf("PATINA_HISTORIES", { usual: 2, full: 15 });
 const UNKNOWN: ActorId = "eeeeeeee-0000-4000-8000-000000000000";
 
 /** Transactions of two writers on two rows, and an order of delivery. */

@@ -2,8 +2,8 @@
  * Patina as npm installs it, each way in an empty folder: from there the command prints its version, and an
  * edge with a worker host takes a request. It has no compiler on its PATH, and a cache folder of its own.
  *
- * `npm test` installs the tarball with Node linked, which is most of its weight; `npm run test:full` goes all
- * ways with everything.
+ * `npm test` unpacks the tarball beside links to its dependencies and starts an edge; `npm run test:full` has
+ * npm install it in every way.
  */
 import { execFile, spawn, type ChildProcess, type ExecFileOptions } from "node:child_process";
 import { once } from "node:events";
@@ -14,6 +14,7 @@ import {
   mkdirSync,
   mkdtempSync,
   readdirSync,
+  readFileSync,
   rmSync,
   statSync,
   symlinkSync,
@@ -71,23 +72,34 @@ afterAll(() => {
   rmSync(folder, { recursive: true, force: true });
 });
 
-test("a tarball runs where install scripts are off and Node is there already", async () => {
-  const name = `node-${process.platform}-${process.arch}`;
-  const node = join(ROOT, "node_modules", name);
-  const dependencies = existsSync(node) ? { [name]: `file:${node}` } : {};
-  const installed = await install("linked", [tarball, "--ignore-scripts"], dependencies);
-  await expectToRun(installed);
-  // On the Node that is installed with it, as a program's own code.
-  const script = `
-    const { createEdge } = await import("patina");
-    const edge = await createEdge();
-    console.log((await fetch(edge.http)).status);
-    await edge.close();`;
-  const cwd = join(folder, "linked");
-  const args = ["--input-type=module", "-e", script];
-  const { env } = optionsOf(installed);
-  expect(await outputOf(nodeOf(installed.folder), args, { cwd, env })).toBe("404\n");
+test("an unpacked tarball runs with the dependencies that it declares", async () => {
+  const modules = join(folder, "unpacked", "node_modules");
+  const own = join(modules, "patina");
+  mkdirSync(own, { recursive: true });
+  await run("tar", ["-xzf", tarball, "-C", own, "--strip-components=1"]);
+  const manifest = JSON.parse(readFileSync(join(own, "package.json"), "utf8"));
+  for (const name of Object.keys({ ...manifest.dependencies, ...manifest.optionalDependencies })) {
+    mkdirSync(dirname(join(modules, name)), { recursive: true });
+    symlinkSync(join(ROOT, "node_modules", name), join(modules, name));
+  }
+  const installed = { command: join(own, manifest.bin.patina), folder: own };
+  // The set-up fills only a cache that does not exist, which takes seconds.
+  mkdirSync(join(homeOf(installed), ".cache", "patina", "compile-cache"), { recursive: true });
+  expect(await patina(installed, ["--version"])).toMatch(VERSION);
+  await expectToEmbed(installed);
 });
+
+test.runIf(IS_FULL)(
+  "a tarball runs where install scripts are off and Node is there already",
+  async () => {
+    const name = `node-${process.platform}-${process.arch}`;
+    const node = join(ROOT, "node_modules", name);
+    const dependencies = existsSync(node) ? { [name]: `file:${node}` } : {};
+    const installed = await install("linked", [tarball, "--ignore-scripts"], dependencies);
+    await expectToRun(installed);
+    await expectToEmbed(installed);
+  },
+);
 
 describe.runIf(IS_FULL)("with all that npm installs", { timeout: INSTALL_MS_MAX }, () => {
   test("a tarball runs for everyone when it was installed by root for all", async () => {
@@ -140,11 +152,12 @@ async function copySource(): Promise<string> {
   const script = `
     git -C "$1" ls-files -z --cached --others --exclude-standard --deduplicate |
       (cd "$1" && xargs -0 sh -c 'for file; do [ ! -e "$file" ] || printf "%s\\0" "$file"; done' sh) |
-      tar -C "$1" --null -T - -cf - | tar -C "$2" -xf -
-    cd "$2" && git init -q && git add -A
+      tar -C "$1" --null -T - -cf - | tar -C "$2" -xf -`;
+  const commit = `git init -q && git add -A
     git -c user.name=test -c user.email=test@localhost commit -qm "As it is"`;
   mkdirSync(target);
   await run("sh", ["-ec", script, "sh", ROOT, target]);
+  if (IS_FULL) await run("sh", ["-ec", commit], { cwd: target });
   symlinkSync(join(ROOT, "node_modules"), join(target, "node_modules"));
   return target;
 }
@@ -182,6 +195,19 @@ async function expectToRun(installed: Installed): Promise<void> {
   } finally {
     machine.close();
   }
+}
+
+/** On the Node that is installed with it, as a program's own code. */
+async function expectToEmbed(installed: Installed): Promise<void> {
+  const script = `
+    const { createEdge } = await import("patina");
+    const edge = await createEdge();
+    console.log((await fetch(edge.http)).status);
+    await edge.close();`;
+  const cwd = join(installed.folder, "..", "..");
+  const args = ["--input-type=module", "-e", script];
+  const { env } = optionsOf(installed);
+  expect(await outputOf(nodeOf(installed.folder), args, { cwd, env })).toBe("404\n");
 }
 
 async function publish(port: number, path: string, document: unknown): Promise<void> {

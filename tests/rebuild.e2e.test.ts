@@ -114,7 +114,8 @@ test("a meltdown is survived: every table is right again, and every request was 
   expect(again).toContain("one: no change");
 });
 
-test("a replica that runs gets the database of a checkpoint", async () => {
+// The short form is in checkpoints.e2e.
+test.runIf(IS_FULL)("a replica that runs gets the database of a checkpoint", async () => {
   const worker = hosts[0]!;
   const file = join(cluster.folder, "checkpoint");
   const { configFile } = worker;
@@ -175,38 +176,42 @@ test.runIf(IS_FULL).each(FAILED_RESTORES)(
   },
 );
 
-test("a cluster leaves deleted rows behind, and every request is answered", async () => {
-  const traffic = new Traffic(edge());
-  await traffic.flows();
-  const worker = hosts[1]!;
-  const ghosts = async (): Promise<number[]> => await counts("apps WHERE id = 'ghost'");
-  await worker.api("POST", "/v1/transactions", ["INSERT INTO apps (id) VALUES ('ghost')"]);
-  await until("all have it", async () => (await ghosts()).every((count) => count === 1));
-  await worker.api("POST", "/v1/transactions", ["DELETE FROM apps WHERE id = 'ghost'"]);
-  await until("nobody has it", async () => (await ghosts()).every((count) => count === 0));
-  const horizon = join(cluster.folder, "horizon");
-  const collect = async (host: TestHost, ...args: readonly string[]): Promise<string> => {
-    const done = await callPatina(["collect", ...args, "--config", host.configFile]);
-    const said = done.code === EXIT.ok ? "" : `${done.stderr}\n${host.tail()}`;
-    expect({ code: done.code, said }).toEqual({ code: EXIT.ok, said: "" });
-    return done.stdout;
-  };
-  const drawn = await collect(worker, "draw", horizon, "--older-than", "0");
-  expect(drawn).toMatch(/[1-9]\d* rows deleted before .* generation 7/);
-  await Promise.all(hosts.map(async (host) => await collect(host, "run", horizon, "--yes")));
-  for (const host of hosts) {
-    await until("its tombstone is gone", async () => {
-      return (await host.metric("patina_store_tombstones_collected_total")) > 0;
-    });
-  }
-  // A row of the same key counts from one again, and all take it.
-  await worker.api("POST", "/v1/transactions", ["INSERT INTO apps (id) VALUES ('ghost')"]);
-  await until("all have the new one", async () => (await ghosts()).every((count) => count === 1));
-  await hosts[0]!.publish("three.test", machines[0]!);
-  await edge().routes("three.test", "one");
-  expect(await traffic.stop()).toEqual([]);
-  expect(await collect(worker, "run", horizon)).toContain("of generation 8 already");
-});
+// The short forms are tombstone-collection.e2e and generation.sim.
+test.runIf(IS_FULL)(
+  "a cluster leaves deleted rows behind, and every request is answered",
+  async () => {
+    const traffic = new Traffic(edge());
+    await traffic.flows();
+    const worker = hosts[1]!;
+    const ghosts = async (): Promise<number[]> => await counts("apps WHERE id = 'ghost'");
+    await worker.api("POST", "/v1/transactions", ["INSERT INTO apps (id) VALUES ('ghost')"]);
+    await until("all have it", async () => (await ghosts()).every((count) => count === 1));
+    await worker.api("POST", "/v1/transactions", ["DELETE FROM apps WHERE id = 'ghost'"]);
+    await until("nobody has it", async () => (await ghosts()).every((count) => count === 0));
+    const horizon = join(cluster.folder, "horizon");
+    const collect = async (host: TestHost, ...args: readonly string[]): Promise<string> => {
+      const done = await callPatina(["collect", ...args, "--config", host.configFile]);
+      const said = done.code === EXIT.ok ? "" : `${done.stderr}\n${host.tail()}`;
+      expect({ code: done.code, said }).toEqual({ code: EXIT.ok, said: "" });
+      return done.stdout;
+    };
+    const drawn = await collect(worker, "draw", horizon, "--older-than", "0");
+    expect(drawn).toMatch(/[1-9]\d* rows deleted before .* generation 7/);
+    await Promise.all(hosts.map(async (host) => await collect(host, "run", horizon, "--yes")));
+    for (const host of hosts) {
+      await until("its tombstone is gone", async () => {
+        return (await host.metric("patina_store_tombstones_collected_total")) > 0;
+      });
+    }
+    // A row of the same key counts from one again, and all take it.
+    await worker.api("POST", "/v1/transactions", ["INSERT INTO apps (id) VALUES ('ghost')"]);
+    await until("all have the new one", async () => (await ghosts()).every((count) => count === 1));
+    await hosts[0]!.publish("three.test", machines[0]!);
+    await edge().routes("three.test", "one");
+    expect(await traffic.stop()).toEqual([]);
+    expect(await collect(worker, "run", horizon)).toContain("of generation 8 already");
+  },
+);
 
 /** The table from before is not left without an agreement to what that does. */
 async function expectFinishRefused(): Promise<void> {

@@ -31,61 +31,65 @@ export function describeSchemaUpgrade(clusterOf: () => Cluster): void {
     await Promise.all(writers.map((writer) => writer.pause()));
   });
 
-  test("a cluster's schema is upgraded replica by replica under traffic", async () => {
-    const cluster = clusterOf();
-    const [first, second, third] = [
-      cluster.host("one"),
-      cluster.host("two"),
-      cluster.host("three"),
-    ];
-    writers.push(...[first, second, third].map((host) => new Writer(host)));
-    for (const writer of writers) writer.resume();
-    await traffic();
+  // The short forms are the store's tests of schemas.
+  test.runIf(IS_FULL)(
+    "a cluster's schema is upgraded replica by replica under traffic",
+    async () => {
+      const cluster = clusterOf();
+      const [first, second, third] = [
+        cluster.host("one"),
+        cluster.host("two"),
+        cluster.host("three"),
+      ];
+      writers.push(...[first, second, third].map((host) => new Writer(host)));
+      for (const writer of writers) writer.resume();
+      await traffic();
 
-    await upgrade(first, async () => {
-      writeSchema(first, NEW);
-      const reload = await callPatina(["-c", first.configFile, "reload"]);
-      expect(reload.stderr).toContain("1 tables created, 1 columns added");
-    });
-    await traffic();
-    for (const behind of [second, third]) {
-      await until("something is kept aside", async () => (await keptAt(behind)) > 0);
-    }
-
-    await upgrade(second, async () => {
-      writeSchema(second, NEW);
-      const apply = ["schema", "apply", join(second.folder, "schema.sql")];
-      const ending = await callPatina(["-c", second.configFile, ...apply]);
-      expect(ending.stdout).toMatch(/changes emitted 0, 0 bytes per replica[^]*1 columns added/);
-    });
-    expect(await keptAt(second)).toBe(0);
-    await traffic();
-
-    await upgrade(third, async () => {
-      third.signal("SIGTERM");
-      expect((await third.ending()).code).toBe(EXIT.ok);
-      writeSchema(third, NEW);
-      third.start();
-      await third.ready();
-    });
-    await traffic();
-
-    await Promise.all(writers.map((writer) => writer.pause()));
-    const written = writers
-      .flatMap((writer) => writer.rows)
-      .toSorted(([a], [b]) => (a < b ? -1 : 1));
-    expect(written.some(([, , note]) => note !== "none")).toBe(true);
-    for (const host of [first, second, third]) {
-      await until(`${host.options.name} has every row`, async () => {
-        const rows = await rowsAt(host, "SELECT id, v, note FROM items ORDER BY id");
-        return JSON.stringify(rows) === JSON.stringify(written);
+      await upgrade(first, async () => {
+        writeSchema(first, NEW);
+        const reload = await callPatina(["-c", first.configFile, "reload"]);
+        expect(reload.stderr).toContain("1 tables created, 1 columns added");
       });
-      expect(await rowsAt(host, "SELECT count(*) FROM extra")).not.toEqual([[0]]);
-      expect(await rowsAt(host, EXTRA)).toEqual(await rowsAt(first, EXTRA));
-      expect((await host.status()).needs).toBe(0);
-      expect(await keptAt(host)).toBe(0);
-    }
-  });
+      await traffic();
+      for (const behind of [second, third]) {
+        await until("something is kept aside", async () => (await keptAt(behind)) > 0);
+      }
+
+      await upgrade(second, async () => {
+        writeSchema(second, NEW);
+        const apply = ["schema", "apply", join(second.folder, "schema.sql")];
+        const ending = await callPatina(["-c", second.configFile, ...apply]);
+        expect(ending.stdout).toMatch(/changes emitted 0, 0 bytes per replica[^]*1 columns added/);
+      });
+      expect(await keptAt(second)).toBe(0);
+      await traffic();
+
+      await upgrade(third, async () => {
+        third.signal("SIGTERM");
+        expect((await third.ending()).code).toBe(EXIT.ok);
+        writeSchema(third, NEW);
+        third.start();
+        await third.ready();
+      });
+      await traffic();
+
+      await Promise.all(writers.map((writer) => writer.pause()));
+      const written = writers
+        .flatMap((writer) => writer.rows)
+        .toSorted(([a], [b]) => (a < b ? -1 : 1));
+      expect(written.some(([, , note]) => note !== "none")).toBe(true);
+      for (const host of [first, second, third]) {
+        await until(`${host.options.name} has every row`, async () => {
+          const rows = await rowsAt(host, "SELECT id, v, note FROM items ORDER BY id");
+          return JSON.stringify(rows) === JSON.stringify(written);
+        });
+        expect(await rowsAt(host, "SELECT count(*) FROM extra")).not.toEqual([[0]]);
+        expect(await rowsAt(host, EXTRA)).toEqual(await rowsAt(first, EXTRA));
+        expect((await host.status()).needs).toBe(0);
+        expect(await keptAt(host)).toBe(0);
+      }
+    },
+  );
 }
 
 /** Upgrades one replica; its own writes stand still meanwhile, so that its head would tell a change. */

@@ -82,5 +82,5 @@ export class Traffic {
   }
 }
 
-/** Together they ask every six milliseconds, so a port that nobody holds for longer is noticed. */
-const PAUSE_MS = IS_FULL ? 0 : 25;
+/** Together they ask every twelve milliseconds, so a port that nobody holds for longer is noticed. */
+const PAUSE_MS = IS_FULL ? 0 : 50;

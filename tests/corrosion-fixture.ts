@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { createWriteStream, existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
+import { joinHostPort } from "#base/host-port.ts";
 import { send, until, type Answer } from "./asking-fixture.ts";
 import type { TestHost } from "./cluster-fixture.ts";
 
@@ -29,6 +30,8 @@ export class CorrosionNode {
 
   start(): void {
     const child = spawn(binary ?? "", ["-c", this.#configFile, "agent"], {
+      // By default it dials from a socket on all interfaces.
+      env: { ...process.env, GOSSIP__CLIENT_ADDR: joinHostPort(this.host.ip, 0) },
       stdio: ["ignore", "pipe", "pipe"],
     });
     const log = createWriteStream(join(this.host.folder, "corrosion.log"), { flags: "a" });

@@ -3,7 +3,7 @@
  * loopback. A request goes to a machine of its region, else to the nearest region that has one.
  */
 import { once } from "node:events";
-import { readFileSync, rmSync } from "node:fs";
+import { readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import type { IncomingHttpHeaders, RequestListener } from "node:http";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
@@ -16,6 +16,7 @@ import { TestStack } from "../proxy/testing/test-stack.ts";
 import { send, until } from "./asking-fixture.ts";
 import { Cluster, type HostOptions, type TestMachine } from "./cluster-fixture.ts";
 import { callPatina } from "./command-fixture.ts";
+import { IS_FULL } from "./rounds.ts";
 
 const REGIONS = ["ams", "nrt", "syd"] as const;
 type Region = (typeof REGIONS)[number];
@@ -212,6 +213,24 @@ test("an edge that starts from its databases alone knows other regions", async (
   // Its replicas are up again, too.
   await host.serves("kept.test", "syd");
 });
+
+test.runIf(IS_FULL)(
+  "an edge whose global replica cannot open serves its region, and tries again",
+  async () => {
+    const host = edge("syd");
+    const file = join(host.folder, "global.db");
+    await host.end();
+    renameSync(file, `${file}.kept`);
+    writeFileSync(file, "no database".repeat(1_000));
+    const from = host.log.length;
+    host.start();
+    await host.logged("global-replica-lost", { from });
+    await run("alone", "syd");
+    await host.routes("alone.test", "alone-syd");
+    renameSync(`${file}.kept`, file);
+    await edge("ams").routes("alone.test", "alone-syd");
+  },
+);
 
 test("no request is lost when all hosts of a region are killed", async () => {
   await run("both", "nrt");

@@ -48,6 +48,13 @@ test("each request is one line of JSON, also when its target has quotes and line
   expect(second).not.toHaveProperty("machine");
 });
 
+test("a line says which protocol the client spoke", async () => {
+  const log = new AccessLog({ path: file });
+  log.write({ ...SUMMARY, isHttp2: true });
+  await log.close();
+  expect(lines()).toMatchObject([{ protocol: "HTTP/2.0" }]);
+});
+
 test("what went wrong is told: code, cause, and why there was no further attempt", async () => {
   const log = new AccessLog({ path: file });
   const failed = { errorCode: "UPSTREAM_CONNECT", cause: "ECONNREFUSED", status: 502 };

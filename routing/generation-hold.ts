@@ -28,6 +28,8 @@ export class GenerationHold {
   readonly #rowsOf = new Map<unknown, number>();
   /** Hosts of the new generation, and how many rows each has published in all; Infinity = unknown. */
   readonly #toldBy = new Map<unknown, number>();
+  /** Node ids of the new generation's edges, which may publish, too. */
+  readonly #edges = new Set<unknown>();
   /** Machines of the new generation when the table changed over to it. */
   machines = 0;
   /** Null = nothing is held back. */
@@ -86,6 +88,7 @@ export class GenerationHold {
     if (table === "nodes") {
       if (row === null) this.#toldBy.delete(id);
       else this.#toldBy.set(id, Number(row["published_rows"] ?? Infinity));
+      if (row?.["kind"] === "edge") this.#edges.add(id);
     }
     if (table !== "machines" && table !== "hostnames") return;
     const rows = this.#gathered[table];
@@ -106,7 +109,18 @@ export class GenerationHold {
     const missing = this.missingHosts;
     if (workers.size > 0 && missing.length === 0) return true;
     if (missing.some((id) => !this.#toldBy.has(id))) return false;
-    return this.#gathered.machines.size >= machines && this.#gathered.hostnames.size >= hostnames;
+    const gathered = this.#gathered;
+    if (gathered.machines.size < machines || gathered.hostnames.size < hostnames) return false;
+    return workers.size === 0 || this.#rowsOfKnownHosts(workers) >= machines + hostnames;
+  }
+
+  /** When clusters are merged, rows of the other cluster's workers must not stand in for missing ones. */
+  #rowsOfKnownHosts(workers: ReadonlySet<unknown>): number {
+    let sum = 0;
+    for (const [id, rows] of this.#rowsOf) {
+      if (!id || workers.has(id) || this.#edges.has(id)) sum += rows;
+    }
+    return sum;
   }
 
   #clear(): void {
@@ -115,5 +129,6 @@ export class GenerationHold {
     this.#gathered.hostnames.clear();
     this.#rowsOf.clear();
     this.#toldBy.clear();
+    this.#edges.clear();
   }
 }

@@ -55,6 +55,17 @@ test("or, where hosts say nothing, when all of them are there with as much as be
   expect(hold.take(last)).toEqual([last, caughtUp(7)]);
 });
 
+test("rows of a worker that is new to the cluster do not stand in for those that are missing", () => {
+  writeFileSync(marker, "");
+  const hold = open(1, ["w1"]);
+  hold.take(RESET);
+  hold.take(caughtUp(0));
+  const before = [node(1, "w1", null), hostname(2, "w1"), rows(3, "b", "new")];
+  for (const event of before) expect(hold.take(event)).toEqual([event]);
+  const last = rows(4, "a", "w1");
+  expect(hold.take(last)).toEqual([last, caughtUp(4)]);
+});
+
 test("what is there at the first moment counts, and an empty table waits for nothing", () => {
   writeFileSync(marker, "");
   const hold = open(1);

@@ -186,6 +186,12 @@ test("a region that is out gets no requests from others until it is in again", a
   await edge("ams").routes("out.test", "out-syd");
 });
 
+test("an edge does not warn of its own gateway", () => {
+  expect(
+    edge("syd").log.filter(({ service }) => String(service).startsWith("gateway/edge-")),
+  ).toEqual([]);
+});
+
 test("a machine is in the database of its region alone", async () => {
   await run("own", "syd");
   await edge("ams").routes("own.test", "own-syd");

@@ -8,6 +8,7 @@ import type { MetricWriter } from "#base/metric-slots.ts";
 import { isStoreClosed } from "../../replica/driver/store/errors.ts";
 import type { StoreClient } from "../../replica/driver/store/store-client.ts";
 import type { Statement, TableOmissions } from "../../replica/types.ts";
+import { gatewayOf } from "../../routing/core/global-rows.ts";
 import type { QuarantineState } from "../../routing/core/quarantine.ts";
 import type { SharedTablePlan } from "../../routing/shared-table.ts";
 import { RoutingTable } from "../../routing/routing-table.ts";
@@ -128,7 +129,10 @@ export class RouteBuilder {
         const text = `the routing table has no room for ${rows} changed rows: raise proxy.table_bytes_max`;
         log.error("table-full", text, { bytesMax, rows });
       },
-      onSelf: (service, listener) => this.#own.tell(service, listener),
+      onSelf: (service, listener) => {
+        // The global cluster lists this edge's own gateway, too.
+        if (!service.startsWith(`${gatewayOf(node)}/`)) this.#own.tell(service, listener);
+      },
     });
     if (config.global !== undefined) {
       this.#region = new RegionWriter({ region, node, write, table: this.table, log });

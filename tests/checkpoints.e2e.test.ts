@@ -12,6 +12,7 @@ import { EXIT } from "../watchdog/supervisor/exit-codes.ts";
 import { until } from "./asking-fixture.ts";
 import { Cluster, type TestHost } from "./cluster-fixture.ts";
 import { callPatina } from "./command-fixture.ts";
+import { IS_FULL } from "./rounds.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "patina-checkpoints-"));
 const TARGET = "s3://bucket/test";
@@ -87,17 +88,20 @@ test("a replica that runs goes over to a checkpoint of the store, by command", a
   await newcomer.end();
 });
 
-test("a replica of another cluster starts empty, and takes checkpoints beside the others", async () => {
-  await cluster.start("stranger");
-  const stranger = cluster.host("stranger");
-  await stranger.logged("checkpoint-taken");
-  expect((await stranger.api("GET", "/v1/apps/shop")).status).toBe(404);
-  const { target } = await openTarget(TARGET, s3.config());
-  const clusters = new Set((await target.list()).map(({ clusterId }) => clusterId));
-  target.close();
-  expect(clusters).toEqual(new Set([0, 9]));
-  await stranger.end();
-});
+test.runIf(IS_FULL)(
+  "a replica of another cluster starts empty, and takes checkpoints beside the others",
+  async () => {
+    await cluster.start("stranger");
+    const stranger = cluster.host("stranger");
+    await stranger.logged("checkpoint-taken");
+    expect((await stranger.api("GET", "/v1/apps/shop")).status).toBe(404);
+    const { target } = await openTarget(TARGET, s3.config());
+    const clusters = new Set((await target.list()).map(({ clusterId }) => clusterId));
+    target.close();
+    expect(clusters).toEqual(new Set([0, 9]));
+    await stranger.end();
+  },
+);
 
 test("while the store is away replicas warn, go on, and start without it", async () => {
   const worker = cluster.host("worker");

@@ -48,9 +48,11 @@ afterAll(async () => {
 
 test.each([
   { disk: "that went read-only", take: () => limitFiles(0), give: liftLimit },
-  // It is so, too, without a free byte, or where the process is killed below.
+  // The same steps for other faults; a full disk is also tried below.
   ...(IS_FULL ? [{ disk: "that fills up", take: limitToRoom, give: liftLimit }] : []),
-  ...(canMount() ? [{ disk: "without a free byte", take: fillDisk, give: emptyDisk }] : []),
+  ...(IS_FULL && canMount()
+    ? [{ disk: "without a free byte", take: fillDisk, give: emptyDisk }]
+    : []),
 ])("a disk $disk is told, loses nothing, and is over when there is room", async (given) => {
   expect((await write(host)).status).toBe(200);
   const from = host.log.length;

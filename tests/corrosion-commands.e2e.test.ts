@@ -61,8 +61,9 @@ describe.skipIf(!isCorrosionThere)("the command line of PATINA_CORROSION_BIN", (
     [["sync", "generate"]],
     [["sync", "reconcile-gaps"]],
     [["sync", "check-bookie-consistency"]],
-    [["sync", "process-buffered-changes", NOBODY, "1"]],
     [["actor", "version", NOBODY, "1"]],
+    // After this one a node knows the actor.
+    [["sync", "process-buffered-changes", NOBODY, "1"]],
     [["subs", "list"]],
     [["subs", "info", "--hash", "none"]],
     [["log", "set", "info"]],

@@ -11,7 +11,7 @@ import {
   type SummaryOutput,
 } from "./region-summary.ts";
 
-test("of the edges that both clusters say are up, the first by name tells of the region", () => {
+test("of the edges that both clusters say are up, the first by hash tells of the region", () => {
   const edges = [edgeOf("b"), edgeOf("c"), edgeOf("a", { isCurrent: false })];
   const told = ["b", "c"].map((node) => {
     const { summary } = new Region({ node, edges, apps: ["shop"] });
@@ -25,7 +25,10 @@ test("of the edges that both clusters say are up, the first by name tells of the
 });
 
 test("an edge is up by itself, whatever is said of it", () => {
-  const { summary } = new Region({ edges: [edgeOf("a", { isCurrent: false }), edgeOf("b")] });
+  const { summary } = new Region({
+    node: "b",
+    edges: [edgeOf("b", { isCurrent: false }), edgeOf("a")],
+  });
   summary.look(0);
   expect(summary.next()).toHaveLength(1);
 });
@@ -98,13 +101,13 @@ test("an edge tells all at first, then what changes, and all again to a cluster 
 });
 
 test("an edge that was not chosen for a while tells all when it is again", () => {
-  const region = new Region({ node: "b", edges: [edgeOf("b")], apps: ["shop"] });
+  const region = new Region({ node: "a", edges: [edgeOf("a")], apps: ["shop"] });
   region.tellAll();
-  region.setEdges([edgeOf("a"), edgeOf("b")]);
+  region.setEdges([edgeOf("b"), edgeOf("a")]);
   region.summary.look(1_000);
   region.setApps([]);
   expect(region.summary.next()).toEqual([]);
-  region.setEdges([edgeOf("a", { isCurrent: false }), edgeOf("b")]);
+  region.setEdges([edgeOf("b", { isCurrent: false }), edgeOf("a")]);
   region.summary.look(2_000);
   expect(region.summary.next()).toEqual([{ kind: "all", apps: [], names: [] }]);
 });

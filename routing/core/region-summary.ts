@@ -2,7 +2,7 @@
  * Decides what the global cluster is told of this region: which apps have a machine that takes requests, and
  * the hostnames and apps that were published here.
  *
- * One edge of the region tells it: the first by name of those that are up in both clusters, with a table
+ * One edge of the region tells it: the first by hash of those that are up in both clusters, with a table
  * that is current. While edges do not agree on that, several tell, and one that is cut off from the others
  * tells what is over. An edge whose table may be old, or not whole, tells nothing: what it lacks may be
  * there.
@@ -14,6 +14,7 @@
  * So whoever tells also looks at what the global cluster has of this region, and tells again what stays
  * otherwise.
  */
+import { SaltedHash } from "#base/salted-hash.ts";
 import type { RowChange, StreamNumber, TableRow } from "../types.ts";
 import { isOfOthers, ownerOf, ROOM, type Room } from "./global-rows.ts";
 
@@ -138,7 +139,7 @@ export class RegionSummary {
       const [first = node] = edges
         .filter((edge) => edge.region === region && (edge.isCurrent || edge.id === node))
         .map(({ id }) => id)
-        .toSorted();
+        .toSorted((one, other) => rankOf(one) - rankOf(other) || (one < other ? -1 : 1));
       this.#isChosen = first === node;
       this.#lookForMixed(edges);
     }
@@ -275,6 +276,13 @@ interface Doubt {
   sinceMs: number | null;
   /** From then on until it is told again: longer each time. */
   waitMs: number;
+}
+
+/** The same on every edge. By name, a rolling restart would hand the work to the next edge to stop. */
+function rankOf(nodeId: string): number {
+  const hash = new SaltedHash([0, 0]);
+  hash.take(nodeId);
+  return hash.low;
 }
 
 /** Whether requests for a name go to the same app and service, with the same settings, by both rows. */

@@ -94,6 +94,8 @@ export interface RowChange {
   /** Origin and version of the transaction that changed it. */
   readonly actorId: ActorId;
   readonly version: number;
+  /** Why the owner rule refuses the stored row; `row` is then what stands for it. */
+  readonly refusal?: string;
 }
 
 /**

@@ -66,6 +66,8 @@ export interface RoutingTableOptions {
    * already, as `ImageLoad` leaves it, goes on.
    */
   readonly shared?: SharedTablePlan;
+  /** See `CandidateParts`. A table that is there already must have been built with the same. */
+  readonly isMachineHost?: ((host: string) => boolean) | undefined;
   /** Called before each row is applied, with the row in use: for the watchdog's breadcrumb. */
   readonly onRow?: (
     change: RowChange,
@@ -161,6 +163,7 @@ export class RoutingTable {
       hosts,
       build: options.build ?? "",
       standpoint: options.standpoint,
+      isMachineHost: options.isMachineHost,
       denied,
       onSelf: (service, listener) => options.onSelf?.(this.#keyOf(service), listener),
     });
@@ -417,7 +420,7 @@ export class RoutingTable {
     }
     const candidates = this.reader.candidates(host, nowMs);
     const service = explainService(this.#rows, route);
-    const excluded = explainExcluded({ rows: this.#rows, own: this.#candidates.own }, route);
+    const excluded = explainExcluded({ rows: this.#rows, candidates: this.#candidates }, route);
     return { host, appId: route.appId, service, candidates, excluded };
   }
 

@@ -3,6 +3,8 @@ import { existsSync } from "node:fs";
 import type { Logger } from "#base/logger.ts";
 import type { Result } from "#base/machine.ts";
 import type { SharedTablePlan } from "../../routing/shared-table.ts";
+import type { RoutingConfig } from "../config-routing.ts";
+import { guardsKey } from "./guards.ts";
 import { loadTableImage, tableFileOf, type SavedTable } from "./table-file.ts";
 import { renameDamaged } from "../process/atomic-file.ts";
 
@@ -10,6 +12,7 @@ import { renameDamaged } from "../process/atomic-file.ts";
 export interface FirstTableOptions {
   readonly databasePath: string;
   readonly log: Logger;
+  readonly routing: RoutingConfig;
   /** See `QuarantineState`: all rows at once may be what stalled the last start. */
   readonly cautiousUntil: number | null;
   /** What is in the database may be what stalled: the file or nothing. */
@@ -22,13 +25,17 @@ export interface FirstTableOptions {
  */
 export function loadFirstImage(
   plan: SharedTablePlan,
-  { databasePath, log, cautiousUntil }: FirstTableOptions,
+  { databasePath, log, cautiousUntil, routing }: FirstTableOptions,
 ): SavedTable | null {
   if (!mayLoad(databasePath, cautiousUntil)) return null;
   const path = tableFileOf(databasePath);
   // One written before the first machine was known routes nothing; the database may know more.
   const machinesMin = cautiousUntil === null ? 1 : 0;
-  return orSetAside(path, log, loadTableImage(path, plan, { machinesMin }));
+  return orSetAside(
+    path,
+    log,
+    loadTableImage(path, plan, { machinesMin, guards: guardsKey(routing) }),
+  );
 }
 
 /** Whether a table that was there may be used at all. */

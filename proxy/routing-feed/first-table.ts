@@ -21,11 +21,12 @@ export type FirstTable =
  */
 export function loadFirstRows(
   builder: RouteBuilder,
-  { databasePath, log, cautiousUntil, isFileOnly = false }: FirstTableOptions,
+  { databasePath, log, cautiousUntil, routing, isFileOnly = false }: FirstTableOptions,
 ): FirstTable | null {
   if (!mayLoad(databasePath, cautiousUntil)) return null;
   const path = tableFileOf(databasePath);
-  const file = orSetAside(path, log, readRowsFile(path));
+  // Such a file does not say who wrote its rows.
+  const file = routing.owner_writes_only ? null : orSetAside(path, log, readRowsFile(path));
   const isOfUse = cautiousUntil !== null || file?.rows.some(({ table }) => table === "machines");
   if (file !== null && isOfUse) {
     builder.feed.load(file, { isFromFile: true });
@@ -33,7 +34,11 @@ export function loadFirstRows(
   }
   // The suspected batch is in the database: its rows come one by one with the change stream.
   if (cautiousUntil !== null || isFileOnly) return null;
-  const loaded = builder.sources.filter((source) => loadDatabase(builder, source));
+  const loaded = builder.sources.filter((source) =>
+    loadDatabase(builder, source, {
+      hasOwnerRule: routing.owner_writes_only && source.stream === 0,
+    }),
+  );
   return loaded.length === 0 ? null : { source: "database" };
 }
 
@@ -46,22 +51,12 @@ function loadDatabase(
     tables: keyColumnsByTable = ROUTING_TABLES,
     rowsOf = (change) => [change],
   }: RouteBuilder["sources"][number],
+  options: { readonly hasOwnerRule: boolean },
 ): boolean {
-  const snapshot = readTableSnapshot(databasePath, Object.keys(keyColumnsByTable));
+  const snapshot = readTableSnapshot(databasePath, Object.keys(keyColumnsByTable), options);
   if (snapshot === null) return false;
-  const { tables, watermark } = snapshot;
-  const rows = Object.entries(keyColumnsByTable).flatMap(([table, keyColumns]) =>
-    (tables.get(table) ?? []).flatMap((row) =>
-      rowsOf({
-        table,
-        key: keyColumns.map((column) => row[column] ?? null),
-        row,
-        // Whose transaction it was is not in the tables; the evidence of a stall says so.
-        actorId: "",
-        version: 0,
-      }),
-    ),
-  );
+  const { watermark } = snapshot;
+  const rows = snapshot.rows.flatMap(rowsOf);
   feed.load({ rows, watermark }, { isFromFile: false, stream });
   return true;
 }

@@ -19,6 +19,8 @@ import { readBuildId } from "./build-id.ts";
 import type { PatinaConfig } from "../config.ts";
 import { rowFault } from "../process/fault.ts";
 import { OwnListeners } from "../listeners/own-listeners.ts";
+import { machineHostTest } from "./guards.ts";
+import { RefusalLog } from "./refusal-log.ts";
 import { RegionWriter } from "./region-writer.ts";
 import { StreamFollower } from "./stream-follower.ts";
 import { TableFeed } from "./table-feed.ts";
@@ -108,16 +110,20 @@ export class RouteBuilder {
       log,
       onChange: (places) => this.#whenFree(() => this.table.setOwn(places)),
     });
+    const isMachineHost = machineHostTest(config.routing);
+    const refusals = new RefusalLog({ ...options, isMachineHost });
     this.table = new RoutingTable({
       standpoint: standpointOf(config.replica),
       build: readBuildId(),
       shared: options.table,
+      isMachineHost,
       ...(config.global !== undefined && {
         onApp: (appId: string, hasLocal: boolean) => this.#region?.appChanged(appId, hasLocal),
       }),
       onRow: (change, previous, stream) => {
         this.#region?.rowChanged(change, stream);
         noteRow(beat, change, previous, stream);
+        refusals.note(change, stream);
         fault?.(change, "apply");
       },
       onRebuild: (rows, watermark) => {

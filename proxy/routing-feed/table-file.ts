@@ -35,6 +35,8 @@ export interface SavedTable {
   readonly watermarks: readonly Watermark[];
   /** When it was written, in milliseconds since the Unix epoch. */
   readonly savedMs: number;
+  /** `guardsKey` of the config that it was built under. */
+  readonly guards?: string | undefined;
 }
 
 /** The file that belongs to a database. */
@@ -69,16 +71,18 @@ export async function saveTableImage(
 
 /**
  * Fills the memory of a table that nobody reads or builds yet, without running any code for a row.
- * Null = there is no file, or only one of an earlier version, or it has fewer than `machinesMin`
+ * Null = there is no file, or only one of an earlier version or other guards, or it has fewer than `machinesMin`
  * machines. The failure says what is wrong with the file; the table is then empty. Never throws.
  */
 export function loadTableImage(
   path: string,
   plan: SharedTablePlan,
-  { machinesMin = 0 }: { readonly machinesMin?: number } = {},
+  { machinesMin = 0, guards }: { readonly machinesMin?: number } & Pick<SavedTable, "guards"> = {},
 ): Result<SavedTable | null, string> {
   return withFile(path, (file) => {
     if (file.head.machines < machinesMin) return success(null);
+    // Requests go by it at once, before any thread could take out what the guards refuse.
+    if (file.head.guards !== guards) return success(null);
     const load = ImageLoad.begin(plan, file.head);
     if (!load.ok) return load;
     if (!isIntact(file, load.value.parts)) {
@@ -105,10 +109,10 @@ interface FileHead extends SavedTable, ImageFacts {
 
 async function writeTable(
   file: FileHandle,
-  { watermarks, savedMs, image }: SavedTable & { readonly image: TableImage },
+  { watermarks, savedMs, guards, image }: SavedTable & { readonly image: TableImage },
 ): Promise<void> {
   const { parts, ...facts } = image;
-  const head = { format: FORMAT, version: VERSION, watermarks, savedMs, ...facts };
+  const head = { format: FORMAT, version: VERSION, watermarks, savedMs, guards, ...facts };
   for (const part of [Buffer.from(`${JSON.stringify(head)}\n`), ...parts]) {
     for (let at = 0; at < part.byteLength;) {
       const length = Math.min(PIECE_BYTES, part.byteLength - at);

@@ -12,6 +12,8 @@ import { saveTableImage, tableFileOf } from "./table-file.ts";
 export interface TableSaverOptions {
   readonly builder: RouteBuilder;
   readonly databasePath: string;
+  /** See `SavedTable`. */
+  readonly guards: string | undefined;
   /** `TableFeed.position` of the table that is in the file already; "" = none is. */
   readonly savedPosition: string;
   /** Time between two files. */
@@ -63,7 +65,7 @@ export class TableSaver {
 
   /** Never rejects. */
   async #save(): Promise<void> {
-    const { builder, databasePath, metrics, log } = this.#options;
+    const { builder, databasePath, guards, metrics, log } = this.#options;
     const { feed, table } = builder;
     if (feed.resumePoints === null || feed.position === this.#savedPosition) return;
     const path = tableFileOf(databasePath);
@@ -74,7 +76,7 @@ export class TableSaver {
       position = feed.position;
       const image = table.image();
       this.#bytes += image.lengths.reduce((sum, length) => sum + length, 0);
-      return { watermarks, savedMs: Date.now(), image };
+      return { watermarks, savedMs: Date.now(), guards, image };
     };
     try {
       const stillMs = await saveTableImage(path, take, (work) => builder.whileStill(work));

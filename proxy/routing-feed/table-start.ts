@@ -33,9 +33,14 @@ export function startTable(options: TableStartOptions): TableReplacement {
     log,
     quarantine: held,
     loadImage: () => {
-      const databasePath = data.effective.config.db.path;
+      const { db, routing } = data.effective.config;
       const { cautiousUntil } = held();
-      return loadFirstImage(shared.ofMain.table, { databasePath, cautiousUntil, log });
+      return loadFirstImage(shared.ofMain.table, {
+        databasePath: db.path,
+        routing,
+        cautiousUntil,
+        log,
+      });
     },
     start: ({ isNext, onCrash }) =>
       new TableClient(

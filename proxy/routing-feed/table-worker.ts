@@ -3,6 +3,7 @@
  * on when the store is closed or handed over, and follows the next one.
  */
 import { loadFirstRows, type FirstTable } from "./first-table.ts";
+import { guardsKey } from "./guards.ts";
 import { RouteBuilder, type RouteBuilderOptions } from "./route-builder.ts";
 import type { SavedTable } from "./table-file.ts";
 import { TableSaver } from "./table-saver.ts";
@@ -35,7 +36,7 @@ export class TableWorker {
     }
     const { config, log, quarantine } = options;
     const { cautiousUntil } = quarantine;
-    const source = { databasePath: config.db.path, cautiousUntil, log };
+    const source = { databasePath: config.db.path, routing: config.routing, cautiousUntil, log };
     const isFileOnly = rows === "file";
     this.first = rows === "none" ? null : loadFirstRows(this.builder, { ...source, isFileOnly });
   }
@@ -57,6 +58,7 @@ export class TableWorker {
       builder: this.builder,
       databasePath: config.db.path,
       savedPosition,
+      guards: guardsKey(config.routing),
       periodMs: config.proxy.table_save_ms,
       metrics,
       log,

@@ -106,7 +106,12 @@ function createWorker(names = { region: "region", global: "global" }) {
   });
   const size = { bytesMax: 2 ** 22, servicesMax: 100, hostsMax: 100, readers: 1 };
   const table = allocateSharedTable({ ...size, salt: [1, 2] });
-  const saved = loadFirstImage(table, { databasePath: config.db.path, log, cautiousUntil: null });
+  const saved = loadFirstImage(table, {
+    databasePath: config.db.path,
+    routing: config.routing,
+    log,
+    cautiousUntil: null,
+  });
   const worker = new TableWorker(
     {
       config,

@@ -4,14 +4,15 @@
  */
 import { existsSync } from "node:fs";
 import Database from "better-sqlite3";
+import { readCrrTables, type CrrTable } from "../driver/store/crr-tables.ts";
 import { toFileError } from "../driver/store/errors.ts";
-import { movedTables, nameInFile } from "../driver/store/own-tables.ts";
+import { RowOwners } from "../driver/store/row-owners.ts";
 import { quoteName } from "../driver/store/sql-text.ts";
-import type { SqlValue, Watermark } from "../types.ts";
+import type { RowChange, SqlValue, Watermark } from "../types.ts";
 
 export interface TableSnapshot {
-  /** Rows by table, column name to value; a table that does not exist has none. */
-  readonly tables: ReadonlyMap<string, readonly Readonly<Record<string, SqlValue>>[]>;
+  /** As the change stream brings them, but without actor and version. A missing table has none. */
+  readonly rows: readonly RowChange[];
   /** Where the change stream goes on. */
   readonly watermark: Watermark;
 }
@@ -21,7 +22,11 @@ export interface TableSnapshot {
  * when there is no database yet. Throws `STORE_CORRUPT` when the file is not one of ours or is damaged,
  * `STORE_BUSY` or `STORE_FULL` when it cannot be read.
  */
-export function readTableSnapshot(path: string, tables: readonly string[]): TableSnapshot | null {
+export function readTableSnapshot(
+  path: string,
+  tables: readonly string[],
+  { hasOwnerRule = false } = {},
+): TableSnapshot | null {
   if (!existsSync(path)) return null;
   let database: Database.Database | null = null;
   try {
@@ -30,11 +35,10 @@ export function readTableSnapshot(path: string, tables: readonly string[]): Tabl
     database.prepare("BEGIN").run();
     const watermark = readWatermark(database);
     if (watermark === null) return null;
-    const moved = movedTables(database);
-    const rowsByTable = new Map(
-      tables.map((table) => [table, readRows(database, nameInFile(table, moved))]),
-    );
-    return { tables: rowsByTable, watermark };
+    const replicated = readCrrTables(database);
+    const rows = tables.flatMap((table) => readRows(database, replicated.get(table)));
+    if (!hasOwnerRule || rows.length === 0) return { rows, watermark };
+    return { rows: new RowOwners(database, replicated).judge(rows), watermark };
   } catch (thrown) {
     throw toFileError(thrown, path, "STORE_CORRUPT");
   } finally {
@@ -55,11 +59,15 @@ function readWatermark(database: Database.Database): Watermark | null {
   return { databaseId, dbVersion: Number(last ?? 0) };
 }
 
-function readRows(database: Database.Database | null, table: string): Record<string, SqlValue>[] {
-  if (database === null) return [];
-  const present = database.prepare("SELECT 1 FROM sqlite_master WHERE type = 'table' AND name = ?");
-  if (present.get(table) === undefined) return [];
-  return database.prepare<[], Record<string, SqlValue>>(`SELECT * FROM ${quoteName(table)}`).all();
+function readRows(database: Database.Database | null, table: CrrTable | undefined): RowChange[] {
+  if (database === null || table === undefined) return [];
+  const select = database.prepare<[], Record<string, SqlValue>>(
+    `SELECT * FROM ${quoteName(table.name)}`,
+  );
+  return select.all().map((row) => {
+    const key = table.keys.map(({ name }) => row[name] ?? null);
+    return { table: table.changeName, key, row, actorId: "", version: 0 };
+  });
 }
 
 /** At boot another process may still be closing the file. */

@@ -1,7 +1,9 @@
 /** Explains a route to people: which service it has, and which machines get no requests and why. */
-import type { ExcludedMachine, OwnPlaces, ServiceChoice } from "../types.ts";
+import { FOREIGN_VALUE } from "#base/foreign-value.ts";
+import type { ExcludedMachine, ServiceChoice } from "../types.ts";
 import { ownListenerAt } from "./own-listeners.ts";
 import { chooseService } from "./service-choice.ts";
+import type { Candidates } from "./table/candidates.ts";
 import type { Rows } from "./table/rows.ts";
 import type { RouteParts } from "./table/table-reader.ts";
 import {
@@ -30,7 +32,7 @@ export function explainService(rows: Rows, { appId, service }: RouteParts): Serv
 
 /** Services of the app that take no requests of the route, and why. */
 export function explainExcluded(
-  { rows, own }: { readonly rows: Rows; readonly own: OwnPlaces },
+  { rows, candidates }: { readonly rows: Rows; readonly candidates: Candidates },
   { appId, service }: RouteParts,
 ): ExcludedMachine[] {
   const named = service ?? (rows.defaultServiceOf(appId) || undefined);
@@ -49,8 +51,8 @@ export function explainExcluded(
     }
     for (const one of services) {
       const reason =
-        chosen === null || one.name === chosen
-          ? (refusalOf(rows, machine, one) ?? addressProblem(one, own))
+        chosen === null || one.name === chosen || one.address === FOREIGN_VALUE
+          ? (refusalOf(rows, machine, one) ?? addressProblem(rows, candidates, one))
           : `requests go to the service "${chosen}"`;
       if (reason !== null) excluded.push({ machineId, serviceName: one.name, reason });
     }
@@ -68,15 +70,31 @@ function byText(left: string, right: string): number {
 
 /** Why a service takes no traffic whatever its address; null when it does. */
 function refusalOf(rows: Rows, machine: MachineRow, service: ServiceRow): string | null {
+  if (machine.state === FOREIGN_VALUE) return `the machine ${NOT_BY_OWNER}`;
+  if (service.address === FOREIGN_VALUE) return `the service ${NOT_BY_OWNER}`;
   if (!isRoutableState(machine.state)) return `the machine's state is "${machine.state}"`;
   if (!isHttp(service.protocol)) return `its protocol is "${service.protocol}"`;
-  if (!rows.isPassing(machine.id, service.name)) return "a check is not passing";
-  return null;
+  if (rows.isPassing(machine.id, service.name)) return null;
+  const { checks, machines } = rows;
+  for (let one = checks.first(machines.find(machine.id)); one !== 0; one = checks.next(one)) {
+    if (checks.row(one, machine.id).status === FOREIGN_VALUE) return `a check ${NOT_BY_OWNER}`;
+  }
+  return "a check is not passing";
 }
 
-function addressProblem({ address }: ServiceRow, own: OwnPlaces): string | null {
+function addressProblem(
+  rows: Rows,
+  candidates: Candidates,
+  { machineId, name, address }: ServiceRow,
+): string | null {
   const place = parseAddress(address);
   if (place === null) return `"${address}" cannot be dialled`;
-  const listener = ownListenerAt(place, own);
+  if (candidates.isOutside(rows.services.find(rows.machines.find(machineId), name))) {
+    return `"${address}" is outside routing.machine_networks`;
+  }
+  const listener = ownListenerAt(place, candidates.own);
   return listener && `"${address}" is this edge itself (${listener.name}), which is no machine`;
 }
+
+const NOT_BY_OWNER =
+  "was not written by its owner alone (routing.owner_writes_only): publish the machine again";

@@ -26,7 +26,7 @@ export interface StreamSource<Cursor> {
   readonly rows: {
     /**
      * The rows changed after local number `from` up to `to`, as they are now, each once; null when
-     * they are more than `rowsMax`.
+     * they are more than `rowsMax`, or than the source reads at once.
      */
     changedIn(span: { from: number; to: number }, rowsMax: number): readonly RowChange[] | null;
     /** About `limit` rows of all, going on at `cursor` (null = from the start). */
@@ -212,7 +212,8 @@ export class StreamPublisher<Cursor> {
       return;
     }
     const to = from + replayVersions;
-    const rows = this.#source.rows.changedIn({ from, to }, ALL_ROWS) ?? [];
+    const rows = this.#source.rows.changedIn({ from, to }, ALL_ROWS);
+    if (rows === null) return this.#reset(reader, "too many rows changed at once");
     reader.position = to;
     this.#sendRows(reader, rows, 0);
   }

@@ -26,6 +26,8 @@ export interface CheckRunnerOptions {
   /** Commits and tells others; false = not now. */
   readonly write: (statements: readonly Statement[]) => Promise<boolean>;
   readonly log: Logger;
+  /** Whether a machine may have this IP address; absent = any. */
+  readonly isMachineHost?: ((host: string) => boolean) | undefined;
 }
 
 /** Gauges, and counts since the start. */
@@ -118,6 +120,9 @@ export class CheckRunner {
   /** Why the check failed; null = it passed. */
   async #answerTo(question: Question | null): Promise<string | null> {
     if (question === null) return "its service has no address that can be asked";
+    if (this.#options.isMachineHost?.(question.host) === false) {
+      return `${question.host} is outside routing.machine_networks`;
+    }
     const { type, timeoutMs } = question.definition;
     const controller = new AbortController();
     const giveUp = (): void => controller.abort(new Error(`no answer within ${timeoutMs} ms`));

@@ -16,6 +16,7 @@ import { isStorageFailure, storeError, toStoreError } from "./errors.ts";
 import type { Ledger } from "./ledger.ts";
 import { guessInsert, NewRows, type InsertGuess } from "./new-rows.ts";
 import { withNamesInFile } from "./own-tables.ts";
+import { isOwnerRefusal, type OwnerTriggers } from "./owner-triggers.ts";
 import { firstKeyword, internalName, quoteName, tokenize } from "./sql-text.ts";
 import type { TimeLimit } from "./time-limit.ts";
 import { mayBeUnchanged, UnchangedRows } from "./unchanged-rows.ts";
@@ -28,6 +29,8 @@ export interface WriterContext {
   readonly rows: VersionRowReader;
   readonly limit: TimeLimit;
   readonly hooks: ApplyHooks;
+  /** Null without the owner rule. */
+  readonly ownerTriggers: OwnerTriggers | null;
   /** Whether clocks of new rows are written directly; see `new-rows.ts`. */
   readonly isDirect: boolean;
   /** Monotonic milliseconds. */
@@ -53,11 +56,11 @@ export class LocalWriter {
 
   /**
    * Carries out SQL statements, all or nothing, within `timeoutMs` (0 = as long as any may take).
-   * Throws `STORE_SQL` with the number of the bad statement, `STORE_TIMEOUT`, or a storage error;
+   * Throws `STORE_SQL` or `STORE_OWNER` with the number of the bad statement, `STORE_TIMEOUT`, or a storage error;
    * nothing has changed then.
    */
   transact(statements: readonly Statement[], ts: bigint, timeoutMs = 0): TransactionAnswer {
-    const { nowMs, limit } = this.#context;
+    const { nowMs, limit, ownerTriggers } = this.#context;
     const startedMs = nowMs();
     const results: { rowsAffected: number; timeMs: number }[] = [];
     const runAll = (): void => {
@@ -69,7 +72,11 @@ export class LocalWriter {
       this.#newRows?.end();
       this.#assertSize();
     };
-    const commit = this.write(ts, () => limit.run("the transaction", timeoutMs, runAll));
+    const work = (): void => limit.run("the transaction", timeoutMs, runAll);
+    const commit = this.write(
+      ts,
+      ownerTriggers === null ? work : () => ownerTriggers.enforce(work),
+    );
     return { results, timeMs: nowMs() - startedMs, commit };
   }
 
@@ -165,10 +172,14 @@ export class LocalWriter {
       const error = toStoreError(thrown, "STORE_SQL");
       if (isStorageFailure(error)) throw error;
       const code = error.code === "STORE_STATEMENT" ? error.code : "STORE_SQL";
-      throw storeError(code, `${prefix}: ${error.message}`, {
-        cause: error,
-        details: { index },
-      });
+      throw storeError(
+        isOwnerRefusal(error) ? "STORE_OWNER" : code,
+        `${prefix}: ${error.message}`,
+        {
+          cause: error,
+          details: { index },
+        },
+      );
     }
   }
 

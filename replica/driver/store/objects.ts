@@ -6,11 +6,13 @@
  * Shapes are judged by the caller (the API); here only what would harm the database is.
  */
 import type Database from "better-sqlite3";
+import { REGISTRATION_PREFIX, registrationToId } from "../../core/change-stream/owner-rule.ts";
 import type { CheckDefinition } from "../../core/checks/check-definition.ts";
-import type { SqlValue } from "../../types.ts";
+import type { ActorId, SqlValue } from "../../types.ts";
 import { keyOf, type CheckDefinitions } from "./check-definitions.ts";
 import { storeError } from "./errors.ts";
 import { reservedName, withNamesInFile } from "./own-tables.ts";
+import type { RowOwners } from "./row-owners.ts";
 import { quoteName, unseen } from "./sql-text.ts";
 
 /** Kinds of objects, as in the API's paths. */
@@ -106,9 +108,16 @@ export interface ListRequest {
 export class ObjectStore {
   readonly #database: Database.Database;
   readonly #definitions: CheckDefinitions;
+  /** Null without the owner rule. */
+  readonly #owners: RowOwners | null;
   readonly #statements = new Map<string, Database.Statement>();
 
-  constructor(database: Database.Database, definitions: CheckDefinitions) {
+  constructor(
+    database: Database.Database,
+    definitions: CheckDefinitions,
+    owners: RowOwners | null,
+  ) {
+    this.#owners = owners;
     this.#database = database;
     this.#definitions = definitions;
   }
@@ -125,8 +134,14 @@ export class ObjectStore {
     this.#checkOwner(kind, id, writer.nodeId);
     const isRunning = isMachine(kind, document) && this.#isStarted(id);
     const values = rowValues(shape, document, kind === "nodes" ? null : writer.nodeId);
-    this.#putRow({ table: kind, key: [id], keyColumns: [shape.key], values, nowMs: writer.nowMs });
+    this.#putRow({ table: kind, key: [id], keyColumns: [shape.key], values, writer });
     if (isMachine(kind, document)) this.#putMachineParts(document, writer, isRunning);
+  }
+
+  /** Records that an actor is this host's: what it wrote still counts when the host has another. */
+  register(actorId: ActorId, writer: ObjectWriter): void {
+    const key = [registrationToId({ actorId, nodeId: writer.nodeId })];
+    this.#putRow({ table: "nodes", key, keyColumns: ["id"], values: { kind: "actor" }, writer });
   }
 
   /** Writes the part of a machine that is not replicated. Needs no transaction of the caller's. */
@@ -158,7 +173,8 @@ export class ObjectStore {
   list<Kind extends ObjectKind>(kind: Kind, request: ListRequest): StoredObject<Kind>[] {
     const key = quoteName(SHAPES[kind].key);
     const { appId, after, limit } = request;
-    const where = appId === undefined ? `${key} > ? ORDER BY ${key}` : "app_id = ?";
+    const hosts = kind === "nodes" ? ` AND id NOT GLOB '${REGISTRATION_PREFIX}*'` : "";
+    const where = appId === undefined ? `${key} > ?${hosts} ORDER BY ${key}` : "app_id = ?";
     const rows = this.#prepare(
       `SELECT * FROM ${reservedName(kind)} WHERE ${where} LIMIT ${unseen("?")}`,
     ).all(appId ?? after, BigInt(limit));
@@ -167,6 +183,7 @@ export class ObjectStore {
 
   /** Whether the row exists; throws when it is another node's. */
   #checkOwner(kind: ObjectKind, id: string, nodeId: string): boolean {
+    this.#owners?.refresh();
     const { key, owner: ownerColumn } = SHAPES[kind];
     const present = this.#prepare(
       `SELECT ${quoteName(ownerColumn)} FROM ${reservedName(kind)} WHERE ${quoteName(key)} = ?`,
@@ -176,6 +193,7 @@ export class ObjectStore {
     const ownerId = kind === "nodes" ? id : present;
     // An empty owner is a row that has not arrived whole: nobody's to overwrite but its writer's.
     if ((present !== undefined || kind === "nodes") && ownerId !== nodeId) {
+      if (this.#owners?.wasTakenFrom({ table: kind, key: [id] }, nodeId) === true) return true;
       const owner = String(ownerId) || "(not known yet)";
       const message = `${kind} ${id} is owned by node ${owner}, not by ${nodeId}`;
       throw storeError("STORE_OWNER", message, { details: { kind, id, ownerId, nodeId } });
@@ -198,7 +216,7 @@ export class ObjectStore {
   }
 
   #putMachineParts(machine: MachineDocument, writer: ObjectWriter, isRunning: boolean): void {
-    const { nodeId, nowMs } = writer;
+    const { nodeId } = writer;
     this.putDefinitions(machine);
     const services = machine.services.map((service) => ({
       key: [machine.id, service.name],
@@ -219,25 +237,25 @@ export class ObjectStore {
       keyColumns: SERVICE_KEY,
       rows: services,
       machineId: machine.id,
-      nowMs,
+      writer,
     });
     this.#replaceParts({
       table: "checks",
       keyColumns: CHECK_KEY,
       rows: checks,
       machineId: machine.id,
-      nowMs,
+      writer,
     });
   }
 
   #replaceParts(parts: PartRows): void {
-    const { table, keyColumns, rows, machineId, nowMs } = parts;
+    const { table, keyColumns, rows, machineId, writer } = parts;
     const kept = new Set<string>();
     for (const { key, values } of rows) {
       const label = JSON.stringify(key);
       if (kept.has(label)) throw storeError("STORE_OBJECT", `two ${table} are named ${label}`);
       kept.add(label);
-      this.#putRow({ table, key, keyColumns, values, nowMs });
+      this.#putRow({ table, key, keyColumns, values, writer });
     }
     const where = keyColumns.map((column) => `${column} = ?`).join(" AND ");
     const present = this.#prepare(
@@ -251,18 +269,17 @@ export class ObjectStore {
 
   /** Inserts the row, or updates the columns that differ; `updated_at` moves with them. */
   #putRow(row: RowWrite): void {
-    const { table, key, keyColumns, values, nowMs } = row;
+    const { table, key, keyColumns, values, writer } = row;
     const where = keyColumns.map((column) => `${column} = ?`).join(" AND ");
     const found = this.#prepare(`SELECT * FROM ${reservedName(table)} WHERE ${where}`).get(...key);
-    const stamp = BigInt(Math.trunc(nowMs));
-    if (found === undefined) {
-      const columns = [...keyColumns, ...Object.keys(values), "updated_at"];
-      const marks = columns.map(() => "?").join(", ");
-      const sql = `INSERT INTO ${reservedName(table)} (${columns.join(", ")}) VALUES (${marks})`;
-      this.#prepare(sql).run(...key, ...Object.values(values), stamp);
-      return;
-    }
+    const stamp = BigInt(Math.trunc(writer.nowMs));
+    if (found === undefined) return this.#insertRow(row, stamp);
     const present = toRow(found);
+    if (this.#owners?.hasForeignColumn(row, writer.nodeId) === true) {
+      // An update would leave an equal value to its writer; so would an insert of an equal row.
+      this.#prepare(`DELETE FROM ${reservedName(table)} WHERE ${where}`).run(...key);
+      return this.#insertRow(row, present["updated_at"] === stamp ? stamp + 1n : stamp);
+    }
     const changed = Object.entries(values).filter(([column, value]) => present[column] !== value);
     if (changed.length === 0) return;
     const sets = changed.map(([column]) => `${column} = ?`).join(", ");
@@ -271,6 +288,13 @@ export class ObjectStore {
       stamp,
       ...key,
     );
+  }
+
+  #insertRow({ table, key, keyColumns, values }: RowWrite, stamp: bigint): void {
+    const columns = [...keyColumns, ...Object.keys(values), "updated_at"];
+    const marks = columns.map(() => "?").join(", ");
+    const sql = `INSERT INTO ${reservedName(table)} (${columns.join(", ")}) VALUES (${marks})`;
+    this.#prepare(sql).run(...key, ...Object.values(values), stamp);
   }
 
   #toObject<Kind extends ObjectKind>(kind: Kind, row: Row): StoredObject<Kind> {
@@ -349,7 +373,7 @@ interface RowWrite {
   readonly keyColumns: readonly string[];
   readonly key: readonly SqlValue[];
   readonly values: Row;
-  readonly nowMs: number;
+  readonly writer: ObjectWriter;
 }
 
 interface PartRows {
@@ -357,7 +381,7 @@ interface PartRows {
   readonly keyColumns: readonly string[];
   readonly rows: readonly { readonly key: readonly SqlValue[]; readonly values: Row }[];
   readonly machineId: string;
-  readonly nowMs: number;
+  readonly writer: ObjectWriter;
 }
 
 function rowValues(shape: Shape, document: object, nodeId: string | null): Row {

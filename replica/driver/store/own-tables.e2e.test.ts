@@ -52,7 +52,9 @@ test("a table moves with the versions of all its rows, and back to no other name
   write(again, "INSERT INTO machines VALUES ('mine', 'x')");
   expect(rowsOf(again, "SELECT id FROM patina_machines")).toEqual([["one"]]);
   const snapshot = readTableSnapshot(folder.options("moves").path, ["machines"]);
-  expect(snapshot?.tables.get("machines")).toMatchObject([{ id: "one", state: "started" }]);
+  expect(snapshot?.rows).toMatchObject([
+    { table: "machines", row: { id: "one", state: "started" } },
+  ]);
 });
 
 test("a move that fails leaves everything as it was, and the next one carries it out", () => {

@@ -9,6 +9,7 @@ import type { RowChange, SqlValue } from "../../types.ts";
 import type { CrrTable, CrrTables } from "./crr-tables.ts";
 import { columnList, keyJoin } from "./crr-tables.ts";
 import type { Ledger } from "./ledger.ts";
+import type { RowOwners } from "./row-owners.ts";
 import { quoteName, unseen } from "./sql-text.ts";
 
 /** Where a page of all rows goes on. */
@@ -21,10 +22,18 @@ export interface PageCursor {
 /** Reads changed rows and all rows; made anew after a change of the schema. */
 export class RowReader {
   readonly #ledger: Ledger;
+  /** Null without the owner rule. */
+  readonly #owners: RowOwners | null;
   readonly #tables = new Map<string, TableReader>();
   readonly #names: readonly string[];
 
-  constructor(context: { database: Database.Database; tables: CrrTables; ledger: Ledger }) {
+  constructor(context: {
+    database: Database.Database;
+    tables: CrrTables;
+    ledger: Ledger;
+    owners?: RowOwners | null;
+  }) {
+    this.#owners = context.owners ?? null;
     this.#ledger = context.ledger;
     for (const table of context.tables.values()) {
       this.#tables.set(table.changeName, new TableReader(context.database, table));
@@ -45,7 +54,21 @@ export class RowReader {
       if (changed.length > rowsMax) return null;
     }
     changed.sort((left, right) => Number(left.local - right.local));
-    return changed.map(({ reader, key, local }) => this.#toChange(reader, reader.row(key), local));
+    const rows = changed.map(({ reader, key, local }) =>
+      this.#toChange(reader, reader.row(key), local),
+    );
+    if (this.#owners === null) return rows;
+    const dependents = this.#owners.dependents(span);
+    if (dependents === null) return null;
+    const seen = new Set(changed.map(({ reader, key }) => `${reader.table.changeName} ${key}`));
+    for (const { table, key } of dependents) {
+      const reader = this.#tables.get(table);
+      if (reader === undefined || seen.has(`${table} ${key}`)) continue;
+      seen.add(`${table} ${key}`);
+      const row = reader.row(key);
+      rows.push(this.#toChange(reader, row, row.at(-1) as bigint | null));
+    }
+    return this.#owners.judge(rows);
   }
 
   /** About `limit` rows of all, going on at `cursor` (null = from the start). */
@@ -54,11 +77,12 @@ export class RowReader {
     const reader = table === undefined ? undefined : this.#tables.get(table);
     if (table === undefined || reader === undefined) return { rows: [], next: null };
     const found = reader.page(cursor?.key ?? 0n, limit);
-    const rows: RowChange[] = [];
+    const stored: RowChange[] = [];
     for (const row of found) {
       if (reader.isPresent(row))
-        rows.push(this.#toChange(reader, row, row.at(-1) as bigint | null));
+        stored.push(this.#toChange(reader, row, row.at(-1) as bigint | null));
     }
+    const rows = this.#owners?.judge(stored) ?? stored;
     const last = found.at(-1);
     if (last !== undefined && found.length === limit) {
       return { rows, next: { table, key: last[0] as bigint } };

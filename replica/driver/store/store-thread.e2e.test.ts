@@ -198,12 +198,9 @@ test("a snapshot is read from the file without extension, while the store writes
   expect(readTableSnapshot(options.path, ["t"])?.watermark.dbVersion).toBe(0);
   await client.transact([{ sql: "INSERT INTO t VALUES ('x', 7, 'b')" }], TS);
   const snapshot = readTableSnapshot(options.path, ["t", "absent"]);
-  expect(snapshot?.tables).toEqual(
-    new Map([
-      ["t", [{ id: "x", a: 7n, b: "b" }]],
-      ["absent", []],
-    ]),
-  );
+  expect(snapshot?.rows).toMatchObject([
+    { table: "t", key: ["x"], row: { id: "x", a: 7n, b: "b" } },
+  ]);
   const stream = client.changes({ from: snapshot?.watermark ?? null });
   expect((await stream.next()).value).toEqual({ kind: "caughtUp", watermark: snapshot?.watermark });
   await stream.return?.();

@@ -27,7 +27,9 @@ import { Maintenance } from "./maintenance.ts";
 import type { DocumentByKind, ObjectKind } from "./objects.ts";
 import { ObjectStore } from "./objects.ts";
 import { movedTables } from "./own-tables.ts";
+import { OwnerTriggers } from "./owner-triggers.ts";
 import { requestRenewal } from "./renew-identity.ts";
+import { RowOwners } from "./row-owners.ts";
 import { RowReader } from "./row-reader.ts";
 import { loadMembers, saveMembers } from "./saved-members.ts";
 import type { RenewTriggers, SchemaChange } from "./schema-apply.ts";
@@ -44,6 +46,8 @@ export interface StoreOptions extends DatabaseOptions {
   /** Name of the node this replica runs on: owner of the objects it writes. */
   readonly nodeId: string;
   readonly schemaFiles: readonly SchemaFile[];
+  /** Whether SQL and the change stream are held to the owner rule. Default false. */
+  readonly hasOwnerRule?: boolean;
   /**
    * False: cr-sqlite keeps all clocks, of merges and of new rows, which takes twice as long.
    * Default true.
@@ -110,6 +114,7 @@ interface Parts {
   readonly applier: Applier;
   readonly server: VersionServer;
   readonly objects: ObjectStore;
+  readonly owners: RowOwners | null;
 }
 
 interface Migration {
@@ -139,6 +144,7 @@ export class Store {
   readonly #maintenance: Maintenance;
   readonly #log: WalFsync;
   readonly #writesRowsDirectly: boolean;
+  readonly #hasOwnerRule: boolean;
   readonly #limit: TimeLimit;
   readonly #applyStats: ApplyStats[] = [];
   #timeouts = 0;
@@ -157,6 +163,7 @@ export class Store {
     this.actorId = this.#open.actorId;
     this.databaseId = this.#open.databaseId;
     this.nodeId = options.nodeId;
+    this.#hasOwnerRule = options.hasOwnerRule ?? false;
     this.#limit = new TimeLimit(this.#open.deadline, options.transactionMs ?? 0, hooks);
     this.#writesRowsDirectly = options.writesRowsDirectly ?? true;
     try {
@@ -251,7 +258,10 @@ export class Store {
   ): LocalCommit | null {
     const writer = { nodeId: this.nodeId, nowMs: this.#clocks.wallMs() };
     const { objects } = this.#parts;
-    const commit = this.#write(ts, () => objects.put(kind, document, writer));
+    const commit = this.#write(ts, () => {
+      objects.put(kind, document, writer);
+      if (kind === "nodes" && this.#hasOwnerRule) objects.register(this.actorId, writer);
+    });
     // A transaction that changes no replicated row is undone as a whole.
     if (commit === null && "checks" in document) objects.putDefinitions(document);
     return commit;
@@ -460,12 +470,15 @@ export class Store {
     const shared = { database, tables, ledger, isDirect, nowMs, hooks: this.#hooks };
     const applier = new Applier({ ...shared, kept: this.#kept });
     this.#applyStats.push(applier.stats);
+    const owners = this.#hasOwnerRule ? new RowOwners(database, tables) : null;
+    const ownerTriggers = owners && new OwnerTriggers(database, tables, this.nodeId);
     return {
       tables,
-      writer: new LocalWriter({ ...shared, rows, limit: this.#limit }),
+      writer: new LocalWriter({ ...shared, rows, limit: this.#limit, ownerTriggers }),
       applier,
       server: new VersionServer({ ...shared, kept: this.#kept, rows }),
-      objects: new ObjectStore(database, this.#definitions),
+      objects: new ObjectStore(database, this.#definitions, owners),
+      owners,
     };
   }
 
@@ -477,8 +490,8 @@ export class Store {
   #publisherSource() {
     const { ledger, databaseId } = this;
     const database = this.#database;
-    const { tables } = this.#parts;
-    const rows = new RowReader({ database, tables, ledger });
+    const { tables, owners } = this.#parts;
+    const rows = new RowReader({ database, tables, ledger, owners });
     const position = (): number => ledger.lastLocal;
     return { database, tables, rows, databaseId, position, retainedFrom: () => 0 };
   }

@@ -3,7 +3,7 @@
  * takes the place of the one before in one step. A reader has the old block whole, or the new one.
  *
  * A service takes traffic when its machine is started, it speaks HTTP, all checks that concern it
- * pass, its address can be dialled, and it is no listener of this edge.
+ * pass, its address can be dialled and is in the networks of machines, and it is no listener of this edge.
  */
 import type { OwnListener, OwnPlaces, Standpoint } from "../../types.ts";
 import type { DenySet } from "../deny-set.ts";
@@ -21,6 +21,7 @@ import {
   FAR_MS,
   MACHINE,
   NODE,
+  OF_SECOND,
   ROUTE,
   SERVICE,
 } from "./layout.ts";
@@ -39,6 +40,8 @@ export interface CandidateParts {
   /** See `CandidateInputs`. */
   readonly build: string;
   readonly standpoint: Standpoint;
+  /** Whether a machine may have this IP address; undefined = any. */
+  readonly isMachineHost: ((host: string) => boolean) | undefined;
   /** What takes no traffic whatever the rows say. */
   readonly denied: Pick<DenySet, "size" | "hasService">;
   /** Called for a service that is left out because it is this edge itself. */
@@ -124,6 +127,18 @@ export class Candidates {
       count += 1;
     }
     return count > 0;
+  }
+
+  /**
+   * Whether a service is outside the networks of machines. Those of the second stream are regions, which
+   * nobody dials, and their gateways, which show a certificate. The protocol cannot tell: SQL writes any.
+   */
+  isOutside(service: number): boolean {
+    const { memory, isMachineHost } = this.#parts;
+    if (isMachineHost === undefined) return false;
+    if (((memory.words[service + SERVICE.link] as number) & OF_SECOND) !== 0) return false;
+    const place = readPlace(memory, service + SERVICE.address);
+    return place === null || !isMachineHost(place.host);
   }
 
   /** Makes the candidates of an app anew, as far as they are older than its rows. */
@@ -282,6 +297,7 @@ export class Candidates {
       this.badAddresses += 1;
       return false;
     }
+    if (this.isOutside(service)) return false;
     if (!this.#ownPorts.has(port)) return true;
     const place = readPlace(memory, service + SERVICE.address);
     const listener = place === null ? null : ownListenerAt(place, this.#own);

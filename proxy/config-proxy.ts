@@ -19,7 +19,7 @@ const TABLE_BYTES_MIN = 2 ** 24;
 /** Positions in the table are numbers of 31 bits, of four bytes each. */
 const TABLE_BYTES_LIMIT = 2 ** 32;
 
-const network = z.string().refine(isNetwork, "an IP address, or a network as 192.0.2.0/24");
+export const network = z.string().refine(isNetwork, "an IP address, or a network as 192.0.2.0/24");
 
 const listening = {
   http: hostPort.default("0.0.0.0:8080").describe("Address of the HTTP listener."),

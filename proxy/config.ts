@@ -31,6 +31,7 @@ import {
 import { type GlobalConfig, globalSection } from "./config-global.ts";
 import { proxySection } from "./config-proxy.ts";
 import { readinessSection } from "./config-readiness.ts";
+import { routingSection, type RoutingConfig } from "./config-routing.ts";
 
 export { PROXY_GROUPS, proxySection } from "./config-proxy.ts";
 
@@ -286,6 +287,7 @@ const sections = {
         ),
     }),
   ),
+  routing: prefaulted(routingSection),
   readiness: prefaulted(readinessSection),
   fault: prefaulted(faultSection),
   global: globalSection.optional(),
@@ -294,12 +296,14 @@ const sections = {
 /** Everything that the config file of an edge may hold. */
 export const configFile = z
   .strictObject({ ...sections, api: prefaulted(apiSection) })
-  .superRefine(checkWhole);
+  .superRefine(checkWhole)
+  .superRefine(checkOwnerRule);
 
 /** The same for a replica alone. */
 export const agentConfigFile = z
   .strictObject({ ...sections, api: prefaulted(openApiSection) })
-  .superRefine(checkWhole);
+  .superRefine(checkWhole)
+  .superRefine(checkOwnerRule);
 
 /** A config file with all defaults filled in. */
 export type PatinaConfig = z.infer<typeof configFile>;
@@ -307,6 +311,7 @@ export type PatinaConfig = z.infer<typeof configFile>;
 interface WholeConfig {
   readonly replica: z.infer<typeof replicaSection>;
   readonly gossip: GossipConfig;
+  readonly routing: RoutingConfig;
   readonly proxy: z.infer<typeof proxySection>;
   readonly fault: z.infer<typeof faultSection>;
   readonly watchdog: z.infer<typeof watchdogSection>;
@@ -396,6 +401,16 @@ function checkWhole(
       message: "true, because faults are injected below",
     });
   }
+}
+
+function checkOwnerRule({ routing, replica }: WholeConfig, context: z.RefinementCtx): void {
+  if (!routing.owner_writes_only || replica.engine !== "corrosion") return;
+  context.addIssue({
+    code: "custom",
+    path: ["routing", "owner_writes_only"],
+    input: true,
+    message: 'false with replica.engine = "corrosion", whose API does not say who wrote a row',
+  });
 }
 
 const ENDING_FAULTS = [

@@ -221,6 +221,12 @@ export const PROXY_METRICS: readonly MetricDeclaration[] = [
     type: "counter",
   },
   {
+    name: "patina_route_refused_rows_total",
+    help: "Rows that reached the routing table and were refused by a guard of `[routing]`.",
+    type: "counter",
+    labels: { guard: ["network", "owner"] },
+  },
+  {
     name: "patina_route_uncounted_services",
     help: "Services whose requests in flight are not counted, for want of a slot: no limit holds.",
     type: "gauge",

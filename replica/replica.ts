@@ -94,6 +94,8 @@ export interface ReplicaOptions extends Pick<
   readonly isolationLimitMs?: number;
   /** Absent = heartbeats are neither sent nor answered. */
   readonly freshness?: FreshnessOptions | undefined;
+  /** Health checks dial only IP addresses for which this holds; absent = any. */
+  readonly isMachineHost?: ((host: string) => boolean) | undefined;
   /** Emulated network; demos and tests only. */
   readonly faults?: FaultInjection;
   readonly events: ReplicaEvents;
@@ -172,7 +174,7 @@ class RunningReplica implements Replica {
     this.#metrics = new ReplicaMetrics(options.metrics);
     this.#storeFault = new StoreFaultWatch(options);
     const write = (statements: readonly Statement[]) => this.publish(statements);
-    this.#checks = new CheckRunner({ store, write, log: options.log });
+    this.#checks = new CheckRunner({ ...options, store, write });
   }
 
   get actorId(): ActorId {

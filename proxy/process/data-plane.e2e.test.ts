@@ -373,7 +373,12 @@ async function createPlane(
     superseded: (ids: readonly string[]) => void told.push(...ids.map((id) => `superseded ${id}`)),
     cautionOver: () => void told.push("caution over"),
   };
-  const source = { databasePath: config.db.path, log, cautiousUntil: quarantine.cautiousUntil };
+  const source = {
+    databasePath: config.db.path,
+    routing: config.routing,
+    log,
+    cautiousUntil: quarantine.cautiousUntil,
+  };
   const saved = tableOf === undefined ? null : loadFirstImage(table, source);
   const rows = tableOf === undefined ? "none" : "any";
   const worker = new TableWorker({ ...parts, quarantine, events }, { saved, rows });

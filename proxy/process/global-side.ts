@@ -200,6 +200,8 @@ export function globalEffective(effective: EffectiveConfig): EffectiveConfig {
       // Every edge has all of it, and writes its region's part anew.
       checkpoints: { ...config.checkpoints, target: undefined },
       replica: { ...config.replica, engine: "patina", urgent: URGENT },
+      // Rows belong to regions there, and any edge of a region writes them.
+      routing: { ...config.routing, owner_writes_only: false },
       fault: { ...config.fault, stall_changes: [] },
     },
   };

@@ -124,6 +124,7 @@ export class ReplicaSide {
       extensionPath,
       deadlinePath,
       nodeId: config.replica.node,
+      hasOwnerRule: config.routing.owner_writes_only,
       clusterId: config.gossip.cluster_id,
       synchronous: config.db.synchronous,
       transactionMs: transactionMsOf(config),

@@ -18,6 +18,7 @@ import { attachLoop } from "../../../watchdog/watchdog.ts";
 import { adminPathOf } from "../effective-config.ts";
 import { changesetFault, udpFaults } from "../fault.ts";
 import { noteChangeset } from "../breadcrumbs.ts";
+import { machineHostTest } from "../../routing-feed/guards.ts";
 import { UnattendedFeed } from "../../routing-feed/unattended-feed.ts";
 import { connectionLimitsOf } from "../host-limits.ts";
 import { readSchemaFiles } from "../schema-sources.ts";
@@ -59,6 +60,7 @@ async function main(): Promise<void> {
       ...(faults ? { faults } : {}),
       freshness: freshnessOptions(),
       held: data.held,
+      isMachineHost: machineHostTest(config.routing),
       apiFds: data.apiFds,
       onApiBound: (addresses) =>
         tell({ kind: "bound", name: "API", places: addresses.map(splitHostPort) }),

@@ -21,6 +21,7 @@ import { DenySet, isDown, targetOf } from "./core/deny-set.ts";
 import { gatewayOf, gatewaysOf, globalNodeOf, isGlobalNode } from "./core/global-rows.ts";
 import { explainExcluded, explainService } from "./core/explanation.ts";
 import type { RegionEdge, SummarisedTable } from "./core/region-summary.ts";
+import { parseAddress, readService } from "./core/table-rows.ts";
 import { readAddress } from "./core/table/addresses.ts";
 import { Candidates } from "./core/table/candidates.ts";
 import { CellAllocator } from "./core/table/cell-allocator.ts";
@@ -68,6 +69,8 @@ export interface RoutingTableOptions {
   readonly shared?: SharedTablePlan;
   /** See `CandidateParts`. A table that is there already must have been built with the same. */
   readonly isMachineHost?: ((host: string) => boolean) | undefined;
+  /** Called for each row that arrives and that a guard keeps from routing. */
+  readonly onRefused?: (change: RowChange, guard: "network" | "owner", reason: string) => void;
   /** Called before each row is applied, with the row in use: for the watchdog's breadcrumb. */
   readonly onRow?: (
     change: RowChange,
@@ -472,6 +475,7 @@ export class RoutingTable {
       this.#choice.take(row, stream, (one, of) => void this.#rows.apply(one, of));
     };
     for (const row of rows) {
+      if (stream === 0) this.#reportRefusal(row);
       if (this.#hasRoom(() => take(row))) continue;
       const goesDown =
         isDown(row) && this.#memory.withReserve(() => this.#hasRoom(() => goDown(row)));
@@ -482,6 +486,16 @@ export class RoutingTable {
     const leftOut = this.#stats.rowsLeftOut - before;
     const bytesMax = this.#memory.bytes.length;
     if (leftOut > 0 || !isComplete) this.#options.onFull?.({ bytesMax, rows: leftOut });
+  }
+
+  #reportRefusal(change: RowChange): void {
+    const { isMachineHost, onRefused } = this.#options;
+    const { table, row, refusal } = change;
+    if (refusal !== undefined) return onRefused?.(change, "owner", refusal);
+    if (isMachineHost === undefined || table !== "services" || row === null) return;
+    const host = parseAddress(readService(row).address)?.host;
+    if (host === undefined || isMachineHost(host)) return;
+    onRefused?.(change, "network", `${host} is outside routing.machine_networks`);
   }
 
   /** Does a piece of work; false = the table is too full for it. */

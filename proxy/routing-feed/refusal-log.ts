@@ -2,13 +2,11 @@
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/metric-slots.ts";
 import { rowId } from "../../routing/core/deny-set.ts";
-import { parseAddress, readService } from "../../routing/core/table-rows.ts";
-import type { RowChange, StreamNumber } from "../../routing/types.ts";
+import type { RowChange } from "../../routing/types.ts";
 
 export interface RefusalLogOptions {
   readonly metrics: MetricWriter;
   readonly log: Logger;
-  readonly isMachineHost: ((host: string) => boolean) | undefined;
 }
 
 export class RefusalLog {
@@ -20,18 +18,7 @@ export class RefusalLog {
     this.#options = options;
   }
 
-  /** Takes each row on its way into the table. */
-  note(change: RowChange, stream: StreamNumber): void {
-    const { table, row, refusal } = change;
-    if (refusal !== undefined) return this.#report(change, "owner", refusal);
-    const { isMachineHost } = this.#options;
-    if (isMachineHost === undefined || stream !== 0 || table !== "services" || row === null) return;
-    const host = parseAddress(readService(row).address)?.host;
-    if (host === undefined || isMachineHost(host)) return;
-    this.#report(change, "network", `${host} is outside routing.machine_networks`);
-  }
-
-  #report(change: RowChange, guard: "network" | "owner", reason: string): void {
+  report(change: RowChange, guard: "network" | "owner", reason: string): void {
     const { metrics, log } = this.#options;
     metrics.counter("patina_route_refused_rows_total", { guard }).add(1);
     const nowMs = performance.now();

@@ -110,20 +110,19 @@ export class RouteBuilder {
       log,
       onChange: (places) => this.#whenFree(() => this.table.setOwn(places)),
     });
-    const isMachineHost = machineHostTest(config.routing);
-    const refusals = new RefusalLog({ ...options, isMachineHost });
+    const refusals = new RefusalLog(options);
     this.table = new RoutingTable({
       standpoint: standpointOf(config.replica),
       build: readBuildId(),
       shared: options.table,
-      isMachineHost,
+      isMachineHost: machineHostTest(config.routing),
+      onRefused: (...refusal) => refusals.report(...refusal),
       ...(config.global !== undefined && {
         onApp: (appId: string, hasLocal: boolean) => this.#region?.appChanged(appId, hasLocal),
       }),
       onRow: (change, previous, stream) => {
         this.#region?.rowChanged(change, stream);
         noteRow(beat, change, previous, stream);
-        refusals.note(change, stream);
         fault?.(change, "apply");
       },
       onRebuild: (rows, watermark) => {

@@ -46,6 +46,19 @@ test("a table of its file is the one that was saved, and takes what has changed 
   expect(loadTableImage(path, planOf(), { machinesMin: 1502 })).toEqual({ ok: true, value: null });
 });
 
+test("a file is loaded only under the guards that it was saved under", async () => {
+  const table = new RoutingTable({ standpoint: HERE, shared: planOf() });
+  const path = join(folder, "guarded.table");
+  const keys = [undefined, "10.0.0.0/8", "owner"];
+  for (const saved of keys) {
+    await saveTableImage(path, () => ({ ...SAVED, guards: saved, image: table.image() }));
+    for (const guards of keys) {
+      const value = guards === saved ? SAVED : null;
+      expect(loadTableImage(path, planOf(), { guards })).toEqual({ ok: true, value });
+    }
+  }
+});
+
 test("no file is no failure", () => {
   const path = join(folder, "none.table");
   expect(loadTableImage(path, planOf())).toEqual({ ok: true, value: null });

@@ -71,8 +71,9 @@ export async function saveTableImage(
 
 /**
  * Fills the memory of a table that nobody reads or builds yet, without running any code for a row.
- * Null = there is no file, or only one of an earlier version or other guards, or it has fewer than `machinesMin`
- * machines. The failure says what is wrong with the file; the table is then empty. Never throws.
+ * Null = there is no file, or only one of an earlier version or other guards, or it has fewer than
+ * `machinesMin` machines. The failure says what is wrong with the file; the table is then empty.
+ * Never throws.
  */
 export function loadTableImage(
   path: string,

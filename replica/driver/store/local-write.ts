@@ -56,8 +56,8 @@ export class LocalWriter {
 
   /**
    * Carries out SQL statements, all or nothing, within `timeoutMs` (0 = as long as any may take).
-   * Throws `STORE_SQL` or `STORE_OWNER` with the number of the bad statement, `STORE_TIMEOUT`, or a storage error;
-   * nothing has changed then.
+   * Throws `STORE_SQL` or `STORE_OWNER` with the number of the bad statement, `STORE_TIMEOUT`,
+   * or a storage error; nothing has changed then.
    */
   transact(statements: readonly Statement[], ts: bigint, timeoutMs = 0): TransactionAnswer {
     const { nowMs, limit, ownerTriggers } = this.#context;

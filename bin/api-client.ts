@@ -18,7 +18,7 @@ export interface ApiOptions {
 /** One request; throws `API_UNREACHABLE` when nobody answers, or not to the end. */
 export async function callApi(
   options: ApiOptions,
-  call: { method: "GET" | "PUT" | "POST" | "DELETE"; path: string; body?: unknown },
+  call: { method: "GET" | "PUT" | "PATCH" | "POST" | "DELETE"; path: string; body?: unknown },
 ): Promise<{ status: number; body: AsyncIterable<Buffer>; text: () => Promise<string> }> {
   const { authorityPem } = options;
   const url = `${authorityPem === undefined ? "http" : "https"}://${options.apiAddr}${call.path}`;

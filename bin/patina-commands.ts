@@ -8,6 +8,7 @@ export function addPatinaCommands(patina: Command): void {
   addQuarantineCommands(patina);
   addSchemaCommands(patina);
   addRegionCommands(patina);
+  addAppCommands(patina);
   patina
     .command("publish")
     .description("publish whole machines from a JSON file to a replica's API")
@@ -186,6 +187,44 @@ function addRegionCommands(patina: Command): void {
       .argument("<region>")
       .action(async (region: string, _options, command: Command) =>
         (await import("./commands/regions.ts")).set(region, state, command.optsWithGlobals()),
+      );
+  }
+}
+
+function addAppCommands(patina: Command): void {
+  const load = () => import("./commands/apps.ts");
+  const list = async (_options: unknown, command: Command) =>
+    (await load()).list(command.optsWithGlobals());
+  const apps = patina
+    .command("apps")
+    .description("list apps; show and change their settings")
+    .option("--json", "as JSON")
+    .option("--token <token>", "bearer token")
+    .action(list);
+  apps.command("list").description("list apps with their owners").action(list);
+  apps
+    .command("show")
+    .description("print an app and its settings")
+    .argument("<app>")
+    .action(async (app: string, _options, command: Command) =>
+      (await load()).show(app, command.optsWithGlobals()),
+    );
+  const changes = [
+    [
+      "set",
+      "change settings, at the host that owns the app",
+      "body_timeout_ms=1h request_headers.X-Plan=pro",
+    ],
+    ["unset", "return settings to their defaults", "body_timeout_ms request_headers.X-Plan"],
+  ] as const;
+  for (const [verb, text, example] of changes) {
+    apps
+      .command(verb)
+      .description(text)
+      .argument("<app>")
+      .argument("<settings...>", `as in: ${example}`)
+      .action(async (app: string, words: string[], _options, command: Command) =>
+        (await load())[verb](app, words, command.optsWithGlobals()),
       );
   }
 }

@@ -1,6 +1,7 @@
 /**
  * What the HTTP API needs from the replica behind it.
  */
+import type { SettingsPatch } from "#base/settings-patch.ts";
 import type { ActorId, SqlValue, Statement } from "../../types.ts";
 import type { MaybeSerialized } from "../serialized-value.ts";
 import type { DocumentByKind, ListRequest, ObjectKind, StoredObject } from "../store/objects.ts";
@@ -58,6 +59,7 @@ export interface ApiBackend {
     timeoutMs: number,
   ): Promise<QueryAnswer<Uint8Array>>;
   put<Kind extends ObjectKind>(kind: Kind, document: DocumentByKind[Kind]): Promise<ObjectAnswer>;
+  patchApp(id: string, patch: SettingsPatch): Promise<ObjectAnswer>;
   remove(kind: ObjectKind, id: string): Promise<ObjectAnswer>;
   get<Kind extends ObjectKind>(kind: Kind, id: string): Promise<StoredObject<Kind> | null>;
   list<Kind extends ObjectKind>(

@@ -7,6 +7,7 @@
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Result } from "#base/machine.ts";
 import { decodeUserText } from "#base/user-text.ts";
+import type { SettingsPatch } from "#base/settings-patch.ts";
 import type { Statement } from "../../types.ts";
 import { queryError } from "../query/errors.ts";
 import {
@@ -36,6 +37,7 @@ export type BodyTask =
   | { readonly kind: "subscription" }
   /** `DocumentBody` */
   | { readonly kind: "document"; readonly objectKind: ObjectKind; readonly id: string }
+  | { readonly kind: "patch" }
   /** `TablesBody` */
   | { readonly kind: "tables" };
 
@@ -54,6 +56,7 @@ export interface BodyByKind {
     readonly sql: MaybeSerialized<string>;
   };
   readonly document: Result<ReadDocument<ObjectKind>, readonly string[]>;
+  readonly patch: Result<SettingsPatch, readonly string[]>;
   readonly tables: { readonly names: readonly string[] };
 }
 
@@ -67,7 +70,7 @@ export class BodyTasks {
   /** Throws `HttpProblem` for a body that is no JSON (400) or of another form (422). */
   async run(task: BodyTask, body: Buffer): Promise<BodyByKind[BodyTask["kind"]]> {
     // Only SQL has blobs.
-    const hasBytes = task.kind !== "document" && task.kind !== "tables";
+    const hasBytes = task.kind !== "document" && task.kind !== "patch" && task.kind !== "tables";
     const parsed = parseJson(body.toString("utf8"), { hasBytes });
     if (!parsed.ok) {
       const reason = encodingProblem(body) ?? parsed.error;
@@ -86,6 +89,10 @@ export class BodyTasks {
       }
       case "document":
         return readWholeDocument(task, value);
+      case "patch": {
+        const read = (await loadDocuments()).readPatch(value);
+        return read.ok ? read : { ok: false, error: shortened(read.error) };
+      }
       case "tables":
         return { names: readTables(value) };
     }

@@ -7,6 +7,7 @@
  */
 import { z } from "zod";
 import { readSettingsColumn, settingsColumnOf } from "#base/app-settings.ts";
+import { readSettingPath, type SettingsPatch } from "#base/settings-patch.ts";
 import { appSettings } from "../../config-fields.ts";
 import { failure, success, type Result } from "#base/machine.ts";
 import type {
@@ -50,6 +51,12 @@ export function readDocument<Kind extends ObjectKind>(
   const warnings = [...unknownFields(schema, body, ""), ...documentWarnings(kind, document)];
   if ("checks" in parsed.data) warnings.push(...idleFields(parsed.data.checks));
   return success({ document, warnings });
+}
+
+/** Reads the body of `PATCH /v1/apps/{id}`. */
+export function readPatch(body: unknown): Result<SettingsPatch, readonly string[]> {
+  const parsed = PATCH.safeParse(body, { reportInput: true });
+  return parsed.success ? success(parsed.data) : failure(parsed.error.issues.map(describeIssue));
 }
 
 /** A stored object as the API shows it: what was put, with its owner and time of last change. */
@@ -125,6 +132,32 @@ const SCHEMAS = {
     })
     .superRefine(refuseMissingTargets),
 } as const;
+
+/** Strict, unlike documents: a patch of which a part is left out would pass for done. */
+const PATCH = z.strictObject(
+  {
+    set: z
+      .record(
+        z.string(),
+        z
+          .unknown()
+          .refine((value): boolean => value !== null, 'a value; "unset" takes a setting away'),
+      )
+      .pipe(appSettings)
+      .default({}),
+    unset: z
+      .array(
+        text.refine(
+          (name) => readSettingPath(name) !== null,
+          "a setting's name, or request_headers.NAME",
+        ),
+      )
+      .max(100, "at most 100 names")
+      .transform((names) => names.flatMap((name) => readSettingPath(name) ?? []))
+      .default([]),
+  },
+  'an object with "set" and "unset"',
+);
 
 type Body<Kind extends ObjectKind> = z.infer<(typeof SCHEMAS)[Kind]>;
 

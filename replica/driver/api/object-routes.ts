@@ -6,6 +6,7 @@
  * | `PUT /v1/machines/{id}` | 200 `{"version": n, "warnings": [...]}`; null = no change |
  * | `GET /v1/machines/{id}` | 200 the document with `id`, `node`, `updated_at`; 404 |
  * | `DELETE /v1/machines/{id}` | 200 `{"version": n}`; 404 |
+ * | `PATCH /v1/apps/{id}` | 200 `{"version": n}`; 404 |
  * | `GET /v1/machines?after=&limit=` | 200 `{"machines": [...], "next": id or null}` |
  *
  * A document that does not fit: 422 with every error. A row owned by another node: 409.
@@ -28,7 +29,9 @@ export async function handleObject(request: ApiRequest, kind: ObjectKind): Promi
   if (parts.length === 0 || (parts.length === 1 && parts[0] === "")) return list(request, kind);
   if (parts.length > 1) throw new HttpProblem(404, "");
   const id = idOf(kind, parts[0] ?? "");
-  switch (requireMethod(request, "GET", "PUT", "DELETE")) {
+  switch (requireMethod(request, "GET", "PUT", "DELETE", ...(kind === "apps" ? ["PATCH"] : []))) {
+    case "PATCH":
+      return patchApp(request, id);
     case "PUT":
       return put(request, kind, id);
     case "DELETE":
@@ -54,6 +57,16 @@ async function put(request: ApiRequest, kind: ObjectKind, id: string): Promise<v
   ]);
   setVersionHeader(request, version);
   sendJson(request.response, 200, { version, warnings: [...warnings, ...ofServices] });
+}
+
+async function patchApp(request: ApiRequest, id: string): Promise<void> {
+  const read = await request.bodies.read(request.message, { kind: "patch" });
+  if (!read.ok) {
+    return sendJson(request.response, 422, { error: "the patch does not fit", places: read.error });
+  }
+  const { version, existed } = await request.backend.patchApp(id, read.value);
+  if (!existed) return notFound(request, "apps", id);
+  sendJson(request.response, 200, { version });
 }
 
 async function get(request: ApiRequest, kind: ObjectKind, id: string): Promise<void> {

@@ -11,7 +11,13 @@ import type { ApiBackend, Health } from "./api-types.ts";
 export interface StoreBackendOptions {
   readonly store: Pick<
     StoreClient,
-    "actorId" | "transactPacked" | "putObject" | "deleteObject" | "getObject" | "listObjects"
+    | "actorId"
+    | "transactPacked"
+    | "putObject"
+    | "patchApp"
+    | "deleteObject"
+    | "getObject"
+    | "listObjects"
   >;
   readonly queries: Pick<QueryThread, "query" | "queryLines">;
   readonly streams: Pick<SubscriptionThread, "open">;
@@ -52,6 +58,10 @@ export function createStoreBackend(options: StoreBackendOptions): ApiBackend {
       // What is checked may have changed without a version.
       if (kind === "machines") options.onMachines?.();
       return { version, existed: true };
+    },
+    patchApp: async (id, patch) => {
+      const { commit, existed } = await store.patchApp(id, patch, stamp());
+      return { version: told(commit), existed };
     },
     remove: async (kind, id) => {
       const { commit, existed } = await store.deleteObject(kind, id, stamp());

@@ -43,6 +43,19 @@ test("a subscription of a real node leads to the rows that the node has then", (
   expect(followed.changeId).toBe(again.changeId);
 });
 
+test("settings are mirrored where the query has the column, and left alone where not", () => {
+  const spec = MIRRORED.find(({ name }) => name === "apps")!;
+  const table = new MirroredTable(spec, [{ id: "a", name: "A", settings: '{"via":true}' }]);
+  table.whole(["id", "name"], [["a", "B"]]);
+  expect(table.take(9).statements).toEqual([
+    { sql: expect.not.stringMatching(/settings|REPLACE/), params: ["a", "B"] },
+  ]);
+  table.whole(["id", "settings"], [["a", "{}"]]);
+  expect(table.take(9).statements).toEqual([
+    { sql: expect.stringContaining("settings = excluded.settings"), params: ["a", "{}"] },
+  ]);
+});
+
 test("a real node's answer to a resumption goes on, and one with a hole does not", () => {
   const resumed = (from: bigint): FollowedQuery => {
     const followed = new FollowedQuery();

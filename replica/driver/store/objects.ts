@@ -6,6 +6,7 @@
  * Shapes are judged by the caller (the API); here only what would harm the database is.
  */
 import type Database from "better-sqlite3";
+import { patchSettingsColumn, type SettingsPatch } from "#base/settings-patch.ts";
 import { REGISTRATION_PREFIX, registrationToId } from "../../core/change-stream/owner-rule.ts";
 import type { CheckDefinition } from "../../core/checks/check-definition.ts";
 import type { ActorId, SqlValue } from "../../types.ts";
@@ -136,6 +137,26 @@ export class ObjectStore {
     const values = rowValues(shape, document, kind === "nodes" ? null : writer.nodeId);
     this.#putRow({ table: kind, key: [id], keyColumns: [shape.key], values, writer });
     if (isMachine(kind, document)) this.#putMachineParts(document, writer, isRunning);
+  }
+
+  /**
+   * Changes some settings of an app, which gets a row if a hostname or a machine names it; false when
+   * nothing does. Throws `STORE_OWNER` or `STORE_OBJECT`.
+   */
+  patchApp(id: string, patch: SettingsPatch, writer: ObjectWriter): boolean {
+    const isNamedBy = (kind: ObjectKind): boolean =>
+      this.list(kind, { appId: id, after: "", limit: 1 }).length > 0;
+    const hasRow = this.#checkOwner("apps", id, writer.nodeId);
+    if (!hasRow && !isNamedBy("hostnames") && !isNamedBy("machines")) return false;
+    // The fields that stay would count as the owner's afterwards.
+    if (this.#owners?.hasForeignColumn({ table: "apps", key: [id] }, writer.nodeId) === true) {
+      throw storeError("STORE_OWNER", `another host has changed app ${id}: publish it whole first`);
+    }
+    const app: AppDocument = this.get("apps", id) ?? { id, name: "" };
+    const settings = patchSettingsColumn(app.settings ?? null, patch);
+    if (!settings.ok) throw storeError("STORE_OBJECT", settings.error);
+    this.put("apps", { ...app, settings: settings.value }, writer);
+    return true;
   }
 
   /** Records that an actor is this host's: what it wrote still counts when the host has another. */

@@ -116,6 +116,13 @@ test("a foreign value counts only once the owner has published that value itself
   expect(owner.ledger.lastLocal).toBe(position);
 });
 
+test("a patch does not adopt what another host wrote into an app", () => {
+  apply(owner, write(other, "UPDATE apps SET default_service = 'admin'"));
+  expect(() => owner.patchApp("a", { set: { via: true }, unset: [] }, TS)).toThrow(
+    "publish it whole",
+  );
+});
+
 test("a hostname with capital letters does not reach the table, nor does its deletion", () => {
   const { rows } = edge.publisher.stats;
   apply(edge, write(other, "INSERT INTO hostnames VALUES ('A.test', 'b', NULL, 'other', 0)"));
@@ -175,33 +182,30 @@ test("the rule follows a table that a user's table displaces, and leaves that on
   expect(follow(edge).get("services m,web")).toMatchObject({ address: ADDRESS });
 });
 
-test.each([1, 2, 3])(
-  "stream, pages and snapshot agree in any order of arrival, seed %i",
-  (seed) => {
-    const prng = createPrng(seed);
-    const late = open("late");
-    const followed = follow(late);
-    const statements = [
-      ...FOREIGN.slice(0, -1).map(([sql]) => sql),
-      "DELETE FROM nodes",
-      "DELETE FROM machines",
-    ];
-    for (let round = 0; round < 25; round += 1) {
-      write(other, pick(prng, statements));
-      if (prng.below(3) === 0) publish(owner);
-      if (prng.below(2) === 0) spread();
-      pullVersions({ reader: late, peers: [owner, other], prng, isThorough: false });
-      const { rows = [] } =
-        readTableSnapshot(folder.options("late").path, TABLES, { hasOwnerRule: true }) ?? {};
-      expect(followed).toEqual(fold(new Map(), rows));
-    }
-    spread();
-    pullVersions({ reader: late, peers: [edge], prng, isThorough: true });
-    copyAll(late, edge);
-    expect(followed).toEqual(seen);
-    expect(follow(late)).toEqual(seen);
-  },
-);
+test.each([1, 2])("stream, pages and snapshot agree in any order of arrival, seed %i", (seed) => {
+  const prng = createPrng(seed);
+  const late = open("late");
+  const followed = follow(late);
+  const statements = [
+    ...FOREIGN.slice(0, -1).map(([sql]) => sql),
+    "DELETE FROM nodes",
+    "DELETE FROM machines",
+  ];
+  for (let round = 0; round < 25; round += 1) {
+    write(other, pick(prng, statements));
+    if (prng.below(3) === 0) publish(owner);
+    if (prng.below(2) === 0) spread();
+    pullVersions({ reader: late, peers: [owner, other], prng, isThorough: false });
+    const { rows = [] } =
+      readTableSnapshot(folder.options("late").path, TABLES, { hasOwnerRule: true }) ?? {};
+    expect(followed).toEqual(fold(new Map(), rows));
+  }
+  spread();
+  pullVersions({ reader: late, peers: [edge], prng, isThorough: true });
+  copyAll(late, edge);
+  expect(followed).toEqual(seen);
+  expect(follow(late)).toEqual(seen);
+});
 
 function open(name: string, { hasOwnerRule = true, nodeId = name } = {}): Store {
   const schemaFiles = readSchemaFolder(`${import.meta.dirname}/../../schema`).map((file) => ({

@@ -5,6 +5,7 @@
 import type { MessagePort } from "node:worker_threads";
 import { MessageChannel } from "node:worker_threads";
 import { assert } from "#base/errors.ts";
+import type { SettingsPatch } from "#base/settings-patch.ts";
 import { EncodedChangeset } from "../../core/wire/encoded-changeset.ts";
 import type {
   ActorBook,
@@ -141,6 +142,19 @@ export class StoreClient implements ChangeStore {
   ): Promise<LocalCommit | null> {
     const request: StoreRequest = { kind: "putObject", objectKind: kind, document, ts };
     return unpackCommit(await this.#calls.call<PackedCommit | null>(request));
+  }
+
+  /** See `ObjectStore.patchApp`. */
+  async patchApp(
+    appId: string,
+    patch: SettingsPatch,
+    ts: bigint,
+  ): Promise<{ commit: LocalCommit | null; existed: boolean }> {
+    const request: StoreRequest = { kind: "patchApp", appId, patch, ts };
+    const answer = await this.#calls.call<{ commit: PackedCommit | null; existed: boolean }>(
+      request,
+    );
+    return { existed: answer.existed, commit: unpackCommit(answer.commit) };
   }
 
   /** Deletes an object with its parts. Rejects with `STORE_OWNER`. */

@@ -6,6 +6,7 @@
  * primitives several times faster than many small objects.
  */
 import type { MessagePort } from "node:worker_threads";
+import type { SettingsPatch } from "#base/settings-patch.ts";
 import { countRows } from "../../core/brake/held-rows.ts";
 import type { StreamStart } from "../../core/change-stream/stream-publisher.ts";
 import { EncodedChangeset } from "../../core/wire/encoded-changeset.ts";
@@ -72,6 +73,13 @@ export type StoreRequest =
       readonly kind: "deleteObject";
       readonly objectKind: ObjectKind;
       readonly objectId: string;
+      readonly ts: bigint;
+    }
+  /** { commit: PackedCommit | null, existed: boolean } */
+  | {
+      readonly kind: "patchApp";
+      readonly appId: string;
+      readonly patch: SettingsPatch;
       readonly ts: bigint;
     }
   /** StoredObject | null */

@@ -114,6 +114,7 @@ class WorkLoop {
         return request.isUrgent ? this.#urgent : this.#bulk;
       case "transact":
       case "putObject":
+      case "patchApp":
       case "deleteObject":
       case "saveMembers":
       case "saveClusterId":
@@ -212,6 +213,8 @@ class WorkLoop {
         }
       case "putObject":
         return packCommit(store.putObject(request.objectKind, request.document, request.ts));
+      case "patchApp":
+        return withPackedCommit(store.patchApp(request.appId, request.patch, request.ts));
       case "deleteObject":
         return withPackedCommit(
           store.deleteObject(request.objectKind, request.objectId, request.ts),

@@ -3,6 +3,7 @@
  * threads or messages. The worker calls it; tests may call it directly.
  */
 import type Database from "better-sqlite3";
+import type { SettingsPatch } from "#base/settings-patch.ts";
 import type { PublisherStats } from "../../core/change-stream/stream-publisher.ts";
 import type { DatabaseOptions, OpenDatabase } from "../../database/database.ts";
 import { assertRoom, openDatabase } from "../../database/database.ts";
@@ -265,6 +266,20 @@ export class Store {
     // A transaction that changes no replicated row is undone as a whole.
     if (commit === null && "checks" in document) objects.putDefinitions(document);
     return commit;
+  }
+
+  /** See `ObjectStore.patchApp`. */
+  patchApp(
+    id: string,
+    patch: SettingsPatch,
+    ts: bigint,
+  ): { commit: LocalCommit | null; existed: boolean } {
+    const writer = { nodeId: this.nodeId, nowMs: this.#clocks.wallMs() };
+    let existed = false;
+    const commit = this.#write(ts, () => {
+      existed = this.#parts.objects.patchApp(id, patch, writer);
+    });
+    return { commit, existed };
   }
 
   /** See `CheckDefinitions.page`. */

@@ -1,0 +1,144 @@
+/** `patina apps`: lists apps, and shows and changes their settings, over a replica's API. */
+import { SETTING_READERS } from "#base/app-settings.ts";
+import { errorText, PatinaError } from "#base/errors.ts";
+import { isObject } from "#base/setting-values.ts";
+import { readSettingPath, type SettingPath } from "#base/settings-patch.ts";
+import { visibleText } from "#base/visible-text.ts";
+import { callApi, requireSuccess, type ApiOptions } from "../api-client.ts";
+import { print, printJson, remark } from "../output.ts";
+import { apiTarget, type GlobalOptions } from "../targets.ts";
+import { alignColumns } from "../text-table.ts";
+
+interface AppsOptions extends GlobalOptions {
+  readonly json?: boolean;
+}
+
+/** The optional fields are absent from replicas of earlier versions. */
+interface App {
+  readonly id: string;
+  readonly name: string;
+  readonly node: string;
+  readonly default_service?: string | null;
+  readonly settings?: Readonly<Record<string, unknown>>;
+}
+
+export async function list(options: AppsOptions): Promise<void> {
+  const api = apiTarget(options);
+  const apps: App[] = [];
+  for (let after: string | null = ""; after !== null;) {
+    const path = `/v1/apps?after=${encodeURIComponent(after)}`;
+    const page = (await get(api, path)) as { apps: App[]; next: string | null };
+    apps.push(...page.apps);
+    after = page.next;
+  }
+  if (options.json === true) return printJson({ apps });
+  if (apps.length === 0)
+    return remark('no app has a document: "patina apps set" or "patina publish" writes one');
+  const rows = apps.map(({ id, name, node, settings = {} }) => [
+    id,
+    name || "-",
+    node || "-",
+    Object.keys(settings).join(", ") || "-",
+  ]);
+  print(alignColumns([["app", "name", "owner", "settings"], ...rows]));
+}
+
+export async function show(id: string, options: AppsOptions): Promise<void> {
+  const app = (await get(apiTarget(options), pathOf(id))) as App;
+  if (options.json === true) return printJson(app);
+  const settings = Object.entries(app.settings ?? {}).map(([name, value]) => [
+    name,
+    JSON.stringify(value),
+  ]);
+  print(
+    alignColumns([
+      ["app", app.id],
+      ["name", app.name || "-"],
+      ["owner", app.node || "-"],
+      ["default_service", app.default_service ?? "-"],
+      ...settings,
+    ]),
+  );
+}
+
+/** Takes `NAME=VALUE` or `NAME VALUE`, any number of times; all are set, or none. */
+export async function set(
+  id: string,
+  words: readonly string[],
+  options: AppsOptions,
+): Promise<void> {
+  const settings: Record<string, unknown> = {};
+  const left = [...words];
+  for (let word = left.shift(); word !== undefined; word = left.shift()) {
+    const [typed = "", ...rest] = word.split("=");
+    const path = requirePath(typed);
+    const text = rest.length > 0 ? rest.join("=") : left.shift();
+    if (text === undefined) throw usage(`${typed} has no value: write ${typed}=VALUE`);
+    const [before, value] = [settings[path.name], readValue(path, text)];
+    settings[path.name] = isObject(before) && isObject(value) ? { ...before, ...value } : value;
+  }
+  await patch(id, { set: settings }, options);
+}
+
+export async function unset(
+  id: string,
+  names: readonly string[],
+  options: AppsOptions,
+): Promise<void> {
+  for (const name of names) requirePath(name);
+  await patch(id, { unset: names }, options);
+}
+
+async function patch(id: string, body: object, options: AppsOptions): Promise<void> {
+  const answer = await callApi(apiTarget(options), { method: "PATCH", path: pathOf(id), body });
+  if (answer.status === 405) {
+    throw new PatinaError(
+      "API_REFUSED",
+      "this replica is of a version without settings of apps: upgrade it",
+    );
+  }
+  const { version } = JSON.parse(await requireSuccess(answer)) as { version: number | null };
+  if (options.json === true) return printJson({ version });
+  print(`${id}: ${version === null ? "no change" : `version ${version}`}`);
+}
+
+async function get(api: ApiOptions, path: string): Promise<unknown> {
+  return JSON.parse(await requireSuccess(await callApi(api, { method: "GET", path })));
+}
+
+function pathOf(id: string): string {
+  // A URL would drop these, and name the list.
+  if (/^\.{0,2}$/.test(id)) throw usage(`"${id}" is no id of an app`);
+  return `/v1/apps/${encodeURIComponent(id)}`;
+}
+
+function requirePath(typed: string): SettingPath {
+  const path = readSettingPath(typed);
+  if (path !== null) return path;
+  throw usage(`"${typed}" is no setting; allowed: ${Object.keys(SETTING_READERS).join(", ")}`);
+}
+
+function readValue({ name, header }: SettingPath, text: string): unknown {
+  const { read, allowed } = SETTING_READERS[name];
+  const value = read(
+    header === null ? textOrJson(name, text) : { [header]: text === "null" ? null : text },
+  );
+  if (value !== undefined) return value;
+  const hint = name.endsWith("_headers") ? `; write ${name}.NAME=VALUE` : "";
+  throw usage(
+    `${name}: found "${header === null ? "" : `${header}: `}${text}"; allowed: ${allowed}${header === null ? hint : ""}`,
+  );
+}
+
+function textOrJson(name: string, text: string): unknown {
+  if (!/^\s*["[{]/.test(text)) return text;
+  try {
+    return JSON.parse(text);
+  } catch (error) {
+    throw usage(`${name}: ${errorText(error)}; put JSON in single quotes, or write a list as a,b`);
+  }
+}
+
+function usage(message: string): PatinaError {
+  return new PatinaError("USAGE", visibleText(message));
+}

@@ -4,6 +4,7 @@
  */
 import { execFileSync } from "node:child_process";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { describeAppSettings } from "./app-settings-suite.ts";
 import { get, until } from "./asking-fixture.ts";
 import { Cluster, type TestHost, type TestMachine } from "./cluster-fixture.ts";
 import { describeHealthChecks } from "./health-checks-suite.ts";
@@ -169,6 +170,7 @@ describe("after hostile bytes", () => {
   describeHostileBytes(() => ({ edge: east, machine }));
 });
 
+describeAppSettings(() => ({ cluster, worker: first, edge: east }));
 describeSharedLimits(() => ({ worker: second, edges: [east, west] }));
 describeWait(() => ({ cluster, worker: first, edge: east }));
 describeHealthChecks(() => ({ worker: second, edge: west }));

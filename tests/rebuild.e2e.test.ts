@@ -108,6 +108,10 @@ test("a meltdown is survived: every table is right again, and every request was 
     return (await counts()).every((count) => count === 2);
   });
   await edge().routes("two.test", "two");
+  await until(
+    "the file's settings are in force",
+    async () => (await edge().request("two.test")).headers["x-app"] === "two",
+  );
   // Typed again it only publishes, and that is no news.
   const again = await rebuild(hosts[0]!, 7, machines[0]);
   expect(again).toContain("of generation 7 already");
@@ -255,7 +259,7 @@ async function rebuild(host: TestHost, generation: number, machine?: TestMachine
     const { id } = machine;
     const file = join(host.folder, "truth.json");
     const truth = {
-      apps: [{ id, name: id }],
+      apps: [{ id, name: id, settings: { response_headers: { "x-app": id } } }],
       hostnames: [{ id: `${id}.test`, app: id }],
       machines: [{ id, ...(machine.document(id) as object) }],
     };

@@ -16,6 +16,7 @@ import { TestStack } from "../proxy/testing/test-stack.ts";
 import { send, until } from "./asking-fixture.ts";
 import { Cluster, type HostOptions, type TestMachine } from "./cluster-fixture.ts";
 import { callPatina } from "./command-fixture.ts";
+import { describeGuards } from "./guards-suite.ts";
 import { IS_FULL } from "./rounds.ts";
 
 const REGIONS = ["ams", "nrt", "syd"] as const;
@@ -47,12 +48,18 @@ beforeAll(async () => {
       api: { addr: api },
       gateway: { addr: gateway },
     };
-    const config = { replica, global };
+    // Gateways are outside Amsterdam's networks.
+    const routing = { machine_networks: [region === "ams" ? "10.0.0.0/8" : "127.0.0.1"] };
+    const config = {
+      replica,
+      global,
+      routing: { ...routing, owner_writes_only: region !== "nrt" },
+    };
     // Amsterdam asks, and has no machine of its own.
     if (region === "ams") return [{ name: "edge-ams", kind: "edge", config }];
     const worker = `worker-${region}`;
     return [
-      { name: worker, kind: "worker", config: { replica } },
+      { name: worker, kind: "worker", config: { replica, routing } },
       { name: `edge-${region}`, kind: "edge", bootstrap: [worker], config },
     ];
   });
@@ -206,6 +213,22 @@ test("a machine is in the database of its region alone", async () => {
     false,
   ]);
 });
+
+test("settings are in force in another region until they are unset", async () => {
+  await run("tuned", "syd");
+  await edge("ams").routes("tuned.test", "tuned-syd");
+  const patch = (body: object) => cluster.host("worker-syd").api("PATCH", "/v1/apps/tuned", body);
+  await patch({ set: { excluded_regions: "syd" } });
+  await until(
+    "Amsterdam itself rules Sydney out",
+    async () => (await edge("ams").regionOf("tuned.test")) === undefined,
+  );
+  await edge("ams").refuses("tuned.test", 503);
+  await patch({ unset: ["excluded_regions"] });
+  await edge("ams").routes("tuned.test", "tuned-syd");
+});
+
+describeGuards(() => ({ cluster, worker: cluster.host("worker-syd"), edge: edge("syd") }));
 
 test("an edge that starts from its databases alone knows other regions", async () => {
   const host = edge("ams");

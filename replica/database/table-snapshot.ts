@@ -19,7 +19,8 @@ export interface TableSnapshot {
 
 /**
  * Reads all rows of `tables`, by their names in changes, and the watermark in one read transaction. Null
- * when there is no database yet. Throws `STORE_CORRUPT` when the file is not one of ours or is damaged,
+ * when there is no database yet, or it has too many rows to judge by the owner rule at once.
+ * Throws `STORE_CORRUPT` when the file is not one of ours or is damaged,
  * `STORE_BUSY` or `STORE_FULL` when it cannot be read.
  */
 export function readTableSnapshot(
@@ -38,6 +39,7 @@ export function readTableSnapshot(
     const replicated = readCrrTables(database);
     const rows = tables.flatMap((table) => readRows(database, replicated.get(table)));
     if (!hasOwnerRule || rows.length === 0) return { rows, watermark };
+    if (rows.length > JUDGED_ROWS_MAX) return null;
     return { rows: new RowOwners(database, replicated).judge(rows), watermark };
   } catch (thrown) {
     throw toFileError(thrown, path, "STORE_CORRUPT");
@@ -70,5 +72,7 @@ function readRows(database: Database.Database | null, table: CrrTable | undefine
   });
 }
 
+/** Some seconds in one piece. More would pass for a stall; the change stream brings them in pages. */
+const JUDGED_ROWS_MAX = 200_000;
 /** At boot another process may still be closing the file. */
 const BUSY_TIMEOUT_MS = 1000;

@@ -17,6 +17,7 @@ import {
 import { actorIdFromBytes } from "../../core/wire/actor-id.ts";
 import type { ActorId, RowChange, SqlValue } from "../../types.ts";
 import { keyJoin, SENTINEL, type CrrTable, type CrrTables } from "./crr-tables.ts";
+import { unseen } from "./sql-text.ts";
 
 type RowKey = Pick<RowChange, "table" | "key">;
 type KeyedRow = RowKey & Verdict;
@@ -32,6 +33,8 @@ export class RowOwners {
   readonly #database: Database.Database;
   readonly #tables: CrrTables;
   readonly #statements = new Map<string, Database.Statement<SqlValue[], SqlValue[]>>();
+  readonly #clocksByTable = new Map<string, Database.Statement>();
+  readonly #actorByOrdinal = new Map<number, ActorId>();
   /** As of `#nodesVersion`; hosts without a registration are added when they are asked for. */
   #actorsByNode = new Map<string, Set<ActorId>>();
   #nodesVersion: SqlValue | undefined;
@@ -77,7 +80,7 @@ export class RowOwners {
   wasTakenFrom(row: RowKey, nodeId: string): boolean {
     const clocks = this.#clocks(row);
     const owner = clocks.find(({ column }) => column === "node_id");
-    if (owner === undefined || owner.version <= 1n || this.#isOwn(owner, nodeId)) return false;
+    if (owner === undefined || owner.version <= 1 || this.#isOwn(owner, nodeId)) return false;
     return clocks.some((clock) => this.#isOwn(clock, nodeId));
   }
 
@@ -116,7 +119,7 @@ export class RowOwners {
     if (table === "nodes") return id;
     if (!MACHINE_PARTS.includes(table)) return row["node_id"];
     const { name } = this.#table("machines");
-    return this.#all(`SELECT node_id FROM ${name} WHERE id = ?`, id)[0]?.[0];
+    return this.#all(`SELECT node_id FROM ${name} WHERE id = ${unseen("?")}`, id)[0]?.[0];
   }
 
   /** A host without a registration has the actor that created its row of `nodes` and is named there. */
@@ -139,19 +142,34 @@ export class RowOwners {
     return isLocal || this.#actorsByNode.get(nodeId)?.has(writer) === true;
   }
 
+  /** Of the guarded columns. As one JSON text, which costs less than a result row for each. */
   #clocks({ table, key }: RowKey): Clock[] {
-    const { name, keys } = this.#table(table);
-    const sql =
-      `SELECT c.col_name, c.col_version, s.site_id, s.ordinal FROM ${name}__crsql_pks p` +
-      ` JOIN ${name}__crsql_clock c ON c.key = p.__crsql_key` +
-      " JOIN crsql_site_id s ON s.ordinal = c.site_id" +
-      ` WHERE ${keys.map((column) => `p.${column.name} = ?`).join(" AND ")}`;
+    let statement = this.#clocksByTable.get(table);
+    if (statement === undefined) {
+      const { name, keys } = this.#table(table);
+      const sql =
+        "SELECT json_group_array(json_array(c.col_name, c.col_version, c.site_id))" +
+        ` FROM ${name}__crsql_pks p JOIN ${name}__crsql_clock c ON c.key = p.__crsql_key` +
+        ` WHERE ${keys.map((column) => `p.${column.name} = ${unseen("?")}`).join(" AND ")}`;
+      statement = this.#database.prepare(sql).pluck();
+      this.#clocksByTable.set(table, statement);
+    }
     const guarded = GUARDED_COLUMNS.get(table) ?? [];
-    return (this.#all(sql, ...key) as [string, bigint, Uint8Array, bigint][])
+    return (JSON.parse(statement.get(...key) as string) as [string, number, number][])
       .filter(([column]) => guarded.includes(column))
-      .map(([column, version, site, ordinal]) => {
-        return { column, version, writer: actorIdFromBytes(site), isLocal: ordinal === 0n };
+      .map(([column, version, ordinal]) => {
+        return { column, version, writer: this.#actorOf(ordinal), isLocal: ordinal === 0 };
       });
+  }
+
+  #actorOf(ordinal: number): ActorId {
+    const known = this.#actorByOrdinal.get(ordinal);
+    if (known !== undefined) return known;
+    const site = this.#all("SELECT site_id FROM crsql_site_id WHERE ordinal = ?", ordinal)[0]?.[0];
+    assert(site instanceof Uint8Array, "the writer of a clock has a site id");
+    const actorId = actorIdFromBytes(site);
+    this.#actorByOrdinal.set(ordinal, actorId);
+    return actorId;
   }
 
   /** Rows that were created or deleted, or changed in one of `columns`. */
@@ -199,7 +217,7 @@ export class RowOwners {
 
 interface Clock {
   readonly column: string;
-  readonly version: bigint;
+  readonly version: number;
   readonly writer: ActorId;
   /** Written by this replica's own actor. */
   readonly isLocal: boolean;

@@ -8,6 +8,7 @@ import { COLON } from "../http1/core/bytes.ts";
 import { DONE } from "../http1/core/header-lines.ts";
 import type { DeadlineEntry } from "../http1/core/deadlines.ts";
 import type { PeerBlock } from "../http1/core/forwarding-lines.ts";
+import { METHOD } from "../http1/core/methods.ts";
 import type { HeadQuote } from "../http1/core/request-head.ts";
 import type { ProxyErrorCode } from "../http1/errors.ts";
 import type { ExchangeClient } from "../http1/exchange-client.ts";
@@ -105,7 +106,7 @@ export class ClientStream implements ExchangeClient, StreamReceiver, DeadlineEnt
         this.#outOfTimeMs = parts.deadlines.nowMs + request.timeoutMs;
         this.#setDeadline(this.#outOfTimeMs);
       }
-      const exchange = this.#takeExchange(request.isHead);
+      const exchange = this.#takeExchange(head.method === METHOD.head);
       const { window } = exchange;
       window.bytes = bytes;
       window.start = 0;

@@ -36,6 +36,14 @@ test("a machine of HTTP/1.1 sees a request that is like any other", async () => 
   expect(proxy.finished).toMatchObject([{ isHttp2: true, status: 200, host: "a.test" }]);
 });
 
+test("a method `head` in lower case is no HEAD: its answer has a body", async () => {
+  const port = await stack.raw((socket) =>
+    socket.on("data", () => socket.write("HTTP/1.1 501 No\r\ncontent-length: 2\r\n\r\nno")),
+  );
+  const client = await http2Client(stack, await stack.proxy({ ports: [port] }));
+  expect(String((await ask(client, { ":method": "head" })).body)).toBe("no");
+});
+
 test("a hundred requests at once come back each with its own answer", async () => {
   const proxy = await stack.proxy({ ports: [await echo()] });
   const client = await http2Client(stack, proxy);

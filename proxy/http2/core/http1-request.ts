@@ -33,7 +33,6 @@ export const REQUEST_BODY = {
 export class Http1Request {
   /** One of `REQUEST_BODY`. */
   body: number = REQUEST_BODY.none;
-  isHead = false;
   /** gRPC, which reads errors elsewhere (`application/grpc` and its subtypes, not gRPC-Web). */
   isGrpc = false;
   /** What the client allows for the whole request, in milliseconds; `Infinity` = it does not say. */
@@ -107,7 +106,6 @@ export class Http1Request {
       end: this.#pseudo[METHOD * 2 + 1] as number,
     };
     const isConnect = method.start >= 0 && equalsIgnoringCase(out.source, method, "connect");
-    this.isHead = method.start >= 0 && equalsIgnoringCase(out.source, method, "head");
     this.#expectsBody = BODY_METHODS.some((name) => equalsIgnoringCase(out.source, method, name));
     if (isTunnel && !isConnect) return false;
     // A plain CONNECT has neither: it is refused by its method further on.

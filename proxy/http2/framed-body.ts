@@ -9,7 +9,6 @@ import { PlainBody } from "./core/plain-body.ts";
 /** One per body. */
 export class FramedBody {
   readonly sender: BodySender;
-  readonly #sizes: EngineParts["settings"]["sizes"];
   readonly #plain: PlainBody;
 
   constructor(
@@ -17,7 +16,6 @@ export class FramedBody {
     { sender, framing }: { readonly sender: BodySender; readonly framing: Framing },
   ) {
     this.sender = sender;
-    this.#sizes = settings.sizes;
     this.#plain = new PlainBody(settings.sizes.chunkOverheadBytesMax);
     this.#plain.start(framing);
   }
@@ -41,7 +39,8 @@ export class FramedBody {
   #sendTrailers(): void {
     const { trailers } = this.#plain;
     const { session, stream } = this.sender;
-    const lines = new HeaderLines(this.#sizes.headerLinesMax);
+    // Trailers are limited by their bytes alone.
+    const lines = new HeaderLines(Math.ceil(trailers.length / SHORTEST_LINE.length));
     lines.reset(0);
     if (lines.scan(trailers.bytes, 0, trailers.length) !== DONE) {
       throw new Error(`trailers that have passed are refused: ${lines.refusal}`);
@@ -51,3 +50,5 @@ export class FramedBody {
     session.endFields(stream, { isLast: true });
   }
 }
+
+const SHORTEST_LINE = "a:\r\n";

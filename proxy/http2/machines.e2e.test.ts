@@ -28,6 +28,21 @@ test("many requests share one connection, and each gets its answer", async () =>
   expect(proxy.inFlight()).toBe(0);
 });
 
+test("more trailers than a head may have lines pass both ways", async () => {
+  const trailers = Object.fromEntries(Array.from({ length: 110 }, (_, at) => [`x-${at}`, "1"]));
+  const machine = await http2Machine(stack, (stream) => {
+    stream.resume().on("trailers", (came) => {
+      stream.respond({}, { waitForTrailers: true });
+      stream.on("wantTrailers", () => stream.sendTrailers(came)).end();
+    });
+  });
+  const proxy = await stack.proxy({ ports: [machine.port], hasHttp2Upstreams: true });
+  const client = await http2Client(stack, proxy);
+  const stream = client.request({ ":method": "POST" }, { waitForTrailers: true });
+  stream.on("wantTrailers", () => stream.sendTrailers(trailers)).end("body");
+  expect((await answerOf(stream)).trailers).toMatchObject(trailers);
+});
+
 test("a client of HTTP/1.1 is answered by a machine of HTTP/2", async () => {
   const machine = await http2Machine(stack, (stream, headers) => {
     stream.respond({ ":status": 200, "x-got": JSON.stringify(headers) }, { waitForTrailers: true });

@@ -431,6 +431,8 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
   /** The machine has answered: keeps its connection if that can serve another request. */
   #releaseUpstream(): void {
     const { connection } = this;
+    // A stream of HTTP/2 would report its end from within `resume`.
+    if (connection !== null) connection.owner = null;
     this.#relay.output.resume();
     this.connection = null;
     if (connection === null) return;

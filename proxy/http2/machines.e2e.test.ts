@@ -43,6 +43,18 @@ test("more trailers than a head may have lines pass both ways", async () => {
   expect((await answerOf(stream)).trailers).toMatchObject(trailers);
 });
 
+test("a response whose last piece has to wait for the client ends once", async () => {
+  const machine = await http2Machine(stack, (stream) => {
+    stream.respond();
+    stream.end("more than the window");
+  });
+  const proxy = await stack.proxy({ ports: [machine.port], hasHttp2Upstreams: true });
+  const client = await http2Client(stack, proxy);
+  await new Promise((resolve) => client.settings({ initialWindowSize: 4 }, resolve));
+  expect(String((await ask(client, {})).body)).toBe("more than the window");
+  expect([proxy.finished.length, proxy.inFlight()]).toEqual([1, 0]);
+});
+
 test("a client of HTTP/1.1 is answered by a machine of HTTP/2", async () => {
   const machine = await http2Machine(stack, (stream, headers) => {
     stream.respond({ ":status": 200, "x-got": JSON.stringify(headers) }, { waitForTrailers: true });

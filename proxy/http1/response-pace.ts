@@ -85,8 +85,11 @@ export class ResponsePace {
     const { client, parts, record } = this.#context;
     if (!canProbe || this.#probeCount === PROBES_MAX) return false;
     this.#probeCount += 1;
-    record.bytesOut += ZERO.length;
-    client.write(ZERO);
+    // HTTP/2 carries no chunk sizes, and its client says when it is gone.
+    if (!client.isHttp2) {
+      record.bytesOut += ZERO.length;
+      client.write(ZERO);
+    }
     const isLast = this.#probeCount === PROBES_MAX;
     const leftMs = this.#stalledAtMs - parts.deadlines.nowMs;
     client.setDeadline(isLast ? leftMs : parts.settings.times.leavingMs);

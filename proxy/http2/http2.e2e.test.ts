@@ -44,6 +44,21 @@ test("a method `head` in lower case is no HEAD: its answer has a body", async ()
   expect(String((await ask(client, { ":method": "head" })).body)).toBe("no");
 });
 
+test("a refused WebSocket whose client has ended gets a chunk of any size", async () => {
+  const { promise: asked, resolve } = Promise.withResolvers<NodeJS.WritableStream>();
+  const port = await stack.raw((socket) => socket.once("data", () => resolve(socket)));
+  const client = await http2Client(stack, await stack.proxy({ ports: [port] }));
+  const stream = client.request({ ":method": "CONNECT", ":protocol": "websocket", ":path": "/" });
+  const machine = await asked;
+  machine.write("HTTP/1.1 403 No\r\ntransfer-encoding: chunked\r\n\r\n");
+  await once(stream, "response");
+  await once(stream.end(), "finish");
+  // The first may overtake the end of the stream.
+  for (let pings = 0; pings < 2; pings += 1) await new Promise((done) => client.ping(done));
+  machine.write("1000000000000\r\nx");
+  expect(String(await once(stream, "data"))).toBe("x");
+});
+
 test("a hundred requests at once come back each with its own answer", async () => {
   const proxy = await stack.proxy({ ports: [await echo()] });
   const client = await http2Client(stack, proxy);

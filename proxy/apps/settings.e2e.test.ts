@@ -107,6 +107,20 @@ test("by connections, a client stays with its machine until that is gone", async
   expect([first, await get()].toSorted()).toEqual(["ams0", "ams1"]);
 });
 
+test("by connections, a client follows a hostname to its new app", async () => {
+  const edge = await edgeWith({ limit_by: "connections" });
+  await edge.machine("b1", (_, response) => void response.end(), { app: "b" });
+  const client = await stack.client(edge);
+  client.write(GET);
+  await client.response();
+  edge.apply([
+    settingsRow({ limit_by: "connections" }, "b"),
+    rowOf("hostnames", ["a.test"], { hostname: "a.test", app_id: "b" }),
+  ]);
+  client.write(GET);
+  expect(answererOf(await client.response())).toBe("b1");
+});
+
 test("a cookie binds a client to a machine, and to another when that is gone", async () => {
   const edge = await edgeWith(exampleWith("sticky_cookie"), { regions: ["ams", "ams", "ams"] });
   const first = await edge.ask("/", { headers: { cookie: "route=no good" } });

@@ -27,7 +27,10 @@ export class ConnectionBindings {
     const binding = this.#bindingByPeer.size === 0 ? undefined : this.#bindingByPeer.get(peer);
     if (binding === undefined) return null;
     const { upstream, goal } = binding;
-    const isWanted = record.policy.limitsConnections && goal === goalOf(record);
+    const isWanted =
+      record.policy.limitsConnections &&
+      goal === goalOf(record) &&
+      upstream.appId === this.#router.appOf(record.route);
     if (isWanted && !record.excluded.includes(upstream.key) && !this.#router.isGone(upstream))
       return upstream;
     this.release(peer);

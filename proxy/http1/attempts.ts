@@ -83,9 +83,10 @@ export class Attempts {
     { upstream, reason }: Extract<Pick, { kind: "upstream" }>,
     wantsUpgrade: boolean,
   ): UpstreamLink {
-    const { pool, times } = this.#parts.settings;
+    const { pool, router, times } = this.#parts.settings;
     const record = this.#record;
     record.upstream = upstream;
+    record.upstreamApp = upstream.isGateway ? router.appOf(record.route) : upstream.appId;
     record.pickReason = reason;
     record.attempts += 1;
     const pooled = this.#wasRepeated ? null : pool.take(upstream, wantsUpgrade);

@@ -21,6 +21,8 @@ export class RequestRecord implements PickRequest, RequestSummary {
   errorCode: ProxyErrorCode | "" = "";
   cause = "";
   upstream: Upstream | null = null;
+  /** The app that `upstream` was picked for. */
+  upstreamApp = "";
   pickReason = "";
   attempts = 0;
   retrySkipped = "";

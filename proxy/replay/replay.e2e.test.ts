@@ -185,6 +185,19 @@ test.each<[string, (edge: TestEdge) => unknown]>([
   expect(answererOf(await edge.ask("/users/7/"))).toBe("syd");
 });
 
+test("an app that has lost a hostname cannot replay in the name of its new owner", async () => {
+  const edge = await TestEdge.start(stack);
+  await edge.machine("b1", mirror, { app: "b" });
+  await edge.machine("a1", (_, response) => {
+    edge.apply([rowOf("hostnames", ["a.test"], { hostname: "a.test", app_id: "b" })]);
+    response.writeHead(204, { ...CACHED, "fly-replay": "app=c" }).end();
+  });
+  await edge.machine("c1", mirror, { app: "c" });
+  edge.apply([settingsRow({ replay_from: ["b"] }, "c")]);
+  const answers = [await edge.ask("/users/7/"), await edge.ask("/users/7/")];
+  expect(answers.map(answererOf)).toEqual(["REPLAY_FORBIDDEN", "b1"]);
+});
+
 const mirror: RequestListener = (request, response) => {
   void text(request).then((body) => response.end(JSON.stringify({ ...request.headers, body })));
 };

@@ -110,6 +110,8 @@ export class RequestReplays {
     if (order === null) return "REPLAY_INVALID";
     if (record.replays === REPLAYS_MAX || this.#hasFallenBack) return "REPLAY_LOOP";
     const [hostApp, sourceApp] = [router.appOf(record.host), router.appOf(record.route)];
+    // The hostname has become another app's since the request was sent.
+    if (sourceApp !== record.upstreamApp) return "REPLAY_FORBIDDEN";
     const app = order.target.app || sourceApp;
     // Any client could send the request to the host's own app, but not name a machine or a state.
     const isBack =

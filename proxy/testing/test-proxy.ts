@@ -75,7 +75,7 @@ export async function startProxy(options: TestProxyOptions): Promise<TestProxy> 
         if (host === "unknown") return { kind: "none", code: "ROUTE_NO_APP" };
         const isFull = hardLimit > 0 && inFlight >= hardLimit;
         const own = options.portByRoute?.[request.route];
-        const choices = own === undefined ? upstreams : upstreamsOf([own], options);
+        const choices = own === undefined ? upstreams : upstreamsOf([own], options, request.route);
         const upstream = choices.find(({ key }) => !excluded.includes(key));
         if (isFull && upstream) return { kind: "none", code: "ROUTE_ALL_FULL" };
         if (upstream === undefined) return { kind: "none", code: "ROUTE_NO_MACHINE" };
@@ -138,6 +138,7 @@ export async function startProxy(options: TestProxyOptions): Promise<TestProxy> 
 function upstreamsOf(
   ports: readonly number[],
   { hasHttp2Upstreams = false, hasTlsUpstreams = false }: TestProxyOptions,
+  appId = "app",
 ): Upstream[] {
   return ports.map((port, index) => ({
     key: `m${index}/web/127.0.0.1:${port}`,
@@ -147,7 +148,7 @@ function upstreamsOf(
     isHttp2: hasHttp2Upstreams,
     isGateway: false,
     machineId: `m${index}`,
-    appId: "app",
+    appId,
     serviceName: "web",
     region: "ams",
     rttMs: 1,

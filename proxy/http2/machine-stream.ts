@@ -104,7 +104,8 @@ export class MachineStream implements UpstreamLink, StreamReceiver {
     if (this.#stream === null) return;
     this.#connection.session.reset(
       this.#stream,
-      this.#isWhole ? HTTP2_ERROR.none : HTTP2_ERROR.cancel,
+      // After NO_ERROR, Node takes a request that was cut short for whole.
+      this.#isWhole && this.#stream.hasSentAll ? HTTP2_ERROR.none : HTTP2_ERROR.cancel,
     );
   }
 

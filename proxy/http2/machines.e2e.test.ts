@@ -55,6 +55,18 @@ test("a response whose last piece has to wait for the client ends once", async (
   expect([proxy.finished.length, proxy.inFlight()]).toEqual([1, 0]);
 });
 
+test("an upload that is cut short by an early answer is cancelled", async () => {
+  const { promise: resetCode, resolve } = Promise.withResolvers<number>();
+  const machine = await http2Machine(stack, (stream) => {
+    stream.resume().on("close", () => resolve(stream.rstCode));
+    stream.respond({ ":status": 202 }, { endStream: true });
+  });
+  const proxy = await stack.proxy({ ports: [machine.port], hasHttp2Upstreams: true });
+  const client = await stack.client(proxy);
+  client.write("POST / HTTP/1.1\r\nHost: a.test\r\nContent-Length: 5\r\n\r\nhe");
+  expect(await resetCode).toBe(constants.NGHTTP2_CANCEL);
+});
+
 test("a client of HTTP/1.1 is answered by a machine of HTTP/2", async () => {
   const machine = await http2Machine(stack, (stream, headers) => {
     stream.respond({ ":status": 200, "x-got": JSON.stringify(headers) }, { waitForTrailers: true });

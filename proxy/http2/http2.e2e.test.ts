@@ -2,6 +2,7 @@
 import { once } from "node:events";
 import type { ServerResponse } from "node:http";
 import { constants, type ClientHttp2Session } from "node:http2";
+import { connect } from "node:net";
 import { afterEach, expect, test } from "vitest";
 
 import { answerOf, ask, http2Client } from "../testing/test-http2.ts";
@@ -57,6 +58,24 @@ test("a refused WebSocket whose client has ended gets a chunk of any size", asyn
   for (let pings = 0; pings < 2; pings += 1) await new Promise((done) => client.ping(done));
   machine.write("1000000000000\r\nx");
   expect(String(await once(stream, "data"))).toBe("x");
+});
+
+test("interim responses do not pile up for a client that does not read", async () => {
+  const hint = `HTTP/1.1 103 Hints\r\nlink: ${"x".repeat(16_000)}\r\n\r\n`;
+  const port = await stack.raw((socket) =>
+    socket.once("data", () => socket.write(`${hint.repeat(2_000)}HTTP/1.1 204 No\r\n\r\n`)),
+  );
+  const proxy = await stack.proxy({ ports: [port] });
+  const link = connect(proxy.port, "127.0.0.1").on("error", () => undefined);
+  stack.defer(() => void link.destroy());
+  const relay = await stack.raw((socket) => socket.pipe(link).pipe(socket));
+  const client = await http2Client(stack, { port: relay });
+  link.unpipe().pause();
+  client.request().on("error", () => undefined);
+  await expect.poll(() => proxy.finished, { timeout: 60_000 }).toMatchObject([{ status: 204 }]);
+  await once(link.end().resume(), "close");
+  // Of 32 MB, what the kernel's buffers took.
+  expect(link.bytesRead).toBeLessThan(24_000_000);
 });
 
 test("a hundred requests at once come back each with its own answer", async () => {

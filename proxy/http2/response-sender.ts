@@ -22,6 +22,7 @@ export class ResponseSender {
   /** Made when the final head is out and a body follows. */
   #framed: FramedBody | null = null;
   #state: "head" | "body" | "tunnel" = "head";
+  #hasInterim = false;
 
   constructor(
     parts: EngineParts,
@@ -64,6 +65,12 @@ export class ResponseSender {
     const isInterim = head.status < FINAL && !isTunnel;
     const isLast = !isInterim && !isTunnel && this.#startBody(head);
     const { lines, length } = head;
+    // Heads have no flow control: a machine could fill the memory for a client that does not read.
+    if (isInterim && this.#hasInterim && this.#session.output.isFull) {
+      ownResponseHeads.give(head);
+      return at + length;
+    }
+    this.#hasInterim ||= isInterim;
     const out = this.#session.beginFields(fieldBytesMax(length, lines.count));
     putStatus(out, isTunnel ? OK : head.status);
     putLines(out, { lines, bytes, base: at });

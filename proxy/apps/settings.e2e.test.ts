@@ -121,6 +121,27 @@ test("by connections, a client follows a hostname to its new app", async () => {
   expect(answererOf(await client.response())).toBe("b1");
 });
 
+test("by connections, all waiting streams of a client go on when it gets a place", async () => {
+  const edge = await TestEdge.start(stack, { queue_timeout_ms: 86_400_000 });
+  await edge.machine("a1", (_, response) => void response.end(), { hard: 1 });
+  edge.apply([settingsRow({ limit_by: "connections" })]);
+  const [holder, other] = [await stack.client(edge), await stack.client(edge)];
+  const client = await http2Client(stack, edge);
+  const get = async () => (await ask(client, { ":authority": "a.test" })).headers[":status"];
+  const queued = () =>
+    expect.poll(() => edge.metrics.value("patina_http_queued_requests"), { timeout: 60_000 });
+  holder.write(GET);
+  await holder.response();
+  const first = get();
+  await queued().toBe(1);
+  other.write(GET);
+  await queued().toBe(2);
+  const second = get();
+  await queued().toBe(3);
+  holder.socket.destroy();
+  expect([await first, await second]).toEqual([200, 200]);
+});
+
 test("a cookie binds a client to a machine, and to another when that is gone", async () => {
   const edge = await edgeWith(exampleWith("sticky_cookie"), { regions: ["ams", "ams", "ams"] });
   const first = await edge.ask("/", { headers: { cookie: "route=no good" } });

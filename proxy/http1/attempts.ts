@@ -109,6 +109,7 @@ export class Attempts {
     const place = {
       key: this.#queueKey,
       appId: settings.router.appOf(route),
+      peer: this.#exchange.client.peer,
       share: policy.queueShare,
     };
     if (!queue.enter(this.#exchange, place)) return false;

@@ -42,6 +42,7 @@ export class ConnectionBindings {
     // Connections between edges carry the requests of many clients.
     if (!record.policy.limitsConnections || record.isLocal || upstream.isGateway) return false;
     this.#bindingByPeer.set(peer, { upstream, goal: goalOf(record) });
+    if (record.isHttp2) this.#queue.bound(peer);
     return true;
   }
 

@@ -5,6 +5,7 @@
  */
 import type { KeyedCounts } from "#base/keyed-counts.ts";
 import type { SharedLimit } from "#base/shared-counts.ts";
+import type { PeerBlock } from "./core/forwarding-lines.ts";
 import { KeyedQueue } from "./core/keyed-queue.ts";
 
 export interface QueuedRequest {
@@ -22,6 +23,7 @@ export interface QueuePlace {
   /** Requests with one key wait for the same machines, and are served in order. */
   readonly key: string;
   readonly appId: string;
+  readonly peer: PeerBlock;
   /** Of the whole queue, what the app may have. */
   readonly share: number;
 }
@@ -74,6 +76,16 @@ export class RequestQueue {
     if (this.#queue.count === 0 || this.#isServing) return;
     this.#isServing = true;
     setImmediate(() => this.serve());
+  }
+
+  /** A connection has got a machine: its other streams need no place, whoever waits before them. */
+  bound(peer: PeerBlock): void {
+    if (this.#queue.count === 0) return;
+    setImmediate(() => {
+      for (const [request, place] of this.#placeByRequest) {
+        if (place.peer === peer) request.tryAgain();
+      }
+    });
   }
 
   /** Lets those who wait try again. */

@@ -37,6 +37,7 @@ export class TestEdge {
   readonly table: RoutingTable;
   readonly plane: DataPlane;
   readonly metrics = MetricSlots.allocate(PROXY_METRICS, 1);
+  readonly limits = ProcessLimits.allocate([1, 2]);
   readonly logged: Record<string, unknown>[] = [];
   readonly #stack: TestStack;
 
@@ -77,7 +78,7 @@ export class TestEdge {
       }),
       table: planOfReader(shared, 1),
       load: ConnectionSlots.allocate({}),
-      limits: ProcessLimits.allocate([1, 2]),
+      limits: this.limits,
       ticketKeys: new Uint8Array(48),
       onHostMoved: () => undefined,
       onBound: () => undefined,

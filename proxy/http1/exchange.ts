@@ -500,7 +500,8 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
     this.#setSentDeadline();
     if (!expectsContinue) return;
     this.record.hasContinued = true;
-    this.#relay.output.write(CONTINUE);
+    this.record.bytesOut += CONTINUE.length;
+    this.client.write(CONTINUE);
   }
 
   #firstAttempt(): boolean {

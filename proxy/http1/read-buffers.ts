@@ -9,13 +9,13 @@
 
 /** The buffers of one thread. */
 export class ReadBuffers {
-  /** For heads and short bodies. 64 KiB is what libuv reads at most at once. */
+  /** For heads and short bodies. */
   readonly shared: Buffer = Buffer.allocUnsafeSlow(READ_BYTES);
   readonly #spare: Buffer[] = [];
 
   /** One that nobody else uses. */
   take(): Buffer {
-    return this.#spare.pop() ?? Buffer.allocUnsafeSlow(READ_BYTES);
+    return this.#spare.pop() ?? Buffer.allocUnsafeSlow(STREAM_BYTES);
   }
 
   /** Takes back one that no socket reads into or writes from. */
@@ -54,5 +54,7 @@ export class ReadTarget {
 }
 
 const READ_BYTES = 65_536;
-/** Kept for later; 1 MiB per thread. */
+/** A quarter of the calls and acknowledgements of 64 KiB; a client that is behind holds one. */
+const STREAM_BYTES = 262_144;
+/** Kept for later; 4 MiB per thread. */
 const SPARE_MAX = 16;

@@ -9,8 +9,6 @@
  * fit.
  */
 
-import type { Socket } from "node:net";
-
 import type { AppSettings } from "#base/app-settings.ts";
 import type { Steering } from "../routing/steering.ts";
 import type { RefusalCode } from "./http1/core/refusal.ts";
@@ -396,6 +394,24 @@ export interface ConnectionCounts {
 
 // ---------------------------------------------------------------- Client sockets
 
+/** What the engine needs of a client's connection: a part of `net.Socket`, with its meaning. */
+export interface ClientSocket {
+  readonly remoteAddress?: string | undefined;
+  readonly alpnProtocol?: string | false | null;
+  readonly destroyed: boolean;
+  readonly writableLength: number;
+  readonly writableNeedDrain: boolean;
+  write(bytes: Uint8Array, whenWritten?: () => void): boolean;
+  cork(): void;
+  uncork(): void;
+  end(whenEnded?: () => void): void;
+  pause(): void;
+  resume(): void;
+  destroy(): void;
+  resetAndDestroy(): void;
+  on(event: "data" | "end" | "drain" | "error" | "close", listener: (bytes: Buffer) => void): void;
+}
+
 /** How a socket reads into memory of ours: Node's `onread`, which the types leave out. */
 export interface ReadInto {
   /**
@@ -403,5 +419,5 @@ export interface ReadInto {
    */
   readonly buffer: () => Uint8Array | undefined;
   /** Bytes have come; called with the socket as `this`. */
-  readonly callback: (this: Socket, length: number, bytes: Uint8Array) => boolean;
+  readonly callback: (this: ClientSocket, length: number, bytes: Uint8Array) => boolean;
 }

@@ -5,8 +5,7 @@
  *
  *   head ─► busy ─► head ─► ... ─► lingering ─► closed
  */
-import type { Socket } from "node:net";
-
+import type { ClientSocket } from "../types.ts";
 import type { ProxyErrorCode } from "./errors.ts";
 import { type SocketUser, useSocket } from "./client-socket.ts";
 import type { PeerBlock } from "./core/forwarding-lines.ts";
@@ -36,7 +35,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
 
   readonly #share: ListenerShare;
   readonly #parts: EngineParts;
-  readonly #socket: Socket;
+  readonly #socket: ClientSocket;
   #exchange: Exchange | null = null;
   #state: "head" | "busy" | "lingering" = "head";
   /** Bytes that wait: the start of a head, a body before its upstream, pipelined requests. */
@@ -58,7 +57,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
   #isPaused = false;
   readonly #readTarget: ReadTarget;
 
-  constructor(share: ListenerShare, socket: Socket, client: ClientFacts) {
+  constructor(share: ListenerShare, socket: ClientSocket, client: ClientFacts) {
     const { parts } = share;
     const { times } = parts.settings;
     this.#share = share;

@@ -3,8 +3,7 @@
  * knows whose it is: a connection that does nothing owns little, and one that turns out to speak HTTP/2 is
  * handed over with its socket.
  */
-import type { Socket } from "node:net";
-import type { ReadInto } from "../types.ts";
+import type { ClientSocket, ReadInto } from "../types.ts";
 import type { ReadBuffers } from "./read-buffers.ts";
 
 /** Who a client's socket belongs to. */
@@ -20,9 +19,9 @@ export interface SocketUser {
   socketClosed(): void;
 }
 
-/** Has a socket's events go to `user`. `emitsData`: it was made without `onread`, if only at first. */
-export function useSocket(socket: Socket, user: SocketUser, emitsData: boolean): void {
-  (socket as ClientSocket)[USER] = user;
+/** Has a socket's events go to `user`. `emitsData`: it was made without `onread`. */
+export function useSocket(socket: ClientSocket, user: SocketUser, emitsData: boolean): void {
+  (socket as UsedSocket)[USER] = user;
   if (emitsData) socket.on("data", dataCame);
   socket.on("end", ended);
   socket.on("drain", drained);
@@ -32,8 +31,8 @@ export function useSocket(socket: Socket, user: SocketUser, emitsData: boolean):
 }
 
 /** The same for a socket that had a user before. */
-export function handOver(socket: Socket, user: SocketUser): void {
-  (socket as ClientSocket)[USER] = user;
+export function handOver(socket: ClientSocket, user: SocketUser): void {
+  (socket as UsedSocket)[USER] = user;
 }
 
 /**
@@ -49,7 +48,9 @@ export function readIntoOf(buffers: ReadBuffers): ReadInto {
       return user === null ? buffers.shared : user.nextBuffer();
     },
     callback(length, bytes) {
-      const socket = this as ClientSocket;
+      const socket = this as UsedSocket;
+      // One that is being refused has none.
+      if (!(USER in this)) return true;
       socket[USER].bytesCame(bytes as Buffer, length);
       last = socket[USER];
       return true;
@@ -59,8 +60,8 @@ export function readIntoOf(buffers: ReadBuffers): ReadInto {
 
 /** A listener for the sockets of all connections. */
 function shared<T>(hear: (user: SocketUser, value: T) => void) {
-  return function (this: Socket, value: T): void {
-    hear((this as ClientSocket)[USER], value);
+  return function (this: ClientSocket, value: T): void {
+    hear((this as UsedSocket)[USER], value);
   };
 }
 
@@ -71,4 +72,4 @@ const closed = shared((user) => user.socketClosed());
 const nothing = (): void => undefined;
 
 const USER = Symbol("user");
-type ClientSocket = Socket & { [USER]: SocketUser };
+type UsedSocket = ClientSocket & { [USER]: SocketUser };

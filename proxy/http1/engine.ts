@@ -5,9 +5,6 @@
  * ranges with edits, bodies as they came. One coarse timer serves all deadlines. It binds nothing:
  * `listeners/http-listener.ts` gives it sockets.
  */
-import type { Socket } from "node:net";
-import type { TLSSocket } from "node:tls";
-
 import type { AppSettings } from "#base/app-settings.ts";
 import { KeyedCounts } from "#base/keyed-counts.ts";
 import { SharedLimit } from "#base/shared-counts.ts";
@@ -15,6 +12,7 @@ import { SharedLimit } from "#base/shared-counts.ts";
 import { regionGroupsOf } from "../apps/request-steering.ts";
 import type { ProxyErrorCode } from "./errors.ts";
 import type {
+  ClientSocket,
   ConnectionCounts,
   DelayEmulation,
   EngineObserver,
@@ -85,7 +83,7 @@ export interface ListenerFacts {
   readonly redirectPort?: number | null;
   /** Lines added to every response, each with its CRLF. */
   readonly addedLines?: string;
-  /** Sockets are made without `onread` and emit `data`, if only at first. */
+  /** Sockets are made without `onread` and emit `data`. */
   readonly emitsData: boolean;
   /** Its clients are edges of other regions, by their certificates. Default false. */
   readonly isGateway?: boolean;
@@ -99,9 +97,9 @@ export interface ClientSide {
    * Takes an accepted socket (`allowHalfOpen`, no delay of small writes), with the client where a
    * PROXY header named one.
    */
-  readonly take: (socket: Socket, client?: NamedClient) => void;
+  readonly take: (socket: ClientSocket, client?: NamedClient) => void;
   /** Answers a socket that may not stay, and closes it: counted and logged as a request is. */
-  readonly refuse: (socket: Socket, address: string, code: ProxyErrorCode) => void;
+  readonly refuse: (socket: ClientSocket, address: string, code: ProxyErrorCode) => void;
 }
 
 /** Creates an engine; its timer does not keep the process alive. */
@@ -195,11 +193,11 @@ export class Engine {
         if (this.connectionCount === 0) this.#whenEmpty?.();
       },
     };
-    const take = (socket: Socket, client?: NamedClient): void => {
+    const take = (socket: ClientSocket, client?: NamedClient): void => {
       observer.connectionOpened();
       const facts = clientFacts(share, socket, client);
       const connection =
-        (socket as TLSSocket).alpnProtocol === "h2"
+        socket.alpnProtocol === "h2"
           ? new ClientSession(share, this.#http2, { socket, client: facts, isNew: true })
           : new ClientConnection(share, socket, facts);
       this.#parts.deadlines.add(connection);

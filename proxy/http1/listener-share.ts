@@ -1,8 +1,6 @@
 /** What all client connections of one listener share, and what is known of a client from its first moment. */
-import type { Socket } from "node:net";
-
 import { clientAddress } from "../listeners/core/client-address.ts";
-import type { NamedClient } from "../types.ts";
+import type { ClientSocket, NamedClient } from "../types.ts";
 import type { ListenerBlock, PeerBlock } from "./core/forwarding-lines.ts";
 import type { EngineParts, FreeList } from "./engine-parts.ts";
 import type { Window } from "./exchange-client.ts";
@@ -24,7 +22,7 @@ export interface ListenerShare {
   readonly redirectPort: number | null;
   readonly addedLines: Uint8Array;
   /** Takes over the socket of a client that speaks HTTP/2, with its first bytes; null = it is not spoken. */
-  readonly speakHttp2: ((socket: Socket, client: ClientFacts, first: Window) => void) | null;
+  readonly speakHttp2: ((socket: ClientSocket, client: ClientFacts, first: Window) => void) | null;
   /** A connection is closed; called once. */
   readonly onClosed: (peer: PeerBlock) => void;
 }
@@ -40,7 +38,7 @@ export interface ClientFacts {
 /** `client`: where a PROXY header named one, else it is the socket's peer. */
 export function clientFacts(
   share: ListenerShare,
-  socket: Socket,
+  socket: ClientSocket,
   client: NamedClient | undefined,
 ): ClientFacts {
   const { forwarding } = share.parts.settings;

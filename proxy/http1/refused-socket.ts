@@ -2,8 +2,7 @@
  * Refuses a connection beyond a limit: the client gets an answer, and log and metrics count it like any
  * other.
  */
-import type { Socket } from "node:net";
-
+import type { ClientSocket } from "../types.ts";
 import { errorResponse, statusOf } from "./error-response.ts";
 import type { ProxyErrorCode } from "./errors.ts";
 import { clientAddress } from "../listeners/core/client-address.ts";
@@ -11,7 +10,7 @@ import type { EngineParts } from "./engine-parts.ts";
 import { RequestRecord } from "./request-record.ts";
 
 export interface RefusedSocket {
-  readonly socket: Socket;
+  readonly socket: ClientSocket;
   readonly address: string;
   readonly code: ProxyErrorCode;
   /** Lines of the listener's own, each with its CRLF. */
@@ -40,7 +39,7 @@ export function refuseSocket(parts: EngineParts, refused: RefusedSocket): void {
   record.bytesOut = response.length;
   // It may be gone already.
   socket.on("error", () => undefined);
-  socket.end(response);
-  socket.destroySoon();
+  socket.write(response);
+  socket.end(() => socket.destroy());
   observer.requestFinished(record);
 }

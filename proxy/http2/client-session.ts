@@ -3,8 +3,7 @@
  *
  *   open ─► leaving (no new streams, those there go on) ─► closing ─► closed
  */
-import type { Socket } from "node:net";
-
+import type { ClientSocket } from "../types.ts";
 import { handOver, type SocketUser, useSocket } from "../http1/client-socket.ts";
 import { Deadlines } from "../http1/core/deadlines.ts";
 import type { PeerBlock } from "../http1/core/forwarding-lines.ts";
@@ -40,7 +39,7 @@ export class ClientSession
   deadlineMs: number;
   slot = -1;
 
-  readonly #socket: Socket;
+  readonly #socket: ClientSocket;
   readonly #output: SessionSocket;
   readonly #turn: OutputTurn;
   readonly #readTarget: ReadTarget;
@@ -61,7 +60,7 @@ export class ClientSession
       socket,
       client,
       isNew,
-    }: { readonly socket: Socket; readonly client: ClientFacts; readonly isNew: boolean },
+    }: { readonly socket: ClientSocket; readonly client: ClientFacts; readonly isNew: boolean },
   ) {
     const { buffers, times } = share.parts.settings;
     this.share = share;

@@ -6,13 +6,15 @@
  * backlog.
  */
 import { createServer, type AddressInfo, type Server, type Socket } from "node:net";
+import type { TLSSocket } from "node:tls";
 import { getSystemErrorName } from "node:util";
 
 import { PatinaError } from "#base/errors.ts";
 
-import type { Engine } from "../http1/engine.ts";
-import type { NamedClient } from "../types.ts";
-import { acceptSockets, readInto } from "./accepted-sockets.ts";
+import type { ClientSide, Engine } from "../http1/engine.ts";
+import type { ClientSocket, NamedClient } from "../types.ts";
+import { acceptSockets, streamOf } from "./accepted-sockets.ts";
+import { HandleSocket } from "./handle-socket.ts";
 import type { ProcessLimits } from "./core/process-limits.ts";
 import { readProxyHeader } from "./core/proxy-protocol.ts";
 import type { ListenerName } from "./own-listeners.ts";
@@ -85,16 +87,15 @@ export async function createHttpListener(options: HttpListenerOptions): Promise<
   const early = new Set<Socket>();
   /** Clients that a PROXY header named, until their handshake is done. */
   const named = new Map<string, NamedClient>();
-  const give = (socket: Socket): void => {
-    client.take(socket, named.size === 0 ? undefined : named.get(peerOf(socket)));
-    if (tls) readInto(socket, client.onread);
-  };
-  const acceptor = tls ? new TlsAcceptor({ ...tls, onSecure: give }) : null;
+  const namedOf = (socket: Socket) => (named.size === 0 ? undefined : named.get(peerOf(socket)));
+  const onSecure = (socket: TLSSocket): void =>
+    client.take(HandleSocket.ofTls(socket, client.onread), namedOf(socket));
+  const acceptor = tls ? new TlsAcceptor({ ...tls, onSecure }) : null;
   const take = (socket: Socket, address: string): void => {
     if (!admit(socket, address, options.admission)) {
       if (acceptor === null) client.refuse(socket, address, "CLIENT_CONNECTIONS");
       else socket.destroy();
-    } else if (acceptor === null) give(socket);
+    } else if (acceptor === null) client.take(socket, namedOf(socket));
     else acceptor.accept(socket);
   };
   const { preface } = options;
@@ -132,12 +133,14 @@ export async function createHttpListener(options: HttpListenerOptions): Promise<
     httpsPort: options.httpsPort,
     redirectPort: options.redirectPort ?? null,
     addedLines: options.addedLines ?? "",
-    emitsData: isReadFirst,
+    emitsData: isReadFirst && acceptor === null,
     isGateway: options.isGateway ?? false,
   });
   acceptSockets(server, {
-    onread: isReadFirst ? undefined : client.onread,
-    take: arrived,
+    take: (handle) =>
+      isReadFirst
+        ? arrived(streamOf(handle))
+        : takePlain(new HandleSocket(handle, client.onread), client, options.admission),
     lost: (errno) => options.admission?.onRefused("all", getSystemErrorName(errno)),
   });
   const closed = new Promise<void>((resolve) => server.once("close", () => resolve()));
@@ -165,8 +168,19 @@ export async function createHttpListener(options: HttpListenerOptions): Promise<
   };
 }
 
+function takePlain(
+  socket: ClientSocket,
+  client: ClientSide,
+  admission: Admission | undefined,
+): void {
+  if (!admitAny(socket, admission)) return;
+  const address = socket.remoteAddress ?? "";
+  if (admit(socket, address, admission)) client.take(socket);
+  else client.refuse(socket, address, "CLIENT_CONNECTIONS");
+}
+
 /** Counts a connection, or closes it. */
-function admitAny(socket: Socket, admission: Admission | undefined): boolean {
+function admitAny(socket: ClientSocket, admission: Admission | undefined): boolean {
   if (admission === undefined) return true;
   const { connections } = admission.limits;
   if (connections.take()) {
@@ -179,7 +193,7 @@ function admitAny(socket: Socket, admission: Admission | undefined): boolean {
 }
 
 /** Counts a client's connection; false = it has as many as it may. */
-function admit(socket: Socket, client: string, admission: Admission | undefined): boolean {
+function admit(socket: ClientSocket, client: string, admission: Admission | undefined): boolean {
   if (admission === undefined || admission.isExempt(client)) return true;
   const { clients } = admission.limits;
   if (clients.take(client)) {

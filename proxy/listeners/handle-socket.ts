@@ -1,11 +1,12 @@
 /**
- * A client's connection directly on Node's handle for it, of TCP or of TLS. A `net.Socket` is a readable and a
- * writable stream, which the engine has no use for, and which cost CPU at each connection and each write.
+ * A client's connection directly on Node's handle for it, of TCP or of TLS. The engine has no use
+ * for the two streams of a `net.Socket`, which cost CPU at each connection and each write.
  *
  * It keeps the contract of `net.Socket` with `allowHalfOpen` and `onread`, as far as `ClientSocket` goes; an
  * error only closes it. Handles are not documented. Node is pinned, and all end-to-end tests of the engine
  * come in through here.
  */
+/* oxlint-disable typescript/unbound-method -- Node calls them with the `this` that they declare. */
 import { EventEmitter } from "node:events";
 import type { TLSSocket } from "node:tls";
 import type { ClientSocket, ReadInto } from "../types.ts";
@@ -178,7 +179,7 @@ export class HandleSocket extends EventEmitter implements ClientSocket {
   }
 
   /** Answers with the buffer of the next read, where that is another one. */
-  static readonly #read = function (this: StreamHandle): Uint8Array | undefined {
+  static #read(this: StreamHandle): Uint8Array | undefined {
     const length = streamBaseState[kReadBytesOrError] as number;
     const { socket } = this;
     if (length === END_OF_STREAM) socket.#peerEnded();
@@ -188,20 +189,20 @@ export class HandleSocket extends EventEmitter implements ClientSocket {
     const next = socket.#onread.buffer();
     if (next !== undefined) socket.#buffer = next;
     return next;
-  };
+  }
 
-  static readonly #written = function (this: WriteRequest, status: number): void {
+  static #written(this: WriteRequest, status: number): void {
     const { socket } = this.handle;
     socket.writableLength -= socket.#writingBytes;
     socket.#writingBytes = 0;
     if (status < 0) return socket.destroy();
     socket.#writeQueued();
     socket.#notify();
-  };
+  }
 
-  static readonly #closed = function (this: StreamHandle): void {
+  static #closed(this: StreamHandle): void {
     this.socket.emit("close");
-  };
+  }
 }
 
 /** Node's `TCP` and `TLSWrap`; numbers that they answer with are 0 or an error of libuv. */

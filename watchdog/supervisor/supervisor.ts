@@ -27,7 +27,7 @@ import {
 } from "./driver/edge-evidence.ts";
 import { startEdge } from "./driver/edge-process.ts";
 import type { EdgeExit, EdgeProcess, EdgeRequest, EdgeRun } from "./driver/edge-process.ts";
-import { MachineLoop } from "./driver/machine-loop.ts";
+import { MachineLoop } from "../machine-loop.ts";
 import { ServiceNotifier } from "./driver/service-notifier.ts";
 import { EXIT, LASTING_EXIT_CODES } from "./exit-codes.ts";
 import { type HeldSocket, type Listening, startListening } from "./held-sockets.ts";

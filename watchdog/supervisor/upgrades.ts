@@ -13,7 +13,7 @@ import {
 import type { Alerts } from "./driver/alerts.ts";
 import { evidenceFields } from "./driver/edge-evidence.ts";
 import type { EdgeExit, EdgeRun } from "./driver/edge-process.ts";
-import { MachineLoop } from "./driver/machine-loop.ts";
+import { MachineLoop } from "../machine-loop.ts";
 import {
   type EdgeConfig,
   type UpgradeReport,

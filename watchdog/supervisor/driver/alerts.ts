@@ -23,7 +23,7 @@ import {
 import { alertFile, parseAlertState } from "../../driver/alert-file.ts";
 import type { Alert, AlertKind } from "../../types.ts";
 import type { AlertRules } from "../supervisor-config.ts";
-import { MachineLoop } from "./machine-loop.ts";
+import { MachineLoop } from "../../machine-loop.ts";
 
 export interface AlertOptions {
   /** By severity: 2 = critical, 3 = error. Repeats and losses are warnings of the latter. */

@@ -17,6 +17,7 @@
  */
 import { protocolMark } from "#base/http-protocols.ts";
 import type { ActorId, ChangeStreamEvent, Watermark } from "../replica/types.ts";
+import { TableAutostart } from "./core/autostart/table-autostart.ts";
 import { DenySet, isDown, targetOf } from "./core/deny-set.ts";
 import { gatewayOf, gatewaysOf, globalNodeOf, isGlobalNode } from "./core/global-rows.ts";
 import { explainExcluded, explainService } from "./core/explanation.ts";
@@ -118,6 +119,7 @@ export class RoutingTable {
   });
   /** For this thread's own picks. */
   readonly reader: TableReader;
+  readonly autostart: TableAutostart;
   readonly #options: RoutingTableOptions;
   readonly #shared: SharedTablePlan;
   readonly #memory: TableMemory;
@@ -159,7 +161,9 @@ export class RoutingTable {
     const { denied } = this;
     this.#rows = new Rows({ memory, cells: this.#cells, hosts: hostCells, denied });
     this.#choice = new StreamChoice(this.#rows);
+    this.autostart = new TableAutostart({ memory, rows: this.#rows, cells, hosts });
     this.#candidates = new Candidates({
+      autostart: this.autostart,
       memory,
       rows: this.#rows,
       cells: this.#cells,
@@ -516,6 +520,7 @@ export class RoutingTable {
     const machine = this.#rows.apply(change, stream);
     if (machine !== 0) this.#forgive(machine);
     if (change.table === "nodes") this.#onNode(change);
+    if (change.table === "machines") this.autostart.machineChanged(change);
   };
 
   /** What goes down does so at once; what may come back does with its candidates. */
@@ -567,6 +572,7 @@ export class RoutingTable {
       this.#stats.rebuilds++;
       if (this.#memory.withReserve(() => this.#hasRoom(() => this.#candidates.build(app)))) {
         this.#options.onApp?.(apps.id(app), this.#candidates.hasLocal(app));
+        this.autostart.appChanged(app);
         apps.removeIdleRoutes(app);
         apps.settle(app);
       } else {

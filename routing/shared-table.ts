@@ -40,6 +40,11 @@ export function attachReader(plan: SharedTablePlan): TableReader {
   });
 }
 
+/** The cells alone, for a thread that does not read the table. */
+export function attachCells(plan: ServiceCellsPlan): ServiceCells {
+  return new ServiceCells(plan);
+}
+
 /**
  * The plan of a builder that takes the place of one that has ended: the table in use stays as it
  * is.

@@ -102,6 +102,15 @@ export type NoPickReason =
   /** Every machine is at its hard limit. */
   | "allFull";
 
+/** A machine that takes no traffic, and whose host can be asked to start it. */
+export interface DormantMachine {
+  readonly candidate: Candidate;
+  /** Actor id. */
+  readonly host: string;
+  /** Else it starts, stops, fails its checks or refuses connections. */
+  readonly isStopped: boolean;
+}
+
 /** How a candidate stands right now, for people (`explain`). */
 export interface CandidateView {
   readonly candidate: Candidate;

@@ -63,3 +63,10 @@ test("the page of settings has each in its table", () => {
   const firstCells = page.match(/^\| [^|]+/gm)?.join() ?? "";
   expect(NAMES.filter((name) => !firstCells.includes(`\`${name}\``))).toEqual([]);
 });
+
+test("an app whose machines would not start again cannot have them stopped", () => {
+  expect(readSettings({ auto_stop_after_ms: "5m", min_machines_running: "2" })).toEqual({
+    settings: { min_machines_running: 2 },
+    problems: [{ name: "auto_stop_after_ms", allowed: "only with auto_start_machines: true" }],
+  });
+});

@@ -12,6 +12,7 @@ import {
   oneOf,
   share,
   token,
+  wholeNumber,
 } from "./setting-values.ts";
 
 const regions = list("regions", (name) => name.toLowerCase());
@@ -39,6 +40,10 @@ export const SETTING_READERS = {
   replay: flag,
   replay_body_bytes_max: bytes(2 ** 26),
   replay_from: list('ids of apps, or "*"', (id) => id),
+  auto_start_machines: flag,
+  auto_stop_after_ms: duration(1_000),
+  min_machines_running: wholeNumber,
+  wake_timeout_ms: timeout,
 } as const;
 
 export type SettingName = keyof typeof SETTING_READERS;
@@ -76,6 +81,9 @@ export function readSettings(written: unknown): ReadSettings {
       if (value === undefined) problems.push({ name, allowed: SETTING_READERS[known].allowed });
       else entries.set(known, value);
     }
+  }
+  if (entries.get("auto_start_machines") !== true && entries.delete("auto_stop_after_ms")) {
+    problems.push({ name: "auto_stop_after_ms", allowed: "only with auto_start_machines: true" });
   }
   const names = NAMES.filter((name) => entries.has(name));
   const settings: AppSettings = Object.fromEntries(names.map((name) => [name, entries.get(name)]));

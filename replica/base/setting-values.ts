@@ -44,6 +44,11 @@ export function bytes(max: number): ValueReader<number> {
   };
 }
 
+export const wholeNumber: ValueReader<number> = {
+  allowed: "a whole number from 0 to 999999",
+  read: (written) => (/^\d{1,6}$/.test(wordOf(written)) ? Number(wordOf(written)) : undefined),
+};
+
 export const share: ValueReader<number> = {
   allowed: 'a share from 0 to 1, or a percentage such as "10%"',
   read: (written) => {

@@ -6,6 +6,8 @@
  * pass, its address can be dialled and is in the networks of machines, and it is no listener of this edge.
  */
 import type { OwnListener, OwnPlaces, Standpoint } from "../../types.ts";
+import { isDormant } from "../autostart/autostart-states.ts";
+import type { TableAutostart } from "../autostart/table-autostart.ts";
 import type { DenySet } from "../deny-set.ts";
 import { ownListenerAt } from "../own-listeners.ts";
 import { guessRttMs } from "../distance.ts";
@@ -37,6 +39,7 @@ export interface CandidateParts {
   readonly rows: Rows;
   readonly cells: CellAllocator;
   readonly hosts: HostCells;
+  readonly autostart: Pick<TableAutostart, "dormancyOf">;
   /** See `CandidateInputs`. */
   readonly build: string;
   readonly standpoint: Standpoint;
@@ -104,7 +107,7 @@ export class Candidates {
     return false;
   }
 
-  /** Whether an app has a machine of this region that takes traffic. */
+  /** Whether an app has a machine of this region that takes traffic, or can be woken. */
   hasLocal(app: number): boolean {
     const { words, floats } = this.#parts.memory;
     const block = words[app + APP.block] as number;
@@ -112,7 +115,7 @@ export class Candidates {
     return block !== 0 && (floats[block + 1 + CANDIDATE.rtt] as number) < FAR_MS;
   }
 
-  /** Whether all machines of this region that an app has are at their soft limits. */
+  /** Whether all machines of this region that an app has are at their soft limits, or dormant. */
   isFull(app: number, { cells }: Pick<ServiceCells, "cells">): boolean {
     const { words, floats } = this.#parts.memory;
     const block = words[app + APP.block] as number;
@@ -121,6 +124,7 @@ export class Candidates {
     for (let at = block + 1; at < end; at += CANDIDATE.words) {
       if ((floats[at + CANDIDATE.rtt] as number) >= FAR_MS) break;
       const cell = words[at + CANDIDATE.cell] as number;
+      if (isDormant(words[at + CANDIDATE.generation])) count += 1;
       if (cells[cell * 2 + 1] !== words[at + CANDIDATE.generation]) continue;
       const inFlight = cell === 0 ? 0 : (cells[cell * 2] as number);
       if (inFlight < (words[at + CANDIDATE.soft] as number)) return false;
@@ -224,7 +228,7 @@ export class Candidates {
 
   /** Adds what takes traffic of a machine. */
   #collect(app: number, machine: number): void {
-    const { memory, rows, cells } = this.#parts;
+    const { memory, rows, cells, autostart } = this.#parts;
     const { services } = rows;
     const { words } = memory;
     const isStarted = words[machine + MACHINE.state] === rows.started;
@@ -237,16 +241,12 @@ export class Candidates {
       const farness = rows.farness(service);
       const isRegion = farness > 0;
       const isChosen = name === chosen || isRegion;
-      const isWanted = isStarted && (isChosen || rows.isNamed(app, name));
-      if (
-        !isWanted ||
-        !rows.isHttp(service) ||
-        !rows.isHealthy(machine, name) ||
-        !this.#isPlace(service)
-      ) {
-        cells.withdraw(words[service + SERVICE.cell] as number);
-        continue;
-      }
+      const isUp = isStarted && rows.isHealthy(machine, name);
+      const dormancy = isUp || isRegion ? 0 : autostart.dormancyOf(app, machine);
+      const isWanted = (isUp || dormancy !== 0) && (isChosen || rows.isNamed(app, name));
+      const isCandidate = isWanted && rows.isHttp(service) && this.#isPlace(service);
+      if (!isCandidate || !isUp) cells.withdraw(words[service + SERVICE.cell] as number);
+      if (!isCandidate) continue;
       // As precise as a block has it.
       if (rttMs < 0) {
         rttMs = Math.fround(farness * FAR_MS + this.#distance(machine, node, host));
@@ -261,6 +261,7 @@ export class Candidates {
       taking.rttMs = rttMs;
       taking.isChosen = isChosen;
       taking.isRegion = isRegion;
+      taking.dormancy = dormancy;
       taking.isDenied = this.#isDenied(machine, name);
       this.#count += 1;
     }
@@ -392,7 +393,7 @@ export class Candidates {
     if (before !== 0) this.#free(before);
   }
 
-  #write(at: number, { service, host, rttMs, isDenied }: Taking): void {
+  #write(at: number, { service, host, rttMs, isDenied, dormancy }: Taking): void {
     const { memory, cells } = this.#parts;
     const { words, floats } = memory;
     const cell = words[service + SERVICE.cell] as number;
@@ -400,7 +401,7 @@ export class Candidates {
     words[at + CANDIDATE.soft] = (words[service + SERVICE.soft] as number) || NO_LIMIT;
     words[at + CANDIDATE.hard] = words[service + SERVICE.hard] as number;
     words[at + CANDIDATE.cell] = cell;
-    words[at + CANDIDATE.generation] = isDenied ? NEVER : cells.admit(cell);
+    words[at + CANDIDATE.generation] = isDenied ? NEVER : dormancy || cells.admit(cell);
     words[at + CANDIDATE.host] = host;
     words[at + CANDIDATE.service] = service;
     words[at + CANDIDATE.stamp] = words[service + SERVICE.stamp] as number;
@@ -436,6 +437,8 @@ interface Taking {
   isRegion: boolean;
   /** It is shown, and gets nothing. */
   isDenied: boolean;
+  /** See `DORMANT`; 0 = it is not. */
+  dormancy: number;
 }
 
 const EMPTY: Taking = {
@@ -445,6 +448,7 @@ const EMPTY: Taking = {
   isChosen: false,
   isRegion: false,
   isDenied: false,
+  dormancy: 0,
 };
 /** In place of the name of services. */
 const CHOSEN = -1;

@@ -145,7 +145,7 @@ export function stopTraffic(cells: Int32Array, cell: number): void {
   if (takesTraffic(generation)) Atomics.compareExchange(cells, at, generation, next(generation));
 }
 
-function takesTraffic(generation: number): boolean {
+export function takesTraffic(generation: number): boolean {
   return (generation & TAKES_TRAFFIC) !== 0;
 }
 

@@ -13,6 +13,7 @@
  * Cell 0 is for services beyond the number of cells: it counts nothing, so they are never over a
  * limit. Its first word is the last cell that was ever given out.
  */
+import { AutostartCells } from "../autostart/autostart-cells.ts";
 import { LimitCells, type LimitCellsPlan, type LimitedService } from "../limits/limit-cells.ts";
 
 /** What a thread needs to count with the others. */
@@ -29,6 +30,7 @@ export interface ServiceCellsPlan {
   /** Connects to each that failed in a row. */
   readonly failures: SharedArrayBuffer;
   readonly limits: LimitCellsPlan;
+  readonly autostart: SharedArrayBuffer;
 }
 
 /** The cells as one thread sees them. */
@@ -38,6 +40,7 @@ export class ServiceCells {
   readonly cells: Int32Array;
   /** This edge's part of each hard limit. */
   readonly limits: LimitCells;
+  readonly autostart: AutostartCells;
   readonly #share: Int32Array;
   readonly #avoidedUntil: Float64Array;
   readonly #failures: Int32Array;
@@ -46,6 +49,7 @@ export class ServiceCells {
     this.plan = plan;
     this.cells = new Int32Array(plan.cells);
     this.limits = new LimitCells(plan.limits);
+    this.autostart = new AutostartCells(plan.autostart);
     this.#share = new Int32Array(plan.share);
     this.#avoidedUntil = new Float64Array(plan.avoidedUntil);
     this.#failures = new Int32Array(plan.failures);
@@ -62,6 +66,7 @@ export class ServiceCells {
       avoidedUntil: buffer(8),
       failures: buffer(4),
       limits: LimitCells.allocate(capacity),
+      autostart: AutostartCells.allocate(capacity),
     };
   }
 
@@ -133,6 +138,7 @@ export class ServiceCells {
   /** Counts one request less. Call once per `start` that said true. */
   finish({ cell }: CountedService): void {
     if (cell === 0) return;
+    this.autostart.used(cell);
     this.#share[cell] = (this.#share[cell] as number) - 1;
     Atomics.sub(this.cells, cell * 2, 1);
   }
@@ -147,6 +153,7 @@ export class ServiceCells {
     for (let cell = 1; cell <= last; cell += 1) {
       const count = own[cell] as number;
       if (count === 0) continue;
+      this.autostart.used(cell);
       Atomics.sub(this.cells, cell * 2, count);
       own[cell] = 0;
     }
@@ -166,6 +173,7 @@ export class ServiceCells {
 
   /** The service answers, or its rows say something new. */
   forgive(cell: number): void {
+    this.autostart.forgive(cell);
     if (this.#failures[cell] === 0) return;
     this.#avoidedUntil[cell] = 0;
     Atomics.store(this.#failures, cell, 0);

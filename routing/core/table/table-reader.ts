@@ -8,7 +8,15 @@
 import type { AppSettings } from "#base/app-settings.ts";
 import { GATEWAY_PROTOCOL, protocolMark, spokenAs } from "#base/http-protocols.ts";
 import { normaliseHost } from "#base/host-port.ts";
-import type { Candidate, CandidateView, LoadBand, NoPickReason, PickReason } from "../../types.ts";
+import type {
+  Candidate,
+  CandidateView,
+  DormantMachine,
+  LoadBand,
+  NoPickReason,
+  PickReason,
+} from "../../types.ts";
+import { DORMANT, isDormant } from "../autostart/autostart-states.ts";
 import { noteWaiting } from "../limits/limit-waiting.ts";
 import { readAddress, readPlace } from "./addresses.ts";
 import type { HealthCells } from "./health-cells.ts";
@@ -230,6 +238,7 @@ export class TableReader implements PickContext {
     const end = blockEnd(this.memory.words, block);
     for (let at = block + 1; at < end; at += CANDIDATE.words) {
       const candidate = this.#candidateAt(at);
+      if (isDormant(candidate.generation)) continue;
       const inFlight = this.cells.inFlight(candidate.cell);
       const avoidedFor = this.#avoidance(at, candidate, nowMs);
       const isShareUsed =
@@ -239,6 +248,33 @@ export class TableReader implements PickContext {
     }
     this.#epochs.advance(this.#reader);
     return views;
+  }
+
+  /** Those of a host that are worth asking for, nearest first. */
+  dormantMachines(host: string, nowMs: number): DormantMachine[] {
+    const found: DormantMachine[] = [];
+    this.#begin();
+    const { memory, cells } = this;
+    const { words, floats } = memory;
+    const block = this.#blockOf(host);
+    for (let at = block + 1; at < blockEnd(words, block); at += CANDIDATE.words) {
+      if ((floats[at + CANDIDATE.rtt] as number) >= FAR_MS) break;
+      const cell = words[at + CANDIDATE.cell] as number;
+      const generation = words[at + CANDIDATE.generation] as number;
+      // A cell may stop taking traffic before its block says so.
+      const isUp = cells.isCurrent(cell, generation) && !cells.isAvoided(cell, nowMs);
+      if (isUp || cells.autostart.isRefused(cell, nowMs)) continue;
+      const machine = words[(words[at + CANDIDATE.service] as number) + SERVICE.machine] as number;
+      const node = words[machine + MACHINE.node] as number;
+      if (node === 0 || this.hosts.isDown(words[at + CANDIDATE.host] as number)) continue;
+      found.push({
+        candidate: this.#candidateAt(at),
+        host: textOfName(memory, words[node + NODE.actor] as number),
+        isStopped: generation === DORMANT.stopped,
+      });
+    }
+    this.#epochs.advance(this.#reader);
+    return found;
   }
 
   /** Calls for each service that takes traffic of a host; `visit` must not read the table. */

@@ -4,6 +4,7 @@ import type { RowChange } from "./types.ts";
 
 export interface MachineFacts {
   readonly app?: string;
+  readonly node?: string;
   readonly region?: string;
   readonly state?: string;
   readonly port?: number;
@@ -12,13 +13,13 @@ export interface MachineFacts {
   readonly hard?: number;
 }
 
-/** Without a host, so that its distance is a guess by its region, and no connect changes it. */
+/** Without a `node` its distance is a guess by its region, and no connect changes it. */
 export function machineRows(id: string, facts: MachineFacts = {}): RowChange[] {
   const { app = "a", region = "ams", state = "started", port = 80, protocol = "http" } = facts;
   const limits = { soft_limit: facts.soft ?? 0, hard_limit: facts.hard ?? 0 };
   const service = { machine_id: id, name: "web", address: `127.0.0.1:${port}`, protocol };
   return [
-    rowOf("machines", [id], { id, app_id: app, node_id: "", region, state }),
+    rowOf("machines", [id], { id, app_id: app, node_id: facts.node ?? "", region, state }),
     rowOf("services", [id, "web"], { ...service, ...limits }),
   ];
 }

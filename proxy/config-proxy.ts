@@ -360,10 +360,26 @@ const machines = {
       "Longest such wait, then 503 `ROUTE_QUEUE_TIMEOUT`. Higher: fewer errors and slower" +
         " answers; lower: the reverse.",
     ),
+  wake_queued_max: wholeNumber
+    .default(4_000)
+    .describe(
+      "Requests that wait for a machine to start, beside `queued_max`; one app may have half. More get" +
+        " 503 `ROUTE_WAKING` at once. Higher: larger bursts are absorbed; lower: less memory.",
+    ),
+  wake_timeout_ms: milliseconds
+    .default(30_000)
+    .describe(
+      "Longest such wait, then 503 `ROUTE_WAKE_TIMEOUT`. Higher: slower machines can be woken; lower:" +
+        " clients hear sooner of one that does not start.",
+    ),
 };
 
 const apps = {
   app_defaults: appSettings
+    .refine(
+      (settings) => !("auto_start_machines" in settings || "min_machines_running" in settings),
+      "no auto_start_machines or min_machines_running: all edges must agree, so set them on the app",
+    )
     .prefault({})
     .describe("Settings of apps that have not set them themselves; see docs/apps.md."),
   region_groups: z

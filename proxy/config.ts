@@ -28,6 +28,7 @@ import {
   webhookUrl,
   wholeNumber,
 } from "../replica/config-fields.ts";
+import { autostartSection } from "./config-autostart.ts";
 import { type GlobalConfig, globalSection } from "./config-global.ts";
 import { proxySection } from "./config-proxy.ts";
 import { readinessSection } from "./config-readiness.ts";
@@ -289,6 +290,7 @@ const sections = {
   ),
   routing: prefaulted(routingSection),
   readiness: prefaulted(readinessSection),
+  autostart: prefaulted(autostartSection),
   fault: prefaulted(faultSection),
   global: globalSection.optional(),
 };

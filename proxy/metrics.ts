@@ -135,7 +135,7 @@ export const PROXY_METRICS: readonly MetricDeclaration[] = [
   },
   {
     name: "patina_http_queued_requests",
-    help: "Requests that wait because every machine is at its hard limit.",
+    help: "Requests that wait because every machine is at its hard limit, or for one to start.",
     type: "gauge",
   },
   {
@@ -156,6 +156,34 @@ export const PROXY_METRICS: readonly MetricDeclaration[] = [
   {
     name: "patina_limit_dropped_total",
     help: "Load reports of other edges that were malformed or too many.",
+    type: "counter",
+  },
+  {
+    name: "patina_autostart_wakes_total",
+    help: "Final answers of hosts that this edge asked to start a machine.",
+    type: "counter",
+    labels: { result: ["ready", "refused", "silent"] },
+  },
+  {
+    name: "patina_autostart_actions_total",
+    help: "Starts and stops of this host's machines.",
+    type: "counter",
+    labels: { action: ["start", "stop"], result: ["ok", "failed"] },
+  },
+  {
+    name: "patina_autostart_start_seconds",
+    help: "From the call of the start hook until the machine listens.",
+    type: "histogram",
+    buckets: DURATION_BUCKETS,
+  },
+  {
+    name: "patina_autostart_cancelled_stops_total",
+    help: "Idle machines that were withdrawn and put back: for a request, the minimum, or a silent edge.",
+    type: "counter",
+  },
+  {
+    name: "patina_autostart_unanswered_polls_total",
+    help: "Times that not every edge said whether it uses a machine of this host, which keeps it running.",
     type: "counter",
   },
   {

@@ -46,6 +46,7 @@ import { QuicTransport } from "./driver/quic/quic-transport.ts";
 import { ReplicaDriver } from "./driver/replica-driver.ts";
 import { ReplicaMetrics } from "./driver/replica-metrics.ts";
 import { statusOf } from "./driver/replica-status.ts";
+import type { StoredObject } from "./driver/store/objects.ts";
 import { StoreClient } from "./driver/store/store-client.ts";
 import { StoreFaultWatch } from "./driver/store/store-fault.ts";
 import { logSwimEvent } from "./driver/swim-log.ts";
@@ -72,6 +73,8 @@ import type {
 export type { VersionName } from "./core/quarantine.ts";
 export type { EdgeQuestion } from "./driver/admin/admin-commands.ts";
 export type { FaultInjection } from "./driver/quic/options.ts";
+
+export type StoredMachine = StoredObject<"machines">;
 
 export interface ReplicaOptions extends Pick<
   ApiParts,
@@ -118,6 +121,11 @@ export interface Replica {
   status(): unknown;
   /** Commits one version of ours and broadcasts it; false = own versions are in doubt, nothing is done. */
   publish(statements: readonly Statement[]): Promise<boolean>;
+  readMachine(id: string): Promise<StoredMachine | null>;
+  /** After `publish` has changed a machine's state: its health checks begin or end. */
+  refreshChecks(): void;
+  /** Why nothing listens at a machine's address; null = something does. */
+  checkPort(address: string): Promise<string | null>;
   /** See `StoreClient.changes`. */
   changes(...options: Parameters<StoreClient["changes"]>): ReturnType<StoreClient["changes"]>;
   /** These versions, and no others, are not taken from anybody. */
@@ -245,6 +253,18 @@ class RunningReplica implements Replica {
     const { commit } = await this.#store.transact(statements, core.stamp(performance.now()));
     if (commit) this.#driver?.committed(commit);
     return true;
+  }
+
+  readMachine(id: string): Promise<StoredMachine | null> {
+    return this.#store.getObject("machines", id);
+  }
+
+  checkPort(address: string): Promise<string | null> {
+    return this.#checks.checkPort(address);
+  }
+
+  refreshChecks(): void {
+    this.#checks.look({ isUrgent: true });
   }
 
   hold(versions: readonly VersionName[]): void {

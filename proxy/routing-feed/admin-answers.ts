@@ -37,6 +37,11 @@ export function answerAdmin(
   nowMs: number,
   defaults: AppSettings = {},
 ): unknown {
+  if (question.kind === "usage") {
+    return table.isInUse
+      ? question.machineIds.map((id) => table.autostart.usageOf(id, nowMs))
+      : null;
+  }
   const explain = (host: string) => withSettings(table.explain(host, nowMs), table, defaults);
   if (question.kind === "explain") return explanationView(explain(question.host));
   const { hostnames, next } = table.hostnamePage(question);

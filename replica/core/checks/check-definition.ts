@@ -23,3 +23,19 @@ export interface CheckDefinition {
   /** In a row, until a passing check is critical. */
   readonly failures: number;
 }
+
+/** Whether a starting machine listens. One that boots may drop the SYN, which TCP repeats only after 1 s. */
+export const PORT_CHECK: CheckDefinition = {
+  type: "tcp",
+  port: null,
+  tls: null,
+  method: "",
+  path: "",
+  headers: {},
+  grpcService: "",
+  intervalMs: 0,
+  timeoutMs: 250,
+  graceMs: 0,
+  successes: 1,
+  failures: 1,
+};

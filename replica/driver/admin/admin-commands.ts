@@ -28,6 +28,8 @@ import { adminError } from "./errors.ts";
 export type EdgeQuestion =
   | { readonly kind: "routes"; readonly limit: number; readonly after: string | null }
   | { readonly kind: "explain"; readonly host: string }
+  /** For hosts that stop idle machines. */
+  | { readonly kind: "usage"; readonly machineIds: readonly string[] }
   /** Answered with `TableOmissions` when the table has caught up; with null after `limitMs`. */
   | { readonly kind: "omissions"; readonly limitMs: number }
   /** What is kept out of table and replica; the answer's `problem` says that there is no such `id`. */

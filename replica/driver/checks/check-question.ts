@@ -18,7 +18,11 @@ export interface Question {
  * Null where there is nothing to ask: the service is gone, its address is none that the API would take,
  * or the check is of a kind that a later version wrote.
  */
-export function questionOf({ definition, address, protocol }: DefinedCheck): Question | null {
+export function questionOf({
+  definition,
+  address,
+  protocol,
+}: Pick<DefinedCheck, "definition" | "address" | "protocol">): Question | null {
   if (address === null || !CHECK_TYPES.includes(definition.type)) return null;
   const { host, port } = splitHostPort(address);
   const target = joinHostPort(host, definition.port ?? port);

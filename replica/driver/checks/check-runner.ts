@@ -7,6 +7,7 @@
  */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { PORT_CHECK } from "../../core/checks/check-definition.ts";
 import {
   CheckSchedule,
   type Ask,
@@ -54,6 +55,7 @@ export class CheckRunner {
   readonly #unwritten = new Map<string, CheckStatus>();
   readonly #asking = new Set<AbortController>();
   #isStale = false;
+  #isUrgent = false;
   #isSyncing = false;
   #isStopped = false;
   #readMs = Number.NEGATIVE_INFINITY;
@@ -65,10 +67,16 @@ export class CheckRunner {
     this.#options = options;
   }
 
-  /** Machines or checks of this host may have changed. */
-  look(): void {
+  /** Machines or checks of this host may have changed. `isUrgent`: requests wait for a first check. */
+  look({ isUrgent = false } = {}): void {
+    this.#isUrgent ||= isUrgent;
     this.#isStale = true;
     this.#sync();
+  }
+
+  /** One TCP check outside the schedule: why it failed; null = it passed. */
+  checkPort(address: string): Promise<string | null> {
+    return this.#answerTo(questionOf({ definition: PORT_CHECK, address, protocol: null }));
   }
 
   /** O(checks). */
@@ -153,7 +161,7 @@ export class CheckRunner {
     const waitMs = this.#readMs + READ_PAUSE_MS - performance.now();
     if (this.#unwritten.size === 0) {
       if (!this.#isStale) return;
-      if (waitMs > 0) return this.#syncLater(waitMs);
+      if (waitMs > 0 && !this.#isUrgent) return this.#syncLater(waitMs);
     }
     this.#isSyncing = true;
     const task = this.#unwritten.size > 0 ? this.#write() : this.#read();
@@ -197,6 +205,7 @@ export class CheckRunner {
 
   async #read(): Promise<boolean> {
     this.#isStale = false;
+    this.#isUrgent = false;
     try {
       const all = await this.#options.store.readChecks();
       this.#readMs = performance.now();

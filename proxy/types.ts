@@ -67,8 +67,16 @@ export type NoPickCode =
   | "ROUTE_NO_MACHINE"
   | "ROUTE_NO_GATEWAY"
   | "ROUTE_ALL_FULL"
+  | "ROUTE_WAKING"
   | "ROUTE_UNHEALTHY"
   | "ROUTE_NOT_READY";
+
+/** Picks in place of the router for apps with `auto_start_machines`; `ROUTE_WAKING` = wait for a start. */
+export interface Waker {
+  pick(request: PickRequest): Pick;
+  /** For a request that goes behind others in the queue: never an upstream, only why it waits. */
+  pickBehind(request: PickRequest): Pick;
+}
 
 /**
  * A routing decision and its reason. Prepare these objects when the table changes, one per
@@ -288,6 +296,8 @@ export interface TimeLimits {
   readonly bodyGraceMs: number;
   /** Wait for a machine below its hard limit. Default 5,000. */
   readonly queueMs: number;
+  /** Wait for a machine to start. Default 30,000. */
+  readonly wakeMs: number;
   /** One TCP connect to an upstream. Default 1,000. */
   readonly connectMs: number;
   /** All connect attempts of one request together. Default 5,000. */

@@ -58,6 +58,7 @@ const plane = new DataPlane({
   limits: ProcessLimits.allocate([1, 2]),
   ticketKeys: new Uint8Array(48),
   onHostMoved: () => undefined,
+  onWake: () => undefined,
   onBound: () => undefined,
 });
 plane.setReady();

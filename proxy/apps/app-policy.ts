@@ -9,7 +9,7 @@ import type { SizeLimits, TimeLimits } from "../types.ts";
 
 export interface AppPolicy
   extends
-    Pick<TimeLimits, "responseHeadMs" | "stalledBodyMs" | "tunnelIdleMs" | "queueMs">,
+    Pick<TimeLimits, "responseHeadMs" | "stalledBodyMs" | "tunnelIdleMs" | "queueMs" | "wakeMs">,
     Pick<SizeLimits, "queueShare" | "bodyBytesMax"> {
   /** What all the rest is made of. */
   readonly settings: AppSettings;
@@ -21,6 +21,7 @@ export interface AppPolicy
   readonly stickyCookie: string;
   readonly stickyHeader: string;
   readonly steering: Steering;
+  readonly startsMachines: boolean;
   /** Undefined = as listener and edge have it. */
   readonly redirectsToHttps: boolean | undefined;
   readonly hasVia: boolean | undefined;
@@ -68,6 +69,8 @@ function policyOf(own: AppSettings, { times, sizes, appDefaults }: PolicyDefault
     stalledBodyMs: settings.body_timeout_ms ?? times.stalledBodyMs,
     tunnelIdleMs: settings.tunnel_idle_timeout_ms ?? times.tunnelIdleMs,
     queueMs: settings.queue_timeout_ms ?? times.queueMs,
+    wakeMs: settings.wake_timeout_ms ?? times.wakeMs,
+    startsMachines: settings.auto_start_machines === true,
     queueShare: settings.queue_share ?? sizes.queueShare,
     bodyBytesMax: settings.body_bytes_max ?? sizes.bodyBytesMax,
     bufferBytesMax: settings.buffer_bytes_max ?? 0,

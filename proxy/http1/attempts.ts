@@ -15,6 +15,8 @@ import type { RequestUpload } from "./request-upload.ts";
 export class Attempts {
   /** What the last failed attempt would be answered with. */
   lastCode: ProxyErrorCode | null = null;
+  /** What the end of its time in the queue is answered with. */
+  timeoutCode: ProxyErrorCode = "ROUTE_QUEUE_TIMEOUT";
   /** A stale pooled connection was made up for: the next one is dialled. */
   #wasRepeated = false;
   #wasMoved = false;
@@ -72,7 +74,11 @@ export class Attempts {
         ? { kind: "upstream", upstream, reason: "bound" }
         : ALL_FULL;
     }
-    if (this.#queuedAtMs < 0 && queue.has(this.#queueKey)) return ALL_FULL;
+    if (this.#queuedAtMs < 0 && queue.has(this.#queueKey)) {
+      return record.policy.startsMachines && settings.waker
+        ? settings.waker.pickBehind(record)
+        : ALL_FULL;
+    }
     const pick = pickUpstream(settings, record);
     this.#isBound = pick.kind === "upstream" && bindings.bind(peer, record, pick.upstream);
     return pick;
@@ -103,19 +109,22 @@ export class Attempts {
   /** Waits for a machine, after a pick without one; false = that is of no use, or there is no room. */
   enterQueue(code: NoPickCode): boolean {
     const { queue, settings } = this.#parts;
-    // An overloaded thread takes on no work for later.
-    if (code !== "ROUTE_ALL_FULL" || settings.shedder.isShedding) return false;
+    const isWaking = code === "ROUTE_WAKING";
+    // An overloaded thread takes on no work for later, but for an app that could not answer at all.
+    if (!isWaking && (code !== "ROUTE_ALL_FULL" || settings.shedder.isShedding)) return false;
     const { route, policy, reachByMs } = this.#record;
     const place = {
       key: this.#queueKey,
       appId: settings.router.appOf(route),
       peer: this.#exchange.client.peer,
-      share: policy.queueShare,
+      limit: isWaking ? settings.wakeLimit : settings.queueLimit,
+      share: isWaking ? WAKE_SHARE : policy.queueShare,
     };
     if (!queue.enter(this.#exchange, place)) return false;
     this.#queuedAtMs = this.#record.elapsedMs();
+    this.timeoutCode = isWaking ? "ROUTE_WAKE_TIMEOUT" : "ROUTE_QUEUE_TIMEOUT";
     this.#exchange.client.setDeadline(
-      Math.min(policy.queueMs, reachByMs - this.#parts.deadlines.nowMs),
+      Math.min(isWaking ? policy.wakeMs : policy.queueMs, reachByMs - this.#parts.deadlines.nowMs),
     );
     return true;
   }
@@ -123,7 +132,8 @@ export class Attempts {
   /** The pick of a request in the queue, which leaves it with that; null = it waits on. */
   pickQueued(): Pick | null {
     const pick = this.pick();
-    if (pick.kind === "none" && pick.code === "ROUTE_ALL_FULL") return null;
+    if (pick.kind === "none" && (pick.code === "ROUTE_ALL_FULL" || pick.code === "ROUTE_WAKING"))
+      return null;
     this.leaveQueue();
     this.begin();
     return pick;
@@ -139,10 +149,15 @@ export class Attempts {
 
   /** A request that waits for one machine must not hold up those that could go to any. */
   get #queueKey(): string {
-    const { route, steering } = this.#record;
+    const { route, steering, policy, excluded } = this.#record;
     const { forcedMachine, avoidedMachine, forcedRegions } = steering;
     const isForced = forcedMachine !== "" || avoidedMachine !== "" || forcedRegions.length > 0;
-    return isForced ? `${route} ${forcedMachine} ${avoidedMachine} ${forcedRegions.join()}` : route;
+    const key = isForced
+      ? `${route} ${forcedMachine} ${avoidedMachine} ${forcedRegions.join()}`
+      : route;
+    if (!policy.startsMachines) return key;
+    // These, too, can make it wait for a start while another machine has room.
+    return `${key}|${steering.preferredMachine} ${steering.preferredRegions.join()} ${excluded.join()}`;
   }
 
   /** Decides after a failed attempt; `exclude` = what failed is left out of the next picks. */
@@ -221,7 +236,14 @@ export class Attempts {
 
   #failedKeys(stage: FailedAttempt["stage"], record: RequestRecord): readonly string[] {
     const upstream = record.upstream as Upstream;
+    // It may not listen yet. Picks avoid it anyway, until its host says that it does.
+    const mayBeStarting =
+      stage === "connect" && record.policy.startsMachines && !upstream.isGateway;
+    if (mayBeStarting && record.attempts - this.#earlier === 1) return [];
     if (stage !== "elsewhere" && stage !== "lost-elsewhere") return [upstream.key];
     return this.#parts.settings.router.keysElsewhere(upstream);
   }
 }
+
+/** One app that does not start must leave places for the others. */
+const WAKE_SHARE = 0.5;

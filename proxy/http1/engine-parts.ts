@@ -6,7 +6,7 @@ import type { SharedLimit } from "#base/shared-counts.ts";
 
 import type { ReadBuffers } from "./read-buffers.ts";
 import type { UpstreamPool } from "../upstream/upstream-pool.ts";
-import type { EngineObserver, ForwardingOptions, Router } from "../types.ts";
+import type { EngineObserver, ForwardingOptions, Router, Waker } from "../types.ts";
 import { AppPolicies, type PolicyDefaults } from "../apps/app-policy.ts";
 import type { RegionGroups } from "../apps/request-steering.ts";
 import { ReplayCache } from "../replay/core/replay-cache.ts";
@@ -24,6 +24,7 @@ import { type QueueLimits, RequestQueue } from "./request-queue.ts";
 /** Ports and limits, as `createEngine` got them. */
 export interface EngineSettings extends QueueLimits, BlockLimits, PolicyDefaults {
   readonly router: Router;
+  readonly waker: Waker | undefined;
   readonly observer: EngineObserver;
   readonly pool: UpstreamPool;
   readonly buffers: ReadBuffers;

@@ -22,6 +22,7 @@ import type {
   ReadInto,
   SizeLimits,
   TimeLimits,
+  Waker,
 } from "../types.ts";
 import { ReadBuffers } from "./read-buffers.ts";
 import type { UpstreamTls } from "../upstream/upstream-tls.ts";
@@ -59,6 +60,10 @@ export interface EngineOptions {
   readonly isSelf?: UpstreamPoolOptions["isSelf"];
   /** Limit of the request queue, shared with other engines. Default: `sizes.queuedMax` for itself. */
   readonly queueLimit?: SharedLimit;
+  /** The same for requests that wait for a machine to start. */
+  readonly wakeLimit?: SharedLimit;
+  /** Default: no machine is started. */
+  readonly waker?: Waker;
   /** Queued requests of each app, counted with other engines. Default: its own count. */
   readonly queuedByApp?: KeyedCounts;
   /** Default: no request is refused for overload. */
@@ -139,6 +144,8 @@ export class Engine {
       pool: this.pool,
       buffers,
       queueLimit: options.queueLimit ?? SharedLimit.own(sizes.queuedMax),
+      wakeLimit: options.wakeLimit ?? SharedLimit.own(sizes.queuedMax),
+      waker: options.waker,
       queuedByApp: options.queuedByApp ?? KeyedCounts.own(),
       shedder: new LoadShedder(options.overload ?? { loopDelayMs: 0, exemptPaths: [] }),
       ...(options.blockLimits ?? {
@@ -221,6 +228,11 @@ export class Engine {
     this.pool.relieve();
   }
 
+  /** Has queued requests pick again, sooner than the next tick would. */
+  serveQueue(): void {
+    this.#parts.queue.serve();
+  }
+
   /** Answers every request with `Connection: close` from here on; nothing is closed unasked. */
   startDraining(): void {
     this.#parts.isDraining = true;
@@ -271,6 +283,7 @@ export const DEFAULT_TIMES: TimeLimits = {
   stalledBodyMs: 60_000,
   bodyGraceMs: 30_000,
   queueMs: 5_000,
+  wakeMs: 30_000,
   connectMs: 1_000,
   connectTotalMs: 5_000,
   responseHeadMs: 60_000,

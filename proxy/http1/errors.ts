@@ -14,6 +14,7 @@ export type ProxyErrorCode = RefusalCode | NoPickCode | EngineErrorCode;
 /** Failures that the engine itself finds. */
 export type EngineErrorCode =
   | "ROUTE_QUEUE_TIMEOUT"
+  | "ROUTE_WAKE_TIMEOUT"
   | "UPSTREAM_CONNECT"
   | "UPSTREAM_CONNECT_TIMEOUT"
   | "UPSTREAM_RESET"
@@ -108,6 +109,8 @@ export const PROXY_ERRORS: Readonly<Record<ProxyErrorCode, ProxyError>> = {
   ROUTE_NO_GATEWAY: unavailable("The app runs in other regions, and none has an edge to ask."),
   ROUTE_ALL_FULL: unavailable("All machines are at their hard limit, and so is the queue."),
   ROUTE_QUEUE_TIMEOUT: unavailable("All machines stayed at their hard limit for too long."),
+  ROUTE_WAKING: unavailable("A machine is starting, and too many requests wait already."),
+  ROUTE_WAKE_TIMEOUT: unavailable("No machine started and had room in time."),
   ROUTE_UNHEALTHY: unavailable("Too few machines of the app are healthy."),
   ROUTE_NOT_READY: unavailable("The routing table is not loaded yet."),
   UPSTREAM_CONNECT: upstream(502, "No machine could be connected to."),
@@ -180,6 +183,8 @@ export const LIMITS_BY_CODE: Readonly<Partial<Record<ProxyErrorCode, readonly Li
   REQUEST_BODY_TOO_LARGE: ["body_bytes_max"],
   ROUTE_ALL_FULL: ["queued_max", "queue_share"],
   ROUTE_QUEUE_TIMEOUT: ["queue_timeout_ms"],
+  ROUTE_WAKING: ["wake_queued_max"],
+  ROUTE_WAKE_TIMEOUT: ["wake_timeout_ms"],
   UPSTREAM_CONNECT_TIMEOUT: ["connect_timeout_ms", "connect_total_timeout_ms"],
   UPSTREAM_RESPONSE_TIMEOUT: ["response_timeout_ms"],
   UPSTREAM_STALLED: ["body_timeout_ms"],

@@ -236,7 +236,7 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
   onDeadline(): void {
     switch (this.#phase) {
       case "queued":
-        this.#fail(this.#attempts.lastCode ?? "ROUTE_QUEUE_TIMEOUT");
+        this.#fail(this.#attempts.lastCode ?? this.#attempts.timeoutCode);
         break;
       case "connecting":
         this.#connectFailed("ETIMEDOUT");

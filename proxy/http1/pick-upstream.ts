@@ -7,10 +7,11 @@ import type { EngineSettings } from "./engine-parts.ts";
 import type { RequestRecord } from "./request-record.ts";
 
 /** Picks, and counts the attempt as started; machines without a free connection are passed over. */
-export function pickUpstream({ router, pool }: EngineSettings, record: RequestRecord): Pick {
+export function pickUpstream({ router, waker, pool }: EngineSettings, record: RequestRecord): Pick {
   const failedBefore = record.excluded;
+  const picker = record.policy.startsMachines ? (waker ?? router) : router;
   for (;;) {
-    const pick = router.pick(record);
+    const pick = picker.pick(record);
     const isFull = pick.kind === "upstream" && !pool.reserve(pick.upstream.key);
     if (isFull && pool.isFull) {
       record.excluded = failedBefore;

@@ -1,7 +1,7 @@
 /**
- * The request queue: requests wait in it while every machine of their app is at its hard limit. They
- * try again when a request of this thread is over, once per turn of the loop, and at every tick,
- * because other threads free machines too and the table may bring new ones.
+ * The request queue: requests wait in it while every machine of their app is at its hard limit, or one is
+ * starting. They try again when a request of this thread is over, once per turn of the loop, and at every
+ * tick, because other threads free machines too and the table may bring new ones.
  */
 import type { KeyedCounts } from "#base/keyed-counts.ts";
 import type { SharedLimit } from "#base/shared-counts.ts";
@@ -16,6 +16,7 @@ export interface QueuedRequest {
 /** Of all threads together. */
 export interface QueueLimits {
   readonly queueLimit: SharedLimit;
+  readonly wakeLimit: SharedLimit;
   readonly queuedByApp: KeyedCounts;
 }
 
@@ -24,7 +25,9 @@ export interface QueuePlace {
   readonly key: string;
   readonly appId: string;
   readonly peer: PeerBlock;
-  /** Of the whole queue, what the app may have. */
+  /** One of `QueueLimits`. */
+  readonly limit: SharedLimit;
+  /** Of that, what the app may have. */
   readonly share: number;
 }
 
@@ -50,9 +53,9 @@ export class RequestQueue {
 
   /** Waits; false = the queue is full, or the app's share of it. */
   enter(request: QueuedRequest, place: QueuePlace): boolean {
-    const { queueLimit, queuedByApp } = this.#limits;
-    if (!queuedByApp.take(place.appId, Math.ceil(queueLimit.max * place.share))) return false;
-    if (!this.#queue.add(place.key, request)) {
+    const { queuedByApp } = this.#limits;
+    if (!queuedByApp.take(place.appId, Math.ceil(place.limit.max * place.share))) return false;
+    if (!this.#queue.add(place.key, request, place.limit)) {
       queuedByApp.give(place.appId);
       return false;
     }

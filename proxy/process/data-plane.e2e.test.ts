@@ -389,6 +389,7 @@ async function createPlane(
     limits: ProcessLimits.allocate([1, 2]),
     ticketKeys: new Uint8Array(48),
     onHostMoved: (nodeId) => worker.builder.hear({ kind: "hostMoved", nodeId }),
+    onWake: () => undefined,
     onBound: (news) => worker.builder.hear(news),
   });
   return { plane, worker, table, builder: worker.builder, client, path, told, logged };

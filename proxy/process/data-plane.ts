@@ -9,6 +9,7 @@ import { ConnectionSlots, type ConnectionSlotsPlan } from "../upstream/core/conn
 import { attachReader, type SharedTablePlan } from "../../routing/shared-table.ts";
 import type { LoopBeat } from "../../watchdog/core/loop-beat.ts";
 import { AccessLog } from "../access-log/access-log.ts";
+import { WakingPicker, type WakingPickerOptions } from "../autostart/waking-picker.ts";
 import { noteRequest } from "./breadcrumbs.ts";
 import type { PatinaConfig } from "../config.ts";
 import { BLOCK_BYTES } from "../http1/core/body-buffer.ts";
@@ -48,6 +49,8 @@ export interface DataPlaneOptions {
   readonly ticketKeys: Uint8Array;
   /** A host is nearer or farther than the table's order says. */
   readonly onHostMoved: (nodeId: string) => void;
+  /** A request needs a machine that does not run. */
+  readonly onWake: WakingPickerOptions["onWake"];
   /** A listener is bound. */
   readonly onBound: (news: BoundNews) => void;
 }
@@ -61,6 +64,7 @@ export interface ListenFds {
 export class DataPlane {
   readonly #options: DataPlaneOptions;
   readonly #router: TableRouter;
+  readonly #waker: WakingPicker;
   readonly #own: OwnListeners;
   readonly #limits: ProcessLimits;
   readonly #connectionCounts: ConnectionCounts;
@@ -80,6 +84,7 @@ export class DataPlane {
       upstreams,
       connectionsPerClient: config.proxy.connections_per_client_max,
       queuedRequests: config.proxy.queued_max,
+      wakingRequests: config.proxy.wake_queued_max,
       replayBuffers: config.proxy.kept_bodies_max,
       blocks: Math.ceil(config.proxy.buffers_bytes_max / BLOCK_BYTES),
     });
@@ -89,6 +94,13 @@ export class DataPlane {
     const health = routerHealthOf(config.proxy, options);
     this.#router = new TableRouter({ table, nowMs: sharedNowMs, onHostMoved, health });
     this.#accessLog = openAccessLog(config.proxy, metrics);
+    this.#waker = new WakingPicker({
+      router: this.#router,
+      table,
+      nowMs: sharedNowMs,
+      onWake: options.onWake,
+      onChange: () => this.#engine.serveQueue(),
+    });
     this.#engine = this.#createEngine();
     this.#stale = metrics.gauge("patina_route_stale");
   }
@@ -157,6 +169,7 @@ export class DataPlane {
   async drain(deadlineMs: number): Promise<number> {
     this.#options.beat.enter("drain");
     this.#engine.startDraining();
+    this.#waker.stop();
     const waitMs = Math.min(this.#options.config.proxy.drain_wait_ms, deadlineMs);
     const isQuiet = this.#engine.connectionCount === 0;
     if (!isQuiet) await new Promise((resolve) => setTimeout(resolve, waitMs));
@@ -183,6 +196,8 @@ export class DataPlane {
       router: withFaultPaths(this.#router, fault, this.#options.loop),
       observer,
       queueLimit: this.#limits.queuedRequests,
+      waker: this.#waker,
+      wakeLimit: this.#limits.wakingRequests,
       queuedByApp: this.#limits.queuedByApp,
       overload: {
         loopDelayMs: proxy.overload.loop_delay_ms,
@@ -210,6 +225,7 @@ export class DataPlane {
         connectTotalMs: proxy.connect_total_timeout_ms,
         stalledBodyMs: proxy.body_timeout_ms,
         queueMs: proxy.queue_timeout_ms,
+        wakeMs: proxy.wake_timeout_ms,
         tunnelIdleMs: proxy.tunnel_idle_timeout_ms,
         upstreamIdleMs: proxy.upstream_idle_timeout_ms,
         responseHeadMs: proxy.response_timeout_ms,

@@ -207,6 +207,8 @@ const FALLBACK_REASONS: Readonly<Partial<Record<ProxyErrorCode, string>>> = {
   ROUTE_NO_GATEWAY: "no_candidate",
   ROUTE_UNHEALTHY: "no_candidate",
   ROUTE_ALL_FULL: "no_candidate",
+  ROUTE_WAKING: "no_candidate",
+  ROUTE_WAKE_TIMEOUT: "timeout",
   ROUTE_QUEUE_TIMEOUT: "timeout",
   UPSTREAM_CONNECT_TIMEOUT: "timeout",
   UPSTREAM_CONNECT: "retries_exhausted",

@@ -6,6 +6,7 @@ import type { RequestListener } from "node:http";
 import type { z } from "zod";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/metric-slots.ts";
+import type { WakeRequest } from "../../routing/core/autostart/autostart-client.ts";
 import { RoutingTable } from "../../routing/routing-table.ts";
 import {
   hostnameRow,
@@ -39,6 +40,7 @@ export class TestEdge {
   readonly metrics = MetricSlots.allocate(PROXY_METRICS, 1);
   readonly limits = ProcessLimits.allocate([1, 2]);
   readonly logged: Record<string, unknown>[] = [];
+  readonly wakes: WakeRequest[] = [];
   readonly #stack: TestStack;
 
   /** `proxy` is that section of a config file. */
@@ -81,6 +83,7 @@ export class TestEdge {
       limits: this.limits,
       ticketKeys: new Uint8Array(48),
       onHostMoved: () => undefined,
+      onWake: (request) => void this.wakes.push(request),
       onBound: () => undefined,
     });
   }

@@ -1,5 +1,5 @@
 /**
- * A queue per key under one limit: first come, first served for each key, so that one app's crowd
+ * A queue per key: first come, first served for each key, so that one app's crowd
  * does not hold up another's requests.
  */
 import type { SharedLimit } from "#base/shared-counts.ts";
@@ -7,7 +7,8 @@ import type { SharedLimit } from "#base/shared-counts.ts";
 /** Waiters by key, in the order they came. */
 export class KeyedQueue<Waiter> {
   readonly #limit: SharedLimit;
-  readonly #waitersByKey = new Map<string, Set<Waiter>>();
+  /** Each with the limit that it counts in. */
+  readonly #waitersByKey = new Map<string, Map<Waiter, SharedLimit>>();
   #count = 0;
 
   /** `limit`: of all keys together, and of other queues that share it. */
@@ -25,14 +26,14 @@ export class KeyedQueue<Waiter> {
   }
 
   /** Puts one at the end; false = the queue is full. */
-  add(key: string, waiter: Waiter): boolean {
-    if (!this.#limit.take()) return false;
+  add(key: string, waiter: Waiter, limit = this.#limit): boolean {
+    if (!limit.take()) return false;
     let waiters = this.#waitersByKey.get(key);
     if (waiters === undefined) {
-      waiters = new Set();
+      waiters = new Map();
       this.#waitersByKey.set(key, waiters);
     }
-    waiters.add(waiter);
+    waiters.set(waiter, limit);
     this.#count += 1;
     return true;
   }
@@ -40,9 +41,9 @@ export class KeyedQueue<Waiter> {
   /** Takes one out wherever it is. Idempotent. */
   remove(key: string, waiter: Waiter): void {
     const waiters = this.#waitersByKey.get(key);
+    waiters?.get(waiter)?.give();
     if (!waiters?.delete(waiter)) return;
     this.#count -= 1;
-    this.#limit.give();
     if (waiters.size === 0) this.#waitersByKey.delete(key);
   }
 
@@ -52,7 +53,7 @@ export class KeyedQueue<Waiter> {
    */
   serve(tryIt: (waiter: Waiter) => boolean): void {
     for (const waiters of this.#waitersByKey.values()) {
-      for (const waiter of waiters) if (!tryIt(waiter)) break;
+      for (const waiter of waiters.keys()) if (!tryIt(waiter)) break;
     }
   }
 }

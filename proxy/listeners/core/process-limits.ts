@@ -4,8 +4,8 @@
  * retries. Connections to each machine are counted elsewhere; here is who was refused one.
  *
  * Layout: counters `[connections | queued requests | replay buffers | retry budget | refused
- * connections to machines | connections to machines | blocks of bodies | clients x KEYED_CELLS |
- * queued requests of apps x KEYED_CELLS | blocks of apps x KEYED_CELLS]`.
+ * connections to machines | connections to machines | blocks of bodies | requests that wait for a start |
+ * clients x KEYED_CELLS | queued requests of apps x KEYED_CELLS | blocks of apps x KEYED_CELLS]`.
  */
 import { KEYED_CELLS, KeyedCounts } from "#base/keyed-counts.ts";
 import { SaltedHash, type Salt } from "#base/salted-hash.ts";
@@ -24,6 +24,8 @@ export interface ProcessMaxima {
   /** Connections to machines; absent = any number. */
   readonly upstreams?: number | undefined;
   readonly queuedRequests: number;
+  /** Absent = none may wait for a machine to start. */
+  readonly wakingRequests?: number;
   readonly replayBuffers: number;
   /** Of buffered bodies; absent = any number. */
   readonly blocks?: number;
@@ -35,6 +37,7 @@ export class ProcessLimits {
   readonly clients: ClientCounts;
   /** Requests in the queues of all threads. */
   readonly queuedRequests: SharedLimit;
+  readonly wakingRequests: SharedLimit;
   readonly blocks: { readonly blockLimit: SharedLimit; readonly blocksByApp: KeyedCounts };
   readonly queuedByApp: KeyedCounts;
   readonly replayBuffers: SharedLimit;
@@ -50,6 +53,7 @@ export class ProcessLimits {
     this.retryCell = new Int32Array(plan.counts, RETRIES * Int32Array.BYTES_PER_ELEMENT, 1);
     this.connections = new SharedLimit(counts, { at: CONNECTIONS, max: max.connections });
     this.queuedRequests = new SharedLimit(counts, { at: QUEUED_REQUESTS, max: max.queuedRequests });
+    this.wakingRequests = new SharedLimit(counts, { at: WAKING, max: max.wakingRequests ?? 0 });
     this.replayBuffers = new SharedLimit(counts, { at: REPLAY_BUFFERS, max: max.replayBuffers });
     const hash = new SaltedHash(plan.salt);
     this.queuedByApp = new KeyedCounts({ counts, at: QUEUED_BY_APP, hash });
@@ -101,6 +105,7 @@ const RETRIES = 3;
 const REFUSED_UPSTREAMS = 4;
 const UPSTREAMS = 5;
 const BLOCKS = 6;
-const CLIENTS = 7;
+const WAKING = 7;
+const CLIENTS = 8;
 const QUEUED_BY_APP = CLIENTS + KEYED_CELLS;
 const BLOCKS_BY_APP = QUEUED_BY_APP + KEYED_CELLS;

@@ -1,0 +1,55 @@
+/** Autostart's messages over direct messages: those of one turn to one replica share datagrams. */
+import type { Replica } from "../../replica/replica.ts";
+import { type ActorId, DIRECT_PAYLOAD_BYTES_MAX } from "../../replica/types.ts";
+import {
+  type AutostartMessage,
+  decodeMessages,
+  encodeMessages,
+} from "../../routing/core/autostart/autostart-message.ts";
+
+type Receiver = (sender: ActorId, messages: readonly AutostartMessage[]) => void;
+
+export class AutostartLink {
+  readonly #replica: Replica;
+  readonly #receive: Receiver;
+  readonly #stopListening: () => void;
+  #messagesByTarget = new Map<ActorId, AutostartMessage[]>();
+  #isClosed = false;
+
+  constructor(replica: Replica, receive: Receiver) {
+    this.#replica = replica;
+    this.#receive = receive;
+    this.#stopListening = replica.direct.listen(TOPIC, (sender, payload) =>
+      receive(sender, decodeMessages(payload)),
+    );
+  }
+
+  send(target: ActorId, message: AutostartMessage): void {
+    if (this.#messagesByTarget.size === 0) queueMicrotask(() => this.#flush());
+    const messages = this.#messagesByTarget.get(target) ?? [];
+    messages.push(message);
+    this.#messagesByTarget.set(target, messages);
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#stopListening();
+  }
+
+  #flush(): void {
+    const { actorId, direct } = this.#replica;
+    const batches = this.#messagesByTarget;
+    this.#messagesByTarget = new Map();
+    if (this.#isClosed) return;
+    for (const [target, messages] of batches) {
+      // An edge may have machines of its own.
+      if (target === actorId) this.#receive(actorId, messages);
+      else {
+        const payloads = encodeMessages(messages, DIRECT_PAYLOAD_BYTES_MAX);
+        for (const payload of payloads) direct.send(target, TOPIC, payload);
+      }
+    }
+  }
+}
+
+const TOPIC = "autostart";

@@ -1,0 +1,209 @@
+/**
+ * Runs `AutostartHost`: follows this host's machines and the cluster's edges, and writes states.
+ *
+ * The change stream only says which machine to read. Reads and writes take turns, so the core never gets a
+ * row that is older than its own last write.
+ */
+import { randomInt } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
+import { errorText, PatinaError } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import type { MetricWriter } from "#base/metric-slots.ts";
+import { createPrng } from "#base/prng.ts";
+import { isStoreClosed } from "../../replica/driver/store/errors.ts";
+import type { Replica, StoredMachine } from "../../replica/replica.ts";
+import type { ActorId, RowChange } from "../../replica/types.ts";
+import {
+  AutostartHost,
+  type HostInput,
+  type HostOutput,
+} from "../../routing/core/autostart/autostart-host.ts";
+import type { AutostartMessage } from "../../routing/core/autostart/autostart-message.ts";
+import type { AutostartConfig } from "../config-autostart.ts";
+import type { AutostartLink } from "./autostart-link.ts";
+import { MachineLoop } from "../../watchdog/machine-loop.ts";
+import { hookOf } from "./machine-hook.ts";
+import { runTask } from "./machine-tasks.ts";
+
+export interface HostDriverOptions {
+  readonly config: AutostartConfig;
+  readonly node: string;
+  readonly replica: Replica;
+  readonly log: Logger;
+  readonly metrics: MetricWriter;
+}
+
+export class HostDriver {
+  readonly #options: HostDriverOptions;
+  readonly #link: AutostartLink;
+  readonly #loop: MachineLoop<HostInput, HostOutput>;
+  readonly #changes: ReturnType<Replica["changes"]>;
+  /** By the change stream, which applies the owner rule. */
+  readonly #ownIds = new Set<string>();
+  readonly #machineById = new Map<string, StoredMachine>();
+  readonly #actorByEdge = new Map<string, ActorId>();
+  readonly #unread = new Set<string>();
+  #storeWork = Promise.resolve();
+  #hasCaughtUp = false;
+  #isStopped = false;
+  #warnedMs = -Infinity;
+
+  constructor(options: HostDriverOptions, link: AutostartLink) {
+    this.#options = options;
+    this.#link = link;
+    const core = new AutostartHost({
+      canStop: hookOf(options.config, "stop") !== undefined,
+      timeoutMs: options.config.timeout_ms,
+      prng: createPrng(randomInt(2 ** 32)),
+    });
+    this.#loop = new MachineLoop(core, (output) => this.#perform(output));
+    this.#changes = options.replica.changes({ from: null, tables: TABLES });
+    this.#follow().catch((error: unknown) => {
+      if (!isStoreClosed(error)) throw error;
+    });
+  }
+
+  receive(sender: ActorId, message: AutostartMessage): void {
+    const { kind, machineId } = message;
+    const isLoading = !this.#hasCaughtUp && !this.#machineById.has(machineId);
+    // By a row that is out of date the core might refuse. The edge asks again.
+    if (kind === "wake" && (isLoading || this.#unread.has(machineId))) {
+      this.#link.send(sender, { kind: "starting", machineId });
+    } else this.#run({ kind: "received", sender, message });
+  }
+
+  /** Hooks run on; the next agent goes on from the machines' states. */
+  stop(): void {
+    this.#isStopped = true;
+    this.#loop.stop();
+    // Its port would keep the thread alive.
+    void this.#changes.return?.();
+    this.#machineById.clear();
+    this.#ownIds.clear();
+  }
+
+  async #follow(): Promise<void> {
+    for await (const event of this.#changes) {
+      if (this.#isStopped) return;
+      if (event.kind === "rows") {
+        for (const change of event.rows) this.#take(change);
+        if (!event.rows.some(({ table }) => table === "nodes")) continue;
+      } else this.#hasCaughtUp = event.kind === "caughtUp";
+      if (event.kind === "reset") {
+        this.#actorByEdge.clear();
+        for (const id of this.#machineById.keys()) this.#readSoon(id);
+      }
+      // A part of the edges must not pass for all.
+      const edges = this.#hasCaughtUp ? [...this.#actorByEdge.values()] : [];
+      this.#run({ kind: "edges", edges });
+    }
+  }
+
+  #take({ table, key, row, refusal }: RowChange): void {
+    const id = String(key[0]);
+    if (table === "nodes") {
+      // A row that the owner rule refuses may be an edge's: without an actor it counts as silent.
+      if (refusal !== undefined) this.#actorByEdge.set(id, this.#actorByEdge.get(id) ?? "");
+      else if (row?.["kind"] === "edge") this.#actorByEdge.set(id, String(row["actor_id"]));
+      else this.#actorByEdge.delete(id);
+      return;
+    }
+    if (table === "machines") {
+      if (row?.["node_id"] === this.#options.node && refusal === undefined) this.#ownIds.add(id);
+      else this.#ownIds.delete(id);
+    }
+    if (this.#ownIds.has(id) || this.#machineById.has(id)) this.#readSoon(id);
+  }
+
+  #run(input: HostInput): void {
+    if (!this.#isStopped) this.#loop.run(input);
+  }
+
+  #perform(output: HostOutput): void {
+    switch (output.kind) {
+      case "send":
+        return this.#link.send(output.target, output.message);
+      case "write":
+        return this.#inTurn(() => this.#write(output));
+      case "run": {
+        const { machineId, task } = output;
+        const machine = () => this.#machineById.get(machineId);
+        return void runTask(task, { ...this.#options, machine }).then((isOk) =>
+          this.#run({ kind: "finished", machineId, isOk }),
+        );
+      }
+      case "stopCancelled":
+        return this.#options.metrics.counter("patina_autostart_cancelled_stops_total").add();
+      case "silentEdges":
+        return this.#warnOfSilence(output.edges);
+    }
+  }
+
+  #warnOfSilence(actors: readonly ActorId[]): void {
+    const { log, metrics } = this.#options;
+    metrics.counter("patina_autostart_unanswered_polls_total").add();
+    if (actors.length === 0 || performance.now() - this.#warnedMs < WARN_PERIOD_MS) return;
+    this.#warnedMs = performance.now();
+    const edges = [...this.#actorByEdge].flatMap(([id, actor]) =>
+      actors.includes(actor) ? id : [],
+    );
+    const text =
+      "idle machines keep running, because these edges do not say whether they use them: start or" +
+      " upgrade them, or delete their rows in the table nodes";
+    log.warn?.("autostop-blocked", text, { edges });
+  }
+
+  #readSoon(machineId: string): void {
+    if (this.#unread.has(machineId)) return;
+    this.#unread.add(machineId);
+    this.#inTurn(() => {
+      this.#unread.delete(machineId);
+      return this.#read(machineId, "changed");
+    });
+  }
+
+  async #write({ machineId, state, from }: Extract<HostOutput, { kind: "write" }>): Promise<void> {
+    const { replica, node } = this.#options;
+    const params = [state, BigInt(Date.now()), machineId, node, JSON.stringify(from)];
+    while (!(await replica.publish([{ sql: UPDATE, params }]))) {
+      await sleep(RETRY_MS);
+      if (this.#isStopped) return;
+    }
+    // Not in between: a stop that is cancelled leaves the checks passing.
+    if (state === "started" || state === "stopped") replica.refreshChecks();
+    await this.#read(machineId, "written");
+  }
+
+  async #read(machineId: string, kind: "changed" | "written"): Promise<void> {
+    const stored = await this.#options.replica.readMachine(machineId);
+    const own =
+      stored?.nodeId === this.#options.node && this.#ownIds.has(machineId) ? stored : null;
+    if (own === null) this.#machineById.delete(machineId);
+    else this.#machineById.set(machineId, own);
+    this.#run({ kind, machineId, state: own?.state ?? "", updatedAt: own?.updatedAtMs ?? 0 });
+  }
+
+  /** At most one read and one write of each machine wait here. */
+  #inTurn(work: () => Promise<void>): void {
+    this.#storeWork = this.#storeWork.then(async () => {
+      while (!this.#isStopped) {
+        try {
+          return await work();
+        } catch (error) {
+          if (isStoreClosed(error)) return;
+          if (!(error instanceof PatinaError)) throw error;
+          this.#options.log.warn?.("autostart-store-failed", `tried again: ${errorText(error)}`);
+          await sleep(RETRY_MS);
+        }
+      }
+    });
+  }
+}
+
+/** `updated_at` grows with each write, whatever the clock does: it tells one stop from the next. */
+const UPDATE =
+  "UPDATE patina_machines SET state = ?, updated_at = max(updated_at + 1, ?)" +
+  " WHERE id = ? AND node_id = ? AND state IN (SELECT value FROM json_each(?))";
+const TABLES = ["nodes", "machines", "services"];
+const RETRY_MS = 1_000;
+const WARN_PERIOD_MS = 600_000;

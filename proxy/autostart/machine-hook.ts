@@ -1,0 +1,106 @@
+/** Runs the operator's command, or posts to the operator's URL, to start or stop a machine. */
+import { spawn } from "node:child_process";
+import { request as httpsRequest } from "node:https";
+import type { Socket } from "node:net";
+import { errorText } from "#base/errors.ts";
+import { http } from "#base/node-http.ts";
+import type { AutostartConfig } from "../config-autostart.ts";
+
+/** A URL, or a program with its arguments. */
+export type Hook = string | readonly string[];
+
+export interface HookCall {
+  readonly action: "start" | "stop";
+  readonly machine: string;
+  readonly app: string;
+  readonly node: string;
+}
+
+export function hookOf(config: AutostartConfig, action: HookCall["action"]): Hook | undefined {
+  return config[`${action}_command`] ?? config[`${action}_url`];
+}
+
+/** Why it failed; null = it succeeded. Never rejects; `signal` ends it. */
+export async function runHook(
+  hook: Hook,
+  call: HookCall,
+  signal: AbortSignal,
+): Promise<string | null> {
+  // SQL can write ids that a program would take for an option or a path.
+  if (!ID.test(call.machine) || !ID.test(call.app)) {
+    return "the id of the machine or its app is not one that the API accepts";
+  }
+  try {
+    return await (typeof hook === "string" ? post(hook, call, signal) : run(hook, call, signal));
+  } catch (error) {
+    return errorText(error);
+  }
+}
+
+function run(
+  [program = "", ...words]: readonly string[],
+  call: HookCall,
+  signal: AbortSignal,
+): Promise<string | null> {
+  const filled = words.map((word) =>
+    word.replaceAll(/\{(machine|app)\}/g, (_, name: "machine" | "app") => call[name]),
+  );
+  // The agent's own variables may hold its secrets, and machines inherit what the command has.
+  const inherited = Object.entries(process.env).filter(([name]) => INHERITED.test(name));
+  const child = spawn(program, filled, {
+    env: { ...Object.fromEntries(inherited), PATINA_MACHINE: call.machine, PATINA_APP: call.app },
+    stdio: ["ignore", "ignore", "pipe"],
+    // A process group of its own: a timeout ends all of it, and a signal to the agent none.
+    detached: true,
+  });
+  return new Promise((resolve, reject) => {
+    child.on("error", reject);
+    const { pid, stderr } = child;
+    if (pid === undefined) return;
+    let output = "";
+    stderr.setEncoding("utf8").on("data", (text) => (output = (output + text).slice(-OUTPUT_MAX)));
+    // A machine that runs in the background may hold the pipe open.
+    (stderr as Socket).unref();
+    const kill = (): void => {
+      try {
+        process.kill(-pid, "SIGKILL");
+      } catch (error) {
+        reject(new Error(`${program} timed out and cannot be killed`, { cause: error }));
+      }
+    };
+    signal.addEventListener("abort", kill);
+    child.on("exit", (code, signalName) => {
+      signal.removeEventListener("abort", kill);
+      if (code === 0) return resolve(null);
+      const end = signal.aborted ? TIMED_OUT : `ended with ${signalName ?? `exit code ${code}`}`;
+      const fail = (): void => resolve(`${program} ${end}${output && ": "}${output.trim()}`);
+      child.on("close", fail);
+      setTimeout(fail, OUTPUT_WAIT_MS);
+    });
+  });
+}
+
+/** Redirects are not followed. */
+function post(url: string, call: HookCall, signal: AbortSignal): Promise<string | null> {
+  const send = new URL(url).protocol === "https:" ? httpsRequest : http.request;
+  const headers = { "content-type": "application/json" };
+  return new Promise((resolve, reject) => {
+    const request = send(url, { method: "POST", headers, agent: false, signal }, (response) => {
+      const { statusCode: status = 0 } = response;
+      resolve(status >= 200 && status < 300 ? null : `the URL answered ${status}`);
+      response.destroy();
+    });
+    request.on("error", (error) =>
+      signal.aborted ? resolve(`the URL ${TIMED_OUT}`) : reject(error),
+    );
+    request.end(JSON.stringify(call));
+  });
+}
+
+const ID = /^[A-Za-z0-9][\w.:-]{0,127}$/;
+const INHERITED = /^(?:PATH|HOME|USER|LANG|TZ|TMPDIR|XDG_RUNTIME_DIR)$/;
+const TIMED_OUT = "took longer than autostart.timeout_ms";
+/** Characters of standard error for the log. */
+const OUTPUT_MAX = 1_000;
+/** A process may be reported as ended before its output is read. */
+const OUTPUT_WAIT_MS = 200;

@@ -1,0 +1,103 @@
+/**
+ * The picks of one data plane for apps with `auto_start_machines`: the router's, unless the request is to
+ * wait for a machine to start. The thread listens for changes of the table only after a request had to wait.
+ */
+import type { WakeRequest } from "../../routing/core/autostart/autostart-client.ts";
+import type { TableReader } from "../../routing/core/table/table-reader.ts";
+import type { DormantMachine } from "../../routing/types.ts";
+import { chooseToWake, isFirstChoice, weighAgainst } from "../../routing/wake-choice.ts";
+import { ALL_FULL } from "../http1/pick-upstream.ts";
+import type { Pick, PickRequest, Router, Waker } from "../types.ts";
+
+export interface WakingPickerOptions {
+  readonly router: Router;
+  readonly table: TableReader;
+  readonly nowMs: () => number;
+  readonly onWake: (request: WakeRequest) => void;
+  /** Requests that wait should pick again. */
+  readonly onChange: () => void;
+}
+
+export class WakingPicker implements Waker {
+  readonly #options: WakingPickerOptions;
+  /** In this period: cells that were asked for, and picks that dormant machines were weighed against. */
+  readonly #askedCells = new Set<number>();
+  readonly #weighedKeys = new Set<string>();
+  #periodEndMs = 0;
+  #isStopped = false;
+  /** The value of the signal whose change is awaited; null = none is. */
+  #watched: number | null = null;
+
+  constructor(options: WakingPickerOptions) {
+    this.#options = options;
+  }
+
+  /** The table changes no more, so waiting for a start would only hold up the drain. */
+  stop(): void {
+    this.#isStopped = true;
+  }
+
+  pick(request: PickRequest): Pick {
+    if (this.#isStopped) return this.#options.router.pick(request);
+    const { signal } = this.#options.table.cells.autostart;
+    const seen = Atomics.load(signal, 0);
+    const pick = this.#pick(request);
+    if (pick === WAKING) this.#watch(seen);
+    return pick;
+  }
+
+  pickBehind(request: PickRequest): Pick {
+    if (this.pick(request) === WAKING) return WAKING;
+    // The machine may have started in this very turn, in which hundreds of requests can arrive.
+    const signal = Atomics.load(this.#options.table.cells.autostart.signal, 0);
+    return this.#watched !== null && this.#watched !== signal ? WAKING : ALL_FULL;
+  }
+
+  #pick(request: PickRequest): Pick {
+    const { router, table } = this.#options;
+    const nowMs = this.#options.nowMs();
+    if (nowMs >= this.#periodEndMs) {
+      this.#periodEndMs = nowMs + PERIOD_MS;
+      this.#askedCells.clear();
+      this.#weighedKeys.clear();
+    }
+    const first = router.pick(request);
+    // The usual request looks at no other machine.
+    const hasRoom =
+      first.kind === "upstream" && (first.reason === "nearest" || first.reason === "spill");
+    if (hasRoom && isFirstChoice(first.upstream, request.steering)) {
+      if (this.#weighedKeys.has(first.upstream.key)) return first;
+      this.#weighedKeys.add(first.upstream.key);
+    }
+    const machine = chooseToWake(table.dormantMachines(request.route, nowMs), request);
+    // A machine that has started since the first pick is in neither of the two answers.
+    const pick = first.kind === "none" ? router.pick(request) : first;
+    if (machine === null) return pick;
+    const verdict =
+      pick.kind === "none" ? "wait" : weighAgainst(machine.candidate, pick, request.steering);
+    if (verdict !== "ignore") this.#ask(machine);
+    return verdict === "wait" ? WAKING : pick;
+  }
+
+  #ask({ candidate: { machineId, cell }, host }: DormantMachine): void {
+    if (this.#askedCells.has(cell)) return;
+    this.#askedCells.add(cell);
+    this.#options.onWake({ kind: "wake", machineId, host, cell });
+  }
+
+  #watch(seen: number): void {
+    if (this.#watched !== null) return;
+    this.#watched = seen;
+    const { table, onChange } = this.#options;
+    void Promise.resolve(Atomics.waitAsync(table.cells.autostart.signal, 0, seen).value).then(
+      () => {
+        this.#watched = null;
+        return onChange();
+      },
+    );
+  }
+}
+
+const WAKING: Pick = { kind: "none", code: "ROUTE_WAKING" };
+/** Shorter than any start. Waiting requests ask again at each tick of the engine. */
+const PERIOD_MS = 25;

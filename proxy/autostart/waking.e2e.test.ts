@@ -1,0 +1,164 @@
+/** Requests that wake machines, through a real data plane to real servers; the test acts as their hosts. */
+import { once } from "node:events";
+import { createServer, type RequestListener } from "node:http";
+import { afterEach, expect, test, vi } from "vitest";
+import { freePorts } from "../../bin/demo/ports.ts";
+import { type MachineFacts, machineRows, rowOf, settingsRow } from "../../routing/rows-fixture.ts";
+import { until } from "../../tests/asking-fixture.ts";
+import { answererOf, TestEdge } from "../testing/test-edge.ts";
+import { TestStack } from "../testing/test-stack.ts";
+
+const stack = new TestStack();
+afterEach(() => stack.close());
+afterEach(() => void vi.useRealTimers());
+
+test("1,000 requests wait for the nearest machine, and are answered without a tick", async () => {
+  vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] });
+  const edge = await startEdge();
+  await stopped(edge, "far", { region: "syd" });
+  const start = await stopped(edge, "near", { hard: 50 });
+  const answers = Array.from({ length: 1_000 }, () => edge.ask());
+  await queued(edge, 1_000);
+  expect(wokenAt(edge)).toEqual(["near"]);
+  start();
+  expect(new Set((await Promise.all(answers)).map(answererOf))).toEqual(new Set(["near"]));
+});
+
+test("waiting requests keep their order, and an app has half of the places", async () => {
+  const edge = await startEdge({}, { wake_queued_max: 6, queued_max: 0 });
+  let count = 0;
+  const start = await stopped(edge, "m", { hard: 1 }, (_, response) =>
+    response.setHeader("x-turn", ++count).end(),
+  );
+  const answers = [];
+  while (answers.length < 3) await queued(edge, answers.push(edge.ask("/", { body: "text" })));
+  expect(await edge.answerers(1)).toEqual(["ROUTE_WAKING"]);
+  start();
+  const turns = (await Promise.all(answers)).map(({ headers }) => headers.get("x-turn"));
+  expect(turns).toEqual(["1", "2", "3"]);
+});
+
+test.each([
+  [{}, {}, ["ams"]],
+  [{ excluded_regions: ["ams"] }, {}, ["nrt"]],
+  [{ required_regions: ["syd"] }, {}, ["syd"]],
+  [{ preferred_regions: ["syd"] }, {}, ["syd"]],
+  [{}, { "patina-force-region": "syd" }, ["syd"]],
+  [{}, { "patina-force-machine": "syd" }, ["syd"]],
+  [{ excluded_regions: ["syd"] }, { "patina-force-machine": "syd" }, []],
+  [{}, { "patina-force-machine": "disabled" }, []],
+  [{ auto_start_machines: false }, {}, []],
+])("settings %j and headers %j wake %j", async (settings, headers, woken) => {
+  const edge = await startEdge({ ...settings, wake_timeout_ms: 100 });
+  for (const region of ["ams", "nrt", "syd"]) await stopped(edge, region, { region });
+  await stopped(edge, "disabled", { state: "disabled" });
+  const code = woken.length > 0 ? "ROUTE_WAKE_TIMEOUT" : "ROUTE_NO_MACHINE";
+  expect(await edge.answerers(1, { headers })).toEqual([code]);
+  expect(wokenAt(edge)).toEqual(woken);
+});
+
+test.each([
+  ["instance=target", "a"],
+  ["region=syd", "a"],
+  ["prefer_instance=target", "a"],
+  ["elsewhere=true", "a"],
+  ["app=b", "b"],
+])(
+  "a replay with %s waits for its stopped target, and holds up no other request",
+  async (to, app) => {
+    const edge = await startEdge({ replay: true, auto_start_machines: app === "a" });
+    edge.apply([settingsRow({ auto_start_machines: true, replay_from: ["a"] }, "b")]);
+    await edge.machine("source", ({ url }, response) =>
+      response.writeHead(200, url === "/replay" ? { "fly-replay": to } : {}).end(),
+    );
+    const start = await stopped(edge, "target", { app, region: "syd" });
+    const answer = edge.ask("/replay");
+    await queued(edge, 1);
+    expect(await edge.answerers(1)).toEqual(["source"]);
+    expect(wokenAt(edge)).toEqual(["target"]);
+    start();
+    expect(answererOf(await answer)).toBe("target");
+  },
+);
+
+test("a machine that is starting is waited for; after each refusal the next, and then none", async () => {
+  const edge = await startEdge();
+  await stopped(edge, "near");
+  await stopped(edge, "far", { region: "syd", state: "autostarting" });
+  const answer = edge.ask();
+  for (const id of ["far", "near"]) {
+    await until(`${id} is asked for`, () => wokenAt(edge).includes(id));
+    edge.table.reader.cells.autostart.refuse(edge.wakes.at(-1)!.cell, Infinity);
+  }
+  expect(answererOf(await answer)).toBe("ROUTE_NO_MACHINE");
+  expect(wokenAt(edge)).toEqual(["far", "near"]);
+});
+
+test("a request waits for a started machine until its check passes and it listens", async () => {
+  const edge = await startEdge();
+  const [port = 0] = await freePorts(1);
+  const check = (status: string) =>
+    rowOf("checks", ["m", "", "up"], { machine_id: "m", service: "", name: "up", status });
+  await stopped(edge, "m");
+  edge.apply([...machineRows("m", { node: "host", port }), check("critical")]);
+  const answer = edge.ask("/", { body: "text" });
+  await queued(edge, 1);
+  edge.apply([check("passing")]);
+  const { cells } = edge.table.reader;
+  const { cell } = edge.wakes[0]!;
+  await until("the connect has failed", () => cells.isAvoided(cell, 0));
+  await using server = createServer((request, response) => request.pipe(response));
+  await once(server.listen(port, "127.0.0.1"), "listening");
+  cells.forgive(cell);
+  expect((await answer).status).toBe(200);
+});
+
+test("a request that a far or busy machine answers starts another for later ones", async () => {
+  const edge = await startEdge();
+  await edge.machine("far", (_, response) => response.end(), { region: "syd", soft: 1 });
+  const start = await stopped(edge, "near-1", { soft: 1 });
+  await stopped(edge, "near-2");
+  expect(await edge.answerers(1)).toEqual(["far"]);
+  start();
+  expect(await edge.answerers(1)).toEqual(["near-1"]);
+  expect(wokenAt(edge)).toEqual(["near-1"]);
+  for (const { candidate } of edge.table.reader.candidates("a.test", 0))
+    edge.table.started(candidate);
+  expect(await edge.answerers(1)).toEqual(["near-1"]);
+  expect(wokenAt(edge)).toEqual(["near-1", "near-2"]);
+});
+
+test("an edge that drains lets no request wait for a start", async () => {
+  const edge = await startEdge({}, { drain_wait_ms: 1 });
+  await stopped(edge, "m");
+  const answer = edge.ask();
+  await queued(edge, 1);
+  expect(await edge.plane.drain(60_000)).toBe(0);
+  expect(answererOf(await answer)).toBe("ROUTE_NO_MACHINE");
+});
+
+async function startEdge(settings: object = {}, proxy: object = {}): Promise<TestEdge> {
+  const edge = await TestEdge.start(stack, { trusted_proxies: ["127.0.0.1"], ...proxy });
+  edge.apply([settingsRow({ auto_start_machines: true, ...settings })]);
+  return edge;
+}
+
+/** Publishes a machine on a host of its own; the result publishes it as started. */
+async function stopped(
+  edge: TestEdge,
+  id: string,
+  facts: MachineFacts = {},
+  listener: RequestListener = (_, response) => response.end(),
+): Promise<() => void> {
+  const port = await edge.machine(id, listener, { state: "stopped", node: id, ...facts });
+  // Without a host no connect changes its distance.
+  return () => edge.apply(machineRows(id, { ...facts, port }));
+}
+
+function wokenAt({ wakes }: TestEdge): string[] {
+  return [...new Set(wakes.map(({ machineId }) => machineId))];
+}
+
+async function queued({ metrics }: TestEdge, count: number): Promise<void> {
+  await until(`${count} wait`, () => metrics.value("patina_http_queued_requests") === count);
+}

@@ -348,6 +348,7 @@ export class App {
       log,
       ...this.#shared.ofMain,
       onHostMoved: (nodeId) => table.tell({ kind: "hostMoved", nodeId }),
+      onWake: (request) => this.#side?.tell(request),
       onBound: (news) => table.tell(news),
     });
     plane.prepare({ http: fds.http[0] ?? null, https: fds.https[0] ?? null });
@@ -471,7 +472,13 @@ export class App {
   /** Plain data; null where there is no table to answer from. */
   async #answer(question: EdgeQuestion): Promise<unknown> {
     if (question.kind === "quarantine") return this.#quarantine?.answer(question) ?? null;
-    return (await this.#table?.ask(question)) ?? null;
+    try {
+      return (await this.#table?.ask(question)) ?? null;
+    } catch (error) {
+      // Hosts go on polling while an edge drains, and its table's thread has ended.
+      if (this.#isStopping) return null;
+      throw error;
+    }
   }
 
   /** The store has everything; the table follows it at a distance. */
@@ -495,6 +502,7 @@ export class App {
       log,
       replaceLimitMs: effective.config.watchdog.replace_ms,
       onHostMoved: (news) => this.#table?.tell(news),
+      onWake: (request) => this.#side?.tell(request),
       onEnded: (data) => this.#shared.forget(data),
       onReplaced: (cause) => this.#shared.planeReplaced(cause),
       onFailure: (error) => this.#fail(error),

@@ -26,6 +26,7 @@ async function main(): Promise<void> {
     load: data.load,
     limits: data.limits,
     ticketKeys: data.ticketKeys,
+    onWake: tell,
     onHostMoved: (nodeId) => tell({ kind: "hostMoved", nodeId }),
     // The same sockets as the main thread's, which says so.
     onBound: () => undefined,
@@ -41,6 +42,7 @@ async function main(): Promise<void> {
       case "holdVersions":
       case "available":
       case "publish":
+      case "wake":
       case "unattended":
         // For the replica thread alone.
         return;

@@ -21,6 +21,7 @@ test("a thread that is not replaced in time is a matter for the whole process, a
     },
     log: createLogger({ level: "error", write: () => undefined, nowMs: Date.now }),
     replaceLimitMs: 1,
+    onWake: () => undefined,
     onHostMoved: () => undefined,
     onEnded: () => undefined,
     onReplaced: () => expect.fail("nothing serves here"),

@@ -18,6 +18,7 @@ import type { Watchdog } from "../../../watchdog/watchdog.ts";
 import type { ListenFds } from "../data-plane.ts";
 import type { BoundNews } from "../../listeners/own-listeners.ts";
 import type { DataPlaneThreadData, DataPlaneThreadEvent, ThreadCommand } from "./messages.ts";
+import type { WakeRequest } from "../../../routing/core/autostart/autostart-client.ts";
 import type { HostMoved, PlaneNews } from "../news.ts";
 
 export interface DataPlaneThreadPlan {
@@ -40,6 +41,7 @@ export interface DataPlaneThreadsOptions {
   readonly replaceLimitMs: number;
   /** A thread has measured another distance of a host. */
   readonly onHostMoved: (news: HostMoved) => void;
+  readonly onWake: (request: WakeRequest) => void;
   /** A thread is gone, and with it whatever it counted as open in shared memory. */
   readonly onEnded: (data: DataPlaneThreadPlan["data"]) => void;
   /** A thread was replaced. */
@@ -157,6 +159,8 @@ export class DataPlaneThreads {
   #onEvent(thread: PlaneThread, event: DataPlaneThreadEvent): void {
     if (event.kind === "failed") {
       this.#options.onFailure(new PatinaError(event.code, event.message));
+    } else if (event.kind === "wake") {
+      this.#options.onWake(event);
     } else if (event.kind === "hostMoved") {
       this.#options.onHostMoved(event);
     } else if (event.kind === "listening") {

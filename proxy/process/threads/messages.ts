@@ -5,6 +5,7 @@ import type { EdgeQuestion } from "../../../replica/replica.ts";
 import type { VersionName } from "../../../replica/replica.ts";
 import type { IsolationState, Staleness, Statement } from "../../../replica/types.ts";
 import type { ConnectionSlotsPlan } from "../../upstream/core/connection-slots.ts";
+import type { WakeRequest } from "../../../routing/core/autostart/autostart-client.ts";
 import type { SharedTablePlan } from "../../../routing/shared-table.ts";
 import type { LoopBeatPlan } from "../../../watchdog/types.ts";
 import type { ListenFds } from "../data-plane.ts";
@@ -82,6 +83,7 @@ export type ReplicaThreadEvent =
 /** What a data-plane thread tells the main thread. */
 export type DataPlaneThreadEvent =
   | HostMoved
+  | WakeRequest
   | { readonly kind: "listening"; readonly port: number }
   | { readonly kind: "failed"; readonly code: string; readonly message: string }
   | { readonly kind: "drained"; readonly cut: number };
@@ -89,6 +91,7 @@ export type DataPlaneThreadEvent =
 /** What the main thread tells the others. */
 export type ThreadCommand =
   | PlaneNews
+  | WakeRequest
   | { readonly kind: "ready" }
   /** To the replica thread: these versions, and no others, are not taken from anybody. */
   | { readonly kind: "holdVersions"; readonly versions: readonly VersionName[] }

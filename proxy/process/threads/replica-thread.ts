@@ -15,6 +15,7 @@ import type { LoopBeat } from "../../../watchdog/core/loop-beat.ts";
 import { LimitDriver } from "../../../routing/limit-driver.ts";
 import type { SharedTablePlan } from "../../../routing/shared-table.ts";
 import { attachLoop } from "../../../watchdog/watchdog.ts";
+import { AutostartDriver } from "../../autostart/autostart-driver.ts";
 import { adminPathOf } from "../effective-config.ts";
 import { changesetFault, udpFaults } from "../fault.ts";
 import { noteChangeset } from "../breadcrumbs.ts";
@@ -99,6 +100,7 @@ async function main(): Promise<void> {
     return;
   }
   const limits = shareLimits(replica);
+  const autostart = openAutostart(replica);
   const mirror = await openMirror(replica);
   const unattended = new UnattendedFeed({ changes: (options) => replica.changes(options) });
   loop.beat.enter("steady");
@@ -113,10 +115,12 @@ async function main(): Promise<void> {
       // In the order of the commands: the last one on a row is to count.
       publishing = publishing.then(() => publish(replica, command.statements));
     }
+    if (command.kind === "wake") autostart?.wake(command);
     if (command.kind === "answer") questions.answered(command.id, command.value);
     if (command.kind !== "stop") return;
     mirror?.stop();
     limits?.stop(command);
+    autostart?.stop();
     void replica.stop({ leave: command.leave }).then(() => {
       loop.leave();
       tell({ kind: "stopped" });
@@ -129,6 +133,21 @@ function shareLimits({ actorId, direct }: Replica): LimitDriver | null {
   if (data.cells === null) return null;
   const metrics = MetricSlots.attach(data.metrics).writer(data.bank);
   return new LimitDriver({ self: actorId, direct, cells: data.cells, nowMs: sharedNowMs, metrics });
+}
+
+/** None in the global cluster, which has no machines. */
+function openAutostart(replica: Replica): AutostartDriver | null {
+  if (data.loop !== "replica") return null;
+  const { config } = data.effective;
+  return new AutostartDriver({
+    config: config.autostart,
+    node: config.replica.node,
+    replica,
+    cells: data.cells,
+    askTable: (question) => questions.ask(question),
+    log: createThreadLog(new LogLevelCell(data.logLevel), "replica"),
+    metrics: MetricSlots.attach(data.metrics).writer(data.bank),
+  });
 }
 
 /** None in the global cluster: a region serves on without that. */

@@ -33,6 +33,7 @@ import { bench as restart } from "./restart.ts";
 import { bench as start } from "./start.ts";
 import { bench as tableRequests } from "./table/requests.ts";
 import { bench as table } from "./table/table.ts";
+import { bench as wake } from "./wake.ts";
 
 const BENCHES: Readonly<Record<string, Bench>> = {
   catchup,
@@ -51,6 +52,7 @@ const BENCHES: Readonly<Record<string, Bench>> = {
   start,
   table,
   "table-requests": tableRequests,
+  wake,
 };
 const RUNS = 5;
 const COMPARE_USAGE = "usage: npm run bench -- compare BEFORE.json AFTER.json";

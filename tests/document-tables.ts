@@ -60,7 +60,7 @@ export const ALL_METRICS: readonly MetricDeclaration[] = [
 const METRIC_GROUPS: Readonly<Record<string, RegExp>> = {
   requests: /^(?:http|tls|log)_/,
   machines: /^(?:upstream|retries|limit)_/,
-  routing: /^(?:readiness|route|table_saves|quarantine|canary)_/,
+  routing: /^(?:autostart|readiness|route|table_saves|quarantine|canary)_/,
   loops: /^(?:loop|watchdog|\w+_replacements)_/,
   process: /^(?:ready$|process_|alerts?_|waiting_alerts$)/,
   members: /^(?:swim|quic|gossip|clock|hostile)_/,

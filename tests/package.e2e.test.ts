@@ -112,7 +112,7 @@ describe.runIf(IS_FULL)("with all that npm installs", { timeout: INSTALL_MS_MAX 
       user: isRoot ? NOBODY : undefined,
     };
     await expectToRun(installed);
-    expect(await patina(installed, ["demo", "--once"])).toContain("8 of 8 steps passed");
+    expect(await patina(installed, ["demo", "--once"])).toMatch(/(\d+) of \1 steps passed/);
   });
 
   test("a tarball runs as a dependency, and builds the extensions that are not for here", async () => {

@@ -14,6 +14,8 @@ import { freePorts } from "../bin/demo/ports.ts";
 import { tableFileOf } from "../proxy/routing-feed/table-file.ts";
 import { TestStack } from "../proxy/testing/test-stack.ts";
 import { send, until } from "./asking-fixture.ts";
+import { HookedMachines } from "./autostart-fixture.ts";
+import { autostartSuite } from "./autostart-suite.ts";
 import { Cluster, type HostOptions, type TestMachine } from "./cluster-fixture.ts";
 import { callPatina } from "./command-fixture.ts";
 import { describeGuards } from "./guards-suite.ts";
@@ -22,6 +24,7 @@ import { IS_FULL } from "./rounds.ts";
 const REGIONS = ["ams", "nrt", "syd"] as const;
 type Region = (typeof REGIONS)[number];
 
+const hooked = new HookedMachines();
 let cluster: Cluster;
 /** Port of Amsterdam's replica in the global cluster. */
 let globalApi = 0;
@@ -50,7 +53,9 @@ beforeAll(async () => {
     };
     // Gateways are outside Amsterdam's networks.
     const routing = { machine_networks: [region === "ams" ? "10.0.0.0/8" : "127.0.0.1"] };
+    const autostart = hooked.config;
     const config = {
+      autostart,
       replica,
       global,
       routing: { ...routing, owner_writes_only: region !== "nrt" },
@@ -59,7 +64,7 @@ beforeAll(async () => {
     if (region === "ams") return [{ name: "edge-ams", kind: "edge", config }];
     const worker = `worker-${region}`;
     return [
-      { name: worker, kind: "worker", config: { replica, routing } },
+      { name: worker, kind: "worker", config: { replica, routing, autostart } },
       { name: `edge-${region}`, kind: "edge", bootstrap: [worker], config },
     ];
   });
@@ -69,6 +74,7 @@ beforeAll(async () => {
 
 afterAll(async () => {
   await cluster.close();
+  hooked[Symbol.dispose]();
   await stack.close();
 });
 
@@ -229,6 +235,11 @@ test("settings are in force in another region until they are unset", async () =>
 });
 
 describeGuards(() => ({ cluster, worker: cluster.host("worker-syd"), edge: edge("syd") }));
+autostartSuite(hooked, () => ({
+  worker: cluster.host("worker-syd"),
+  edge: edge("syd"),
+  farEdge: edge("ams"),
+}));
 
 test("an edge that starts from its databases alone knows other regions", async () => {
   const host = edge("ams");

@@ -16,6 +16,8 @@ export interface Host extends HostSpec {
   readonly gossipPort: number;
   readonly apiPort: number;
   readonly metricsPort: number;
+  /** Where a worker host posts to have a machine started or stopped. */
+  readonly hookPort: number;
   /** Only PoPs listen on this port and those below. */
   readonly httpPort: number;
   readonly globalGossipPort: number;
@@ -44,7 +46,9 @@ export function configOf(host: Host, { hosts, machines }: Surroundings): Record<
     log: { level: "info" },
   };
   const fault = { enabled: true, udp_rtt_ms: gossipRoundTrips(host, all) };
-  if (host.kind === "worker") return { ...common, fault };
+  const hooks = `http://${loopback(host.hookPort)}`;
+  const autostart = { start_url: `${hooks}/start`, stop_url: `${hooks}/stop` };
+  if (host.kind === "worker") return { ...common, autostart, fault };
   return {
     ...common,
     global: {

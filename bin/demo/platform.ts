@@ -53,7 +53,7 @@ export class Platform {
   readonly #onEvent: EventListener;
   readonly #processByName = new Map<string, ChildProcess>();
   /** Machines whose end is published, or will be. */
-  readonly #stoppedById = new Map<string, Promise<void>>();
+  readonly #stoppedById = new Map<string, Promise<unknown>>();
   /** `event` of the log's lines, by host. */
   readonly #eventsByName = new Map<string, Set<string>>();
   #authority: CertificatePems | null = null;
@@ -76,7 +76,7 @@ export class Platform {
     mkdirSync(platform.folder, { recursive: true });
     process.once("exit", () => platform.#killAll());
     platform.#authority = await createCertificateAuthority({ nowMs: Date.now() });
-    const ports = await freePorts(options.hosts.length * 7 + options.machines.length);
+    const ports = await freePorts(options.hosts.length * 8 + options.machines.length);
     const nextPort = (): number => ports.pop() as number;
     for (const spec of options.hosts) {
       platform.hosts.set(spec.name, {
@@ -85,6 +85,7 @@ export class Platform {
         gossipPort: nextPort(),
         apiPort: nextPort(),
         metricsPort: nextPort(),
+        hookPort: nextPort(),
         httpPort: nextPort(),
         globalGossipPort: nextPort(),
         globalApiPort: nextPort(),
@@ -160,8 +161,8 @@ export class Platform {
 
   /** Publishes the app and its hostname on one worker, the control plane of its region. */
   async publishApp(workerName: string): Promise<void> {
-    await this.#put(workerName, `/v1/apps/${this.#appId}`, { name: "Hello" });
-    await this.#put(workerName, `/v1/hostnames/${this.hostname}`, {
+    await this.put(workerName, `/v1/apps/${this.#appId}`, { name: "Hello" });
+    await this.put(workerName, `/v1/hostnames/${this.hostname}`, {
       app: this.#appId,
       service: "web",
     });
@@ -169,6 +170,11 @@ export class Platform {
 
   /** Starts a machine's server; does not publish it. */
   async startMachine(id: string): Promise<void> {
+    this.#stoppedById.set(id, this.#publishEnd(this.machine(id), await this.spawnMachine(id)));
+  }
+
+  /** The same for one whose state its agent writes: its end is not published either. */
+  async spawnMachine(id: string): Promise<ChildProcess> {
     const machine = this.machine(id);
     const child = spawn(
       process.execPath,
@@ -176,16 +182,16 @@ export class Platform {
       { ...OWN_GROUP, stdio: ["ignore", "pipe", "inherit"] },
     );
     this.#processByName.set(id, child);
-    this.#stoppedById.set(id, this.#publishEnd(machine, child));
+    this.#stoppedById.set(id, once(child, "exit"));
     await Promise.race([once(child.stdout, "data"), once(child, "exit")]);
-    if (isRunning(child)) return;
+    if (isRunning(child)) return child;
     throw new PatinaError("DEMO_FAILED", `${id} did not start on port ${machine.port}`);
   }
 
   /** Publishes a machine whole on its worker. */
   async publishMachine(id: string, state: "started" | "stopped"): Promise<void> {
     const machine = this.machine(id);
-    await this.#put(machine.workerName, `/v1/machines/${id}`, {
+    await this.put(machine.workerName, `/v1/machines/${id}`, {
       app: this.#appId,
       region: machine.place.region,
       state,
@@ -302,7 +308,7 @@ export class Platform {
     throw new PatinaError("DEMO_FAILED", `${host.name} did not become ready${logOf(host)}`);
   }
 
-  async #put(hostName: string, path: string, document: unknown): Promise<void> {
+  async put(hostName: string, path: string, document: unknown): Promise<void> {
     await this.#send(hostName, { method: "PUT", path, body: document });
   }
 

@@ -9,6 +9,7 @@ import { PLACES } from "./geography.ts";
 import { DATABASE, POISON, STALL_PATH, type HostSpec } from "./host-config.ts";
 import { Traffic, type Answer, type TrafficCounts } from "./load.ts";
 import { eventually, type Platform } from "./platform.ts";
+import { SLEEPING_MACHINE, wakeAndSleep } from "./sleeping-app.ts";
 import { blockLoop, stallEvidence } from "./stall.ts";
 import { STORM_APP, WriteStorm } from "./write-storm.ts";
 
@@ -49,15 +50,16 @@ export const HOSTS: readonly HostSpec[] = [
   { name: "syd-pop", kind: "edge", place: PLACES.syd },
 ];
 
-/** Machines of the demo; the last is published during the tour. */
+/** Machines of the demo; the last two are published during the tour. */
 export const MACHINES = [
   { id: "hello-ams", workerName: "ams-worker" },
   { id: "hello-nrt", workerName: "nrt-worker" },
   { id: "hello-iad", workerName: "iad-worker" },
+  SLEEPING_MACHINE,
 ] as const;
 
 /** Steps that change something; with `account` there is one more. */
-export const STEPS = 8;
+export const STEPS = 9;
 /** The PoP that joins late. */
 export const LATE_POP = "syd-pop";
 /** Requests per second and PoP, throughout. */
@@ -100,7 +102,7 @@ export class Tour {
     this.#listener.phase("Publishing an app in Amsterdam and Tokyo, which each PoP hears of");
     for (const { id, workerName } of MACHINES) {
       await this.#platform.publishApp(workerName);
-      if (id === LATE_MACHINE) continue;
+      if (id === LATE_MACHINE || id === SLEEPING_MACHINE.id) continue;
       await this.#platform.startMachine(id);
       await this.#platform.publishMachine(id, "started");
     }
@@ -139,6 +141,13 @@ export class Tour {
         watch:
           "a few requests of iad-pop fail; then it ejects the machine, and another region answers.",
         run: () => this.#machineFails(),
+      },
+      {
+        title: "a request wakes a stopped machine in another region, which stops again when idle",
+        happens:
+          "The app nap has one machine, in Amsterdam, and no process. iad-pop gets a request.",
+        watch: "the request waits while ams-worker starts the machine; two idle seconds end it.",
+        run: () => wakeAndSleep(this.#platform, "iad-pop"),
       },
       {
         title: "a PoP's event loop is blocked for ever: it is bounced",

@@ -1,0 +1,101 @@
+/**
+ * Requests for stopped machines, through an edge and a worker host as real processes on loopback. The
+ * agent's command starts a process that listens 50 ms later, and the agent stops it again when it is idle.
+ * Each request has a new connection, and is timed until its whole answer. `--check http` or `tcp` gives
+ * the machines a health check.
+ */
+import { send, until } from "../tests/asking-fixture.ts";
+import { HookedMachines } from "../tests/autostart-fixture.ts";
+import { type Host, LocalCluster, sleep } from "./local-cluster.ts";
+import { type Bench, type BenchContext, percentile, type Sample } from "./measure.ts";
+
+export const bench: Bench = {
+  about: "request to a stopped machine that needs 50 ms to listen: 200 one by one, 1,000 at once",
+  figures: [
+    { name: "wake p50", unit: "ms" },
+    { name: "wake p99", unit: "ms", target: { atMost: 150 } },
+    { name: "command to port p50", unit: "ms" },
+    { name: "command to port p99", unit: "ms" },
+    { name: "burst starts", unit: "starts", target: { atMost: 1 } },
+    { name: "burst answered", unit: "requests", target: { atLeast: 1_000 } },
+    { name: "burst last", unit: "ms" },
+  ],
+  defaultRuns: 3,
+  run,
+};
+
+async function* run(context: BenchContext): AsyncIterable<Sample> {
+  const machines = context.stack.use(new HookedMachines());
+  const cluster = await LocalCluster.create(context);
+  const config = { autostart: machines.config };
+  const startsMs: number[] = [];
+  const onLog = (line: string): void => {
+    if (line.includes('"machine-started"'))
+      startsMs.push((JSON.parse(line) as { durationMs: number }).durationMs);
+    if (line.includes('"edge-bounced"')) context.note(line);
+  };
+  const worker = await cluster.start({
+    name: "worker",
+    kind: "agent",
+    bootstrap: [],
+    config,
+    onLog,
+  });
+  await worker.ready();
+  const checks = context.flags.has("check")
+    ? [{ service: "web", name: "up", type: context.flags.get("check") }]
+    : [];
+  for (let at = 0; at < APPS; at += 1) {
+    const app = `app-${at}`;
+    await worker.put(`apps/${app}`, { name: app, settings: SETTINGS });
+    await worker.put(`hostnames/${app}.bench`, { app });
+    await worker.put(`machines/${app}`, { ...(await machines.create(app)), checks });
+  }
+  const edge = await cluster.start({ name: "edge", kind: "edge", bootstrap: [worker] });
+  await edge.ready();
+  const wake = async (app: string, requests: number) => {
+    await untilStopped(edge, app);
+    const before = machines.hooksOf(app).length;
+    const sinceMs = performance.now();
+    const ask = () => send(edge.httpPort, "/", { headers: { host: `${app}.bench` } });
+    const answers = await Promise.all(Array.from({ length: requests }, ask));
+    const ms = performance.now() - sinceMs;
+    const starts = machines
+      .hooksOf(app)
+      .slice(before)
+      .filter((hook) => hook === "start").length;
+    return { ms, starts, answered: answers.filter(({ text }) => text === app).length };
+  };
+  for (;;) {
+    const times: number[] = [];
+    while (times.length < WAKES) {
+      const { ms, starts, answered } = await wake(`app-${times.length % APPS}`, 1);
+      if (starts !== 1 || answered !== 1) throw new Error(`${starts} starts, ${answered} answers`);
+      times.push(ms);
+    }
+    const burst = await wake("app-0", 1_000);
+    yield {
+      "wake p50": percentile(times, 0.5),
+      "wake p99": percentile(times, 0.99),
+      "command to port p50": percentile(startsMs, 0.5),
+      "command to port p99": percentile(startsMs.splice(0), 0.99),
+      "burst starts": burst.starts,
+      "burst answered": burst.answered,
+      "burst last": burst.ms,
+    };
+  }
+}
+
+async function untilStopped(edge: Host, id: string): Promise<void> {
+  await until(`${id} is stopped`, async () => {
+    const { text } = await send(edge.apiPort, `/v1/machines/${id}`);
+    return (JSON.parse(text) as { state?: string }).state === "stopped";
+  });
+  // Out of step with every timer.
+  await sleep(Math.random() * 40);
+}
+
+const SETTINGS = { auto_start_machines: true, auto_stop_after_ms: 1_000 };
+/** The first has stopped again when the last was woken. */
+const APPS = 20;
+const WAKES = 200;

@@ -211,7 +211,7 @@ export class TableReader implements PickContext {
 
   /** What a request's host belongs to: the exact name first, then `*.` of its parent. */
   routeOf(host: string): RouteParts | null {
-    if (host.startsWith(APP_ROUTE)) return { appId: host.slice(APP_ROUTE.length), service: null };
+    if (isAppRoute(host)) return { appId: host.slice(APP_ROUTE.length), service: null };
     this.#begin();
     const hostname = this.#find(host);
     const route = hostname === 0 ? null : this.#partsAt(hostname);
@@ -337,7 +337,7 @@ export class TableReader implements PickContext {
 
   /** 0 = the host has none. An app is a route itself, so `field` may be `HOSTNAME.app`, too. */
   #routeAt(host: string, field: number = HOSTNAME.route): number {
-    if (host.startsWith(APP_ROUTE)) return this.#apps.find(host.slice(APP_ROUTE.length));
+    if (isAppRoute(host)) return this.#apps.find(host.slice(APP_ROUTE.length));
     const hostname = this.#hostnameAt(host);
     return hostname === 0 ? 0 : (this.memory.words[hostname + field] as number);
   }
@@ -443,6 +443,12 @@ export class TableReader implements PickContext {
       hostCell,
     };
   }
+}
+
+/** One character decides for every real host, where `startsWith` is a call for each pick. */
+function isAppRoute(route: string): boolean {
+  const slashAt = APP_ROUTE.length - 1;
+  return route.length > slashAt && route[slashAt] === "/" && route.startsWith(APP_ROUTE);
 }
 
 function bandOf({ softLimit, hardLimit }: Candidate, inFlight: number): LoadBand {

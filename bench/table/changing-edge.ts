@@ -43,7 +43,8 @@ const plane = new DataPlane({
   config: configFile.parse({
     db: { path: "unused.db" },
     gossip: { addr: "127.0.0.1:0", tls: { ...pem, ca_file: "unused.pem", client: pem } },
-    proxy: { http: "127.0.0.1:0" },
+    // Spare connections of the load send nothing for a whole run.
+    proxy: { http: "127.0.0.1:0", head_timeout_ms: 3_600_000 },
     replica: { node: "edge", region: "ams" },
   }),
   metrics: MetricSlots.allocate(PROXY_METRICS, 1).writer(0),

@@ -1,6 +1,6 @@
 /** Databases that are filled as replication fills them. */
 import { statSync } from "node:fs";
-import { fileURLToPath } from "node:url";
+import { GLOBAL_SCHEMA } from "../../proxy/process/schema-sources.ts";
 import type { StoreClient } from "../../replica/driver/store/store-client.ts";
 import type { Changeset } from "../../replica/types.ts";
 import { withStore } from "../store.ts";
@@ -42,6 +42,5 @@ export async function withPlace(
   await withStore({ path, schemaPaths: isGlobal ? [GLOBAL_SCHEMA] : [] }, work);
 }
 
-const GLOBAL_SCHEMA = fileURLToPath(new URL("../../replica/schema/global/", import.meta.url));
 /** Arbitrary; enough that the store is never idle. */
 const MERGED_TOGETHER = 500;

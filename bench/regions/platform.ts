@@ -193,7 +193,13 @@ function nodeRow(id: string, values: Row["values"]): Row {
 }
 
 function appRow(app: number, owner: string): Row {
-  const values = { name: "", default_service: null, node_id: owner, updated_at: STAMP };
+  const values = {
+    name: "",
+    default_service: null,
+    settings: null,
+    node_id: owner,
+    updated_at: STAMP,
+  };
   return { table: "apps", key: [appId(app)], values };
 }
 

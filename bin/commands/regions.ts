@@ -84,6 +84,8 @@ const UNKNOWN = "unknown";
 const REGIONS = `SELECT region, coalesce(state, '${UNKNOWN}'),
   (SELECT count(*) FROM patina_gateways g WHERE g.region = r.region),
   (SELECT count(*) FROM patina_gateways g WHERE g.region = r.region AND g.state = 'behind'),
-  (SELECT count(*) FROM patina_region_apps a WHERE a.region = r.region AND a.room > 0)
-  FROM (SELECT region FROM patina_regions UNION SELECT region FROM patina_region_apps) r
+  apps
+  FROM (SELECT region, sum(room > 0) AS apps
+    FROM (SELECT region, room FROM patina_region_apps UNION ALL SELECT region, 0 FROM patina_regions)
+    GROUP BY region) r
   LEFT JOIN patina_regions USING (region) ORDER BY region`;

@@ -5,7 +5,6 @@
  */
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { fileURLToPath } from "node:url";
 import type { MessagePort } from "node:worker_threads";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
@@ -16,6 +15,7 @@ import type { GlobalConfig } from "../config-global.ts";
 import { DatabaseChange } from "./database-change.ts";
 import type { EffectiveConfig } from "./effective-config.ts";
 import { ReplicaSide, type ReplicaLoop } from "./replica-side.ts";
+import { GLOBAL_SCHEMA } from "./schema-sources.ts";
 import { OwnGateway } from "./own-gateway.ts";
 import type { SharedState } from "./shared-state.ts";
 import type { ReplicaThreadEvent, ThreadCommand } from "./threads/messages.ts";
@@ -188,12 +188,11 @@ export class GlobalSide {
 export function globalEffective(effective: EffectiveConfig): EffectiveConfig {
   const { config, stateFolder } = effective;
   const { db, gossip, api } = config.global as GlobalConfig;
-  const tables = fileURLToPath(new URL("../../replica/schema/global/", import.meta.url));
   return {
     ...effective,
     config: {
       ...config,
-      db: { ...db, schema_paths: [tables, ...db.schema_paths] },
+      db: { ...db, schema_paths: [GLOBAL_SCHEMA, ...db.schema_paths] },
       gossip,
       api,
       admin: { path: join(stateFolder, "global-admin.sock") },

@@ -1,0 +1,13 @@
+import { expect, test } from "vitest";
+import { readSchema } from "../../replica/driver/store/schema-files.ts";
+import { GLOBAL_SCHEMA, readSchemaFiles } from "./schema-sources.ts";
+
+test("hostnames have the same columns in the global cluster, and no index there", () => {
+  const [regional, global] = [[], [GLOBAL_SCHEMA]].map((paths) => {
+    const { tables, indexes } = readSchema(readSchemaFiles(paths));
+    const { columns, isOwn } = tables.find(({ name }) => name === "hostnames") ?? {};
+    return { columns, isOwn, indexes: indexes.filter(({ table }) => table === "hostnames").length };
+  });
+  expect(regional).toMatchObject({ isOwn: true, indexes: 1 });
+  expect(global).toEqual({ ...regional, indexes: 0 });
+});

@@ -56,7 +56,8 @@ export class OutlierDetector {
   /** Counts an answer; null = the service is no outlier by it. */
   judge(service: CountedService, answer: JudgedAnswer, nowMs: number): OutlierVerdict | null {
     const { cell, generation } = service;
-    if (cell === 0 || !this.#table.cells.isCurrent(cell, generation)) return null;
+    const isUncounted = cell === 0 && generation === 0;
+    if (isUncounted || !this.#table.cells.isCurrent(cell, generation)) return null;
     const at = this.#health.need(service);
     // Requests that were under way at the ejection say nothing new.
     if (nowMs < this.#health.ejectedUntilMs(at)) return null;

@@ -18,8 +18,14 @@
 import { protocolMark } from "#base/http-protocols.ts";
 import type { ActorId, ChangeStreamEvent, Watermark } from "../replica/types.ts";
 import { TableAutostart } from "./core/autostart/table-autostart.ts";
-import { DenySet, isDown, targetOf } from "./core/deny-set.ts";
-import { gatewayOf, gatewaysOf, globalNodeOf, isGlobalNode } from "./core/global-rows.ts";
+import { DenySet, isDown, isRegionGone, targetOf } from "./core/deny-set.ts";
+import {
+  gatewayOf,
+  gatewaysOf,
+  globalNodeOf,
+  isGlobalNode,
+  isOfOthers,
+} from "./core/global-rows.ts";
 import { explainExcluded, explainService } from "./core/explanation.ts";
 import type { RegionEdge, SummarisedTable } from "./core/region-summary.ts";
 import { parseAddress, readService } from "./core/table-rows.ts";
@@ -314,16 +320,6 @@ export class RoutingTable {
       return;
     }
     if (this.#hosts.sample(this.#cellOf(node), rttMs)) this.hostMoved(nodes.id(node));
-    this.#sampleRegion(node, rttMs);
-  }
-
-  /** A region is as far away as its gateways. */
-  #sampleRegion(node: number, rttMs: number): void {
-    const { nodes } = this.#rows;
-    if (!isGlobalNode(nodes.id(node))) return;
-    const region = nodes.find(gatewaysOf(nodes.row(node)?.region ?? ""));
-    if (region === 0 || !this.#hosts.sample(this.#cellOf(region), rttMs)) return;
-    this.#rows.touchHost(nodes.id(region));
   }
 
   /** The distance of a host has changed: its machines get another place in the order. */
@@ -482,7 +478,8 @@ export class RoutingTable {
       if (stream === 0) this.#reportRefusal(row);
       if (this.#hasRoom(() => take(row))) continue;
       const goesDown =
-        isDown(row) && this.#memory.withReserve(() => this.#hasRoom(() => goDown(row)));
+        (isDown(row) || isRegionGone(row)) &&
+        this.#memory.withReserve(() => this.#hasRoom(() => goDown(row)));
       if (!goesDown) this.#stats.rowsLeftOut += 1;
     }
     this.#options.onRebuild?.(rows, watermark);
@@ -544,7 +541,6 @@ export class RoutingTable {
     if (rttMs === undefined) return;
     this.#earlyRttByActor.delete(actorId);
     if (this.#hosts.sample(this.#cellOf(node), rttMs)) this.#rows.touchHost(String(change.key[0]));
-    this.#sampleRegion(node, rttMs);
   }
 
   /** News of a machine ends what earlier failures said about it. */
@@ -571,7 +567,7 @@ export class RoutingTable {
     for (const app of apps.takeDirty()) {
       this.#stats.rebuilds++;
       if (this.#memory.withReserve(() => this.#hasRoom(() => this.#candidates.build(app)))) {
-        this.#options.onApp?.(apps.id(app), this.#candidates.hasLocal(app));
+        this.#appChanged(app);
         this.autostart.appChanged(app);
         apps.removeIdleRoutes(app);
         apps.settle(app);
@@ -585,6 +581,13 @@ export class RoutingTable {
     // Candidates as they were lead to services that may be gone.
     this.#memory.settle(this.#epochs, !isComplete);
     return isComplete;
+  }
+
+  #appChanged(app: number): void {
+    const { apps, regions, streams } = this.#rows;
+    this.#options.onApp?.(apps.id(app), this.#candidates.hasLocal(app));
+    // A region is as far away as its gateways.
+    if (streams.isUsed(1) && isOfOthers(apps.id(app))) regions.changed();
   }
 
   #cellOf(node: number): number {

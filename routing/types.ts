@@ -99,6 +99,8 @@ export type NoPickReason =
   | "noApp"
   /** The app has no machine that takes traffic, or each was tried already. */
   | "noMachine"
+  /** The request has come from another region, and the app runs in other regions alone. */
+  | "onlyElsewhere"
   /** Every machine is at its hard limit. */
   | "allFull";
 

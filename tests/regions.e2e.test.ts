@@ -126,7 +126,7 @@ test("after a reset in another region a GET is retried in the next one, and a PO
 
 test("a summary of a region that does not exist is an error, and is listed as unknown", async () => {
   await inventRegion("ghost");
-  expect(await errorOf("ghost.test")).toBe("503 ROUTE_NO_GATEWAY");
+  expect(await errorOf("ghost.test")).toBe("503 ROUTE_REGION_UNKNOWN");
   const listed = await callPatina(["regions", "--config", edge("ams").configFile]);
   expect(listed.stderr).toContain("no edge has announced this region");
   expect(listed.stdout).toMatch(/^ghost +unknown +0 gateways +1 apps$/m);
@@ -134,16 +134,16 @@ test("a summary of a region that does not exist is an error, and is listed as un
   expect(out.stderr).toContain("no region ghost; there are: ams, nrt, syd");
 });
 
-test("a gateway that cannot be reached is a failed connect", async () => {
+test("a gateway that cannot be reached has an error of its own", async () => {
   await inventRegion("closed", await stack.raw((socket) => socket.resetAndDestroy()));
-  expect(await errorOf("closed.test")).toBe("502 UPSTREAM_CONNECT");
+  expect(await errorOf("closed.test")).toBe("502 UPSTREAM_GATEWAY");
 });
 
 test("a loop between regions ends after one hop", async () => {
   // By Sydney's table, too, the app is behind Sydney's gateway.
   await inventRegion("loop", sydneyGateway);
   await edge("syd").serves("loop.test", "loop");
-  expect(await errorOf("loop.test")).toBe("503 ROUTE_NO_MACHINE");
+  expect(await errorOf("loop.test")).toBe("503 ROUTE_REGION_LOOP");
 });
 
 test("a request goes on to another region when the machines of the nearest are gone", async () => {

@@ -28,6 +28,7 @@ export const bench: Bench = {
   figures: [
     { name: "database, to single cluster", unit: "x", target: GOAL },
     { name: "table, to single cluster", unit: "x", target: GOAL },
+    { name: "gossip of all rows, to single cluster", unit: "x", target: GOAL },
     { name: "gossip of replaced machines, to single cluster", unit: "x", target: GOAL },
     { name: "gossip of stops and starts, to single cluster", unit: "x", target: GOAL },
     ...["database", "table", "resident"].flatMap((name) => [
@@ -74,12 +75,14 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
   const single = await prepare("single", [
     { place: place("single", false), changesets: createPlatform().cluster(null) },
   ]);
+  const published = publishedBytes(createPlatform());
   const replaced = replacedBytes(createPlatform(), changes);
   const turned = turnedBytes(createPlatform(), changes);
   for (;;) {
     yield {
       "database, to single cluster": regional.databaseBytes / single.databaseBytes,
       "table, to single cluster": regional.tableBytes / single.tableBytes,
+      "gossip of all rows, to single cluster": published.regional / published.single,
       "gossip of replaced machines, to single cluster": replaced.regional / replaced.single,
       "gossip of stops and starts, to single cluster": turned.regional / turned.single,
       database: regional.databaseBytes / MIB,
@@ -117,6 +120,14 @@ async function memoryOf(
 interface Heard {
   regional: number;
   single: number;
+}
+
+/** All that there is, each object as it is published. */
+function publishedBytes(platform: Platform): Heard {
+  const sumOf = (changesets: Generator<Changeset>): number =>
+    changesets.reduce((sum, one) => sum + bytesOf(one), 0);
+  const regional = sumOf(platform.cluster(0)) + sumOf(platform.global());
+  return { regional, single: sumOf(platform.cluster(null)) };
 }
 
 /** Each is replaced while its app goes on: its successor is published, then it is deleted. */

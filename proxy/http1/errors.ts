@@ -17,6 +17,7 @@ export type EngineErrorCode =
   | "ROUTE_WAKE_TIMEOUT"
   | "UPSTREAM_CONNECT"
   | "UPSTREAM_CONNECT_TIMEOUT"
+  | "UPSTREAM_GATEWAY"
   | "UPSTREAM_RESET"
   | "UPSTREAM_RESPONSE"
   | "UPSTREAM_RESPONSE_TIMEOUT"
@@ -107,6 +108,12 @@ export const PROXY_ERRORS: Readonly<Record<ProxyErrorCode, ProxyError>> = {
   ROUTE_NO_APP: { status: 404, meaning: "No app has this host.", effect: KEEPS, isRetryable: true },
   ROUTE_NO_MACHINE: unavailable("The app has no machine that takes requests."),
   ROUTE_NO_GATEWAY: unavailable("The app runs in other regions, and none has an edge to ask."),
+  ROUTE_REGION_UNKNOWN: unavailable(
+    "The app is listed only for regions that no edge has announced.",
+  ),
+  ROUTE_REGION_LOOP: unavailable(
+    "The region that was asked has no machine of the app, and lists other regions for it.",
+  ),
   ROUTE_ALL_FULL: unavailable("All machines are at their hard limit, and so is the queue."),
   ROUTE_QUEUE_TIMEOUT: unavailable("All machines stayed at their hard limit for too long."),
   ROUTE_WAKING: unavailable("A machine is starting, and too many requests wait already."),
@@ -115,6 +122,10 @@ export const PROXY_ERRORS: Readonly<Record<ProxyErrorCode, ProxyError>> = {
   ROUTE_NOT_READY: unavailable("The routing table is not loaded yet."),
   UPSTREAM_CONNECT: upstream(502, "No machine could be connected to."),
   UPSTREAM_CONNECT_TIMEOUT: upstream(504, "Connecting to machines took too long."),
+  UPSTREAM_GATEWAY: upstream(
+    502,
+    "No gateway of a region that runs the app could be connected to.",
+  ),
   UPSTREAM_RESET: upstream(502, "The machine closed the connection before it answered."),
   UPSTREAM_RESPONSE: upstream(502, "The machine's response is not valid HTTP/1.1."),
   UPSTREAM_RESPONSE_TIMEOUT: upstream(504, "The machine did not answer in time."),

@@ -578,7 +578,8 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
     const upstream = this.record.upstream as Upstream;
     const isTimeout = code === "ETIMEDOUT";
     this.record.cause = code;
-    this.#attempts.lastCode = isTimeout ? "UPSTREAM_CONNECT_TIMEOUT" : "UPSTREAM_CONNECT";
+    const ofMachine = isTimeout ? "UPSTREAM_CONNECT_TIMEOUT" : "UPSTREAM_CONNECT";
+    this.#attempts.lastCode = upstream.isGateway ? "UPSTREAM_GATEWAY" : ofMachine;
     this.parts.settings.router.connectFailed(upstream, code === "" ? "ECONNRESET" : code);
     this.#retry("connect", isTimeout ? "connect-timeout" : "connect-failed");
   }

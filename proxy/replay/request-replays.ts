@@ -205,6 +205,8 @@ const FALLBACK_REASONS: Readonly<Partial<Record<ProxyErrorCode, string>>> = {
   ROUTE_NO_APP: "no_candidate",
   ROUTE_NO_MACHINE: "no_candidate",
   ROUTE_NO_GATEWAY: "no_candidate",
+  ROUTE_REGION_UNKNOWN: "no_candidate",
+  ROUTE_REGION_LOOP: "no_candidate",
   ROUTE_UNHEALTHY: "no_candidate",
   ROUTE_ALL_FULL: "no_candidate",
   ROUTE_WAKING: "no_candidate",
@@ -212,4 +214,5 @@ const FALLBACK_REASONS: Readonly<Partial<Record<ProxyErrorCode, string>>> = {
   ROUTE_QUEUE_TIMEOUT: "timeout",
   UPSTREAM_CONNECT_TIMEOUT: "timeout",
   UPSTREAM_CONNECT: "retries_exhausted",
+  UPSTREAM_GATEWAY: "retries_exhausted",
 };

@@ -98,7 +98,11 @@ export class RegionWriter {
       case "mixed": {
         const { id, region: other } = output.edge;
         const text = `edge ${id} of this region's cluster says region ${other}, this one says ${region}: give both the same replica.region`;
-        return log.warn?.("regions-mixed", text, { edge: id, region: other });
+        return log.warn?.("regions-mixed", text, {
+          code: "REGIONS_MIXED",
+          edge: id,
+          region: other,
+        });
       }
     }
   }

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/metric-slots.ts";
 import type { RowChange, SqlValue } from "../../replica/types.ts";
-import { gatewaysOf, tableRowsOf } from "../../routing/core/global-rows.ts";
+import { gatewaysOf, globalNodeOf, tableRowsOf } from "../../routing/core/global-rows.ts";
 import { RoutingTable } from "../../routing/routing-table.ts";
 import { NO_STEERING } from "../../routing/steering.ts";
 import type { Candidate } from "../../routing/types.ts";
@@ -26,22 +26,23 @@ test("a machine of the own region is picked, though it is over its soft limit", 
 
 test("the nearest region by round trip is picked, each time", () => {
   const { pick, table } = edge([...FAR, has("nrt"), has("syd")]);
-  table.sampleRtt({ nodeId: gatewaysOf("nrt") }, 250);
-  table.sampleRtt({ nodeId: gatewaysOf("syd") }, 120);
+  table.sampleRtt({ nodeId: globalNodeOf("nrt-1") }, 250);
+  table.sampleRtt({ nodeId: globalNodeOf("syd-1") }, 120);
   expect(Array.from({ length: 5 }, () => pick())).toEqual(Array(5).fill("gateway/syd-1"));
 });
 
 test("a region without room comes after one with room, however near it is", () => {
   const { pick, table } = edge([...FAR, has("nrt", 1), has("syd")]);
-  table.sampleRtt({ nodeId: gatewaysOf("nrt") }, 1);
-  table.sampleRtt({ nodeId: gatewaysOf("syd") }, 300);
+  table.sampleRtt({ nodeId: globalNodeOf("nrt-1") }, 1);
+  table.sampleRtt({ nodeId: globalNodeOf("syd-1") }, 300);
   expect(pick()).toBe("gateway/syd-1");
 });
 
 test("after a failed connect the region's other gateway is asked, then the next region", () => {
   const { pick, router, table } = edge([...FAR, has("nrt"), has("syd"), gateway("nrt", 2)]);
-  table.sampleRtt({ nodeId: gatewaysOf("nrt") }, 1);
-  table.sampleRtt({ nodeId: gatewaysOf("syd") }, 300);
+  table.sampleRtt({ nodeId: globalNodeOf("nrt-2") }, 1);
+  table.sampleRtt({ nodeId: globalNodeOf("nrt-1") }, 1);
+  table.sampleRtt({ nodeId: globalNodeOf("syd-1") }, 300);
   const picked = Array.from({ length: 3 }, () => {
     const upstream = upstreamOf(router, {});
     router.connectFailed(upstream, "ECONNREFUSED");
@@ -68,24 +69,53 @@ test("a gateway that is behind is asked when no other is left", () => {
 test("a region that is out, or has no gateway, is no choice, and the error says so", () => {
   const out = row("patina_regions", ["nrt"], { state: "out" });
   expect(edge([...FAR, has("nrt"), out]).pick()).toBe("ROUTE_NO_GATEWAY");
-  expect(edge([...FAR, has("gru")]).pick()).toBe("ROUTE_NO_GATEWAY");
+  expect(edge([...FAR, has("nrt"), out, has("gru")]).pick()).toBe("ROUTE_NO_GATEWAY");
+});
+
+test("an app of a region that nobody has announced has an error of its own", () => {
+  expect(edge([...FAR, has("gru")]).pick()).toBe("ROUTE_REGION_UNKNOWN");
+  expect(edge([...FAR, has("gru"), has("syd")]).pick()).toBe("gateway/syd-1");
+});
+
+test("a region whose gateway comes nearer is picked from then on, and equals take turns", () => {
+  const { pick, table } = edge([...FAR, has("nrt"), has("syd")]);
+  const picks = () => new Set(Array.from({ length: 6 }, () => pick()));
+  table.sampleRtt({ nodeId: globalNodeOf("nrt-1") }, 200);
+  table.sampleRtt({ nodeId: globalNodeOf("syd-1") }, 205);
+  const regions = Array.from({ length: 4 }, () => table.pick("a.test", [], 0).candidate?.region);
+  expect(regions.join()).toMatch(/^(nrt,syd|syd,nrt),\1$/);
+  table.sampleRtt({ nodeId: globalNodeOf("syd-1") }, 50);
+  expect(picks()).toEqual(new Set(["gateway/syd-1"]));
+});
+
+test("a region that is well comes before a machine of the own one that refuses connections", () => {
+  const { pick, router } = edge([...FAR, has("nrt")], machine("m1"));
+  router.connectFailed(upstreamOf(router, {}), "ECONNREFUSED");
+  expect(pick()).toBe("gateway/nrt-1");
+  expect(pick({ isLocal: true })).toBe("m1");
 });
 
 test("a request from another region gets a machine of this one, or none", () => {
   const rows = [...FAR, has("nrt")];
-  expect(edge(rows).pick({ isLocal: true })).toBe("ROUTE_NO_MACHINE");
+  expect(edge(rows).pick({ isLocal: true })).toBe("ROUTE_REGION_LOOP");
+  expect(edge(FAR).pick({ isLocal: true })).toBe("ROUTE_NO_MACHINE");
   expect(edge(rows, machine("m1")).pick({ isLocal: true })).toBe("m1");
 });
 
 test("a region whose answers for an app fail is ejected for that app, and its gateway is not", () => {
-  const { pick, router, table } = edge([...FAR, has("nrt"), has("syd")]);
-  table.sampleRtt({ nodeId: gatewaysOf("nrt") }, 1);
-  table.sampleRtt({ nodeId: gatewaysOf("syd") }, 300);
+  const other = [
+    row("hostnames", ["b.test"], { hostname: "b.test", app_id: "b" }),
+    ...["nrt", "syd"].map((name) => row("patina_region_apps", ["b", name], { room: 2 })),
+  ];
+  const { pick, router, table } = edge([...FAR, has("nrt"), has("syd"), ...other]);
+  table.sampleRtt({ nodeId: globalNodeOf("nrt-1") }, 1);
+  table.sampleRtt({ nodeId: globalNodeOf("syd-1") }, 300);
   for (let count = 0; count < 5; count += 1) {
     expect(pick()).toBe("gateway/nrt-1");
     router.judge(upstreamOf(router, {}), { host: "a.test", isFailure: true, latencyMs: -1 });
   }
   expect(pick()).toBe("gateway/syd-1");
+  expect(pick({ route: "b.test" })).toBe("gateway/nrt-1");
   expect(table.explain(gatewaysOf("nrt"), 0).candidates).toMatchObject([{ avoidedFor: "" }]);
 });
 

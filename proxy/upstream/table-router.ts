@@ -58,8 +58,6 @@ export class TableRouter implements Router {
   };
   /** False until the table holds a snapshot: "no such app" would be a lie before. */
   isReady = false;
-  /** Other regions by name, each as one of its apps has it: all have the same host. */
-  readonly #regions = new Map<string, Candidate>();
 
   constructor({ table, nowMs, onHostMoved, health }: TableRouterOptions) {
     this.#table = table;
@@ -97,11 +95,12 @@ export class TableRouter implements Router {
     const regions: Candidate[] = [];
     let excluded = tried;
     let unwell: Candidate | null = null;
+    let isAnyKnown = tried.length > 0;
     for (let next: Candidate | null = first; next !== null;) {
       if (!next.isRegion) return this.#pickedGateway(next);
       if (!tried.includes(gatewaysOf(next.region))) {
         const { candidate, reason } = this.#table.pick(gatewaysOf(next.region), tried, nowMs);
-        this.#regions.set(next.region, next);
+        isAnyKnown ||= reason !== "noApp";
         if (candidate !== null && reason !== "lastResort") return this.#pickedGateway(candidate);
         unwell ??= candidate;
         regions.push(next);
@@ -113,7 +112,8 @@ export class TableRouter implements Router {
       const { candidate } = this.#table.pick(gatewaysBehindOf(region), tried, nowMs);
       if (candidate !== null) return this.#pickedGateway(candidate);
     }
-    return unwell === null ? NO_GATEWAY : this.#pickedGateway(unwell);
+    if (unwell !== null) return this.#pickedGateway(unwell);
+    return isAnyKnown ? NO_GATEWAY : UNKNOWN_REGION;
   }
 
   /** Or a machine of this region that was no first choice. */
@@ -161,9 +161,6 @@ export class TableRouter implements Router {
   connectRtt(upstream: Upstream, ms: number): void {
     const candidate = upstream as Candidate;
     if (this.#table.connected(candidate, ms)) this.#onHostMoved(candidate.nodeId);
-    // A region is as far away as its gateways.
-    const region = candidate.isGateway ? this.#regions.get(candidate.region) : undefined;
-    if (region !== undefined && this.#table.connected(region, ms)) this.#onHostMoved(region.nodeId);
   }
 
   isGone(upstream: Upstream): boolean {
@@ -178,9 +175,11 @@ function noPick(code: NoPickCode): Pick {
 const NO_PICKS: Readonly<Record<NoPickReason, Pick>> = {
   noApp: noPick("ROUTE_NO_APP"),
   noMachine: noPick("ROUTE_NO_MACHINE"),
+  onlyElsewhere: noPick("ROUTE_REGION_LOOP"),
   allFull: noPick("ROUTE_ALL_FULL"),
 };
 const NO_GATEWAY: Pick = noPick("ROUTE_NO_GATEWAY");
+const UNKNOWN_REGION: Pick = noPick("ROUTE_REGION_UNKNOWN");
 const UNHEALTHY: Pick = noPick("ROUTE_UNHEALTHY");
 const NOT_READY: Pick = noPick("ROUTE_NOT_READY");
 /** Stands in the reused answer before the first pick. */

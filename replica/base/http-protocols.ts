@@ -14,24 +14,13 @@ export const HTTP_PROTOCOLS: ReadonlyMap<string, HttpProtocol> = new Map([
   ["h2", { isTls: true, isHttp2: true }],
 ]);
 
-/**
- * Protocols of services that edges make up for other regions: the region as a whole, whose address nobody
- * dials, with room for requests and without, and one of its gateways.
- */
-export const REGION_PROTOCOL = "patina-region";
-export const FULL_REGION_PROTOCOL = "patina-region-full";
+/** The protocol of the service that edges make up for a gateway of another region. */
 export const GATEWAY_PROTOCOL = "patina-gateway";
 
 /** How a service with this protocol is spoken to; undefined = it takes no requests. */
 export function spokenAs(protocol: string): HttpProtocol | undefined {
-  return HTTP_PROTOCOLS.get(protocol) ?? OWN_PROTOCOLS.get(protocol);
+  return HTTP_PROTOCOLS.get(protocol === GATEWAY_PROTOCOL ? "h2" : protocol);
 }
-
-const OWN_PROTOCOLS: ReadonlyMap<string, HttpProtocol> = new Map([
-  [REGION_PROTOCOL, { isTls: true, isHttp2: true }],
-  [FULL_REGION_PROTOCOL, { isTls: true, isHttp2: true }],
-  [GATEWAY_PROTOCOL, { isTls: true, isHttp2: true }],
-]);
 
 /** What tells connections of one protocol from those of another; empty for plain HTTP/1.1. */
 export function protocolMark(protocol: string): string {

@@ -6,7 +6,8 @@
  * change stream.
  */
 import type { RowChange, StreamNumber } from "../types.ts";
-import { isPassing, isRoutableState } from "./table-rows.ts";
+import { REGION_APPS, ROOM } from "./global-rows.ts";
+import { isPassing, isRoutableState, readRoom } from "./table-rows.ts";
 
 /** Told of each machine or hostname of which something else is denied from now on. */
 export interface DenySetEvents {
@@ -124,6 +125,14 @@ export function isDown({ table, row }: Pick<RowChange, "table" | "row">): boolea
     default:
       return false;
   }
+}
+
+/**
+ * Whether a change says that another region has no machine of an app any more. It cannot be denied, and need
+ * not be: until the table has it, that region's gateways say the same, and the next region is asked.
+ */
+export function isRegionGone({ table, row }: Pick<RowChange, "table" | "row">): boolean {
+  return table === REGION_APPS && readRoom(row) === ROOM.none;
 }
 
 /** What a change that `isDown` takes out of service; the empty service stands for the whole machine. */

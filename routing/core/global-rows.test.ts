@@ -94,10 +94,8 @@ test("whatever is deleted in the global cluster takes along all rows that it was
     "hostnames",
     "hostnames",
     "machines",
-    "machines",
     "nodes",
-    "nodes",
-    "services",
+    "patina_region_apps",
     "services",
   ]);
   feed(
@@ -106,6 +104,51 @@ test("whatever is deleted in the global cluster takes along all rows that it was
   );
   expect([...table.rows()]).toEqual([]);
 });
+
+test("an app's regions stay while the global cluster starts over, and those that do not come again go", () => {
+  const both = [regionAppOf("shop", "syd"), regionAppOf("shop", "nrt")];
+  const table = tableOf([...nameOf("shop"), ...both]);
+  // Twice: what came before the stream broke off has to come again.
+  for (const again of both) {
+    table.apply({ kind: "reset", reason: "test" }, 1);
+    feed(table, [...nameOf("shop"), again]);
+    expect(regionsOf(table, "shop")).toEqual(["nrt", "syd"]);
+  }
+  table.apply({ kind: "caughtUp", watermark: WATERMARK }, 1);
+  expect(regionsOf(table, "shop")).toEqual(["nrt"]);
+});
+
+test("hostnames that name a service lead to the app's regions, too", () => {
+  const row = { hostname: "shop.test", app_id: "shop", service: "shop/admin" };
+  const table = tableOf([changeOf("hostnames", ["shop.test"], row), regionAppOf("shop", "syd")]);
+  expect(regionsOf(table, "shop")).toEqual(["syd"]);
+});
+
+test("an app of other regions takes some 100 bytes with its hostname, and gives them back", () => {
+  const rowsOf = (regions: readonly string[]) =>
+    Array.from({ length: 3_000 }, (_, at) => `shop-${at}`).flatMap((app) => [
+      ...nameOf(app),
+      ...regions.map((region) => regionAppOf(app, region)),
+    ]);
+  const table = tableOf([]);
+  const empty = table.bytesUsed;
+  const rows = rowsOf(["gru", "nrt", "syd"]);
+  feed(table, rows);
+  expect((table.bytesUsed - empty) / 3_000).toBeLessThan(100);
+  feed(
+    table,
+    rows.map((change) => ({ ...change, row: null })),
+  );
+  // The indexes stay.
+  expect(table.bytesUsed - empty).toBeLessThan(2 * 4_096 * 4 + 100);
+});
+
+test("an app has at most 256 regions", () => {
+  const rows = Array.from({ length: 300 }, (_, at) => regionAppOf("shop", `r${at}`));
+  expect(regionsOf(tableOf([...nameOf("shop"), ...rows]), "shop")).toHaveLength(256);
+});
+
+const WATERMARK = { databaseId: "global", dbVersion: 1 };
 
 /** Addresses of a region's edges: those that know their region as it is, and those that may not. */
 function gatewaysIn(table: RoutingTable, region: string): string[][] {
@@ -127,7 +170,7 @@ function tableOf(changes: readonly RowChange[]): RoutingTable {
 
 function feed(table: RoutingTable, changes: readonly RowChange[]): void {
   const rows = changes.flatMap((change) => tableRowsOf(change, "ams"));
-  table.apply({ kind: "rows", rows, watermark: { databaseId: "global", dbVersion: 1 } }, 1);
+  table.apply({ kind: "rows", rows, watermark: WATERMARK }, 1);
 }
 
 function nameOf(app: string): RowChange[] {

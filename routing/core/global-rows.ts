@@ -3,22 +3,24 @@
  *
  * | Row of the global cluster              | In the table                                               |
  * |----------------------------------------|------------------------------------------------------------|
- * | `patina_region_apps`: app and region   | a machine of the app, whose service is the region          |
+ * | `patina_region_apps`: app and region   | an entry in the app's list of regions                      |
  * | `patina_gateways`: an edge of a region | a machine of the app `gateways/REGION`, or `behind/REGION` |
- * | `patina_regions`: in, or taken out     | hostnames that lead to those apps, or to none; and a host  |
- * |                                        | for the region's distance                                  |
+ * | `patina_regions`: in, or taken out     | hostnames that lead to those apps, or to an empty one      |
  * | `nodes`: an edge, by its actor here    | the host `global/ID`                                       |
  * | `apps`, `hostnames`                    | the same                                                   |
  *
- * So a region is picked as a machine is, and one of its gateways as well, with distances and failed
- * connects. No request can name these hostnames: they have a slash.
+ * So a gateway is picked as a machine is, with distances and failed connects.
+ * No request can name these hostnames: they have a slash.
  */
-import { FULL_REGION_PROTOCOL, GATEWAY_PROTOCOL, REGION_PROTOCOL } from "#base/http-protocols.ts";
+import { GATEWAY_PROTOCOL } from "#base/http-protocols.ts";
 import type { RowChange } from "../../replica/types.ts";
 
 /** Room that an app has in a region: no machine; machines that are all at their soft limit; more. */
 export const ROOM = { none: 0, full: 1, some: 2 } as const;
 export type Room = (typeof ROOM)[keyof typeof ROOM];
+
+/** Which regions run an app: the table, in the global cluster and in the routing table. */
+export const REGION_APPS = "patina_region_apps";
 
 /** Tables of the global cluster that routing needs, with their key columns. */
 export const GLOBAL_TABLES: Readonly<Record<string, readonly string[]>> = {
@@ -74,10 +76,8 @@ export function tableRowsOf(change: RowChange, ownRegion: string): readonly RowC
       const id = globalNodeOf(String(key[0] ?? ""));
       return [{ ...change, key: [id], row: row && { ...row, id } }];
     }
-    case "patina_region_apps": {
-      const [appId = "", region = ""] = key.map(String);
-      return isOwn(region) ? [] : regionAppRows(change, { appId, region });
-    }
+    case REGION_APPS:
+      return isOwn(String(key[1] ?? "")) ? [] : [change];
     case "patina_gateways":
       // Also of the own region: whoever is behind there tells the global cluster nothing.
       return gatewayRows(change);
@@ -93,38 +93,12 @@ export function tableRowsOf(change: RowChange, ownRegion: string): readonly RowC
 function regionRows(change: RowChange, region: string): readonly RowChange[] {
   const { row } = change;
   const isOut = row?.["state"] === "out";
-  const hostnames = [gatewaysOf(region), gatewaysBehindOf(region)].map((hostname) => ({
+  return [gatewaysOf(region), gatewaysBehindOf(region)].map((hostname) => ({
     ...change,
     table: "hostnames",
     key: [hostname],
-    row: row && { hostname, app_id: isOut ? "" : hostname, service: null },
+    row: row && { hostname, app_id: isOut ? OUT : hostname, service: null },
   }));
-  const id = gatewaysOf(region);
-  const { latitude = null, longitude = null } = row ?? {};
-  const host = { id, actor_id: "", region, kind: "region", latitude, longitude };
-  return [...hostnames, { ...change, table: "nodes", key: [id], row: row && host }];
-}
-
-function regionAppRows(
-  change: RowChange,
-  { appId, region }: { readonly appId: string; readonly region: string },
-): readonly RowChange[] {
-  const id = `${region}/${appId}`;
-  const { row } = change;
-  const room = Number(row?.["room"] ?? 0);
-  const state = room > 0 ? "started" : "stopped";
-  const protocol = room === ROOM.full ? FULL_REGION_PROTOCOL : REGION_PROTOCOL;
-  const machine = { id, app_id: appId, node_id: gatewaysOf(region), region, state };
-  const service = { ...NO_LIMITS, machine_id: id, name: "region", protocol };
-  return [
-    { ...change, table: "machines", key: [id], row: row && machine },
-    {
-      ...change,
-      table: "services",
-      key: [id, "region"],
-      row: row && { ...service, address: NOWHERE },
-    },
-  ];
 }
 
 function gatewayRows(change: RowChange): readonly RowChange[] {
@@ -150,6 +124,6 @@ function gatewayRows(change: RowChange): readonly RowChange[] {
 const GLOBAL_NODES = "global/";
 const GATEWAYS = "gateways/";
 const BEHIND = "behind/";
+/** An app without machines. */
+const OUT = `${GATEWAYS}/out`;
 const NO_LIMITS = { soft_limit: 0n, hard_limit: 0n };
-/** Nobody dials it (RFC 5737); a service has an address. */
-const NOWHERE = "192.0.2.1:1";

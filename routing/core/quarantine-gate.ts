@@ -9,7 +9,7 @@
  * Each stream of a table has a gate: a row of another database is no newer version.
  */
 import type { RowChange, StreamNumber } from "../types.ts";
-import { DenySet, isDown, rowId } from "./deny-set.ts";
+import { DenySet, isDown, isRegionGone, rowId } from "./deny-set.ts";
 import { NO_QUARANTINE, type Hold, type QuarantineState } from "./quarantine.ts";
 
 /** What a gate asks of its table. */
@@ -80,7 +80,7 @@ export class QuarantineGate {
       this.#keptOutByRow.set(id, { actorId: change.actorId, version: change.version });
       return { ...change, row: hold.previous ?? this.#rowInUse(change) };
     }
-    if (this.#origins.has(change.actorId)) {
+    if (this.#origins.has(change.actorId) && !isRegionGone(change)) {
       if (isDown(change)) return this.#deny(change);
       this.#table.denied.allow(change, this.#stream);
       return { ...change, row: this.#rowInUse(change) };

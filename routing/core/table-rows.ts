@@ -9,6 +9,7 @@ import { SETTINGS_LENGTH_MAX } from "#base/app-settings.ts";
 import { spokenAs } from "#base/http-protocols.ts";
 import { addressText, ipv4Bytes, ipv6Bytes } from "#base/ip-address.ts";
 import type { ImageRow, Place, RowChange } from "../types.ts";
+import { REGION_APPS, ROOM, type Room } from "./global-rows.ts";
 
 type Row = NonNullable<RowChange["row"]>;
 
@@ -126,6 +127,11 @@ export function readCheck(row: Row): CheckRow {
   };
 }
 
+/** Reads a `patina_region_apps` row; one that is deleted has no room. */
+export function readRoom(row: Row | null): Room {
+  return Math.min(count(Number(row?.room)), ROOM.some) as Room;
+}
+
 /** The `nodes` row that reads as this host. */
 export function writeNode(id: string, node: NodeRow): ImageRow {
   const { actorId: actor_id, region, kind, latitude, longitude } = node;
@@ -172,6 +178,10 @@ export function imageOf({ table, key, row }: Pick<RowChange, "table" | "key" | "
     case "hostnames": {
       const hostname = readHostname(row);
       return hostname.appId === "" ? null : writeHostname(id.toLowerCase(), hostname);
+    }
+    case REGION_APPS: {
+      const room = readRoom(row);
+      return room === ROOM.none ? null : { app_id: id, region: String(key[1]), room };
     }
     case "machines":
       return writeMachine(id, readMachine(row));

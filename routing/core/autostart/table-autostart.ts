@@ -6,7 +6,7 @@ import type { AppSettings } from "#base/app-settings.ts";
 import type { RowChange } from "../../types.ts";
 import { takesTraffic } from "../table/cell-allocator.ts";
 import type { HostCells } from "../table/host-cells.ts";
-import { APP, MACHINE, NODE, SERVICE } from "../table/layout.ts";
+import { APP_DETAILS, detailOf, MACHINE, NODE, SERVICE } from "../table/layout.ts";
 import type { Rows } from "../table/rows.ts";
 import type { ServiceCells } from "../table/service-cells.ts";
 import { SettingsCache } from "../table/settings-records.ts";
@@ -96,7 +96,7 @@ export class TableAutostart {
     const cells: number[] = [];
     for (let service = services.first(machine); service !== 0; service = services.next(service)) {
       const cell = memory.words[service + SERVICE.cell] as number;
-      if (cell !== 0 && rows.farness(service) === 0) cells.push(cell);
+      if (cell !== 0) cells.push(cell);
     }
     return cells;
   }
@@ -108,7 +108,7 @@ export class TableAutostart {
   /** Null unless the app has `auto_start_machines`. */
   #settingsOf(app: number): AppSettings | null {
     const { memory } = this.#parts;
-    const record = app === 0 ? 0 : (memory.words[app + APP.settings] as number);
+    const record = detailOf(memory.words, app, APP_DETAILS.settings);
     const settings = record === 0 ? null : this.#settings.read(memory, record);
     return settings?.auto_start_machines === true ? settings : null;
   }

@@ -3,7 +3,7 @@
  * made anew.
  */
 import type { AppRow } from "../table-rows.ts";
-import { APP, DIRTY, ROUTE, TAG } from "./layout.ts";
+import { APP, APP_DETAILS, appOfRoute, detailOf, DIRTY, ROUTE, TAG } from "./layout.ts";
 import type { Names } from "./names.ts";
 import { freeSettings, writeSettings } from "./settings-records.ts";
 import { ROOT, type TableMemory } from "./table-memory.ts";
@@ -43,6 +43,18 @@ export class Apps {
     return app;
   }
 
+  /** Where the `APP_DETAILS` of an app are; made where it has none, and kept as long as any is set. */
+  needDetails(app: number): number {
+    const { words } = this.#memory;
+    if (words[app + APP.details] === 0) {
+      const details = this.#memory.allocate(APP_DETAILS.words);
+      words.fill(0, details, details + APP_DETAILS.words);
+      Atomics.store(words, app + APP.details, details);
+      this.touch(app);
+    }
+    return words[app + APP.details] as number;
+  }
+
   /** The id of an app. */
   id(app: number): string {
     return readText(this.#memory, app + APP.text);
@@ -53,12 +65,21 @@ export class Apps {
     return this.#index.records();
   }
 
+  /** How much of an app's candidates is older than its rows, see `DIRTY`. */
+  dirtyOf(app: number): number {
+    return (this.#memory.words[app + APP.state] as number) & DIRTY_BITS;
+  }
+
   /** Says that the candidates of an app are older than its rows: all, if nothing else is said. */
   touch(app: number, dirty: number = DIRTY.all): void {
-    const { words } = this.#memory;
-    const before = words[app + APP.dirty] as number;
+    const before = this.dirtyOf(app);
     if (before === DIRTY.nothing) this.#dirty.push(app);
-    if (before < dirty) words[app + APP.dirty] = dirty;
+    if (before < dirty) this.#setDirty(app, dirty);
+  }
+
+  #setDirty(app: number, dirty: number): void {
+    const { words } = this.#memory;
+    words[app + APP.state] = ((words[app + APP.state] as number) & ~DIRTY_BITS) | dirty;
   }
 
   /** Takes out the apps whose candidates are to be made anew: call `settle` or `postpone` for each. */
@@ -70,71 +91,81 @@ export class Apps {
 
   /** The candidates of an app could not be made: it is among the next ones. */
   postpone(app: number): void {
-    this.#memory.words[app + APP.dirty] = DIRTY.all;
+    this.#setDirty(app, DIRTY.all);
     this.#dirty.push(app);
   }
 
   /** The candidates of an app are made: forgets it if nothing names it any more. */
   settle(app: number): void {
     const { words } = this.#memory;
-    words[app + APP.dirty] = DIRTY.nothing;
-    const isNamed =
-      words[app + APP.machines] !== 0 ||
-      words[app + APP.hostnames] !== 0 ||
-      this.hasRow(app) ||
-      words[app + APP.routes] !== 0;
-    if (isNamed) return;
-    this.#index.remove(app);
+    this.#setDirty(app, DIRTY.nothing);
+    const hasMachines = detailOf(words, app, APP_DETAILS.machines) !== 0;
+    if (hasMachines || this.hasRow(app) || this.firstRoute(app) !== 0) return;
+    const details = Atomics.exchange(words, app + APP.details, 0);
+    if (details !== 0) this.#memory.free(details, APP_DETAILS.words);
+    if (words[app + APP.state] === 0 && words[app + APP.regions] === 0) this.#index.remove(app);
   }
 
   /** Whether the app has a row that says anything to routing. */
   hasRow(app: number): boolean {
     const { words } = this.#memory;
-    return app !== 0 && (words[app + APP.service] !== 0 || words[app + APP.column] !== 0);
+    return this.defaultService(app) !== 0 || detailOf(words, app, APP_DETAILS.column) !== 0;
+  }
+
+  /** Where the tag of its row is; 0 = it has none. */
+  linkOf(app: number): number {
+    return this.hasRow(app) ? this.needDetails(app) + APP_DETAILS.link : 0;
+  }
+
+  /** Name of the service for hostnames that name none; 0 = it has none. */
+  defaultService(app: number): number {
+    return detailOf(this.#memory.words, app, APP_DETAILS.service);
   }
 
   /** What its row says; nothing where there is none. */
   row(app: number): AppRow {
-    if (app === 0) return NO_ROW;
-    const { words } = this.#memory;
     return {
-      defaultService: this.#names.text(words[app + APP.service] as number),
-      settings: this.#names.text(words[app + APP.column] as number),
+      defaultService: this.#names.text(this.defaultService(app)),
+      settings: this.#names.text(detailOf(this.#memory.words, app, APP_DETAILS.column)),
     };
   }
 
   /** Takes over a row; null = it is deleted. */
   set(id: string, row: AppRow | null, tag: number): void {
     const { defaultService: service, settings } = row ?? NO_ROW;
-    const app = service === "" && settings === "" ? this.find(id) : this.need(id);
-    if (app === 0) return;
+    const isEmpty = service === "" && settings === "";
+    const app = isEmpty ? this.find(id) : this.need(id);
+    if (isEmpty && !this.hasRow(app)) return;
     const { words } = this.#memory;
-    words[app + APP.link] = tag;
-    this.#setSettings(app, settings);
-    const before = words[app + APP.service] as number;
+    const details = this.needDetails(app);
+    words[details + APP_DETAILS.link] = tag;
+    if (this.#setSettings(details, settings)) this.touch(app);
+    const before = words[details + APP_DETAILS.service] as number;
     const after = this.#names.take(service);
     this.#names.drop(before);
     if (before === after) return;
-    words[app + APP.service] = after;
+    words[details + APP_DETAILS.service] = after;
     this.touch(app);
   }
 
-  #setSettings(app: number, column: string): void {
+  /** Whether they differ from those before. */
+  #setSettings(details: number, column: string): boolean {
     const { words } = this.#memory;
-    const before = words[app + APP.column] as number;
-    if (before === this.#names.find(column)) return;
+    const before = words[details + APP_DETAILS.column] as number;
+    if (before === this.#names.find(column)) return false;
     const record = writeSettings(this.#memory, column);
-    words[app + APP.column] = this.#names.take(column);
+    words[details + APP_DETAILS.column] = this.#names.take(column);
     this.#names.drop(before);
-    freeSettings(this.#memory, Atomics.exchange(words, app + APP.settings, record));
-    this.touch(app);
+    freeSettings(this.#memory, Atomics.exchange(words, details + APP_DETAILS.settings, record));
+    return true;
   }
 
   /** Takes out the rows with this tag. */
   sweep(stale: number): void {
     const { words } = this.#memory;
     for (const app of this.all()) {
-      if (this.hasRow(app) && ((words[app + APP.link] as number) & TAG) === stale) {
+      const link = this.linkOf(app);
+      if (link !== 0 && ((words[link] as number) & TAG) === stale) {
         this.set(this.id(app), null, stale);
       }
     }
@@ -144,18 +175,20 @@ export class Apps {
   takeRoute(app: number, service: string): number {
     const { words } = this.#memory;
     if (service === "") {
-      words[app + APP.hostnames] = (words[app + APP.hostnames] as number) + 1;
+      words[app + APP.state] = (words[app + APP.state] as number) + ONE_HOSTNAME;
       return app;
     }
+    const routes = this.needDetails(app) + APP_DETAILS.routes;
     const name = this.#names.take(service);
     let route = this.#routeOf(app, name);
     if (route === 0) {
       route = this.#memory.allocate(ROUTE.words);
       words[route + ROUTE.block] = 0;
-      words[route + ROUTE.next] = words[app + APP.routes] as number;
+      words[route + ROUTE.app] = -app;
+      words[route + ROUTE.next] = words[routes] as number;
       words[route + ROUTE.service] = name;
       words[route + ROUTE.hostnames] = 0;
-      words[app + APP.routes] = route;
+      words[routes] = route;
       this.touch(app);
     } else this.#names.drop(name);
     words[route + ROUTE.hostnames] = (words[route + ROUTE.hostnames] as number) + 1;
@@ -163,17 +196,18 @@ export class Apps {
   }
 
   /** A hostname leads there no more. Its candidates go when the app's are made anew. */
-  dropRoute(app: number, route: number): void {
+  dropRoute(route: number): void {
     const { words } = this.#memory;
-    const field = route === app ? APP.hostnames : ROUTE.hostnames;
-    const hostnames = (words[route + field] as number) - 1;
-    words[route + field] = hostnames;
-    if (hostnames === 0) this.touch(app);
+    const app = appOfRoute(words, route);
+    const [field, one] = route === app ? [APP.state, ONE_HOSTNAME] : [ROUTE.hostnames, 1];
+    const left = (words[route + field] as number) - one;
+    words[route + field] = left;
+    if (left < one) this.touch(app);
   }
 
   /** The first route of an app whose hostnames name a service; 0 = it has none. */
   firstRoute(app: number): number {
-    return this.#memory.words[app + APP.routes] as number;
+    return detailOf(this.#memory.words, app, APP_DETAILS.routes);
   }
 
   /** The next one of its app; 0 = it is the last one. */
@@ -184,7 +218,8 @@ export class Apps {
   /** Takes out the routes that no hostname leads to; they have no candidates any more. */
   removeIdleRoutes(app: number): void {
     const { words } = this.#memory;
-    let link = app + APP.routes;
+    if (this.firstRoute(app) === 0) return;
+    let link = this.needDetails(app) + APP_DETAILS.routes;
     for (let route = words[link] as number; route !== 0; route = words[link] as number) {
       if (words[route + ROUTE.hostnames] !== 0) {
         link = route + ROUTE.next;
@@ -205,4 +240,6 @@ export class Apps {
   }
 }
 
+const DIRTY_BITS = 3;
+const ONE_HOSTNAME = 4;
 const NO_ROW: AppRow = { defaultService: "", settings: "" };

@@ -20,7 +20,6 @@ import {
   blockEnd,
   CANDIDATE,
   DIRTY,
-  FAR_MS,
   MACHINE,
   NODE,
   OF_SECOND,
@@ -109,20 +108,16 @@ export class Candidates {
 
   /** Whether an app has a machine of this region that takes traffic, or can be woken. */
   hasLocal(app: number): boolean {
-    const { words, floats } = this.#parts.memory;
-    const block = words[app + APP.block] as number;
-    // Nearest first: those of other regions come last.
-    return block !== 0 && (floats[block + 1 + CANDIDATE.rtt] as number) < FAR_MS;
+    return this.#parts.memory.words[app + APP.block] !== 0;
   }
 
   /** Whether all machines of this region that an app has are at their soft limits, or dormant. */
   isFull(app: number, { cells }: Pick<ServiceCells, "cells">): boolean {
-    const { words, floats } = this.#parts.memory;
+    const { words } = this.#parts.memory;
     const block = words[app + APP.block] as number;
     const end = blockEnd(words, block);
     let count = 0;
     for (let at = block + 1; at < end; at += CANDIDATE.words) {
-      if ((floats[at + CANDIDATE.rtt] as number) >= FAR_MS) break;
       const cell = words[at + CANDIDATE.cell] as number;
       if (isDormant(words[at + CANDIDATE.generation])) count += 1;
       if (cells[cell * 2 + 1] !== words[at + CANDIDATE.generation]) continue;
@@ -134,8 +129,8 @@ export class Candidates {
   }
 
   /**
-   * Whether a service is outside the networks of machines. Those of the second stream are regions, which
-   * nobody dials, and their gateways, which show a certificate. The protocol cannot tell: SQL writes any.
+   * Whether a service is outside the networks of machines. Those of the second stream are gateways, which
+   * show a certificate. The protocol cannot tell: SQL writes any.
    */
   isOutside(service: number): boolean {
     const { memory, isMachineHost } = this.#parts;
@@ -150,7 +145,7 @@ export class Candidates {
     const { machines, apps, changes } = this.#parts.rows;
     const { words } = this.#parts.memory;
     const before = words[app + APP.block] as number;
-    const isPart = words[app + APP.dirty] === DIRTY.machines && apps.firstRoute(app) === 0;
+    const isPart = apps.dirtyOf(app) === DIRTY.machines && apps.firstRoute(app) === 0;
     const changed = isPart && this.uncounted === 0 ? changes.machinesByApp.get(app) : undefined;
     // The block lies in one piece; each machine that is not looked at spares several cache misses.
     if (changed !== undefined) return this.#patch(app, before, changed);
@@ -238,19 +233,15 @@ export class Candidates {
     let rttMs = -1;
     for (let service = services.first(machine); service !== 0; service = services.next(service)) {
       const name = words[service + SERVICE.name] as number;
-      const farness = rows.farness(service);
-      const isRegion = farness > 0;
-      const isChosen = name === chosen || isRegion;
+      const isChosen = name === chosen;
       const isUp = isStarted && rows.isHealthy(machine, name);
-      const dormancy = isUp || isRegion ? 0 : autostart.dormancyOf(app, machine);
+      const dormancy = isUp ? 0 : autostart.dormancyOf(app, machine);
       const isWanted = (isUp || dormancy !== 0) && (isChosen || rows.isNamed(app, name));
       const isCandidate = isWanted && rows.isHttp(service) && this.#isPlace(service);
       if (!isCandidate || !isUp) cells.withdraw(words[service + SERVICE.cell] as number);
       if (!isCandidate) continue;
       // As precise as a block has it.
-      if (rttMs < 0) {
-        rttMs = Math.fround(farness * FAR_MS + this.#distance(machine, node, host));
-      }
+      if (rttMs < 0) rttMs = Math.fround(this.#distance(machine, node, host));
       if (words[service + SERVICE.cell] === 0) {
         const row = () => rows.services.row(service, rows.machines.id(machine));
         words[service + SERVICE.cell] = cells.take(row);
@@ -260,7 +251,6 @@ export class Candidates {
       taking.host = host;
       taking.rttMs = rttMs;
       taking.isChosen = isChosen;
-      taking.isRegion = isRegion;
       taking.dormancy = dormancy;
       taking.isDenied = this.#isDenied(machine, name);
       this.#count += 1;
@@ -277,7 +267,7 @@ export class Candidates {
     const { rows } = this.#parts;
     const { services } = rows;
     const { words } = this.#parts.memory;
-    const byDefault = words[app + APP.service] as number;
+    const byDefault = rows.apps.defaultService(app);
     if (byDefault !== 0) return byDefault;
     let only = 0;
     let count = 0;
@@ -409,8 +399,8 @@ export class Candidates {
   }
 
   #isOf(index: number, name: number): boolean {
-    const { service, isChosen, isRegion } = this.#taking[index] as Taking;
-    if (name === CHOSEN || (isRegion && name !== NONE)) return isChosen;
+    const { service, isChosen } = this.#taking[index] as Taking;
+    if (name === CHOSEN) return isChosen;
     return this.#parts.memory.words[service + SERVICE.name] === name;
   }
 
@@ -433,8 +423,6 @@ interface Taking {
   rttMs: number;
   /** For hostnames that name no service. */
   isChosen: boolean;
-  /** It stands for another region, and takes requests for every service. */
-  isRegion: boolean;
   /** It is shown, and gets nothing. */
   isDenied: boolean;
   /** See `DORMANT`; 0 = it is not. */
@@ -446,7 +434,6 @@ const EMPTY: Taking = {
   host: 0,
   rttMs: 0,
   isChosen: false,
-  isRegion: false,
   isDenied: false,
   dormancy: 0,
 };

@@ -1,6 +1,9 @@
 /**
  * Rows of the second change stream that the first one has, too: the table goes by those of the
  * first, and by these once those are gone (`stream-choice.ts`).
+ *
+ * Nearly all say the same as the row in use, as a region's names come back from the global cluster. Of these
+ * only the key is kept.
  */
 import type { ImageRow, RowChange, TableRow } from "../../types.ts";
 import { COVERED, POSITION, TAG } from "./layout.ts";
@@ -9,13 +12,17 @@ import { ROOT, type TableMemory } from "./table-memory.ts";
 import { TextIndex } from "./text-index.ts";
 import { readText } from "./texts.ts";
 
+type RowInUse = (key: Pick<RowChange, "table" | "key">) => ImageRow | null;
+
 /** The covered rows of one table. */
 export class CoveredRows {
   readonly #memory: TableMemory;
   readonly #names: Names;
   readonly #index: TextIndex;
+  readonly #rowInUse: RowInUse;
 
-  constructor(memory: TableMemory, names: Names) {
+  constructor(memory: TableMemory, names: Names, rowInUse: RowInUse) {
+    this.#rowInUse = rowInUse;
     this.#memory = memory;
     this.#names = names;
     this.#index = new TextIndex(memory, ROOT.covered, COVERED.text);
@@ -35,11 +42,31 @@ export class CoveredRows {
   row(covered: number): TableRow {
     const [table, ...key] = JSON.parse(readText(this.#memory, covered + COVERED.text)) as [string];
     const link = this.#memory.words[covered + COVERED.link] as number;
-    return { table, key, row: JSON.parse(this.#names.text(link & POSITION)) as ImageRow };
+    const text = this.#names.text(link & POSITION);
+    const row = text === "" ? this.#rowInUse({ table, key }) : (JSON.parse(text) as ImageRow);
+    return { table, key, row: row ?? {} };
+  }
+
+  /** The row in use is about to change: the covered one keeps saying what it says. */
+  detach(covered: number): void {
+    const { words } = this.#memory;
+    const link = words[covered + COVERED.link] as number;
+    if ((link & POSITION) !== 0) return;
+    words[covered + COVERED.link] = link | this.#names.take(JSON.stringify(this.row(covered).row));
+  }
+
+  /** Gives up the columns of a row where they are those of the row in use. */
+  share(covered: number): void {
+    const { words } = this.#memory;
+    const link = words[covered + COVERED.link] as number;
+    const inUse = JSON.stringify(this.#rowInUse(this.row(covered)));
+    if (this.#names.text(link & POSITION) !== inUse) return;
+    words[covered + COVERED.link] = link & TAG;
+    this.#names.drop(link & POSITION);
   }
 
   /** Keeps a row, in the place of the one before. */
-  set(change: Pick<RowChange, "table" | "key">, row: ImageRow, tag: number): void {
+  set(change: Pick<RowChange, "table" | "key">, row: ImageRow, tag: number): number {
     const { words } = this.#memory;
     const name = this.#names.take(JSON.stringify(row));
     const known = this.#index.find(idOf(change));
@@ -48,6 +75,7 @@ export class CoveredRows {
     words[covered + COVERED.link] = name | tag;
     if (known === 0) this.#index.add(covered);
     this.#names.drop(before);
+    return covered;
   }
 
   /** Takes a row out. */

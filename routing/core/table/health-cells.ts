@@ -5,6 +5,9 @@
  * A record belongs to one generation of its cell, so a machine that was restarted or moved begins
  * with none. Counts are plain writes: an answer that is lost between two threads only delays a
  * verdict.
+ *
+ * Another region as a candidate of an app has no cell, and a hash for its generation. These share a fixed
+ * number of records: of two that are in use at a time and meet in one, neither may be ejected.
  */
 import type { CountedService } from "./service-cells.ts";
 
@@ -29,7 +32,7 @@ export const HEALTH = {
 export class HealthCells {
   readonly words: Int32Array;
   readonly floats: Float32Array;
-  /** The first, in the record of cell 0, is when the last slow start of any service ends. */
+  /** The first, in a record that is nobody's, is when the last slow start of any service ends. */
   readonly #times: Float64Array;
 
   constructor(buffer: SharedArrayBuffer) {
@@ -40,17 +43,18 @@ export class HealthCells {
 
   /** Memory for so many services. Only those that get requests take any. */
   static allocate(capacity: number): SharedArrayBuffer {
-    return new SharedArrayBuffer(capacity * WORDS * 4);
+    return new SharedArrayBuffer((capacity + REGION_RECORDS) * WORDS * 4);
   }
 
   /** Position of a service's record; 0 = it has none. */
   find(cell: number, generation: number): number {
-    return this.words[cell * WORDS + HEALTH.generation] === generation ? cell * WORDS : 0;
+    const at = placeOf(cell, generation);
+    return this.words[at + HEALTH.generation] === generation ? at : 0;
   }
 
-  /** The same; an empty one is made where there is none. Not for cell 0. */
+  /** The same; an empty one is made where there is none. */
   need({ cell, generation }: CountedService): number {
-    const at = cell * WORDS;
+    const at = placeOf(cell, generation);
     if (this.words[at + HEALTH.generation] === generation) return at;
     this.words.fill(0, at, at + WORDS);
     this.words[at + HEALTH.generation] = generation;
@@ -103,6 +107,12 @@ export interface Ejection {
   readonly count: number;
 }
 
+function placeOf(cell: number, generation: number): number {
+  return (cell === 0 ? 1 + (generation & (REGION_RECORDS - 1)) : REGION_RECORDS + cell) * WORDS;
+}
+
+/** A power of two; 3.5 MiB where all are used. */
+const REGION_RECORDS = 65_536;
 /** Fields of 64 bits, which follow the others. */
 const EJECTED_UNTIL = 5;
 const COMPARABLE_UNTIL = 6;

@@ -1,7 +1,7 @@
 /** Hostnames in a table's memory, in the order in which they came. */
 import type { DenySet } from "../deny-set.ts";
 import type { Apps } from "./apps.ts";
-import { HOSTNAME, POSITION, TAG } from "./layout.ts";
+import { HIDDEN, HOSTNAME, POSITION, TAG } from "./layout.ts";
 import { ROOT, type TableMemory } from "./table-memory.ts";
 import { TextIndex } from "./text-index.ts";
 import { readText } from "./texts.ts";
@@ -50,47 +50,43 @@ export class Hostnames {
       return;
     }
     const hostname = known === 0 ? this.#index.create() : known;
-    const app = this.#apps.need(goal.appId);
-    const route = this.#apps.takeRoute(app, goal.service);
+    const route = this.#apps.takeRoute(this.#apps.need(goal.appId), goal.service);
     if (known === 0) {
-      words[hostname + HOSTNAME.route] = this.#denied.hasHostname(text) ? 0 : route;
-      words[hostname + HOSTNAME.goal] = route;
-      words[hostname + HOSTNAME.app] = app;
+      this.#lead(hostname, text, route);
       words[hostname + HOSTNAME.link] = tag;
       this.#append(hostname);
       this.#index.add(hostname);
       this.#changed();
       return;
     }
-    const before = words[known + HOSTNAME.goal] as number;
-    const appBefore = words[known + HOSTNAME.app] as number;
+    const before = this.routeOf(known);
     words[known + HOSTNAME.link] = ((words[known + HOSTNAME.link] as number) & POSITION) | tag;
-    words[known + HOSTNAME.app] = app;
-    words[known + HOSTNAME.goal] = route;
-    this.deniedChanged(text);
-    this.#apps.dropRoute(appBefore, before);
+    this.#lead(known, text, route);
+    this.#apps.dropRoute(before);
+  }
+
+  /** The route that its row says, whether it is hidden or not. */
+  routeOf(hostname: number): number {
+    return (this.#memory.words[hostname + HOSTNAME.route] as number) & ~HIDDEN;
   }
 
   /** A hostname is denied from now on, or no more. */
   deniedChanged(text: string): void {
     const hostname = this.find(text);
-    if (hostname === 0) return;
-    const { words } = this.#memory;
-    const route = this.#denied.hasHostname(text) ? 0 : (words[hostname + HOSTNAME.goal] as number);
-    Atomics.store(words, hostname + HOSTNAME.route, route);
+    if (hostname !== 0) this.#lead(hostname, text, this.routeOf(hostname));
   }
 
   /** Has a hostname lead nowhere until its row comes. */
   hide(text: string): void {
     const hostname = this.find(text);
-    if (hostname !== 0) Atomics.store(this.#memory.words, hostname + HOSTNAME.route, 0);
+    if (hostname !== 0) Atomics.or(this.#memory.words, hostname + HOSTNAME.route, HIDDEN);
   }
 
   /** No hostname is denied. */
   allowAll(): void {
     const { words } = this.#memory;
     for (const hostname of this.#index.records()) {
-      words[hostname + HOSTNAME.route] = words[hostname + HOSTNAME.goal] as number;
+      words[hostname + HOSTNAME.route] = this.routeOf(hostname);
     }
   }
 
@@ -132,6 +128,11 @@ export class Hostnames {
     return { hostnames, next: hostname === 0 ? null : (hostnames.at(-1) ?? null) };
   }
 
+  #lead(hostname: number, text: string, route: number): void {
+    const hidden = this.#denied.hasHostname(text) ? HIDDEN : 0;
+    Atomics.store(this.#memory.words, hostname + HOSTNAME.route, route | hidden);
+  }
+
   /** Has readers forget what they found before. Call when the index is changed already. */
   #changed(): void {
     Atomics.add(this.#memory.words, ROOT.hostnamesChanged, 1);
@@ -159,9 +160,6 @@ export class Hostnames {
     else words[next + HOSTNAME.previous] = previous;
     this.#index.remove(hostname);
     this.#changed();
-    this.#apps.dropRoute(
-      words[hostname + HOSTNAME.app] as number,
-      words[hostname + HOSTNAME.goal] as number,
-    );
+    this.#apps.dropRoute(this.routeOf(hostname));
   }
 }

@@ -4,39 +4,56 @@
  * of, and whether it has come since that stream began.
  *
  * Readers in other threads follow hostname -> route -> block -> service -> machine -> texts, and
- * hostname -> app -> settings, and nothing else: these fields change in one step each.
+ * route -> app -> regions and settings, and nothing else: these fields change in one step each.
+ *
+ * An edge has a hostname and an app for each app of other regions, too, so these two are kept small.
  */
 
 /** A hostname; its text follows. */
 export const HOSTNAME = {
-  /** Where its requests go; 0 = nowhere for now, though it has a `goal`. */
+  /** Where its requests go; with `HIDDEN` nowhere for now. */
   route: 0,
   link: 1,
   previous: 2,
-  app: 3,
-  goal: 4,
-  text: 5,
+  text: 3,
 } as const;
+
+/** The bit that makes a hostname's route negative. */
+export const HIDDEN = 0x8000_0000 | 0;
 
 /** An app, which is the route of hostnames that name no service; its id follows. */
 export const APP = {
   /** Of candidates; 0 = there are none. */
   block: 0,
-  link: 1,
-  /** Name of the default service. */
-  service: 2,
-  machines: 3,
-  /** Routes of the services that hostnames name. */
-  routes: 4,
-  hostnames: 5,
-  /** Whether its candidates are older than its rows, see `DIRTY`. */
-  dirty: 6,
-  /** Name whose text is the column `settings` as its row has it. */
-  column: 7,
-  /** What can be used of that, see `settings-records.ts`; 0 = nothing. */
-  settings: 8,
-  text: 9,
+  /** Name whose text lists the other regions that run it, see `app-regions.ts`. */
+  regions: 1,
+  /** `[hostnames that lead to it | DIRTY, two bits]` */
+  state: 2,
+  /** 0 = each of them is 0. */
+  details: 3,
+  text: 4,
 } as const;
+
+/** What an app has with machines in this cluster, a row, or hostnames that name a service. */
+export const APP_DETAILS = {
+  link: 0,
+  /** Name of the default service. */
+  service: 1,
+  machines: 2,
+  /** Routes of the services that hostnames name. */
+  routes: 3,
+  /** Name whose text is the column `settings` as its row has it. */
+  column: 4,
+  /** What can be used of that, see `settings-records.ts`; 0 = nothing. */
+  settings: 5,
+  words: 6,
+} as const;
+
+/** A field of `APP_DETAILS`. */
+export function detailOf(words: Int32Array, app: number, field: number): number {
+  const details = app === 0 ? 0 : (words[app + APP.details] as number);
+  return details === 0 ? 0 : (words[details + field] as number);
+}
 
 /** How much of an app's candidates is to be made anew. */
 export const DIRTY = {
@@ -46,8 +63,17 @@ export const DIRTY = {
   all: 2,
 } as const;
 
-/** The route of hostnames that name a service. `block` is where an app has it. */
-export const ROUTE = { block: 0, next: 1, service: 2, hostnames: 3, words: 4 } as const;
+/**
+ * The route of hostnames that name a service. `block` is where an app has it. `app` is negated, which tells
+ * it from an app's `regions`.
+ */
+export const ROUTE = { block: 0, app: 1, next: 2, service: 3, hostnames: 4, words: 5 } as const;
+
+/** The app of a route, which may be that app itself; 0 of none. */
+export function appOfRoute(words: Int32Array, route: number): number {
+  const app = route === 0 ? 0 : (words[route + ROUTE.app] as number);
+  return app < 0 ? -app : route;
+}
 
 /** A machine; its id follows. */
 export const MACHINE = {
@@ -100,12 +126,6 @@ export const NODE = {
   text: 9,
 } as const;
 
-/**
- * Added to the distance of another region, and twice to that of one without room: it comes after all machines
- * of this one, whatever these are at.
- */
-export const FAR_MS = 1_000_000;
-
 /** Candidates of a route, nearest first: their number, then each. */
 export const CANDIDATE = {
   /** Milliseconds, as a number of 32 bits. */
@@ -130,7 +150,7 @@ export function blockEnd(words: Int32Array, block: number): number {
 
 /** A row of the second stream that the first one has, too; its table and key follow. */
 export const COVERED = {
-  /** Name whose text has the columns, with a tag. */
+  /** Name whose text has the columns, with a tag; 0 = they are those of the row in use. */
   link: 0,
   text: 1,
 } as const;

@@ -5,7 +5,7 @@
 import type { CheckRow, MachineRow, ServiceRow } from "../table-rows.ts";
 import type { Apps } from "./apps.ts";
 import type { Checks } from "./checks.ts";
-import { APP, DIRTY, MACHINE, POSITION, TAG } from "./layout.ts";
+import { APP_DETAILS, detailOf, DIRTY, MACHINE, POSITION, TAG } from "./layout.ts";
 import type { MachineChanges } from "./machine-changes.ts";
 import type { Names } from "./names.ts";
 import type { Nodes } from "./nodes.ts";
@@ -62,7 +62,7 @@ export class Machines {
 
   /** The first machine of an app; 0 = it has none, or there is no app. */
   first(app: number): number {
-    return app === 0 ? 0 : (this.#memory.words[app + APP.machines] as number);
+    return detailOf(this.#memory.words, app, APP_DETAILS.machines);
   }
 
   /** The next machine of its app; 0 = it is the last one. */
@@ -192,6 +192,7 @@ export class Machines {
     const region = names.take(row.region);
     const state = names.takeNonzero(row.state);
     const app = apps.need(row.appId);
+    apps.needDetails(app);
     const node = row.nodeId === "" ? 0 : nodes.need(row.nodeId);
     const stateBefore = words[machine + MACHINE.state] as number;
     const hadRow = stateBefore !== 0;
@@ -223,12 +224,16 @@ export class Machines {
   /** Puts a machine at the head of its app's list. */
   #joinApp(app: number, machine: number): void {
     const { words } = this.#memory;
-    const first = words[app + APP.machines] as number;
+    const first = this.first(app);
     words[machine + MACHINE.app] = app;
     words[machine + MACHINE.previous] = 0;
     words[machine + MACHINE.link] = first;
     if (first !== 0) words[first + MACHINE.previous] = machine;
-    words[app + APP.machines] = machine;
+    this.#setFirst(app, machine);
+  }
+
+  #setFirst(app: number, machine: number): void {
+    this.#memory.words[this.#parts.apps.needDetails(app) + APP_DETAILS.machines] = machine;
   }
 
   /** Takes a machine out of its app's list. */
@@ -238,7 +243,7 @@ export class Machines {
     const next = this.next(machine);
     const previous = words[machine + MACHINE.previous] as number;
     if (next !== 0) words[next + MACHINE.previous] = previous;
-    if (previous === 0) words[app + APP.machines] = next;
+    if (previous === 0) this.#setFirst(app, next);
     else {
       const link = words[previous + MACHINE.link] as number;
       words[previous + MACHINE.link] = (link & TAG) | next;

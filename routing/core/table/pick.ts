@@ -2,8 +2,7 @@
  * The routing decision: among the candidates of a route, nearest first, the one a request goes to.
  *
  * Rules, in order: (1) below the soft limit before anything else; the nearest of them; (2) else
- * between soft and hard limit, the nearest; (3) else nothing. Other regions come after all machines of
- * this one, by the same rules. Candidates about equally near (their
+ * between soft and hard limit, the nearest; (3) else nothing. Candidates about equally near (their
  * round trips differ by at most 1 ms or a tenth) are a tie, which the fewest requests in flight
  * decide, and after that a rotating start, so that equals share. A candidate that failed to connect
  * lately, or whose host is down, is used only when none other is left: being wrong about it costs a
@@ -16,7 +15,7 @@
 import type { NoPickReason, PickReason } from "../../types.ts";
 import type { HealthCells } from "./health-cells.ts";
 import type { HostCells } from "./host-cells.ts";
-import { blockEnd, CANDIDATE, FAR_MS } from "./layout.ts";
+import { blockEnd, CANDIDATE } from "./layout.ts";
 import type { ServiceCells } from "./service-cells.ts";
 import type { TableMemory } from "./table-memory.ts";
 
@@ -45,8 +44,6 @@ export interface PickQuestion {
   excluded: readonly string[];
   /** `isExcluded` is to be asked though nothing was tried. */
   isFiltered: boolean;
-  /** Other regions are no choice: the request has come from one. */
-  isLocal: boolean;
   nowMs: number;
   rotation: number;
 }
@@ -72,7 +69,7 @@ function scan(
   question: Readonly<PickQuestion>,
   result: PickResult,
 ): void {
-  const { excluded, isLocal, nowMs, rotation } = question;
+  const { excluded, nowMs, rotation } = question;
   const { cells, health } = context;
   const { words, floats } = context.memory;
   const live = cells.cells;
@@ -93,7 +90,6 @@ function scan(
   for (let at = block + 1; at < end; at += CANDIDATE.words) {
     const rttMs = floats[at + CANDIDATE.rtt] as number;
     if (soft !== 0 && !isTie(softNearestMs, rttMs)) break;
-    if (rttMs >= FAR_MS && (hard !== 0 || isLocal)) break;
     const cell = words[at + CANDIDATE.cell] as number;
     // Cell 0 counts nothing.
     const inFlight = cell === 0 ? 0 : (live[cell * 2] as number);
@@ -167,14 +163,13 @@ function hasTooFewHealthy(block: number, context: PickContext, { nowMs }: PickQu
 }
 
 /** Multiples of the golden ratio spread evenly, and independently of the turns of equals. */
-function hasTurn(weight: number, rotation: number): boolean {
+export function hasTurn(weight: number, rotation: number): boolean {
   return weight === 1 || (rotation * 0.618_033_988_75) % 1 < weight;
 }
 
 /** Whether two round trips are about the same: within 1 ms or a tenth of the nearer. */
-function isTie(nearerMs: number, fartherMs: number): boolean {
-  const rttMs = nearerMs < FAR_MS ? nearerMs : nearerMs % FAR_MS;
-  return fartherMs - nearerMs <= Math.max(1, rttMs / 10);
+export function isTie(nearerMs: number, fartherMs: number): boolean {
+  return fartherMs - nearerMs <= Math.max(1, nearerMs / 10);
 }
 
 /** Fewer in flight wins; the k-th of equals wins every k-th turn, so that equals share evenly. */

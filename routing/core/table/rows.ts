@@ -3,7 +3,7 @@
  * and the apps whose candidates are older than their rows.
  *
  * ```
- * hostname -> route    app -> machines, default service      node -> machines
+ * hostname -> route    app -> machines, service, regions     node -> machines
  * machine -> services, checks                                actor -> node
  * ```
  *
@@ -11,20 +11,17 @@
  * taken out at the end: what they say counts at once, and nothing that is still there is missing
  * meanwhile. Rows of the other stream stay.
  */
-import {
-  FULL_REGION_PROTOCOL,
-  GATEWAY_PROTOCOL,
-  HTTP_PROTOCOLS,
-  REGION_PROTOCOL,
-} from "#base/http-protocols.ts";
+import { GATEWAY_PROTOCOL, HTTP_PROTOCOLS } from "#base/http-protocols.ts";
 import type { RowChange, StreamNumber, TableRow } from "../../types.ts";
 import type { DenySet } from "../deny-set.ts";
+import { REGION_APPS } from "../global-rows.ts";
 import {
   readApp,
   readCheck,
   readHostname,
   readMachine,
   readNode,
+  readRoom,
   readService,
   writeApp,
   writeCheck,
@@ -36,12 +33,13 @@ import {
   type ServiceRow,
 } from "../table-rows.ts";
 import { portAt } from "./addresses.ts";
+import { AppRegions } from "./app-regions.ts";
 import { Apps } from "./apps.ts";
 import { Checks } from "./checks.ts";
 import { CoveredRows } from "./covered-rows.ts";
 import { Hostnames } from "./hostnames.ts";
 import {
-  APP,
+  appOfRoute,
   CHECK,
   COVERED,
   HOSTNAME,
@@ -78,6 +76,7 @@ export class Rows {
   /** Not among the others: they are not in use. */
   readonly covered: CoveredRows;
   readonly apps: Apps;
+  readonly regions: AppRegions;
   readonly hostnames: Hostnames;
   readonly nodes: Nodes;
   readonly services: Services;
@@ -86,10 +85,8 @@ export class Rows {
   /** Name of the state in which a machine takes traffic. */
   readonly started: number;
   readonly #memory: TableMemory;
-  /** Names of the protocols that take requests, and of the one of other regions. */
+  /** Names of the protocols that take requests. */
   readonly #http: readonly number[];
-  readonly #region: number;
-  readonly #fullRegion: number;
   readonly #passing: number;
   readonly #warning: number;
 
@@ -98,8 +95,9 @@ export class Rows {
     const { changes } = this;
     const names = (this.names = new Names(memory));
     this.streams = new Streams(memory, names);
-    this.covered = new CoveredRows(memory, names);
+    this.covered = new CoveredRows(memory, names, (key) => this.row(key));
     const apps = (this.apps = new Apps(memory, names));
+    this.regions = new AppRegions(memory, names, apps);
     this.hostnames = new Hostnames(memory, apps, denied);
     const nodes = (this.nodes = new Nodes({ memory, names, hosts }));
     const services = (this.services = new Services({ memory, names, changes, cells }));
@@ -108,8 +106,6 @@ export class Rows {
     // Kept for good, so that a row is judged by numbers.
     this.started = names.takeNonzero("started");
     this.#http = [...HTTP_PROTOCOLS.keys(), GATEWAY_PROTOCOL].map((one) => names.take(one));
-    this.#region = names.take(REGION_PROTOCOL);
-    this.#fullRegion = names.take(FULL_REGION_PROTOCOL);
     this.#passing = names.take("passing");
     this.#warning = names.take("warning");
     // So that what goes down needs no memory.
@@ -137,6 +133,9 @@ export class Rows {
         this.hostnames.set(id.toLowerCase(), { appId, service: service ?? "" }, tag);
         return 0;
       }
+      case REGION_APPS:
+        this.regions.set(id, [String(key[1]), readRoom(row), tag]);
+        return 0;
       case "machines":
         return this.machines.set(id, row && readMachine(row), tag);
       case "services":
@@ -161,6 +160,7 @@ export class Rows {
       for (const link of this.#links()) {
         if (((words[link] as number) & TAG) === stale) words[link] = (words[link] as number) ^ MARK;
       }
+      this.regions.retag(stale);
     }
     streams.begin(stream);
   }
@@ -172,12 +172,15 @@ export class Rows {
     this.covered.sweep(stale);
     this.hostnames.sweep(stale);
     this.apps.sweep(stale);
+    this.regions.sweep(stale);
     this.nodes.sweep(stale, (node) => this.#touchMachinesOf(node));
     this.machines.sweep(stale);
   }
 
   /** The tag of a row; null = there is no such row. */
   tagOf({ table, key }: Pick<RowChange, "table" | "key">): number | null {
+    if (table === REGION_APPS)
+      return this.regions.find(String(key[0]), String(key[1]))?.[2] ?? null;
     const link = this.#linkOf(table, key.map(String));
     return link === 0 ? null : (this.#memory.words[link] as number) & TAG;
   }
@@ -218,17 +221,7 @@ export class Rows {
   /** Whether a service speaks HTTP. */
   isHttp(service: number): boolean {
     const protocol = this.#memory.words[service + SERVICE.protocol] as number;
-    return this.#http.includes(protocol) || this.farness(service) > 0;
-  }
-
-  /**
-   * 0 = it is one of this region. Else it stands for another region, which knows best which service a
-   * hostname means: 1 = with room for requests, 2 = without.
-   */
-  farness(service: number): 0 | 1 | 2 {
-    const protocol = this.#memory.words[service + SERVICE.protocol];
-    if (protocol === this.#region) return 1;
-    return protocol === this.#fullRegion ? 2 : 0;
+    return this.#http.includes(protocol);
   }
 
   /** Whether all checks that concern the service of this name pass. */
@@ -273,6 +266,10 @@ export class Rows {
         const hostname = this.hostnames.find(id.toLowerCase());
         return hostname === 0 ? null : this.#hostnameRow(hostname);
       }
+      case REGION_APPS: {
+        const listed = this.regions.find(id, second);
+        return listed ? { app_id: id, region: second, room: listed[1] } : null;
+      }
       case "machines": {
         const machine = this.machines.row(this.machines.find(id));
         return machine ? writeMachine(id, machine) : null;
@@ -304,6 +301,9 @@ export class Rows {
       const id = this.apps.id(app);
       const row = writeApp(id, this.apps.row(app));
       if (row !== null) yield { table: "apps", key: [id], row };
+      for (const [region, room] of this.regions.of(app)) {
+        yield { table: REGION_APPS, key: [id, region], row: { app_id: id, region, room } };
+      }
     }
     for (const hostname of this.hostnames.all()) {
       const key = [this.hostnames.text(hostname)];
@@ -332,7 +332,7 @@ export class Rows {
   /** Apps and hostnames of a stream, as `all` gives them. */
   *namesOf(stream: StreamNumber): Generator<TableRow> {
     for (const app of this.apps.all()) {
-      if (!this.#isOf(app + APP.link, stream)) continue;
+      if (!this.apps.hasRow(app) || !this.#isOf(this.apps.linkOf(app), stream)) continue;
       const id = this.apps.id(app);
       const row = writeApp(id, this.apps.row(app));
       if (row !== null) yield { table: "apps", key: [id], row };
@@ -369,8 +369,7 @@ export class Rows {
 
   /** The service that an app names for hostnames that name none; "" = it names none. */
   defaultServiceOf(appId: string): string {
-    const app = this.apps.find(appId);
-    return app === 0 ? "" : this.names.text(this.#memory.words[app + APP.service] as number);
+    return this.names.text(this.apps.defaultService(this.apps.find(appId)));
   }
 
   /** Machine ids of an app. */
@@ -404,10 +403,8 @@ export class Rows {
         const node = this.nodes.find(id);
         return node === 0 || words[node + NODE.kind] === 0 ? 0 : node + NODE.link;
       }
-      case "apps": {
-        const app = this.apps.find(id);
-        return this.apps.hasRow(app) ? app + APP.link : 0;
-      }
+      case "apps":
+        return this.apps.linkOf(this.apps.find(id));
       case "hostnames": {
         const hostname = this.hostnames.find(id.toLowerCase());
         return hostname === 0 ? 0 : hostname + HOSTNAME.link;
@@ -434,7 +431,7 @@ export class Rows {
     const { services, checks } = this;
     for (const covered of this.covered.all()) yield covered + COVERED.link;
     for (const hostname of this.hostnames.all()) yield hostname + HOSTNAME.link;
-    for (const app of this.apps.all()) yield app + APP.link;
+    for (const app of this.apps.all()) if (this.apps.hasRow(app)) yield this.apps.linkOf(app);
     for (const node of this.nodes.all()) yield node + NODE.link;
     for (const machine of this.machines.all()) {
       yield machine + MACHINE.link;
@@ -458,8 +455,8 @@ export class Rows {
 
   #hostnameRow(hostname: number): TableRow["row"] {
     const { words } = this.#memory;
-    const app = words[hostname + HOSTNAME.app] as number;
-    const route = words[hostname + HOSTNAME.goal] as number;
+    const route = this.hostnames.routeOf(hostname);
+    const app = appOfRoute(words, route);
     const service = route === app ? null : this.names.text(words[route + ROUTE.service] as number);
     return writeHostname(this.hostnames.text(hostname), { appId: this.apps.id(app), service });
   }

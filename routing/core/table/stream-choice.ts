@@ -61,7 +61,11 @@ export class StreamChoice {
     if (imageOf(change) !== null) {
       const before = owner === 1 ? this.#rows.row(change) : null;
       if (before !== null) covered.set(change, before, this.#rows.tagOf(change) ?? streams.tag(1));
-      return take(change, 0);
+      const below = covered.find(change);
+      if (below !== 0) covered.detach(below);
+      take(change, 0);
+      if (below !== 0) covered.share(below);
+      return;
     }
     if (owner === 1) return;
     const other = covered.find(change);
@@ -75,7 +79,8 @@ export class StreamChoice {
     const { streams, covered } = this.#rows;
     const image = imageOf(change);
     const isCovered = this.#rows.streamOf(change) === 0;
-    if (isCovered && image !== null) return covered.set(change, image, streams.tag(1));
+    if (isCovered && image !== null)
+      return covered.share(covered.set(change, image, streams.tag(1)));
     const other = covered.find(change);
     if (other !== 0) covered.remove(other);
     if (!isCovered) take(change, 1);

@@ -42,6 +42,8 @@ export const ROOT = {
   covered: 143,
   /** How often a hostname was added or removed. */
   hostnamesChanged: 149,
+  /** How often the regions of an app, or the gateways of a region, have changed. */
+  regionsChanged: 162,
   /** Number of machines with a row. */
   machineRows: 144,
   /** Number of candidates without a cell. */
@@ -232,7 +234,7 @@ function sizeOf(sizeClass: number): number {
 }
 
 /** Changes with the meaning of anything in it. */
-export const FORMAT = 0x50_54_00_06;
+export const FORMAT = 0x50_54_00_07;
 const FREE = 8;
 const CLASSES = 128;
 const HEADER_WORDS = 168;

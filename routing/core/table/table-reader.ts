@@ -1,6 +1,7 @@
 /**
  * Reads a routing table in shared memory, from any thread, while another one changes it: hostname
- * -> route -> candidates -> the one that a request goes to (`pick.ts` has the rules).
+ * -> route -> candidates -> the one that a request goes to (`pick.ts` has the rules). Where no healthy
+ * machine has room, the app's other regions are next (`region-candidates.ts`).
  *
  * What a request needs after its pick is in an object of this thread. It is made when a service is
  * picked and kept for the next picks, so that these allocate nothing.
@@ -23,9 +24,11 @@ import type { HealthCells } from "./health-cells.ts";
 import type { HostCells } from "./host-cells.ts";
 import {
   APP,
+  APP_DETAILS,
+  appOfRoute,
   blockEnd,
   CANDIDATE,
-  FAR_MS,
+  detailOf,
   HOSTNAME,
   MACHINE,
   NODE,
@@ -38,6 +41,7 @@ import type { ReaderEpochs } from "./reader-epochs.ts";
 import type { ServiceCells } from "./service-cells.ts";
 import { activePlace, ROOT, type TableMemory } from "./table-memory.ts";
 import { RecentHosts } from "./recent-hosts.ts";
+import { pickRegion, RegionCandidates } from "./region-candidates.ts";
 import { SettingsCache } from "./settings-records.ts";
 import { TextIndex } from "./text-index.ts";
 import { readText } from "./texts.ts";
@@ -93,6 +97,7 @@ export class TableReader implements PickContext {
   readonly #reader: number;
   #hostnames: TextIndex;
   #apps: TextIndex;
+  #regions: RegionCandidates;
   #recent = new RecentHosts();
   #settings = new SettingsCache();
   #filter: CandidateFilter | null = null;
@@ -107,7 +112,6 @@ export class TableReader implements PickContext {
   readonly #question: PickQuestion = {
     excluded: [],
     isFiltered: false,
-    isLocal: false,
     nowMs: 0,
     rotation: 0,
   };
@@ -123,6 +127,7 @@ export class TableReader implements PickContext {
     this.#reader = options.reader;
     this.#hostnames = new TextIndex(this.memory, ROOT.hostnames, HOSTNAME.text);
     this.#apps = new TextIndex(this.memory, ROOT.apps, APP.text);
+    this.#regions = new RegionCandidates(this.memory, (appId) => this.#nearestOf(appId));
   }
 
   /**
@@ -151,19 +156,42 @@ export class TableReader implements PickContext {
       question.excluded = excluded;
       this.#filter = filter;
       question.isFiltered = filter !== null;
-      question.isLocal = isLocal;
       question.nowMs = nowMs;
       question.rotation = (question.rotation + 1) % ROTATION_PERIOD;
       const block = words[route + APP.block] as number;
       pickFrom(block, this, question, found);
-      if (found.reason === "allFull" || found.reason === "lastResort")
-        noteWaiting(block, this, nowMs);
       result.reason = found.reason;
       result.isPanic = found.isPanic;
       if (found.at !== 0) result.candidate = this.#candidateAt(found.at);
+      if (found.at === 0 || found.reason === "lastResort") this.#pickElsewhere(route, isLocal);
+      const { reason } = this.#pick;
+      if (reason === "allFull" || reason === "lastResort") noteWaiting(block, this, nowMs);
     }
     this.#epochs.advance(this.#reader);
     return result;
+  }
+
+  /** For a pick that has found no healthy machine with room. */
+  #pickElsewhere(route: number, isLocal: boolean): void {
+    const result = this.#pick;
+    const { words } = this.memory;
+    const all = this.#regions.of(appOfRoute(words, route));
+    if (all.length === 0) return;
+    if (isLocal) {
+      if (words[appOfRoute(words, route) + APP.block] === 0) result.reason = "onlyElsewhere";
+      return;
+    }
+    const regions = all.filter((one) => !this.#isExcluded(one, this.#question.excluded));
+    const region = pickRegion(regions, this.health, this.#question);
+    if (region !== null) {
+      result.candidate = region;
+      result.reason = result.reason === "allFull" ? "spill" : "nearest";
+      result.isPanic = false;
+    } else if (result.reason === "noMachine" && regions[0] !== undefined) {
+      result.candidate = regions[0];
+      result.reason = "lastResort";
+      result.isPanic = true;
+    }
   }
 
   /**
@@ -223,8 +251,8 @@ export class TableReader implements PickContext {
   settingsOf(host: string): AppSettings | null {
     this.#begin();
     const { words } = this.memory;
-    const app = words[ROOT.settingsSerial] === 0 ? 0 : this.#routeAt(host, HOSTNAME.app);
-    const record = app === 0 ? 0 : (words[app + APP.settings] as number);
+    const app = words[ROOT.settingsSerial] === 0 ? 0 : appOfRoute(words, this.#routeAt(host));
+    const record = detailOf(words, app, APP_DETAILS.settings);
     const settings = record === 0 ? null : this.#settings.read(this.memory, record);
     this.#epochs.advance(this.#reader);
     return settings;
@@ -246,6 +274,10 @@ export class TableReader implements PickContext {
       const band = isShareUsed ? "full" : bandOf(candidate, inFlight);
       views.push({ candidate, inFlight, band, avoidedFor });
     }
+    for (const candidate of this.#regionsOf(host)) {
+      const avoidedFor = this.#ejection(candidate, nowMs);
+      views.push({ candidate, inFlight: 0, band: "belowSoft", avoidedFor });
+    }
     this.#epochs.advance(this.#reader);
     return views;
   }
@@ -255,10 +287,9 @@ export class TableReader implements PickContext {
     const found: DormantMachine[] = [];
     this.#begin();
     const { memory, cells } = this;
-    const { words, floats } = memory;
+    const { words } = memory;
     const block = this.#blockOf(host);
     for (let at = block + 1; at < blockEnd(words, block); at += CANDIDATE.words) {
-      if ((floats[at + CANDIDATE.rtt] as number) >= FAR_MS) break;
       const cell = words[at + CANDIDATE.cell] as number;
       const generation = words[at + CANDIDATE.generation] as number;
       // A cell may stop taking traffic before its block says so.
@@ -277,7 +308,7 @@ export class TableReader implements PickContext {
     return found;
   }
 
-  /** Calls for each service that takes traffic of a host; `visit` must not read the table. */
+  /** Calls for each service that takes traffic of a host, and each region; `visit` must not read the table. */
   eachService(host: string, visit: (cell: number, generation: number) => void): void {
     this.#begin();
     const { words } = this.memory;
@@ -287,27 +318,24 @@ export class TableReader implements PickContext {
       const generation = words[at + CANDIDATE.generation] as number;
       if (this.cells.isCurrent(cell, generation)) visit(cell, generation);
     }
+    for (const { cell, generation } of this.#regionsOf(host)) visit(cell, generation);
     this.#epochs.advance(this.#reader);
   }
 
   /** The candidate of a host that stands for another region. */
   regionOf(host: string, region: string): Candidate | null {
-    let found: Candidate | null = null;
     this.#begin();
-    const block = this.#blockOf(host);
-    // Regions come last.
-    let at = blockEnd(this.memory.words, block) - CANDIDATE.words;
-    for (; at > block && found === null; at -= CANDIDATE.words) {
-      const candidate = this.#candidateAt(at);
-      if (!candidate.isRegion) break;
-      if (candidate.region === region) found = candidate;
-    }
+    const name = region.toLowerCase();
+    const found = this.#regionsOf(host).find((one) => one.region.toLowerCase() === name) ?? null;
     this.#epochs.advance(this.#reader);
     return found;
   }
 
   isExcluded(at: number, excluded: readonly string[]): boolean {
-    const candidate = this.#candidateAt(at);
+    return this.#isExcluded(this.#candidateAt(at), excluded);
+  }
+
+  #isExcluded(candidate: Candidate, excluded: readonly string[]): boolean {
     return excluded.includes(candidate.key) || this.#filter?.admits(candidate) === false;
   }
 
@@ -323,6 +351,7 @@ export class TableReader implements PickContext {
     this.memory = this.#memories[activePlace(active)] as TableMemory;
     this.#hostnames = new TextIndex(this.memory, ROOT.hostnames, HOSTNAME.text);
     this.#apps = new TextIndex(this.memory, ROOT.apps, APP.text);
+    this.#regions = new RegionCandidates(this.memory, (appId) => this.#nearestOf(appId));
     // Stamps are those of one memory.
     this.#kept.length = 0;
     this.#ids.fill(0);
@@ -335,11 +364,21 @@ export class TableReader implements PickContext {
     return route === 0 ? 0 : (this.memory.words[route + APP.block] as number);
   }
 
-  /** 0 = the host has none. An app is a route itself, so `field` may be `HOSTNAME.app`, too. */
-  #routeAt(host: string, field: number = HOSTNAME.route): number {
+  #regionsOf(host: string): readonly Candidate[] {
+    return this.#regions.of(appOfRoute(this.memory.words, this.#routeAt(host)));
+  }
+
+  #nearestOf(appId: string): Candidate | null {
+    const block = this.#blockOf(appRouteOf(appId));
+    // Objects that are kept have the distance of the time when they were made.
+    return block === 0 ? null : this.#read(block + 1);
+  }
+
+  /** 0 = the host has none. */
+  #routeAt(host: string): number {
     if (isAppRoute(host)) return this.#apps.find(host.slice(APP_ROUTE.length));
     const hostname = this.#hostnameAt(host);
-    return hostname === 0 ? 0 : (this.memory.words[hostname + field] as number);
+    return hostname === 0 ? 0 : Math.max(0, this.memory.words[hostname + HOSTNAME.route] as number);
   }
 
   #hostnameAt(host: string): number {
@@ -367,18 +406,23 @@ export class TableReader implements PickContext {
 
   #partsAt(hostname: number): RouteParts | null {
     const { words } = this.memory;
-    const app = words[hostname + HOSTNAME.app] as number;
     const route = words[hostname + HOSTNAME.route] as number;
-    if (route === 0) return null;
+    if (route < 0) return null;
+    const app = appOfRoute(words, route);
     const service =
       route === app ? null : textOfName(this.memory, words[route + ROUTE.service] as number);
     return { appId: readText(this.memory, app + APP.text), service };
   }
 
-  #avoidance(at: number, { cell, generation }: Candidate, nowMs: number) {
+  #avoidance(at: number, candidate: Candidate, nowMs: number) {
+    const { cell, generation } = candidate;
     if (!this.cells.isCurrent(cell, generation)) return "denied";
     if (this.cells.isAvoided(cell, nowMs)) return "connectFailed";
     if (this.hosts.isDown(this.memory.words[at + CANDIDATE.host] as number)) return "hostDown";
+    return this.#ejection(candidate, nowMs);
+  }
+
+  #ejection({ cell, generation }: Candidate, nowMs: number) {
     const weight = this.health.weight(cell, generation, nowMs);
     if (weight === 0) return "ejected";
     return weight < 1 ? "slowStart" : "";
@@ -415,8 +459,7 @@ export class TableReader implements PickContext {
     const hostRegion = node === 0 ? 0 : (words[node + NODE.region] as number);
     const hostCell = words[at + CANDIDATE.host] as number;
     const soft = words[at + CANDIDATE.soft] as number;
-    const distance = floats[at + CANDIDATE.rtt] as number;
-    const rttMs = distance % FAR_MS;
+    const rttMs = floats[at + CANDIDATE.rtt] as number;
     const machineId = readText(memory, machine + MACHINE.text);
     const serviceName = textOfName(memory, words[service + SERVICE.name] as number);
     const protocol = textOfName(memory, words[service + SERVICE.protocol] as number);
@@ -430,7 +473,7 @@ export class TableReader implements PickContext {
       ...(readPlace(memory, address) ?? NOWHERE),
       isTls,
       isHttp2,
-      isRegion: distance >= FAR_MS,
+      isRegion: false,
       isGateway: protocol === GATEWAY_PROTOCOL,
       nodeId: node === 0 ? "" : readText(memory, node + NODE.text),
       region: textOfName(memory, (words[machine + MACHINE.region] as number) || hostRegion),

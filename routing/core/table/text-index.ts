@@ -2,11 +2,16 @@
  * Finds records by their text: open addressing over positions of records, which have their text at
  * a fixed distance from their start.
  *
- * `[mask | records | slots that are not empty | position of a record, 0 = empty, -1 = was one]`
+ * `[slots | records | slots that are not empty | slot ...]`
+ *
+ * A slot is empty (0), was in use (1), or has a position, and above it two bits of the text's hash: a search
+ * looks at only a quarter of the other records that it passes, each look being a miss of the caches. So seven
+ * of eight slots can be in use.
  *
  * Readers in other threads may look something up at any time: a slot changes in one step, and a
  * larger index is filled before it takes the place of the one in use.
  */
+import { POSITION } from "./layout.ts";
 import type { TableMemory } from "./table-memory.ts";
 import { PackedText, wordsOfText } from "./texts.ts";
 
@@ -38,12 +43,14 @@ export class TextIndex {
     packed.pack(text, words[1] as number, words[2] as number);
     const index = words[this.#root] as number;
     if (index === 0) return 0;
-    const mask = words[index] as number;
+    const count = words[index] as number;
     const textAt = this.#textAt;
-    for (let slot = packed.hash & mask; ; slot = (slot + 1) & mask) {
-      const record = words[index + HEADER_WORDS + slot] as number;
-      if (record === 0) return 0;
-      if (record !== GONE && packed.isAt(memory, record + textAt)) return record;
+    const bits = bitsOf(packed.hash);
+    for (let slot = slotOf(packed.hash, count); ; slot = after(slot, count)) {
+      const entry = words[index + HEADER_WORDS + slot] as number;
+      if (entry === 0) return 0;
+      if (entry === GONE || (entry & ~POSITION) !== bits) continue;
+      if (packed.isAt(memory, (entry & POSITION) + textAt)) return entry & POSITION;
     }
   }
 
@@ -63,9 +70,8 @@ export class TextIndex {
   add(record: number): void {
     const { words } = this.#memory;
     let index = words[this.#root] as number;
-    const mask = index === 0 ? 0 : (words[index] as number);
-    // One in four slots stays empty, so that a search ends soon.
-    if (index === 0 || (words[index + 2] as number) * 4 >= mask * 3) index = this.#grow();
+    const isFull = (words[index + 2] as number) * 8 >= (words[index] as number) * 7;
+    if (index === 0 || isFull) index = this.#grow();
     this.#put(index, record);
   }
 
@@ -74,16 +80,16 @@ export class TextIndex {
     const { words } = this.#memory;
     const index = words[this.#root] as number;
     const slots = index + HEADER_WORDS;
-    const mask = words[index] as number;
-    let slot = (words[record + this.#textAt] as number) & mask;
-    while (words[slots + slot] !== record) slot = (slot + 1) & mask;
+    const count = words[index] as number;
+    let slot = slotOf(words[record + this.#textAt] as number, count);
+    while (((words[slots + slot] as number) & POSITION) !== record) slot = after(slot, count);
     Atomics.store(words, slots + slot, GONE);
     words[index + 1] = (words[index + 1] as number) - 1;
     // A search that gets here ends at the next slot: it may as well end here.
-    while (words[slots + ((slot + 1) & mask)] === 0 && words[slots + slot] === GONE) {
+    while (words[slots + after(slot, count)] === 0 && words[slots + slot] === GONE) {
       Atomics.store(words, slots + slot, 0);
       words[index + 2] = (words[index + 2] as number) - 1;
-      slot = (slot - 1) & mask;
+      slot = (slot === 0 ? count : slot) - 1;
     }
     const text = record + this.#textAt;
     this.#memory.free(record, this.#textAt + wordsOfText(this.#memory, text));
@@ -94,10 +100,10 @@ export class TextIndex {
     const { words } = this.#memory;
     const index = words[this.#root] as number;
     if (index === 0) return;
-    const end = index + HEADER_WORDS + (words[index] as number) + 1;
+    const end = index + HEADER_WORDS + (words[index] as number);
     for (let at = index + HEADER_WORDS; at < end; at += 1) {
-      const record = words[at] as number;
-      if (record !== 0 && record !== GONE) yield record;
+      const entry = words[at] as number;
+      if (entry !== 0 && entry !== GONE) yield entry & POSITION;
     }
   }
 
@@ -105,30 +111,45 @@ export class TextIndex {
     const { words } = this.#memory;
     const before = words[this.#root] as number;
     const size = before === 0 ? 0 : (words[before + 1] as number);
-    const capacity = 2 ** Math.max(MIN_BITS, 33 - Math.clz32(size));
-    const index = this.#memory.allocate(HEADER_WORDS + capacity);
-    words.fill(0, index, index + HEADER_WORDS + capacity);
-    words[index] = capacity - 1;
+    // With its header it is a power of two, which the memory gives without rounding up.
+    const length = 2 ** Math.max(MIN_BITS, 33 - Math.clz32(size));
+    const index = this.#memory.allocate(length);
+    words.fill(0, index, index + length);
+    words[index] = length - HEADER_WORDS;
     for (const record of this.records()) this.#put(index, record);
     Atomics.store(words, this.#root, index);
-    if (before !== 0) {
-      this.#memory.free(before, HEADER_WORDS + (words[before] as number) + 1);
-    }
+    if (before !== 0) this.#memory.free(before, HEADER_WORDS + (words[before] as number));
     return index;
   }
 
   #put(index: number, record: number): void {
     const { words } = this.#memory;
     const slots = index + HEADER_WORDS;
-    const mask = words[index] as number;
-    let slot = (words[record + this.#textAt] as number) & mask;
-    while ((words[slots + slot] as number) > 0) slot = (slot + 1) & mask;
+    const count = words[index] as number;
+    const hash = words[record + this.#textAt] as number;
+    let slot = slotOf(hash, count);
+    while (words[slots + slot] !== 0 && words[slots + slot] !== GONE) slot = after(slot, count);
     if (words[slots + slot] === 0) words[index + 2] = (words[index + 2] as number) + 1;
     words[index + 1] = (words[index + 1] as number) + 1;
-    Atomics.store(words, slots + slot, record);
+    Atomics.store(words, slots + slot, record | bitsOf(hash));
   }
 }
 
+/** By the low bits of the hash. The few that lie beyond the last slot begin at the first. */
+function slotOf(hash: number, count: number): number {
+  const slot = hash & (count + HEADER_WORDS - 1);
+  return slot < count ? slot : slot - count;
+}
+
+function after(slot: number, count: number): number {
+  return slot + 1 === count ? 0 : slot + 1;
+}
+
+function bitsOf(hash: number): number {
+  return hash & ~POSITION;
+}
+
 const HEADER_WORDS = 3;
-const GONE = -1;
+/** No record lies there. */
+const GONE = 1;
 const MIN_BITS = 4;

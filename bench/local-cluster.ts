@@ -21,7 +21,12 @@ import { stringify } from "smol-toml";
 import { Pool, request } from "undici";
 import { loadConfig, stateFolderOf } from "../bin/config-file.ts";
 import { freePorts } from "../bin/demo/ports.ts";
-import { compileCacheFolder, crsqlitePath, sqlDeadlinePath } from "../bin/setup/paths.js";
+import {
+  compileCacheFolder,
+  crsqlitePath,
+  socketsAddonPath,
+  sqlDeadlinePath,
+} from "../bin/setup/paths.js";
 import { readEffectiveConfig, writeEffectiveConfig } from "../proxy/process/effective-config.ts";
 import {
   createCertificateAuthority,
@@ -218,7 +223,11 @@ function spawnHost(spec: HostSpec, file: string): Started {
 function freezeConfig(mode: HostSpec["kind"], path: string): string {
   const { config, file, hash } = loadConfig({ file: path, environment: process.env });
   const stateFolder = stateFolderOf(config);
-  const paths = { extensionPath: crsqlitePath(), deadlinePath: sqlDeadlinePath() };
+  const paths = {
+    extensionPath: crsqlitePath(),
+    deadlinePath: sqlDeadlinePath(),
+    addonPath: socketsAddonPath(),
+  };
   return writeEffectiveConfig({ mode, config, file, hash, stateFolder, ...paths });
 }
 

@@ -421,7 +421,8 @@ export interface ClientSocket {
   resume(): void;
   destroy(): void;
   resetAndDestroy(): void;
-  on(event: "data" | "end" | "drain" | "error" | "close", listener: (bytes: Buffer) => void): void;
+  /** An error only closes it. */
+  on(event: "end" | "drain" | "close", listener: () => void): void;
 }
 
 /** How a socket reads into memory of ours: Node's `onread`, which the types leave out. */

@@ -22,7 +22,7 @@ import { databaseGroupOf } from "../database-group.ts";
 import { rightsWarnings } from "../file-warnings.ts";
 import { remark } from "../output.ts";
 import { environmentOverrides, overridesFromFlags } from "../overrides.ts";
-import { crsqlitePath, sqlDeadlinePath } from "../setup/paths.js";
+import { crsqlitePath, socketsAddonPath, sqlDeadlinePath } from "../setup/paths.js";
 import { overridesFromGlobals, type GlobalOptions } from "../targets.ts";
 
 /**
@@ -55,6 +55,7 @@ export async function run(
       stateFolder,
       extensionPath: crsqlitePath(),
       deadlinePath: sqlDeadlinePath(),
+      addonPath: socketsAddonPath(),
       databaseGroup,
       overrides,
       inherited: passed.ok ? [...passed.value.keys()] : [],

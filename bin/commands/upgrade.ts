@@ -20,7 +20,7 @@ import { databaseGroupOf } from "../database-group.ts";
 import { rightsWarnings } from "../file-warnings.ts";
 import { print, remark } from "../output.ts";
 import { overridesFromFlags } from "../overrides.ts";
-import { crsqlitePath, sqlDeadlinePath } from "../setup/paths.js";
+import { crsqlitePath, socketsAddonPath, sqlDeadlinePath } from "../setup/paths.js";
 import { configFileOf, overridesFromGlobals, type GlobalOptions } from "../targets.ts";
 
 /**
@@ -57,6 +57,7 @@ export async function upgrade(
     stateFolder,
     extensionPath: crsqlitePath(),
     deadlinePath: sqlDeadlinePath(),
+    addonPath: socketsAddonPath(),
     databaseGroup,
     overrides,
     inherited,

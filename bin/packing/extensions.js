@@ -1,15 +1,22 @@
 // @ts-check
 /**
- * What a package carries so that most people need no compiler: SQLite's extensions as built on this
- * machine, and cr-sqlite's sources for whoever has another one. Its npm package cannot be a dependency of
+ * What a package carries so that most people need no compiler: SQLite's extensions and the addon as built
+ * here, and cr-sqlite's sources for whoever has another one. Its npm package cannot be a dependency of
  * an installed Patina: its install script fails on the Node that comes along.
  */
 import { copyFileSync, cpSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join, relative, sep } from "node:path";
 import { sha256OfFile } from "../setup/stamps.js";
 import { ensureCrsqlite } from "../setup/crsqlite.js";
-import { packageFolder, pinnedNodePath, platformName, rootFolder } from "../setup/paths.js";
+import {
+  ADDON_OFF,
+  packageFolder,
+  pinnedNodePath,
+  platformName,
+  rootFolder,
+} from "../setup/paths.js";
 import { SetupError, printFailure } from "../setup/report.js";
+import { ensureSocketsAddon } from "../setup/sockets-addon.js";
 import { ensureSqlDeadline } from "../setup/sql-deadline.js";
 
 /**
@@ -28,9 +35,11 @@ export async function carryExtensions({ target, isOptional }) {
     const libraries = {
       crsqlite: await ensureCrsqlite(options),
       "sql-deadline": await ensureSqlDeadline(options),
+      "sockets-addon": await ensureSocketsAddon(options),
     };
     mkdirSync(folder);
     for (const [name, library] of Object.entries(libraries)) {
+      if (library === ADDON_OFF) continue;
       copyFileSync(library, join(folder, name));
       writeFileSync(join(folder, `${name}.sha256`), `${sha256OfFile(library)}  ${name}\n`);
     }

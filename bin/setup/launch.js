@@ -18,12 +18,13 @@ export async function launch(args) {
     return;
   }
   try {
-    const { nodePath, crsqlite, sqlDeadline } = await ensureSetup({ isDev });
+    const { nodePath, crsqlite, sqlDeadline, socketsAddon } = await ensureSetup({ isDev });
     const entry = isDev ? join(rootFolder, "bin", "dev.js") : join(rootFolder, "bin/cli.ts");
     const env = {
       ...process.env,
       PATINA_CRSQLITE: crsqlite,
       PATINA_SQL_DEADLINE: sqlDeadline,
+      PATINA_SOCKETS_ADDON: socketsAddon,
       NODE_COMPILE_CACHE: compileCacheFolder(),
     };
     endAs(await startEntry(nodePath, [entry, ...args.slice(isDev ? 1 : 0)], env));

@@ -22,7 +22,7 @@ export const carriedFolder = join(rootFolder, "carried");
 /** Whether this is a packed Patina: JavaScript, and npm has installed its dependencies. */
 export const isPacked = existsSync(carriedFolder);
 
-/** @typedef {"crsqlite" | "sql-deadline"} ExtensionName */
+/** @typedef {"crsqlite" | "sql-deadline" | "sockets-addon"} ExtensionName */
 
 /** Where a package for this platform carries an extension. @param {ExtensionName} name */
 export function carriedPath(name) {
@@ -105,6 +105,25 @@ export function sqlDeadlinePath(env = process.env) {
   return given ? resolve(given) : builtOrCarried(builtSqlDeadlinePath(env), "sql-deadline");
 }
 
+/** The value of PATINA_SOCKETS_ADDON for none. */
+export const ADDON_OFF = "off";
+
+/** Files of the addon for sockets, from the root. */
+export const ADDON_SOURCES = ["addon.h", "addon.c", "poller.c", "tls.c"].map(
+  (file) => `proxy/sockets/native/${file}`,
+);
+
+/**
+ * The addon for sockets, in the same way: PATINA_SOCKETS_ADDON when set. Undefined = there is none.
+ * @param {NodeJS.ProcessEnv} [env]
+ */
+export function socketsAddonPath(env = process.env) {
+  const given = env["PATINA_SOCKETS_ADDON"];
+  if (given) return given.toLowerCase() === ADDON_OFF ? undefined : resolve(given);
+  const path = builtOrCarried(builtSocketsAddonPath(env), "sockets-addon");
+  return existsSync(path) ? path : undefined;
+}
+
 /** @param {string} built @param {ExtensionName} name */
 function builtOrCarried(built, name) {
   const carried = carriedPath(name);
@@ -125,6 +144,12 @@ export function builtCrsqlitePath(env = process.env) {
 /** The same for the extension of deadlines. @param {NodeJS.ProcessEnv} [env] */
 export function builtSqlDeadlinePath(env = process.env) {
   return libraryPath({ name: "sql-deadline", recipe: ["sql-deadline.c", "sql-deadline.js"], env });
+}
+
+/** The same for the addon for sockets, which is of one Node. @param {NodeJS.ProcessEnv} [env] */
+export function builtSocketsAddonPath(env = process.env) {
+  const recipe = ["sockets-addon.js", ...ADDON_SOURCES.map((path) => join("..", "..", path))];
+  return libraryPath({ name: `sockets-addon-${PINNED_NODE}`, recipe, env });
 }
 
 /** @param {{ name: string, recipe: readonly string[], env: NodeJS.ProcessEnv }} options */

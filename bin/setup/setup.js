@@ -1,6 +1,6 @@
 // @ts-check
 /**
- * The set-up as a whole: npm packages, the pinned Node, SQLite's extensions. Everything is
+ * The set-up as a whole: npm packages, the pinned Node, SQLite's extensions, the addon. Everything is
  * looked at on each start and only done when missing, so it may be called at any time.
  */
 import { existsSync } from "node:fs";
@@ -21,13 +21,14 @@ import {
   sqlDeadlinePath,
 } from "./paths.js";
 import { SetupError, runStep } from "./report.js";
+import { ensureSocketsAddon } from "./sockets-addon.js";
 import { SQL_DEADLINE_BUILD, ensureSqlDeadline } from "./sql-deadline.js";
 import { requireTools } from "./tools.js";
 
 /**
  * Makes sure of everything and says where it is. Throws SetupError.
  * @param {{ root?: string, isDev?: boolean }} [options]
- * @returns {Promise<{ nodePath: string, crsqlite: string, sqlDeadline: string }>}
+ * @returns {Promise<{ nodePath: string, crsqlite: string, sqlDeadline: string, socketsAddon: string }>}
  */
 export async function ensureSetup({ root = rootFolder, isDev = false } = {}) {
   const stopListening = endCleanlyOnSignal();
@@ -44,8 +45,9 @@ export async function ensureSetup({ root = rootFolder, isDev = false } = {}) {
     }
     const crsqlite = await ensureCrsqlite({ root, nodePath });
     const sqlDeadline = await ensureSqlDeadline({ root, nodePath });
+    const socketsAddon = await ensureSocketsAddon({ nodePath });
     await fillCompileCache(nodePath);
-    return { nodePath, crsqlite, sqlDeadline };
+    return { nodePath, crsqlite, sqlDeadline, socketsAddon };
   } finally {
     stopListening();
   }

@@ -44,6 +44,11 @@ export async function requireTools(works) {
   if (stillLacking.length > 0) throw missingTools(stillLacking, works);
 }
 
+/** The C compiler, for work that can be left undone; null = there is none. */
+export function findCompiler() {
+  return TOOLS.cc.find();
+}
+
 /** @param {readonly Work<ToolName>[]} works */
 function lackingTools(works) {
   const names = new Set(works.flatMap((work) => work.tools));

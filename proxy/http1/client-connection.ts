@@ -69,7 +69,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
     this.peer = client.peer;
     this.redirectPort = client.redirectPort;
     this.deadlineMs = parts.deadlines.nowMs + times.requestHeadMs;
-    useSocket(socket, this, share.emitsData);
+    useSocket(socket, this);
   }
 
   /** Nothing is going on: may be closed without loss. */

@@ -19,14 +19,11 @@ export interface SocketUser {
   socketClosed(): void;
 }
 
-/** Has a socket's events go to `user`. `emitsData`: it was made without `onread`. */
-export function useSocket(socket: ClientSocket, user: SocketUser, emitsData: boolean): void {
+/** Has a socket's events go to `user`. */
+export function useSocket(socket: ClientSocket, user: SocketUser): void {
   (socket as UsedSocket)[USER] = user;
-  if (emitsData) socket.on("data", dataCame);
   socket.on("end", ended);
   socket.on("drain", drained);
-  // The code does not matter: `close` follows, and a client may vanish as it likes.
-  socket.on("error", nothing);
   socket.on("close", closed);
 }
 
@@ -59,17 +56,15 @@ export function readIntoOf(buffers: ReadBuffers): ReadInto {
 }
 
 /** A listener for the sockets of all connections. */
-function shared<T>(hear: (user: SocketUser, value: T) => void) {
-  return function (this: ClientSocket, value: T): void {
-    hear((this as UsedSocket)[USER], value);
+function shared(hear: (user: SocketUser) => void) {
+  return function (this: ClientSocket): void {
+    hear((this as UsedSocket)[USER]);
   };
 }
 
-const dataCame = shared((user, bytes: Buffer) => user.bytesCame(bytes, bytes.length));
 const ended = shared((user) => user.clientEnded());
 const drained = shared((user) => user.socketDrained());
 const closed = shared((user) => user.socketClosed());
-const nothing = (): void => undefined;
 
 const USER = Symbol("user");
 type UsedSocket = ClientSocket & { [USER]: SocketUser };

@@ -1,7 +1,7 @@
 /**
  * The HTTP/1.1 engine of one data-plane thread: takes client sockets, answers requests.
  *
- * It works on bytes of `node:net` sockets: one pass over each head, header blocks forwarded as
+ * It works on bytes of sockets: one pass over each head, header blocks forwarded as
  * ranges with edits, bodies as they came. One coarse timer serves all deadlines. It binds nothing:
  * `listeners/http-listener.ts` gives it sockets.
  */
@@ -24,6 +24,8 @@ import type {
   TimeLimits,
   Waker,
 } from "../types.ts";
+import { NODE_SOCKETS } from "../sockets/node-sockets.ts";
+import type { Sockets } from "../sockets/types.ts";
 import { ReadBuffers } from "./read-buffers.ts";
 import type { UpstreamTls } from "../upstream/upstream-tls.ts";
 import type { Upstream } from "../types.ts";
@@ -48,6 +50,8 @@ export interface EngineOptions {
   readonly observer: EngineObserver;
   /** `viaName` has no default: it must differ between edges. */
   readonly forwarding: Pick<ForwardingOptions, "viaName"> & Partial<ForwardingOptions>;
+  /** Default: Node's own. */
+  readonly sockets?: Sockets;
   readonly times?: Partial<TimeLimits>;
   readonly sizes?: Partial<SizeLimits>;
   /** Fault injection for the demo; leave out in production. */
@@ -88,15 +92,13 @@ export interface ListenerFacts {
   readonly redirectPort?: number | null;
   /** Lines added to every response, each with its CRLF. */
   readonly addedLines?: string;
-  /** Sockets are made without `onread` and emit `data`. */
-  readonly emitsData: boolean;
   /** Its clients are edges of other regions, by their certificates. Default false. */
   readonly isGateway?: boolean;
 }
 
 /** Where a listener's sockets go. */
 export interface ClientSide {
-  /** How sockets may read; one that is made without emits `data`. */
+  /** How sockets read. */
   readonly onread: ReadInto;
   /**
    * Takes an accepted socket (`allowHalfOpen`, no delay of small writes), with the client where a
@@ -114,6 +116,7 @@ export function createEngine(options: EngineOptions): Engine {
 
 /** Close it when done. */
 export class Engine {
+  readonly sockets: Sockets;
   readonly pool: UpstreamPool;
   readonly #parts: EngineParts;
   readonly #exchanges: FreeList<Exchange>;
@@ -127,7 +130,9 @@ export class Engine {
     const sizes = { ...DEFAULT_SIZES, ...options.sizes };
     const buffers = new ReadBuffers();
     this.#isGone = (upstream) => options.router.isGone(upstream);
+    this.sockets = options.sockets ?? NODE_SOCKETS;
     this.pool = new UpstreamPool({
+      sockets: this.sockets,
       buffers,
       idleMs: times.upstreamIdleMs,
       perUpstreamMax: sizes.idlePerUpstreamMax,
@@ -190,7 +195,6 @@ export class Engine {
       tlsBlock: createListenerBlock("https", listener.httpsPort ?? 443),
       isTls: listener.proto === "https",
       isGateway: listener.isGateway ?? false,
-      emitsData: listener.emitsData,
       redirectPort: listener.redirectPort ?? null,
       addedLines: bytesOf(listener.addedLines ?? ""),
       speakHttp2: sizes.http2StreamsMax === 0 ? null : speakHttp2,

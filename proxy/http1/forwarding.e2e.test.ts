@@ -140,7 +140,7 @@ test.each([undefined, { oneWayDelayMs: () => 1 }])(
     const alive = await stack.http((_request, response) => response.end("x"));
     const proxy = await stack.proxy({
       ports: [own, alive],
-      isSelf: ({ remotePort }) => remotePort === own,
+      isSelf: (ends) => ends.placeOf("remote")?.port === own,
       ...(delay === undefined ? {} : { delay }),
     });
     const client = await stack.client(proxy);

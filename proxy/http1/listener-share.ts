@@ -17,8 +17,7 @@ export interface ListenerShare {
   /** `block` for clients whose TLS ended at a balancer. */
   readonly tlsBlock: ListenerBlock;
   readonly isTls: boolean;
-  /** `ListenerFacts` says what this and the next two are. */
-  readonly emitsData: boolean;
+  /** `ListenerFacts` says what this and the next are. */
   readonly redirectPort: number | null;
   readonly addedLines: Uint8Array;
   /** Takes over the socket of a client that speaks HTTP/2, with its first bytes; null = it is not spoken. */

@@ -37,8 +37,6 @@ export function refuseSocket(parts: EngineParts, refused: RefusedSocket): void {
     addedLines,
   });
   record.bytesOut = response.length;
-  // It may be gone already.
-  socket.on("error", () => undefined);
   socket.write(response);
   socket.end(() => socket.destroy());
   observer.requestFinished(record);

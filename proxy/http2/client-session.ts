@@ -81,7 +81,7 @@ export class ClientSession
     });
     this.#output = new SessionSocket({ session: this.session, socket, isTls: share.isTls });
     this.deadlineMs = this.#idleUntilMs = share.parts.deadlines.nowMs + times.requestHeadMs;
-    if (isNew) useSocket(socket, this, share.emitsData);
+    if (isNew) useSocket(socket, this);
     else handOver(socket, this);
     this.session.start();
   }

@@ -8,7 +8,7 @@ import type { Session } from "./core/session.ts";
 
 export interface SessionSocketOptions {
   readonly session: Session;
-  readonly socket: Omit<ClientSocket, "resetAndDestroy">;
+  readonly socket: Omit<ClientSocket, "resetAndDestroy" | "on">;
   readonly isTls: boolean;
 }
 

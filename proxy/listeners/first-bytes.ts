@@ -1,5 +1,5 @@
 /** Reads the first bytes of a connection before whoever they are for gets the socket. */
-import type { Socket } from "node:net";
+import type { HandleSocket } from "../sockets/handle-socket.ts";
 
 /** What the bytes so far come to. */
 export type FirstBytes =
@@ -11,45 +11,44 @@ export type FirstBytes =
 export interface FirstBytesOptions<Verdict extends FirstBytes> {
   readonly limitMs: number;
   readonly read: (bytes: Uint8Array) => Verdict;
-  /** The socket is paused, with what followed. */
-  readonly done: (verdict: Extract<Verdict, { readonly kind: "done" }>) => void;
+  /** What was read of the socket before. */
+  readonly first: Buffer;
+  /** `rest` is what followed. */
+  readonly done: (verdict: Extract<Verdict, { readonly kind: "done" }>, rest: Buffer) => void;
   /** They were wrong, or did not come in time; the socket is closed. */
   readonly refused: () => void;
 }
 
 /** Reads until there is a verdict; a socket that closes before is not heard of again. */
 export function readFirstBytes<Verdict extends FirstBytes>(
-  socket: Socket,
-  { limitMs, read, done, refused }: FirstBytesOptions<Verdict>,
+  socket: HandleSocket,
+  { limitMs, read, first, done, refused }: FirstBytesOptions<Verdict>,
 ): void {
-  let held: Buffer = Buffer.alloc(0);
+  let held = NO_BYTES;
   const timer = setTimeout(() => refuse(), limitMs);
   const stop = (): void => {
     clearTimeout(timer);
-    socket.off("data", onData);
-    socket.off("end", refuse);
-    socket.off("close", stop);
+    socket.divertTo = null;
+    socket.on("end", () => undefined);
+    held = NO_BYTES;
   };
   const refuse = (): void => {
     stop();
     socket.destroy();
     refused();
   };
-  const onData = (bytes: Buffer): void => {
-    held = held.length === 0 ? bytes : Buffer.concat([held, bytes]);
-    const verdict = read(held);
+  const take = (bytes: Buffer): void => {
+    const all = (held = Buffer.concat([held, bytes]));
+    const verdict = read(all);
     if (verdict.kind === "more") return;
     if (verdict.kind === "refused") return refuse();
     stop();
-    socket.pause();
-    if (held.length > verdict.length) socket.unshift(held.subarray(verdict.length));
-    done(verdict as Extract<Verdict, { readonly kind: "done" }>);
+    done(verdict as Extract<Verdict, { readonly kind: "done" }>, all.subarray(verdict.length));
   };
-  socket.on("data", onData);
+  socket.divertTo = take;
   socket.on("end", refuse);
-  socket.on("close", stop);
-  // It may vanish at any time; `close` follows.
-  socket.on("error", () => undefined);
-  // Paused where somebody has read before.
-  socket.resume();
+  socket.on("close", () => clearTimeout(timer));
+  if (first.length > 0) take(first);
 }
+
+export const NO_BYTES: Buffer = Buffer.alloc(0);

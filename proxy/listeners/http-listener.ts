@@ -5,20 +5,18 @@
  * the socket outlives this process, and connections that arrive during a bounce wait in its
  * backlog.
  */
-import { createServer, type AddressInfo, type Server, type Socket } from "node:net";
-import type { TLSSocket } from "node:tls";
+import { createServer, type AddressInfo, type Server } from "node:net";
 import { getSystemErrorName } from "node:util";
 
 import { PatinaError } from "#base/errors.ts";
 
-import type { ClientSide, Engine } from "../http1/engine.ts";
+import type { Engine } from "../http1/engine.ts";
 import type { ClientSocket, NamedClient } from "../types.ts";
-import { acceptSockets, streamOf } from "./accepted-sockets.ts";
-import { HandleSocket } from "./handle-socket.ts";
+import { HandleSocket } from "../sockets/handle-socket.ts";
 import type { ProcessLimits } from "./core/process-limits.ts";
 import { readProxyHeader } from "./core/proxy-protocol.ts";
 import type { ListenerName } from "./own-listeners.ts";
-import { readFirstBytes } from "./first-bytes.ts";
+import { NO_BYTES, readFirstBytes } from "./first-bytes.ts";
 import { TlsAcceptor, type TlsAcceptorOptions } from "./tls-acceptor.ts";
 
 /** Where a listener's socket comes from. */
@@ -38,7 +36,7 @@ export interface HttpListenerOptions {
   /** Its clients are edges of other regions. Default false. */
   readonly isGateway?: boolean;
   /** HTTPS; absent = plain HTTP. */
-  readonly tls?: Omit<TlsAcceptorOptions, "onSecure">;
+  readonly tls?: Omit<TlsAcceptorOptions, "sockets">;
   /** Where HTTPS is served, as clients see it. Default 443. */
   readonly httpsPort?: number | undefined;
   /** Plain requests are sent on to HTTPS on this port; absent = they are served. */
@@ -82,71 +80,56 @@ export interface HttpListener {
 
 /** Listens; rejects with `LISTEN_FAILED` when the socket cannot be bound or taken over. */
 export async function createHttpListener(options: HttpListenerOptions): Promise<HttpListener> {
-  const { engine, source, tls } = options;
-  /** Raw sockets that the engine may not have yet: a header or handshake is under way. */
-  const early = new Set<Socket>();
-  /** Clients that a PROXY header named, until their handshake is done. */
-  const named = new Map<string, NamedClient>();
-  const namedOf = (socket: Socket) => (named.size === 0 ? undefined : named.get(peerOf(socket)));
-  const onSecure = (socket: TLSSocket): void =>
-    client.take(HandleSocket.ofTls(socket, client.onread), namedOf(socket));
-  const acceptor = tls ? new TlsAcceptor({ ...tls, onSecure }) : null;
-  const take = (socket: Socket, address: string): void => {
-    if (!admit(socket, address, options.admission)) {
-      if (acceptor === null) client.refuse(socket, address, "CLIENT_CONNECTIONS");
-      else socket.destroy();
-    } else if (acceptor === null) client.take(socket, namedOf(socket));
-    else acceptor.accept(socket);
-  };
-  const { preface } = options;
-  const arrived = (socket: Socket): void => {
-    if (!admitAny(socket, options.admission)) return;
-    const peer = socket.remoteAddress ?? "";
-    const hasPreface = preface?.isFrom(peer) ?? false;
-    if (hasPreface || acceptor !== null) {
-      early.add(socket);
-      socket.on("close", () => early.delete(socket));
-    }
-    if (preface === undefined || !hasPreface) return take(socket, peer);
-    readFirstBytes(socket, {
-      limitMs: preface.limitMs,
-      read: readProxyHeader,
-      refused: preface.onRefused,
-      done: ({ address, isTls }) => {
-        if (address !== null) {
-          const key = peerOf(socket);
-          named.set(key, { address, isTls });
-          socket.on("close", () => named.delete(key));
-        }
-        take(socket, address ?? peer);
-        // TLS takes what is there by itself; a flowing socket would lose it.
-        if (acceptor === null) socket.resume();
-      },
-    });
-  };
-  const server = createServer();
-  await listen(server, source);
-  const address = server.address() as AddressInfo;
-  const isReadFirst = preface !== undefined || acceptor !== null;
+  const { admission, engine, preface, source, tls } = options;
+  /** Sockets that the engine does not have yet: a header or handshake is under way. */
+  const early = new Set<HandleSocket>();
+  const acceptor = tls ? new TlsAcceptor({ ...tls, sockets: engine.sockets }) : null;
   const client = engine.acceptFrom({
     proto: tls ? "https" : "http",
     httpsPort: options.httpsPort,
     redirectPort: options.redirectPort ?? null,
     addedLines: options.addedLines ?? "",
-    emitsData: isReadFirst && acceptor === null,
     isGateway: options.isGateway ?? false,
   });
-  acceptSockets(server, {
-    take: (handle) =>
-      isReadFirst
-        ? arrived(streamOf(handle))
-        : takePlain(new HandleSocket(handle, client.onread), client, options.admission),
-    lost: (errno) => options.admission?.onRefused("all", getSystemErrorName(errno)),
-  });
+  /** `first` was read already; `named` is the client where a PROXY header has one. */
+  const take = (socket: HandleSocket, first: Buffer, named?: NamedClient): void => {
+    const address = named?.address ?? socket.remoteAddress ?? "";
+    if (!admit(socket, address, admission)) {
+      if (acceptor === null) client.refuse(socket, address, "CLIENT_CONNECTIONS");
+      else socket.destroy();
+    } else if (acceptor === null) {
+      client.take(socket, named);
+      socket.unread(first);
+    } else acceptor.accept(socket, first, () => client.take(socket, named));
+  };
+  const arrived = (socket: HandleSocket): void => {
+    if (!admitAny(socket, admission)) return;
+    const hasPreface = preface?.isFrom(socket.remoteAddress ?? "") ?? false;
+    if (hasPreface || acceptor !== null) {
+      early.add(socket);
+      socket.on("close", () => early.delete(socket));
+    }
+    if (preface === undefined || !hasPreface) return take(socket, NO_BYTES);
+    readFirstBytes(socket, {
+      limitMs: preface.limitMs,
+      read: readProxyHeader,
+      first: NO_BYTES,
+      refused: preface.onRefused,
+      done: ({ address, isTls }, rest) =>
+        take(socket, rest, address === null ? undefined : { address, isTls }),
+    });
+  };
+  const server = createServer();
+  await listen(server, source);
+  const address = server.address() as AddressInfo;
   const closed = new Promise<void>((resolve) => server.once("close", () => resolve()));
+  const stopAccepting = engine.sockets.accept(server, {
+    take: (handle) => arrived(new HandleSocket(handle, client.onread)),
+    lost: (errno) => admission?.onRefused("all", getSystemErrorName(errno)),
+  });
   const stop = (): void => {
     acceptor?.close();
-    if (server.listening) server.close();
+    stopAccepting();
   };
   return {
     address,
@@ -166,17 +149,6 @@ export async function createHttpListener(options: HttpListenerOptions): Promise<
     },
     refreshCertificates: () => acceptor?.refresh(),
   };
-}
-
-function takePlain(
-  socket: ClientSocket,
-  client: ClientSide,
-  admission: Admission | undefined,
-): void {
-  if (!admitAny(socket, admission)) return;
-  const address = socket.remoteAddress ?? "";
-  if (admit(socket, address, admission)) client.take(socket);
-  else client.refuse(socket, address, "CLIENT_CONNECTIONS");
 }
 
 /** Counts a connection, or closes it. */
@@ -202,11 +174,6 @@ function admit(socket: ClientSocket, client: string, admission: Admission | unde
   }
   admission.onRefused("client");
   return false;
-}
-
-/** The same for a raw socket and for what TLS makes of it. */
-function peerOf(socket: Socket): string {
-  return `${socket.remoteAddress} ${socket.remotePort}`;
 }
 
 function listen(server: Server, source: ListenSource): Promise<void> {

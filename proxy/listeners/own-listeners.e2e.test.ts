@@ -3,6 +3,7 @@ import { type AddressInfo, connect, createServer } from "node:net";
 import { expect, test } from "vitest";
 import type { OwnPlaces } from "../../routing/types.ts";
 import { configFile } from "../config.ts";
+import { endsOf } from "../upstream/upstream-connection.ts";
 import { OwnListeners } from "./own-listeners.ts";
 
 test("a connection is known by what it has reached, whatever was dialled", async () => {
@@ -13,7 +14,7 @@ test("a connection is known by what it has reached, whatever was dialled", async
   const reaches = async (host: string): Promise<boolean> => {
     const socket = connect({ host, port, autoSelectFamily: false, family: 4 });
     await once(socket, "connect");
-    const isOurs = own.isReachedBy(socket);
+    const isOurs = own.isReachedBy(endsOf(socket));
     socket.destroy();
     return isOurs;
   };

@@ -2,7 +2,6 @@
  * Addresses on which this process listens: by the config at first, then as they were bound. The two differ
  * for port 0, and for sockets that a service manager has opened.
  */
-import type { Socket } from "node:net";
 import { networkInterfaces } from "node:os";
 import { splitHostPort } from "#base/host-port.ts";
 import type { Logger } from "#base/logger.ts";
@@ -10,6 +9,7 @@ import { ownListenerAt } from "../../routing/core/own-listeners.ts";
 import type { OwnListener, OwnPlaces, Place } from "../../routing/types.ts";
 import type { PatinaConfig } from "../config.ts";
 import { metricsAddressOf } from "../process/effective-config.ts";
+import type { ConnectionEnds } from "../upstream/upstream-connection.ts";
 import { clientAddress } from "./core/client-address.ts";
 
 /** Names of the listeners. Gossip is none of them: it is UDP, and a machine may have its port of TCP. */
@@ -67,13 +67,12 @@ export class OwnListeners {
    * Whether a connection to a machine has reached one of the listeners. The address that it comes from is
    * the host's, whatever was known of it.
    */
-  isReachedBy(socket: Socket): boolean {
-    const { remotePort } = socket;
+  isReachedBy(ends: ConnectionEnds): boolean {
+    const remote = ends.placeOf("remote");
     // Each address costs a call of the system.
-    if (!this.#places.listeners.some(({ port }) => port === remotePort)) return false;
-    const { remoteAddress = "", localAddress = "" } = socket;
-    const place = { host: clientAddress(remoteAddress), port: remotePort ?? 0 };
-    const hostAddresses = new Set([clientAddress(localAddress)]);
+    if (!this.#places.listeners.some(({ port }) => port === remote?.port)) return false;
+    const place = { host: clientAddress(remote?.host ?? ""), port: remote?.port ?? 0 };
+    const hostAddresses = new Set([clientAddress(ends.placeOf("local")?.host ?? "")]);
     const isOurs = ownListenerAt(place, { ...this.#places, hostAddresses }) !== null;
     if (isOurs) this.refresh();
     return isOurs;

@@ -2,14 +2,14 @@
  * TLS on accepted sockets: certificates by the name a client asks for, resumption by tickets whose
  * key all threads of the process share, and a look at the certificates' files every few seconds.
  *
- * It binds nothing: a listener gives it raw sockets and gets secured ones back.
+ * It binds nothing: a listener gives it sockets, and hears when they are secure.
  */
 import { readFileSync } from "node:fs";
 import { randomBytes } from "node:crypto";
-import type { Socket } from "node:net";
-import { createServer, type Server, type TLSSocket } from "node:tls";
 import { ExpiryLog } from "#base/expiry-log.ts";
 import type { Logger } from "#base/logger.ts";
+import type { HandleSocket } from "../sockets/handle-socket.ts";
+import type { Sockets, TlsServer } from "../sockets/types.ts";
 import { clientAddress } from "./core/client-address.ts";
 import { readClientHello } from "./core/client-hello.ts";
 import { readFirstBytes } from "./first-bytes.ts";
@@ -37,13 +37,13 @@ export interface TlsAcceptorOptions {
   readonly ticketKeys?: Uint8Array | undefined;
   readonly observer: TlsObserver;
   readonly log: Logger;
-  readonly onSecure: (socket: TLSSocket) => void;
+  readonly sockets: Sockets;
 }
 
 /**
  * Secures sockets. Close it when done.
  *
- * Each choice of certificates has a `tls.Server` of its own, and a socket goes to one by the name in its
+ * Each choice of certificates has a server of its own, and a socket goes to one by the name in its
  * first bytes: with Node's `SNICallback` a client gets one certificate, whether it can verify it or not.
  */
 export class TlsAcceptor {
@@ -52,7 +52,7 @@ export class TlsAcceptor {
   readonly #timer: NodeJS.Timeout;
   readonly #expiries: ExpiryLog;
   /** Made when they are first needed. */
-  #servers = new Map<CertificateChoice, Server>();
+  #servers = new Map<CertificateChoice, TlsServer>();
 
   constructor(options: TlsAcceptorOptions) {
     this.#options = options;
@@ -64,19 +64,31 @@ export class TlsAcceptor {
     this.#timer.unref();
   }
 
-  /** Takes a raw socket; a secured one comes out, or the socket is closed. */
-  accept(socket: Socket): void {
+  /** Takes a socket, and what was read of it; it becomes secure, or is closed. */
+  accept(socket: HandleSocket, first: Buffer, onSecure: () => void): void {
     const { certificates, handshakeMs, observer } = this.#options;
-    if (certificates.isOneForAll) {
-      this.#serverFor(certificates.fallback).emit("connection", socket);
-      return;
-    }
+    const shake = (choice: CertificateChoice, read: Buffer): void => {
+      const timer = setTimeout(() => socket.destroy(), handshakeMs);
+      let isSecure = false;
+      socket.on("close", () => {
+        clearTimeout(timer);
+        if (!isSecure) observer.handshakeFailed();
+      });
+      socket.secure(this.#serverFor(choice), read, (isResumed) => {
+        isSecure = true;
+        clearTimeout(timer);
+        observer.handshakeDone(isResumed);
+        onSecure();
+      });
+    };
+    if (certificates.isOneForAll) return shake(certificates.fallback, first);
     readFirstBytes(socket, {
       limitMs: handshakeMs,
       read: readClientHello,
-      done: ({ name }) => {
-        const choice = certificates.choiceFor(name ?? clientAddress(socket.localAddress ?? ""));
-        this.#serverFor(choice).emit("connection", socket);
+      first,
+      done: ({ name }, read) => {
+        const asked = name ?? clientAddress(socket.placeOf("local")?.host ?? "");
+        shake(certificates.choiceFor(asked), read);
       },
       refused: () => observer.handshakeFailed(),
     });
@@ -104,31 +116,16 @@ export class TlsAcceptor {
     clearInterval(this.#timer);
   }
 
-  #serverFor(choice: CertificateChoice): Server {
+  #serverFor(choice: CertificateChoice): TlsServer {
     const known = this.#servers.get(choice);
     if (known !== undefined) return known;
-    const { handshakeMs, minVersion, observer, onSecure, speaksHttp2 = true } = this.#options;
-    const { clientsFrom } = this.#options;
-    const server = createServer({
-      cert: choice.map(({ chain }) => chain),
-      key: choice.map(({ key }) => key),
+    const { sockets, minVersion, clientsFrom, speaksHttp2 = true } = this.#options;
+    const server = sockets.createTlsServer({
+      certificates: choice,
       minVersion,
+      speaksHttp2,
       ticketKeys: this.#ticketKeys,
-      // Others would be spoken past everything that is checked here.
-      ALPNProtocols: speaksHttp2 ? ["h2", "http/1.1"] : ["http/1.1"],
-      handshakeTimeout: handshakeMs,
-      ...(clientsFrom === undefined
-        ? {}
-        : { requestCert: true, rejectUnauthorized: true, ca: readFileSync(clientsFrom) }),
-    });
-    server.on("secureConnection", (socket) => {
-      observer.handshakeDone(socket.isSessionReused());
-      onSecure(socket);
-    });
-    server.on("tlsClientError", (_error, socket) => {
-      observer.handshakeFailed();
-      // Node leaves it open after a handshake that took too long.
-      socket.destroy();
+      clientAuthorities: clientsFrom === undefined ? null : readFileSync(clientsFrom),
     });
     this.#servers.set(choice, server);
     return server;

@@ -343,6 +343,7 @@ export class App {
     const plane = new DataPlane({
       loop: "main",
       config: effective.config,
+      addonPath: effective.addonPath,
       metrics: this.#shared.metrics.writer(0),
       beat,
       log,

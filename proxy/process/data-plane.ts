@@ -25,6 +25,7 @@ import { createHttpListener, type HttpListener } from "../listeners/http-listene
 import { listenerOptionsOf } from "../listeners/listener-options.ts";
 import { connectionLimitsOf } from "./host-limits.ts";
 import { OwnListeners, type BoundNews } from "../listeners/own-listeners.ts";
+import { openSockets } from "../sockets/open-sockets.ts";
 import { sharedNowMs } from "./shared-clock.ts";
 import { GatewayTls } from "../upstream/gateway-tls.ts";
 import { routerHealthOf } from "../upstream/health-reports.ts";
@@ -36,6 +37,8 @@ export interface DataPlaneOptions {
   /** Name of the loop it runs in. */
   readonly loop: string;
   readonly config: PatinaConfig;
+  /** Of the addon for sockets. Default: Node's own are used. */
+  readonly addonPath?: string | undefined;
   readonly metrics: MetricWriter;
   readonly beat: LoopBeat;
   readonly log: Logger;
@@ -151,7 +154,7 @@ export class DataPlane {
     // What a bounce costs before anybody is answered.
     const bootMs = Math.round(performance.now() - sinceMs);
     const where = `HTTP on ${this.address?.address}:${this.address?.port}`;
-    this.#options.log.info?.("listening", where, { bootMs });
+    this.#options.log.info?.("listening", where, { bootMs, sockets: this.#engine.sockets.name });
   }
 
   /** Takes news for data planes. */
@@ -195,6 +198,7 @@ export class DataPlane {
     return createEngine({
       router: withFaultPaths(this.#router, fault, this.#options.loop),
       observer,
+      sockets: openSockets(this.#options.addonPath, this.#options.log),
       queueLimit: this.#limits.queuedRequests,
       waker: this.#waker,
       wakeLimit: this.#limits.wakingRequests,
@@ -209,7 +213,7 @@ export class DataPlane {
       replayLimit: this.#limits.replayBuffers,
       retryCell: this.#limits.retryCell,
       connectionCounts: this.#connectionCounts,
-      isSelf: (socket) => this.#own.isReachedBy(socket),
+      isSelf: (ends) => this.#own.isReachedBy(ends),
       gatewayTls,
       forwarding: {
         viaName: viaNameOf(config),

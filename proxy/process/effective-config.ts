@@ -26,6 +26,8 @@ export interface EffectiveConfig {
   readonly stateFolder: string;
   readonly extensionPath: string;
   readonly deadlinePath: string;
+  /** Of the addon for sockets. Default: Node's own are used. */
+  readonly addonPath?: string | undefined;
   /** The number of `db.group`. */
   readonly databaseGroup?: number | undefined;
   /** What flags and environment laid over the operator's file: an upgrade lays it over again. */

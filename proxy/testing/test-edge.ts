@@ -4,6 +4,7 @@
  */
 import type { RequestListener } from "node:http";
 import type { z } from "zod";
+import { socketsAddonPath } from "../../bin/setup/paths.js";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/metric-slots.ts";
 import type { WakeRequest } from "../../routing/core/autostart/autostart-client.ts";
@@ -64,6 +65,7 @@ export class TestEdge {
     const loop = attachLoop({ buffer: allocateLoops(1), loop: 0 });
     stack.defer(() => loop.leave());
     this.plane = new DataPlane({
+      addonPath: socketsAddonPath(),
       loop: "main",
       config: configFile.parse({
         db: { path: "unused.db" },

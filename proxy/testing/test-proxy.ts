@@ -5,6 +5,7 @@
 import { createEngine, type Engine, type EngineOptions } from "../http1/engine.ts";
 import { createHttpListener, type HttpListener } from "../listeners/http-listener.ts";
 import type { PickRequest, RequestSummary, Upstream } from "../types.ts";
+import { TEST_SOCKETS } from "./test-sockets.ts";
 
 export interface TestProxyOptions extends Partial<Omit<EngineOptions, "router" | "observer">> {
   /** Ports on 127.0.0.1, in order of preference; machine `m<index>`. Host `unknown` has no app. */
@@ -67,6 +68,7 @@ export async function startProxy(options: TestProxyOptions): Promise<TestProxy> 
   const changed = (): Promise<void> => new Promise((resolve) => wakes.push(resolve));
   const engine = createEngine({
     forwarding: { viaName: "patina-test" },
+    sockets: TEST_SOCKETS,
     ...options,
     router: {
       pick: (request: PickRequest) => {

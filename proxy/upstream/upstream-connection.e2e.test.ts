@@ -4,6 +4,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { afterEach, expect, test } from "vitest";
 
 import { ReadBuffers } from "../http1/read-buffers.ts";
+import { NODE_SOCKETS } from "../sockets/node-sockets.ts";
 import { TestStack } from "../testing/test-stack.ts";
 import { UpstreamConnection } from "./upstream-connection.ts";
 import type { UpstreamOwner } from "./upstream-link.ts";
@@ -52,6 +53,8 @@ async function connected() {
       region: "lo",
       rttMs: 0,
     },
+    // They count what they were given.
+    sockets: NODE_SOCKETS,
     buffers: new ReadBuffers(),
     delay: null,
     tls: () => {

@@ -12,13 +12,22 @@ import type { Duplex } from "node:stream";
 import { connect as connectTls, type ConnectionOptions } from "node:tls";
 
 import { type ReadBuffers, ReadTarget } from "../http1/read-buffers.ts";
-import type { DelayEmulation, Upstream } from "../types.ts";
+import { HandleSocket } from "../sockets/handle-socket.ts";
+import type { SocketHandle, Sockets } from "../sockets/types.ts";
+import type { ClientSocket, DelayEmulation, Upstream } from "../types.ts";
 import { delayedSocket } from "./delayed-socket.ts";
 import { readAfterReset } from "./read-after-reset.ts";
 import type { UpstreamLink, UpstreamOwner } from "./upstream-link.ts";
 import type { UpstreamTls } from "./upstream-tls.ts";
 
+/** Where a connection comes from and leads. */
+export type ConnectionEnds = Pick<SocketHandle, "placeOf">;
+
+/** Ours, or one of Node's. */
+type UpstreamSocket = Omit<ClientSocket, "resetAndDestroy" | "on"> & Pick<HandleSocket, "on">;
+
 export interface UpstreamConnectionOptions {
+  readonly sockets: Sockets;
   readonly upstream: Upstream;
   readonly buffers: ReadBuffers;
   readonly delay: DelayEmulation | null;
@@ -27,7 +36,7 @@ export interface UpstreamConnectionOptions {
   /** HTTP/2 is to be spoken on it: over TLS the machine must agree. */
   readonly isHttp2: boolean;
   /** Whether it has reached this edge itself: then it fails with `EDGE_ITSELF`. */
-  readonly isSelf: (socket: Socket) => boolean;
+  readonly isSelf: (ends: ConnectionEnds) => boolean;
   /** An idle connection closed, or sent something nobody asked for. */
   readonly onIdleBroken: (connection: UpstreamConnection) => void;
   /** It is closed or about to be; called once. */
@@ -46,9 +55,9 @@ export class UpstreamConnection implements UpstreamLink {
   /** More of a long body is coming: read into a buffer of its own. */
   isStreaming = false;
 
-  readonly #socket: Socket | Duplex;
+  readonly #socket: UpstreamSocket;
   readonly #buffers: ReadBuffers;
-  readonly #isSelf: (socket: Socket) => boolean;
+  readonly #isSelf: (ends: ConnectionEnds) => boolean;
   readonly #onIdleBroken: (connection: UpstreamConnection) => void;
   readonly #onGone: (connection: UpstreamConnection) => void;
   readonly #dialledAtMs = performance.now();
@@ -72,12 +81,13 @@ export class UpstreamConnection implements UpstreamLink {
     if (isTls) {
       const protocol = options.isHttp2 ? "h2" : "http/1.1";
       this.#socket = this.#dialTls(options.tls(), { protocol, oneWayMs });
-    } else this.#socket = oneWayMs > 0 ? this.#dialDelayed(oneWayMs) : this.#dial();
+    } else if (oneWayMs > 0) this.#socket = this.#dialDelayed(oneWayMs);
+    else this.#socket = this.#dial(options.sockets);
     this.#socket.on("connect", () => this.#onConnect(isTls));
     this.#socket.on("end", () => this.#onEnd());
     this.#socket.on("drain", () => this.owner?.upstreamDrained());
-    this.#socket.on("error", (error: NodeJS.ErrnoException) => {
-      this.#errorCode = error.code ?? "EUNKNOWN";
+    this.#socket.on("error", (error) => {
+      this.#errorCode ||= error.code ?? "EUNKNOWN";
     });
     this.#socket.on("close", () => this.#onClose());
   }
@@ -101,7 +111,7 @@ export class UpstreamConnection implements UpstreamLink {
   }
 
   /** For whoever writes more than single pieces. */
-  get socket(): Duplex {
+  get socket(): UpstreamSocket {
     return this.#socket;
   }
 
@@ -154,7 +164,12 @@ export class UpstreamConnection implements UpstreamLink {
     if (isTaken || this.#socket.writableLength === 0) this.#buffers.give(copies);
   };
 
-  #dial(): Socket {
+  #dial({ connect: connectHandle }: Sockets): UpstreamSocket {
+    if (connectHandle !== undefined) {
+      const socket = new HandleSocket(connectHandle(this.upstream), this.#readInto());
+      socket.readsAfterReset = true;
+      return socket;
+    }
     const socket = connect({ ...this.#place(), onread: this.#readInto() });
     readAfterReset(socket);
     return this.#guard(socket);
@@ -186,8 +201,7 @@ export class UpstreamConnection implements UpstreamLink {
   /** Where it leads is known for sure when it is there. */
   #guard<Kind extends Socket>(socket: Kind): Kind {
     return socket.on("connect", () => {
-      if (!this.#isSelf(socket)) return;
-      socket.destroy(Object.assign(new Error("this edge itself"), { code: "EDGE_ITSELF" }));
+      if (this.#isSelf(endsOf(socket))) socket.destroy(ITSELF);
     });
   }
 
@@ -227,6 +241,10 @@ export class UpstreamConnection implements UpstreamLink {
 
   /** TCP is there: that alone tells how far away the machine is. */
   #onConnect(isTls: boolean): void {
+    if (this.#socket instanceof HandleSocket && this.#isSelf(this.#socket)) {
+      this.#errorCode = ITSELF.code;
+      this.#socket.destroy();
+    }
     if (this.#socket.destroyed) return;
     this.#connectMs = performance.now() - this.#dialledAtMs;
     if (!isTls) this.#onReady();
@@ -246,6 +264,8 @@ export class UpstreamConnection implements UpstreamLink {
   #onEnd(): void {
     if (this.owner !== null) this.owner.upstreamEnded();
     else this.#breakIdle();
+    // Nothing more is sent to a machine that has ended its side.
+    this.#socket.end();
   }
 
   #onClose(): void {
@@ -269,3 +289,11 @@ export class UpstreamConnection implements UpstreamLink {
     this.#onIdleBroken(this);
   }
 }
+
+export function endsOf(socket: Socket): ConnectionEnds {
+  return {
+    placeOf: (side) => ({ host: socket[`${side}Address`] ?? "", port: socket[`${side}Port`] ?? 0 }),
+  };
+}
+
+const ITSELF = Object.assign(new Error("this edge itself"), { code: "EDGE_ITSELF" });

@@ -3,15 +3,16 @@
  *
  * The policy is `core/idle-pool.ts`; this closes what the policy lets go.
  */
-import type { Socket } from "node:net";
 import type { ReadBuffers } from "../http1/read-buffers.ts";
+import type { Sockets } from "../sockets/types.ts";
 import type { ConnectionCounts, DelayEmulation, Upstream } from "../types.ts";
 import { IdlePool } from "./core/idle-pool.ts";
-import { UpstreamConnection } from "./upstream-connection.ts";
+import { type ConnectionEnds, UpstreamConnection } from "./upstream-connection.ts";
 import type { UpstreamLink } from "./upstream-link.ts";
 import { upstreamTlsOf, type UpstreamTls } from "./upstream-tls.ts";
 
 export interface UpstreamPoolOptions {
+  readonly sockets: Sockets;
   readonly idleMs: number;
   /** Idle connections per upstream. */
   readonly perUpstreamMax: number;
@@ -29,7 +30,7 @@ export interface UpstreamPoolOptions {
   /**
    * Whether a connection has reached this edge itself: nothing is sent on it. Default: none has.
    */
-  readonly isSelf?: ((socket: Socket) => boolean) | undefined;
+  readonly isSelf?: ((ends: ConnectionEnds) => boolean) | undefined;
 }
 
 /** Connections that several requests share, for machines that speak HTTP/2. */
@@ -52,11 +53,12 @@ export class UpstreamPool {
   /** Set once, before the first request. */
   shared: SharedLinks | null = null;
   readonly #idle: IdlePool<UpstreamConnection>;
+  readonly #sockets: Sockets;
   readonly #buffers: ReadBuffers;
   readonly #delay: DelayEmulation | null;
   #tls: UpstreamTls | undefined;
   readonly #gatewayTls: UpstreamPoolOptions["gatewayTls"];
-  readonly #isSelf: (socket: Socket) => boolean;
+  readonly #isSelf: (ends: ConnectionEnds) => boolean;
   readonly #idleMs: number;
   readonly #openMax: number;
   readonly #counts: ConnectionCounts;
@@ -69,6 +71,7 @@ export class UpstreamPool {
   readonly stats = { dialled: 0, reused: 0, expired: 0, dropped: 0 };
 
   constructor(options: UpstreamPoolOptions) {
+    this.#sockets = options.sockets;
     this.#buffers = options.buffers;
     this.#delay = options.delay;
     this.#idleMs = options.idleMs;
@@ -147,6 +150,7 @@ export class UpstreamPool {
     this.#reservedKey = null;
     return new UpstreamConnection({
       upstream,
+      sockets: this.#sockets,
       buffers: this.#buffers,
       delay: this.#delay,
       tls: () => {

@@ -19,6 +19,7 @@ async function main(): Promise<void> {
   const plane = new DataPlane({
     loop: data.loop,
     config: data.effective.config,
+    addonPath: data.effective.addonPath,
     metrics,
     beat: loop.beat,
     log: createThreadLog(new LogLevelCell(data.logLevel), "data-plane"),

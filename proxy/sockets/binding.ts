@@ -1,0 +1,67 @@
+/** The functions of the addon in `native/`. Numbers that they answer with are negative for an error. */
+import type { Place } from "../../routing/types.ts";
+
+export interface Binding {
+  /** `events` gets `[descriptor | flags of epoll]` of each socket that is ready, and then it calls. */
+  openPoller(events: Int32Array, onEvents: (count: number) => void): PollerCalls;
+  /** Each call leaves `TLS_STATE` in `state`, and what is to be sent at the start of `output`. */
+  openTls(state: Int32Array, output: Uint8Array): TlsCalls;
+}
+
+/** Connections are reported when they become ready, and not again while they stay so. */
+export interface PollerCalls {
+  /** A copy of a listening descriptor, which is reported for as long as connections wait. */
+  listen(fd: number): number;
+  stopListening(fd: number): void;
+  accept(fd: number): number;
+  /** Of the client that was accepted last. */
+  acceptedHost(): string;
+  /** `host` is an IP address. */
+  connect(host: string, port: number): number;
+  errorOf(fd: number): number;
+  receive(fd: number, into: Uint8Array, lengthMax: number): number;
+  send(fd: number, bytes: Uint8Array, length: number): number;
+  shutdown(fd: number): number;
+  close(fd: number, isReset: 0 | 1): void;
+  placeOf(fd: number, isLocal: 0 | 1): Place | undefined;
+}
+
+export interface TlsCalls {
+  createContext(options: TlsContextOptions): TlsContext;
+  /** `id` is a small number that no open connection has. 0 = there is no memory for it. */
+  open(id: number, context: TlsContext): number;
+  /** Takes all bytes, and answers how many it has put `into`, which has room for one record more. */
+  decrypt(id: number, bytes: Uint8Array, length: number, into: Uint8Array): number;
+  encrypt(id: number, bytes: Uint8Array): void;
+  /** Makes the close-notify. */
+  end(id: number): void;
+  close(id: number): void;
+}
+
+export interface TlsContextOptions {
+  /** PEM: a key, then its chain. */
+  readonly certificates: readonly Uint8Array[];
+  readonly speaksTls12: boolean;
+  readonly speaksHttp2: boolean;
+  /** As OpenSSL lists them, for TLS 1.2 and for 1.3. */
+  readonly ciphers: string;
+  readonly cipherSuites: string;
+  /** 80 bytes. */
+  readonly ticketKeys: Uint8Array;
+  readonly verifiesClients: boolean;
+  readonly clientAuthorities: Uint8Array | null;
+}
+
+/** OpenSSL's `SSL_CTX`. */
+export type TlsContext = { readonly kind: "context" };
+
+export const TLS_STATE = { outputLength: 0, flags: 1, fields: 2 } as const;
+/** `secure`: the handshake has ended in this call, and the next two say how. */
+export const TLS_FLAG = { secure: 1, resumed: 2, http2: 4, peerEnded: 8, failed: 16 } as const;
+
+/** Throws what the system's loader says. */
+export function loadBinding(path: string): Binding {
+  const module = { exports: {} };
+  process.dlopen(module, path);
+  return module.exports as Binding;
+}

@@ -1,0 +1,204 @@
+/** One suite for both kinds of sockets, with a real peer: the first to fail when Node is another. */
+import { randomBytes } from "node:crypto";
+import { once } from "node:events";
+import { existsSync } from "node:fs";
+import { type AddressInfo, connect, createServer, type Socket } from "node:net";
+import { buffer } from "node:stream/consumers";
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { type ConnectionOptions, connect as connectTls, type TLSSocket } from "node:tls";
+import { beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { builtSocketsAddonPath } from "../../bin/setup/paths.js";
+import { TestCertificates } from "../testing/test-certificates.ts";
+import { TEST_SOCKETS } from "../testing/test-sockets.ts";
+import { HandleSocket } from "./handle-socket.ts";
+import { NODE_SOCKETS } from "./node-sockets.ts";
+import type { Sockets, TlsSettings } from "./types.ts";
+
+const KINDS = [...new Set([TEST_SOCKETS, NODE_SOCKETS])];
+let settings: TlsSettings;
+let authority: string;
+
+beforeAll(async () => {
+  const certificates = await TestCertificates.create();
+  const { certificatePem: chain, keyPem: key } = await certificates.issue([], 1, ["127.0.0.1"]);
+  certificates.remove();
+  authority = certificates.authority;
+  settings = {
+    certificates: [{ chain, key }],
+    minVersion: "TLSv1.2",
+    speaksHttp2: true,
+    ticketKeys: randomBytes(48),
+    clientAuthorities: null,
+  };
+});
+
+test.runIf(process.platform === "linux")("the set-up has built the addon", () => {
+  expect(existsSync(builtSocketsAddonPath())).toBe(true);
+});
+
+describe.each(KINDS)("$name sockets", (sockets) => {
+  describe.each(["TCP", "TLS"])("over %s", (kind) => {
+    const pair = () => connected(sockets, kind === "TLS" ? {} : null);
+
+    test("writes that wait arrive in order, then the end, and both ends close it", async () => {
+      const { socket, peer, closed } = await pair();
+      const pieces = fill(socket);
+      const received = buffer(peer);
+      await heard(socket, "drain");
+      expect([socket.writableLength, socket.writableNeedDrain]).toEqual([0, false]);
+      socket.cork();
+      pieces.push(...fill(socket), randomBytes(1_000_000));
+      socket.write(pieces.at(-1)!);
+      socket.uncork();
+      socket.end();
+      expect((await received).equals(Buffer.concat(pieces))).toBe(true);
+      await closed;
+    });
+
+    test("a peer that has ended its side is still answered", async () => {
+      const { socket, peer, read } = await pair();
+      peer.end("question");
+      await heard(socket, "end");
+      socket.write(Buffer.from(`${read.join("")} from ${socket.remoteAddress}`));
+      socket.end();
+      expect(String(await buffer(peer))).toBe("question from 127.0.0.1");
+    });
+
+    test("what comes during a pause is read after it, all of it and before the end", async () => {
+      const { socket, peer, read } = await pair();
+      const sent = randomBytes(5_000_000);
+      socket.pause();
+      await new Promise((resolve) => peer.write("first", resolve));
+      peer.end(sent);
+      await nextTurn();
+      await nextTurn();
+      expect(read).toEqual([]);
+      socket.resume();
+      await heard(socket, "end");
+      expect(Buffer.concat(read).equals(Buffer.concat([Buffer.from("first"), sent]))).toBe(true);
+    });
+
+    test.each(["the peer", "a reset"])(
+      "closed by %s while writes wait, it takes every call",
+      async (cause) => {
+        const { socket, peer, closed } = await pair();
+        fill(socket);
+        socket.end();
+        if (cause === "the peer") peer.destroy();
+        else socket.resetAndDestroy();
+        await closed;
+        for (const call of CALLS) socket[call]();
+        expect([socket.destroyed, socket.write(Buffer.from("late"))]).toEqual([true, false]);
+      },
+    );
+  });
+
+  test("a reset reaches the peer as one", async () => {
+    const { socket, peer } = await connected(sockets, null);
+    socket.resetAndDestroy();
+    expect((await once(peer, "error"))[0]).toMatchObject({ code: "ECONNRESET" });
+  });
+
+  test.each(["TLSv1.2", "TLSv1.3"] as const)(
+    "%s agrees on HTTP/2, and resumes at another server with the same keys",
+    async (maxVersion) => {
+      const options = { maxVersion, ALPNProtocols: ["http/1.1", "h2"] };
+      const first = await connected(sockets, options);
+      first.peer.resume();
+      const second = await connected(sockets, { ...options, session: await first.session });
+      expect([first.isResumed, second.isResumed]).toEqual([false, true]);
+      expect(second.socket.alpnProtocol).toBe("h2");
+    },
+  );
+
+  test("a record that is damaged closes the connection, and nothing of it is read", async () => {
+    const { raw, read, closed } = await connected(sockets, {});
+    const record = Buffer.concat([Buffer.from([23, 3, 3, 0, 40]), randomBytes(40)]);
+    (await raw).write(record);
+    await closed;
+    expect(read).toEqual([]);
+  });
+
+  test("a client that knows no protocol of ours is refused", async () => {
+    await expect(connected(sockets, { ALPNProtocols: ["spdy/3"] })).rejects.toThrow("not secured");
+  });
+
+  test("where clients need a certificate, one without is refused", async () => {
+    const clientAuthorities = Buffer.from(authority);
+    await expect(connected(sockets, {}, { clientAuthorities })).rejects.toThrow("not secured");
+  });
+});
+
+/** Writes until the socket says that it is behind, and some more. */
+function fill(socket: HandleSocket): Buffer[] {
+  const pieces: Buffer[] = [];
+  for (let refused = 0; refused < 3;) {
+    pieces.push(randomBytes(50_000));
+    if (!socket.write(pieces.at(-1)!)) refused += 1;
+  }
+  return pieces;
+}
+
+function heard(socket: HandleSocket, event: "drain" | "end" | "close"): Promise<unknown> {
+  return new Promise((resolve) => socket.on(event, resolve));
+}
+
+/** A socket and its peer. With TLS a relay lies between them; `raw` is its end towards the socket. */
+async function connected(
+  sockets: Sockets,
+  tls: ConnectionOptions | null,
+  own: Partial<TlsSettings> = {},
+) {
+  const read: Buffer[] = [];
+  const into = Buffer.alloc(65_536);
+  const onread = {
+    buffer: () => into,
+    callback: (length: number) => read.push(Buffer.from(into.subarray(0, length))) > 0,
+  };
+  const { promise, resolve, reject } = Promise.withResolvers<HandleSocket>();
+  const server = createServer();
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const place = { host: "127.0.0.1", port: (server.address() as AddressInfo).port };
+  let isResumed = false;
+  const stop = sockets.accept(server, {
+    take: (handle) => {
+      const socket = new HandleSocket(handle, onread);
+      onTestFinished(() => socket.destroy());
+      if (tls === null) return resolve(socket);
+      socket.on("close", () => reject(new Error("not secured")));
+      socket.secure(sockets.createTlsServer({ ...settings, ...own }), Buffer.alloc(0), (was) => {
+        isResumed = was;
+        resolve(socket);
+      });
+    },
+    lost: reject,
+  });
+  const raw = Promise.withResolvers<Socket>();
+  const relay = createServer({ allowHalfOpen: true }, (near) => {
+    const far = connect({ ...place, allowHalfOpen: true });
+    for (const [one, other] of [
+      [near, far],
+      [far, near],
+    ] as const) {
+      one.pipe(other);
+      one.on("error", () => other.destroy()).on("close", () => other.destroySoon());
+    }
+    raw.resolve(far);
+  });
+  await once(relay.listen(0, "127.0.0.1"), "listening");
+  const { port } = relay.address() as AddressInfo;
+  const peer = tls ? connectTls({ ...place, port, ca: authority, ...tls }) : connect(place);
+  // Some tests reset it.
+  peer.on("error", () => undefined);
+  const session = new Promise<Buffer>((take) => (peer as TLSSocket).on("session", take));
+  onTestFinished(() => {
+    peer.destroy();
+    relay.close();
+    stop();
+  });
+  const socket = await promise;
+  const closed = heard(socket, "close");
+  return { socket, peer, read, closed, session, isResumed, raw: raw.promise };
+}
+
+const CALLS = ["pause", "resume", "uncork", "end", "resetAndDestroy", "destroy"] as const;

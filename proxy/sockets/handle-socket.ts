@@ -1,0 +1,225 @@
+/**
+ * A connection as the engine uses it, on a handle of either kind: writes that wait, back-pressure, and the
+ * end of each side. It keeps the contract of `net.Socket` with `allowHalfOpen` and `onread`, as far as
+ * `ClientSocket` goes, without its two streams, which cost CPU at each connection and each write.
+ */
+import { constants } from "node:os";
+import { getSystemErrorName } from "node:util";
+import type { ClientSocket, ReadInto } from "../types.ts";
+import { type HandleOwner, type SocketHandle, type TlsServer, WRITE_PENDING } from "./types.ts";
+
+export class HandleSocket implements ClientSocket, HandleOwner {
+  writableLength = 0;
+  writableNeedDrain = false;
+  destroyed = false;
+  alpnProtocol: "h2" | null = null;
+  readBuffer: Buffer;
+  /** Gets what is read in place of `onread`, valid during the call. */
+  divertTo: ((bytes: Buffer) => void) | null = null;
+  /** A write to a peer that is gone counts as done, and reads say it: see `../upstream/read-after-reset.ts`. */
+  readsAfterReset = false;
+
+  #handle: SocketHandle;
+  readonly #onread: ReadInto;
+  /** Bytes of the one write that is under way. */
+  #writingBytes = 0;
+  #queued: Uint8Array[] | null = null;
+  #whenWritten: (() => void) | null = null;
+  #isCorked = false;
+  #sending: "open" | "ending" | "ended" = "open";
+  #hasPeerEnded = false;
+  #onSecure: ((isResumed: boolean) => void) | null = null;
+  /** `close` may have several; of the others the last one counts. */
+  readonly #onClose: Listener[] = [];
+  #onConnect: Listener | null = null;
+  #onEnd: Listener | null = null;
+  #onDrain: Listener | null = null;
+  #onError: ErrorListener | null = null;
+
+  constructor(handle: SocketHandle, onread: ReadInto) {
+    this.#handle = handle;
+    this.#onread = onread;
+    this.readBuffer = onread.buffer() as Buffer;
+    handle.start(this);
+  }
+
+  get remoteAddress(): string | undefined {
+    return this.destroyed ? undefined : this.#handle.remoteAddress;
+  }
+
+  /** Costs a call of the system. */
+  placeOf(side: "local" | "remote"): ReturnType<SocketHandle["placeOf"]> {
+    return this.destroyed ? undefined : this.#handle.placeOf(side);
+  }
+
+  on(event: "connect" | "end" | "drain" | "error" | "close", listener: ErrorListener): void {
+    if (event === "close") this.#onClose.push(listener as Listener);
+    else if (event === "end") this.#onEnd = listener as Listener;
+    else if (event === "drain") this.#onDrain = listener as Listener;
+    else if (event === "connect") this.#onConnect = listener as Listener;
+    else this.#onError = listener;
+  }
+
+  /** Begins the handshake, with the bytes that were read already. One that fails closes the socket. */
+  secure(server: TlsServer, first: Buffer, then: (isResumed: boolean) => void): void {
+    this.#onSecure = then;
+    this.#handle = server.secure(this.#handle, first);
+    this.#handle.start(this);
+  }
+
+  /** Passes on bytes that were diverted, as if they were read now. */
+  unread(bytes: Buffer): void {
+    if (bytes.length > 0 && !this.destroyed) this.#pass(bytes, bytes.length);
+  }
+
+  write(bytes: Uint8Array, whenWritten?: () => void): boolean {
+    if (this.#sending !== "open") this.destroy();
+    if (this.destroyed) return false;
+    if (bytes.length > 0) {
+      this.writableLength += bytes.length;
+      if (this.#writingBytes > 0 || this.#isCorked) (this.#queued ??= []).push(bytes);
+      else this.#started(this.#handle.write(bytes));
+    }
+    if (whenWritten !== undefined) this.#afterWrites(whenWritten);
+    if (this.writableLength < HIGH_WATER_BYTES) return true;
+    this.writableNeedDrain = true;
+    return false;
+  }
+
+  cork(): void {
+    this.#isCorked = true;
+  }
+
+  uncork(): void {
+    this.#isCorked = false;
+    if (this.#writingBytes > 0) return;
+    this.#writeQueued();
+    if (this.writableNeedDrain) process.nextTick(() => this.#notify());
+  }
+
+  end(whenEnded?: () => void): void {
+    if (this.#sending !== "open" || this.destroyed) return;
+    this.#sending = "ending";
+    const ended = (): void => {
+      this.#sending = "ended";
+      if (!this.destroyed) whenEnded?.();
+      if (this.#hasPeerEnded) this.destroy();
+    };
+    this.#afterWrites(() => {
+      if (!this.destroyed) this.#handle.shutdown(ended);
+    });
+  }
+
+  pause(): void {
+    if (!this.destroyed) this.#handle.pause();
+  }
+
+  resume(): void {
+    if (!this.destroyed) this.#handle.resume();
+  }
+
+  destroy(): void {
+    this.#close(false);
+  }
+
+  resetAndDestroy(): void {
+    // libuv resets no connection that it is shutting down.
+    this.#close(this.#sending === "open");
+  }
+
+  // ------------------------------------------------------------ for the handle
+
+  handleConnected(): void {
+    this.#onConnect?.();
+  }
+
+  handleSecured({ isHttp2, isResumed }: Parameters<HandleOwner["handleSecured"]>[0]): void {
+    const then = this.#onSecure;
+    this.#onSecure = null;
+    if (isHttp2) this.alpnProtocol = "h2";
+    if (!this.destroyed) then?.(isResumed);
+  }
+
+  handleRead(length: number): void {
+    if (this.destroyed) return;
+    if (this.divertTo === null) this.#pass(this.readBuffer, length);
+    else this.divertTo(this.readBuffer.subarray(0, length));
+  }
+
+  handleEnded(): void {
+    this.#hasPeerEnded = true;
+    if (!this.destroyed) this.#onEnd?.();
+    if (this.#sending === "ended") this.destroy();
+  }
+
+  handleWritten(status: number): void {
+    this.writableLength -= this.#writingBytes;
+    this.#writingBytes = 0;
+    if (this.#isFailure(status)) return this.handleFailed(status);
+    this.#writeQueued();
+    this.#notify();
+  }
+
+  handleFailed(errno: number): void {
+    if (this.destroyed) return;
+    this.#close(false);
+    this.#onError?.({ code: getSystemErrorName(errno) });
+  }
+
+  handleClosed(): void {
+    this.destroyed = true;
+    for (const listener of this.#onClose) listener.call(this);
+  }
+
+  #pass(bytes: Buffer, length: number): void {
+    this.#onread.callback.call(this, length, bytes);
+    this.readBuffer = (this.#onread.buffer() as Buffer | undefined) ?? this.readBuffer;
+  }
+
+  #close(isReset: boolean): void {
+    if (this.destroyed) return;
+    this.destroyed = true;
+    this.#handle.close(isReset);
+  }
+
+  /** A write of all that there is. */
+  #started(status: number): void {
+    if (status === WRITE_PENDING) this.#writingBytes = this.writableLength;
+    else this.writableLength = 0;
+    if (this.#isFailure(status)) this.handleFailed(status);
+  }
+
+  #isFailure(status: number): boolean {
+    return status < 0 && !(this.readsAfterReset && PEER_GONE.includes(-status));
+  }
+
+  #writeQueued(): void {
+    const queued = this.#queued;
+    if (queued === null || this.destroyed) return;
+    this.#queued = null;
+    this.#started(this.#handle.writeAll(queued));
+  }
+
+  #afterWrites(then: () => void): void {
+    if (this.writableLength === 0) process.nextTick(then);
+    else this.#whenWritten = then;
+  }
+
+  #notify(): void {
+    if (this.writableLength > 0 || this.destroyed) return;
+    const then = this.#whenWritten;
+    this.#whenWritten = null;
+    then?.();
+    if (!this.writableNeedDrain) return;
+    this.writableNeedDrain = false;
+    if (this.#sending === "open" && !this.destroyed) this.#onDrain?.();
+  }
+}
+
+/** Each is called with the socket as `this`. */
+type Listener = () => void;
+type ErrorListener = (error: { readonly code?: string | undefined }) => void;
+
+const PEER_GONE: readonly number[] = [constants.errno.EPIPE, constants.errno.ECONNRESET];
+/** As Node's sockets have it. */
+const HIGH_WATER_BYTES = 65_536;

@@ -1,0 +1,170 @@
+/**
+ * A TCP connection by the addon's system calls. The system says once that a socket has become readable or
+ * writable, so this remembers it until a call has shown that it is so no more.
+ */
+import { constants } from "node:os";
+import type { Place } from "../../routing/types.ts";
+import type { PollerCalls } from "./binding.ts";
+import type { Polled, Poller } from "./poller.ts";
+import { type HandleOwner, type SocketHandle, WRITE_PENDING } from "./types.ts";
+
+export class NativeHandle implements SocketHandle, Polled {
+  readonly remoteAddress: string;
+  readonly #poller: Poller;
+  readonly #calls: PollerCalls;
+  /** Negative = closed, or the error for which it was never opened. */
+  #fd: number;
+  #owner: HandleOwner | null = null;
+  #isConnecting: boolean;
+  #isPaused = false;
+  #isReadable = false;
+  /** The end of the stream, or an error, lies behind what there is to read. */
+  #hasHungUp = false;
+  #isAtEnd = false;
+  #isCalledLater = false;
+  #unsent: Uint8Array[] | null = null;
+
+  constructor(poller: Poller, fd: number, remoteAddress: string, isConnecting: boolean) {
+    this.#poller = poller;
+    this.#calls = poller.calls;
+    this.#fd = fd;
+    this.remoteAddress = remoteAddress;
+    this.#isConnecting = isConnecting;
+    if (fd >= 0) poller.set(fd, this);
+    else poller.callLater(this);
+  }
+
+  /** A small number that no other open connection has. */
+  get id(): number {
+    return this.#fd;
+  }
+
+  start(owner: HandleOwner): void {
+    this.#owner = owner;
+    this.resume();
+  }
+
+  placeOf(side: "local" | "remote"): Place | undefined {
+    return this.#fd < 0 ? undefined : this.#calls.placeOf(this.#fd, side === "local" ? 1 : 0);
+  }
+
+  pause(): void {
+    this.#isPaused = true;
+  }
+
+  resume(): void {
+    this.#isPaused = false;
+    if (this.#isReadable) this.#callLater();
+  }
+
+  write(bytes: Uint8Array): number {
+    const sent = this.#send(bytes, bytes.length);
+    if (sent === bytes.length) return 0;
+    return sent < 0 ? sent : this.#keep(bytes.subarray(sent));
+  }
+
+  /** The same for the first bytes of a buffer that is used again at once; it may follow a pending write. */
+  writeCopy(bytes: Uint8Array, length: number): number {
+    const sent = this.#send(bytes, length);
+    if (sent === length) return 0;
+    return sent < 0 ? sent : this.#keep(Buffer.copyBytesFrom(bytes, sent, length - sent));
+  }
+
+  writeAll(pieces: readonly Uint8Array[]): number {
+    let status = 0;
+    for (const piece of pieces) if (status >= 0) status = this.write(piece);
+    return status;
+  }
+
+  shutdown(then: () => void): void {
+    // Where the peer is gone, the next read says so.
+    this.#calls.shutdown(this.#fd);
+    process.nextTick(then);
+  }
+
+  close(isReset: boolean): void {
+    if (this.#fd >= 0) {
+      this.#poller.set(this.#fd, null);
+      this.#calls.close(this.#fd, isReset ? 1 : 0);
+    }
+    this.#fd = -1;
+    this.#unsent = null;
+    this.#isConnecting = this.#isReadable = false;
+    process.nextTick(tellClosed, this.#owner);
+  }
+
+  ready(flags: number): void {
+    if (flags === 0) this.#isCalledLater = false;
+    if (this.#isConnecting) this.#connect(flags);
+    if (this.#unsent !== null && (flags & WRITABLE) !== 0) this.#sendUnsent(this.#unsent);
+    if (this.#fd < 0 || this.#isAtEnd) return;
+    if ((flags & READABLE) !== 0) this.#isReadable = true;
+    if ((flags & HUNG_UP) !== 0) this.#hasHungUp = true;
+    this.#read(this.#owner as HandleOwner);
+  }
+
+  #connect(flags: number): void {
+    const owner = this.#owner as HandleOwner;
+    if (this.#fd >= 0 && (flags & WRITABLE) === 0) return;
+    this.#isConnecting = false;
+    if (this.#fd < 0) return owner.handleFailed(this.#fd);
+    const error = (flags & EPOLLERR) === 0 ? 0 : this.#calls.errorOf(this.#fd);
+    if (error === 0) owner.handleConnected();
+    else owner.handleFailed(error);
+  }
+
+  #read(first: HandleOwner): void {
+    for (let owner = first, reads = 0; this.#isReadable && !this.#isPaused; reads += 1) {
+      if (reads === READS_MAX) return this.#callLater();
+      const into = owner.readBuffer;
+      const length = this.#calls.receive(this.#fd, into, into.length);
+      // A short read has taken all there is, which spares the call that would say so.
+      this.#isReadable = length === into.length || (length > 0 && this.#hasHungUp);
+      if (length > 0) owner.handleRead(length);
+      else if (length !== AGAIN) {
+        this.#isAtEnd = true;
+        if (length === 0) owner.handleEnded();
+        else owner.handleFailed(length);
+      }
+      // TLS may have come between.
+      owner = this.#owner as HandleOwner;
+    }
+  }
+
+  /** How many bytes the system has taken. */
+  #send(bytes: Uint8Array, length: number): number {
+    if (this.#unsent !== null || this.#isConnecting) return 0;
+    const sent = this.#calls.send(this.#fd, bytes, length);
+    return sent === AGAIN ? 0 : sent;
+  }
+
+  #keep(bytes: Uint8Array): number {
+    (this.#unsent ??= []).push(bytes);
+    return WRITE_PENDING;
+  }
+
+  #sendUnsent(unsent: readonly Uint8Array[]): void {
+    this.#unsent = null;
+    const status = this.writeAll(unsent);
+    if (status !== WRITE_PENDING) this.#owner?.handleWritten(status);
+  }
+
+  #callLater(): void {
+    if (this.#isCalledLater) return;
+    this.#isCalledLater = true;
+    this.#poller.callLater(this);
+  }
+}
+
+function tellClosed(owner: HandleOwner | null): void {
+  owner?.handleClosed();
+}
+
+/** A call would have to wait. */
+export const AGAIN = -constants.errno.EAGAIN;
+const [EPOLLIN, EPOLLOUT, EPOLLERR, EPOLLHUP, EPOLLRDHUP] = [0x1, 0x4, 0x8, 0x10, 0x2000];
+const HUNG_UP = EPOLLERR | EPOLLHUP | EPOLLRDHUP;
+const READABLE = EPOLLIN | HUNG_UP;
+const WRITABLE = EPOLLOUT | EPOLLERR | EPOLLHUP;
+/** Then the other sockets have their turn: at most 2 MiB. */
+const READS_MAX = 8;

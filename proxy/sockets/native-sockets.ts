@@ -1,0 +1,82 @@
+/** A thread's sockets by the addon, which spares what Node does around each read, write and connection. */
+import type { Server } from "node:net";
+import { getSystemErrorName } from "node:util";
+import { PatinaError } from "#base/errors.ts";
+import type { Place } from "../../routing/types.ts";
+import { type Binding, loadBinding } from "./binding.ts";
+import { AGAIN, NativeHandle } from "./native-handle.ts";
+import { NativeTls } from "./native-tls.ts";
+import { listeningHandleOf } from "./node-sockets.ts";
+import { type Polled, Poller } from "./poller.ts";
+import type { AcceptOptions, SocketHandle, Sockets, TlsServer, TlsSettings } from "./types.ts";
+
+/** One for a thread; what it has opened is closed when that ends. */
+export class NativeSockets implements Sockets {
+  readonly name = "native";
+  readonly #binding: Binding;
+  readonly #poller: Poller;
+  #tls: NativeTls | undefined;
+
+  /** Throws where the addon cannot be loaded. */
+  constructor(addonPath: string) {
+    this.#binding = loadBinding(addonPath);
+    this.#poller = new Poller(this.#binding);
+  }
+
+  accept(server: Server, options: AcceptOptions): () => void {
+    const poller = this.#poller;
+    const fd = poller.calls.listen(listeningHandleOf(server).fd);
+    // Node has bound it, and must not accept from it.
+    server.close();
+    if (fd < 0) throw new PatinaError("LISTEN_FAILED", `cannot listen: ${getSystemErrorName(fd)}`);
+    const acceptor = new Acceptor(poller, fd, options);
+    return () => acceptor.stop();
+  }
+
+  createTlsServer(settings: TlsSettings): TlsServer {
+    return (this.#tls ??= new NativeTls(this.#binding)).createServer(settings);
+  }
+
+  readonly connect = ({ host, port }: Place): SocketHandle =>
+    new NativeHandle(this.#poller, this.#poller.calls.connect(host, port), host, true);
+}
+
+/**
+ * Accepts one connection more in each turn than there were in the last. A call that finds none costs nearly
+ * as much as one that does, and a turn for each connection would cost more.
+ */
+class Acceptor implements Polled {
+  readonly #poller: Poller;
+  readonly #options: AcceptOptions;
+  #fd: number;
+  #expected = 1;
+
+  constructor(poller: Poller, fd: number, options: AcceptOptions) {
+    this.#poller = poller;
+    this.#fd = fd;
+    this.#options = options;
+    poller.set(fd, this);
+  }
+
+  ready(): void {
+    const poller = this.#poller;
+    let count = 0;
+    for (; count < this.#expected && this.#fd >= 0; count += 1) {
+      const fd = poller.calls.accept(this.#fd);
+      if (fd === AGAIN) break;
+      if (fd < 0) this.#options.lost(fd);
+      else this.#options.take(new NativeHandle(poller, fd, poller.calls.acceptedHost(), false));
+    }
+    this.#expected = count < this.#expected ? Math.max(1, count) : Math.min(count + 1, ACCEPTS_MAX);
+  }
+
+  stop(): void {
+    if (this.#fd < 0) return;
+    this.#poller.set(this.#fd, null);
+    this.#poller.calls.stopListening(this.#fd);
+    this.#fd = -1;
+  }
+}
+
+/** In one turn; connections that are there go on between. */
+const ACCEPTS_MAX = 32;

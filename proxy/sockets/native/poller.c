@@ -1,0 +1,300 @@
+/*
+ * TCP sockets of one thread: system calls, and an epoll instance inside Node's event loop that reports
+ * all ready sockets in one call. It keeps no bytes and decides nothing.
+ *
+ * Descriptors are of the whole process, so only those that this poller has opened are touched. They are
+ * closed when the thread ends, also when it is ended from outside.
+ */
+#include "addon.h"
+#include <arpa/inet.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <netinet/tcp.h>
+#include <sys/epoll.h>
+#include <sys/socket.h>
+#include <unistd.h>
+#include <uv.h>
+
+#define EVENTS_MAX 1024
+/* Edge-triggered, so that a socket is registered once and never changed. */
+#define SOCKET_EVENTS (EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET)
+
+typedef union {
+  struct sockaddr any;
+  struct sockaddr_in v4;
+  struct sockaddr_in6 v6;
+} Address;
+
+typedef struct {
+  uv_poll_t poll;
+  napi_env env;
+  napi_ref on_events;
+  napi_async_context context;
+  napi_async_cleanup_hook_handle cleanup;
+  int epoll;
+  /* Given up for a moment to accept and close a connection when no descriptor is left. */
+  int spare;
+  int32_t *events; /* [descriptor | flags] for each */
+  int events_max;
+  /* By descriptor; 0 = not ours. An event with another one is of a socket that was closed. */
+  uint32_t *serials;
+  size_t serial_count;
+  uint32_t last_serial;
+  size_t open_count;
+  Address accepted;
+} Poller;
+
+static bool is_own(Poller *poller, int fd) {
+  return fd >= 0 && (size_t)fd < poller->serial_count && poller->serials[fd] != 0;
+}
+
+static int own_at(Call *call, int index) {
+  int fd = int_at(call, index);
+  require(call, call->is_ok && is_own(call->self, fd), "an open socket is needed");
+  return fd;
+}
+
+/* Takes a new descriptor, or the -1 of the call that was to make it; answers as the functions do. */
+static int watch(Poller *poller, int fd, uint32_t events) {
+  if (fd < 0) return -errno;
+  if (++poller->last_serial == 0) poller->last_serial = 1;
+  struct epoll_event event = {events, {.u64 = (uint64_t)poller->last_serial << 32 | (uint32_t)fd}};
+  bool has_room = make_room(&poller->serials, &poller->serial_count, sizeof(uint32_t), fd);
+  if (!has_room || epoll_ctl(poller->epoll, EPOLL_CTL_ADD, fd, &event) != 0) {
+    int error = has_room ? errno : ENOMEM;
+    close(fd);
+    return -error;
+  }
+  poller->serials[fd] = poller->last_serial;
+  if (poller->open_count++ == 0) uv_ref((uv_handle_t *)&poller->poll);
+  return fd;
+}
+
+static void release(Poller *poller, int fd) {
+  poller->serials[fd] = 0;
+  close(fd);
+  if (--poller->open_count == 0) uv_unref((uv_handle_t *)&poller->poll);
+}
+
+static void on_ready(uv_poll_t *poll, int status, int flags) {
+  (void)status, (void)flags;
+  Poller *poller = poll->data;
+  struct epoll_event ready[EVENTS_MAX];
+  int ready_count = epoll_wait(poller->epoll, ready, poller->events_max, 0), count = 0;
+  for (int at = 0; at < ready_count; at++) {
+    int fd = (int)(uint32_t)ready[at].data.u64;
+    // A child process has copies of all descriptors until its `exec`, which keeps them registered.
+    if (poller->serials[fd] != ready[at].data.u64 >> 32) continue;
+    poller->events[count * 2] = fd;
+    poller->events[count * 2 + 1] = (int32_t)ready[at].events;
+    count++;
+  }
+  if (count == 0) return;
+  napi_env env = poller->env;
+  napi_handle_scope scope;
+  napi_value function, argument, error;
+  napi_open_handle_scope(env, &scope);
+  napi_get_reference_value(env, poller->on_events, &function);
+  napi_create_int32(env, count, &argument);
+  if (napi_make_callback(env, poller->context, function, function, 1, &argument, NULL) != napi_ok) {
+    // There is none where the thread is being ended.
+    bool has_thrown = false;
+    napi_is_exception_pending(env, &has_thrown);
+    if (has_thrown && napi_get_and_clear_last_exception(env, &error) == napi_ok) {
+      napi_fatal_exception(env, error);
+    }
+  }
+  napi_close_handle_scope(env, scope);
+}
+
+static napi_value listen_on(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 1);
+  int fd = int_at(&call, 0);
+  if (!call.is_ok) return NULL;
+  Poller *poller = call.self;
+  if (poller->spare < 0) poller->spare = open("/", O_RDONLY | O_CLOEXEC);
+  return int_result(&call, watch(poller, fcntl(fd, F_DUPFD_CLOEXEC, 0), EPOLLIN));
+}
+
+static napi_value stop_listening(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 1);
+  int fd = own_at(&call, 0);
+  if (!call.is_ok) return NULL;
+  Poller *poller = call.self;
+  // The supervisor keeps the socket open, so closing would leave it registered.
+  epoll_ctl(poller->epoll, EPOLL_CTL_DEL, fd, NULL);
+  release(poller, fd);
+  return NULL;
+}
+
+static napi_value accept_one(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 1);
+  int listening = own_at(&call, 0);
+  if (!call.is_ok) return NULL;
+  Poller *poller = call.self;
+  socklen_t length = sizeof(Address);
+  int accepted = accept4(listening, &poller->accepted.any, &length, SOCK_NONBLOCK | SOCK_CLOEXEC);
+  int result = watch(poller, accepted, SOCKET_EVENTS);
+  if (result == -EMFILE || result == -ENFILE) {
+    // Left in the backlog, the connection would be reported again without end.
+    if (poller->spare >= 0) close(poller->spare);
+    int refused = accept4(listening, NULL, NULL, SOCK_CLOEXEC);
+    if (refused >= 0) close(refused);
+    else if (errno == EAGAIN) result = -EAGAIN;
+    poller->spare = open("/", O_RDONLY | O_CLOEXEC);
+  }
+  return int_result(&call, result);
+}
+
+static napi_value connect_to(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 2);
+  char host[INET6_ADDRSTRLEN + 1] = "";
+  napi_status status = napi_get_value_string_latin1(env, call.args[0], host, sizeof host, NULL);
+  require(&call, status == napi_ok, "an address is needed");
+  int port = int_at(&call, 1), on = 1;
+  if (!call.is_ok) return NULL;
+  Address to;
+  bool is_v6 = strchr(host, ':') != NULL;
+  int invalid = is_v6 ? uv_ip6_addr(host, port, &to.v6) : uv_ip4_addr(host, port, &to.v4);
+  if (invalid != 0) return int_result(&call, invalid);
+  int fd = socket(to.any.sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+  if (fd < 0) return int_result(&call, -errno);
+  setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+  if (connect(fd, &to.any, is_v6 ? sizeof to.v6 : sizeof to.v4) != 0 && errno != EINPROGRESS) {
+    int error = errno;
+    close(fd);
+    return int_result(&call, -error);
+  }
+  return int_result(&call, watch(call.self, fd, SOCKET_EVENTS));
+}
+
+static napi_value error_of(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 1);
+  int fd = own_at(&call, 0), error = 0;
+  if (!call.is_ok) return NULL;
+  socklen_t length = sizeof error;
+  bool is_known = getsockopt(fd, SOL_SOCKET, SO_ERROR, &error, &length) == 0;
+  return int_result(&call, is_known ? -error : -errno);
+}
+
+static napi_value receive(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 3);
+  int fd = own_at(&call, 0);
+  Bytes into = first_bytes_at(&call, 1);
+  if (!call.is_ok) return NULL;
+  ssize_t count = recv(fd, into.at, into.length, 0);
+  return int_result(&call, count < 0 ? -errno : count);
+}
+
+static napi_value send_bytes(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 3);
+  int fd = own_at(&call, 0);
+  Bytes bytes = first_bytes_at(&call, 1);
+  if (!call.is_ok) return NULL;
+  ssize_t count = send(fd, bytes.at, bytes.length, MSG_NOSIGNAL);
+  return int_result(&call, count < 0 ? -errno : count);
+}
+
+static napi_value shut_down(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 1);
+  int fd = own_at(&call, 0);
+  if (!call.is_ok) return NULL;
+  return int_result(&call, shutdown(fd, SHUT_WR) == 0 ? 0 : -errno);
+}
+
+static napi_value close_socket(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 2);
+  int fd = own_at(&call, 0), is_reset = int_at(&call, 1);
+  if (!call.is_ok) return NULL;
+  struct linger at_once = {1, 0};
+  if (is_reset) setsockopt(fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once);
+  release(call.self, fd);
+  return NULL;
+}
+
+static napi_value host_of(napi_env env, const Address *address) {
+  char text[INET6_ADDRSTRLEN] = "";
+  napi_value result = NULL;
+  uv_ip_name(&address->any, text, sizeof text);
+  napi_create_string_latin1(env, text, NAPI_AUTO_LENGTH, &result);
+  return result;
+}
+
+static napi_value accepted_host(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 0);
+  return call.is_ok ? host_of(env, &((Poller *)call.self)->accepted) : NULL;
+}
+
+static napi_value place_of(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 2);
+  int fd = own_at(&call, 0), is_local = int_at(&call, 1);
+  if (!call.is_ok) return NULL;
+  Address address;
+  socklen_t length = sizeof address;
+  if ((is_local ? getsockname : getpeername)(fd, &address.any, &length) != 0) return NULL;
+  napi_value place;
+  napi_create_object(env, &place);
+  napi_set_named_property(env, place, "host", host_of(env, &address));
+  // Both families have it at the same place.
+  napi_set_named_property(env, place, "port", int_result(&call, ntohs(address.v4.sin_port)));
+  return place;
+}
+
+static void on_closed(uv_handle_t *poll) {
+  Poller *poller = poll->data;
+  close(poller->epoll);
+  napi_remove_async_cleanup_hook(poller->cleanup);
+  free(poller->serials);
+  free(poller);
+}
+
+static void on_thread_end(napi_async_cleanup_hook_handle hook, void *self) {
+  (void)hook;
+  Poller *poller = self;
+  for (size_t fd = 0; fd < poller->serial_count; fd++) {
+    if (poller->serials[fd] != 0) release(poller, (int)fd);
+  }
+  if (poller->spare >= 0) close(poller->spare);
+  uv_close((uv_handle_t *)&poller->poll, on_closed);
+}
+
+napi_value open_poller(napi_env env, napi_callback_info info) {
+  static const Function functions[] = {
+      {"listen", listen_on},   {"stopListening", stop_listening},
+      {"accept", accept_one},  {"acceptedHost", accepted_host},
+      {"connect", connect_to}, {"errorOf", error_of},
+      {"receive", receive},    {"send", send_bytes},
+      {"shutdown", shut_down}, {"close", close_socket},
+      {"placeOf", place_of},   {0},
+  };
+  Call call = call_of(env, info, 2);
+  Bytes events = kept_bytes_at(&call, 0);
+  size_t events_max = events.length / (2 * sizeof(int32_t));
+  require(&call, events_max > 0 && events_max <= EVENTS_MAX, "room for 1 to 1024 events is needed");
+  if (!call.is_ok) return NULL;
+  uv_loop_t *loop;
+  napi_get_uv_event_loop(env, &loop);
+  Poller *poller = calloc(1, sizeof *poller);
+  int epoll = poller == NULL ? -1 : epoll_create1(EPOLL_CLOEXEC);
+  int error = epoll < 0 ? -errno : uv_poll_init(loop, &poller->poll, epoll);
+  if (error != 0) {
+    if (epoll >= 0) close(epoll);
+    free(poller);
+    napi_throw_error(env, uv_err_name(error), uv_strerror(error));
+    return NULL;
+  }
+  poller->env = env;
+  poller->epoll = epoll;
+  poller->spare = -1;
+  poller->events = (int32_t *)events.at;
+  poller->events_max = (int)events_max;
+  poller->poll.data = poller;
+  napi_value name;
+  napi_create_string_latin1(env, "PATINA_SOCKETS", NAPI_AUTO_LENGTH, &name);
+  napi_create_reference(env, call.args[1], 1, &poller->on_events);
+  napi_async_init(env, call.args[1], name, &poller->context);
+  napi_add_async_cleanup_hook(env, on_thread_end, poller, &poller->cleanup);
+  uv_poll_start(&poller->poll, UV_READABLE, on_ready);
+  uv_unref((uv_handle_t *)&poller->poll);
+  return object_of(env, functions, poller);
+}

@@ -1,0 +1,64 @@
+/**
+ * A thread's sockets by Node alone. It takes the place of one function of Node's that is not documented,
+ * `onconnection` of a server's handle, to get connections as bare handles.
+ */
+import type { Server, Socket } from "node:net";
+import { createServer } from "node:tls";
+import { NodeHandle, type StreamHandle } from "./node-handle.ts";
+import type { Sockets, TlsServer, TlsSettings } from "./types.ts";
+
+export const NODE_SOCKETS: Sockets = {
+  name: "node",
+  accept: (server, { take, lost }) => {
+    listeningHandleOf(server).onconnection = (status, handle) =>
+      status === 0 ? take(new NodeHandle(handle)) : lost(status);
+    return () => void (server.listening && server.close());
+  },
+  createTlsServer,
+};
+
+/** Of a server that listens. Small writes on what it accepts are not delayed. */
+export function listeningHandleOf(server: Server): ListeningHandle {
+  const { _handle: listening } = server as Server & { readonly _handle: ListeningHandle };
+  // Accepted sockets have what the listening one has: a system call less for each.
+  listening.setNoDelay(true);
+  return listening;
+}
+
+function createTlsServer(settings: TlsSettings): TlsServer {
+  const { certificates, minVersion, speaksHttp2, ticketKeys, clientAuthorities: ca } = settings;
+  const server = createServer({
+    cert: certificates.map(({ chain }) => chain),
+    key: certificates.map(({ key }) => key),
+    minVersion,
+    ticketKeys,
+    ALPNProtocols: speaksHttp2 ? ["h2", "http/1.1"] : ["http/1.1"],
+    // Whoever accepts has a limit of its own.
+    handshakeTimeout: TIMER_MS_MAX,
+    ...(ca === null ? {} : { requestCert: true, rejectUnauthorized: true, ca }),
+  });
+  const handleByStream = new WeakMap<Socket, NodeHandle>();
+  server.on("secureConnection", (tls) => {
+    const { _parent: stream } = tls as unknown as { readonly _parent: Socket };
+    handleByStream.get(stream)?.useTls(tls);
+  });
+  server.on("tlsClientError", (_error, tls) => tls.destroy());
+  return {
+    secure: (handle, first) => {
+      const stream = (handle as NodeHandle).toStream();
+      handleByStream.set(stream, handle as NodeHandle);
+      if (first.length > 0) stream.unshift(first);
+      server.emit("connection", stream);
+      return handle;
+    },
+  };
+}
+
+/** What Node listens with. */
+interface ListeningHandle {
+  readonly fd: number;
+  onconnection: (status: number, handle: StreamHandle) => void;
+  setNoDelay(isOn: boolean): number;
+}
+
+const TIMER_MS_MAX = 0x7fff_ffff;

@@ -1,0 +1,81 @@
+/**
+ * The port for a thread's TCP sockets and their TLS. `native-sockets.ts` has them by our addon, and
+ * `node-sockets.ts` by Node alone, for hosts where the addon is not there.
+ */
+import type { Server } from "node:net";
+import type { Place } from "../../routing/types.ts";
+
+export interface Sockets {
+  readonly name: "native" | "node";
+  /** Takes over the connections of a server that listens; the answer stops that, and closes the server. */
+  accept(server: Server, options: AcceptOptions): () => void;
+  /** Throws where the certificates cannot be served. */
+  createTlsServer(settings: TlsSettings): TlsServer;
+  /** Its owner hears `handleConnected` or `handleFailed`. Absent = Node's own sockets do as well. */
+  readonly connect?: (place: Place) => SocketHandle;
+}
+
+export interface AcceptOptions {
+  /** Small writes on it are not delayed. */
+  readonly take: (handle: SocketHandle) => void;
+  /** The system had one and could not give it: no descriptor is left, say. */
+  readonly lost: (errno: number) => void;
+}
+
+export interface TlsSettings {
+  /** PEM; one for each type of key. */
+  readonly certificates: readonly { readonly chain: string; readonly key: string }[];
+  readonly minVersion: "TLSv1.2" | "TLSv1.3";
+  /** No other protocol is agreed on than HTTP/1.1 and, with this, HTTP/2. */
+  readonly speaksHttp2: boolean;
+  /** 48 bytes. */
+  readonly ticketKeys: Buffer;
+  /** PEM of those that clients' certificates must come from; null = they show none. */
+  readonly clientAuthorities: Buffer | null;
+}
+
+export interface TlsServer {
+  /**
+   * The handle that takes the place of an accepted one, of which `first` was read already. Its owner hears
+   * `handleSecured`, or that it has failed or is closed.
+   */
+  secure(handle: SocketHandle, first: Buffer): SocketHandle;
+}
+
+/**
+ * One connection. Errors are negative numbers of the system. No call leads to a call of the owner before it
+ * has returned, and none but `close` follows a failure.
+ */
+export interface SocketHandle {
+  /** From here on it reads, into `owner.readBuffer`. */
+  start(owner: HandleOwner): void;
+  readonly remoteAddress: string | undefined;
+  placeOf(side: "local" | "remote"): Place | undefined;
+  pause(): void;
+  resume(): void;
+  /**
+   * 0 = all is taken; `WRITE_PENDING` = `handleWritten` follows, and nothing is written until then. Without
+   * TLS the bytes must not change meanwhile.
+   */
+  write(bytes: Uint8Array): number;
+  writeAll(pieces: readonly Uint8Array[]): number;
+  /** Ends the sending side, when no write is pending. */
+  shutdown(then: () => void): void;
+  /** `handleClosed` follows. With TLS there is no reset: that no close-notify was sent says the same. */
+  close(isReset: boolean): void;
+}
+
+export interface HandleOwner {
+  /** What the next read goes into; it may be another one after each `handleRead`. */
+  readonly readBuffer: Buffer;
+  handleConnected(): void;
+  handleSecured(agreed: { readonly isHttp2: boolean; readonly isResumed: boolean }): void;
+  handleRead(length: number): void;
+  handleEnded(): void;
+  handleWritten(status: number): void;
+  handleFailed(errno: number): void;
+  handleClosed(): void;
+}
+
+/** Neither 0 nor an error. */
+export const WRITE_PENDING = 1;

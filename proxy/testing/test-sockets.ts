@@ -1,0 +1,10 @@
+/** The sockets that an edge would have here; `PATINA_SOCKETS_ADDON=off` runs tests on Node's own. */
+import { socketsAddonPath } from "../../bin/setup/paths.js";
+import { NativeSockets } from "../sockets/native-sockets.ts";
+import { NODE_SOCKETS } from "../sockets/node-sockets.ts";
+import type { Sockets } from "../sockets/types.ts";
+
+const addonPath = socketsAddonPath();
+
+export const TEST_SOCKETS: Sockets =
+  addonPath === undefined ? NODE_SOCKETS : new NativeSockets(addonPath);

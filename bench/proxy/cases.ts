@@ -63,11 +63,11 @@ const GET: Omit<Case, "name" | "about"> = {
   goals: {},
 };
 const HTTP2: typeof GET = { ...GET, kind: "http2", isTls: true, connections: 1, streams: 100 };
-const KEEP_ALIVE_GOALS: Case["goals"] = { cpuRatioAtMost: 1.2, p99AddedMsAtMost: 0.1 };
+const KEEP_ALIVE_GOALS: Case["goals"] = { cpuRatioAtMost: 1.1, p99AddedMsAtMost: 0.1 };
 const LARGE: Partial<Case> = {
   connections: 8,
   movedBytes: 1_048_576,
-  goals: { throughputRatioAtLeast: 1 },
+  goals: { throughputRatioAtLeast: 1.2 },
 };
 
 /** As many bodies at a time as in HTTP/1.1's. */
@@ -103,14 +103,14 @@ export const CASES: readonly Case[] = [
     name: "fresh",
     about: "GET, 1 KiB, a connection per request",
     isFresh: true,
-    goals: { cpuRatioAtMost: 1.6 },
+    goals: { cpuRatioAtMost: 1.15 },
   },
   {
     ...GET,
     name: "tls",
     about: "GET, 1 KiB, TLS 1.3, keep-alive",
     isTls: true,
-    goals: { cpuRatioAtMost: 1.2 },
+    goals: { cpuRatioAtMost: 1.1 },
   },
   {
     ...GET,
@@ -118,13 +118,14 @@ export const CASES: readonly Case[] = [
     about: "GET, 1 KiB, a full TLS 1.3 handshake per request",
     isTls: true,
     isFresh: true,
+    goals: { cpuRatioAtMost: 1.15 },
   },
   { ...GET, name: "websocket", about: "WebSocket, 64 bytes and their echo", ...websocket() },
   {
     ...HTTP2,
     name: "h2-one",
     about: "HTTP/2: GET, 1 KiB, one connection of 100 streams",
-    goals: { cpuRatioAtMost: 1.2 },
+    goals: { cpuRatioAtMost: 1.1 },
   },
   {
     ...HTTP2,
@@ -132,7 +133,7 @@ export const CASES: readonly Case[] = [
     about: "HTTP/2: GET, 1 KiB, 100 connections of 10 streams",
     connections: 100,
     streams: 10,
-    goals: { cpuRatioAtMost: 1.2 },
+    goals: { cpuRatioAtMost: 1.1 },
   },
   {
     ...HTTP2,
@@ -160,7 +161,7 @@ export const CASES: readonly Case[] = [
     method: "POST",
     path: GRPC_PATH,
     bodyBytes: GRPC_MESSAGE.length,
-    goals: { cpuRatioAtMost: 1.2 },
+    goals: { cpuRatioAtMost: 1.1 },
   },
 ];
 

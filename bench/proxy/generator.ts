@@ -41,6 +41,8 @@ const spec = JSON.parse(process.argv[2] ?? "{}") as GeneratorSpec;
 const { kind, isTls, isFresh, bodyBytes } = spec.case;
 const HEAD_END = Buffer.from("\r\n\r\n");
 const GRACE_MS = 1_000;
+/** One that all proxies have, so that they do the same work. */
+const KEY_EXCHANGE = "X25519:P-256";
 const latenciesMs: number[] = [];
 const sentLateMs: number[] = [];
 const counts = { requests: 0, failures: 0 };
@@ -73,7 +75,7 @@ class Client {
   open(): void {
     const options = { port: spec.port, host: "127.0.0.1", noDelay: true };
     const socket = isTls
-      ? connectTls({ ...options, rejectUnauthorized: false, servername: hostOf(spec.case) })
+      ? connectTls({ ...options, ecdhCurve: KEY_EXCHANGE, rejectUnauthorized: false, servername: hostOf(spec.case) })
       : connectPlain(options);
     this.#socket = socket;
     this.#rest = null;

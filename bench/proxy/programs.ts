@@ -7,6 +7,7 @@ import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { endProcess } from "../local-cluster.ts";
 import { pinnedTo } from "./pinning.ts";
+import { takeTurns } from "./turns.ts";
 
 /** How to start a child. */
 export interface StartOptions {
@@ -52,6 +53,7 @@ export async function outputOf(
 ): Promise<string> {
   await using stack = new AsyncDisposableStack();
   const child = start(command, { ...options, stack });
+  takeTurns(child);
   let text = "";
   child.stdout?.on("data", (bytes: Buffer) => (text += bytes.toString()));
   const [code] = (await once(child, "close")) as [number | null];

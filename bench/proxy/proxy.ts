@@ -1,11 +1,10 @@
 /**
- * Patina beside other proxies on the same machine, in the same run, one after the other and in
- * another order each time: CPU per request, requests per second, latency at half load, for each
+ * Patina beside other proxies on the same machine, in the same run: CPU per request, requests per second, latency at half load, for each
  * kind of traffic in cases.ts; memory per idle connection; a page in a browser; two data-plane
  * threads beside one.
  *
- * - All proxies are up, each in front of the same machines and set up alike (bench/rivals/);
- *   those that are not measured are stopped (SIGSTOP).
+ * - All proxies are up, each in front of the same machines and set up alike (bench/rivals/). Their closed
+ *   loops take turns (`turns.ts`); for everything else those that are not measured are stopped.
  * - The proxies have one core, load and machines another.
  * - CPU per request is user and system time of the whole process tree over the requests of a closed
  *   loop, the supervisor, replica and watchdog of Patina included.
@@ -13,7 +12,7 @@
  *   the closed one; a request's clock starts when it was due. Of HTTP/2 there are none.
  *
  * `--case NAMES`, `--rival NAMES` (with commas), `--seconds N` per measurement, `--markdown FILE`,
- * `--svg FILE`.
+ * `--svg FILE`, `--latency no`.
  */
 import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -35,12 +34,13 @@ import { hasGrpcUpstream, startGrpcUpstream, startNginxUpstream } from "./native
 import { hasBrowser } from "./page.ts";
 import { isPinned, LOAD_CORE, pinSelf } from "./pinning.ts";
 import { svgOf } from "./picture.ts";
-import { treeCpuMs } from "./process-tree.ts";
+import { pauseTree, resumeTree, treeCpuMs } from "./process-tree.ts";
 import { startUntilLine } from "./programs.ts";
 import { markdownOf } from "./report.ts";
 import { onlyRuns, rivalVersions, startRival, takesPart } from "./rivals.ts";
 import type { Rival, Stage } from "./native-rivals.ts";
 import { addTo, type Samples, type Told } from "./samples.ts";
+import { byTurns } from "./turns.ts";
 
 /** Three runs of three seconds unless told otherwise. */
 export const bench: Bench = {
@@ -62,6 +62,7 @@ interface Plan {
   readonly cases: readonly Case[];
   readonly rivals: readonly string[];
   readonly idle: readonly (typeof IDLE_CASES)[number][];
+  readonly hasLatency: boolean;
   readonly hasPage: boolean;
   readonly hasThreads: boolean;
   readonly seconds: number;
@@ -111,6 +112,7 @@ function planOf({ flags, runs, note }: BenchContext): Plan {
     cases: CASES.filter((one) => isWanted(one.name) && canMeasure(one)),
     rivals: asked.filter((name) => versions.get(name) !== null),
     idle: IDLE_CASES.filter(({ name }) => isWanted(name)),
+    hasLatency: flags.get("latency") !== "no",
     hasPage: isWanted(PAGE_CASES.h2) && hasBrowser && versions.get("nginx") !== null,
     hasThreads: isWanted("threads") && asked.includes("patina"),
     seconds,
@@ -138,7 +140,7 @@ function describe(plan: Plan, { note, say }: BenchContext): void {
   if (!hasBrowser) note("Chromium is not installed: no page is measured");
   note(
     isPinned
-      ? `proxies on one core, load and machines on core ${LOAD_CORE}; others stopped meanwhile`
+      ? `proxies on one core, load and machines on core ${LOAD_CORE}`
       : "one core, or no taskset: nothing is pinned",
   );
   const each = plan.seconds * 2 + PAUSE_SECONDS * 2 + START_SECONDS * 2;
@@ -192,59 +194,72 @@ async function measureCase(parts: {
   const { context, one, plan, rivals, samples } = parts;
   context.say(`${one.name}: ${one.about}`);
   const taking = new Set(rivals.filter((rival) => takesPart(rival, one)));
-  const each = async (measure: (rival: Rival, sample: Record<string, number>) => Promise<void>) => {
-    for (const [at, sample] of samples.entries()) {
-      for (const rival of rotated([...taking], at)) {
-        try {
-          onlyRuns(rival, rivals);
-          await measure(rival, sample);
-        } catch (error) {
-          taking.delete(rival);
-          context.note(`${one.name}: ${rival.name} is left out: ${errorText(error)}`);
-        }
-      }
-    }
+  const leaveOut = (rival: Rival, error: unknown): void => {
+    taking.delete(rival);
+    context.note(`${one.name}: ${rival.name} is left out: ${errorText(error)}`);
   };
   const tell = (rival: Rival, line: string): void =>
     context.say(`  ${rival.name.padEnd(10)} ${line}`);
-  await each(async (rival, sample) => {
-    // Code is compiled in steps, each kind of traffic has some of its own, and a proxy runs for weeks.
-    await closedLoad(one, rival, sample === samples[0] ? WARM_UP_SECONDS : 1);
-    const told = await closedFigures(one, rival, plan.seconds);
-    addTo(sample, one.name, rival, told);
-    tell(
-      rival,
-      `${told.CPU?.toFixed(1)} us, ${told.rate?.toFixed(0)}/s, ${told.busy?.toFixed(0)} %`,
-    );
-  });
-  const rate = hasOpenLoop(one) ? halfOfNginx(one, [...taking], samples) : null;
-  if (rate !== null) {
-    context.note(`${one.name}: latency at ${rate.toFixed(0)} requests per second`);
-    await each(async (rival, sample) => {
+  for (const rival of rivals) (taking.has(rival) ? resumeTree : pauseTree)(rival.pid);
+  // Code is compiled in steps, each kind of traffic has some of its own, and a proxy runs for weeks.
+  await closedFigures(one, [...taking], WARM_UP_SECONDS);
+  for (const [at, sample] of samples.entries()) {
+    for (const [rival, outcome] of await closedFigures(one, rotated([...taking], at), plan.seconds)) {
+      if (outcome.status === "rejected") leaveOut(rival, outcome.reason);
+      else {
+        const { CPU, rate, busy } = outcome.value;
+        addTo(sample, one.name, rival, outcome.value);
+        tell(rival, `${CPU?.toFixed(1)} us, ${rate?.toFixed(0)}/s, ${busy?.toFixed(0)} %`);
+      }
+    }
+  }
+  const rate = plan.hasLatency && hasOpenLoop(one) ? halfOfNginx(one, [...taking], samples) : null;
+  if (rate !== null) context.note(`${one.name}: latency at ${rate.toFixed(0)} requests per second`);
+  for (const [at, sample] of samples.entries()) {
+    for (const rival of rate === null ? [] : rotated([...taking], at)) {
+      onlyRuns(rival, rivals);
       await sleep(PAUSE_SECONDS * 1_000);
-      const told = await openFigures(one, rival, { seconds: plan.seconds, rate });
-      addTo(sample, one.name, rival, told);
-      const { p50, p99, answered } = told;
-      tell(
-        rival,
-        `p50 ${p50?.toFixed(2)} ms, p99 ${p99?.toFixed(2)} ms, ${answered?.toFixed(1)} %`,
-      );
-    });
+      try {
+        const told = await openFigures(one, rival, { seconds: plan.seconds, rate: rate ?? 0 });
+        const { p50, p99, answered } = told;
+        addTo(sample, one.name, rival, told);
+        tell(rival, `p50 ${p50?.toFixed(2)} ms, p99 ${p99?.toFixed(2)} ms, ${answered?.toFixed(1)} %`);
+      } catch (error) {
+        leaveOut(rival, error);
+      }
+    }
   }
   for (const sample of samples) compareWithNginx(one, sample);
 }
 
-async function closedFigures(one: Case, rival: Rival, forSeconds: number): Promise<Told> {
-  const beforeMs = treeCpuMs(rival.pid);
-  const { requests, seconds } = await closedLoad(one, rival, forSeconds);
-  const usedMs = treeCpuMs(rival.pid) - beforeMs;
-  const rate = requests / seconds;
-  return {
-    CPU: (usedMs * 1_000) / requests,
-    rate,
-    busy: usedMs / (10 * seconds),
-    ...(one.movedBytes === undefined ? {} : { throughput: (rate * one.movedBytes) / 1e6 }),
-  };
+/** Closed loops on all of them by turns, for so many seconds each. */
+async function closedFigures(
+  one: Case,
+  rivals: readonly Rival[],
+  secondsEach: number,
+): Promise<Map<Rival, PromiseSettledResult<Told>>> {
+  const outcomes = await byTurns(
+    rivals.map((rival) => async () => {
+      const beforeMs = treeCpuMs(rival.pid);
+      const { requests } = await closedLoad(one, rival, secondsEach * rivals.length);
+      return { requests, usedMs: treeCpuMs(rival.pid) - beforeMs };
+    }),
+  );
+  return new Map(
+    outcomes.map((outcome, at): [Rival, PromiseSettledResult<Told>] => {
+      const rival = rivals[at] as Rival;
+      if (outcome.status === "rejected") return [rival, outcome];
+      const { result, seconds } = outcome.value;
+      const rate = result.requests / seconds;
+      const value = {
+        CPU: (result.usedMs * 1_000) / result.requests,
+        rate,
+        busy: result.usedMs / (10 * seconds),
+        ...(one.movedBytes === undefined ? {} : { throughput: (rate * one.movedBytes) / 1e6 }),
+      };
+      return [rival, { status: "fulfilled", value }];
+    }),
+  );
 }
 
 async function openFigures(

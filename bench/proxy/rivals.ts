@@ -27,6 +27,7 @@ import { pauseTree, resumeTree } from "./process-tree.ts";
 export function rivalVersions(): ReadonlyMap<string, string | null> {
   return new Map([
     ["patina", packageVersion("../../package.json")],
+    [WITHOUT_ADDON, packageVersion("../../package.json")],
     ["nginx", versionOf("nginx", "-v")],
     ["haproxy", versionOf("haproxy", "-v")],
     ["caddy", versionOf("caddy", "version")],
@@ -42,8 +43,8 @@ export function rivalVersions(): ReadonlyMap<string, string | null> {
 export async function startRival(name: string, stage: Stage): Promise<Rival> {
   const node = NODE_RIVALS.find((one) => one.name === name);
   const rival =
-    name === "patina"
-      ? await startPatina(stage)
+    name === "patina" || name === WITHOUT_ADDON
+      ? await startPatina(stage, { name, threads: 1, cores: PROXY_CORE })
       : name === "nginx"
         ? await startNginx(stage)
         : name === "haproxy"
@@ -56,7 +57,7 @@ export async function startRival(name: string, stage: Stage): Promise<Rival> {
                 ? await startNode(node, stage)
                 : null;
   if (rival === null) throw new Error(`there is no rival ${name}`);
-  if (name !== "patina") endRunning(rival, stage);
+  if (!name.startsWith("patina")) endRunning(rival, stage);
   await answers(rival);
   return rival;
 }
@@ -76,20 +77,21 @@ export function onlyRuns(chosen: Rival, all: readonly Rival[]): void {
 /** An edge as `patina run` starts it, with a machine for each host. */
 export async function startPatina(
   stage: Stage,
-  options: { readonly threads: number; readonly cores: string } = { threads: 1, cores: PROXY_CORE },
+  options: { readonly name: string; readonly threads: number; readonly cores: string },
 ): Promise<Rival> {
   const { context, certFile, keyFile, folder } = stage;
   const cluster = await LocalCluster.create(context);
   const [tlsPort = 0] = await freePorts(1);
   const edge = await cluster.start({
-    name: `edge-${options.threads}`,
+    name: options.name,
+    env: options.name === WITHOUT_ADDON ? { PATINA_SOCKETS_ADDON: "off" } : {},
     kind: "edge",
     bootstrap: [],
     launcher: pinnedTo(options.cores),
     config: {
       proxy: {
         threads: options.threads,
-        access_log: join(folder, `patina-${options.threads}-access.log`),
+        access_log: join(folder, `${options.name}-access.log`),
         tls: {
           addr: `127.0.0.1:${tlsPort}`,
           certificates: [{ cert_file: certFile, key_file: keyFile }],
@@ -120,9 +122,8 @@ export async function startPatina(
       checks: [],
     });
   }
-  const name = options.threads === 1 ? "patina" : `patina-${options.threads}`;
   const ports = { port: edge.httpPort, tlsPort };
-  const rival = { name, ...ports, pid: edge.pid, cases: null, hasHttp2: true };
+  const rival = { name: options.name, ...ports, pid: edge.pid, cases: null, hasHttp2: true };
   endRunning(rival, stage);
   return rival;
 }
@@ -180,6 +181,8 @@ interface NodeRival {
   readonly cases: readonly string[] | null;
 }
 
+/** Patina on Node's own sockets. */
+const WITHOUT_ADDON = "patina-node";
 /** No proxy: it answers with no body. */
 export const SOCKET_IN_NODE = "node-net";
 const NODE_RIVALS: readonly NodeRival[] = [

@@ -18,7 +18,7 @@ import { startPatina } from "./rivals.ts";
 
 /** Starts the second edge. */
 export function startTwoThreads(stage: Stage): Promise<Rival> {
-  return startPatina(stage, { threads: 2, cores: TWO_THREAD_CORES });
+  return startPatina(stage, { name: "patina-2", threads: 2, cores: TWO_THREAD_CORES });
 }
 
 /** One run: the edges one after the other. `only` lets one run and stops the other. */

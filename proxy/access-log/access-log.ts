@@ -6,9 +6,15 @@
  */
 import { closeSync, fchmodSync, fstatSync, openSync, stat, write } from "node:fs";
 import { errorText, PatinaError } from "#base/errors.ts";
-import { commonTime, writeAccessLine, type AccessLogFormat } from "./core/access-line.ts";
+import {
+  commonTime,
+  setMilliseconds,
+  writeAccessLine,
+  type AccessLogFormat,
+} from "./core/access-line.ts";
 import { LineWriter } from "./core/line-writer.ts";
 import { bytesOf } from "../http1/core/bytes.ts";
+import { withView } from "../http1/core/word-views.ts";
 import type { RequestSummary } from "../types.ts";
 
 export interface AccessLogOptions {
@@ -29,7 +35,7 @@ export class AccessLog {
   #fd: number;
   #inode: number;
   /** What waits to be written. */
-  readonly #out = new LineWriter(new Uint8Array(BLOCK_BYTES));
+  readonly #out = new LineWriter(withView(new Uint8Array(BLOCK_BYTES)));
   #lines = 0;
   /** Memory of the last write, for the next. */
   #spare: Uint8Array | null = null;
@@ -112,7 +118,7 @@ export class AccessLog {
     if (this.#isWriting || this.#lines === 0) return;
     const lines = this.#lines;
     const { bytes, at } = this.#out;
-    this.#out.bytes = this.#spare ?? new Uint8Array(BLOCK_BYTES);
+    this.#out.bytes = this.#spare ?? withView(new Uint8Array(BLOCK_BYTES));
     this.#out.at = 0;
     this.#lines = 0;
     this.#isWriting = true;
@@ -137,14 +143,15 @@ export class AccessLog {
     this.#options.onDropped?.(lines);
   }
 
-  /** Many lines share a millisecond, or a second. */
+  /** Made once a second, as that takes as long as a request; milliseconds are changed in place. */
   #timeAt(nowMs: number): Uint8Array {
-    const timeMs = this.#format === "json" ? nowMs : nowMs - (nowMs % 1000);
-    if (timeMs !== this.#timeMs) {
-      this.#timeMs = timeMs;
-      const iso = new Date(timeMs).toISOString();
+    const ms = nowMs % 1000;
+    if (nowMs - ms !== this.#timeMs) {
+      this.#timeMs = nowMs - ms;
+      const iso = new Date(this.#timeMs).toISOString();
       this.#time = bytesOf(this.#format === "json" ? iso : commonTime(iso));
     }
+    if (this.#format === "json") setMilliseconds(this.#time, ms);
     return this.#time;
   }
 }

@@ -20,6 +20,7 @@ import { RetryBudget } from "./core/retry-budget.ts";
 import { ResponseHead } from "./core/response-head.ts";
 import { DateLines, RequestIds, TraceIds } from "./generated-headers.ts";
 import { type QueueLimits, RequestQueue } from "./request-queue.ts";
+import { Slab } from "./slab.ts";
 
 /** Ports and limits, as `createEngine` got them. */
 export interface EngineSettings extends QueueLimits, BlockLimits, PolicyDefaults {
@@ -121,35 +122,7 @@ export class FreeList<Item extends { reset(): void }> {
   }
 }
 
-/** Memory for outgoing bytes, handed out front to back. */
-export class Slab {
-  bytes: Buffer = Buffer.allocUnsafeSlow(SLAB_BYTES);
-  at = 0;
-
-  /** Makes sure that `length` bytes can be written at `at`. */
-  reserve(length: number): void {
-    if (this.bytes.length - this.at >= length) return;
-    this.bytes = Buffer.allocUnsafeSlow(Math.max(SLAB_BYTES, length));
-    this.at = 0;
-  }
-
-  /** Takes what was written up to `end`. */
-  commit(end: number): Buffer {
-    const taken = this.bytes.subarray(this.at, end);
-    this.at = end;
-    return taken;
-  }
-
-  /** Gives back the last commit: nobody reads it any more. */
-  rewind(taken: Buffer): void {
-    if (taken.buffer === this.bytes.buffer && taken.byteOffset + taken.length === this.at) {
-      this.at = taken.byteOffset;
-    }
-  }
-}
-
 /** More than the edge's own lines, those of an app, and those of the defaults. */
 const ADDED_LINES_MAX = 128;
-const SLAB_BYTES = 65_536;
 /** Parsers kept; beyond that they were for a burst of clients that send heads in pieces. */
 const SPARES_MAX = 64;

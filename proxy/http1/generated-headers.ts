@@ -3,13 +3,14 @@
  * changed in place, or made many at a time.
  */
 import { randomBytes } from "node:crypto";
+import { bytesOf } from "./core/bytes.ts";
 
 /**
  * Request ids: 12 random digits of this engine's start, then a count of 12, all hexadecimal. Unique
  * without a random number per request, and sortable within one engine.
  */
 export class RequestIds {
-  readonly #digits: Buffer = Buffer.from(`${randomBytes(6).toString("hex")}000000000000`, "latin1");
+  readonly #digits = bytesOf(`${randomBytes(6).toString("hex")}000000000000`);
 
   /** The next id: bytes that change with the next call. */
   next(): Uint8Array {
@@ -27,7 +28,7 @@ export class RequestIds {
 
 /** Date lines with the present second. */
 export class DateLines {
-  #line: Buffer = NO_BYTES;
+  #line: Uint8Array = NO_BYTES;
   #seconds = 0;
 
   /** The line with its CRLF. */
@@ -35,7 +36,7 @@ export class DateLines {
     const seconds = Math.floor(Date.now() / 1000);
     if (seconds !== this.#seconds) {
       this.#seconds = seconds;
-      this.#line = Buffer.from(`date: ${new Date(seconds * 1000).toUTCString()}\r\n`, "latin1");
+      this.#line = bytesOf(`date: ${new Date(seconds * 1000).toUTCString()}\r\n`);
     }
     return this.#line;
   }

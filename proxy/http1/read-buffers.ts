@@ -6,11 +6,12 @@
  * that the bytes can be written on without a copy. Node's own way, a new buffer for each read, costs
  * a third of the CPU of a large upload, most of it in the collection of garbage.
  */
+import { withView } from "./core/word-views.ts";
 
 /** The buffers of one thread. */
 export class ReadBuffers {
   /** For heads and short bodies. */
-  readonly shared: Buffer = Buffer.allocUnsafeSlow(READ_BYTES);
+  readonly shared: Buffer = withView(Buffer.allocUnsafeSlow(READ_BYTES));
   readonly #spare: Buffer[] = [];
 
   /** One that nobody else uses. */

@@ -124,7 +124,7 @@ export class RequestUpload {
       writer.put(bytes, bodyAt, at);
       this.bodySent = "kept";
     }
-    record.head = requestSlab.commit(writer.at);
+    record.head = requestSlab.commit(writer.at, record.head);
     this.#send(record.head);
     return at;
   }

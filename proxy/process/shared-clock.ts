@@ -1,4 +1,5 @@
 /** A clock that all threads of a process read alike: `performance.now()` begins anew in each. */
+import { performance } from "node:perf_hooks";
 
 /** Monotonic milliseconds (fractional) since the system's start. */
 export function sharedNowMs(): number {

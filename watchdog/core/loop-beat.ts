@@ -79,7 +79,8 @@ export class LoopBeat {
   /** Counts work that got somewhere: bytes moved, a connection taken, a request ended. */
   progress(): void {
     this.#progress = (this.#progress + 1) | 0;
-    Atomics.store(this.#region.cells, CELL.progress, this.#progress);
+    // Several times for each request, and nothing depends on its order: no fence.
+    this.#region.cells[CELL.progress] = this.#progress;
   }
 
   /**

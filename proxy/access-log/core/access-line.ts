@@ -3,7 +3,8 @@
  * tool reads.
  */
 import { bytesOf } from "../../http1/core/bytes.ts";
-import type { RequestSummary } from "../../types.ts";
+import { withView } from "../../http1/core/word-views.ts";
+import type { RequestSummary, Upstream } from "../../types.ts";
 import type { LineWriter } from "./line-writer.ts";
 
 /** How a line is written. */
@@ -31,6 +32,15 @@ export function commonTime(iso: string): string {
   return `${iso.slice(8, 10)}/${month}/${iso.slice(0, 4)}:${iso.slice(11, 19)} +0000`;
 }
 
+/** Changes them in a time of ISO 8601, which ends with `.000Z`. */
+export function setMilliseconds(iso: Uint8Array, ms: number): void {
+  let left = ms;
+  for (let at = iso.length - 2; at > iso.length - 5; at -= 1) {
+    iso[at] = 0x30 + (left % 10);
+    left = (left / 10) | 0;
+  }
+}
+
 function writeJson(out: LineWriter, { summary, cause, time }: AccessLine): void {
   const { head, methodEnd, upstream } = summary;
   out.all(LABELS.time);
@@ -45,31 +55,19 @@ function writeJson(out: LineWriter, { summary, cause, time }: AccessLine): void 
   out.quoted(summary.host);
   out.all(LABELS.target);
   out.quotedBytes(head, methodEnd + 1, summary.targetEnd);
-  out.all(LABELS.protocol);
-  out.text(protocolOf(summary));
-  out.all(LABELS.status);
+  out.all(PROTOCOL_TO_STATUS[summary.isHttp2 ? 2 : summary.httpMinor] as Uint8Array);
   out.whole(summary.status);
   // A field without a value is left out.
   writeField(out, LABELS.error, summary.errorCode);
   writeField(out, LABELS.cause, cause);
-  if (upstream !== null) {
-    out.all(LABELS.app);
-    out.quoted(upstream.appId);
-    out.all(LABELS.machine);
-    out.quoted(upstream.machineId);
-    out.all(LABELS.region);
-    out.quoted(upstream.region);
-    out.all(LABELS.rttMs);
-    out.milliseconds(upstream.rttMs);
-  }
+  if (upstream !== null) out.all(fieldsOf(upstream, out));
   writeField(out, LABELS.pick, summary.pickReason);
   out.all(LABELS.attempts);
   out.whole(summary.attempts);
   if (summary.replays > 0) out.text(`,"replays":${summary.replays}`);
   if (summary.isCachedReplay) out.text(',"replay_cached":true');
   writeField(out, LABELS.retrySkipped, summary.retrySkipped);
-  out.all(summary.wasReused ? LABELS.reused : LABELS.notReused);
-  out.all(LABELS.bytesIn);
+  out.all(summary.wasReused ? LABELS.reusedToBytesIn : LABELS.notReusedToBytesIn);
   out.whole(summary.bytesIn);
   out.all(LABELS.bytesOut);
   out.whole(summary.bytesOut);
@@ -82,6 +80,26 @@ function writeJson(out: LineWriter, { summary, cause, time }: AccessLine): void 
   out.all(LABELS.durationMs);
   out.milliseconds(summary.durationMs);
   out.text("}\n");
+}
+
+/** What is the same in all lines of an upstream. */
+function fieldsOf(upstream: Upstream, out: LineWriter): Uint8Array {
+  let fields = FIELDS_BY_UPSTREAM.get(upstream);
+  if (fields === undefined) {
+    const start = out.at;
+    out.all(LABELS.app);
+    out.quoted(upstream.appId);
+    out.all(LABELS.machine);
+    out.quoted(upstream.machineId);
+    out.all(LABELS.region);
+    out.quoted(upstream.region);
+    out.all(LABELS.rttMs);
+    out.milliseconds(upstream.rttMs);
+    fields = withView(out.bytes.slice(start, out.at));
+    out.at = start;
+    FIELDS_BY_UPSTREAM.set(upstream, fields);
+  }
+  return fields;
 }
 
 function writeField(out: LineWriter, label: Uint8Array, text: string): void {
@@ -117,6 +135,8 @@ function protocolOf({ httpMinor, isHttp2 }: RequestSummary): string {
   return httpMinor === 1 ? "HTTP/1.1" : "HTTP/1.0";
 }
 
+/** An upstream never changes. */
+const FIELDS_BY_UPSTREAM = new WeakMap<Upstream, Uint8Array>();
 /** What stands between the values of a line in JSON. */
 const LABELS = {
   time: bytesOf('{"time":"'),
@@ -125,8 +145,6 @@ const LABELS = {
   method: bytesOf('","method":"'),
   host: bytesOf('","host":"'),
   target: bytesOf('","target":"'),
-  protocol: bytesOf('","protocol":"'),
-  status: bytesOf('","status":'),
   error: bytesOf(',"error":"'),
   cause: bytesOf(',"cause":"'),
   app: bytesOf(',"app":"'),
@@ -136,15 +154,17 @@ const LABELS = {
   pick: bytesOf(',"pick":"'),
   attempts: bytesOf(',"attempts":'),
   retrySkipped: bytesOf(',"retry_skipped":"'),
-  reused: bytesOf(',"reused":true'),
-  notReused: bytesOf(',"reused":false'),
-  bytesIn: bytesOf(',"bytesIn":'),
+  reusedToBytesIn: bytesOf(',"reused":true,"bytesIn":'),
+  notReusedToBytesIn: bytesOf(',"reused":false,"bytesIn":'),
   bytesOut: bytesOf(',"bytesOut":'),
   queueMs: bytesOf(',"queueMs":'),
   connectMs: bytesOf(',"connectMs":'),
   firstByteMs: bytesOf(',"firstByteMs":'),
   durationMs: bytesOf(',"durationMs":'),
 } as const;
+const PROTOCOL_TO_STATUS = ["1.0", "1.1", "2.0"].map((version) =>
+  bytesOf(`","protocol":"HTTP/${version}","status":`),
+);
 const MONTHS = [
   "Jan",
   "Feb",

@@ -3,6 +3,7 @@
  * joined and encoded took 7 % of the CPU time of a request. Values that are bytes already are cheapest; a
  * string costs three times as much.
  */
+import { copyBytes } from "../../http1/core/word-views.ts";
 
 /** Appends pieces of text; its memory grows as needed. */
 export class LineWriter {
@@ -18,9 +19,8 @@ export class LineWriter {
   all(source: Uint8Array): void {
     const { length } = source;
     this.#reserve(length);
-    const { bytes, at } = this;
-    for (let index = 0; index < length; index += 1) bytes[at + index] = source[index] as number;
-    this.at = at + length;
+    copyBytes(source, 0, length, this.bytes, this.at);
+    this.at += length;
   }
 
   /** Writes a text of ASCII as it is. */

@@ -6,6 +6,7 @@
  * choose.
  */
 import { HOST_MARKS } from "#base/host-port.ts";
+import { withView } from "./word-views.ts";
 
 /** Bytes that the grammar names. */
 export const TAB = 0x09;
@@ -54,11 +55,11 @@ export const HEX_VALUE = new Uint8Array(256).map((_, byte) => {
   return /[0-9a-f]/i.test(text) ? parseInt(text, 16) : 255;
 });
 
-/** The bytes of a Latin-1 text. */
+/** The bytes of a Latin-1 text, for what is written more than once. */
 export function bytesOf(text: string): Uint8Array {
   const bytes = new Uint8Array(text.length);
   for (let index = 0; index < text.length; index += 1) bytes[index] = text.charCodeAt(index);
-  return bytes;
+  return withView(bytes);
 }
 
 /** The Latin-1 text of a range. Cost: one string concatenation per byte; not for the hot path. */

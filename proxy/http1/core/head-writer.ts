@@ -5,6 +5,7 @@
  */
 import { bytesOf } from "./bytes.ts";
 import { STRIDE, VALUE_END, VALUE_START, type HeaderLines } from "./header-lines.ts";
+import { copyBytes } from "./word-views.ts";
 
 /** Copies ranges of a source and other bytes into a target, one after the other. */
 export class HeadWriter {
@@ -38,14 +39,8 @@ export class HeadWriter {
 
   /** Copies a range of other bytes. */
   put(bytes: Uint8Array, start: number, end: number): void {
-    const length = end - start;
-    if (length > LOOP_BYTES_MAX) this.target.set(bytes.subarray(start, end), this.at);
-    else {
-      for (let index = 0; index < length; index += 1) {
-        this.target[this.at + index] = bytes[start + index] as number;
-      }
-    }
-    this.at += length;
+    copyBytes(bytes, start, end, this.target, this.at);
+    this.at += end - start;
   }
 
   /** Writes a text of Latin-1. */
@@ -78,5 +73,3 @@ export class HeadWriter {
 
 const EMPTY = new Uint8Array(0);
 const LINE_END = bytesOf("\r\n");
-/** Below this a loop is cheaper than making a view and calling into the engine (measured). */
-const LOOP_BYTES_MAX = 48;

@@ -1,10 +1,10 @@
 /**
  * The header names that mean something to a proxy, as small numbers.
  *
- * A name is classified once, while its line is scanned: by length first, so that nearly all other
- * names cost one table look-up.
+ * A name is classified once, while its line is scanned: by length and first letter, so
+ * that nearly all other names cost one table look-up.
  */
-import { DASH, IS_ALPHANUMERIC, lowerOf } from "./bytes.ts";
+import { bytesOf, DASH, IS_ALPHANUMERIC, lowerOf } from "./bytes.ts";
 
 /** Number of a header name; `other` passes untouched. */
 export const NAME = {
@@ -99,17 +99,28 @@ const NAMES: readonly (readonly [string, number])[] = [
 ];
 
 const LONGEST = Math.max(...NAMES.map(([text]) => text.length));
-const BY_LENGTH: readonly (readonly (readonly [string, number])[])[] = Array.from(
-  { length: LONGEST + 1 },
-  (_, length) => NAMES.filter(([text]) => text.length === length),
+const LETTERS = 32;
+const BY_LENGTH_AND_LETTER: readonly (readonly (readonly [Uint8Array, number])[])[] = Array.from(
+  { length: (LONGEST + 1) * LETTERS },
+  (_, place) =>
+    NAMES.filter(([text]) => placeOf(text.length, text.charCodeAt(0)) === place).map(
+      ([text, name]) => [bytesOf(text), name],
+    ),
 );
+
+function placeOf(length: number, first: number): number {
+  return length * LETTERS + (first & (LETTERS - 1));
+}
 
 /** The number of the name in a range, `NAME.other` when it is none of ours. */
 export function nameOf(bytes: Uint8Array, start: number, end: number): number {
   const length = end - start;
-  const candidates = BY_LENGTH[length] ?? NONE;
+  const candidates =
+    length > LONGEST
+      ? NONE
+      : (BY_LENGTH_AND_LETTER[placeOf(length, bytes[start] as number)] as typeof NONE);
   for (let index = 0; index < candidates.length; index += 1) {
-    const candidate = candidates[index] as readonly [string, number];
+    const candidate = candidates[index] as readonly [Uint8Array, number];
     const likeness = likenessOf(bytes, start, candidate[0]);
     if (likeness === SAME) return candidate[1];
     if (likeness === LOOKALIKE) return NAME.lookalike;
@@ -122,11 +133,11 @@ export function nameOf(bytes: Uint8Array, start: number, end: number): number {
   return likeness === SAME ? NAME.xForwardedOther : NAME.lookalike;
 }
 
-function likenessOf(bytes: Uint8Array, start: number, text: string): number {
+function likenessOf(bytes: Uint8Array, start: number, text: Uint8Array): number {
   let likeness = SAME;
   for (let index = 0; index < text.length; index += 1) {
     const byte = bytes[start + index] as number;
-    const wanted = text.charCodeAt(index);
+    const wanted = text[index] as number;
     if (lowerOf(byte) === wanted) continue;
     if (wanted !== DASH || IS_ALPHANUMERIC[byte] === 1) return DIFFERENT;
     likeness = LOOKALIKE;
@@ -134,8 +145,8 @@ function likenessOf(bytes: Uint8Array, start: number, text: string): number {
   return likeness;
 }
 
-const NONE: readonly (readonly [string, number])[] = [];
-const X_FORWARDED = "x-forwarded-";
+const NONE: readonly (readonly [Uint8Array, number])[] = [];
+const X_FORWARDED = bytesOf("x-forwarded-");
 const SMALL_X = 0x78;
 const DIFFERENT = 0;
 const LOOKALIKE = 1;

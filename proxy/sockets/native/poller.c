@@ -212,10 +212,21 @@ static napi_value close_socket(napi_env env, napi_callback_info info) {
   return NULL;
 }
 
+/* The library's way, by `snprintf`, is a hundredth of all that a connection costs. */
+static void write_ipv4(char *text, const unsigned char *bytes) {
+  for (int at = 0; at < 4; at++) {
+    if (bytes[at] >= 100) *text++ = (char)('0' + bytes[at] / 100);
+    if (bytes[at] >= 10) *text++ = (char)('0' + bytes[at] / 10 % 10);
+    *text++ = (char)('0' + bytes[at] % 10);
+    *text++ = at < 3 ? '.' : '\0';
+  }
+}
+
 static napi_value host_of(napi_env env, const Address *address) {
   char text[INET6_ADDRSTRLEN] = "";
   napi_value result = NULL;
-  uv_ip_name(&address->any, text, sizeof text);
+  if (address->any.sa_family != AF_INET) uv_ip_name(&address->any, text, sizeof text);
+  else write_ipv4(text, (const unsigned char *)&address->v4.sin_addr);
   napi_create_string_latin1(env, text, NAPI_AUTO_LENGTH, &result);
   return result;
 }

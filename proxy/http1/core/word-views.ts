@@ -1,0 +1,51 @@
+/**
+ * Copies bytes four at a time. A request is some thirty short copies: byte by byte, or by `set` and a
+ * `subarray` for each, they took a tenth of its CPU time.
+ *
+ * A `DataView` costs more to make than a copy does, so only memory that lasts is given one.
+ */
+
+type Viewed = Uint8Array & { readonly [VIEW]?: DataView };
+
+/** The same bytes, from and to which `copyBytes` is fast. */
+export function withView<Bytes extends Uint8Array>(bytes: Bytes): Bytes {
+  const value = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+  return Object.defineProperty(bytes, VIEW, { value });
+}
+
+export function viewOf(bytes: Viewed): DataView | undefined {
+  return bytes[VIEW];
+}
+
+/** Copies `start..end` of a source to `at` of another array, which has room for it. */
+// oxlint-disable-next-line max-params -- An object for each call would cost more than the copy.
+export function copyBytes(
+  source: Viewed,
+  start: number,
+  end: number,
+  target: Viewed,
+  at: number,
+): void {
+  const length = end - start;
+  const from = source[VIEW];
+  const to = target[VIEW];
+  if (from !== undefined && to !== undefined && length >= WORD && length <= WORDS_BYTES_MAX) {
+    const last = length - WORD;
+    for (let index = 0; index < last; index += WORD) {
+      to.setInt32(at + index, from.getInt32(start + index, true), true);
+    }
+    to.setInt32(at + last, from.getInt32(start + last, true), true);
+  } else if (length > LOOP_BYTES_MAX) {
+    target.set(length === source.length ? source : source.subarray(start, end), at);
+  } else {
+    for (let index = 0; index < length; index += 1) {
+      target[at + index] = source[start + index] as number;
+    }
+  }
+}
+
+const VIEW = Symbol("view");
+const WORD = 4;
+/** Up to these a loop is cheaper than making a subarray and calling into the engine (measured). */
+const WORDS_BYTES_MAX = 512;
+const LOOP_BYTES_MAX = 48;

@@ -11,11 +11,11 @@ import { startReplicas, writeRow } from "./replica-cluster.ts";
 export const bench: Bench = {
   about: "single-row and 1,000-row transactions on one HTTP connection",
   figures: [
-    { name: "single rows", unit: "/s", target: { atLeast: 1_500 }, corrosion: 838 },
+    { name: "single rows", unit: "/s", target: { atLeast: 2 * 838 }, corrosion: 838 },
     { name: "single row p50", unit: "ms", corrosion: 1 },
     { name: "single row p99", unit: "ms", corrosion: 4.6 },
     { name: "CPU per single row", unit: "us" },
-    { name: "bulk", unit: "rows/s", target: { atLeast: 20_000 }, corrosion: 13_700 },
+    { name: "bulk", unit: "rows/s", target: { atLeast: 2 * 13_700 }, corrosion: 13_700 },
     { name: "bulk transaction p50", unit: "ms", corrosion: 75 },
     { name: "repeat without news p50", unit: "ms", corrosion: 41 },
   ],

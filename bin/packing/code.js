@@ -17,7 +17,12 @@ const LIBRARY = "bin/library.js";
 const COMMAND = "bin/setup/launch.js";
 
 /** What is read and not run. */
-const ASSETS = ["bin/setup/sql-deadline.c", "proxy/sockets/native", "replica/schema"];
+const ASSETS = [
+  "bin/setup/sql-deadline.c",
+  "bin/setup/statement-journal.c",
+  "proxy/sockets/native",
+  "replica/schema",
+];
 
 /**
  * @typedef {object} Place Files of one kind, each under the name that its JavaScript has from the root.

@@ -141,9 +141,16 @@ export function builtCrsqlitePath(env = process.env) {
   return libraryPath({ name: `crsqlite-${version}`, recipe: ["crsqlite-recipe.js"], env });
 }
 
+/** Its files in bin/setup/. */
+export const SQL_DEADLINE_SOURCES = ["sql-deadline.c", "statement-journal.c"];
+
 /** The same for the extension of deadlines. @param {NodeJS.ProcessEnv} [env] */
 export function builtSqlDeadlinePath(env = process.env) {
-  return libraryPath({ name: "sql-deadline", recipe: ["sql-deadline.c", "sql-deadline.js"], env });
+  return libraryPath({
+    name: "sql-deadline",
+    recipe: [...SQL_DEADLINE_SOURCES, "sql-deadline.js"],
+    env,
+  });
 }
 
 /** The same for the addon for sockets, which is of one Node. @param {NodeJS.ProcessEnv} [env] */

@@ -22,6 +22,8 @@
 #include "sqlite3ext.h"
 SQLITE_EXTENSION_INIT1
 
+void keep_journals_in_memory(void); /* statement-journal.c */
+
 typedef struct Watch {
   sqlite3 *db;
   pthread_t owner;
@@ -160,6 +162,7 @@ static void stay(void) {
   if (dladdr((const void *)(size_t)sqlite3_api->close, &sqlite) != 0)
     dlopen(sqlite.dli_fname, RTLD_NOW | RTLD_NOLOAD | RTLD_NODELETE);
   pthread_key_create(&owner_key, close_abandoned);
+  keep_journals_in_memory();
 }
 
 __attribute__((visibility("default"))) int sqlite3_extension_init(

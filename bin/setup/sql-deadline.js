@@ -10,7 +10,7 @@ import { runCommand } from "./command.js";
 import { findCarried } from "./carried.js";
 import { findTools } from "./tools.js";
 import { ensureBuilt, sqliteHeaders } from "./crsqlite.js";
-import { builtSqlDeadlinePath, rootFolder } from "./paths.js";
+import { SQL_DEADLINE_SOURCES, builtSqlDeadlinePath, rootFolder } from "./paths.js";
 import { SetupError, runStep } from "./report.js";
 
 /**
@@ -47,9 +47,16 @@ export async function ensureSqlDeadline({ root, nodePath }) {
 /** @param {{ root: string, cc: string, output: string }} options */
 async function build({ root, cc, output }) {
   const headers = sqliteHeaders(root);
-  const source = join(rootFolder, "bin", "setup", "sql-deadline.c");
+  const sources = SQL_DEADLINE_SOURCES.map((file) => join(rootFolder, "bin", "setup", file));
   const flags = ["-O2", "-std=c99", "-fPIC", "-shared", "-fvisibility=hidden"];
-  const built = await runCommand(cc, [...flags, `-I${headers}`, source, "-o", output, "-lpthread"]);
+  const built = await runCommand(cc, [
+    ...flags,
+    `-I${headers}`,
+    ...sources,
+    "-o",
+    output,
+    "-lpthread",
+  ]);
   if (built.isOk) return;
   throw new SetupError(
     "building the extension for SQL deadlines failed in cc (output above). The C library's headers" +
@@ -81,7 +88,7 @@ async function proveSqlDeadline(nodePath, library) {
 export const SQL_DEADLINE_BUILD = {
   what: "building the extension for SQL deadlines",
   tools: ["cc"],
-  wayOut: "set PATINA_SQL_DEADLINE to one built elsewhere from bin/setup/sql-deadline.c",
+  wayOut: "set PATINA_SQL_DEADLINE to one built elsewhere from bin/setup/*.c",
 };
 
 /** Far more than the tenth of a second it takes; one that does not interrupt must not hang us. */

@@ -174,7 +174,7 @@ function connect(path: string): Database.Database {
     database.pragma("recursive_triggers = ON");
     database.pragma(`cache_size = -${CACHE_KIB}`);
     // A statement's journal in memory is walked through after each row that a trigger writes: an UPDATE of
-    // 100,000 rows takes a minute. In a file, transactions of 1,000 rows take a third longer.
+    // 100,000 rows takes a minute. `bin/setup/statement-journal.c` keeps the file's beginning in memory.
     database.pragma(`temp_store = ${hasTemporaryFolder() ? "FILE" : "MEMORY"}`);
     return database;
   } catch (thrown) {

@@ -162,12 +162,12 @@ export class LocalWriter {
   #run(statement: Statement, index: number): number {
     const prefix = `statement ${index + 1}`;
     try {
-      const { prepared, guess } = this.#prepare(statement.sql);
+      const { prepared, guess, mayUpdate } = this.#prepare(statement.sql);
       const params = bindable(statement.params);
       const rowsAffected = (): number => this.#changedBy(prepared, params);
       const changed =
         this.#newRows === null ? rowsAffected() : this.#newRows.run(guess, rowsAffected);
-      return changed + this.#movedBy(statement);
+      return mayUpdate && this.#newRows?.wasNew !== true ? changed + this.#moved() : changed;
     } catch (thrown) {
       const error = toStoreError(thrown, "STORE_SQL");
       if (isStorageFailure(error)) throw error;
@@ -191,8 +191,7 @@ export class LocalWriter {
   }
 
   /** Rows whose key the last statement has changed: SQLite does not count them. */
-  #movedBy({ sql }: Statement): number {
-    if (!/update/i.test(sql)) return 0;
+  #moved(): number {
     const moved = Number(this.#statements.moved.get());
     if (moved > 0) this.#statements.forgetMoved.run();
     return moved;
@@ -206,6 +205,7 @@ export class LocalWriter {
     const prepared = {
       prepared: database.prepare(withNamesInFile(database, sql)),
       guess: guessInsert(sql),
+      mayUpdate: /update/i.test(sql),
     };
     if (this.#prepared.size >= PREPARED_MAX) {
       const oldest = this.#prepared.keys().next();
@@ -219,6 +219,7 @@ export class LocalWriter {
 interface Prepared {
   readonly prepared: Database.Statement;
   readonly guess: InsertGuess;
+  readonly mayUpdate: boolean;
 }
 
 function inDoubtError(): Error {

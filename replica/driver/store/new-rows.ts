@@ -36,6 +36,11 @@ export class NewRows {
     for (const table of tables.values()) database.exec(triggersOf(table));
   }
 
+  /** The last statement was as guessed: it has updated no row. */
+  get wasNew(): boolean {
+    return this.#isOn;
+  }
+
   /** Runs one statement, twice where the guess was wrong. Call `end` after the last one. */
   run<Value>(guess: InsertGuess, statement: () => Value): Value {
     if (!guess.isOneRow || guess.restFor > 0) {

@@ -22,17 +22,16 @@ export interface VersionRows {
 
 /** Reads versions by local number; made anew after a change of the schema. */
 export class VersionRowReader {
-  readonly #clocks: Database.Statement<[VersionAddress], Clock> | null;
+  readonly #clocks: Database.Statement<[VersionAddress], string> | null;
   readonly #tables: readonly StoredTable[];
 
   constructor(database: Database.Database, tables: CrrTables) {
     this.#tables = [...tables.values()].map((table) => new StoredTable(database, table));
     const parts = [...tables.values()].map(clockSql);
+    // One text: the driver takes twice as long for a row as SQLite and `JSON.parse` do for an array.
+    const sql = `SELECT '[' || group_concat(clock) || ']' FROM (${parts.join(" UNION ALL ")})`;
     this.#clocks =
-      parts.length === 0
-        ? null
-        : // Plain numbers are made faster; these are counted from 1 and far below 2^53.
-          database.prepare<[VersionAddress], Clock>(parts.join(" UNION ALL ")).safeIntegers(false);
+      parts.length === 0 ? null : database.prepare<[VersionAddress], string>(sql).pluck();
   }
 
   /**
@@ -41,10 +40,15 @@ export class VersionRowReader {
    * that shares its seq with a column (made up by the merge of that column, not by the origin).
    */
   read(local: number, ordinal: bigint): VersionRows {
-    const clocks = this.#clocks?.all({ local: BigInt(local), site: ordinal }) ?? [];
+    const text = this.#clocks?.get({ local: BigInt(local), site: ordinal }) ?? "[]";
+    const clocks = (JSON.parse(text) as ClockRow[]).map(([tbl, key, cid, colVersion, seq]) => {
+      return { tbl, key, cid, colVersion, seq };
+    });
     clocks.sort((left, right) => left.seq - right.seq);
     const columnSeqs = new Set<number>();
-    for (const { cid, seq } of clocks) if (cid !== SENTINEL) columnSeqs.add(seq);
+    if (clocks.some(({ cid }) => cid === SENTINEL)) {
+      for (const { cid, seq } of clocks) if (cid !== SENTINEL) columnSeqs.add(seq);
+    }
     const spans = this.#readSpans(clocks);
     const changes: ColumnChange[] = [];
     let row: StoredRow | null = null;
@@ -123,7 +127,7 @@ class StoredTable {
   /** All rows from one key to another, both included. */
   readSpan(first: number, last: number): ReadonlyMap<number, StoredRow> {
     const rows = new Map<number, StoredRow>();
-    for (const raw of this.#span.iterate(BigInt(first), BigInt(last))) {
+    for (const raw of this.#span.all(BigInt(first), BigInt(last))) {
       const key = Number(raw[0]);
       rows.set(key, this.#rowOf(key, raw));
     }
@@ -145,7 +149,7 @@ class StoredTable {
 /** Table (its index in name order), lookaside key, column, column version and seq. */
 function clockSql(table: CrrTable, index: number): string {
   return (
-    `SELECT ${index} AS tbl, key, col_name AS cid, col_version AS colVersion, seq` +
+    `SELECT json_array(${index}, key, col_name, col_version, seq) AS clock` +
     ` FROM ${quoteName(`${table.name}__crsql_clock`)}` +
     ` WHERE db_version = ${unseen(":local")} AND site_id = ${unseen(":site")}` +
     " AND col_version <> 0"
@@ -175,6 +179,9 @@ interface VersionAddress {
   readonly local: bigint;
   readonly site: bigint;
 }
+
+/** Its numbers are counted from 1 and far below 2^53. */
+type ClockRow = readonly [tbl: number, key: number, cid: string, colVersion: number, seq: number];
 
 interface Clock {
   /** Index of the table in name order. */

@@ -12,6 +12,7 @@ import { bench as checkpoint } from "./checkpoint.ts";
 import { bench as codec } from "./codec.ts";
 import { compareReports } from "./compare.ts";
 import { bench as deadHost } from "./dead-host.ts";
+import { bench as memory } from "./edge-memory.ts";
 import {
   describeMachine,
   describeResult,
@@ -41,6 +42,7 @@ const BENCHES: Readonly<Record<string, Bench>> = {
   checkpoint,
   codec,
   "dead-host": deadHost,
+  memory,
   outage,
   plumtree,
   proxy,

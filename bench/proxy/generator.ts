@@ -75,7 +75,12 @@ class Client {
   open(): void {
     const options = { port: spec.port, host: "127.0.0.1", noDelay: true };
     const socket = isTls
-      ? connectTls({ ...options, ecdhCurve: KEY_EXCHANGE, rejectUnauthorized: false, servername: hostOf(spec.case) })
+      ? connectTls({
+          ...options,
+          ecdhCurve: KEY_EXCHANGE,
+          rejectUnauthorized: false,
+          servername: hostOf(spec.case),
+        })
       : connectPlain(options);
     this.#socket = socket;
     this.#rest = null;

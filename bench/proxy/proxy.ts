@@ -204,7 +204,11 @@ async function measureCase(parts: {
   // Code is compiled in steps, each kind of traffic has some of its own, and a proxy runs for weeks.
   await closedFigures(one, [...taking], WARM_UP_SECONDS);
   for (const [at, sample] of samples.entries()) {
-    for (const [rival, outcome] of await closedFigures(one, rotated([...taking], at), plan.seconds)) {
+    for (const [rival, outcome] of await closedFigures(
+      one,
+      rotated([...taking], at),
+      plan.seconds,
+    )) {
       if (outcome.status === "rejected") leaveOut(rival, outcome.reason);
       else {
         const { CPU, rate, busy } = outcome.value;
@@ -223,7 +227,10 @@ async function measureCase(parts: {
         const told = await openFigures(one, rival, { seconds: plan.seconds, rate: rate ?? 0 });
         const { p50, p99, answered } = told;
         addTo(sample, one.name, rival, told);
-        tell(rival, `p50 ${p50?.toFixed(2)} ms, p99 ${p99?.toFixed(2)} ms, ${answered?.toFixed(1)} %`);
+        tell(
+          rival,
+          `p50 ${p50?.toFixed(2)} ms, p99 ${p99?.toFixed(2)} ms, ${answered?.toFixed(1)} %`,
+        );
       } catch (error) {
         leaveOut(rival, error);
       }

@@ -35,14 +35,14 @@ test("an error of a damaged file quotes none of the secrets in it", () => {
   expect(readSupervisorConfig(path)).toEqual({ ok: false, error });
 });
 
-test("an agent's process is started for little memory, an edge's is not", () => {
+test("an edge's process has an arena more than data planes, and an agent's a small young generation, too", () => {
   const started = (mode: Mode): unknown[] => {
     const { env, nodeFlags } = readEffectiveConfig(freeze(mode)).supervisor;
     return [env?.["MALLOC_ARENA_MAX"], nodeFlags];
   };
   const arenas = process.env["MALLOC_ARENA_MAX"] ?? "2";
   expect(started("agent")).toEqual([arenas, ["--max-semi-space-size=1"]]);
-  expect(started("edge")).toEqual([undefined, undefined]);
+  expect(started("edge")).toEqual([process.env["MALLOC_ARENA_MAX"] ?? "3", undefined]);
 });
 
 function freeze(mode: Mode, { node = "host" } = {}): string {

@@ -58,6 +58,7 @@ export class TableClient {
     this.#worker = new Worker(new URL("../process/threads/table-thread.ts", import.meta.url), {
       name: data.loop,
       workerData: data,
+      resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB },
     });
     this.#worker.on("message", (event: TableThreadEvent) => {
       switch (event.kind) {
@@ -175,3 +176,6 @@ export class TableClient {
     return settled;
   }
 }
+
+/** A batch of rows fits, and V8 lets garbage pile up to its limit before it looks. */
+const YOUNG_GENERATION_MIB = 6;

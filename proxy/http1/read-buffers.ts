@@ -16,7 +16,7 @@ export class ReadBuffers {
 
   /** One that nobody else uses. */
   take(): Buffer {
-    return this.#spare.pop() ?? Buffer.allocUnsafeSlow(STREAM_BYTES);
+    return this.#spare.pop() ?? withView(Buffer.allocUnsafeSlow(STREAM_BYTES));
   }
 
   /** Takes back one that no socket reads into or writes from. */

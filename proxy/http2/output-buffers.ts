@@ -2,6 +2,7 @@
  * Memory for what HTTP/2 connections of one thread are about to send. It is used again: memory outside of
  * the heap brings on collections of garbage, which would cost more than all else about a large body.
  */
+import { withView } from "../http1/core/word-views.ts";
 import type { BufferSource } from "./core/frame-output.ts";
 
 /** Buffers of two sizes: a frame or the answers of a moment, and as much of bodies as is written at once. */
@@ -10,8 +11,10 @@ export class OutputBuffers implements BufferSource {
   readonly #large: Uint8Array[] = [];
 
   take(length: number): Uint8Array {
-    if (length <= SMALL_BYTES) return this.#small.pop() ?? Buffer.allocUnsafeSlow(SMALL_BYTES);
-    if (length <= LARGE_BYTES) return this.#large.pop() ?? Buffer.allocUnsafeSlow(LARGE_BYTES);
+    if (length <= SMALL_BYTES)
+      return this.#small.pop() ?? withView(Buffer.allocUnsafeSlow(SMALL_BYTES));
+    if (length <= LARGE_BYTES)
+      return this.#large.pop() ?? withView(Buffer.allocUnsafeSlow(LARGE_BYTES));
     return Buffer.allocUnsafeSlow(length);
   }
 

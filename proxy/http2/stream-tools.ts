@@ -1,6 +1,7 @@
 /** What streams of one thread need for a moment only, and share. */
 import { randomBytes } from "node:crypto";
 
+import { withView } from "../http1/core/word-views.ts";
 import { FRAME_BYTES_MAX } from "./core/frames.ts";
 import { FieldBlock } from "./core/hpack/field-block.ts";
 import { Http1Request } from "./core/http1-request.ts";
@@ -54,7 +55,7 @@ interface Range {
   readonly end: number;
 }
 
-const allocate = (length: number): Buffer => Buffer.allocUnsafeSlow(length);
+const allocate = (length: number): Buffer => withView(Buffer.allocUnsafeSlow(length));
 /** Browsers send each cookie in a line of its own; they are joined before lines are counted. */
 const LINES_PER_LINE = 4;
 /** Size, line ends and last chunk. */

@@ -12,7 +12,7 @@
 import { COLON, CR, IS_TCHAR, IS_VALUE, LF, SPACE, TAB } from "./bytes.ts";
 import { nameOf } from "./header-names.ts";
 import type { RefusalCode } from "./refusal.ts";
-import { viewOf } from "./word-views.ts";
+import { skipPlainWords } from "./word-views.ts";
 
 /** Verdicts of a resumable parser. */
 export const MORE = 0;
@@ -77,7 +77,6 @@ export class HeaderLines {
     let at = base + this.#at;
     let phase = this.#phase;
     const entries = this.entries;
-    const view = viewOf(bytes);
     while (at < end) {
       const byte = bytes[at] as number;
       switch (phase) {
@@ -111,7 +110,7 @@ export class HeaderLines {
           phase = IN_VALUE;
           break;
         case IN_VALUE:
-          if (view !== undefined) at = skipPlainWords(view, at, end);
+          at = skipPlainWords(bytes, at, end);
           while (at < end && IS_VALUE[bytes[at] as number] === 1) at += 1;
           if (at === end) break;
           if (bytes[at] !== CR) return this.#refuse(at - base, codeInValue(bytes[at] as number));
@@ -168,21 +167,6 @@ export function valueRange(
     start: base + (lines.entries[line + VALUE_START] as number),
     end: base + (lines.entries[line + VALUE_END] as number),
   };
-}
-
-/**
- * Goes on four bytes at a time until one of them is a control character or DEL. Subtracting from each byte
- * sets its highest bit where it was less; that bytes above such a one may be taken for one does no harm.
- */
-function skipPlainWords(view: DataView, start: number, end: number): number {
-  let at = start;
-  for (; at + 4 <= end; at += 4) {
-    const word = view.getInt32(at, true);
-    const zeroAtDel = word ^ 0x7f7f_7f7f;
-    const less = ((word - 0x2020_2020) & ~word) | ((zeroAtDel - 0x0101_0101) & ~zeroAtDel);
-    if ((less & 0x8080_8080) !== 0) break;
-  }
-  return at;
 }
 
 function codeOfStart(byte: number): RefusalCode {

@@ -1,5 +1,5 @@
 /**
- * Copies bytes four at a time. A request is some thirty short copies: byte by byte, or by `set` and a
+ * Copies and scans bytes four at a time. A request is some thirty short copies: byte by byte, or by `set` and a
  * `subarray` for each, they took a tenth of its CPU time.
  *
  * A `DataView` costs more to make than a copy does, so only memory that lasts is given one.
@@ -11,10 +11,6 @@ type Viewed = Uint8Array & { readonly [VIEW]?: DataView };
 export function withView<Bytes extends Uint8Array>(bytes: Bytes): Bytes {
   const value = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   return Object.defineProperty(bytes, VIEW, { value });
-}
-
-export function viewOf(bytes: Viewed): DataView | undefined {
-  return bytes[VIEW];
 }
 
 /** Copies `start..end` of a source to `at` of another array, which has room for it. */
@@ -42,6 +38,23 @@ export function copyBytes(
       target[at + index] = source[start + index] as number;
     }
   }
+}
+
+/**
+ * Goes on four bytes at a time until one of them is a control character or DEL. Subtracting from each byte
+ * sets its highest bit where it was less; that bytes above such a one may be taken for one does no harm.
+ */
+export function skipPlainWords(bytes: Viewed, start: number, end: number): number {
+  const view = bytes[VIEW];
+  if (view === undefined) return start;
+  let at = start;
+  for (; at + WORD <= end; at += WORD) {
+    const word = view.getInt32(at, true);
+    const zeroAtDel = word ^ 0x7f7f_7f7f;
+    const less = ((word - 0x2020_2020) & ~word) | ((zeroAtDel - 0x0101_0101) & ~zeroAtDel);
+    if ((less & 0x8080_8080) !== 0) break;
+  }
+  return at;
 }
 
 const VIEW = Symbol("view");

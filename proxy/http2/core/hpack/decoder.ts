@@ -6,6 +6,7 @@
  * costs a copy.
  */
 import { COLON, IS_TCHAR, IS_VALUE, isBlank } from "../../../http1/core/bytes.ts";
+import { copyBytes, skipPlainWords } from "../../../http1/core/word-views.ts";
 import { FieldBlock, LINE_ADDED_BYTES, putColon, putLineEnd } from "./field-block.ts";
 import {
   BAD_NAME,
@@ -187,11 +188,8 @@ class StringLiteral {
   /** Writes the text and answers where it ends, or -1. */
   decode(source: Uint8Array, target: Uint8Array, at: number): number {
     if (this.isHuffman) return decodeHuffman(source, this.start, this.end, target, at);
-    const shift = at - this.start;
-    for (let from = this.start; from < this.end; from += 1) {
-      target[from + shift] = source[from] as number;
-    }
-    return this.end + shift;
+    copyBytes(source, this.start, this.end, target, at);
+    return at + this.end - this.start;
   }
 }
 
@@ -207,7 +205,7 @@ function isName(bytes: Uint8Array, start: number, end: number): boolean {
 
 function isValue(bytes: Uint8Array, start: number, end: number): boolean {
   if (start === end) return true;
-  for (let at = start; at < end; at += 1) {
+  for (let at = skipPlainWords(bytes, start, end); at < end; at += 1) {
     if (IS_VALUE[bytes[at] as number] === 0) return false;
   }
   return !isBlank(bytes[start]) && !isBlank(bytes[end - 1]);

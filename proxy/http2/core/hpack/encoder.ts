@@ -4,6 +4,7 @@
  * not depend on each other.
  */
 import { bytesOf, lowerOf } from "../../../http1/core/bytes.ts";
+import { copyBytes } from "../../../http1/core/word-views.ts";
 import { STATIC_FIELDS } from "./static-table.ts";
 
 /** Where fields are written; the caller has reserved room (see `FIELD_ADDED_BYTES_MAX`). */
@@ -97,11 +98,8 @@ function isSensitive(index: number, valueLength: number): boolean {
 /** Not in Huffman code: it makes a response's fields a fifth shorter, and costs more than all the rest. */
 function putString(out: FieldSink, source: Uint8Array, start: number, end: number): void {
   putInteger(out, 0, 0x7f, end - start);
-  const { target, at } = out;
-  const shift = at - start;
-  if (end - start > LOOP_BYTES_MAX) target.set(source.subarray(start, end), at);
-  else for (let from = start; from < end; from += 1) target[from + shift] = source[from] as number;
-  out.at = end + shift;
+  copyBytes(source, start, end, out.target, out.at);
+  out.at += end - start;
 }
 
 /** Writes an integer into the bits of `mask` and, where it is larger, into bytes of seven bits behind. */
@@ -155,9 +153,6 @@ function isText(bytes: Uint8Array, start: number, end: number, text: Uint8Array)
   }
   return true;
 }
-
-/** Above this a view and a call into the engine are cheaper than a loop, as in `HeadWriter`. */
-const LOOP_BYTES_MAX = 48;
 
 /** First bits of an indexed field, and of a literal that nobody may index. */
 const INDEXED = 0x80;

@@ -2,6 +2,7 @@
  * A decoded header section, as the lines of HTTP/1.1 that it becomes: the next step copies it whole.
  */
 import { COLON, CR, LF, SPACE } from "../../../http1/core/bytes.ts";
+import { withView } from "../../../http1/core/word-views.ts";
 import { COPY_SLACK, copyLine } from "./line-copy.ts";
 
 /** Integers per line: name start, name end, value start, value end; offsets in `bytes`. */
@@ -93,7 +94,7 @@ export class FieldBlock {
     const doubled = Math.max(needed, 2 * this.bytes.length, FIRST_BYTES);
     const bytes = new Uint8Array(Math.min(doubled, this.#bytesMax) + COPY_SLACK);
     bytes.set(this.bytes.subarray(0, this.end));
-    this.bytes = bytes;
+    this.bytes = withView(bytes);
     this.view = new DataView(bytes.buffer);
   }
 }

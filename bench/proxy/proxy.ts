@@ -1,5 +1,6 @@
 /**
- * Patina beside other proxies on the same machine, in the same run: CPU per request, requests per second, latency at half load, for each
+ * Patina beside other proxies on the same machine, in the same run: CPU per
+ * request, requests per second, latency at half load, for each
  * kind of traffic in cases.ts; memory per idle connection; a page in a browser; two data-plane
  * threads beside one.
  *

@@ -1,22 +1,23 @@
 /**
  * CPU of a request that goes through the edges of two regions, beside one that goes through one of them.
  *
- * The same machine, and the same edge in front of it, is behind both ways; the other edge sends what it
- * is asked to that one, over mutual TLS. A closed loop of keep-alive connections asks the one and the
- * other by turns. The edges have one core, load and machine another, as in `bench/proxy`.
+ * The same machine is behind both ways. One edge has it in its region and is asked; another has it, too, and
+ * gets the requests of a third over mutual TLS. Two closed loops of keep-alive connections take turns. The
+ * edges have one core, load and machine another, as in `bench/proxy`.
  */
 import { fileURLToPath } from "node:url";
-import { percentile, type Bench, type BenchContext, type Sample } from "../measure.ts";
+import type { Bench, BenchContext, Sample } from "../measure.ts";
 import { CASES, GET_HOST } from "../proxy/cases.ts";
 import { closedLoad } from "../proxy/load.ts";
 import { LOAD_CORE, pinnedTo, pinSelf, PROXY_CORE } from "../proxy/pinning.ts";
 import { treeCpuMs } from "../proxy/process-tree.ts";
 import { startUntilLine } from "../proxy/programs.ts";
+import { byTurns } from "../proxy/turns.ts";
 import { ANSWERED, Asker } from "./asker.ts";
 import { machineIn } from "./machines.ts";
 import { startRegions, type Region } from "./region-cluster.ts";
 
-/** `--seconds` of each turn, `--turns`. */
+/** `--seconds` for each way. */
 export const bench: Bench = {
   about: "CPU of a GET of 1 KiB through two edges, TLS between them, beside one edge",
   figures: [
@@ -31,65 +32,48 @@ export const bench: Bench = {
 async function* run(context: BenchContext): AsyncIterable<Sample> {
   const { flags, stack } = context;
   const seconds = Number(flags.get("seconds") ?? SECONDS);
-  const turns = Number(flags.get("turns") ?? TURNS);
   const command = [process.execPath, UPSTREAM];
   const { line } = await startUntilLine(command, { stack, cores: LOAD_CORE });
-  const regions = await startRegions(context, ["ams", "syd"], {
-    launcher: pinnedTo(PROXY_CORE),
-    config: EDGE_CONFIG,
-  });
+  const options = { launcher: pinnedTo(PROXY_CORE), config: EDGE_CONFIG };
+  const [alone] = (await startRegions(context, ["nrt"], options)) as [Region];
+  const [near, far] = (await startRegions(context, ["ams", "syd"], options)) as [Region, Region];
   pinSelf();
-  const [near, far] = regions as [Region, Region];
-  await near.worker.put(`hostnames/${GET_HOST}`, { app: "get" });
-  const machine = machineIn(near.name, { app: "get", port: Number(line) });
-  await near.worker.put("machines/get", machine);
-  for (const region of regions) {
+  for (const { worker, name } of [alone, near]) {
+    await worker.put(`hostnames/${GET_HOST}`, { app: "get" });
+    await worker.put("machines/get", machineIn(name, { app: "get", port: Number(line) }));
+  }
+  for (const region of [alone, far]) {
     const asker = new Asker(region);
     stack.defer(() => asker.close());
     await asker.until(GET_HOST, ANSWERED);
-    await closedLoad(GET, loadOn(region), WARM_UP_SECONDS);
   }
-  for (;;) {
-    const one: number[] = [];
-    const two: number[] = [];
-    const asked: number[] = [];
-    for (let turn = 0; turn < turns; turn += 1) {
-      // Whoever is first has no advantage.
-      for (const region of turn % 2 === 0 ? [near, far] : [far, near]) {
-        const usedUs = await cpuOf(region, regions, seconds);
-        if (region === near) one.push(usedUs(near));
-        else {
-          two.push(usedUs(near) + usedUs(far));
-          asked.push(usedUs(far));
-        }
-      }
-    }
-    const [oneUs, twoUs, askedUs] = [one, two, asked].map((of) => percentile(of, 0.5)) as [
-      number,
-      number,
-      number,
-    ];
-    yield {
-      "two edges to one": twoUs / oneUs,
+  const measure = async (secondsEach: number): Promise<Sample> => {
+    const outcomes = await byTurns([
+      () => cpuOf([alone], 2 * secondsEach),
+      () => cpuOf([far, near], 2 * secondsEach),
+    ]);
+    const [oneUs = 0, askedUs = 0, gatewayUs = 0] = outcomes.flatMap((outcome) => {
+      if (outcome.status === "rejected") throw outcome.reason;
+      return outcome.value.result;
+    });
+    return {
+      "two edges to one": (askedUs + gatewayUs) / oneUs,
       "CPU through one edge": oneUs,
-      "CPU through two edges": twoUs,
+      "CPU through two edges": askedUs + gatewayUs,
       "of which the one that is asked": askedUs,
     };
-  }
+  };
+  await measure(WARM_UP_SECONDS);
+  for (;;) yield await measure(seconds);
 }
 
-/** Asks one edge; what each of them used for a request, in microseconds. */
-async function cpuOf(
-  asked: Region,
-  regions: readonly Region[],
-  seconds: number,
-): Promise<(region: Region) => number> {
-  const before = new Map(regions.map((region) => [region, treeCpuMs(region.edge.pid)]));
-  const { requests } = await closedLoad(GET, loadOn(asked), seconds);
-  const usedMs = new Map(
-    regions.map((region) => [region, treeCpuMs(region.edge.pid) - (before.get(region) ?? 0)]),
+/** Asks the first of these edges; what each has used for a request, in microseconds. */
+async function cpuOf(way: readonly [Region, ...Region[]], seconds: number): Promise<number[]> {
+  const beforeMs = way.map(({ edge }) => treeCpuMs(edge.pid));
+  const { requests } = await closedLoad(GET, loadOn(way[0]), seconds);
+  return way.map(
+    ({ edge }, at) => ((treeCpuMs(edge.pid) - (beforeMs[at] ?? 0)) * 1_000) / requests,
   );
-  return (region) => ((usedMs.get(region) ?? Number.NaN) * 1_000) / requests;
 }
 
 function loadOn({ edge }: Region): { readonly port: number; readonly tlsPort: number } {
@@ -99,7 +83,6 @@ function loadOn({ edge }: Region): { readonly port: number; readonly tlsPort: nu
 const GET = CASES.find(({ name }) => name === "get-1k")!;
 const UPSTREAM = fileURLToPath(new URL("../proxy/upstream.ts", import.meta.url));
 const SECONDS = 3;
-const TURNS = 7;
 /** As in `bench/proxy`: code is compiled in steps. */
 const WARM_UP_SECONDS = 6;
 const EDGE_CONFIG = {

@@ -32,6 +32,7 @@ export class MachineSession implements MachineConnection, SessionOwner, Upstream
   /** Since when it has no streams; coarse monotonic milliseconds. */
   idleSinceMs = 0;
   isConnected = false;
+  deferred: MachineStream | null = null;
 
   readonly #connection: UpstreamConnection;
   readonly #turn: OutputTurn;
@@ -107,6 +108,7 @@ export class MachineSession implements MachineConnection, SessionOwner, Upstream
     this.#heardAtMs = this.parts.deadlines.nowMs;
     this.#connection.isStreaming = end - start >= STREAMING_BYTES;
     this.session.receive(bytes, { start, end }, this.parts.deadlines.nowMs);
+    this.deferred?.passDeferred();
     if (!this.session.isOver) return;
     this.#output.writeLast();
     this.#end("HTTP2_SYNTAX");

@@ -5,6 +5,7 @@
 import { COLON } from "../http1/core/bytes.ts";
 import { DONE } from "../http1/core/header-lines.ts";
 import { METHOD } from "../http1/core/methods.ts";
+import { copyBytes } from "../http1/core/word-views.ts";
 import type { EngineParts } from "../http1/engine-parts.ts";
 import type { Upstream } from "../types.ts";
 import {
@@ -20,13 +21,15 @@ import type { FieldBlock } from "./core/hpack/field-block.ts";
 import type { Session } from "./core/session.ts";
 import type { Stream, StreamReceiver } from "./core/stream.ts";
 import { FramedBody } from "./framed-body.ts";
-import type { StreamTools } from "./stream-tools.ts";
+import { DEFERRED_BYTES_MAX, type StreamTools } from "./stream-tools.ts";
 
 /** The connection that a stream belongs to. */
 export interface MachineConnection {
   readonly session: Session;
   readonly parts: Pick<EngineParts, "deadlines" | "ownRequestHeads" | "settings">;
   readonly tools: StreamTools;
+  /** The stream whose head lies in `tools.joined`, until the next frame or the end of this read. */
+  deferred: MachineStream | null;
   ownsBytes(bytes: Buffer): boolean;
   releaseBytes(bytes: Buffer): void;
   /** A request that was made at `sinceMs` is given up before its response was whole. */
@@ -45,6 +48,7 @@ export class MachineStream implements UpstreamLink, StreamReceiver {
   readonly #sinceMs: number;
   #isHead = false;
   #isChunked = false;
+  #deferredBytes = 0;
   /** All of the response has been handed over. */
   #isWhole = false;
   #isPaused = false;
@@ -110,7 +114,8 @@ export class MachineStream implements UpstreamLink, StreamReceiver {
   }
 
   ownsBytes(bytes: Buffer): boolean {
-    return bytes !== this.#connection.tools.chunk && this.#connection.ownsBytes(bytes);
+    const { chunk, joined } = this.#connection.tools;
+    return bytes !== chunk && bytes !== joined && this.#connection.ownsBytes(bytes);
   }
 
   releaseBytes(bytes: Buffer): void {
@@ -120,7 +125,8 @@ export class MachineStream implements UpstreamLink, StreamReceiver {
   // ------------------------------------------------------------ from the machine
 
   fieldsCame(fields: FieldBlock, isLast: boolean): void {
-    const { session, tools } = this.#connection;
+    const { session, tools, deferred } = this.#connection;
+    deferred?.passDeferred();
     const { response } = tools;
     const stream = this.#stream as Stream;
     if (stream.isAnswered) {
@@ -133,23 +139,38 @@ export class MachineStream implements UpstreamLink, StreamReceiver {
     if (!isGood) return this.#refuse(session, stream);
     stream.isAnswered = response.status >= FINAL;
     this.#isChunked = response.isChunked;
-    this.#pass(response.head as Buffer, { end: response.out.at, isLast });
+    const { at: end } = response.out;
+    if (isLast || !stream.isAnswered || end > DEFERRED_BYTES_MAX) {
+      return this.#pass(response.head as Buffer, { end, isLast });
+    }
+    // As a rule the body's first frame follows, and the two cost the client one write.
+    copyBytes(response.head, 0, end, tools.joined, 0);
+    this.#deferredBytes = end;
+    this.#connection.deferred = this;
+  }
+
+  /** No body has come with its head. */
+  passDeferred(): void {
+    this.#connection.deferred = null;
+    this.#pass(this.#connection.tools.joined, { end: this.#deferredBytes, isLast: false });
   }
 
   dataCame(came: Uint8Array, { start, end }: DataRange, isLast: boolean): void {
-    // Bodies are handed over where they were read.
-    const bytes = came as Buffer;
+    const { tools, deferred } = this.#connection;
+    if (deferred !== this) deferred?.passDeferred();
     const payload = end - start;
-    if (!this.#isChunked) return this.#pass(bytes, { start, end, isLast, payload });
-    const { tools } = this.#connection;
-    this.#pass(tools.chunk, {
-      end: tools.putChunk(bytes, { start, end }, isLast),
-      isLast,
-      payload,
-    });
+    // Bodies are handed over where they were read.
+    const bytes = this.#isChunked ? tools.chunk : (came as Buffer);
+    const from = this.#isChunked ? 0 : start;
+    const to = this.#isChunked ? tools.putChunk(came as Buffer, { start, end }, isLast) : end;
+    if (deferred !== this) return this.#pass(bytes, { start: from, end: to, isLast, payload });
+    this.#connection.deferred = null;
+    copyBytes(bytes, from, to, tools.joined, this.#deferredBytes);
+    this.#pass(tools.joined, { end: this.#deferredBytes + to - from, isLast, payload });
   }
 
   wasReset(code: number): void {
+    this.#connection.deferred?.passDeferred();
     if (code === HTTP2_ERROR.refusedStream) this.#close(REFUSED_STREAM);
     else if (this.#held.length > 0) this.#closedBy = CODES[code] ?? "ECONNRESET";
     else this.#close(CODES[code] ?? "ECONNRESET");

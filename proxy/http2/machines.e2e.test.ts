@@ -3,8 +3,9 @@ import { once } from "node:events";
 import { constants, type ServerHttp2Stream } from "node:http2";
 import { createServer, type Socket } from "node:net";
 import type { AddressInfo } from "node:net";
-import { afterEach, expect, test } from "vitest";
+import { afterEach, expect, test, vi } from "vitest";
 
+import { HandleSocket } from "../sockets/handle-socket.ts";
 import { answerOf, ask, http2Client, http2Machine } from "../testing/test-http2.ts";
 import { TestStack } from "../testing/test-stack.ts";
 
@@ -27,6 +28,28 @@ test("many requests share one connection, and each gets its answer", async () =>
   expect(proxy.engine.pool.stats).toMatchObject({ dialled: 1 });
   expect(proxy.inFlight()).toBe(0);
 });
+
+test.each([{}, { "content-length": 5 }])(
+  "a head (%o) that comes with its body is one write, and one that comes alone waits for none",
+  async (length) => {
+    const late = Promise.withResolvers<ServerHttp2Stream>();
+    const machine = await http2Machine(stack, (stream, headers) => {
+      stream.respond({ ":status": 200, ...length });
+      if (headers[":path"] === "/late") late.resolve(stream);
+      else stream.end("hello");
+    });
+    const proxy = await stack.proxy({ ports: [machine.port], hasHttp2Upstreams: true });
+    const writes = vi.spyOn(HandleSocket.prototype, "write");
+    stack.defer(() => writes.mockRestore());
+    const url = `http://127.0.0.1:${proxy.port}`;
+    expect(await (await fetch(`${url}/`)).text()).toBe("hello");
+    const texts = writes.mock.calls.map(([bytes]) => Buffer.from(bytes).toString("latin1"));
+    expect(texts.filter((text) => /^HTTP\/1.1 200.*hello/s.test(text))).toHaveLength(1);
+    const response = await fetch(`${url}/late`);
+    (await late.promise).end("later");
+    expect(await response.text()).toBe("later");
+  },
+);
 
 test("more trailers than a head may have lines pass both ways", async () => {
   const trailers = Object.fromEntries(Array.from({ length: 110 }, (_, at) => [`x-${at}`, "1"]));

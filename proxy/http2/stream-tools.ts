@@ -16,6 +16,8 @@ export class StreamTools {
   readonly request = new Http1Request(allocate);
   /** Where body bytes get the framing of HTTP/1.1: valid until the next call of `putChunk`. */
   readonly chunk: Buffer = Buffer.allocUnsafeSlow(FRAME_BYTES_MAX + CHUNK_ADDED_BYTES);
+  /** Where the head of a machine's response waits for the first frame of its body, during one read. */
+  readonly joined: Buffer = allocate(DEFERRED_BYTES_MAX + this.chunk.length);
 
   constructor({ headBytesMax, headerLinesMax }: HeadSizes) {
     this.fields = new FieldBlock({
@@ -55,6 +57,8 @@ interface Range {
   readonly end: number;
 }
 
+/** Longer heads of responses are passed on without waiting for their body. */
+export const DEFERRED_BYTES_MAX = 8_192;
 const allocate = (length: number): Buffer => withView(Buffer.allocUnsafeSlow(length));
 /** Browsers send each cookie in a line of its own; they are joined before lines are counted. */
 const LINES_PER_LINE = 4;

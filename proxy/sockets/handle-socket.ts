@@ -16,7 +16,7 @@ export class HandleSocket implements ClientSocket, HandleOwner {
   readBuffer: Buffer;
   /** Gets what is read in place of `onread`, valid during the call. */
   divertTo: ((bytes: Buffer) => void) | null = null;
-  /** A write to a peer that is gone counts as done, and reads say it: see `../upstream/read-after-reset.ts`. */
+  /** A write to a peer that is gone counts as done, and reads say it: see `read-after-reset.ts`. */
   readsAfterReset = false;
 
   #handle: SocketHandle;

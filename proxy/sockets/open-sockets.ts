@@ -5,7 +5,7 @@ import { NativeSockets } from "./native-sockets.ts";
 import { NODE_SOCKETS } from "./node-sockets.ts";
 import type { Sockets } from "./types.ts";
 
-/** By the addon, if there is one. Its file may have gone with a cache since the start: an edge still serves. */
+/** By the addon, if there is one. Its file may have gone with a cache: an edge still serves. */
 export function openSockets(addonPath: string | undefined, log: Logger): Sockets {
   if (addonPath === undefined) return NODE_SOCKETS;
   try {

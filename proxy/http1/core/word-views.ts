@@ -1,6 +1,6 @@
 /**
- * Copies and scans bytes four at a time. A request is some thirty short copies: byte by byte, or by `set` and a
- * `subarray` for each, they took a tenth of its CPU time.
+ * Copies and scans bytes four at a time. A request is some thirty short copies: byte by byte, or
+ * by `set` and a `subarray` for each, they take a fourteenth of its CPU time.
  *
  * A `DataView` costs more to make than a copy does, so only memory that lasts is given one.
  */

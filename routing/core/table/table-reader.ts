@@ -308,7 +308,7 @@ export class TableReader implements PickContext {
     return found;
   }
 
-  /** Calls for each service that takes traffic of a host, and each region; `visit` must not read the table. */
+  /** Calls for each service and region that takes traffic of a host; `visit` must not read the table. */
   eachService(host: string, visit: (cell: number, generation: number) => void): void {
     this.#begin();
     const { words } = this.memory;

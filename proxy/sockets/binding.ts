@@ -43,7 +43,7 @@ export interface TlsContextOptions {
   readonly certificates: readonly Uint8Array[];
   readonly speaksTls12: boolean;
   readonly speaksHttp2: boolean;
-  /** As OpenSSL lists them, for TLS 1.2 and for 1.3. */
+  /** As OpenSSL lists them, for TLS 1.2 and for 1.3; empty = its own. */
   readonly ciphers: string;
   readonly cipherSuites: string;
   /** 80 bytes. */

@@ -29,12 +29,13 @@ export class NativeTls {
   createServer(settings: TlsSettings): TlsServer {
     const { certificates, minVersion, speaksHttp2, ticketKeys, clientAuthorities } = settings;
     const names = DEFAULT_CIPHERS.split(":");
+    const ciphers = names.filter((name) => !isSuite(name)).join(":");
     const context = this.calls.createContext({
       certificates: certificates.map(({ key, chain }) => Buffer.from(key + chain)),
-      speaksTls12: minVersion === "TLSv1.2",
+      speaksTls12: minVersion === "TLSv1.2" && ciphers !== "",
       speaksHttp2,
-      ciphers: names.filter((name) => !name.startsWith("TLS_")).join(":"),
-      cipherSuites: names.filter((name) => name.startsWith("TLS_")).join(":"),
+      ciphers,
+      cipherSuites: names.filter(isSuite).join(":"),
       ticketKeys: new Uint8Array(hkdfSync("sha256", ticketKeys, "", "tickets", TICKET_KEYS_BYTES)),
       verifiesClients: clientAuthorities !== null,
       clientAuthorities,
@@ -215,6 +216,10 @@ class TlsHandle implements SocketHandle, HandleOwner {
     if (status === WRITE_PENDING) this.#isBehind = true;
     return status;
   }
+}
+
+function isSuite(name: string): boolean {
+  return /^!?TLS_/.test(name);
 }
 
 const BAD_PROTOCOL = -constants.errno.EPROTO;

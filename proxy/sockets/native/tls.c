@@ -117,7 +117,7 @@ static bool set_ciphers(Call *call, SSL_CTX *context, const char *name,
   napi_value value = option(call, name);
   napi_status status = napi_get_value_string_latin1(call->env, value, list, sizeof list, &length);
   require(call, status == napi_ok && length < sizeof list - 1, name);
-  return call->is_ok && set(context, list) == 1;
+  return call->is_ok && (length == 0 || set(context, list) == 1);
 }
 
 static bool configure(Call *call, SSL_CTX *context) {

@@ -13,7 +13,7 @@ const SAMPLES: readonly Sample[] = [
 
 test("the report has goals, medians with their spread, and each proxy beside nginx", () => {
   const text = markdownOf(reportOf(SAMPLES));
-  expect(text).toContain("| get-0 patina/nginx CPU | 1.30 (1.10-1.50) x | <= 1.2 | MISSED |");
+  expect(text).toContain("| get-0 patina/nginx CPU | 1.30 (1.10-1.50) x | <= 1.1 | MISSED |");
   expect(text).toContain("| patina | 26.0 (22.0-30.0) | 1.30 | - | - |");
   expect(text).toContain("| nginx | 20.0 | 1.00 |");
   expect(text).toContain("a remark");

@@ -119,6 +119,15 @@ describe.each(KINDS)("$name sockets", (sockets) => {
     expect(read).toEqual([]);
   });
 
+  test.runIf(sockets.name === "native")("a client of TLS 1.2 cannot renegotiate", async () => {
+    const { socket, peer } = await connected(sockets, { maxVersion: "TLSv1.2" });
+    socket.write(Buffer.from("secured"));
+    await once(peer, "data");
+    await nextTurn();
+    (peer as TLSSocket).renegotiate({}, () => undefined);
+    expect(String((await once(peer, "error"))[0])).toContain("no renegotiation");
+  });
+
   test("a client that knows no protocol of ours is refused", async () => {
     await expect(connected(sockets, { ALPNProtocols: ["spdy/3"] })).rejects.toThrow("not secured");
   });

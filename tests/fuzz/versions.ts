@@ -200,14 +200,12 @@ export class VersionJudge {
   #encoded(made: readonly Field[]): FieldBlock | null {
     const sink = this.#sink(made.reduce((sum, pair) => sum + pair.join("").length + 16, 0));
     for (const [name, value] of made) {
-      const source = bytesOf(`${name}${value}`);
+      // The encoder writes small letters, or an index: other names take the place of one that has none.
+      const isSmall = name === name.toLowerCase();
+      const source = bytesOf(`${isSmall ? name : "x".repeat(name.length)}${value}`);
       const from = sink.at;
       putField(sink, source, 0, name.length, name.length, source.length);
-      // The encoder writes small letters.
-      if (name !== name.toLowerCase()) {
-        const at = sink.target.indexOf(name.length, from) + 1;
-        sink.target.set(source.subarray(0, name.length), at);
-      }
+      if (!isSmall) sink.target.set(bytesOf(name), sink.target.indexOf(name.length, from) + 1);
     }
     return this.#decode(sink);
   }

@@ -205,11 +205,8 @@ async function measureCase(parts: {
   // Code is compiled in steps, each kind of traffic has some of its own, and a proxy runs for weeks.
   await closedFigures(one, [...taking], WARM_UP_SECONDS);
   for (const [at, sample] of samples.entries()) {
-    for (const [rival, outcome] of await closedFigures(
-      one,
-      rotated([...taking], at),
-      plan.seconds,
-    )) {
+    const outcomes = await closedFigures(one, rotated([...taking], at), plan.seconds);
+    for (const [rival, outcome] of outcomes) {
       if (outcome.status === "rejected") leaveOut(rival, outcome.reason);
       else {
         const { CPU, rate, busy } = outcome.value;
@@ -219,21 +216,22 @@ async function measureCase(parts: {
     }
   }
   const rate = plan.hasLatency && hasOpenLoop(one) ? halfOfNginx(one, [...taking], samples) : null;
-  if (rate !== null) context.note(`${one.name}: latency at ${rate.toFixed(0)} requests per second`);
-  for (const [at, sample] of samples.entries()) {
-    for (const rival of rate === null ? [] : rotated([...taking], at)) {
-      onlyRuns(rival, rivals);
-      await sleep(PAUSE_SECONDS * 1_000);
-      try {
-        const told = await openFigures(one, rival, { seconds: plan.seconds, rate: rate ?? 0 });
-        const { p50, p99, answered } = told;
-        addTo(sample, one.name, rival, told);
-        tell(
-          rival,
-          `p50 ${p50?.toFixed(2)} ms, p99 ${p99?.toFixed(2)} ms, ${answered?.toFixed(1)} %`,
-        );
-      } catch (error) {
-        leaveOut(rival, error);
+  if (rate !== null) {
+    context.note(`${one.name}: latency at ${rate.toFixed(0)} requests per second`);
+    const measureLatency = async (rival: Rival, sample: Samples[number]): Promise<void> => {
+      const told = await openFigures(one, rival, { seconds: plan.seconds, rate });
+      const { p50, p99, answered } = told;
+      addTo(sample, one.name, rival, told);
+      tell(
+        rival,
+        `p50 ${p50?.toFixed(2)} ms, p99 ${p99?.toFixed(2)} ms, ${answered?.toFixed(1)} %`,
+      );
+    };
+    for (const [at, sample] of samples.entries()) {
+      for (const rival of rotated([...taking], at)) {
+        onlyRuns(rival, rivals);
+        await sleep(PAUSE_SECONDS * 1_000);
+        await measureLatency(rival, sample).catch((error: unknown) => leaveOut(rival, error));
       }
     }
   }

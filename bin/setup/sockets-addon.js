@@ -32,7 +32,7 @@ export async function ensureSocketsAddon({ nodePath }) {
     await ensureBuilt(built, async (output) => {
       await build({ nodePath, output });
       const fault = await prove(output);
-      if (fault !== null) throw new SetupError(fault.trim().split("\n").at(-1) ?? "");
+      if (fault !== null) throw new SetupError(fault);
     });
     return built;
   } catch (error) {

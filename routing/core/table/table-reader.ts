@@ -175,10 +175,11 @@ export class TableReader implements PickContext {
   #pickElsewhere(route: number, isLocal: boolean): void {
     const result = this.#pick;
     const { words } = this.memory;
-    const all = this.#regions.of(appOfRoute(words, route));
+    const app = appOfRoute(words, route);
+    const all = this.#regions.of(app);
     if (all.length === 0) return;
     if (isLocal) {
-      if (words[appOfRoute(words, route) + APP.block] === 0) result.reason = "onlyElsewhere";
+      if (words[app + APP.block] === 0) result.reason = "onlyElsewhere";
       return;
     }
     const regions = all.filter((one) => !this.#isExcluded(one, this.#question.excluded));

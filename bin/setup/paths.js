@@ -109,9 +109,14 @@ export function sqlDeadlinePath(env = process.env) {
 export const ADDON_OFF = "off";
 
 /** Files of the addon for sockets, from the root. */
-export const ADDON_SOURCES = ["addon.h", "addon.c", "poller.c", "tls.c"].map(
-  (file) => `proxy/sockets/native/${file}`,
-);
+export const ADDON_SOURCES = [
+  "addon.h",
+  "addon.c",
+  "poller.c",
+  "tls.c",
+  "tls-context.h",
+  "tls-context.c",
+].map((file) => `proxy/sockets/native/${file}`);
 
 /**
  * The addon for sockets, in the same way: PATINA_SOCKETS_ADDON when set. Undefined = there is none.

@@ -3,7 +3,7 @@ import { type AddressInfo, connect, createServer } from "node:net";
 import { expect, test } from "vitest";
 import type { OwnPlaces } from "../../routing/types.ts";
 import { configFile } from "../config.ts";
-import { endsOf } from "../upstream/upstream-connection.ts";
+import { endsOf } from "../upstream/dial.ts";
 import { OwnListeners } from "./own-listeners.ts";
 
 test("a connection is known by what it has reached, whatever was dialled", async () => {

@@ -9,7 +9,7 @@ import { ownListenerAt } from "../../routing/core/own-listeners.ts";
 import type { OwnListener, OwnPlaces, Place } from "../../routing/types.ts";
 import type { PatinaConfig } from "../config.ts";
 import { metricsAddressOf } from "../process/effective-config.ts";
-import type { ConnectionEnds } from "../upstream/upstream-connection.ts";
+import type { ConnectionEnds } from "../upstream/dial.ts";
 import { clientAddress } from "./core/client-address.ts";
 
 /** Names of the listeners. Gossip is none of them: it is UDP, and a machine may have its port of TCP. */

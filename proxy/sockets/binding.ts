@@ -27,29 +27,44 @@ export interface PollerCalls {
 }
 
 export interface TlsCalls {
-  createContext(options: TlsContextOptions): TlsContext;
+  createServerContext(options: ServerContextOptions): TlsContext;
+  createClientContext(options: ClientContextOptions): TlsContext;
   /** `id` is a small number that no open connection has. 0 = there is no memory for it. */
-  open(id: number, context: TlsContext): number;
+  openAsServer(id: number, context: TlsContext): number;
+  /** The same; an empty name is not sent. A `decrypt` of no bytes makes the hello. */
+  openAsClient(id: number, context: TlsContext, serverName: string, isHttp2: 0 | 1): number;
   /** Takes all bytes, and answers how many it has put `into`, which has room for one record more. */
   decrypt(id: number, bytes: Uint8Array, length: number, into: Uint8Array): number;
   encrypt(id: number, bytes: Uint8Array): void;
+  /** DER. Its chain is verified; its names are not. */
+  peerCertificate(id: number): Buffer | undefined;
+  /** Why `decrypt` has just failed: OpenSSL's name for a bad certificate, or its words in lower case. */
+  failureOf(id: number): string | undefined;
   /** Makes the close-notify. */
   end(id: number): void;
   close(id: number): void;
 }
 
-export interface TlsContextOptions {
+export interface ContextOptions {
   /** PEM: a key, then its chain. */
   readonly certificates: readonly Uint8Array[];
+  /** PEM of those that the peer's certificate must come from. */
+  readonly authorities: Uint8Array | null;
   readonly speaksTls12: boolean;
-  readonly speaksHttp2: boolean;
   /** As OpenSSL lists them, for TLS 1.2 and for 1.3; empty = its own. */
   readonly ciphers: string;
   readonly cipherSuites: string;
+}
+
+export interface ServerContextOptions extends ContextOptions {
+  readonly speaksHttp2: boolean;
   /** 80 bytes. */
   readonly ticketKeys: Uint8Array;
   readonly verifiesClients: boolean;
-  readonly clientAuthorities: Uint8Array | null;
+}
+
+export interface ClientContextOptions extends ContextOptions {
+  readonly allowsPartialChain: boolean;
 }
 
 /** OpenSSL's `SSL_CTX`. */

@@ -60,6 +60,11 @@ export class HandleSocket implements ClientSocket, HandleOwner {
     else this.#onError = listener;
   }
 
+  /** For a connection that is dialled with TLS. */
+  whenSecure(then: () => void): void {
+    this.#onSecure = then;
+  }
+
   /** Begins the handshake, with the bytes that were read already. One that fails closes the socket. */
   secure(server: TlsServer, first: Buffer, then: (isResumed: boolean) => void): void {
     this.#onSecure = then;
@@ -160,10 +165,10 @@ export class HandleSocket implements ClientSocket, HandleOwner {
     this.#notify();
   }
 
-  handleFailed(errno: number): void {
+  handleFailed(errno: number, code?: string): void {
     if (this.destroyed) return;
     this.#close(false);
-    this.#onError?.({ code: getSystemErrorName(errno) });
+    this.#onError?.({ code: code ?? getSystemErrorName(errno) });
   }
 
   handleClosed(): void {

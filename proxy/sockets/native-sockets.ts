@@ -8,7 +8,15 @@ import { AGAIN, NativeHandle } from "./native-handle.ts";
 import { NativeTls } from "./native-tls.ts";
 import { listeningHandleOf } from "./node-sockets.ts";
 import { type Polled, Poller } from "./poller.ts";
-import type { AcceptOptions, SocketHandle, Sockets, TlsServer, TlsSettings } from "./types.ts";
+import type {
+  AcceptOptions,
+  SocketHandle,
+  Sockets,
+  TlsPeer,
+  TlsServer,
+  TlsSettings,
+  TlsTrust,
+} from "./types.ts";
 
 /** One for a thread; what it has opened is closed when that ends. */
 export class NativeSockets implements Sockets {
@@ -37,8 +45,11 @@ export class NativeSockets implements Sockets {
     return (this.#tls ??= new NativeTls(this.#binding)).createServer(settings);
   }
 
-  readonly connect = ({ host, port }: Place): SocketHandle =>
+  readonly connect = ({ host, port }: Place): NativeHandle =>
     new NativeHandle(this.#poller, this.#poller.calls.connect(host, port), host, true);
+
+  readonly connectTls = (peer: TlsPeer, trust: TlsTrust): SocketHandle =>
+    (this.#tls ??= new NativeTls(this.#binding)).connect(() => this.connect(peer), peer, trust);
 }
 
 /**

@@ -1,233 +1,75 @@
-/** TLS of an accepted native connection: what it reads is decrypted, what is written to it encrypted. */
+/** Makes the addon's TLS contexts from settings, with the ciphers and versions that Node itself would have. */
 import { hkdfSync } from "node:crypto";
-import { constants } from "node:os";
-import { DEFAULT_CIPHERS } from "node:tls";
-import type { Place } from "../../routing/types.ts";
-import { type Binding, TLS_FLAG, TLS_STATE, type TlsCalls, type TlsContext } from "./binding.ts";
+import { DEFAULT_CIPHERS, DEFAULT_MIN_VERSION } from "node:tls";
+import type { Binding, ContextOptions, TlsContext } from "./binding.ts";
 import type { NativeHandle } from "./native-handle.ts";
-import {
-  type HandleOwner,
-  type SocketHandle,
-  type TlsServer,
-  type TlsSettings,
-  WRITE_PENDING,
+import { TlsBuffers, TlsHandle } from "./tls-handle.ts";
+import type {
+  SocketHandle,
+  TlsCertificate,
+  TlsPeer,
+  TlsServer,
+  TlsSettings,
+  TlsTrust,
 } from "./types.ts";
 
-/** What the connections of a thread share: no bytes stay in it from one call to the next. */
+/** One for a thread. */
 export class NativeTls {
-  readonly calls: TlsCalls;
-  readonly state = new Int32Array(new ArrayBuffer(TLS_STATE.fields * 4));
-  readonly output = Buffer.allocUnsafeSlow(WRITE_BYTES_MAX + RECORD_BYTES_MAX);
-  readonly #input = Buffer.allocUnsafeSlow(WRITE_BYTES_MAX);
-  readonly #inputByRoom = new Map<number, Buffer>();
+  readonly #buffers: TlsBuffers;
+  readonly #contextByTrust = new WeakMap<TlsTrust, TlsContext>();
 
   constructor(binding: Binding) {
-    this.calls = binding.openTls(this.state, this.output);
+    this.#buffers = new TlsBuffers(binding);
   }
 
-  /** With the ciphers that Node itself would have, its flag `--tls-cipher-list` included. */
   createServer(settings: TlsSettings): TlsServer {
     const { certificates, minVersion, speaksHttp2, ticketKeys, clientAuthorities } = settings;
-    const names = DEFAULT_CIPHERS.split(":");
-    const ciphers = names.filter((name) => !isSuite(name)).join(":");
-    const context = this.calls.createContext({
-      certificates: certificates.map(({ key, chain }) => Buffer.from(key + chain)),
-      speaksTls12: minVersion === "TLSv1.2" && ciphers !== "",
-      speaksHttp2,
-      ciphers,
-      cipherSuites: names.filter(isSuite).join(":"),
-      ticketKeys: new Uint8Array(hkdfSync("sha256", ticketKeys, "", "tickets", TICKET_KEYS_BYTES)),
+    const context = this.#buffers.calls.createServerContext({
+      ...commonOptions(certificates, minVersion),
+      authorities: clientAuthorities,
       verifiesClients: clientAuthorities !== null,
-      clientAuthorities,
+      speaksHttp2,
+      ticketKeys: new Uint8Array(hkdfSync("sha256", ticketKeys, "", "tickets", TICKET_KEYS_BYTES)),
     });
     return {
-      secure: (tcp, first) => new TlsHandle(this, tcp as NativeHandle, { context, first }),
+      secure: (tcp, first) => new TlsHandle(this.#buffers, tcp as NativeHandle, { context, first }),
     };
   }
 
-  /**
-   * Memory for so few bytes that what they come to fits into a buffer, with the record that they complete:
-   * nothing is left over when a reader pauses. Readers have buffers of a few sizes.
-   */
-  inputFor({ length }: Buffer): Buffer {
-    let input = this.#inputByRoom.get(length);
-    if (input === undefined) {
-      input = this.#input.subarray(0, length - RECORD_BYTES_MAX);
-      this.#inputByRoom.set(length, input);
-    }
-    return input;
+  /** `dial` is called when nothing can throw any more. */
+  connect(dial: () => NativeHandle, peer: TlsPeer, trust: TlsTrust): SocketHandle {
+    const context = this.#contextByTrust.getOrInsertComputed(trust, () =>
+      this.#buffers.calls.createClientContext({
+        ...commonOptions(
+          trust.certificate === null ? [] : [trust.certificate],
+          DEFAULT_MIN_VERSION,
+        ),
+        authorities: Buffer.from(trust.authorities),
+        allowsPartialChain: trust.allowsPartialChain,
+      }),
+    );
+    return new TlsHandle(this.#buffers, dial(), { context, peer });
   }
 }
 
-class TlsHandle implements SocketHandle, HandleOwner {
-  readonly #tls: NativeTls;
-  readonly #tcp: NativeHandle;
-  /** -1 = OpenSSL has nothing of it. */
-  #id: number;
-  #owner!: HandleOwner;
-  #first: Buffer | null;
-  #isSecure = false;
-  #hasPeerEnded = false;
-  /** The network has not taken all; and whether the owner waits for that. */
-  #isBehind = false;
-  #isWriting = false;
-  #whenSent: (() => void) | null = null;
-  /** Made by reads while the network is behind. */
-  #answerBytes = 0;
-
-  constructor(tls: NativeTls, tcp: NativeHandle, of: { context: TlsContext; first: Buffer }) {
-    this.#tls = tls;
-    this.#tcp = tcp;
-    this.#id = tls.calls.open(tcp.id, of.context) === 0 ? -1 : tcp.id;
-    this.#first = of.first.length === 0 ? null : of.first;
-  }
-
-  start(owner: HandleOwner): void {
-    this.#owner = owner;
-    this.#tcp.start(this);
-    if (this.#first === null && this.#id >= 0) return;
-    this.#tcp.pause();
-    process.nextTick(() => this.#takeFirst());
-  }
-
-  get remoteAddress(): string {
-    return this.#tcp.remoteAddress;
-  }
-
-  placeOf(side: "local" | "remote"): Place | undefined {
-    return this.#tcp.placeOf(side);
-  }
-
-  pause(): void {
-    this.#tcp.pause();
-  }
-
-  resume(): void {
-    if (!this.#hasPeerEnded) this.#tcp.resume();
-  }
-
-  write(bytes: Uint8Array): number {
-    const { calls, state } = this.#tls;
-    let status = 0;
-    for (let at = 0; at < bytes.length && status >= 0; at += WRITE_BYTES_MAX) {
-      const isWhole = bytes.length <= WRITE_BYTES_MAX;
-      calls.encrypt(this.#id, isWhole ? bytes : bytes.subarray(at, at + WRITE_BYTES_MAX));
-      status = state[TLS_STATE.flags] === TLS_FLAG.failed ? BAD_PROTOCOL : this.#sendOutput();
-    }
-    this.#isWriting = status === WRITE_PENDING;
-    return status;
-  }
-
-  writeAll(pieces: readonly Uint8Array[]): number {
-    let status = 0;
-    for (const piece of pieces) if (status >= 0) status = this.write(piece);
-    return status;
-  }
-
-  shutdown(then: () => void): void {
-    this.#tls.calls.end(this.#id);
-    this.#sendOutput();
-    if (this.#isBehind) this.#whenSent = then;
-    else this.#tcp.shutdown(then);
-  }
-
-  close(): void {
-    if (this.#id >= 0) this.#tls.calls.close(this.#id);
-    this.#id = -1;
-    this.#tcp.close(false);
-  }
-
-  // ------------------------------------------------------------ for the connection below
-
-  get readBuffer(): Buffer {
-    return this.#tls.inputFor(this.#owner.readBuffer);
-  }
-
-  handleRead(length: number): void {
-    this.#decrypt(this.readBuffer, length);
-  }
-
-  handleEnded(): void {
-    if (!this.#isSecure) return this.#owner.handleFailed(BAD_PROTOCOL);
-    this.#hasPeerEnded = true;
-    this.#tcp.pause();
-    this.#owner.handleEnded();
-  }
-
-  handleWritten(status: number): void {
-    const wasWriting = this.#isWriting;
-    this.#isBehind = this.#isWriting = false;
-    this.#answerBytes = 0;
-    if (wasWriting) this.#owner.handleWritten(status);
-    else if (status < 0) this.#owner.handleFailed(status);
-    else if (this.#whenSent !== null) this.#tcp.shutdown(this.#whenSent);
-  }
-
-  handleFailed(errno: number): void {
-    this.#owner.handleFailed(errno);
-  }
-
-  handleClosed(): void {
-    this.#owner.handleClosed();
-  }
-
-  handleConnected(): void {
-    throw new Error("an accepted connection is connected already");
-  }
-
-  handleSecured(): void {
-    throw new Error("there is no TLS below TLS");
-  }
-
-  #takeFirst(): void {
-    const first = this.#first;
-    this.#first = null;
-    if (this.#id < 0 || first === null) return this.#owner.handleFailed(-constants.errno.ENOMEM);
-    this.#tcp.resume();
-    this.#decrypt(first, first.length);
-  }
-
-  #decrypt(bytes: Buffer, length: number): void {
-    const { calls, state } = this.#tls;
-    const owner = this.#owner;
-    const plainLength = calls.decrypt(this.#id, bytes, length, owner.readBuffer);
-    const flags = state[TLS_STATE.flags] as number;
-    const isAnswered = state[TLS_STATE.outputLength] === 0 || this.#sendAnswer();
-    if (!isAnswered || (flags & TLS_FLAG.failed) !== 0) return owner.handleFailed(BAD_PROTOCOL);
-    if ((flags & TLS_FLAG.secure) !== 0) {
-      this.#isSecure = true;
-      const isHttp2 = (flags & TLS_FLAG.http2) !== 0;
-      owner.handleSecured({ isHttp2, isResumed: (flags & TLS_FLAG.resumed) !== 0 });
-    }
-    if (plainLength > 0 && this.#id >= 0) owner.handleRead(plainLength);
-    if ((flags & TLS_FLAG.peerEnded) !== 0 && this.#id >= 0) this.handleEnded();
-  }
-
-  /** Sends what TLS itself has to say. False = it cannot, or the peer asks for answers and reads none. */
-  #sendAnswer(): boolean {
-    if (this.#isBehind) this.#answerBytes += this.#tls.state[TLS_STATE.outputLength] as number;
-    return this.#answerBytes <= ANSWER_BYTES_MAX && this.#sendOutput() >= 0;
-  }
-
-  #sendOutput(): number {
-    const { output, state } = this.#tls;
-    const length = state[TLS_STATE.outputLength] as number;
-    const status = length === 0 ? 0 : this.#tcp.writeCopy(output, length);
-    if (status === WRITE_PENDING) this.#isBehind = true;
-    return status;
-  }
+/** `DEFAULT_CIPHERS` follows Node's flag `--tls-cipher-list`. */
+function commonOptions(
+  certificates: readonly TlsCertificate[],
+  minVersion: string,
+): Omit<ContextOptions, "authorities"> {
+  const names = DEFAULT_CIPHERS.split(":");
+  const ciphers = names.filter((name) => !isSuite(name)).join(":");
+  return {
+    certificates: certificates.map(({ key, chain }) => Buffer.from(key + chain)),
+    speaksTls12: minVersion !== "TLSv1.3" && ciphers !== "",
+    ciphers,
+    cipherSuites: names.filter(isSuite).join(":"),
+  };
 }
 
 function isSuite(name: string): boolean {
   return /^!?TLS_/.test(name);
 }
 
-const BAD_PROTOCOL = -constants.errno.EPROTO;
-/** Of one call; as much as the largest read brings. */
-const WRITE_BYTES_MAX = 262_144;
-/** 16 KiB, with what TLS 1.2 may add to them (RFC 5246 section 6.2.3). */
-const RECORD_BYTES_MAX = 16_384 + 2_048;
-/** More than any handshake. */
-const ANSWER_BYTES_MAX = 65_536;
 /** OpenSSL's: a name, and keys of HMAC and AES. */
 const TICKET_KEYS_BYTES = 80;

@@ -13,6 +13,8 @@ export interface Sockets {
   createTlsServer(settings: TlsSettings): TlsServer;
   /** Its owner hears `handleConnected` or `handleFailed`. Absent = Node's own sockets do as well. */
   readonly connect?: (place: Place) => SocketHandle;
+  /** The same; `handleSecured` follows when the server's certificate is verified. */
+  readonly connectTls?: (peer: TlsPeer, trust: TlsTrust) => SocketHandle;
 }
 
 export interface AcceptOptions {
@@ -22,9 +24,15 @@ export interface AcceptOptions {
   readonly lost: (errno: number) => void;
 }
 
+/** PEM. */
+export interface TlsCertificate {
+  readonly chain: string;
+  readonly key: string;
+}
+
 export interface TlsSettings {
-  /** PEM; one for each type of key. */
-  readonly certificates: readonly { readonly chain: string; readonly key: string }[];
+  /** One for each type of key. */
+  readonly certificates: readonly TlsCertificate[];
   readonly minVersion: "TLSv1.2" | "TLSv1.3";
   /** No other protocol is agreed on than HTTP/1.1 and, with this, HTTP/2. */
   readonly speaksHttp2: boolean;
@@ -32,6 +40,22 @@ export interface TlsSettings {
   readonly ticketKeys: Buffer;
   /** PEM of those that clients' certificates must come from; null = they show none. */
   readonly clientAuthorities: Buffer | null;
+}
+
+export interface TlsPeer extends Place {
+  /** Asked for and verified; undefined = its address must be in its certificate. */
+  readonly serverName: string | undefined;
+  /** The one protocol that is offered: HTTP/2, or HTTP/1.1. */
+  readonly isHttp2: boolean;
+}
+
+/** Whom a client believes, and what it shows. Use one object for many connections: it is parsed once. */
+export interface TlsTrust {
+  /** PEM. */
+  readonly authorities: string;
+  /** Whether a chain may end at one of them that is no root. */
+  readonly allowsPartialChain: boolean;
+  readonly certificate: TlsCertificate | null;
 }
 
 export interface TlsServer {
@@ -73,7 +97,8 @@ export interface HandleOwner {
   handleRead(length: number): void;
   handleEnded(): void;
   handleWritten(status: number): void;
-  handleFailed(errno: number): void;
+  /** `code` says more than the number, where TLS has failed. */
+  handleFailed(errno: number, code?: string): void;
   handleClosed(): void;
 }
 

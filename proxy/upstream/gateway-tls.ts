@@ -2,10 +2,10 @@
  * How gateways of other regions are dialled: by TLS both ways, with the certificates of the global cluster.
  * Renewed files are used by later connections.
  */
-import { readFileSync, statSync } from "node:fs";
-import { createSecureContext } from "node:tls";
+import { statSync } from "node:fs";
 import type { GlobalConfig } from "../config-global.ts";
-import type { UpstreamTls } from "./upstream-tls.ts";
+import { certificatesIn, keyIn } from "../listeners/pem-files.ts";
+import { createUpstreamTls, type UpstreamTls } from "./upstream-tls.ts";
 
 export class GatewayTls {
   readonly #files: readonly string[];
@@ -28,8 +28,13 @@ export class GatewayTls {
     try {
       const stamp = this.#files.map((file) => statSync(file).mtimeMs).join();
       if (this.#current !== null && stamp === this.#stamp) return this.#current;
-      const [ca, cert, key] = this.#files.map((file) => readFileSync(file));
-      this.#current = { secureContext: createSecureContext({ ca, cert, key }) };
+      const [caFile = "", certFile = "", keyFile = ""] = this.#files;
+      const key = keyIn(keyFile).export({ type: "pkcs8", format: "pem" });
+      this.#current = createUpstreamTls({
+        authorities: certificatesIn(caFile).join(""),
+        allowsPartialChain: false,
+        certificate: { chain: certificatesIn(certFile).join(""), key },
+      });
       this.#stamp = stamp;
     } catch (error) {
       // Half of a renewal: the ones before are good for a while.

@@ -7,24 +7,12 @@
  * instead, so that the bytes can be written on without a copy; if the receiver did not take all of
  * it, that buffer is left to the receiver and another one is used (`releaseBytes`).
  */
-import { connect, type Socket } from "node:net";
-import type { Duplex } from "node:stream";
-import { connect as connectTls, type ConnectionOptions } from "node:tls";
-
 import { type ReadBuffers, ReadTarget } from "../http1/read-buffers.ts";
-import { HandleSocket } from "../sockets/handle-socket.ts";
-import type { SocketHandle, Sockets } from "../sockets/types.ts";
-import type { ClientSocket, DelayEmulation, Upstream } from "../types.ts";
-import { delayedSocket } from "./delayed-socket.ts";
-import { readAfterReset } from "./read-after-reset.ts";
+import type { Sockets } from "../sockets/types.ts";
+import type { DelayEmulation, Upstream } from "../types.ts";
+import { type ConnectionEnds, dial, type UpstreamSocket } from "./dial.ts";
 import type { UpstreamLink, UpstreamOwner } from "./upstream-link.ts";
 import type { UpstreamTls } from "./upstream-tls.ts";
-
-/** Where a connection comes from and leads. */
-export type ConnectionEnds = Pick<SocketHandle, "placeOf">;
-
-/** Ours, or one of Node's. */
-type UpstreamSocket = Omit<ClientSocket, "resetAndDestroy" | "on"> & Pick<HandleSocket, "on">;
 
 export interface UpstreamConnectionOptions {
   readonly sockets: Sockets;
@@ -76,14 +64,18 @@ export class UpstreamConnection implements UpstreamLink {
     this.#onIdleBroken = options.onIdleBroken;
     this.#onGone = options.onGone;
     this.#readTarget = new ReadTarget(options.buffers);
-    const oneWayMs = options.delay?.oneWayDelayMs(options.upstream) ?? 0;
-    const { isTls } = options.upstream;
-    if (isTls) {
-      const protocol = options.isHttp2 ? "h2" : "http/1.1";
-      this.#socket = this.#dialTls(options.tls(), { protocol, oneWayMs });
-    } else if (oneWayMs > 0) this.#socket = this.#dialDelayed(oneWayMs);
-    else this.#socket = this.#dial(options.sockets);
-    this.#socket.on("connect", () => this.#onConnect(isTls));
+    const { sockets, upstream, isHttp2 } = options;
+    this.#socket = dial({
+      sockets,
+      upstream,
+      tls: upstream.isTls ? options.tls() : null,
+      offersHttp2: isHttp2,
+      oneWayMs: options.delay?.oneWayDelayMs(upstream) ?? 0,
+      onread: { buffer: this.#nextBuffer, callback: this.#onBytes },
+      onConnect: (ends) => this.#onConnect(ends),
+      onSecure: (isAgreed) =>
+        isAgreed || !isHttp2 ? this.#onReady() : this.#fail("HTTP2_NOT_SPOKEN"),
+    });
     this.#socket.on("end", () => this.#onEnd());
     this.#socket.on("drain", () => this.owner?.upstreamDrained());
     this.#socket.on("error", (error) => {
@@ -164,90 +156,23 @@ export class UpstreamConnection implements UpstreamLink {
     if (isTaken || this.#socket.writableLength === 0) this.#buffers.give(copies);
   };
 
-  #dial({ connect: connectHandle }: Sockets): UpstreamSocket {
-    if (connectHandle !== undefined) {
-      const socket = new HandleSocket(connectHandle(this.upstream), this.#readInto());
-      socket.readsAfterReset = true;
-      return socket;
-    }
-    const socket = connect({ ...this.#place(), onread: this.#readInto() });
-    readAfterReset(socket);
-    return this.#guard(socket);
-  }
-
-  /** Emits `secureConnect` when the certificate was found good; else it is an error. */
-  #dialTls(
-    tls: UpstreamTls,
-    { protocol, oneWayMs }: { readonly protocol: "h2" | "http/1.1"; readonly oneWayMs: number },
-  ): Socket {
-    // `onread` is documented and missing in the types.
-    const options: ConnectionOptions & { onread?: unknown } = {
-      ...this.#place(),
-      ...tls,
-      ALPNProtocols: [protocol],
-    };
-    if (oneWayMs > 0) options.socket = this.#delayedBelowTls(oneWayMs);
-    else options.onread = this.#readInto();
-    const socket = connectTls(options);
-    if (oneWayMs > 0) socket.on("data", (bytes: Buffer) => this.#onBytes(bytes, bytes.length));
-    readAfterReset(socket);
-    socket.on("secureConnect", () => {
-      if (protocol !== "h2" || socket.alpnProtocol === "h2") this.#onReady();
-      else socket.destroy(Object.assign(new Error("no HTTP/2"), { code: "HTTP2_NOT_SPOKEN" }));
-    });
-    return this.#guard(socket);
-  }
-
-  /** Where it leads is known for sure when it is there. */
-  #guard<Kind extends Socket>(socket: Kind): Kind {
-    return socket.on("connect", () => {
-      if (this.#isSelf(endsOf(socket))) socket.destroy(ITSELF);
-    });
-  }
-
-  #place() {
-    const { host, port } = this.upstream;
-    return { host, port, noDelay: true, autoSelectFamily: false };
-  }
-
-  #readInto() {
-    return {
-      // `undefined` means "as before", which the types do not know.
-      buffer: this.#nextBuffer as () => Uint8Array,
-      callback: (length: number, bytes: Uint8Array): boolean => {
-        this.#onBytes(bytes as Buffer, length);
-        return true;
-      },
-    };
-  }
-
-  #dialDelayed(oneWayMs: number): Duplex {
-    const socket = delayedSocket(this.#guard(connect(this.#place())), oneWayMs);
-    socket.on("data", (bytes: Buffer) => this.#onBytes(bytes, bytes.length));
-    return socket;
-  }
-
-  /** What lies below TLS says itself when it is connected. */
-  #delayedBelowTls(oneWayMs: number): Duplex {
-    const socket = delayedSocket(this.#guard(connect(this.#place())), oneWayMs);
-    return socket.on("connect", () => this.#onConnect(true));
-  }
-
-  /** Called by Node before the first read and after each one. */
+  /** Called before the first read and after each one. */
   readonly #nextBuffer = (): Uint8Array | undefined => {
     const next = this.#readTarget.next(this.isStreaming && !this.#isGone);
     return this.isConnected ? next : this.#buffers.shared;
   };
 
   /** TCP is there: that alone tells how far away the machine is. */
-  #onConnect(isTls: boolean): void {
-    if (this.#socket instanceof HandleSocket && this.#isSelf(this.#socket)) {
-      this.#errorCode = ITSELF.code;
-      this.#socket.destroy();
-    }
+  #onConnect(ends: ConnectionEnds): void {
     if (this.#socket.destroyed) return;
+    if (this.#isSelf(ends)) return this.#fail("EDGE_ITSELF");
     this.#connectMs = performance.now() - this.#dialledAtMs;
-    if (!isTls) this.#onReady();
+    if (!this.upstream.isTls) this.#onReady();
+  }
+
+  #fail(code: string): void {
+    this.#errorCode = code;
+    this.#socket.destroy();
   }
 
   #onReady(): void {
@@ -255,11 +180,11 @@ export class UpstreamConnection implements UpstreamLink {
     this.owner?.upstreamConnected(this.#connectMs);
   }
 
-  #onBytes(bytes: Buffer, length: number): void {
-    if (this.#isGone) return;
-    if (this.owner !== null) this.owner.upstreamBytes(bytes, 0, length);
-    else this.#breakIdle();
-  }
+  readonly #onBytes = (length: number, bytes: Uint8Array): boolean => {
+    if (this.owner === null) this.#breakIdle();
+    else if (!this.#isGone) this.owner.upstreamBytes(bytes as Buffer, 0, length);
+    return true;
+  };
 
   #onEnd(): void {
     if (this.owner !== null) this.owner.upstreamEnded();
@@ -289,11 +214,3 @@ export class UpstreamConnection implements UpstreamLink {
     this.#onIdleBroken(this);
   }
 }
-
-export function endsOf(socket: Socket): ConnectionEnds {
-  return {
-    placeOf: (side) => ({ host: socket[`${side}Address`] ?? "", port: socket[`${side}Port`] ?? 0 }),
-  };
-}
-
-const ITSELF = Object.assign(new Error("this edge itself"), { code: "EDGE_ITSELF" });

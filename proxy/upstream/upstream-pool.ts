@@ -7,7 +7,8 @@ import type { ReadBuffers } from "../http1/read-buffers.ts";
 import type { Sockets } from "../sockets/types.ts";
 import type { ConnectionCounts, DelayEmulation, Upstream } from "../types.ts";
 import { IdlePool } from "./core/idle-pool.ts";
-import { type ConnectionEnds, UpstreamConnection } from "./upstream-connection.ts";
+import type { ConnectionEnds } from "./dial.ts";
+import { UpstreamConnection } from "./upstream-connection.ts";
 import type { UpstreamLink } from "./upstream-link.ts";
 import { upstreamTlsOf, type UpstreamTls } from "./upstream-tls.ts";
 

@@ -5,12 +5,25 @@
 import { createSecureContext, type SecureContext } from "node:tls";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { certificatesIn } from "../listeners/pem-files.ts";
+import type { TlsTrust } from "../sockets/types.ts";
 
 /** What every dial over TLS is made with. */
 export interface UpstreamTls {
+  /** Null = the system's authorities. */
+  readonly trust: TlsTrust | null;
+  /** The same for Node's sockets. */
   readonly secureContext: SecureContext;
-  /** Asked for and verified; absent = the address must be in the certificate. */
-  readonly servername?: string;
+  /** Asked for and verified; undefined = the address must be in the certificate. */
+  readonly serverName: string | undefined;
+}
+
+/** Throws where OpenSSL refuses it: a key that is not the certificate's, say. */
+export function createUpstreamTls(trust: TlsTrust | null, serverName?: string): UpstreamTls {
+  if (trust === null) return { trust, secureContext: createSecureContext(), serverName };
+  const { authorities: ca, allowsPartialChain: allowPartialTrustChain, certificate } = trust;
+  const own = certificate === null ? {} : { cert: certificate.chain, key: certificate.key };
+  const secureContext = createSecureContext({ ca, allowPartialTrustChain, ...own });
+  return { trust, secureContext, serverName };
 }
 
 /** Reads the config's section. Throws `CERTIFICATE_UNREADABLE` naming the key. */
@@ -20,15 +33,13 @@ export function upstreamTlsOf(section: {
 }): UpstreamTls {
   const { ca_file, server_name } = section;
   try {
-    const secureContext = createSecureContext(
-      ca_file === undefined
-        ? {}
-        : // Who names an intermediate authority, or a machine's own certificate, means just that one.
-          { ca: certificatesIn(ca_file).map(String), allowPartialTrustChain: true },
+    if (ca_file === undefined) return createUpstreamTls(null, server_name);
+    const authorities = certificatesIn(ca_file).join("");
+    // Who names an intermediate authority, or a machine's own certificate, means just that one.
+    return createUpstreamTls(
+      { authorities, allowsPartialChain: true, certificate: null },
+      server_name,
     );
-    return server_name === undefined
-      ? { secureContext }
-      : { secureContext, servername: server_name };
   } catch (error) {
     throw new PatinaError(
       "CERTIFICATE_UNREADABLE",

@@ -1,13 +1,11 @@
 /*
- * The server's side of TLS for one thread, by the OpenSSL that is in Node: bytes in, bytes out. It knows
- * no socket, and has no parser of its own.
+ * The TLS connections of one thread, by the OpenSSL that is in Node: bytes in, bytes out. It knows no
+ * socket, and has no parser of its own.
  *
  * JavaScript names a connection by a number that it chooses, so a wrong one cannot lead to freed memory.
  */
-#include "addon.h"
+#include "tls-context.h"
 #include <openssl/err.h>
-#include <openssl/pem.h>
-#include <openssl/ssl.h>
 
 /* Fields of the state that each call leaves, and its flags; see `../binding.ts`. */
 enum { OUTPUT_LENGTH, FLAGS, STATE_FIELDS };
@@ -20,12 +18,8 @@ typedef struct {
   int32_t *state;
   SSL **connections;
   size_t connection_count;
+  unsigned long error; /* OpenSSL's, of the last read that failed */
 } Tls;
-
-static const napi_type_tag CONTEXT_TAG = {0x7061746e61746c73, 0x636f6e7465787431};
-/* In the wire format of ALPN, preferred first. */
-static const unsigned char PROTOCOLS[] = "\x02h2\x08http/1.1";
-#define H2_BYTES 3
 
 static int read_input(BIO *bio, char *into, int room) {
   Bytes *input = &((Tls *)BIO_get_data(bio))->input;
@@ -56,149 +50,54 @@ static long control(BIO *bio, int command, long number, void *pointer) {
   return command == BIO_CTRL_FLUSH;
 }
 
-static int choose_protocol(SSL *ssl, const unsigned char **chosen, unsigned char *chosen_length,
-                           const unsigned char *offered, unsigned int length, void *ours) {
-  (void)ssl;
-  unsigned int ours_length = (unsigned int)strlen(ours);
-  int result = SSL_select_next_proto((unsigned char **)chosen, chosen_length, ours, ours_length,
-                                     offered, length);
-  return result == OPENSSL_NPN_NEGOTIATED ? SSL_TLSEXT_ERR_OK : SSL_TLSEXT_ERR_ALERT_FATAL;
-}
-
-/* Whether reading PEM has stopped because there was no more. */
-static bool is_at_end(void) { return ERR_GET_REASON(ERR_peek_last_error()) == PEM_R_NO_START_LINE; }
-
-/* `pem` has a key, its certificate, and those that vouch for it. */
-static bool add_certificate(SSL_CTX *context, Bytes pem) {
-  BIO *bio = BIO_new_mem_buf(pem.at, (int)pem.length);
-  EVP_PKEY *key = bio == NULL ? NULL : PEM_read_bio_PrivateKey(bio, NULL, NULL, "");
-  X509 *one = key == NULL ? NULL : PEM_read_bio_X509(bio, NULL, NULL, "");
-  bool is_ok = one != NULL && SSL_CTX_use_cert_and_key(context, one, key, NULL, 1) == 1;
-  X509_free(one);
-  while (is_ok && (one = PEM_read_bio_X509(bio, NULL, NULL, "")) != NULL) {
-    is_ok = SSL_CTX_add1_chain_cert(context, one) == 1;
-    X509_free(one);
+/* For the number and the context that are the first arguments; NULL = there is no memory, or an exception. */
+static SSL *open_connection(Call *call) {
+  Tls *tls = call->self;
+  int id = int_at(call, 0);
+  require(call, id >= 0, "a number is needed");
+  SSL_CTX *context = context_at(call, 1);
+  if (!call->is_ok || !make_room(&tls->connections, &tls->connection_count, sizeof(SSL *), id)) {
+    return NULL;
   }
-  EVP_PKEY_free(key);
-  BIO_free(bio);
-  return is_ok && is_at_end();
-}
-
-static bool require_clients_from(SSL_CTX *context, Bytes pem) {
-  SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, NULL);
-  BIO *bio = BIO_new_mem_buf(pem.at, (int)pem.length);
-  bool is_ok = bio != NULL;
-  for (X509 *one; is_ok && (one = PEM_read_bio_X509_AUX(bio, NULL, NULL, "")) != NULL;) {
-    is_ok = X509_STORE_add_cert(SSL_CTX_get_cert_store(context), one) == 1 &&
-            SSL_CTX_add_client_CA(context, one) == 1;
-    X509_free(one);
-  }
-  BIO_free(bio);
-  return is_ok && is_at_end();
-}
-
-static napi_value option(Call *call, const char *name) {
-  napi_value value = NULL;
-  napi_status status = napi_get_named_property(call->env, call->args[0], name, &value);
-  require(call, status == napi_ok, "options are needed");
-  return value;
-}
-
-static bool flag_option(Call *call, const char *name) {
-  bool value = false;
-  require(call, napi_get_value_bool(call->env, option(call, name), &value) == napi_ok, name);
-  return value;
-}
-
-static bool set_ciphers(Call *call, SSL_CTX *context, const char *name,
-                        int (*set)(SSL_CTX *, const char *)) {
-  char list[4096] = "";
-  size_t length = 0;
-  napi_value value = option(call, name);
-  napi_status status = napi_get_value_string_latin1(call->env, value, list, sizeof list, &length);
-  require(call, status == napi_ok && length < sizeof list - 1, name);
-  return call->is_ok && (length == 0 || set(context, list) == 1);
-}
-
-static bool configure(Call *call, SSL_CTX *context) {
-  SSL_CTX_set_options(context, SSL_OP_CIPHER_SERVER_PREFERENCE | SSL_OP_NO_RENEGOTIATION |
-                                   SSL_OP_NO_COMPRESSION);
-  // An idle connection keeps no buffers.
-  SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN);
-  SSL_CTX_set_read_ahead(context, 1);
-  SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
-  const unsigned char *protocols = PROTOCOLS + (flag_option(call, "speaksHttp2") ? 0 : H2_BYTES);
-  SSL_CTX_set_alpn_select_cb(context, choose_protocol, (void *)protocols);
-  int version = flag_option(call, "speaksTls12") ? TLS1_2_VERSION : TLS1_3_VERSION;
-  Bytes keys = bytes_of(call, option(call, "ticketKeys"));
-  bool is_ok = call->is_ok && SSL_CTX_set_min_proto_version(context, version) == 1 &&
-               SSL_CTX_set_session_id_context(context, (const unsigned char *)"patina", 6) == 1 &&
-               SSL_CTX_set_tlsext_ticket_keys(context, keys.at, (long)keys.length) == 1 &&
-               set_ciphers(call, context, "ciphers", SSL_CTX_set_cipher_list) &&
-               set_ciphers(call, context, "cipherSuites", SSL_CTX_set_ciphersuites);
-  napi_value certificates = option(call, "certificates"), one;
-  uint32_t count = 0;
-  require(call, napi_get_array_length(call->env, certificates, &count) == napi_ok, "certificates");
-  for (uint32_t at = 0; is_ok && call->is_ok && at < count; at++) {
-    napi_get_element(call->env, certificates, at, &one);
-    Bytes pem = bytes_of(call, one);
-    is_ok = call->is_ok && add_certificate(context, pem);
-  }
-  if (!is_ok || !flag_option(call, "verifiesClients")) return is_ok && call->is_ok;
-  Bytes authorities = bytes_of(call, option(call, "clientAuthorities"));
-  return call->is_ok && require_clients_from(context, authorities);
-}
-
-static void free_context(napi_env env, void *context, void *hint) {
-  (void)env, (void)hint;
-  SSL_CTX_free(context);
-}
-
-static napi_value create_context(napi_env env, napi_callback_info info) {
-  Call call = call_of(env, info, 1);
-  ERR_clear_error();
-  SSL_CTX *context = SSL_CTX_new(TLS_server_method());
-  napi_value result = NULL;
-  if (context != NULL && configure(&call, context)) {
-    napi_create_external(env, context, free_context, NULL, &result);
-    napi_type_tag_object(env, result, &CONTEXT_TAG);
-  } else {
-    const char *reason = ERR_reason_error_string(ERR_peek_last_error());
-    if (call.is_ok) napi_throw_error(env, NULL, reason == NULL ? "OpenSSL refuses it" : reason);
-    SSL_CTX_free(context);
-  }
-  ERR_clear_error();
-  return result;
-}
-
-static napi_value open_connection(napi_env env, napi_callback_info info) {
-  Call call = call_of(env, info, 2);
-  Tls *tls = call.self;
-  int id = int_at(&call, 0);
-  bool is_context = false;
-  void *context = NULL;
-  napi_check_object_type_tag(env, call.args[1], &CONTEXT_TAG, &is_context);
-  require(&call, is_context && id >= 0, "a number and a context are needed");
-  if (!call.is_ok) return NULL;
-  napi_get_value_external(env, call.args[1], &context);
-  if (!make_room(&tls->connections, &tls->connection_count, sizeof(SSL *), id)) {
-    return int_result(&call, 0);
-  }
-  require(&call, tls->connections[id] == NULL, "the number is in use");
-  if (!call.is_ok) return NULL;
+  require(call, tls->connections[id] == NULL, "the number is in use");
+  if (!call->is_ok) return NULL;
   SSL *ssl = SSL_new(context);
   BIO *bio = ssl == NULL ? NULL : BIO_new(tls->method);
   if (bio == NULL) {
     SSL_free(ssl);
     ERR_clear_error();
-    return int_result(&call, 0);
+    return NULL;
   }
   BIO_set_data(bio, tls);
   BIO_set_init(bio, 1);
   SSL_set_bio(ssl, bio, bio);
-  SSL_set_accept_state(ssl);
-  tls->connections[id] = ssl;
-  return int_result(&call, 1);
+  return tls->connections[id] = ssl;
+}
+
+static napi_value open_as_server(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 2);
+  SSL *ssl = open_connection(&call);
+  if (ssl != NULL) SSL_set_accept_state(ssl);
+  return call.is_ok ? int_result(&call, ssl != NULL) : NULL;
+}
+
+static napi_value open_as_client(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 4);
+  char name[TLSEXT_MAXLEN_host_name + 2] = "";
+  napi_status status = napi_get_value_string_utf8(env, call.args[2], name, sizeof name, NULL);
+  require(&call, status == napi_ok, "a name is needed");
+  const char *protocol = int_at(&call, 3) == 1 ? ALPN_HTTP2 : ALPN_HTTP1;
+  SSL *ssl = open_connection(&call);
+  if (ssl == NULL) return call.is_ok ? int_result(&call, 0) : NULL;
+  SSL_set_connect_state(ssl);
+  bool is_ok = (name[0] == '\0' || SSL_set_tlsext_host_name(ssl, name) == 1) &&
+               SSL_set_alpn_protos(ssl, (const unsigned char *)protocol, strlen(protocol)) == 0;
+  if (!is_ok) {
+    SSL_free(ssl);
+    ((Tls *)call.self)->connections[int_at(&call, 0)] = NULL;
+    ERR_clear_error();
+  }
+  return int_result(&call, is_ok);
 }
 
 /* Begins a call for the connection that its first argument names. */
@@ -213,9 +112,10 @@ static SSL **begin(Call *call) {
 }
 
 /* What a read that gave nothing means. Node shares the queue of errors, which is left empty. */
-static int32_t flags_of_failure(SSL *ssl) {
+static int32_t flags_of_failure(Tls *tls, SSL *ssl) {
   int error = SSL_get_error(ssl, -1);
   if (error == SSL_ERROR_WANT_READ) return 0;
+  tls->error = ERR_peek_error();
   ERR_clear_error();
   return error == SSL_ERROR_ZERO_RETURN ? PEER_ENDED : FAILED;
 }
@@ -224,7 +124,8 @@ static int32_t flags_of_handshake(SSL *ssl) {
   const unsigned char *protocol;
   unsigned int length;
   SSL_get0_alpn_selected(ssl, &protocol, &length);
-  return SECURE | (SSL_session_reused(ssl) ? RESUMED : 0) | (length == H2_BYTES - 1 ? HTTP2 : 0);
+  bool is_http2 = length == 2 && memcmp(protocol, "h2", 2) == 0;
+  return SECURE | (SSL_session_reused(ssl) ? RESUMED : 0) | (is_http2 ? HTTP2 : 0);
 }
 
 static napi_value decrypt(napi_env env, napi_callback_info info) {
@@ -241,12 +142,12 @@ static napi_value decrypt(napi_env env, napi_callback_info info) {
   bool goes_on = true;
   if (!SSL_is_init_finished(ssl)) {
     goes_on = SSL_do_handshake(ssl) == 1;
-    flags = goes_on ? flags_of_handshake(ssl) : flags_of_failure(ssl);
+    flags = goes_on ? flags_of_handshake(ssl) : flags_of_failure(tls, ssl);
   }
   while (goes_on && (tls->input.length > 0 || SSL_has_pending(ssl))) {
     goes_on = length < into.length && SSL_read_ex(ssl, into.at + length, into.length - length, &more);
     if (goes_on) length += more;
-    else flags |= length < into.length ? flags_of_failure(ssl) : FAILED;
+    else flags |= length < into.length ? flags_of_failure(tls, ssl) : FAILED;
   }
   tls->input = (Bytes){0};
   tls->state[FLAGS] = flags;
@@ -263,6 +164,47 @@ static napi_value encrypt(napi_env env, napi_callback_info info) {
   ERR_clear_error();
   ((Tls *)call.self)->state[FLAGS] = FAILED;
   return NULL;
+}
+
+static napi_value peer_certificate(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 1);
+  SSL **connection = begin(&call);
+  X509 *certificate = call.is_ok ? SSL_get0_peer_certificate(*connection) : NULL;
+  unsigned char *der = NULL;
+  int length = certificate == NULL ? -1 : i2d_X509(certificate, &der);
+  napi_value result = NULL;
+  if (length > 0) napi_create_buffer_copy(env, (size_t)length, der, NULL, &result);
+  OPENSSL_free(der);
+  return result;
+}
+
+static const char *name_of_refusal(long verify_result) {
+#define NAMED(name) case X509_V_ERR_##name: return #name
+  switch (verify_result) {
+    NAMED(CERT_HAS_EXPIRED);
+    NAMED(CERT_NOT_YET_VALID);
+    NAMED(CERT_SIGNATURE_FAILURE);
+    NAMED(DEPTH_ZERO_SELF_SIGNED_CERT);
+    NAMED(INVALID_CA);
+    NAMED(INVALID_PURPOSE);
+    NAMED(PATH_LENGTH_EXCEEDED);
+    NAMED(SELF_SIGNED_CERT_IN_CHAIN);
+    NAMED(UNABLE_TO_GET_ISSUER_CERT);
+    NAMED(UNABLE_TO_GET_ISSUER_CERT_LOCALLY);
+    default: return "CERT_REJECTED";
+  }
+}
+
+static napi_value failure_of(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 1);
+  SSL **connection = begin(&call);
+  if (!call.is_ok) return NULL;
+  long verify_result = SSL_get_verify_result(*connection);
+  const char *text = verify_result == X509_V_OK ? ERR_reason_error_string(((Tls *)call.self)->error)
+                                                : name_of_refusal(verify_result);
+  napi_value result = NULL;
+  if (text != NULL) napi_create_string_latin1(env, text, NAPI_AUTO_LENGTH, &result);
+  return result;
 }
 
 static napi_value end_connection(napi_env env, napi_callback_info info) {
@@ -291,9 +233,16 @@ static void on_thread_end(void *self) {
 
 napi_value open_tls(napi_env env, napi_callback_info info) {
   static const Function functions[] = {
-      {"createContext", create_context}, {"open", open_connection},
-      {"decrypt", decrypt},              {"encrypt", encrypt},
-      {"end", end_connection},           {"close", close_connection},
+      {"createServerContext", create_server_context},
+      {"createClientContext", create_client_context},
+      {"openAsServer", open_as_server},
+      {"openAsClient", open_as_client},
+      {"decrypt", decrypt},
+      {"encrypt", encrypt},
+      {"peerCertificate", peer_certificate},
+      {"failureOf", failure_of},
+      {"end", end_connection},
+      {"close", close_connection},
       {0},
   };
   Call call = call_of(env, info, 2);

@@ -1,0 +1,157 @@
+/* OpenSSL's contexts, of servers and of clients, from the options that `../binding.ts` describes. */
+#include "tls-context.h"
+#include <openssl/err.h>
+#include <openssl/pem.h>
+
+static const napi_type_tag CONTEXT_TAG = {0x7061746e61746c73, 0x636f6e7465787431};
+
+static int choose_protocol(SSL *ssl, const unsigned char **chosen, unsigned char *chosen_length,
+                           const unsigned char *offered, unsigned int length, void *ours) {
+  (void)ssl;
+  unsigned int ours_length = (unsigned int)strlen(ours);
+  int result = SSL_select_next_proto((unsigned char **)chosen, chosen_length, ours, ours_length,
+                                     offered, length);
+  return result == OPENSSL_NPN_NEGOTIATED ? SSL_TLSEXT_ERR_OK : SSL_TLSEXT_ERR_ALERT_FATAL;
+}
+
+/* Whether reading PEM has stopped because there was no more. */
+static bool is_at_end(void) { return ERR_GET_REASON(ERR_peek_last_error()) == PEM_R_NO_START_LINE; }
+
+/* `pem` has a key, its certificate, and those that vouch for it. */
+static bool add_certificate(SSL_CTX *context, Bytes pem) {
+  BIO *bio = BIO_new_mem_buf(pem.at, (int)pem.length);
+  EVP_PKEY *key = bio == NULL ? NULL : PEM_read_bio_PrivateKey(bio, NULL, NULL, "");
+  X509 *one = key == NULL ? NULL : PEM_read_bio_X509(bio, NULL, NULL, "");
+  bool is_ok = one != NULL && SSL_CTX_use_cert_and_key(context, one, key, NULL, 1) == 1;
+  X509_free(one);
+  while (is_ok && (one = PEM_read_bio_X509(bio, NULL, NULL, "")) != NULL) {
+    is_ok = SSL_CTX_add1_chain_cert(context, one) == 1;
+    X509_free(one);
+  }
+  EVP_PKEY_free(key);
+  BIO_free(bio);
+  return is_ok && is_at_end();
+}
+
+/* No handshake ends well with a peer whose certificate is not from one of these authorities. */
+static bool require_peers_from(SSL_CTX *context, Bytes pem) {
+  SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, NULL);
+  BIO *bio = BIO_new_mem_buf(pem.at, (int)pem.length);
+  bool is_ok = bio != NULL;
+  for (X509 *one; is_ok && (one = PEM_read_bio_X509_AUX(bio, NULL, NULL, "")) != NULL;) {
+    is_ok = X509_STORE_add_cert(SSL_CTX_get_cert_store(context), one) == 1 &&
+            SSL_CTX_add_client_CA(context, one) == 1;
+    X509_free(one);
+  }
+  BIO_free(bio);
+  return is_ok && is_at_end();
+}
+
+static napi_value option(Call *call, const char *name) {
+  napi_value value = NULL;
+  napi_status status = napi_get_named_property(call->env, call->args[0], name, &value);
+  require(call, status == napi_ok, "options are needed");
+  return value;
+}
+
+static bool flag_option(Call *call, const char *name) {
+  bool value = false;
+  require(call, napi_get_value_bool(call->env, option(call, name), &value) == napi_ok, name);
+  return value;
+}
+
+static bool set_ciphers(Call *call, SSL_CTX *context, const char *name,
+                        int (*set)(SSL_CTX *, const char *)) {
+  char list[4096] = "";
+  size_t length = 0;
+  napi_value value = option(call, name);
+  napi_status status = napi_get_value_string_latin1(call->env, value, list, sizeof list, &length);
+  require(call, status == napi_ok && length < sizeof list - 1, name);
+  return call->is_ok && (length == 0 || set(context, list) == 1);
+}
+
+static bool add_certificates(Call *call, SSL_CTX *context) {
+  napi_value certificates = option(call, "certificates"), one;
+  uint32_t count = 0;
+  require(call, napi_get_array_length(call->env, certificates, &count) == napi_ok, "certificates");
+  for (uint32_t at = 0; call->is_ok && at < count; at++) {
+    napi_get_element(call->env, certificates, at, &one);
+    Bytes pem = bytes_of(call, one);
+    if (call->is_ok && !add_certificate(context, pem)) return false;
+  }
+  return call->is_ok;
+}
+
+static bool add_authorities(Call *call, SSL_CTX *context) {
+  Bytes authorities = bytes_of(call, option(call, "authorities"));
+  return call->is_ok && require_peers_from(context, authorities);
+}
+
+static bool configure_either(Call *call, SSL_CTX *context) {
+  SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
+  // An idle connection keeps no buffers.
+  SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN);
+  SSL_CTX_set_read_ahead(context, 1);
+  SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
+  int version = flag_option(call, "speaksTls12") ? TLS1_2_VERSION : TLS1_3_VERSION;
+  return SSL_CTX_set_min_proto_version(context, version) == 1 &&
+         set_ciphers(call, context, "ciphers", SSL_CTX_set_cipher_list) &&
+         set_ciphers(call, context, "cipherSuites", SSL_CTX_set_ciphersuites) &&
+         add_certificates(call, context);
+}
+
+static bool configure_server(Call *call, SSL_CTX *context) {
+  SSL_CTX_set_options(context, SSL_OP_CIPHER_SERVER_PREFERENCE);
+  const char *protocols = flag_option(call, "speaksHttp2") ? ALPN_HTTP2 ALPN_HTTP1 : ALPN_HTTP1;
+  SSL_CTX_set_alpn_select_cb(context, choose_protocol, (void *)protocols);
+  Bytes keys = bytes_of(call, option(call, "ticketKeys"));
+  return call->is_ok &&
+         SSL_CTX_set_session_id_context(context, (const unsigned char *)"patina", 6) == 1 &&
+         SSL_CTX_set_tlsext_ticket_keys(context, keys.at, (long)keys.length) == 1 &&
+         (!flag_option(call, "verifiesClients") || add_authorities(call, context));
+}
+
+static bool configure_client(Call *call, SSL_CTX *context) {
+  if (flag_option(call, "allowsPartialChain")) {
+    X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(context), X509_V_FLAG_PARTIAL_CHAIN);
+  }
+  return add_authorities(call, context);
+}
+
+static void free_context(napi_env env, void *context, void *hint) {
+  (void)env, (void)hint;
+  SSL_CTX_free(context);
+}
+
+static napi_value create(Call call, const SSL_METHOD *method, bool (*configure)(Call *, SSL_CTX *)) {
+  ERR_clear_error();
+  SSL_CTX *context = SSL_CTX_new(method);
+  napi_value result = NULL;
+  if (context != NULL && configure_either(&call, context) && configure(&call, context) && call.is_ok) {
+    napi_create_external(call.env, context, free_context, NULL, &result);
+    napi_type_tag_object(call.env, result, &CONTEXT_TAG);
+  } else {
+    const char *reason = ERR_reason_error_string(ERR_peek_last_error());
+    if (call.is_ok) napi_throw_error(call.env, NULL, reason == NULL ? "OpenSSL refuses it" : reason);
+    SSL_CTX_free(context);
+  }
+  ERR_clear_error();
+  return result;
+}
+
+napi_value create_server_context(napi_env env, napi_callback_info info) {
+  return create(call_of(env, info, 1), TLS_server_method(), configure_server);
+}
+
+napi_value create_client_context(napi_env env, napi_callback_info info) {
+  return create(call_of(env, info, 1), TLS_client_method(), configure_client);
+}
+
+SSL_CTX *context_at(Call *call, int index) {
+  bool is_context = false;
+  void *context = NULL;
+  napi_check_object_type_tag(call->env, call->args[index], &CONTEXT_TAG, &is_context);
+  require(call, is_context, "a context is needed");
+  if (call->is_ok) napi_get_value_external(call->env, call->args[index], &context);
+  return context;
+}

@@ -1,0 +1,12 @@
+#pragma once
+#include "addon.h"
+#include <openssl/ssl.h>
+
+/* Protocols in the wire format of ALPN. */
+#define ALPN_HTTP2 "\x02h2"
+#define ALPN_HTTP1 "\x08http/1.1"
+
+napi_value create_server_context(napi_env env, napi_callback_info info);
+napi_value create_client_context(napi_env env, napi_callback_info info);
+/* What one of the two has made. */
+SSL_CTX *context_at(Call *call, int index);

@@ -1,0 +1,244 @@
+/** TLS on a native connection, at either end: what it reads is decrypted, what is written to it encrypted. */
+import { X509Certificate } from "node:crypto";
+import { constants } from "node:os";
+import { checkServerIdentity } from "node:tls";
+import type { Place } from "../../routing/types.ts";
+import { type Binding, TLS_FLAG, TLS_STATE, type TlsCalls, type TlsContext } from "./binding.ts";
+import type { NativeHandle } from "./native-handle.ts";
+import { type HandleOwner, type SocketHandle, type TlsPeer, WRITE_PENDING } from "./types.ts";
+
+/** What the connections of a thread share: no bytes stay in it from one call to the next. */
+export class TlsBuffers {
+  readonly calls: TlsCalls;
+  readonly state = new Int32Array(new ArrayBuffer(TLS_STATE.fields * 4));
+  readonly output = Buffer.allocUnsafeSlow(WRITE_BYTES_MAX + RECORD_BYTES_MAX);
+  readonly #input = Buffer.allocUnsafeSlow(WRITE_BYTES_MAX);
+  readonly #inputByRoom = new Map<number, Buffer>();
+
+  constructor(binding: Binding) {
+    this.calls = binding.openTls(this.state, this.output);
+  }
+
+  /**
+   * Memory for so few bytes that what they come to fits into a buffer, with the record that they complete:
+   * nothing is left over when a reader pauses. Readers have buffers of a few sizes.
+   */
+  inputFor({ length }: Buffer): Buffer {
+    let input = this.#inputByRoom.get(length);
+    if (input === undefined) {
+      input = this.#input.subarray(0, length - RECORD_BYTES_MAX);
+      this.#inputByRoom.set(length, input);
+    }
+    return input;
+  }
+}
+
+/** A connection that was accepted, of which `first` was read already; or one that is being dialled. */
+export type TlsRole =
+  | { readonly context: TlsContext; readonly first: Buffer; readonly peer?: undefined }
+  | { readonly context: TlsContext; readonly first?: undefined; readonly peer: TlsPeer };
+
+export class TlsHandle implements SocketHandle, HandleOwner {
+  readonly #tls: TlsBuffers;
+  readonly #tcp: NativeHandle;
+  /** -1 = OpenSSL has nothing of it. */
+  #id = -1;
+  readonly #context: TlsContext;
+  /** Undefined = we are the server. */
+  readonly #peer: TlsPeer | undefined;
+  #owner!: HandleOwner;
+  #first: Buffer | null;
+  #isSecure = false;
+  #hasPeerEnded = false;
+  /** The network has not taken all; and whether the owner waits for that. */
+  #isBehind = false;
+  #isWriting = false;
+  #whenSent: (() => void) | null = null;
+  /** Made by reads while the network is behind. */
+  #answerBytes = 0;
+
+  constructor(tls: TlsBuffers, tcp: NativeHandle, { context, first, peer }: TlsRole) {
+    this.#tls = tls;
+    this.#tcp = tcp;
+    this.#context = context;
+    this.#peer = peer;
+    if (peer === undefined && tls.calls.openAsServer(tcp.id, context) === 1) this.#id = tcp.id;
+    this.#first = first === undefined || first.length === 0 ? null : first;
+  }
+
+  start(owner: HandleOwner): void {
+    this.#owner = owner;
+    this.#tcp.start(this);
+    if (this.#peer !== undefined || (this.#first === null && this.#id >= 0)) return;
+    this.#tcp.pause();
+    process.nextTick(() => this.#takeFirst());
+  }
+
+  get remoteAddress(): string {
+    return this.#tcp.remoteAddress;
+  }
+
+  placeOf(side: "local" | "remote"): Place | undefined {
+    return this.#tcp.placeOf(side);
+  }
+
+  pause(): void {
+    this.#tcp.pause();
+  }
+
+  resume(): void {
+    if (!this.#hasPeerEnded) this.#tcp.resume();
+  }
+
+  write(bytes: Uint8Array): number {
+    const { calls, state } = this.#tls;
+    let status = this.#isSecure ? 0 : -constants.errno.ENOTCONN;
+    for (let at = 0; at < bytes.length && status >= 0; at += WRITE_BYTES_MAX) {
+      const isWhole = bytes.length <= WRITE_BYTES_MAX;
+      calls.encrypt(this.#id, isWhole ? bytes : bytes.subarray(at, at + WRITE_BYTES_MAX));
+      status = state[TLS_STATE.flags] === TLS_FLAG.failed ? BAD_PROTOCOL : this.#sendOutput();
+    }
+    this.#isWriting = status === WRITE_PENDING;
+    return status;
+  }
+
+  writeAll(pieces: readonly Uint8Array[]): number {
+    let status = 0;
+    for (const piece of pieces) if (status >= 0) status = this.write(piece);
+    return status;
+  }
+
+  shutdown(then: () => void): void {
+    if (this.#isSecure) {
+      this.#tls.calls.end(this.#id);
+      this.#sendOutput();
+    }
+    if (this.#isBehind) this.#whenSent = then;
+    else this.#tcp.shutdown(then);
+  }
+
+  close(): void {
+    if (this.#id >= 0) this.#tls.calls.close(this.#id);
+    this.#id = -1;
+    this.#isSecure = false;
+    this.#tcp.close(false);
+  }
+
+  // ------------------------------------------------------------ for the connection below
+
+  get readBuffer(): Buffer {
+    return this.#tls.inputFor(this.#owner.readBuffer);
+  }
+
+  handleRead(length: number): void {
+    this.#decrypt(this.readBuffer, length);
+  }
+
+  handleEnded(): void {
+    if (!this.#isSecure) return this.#owner.handleFailed(-constants.errno.ECONNRESET);
+    this.#hasPeerEnded = true;
+    this.#tcp.pause();
+    this.#owner.handleEnded();
+  }
+
+  handleWritten(status: number): void {
+    const wasWriting = this.#isWriting;
+    this.#isBehind = this.#isWriting = false;
+    this.#answerBytes = 0;
+    if (wasWriting) this.#owner.handleWritten(status);
+    else if (status < 0) this.#owner.handleFailed(status);
+    else if (this.#whenSent !== null) this.#tcp.shutdown(this.#whenSent);
+  }
+
+  handleFailed(errno: number): void {
+    this.#owner.handleFailed(errno);
+  }
+
+  handleClosed(): void {
+    this.#owner.handleClosed();
+  }
+
+  handleConnected(): void {
+    this.#owner.handleConnected();
+    const { id } = this.#tcp;
+    if (id < 0) return;
+    const { serverName = "", isHttp2 } = this.#peer as TlsPeer;
+    if (this.#tls.calls.openAsClient(id, this.#context, serverName, isHttp2 ? 1 : 0) === 0) {
+      return this.#owner.handleFailed(NO_MEMORY);
+    }
+    this.#id = id;
+    this.#decrypt(this.readBuffer, 0);
+  }
+
+  handleSecured(): void {
+    throw new Error("there is no TLS below TLS");
+  }
+
+  #takeFirst(): void {
+    const first = this.#first;
+    this.#first = null;
+    if (this.#id < 0 || first === null) return this.#owner.handleFailed(NO_MEMORY);
+    this.#tcp.resume();
+    this.#decrypt(first, first.length);
+  }
+
+  #decrypt(bytes: Buffer, length: number): void {
+    const { calls, state } = this.#tls;
+    const owner = this.#owner;
+    const plainLength = calls.decrypt(this.#id, bytes, length, owner.readBuffer);
+    const flags = state[TLS_STATE.flags] as number;
+    const isAnswered = state[TLS_STATE.outputLength] === 0 || this.#sendAnswer();
+    if ((flags & TLS_FLAG.failed) !== 0) return owner.handleFailed(BAD_PROTOCOL, this.#failure());
+    if (!isAnswered) return owner.handleFailed(BAD_PROTOCOL);
+    if ((flags & TLS_FLAG.secure) !== 0) this.#endHandshake(flags);
+    if (plainLength > 0 && this.#isSecure) owner.handleRead(plainLength);
+    if ((flags & TLS_FLAG.peerEnded) !== 0 && this.#id >= 0) this.handleEnded();
+  }
+
+  #endHandshake(flags: number): void {
+    if (this.#peer !== undefined && !this.#isCertificateOf(this.#peer)) {
+      return this.#owner.handleFailed(BAD_PROTOCOL, "ERR_TLS_CERT_ALTNAME_INVALID");
+    }
+    this.#isSecure = true;
+    const isHttp2 = (flags & TLS_FLAG.http2) !== 0;
+    this.#owner.handleSecured({ isHttp2, isResumed: (flags & TLS_FLAG.resumed) !== 0 });
+  }
+
+  /** By Node's rules for names, so that both kinds of sockets accept the same certificates. */
+  #isCertificateOf({ serverName, host }: TlsPeer): boolean {
+    const der = this.#tls.calls.peerCertificate(this.#id);
+    if (der === undefined) return false;
+    const certificate = new X509Certificate(der).toLegacyObject();
+    return checkServerIdentity(serverName ?? host, certificate) === undefined;
+  }
+
+  /** In the form of Node's codes. */
+  #failure(): string | undefined {
+    const text = this.#tls.calls.failureOf(this.#id);
+    if (text === undefined || text === text.toUpperCase()) return text;
+    return `ERR_SSL_${text.toUpperCase().replaceAll(" ", "_")}`;
+  }
+
+  /** Sends what TLS itself has to say. False = it cannot, or the peer asks for answers and reads none. */
+  #sendAnswer(): boolean {
+    if (this.#isBehind) this.#answerBytes += this.#tls.state[TLS_STATE.outputLength] as number;
+    return this.#answerBytes <= ANSWER_BYTES_MAX && this.#sendOutput() >= 0;
+  }
+
+  #sendOutput(): number {
+    const { output, state } = this.#tls;
+    const length = state[TLS_STATE.outputLength] as number;
+    const status = length === 0 ? 0 : this.#tcp.writeCopy(output, length);
+    if (status === WRITE_PENDING) this.#isBehind = true;
+    return status;
+  }
+}
+
+const NO_MEMORY = -constants.errno.ENOMEM;
+const BAD_PROTOCOL = -constants.errno.EPROTO;
+/** Of one call; as much as the largest read brings. */
+const WRITE_BYTES_MAX = 262_144;
+/** 16 KiB, with what TLS 1.2 may add to them (RFC 5246 section 6.2.3). */
+const RECORD_BYTES_MAX = 16_384 + 2_048;
+/** More than any handshake. */
+const ANSWER_BYTES_MAX = 65_536;

@@ -1,0 +1,94 @@
+/**
+ * Opens the socket to an upstream: by the addon where that can, else by Node. Node's sockets also serve the
+ * system's authorities, which its flags and environment choose, and emulated distances.
+ */
+import { connect, type Socket } from "node:net";
+import type { Duplex } from "node:stream";
+import { connect as connectTls, type ConnectionOptions } from "node:tls";
+
+import { HandleSocket } from "../sockets/handle-socket.ts";
+import type { SocketHandle, Sockets } from "../sockets/types.ts";
+import type { ClientSocket, ReadInto, Upstream } from "../types.ts";
+import { delayedSocket } from "./delayed-socket.ts";
+import { readAfterReset } from "./read-after-reset.ts";
+import type { UpstreamTls } from "./upstream-tls.ts";
+
+/** Where a connection comes from and leads. */
+export type ConnectionEnds = Pick<SocketHandle, "placeOf">;
+
+/** Ours, or one of Node's. */
+export type UpstreamSocket = Omit<ClientSocket, "resetAndDestroy" | "on"> &
+  Pick<HandleSocket, "on">;
+
+export interface DialOptions {
+  readonly sockets: Sockets;
+  readonly upstream: Upstream;
+  /** Null = plain TCP. */
+  readonly tls: UpstreamTls | null;
+  readonly offersHttp2: boolean;
+  /** Fault injection; 0 in production. */
+  readonly oneWayMs: number;
+  readonly onread: ReadInto;
+  readonly onConnect: (ends: ConnectionEnds) => void;
+  /** Follows with TLS, when the certificate was found good; else the socket has an error. */
+  readonly onSecure: (isHttp2: boolean) => void;
+}
+
+export function dial(options: DialOptions): UpstreamSocket {
+  const handle = options.oneWayMs > 0 ? undefined : dialHandle(options);
+  if (handle === undefined)
+    return options.oneWayMs > 0 ? dialDelayed(options) : dialByNode(options);
+  const socket = new HandleSocket(handle, options.onread);
+  socket.readsAfterReset = true;
+  socket.on("connect", () => options.onConnect(socket));
+  socket.whenSecure(() => options.onSecure(socket.alpnProtocol === "h2"));
+  return socket;
+}
+
+export function endsOf(socket: Socket): ConnectionEnds {
+  return {
+    placeOf: (side) => ({ host: socket[`${side}Address`] ?? "", port: socket[`${side}Port`] ?? 0 }),
+  };
+}
+
+function dialHandle({
+  sockets,
+  upstream,
+  tls,
+  offersHttp2,
+}: DialOptions): SocketHandle | undefined {
+  if (tls === null) return sockets.connect?.(upstream);
+  if (tls.trust === null) return undefined;
+  const { host, port } = upstream;
+  const peer = { host, port, serverName: tls.serverName, isHttp2: offersHttp2 };
+  return sockets.connectTls?.(peer, tls.trust);
+}
+
+function dialByNode(options: DialOptions): Socket {
+  const { upstream, tls, onread, onConnect } = options;
+  // `undefined` for a buffer means "as before", which the types do not know.
+  const how = { ...placeOf(upstream), onread: onread as never };
+  const socket = tls === null ? connect(how) : secure(how, tls, options);
+  readAfterReset(socket);
+  return socket.on("connect", () => onConnect(endsOf(socket)));
+}
+
+function dialDelayed(options: DialOptions): Duplex {
+  const { upstream, tls, oneWayMs, onread, onConnect } = options;
+  const tcp = connect(placeOf(upstream));
+  const delayed = delayedSocket(tcp, oneWayMs).on("connect", () => onConnect(endsOf(tcp)));
+  const socket =
+    tls === null ? delayed : secure({ ...placeOf(upstream), socket: delayed }, tls, options);
+  return socket.on("data", (bytes: Buffer) => onread.callback.call(socket, bytes.length, bytes));
+}
+
+function secure(how: ConnectionOptions, tls: UpstreamTls, options: DialOptions): Socket {
+  const { secureContext, serverName } = tls;
+  const ALPNProtocols = [options.offersHttp2 ? "h2" : "http/1.1"];
+  const socket = connectTls({ ...how, secureContext, servername: serverName, ALPNProtocols });
+  return socket.on("secureConnect", () => options.onSecure(socket.alpnProtocol === "h2"));
+}
+
+function placeOf({ host, port }: Upstream) {
+  return { host, port, noDelay: true, autoSelectFamily: false };
+}

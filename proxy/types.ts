@@ -85,7 +85,13 @@ export interface Waker {
  * (upstream, reason), so that a pick returns one without allocating.
  */
 export type Pick =
-  | { readonly kind: "upstream"; readonly upstream: Upstream; readonly reason: string }
+  | {
+      readonly kind: "upstream";
+      readonly upstream: Upstream;
+      readonly reason: string;
+      /** With a gateway: the app that it was picked for. Absent = `Router.appOf` tells. */
+      readonly appId?: string;
+    }
   | { readonly kind: "none"; readonly code: NoPickCode };
 
 /**

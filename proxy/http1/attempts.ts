@@ -86,13 +86,13 @@ export class Attempts {
 
   /** A pooled connection to what was picked (`record.wasReused`), or one that is being dialled. */
   connect(
-    { upstream, reason }: Extract<Pick, { kind: "upstream" }>,
+    { upstream, reason, appId }: Extract<Pick, { kind: "upstream" }>,
     wantsUpgrade: boolean,
   ): UpstreamLink {
     const { pool, router, times } = this.#parts.settings;
     const record = this.#record;
     record.upstream = upstream;
-    record.upstreamApp = upstream.isGateway ? router.appOf(record.route) : upstream.appId;
+    record.upstreamApp = upstream.isGateway ? (appId ?? router.appOf(record.route)) : upstream.appId;
     record.pickReason = reason;
     record.attempts += 1;
     const pooled = this.#wasRepeated ? null : pool.take(upstream, wantsUpgrade);

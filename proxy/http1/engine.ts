@@ -168,7 +168,7 @@ export class Engine {
     this.#exchanges = new FreeList(() => new Exchange(this.#parts), FREE_EXCHANGES_MAX);
     const { headBytesMax, http2StreamsMax: streamsMax } = sizes;
     const limits = { ...HTTP2_WINDOWS, headBytesMax, streamsMax };
-    this.#http2 = { tools: new StreamTools(sizes), turn: new OutputTurn(), limits };
+    this.#http2 = { tools: new StreamTools(sizes), turn: new OutputTurn(this.sockets), limits };
     this.pool.shared = new MachineSessions({ ...this.#http2, parts: this.#parts });
     this.#parts.deadlines.nowMs = performance.now();
     this.#timer = setInterval(() => this.tick(performance.now()), TICK_MS);
@@ -223,6 +223,7 @@ export class Engine {
 
   /** Judges deadlines at monotonic `nowMs`. Called by the engine's own timer; tests may call it. */
   tick(nowMs: number): void {
+    this.#parts.dates.expire();
     this.#parts.settings.shedder.tick(nowMs - this.#parts.deadlines.nowMs - TICK_MS);
     this.#parts.deadlines.sweep(nowMs);
     this.#parts.retryBudget.tick(nowMs);

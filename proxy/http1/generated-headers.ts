@@ -26,13 +26,20 @@ export class RequestIds {
   }
 }
 
-/** Date lines with the present second. */
+/** Date lines with the present second, as of the first use since `expire`. */
 export class DateLines {
   #line: Uint8Array = NO_BYTES;
   #seconds = 0;
+  #isExpired = true;
+
+  expire(): void {
+    this.#isExpired = true;
+  }
 
   /** The line with its CRLF. */
   next(): Uint8Array {
+    if (!this.#isExpired) return this.#line;
+    this.#isExpired = false;
     const seconds = Math.floor(Date.now() / 1000);
     if (seconds !== this.#seconds) {
       this.#seconds = seconds;

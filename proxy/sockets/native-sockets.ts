@@ -41,6 +41,10 @@ export class NativeSockets implements Sockets {
     return () => acceptor.stop();
   }
 
+  afterTurn(then: () => void): void {
+    this.#poller.afterTurn(then);
+  }
+
   createTlsServer(settings: TlsSettings): TlsServer {
     return (this.#tls ??= new NativeTls(this.#binding)).createServer(settings);
   }

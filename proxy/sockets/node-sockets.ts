@@ -14,6 +14,7 @@ export const NODE_SOCKETS: Sockets = {
       status === 0 ? take(new NodeHandle(handle)) : lost(status);
     return () => void (server.listening && server.close());
   },
+  afterTurn: (then) => void setImmediate(then),
   createTlsServer,
 };
 

@@ -13,6 +13,8 @@ export class Poller {
   /** Found before any is called: a descriptor may be closed, and become another socket's, within a turn. */
   readonly #turn: (Polled | null)[] = Array.from({ length: EVENTS_MAX }, () => null);
   #later: Polled[] = [];
+  #isInTurn = false;
+  readonly #afterTurn: (() => void)[] = [];
 
   constructor(binding: Binding) {
     this.calls = binding.openPoller(this.#events, (count) => this.#deliver(count));
@@ -29,16 +31,25 @@ export class Poller {
     if (this.#later.push(polled) === 1) setImmediate(this.#deliverLater);
   }
 
+  /** Within a turn this spares an immediate, which is Node's second way into JavaScript. */
+  afterTurn(then: () => void): void {
+    if (this.#isInTurn) this.#afterTurn.push(then);
+    else setImmediate(then);
+  }
+
   #deliver(count: number): void {
     const events = this.#events;
     const turn = this.#turn;
     for (let at = 0; at < count; at += 1) {
       turn[at] = this.#polledByFd[events[at * 2] as number] ?? null;
     }
+    this.#isInTurn = true;
     for (let at = 0; at < count; at += 1) {
       turn[at]?.ready(events[at * 2 + 1] as number);
       turn[at] = null;
     }
+    this.#isInTurn = false;
+    while (this.#afterTurn.length > 0) this.#afterTurn.pop()?.();
   }
 
   readonly #deliverLater = (): void => {

@@ -9,6 +9,8 @@ export interface Sockets {
   readonly name: "native" | "node";
   /** Takes over the connections of a server that listens; the answer stops that, and closes the server. */
   accept(server: Server, options: AcceptOptions): () => void;
+  /** Calls when all sockets that are ready now have been served. */
+  afterTurn(then: () => void): void;
   /** Throws where the certificates cannot be served. */
   createTlsServer(settings: TlsSettings): TlsServer;
   /** Its owner hears `handleConnected` or `handleFailed`. Absent = Node's own sockets do as well. */

@@ -51,11 +51,7 @@ export class TableRouter implements Router {
   readonly #onHostMoved: (nodeId: string) => void;
   readonly #health: RouterHealth | undefined;
   readonly #outliers: OutlierDetector | undefined;
-  readonly #picked: { kind: "upstream"; upstream: Candidate; reason: string } = {
-    kind: "upstream",
-    upstream: NO_CANDIDATE,
-    reason: "",
-  };
+  readonly #picked = { kind: "upstream" as const, upstream: NO_CANDIDATE, reason: "", appId: "" };
   /** False until the table holds a snapshot: "no such app" would be a lie before. */
   isReady = false;
 
@@ -79,7 +75,8 @@ export class TableRouter implements Router {
     if (candidate === null) {
       return this.isReady ? NO_PICKS[reason as NoPickReason] : NOT_READY;
     }
-    if (candidate.isRegion) return this.#pickGateway(request, candidate);
+    this.#picked.appId = candidate.appId;
+    if (candidate.isRegion) return this.#pickGateway(request, candidate, nowMs);
     this.#picked.upstream = candidate;
     this.#picked.reason = reason;
     return this.#picked;
@@ -89,17 +86,17 @@ export class TableRouter implements Router {
    * The nearest gateway of the nearest region that is left. Regions without one that is well come after the
    * others, and gateways that are behind after all.
    */
-  #pickGateway(request: PickRequest, first: Candidate): Pick {
+  #pickGateway(request: PickRequest, first: Candidate, nowMs: number): Pick {
     const tried = request.excluded;
-    const nowMs = this.#nowMs();
     const regions: Candidate[] = [];
     let excluded = tried;
     let unwell: Candidate | null = null;
     let isAnyKnown = tried.length > 0;
     for (let next: Candidate | null = first; next !== null;) {
       if (!next.isRegion) return this.#pickedGateway(next);
-      if (!tried.includes(gatewaysOf(next.region))) {
-        const { candidate, reason } = this.#table.pick(gatewaysOf(next.region), tried, nowMs);
+      // The host of a region is the name of its gateways.
+      if (!tried.includes(next.nodeId)) {
+        const { candidate, reason } = this.#table.pick(next.nodeId, tried, nowMs);
         isAnyKnown ||= reason !== "noApp";
         if (candidate !== null && reason !== "lastResort") return this.#pickedGateway(candidate);
         unwell ??= candidate;

@@ -216,7 +216,7 @@ export class ChunkScanner {
 
 /** Bytes that come one by one; reusable. */
 export class ByteList {
-  bytes = new Uint8Array(0);
+  bytes = NO_BYTES;
   length = 0;
 
   push(byte: number): void {
@@ -230,6 +230,7 @@ export class ByteList {
   }
 }
 
+const NO_BYTES = new Uint8Array(0);
 const ZERO = 0x30;
 /** Phases in which a line may end: phase -> 1. Not in an extension, where readers differ. */
 const LACKS_CR = new Uint8Array(END + 1);

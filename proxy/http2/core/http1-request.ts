@@ -77,7 +77,8 @@ export class Http1Request {
 
   /** Reads the fields that begin with a colon: how many there are, -1 = one may not be there. */
   #takePseudo({ bytes, count, entries }: FieldBlock): number {
-    this.#pseudo.fill(-1);
+    // `fill` is a call into the engine.
+    for (let at = 0; at < this.#pseudo.length; at += 1) this.#pseudo[at] = -1;
     for (let index = 0; index < count; index += 1) {
       const field = index * FIELD_STRIDE;
       const start = entries[field] as number;

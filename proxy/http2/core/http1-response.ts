@@ -39,7 +39,9 @@ export class Http1Response {
     out.source = bytes;
     out.base = 0;
     out.at = 0;
-    out.text(`HTTP/1.1 ${this.status} \r\n`);
+    out.all(VERSION);
+    out.copy(entries[2] as number, entries[3] as number);
+    out.all(NO_REASON);
     let hasLength = false;
     for (let index = 1; index < count; index += 1) {
       const field = index * FIELD_STRIDE;
@@ -79,6 +81,8 @@ export class Http1Response {
 const FINAL = 200;
 /** Most bytes that are added to the fields. */
 const ADDED_BYTES_MAX = 128;
+const VERSION = bytesOf("HTTP/1.1 ");
+const NO_REASON = bytesOf(" \r\n");
 const CHUNKED = bytesOf("transfer-encoding: chunked\r\n");
 const NO_BODY = bytesOf("content-length: 0\r\n");
 const LINE_END = bytesOf("\r\n");

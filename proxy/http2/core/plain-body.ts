@@ -43,7 +43,7 @@ export class PlainBody {
 
   /** Goes on with these bytes; `ranges` is what is data among them. False = they are malformed. */
   take(bytes: Uint8Array, start: number, end: number): boolean {
-    this.ranges.length = 0;
+    this.#clearRanges();
     const stop = this.#body.advance(bytes, start, end);
     if (stop < 0) return false;
     if (this.#body.kind !== BODY.chunked && stop > start) this.ranges.push(start, stop);
@@ -51,8 +51,13 @@ export class PlainBody {
   }
 
   #start(): void {
-    this.ranges.length = 0;
+    this.#clearRanges();
     this.trailers.length = 0;
+  }
+
+  /** Setting a length is a call into the engine, also where nothing changes. */
+  #clearRanges(): void {
+    if (this.ranges.length > 0) this.ranges.length = 0;
   }
 }
 

@@ -182,7 +182,9 @@ export class TableReader implements PickContext {
       if (words[app + APP.block] === 0) result.reason = "onlyElsewhere";
       return;
     }
-    const regions = all.filter((one) => !this.#isExcluded(one, this.#question.excluded));
+    const { excluded, isFiltered } = this.#question;
+    const isAnyOut = isFiltered || excluded.length > 0;
+    const regions = isAnyOut ? all.filter((one) => !this.#isExcluded(one, excluded)) : all;
     const region = pickRegion(regions, this.health, this.#question);
     if (region !== null) {
       result.candidate = region;
@@ -326,8 +328,9 @@ export class TableReader implements PickContext {
   /** The candidate of a host that stands for another region. */
   regionOf(host: string, region: string): Candidate | null {
     this.#begin();
-    const name = region.toLowerCase();
-    const found = this.#regionsOf(host).find((one) => one.region.toLowerCase() === name) ?? null;
+    const isMeant = (one: Candidate): boolean =>
+      one.region === region || one.region.toLowerCase() === region.toLowerCase();
+    const found = this.#regionsOf(host).find(isMeant) ?? null;
     this.#epochs.advance(this.#reader);
     return found;
   }

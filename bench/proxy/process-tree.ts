@@ -2,7 +2,8 @@
  * A rival as the kernel sees it: a process and all that it has started. CPU time and memory are
  * the tree's, and a tree that is not measured is stopped, so that its timers do not take part.
  */
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 import { childrenOf, cpuTimeMs } from "../process-figures.ts";
 
 /** Pids of a process and of all below it, itself first; none when it has ended. */
@@ -14,6 +15,25 @@ export function treeOf(pid: number): number[] {
 /** User and system time of a tree, in ms; steps of 10 ms per process. */
 export function treeCpuMs(pid: number): number {
   return treeOf(pid).reduce((sum, one) => sum + cpuTimeMs(one), 0);
+}
+
+/**
+ * The share of a core that a tree takes without any load. Of three seconds the least counts: the first may
+ * have a collection that the load has caused.
+ */
+export async function idleShareOf(pid: number): Promise<number> {
+  const shares: number[] = [];
+  while (shares.length < 3) {
+    const before = runNsByThread(pid);
+    const sinceMs = performance.now();
+    await sleep(1_000);
+    const usedNs = [...runNsByThread(pid)].reduce(
+      (sum, [thread, ns]) => sum + ns - (before.get(thread) ?? ns),
+      0,
+    );
+    shares.push(usedNs / 1e6 / (performance.now() - sinceMs));
+  }
+  return Math.min(...shares);
 }
 
 /** Memory of a tree in KiB; pages that processes share are counted once. */
@@ -38,6 +58,13 @@ function signal(pid: number, name: "SIGSTOP" | "SIGCONT"): void {
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== "ESRCH") throw error;
   }
+}
+
+function runNsByThread(pid: number): Map<string, number> {
+  const files = treeOf(pid).flatMap((one) =>
+    readdirSync(`/proc/${one}/task`).map((thread) => `/proc/${one}/task/${thread}/schedstat`),
+  );
+  return new Map(files.map((file) => [file, Number.parseInt(readFileSync(file, "utf8"))]));
 }
 
 function proportionalKiB(pid: number): number {

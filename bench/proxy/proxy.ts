@@ -35,7 +35,7 @@ import { hasGrpcUpstream, startGrpcUpstream, startNginxUpstream } from "./native
 import { hasBrowser } from "./page.ts";
 import { isPinned, LOAD_CORE, pinSelf } from "./pinning.ts";
 import { svgOf } from "./picture.ts";
-import { pauseTree, resumeTree, treeCpuMs } from "./process-tree.ts";
+import { idleShareOf, pauseTree, resumeTree, treeCpuMs } from "./process-tree.ts";
 import { startUntilLine } from "./programs.ts";
 import { markdownOf } from "./report.ts";
 import { onlyRuns, rivalVersions, startRival, takesPart } from "./rivals.ts";
@@ -203,9 +203,12 @@ async function measureCase(parts: {
     context.say(`  ${rival.name.padEnd(10)} ${line}`);
   for (const rival of rivals) (taking.has(rival) ? resumeTree : pauseTree)(rival.pid);
   // Code is compiled in steps, each kind of traffic has some of its own, and a proxy runs for weeks.
-  await closedFigures(one, [...taking], WARM_UP_SECONDS);
+  await closedFigures(one, [...taking], { secondsEach: WARM_UP_SECONDS, idleShares: new Map() });
+  const idleShares = new Map(
+    await Promise.all([...taking].map(async (rival) => [rival, await idleShareOf(rival.pid)] as const)),
+  );
   for (const [at, sample] of samples.entries()) {
-    const outcomes = await closedFigures(one, rotated([...taking], at), plan.seconds);
+    const outcomes = await closedFigures(one, rotated([...taking], at), { secondsEach: plan.seconds, idleShares });
     for (const [rival, outcome] of outcomes) {
       if (outcome.status === "rejected") leaveOut(rival, outcome.reason);
       else {
@@ -242,7 +245,7 @@ async function measureCase(parts: {
 async function closedFigures(
   one: Case,
   rivals: readonly Rival[],
-  secondsEach: number,
+  { secondsEach, idleShares }: { secondsEach: number; idleShares: ReadonlyMap<Rival, number> },
 ): Promise<Map<Rival, PromiseSettledResult<Told>>> {
   const outcomes = await byTurns(
     rivals.map((rival) => async () => {
@@ -255,12 +258,13 @@ async function closedFigures(
     outcomes.map((outcome, at): [Rival, PromiseSettledResult<Told>] => {
       const rival = rivals[at] as Rival;
       if (outcome.status === "rejected") return [rival, outcome];
-      const { result, seconds } = outcome.value;
+      const { result, seconds, stoppedMs } = outcome.value;
+      const usedMs = result.usedMs - (idleShares.get(rival) ?? 0) * stoppedMs;
       const rate = result.requests / seconds;
       const value = {
-        CPU: (result.usedMs * 1_000) / result.requests,
+        CPU: (usedMs * 1_000) / result.requests,
         rate,
-        busy: result.usedMs / (10 * seconds),
+        busy: usedMs / (10 * seconds),
         ...(one.movedBytes === undefined ? {} : { throughput: (rate * one.movedBytes) / 1e6 }),
       };
       return [rival, { status: "fulfilled", value }];

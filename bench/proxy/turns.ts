@@ -9,6 +9,8 @@ import type { ChildProcess } from "node:child_process";
 export interface Turned<Result> {
   readonly result: Result;
   readonly seconds: number;
+  /** For how long they were stopped. What a proxy's timers use meanwhile is no cost of its requests. */
+  readonly stoppedMs: number;
 }
 
 /** Runs all loads to their ends. Each starts one program at a time, through `takeTurns`. */
@@ -28,7 +30,7 @@ export async function byTurns<Result>(
     return await Promise.allSettled(
       turns.map(async (turn, at) => {
         const result = await TURN.run(turn, loads[at] as () => Promise<Result>);
-        return { result, seconds: turn.ranMs / 1_000 };
+        return { result, seconds: turn.ranMs / 1_000, stoppedMs: turn.stoppedMs };
       }),
     );
   } finally {
@@ -43,6 +45,7 @@ export function takeTurns(child: ChildProcess): void {
 
 class Turn {
   ranMs = 0;
+  stoppedMs = 0;
   #isRunning: boolean;
   #child: ChildProcess | null = null;
   #sinceMs = 0;
@@ -69,7 +72,9 @@ class Turn {
 
   #count(): void {
     const nowMs = performance.now();
-    if (this.#isRunning && this.#child !== null) this.ranMs += nowMs - this.#sinceMs;
+    const passedMs = this.#child === null ? 0 : nowMs - this.#sinceMs;
+    if (this.#isRunning) this.ranMs += passedMs;
+    else this.stoppedMs += passedMs;
     this.#sinceMs = nowMs;
   }
 }

@@ -10,7 +10,7 @@ import type { Bench, BenchContext, Sample } from "../measure.ts";
 import { CASES, GET_HOST } from "../proxy/cases.ts";
 import { closedLoad } from "../proxy/load.ts";
 import { LOAD_CORE, pinnedTo, pinSelf, PROXY_CORE } from "../proxy/pinning.ts";
-import { treeCpuMs } from "../proxy/process-tree.ts";
+import { idleShareOf, treeCpuMs } from "../proxy/process-tree.ts";
 import { startUntilLine } from "../proxy/programs.ts";
 import { byTurns } from "../proxy/turns.ts";
 import { ANSWERED, Asker } from "./asker.ts";
@@ -47,33 +47,35 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
     stack.defer(() => asker.close());
     await asker.until(GET_HOST, ANSWERED);
   }
-  const measure = async (secondsEach: number): Promise<Sample> => {
-    const outcomes = await byTurns([
-      () => cpuOf([alone], 2 * secondsEach),
-      () => cpuOf([far, near], 2 * secondsEach),
-    ]);
-    const [oneUs = 0, askedUs = 0, gatewayUs = 0] = outcomes.flatMap((outcome) => {
+  const ways = [[alone], [far, near]] as const;
+  const load = (secondsEach: number) => byTurns(ways.map((way) => () => cpuOf(way, 2 * secondsEach)));
+  await load(WARM_UP_SECONDS);
+  const idleShares = await Promise.all(
+    ways.map((way) => Promise.all(way.map(({ edge }) => idleShareOf(edge.pid)))),
+  );
+  for (;;) {
+    const [oneUs = 0, askedUs = 0, gatewayUs = 0] = (await load(seconds)).flatMap((outcome, way) => {
       if (outcome.status === "rejected") throw outcome.reason;
-      return outcome.value.result;
+      const { result, stoppedMs } = outcome.value;
+      return result.usedMs.map(
+        (ms, at) => ((ms - (idleShares[way]?.[at] ?? 0) * stoppedMs) * 1_000) / result.requests,
+      );
     });
-    return {
+    yield {
       "two edges to one": (askedUs + gatewayUs) / oneUs,
       "CPU through one edge": oneUs,
       "CPU through two edges": askedUs + gatewayUs,
       "of which the one that is asked": askedUs,
     };
-  };
-  await measure(WARM_UP_SECONDS);
-  for (;;) yield await measure(seconds);
+  }
 }
 
-/** Asks the first of these edges; what each has used for a request, in microseconds. */
-async function cpuOf(way: readonly [Region, ...Region[]], seconds: number): Promise<number[]> {
+/** Asks the first of these edges; how often, and what each has used. */
+async function cpuOf(way: readonly [Region, ...Region[]], seconds: number) {
   const beforeMs = way.map(({ edge }) => treeCpuMs(edge.pid));
   const { requests } = await closedLoad(GET, loadOn(way[0]), seconds);
-  return way.map(
-    ({ edge }, at) => ((treeCpuMs(edge.pid) - (beforeMs[at] ?? 0)) * 1_000) / requests,
-  );
+  const usedMs = way.map(({ edge }, at) => treeCpuMs(edge.pid) - (beforeMs[at] ?? 0));
+  return { requests, usedMs };
 }
 
 function loadOn({ edge }: Region): { readonly port: number; readonly tlsPort: number } {

@@ -13,11 +13,12 @@ import {
 } from "./measure.ts";
 import { bench as death } from "./regions/dead-region.ts";
 import { bench as first } from "./regions/first-machine.ts";
+import { bench as gossip } from "./regions/gossip.ts";
 import { bench as last } from "./regions/last-machine.ts";
 import { bench as size } from "./regions/size.ts";
 import { bench as cpu } from "./regions/two-edges.ts";
 
-const CASES: Readonly<Record<string, Bench>> = { cpu, first, last, size, death };
+const CASES: Readonly<Record<string, Bench>> = { cpu, first, last, size, gossip, death };
 
 /** All cases. */
 export const bench: Bench = {

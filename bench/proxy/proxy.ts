@@ -205,10 +205,15 @@ async function measureCase(parts: {
   // Code is compiled in steps, each kind of traffic has some of its own, and a proxy runs for weeks.
   await closedFigures(one, [...taking], { secondsEach: WARM_UP_SECONDS, idleShares: new Map() });
   const idleShares = new Map(
-    await Promise.all([...taking].map(async (rival) => [rival, await idleShareOf(rival.pid)] as const)),
+    await Promise.all(
+      [...taking].map(async (rival) => [rival, await idleShareOf(rival.pid)] as const),
+    ),
   );
   for (const [at, sample] of samples.entries()) {
-    const outcomes = await closedFigures(one, rotated([...taking], at), { secondsEach: plan.seconds, idleShares });
+    const outcomes = await closedFigures(one, rotated([...taking], at), {
+      secondsEach: plan.seconds,
+      idleShares,
+    });
     for (const [rival, outcome] of outcomes) {
       if (outcome.status === "rejected") leaveOut(rival, outcome.reason);
       else {

@@ -29,6 +29,15 @@ interface Row {
 export const REGIONS: readonly string[] =
   "ams arn bom cdg dfw ewr fra gru iad jnb lax lhr nrt ord sea sin sjc syd waw yyz".split(" ");
 
+/** From a benchmark's flags. */
+export function platformSizeOf(flags: ReadonlyMap<string, string>): PlatformSize {
+  return {
+    machines: Number(flags.get("machines") ?? 1_000_000),
+    machinesPerApp: Number(flags.get("machines-per-app") ?? 5),
+    regionsPerApp: Number(flags.get("regions-per-app") ?? 2),
+  };
+}
+
 export class Platform {
   readonly machines: number;
   readonly apps: number;
@@ -246,13 +255,13 @@ function machineId(machine: number): string {
   return idOf(machine, 14);
 }
 
-function actorOf(writer: number): ActorId {
+export function actorOf(writer: number): ActorId {
   return `00112233-4455-6677-8899-${writer.toString(16).padStart(12, "0")}`;
 }
 
 /** Of all regions, as many in each. */
-const HOSTS = 2_000;
-const EDGES_PER_REGION = 5;
+export const HOSTS = 2_000;
+export const EDGES_PER_REGION = 5;
 /** An app's regions are apart from each other, and another set for each app. */
 const REGION_STEP = 7;
 /** Any time: 2025-06-15, in Unix ms and in NTP64. */

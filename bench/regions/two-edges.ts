@@ -48,19 +48,22 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
     await asker.until(GET_HOST, ANSWERED);
   }
   const ways = [[alone], [far, near]] as const;
-  const load = (secondsEach: number) => byTurns(ways.map((way) => () => cpuOf(way, 2 * secondsEach)));
+  const load = (secondsEach: number) =>
+    byTurns(ways.map((way) => () => cpuOf(way, 2 * secondsEach)));
   await load(WARM_UP_SECONDS);
   const idleShares = await Promise.all(
     ways.map((way) => Promise.all(way.map(({ edge }) => idleShareOf(edge.pid)))),
   );
   for (;;) {
-    const [oneUs = 0, askedUs = 0, gatewayUs = 0] = (await load(seconds)).flatMap((outcome, way) => {
-      if (outcome.status === "rejected") throw outcome.reason;
-      const { result, stoppedMs } = outcome.value;
-      return result.usedMs.map(
-        (ms, at) => ((ms - (idleShares[way]?.[at] ?? 0) * stoppedMs) * 1_000) / result.requests,
-      );
-    });
+    const [oneUs = 0, askedUs = 0, gatewayUs = 0] = (await load(seconds)).flatMap(
+      (outcome, way) => {
+        if (outcome.status === "rejected") throw outcome.reason;
+        const { result, stoppedMs } = outcome.value;
+        return result.usedMs.map(
+          (ms, at) => ((ms - (idleShares[way]?.[at] ?? 0) * stoppedMs) * 1_000) / result.requests,
+        );
+      },
+    );
     yield {
       "two edges to one": (askedUs + gatewayUs) / oneUs,
       "CPU through one edge": oneUs,

@@ -92,7 +92,9 @@ export class Attempts {
     const { pool, router, times } = this.#parts.settings;
     const record = this.#record;
     record.upstream = upstream;
-    record.upstreamApp = upstream.isGateway ? (appId ?? router.appOf(record.route)) : upstream.appId;
+    record.upstreamApp = upstream.isGateway
+      ? (appId ?? router.appOf(record.route))
+      : upstream.appId;
     record.pickReason = reason;
     record.attempts += 1;
     const pooled = this.#wasRepeated ? null : pool.take(upstream, wantsUpgrade);

@@ -198,7 +198,7 @@ export function globalEffective(effective: EffectiveConfig): EffectiveConfig {
       admin: { path: join(stateFolder, "global-admin.sock") },
       // Every edge has all of it, and writes its region's part anew.
       checkpoints: { ...config.checkpoints, target: undefined },
-      replica: { ...config.replica, engine: "patina", urgent: URGENT },
+      replica: { ...config.replica, engine: "patina", urgent: GLOBAL_URGENT_COLUMNS },
       // Rows belong to regions there, and any edge of a region writes them.
       routing: { ...config.routing, owner_writes_only: false },
       fault: { ...config.fault, stall_changes: [] },
@@ -207,7 +207,7 @@ export function globalEffective(effective: EffectiveConfig): EffectiveConfig {
 }
 
 /** Whether a region has machines for an app at all. */
-const URGENT = { patina_region_apps: ["room"], patina_regions: ["state"] };
+export const GLOBAL_URGENT_COLUMNS = { patina_region_apps: ["room"], patina_regions: ["state"] };
 const KNOWN_LIMIT_MS = 10_000;
 const FIRST_WAIT_MS = 1_000;
 const LONGEST_WAIT_MS = 60_000;

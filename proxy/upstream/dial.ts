@@ -28,7 +28,9 @@ export interface DialOptions {
   readonly offersHttp2: boolean;
   /** Fault injection; 0 in production. */
   readonly oneWayMs: number;
-  readonly onread: ReadInto;
+  readonly onread: Pick<ReadInto, "buffer"> & {
+    readonly callback: OmitThisParameter<ReadInto["callback"]>;
+  };
   readonly onConnect: (ends: ConnectionEnds) => void;
   /** Follows with TLS, when the certificate was found good; else the socket has an error. */
   readonly onSecure: (isHttp2: boolean) => void;
@@ -79,7 +81,7 @@ function dialDelayed(options: DialOptions): Duplex {
   const delayed = delayedSocket(tcp, oneWayMs).on("connect", () => onConnect(endsOf(tcp)));
   const socket =
     tls === null ? delayed : secure({ ...placeOf(upstream), socket: delayed }, tls, options);
-  return socket.on("data", (bytes: Buffer) => onread.callback.call(socket, bytes.length, bytes));
+  return socket.on("data", (bytes: Buffer) => onread.callback(bytes.length, bytes));
 }
 
 function secure(how: ConnectionOptions, tls: UpstreamTls, options: DialOptions): Socket {

@@ -1,13 +1,15 @@
 /** Machines that speak HTTPS, on real sockets: who is believed, and what goes over the connection. */
 import { once } from "node:events";
-import { readFileSync } from "node:fs";
-import { createServer, type Server } from "node:https";
+import { createServer, type Server, type ServerOptions } from "node:https";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
-import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
+import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 
+import { NODE_SOCKETS } from "../sockets/node-sockets.ts";
+import type { Sockets } from "../sockets/types.ts";
 import { TestCertificates } from "../testing/test-certificates.ts";
 import type { TestProxy } from "../testing/test-proxy.ts";
+import { TEST_SOCKETS } from "../testing/test-sockets.ts";
 import { TestStack } from "../testing/test-stack.ts";
 import { upstreamTlsOf } from "./upstream-tls.ts";
 
@@ -24,84 +26,158 @@ beforeAll(async () => {
 afterAll(() => certificates.remove());
 afterEach(() => stack.close());
 
-test("a machine with a good certificate is spoken to, on one connection for many requests", async () => {
-  const { proxy } = await start({ names: ["machines.test"], server_name: "machines.test" });
-  const client = await stack.client(proxy);
-  for (let index = 0; index < 5; index += 1) {
-    client.write("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
-    expect((await client.response()).body).toBe("machines.test");
-  }
-  expect(proxy.engine.pool.stats).toMatchObject({ dialled: 1, reused: 4 });
-  expect(proxy.connectRtts).toHaveLength(1);
-});
-
-test("bodies of megabytes pass both ways unchanged", async () => {
-  const { proxy } = await start({ names: ["machines.test"], server_name: "machines.test" });
-  const client = await stack.client(proxy);
-  const body = Buffer.from(new Uint8Array(5_000_000).map((_, at) => (at * 31 + (at >> 16)) % 253));
-  client.write(`PUT /echo HTTP/1.1\r\nHost: a\r\nContent-Length: ${body.length}\r\n\r\n`);
-  client.write(body);
-  expect((await client.response()).bytes.equals(body)).toBe(true);
-});
-
-test("a machine that refuses an upload and hangs up in the middle of it is heard", async () => {
-  const { proxy } = await start({ names: ["machines.test"], server_name: "machines.test" });
-  for (let round = 0; round < 5; round += 1) {
-    const client = await stack.client(proxy);
-    client.write("POST /refuse HTTP/1.1\r\nHost: a\r\nContent-Length: 20000000\r\n\r\n");
-    client.write(Buffer.alloc(20_000_000));
-    expect((await client.response()).status).toBe(413);
-    client.socket.destroy();
-  }
-});
-
-test.each([
-  ["another name", { names: ["others.test"] }, "ERR_TLS_CERT_ALTNAME_INVALID"],
-  [
-    "no word of its address",
-    { names: ["machines.test"], server_name: undefined },
-    "ERR_TLS_CERT_ALTNAME_INVALID",
-  ],
-  ["an authority that nobody knows", { ca_file: undefined }, "UNABLE_TO_VERIFY_LEAF_SIGNATURE"],
-  ["an end that is past", { validityDays: -1 }, "CERT_HAS_EXPIRED"],
-])(
-  "a certificate with %s is refused before a byte of the request is sent",
-  async (_name, changed, cause) => {
-    const { proxy, requests } = await start({
+describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("$name sockets", (sockets) => {
+  test("a machine with a good certificate is spoken to, on one connection for many requests", async () => {
+    const { proxy } = await start(sockets, {
       names: ["machines.test"],
       server_name: "machines.test",
-      ...changed,
     });
     const client = await stack.client(proxy);
-    client.write("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nx");
-    const response = await client.response();
-    expect(response.headers.get("patina-error")).toBe("UPSTREAM_CONNECT");
+    for (let index = 0; index < 5; index += 1) {
+      client.write("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
+      expect((await client.response()).body).toBe("machines.test");
+    }
+    expect(proxy.engine.pool.stats).toMatchObject({ dialled: 1, reused: 4 });
+    expect(proxy.connectRtts).toHaveLength(1);
+  });
+
+  test("bodies of megabytes pass both ways unchanged", async () => {
+    const { proxy } = await start(sockets, {
+      names: ["machines.test"],
+      server_name: "machines.test",
+    });
+    const client = await stack.client(proxy);
+    const body = Buffer.from(
+      new Uint8Array(5_000_000).map((_, at) => (at * 31 + (at >> 16)) % 253),
+    );
+    client.write(`PUT /echo HTTP/1.1\r\nHost: a\r\nContent-Length: ${body.length}\r\n\r\n`);
+    client.write(body);
+    expect((await client.response()).bytes.equals(body)).toBe(true);
+  });
+
+  test("a machine that refuses an upload and hangs up in the middle of it is heard", async () => {
+    const { proxy } = await start(sockets, {
+      names: ["machines.test"],
+      server_name: "machines.test",
+    });
+    for (let round = 0; round < 5; round += 1) {
+      const client = await stack.client(proxy);
+      client.write("POST /refuse HTTP/1.1\r\nHost: a\r\nContent-Length: 20000000\r\n\r\n");
+      client.write(Buffer.alloc(20_000_000));
+      expect((await client.response()).status).toBe(413);
+      client.socket.destroy();
+    }
+  });
+
+  test.each([
+    ["another name", { names: ["others.test"] }, "ERR_TLS_CERT_ALTNAME_INVALID"],
+    [
+      "no word of its address",
+      { names: ["machines.test"], server_name: undefined },
+      "ERR_TLS_CERT_ALTNAME_INVALID",
+    ],
+    ["an authority that nobody knows", { ca_file: undefined }, "UNABLE_TO_VERIFY_LEAF_SIGNATURE"],
+    ["an end that is past", { validityDays: -1 }, "CERT_HAS_EXPIRED"],
+    ["another authority", { isOfStranger: true }, expect.stringMatching(/^UNABLE_TO_|SIGNATURE/)],
+    [
+      "a wildcard for one level more",
+      { names: ["*.machines.test"] },
+      "ERR_TLS_CERT_ALTNAME_INVALID",
+    ],
+    [
+      "another address",
+      { addresses: ["127.0.0.2"], server_name: undefined },
+      "ERR_TLS_CERT_ALTNAME_INVALID",
+    ],
+  ])(
+    "a certificate with %s is refused before a byte of the request is sent",
+    async (_name, changed, cause) => {
+      const { proxy, requests } = await start(sockets, {
+        names: ["machines.test"],
+        server_name: "machines.test",
+        ...changed,
+      });
+      const client = await stack.client(proxy);
+      client.write("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nx");
+      const response = await client.response();
+      expect(response.headers.get("patina-error")).toBe("UPSTREAM_CONNECT");
+      await proxy.idle();
+      expect(proxy.finished[0]).toMatchObject({ cause, retrySkipped: "no-other-machine" });
+      expect(requests).toEqual([]);
+      expect(proxy.inFlight()).toBe(0);
+    },
+  );
+
+  test("a machine that answers TLS with plain HTTP is a failed connect", async () => {
+    const port = await stack.raw((socket) => {
+      socket.once("data", () => socket.end("HTTP/1.1 400 Bad Request\r\n\r\n"));
+    });
+    const proxy = await stack.proxy({
+      ports: [port],
+      hasTlsUpstreams: true,
+      sockets,
+      upstreamTls: upstreamTlsOf({ ca_file: authority }),
+    });
+    const client = await stack.client(proxy);
+    client.write("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
+    expect((await client.response()).headers.get("patina-error")).toBe("UPSTREAM_CONNECT");
+  });
+
+  test("a machine's own certificate is authority enough for it", async () => {
+    const { proxy } = await start(sockets, {
+      names: ["machines.test"],
+      server_name: "machines.test",
+      ca_file: certificates.files("machine").cert_file,
+    });
+    const client = await stack.client(proxy);
+    client.write("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
+    expect((await client.response()).body).toBe("machines.test");
+  });
+
+  test.each(["TLSv1.2", "TLSv1.3"] as const)(
+    "by %s a machine is known by its address, and no name is asked for",
+    async (maxVersion) => {
+      const { proxy } = await start(sockets, {
+        names: [],
+        addresses: ["127.0.0.1"],
+        server: { maxVersion },
+      });
+      const client = await stack.client(proxy);
+      client.write("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
+      expect(await client.response()).toMatchObject({ status: 200, body: "no name" });
+    },
+  );
+
+  test("a machine that wants a certificate of the edge gets no request", async () => {
+    const server = { requestCert: true, ca: certificates.authority };
+    const { proxy, requests } = await start(sockets, {
+      names: [],
+      addresses: ["127.0.0.1"],
+      server,
+    });
+    const client = await stack.client(proxy);
+    client.write("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
+    expect((await client.response()).status).toBe(502);
     await proxy.idle();
-    expect(proxy.finished[0]).toMatchObject({ cause, retrySkipped: "no-other-machine" });
+    // Node's sockets may tell of the end before the alert.
+    const cause =
+      sockets.name === "native" ? /^ERR_SSL_TLSV13_ALERT_CERTIFICATE_REQUIRED$/ : /^$|^E/;
+    expect(proxy.finished[0]?.cause).toMatch(cause);
     expect(requests).toEqual([]);
-    expect(proxy.inFlight()).toBe(0);
-  },
-);
-
-test("a machine that answers TLS with plain HTTP is a failed connect", async () => {
-  const port = await stack.raw((socket) => {
-    socket.once("data", () => socket.end("HTTP/1.1 400 Bad Request\r\n\r\n"));
   });
-  const proxy = await stack.proxy({ ports: [port], hasTlsUpstreams: true });
-  const client = await stack.client(proxy);
-  client.write("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
-  expect((await client.response()).headers.get("patina-error")).toBe("UPSTREAM_CONNECT");
-});
 
-test("a machine's own certificate is authority enough for it", async () => {
-  const { proxy } = await start({
-    names: ["machines.test"],
-    server_name: "machines.test",
-    ca_file: certificates.files("machine").cert_file,
+  test("a machine that hangs up in the handshake, or is not there, is a failed connect", async () => {
+    const ports = [
+      await stack.raw((socket) => socket.once("data", () => socket.end())),
+      await stack.deadPort(),
+    ];
+    const upstreamTls = upstreamTlsOf({ ca_file: authority });
+    const proxy = await stack.proxy({ ports, hasTlsUpstreams: true, sockets, upstreamTls });
+    const client = await stack.client(proxy);
+    client.write("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
+    expect((await client.response()).headers.get("patina-error")).toBe("UPSTREAM_CONNECT");
+    expect(proxy.connectFailures.map(({ code }) => code)).toEqual(["ECONNRESET", "ECONNREFUSED"]);
   });
-  const client = await stack.client(proxy);
-  client.write("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
-  expect((await client.response()).body).toBe("machines.test");
 });
 
 test("an authority that cannot be read is told with its key", async () => {
@@ -116,25 +192,39 @@ test("an authority that cannot be read is told with its key", async () => {
 
 interface StartOptions {
   readonly names: readonly string[];
+  readonly addresses?: readonly string[];
   readonly validityDays?: number;
+  /** Its certificate is of an authority that the proxy does not know. */
+  readonly isOfStranger?: boolean;
+  readonly server?: ServerOptions;
   readonly server_name?: string | undefined;
   readonly ca_file?: string | undefined;
 }
 
 /** A proxy and one machine that answers with the name it was asked for. */
-async function start(options: StartOptions): Promise<{ proxy: TestProxy; requests: string[] }> {
-  const files = await certificates.write("machine", options.names, options.validityDays);
+async function start(
+  sockets: Sockets,
+  options: StartOptions,
+): Promise<{ proxy: TestProxy; requests: string[] }> {
+  const issuer = options.isOfStranger === true ? await TestCertificates.create() : certificates;
+  if (issuer !== certificates) issuer.remove();
+  const { certificatePem, keyPem } = await issuer.issue(
+    options.names,
+    options.validityDays,
+    options.addresses,
+  );
+  certificates.replace(certificates.files("machine").cert_file, certificatePem);
   const requests: string[] = [];
   const server: Server = createServer(
-    { cert: readFileSync(files.cert_file), key: readFileSync(files.key_file) },
+    { cert: certificatePem, key: keyPem, ...options.server },
     (request, response) => {
       requests.push(request.url ?? "");
       if (request.url === "/echo") request.pipe(response);
       else if (request.url === "/refuse") response.writeHead(413, { connection: "close" }).end();
-      else response.end((request.socket as { servername?: string }).servername);
+      else
+        response.end((request.socket as { servername?: string | false }).servername || "no name");
     },
   );
-  server.on("tlsClientError", (_error, socket) => socket.destroy());
   server.listen(0, "127.0.0.1");
   await once(server, "listening");
   stack.defer(async () => {
@@ -145,6 +235,7 @@ async function start(options: StartOptions): Promise<{ proxy: TestProxy; request
   const proxy = await stack.proxy({
     ports: [(server.address() as AddressInfo).port],
     hasTlsUpstreams: true,
+    sockets,
     upstreamTls: upstreamTlsOf({ ca_file: authority, ...options }),
   });
   return { proxy, requests };

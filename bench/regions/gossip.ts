@@ -1,0 +1,166 @@
+/**
+ * What an edge of 20 regions hears by broadcast, beside an edge of a single cluster with the same machines.
+ *
+ * Changes are counted in the bytes of their frames, once, and as often as the default method delivers them.
+ * That depends on the size of a cluster; by `plumtree`, and by sync, each comes about once. Membership and
+ * the headers of QUIC are not counted.
+ */
+import { createPrng } from "#base/prng.ts";
+import { GLOBAL_URGENT_COLUMNS } from "../../proxy/process/global-side.ts";
+import { Broadcast } from "../../replica/core/broadcast/broadcast.ts";
+import { BROADCAST_DEFAULTS } from "../../replica/core/broadcast/types.ts";
+import { hasUrgentChange } from "../../replica/core/broadcast/urgency.ts";
+import { encodeBroadcast } from "../../replica/core/wire/uni-payload.ts";
+import type { FullChangeset } from "../../replica/types.ts";
+import { ROOM } from "../../routing/core/global-rows.ts";
+import type { Bench, BenchContext, Sample } from "../measure.ts";
+import { actorOf, EDGES_PER_REGION, HOSTS, Platform, platformSizeOf, REGIONS } from "./platform.ts";
+
+/** Gives the changes of all clusters to those who hear them. */
+type Workload = (platform: Platform, clusters: Clusters, changes: number) => void;
+type Clusters = Readonly<Record<"single" | "regional" | "global", Cluster>>;
+
+const WORKLOADS: Readonly<Record<string, Workload>> = {
+  "all rows": publish,
+  "replaced machines": replace,
+  "stops and starts": stopAndStart,
+};
+
+/** The flags of `size`, and `--changes` of machines. */
+export const bench: Bench = {
+  about: "what an edge of 20 regions hears, beside one of a single cluster",
+  figures: Object.keys(WORKLOADS).flatMap((name) => [
+    { name: `gossip of ${name}, to single cluster`, unit: "x", target: { atMost: 0.15 } },
+    { name: `gossip of ${name}, each change once`, unit: "x" },
+  ]),
+  run,
+};
+
+async function* run({ flags, note }: BenchContext): AsyncIterable<Sample> {
+  const changes = Number(flags.get("changes") ?? 100_000);
+  const members = HOSTS / REGIONS.length + EDGES_PER_REGION;
+  const sample: Record<string, number> = {};
+  for (const [name, workload] of Object.entries(WORKLOADS)) {
+    const single = new Cluster({ members: members * REGIONS.length, near: members });
+    const regional = new Cluster({ members, near: members });
+    const global = new Cluster({
+      members: EDGES_PER_REGION * REGIONS.length,
+      near: EDGES_PER_REGION,
+    });
+    const clusters = { single, regional, global };
+    workload(new Platform(platformSizeOf(flags)), clusters, changes);
+    const copies = Object.entries(clusters).flatMap(([kind, { bytes, onceBytes }]) =>
+      bytes === 0 ? [] : `${kind} ${Math.round(bytes / onceBytes)}`,
+    );
+    note(`${name}: copies of a change, by cluster: ${copies.join(", ")}`);
+    sample[`gossip of ${name}, to single cluster`] = (regional.bytes + global.bytes) / single.bytes;
+    sample[`gossip of ${name}, each change once`] =
+      (regional.onceBytes + global.onceBytes) / single.onceBytes;
+    // A signal is heard between workloads.
+    await new Promise((resolve) => setImmediate(resolve));
+  }
+  for (;;) yield sample;
+}
+
+/** What one member of a cluster hears. */
+class Cluster {
+  bytes = 0;
+  onceBytes = 0;
+  readonly #size: ClusterSize;
+  readonly #copiesByUrgency = new Map<boolean, number>();
+
+  constructor(size: ClusterSize) {
+    this.#size = size;
+  }
+
+  hear(changeset: FullChangeset): void {
+    const isUrgent = hasUrgentChange(changeset.changes, URGENT_COLUMNS);
+    const copies = this.#copiesByUrgency.getOrInsertComputed(isUrgent, () =>
+      copiesOf(changeset, this.#size),
+    );
+    const { length } = encodeBroadcast(changeset, 0);
+    this.onceBytes += length;
+    this.bytes += length * copies;
+  }
+}
+
+interface ClusterSize {
+  readonly members: number;
+  /** Those of one region. */
+  readonly near: number;
+}
+
+/**
+ * How often the production machine passes a change on, within its byte budget. All members do the same, so
+ * each receives as many.
+ */
+function copiesOf(changeset: FullChangeset, { members, near }: ClusterSize): number {
+  const [self, ...others] = Array.from({ length: members }, (_, at) => ({
+    actorId: actorOf(NO_WRITER + at),
+    address: `10.0.${at >> 8}.${at & 255}:8787`,
+    clusterId: 0,
+    ring: at < near ? 0 : 3,
+  }));
+  const { actorId = "" } = self ?? {};
+  const config = { ...BROADCAST_DEFAULTS, urgentColumns: URGENT_COLUMNS, actorId, clusterId: 0 };
+  const machine = new Broadcast(config, createPrng(1));
+  machine.handle({ kind: "members", members: others }, 0);
+  machine.handle({ kind: "received", changeset, payload: null, isNews: true }, 0);
+  for (let nowMs = 0; nowMs < Infinity; nowMs = machine.deadlineMs()) {
+    machine.handle({ kind: "tick" }, nowMs);
+    for (const output of machine.drain()) {
+      if (output.kind === "send") machine.handle({ kind: "sent", id: output.id, ok: true }, nowMs);
+    }
+  }
+  return machine.stats.framesSent;
+}
+
+/** All that there is, each object as it is published. */
+function publish(platform: Platform, { single, regional, global }: Clusters): void {
+  for (const changeset of platform.cluster(null)) single.hear(changeset);
+  for (const changeset of platform.cluster(0)) regional.hear(changeset);
+  for (const changeset of platform.global()) global.hear(changeset);
+}
+
+/** Each is replaced while its app goes on: its successor is published, then it is deleted. */
+function replace(platform: Platform, { single, regional }: Clusters, changes: number): void {
+  const prng = createPrng(1);
+  for (let at = 0; at < changes; at += 1) {
+    const machine = prng.below(platform.machines);
+    for (const changeset of [platform.published(machine), platform.deleted(machine)]) {
+      single.hear(changeset);
+      if (platform.regionOf(machine) === 0) regional.hear(changeset);
+    }
+  }
+}
+
+/**
+ * Machines stop and start again, half of them being stopped at any time: the global cluster is told when
+ * none of an app's machines in a region is left, or the first is there.
+ */
+function stopAndStart(
+  platform: Platform,
+  { single, regional, global }: Clusters,
+  changes: number,
+): void {
+  const prng = createPrng(2);
+  const stopped = new Set<number>();
+  for (let one = 0; one < platform.machines; one += 1) if (prng.below(2) === 1) stopped.add(one);
+  for (let at = 0; at < changes; at += 1) {
+    const machine = prng.below(platform.machines);
+    const region = platform.regionOf(machine);
+    const isStarted = stopped.delete(machine);
+    if (!isStarted) stopped.add(machine);
+    const changeset = platform.turned(machine, isStarted ? "started" : "stopped");
+    single.hear(changeset);
+    if (region === 0) regional.hear(changeset);
+    const isAlone = platform
+      .machinesOf(platform.appOf(machine))
+      .every((one) => one === machine || platform.regionOf(one) !== region || stopped.has(one));
+    if (isAlone) global.hear(platform.roomChanged(machine, isStarted ? ROOM.some : ROOM.none));
+  }
+}
+
+const URGENT_COLUMNS = { ...BROADCAST_DEFAULTS.urgentColumns, ...GLOBAL_URGENT_COLUMNS };
+/** Members are other actors than those that write. */
+const NO_WRITER = 1_000_000;

@@ -1,4 +1,4 @@
-/** Makes the addon's TLS contexts from settings, with the ciphers and versions that Node itself would have. */
+/** Makes TLS contexts of the addon, with the ciphers and versions that Node itself would have. */
 import { hkdfSync } from "node:crypto";
 import { DEFAULT_CIPHERS, DEFAULT_MIN_VERSION } from "node:tls";
 import type { Binding, ContextOptions, TlsContext } from "./binding.ts";

@@ -14,6 +14,7 @@ import { App, type AppOptions } from "./process/app.ts";
 import { compileEagerlySoon } from "./process/eager-compiling.ts";
 import { readEffectiveConfig } from "./process/effective-config.ts";
 import { exitCodeOf } from "./process/exit-code-of.ts";
+import { returnMemoryWhenIdle, shareAddonPath } from "./process/idle-memory.ts";
 import { inheritedFds } from "./process/inherited-fds.ts";
 import { hostShortage } from "./process/host-limits.ts";
 import { listenersOf } from "./listeners/listener-access.ts";
@@ -32,6 +33,8 @@ async function main(configPath: string): Promise<void> {
   // A flag for this thread, of an agent, would go over what other threads' `resourceLimits` say.
   setFlagsFromString("--max-semi-space-size=0");
   const effective = readEffectiveConfig(configPath);
+  shareAddonPath(effective.addonPath);
+  returnMemoryWhenIdle();
   const logLevel = new LogLevelCell(effective.config.log.level as LogLevel);
   const log = createThreadLog(logLevel, "main");
   const fail = (error: PatinaError): void => {

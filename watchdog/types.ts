@@ -210,6 +210,8 @@ export interface WatchdogOptions {
   readonly jitterMs?: number;
   /** `file:` URL of a module that is a `BreadcrumbDecoder`; null = raw records in the evidence. */
   readonly breadcrumbDecoderUrl: string | null;
+  /** `file:` URL of a module that the watchdog's thread runs first. */
+  readonly preloadUrl?: string;
   readonly configHash: string;
   /** Evidence files kept; default 20. */
   readonly stallFilesMax?: number;

@@ -76,6 +76,7 @@ class RunningWatchdog implements Watchdog {
     // No error listener: a watchdog that dies takes the process with it, and the supervisor acts.
     this.#worker = new Worker(url, {
       name: "watchdog",
+      ...(options.preloadUrl === undefined ? {} : { execArgv: ["--import", options.preloadUrl] }),
       workerData: this.#data,
       resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB },
     });

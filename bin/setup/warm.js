@@ -39,6 +39,7 @@ const entries = [
   "proxy/process/threads/replica-thread.ts",
   "proxy/process/threads/store-thread.ts",
   "proxy/process/threads/table-thread.ts",
+  "proxy/process/threads/watchdog-preload.ts",
   "replica/driver/api/body-worker.ts",
   "replica/driver/query/query-worker.ts",
   "replica/driver/subscriptions/subscription-worker.ts",

@@ -51,6 +51,7 @@ export function watchdogOptionsOf(options: {
     },
     jitterMs: watchdog.jitter_ms,
     breadcrumbDecoderUrl: new URL("./breadcrumbs.ts", import.meta.url).href,
+    preloadUrl: new URL("./threads/watchdog-preload.ts", import.meta.url).href,
     configHash: hash,
   };
 }

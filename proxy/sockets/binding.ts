@@ -6,6 +6,10 @@ export interface Binding {
   openPoller(events: Int32Array, onEvents: (count: number) => void): PollerCalls;
   /** Each call leaves `TLS_STATE` in `state`, and what is to be sent at the start of `output`. */
   openTls(state: Int32Array, output: Uint8Array): TlsCalls;
+  /** Starts a collection of this thread's heap that compacts it, in steps between other work. */
+  shrinkHeap(): void;
+  /** Has the C library give the free pages of all threads back. */
+  trimAllocator(): void;
 }
 
 /** Connections are reported when they become ready, and not again while they stay so. */

@@ -5,6 +5,7 @@ import { LogLevelCell } from "#base/logger.ts";
 import { MetricSlots } from "#base/metric-slots.ts";
 import { attachLoop } from "../../../watchdog/watchdog.ts";
 import { DataPlane } from "../data-plane.ts";
+import { returnMemoryWhenIdle } from "../idle-memory.ts";
 import type { DataPlaneThreadData, DataPlaneThreadEvent, ThreadCommand } from "./messages.ts";
 import { createThreadLog } from "./thread-log.ts";
 
@@ -13,6 +14,7 @@ await main();
 
 async function main(): Promise<void> {
   const loop = attachLoop(data.beat);
+  returnMemoryWhenIdle();
   const metrics = MetricSlots.attach(data.metrics).writer(data.bank);
   // Another thread may have died in this one's place.
   metrics.resetGauges();

@@ -22,6 +22,7 @@ import { noteChangeset } from "../breadcrumbs.ts";
 import { machineHostTest } from "../../routing-feed/guards.ts";
 import { UnattendedFeed } from "../../routing-feed/unattended-feed.ts";
 import { connectionLimitsOf } from "../host-limits.ts";
+import { returnMemoryWhenIdle } from "../idle-memory.ts";
 import { readSchemaFiles } from "../schema-sources.ts";
 import { sharedNowMs } from "../shared-clock.ts";
 import { EdgeQuestions } from "./edge-questions.ts";
@@ -40,6 +41,7 @@ await main();
 async function main(): Promise<void> {
   const { config, mode, extensionPath, deadlinePath } = data.effective;
   const loop = attachLoop(data.beat);
+  returnMemoryWhenIdle();
   const faults = udpFaults(config.fault);
   const logLevel = new LogLevelCell(data.logLevel);
   // Questions of the replica in the global cluster do not reach the table.

@@ -3,10 +3,12 @@ import { workerData } from "node:worker_threads";
 import { attachLoop } from "../../../watchdog/watchdog.ts";
 import { noteChangeset } from "../breadcrumbs.ts";
 import { changesetFault } from "../fault.ts";
+import { returnMemoryWhenIdle } from "../idle-memory.ts";
 import type { StoreThreadData } from "./messages.ts";
 
 const { beat: plan, fault } = workerData as StoreThreadData;
 const { beat } = attachLoop(plan);
+returnMemoryWhenIdle();
 const stall = changesetFault(fault, "store");
 /** What the loop was at before SQL with a deadline began. */
 let phaseBefore = beat.phase;

@@ -14,6 +14,7 @@ import { attachLoop } from "../../../watchdog/watchdog.ts";
 import { answerAdmin } from "../../routing-feed/admin-answers.ts";
 import { tableSources } from "../../routing-feed/table-sources.ts";
 import { TableWorker } from "../../routing-feed/table-worker.ts";
+import { returnMemoryWhenIdle } from "../idle-memory.ts";
 import type { TableNews } from "../news.ts";
 import { sharedNowMs } from "../shared-clock.ts";
 import type {
@@ -27,6 +28,7 @@ import { createThreadLog } from "./thread-log.ts";
 
 const data = workerData as TableThreadData;
 const loop = attachLoop(data.beat);
+returnMemoryWhenIdle();
 const metrics = MetricSlots.attach(data.metrics).writer(data.bank);
 // Another thread may have ended in this one's place.
 metrics.resetGauges();

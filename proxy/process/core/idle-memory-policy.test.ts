@@ -1,0 +1,37 @@
+import { expect, test } from "vitest";
+import { IdleMemoryPolicy, type MemoryStep } from "./idle-memory-policy.ts";
+
+test("an idle thread shrinks twice, trims, and then rests while its heap stays small", () => {
+  const steps = run([...times(3, [0, 40]), ...times(1_000, [0, 20])]);
+  expect(steps.slice(0, 4)).toEqual(["none", "shrink", "shrink", "trim"]);
+  expect(new Set(steps.slice(4))).toEqual(new Set(["none"]));
+});
+
+test.each([0.03, 0.5, 1])("a thread that works for %d of its time is left alone", (utilisation) => {
+  expect(new Set(run(times(100, [utilisation, 400])))).toEqual(new Set(["none"]));
+});
+
+test("a round outlasts its own work, and ends when the thread is busy", () => {
+  expect(run([...times(2, [0, 40]), ...times(2, [0.05, 20])]).slice(2)).toEqual(["shrink", "trim"]);
+  expect(run([...times(2, [0, 40]), [0.5, 40], [0, 40]]).slice(2)).toEqual(["none", "none"]);
+});
+
+test("rounds of a thread that grows again and again become rare, until it was busy", () => {
+  const growing = Array.from({ length: 2_000 }, (_, at): Sample => [0.01, at]);
+  const steps = run([...growing, [1, 3_000], ...times(2, [0, 3_000])]);
+  expect(steps.flatMap((step, at) => (step === "trim" ? at : []))).toEqual([
+    6, 16, 50, 180, 694, 1_208, 1_722,
+  ]);
+  expect(steps.at(-1)).toBe("shrink");
+});
+
+type Sample = readonly [utilisation: number, heapMiB: number];
+
+function times(count: number, sample: Sample): Sample[] {
+  return Array.from({ length: count }, () => sample);
+}
+
+function run(samples: readonly Sample[]): MemoryStep[] {
+  const policy = new IdleMemoryPolicy();
+  return samples.map(([utilisation, mib]) => policy.next({ utilisation, heapBytes: mib * 2 ** 20 }));
+}

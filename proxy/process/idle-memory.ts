@@ -1,0 +1,44 @@
+/** Has a thread give memory back to the system when it is idle, as `core/idle-memory-policy.ts` decides. */
+import { flushCompileCache } from "node:module";
+import { getHeapStatistics } from "node:v8";
+import { getEnvironmentData, setEnvironmentData } from "node:worker_threads";
+import { type Binding, loadBinding } from "../sockets/binding.ts";
+import { IdleMemoryPolicy } from "./core/idle-memory-policy.ts";
+
+/** For the main thread, before others start. Without the addon, V8 alone decides. */
+export function shareAddonPath(addonPath: string | undefined): void {
+  setEnvironmentData(ADDON_PATH, addonPath);
+}
+
+/** For each thread, once. */
+export function returnMemoryWhenIdle(): void {
+  const binding = openBinding();
+  const policy = new IdleMemoryPolicy();
+  let last = performance.eventLoopUtilization();
+  const sample = (): void => {
+    const now = performance.eventLoopUtilization();
+    const { utilization: utilisation } = performance.eventLoopUtilization(now, last);
+    last = now;
+    const step = policy.next({ utilisation, heapBytes: getHeapStatistics().total_physical_size });
+    if (step === "shrink") binding?.shrinkHeap();
+    if (step !== "trim") return;
+    // Until then Node keeps a copy of all that the thread has read from that cache, or has for it.
+    flushCompileCache();
+    binding?.trimAllocator();
+  };
+  setInterval(sample, SAMPLE_MS).unref();
+}
+
+function openBinding(): Binding | null {
+  const path = getEnvironmentData(ADDON_PATH);
+  try {
+    return typeof path === "string" ? loadBinding(path) : null;
+  } catch (error) {
+    // An edge says so where it opens its sockets, and goes on, too.
+    if ((error as NodeJS.ErrnoException).code === "ERR_DLOPEN_FAILED") return null;
+    throw error;
+  }
+}
+
+const ADDON_PATH = "patina.addonPath";
+const SAMPLE_MS = 2_000;

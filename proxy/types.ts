@@ -12,6 +12,7 @@
 import type { AppSettings } from "#base/app-settings.ts";
 import type { Steering } from "../routing/steering.ts";
 import type { RefusalCode } from "./http1/core/refusal.ts";
+import type { SocketHandle } from "./sockets/types.ts";
 
 // ---------------------------------------------------------------- Router port
 
@@ -419,6 +420,8 @@ export interface ClientSocket {
   readonly destroyed: boolean;
   readonly writableLength: number;
   readonly writableNeedDrain: boolean;
+  /** Not of `net.Socket`: see `HandleSocket`. */
+  readonly idleHandle?: SocketHandle | null;
   write(bytes: Uint8Array, whenWritten?: () => void): boolean;
   cork(): void;
   uncork(): void;

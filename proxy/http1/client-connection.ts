@@ -5,6 +5,7 @@
  *
  *   head ─► busy ─► head ─► ... ─► lingering ─► closed
  */
+import type { SocketHandle } from "../sockets/types.ts";
 import type { ClientSocket } from "../types.ts";
 import type { ProxyErrorCode } from "./errors.ts";
 import { type SocketUser, useSocket } from "./client-socket.ts";
@@ -85,6 +86,10 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
 
   get pendingBytes(): number {
     return this.#socket.writableLength;
+  }
+
+  get idleHandle(): SocketHandle | null {
+    return this.#socket.idleHandle ?? null;
   }
 
   write(bytes: Uint8Array): boolean {

@@ -2,6 +2,7 @@
  * The client's side as an exchange sees it: a port, so that exchange and connection do not import
  * each other.
  */
+import type { SocketHandle } from "../sockets/types.ts";
 import type { PeerBlock } from "./core/forwarding-lines.ts";
 
 /** What an exchange asks of its client's connection. */
@@ -22,6 +23,8 @@ export interface ExchangeClient {
   write(bytes: Uint8Array): boolean;
   /** Bytes written before that still wait for the network. */
   readonly pendingBytes: number;
+  /** Where a body can be spliced to at this moment; absent = never. */
+  readonly idleHandle?: SocketHandle | null;
   /** The memory of the last write is still read from: it must not change. */
   readonly holdsBytes: boolean;
   /** Bytes have arrived that nobody has looked at yet. */

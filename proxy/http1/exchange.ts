@@ -23,6 +23,7 @@ import { type ReplayAnswer, RequestReplays } from "../replay/request-replays.ts"
 import { admit } from "./admission.ts";
 import { Attempts } from "./attempts.ts";
 import { commitRequest } from "./compose-request.ts";
+import type { Splice } from "../sockets/types.ts";
 import type { HeadQuote, RequestHead } from "./core/request-head.ts";
 import type { RefusalCode } from "./core/refusal.ts";
 import type { FailedAttempt } from "./core/retry.ts";
@@ -302,6 +303,15 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
     else if (this.#phase === "tunnel") this.#passTunnel(bytes, start, end);
   }
 
+  nextSplice(): Splice | null {
+    return this.#phase === "answering" ? this.#relay.nextSplice() : null;
+  }
+
+  upstreamSpliced(length: number): void {
+    this.parts.settings.observer.progressed(length);
+    this.#follow(this.#relay.spliced(length));
+  }
+
   upstreamEnded(): void {
     if (this.#phase === "answering") this.#responseEnded("");
     else if (this.#phase === "tunnel") this.client.end();
@@ -498,10 +508,7 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
     commitRequest(this.parts, this.record);
     this.#phase = "buffering";
     this.#setSentDeadline();
-    if (!expectsContinue) return;
-    this.record.hasContinued = true;
-    this.record.bytesOut += CONTINUE.length;
-    this.client.write(CONTINUE);
+    if (expectsContinue) this.#upload.askForBody();
   }
 
   #firstAttempt(): boolean {
@@ -630,4 +637,3 @@ export class Exchange implements ExchangeContext, UpstreamOwner, QueuedRequest {
 }
 
 const NO_BYTES = Buffer.alloc(0);
-const CONTINUE = Buffer.from("HTTP/1.1 100 Continue\r\n\r\n");

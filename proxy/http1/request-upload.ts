@@ -94,6 +94,14 @@ export class RequestUpload {
     );
   }
 
+  /** Answers `Expect: 100-continue` in place of a machine. */
+  askForBody(): void {
+    const { client, record } = this.#context;
+    record.hasContinued = true;
+    record.bytesOut += CONTINUE.length;
+    client.write(CONTINUE);
+  }
+
   /** Keeps body bytes for `sendAgain`, before there is a machine. Answers as `sendBody` does. */
   buffer(bytes: Buffer, start: number, end: number): number {
     const stop = this.#judge(bytes, start, end);
@@ -243,5 +251,6 @@ export class RequestUpload {
   }
 }
 
+const CONTINUE = Buffer.from("HTTP/1.1 100 Continue\r\n\r\n");
 /** A body with no more than this to come is copied. */
 const COPIED_BODY_BYTES_MAX = 16_384;

@@ -3,12 +3,14 @@
  * it comes, with back-pressure.
  *
  * What arrives together leaves together: a head and the body bytes behind it are one write. Longer
- * bodies are read into a buffer of their own and written from there without a copy.
+ * bodies are read into a buffer of their own and written from there without a copy, or, between two plain
+ * TCP sockets, spliced.
  */
 import { stickyCookieLine } from "../apps/request-steering.ts";
 import { writeFields } from "../replay/core/replay-header.ts";
 import { SOURCE_HEADER } from "../replay/replay-route.ts";
 import { readReplayAnswer, type ReplayAnswer } from "../replay/request-replays.ts";
+import type { Splice } from "../sockets/types.ts";
 import { Body, BODY } from "./core/body.ts";
 import {
   CONNECTION_CLOSE,
@@ -150,9 +152,21 @@ export class ResponseRelay {
       this.#putBody(bytes, start, stop);
       this.#send(responseSlab.commit(writer.at));
     }
-    if (this.#body.isComplete) return "whole";
-    this.#pace.moved();
-    return "more";
+    return this.#moved();
+  }
+
+  /** Only a body with a length need not be looked at. */
+  nextSplice(): Splice | null {
+    const { kind, left } = this.#body;
+    if (kind !== BODY.length || left < SPLICED_BYTES_MIN || this.output.isBehind) return null;
+    const target = this.#context.client.idleHandle ?? null;
+    return target === null ? null : { target, bytesMax: left };
+  }
+
+  spliced(length: number): BodyVerdict {
+    this.#body.skip(length);
+    this.#context.record.bytesOut += length;
+    return this.#moved();
   }
 
   /** The upstream's stream has ended; false = the response is cut short by that. */
@@ -177,6 +191,12 @@ export class ResponseRelay {
   /** The deadline has passed: whose fault that is. */
   judgeLate(): LateSide {
     return this.#pace.judge(this.#canProbe, this.output.isPaused);
+  }
+
+  #moved(): BodyVerdict {
+    if (this.#body.isComplete) return "whole";
+    this.#pace.moved();
+    return "more";
   }
 
   get #canProbe(): boolean {
@@ -382,4 +402,6 @@ const RETRIED: readonly ProxyErrorCode[] = [
 ];
 /** A body with no more than this to come is copied; a longer one is worth a buffer of its own. */
 const COPIED_BODY_BYTES_MAX = 16_384;
+/** Fewer are copied faster than a splice takes for its further calls. */
+const SPLICED_BYTES_MIN = 32_768;
 const NO_LINES = new Uint8Array(0);

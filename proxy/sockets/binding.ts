@@ -24,6 +24,17 @@ export interface PollerCalls {
   connect(host: string, port: number): number;
   errorOf(fd: number): number;
   receive(fd: number, into: Uint8Array, lengthMax: number): number;
+  /**
+   * Like `receive`, but what `target` takes at once goes there within the kernel: `passed[0]` says how many
+   * bytes, and the answer how many more are in `into`.
+   */
+  splice(
+    fd: number,
+    target: number,
+    into: Uint8Array,
+    lengthMax: number,
+    passed: Int32Array,
+  ): number;
   send(fd: number, bytes: Uint8Array, length: number): number;
   shutdown(fd: number): number;
   close(fd: number, isReset: 0 | 1): void;

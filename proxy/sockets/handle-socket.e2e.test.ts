@@ -36,6 +36,48 @@ test.runIf(process.platform === "linux")("the set-up has built the addon", () =>
   expect(existsSync(builtSocketsAddonPath())).toBe(true);
 });
 
+test.runIf(TEST_SOCKETS.name === "native")(
+  "a splice passes no more than it may, and what its target does not take is read",
+  async () => {
+    const bytes = randomBytes(16 << 20);
+    const { promise: target, resolve } = Promise.withResolvers<Socket>();
+    const dial = async (serve: (peer: Socket) => void, onRead: (read: Buffer) => void) => {
+      const server = createServer(serve).listen(0, "127.0.0.1");
+      await once(server, "listening");
+      const place = { host: "127.0.0.1", port: (server.address() as AddressInfo).port };
+      const into = Buffer.alloc(65_536);
+      const socket = new HandleSocket(TEST_SOCKETS.connect!(place), {
+        buffer: () => into,
+        callback: (length) => (onRead(Buffer.from(into.subarray(0, length))), true),
+      });
+      onTestFinished(() => (socket.destroy(), void server.close()));
+      await new Promise<void>((connected) => socket.on("connect", () => connected()));
+      return socket;
+    };
+    const out = await dial(resolve, () => undefined);
+    const read: Buffer[] = [];
+    const source = await dial(
+      (peer) => peer.once("data", () => peer.end(bytes)),
+      (some) => read.push(some),
+    );
+    let passed = 0;
+    source.splicer = {
+      nextSplice: () => (read.length > 0 ? null : { target: out.idleHandle!, bytesMax: 50_000 }),
+      spliced: (length) => {
+        expect(length).toBeLessThanOrEqual(50_000);
+        passed += length;
+      },
+    };
+    source.write(Buffer.from("go"));
+    await new Promise<void>((ended) => source.on("end", () => ended()));
+    out.end();
+    const arrived = await buffer(await target);
+    expect(arrived).toHaveLength(passed);
+    expect(Math.min(passed, read.length)).toBeGreaterThan(0);
+    expect(Buffer.concat([arrived, ...read]).equals(bytes)).toBe(true);
+  },
+);
+
 describe.each(KINDS)("$name sockets", (sockets) => {
   describe.each(["TCP", "TLS"])("over %s", (kind) => {
     const pair = () => connected(sockets, kind === "TLS" ? {} : null);

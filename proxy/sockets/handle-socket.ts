@@ -6,7 +6,19 @@
 import { constants } from "node:os";
 import { getSystemErrorName } from "node:util";
 import type { ClientSocket, ReadInto } from "../types.ts";
-import { type HandleOwner, type SocketHandle, type TlsServer, WRITE_PENDING } from "./types.ts";
+import {
+  type HandleOwner,
+  type SocketHandle,
+  type Splice,
+  type TlsServer,
+  WRITE_PENDING,
+} from "./types.ts";
+
+/** Has what a socket reads go to another one, unseen. */
+export interface Splicer {
+  nextSplice(): Splice | null;
+  spliced(length: number): void;
+}
 
 export class HandleSocket implements ClientSocket, HandleOwner {
   writableLength = 0;
@@ -18,6 +30,7 @@ export class HandleSocket implements ClientSocket, HandleOwner {
   divertTo: ((bytes: Buffer) => void) | null = null;
   /** A write to a peer that is gone counts as done, and reads say it: see `read-after-reset.ts`. */
   readsAfterReset = false;
+  splicer: Splicer | null = null;
 
   #handle: SocketHandle;
   readonly #onread: ReadInto;
@@ -45,6 +58,12 @@ export class HandleSocket implements ClientSocket, HandleOwner {
 
   get remoteAddress(): string | undefined {
     return this.destroyed ? undefined : this.#handle.remoteAddress;
+  }
+
+  /** To splice to; null = bytes that were written wait, or no more may be. */
+  get idleHandle(): SocketHandle | null {
+    const isIdle = this.writableLength === 0 && this.#sending === "open" && !this.destroyed;
+    return isIdle ? this.#handle : null;
   }
 
   /** Costs a call of the system. */
@@ -135,7 +154,9 @@ export class HandleSocket implements ClientSocket, HandleOwner {
   // ------------------------------------------------------------ for the handle
 
   handleConnected(): void {
-    this.#onConnect?.();
+    const listener = this.#onConnect;
+    this.#onConnect = null;
+    listener?.();
   }
 
   handleSecured({ isHttp2, isResumed }: Parameters<HandleOwner["handleSecured"]>[0]): void {
@@ -143,6 +164,16 @@ export class HandleSocket implements ClientSocket, HandleOwner {
     this.#onSecure = null;
     if (isHttp2) this.alpnProtocol = "h2";
     if (!this.destroyed) then?.(isResumed);
+  }
+
+  nextSplice(): Splice | null {
+    return this.splicer === null ? null : this.splicer.nextSplice();
+  }
+
+  handleSpliced(length: number): void {
+    this.splicer?.spliced(length);
+    // The same one, unless that was the end: then nothing is left in it.
+    this.#renewBuffer();
   }
 
   handleRead(length: number): void {
@@ -178,6 +209,10 @@ export class HandleSocket implements ClientSocket, HandleOwner {
 
   #pass(bytes: Buffer, length: number): void {
     this.#onread.callback.call(this, length, bytes);
+    this.#renewBuffer();
+  }
+
+  #renewBuffer(): void {
     this.readBuffer = (this.#onread.buffer() as Buffer | undefined) ?? this.readBuffer;
   }
 

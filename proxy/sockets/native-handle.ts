@@ -116,10 +116,11 @@ export class NativeHandle implements SocketHandle, Polled {
   #read(first: HandleOwner): void {
     for (let owner = first, reads = 0; this.#isReadable && !this.#isPaused; reads += 1) {
       if (reads === READS_MAX) return this.#callLater();
-      const into = owner.readBuffer;
-      const length = this.#calls.receive(this.#fd, into, into.length);
-      // A short read has taken all there is, which spares the call that would say so.
-      this.#isReadable = length === into.length || (length > 0 && this.#hasHungUp);
+      const splice = owner.nextSplice?.() ?? null;
+      const length =
+        splice?.target instanceof NativeHandle
+          ? this.#splice(owner, splice.target, splice.bytesMax)
+          : this.#receive(owner.readBuffer);
       if (length > 0) owner.handleRead(length);
       else if (length !== AGAIN) {
         this.#isAtEnd = true;
@@ -129,6 +130,27 @@ export class NativeHandle implements SocketHandle, Polled {
       // TLS may have come between.
       owner = this.#owner as HandleOwner;
     }
+  }
+
+  #receive(into: Buffer): number {
+    const length = this.#calls.receive(this.#fd, into, into.length);
+    // A short read has taken all there is, which spares the call that would say so.
+    this.#isReadable = length === into.length || (length > 0 && this.#hasHungUp);
+    return length;
+  }
+
+  /** Answers as a read of what the target has not taken. */
+  #splice(owner: HandleOwner, target: NativeHandle, bytesMax: number): number {
+    const { passed } = this.#poller;
+    const into = owner.readBuffer;
+    const lengthMax = Math.min(bytesMax, into.length);
+    const length = this.#calls.splice(this.#fd, target.#fd, into, lengthMax, passed);
+    const passedBytes = passed[0] as number;
+    // A pipe may be full before the socket is empty.
+    this.#isReadable = passedBytes > 0 || length > 0;
+    if (passedBytes === 0) return length;
+    owner.handleSpliced?.(passedBytes);
+    return length === 0 ? AGAIN : length;
   }
 
   /** How many bytes the system has taken. */

@@ -8,6 +8,8 @@ export interface Polled {
 
 export class Poller {
   readonly calls: PollerCalls;
+  /** For `calls.splice`. */
+  readonly passed = new Int32Array(new ArrayBuffer(4));
   readonly #events = new Int32Array(EVENTS_MAX * 2);
   readonly #polledByFd: (Polled | null)[] = [];
   /** Found before any is called: a descriptor may be closed, and become another socket's, within a turn. */

@@ -96,12 +96,23 @@ export interface HandleOwner {
   readonly readBuffer: Buffer;
   handleConnected(): void;
   handleSecured(agreed: { readonly isHttp2: boolean; readonly isResumed: boolean }): void;
+  /** Asked before each read: where bytes may go without being seen. A handle may read them all the same. */
+  nextSplice?(): Splice | null;
+  /** So many have gone there; what the target has not taken follows by `handleRead`. */
+  handleSpliced?(length: number): void;
   handleRead(length: number): void;
   handleEnded(): void;
   handleWritten(status: number): void;
   /** `code` says more than the number, where TLS has failed. */
   handleFailed(errno: number, code?: string): void;
   handleClosed(): void;
+}
+
+export interface Splice {
+  /** No write to it is pending. */
+  readonly target: SocketHandle;
+  /** At least 1. */
+  readonly bytesMax: number;
 }
 
 /** Neither 0 nor an error. */

@@ -6,7 +6,7 @@ import { connect, type Socket } from "node:net";
 import type { Duplex } from "node:stream";
 import { connect as connectTls, type ConnectionOptions } from "node:tls";
 
-import { HandleSocket } from "../sockets/handle-socket.ts";
+import { HandleSocket, type Splicer } from "../sockets/handle-socket.ts";
 import type { SocketHandle, Sockets } from "../sockets/types.ts";
 import type { ClientSocket, ReadInto, Upstream } from "../types.ts";
 import { delayedSocket } from "./delayed-socket.ts";
@@ -31,6 +31,7 @@ export interface DialOptions {
   readonly onread: Pick<ReadInto, "buffer"> & {
     readonly callback: OmitThisParameter<ReadInto["callback"]>;
   };
+  readonly splicer: Splicer;
   readonly onConnect: (ends: ConnectionEnds) => void;
   /** Follows with TLS, when the certificate was found good; else the socket has an error. */
   readonly onSecure: (isHttp2: boolean) => void;
@@ -43,7 +44,8 @@ export function dial(options: DialOptions): UpstreamSocket {
   const socket = new HandleSocket(handle, options.onread);
   socket.readsAfterReset = true;
   socket.on("connect", () => options.onConnect(socket));
-  socket.whenSecure(() => options.onSecure(socket.alpnProtocol === "h2"));
+  if (options.tls === null) socket.splicer = options.splicer;
+  else socket.whenSecure(() => options.onSecure(socket.alpnProtocol === "h2"));
   return socket;
 }
 

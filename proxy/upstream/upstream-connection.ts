@@ -8,7 +8,8 @@
  * it, that buffer is left to the receiver and another one is used (`releaseBytes`).
  */
 import { type ReadBuffers, ReadTarget } from "../http1/read-buffers.ts";
-import type { Sockets } from "../sockets/types.ts";
+import type { Splicer } from "../sockets/handle-socket.ts";
+import type { Sockets, Splice } from "../sockets/types.ts";
 import type { DelayEmulation, Upstream } from "../types.ts";
 import { type ConnectionEnds, dial, type UpstreamSocket } from "./dial.ts";
 import type { UpstreamLink, UpstreamOwner } from "./upstream-link.ts";
@@ -32,7 +33,7 @@ export interface UpstreamConnectionOptions {
 }
 
 /** One connection; dials when constructed. */
-export class UpstreamConnection implements UpstreamLink {
+export class UpstreamConnection implements UpstreamLink, Splicer {
   readonly upstream: Upstream;
   /** The request that uses it; `null` in the pool. */
   owner: UpstreamOwner | null = null;
@@ -72,6 +73,7 @@ export class UpstreamConnection implements UpstreamLink {
       offersHttp2: isHttp2,
       oneWayMs: options.delay?.oneWayDelayMs(upstream) ?? 0,
       onread: { buffer: this.#nextBuffer, callback: this.#onBytes },
+      splicer: this,
       onConnect: (ends) => this.#onConnect(ends),
       onSecure: (isAgreed) =>
         isAgreed || !isHttp2 ? this.#onReady() : this.#fail("HTTP2_NOT_SPOKEN"),
@@ -141,6 +143,14 @@ export class UpstreamConnection implements UpstreamLink {
   /** The bytes of the current read are still in use by their receiver: never read over them. */
   releaseBytes(bytes: Buffer): void {
     this.#readTarget.release(bytes);
+  }
+
+  nextSplice(): Splice | null {
+    return this.isStreaming ? (this.owner?.nextSplice?.() ?? null) : null;
+  }
+
+  spliced(length: number): void {
+    this.owner?.upstreamSpliced?.(length);
   }
 
   readonly #writeCopies = (): void => {

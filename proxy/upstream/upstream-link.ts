@@ -1,4 +1,5 @@
 /** What a request runs on: a connection to a machine of its own, or a stream of one that others share. */
+import type { Splice } from "../sockets/types.ts";
 import type { Upstream } from "../types.ts";
 
 /** Who hears of it while a request runs on it. */
@@ -7,6 +8,10 @@ export interface UpstreamOwner {
   upstreamConnected(connectMs: number): void;
   /** Bytes of HTTP/1.1 arrived, valid during the call only. */
   upstreamBytes(bytes: Buffer, start: number, end: number): void;
+  /** Asked within a long body: where its next bytes may go without being seen. */
+  nextSplice?(): Splice | null;
+  /** So many have gone there. */
+  upstreamSpliced?(length: number): void;
   /** The upstream closed its sending side. `upstreamClosed` may follow. */
   upstreamEnded(): void;
   /**

@@ -70,8 +70,7 @@ export class Body {
     if (this.isComplete) return start;
     if (this.kind === BODY.length) {
       const stop = end - start > this.left ? start + this.left : end;
-      this.left -= stop - start;
-      this.isComplete = this.left === 0;
+      this.skip(stop - start);
       return stop;
     }
     if (this.kind === BODY.untilClose) return end;
@@ -80,6 +79,12 @@ export class Body {
     if (stop < 0) this.refusal = chunks.refusal;
     else this.isComplete = chunks.isComplete;
     return stop;
+  }
+
+  /** So many bytes of a body with a length have passed, no more than were left. */
+  skip(length: number): void {
+    this.left -= length;
+    this.isComplete = this.left === 0;
   }
 
   #start(kind: number, isComplete: boolean): void {

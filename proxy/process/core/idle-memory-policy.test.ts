@@ -33,5 +33,7 @@ function times(count: number, sample: Sample): Sample[] {
 
 function run(samples: readonly Sample[]): MemoryStep[] {
   const policy = new IdleMemoryPolicy();
-  return samples.map(([utilisation, mib]) => policy.next({ utilisation, heapBytes: mib * 2 ** 20 }));
+  return samples.map(([utilisation, mib]) =>
+    policy.next({ utilisation, heapBytes: mib * 2 ** 20 }),
+  );
 }

@@ -16,6 +16,8 @@
 #include <uv.h>
 
 #define EVENTS_MAX 1024
+/* As much as the largest read. */
+#define PIPE_BYTES 262144
 /* Edge-triggered, so that a socket is registered once and never changed. */
 #define SOCKET_EVENTS (EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET)
 
@@ -34,6 +36,7 @@ typedef struct {
   int epoll;
   /* Given up for a moment to accept and close a connection when no descriptor is left. */
   int spare;
+  int pipe[2]; /* for `splice`, and empty between calls; -1 = not opened */
   int32_t *events; /* [descriptor | flags] for each */
   int events_max;
   /* By descriptor; 0 = not ours. An event with another one is of a socket that was closed. */
@@ -186,6 +189,49 @@ static napi_value receive(napi_env env, napi_callback_info info) {
   return int_result(&call, count < 0 ? -errno : count);
 }
 
+static void close_pipe(Poller *poller) {
+  if (poller->pipe[0] < 0) return;
+  close(poller->pipe[0]);
+  close(poller->pipe[1]);
+  poller->pipe[0] = poller->pipe[1] = -1;
+}
+
+static bool has_pipe(Poller *poller) {
+  if (poller->pipe[0] >= 0) return true;
+  if (pipe2(poller->pipe, O_NONBLOCK | O_CLOEXEC) != 0) return false;
+  // Where the user's pipes may not grow, it takes more calls.
+  fcntl(poller->pipe[0], F_SETPIPE_SZ, PIPE_BYTES);
+  return true;
+}
+
+static napi_value splice_bytes(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 5);
+  int source = own_at(&call, 0), target = own_at(&call, 1);
+  Bytes into = first_bytes_at(&call, 2), passed = bytes_of(&call, call.args[4]);
+  require(&call, passed.length == sizeof(int32_t), "room for one integer is needed");
+  if (!call.is_ok) return NULL;
+  Poller *poller = call.self;
+  *(int32_t *)passed.at = 0;
+  ssize_t taken = 0;
+  if (has_pipe(poller)) taken = splice(source, NULL, poller->pipe[1], NULL, into.length, SPLICE_F_NONBLOCK);
+  // A splice gives nothing at urgent data, too: only a read tells that there is no more.
+  if (taken <= 0) {
+    ssize_t count = recv(source, into.at, into.length, 0);
+    return int_result(&call, count < 0 ? -errno : count);
+  }
+  // Why the target has taken less, the next write to it says.
+  ssize_t given = splice(poller->pipe[0], NULL, target, NULL, (size_t)taken, SPLICE_F_NONBLOCK);
+  if (given < 0) given = 0;
+  ssize_t left = taken - given;
+  if (left > 0 && read(poller->pipe[0], into.at, (size_t)left) != left) {
+    // No byte may reach another connection.
+    close_pipe(poller);
+    return int_result(&call, -EIO);
+  }
+  *(int32_t *)passed.at = (int32_t)given;
+  return int_result(&call, left);
+}
+
 static napi_value send_bytes(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 3);
   int fd = own_at(&call, 0);
@@ -266,6 +312,7 @@ static void on_thread_end(napi_async_cleanup_hook_handle hook, void *self) {
     if (poller->serials[fd] != 0) release(poller, (int)fd);
   }
   if (poller->spare >= 0) close(poller->spare);
+  close_pipe(poller);
   uv_close((uv_handle_t *)&poller->poll, on_closed);
 }
 
@@ -276,7 +323,8 @@ napi_value open_poller(napi_env env, napi_callback_info info) {
       {"connect", connect_to}, {"errorOf", error_of},
       {"receive", receive},    {"send", send_bytes},
       {"shutdown", shut_down}, {"close", close_socket},
-      {"placeOf", place_of},   {0},
+      {"placeOf", place_of},   {"splice", splice_bytes},
+      {0},
   };
   Call call = call_of(env, info, 2);
   Bytes events = kept_bytes_at(&call, 0);
@@ -296,7 +344,7 @@ napi_value open_poller(napi_env env, napi_callback_info info) {
   }
   poller->env = env;
   poller->epoll = epoll;
-  poller->spare = -1;
+  poller->spare = poller->pipe[0] = poller->pipe[1] = -1;
   poller->events = (int32_t *)events.at;
   poller->events_max = (int)events_max;
   poller->poll.data = poller;

@@ -112,7 +112,8 @@ export const ADDON_OFF = "off";
 export const ADDON_SOURCES = [
   "addon.h",
   "addon.c",
-  "memory.c", "poller.c",
+  "memory.c",
+  "poller.c",
   "tls.c",
   "tls-context.h",
   "tls-context.c",

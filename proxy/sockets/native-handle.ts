@@ -90,7 +90,7 @@ export class NativeHandle implements SocketHandle, Polled {
     this.#fd = -1;
     this.#unsent = null;
     this.#isConnecting = this.#isReadable = false;
-    process.nextTick(tellClosed, this.#owner);
+    if (this.#owner !== null) this.#poller.tellClosed(this.#owner);
   }
 
   ready(flags: number): void {
@@ -176,10 +176,6 @@ export class NativeHandle implements SocketHandle, Polled {
     this.#isCalledLater = true;
     this.#poller.callLater(this);
   }
-}
-
-function tellClosed(owner: HandleOwner | null): void {
-  owner?.handleClosed();
 }
 
 /** A call would have to wait. */

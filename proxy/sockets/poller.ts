@@ -1,5 +1,6 @@
 /** Hands the events of a thread's native sockets to whom they are for, a turn of the event loop at a time. */
 import type { Binding, PollerCalls } from "./binding.ts";
+import type { HandleOwner } from "./types.ts";
 
 export interface Polled {
   /** `flags` are epoll's; 0 = it has asked for this call. */
@@ -16,6 +17,7 @@ export class Poller {
   readonly #turn: (Polled | null)[] = Array.from({ length: EVENTS_MAX }, () => null);
   #later: Polled[] = [];
   #isInTurn = false;
+  readonly #closed: HandleOwner[] = [];
   readonly #afterTurn: (() => void)[] = [];
 
   constructor(binding: Binding) {
@@ -39,6 +41,12 @@ export class Poller {
     else setImmediate(then);
   }
 
+  /** When the caller has returned. Within a turn this spares Node's queue of ticks. */
+  tellClosed(owner: HandleOwner): void {
+    if (this.#isInTurn) this.#closed.push(owner);
+    else process.nextTick(() => owner.handleClosed());
+  }
+
   #deliver(count: number): void {
     const events = this.#events;
     const turn = this.#turn;
@@ -50,6 +58,7 @@ export class Poller {
       turn[at]?.ready(events[at * 2 + 1] as number);
       turn[at] = null;
     }
+    while (this.#closed.length > 0) this.#closed.shift()?.handleClosed();
     this.#isInTurn = false;
     while (this.#afterTurn.length > 0) this.#afterTurn.pop()?.();
   }

@@ -89,9 +89,19 @@ export const TLS_STATE = { outputLength: 0, flags: 1, fields: 2 } as const;
 /** `secure`: the handshake has ended in this call, and the next two say how. */
 export const TLS_FLAG = { secure: 1, resumed: 2, http2: 4, peerEnded: 8, failed: 16 } as const;
 
-/** Throws what the system's loader says. */
+/**
+ * Throws `ERR_DLOPEN_FAILED`, also for the addon of another build: a supervisor goes on naming that of its own
+ * after the code was replaced in place.
+ */
 export function loadBinding(path: string): Binding {
-  const module = { exports: {} };
+  const module = { exports: { version: 0 } };
   process.dlopen(module, path);
-  return module.exports as Binding;
+  if (module.exports.version === BINDING_VERSION) return module.exports as unknown as Binding;
+  const error = new Error(
+    `${path} is of another version of Patina; \`patina upgrade\` takes this one's`,
+  );
+  throw Object.assign(error, { code: "ERR_DLOPEN_FAILED" });
 }
+
+/** Raise it, here and in `native/addon.c`, when a function is added or changed. */
+const BINDING_VERSION = 1;

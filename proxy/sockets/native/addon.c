@@ -1,6 +1,9 @@
 /* The Node addon for sockets, TLS and memory. `../binding.ts` declares and describes its functions. */
 #include "addon.h"
 
+/* As in `../binding.ts`. */
+#define BINDING_VERSION 1
+
 NAPI_MODULE_INIT() {
   (void)exports;
   static const Function functions[] = {
@@ -10,5 +13,8 @@ NAPI_MODULE_INIT() {
       {"trimAllocator", trim_allocator},
       {0},
   };
-  return object_of(env, functions, NULL);
+  napi_value addon = object_of(env, functions, NULL), version;
+  napi_create_int32(env, BINDING_VERSION, &version);
+  napi_set_named_property(env, addon, "version", version);
+  return addon;
 }

@@ -11,9 +11,9 @@ export function shareAddonPath(addonPath: string | undefined): void {
 }
 
 /** For each thread, once. */
-export function returnMemoryWhenIdle(): void {
+export function returnMemoryWhenIdle({ isDataPlane = false } = {}): void {
   const binding = openBinding();
-  const policy = new IdleMemoryPolicy();
+  const policy = new IdleMemoryPolicy({ isDataPlane });
   let last = performance.eventLoopUtilization();
   const sample = (): void => {
     const now = performance.eventLoopUtilization();

@@ -20,9 +20,14 @@ test("rounds of a thread that grows again and again become rare, until it was bu
   const growing = Array.from({ length: 2_000 }, (_, at): Sample => [0.01, at]);
   const steps = run([...growing, [1, 3_000], ...times(2, [0, 3_000])]);
   expect(steps.flatMap((step, at) => (step === "trim" ? at : []))).toEqual([
-    6, 16, 50, 180, 694, 1_208, 1_722,
+    6, 16, 50, 180, 482, 784, 1_086, 1_388, 1_690, 1_992,
   ]);
   expect(steps.at(-1)).toBe("shrink");
+});
+
+test("a data plane shrinks only after a long time without work", () => {
+  const steps = run([...times(299, [0, 40]), [0.03, 40], ...times(300, [0, 40])], true);
+  expect(steps.indexOf("shrink")).toBe(599);
 });
 
 type Sample = readonly [utilisation: number, heapMiB: number];
@@ -31,8 +36,8 @@ function times(count: number, sample: Sample): Sample[] {
   return Array.from({ length: count }, () => sample);
 }
 
-function run(samples: readonly Sample[]): MemoryStep[] {
-  const policy = new IdleMemoryPolicy();
+function run(samples: readonly Sample[], isDataPlane = false): MemoryStep[] {
+  const policy = new IdleMemoryPolicy({ isDataPlane });
   return samples.map(([utilisation, mib]) =>
     policy.next({ utilisation, heapBytes: mib * 2 ** 20 }),
   );

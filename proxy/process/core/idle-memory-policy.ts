@@ -26,14 +26,24 @@ export class IdleMemoryPolicy {
   /** Of a round under way, the last first. */
   #steps: MemoryStep[] = [];
   #idleSamples = 0;
-  #idleSamplesMin = IDLE_SAMPLES_MIN;
+  readonly #firstIdleSamples: number;
+  #idleSamplesMin: number;
   #leastBytes = 0;
+
+  /**
+   * A data plane waits longest from the start: V8 is slow to let a young generation grow again, which costs
+   * later requests about 2 % of their CPU.
+   */
+  constructor({ isDataPlane }: { readonly isDataPlane: boolean }) {
+    this.#firstIdleSamples = isDataPlane ? IDLE_SAMPLES_MAX : IDLE_SAMPLES_MIN;
+    this.#idleSamplesMin = this.#firstIdleSamples;
+  }
 
   next({ utilisation, heapBytes }: ThreadSample): MemoryStep {
     if (utilisation > BUSY) {
       this.#steps = [];
       this.#idleSamples = 0;
-      this.#idleSamplesMin = IDLE_SAMPLES_MIN;
+      this.#idleSamplesMin = this.#firstIdleSamples;
       return "none";
     }
     // A collection is work itself, so a round needs no idle samples.
@@ -54,6 +64,6 @@ export class IdleMemoryPolicy {
 const IDLE = 0.02;
 const BUSY = 0.1;
 const IDLE_SAMPLES_MIN = 2;
-const IDLE_SAMPLES_MAX = 512;
+const IDLE_SAMPLES_MAX = 300;
 /** Less is not worth two collections. */
 const GROWTH_BYTES_MIN = 3 * 2 ** 20;

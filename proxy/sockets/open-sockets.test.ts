@@ -3,7 +3,9 @@ import { expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { openSockets } from "./open-sockets.ts";
 
-const [OTHER_ADDON = ""] = globSync(`node_modules/better-sqlite3/**/${process.platform}-${process.arch}.node`);
+const [OTHER_ADDON = ""] = globSync(
+  `node_modules/better-sqlite3/**/${process.platform}-${process.arch}.node`,
+);
 
 test.each([
   ["is gone", "/nowhere/addon.so", /cannot open|no such file/i],

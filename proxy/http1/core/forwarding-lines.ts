@@ -97,15 +97,15 @@ export function translateForwarded(out: HeadWriter, head: RequestHead, peer: Pee
   const { target } = head;
   const { listener } = peer;
   const nodes = elements.map((element) => addressIn(element.get("for") ?? "unknown"));
-  out.all(X_FORWARDED_FOR);
-  out.text(`${[...nodes, peer.address].join(", ")}\r\n`);
+  out.textLine(X_FORWARDED_FOR, [...nodes, peer.address].join(", "));
   const proto = first.get("proto");
-  out.line(X_FORWARDED_PROTO, proto === undefined ? listener.proto : bytesOf(proto));
+  if (proto === undefined) out.line(X_FORWARDED_PROTO, listener.proto);
+  else out.textLine(X_FORWARDED_PROTO, proto);
   const host =
     first.get("host") ?? textOf(out.source, out.base + target.hostStart, out.base + target.hostEnd);
-  if (host !== "") out.line(X_FORWARDED_HOST, bytesOf(host));
+  if (host !== "") out.textLine(X_FORWARDED_HOST, host);
   const port = /:(\d{1,5})$/.exec(host)?.[1];
-  if (port !== undefined) out.line(X_FORWARDED_PORT, bytesOf(port));
+  if (port !== undefined) out.textLine(X_FORWARDED_PORT, port);
   else if (proto === undefined) out.line(X_FORWARDED_PORT, listener.port);
   else out.line(X_FORWARDED_PORT, proto === "https" ? listener.httpsPort : HTTP_PORT);
   return true;

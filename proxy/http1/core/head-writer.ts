@@ -63,6 +63,13 @@ export class HeadWriter {
     this.all(LINE_END);
   }
 
+  /** The same with a text of Latin-1. */
+  textLine(prefix: Uint8Array, value: string): void {
+    this.all(prefix);
+    this.text(value);
+    this.all(LINE_END);
+  }
+
   /** Copies the value of a source's line. */
   value(lines: HeaderLines, index: number): void {
     const line = index * STRIDE;

@@ -90,8 +90,8 @@ export const TLS_STATE = { outputLength: 0, flags: 1, fields: 2 } as const;
 export const TLS_FLAG = { secure: 1, resumed: 2, http2: 4, peerEnded: 8, failed: 16 } as const;
 
 /**
- * Throws `ERR_DLOPEN_FAILED`, also for the addon of another build: a supervisor goes on naming that of its own
- * after the code was replaced in place.
+ * Throws `ERR_DLOPEN_FAILED`, also for the addon of another build: a supervisor goes on naming its
+ * own after the code was replaced in place.
  */
 export function loadBinding(path: string): Binding {
   const module = { exports: { version: 0 } };

@@ -402,6 +402,6 @@ const RETRIED: readonly ProxyErrorCode[] = [
 ];
 /** A body with no more than this to come is copied; a longer one is worth a buffer of its own. */
 const COPIED_BODY_BYTES_MAX = 16_384;
-/** Fewer are copied faster than a splice takes for its further calls. */
+/** Arbitrary; a splice takes a call more than a copy, which a short rest is not worth. */
 const SPLICED_BYTES_MIN = 32_768;
 const NO_LINES = new Uint8Array(0);

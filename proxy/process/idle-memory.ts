@@ -12,7 +12,8 @@ export function shareAddonPath(addonPath: string | undefined): void {
 
 /** For each thread, once. */
 export function returnMemoryWhenIdle({ isDataPlane = false } = {}): void {
-  const binding = openBinding();
+  /** Undefined = not needed yet: a start has other things to do. */
+  let binding: Binding | null | undefined;
   const policy = new IdleMemoryPolicy({ isDataPlane });
   let last = performance.eventLoopUtilization();
   const sample = (): void => {
@@ -20,8 +21,9 @@ export function returnMemoryWhenIdle({ isDataPlane = false } = {}): void {
     const { utilization: utilisation } = performance.eventLoopUtilization(now, last);
     last = now;
     const step = policy.next({ utilisation, heapBytes: getHeapStatistics().total_physical_size });
-    if (step === "shrink") binding?.shrinkHeap();
-    if (step !== "trim") return;
+    if (step === "none") return;
+    if (binding === undefined) binding = openBinding();
+    if (step === "shrink") return binding?.shrinkHeap();
     // Until then Node keeps a copy of all that the thread has read from that cache, or has for it.
     flushCompileCache();
     binding?.trimAllocator();

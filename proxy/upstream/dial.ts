@@ -38,9 +38,9 @@ export interface DialOptions {
 }
 
 export function dial(options: DialOptions): UpstreamSocket {
-  const handle = options.oneWayMs > 0 ? undefined : dialHandle(options);
-  if (handle === undefined)
-    return options.oneWayMs > 0 ? dialDelayed(options) : dialByNode(options);
+  if (options.oneWayMs > 0) return dialDelayed(options);
+  const handle = dialHandle(options);
+  if (handle === undefined) return dialByNode(options);
   const socket = new HandleSocket(handle, options.onread);
   socket.readsAfterReset = true;
   socket.on("connect", () => options.onConnect(socket));
@@ -71,7 +71,7 @@ function dialHandle({
 function dialByNode(options: DialOptions): Socket {
   const { upstream, tls, onread, onConnect } = options;
   // `undefined` for a buffer means "as before", which the types do not know.
-  const how = { ...placeOf(upstream), onread: onread as never };
+  const how = { ...tcpOptionsOf(upstream), onread: onread as never };
   const socket = tls === null ? connect(how) : secure(how, tls, options);
   readAfterReset(socket);
   return socket.on("connect", () => onConnect(endsOf(socket)));
@@ -79,10 +79,10 @@ function dialByNode(options: DialOptions): Socket {
 
 function dialDelayed(options: DialOptions): Duplex {
   const { upstream, tls, oneWayMs, onread, onConnect } = options;
-  const tcp = connect(placeOf(upstream));
+  const tcp = connect(tcpOptionsOf(upstream));
   const delayed = delayedSocket(tcp, oneWayMs).on("connect", () => onConnect(endsOf(tcp)));
   const socket =
-    tls === null ? delayed : secure({ ...placeOf(upstream), socket: delayed }, tls, options);
+    tls === null ? delayed : secure({ ...tcpOptionsOf(upstream), socket: delayed }, tls, options);
   return socket.on("data", (bytes: Buffer) => onread.callback(bytes.length, bytes));
 }
 
@@ -93,6 +93,6 @@ function secure(how: ConnectionOptions, tls: UpstreamTls, options: DialOptions):
   return socket.on("secureConnect", () => options.onSecure(socket.alpnProtocol === "h2"));
 }
 
-function placeOf({ host, port }: Upstream) {
+function tcpOptionsOf({ host, port }: Upstream) {
   return { host, port, noDelay: true, autoSelectFamily: false };
 }

@@ -4,7 +4,8 @@
  */
 import { statSync } from "node:fs";
 import type { GlobalConfig } from "../config-global.ts";
-import { certificatesIn, keyIn } from "../listeners/pem-files.ts";
+import { readCertificate } from "../listeners/certificate-files.ts";
+import { certificatesIn } from "../listeners/pem-files.ts";
 import { createUpstreamTls, type UpstreamTls } from "./upstream-tls.ts";
 
 export class GatewayTls {
@@ -28,12 +29,11 @@ export class GatewayTls {
     try {
       const stamp = this.#files.map((file) => statSync(file).mtimeMs).join();
       if (this.#current !== null && stamp === this.#stamp) return this.#current;
-      const [caFile = "", certFile = "", keyFile = ""] = this.#files;
-      const key = keyIn(keyFile).export({ type: "pkcs8", format: "pem" });
+      const [ca_file = "", cert_file = "", key_file = ""] = this.#files;
       this.#current = createUpstreamTls({
-        authorities: certificatesIn(caFile).join(""),
+        authorities: certificatesIn(ca_file).join(""),
         allowsPartialChain: false,
-        certificate: { chain: certificatesIn(certFile).join(""), key },
+        certificate: readCertificate({ cert_file, key_file }),
       });
       this.#stamp = stamp;
     } catch (error) {

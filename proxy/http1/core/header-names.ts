@@ -138,7 +138,7 @@ function likenessOf(bytes: Uint8Array, start: number, text: Uint8Array): number 
   for (let index = 0; index < text.length; index += 1) {
     const byte = bytes[start + index] as number;
     const wanted = text[index] as number;
-    if (byte === wanted || lowerOf(byte) === wanted) continue;
+    if (lowerOf(byte) === wanted) continue;
     if (wanted !== DASH || IS_ALPHANUMERIC[byte] === 1) return DIFFERENT;
     likeness = LOOKALIKE;
   }

@@ -328,9 +328,8 @@ export class TableReader implements PickContext {
   /** The candidate of a host that stands for another region. */
   regionOf(host: string, region: string): Candidate | null {
     this.#begin();
-    const isMeant = (one: Candidate): boolean =>
-      one.region === region || one.region.toLowerCase() === region.toLowerCase();
-    const found = this.#regionsOf(host).find(isMeant) ?? null;
+    const name = region.toLowerCase();
+    const found = this.#regionsOf(host).find((one) => one.region.toLowerCase() === name) ?? null;
     this.#epochs.advance(this.#reader);
     return found;
   }

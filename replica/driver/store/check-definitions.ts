@@ -90,17 +90,19 @@ export class CheckDefinitions {
 
   /** Removes those whose check or machine a transaction has deleted. */
   forget(changesets: readonly FullChangeset[]): void {
-    if (this.#statements.any.get() === undefined) return;
-    for (const { changes } of changesets) {
-      for (const { table, pk, cl } of changes) {
-        // An even causal length is that of a deleted row.
-        if (cl % 2 !== 0 || (table !== "machines" && table !== "checks")) continue;
-        const unpacked = unpackKey(pk);
-        assert(unpacked.ok, "a key of our own can be read");
-        const key = unpacked.value;
-        if (table === "checks") this.#statements.remove.run(...key);
-        else this.#statements.removeAll.run(...key);
-      }
+    const deleted = changesets.flatMap(({ changes }) =>
+      // An even causal length is that of a deleted row.
+      changes.filter(
+        ({ table, cl }) => cl % 2 === 0 && (table === "machines" || table === "checks"),
+      ),
+    );
+    if (deleted.length === 0 || this.#statements.any.get() === undefined) return;
+    for (const { table, pk } of deleted) {
+      const unpacked = unpackKey(pk);
+      assert(unpacked.ok, "a key of our own can be read");
+      const key = unpacked.value;
+      if (table === "checks") this.#statements.remove.run(...key);
+      else this.#statements.removeAll.run(...key);
     }
   }
 

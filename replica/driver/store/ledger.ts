@@ -27,6 +27,7 @@ export interface VersionRecord {
 export class Ledger {
   readonly actorId: ActorId;
   readonly books: Bookkeeping;
+  readonly #ownBytes: Uint8Array;
   readonly #database: Database.Database;
   readonly #ordinalByActor = new Map<ActorId, bigint>();
   readonly #actorByOrdinal = new Map<bigint, ActorId>();
@@ -46,6 +47,7 @@ export class Ledger {
   constructor(database: Database.Database, actorId: ActorId) {
     this.#database = database;
     this.actorId = actorId;
+    this.#ownBytes = actorBytes(actorId);
     this.#statements = prepareStatements(database);
     this.books = new Bookkeeping(readBooks(database));
     this.#load();
@@ -139,7 +141,7 @@ export class Ledger {
     this.#isOpen = false;
     const statements = this.#statements;
     for (const change of changes) {
-      const actor = actorBytes(change.actorId);
+      const actor = change.actorId === this.actorId ? this.#ownBytes : actorBytes(change.actorId);
       if (change.head !== null) statements.saveHead.run(actor, BigInt(change.head));
       for (const gap of change.gapsDeleted) statements.deleteGap.run(actor, BigInt(gap.start));
       for (const gap of change.gapsInserted) {

@@ -60,10 +60,11 @@ export class LocalWriter {
    * or a storage error; nothing has changed then.
    */
   transact(statements: readonly Statement[], ts: bigint, timeoutMs = 0): TransactionAnswer {
-    const { nowMs, limit, ownerTriggers } = this.#context;
+    const { nowMs, limit, ownerTriggers, rows } = this.#context;
     const startedMs = nowMs();
     const results: { rowsAffected: number; timeMs: number }[] = [];
     const runAll = (): void => {
+      this.#newRows?.begin();
       for (const [index, statement] of statements.entries()) {
         const statementMs = nowMs();
         const rowsAffected = this.#run(statement, index);
@@ -73,10 +74,12 @@ export class LocalWriter {
       this.#assertSize();
     };
     const work = (): void => limit.run("the transaction", timeoutMs, runAll);
-    const commit = this.write(
-      ts,
-      ownerTriggers === null ? work : () => ownerTriggers.enforce(work),
-    );
+    const commit = this.#write(ts, (local) => {
+      if (ownerTriggers === null) work();
+      else ownerTriggers.enforce(work);
+      const inserted = this.#newRows?.inserted ?? null;
+      return inserted === null ? this.#changesOf(local) : rows.readInserted(inserted);
+    });
     return { results, timeMs: nowMs() - startedMs, commit };
   }
 
@@ -94,6 +97,14 @@ export class LocalWriter {
    * nothing changed. What `work` throws undoes everything and is passed on.
    */
   write(ts: bigint, work: () => void): LocalCommit | null {
+    return this.#write(ts, (local) => {
+      work();
+      return this.#changesOf(local);
+    });
+  }
+
+  /** `work` gets the transaction's local number, and answers what it has changed. */
+  #write(ts: bigint, work: (local: number) => VersionRows): LocalCommit | null {
     const { ledger } = this.#context;
     if (ledger.isInDoubt) throw inDoubtError();
     const statements = this.#statements;
@@ -105,8 +116,7 @@ export class LocalWriter {
     ledger.begin();
     try {
       const local = Number(statements.raiseNumber.get(BigInt(ledger.lastLocal + 1)));
-      work();
-      const commit = this.#record(local, ts, this.#changesOf(local));
+      const commit = this.#record(local, ts, work(local));
       this.#context.hooks.progressed?.();
       if (commit === null) {
         this.#undo();
@@ -201,10 +211,11 @@ export class LocalWriter {
     const known = this.#prepared.get(sql);
     if (known !== undefined && !known.prepared.busy) return known;
     checkStatement(sql);
-    const { database } = this.#context;
+    const { database, tables } = this.#context;
+    const inFile = withNamesInFile(database, sql);
     const prepared = {
-      prepared: database.prepare(withNamesInFile(database, sql)),
-      guess: guessInsert(sql),
+      prepared: database.prepare(inFile),
+      guess: guessInsert(inFile, tables),
       mayUpdate: /update/i.test(sql),
     };
     if (this.#prepared.size >= PREPARED_MAX) {

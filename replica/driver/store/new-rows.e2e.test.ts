@@ -4,7 +4,15 @@
  */
 import { afterAll, expect, test } from "vitest";
 import { guessInsert } from "./new-rows.ts";
-import { StoreFolder, actor, rowsOf, storedState, write, writeAll } from "./store-fixture.ts";
+import {
+  StoreFolder,
+  actor,
+  rowsOf,
+  serve,
+  storedState,
+  write,
+  writeAll,
+} from "./store-fixture.ts";
 
 const folder = new StoreFolder();
 afterAll(() => folder.remove());
@@ -23,7 +31,7 @@ test.each([
   ["WITH x AS (SELECT 1) INSERT INTO t VALUES (1)", false],
   ["UPDATE t SET a = 1", false],
 ])("whether a statement inserts one row: %s", (sql, isOneRow) => {
-  expect(guessInsert(sql).isOneRow).toBe(isOneRow);
+  expect(guessInsert(sql, new Map()).isOneRow).toBe(isOneRow);
 });
 
 test("rows of new keys need no trigger of cr-sqlite's, those of known keys do", () => {
@@ -60,6 +68,42 @@ test("an upsert of many keys, some of them known, tells each change once", () =>
     return { changes, clocks };
   });
   expect(states[0]).toEqual(states[1]);
+});
+
+test.each<[string, readonly string[]]>([
+  ["one table", ["INSERT INTO t (id, a) VALUES ('b', 1)", "INSERT INTO t (id) VALUES ('a')"]],
+  [
+    "tables by turns, under any spelling of their names",
+    [
+      "INSERT INTO T (id, a) VALUES ('é', '12')",
+      "INSERT INTO k VALUES ('x')",
+      "INSERT INTO [p] VALUES (-1, x'00ff', 2)",
+      `INSERT INTO "t" AS other (id, b) VALUES ('y', 7) RETURNING id`,
+      "INSERT INTO 'k' VALUES ('y')",
+    ],
+  ],
+  ["a table with its schema", ["INSERT INTO k VALUES ('x')", "INSERT INTO main.k VALUES ('y')"]],
+  [
+    "a row that is not inserted",
+    ["INSERT INTO k VALUES ('x')", "INSERT INTO k VALUES ('old') ON CONFLICT DO NOTHING"],
+  ],
+  ["nothing at all", ["INSERT INTO k VALUES ('old') ON CONFLICT DO NOTHING"]],
+  ["a row that is changed afterwards", ["INSERT INTO t (id) VALUES ('x')", "UPDATE t SET a = 5"]],
+  ["a row that is deleted before", ["DELETE FROM k", "INSERT INTO k VALUES ('x')"]],
+])("new rows are told as cr-sqlite would, and as they are stored: %s", (title, texts) => {
+  const [direct, twin] = [true, false].map((writesRowsDirectly) => {
+    const options = { actorId: actor(1), writesRowsDirectly };
+    const store = folder.open(`${title}-${writesRowsDirectly}`, options);
+    write(store, "INSERT INTO k VALUES ('old')");
+    const told = writeAll(
+      store,
+      texts.map((sql) => ({ sql })),
+    );
+    const stored = told.length === 0 ? [] : serve(store, actor(1), { start: 2, end: 2 });
+    expect(told).toEqual(stored);
+    return told;
+  });
+  expect(direct).toEqual(twin);
 });
 
 test("a statement that fails says what it says without the guess, and the next ones are tracked", () => {

@@ -10,16 +10,21 @@
  * statement, which SQLite undoes. It is run again with cr-sqlite's trigger then, and the next of the
  * same text go there at once: the more of them, the more often the guess was wrong.
  *
+ * Of a transaction in which every guess was right the clocks are known, and need not be read back.
+ *
  * Source: cr-sqlite 0.16.3, `after_insert.rs` and `triggers.rs`.
  */
 import Database from "better-sqlite3";
 import { SENTINEL, columnList, columnNames, type CrrTable, type CrrTables } from "./crr-tables.ts";
-import { quoteName, tokenize } from "./sql-text.ts";
+import { quoteName, tokenize, type SqlToken } from "./sql-text.ts";
+import type { InsertedRows } from "./version-rows.ts";
 
 /** What is known of the statements of one text. */
 export interface InsertGuess {
   /** Whether they insert one row and no more. */
   readonly isOneRow: boolean;
+  /** Where that row goes; null = not known. */
+  readonly table: CrrTable | null;
   /** So many are left to cr-sqlite before the next guess. */
   restFor: number;
   /** How many it will be after the next wrong one. */
@@ -30,6 +35,8 @@ export interface InsertGuess {
 export class NewRows {
   readonly #setSyncBit: Database.Statement;
   #isOn = false;
+  /** Null = the transaction has done something else, too. */
+  #inserted: { table: CrrTable; rows: number }[] | null = null;
 
   constructor(database: Database.Database, tables: CrrTables) {
     this.#setSyncBit = database.prepare("SELECT crsql_internal_sync_bit(?)");
@@ -41,20 +48,36 @@ export class NewRows {
     return this.#isOn;
   }
 
-  /** Runs one statement, twice where the guess was wrong. Call `end` after the last one. */
-  run<Value>(guess: InsertGuess, statement: () => Value): Value {
+  /** All that the statements since `begin` have written, in order; null = it is not known. */
+  get inserted(): readonly InsertedRows[] | null {
+    return this.#inserted;
+  }
+
+  /** Before the first statement of a transaction. */
+  begin(): void {
+    this.#inserted = [];
+  }
+
+  /**
+   * Runs one statement, which answers how many rows it changed; twice where the guess was wrong. Call
+   * `end` after the last one.
+   */
+  run(guess: InsertGuess, statement: () => number): number {
     if (!guess.isOneRow || guess.restFor > 0) {
       guess.restFor = Math.max(0, guess.restFor - 1);
+      this.#inserted = null;
       this.end();
       return statement();
     }
     if (!this.#isOn) this.#setSyncBit.get(OURS);
     this.#isOn = true;
     try {
-      const value = statement();
+      const rows = statement();
       guess.restNext = REST_MIN;
-      return value;
+      this.#note(guess.table, rows);
+      return rows;
     } catch (thrown) {
+      this.#inserted = null;
       this.end();
       if (!isConstraint(thrown)) throw thrown;
       guess.restFor = guess.restNext;
@@ -68,19 +91,40 @@ export class NewRows {
     if (this.#isOn) this.#setSyncBit.get(0n);
     this.#isOn = false;
   }
+
+  #note(table: CrrTable | null, rows: number): void {
+    const last = this.#inserted?.at(-1);
+    if (table === null) this.#inserted = null;
+    else if (last?.table === table) last.rows += rows;
+    else this.#inserted?.push({ table, rows });
+  }
 }
 
-/** The first guess for statements of a text. */
-export function guessInsert(sql: string): InsertGuess {
-  return { isOneRow: insertsOneRow(sql), restFor: 0, restNext: REST_MIN };
+/** The first guess for statements of a text, which names tables as the file does. */
+export function guessInsert(sql: string, tables: CrrTables): InsertGuess {
+  const tokens = tokenize(sql);
+  const isOneRow = insertsOneRow(tokens);
+  const table = isOneRow ? targetOf(tokens, tables) : null;
+  return { isOneRow, table, restFor: 0, restNext: REST_MIN };
+}
+
+/** The table behind `INSERT INTO`; null also where its schema is named. */
+function targetOf([, , name, next]: readonly SqlToken[], tables: CrrTables): CrrTable | null {
+  if (name === undefined || next?.text === ".") return null;
+  const wanted = lowerAscii(name.text);
+  return tables.values().find((table) => lowerAscii(table.name) === wanted) ?? null;
+}
+
+/** SQLite tells other letters of either case apart. */
+function lowerAscii(name: string): string {
+  return name.replaceAll(/[A-Z]/g, (letter) => letter.toLowerCase());
 }
 
 /**
  * Whether a statement is `INSERT INTO ... VALUES (...)` with one row. Rows behind the first would leave
  * numbers of changes unused when they are undone, and `OR REPLACE` ends no statement.
  */
-function insertsOneRow(sql: string): boolean {
-  const tokens = tokenize(sql);
+function insertsOneRow(tokens: readonly SqlToken[]): boolean {
   const words = tokens.map(({ kind, text }) => (kind === "word" ? text.toUpperCase() : ""));
   if (words[0] !== "INSERT" || words[1] !== "INTO") return false;
   let depth = 0;

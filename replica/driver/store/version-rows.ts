@@ -7,6 +7,7 @@
  * rows gave them keys that follow each other: they are read by one statement.
  */
 import type Database from "better-sqlite3";
+import { assert } from "#base/errors.ts";
 import type { ColumnChange, SqlValue } from "../../types.ts";
 import type { CrrTable, CrrTables } from "./crr-tables.ts";
 import { SENTINEL, columnList, keyJoin } from "./crr-tables.ts";
@@ -18,6 +19,12 @@ export interface VersionRows {
   readonly changes: readonly ColumnChange[];
   /** Greatest seq that is left; 0 when nothing is. */
   readonly lastSeq: number;
+}
+
+/** Rows of keys never seen before, which were inserted into a table one after the other. */
+export interface InsertedRows {
+  readonly table: CrrTable;
+  readonly rows: number;
 }
 
 /** Reads versions by local number; made anew after a change of the schema. */
@@ -63,9 +70,32 @@ export class VersionRowReader {
       if (val === undefined) continue;
       const { pk, cl } = row;
       const { cid, colVersion, seq } = clock;
-      changes.push({ table: table.changeName, pk, cid, val, colVersion, seq, cl });
+      changes.push({ table: table.table.changeName, pk, cid, val, colVersion, seq, cl });
     }
     return { changes, lastSeq: changes.at(-1)?.seq ?? 0 };
+  }
+
+  /**
+   * The same as `read` for a transaction under way that has inserted these rows and done nothing else:
+   * they have the last keys of their tables, and their columns follow each other in the first version.
+   */
+  readInserted(inserted: readonly InsertedRows[]): VersionRows {
+    const counts = new Map<CrrTable, number>();
+    for (const { table, rows } of inserted) counts.set(table, (counts.get(table) ?? 0) + rows);
+    const unread = new Map<CrrTable, RawRow[]>();
+    for (const stored of this.#tables) {
+      const count = counts.get(stored.table) ?? 0;
+      if (count > 0) unread.set(stored.table, stored.readLast(count));
+    }
+    const changes: ColumnChange[] = [];
+    for (const { table, rows } of inserted) {
+      for (let left = rows; left > 0; left -= 1) {
+        const row = unread.get(table)?.pop();
+        assert(row !== undefined, "an inserted row has a key");
+        addNewRow(changes, table, row);
+      }
+    }
+    return { changes, lastSeq: Math.max(changes.length - 1, 0) };
   }
 
   /** By table, rows by key: of those tables in which most keys between the ends are asked for. */
@@ -106,18 +136,20 @@ interface StoredRow {
 
 /** Reads rows of one table by lookaside key. */
 class StoredTable {
-  readonly changeName: string;
+  readonly table: CrrTable;
   /** Where each column's value is among a row's. */
   readonly indexByName: ReadonlyMap<string, number>;
   readonly #statement: Database.Statement<[bigint], RawRow>;
   readonly #span: Database.Statement<[bigint, bigint], RawRow>;
+  readonly #last: Database.Statement<[bigint], RawRow>;
 
   constructor(database: Database.Database, table: CrrTable) {
-    this.changeName = table.changeName;
+    this.table = table;
     this.indexByName = new Map(table.values.map((column, index) => [column.name, index]));
     const [one, span] = [`= ${unseen("?")}`, `BETWEEN ${unseen("?")} AND ${unseen("?")}`];
     this.#statement = database.prepare<[bigint], RawRow>(rowSql(table, one)).raw();
     this.#span = database.prepare<[bigint, bigint], RawRow>(rowSql(table, span)).raw();
+    this.#last = database.prepare<[bigint], RawRow>(lastRowsSql(table)).raw();
   }
 
   read(key: number): StoredRow {
@@ -134,16 +166,51 @@ class StoredTable {
     return rows;
   }
 
+  /** Packed key and values of the rows with the greatest lookaside keys, the last one first. */
+  readLast(count: number): RawRow[] {
+    return this.#last.all(BigInt(count));
+  }
+
   #rowOf(key: number, [, pk, cl, isPresent, ...values]: RawRow): StoredRow {
     return {
       table: this,
       key,
-      // Of its own: the driver's blobs are views of a larger buffer.
-      pk: pk instanceof Uint8Array ? new Uint8Array(pk) : NO_BYTES,
+      pk: keyBytes(pk),
       cl: Number(cl ?? 1),
       values: isPresent === 1n ? values : [],
     };
   }
+}
+
+function addNewRow(changes: ColumnChange[], of: CrrTable, row: RawRow): void {
+  const table = of.changeName;
+  const pk = keyBytes(row[0]);
+  let at = 0;
+  do {
+    // A row that is all key has its sentinel alone.
+    const cid = of.values[at]?.name ?? SENTINEL;
+    const val = row[at + 1] ?? null;
+    changes.push({ table, pk, cid, val, colVersion: 1, seq: changes.length, cl: 1 });
+  } while (++at < of.values.length);
+}
+
+/** A packed key comes as hexadecimal text: the driver takes a microsecond to make a `Buffer`. */
+function keySql(table: CrrTable): string {
+  return `hex(crsql_pack_columns(${columnList(table.keys, "p")}))`;
+}
+
+function keyBytes(hex: SqlValue | undefined): Uint8Array {
+  if (typeof hex !== "string") return NO_BYTES;
+  const bytes = new Uint8Array(hex.length / 2);
+  for (let at = 0; at < bytes.length; at += 1) {
+    bytes[at] = digitOf(hex.charCodeAt(2 * at)) * 16 + digitOf(hex.charCodeAt(2 * at + 1));
+  }
+  return bytes;
+}
+
+/** Of `0` to `9` and `A` to `F`. */
+function digitOf(code: number): number {
+  return code < 0x41 ? code - 0x30 : code - 0x41 + 10;
 }
 
 /** Table (its index in name order), lookaside key, column, column version and seq. */
@@ -156,10 +223,9 @@ function clockSql(table: CrrTable, index: number): string {
   );
 }
 
-/** Lookaside key, packed key, causal length, whether the row is there, values. */
 type RawRow = SqlValue[];
 
-/** `RawRow`s of the lookaside keys that satisfy a condition. */
+/** Of the keys that satisfy a condition: lookaside key, packed key, causal length, presence, values. */
 function rowSql(table: CrrTable, condition: string): string {
   const clock = quoteName(`${table.name}__crsql_clock`);
   const keys = quoteName(`${table.name}__crsql_pks`);
@@ -167,11 +233,20 @@ function rowSql(table: CrrTable, condition: string): string {
   const present = firstKey === undefined ? "0" : `t.${quoteName(firstKey.name)} IS NOT NULL`;
   const values = table.values.length === 0 ? "" : `, ${columnList(table.values, "t")}`;
   return (
-    `SELECT p.__crsql_key, crsql_pack_columns(${columnList(table.keys, "p")}),` +
+    `SELECT p.__crsql_key, ${keySql(table)},` +
     ` (SELECT col_version FROM ${clock} WHERE key = p.__crsql_key AND col_name = '${SENTINEL}'),` +
     ` ${present}${values} FROM ${keys} p` +
     ` LEFT JOIN ${quoteName(table.name)} t ON ${keyJoin(table, "t", "p")}` +
     ` WHERE p.__crsql_key ${condition}`
+  );
+}
+
+function lastRowsSql(table: CrrTable): string {
+  const values = table.values.length === 0 ? "" : `, ${columnList(table.values, "t")}`;
+  return (
+    `SELECT ${keySql(table)}${values} FROM ${quoteName(`${table.name}__crsql_pks`)} p` +
+    ` CROSS JOIN ${quoteName(table.name)} t ON ${keyJoin(table, "t", "p")}` +
+    ` ORDER BY p.__crsql_key DESC LIMIT ${unseen("?")}`
   );
 }
 

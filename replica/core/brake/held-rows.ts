@@ -9,6 +9,7 @@
  * loses its power loses its last versions too: others would hold the earlier one for empty, while the
  * origin has it again.
  */
+import { bytesToText } from "#base/byte-text.ts";
 import type { ColumnChange, FullChangeset, VersionRange } from "../../types.ts";
 
 /** One version, whole: all of its chunks. */
@@ -204,7 +205,5 @@ function isSameRow(one: ColumnChange, other: ColumnChange): boolean {
 }
 
 function rowKey({ table, pk }: ColumnChange): string {
-  let key = `${table} `;
-  for (const byte of pk) key += String.fromCharCode(byte);
-  return key;
+  return `${table} ${bytesToText(pk)}`;
 }

@@ -23,6 +23,7 @@
 import { assert } from "#base/errors.ts";
 import { failure, success } from "#base/machine.ts";
 import { ByteReader } from "#base/byte-reader.ts";
+import { bytesToText } from "#base/byte-text.ts";
 import { ByteWriter } from "#base/byte-writer.ts";
 import type {
   ActorId,
@@ -273,8 +274,8 @@ function writeTables(writer: ByteWriter, changes: readonly ColumnChange[]): void
   writer.patchU32le(tableCountAt, groups.size);
   for (const [table, rows] of groups) {
     writeText(writer, table);
-    writer.u32le(rows.length);
-    for (const row of rows) {
+    writer.u32le(rows.size);
+    for (const row of rows.values()) {
       const pk = row[0]?.pk ?? NO_BYTES;
       writer.u32le(pk.length);
       writer.raw(pk);
@@ -288,37 +289,19 @@ function writeTables(writer: ByteWriter, changes: readonly ColumnChange[]): void
  * Table to its rows, each row the changes of one key; all in order of first appearance. Changes of
  * one row nearly always stand together, so a key is looked up only when it differs from the last.
  */
-function groupByTable(changes: readonly ColumnChange[]): Map<string, ColumnChange[][]> {
-  const groups = new Map<string, ColumnChange[][]>();
-  const rowByKey = new Map<string, ColumnChange[]>();
+function groupByTable(changes: readonly ColumnChange[]): Map<string, Map<string, ColumnChange[]>> {
+  const groups = new Map<string, Map<string, ColumnChange[]>>();
   let last: ColumnChange | null = null;
   let row: ColumnChange[] = [];
   for (const change of changes) {
     if (last === null || last.table !== change.table || !areBytesEqual(last.pk, change.pk)) {
-      row = rowOf(change, groups, rowByKey);
+      const rows = groups.getOrInsertComputed(change.table, () => new Map());
+      row = rows.getOrInsert(bytesToText(change.pk), []);
     }
     row.push(change);
     last = change;
   }
   return groups;
-}
-
-function rowOf(
-  change: ColumnChange,
-  groups: Map<string, ColumnChange[][]>,
-  rowByKey: Map<string, ColumnChange[]>,
-): ColumnChange[] {
-  let key = "";
-  for (const byte of change.pk) key += String.fromCharCode(byte);
-  key += change.table;
-  const known = rowByKey.get(`${change.pk.length}:${key}`);
-  if (known !== undefined) return known;
-  const row: ColumnChange[] = [];
-  rowByKey.set(`${change.pk.length}:${key}`, row);
-  const rows = groups.get(change.table);
-  if (rows === undefined) groups.set(change.table, [row]);
-  else rows.push(row);
-  return row;
 }
 
 function areBytesEqual(left: Uint8Array, right: Uint8Array): boolean {

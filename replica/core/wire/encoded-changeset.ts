@@ -11,6 +11,7 @@
  */
 import { failure, success } from "#base/machine.ts";
 import { ByteReader } from "#base/byte-reader.ts";
+import type { ByteWriter } from "#base/byte-writer.ts";
 import type { ActorId, Changeset, ColumnChange, FullChangeset, SeqRange } from "../../types.ts";
 import { ACTOR_ID_BYTES, readActorId } from "./actor-id.ts";
 import {
@@ -20,6 +21,7 @@ import {
   encodeChange,
   readRange,
   TAG_FULL_V2,
+  writeChange,
 } from "./changeset-codec.ts";
 import { estimateChangesetBytes } from "./chunker.ts";
 import type { Decoded, SyncAnswer } from "./types.ts";
@@ -109,6 +111,12 @@ export function changeCountOf(changeset: FullChangeset): number {
 /** The bytes of `encodeChange`, which an encoded changeset has at hand. */
 export function changeBytes(changeset: Changeset): Uint8Array {
   return changeset instanceof EncodedChangeset ? changeset.bytes : encodeChange(changeset);
+}
+
+/** Writes these bytes. */
+export function writeChangeBytes(writer: ByteWriter, changeset: Changeset): void {
+  if (changeset instanceof EncodedChangeset) writer.raw(changeset.bytes);
+  else writeChange(writer, changeset);
 }
 
 /** Room that a changeset's frame is likely to take; nothing is decoded for it. */

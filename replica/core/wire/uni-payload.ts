@@ -8,8 +8,7 @@ import { failure, success } from "#base/machine.ts";
 import { ByteReader } from "#base/byte-reader.ts";
 import { ByteWriter } from "#base/byte-writer.ts";
 import type { ActorId, Changeset } from "../../types.ts";
-import { estimateChangesetBytes } from "./chunker.ts";
-import { writeChange } from "./changeset-codec.ts";
+import { wireBytes, writeChangeBytes } from "./encoded-changeset.ts";
 import {
   readBroadcastBody,
   readPlumtree,
@@ -63,20 +62,20 @@ export function encodeUniPayload(payload: UniPayload): Uint8Array {
 
 /** Encodes one changeset as a broadcast frame: the hot path of `encodeUniPayload`. */
 export function encodeBroadcast(changeset: Changeset, clusterId: number): Uint8Array {
-  const writer = new ByteWriter(estimateChangesetBytes(changeset));
+  const writer = new ByteWriter(wireBytes(changeset) + 2);
   writer.u32le(0);
   writer.u32le(0);
   writer.u32le(0);
-  writeChange(writer, changeset);
+  writeChangeBytes(writer, changeset);
   writer.u16le(clusterId);
   return writer.finish();
 }
 
 /** Encodes the `BroadcastV1` of one changeset, as plain broadcasts and Gossip messages hold it. */
 export function encodeBody(changeset: Changeset): Uint8Array {
-  const writer = new ByteWriter(estimateChangesetBytes(changeset));
+  const writer = new ByteWriter(wireBytes(changeset));
   writer.u32le(0);
-  writeChange(writer, changeset);
+  writeChangeBytes(writer, changeset);
   return writer.finish();
 }
 

@@ -16,7 +16,7 @@ import { decodePart, requireMethod, sendJson, writeText, type ApiRequest } from 
 import { HttpProblem } from "./http-problem.ts";
 import { readHostname } from "./hostname.ts";
 import { serviceWarnings } from "./service-warnings.ts";
-import { setVersionHeader } from "./wait-route.ts";
+import { VERSION_HEADER, versionHeader } from "./wait-route.ts";
 
 /** Loaded by the first request for an object: its schemas are a fifth of the thread's heap. */
 const loadDocuments = () => import("./documents.ts");
@@ -55,7 +55,7 @@ async function put(request: ApiRequest, kind: ObjectKind, id: string): Promise<v
     request.backend.put(kind, document),
     serviceWarnings(request.backend, kind, document),
   ]);
-  setVersionHeader(request, version);
+  request.response.setHeader(VERSION_HEADER, versionHeader(request, version));
   sendJson(request.response, 200, { version, warnings: [...warnings, ...ofServices] });
 }
 
@@ -78,7 +78,7 @@ async function get(request: ApiRequest, kind: ObjectKind, id: string): Promise<v
 
 async function remove(request: ApiRequest, kind: ObjectKind, id: string): Promise<void> {
   const { version, existed } = await request.backend.remove(kind, id);
-  setVersionHeader(request, version);
+  request.response.setHeader(VERSION_HEADER, versionHeader(request, version));
   if (!existed) return notFound(request, kind, id);
   sendJson(request.response, 200, { version });
 }

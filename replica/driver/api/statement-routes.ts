@@ -6,6 +6,7 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { PatinaError } from "#base/errors.ts";
 import { recordToError } from "../store/errors.ts";
+import type { PackedResults } from "../store/store-messages.ts";
 import type { QueryAnswer } from "./api-types.ts";
 import { httpStatusOf } from "./errors.ts";
 import {
@@ -16,7 +17,7 @@ import {
   type ApiRequest,
   type QueryResult,
 } from "./api-request.ts";
-import { setVersionHeader } from "./wait-route.ts";
+import { VERSION_HEADER, versionHeader } from "./wait-route.ts";
 
 /** Runs a transaction: all or nothing. */
 export async function handleTransaction(request: ApiRequest): Promise<void> {
@@ -37,7 +38,6 @@ export async function handleTransaction(request: ApiRequest): Promise<void> {
     if (body.refusal !== null) throw recordToError(body.refusal);
     const answer = await request.backend.transact(body.statements, timeoutMs);
     const rest = { time: answer.timeMs / 1000, version: answer.commit?.version ?? null, actor_id };
-    setVersionHeader(request, rest.version);
     await sendResults(request, answer.results, rest);
   } catch (error) {
     if (!(error instanceof PatinaError)) throw error;
@@ -82,10 +82,12 @@ export async function handleQuery(request: ApiRequest): Promise<void> {
 
 /** Answers with an object of `results` and the fields of `rest`. A bulk load has a million results. */
 async function sendResults(
-  { response }: ApiRequest,
-  results: Float64Array,
-  rest: Readonly<Record<string, unknown>>,
+  request: ApiRequest,
+  results: PackedResults,
+  rest: { readonly time: number; readonly version: number | null; readonly actor_id: string },
 ): Promise<void> {
+  const { response } = request;
+  const version = versionHeader(request, rest.version);
   const parts: Buffer[] = [];
   let text = '{"results":[';
   for (let at = 0; at < results.length; at += 2) {
@@ -95,11 +97,16 @@ async function sendResults(
     text = "";
     await nextTurn();
   }
-  parts.push(Buffer.from(`${text}],${JSON.stringify(rest).slice(1)}`));
-  const length = parts.reduce((sum, part) => sum + part.length, 0);
-  response.writeHead(200, { "content-type": "application/json", "content-length": length });
+  text += `],${JSON.stringify(rest).slice(1)}`;
+  // All of it is ASCII.
+  const length = parts.reduce((sum, part) => sum + part.length, text.length);
+  response.writeHead(200, {
+    [VERSION_HEADER]: version,
+    "content-type": "application/json",
+    "content-length": length,
+  });
   for (const part of parts) response.write(part);
-  response.end();
+  response.end(text);
 }
 
 /** Characters of an answer that are made in one turn. */

@@ -26,10 +26,9 @@ export async function handleWait(request: ApiRequest): Promise<void> {
  * A header, so that bodies stay Corrosion's. A write that changed nothing may repeat one that is still on
  * its way, and so gets the latest version of this replica.
  */
-export function setVersionHeader({ backend, response }: ApiRequest, version: number | null): void {
+export function versionHeader({ backend }: ApiRequest, version: number | null): string {
   const { actorId, versions } = backend;
-  const value = `${actorId.replaceAll("-", "")}:${version ?? versions.head(actorId)}`;
-  response.setHeader(VERSION_HEADER, value);
+  return `${actorId.replaceAll("-", "")}:${version ?? versions.head(actorId)}`;
 }
 
 /** A number alone is refused: taken for one of this replica's, it would confirm another write. */
@@ -51,7 +50,7 @@ function readTimeout(text: string): number {
   throw new HttpProblem(400, `timeout: found ${JSON.stringify(text)}; allowed: ${allowed}`);
 }
 
-const VERSION_HEADER = "patina-version";
+export const VERSION_HEADER = "patina-version";
 /** Longer than sync takes to repair a lost broadcast. */
 const TIMEOUT_DEFAULT = "30s";
 /** As for queries. */

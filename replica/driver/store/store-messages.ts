@@ -6,6 +6,7 @@
  * primitives several times faster than many small objects.
  */
 import type { MessagePort } from "node:worker_threads";
+import { bytesToText, textToBytes } from "#base/byte-text.ts";
 import type { SettingsPatch } from "#base/settings-patch.ts";
 import { countRows } from "../../core/brake/held-rows.ts";
 import type { StreamStart } from "../../core/change-stream/stream-publisher.ts";
@@ -154,9 +155,12 @@ export interface PackedCommit extends Omit<LocalCommit, "changesets"> {
   readonly packed: PackedChangesets;
 }
 
-/** A transaction's answer; `results` alternates rows affected and milliseconds. */
+/** Rows affected and milliseconds of each statement, by turns. */
+export type PackedResults = Float64Array | readonly number[];
+
+/** A transaction's answer. */
 export interface PackedAnswer {
-  readonly results: Float64Array;
+  readonly results: PackedResults;
   readonly timeMs: number;
   readonly commit: PackedCommit | null;
 }
@@ -166,24 +170,23 @@ export interface PackedOutcome extends Omit<PackedAnswer, "commit"> {
   readonly commit: LocalCommit | null;
 }
 
-/** Changesets as one list of primitives, keys and blobs: see `packChangesets`. */
+/** Changesets as one list of primitives and blobs: see `packChangesets`. */
 export type PackedChangesets = readonly unknown[];
 
 /**
  * Flattens changesets. Per full changeset `1, actorId, version, seqs.start, seqs.end, lastSeq, ts,
  * count`, then per change `table, pk, cid, val, colVersion, seq, cl`; per empty one `0, actorId,
  * start, end, ts`; per encoded one as of a full one, but `2` and, in place of the changes, its bytes.
- * The bytes of all are one buffer, which is added to `buffers`: it may be transferred.
+ * The bytes of all are one buffer, which is added to `buffers`: it may be transferred. A key is text,
+ * which needs no buffer of its own in either thread, and null where it is that of the change before.
  */
 export function packChangesets(
   changesets: readonly Changeset[],
   buffers: ArrayBuffer[] = [],
 ): PackedChangesets {
   const packed: unknown[] = [];
-  const joined = new JoinedBytes(changesets);
-  // The columns of a row share one key: as one object it is copied once.
-  let given: Uint8Array | null = null;
-  let key: Uint8Array = new Uint8Array();
+  let joined: JoinedBytes | null = null;
+  let lastKey: Uint8Array | null = null;
   for (const changeset of changesets) {
     if (changeset.kind === "empty") {
       const { start, end } = changeset.versions;
@@ -193,6 +196,7 @@ export function packChangesets(
     const { actorId, version, seqs, lastSeq, ts } = changeset;
     if (changeset instanceof EncodedChangeset) {
       packed.push(2, actorId, version, seqs.start, seqs.end, lastSeq, ts, changeset.changeCount);
+      joined ??= new JoinedBytes(changesets);
       packed.push(joined.add(changeset.bytes));
       continue;
     }
@@ -200,12 +204,12 @@ export function packChangesets(
     packed.push(1, actorId, version, seqs.start, seqs.end, lastSeq, ts, changes.length);
     for (const change of changes) {
       const { table, pk, cid, val, colVersion, seq, cl } = change;
-      if (pk !== given) key = owned(pk);
-      given = pk;
+      const key = pk === lastKey ? null : bytesToText(pk);
+      lastKey = pk;
       packed.push(table, key, cid, ownedValue(val), colVersion, seq, cl);
     }
   }
-  if (joined.buffer.byteLength > 0) buffers.push(joined.buffer);
+  if (joined !== null && joined.buffer.byteLength > 0) buffers.push(joined.buffer);
   return packed;
 }
 
@@ -233,6 +237,12 @@ export function unpackChangesets(packed: PackedChangesets): Changeset[] {
   const changesets: Changeset[] = [];
   let at = 0;
   const take = (): unknown => packed[at++];
+  let lastKey: Uint8Array | null = null;
+  const takeKey = (): Uint8Array => {
+    const text = take() as string | null;
+    if (text !== null || lastKey === null) lastKey = textToBytes(text ?? "");
+    return lastKey;
+  };
   while (at < packed.length) {
     const kind = take();
     if (kind === 0) {
@@ -256,7 +266,7 @@ export function unpackChangesets(packed: PackedChangesets): Changeset[] {
     for (let count = changeCount; count > 0; count -= 1) {
       changes.push({
         table: take() as string,
-        pk: take() as Uint8Array,
+        pk: takeKey(),
         cid: take() as string,
         val: take() as SqlValue,
         colVersion: take() as number,
@@ -310,7 +320,7 @@ export function unpackStatements({ texts, list }: PackedStatements): Statement[]
 
 /** Flattens a transaction's answer. */
 export function packAnswer({ results, timeMs, commit }: TransactionAnswer): PackedAnswer {
-  const packed = new Float64Array(results.length * 2);
+  const packed = results.length <= FEW_RESULTS ? [] : new Float64Array(results.length * 2);
   for (const [index, result] of results.entries()) {
     packed[index * 2] = result.rowsAffected;
     packed[index * 2 + 1] = result.timeMs;
@@ -319,7 +329,7 @@ export function packAnswer({ results, timeMs, commit }: TransactionAnswer): Pack
 }
 
 /** The results of an answer again. */
-export function unpackResults(results: Float64Array): TransactionAnswer["results"] {
+export function unpackResults(results: PackedResults): TransactionAnswer["results"] {
   return Array.from({ length: results.length / 2 }, (_, index) => ({
     rowsAffected: results[index * 2] ?? 0,
     timeMs: results[index * 2 + 1] ?? 0,
@@ -334,7 +344,10 @@ export function packCommit(commit: LocalCommit | null): PackedCommit | null {
   if (commit === null) return null;
   const { version, lastSeq, ts, changesets } = commit;
   if (changesets.length <= BROADCAST_CHUNKS_MAX && changesets.every(isTold)) {
-    return { version, lastSeq, ts, packed: packChangesets(changesets) };
+    // Many changes are encoded sooner than copied, and the replica's thread needs their bytes anyway.
+    const told =
+      changesets.length > 1 ? changesets.map((one) => EncodedChangeset.of(one)) : changesets;
+    return { version, lastSeq, ts, packed: packChangesets(told) };
   }
   const packed = packChangesets(changesets.slice(0, 1).filter(isTold));
   return { version, lastSeq, ts, packed, rowsInAll: countRows(changesets) };
@@ -358,14 +371,13 @@ function isPositional(params: NonNullable<Statement["params"]>): params is reado
 }
 
 /** A view of a large buffer would be copied with all of that buffer. */
-function owned(bytes: Uint8Array): Uint8Array {
-  return bytes.byteLength === bytes.buffer.byteLength ? bytes : new Uint8Array(bytes);
-}
-
 function ownedValue(value: SqlValue): SqlValue {
-  return value instanceof Uint8Array ? owned(value) : value;
+  const isView = value instanceof Uint8Array && value.byteLength < value.buffer.byteLength;
+  return isView ? new Uint8Array(value) : value;
 }
 
+/** So many are copied in less time than a typed array takes to make in two threads. */
+const FEW_RESULTS = 16;
 /** Changesets of a commit that the replica's thread is told of: 512 KiB, some 20 ms of its time. */
 export const BROADCAST_CHUNKS_MAX = 64;
 /** Characters or bytes of a value that it is told of: as much of its time. */

@@ -64,6 +64,13 @@ export interface ApiServerOptions {
   readonly limits?: Partial<ApiLimits>;
 }
 
+interface RequestTarget {
+  readonly text: string;
+  /** Shared by requests: never changed. */
+  readonly url: URL;
+  readonly route: string | null;
+}
+
 export class ApiServer {
   readonly #options: ApiServerOptions;
   readonly #limits: ApiLimits;
@@ -75,6 +82,8 @@ export class ApiServer {
   #isClosing = false;
   readonly #drops = new Repeats();
   readonly #activeByRoute = new Map<string, number>();
+  /** A writer asks for the same one again and again. */
+  #lastTarget: RequestTarget | null = null;
   /** Requests by kind and outcome. */
   readonly stats: ApiStats = {
     requests: 0,
@@ -199,9 +208,8 @@ export class ApiServer {
     try {
       if (!this.#isAuthorised(message)) throw new HttpProblem(401, "");
       this.#checkEndpointName(message.headers[ENDPOINT_NAME]);
-      const url = requestUrl(message.url ?? "/");
+      const { url, route: known } = this.#targetOf(message.url ?? "/");
       guard?.check(message);
-      const known = routeOf(url.pathname);
       if (known === null) throw new HttpProblem(404, "");
       const activeMax = CONCURRENT_MAX_BY_ROUTE.get(known) ?? CONCURRENT_MAX;
       if ((this.#activeByRoute.get(known) ?? 0) >= activeMax) {
@@ -221,6 +229,12 @@ export class ApiServer {
         this.#activeByRoute.set(route, (this.#activeByRoute.get(route) ?? 1) - 1);
       }
     }
+  }
+
+  #targetOf(text: string): RequestTarget {
+    if (this.#lastTarget?.text === text) return this.#lastTarget;
+    const url = requestUrl(text);
+    return (this.#lastTarget = { text, url, route: routeOf(url.pathname) });
   }
 
   #isAuthorised(message: ApiMessage): boolean {

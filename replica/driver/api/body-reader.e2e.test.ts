@@ -1,5 +1,5 @@
 import type { IncomingMessage } from "node:http";
-import { Readable } from "node:stream";
+import { PassThrough, Readable } from "node:stream";
 import { afterAll, expect, test } from "vitest";
 import { deserializeValue } from "../serialized-value.ts";
 import { unpackStatements } from "../store/store-messages.ts";
@@ -44,6 +44,19 @@ test.each<[string, BodyTask, unknown]>([
   );
   expect(outcomes[1]).toEqual(outcomes[0]);
 });
+
+test.each(["before", "after"])(
+  "a body that ends %s its reading began is not waited for",
+  (when) => {
+    const headers = { "content-type": "application/json" };
+    const message = Object.assign(new PassThrough(), { headers });
+    message.write("[");
+    if (when === "before") message.destroy();
+    const reading = reader.read(message as unknown as IncomingMessage, { kind: "transaction" });
+    message.destroy();
+    return expect(reading).rejects.toMatchObject({ code: "ERR_STREAM_PREMATURE_CLOSE" });
+  },
+);
 
 /** Counts the turns of this thread's loop from the last byte of a message on. */
 function turnsAfterEnd(message: IncomingMessage): { stop(): number } {

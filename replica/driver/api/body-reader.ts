@@ -4,6 +4,7 @@
  * A large body is gathered in one buffer that grows in place and is handed over whole, so that each turn
  * costs what one packet costs, and that its memory goes back to the system at once.
  */
+import type { Readable } from "node:stream";
 import type { ApiMessage } from "./http-exchange.ts";
 import { HttpProblem } from "./http-problem.ts";
 import { BodyTasks, type BodyByKind, type BodyTask } from "./body-tasks.ts";
@@ -44,38 +45,57 @@ export class BodyReader {
   }
 }
 
-/** A small body as a `Buffer`, a large one as an `ArrayBuffer` that can be handed over. */
-async function gather(message: ApiMessage, bytesMax: number): Promise<Buffer | ArrayBuffer> {
+/** By events: a stream's iterator takes longer to set up than a small body takes to parse. */
+function gather(message: ApiMessage, bytesMax: number): Promise<Buffer | ArrayBuffer> {
   if (Number(message.headers["content-length"] ?? 0) > bytesMax) throw bodyTooLong(bytesMax);
-  const parts: Buffer[] = [];
-  let large: GrowingBuffer | null = null;
-  let length = 0;
-  // A body that is refused midway leaves the connection open for the answer.
-  for await (const part of message.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
-    length += part.length;
-    if (length > bytesMax) throw bodyTooLong(bytesMax);
-    if (large === null && length > SMALL_BYTES_MAX) {
-      large = new GrowingBuffer(bytesMax);
-      for (const one of parts.splice(0)) large.add(one);
+  const stream: Readable = message;
+  if (stream.destroyed) throw cutShort();
+  const { promise, resolve, reject } = Promise.withResolvers<Buffer | ArrayBuffer>();
+  const body = new GrowingBody(bytesMax);
+  const onData = (part: Buffer): void => {
+    try {
+      body.add(part);
+    } catch (error) {
+      // A body that is refused midway leaves the connection open for the answer.
+      stream.off("data", onData).off("end", onEnd).pause();
+      reject(error);
     }
-    if (large === null) parts.push(part);
-    else large.add(part);
-  }
-  return large === null ? Buffer.concat(parts) : large.buffer;
+  };
+  const onEnd = (): void => resolve(body.whole());
+  stream.on("data", onData).on("end", onEnd).on("error", reject);
+  stream.on("close", () => {
+    if (!stream.readableEnded) reject(cutShort());
+  });
+  return promise;
 }
 
-/** One buffer that grows without being copied: room is set aside, memory is taken as it is needed. */
-class GrowingBuffer {
-  readonly buffer: ArrayBuffer;
+/** The parts of a body so far. A large one grows without being copied: memory is taken as it is needed. */
+class GrowingBody {
+  readonly #bytesMax: number;
+  readonly #parts: Buffer[] = [];
+  #large: ArrayBuffer | null = null;
+  #length = 0;
 
   constructor(bytesMax: number) {
-    this.buffer = new ArrayBuffer(0, { maxByteLength: bytesMax });
+    this.#bytesMax = bytesMax;
   }
 
   add(part: Buffer): void {
-    const start = this.buffer.byteLength;
-    this.buffer.resize(start + part.length);
-    new Uint8Array(this.buffer, start).set(part);
+    this.#length += part.length;
+    if (this.#length > this.#bytesMax) throw bodyTooLong(this.#bytesMax);
+    this.#parts.push(part);
+    if (this.#length <= SMALL_BYTES_MAX) return;
+    const large = (this.#large ??= new ArrayBuffer(0, { maxByteLength: this.#bytesMax }));
+    for (const one of this.#parts.splice(0)) {
+      const start = large.byteLength;
+      large.resize(start + one.length);
+      new Uint8Array(large, start).set(one);
+    }
+  }
+
+  /** A small body as a `Buffer`, a large one as an `ArrayBuffer` that can be handed over. */
+  whole(): Buffer | ArrayBuffer {
+    return this.#large ?? Buffer.concat(this.#parts);
   }
 }
 
@@ -84,6 +104,11 @@ function bodyTooLong(bytesMax: number): HttpProblem {
   return new HttpProblem(413, `the body is over the limit of ${bytesMax} bytes`, {
     connection: "close",
   });
+}
+
+/** As Node's streams say it. */
+function cutShort(): Error {
+  return Object.assign(new Error("the body is cut short"), { code: "ERR_STREAM_PREMATURE_CLOSE" });
 }
 
 /** Read here within a millisecond or two; another thread would take about as long to be told. */

@@ -2,7 +2,7 @@
  * Refuses requests that a foreign web page may have sent, at an address of an API without a token, and
  * logs them. `#base/host-check.ts` decides.
  */
-import { type HostRules, refusalOf } from "#base/host-check.ts";
+import { type HostRules, refusalOf, type RequestSource } from "#base/host-check.ts";
 import { isLoopbackHost } from "#base/host-port.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
@@ -23,6 +23,8 @@ export class HostGuard {
   readonly #rules: HostRules;
   readonly #log: Logger;
   readonly #repeats = new Repeats();
+  /** The request that was taken last: the next one is like it as a rule, and URLs are slow to parse. */
+  #taken: RequestSource | null = null;
 
   constructor({ host, allowedHosts, isEncrypted, log }: HostGuardOptions) {
     const isLoopback = isLoopbackHost(host);
@@ -36,8 +38,14 @@ export class HostGuard {
     // HTTP/2 has a field of its own for it, which comes first (RFC 9113, section 8.3.1).
     const host = headers[":authority"]?.toString() ?? headers.host;
     const { origin } = headers;
-    const refusal = refusalOf({ target: url, host, origin }, this.#rules);
-    if (refusal === null) return;
+    const taken = this.#taken;
+    if (taken?.target === url && taken.host === host && taken.origin === origin) return;
+    const source = { target: url, host, origin };
+    const refusal = refusalOf(source, this.#rules);
+    if (refusal === null) {
+      this.#taken = source;
+      return;
+    }
     const found = JSON.stringify(refusal.found.slice(0, SHOWN_MAX));
     const isHost = refusal.kind === "host";
     const code = isHost ? "API_HOST" : "API_ORIGIN";

@@ -80,14 +80,11 @@ class JsonParser {
 
   #list(): unknown[] | Uint8Array {
     const start = this.#at;
-    if (this.#hasBytes) {
-      const bytes = this.#bytes();
-      if (bytes !== null) return bytes;
-      this.#at = start;
-    }
-    const values: unknown[] = [];
     this.#at += 1;
     let code = this.#skipSpace();
+    const bytes = this.#hasBytes && isDigit(code) ? this.#bytes(start) : null;
+    if (bytes !== null) return bytes;
+    const values: unknown[] = [];
     if (code === CLOSE_LIST) this.#at += 1;
     while (code !== CLOSE_LIST) {
       values.push(this.#value(code));
@@ -96,13 +93,13 @@ class JsonParser {
     return values;
   }
 
-  /** The list as bytes; null when something else is in it, or nothing. */
-  #bytes(): Uint8Array | null {
+  /** The list that opens at `start` as bytes; null when something else is in it. */
+  #bytes(start: number): Uint8Array | null {
     const text = this.#text;
     let bytes = new Uint8Array(16);
     let count = 0;
     // Of a blob's bytes there are millions: the position is a variable here.
-    let at = this.#at;
+    let at = start;
     for (let code = COMMA; code !== CLOSE_LIST; count += 1) {
       if (code !== COMMA) return null;
       do code = text.charCodeAt(++at);

@@ -1,6 +1,6 @@
 /**
  * The API's backend in production: writes and objects go to the store, queries to the query
- * threads, and every commit is told to the replica before its writer has an answer.
+ * threads, and every commit is told to the replica in the turn in which the store answers.
  */
 import type { ActorId, LocalCommit } from "../../types.ts";
 import type { QueryThread } from "../query/query-thread.ts";
@@ -45,8 +45,11 @@ export function createStoreBackend(options: StoreBackendOptions): ApiBackend {
     versions: options.versions,
     transact: async (statements, timeoutMs) => {
       const answer = await store.transactPacked(statements, stamp(), timeoutMs);
-      told(answer.commit);
-      options.onMachines?.();
+      // Behind the promises that write the answer, which the client reads meanwhile; before any other input.
+      process.nextTick(() => {
+        told(answer.commit);
+        options.onMachines?.();
+      });
       return answer;
     },
     query: (statement, timeoutMs) => queries.query(statement, timeoutMs),

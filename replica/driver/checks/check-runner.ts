@@ -69,6 +69,8 @@ export class CheckRunner {
 
   /** Machines or checks of this host may have changed. `isUrgent`: requests wait for a first check. */
   look({ isUrgent = false } = {}): void {
+    // The next reading is planned already.
+    if (this.#isStale && !isUrgent) return;
     this.#isUrgent ||= isUrgent;
     this.#isStale = true;
     this.#sync();

@@ -231,23 +231,37 @@ function freezeConfig(mode: HostSpec["kind"], path: string): string {
   return writeEffectiveConfig({ mode, config, file, hash, stateFolder, ...paths });
 }
 
+interface ApiCall {
+  readonly method: "PUT" | "POST";
+  /** Behind `/v1/`. */
+  readonly path: string;
+  readonly body: unknown;
+}
+
+/** The text of the answer. Throws unless it is a success. */
+export async function callApi(
+  { api, name }: Pick<Host, "api" | "name">,
+  { method, path, body }: ApiCall,
+): Promise<string> {
+  const response = await api.request({
+    method,
+    path: `/v1/${path}`,
+    headers: { "content-type": "application/json" },
+    body: JSON.stringify(body),
+  });
+  const text = await response.body.text();
+  if (response.statusCode < 300) return text;
+  throw new Error(`${name} answered ${response.statusCode} to ${method} ${path}: ${text}`);
+}
+
 function hostOf(
   { child, startedMs }: Started,
   parts: { readonly spec: HostSpec; readonly folder: string; readonly ports: Ports },
 ): Host {
   const { spec, folder, ports } = parts;
   const api = new Pool(`http://127.0.0.1:${ports.api}`, { connections: 1 });
-  const call = async (method: "PUT" | "POST", path: string, body: unknown): Promise<string> => {
-    const response = await api.request({
-      method,
-      path: `/v1/${path}`,
-      headers: { "content-type": "application/json" },
-      body: JSON.stringify(body),
-    });
-    const text = await response.body.text();
-    if (response.statusCode < 300) return text;
-    throw new Error(`${spec.name} answered ${response.statusCode} to ${method} ${path}: ${text}`);
-  };
+  const call = (method: ApiCall["method"], path: string, body: unknown): Promise<string> =>
+    callApi({ api, name: spec.name }, { method, path, body });
   return {
     name: spec.name,
     folder,

@@ -7,14 +7,10 @@
  * file; rows are looked for about once a millisecond. Writes come one by one, each at another
  * replica, after pauses of random length that keep them from falling in step with any timer.
  */
-import { spawn, type ChildProcess } from "node:child_process";
-import { existsSync, mkdirSync, openSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
 import Database from "better-sqlite3";
-import { stringify } from "smol-toml";
-import { Pool } from "undici";
-import { freePorts } from "../bin/demo/ports.ts";
-import { endProcess, LocalCluster, sleep } from "./local-cluster.ts";
+import { startCorrosion, type CorrosionStart } from "./corrosion-node.ts";
+import { LocalCluster, sleep, type Host } from "./local-cluster.ts";
+import { writeRow } from "./replica-cluster.ts";
 import { percentile, type BenchContext, type FigureSpec, type Sample } from "./measure.ts";
 
 const CROSSINGS: ReadonlySet<string> = new Set(["Patina -> Corrosion", "Corrosion -> Patina"]);
@@ -39,14 +35,6 @@ export const MIXED_FIGURES: readonly FigureSpec[] = [
   ];
 });
 
-/** The binary that the command line or the environment names; throws when it is not there. */
-export function corrosionBinary(flags: ReadonlyMap<string, string>): string | null {
-  const binary = flags.get("corrosion") ?? process.env["PATINA_CORROSION_BIN"];
-  if (binary === undefined) return null;
-  if (existsSync(binary)) return binary;
-  throw new Error(`there is no ${binary}: --corrosion names a binary of Corrosion`);
-}
-
 /** Takes one sample, in clusters of its own. */
 export async function measureMixedCluster(context: BenchContext, binary: string): Promise<Sample> {
   const samples: Sample[] = [];
@@ -65,11 +53,8 @@ export async function measureMixedCluster(context: BenchContext, binary: string)
 type Kind = "Patina" | "Corrosion";
 
 /** A running replica of either kind. */
-interface Member {
+interface Member extends Pick<Host, "gossip" | "databasePath" | "post"> {
   readonly kind: Kind;
-  readonly gossip: string;
-  readonly databasePath: string;
-  readonly api: Pool;
 }
 
 /** How long one write took into one file. */
@@ -90,21 +75,12 @@ async function startMembers(
   for (const [at, kind] of kinds.entries()) {
     const bootstrap = members.slice(0, 2).map(({ gossip }) => gossip);
     const start = { context, cluster, schema, bootstrap, binary, name: `${kind}-${at + 1}` };
-    members.push(await (kind === "Patina" ? startPatina(start) : startNode(start)));
+    members.push({ ...(await (kind === "Patina" ? startPatina : startCorrosion)(start)), kind });
   }
   return members;
 }
 
-interface Start {
-  readonly context: BenchContext;
-  readonly cluster: LocalCluster;
-  readonly schema: string;
-  readonly bootstrap: readonly string[];
-  readonly binary: string;
-  readonly name: string;
-}
-
-async function startPatina({ cluster, schema, bootstrap, name }: Start): Promise<Member> {
+async function startPatina({ cluster, schema, bootstrap, name }: CorrosionStart): Promise<Host> {
   const host = await cluster.start({
     name,
     kind: "agent",
@@ -118,53 +94,7 @@ async function startPatina({ cluster, schema, bootstrap, name }: Start): Promise
     },
   });
   await host.ready();
-  return { ...host, kind: "Patina" };
-}
-
-async function startNode({ context, cluster, schema, bootstrap, ...rest }: Start): Promise<Member> {
-  const [gossip = 0, apiPort = 0] = await freePorts(2);
-  const folder = join(cluster.folder, rest.name);
-  mkdirSync(folder);
-  const file = join(folder, "config.toml");
-  const databasePath = join(folder, "corrosion.db");
-  const address = `127.0.0.1:${gossip}`;
-  const config = {
-    db: { path: databasePath, schema_paths: [schema] },
-    gossip: { addr: address, bootstrap, plaintext: true },
-    api: { addr: `127.0.0.1:${apiPort}` },
-    admin: { path: join(folder, "admin.sock") },
-    log: { colors: false },
-  };
-  writeFileSync(file, stringify(config));
-  const log = openSync(join(folder, "log"), "a");
-  const child = spawn(rest.binary, ["-c", file, "agent"], { stdio: ["ignore", log, log] });
-  const api = new Pool(`http://127.0.0.1:${apiPort}`, { connections: 1 });
-  context.stack.defer(async () => {
-    await api.destroy();
-    await endProcess(child);
-  });
-  await untilItAnswers(child, api, rest.name);
-  return { kind: "Corrosion", gossip: address, databasePath, api };
-}
-
-async function untilItAnswers(child: ChildProcess, api: Pool, name: string): Promise<void> {
-  const deadlineMs = performance.now() + READY_LIMIT_MS;
-  for (;;) {
-    if (child.exitCode !== null) throw new Error(`${name} ended with code ${child.exitCode}`);
-    try {
-      const response = await api.request({
-        method: "POST",
-        path: "/v1/queries",
-        ...json("SELECT 1"),
-      });
-      await response.body.dump();
-      if (response.statusCode === 200) return;
-    } catch (error) {
-      if (!(error instanceof Error)) throw error;
-    }
-    if (performance.now() > deadlineMs) throw new Error(`${name} does not answer`);
-    await sleep(50);
-  }
+  return host;
 }
 
 /** Writes rows and watches the files of all. */
@@ -199,12 +129,11 @@ class WriteClock implements Disposable {
   async #write(writer: number): Promise<Crossing[]> {
     this.#lastId += 1;
     const id = this.#lastId;
+    const member = this.#members[writer];
+    if (member === undefined) throw new Error(`there is no member ${writer}`);
     const startMs = performance.now();
-    const [seenMs] = await Promise.all([
-      this.#seen(id, { writer, startMs }),
-      insert(this.#members[writer]?.api, id),
-    ]);
-    const from = this.#members[writer]?.kind ?? "Patina";
+    const [seenMs] = await Promise.all([this.#seen(id, { writer, startMs }), writeRow(member, id)]);
+    const from = member.kind;
     return (["Patina", "Corrosion"] as const).map((to) => {
       const eachMs = seenMs.filter((_, at) => at !== writer && this.#members[at]?.kind === to);
       return { from, to, eachMs };
@@ -227,17 +156,6 @@ class WriteClock implements Disposable {
       throw new Error(`no row ${id} after ${SEEN_LIMIT_MS} ms at ${names}`);
     }
   }
-}
-
-async function insert(api: Pool | undefined, id: number): Promise<void> {
-  const body = json([["INSERT INTO t (id, v) VALUES (?, ?)", [id, TEXT]]]);
-  const response = await api?.request({ method: "POST", path: "/v1/transactions", ...body });
-  const text = await response?.body.text();
-  if (response?.statusCode !== 200) throw new Error(`a write was answered with ${text}`);
-}
-
-function json(body: unknown): { body: string; headers: Record<string, string> } {
-  return { body: JSON.stringify(body), headers: { "content-type": "application/json" } };
 }
 
 function figuresOf(crossings: readonly Crossing[], isAlone: boolean): Sample {
@@ -273,7 +191,6 @@ const MIXED: readonly Kind[] = [
   "Patina",
 ];
 const SCHEMA = "CREATE TABLE t (id INTEGER NOT NULL PRIMARY KEY, v TEXT);\n";
-const TEXT = "x".repeat(60);
 const WRITES = 600;
 /**
  * Code is compiled by then, and what nodes of Corrosion measured of starting processes is forgotten:
@@ -282,4 +199,3 @@ const WRITES = 600;
 const WARM_UP_MS = 30_000;
 const PAUSE_MAX_MS = 50;
 const SEEN_LIMIT_MS = 30_000;
-const READY_LIMIT_MS = 60_000;

@@ -17,7 +17,8 @@ import {
   type FigureSpec,
   type Sample,
 } from "./measure.ts";
-import { corrosionBinary, measureMixedCluster, MIXED_FIGURES } from "./mixed-cluster.ts";
+import { corrosionBinary } from "./corrosion-node.ts";
+import { measureMixedCluster, MIXED_FIGURES } from "./mixed-cluster.ts";
 
 type Certificates = QuicTransportOptions["certificates"];
 

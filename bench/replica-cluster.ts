@@ -50,7 +50,7 @@ async function membersOf(host: Host): Promise<number> {
 }
 
 /** Writes one row of `t`, of 60 characters. */
-export async function writeRow(host: Host, id: number): Promise<void> {
+export async function writeRow(host: Pick<Host, "post">, id: number): Promise<void> {
   await host.post("transactions", [["INSERT INTO t (id, v) VALUES (?, ?)", [id, TEXT]]]);
 }
 
@@ -89,7 +89,8 @@ export async function openStreams(
   return { close: () => abort.abort() };
 }
 
-const SCHEMA = `CREATE TABLE t (
+/** Of `t`. */
+export const SCHEMA = `CREATE TABLE t (
   id INTEGER NOT NULL PRIMARY KEY,
   v TEXT NOT NULL DEFAULT ''
 );

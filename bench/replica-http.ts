@@ -1,11 +1,16 @@
 /**
  * Transactions over one HTTP connection to one replica, one after the other: of a single row of `t`
- * for as long as `--seconds` says, then of 1,000 rows of `machines`.
+ * for five seconds, then of 1,000 rows of `machines`.
+ *
+ * With `--corrosion BINARY` a node of Corrosion does the same by turns. Rates move by half with the load
+ * on a shared host, and its published figures are of another day: ratios within a run say more.
  */
+import { readFileSync } from "node:fs";
+import { corrosionBinary, startCorrosion } from "./corrosion-node.ts";
 import { percentile, type Bench, type BenchContext, type Sample } from "./measure.ts";
-import type { Host } from "./local-cluster.ts";
+import { LocalCluster, type Host } from "./local-cluster.ts";
 import { cpuTimeMs } from "./process-figures.ts";
-import { startReplicas, writeRow } from "./replica-cluster.ts";
+import { SCHEMA, startReplicas, writeRow } from "./replica-cluster.ts";
 
 /** Corrosion: p50 1.0 ms and p99 4.6 ms for single rows. */
 export const bench: Bench = {
@@ -18,6 +23,10 @@ export const bench: Bench = {
     { name: "bulk", unit: "rows/s", target: { atLeast: 2 * 13_700 }, corrosion: 13_700 },
     { name: "bulk transaction p50", unit: "ms", corrosion: 75 },
     { name: "repeat without news p50", unit: "ms", corrosion: 41 },
+    { name: "single rows of Corrosion", unit: "/s" },
+    { name: "single rows / Corrosion's", unit: "x", target: { atLeast: 2 } },
+    { name: "bulk of Corrosion", unit: "rows/s" },
+    { name: "bulk / Corrosion's", unit: "x", target: { atLeast: 2 } },
   ],
   run,
 };
@@ -25,15 +34,50 @@ export const bench: Bench = {
 async function* run(context: BenchContext): AsyncIterable<Sample> {
   const [host] = await startReplicas(context, 1);
   if (!host) return;
-  let id = 0;
-  const next = (): number => ++id;
-  for (let at = 0; at < WARM_UP; at++) await writeRow(host, next());
-  for (let batch = 0; ; batch += BULK_TRANSACTIONS) {
-    yield { ...(await singleRows(host, next)), ...(await bulk(host, batch)) };
+  const ours = await warmUp(host);
+  const theirs = await warmUpCorrosion(context);
+  for (;;) {
+    const sample = await ours();
+    yield theirs === null ? sample : { ...sample, ...compared(sample, await theirs()) };
   }
 }
 
-async function singleRows(host: Host, next: () => number): Promise<Sample> {
+type Writer = Pick<Host, "pid" | "post">;
+
+/** Answers what takes the next sample. */
+async function warmUp(host: Writer): Promise<() => Promise<Sample>> {
+  let id = 0;
+  let runs = 0;
+  const next = (): number => ++id;
+  for (let at = 0; at < WARM_UP; at++) await writeRow(host, next());
+  return async () => ({
+    ...(await singleRows(host, next)),
+    ...(await bulk(host, runs++ * BULK_TRANSACTIONS)),
+  });
+}
+
+async function warmUpCorrosion(context: BenchContext): Promise<(() => Promise<Sample>) | null> {
+  const binary = corrosionBinary(context.flags);
+  if (binary === null) return null;
+  const cluster = await LocalCluster.create(context);
+  const schema = cluster.writeSchema(SCHEMA + readFileSync(MACHINES_SCHEMA, "utf8"));
+  const start = { context, cluster, schema, bootstrap: [], binary, name: "corrosion" };
+  return warmUp(await startCorrosion(start));
+}
+
+function compared(ours: Sample, theirs: Sample): Sample {
+  return Object.fromEntries(
+    ["single rows", "bulk"].flatMap((name) => {
+      const [own = Number.NaN, rivals = Number.NaN] = [ours[name], theirs[name]];
+      return [
+        [`${name} of Corrosion`, rivals],
+        [`${name} / Corrosion's`, own / rivals],
+      ];
+    }),
+  );
+}
+
+async function singleRows(host: Writer, next: () => number): Promise<Sample> {
   const takenMs: number[] = [];
   const cpuBeforeMs = cpuTimeMs(host.pid);
   const startMs = performance.now();
@@ -51,7 +95,7 @@ async function singleRows(host: Host, next: () => number): Promise<Sample> {
   };
 }
 
-async function bulk(host: Host, firstBatch: number): Promise<Sample> {
+async function bulk(host: Writer, firstBatch: number): Promise<Sample> {
   const takenMs: number[] = [];
   for (let at = 0; at < BULK_TRANSACTIONS; at++) {
     takenMs.push(await timed(host, machines(firstBatch + at)));
@@ -66,7 +110,7 @@ async function bulk(host: Host, firstBatch: number): Promise<Sample> {
   };
 }
 
-async function timed(host: Host, statements: readonly unknown[]): Promise<number> {
+async function timed(host: Writer, statements: readonly unknown[]): Promise<number> {
   const startMs = performance.now();
   await host.post("transactions", statements);
   return performance.now() - startMs;
@@ -80,6 +124,7 @@ function machines(batch: number): unknown[] {
   ]);
 }
 
+const MACHINES_SCHEMA = new URL("../replica/schema/machines.sql", import.meta.url);
 const UPSERT =
   "INSERT INTO machines (id, app_id, node_id, region, state, updated_at) " +
   "VALUES (?, ?, ?, ?, ?, ?) ON CONFLICT (id) DO UPDATE SET app_id = excluded.app_id, " +

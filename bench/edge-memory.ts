@@ -1,8 +1,11 @@
-/** Resident memory of an edge with its replica and 1,000 machines, as `patina run` starts it. */
+/**
+ * Resident memory of an edge with its replica and 1,000 machines, as `patina run` starts it: once with
+ * machines that a worker host has published, as on a platform, and once published at the edge's own API.
+ */
 import { request } from "undici";
-import { LocalCluster, sleep, startMachine } from "./local-cluster.ts";
+import { LocalCluster, sleep, startMachine, type Host } from "./local-cluster.ts";
 import type { Bench, BenchContext, Sample } from "./measure.ts";
-import { residentMemory } from "./process-figures.ts";
+import { readMetrics, residentMemory } from "./process-figures.ts";
 import { treeMemoryKiB, treeOf } from "./proxy/process-tree.ts";
 
 export const bench: Bench = {
@@ -10,6 +13,7 @@ export const bench: Bench = {
   figures: [
     { name: "edge process", unit: "MiB", target: { atMost: 150 } },
     { name: "with supervisor and standby process, shared pages once", unit: "MiB" },
+    { name: "edge process that has published them itself", unit: "MiB", target: { atMost: 150 } },
   ],
   run,
 };
@@ -17,25 +21,48 @@ export const bench: Bench = {
 async function* run(context: BenchContext): AsyncIterable<Sample> {
   const cluster = await LocalCluster.create(context);
   const address = `127.0.0.1:${await startMachine(context.stack)}`;
-  const services = [{ name: "web", address, protocol: "http" }];
   for (;;) {
-    const edge = await cluster.start({ name: "edge", kind: "edge", bootstrap: [] });
-    await edge.ready();
-    for (let app = 0; app < APPS; app += 1) {
-      await edge.put(`hostnames/${app}.bench`, { app: `app-${app}` });
-      for (let at = 0; at < MACHINES / APPS; at += 1) {
-        const machine = { app: `app-${app}`, region: "lo", state: "started", services, checks: [] };
-        await edge.put(`machines/machine-${app}-${at}`, machine);
-      }
-    }
-    await Promise.all(Array.from({ length: CLIENTS }, () => ask(edge.httpPort)));
-    await sleep(REST_MS);
-    const sizes = treeOf(edge.pid).map((pid) => residentMemory(pid).nowMiB);
+    const worker = await cluster.start({ name: "worker", kind: "agent", bootstrap: [] });
+    await worker.ready();
+    const edge = await cluster.start({ name: "edge", kind: "edge", bootstrap: [worker] });
+    const told = await measure({ edge, publisher: worker, address });
+    await worker.stop();
+    const alone = await cluster.start({ name: "edge", kind: "edge", bootstrap: [] });
+    const own = await measure({ edge: alone, publisher: alone, address });
     yield {
-      "edge process": Math.max(...sizes),
-      "with supervisor and standby process, shared pages once": treeMemoryKiB(edge.pid) / 1_024,
+      "edge process": told.processMiB,
+      "with supervisor and standby process, shared pages once": told.treeMiB,
+      "edge process that has published them itself": own.processMiB,
     };
-    await edge.stop();
+  }
+}
+
+/** Ends the edge. `address`: where all machines answer. */
+async function measure(of: { edge: Host; publisher: Host; address: string }) {
+  const { edge, publisher, address } = of;
+  await edge.ready();
+  const services = [{ name: "web", address, protocol: "http" }];
+  for (let app = 0; app < APPS; app += 1) {
+    await publisher.put(`hostnames/${app}.bench`, { app: `app-${app}` });
+    for (let at = 0; at < MACHINES / APPS; at += 1) {
+      const machine = { app: `app-${app}`, region: "lo", state: "started", services, checks: [] };
+      await publisher.put(`machines/machine-${app}-${at}`, machine);
+    }
+  }
+  await untilAllRouted(edge);
+  await Promise.all(Array.from({ length: CLIENTS }, () => ask(edge.httpPort)));
+  await sleep(REST_MS);
+  const processMiB = Math.max(...treeOf(edge.pid).map((pid) => residentMemory(pid).nowMiB));
+  const treeMiB = treeMemoryKiB(edge.pid) / 1_024;
+  await edge.stop();
+  return { processMiB, treeMiB };
+}
+
+async function untilAllRouted({ metricsPort }: Host): Promise<void> {
+  const deadlineMs = performance.now() + ROUTED_LIMIT_MS;
+  while (((await readMetrics(metricsPort)).get(MACHINES_METRIC) ?? 0) < MACHINES) {
+    if (performance.now() > deadlineMs) throw new Error("the edge does not have all machines");
+    await sleep(100);
   }
 }
 
@@ -49,6 +76,8 @@ async function ask(port: number): Promise<void> {
 }
 
 const MACHINES = 1_000;
+const MACHINES_METRIC = "patina_route_machines";
+const ROUTED_LIMIT_MS = 60_000;
 const APPS = 200;
 const REQUESTS = 20_000;
 const CLIENTS = 10;

@@ -34,7 +34,7 @@ async function main(configPath: string): Promise<void> {
   setFlagsFromString("--max-semi-space-size=0");
   const effective = readEffectiveConfig(configPath);
   shareAddonPath(effective.addonPath);
-  returnMemoryWhenIdle({ isDataPlane: effective.mode === "edge" });
+  returnMemoryWhenIdle();
   const logLevel = new LogLevelCell(effective.config.log.level as LogLevel);
   const log = createThreadLog(logLevel, "main");
   const fail = (error: PatinaError): void => {

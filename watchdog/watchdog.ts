@@ -78,7 +78,7 @@ class RunningWatchdog implements Watchdog {
       name: "watchdog",
       ...(options.preloadUrl === undefined ? {} : { execArgv: ["--import", options.preloadUrl] }),
       workerData: this.#data,
-      resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB },
+      resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB, maxOldGenerationSizeMb: OLD_GENERATION_MIB },
     });
     this.started = this.#whenStarted(events);
     // The owner may look at it late, or never.
@@ -232,3 +232,5 @@ const STALL_FILES_MAX = 20;
 
 /** It makes little garbage, and V8 lets any pile up to its limit before it looks. */
 const YOUNG_GENERATION_MIB = 3;
+/** Far more than it needs. From 2 GiB on, V8 maps its built-in code once more for a thread: 2 MiB. */
+const OLD_GENERATION_MIB = 1_024;

@@ -11,10 +11,10 @@ export function shareAddonPath(addonPath: string | undefined): void {
 }
 
 /** For each thread, once. */
-export function returnMemoryWhenIdle({ isDataPlane = false } = {}): void {
+export function returnMemoryWhenIdle(): void {
   /** Undefined = not needed yet: a start has other things to do. */
   let binding: Binding | null | undefined;
-  const policy = new IdleMemoryPolicy({ isDataPlane });
+  const policy = new IdleMemoryPolicy();
   let last = performance.eventLoopUtilization();
   const sample = (): void => {
     const now = performance.eventLoopUtilization();

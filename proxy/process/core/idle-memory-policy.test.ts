@@ -2,9 +2,9 @@ import { expect, test } from "vitest";
 import { IdleMemoryPolicy, type MemoryStep } from "./idle-memory-policy.ts";
 
 test("an idle thread shrinks twice, trims, and then rests while its heap stays small", () => {
-  const steps = run([...times(3, [0, 40]), ...times(1_000, [0, 20])]);
-  expect(steps.slice(0, 4)).toEqual(["none", "shrink", "shrink", "trim"]);
-  expect(new Set(steps.slice(4))).toEqual(new Set(["none"]));
+  const steps = run([...times(5, [0, 40]), ...times(1_000, [0, 20])]);
+  expect(steps.slice(0, 6)).toEqual(["none", "none", "none", "shrink", "shrink", "trim"]);
+  expect(new Set(steps.slice(6))).toEqual(new Set(["none"]));
 });
 
 test.each([0.03, 0.5, 1])("a thread that works for %d of its time is left alone", (utilisation) => {
@@ -12,22 +12,22 @@ test.each([0.03, 0.5, 1])("a thread that works for %d of its time is left alone"
 });
 
 test("a round outlasts its own work, and ends when the thread is busy", () => {
-  expect(run([...times(2, [0, 40]), ...times(2, [0.05, 20])]).slice(2)).toEqual(["shrink", "trim"]);
-  expect(run([...times(2, [0, 40]), [0.5, 40], [0, 40]]).slice(2)).toEqual(["none", "none"]);
+  expect(run([...times(4, [0, 40]), ...times(2, [0.05, 20])]).slice(4)).toEqual(["shrink", "trim"]);
+  expect(run([...times(4, [0, 40]), [0.5, 40], [0, 40]]).slice(4)).toEqual(["none", "none"]);
 });
 
 test("rounds of a thread that grows again and again become rare, until it was busy", () => {
   const growing = Array.from({ length: 2_000 }, (_, at): Sample => [0.01, at]);
-  const steps = run([...growing, [1, 3_000], ...times(2, [0, 3_000])]);
+  const steps = run([...growing, [1, 3_000], ...times(4, [0, 3_000])]);
   expect(steps.flatMap((step, at) => (step === "trim" ? at : []))).toEqual([
-    6, 16, 50, 180, 482, 784, 1_086, 1_388, 1_690, 1_992,
+    6, 24, 90, 348, 650, 952, 1_254, 1_556, 1_858,
   ]);
   expect(steps.at(-1)).toBe("shrink");
 });
 
-test("a data plane shrinks only after a long time without work", () => {
-  const steps = run([...times(299, [0, 40]), [0.03, 40], ...times(300, [0, 40])], true);
-  expect(steps.indexOf("shrink")).toBe(599);
+test("pauses between bursts do not add up", () => {
+  const bursts = Array.from({ length: 10 }, () => [...times(3, [0, 40]), ...times(1, [0.03, 40])]);
+  expect(new Set(run(bursts.flat()))).toEqual(new Set(["none"]));
 });
 
 type Sample = readonly [utilisation: number, heapMiB: number];
@@ -36,8 +36,8 @@ function times(count: number, sample: Sample): Sample[] {
   return Array.from({ length: count }, () => sample);
 }
 
-function run(samples: readonly Sample[], isDataPlane = false): MemoryStep[] {
-  const policy = new IdleMemoryPolicy({ isDataPlane });
+function run(samples: readonly Sample[]): MemoryStep[] {
+  const policy = new IdleMemoryPolicy();
   return samples.map(([utilisation, mib]) =>
     policy.next({ utilisation, heapBytes: mib * 2 ** 20 }),
   );

@@ -26,24 +26,14 @@ export class IdleMemoryPolicy {
   /** Of a round under way, the last first. */
   #steps: MemoryStep[] = [];
   #idleSamples = 0;
-  readonly #firstIdleSamples: number;
-  #idleSamplesMin: number;
+  #idleSamplesMin = IDLE_SAMPLES_MIN;
   #leastBytes = 0;
-
-  /**
-   * A data plane waits longest from the start: V8 is slow to let a young generation grow again, which costs
-   * later requests about 2 % of their CPU.
-   */
-  constructor({ isDataPlane }: { readonly isDataPlane: boolean }) {
-    this.#firstIdleSamples = isDataPlane ? IDLE_SAMPLES_MAX : IDLE_SAMPLES_MIN;
-    this.#idleSamplesMin = this.#firstIdleSamples;
-  }
 
   next({ utilisation, heapBytes }: ThreadSample): MemoryStep {
     if (utilisation > BUSY) {
       this.#steps = [];
       this.#idleSamples = 0;
-      this.#idleSamplesMin = this.#firstIdleSamples;
+      this.#idleSamplesMin = IDLE_SAMPLES_MIN;
       return "none";
     }
     // A collection is work itself, so a round needs no idle samples.
@@ -63,7 +53,11 @@ export class IdleMemoryPolicy {
 /** A few hundred requests a second. A collection holds up those that meet it for some milliseconds. */
 const IDLE = 0.02;
 const BUSY = 0.1;
-const IDLE_SAMPLES_MIN = 2;
+/**
+ * Longer than a pause between two bursts. V8 is slow to let a young generation grow again, which costs the
+ * next 200,000 requests or so about 2 % of their CPU.
+ */
+const IDLE_SAMPLES_MIN = 4;
 const IDLE_SAMPLES_MAX = 300;
 /** Less is not worth two collections. */
 const GROWTH_BYTES_MIN = 3 * 2 ** 20;

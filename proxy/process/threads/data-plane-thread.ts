@@ -14,7 +14,7 @@ await main();
 
 async function main(): Promise<void> {
   const loop = attachLoop(data.beat);
-  returnMemoryWhenIdle({ isDataPlane: true });
+  returnMemoryWhenIdle();
   const metrics = MetricSlots.attach(data.metrics).writer(data.bank);
   // Another thread may have died in this one's place.
   metrics.resetGauges();

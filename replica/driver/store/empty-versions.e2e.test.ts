@@ -1,5 +1,14 @@
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { afterAll, expect, test, vi } from "vitest";
-import { StoreFolder, copyAll, rowsOf, serve, write, writeAll } from "./store-fixture.ts";
+import {
+  SMALL_SCHEMA,
+  StoreFolder,
+  copyAll,
+  rowsOf,
+  serve,
+  write,
+  writeAll,
+} from "./store-fixture.ts";
 
 const folder = new StoreFolder();
 afterAll(() => folder.remove());
@@ -35,6 +44,27 @@ test("the record of versions stays short however often a row is written, and say
     ["kept", 0n],
   ]);
   expect(again.ledger.lastLocal).toBeGreaterThan(last + 500);
+});
+
+test("versions of a table that comes in the midst of a pass stay", async () => {
+  const first = folder.open("growing");
+  write(first, "INSERT INTO t VALUES ('busy', 0, '')");
+  const update = "UPDATE t SET a = a + 1";
+  for (let at = 0; at < 1_100; at += 1) write(first, update);
+  first.databaseForTests.exec("INSERT INTO __patina_state VALUES ('versions_cleared_next_at', 1)");
+  first.close();
+  const store = folder.open("growing");
+  write(store, update);
+  // Looked at in each turn: the next slice is a timer of its own.
+  while (store.stats(0).versionsCleared === 0) await nextTurn();
+  const late = { name: "late.sql", text: "CREATE TABLE late (id TEXT NOT NULL PRIMARY KEY);" };
+  store.applySchema([...SMALL_SCHEMA, late], 1n);
+  write(store, "INSERT INTO late VALUES ('x')");
+  write(store, update);
+  await vi.waitFor(() => expect(store.stats(0).versionsCleared).toBeGreaterThan(1_100), WAIT);
+  expect(rowsOf(store, "SELECT version FROM __patina_versions ORDER BY version")).toEqual(
+    [1, 1_103, 1_104].map((version) => [BigInt(version)]),
+  );
 });
 
 /** On a machine that does much else. */

@@ -10,13 +10,17 @@
  */
 import type Database from "better-sqlite3";
 import { isStorageFailure, toStoreError } from "./errors.ts";
-import { quoteName } from "./sql-text.ts";
+import { quoteName, unseen } from "./sql-text.ts";
 
 /** Clears one connection's record; `close` it before the connection. */
 export class EmptyVersions {
   readonly #database: Database.Database;
   /** The greatest local number. */
   readonly #position: () => number;
+  readonly #nextSlice: Database.Statement<[number], { end: bigint | null; versions: bigint }>;
+  readonly #schemaVersion: Database.Statement<[], bigint>;
+  /** Preparing it takes longer than a slice; a table that has come since has versions, too. */
+  #clear: { readonly schemaVersion: bigint | undefined; readonly run: ClearSpan } | null = null;
   /** The local number at which the record is gone through again. */
   #dueAt: number;
   /** Up to where it was in this pass, and how many versions were kept on the way. */
@@ -30,6 +34,11 @@ export class EmptyVersions {
   constructor(database: Database.Database, position: () => number) {
     this.#database = database;
     this.#position = position;
+    this.#nextSlice = database.prepare(
+      "SELECT max(local) AS end, count(*) AS versions FROM (SELECT local FROM __patina_versions" +
+        ` WHERE local > ${unseen("?")} ORDER BY local LIMIT ${SLICE_VERSIONS})`,
+    );
+    this.#schemaVersion = database.prepare<[], bigint>("PRAGMA schema_version").pluck();
     const due = database.prepare("SELECT value FROM __patina_state WHERE key = ?").pluck().get(DUE);
     this.#dueAt = Number(due ?? VERSIONS_MIN);
   }
@@ -65,14 +74,13 @@ export class EmptyVersions {
 
   #clearSlice(): boolean {
     const from = this.#passed;
-    const { end, versions } = this.#database
-      .prepare<[number, number], { end: bigint | null; versions: bigint }>(
-        "SELECT max(local) AS end, count(*) AS versions FROM" +
-          " (SELECT local FROM __patina_versions WHERE local > ? ORDER BY local LIMIT ?)",
-      )
-      .get(from, SLICE_VERSIONS) ?? { end: null, versions: 0n };
+    const { end, versions } = this.#nextSlice.get(from) ?? { end: null, versions: 0n };
     if (end === null) return this.#endPass();
-    const cleared = clearEmptyVersions(this.#database, { from, end: Number(end) });
+    const schemaVersion = this.#schemaVersion.get();
+    if (this.#clear === null || this.#clear.schemaVersion !== schemaVersion) {
+      this.#clear = { schemaVersion, run: prepareClearing(this.#database) };
+    }
+    const cleared = this.#clear.run({ from, end: Number(end) });
     this.cleared += cleared;
     this.#kept += Number(versions) - cleared;
     this.#passed = Number(end);
@@ -94,20 +102,27 @@ export class EmptyVersions {
  * Takes out the versions of which nothing is left, above the local number `from` and up to `end`; how
  * many. The last one stays whatever is left of it: local numbers are counted from it.
  */
-export function clearEmptyVersions(
-  database: Database.Database,
-  span: { readonly from: number; readonly end: number },
-): number {
-  // Looked up each time: a table that has come meanwhile has versions, too.
+export function clearEmptyVersions(database: Database.Database, span: Span): number {
+  return prepareClearing(database)(span);
+}
+
+interface Span {
+  readonly from: number;
+  readonly end: number;
+}
+
+type ClearSpan = (span: Span) => number;
+
+/** For the tables that there are now. */
+function prepareClearing(database: Database.Database): ClearSpan {
   const isEmpty = clockTables(database).map(
     (clock) => ` AND NOT EXISTS (SELECT 1 FROM ${quoteName(clock)} c WHERE c.db_version = v.local)`,
   );
-  return database
-    .prepare(
-      "DELETE FROM __patina_versions AS v WHERE v.local > ? AND v.local <= ?" +
-        ` AND v.local < (SELECT max(local) FROM __patina_versions)${isEmpty.join("")}`,
-    )
-    .run(span.from, span.end).changes;
+  const statement = database.prepare(
+    `DELETE FROM __patina_versions AS v WHERE v.local > ${unseen("?")} AND v.local <= ${unseen("?")}` +
+      ` AND v.local < (SELECT max(local) FROM __patina_versions)${isEmpty.join("")}`,
+  );
+  return ({ from, end }) => statement.run(from, end).changes;
 }
 
 /** Names of cr-sqlite's clock tables. */

@@ -78,7 +78,10 @@ class RunningWatchdog implements Watchdog {
       name: "watchdog",
       ...(options.preloadUrl === undefined ? {} : { execArgv: ["--import", options.preloadUrl] }),
       workerData: this.#data,
-      resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB, maxOldGenerationSizeMb: OLD_GENERATION_MIB },
+      resourceLimits: {
+        maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB,
+        maxOldGenerationSizeMb: OLD_GENERATION_MIB,
+      },
     });
     this.started = this.#whenStarted(events);
     // The owner may look at it late, or never.

@@ -97,7 +97,7 @@ async function sendResults(
     text = "";
     await nextTurn();
   }
-  text += `],${JSON.stringify(rest).slice(1)}`;
+  text += `],"time":${rest.time},"version":${rest.version},"actor_id":"${rest.actor_id}"}`;
   // All of it is ASCII.
   const length = parts.reduce((sum, part) => sum + part.length, text.length);
   response.writeHead(200, {

@@ -8,6 +8,7 @@
 import { Worker } from "node:worker_threads";
 import { PatinaError, assert, errorText } from "#base/errors.ts";
 import { MetricSlots } from "#base/metric-slots.ts";
+import { smallHeap } from "#base/thread-heap.ts";
 import { allocateLoops, CELL, loopRegion, readLoop } from "./core/shared-layout.ts";
 import { STALL_BUDGETS } from "./core/stall-detector.ts";
 import { type AttachedLoop, attachLoop as attach } from "./driver/attach-loop.ts";
@@ -78,10 +79,7 @@ class RunningWatchdog implements Watchdog {
       name: "watchdog",
       ...(options.preloadUrl === undefined ? {} : { execArgv: ["--import", options.preloadUrl] }),
       workerData: this.#data,
-      resourceLimits: {
-        maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB,
-        maxOldGenerationSizeMb: OLD_GENERATION_MIB,
-      },
+      resourceLimits: smallHeap(YOUNG_GENERATION_MIB),
     });
     this.started = this.#whenStarted(events);
     // The owner may look at it late, or never.
@@ -235,5 +233,3 @@ const STALL_FILES_MAX = 20;
 
 /** It makes little garbage, and V8 lets any pile up to its limit before it looks. */
 const YOUNG_GENERATION_MIB = 3;
-/** Far more than it needs. From 2 GiB on, V8 maps its built-in code once more for a thread: 2 MiB. */
-const OLD_GENERATION_MIB = 1_024;

@@ -9,6 +9,7 @@ import { Worker, type MessagePort } from "node:worker_threads";
 import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/metric-slots.ts";
+import { smallHeap } from "#base/thread-heap.ts";
 import { CheckpointScheduler } from "../../replica/driver/checkpoints/checkpoint-scheduler.ts";
 import { StoreFaultWatch } from "../../replica/driver/store/store-fault.ts";
 import { startStore, type StoreThread } from "../../replica/driver/store/store-thread.ts";
@@ -82,7 +83,7 @@ export class ReplicaSide {
       name: "replica",
       workerData: data,
       transferList: [storePort],
-      resourceLimits: { maxYoungGenerationSizeMb: REPLICA_YOUNG_GENERATION_MIB },
+      resourceLimits: smallHeap(REPLICA_YOUNG_GENERATION_MIB),
     });
     this.#worker = worker;
     this.#ended = new Promise((resolve) => worker.once("exit", () => resolve()));

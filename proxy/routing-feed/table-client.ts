@@ -1,6 +1,7 @@
 /** The main thread's handle on the thread that builds the routing table (`threads/table-thread.ts`). */
 import { Worker, type MessagePort } from "node:worker_threads";
 import { PatinaError } from "#base/errors.ts";
+import { smallHeap } from "#base/thread-heap.ts";
 import type { Statement } from "../../replica/types.ts";
 import type { EdgeQuestion } from "../../replica/replica.ts";
 import type { QuarantineState } from "../../routing/core/quarantine.ts";
@@ -58,7 +59,7 @@ export class TableClient {
     this.#worker = new Worker(new URL("../process/threads/table-thread.ts", import.meta.url), {
       name: data.loop,
       workerData: data,
-      resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB },
+      resourceLimits: smallHeap(YOUNG_GENERATION_MIB),
     });
     this.#worker.on("message", (event: TableThreadEvent) => {
       switch (event.kind) {

@@ -11,7 +11,7 @@ import { MetricSlots } from "#base/metric-slots.ts";
 import { smallHeap } from "#base/thread-heap.ts";
 import { allocateLoops, CELL, loopRegion, readLoop } from "./core/shared-layout.ts";
 import { STALL_BUDGETS } from "./core/stall-detector.ts";
-import { type AttachedLoop, attachLoop as attach } from "./driver/attach-loop.ts";
+import { type AttachedLoop, attachLoop as attach } from "./attach-loop.ts";
 import { buildEvidence, errorFrames, loopStatus } from "./driver/evidence.ts";
 import type { FromWatchdogThread, ToWatchdogThread } from "./driver/thread-messages.ts";
 import type { WatchdogThreadData, WatchedLoop } from "./driver/thread-messages.ts";
@@ -55,7 +55,7 @@ export function startWatchdog(options: WatchdogOptions, events: WatchdogEvents =
   return new RunningWatchdog(options, events);
 }
 
-/** Attaches the calling thread's event loop; a timer of it beats every 100 ms. */
+/** See `attach-loop.ts`, which is all that a thread other than the owner's has to load. */
 export function attachLoop(plan: LoopBeatPlan): AttachedLoop {
   return attach(plan);
 }

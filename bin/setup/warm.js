@@ -29,6 +29,7 @@ const modules = [
   "replica/driver/store/store-worker.ts",
   "replica/replica.ts",
   "replica/driver/corrosion/corrosion-mirror.ts",
+  "replica/driver/quic/plaintext-engine.ts",
   "watchdog/watchdog.ts",
 ];
 /** Entries of processes and threads. */

@@ -10,8 +10,8 @@ export function shareAddonPath(addonPath: string | undefined): void {
   setEnvironmentData(ADDON_PATH, addonPath);
 }
 
-/** For each thread, once. */
-export function returnMemoryWhenIdle(): void {
+/** For each thread, once. `release` frees what else the thread can do without. */
+export function returnMemoryWhenIdle(release?: () => void): void {
   /** Undefined = not needed yet: a start has other things to do. */
   let binding: Binding | null | undefined;
   const policy = new IdleMemoryPolicy();
@@ -26,6 +26,7 @@ export function returnMemoryWhenIdle(): void {
     if (step === "shrink") return binding?.shrinkHeap();
     // Until then Node keeps a copy of all that the thread has read from that cache, or has for it.
     flushCompileCache();
+    release?.();
     binding?.trimAllocator();
   };
   setInterval(sample, SAMPLE_MS).unref();

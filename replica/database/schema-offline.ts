@@ -3,7 +3,7 @@ import { existsSync } from "node:fs";
 import Database from "better-sqlite3";
 import { unixMsToNtp64 } from "../core/hlc.ts";
 import { storeError, toFileError } from "../driver/store/errors.ts";
-import { schemaChangeText } from "../driver/store/schema-apply.ts";
+import { schemaChangeText } from "../driver/store/schema-change.ts";
 import { movedTables } from "../driver/store/own-tables.ts";
 import { readSchema, type SchemaFile } from "../driver/store/schema-files.ts";
 import { Store } from "../driver/store/store.ts";

@@ -6,6 +6,7 @@
  * the first scrape, so that it costs a start nothing.
  */
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
+import { createRequire } from "node:module";
 import { hostname } from "node:os";
 import type { Metric, Registry } from "prom-client";
 import { errorText } from "#base/errors.ts";
@@ -54,13 +55,12 @@ export class MetricsPage {
 
   /** The page in Prometheus' text format, with its content type. */
   async render(): Promise<{ readonly contentType: string; readonly text: string }> {
-    const registry = (this.#registry ??= await this.#createRegistry());
+    const registry = (this.#registry ??= this.#createRegistry());
     return { contentType: registry.contentType, text: await registry.metrics() };
   }
 
-  async #createRegistry(): Promise<Registry> {
-    const { Registry } = await import("prom-client");
-    const registry = new Registry();
+  #createRegistry(): Registry {
+    const registry = new (loadRegistry())();
     // One snapshot serves all metrics of a page, because they are asked in the same turn.
     let snapshot: ReadonlyMap<string, MetricSnapshot> | null = null;
     const read = (name: string): MetricSnapshot | undefined => {
@@ -126,6 +126,11 @@ function sendProbe(response: ServerResponse, { isOk, body }: ProbeAnswer): void 
 function sendJson(response: ServerResponse, status: number, body: object): void {
   const headers = { "content-type": "application/json", "cache-control": "no-store" };
   response.writeHead(status, headers).end(`${JSON.stringify(body)}\n`);
+}
+
+/** Its one file: the package's index loads all collectors, with HTTPS and zlib, a megabyte of this thread. */
+function loadRegistry(): typeof Registry {
+  return createRequire(import.meta.url)("prom-client/lib/registry.js") as typeof Registry;
 }
 
 /** prom-client's rows of one metric. */

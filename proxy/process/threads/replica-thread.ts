@@ -14,7 +14,7 @@ import type { Changeset, Statement } from "../../../replica/types.ts";
 import type { LoopBeat } from "../../../watchdog/core/loop-beat.ts";
 import { LimitDriver } from "../../../routing/limit-driver.ts";
 import type { SharedTablePlan } from "../../../routing/shared-table.ts";
-import { attachLoop } from "../../../watchdog/watchdog.ts";
+import { attachLoop } from "../../../watchdog/attach-loop.ts";
 import { AutostartDriver } from "../../autostart/autostart-driver.ts";
 import { adminPathOf } from "../effective-config.ts";
 import { changesetFault, udpFaults } from "../fault.ts";

@@ -1,6 +1,6 @@
 /** Entry of the store's thread: watched like the others, with a note of what it merges. */
 import { workerData } from "node:worker_threads";
-import { attachLoop } from "../../../watchdog/watchdog.ts";
+import { attachLoop } from "../../../watchdog/attach-loop.ts";
 import { noteChangeset } from "../breadcrumbs.ts";
 import { changesetFault } from "../fault.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";
@@ -8,12 +8,11 @@ import type { StoreThreadData } from "./messages.ts";
 
 const { beat: plan, fault } = workerData as StoreThreadData;
 const { beat } = attachLoop(plan);
-returnMemoryWhenIdle();
 const stall = changesetFault(fault, "store");
 /** What the loop was at before SQL with a deadline began. */
 let phaseBefore = beat.phase;
 const { serveStore } = await import("../../../replica/driver/store/store-worker.ts");
-serveStore({
+const store = serveStore({
   applying: (changeset) => {
     noteChangeset(beat, changeset);
     stall?.(changeset);
@@ -26,4 +25,5 @@ serveStore({
     beat.enter(isRunning ? "apply" : phaseBefore);
   },
 });
+returnMemoryWhenIdle(() => store?.releaseMemory());
 beat.enter("steady");

@@ -10,7 +10,7 @@ import { MetricSlots } from "#base/metric-slots.ts";
 import { isStoreClosed } from "../../../replica/driver/store/errors.ts";
 import { StoreClient } from "../../../replica/driver/store/store-client.ts";
 import { NextTable } from "../../../routing/shared-table.ts";
-import { attachLoop } from "../../../watchdog/watchdog.ts";
+import { attachLoop } from "../../../watchdog/attach-loop.ts";
 import { answerAdmin } from "../../routing-feed/admin-answers.ts";
 import { tableSources } from "../../routing-feed/table-sources.ts";
 import { TableWorker } from "../../routing-feed/table-worker.ts";

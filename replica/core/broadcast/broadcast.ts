@@ -86,6 +86,7 @@ export class Broadcast implements Broadcaster {
         break;
       case "tick":
         for (const lost of this.#scheduler.expire(nowMs)) this.#onAnswer(lost, false, nowMs);
+        this.#forgetOld(nowMs);
         break;
       case "plumtree":
       case "leave":
@@ -274,6 +275,10 @@ export class Broadcast implements Broadcaster {
   #remember(entry: BroadcastEntry, nowMs: number): void {
     this.#recent.add(entry);
     this.#recentBytes += entry.payload.length;
+    this.#forgetOld(nowMs);
+  }
+
+  #forgetOld(nowMs: number): void {
     for (const oldest of this.#recent) {
       const isStale = oldest.bornMs < nowMs - this.#config.replayMs;
       if (!isStale && this.#recentBytes <= this.#config.replayBytesMax) break;

@@ -8,7 +8,7 @@ import { missingSeqs } from "../../core/bookkeeping/bookkeeping.ts";
 import type { FullChangeset } from "../../types.ts";
 import { examineBooks } from "../books-examination.ts";
 import type { ReplicaDriver } from "../replica-driver.ts";
-import { schemaChangeText } from "../store/schema-apply.ts";
+import { schemaChangeText } from "../store/schema-change.ts";
 import type { SchemaFile } from "../store/schema-files.ts";
 import type { StoreClient } from "../store/store-client.ts";
 import type { SubscriptionThread } from "../subscriptions/subscription-thread.ts";

@@ -34,7 +34,6 @@ import {
   readPacketHeader,
   type PacketHeader,
 } from "./packet-header.ts";
-import { createPlaintextEngine } from "./plaintext-engine.ts";
 import { createQuicheEngine } from "./quiche-engine.ts";
 import { createStatelessReset, createVersionNegotiation, ReplyBudget } from "./stateless.ts";
 import { createStats, type TransportStats } from "./stats.ts";
@@ -72,14 +71,14 @@ export class QuicTransport implements Transport {
   #closing: Promise<void> | null = null;
 
   private constructor(
-    options: QuicTransportOptions,
+    { settings, engine }: { readonly settings: TransportSettings; readonly engine: Engine },
     events: TransportEvents,
     stats: TransportStats,
   ) {
     this.stats = stats;
     this.#events = events;
-    this.#settings = resolveSettings(options);
-    this.#engine = createEngine(options, this.#settings);
+    this.#settings = settings;
+    this.#engine = engine;
     this.#replies = new ReplyBudget(this.#settings.limits.statelessRepliesPerSecond);
     this.#owner = this.#createOwner();
     this.#outgoing = new OutgoingConnections({
@@ -103,7 +102,9 @@ export class QuicTransport implements Transport {
     events: TransportEvents,
   ): Promise<QuicTransport> {
     const stats = createStats();
-    const transport = new QuicTransport(options, events, stats);
+    const settings = resolveSettings(options);
+    const engine = await createEngine(options, settings);
+    const transport = new QuicTransport({ settings, engine }, events, stats);
     const bind = (local: Address): Promise<UdpSocket> =>
       UdpSocket.bind(
         {
@@ -482,10 +483,14 @@ export class QuicTransport implements Transport {
   }
 }
 
-function createEngine({ certificates }: QuicTransportOptions, settings: TransportSettings): Engine {
-  return "resetSeed" in certificates
-    ? createPlaintextEngine(certificates, settings)
-    : createQuicheEngine(certificates, settings);
+/** Our own core is loaded where it is used: its code takes half a megabyte of a thread's heap. */
+async function createEngine(
+  { certificates }: QuicTransportOptions,
+  settings: TransportSettings,
+): Promise<Engine> {
+  if (!("resetSeed" in certificates)) return createQuicheEngine(certificates, settings);
+  const { createPlaintextEngine } = await import("./plaintext-engine.ts");
+  return createPlaintextEngine(certificates, settings);
 }
 
 /** The reason Corrosion gives when it stops (protocol reference, section 1.4). */

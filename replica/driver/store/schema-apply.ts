@@ -9,31 +9,13 @@
 import type Database from "better-sqlite3";
 import { errorText } from "#base/errors.ts";
 import { isStorageFailure, toStoreError } from "./errors.ts";
+import type { SchemaChange } from "./schema-change.ts";
 import type { ColumnSpec, Schema, TableSpec } from "./schema-files.ts";
 import { makeCrr } from "./make-crr.ts";
 import { moveTable } from "./move-table.ts";
 import { movedTables, reservedName } from "./own-tables.ts";
 import { readColumns, readIndexes, schemaError } from "./schema-files.ts";
 import { checkTexts, columnTexts, quoteName, tokenize, type SqlToken } from "./sql-text.ts";
-
-/** What was changed; all zero when the database was up to date. */
-export interface SchemaChange {
-  readonly tablesCreated: number;
-  /** Tables that existed and are replicated now; their rows are a version of ours. */
-  readonly tablesAdopted: number;
-  readonly columnsAdded: number;
-  readonly indexesChanged: number;
-}
-
-/** What came of a change of the schema, for people. */
-export function schemaChangeText(files: number, change: SchemaChange): string {
-  const { tablesCreated, tablesAdopted, columnsAdded, indexesChanged } = change;
-  const adopted = tablesAdopted === 0 ? "" : ` ${tablesAdopted} adopted,`;
-  return (
-    `schema of ${files} files: ${tablesCreated} tables created,${adopted}` +
-    ` ${columnsAdded} columns added, ${indexesChanged} indexes changed`
-  );
-}
 
 /** Makes a table's triggers anew after columns were added: `renewTriggers` of `crr-triggers.ts`. */
 export type RenewTriggers = (database: Database.Database, table: string) => void;

@@ -275,8 +275,8 @@ function reply(port: MessagePort, message: StoreReply, buffers: ArrayBuffer[] = 
   port.postMessage(message, buffers);
 }
 
-/** Serves the store that `workerData` describes, to the parent and whoever it connects. */
-export function serveStore(hooks: ApplyHooks = {}): void {
+/** Serves the store that `workerData` describes, to the parent and whoever it connects. Null = it failed. */
+export function serveStore(hooks: ApplyHooks = {}): Pick<Store, "releaseMemory"> | null {
   assert(parentPort !== null, "the store worker runs in a thread of its own");
   const parent = parentPort;
   const tell = (event: StoreThreadEvent): void => parent.postMessage(event);
@@ -287,7 +287,7 @@ export function serveStore(hooks: ApplyHooks = {}): void {
   } catch (thrown) {
     tell({ kind: "failed", error: errorToRecord(thrown) });
     parent.close();
-    return;
+    return null;
   }
   const loop = new WorkLoop(store, hooks);
   parent.on("message", (message: StoreThreadMessage) => {
@@ -301,6 +301,7 @@ export function serveStore(hooks: ApplyHooks = {}): void {
     process.exit(0);
   });
   tell({ kind: "ready", schemaWarnings: store.schemaWarnings });
+  return store;
 }
 
 /** Work between two looks at the queue: the longest that an urgent change waits, as a rule. */

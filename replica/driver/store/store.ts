@@ -33,8 +33,8 @@ import { requestRenewal } from "./renew-identity.ts";
 import { RowOwners } from "./row-owners.ts";
 import { RowReader } from "./row-reader.ts";
 import { loadMembers, saveMembers } from "./saved-members.ts";
-import type { RenewTriggers, SchemaChange } from "./schema-apply.ts";
-import { applySchema } from "./schema-apply.ts";
+import { applySchema, type RenewTriggers } from "./schema-apply.ts";
+import type { SchemaChange } from "./schema-change.ts";
 import type { SchemaFile } from "./schema-files.ts";
 import { readSchema } from "./schema-files.ts";
 import { VersionServer } from "./serve-versions.ts";
@@ -405,6 +405,11 @@ export class Store {
     } catch (thrown) {
       this.noteFailure(thrown);
     }
+  }
+
+  /** Empties SQLite's cache of pages; the system's has them, too. */
+  releaseMemory(): void {
+    this.#database.pragma("shrink_memory");
   }
 
   /** Closes the database and gives up the lock. */

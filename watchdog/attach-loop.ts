@@ -6,9 +6,9 @@
 import { performance } from "node:perf_hooks";
 import { threadId } from "node:worker_threads";
 import { getHeapStatistics } from "node:v8";
-import { LoopBeat } from "../core/loop-beat.ts";
-import type { LoopBeatPlan } from "../types.ts";
-import { ownNativeThreadId } from "./proc-facts.ts";
+import { LoopBeat } from "./core/loop-beat.ts";
+import type { LoopBeatPlan } from "./types.ts";
+import { ownNativeThreadId } from "./driver/proc-facts.ts";
 
 export interface AttachedLoop {
   /** For phases, breadcrumbs and progress. */

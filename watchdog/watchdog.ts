@@ -8,7 +8,6 @@
 import { Worker } from "node:worker_threads";
 import { PatinaError, assert, errorText } from "#base/errors.ts";
 import { MetricSlots } from "#base/metric-slots.ts";
-import { smallHeap } from "#base/thread-heap.ts";
 import { allocateLoops, CELL, loopRegion, readLoop } from "./core/shared-layout.ts";
 import { STALL_BUDGETS } from "./core/stall-detector.ts";
 import { type AttachedLoop, attachLoop as attach } from "./attach-loop.ts";
@@ -18,6 +17,7 @@ import type { WatchdogThreadData, WatchedLoop } from "./driver/thread-messages.t
 import { WATCHDOG_LISTEN } from "./errors.ts";
 import { watchdogMetrics } from "./metric-declarations.ts";
 import { writeStall } from "./stall-files.ts";
+import { smallHeap } from "./thread-heap.ts";
 import type { BreadcrumbDecoder, LoopBeatPlan, ReadyState, StallAction } from "./types.ts";
 import type { WatchdogEvents, WatchdogOptions } from "./types.ts";
 import { writeLogLine, writeText } from "./write-line.ts";

@@ -9,7 +9,7 @@ import { Worker, type MessagePort } from "node:worker_threads";
 import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/metric-slots.ts";
-import { smallHeap } from "#base/thread-heap.ts";
+import { smallHeap } from "../../watchdog/thread-heap.ts";
 import { CheckpointScheduler } from "../../replica/driver/checkpoints/checkpoint-scheduler.ts";
 import { StoreFaultWatch } from "../../replica/driver/store/store-fault.ts";
 import { startStore, type StoreThread } from "../../replica/driver/store/store-thread.ts";

@@ -1,7 +1,7 @@
 /** The main thread's handle on the thread that builds the routing table (`threads/table-thread.ts`). */
 import { Worker, type MessagePort } from "node:worker_threads";
 import { PatinaError } from "#base/errors.ts";
-import { smallHeap } from "#base/thread-heap.ts";
+import { smallHeap } from "../../watchdog/thread-heap.ts";
 import type { Statement } from "../../replica/types.ts";
 import type { EdgeQuestion } from "../../replica/replica.ts";
 import type { QuarantineState } from "../../routing/core/quarantine.ts";

@@ -99,5 +99,5 @@ class BodyThread {
 
 /** A small body, or one of another client, waits for one large body at most. */
 const THREADS_MAX = 2;
-/** A start takes some 50 ms, and its first bodies run on slow code: who sends one every few seconds pays once. */
+/** A start takes some 50 ms, and its code is cold: who sends a body every few seconds pays once. */
 const IDLE_MS = 10_000;

@@ -420,8 +420,10 @@ export interface ClientSocket {
   readonly destroyed: boolean;
   readonly writableLength: number;
   readonly writableNeedDrain: boolean;
-  /** Not of `net.Socket`: see `HandleSocket`. */
+  /** These three are not of `net.Socket`: see `HandleSocket`. */
   readonly idleHandle?: SocketHandle | null;
+  writeLast?(bytes: Uint8Array): boolean;
+  acknowledge?(): void;
   write(bytes: Uint8Array, whenWritten?: () => void): boolean;
   cork(): void;
   uncork(): void;

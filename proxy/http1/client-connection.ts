@@ -92,10 +92,12 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
     return this.#socket.idleHandle ?? null;
   }
 
-  write(bytes: Uint8Array): boolean {
+  write(bytes: Uint8Array, isLast = false): boolean {
     // TLS tells later that it has written, but encrypts at once what waits behind nothing.
     const isTaken = this.#share.isTls && this.pendingBytes === 0;
-    const keepsUp = this.#socket.write(bytes) || this.pendingBytes === 0;
+    const socket = this.#socket;
+    const hasRoom = isLast && socket.writeLast ? socket.writeLast(bytes) : socket.write(bytes);
+    const keepsUp = hasRoom || this.pendingBytes === 0;
     this.holdsBytes = !isTaken && this.pendingBytes > 0;
     return keepsUp;
   }
@@ -268,8 +270,14 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
     this.#isParsing = false;
     if (this.#state === "lingering") return;
     if (at < end) this.#hold(bytes, at, end);
+    if (this.#isFirstRequestPartial) this.#socket.acknowledge?.();
     if (this.#hasEnded) this.#afterEnd();
     this.#updateReading();
+  }
+
+  get #isFirstRequestPartial(): boolean {
+    if (this.#requestCount > 1) return false;
+    return this.#requestCount === 0 || this.#exchange?.isRequestWhole === false;
   }
 
   /**

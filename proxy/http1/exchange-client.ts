@@ -19,8 +19,11 @@ export interface ExchangeClient {
   readonly isLastRequest: boolean;
   /** Lines added to every response; empty = none. */
   readonly addedLines: Uint8Array;
-  /** Writes; true = the client keeps up. After false wait for `clientDrained`. */
-  write(bytes: Uint8Array): boolean;
+  /**
+   * Writes; true = the client keeps up. After false wait for `clientDrained`. `isLast`: the response ends
+   * with these bytes, and the connection with it.
+   */
+  write(bytes: Uint8Array, isLast?: boolean): boolean;
   /** Bytes written before that still wait for the network. */
   readonly pendingBytes: number;
   /** Where a body can be spliced to at this moment; absent = never. */

@@ -33,8 +33,8 @@ export class ResponseOutput {
     this.#buffer.clear();
   }
 
-  /** True = the bytes are still read from, and must not change. */
-  write(bytes: Buffer): boolean {
+  /** True = the bytes are still read from, and must not change. `isLast`: see `ExchangeClient`. */
+  write(bytes: Buffer, isLast = false): boolean {
     const { client, record } = this.#context;
     if (this.#isBuffering) {
       this.#buffer.add(bytes, 0, bytes.length);
@@ -42,7 +42,7 @@ export class ResponseOutput {
       return false;
     }
     record.bytesOut += bytes.length;
-    if (!client.write(bytes)) {
+    if (!client.write(bytes, isLast)) {
       // Only a body: a head is written in one piece, and a tunnel writes by itself.
       this.#isBuffering = record.policy.bufferBytesMax > 0 && record.status >= 200;
       if (!this.#isBuffering) this.pause();

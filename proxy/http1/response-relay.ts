@@ -309,7 +309,8 @@ export class ResponseRelay {
       keepsErrorCode: record.upstream?.isGateway === true,
     });
     if (bodyBytes > 0) this.#putBody(window.bytes, bodyAt, window.end);
-    this.#send(responseSlab.commit(writer.at));
+    const isLast = !this.isClientPersistent && head.status >= 200 && this.#body.isComplete;
+    this.#send(responseSlab.commit(writer.at), isLast);
   }
 
   /** Drops the lines that the app's settings name, and gives those to add. A gateway has done both. */
@@ -329,8 +330,8 @@ export class ResponseRelay {
   }
 
   /** Writes bytes of the response slab; they are free again when the socket took them. */
-  #send(taken: Buffer): void {
-    if (taken.length > 0 && !this.output.write(taken))
+  #send(taken: Buffer, isLast = false): void {
+    if (taken.length > 0 && !this.output.write(taken, isLast))
       this.#context.parts.responseSlab.rewind(taken);
   }
 

@@ -124,6 +124,8 @@ export async function createHttpListener(options: HttpListenerOptions): Promise<
   const address = server.address() as AddressInfo;
   const closed = new Promise<void>((resolve) => server.once("close", () => resolve()));
   const stopAccepting = engine.sockets.accept(server, {
+    // Only a request is known to be whole or not.
+    delaysAck: acceptor === null && preface === undefined,
     take: (handle) => arrived(new HandleSocket(handle, client.onread)),
     lost: (errno) => admission?.onRefused("all", getSystemErrorName(errno)),
   });

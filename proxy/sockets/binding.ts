@@ -15,7 +15,7 @@ export interface Binding {
 /** Connections are reported when they become ready, and not again while they stay so. */
 export interface PollerCalls {
   /** A copy of a listening descriptor, which is reported for as long as connections wait. */
-  listen(fd: number): number;
+  listen(fd: number, delaysAck: 0 | 1): number;
   stopListening(fd: number): void;
   accept(fd: number): number;
   /** Of the client that was accepted last. */
@@ -36,6 +36,9 @@ export interface PollerCalls {
     passed: Int32Array,
   ): number;
   send(fd: number, bytes: Uint8Array, length: number): number;
+  /** The same; where all is taken, the end of the stream leaves in one packet with it. */
+  sendLast(fd: number, bytes: Uint8Array, length: number): number;
+  acknowledge(fd: number): void;
   shutdown(fd: number): number;
   close(fd: number, isReset: 0 | 1): void;
   placeOf(fd: number, isLocal: 0 | 1): Place | undefined;
@@ -104,4 +107,4 @@ export function loadBinding(path: string): Binding {
 }
 
 /** Raise it, here and in `native/addon.c`, when a function is added or changed. */
-const BINDING_VERSION = 1;
+const BINDING_VERSION = 2;

@@ -135,6 +135,23 @@ describe.each(KINDS)("$name sockets", (sockets) => {
     );
   });
 
+  test("a last write arrives, also where the socket is closed with bytes unread", async () => {
+    const { socket, peer } = await connected(sockets, null);
+    socket.pause();
+    await new Promise((resolve) => peer.write("stray", resolve));
+    socket.writeLast(Buffer.from("answer"));
+    socket.destroy();
+    expect(String((await once(peer, "data"))[0])).toBe("answer");
+  });
+
+  test("a last write stays behind those that wait", async () => {
+    const { socket, peer } = await connected(sockets, null);
+    const pieces = [...fill(socket), Buffer.from("last")];
+    socket.writeLast(pieces.at(-1)!);
+    socket.end();
+    expect((await buffer(peer)).equals(Buffer.concat(pieces))).toBe(true);
+  });
+
   test("a reset reaches the peer as one", async () => {
     const { socket, peer } = await connected(sockets, null);
     socket.resetAndDestroy();

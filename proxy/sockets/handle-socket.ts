@@ -110,6 +110,16 @@ export class HandleSocket implements ClientSocket, HandleOwner {
     return false;
   }
 
+  /** A write that only `end` or `destroy` follows. */
+  writeLast(bytes: Uint8Array): boolean {
+    const handle = this.#isCorked ? null : this.idleHandle;
+    if (handle?.writeLast === undefined || bytes.length >= HIGH_WATER_BYTES)
+      return this.write(bytes);
+    this.writableLength = bytes.length;
+    this.#started(handle.writeLast(bytes));
+    return true;
+  }
+
   cork(): void {
     this.#isCorked = true;
   }
@@ -140,6 +150,10 @@ export class HandleSocket implements ClientSocket, HandleOwner {
 
   resume(): void {
     if (!this.destroyed) this.#handle.resume();
+  }
+
+  acknowledge(): void {
+    if (!this.destroyed) this.#handle.acknowledge?.();
   }
 
   destroy(): void {

@@ -57,10 +57,17 @@ export class NativeHandle implements SocketHandle, Polled {
     if (this.#isReadable) this.#callLater();
   }
 
+  acknowledge(): void {
+    this.#calls.acknowledge(this.#fd);
+  }
+
   write(bytes: Uint8Array): number {
-    const sent = this.#send(bytes, bytes.length);
-    if (sent === bytes.length) return 0;
-    return sent < 0 ? sent : this.#keep(bytes.subarray(sent));
+    return this.#keepRest(bytes, this.#send(bytes, bytes.length));
+  }
+
+  writeLast(bytes: Uint8Array): number {
+    const sent = this.#calls.sendLast(this.#fd, bytes, bytes.length);
+    return this.#keepRest(bytes, sent === AGAIN ? 0 : sent);
   }
 
   /** The same for the first bytes of a buffer that is used again at once; it may follow a pending write. */
@@ -158,6 +165,11 @@ export class NativeHandle implements SocketHandle, Polled {
     if (this.#unsent !== null || this.#isConnecting) return 0;
     const sent = this.#calls.send(this.#fd, bytes, length);
     return sent === AGAIN ? 0 : sent;
+  }
+
+  #keepRest(bytes: Uint8Array, sent: number): number {
+    if (sent === bytes.length) return 0;
+    return sent < 0 ? sent : this.#keep(bytes.subarray(sent));
   }
 
   #keep(bytes: Uint8Array): number {

@@ -33,7 +33,7 @@ export class NativeSockets implements Sockets {
 
   accept(server: Server, options: AcceptOptions): () => void {
     const poller = this.#poller;
-    const fd = poller.calls.listen(listeningHandleOf(server).fd);
+    const fd = poller.calls.listen(listeningHandleOf(server).fd, options.delaysAck ? 1 : 0);
     // Node has bound it, and must not accept from it.
     server.close();
     if (fd < 0) throw new PatinaError("LISTEN_FAILED", `cannot listen: ${getSystemErrorName(fd)}`);

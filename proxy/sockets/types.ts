@@ -20,6 +20,11 @@ export interface Sockets {
 }
 
 export interface AcceptOptions {
+  /**
+   * The ACK of a connection's first bytes may wait for the answer, which saves a packet. Who needs more of
+   * them to answer calls `acknowledge`. Default false.
+   */
+  readonly delaysAck?: boolean;
   /** Small writes on it are not delayed. */
   readonly take: (handle: SocketHandle) => void;
   /** The system had one and could not give it: no descriptor is left, say. */
@@ -79,11 +84,15 @@ export interface SocketHandle {
   placeOf(side: "local" | "remote"): Place | undefined;
   pause(): void;
   resume(): void;
+  /** Sends an ACK that waits: a peer with Nagle's algorithm holds its next bytes back until then. */
+  acknowledge?(): void;
   /**
    * 0 = all is taken; `WRITE_PENDING` = `handleWritten` follows, and nothing is written until then. Without
    * TLS the bytes must not change meanwhile.
    */
   write(bytes: Uint8Array): number;
+  /** The same where nothing follows: the sending side may end with it, which saves a packet. */
+  writeLast?(bytes: Uint8Array): number;
   writeAll(pieces: readonly Uint8Array[]): number;
   /** Ends the sending side, when no write is pending. */
   shutdown(then: () => void): void;

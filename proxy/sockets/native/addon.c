@@ -2,7 +2,7 @@
 #include "addon.h"
 
 /* As in `../binding.ts`. */
-#define BINDING_VERSION 1
+#define BINDING_VERSION 2
 
 NAPI_MODULE_INIT() {
   (void)exports;

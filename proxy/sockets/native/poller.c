@@ -111,10 +111,12 @@ static void on_ready(uv_poll_t *poll, int status, int flags) {
 }
 
 static napi_value listen_on(napi_env env, napi_callback_info info) {
-  Call call = call_of(env, info, 1);
-  int fd = int_at(&call, 0);
+  Call call = call_of(env, info, 2);
+  int fd = int_at(&call, 0), acks_at_once = !int_at(&call, 1);
   if (!call.is_ok) return NULL;
   Poller *poller = call.self;
+  // Connections inherit it. Set either way: another process may have had the socket before.
+  setsockopt(fd, IPPROTO_TCP, TCP_QUICKACK, &acks_at_once, sizeof acks_at_once);
   if (poller->spare < 0) poller->spare = open("/", O_RDONLY | O_CLOEXEC);
   return int_result(&call, watch(poller, fcntl(fd, F_DUPFD_CLOEXEC, 0), EPOLLIN));
 }
@@ -241,6 +243,25 @@ static napi_value send_bytes(napi_env env, napi_callback_info info) {
   return int_result(&call, count < 0 ? -errno : count);
 }
 
+static napi_value send_last(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 3);
+  int fd = own_at(&call, 0);
+  Bytes bytes = first_bytes_at(&call, 1);
+  if (!call.is_ok) return NULL;
+  ssize_t count = send(fd, bytes.at, bytes.length, MSG_NOSIGNAL | MSG_MORE);
+  if (count < 0) return int_result(&call, -errno);
+  // Not left to `close`, which drops what is held back where the peer has sent something unread.
+  if ((size_t)count == bytes.length) shutdown(fd, SHUT_WR);
+  return int_result(&call, count);
+}
+
+static napi_value acknowledge(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 1);
+  int fd = own_at(&call, 0), on = 1;
+  if (call.is_ok) setsockopt(fd, IPPROTO_TCP, TCP_QUICKACK, &on, sizeof on);
+  return NULL;
+}
+
 static napi_value shut_down(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   int fd = own_at(&call, 0);
@@ -324,6 +345,7 @@ napi_value open_poller(napi_env env, napi_callback_info info) {
       {"receive", receive},    {"send", send_bytes},
       {"shutdown", shut_down}, {"close", close_socket},
       {"placeOf", place_of},   {"splice", splice_bytes},
+      {"sendLast", send_last}, {"acknowledge", acknowledge},
       {0},
   };
   Call call = call_of(env, info, 2);

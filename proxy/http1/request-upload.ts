@@ -176,7 +176,7 @@ export class RequestUpload {
     const piece = bytes.subarray(start, end);
     if (client.isLent(bytes)) return connection.writeCopy(piece, this.body.isComplete);
     const keepsUp = connection.write(piece);
-    if (connection.isCongested) client.releaseBytes(bytes);
+    if (connection.isCongested) client.releaseBytes?.(bytes);
     return keepsUp;
   }
 

@@ -51,6 +51,7 @@ export class ClientSession
   #hasLeft = false;
   #requestCount = 0;
   #lastReadBytes = 0;
+  #reading: Buffer | null = null;
 
   /** `isNew`: nobody has listened to the socket yet. */
   constructor(
@@ -114,7 +115,9 @@ export class ClientSession
     settings.observer.progressed(end);
     this.#lastReadBytes = end;
     if (this.#state === "closing") return;
+    this.#reading = bytes;
     this.session.receive(bytes, { start: 0, end }, deadlines.nowMs);
+    this.#reading = null;
     if (this.session.isOver) this.#close();
     else if (this.#output.isFlooded) {
       settings.observer.parseRefused("client", "HTTP2_FRAMES");
@@ -125,7 +128,7 @@ export class ClientSession
   /** The first bytes, which somebody else has read. */
   firstCame({ bytes, start, end }: Window): void {
     const first = bytes.subarray(start, end);
-    this.bytesCame(this.isLent(bytes) ? Buffer.from(first) : first, first.length);
+    this.bytesCame(first, first.length);
   }
 
   nextBuffer(): Buffer | undefined {
@@ -149,12 +152,9 @@ export class ClientSession
     this.share.onClosed(this.peer);
   }
 
+  /** All that is read: copied, the frames of a turn reach a machine in one write, not in one each. */
   isLent(bytes: Buffer): boolean {
-    return bytes === this.share.parts.settings.buffers.shared;
-  }
-
-  releaseBytes(bytes: Buffer): void {
-    this.#readTarget.release(bytes);
+    return bytes === this.#reading;
   }
 
   // ------------------------------------------------------------ session
@@ -242,5 +242,5 @@ export class ClientSession
 
 /** How long a client may take to hear that no new streams are served; longer than any round trip. */
 const LEAVING_MS = 1000;
-/** Reads as large as this are of uploads: worth a buffer that can be written from. */
+/** Reads as large as this are of uploads: worth a larger buffer. */
 const STREAMING_BYTES = 32_768;

@@ -33,7 +33,6 @@ export interface StreamConnection {
   readonly tools: StreamTools;
   /** Whether `bytes` are valid during the call only. */
   isLent(bytes: Buffer): boolean;
-  releaseBytes(bytes: Buffer): void;
   /** A deadline of one of its streams has moved. */
   deadlineMoved(deadlineMs: number): void;
 }
@@ -146,10 +145,6 @@ export class ClientStream implements ExchangeClient, StreamReceiver, DeadlineEnt
     return bytes === this.#connection.tools.chunk || this.#connection.isLent(bytes);
   }
 
-  releaseBytes(bytes: Buffer): void {
-    this.#connection.releaseBytes(bytes);
-  }
-
   flushHeld(): void {
     const held = this.#held;
     if (held !== null) {
@@ -241,10 +236,8 @@ export class ClientStream implements ExchangeClient, StreamReceiver, DeadlineEnt
     // Some bytes bring the exchange to its end.
     if (at === end || this.#exchange === null) return;
     const rest = bytes.subarray(at, end);
-    const isLent = this.isLent(bytes);
-    if (!isLent) this.releaseBytes(bytes);
     if (this.#held !== null) this.#held = Buffer.concat([this.#held, rest]);
-    else this.#held = isLent ? Buffer.from(rest) : rest;
+    else this.#held = this.isLent(bytes) ? Buffer.from(rest) : rest;
   }
 
   /** Lets the client send as much as was passed on, and judges the end of the body. */

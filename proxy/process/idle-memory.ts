@@ -1,5 +1,6 @@
 /** Has a thread give memory back to the system when it is idle, as `core/idle-memory-policy.ts` decides. */
 import { flushCompileCache } from "node:module";
+import { availableParallelism } from "node:os";
 import { getHeapStatistics } from "node:v8";
 import { getEnvironmentData, setEnvironmentData } from "node:worker_threads";
 import { type Binding, loadBinding } from "../sockets/binding.ts";
@@ -16,11 +17,16 @@ export function returnMemoryWhenIdle(release?: () => void): void {
   let binding: Binding | null | undefined;
   const policy = new IdleMemoryPolicy();
   let last = performance.eventLoopUtilization();
+  const cores = availableParallelism();
+  let lastCpuMs = processCpuMs();
   const sample = (): void => {
     const now = performance.eventLoopUtilization();
-    const { utilization: utilisation } = performance.eventLoopUtilization(now, last);
-    last = now;
-    const step = policy.next({ utilisation, heapBytes: getHeapStatistics().total_physical_size });
+    const { utilization: utilisation, idle, active } = performance.eventLoopUtilization(now, last);
+    const cpuMs = processCpuMs();
+    const processLoad = (cpuMs - lastCpuMs) / (idle + active) / cores;
+    [last, lastCpuMs] = [now, cpuMs];
+    const heapBytes = getHeapStatistics().total_physical_size;
+    const step = policy.next({ utilisation, processLoad, heapBytes });
     if (step === "none") return;
     if (binding === undefined) binding = openBinding();
     if (step === "shrink") return binding?.shrinkHeap();
@@ -30,6 +36,11 @@ export function returnMemoryWhenIdle(release?: () => void): void {
     binding?.trimAllocator();
   };
   setInterval(sample, SAMPLE_MS).unref();
+}
+
+function processCpuMs(): number {
+  const { user, system } = process.cpuUsage();
+  return (user + system) / 1000;
 }
 
 function openBinding(): Binding | null {

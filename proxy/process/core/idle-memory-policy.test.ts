@@ -25,12 +25,17 @@ test("rounds of a thread that grows again and again become rare, until it was bu
   expect(steps.at(-1)).toBe("shrink");
 });
 
+test("an idle thread waits while others keep the process's cores busy", () => {
+  const steps = run([...times(100, [0, 40, 0.5]), ...times(4, [0, 40, 0.1])]);
+  expect(steps.indexOf("shrink")).toBe(103);
+});
+
 test("pauses between bursts do not add up", () => {
   const bursts = Array.from({ length: 10 }, () => [...times(3, [0, 40]), ...times(1, [0.03, 40])]);
   expect(new Set(run(bursts.flat()))).toEqual(new Set(["none"]));
 });
 
-type Sample = readonly [utilisation: number, heapMiB: number];
+type Sample = readonly [utilisation: number, heapMiB: number, processLoad?: number];
 
 function times(count: number, sample: Sample): Sample[] {
   return Array.from({ length: count }, () => sample);
@@ -38,7 +43,7 @@ function times(count: number, sample: Sample): Sample[] {
 
 function run(samples: readonly Sample[]): MemoryStep[] {
   const policy = new IdleMemoryPolicy();
-  return samples.map(([utilisation, mib]) =>
-    policy.next({ utilisation, heapBytes: mib * 2 ** 20 }),
+  return samples.map(([utilisation, mib, processLoad = 0]) =>
+    policy.next({ utilisation, processLoad, heapBytes: mib * 2 ** 20 }),
   );
 }

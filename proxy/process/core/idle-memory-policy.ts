@@ -15,6 +15,8 @@
 export interface ThreadSample {
   /** Share of the time since the last sample in which its event loop has worked. */
   readonly utilisation: number;
+  /** Share of the process's cores that all its threads have used in that time. */
+  readonly processLoad: number;
   /** Resident. */
   readonly heapBytes: number;
 }
@@ -29,8 +31,8 @@ export class IdleMemoryPolicy {
   #idleSamplesMin = IDLE_SAMPLES_MIN;
   #leastBytes = 0;
 
-  next({ utilisation, heapBytes }: ThreadSample): MemoryStep {
-    if (utilisation > BUSY) {
+  next({ utilisation, processLoad, heapBytes }: ThreadSample): MemoryStep {
+    if (utilisation > BUSY || processLoad > PROCESS_BUSY) {
       this.#steps = [];
       this.#idleSamples = 0;
       this.#idleSamplesMin = IDLE_SAMPLES_MIN;
@@ -53,6 +55,8 @@ export class IdleMemoryPolicy {
 /** A few hundred requests a second. A collection holds up those that meet it for some milliseconds. */
 const IDLE = 0.02;
 const BUSY = 0.1;
+/** A collection would take the core from a data plane, for up to 60 ms. All rounds together use less. */
+const PROCESS_BUSY = 0.3;
 /**
  * Longer than a pause between two bursts. V8 is slow to let a young generation grow again, which costs the
  * next 200,000 requests or so about 2 % of their CPU.

@@ -20,7 +20,7 @@ import { isOwnerRefusal, type OwnerTriggers } from "./owner-triggers.ts";
 import { firstKeyword, internalName, quoteName, tokenize } from "./sql-text.ts";
 import type { TimeLimit } from "./time-limit.ts";
 import { mayBeUnchanged, UnchangedRows } from "./unchanged-rows.ts";
-import type { VersionRowReader, VersionRows } from "./version-rows.ts";
+import type { InsertedRows, VersionRowReader, VersionRows } from "./version-rows.ts";
 
 export interface WriterContext {
   readonly database: Database.Database;
@@ -63,6 +63,7 @@ export class LocalWriter {
     const { nowMs, limit, ownerTriggers, rows } = this.#context;
     const startedMs = nowMs();
     const results: { rowsAffected: number; timeMs: number }[] = [];
+    let inserted: readonly InsertedRows[] | null = null;
     const runAll = (): void => {
       this.#newRows?.begin();
       for (const [index, statement] of statements.entries()) {
@@ -70,14 +71,13 @@ export class LocalWriter {
         const rowsAffected = this.#run(statement, index);
         results.push({ rowsAffected, timeMs: nowMs() - statementMs });
       }
-      this.#newRows?.end();
+      inserted = this.#newRows?.end() ?? null;
       this.#assertSize();
     };
     const work = (): void => limit.run("the transaction", timeoutMs, runAll);
     const commit = this.#write(ts, (local) => {
       if (ownerTriggers === null) work();
       else ownerTriggers.enforce(work);
-      const inserted = this.#newRows?.inserted ?? null;
       return inserted === null ? this.#changesOf(local) : rows.readInserted(inserted);
     });
     return { results, timeMs: nowMs() - startedMs, commit };
@@ -164,7 +164,7 @@ export class LocalWriter {
   }
 
   #undo(): void {
-    this.#newRows?.end();
+    this.#newRows?.giveUp();
     if (this.#context.database.inTransaction) this.#statements.rollback.run();
     this.#context.ledger.undo();
   }

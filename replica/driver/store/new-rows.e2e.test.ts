@@ -3,6 +3,7 @@
  * `store-fuzz.e2e.test.ts`, whose twins use the other one.
  */
 import { afterAll, expect, test } from "vitest";
+import { readCrrTables } from "./crr-tables.ts";
 import { guessInsert } from "./new-rows.ts";
 import {
   StoreFolder,
@@ -17,6 +18,7 @@ import {
 const folder = new StoreFolder();
 afterAll(() => folder.remove());
 
+const tables = readCrrTables(folder.open("tables").databaseForTests);
 const UPSERT = "INSERT INTO t (id, a, b) VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET a = excluded.a";
 
 test.each([
@@ -31,7 +33,7 @@ test.each([
   ["WITH x AS (SELECT 1) INSERT INTO t VALUES (1)", false],
   ["UPDATE t SET a = 1", false],
 ])("whether a statement inserts one row: %s", (sql, isOneRow) => {
-  expect(guessInsert(sql, new Map()).isOneRow).toBe(isOneRow);
+  expect(guessInsert(sql, tables).table?.name).toBe(isOneRow ? "t" : undefined);
 });
 
 test("rows of new keys need no trigger of cr-sqlite's, those of known keys do", () => {
@@ -104,6 +106,15 @@ test.each<[string, readonly string[]]>([
     return told;
   });
   expect(direct).toEqual(twin);
+});
+
+test("a constraint that ends the transaction leaves nothing of it", () => {
+  const text = "CREATE TABLE r (id TEXT NOT NULL PRIMARY KEY ON CONFLICT ROLLBACK, v);";
+  const store = folder.open("rollback", { schemaFiles: [{ name: "r.sql", text }] });
+  const insert = { sql: "INSERT INTO r VALUES ('x', 1)" };
+  expect(() => writeAll(store, [insert, insert])).toThrow("statement 2: UNIQUE constraint failed");
+  expect(rowsOf(store, "SELECT * FROM r")).toEqual([]);
+  expect(writeAll(store, [insert])).toMatchObject([{ version: 1, changes: { length: 1 } }]);
 });
 
 test("a statement that fails says what it says without the guess, and the next ones are tracked", () => {

@@ -243,11 +243,13 @@ test("after a drain it answers from the last known table, and says so until it h
   const from = restartedAt;
   expect(await edge.logged("table-stale", { from })).toMatchObject({ source: "file" });
   expect((await edge.request("one.test")).text).toBe("one");
+  // In either order: the first sync may end while the replica still publishes its own row.
   await edge.logged("table-current", { from });
+  await edge.logged("replica-started", { from });
   const events = edge.log.slice(from).map(({ event }) => event);
   // It answers before the replica, whose database it would otherwise have waited for.
   expect(events.indexOf("table-stale")).toBeLessThan(events.indexOf("replica-started"));
-  expect(events.indexOf("replica-started")).toBeLessThan(events.indexOf("table-current"));
+  expect(events.indexOf("table-stale")).toBeLessThan(events.indexOf("table-current"));
   await until("the ready state says so too", async () => {
     const { text } = await get(edge.metricsPort, "/readyz");
     return (JSON.parse(text) as { table: string }).table === "current";

@@ -5,6 +5,7 @@
  * Control characters other than HTAB are refused in values, where RFC 9110 lets a recipient
  * choose.
  */
+import { textToBytes } from "#base/byte-text.ts";
 import { HOST_MARKS } from "#base/host-port.ts";
 import { withView } from "./word-views.ts";
 
@@ -57,9 +58,7 @@ export const HEX_VALUE = new Uint8Array(256).map((_, byte) => {
 
 /** The bytes of a Latin-1 text, for what is written more than once. */
 export function bytesOf(text: string): Uint8Array {
-  const bytes = new Uint8Array(text.length);
-  for (let index = 0; index < text.length; index += 1) bytes[index] = text.charCodeAt(index);
-  return withView(bytes);
+  return withView(textToBytes(text));
 }
 
 /** The Latin-1 text of a range. Cost: one string concatenation per byte; not for the hot path. */

@@ -21,11 +21,10 @@ import {
   readRange,
   readText,
   readVersionRange,
-  writeChange,
   writeOptionalTs,
   writeText,
 } from "./changeset-codec.ts";
-import { EncodedChangeset, keepAnswer, wireBytes } from "./encoded-changeset.ts";
+import { keepAnswer, wireBytes, writeChangeBytes } from "./encoded-changeset.ts";
 import { readBool, writeActorId } from "./plumtree-codec.ts";
 import type {
   Decoded,
@@ -108,8 +107,7 @@ export function encodeSyncChangeset(changeset: Changeset): Uint8Array {
   const writer = new ByteWriter(wireBytes(changeset));
   writer.u32le(0);
   writer.u32le(TAG_CHANGESET);
-  if (changeset instanceof EncodedChangeset) writer.raw(changeset.bytes);
-  else writeChange(writer, changeset);
+  writeChangeBytes(writer, changeset);
   return writer.finish();
 }
 

@@ -10,7 +10,7 @@
 import type Database from "better-sqlite3";
 import { columnList, columnNames, SENTINEL } from "./crr-tables.ts";
 import { readColumns, type ColumnSpec } from "./schema-files.ts";
-import { quoteName } from "./sql-text.ts";
+import { quoteName, quoteText } from "./sql-text.ts";
 
 /** Rows that are there get clocks of this replica, under the transaction's local number. */
 export function makeCrr(database: Database.Database, table: string): void {
@@ -82,7 +82,7 @@ function clocksSql(
 ): string {
   const lookaside = quoteName(`${table}__crsql_pks`);
   const cids = values.length === 0 ? [SENTINEL] : values.map(({ name }) => name);
-  const rows = cids.map((cid) => `('${cid.replaceAll("'", "''")}')`);
+  const rows = cids.map((cid) => `(${quoteText(cid)})`);
   return `
 INSERT INTO ${lookaside} (${columnNames(keys)}) SELECT ${columnNames(keys)} FROM ${quoteName(table)};
 INSERT INTO ${quoteName(`${table}__crsql_clock`)} (key, col_name, col_version, db_version, seq)

@@ -16,7 +16,7 @@ import { SENTINEL } from "./crr-tables.ts";
 import type { Ledger, VersionRecord } from "./ledger.ts";
 import { actorBytes } from "./ledger.ts";
 import { rowEnd, RowWriter, type RowOrigin } from "./row-writer.ts";
-import { quoteName } from "./sql-text.ts";
+import { quoteName, quoteText } from "./sql-text.ts";
 
 export interface MergerContext {
   readonly database: Database.Database;
@@ -221,7 +221,7 @@ function resetSql(table: CrrTable): { isDue: string; reset: string } | null {
   const keys = quoteName(`${table.name}__crsql_pks`);
   const zero = `SELECT 1 FROM ${clock} WHERE key = :key AND col_version = 0`;
   const columns = table.values.map(({ name, defaultSql }) => {
-    const isReset = `EXISTS (${zero} AND col_name = '${name.replaceAll("'", "''")}')`;
+    const isReset = `EXISTS (${zero} AND col_name = ${quoteText(name)})`;
     return `${quoteName(name)} = iif(${isReset}, (${defaultSql ?? "NULL"}), t.${quoteName(name)})`;
   });
   const match = table.keys.map((key) => `${quoteName(key.name)} = p.${quoteName(key.name)}`);

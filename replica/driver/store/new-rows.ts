@@ -17,7 +17,7 @@
  */
 import Database from "better-sqlite3";
 import { SENTINEL, columnList, columnNames, type CrrTable, type CrrTables } from "./crr-tables.ts";
-import { quoteName, tokenize, unseen, type SqlToken } from "./sql-text.ts";
+import { quoteName, quoteText, tokenize, unseen, type SqlToken } from "./sql-text.ts";
 import type { InsertedRows } from "./version-rows.ts";
 
 /** What is known of the statements of one text. */
@@ -191,7 +191,7 @@ function clocksSql(table: CrrTable): string {
     `INSERT INTO ${quoteName(`${table.name}__crsql_clock`)}` +
     " (key, col_name, col_version, db_version, seq, site_id) SELECT p.__crsql_key, c.cid, 1," +
     ` (SELECT crsql_next_db_version()), crsql_increment_and_get_seq(), 0 FROM ${keys} p` +
-    ` CROSS JOIN __patina_cids c ON c.tbl = '${table.name.replaceAll("'", "''")}'` +
+    ` CROSS JOIN __patina_cids c ON c.tbl = ${quoteText(table.name)}` +
     ` WHERE p.__crsql_key > (SELECT max(__crsql_key) FROM ${keys}) - ${unseen("?")}`
   );
 }

@@ -15,7 +15,7 @@ import { assert } from "#base/errors.ts";
 import type { ColumnChange, SqlValue } from "../../types.ts";
 import type { CrrTable, CrrTables } from "./crr-tables.ts";
 import { SENTINEL, columnNames } from "./crr-tables.ts";
-import { quoteName } from "./sql-text.ts";
+import { quoteName, quoteText } from "./sql-text.ts";
 
 /** Where a row's clocks say that it comes from. */
 export interface RowOrigin {
@@ -163,7 +163,7 @@ class ColumnsWriter {
     this.#insertClocks = database.prepare(
       `INSERT OR FAIL INTO ${quoteName(`${table.name}__crsql_clock`)}` +
         " (key, col_name, col_version, db_version, seq, site_id) VALUES " +
-        names.map((name) => `(?, '${name.replaceAll("'", "''")}', ?, ?, ?, ?)`).join(", "),
+        names.map((name) => `(?, ${quoteText(name)}, ?, ?, ?, ?)`).join(", "),
     );
   }
 

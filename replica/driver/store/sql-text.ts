@@ -153,6 +153,11 @@ export function quoteName(name: string): string {
   return `"${name.replaceAll('"', '""')}"`;
 }
 
+/** A text as a literal of SQL. */
+export function quoteText(text: string): string {
+  return `'${text.replaceAll("'", "''")}'`;
+}
+
 /**
  * A parameter whose value SQLite does not look at when it plans. With STAT4 compiled in, as it is
  * here, it looks at a bare one that stands in a join, in LIMIT or beside ORDER BY, and then prepares

@@ -237,10 +237,10 @@ export function unpackChangesets(packed: PackedChangesets): Changeset[] {
   const changesets: Changeset[] = [];
   let at = 0;
   const take = (): unknown => packed[at++];
-  let lastKey: Uint8Array | null = null;
+  let lastKey: Uint8Array = new Uint8Array();
   const takeKey = (): Uint8Array => {
     const text = take() as string | null;
-    if (text !== null || lastKey === null) lastKey = textToBytes(text ?? "");
+    if (text !== null) lastKey = textToBytes(text);
     return lastKey;
   };
   while (at < packed.length) {

@@ -12,6 +12,7 @@
  */
 import Database from "better-sqlite3";
 import { unpackKey } from "../../core/wire/packed-key.ts";
+import { bytesToText } from "#base/byte-text.ts";
 import { assert } from "#base/errors.ts";
 import type { ColumnChange, SqlValue } from "../../types.ts";
 import { columnNames, SENTINEL, type CrrTable, type CrrTables } from "./crr-tables.ts";
@@ -218,7 +219,7 @@ function isSameValue(one: SqlValue | undefined, other: SqlValue | undefined): bo
 function byRow(changes: readonly ColumnChange[]): Iterable<readonly ColumnChange[]> {
   const rows = new Map<string, ColumnChange[]>();
   for (const change of changes) {
-    const name = `${change.table} ${Buffer.from(change.pk).toString("latin1")}`;
+    const name = `${change.table} ${bytesToText(change.pk)}`;
     const known = rows.get(name);
     if (known === undefined) rows.set(name, [change]);
     else known.push(change);

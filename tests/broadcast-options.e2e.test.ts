@@ -70,6 +70,9 @@ test("a change of a dictionary that is lacking is counted, and comes by repair a
 test("once the dictionary is there and read anew, changes come by the tree, compressed", async () => {
   writeFileSync(join(reader.folder, "dictionaries", `${DICTIONARY_ID}.zdict`), DICTIONARY);
   expect((await ask(reader, "reload-dicts")).stderr).toContain("dictionaries loaded: 1");
+  // A scrape that has the reader's first transaction has all errors of the time before the dictionary.
+  await reader.api("POST", "/v1/transactions", ["DELETE FROM notes WHERE 0"]);
+  await counts(reader, "corro_api_connection_count", 1);
   const errors = 'corro_decompression_errors_total{traffic="broadcast"}';
   const errorsBefore = await reader.metric(errors);
   const gossip = 'corro_plumtree_messages{msg_type="gossip"}';

@@ -170,6 +170,14 @@ describe.each(KINDS)("$name sockets", (sockets) => {
     },
   );
 
+  test.each([
+    ["TLS_AES_256_GCM_SHA384:TLS_AES_128_GCM_SHA256", "TLS_AES_128_GCM_SHA256"],
+    ["TLS_AES_256_GCM_SHA384", "TLS_AES_256_GCM_SHA384"],
+  ])("a client that offers %s gets %s", async (ciphers, chosen) => {
+    const { peer } = await connected(sockets, { ciphers });
+    expect((peer as TLSSocket).getCipher().name).toBe(chosen);
+  });
+
   test("a record that is damaged closes the connection, and nothing of it is read", async () => {
     const { raw, read, closed } = await connected(sockets, {});
     const record = Buffer.concat([Buffer.from([23, 3, 3, 0, 40]), randomBytes(40)]);

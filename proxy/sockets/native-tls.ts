@@ -1,7 +1,8 @@
-/** Makes TLS contexts of the addon, with the ciphers and versions that Node itself would have. */
+/** Makes TLS contexts of the addon, with the same ciphers and versions as on Node's own sockets. */
 import { hkdfSync } from "node:crypto";
 import { DEFAULT_CIPHERS, DEFAULT_MIN_VERSION } from "node:tls";
 import type { Binding, ContextOptions, TlsContext } from "./binding.ts";
+import { listenerCiphers } from "./cipher-list.ts";
 import type { NativeHandle } from "./native-handle.ts";
 import { TlsBuffers, TlsHandle } from "./tls-handle.ts";
 import type {
@@ -25,7 +26,7 @@ export class NativeTls {
   createServer(settings: TlsSettings): TlsServer {
     const { certificates, minVersion, speaksHttp2, ticketKeys, clientAuthorities } = settings;
     const context = this.#buffers.calls.createServerContext({
-      ...commonOptions(certificates, minVersion),
+      ...commonOptions(certificates, { minVersion, cipherList: listenerCiphers() }),
       authorities: clientAuthorities,
       verifiesClients: clientAuthorities !== null,
       speaksHttp2,
@@ -40,10 +41,10 @@ export class NativeTls {
   connect(dial: () => NativeHandle, peer: TlsPeer, trust: TlsTrust): SocketHandle {
     const context = this.#contextByTrust.getOrInsertComputed(trust, () =>
       this.#buffers.calls.createClientContext({
-        ...commonOptions(
-          trust.certificate === null ? [] : [trust.certificate],
-          DEFAULT_MIN_VERSION,
-        ),
+        ...commonOptions(trust.certificate === null ? [] : [trust.certificate], {
+          minVersion: DEFAULT_MIN_VERSION,
+          cipherList: DEFAULT_CIPHERS,
+        }),
         authorities: Buffer.from(trust.authorities),
         allowsPartialChain: trust.allowsPartialChain,
       }),
@@ -52,12 +53,11 @@ export class NativeTls {
   }
 }
 
-/** `DEFAULT_CIPHERS` follows Node's flag `--tls-cipher-list`. */
 function commonOptions(
   certificates: readonly TlsCertificate[],
-  minVersion: string,
+  { minVersion, cipherList }: { readonly minVersion: string; readonly cipherList: string },
 ): Omit<ContextOptions, "authorities"> {
-  const names = DEFAULT_CIPHERS.split(":");
+  const names = cipherList.split(":");
   const ciphers = names.filter((name) => !isSuite(name)).join(":");
   return {
     certificates: certificates.map(({ key, chain }) => Buffer.from(key + chain)),

@@ -4,6 +4,7 @@
  */
 import type { Server, Socket } from "node:net";
 import { createServer } from "node:tls";
+import { listenerCiphers } from "./cipher-list.ts";
 import { NodeHandle, type StreamHandle } from "./node-handle.ts";
 import type { Sockets, TlsServer, TlsSettings } from "./types.ts";
 
@@ -32,6 +33,7 @@ function createTlsServer(settings: TlsSettings): TlsServer {
     cert: certificates.map(({ chain }) => chain),
     key: certificates.map(({ key }) => key),
     minVersion,
+    ciphers: listenerCiphers(),
     ticketKeys,
     ALPNProtocols: speaksHttp2 ? ["h2", "http/1.1"] : ["http/1.1"],
     // Whoever accepts has a limit of its own.

@@ -192,6 +192,18 @@ export function headerLinesOf(one: Case): string[] {
   );
 }
 
+/** The head of its requests in HTTP/1.1. */
+export function requestHeadOf(one: Case): string {
+  const lines = [
+    `${one.method} ${one.path} HTTP/1.1`,
+    `Host: ${hostOf(one)}`,
+    ...headerLinesOf(one),
+  ];
+  if (one.bodyBytes > 0) lines.push(`Content-Length: ${one.bodyBytes}`);
+  if (one.isFresh) lines.push("Connection: close");
+  return `${lines.join("\r\n")}\r\n\r\n`;
+}
+
 function filler(at: number): string {
   return `x-bench-${String(at).padStart(2, "0")}: 0123456789abcdef0123456789abcdef`;
 }

@@ -14,7 +14,7 @@
 import { connect as connectPlain, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import { percentile } from "../measure.ts";
-import { headerLinesOf, hostOf, type Case } from "./cases.ts";
+import { hostOf, requestHeadOf, type Case } from "./cases.ts";
 
 /** What to ask, of whom, for how long. */
 export interface GeneratorSpec {
@@ -40,6 +40,8 @@ export interface LoadResult {
 const spec = JSON.parse(process.argv[2] ?? "{}") as GeneratorSpec;
 const { kind, isTls, isFresh, bodyBytes } = spec.case;
 const HEAD_END = Buffer.from("\r\n\r\n");
+/** For all connections. Small reads, or a buffer for each, would make this process the limit of downloads. */
+const READ_BUFFER = Buffer.alloc(262_144);
 const GRACE_MS = 1_000;
 /** One that all proxies have, so that they do the same work. */
 const KEY_EXCHANGE = "X25519:P-256";
@@ -73,7 +75,12 @@ class Client {
 
   /** Connects; free when that is done, and upgraded where that is needed. */
   open(): void {
-    const options = { port: spec.port, host: "127.0.0.1", noDelay: true };
+    const callback = (count: number): boolean => {
+      this.#onData(READ_BUFFER.subarray(0, count));
+      return true;
+    };
+    const onread = { buffer: READ_BUFFER, callback };
+    const options = { port: spec.port, host: "127.0.0.1", noDelay: true, onread };
     const socket = isTls
       ? connectTls({
           ...options,
@@ -90,7 +97,6 @@ class Client {
       if (kind === "websocket") socket.write(HANDSHAKE);
       else this.#opened();
     });
-    socket.on("data", (bytes: Buffer) => this.#onData(bytes));
     socket.on("error", () => socket.destroy());
     socket.once("close", () => this.#onClose(socket));
   }
@@ -118,7 +124,7 @@ class Client {
     if (this.#left === -1) {
       const data = this.#rest === null ? bytes : Buffer.concat([this.#rest, bytes]);
       const start = this.#onHead(data);
-      this.#rest = start === -1 ? data : null;
+      this.#rest = start === -1 ? Buffer.from(data) : null;
       if (start === -1) return;
       this.#left -= data.length - start;
     } else this.#left -= bytes.length;
@@ -254,13 +260,7 @@ async function untilOpen(clients: readonly Client[]): Promise<void> {
 }
 
 function requestBytes(): Buffer {
-  const { method, path } = spec.case;
-  const lines = [`${method} ${path} HTTP/1.1`, `Host: ${hostOf(spec.case)}`];
-  lines.push(...headerLinesOf(spec.case));
-  if (bodyBytes > 0) lines.push(`Content-Length: ${bodyBytes}`);
-  if (isFresh) lines.push("Connection: close");
-  const head = Buffer.from(`${lines.join("\r\n")}\r\n\r\n`);
-  return Buffer.concat([head, Buffer.alloc(bodyBytes, "x")]);
+  return Buffer.concat([Buffer.from(requestHeadOf(spec.case)), Buffer.alloc(bodyBytes, "x")]);
 }
 
 /** A text frame with a mask, RFC 6455, section 5.2. */

@@ -1,5 +1,5 @@
 /**
- * Load on one proxy: HTTP/2 by h2load; all else by wrk and wrk2 where they are installed and can (a
+ * Load on one proxy: HTTP/2 by h2load, large uploads by `h2-uploads.ts`; all else by wrk and wrk2 where they are installed and can (a
  * closed loop and a constant rate of HTTP requests), which leave the core to the upstream, else by
  * our own generator.
  */
@@ -26,11 +26,13 @@ export const hasWrk2 = has("wrk2", "-v");
 /** Each connection asks again when it is answered. Throws when a request failed. */
 export async function closedLoad(one: Case, rival: Target, seconds: number): Promise<LoadResult> {
   const port = portOf(one, rival);
-  const result = isHttp2(one)
-    ? { ...NO_LATENCIES, ...(await byH2load(one, { port, seconds })) }
-    : hasWrk && isForWrk(one)
-      ? await byWrk(one, rival, seconds)
-      : await byGenerator({ case: one, port, seconds, rate: null });
+  const isUpload = one.method === "POST" && one.movedBytes !== undefined;
+  const result =
+    isHttp2(one) && !isUpload
+      ? { ...NO_LATENCIES, ...(await byH2load(one, { port, seconds })) }
+      : hasWrk && isForWrk(one)
+        ? await byWrk(one, rival, seconds)
+        : await byGenerator({ case: one, port, seconds, rate: null });
   if (result.failures > 0 || result.requests === 0) {
     throw new Error(`${result.failures} of ${result.requests} requests failed`);
   }
@@ -75,9 +77,13 @@ async function byWrk2(
   };
 }
 
-/** Full handshakes are left to our own: it is known to take up no session. */
+/**
+ * Full handshakes are left to our own: it is known to take up no session. So are large downloads: wrk reads
+ * 8 KiB at a time, and gets no more from the machine itself than through a proxy.
+ */
 function isForWrk(one: Case): boolean {
-  return one.kind === "http" && !(one.isTls && one.isFresh);
+  const isDownload = one.method === "GET" && one.movedBytes !== undefined;
+  return one.kind === "http" && !(one.isTls && one.isFresh) && !isDownload;
 }
 
 async function byWrk(one: Case, rival: Target, seconds: number): Promise<LoadResult> {
@@ -135,7 +141,8 @@ function latencyMs(text: string, percent: string): number {
 async function byGenerator(spec: GeneratorSpec): Promise<LoadResult> {
   // The open loop spins: it may have what the upstream leaves of the core.
   const niceness = spec.rate === null ? [] : ["nice", "-n", "19"];
-  const command = [...niceness, process.execPath, GENERATOR, JSON.stringify(spec)];
+  const script = isHttp2(spec.case) ? H2_UPLOADS : GENERATOR;
+  const command = [...niceness, process.execPath, script, JSON.stringify(spec)];
   const text = await outputOf(command, { cores: LOAD_CORE });
   const result = JSON.parse(text) as Record<keyof LoadResult, number | null>;
   // JSON has no NaN.
@@ -161,4 +168,5 @@ const NO_LATENCIES = {
   p999Ms: Number.NaN,
   sentLateP99Ms: Number.NaN,
 };
+const H2_UPLOADS = fileURLToPath(new URL("./h2-uploads.ts", import.meta.url));
 const GENERATOR = fileURLToPath(new URL("./generator.ts", import.meta.url));

@@ -146,7 +146,9 @@ function runNginx(stage: Pick<Stage, "folder" | "context">, file: string, cores:
   const first = cores === LOAD_CORE ? ON_TIME : [];
   const log = join(folder, "nginx-start.log");
   const command = [...first, "nginx", "-c", file, "-p", folder, "-e", log];
-  return start(command, { stack: context.stack, cores }).pid ?? 0;
+  // Else glibc may give its buffers back after each response, and large ones take it twice the CPU.
+  const env = { MALLOC_TRIM_THRESHOLD_: String(2 ** 28) };
+  return start(command, { stack: context.stack, cores, env }).pid ?? 0;
 }
 
 /** Fills in a config's `{{name}}`s; returns the path of the result. */

@@ -7,22 +7,30 @@
  * and shorter than 126 bytes. Prints its port once it listens.
  */
 import { createHash } from "node:crypto";
-import { createServer, type AddressInfo, type Socket } from "node:net";
+import { createServer, type AddressInfo } from "node:net";
+import { HandleSocket } from "../../proxy/sockets/handle-socket.ts";
+import { NODE_SOCKETS } from "../../proxy/sockets/node-sockets.ts";
+import type { SocketHandle } from "../../proxy/sockets/types.ts";
 import { BODY_BYTES_BY_PATH } from "./cases.ts";
 
 /** What a connection is in the middle of. */
 type Phase = "head" | "body" | "chunked" | "websocket";
 
 class Connection {
-  readonly #socket: Socket;
+  readonly #socket: HandleSocket;
   #rest: Buffer = EMPTY;
   #phase: Phase = "head";
   #bodyLeft = 0;
 
-  constructor(socket: Socket) {
+  constructor(handle: SocketHandle) {
+    const callback = (count: number): boolean => {
+      this.#onData(READ_BUFFER.subarray(0, count));
+      return true;
+    };
+    const socket = new HandleSocket(handle, { buffer: () => READ_BUFFER, callback });
     this.#socket = socket;
     socket.on("error", () => socket.destroy());
-    socket.on("data", (bytes: Buffer) => this.#onData(bytes));
+    socket.on("end", () => socket.end());
   }
 
   #onData(bytes: Buffer): void {
@@ -32,7 +40,7 @@ class Connection {
       if (used === 0) break;
       data = data.subarray(used);
     }
-    this.#rest = data;
+    this.#rest = data.length === 0 ? EMPTY : Buffer.from(data);
   }
 
   /** Bytes that were used; 0 = more are needed. */
@@ -89,8 +97,10 @@ class Connection {
     const accept = createHash("sha1").update(`${key}${WEBSOCKET_GUID}`).digest("base64");
     this.#phase = "websocket";
     this.#socket.write(
-      "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n" +
-        `Sec-WebSocket-Accept: ${accept}\r\n\r\n`,
+      Buffer.from(
+        "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n" +
+          `Sec-WebSocket-Accept: ${accept}\r\n\r\n`,
+      ),
     );
   }
 
@@ -112,6 +122,8 @@ class Connection {
 }
 
 const EMPTY = Buffer.alloc(0);
+/** For all connections. The sockets that Node accepts have a new one for each read, of 64 KiB at most. */
+const READ_BUFFER = Buffer.alloc(262_144);
 const HEAD_END = "\r\n\r\n";
 const LAST_CHUNK = "0\r\n\r\n";
 const EMPTY_ANSWER = Buffer.from("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n");
@@ -129,8 +141,12 @@ const ANSWER_BY_PATH: ReadonlyMap<string, Buffer> = new Map(
   ]),
 );
 
-const server = createServer({ noDelay: true }, (socket) => void new Connection(socket));
+const server = createServer();
 server.listen({ port: 0, host: "127.0.0.1", backlog: 4096 }, () => {
+  NODE_SOCKETS.accept(server, {
+    take: (handle) => void new Connection(handle),
+    lost: (errno) => process.stderr.write(`the machine has lost a connection: ${errno}\n`),
+  });
   process.stdout.write(`${(server.address() as AddressInfo).port}\n`);
 });
 process.on("SIGTERM", () => process.exit(0));

@@ -1,10 +1,16 @@
 import { once } from "node:events";
+import { mkdtempDisposableSync } from "node:fs";
+import { createSecureServer, type ServerHttp2Stream } from "node:http2";
 import { connect, createServer, type AddressInfo, type Server } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { TestCertificates } from "../../proxy/testing/test-certificates.ts";
 import { CASES, type Case } from "./cases.ts";
 import type { GeneratorSpec, LoadResult } from "./generator.ts";
-import { LOAD_CORE } from "./pinning.ts";
+import { buildPacedLoad, hasPacedLoad, type PacedLoad, startPacedLoad } from "./paced-load.ts";
+import { LOAD_CORE, PROXY_CORE } from "./pinning.ts";
 import { outputOf, startUntilLine } from "./programs.ts";
 import { connectionsByLoop } from "./two-threads.ts";
 
@@ -55,6 +61,74 @@ test("what is never answered counts as failed, with the time it had waited", asy
   const result = await generate({ case: one, port, seconds: 0.2, rate: 50 });
   expect(result).toMatchObject({ requests: 0, failures: 10 });
   expect(result.p50Ms).toBeGreaterThan(1_000);
+});
+
+describe.runIf(hasPacedLoad)("the paced load", () => {
+  function paced(port: number, name: string, connections: number): PacedLoad {
+    const folder = stack.use(mkdtempDisposableSync(join(tmpdir(), "patina-paced-")));
+    const program = buildPacedLoad(folder.path);
+    return startPacedLoad(caseOf(name), { stack, program, port, connections, rate: 1_000 });
+  }
+
+  test.each(["get-0", "get-1m"])(
+    "has a latency for each request of %s, turn after turn",
+    async (name) => {
+      const command = [process.execPath, scriptPath("upstream.ts")];
+      const { line } = await startUntilLine(command, { stack, cores: PROXY_CORE });
+      const ask = paced(Number(line), name, 4);
+      for (const count of [20, 7])
+        expect((await ask(count)).filter((ms) => ms > 0)).toHaveLength(count);
+    },
+  );
+
+  test("charges a stall to all requests that were due in it", async () => {
+    let stallEnds: Promise<unknown> | null = null;
+    const port = await listen((write) => {
+      stallEnds ??= new Promise((resolve) => setTimeout(resolve, 100));
+      void stallEnds.then(() => write(ANSWER));
+    });
+    expect(Math.min(...(await paced(port, "get-0", 1)(20)))).toBeGreaterThan(50);
+  });
+
+  test("ends at an answer that is not 200", async () => {
+    const port = await listen((write) => write(ANSWER.replace("200 OK", "502 Bad Gateway")));
+    await expect(paced(port, "get-0", 1)(1)).rejects.toThrow("502 Bad Gateway");
+  });
+});
+
+describe("uploads over HTTP/2", () => {
+  /** Against Node's server, which refuses what is beyond its windows, or not of the length that was said. */
+  async function upload(status: number, seconds: number, bodies: number[]): Promise<LoadResult> {
+    const certificates = await TestCertificates.create();
+    stack.defer(() => certificates.remove());
+    const { certificatePem: cert, keyPem: key } = await certificates.issue(["post.bench"]);
+    const server = createSecureServer({ cert, key }).on("stream", (stream: ServerHttp2Stream) => {
+      let bytes = 0;
+      stream.on("data", (piece: Buffer) => (bytes += piece.length)).on("error", () => undefined);
+      stream.on("end", () => {
+        if (stream.closed || stream.destroyed) return;
+        bodies.push(bytes);
+        stream.respond({ ":status": status }, { endStream: true });
+      });
+    });
+    const spec = { case: caseOf("h2-post-1m"), port: await open(server), seconds, rate: null };
+    const command = [process.execPath, scriptPath("h2-uploads.ts"), JSON.stringify(spec)];
+    return JSON.parse(
+      await outputOf(command, { cores: LOAD_CORE, stderr: "ignore" }),
+    ) as LoadResult;
+  }
+
+  test("are whole, and counted when they are answered", async () => {
+    const bodies: number[] = [];
+    let requests = 0;
+    for (let seconds = 0.2; requests === 0; seconds *= 2)
+      ({ requests } = await upload(200, seconds, bodies));
+    expect(bodies.filter((bytes) => bytes === 1_048_576).length).toBeGreaterThanOrEqual(requests);
+  });
+
+  test("end at an answer that is not 200", async () => {
+    await expect(upload(500, 600, [])).rejects.toThrow("ended with 1");
+  });
 });
 
 test.runIf(process.platform === "linux")(

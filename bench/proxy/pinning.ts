@@ -26,6 +26,9 @@ export const LOAD_CORE = "1";
 export const ON_TIME: readonly string[] =
   isPinned && spawnSync("chrt", ["-f", "1", "true"]).status === 0 ? ["chrt", "-f", "1"] : [];
 
+/** The same for one that spins: all that is not `ON_TIME` waits for it, where that is allowed. */
+export const FAVOURED: readonly string[] = ON_TIME.length > 0 ? ["nice", "-n", "-20"] : [];
+
 /** The words in front of a command that pin it. */
 export function pinnedTo(cores: string): string[] {
   return isPinned ? ["taskset", "-c", cores] : [];

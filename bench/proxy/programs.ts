@@ -14,7 +14,8 @@ export interface StartOptions {
   readonly stack: AsyncDisposableStack;
   readonly cores: string;
   readonly env?: Readonly<Record<string, string>>;
-  readonly stderr?: "ignore" | "inherit";
+  readonly stdin?: "pipe";
+  readonly stderr?: "ignore" | "inherit" | "pipe";
 }
 
 /** Starts a command, pinned; it is ended with the stack. */
@@ -23,7 +24,7 @@ export function start(command: readonly string[], options: StartOptions): ChildP
   if (stack.disposed) throw new Error("the benchmark has been ended");
   const [program = "", ...args] = [...pinnedTo(cores), ...command];
   const child = spawn(program, args, {
-    stdio: ["ignore", "pipe", options.stderr ?? "inherit"],
+    stdio: [options.stdin ?? "ignore", "pipe", options.stderr ?? "inherit"],
     env: { ...process.env, ...options.env },
   });
   stack.defer(() => endProcess(child));

@@ -26,12 +26,22 @@ import {
 } from "../../replica/driver/certificates/certificates.ts";
 import { sleep } from "../local-cluster.ts";
 import { percentile, type Bench, type BenchContext, type Sample } from "../measure.ts";
+import { measureAddedLatency } from "./added-latency.ts";
 import { CASES, GET_HOST, GRPC_HOST, hasOpenLoop, isHttp2, POST_HOST, type Case } from "./cases.ts";
-import { allFigures, BESIDE, figureName, IDLE_CASES, PAGE_CASES, type What } from "./figures.ts";
+import {
+  ADDED_LATENCIES,
+  allFigures,
+  BESIDE,
+  figureName,
+  IDLE_CASES,
+  PAGE_CASES,
+  type What,
+} from "./figures.ts";
 import { measureIdle, measurePage, measureThreads } from "./further-cases.ts";
 import { hasH2load } from "./h2load.ts";
 import { closedLoad, hasWrk2, hasWrk, openLoad } from "./load.ts";
 import { hasGrpcUpstream, startGrpcUpstream, startNginxUpstream } from "./native-rivals.ts";
+import { hasPacedLoad } from "./paced-load.ts";
 import { hasBrowser } from "./page.ts";
 import { isPinned, LOAD_CORE, pinSelf } from "./pinning.ts";
 import { svgOf } from "./picture.ts";
@@ -82,7 +92,7 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
   const samples: Samples = Array.from({ length: plan.runs }, () => ({}));
   const parts = { context, rivals, samples };
   for (const one of plan.idle) await measureIdle(parts, one);
-  for (const one of plan.cases) await measureCase({ context, one, plan, rivals, samples });
+  for (const one of plan.cases) await measureCase({ stage, one, plan, rivals, samples });
   if (plan.hasPage) await measurePage(parts);
   if (plan.hasThreads) {
     const { seconds } = plan;
@@ -132,8 +142,8 @@ function describe(plan: Plan, { note, say }: BenchContext): void {
   note(`measured: ${named.join(", ")} (node-net is a bare socket in Node that answers)`);
   if (versions.get("nginx") === null) note("the machine for GETs is ours, nginx not being there");
   note(
-    `closed loop by ${hasWrk ? "wrk, WebSocket and full handshakes by our own generator" : "our own generator, wrk not being installed"}; ` +
-      `open loop at a constant rate by ${hasWrk2 ? "wrk2, WebSocket and full handshakes by " : ""}our own, ` +
+    `closed loop by ${hasWrk ? "wrk, WebSocket, downloads and full handshakes by our own generator" : "our own generator, wrk not being installed"}; ` +
+      `open loop at a constant rate by ${hasWrk2 ? "wrk2, WebSocket, downloads and full handshakes by " : ""}our own, ` +
       "a request's clock starting when it was due",
   );
   if (!hasH2load) note("h2load is not installed: of HTTP/2 no traffic is measured");
@@ -186,13 +196,14 @@ async function createStage(context: BenchContext): Promise<Stage> {
 
 /** The closed loop of all rivals in all runs, then the open one at the rate that comes of it. */
 async function measureCase(parts: {
-  readonly context: BenchContext;
+  readonly stage: Stage;
   readonly one: Case;
   readonly plan: Plan;
   readonly rivals: readonly Rival[];
   readonly samples: Samples;
 }): Promise<void> {
-  const { context, one, plan, rivals, samples } = parts;
+  const { stage, one, plan, rivals, samples } = parts;
+  const { context, folder } = stage;
   context.say(`${one.name}: ${one.about}`);
   const taking = new Set(rivals.filter((rival) => takesPart(rival, one)));
   const leaveOut = (rival: Rival, error: unknown): void => {
@@ -241,6 +252,17 @@ async function measureCase(parts: {
         await sleep(PAUSE_SECONDS * 1_000);
         await measureLatency(rival, sample).catch((error: unknown) => leaveOut(rival, error));
       }
+    }
+    if (hasPacedLoad && one.goals.p99AddedMsAtMost !== undefined) {
+      const { seconds } = plan;
+      await measureAddedLatency(one, {
+        context,
+        folder,
+        rivals: [...taking],
+        samples,
+        seconds,
+        rate,
+      });
     }
   }
   for (const sample of samples) compareWithNginx(one, sample);
@@ -312,8 +334,10 @@ function compareWithNginx(one: Case, sample: Record<string, number>): void {
     const [patina, nginx] = pair(what);
     put(figureName(one.name, BESIDE.ratio, what), patina / nginx);
   }
-  const [patina, nginx] = pair("p99");
-  put(figureName(one.name, BESIDE.difference, "p99"), patina - nginx);
+  for (const what of ["p99", ...ADDED_LATENCIES] as const) {
+    const [patina, nginx] = pair(what);
+    put(figureName(one.name, BESIDE.difference, what), patina - nginx);
+  }
 }
 
 /** Another one begins each time. */

@@ -1,0 +1,58 @@
+/** Builds and drives `paced-load.c`, for latencies that differ by less than a millisecond. */
+import { execFileSync } from "node:child_process";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { fileURLToPath } from "node:url";
+import { requestHeadOf, type Case } from "./cases.ts";
+import { has } from "./installed.ts";
+import { FAVOURED, LOAD_CORE } from "./pinning.ts";
+import { start } from "./programs.ts";
+
+/** Sends so many requests; their latencies in ms, in the order in which they were due. */
+export type PacedLoad = (requests: number) => Promise<number[]>;
+
+export interface PacedLoadOptions {
+  readonly stack: AsyncDisposableStack;
+  /** From `buildPacedLoad`. */
+  readonly program: string;
+  readonly port: number;
+  readonly connections: number;
+  /** Requests per second. */
+  readonly rate: number;
+}
+
+/** Whether it can be built. */
+export const hasPacedLoad = process.platform === "linux" && has("cc", "--version");
+
+/** Returns the path of the program. */
+export function buildPacedLoad(folder: string): string {
+  const program = join(folder, "paced-load");
+  execFileSync("cc", ["-O2", "-Wall", "-Wextra", "-o", program, SOURCE]);
+  return program;
+}
+
+/** For a case in plain HTTP/1.1 without a request body. Its connections last as long as the stack. */
+export function startPacedLoad(one: Case, options: PacedLoadOptions): PacedLoad {
+  const { stack, program, port, connections, rate } = options;
+  const command = [
+    ...FAVOURED,
+    program,
+    ...[port, connections, rate].map(String),
+    requestHeadOf(one),
+  ];
+  const child = start(command, { stack, cores: LOAD_CORE, stdin: "pipe", stderr: "pipe" });
+  const { stdin, stdout, stderr } = child;
+  if (stdin === null || stdout === null || stderr === null) throw new Error("they are piped");
+  // Where it has ended, that is thrown with its own words.
+  stdin.on("error", () => stdin.destroy());
+  const said = stderr.toArray();
+  const lines = createInterface({ input: stdout })[Symbol.asyncIterator]();
+  return async (requests) => {
+    stdin.write(`${requests}\n`);
+    const line = await lines.next();
+    if (line.done === true) throw new Error((await said).join("").trim());
+    return line.value.split(" ").map(Number);
+  };
+}
+
+const SOURCE = fileURLToPath(new URL("./paced-load.c", import.meta.url));

@@ -1,7 +1,7 @@
 /**
- * Load on one proxy: HTTP/2 by h2load, large uploads by `h2-uploads.ts`; all else by wrk and wrk2 where they are installed and can (a
- * closed loop and a constant rate of HTTP requests), which leave the core to the upstream, else by
- * our own generator.
+ * Load on one proxy: HTTP/2 by h2load, large uploads by `h2-uploads.ts`; all else by wrk and wrk2 where
+ * they are installed and can (a closed loop and a constant rate of HTTP requests), which leave the core to
+ * the upstream, else by our own generator.
  */
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";

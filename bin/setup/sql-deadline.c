@@ -38,6 +38,8 @@ static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static pthread_cond_t armed = PTHREAD_COND_INITIALIZER;
 static Watch *watches;
 static int armed_count, has_thread;
+/* Since the thread last looked. It goes on then, so that not every short transaction has to wake it. */
+static int was_armed;
 static pthread_once_t once = PTHREAD_ONCE_INIT;
 static pthread_key_t owner_key;
 
@@ -52,7 +54,8 @@ static void *keep_time(void *unused) {
   (void)unused;
   for (;;) {
     pthread_mutex_lock(&lock);
-    while (armed_count == 0) pthread_cond_wait(&armed, &lock);
+    while (armed_count == 0 && !was_armed) pthread_cond_wait(&armed, &lock);
+    was_armed = 0;
     for (Watch *watch = watches; watch != NULL; watch = watch->next) {
       if (watch->deadline_ms == 0 || now_ms() < watch->deadline_ms) continue;
       watch->is_passed = 1;
@@ -82,6 +85,7 @@ static void set_deadline(sqlite3_context *context, int count, sqlite3_value **va
   pthread_mutex_lock(&lock);
   sqlite3_result_int(context, watch->is_passed);
   armed_count += (ms > 0) - (watch->deadline_ms > 0);
+  was_armed |= ms > 0;
   watch->is_passed = 0;
   watch->deadline_ms = ms > 0 ? now_ms() + ms : 0;
   if (armed_count > 0 && !has_thread && !start_thread())

@@ -95,7 +95,8 @@ class GrowingBody {
 
   /** A small body as a `Buffer`, a large one as an `ArrayBuffer` that can be handed over. */
   whole(): Buffer | ArrayBuffer {
-    return this.#large ?? Buffer.concat(this.#parts);
+    const parts = this.#parts;
+    return this.#large ?? (parts.length === 1 ? (parts[0] as Buffer) : Buffer.concat(parts));
   }
 }
 

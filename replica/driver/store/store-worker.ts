@@ -105,7 +105,10 @@ class WorkLoop {
       return;
     }
     queue.push({ port, id, request, job });
+    if (this.#isScheduled) return;
+    // An idle thread begins at once. The next turn is planned first, so that what comes meanwhile is queued.
     this.#schedule();
+    this.#turn();
   }
 
   #queueOf(request: StoreRequest): Waiting[] {

@@ -35,6 +35,17 @@ test("pauses between bursts do not add up", () => {
   expect(new Set(run(bursts.flat()))).toEqual(new Set(["none"]));
 });
 
+test("bursts that come back soon after a round stop having one, until a pause is long", () => {
+  let mib = 0;
+  const burstThen = (pause: number): Sample[] => [[1, (mib += 10)], ...times(pause, [0, mib])];
+  const pauses = [10, 10, 10, 10, 10, 100, 10];
+  const steps = run(pauses.flatMap(burstThen));
+  const idleSamplesBeforeRound = pauses.map((pause) =>
+    steps.splice(0, pause + 1).indexOf("shrink"),
+  );
+  expect(idleSamplesBeforeRound).toEqual([4, 4, -1, -1, -1, 16, 4]);
+});
+
 type Sample = readonly [utilisation: number, heapMiB: number, processLoad?: number];
 
 function times(count: number, sample: Sample): Sample[] {

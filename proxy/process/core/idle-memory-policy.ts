@@ -10,6 +10,9 @@
  *
  * The second collection moves together what the first has left. A thread with a little steady work grows
  * again each time, so the rest between two rounds grows until the thread is busy.
+ *
+ * A collection also takes compiled code whose objects are all gone, and the next 10,000 requests or so cost
+ * a fifth more. So a thread that is busy again soon after a round waits longer after its next bursts.
  */
 
 export interface ThreadSample {
@@ -29,13 +32,19 @@ export class IdleMemoryPolicy {
   #steps: MemoryStep[] = [];
   #idleSamples = 0;
   #idleSamplesMin = IDLE_SAMPLES_MIN;
+  /** What that is set back to when the thread is busy. */
+  #idleSamplesAfterBurst = IDLE_SAMPLES_MIN;
+  /** Since a round began; null = it is known what came of the last one. */
+  #samplesSinceRound: number | null = null;
+  #hasHadRound = false;
   #leastBytes = 0;
 
   next({ utilisation, processLoad, heapBytes }: ThreadSample): MemoryStep {
+    this.#judgeLastRound(utilisation);
     if (utilisation > BUSY || processLoad > PROCESS_BUSY) {
       this.#steps = [];
       this.#idleSamples = 0;
-      this.#idleSamplesMin = IDLE_SAMPLES_MIN;
+      this.#idleSamplesMin = this.#idleSamplesAfterBurst;
       return "none";
     }
     // A collection is work itself, so a round needs no idle samples.
@@ -46,10 +55,27 @@ export class IdleMemoryPolicy {
     const hasGrown = heapBytes > this.#leastBytes + GROWTH_BYTES_MIN;
     if (this.#idleSamples < this.#idleSamplesMin || !hasGrown) return "none";
     this.#idleSamples = 0;
-    this.#idleSamplesMin = Math.min(4 * this.#idleSamplesMin, IDLE_SAMPLES_MAX);
+    this.#idleSamplesMin = longer(this.#idleSamplesMin);
+    // The first one is for what the start has left, which is worth it whatever follows.
+    if (this.#hasHadRound) this.#samplesSinceRound = 0;
+    this.#hasHadRound = true;
     this.#steps = ["trim", "shrink"];
     return "shrink";
   }
+
+  #judgeLastRound(utilisation: number): void {
+    if (this.#samplesSinceRound === null) return;
+    this.#samplesSinceRound += 1;
+    if (utilisation > BUSY) this.#idleSamplesAfterBurst = longer(this.#idleSamplesAfterBurst);
+    else if (this.#samplesSinceRound >= SOON_SAMPLES)
+      this.#idleSamplesAfterBurst = IDLE_SAMPLES_MIN;
+    else return;
+    this.#samplesSinceRound = null;
+  }
+}
+
+function longer(samples: number): number {
+  return Math.min(4 * samples, IDLE_SAMPLES_MAX);
 }
 
 /** A few hundred requests a second. A collection holds up those that meet it for some milliseconds. */
@@ -63,5 +89,7 @@ const PROCESS_BUSY = 0.3;
  */
 const IDLE_SAMPLES_MIN = 4;
 const IDLE_SAMPLES_MAX = 300;
+/** A minute. */
+const SOON_SAMPLES = 30;
 /** Less is not worth two collections. */
 const GROWTH_BYTES_MIN = 3 * 2 ** 20;

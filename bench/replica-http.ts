@@ -130,7 +130,8 @@ const UPSERT =
   "VALUES (?, ?, ?, ?, ?, ?) ON CONFLICT (id) DO UPDATE SET app_id = excluded.app_id, " +
   "node_id = excluded.node_id, region = excluded.region, state = excluded.state, " +
   "updated_at = excluded.updated_at";
-const WARM_UP = 500;
+/** V8 has compiled most of what a transaction needs by then, and a replica runs for weeks. */
+const WARM_UP = 20_000;
 const SECONDS = 5;
 const BULK_ROWS = 1_000;
 const BULK_TRANSACTIONS = 30;

@@ -26,13 +26,18 @@ export class Liveness {
   /** The number of signs so far. `budgetMs` is that of the loop's phase. */
   read({ progress, idleMs }: LivenessReading, budgetMs: number): number {
     // Less than before: another thread has taken the loop over.
-    const hasIdled = idleMs < this.#idleMs || idleMs - this.#idleMs >= budgetMs * IDLE_SHARE_MIN;
+    const hasIdled = idleMs < this.#idleMs || idleMs - this.#idleMs >= idleMsPerSign(budgetMs);
     if (progress === this.#progress && !hasIdled) return this.#signs;
     this.#progress = progress;
     this.#idleMs = idleMs;
     this.#signs += 1;
     return this.#signs;
   }
+}
+
+/** So long a loop that does nothing but wait goes without a sign. */
+export function idleMsPerSign(budgetMs: number): number {
+  return budgetMs * IDLE_SHARE_MIN;
 }
 
 /** Below it a loop is as busy as it can be: timers and polling alone cost about as much. */

@@ -259,6 +259,17 @@ test("each loop has its own case", () => {
   expect(detector.silentMs(0)).toBe(0);
 });
 
+test("an idle loop with a long budget is not overdue between two signs; a silent one is", () => {
+  const world = new World({ signs: 1, steadyMs: 60_000 });
+  world.turnFor(600);
+  expect(world.detector.overdueMs(0)).toBe(0);
+  world.turnFor(200);
+  expect(world.detector.overdueMs(0)).toBe(200);
+  const silent = new World({ signs: 1, steadyMs: 60_000 });
+  silent.pollFor(200);
+  expect(silent.detector.overdueMs(0)).toBe(200);
+});
+
 test("a loop that turns without a sign of life for a whole budget is judged like a stall", () => {
   const world = new World({ signs: 1 });
   world.turnFor(950);

@@ -32,6 +32,7 @@
  */
 import type { Machine } from "#base/machine.ts";
 import type { LoopPhase, StallAction, StallBudgets } from "../types.ts";
+import { idleMsPerSign } from "./liveness.ts";
 
 /** What one poll saw of one loop. */
 export interface LoopReading {
@@ -203,6 +204,16 @@ export class StallDetector implements Machine<StallInput, StallOutput> {
   /** Milliseconds that loop `loop` has turned without a sign of life, likewise. */
   fruitlessMs(loop: number): number {
     return this.#livelocks[loop]?.silentMs ?? 0;
+  }
+
+  /** Milliseconds by which a beat or a sign of loop `loop` is later than that of an idle loop can be. */
+  overdueMs(loop: number): number {
+    const livelock = this.#livelocks[loop];
+    if (livelock === undefined) return 0;
+    return Math.max(
+      this.silentMs(loop),
+      livelock.silentMs - idleMsPerSign(this.#budgetMs(livelock)),
+    );
   }
 
   #onPoll(readings: readonly LoopReading[], time: { nowMs: number; wallMs: number }): void {

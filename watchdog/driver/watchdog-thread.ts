@@ -161,7 +161,7 @@ class WatchdogThread implements HealthSource {
     const loops = this.#regions.map((region, at) => {
       const { isWatched, beats, phase, nativeThreadId } = readLoop(region);
       // Reading /proc is most of a poll's cost, so it is asked only about a loop that is late.
-      const isLate = this.#stuckMs(at) >= LATE_MS;
+      const isLate = this.#detector.overdueMs(at) >= LATE_MS;
       const thread = isLate ? threadTimes(process.pid, nativeThreadId) : null;
       return { isWatched, beats, phase, signs: this.#signs(at), thread };
     });

@@ -23,6 +23,10 @@ export class IncrementalVacuum {
     this.#all = database.prepare<[], bigint>("PRAGMA page_count").pluck();
   }
 
+  get freePages(): number {
+    return Number(this.#free.get() ?? 0n);
+  }
+
   /** Tells how many columns a transaction changed; the first one has the file looked at. */
   committed(changes: number): void {
     this.#changes += Math.max(1, changes);
@@ -39,7 +43,7 @@ export class IncrementalVacuum {
 
   /** 0 for a file that is small anyway. */
   #freeShare(): number {
-    const free = Number(this.#free.get() ?? 0n);
+    const free = this.freePages;
     return free < PAGES_MIN ? 0 : free / Number(this.#all.get() ?? 1n);
   }
 

@@ -9,6 +9,8 @@ export interface MaintenanceStats {
   readonly checkpoints: WalCheckpointStats;
   /** Versions of which nothing was left, taken out of the record. */
   readonly versionsCleared: number;
+  /** Pages of the file that are free. */
+  readonly freePages: number;
 }
 
 /** Keeps one connection's file in order; `close` it before the connection. */
@@ -25,7 +27,11 @@ export class Maintenance {
   }
 
   get stats(): MaintenanceStats {
-    return { checkpoints: { ...this.#checkpoints.stats }, versionsCleared: this.#versions.cleared };
+    return {
+      checkpoints: { ...this.#checkpoints.stats },
+      versionsCleared: this.#versions.cleared,
+      freePages: this.#vacuum.freePages,
+    };
   }
 
   /** Tells how many columns a transaction changed. */

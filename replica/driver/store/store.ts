@@ -92,8 +92,6 @@ export interface StoreStats extends MaintenanceStats {
   readonly tombstonesCollected: number;
   /** Times that an answer waited for the disk. */
   readonly logSyncs: number;
-  /** Pages of the file that are free. */
-  readonly freePages: number;
 }
 
 /** What became of a change of the schema. */
@@ -376,13 +374,12 @@ export class Store {
   stats(queued: number): StoreStats {
     const { stats: stream, readerCount: streamReaders } = this.publisher;
     const apply = sumOf(this.#applyStats);
-    const freePages = Number(this.#database.pragma("freelist_count", { simple: true }));
     const dbVersion = this.ledger.lastLocal;
     const timeouts = this.#timeouts;
     const fault = this.#fault;
     const { syncs: logSyncs } = this.#log;
     const tombstonesCollected = this.#open.collected?.tombstones ?? 0;
-    const gauges = { streamReaders, queued, dbVersion, freePages, logSyncs, tombstonesCollected };
+    const gauges = { streamReaders, queued, dbVersion, logSyncs, tombstonesCollected };
     const { stats: kept } = this.#kept;
     return { apply, stream, kept, fault, timeouts, ...gauges, ...this.#maintenance.stats };
   }

@@ -10,7 +10,8 @@
  * - CPU per request is user and system time of the whole process tree over the requests of a closed
  *   loop, the supervisor, replica and watchdog of Patina included.
  * - Latencies are those of an open loop at a constant rate, for all alike half of what nginx did in
- *   the closed one; a request's clock starts when it was due. Of HTTP/2 there are none.
+ *   the closed one; a request's clock starts when it was due. Of HTTP/2 there are none. Where
+ *   the p99 has a goal, Patina and nginx are measured more exactly as well (`added-latency.ts`).
  *
  * `--case NAMES`, `--rival NAMES` (with commas), `--seconds N` per measurement, `--markdown FILE`,
  * `--svg FILE`, `--latency no`.

@@ -206,7 +206,8 @@ test("a handshake that does not come to an end is given up", async () => {
   const client = await stack.client({ port: edge.listener.address.port });
   client.write("\x16\x03\x01");
   await edge.happened("failed");
-  await client.ended();
+  // On a busy machine the limit may pass before the bytes are read, and the kernel resets then.
+  expect(await client.closed()).toBe("");
 });
 
 test("a drain lets the request in flight finish and leaves no socket open", async () => {

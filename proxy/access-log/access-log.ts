@@ -14,7 +14,6 @@ import {
 } from "./core/access-line.ts";
 import { LineWriter } from "./core/line-writer.ts";
 import { bytesOf } from "../http1/core/bytes.ts";
-import { withView } from "../http1/core/word-views.ts";
 import type { RequestSummary } from "../types.ts";
 
 export interface AccessLogOptions {
@@ -35,7 +34,7 @@ export class AccessLog {
   #fd: number;
   #inode: number;
   /** What waits to be written. */
-  readonly #out = new LineWriter(withView(new Uint8Array(BLOCK_BYTES)));
+  readonly #out = new LineWriter(new Uint8Array(BLOCK_BYTES));
   #lines = 0;
   /** Memory of the last write, for the next. */
   #spare: Uint8Array | null = null;
@@ -118,7 +117,7 @@ export class AccessLog {
     if (this.#isWriting || this.#lines === 0) return;
     const lines = this.#lines;
     const { bytes, at } = this.#out;
-    this.#out.bytes = this.#spare ?? withView(new Uint8Array(BLOCK_BYTES));
+    this.#out.bytes = this.#spare ?? new Uint8Array(BLOCK_BYTES);
     this.#out.at = 0;
     this.#lines = 0;
     this.#isWriting = true;

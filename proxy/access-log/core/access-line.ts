@@ -2,9 +2,9 @@
  * One finished request as a line of the access log: JSON, or the Common Log Format that every log
  * tool reads.
  */
-import { bytesOf } from "../../http1/core/bytes.ts";
-import { withView } from "../../http1/core/word-views.ts";
+import { textOf } from "../../http1/core/bytes.ts";
 import type { RequestSummary, Upstream } from "../../types.ts";
+import { type Label, labelOf } from "./label.ts";
 import type { LineWriter } from "./line-writer.ts";
 
 /** How a line is written. */
@@ -43,70 +43,70 @@ export function setMilliseconds(iso: Uint8Array, ms: number): void {
 
 function writeJson(out: LineWriter, { summary, cause, time }: AccessLine): void {
   const { head, methodEnd, upstream } = summary;
-  out.all(LABELS.time);
+  out.label(LABELS.time);
   out.all(time);
-  out.all(LABELS.id);
+  out.label(LABELS.id);
   out.quotedBytes(head, summary.idStart, summary.idEnd);
-  out.all(LABELS.client);
+  out.label(LABELS.client);
   out.quoted(summary.clientAddress);
-  out.all(LABELS.method);
+  out.label(LABELS.method);
   out.quotedBytes(head, 0, methodEnd);
-  out.all(LABELS.host);
+  out.label(LABELS.host);
   out.quoted(summary.host);
-  out.all(LABELS.target);
+  out.label(LABELS.target);
   out.quotedBytes(head, methodEnd + 1, summary.targetEnd);
-  out.all(PROTOCOL_TO_STATUS[summary.isHttp2 ? 2 : summary.httpMinor] as Uint8Array);
+  out.label(PROTOCOL_TO_STATUS[summary.isHttp2 ? 2 : summary.httpMinor] as Label);
   out.whole(summary.status);
   // A field without a value is left out.
   writeField(out, LABELS.error, summary.errorCode);
   writeField(out, LABELS.cause, cause);
-  if (upstream !== null) out.all(fieldsOf(upstream, out));
+  if (upstream !== null) out.label(fieldsOf(upstream, out));
   writeField(out, LABELS.pick, summary.pickReason);
-  out.all(LABELS.attempts);
+  out.label(LABELS.attempts);
   out.whole(summary.attempts);
   if (summary.replays > 0) out.text(`,"replays":${summary.replays}`);
   if (summary.isCachedReplay) out.text(',"replay_cached":true');
   writeField(out, LABELS.retrySkipped, summary.retrySkipped);
-  out.all(summary.wasReused ? LABELS.reusedToBytesIn : LABELS.notReusedToBytesIn);
+  out.label(summary.wasReused ? LABELS.reusedToBytesIn : LABELS.notReusedToBytesIn);
   out.whole(summary.bytesIn);
-  out.all(LABELS.bytesOut);
+  out.label(LABELS.bytesOut);
   out.whole(summary.bytesOut);
-  out.all(LABELS.queueMs);
+  out.label(LABELS.queueMs);
   out.milliseconds(summary.queueMs);
-  out.all(LABELS.connectMs);
+  out.label(LABELS.connectMs);
   out.milliseconds(summary.connectMs);
-  out.all(LABELS.firstByteMs);
+  out.label(LABELS.firstByteMs);
   out.milliseconds(summary.firstByteMs);
-  out.all(LABELS.durationMs);
+  out.label(LABELS.durationMs);
   out.milliseconds(summary.durationMs);
-  out.text("}\n");
+  out.label(LABELS.end);
 }
 
 /** What is the same in all lines of an upstream. */
-function fieldsOf(upstream: Upstream, out: LineWriter): Uint8Array {
+function fieldsOf(upstream: Upstream, out: LineWriter): Label {
   let fields = FIELDS_BY_UPSTREAM.get(upstream);
   if (fields === undefined) {
     const start = out.at;
-    out.all(LABELS.app);
+    out.label(LABELS.app);
     out.quoted(upstream.appId);
-    out.all(LABELS.machine);
+    out.label(LABELS.machine);
     out.quoted(upstream.machineId);
-    out.all(LABELS.region);
+    out.label(LABELS.region);
     out.quoted(upstream.region);
-    out.all(LABELS.rttMs);
+    out.label(LABELS.rttMs);
     out.milliseconds(upstream.rttMs);
-    fields = withView(out.bytes.slice(start, out.at));
+    fields = labelOf(textOf(out.bytes, start, out.at));
     out.at = start;
     FIELDS_BY_UPSTREAM.set(upstream, fields);
   }
   return fields;
 }
 
-function writeField(out: LineWriter, label: Uint8Array, text: string): void {
+function writeField(out: LineWriter, label: Label, text: string): void {
   if (text === "") return;
-  out.all(label);
+  out.label(label);
   out.quoted(text);
-  out.text('"');
+  out.label(LABELS.quote);
 }
 
 function writeCommon(out: LineWriter, { summary, time }: AccessLine): void {
@@ -136,34 +136,36 @@ function protocolOf({ httpMinor, isHttp2 }: RequestSummary): string {
 }
 
 /** An upstream never changes. */
-const FIELDS_BY_UPSTREAM = new WeakMap<Upstream, Uint8Array>();
+const FIELDS_BY_UPSTREAM = new WeakMap<Upstream, Label>();
 /** What stands between the values of a line in JSON. */
 const LABELS = {
-  time: bytesOf('{"time":"'),
-  id: bytesOf('","id":"'),
-  client: bytesOf('","client":"'),
-  method: bytesOf('","method":"'),
-  host: bytesOf('","host":"'),
-  target: bytesOf('","target":"'),
-  error: bytesOf(',"error":"'),
-  cause: bytesOf(',"cause":"'),
-  app: bytesOf(',"app":"'),
-  machine: bytesOf('","machine":"'),
-  region: bytesOf('","region":"'),
-  rttMs: bytesOf('","rttMs":'),
-  pick: bytesOf(',"pick":"'),
-  attempts: bytesOf(',"attempts":'),
-  retrySkipped: bytesOf(',"retry_skipped":"'),
-  reusedToBytesIn: bytesOf(',"reused":true,"bytesIn":'),
-  notReusedToBytesIn: bytesOf(',"reused":false,"bytesIn":'),
-  bytesOut: bytesOf(',"bytesOut":'),
-  queueMs: bytesOf(',"queueMs":'),
-  connectMs: bytesOf(',"connectMs":'),
-  firstByteMs: bytesOf(',"firstByteMs":'),
-  durationMs: bytesOf(',"durationMs":'),
+  time: labelOf('{"time":"'),
+  id: labelOf('","id":"'),
+  client: labelOf('","client":"'),
+  method: labelOf('","method":"'),
+  host: labelOf('","host":"'),
+  target: labelOf('","target":"'),
+  error: labelOf(',"error":"'),
+  cause: labelOf(',"cause":"'),
+  app: labelOf(',"app":"'),
+  machine: labelOf('","machine":"'),
+  region: labelOf('","region":"'),
+  rttMs: labelOf('","rttMs":'),
+  pick: labelOf(',"pick":"'),
+  attempts: labelOf(',"attempts":'),
+  retrySkipped: labelOf(',"retry_skipped":"'),
+  reusedToBytesIn: labelOf(',"reused":true,"bytesIn":'),
+  notReusedToBytesIn: labelOf(',"reused":false,"bytesIn":'),
+  bytesOut: labelOf(',"bytesOut":'),
+  queueMs: labelOf(',"queueMs":'),
+  connectMs: labelOf(',"connectMs":'),
+  firstByteMs: labelOf(',"firstByteMs":'),
+  durationMs: labelOf(',"durationMs":'),
+  quote: labelOf('"'),
+  end: labelOf("}\n"),
 } as const;
 const PROTOCOL_TO_STATUS = ["1.0", "1.1", "2.0"].map((version) =>
-  bytesOf(`","protocol":"HTTP/${version}","status":`),
+  labelOf(`","protocol":"HTTP/${version}","status":`),
 );
 const MONTHS = [
   "Jan",

@@ -1,32 +1,57 @@
 /**
  * Writes lines as bytes into a buffer that is used again and again: strings that are made for each request,
- * joined and encoded took 7 % of the CPU time of a request. Values that are bytes already are cheapest; a
- * string costs three times as much.
+ * joined and encoded took 7 % of the CPU time of a request. Labels are cheapest, then bytes; a string costs
+ * three times as much.
  */
-import { copyBytes } from "../../http1/core/word-views.ts";
+import { copyBytes, viewOf } from "../../http1/core/word-views.ts";
+import { type Label, LABEL_WORD_BYTES, labelOf } from "./label.ts";
 
 /** Appends pieces of text; its memory grows as needed. */
 export class LineWriter {
-  bytes: Uint8Array;
   /** Where the next byte goes. */
   at = 0;
+  #bytes!: Uint8Array;
+  #view!: DataView;
+  /** The length of `#bytes`, which V8 would work out anew each time. */
+  #end = 0;
 
   constructor(bytes: Uint8Array) {
     this.bytes = bytes;
+  }
+
+  get bytes(): Uint8Array {
+    return this.#bytes;
+  }
+
+  set bytes(bytes: Uint8Array) {
+    this.#view = viewOf(bytes);
+    this.#bytes = bytes;
+    this.#end = bytes.length;
+  }
+
+  label({ length, words }: Label): void {
+    this.#reserve(length + LABEL_WORD_BYTES);
+    const { at } = this;
+    const view = this.#view;
+    for (let index = 0; index < words.length; index += 1) {
+      view.setFloat64(at + index * LABEL_WORD_BYTES, words[index] as number, true);
+    }
+    this.at = at + length;
   }
 
   /** Writes bytes as they are. */
   all(source: Uint8Array): void {
     const { length } = source;
     this.#reserve(length);
-    copyBytes(source, 0, length, this.bytes, this.at);
+    copyBytes(source, 0, length, this.#bytes, this.at);
     this.at += length;
   }
 
   /** Writes a text of ASCII as it is. */
   text(text: string): void {
     this.#reserve(text.length);
-    const { bytes, at } = this;
+    const { at } = this;
+    const bytes = this.#bytes;
     for (let index = 0; index < text.length; index += 1) bytes[at + index] = text.charCodeAt(index);
     this.at = at + text.length;
   }
@@ -34,7 +59,8 @@ export class LineWriter {
   /** Writes what stands between the quotes of a JSON string; all but printable ASCII is escaped. */
   quoted(text: string): void {
     this.#reserve(text.length * ESCAPED_BYTES_MAX);
-    const { bytes, at } = this;
+    const { at } = this;
+    const bytes = this.#bytes;
     let index = 0;
     for (; index < text.length; index += 1) {
       const code = text.charCodeAt(index);
@@ -48,7 +74,7 @@ export class LineWriter {
   /** The same from a range of bytes, as Latin-1. */
   quotedBytes(source: Uint8Array, start: number, end: number): void {
     this.#reserve((end - start) * ESCAPED_BYTES_MAX);
-    const { bytes } = this;
+    const bytes = this.#bytes;
     let { at } = this;
     let index = start;
     for (; index < end; index += 1, at += 1) {
@@ -72,19 +98,20 @@ export class LineWriter {
   /** Writes milliseconds to the microsecond, which is as fine as they mean anything. */
   milliseconds(ms: number): void {
     const us = Math.round(ms * 1000);
-    if (us === 0) return this.text("0");
+    if (us === 0) return this.label(NO_TIME);
     if (us > 0 && us <= INT32_MAX) {
       const whole = (us / 1000) | 0;
       this.whole(whole);
-      this.text(".");
+      this.label(POINT);
       this.#reserve(DIGITS_MAX);
       this.#digits(us - whole * 1000, 3);
     } else this.text(Number.isFinite(us) ? String(us / 1000) : "null");
   }
 
   #digits(value: number, length: number): void {
-    const { bytes, at } = this;
-    let left = value;
+    const { at } = this;
+    const bytes = this.#bytes;
+    let left = value | 0;
     for (let index = at + length - 1; index >= at; index -= 1) {
       const rest = (left / 10) | 0;
       bytes[index] = ZERO + left - rest * 10;
@@ -96,7 +123,7 @@ export class LineWriter {
   /** One character; there is room for it. */
   #quote(code: number): void {
     if (isPlain(code)) {
-      this.bytes[this.at] = code;
+      this.#bytes[this.at] = code;
       this.at += 1;
     } else if (code === QUOTE) this.text('\\"');
     else if (code === BACKSLASH) this.text("\\\\");
@@ -104,9 +131,12 @@ export class LineWriter {
   }
 
   #reserve(length: number): void {
-    if (this.bytes.length - this.at >= length) return;
-    const grown = new Uint8Array(Math.max(this.bytes.length * 2, this.at + length));
-    grown.set(this.bytes.subarray(0, this.at));
+    if (this.#end - this.at < length) this.#grow(length);
+  }
+
+  #grow(length: number): void {
+    const grown = new Uint8Array(Math.max(this.#end * 2, this.at + length));
+    grown.set(this.#bytes.subarray(0, this.at));
     this.bytes = grown;
   }
 }
@@ -115,6 +145,8 @@ function isPlain(code: number): boolean {
   return code >= SPACE && code <= TILDE && code !== QUOTE && code !== BACKSLASH;
 }
 
+const NO_TIME = labelOf("0");
+const POINT = labelOf(".");
 const SPACE = 0x20;
 const QUOTE = 0x22;
 const ZERO = 0x30;

@@ -13,6 +13,11 @@ export function withView<Bytes extends Uint8Array>(bytes: Bytes): Bytes {
   return Object.defineProperty(bytes, VIEW, { value });
 }
 
+/** The view of some bytes; they are given one if they have none. */
+export function viewOf(bytes: Viewed): DataView {
+  return bytes[VIEW] ?? viewOf(withView(bytes));
+}
+
 /** Copies `start..end` of a source to `at` of another array, which has room for it. */
 // oxlint-disable-next-line max-params -- An object for each call would cost more than the copy.
 export function copyBytes(

@@ -100,13 +100,21 @@ const NAMES: readonly (readonly [string, number])[] = [
 
 const LONGEST = Math.max(...NAMES.map(([text]) => text.length));
 const LETTERS = 32;
-const BY_LENGTH_AND_LETTER: readonly (readonly (readonly [Uint8Array, number])[])[] = Array.from(
-  { length: (LONGEST + 1) * LETTERS },
-  (_, place) =>
-    NAMES.filter(([text]) => placeOf(text.length, text.charCodeAt(0)) === place).map(
-      ([text, name]) => [bytesOf(text), name],
-    ),
+const BY_PLACE = Array.from({ length: (LONGEST + 1) * LETTERS }, (_, place) =>
+  NAMES.filter(([text]) => placeOf(text.length, text.charCodeAt(0)) === place)
+    .map(([text, name]) => String.fromCharCode(name) + text)
+    .join(""),
 );
+/**
+ * Each name behind its number, in the order of their places. All in one array: with an object for each, the
+ * misses of the processor's cache were a third of what a scan costs.
+ */
+const RECORDS = bytesOf(BY_PLACE.join(""));
+/** Where the records of a place begin; they end where those of the next begin. */
+const STARTS = new Uint16Array(BY_PLACE.length + 1);
+for (const [place, { length }] of BY_PLACE.entries()) {
+  STARTS[place + 1] = (STARTS[place] as number) + length;
+}
 
 function placeOf(length: number, first: number): number {
   return length * LETTERS + (first & (LETTERS - 1));
@@ -115,29 +123,29 @@ function placeOf(length: number, first: number): number {
 /** The number of the name in a range, `NAME.other` when it is none of ours. */
 export function nameOf(bytes: Uint8Array, start: number, end: number): number {
   const length = end - start;
-  const candidates =
-    length > LONGEST
-      ? NONE
-      : (BY_LENGTH_AND_LETTER[placeOf(length, bytes[start] as number)] as typeof NONE);
-  for (let index = 0; index < candidates.length; index += 1) {
-    const candidate = candidates[index] as readonly [Uint8Array, number];
-    const likeness = likenessOf(bytes, start, candidate[0]);
-    if (likeness === SAME) return candidate[1];
-    if (likeness === LOOKALIKE) return NAME.lookalike;
+  if (length <= LONGEST) {
+    const place = placeOf(length, bytes[start] as number);
+    const last = STARTS[place + 1] as number;
+    for (let at = STARTS[place] as number; at < last; at += length + 1) {
+      const likeness = likenessOf(bytes, start, at + 1, length);
+      if (likeness === SAME) return RECORDS[at] as number;
+      if (likeness === LOOKALIKE) return NAME.lookalike;
+    }
   }
   // Nearly all names differ in their first letter.
   if (length <= X_FORWARDED.length || lowerOf(bytes[start] as number) !== SMALL_X)
     return NAME.other;
-  const likeness = likenessOf(bytes, start, X_FORWARDED);
+  const likeness = likenessOf(bytes, start, X_FORWARDED_AT, X_FORWARDED.length);
   if (likeness === DIFFERENT) return NAME.other;
   return likeness === SAME ? NAME.xForwardedOther : NAME.lookalike;
 }
 
-function likenessOf(bytes: Uint8Array, start: number, text: Uint8Array): number {
+/** Of the bytes from `start` and those of the records from `textAt`. */
+function likenessOf(bytes: Uint8Array, start: number, textAt: number, length: number): number {
   let likeness = SAME;
-  for (let index = 0; index < text.length; index += 1) {
+  for (let index = 0; index < length; index += 1) {
     const byte = bytes[start + index] as number;
-    const wanted = text[index] as number;
+    const wanted = RECORDS[textAt + index] as number;
     if (lowerOf(byte) === wanted) continue;
     if (wanted !== DASH || IS_ALPHANUMERIC[byte] === 1) return DIFFERENT;
     likeness = LOOKALIKE;
@@ -145,8 +153,8 @@ function likenessOf(bytes: Uint8Array, start: number, text: Uint8Array): number 
   return likeness;
 }
 
-const NONE: readonly (readonly [Uint8Array, number])[] = [];
-const X_FORWARDED = bytesOf("x-forwarded-");
+const X_FORWARDED = "x-forwarded-";
+const X_FORWARDED_AT = BY_PLACE.join("").indexOf(X_FORWARDED);
 const SMALL_X = 0x78;
 const DIFFERENT = 0;
 const LOOKALIKE = 1;

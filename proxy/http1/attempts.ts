@@ -58,7 +58,7 @@ export class Attempts {
   }
 
   /** Milliseconds that are left for connecting. */
-  get #connectLeftMs(): number {
+  #connectLeftMs(): number {
     return this.#connectUntilMs - this.#parts.deadlines.nowMs;
   }
 
@@ -74,7 +74,7 @@ export class Attempts {
         ? { kind: "upstream", upstream, reason: "bound" }
         : ALL_FULL;
     }
-    if (this.#queuedAtMs < 0 && queue.has(this.#queueKey)) {
+    if (this.#queuedAtMs < 0 && queue.has(this.#queueKey())) {
       return record.policy.startsMachines && settings.waker
         ? settings.waker.pickBehind(record)
         : ALL_FULL;
@@ -104,7 +104,7 @@ export class Attempts {
       return pooled;
     }
     commitRequest(this.#parts, record);
-    this.#exchange.client.setDeadline(Math.min(times.connectMs, this.#connectLeftMs));
+    this.#exchange.client.setDeadline(Math.min(times.connectMs, this.#connectLeftMs()));
     return pool.dial(upstream, wantsUpgrade);
   }
 
@@ -116,7 +116,7 @@ export class Attempts {
     if (!isWaking && (code !== "ROUTE_ALL_FULL" || settings.shedder.isShedding)) return false;
     const { route, policy, reachByMs } = this.#record;
     const place = {
-      key: this.#queueKey,
+      key: this.#queueKey(),
       appId: settings.router.appOf(route),
       peer: this.#exchange.client.peer,
       limit: isWaking ? settings.wakeLimit : settings.queueLimit,
@@ -150,7 +150,7 @@ export class Attempts {
   }
 
   /** A request that waits for one machine must not hold up those that could go to any. */
-  get #queueKey(): string {
+  #queueKey(): string {
     const { route, steering, policy, excluded } = this.#record;
     const { forcedMachine, avoidedMachine, forcedRegions } = steering;
     const isForced = forcedMachine !== "" || avoidedMachine !== "" || forcedRegions.length > 0;
@@ -179,7 +179,7 @@ export class Attempts {
       wasRepeated: this.#wasRepeated,
       wasMoved: this.#wasMoved,
       isBudgetSpent: retryBudget.isSpent,
-      isOutOfTime: this.#connectLeftMs <= 0,
+      isOutOfTime: this.#connectLeftMs() <= 0,
     });
     if (decision.kind === "skip") return decision;
     const wasSent = stage === "sent" || stage === "lost-elsewhere";

@@ -141,7 +141,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
     this.#isHeldBack = false;
     // Cut off meanwhile: a late response does not bring it back.
     if (this.#state === "lingering") return;
-    const isAllSaid = !isPersistent && this.#isAllSaid;
+    const isAllSaid = !isPersistent && this.#isAllSaid();
     this.#giveExchange();
     if (isAllSaid) return this.#close();
     if (!isPersistent) return this.#linger();
@@ -206,7 +206,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
       if (at < end && this.isIdle) this.#parse(bytes, at, end);
       else if (at < end) this.#hold(bytes, at, end);
       this.#updateReading();
-    } else if (this.#isBehind) {
+    } else if (this.#isBehind()) {
       this.#hold(bytes, 0, end);
       this.#updateReading();
     } else if (this.#held === null) this.#parse(bytes, 0, end);
@@ -234,7 +234,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
    * Responses wait for the client to read them: no further request is started, or one who pipelines
    * and never reads could fill the memory.
    */
-  get #isBehind(): boolean {
+  #isBehind(): boolean {
     return this.#socket.writableNeedDrain;
   }
 
@@ -247,7 +247,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
   #parse(bytes: Buffer, start: number, end: number): void {
     let at = start;
     this.#isParsing = true;
-    while (this.#state === "head" && at < end && !this.#isBehind) {
+    while (this.#state === "head" && at < end && !this.#isBehind()) {
       const isNew = this.#head === null;
       const head = (this.#head ??= this.#parts.requestHeads.take());
       const verdict = head.parse(bytes, at, end);
@@ -270,12 +270,12 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
     this.#isParsing = false;
     if (this.#state === "lingering") return;
     if (at < end) this.#hold(bytes, at, end);
-    if (this.#isFirstRequestPartial) this.#socket.acknowledge?.();
+    if (this.#isFirstRequestPartial()) this.#socket.acknowledge?.();
     if (this.#hasEnded) this.#afterEnd();
     this.#updateReading();
   }
 
-  get #isFirstRequestPartial(): boolean {
+  #isFirstRequestPartial(): boolean {
     if (this.#requestCount > 1) return false;
     return this.#requestCount === 0 || this.#exchange?.isRequestWhole === false;
   }
@@ -352,7 +352,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
   /** Nothing more comes; what is held is still served. */
   #afterEnd(): void {
     if (this.#state === "busy") this.#exchange?.clientEnded();
-    else if (this.#held === null || !this.#isBehind) this.#linger();
+    else if (this.#held === null || !this.#isBehind()) this.#linger();
   }
 
   /** Keeps bytes for later: a view where nobody reads over them. */
@@ -365,7 +365,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
 
   /** Reads on unless somebody is behind; the socket is touched only when that changes. */
   #updateReading(): void {
-    const isWaiting = this.#state === "busy" || (this.#state === "head" && this.#isBehind);
+    const isWaiting = this.#state === "busy" || (this.#state === "head" && this.#isBehind());
     const heldBytes = this.#held === null ? 0 : this.#held.length;
     const isFull = heldBytes >= this.#parts.settings.sizes.pipelinedBytesMax;
     const shouldPause = isWaiting && (this.#isHeldBack || isFull);
@@ -419,7 +419,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
    * the network has taken all of the response: then there is nothing to linger for. With TLS an end
    * is a message of its own, which has to go out.
    */
-  get #isAllSaid(): boolean {
+  #isAllSaid(): boolean {
     return (
       this.#isClientsLast &&
       !this.#share.isTls &&

@@ -81,7 +81,7 @@ export class RequestUpload {
 
   /** Makes ready for a replay; false = the body is too large for one. */
   rewind(): boolean {
-    if (!this.isAtHand || !this.#mayReplay) return false;
+    if (!this.isAtHand || !this.#mayReplay()) return false;
     if (this.bodySent === "gone") this.bodySent = "kept";
     return true;
   }
@@ -213,13 +213,13 @@ export class RequestUpload {
   #keep(bytes: Buffer, start: number, end: number): void {
     if (!this.isAtHand) return;
     this.bodySent = this.#mayRetry(this.#kept.length + end - start) ? "kept" : "gone";
-    const isWanted = this.bodySent === "kept" || this.#mayReplay;
+    const isWanted = this.bodySent === "kept" || this.#mayReplay();
     if (isWanted) this.#kept.add(bytes, start, end);
     if (!isWanted || this.#kept.isOverLimit) this.release();
   }
 
   /** By the declared length, so that the outcome does not depend on how soon a machine answers. */
-  get #mayReplay(): boolean {
+  #mayReplay(): boolean {
     const { policy, isLocal } = this.#context.record;
     return policy.replays && !isLocal && this.knownBytes <= policy.replayBodyBytesMax;
   }

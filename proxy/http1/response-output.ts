@@ -38,7 +38,7 @@ export class ResponseOutput {
     const { client, record } = this.#context;
     if (this.#isBuffering) {
       this.#buffer.add(bytes, 0, bytes.length);
-      if (this.#isFull) this.pause();
+      if (this.#isFull()) this.pause();
       return false;
     }
     record.bytesOut += bytes.length;
@@ -74,10 +74,10 @@ export class ResponseOutput {
   }
 
   resumeIfRoom(): void {
-    if (!this.hasBuffered || !this.#isFull) this.resume();
+    if (!this.hasBuffered || !this.#isFull()) this.resume();
   }
 
-  get #isFull(): boolean {
+  #isFull(): boolean {
     const { length, isOverLimit } = this.#buffer;
     return isOverLimit || length >= this.#context.record.policy.bufferBytesMax;
   }

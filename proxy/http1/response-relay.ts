@@ -141,12 +141,12 @@ export class ResponseRelay {
     const stop = this.#body.advance(bytes, start, end);
     if (stop < 0) return this.#refuse(this.#body.refusal);
     if (stop < end) this.isUpstreamPersistent = false;
-    const isAsItCame = this.#ranges === null && this.#editCount === 0;
+    const isAsItCame = this.#ranges === null && this.#editCount() === 0;
     if (isAsItCame && connection !== null && connection.ownsBytes(bytes)) {
       if (this.output.write(bytes.subarray(start, stop))) connection.releaseBytes(bytes);
     } else {
       const { writer, responseSlab } = parts;
-      responseSlab.reserve(stop - start + this.#editCount);
+      responseSlab.reserve(stop - start + this.#editCount());
       writer.target = responseSlab.bytes;
       writer.at = responseSlab.at;
       this.#putBody(bytes, start, stop);
@@ -185,12 +185,12 @@ export class ResponseRelay {
 
   /** The client closed its sending side, and reads on or is gone. */
   clientEnded(): void {
-    this.#pace.clientEnded(this.#canProbe);
+    this.#pace.clientEnded(this.#canProbe());
   }
 
   /** The deadline has passed: whose fault that is. */
   judgeLate(): LateSide {
-    return this.#pace.judge(this.#canProbe, this.output.isPaused);
+    return this.#pace.judge(this.#canProbe(), this.output.isPaused);
   }
 
   #moved(): BodyVerdict {
@@ -199,7 +199,7 @@ export class ResponseRelay {
     return "more";
   }
 
-  get #canProbe(): boolean {
+  #canProbe(): boolean {
     return this.#ranges === null && this.#body.isBetweenChunks && !this.output.hasBuffered;
   }
 
@@ -293,7 +293,7 @@ export class ResponseRelay {
     const appLines = this.#editForApp(head, window);
     const addedBytes =
       appLines.length + RESPONSE_ADDED_BYTES_MAX + idBytes + client.addedLines.length;
-    responseSlab.reserve(head.length + addedBytes + bodyBytes + this.#editCount);
+    responseSlab.reserve(head.length + addedBytes + bodyBytes + this.#editCount());
     writer.source = window.bytes;
     writer.base = window.start;
     writer.target = responseSlab.bytes;
@@ -335,7 +335,7 @@ export class ResponseRelay {
       this.#context.parts.responseSlab.rewind(taken);
   }
 
-  get #editCount(): number {
+  #editCount(): number {
     return this.#body.edits?.count ?? 0;
   }
 
@@ -344,7 +344,7 @@ export class ResponseRelay {
     const { writer } = this.#context.parts;
     const ranges = this.#ranges;
     if (ranges === null) {
-      if (this.#editCount === 0) writer.put(bytes, start, end);
+      if (this.#editCount() === 0) writer.put(bytes, start, end);
       else this.#body.edits?.copy(writer, bytes, { start, end });
       return;
     }

@@ -70,7 +70,7 @@ export class MachineSession implements MachineConnection, SessionOwner, Upstream
   get hasRoom(): boolean {
     const max = Math.min(this.session.settings.streamsMax, STREAMS_MAX);
     const count = this.session.streamCount + this.#waiting.length;
-    return !this.#isOver && this.session.hasRoom && count < max && this.#silentMs < DOUBTED_MS;
+    return !this.#isOver && this.session.hasRoom && count < max && this.#silentMs() < DOUBTED_MS;
   }
 
   get isIdle(): boolean {
@@ -86,7 +86,7 @@ export class MachineSession implements MachineConnection, SessionOwner, Upstream
 
   /** Closes a connection whose machine does not answer. */
   judge(): void {
-    if (this.#silentMs >= GONE_MS) this.#end("ETIMEDOUT");
+    if (this.#silentMs() >= GONE_MS) this.#end("ETIMEDOUT");
   }
 
   close(): void {
@@ -189,7 +189,7 @@ export class MachineSession implements MachineConnection, SessionOwner, Upstream
   }
 
   /** How long it owes an answer. */
-  get #silentMs(): number {
+  #silentMs(): number {
     return this.#askedAtMs === 0 ? 0 : this.parts.deadlines.nowMs - this.#askedAtMs;
   }
 

@@ -55,34 +55,34 @@ export class NodeHandle implements SocketHandle {
   }
 
   placeOf(side: "local" | "remote"): Place | undefined {
-    if (this.#isGone) return undefined;
+    if (this.#isGone()) return undefined;
     const status = this.#handle[side === "local" ? "getsockname" : "getpeername"](ADDRESS);
     return status === 0 ? { host: ADDRESS.address, port: ADDRESS.port } : undefined;
   }
 
   pause(): void {
-    if (!this.#isGone) this.#handle.readStop();
+    if (!this.#isGone()) this.#handle.readStop();
   }
 
   resume(): void {
-    if (!this.#isGone && !this.#hasPeerEnded) this.#handle.readStart();
+    if (!this.#isGone() && !this.#hasPeerEnded) this.#handle.readStart();
   }
 
   write(bytes: Uint8Array): number {
-    return this.#isGone
+    return this.#isGone()
       ? BROKEN_PIPE
       : this.#statusOf(this.#handle.writeBuffer(null, bytes), bytes);
   }
 
   writeAll(pieces: readonly Uint8Array[]): number {
-    if (this.#isGone) return BROKEN_PIPE;
+    if (this.#isGone()) return BROKEN_PIPE;
     return this.#statusOf(this.#handle.writev(null, pieces, true), pieces);
   }
 
   shutdown(then: () => void): void {
     const request = Object.assign(new ShutdownWrap(), { oncomplete: then });
     // Else it is done already, or the peer is gone, which the next read says.
-    if (this.#isGone || this.#handle.shutdown(request) !== 0) process.nextTick(then);
+    if (this.#isGone() || this.#handle.shutdown(request) !== 0) process.nextTick(then);
   }
 
   close(isReset: boolean): void {
@@ -92,7 +92,7 @@ export class NodeHandle implements SocketHandle {
   }
 
   /** Node has closed it after an error of TLS, and is yet to say so. */
-  get #isGone(): boolean {
+  #isGone(): boolean {
     return this.#stream?.destroyed === true;
   }
 

@@ -48,16 +48,25 @@ export class Connection {
 
   /** Takes one Connection line; false = it lists more names than anybody needs. */
   take(bytes: Uint8Array, base: number, place: FramingLine): boolean {
-    return eachListElement(bytes, valueOf(base, place), (start, end) => {
-      this.optionCount += 1;
-      if (this.optionCount > OPTIONS_MAX) return false;
-      const range = { start, end };
-      if (equalsIgnoringCase(bytes, range, "close")) this.hasClose = true;
-      else if (equalsIgnoringCase(bytes, range, "keep-alive")) this.hasKeepAlive = true;
-      else if (equalsIgnoringCase(bytes, range, "upgrade")) this.hasUpgrade = true;
-      else this.hasNominations = true;
-      return true;
+    const value = valueOf(base, place);
+    // Nearly always it is one of the usual three alone.
+    if (this.#takeUsual(bytes, value)) return ++this.optionCount <= OPTIONS_MAX;
+    return this.#takeList(bytes, value);
+  }
+
+  #takeList(bytes: Uint8Array, list: Range): boolean {
+    return eachListElement(bytes, list, (start, end) => {
+      if (!this.#takeUsual(bytes, { start, end })) this.hasNominations = true;
+      return ++this.optionCount <= OPTIONS_MAX;
     });
+  }
+
+  #takeUsual(bytes: Uint8Array, option: Range): boolean {
+    if (equalsIgnoringCase(bytes, option, "keep-alive")) this.hasKeepAlive = true;
+    else if (equalsIgnoringCase(bytes, option, "close")) this.hasClose = true;
+    else if (equalsIgnoringCase(bytes, option, "upgrade")) this.hasUpgrade = true;
+    else return false;
+    return true;
   }
 
   /**

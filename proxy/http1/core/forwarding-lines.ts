@@ -63,7 +63,7 @@ export function writeForwarding(out: HeadWriter, { target }: RequestHead, peer: 
   else {
     out.all(peer.listener.linesToPort);
     out.copy(target.portStart, target.hostEnd);
-    out.all(LINE_END);
+    out.endLine();
   }
   if (target.hostEnd > target.hostStart) putHost(out, target, X_FORWARDED_HOST);
 }
@@ -77,7 +77,7 @@ export function appendForwarding(out: HeadWriter, head: RequestHead, peer: PeerB
     out.all(LIST_COMMA);
   });
   out.text(peer.address);
-  out.all(LINE_END);
+  out.endLine();
   const proto = keepFirst(out, lines, { name: NAME.xForwardedProto, prefix: X_FORWARDED_PROTO });
   if (proto < 0) out.line(X_FORWARDED_PROTO, peer.listener.proto);
   const host = keepFirst(out, lines, { name: NAME.xForwardedHost, prefix: X_FORWARDED_HOST });
@@ -131,14 +131,14 @@ export function writeForwarded(out: HeadWriter, head: RequestHead, peer: PeerBlo
     out.copy(target.hostStart, target.hostEnd);
     out.all(QUOTE);
   }
-  out.all(LINE_END);
+  out.endLine();
 }
 
 /** Writes the host of a request, its port included, as a line. */
 export function putHost(out: HeadWriter, target: RequestHead["target"], prefix: Uint8Array): void {
   out.all(prefix);
   out.copy(target.hostStart, target.hostEnd);
-  out.all(LINE_END);
+  out.endLine();
 }
 
 /** Copies the first line of a name; the answer is its index, or -1. */
@@ -154,7 +154,7 @@ function keepFirst(
   if (first < 0) return first;
   out.all(prefix);
   out.value(lines, first);
-  out.all(LINE_END);
+  out.endLine();
   return first;
 }
 
@@ -184,7 +184,7 @@ function putPort(
     const isSecure = SECURE_PROTOS.some((proto) => startsIgnoringCase(source, at, proto));
     out.all(isSecure ? listener.httpsPort : HTTP_PORT);
   }
-  out.all(LINE_END);
+  out.endLine();
 }
 
 /**
@@ -267,4 +267,3 @@ const FORWARDED = bytesOf("forwarded: ");
 const FORWARDED_HOST = bytesOf(';host="');
 const QUOTE = bytesOf('"');
 const LIST_COMMA = bytesOf(", ");
-const LINE_END = bytesOf("\r\n");

@@ -3,7 +3,7 @@
  * ranges are copied. What is written is decided in `request-head-writer.ts` and
  * `response-head-writer.ts`.
  */
-import { bytesOf } from "./bytes.ts";
+import { bytesOf, CR, LF } from "./bytes.ts";
 import { STRIDE, VALUE_END, VALUE_START, type HeaderLines } from "./header-lines.ts";
 import { copyBytes } from "./word-views.ts";
 
@@ -56,18 +56,26 @@ export class HeadWriter {
     this.put(bytes, 0, bytes.length);
   }
 
+  /** Writes CRLF. */
+  endLine(): void {
+    const { target, at } = this;
+    target[at] = CR;
+    target[at + 1] = LF;
+    this.at = at + 2;
+  }
+
   /** Writes a line of ours; the prefix is its name up to the value. */
   line(prefix: Uint8Array, value: Uint8Array): void {
     this.all(prefix);
     this.all(value);
-    this.all(LINE_END);
+    this.endLine();
   }
 
   /** The same with a text of Latin-1. */
   textLine(prefix: Uint8Array, value: string): void {
     this.all(prefix);
     this.text(value);
-    this.all(LINE_END);
+    this.endLine();
   }
 
   /** Copies the value of a source's line. */
@@ -79,4 +87,3 @@ export class HeadWriter {
 }
 
 const EMPTY = new Uint8Array(0);
-const LINE_END = bytesOf("\r\n");

@@ -58,11 +58,11 @@ export function writeResponseHead(out: HeadWriter, head: ResponseHead, parts: Re
   if (parts.hasVia !== false) out.all(out.via[head.minor as 0 | 1]);
   out.all(X_REQUEST_ID);
   out.put(parts.id.bytes, parts.id.start, parts.id.end);
-  out.all(LINE_END);
-  out.all(parts.addedLines);
+  out.endLine();
+  if (parts.addedLines.length > 0) out.all(parts.addedLines);
   if (offersUpgrade) out.all(CONNECTION_UPGRADE);
-  out.all(parts.connection);
-  out.all(LINE_END);
+  if (parts.connection.length > 0) out.all(parts.connection);
+  out.endLine();
 }
 
 /** Values of the Connection header of a response. */
@@ -107,4 +107,3 @@ const LOOP_DETECTED = 508;
 const UPGRADE_REQUIRED = 426;
 const STATUS_VERSION = bytesOf("HTTP/1.1");
 const X_REQUEST_ID = bytesOf("x-request-id: ");
-const LINE_END = bytesOf("\r\n");

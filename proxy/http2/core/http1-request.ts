@@ -71,7 +71,7 @@ export class Http1Request {
     if (!this.#putRequestLine(isTunnel)) return false;
     if (!this.#putFields(fields, first, { isLast, isTunnel })) return false;
     if (isTunnel) out.text(`sec-websocket-key: ${newKey()}\r\n`);
-    out.all(LINE_END);
+    out.endLine();
     return true;
   }
 
@@ -125,7 +125,7 @@ export class Http1Request {
     if (!this.#hasPseudo(AUTHORITY)) return true;
     out.all(HOST);
     this.#putPseudo(AUTHORITY);
-    out.all(LINE_END);
+    out.endLine();
     return true;
   }
 
@@ -207,7 +207,7 @@ export class Http1Request {
       separator = COOKIE_SEPARATOR;
       out.copy(entries[field + 2] as number, entries[field + 3] as number);
     }
-    out.all(LINE_END);
+    out.endLine();
   }
 
   #putFraming(request: {
@@ -220,7 +220,7 @@ export class Http1Request {
       this.body = REQUEST_BODY.tunnel;
       out.all(UPGRADE);
       this.#putPseudo(PROTOCOL);
-      out.all(LINE_END);
+      out.endLine();
     } else if (request.isLast) {
       this.body = REQUEST_BODY.none;
       // Some servers of HTTP/1.1 want to be told (RFC 9110 section 8.6).
@@ -300,7 +300,6 @@ const VERSION = bytesOf(" HTTP/1.1\r\n");
 const CONNECT_LINE = bytesOf("CONNECT /");
 const GET = bytesOf("GET");
 const HOST = bytesOf("host: ");
-const LINE_END = bytesOf("\r\n");
 const COOKIE_LINE = bytesOf("cookie: ");
 const COOKIE_SEPARATOR = bytesOf("; ");
 const BODY_METHODS = ["post", "put", "patch"] as const;

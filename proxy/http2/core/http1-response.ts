@@ -57,7 +57,7 @@ export class Http1Response {
     if (this.isChunked) out.all(CHUNKED);
     const isBodiless = isInterim || isHead || this.status === 204 || this.status === 304;
     if (isLast && !hasLength && !isBodiless) out.all(NO_BODY);
-    out.all(LINE_END);
+    out.endLine();
     return true;
   }
 
@@ -85,4 +85,3 @@ const VERSION = bytesOf("HTTP/1.1 ");
 const NO_REASON = bytesOf(" \r\n");
 const CHUNKED = bytesOf("transfer-encoding: chunked\r\n");
 const NO_BODY = bytesOf("content-length: 0\r\n");
-const LINE_END = bytesOf("\r\n");

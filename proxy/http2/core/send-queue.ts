@@ -33,7 +33,7 @@ export class SendQueue {
     const mayBegin = isServed || this.#line.length === 0;
     const stop = isServed && this.#line.length > 0 ? Math.min(end, start + this.#turnBytes) : end;
     while (mayBegin && at < stop) {
-      const room = this.#isBehind ? 0 : Math.min(stream.sendWindow, this.#window);
+      const room = this.#isBehind() ? 0 : Math.min(stream.sendWindow, this.#window);
       const length = Math.min(FRAME_BYTES_MAX, room, stop - at);
       if (length <= 0) break;
       this.#output.data(
@@ -71,7 +71,7 @@ export class SendQueue {
   /** Lets streams go on in turn while there is room. */
   serve(): void {
     if (this.#served !== null) return;
-    while (this.#line.length > 0 && this.#window > 0 && !this.#isBehind) {
+    while (this.#line.length > 0 && this.#window > 0 && !this.#isBehind()) {
       const stream = this.#line.shift() as Stream;
       this.#served = stream;
       this.#turnBytes = FRAME_BYTES_MAX;
@@ -88,7 +88,7 @@ export class SendQueue {
   }
 
   /** The network has not taken what was written, and as much again waits. */
-  get #isBehind(): boolean {
+  #isBehind(): boolean {
     if (this.#output.isFull) this.#write();
     return this.#output.isFull;
   }

@@ -1,54 +1,101 @@
 /**
  * IP addresses between text and bytes. An address has one text here: IPv4 as such, also where it stands in
  * IPv6 (`::ffff:192.0.2.1`); IPv6 as RFC 5952 writes it.
+ *
+ * Each connection to a dual-stack listener comes through here several times, so texts are read in one pass,
+ * without pieces of them being made.
  */
 
 /** The text of an address in 4 or 16 bytes of network order; IPv4 in IPv6 is IPv4. */
 export function addressText(bytes: Uint8Array): string {
-  if (bytes.length === 4) return bytes.join(".");
-  if (MAPPED.every((byte, at) => byte === bytes[at])) return bytes.subarray(12).join(".");
-  const groups: string[] = [];
-  for (let at = 0; at < 16; at += 2) {
-    groups.push(((bytes[at] as number) * 256 + (bytes[at + 1] as number)).toString(16));
+  if (bytes.length === 4) return ipv4Text(bytes, 0);
+  if (MAPPED.every((byte, at) => byte === bytes[at])) return ipv4Text(bytes, MAPPED.length);
+  let [gapStart, gapEnd] = [0, 0];
+  for (let start = 0, end = 1; end <= GROUPS; end += 1) {
+    if (groupAt(bytes, end - 1) !== 0) start = end;
+    else if (end - start > gapEnd - gapStart) [gapStart, gapEnd] = [start, end];
   }
-  let best = { start: 0, length: 0 };
-  for (let start = 0; start < 8; start += 1) {
-    let length = 0;
-    while (groups[start + length] === "0") length += 1;
-    if (length > best.length) best = { start, length };
-  }
-  if (best.length < 2) return groups.join(":");
-  const before = groups.slice(0, best.start).join(":");
-  return `${before}::${groups.slice(best.start + best.length).join(":")}`;
+  if (gapEnd - gapStart < 2) return groupsText(bytes, 0, GROUPS);
+  return `${groupsText(bytes, 0, gapStart)}::${groupsText(bytes, gapEnd, GROUPS)}`;
 }
 
-/** The 16 bytes of an IPv6 address, `null` for any other text. */
+/** Groups `start..end` of an IPv6 address, each written out. */
+export function groupsText(bytes: Uint8Array, start: number, end: number): string {
+  let text = "";
+  for (let group = start; group < end; group += 1) {
+    const value = groupAt(bytes, group);
+    if (group > start) text += ":";
+    for (let shift = 12; shift >= 0; shift -= 4) {
+      if (value >> shift !== 0 || shift === 0) text += HEX_DIGITS.charAt((value >> shift) & 0xf);
+    }
+  }
+  return text;
+}
+
+/** The 16 bytes of an IPv6 address, `null` for any other text. A zone is left out. */
 export function ipv6Bytes(text: string): Uint8Array | null {
-  // The last colon is the only place to cut at: with one at any digit, time grows with the square.
-  const [, front, last = ""] = /^([\da-f:]*:)([\da-f.]*)(?:%.+)?$/i.exec(text) ?? [];
-  if (front === undefined) return null;
-  const ipv4 = last.includes(".") ? ipv4Bytes(last) : null;
-  if (last.includes(".") && ipv4 === null) return null;
-  const halves = `${front}${ipv4 === null ? last : "0:0"}`.split("::");
-  if (halves.length > 2) return null;
-  const [before = [], after = []] = halves.map((half) => (half === "" ? [] : half.split(":")));
-  const missing = 8 - before.length - after.length;
-  if (halves.length === 2 ? missing < 1 : missing !== 0) return null;
-  const groups = [...before, ...Array.from({ length: missing }, () => "0"), ...after];
-  if (!groups.every((group) => /^[\da-f]{1,4}$/i.test(group))) return null;
-  const bytes = Uint8Array.from(
-    groups.map((group) => parseInt(group, 16)).flatMap((group) => [group >> 8, group & 0xff]),
-  );
-  if (ipv4 !== null) bytes.set(ipv4, 12);
-  return bytes;
+  const zoneAt = text.indexOf("%");
+  if (zoneAt >= 0 && !ZONE.test(text)) return null;
+  const end = zoneAt < 0 ? text.length : zoneAt;
+  const bytes = new Uint8Array(16);
+  let filled = 0;
+  let gapAt = text.startsWith("::") ? 0 : -1;
+  for (let at = gapAt === 0 ? 2 : 0; at < end;) {
+    const start = at;
+    let value = 0;
+    for (; at - start < 4 && digitAt(text, at) >= 0; at += 1)
+      value = value * 16 + digitAt(text, at);
+    if (at === start || filled === 16) return null;
+    if (text[at] === ".") {
+      const ipv4 = filled > 12 ? null : ipv4Bytes(text.slice(start, end));
+      if (ipv4 === null) return null;
+      for (const byte of ipv4) bytes[filled++] = byte;
+      break;
+    }
+    bytes[filled++] = value >> 8;
+    bytes[filled++] = value & 0xff;
+    if (at === end) break;
+    if (text[at++] !== ":" || at === end) return null;
+    if (text[at] !== ":") continue;
+    if (gapAt >= 0) return null;
+    gapAt = filled;
+    at += 1;
+  }
+  if (gapAt < 0 !== (filled === 16)) return null;
+  const gapEnd = gapAt + 16 - filled;
+  return gapAt < 0 ? bytes : bytes.copyWithin(gapEnd, gapAt, filled).fill(0, gapAt, gapEnd);
 }
 
 /** The 4 bytes of an IPv4 address without leading zeros, `null` for any other text. */
 export function ipv4Bytes(text: string): Uint8Array | null {
-  const parts = text.split(".");
-  const isGood = parts.every((part) => /^(?:0|[1-9]\d{0,2})$/.test(part) && Number(part) < 256);
-  return parts.length === 4 && isGood ? Uint8Array.from(parts, Number) : null;
+  if (!IPV4.test(text)) return null;
+  const bytes = new Uint8Array(4);
+  for (let at = 0, filled = 0; at < text.length; at += 1) {
+    if (text[at] === ".") filled += 1;
+    else bytes[filled] = (bytes[filled] as number) * 10 + digitAt(text, at);
+  }
+  return bytes;
 }
 
+function ipv4Text(bytes: Uint8Array, at: number): string {
+  return `${bytes[at]}.${bytes[at + 1]}.${bytes[at + 2]}.${bytes[at + 3]}`;
+}
+
+function groupAt(bytes: Uint8Array, group: number): number {
+  return (bytes[group * 2] as number) * 256 + (bytes[group * 2 + 1] as number);
+}
+
+/** The value of a hexadecimal digit; -1 for another character, and behind the end. */
+function digitAt(text: string, at: number): number {
+  const code = at < text.length ? text.charCodeAt(at) : 0;
+  if (code >= 0x30 && code <= 0x39) return code - 0x30;
+  const lower = code | 0x20;
+  return lower >= 0x61 && lower <= 0x66 ? lower - 0x61 + 10 : -1;
+}
+
+const GROUPS = 8;
+const HEX_DIGITS = "0123456789abcdef";
+const ZONE = /^[^%]*%.+$/;
+const IPV4 = /^(?:(?:25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)(?:\.(?!$)|$)){4}$/;
 /** `::ffff:0:0/96`. */
 const MAPPED = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 255, 255];

@@ -2,8 +2,8 @@
  * Connections by client, so that one client cannot have them all. A client is an IPv4 address, or
  * the first 64 bits of an IPv6 address: whoever has one address of such a network has all of them.
  */
+import { addressText, groupsText, ipv6Bytes } from "#base/ip-address.ts";
 import { KeyedCounts, type KeyedCountsOptions } from "#base/keyed-counts.ts";
-import { clientAddress } from "./client-address.ts";
 
 /** What clients are counted in. */
 export interface ClientCountsOptions extends KeyedCountsOptions {
@@ -34,18 +34,12 @@ export class ClientCounts {
 
 /** What stands for a client: the address, or four groups of an IPv6 one. */
 export function clientOf(address: string): string {
-  const plain = clientAddress(address);
-  if (!plain.includes(":") || plain.startsWith(NAT64)) return plain;
-  const [head = "", tail] = address.split("::");
-  const groups = head === "" ? [] : head.split(":");
-  const after = tail === undefined || tail === "" ? 0 : tail.split(":").length;
-  const missing = tail === undefined ? 0 : Math.max(0, 8 - groups.length - after);
-  const all = [
-    ...groups,
-    ...Array.from({ length: missing }, () => "0"),
-    ...(tail ?? "").split(":"),
-  ];
-  return `${all.slice(0, 4).join(":")}::/64`;
+  const bytes = address.includes(":") ? ipv6Bytes(address) : null;
+  if (bytes === null) return address;
+  const plain = addressText(bytes);
+  return !plain.includes(":") || plain.startsWith(NAT64)
+    ? plain
+    : `${groupsText(bytes, 0, 4)}::/64`;
 }
 
 /** Clients with IPv4 as hosts without have them (RFC 6052): one address each. */

@@ -1,6 +1,6 @@
 /**
- * Fixed text of a log line, in the form in which it is written fastest: eight bytes in each number. A line has
- * some twenty, and a copy from an array of bytes costs more in V8's checks than in moving them.
+ * Fixed text of a log line, in the form in which it is written fastest: eight bytes in each number.
+ * A line has some twenty, and a copy from an array of bytes costs more in V8's checks than in moving them.
  */
 import { assert } from "#base/errors.ts";
 
@@ -10,6 +10,7 @@ export interface Label {
   readonly words: readonly number[];
 }
 
+/** Of a double. */
 export const LABEL_WORD_BYTES = 8;
 
 export function labelOf(text: string): Label {

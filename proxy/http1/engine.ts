@@ -43,6 +43,7 @@ import { LoadShedder, type OverloadRules } from "./core/load-shedder.ts";
 import { refuseSocket } from "./refused-socket.ts";
 import { EngineParts, FreeList } from "./engine-parts.ts";
 import { Exchange } from "./exchange.ts";
+import { LastInstances } from "./last-instances.ts";
 import { clientFacts, type ListenerShare } from "./listener-share.ts";
 
 export interface EngineOptions {
@@ -184,13 +185,14 @@ export class Engine {
     const { observer, sizes } = this.#parts.settings;
     const speakHttp2: ListenerShare["speakHttp2"] = (socket, client, first) => {
       const session = new ClientSession(share, this.#http2, { socket, client, isNew: false });
-      this.#parts.deadlines.add(session);
+      this.#parts.deadlines.add(share.last.keep(session));
       if (this.#parts.isClosing) session.drain();
       session.firstCame(first);
     };
     const share: ListenerShare = {
       parts: this.#parts,
       exchanges: this.#exchanges,
+      last: new LastInstances(),
       block: createListenerBlock(listener.proto, listener.httpsPort ?? 443),
       tlsBlock: createListenerBlock("https", listener.httpsPort ?? 443),
       isTls: listener.proto === "https",
@@ -211,7 +213,7 @@ export class Engine {
         socket.alpnProtocol === "h2"
           ? new ClientSession(share, this.#http2, { socket, client: facts, isNew: true })
           : new ClientConnection(share, socket, facts);
-      this.#parts.deadlines.add(connection);
+      this.#parts.deadlines.add(share.last.keep(connection));
       if (this.#parts.isClosing) connection.drain();
     };
     const refuse: ClientSide["refuse"] = (socket, address, code) => {

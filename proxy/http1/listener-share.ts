@@ -5,11 +5,14 @@ import type { ListenerBlock, PeerBlock } from "./core/forwarding-lines.ts";
 import type { EngineParts, FreeList } from "./engine-parts.ts";
 import type { Window } from "./exchange-client.ts";
 import type { Exchange } from "./exchange.ts";
+import type { LastInstances } from "./last-instances.ts";
 
 export interface ListenerShare {
   readonly parts: EngineParts;
   /** Connections have one as long as a request is under way. */
   readonly exchanges: FreeList<Exchange>;
+  /** Of its connections and streams; listeners differ in their sockets. */
+  readonly last: LastInstances;
   /** Its clients are edges of other regions, by their certificates: what they say is believed. */
   readonly isGateway: boolean;
   /** Forwarding headers name this listener. */

@@ -161,7 +161,7 @@ export class ClientSession
 
   opened(stream: Stream, fields: FieldBlock, isLast: boolean): void {
     const { isDraining, settings } = this.share.parts;
-    const request = new ClientStream(this, stream);
+    const request = this.share.last.keep(new ClientStream(this, stream));
     stream.receiver = request;
     this.#streams.add(request);
     this.#requestCount += 1;

@@ -3,6 +3,7 @@
  *
  * The policy is `core/idle-pool.ts`; this closes what the policy lets go.
  */
+import { LastInstances } from "../http1/last-instances.ts";
 import type { ReadBuffers } from "../http1/read-buffers.ts";
 import type { Sockets } from "../sockets/types.ts";
 import type { ConnectionCounts, DelayEmulation, Upstream } from "../types.ts";
@@ -64,6 +65,7 @@ export class UpstreamPool {
   readonly #openMax: number;
   readonly #counts: ConnectionCounts;
   readonly #openByKey = new Map<string, Open>();
+  readonly #last = new LastInstances();
   /** Upstream whose connection is counted, and dialled next. */
   #reservedKey: string | null = null;
   /** `refusals` when this thread last made room. */
@@ -169,6 +171,7 @@ export class UpstreamPool {
   put(link: UpstreamLink, nowMs: number): void {
     link.owner = null;
     link.isStreaming = false;
+    if (link.upstream.isHttp2) this.#last.keep(link);
     if (!(link instanceof UpstreamConnection) || !this.#idle.put(link, nowMs)) link.destroy();
   }
 
@@ -230,7 +233,9 @@ export class UpstreamPool {
     this.#counts.letGo(open.slot);
   }
 
-  readonly #countGone = ({ upstream: { key } }: UpstreamConnection): void => this.#uncount(key);
+  readonly #countGone = (connection: UpstreamConnection): void => {
+    this.#uncount(this.#last.keep(connection).upstream.key);
+  };
 
   readonly #forget = (connection: UpstreamConnection): void => {
     this.#idle.remove(connection);

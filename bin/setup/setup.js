@@ -4,15 +4,13 @@
  * looked at on each start and only done when missing, so it may be called at any time.
  */
 import { existsSync } from "node:fs";
-import { join } from "node:path";
-import { killCommands, runCommand } from "./command.js";
+import { killCommands } from "./command.js";
+import { fillCompileCache } from "./compile-cache.js";
 import { CRSQLITE_BUILD, ensureCrsqlite } from "./crsqlite.js";
-import { makeFolder } from "./folders.js";
 import { releaseAll } from "./lock.js";
 import { PACKAGES_WORK, ensurePackages, isInStep } from "./packages.js";
 import {
   PINNED_NODE,
-  compileCacheFolder,
   crsqlitePath,
   isPacked,
   pinnedNodePath,
@@ -20,7 +18,7 @@ import {
   rootFolder,
   sqlDeadlinePath,
 } from "./paths.js";
-import { SetupError, runStep } from "./report.js";
+import { SetupError } from "./report.js";
 import { ensureSocketsAddon } from "./sockets-addon.js";
 import { SQL_DEADLINE_BUILD, ensureSqlDeadline } from "./sql-deadline.js";
 import { requireTools } from "./tools.js";
@@ -46,7 +44,7 @@ export async function ensureSetup({ root = rootFolder, isDev = false } = {}) {
     const crsqlite = await ensureCrsqlite({ root, nodePath });
     const sqlDeadline = await ensureSqlDeadline({ root, nodePath });
     const socketsAddon = await ensureSocketsAddon({ nodePath });
-    await fillCompileCache(nodePath);
+    await fillCompileCache({ nodePath, isDev });
     return { nodePath, crsqlite, sqlDeadline, socketsAddon };
   } finally {
     stopListening();
@@ -70,26 +68,6 @@ function workAhead({ root, isDev }) {
   return works;
 }
 
-/**
- * Fills the compile cache when its folder does not exist; who makes the folder fills it. Never
- * fails: without the cache the first start of each command is slower, no more.
- * @param {string} nodePath
- */
-async function fillCompileCache(nodePath) {
-  const folder = compileCacheFolder();
-  if (existsSync(folder)) return;
-  try {
-    if (!makeFolder(folder)) return;
-  } catch {
-    return;
-  }
-  const env = { ...process.env, NODE_COMPILE_CACHE: folder };
-  const script = join(rootFolder, "bin", "setup", "warm.js");
-  await runStep("filling Node's compile cache", () =>
-    runCommand(nodePath, [script], { env, timeoutMs: WARM_MS_MAX }),
-  );
-}
-
 /** A set-up that is interrupted ends its tools and gives back its locks, then dies of the signal. */
 function endCleanlyOnSignal() {
   /** @type {NodeJS.Signals[]} */
@@ -105,6 +83,3 @@ function endCleanlyOnSignal() {
     for (const name of signals) process.off(name, onSignal);
   };
 }
-
-/** Ten times what it takes; a module that hangs when loaded must not hang the set-up. */
-const WARM_MS_MAX = 15_000;

@@ -1,7 +1,7 @@
 // @ts-check
 /**
  * Fills Node's compile cache: loads what `patina run` and the other commands load, and ends. Run on
- * the pinned Node at the first set-up, because an edge that is bounced is killed before it could
+ * the pinned Node by the set-up, because an edge that is bounced is killed before it could
  * write the cache itself, and with the cache it is back in half the time. A thread that finds one of its
  * files missing there loads the compiler of TypeScript for it, and keeps those 8 MiB.
  *

@@ -1,10 +1,10 @@
 /**
  * Patina's latency beside nginx's at the same constant rate, exact enough for a tenth of a millisecond.
  *
- * They take turns of 100 ms, and whose turn it is not is stopped. A virtual machine itself pauses for some
+ * They take turns of a second, and whose turn it is not is stopped. A virtual machine itself pauses for some
  * milliseconds several times a second, which is more than 1 % of the time, so two figures are taken: the p99
- * of all requests, which is mostly the machine's; and the median of the turns' p99, which leaves out
- * whatever happens in fewer than half of the turns, also where that is the proxy's doing.
+ * of all requests, which is mostly the machine's; and the median of the p99 of each 100 ms, which leaves out
+ * whatever happens in fewer than half of these windows, also where that is the proxy's doing.
  */
 import { closeSync, openSync, writeSync } from "node:fs";
 import { errorText } from "#base/errors.ts";
@@ -40,25 +40,26 @@ export async function measureAddedLatency(one: Case, parts: AddedLatencyParts): 
       return { rival, ask: startPacedLoad(one, options) };
     });
   const uncounted = Math.ceil((rate * LEAD_IN_MS) / 1_000);
-  const requests = uncounted + Math.ceil((rate * TURN_MS) / 1_000);
+  const inWindow = Math.ceil((rate * WINDOW_MS) / 1_000);
   const measure = async (turnCount: number): Promise<Map<Rival, number[][]>> => {
-    const turnsByRival = new Map(loads.map(({ rival }): [Rival, number[][]] => [rival, []]));
+    const windowsByRival = new Map(loads.map(({ rival }): [Rival, number[][]] => [rival, []]));
     for (let turn = 0; turn < turnCount; turn++) {
       for (const { rival, ask } of loads) {
         onlyRuns(rival, rivals);
-        turnsByRival.get(rival)?.push((await ask(requests)).slice(uncounted));
+        const left = (await ask(uncounted + inWindow * WINDOWS_PER_TURN)).slice(uncounted);
+        while (left.length > 0) windowsByRival.get(rival)?.push(left.splice(0, inWindow));
       }
     }
-    return turnsByRival;
+    return windowsByRival;
   };
   await measure(WARM_UP_TURNS);
   for (const sample of samples) {
-    for (const [rival, turns] of await measure((seconds * 1_000) / TURN_MS)) {
-      const [p50, p99] = [percentile(turns.flat(), 0.5), percentile(turns.flat(), 0.99)];
-      const ofTurns = turns.map((latenciesMs) => percentile(latenciesMs, 0.99));
-      const median = percentile(ofTurns, 0.5);
-      addTo(sample, one.name, rival, { "paced p50": p50, "paced p99": p99, "turn p99": median });
-      const told = `p50 ${p50.toFixed(3)} ms, p99 ${p99.toFixed(3)}, of a turn ${median.toFixed(3)}`;
+    for (const [rival, windows] of await measure(seconds)) {
+      const [p50, p99] = [percentile(windows.flat(), 0.5), percentile(windows.flat(), 0.99)];
+      const ofWindows = windows.map((latenciesMs) => percentile(latenciesMs, 0.99));
+      const median = percentile(ofWindows, 0.5);
+      addTo(sample, one.name, rival, { "paced p50": p50, "paced p99": p99, "window p99": median });
+      const told = `p50 ${p50.toFixed(3)} ms, p99 ${p99.toFixed(3)}, of a window ${median.toFixed(3)}`;
       context.say(`  ${rival.name.padEnd(10)} ${told}`);
     }
   }
@@ -78,9 +79,11 @@ function keepCoresAwake(stack: AsyncDisposableStack, { note }: BenchContext): vo
   }
 }
 
-const TURN_MS = 100;
+const WINDOW_MS = 100;
+/** The timers of a process that was stopped fire together, and take some periods to drift apart again. */
+const WINDOWS_PER_TURN = 10;
 /** Not counted: all threads of a stopped process wake at once, and its timers are overdue. */
 const LEAD_IN_MS = 20;
-const WARM_UP_TURNS = 20;
+const WARM_UP_TURNS = 2;
 /** So that one slow answer holds up no others. */
 const CONNECTIONS = 64;

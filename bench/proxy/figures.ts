@@ -17,10 +17,10 @@ export const UNIT_BY_WHAT = {
   p50: "ms",
   p99: "ms",
   "p99.9": "ms",
-  /** Of Patina and nginx by turns (`added-latency.ts`): of all requests, and the median turn's. */
+  /** Of Patina and nginx by turns (`added-latency.ts`): of all requests, and the median window's. */
   "paced p50": "ms",
   "paced p99": "ms",
-  "turn p99": "ms",
+  "window p99": "ms",
   /** Share of the open loop's requests that were answered. */
   answered: "%",
   memory: "KiB",
@@ -39,7 +39,7 @@ export function figureName(one: string, rival: string, what: What): string {
 /** Patina beside nginx, or beside another one. */
 export const BESIDE = { ratio: "patina/nginx", difference: "patina-nginx" } as const;
 /** What the goal for the p99 is held against. */
-export const ADDED_LATENCIES = ["paced p99", "turn p99"] as const;
+export const ADDED_LATENCIES = ["paced p99", "window p99"] as const;
 /**
  * Idle connections, and Patina's memory for one beyond that of a socket of Node's own, at most in
  * KiB. Those that take least come first: what they leave free is taken by the next ones' warm-up.

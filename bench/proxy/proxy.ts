@@ -263,7 +263,7 @@ async function measureCase(parts: {
         samples,
         seconds,
         rate,
-      });
+      }).catch((error: unknown) => context.note(`${one.name}: no paced load: ${errorText(error)}`));
     }
   }
   for (const sample of samples) compareWithNginx(one, sample);

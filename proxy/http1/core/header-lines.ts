@@ -9,7 +9,7 @@
  *
  * Source: RFC 9112 section 5. Refused where the RFC leaves a choice: obs-fold, bare CR, bare LF.
  */
-import { COLON, CR, IS_TCHAR, IS_VALUE, isBlank, LF, SPACE, TAB } from "./bytes.ts";
+import { COLON, CR, IS_TCHAR, IS_VALUE, LF, SPACE, TAB } from "./bytes.ts";
 import { nameOf } from "./header-names.ts";
 import type { RefusalCode } from "./refusal.ts";
 import { skipPlainWords } from "./word-views.ts";
@@ -77,54 +77,56 @@ export class HeaderLines {
     let at = base + this.#at;
     let phase = this.#phase;
     const entries = this.entries;
-    // Each step falls through to the next: a `switch` would jump by a table five times for each line.
     while (at < end) {
-      const line = this.count * STRIDE;
-      if (phase === LINE) {
-        const byte = bytes[at] as number;
-        if (byte === CR) {
-          this.end = at - base;
-          phase = LAST_LINE_FEED;
-        } else if (IS_TCHAR[byte] === 0) return this.#refuse(at - base, codeOfStart(byte));
-        else if (this.count === this.#linesMax)
-          return this.#refuse(at - base, "HEAD_TOO_MANY_LINES");
-        else {
-          entries[line + NAME_START] = at - base;
-          phase = IN_NAME;
+      const byte = bytes[at] as number;
+      switch (phase) {
+        case LINE:
+          if (byte === CR) phase = LAST_LINE_FEED;
+          else if (IS_TCHAR[byte] === 0) return this.#refuse(at - base, codeOfStart(byte));
+          else if (this.count === this.#linesMax) {
+            return this.#refuse(at - base, "HEAD_TOO_MANY_LINES");
+          } else {
+            entries[this.count * STRIDE + NAME_START] = at - base;
+            phase = IN_NAME;
+          }
+          if (byte === CR) this.end = at - base;
+          at += 1;
+          break;
+        case IN_NAME: {
+          while (at < end && IS_TCHAR[bytes[at] as number] === 1) at += 1;
+          if (at === end) break;
+          if (bytes[at] !== COLON) return this.#refuse(at - base, codeInName(bytes[at] as number));
+          const line = this.count * STRIDE;
+          entries[line + NAME_END] = at - base;
+          entries[line + NAME_ID] = nameOf(bytes, base + (entries[line] as number), at);
+          phase = BEFORE_VALUE;
+          at += 1;
+          break;
         }
-        at += 1;
+        case BEFORE_VALUE:
+          while (at < end && (bytes[at] === SPACE || bytes[at] === TAB)) at += 1;
+          if (at === end) break;
+          entries[this.count * STRIDE + VALUE_START] = at - base;
+          phase = IN_VALUE;
+          break;
+        case IN_VALUE:
+          at = skipPlainWords(bytes, at, end);
+          while (at < end && IS_VALUE[bytes[at] as number] === 1) at += 1;
+          if (at === end) break;
+          if (bytes[at] !== CR) return this.#refuse(at - base, codeInValue(bytes[at] as number));
+          this.#endValue(bytes, base, at);
+          phase = LINE_FEED;
+          at += 1;
+          break;
+        default:
+          if (byte !== LF) return this.#refuse(at - base, "HEAD_BARE_CR");
+          at += 1;
+          if (phase === LAST_LINE_FEED) {
+            this.#at = at - base;
+            return DONE;
+          }
+          phase = LINE;
       }
-      if (phase === IN_NAME) {
-        at = skipClass(bytes, at, end, IS_TCHAR);
-        if (at === end) break;
-        if (bytes[at] !== COLON) return this.#refuse(at - base, codeInName(bytes[at] as number));
-        entries[line + NAME_END] = at - base;
-        entries[line + NAME_ID] = nameOf(bytes, base + (entries[line] as number), at);
-        phase = BEFORE_VALUE;
-        at += 1;
-      }
-      if (phase === BEFORE_VALUE) {
-        while (at < end && isBlank(bytes[at])) at += 1;
-        if (at === end) break;
-        entries[line + VALUE_START] = at - base;
-        phase = IN_VALUE;
-      }
-      if (phase === IN_VALUE) {
-        at = skipClass(bytes, skipPlainWords(bytes, at, end), end, IS_VALUE);
-        if (at === end) break;
-        if (bytes[at] !== CR) return this.#refuse(at - base, codeInValue(bytes[at] as number));
-        this.#endValue(bytes, base, at);
-        phase = LINE_FEED;
-        at += 1;
-      }
-      if (at === end) break;
-      if (bytes[at] !== LF) return this.#refuse(at - base, "HEAD_BARE_CR");
-      at += 1;
-      if (phase === LAST_LINE_FEED) {
-        this.#at = at - base;
-        return DONE;
-      }
-      phase = LINE;
     }
     this.#phase = phase;
     this.#at = at - base;
@@ -135,7 +137,7 @@ export class HeaderLines {
     const line = this.count * STRIDE;
     const start = base + (this.entries[line + VALUE_START] as number);
     let end = at;
-    while (end > start && isBlank(bytes[end - 1])) end -= 1;
+    while (end > start && (bytes[end - 1] === SPACE || bytes[end - 1] === TAB)) end -= 1;
     this.entries[line + VALUE_END] = end - base;
     this.count += 1;
   }
@@ -165,13 +167,6 @@ export function valueRange(
     start: base + (lines.entries[line + VALUE_START] as number),
     end: base + (lines.entries[line + VALUE_END] as number),
   };
-}
-
-/** Where the first byte is that a class has not. */
-function skipClass(bytes: Uint8Array, start: number, end: number, isIn: Uint8Array): number {
-  let at = start;
-  while (at < end && isIn[bytes[at] as number] === 1) at += 1;
-  return at;
 }
 
 function codeOfStart(byte: number): RefusalCode {

@@ -5,13 +5,13 @@
  * buffer, and from then on V8 checks for that at each access to bytes: 4 % of a request's CPU time, until
  * the next start.
  */
-import { createHash } from "node:crypto";
 import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { runCommand } from "./command.js";
 import { makeFolder } from "./folders.js";
 import { compileCacheFolder, isPacked, rootFolder } from "./paths.js";
 import { runStep } from "./report.js";
+import { sha256 } from "./stamps.js";
 
 /**
  * Never fails: without the cache the first start of each command is slower, no more.
@@ -39,10 +39,10 @@ export async function fillCompileCache({ nodePath, isDev }) {
 export function claimFilling({ folder, root, isDev }) {
   const isNew = !existsSync(folder) && makeFolder(folder);
   if (root === null) return isNew;
-  const file = join(folder, `sources-${hashOf([root])}.stamp`);
+  const file = join(folder, `sources-${sha256(root).slice(0, 16)}.stamp`);
   const filledFor = existsSync(file) ? readFileSync(file, "utf8") : null;
   if (filledFor === null && !isNew && !isDev) return false;
-  const stamp = hashOf(SOURCE_FOLDERS.flatMap((name) => changesIn(join(root, name))));
+  const stamp = sha256(SOURCE_FOLDERS.flatMap((name) => changesIn(join(root, name))).join("\n"));
   if (stamp === filledFor) return false;
   writeFileSync(file, stamp);
   return true;
@@ -59,11 +59,6 @@ function changesIn(folder) {
     if (entry.isDirectory()) return changesIn(path);
     return /(?<!\.test)\.ts$/.test(entry.name) ? [`${path} ${statSync(path).mtimeMs}`] : [];
   });
-}
-
-/** @param {readonly string[]} lines */
-function hashOf(lines) {
-  return createHash("sha256").update(lines.join("\n")).digest("hex").slice(0, 16);
 }
 
 /** What an edge runs. */

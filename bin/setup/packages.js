@@ -6,7 +6,6 @@
  * first, so an installation cut short has no stamp and is done again. A folder without a stamp that
  * npm itself recorded as complete (the person ran `npm install`) is taken over as it is.
  */
-import { createHash } from "node:crypto";
 import {
   accessSync,
   constants,
@@ -21,6 +20,7 @@ import { cacheFolder } from "./paths.js";
 import { findOnPath, runCommand } from "./command.js";
 import { withLock } from "./lock.js";
 import { SetupError, runStep, say } from "./report.js";
+import { sha256 } from "./stamps.js";
 
 /**
  * Makes sure of node_modules. Cost when in place: two small files read and one hash.
@@ -164,11 +164,6 @@ function parse(text) {
   } catch {
     return null;
   }
-}
-
-/** @param {string} text */
-function sha256(text) {
-  return createHash("sha256").update(text).digest("hex");
 }
 
 /** A tool for development by its place in package.json, and needed for every set-up of a checkout. */

@@ -17,7 +17,7 @@ import { runStep } from "./report.js";
  * @param {(library: string) => Promise<string | null>} prove
  */
 export async function proveOnce(library, prove) {
-  const id = createHash("sha256").update(library).digest("hex").slice(0, 12);
+  const id = sha256(library).slice(0, 12);
   const stamp = join(cacheFolder(), `given-${id}.stamp`);
   if (readText(stamp) === stampOf(library)) return null;
   const fault = await runStep(`trying ${library}`, () => prove(library));
@@ -60,5 +60,10 @@ export function readText(path) {
 
 /** As `sha256sum` prints it. @param {string} path */
 export function sha256OfFile(path) {
-  return createHash("sha256").update(readFileSync(path)).digest("hex");
+  return sha256(readFileSync(path));
+}
+
+/** @param {string | Buffer} content */
+export function sha256(content) {
+  return createHash("sha256").update(content).digest("hex");
 }

@@ -61,9 +61,10 @@ export function ipv6Bytes(text: string): Uint8Array | null {
     gapAt = filled;
     at += 1;
   }
-  if (gapAt < 0 !== (filled === 16)) return null;
+  if (gapAt < 0) return filled === 16 ? bytes : null;
+  if (filled === 16) return null;
   const gapEnd = gapAt + 16 - filled;
-  return gapAt < 0 ? bytes : bytes.copyWithin(gapEnd, gapAt, filled).fill(0, gapAt, gapEnd);
+  return bytes.copyWithin(gapEnd, gapAt, filled).fill(0, gapAt, gapEnd);
 }
 
 /** The 4 bytes of an IPv4 address without leading zeros, `null` for any other text. */

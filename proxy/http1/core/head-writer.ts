@@ -51,9 +51,9 @@ export class HeadWriter {
     this.at += text.length;
   }
 
-  /** Copies all of some bytes. */
+  /** Copies all of some bytes; optional lines are mostly none. */
   all(bytes: Uint8Array): void {
-    this.put(bytes, 0, bytes.length);
+    if (bytes.length > 0) this.put(bytes, 0, bytes.length);
   }
 
   /** Writes CRLF. */

@@ -59,9 +59,9 @@ export function writeResponseHead(out: HeadWriter, head: ResponseHead, parts: Re
   out.all(X_REQUEST_ID);
   out.put(parts.id.bytes, parts.id.start, parts.id.end);
   out.endLine();
-  if (parts.addedLines.length > 0) out.all(parts.addedLines);
+  out.all(parts.addedLines);
   if (offersUpgrade) out.all(CONNECTION_UPGRADE);
-  if (parts.connection.length > 0) out.all(parts.connection);
+  out.all(parts.connection);
   out.endLine();
 }
 

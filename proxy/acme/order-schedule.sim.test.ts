@@ -229,6 +229,16 @@ test("after alreadyReplaced, the edge waits and then orders without naming the c
   expect(statesOf(fleet, [SHOP])).toEqual(["active"]);
 });
 
+test("each failed status that arrives after the certificate is corrected", () => {
+  const fleet = fleetWithShop();
+  fleet.run(MINUTE);
+  for (let late = 0; late < 3; late += 1) {
+    fleet.set(SHOP, "status", { state: "failed", reason: "from a partition", at: fleet.nowMs });
+    fleet.run(5_000);
+    expect(statesOf(fleet, [SHOP])).toEqual(["active"]);
+  }
+});
+
 test("a removed hostname loses its status, is not renewed, and loses its certificate on expiry", () => {
   const fleet = fleetWithShop({ edges: 3 });
   fleet.lifetimeMs = HOUR;

@@ -232,15 +232,17 @@ export class OrderSchedule {
   /** Keeps the status and the renewal time of a hostname that needs no order up to date. */
   #maintain(entry: Entry, nowMs: number): void {
     const { hostname, isManaged, certificate, status } = entry.facts;
+    // The stored status is the cause, so that each late status from another edge is corrected once.
+    const isSettled = status === null || (isManaged && status.state === "active");
+    const cause = isSettled ? (status?.state ?? "") : String(status.at);
     if (isManaged) {
-      // The stored state is the cause, so that a late status from another edge is corrected once.
-      this.#report(entry, { state: "active", reason: "" }, status?.state ?? "");
+      this.#report(entry, { state: "active", reason: "" }, cause);
       const task: Task = { kind: "fetch-renewal-info", hostname };
       if (nowMs >= entry.infoAtMs && this.#start(entry, "fetching", task))
         entry.infoAtMs = Infinity;
       return;
     }
-    this.#report(entry, null, status?.state ?? "");
+    this.#report(entry, null, cause);
     // The certificate is kept until it expires, so that publishing the hostname again needs no order.
     if (certificate === null || nowMs < Math.max(certificate.notAfterMs, entry.retryAtMs)) return;
     entry.retryAtMs = nowMs + this.#options.retryMs;

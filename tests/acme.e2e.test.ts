@@ -74,17 +74,15 @@ describe("with the demo CA", () => {
       response.writeHead(500 + ((requests += 1) % 3)).end("<html>") !== null;
     await worker.put("/v1/hostnames/outage.test", { app: "one", tls: "auto" });
     await becomes("outage.test", "failed");
-    const retry = async (count: number): Promise<Records> => {
-      const goal = requests + count;
-      await until("the edges have retried", () => requests >= goal);
-      return await recordsOf("ams", "outage.test");
-    };
-    await until("both edges have tried", () =>
-      EDGES.every((edge) =>
-        cluster.host(edge).log.some((line) => line["hostname"] === "outage.test"),
-      ),
-    );
-    expect(await retry(2)).toEqual(await retry(2));
+    const writeTimes = new Set<unknown>();
+    for (let round = 0; round < 6; round += 1) {
+      const goal = requests + 1;
+      await until("an edge has retried", () => requests >= goal);
+      writeTimes.add((await recordsOf("ams", "outage.test"))["status"]?.["at"]);
+    }
+    // Each edge writes its first failure, which can arrive at any time during the retries.
+    expect(writeTimes).not.toContain(undefined);
+    expect(writeTimes.size).toBeLessThanOrEqual(EDGES.length);
     ca.intercept = () => false;
     await becomes("outage.test", "active");
   });

@@ -36,7 +36,7 @@ interface AttemptStart {
 
 /** There is one instance per exchange. Beyond `ATTEMPTS_MAX`, each attempt replaces the last entry. */
 export class AttemptLog {
-  readonly #entries: LoggedAttempt[] = [];
+  #entries = NO_ENTRIES;
   #count = 0;
 
   /** The attempts of the current request. The entries are valid only until the next request. */
@@ -54,7 +54,10 @@ export class AttemptLog {
 
   begin(upstream: Upstream, request: AttemptStart, startMs: number, spanId: string): void {
     if (this.#count < ATTEMPTS_MAX) this.#count += 1;
-    const entry = (this.#entries[this.#count - 1] ??= {} as LoggedAttempt);
+    // Unlike `push`, `concat` reserves no spare capacity, which every open connection would pay for.
+    if (this.#entries.length < this.#count)
+      this.#entries = this.#entries.concat({} as LoggedAttempt);
+    const entry = this.#current;
     entry.upstream = upstream;
     entry.appId = request.upstreamApp;
     entry.target = request.upstreamTarget;
@@ -88,6 +91,7 @@ export class AttemptLog {
 }
 
 const ATTEMPTS_MAX = 32;
+const NO_ENTRIES: readonly LoggedAttempt[] = [];
 const RESULTS_WITH_CAUSE: ReadonlySet<AttemptResult> = new Set([
   "connect-failed",
   "connect-timeout",

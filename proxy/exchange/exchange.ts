@@ -32,6 +32,7 @@ import { abortResponse, replyOfError, sendReply } from "./exchange-replies.ts";
 import { RequestUpload } from "./request-upload.ts";
 import { RequestRecord } from "./request-record.ts";
 import type { QueuedRequest } from "../upstream/request-queue.ts";
+import { ResponseOutput } from "./response-output.ts";
 import { allowedSilenceMs } from "./response-pace.ts";
 import { ResponseRelay } from "./response-relay.ts";
 import { Tunnel } from "./tunnel.ts";
@@ -65,7 +66,9 @@ export class Exchange implements ExchangeControl, QueuedRequest {
 
   phase: Phase = "idle";
   readonly #upload: RequestUpload;
-  readonly #relay: ResponseRelay;
+  readonly #output: ResponseOutput;
+  /** Created on first use, because a TCP connection to a machine has no response. */
+  #relay: ResponseRelay | null = null;
   readonly #tunnel: Tunnel;
   readonly #attempts: Attempts;
   readonly #pipeline: Pipeline;
@@ -87,15 +90,11 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     this.meter = parts.settings.meters && new RequestMeter(parts.settings.meters, this.record);
     this.#upload = new RequestUpload(this);
     this.#pipeline = new Pipeline(this, this.#upload);
-    this.#relay = new ResponseRelay(this, this.#pipeline, {
-      ended: () => this.#finishIfFlushed(),
-      failed: (cause) => this.failAttempt(clientFailure("PROXY_TRANSFORM"), cause),
-    });
-    this.#tunnel = new Tunnel(this, this.#upload, this.#relay.output);
+    this.#output = new ResponseOutput(this);
+    this.#tunnel = new Tunnel(this, this.#upload, this.#output);
     this.#attempts = new Attempts(this, this.#upload);
     this.#upstream = new UpstreamEvents(this, {
       upload: this.#upload,
-      relay: this.#relay,
       tunnel: this.#tunnel,
       attempts: this.#attempts,
     });
@@ -140,6 +139,10 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   /** A gRPC call is never buffered, because it may wait for a response before it sends more. */
   get #shouldBuffer(): boolean {
     return !this.#upload.isBuffered && !this.client.isGrpc;
+  }
+
+  get relay(): ResponseRelay {
+    return this.#relay ?? this.#createRelay();
   }
 
   rewriteHead(): void {
@@ -261,7 +264,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     if (this.#hasClientEnded || !this.isRequestComplete) return;
     this.#hasClientEnded = true;
     if (phase === "sent") this.#setSentDeadline();
-    else if (phase === "answering") this.#relay.clientEnded();
+    else if (phase === "answering") this.relay.clientEnded();
   }
 
   /** Aborts the request because the client connection has closed. */
@@ -284,7 +287,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   /** Resumes the response after the client's write buffer has drained. */
   clientDrained(): void {
     if (this.phase === "tunnel") return this.#tunnel.clientDrained();
-    this.#relay.clientDrained();
+    this.relay.clientDrained();
     this.#finishIfFlushed();
   }
 
@@ -307,7 +310,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
         break;
       case "answering":
       case "flushing":
-        this.#upstream.responseHeldUp(this.#relay.blameTimeout());
+        this.#upstream.responseHeldUp(this.relay.blameTimeout());
         break;
       default:
         this.client.abort();
@@ -328,12 +331,12 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   discardResponse(verdict: ResponseVerdict): void {
     if (verdict === RETRY) {
       const { retryCode, wasDelivered } = this.#pipeline.response;
-      this.#relay.reset();
+      this.#resetResponse();
       this.#attempts.lastCode = retryCode;
       if (wasDelivered) return this.retry("lost-elsewhere", "reset-before-response");
       return this.retry("elsewhere", "no-machine-there");
     }
-    this.#attempts.release(this.#relay);
+    this.#attempts.release(this.relay);
     if (verdict === REROUTE) this.record.reroutes += 1;
     this.#obey(verdict);
   }
@@ -365,7 +368,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   #reroute(): void {
     this.record.retrySkipped = this.record.cause = this.record.errorCode = "";
     this.#upload.rewind();
-    this.#relay.reset();
+    this.#resetResponse();
     this.#attempts.leaveQueue();
     this.#dispatch(this.#pipeline.reroute());
   }
@@ -395,15 +398,28 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   /** Finishes the attempt after the complete response has been received. */
   complete(): void {
     this.#upload.release();
-    this.#relay.upstreamFinished();
-    this.#attempts.release(this.#relay);
-    if (this.#relay.isFlushing) this.phase = "flushing";
-    else this.#finish(this.#relay.isClientPersistent);
+    this.relay.upstreamFinished();
+    this.#attempts.release(this.relay);
+    if (this.relay.isFlushing) this.phase = "flushing";
+    else this.#finish(this.relay.isClientPersistent);
+  }
+
+  #createRelay(): ResponseRelay {
+    this.#relay = new ResponseRelay(this, this.#pipeline, this.#output, {
+      ended: () => this.#finishIfFlushed(),
+      failed: (cause) => this.failAttempt(clientFailure("PROXY_TRANSFORM"), cause),
+    });
+    return this.#relay;
+  }
+
+  #resetResponse(): void {
+    if (this.#relay === null) this.#output.reset();
+    else this.#relay.reset();
   }
 
   #finishIfFlushed(): void {
-    if (this.phase === "flushing" && !this.#relay.isFlushing)
-      this.#finish(this.#relay.isClientPersistent);
+    if (this.phase === "flushing" && !this.relay.isFlushing)
+      this.#finish(this.relay.isClientPersistent);
   }
 
   #fail(code: ProxyErrorCode): void {
@@ -439,7 +455,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     this.#hasClientEnded = false;
     this.#upload.reset(head);
     this.#attempts.reset();
-    this.#relay.reset();
+    this.#resetResponse();
   }
 
   /** Buffers the body before picking a machine, so that a slow client does not occupy one. */
@@ -561,7 +577,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     this.#pipeline.finish();
     this.meter?.finish();
     this.parts.settings.observer.requestFinished(this.record);
-    this.#relay.reset();
+    this.#resetResponse();
   }
 }
 

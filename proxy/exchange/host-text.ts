@@ -8,26 +8,24 @@
 /** Caches the last host of one connection. */
 export class HostText {
   text = "";
-  #bytes: Buffer = NO_BYTES;
+  /** The last host as it was received, and in normalized form. */
+  #received = "";
   #lastText = "";
 
   /** Sets `text` from the host at `bytes[start..end)`, which excludes the port. */
   take(bytes: Buffer, start: number, end: number): void {
-    if (this.#isSame(bytes, start, end)) {
-      this.text = this.#lastText;
-      return;
+    if (!this.#isSame(bytes, start, end)) {
+      this.#received = bytes.toString("latin1", start, end);
+      const text = this.#received.toLowerCase();
+      this.#lastText = text.endsWith(".") ? text.slice(0, -1) : text;
     }
-    this.#bytes = Buffer.from(bytes.subarray(start, end));
-    const text = this.#bytes.toString("latin1").toLowerCase();
-    this.#lastText = text.endsWith(".") ? text.slice(0, -1) : text;
     this.text = this.#lastText;
   }
 
   /** Sets `text` to a normalized host, and frees the cached one. */
   set(text: string): void {
     this.text = text;
-    this.#bytes = NO_BYTES;
-    this.#lastText = "";
+    this.#received = this.#lastText = "";
   }
 
   /** Sets `text` to the empty string, but keeps the cached host. */
@@ -37,12 +35,11 @@ export class HostText {
 
   #isSame(bytes: Buffer, start: number, end: number): boolean {
     const length = end - start;
-    if (this.#bytes.length !== length) return false;
+    const received = this.#received;
+    if (received.length !== length) return false;
     for (let index = 0; index < length; index += 1) {
-      if (this.#bytes[index] !== bytes[start + index]) return false;
+      if (received.charCodeAt(index) !== bytes[start + index]) return false;
     }
     return true;
   }
 }
-
-const NO_BYTES = Buffer.alloc(0);

@@ -48,6 +48,7 @@ export class ResponsePace {
       bytesPerSecondMin: sizes.responseBytesPerSecondMin,
       graceMs: times.bodyGraceMs,
     });
+    this.reset();
   }
 
   reset(): void {

@@ -26,7 +26,7 @@ import type { Window } from "../http/types.ts";
 import type { ExchangeContext } from "./exchange-context.ts";
 import { GATEWAY_HEAD_LIMITS } from "../http/gateway-limits.ts";
 import { afterEmptyLines, readResponseHead } from "../http/read-response-head.ts";
-import { ResponseOutput } from "./response-output.ts";
+import type { ResponseOutput } from "./response-output.ts";
 import { ResponsePace, type LateSide } from "./response-pace.ts";
 import { assert } from "#base/errors.ts";
 import { ByteList } from "../http/core/chunked.ts";
@@ -82,11 +82,16 @@ export class ResponseRelay {
   /** The trailers of a chunked body that is being transformed. */
   #trailers: ByteList | null = null;
 
-  constructor(context: ExchangeContext, pipeline: Pipeline, events: RelayEvents) {
+  constructor(
+    context: ExchangeContext,
+    pipeline: Pipeline,
+    output: ResponseOutput,
+    events: RelayEvents,
+  ) {
     this.#context = context;
     this.#pipeline = pipeline;
     this.#events = { ...events, moved: () => this.#pace.moved() };
-    this.output = new ResponseOutput(context);
+    this.output = output;
     this.#pace = new ResponsePace(context);
     const { chunkOverheadBytesMax, headBytesMax } = context.parts.settings.sizes;
     this.#body = new Body(Math.max(chunkOverheadBytesMax, headBytesMax), { repairsChunks: true });

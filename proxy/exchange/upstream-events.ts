@@ -35,6 +35,7 @@ export type Phase =
 export interface ExchangeControl extends ExchangeContext {
   phase: Phase;
   readonly isRequestComplete: boolean;
+  readonly relay: ResponseRelay;
   releaseReceivedHead(): void;
   sendAgain(): void;
   retry(stage: FailedAttempt["stage"], result: AttemptResult): void;
@@ -47,7 +48,6 @@ export interface ExchangeControl extends ExchangeContext {
 
 interface Parts {
   readonly upload: RequestUpload;
-  readonly relay: ResponseRelay;
   readonly tunnel: Tunnel;
   readonly attempts: Attempts;
 }
@@ -56,14 +56,12 @@ interface Parts {
 export class UpstreamEvents implements UpstreamOwner {
   readonly #exchange: ExchangeControl;
   readonly #upload: RequestUpload;
-  readonly #relay: ResponseRelay;
   readonly #tunnel: Tunnel;
   readonly #attempts: Attempts;
 
-  constructor(exchange: ExchangeControl, { upload, relay, tunnel, attempts }: Parts) {
+  constructor(exchange: ExchangeControl, { upload, tunnel, attempts }: Parts) {
     this.#exchange = exchange;
     this.#upload = upload;
-    this.#relay = relay;
     this.#tunnel = tunnel;
     this.#attempts = attempts;
   }
@@ -90,18 +88,19 @@ export class UpstreamEvents implements UpstreamOwner {
 
   upstreamBytes(bytes: Buffer, start: number, end: number): void {
     this.#exchange.parts.settings.observer.progressed(end - start);
-    if (this.#exchange.phase === "answering") this.#follow(this.#relay.passBody(bytes, start, end));
+    if (this.#exchange.phase === "answering")
+      this.#follow(this.#exchange.relay.passBody(bytes, start, end));
     else if (this.#exchange.phase === "sent") this.#takeHeads({ bytes, start, end });
     else if (this.#exchange.phase === "tunnel") this.#tunnel.fromMachine(bytes, start, end);
   }
 
   nextSplice(): Splice | null {
-    return this.#exchange.phase === "answering" ? this.#relay.nextSplice() : null;
+    return this.#exchange.phase === "answering" ? this.#exchange.relay.nextSplice() : null;
   }
 
   upstreamSpliced(length: number): void {
     this.#exchange.parts.settings.observer.progressed(length);
-    this.#follow(this.#relay.spliced(length));
+    this.#follow(this.#exchange.relay.spliced(length));
   }
 
   upstreamEnded(): void {
@@ -153,7 +152,7 @@ export class UpstreamEvents implements UpstreamOwner {
   }
 
   #takeHeads(window: Window): void {
-    const verdict = this.#relay.takeHeads(window);
+    const verdict = this.#exchange.relay.takeHeads(window);
     if (verdict === "upgraded") this.#startTunnel(window);
     else this.#follow(verdict);
   }
@@ -175,10 +174,10 @@ export class UpstreamEvents implements UpstreamOwner {
         this.#skipLeftover();
         break;
       case "refused":
-        this.#responseRefused(this.#relay.refusal);
+        this.#responseRefused(this.#exchange.relay.refusal);
         break;
       case "filtered":
-        this.#exchange.discardResponse(this.#relay.filterVerdict);
+        this.#exchange.discardResponse(this.#exchange.relay.filterVerdict);
         break;
     }
   }
@@ -192,7 +191,7 @@ export class UpstreamEvents implements UpstreamOwner {
     const { isTcp } = this.#exchange.record;
     if (isTcp) this.#prepareTcp();
     this.#exchange.meter?.upgraded();
-    this.#tunnel.start(!isTcp && this.#relay.isWebSocket);
+    this.#tunnel.start(!isTcp && this.#exchange.relay.isWebSocket);
     if (end > start) this.#tunnel.fromMachine(bytes, start, end);
     if (this.#exchange.parts.isClosing) this.#tunnel.leave();
     this.#exchange.client.flushHeld();
@@ -218,7 +217,7 @@ export class UpstreamEvents implements UpstreamOwner {
   /** Retries after a reused connection delivered stray bytes from an earlier response. */
   #skipLeftover(): void {
     this.#exchange.parts.settings.observer.parseRefused("upstream", "STATUS_LINE");
-    this.#relay.reset();
+    this.#exchange.relay.reset();
     this.#exchange.record.cause = "STATUS_LINE";
     this.#attempts.lastCode = "UPSTREAM_RESPONSE";
     this.#exchange.retry("sent", "bad-response");
@@ -234,7 +233,7 @@ export class UpstreamEvents implements UpstreamOwner {
   #lacksOnlyEnd(): boolean {
     return (
       this.#exchange.phase === "answering" &&
-      this.#relay.hasCompleteBody &&
+      this.#exchange.relay.hasCompleteBody &&
       !this.#exchange.client.isGrpc
     );
   }
@@ -244,7 +243,7 @@ export class UpstreamEvents implements UpstreamOwner {
    * otherwise the error code.
    */
   #responseEnded(systemCode: string): void {
-    if (systemCode === "" && this.#relay.endOfStream()) this.#exchange.complete();
+    if (systemCode === "" && this.#exchange.relay.endOfStream()) this.#exchange.complete();
     else this.#exchange.failAttempt(MACHINE_FAILURE.reset, systemCode);
   }
 
@@ -253,7 +252,7 @@ export class UpstreamEvents implements UpstreamOwner {
     this.#exchange.record.cause = systemCode;
     this.#attempts.lastCode = "UPSTREAM_RESET";
     this.#exchange.retry(
-      this.#relay.hasBegun ? "answering" : stageOf(systemCode),
+      this.#exchange.relay.hasBegun ? "answering" : stageOf(systemCode),
       "reset-before-response",
     );
   }

@@ -38,6 +38,7 @@ export interface PathMonitorOptions {
 export class PathMonitor {
   readonly tcp: TcpState | undefined;
   readonly router: PathMonitorOptions["router"];
+  /** Only the connections that have recently sent a request, so that idle ones cost nothing per tick. */
   readonly watches = new Deadlines<ConnectionWatch>();
   readonly #onUnreachable: PathMonitorOptions["onUnreachable"];
   readonly #suspectByKey = new Map<
@@ -102,16 +103,18 @@ export class ConnectionWatch implements DeadlineEntry {
   #silentSinceMs = Infinity;
   #isInspected = false;
   #hasKeepAlive = false;
+  #isStopped = false;
 
   constructor(monitor: PathMonitor, connection: MonitoredConnection) {
     this.#monitor = monitor;
     this.#connection = connection;
-    monitor.watches.add(this);
   }
 
   /** Notes that a request is about to be sent. This runs for every request, so it makes no system call. */
   expectResponse(): void {
     if (this.deadlineMs === Infinity) {
+      if (this.#isStopped) return;
+      this.#monitor.watches.add(this);
       this.#isInspected = false;
       this.#silentSinceMs = this.#monitor.watches.nowMs;
       this.deadlineMs = this.#silentSinceMs + this.#patienceMs();
@@ -128,16 +131,19 @@ export class ConnectionWatch implements DeadlineEntry {
   }
 
   stop(): void {
+    this.#isStopped = true;
     this.#monitor.watches.remove(this);
   }
 
   onDeadline(nowMs: number): void {
     const { isAwaitingResponse, upstream } = this.#connection;
-    this.deadlineMs = Infinity;
     this.#isInspected = true;
     // A host that has acknowledged the request and then dies would go unnoticed without keepalive probes.
     this.#setKeepAlive(isAwaitingResponse);
-    if (!isAwaitingResponse) return;
+    if (!isAwaitingResponse) {
+      this.deadlineMs = Infinity;
+      return this.#monitor.watches.remove(this);
+    }
     const ageMs = this.#unacknowledgedMs();
     this.#silentSinceMs =
       ageMs < 0 ? Infinity : Math.max(Math.min(this.#silentSinceMs, nowMs), nowMs - ageMs);

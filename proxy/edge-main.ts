@@ -31,7 +31,7 @@ async function main(configPath: string): Promise<void> {
   // `patina run` normally sets the umask, but an older supervisor that starts this process for an
   // upgrade may not have.
   process.umask(OWNER_ONLY_UMASK);
-  // An agent is started with this flag for its main thread. Reset it, or it would override the
+  // The process is started with this flag for its main thread. Reset it, or it would override the
   // `resourceLimits` of other threads.
   setFlagsFromString("--max-semi-space-size=0");
   const effective = await loadEffectiveConfig(configPath);

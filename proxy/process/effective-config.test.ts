@@ -36,14 +36,17 @@ test("the error for a damaged effective config does not quote the secrets in it"
   expect(readSupervisorConfig(path)).toEqual({ ok: false, error });
 });
 
-test("an edge gets one malloc arena more than it has data-plane threads, and an agent gets two arenas and a small V8 young generation", () => {
+test("an edge gets one malloc arena more than it has data-plane threads, an agent gets two arenas, and both get a small V8 young generation", () => {
   const started = (mode: Mode): unknown[] => {
     const { env, nodeFlags } = readEffectiveConfig(freeze(mode)).supervisor;
     return [env?.["MALLOC_ARENA_MAX"], nodeFlags];
   };
   const arenas = process.env["MALLOC_ARENA_MAX"] ?? "2";
   expect(started("agent")).toEqual([arenas, ["--max-semi-space-size=1"]]);
-  expect(started("edge")).toEqual([process.env["MALLOC_ARENA_MAX"] ?? "3", undefined]);
+  expect(started("edge")).toEqual([
+    process.env["MALLOC_ARENA_MAX"] ?? "3",
+    ["--max-semi-space-size=4", "--no-parallel-scavenge"],
+  ]);
 });
 
 function freeze(mode: Mode, { node = "host" } = {}): string {

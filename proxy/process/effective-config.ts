@@ -15,6 +15,7 @@ import type { AlertRules, SupervisorConfig } from "../../watchdog/supervisor/sup
 import type { PatinaConfig } from "../config/config.ts";
 import type { Mode } from "../config/host-role.ts";
 import { tcpPlacesOf } from "../config/tcp-ports.ts";
+import { DATA_PLANE_FLAGS } from "../threads/data-plane-heap.ts";
 
 /** The contents of the effective config file. The supervisor reads only `supervisor`. */
 export interface EffectiveConfig {
@@ -143,8 +144,7 @@ export function globalListenOf({ global }: PatinaConfig, mode: Mode): Supervisor
  * Returns the environment and Node flags for an agent process (a replica without a proxy). By
  * default, each thread has its own malloc arena and young generation, which fill up with garbage.
  * An agent therefore gets only two arenas, and its idle main thread the smallest young generation.
- * `edge-main.ts` resets that flag before other threads start. An edge cannot use it, because its
- * main thread proxies requests.
+ * `edge-main.ts` resets that flag before other threads start.
  */
 function agentProcess({
   MALLOC_ARENA_MAX = "2",
@@ -153,14 +153,15 @@ function agentProcess({
 }
 
 /**
- * Returns the environment for an edge process: one malloc arena per proxy thread, plus one. This
- * uses 20 MiB less than one arena per thread.
+ * Returns the environment and Node flags for an edge process. It gets one malloc arena per proxy
+ * thread, plus one, which uses 20 MiB less than one arena per thread.
  */
 function edgeProcess(
   { MALLOC_ARENA_MAX }: NodeJS.ProcessEnv,
   threads: number,
-): Pick<SupervisorConfig, "env"> {
-  return { env: { MALLOC_ARENA_MAX: MALLOC_ARENA_MAX ?? String(threads + 1) } };
+): Pick<SupervisorConfig, "env" | "nodeFlags"> {
+  const env = { MALLOC_ARENA_MAX: MALLOC_ARENA_MAX ?? String(threads + 1) };
+  return { env, nodeFlags: DATA_PLANE_FLAGS };
 }
 
 function alertRulesOf(alerts: PatinaConfig["alerts"]): AlertRules {

@@ -22,6 +22,7 @@ import {
   type ThreadFailure,
 } from "../../threads/supervised-thread.ts";
 import type { DataPlaneThreadData, DataPlaneThreadEvent, ThreadCommand } from "./messages.ts";
+import { DATA_PLANE_LIMITS } from "../../threads/data-plane-heap.ts";
 
 export interface DataPlaneThreadPlan {
   /** Name of the thread's event loop. */
@@ -177,7 +178,7 @@ class DataPlaneThread {
     const { watchdog, onFailure, onWake, onHostMoved } = this.#options;
     const data: DataPlaneThreadData = { ...this.#plan.data, fds, isReady: this.#state.isReady };
     const entry = new URL("./data-plane-thread.ts", import.meta.url);
-    const worker = new Worker(entry, { name, workerData: data });
+    const worker = new Worker(entry, { name, workerData: data, resourceLimits: DATA_PLANE_LIMITS });
     const listening = Promise.withResolvers<void>();
     const ended = Promise.withResolvers<number>();
     worker.on("message", (event: DataPlaneThreadEvent) => {

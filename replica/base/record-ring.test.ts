@@ -1,3 +1,4 @@
+import { setImmediate } from "node:timers/promises";
 import { expect, test } from "vitest";
 import { RecordRing } from "./record-ring.ts";
 
@@ -19,4 +20,14 @@ test("a full RecordRing rejects a record and keeps the earlier ones", () => {
   expect([8, 1, 0].map((length) => ring.push(new Uint8Array(length)))).toEqual([true, false, true]);
   expect(ring.takeAll().map(({ length }) => length)).toEqual([8, 0]);
   expect(ring.takeAll()).toEqual([]);
+});
+
+test("whenFilling resolves when an eighth of the ring is used, and not before", async () => {
+  const memory = RecordRing.allocate(128);
+  const [writer, reader] = [new RecordRing(memory), new RecordRing(memory)];
+  const filling = reader.whenFilling(Infinity).then(() => reader.takeAll().length);
+  writer.push(new Uint8Array(4));
+  await setImmediate();
+  writer.push(new Uint8Array(4));
+  expect(await filling).toBe(2);
 });

@@ -1,6 +1,6 @@
 /**
  * A bounded queue of byte records in shared memory, from one writer thread to one reader thread.
- * Neither side ever waits for the other, and a restarted thread continues where its predecessor
+ * Neither side ever blocks the other, and a restarted thread continues where its predecessor
  * stopped.
  *
  * Each record is stored as a 4-byte length followed by its bytes, and may wrap around the end.
@@ -10,6 +10,8 @@ import { assert } from "./errors.ts";
 export class RecordRing {
   /** The total bytes written and read, modulo 2^32. Each is advanced after the bytes are copied. */
   readonly #totals: Uint32Array;
+  /** Always 0. The reader waits on it in `whenFilling`. */
+  readonly #signal: Int32Array;
   readonly #bytes: Uint8Array;
   readonly #length = new Uint32Array(1);
   readonly #lengthBytes = new Uint8Array(this.#length.buffer);
@@ -22,6 +24,7 @@ export class RecordRing {
 
   constructor(memory: SharedArrayBuffer) {
     this.#totals = new Uint32Array(memory, 0, 2);
+    this.#signal = new Int32Array(memory, this.#totals.byteLength, 1);
     this.#bytes = new Uint8Array(memory, HEADER_BYTES);
   }
 
@@ -29,12 +32,23 @@ export class RecordRing {
   push(record: Uint8Array): boolean {
     const written = Atomics.load(this.#totals, WRITTEN);
     const used = (written - Atomics.load(this.#totals, READ)) >>> 0;
-    if (used + LENGTH_BYTES + record.length > this.#bytes.length) return false;
+    const usedAfter = used + LENGTH_BYTES + record.length;
+    if (usedAfter > this.#bytes.length) return false;
     this.#length[0] = record.length;
     this.#copyIn(this.#lengthBytes, written);
     this.#copyIn(record, written + LENGTH_BYTES);
     Atomics.store(this.#totals, WRITTEN, written + LENGTH_BYTES + record.length);
+    const mark = this.#bytes.length * FILLING_SHARE;
+    if (used < mark && usedAfter >= mark) Atomics.notify(this.#signal, 0);
     return true;
+  }
+
+  /**
+   * Resolves when the writer fills an eighth of the ring, or after the timeout. This lets the reader
+   * wake up rarely without losing a burst. Call it before `takeAll`, so that no notification is missed.
+   */
+  async whenFilling(timeoutMs: number): Promise<void> {
+    await Atomics.waitAsync(this.#signal, 0, 0, timeoutMs).value;
   }
 
   /** Removes and returns the records that the ring holds at the time of the call, oldest first. */
@@ -69,5 +83,6 @@ export class RecordRing {
 
 const WRITTEN = 0;
 const READ = 1;
-const HEADER_BYTES = 8;
+const HEADER_BYTES = 12;
+const FILLING_SHARE = 1 / 8;
 const LENGTH_BYTES = 4;

@@ -8,7 +8,8 @@ import type { CounterIncrement } from "../output-thread.ts";
 import type { TraceThreadData } from "../request-outputs.ts";
 import { createThreadLog } from "./thread-log.ts";
 
-const POLL_MS = 50;
+/** Waking this thread costs as much as several requests, so it polls rarely unless a ring is filling. */
+const POLL_MS = { min: 50, max: 1_000 };
 
 const { settings, rings: memories, logLevel } = workerData as TraceThreadData;
 const rings = memories.map((memory) => new RecordRing(memory));
@@ -16,15 +17,20 @@ const log = createThreadLog(new LogLevelCell(logLevel), "traces");
 const exporter = new SpanExporter({ settings, log, onSpans: count });
 
 returnMemoryWhenIdle();
-setInterval(collect, POLL_MS);
+for (const ring of rings) void follow(ring);
 // The only message is the command to stop. In a thread, `exit` ends only that thread.
 parentPort?.once("message", () => {
-  collect();
+  for (const ring of rings) exporter.add(ring.takeAll());
   void exporter.stop().then(() => process.exit(0));
 });
 
-function collect(): void {
-  for (const ring of rings) exporter.add(ring.takeAll());
+async function follow(ring: RecordRing): Promise<never> {
+  const pollMs = Math.min(Math.max(settings.batchDelayMs / 4, POLL_MS.min), POLL_MS.max);
+  for (;;) {
+    const filling = ring.whenFilling(pollMs);
+    exporter.add(ring.takeAll());
+    await filling;
+  }
 }
 
 function count(fate: SpanFate, spans: number): void {

@@ -3,6 +3,7 @@
  * backoff, any number of times.
  */
 import { Worker } from "node:worker_threads";
+import { smallHeap } from "../../watchdog/thread-heap.ts";
 import type { RestartPolicy } from "./core/restart-state.ts";
 import { SupervisedThread } from "./supervised-thread.ts";
 
@@ -48,7 +49,7 @@ export class RestartingWorker {
     const worker = new Worker(entry, {
       name,
       workerData: data,
-      resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB },
+      resourceLimits: smallHeap(YOUNG_GENERATION_MIB),
     });
     onStarted?.(worker);
     worker.on("error", (error) => this.#supervisor.fail({ loop: name, cause: "crash", error }));

@@ -12,6 +12,7 @@ import { logExpiringCertificates } from "../../certificates/expiry-check.ts";
 import { RecordReader } from "../../certificates/record-reader.ts";
 import { ThreadBus } from "../../certificates/thread-bus.ts";
 import type { CertificateThreadData } from "../certificate-side.ts";
+import { returnMemoryWhenIdle } from "../idle-memory.ts";
 import { createThreadLog } from "./thread-log.ts";
 
 const REFRESH_MS = 5_000;
@@ -29,6 +30,7 @@ const global = config.global === undefined ? null : new RecordReader(config.glob
 const readers = global === null ? [regional] : [regional, global];
 const lookup = new CertificateLookup({ readers, edgeKeys, log });
 
+returnMemoryWhenIdle();
 bus.serve("lookup", (name) => lookup.find(name));
 if (global !== null) startRelay(global);
 setInterval(() => edgeKeys.refresh(), REFRESH_MS);

@@ -8,6 +8,7 @@ import { answerAdmin } from "../table-builder/admin-answers.ts";
 import { TestEdge } from "../testing/test-edge.ts";
 import { startRegions } from "../testing/test-regions.ts";
 import { TestStack } from "../testing/test-stack.ts";
+import { claimRow } from "../testing/test-tcp.ts";
 
 const stack = new TestStack();
 afterEach(() => stack.close());
@@ -63,17 +64,21 @@ test.each(['{"block":["10.0.0.0/2', '{"block":["10.0.0.0/99"]}'])(
   },
 );
 
-test("explain reports that a client is on the block list", async () => {
-  const edge = await TestEdge.start(stack);
-  await edge.machine("m", (_request, response) => response.end());
-  block(edge, ["198.51.100.0/24"]);
-  const explain = (clientAddress: string): unknown => {
-    const request = { method: "GET", scheme: "http", target: "/", clientAddress, headers: [] };
-    return answerAdmin(edge.table, { kind: "explain", host: "a.test", request }, 0);
-  };
-  expect(explain("198.51.100.7")).toMatchObject({ plan: { filters: [{ name: "block list" }] } });
-  expect(explain("198.51.101.7")).toMatchObject({ plan: { filters: [] } });
-});
+test.each(["a.test", ":5432"])(
+  "explain for %s reports that a client is on the block list",
+  async (host) => {
+    const edge = await TestEdge.start(stack);
+    await edge.machine("m", (_request, response) => response.end());
+    edge.apply([claimRow(":5432")]);
+    block(edge, ["198.51.100.0/24"]);
+    const explain = (clientAddress: string): unknown => {
+      const request = { method: "GET", scheme: "http", target: "/", clientAddress, headers: [] };
+      return answerAdmin(edge.table, { kind: "explain", host, request }, 0);
+    };
+    expect(explain("198.51.100.7")).toMatchObject({ plan: { filters: [{ name: "block list" }] } });
+    expect(explain("198.51.101.7")).toMatchObject({ plan: { filters: [] } });
+  },
+);
 
 function block(edge: TestEdge, ranges: readonly string[]): void {
   const empty = BLOCK_LIST_ROWS.map(() => "");

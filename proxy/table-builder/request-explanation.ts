@@ -50,9 +50,10 @@ export function planRequest(
     return APP_SETTINGS.withDefaults<typeof own>(own, defaults);
   };
   const start = { ...ANYWHERE, app: hostApp };
+  const blockList = isBlocked(table, facts.clientAddress) ? [{ app: hostApp, ...BLOCKED }] : [];
   if (decodeTcpService(table.routeOf(host)?.service ?? null) !== null) {
     const described = describeFilters(settingsOf(hostApp), facts, true);
-    const filters = described.map((filter) => ({ app: hostApp, ...filter }));
+    const filters = [...blockList, ...described.map((filter) => ({ app: hostApp, ...filter }))];
     return { rule: null, response: null, target: facts.target, filters, destinations: [start] };
   }
   const visited = new Set([hostApp]);
@@ -80,7 +81,7 @@ export function planRequest(
     response: responseOf(outcome),
     target: (outcome.kind === "forward" && outcome.target) || facts.target,
     filters: [
-      ...(isBlocked(table, facts.clientAddress) ? [{ app: hostApp, ...BLOCKED }] : []),
+      ...blockList,
       ...[...visited].flatMap((app) =>
         describeFilters(settingsOf(app), facts).map((filter) => ({ app, ...filter })),
       ),

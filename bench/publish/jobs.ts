@@ -67,9 +67,9 @@ export const JOBS: readonly Job[] = [
     limitMinutes: 2,
     describe: selectFigures({ "edge process": "Resident memory of the edge process" }),
   },
-  { id: "observability", args: "observability --runs 2", limitMinutes: 4 },
+  { id: "observability", args: "observability --runs 2", limitMinutes: 6 },
   { id: "tcp-dns", args: "tcp-dns --runs 2", limitMinutes: 4 },
-  { id: "certificates", args: "certificates --runs 1 --seconds 3", limitMinutes: 3 },
+  { id: "certificates", args: "certificates --runs 1", limitMinutes: 5 },
   {
     id: "other-proxies",
     args:

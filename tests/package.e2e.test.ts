@@ -349,8 +349,13 @@ async function outputOf(
   options: SpawnOptions,
 ): Promise<string> {
   const limits = { maxBuffer: OUTPUT_BYTES_MAX };
-  const { stdout } = await promisify(execFile)(file, args, { ...options, ...limits });
-  return stdout;
+  try {
+    return (await promisify(execFile)(file, args, { ...options, ...limits })).stdout;
+  } catch (error) {
+    // The error's message contains only stderr, but the demo reports a failed step on stdout.
+    const { stdout = "" } = error as { stdout?: string };
+    throw new Error(`${file} failed after printing:\n${stdout}`, { cause: error });
+  }
 }
 
 const VERSION = /^\d+\.\d+\.\d+\n$/;

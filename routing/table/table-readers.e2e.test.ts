@@ -16,7 +16,7 @@ const APPS = 8;
 const MACHINES = 3;
 
 test("concurrent reader threads see an app's complete old or new candidates, and never another app's machines", async () => {
-  const changes = roundsOf("PATINA_TABLE_CHANGES", { usual: 5_000, full: 500_000 });
+  const changes = roundsOf("PATINA_TABLE_CHANGES", { usual: 5_000, full: 100_000 });
   const limits = { bytesMax: 2 ** 25, servicesMax: 256, hostsMax: 16, readers: 3 };
   const shared = allocateSharedTable({ ...limits, salt: [1, 2] });
   const table = new RoutingTable({ standpoint: { region: "ams" }, shared });

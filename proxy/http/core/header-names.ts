@@ -2,7 +2,7 @@
  * Assigns small integer IDs to the header names that the proxy acts on.
  *
  * A name is classified once, while its line is parsed, and without creating a string. It is
- * compared only with the known names of the same length.
+ * compared only with the known names of the same length and first letter.
  */
 import { DASH, IS_ALPHANUMERIC, lowerOf } from "./bytes.ts";
 
@@ -136,18 +136,21 @@ interface KnownName {
   readonly name: number;
 }
 
-/** The known names, indexed by their length. */
-const NAMES_BY_LENGTH: readonly (readonly KnownName[])[] = Array.from(
-  { length: LONGEST + 1 },
-  (_, length) =>
-    NAMES.filter(([text]) => text.length === length).map(([text, name]) => ({ text, name })),
-);
+/** The known names, indexed by `groupOf`. */
+const NAME_GROUPS = Array.from({ length: groupOf(LONGEST + 1, 0) }, (): KnownName[] => []);
+for (const [text, name] of NAMES)
+  NAME_GROUPS[groupOf(text.length, text.charCodeAt(0))]?.push({ text, name });
+
+/** The lowest five bits of a letter are the same in upper and lower case. */
+function groupOf(length: number, firstByte: number): number {
+  return (length << 5) | (firstByte & 0x1f);
+}
 
 /** Returns the ID of the header name in a byte range, or `NAME.other` if it is unknown. */
 export function nameOf(bytes: Uint8Array, start: number, end: number): number {
   const length = end - start;
   if (length <= LONGEST) {
-    const candidates = NAMES_BY_LENGTH[length] as readonly KnownName[];
+    const candidates = NAME_GROUPS[groupOf(length, bytes[start] as number)] as readonly KnownName[];
     for (let index = 0; index < candidates.length; index += 1) {
       const { text, name } = candidates[index] as KnownName;
       const match = compareName(bytes, start, text);

@@ -70,13 +70,13 @@ export class AppAnswer {
     const { query, ttl } = this.#lookup;
     // One set of records is a sufficient response to ANY (RFC 8482).
     for (const length of ADDRESS_LENGTHS.get(query.type) ?? []) {
-      const seen = new Set<string>();
+      const seen = new SeenAddresses();
       for (const machine of machines) {
         const up = this.#servicesUp(machine);
         if (kind !== "machine" && up.length < machine.services.length) continue;
         const before = this.answers.length;
         for (const { ip } of up) {
-          if (ip.length !== length || !isNew(seen, ip)) continue;
+          if (ip.length !== length || !seen.add(ip)) continue;
           if (!this.#add(addressRecord(HEADER_BYTES, ttl, ip))) return true;
         }
         if (this.answers.length === before) continue;
@@ -99,11 +99,11 @@ export class AppAnswer {
       const priority = Math.min(Math.floor(machine.rttMs / PRIORITY_STEP_MS), 0xffff);
       const data = { priority, weight: 1, port: service.port, target };
       if (!this.#add(encodeRecord(HEADER_BYTES, { name: ".", type: "SRV", ttl, data }))) return;
-      const seen = new Set<string>();
+      const seen = new SeenAddresses();
       for (const one of this.#servicesUp(machine)) {
         this.sources.push([machine, one]);
         const { ip } = one;
-        if (targetAt > POINTER_MAX || !isNew(seen, ip)) continue;
+        if (targetAt > POINTER_MAX || !seen.add(ip)) continue;
         this.additionals.push(addressRecord(targetAt, ttl, ip));
       }
     }
@@ -142,11 +142,21 @@ export class AppAnswer {
   }
 }
 
-/** Adds an address to a set, and returns false if it was already there. */
-function isNew(seen: Set<string>, ip: string): boolean {
-  return seen.size < seen.add(ip).size;
+/** The first few addresses are kept in a list, because V8 interns every string that enters a `Set`. */
+class SeenAddresses {
+  readonly #first: string[] = [];
+  #others: Set<string> | null = null;
+
+  /** Adds an address, and returns false if it was already there. */
+  add(ip: string): boolean {
+    if (this.#first.includes(ip) || this.#others?.has(ip) === true) return false;
+    if (this.#first.length < LISTED_ADDRESSES_MAX) this.#first.push(ip);
+    else (this.#others ??= new Set()).add(ip);
+    return true;
+  }
 }
 
+const LISTED_ADDRESSES_MAX = 16;
 const ADDRESS_LENGTHS: ReadonlyMap<string, readonly number[]> = new Map([
   ["A", [4]],
   ["AAAA", [16]],

@@ -61,6 +61,13 @@ test("an address is listed once, in any spelling, and only inside routing.machin
   expect(dns.resolve("shop", "A", "10.9.9.9")).toBe("REFUSED");
 });
 
+test("each address of an app with many machines is listed once", () => {
+  const dns = new TestDns();
+  const hosts = Array.from({ length: 20 }, (_, at) => `10.0.0.${at + 1}`);
+  dns.apply(...[...hosts, ...hosts].map((host, at) => machineAt(`m${100 + at}`, `${host}:80`)));
+  expect(dns.resolve("shop")).toEqual(hosts);
+});
+
 test("SRV records have ports, priorities by distance and their targets' addresses", () => {
   const { answers, additionals } = shop().ask(queryOf("_web._tcp.shop.internal", "SRV"));
   expect(answers).toMatchObject([

@@ -147,7 +147,7 @@ export class Zone {
 
   /** Reads an app's machines. Those of a large app are cached, because all of its names need them. */
   #namesOf(app: number, label: string, revision: number): AppNames {
-    const cached = this.#largeApps.get(label);
+    const cached = this.#largeApps.size === 0 ? undefined : this.#largeApps.get(label);
     if (cached?.revision === revision) return cached;
     const names = new AppNames(revision, this.#options.directory.machinesOf(app));
     if (names.machines.length < LARGE_APP_MACHINES) return names;

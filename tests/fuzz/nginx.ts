@@ -9,6 +9,7 @@ import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
+import { nginxCommand } from "../../bench/proxy/installed.ts";
 import type { TestStack } from "../../proxy/testing/test-stack.ts";
 
 /** Returns whether nginx is installed. */
@@ -24,9 +25,8 @@ export async function startNginx(stack: TestStack, recorderPort: number): Promis
   const port = await stack.deadPort();
   const file = join(folder, "nginx.conf");
   writeFileSync(file, configOf({ folder, port, recorderPort }));
-  const child = spawn("nginx", ["-c", file, "-p", folder, "-e", join(folder, "error.log")], {
-    stdio: "ignore",
-  });
+  const [program = "", ...args] = nginxCommand(file, folder, join(folder, "error.log"));
+  const child = spawn(program, args, { stdio: "ignore" });
   const exited = once(child, "exit");
   stack.defer(async () => {
     child.kill("SIGKILL");

@@ -36,7 +36,7 @@ const OMITTED = [
   ...configDefaults.exclude,
   ...(process.env["PATINA_TEST_FULL"] === "1" ? [] : LONG),
 ];
-const SEEDED = ["./tests/seeded-properties.ts"];
+const SETUP = ["./tests/seeded-properties.ts", "./tests/default-umask.ts"];
 const INTEROP_PROJECT = {
   extends: /** @type {const} */ (true),
   test: { name: "interop", include: [INTEROP], globalSetup: "./tests/interop/global-setup.ts" },
@@ -75,7 +75,7 @@ export default defineConfig({
         extends: true,
         test: {
           name: "cores",
-          setupFiles: SEEDED,
+          setupFiles: SETUP,
           include: ["{bin,proxy,replica,watchdog,routing,tests,bench}/**/*.test.ts"],
           exclude: [...configDefaults.exclude, SYSTEM, INTEROP, "**/*.network.test.ts"],
           isolate: false,
@@ -88,7 +88,7 @@ export default defineConfig({
           include: PARTS,
           exclude: OMITTED,
           isolate: false,
-          setupFiles: SEEDED,
+          setupFiles: SETUP,
         },
       },
       {

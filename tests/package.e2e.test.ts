@@ -353,8 +353,8 @@ async function outputOf(
     return (await promisify(execFile)(file, args, { ...options, ...limits })).stdout;
   } catch (error) {
     // The error's message contains only stderr, but the demo reports a failed step on stdout.
-    const { stdout = "" } = error as { stdout?: string };
-    throw new Error(`${file} failed after printing:\n${stdout}`, { cause: error });
+    const { message, stdout = "" } = error as Error & { stdout?: string };
+    throw new Error(`${message}\n${stdout}`, { cause: error });
   }
 }
 

@@ -31,7 +31,10 @@ const TLS = [
 /** These need outside programs, so only `npm run test:interop` runs them. */
 const INTEROP = "tests/interop/**/*.test.ts";
 /** Each of these takes more than 30 seconds, so only `npm run test:full` runs them. */
-const LONG = ["tests/{threads,rebuild,regions}.e2e.test.ts"];
+const LONG = [
+  "tests/{cluster,threads,rebuild,regions}.e2e.test.ts",
+  "replica/driver/quic/quic-loss.e2e.test.ts",
+];
 const OMITTED = [
   ...configDefaults.exclude,
   ...(process.env["PATINA_TEST_FULL"] === "1" ? [] : LONG),

@@ -30,15 +30,6 @@ const TLS = [
 ];
 /** These need outside programs, so only `npm run test:interop` runs them. */
 const INTEROP = "tests/interop/**/*.test.ts";
-/** Each of these takes more than 30 seconds, so only `npm run test:full` runs them. */
-const LONG = [
-  "tests/{cluster,threads,rebuild,regions}.e2e.test.ts",
-  "replica/driver/quic/quic-loss.e2e.test.ts",
-];
-const OMITTED = [
-  ...configDefaults.exclude,
-  ...(process.env["PATINA_TEST_FULL"] === "1" ? [] : LONG),
-];
 const SETUP = ["./tests/seeded-properties.ts", "./tests/default-umask.ts"];
 const INTEROP_PROJECT = {
   extends: /** @type {const} */ (true),
@@ -89,7 +80,6 @@ export default defineConfig({
         test: {
           name: "parts",
           include: PARTS,
-          exclude: OMITTED,
           isolate: false,
           setupFiles: SETUP,
         },
@@ -105,14 +95,14 @@ export default defineConfig({
       },
       {
         extends: true,
-        test: { name: "clusters", include: CLUSTERS, exclude: OMITTED, isolate: false },
+        test: { name: "clusters", include: CLUSTERS, isolate: false },
       },
       {
         extends: true,
         test: {
           name: "system",
           include: [SYSTEM],
-          exclude: [...OMITTED, ...PARTS, ...CLUSTERS],
+          exclude: [...configDefaults.exclude, ...PARTS, ...CLUSTERS],
         },
       },
       ...(process.env["PATINA_TEST_INTEROP"] === "1" ? [INTEROP_PROJECT] : []),

@@ -6,7 +6,7 @@
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { crsqlitePath, sqlDeadlinePath } from "../bin/setup/paths.js";
-import { Store, type StoreOptions } from "../replica/driver/store/store.ts";
+import { Store, type StoreOptions } from "../replica/store/store.ts";
 import { LocalCluster } from "./local-cluster.ts";
 import type { Bench, BenchContext, Sample } from "./measure.ts";
 

@@ -1,8 +1,8 @@
 /** Runs a replica's store in the benchmark process. */
 import { crsqlitePath, sqlDeadlinePath } from "../bin/setup/paths.js";
 import { readSchemaFiles } from "../proxy/process/schema-sources.ts";
-import { StoreClient } from "../replica/driver/store/thread/store-client.ts";
-import { startStore } from "../replica/driver/store/thread/store-thread.ts";
+import { StoreClient } from "../replica/store/thread/store-client.ts";
+import { startStore } from "../replica/store/thread/store-thread.ts";
 
 /** Opens a database's store for the duration of `work`. */
 export async function withStore(

@@ -12,8 +12,8 @@ import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/metric-slots.ts";
 import { crsqlitePath, sqlDeadlinePath } from "../bin/setup/paths.js";
 import { apiSection, dbSection, gossipSection, perfSection, replicaSection } from "./config.ts";
-import { StoreClient } from "./driver/store/thread/store-client.ts";
-import { startStore } from "./driver/store/thread/store-thread.ts";
+import { StoreClient } from "./store/thread/store-client.ts";
+import { startStore } from "./store/thread/store-thread.ts";
 import { REPLICA_METRICS } from "./metrics.ts";
 import { startReplica } from "./replica.ts";
 

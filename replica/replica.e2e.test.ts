@@ -26,9 +26,9 @@ import {
   issueServerCertificate,
   type CertificatePems,
 } from "./driver/certificates/certificates.ts";
-import { BROADCAST_CHUNKS_MAX } from "./driver/store/thread/store-messages.ts";
-import { StoreClient } from "./driver/store/thread/store-client.ts";
-import { startStore, type StoreThread } from "./driver/store/thread/store-thread.ts";
+import { BROADCAST_CHUNKS_MAX } from "./store/thread/store-messages.ts";
+import { StoreClient } from "./store/thread/store-client.ts";
+import { startStore, type StoreThread } from "./store/thread/store-thread.ts";
 import { REPLICA_METRICS } from "./metrics.ts";
 import { startReplica, type Replica } from "./replica.ts";
 

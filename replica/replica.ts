@@ -28,17 +28,17 @@ import { changesetsOf } from "./core/replica-messages.ts";
 import { swimPresets } from "./core/swim/config.ts";
 import type { SwimEvent } from "./core/swim/events.ts";
 import { SYNC_CLIENT_LAN, SYNC_CLIENT_WAN } from "./core/sync/config.ts";
-import { reloadSchema } from "./driver/admin/admin-commands.ts";
-import type { AdminServer } from "./driver/admin/admin-server.ts";
-import { openAdmin, type AdminOptions } from "./driver/admin/open-admin.ts";
+import { reloadSchema } from "./admin/admin-commands.ts";
+import type { AdminServer } from "./admin/admin-server.ts";
+import { openAdmin, type AdminOptions } from "./admin/open-admin.ts";
 import { withExternalAddress } from "./driver/advertised-host.ts";
-import type { ApiRequest } from "./driver/api/server/api-request.ts";
-import { openApi, type ApiParts, type OpenApi } from "./driver/api/open-api.ts";
+import type { ApiRequest } from "./api/server/api-request.ts";
+import { openApi, type ApiParts, type OpenApi } from "./api/open-api.ts";
 import { scheduleConsistencyCheck } from "./driver/monitors/consistency-check.ts";
 import * as watching from "./driver/certificates/certificate-watch.ts";
 import { transportProtection } from "./driver/certificates/transport-certificates.ts";
-import type { ProbeFunction } from "./driver/checks/check-probe.ts";
-import { CheckRunner, type ProbedService } from "./driver/checks/check-runner.ts";
+import type { ProbeFunction } from "../proxy/control/checks/check-probe.ts";
+import { CheckRunner, type ProbedService } from "../proxy/control/checks/check-runner.ts";
 import { FreshnessWatch, type FreshnessOptions } from "./driver/monitors/freshness-watch.ts";
 import { restoreMembers, toRecord } from "./driver/member-records.ts";
 import { OwnNode } from "./driver/own-node.ts";
@@ -49,9 +49,9 @@ import { ReplicaDriver } from "./driver/replica-driver.ts";
 import { ReplicaMetrics } from "./driver/monitors/replica-metrics.ts";
 import { createStandaloneTransport, type MeteredTransport } from "./driver/standalone-transport.ts";
 import { statusOf } from "./driver/replica-status.ts";
-import type { StoredObject } from "./driver/store/write/objects.ts";
-import { StoreClient } from "./driver/store/thread/store-client.ts";
-import { StoreFaultWatch } from "./driver/store/store-fault.ts";
+import type { StoredObject } from "./store/write/objects.ts";
+import { StoreClient } from "./store/thread/store-client.ts";
+import { StoreFaultWatch } from "./store/store-fault.ts";
 import { logSwimEvent } from "./driver/monitors/swim-log.ts";
 import { logCatchUp } from "./driver/sync/catch-up-log.ts";
 import {
@@ -64,7 +64,7 @@ import {
   urgentColumnsOf,
   logAuthenticationWarnings,
 } from "./gossip-options.ts";
-import type { Publisher } from "./publishing/publisher.ts";
+import type { Publisher } from "../proxy/control/objects/publisher.ts";
 import type {
   ActorId,
   Address,
@@ -76,8 +76,8 @@ import type {
 } from "./types.ts";
 
 export type { VersionName } from "./core/quarantine.ts";
-export type { EdgeQuery } from "./driver/admin/admin-commands.ts";
-export type { CheckProbe } from "./driver/checks/check-probe.ts";
+export type { EdgeQuery } from "./admin/admin-commands.ts";
+export type { CheckProbe } from "../proxy/control/checks/check-probe.ts";
 export type { FaultInjection } from "./driver/quic/options.ts";
 
 export type StoredMachine = StoredObject<"machines">;

@@ -13,7 +13,7 @@ import { crsqlitePath, sqlDeadlinePath } from "../bin/setup/paths.js";
 import { IS_FULL } from "../tests/rounds.ts";
 import { apiSection, dbSection, gossipSection, perfSection, replicaSection } from "./config.ts";
 import { readSchemaFolder } from "./database/schema-folder.ts";
-import { startStore } from "./driver/store/thread/store-thread.ts";
+import { startStore } from "./store/thread/store-thread.ts";
 import { REPLICA_METRICS } from "./metrics.ts";
 import { startReplica, type Replica } from "./replica.ts";
 

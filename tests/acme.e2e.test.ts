@@ -14,8 +14,13 @@ import type { TLSSocket } from "node:tls";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { DemoCa } from "../bin/demo/demo-ca.ts";
 import { freePorts } from "../bin/demo/ports.ts";
-import { Rendezvous } from "../proxy/acme/core/rendezvous.ts";
-import { HAS_PEBBLE, type Pebble, startPebble, WITH_PEBBLE } from "../proxy/acme/pebble-fixture.ts";
+import { Rendezvous } from "../proxy/control/acme/core/rendezvous.ts";
+import {
+  HAS_PEBBLE,
+  type Pebble,
+  startPebble,
+  WITH_PEBBLE,
+} from "../proxy/control/acme/pebble-fixture.ts";
 import { createEdgeKeyFile } from "../proxy/certificates/edge-keys.ts";
 import { Cluster, type TestHost } from "./cluster-fixture.ts";
 import { globalListeners } from "./global-fixture.ts";

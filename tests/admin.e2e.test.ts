@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from "no
 import { join } from "node:path";
 import { stringify } from "smol-toml";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { sendAdminRequest } from "../replica/driver/admin/admin-client.ts";
+import { sendAdminRequest } from "../replica/admin/admin-client.ts";
 import { EXIT } from "../watchdog/supervisor/exit-codes.ts";
 import { ROOT } from "./source-tree.ts";
 import { until } from "./request-fixture.ts";

@@ -17,7 +17,7 @@ import { expect } from "vitest";
 import type { PatinaError } from "#base/errors.ts";
 import { joinHostPort } from "#base/host-port.ts";
 import { freePorts } from "../bin/demo/ports.ts";
-import { sendAdminRequest } from "../replica/driver/admin/admin-client.ts";
+import { sendAdminRequest } from "../replica/admin/admin-client.ts";
 import {
   createCertificateAuthority,
   issueClientCertificate,

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { HpackDecoder } from "../proxy/http2/core/hpack/decoder.ts";
 import { FieldBlock } from "../proxy/http2/core/hpack/field-block.ts";
-import { AdminFrames, encodeMessage } from "../replica/driver/admin/admin-messages.ts";
+import { AdminFrames, encodeMessage } from "../replica/admin/admin-messages.ts";
 import { Cluster, type TestHost } from "./cluster-fixture.ts";
 
 let cluster: Cluster;

@@ -10,7 +10,7 @@ import {
   CORROSION_HISTOGRAMS,
 } from "../replica/driver/monitors/corrosion-metrics.ts";
 import { CHUNK_BYTES_DEFAULT } from "../replica/core/wire/chunker.ts";
-import { BROADCAST_CHUNKS_MAX } from "../replica/driver/store/thread/store-messages.ts";
+import { BROADCAST_CHUNKS_MAX } from "../replica/store/thread/store-messages.ts";
 import { EXIT } from "../watchdog/supervisor/exit-codes.ts";
 import { get, until } from "./request-fixture.ts";
 import type { Cluster, TestHost } from "./cluster-fixture.ts";

@@ -12,8 +12,8 @@ import { createLogger } from "#base/logger.ts";
 import { loadConfig } from "../bin/config/config-file.ts";
 import { freePorts } from "../bin/demo/ports.ts";
 import type { PatinaConfig } from "../proxy/config/config.ts";
-import { SignerServer } from "../proxy/enrollment/signer-server.ts";
-import { Signer } from "../proxy/enrollment/signer.ts";
+import { SignerServer } from "../proxy/control/enrollment/signer-server.ts";
+import { Signer } from "../proxy/control/enrollment/signer.ts";
 import { callPatina, type CommandOutcome } from "./command-fixture.ts";
 
 export class Platform implements AsyncDisposable {

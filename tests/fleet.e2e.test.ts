@@ -3,7 +3,7 @@
  * cluster, and an edge and a worker host in `nrt`. It runs only in `npm run test:full`.
  */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import type * as Api from "../replica/driver/api/observe/dashboard-types.ts";
+import type * as Api from "../proxy/table-builder/views/dashboard-types.ts";
 import { Cluster, type TestHost } from "./cluster-fixture.ts";
 import { globalListeners } from "./global-fixture.ts";
 import { until } from "./request-fixture.ts";

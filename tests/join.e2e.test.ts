@@ -6,10 +6,10 @@ import { createServer } from "node:https";
 import { connect } from "node:net";
 import { describe, expect, test } from "vitest";
 import { splitHostPort } from "#base/host-port.ts";
-import { decodeToken, encodeToken } from "../proxy/enrollment/join-tokens.ts";
-import { hostList, joinGrant, renewal } from "../proxy/enrollment/protocol.ts";
-import { attemptRenewal } from "../proxy/enrollment/enrollment.ts";
-import { callSigner } from "../proxy/enrollment/signer-client.ts";
+import { decodeToken, encodeToken } from "../proxy/control/enrollment/join-tokens.ts";
+import { hostList, joinGrant, renewal } from "../proxy/control/enrollment/protocol.ts";
+import { attemptRenewal } from "../proxy/control/enrollment/enrollment.ts";
+import { callSigner } from "../proxy/control/enrollment/signer-client.ts";
 import {
   createSigningRequest,
   issueClientCertificate,

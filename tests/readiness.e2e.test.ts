@@ -5,7 +5,7 @@
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { freePorts } from "../bin/demo/ports.ts";
-import { sendAdminRequest } from "../replica/driver/admin/admin-client.ts";
+import { sendAdminRequest } from "../replica/admin/admin-client.ts";
 import { get, send, until } from "./request-fixture.ts";
 import { Cluster, type TestHost } from "./cluster-fixture.ts";
 import { IS_FULL } from "./rounds.ts";

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { splitHostPort } from "#base/host-port.ts";
 import { freePorts } from "../bin/demo/ports.ts";
-import { DockerStandIn } from "../proxy/sources/docker/docker-fixture.ts";
+import { DockerStandIn } from "../proxy/control/sources/docker/docker-fixture.ts";
 import { Cluster, type TestHost } from "./cluster-fixture.ts";
 import { isInstalled } from "./http2/real-clients.ts";
 import { runPatina, type ProcessExit } from "./process-fixture.ts";

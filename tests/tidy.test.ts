@@ -72,6 +72,7 @@ test("a sans-I/O core module imports only replica/base and the core modules, typ
     if (areaOf(target) === "base") return false;
     const isOwn = areaOf(target) === areaOf(from);
     if (isOwn && (isCore(target) || /\/(?:types|config)\.ts$/.test(target))) return false;
+    if (isTypeOnly && target === "replica/store/write/check-definition.ts") return false;
     return !(isTypeOnly && areaOf(from) === "routing" && target === "replica/types.ts");
   });
   expect(shown(found)).toEqual([]);
@@ -95,11 +96,11 @@ test("the simulator does not import a driver (a module that does real I/O)", () 
   expect(shown(found.filter(({ target }) => isDriver(target)))).toEqual([]);
 });
 
-test("other top-level directories import only the listed files of a core/ or driver/ directory", () => {
+test("other top-level directories import only the listed files of a core, a driver or the store", () => {
   const imported = productImports
     .filter(({ from, target }) => target !== null && areaOf(from) !== areaOf(target))
     .map(({ target }) => target!)
-    .filter((target) => /\/(?:core|driver)\//.test(target));
+    .filter((target) => /\/(?:core|driver)\/|^replica\/store\//.test(target));
   expect([...new Set(imported)].toSorted(byText)).toEqual(PUBLIC_FILES);
 });
 
@@ -439,15 +440,10 @@ const PROXY_ORDER: readonly string[] = [
   "certificates",
   "listeners",
   "threads",
-  "checks",
-  "autostart",
-  "acme",
   "dns",
   "data-plane",
   "table-builder",
-  "fleet",
-  "sources",
-  "enrollment",
+  "control",
   "process",
 ];
 
@@ -466,38 +462,38 @@ const FILTER_FEATURES = /replay|sticky|(?<!"Permanent )redirect|header[-_ ]?rule
 /** Exceptions to `ALLOWED_IMPORTS`, each with its reason. */
 const IMPORT_EXCEPTIONS: Readonly<Record<string, string>> = {
   "replica/sim/sim-table.ts -> routing": "simulated edges build the production routing table",
+  "replica/admin/admin-commands.ts -> proxy": "the replica still starts the control plane",
+  "replica/api/api-types.ts -> proxy": "the replica still starts the control plane",
+  "replica/api/body/body-tasks.ts -> proxy": "the replica still starts the control plane",
+  "replica/api/open-api.ts -> proxy": "the replica still starts the control plane",
+  "replica/api/server/api-server.ts -> proxy": "the replica still starts the control plane",
+  "replica/driver/monitors/replica-metrics.ts -> proxy":
+    "the replica still starts the control plane",
+  "replica/replica.ts -> proxy": "the replica still starts the control plane",
 };
 
-/** Files in a `core` or `driver` directory that other top-level directories may import. */
+/** Files in a core, a driver or the store that other top-level directories may import. */
 const PUBLIC_FILES = [
   "proxy/sockets/core/client-address.ts",
-  "replica/driver/admin/admin-client.ts",
-  "replica/driver/admin/admin-server.ts",
-  "replica/driver/admin/errors.ts",
   "replica/driver/advertised-host.ts",
-  "replica/driver/api/body/api-json.ts",
-  "replica/driver/api/observe/dashboard-backend.ts",
-  "replica/driver/api/observe/dashboard-types.ts",
-  "replica/driver/api/observe/request-types.ts",
-  "replica/driver/api/routes/certificate-routes.ts",
-  "replica/driver/api/routes/usage-routes.ts",
-  "replica/driver/api/server/api-certificate.ts",
   "replica/driver/certificates/certificate-check.ts",
   "replica/driver/certificates/certificate-probe.ts",
   "replica/driver/certificates/certificate-watch.ts",
   "replica/driver/certificates/certificates.ts",
   "replica/driver/certificates/transport-certificates.ts",
-  "replica/driver/checkpoints/checkpoint-scheduler.ts",
-  "replica/driver/checkpoints/checkpoints.ts",
-  "replica/driver/corrosion/corrosion-mirror.ts",
   "replica/driver/quic/udp-socket.ts",
-  "replica/driver/store/database.ts",
-  "replica/driver/store/errors.ts",
-  "replica/driver/store/schema/own-tables.ts",
-  "replica/driver/store/store-fault.ts",
-  "replica/driver/store/thread/store-client.ts",
-  "replica/driver/store/thread/store-thread.ts",
-  "replica/driver/store/thread/store-worker.ts",
+  "replica/store/database.ts",
+  "replica/store/errors.ts",
+  "replica/store/schema/own-tables.ts",
+  "replica/store/store-fault.ts",
+  "replica/store/thread/store-client.ts",
+  "replica/store/thread/store-thread.ts",
+  "replica/store/thread/store-worker.ts",
+  "replica/store/write/check-definition.ts",
+  "replica/store/write/check-definitions.ts",
+  "replica/store/write/objects.ts",
+  "replica/store/write/origins.ts",
+  "replica/store/write/write-conditions.ts",
   "watchdog/core/loop-beat.ts",
 ];
 

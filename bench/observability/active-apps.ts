@@ -6,7 +6,7 @@
 import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
 import { Client } from "undici";
-import type { UsagePage } from "../../replica/driver/api/routes/usage-routes.ts";
+import type { UsagePage } from "../../proxy/usage/usage-types.ts";
 import { type Host, LocalCluster, sleep } from "../local-cluster.ts";
 import type { BenchContext, FigureSpec, Sample } from "../measure.ts";
 import { residentMemory } from "../process-figures.ts";

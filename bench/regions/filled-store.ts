@@ -1,7 +1,7 @@
 /** Fills databases by merging changesets, as replication does. */
 import { statSync } from "node:fs";
 import { GLOBAL_SCHEMA } from "../../proxy/process/schema-sources.ts";
-import type { StoreClient } from "../../replica/driver/store/thread/store-client.ts";
+import type { StoreClient } from "../../replica/store/thread/store-client.ts";
 import type { Changeset } from "../../replica/types.ts";
 import { withStore } from "../store.ts";
 

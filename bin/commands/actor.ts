@@ -2,7 +2,7 @@
 import { mkdirSync } from "node:fs";
 import { dirname } from "node:path";
 import { OWNER_ONLY_UMASK } from "#base/file-permissions.ts";
-import { initActor } from "../../replica/driver/store/database.ts";
+import { initActor } from "../../replica/store/database.ts";
 import { print } from "../terminal/output.ts";
 import { crsqlitePath, sqlDeadlinePath } from "../setup/paths.js";
 import { databaseTarget, type GlobalOptions } from "./client/targets.ts";

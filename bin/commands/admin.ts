@@ -1,5 +1,5 @@
 /** Helpers for commands that send a single request to the replica's admin socket. */
-import { sendAdminRequest } from "../../replica/driver/admin/admin-client.ts";
+import { sendAdminRequest } from "../../replica/admin/admin-client.ts";
 import { printJson, remark } from "../terminal/output.ts";
 import { adminTarget, type GlobalOptions } from "./client/targets.ts";
 

@@ -5,11 +5,11 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import {
   listDocumentFiles,
   loadDocumentFile,
-} from "../../proxy/sources/files/document-directory.ts";
-import { NOUNS, type FileObject } from "../../proxy/sources/files/document-file.ts";
+} from "../../proxy/control/sources/files/document-directory.ts";
+import { NOUNS, type FileObject } from "../../proxy/control/sources/files/document-file.ts";
 import { APP_SETTINGS } from "../../proxy/filters/settings.ts";
-import { printDeclaration } from "../../replica/publishing/declaration.ts";
-import { DECLARED_KINDS } from "../../replica/publishing/source-update.ts";
+import { printDeclaration } from "../../proxy/control/sources/declaration.ts";
+import { DECLARED_KINDS } from "../../proxy/control/sources/source-update.ts";
 import { print, remark } from "../terminal/output.ts";
 import { callApi, requireSuccess, type ApiOptions } from "./client/api-client.ts";
 import { diffObjects } from "./client/object-diff.ts";

@@ -16,7 +16,7 @@ import {
 } from "../../replica/database/backup.ts";
 import { enableCorrosionDialect } from "../../replica/database/sql-dialect.ts";
 import { dropSubscriptions, stagedPath } from "../../replica/database/staged-database.ts";
-import { adminError } from "../../replica/driver/admin/errors.ts";
+import { adminError } from "../../replica/admin/errors.ts";
 import {
   chooseCheckpoint,
   isStoreUrl,
@@ -27,7 +27,7 @@ import {
   restoreCheckpoint,
   sweepScratch,
   takeCheckpoint,
-} from "../../replica/driver/checkpoints/checkpoints.ts";
+} from "../../replica/checkpoints/checkpoints.ts";
 import type { ActorId } from "../../replica/types.ts";
 import { confirm } from "../terminal/confirm.ts";
 import { print, remark } from "../terminal/output.ts";

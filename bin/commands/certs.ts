@@ -5,7 +5,7 @@ import { decodeUserText } from "#base/user-text.ts";
 import { assemble } from "../../proxy/certificates/certificate-input.ts";
 import type { ResealResult } from "../../proxy/certificates/certificate-store.ts";
 import { edgeKeyError } from "../../proxy/certificates/errors.ts";
-import type { HostnameView } from "../../replica/driver/api/routes/certificate-routes.ts";
+import type { HostnameView } from "../../proxy/certificates/certificate-types.ts";
 import { confirm } from "../terminal/confirm.ts";
 import { minuteText } from "../terminal/fitted-table.ts";
 import { print, printJson, remark } from "../terminal/output.ts";

@@ -6,7 +6,7 @@ import {
   openTarget,
   locationText,
   verifyCheckpoint,
-} from "../../replica/driver/checkpoints/checkpoints.ts";
+} from "../../replica/checkpoints/checkpoints.ts";
 import { print, printJson, remark } from "../terminal/output.ts";
 import { sizeText, withProgress } from "../terminal/progress.ts";
 import { checkpointsTarget, clusterIdTarget, type GlobalOptions } from "./client/targets.ts";

@@ -12,7 +12,7 @@ import { createLogger, type LogLevel } from "#base/logger.ts";
 import {
   ConsulResponseError,
   createConsulReader,
-} from "../../proxy/sources/consul/consul-agent.ts";
+} from "../../proxy/control/sources/consul/consul-agent.ts";
 import type { ConsulConfig } from "../../replica/config.ts";
 import { callApi, requireSuccess, type ApiOptions } from "./client/api-client.ts";
 import type { ConsulRow } from "../consul/consul-rows.ts";

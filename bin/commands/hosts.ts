@@ -1,6 +1,6 @@
 /** `patina hosts`: lists the hosts that have joined, and denies renewal to removed ones. */
 import { errorText, PatinaError } from "#base/errors.ts";
-import { exchangeHosts } from "../../proxy/enrollment/signer-peers.ts";
+import { exchangeHosts } from "../../proxy/control/enrollment/signer-peers.ts";
 import { openSigningHost } from "../enrollment/signing-host.ts";
 import { print, printJson } from "../terminal/output.ts";
 import { alignColumns } from "../terminal/text-table.ts";

@@ -1,9 +1,9 @@
 /** `patina join-token`: creates, lists and revokes the tokens with which hosts join. */
 import { readDuration } from "#base/duration.ts";
 import { PatinaError } from "#base/errors.ts";
-import type { ClusterAuthorities } from "../../proxy/enrollment/ca-directory.ts";
-import type { Role } from "../../proxy/enrollment/protocol.ts";
-import { advertisedAddressOf } from "../../proxy/enrollment/signer.ts";
+import type { ClusterAuthorities } from "../../proxy/control/enrollment/ca-directory.ts";
+import type { Role } from "../../proxy/control/enrollment/protocol.ts";
+import { advertisedAddressOf } from "../../proxy/control/enrollment/signer.ts";
 import { ipFlag, nameFlag } from "../enrollment/host-files.ts";
 import { openSigningHost, type SigningHost } from "../enrollment/signing-host.ts";
 import { print, printJson, remark } from "../terminal/output.ts";

@@ -6,10 +6,14 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { z } from "zod";
 import { PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/host-port.ts";
-import { decodeToken, type JoinToken } from "../../proxy/enrollment/join-tokens.ts";
-import { joinGrant, type JoinRequest } from "../../proxy/enrollment/protocol.ts";
-import { parseJson, readIfPresent, writePrivately } from "../../proxy/enrollment/record-files.ts";
-import { callSigner, fetchAuthority } from "../../proxy/enrollment/signer-client.ts";
+import { decodeToken, type JoinToken } from "../../proxy/control/enrollment/join-tokens.ts";
+import { joinGrant, type JoinRequest } from "../../proxy/control/enrollment/protocol.ts";
+import {
+  parseJson,
+  readIfPresent,
+  writePrivately,
+} from "../../proxy/control/enrollment/record-files.ts";
+import { callSigner, fetchAuthority } from "../../proxy/control/enrollment/signer-client.ts";
 import { defaultNodeName } from "../config/config-file.ts";
 import { addressesOf, TLS_DIRECTORY } from "../enrollment/host-config.ts";
 import {

@@ -5,7 +5,7 @@
 import { errorText, PatinaError } from "#base/errors.ts";
 import { readQuarantine } from "../../proxy/table-builder/quarantine/quarantine-file.ts";
 import { listing } from "../../proxy/table-builder/quarantine/quarantine-store.ts";
-import { isNotRunning } from "../../replica/driver/admin/admin-client.ts";
+import { isNotRunning } from "../../replica/admin/admin-client.ts";
 import type {
   BlamedChangeset,
   ChangeName,

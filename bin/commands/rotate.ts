@@ -15,7 +15,7 @@ import { X509Certificate } from "node:crypto";
 import { existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { PatinaError } from "#base/errors.ts";
-import { isFromSigner } from "../../proxy/enrollment/protocol.ts";
+import { isFromSigner } from "../../proxy/control/enrollment/protocol.ts";
 import type { GossipConfig } from "../../replica/config.ts";
 import {
   actorOf,

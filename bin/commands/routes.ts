@@ -9,7 +9,7 @@ import type { GlobalOptions } from "./client/targets.ts";
 import { adminRequest } from "./admin.ts";
 import { planLines } from "./explained-request.ts";
 import { readRequest } from "../../proxy/table-builder/views/typed-request.ts";
-import type { TypedRequest } from "../../replica/driver/api/observe/dashboard-backend.ts";
+import type { TypedRequest } from "../../proxy/table-builder/views/dashboard-backend.ts";
 import type { RequestPlan } from "../../proxy/table-builder/request-explanation.ts";
 
 interface Route {

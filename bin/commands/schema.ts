@@ -21,7 +21,7 @@ import {
   type SchemaPlan,
   type TablePlan,
 } from "../../replica/database/schema-plan.ts";
-import { sendAdminRequest, isNotRunning } from "../../replica/driver/admin/admin-client.ts";
+import { sendAdminRequest, isNotRunning } from "../../replica/admin/admin-client.ts";
 import { print, printJson, remark } from "../terminal/output.ts";
 import { crsqlitePath, sqlDeadlinePath } from "../setup/paths.js";
 import { adminTarget, databaseTarget, type GlobalOptions } from "./client/targets.ts";

@@ -1,5 +1,5 @@
 /** `patina usage`: prints the usage totals of one edge. */
-import type { UsagePage, UsageTotals } from "../../replica/driver/api/routes/usage-routes.ts";
+import type { UsagePage, UsageTotals } from "../../proxy/usage/usage-types.ts";
 import { formatListing } from "../terminal/listing.ts";
 import { print, printJson, remark } from "../terminal/output.ts";
 import { callJson, type ObjectOptions } from "./client/objects-client.ts";

@@ -16,15 +16,15 @@ import { afterEach, beforeEach, expect, onTestFinished, test } from "vitest";
 import { writeEffectiveConfig } from "../../proxy/process/effective-config.ts";
 import { exitCodeOf } from "../../proxy/process/exit-code-of.ts";
 import { readSchemaFiles } from "../../proxy/process/schema-sources.ts";
-import { lockStore, openDatabase } from "../../replica/driver/store/database.ts";
+import { lockStore, openDatabase } from "../../replica/store/database.ts";
 import {
   createCertificateAuthority,
   issueClientCertificate,
   issueServerCertificate,
   type CertificatePems,
 } from "../../replica/driver/certificates/certificates.ts";
-import { write } from "../../replica/driver/store/store-fixture.ts";
-import { Store } from "../../replica/driver/store/store.ts";
+import { write } from "../../replica/store/store-fixture.ts";
+import { Store } from "../../replica/store/store.ts";
 import { EXIT } from "../../watchdog/supervisor/exit-codes.ts";
 import { claimStateFolder } from "../../watchdog/supervisor/state-folder.ts";
 import { loadConfig, stateFolderOf } from "./config-file.ts";

@@ -13,7 +13,7 @@ import { isStandardOutput } from "#base/standard-output.ts";
 import type { GlobalConfig } from "../../proxy/config/global-section.ts";
 import type { PatinaConfig } from "../../proxy/config/config.ts";
 import { bindDns } from "../../proxy/dns/dns-sockets.ts";
-import { CaDirectory } from "../../proxy/enrollment/ca-directory.ts";
+import { CaDirectory } from "../../proxy/control/enrollment/ca-directory.ts";
 import { gatewayCertificatesOf } from "../../proxy/listeners/listener-options.ts";
 import { TlsCertificates } from "../../proxy/tls/tls-certificates.ts";
 import {
@@ -33,8 +33,8 @@ import { GatewayTls } from "../../proxy/tls/gateway-tls.ts";
 import { upstreamTlsOf } from "../../proxy/tls/upstream-tls.ts";
 import { resolveBootstrap } from "../../replica/bootstrap.ts";
 import { checkDatabase, assertNotLocked } from "../../replica/database/database-check.ts";
-import { isStaleSocket } from "../../replica/driver/admin/admin-server.ts";
-import { ApiCertificate } from "../../replica/driver/api/server/api-certificate.ts";
+import { isStaleSocket } from "../../replica/admin/admin-server.ts";
+import { ApiCertificate } from "../../replica/api/server/api-certificate.ts";
 import { certificateProblems } from "../../replica/driver/certificates/certificate-check.ts";
 import { expiriesOf } from "../../replica/driver/certificates/certificate-watch.ts";
 import {

@@ -7,7 +7,7 @@
  * run. A check can opt in through its notes: `{"hash_include": ["status", "output"]}`.
  */
 import { z } from "zod";
-import { agentChecks, agentServices } from "../../proxy/sources/consul/consul-agent.ts";
+import { agentChecks, agentServices } from "../../proxy/control/sources/consul/consul-agent.ts";
 
 /** A row without its `node` and `updated_at` columns. */
 export type ConsulRow = Readonly<Record<string, string | number>> & { readonly id: string };

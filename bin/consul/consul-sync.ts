@@ -20,7 +20,7 @@ import {
   MissingRowPolicy,
   type ResponseFlags,
   type MissingRows,
-} from "../../proxy/sources/consul/missing-rows.ts";
+} from "../../proxy/control/sources/consul/missing-rows.ts";
 
 export interface ConsulSyncOptions {
   readonly node: string;

@@ -19,7 +19,7 @@ import {
   issueServerCertificate,
   type CertificatePems,
 } from "../../replica/driver/certificates/certificates.ts";
-import { initActor } from "../../replica/driver/store/database.ts";
+import { initActor } from "../../replica/store/database.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { crsqlitePath, sqlDeadlinePath } from "../setup/paths.js";
 import type { Place } from "./geography.ts";

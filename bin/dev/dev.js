@@ -26,7 +26,7 @@ const LINTS = [
   ["format", "oxfmt", ["--check"]],
   ["lint", "oxlint", ["--type-aware", "--deny-warnings"]],
   ["types", "typescript", ["--noEmit"]],
-  ["browser types", "typescript", ["--project", "replica/dashboard"]],
+  ["browser types", "typescript", ["--project", "proxy/control/dashboard/web"]],
 ];
 /** Makes Node load vitest's config directly. By default, Vite would bundle it first. */
 const VITEST_LOADER = ["--configLoader=native"];

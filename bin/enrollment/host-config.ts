@@ -5,10 +5,10 @@ import { PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/host-port.ts";
 import { gossipSection } from "../../replica/config.ts";
 import { ipPort } from "../../replica/config-fields.ts";
-import type { GossipSettings, JoinGrant } from "../../proxy/enrollment/protocol.ts";
+import type { GossipSettings, JoinGrant } from "../../proxy/control/enrollment/protocol.ts";
 import { setKey } from "../config/config-file.ts";
 import { environmentOverrides, overridesFromFlags, type Override } from "../config/overrides.ts";
-import { EDGE_KEY, EDGE_SECRETS } from "../../proxy/enrollment/ca-directory.ts";
+import { EDGE_KEY, EDGE_SECRETS } from "../../proxy/control/enrollment/ca-directory.ts";
 
 /** The addresses that a new host listens on, with the operator's overrides applied. */
 export type HostAddresses = Readonly<Record<AddressKey, string>>;

@@ -2,9 +2,9 @@
 import { statSync } from "node:fs";
 import { PatinaError } from "#base/errors.ts";
 import type { SignerConfig } from "../../proxy/config/enrollment-sections.ts";
-import { CaDirectory } from "../../proxy/enrollment/ca-directory.ts";
-import { HostRegistry } from "../../proxy/enrollment/host-registry.ts";
-import { TokenStore } from "../../proxy/enrollment/join-tokens.ts";
+import { CaDirectory } from "../../proxy/control/enrollment/ca-directory.ts";
+import { HostRegistry } from "../../proxy/control/enrollment/host-registry.ts";
+import { TokenStore } from "../../proxy/control/enrollment/join-tokens.ts";
 import { configFileOf, type GlobalOptions } from "../commands/client/targets.ts";
 import { loadConfig } from "../config/config-file.ts";
 

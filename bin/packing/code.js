@@ -24,7 +24,7 @@ const ASSETS = [
   "bin/setup/statement-journal.c",
   "bin/setup/quoted-strings.c",
   "proxy/sockets/native",
-  "replica/dashboard/assets",
+  "proxy/control/dashboard/web/assets",
   "replica/schema",
 ];
 

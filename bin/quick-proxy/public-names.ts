@@ -1,7 +1,7 @@
 /** Decides which hostnames of `patina proxy --https` get a certificate by ACME, and where it is kept. */
 import { hash } from "node:crypto";
 import { dirname, join } from "node:path";
-import { obstacleOf } from "../../proxy/acme/hostname-facts.ts";
+import { obstacleOf } from "../../proxy/control/acme/hostname-facts.ts";
 import { localCaDirectory } from "./local-ca.ts";
 
 /** Returns whether a CA can validate a name. A public CA cannot validate the reserved domains. */

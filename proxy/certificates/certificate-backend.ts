@@ -1,10 +1,6 @@
 /** Implements the API's certificate routes on the store. No response contains a key, even a sealed one. */
 import { X509Certificate } from "node:crypto";
-import type {
-  CertificateBackend,
-  CertificateView,
-  HostnameView,
-} from "../../replica/driver/api/routes/certificate-routes.ts";
+import type { CertificateBackend, CertificateView, HostnameView } from "./certificate-types.ts";
 import { namesOf } from "../tls/certificate-files.ts";
 import { assembleSafely } from "./certificate-input.ts";
 import type { CertificateStore, HostnameRecords } from "./certificate-store.ts";

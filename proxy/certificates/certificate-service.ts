@@ -5,7 +5,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Logger } from "#base/logger.ts";
 import type { Replica } from "../../replica/replica.ts";
-import type { CertificateBackend } from "../../replica/driver/api/routes/certificate-routes.ts";
+import type { CertificateBackend } from "./certificate-types.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import type { Mode } from "../config/host-role.ts";
 import type { TlsCertificate } from "../sockets/types.ts";

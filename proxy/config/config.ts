@@ -19,7 +19,7 @@ import {
   replicaSection,
   type GossipConfig,
 } from "../../replica/config.ts";
-import { sourcesSection } from "../../replica/config-sources.ts";
+import { sourcesSection } from "./sources-section.ts";
 import {
   hostPattern,
   hostPort,

@@ -17,9 +17,9 @@ import { afterAll, afterEach, expect, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/metric-slots.ts";
 import { crsqlitePath, sqlDeadlinePath } from "../../bin/setup/paths.js";
-import type { ServiceDocument } from "../../replica/driver/store/write/objects.ts";
-import { StoreClient } from "../../replica/driver/store/thread/store-client.ts";
-import { startStore, type StoreThread } from "../../replica/driver/store/thread/store-thread.ts";
+import type { ServiceDocument } from "../../replica/store/write/objects.ts";
+import { StoreClient } from "../../replica/store/thread/store-client.ts";
+import { startStore, type StoreThread } from "../../replica/store/thread/store-thread.ts";
 import { ConnectionSlots } from "../upstream/core/connection-slots.ts";
 import { NO_QUARANTINE, type QuarantineState } from "../../routing/quarantine/quarantine.ts";
 import {

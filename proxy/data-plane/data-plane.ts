@@ -10,7 +10,7 @@ import { attachReader, type SharedTablePlan } from "../../routing/table/shared-t
 import type { TableReader } from "../../routing/table/table-reader.ts";
 import type { LoopBeat } from "../../watchdog/core/loop-beat.ts";
 import { AccessLog } from "../access-log/access-log.ts";
-import { WakingPicker, type WakingPickerOptions } from "../autostart/waking-picker.ts";
+import { WakingPicker, type WakingPickerOptions } from "./waking-picker.ts";
 import { noteRequest } from "../threads/breadcrumbs.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import { EngineMetrics } from "./engine-metrics.ts";
@@ -40,7 +40,7 @@ import { upstreamTlsOf } from "../tls/upstream-tls.ts";
 import { Tracer, type TracerOptions } from "../tracing/tracer.ts";
 import { RequestRecorder } from "./request-recorder.ts";
 import { engineConfigOf, limitTexts, processMaximaOf } from "./engine-config.ts";
-import { challengeLookup } from "../acme/challenge-lookup.ts";
+import { challengeLookup } from "./challenge-lookup.ts";
 import { ThreadBus } from "../certificates/thread-bus.ts";
 
 export interface DataPlaneOptions {

@@ -11,7 +11,7 @@ import { addressTest } from "../sockets/address-list.ts";
 import type { FilterSetup } from "../exchange/app-policy.ts";
 import { FILTERS } from "../filters/chain.ts";
 import { APP_SETTINGS, type FilterConfig } from "../filters/settings.ts";
-import type { challengeLookup } from "../acme/challenge-lookup.ts";
+import type { challengeLookup } from "./challenge-lookup.ts";
 
 type ProxySection = PatinaConfig["proxy"];
 

@@ -3,11 +3,7 @@
  * rate is limited for each app and in total, so an outage costs almost no additional CPU time.
  */
 import { RecordRing } from "#base/record-ring.ts";
-import type {
-  QueuedRequest,
-  RecordedAttempt,
-  RecordedRequest,
-} from "../../replica/driver/api/observe/request-types.ts";
+import type { QueuedRequest, RecordedAttempt, RecordedRequest } from "./request-types.ts";
 import { protocolOf } from "../access-log/core/access-line.ts";
 import type { RequestRecord } from "../exchange/request-record.ts";
 

@@ -11,7 +11,7 @@ import type { MessagePort } from "node:worker_threads";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricSlots, MetricWriter } from "#base/metric-slots.ts";
-import { isStoreClosed } from "../../replica/driver/store/errors.ts";
+import { isStoreClosed } from "../../replica/store/errors.ts";
 import type { BlamedChangeset } from "../../routing/quarantine/quarantine.ts";
 import type { Watchdog } from "../../watchdog/watchdog.ts";
 import type { GlobalConfig } from "../config/global-section.ts";

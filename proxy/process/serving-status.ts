@@ -8,7 +8,7 @@
  */
 import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { isStoreClosed } from "../../replica/driver/store/errors.ts";
+import { isStoreClosed } from "../../replica/store/errors.ts";
 import type { Watchdog } from "../../watchdog/watchdog.ts";
 import type { DataPlane } from "../data-plane/data-plane.ts";
 import type { FirstTable } from "../table-builder/snapshot/first-table.ts";

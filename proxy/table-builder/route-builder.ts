@@ -6,8 +6,8 @@
 import { assert } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/metric-slots.ts";
-import { isStoreClosed } from "../../replica/driver/store/errors.ts";
-import type { StoreClient } from "../../replica/driver/store/thread/store-client.ts";
+import { isStoreClosed } from "../../replica/store/errors.ts";
+import type { StoreClient } from "../../replica/store/thread/store-client.ts";
 import type { Statement, TableOmissions } from "../../replica/types.ts";
 import { gatewayOf } from "../../routing/regions/global-rows.ts";
 import type { QuarantineState } from "../../routing/quarantine/quarantine.ts";

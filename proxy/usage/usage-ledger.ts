@@ -9,7 +9,7 @@ import { readdir, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
-import type { UsagePage, UsageQuery } from "../../replica/driver/api/routes/usage-routes.ts";
+import type { UsagePage, UsageQuery } from "./usage-types.ts";
 import {
   addTotals,
   entryLine,

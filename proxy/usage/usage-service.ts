@@ -1,9 +1,5 @@
 /** Serves per-app metrics and usage totals to the API, on the replica thread. */
-import type {
-  UsageBackend,
-  UsagePage,
-  UsageQuery,
-} from "../../replica/driver/api/routes/usage-routes.ts";
+import type { UsageBackend, UsagePage, UsageQuery } from "./usage-types.ts";
 import { renderAppMetrics } from "./app-metrics.ts";
 import { BusiestApps } from "./busiest-apps.ts";
 import { MachineSeries } from "./machine-series.ts";

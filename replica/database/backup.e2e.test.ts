@@ -3,11 +3,11 @@ import { copyFileSync, existsSync, readdirSync, readFileSync, writeFileSync } fr
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { afterAll, expect, test } from "vitest";
-import type { CheckDefinition } from "../core/checks/check-definition.ts";
-import type { Store } from "../driver/store/store.ts";
-import { actor, copyAll, rowsOf, StoreFolder, write } from "../driver/store/store-fixture.ts";
+import type { CheckDefinition } from "../store/write/check-definition.ts";
+import type { Store } from "../store/store.ts";
+import { actor, copyAll, rowsOf, StoreFolder, write } from "../store/store-fixture.ts";
 import { backupDatabase, restoreDatabase, type RestoreSource } from "./backup.ts";
-import { storedActor } from "../driver/store/database.ts";
+import { storedActor } from "../store/database.ts";
 import {
   beginStage,
   databaseFileId,

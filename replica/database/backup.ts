@@ -20,24 +20,24 @@ import { assert, errorText, PatinaError } from "#base/errors.ts";
 import { copyPermissions } from "#base/file-permissions.ts";
 import type { Progress } from "#base/progress.ts";
 import { actorIdFromBytes } from "../core/wire/actor-id.ts";
-import { adminError } from "../driver/admin/errors.ts";
-import { keepDefinitions, storedDefinitions } from "../driver/store/write/check-definitions.ts";
-import { keepOrigins, storedOrigins } from "../driver/store/write/origins.ts";
+import { adminError } from "../admin/errors.ts";
+import { keepDefinitions, storedDefinitions } from "../store/write/check-definitions.ts";
+import { keepOrigins, storedOrigins } from "../store/write/origins.ts";
 import {
   forgetClusterId,
   lastClusterId,
   readClusterId,
   rememberClusterId,
   saveClusterId,
-} from "../driver/store/cluster-id.ts";
-import { clockTables } from "../driver/store/maintenance/empty-versions.ts";
-import { sqliteCode, storeError } from "../driver/store/errors.ts";
-import { actorBytes } from "../driver/store/merge/ledger.ts";
-import { markUpToDate } from "../driver/store/merge/run-marks.ts";
-import { quoteName } from "../driver/store/sql/sql-text.ts";
+} from "../store/cluster-id.ts";
+import { clockTables } from "../store/maintenance/empty-versions.ts";
+import { sqliteCode, storeError } from "../store/errors.ts";
+import { actorBytes } from "../store/merge/ledger.ts";
+import { markUpToDate } from "../store/merge/run-marks.ts";
+import { quoteName } from "../store/sql/sql-text.ts";
 import type { ActorId } from "../types.ts";
 import { readCorrosionClusterId, isCorrosionDatabase } from "./corrosion-format.ts";
-import { initActor, lockStore, type DatabaseOptions } from "../driver/store/database.ts";
+import { initActor, lockStore, type DatabaseOptions } from "../store/database.ts";
 import { fromCorrosion } from "./from-corrosion.ts";
 import { clearParts, partsOf } from "./staged-database.ts";
 import { toCorrosion } from "./to-corrosion.ts";

@@ -8,8 +8,8 @@ import type Database from "better-sqlite3";
 import { actorIdFromBytes } from "../core/wire/actor-id.ts";
 import { chunkVersion } from "../core/wire/chunker.ts";
 import { changeBytes } from "../core/wire/encoded-changeset.ts";
-import { readCrrTables } from "../driver/store/crsqlite/crr-tables.ts";
-import { VersionRowReader } from "../driver/store/crsqlite/version-rows.ts";
+import { readCrrTables } from "../store/crsqlite/crr-tables.ts";
+import { VersionRowReader } from "../store/crsqlite/version-rows.ts";
 
 /**
  * Writes the changes of the latest `versionsMax` versions to `folder`, creating it if necessary,

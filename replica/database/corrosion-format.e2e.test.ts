@@ -10,8 +10,8 @@ import { gunzipSync } from "node:zlib";
 import Database from "better-sqlite3";
 import { afterAll, expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import type { SchemaFile } from "../driver/store/schema/schema-files.ts";
-import type { Store } from "../driver/store/store.ts";
+import type { SchemaFile } from "../store/schema/schema-files.ts";
+import type { Store } from "../store/store.ts";
 import {
   actor,
   apply,
@@ -25,9 +25,9 @@ import {
   tablesOf,
   write,
   writeAll,
-} from "../driver/store/store-fixture.ts";
+} from "../store/store-fixture.ts";
 import { backupDatabase, lastClusterIdAt, restoreDatabase } from "./backup.ts";
-import { storedActor } from "../driver/store/database.ts";
+import { storedActor } from "../store/database.ts";
 
 const folder = new StoreFolder();
 const scratch = mkdtempSync(join(tmpdir(), "patina-corrosion-format-"));

@@ -16,9 +16,9 @@
 import type Database from "better-sqlite3";
 import { RangeSet } from "#base/range-set.ts";
 import { actorIdFromBytes } from "../core/wire/actor-id.ts";
-import { clockTables } from "../driver/store/maintenance/empty-versions.ts";
-import { actorBytes } from "../driver/store/merge/ledger.ts";
-import { quoteName } from "../driver/store/sql/sql-text.ts";
+import { clockTables } from "../store/maintenance/empty-versions.ts";
+import { actorBytes } from "../store/merge/ledger.ts";
+import { quoteName } from "../store/sql/sql-text.ts";
 import type { ActorId } from "../types.ts";
 
 /** Returns true if the database was created by Corrosion 1.0 or later. */

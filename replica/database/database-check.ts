@@ -7,12 +7,12 @@ import { DatabaseSync } from "node:sqlite";
 import { pathToFileURL } from "node:url";
 import Database from "better-sqlite3";
 import { errorText, withCode, type PatinaError } from "#base/errors.ts";
-import { checkClusterId } from "../driver/store/cluster-id.ts";
-import { sqliteCode, storeError, toFileError } from "../driver/store/errors.ts";
-import { movedTables } from "../driver/store/schema/own-tables.ts";
-import { readSchema, type SchemaFile } from "../driver/store/schema/schema-files.ts";
+import { checkClusterId } from "../store/cluster-id.ts";
+import { sqliteCode, storeError, toFileError } from "../store/errors.ts";
+import { movedTables } from "../store/schema/own-tables.ts";
+import { readSchema, type SchemaFile } from "../store/schema/schema-files.ts";
 import type { ActorId } from "../types.ts";
-import { readActorId, rejectCorrosionDatabase } from "../driver/store/database.ts";
+import { readActorId, rejectCorrosionDatabase } from "../store/database.ts";
 import { trySchema, type ReadRows } from "./schema-trial.ts";
 import { enableCorrosionDialect } from "./sql-dialect.ts";
 

@@ -9,11 +9,11 @@
 import type Database from "better-sqlite3";
 import type { RangeSet } from "#base/range-set.ts";
 import { actorIdFromBytes } from "../core/wire/actor-id.ts";
-import { adminError } from "../driver/admin/errors.ts";
-import { saveClusterId } from "../driver/store/cluster-id.ts";
-import { clockTables } from "../driver/store/maintenance/empty-versions.ts";
-import { actorBytes } from "../driver/store/merge/ledger.ts";
-import { quoteName } from "../driver/store/sql/sql-text.ts";
+import { adminError } from "../admin/errors.ts";
+import { saveClusterId } from "../store/cluster-id.ts";
+import { clockTables } from "../store/maintenance/empty-versions.ts";
+import { actorBytes } from "../store/merge/ledger.ts";
+import { quoteName } from "../store/sql/sql-text.ts";
 import type { ActorId } from "../types.ts";
 import {
   readCorrosionClusterId,
@@ -22,7 +22,7 @@ import {
   rewriteClocks,
   writeGaps,
 } from "./corrosion-format.ts";
-import { createInternalTables } from "../driver/store/database.ts";
+import { createInternalTables } from "../store/database.ts";
 
 /**
  * Converts the database to Patina's format. The connection must return integers as `bigint`. Throws

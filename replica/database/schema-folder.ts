@@ -3,7 +3,7 @@ import { readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { errorText } from "#base/errors.ts";
 import { decodeUserText, SQL_COMMENTS } from "#base/user-text.ts";
-import type { SchemaFile } from "../driver/store/schema/schema-files.ts";
+import type { SchemaFile } from "../store/schema/schema-files.ts";
 
 /**
  * Reads the file at `path`, whatever its extension, or the `.sql` files (in any letter case) of the

@@ -5,11 +5,11 @@
 import { existsSync } from "node:fs";
 import Database from "better-sqlite3";
 import { unixMsToNtp64 } from "../core/hlc.ts";
-import { storeError, toFileError } from "../driver/store/errors.ts";
-import { schemaChangeText } from "../driver/store/schema/schema-change.ts";
-import { movedTables } from "../driver/store/schema/own-tables.ts";
-import { readSchema, type SchemaFile } from "../driver/store/schema/schema-files.ts";
-import { Store } from "../driver/store/store.ts";
+import { storeError, toFileError } from "../store/errors.ts";
+import { schemaChangeText } from "../store/schema/schema-change.ts";
+import { movedTables } from "../store/schema/own-tables.ts";
+import { readSchema, type SchemaFile } from "../store/schema/schema-files.ts";
+import { Store } from "../store/store.ts";
 import { planSchema, type SchemaPlan } from "./schema-plan.ts";
 import { trySchema, type ReadRows } from "./schema-trial.ts";
 import { enableCorrosionDialect } from "./sql-dialect.ts";

@@ -1,8 +1,8 @@
 /** Compares schema plans with the result of applying them to real databases. */
 import { afterAll, expect, test } from "vitest";
 import { crsqlitePath } from "../../bin/setup/paths.js";
-import { readSchema } from "../driver/store/schema/schema-files.ts";
-import type { Store } from "../driver/store/store.ts";
+import { readSchema } from "../store/schema/schema-files.ts";
+import type { Store } from "../store/store.ts";
 import {
   SMALL_SCHEMA,
   StoreFolder,
@@ -11,7 +11,7 @@ import {
   rowsOf,
   write,
   writeAll,
-} from "../driver/store/store-fixture.ts";
+} from "../store/store-fixture.ts";
 import type { SchemaBudget, SchemaPlan } from "./schema-plan.ts";
 import { planSchema } from "./schema-plan.ts";
 

@@ -9,8 +9,8 @@
  */
 import Database from "better-sqlite3";
 import { estimateChangeBytes } from "../core/wire/chunker.ts";
-import { renewTriggers } from "../driver/store/crsqlite/crr-triggers.ts";
-import { makeCrr } from "../driver/store/crsqlite/make-crr.ts";
+import { renewTriggers } from "../store/crsqlite/crr-triggers.ts";
+import { makeCrr } from "../store/crsqlite/make-crr.ts";
 import {
   addColumnStatements,
   isCrr,
@@ -18,13 +18,13 @@ import {
   presentName,
   schemaViolations,
   tablesToMove,
-} from "../driver/store/schema/schema-apply.ts";
-import { nameInChanges } from "../driver/store/schema/own-tables.ts";
-import type { IndexSpec, Schema, TableSpec } from "../driver/store/schema/schema-files.ts";
-import { readColumns, readIndexes, schemaError } from "../driver/store/schema/schema-files.ts";
-import { checkTexts, quoteName, tokenize } from "../driver/store/sql/sql-text.ts";
+} from "../store/schema/schema-apply.ts";
+import { nameInChanges } from "../store/schema/own-tables.ts";
+import type { IndexSpec, Schema, TableSpec } from "../store/schema/schema-files.ts";
+import { readColumns, readIndexes, schemaError } from "../store/schema/schema-files.ts";
+import { checkTexts, quoteName, tokenize } from "../store/sql/sql-text.ts";
 import type { ColumnChange, SqlValue } from "../types.ts";
-import { closeDatabase } from "../driver/store/database.ts";
+import { closeDatabase } from "../store/database.ts";
 
 export interface TablePlan {
   readonly table: string;

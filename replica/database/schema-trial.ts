@@ -6,12 +6,12 @@
  * rows: adding a column whose default is not constant, for example.
  */
 import Database from "better-sqlite3";
-import { renewTriggers } from "../driver/store/crsqlite/crr-triggers.ts";
-import { toStoreError } from "../driver/store/errors.ts";
-import { applySchema } from "../driver/store/schema/schema-apply.ts";
-import { readColumns, type Schema } from "../driver/store/schema/schema-files.ts";
-import { isInternalName, quoteName } from "../driver/store/sql/sql-text.ts";
-import { closeDatabase, loadCrsqlite } from "../driver/store/database.ts";
+import { renewTriggers } from "../store/crsqlite/crr-triggers.ts";
+import { toStoreError } from "../store/errors.ts";
+import { applySchema } from "../store/schema/schema-apply.ts";
+import { readColumns, type Schema } from "../store/schema/schema-files.ts";
+import { isInternalName, quoteName } from "../store/sql/sql-text.ts";
+import { closeDatabase, loadCrsqlite } from "../store/database.ts";
 
 /** Runs a query on the original database. Integers must be returned as `bigint`. */
 export type ReadRows = (sql: string) => readonly Readonly<Record<string, unknown>>[];

@@ -1,6 +1,6 @@
 /** Makes this process's SQLite accept the SQL that Corrosion accepts (`bin/setup/quoted-strings.c`). */
 import Database from "better-sqlite3";
-import { loadDeadlineExtension } from "../driver/store/sql/sql-deadline.ts";
+import { loadDeadlineExtension } from "../store/sql/sql-deadline.ts";
 
 /**
  * Enables double-quoted string literals on all connections that any thread opens from now on. Opening a

@@ -24,9 +24,9 @@ import {
 } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { copyPermissions } from "#base/file-permissions.ts";
-import { storeError, toFileError } from "../driver/store/errors.ts";
+import { storeError, toFileError } from "../store/errors.ts";
 import type { ActorId } from "../types.ts";
-import { lockStore, storedActor } from "../driver/store/database.ts";
+import { lockStore, storedActor } from "../store/database.ts";
 
 /** Returns the path at which a replacement for the database at `path` is staged. */
 export function stagedPath(path: string): string {

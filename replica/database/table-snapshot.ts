@@ -4,10 +4,10 @@
  */
 import { existsSync } from "node:fs";
 import Database from "better-sqlite3";
-import { readCrrTables, type CrrTable } from "../driver/store/crsqlite/crr-tables.ts";
-import { toFileError } from "../driver/store/errors.ts";
-import { RowOwners } from "../driver/store/change-stream/row-owners.ts";
-import { quoteName } from "../driver/store/sql/sql-text.ts";
+import { readCrrTables, type CrrTable } from "../store/crsqlite/crr-tables.ts";
+import { toFileError } from "../store/errors.ts";
+import { RowOwners } from "../store/change-stream/row-owners.ts";
+import { quoteName } from "../store/sql/sql-text.ts";
 import type { RowChange, SqlValue, Watermark } from "../types.ts";
 
 export interface TableSnapshot {

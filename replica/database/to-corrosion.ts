@@ -8,10 +8,10 @@
  * copy.
  */
 import type Database from "better-sqlite3";
-import { lastClusterId } from "../driver/store/cluster-id.ts";
-import { clockTables } from "../driver/store/maintenance/empty-versions.ts";
-import { movedTables, nameInFile, OWN_TABLES } from "../driver/store/schema/own-tables.ts";
-import { quoteName } from "../driver/store/sql/sql-text.ts";
+import { lastClusterId } from "../store/cluster-id.ts";
+import { clockTables } from "../store/maintenance/empty-versions.ts";
+import { movedTables, nameInFile, OWN_TABLES } from "../store/schema/own-tables.ts";
+import { quoteName } from "../store/sql/sql-text.ts";
 import { listedVersions, rewriteClocks, writeGaps } from "./corrosion-format.ts";
 
 /** Converts the database to Corrosion's format. The connection must return integers as `bigint`. */

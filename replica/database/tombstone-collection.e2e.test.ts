@@ -10,9 +10,9 @@ import { afterAll, expect, test } from "vitest";
 import type { Prng } from "#base/prng.ts";
 import { createPrng } from "#base/prng.ts";
 import { roundsOf } from "../../tests/rounds.ts";
-import { lastClusterId } from "../driver/store/cluster-id.ts";
-import { clearEmptyVersions } from "../driver/store/maintenance/empty-versions.ts";
-import type { Store } from "../driver/store/store.ts";
+import { lastClusterId } from "../store/cluster-id.ts";
+import { clearEmptyVersions } from "../store/maintenance/empty-versions.ts";
+import type { Store } from "../store/store.ts";
 import {
   StoreFolder,
   apply,
@@ -25,7 +25,7 @@ import {
   tablesOf,
   write,
   writeAll,
-} from "../driver/store/store-fixture.ts";
+} from "../store/store-fixture.ts";
 import { backupDatabase, lastClusterIdAt, restoreDatabase, storedClusterId } from "./backup.ts";
 import {
   cancelCollection,

@@ -17,12 +17,12 @@ import Database from "better-sqlite3";
 import { assert } from "#base/errors.ts";
 import { copyPermissions } from "#base/file-permissions.ts";
 import { packKey, unpackKey } from "../core/wire/packed-key.ts";
-import { lastClusterId, saveClusterId } from "../driver/store/cluster-id.ts";
-import type { CrrTable } from "../driver/store/crsqlite/crr-tables.ts";
-import { SENTINEL, columnList, readCrrTables } from "../driver/store/crsqlite/crr-tables.ts";
-import { clearEmptyVersions } from "../driver/store/maintenance/empty-versions.ts";
-import { storeError, toFileError } from "../driver/store/errors.ts";
-import { quoteName } from "../driver/store/sql/sql-text.ts";
+import { lastClusterId, saveClusterId } from "../store/cluster-id.ts";
+import type { CrrTable } from "../store/crsqlite/crr-tables.ts";
+import { SENTINEL, columnList, readCrrTables } from "../store/crsqlite/crr-tables.ts";
+import { clearEmptyVersions } from "../store/maintenance/empty-versions.ts";
+import { storeError, toFileError } from "../store/errors.ts";
+import { quoteName } from "../store/sql/sql-text.ts";
 import type { SqlValue } from "../types.ts";
 
 /** Header of a tombstone collection file. */

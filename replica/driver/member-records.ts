@@ -5,7 +5,7 @@ import type { GossipConfig } from "../config.ts";
 import type { RingTable } from "../core/ring-table.ts";
 import { NIL_ACTOR_ID } from "../core/swim/actor.ts";
 import type { MemberUpdate } from "../core/swim/packet.ts";
-import type { MemberRecord } from "./store/thread/store-messages.ts";
+import type { MemberRecord } from "../store/thread/store-messages.ts";
 
 /** Returns the store row for a member. `nowMs` is wall-clock time and is rounded to an integer. */
 export function toRecord(member: MemberUpdate, rings: RingTable, nowMs: number): MemberRecord {

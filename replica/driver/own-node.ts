@@ -4,7 +4,7 @@ import type { ReplicaIdentityConfig } from "../config.ts";
 import { NameConflict, namesakeOf, type Namesake } from "../core/name-conflict.ts";
 import type { ReplicaCore } from "../core/replica-core.ts";
 import type { ReplicaDriver } from "./replica-driver.ts";
-import type { StoreClient } from "./store/thread/store-client.ts";
+import type { StoreClient } from "../store/thread/store-client.ts";
 
 export interface OwnNodeOptions {
   readonly identity: ReplicaIdentityConfig;

@@ -32,10 +32,10 @@ import { DirectMessenger } from "./direct-messenger.ts";
 import { IsolationWatch } from "./monitors/isolation-watch.ts";
 import { lagMsOf, LagWindow } from "./monitors/lag-window.ts";
 import { logBrake, logRejectedActor } from "./monitors/limits-log.ts";
-import { storeError } from "./store/errors.ts";
+import { storeError } from "../store/errors.ts";
 import type { Zstd } from "./compression/zstd.ts";
-import { NodeNames } from "./corrosion/node-names.ts";
-import type { StoreClient } from "./store/thread/store-client.ts";
+import { NodeNames } from "../corrosion/node-names.ts";
+import type { StoreClient } from "../store/thread/store-client.ts";
 import { SyncLog } from "./sync/sync-log.ts";
 import { SyncStreams, type SyncStreamEvents, type SyncStreamStats } from "./sync/sync-streams.ts";
 

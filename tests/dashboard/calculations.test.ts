@@ -1,9 +1,17 @@
 /** Tests the dashboard's modules that need no browser. */
 import { expect, test } from "vitest";
-import { fitWorld, LabelPlacer, project } from "../../replica/dashboard/components/map-layout.ts";
-import { formatBytes, formatDuration, formatPercent } from "../../replica/dashboard/data/format.ts";
-import { trafficBetween } from "../../replica/dashboard/data/traffic-rates.ts";
-import type { AppTraffic } from "../../replica/driver/api/observe/dashboard-types.ts";
+import {
+  fitWorld,
+  LabelPlacer,
+  project,
+} from "../../proxy/control/dashboard/web/components/map-layout.ts";
+import {
+  formatBytes,
+  formatDuration,
+  formatPercent,
+} from "../../proxy/control/dashboard/web/data/format.ts";
+import { trafficBetween } from "../../proxy/control/dashboard/web/data/traffic-rates.ts";
+import type { AppTraffic } from "../../proxy/table-builder/views/dashboard-types.ts";
 
 test("trafficBetween computes rates and percentiles from the growth of the totals", () => {
   expect(trafficBetween(sample(0, [500, 0, 0]), sample(2_000, [500, 100, 0]))).toMatchObject({

@@ -5,7 +5,7 @@ import { Agent, request } from "undici";
 import { PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/host-port.ts";
 import { visibleText } from "#base/visible-text.ts";
-import { parseJson } from "../../../replica/driver/api/body/api-json.ts";
+import { parseJson } from "../../../replica/api/body/api-json.ts";
 
 /** Address and credentials of a replica's API. */
 export interface ApiOptions {

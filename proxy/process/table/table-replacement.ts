@@ -10,7 +10,7 @@
 import type { MessagePort } from "node:worker_threads";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { isStoreClosed } from "../../../replica/driver/store/errors.ts";
+import { isStoreClosed } from "../../../replica/store/errors.ts";
 import type { EdgeQuery } from "../../../replica/replica.ts";
 import type { QuarantineState } from "../../../routing/quarantine/quarantine.ts";
 import type { Watchdog } from "../../../watchdog/watchdog.ts";

@@ -5,11 +5,8 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/host-port.ts";
 import { LEVELS, LogLevelCell, type LogLevel } from "#base/logger.ts";
 import { MetricSlots } from "#base/metric-slots.ts";
-import type {
-  CorrosionMirror,
-  MirroredRow,
-} from "../../../replica/driver/corrosion/corrosion-mirror.ts";
-import { isStorageFailure } from "../../../replica/driver/store/errors.ts";
+import type { CorrosionMirror, MirroredRow } from "../../../replica/corrosion/corrosion-mirror.ts";
+import { isStorageFailure } from "../../../replica/store/errors.ts";
 import { startReplica, type Replica, type ReplicaOptions } from "../../../replica/replica.ts";
 import type { Changeset, Statement } from "../../../replica/types.ts";
 import type { LoopBeat } from "../../../watchdog/core/loop-beat.ts";
@@ -17,15 +14,15 @@ import { LimitDriver } from "../../../routing/limits/limit-driver.ts";
 import { shareRateLimits } from "../../../routing/rates/rate-driver.ts";
 import type { SharedTablePlan } from "../../../routing/table/shared-table.ts";
 import { attachLoop } from "../../../watchdog/attach-loop.ts";
-import { AutostartDriver } from "../../autostart/autostart-driver.ts";
-import { CheckClient } from "../../checks/check-client.ts";
-import type { Enrollment } from "../../enrollment/enrollment.ts";
+import { AutostartDriver } from "../../control/autostart/autostart-driver.ts";
+import { CheckClient } from "../../control/checks/check-client.ts";
+import type { Enrollment } from "../../control/enrollment/enrollment.ts";
 import { adminPathOf } from "../effective-config.ts";
 import {
   FleetMember,
   type FleetMemberOptions,
   relayForGlobalCluster,
-} from "../../fleet/fleet-member.ts";
+} from "../../control/dashboard/fleet/fleet-member.ts";
 import { changesetFault, udpFaults } from "../../data-plane/fault.ts";
 import { noteChangeset } from "../../threads/breadcrumbs.ts";
 import { machineHostTest } from "../../table-builder/guards.ts";
@@ -42,7 +39,7 @@ import { publishLastRestart } from "../last-restart.ts";
 import { createThreadLog } from "./thread-log.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { CertificateService } from "../../certificates/certificate-service.ts";
-import type { AcmeDriver } from "../../acme/acme-driver.ts";
+import type { AcmeDriver } from "../../control/acme/acme-driver.ts";
 import { openUsage } from "../../usage/open-usage.ts";
 import { ThreadBus } from "../../certificates/thread-bus.ts";
 
@@ -242,7 +239,7 @@ async function openSources(replica: Replica): Promise<() => Promise<void>> {
   const { config } = data.effective;
   const { files, docker, consul } = config.sources;
   if (isGlobal || !(files ?? docker ?? consul)) return () => Promise.resolve();
-  const { startSources } = await import("../../sources/sources.ts");
+  const { startSources } = await import("../../control/sources/sources.ts");
   const metrics = MetricSlots.attach(data.metrics).writer(data.bank);
   return startSources({ config, replica, log, metrics });
 }
@@ -251,7 +248,7 @@ async function openSources(replica: Replica): Promise<() => Promise<void>> {
 async function openEnrollment(replica: Replica): Promise<Enrollment | null> {
   const { config } = data.effective;
   if (isGlobal || (config.signer === undefined && config.renewal === undefined)) return null;
-  const { startEnrollment } = await import("../../enrollment/enrollment.ts");
+  const { startEnrollment } = await import("../../control/enrollment/enrollment.ts");
   return await startEnrollment({ config, replica, log });
 }
 
@@ -263,7 +260,7 @@ async function openAcme(
 ): Promise<AcmeDriver | null> {
   const { config } = data.effective;
   if (config.acme === undefined || !certificates.isHome) return null;
-  const { AcmeDriver } = await import("../../acme/acme-driver.ts");
+  const { AcmeDriver } = await import("../../control/acme/acme-driver.ts");
   const metrics = MetricSlots.attach(data.metrics).writer(data.bank);
   const bus = new ThreadBus(config);
   const driver = new AcmeDriver({
@@ -373,7 +370,7 @@ async function openMirror(replica: Replica): Promise<CorrosionMirror | null> {
   const metrics = MetricSlots.attach(data.metrics).writer(data.bank);
   // Imported lazily, because the mirror and its HTTP client use several MiB and few replicas need
   // them.
-  const { CorrosionMirror } = await import("../../../replica/driver/corrosion/corrosion-mirror.ts");
+  const { CorrosionMirror } = await import("../../../replica/corrosion/corrosion-mirror.ts");
   return await CorrosionMirror.start({
     corrosion,
     rowsOf: async (table) => {

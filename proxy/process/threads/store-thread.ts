@@ -17,7 +17,7 @@ process.once("exit", () => loop.leave());
 const stall = changesetFault(fault, "store");
 /** The watchdog phase to restore after SQL with a deadline has finished. */
 let phaseBefore = beat.phase;
-const { serveStore } = await import("../../../replica/driver/store/thread/store-worker.ts");
+const { serveStore } = await import("../../../replica/store/thread/store-worker.ts");
 const store = serveStore({
   applying: (changeset) => {
     noteChangeset(beat, changeset);

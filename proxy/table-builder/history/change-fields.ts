@@ -2,7 +2,7 @@
 import { rangesOfColumn } from "#base/block-list.ts";
 import { CORDON_CHECK } from "#base/cordon.ts";
 import { VERSION_ROW } from "#base/machine-version.ts";
-import type { HistoryEntry } from "../../../replica/driver/api/observe/dashboard-types.ts";
+import type { HistoryEntry } from "../views/dashboard-types.ts";
 import type { ImageRow } from "../../../routing/types.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { settingText, truncate } from "../views/setting-text.ts";

@@ -5,7 +5,7 @@ import { expect, test } from "vitest";
 import { BLOCK_LIST_ROWS } from "#base/block-list.ts";
 import { CORDON_CHECK } from "#base/cordon.ts";
 import { createLogger } from "#base/logger.ts";
-import type { HistoryQuery } from "../../../replica/driver/api/observe/dashboard-backend.ts";
+import type { HistoryQuery } from "../views/dashboard-backend.ts";
 import { RoutingTable } from "../../../routing/routing-table.ts";
 import {
   hostnameRow,

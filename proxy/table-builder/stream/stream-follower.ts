@@ -4,8 +4,8 @@
  */
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { isStoreClosed } from "../../../replica/driver/store/errors.ts";
-import type { StoreClient } from "../../../replica/driver/store/thread/store-client.ts";
+import { isStoreClosed } from "../../../replica/store/errors.ts";
+import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
 import type { ChangeStreamEvent, Watermark } from "../../../replica/types.ts";
 import type { RoutingTable } from "../../../routing/routing-table.ts";
 import type { RowChange, StreamNumber } from "../../../routing/types.ts";

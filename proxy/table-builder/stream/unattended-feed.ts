@@ -7,7 +7,7 @@
  * takes over.
  */
 import type { ChangeStreamEvent } from "../../../replica/types.ts";
-import type { StoreClient } from "../../../replica/driver/store/thread/store-client.ts";
+import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
 import type { SharedTablePlan } from "../../../routing/table/shared-table.ts";
 import type { StreamNumber } from "../../../routing/types.ts";
 import { UnattendedTable } from "../../../routing/table/unattended-table.ts";

@@ -1,10 +1,7 @@
 /** Determines for each machine whether this edge sends it traffic, and why. */
 import { joinHostPort } from "#base/host-port.ts";
 import { VERSION_ROW } from "#base/machine-version.ts";
-import type {
-  AppMachine,
-  AppMachines,
-} from "../../../replica/driver/api/observe/dashboard-types.ts";
+import type { AppMachine, AppMachines } from "./dashboard-types.ts";
 import { isTie } from "../../../routing/pick/pick.ts";
 import { admitsVersion, type Steering } from "../../../routing/pick/steering.ts";
 import type { RoutingTable } from "../../../routing/routing-table.ts";

@@ -1,7 +1,7 @@
 /** Formats app settings and routing rules for display, without the secrets that they can contain. */
 import { SECRET } from "#base/secrets.ts";
 import { isObject } from "#base/setting-values.ts";
-import type { AppRule } from "../../../replica/driver/api/observe/dashboard-types.ts";
+import type { AppRule } from "./dashboard-types.ts";
 import type { Rule, RuleMatch } from "../../../routing/rules/rule-settings.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 

@@ -1,12 +1,8 @@
 /** Responds to the dashboard's queries about the routing table. The results are plain data. */
 import type { AppSettings } from "#base/settings-schema.ts";
 import { decodeTcpService, encodeTcpService, TCP_MODES } from "#base/tcp-claims.ts";
-import type { MachinesQuery } from "../../../replica/driver/api/observe/dashboard-backend.ts";
-import type {
-  AppDetail,
-  AppMachines,
-  RouteExplanation,
-} from "../../../replica/driver/api/observe/dashboard-types.ts";
+import type { MachinesQuery } from "./dashboard-backend.ts";
+import type { AppDetail, AppMachines, RouteExplanation } from "./dashboard-types.ts";
 import type { EdgeQuery } from "../../../replica/replica.ts";
 import { steeringOfSettings } from "../../../routing/pick/region-lists.ts";
 import type { RoutingTable } from "../../../routing/routing-table.ts";

@@ -3,8 +3,8 @@ import { copyFileSync } from "node:fs";
 import { afterAll, expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { checkAfterUncleanShutdown } from "./consistency-check.ts";
-import { StoreFolder, write } from "../store/store-fixture.ts";
-import type { Store } from "../store/store.ts";
+import { StoreFolder, write } from "../../store/store-fixture.ts";
+import type { Store } from "../../store/store.ts";
 
 const folder = new StoreFolder();
 afterAll(() => folder.remove());

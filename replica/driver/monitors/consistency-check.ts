@@ -6,9 +6,9 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import type { BookkeepingReport } from "../store/maintenance/bookkeeping-check.ts";
-import { isStoreClosed } from "../store/errors.ts";
-import type { StoreClient } from "../store/thread/store-client.ts";
+import type { BookkeepingReport } from "../../store/maintenance/bookkeeping-check.ts";
+import { isStoreClosed } from "../../store/errors.ts";
+import type { StoreClient } from "../../store/thread/store-client.ts";
 
 export interface ConsistencyReport {
   readonly report: BookkeepingReport;

@@ -11,11 +11,11 @@ import type { PlumtreeStats } from "../../core/broadcast/plumtree-types.ts";
 import type { BroadcastStats } from "../../core/broadcast/types.ts";
 import type { ReplicaCore } from "../../core/replica-core.ts";
 import type { ApplyQueueStats } from "../../core/replica-stats.ts";
-import type { OpenApi } from "../api/open-api.ts";
+import type { OpenApi } from "../../api/open-api.ts";
 import type { ZstdStats } from "../compression/zstd.ts";
 import type { MeteredTransport } from "../standalone-transport.ts";
 import type { ReplicaDriver } from "../replica-driver.ts";
-import type { StoreStats } from "../store/store.ts";
+import type { StoreStats } from "../../store/store.ts";
 
 /** The sources from which metric values are read at one point in time. */
 export interface CorrosionFigures {

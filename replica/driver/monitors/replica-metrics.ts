@@ -10,8 +10,8 @@ import { ntp64ToUnixMs } from "../../core/hlc.ts";
 import type { ReplicaCore } from "../../core/replica-core.ts";
 import { PATINA_METRICS } from "../../metrics.ts";
 import type { ActorId } from "../../types.ts";
-import type { OpenApi } from "../api/open-api.ts";
-import type { QueryResult } from "../api/server/api-request.ts";
+import type { OpenApi } from "../../api/open-api.ts";
+import type { QueryResult } from "../../api/server/api-request.ts";
 import {
   CORROSION_HISTOGRAMS,
   CORROSION_METRICS,
@@ -20,9 +20,9 @@ import {
 } from "./corrosion-metrics.ts";
 import type { MeteredTransport } from "../standalone-transport.ts";
 import type { CertificateWatch } from "../certificates/certificate-watch.ts";
-import type { CheckFigures } from "../checks/check-runner.ts";
+import type { CheckFigures } from "../../../proxy/control/checks/check-runner.ts";
 import type { ReplicaDriver } from "../replica-driver.ts";
-import type { StoreStats } from "../store/store.ts";
+import type { StoreStats } from "../../store/store.ts";
 
 export interface ReplicaMetricSources {
   readonly core: ReplicaCore;

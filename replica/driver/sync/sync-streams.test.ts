@@ -9,7 +9,7 @@ import { changeBytes } from "../../core/wire/encoded-changeset.ts";
 import { decodeSyncMessage, encodeSyncStart } from "../../core/wire/sync-messages.ts";
 import type { BiStream, FullChangeset, Transport } from "../../types.ts";
 import { Zstd } from "../compression/zstd.ts";
-import { NodeNames } from "../corrosion/node-names.ts";
+import { NodeNames } from "../../corrosion/node-names.ts";
 import { SyncStreams } from "./sync-streams.ts";
 
 const PEER = { actorId: ACTOR_B, address: "127.0.0.1:4002", clusterId: 0, ring: null };

@@ -22,7 +22,7 @@ import {
 } from "../../core/wire/sync-messages.ts";
 import type { BiStream, Changeset, Transport } from "../../types.ts";
 import type { Zstd } from "../compression/zstd.ts";
-import type { NodeNames } from "../corrosion/node-names.ts";
+import type { NodeNames } from "../../corrosion/node-names.ts";
 
 /** The sync client's effects that operate on streams. */
 export type ClientStreamOutput = Extract<

@@ -1,0 +1,104 @@
+/**
+ * Sends ACME questions to other edges as direct messages, so that a pending challenge needs no
+ * replicated row. Datagrams can be lost, so a question is repeated until it is answered.
+ */
+import { z } from "zod";
+import type { ActorId, DirectMessages } from "../../../replica/types.ts";
+import { parseJson } from "./ca-connection.ts";
+
+export type Question = z.infer<typeof questionSchema>;
+
+export interface EdgeLinkOptions {
+  readonly direct: DirectMessages;
+  /** Called for each message. The message is ignored unless it returns true. */
+  readonly accept: (sender: ActorId) => boolean;
+  readonly answer: (question: Question) => string | null;
+}
+
+export class EdgeLink {
+  readonly #options: EdgeLinkOptions;
+  readonly #pending = new Map<number, PendingQuestion>();
+  readonly #stopListening: () => void;
+  /** Starts at the current time, so that a late answer to a previous process matches nothing. */
+  #lastId = Date.now();
+
+  constructor(options: EdgeLinkOptions) {
+    this.#options = options;
+    this.#stopListening = options.direct.listen(TOPIC, (sender, payload) =>
+      this.#receive(sender, payload),
+    );
+  }
+
+  ping(edge: ActorId): void {
+    this.#send(edge, { id: 0, question: { kind: "ping", hostname: "", token: "" } });
+  }
+
+  /** Returns the first answer that is not null, or null if the edges have none or do not respond. */
+  async ask(edges: readonly ActorId[], question: Question): Promise<string | null> {
+    // Clients can trigger questions, so their size and number are limited.
+    const isValid = questionSchema.safeParse(question).success;
+    if (edges.length === 0 || !isValid || this.#pending.size >= PENDING_MAX) return null;
+    const id = (this.#lastId += 1);
+    const { promise, resolve } = Promise.withResolvers<string | null>();
+    const waiting = new Set(edges);
+    let sends = 0;
+    const sendAll = (): void => {
+      if ((sends += 1) > SENDS_MAX) return resolve(null);
+      for (const edge of waiting) this.#send(edge, { id, question });
+    };
+    this.#pending.set(id, { waiting, resolve });
+    const timer = setInterval(sendAll, RESEND_MS);
+    sendAll();
+    const answer = await promise;
+    clearInterval(timer);
+    this.#pending.delete(id);
+    return answer;
+  }
+
+  close(): void {
+    this.#stopListening();
+    for (const { resolve } of this.#pending.values()) resolve(null);
+  }
+
+  #receive(sender: ActorId, payload: Uint8Array): void {
+    const message = messageSchema.safeParse(parseJson(new TextDecoder().decode(payload))).data;
+    if (message === undefined || !this.#options.accept(sender)) return;
+    const { id } = message;
+    if ("question" in message)
+      return this.#send(sender, { id, answer: this.#options.answer(message.question) });
+    const pending = this.#pending.get(id);
+    if (pending === undefined || !pending.waiting.delete(sender)) return;
+    if (message.answer !== null || pending.waiting.size === 0) pending.resolve(message.answer);
+  }
+
+  #send(edge: ActorId, message: z.infer<typeof messageSchema>): void {
+    this.#options.direct.send(edge, TOPIC, Buffer.from(JSON.stringify(message)));
+  }
+}
+
+interface PendingQuestion {
+  readonly waiting: Set<ActorId>;
+  readonly resolve: (answer: string | null) => void;
+}
+
+const questionSchema = z.object({
+  kind: z.enum(["ping", "is-handling", "http-01", "tls-alpn-01"]),
+  hostname: z.string().regex(/^[\w.*-]{0,255}$/),
+  token: z.string().regex(/^[\w-]{0,256}$/),
+});
+
+const messageSchema = z.union([
+  z.object({ id: z.int(), question: questionSchema }),
+  z.object({
+    id: z.int(),
+    answer: z
+      .string()
+      .regex(/^[\w.-]+$/)
+      .nullable(),
+  }),
+]);
+
+const TOPIC = "acme";
+const RESEND_MS = 400;
+const SENDS_MAX = 5;
+const PENDING_MAX = 4_096;

@@ -1,0 +1,120 @@
+/**
+ * Runs autostart on the replica thread. On an edge, it requests that hosts start (wake) machines,
+ * and responds when hosts poll for their machines' usage. On a host with a start hook it also runs
+ * the `HostDriver`.
+ */
+import { errorText, PatinaError } from "#base/errors.ts";
+import type { EdgeQuery } from "../../../replica/replica.ts";
+import type { ActorId } from "../../../replica/types.ts";
+import {
+  AutostartClient,
+  type ClientInput,
+  type ClientOutput,
+  type WakeRequest,
+} from "../../../routing/autostart/autostart-client.ts";
+import type {
+  AutostartMessage,
+  MachineUsage,
+} from "../../../routing/autostart/autostart-message.ts";
+import { attachCells, type SharedTablePlan } from "../../../routing/table/shared-table.ts";
+import { sharedNowMs } from "../../threads/shared-clock.ts";
+import { AutostartLink } from "./autostart-link.ts";
+import { MachineLoop } from "../../../watchdog/machine-loop.ts";
+import { HostDriver, type HostDriverOptions } from "./host-driver.ts";
+import { hookOf } from "./machine-hook.ts";
+
+export interface AutostartDriverOptions extends HostDriverOptions {
+  /**
+   * The routing table's shared-memory counters. Null on a worker host, which has no routing table.
+   */
+  readonly cells: SharedTablePlan["cells"] | null;
+  readonly askTable: (question: EdgeQuery) => Promise<unknown>;
+}
+
+type Poll = Extract<AutostartMessage, { kind: "poll" }>;
+
+export class AutostartDriver {
+  readonly #options: AutostartDriverOptions;
+  readonly #link: AutostartLink;
+  readonly #client: MachineLoop<ClientInput, ClientOutput>;
+  readonly #cells: ReturnType<typeof attachCells> | null;
+  readonly #host: HostDriver | null;
+  #pendingQueries = 0;
+
+  constructor(options: AutostartDriverOptions) {
+    this.#options = options;
+    this.#link = new AutostartLink(options.replica, (...received) => this.#receive(...received));
+    this.#client = new MachineLoop(new AutostartClient(), (output) => this.#perform(output), {
+      keepsAlive: false,
+    });
+    this.#cells = options.cells && attachCells(options.cells);
+    this.#host = hookOf(options.config, "start") ? new HostDriver(options, this.#link) : null;
+  }
+
+  wake(request: WakeRequest): void {
+    this.#client.run(request);
+  }
+
+  stop(): void {
+    this.#link.close();
+    this.#client.stop();
+    this.#host?.stop();
+  }
+
+  #receive(sender: ActorId, messages: readonly AutostartMessage[]): void {
+    const polls: Poll[] = [];
+    for (const message of messages) {
+      const { kind, machineId } = message;
+      if (kind === "poll") polls.push(message);
+      else if (kind !== "wake" && kind !== "usage") {
+        this.#client.run({ kind: "received", sender, message });
+      } else if (this.#host !== null) this.#host.receive(sender, message);
+      else if (kind === "wake") this.#link.send(sender, { kind: "refused", machineId });
+    }
+    if (polls.length > 0 && this.#pendingQueries < QUERIES_MAX)
+      void this.#respondToPolls(sender, polls);
+  }
+
+  /**
+   * Responds to a host's usage polls. If that fails, the host polls again and stops no machine in
+   * the meantime.
+   */
+  async #respondToPolls(host: ActorId, polls: readonly Poll[]): Promise<void> {
+    const { askTable, log } = this.#options;
+    this.#pendingQueries += 1;
+    try {
+      const machineIds = polls.map(({ machineId }) => machineId);
+      const usages = (await askTable({ kind: "usage", machineIds })) as MachineUsage[] | null;
+      for (const [at, { machineId, round }] of polls.entries()) {
+        const usage = usages?.[at];
+        if (usage) this.#link.send(host, { kind: "usage", machineId, round, ...usage });
+      }
+    } catch (error) {
+      if (!(error instanceof PatinaError)) throw error;
+      log.debug?.("poll-unanswered", errorText(error));
+    } finally {
+      this.#pendingQueries -= 1;
+    }
+  }
+
+  #perform(output: ClientOutput): void {
+    if (output.kind === "send") return this.#link.send(output.target, output.message);
+    const { kind: result, cells } = output;
+    this.#options.metrics.counter("patina_autostart_wakes_total", { result }).add();
+    for (const cell of cells) {
+      if (result === "ready") this.#cells?.clearBackoff(cell);
+      else this.#cells?.autostart.refuse(cell, sharedNowMs() + SKIPPED_MS[result]);
+    }
+    this.#cells?.autostart.notify();
+  }
+}
+
+/**
+ * How long a machine is skipped after a request to start it has failed. A rejection delays requests
+ * by a round trip, but an unresponsive host delays them by seconds.
+ */
+const SKIPPED_MS = { refused: 2_000, silent: 10_000 };
+/**
+ * Maximum number of hosts' usage polls (datagrams) that may wait for the routing table's thread.
+ */
+const QUERIES_MAX = 256;

@@ -1,0 +1,49 @@
+/** Derives the target and protocol of a health check probe from the stored check and service. */
+import { HTTP_PROTOCOLS } from "#base/http-protocols.ts";
+import { joinHostPort, splitHostPort } from "#base/host-port.ts";
+import {
+  CHECK_TYPES,
+  type CheckDefinition,
+} from "../../../replica/store/write/check-definition.ts";
+import { isOpenToChecks } from "../objects/documents/machine-address.ts";
+import type { DefinedCheck } from "../../../replica/store/write/check-definitions.ts";
+
+export interface CheckProbe {
+  readonly host: string;
+  readonly port: number;
+  readonly isTls: boolean;
+  /** Whether edges also connect to this port with TLS and verify its certificate. */
+  readonly isUpstreamTls: boolean;
+  /** For HTTP checks, whether the service uses HTTP/2. */
+  readonly isHttp2: boolean;
+  readonly definition: CheckDefinition;
+}
+
+/**
+ * Runs a probe and returns the reason for its failure, or null if it passed. Resolves no later than
+ * when `signal` aborts.
+ */
+export type ProbeFunction = (question: CheckProbe, signal: AbortSignal) => Promise<string | null>;
+
+/**
+ * Returns the probe for a check, or null if it cannot run: the service was deleted, its address is
+ * not allowed for checks, or the check has a type from a newer Patina version.
+ */
+export function probeOf({
+  definition,
+  address,
+  protocol,
+}: Pick<DefinedCheck, "definition" | "address" | "protocol">): CheckProbe | null {
+  if (address === null || !CHECK_TYPES.includes(definition.type)) return null;
+  const { host, port } = splitHostPort(address);
+  const target = joinHostPort(host, definition.port ?? port);
+  // Validate again, because SQL can write any address and this host can reach more than edges can.
+  if (!isOpenToChecks(target)) return null;
+  // If the check has its own port, the service's protocol does not apply to it.
+  const spoken = definition.port === null ? (protocol ?? "") : "";
+  const known = HTTP_PROTOCOLS.get(spoken);
+  const isTls = definition.tls ?? (known?.isTls === true || spoken === "tls");
+  const isHttp2 = known?.isHttp2 === true;
+  const isUpstreamTls = known?.isTls === true;
+  return { host, port: definition.port ?? port, isTls, isUpstreamTls, isHttp2, definition };
+}

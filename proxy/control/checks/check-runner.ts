@@ -1,0 +1,287 @@
+/**
+ * Runs the health checks of this host's machines. It reads the checks from the store, probes the
+ * machines, and commits each status change as a local transaction.
+ *
+ * Reads and writes never overlap, so a read cannot return a status older than one already written.
+ * Writes take priority, because edges keep sending requests to a machine until they learn that it
+ * has failed.
+ */
+import { errorText } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import { PORT_CHECK } from "../../../replica/store/write/check-definition.ts";
+import {
+  CheckSchedule,
+  type Probe,
+  type CheckInput,
+  type CheckOutput,
+  type CheckStatus,
+  type KnownCheck,
+} from "./core/check-schedule.ts";
+import type { Statement } from "../../../replica/types.ts";
+import type { DefinedCheck } from "../../../replica/store/write/check-definitions.ts";
+import { probeServer } from "./probe-server.ts";
+import { probeTcp } from "./probe-tcp.ts";
+import { probeOf, type ProbeFunction, type CheckProbe } from "./check-probe.ts";
+
+export interface CheckRunnerOptions {
+  readonly store: { readChecks(): Promise<readonly DefinedCheck[]> };
+  /** Commits and broadcasts a transaction. Returns false if writes are currently paused. */
+  readonly write: (statements: readonly Statement[]) => Promise<boolean>;
+  readonly log: Logger;
+  /** Runs HTTP and gRPC checks. Without it, they fail. */
+  readonly askHttp?: ProbeFunction | undefined;
+  /** Returns whether a machine may have this IP address. If omitted, all addresses are allowed. */
+  readonly isMachineHost?: ((host: string) => boolean) | undefined;
+}
+
+export type ProbedService = Pick<DefinedCheck, "address" | "protocol">;
+
+/** Health check metrics. `checks` and `critical` are gauges; the rest count since startup. */
+export interface CheckFigures {
+  readonly checks: number;
+  readonly critical: number;
+  readonly passed: number;
+  readonly failed: number;
+  readonly written: number;
+}
+
+interface RunningCheck {
+  readonly defined: DefinedCheck;
+  readonly question: CheckProbe | null;
+  /** The reason why the last probe failed, or null if it passed. */
+  failure: string | null;
+}
+
+export class CheckRunner {
+  readonly #options: CheckRunnerOptions;
+  readonly #schedule = new CheckSchedule();
+  #checks = new Map<string, RunningCheck>();
+  /** Statuses that have not been written to the database yet, by check ID. */
+  readonly #unwritten = new Map<string, CheckStatus>();
+  readonly #asking = new Set<AbortController>();
+  /** Abort controllers of the scheduled probes in progress, by probe number. */
+  readonly #controllerByAsk = new Map<number, AbortController>();
+  #isStale = false;
+  #isUrgent = false;
+  #isSyncing = false;
+  #isStopped = false;
+  #readMs = Number.NEGATIVE_INFINITY;
+  #tick: NodeJS.Timeout | undefined;
+  #later: NodeJS.Timeout | undefined;
+  readonly #counts = { passed: 0, failed: 0, written: 0 };
+
+  constructor(options: CheckRunnerOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Schedules a reload of the checks because this host's machines or checks may have changed. Set
+   * `isUrgent` to skip the pause between reloads when requests are waiting for a first check.
+   */
+  refresh({ isUrgent = false } = {}): void {
+    // A reload is already scheduled.
+    if (this.#isStale && !isUrgent) return;
+    this.#isUrgent ||= isUrgent;
+    this.#isStale = true;
+    this.#sync();
+  }
+
+  /**
+   * Probes a service outside the schedule. Returns null if a server is running, or else the reason.
+   */
+  checkPort({ address, protocol }: ProbedService, connectMs: number): Promise<string | null> {
+    const asking: ProbeFunction = (question, signal) => probeServer(question, signal, connectMs);
+    return this.#answerTo(probeOf({ definition: PORT_CHECK, address, protocol }), asking);
+  }
+
+  /** The current health check metrics. O(checks). */
+  get figures(): CheckFigures {
+    return { ...this.#schedule.figures, ...this.#counts };
+  }
+
+  /**
+   * Aborts running probes. Statuses that were not yet written are detected again after a restart.
+   */
+  stop(): void {
+    this.#isStopped = true;
+    clearTimeout(this.#tick);
+    clearTimeout(this.#later);
+    for (const controller of this.#asking) controller.abort();
+  }
+
+  #run(input: CheckInput): void {
+    if (this.#isStopped) return;
+    this.#schedule.handle(input, performance.now());
+    for (const output of this.#schedule.drain()) this.#perform(output);
+    clearTimeout(this.#tick);
+    const dueMs = this.#schedule.deadlineMs();
+    if (dueMs === Number.POSITIVE_INFINITY) return;
+    const delayMs = Math.max(0, Math.ceil(dueMs - performance.now()));
+    this.#tick = setTimeout(() => this.#run({ kind: "tick" }), delayMs);
+  }
+
+  #perform(output: CheckOutput): void {
+    switch (output.kind) {
+      case "ask":
+        return void this.#ask(output);
+      case "cancel":
+        this.#controllerByAsk.get(output.number)?.abort();
+        return void this.#controllerByAsk.delete(output.number);
+      case "write":
+        this.#unwritten.set(output.id, output.status);
+        if (output.status === "passing") this.#logStatus(output.id, "check-passing", "passes");
+        return this.#sync();
+      case "failing":
+        return this.#logStatus(output.id, "check-failing", "fails");
+    }
+  }
+
+  async #ask(ask: Probe): Promise<void> {
+    const check = this.#checks.get(ask.id);
+    const controller = new AbortController();
+    this.#controllerByAsk.set(ask.number, controller);
+    const asking = check?.question?.definition.type === "tcp" ? probeTcp : this.#options.askHttp;
+    const failure = await this.#answerTo(check?.question ?? null, asking, controller);
+    if (this.#isStopped) return;
+    const wasCancelled = !this.#controllerByAsk.delete(ask.number);
+    if (!wasCancelled) {
+      if (check !== undefined) check.failure = failure;
+      this.#counts[failure === null ? "passed" : "failed"] += 1;
+    }
+    this.#run({ kind: "answered", ask, isPassing: failure === null });
+  }
+
+  /** Runs one probe with its timeout. Returns the reason for a failure, or null if it passed. */
+  async #answerTo(
+    question: CheckProbe | null,
+    asking: ProbeFunction | undefined,
+    controller = new AbortController(),
+  ): Promise<string | null> {
+    if (asking === undefined) return "this replica was started without an HTTP client";
+    if (question === null) return "its service has no address that can be probed";
+    if (this.#options.isMachineHost?.(question.host) === false) {
+      return `${question.host} is outside routing.machine_networks`;
+    }
+    const { timeoutMs } = question.definition;
+    const giveUp = (): void => controller.abort(new Error(`no response within ${timeoutMs} ms`));
+    const timer = setTimeout(giveUp, timeoutMs);
+    this.#asking.add(controller);
+    try {
+      return await asking(question, controller.signal);
+    } catch (error) {
+      return errorText(error);
+    } finally {
+      clearTimeout(timer);
+      this.#asking.delete(controller);
+    }
+  }
+
+  #logStatus(id: string, event: string, verb: string): void {
+    const check = this.#checks.get(id);
+    if (check === undefined) return;
+    const { machineId: machine, service, name } = check.defined;
+    const reason = check.failure === null ? "" : `: ${check.failure}`;
+    const msg = `check ${name} of machine ${machine} ${verb}${reason}`;
+    this.#options.log.info?.(event, msg, { machine, service, check: name });
+  }
+
+  /** Writes pending statuses and then reloads the checks, until neither is needed. */
+  #sync(): void {
+    if (this.#isSyncing || this.#isStopped) return;
+    const waitMs = this.#readMs + READ_PAUSE_MS - performance.now();
+    if (this.#unwritten.size === 0) {
+      if (!this.#isStale) return;
+      if (waitMs > 0 && !this.#isUrgent) return this.#syncLater(waitMs);
+    }
+    this.#isSyncing = true;
+    const task = this.#unwritten.size > 0 ? this.#write() : this.#read();
+    task.then(
+      (isDone) => {
+        this.#isSyncing = false;
+        if (isDone) this.#sync();
+        else this.#syncLater(RETRY_MS);
+      },
+      (error: unknown) => {
+        this.#isSyncing = false;
+        if (this.#isStopped) return;
+        this.#options.log.warn?.(
+          "checks-not-kept",
+          `could not read or write health checks, retrying: ${errorText(error)}`,
+        );
+        this.#syncLater(RETRY_MS);
+      },
+    );
+  }
+
+  #syncLater(delayMs: number): void {
+    clearTimeout(this.#later);
+    if (!this.#isStopped) this.#later = setTimeout(() => this.#sync(), Math.ceil(delayMs));
+  }
+
+  async #write(): Promise<boolean> {
+    const batch = [...this.#unwritten];
+    const stamp = BigInt(Date.now());
+    const statements = batch.flatMap(([id, status]): Statement[] => {
+      const check = this.#checks.get(id);
+      if (check === undefined) return [];
+      const { machineId, service, name } = check.defined;
+      return [{ sql: UPDATE, params: [status, stamp, machineId, service, name, status] }];
+    });
+    if (statements.length > 0 && !(await this.#options.write(statements))) return false;
+    this.#counts.written += statements.length;
+    for (const [id, status] of batch) {
+      if (this.#unwritten.get(id) === status) this.#unwritten.delete(id);
+      this.#run({ kind: "written", id, status });
+    }
+    return true;
+  }
+
+  async #read(): Promise<boolean> {
+    this.#isStale = false;
+    this.#isUrgent = false;
+    try {
+      const all = await this.#options.store.readChecks();
+      this.#readMs = performance.now();
+      const before = this.#checks;
+      this.#checks = new Map(
+        all.map((defined) => {
+          const id = JSON.stringify([defined.machineId, defined.service, defined.name]);
+          const failure = before.get(id)?.failure ?? null;
+          return [id, { defined, question: probeOf(defined), failure }];
+        }),
+      );
+      const nowMs = performance.now();
+      const checks = Array.from(this.#checks, ([id, check]) => toKnown(id, check, nowMs));
+      this.#run({ kind: "known", checks });
+      return true;
+    } catch (error) {
+      this.#isStale = true;
+      throw error;
+    }
+  }
+}
+
+function toKnown(id: string, { defined, question }: RunningCheck, nowMs: number): KnownCheck {
+  const { appId, definition, status, state, changedAtMs } = defined;
+  return {
+    id,
+    appId,
+    definition,
+    revision: JSON.stringify([question, definition]),
+    isStarted: state === "started",
+    // Clamp the start time, so that it is not in the future after the clock was set back.
+    startedMs: nowMs - Math.max(0, Date.now() - changedAtMs),
+    status,
+  };
+}
+
+/** Updates a check's status. It creates no version if the row is deleted or has that status. */
+const UPDATE =
+  "UPDATE patina_checks SET status = ?, updated_at = ?" +
+  " WHERE machine_id = ? AND service = ? AND name = ? AND status <> ?";
+/**
+ * Minimum interval between reloads. A platform may write constantly, and reading 1,000 checks takes
+ * the store a few milliseconds.
+ */
+const READ_PAUSE_MS = 250;
+const RETRY_MS = 1_000;

@@ -1,0 +1,152 @@
+/** Supplies the dashboard's API on an edge, from its databases, its routing table and its files. */
+import { PatinaError } from "#base/errors.ts";
+import type {
+  DashboardBackend,
+  HistoryQuery,
+  MachinesQuery,
+  SearchQuery,
+  TypedRequest,
+} from "../../../table-builder/views/dashboard-backend.ts";
+import type * as Api from "../../../table-builder/views/dashboard-types.ts";
+import type { EdgeQuery } from "../../../../replica/replica.ts";
+import type { HostView } from "../../../../routing/table/table-inspector.ts";
+import type { SettingsView } from "../../../table-builder/views/table-views.ts";
+import { readRequest } from "../../../table-builder/views/typed-request.ts";
+import { UsageReader } from "../../../usage/usage-reader.ts";
+import { AppCatalog, type Query } from "./app-catalog.ts";
+import { readTraffic } from "./app-traffic.ts";
+import { findExpiring, withCertificates } from "./certificate-views.ts";
+import { FleetCollector } from "./fleet-collector.ts";
+import type { EdgeParts } from "./fleet-member.ts";
+import type { ReportExchange } from "./report-exchange.ts";
+import { quarantineEntries, readStalls, type QuarantineListing } from "./stall-views.ts";
+
+export class EdgeBackend implements DashboardBackend {
+  readonly #parts: EdgeParts;
+  readonly #catalog: AppCatalog;
+  readonly #collector: FleetCollector;
+  readonly #usage: UsageReader | null;
+  /** Reads the database with the certificates of all regions. Null if the edge uses no stored ones. */
+  readonly #certificates: Query | null;
+  #viewing = Promise.resolve();
+
+  constructor(parts: EdgeParts) {
+    const { config, replica, bus } = parts;
+    const regional: Query = (statement) => replica.query(statement);
+    const callGlobal = (timeoutMs: number) =>
+      config.global && bus.caller("query-global", timeoutMs);
+    const global = callGlobal(GLOBAL_TIMEOUT_MS) ?? null;
+    const hasCertificates = config.certificates.edge_key_file !== undefined;
+    const scan = callGlobal(SCAN_TIMEOUT_MS) ?? regional;
+    this.#parts = parts;
+    this.#usage = parts.usage === undefined ? null : new UsageReader(parts.usage);
+    this.#catalog = new AppCatalog(regional, global);
+    this.#certificates = hasCertificates ? (global ?? regional) : null;
+    this.#collector = new FleetCollector(parts, {
+      hosts: () => this.#ask({ kind: "hosts" }),
+      quarantine: async () => (await this.quarantine()).entries,
+      expiringCertificates: async () =>
+        hasCertificates ? await findExpiring(scan, Date.now()) : [],
+    });
+  }
+
+  get exchange(): ReportExchange {
+    return this.#collector.exchange;
+  }
+
+  search(query: SearchQuery): Promise<Api.AppSearch> {
+    return this.#catalog.search(query);
+  }
+
+  async detail(app: string): Promise<Api.AppDetail | null> {
+    const [{ isKnown, ...settings }, { hostnames, ...row }] = await Promise.all([
+      this.#view<SettingsView>({ kind: "appSettings", app }),
+      this.#catalog.read(app, HOSTNAMES_MAX + 1),
+    ]);
+    if (!isKnown && row.node === null && hostnames.length === 0) return null;
+    const listed = hostnames.slice(0, HOSTNAMES_MAX);
+    const detail: Api.AppDetail = {
+      id: app,
+      ...row,
+      ...settings,
+      hostnames: listed.map((one) => ({ ...one, certificate: null, acme: null })),
+      has_more_hostnames: hostnames.length > listed.length,
+    };
+    if (this.#certificates === null) return detail;
+    try {
+      return { ...detail, hostnames: await withCertificates(this.#certificates, listed) };
+    } catch (error) {
+      if (!(error instanceof PatinaError) || error.code !== "EDGE_SILENT") throw error;
+      const warning = "The certificates cannot be listed, because the global replica is down.";
+      return { ...detail, warnings: [...detail.warnings, warning] };
+    }
+  }
+
+  machines(query: MachinesQuery): Promise<Api.AppMachines> {
+    return this.#view({ kind: "appMachines", ...query });
+  }
+
+  traffic(app: string): Api.AppTraffic | null {
+    return this.#usage && readTraffic(this.#usage, app, Date.now());
+  }
+
+  explain(url: string, request: TypedRequest): Promise<Api.RouteExplanation> {
+    return this.#view({ kind: "routeDecision", ...readRequest(url, request) });
+  }
+
+  fleet(): Promise<Api.Fleet> {
+    return this.#collector.overview();
+  }
+
+  history(query: HistoryQuery): Promise<Api.History> {
+    return this.#ask({ kind: "history", ...query });
+  }
+
+  stalls(): Promise<Api.Stalls> {
+    return Promise.try(() => ({ stalls: readStalls(this.#parts.stateFolder) }));
+  }
+
+  async quarantine(): Promise<Api.QuarantineList> {
+    const listing = await this.#ask<QuarantineListing>({
+      kind: "quarantine",
+      action: "list",
+      id: "",
+    });
+    const { holds, origins, changesets } = listing;
+    if (holds.length + origins.length + changesets.length === 0) return { entries: [] };
+    const hosts = await this.#ask<HostView[]>({ kind: "hosts" });
+    const names = new Map(hosts.map(({ actorId, id }) => [actorId, id]));
+    const nameOf = (actorId: string) =>
+      actorId === "" ? "unknown" : (names.get(actorId) ?? actorId);
+    return { entries: quarantineEntries(listing, nameOf) };
+  }
+
+  async release(id: string): Promise<boolean> {
+    return !("problem" in (await this.#ask<object>({ kind: "quarantine", action: "release", id })));
+  }
+
+  /**
+   * Runs a query whose cost grows with the size of an app. Such queries run one at a time, with a pause
+   * as long as the query after each, so that viewers cannot keep the table thread from applying changes.
+   */
+  #view<Answer>(question: EdgeQuery): Promise<Answer> {
+    const previous = this.#viewing;
+    const { promise, resolve } = Promise.withResolvers<void>();
+    this.#viewing = promise;
+    return previous.then(() => {
+      const startMs = performance.now();
+      const pause = () => void setTimeout(resolve, performance.now() - startMs).unref();
+      return this.#ask<Answer>(question).finally(pause);
+    });
+  }
+
+  async #ask<Answer>(question: EdgeQuery): Promise<Answer> {
+    const answer = await this.#parts.ask(question);
+    if (answer === null) throw new PatinaError("EDGE_SILENT", "the edge is stopping");
+    return answer as Answer;
+  }
+}
+
+const HOSTNAMES_MAX = 100;
+const GLOBAL_TIMEOUT_MS = 2_000;
+const SCAN_TIMEOUT_MS = 60_000;

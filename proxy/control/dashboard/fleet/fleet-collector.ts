@@ -1,0 +1,124 @@
+/** Reads this edge's state, collects the reports of the other edges, and caches the overview. */
+import { errorText } from "#base/errors.ts";
+import type {
+  Fleet,
+  FleetProblem,
+  QuarantineEntry,
+} from "../../../table-builder/views/dashboard-types.ts";
+import type { HostView } from "../../../../routing/table/table-inspector.ts";
+import type { EdgeReport } from "./edge-report.ts";
+import type { EdgeParts } from "./fleet-member.ts";
+import { createOverview, type ReportedEdge } from "./fleet-overview.ts";
+import { createReport, type EdgeState, type ReplicaStatus } from "./own-report.ts";
+import { ReportExchange } from "./report-exchange.ts";
+import { sharedResult } from "./shared-result.ts";
+import { stallTimesMs } from "./stall-views.ts";
+import { DURATION_METRIC } from "./traffic-sampler.ts";
+
+export interface FleetSources {
+  hosts(): Promise<readonly HostView[]>;
+  quarantine(): Promise<readonly QuarantineEntry[]>;
+  expiringCertificates(): Promise<readonly FleetProblem[]>;
+}
+
+export class FleetCollector {
+  readonly exchange: ReportExchange;
+  readonly overview = sharedResult(OVERVIEW_AGE_MS, () => this.#collect());
+  readonly #parts: EdgeParts;
+  readonly #sources: FleetSources;
+  readonly #state = sharedResult(STATE_AGE_MS, () => this.#readState());
+  readonly #scanCertificates = sharedResult(CERTIFICATES_AGE_MS, () => this.#findExpiring());
+  #expiring: readonly FleetProblem[] = [];
+
+  constructor(parts: EdgeParts, sources: FleetSources) {
+    this.#parts = parts;
+    this.#sources = sources;
+    const ownReport = async () => (await this.#state()).report;
+    this.exchange = new ReportExchange({ send: parts.send, ownReport });
+  }
+
+  async #collect(): Promise<Fleet> {
+    const { config, metrics } = this.#parts;
+    const { node, region, latitude = null, longitude = null } = config.replica;
+    // The scan can take seconds, so the overview uses the result of the last finished one.
+    void this.#scanCertificates();
+    const { hosts, workers, report } = await this.#state();
+    const others = hosts.filter(
+      (host) => host.kind === "edge" && host.id !== node && this.#isTracked(host),
+    );
+    // An edge of this region can be a member of both clusters.
+    const memberships = [...Map.groupBy(others, ({ id }) => id).values()].map((both) =>
+      both.toSorted((one, other) => rankOf(one) - rankOf(other)),
+    );
+    const preferred = memberships.flatMap((both) => both.slice(0, 1));
+    await this.exchange.collect(preferred.filter(({ isUp }) => isUp));
+    const nowMs = Date.now();
+    const edges = preferred.map((host, at): ReportedEdge => {
+      const reports = (memberships[at] ?? []).flatMap((one) => this.exchange.reportOf(one) ?? []);
+      const [latest = null] = reports.toSorted((one, other) => other.receivedMs - one.receivedMs);
+      return { node: host.id, region: host.region, isUp: host.isUp, report: latest };
+    });
+    return createOverview({
+      node,
+      nowMs,
+      edges: [{ node, region, isUp: true, report: { ...report, receivedMs: nowMs } }, ...edges],
+      hosts: [{ region, latitude, longitude }, ...hosts],
+      workers,
+      problems: this.#expiring,
+      boundsMs: (metrics.read(DURATION_METRIC).declaration.buckets ?? []).map((one) => one * 1_000),
+    });
+  }
+
+  async #readState(): Promise<Pick<EdgeState, "hosts" | "workers"> & { report: EdgeReport }> {
+    const { config, stateFolder, replica, metrics, sampler } = this.#parts;
+    const [hosts, quarantine] = await Promise.all([
+      this.#sources.hosts(),
+      this.#sources.quarantine(),
+    ]);
+    const workers = hosts.filter(
+      (host) => host.kind !== "edge" && host.cluster === "regional" && this.#isTracked(host),
+    );
+    const report = createReport({
+      node: config.replica.node,
+      actorId: replica.actorId,
+      nowMs: Date.now(),
+      status: replica.status() as ReplicaStatus,
+      hosts,
+      workers,
+      quarantine,
+      stallsMs: stallTimesMs(stateFolder),
+      isStale: metrics.value("patina_route_stale") > 0,
+      connections: metrics.value("patina_http_connections"),
+      httpsExpiryMs: metrics.value("patina_tls_certificate_expiry_seconds") * 1_000,
+      sampler,
+    });
+    return { hosts, workers, report };
+  }
+
+  /** Returns whether this edge's failure detection covers a host. Otherwise its status is unknown. */
+  #isTracked({ actorId, cluster, isUp }: HostView): boolean {
+    const { config, replica } = this.#parts;
+    if (isUp || cluster === "global") return true;
+    const isMember = config.replica.engine === "patina" && !config.gossip.standalone;
+    return isMember && actorId !== "" && actorId !== replica.actorId;
+  }
+
+  async #findExpiring(): Promise<void> {
+    try {
+      this.#expiring = await this.#sources.expiringCertificates();
+    } catch (error) {
+      const subject = this.#parts.config.replica.node;
+      const message = `${subject} cannot check the stored certificates: ${errorText(error)}.`;
+      this.#expiring = [{ kind: "certificate", severity: "warning", subject, message }];
+    }
+  }
+}
+
+function rankOf({ isUp, cluster }: HostView): number {
+  return (isUp ? 0 : 2) + (cluster === "regional" ? 0 : 1);
+}
+
+/** Limits the rate of collections, however many dashboards are open. */
+const OVERVIEW_AGE_MS = 3_000;
+const STATE_AGE_MS = 1_000;
+const CERTIFICATES_AGE_MS = 60_000;

@@ -1,0 +1,141 @@
+/**
+ * The messages between a signing host and the hosts that it issues certificates to. Each is the
+ * JSON body of a POST request or its response, over TLS 1.3.
+ *
+ *     /v1/join    authenticated by a join token        JoinRequest -> JoinGrant
+ *     /v1/renew   authenticated by a host certificate  {}          -> Renewal
+ *     /v1/hosts   authenticated by a signer certificate HostList   -> HostList
+ *
+ * Both sides validate every message. Unknown fields are dropped, so that releases can be mixed.
+ */
+import { createHash, type KeyObject, type X509Certificate } from "node:crypto";
+import { z } from "zod";
+import { hostPort, ipPort, name } from "../../../replica/config-fields.ts";
+import { SIGNERS_MAX } from "../../config/enrollment-sections.ts";
+
+/** Maximum number of hosts, including removed ones, that a signer records. */
+export const HOSTS_MAX = 10_000;
+
+/** Maximum size of a `HostList` in bytes, which is enough for `HOSTS_MAX` records. */
+export const HOST_LIST_BYTES_MAX = 8 * 1024 * 1024;
+
+export const role = z.enum(["edge", "worker"]);
+export type Role = z.infer<typeof role>;
+
+export const tokenId = z.string().regex(/^[0-9a-f]{12}$/);
+export const hostId = z.string().regex(/^[0-9a-f]{40}$/);
+
+const pem = z.string().max(16_384);
+const port = z.int().min(1).max(65_535);
+
+/** A host's membership in one cluster: its gossip address, and its public key as base64 SPKI. */
+const membership = z.object({ address: ipPort, publicKey: z.base64().max(128) });
+
+/** A host that has joined. The record never changes, and its ID is the pin of `cluster.publicKey`. */
+export const hostRecord = z.object({
+  id: hostId,
+  name,
+  role,
+  region: name,
+  joinedAtMs: z.int().min(0).max(8.64e15),
+  /** The token that the host joined with, or null for the host that ran `patina init`. */
+  tokenId: tokenId.nullable(),
+  cluster: membership,
+  /** Set only for the edges of a platform with a cluster per region. */
+  global: membership.nullable(),
+});
+export type HostRecord = z.infer<typeof hostRecord>;
+
+export const hostList = z.object({
+  hosts: z.array(hostRecord).max(HOSTS_MAX),
+  removed: z.array(hostId).max(HOSTS_MAX),
+});
+export type HostList = z.infer<typeof hostList>;
+
+const keyRequest = z.object({ signingRequest: z.string().max(2_048), gossipPort: port });
+
+/** The joining host does not know its role yet, so it always requests both memberships. */
+export const joinRequest = z.object({
+  token: z.object({ id: tokenId, secret: z.string().max(64) }),
+  name,
+  cluster: keyRequest,
+  global: keyRequest,
+});
+export type JoinRequest = z.infer<typeof joinRequest>;
+
+/** The trusted CAs of one cluster, and a host's certificates in it. */
+const credentials = z.object({ authorities: pem, server: pem, client: pem });
+export type Credentials = z.infer<typeof credentials>;
+
+export const signerList = z.array(hostPort).max(SIGNERS_MAX);
+
+export const renewal = z.object({
+  cluster: credentials,
+  global: credentials.nullable(),
+  signers: signerList,
+});
+export type Renewal = z.infer<typeof renewal>;
+
+/** The `[gossip]` keys that a new host needs in order to reach the members of a cluster. */
+const gossipSettings = z.object({
+  bootstrap: z.array(ipPort).max(16),
+  cluster_id: z.int().optional(),
+  member_id: z.int().optional(),
+  max_mtu: z.int().optional(),
+  preset: z.string().max(32).optional(),
+});
+export type GossipSettings = z.infer<typeof gossipSettings>;
+
+/** File name of an edge secret. It cannot contain a path. */
+export const secretName = name;
+
+export const joinGrant = renewal.extend({
+  host: hostRecord,
+  gossip: gossipSettings,
+  globalGossip: gossipSettings.nullable(),
+  /** Base64 contents of the edge secrets by file name. Empty for a worker host. */
+  secrets: z.record(secretName, z.base64()),
+  /** The public half of the edge key, or null if the signer has none. */
+  edgePublicKey: pem.nullable(),
+});
+export type JoinGrant = z.infer<typeof joinGrant>;
+
+/** A request that the signer rejects. `message` is sent to the client. */
+export class Rejection {
+  readonly status: number;
+  readonly message: string;
+
+  constructor(status: number, message: string) {
+    this.status = status;
+    this.message = message;
+  }
+}
+
+/** HTTP status for a host that the operator has removed. No other signer will renew it either. */
+export const STATUS_REMOVED = 410;
+
+/** Identifies a public key by the first 160 bits of the SHA-256 hash of its SPKI, in hexadecimal. */
+export function pinOf(publicKey: KeyObject): string {
+  const spki = publicKey.export({ type: "spki", format: "der" });
+  return createHash("sha256").update(spki).digest("hex").slice(0, 40);
+}
+
+/** Returns the URI that identifies a host in its certificates. */
+export function hostUriOf({ role, region, name }: HostRecord): string {
+  return `${HOST_URI_PREFIX}${role}:${region}:${name}`;
+}
+
+/** Returns whether a certificate comes from a signer, and not from `patina tls`. */
+export function isFromSigner({ subjectAltName = "" }: X509Certificate): boolean {
+  return subjectAltName.includes(`URI:${HOST_URI_PREFIX}`);
+}
+
+const HOST_URI_PREFIX = "urn:patina:";
+
+/**
+ * Returns the DNS name in a signer's certificate from the CA with this pin. The client sends it as
+ * SNI to select the CA. Hosts never get a DNS name, so a member cannot pose as a signer.
+ */
+export function signerNameOf(pin: string): string {
+  return `${pin}.signer.patina.invalid`;
+}

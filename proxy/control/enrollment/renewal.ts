@@ -1,0 +1,178 @@
+/**
+ * Renews a joined host's gossip certificates, and updates its trusted CAs and its list of signers.
+ *
+ * The host keeps its keys. Each file can therefore be replaced on its own, and a crash never leaves
+ * a certificate next to a key that does not match it. The replica and the gateway notice the new
+ * files through their certificate watchers.
+ */
+import { randomUUID, X509Certificate } from "node:crypto";
+import { readFile } from "node:fs/promises";
+import { dirname, join } from "node:path";
+import { writeAtomically } from "#base/atomic-file.ts";
+import { assert, errorText, PatinaError } from "#base/errors.ts";
+import type { GossipConfig } from "../../../replica/config.ts";
+import type { PatinaConfig } from "../../config/config.ts";
+import { certificatesIn } from "../../tls/pem-files.ts";
+import {
+  isFromSigner,
+  renewal,
+  signerList,
+  STATUS_REMOVED,
+  type Credentials,
+  type Renewal,
+} from "./protocol.ts";
+import { parseJson, readIfPresent } from "./record-files.ts";
+import { callSigner } from "./signer-client.ts";
+
+export type RenewalSource = Pick<PatinaConfig, "gossip" | "global" | "renewal">;
+
+export interface RenewalOutcome {
+  /** The signer that responded. */
+  readonly signer: string;
+  /** The certificate and CA files that were replaced. */
+  readonly replaced: readonly string[];
+}
+
+/** The files of a host's membership in one cluster. */
+type MemberFiles = Record<keyof Credentials | "clientKey", string>;
+
+/**
+ * Contacts the signers in turn, and installs new certificates if the current ones are due, come from
+ * a CA that is being replaced, or `force` is set. Rejects with `SIGNER_REFUSED` if the host has been
+ * removed, and with `SIGNER_UNREACHABLE` and one line per signer if none of them responds.
+ */
+export async function renewCertificates(
+  config: RenewalSource,
+  options: { readonly nowMs: number; readonly force?: boolean; readonly signal?: AbortSignal },
+): Promise<RenewalOutcome> {
+  const files = filesOf(config.gossip);
+  const signersFile = join(dirname(files.client), "signers.json");
+  // If the file is damaged, the configured signers are used, and their response replaces it.
+  const learned = parseJson((await readIfPresent(signersFile)) ?? "[]", signerList) ?? [];
+  const signers = [...new Set([...learned, ...(config.renewal?.signers ?? [])])];
+  const { signer, response } = await requestRenewal(signers, files, options.signal);
+  const replaced = await install(files, response.cluster, options);
+  const globalFiles = await globalFilesOf(config);
+  if (globalFiles !== null) {
+    if (response.global === null) {
+      const text = `the signer at ${signer} issued no certificates for global.gossip.tls`;
+      const fix = "check that its signer.ca_dir contains the global CA";
+      throw new PatinaError("SIGNER_REFUSED", `${text}; ${fix}`);
+    }
+    replaced.push(...(await install(globalFiles, response.global, options)));
+  }
+  await replaceIfChanged(signersFile, JSON.stringify(response.signers));
+  return { signer, replaced };
+}
+
+/** Returns whether a third of the lifetime of any of the host's gossip certificates has passed. */
+export async function isRenewalDue(config: RenewalSource, nowMs: number): Promise<boolean> {
+  const clusters = [filesOf(config.gossip), await globalFilesOf(config)];
+  for (const { server, client } of clusters.filter((files) => files !== null)) {
+    for (const file of [server, client]) if (isDue(await readCertificate(file), nowMs)) return true;
+  }
+  return false;
+}
+
+/** Returns whether an error from `renewCertificates` means that the operator has removed the host. */
+export function isRemoval(error: unknown): boolean {
+  return error instanceof PatinaError && error.details["status"] === STATUS_REMOVED;
+}
+
+async function requestRenewal(
+  signers: readonly string[],
+  files: MemberFiles,
+  signal: AbortSignal | undefined,
+): Promise<{ signer: string; response: Renewal }> {
+  const certificatePem = await readFile(files.client, "utf8");
+  const client = { certificatePem, keyPem: await readFile(files.clientKey, "utf8") };
+  const authority = issuerOf(
+    new X509Certificate(certificatePem),
+    certificatesIn(files.authorities),
+  );
+  if (authority === undefined) {
+    const text = `${files.client} was not issued by a CA in ${files.authorities}`;
+    throw new PatinaError("CERTIFICATE_UNREADABLE", `${text}; join the host again`);
+  }
+  const failures: string[] = [];
+  for (const address of signers) {
+    try {
+      const message = { path: "/v1/renew", body: {}, response: renewal };
+      const response = await callSigner({ address, authority, client, signal }, message);
+      return { signer: address, response };
+    } catch (error) {
+      if (isRemoval(error) || signal?.aborted === true) throw error;
+      failures.push(errorText(error));
+    }
+  }
+  throw new PatinaError("SIGNER_UNREACHABLE", failures.join("\n"));
+}
+
+/** Returns the files that it replaced. It changes nothing unless both certificates are usable. */
+async function install(
+  files: MemberFiles,
+  credentials: Credentials,
+  { nowMs, force = false }: { readonly nowMs: number; readonly force?: boolean },
+): Promise<string[]> {
+  const authorities = credentials.authorities
+    .split(/(?=-----BEGIN CERTIFICATE-----)/)
+    .map((pem) => new X509Certificate(pem));
+  // The CAs come first, so that the host always trusts the issuer of its own certificates.
+  const parts: (keyof Credentials)[] = ["authorities"];
+  for (const side of ["server", "client"] as const) {
+    const [current, next] = [
+      await readCertificate(files[side]),
+      new X509Certificate(credentials[side]),
+    ];
+    const issuer = issuerOf(next, authorities);
+    if (issuer === undefined || !next.publicKey.equals(current.publicKey)) {
+      const text = `the signer's certificate does not match the key of ${files[side]}`;
+      throw new PatinaError("SIGNER_REFUSED", `${text}; join the host again`);
+    }
+    if (force || isDue(current, nowMs) || !current.verify(issuer.publicKey)) parts.push(side);
+  }
+  const replaced: string[] = [];
+  for (const part of parts) {
+    if (await replaceIfChanged(files[part], credentials[part])) replaced.push(files[part]);
+  }
+  return replaced;
+}
+
+async function replaceIfChanged(file: string, text: string): Promise<boolean> {
+  if ((await readIfPresent(file)) === text) return false;
+  // `patina tls renew` can run at the same time as the replica's own renewal.
+  await writeAtomically(file, text, {
+    durable: true,
+    temporaryPath: `${file}.${randomUUID()}.tmp`,
+  });
+  return true;
+}
+
+function isDue({ validFromDate, validToDate }: X509Certificate, nowMs: number): boolean {
+  const [fromMs, toMs] = [validFromDate.getTime(), validToDate.getTime()];
+  return nowMs >= fromMs + (toMs - fromMs) / 3;
+}
+
+function issuerOf(
+  leaf: X509Certificate,
+  authorities: readonly X509Certificate[],
+): X509Certificate | undefined {
+  return authorities.find(({ publicKey }) => leaf.verify(publicKey));
+}
+
+async function readCertificate(file: string): Promise<X509Certificate> {
+  return new X509Certificate(await readFile(file));
+}
+
+/** Returns null if the host has no global cluster, or the operator issues its certificates by hand. */
+async function globalFilesOf({ global }: RenewalSource): Promise<MemberFiles | null> {
+  if (global === undefined) return null;
+  const files = filesOf(global.gossip);
+  return isFromSigner(await readCertificate(files.client)) ? files : null;
+}
+
+function filesOf({ tls }: GossipConfig): MemberFiles {
+  assert(tls?.ca_file !== undefined && tls.client !== undefined, "[renewal] requires mutual TLS");
+  const { cert_file: client, key_file: clientKey } = tls.client;
+  return { authorities: tls.ca_file, server: tls.cert_file, client, clientKey };
+}

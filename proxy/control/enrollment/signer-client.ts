@@ -1,0 +1,122 @@
+/** Sends requests to a signing host, after verifying that it holds the key of the expected CA. */
+import { X509Certificate } from "node:crypto";
+import { once } from "node:events";
+import type { IncomingMessage } from "node:http";
+import { request } from "node:https";
+import { connect, type DetailedPeerCertificate } from "node:tls";
+import { z } from "zod";
+import { errorText, PatinaError } from "#base/errors.ts";
+import { splitHostPort } from "#base/host-port.ts";
+import type { CertificatePems } from "../../../replica/driver/certificates/certificates.ts";
+import { readBody } from "./message-body.ts";
+import { HOST_LIST_BYTES_MAX, pinOf, signerNameOf } from "./protocol.ts";
+import { parseJson } from "./record-files.ts";
+
+export interface SignerConnection {
+  readonly address: string;
+  /** The CA that must have issued the signer's certificate. */
+  readonly authority: X509Certificate;
+  /** The client certificate. A joining host has none. */
+  readonly client?: CertificatePems;
+  /** Source IP address. By default, the operating system chooses it. */
+  readonly localAddress?: string | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+/**
+ * Returns the CA certificate with the given pin from the signer's TLS handshake, and the local IP
+ * address of the connection. The signer is not verified yet, so nothing is sent to it.
+ */
+export async function fetchAuthority(
+  { address, localAddress }: Pick<SignerConnection, "address" | "localAddress">,
+  pin: string,
+): Promise<{ authority: X509Certificate; localAddress: string }> {
+  const options = { ...splitHostPort(address), localAddress, servername: signerNameOf(pin) };
+  const socket = connect({ ...options, minVersion: "TLSv1.3", rejectUnauthorized: false });
+  try {
+    await once(socket, "secureConnect", { signal: AbortSignal.timeout(TIMEOUT_MS) });
+    const { issuerCertificate } = socket.getPeerCertificate(
+      true,
+    ) as Partial<DetailedPeerCertificate>;
+    const authority = issuerCertificate && new X509Certificate(issuerCertificate.raw);
+    if (authority === undefined || pinOf(authority.publicKey) !== pin) {
+      throw new Error("its CA is not the one that the join token pins");
+    }
+    return { authority, localAddress: socket.localAddress ?? "" };
+  } catch (error) {
+    throw unreachable(address, error);
+  } finally {
+    socket.destroy();
+  }
+}
+
+/**
+ * Sends one message and returns the validated response. Rejects with `SIGNER_UNREACHABLE`, or with
+ * `SIGNER_REFUSED` and the HTTP status in `details.status`.
+ */
+export async function callSigner<T>(
+  connection: SignerConnection,
+  message: { readonly path: string; readonly body: object; readonly response: z.ZodType<T> },
+): Promise<T> {
+  const { address } = connection;
+  const { status, text } = await post(connection, message).catch((error: unknown) => {
+    throw unreachable(address, error);
+  });
+  if (status !== 200) {
+    const reason = parseJson(text, errorBody)?.error ?? `status ${status}`;
+    const summary = `the signer at ${address} rejected the request: ${reason}`;
+    throw new PatinaError("SIGNER_REFUSED", summary, { details: { status } });
+  }
+  const response = parseJson(text, message.response);
+  if (response === null) throw unreachable(address, "its response is malformed");
+  return response;
+}
+
+async function post(
+  { address, authority, client, localAddress, signal }: SignerConnection,
+  { path, body }: { readonly path: string; readonly body: object },
+): Promise<{ status: number; text: string }> {
+  const { promise, resolve, reject } = Promise.withResolvers<IncomingMessage>();
+  const outgoing = request({
+    ...splitHostPort(address),
+    path,
+    method: "POST",
+    headers: { "content-type": "application/json" },
+    agent: false,
+    localAddress,
+    signal: AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS), ...(signal ? [signal] : [])]),
+    minVersion: "TLSv1.3",
+    // Set explicitly, so that NODE_TLS_REJECT_UNAUTHORIZED cannot expose a token.
+    rejectUnauthorized: true,
+    ca: authority.toString(),
+    servername: signerNameOf(pinOf(authority.publicKey)),
+    ...(client && { cert: client.certificatePem, key: client.keyPem }),
+  });
+  outgoing.on("response", resolve).on("error", reject).end(JSON.stringify(body));
+  try {
+    const response = await promise;
+    const text = await readBody(response, HOST_LIST_BYTES_MAX);
+    if (text === null) throw new Error("its response is too large");
+    return { status: response.statusCode ?? 0, text };
+  } finally {
+    outgoing.destroy();
+  }
+}
+
+function unreachable(address: string, cause: unknown): PatinaError {
+  const { code = "" } = cause as NodeJS.ErrnoException;
+  const reason = REASONS[code] ?? errorText(cause);
+  return new PatinaError("SIGNER_UNREACHABLE", `cannot use the signer at ${address}: ${reason}`, {
+    cause,
+  });
+}
+
+const errorBody = z.object({ error: z.string().max(1_000) });
+const TIMEOUT_MS = 15_000;
+const REASONS: Readonly<Record<string, string>> = {
+  ECONNREFUSED: "connection refused; check that Patina is running there with a [signer] section",
+  ECONNRESET: "it closed the connection; it is overloaded, restarting, or has a different CA",
+  ABORT_ERR: `no response within ${TIMEOUT_MS / 1_000} s; check that firewalls allow this TCP port`,
+  CERT_NOT_YET_VALID: "its certificate is not valid yet; check the clocks of both hosts",
+  CERT_HAS_EXPIRED: "its certificate or CA has expired; check the clocks of both hosts",
+};

@@ -1,0 +1,57 @@
+/**
+ * Validates app settings in two steps. A body may be parsed on a worker thread that has no settings schema,
+ * so that step only limits their size and keeps them as JSON. The API's thread then applies the schema.
+ */
+import { z } from "zod";
+import { success, type Result } from "#base/machine.ts";
+import { readSettingPath, type SettingsPatch } from "#base/settings-patch.ts";
+import { SETTINGS_LENGTH_MAX, type SettingsSchema } from "#base/settings-schema.ts";
+import { appSettings } from "../../../../replica/config-fields.ts";
+import type { AppDocument } from "../../../../replica/store/write/objects.ts";
+import { parse } from "./validation.ts";
+
+export interface UncheckedPatch {
+  /** A JSON object. */
+  readonly set: string;
+  readonly unset: readonly string[];
+}
+
+/** Converts settings to JSON. They can shrink when they are normalized, so this limit is generous. */
+export const uncheckedSettings = z
+  .transform((written: Record<string, unknown>) => JSON.stringify(written, withoutBigint))
+  .refine(
+    (json) => json.length <= 2 * SETTINGS_LENGTH_MAX,
+    `an object of at most ${SETTINGS_LENGTH_MAX} characters of JSON`,
+  );
+
+/** Validates the settings of a document from `readDocument`, and converts them to their stored form. */
+export function checkApp(
+  schema: SettingsSchema,
+  document: AppDocument,
+): Result<AppDocument, readonly string[]> {
+  const written: unknown = JSON.parse(document.settings ?? "{}");
+  const read = parse(z.object({ settings: appSettings(schema) }), { settings: written });
+  return read.ok ? success({ ...document, settings: schema.toColumn(read.value.settings) }) : read;
+}
+
+export function checkPatch(
+  schema: SettingsSchema,
+  { set, unset }: UncheckedPatch,
+): Result<SettingsPatch, readonly string[]> {
+  const path = z
+    .string()
+    .refine(
+      (name) => readSettingPath(schema, name) !== null,
+      "a setting's name, or request_headers.NAME",
+    );
+  const paths = z
+    .array(path)
+    .transform((names) => names.flatMap((name) => readSettingPath(schema, name) ?? []));
+  const written: unknown = JSON.parse(set);
+  return parse(z.object({ set: appSettings(schema), unset: paths }), { set: written, unset });
+}
+
+function withoutBigint(_key: string, value: unknown): unknown {
+  if (typeof value !== "bigint") return value;
+  return Number.isSafeInteger(Number(value)) ? Number(value) : String(value);
+}

@@ -1,0 +1,347 @@
+/**
+ * Validates and serializes the JSON documents of the API's objects. Validation reports all errors
+ * together.
+ *
+ * A machine document always describes the complete machine. An unknown field is ignored with a
+ * warning, so that a newer publisher works with an older replica. An invalid value rejects the
+ * whole document, and nothing is written.
+ */
+import { z } from "zod";
+import type { SettingsSchema } from "#base/settings-schema.ts";
+import { HTTP_PROTOCOLS } from "#base/http-protocols.ts";
+import { failure, success, type Result } from "#base/machine.ts";
+import { TCP_MODES } from "#base/tcp-claims.ts";
+import type {
+  DocumentByKind,
+  ObjectKind,
+  StoredObject,
+} from "../../../../replica/store/write/objects.ts";
+import {
+  checkSchema,
+  ineffectiveFieldWarnings,
+  missingTarget,
+  printCheck,
+  toCheck,
+  type CheckBody,
+} from "./check-documents.ts";
+import { documentWarnings } from "./document-warnings.ts";
+import { HOSTNAME_OR_PORT_FORM, readHostnameOrPort } from "./hostname.ts";
+import { printTarget, storedServiceOf, targetProblems } from "./hostname-target.ts";
+import { isOneMachine } from "./machine-address.ts";
+import {
+  isNamed,
+  readServiceAddress,
+  SERVICE_ADDRESS_FORM,
+  type ServiceAddress,
+} from "./service-address.ts";
+import { unknownFields } from "./unknown-fields.ts";
+import { describeIssue, parse, printShort } from "./validation.ts";
+import { type UncheckedPatch, uncheckedSettings } from "./app-settings.ts";
+
+/** A valid document, with warnings about ignored fields and suspicious values. */
+export interface ReadDocument<Kind extends ObjectKind> {
+  readonly document: DocumentByKind[Kind];
+  readonly warnings: readonly string[];
+}
+
+/**
+ * Validates the body of `PUT /v1/{kind}/{id}`. The error lists every invalid field. With
+ * `isStrict`, unknown fields are errors too.
+ */
+export function readDocument<Kind extends ObjectKind>(
+  kind: Kind,
+  id: string,
+  body: unknown,
+  { isStrict = false } = {},
+): Result<ReadDocument<Kind>, readonly string[]> {
+  const storedId = readId(kind, id);
+  if (storedId === null) {
+    return failure([`id: found ${printShort(id)}; allowed: ${ID_FORMS[kind] ?? ID_FORM}`]);
+  }
+  const schema = SCHEMAS[kind];
+  const parsed = schema.safeParse(body, { reportInput: true });
+  const unknown = unknownFields(schema, body);
+  // A misspelled field often explains why another is missing, so it is listed with the errors.
+  const rejected = unknown.filter(({ path, hint }) =>
+    isStrict
+      ? path !== "id" || (body as { id: unknown }).id !== id
+      : !parsed.success && hint !== "",
+  );
+  if (!parsed.success || rejected.length > 0) {
+    return failure([
+      ...rejected.map(({ path, hint }) => `${path}: unknown field${hint}`),
+      ...(parsed.error?.issues.map(describeIssue) ?? []),
+    ]);
+  }
+  const problems =
+    kind === "hostnames" ? targetProblems(storedId, parsed.data as Body<"hostnames">) : [];
+  if (problems.length > 0) return failure(problems);
+  const document = TO_DOCUMENT[kind](storedId, parsed.data as never) as DocumentByKind[Kind];
+  const warnings = [
+    ...unknown.map(({ path, hint }) => `${path}: unknown field, ignored${hint}`),
+    ...documentWarnings(kind, document),
+  ];
+  if ("checks" in parsed.data) warnings.push(...ineffectiveFieldWarnings(parsed.data.checks));
+  return success({ document, warnings });
+}
+
+/** Validates the form of the body of `PATCH /v1/apps/{id}`. Pass the result to `checkPatch`. */
+export function readPatch(body: unknown): Result<UncheckedPatch, readonly string[]> {
+  return parse(PATCH, body);
+}
+
+/** Converts a stored object to its API form: the document, its owner and its last update time. */
+export function printObject(
+  kind: ObjectKind,
+  stored: StoredObject,
+  schema: SettingsSchema,
+): unknown {
+  return TO_JSON[kind](stored as never, schema);
+}
+
+/** Maximum `soft_limit` and `hard_limit`, far above the concurrent requests of any one machine. */
+const LIMIT_MAX = 1_000_000_000;
+const text = z.string().max(1024, "at most 1024 characters");
+const region = text.trim().default("");
+const ID_FORM = "1 to 128 letters, digits, . _ : -";
+const ID_FORMS: { readonly [Kind in ObjectKind]?: string } = { hostnames: HOSTNAME_OR_PORT_FORM };
+const id = z.string().regex(/^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$/, ID_FORM);
+/** A case-insensitive keyword. */
+const word = z.string().trim().toLowerCase();
+const limit = z
+  .unknown()
+  .refine(isIntegerUpTo(LIMIT_MAX), `a whole number from 0 to ${LIMIT_MAX}`)
+  .transform(Number);
+const degrees = (bound: number): z.ZodType<number | null> =>
+  z
+    .unknown()
+    .refine(isNumberUpTo(bound), `null, or degrees from -${bound} to ${bound}`)
+    .transform((value) => (value === null ? null : Number(value)))
+    .default(null);
+const serviceSchema = z
+  .object({
+    name: id,
+    address: z.string().transform((written, context) => {
+      const read = readServiceAddress(written);
+      if (read !== null && (isNamed(read.address) || isOneMachine(read.address))) return read;
+      const message =
+        read === null
+          ? SERVICE_ADDRESS_FORM
+          : "an address that edges can reach, not 0.0.0.0, [::], multicast or link-local";
+      context.addIssue({ code: "custom", message, input: written });
+      return z.NEVER;
+    }),
+    protocol: word.regex(/^[a-z0-9]{1,16}$/, "a protocol, such as http").optional(),
+    soft_limit: limit.default(0),
+    hard_limit: limit.default(0),
+  })
+  .superRefine(({ address: { scheme }, protocol = "" }, context) => {
+    const isTls = HTTP_PROTOCOLS.get(protocol)?.isTls;
+    if (scheme === null || isTls === undefined || isTls === (scheme === "https")) return;
+    const message = `${isTls ? "http or h2c" : "https or h2"}, because the address is an ${scheme} URL`;
+    context.addIssue({ code: "custom", path: ["protocol"], message, input: protocol });
+  });
+
+const SCHEMAS = {
+  nodes: z.object({
+    actor: z.uuid().default("00000000-0000-0000-0000-000000000000"),
+    region,
+    kind: word.pipe(z.enum(["worker", "edge"])).default("worker"),
+    latitude: degrees(90),
+    longitude: degrees(180),
+    address: text.default(""),
+  }),
+  apps: z.object({
+    name: text.default(""),
+    default_service: id.nullable().default(null),
+    settings: z.record(z.string(), z.unknown()).pipe(uncheckedSettings).nullable().default(null),
+  }),
+  hostnames: z.object({
+    app: id,
+    service: id.nullable().default(null),
+    tls: z.enum(["auto", "off"]).nullish(),
+    tcp: z.enum(TCP_MODES).nullish(),
+  }),
+  machines: z
+    .object({
+      app: id,
+      region,
+      state: word.regex(/^[a-z_]{1,32}$/, "a state, such as started or stopped"),
+      version: z
+        .string()
+        .regex(/^[\w.:+@-]{1,128}$/, "1 to 128 letters, digits, . _ : + @ -")
+        .nullish(),
+      services: z
+        .array(serviceSchema)
+        .max(100, "at most 100 services")
+        .refine(hasUnique("name"), "services with different names")
+        .default([]),
+      checks: z
+        .array(checkSchema(id))
+        .max(1000, "at most 1000 checks")
+        .refine(hasUnique("service", "name"), "checks with different names")
+        .default([]),
+    })
+    .superRefine(rejectMissingTargets),
+} as const;
+
+/**
+ * Unlike documents, patches reject unknown fields. Otherwise a partly ignored patch would appear to
+ * have succeeded.
+ */
+const PATCH = z.strictObject(
+  {
+    set: z
+      .record(
+        z.string(),
+        z
+          .unknown()
+          .refine(
+            (value): boolean => value !== null,
+            'a value other than null; use "unset" to remove a setting',
+          ),
+      )
+      .pipe(uncheckedSettings)
+      .default("{}"),
+    unset: z.array(text).max(100, "at most 100 names").default([]),
+  },
+  'an object with "set" and "unset"',
+);
+
+type Body<Kind extends ObjectKind> = z.infer<(typeof SCHEMAS)[Kind]>;
+
+const TO_DOCUMENT: {
+  readonly [Kind in ObjectKind]: (id: string, body: Body<Kind>) => DocumentByKind[Kind];
+} = {
+  nodes: (one, body) => ({
+    id: one,
+    actorId: body.actor,
+    region: body.region,
+    kind: body.kind,
+    latitude: body.latitude,
+    longitude: body.longitude,
+    address: body.address,
+  }),
+  apps: (one, body) => ({
+    id: one,
+    name: body.name,
+    defaultService: body.default_service,
+    settings: body.settings,
+  }),
+  hostnames: (one, body) => ({
+    id: one,
+    appId: body.app,
+    service: storedServiceOf(one, body),
+    ...(body.tls ? { tls: body.tls } : {}),
+  }),
+  machines: (one, body) => ({
+    id: one,
+    appId: body.app,
+    region: body.region,
+    state: body.state,
+    ...(body.version ? { version: body.version } : {}),
+    services: body.services.map((service) => ({
+      name: service.name,
+      address: service.address.address,
+      protocol: service.protocol ?? service.address.scheme ?? "http",
+      softLimit: service.soft_limit,
+      hardLimit: service.hard_limit,
+    })),
+    checks: body.checks.map(toCheck),
+  }),
+};
+
+const TO_JSON: {
+  readonly [Kind in ObjectKind]: (stored: StoredObject<Kind>, schema: SettingsSchema) => unknown;
+} = {
+  nodes: (node) => ({
+    id: node.id,
+    actor: node.actorId,
+    region: node.region,
+    kind: node.kind,
+    latitude: node.latitude,
+    longitude: node.longitude,
+    address: node.address,
+    updated_at: node.updatedAtMs,
+  }),
+  apps: (app, schema) => ({
+    id: app.id,
+    name: app.name,
+    default_service: app.defaultService ?? null,
+    settings: schema.readColumn(app.settings ?? "").settings,
+    node: app.nodeId,
+    updated_at: app.updatedAtMs,
+  }),
+  hostnames: (one) => ({
+    id: one.id,
+    app: one.appId,
+    ...printTarget(one),
+    ...(one.tls === undefined ? {} : { tls: one.tls }),
+    node: one.nodeId,
+    updated_at: one.updatedAtMs,
+  }),
+  machines: (machine) => ({
+    id: machine.id,
+    app: machine.appId,
+    node: machine.nodeId,
+    region: machine.region,
+    state: machine.state,
+    ...(machine.version === undefined ? {} : { version: machine.version }),
+    services: machine.services.map((service) => ({
+      name: service.name,
+      address: service.address,
+      ...(service.resolvedAddress === undefined
+        ? {}
+        : { resolved_address: service.resolvedAddress }),
+      protocol: service.protocol,
+      soft_limit: service.softLimit,
+      hard_limit: service.hardLimit,
+    })),
+    checks: machine.checks.map(printCheck),
+    ...(machine.cordonedAtMs === undefined ? {} : { cordoned_at: machine.cordonedAtMs }),
+    updated_at: machine.updatedAtMs,
+  }),
+};
+
+/** Returns the ID in its stored form, or null if it is invalid. */
+function readId(kind: ObjectKind, written: string): string | null {
+  if (kind === "hostnames") return readHostnameOrPort(written);
+  return id.safeParse(written).success ? written : null;
+}
+
+function rejectMissingTargets(
+  machine: {
+    readonly services: { readonly name: string; readonly address: ServiceAddress }[];
+    readonly checks: CheckBody[];
+  },
+  context: z.RefinementCtx,
+): void {
+  const services = machine.services.map(({ name, address }) => ({ name, ...address }));
+  for (const [at, check] of machine.checks.entries()) {
+    const message = missingTarget(check, services);
+    if (message === null) continue;
+    const path = ["checks", at, "service"];
+    context.addIssue({ code: "custom", path, message, input: check.service });
+  }
+}
+
+/** Returns a predicate for integers from 0 to `max`, given as `bigint` or as `number`. */
+function isIntegerUpTo(max: number): (value: unknown) => boolean {
+  return (value) => {
+    const isWhole = typeof value === "bigint" || Number.isSafeInteger(value);
+    return isWhole && Number(value) >= 0 && Number(value) <= max;
+  };
+}
+
+function isNumberUpTo(bound: number): (value: unknown) => boolean {
+  return (value) => {
+    if (value === null) return true;
+    const isNumber = typeof value === "bigint" || typeof value === "number";
+    return isNumber && Math.abs(Number(value)) <= bound;
+  };
+}
+
+function hasUnique<Key extends string>(...keys: Key[]) {
+  return (items: readonly Readonly<Record<Key, string>>[]): boolean =>
+    new Set(items.map((item) => keys.map((key) => item[key]).join("/"))).size === items.length;
+}

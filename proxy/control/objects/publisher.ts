@@ -1,0 +1,252 @@
+/**
+ * The one path through which this host writes objects, for both the API and the sources. It
+ * replaces DNS names with IP addresses, follows later changes of those names, and records each
+ * object's origin.
+ *
+ * Replicated rows only ever contain IP addresses, so edges never wait for DNS and apply the same
+ * guards to every machine. A service keeps its address for as long as the name's answer includes
+ * it, so a reordered or failed answer writes nothing.
+ */
+import { isIP } from "node:net";
+import { errorText } from "#base/errors.ts";
+import { joinHostPort, splitHostPort } from "#base/host-port.ts";
+import type { Logger } from "#base/logger.ts";
+import type { ApiBackend, ObjectWriteResult } from "../../../replica/api/api-types.ts";
+import { storeError } from "../../../replica/store/errors.ts";
+import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
+import type {
+  DocumentByKind,
+  MachineDocument,
+  ObjectKind,
+  StoredObject,
+} from "../../../replica/store/write/objects.ts";
+import {
+  isBlankOrigin,
+  type Claim,
+  type NamedService,
+  type Origin,
+} from "../../../replica/store/write/origins.ts";
+import type { Statement } from "../../../replica/types.ts";
+import type { Answer, NameResolver } from "./name-resolver.ts";
+
+export interface PublisherOptions {
+  readonly backend: ApiBackend;
+  readonly store: Pick<StoreClient, "readOrigins" | "saveOrigin">;
+  /** Commits and broadcasts a transaction that changes this host's machines. */
+  readonly write: (statements: readonly Statement[]) => Promise<void>;
+  readonly nodeId: string;
+  readonly resolver: NameResolver;
+  readonly log: Logger;
+}
+
+type Document = DocumentByKind[ObjectKind];
+
+export class Publisher {
+  /** The backend for the API. It accepts DNS names, and returns them as they were published. */
+  readonly backend: ApiBackend;
+  readonly nodeId: string;
+  readonly resolver: NameResolver;
+  readonly #options: PublisherOptions;
+  readonly #origins: Map<string, Origin>;
+  /** The names whose last lookup failed, so that each failure is logged once. */
+  #failing = new Set<string>();
+  #isFollowing = false;
+
+  private constructor(options: PublisherOptions, origins: readonly Origin[]) {
+    const { backend } = options;
+    this.#options = options;
+    this.nodeId = options.nodeId;
+    this.resolver = options.resolver;
+    this.#origins = new Map(origins.map((origin) => [objectKey(origin.kind, origin.id), origin]));
+    this.backend = {
+      ...backend,
+      put: (kind, document, ...rest) =>
+        this.#put(kind, document, null, (ready) => backend.put(kind, ready, ...rest)),
+      remove: async (kind, id, ...rest) => {
+        const result = await backend.remove(kind, id, ...rest);
+        await this.forget(kind, id);
+        return result;
+      },
+      get: async (kind, id) => {
+        const stored = await backend.get(kind, id);
+        return stored && this.#withNames(kind, stored);
+      },
+      list: async (kind, request) =>
+        (await backend.list(kind, request)).map((stored) => this.#withNames(kind, stored)),
+    };
+  }
+
+  static async open(options: PublisherOptions): Promise<Publisher> {
+    return new Publisher(options, await options.store.readOrigins());
+  }
+
+  /** The recorded origins, by `objectKey`. */
+  get origins(): ReadonlyMap<string, Origin> {
+    return this.#origins;
+  }
+
+  /** Publishes an object for a source. Rejects like `ApiBackend.put`. */
+  async putClaimed(kind: ObjectKind, document: Document, claim: Claim): Promise<void> {
+    await this.#put(kind, document, claim, (ready) => this.#options.backend.put(kind, ready));
+  }
+
+  /** Deletes the record of an object's origin, but not the object. */
+  forget(kind: ObjectKind, id: string): Promise<void> {
+    return this.saveOrigin({ kind, id, claim: null, names: [] });
+  }
+
+  async saveOrigin(origin: Origin): Promise<void> {
+    const key = objectKey(origin.kind, origin.id);
+    const before = this.#origins.get(key);
+    const after = isBlankOrigin(origin) ? undefined : origin;
+    if (JSON.stringify(before) === JSON.stringify(after)) return;
+    await this.#options.store.saveOrigin(origin);
+    if (after === undefined) this.#origins.delete(key);
+    else this.#origins.set(key, after);
+  }
+
+  /** Looks up all names again, and updates the services whose address is gone. Never rejects. */
+  async followNames(): Promise<void> {
+    if (this.#isFollowing) return;
+    this.#isFollowing = true;
+    const named = [...this.#origins.values()].filter(({ names }) => names.length > 0);
+    const hosts = new Set(named.flatMap(({ names }) => names.map(({ host }) => host)));
+    const answers = new Map(
+      await Promise.all(
+        [...hosts].map(async (host) => [host, await this.resolver.refresh(host)] as const),
+      ),
+    );
+    this.#logFailures(answers);
+    try {
+      for (const origin of named) await this.#follow(origin, answers);
+    } catch (error) {
+      const text = `could not store a changed address, and will retry: ${errorText(error)}`;
+      this.#options.log.warn?.("dns-not-written", text);
+    } finally {
+      this.#isFollowing = false;
+    }
+  }
+
+  async #put<Written extends Document>(
+    kind: ObjectKind,
+    document: Written,
+    claim: Claim | null,
+    write: (ready: Written) => Promise<ObjectWriteResult>,
+  ): Promise<ObjectWriteResult> {
+    const { id } = document;
+    const key = objectKey(kind, id);
+    const hasNames = namesIn(document).length > 0;
+    if (!hasNames && claim === null && !this.#origins.has(key)) return write(document);
+    const names = hasNames ? await this.#resolve(document as MachineDocument) : [];
+    const before = this.#origins.get(key) ?? { kind, id, claim: null, names: [] };
+    // Claim first, so that a crash cannot leave an object that its source would never remove.
+    if (claim !== null) await this.saveOrigin({ ...before, claim: { ...claim, digest: "" } });
+    let result: ObjectWriteResult;
+    try {
+      result = await write(hasNames ? withAddresses(document, names) : document);
+    } catch (error) {
+      if (claim !== null) await this.saveOrigin(before);
+      throw error;
+    }
+    const kept = claim ?? this.#origins.get(key)?.claim ?? null;
+    await this.saveOrigin({ kind, id, claim: kept, names });
+    return result;
+  }
+
+  /** Resolves a machine's names. If a lookup fails, the machine keeps the name's last address. */
+  #resolve(machine: MachineDocument): Promise<NamedService[]> {
+    const known = this.#origins.get(objectKey("machines", machine.id))?.names ?? [];
+    return Promise.all(
+      namesIn(machine).map(async (name) => {
+        const answer = await this.resolver.resolve(name.host);
+        const current = known.find(({ host }) => host === name.host)?.ip;
+        if (answer.ok) return { ...name, ip: chooseAddress(answer.value, current) };
+        if (current !== undefined) return { ...name, ip: current };
+        throw storeError("STORE_OBJECT", `service ${name.service}: ${answer.error}`);
+      }),
+    );
+  }
+
+  async #follow(origin: Origin, answers: ReadonlyMap<string, Answer>): Promise<void> {
+    const { backend, write, log } = this.#options;
+    const names = origin.names.map((name) => {
+      const answer = answers.get(name.host);
+      return answer?.ok === true ? { ...name, ip: chooseAddress(answer.value, name.ip) } : name;
+    });
+    const moved = names.filter(({ ip }, at) => ip !== origin.names[at]?.ip);
+    if (moved.length === 0) return;
+    const stored = await backend.get("machines", origin.id);
+    const isCurrent = (): boolean => this.#origins.get(objectKey("machines", origin.id)) === origin;
+    if (!isCurrent()) return;
+    if (stored?.nodeId !== this.nodeId) return this.forget("machines", origin.id);
+    // Only the address is written, and only if no other write has changed it in the meantime.
+    const statements = moved.map(({ service, ip, port }): Statement => {
+      const before = stored.services.find(({ name }) => name === service)?.address ?? "";
+      const params = [joinHostPort(ip, port), BigInt(Date.now()), origin.id, service, before];
+      return { sql: UPDATE, params };
+    });
+    await write(statements);
+    if (isCurrent()) await this.saveOrigin({ ...origin, names });
+    for (const { service, host, ip } of moved) {
+      const text = `${host} has moved to ${ip}; updated service ${service} of machine ${origin.id}`;
+      log.info?.("dns-address-changed", text, { machine: origin.id, service, host, ip });
+    }
+  }
+
+  #logFailures(answers: ReadonlyMap<string, Answer>): void {
+    const failing = new Set<string>();
+    for (const [host, answer] of answers) {
+      if (answer.ok) continue;
+      failing.add(host);
+      if (this.#failing.has(host)) continue;
+      const text = `${answer.error}; its services keep their last address`;
+      this.#options.log.warn?.("dns-unresolved", text, { host });
+    }
+    this.#failing = failing;
+  }
+
+  #withNames<Kind extends ObjectKind>(kind: Kind, stored: StoredObject<Kind>): StoredObject<Kind> {
+    const names = this.#origins.get(objectKey(kind, stored.id))?.names ?? [];
+    if (names.length === 0) return stored;
+    const services = (stored as StoredObject<"machines">).services.map((service) => {
+      const name = names.find((one) => one.service === service.name);
+      if (name === undefined || joinHostPort(name.ip, name.port) !== service.address)
+        return service;
+      const address = joinHostPort(name.host, name.port);
+      return { ...service, address, resolvedAddress: service.address };
+    });
+    return Object.assign({}, stored, { services });
+  }
+}
+
+/** Returns a key that identifies an object among all kinds. */
+export function objectKey(kind: ObjectKind, id: string): string {
+  return `${kind}/${id}`;
+}
+
+/** Returns the services of a document whose address is a DNS name. */
+export function namesIn(document: Document): Omit<NamedService, "ip">[] {
+  if (!("services" in document)) return [];
+  return document.services
+    .map(({ name, address }) => ({ service: name, ...splitHostPort(address) }))
+    .filter(({ host }) => isIP(host) === 0);
+}
+
+function chooseAddress(answer: readonly [string, ...string[]], current?: string): string {
+  return current !== undefined && answer.includes(current) ? current : answer[0];
+}
+
+function withAddresses<Written extends Document>(
+  machine: Written,
+  names: readonly NamedService[],
+): Written {
+  const services = (machine as MachineDocument).services.map((service) => {
+    const name = names.find((one) => one.service === service.name);
+    return name === undefined ? service : { ...service, address: joinHostPort(name.ip, name.port) };
+  });
+  return { ...machine, services };
+}
+
+const UPDATE =
+  "UPDATE patina_services SET address = ?, updated_at = ?" +
+  " WHERE machine_id = ? AND name = ? AND address = ?";

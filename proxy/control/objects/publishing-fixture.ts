@@ -1,0 +1,103 @@
+/** Test fixture: a publisher on a real store, behind a real API, with DNS answers that tests set. */
+import { createLogger } from "#base/logger.ts";
+import { ApiFixture } from "../../../replica/api/api-fixture.ts";
+import type { StoredObject } from "../../../replica/store/write/objects.ts";
+import { NameResolver } from "./name-resolver.ts";
+import { Publisher } from "./publisher.ts";
+import { Reconciler } from "../sources/reconciler.ts";
+import type { DeclaredKind, SourceName } from "../sources/source-update.ts";
+
+export class PublishingFixture implements AsyncDisposable {
+  /** DNS answers by name. Other names fail to resolve. */
+  readonly dns = new Map<string, readonly string[] | Promise<readonly string[]>>();
+  readonly logged: { event: string; msg: string }[] = [];
+  readonly base: ApiFixture;
+  publisher!: Publisher;
+  api!: ApiFixture;
+  readonly #log = createLogger({
+    level: "info",
+    nowMs: () => 0,
+    write: (line) => void this.logged.push(JSON.parse(line) as { event: string; msg: string }),
+  });
+  readonly #reconcilers: Reconciler[] = [];
+  /** Number of origins written, which together with `base.commits` covers all writes. */
+  #originWrites = 0;
+
+  private constructor(base: ApiFixture) {
+    this.base = base;
+  }
+
+  static async start(): Promise<PublishingFixture> {
+    const fixture = new PublishingFixture(await ApiFixture.start());
+    await fixture.#open();
+    return fixture;
+  }
+
+  /** Number of writes to the database so far, replicated or not. */
+  get writes(): number {
+    return this.base.commits.length + this.#originWrites;
+  }
+
+  /** The messages of all `source-problem` events so far. */
+  get problems(): string[] {
+    return this.logged.filter(({ event }) => event === "source-problem").map(({ msg }) => msg);
+  }
+
+  /** Replaces the publisher, as a restart of the process does. The database stays. */
+  async restart(): Promise<void> {
+    await this.#close();
+    await this.#open();
+  }
+
+  reconciler(source: SourceName): Reconciler {
+    const reconciler = new Reconciler({ source, publisher: this.publisher, log: this.#log });
+    this.#reconcilers.push(reconciler);
+    return reconciler;
+  }
+
+  async ids(kind: DeclaredKind = "machines"): Promise<string[]> {
+    return (await this.base.backend.list(kind, { after: "", limit: 20_000 })).map(({ id }) => id);
+  }
+
+  /** Returns a machine as it is replicated. */
+  machine(id: string): Promise<StoredObject<"machines"> | null> {
+    return this.base.backend.get("machines", id);
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#close();
+    await this.base.stop();
+  }
+
+  async #open(): Promise<void> {
+    const { store, backend, commits } = this.base;
+    const resolver = new NameResolver({
+      lookup: async (host) => (await this.dns.get(host)) ?? Promise.reject(new Error("ENOTFOUND")),
+      cacheMs: 600_000,
+      isMachineHost: (ip) => !ip.startsWith("203."),
+    });
+    this.publisher = await Publisher.open({
+      backend,
+      store: {
+        readOrigins: () => store.readOrigins(),
+        saveOrigin: (origin) => {
+          this.#originWrites += 1;
+          return store.saveOrigin(origin);
+        },
+      },
+      write: async (statements) => {
+        const { commit } = await store.transact(statements, BigInt(Date.now()) << 22n);
+        if (commit) commits.push(commit);
+      },
+      nodeId: "here",
+      resolver,
+      log: this.#log,
+    });
+    this.api = await this.base.startSibling({ server: { backend: this.publisher.backend } });
+  }
+
+  async #close(): Promise<void> {
+    await Promise.all(this.#reconcilers.splice(0).map((reconciler) => reconciler.stop()));
+    await this.api.stop();
+  }
+}

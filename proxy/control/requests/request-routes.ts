@@ -1,0 +1,68 @@
+/** Serves `GET /v1/requests` and `GET /v1/requests/ID` from the edge's recent slow and failed requests. */
+import type { TokenInfo } from "../tokens/token-documents.ts";
+import {
+  type ApiRequest,
+  decodePart,
+  requireMethod,
+  sendJson,
+} from "../../../replica/api/server/api-request.ts";
+import { HttpProblem } from "../../../replica/api/server/http-problem.ts";
+import { REQUESTS_MAX, type RequestStore } from "./request-store.ts";
+import type { RecentRequests, RecordedRequest } from "../../data-plane/request-types.ts";
+
+/** `store` is null on a replica that has no proxy. */
+export function handleRequests(
+  request: ApiRequest,
+  store: RequestStore | null,
+  token: TokenInfo | null,
+): void {
+  requireMethod(request, "GET");
+  const { url, response } = request;
+  if (store === null) {
+    const error = "this replica handles no requests; use the API address of an edge";
+    return sendJson(response, 404, { error });
+  }
+  const all = store.list();
+  const visible = token?.scope === "app" ? confineToApp(all, token.app) : all;
+  const id = decodePart(url.pathname.split("/")[3] ?? "", "the request ID");
+  if (id === "") {
+    const { node, slowMs } = store;
+    const body: RecentRequests = { node, slowMs, requests: select(visible, url.searchParams) };
+    return sendJson(response, 200, body);
+  }
+  const found = visible.find((one) => one.id === id);
+  if (found !== undefined) return sendJson(response, 200, found);
+  const error =
+    `the edge ${store.node} has no record of this request; each edge keeps only a sample of its` +
+    " own recent slow and failed requests, and the access log has all of them";
+  sendJson(response, 404, { error });
+}
+
+function select(all: readonly RecordedRequest[], query: URLSearchParams): RecordedRequest[] {
+  const [app, kind] = [query.get("app"), query.get("kind")];
+  const limit = query.get("limit") ?? String(DEFAULT_LIMIT);
+  if (kind !== null && kind !== "slow" && kind !== "failed")
+    throw new HttpProblem(400, "kind: allowed: slow or failed");
+  if (!/^[1-9]\d*$/.test(limit) || Number(limit) > REQUESTS_MAX)
+    throw new HttpProblem(400, `limit: allowed: 1 to ${REQUESTS_MAX}`);
+  return all
+    .filter((one) => (kind === null || one.kind === kind) && (app === null || involves(one, app)))
+    .slice(0, Number(limit));
+}
+
+/** A rule or a replay can send a request for one app's hostname to the machines of another. */
+function involves(request: RecordedRequest, app: string): boolean {
+  return request.app === app || request.attempts.some((attempt) => attempt.app === app);
+}
+
+/** Returns an app's requests, without the names and attempts of the other apps that they involve. */
+function confineToApp(all: readonly RecordedRequest[], app: string): RecordedRequest[] {
+  return all
+    .filter((request) => involves(request, app))
+    .map((request) => {
+      const attempts = request.attempts.filter((attempt) => attempt.app === app);
+      return { ...request, app, attempts };
+    });
+}
+
+const DEFAULT_LIMIT = 100;

@@ -1,0 +1,34 @@
+/** Validates an object that a source declares, with the same rules as the API's strict mode. */
+import { hash } from "node:crypto";
+import { failure, success, type Result } from "#base/machine.ts";
+import type { SettingsSchema } from "#base/settings-schema.ts";
+import { checkApp } from "../objects/documents/app-settings.ts";
+import { printObject, readDocument } from "../objects/documents/documents.ts";
+import type { AppDocument } from "../../../replica/store/write/objects.ts";
+import type { Declaration, DeclaredKind } from "./source-update.ts";
+
+/** Validates an API request body. Each error and warning starts with the path of its field. */
+export function declare(
+  { kind, id, body }: { readonly kind: DeclaredKind; readonly id: string; readonly body: unknown },
+  settings: SettingsSchema,
+): Result<{ declaration: Declaration; warnings: readonly string[] }, readonly string[]> {
+  const read = readDocument(kind, id, body, { isStrict: true });
+  if (!read.ok) return failure(read.error);
+  const { document: unchecked, warnings } = read.value;
+  const checked =
+    kind === "apps" ? checkApp(settings, unchecked as AppDocument) : success(unchecked);
+  if (!checked.ok) return failure(checked.error);
+  const digest = hash("sha256", JSON.stringify(checked.value), "base64url").slice(0, DIGEST_LENGTH);
+  return success({ declaration: { kind, document: checked.value, digest }, warnings });
+}
+
+/** Returns a declaration in the form in which `GET /v1/{kind}/{id}` would return it. */
+export function printDeclaration(
+  { kind, document }: Declaration,
+  settings: SettingsSchema,
+): unknown {
+  return printObject(kind, { ...document, nodeId: "", updatedAtMs: 0 }, settings);
+}
+
+/** 132 bits in base64. */
+const DIGEST_LENGTH = 22;

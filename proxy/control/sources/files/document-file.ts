@@ -1,0 +1,118 @@
+/**
+ * Reads the apps, hostnames and machines in one file, for the file source and `patina apply`. A
+ * file contains one machine, a list of machines, or the lists `apps`, `hostnames` and `machines`.
+ */
+import { didYouMean } from "#base/did-you-mean.ts";
+import { fieldPathOf, formatLocation } from "#base/key-positions.ts";
+import { isObject } from "#base/setting-values.ts";
+import { declare } from "../declaration.ts";
+import { DECLARED_KINDS, type Declaration, type DeclaredKind } from "../source-update.ts";
+import { APP_SETTINGS } from "../../../filters/settings.ts";
+import { parseFile, type FileFormat, type ParsedValue } from "./file-formats.ts";
+
+export interface FileObject {
+  readonly declaration: Declaration;
+  /** The object as it was written, without its ID. This is the body of its API request. */
+  readonly body: unknown;
+}
+
+/** The content of a file. Each error and warning starts with `file:line:column`. */
+export interface DocumentFile {
+  readonly objects: readonly FileObject[];
+  /** If there is an error, none of the objects may be used. */
+  readonly errors: readonly string[];
+  readonly warnings: readonly string[];
+  /** True if the file has nothing but whitespace and comments, unlike one with empty lists. */
+  readonly isBlank: boolean;
+}
+
+type Path = readonly (string | number)[];
+
+/** Parses and validates a file. `name` is used in messages. Unknown fields are errors. */
+export function readDocumentFile(
+  name: string,
+  bytes: Uint8Array,
+  format: FileFormat,
+): DocumentFile {
+  const parsed = parseFile(bytes, format);
+  if (!parsed.ok) {
+    return unreadableFile(
+      `${formatLocation(name, parsed.error.position)}: ${parsed.error.message}`,
+    );
+  }
+  const objects: FileObject[] = [];
+  const errors: string[] = [];
+  const warnings: string[] = [];
+  const seen = new Set<string>();
+  for (const top of parsed.value) {
+    const describe = (path: Path, text: string): string =>
+      `${formatLocation(name, top.locate(path))}: ${text}`;
+    const reject = (path: Path, text: string): void => void errors.push(describe(path, text));
+    for (const { kind, path, value } of listObjects(top, reject)) {
+      if (!isObject(value)) {
+        reject(
+          path,
+          `expected ${kind === "apps" ? "an" : "a"} ${NOUNS[kind]}, with fields such as "id"`,
+        );
+        continue;
+      }
+      const { id, ...body } = value;
+      if (typeof id !== "string") {
+        const fix =
+          id === undefined ? 'has no "id"' : 'needs a string as its "id"; put it in quotes';
+        reject([...path, "id"], `this ${NOUNS[kind]} ${fix}`);
+        continue;
+      }
+      const place = (line: string): string =>
+        describe([...path, ...fieldPathOf(line)], `${NOUNS[kind]} ${id}: ${line}`);
+      const read = declare({ kind, id, body }, APP_SETTINGS);
+      if (!read.ok) {
+        for (const line of read.error) errors.push(place(line));
+        continue;
+      }
+      const { declaration } = read.value;
+      const label = `${NOUNS[kind]} ${declaration.document.id}`;
+      if (seen.has(label)) reject([...path, "id"], `${label} is defined twice`);
+      seen.add(label);
+      for (const line of read.value.warnings) warnings.push(place(line));
+      objects.push({ declaration, body });
+    }
+  }
+  return { objects, errors, warnings, isBlank: parsed.value.length === 0 };
+}
+
+export function unreadableFile(error: string): DocumentFile {
+  return { objects: [], errors: [error], warnings: [], isBlank: false };
+}
+
+function* listObjects(
+  { value: top }: ParsedValue,
+  reject: (path: Path, text: string) => void,
+): Generator<{ kind: DeclaredKind; path: Path; value: unknown }> {
+  if (Array.isArray(top)) {
+    for (const [at, value] of top.entries()) yield { kind: "machines", path: [at], value };
+  } else if (!isObject(top) || "id" in top || "state" in top) {
+    yield { kind: "machines", path: [], value: top };
+  } else {
+    for (const [key, list] of Object.entries(top)) {
+      const kind = DECLARED_KINDS.find((one) => one === key);
+      if (kind === undefined) {
+        // As in Compose files, `x-` keys hold YAML templates.
+        if (key.startsWith("x-")) continue;
+        const hint = didYouMean(key, DECLARED_KINDS) || `; expected ${DECLARED_KINDS.join(", ")}`;
+        reject([key], `${key}: unknown field${hint}`);
+      } else if (Array.isArray(list)) {
+        for (const [at, value] of list.entries()) yield { kind, path: [key, at], value };
+      } else {
+        reject([key], `${key}: expected a list, which is [] if empty, or [[${key}]] in TOML`);
+      }
+    }
+  }
+}
+
+/** The singular of each kind, for messages. */
+export const NOUNS: Readonly<Record<DeclaredKind, string>> = {
+  apps: "app",
+  hostnames: "hostname",
+  machines: "machine",
+};

@@ -1,0 +1,128 @@
+/**
+ * The file source. It polls a directory, because change notifications miss network file systems,
+ * bind mounts and swapped symbolic links.
+ *
+ * A change counts only when two consecutive scans agree on it. That skips a file that is still
+ * being written, and one that an editor has renamed in order to replace it.
+ */
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { errorText } from "#base/errors.ts";
+import type { Declaration, SourceUpdate } from "../source-update.ts";
+import { listDocumentFiles, loadDocumentFile } from "./document-directory.ts";
+
+interface LoadedFile {
+  readonly fingerprint: string;
+  readonly problems: readonly string[];
+  readonly state: "valid" | "invalid" | "blank";
+}
+
+export class FileSource {
+  readonly #directory: string;
+  readonly #loaded = new Map<string, LoadedFile>();
+  /** The files that have published objects, or may have. */
+  readonly #known: Set<string>;
+  #previous: ReadonlyMap<string, string> = new Map();
+  /** The units and problems of the last update, to detect that there is nothing to report. */
+  #reported = "";
+  #listingMs = 0;
+
+  /** `published` lists the files whose objects an earlier process published. */
+  constructor(directory: string, published: readonly string[]) {
+    this.#known = new Set(published);
+    this.#directory = directory;
+  }
+
+  async run(report: (update: SourceUpdate) => void): Promise<never> {
+    for (;;) {
+      const update = this.scan();
+      if (update !== null) report(update);
+      // With thousands of files, scan less often instead of occupying a core.
+      await sleep(Math.min(Math.max(SCAN_MIN_MS, this.#listingMs * 10), SCAN_MAX_MS));
+    }
+  }
+
+  /** Scans the directory once. Returns null if nothing has changed. */
+  scan(): SourceUpdate | null {
+    const startedMs = performance.now();
+    let listing: ReadonlyMap<string, string>;
+    try {
+      listing = listDocumentFiles(this.#directory);
+    } catch (error) {
+      return this.#failed(`cannot read ${this.#directory}: ${errorText(error)}`);
+    }
+    this.#listingMs = performance.now() - startedMs;
+    if (listing.size === 0)
+      return this.#failed(`${this.#directory} has no TOML, YAML or JSON file`);
+    const previous = this.#previous;
+    this.#previous = listing;
+    const changed = new Map<string, readonly Declaration[]>();
+    const warnings: string[] = [];
+    let isSettled = previous.keys().every((name) => listing.has(name));
+    for (const [name, fingerprint] of listing) {
+      if (this.#loaded.get(name)?.fingerprint === fingerprint) continue;
+      if (previous.get(name) === fingerprint) this.#load(name, fingerprint, { changed, warnings });
+      else isSettled = false;
+    }
+    const problems = [...listing.keys()].flatMap((name) => this.#loaded.get(name)?.problems ?? []);
+    if (isSettled) problems.push(...this.#forgetDeleted(listing));
+    const units = [...this.#known];
+    return this.#ifNew({ units, changed, problems, warnings });
+  }
+
+  /** Forgets the deleted files, which removes their objects. Returns the reason if it must wait. */
+  #forgetDeleted(listing: ReadonlyMap<string, string>): string[] {
+    for (const name of this.#loaded.keys()) if (!listing.has(name)) this.#loaded.delete(name);
+    const deleted = [...this.#known].filter((name) => !listing.has(name));
+    if (deleted.length === 0) return [];
+    const files = [...this.#loaded];
+    // A new file with errors may be the replacement of a deleted one.
+    const isWaiting =
+      files.some(([name, { state }]) => state === "invalid" && !this.#known.has(name)) ||
+      files.every(([, { state }]) => state === "blank");
+    if (isWaiting) {
+      const path = join(this.#directory, deleted[0] ?? "");
+      return [`${path} was deleted, but its objects stay until the other files are valid`];
+    }
+    for (const name of deleted) this.#known.delete(name);
+    return [];
+  }
+
+  #load(
+    name: string,
+    fingerprint: string,
+    update: { readonly changed: Map<string, readonly Declaration[]>; readonly warnings: string[] },
+  ): void {
+    const path = join(this.#directory, name);
+    const { objects, errors, warnings, isBlank } = loadDocumentFile(path);
+    const state = isBlank ? "blank" : errors.length > 0 ? "invalid" : "valid";
+    const blank = `${path} is empty; to remove its objects, delete it or write an empty list`;
+    const problems = isBlank && this.#known.has(name) ? [blank] : errors.slice(0, LINES_MAX);
+    this.#loaded.set(name, { fingerprint, problems, state });
+    if (state !== "valid") return;
+    this.#known.add(name);
+    update.changed.set(
+      name,
+      objects.map(({ declaration }) => declaration),
+    );
+    update.warnings.push(...warnings.slice(0, LINES_MAX));
+  }
+
+  #failed(reason: string): SourceUpdate | null {
+    this.#previous = new Map();
+    const problems = [`${reason}; the published objects stay as they are`];
+    return this.#ifNew({ units: null, changed: new Map(), problems, warnings: [] });
+  }
+
+  #ifNew(update: SourceUpdate): SourceUpdate | null {
+    const summary = JSON.stringify([update.units, update.problems]);
+    if (summary === this.#reported && update.changed.size === 0) return null;
+    this.#reported = summary;
+    return update;
+  }
+}
+
+const SCAN_MIN_MS = 200;
+const SCAN_MAX_MS = 2_000;
+/** Maximum number of errors, and of warnings, that are logged for one file. */
+const LINES_MAX = 20;

@@ -1,0 +1,319 @@
+/**
+ * Keeps this host's published objects in line with what one source declares.
+ *
+ * An object is written only when its declaration changes or the object is missing. A rescan or a
+ * restart therefore writes nothing, and does not undo what autostart or an operator did to a
+ * machine. An object is removed only if this source published it, and only after a successful read
+ * that no longer declares it.
+ */
+import { setTimeout as sleep } from "node:timers/promises";
+import { errorText, PatinaError } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import type { HostnameDocument, StoredObject } from "../../../replica/store/write/objects.ts";
+import type { Origin } from "../../../replica/store/write/origins.ts";
+import { namesIn, objectKey, type Publisher } from "../objects/publisher.ts";
+import {
+  DECLARED_KINDS,
+  type Declaration,
+  type SourceName,
+  type SourceUpdate,
+} from "./source-update.ts";
+
+export interface ReconcilerOptions {
+  readonly source: SourceName;
+  readonly publisher: Publisher;
+  readonly log: Logger;
+  /** Called after each pass with the number of declared objects and of current problems. */
+  readonly onPass?: (figures: { readonly objects: number; readonly problems: number }) => void;
+}
+
+type Wanted = Declaration & { readonly unit: string };
+
+/** Work on an object that has failed, or that cannot be done yet. */
+interface Deferred {
+  /** The digest that was tried. Another declaration is tried immediately. */
+  readonly digest: string;
+  readonly problem: string | null;
+  /** Number of calls to `retry` between two attempts. It doubles with each failure. */
+  readonly backoff: number;
+  retriesLeft: number;
+}
+
+export class Reconciler {
+  readonly #options: ReconcilerOptions;
+  readonly #declarations = new Map<string, readonly Declaration[]>();
+  /** The units of the last successful read. Nothing is removed before the first one. */
+  #units: ReadonlySet<string> | null = null;
+  #sourceProblems: readonly string[] = [];
+  #loggedProblems: ReadonlySet<string> = new Set();
+  readonly #deferred = new Map<string, Deferred>();
+  /** Objects that are known to exist in the database. */
+  readonly #verified = new Set<string>();
+  #counts = { published: 0, removed: 0 };
+  #running: Promise<void> | null = null;
+  #isDirty = false;
+  #isStopped = false;
+
+  constructor(options: ReconcilerOptions) {
+    this.#options = options;
+  }
+
+  /** Returns the units that have published objects, including those of an earlier process. */
+  publishedUnits(): string[] {
+    return [...new Set(this.#claimed().flatMap(({ claim }) => claim?.unit ?? []))];
+  }
+
+  /** Applies a source's update. Resolves when the resulting writes are done, and never rejects. */
+  update({ units, changed, problems, warnings }: SourceUpdate): Promise<void> {
+    const { log, source } = this.#options;
+    for (const warning of warnings) log.warn?.("source-warning", warning, { source });
+    this.#sourceProblems = problems;
+    for (const [unit, declarations] of changed) this.#declarations.set(unit, declarations);
+    if (units !== null) {
+      this.#units = new Set(units);
+      for (const unit of this.#declarations.keys())
+        if (!this.#units.has(unit)) this.#declarations.delete(unit);
+    }
+    return this.#schedule();
+  }
+
+  /** Retries failed writes. With `shouldVerify`, also checks that published objects still exist. */
+  retry({ shouldVerify = false } = {}): Promise<void> {
+    for (const deferred of this.#deferred.values()) deferred.retriesLeft -= 1;
+    if (shouldVerify) this.#verified.clear();
+    return this.#schedule();
+  }
+
+  /** Resolves when the writes in progress have finished. Published objects stay. */
+  async stop(): Promise<void> {
+    this.#isStopped = true;
+    await this.#running;
+  }
+
+  #schedule(): Promise<void> {
+    this.#isDirty = true;
+    return (this.#running ??= this.#run());
+  }
+
+  async #run(): Promise<void> {
+    do {
+      // Each pass visits all objects, so combine updates and DNS answers that arrive together.
+      await sleep(COALESCE_MS);
+      this.#isDirty = false;
+      await this.#pass();
+    } while (this.#isDirty && !this.#isStopped);
+    this.#running = null;
+  }
+
+  async #pass(): Promise<void> {
+    const { wanted, conflicts } = this.#collect();
+    const obsolete = this.#obsolete(wanted);
+    const obsoleteKeys = new Set(obsolete.map(({ kind, id }) => objectKey(kind, id)));
+    for (const key of this.#deferred.keys())
+      if (!wanted.has(key) && !obsoleteKeys.has(key)) this.#deferred.delete(key);
+    for (const key of this.#verified) if (!wanted.has(key)) this.#verified.delete(key);
+    // Publish before removing, so that an app keeps a machine while one replaces another.
+    for (const kind of DECLARED_KINDS) {
+      const changed = [...wanted.values()].filter((one) => one.kind === kind && !this.#has(one));
+      await this.#inBatches(changed, (one) => this.#publish(one));
+    }
+    await this.#inBatches(obsolete, (origin) => this.#remove(origin));
+    const unverified = [...wanted].filter(
+      ([key, one]) => !this.#verified.has(key) && this.#has(one),
+    );
+    // Verification gives way to updates, and continues in the next pass.
+    await this.#inBatches(unverified, ([, one]) => this.#verify(one), true);
+    if (!this.#isStopped) this.#report(wanted.size, conflicts);
+  }
+
+  /** Merges all units. If two disagree about an object, the published version wins. */
+  #collect(): { wanted: Map<string, Wanted>; conflicts: string[] } {
+    const wanted = new Map<string, Wanted>();
+    const conflicts: string[] = [];
+    for (const unit of [...this.#declarations.keys()].toSorted()) {
+      for (const declaration of this.#declarations.get(unit) ?? []) {
+        const key = objectKey(declaration.kind, declaration.document.id);
+        const [one, other] = [{ ...declaration, unit }, wanted.get(key)];
+        const claim = this.#options.publisher.origins.get(key)?.claim;
+        if (other === undefined) wanted.set(key, one);
+        else if (other.digest !== one.digest) {
+          const isPublished = claim?.unit === unit || claim?.digest === one.digest;
+          const [used, ignored] = isPublished && !this.#has(other) ? [one, other] : [other, one];
+          wanted.set(key, used);
+          conflicts.push(`${ignored.unit}: ${key} is ignored, because ${used.unit} defines it too`);
+        } else if (claim?.unit === unit) wanted.set(key, one);
+      }
+    }
+    return { wanted, conflicts };
+  }
+
+  /** Returns the objects of this source whose unit is gone, or was read and lacks them. */
+  #obsolete(wanted: ReadonlyMap<string, Wanted>): Origin[] {
+    const units = this.#units;
+    if (units === null) return [];
+    return this.#claimed().filter(({ kind, id, claim }) => {
+      const unit = claim?.unit ?? "";
+      return !wanted.has(objectKey(kind, id)) && (!units.has(unit) || this.#declarations.has(unit));
+    });
+  }
+
+  #claimed(): Origin[] {
+    const { publisher, source } = this.#options;
+    return [...publisher.origins.values()].filter(({ claim }) => claim?.source === source);
+  }
+
+  /** Returns whether this exact declaration has been published. */
+  #has({ kind, document, digest, unit }: Wanted): boolean {
+    const { publisher, source } = this.#options;
+    const claim = publisher.origins.get(objectKey(kind, document.id))?.claim;
+    return claim?.source === source && claim.digest === digest && claim.unit === unit;
+  }
+
+  async #publish(wanted: Wanted): Promise<void> {
+    const { publisher, source } = this.#options;
+    const { kind, document, digest, unit } = wanted;
+    const key = objectKey(kind, document.id);
+    const origin = publisher.origins.get(key);
+    const claim = { source, unit, digest };
+    await this.#attempt({ key, digest, label: `${unit}: ${key} was not published` }, async () => {
+      if (origin?.claim?.source === source && origin.claim.digest === digest) {
+        // The declaration has only moved to another unit.
+        await publisher.saveOrigin({ ...origin, claim });
+        return "done";
+      }
+      // A slow lookup must not delay the other objects, so it triggers another pass instead.
+      const unknown = namesIn(document).filter(({ host }) => !publisher.resolver.peek(host));
+      for (const { host } of unknown)
+        void publisher.resolver.resolve(host).then(() => this.#schedule());
+      if (unknown.length > 0) return "waiting";
+      if (origin?.claim?.source !== source && (await this.#isProvided(wanted))) return "later";
+      await publisher.putClaimed(kind, document, claim);
+      this.#verified.add(key);
+      this.#counts.published += 1;
+      return "done";
+    });
+  }
+
+  /**
+   * Returns whether another publisher already provides an equal app or hostname, as happens when
+   * an app runs on several hosts. Files take over this host's other objects, but a label or tag
+   * must not redirect a hostname that is in use, so that throws.
+   */
+  async #isProvided({ kind, document }: Wanted): Promise<boolean> {
+    const { publisher, source } = this.#options;
+    if (kind === "machines") return false;
+    const stored = await publisher.backend.get(kind, document.id);
+    if (stored === null || (source === "files" && stored.nodeId === publisher.nodeId)) return false;
+    const fields = new Map<string, unknown>(Object.entries(stored));
+    if (Object.entries(document).every(([name, value]) => fields.get(name) === value)) return true;
+    if (source === "files") return false;
+    const { appId, nodeId } = stored as StoredObject<"hostnames">;
+    if (appId === (document as HostnameDocument).appId) return true;
+    throw new Error(`node ${nodeId} has published it for the app ${appId}`);
+  }
+
+  async #remove({ kind, id }: Origin): Promise<void> {
+    const { publisher } = this.#options;
+    const key = objectKey(kind, id);
+    await this.#attempt({ key, digest: "", label: `${key} was not removed` }, async () => {
+      if (kind === "hostnames" && (await this.#isUsedElsewhere(id))) return "later";
+      try {
+        await publisher.backend.remove(kind, id);
+        this.#counts.removed += 1;
+      } catch (error) {
+        if (!(error instanceof PatinaError && error.code === "STORE_OWNER")) throw error;
+        // Another host has taken the object over.
+        await publisher.forget(kind, id);
+      }
+      return "done";
+    });
+  }
+
+  /** A hostname from a label or tag must outlive this host's machines if other hosts rely on it. */
+  async #isUsedElsewhere(hostname: string): Promise<boolean> {
+    const { publisher, source } = this.#options;
+    const stored = source === "files" ? null : await publisher.backend.get("hostnames", hostname);
+    if (stored === null) return false;
+    const page = { appId: stored.appId, after: "", limit: MACHINES_SAMPLED };
+    const machines = await publisher.backend.list("machines", page);
+    return machines.some(({ nodeId }) => nodeId !== publisher.nodeId);
+  }
+
+  async #verify({ kind, document: { id }, digest }: Wanted): Promise<void> {
+    const { publisher } = this.#options;
+    const key = objectKey(kind, id);
+    await this.#attempt({ key, digest, label: `${key} could not be read` }, async () => {
+      if ((await publisher.backend.get(kind, id)) !== null) this.#verified.add(key);
+      else await publisher.forget(kind, id).then(() => void this.#schedule());
+      return "done";
+    });
+  }
+
+  /** Runs one object's work. After a failure or "later", the same work waits for `retry`. */
+  async #attempt(
+    { key, digest, label }: Readonly<Record<"key" | "digest" | "label", string>>,
+    work: () => Promise<"done" | "later" | "waiting">,
+  ): Promise<void> {
+    const deferred = this.#deferred.get(key);
+    if (deferred?.digest === digest && deferred.retriesLeft > 0) return;
+    try {
+      const outcome = await work();
+      if (outcome === "done") this.#deferred.delete(key);
+      if (outcome === "later")
+        this.#deferred.set(key, { digest, problem: null, backoff: 0, retriesLeft: 1 });
+    } catch (error) {
+      const backoff = Math.min((deferred?.backoff ?? 0) * 2 || 1, BACKOFF_MAX);
+      const problem = `${label}: ${errorText(error)}`;
+      this.#deferred.set(key, { digest, problem, backoff, retriesLeft: backoff });
+    }
+  }
+
+  async #inBatches<Item>(
+    items: readonly Item[],
+    work: (item: Item) => Promise<void>,
+    isInterruptible = false,
+  ): Promise<void> {
+    for (let at = 0; at < items.length; at += BATCH_SIZE) {
+      if (this.#isStopped || (isInterruptible && this.#isDirty)) return;
+      await Promise.all(items.slice(at, at + BATCH_SIZE).map(work));
+    }
+  }
+
+  #report(objects: number, conflicts: readonly string[]): void {
+    const { log, source, onPass } = this.#options;
+    const failures = [...this.#deferred.values()].flatMap(({ problem }) => problem ?? []);
+    const problems = new Set([...this.#sourceProblems, ...conflicts, ...failures]);
+    const fresh = [...problems.difference(this.#loggedProblems)];
+    const more = fresh.length - LOGGED_MAX;
+    for (const problem of fresh.toSpliced(
+      LOGGED_MAX,
+      Infinity,
+      ...(more > 0 ? [`and ${more} more`] : []),
+    ))
+      log.warn?.("source-problem", problem, { source });
+    if (problems.size === 0 && this.#loggedProblems.size > 0)
+      log.info?.(
+        "source-recovered",
+        `the ${source} source has no more problems; all earlier errors in reading its apps,` +
+          " hostnames and machines are resolved",
+        { source },
+      );
+    this.#loggedProblems = problems;
+    const { published, removed } = this.#counts;
+    if (published + removed > 0) {
+      const text = `the ${source} source published ${published} objects and removed ${removed}`;
+      log.info?.("source-applied", text, { source, published, removed });
+    }
+    this.#counts = { published: 0, removed: 0 };
+    onPass?.({ objects, problems: problems.size });
+  }
+}
+
+const COALESCE_MS = 10;
+const BACKOFF_MAX = 16;
+/** Number of concurrent writes, small enough that the API's writes are not delayed. */
+const BATCH_SIZE = 16;
+/** Number of an app's machines that are checked for one on another host. */
+const MACHINES_SAMPLED = 200;
+/** Maximum number of new problems that one pass logs. */
+const LOGGED_MAX = 50;

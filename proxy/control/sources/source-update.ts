@@ -1,0 +1,33 @@
+/** The messages in which a source, such as a directory or Docker, reports what it declares. */
+import type { DocumentByKind } from "../../../replica/store/write/objects.ts";
+
+export type SourceName = "files" | "docker" | "consul";
+
+/** The kinds of object that a source can declare, in the order in which they are published. */
+export const DECLARED_KINDS = ["apps", "machines", "hostnames"] as const;
+export type DeclaredKind = (typeof DECLARED_KINDS)[number];
+
+/** A validated object that a source wants to be published. */
+export interface Declaration {
+  readonly kind: DeclaredKind;
+  readonly document: DocumentByKind[DeclaredKind];
+  /** Hash of the document. */
+  readonly digest: string;
+}
+
+/**
+ * The result of reading a source. A unit is one file, container or Consul service.
+ *
+ * A unit that exists but cannot be read is listed in `units` and missing from `changed`, so its
+ * objects stay as they are.
+ */
+export interface SourceUpdate {
+  /** All units that exist, or null if the source as a whole could not be read. */
+  readonly units: readonly string[] | null;
+  /** The declarations of the units that have changed since the previous update. */
+  readonly changed: ReadonlyMap<string, readonly Declaration[]>;
+  /** All current problems. Each is logged when it first appears. */
+  readonly problems: readonly string[];
+  /** Likely mistakes in the changed units, which do not prevent publishing. */
+  readonly warnings: readonly string[];
+}

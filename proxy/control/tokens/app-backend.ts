@@ -1,0 +1,137 @@
+/**
+ * Confines the API to one app for the requests of an app token. Other apps' objects appear not to
+ * exist, and writes to them are denied.
+ *
+ * A write is authorized against the stored object. The store then verifies, in the write's
+ * transaction, that the relevant fields still have those values.
+ */
+import type {
+  AppDocument,
+  DocumentByKind,
+  HostnameDocument,
+  ListRequest,
+  MachineDocument,
+  ObjectKind,
+  StoredObject,
+} from "../../../replica/store/write/objects.ts";
+import type { WriteConditions } from "../../../replica/store/write/write-conditions.ts";
+import type { ApiBackend } from "../../../replica/api/api-types.ts";
+import {
+  assertHostnameGranted,
+  assertKnownFields,
+  assertServicesGranted,
+  assertSettingAllowed,
+  assertSettingsAllowed,
+} from "./app-limits.ts";
+import { scopeError } from "./route-access.ts";
+import type { AppGrant } from "./token-documents.ts";
+
+export function confineToApp(backend: ApiBackend, grant: AppGrant): ApiBackend {
+  const scope = new AppScope(backend, grant);
+  // Every operation that is not listed below, such as SQL, is denied.
+  const denied = Object.fromEntries(Object.keys(backend).map((name) => [name, deny]));
+  return {
+    ...(denied as unknown as ApiBackend),
+    actorId: backend.actorId,
+    settings: backend.settings,
+    versions: backend.versions,
+    get: (kind, id) => scope.get(kind, id),
+    list: (kind, request) => scope.list(kind, request),
+    put: async (kind, document) =>
+      await backend.put(kind, document, await scope.authorizePut(kind, document)),
+    remove: async (kind, id) => await backend.remove(kind, id, await scope.authorize(kind, id)),
+    act: async (action) => {
+      if (action.kind !== "cordon") return deny();
+      return await backend.act(action, await scope.authorize("machines", action.id));
+    },
+    drain: async (id, signal) => {
+      await scope.authorize("machines", id);
+      return await backend.drain(id, signal);
+    },
+    patchApp: async (id, patch) => {
+      scope.assertApp(id);
+      for (const name of Object.keys(patch.set)) assertSettingAllowed(name);
+      for (const { name } of patch.unset) assertSettingAllowed(name);
+      return await backend.patchApp(id, patch);
+    },
+  };
+}
+
+class AppScope {
+  readonly #backend: ApiBackend;
+  readonly #grant: AppGrant;
+
+  constructor(backend: ApiBackend, grant: AppGrant) {
+    this.#backend = backend;
+    this.#grant = grant;
+  }
+
+  async get<Kind extends ObjectKind>(kind: Kind, id: string): Promise<StoredObject<Kind> | null> {
+    const stored: StoredObject<Kind> | null = await this.#backend.get(kind, id);
+    const app = kind === "apps" ? id : (stored as { appId?: string } | null)?.appId;
+    return app === this.#grant.app ? stored : null;
+  }
+
+  async list<Kind extends ObjectKind>(
+    kind: Kind,
+    request: ListRequest,
+  ): Promise<readonly StoredObject<Kind>[]> {
+    const { app } = this.#grant;
+    if (kind === "nodes" || (request.appId ?? app) !== app) return [];
+    if (kind === "apps") {
+      const stored = app > request.after ? await this.get(kind, app) : null;
+      return stored === null ? [] : [stored];
+    }
+    const isPaged = request.appId === undefined || request.isPaged === true;
+    return await this.#backend.list(kind, { ...request, appId: app, isPaged });
+  }
+
+  assertApp(id: string): void {
+    const { app } = this.#grant;
+    if (id !== app) throw scopeError(`the token is for the app ${app}, not ${id}`);
+  }
+
+  /** Authorizes a change to the machine or hostname that has this ID now, if there is one. */
+  async authorize(
+    kind: ObjectKind,
+    id: string,
+    { creates = false } = {},
+  ): Promise<WriteConditions> {
+    if (kind !== "machines" && kind !== "hostnames") return deny();
+    const { app, machine_prefix: prefix } = this.#grant;
+    if (kind === "hostnames") assertHostnameGranted(this.#grant, id);
+    const stored = await this.#backend.get(kind, id);
+    if (stored !== null && stored.appId !== app) throw scopeError(`${id} belongs to another app`);
+    assertKnownFields(kind, stored);
+    // Machine IDs are unique across apps, and are passed to the operator's autostart commands.
+    if (creates && stored === null && kind === "machines" && !id.startsWith(prefix)) {
+      throw scopeError(`the IDs of machines that this token creates must start with ${prefix}`);
+    }
+    return { expected: { appId: app } };
+  }
+
+  async authorizePut(
+    kind: ObjectKind,
+    document: DocumentByKind[ObjectKind],
+  ): Promise<WriteConditions> {
+    if (kind === "nodes") return deny();
+    assertKnownFields(kind, document);
+    if (kind === "apps") return await this.#authorizeApp(document as AppDocument);
+    this.assertApp((document as HostnameDocument | MachineDocument).appId);
+    if (kind === "machines") assertServicesGranted(this.#grant, document as MachineDocument);
+    return await this.authorize(kind, document.id, { creates: true });
+  }
+
+  async #authorizeApp({ id, settings: after = null }: AppDocument): Promise<WriteConditions> {
+    this.assertApp(id);
+    const stored = await this.#backend.get("apps", id);
+    assertKnownFields("apps", stored);
+    const before = stored?.settings ?? null;
+    assertSettingsAllowed(this.#backend.settings, { before, after });
+    return { expected: { settings: before } };
+  }
+}
+
+function deny(): never {
+  throw scopeError("an app token cannot perform this operation");
+}

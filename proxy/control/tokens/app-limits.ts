@@ -1,0 +1,115 @@
+/**
+ * Decides which documents an app token may write. Fields and settings are allowed by name, so one
+ * that is added to the API is reserved for the operator until it is listed here.
+ */
+import { splitHostPort } from "#base/host-port.ts";
+import { NetworkSet } from "#base/network-set.ts";
+import type { SettingsSchema } from "#base/settings-schema.ts";
+import type { MachineDocument } from "../../../replica/store/write/objects.ts";
+import { scopeError } from "./route-access.ts";
+import type { AppGrant } from "./token-documents.ts";
+
+/**
+ * The settings that affect only an app's own requests. Settings for resource shares and sizes
+ * affect other apps on the edge, and autostart runs the operator's commands, so those are omitted
+ * on purpose.
+ */
+export const APP_TOKEN_SETTINGS: ReadonlySet<string> = new Set([
+  "response_timeout_ms",
+  "body_timeout_ms",
+  "tunnel_idle_timeout_ms",
+  "queue_timeout_ms",
+  "wake_timeout_ms",
+  "limit_by",
+  "sticky_cookie",
+  "sticky_cookie_attributes",
+  "sticky_header",
+  "preferred_regions",
+  "required_regions",
+  "excluded_regions",
+  "redirect_https",
+  "via",
+  "proxy_protocol",
+  "request_headers",
+  "response_headers",
+  "replay",
+  "replay_from",
+  "ip_allow",
+  "ip_deny",
+  "routes",
+  "split",
+  "route_from",
+  "error_pages",
+  "maintenance",
+  "maintenance_allow",
+  "pause",
+  "pause_timeout_ms",
+  "compression",
+  "rate_limits",
+]);
+
+/** Throws `TOKEN_SCOPE` if a new or stored document uses a field that is not listed for its kind. */
+export function assertKnownFields(kind: keyof typeof FIELDS, document: object | null): void {
+  for (const [name, value] of Object.entries(document ?? {})) {
+    const isUnset = (value ?? null) === null || (Array.isArray(value) && value.length === 0);
+    if (isUnset || FIELDS[kind].includes(name) || METADATA.includes(name)) continue;
+    throw scopeError(`an app token cannot write ${kind} that have the field ${name}`);
+  }
+}
+
+export function assertHostnameGranted({ hostnames }: AppGrant, hostname: string): void {
+  const covers = (granted: string): boolean =>
+    granted === hostname || (granted.startsWith("*.") && hostname.endsWith(granted.slice(1)));
+  if (hostnames.some(covers)) return;
+  throw scopeError(
+    `the token does not grant the hostname ${hostname}; it has ${listed(hostnames)}`,
+  );
+}
+
+/**
+ * An app token may never publish a service at a DNS name, because the name's owner could point it
+ * at any address later.
+ */
+export function assertServicesGranted({ networks }: AppGrant, { services }: MachineDocument): void {
+  const granted = new NetworkSet(networks);
+  for (const service of services) {
+    assertKnownFields("services", service);
+    if (granted.has(splitHostPort(service.address).host)) continue;
+    const text = `${service.address} is not an IP address in the token's networks`;
+    throw scopeError(`${text}; it has ${listed(networks)}`);
+  }
+}
+
+export function assertSettingAllowed(name: string): void {
+  if (APP_TOKEN_SETTINGS.has(name)) return;
+  throw scopeError(`only an admin token can set, change or remove the setting ${name}`);
+}
+
+/** Throws `TOKEN_SCOPE` if two values of the `settings` column differ in a reserved setting. */
+export function assertSettingsAllowed(
+  schema: SettingsSchema,
+  columns: { readonly before: string | null; readonly after: string | null },
+): void {
+  const before = schema.decodeColumn(columns.before ?? "");
+  const after = schema.decodeColumn(columns.after ?? "");
+  if (before.stored === null || after.stored === null) {
+    throw scopeError("the app's settings are unreadable, so only an admin token can replace them");
+  }
+  for (const name of Object.keys({ ...before.stored, ...after.stored })) {
+    const isSame = JSON.stringify(before.stored[name]) === JSON.stringify(after.stored[name]);
+    if (!isSame) assertSettingAllowed(name);
+  }
+  for (const name of before.rules) if (!after.rules.includes(name)) assertSettingAllowed(name);
+}
+
+function listed(items: readonly string[]): string {
+  return items.join(", ") || "none";
+}
+
+const FIELDS = {
+  apps: ["name", "defaultService", "settings"],
+  hostnames: ["appId", "service", "tls"],
+  machines: ["appId", "region", "state", "version", "services", "checks"],
+  services: ["name", "address", "protocol", "softLimit", "hardLimit"],
+};
+const METADATA = ["id", "nodeId", "updatedAtMs", "cordonedAtMs"];

@@ -1,0 +1,103 @@
+/** Validates the body of `POST /v1/tokens`, and the file in which tokens are stored. */
+import { z } from "zod";
+import { readDuration } from "#base/duration.ts";
+import type { Result } from "#base/machine.ts";
+import { readNetwork } from "#base/network-set.ts";
+import { HOSTNAME_OR_PORT_FORM, readHostnameOrPort } from "../objects/documents/hostname.ts";
+import { parse } from "../objects/documents/validation.ts";
+
+/** The permissions of an app token. */
+export interface AppGrant {
+  readonly scope: "app";
+  readonly app: string;
+  /** Hostnames and port claims that the token may publish. `*.name` also grants every name below `name`. */
+  readonly hostnames: readonly string[];
+  /** Networks in which the token may publish services. */
+  readonly networks: readonly string[];
+  /** The required beginning of the IDs of machines that the token creates. */
+  readonly machine_prefix: string;
+}
+
+export type Grant = AppGrant | { readonly scope: "admin" | "read" };
+
+/** A token as the API lists it. Times are in Unix milliseconds. */
+export type TokenInfo = Grant & {
+  readonly name: string;
+  readonly created_at: number;
+  readonly expires_at: number | null;
+};
+
+export type StoredToken = TokenInfo & { readonly sha256: string };
+
+/** Validates a request for a new token. The error lists every invalid field. */
+export function readTokenRequest(
+  body: unknown,
+  nowMs: number,
+): Result<TokenInfo, readonly string[]> {
+  const parsed = parse(REQUEST, body);
+  if (!parsed.ok) return parsed;
+  const { expires_in: lifetimeMs, ...fields } = parsed.value;
+  const times = { created_at: nowMs, expires_at: lifetimeMs === null ? null : nowMs + lifetimeMs };
+  if (fields.scope !== "app") return { ok: true, value: { ...fields, ...times } };
+  const { machine_prefix = `${fields.app}-` } = fields;
+  return { ok: true, value: { ...fields, machine_prefix, ...times } };
+}
+
+/**
+ * Validates the content of the token file. An unknown field is an error, because it may be a
+ * restriction that a later version added.
+ */
+export function readTokenFile(content: unknown): Result<readonly StoredToken[], readonly string[]> {
+  return parse(FILE, content);
+}
+
+/** Like `readDuration`, but also accepts whole days. */
+function readLifetime(text: string): number | null {
+  const ms = /^\d+d$/.test(text) ? Number.parseInt(text, 10) * DAY_MS : readDuration(text);
+  return ms !== null && ms > 0 && ms <= 3_650 * DAY_MS ? ms : null;
+}
+
+/** Returns a schema for a string that `read` converts, or rejects by returning null. */
+function readBy<Value>(read: (text: string) => Value | null, allowed: string) {
+  return z
+    .string()
+    .refine((text) => read(text) !== null, allowed)
+    .transform((text) => read(text) as Value);
+}
+
+const DAY_MS = 86_400_000;
+const id = z
+  .string()
+  .regex(/^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$/, "1 to 128 letters, digits, . _ : -");
+const listOf = (item: z.ZodType<string>) => z.array(item).max(100, "at most 100").default([]);
+const unlimited = { name: id, scope: z.enum(["admin", "read"]) };
+const ofApp = {
+  name: id,
+  scope: z.literal("app"),
+  app: id,
+  hostnames: listOf(readBy(readHostnameOrPort, HOSTNAME_OR_PORT_FORM)),
+  networks: listOf(readBy(readNetwork, "an IP address or a network, such as 10.1.0.0/16")),
+};
+const lifetime = {
+  expires_in: readBy(readLifetime, 'a duration of up to 3650d, such as "12h" or "90d"')
+    .nullable()
+    .default(null),
+};
+const REQUEST = z.discriminatedUnion(
+  "scope",
+  [
+    z.strictObject({ ...unlimited, ...lifetime }, "only name, scope and expires_in for this scope"),
+    z.strictObject(
+      { ...ofApp, ...lifetime, machine_prefix: z.union([id, z.literal("")]).optional() },
+      "only name, scope, app, hostnames, networks, machine_prefix and expires_in",
+    ),
+  ],
+  'an object whose scope is "admin", "read" or "app"',
+);
+const stored = { created_at: z.number(), expires_at: z.number().nullable(), sha256: z.string() };
+const FILE = z.array(
+  z.discriminatedUnion("scope", [
+    z.strictObject({ ...unlimited, ...stored }),
+    z.strictObject({ ...ofApp, ...stored, machine_prefix: z.string() }),
+  ]),
+);

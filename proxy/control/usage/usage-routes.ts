@@ -1,0 +1,67 @@
+/**
+ * Routes for an edge's per-app traffic. They validate the request and leave the rest to a backend
+ * that the process supplies.
+ *
+ * | Request | Response |
+ * |---|---|
+ * | `GET /v1/metrics/apps?app=` | 200 in Prometheus's text format |
+ * | `GET /v1/usage?app=&after=&limit=` | 200 with a `UsagePage` |
+ */
+import { setImmediate as nextIteration } from "node:timers/promises";
+import { PatinaError } from "#base/errors.ts";
+import type { UsageBackend } from "../../usage/usage-types.ts";
+import type { TokenInfo } from "../tokens/token-documents.ts";
+import {
+  requireMethod,
+  sendJson,
+  writeText,
+  type ApiRequest,
+} from "../../../replica/api/server/api-request.ts";
+import { HttpProblem } from "../../../replica/api/server/http-problem.ts";
+
+export async function handleUsage(
+  request: ApiRequest,
+  token: TokenInfo | null,
+  loadBackend: (() => Promise<UsageBackend>) | undefined,
+): Promise<void> {
+  const { response, url } = request;
+  requireMethod(request, "GET");
+  if (loadBackend === undefined) {
+    const text = "this host does not count usage; send the request to an edge with usage.enabled";
+    throw new PatinaError("USAGE_DISABLED", text);
+  }
+  const apps = selectedApps(url, token);
+  const backend = await loadBackend();
+  if (url.pathname === "/v1/usage") {
+    const after = url.searchParams.get("after") ?? "";
+    return sendJson(response, 200, await backend.list({ apps, after, limit: limitOf(url) }));
+  }
+  const parts = await backend.metrics(apps);
+  response.writeHead(200, { "content-type": "text/plain; version=0.0.4; charset=utf-8" });
+  for (const part of parts) {
+    await writeText(request, part);
+    await nextIteration();
+  }
+  response.end();
+}
+
+/** Returns null for all apps. To an app token, other apps appear not to exist. */
+function selectedApps(url: URL, token: TokenInfo | null): readonly string[] | null {
+  const named = [...new Set(url.searchParams.getAll("app"))];
+  if (named.includes("")) throw new HttpProblem(400, "app: must not be empty");
+  if (named.length > APPS_MAX)
+    throw new HttpProblem(400, `app: found ${named.length} apps; allowed: up to ${APPS_MAX}`);
+  if (token?.scope !== "app") return named.length === 0 ? null : named;
+  return named.length === 0 || named.includes(token.app) ? [token.app] : [];
+}
+
+function limitOf(url: URL): number {
+  const text = url.searchParams.get("limit") ?? String(LIMIT_DEFAULT);
+  const limit = Number(text);
+  if (/^\d+$/.test(text) && limit >= 1 && limit <= LIMIT_MAX) return limit;
+  throw new HttpProblem(400, `limit: found ${text}; allowed: 1 to ${LIMIT_MAX}`);
+}
+
+const APPS_MAX = 200;
+const LIMIT_DEFAULT = 1_000;
+const LIMIT_MAX = 10_000;

@@ -1,0 +1,118 @@
+/**
+ * Entry point of the child process that takes a checkpoint for a running replica, or restores one
+ * for a new replica. A separate process isolates the replica from its CPU use, memory use and
+ * failures.
+ *
+ * The parent sends one job and receives one result. The child exits if the parent disconnects.
+ */
+import { setPriority } from "node:os";
+import { errorText, PatinaError } from "#base/errors.ts";
+import type { CheckpointsConfig } from "../config.ts";
+import { storedClusterId } from "../database/backup.ts";
+import { enableCorrosionDialect } from "../database/sql-dialect.ts";
+import {
+  chooseCheckpoint,
+  openTarget,
+  locationText,
+  assertSameCluster,
+  restoreCheckpoint,
+  takeCheckpoint,
+  type StoredCheckpoint,
+} from "./checkpoints.ts";
+import { isDue, superfluous } from "./schedule.ts";
+
+export type CheckpointJob = {
+  readonly path: string;
+  readonly deadlinePath: string;
+  readonly target: string;
+  /** Cluster ID from the config. A cluster ID stored in the database takes precedence. */
+  readonly clusterId: number;
+  readonly config: CheckpointsConfig;
+} & (
+  | {
+      /**
+       * Takes a checkpoint (backup) if the newest one is old enough, and deletes all but the newest
+       * `keep`.
+       */
+      readonly kind: "keep";
+    }
+  | { /** Creates the missing database from the newest checkpoint. */ readonly kind: "boot" }
+);
+
+export type CheckpointJobResult =
+  | {
+      readonly kind: "kept";
+      /** The newest checkpoint in the target after the job. */
+      readonly newest: StoredCheckpoint;
+      /** True if this job took that checkpoint. */
+      readonly isNew: boolean;
+      readonly removed: number;
+    }
+  | { readonly kind: "booted"; readonly from: string; readonly taken: string }
+  | { readonly kind: "failed"; readonly code: string; readonly message: string };
+
+process.on("disconnect", () => process.exit());
+process.once("message", (job: CheckpointJob) => {
+  // A restore keeps normal priority, because the replica cannot start until it finishes.
+  if (job.kind === "keep") setPriority(BACKGROUND);
+  void perform(job).then((answer) => process.send?.(answer, () => process.disconnect?.()));
+});
+
+async function perform(job: CheckpointJob): Promise<CheckpointJobResult> {
+  try {
+    enableCorrosionDialect(job.deadlinePath);
+    return await (job.kind === "keep" ? keep(job) : boot(job));
+  } catch (error) {
+    const code = error instanceof PatinaError ? error.code : "INTERNAL";
+    return { kind: "failed", code, message: errorText(error) };
+  }
+}
+
+async function keep(job: CheckpointJob): Promise<CheckpointJobResult> {
+  const { path: source, config } = job;
+  const clusterId = storedClusterId(source) ?? job.clusterId;
+  const { target } = await openTarget(job.target, config);
+  const list = async (): Promise<StoredCheckpoint[]> =>
+    (await target.list()).filter((kept) => kept.clusterId === clusterId);
+  try {
+    const [newest] = await list();
+    if (newest !== undefined && !isDue(newest, { nowMs: Date.now(), ...config })) {
+      return { kind: "kept", newest, isNew: false, removed: 0 };
+    }
+    await takeCheckpoint({ source, target: job.target, clusterId, config });
+    const all = await list();
+    const surplus = superfluous(all, config.keep);
+    for (const { name } of surplus) await target.remove(name);
+    const [taken] = all;
+    if (taken === undefined)
+      throw new Error(`the new checkpoint is missing from the listing of ${target.text}`);
+    return { kind: "kept", newest: taken, isNew: true, removed: surplus.length };
+  } finally {
+    target.close();
+  }
+}
+
+async function boot(job: CheckpointJob): Promise<CheckpointJobResult> {
+  const { path, config, clusterId } = job;
+  const place = await openTarget(job.target, config);
+  try {
+    const name = await chooseCheckpoint(place, clusterId);
+    const from = locationText(place.target, name);
+    let taken = "";
+    await restoreCheckpoint({
+      place: { target: place.target, name },
+      target: path,
+      identity: { kind: "new" },
+      accept: (manifest) => {
+        assertSameCluster({ text: from, manifest }, clusterId);
+        ({ taken } = manifest);
+      },
+    });
+    return { kind: "booted", from, taken };
+  } finally {
+    place.target.close();
+  }
+}
+
+/** Nice value for taking a checkpoint, so that it yields to other work on the host. */
+const BACKGROUND = 15;

@@ -1,0 +1,271 @@
+/**
+ * Stores checkpoints in an S3-compatible object store. It uses the AWS SDK, with AWS-only features
+ * turned off.
+ *
+ * Credentials and region come from the config, or else from the SDK's usual sources: `AWS_*`
+ * environment variables, profiles and the instance role. A request times out if the server stops
+ * responding. The SDK retries a failed request twice. Uploads are retried here instead, up to four
+ * times, because the SDK cannot reread a file stream.
+ */
+import { createHash } from "node:crypto";
+import { createReadStream, type ReadStream } from "node:fs";
+import { stat } from "node:fs/promises";
+import type { Readable } from "node:stream";
+import { setTimeout as wait } from "node:timers/promises";
+import {
+  DeleteObjectCommand,
+  GetObjectCommand,
+  paginateListObjectsV2,
+  PutObjectCommand,
+  S3Client,
+  type S3ClientConfig,
+} from "@aws-sdk/client-s3";
+import { errorText, PatinaError } from "#base/errors.ts";
+import { redactUrl } from "#base/secrets.ts";
+import type { Progress } from "#base/progress.ts";
+import type { CheckpointsConfig } from "../config.ts";
+import type { CheckpointBytes } from "./checkpoint-file.ts";
+import {
+  newestFirst,
+  parseName,
+  type CheckpointTarget,
+  type StoredCheckpoint,
+  type TargetLocation,
+} from "./checkpoint-target.ts";
+import { checkpointError } from "./errors.ts";
+
+/**
+ * Parses `s3://bucket/prefix` or `s3://bucket/prefix/NAME.db.zst` into a target and an optional
+ * checkpoint name. Throws `USAGE` for a malformed URL.
+ */
+export function openS3(text: string, config: CheckpointsConfig): TargetLocation {
+  const found = /^s3:\/\/([a-z0-9][a-z0-9.-]{1,61}[a-z0-9])(?:\/(.*))?$/.exec(text);
+  if (found === null) {
+    const what = `${redactUrl(text)}: expected a URL of the form s3://bucket/prefix`;
+    throw new PatinaError("USAGE", what);
+  }
+  const [, bucket = "", rest = ""] = found;
+  const parts = rest.split("/").filter((one) => one !== "");
+  const last = parts.at(-1) ?? "";
+  const name = parseName(last, 0) === null ? null : last;
+  if (name !== null) parts.pop();
+  const prefix = parts.map((one) => `${one}/`).join("");
+  return { target: new S3Target({ bucket, prefix, config }), name };
+}
+
+class S3Target implements CheckpointTarget {
+  readonly text: string;
+  readonly #bucket: string;
+  readonly #prefix: string;
+  readonly #client: S3Client;
+  readonly #idleTimeoutMs: number;
+
+  constructor(options: {
+    readonly bucket: string;
+    readonly prefix: string;
+    readonly config: CheckpointsConfig;
+  }) {
+    const { bucket, prefix, config } = options;
+    this.text = `s3://${bucket}/${prefix}`;
+    this.#bucket = bucket;
+    this.#prefix = prefix;
+    this.#idleTimeoutMs = config.timeout_secs * 1000;
+    this.#client = new S3Client(clientConfig(config));
+  }
+
+  async list(): Promise<StoredCheckpoint[]> {
+    const found: (StoredCheckpoint | null)[] = [];
+    await this.#try("", async () => {
+      const input = { Bucket: this.#bucket, Prefix: this.#prefix, Delimiter: "/" };
+      for await (const page of paginateListObjectsV2({ client: this.#client }, input)) {
+        for (const { Key, Size } of page.Contents ?? []) {
+          found.push(parseName((Key ?? "").slice(this.#prefix.length), Size ?? 0));
+        }
+      }
+    });
+    return newestFirst(found);
+  }
+
+  async put(file: string, name: string, progress?: Progress): Promise<void> {
+    const { size } = await stat(file);
+    if (size > PUT_BYTES_MAX) {
+      const text =
+        `${this.text}${name} is ${size} bytes, which exceeds the limit of ${PUT_BYTES_MAX}` +
+        " bytes for a single S3 upload";
+      throw checkpointError("CHECKPOINT_STORE", text);
+    }
+    const input = {
+      Bucket: this.#bucket,
+      Key: this.#prefix + name,
+      ContentLength: size,
+      // Buckets with object lock require a checksum, and MD5 is the only one that every S3
+      // implementation supports.
+      ContentMD5: await md5Of(file),
+    };
+    await this.#try(name, async () => {
+      for (let attempt = 1; ; attempt += 1) {
+        const body = createReadStream(file);
+        progress?.step(attempt === 1 ? "uploading" : `uploading, attempt ${attempt}`, size);
+        const progressTimer = progress && reportUploadProgress(body, progress);
+        try {
+          await this.#client.send(new PutObjectCommand({ ...input, Body: body }));
+          return;
+        } catch (error) {
+          if (attempt === PUT_ATTEMPTS || !isRetryable(error)) throw error;
+        } finally {
+          clearInterval(progressTimer);
+          body.destroy();
+        }
+        await wait(PUT_PAUSE_MS * 2 ** (attempt - 1) * (0.5 + Math.random() / 2));
+      }
+    });
+  }
+
+  async *read(name: string): CheckpointBytes {
+    const input = { Bucket: this.#bucket, Key: this.#prefix + name };
+    const answer = await this.#try(name, () => this.#client.send(new GetObjectCommand(input)));
+    const body = answer.Body as Readable;
+    const listen = (): NodeJS.Timeout =>
+      setTimeout(() => body.destroy(TOO_SLOW), this.#idleTimeoutMs);
+    let idleTimer = listen();
+    try {
+      for await (const chunk of body) {
+        // Pause the idle timeout while the consumer processes the chunk.
+        clearTimeout(idleTimer);
+        yield chunk as Uint8Array;
+        idleTimer = listen();
+      }
+    } catch (error) {
+      throw this.#error(name, error);
+    } finally {
+      clearTimeout(idleTimer);
+      body.destroy();
+    }
+  }
+
+  async remove(name: string): Promise<void> {
+    const input = { Bucket: this.#bucket, Key: this.#prefix + name };
+    await this.#try(name, () => this.#client.send(new DeleteObjectCommand(input)));
+  }
+
+  close(): void {
+    this.#client.destroy();
+  }
+
+  async #try<Value>(name: string, work: () => Promise<Value>): Promise<Value> {
+    try {
+      return await work();
+    } catch (error) {
+      throw this.#error(name, error);
+    }
+  }
+
+  #error(name: string, error: unknown): PatinaError {
+    const { $metadata, name: kind = "" } = error as {
+      readonly $metadata?: { readonly httpStatusCode?: number };
+      readonly name?: string;
+    };
+    const status = $metadata?.httpStatusCode;
+    const statusPrefix = status === undefined ? "" : `${status} ${kind}: `;
+    const what =
+      kind === "TimeoutError"
+        ? `no data received for ${this.#idleTimeoutMs / 1000} s (checkpoints.timeout_secs)`
+        : errorText(error);
+    const text = `${this.text}${name}: ${statusPrefix}${what}`;
+    if (kind === "NoSuchKey" || kind === "NoSuchBucket") {
+      return checkpointError("CHECKPOINT_NONE", text, error);
+    }
+    if (status === 401 || status === 403 || kind === "CredentialsProviderError") {
+      return checkpointError("CHECKPOINT_DENIED", `${text}; ${CREDENTIALS_HINT}`, error);
+    }
+    return checkpointError("CHECKPOINT_STORE", text, error);
+  }
+}
+
+/**
+ * Reports upload progress by polling `bytesRead`, because the SDK needs the file stream unwrapped.
+ * The caller must clear the returned timer.
+ */
+function reportUploadProgress(body: ReadStream, progress: Progress): NodeJS.Timeout {
+  let reportedBytes = 0;
+  return setInterval(() => {
+    progress.add(body.bytesRead - reportedBytes);
+    reportedBytes = body.bytesRead;
+  }, PROGRESS_INTERVAL_MS);
+}
+
+async function md5Of(file: string): Promise<string> {
+  const hash = createHash("md5");
+  for await (const chunk of createReadStream(file)) hash.update(chunk as Buffer);
+  return hash.digest("base64");
+}
+
+/**
+ * Returns true if the error is transient, so that a retry may succeed. Client-side timeouts are not
+ * retried.
+ */
+function isRetryable(error: unknown): boolean {
+  const { $metadata, name, code } = error as {
+    readonly $metadata?: { readonly httpStatusCode?: number };
+    readonly name?: string;
+    readonly code?: string;
+  };
+  const status = $metadata?.httpStatusCode;
+  if (status !== undefined) return status === 429 || status >= 500 || name === "RequestTimeout";
+  return ["ECONNRESET", "ECONNREFUSED", "EPIPE"].includes(code ?? "");
+}
+
+function clientConfig({ s3, timeout_secs }: CheckpointsConfig): S3ClientConfig {
+  const { endpoint, region, access_key_id, secret_access_key, session_token, path_style } = s3;
+  const { AWS_ENDPOINT_URL, AWS_ENDPOINT_URL_S3, AWS_REGION, AWS_DEFAULT_REGION } = process.env;
+  const isElsewhere = (endpoint ?? AWS_ENDPOINT_URL_S3 ?? AWS_ENDPOINT_URL) !== undefined;
+  const socketTimeout = timeout_secs * 1000;
+  return {
+    region: region ?? AWS_REGION ?? AWS_DEFAULT_REGION ?? "us-east-1",
+    // Few providers other than AWS give each bucket its own DNS name.
+    forcePathStyle: path_style ?? isElsewhere,
+    ...(endpoint === undefined ? {} : { endpoint }),
+    ...(access_key_id === undefined || secret_access_key === undefined
+      ? {}
+      : {
+          credentials: {
+            accessKeyId: access_key_id,
+            secretAccessKey: secret_access_key,
+            ...(session_token === undefined ? {} : { sessionToken: session_token }),
+          },
+        }),
+    requestHandler: {
+      connectionTimeout: Math.min(socketTimeout, CONNECT_MS),
+      socketTimeout,
+    },
+    maxAttempts: 3,
+    // Silence the SDK's logging to stderr. The same problems are also thrown as errors.
+    logger: { debug: ignore, info: ignore, warn: ignore, error: ignore },
+    // A checkpoint has its own checksums, and older servers reject the ones that the SDK adds by
+    // default.
+    requestChecksumCalculation: "WHEN_REQUIRED",
+    responseChecksumValidation: "WHEN_REQUIRED",
+  };
+}
+
+/**
+ * Error for a stalled download. It has the same name as the SDK's timeout errors, so both are
+ * reported alike.
+ */
+const TOO_SLOW = Object.assign(new Error("the S3 server stopped sending data"), {
+  name: "TimeoutError",
+});
+const ignore = (): void => undefined;
+const CREDENTIALS_HINT =
+  "the credentials in [checkpoints.s3] or AWS_ACCESS_KEY_ID need permission to list the" +
+  " bucket and to get, put and delete objects under the prefix";
+/** AWS's size limit for a single PUT. */
+const PUT_BYTES_MAX = 5 * 1024 ** 3;
+const PUT_ATTEMPTS = 5;
+const PROGRESS_INTERVAL_MS = 200;
+/**
+ * Delay before the first upload retry. It doubles each time, which gives a server that responds
+ * with `SlowDown` several seconds to recover.
+ */
+const PUT_PAUSE_MS = 500;
+const CONNECT_MS = 10_000;

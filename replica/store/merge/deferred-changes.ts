@@ -1,0 +1,340 @@
+/**
+ * Stores deferred changes: changes to tables and columns that the local schema does not have yet.
+ *
+ * During a schema rollout, replicas with the old and the new schema run at the same time. When a
+ * version (transaction) refers to an unknown table or column, we merge the part we know and store
+ * the rest in the database file. Stored changes are served to peers that request the version, and
+ * merged once the schema is updated. The version is therefore recorded as received and is not
+ * requested again.
+ *
+ * As in cr-sqlite's clock tables, a stored change is dropped when another supersedes it: a higher
+ * causal length (count of inserts and deletes) for the row, or a higher column version for the same
+ * column. Repeated writes to a column thus use the space of one change. If space still runs out,
+ * the change is discarded and its version is marked as truncated. A truncated version is not
+ * served, and is requested again after the next schema change.
+ */
+import type Database from "better-sqlite3";
+import { actorIdFromBytes } from "../../core/wire/actor-id.ts";
+import type { ActorId, ColumnChange, SqlValue, VersionRange } from "../../types.ts";
+import { actorBytes } from "./ledger.ts";
+
+/**
+ * A version (transaction) with changes that wait for a table or column to be added to the schema.
+ */
+export interface DeferredVersion {
+  readonly actorId: ActorId;
+  readonly version: number;
+  readonly lastSeq: number;
+  readonly ts: bigint;
+}
+
+export interface DeferredChangesStats {
+  /** Number of changes waiting for their table or column to be created. */
+  readonly changes: number;
+  /** Approximate storage used by the deferred changes. */
+  readonly bytes: number;
+  /** Number of truncated versions, which lost changes because the size limit was reached. */
+  readonly versionsCut: number;
+}
+
+/** Size limits for changes that wait for a schema update. */
+export interface DeferredChangesLimits {
+  readonly changesMax: number;
+  readonly bytesMax: number;
+}
+
+/**
+ * Reads and writes deferred changes, which wait for a table or column to be added. All writes must
+ * run inside the caller's transaction.
+ */
+export class DeferredChanges {
+  readonly #limits: DeferredChangesLimits;
+  readonly #statements: Statements;
+  #changes = 0;
+  #bytes = 0;
+  #versionsCut = 0;
+
+  constructor(database: Database.Database, limits: DeferredChangesLimits = DEFAULT_LIMITS) {
+    this.#limits = limits;
+    database.exec(TABLES);
+    this.#statements = prepareStatements(database);
+    this.reload();
+  }
+
+  /**
+   * Recomputes the counters from the database, at startup and after a ROLLBACK. Runs in O(deferred
+   * changes).
+   */
+  reload(): void {
+    const kept = this.#statements.count.get();
+    this.#changes = Number(kept?.changes ?? 0n);
+    this.#bytes = Number(kept?.bytes ?? 0n);
+    this.#versionsCut = Number(this.#statements.countCut.get() ?? 0n);
+  }
+
+  /** Current size of the deferred change store. Runs in O(1). */
+  get stats(): DeferredChangesStats {
+    return { changes: this.#changes, bytes: this.#bytes, versionsCut: this.#versionsCut };
+  }
+
+  /**
+   * Stores the deferred changes of one version. Marks the version as truncated if they do not all
+   * fit.
+   */
+  defer(version: DeferredVersion, changes: readonly ColumnChange[]): void {
+    const { actorId, lastSeq, ts } = version;
+    const place = [actorBytes(actorId), BigInt(version.version)];
+    const end = [BigInt(lastSeq), BigInt.asIntN(64, ts)];
+    let isTruncated = false;
+    for (const change of changes) {
+      const { table, pk, cid, val } = change;
+      const [cl, colVersion] = [BigInt(change.cl), BigInt(change.colVersion)];
+      this.#remove(this.#statements.removeSuperseded.all(table, pk, cl, cl, cid, colVersion));
+      if (this.#statements.isSuperseded.get(table, pk, cl, cl, cid, colVersion) !== undefined)
+        continue;
+      const bytes = bytesOf(change);
+      const hasRoom =
+        this.#changes < this.#limits.changesMax && this.#bytes + bytes <= this.#limits.bytesMax;
+      if (!hasRoom) {
+        isTruncated = true;
+        continue;
+      }
+      const numbers = [colVersion, BigInt(change.seq), cl, ...end, BigInt(bytes)];
+      const { changes: added } = this.#statements.insert.run(
+        ...place,
+        table,
+        pk,
+        cid,
+        val,
+        ...numbers,
+      );
+      if (added === 0) continue;
+      this.#changes += 1;
+      this.#bytes += bytes;
+    }
+    if (isTruncated) this.#versionsCut += this.#statements.insertCut.run(...place).changes;
+  }
+
+  /**
+   * Drops the deferred changes that a merged change supersedes: those for the same row with a lower
+   * causal length (count of inserts and deletes).
+   */
+  dropSuperseded(change: ColumnChange): void {
+    if (this.#changes === 0 || change.cl < 2) return;
+    this.#remove(this.#statements.removeEarlier.all(change.table, change.pk, BigInt(change.cl)));
+  }
+
+  /**
+   * Clears the truncated mark of versions that have been received again in full or reported as
+   * empty.
+   */
+  clearTruncated(actorId: ActorId, versions: VersionRange): void {
+    if (this.#versionsCut === 0) return;
+    const place = [actorBytes(actorId), BigInt(versions.start), BigInt(versions.end)];
+    this.#versionsCut -= this.#statements.removeCut.run(...place).changes;
+  }
+
+  /** Returns true if the version is truncated, meaning that some of its changes were discarded. */
+  isTruncated(actorId: ActorId, version: number): boolean {
+    if (this.#versionsCut === 0) return false;
+    return this.#statements.isTruncated.get(actorBytes(actorId), BigInt(version)) !== undefined;
+  }
+
+  /** Returns the actor's truncated versions within the range, in ascending order. */
+  truncatedWithin(actorId: ActorId, range: VersionRange): number[] {
+    if (this.#versionsCut === 0) return [];
+    const place = [actorBytes(actorId), BigInt(range.start), BigInt(range.end)] as const;
+    return this.#statements.truncatedWithin.all(...place).map(Number);
+  }
+
+  /** Returns all truncated versions, which lost deferred changes to the size limit. */
+  allTruncated(): { readonly actorId: ActorId; readonly version: number }[] {
+    if (this.#versionsCut === 0) return [];
+    return this.#statements.allTruncated.all().map(toVersionId);
+  }
+
+  /** Returns the deferred changes of one version, sorted by `seq`. */
+  read(actorId: ActorId, version: number): ColumnChange[] {
+    if (this.#changes === 0) return [];
+    return this.#statements.read.all(actorBytes(actorId), BigInt(version)).map(toChange);
+  }
+
+  /** Returns the actor's versions within the range that have deferred changes, newest first. */
+  versionsIn(actorId: ActorId, range: VersionRange): DeferredVersion[] {
+    if (this.#changes === 0) return [];
+    const place = [actorBytes(actorId), BigInt(range.start), BigInt(range.end)] as const;
+    return this.#statements.versionsIn.all(...place).map(toVersion);
+  }
+
+  /**
+   * Returns the distinct table and column pairs that have deferred changes. Runs in O(deferred
+   * changes).
+   */
+  subjects(): { readonly table: string; readonly cid: string }[] {
+    return this.#changes === 0 ? [] : this.#statements.subjects.all();
+  }
+
+  /** Removes and returns the deferred changes for the given columns, grouped by version. */
+  take(
+    subjects: readonly { readonly table: string; readonly cid: string }[],
+  ): [DeferredVersion, ColumnChange[]][] {
+    const byVersion = new Map<string, [DeferredVersion, ColumnChange[]]>();
+    for (const { table, cid } of subjects) {
+      for (const row of this.#statements.takeSubject.all(table, cid)) {
+        this.#remove([row.bytes]);
+        const version = toVersion(row);
+        const name = `${version.actorId} ${version.version}`;
+        const taken = byVersion.get(name) ?? [version, []];
+        byVersion.set(name, taken);
+        taken[1].push(toChange(row));
+      }
+    }
+    return [...byVersion.values()];
+  }
+
+  #remove(bytes: readonly bigint[]): void {
+    this.#changes -= bytes.length;
+    for (const one of bytes) this.#bytes -= Number(one);
+  }
+}
+
+function toVersionId(row: VersionIdRow): { actorId: ActorId; version: number } {
+  return { actorId: actorIdFromBytes(row.site_id), version: Number(row.version) };
+}
+
+function toVersion(row: VersionRow): DeferredVersion {
+  return { ...toVersionId(row), lastSeq: Number(row.last_seq), ts: BigInt.asUintN(64, row.ts) };
+}
+
+function toChange(row: ChangeRow): ColumnChange {
+  return {
+    table: row.table,
+    pk: new Uint8Array(row.pk),
+    cid: row.cid,
+    val: row.val instanceof Uint8Array ? new Uint8Array(row.val) : row.val,
+    colVersion: Number(row.col_version),
+    seq: Number(row.seq),
+    cl: Number(row.cl),
+  };
+}
+
+function bytesOf(change: ColumnChange): number {
+  const { table, pk, cid, val } = change;
+  const value = typeof val === "string" || val instanceof Uint8Array ? val.length : 0;
+  // The table name and primary key are stored twice, in the row and in the index.
+  return 2 * (table.length + pk.length) + cid.length + value + ROW_BYTES;
+}
+
+/**
+ * Default limits, which hold one column of 100,000 rows or several thousand rows of a new table.
+ * That is enough for a rollout of a few hours, and takes about two seconds to merge once the schema
+ * is updated.
+ */
+const DEFAULT_LIMITS: DeferredChangesLimits = { changesMax: 100_000, bytesMax: 64 * 1024 * 1024 };
+/** Estimated size of a row's integer columns plus SQLite's per-row overhead. */
+const ROW_BYTES = 80;
+
+const TABLES = `
+CREATE TABLE IF NOT EXISTS __patina_kept_changes (
+  site_id BLOB NOT NULL,
+  version INTEGER NOT NULL,
+  "table" TEXT NOT NULL,
+  pk BLOB NOT NULL,
+  cid TEXT NOT NULL,
+  val ANY,
+  col_version INTEGER NOT NULL,
+  seq INTEGER NOT NULL,
+  cl INTEGER NOT NULL,
+  last_seq INTEGER NOT NULL,
+  ts INTEGER NOT NULL,
+  bytes INTEGER NOT NULL,
+  PRIMARY KEY (site_id, version, seq, "table", pk, cid)
+) WITHOUT ROWID, STRICT;
+CREATE INDEX IF NOT EXISTS __patina_kept_changes_row ON __patina_kept_changes ("table", pk, cl);
+CREATE TABLE IF NOT EXISTS __patina_cut_versions (
+  site_id BLOB NOT NULL,
+  version INTEGER NOT NULL,
+  PRIMARY KEY (site_id, version)
+) WITHOUT ROWID, STRICT;
+`;
+
+interface VersionIdRow {
+  readonly site_id: Uint8Array;
+  readonly version: bigint;
+}
+
+interface VersionRow extends VersionIdRow {
+  readonly last_seq: bigint;
+  readonly ts: bigint;
+}
+
+interface ChangeRow {
+  readonly table: string;
+  readonly pk: Uint8Array;
+  readonly cid: string;
+  readonly val: SqlValue;
+  readonly col_version: bigint;
+  readonly seq: bigint;
+  readonly cl: bigint;
+}
+
+type Statements = ReturnType<typeof prepareStatements>;
+type RowPlace = [string, Uint8Array, bigint, bigint, string, bigint];
+
+function prepareStatements(database: Database.Database) {
+  const kept = "__patina_kept_changes";
+  const version = "site_id = ? AND version = ?";
+  const within = "site_id = ? AND version BETWEEN ? AND ?";
+  const change = '"table", pk, cid, val, col_version, seq, cl';
+  const row = '"table" = ? AND pk = ?';
+  return {
+    count: database.prepare<[], { changes: bigint; bytes: bigint | null }>(
+      `SELECT count(*) AS changes, sum(bytes) AS bytes FROM ${kept}`,
+    ),
+    countCut: database.prepare<[], bigint>("SELECT count(*) FROM __patina_cut_versions").pluck(),
+    insert: database.prepare(
+      `INSERT OR IGNORE INTO ${kept} (site_id, version, ${change}, last_seq, ts, bytes)` +
+        " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+    ),
+    removeSuperseded: database
+      .prepare<RowPlace, bigint>(
+        `DELETE FROM ${kept} WHERE ${row}` +
+          " AND (cl < ? OR (cl = ? AND cid = ? AND col_version < ?)) RETURNING bytes",
+      )
+      .pluck(),
+    isSuperseded: database.prepare<RowPlace>(
+      `SELECT 1 FROM ${kept} WHERE ${row}` +
+        " AND (cl > ? OR (cl = ? AND cid = ? AND col_version > ?)) LIMIT 1",
+    ),
+    removeEarlier: database
+      .prepare<[string, Uint8Array, bigint], bigint>(
+        `DELETE FROM ${kept} WHERE ${row} AND cl < ? RETURNING bytes`,
+      )
+      .pluck(),
+    read: database.prepare<[Uint8Array, bigint], ChangeRow>(
+      `SELECT ${change} FROM ${kept} WHERE ${version} ORDER BY seq`,
+    ),
+    versionsIn: database.prepare<[Uint8Array, bigint, bigint], VersionRow>(
+      `SELECT site_id, version, max(last_seq) AS last_seq, max(ts) AS ts FROM ${kept}` +
+        ` WHERE ${within} GROUP BY site_id, version ORDER BY version DESC`,
+    ),
+    subjects: database.prepare<[], { table: string; cid: string }>(
+      `SELECT DISTINCT "table", cid FROM ${kept}`,
+    ),
+    takeSubject: database.prepare<[string, string], ChangeRow & VersionRow & { bytes: bigint }>(
+      `DELETE FROM ${kept} WHERE "table" = ? AND cid = ?` +
+        ` RETURNING site_id, version, ${change}, last_seq, ts, bytes`,
+    ),
+    insertCut: database.prepare("INSERT OR IGNORE INTO __patina_cut_versions VALUES (?, ?)"),
+    removeCut: database.prepare(`DELETE FROM __patina_cut_versions WHERE ${within}`),
+    isTruncated: database.prepare(`SELECT 1 FROM __patina_cut_versions WHERE ${version}`),
+    truncatedWithin: database
+      .prepare<[Uint8Array, bigint, bigint], bigint>(
+        `SELECT version FROM __patina_cut_versions WHERE ${within} ORDER BY version`,
+      )
+      .pluck(),
+    allTruncated: database.prepare<[], VersionIdRow>(
+      "SELECT site_id, version FROM __patina_cut_versions",
+    ),
+  };
+}

@@ -1,0 +1,642 @@
+/**
+ * The synchronous core of the store (a replica's SQLite layer): one open database and the
+ * components that read and write it. It has no knowledge of threads or messages. The store worker
+ * calls it, and tests can call it directly.
+ */
+import type Database from "better-sqlite3";
+import type { PublisherStats } from "../core/change-stream/stream-publisher.ts";
+import type { DatabaseOptions, OpenDatabase } from "./database.ts";
+import { assertDiskSpace, openDatabase } from "./database.ts";
+import type {
+  ActorBookkeeping,
+  ActorId,
+  LocalCommit,
+  Statement,
+  TransactionResult,
+} from "../types.ts";
+import type { ApplyHooks, ApplyJob, ApplyStats } from "./merge/apply.ts";
+import { Applier } from "./merge/apply.ts";
+import type {
+  BookkeepingRepair,
+  BookkeepingReport,
+  RowSlice,
+  RowsReport,
+} from "./maintenance/bookkeeping-check.ts";
+import { checkBookkeeping, checkRows, repairBookkeeping } from "./maintenance/bookkeeping-check.ts";
+import { ChangePublisher } from "./change-stream/change-publisher.ts";
+import { readOrigins, saveOrigin, type Origin } from "./write/origins.ts";
+import { CheckDefinitions, type CheckKey, type CheckPage } from "./write/check-definitions.ts";
+import { readClusterId, saveClusterId } from "./cluster-id.ts";
+import { type CrrTables, readCrrTables } from "./crsqlite/crr-tables.ts";
+import { renewTriggers } from "./crsqlite/crr-triggers.ts";
+import { toStoreError } from "./errors.ts";
+import type { DeferredChangesLimits, DeferredChangesStats } from "./merge/deferred-changes.ts";
+import { DeferredChanges } from "./merge/deferred-changes.ts";
+import { Ledger } from "./merge/ledger.ts";
+import { LocalWriter } from "./write/local-write.ts";
+import { type MaintenanceStats, Maintenance } from "./maintenance/maintenance.ts";
+import {
+  type DocumentByKind,
+  type ObjectKind,
+  ObjectStore,
+  type SettingsSwap,
+  type SwapResult,
+} from "./write/objects.ts";
+import type { ObjectAction, WriteConditions } from "./write/write-conditions.ts";
+import { movedTables } from "./schema/own-tables.ts";
+import { OwnerTriggers } from "./write/owner-triggers.ts";
+import { requestRenewal } from "./crsqlite/renew-identity.ts";
+import { RowOwners } from "./change-stream/row-owners.ts";
+import { RowReader } from "./change-stream/row-reader.ts";
+import { loadMembers, saveMembers } from "./saved-members.ts";
+import { applySchema, type RenewTriggers } from "./schema/schema-apply.ts";
+import type { SchemaChange } from "./schema/schema-change.ts";
+import { type SchemaFile, readSchema } from "./schema/schema-files.ts";
+import { VersionServer } from "./merge/serve-versions.ts";
+import type { MemberRecord } from "./thread/store-messages.ts";
+import { TimeLimit } from "./write/time-limit.ts";
+import { VersionRowReader } from "./crsqlite/version-rows.ts";
+import { WalFsync } from "./maintenance/wal-fsync.ts";
+
+export interface StoreOptions extends DatabaseOptions {
+  /**
+   * Name of the node that this replica runs on. It is recorded as the owner of the objects that the
+   * replica writes.
+   */
+  readonly nodeId: string;
+  readonly schemaFiles: readonly SchemaFile[];
+  /**
+   * Whether row ownership is enforced for SQL writes and in the change stream. Defaults to false.
+   */
+  readonly hasOwnerRule?: boolean;
+  /**
+   * Whether to write cr-sqlite's metadata (clock rows) directly for merges and inserts. If false,
+   * cr-sqlite maintains all clocks, which takes twice as long. Defaults to true.
+   */
+  readonly writesRowsDirectly?: boolean;
+  /**
+   * Overrides how a table's triggers are recreated. By default only the triggers are replaced, for
+   * the reason given in `crsqlite/crr-triggers.ts`.
+   */
+  readonly renewTriggers?: RenewTriggers;
+  /** Time limit for client transactions and schema changes. Unlimited by default. */
+  readonly transactionMs?: number;
+  /**
+   * Size limits for deferred changes, which refer to tables or columns that the local schema does
+   * not have yet.
+   */
+  readonly keptLimits?: DeferredChangesLimits;
+}
+
+/** Time sources, which tests can replace. */
+export interface StoreClocks {
+  /** Monotonic milliseconds. */
+  readonly nowMs: () => number;
+  /** Unix milliseconds. */
+  readonly wallMs: () => number;
+}
+
+/** A disk or database file failure that affects all writes. */
+export interface StoreFault {
+  readonly code: string;
+  readonly message: string;
+}
+
+export interface StoreStats extends MaintenanceStats {
+  readonly apply: ApplyStats;
+  readonly stream: PublisherStats;
+  readonly kept: DeferredChangesStats;
+  readonly streamReaders: number;
+  /** Number of requests queued in the worker. */
+  readonly queued: number;
+  readonly dbVersion: number;
+  /** The storage failure that currently prevents writes, or null if none is known. */
+  readonly fault: StoreFault | null;
+  /** Number of transactions rolled back because they exceeded their time limit. */
+  readonly timeouts: number;
+  /**
+   * Number of records of deleted rows (tombstones) purged at this startup while moving to a new
+   * cluster ID.
+   */
+  readonly tombstonesCollected: number;
+  /** Number of WAL fsyncs performed on behalf of sync responses. */
+  readonly logSyncs: number;
+}
+
+/** Result of a schema change. */
+export interface SchemaResult {
+  readonly change: SchemaChange;
+  readonly commit: LocalCommit | null;
+  /** Number of rows changed by merging changes that had waited for this schema. */
+  readonly keptMerged: number;
+  /**
+   * The updated record of received versions, if versions that lost changes to the size limit were
+   * marked as missing again. Otherwise null.
+   */
+  readonly bookkeeping: ReadonlyMap<ActorId, ActorBookkeeping> | null;
+  /** See `Store.movedTables`. */
+  readonly movedTables: ReadonlySet<string>;
+}
+
+/**
+ * The components that depend on the table definitions. They are recreated after a schema change.
+ */
+interface Parts {
+  readonly tables: CrrTables;
+  readonly writer: LocalWriter;
+  readonly applier: Applier;
+  readonly server: VersionServer;
+  readonly objects: ObjectStore;
+  readonly owners: RowOwners | null;
+}
+
+interface Migration {
+  readonly parts: Parts;
+  readonly change: SchemaChange;
+  readonly commit: LocalCommit | null;
+  /**
+   * True if versions that lost changes to the size limit were marked as missing, so that they are
+   * requested again.
+   */
+  readonly isReopened: boolean;
+}
+
+export class Store {
+  readonly actorId: ActorId;
+  readonly databaseId: string;
+  readonly nodeId: string;
+  readonly ledger: Ledger;
+  /** Warnings about parts of the schema files that were ignored. */
+  schemaWarnings: readonly string[] = [];
+  readonly #deferred: DeferredChanges;
+  readonly #definitions: CheckDefinitions;
+  readonly #renewTriggers: RenewTriggers;
+  readonly publisher: ChangePublisher;
+  readonly #open: OpenDatabase;
+  readonly #database: Database.Database;
+  readonly #clocks: StoreClocks;
+  readonly #hooks: ApplyHooks;
+  readonly #ownFiles: readonly SchemaFile[];
+  readonly #maintenance: Maintenance;
+  readonly #log: WalFsync;
+  readonly #writesRowsDirectly: boolean;
+  readonly #hasOwnerRule: boolean;
+  readonly #limit: TimeLimit;
+  readonly #applyStats: ApplyStats[] = [];
+  #timeouts = 0;
+  #fault: StoreFault | null = null;
+  #parts: Parts;
+
+  /** Opens or creates the database and brings its schema up to date. */
+  constructor(options: StoreOptions, clocks: StoreClocks, hooks: ApplyHooks = {}) {
+    this.#hooks = hooks;
+    this.#ownFiles = options.schemaFiles.filter(({ isOwn = false }) => isOwn);
+    this.#open = openDatabase(options);
+    this.#database = this.#open.database;
+    this.#clocks = clocks;
+    this.#maintenance = new Maintenance(this.#database, options.path, () => this.ledger.lastLocal);
+    this.#log = new WalFsync(options.path, { isOff: options.synchronous === "full" });
+    this.actorId = this.#open.actorId;
+    this.databaseId = this.#open.databaseId;
+    this.nodeId = options.nodeId;
+    this.#hasOwnerRule = options.hasOwnerRule ?? false;
+    this.#limit = new TimeLimit(this.#open.deadline, options.transactionMs ?? 0, hooks);
+    this.#writesRowsDirectly = options.writesRowsDirectly ?? true;
+    try {
+      this.#renewTriggers =
+        options.renewTriggers ??
+        ((database, table) => renewTriggers(database, table, options.extensionPath));
+      this.ledger = new Ledger(this.#database, this.actorId);
+      this.#deferred = new DeferredChanges(this.#database, options.keptLimits);
+      this.#definitions = new CheckDefinitions(this.#database);
+      this.ledger.needsVersionRecovery = this.#open.run.needsVersionRecovery;
+      const { parts, commit } = this.#migrate(options.schemaFiles, 0n, null);
+      this.#parts = parts;
+      if (commit !== null) this.#log.committed();
+      parts.applier.applyDeferred();
+      this.publisher = new ChangePublisher(this.#publisherSource());
+    } catch (thrown) {
+      this.#maintenance.close();
+      this.#log.close();
+      this.#open.close();
+      throw toStoreError(thrown, "STORE_CORRUPT");
+    }
+  }
+
+  /**
+   * Applies the schema files. Existing rows of a table that becomes replicated are published as a
+   * local version. Deferred changes are merged if their table or column now exists. Versions that
+   * lost changes to the size limit are marked as missing again, in which case `bookkeeping` holds
+   * the updated state.
+   */
+  applySchema(files: readonly SchemaFile[], ts: bigint): SchemaResult {
+    const former = this.#parts;
+    const { parts, change, commit, isReopened } = this.#migrate(files, ts, former);
+    if (parts !== former) former.writer.close();
+    this.#parts = parts;
+    if (commit !== null) this.#log.committed();
+    const keptMerged = parts.applier.applyDeferred();
+    if (parts !== former) this.publisher.replaceSource(this.#publisherSource());
+    else if (keptMerged > 0) this.publisher.committed();
+    const bookkeeping = isReopened ? this.ledger.bookkeeping.snapshot() : null;
+    return { change, commit, keptMerged, bookkeeping, movedTables: this.movedTables };
+  }
+
+  /** Runs the statements as one local transaction. See `LocalWriter.transact`. */
+  transact(statements: readonly Statement[], ts: bigint, timeoutMs = 0): TransactionResult {
+    try {
+      const answer = this.#parts.writer.transact(statements, ts, timeoutMs);
+      if (answer.commit !== null) this.#committedOwn(answer.commit);
+      return answer;
+    } catch (thrown) {
+      if (toStoreError(thrown, "STORE_SQL").code === "STORE_TIMEOUT") this.#timeouts += 1;
+      throw thrown;
+    }
+  }
+
+  /** Merges the next time slice of a batch of received changesets. See `Applier.applySlice`. */
+  applySlice(job: ApplyJob, budgetMs: number): void {
+    const before = this.ledger.lastLocal;
+    const { stats } = this.#parts.applier;
+    const rowsBefore = stats.rowsChanged;
+    this.#parts.applier.applySlice(job, budgetMs);
+    if (this.ledger.lastLocal !== before) this.#committed(stats.rowsChanged - rowsBefore);
+  }
+
+  /**
+   * Unprefixed names of the built-in tables that were moved to a reserved name because a user table
+   * has the original name.
+   */
+  get movedTables(): ReadonlySet<string> {
+    return movedTables(this.#database);
+  }
+
+  /** Reads versions for sync responses. See `VersionServer.read`. */
+  get server(): VersionServer {
+    return this.#parts.server;
+  }
+
+  /**
+   * Calls `done` once all local commits are fsynced. Sync responses wait for this. See
+   * `WalFsync.whenSynced`.
+   */
+  whenDurable(done: (error: Error | null) => void): void {
+    this.#log.whenSynced(done);
+  }
+
+  /** The underlying connection, exposed so that tests can inspect tables. */
+  get databaseForTests(): Database.Database {
+    return this.#database;
+  }
+
+  get objects(): ObjectStore {
+    return this.#parts.objects;
+  }
+
+  /**
+   * Writes an object, such as a machine or app, in one replicated transaction. Returns null if no
+   * replicated row changed.
+   */
+  putObject<Kind extends ObjectKind>(
+    kind: Kind,
+    document: DocumentByKind[Kind],
+    ts: bigint,
+    conditions?: WriteConditions,
+  ): LocalCommit | null {
+    const writer = { ...conditions, nodeId: this.nodeId, nowMs: this.#clocks.wallMs() };
+    const { objects } = this.#parts;
+    const commit = this.#write(ts, () => {
+      objects.put(kind, document, writer);
+      if (kind === "nodes" && this.#hasOwnerRule) objects.register(this.actorId, writer);
+    });
+    // A transaction that changes no replicated row is rolled back, so the local check definitions
+    // must be written separately.
+    if (commit === null && "checks" in document) objects.putDefinitions(document);
+    return commit;
+  }
+
+  /** Patches an app's settings in one replicated transaction. See `ObjectStore.patchApp`. */
+  patchApp(
+    id: string,
+    patch: SettingsSwap,
+    ts: bigint,
+  ): { commit: LocalCommit | null; result: SwapResult } {
+    const writer = { nodeId: this.nodeId, nowMs: this.#clocks.wallMs() };
+    let result: SwapResult = "missing";
+    const commit = this.#write(ts, () => {
+      result = this.#parts.objects.patchApp(id, patch, writer);
+    });
+    return { commit, result };
+  }
+
+  /** Returns a page of this node's health check definitions. See `CheckDefinitions.page`. */
+  readChecks(after: CheckKey): CheckPage {
+    return this.#definitions.page(this.nodeId, after);
+  }
+
+  readOrigins(): Origin[] {
+    return readOrigins(this.#database, this.nodeId);
+  }
+
+  /** Records where an object came from. This is not replicated and creates no version. */
+  saveOrigin(origin: Origin): void {
+    try {
+      saveOrigin(this.#database, this.nodeId, origin);
+    } catch (thrown) {
+      throw toStoreError(thrown, "STORE_SQL");
+    }
+  }
+
+  /** Deletes an object, such as a machine or app, in one replicated transaction. */
+  deleteObject(
+    kind: ObjectKind,
+    id: string,
+    ts: bigint,
+    conditions?: WriteConditions,
+  ): { commit: LocalCommit | null; existed: boolean } {
+    const writer = { ...conditions, nodeId: this.nodeId, nowMs: this.#clocks.wallMs() };
+    let existed = false;
+    const commit = this.#write(ts, () => {
+      existed = this.#parts.objects.delete(kind, id, writer);
+    });
+    return { commit, existed };
+  }
+
+  /** Performs an action on an object in one replicated transaction. See `ObjectStore.act`. */
+  actOnObject(
+    action: ObjectAction,
+    ts: bigint,
+    conditions?: WriteConditions,
+  ): { commit: LocalCommit | null; existed: boolean } {
+    const writer = { ...conditions, nodeId: this.nodeId, nowMs: this.#clocks.wallMs() };
+    let existed = false;
+    const commit = this.#write(ts, () => {
+      existed = this.#parts.objects.act(action, writer);
+    });
+    return { commit, existed };
+  }
+
+  saveMembers(members: readonly MemberRecord[]): void {
+    saveMembers(this.#database, members);
+  }
+
+  loadMembers(): MemberRecord[] {
+    return loadMembers(this.#database);
+  }
+
+  /** The cluster ID stored by `saveClusterId`, or null if none is stored. */
+  get clusterId(): number | null {
+    return readClusterId(this.#database);
+  }
+
+  /** Persists the cluster ID across restarts. */
+  saveClusterId(clusterId: number): void {
+    saveClusterId(this.#database, clusterId);
+  }
+
+  /**
+   * True if this replica may have lost versions that its peers already have. Until
+   * `finishVersionRecovery` is called, writes fail with `STORE_BUSY` and the replica accepts its own
+   * versions from peers.
+   */
+  get needsVersionRecovery(): boolean {
+    return this.ledger.needsVersionRecovery;
+  }
+
+  /** True if the previous run did not shut down cleanly. */
+  get hadUncleanShutdown(): boolean {
+    return this.#open.run.hadUncleanShutdown;
+  }
+
+  /**
+   * Finishes the recovery of lost commits from peers, and allows writes again. `head` is the
+   * highest version of this actor that any peer reported, and new versions are numbered above it.
+   */
+  finishVersionRecovery(head: number): void {
+    const { ledger } = this;
+    this.#database.prepare("BEGIN IMMEDIATE").run();
+    ledger.begin();
+    try {
+      ledger.bookkeeping.recordHead(ledger.actorId, head);
+      ledger.save();
+      this.#open.run.finishRecovery();
+      this.#database.prepare("COMMIT").run();
+    } catch (thrown) {
+      if (this.#database.inTransaction) this.#database.prepare("ROLLBACK").run();
+      ledger.undo();
+      throw toStoreError(thrown, "STORE_BUSY");
+    }
+    ledger.needsVersionRecovery = false;
+  }
+
+  /**
+   * Requests a new actor ID (replica identity) at the next startup, for when no peer is available
+   * to recover lost commits from. See `crsqlite/renew-identity.ts`.
+   */
+  requestNewIdentity(): void {
+    requestRenewal(this.#database);
+  }
+
+  /**
+   * Compares the in-memory record of received versions with the database. See
+   * `maintenance/bookkeeping-check.ts`.
+   */
+  checkBookkeeping(): BookkeepingReport {
+    return checkBookkeeping(this.#consistencyContext());
+  }
+
+  /**
+   * Scans one slice of rows for values that belong to no recorded version. See
+   * `maintenance/bookkeeping-check.ts`.
+   */
+  checkRows(slice: RowSlice): RowsReport {
+    return checkRows(this.#consistencyContext(), slice);
+  }
+
+  /**
+   * Repairs the record of received versions both on disk and in memory. See
+   * `maintenance/bookkeeping-check.ts`.
+   */
+  repairBookkeeping(): {
+    repairs: BookkeepingRepair[];
+    bookkeeping: ReadonlyMap<ActorId, ActorBookkeeping>;
+  } {
+    const repaired = this.#database.transaction(() =>
+      repairBookkeeping(this.#consistencyContext()),
+    )();
+    this.ledger.bookkeeping.load(repaired.bookkeeping);
+    return repaired;
+  }
+
+  /** Returns the store's statistics. The worker passes in its queue length as `queued`. */
+  stats(queued: number): StoreStats {
+    const { stats: stream, readerCount: streamReaders } = this.publisher;
+    const apply = sumOf(this.#applyStats);
+    const dbVersion = this.ledger.lastLocal;
+    const timeouts = this.#timeouts;
+    const fault = this.#fault;
+    const { syncs: logSyncs } = this.#log;
+    const tombstonesCollected = this.#open.collected?.tombstones ?? 0;
+    const gauges = { streamReaders, queued, dbVersion, logSyncs, tombstonesCollected };
+    const { stats: kept } = this.#deferred;
+    return { apply, stream, kept, fault, timeouts, ...gauges, ...this.#maintenance.stats };
+  }
+
+  /** Records the error as the store's fault if it was caused by a full disk or a corrupt file. */
+  noteFailure(thrown: unknown): void {
+    const { code, message } = toStoreError(thrown, "STORE_SQL");
+    if (code === "STORE_FULL" || code === "STORE_CORRUPT") this.#fault = { code, message };
+  }
+
+  /**
+   * Clears a full-disk fault if a test write, which is rolled back, now succeeds. A corruption
+   * fault is never cleared.
+   */
+  retryAfterFailure(): void {
+    if (this.#fault?.code !== "STORE_FULL") return;
+    try {
+      assertDiskSpace(this.#database);
+      this.#fault = null;
+    } catch (thrown) {
+      this.noteFailure(thrown);
+    }
+  }
+
+  /** Frees SQLite's page cache. The pages remain in the operating system's cache. */
+  releaseMemory(): void {
+    this.#database.pragma("shrink_memory");
+  }
+
+  /** Closes the database and releases the lock. */
+  close(): void {
+    this.publisher.close();
+    this.#maintenance.close();
+    this.#log.close();
+    this.#parts.writer.close();
+    this.#open.close();
+  }
+
+  /**
+   * Applies a schema change in one transaction. Reuses the `former` components if no table or
+   * column was added.
+   */
+  #migrate(files: readonly SchemaFile[], ts: bigint, former: Parts | null): Migration {
+    const schema = readSchema(this.#withOwn(files), movedTables(this.#database));
+    this.schemaWarnings = schema.warnings;
+    this.#database.prepare("BEGIN IMMEDIATE").run();
+    this.ledger.begin();
+    try {
+      const raise = this.#database.prepare("SELECT crsql_next_db_version(?)").pluck();
+      // The result can be higher than requested, because cr-sqlite also counts transactions that
+      // wrote nothing.
+      const local = Number(raise.get(BigInt(this.ledger.lastLocal + 1)));
+      const change = this.#limit.run("the schema change", 0, () =>
+        applySchema(this.#database, schema, this.#renewTriggers),
+      );
+      const parts = former === null || hasChanged(change) ? this.#createParts() : former;
+      const commit = parts.writer.record(local, ts);
+      const isReopened = hasChanged(change) && this.#requestTruncatedAgain();
+      this.ledger.save();
+      this.#database.prepare("COMMIT").run();
+      return { parts, change, commit, isReopened };
+    } catch (thrown) {
+      if (this.#database.inTransaction) this.#database.prepare("ROLLBACK").run();
+      this.ledger.undo();
+      throw toStoreError(thrown, "STORE_SCHEMA");
+    }
+  }
+
+  /**
+   * Prepends the built-in schema files if `files` has only user files. They are needed to detect
+   * user tables that collide with built-in names.
+   */
+  #withOwn(files: readonly SchemaFile[]): readonly SchemaFile[] {
+    const own = files.some(({ isOwn = false }) => isOwn) ? [] : this.#ownFiles;
+    return [...own, ...files];
+  }
+
+  #write(ts: bigint, work: () => void): LocalCommit | null {
+    const commit = this.#parts.writer.write(ts, work);
+    if (commit !== null) this.#committedOwn(commit);
+    return commit;
+  }
+
+  /**
+   * Marks truncated versions as missing, because the new schema may accept their discarded changes.
+   * Returns true if there were any.
+   */
+  #requestTruncatedAgain(): boolean {
+    const cut = this.#deferred.allTruncated();
+    for (const { actorId, version } of cut) {
+      this.ledger.bookkeeping.recordMissing(actorId, { start: version, end: version });
+    }
+    return cut.length > 0;
+  }
+
+  #committedOwn({ lastSeq, changesets }: LocalCommit): void {
+    this.#definitions.forget(changesets);
+    this.#log.committed();
+    this.#committed(lastSeq + 1);
+  }
+
+  #committed(changes: number): void {
+    this.#maintenance.committed(changes);
+    this.publisher.committed();
+  }
+
+  #createParts(): Parts {
+    const database = this.#database;
+    const { ledger } = this;
+    const { nowMs } = this.#clocks;
+    const tables = readCrrTables(database);
+    this.#definitions.tablesChanged();
+    const rows = new VersionRowReader(database, tables);
+    const isDirect = this.#writesRowsDirectly;
+    const shared = { database, tables, ledger, isDirect, nowMs, hooks: this.#hooks };
+    const applier = new Applier({ ...shared, kept: this.#deferred });
+    this.#applyStats.push(applier.stats);
+    const owners = this.#hasOwnerRule ? new RowOwners(database, tables) : null;
+    const ownerTriggers = owners && new OwnerTriggers(database, tables, this.nodeId);
+    return {
+      tables,
+      writer: new LocalWriter({ ...shared, rows, limit: this.#limit, ownerTriggers }),
+      applier,
+      server: new VersionServer({ ...shared, kept: this.#deferred, rows }),
+      objects: new ObjectStore(database, this.#definitions, owners),
+      owners,
+    };
+  }
+
+  #consistencyContext() {
+    const { tables } = this.#parts;
+    return { database: this.#database, tables, bookkeeping: this.ledger.bookkeeping.snapshot() };
+  }
+
+  #publisherSource() {
+    const { ledger, databaseId } = this;
+    const database = this.#database;
+    const { tables, owners } = this.#parts;
+    const rows = new RowReader({ database, tables, ledger, owners });
+    const position = (): number => ledger.lastLocal;
+    return { database, tables, rows, databaseId, position, retainedFrom: () => 0 };
+  }
+}
+
+function hasChanged(change: SchemaChange): boolean {
+  return change.tablesCreated + change.tablesAdopted + change.columnsAdded > 0;
+}
+
+function sumOf(all: readonly ApplyStats[]): ApplyStats {
+  const sum: ApplyStats = {
+    slices: 0,
+    slicesOverBudget: 0,
+    slicesRetried: 0,
+    changesetsRefused: 0,
+    rowsChanged: 0,
+    rowsWrittenDirectly: 0,
+    keptRefused: 0,
+  };
+  const names = Object.keys(sum) as (keyof ApplyStats)[];
+  for (const stats of all) for (const name of names) sum[name] += stats[name];
+  return sum;
+}

@@ -1,0 +1,393 @@
+/**
+ * Runs this replica's write transactions. Each transaction becomes one local version (a numbered,
+ * replicated transaction), or none if it changed nothing.
+ *
+ * cr-sqlite's triggers ignore columns whose value is unchanged, and `../crsqlite/unchanged-rows.ts`
+ * removes the other changes that have no net effect. After the statements have run, the remaining
+ * changes are read back by the transaction's local `db_version`. If there are none, the transaction
+ * is rolled back and uses no version number.
+ */
+import type Database from "better-sqlite3";
+import { chunkVersion } from "../../core/wire/chunker.ts";
+import type { LocalCommit, SqlValue, Statement, TransactionResult } from "../../types.ts";
+import type { ApplyHooks } from "../merge/apply.ts";
+import { columnList, columnNames, type CrrTables } from "../crsqlite/crr-tables.ts";
+import { isStorageFailure, storeError, toStoreError } from "../errors.ts";
+import type { Ledger } from "../merge/ledger.ts";
+import { guessInsert, NewRows, type InsertGuess } from "../crsqlite/new-rows.ts";
+import { withNamesInFile } from "../schema/own-tables.ts";
+import { isOwnershipViolation, type OwnerTriggers } from "./owner-triggers.ts";
+import {
+  firstKeyword,
+  internalName,
+  quoteName,
+  tokenize,
+  isInternalName,
+  type SqlToken,
+} from "../sql/sql-text.ts";
+import type { TimeLimit } from "./time-limit.ts";
+import { mayBeUnchanged, UnchangedRows } from "../crsqlite/unchanged-rows.ts";
+import type { InsertedRows, VersionRowReader, VersionRows } from "../crsqlite/version-rows.ts";
+
+export interface WriterContext {
+  readonly database: Database.Database;
+  readonly tables: CrrTables;
+  readonly ledger: Ledger;
+  readonly rows: VersionRowReader;
+  readonly limit: TimeLimit;
+  readonly hooks: ApplyHooks;
+  /** Null if row ownership is not enforced. */
+  readonly ownerTriggers: OwnerTriggers | null;
+  /** Whether to write cr-sqlite's metadata for new rows directly. See `../crsqlite/new-rows.ts`. */
+  readonly isDirect: boolean;
+  /** Monotonic milliseconds. */
+  readonly nowMs: () => number;
+}
+
+/** Runs local transactions. Must be recreated after a schema change. */
+export class LocalWriter {
+  readonly #context: WriterContext;
+  readonly #statements: Statements;
+  readonly #unchanged: UnchangedRows;
+  readonly #newRows: NewRows | null;
+  /**
+   * Bounded cache of clients' prepared statements, keyed by SQL text. The oldest entry is evicted
+   * first.
+   */
+  readonly #prepared = new Map<string, Prepared>();
+
+  constructor(context: WriterContext) {
+    this.#context = context;
+    createKeyUpdateTriggers(context.database, context.tables);
+    this.#statements = prepareStatements(context.database);
+    this.#unchanged = new UnchangedRows(context.database, context.tables);
+    this.#newRows = context.isDirect ? new NewRows(context.database, context.tables) : null;
+  }
+
+  /**
+   * Runs SQL statements atomically within `timeoutMs`, or within the store's time limit if it is 0.
+   * Throws `STORE_SQL` or `STORE_OWNER` with the number of the failing statement, `STORE_TIMEOUT`,
+   * or a storage error. Nothing is changed after a failure.
+   */
+  transact(statements: readonly Statement[], ts: bigint, timeoutMs = 0): TransactionResult {
+    const { nowMs, limit, ownerTriggers, rows } = this.#context;
+    const startedMs = nowMs();
+    const results: { rowsAffected: number; timeMs: number }[] = [];
+    let inserted: readonly InsertedRows[] | null = null;
+    const runAll = (): void => {
+      this.#newRows?.begin();
+      for (const [index, statement] of statements.entries()) {
+        const statementMs = nowMs();
+        const rowsAffected = this.#run(statement, index);
+        results.push({ rowsAffected, timeMs: nowMs() - statementMs });
+      }
+      inserted = this.#newRows?.end() ?? null;
+      this.#assertSize();
+    };
+    const work = (): void => limit.run("the transaction", timeoutMs, runAll);
+    const commit = this.#write(ts, (local) => {
+      if (ownerTriggers === null) work();
+      else ownerTriggers.enforce(work);
+      return inserted === null ? this.#changesOf(local) : rows.readInserted(inserted);
+    });
+    return { results, timeMs: nowMs() - startedMs, commit };
+  }
+
+  /** Rejects a transaction that is too large, because all its changes are read back into memory. */
+  #assertSize(): void {
+    const changes = Number(this.#statements.changeCount.get());
+    if (changes <= CHANGES_MAX) return;
+    const [number, most] = [changes, CHANGES_MAX].map((count) => count.toLocaleString("en"));
+    const text =
+      `the transaction changes ${number} column values, but the limit is ${most}; split it` +
+      " into smaller transactions";
+    throw storeError("STORE_SQL", text);
+  }
+
+  /**
+   * Runs `work` in a transaction and records its changes as the next local version. Returns null if
+   * nothing changed. If `work` throws, the transaction is rolled back and the error is rethrown.
+   */
+  write(ts: bigint, work: () => void): LocalCommit | null {
+    return this.#write(ts, (local) => {
+      work();
+      return this.#changesOf(local);
+    });
+  }
+
+  /**
+   * Runs `work` in a transaction. `work` receives the transaction's local `db_version` and returns
+   * the changes that it made.
+   */
+  #write(ts: bigint, work: (local: number) => VersionRows): LocalCommit | null {
+    const { ledger } = this.#context;
+    if (ledger.needsVersionRecovery) throw recoveryPendingError();
+    const statements = this.#statements;
+    try {
+      statements.begin.run();
+    } catch (thrown) {
+      throw toStoreError(thrown, "STORE_BUSY");
+    }
+    ledger.begin();
+    try {
+      const local = Number(statements.raiseNumber.get(BigInt(ledger.lastLocal + 1)));
+      const commit = this.#record(local, ts, work(local));
+      this.#context.hooks.progressed?.();
+      if (commit === null) {
+        this.#rollBack();
+        return null;
+      }
+      ledger.save();
+      statements.commit.run();
+      return commit;
+    } catch (thrown) {
+      this.#rollBack();
+      throw toStoreError(thrown, "STORE_SQL");
+    }
+  }
+
+  /**
+   * Records the locally written rows at `db_version` `local` as the next version. Returns null if
+   * there are none.
+   */
+  record(local: number, ts: bigint): LocalCommit | null {
+    return this.#record(local, ts, this.#context.rows.read(local, OWN_ORDINAL));
+  }
+
+  #record(local: number, ts: bigint, { changes, lastSeq }: VersionRows): LocalCommit | null {
+    const { ledger } = this.#context;
+    if (changes.length === 0) return null;
+    if (ledger.needsVersionRecovery) throw recoveryPendingError();
+    const { actorId } = ledger;
+    const version = ledger.bookkeeping.head(actorId) + 1;
+    ledger.recordVersion({ local, actorId, version, lastSeq, ts });
+    ledger.bookkeeping.recordComplete(actorId, { start: version, end: version });
+    const changesets = chunkVersion({ actorId, version, changes, lastSeq, ts });
+    return { version, lastSeq, ts, changesets };
+  }
+
+  /**
+   * Releases the writer's resources. Call this before closing the database or replacing the writer.
+   */
+  close(): void {
+    this.#unchanged.close();
+  }
+
+  /** Returns the transaction's changes, after removing those that have no net effect. */
+  #changesOf(local: number): VersionRows {
+    const { rows, hooks } = this.#context;
+    const found = rows.read(local, OWN_ORDINAL);
+    hooks.progressed?.();
+    if (!mayBeUnchanged(found)) return found;
+    this.#unchanged.restoreClocks(found.changes);
+    return rows.read(local, OWN_ORDINAL);
+  }
+
+  #rollBack(): void {
+    this.#newRows?.abort();
+    if (this.#context.database.inTransaction) this.#statements.rollback.run();
+    this.#context.ledger.undo();
+  }
+
+  #run(statement: Statement, index: number): number {
+    const prefix = `statement ${index + 1}`;
+    try {
+      const { prepared, guess, mayUpdate } = this.#prepare(statement.sql);
+      const params = bindable(statement.params);
+      const rowsAffected = (): number => this.#changedBy(prepared, params);
+      const changed =
+        this.#newRows === null ? rowsAffected() : this.#newRows.run(guess, rowsAffected);
+      return mayUpdate && this.#newRows?.wasNew !== true ? changed + this.#moved() : changed;
+    } catch (thrown) {
+      const error = toStoreError(thrown, "STORE_SQL");
+      if (isStorageFailure(error)) throw error;
+      const code = error.code === "STORE_STATEMENT" ? error.code : "STORE_SQL";
+      throw storeError(
+        isOwnershipViolation(error) ? "STORE_OWNER" : code,
+        `${prefix}: ${error.message}`,
+        {
+          cause: error,
+          details: { index },
+        },
+      );
+    }
+  }
+
+  #changedBy(prepared: Database.Statement, params: unknown[]): number {
+    if (!prepared.reader) return prepared.run(...params).changes;
+    // Run a SELECT, or a write with RETURNING, to completion and discard its rows.
+    for (const _row of prepared.iterate(...params)) continue;
+    return prepared.readonly ? 0 : Number(this.#statements.changes.get());
+  }
+
+  /**
+   * Returns the number of rows whose primary key the last statement changed. SQLite omits them from
+   * its change count.
+   */
+  #moved(): number {
+    const moved = Number(this.#statements.moved.get());
+    if (moved > 0) this.#statements.forgetMoved.run();
+    return moved;
+  }
+
+  #prepare(sql: string): Prepared {
+    const known = this.#prepared.get(sql);
+    if (known !== undefined && !known.prepared.busy) return known;
+    const { database, tables } = this.#context;
+    checkStatement(database, sql);
+    const inFile = withNamesInFile(database, sql);
+    const prepared = {
+      prepared: database.prepare(inFile),
+      guess: guessInsert(inFile, tables),
+      mayUpdate: /update/i.test(sql),
+    };
+    if (this.#prepared.size >= PREPARED_MAX) {
+      const oldest = this.#prepared.keys().next();
+      if (oldest.done !== true) this.#prepared.delete(oldest.value);
+    }
+    this.#prepared.set(sql, prepared);
+    return prepared;
+  }
+}
+
+interface Prepared {
+  readonly prepared: Database.Statement;
+  readonly guess: InsertGuess;
+  readonly mayUpdate: boolean;
+}
+
+function recoveryPendingError(): Error {
+  return storeError(
+    "STORE_BUSY",
+    "a power failure or database restore may have lost local commits that peers already" +
+      " have; writes are paused until the peers have been queried, so retry shortly",
+  );
+}
+
+/**
+ * Rejects statements that do anything other than read or write rows, and statements that refer to
+ * the store's internal tables or cr-sqlite's functions. Throws `STORE_STATEMENT` or `STORE_SQL`.
+ */
+function checkStatement(database: Database.Database, sql: string): void {
+  const tokens = tokenize(sql);
+  const keyword = firstKeyword(tokens);
+  if (!ALLOWED.has(keyword)) {
+    const found = keyword === "" ? "an empty statement" : keyword;
+    throw storeError(
+      LOCAL.has(keyword) ? "STORE_STATEMENT" : "STORE_SQL",
+      `${found} is not allowed: only INSERT, REPLACE, UPDATE, DELETE, SELECT, WITH, VALUES`,
+    );
+  }
+  let names: ReadonlySet<string> | undefined;
+  // Quoted text such as 'sqlite_app' is an ordinary value unless a table or function has that name.
+  const mayBeName = ({ kind, text }: SqlToken): boolean =>
+    kind === "word" ||
+    (isInternalName(text) && (names ??= definedNames(database)).has(text.toLowerCase()));
+  const internal = internalName(tokens.filter(mayBeName));
+  if (internal !== null)
+    throw storeError("STORE_SQL", `${internal} is internal and cannot be used in a statement`);
+}
+
+/** Returns the lowercase names of the connection's tables, virtual table modules and functions. */
+function definedNames(database: Database.Database): Set<string> {
+  const sql =
+    "SELECT name FROM pragma_table_list UNION SELECT name FROM pragma_module_list" +
+    " UNION SELECT name FROM pragma_function_list UNION VALUES ('sqlite_master'), ('sqlite_temp_master')";
+  const names = database.prepare<[], string>(sql).pluck().all();
+  return new Set(names.map((name) => name.toLowerCase()));
+}
+
+/**
+ * Converts parameters to the form that the driver binds, stripping the `:`, `@` or `$` prefix from
+ * names.
+ */
+export function bindable(params: Statement["params"]): unknown[] {
+  if (params === undefined) return [];
+  if (isList(params)) return [...params];
+  const named: Record<string, SqlValue> = {};
+  for (const [name, value] of Object.entries(params)) named[name.replace(/^[:@$]/, "")] = value;
+  return [named];
+}
+
+function isList(params: NonNullable<Statement["params"]>): params is readonly SqlValue[] {
+  return Array.isArray(params);
+}
+
+/**
+ * Creates triggers that turn an update of a primary key into a delete and an insert, and count
+ * those rows. Otherwise peers would receive the new key with NULL values, because cr-sqlite moves
+ * the old row's clocks without giving them a new version. The triggers are temporary, so the
+ * database file is unaffected.
+ *
+ * The triggers must not call JavaScript functions. When a thread is terminated, its connection is
+ * closed after the JavaScript runtime has shut down (`bin/setup/sql-deadline.c`), and SQLite would
+ * free such functions only then.
+ */
+function createKeyUpdateTriggers(database: Database.Database, tables: CrrTables): void {
+  database.exec("CREATE TEMP TABLE IF NOT EXISTS __patina_moved AS SELECT 0 AS keys");
+  for (const table of tables.values()) {
+    const name = quoteName(table.name);
+    const keys = table.keys.map((key) => quoteName(key.name));
+    const differs = keys.map((key) => `NEW.${key} IS NOT OLD.${key}`).join(" OR ");
+    const isOld = keys.map((key) => `${key} = OLD.${key}`).join(" AND ");
+    const columns = [...table.keys, ...table.values];
+    const trigger = quoteName(`${table.name}__patina_key`);
+    database.exec(
+      `DROP TRIGGER IF EXISTS temp.${trigger};` +
+        `CREATE TEMP TRIGGER ${trigger} BEFORE UPDATE OF ${keys.join(", ")}` +
+        ` ON main.${name} WHEN ${differs} BEGIN DELETE FROM ${name} WHERE ${isOld};` +
+        ` INSERT INTO ${name} (${columnNames(columns)}) VALUES (${columnList(columns, "NEW")});` +
+        // RAISE(IGNORE) skips the original update for this row only.
+        " UPDATE __patina_moved SET keys = keys + 1; SELECT RAISE(IGNORE); END",
+    );
+  }
+}
+
+/** The ordinal of this replica in crsql_site_id. */
+const OWN_ORDINAL = 0n;
+const ALLOWED: ReadonlySet<string> = new Set([
+  "INSERT",
+  "REPLACE",
+  "UPDATE",
+  "DELETE",
+  "SELECT",
+  "WITH",
+  "VALUES",
+]);
+/** Statements that are valid SQL but whose effect would not be replicated. */
+const LOCAL: ReadonlySet<string> = new Set([
+  "ALTER",
+  "ANALYZE",
+  "ATTACH",
+  "CREATE",
+  "DETACH",
+  "DROP",
+  "PRAGMA",
+  "REINDEX",
+  "VACUUM",
+]);
+/**
+ * Maximum number of column changes in a local transaction, which uses about 400 MB during the
+ * commit. Versions from peers are not subject to this limit.
+ */
+const CHANGES_MAX = 1_000_000;
+/**
+ * Maximum number of cached prepared statements, enough for all the statements that a client sends
+ * repeatedly.
+ */
+const PREPARED_MAX = 256;
+
+type Statements = ReturnType<typeof prepareStatements>;
+
+function prepareStatements(database: Database.Database) {
+  return {
+    begin: database.prepare("BEGIN IMMEDIATE"),
+    commit: database.prepare("COMMIT"),
+    rollback: database.prepare("ROLLBACK"),
+    changes: database.prepare("SELECT changes()").pluck(),
+    moved: database.prepare("SELECT keys FROM __patina_moved").pluck(),
+    forgetMoved: database.prepare("UPDATE __patina_moved SET keys = 0"),
+    changeCount: database.prepare("SELECT crsql_get_seq()").pluck(),
+    raiseNumber: database.prepare("SELECT crsql_next_db_version(?)").pluck(),
+  };
+}

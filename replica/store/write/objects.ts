@@ -1,0 +1,629 @@
+/**
+ * Reads and writes the platform's objects (nodes, apps, hostnames, and machines with their services
+ * and checks) as complete documents, as the HTTP API and the publisher supply them. Only columns
+ * that differ are written.
+ *
+ * A row belongs to the node that first wrote it, and a write by another node fails with
+ * `STORE_OWNER` unless that node takes the row over. The API validates documents. This module checks
+ * only for input that would damage the database.
+ */
+import type Database from "better-sqlite3";
+import { BLOCK_LIST_ROWS, type BlockListChange, changeColumns } from "#base/block-list.ts";
+import { CORDON_CHECK, isCordonCheck } from "#base/cordon.ts";
+import { REGISTRATION_PREFIX, registrationToId } from "../../core/change-stream/owner-rule.ts";
+import type { CheckDefinition } from "./check-definition.ts";
+import type { ActorId, SqlValue } from "../../types.ts";
+import { keyOf, type CheckDefinitions } from "./check-definitions.ts";
+import { storeError } from "../errors.ts";
+import { reservedName, withNamesInFile } from "../schema/own-tables.ts";
+import type { RowOwners } from "../change-stream/row-owners.ts";
+import { quoteName, hideFromPlanner } from "../sql/sql-text.ts";
+import { LONG_ROW_PREFIX } from "#base/long-settings.ts";
+import { isPortClaim } from "#base/tcp-claims.ts";
+import { isVersionRow, VERSION_ROW } from "#base/machine-version.ts";
+import { longRowOfApp, splitSettings } from "./long-settings-rows.ts";
+import {
+  assertExpected,
+  assertPortIsFree,
+  notOwnerError,
+  type ObjectAction,
+  type WriteConditions,
+} from "./write-conditions.ts";
+import { readTlsMode, type TlsMode, writeTlsMode } from "./hostname-tls.ts";
+
+/** The kinds of object, named as in the API's paths. */
+export type ObjectKind = "nodes" | "apps" | "hostnames" | "machines";
+
+/**
+ * A worker host or an edge. `actorId` identifies its replica, and the coordinates are in degrees.
+ */
+export interface NodeDocument {
+  readonly id: string;
+  readonly actorId: string;
+  readonly region: string;
+  /** `worker` or `edge`. */
+  readonly kind: string;
+  readonly latitude: number | null;
+  readonly longitude: number | null;
+  readonly address: string;
+}
+
+export interface AppDocument {
+  readonly id: string;
+  readonly name: string;
+  /**
+   * Service that handles hostnames without a service of their own. Absent or null if there is none.
+   */
+  readonly defaultService?: string | null;
+  /** The app's settings as JSON. Absent or null if it has none. */
+  readonly settings?: string | null;
+}
+
+/** A compare-and-swap of the column `apps.settings`. */
+export interface SettingsSwap {
+  readonly before: string | null;
+  readonly after: string | null;
+}
+
+export type SwapResult = "written" | "stale" | "missing";
+
+/** A hostname that routes to an app. `id` is the hostname itself. */
+export interface HostnameDocument {
+  readonly id: string;
+  readonly appId: string;
+  /** Target service as `appId/name`. Absent or null if the hostname does not specify one. */
+  readonly service?: string | null;
+  /** Absent if the hostname uses the platform's default. */
+  readonly tls?: TlsMode;
+}
+
+/** A machine with all its services and health checks. */
+export interface MachineDocument {
+  readonly id: string;
+  readonly appId: string;
+  readonly region: string;
+  readonly state: string;
+  /** The release that the machine runs, by which traffic can be split. */
+  readonly version?: string;
+  readonly services: readonly ServiceDocument[];
+  readonly checks: readonly CheckDocument[];
+}
+
+/**
+ * A port on a machine that receives traffic. The limits count requests in flight, and 0 means
+ * unlimited.
+ */
+export interface ServiceDocument {
+  readonly name: string;
+  /** `IP:port`. The publisher also accepts `name:port`, and resolves it before storing it. */
+  readonly address: string;
+  /** The stored address, if the publisher returns a DNS name in `address`. Ignored on write. */
+  readonly resolvedAddress?: string;
+  readonly protocol: string;
+  readonly softLimit: number;
+  readonly hardLimit: number;
+}
+
+export interface CheckDocument {
+  readonly service: string;
+  readonly name: string;
+  /**
+   * The check's status. It is ignored on write if the check has a definition, because `patina
+   * agent` then maintains the status.
+   */
+  readonly status: string;
+  /** How `patina agent` runs the check. If absent, the machine's publisher reports the status. */
+  readonly definition?: CheckDefinition;
+}
+
+export interface DocumentByKind {
+  readonly nodes: NodeDocument;
+  readonly apps: AppDocument;
+  readonly hostnames: HostnameDocument;
+  readonly machines: MachineDocument;
+}
+
+/** A stored document with its owner and the time of its last change, in Unix milliseconds. */
+export type StoredObject<Kind extends ObjectKind = ObjectKind> = DocumentByKind[Kind] & {
+  readonly nodeId: string;
+  readonly updatedAtMs: number;
+  /** When a machine was cordoned (closed to new requests). Absent if it is not. */
+  readonly cordonedAtMs?: number;
+};
+
+/** The identity and timestamp to record for a write. */
+export interface ObjectWriter extends WriteConditions {
+  /** The node that this replica runs on, which becomes the owner of the written rows. */
+  readonly nodeId: string;
+  /** Time of the write, in Unix milliseconds. */
+  readonly nowMs: number;
+}
+
+export interface ListRequest {
+  /** Return only IDs that sort after this one. An empty string starts at the beginning. */
+  readonly after: string;
+  readonly limit: number;
+  /**
+   * Return only this app's machines or hostnames. The result is then unordered and `after` is
+   * ignored, unless `isPaged` is set.
+   */
+  readonly appId?: string;
+  /** Sorts and pages an app's objects, which takes time in proportion to their total number. */
+  readonly isPaged?: boolean;
+}
+
+/** Reads and writes objects. Writes must run inside the caller's transaction. */
+export class ObjectStore {
+  readonly #database: Database.Database;
+  readonly #definitions: CheckDefinitions;
+  /** Null if per-column ownership checks are disabled. */
+  readonly #owners: RowOwners | null;
+  readonly #statements = new Map<string, Database.Statement>();
+
+  constructor(
+    database: Database.Database,
+    definitions: CheckDefinitions,
+    owners: RowOwners | null,
+  ) {
+    this.#owners = owners;
+    this.#database = database;
+    this.#definitions = definitions;
+  }
+
+  /**
+   * Creates or updates an object, writing only the differences. Throws `STORE_OWNER` or
+   * `STORE_OBJECT`.
+   */
+  put<Kind extends ObjectKind>(
+    kind: Kind,
+    document: DocumentByKind[Kind],
+    writer: ObjectWriter,
+  ): void {
+    const shape = SHAPES[kind];
+    const { id } = document;
+    if (id === "") throw storeError("STORE_OBJECT", "the ID must not be empty");
+    if (kind === "hostnames" && isPortClaim(id))
+      assertPortIsFree(this.get("hostnames", id), document as HostnameDocument);
+    this.#checkOwner(kind, id, writer);
+    const isRunning = isMachine(kind, document) && this.#isStarted(id);
+    const values = rowValues(shape, document, kind === "nodes" ? null : writer.nodeId);
+    const row = { table: kind, key: [id], keyColumns: [shape.key], values, writer };
+    if (kind === "hostnames") this.#putTls(id, document as HostnameDocument, writer);
+    if (kind === "apps") this.#putApp(id, row);
+    else this.#putRow(row);
+    if (isMachine(kind, document)) this.#putMachineParts(document, writer, isRunning);
+  }
+
+  /**
+   * Replaces an app's settings if they are still `before`. An app without a row gets one if a hostname or a
+   * machine refers to it. Throws `STORE_OWNER`.
+   */
+  patchApp(id: string, { before, after }: SettingsSwap, writer: ObjectWriter): SwapResult {
+    const isNamedBy = (kind: ObjectKind): boolean =>
+      this.list(kind, { appId: id, after: "", limit: 1 }).length > 0;
+    const hasRow = this.#checkOwner("apps", id, writer);
+    if (!hasRow && !isNamedBy("hostnames") && !isNamedBy("machines")) return "missing";
+    // Patching would republish the other host's values as if the owner had written them.
+    if (this.#owners?.hasForeignColumn({ table: "apps", key: [id] }, writer.nodeId) === true) {
+      throw storeError(
+        "STORE_OWNER",
+        `another host has modified app ${id}; publish the complete app before patching it`,
+      );
+    }
+    const app: AppDocument = this.get("apps", id) ?? { id, name: "" };
+    if ((app.settings ?? null) !== before) return "stale";
+    this.put("apps", { ...app, settings: after }, writer);
+    return "written";
+  }
+
+  /** Carries out an action. Returns false if the object does not exist. */
+  act(action: ObjectAction, writer: ObjectWriter): boolean {
+    if (action.kind === "blockList") return this.#changeBlockList(action.change, writer);
+    const { id } = action;
+    const kind = action.kind === "cordon" ? "machines" : action.objectKind;
+    if (!this.#checkOwner(kind, id, writer)) return false;
+    if (action.kind === "cordon") {
+      const key = [id, CORDON_CHECK.service, CORDON_CHECK.name];
+      const values = { node_id: writer.nodeId, status: "critical" };
+      if (!action.isCordoned) this.#prepare(DELETE_CHECK).run(...key);
+      else this.#putRow({ table: "checks", key, keyColumns: CHECK_KEY, values, writer });
+      return true;
+    }
+    const stored = this.get(kind, id) as StoredObject<typeof kind>;
+    const longId = kind === "apps" ? longRowOfApp(id, this.#settingsOf(id)) : "";
+    const row = { node_id: stored.nodeId };
+    const rows = [id, longId].filter(Boolean).map((key) => ({ table: kind, key: [key], row }));
+    const verdict = this.#owners?.checkOwnership(rows).find(({ refusal }) => refusal !== undefined);
+    // Copying the row would legitimize values that a host other than the owner wrote.
+    if (verdict !== undefined) {
+      const hint = "publish the complete object with PUT and ?take_over=true";
+      throw storeError("STORE_OWNER", `${kind} ${id}: ${verdict.refusal}; ${hint}`);
+    }
+    this.put(kind, stored, writer);
+    return true;
+  }
+
+  /**
+   * Registers an actor (replica identity) as belonging to this host, so that its writes remain
+   * trusted after the host gets a new actor ID.
+   */
+  register(actorId: ActorId, writer: ObjectWriter): void {
+    const key = [registrationToId({ actorId, nodeId: writer.nodeId })];
+    this.#putRow({ table: "nodes", key, keyColumns: ["id"], values: { kind: "actor" }, writer });
+  }
+
+  /**
+   * Writes a machine's check definitions, which are not replicated. Does not require a transaction.
+   */
+  putDefinitions({ id, checks }: MachineDocument): void {
+    this.#definitions.replace(id, checks);
+  }
+
+  /**
+   * Deletes an object, including a machine's services and checks. Returns false if it did not
+   * exist. Throws `STORE_OWNER`.
+   */
+  delete(kind: ObjectKind, id: string, writer: ObjectWriter): boolean {
+    if (!this.#checkOwner(kind, id, writer)) return false;
+    const { key } = SHAPES[kind];
+    const longId = kind === "apps" ? longRowOfApp(id, this.#settingsOf(id)) : "";
+    if (kind === "hostnames") this.#putTls(id, null, writer);
+    this.#prepare(`DELETE FROM ${reservedName(kind)} WHERE ${quoteName(key)} = ?`).run(id);
+    if (longId !== "") this.#prepare(DELETE_APP).run(longId);
+    if (kind === "machines") {
+      this.#prepare("DELETE FROM patina_services WHERE machine_id = ?").run(id);
+      this.#prepare("DELETE FROM patina_checks WHERE machine_id = ?").run(id);
+    }
+    return true;
+  }
+
+  get<Kind extends ObjectKind>(kind: Kind, id: string): StoredObject<Kind> | null {
+    const { key } = SHAPES[kind];
+    const row = this.#prepare(
+      `SELECT * FROM ${reservedName(kind)} WHERE ${quoteName(key)} = ?`,
+    ).get(id);
+    return row === undefined ? null : this.#toObject<Kind>(kind, toRow(row));
+  }
+
+  /** Returns a page of objects, ordered by ID unless filtered by app. */
+  list<Kind extends ObjectKind>(kind: Kind, request: ListRequest): StoredObject<Kind>[] {
+    const key = quoteName(SHAPES[kind].key);
+    const { appId, after, limit } = request;
+    const prefix = HIDDEN_PREFIXES[kind];
+    const visible = prefix === undefined ? "" : ` AND id NOT GLOB '${prefix}*'`;
+    // The unary plus keeps SQLite on the app's index, instead of scanning the table in key order.
+    const [ofApp, values] = request.isPaged
+      ? [`app_id = ? AND +${key} > ? ORDER BY +${key}`, [appId, after]]
+      : ["app_id = ?", [appId]];
+    const where = appId === undefined ? `${key} > ?${visible} ORDER BY ${key}` : ofApp;
+    const rows = this.#prepare(
+      `SELECT * FROM ${reservedName(kind)} WHERE ${where} LIMIT ${hideFromPlanner("?")}`,
+    ).all(...(appId === undefined ? [after] : values), BigInt(limit));
+    return rows.map((row) => this.#toObject<Kind>(kind, toRow(row)));
+  }
+
+  /** Returns true if the row exists. Throws `STORE_OWNER` if another node owns it. */
+  #checkOwner(kind: ObjectKind, id: string, writer: ObjectWriter): boolean {
+    const { nodeId, takeOverFrom, expected } = writer;
+    if (expected !== undefined) assertExpected(this.get(kind, id), expected);
+    this.#owners?.refresh();
+    const { key, owner: ownerColumn } = SHAPES[kind];
+    const present = this.#prepare(
+      `SELECT ${quoteName(ownerColumn)} FROM ${reservedName(kind)} WHERE ${quoteName(key)} = ?`,
+    )
+      .pluck()
+      .get(id);
+    const ownerId = kind === "nodes" ? id : present;
+    // An empty owner means that the row has only partly arrived, so other nodes must not overwrite
+    // it.
+    if ((present !== undefined || kind === "nodes") && ownerId !== nodeId) {
+      if (ownerId === takeOverFrom) return present !== undefined;
+      if (this.#owners?.wasTakenFrom({ table: kind, key: [id] }, nodeId) === true) return true;
+      throw notOwnerError({ kind, id, ownerId, nodeId });
+    }
+    return present !== undefined;
+  }
+
+  /** Orders the writes so that the app's own row never names a row that does not exist. */
+  #putApp(id: string, row: RowWrite): void {
+    const before = longRowOfApp(id, this.#settingsOf(id));
+    const settings = row.values["settings"] as string | null;
+    const { own, longId } = splitSettings(id, settings, before);
+    const values = { node_id: row.values["node_id"] ?? "", settings };
+    if (longId !== "") this.#putRow({ ...row, key: [longId], values });
+    this.#putRow({ ...row, values: { ...row.values, settings: own } });
+    if (before !== "" && longId === "") this.#prepare(DELETE_APP).run(before);
+  }
+
+  /** A list that is not empty has all of its rows, so that they always have the same owner. */
+  #changeBlockList(change: BlockListChange, writer: ObjectWriter): true {
+    const before = BLOCK_LIST_ROWS.map((id) => {
+      this.#checkOwner("apps", id, writer);
+      // Keeping another host's values would republish them as if the owner had written them.
+      const isForeign = this.#owners?.hasForeignColumn({ table: "apps", key: [id] }, writer.nodeId);
+      if (isForeign === true && change.remove !== "all") {
+        throw storeError(
+          "STORE_OWNER",
+          "another host has written the block list; replace all of it",
+        );
+      }
+      const column = this.#settingsOf(id);
+      return typeof column === "string" ? column : "";
+    });
+    const after = changeColumns(before, change);
+    if (!after.ok) throw storeError("STORE_OBJECT", after.error);
+    for (const [at, id] of BLOCK_LIST_ROWS.entries()) {
+      const values = { node_id: writer.nodeId, settings: after.value[at] ?? null };
+      if (values.settings === null) this.#prepare(DELETE_APP).run(id);
+      else this.#putRow({ table: "apps", key: [id], keyColumns: ["id"], values, writer });
+    }
+    return true;
+  }
+
+  /** Writes a hostname's `tls` field, or removes it if `next` is null. Call it before the row changes. */
+  #putTls(id: string, next: HostnameDocument | null, { nowMs }: ObjectWriter): void {
+    const prepare = (sql: string) => this.#prepare(sql);
+    const appId = prepare("SELECT app_id FROM patina_hostnames WHERE hostname = ?").pluck().get(id);
+    if (appId !== next?.appId) writeTlsMode(prepare, { id, appId }, nowMs);
+    if (next !== null) writeTlsMode(prepare, next, nowMs);
+  }
+
+  #settingsOf(id: string): unknown {
+    return this.#prepare("SELECT settings FROM patina_apps WHERE id = ?").pluck().get(id);
+  }
+
+  #isStarted(id: string): boolean {
+    const state = this.#prepare("SELECT state FROM patina_machines WHERE id = ?").pluck().get(id);
+    return state === "started";
+  }
+
+  /**
+   * Returns the status to store for a check. A newly defined check starts as passing on a running
+   * machine, so that it does not interrupt service, and as critical otherwise.
+   */
+  #statusOf(machineId: string, check: CheckDocument, isRunning: boolean): string {
+    if (check.definition === undefined) return check.status;
+    const sql =
+      "SELECT status FROM patina_checks WHERE machine_id = ? AND service = ? AND name = ?";
+    const present = this.#prepare(sql).pluck().get(machineId, check.service, check.name);
+    return typeof present === "string" ? present : isRunning ? "passing" : "critical";
+  }
+
+  #putMachineParts(machine: MachineDocument, writer: ObjectWriter, isRunning: boolean): void {
+    const { nodeId } = writer;
+    this.putDefinitions(machine);
+    const services = machine.services.map((service) => ({
+      key: [machine.id, service.name],
+      values: {
+        node_id: nodeId,
+        address: service.address,
+        protocol: service.protocol,
+        soft_limit: integer(service.softLimit, "softLimit"),
+        hard_limit: integer(service.hardLimit, "hardLimit"),
+      },
+    }));
+    const checks = machine.checks.map((check) => ({
+      key: [machine.id, check.service, check.name],
+      values: { node_id: nodeId, status: this.#statusOf(machine.id, check, isRunning) },
+    }));
+    if (machine.version !== undefined) {
+      const values = { node_id: nodeId, status: machine.version };
+      checks.push({ key: [machine.id, VERSION_ROW.service, VERSION_ROW.name], values });
+    }
+    this.#replaceParts({
+      table: "services",
+      keyColumns: SERVICE_KEY,
+      rows: services,
+      machineId: machine.id,
+      writer,
+    });
+    this.#replaceParts({
+      table: "checks",
+      keyColumns: CHECK_KEY,
+      rows: checks,
+      machineId: machine.id,
+      writer,
+    });
+  }
+
+  #replaceParts(parts: PartRows): void {
+    const { table, keyColumns, rows, machineId, writer } = parts;
+    const kept = new Set<string>();
+    for (const { key, values } of rows) {
+      const label = JSON.stringify(key);
+      if (kept.has(label))
+        throw storeError("STORE_OBJECT", `two ${table} have the same key ${label}`);
+      kept.add(label);
+      this.#putRow({ table, key, keyColumns, values, writer });
+    }
+    const where = keyColumns.map((column) => `${column} = ?`).join(" AND ");
+    const present = this.#prepare(
+      `SELECT ${keyColumns.join(", ")} FROM ${reservedName(table)} WHERE machine_id = ?`,
+    );
+    for (const key of present.raw().all(machineId) as SqlValue[][]) {
+      if (table === "checks" && isCordonCheck({ service: String(key[1]), name: String(key[2]) })) {
+        continue;
+      }
+      if (!kept.has(JSON.stringify(key)))
+        this.#prepare(`DELETE FROM ${reservedName(table)} WHERE ${where}`).run(...key);
+    }
+  }
+
+  /**
+   * Inserts the row, or updates the columns that differ. `updated_at` changes only if another
+   * column does.
+   */
+  #putRow(row: RowWrite): void {
+    const { table, key, keyColumns, values, writer } = row;
+    const where = keyColumns.map((column) => `${column} = ?`).join(" AND ");
+    const found = this.#prepare(`SELECT * FROM ${reservedName(table)} WHERE ${where}`).get(...key);
+    const stamp = BigInt(Math.trunc(writer.nowMs));
+    if (found === undefined) return this.#insertRow(row, stamp);
+    const present = toRow(found);
+    const isTakenOver = writer.takeOverFrom !== undefined && present["node_id"] !== writer.nodeId;
+    if (isTakenOver || this.#owners?.hasForeignColumn(row, writer.nodeId) === true) {
+      // Delete and reinsert with a new timestamp. An update, or a reinsert of an identical row,
+      // would leave equal values attributed to the other host.
+      this.#prepare(`DELETE FROM ${reservedName(table)} WHERE ${where}`).run(...key);
+      return this.#insertRow(row, present["updated_at"] === stamp ? stamp + 1n : stamp);
+    }
+    const changed = Object.entries(values).filter(([column, value]) => present[column] !== value);
+    if (changed.length === 0) return;
+    const sets = changed.map(([column]) => `${column} = ?`).join(", ");
+    this.#prepare(`UPDATE ${reservedName(table)} SET ${sets}, updated_at = ? WHERE ${where}`).run(
+      ...changed.map(([, value]) => value),
+      stamp,
+      ...key,
+    );
+  }
+
+  #insertRow({ table, key, keyColumns, values }: RowWrite, stamp: bigint): void {
+    const columns = [...keyColumns, ...Object.keys(values), "updated_at"];
+    const marks = columns.map(() => "?").join(", ");
+    const sql = `INSERT INTO ${reservedName(table)} (${columns.join(", ")}) VALUES (${marks})`;
+    this.#prepare(sql).run(...key, ...Object.values(values), stamp);
+  }
+
+  #toObject<Kind extends ObjectKind>(kind: Kind, row: Row): StoredObject<Kind> {
+    const { key, owner, columns } = SHAPES[kind];
+    const object: Record<string, unknown> = { id: row[key] };
+    for (const [field, column] of Object.entries(columns)) object[field] = row[column];
+    if (kind === "machines") {
+      object["services"] = this.#parts("services", row[key]).map(toService);
+      const definitions = this.#definitions.of(String(row[key]));
+      const rows = this.#parts("checks", row[key]);
+      const checks = rows.map((one) => toCheck(one, definitions));
+      object["checks"] = checks.filter((check) => !isVersionRow(check) && !isCordonCheck(check));
+      const version = checks.find(isVersionRow)?.status;
+      if (version !== undefined) object["version"] = version;
+      const cordon = rows[checks.findIndex(isCordonCheck)];
+      if (cordon?.["status"] === "critical") object["cordonedAtMs"] = Number(cordon["updated_at"]);
+    }
+    const longId = kind === "apps" ? longRowOfApp(String(row[key]), row["settings"]) : "";
+    if (longId !== "") object["settings"] = this.#settingsOf(longId) ?? row["settings"];
+    if (kind === "hostnames") {
+      const tls = readTlsMode((sql) => this.#prepare(sql), String(row[key]), row["app_id"]);
+      if (tls !== undefined) object["tls"] = tls;
+    }
+    object["nodeId"] = row[owner];
+    object["updatedAtMs"] = Number(row["updated_at"]);
+    return object as unknown as StoredObject<Kind>;
+  }
+
+  #parts(table: string, machineId: SqlValue | undefined): Row[] {
+    const rows = this.#prepare(
+      `SELECT * FROM ${reservedName(table)} WHERE machine_id = ? ORDER BY name`,
+    ).all(machineId);
+    return rows.map(toRow);
+  }
+
+  #prepare(sql: string): Database.Statement {
+    const known = this.#statements.get(sql);
+    if (known !== undefined) return known;
+    const prepared = this.#database.prepare(withNamesInFile(this.#database, sql));
+    this.#statements.set(sql, prepared);
+    return prepared;
+  }
+}
+
+/** Maps a document's fields to table columns. */
+interface Shape {
+  readonly key: string;
+  readonly owner: string;
+  readonly columns: Readonly<Record<string, string>>;
+}
+
+const SHAPES: Readonly<Record<ObjectKind, Shape>> = {
+  nodes: {
+    key: "id",
+    owner: "id",
+    columns: {
+      actorId: "actor_id",
+      region: "region",
+      kind: "kind",
+      latitude: "latitude",
+      longitude: "longitude",
+      address: "address",
+    },
+  },
+  apps: {
+    key: "id",
+    owner: "node_id",
+    columns: { name: "name", defaultService: "default_service", settings: "settings" },
+  },
+  hostnames: {
+    key: "hostname",
+    owner: "node_id",
+    columns: { appId: "app_id", service: "service" },
+  },
+  machines: {
+    key: "id",
+    owner: "node_id",
+    columns: { appId: "app_id", region: "region", state: "state" },
+  },
+};
+/** Rows whose IDs start with these prefixes are not objects. */
+const HIDDEN_PREFIXES: Readonly<Partial<Record<ObjectKind, string>>> = {
+  nodes: REGISTRATION_PREFIX,
+  apps: LONG_ROW_PREFIX,
+};
+const DELETE_APP = "DELETE FROM patina_apps WHERE id = ?";
+const SERVICE_KEY = ["machine_id", "name"];
+const CHECK_KEY = ["machine_id", "service", "name"];
+const DELETE_CHECK = "DELETE FROM patina_checks WHERE machine_id = ? AND service = ? AND name = ?";
+
+type Row = Readonly<Record<string, SqlValue>>;
+
+interface RowWrite {
+  readonly table: string;
+  readonly keyColumns: readonly string[];
+  readonly key: readonly SqlValue[];
+  readonly values: Row;
+  readonly writer: ObjectWriter;
+}
+
+interface PartRows {
+  readonly table: string;
+  readonly keyColumns: readonly string[];
+  readonly rows: readonly { readonly key: readonly SqlValue[]; readonly values: Row }[];
+  readonly machineId: string;
+  readonly writer: ObjectWriter;
+}
+
+function rowValues(shape: Shape, document: object, nodeId: string | null): Row {
+  const values: Record<string, SqlValue> = nodeId === null ? {} : { node_id: nodeId };
+  const fields = document as Readonly<Record<string, SqlValue | undefined>>;
+  for (const [field, column] of Object.entries(shape.columns))
+    values[column] = fields[field] ?? null;
+  return values;
+}
+
+function isMachine(kind: ObjectKind, document: object): document is MachineDocument {
+  return kind === "machines" && "services" in document;
+}
+
+function integer(value: number, name: string): bigint {
+  if (!Number.isSafeInteger(value)) throw storeError("STORE_OBJECT", `${name} must be an integer`);
+  return BigInt(value);
+}
+
+function toRow(row: unknown): Row {
+  return row as Row;
+}
+
+function toService(row: Row): ServiceDocument {
+  return {
+    name: String(row["name"]),
+    address: String(row["address"]),
+    protocol: String(row["protocol"]),
+    softLimit: Number(row["soft_limit"]),
+    hardLimit: Number(row["hard_limit"]),
+  };
+}
+
+function toCheck(row: Row, definitions: ReadonlyMap<string, CheckDefinition>): CheckDocument {
+  const [service, name] = [String(row["service"]), String(row["name"])];
+  const definition = definitions.get(keyOf({ service, name }));
+  const status = String(row["status"]);
+  return { service, name, status, ...(definition === undefined ? {} : { definition }) };
+}

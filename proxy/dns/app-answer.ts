@@ -22,12 +22,18 @@ export interface AppLookup {
   readonly domain: string;
   readonly ttl: number;
   readonly nowMs: number;
+  /** Returns a number in [0, 1). */
+  readonly random: () => number;
 }
 
 /** The constructor does the lookup. */
 export class AppAnswer {
   readonly answers: EncodedRecord[] = [];
   readonly additionals: EncodedRecord[] = [];
+  /** See `Answer.groupEnds`. */
+  groupEnds: number[] | undefined;
+  /** See `Answer.choices`. */
+  choices: EncodedRecord[][] | undefined;
   /** The services that must stay healthy for the records to stay correct. */
   readonly sources: Endpoint[] = [];
   /** Whether the name exists, with or without records of the requested type. */
@@ -54,7 +60,7 @@ export class AppAnswer {
       return endpoints !== undefined;
     }
     if (below.length > 1) return false;
-    if (label === NEAREST) return this.#addAddresses(names.machines, "nearest");
+    if (label === NEAREST) return this.#addNearest();
     const inRegion = names.inRegion(label);
     if (inRegion !== undefined) return this.#addAddresses(inRegion, "all");
     const machine = names.machine(label);
@@ -66,24 +72,68 @@ export class AppAnswer {
    * all of its services are up. The machine's own name is the target of SRV records, so one service
    * is enough for that.
    */
-  #addAddresses(machines: readonly ListedMachine[], kind: "all" | "nearest" | "machine"): true {
+  #addAddresses(machines: readonly ListedMachine[], kind: "all" | "machine"): true {
     const { query, ttl } = this.#lookup;
+    const { answers } = this;
+    const ends: number[] = [];
     // One set of records is a sufficient response to ANY (RFC 8482).
     for (const length of ADDRESS_LENGTHS.get(query.type) ?? []) {
       const seen = new SeenAddresses();
+      let groupLimitMs = -1;
       for (const machine of machines) {
         const up = this.#servicesUp(machine);
-        if (kind !== "machine" && up.length < machine.services.length) continue;
-        const before = this.answers.length;
+        if (kind === "all" && up.length < machine.services.length) continue;
+        const before = answers.length;
+        let isFull = false;
         for (const { ip } of up) {
-          if (ip.length !== length || !seen.add(ip)) continue;
-          if (!this.#add(addressRecord(HEADER_BYTES, ttl, ip))) return true;
+          if (ip.length === length && seen.add(ip))
+            isFull = !this.#add(addressRecord(HEADER_BYTES, ttl, ip));
         }
-        if (this.answers.length === before) continue;
-        for (const service of up) this.sources.push([machine, service]);
-        if (kind === "nearest") break;
+        if (answers.length > before) {
+          for (const service of up) this.sources.push([machine, service]);
+          if (machine.rttMs > groupLimitMs) groupLimitMs = groupLimitOf(machine);
+          else ends.pop();
+          ends.push(answers.length);
+        }
+        if (isFull) break;
       }
-      if (this.answers.length > 0) break;
+      if (answers.length > 0) break;
+    }
+    if (kind === "all" && ends.length < answers.length) this.groupEnds = ends;
+    return true;
+  }
+
+  /** Adds one choice for each of the nearest machines, or for a random sample of them. */
+  #addNearest(): true {
+    const { names, query, ttl, random } = this.#lookup;
+    for (const length of ADDRESS_LENGTHS.get(query.type) ?? []) {
+      const isUsable = (machine: ListedMachine): boolean =>
+        this.#servicesUp(machine).length === machine.services.length &&
+        machine.services.some(({ ip }) => ip.length === length);
+      const { machines } = names;
+      const start = machines.findIndex(isUsable);
+      if (start < 0) continue;
+      const limitMs = groupLimitOf(machines[start] as ListedMachine);
+      let count = 1;
+      while ((machines[start + count]?.rttMs ?? Infinity) <= limitMs) count += 1;
+      const offset = count > CHOICES_MAX ? Math.floor(random() * count) : 0;
+      const choices: EncodedRecord[][] = [];
+      for (let step = 0; step < count && choices.length < CHOICES_MAX; step += 1) {
+        const machine = machines[start + ((offset + step) % count)] as ListedMachine;
+        if (machine !== machines[start] && !isUsable(machine)) continue;
+        const seen = new SeenAddresses();
+        const records: EncodedRecord[] = [];
+        for (const service of machine.services) {
+          const { ip } = service;
+          if (ip.length === length && seen.add(ip))
+            records.push(addressRecord(HEADER_BYTES, ttl, ip));
+          this.sources.push([machine, service]);
+        }
+        choices.push(records);
+      }
+      this.answers.push(...(choices[0] ?? []));
+      if (choices.length > 1) this.choices = choices;
+      break;
     }
     return true;
   }
@@ -142,6 +192,14 @@ export class AppAnswer {
   }
 }
 
+/**
+ * Returns the largest distance that is as near as a machine's, with the proxy's tolerance of 1 ms or
+ * 10%. Machines on this host have the distance 0, and stay ahead of all others.
+ */
+function groupLimitOf({ rttMs }: ListedMachine): number {
+  return rttMs === 0 ? 0 : rttMs + Math.max(1, rttMs / 10);
+}
+
 /** The first few addresses are kept in a list, because V8 interns every string that enters a `Set`. */
 class SeenAddresses {
   readonly #first: string[] = [];
@@ -156,6 +214,8 @@ class SeenAddresses {
   }
 }
 
+/** Each cache hit checks the health of every choice. A new sample is drawn when the entry expires. */
+const CHOICES_MAX = 8;
 const LISTED_ADDRESSES_MAX = 16;
 const ADDRESS_LENGTHS: ReadonlyMap<string, readonly number[]> = new Map([
   ["A", [4]],

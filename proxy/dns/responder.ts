@@ -14,6 +14,11 @@ export interface ResponderOptions {
   readonly directory: DirectoryReader;
   readonly metrics: MetricWriter;
   readonly nowMs: () => number;
+  /**
+   * Returns a number in [0, 1) that orders equally near machines. Defaults to `Math.random`. A counter
+   * would give a client the same order every time if its queries alternate with another client's.
+   */
+  readonly random?: () => number;
 }
 
 export interface DnsClient {
@@ -28,10 +33,12 @@ export class Responder {
   readonly #allowed: NetworkSet;
   readonly #trusted: NetworkSet;
   readonly #clients = new Map<string, DnsClient>();
+  readonly #random: () => number;
 
-  constructor({ config, directory, metrics, nowMs }: ResponderOptions) {
+  constructor({ config, directory, metrics, nowMs, random = Math.random }: ResponderOptions) {
+    this.#random = random;
     const cacheHits = metrics.counter("patina_dns_cache_hits_total");
-    this.zone = new Zone({ config, directory, nowMs, cacheHits });
+    this.zone = new Zone({ config, directory, nowMs, random, cacheHits });
     this.counters = countersOf(metrics);
     this.#allowed = new NetworkSet(config.allowed_networks);
     this.#trusted = new NetworkSet(config.trusted_networks);
@@ -65,7 +72,7 @@ export class Responder {
     }
     const answer = this.#answer(query, client);
     this.counters.responses[answer.rcode].add();
-    return encodeResponse(query, answer, transport);
+    return encodeResponse(query, answer, transport, this.#random());
   }
 
   #answer(query: Query, { address, access }: DnsClient): Answer {

@@ -16,6 +16,13 @@ export interface Answer {
   readonly answers: readonly EncodedRecord[];
   readonly authorities: readonly EncodedRecord[];
   readonly additionals: readonly EncodedRecord[];
+  /**
+   * The index in `answers` at which each group of equally near addresses ends. Every response rotates
+   * the records within their groups. Absent if the order is fixed.
+   */
+  readonly groupEnds?: readonly number[] | undefined;
+  /** Equivalent answer sections. If present, every response has one of them instead of `answers`. */
+  readonly choices?: readonly (readonly EncodedRecord[])[] | undefined;
 }
 
 /** Maximum size of a UDP response, which avoids IP fragmentation on any IPv6 path. */
@@ -64,25 +71,38 @@ export function encodeRecord(ownerAt: number, record: PacketRecord): EncodedReco
 /**
  * Encodes the response to a query. If it is too large for the transport, the additional records are
  * omitted. If that is not enough, it has the records that fit and the TC flag (RFC 2181, section 9).
+ * `draw` is a number in [0, 1) that selects which of the equally near machines comes first.
  */
-export function encodeResponse(query: Query, answer: Answer, transport: "udp" | "tcp"): Buffer {
+export function encodeResponse(
+  query: Query,
+  answer: Answer,
+  transport: "udp" | "tcp",
+  draw: number,
+): Buffer {
   const { message, questionEnd, edns } = query;
-  const { rcode, answers, authorities, additionals } = answer;
+  const { rcode, authorities, additionals, groupEnds, choices } = answer;
+  const answers = choices?.[Math.floor(draw * choices.length)] ?? answer.answers;
   const udpBytes = Math.max(PLAIN_UDP_BYTES, Math.min(edns?.udpBytes ?? 0, UDP_BYTES_MAX));
   const limit = transport === "tcp" ? TCP_BYTES_MAX : udpBytes;
   let size = questionEnd + (edns === null ? 0 : OPT_BYTES);
   let records = "";
-  const take = (section: readonly EncodedRecord[]): number => {
-    let count = 0;
-    for (const record of section) {
+  const take = (section: readonly EncodedRecord[], start = 0, end = section.length): number => {
+    let at = start;
+    for (; at < end; at += 1) {
+      const record = section[at] as EncodedRecord;
       if (size + record.length > limit) break;
       size += record.length;
       records += record;
-      count += 1;
     }
-    return count;
+    return at - start;
   };
-  const answerCount = take(answers);
+  let answerCount = groupEnds === undefined ? take(answers) : 0;
+  for (const end of groupEnds ?? NO_GROUPS) {
+    const start = answerCount;
+    const first = start + Math.floor(draw * (end - start));
+    answerCount += take(answers, first, end) + take(answers, start, first);
+    if (answerCount < end) break;
+  }
   const authorityCount = take(authorities);
   const isTruncated = answerCount < answers.length || authorityCount < authorities.length;
   const hasSpace =
@@ -108,6 +128,7 @@ export function encodeResponse(query: Query, answer: Answer, transport: "udp" | 
 
 /** An OPT record without options, for EDNS version 0. */
 const OPT = Uint8Array.of(0, 0, 41, UDP_BYTES_MAX >> 8, UDP_BYTES_MAX & 0xff, 0, 0, 0, 0, 0, 0);
+const NO_GROUPS: readonly number[] = [];
 const OPT_BYTES = OPT.length;
 const PLAIN_UDP_BYTES = 512;
 const TCP_BYTES_MAX = 65_535;

@@ -52,6 +52,41 @@ test("a machine on this host comes first, followed by the host with the lowest m
   expect(dns.resolve("shop")).toEqual(["10.0.0.9", "10.0.0.8", "10.0.0.1", "10.0.0.3"]);
 });
 
+test("equally near machines take turns, also in cached answers, and stay ahead of distant ones", () => {
+  const dns = new TestDns();
+  const rtts = { a: 0.4, b: 0.7, c: 1.2, d: 100, e: 108 };
+  for (const [at, [node, rttMs]] of Object.entries(rtts).entries()) {
+    dns.apply(machineAt(node, `10.0.0.${at + 1}:80`, { node }));
+    dns.table.sampleRtt({ nodeId: node }, rttMs);
+  }
+  const lastDigits = (name: string): string[] =>
+    [0, 0.4, 0.99].map((draw) => {
+      dns.draw = draw;
+      return (dns.resolve(name) as string[]).map((ip) => ip.at(-1)).join("");
+    });
+  expect(lastDigits("shop")).toEqual(["12345", "23145", "31254"]);
+  expect(lastDigits("ams.shop")).toEqual(["12345", "23145", "31254"]);
+  expect(lastDigits("nearest.shop")).toEqual(["1", "2", "3"]);
+  expect(dns.metric("cache_hits_total")).toBe(5);
+  dns.apply(checkRow("c", "critical"));
+  expect(lastDigits("nearest.shop")).toEqual(["1", "1", "2"]);
+  dns.apply(machineAt("z", "10.0.0.9:80", { node: "here" }));
+  expect(lastDigits("shop")).toEqual(["91245", "91245", "92154"]);
+  expect(lastDigits("nearest.shop")).toEqual(["9", "9", "9"]);
+});
+
+test.each(["shop", "nearest.shop"])("the first address of %s varies across a large app", (name) => {
+  const dns = new TestDns();
+  const hosts = Array.from({ length: 100 }, (_, at) => `10.0.0.${at + 1}`);
+  dns.apply(...hosts.map((host) => machineAt(host, `${host}:80`)));
+  const firsts = Array.from({ length: 800 }, (_, at) => {
+    dns.draw = at / 800;
+    dns.nowMs += 250;
+    return dns.resolve(name)[0];
+  });
+  expect(new Set(firsts).size).toBeGreaterThan(90);
+});
+
 test("an address is listed once, in any spelling, and only inside routing.machine_networks", () => {
   const dns = new TestDns({}, { isMachineHost: (host) => host !== "10.9.9.9" });
   const addresses = ["10.0.0.1:80", "10.0.0.1:81", "[::ffff:10.0.0.1]:82", "10.9.9.9:80", "x"];

@@ -20,6 +20,7 @@ export interface ZoneOptions {
   readonly directory: DirectoryReader;
   /** The clock that the data planes use for ejections. */
   readonly nowMs: () => number;
+  readonly random: () => number;
   readonly cacheHits: MetricCounter;
 }
 
@@ -129,9 +130,9 @@ export class Zone {
   }
 
   #lookUp(query: Query, { app, depth, revision, nowMs }: AppRead): CachedAnswer {
-    const { directory, config } = this.#options;
+    const { directory, config, random } = this.#options;
     const label = query.labels[depth - 1] as string;
-    const { exists, answers, additionals, sources } = new AppAnswer({
+    const { exists, answers, additionals, groupEnds, choices, sources } = new AppAnswer({
       directory,
       names: this.#namesOf(app, label, revision),
       query,
@@ -139,10 +140,11 @@ export class Zone {
       domain: `${label}.${this.#name}`,
       ttl: config.ttl_secs,
       nowMs,
+      random,
     });
     const rcode = exists ? "NOERROR" : "NXDOMAIN";
     const authorities = answers.length > 0 ? [] : this.#negative(query, rcode).authorities;
-    return { rcode, answers, authorities, additionals, revision, sources };
+    return { rcode, answers, authorities, additionals, groupEnds, choices, revision, sources };
   }
 
   /** Reads an app's machines. Those of a large app are cached, because all of its names need them. */

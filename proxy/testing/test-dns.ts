@@ -81,6 +81,8 @@ export class TestDns implements Disposable {
   readonly responder: Responder;
   readonly logged: Record<string, unknown>[] = [];
   nowMs = 1_000;
+  /** The result of every random draw. With 0, equally near machines are ordered by ID. */
+  draw = 0;
   readonly #metrics = MetricSlots.allocate(DNS_METRICS, 1);
   readonly #options: ResponderOptions;
   readonly #servers: DnsServer[] = [];
@@ -95,6 +97,7 @@ export class TestDns implements Disposable {
       directory: new DirectoryReader(planOfReader(shared, 1), { ...standpoint, node: "here" }),
       metrics: this.#metrics.writer(0),
       nowMs: () => this.nowMs,
+      random: () => this.draw,
     };
     this.responder = new Responder(this.#options);
     this.responder.zone.isReady = true;

@@ -7,6 +7,7 @@ import { fieldPathOf, formatLocation, locateKeys, type KeyLocator } from "#base/
 import { isObject } from "#base/setting-values.ts";
 import { decodeUserText } from "#base/user-text.ts";
 import { visibleText } from "#base/visible-text.ts";
+import { unquoteValues } from "../../proxy/control/sources/files/quoted-values.ts";
 import { callApi, requireSuccess, type ApiOptions } from "./client/api-client.ts";
 import { print, remark } from "../terminal/output.ts";
 
@@ -79,7 +80,7 @@ function readDocuments(file: string, isStrict: boolean): Published[] {
   return KINDS.flatMap((kind) => {
     const list = lists === null ? (kind === "machines" ? [parsed].flat() : []) : lists[kind];
     return (Array.isArray(list) ? (list as unknown[]) : []).map((one, index) => {
-      const { id, ...document } = (one ?? {}) as Record<string, unknown>;
+      const { id, ...document } = unquoteValues(isObject(one) ? one : {});
       const path = lists !== null ? [kind, index] : Array.isArray(parsed) ? [index] : [];
       const locate = (line: string): string =>
         `${line} (${placeOf([...path, ...fieldPathOf(line)])})`;

@@ -9,10 +9,11 @@ import { declare } from "../declaration.ts";
 import { DECLARED_KINDS, type Declaration, type DeclaredKind } from "../source-update.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { parseFile, type FileFormat, type ParsedValue } from "./file-formats.ts";
+import { unquoteValues } from "./quoted-values.ts";
 
 export interface FileObject {
   readonly declaration: Declaration;
-  /** The object as it was written, without its ID. This is the body of its API request. */
+  /** The body of the object's API request, which has no ID. */
   readonly body: unknown;
 }
 
@@ -56,7 +57,7 @@ export function readDocumentFile(
         );
         continue;
       }
-      const { id, ...body } = value;
+      const { id, ...body } = unquoteValues(value);
       if (typeof id !== "string") {
         const fix =
           id === undefined ? 'has no "id"' : 'needs a string as its "id"; put it in quotes';

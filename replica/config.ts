@@ -407,12 +407,22 @@ export const consulSection = z.strictObject({
         .describe("Address of the local Consul agent's HTTP API."),
       tls: z
         .strictObject({
-          ca_file: required(
-            path,
-            "CA certificate used to verify the Consul agent. Setting it enables HTTPS.",
-          ),
-          cert_file: required(path, "Client certificate presented to the Consul agent."),
-          key_file: required(path, "Private key of the client certificate."),
+          ca_file: path
+            .optional()
+            .describe(
+              "CA certificate used to verify the Consul agent. If unset, public CAs are trusted." +
+                " The section `[consul.client.tls]` enables HTTPS.",
+            ),
+          cert_file: path
+            .optional()
+            .describe("Client certificate, for a Consul agent that requires one."),
+          key_file: path.optional().describe("Private key of the client certificate."),
+        })
+        .superRefine(({ cert_file: certificate, key_file: key }, context) => {
+          if ((certificate === undefined) === (key === undefined)) return;
+          const missing = key === undefined ? "key_file" : "cert_file";
+          const message = "a path, because cert_file and key_file must be set together";
+          context.addIssue({ code: "custom", path: [missing], message, input: undefined });
         })
         .optional(),
     })

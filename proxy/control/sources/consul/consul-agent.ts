@@ -6,6 +6,12 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import type { ConsulConfig } from "../../../../replica/config.ts";
 import type { ResponseFlags } from "./missing-rows.ts";
 
+/** An empty field can be missing or null, such as the address of a service on a Unix socket. */
+const text = z
+  .string()
+  .nullish()
+  .transform((value) => value ?? "");
+
 /** The response of `/v1/agent/services`. */
 export const agentServices = z.record(
   z.string(),
@@ -15,29 +21,41 @@ export const agentServices = z.record(
     Kind: z.string().nullish(),
     Tags: z.array(z.string()).nullish(),
     Meta: z.record(z.string(), z.string()).nullish(),
-    Port: z.int(),
-    Address: z.string(),
+    Port: z.int().default(0),
+    Address: text,
   }),
 );
+
+const check = z.object({
+  CheckID: z.string(),
+  Name: text,
+  // One check with another status must neither pass nor make all services unreadable.
+  Status: z
+    .string()
+    .transform((one) => (one === "passing" || one === "warning" ? one : "critical")),
+  Output: text,
+  /** Empty for a check of the node, such as node maintenance. */
+  ServiceID: text,
+  ServiceName: text,
+  Notes: z.string().nullish(),
+});
+
+export type Check = z.infer<typeof check>;
 
 /** The response of `/v1/agent/checks`. */
-export const agentChecks = z.record(
-  z.string(),
-  z.object({
-    CheckID: z.string(),
-    Name: z.string(),
-    Status: z.enum(["passing", "warning", "critical"]),
-    Output: z.string(),
-    ServiceID: z.string(),
-    ServiceName: z.string(),
-    Notes: z.string().nullish(),
-  }),
-);
+export const agentChecks = z.record(z.string(), check);
 
-/** Requests a path and converts the JSON response with `read`, which throws if it is invalid. */
+/** The response of `/v1/agent/health/service/id/{id}`, which includes the node's checks. */
+export const serviceHealth = z.object({ Checks: z.array(check).nullable() });
+
+/**
+ * Requests a path and converts the JSON response with `read`, which throws if it is invalid.
+ * `statuses` lists the expected HTTP statuses, and defaults to 200.
+ */
 export type ConsulReader = <Value>(
   path: string,
   read: (json: unknown) => Value,
+  statuses?: readonly number[],
 ) => Promise<ResponseFlags & { readonly value: Value }>;
 
 /** The Consul agent returned an error status or an invalid response. */
@@ -50,18 +68,19 @@ export function createConsulReader({
 }: ConsulConfig): ConsulReader {
   const dispatcher = tls && new Agent({ connect: readTls(tls) });
   const headers = token === undefined ? {} : { "x-consul-token": token };
-  return async (path, read) => {
+  return async (path, read, statuses = [200]) => {
     const response = await request(`${tls ? "https" : "http"}://${address}${path}`, {
       headers,
       signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS),
       ...(dispatcher === undefined ? {} : { dispatcher }),
     });
-    const text = await response.body.text();
-    if (response.statusCode !== 200) throw new ConsulResponseError(`status ${response.statusCode}`);
+    const body = await response.body.text();
+    if (!statuses.includes(response.statusCode))
+      throw new ConsulResponseError(`status ${response.statusCode}`);
     const isFiltered = response.headers["x-consul-results-filtered-by-acls"] === "true";
     const isDenied = response.headers["x-consul-default-acl-policy"] === "deny";
     try {
-      const value = read(JSON.parse(text));
+      const value = read(JSON.parse(body));
       return { value, isFiltered, isAnonymous: isDenied && token === undefined };
     } catch (error) {
       const reason = errorText(error).replaceAll(/\s+/g, " ").slice(0, REASON_CHARACTERS_MAX);
@@ -70,14 +89,13 @@ export function createConsulReader({
   };
 }
 
-function readTls(files: NonNullable<ConsulConfig["client"]["tls"]>): {
-  ca: Buffer;
-  cert: Buffer;
-  key: Buffer;
-} {
-  const read = (key: "ca_file" | "cert_file" | "key_file"): Buffer => {
+function readTls(
+  files: NonNullable<ConsulConfig["client"]["tls"]>,
+): Record<"ca" | "cert" | "key", Buffer | undefined> {
+  const read = (key: "ca_file" | "cert_file" | "key_file"): Buffer | undefined => {
+    const path = files[key];
     try {
-      return readFileSync(files[key]);
+      return path === undefined ? undefined : readFileSync(path);
     } catch (error) {
       throw new PatinaError(
         "CERTIFICATE_UNREADABLE",

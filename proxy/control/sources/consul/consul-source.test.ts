@@ -1,4 +1,5 @@
 import { expect, test } from "vitest";
+import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
 import { ConsulSource } from "./consul-source.ts";
 
 const WEB = { ID: "web/1", Service: "web", Tags: ["patina"], Port: 80, Address: "" };
@@ -40,3 +41,64 @@ test.each([[new Error("refused")], [{}], [[]]])(
     expect(update).toMatchObject({ units: ["web/1"], problems: [expect.any(String)] });
   },
 );
+
+/** Returns a source whose agent has the service `WEB`, and whose other responses a test can change. */
+function agentWith(agent: { checks: object; health: object | Error; isFiltered: boolean }) {
+  const services = { a: WEB, socket: { ID: "socket", Service: "socket", SocketPath: "/s" } };
+  const source = new ConsulSource({
+    tag: "patina",
+    host: { node: "n", region: "", address: "10.0.0.5" },
+    published: [],
+    read: async (path, read) => {
+      const isChecks = path.endsWith("checks");
+      const json = isChecks ? agent.checks : path.endsWith("/web%2F1") ? agent.health : services;
+      if (json instanceof Error) throw json;
+      return { value: read(json), isFiltered: isChecks && agent.isFiltered, isAnonymous: false };
+    },
+  });
+  let status: string | undefined;
+  return async () => {
+    const update = await source.poll();
+    const machine = update?.changed.get(WEB.ID)?.[0]?.document as MachineDocument | undefined;
+    status = machine?.checks[0]?.status ?? status;
+    return { status, problems: update?.problems ?? [] };
+  };
+}
+
+const MAINTENANCE = { CheckID: "_node_maintenance", Status: "critical", ServiceID: "" };
+
+test.each([true, false])(
+  "node maintenance that ACLs hide stops traffic until it ends (response marked as filtered: %s)",
+  async (isFiltered) => {
+    const agent = { checks: {}, health: { Checks: [MAINTENANCE] } as object, isFiltered };
+    const poll = agentWith(agent);
+    expect(await poll()).toEqual({ status: "critical", problems: [] });
+    agent.health = new Error("status 404");
+    expect((await poll()).status).toBe("critical");
+    agent.health = { Checks: [] };
+    expect(await poll()).toEqual({ status: "passing", problems: [] });
+  },
+);
+
+test("hidden checks that cannot be read another way are reported as a problem", async () => {
+  const poll = agentWith({ checks: {}, health: new Error("status 403"), isFiltered: true });
+  expect((await poll()).problems).toEqual([expect.stringContaining("grant the token node:read")]);
+});
+
+test("listed node maintenance ends even if the agent has no health endpoint", async () => {
+  const checks: object = { m: MAINTENANCE };
+  const agent = { checks, health: new Error("status 404"), isFiltered: false };
+  const poll = agentWith(agent);
+  expect(await poll()).toEqual({ status: "critical", problems: [] });
+  agent.checks = {};
+  expect(await poll()).toEqual({ status: "passing", problems: [] });
+});
+
+test.each([
+  ["its own", "critical", WEB.ID],
+  ["another service's", "passing", "socket"],
+])("if %s check has an unknown status, a service is %s", async (_name, status, ServiceID) => {
+  const checks = { a: { CheckID: "a", Status: "unknown", ServiceID, Output: null } };
+  const poll = agentWith({ checks, health: { Checks: null }, isFiltered: false });
+  expect(await poll()).toEqual({ status, problems: [] });
+});

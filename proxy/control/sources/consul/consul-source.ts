@@ -16,7 +16,13 @@ import {
   type Workload,
 } from "../labels.ts";
 import { UnitSet } from "../unit-set.ts";
-import { agentChecks, agentServices, type ConsulReader } from "./consul-agent.ts";
+import {
+  agentChecks,
+  agentServices,
+  serviceHealth,
+  type Check,
+  type ConsulReader,
+} from "./consul-agent.ts";
 import { MissingRowPolicy } from "./missing-rows.ts";
 
 export interface ConsulSourceOptions {
@@ -34,6 +40,14 @@ export class ConsulSource {
   readonly #options: ConsulSourceOptions;
   readonly #units: UnitSet;
   readonly #missing = new MissingRowPolicy();
+  /**
+   * The last known checks of the node, such as node maintenance, which apply to all services.
+   * `isListed` is true if they come from the list of all checks.
+   */
+  #node: { readonly checks: readonly Check[]; readonly isListed: boolean } = {
+    checks: [],
+    isListed: true,
+  };
 
   constructor(options: ConsulSourceOptions) {
     this.#options = options;
@@ -58,7 +72,7 @@ export class ConsulSource {
     }
   }
 
-  /** Updates the units, and returns the reason if missing services are kept. */
+  /** Updates the units, and returns a problem if the agent's responses are incomplete. */
   async #read(): Promise<string | null> {
     const { read, tag } = this.#options;
     // A service without checks counts as healthy. The services are read before and after the
@@ -67,16 +81,32 @@ export class ConsulSource {
     const before = await readServices();
     const checks = await read("/v1/agent/checks", (json) => agentChecks.parse(json));
     const after = await readServices();
+    const stable = Object.entries(after.value).flatMap(([key, service]) =>
+      Object.hasOwn(before.value, key) ? service : [],
+    );
+    // A Connect sidecar inherits the tags of its service, but does not accept plain requests.
+    const isTagged = ({ Tags, Kind }: Service): boolean => Tags?.includes(tag) === true && !Kind;
     const statuses = Map.groupBy(Object.values(checks.value), ({ ServiceID }) => ServiceID);
-    for (const [key, service] of Object.entries(after.value)) {
-      if (!Object.hasOwn(before.value, key)) continue;
-      // A Connect sidecar inherits the tags of its service, but does not accept plain requests.
-      if (service.Tags?.includes(tag) !== true || service.Kind) {
+    const problems: string[] = [];
+    const listed = statuses.get("");
+    const mayBeHidden = checks.isFiltered || checks.isAnonymous;
+    if (listed !== undefined) this.#node = { checks: listed, isListed: true };
+    else if (this.#node.isListed && !mayBeHidden) this.#node = { checks: [], isListed: true };
+    try {
+      const service = stable.find(isTagged);
+      if (listed === undefined && service !== undefined)
+        this.#node = { checks: await this.#readNodeChecks(service), isListed: false };
+    } catch (error) {
+      // Without a sign of filtering, the list of all checks is trusted to be complete.
+      if (mayBeHidden)
+        problems.push(`${HIDDEN_CHECKS}; grant the token node:read (${errorText(error)})`);
+    }
+    for (const service of stable) {
+      if (!isTagged(service)) {
         this.#units.delete(service.ID);
         continue;
       }
-      // Checks without a service, such as node maintenance, apply to all services.
-      const own = [...(statuses.get(service.ID) ?? []), ...(statuses.get("") ?? [])];
+      const own = [...(statuses.get(service.ID) ?? []), ...this.#node.checks];
       const status = WORST_FIRST.find((one) => own.some(({ Status }) => Status === one));
       const declared = this.#declare(service, status ?? "passing");
       this.#units.set(service.ID, `Consul service ${service.ID}`, declared);
@@ -84,7 +114,20 @@ export class ConsulSource {
     const seen = new Set(Object.values(after.value).map(({ ID }) => ID));
     const { kept, reason } = this.#missing.evaluate(this.#units.names, seen, after);
     for (const id of this.#units.names) if (!seen.has(id) && !kept.has(id)) this.#units.delete(id);
-    return reason === null ? null : `services that Consul does not list stay published: ${reason}`;
+    if (reason !== null)
+      problems.push(`services that Consul does not list stay published: ${reason}`);
+    return problems.join("; ") || null;
+  }
+
+  /**
+   * Reads the node's checks from the health of one service, which needs only `service:read`. The list
+   * of all checks omits them if the token lacks `node:read`, and not every agent reports that.
+   */
+  async #readNodeChecks(service: Service): Promise<readonly Check[]> {
+    const path = `/v1/agent/health/service/id/${encodeURIComponent(service.ID)}`;
+    const parse = (json: unknown) => serviceHealth.parse(json);
+    const { value } = await this.#options.read(path, parse, HEALTH_STATUSES);
+    return (value.Checks ?? []).filter(({ ServiceID }) => ServiceID === "");
   }
 
   #declare(service: Service, status: Workload["status"]): Result<Declared, readonly string[]> {
@@ -98,7 +141,7 @@ export class ConsulSource {
     );
     const unknown = unknownLabels(labels);
     if (unknown.length > 0) return failure(unknown);
-    if (!labels.has("app")) labels.set("app", service.Service);
+    if (!labels.get("app")) labels.set("app", service.Service);
     const address = { host: service.Address || host.address, port: service.Port };
     return declareWorkload(
       { source: "consul", name: service.ID, labels, status, ...address },
@@ -108,3 +151,7 @@ export class ConsulSource {
 }
 
 const WORST_FIRST = ["critical", "warning"] as const;
+/** The agent reports a passing, warning or critical service with these HTTP statuses. */
+const HEALTH_STATUSES = [200, 429, 503];
+const HIDDEN_CHECKS =
+  "Consul's ACLs hide some checks, so node maintenance and failing node checks may not stop traffic";

@@ -443,8 +443,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
 
   #reply(reply: LocalReply): void {
     const { isPersistent } = this;
-    const pinned = this.#pipeline.request.responseHeaders?.map((header) => header.join(": "));
-    sendReply(this, pinned ? { ...reply, lines: [...(reply.lines ?? []), ...pinned] } : reply);
+    sendReply(this, this.#pipeline.filterReply(reply));
     this.#finish(isPersistent);
   }
 

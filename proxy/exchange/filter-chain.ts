@@ -4,6 +4,7 @@ import type { ProxyError } from "../http/proxy-error.ts";
 import {
   CONTINUE,
   type Filter,
+  type ReplyView,
   type RequestView,
   type ResponseVerdict,
   type ResponseView,
@@ -32,6 +33,7 @@ export class FilterChain {
   readonly #onRequest: Hook<NonNullable<Filter["onRequest"]>>[] = [];
   readonly #onResponse: Hook<NonNullable<Filter["onResponse"]>>[] = [];
   readonly #onError: NonNullable<Filter["onError"]>[] = [];
+  readonly #onReply: NonNullable<Filter["onReply"]>[] = [];
   readonly #onDone: NonNullable<Filter["onDone"]>[] = [];
 
   constructor(filters: readonly Filter[]) {
@@ -46,6 +48,7 @@ export class FilterChain {
         this.#onResponse.unshift({ mask: maskOf(filter.onlyResponsesWith), run });
       }
       if (filter.onError) this.#onError.unshift(filter.onError.bind(filter));
+      if (filter.onReply) this.#onReply.unshift(filter.onReply.bind(filter));
       if (filter.onDone) this.#onDone.push(filter.onDone.bind(filter));
     }
   }
@@ -81,6 +84,10 @@ export class FilterChain {
       if (verdict !== CONTINUE) return verdict;
     }
     return CONTINUE;
+  }
+
+  onReply(request: RequestView, reply: ReplyView): void {
+    for (const run of this.#onReply) run(request, reply);
   }
 
   onDone(request: RequestView): void {

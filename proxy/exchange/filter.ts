@@ -99,6 +99,8 @@ export interface Filter {
     error: ProxyError,
     reply: ErrorReply,
   ): Exclude<Verdict, typeof FAIL>;
+  /** Edits the headers of any response that the edge sends itself, including errors, in reverse order. */
+  onReply?(request: RequestView, reply: ReplyView): void;
   /** Runs once when a request has ended, however it ended, for the filters of its last route. */
   onDone?(request: RequestView): void;
 }
@@ -197,6 +199,8 @@ export interface RequestView extends HeadView {
   pinHeader(name: string, value: string): void;
   /** Adds a header to the response that the client finally receives, whichever app or filter sends it. */
   pinResponseHeader(name: string, value: string): void;
+  /** Like `pinResponseHeader`, but for any edit. `edit` runs after the response and reply hooks. */
+  pinResponseEdit(edit: (response: OutgoingHead) => void): void;
   /** Returns all received headers, regardless of any edits. */
   allHeaders(): Header[];
   /**
@@ -227,7 +231,11 @@ export interface SubrequestOptions {
 /** A machine's complete response, or a short reason why there is none, such as an error code. */
 export type SubrequestResult =
   | { readonly status: number; readonly headers: readonly Header[]; readonly body: Uint8Array }
-  | { readonly failure: string };
+  | {
+      readonly failure: string;
+      /** The error response, if this edge or the edge of another region has sent one. */
+      readonly errorResponse?: { readonly status: number; readonly headers: readonly Header[] };
+    };
 
 export interface BodyTransform extends Duplex {
   /**
@@ -237,14 +245,24 @@ export interface BodyTransform extends Duplex {
   collect?(bytes: Buffer, start: number, end: number): boolean;
 }
 
-/** The final head of an upstream's response. */
-export interface ResponseView extends HeadView {
+/** The head of a response for the client, from an upstream or from the edge itself. */
+export interface OutgoingHead extends Pick<HeadView, "addHeader" | "removeHeader"> {
   readonly status: number;
+  /** Returns the values of a header, with the edits of the filters that have already run. */
+  editedValues(name: string): string[];
+}
+
+/** The head of a response that the edge sends itself. */
+export interface ReplyView extends OutgoingHead {
+  /** The edge responds on the app's behalf. False for errors and foreign replies. */
+  readonly isAppResponse: boolean;
+}
+
+/** The final head of an upstream's response. */
+export interface ResponseView extends HeadView, OutgoingHead {
   readonly upstream: ResponseSource;
   /** False for responses to HEAD, and for statuses that never have a body. */
   readonly hasBody: boolean;
-  /** Like `headerValues`, but with the edits of the filters that have already run. */
-  editedValues(name: string): string[];
   /**
    * Sends the body through a stream, with backpressure. The stream receives the data without any framing, and
    * is destroyed when the request ends. A response can have one transform, and only if it has a body.
@@ -269,9 +287,11 @@ export interface ResponseSource {
 
 export interface LocalReply {
   readonly status: number;
-  /** Header lines without CRLF. The edge adds the length, the date and the request ID. */
+  /** Header lines with lower-case names and no CRLF. The edge adds the length, date and request ID. */
   readonly lines?: readonly string[];
   readonly body?: Uint8Array;
+  /** The response belongs to the platform or to another app, not to the request's app. */
+  readonly isForeign?: boolean;
 }
 
 /** The response that the edge is about to send for an error. */

@@ -43,10 +43,12 @@ const GRPC = {
   unimplemented: 12,
   internal: 13,
   unavailable: 14,
+  unauthenticated: 16,
 } as const;
 
 const STATUS_BY_HTTP: Readonly<Record<number, number>> = {
   400: GRPC.internal,
+  401: GRPC.unauthenticated,
   403: GRPC.permissionDenied,
   404: GRPC.unimplemented,
   408: GRPC.unavailable,

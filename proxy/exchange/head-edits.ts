@@ -26,6 +26,19 @@ export class HeadEdits {
     return [...kept, ...named.map((line) => line.slice(name.length + 2))];
   }
 
+  /** Removes the lines with this name that `addHeader` or `addHeaderLines` has added. */
+  protected removeAdded(name: string): void {
+    if (this.lines.length === 0) return;
+    const added = Buffer.from(this.lines.buffer, this.lines.byteOffset, this.lines.length);
+    const start = `${name}: `;
+    if (!added.includes(start, 0, "latin1")) return;
+    const lines = added.toString("latin1").split("\r\n");
+    this.lines = Buffer.from(
+      lines.filter((line) => !line.startsWith(start)).join("\r\n"),
+      "latin1",
+    );
+  }
+
   pinHeader(name: string, value: string): void {
     (this.#pinned ??= []).push({ name, line: lineOf(name, value) });
   }
@@ -59,8 +72,12 @@ export class HeadEdits {
   }
 }
 
-function lineOf(name: string, value: string): Uint8Array {
+export function assertHeaderValue(value: string): void {
   assert(!/[^\t -~\x80-\xff]/.test(value), "a header value contains only printable bytes");
+}
+
+function lineOf(name: string, value: string): Uint8Array {
+  assertHeaderValue(value);
   return Buffer.from(`${name}: ${value}\r\n`, "latin1");
 }
 

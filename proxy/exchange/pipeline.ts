@@ -13,6 +13,7 @@ import { PROXY_ERRORS } from "./errors.ts";
 import type { ExchangeContext } from "./exchange-context.ts";
 import {
   CONTINUE,
+  type LocalReply,
   REROUTE,
   type ResponseVerdict,
   type Verdict,
@@ -20,6 +21,7 @@ import {
   type ErrorReply,
 } from "./filter.ts";
 import { ReceivedHead } from "./received-head.ts";
+import { FilteredReply } from "./reply-view.ts";
 import type { RequestUpload } from "./request-upload.ts";
 import { FilteredRequest } from "./request-view.ts";
 import { FilteredResponse } from "./response-view.ts";
@@ -89,8 +91,7 @@ export class Pipeline {
     const { filters } = this.#context.record.policy;
     response.open(head, window);
     const verdict = filters.onResponse(head.lines.names, request, response);
-    if (request.responseHeaders !== null)
-      for (const [name, value] of request.responseHeaders) response.addHeader(name, value);
+    if (request.responseEdits !== null) for (const edit of request.responseEdits) edit(response);
     response.close();
     this.#received.releaseParser();
     return verdict;
@@ -102,6 +103,17 @@ export class Pipeline {
     const verdict = this.#context.record.policy.filters.onError(this.request, error, reply);
     this.#received.releaseParser();
     return verdict;
+  }
+
+  /** Returns a response of the edge itself with the filters' header edits. */
+  filterReply(reply: LocalReply): LocalReply {
+    if (this.#received.length === 0) return reply;
+    const { errorCode, policy } = this.#context.record;
+    const view = new FilteredReply(reply, errorCode !== "");
+    policy.filters.onReply(this.request, view);
+    for (const edit of this.request.responseEdits ?? []) edit(view);
+    this.#received.releaseParser();
+    return { ...reply, lines: view.lines };
   }
 
   /** Frees the client's head. No filter may read the request afterwards. */

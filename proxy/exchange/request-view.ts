@@ -14,6 +14,7 @@ import {
   FAIL,
   type Header,
   type LocalReply,
+  type OutgoingHead,
   REPLY,
   type RequestSlot,
   type RequestView,
@@ -50,7 +51,7 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   isFirstVisit = true;
   /** The route on which a subrequest starts, or "" for a client's request. */
   subrequestRoute = "";
-  responseHeaders: Header[] | null = null;
+  responseEdits: ((response: OutgoingHead) => void)[] | null = null;
 
   readonly #context: ExchangeContext;
   readonly #received: ReceivedHead;
@@ -169,7 +170,7 @@ export class FilteredRequest extends HeadEdits implements RequestView {
     this.event = null;
     this.waitingHook = 0;
     this.localReply = NO_REPLY;
-    this.#slots = this.responseHeaders = null;
+    this.#slots = this.responseEdits = null;
     this.subrequestRoute = "";
     if (this.#subrequest !== null) this.#abortSubrequest();
   }
@@ -179,7 +180,11 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   }
 
   pinResponseHeader(name: string, value: string): void {
-    (this.responseHeaders ??= []).push([name, value]);
+    this.pinResponseEdit((response) => response.addHeader(name, value));
+  }
+
+  pinResponseEdit(edit: (response: OutgoingHead) => void): void {
+    (this.responseEdits ??= []).push(edit);
   }
 
   async subrequest(options: SubrequestOptions): Promise<SubrequestResult> {

@@ -65,6 +65,12 @@ export class FilteredResponse extends HeadEdits implements ResponseView {
     return this.edited(name, this.headerValues(name));
   }
 
+  /** Also removes the lines that an earlier filter has added. */
+  override removeHeader(name: string): void {
+    super.removeHeader(name);
+    this.removeAdded(name);
+  }
+
   transformBody(stream: Duplex): void {
     assert(this.hasBody && this.transform === null, "a body has at most one transform");
     this.transform = stream;

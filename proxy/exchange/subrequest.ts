@@ -173,7 +173,7 @@ export class Subrequest implements ExchangeClient, ConnectionOfEngine {
 
   #resultOf({ errorCode, status, upstream }: RequestRecord, isComplete: boolean): SubrequestResult {
     if (this.#length > this.#options.responseBytesMax) return { failure: "response too large" };
-    if (!isComplete || errorCode !== "") return { failure: errorCode || "aborted" };
+    if (!isComplete) return { failure: errorCode || "aborted" };
     const bytes = Buffer.concat(this.#pieces);
     const headEnd = bytes.indexOf("\r\n\r\n");
     assert(headEnd > 0, "a complete response has a head");
@@ -182,9 +182,14 @@ export class Subrequest implements ExchangeClient, ConnectionOfEngine {
       const colonAt = line.indexOf(":");
       return [line.slice(0, colonAt).toLowerCase(), withoutSpace(line.slice(colonAt + 1))];
     });
-    // An edge that predates subrequests routes by the host, so its response comes from another app.
-    if (upstream?.isGateway === true && !headers.some(([name]) => name === SUBREQUEST_HEADER))
-      return { failure: "the edge of the other region is too old" };
+    if (errorCode !== "") return { failure: errorCode, errorResponse: { status, headers } };
+    if (upstream?.isGateway === true) {
+      // An edge that predates subrequests routes by the host, so its response comes from another app.
+      if (!headers.some(([name]) => name === SUBREQUEST_HEADER))
+        return { failure: "the edge of the other region is too old" };
+      const [, failure] = headers.find(([name]) => name === "patina-error") ?? [];
+      if (failure !== undefined) return { failure, errorResponse: { status, headers } };
+    }
     return { status, headers, body: bytes.subarray(headEnd + 4) };
   }
 }

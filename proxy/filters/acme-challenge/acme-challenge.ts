@@ -36,7 +36,8 @@ export const acmeChallenge = defineFilter({
           return request.wait(event, WAIT_MS, PROXY_ERRORS.PROXY_OVERLOAD);
         }
         if (finished.response === null) return CONTINUE;
-        return request.reply({ status: 200, lines: LINES, body: Buffer.from(finished.response) });
+        const body = Buffer.from(finished.response);
+        return request.reply({ status: 200, lines: LINES, body, isForeign: true });
       },
     };
   },

@@ -121,6 +121,39 @@ test("a compressed response and its 304 have a weak ETag, and no headers about t
   expect([confirmed.statusCode, confirmed.headers.etag]).toEqual([304, 'W/"1"']);
 });
 
+test.each([
+  ["a 304 without a type", 304, { vary: "Origin" }, "Origin, accept-encoding"],
+  ["a 304 for HTML", 304, HTML, "accept-encoding"],
+  ["a 304 for an image", 304, { "content-type": "image/png" }, undefined],
+  ["a 304 with no-transform", 304, { "cache-control": "no-transform" }, undefined],
+  ["a short 206", 206, { ...HTML, "content-length": 0 }, "accept-encoding"],
+  ["a 206 for an image", 206, { "content-type": "image/png" }, undefined],
+])("%s has the Vary header of the complete response", async (_name, status, headers, vary) => {
+  const edge = await edgeWith((response) => response.writeHead(status, headers).end());
+  for (const coding of ["gzip", "identity"])
+    expect((await open(edge, coding)).headers.vary).toBe(vary);
+});
+
+test.each([
+  ["gzip", { "if-modified-since": "Mon, 01 Jun 2026 00:00:00 GMT" }, 'W/"1"'],
+  ["identity", { "if-modified-since": "Mon, 01 Jun 2026 00:00:00 GMT" }, '"1"'],
+  ["gzip", { "if-none-match": '"1"' }, '"1"'],
+])(
+  "a 304 for a client that accepts %s and sends %j has the ETag %s",
+  async (coding, sent, etag) => {
+    const edge = await edgeWith((response) => response.writeHead(304, { etag: '"1"' }).end());
+    expect((await open(edge, coding, sent)).headers.etag).toBe(etag);
+  },
+);
+
+test("an ETag and Accept-Ranges from header rules are adjusted like a machine's own", async () => {
+  const edge = await edgeWith((response) => response.writeHead(200, HTML).end(PAGE));
+  const response_headers = { etag: '"1"', "accept-ranges": "bytes" };
+  edge.apply([settingsRow({ compression: true, response_headers })]);
+  const { headers } = await edge.ask("/", { headers: { "accept-encoding": "gzip" } });
+  expect([headers.get("etag"), headers.has("accept-ranges")]).toEqual(['W/"1"', false]);
+});
+
 test("one app's open streams are limited, and leave capacity for another app", async () => {
   const edge = await edgeWith((response) => response.writeHead(200, HTML).write("x"));
   await edge.machine("b1", (_request, response) => response.writeHead(200, HTML).end(PAGE), {

@@ -11,6 +11,7 @@ import {
   type RequestView,
   type ResponseView,
 } from "../../exchange/filter.ts";
+import { addVary } from "../../http/vary.ts";
 import { weightsOf } from "../../http/weighted-list.ts";
 import { type CodingName, CODINGS } from "./codings.ts";
 import { Compressor } from "./compressor.ts";
@@ -34,17 +35,20 @@ export const compression = defineFilter({
     const open = thread.once(createCounts);
     return {
       onResponse(request, response) {
-        if (response.status === 304) confirmCompressed(request, response);
+        if (response.status === 304) {
+          confirmStored(request, response, negotiate(offered, request) !== null);
+          return CONTINUE;
+        }
         if (!isCompressible(response)) return CONTINUE;
-        addVary(response);
-        const name = response.hasBody ? negotiate(offered, request) : null;
+        addVary(response, "accept-encoding");
+        const isComplete = response.hasBody && response.status !== 206;
+        const name = isComplete ? negotiate(offered, request) : null;
         if (name === null || thread.isOverloaded) return CONTINUE;
         const release = open.acquire(response.upstream.appId);
         if (release === null) return CONTINUE;
         response.transformBody(new Compressor(CODINGS[name]).once("close", release));
         response.addHeader("content-encoding", name);
-        weakenEtag(response);
-        for (const header of ABOUT_THE_BYTES) response.removeHeader(header);
+        describeCompressed(response);
         return CONTINUE;
       },
     };
@@ -56,13 +60,20 @@ export const compression = defineFilter({
   },
 });
 
+/** For a 206, returns whether the complete response is compressible. Both need the same `Vary`. */
 function isCompressible(response: ResponseView): boolean {
   const [type = ""] = response.editedValues("content-type");
-  const [length = Infinity] = response.headerValues("content-length");
+  const isPartial = response.status === 206;
+  const [length = Infinity] = isPartial ? [] : response.headerValues("content-length");
   return (
-    TEXT_TYPES.test(type) &&
+    (TEXT_TYPES.test(type) || (isPartial && /^multipart\/byteranges/i.test(type))) &&
     Number(length) >= BYTES_MIN &&
-    response.status !== 206 &&
+    allowsEncoding(response)
+  );
+}
+
+function allowsEncoding(response: ResponseView): boolean {
+  return (
     response.editedValues("content-encoding").length === 0 &&
     !forbidsTransform(response.editedValues("cache-control"))
   );
@@ -85,10 +96,9 @@ function forbidsTransform(cacheControl: readonly string[]): boolean {
   return cacheControl.some((value) => /no-transform/i.test(value));
 }
 
-function addVary(response: ResponseView): void {
-  const names = weightsOf(response.editedValues("vary"));
-  if (!names.has("accept-encoding") && !names.has("*"))
-    response.addHeader("vary", "accept-encoding");
+function describeCompressed(response: ResponseView): void {
+  weakenEtag(response);
+  for (const header of ABOUT_THE_BYTES) response.removeHeader(header);
 }
 
 /** A strong validator promises identical bytes, but the output depends on when the stream was flushed. */
@@ -99,12 +109,19 @@ function weakenEtag(response: ResponseView): void {
   response.addHeader("etag", `W/${etag}`);
 }
 
-/** A 304 must have the validator of the response that the client has stored (RFC 9110 section 15.4.5). */
-function confirmCompressed(request: RequestView, response: ResponseView): void {
-  const [etag] = response.editedValues("etag");
-  if (!request.headerValues("if-none-match").join().includes(`W/${etag}`)) return;
-  weakenEtag(response);
-  addVary(response);
+/**
+ * Gives a 304 the `Vary` and `ETag` of the response that the client has stored, because a cache copies them
+ * into that response (RFC 9110 section 15.4.5). Most 304s have no `Content-Type`. `Vary` is then added
+ * anyway, because an unneeded one only splits a cache entry.
+ */
+function confirmStored(request: RequestView, response: ResponseView, isAccepted: boolean): void {
+  const [etag = ""] = response.editedValues("etag");
+  const stored = request.headerValues("if-none-match").join();
+  const isWeakened = etag !== "" && stored.includes(`W/${etag}`);
+  const [type] = response.editedValues("content-type");
+  const mayVary = (type === undefined || TEXT_TYPES.test(type)) && allowsEncoding(response);
+  if (isWeakened || mayVary) addVary(response, "accept-encoding");
+  if (isWeakened || (mayVary && isAccepted && stored === "")) describeCompressed(response);
 }
 
 /** Limits the number of responses that one thread compresses concurrently, in total and per app. */

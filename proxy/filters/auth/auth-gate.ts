@@ -1,10 +1,11 @@
 /**
- * The part that both kinds of authentication share: public paths, identity headers, and authenticating a
- * request exactly once per app.
+ * The part that both kinds of authentication share: public paths, exempt networks, identity headers, and
+ * authenticating a request exactly once per app.
  *
  * The first edge authenticates, and records that in a header. The edge of another region authenticates only
  * if the record is missing, which happens when the first edge has not received the app's settings yet.
  */
+import type { NetworkSet } from "#base/network-set.ts";
 import {
   CONTINUE,
   type Filter,
@@ -37,6 +38,8 @@ export interface Authenticator {
   /** The headers that are removed from every request, because the upstream trusts them. */
   readonly identityHeaders: readonly string[];
   readonly publicPaths: readonly string[] | undefined;
+  /** The client addresses that need no authentication, or null if there are none. */
+  readonly skippedNetworks: NetworkSet | null;
   readonly timeoutMs: number;
   /** A returned promise must not be rejected. */
   decide(request: RequestView): Decision | Promise<Decision>;
@@ -82,7 +85,10 @@ interface Visit {
 }
 
 function decide(request: RequestView, authenticator: Authenticator): Decision | Promise<Decision> {
-  const { publicPaths } = authenticator;
+  const { kind, publicPaths, skippedNetworks } = authenticator;
+  // A browser that has signed in from another network keeps sending its password.
+  if (skippedNetworks?.has(request.clientAddress) === true)
+    return kind === "basic" ? { identity: [], consumedHeader: "authorization" } : { identity: [] };
   // Another app's rule may have rewritten the path, and a replay can restore it.
   if (!isPublic(publicPaths, request.target) || !isPublic(publicPaths, request.upstreamTarget))
     return authenticator.decide(request);

@@ -9,6 +9,7 @@ import { AUTH_ERRORS } from "./errors.ts";
 import { PasswordQueue } from "./password-queue.ts";
 import { PasswordThread } from "./password-thread.ts";
 import { isPublic, publicPaths } from "./public-paths.ts";
+import { explainSkip, skippedNetworks, skippedSetOf } from "./skipped-networks.ts";
 
 export const basicAuth = defineFilter({
   name: "basic auth",
@@ -19,8 +20,9 @@ export const basicAuth = defineFilter({
       "1 to 128 printable ASCII characters without quotes or backslashes",
     ),
     auth_public_paths: publicPaths,
+    auth_skip_networks: skippedNetworks,
   },
-  // Ignoring an invalid realm or invalid public paths exposes nothing.
+  // Ignoring an invalid realm or an invalid exemption exposes nothing.
   onInvalid: { deny: ["basic_auth"] },
   errors: AUTH_ERRORS,
   deniesTcp: ({ basic_auth: lines }) => lines !== undefined,
@@ -32,14 +34,17 @@ export const basicAuth = defineFilter({
       kind: "basic",
       identityHeaders: [USER_HEADER],
       publicPaths: settings.auth_public_paths,
+      skippedNetworks: skippedSetOf(settings.auth_skip_networks),
       timeoutMs: TIMEOUT_MS,
       decide: (request) => users.decide(request),
     });
   },
-  explain({ basic_auth: lines, auth_public_paths: paths }, { target }) {
+  explain(settings, { target, clientAddress }) {
+    const { basic_auth: lines, auth_public_paths: paths } = settings;
     if (lines === undefined) return null;
     if (isPublic(paths, target)) return "the path is public";
-    return `requires a password (${lines.length} ${lines.length === 1 ? "user" : "users"})`;
+    const demand = `requires a password (${lines.length} ${lines.length === 1 ? "user" : "users"})`;
+    return explainSkip(settings.auth_skip_networks, clientAddress, demand);
   },
 });
 

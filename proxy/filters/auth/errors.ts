@@ -14,6 +14,19 @@ export const AUTH_ERRORS = declareErrors({
     effect: "No machine sees the request.",
     isRetryable: true,
   },
+  AUTH_DENIED: {
+    status: 403,
+    meaning: "An access rule of the auth app denies this client.",
+    effect: "No machine sees the request.",
+    isRetryable: false,
+  },
+  AUTH_RATE_LIMITED: {
+    status: 429,
+    meaning: "The auth app has received too many requests. Try again later.",
+    effect:
+      "No machine sees the request. `Retry-After` has the seconds until the limit allows one.",
+    isRetryable: true,
+  },
   AUTH_UNAVAILABLE: {
     status: 503,
     meaning: "The edge could not authenticate the request.",

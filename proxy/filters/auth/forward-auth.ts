@@ -7,6 +7,7 @@ import { authGate, type Decision, forwardNormalized } from "./auth-gate.ts";
 import { AUTH_ERRORS } from "./errors.ts";
 import { checkOf, decisionOf, IDENTITY_HEADERS } from "./forward-check.ts";
 import { isPublic, normalizeTarget, publicPaths } from "./public-paths.ts";
+import { explainSkip, skippedNetworks, skippedSetOf } from "./skipped-networks.ts";
 
 const identityHeader: ValueReader<string> = {
   allowed: "a header name of letters, digits and dashes that the proxy does not write itself",
@@ -33,12 +34,16 @@ const setting = fields(
 
 export const forwardAuth = defineFilter({
   name: "forward auth",
-  settings: { forward_auth: setting, auth_public_paths: publicPaths },
-  // Ignoring invalid public paths protects more, not less.
+  settings: {
+    forward_auth: setting,
+    auth_public_paths: publicPaths,
+    auth_skip_networks: skippedNetworks,
+  },
+  // Ignoring an invalid exemption protects more, not less.
   onInvalid: { deny: ["forward_auth"] },
   errors: AUTH_ERRORS,
   deniesTcp: ({ forward_auth: auth }) => auth !== undefined,
-  compile({ forward_auth: auth, auth_public_paths: paths }, thread) {
+  compile({ forward_auth: auth, auth_public_paths: paths, auth_skip_networks: skipped }, thread) {
     if (auth === undefined) return null;
     const { app, service = "", path } = auth;
     const copied = [...new Set(auth.identity_headers ?? IDENTITY_HEADERS)];
@@ -61,13 +66,22 @@ export const forwardAuth = defineFilter({
     }
 
     const timeoutMs = auth.timeout_ms ?? TIMEOUT_MS;
-    return authGate({ kind: "forward", identityHeaders, publicPaths: paths, timeoutMs, decide });
+    return authGate({
+      kind: "forward",
+      identityHeaders,
+      publicPaths: paths,
+      skippedNetworks: skippedSetOf(skipped),
+      timeoutMs,
+      decide,
+    });
   },
-  explain({ forward_auth: auth, auth_public_paths: paths }, { target }) {
+  explain(settings, { target, clientAddress }) {
+    const { forward_auth: auth, auth_public_paths: paths } = settings;
     if (auth === undefined) return null;
     if (isPublic(paths, target)) return "the path is public";
     // The query is omitted, because it may contain a secret.
-    return `requires a 2xx response from ${auth.path.split("?", 1)[0]} of the app ${auth.app}`;
+    const demand = `requires a 2xx response from ${auth.path.split("?", 1)[0]} of the app ${auth.app}`;
+    return explainSkip(settings.auth_skip_networks, clientAddress, demand);
   },
 });
 

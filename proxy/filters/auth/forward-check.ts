@@ -9,6 +9,7 @@ import type {
   SubrequestOptions,
   SubrequestResult,
 } from "../../exchange/filter.ts";
+import type { ProxyError } from "../../http/proxy-error.ts";
 import type { Decision } from "./auth-gate.ts";
 import { AUTH_ERRORS } from "./errors.ts";
 
@@ -53,12 +54,12 @@ export function checkOf(
 
 /** `copied` names the response headers that the upstream receives. */
 export function decisionOf(result: SubrequestResult, copied: readonly string[]): Decision {
-  if ("failure" in result) return unavailable(result.failure);
+  if ("failure" in result) return decisionOfFailure(result);
   const { status, headers, body } = result;
   if (status >= 500) return unavailable(`status ${status}`);
   if (status >= 300) {
     const relayed = headers.filter(([name]) => !isProxyHeader(name) && !copied.includes(name));
-    return { reply: { status, lines: relayed.map((header) => header.join(": ")), body } };
+    return { reply: { status, lines: linesOf(relayed), body, isForeign: true } };
   }
   const valuesOf = (wanted: string): string[] =>
     headers.flatMap(([name, value]) => (name === wanted ? [value] : []));
@@ -69,10 +70,32 @@ export function decisionOf(result: SubrequestResult, copied: readonly string[]):
   return { identity, cookies: valuesOf("set-cookie") };
 }
 
+/** Distinguishes a client that the auth app's own filters have rejected from an outage of that app. */
+function decisionOfFailure(result: Extract<SubrequestResult, { failure: string }>): Decision {
+  const { status = 0, headers = [] } = result.errorResponse ?? {};
+  const error = REJECTION_BY_STATUS[status];
+  // An invalid rule also gives 403, but no client has caused that.
+  if (error === undefined || result.failure === "ACCESS_RULE_INVALID")
+    return unavailable(result.failure);
+  const lines = linesOf(headers.filter(([name]) => REJECTION_HEADERS.includes(name)));
+  return { error, hint: `The check failed with ${result.failure}.`, lines };
+}
+
+function linesOf(headers: readonly Header[]): string[] {
+  return headers.map((header) => header.join(": "));
+}
+
 function unavailable(reason: string): Decision {
   return { error: AUTH_ERRORS.AUTH_UNAVAILABLE, hint: `The auth app failed: ${reason}.` };
 }
 
+const REJECTION_BY_STATUS: Readonly<Record<number, ProxyError>> = {
+  401: AUTH_ERRORS.AUTH_REQUIRED,
+  403: AUTH_ERRORS.AUTH_DENIED,
+  429: AUTH_ERRORS.AUTH_RATE_LIMITED,
+};
+/** A rejected client needs these headers to try again. */
+const REJECTION_HEADERS = ["www-authenticate", "retry-after", "ratelimit", "ratelimit-policy"];
 /**
  * Matches headers about a body or a cached response, which do not apply to the check, and headers with which
  * a client could describe a different request to the auth app.

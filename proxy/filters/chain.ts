@@ -2,6 +2,8 @@
 import { acmeChallenge } from "./acme-challenge/acme-challenge.ts";
 import { basicAuth } from "./auth/basic-auth.ts";
 import { forwardAuth } from "./auth/forward-auth.ts";
+import { cors } from "./cors/cors.ts";
+import { preflightRules } from "./cors/preflight-rules.ts";
 import { gatewayFailover } from "./gateway/gateway-failover.ts";
 import { headerRules } from "./header-rules/header-rules.ts";
 import { ipRules } from "./ip-rules/ip-rules.ts";
@@ -24,8 +26,12 @@ export const FILTERS = [
   compression,
   ipRules,
   httpsRedirect,
+  // A preflight has no credentials. If it were rejected, the page could not read the 401, 429 or 503 that
+  // its actual request gets.
+  cors,
   // Limits come before authentication, so that they also slow down the guessing of passwords.
   rateLimits,
+  preflightRules,
   // Authentication follows the redirect, so that no client is asked for a password over plain HTTP.
   basicAuth,
   forwardAuth,

@@ -44,6 +44,7 @@ test.each<[string, unknown?]>([
   ["PUT /v1/hostnames/SHOP.test.", { app: "shop" }],
   ["PUT /v1/hostnames/a.b.shop.test", { app: "shop", service: "web" }],
   ["PUT /v1/apps/shop", { name: "Shop", settings: { queue_share: 0.1, via: false } }],
+  ["PATCH /v1/apps/shop", { set: { cors: { origins: ["https://ui.test"] } } }],
   ["PATCH /v1/apps/shop", { set: { "Body-Timeout-Ms": "1h" }, unset: ["via"] }],
 ])("an app token may %s", async (...[line, body]) => {
   expect(await call(shop, line, body)).toMatchObject({ status: 200 });
@@ -70,6 +71,9 @@ test.each<[string, unknown?]>([
   ["PATCH /v1/apps/shop", { unset: ["QUEUE-SHARE"] }],
   ["PATCH /v1/apps/shop", { set: { buffer_bytes_max: "64MiB" } }],
   ["PATCH /v1/apps/shop", { set: { auto_start_machines: true } }],
+  ["PATCH /v1/apps/shop", { set: { auth_skip_networks: ["0.0.0.0/0"] } }],
+  ["PATCH /v1/apps/shop", { unset: ["Auth-Skip-Networks"] }],
+  ["PUT /v1/apps/shop", { settings: { queue_share: 0.1, authSkipNetworks: "0.0.0.0/0" } }],
   ["PUT /v1/apps/shop", { settings: { queue_share: 1 } }],
   ["PUT /v1/apps/shop", {}],
   ["DELETE /v1/apps/shop"],

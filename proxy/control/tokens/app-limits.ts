@@ -45,6 +45,7 @@ export const APP_TOKEN_SETTINGS: ReadonlySet<string> = new Set([
   "pause",
   "pause_timeout_ms",
   "compression",
+  "cors",
   "rate_limits",
 ]);
 

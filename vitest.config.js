@@ -1,6 +1,7 @@
 // @ts-check
 import { configDefaults, defineConfig } from "vitest/config";
 import { compileCacheFolder } from "./bin/setup/paths.js";
+import { pathWithPeers } from "./tests/peer-catalog.ts";
 
 const SYSTEM = "{bin,proxy,replica,watchdog,routing,tests,bench}/**/*.e2e.test.ts";
 /**
@@ -41,6 +42,7 @@ const INTEROP_PROJECT = {
 process.env["NODE_COMPILE_CACHE"] ??= compileCacheFolder();
 // A view that outlives its shared buffer must fail a test. See proxy/sockets/poison.ts.
 process.env["PATINA_POISON_BUFFERS"] ??= "1";
+process.env["PATH"] = pathWithPeers(process.env["PATH"]);
 
 /**
  * Test files are classified by suffix: `.test.ts` (pure and fast), `.sim.test.ts` (virtual time)
@@ -57,6 +59,7 @@ export default defineConfig({
     testTimeout: 180_000,
     hookTimeout: 180_000,
     reporters: ["default"],
+    tags: [{ name: "peers", description: "Needs a third-party program. See tests/peer-tests.ts." }],
     coverage: {
       provider: "v8",
       reporter: ["text-summary", "html"],

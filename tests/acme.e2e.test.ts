@@ -15,17 +15,12 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { DemoCa } from "../bin/demo/demo-ca.ts";
 import { freePorts } from "../bin/demo/ports.ts";
 import { Rendezvous } from "../proxy/control/acme/core/rendezvous.ts";
-import {
-  HAS_PEBBLE,
-  type Pebble,
-  startPebble,
-  WITH_PEBBLE,
-} from "../proxy/control/acme/pebble-fixture.ts";
+import { type Pebble, startPebble } from "../proxy/control/acme/pebble-fixture.ts";
 import { createEdgeKeyFile } from "../proxy/certificates/edge-keys.ts";
 import { Cluster, type TestHost } from "./cluster-fixture.ts";
 import { globalListeners } from "./global-fixture.ts";
+import { needs } from "./peer-tests.ts";
 import { send, until } from "./request-fixture.ts";
-import { IS_FULL } from "./rounds.ts";
 
 const EDGES = ["ams", "nrt"] as const;
 type EdgeName = (typeof EDGES)[number];
@@ -103,7 +98,7 @@ describe("with the demo CA", () => {
   });
 });
 
-describe.skipIf(!HAS_PEBBLE || !IS_FULL)(`${WITH_PEBBLE}, in test:full`, () => {
+describe("with Pebble", needs("pebble"), () => {
   let pebble: Pebble;
   beforeAll(async () => {
     const tlsPort = await forwarder((edge) => ports.get(edge)?.https ?? 0);

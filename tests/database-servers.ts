@@ -6,14 +6,12 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import type { CertificatePems } from "../replica/driver/certificates/certificates.ts";
+import { POSTGRES_BIN } from "./peer-catalog.ts";
 import { until } from "./request-fixture.ts";
-
-/** The directory of the newest PostgreSQL server that Debian's packages have installed, or null. */
-export const POSTGRES_BIN = findPostgres();
 
 /** Runs a client program and returns its output. Rejects if it fails. */
 export async function runClient(program: string, args: readonly string[]): Promise<string> {
-  const path = program.startsWith("redis") ? program : join(POSTGRES_BIN ?? "", program);
+  const path = program.startsWith("redis") ? program : join(POSTGRES_BIN, program);
   return (await promisify(execFile)(path, args, { encoding: "utf8" })).stdout;
 }
 
@@ -30,7 +28,7 @@ export class DatabaseServers {
     const give = (path: string) => user && fs.chownSync(path, user.uid, user.gid);
     give(this.#directory);
     const initdb = ["-D", data, "-U", "postgres", "-A", "trust", "--no-sync"];
-    execFileSync(join(POSTGRES_BIN ?? "", "initdb"), initdb, options);
+    execFileSync(join(POSTGRES_BIN, "initdb"), initdb, options);
     for (const [name, pem] of Object.entries({
       "server.crt": certificatePem,
       "server.key": keyPem,
@@ -40,7 +38,7 @@ export class DatabaseServers {
     }
     const args = ["-D", data, "-h", "127.0.0.1", "-p", String(port), "-k", "", "-l", "-F"];
     this.#children.push(
-      spawn(join(POSTGRES_BIN ?? "", "postgres"), args, { ...options, stdio: "ignore" }),
+      spawn(join(POSTGRES_BIN, "postgres"), args, { ...options, stdio: "ignore" }),
     );
     await answers("pg_isready", port);
   }
@@ -65,11 +63,6 @@ function answers(program: string, port: number, ...rest: string[]): Promise<unkn
       () => false,
     ),
   );
-}
-
-function findPostgres(): string | null {
-  const found = fs.globSync("/usr/lib/postgresql/*/bin/postgres").toSorted().at(-1);
-  return found === undefined ? null : join(found, "..");
 }
 
 const NOBODY = { uid: 65_534, gid: 65_534 };

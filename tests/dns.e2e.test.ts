@@ -6,13 +6,12 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { has } from "../bench/proxy/installed.ts";
 import { freePorts } from "../bin/demo/ports.ts";
 import { askUdp, outcomeOf, queryOf } from "../proxy/testing/test-dns.ts";
 import { Cluster } from "./cluster-fixture.ts";
 import { callPatina } from "./command-fixture.ts";
+import { needs } from "./peer-tests.ts";
 import { until } from "./request-fixture.ts";
-import { IS_FULL } from "./rounds.ts";
 
 const IP = { edge: "127.0.8.1", worker: "127.0.8.2", resolver: "127.0.8.3" };
 const SHOP = "127.0.9.1";
@@ -21,7 +20,7 @@ type Host = (typeof HOSTS)[number];
 let cluster: Cluster;
 let port: number;
 
-describe.runIf(IS_FULL)("DNS in a cluster (only in test:full)", () => {
+describe("DNS in a cluster", needs("dig", "unbound"), () => {
   beforeAll(async () => {
     [port] = (await freePorts(1)) as [number];
     const configOf = (host: Host) => ({
@@ -38,7 +37,7 @@ describe.runIf(IS_FULL)("DNS in a cluster (only in test:full)", () => {
   });
   afterAll(() => cluster.close());
 
-  test.runIf(has("dig", "-v"))("dig reads answers and errors (needs dig)", async () => {
+  test("dig reads answers and errors", async () => {
     for (const host of HOSTS) {
       const own = `@${IP[host]} -b ${SHOP}`;
       expect(await dig(`${own} +short ShOp.InTeRnAl`)).toBe(`${SHOP}\n`);
@@ -57,29 +56,26 @@ describe.runIf(IS_FULL)("DNS in a cluster (only in test:full)", () => {
     }
   });
 
-  test.runIf(has("dig", "-v") && has("unbound", "-V"))(
-    "unbound forwards to the server with random letter case (needs dig and unbound)",
-    async () => {
-      const file = join(cluster.folder, "unbound.conf");
-      writeFileSync(file, unboundConfig());
-      const unbound = spawn("unbound", ["-d", "-c", file], { stdio: "inherit" });
-      const exited = once(unbound, "exit");
-      const ask = (question: string) => dig(`@${IP.resolver} ${question}`);
-      try {
-        await until("unbound answers", async () => {
-          const text = await ask("+short nearest.shop.internal").catch(String);
-          return text === `${SHOP}\n`;
-        });
-        expect(await ask("big.internal AAAA")).toContain("ANSWER: 50,");
-        expect(await ask("_tcp.shop.internal")).toMatch(/NOERROR[^]*ANSWER: 0, AUTHORITY: 1/);
-        expect(await ask("+short _db._tcp.shop.internal SRV")).toMatch(/5432 one\.shop/i);
-        expect(await ask("none.internal")).toContain("NXDOMAIN");
-      } finally {
-        unbound.kill();
-        await exited;
-      }
-    },
-  );
+  test("unbound forwards to the server with random letter case", async () => {
+    const file = join(cluster.folder, "unbound.conf");
+    writeFileSync(file, unboundConfig());
+    const unbound = spawn("unbound", ["-d", "-c", file], { stdio: "inherit" });
+    const exited = once(unbound, "exit");
+    const ask = (question: string) => dig(`@${IP.resolver} ${question}`);
+    try {
+      await until("unbound answers", async () => {
+        const text = await ask("+short nearest.shop.internal").catch(String);
+        return text === `${SHOP}\n`;
+      });
+      expect(await ask("big.internal AAAA")).toContain("ANSWER: 50,");
+      expect(await ask("_tcp.shop.internal")).toMatch(/NOERROR[^]*ANSWER: 0, AUTHORITY: 1/);
+      expect(await ask("+short _db._tcp.shop.internal SRV")).toMatch(/5432 one\.shop/i);
+      expect(await ask("none.internal")).toContain("NXDOMAIN");
+    } finally {
+      unbound.kill();
+      await exited;
+    }
+  });
 
   test.each(HOSTS)("the %s answers correctly during an upgrade and after a crash", async (name) => {
     const host = cluster.host(name);

@@ -17,12 +17,10 @@ import {
   readPrometheusFile,
   readRules,
 } from "./monitoring-files.ts";
+import { needs } from "./peer-tests.ts";
 import { get, LIMIT_MS, until } from "./request-fixture.ts";
-import { IS_FULL } from "./rounds.ts";
 import { Traffic } from "./traffic-fixture.ts";
 
-const HAS_PROMETHEUS =
-  spawnSync("sh", ["-c", "command -v prometheus && command -v promtool"]).status === 0;
 /** Conditions that hold for a moment while a process is replaced. Their `for` clause covers that. */
 const PENDING_IN_UPGRADE = /^Patina(?:Down|NotReady|ReplicaDown|AppMetricsDown)$/;
 
@@ -33,7 +31,7 @@ let machine: TestMachine;
 let prometheus: ChildProcess;
 let port = 0;
 
-test.runIf(HAS_PROMETHEUS)("the alerting rules pass their promtool cases (needs promtool)", () => {
+test("the alerting rules pass their promtool cases", needs("prometheus"), () => {
   const { status, stdout, stderr } = spawnSync(
     "promtool",
     ["test", "rules", "alerting-rules.test.yml"],
@@ -42,81 +40,78 @@ test.runIf(HAS_PROMETHEUS)("the alerting rules pass their promtool cases (needs 
   expect({ status, stdout, stderr }).toMatchObject({ status: 0 });
 });
 
-describe.runIf(HAS_PROMETHEUS && IS_FULL)(
-  "a scraped cluster (needs Prometheus and test:full)",
-  () => {
-    beforeAll(async () => {
-      ({ cluster, worker, edge } = await Cluster.pair());
-      await cluster.start("worker", "edge");
-      machine = await cluster.startMachine("one");
-      await worker.publish("one.test", machine);
-      await edge.routes("one.test", "one");
-      await startPrometheus();
-      await until("all three targets are up", async () => (await query("up == 1")).length === 3);
-    });
+describe("a scraped cluster", needs("prometheus"), () => {
+  beforeAll(async () => {
+    ({ cluster, worker, edge } = await Cluster.pair());
+    await cluster.start("worker", "edge");
+    machine = await cluster.startMachine("one");
+    await worker.publish("one.test", machine);
+    await edge.routes("one.test", "one");
+    await startPrometheus();
+    await until("all three targets are up", async () => (await query("up == 1")).length === 3);
+  });
 
-    afterAll(async () => {
-      prometheus.kill("SIGKILL");
-      await once(prometheus, "exit");
-      await cluster.close();
-    });
+  afterAll(async () => {
+    prometheus.kill("SIGKILL");
+    await once(prometheus, "exit");
+    await cluster.close();
+  });
 
-    test("raises no alert while it is healthy or being upgraded", async () => {
-      const traffic = new Traffic(edge, { pauseMs: 20 });
-      await rulesHaveRun();
-      expect(await query("last_over_time(ALERTS[1h])")).toEqual([]);
-      for (const host of [edge, worker]) {
-        expect(await callPatina(["upgrade", "--config", host.configFile])).toMatchObject({
-          code: 0,
-        });
-      }
-      await rulesHaveRun();
-      expect(await traffic.stop()).toEqual([]);
-
-      await expect.poll(() => query("ALERTS"), { timeout: LIMIT_MS }).toEqual([]);
-      const alerts = await query("last_over_time(ALERTS[1h])");
-      const unexpected = alerts.filter(
-        ({ alertname = "", alertstate }) =>
-          alertstate !== "pending" || !PENDING_IN_UPGRADE.test(alertname),
-      );
-      expect(unexpected).toEqual([]);
-    });
-
-    test("returns data for every panel and recording rule", async () => {
-      const dead = await cluster.startMachine("dead");
-      dead.kill();
-      await worker.put("/v1/machines/dead", dead.document("one"));
-      await worker.put("/v1/apps/one", {
-        name: "one",
-        settings: { rate_limits: [{ requests: 1, window_ms: 3_600_000, path_prefix: "/limited" }] },
+  test("raises no alert while it is healthy or being upgraded", async () => {
+    const traffic = new Traffic(edge, { pauseMs: 20 });
+    await rulesHaveRun();
+    expect(await query("last_over_time(ALERTS[1h])")).toEqual([]);
+    for (const host of [edge, worker]) {
+      expect(await callPatina(["upgrade", "--config", host.configFile])).toMatchObject({
+        code: 0,
       });
-      await worker.put("/v1/apps/empty", { name: "empty" });
-      await worker.put("/v1/hostnames/empty.test", { app: "empty" });
+    }
+    await rulesHaveRun();
+    expect(await traffic.stop()).toEqual([]);
 
-      const recorded = readRules("recording").map(({ record = "" }) => ({
-        panel: record,
-        expr: record,
-      }));
-      const panelsWithoutData = async (): Promise<string[]> => {
-        for (const path of ["/", "/limited", "/limited"]) await edge.request("one.test", path);
-        await edge.request("empty.test");
-        const empty: string[] = [];
-        for (const { panel, expr } of [...readPanelQueries(), ...recorded]) {
-          // The filter removes NaN, which Grafana would not draw.
-          if ((await query(`(${withVariables(expr)}) > -Inf`)).length === 0) empty.push(panel);
-        }
-        return empty;
-      };
-      await expect.poll(panelsWithoutData, { timeout: LIMIT_MS, interval: 500 }).toEqual([]);
-    });
+    await expect.poll(() => query("ALERTS"), { timeout: LIMIT_MS }).toEqual([]);
+    const alerts = await query("last_over_time(ALERTS[1h])");
+    const unexpected = alerts.filter(
+      ({ alertname = "", alertstate }) =>
+        alertstate !== "pending" || !PENDING_IN_UPGRADE.test(alertname),
+    );
+    expect(unexpected).toEqual([]);
+  });
 
-    test("notices a host that stops", async () => {
-      await worker.end();
-      const alert = `ALERTS{alertname="PatinaDown", instance="127.0.0.1:${worker.metricsPort}"}`;
-      await expect.poll(() => query(alert), { timeout: LIMIT_MS }).toHaveLength(1);
+  test("returns data for every panel and recording rule", async () => {
+    const dead = await cluster.startMachine("dead");
+    dead.kill();
+    await worker.put("/v1/machines/dead", dead.document("one"));
+    await worker.put("/v1/apps/one", {
+      name: "one",
+      settings: { rate_limits: [{ requests: 1, window_ms: 3_600_000, path_prefix: "/limited" }] },
     });
-  },
-);
+    await worker.put("/v1/apps/empty", { name: "empty" });
+    await worker.put("/v1/hostnames/empty.test", { app: "empty" });
+
+    const recorded = readRules("recording").map(({ record = "" }) => ({
+      panel: record,
+      expr: record,
+    }));
+    const panelsWithoutData = async (): Promise<string[]> => {
+      for (const path of ["/", "/limited", "/limited"]) await edge.request("one.test", path);
+      await edge.request("empty.test");
+      const empty: string[] = [];
+      for (const { panel, expr } of [...readPanelQueries(), ...recorded]) {
+        // The filter removes NaN, which Grafana would not draw.
+        if ((await query(`(${withVariables(expr)}) > -Inf`)).length === 0) empty.push(panel);
+      }
+      return empty;
+    };
+    await expect.poll(panelsWithoutData, { timeout: LIMIT_MS, interval: 500 }).toEqual([]);
+  });
+
+  test("notices a host that stops", async () => {
+    await worker.end();
+    const alert = `ALERTS{alertname="PatinaDown", instance="127.0.0.1:${worker.metricsPort}"}`;
+    await expect.poll(() => query(alert), { timeout: LIMIT_MS }).toHaveLength(1);
+  });
+});
 
 /** Starts Prometheus with the example config, changing only its targets and intervals. */
 async function startPrometheus(): Promise<void> {

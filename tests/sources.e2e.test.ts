@@ -12,7 +12,7 @@ import { splitHostPort } from "#base/host-port.ts";
 import { freePorts } from "../bin/demo/ports.ts";
 import { DockerStandIn } from "../proxy/control/sources/docker/docker-fixture.ts";
 import { Cluster, type TestHost } from "./cluster-fixture.ts";
-import { isInstalled } from "./http2/real-clients.ts";
+import { needs } from "./peer-tests.ts";
 import { runPatina, type ProcessExit } from "./process-fixture.ts";
 import { until } from "./request-fixture.ts";
 
@@ -80,8 +80,9 @@ test("a labelled container receives traffic until it is unhealthy", async () => 
   expect((await edge.api("GET", "/v1/machines/worker:docker:web")).text).toContain("critical");
 });
 
-test.runIf(isInstalled("consul"))(
-  "a tagged Consul service receives traffic while its checks pass (needs consul)",
+test(
+  "a tagged Consul service receives traffic while its checks pass",
+  needs("consul"),
   async () => {
     const { port } = splitHostPort((await cluster.startMachine("from-consul")).address);
     await using consul = await startConsul();

@@ -1,6 +1,6 @@
 /**
  * Tests TCP services with real processes in two regions. The machines are in `ams`, so clients of the edge
- * in `syd` pass through a gateway. Only `npm run test:full` runs these tests.
+ * in `syd` pass through a gateway.
  */
 import { once } from "node:events";
 import { connect } from "node:net";
@@ -12,20 +12,16 @@ import { TestStack } from "../proxy/testing/test-stack.ts";
 import { dialPeer, type Peer } from "../proxy/testing/test-tcp.ts";
 import { Cluster } from "./cluster-fixture.ts";
 import { callPatina } from "./command-fixture.ts";
-import { DatabaseServers, POSTGRES_BIN, runClient } from "./database-servers.ts";
+import { DatabaseServers, runClient } from "./database-servers.ts";
 import { globalListeners } from "./global-fixture.ts";
-import { isInstalled } from "./http2/real-clients.ts";
+import { needs } from "./peer-tests.ts";
 import { until } from "./request-fixture.ts";
-import { IS_FULL } from "./rounds.ts";
 
 /** Each edge has its own loopback address, so that both can open the same ports. */
 const IP_BY_REGION = { ams: "127.0.0.1", syd: "127.0.0.2" } as const;
 const REGIONS = ["ams", "syd"] as const;
-const hasRedis = ["redis-server", "redis-benchmark", "redis-cli"].every((name) =>
-  isInstalled(name),
-);
 
-describe.runIf(IS_FULL)("TCP services (needs npm run test:full)", () => {
+describe("TCP services", needs("postgresql", "redis"), () => {
   const stack = new TestStack();
   const ports = { echo: 0, redis: 0, pg: 0, shared: 0, https: 0 };
   let cluster: Cluster;
@@ -79,7 +75,7 @@ describe.runIf(IS_FULL)("TCP services (needs npm run test:full)", () => {
     }
   }
 
-  test.runIf(hasRedis)("redis-benchmark works through one edge and two (needs Redis)", async () => {
+  test("redis-benchmark works through one edge and two", async () => {
     const [port = 0] = await freePorts(1);
     await servers.startRedis(port);
     await publish("redis", port, { [`:${ports.redis}`]: {} });
@@ -113,38 +109,35 @@ describe.runIf(IS_FULL)("TCP services (needs npm run test:full)", () => {
     }
   });
 
-  test.runIf(POSTGRES_BIN !== null)(
-    "psql and pgbench work by port, with termination and with passthrough (needs PostgreSQL)",
-    async () => {
-      const [port = 0] = await freePorts(1);
-      await servers.startPostgres(port, await certificates.issue(["passed.test"]));
-      await publish("pg", port, {
-        [`:${ports.pg}`]: {},
-        "terminated.test": { tcp: "terminate" },
-        "passed.test": { tcp: "passthrough" },
-      });
-      await runClient("pgbench", ["-i", "-q", `host=127.0.0.1 port=${ports.pg} user=postgres`]);
-      const ca = join(certificates.folder, "ca.pem");
-      const verified = `port=${ports.shared} sslmode=verify-full sslrootcert=${ca}`;
-      for (const region of REGIONS) {
-        const at = `hostaddr=${IP_BY_REGION[region]} user=postgres`;
-        for (const [target, hasTls] of [
-          [`${at} port=${ports.pg} sslmode=disable`, "f"],
-          [`${at} host=terminated.test ${verified}`, "f"],
-          [`${at} host=passed.test ${verified}`, "t"],
-        ] as const) {
-          const sql = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()";
-          const query = () => runClient("psql", ["-XAtc", sql, target]);
-          await until(`PostgreSQL responds at ${target}`, () => query().then(Boolean, () => false));
-          expect(await query()).toBe(`${hasTls}\n`);
-          const report = await runClient("pgbench", ["-n", "-c", "4", "-t", "25", target]);
-          expect(report).toContain("actually processed: 100/100");
-        }
-        const plain = runClient("psql", ["-Xc", "", `${at} port=${ports.shared} sslmode=disable`]);
-        await expect(plain).rejects.toThrow("connect with sslmode=require");
+  test("psql and pgbench work by port, with termination and with passthrough", async () => {
+    const [port = 0] = await freePorts(1);
+    await servers.startPostgres(port, await certificates.issue(["passed.test"]));
+    await publish("pg", port, {
+      [`:${ports.pg}`]: {},
+      "terminated.test": { tcp: "terminate" },
+      "passed.test": { tcp: "passthrough" },
+    });
+    await runClient("pgbench", ["-i", "-q", `host=127.0.0.1 port=${ports.pg} user=postgres`]);
+    const ca = join(certificates.folder, "ca.pem");
+    const verified = `port=${ports.shared} sslmode=verify-full sslrootcert=${ca}`;
+    for (const region of REGIONS) {
+      const at = `hostaddr=${IP_BY_REGION[region]} user=postgres`;
+      for (const [target, hasTls] of [
+        [`${at} port=${ports.pg} sslmode=disable`, "f"],
+        [`${at} host=terminated.test ${verified}`, "f"],
+        [`${at} host=passed.test ${verified}`, "t"],
+      ] as const) {
+        const sql = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()";
+        const query = () => runClient("psql", ["-XAtc", sql, target]);
+        await until(`PostgreSQL responds at ${target}`, () => query().then(Boolean, () => false));
+        expect(await query()).toBe(`${hasTls}\n`);
+        const report = await runClient("pgbench", ["-n", "-c", "4", "-t", "25", target]);
+        expect(report).toContain("actually processed: 100/100");
       }
-    },
-  );
+      const plain = runClient("psql", ["-Xc", "", `${at} port=${ports.shared} sslmode=disable`]);
+      await expect(plain).rejects.toThrow("connect with sslmode=require");
+    }
+  });
 
   test("a claimed port accepts connections throughout an upgrade and a crash", async () => {
     const edge = cluster.host("ams");

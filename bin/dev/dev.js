@@ -5,8 +5,10 @@
  *
  *     patina dev test [vitest arguments]          all tests, or those selected by the arguments
  *     patina dev test:full [vitest arguments]     the tests with all seeds and rounds
+ *     patina dev test:peers [vitest arguments]    the tests that need third-party programs
  *     patina dev test:network [vitest arguments]  network faults between namespaces (needs root)
  *     patina dev test:interop [vitest arguments]  real HTTP/2 and gRPC peers (tests/interop/)
+ *     patina dev install:peers                    installs the programs that those three need
  *     patina dev coverage [vitest arguments]      the tests, with a coverage report
  *     patina dev format [paths]                   reformats all files, or the given ones
  *     patina dev lint                             formatter, linter and type checker
@@ -15,7 +17,7 @@
  *     patina dev sim [arguments]                  the cluster simulation (bin/dev/simulate.ts)
  *     patina dev fuzz NAME [arguments]            a parser fuzzer (tests/fuzz/fuzz.ts)
  */
-import { readFileSync } from "node:fs";
+import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { exitAs, runForeground } from "../setup/child.js";
@@ -42,6 +44,12 @@ const [command, ...args] = process.argv.slice(2);
 if (command === "test" || command === "test:full") {
   if (command === "test:full") process.env["PATINA_TEST_FULL"] = "1";
   await runTests(args);
+} else if (command === "test:peers") {
+  process.env["PATINA_TEST_PEERS"] = "1";
+  const files = args.some((arg) => !arg.startsWith("-")) ? [] : findPeerTests();
+  await runTests(["--tags-filter=peers", ...files, ...args]);
+} else if (command === "install:peers") {
+  exitAs(await runForeground(process.execPath, [join("tests", "install-peers.ts")]));
 } else if (command === "test:interop") {
   process.env["PATINA_TEST_INTEROP"] = "1";
   await runTests(["--project=interop", "--reporter=verbose", ...args]);
@@ -62,7 +70,7 @@ if (command === "test" || command === "test:full") {
   exitAs(await runForeground(process.execPath, [join("tests", "fuzz", "fuzz.ts"), ...args]));
 } else {
   process.stderr.write(
-    "usage: patina dev test [ARGS] | test:full [ARGS] | test:interop [ARGS] | test:network [ARGS] | coverage [ARGS] | format [PATHS] | lint | check | bench NAME [ARGS] | sim [ARGS] | fuzz NAME [ARGS]\n",
+    "usage: patina dev test [ARGS] | test:full [ARGS] | test:peers [ARGS] | test:interop [ARGS] | test:network [ARGS] | install:peers | coverage [ARGS] | format [PATHS] | lint | check | bench NAME [ARGS] | sim [ARGS] | fuzz NAME [ARGS]\n",
   );
   process.exitCode = 2;
 }
@@ -81,6 +89,13 @@ async function runTests(vitestArgs) {
     ...vitestArgs,
   );
   await import(pathToFileURL(scriptOf("vitest")).href);
+}
+
+/** Returns the test files that call `needs`. Loading all the others would take a minute. */
+function findPeerTests() {
+  return globSync("{bin,proxy,replica,watchdog,routing,tests,bench}/**/*.test.ts").filter((file) =>
+    /import \{[^}]*\bneeds\b[^}]*\} from "[^"]*\/peer-tests\.ts"/.test(readFileSync(file, "utf8")),
+  );
 }
 
 /**

@@ -2,7 +2,7 @@
  * Tests buffering for slow clients, in front of a single-worker app (simulated with a hard limit of
  * 1) and in front of gunicorn.
  */
-import { spawn, spawnSync } from "node:child_process";
+import { spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -12,6 +12,7 @@ import { createInterface } from "node:readline";
 import { buffer } from "node:stream/consumers";
 import { afterEach, expect, test } from "vitest";
 import { hostnameRow, machineRows, settingsRow } from "../../routing/rows-fixture.ts";
+import { needs } from "../../tests/peer-tests.ts";
 import { answererOf, TestEdge } from "../testing/test-edge.ts";
 import { answerOf, ask, http2Client } from "../testing/test-http2.ts";
 import { TestStack } from "../testing/test-stack.ts";
@@ -120,8 +121,9 @@ test.each([
   },
 );
 
-test.skipIf(spawnSync("which", ["gunicorn"]).status !== 0)(
+test(
   "gunicorn with two workers serves a request despite two slow readers and two slow uploads",
+  needs("gunicorn"),
   async () => {
     const edge = await TestEdge.start(stack);
     const port = await startGunicorn();

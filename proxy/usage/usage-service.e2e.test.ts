@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import { needs } from "../../tests/peer-tests.ts";
 import { ApiTokens } from "../control/tokens/api-tokens.ts";
 import { ApiFixture } from "../../replica/api/api-fixture.ts";
 import { callPatina } from "../../tests/command-fixture.ts";
@@ -13,7 +14,6 @@ import { UsageService } from "./usage-service.ts";
 
 const ROOT = "root-token";
 const directory = mkdtempSync(join(tmpdir(), "patina-usage-"));
-const hasPromtool = spawnSync("promtool", ["--version"]).status === 0;
 let api: ApiFixture;
 let shop = "";
 let reader = "";
@@ -116,7 +116,7 @@ test("an app named other has its own label, and the histogram's buckets are cumu
   expect(text).toContain('patina_app_request_duration_seconds_sum{app="_other"} 0.075\n');
 });
 
-test.runIf(hasPromtool)("promtool accepts a page with hostile IDs (needs promtool)", async () => {
+test("promtool accepts a page with hostile IDs", needs("prometheus"), async () => {
   const { service, serve } = startService(5);
   serve({ 'a"} 1\nb{c="\\': 1, "größe\r": 1 });
   const input = [...(await service.metrics(null))].join("");

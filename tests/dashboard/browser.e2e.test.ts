@@ -3,16 +3,14 @@
  * HTML, a failed request and a quarantined change. A second edge has no token.
  */
 import type { Browser } from "playwright-core";
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
+import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { Cluster, type TestHost } from "../cluster-fixture.ts";
-import { chromium } from "../http2/chromium.ts";
+import { needs } from "../peer-tests.ts";
 import { send, until } from "../request-fixture.ts";
-import { IS_FULL } from "../rounds.ts";
 import { DashboardTab, launchBrowser } from "./browser-fixture.ts";
 
 const ADMIN_TOKEN = "admin-token-of-the-dashboard-test";
 const HTML = `<img src=x onerror=alert(1)><b id="injected">&amp;`;
-const CAN_RUN = IS_FULL && chromium !== null;
 
 let cluster: Cluster;
 let worker: TestHost;
@@ -21,16 +19,10 @@ let browser: Browser;
 let failedRequestId: string;
 const tabs: DashboardTab[] = [];
 
-describe("the dashboard in Chromium", () => {
+describe("the dashboard in Chromium", needs("chromium"), () => {
   beforeAll(async () => {
-    if (!CAN_RUN) return;
     browser = await launchBrowser();
     await startCluster();
-  });
-
-  beforeEach(({ skip }) => {
-    skip(!IS_FULL, "only npm run test:full starts a browser");
-    skip(chromium === null, "Chromium is not installed");
   });
 
   afterEach(async () => {
@@ -43,7 +35,6 @@ describe("the dashboard in Chromium", () => {
   });
 
   afterAll(async () => {
-    if (!CAN_RUN) return;
     await browser.close();
     await cluster.close();
   });

@@ -5,10 +5,10 @@ import { join } from "node:path";
 import { afterEach, describe, expect, test } from "vitest";
 
 import { TestStack } from "../../proxy/testing/test-stack.ts";
+import { needs } from "../peer-tests.ts";
 import { ROOT } from "../source-tree.ts";
 import { startLive, type LiveTally, type Reader } from "./live.ts";
 import { goodRequest } from "./message-grammar.ts";
-import { hasNginx } from "./nginx.ts";
 
 const stack = new TestStack();
 const SEED = 1;
@@ -23,7 +23,7 @@ test("a running engine forwards exactly the messages that its parsers read", asy
   expect(tally.readerRefused).toBeLessThan(40);
 });
 
-describe.runIf(hasNginx())("with nginx installed", () => {
+describe("with nginx", needs("nginx"), () => {
   test("nginx parses forwarded requests the same way as the engine", async () => {
     const tally = await runLiveCases("nginx", 200);
     expect(tally.arrived).toBeGreaterThan(50);

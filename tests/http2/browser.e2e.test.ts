@@ -1,7 +1,8 @@
 /** Tests that a real browser loads a page and its 100 images through the proxy. */
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { TestStack } from "../../proxy/testing/test-stack.ts";
-import { chromium, textOfPage } from "./chromium.ts";
+import { needs } from "../peer-tests.ts";
+import { textOfPage } from "./chromium.ts";
 import { type Http2Edge, startHttp2Edge } from "./http2-edge.ts";
 
 const stack = new TestStack();
@@ -19,8 +20,7 @@ beforeAll(async () => {
 
 afterAll(() => stack.close());
 
-test("Chromium loads a page with a hundred images over HTTP/2", async ({ skip }) => {
-  if (chromium === null) return skip("Chromium is not on the PATH");
+test("Chromium loads a page with a hundred images over HTTP/2", needs("chromium"), async () => {
   const text = await textOfPage(`https://127.0.0.1:${edge.tlsPort}/`);
   expect(JSON.parse(text)).toEqual({
     page: "h2",

@@ -9,8 +9,9 @@ import { buffer } from "node:stream/consumers";
 import { Agent, request } from "undici";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { TestStack } from "../../proxy/testing/test-stack.ts";
+import { needs } from "../peer-tests.ts";
 import { type Http2Edge, startHttp2Edge } from "./http2-edge.ts";
-import { type SendRequest, CLIENTS, isInstalled, outputOf } from "./real-clients.ts";
+import { type SendRequest, CLIENTS, outputOf } from "./real-clients.ts";
 
 const stack = new TestStack();
 /** A non-uniform pattern, so that misplaced chunks are detected. */
@@ -23,11 +24,11 @@ beforeAll(async () => {
 
 afterAll(() => stack.close());
 
-const kinds = Object.keys(CLIENTS).filter(
-  (name) => !name.startsWith("curl") || isInstalled("curl"),
-);
+for (const kind of Object.keys(CLIENTS)) {
+  describe(kind, kind.startsWith("curl") ? needs("curl") : {}, () => defineClientTests(kind));
+}
 
-describe.each(kinds)("%s", (kind) => {
+function defineClientTests(kind: string): void {
   let ask: SendRequest;
 
   beforeAll(() => {
@@ -78,7 +79,7 @@ describe.each(kinds)("%s", (kind) => {
     expect(body.toString()).toContain("ROUTE_NO_APP");
     expect((await ask({ path: "/hello" })).status).toBe(200);
   });
-});
+}
 
 test("node:http2 sends request trailers and receives response trailers", async () => {
   const session = connect(`https://127.0.0.1:${edge.tlsPort}`, { ca: edge.ca });
@@ -111,19 +112,16 @@ test("undici runs 100 concurrent streams on one connection", async () => {
   await agent.destroy();
 });
 
-test.skipIf(!isInstalled("curl"))(
-  "curl runs 100 concurrent streams on one connection",
-  async () => {
-    const url = `https://127.0.0.1:${edge.tlsPort}/held?[1-${STREAMS}]`;
-    const flags = ["-sSZ", "--parallel-max", String(STREAMS), "--http2", "--cacert", edge.caFile];
-    const told = "%{http_version} %{http_code} %{num_connects}\\n";
-    const text = await outputOf(["curl", ...flags, "-o", "/dev/null", "-w", told, url]);
-    const lines = text.toString().trim().split("\n").sort();
-    expect(lines).toEqual([...Array<string>(STREAMS - 1).fill("2 200 0"), "2 200 1"]);
-  },
-);
+test("curl runs 100 concurrent streams on one connection", needs("curl"), async () => {
+  const url = `https://127.0.0.1:${edge.tlsPort}/held?[1-${STREAMS}]`;
+  const flags = ["-sSZ", "--parallel-max", String(STREAMS), "--http2", "--cacert", edge.caFile];
+  const told = "%{http_version} %{http_code} %{num_connects}\\n";
+  const text = await outputOf(["curl", ...flags, "-o", "/dev/null", "-w", told, url]);
+  const lines = text.toString().trim().split("\n").sort();
+  expect(lines).toEqual([...Array<string>(STREAMS - 1).fill("2 200 0"), "2 200 1"]);
+});
 
-test.skipIf(!isInstalled("nghttp"))("nghttp sends GET, POST and trailers", async () => {
+test("nghttp sends GET, POST and trailers", needs("nghttp2"), async () => {
   const url = `http://127.0.0.1:${edge.port}`;
   expect((await outputOf(["nghttp", `${url}/hello`])).toString()).toBe("GET /hello");
   const posted = ["--data=-", "--trailer=x-client: last", "--header=te: trailers", `${url}/echo`];

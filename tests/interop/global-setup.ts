@@ -1,6 +1,6 @@
 /**
  * Finds or builds the third-party clients and servers before the interop tests start, and lists the
- * missing ones after they finish.
+ * missing ones after they finish. In CI, a missing program fails the run.
  */
 import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
@@ -10,65 +10,47 @@ import { promisify } from "node:util";
 import type { TestProject } from "vitest/node";
 import { errorText } from "#base/errors.ts";
 import { cacheFolder } from "../../bin/setup/paths.js";
-import { chromium } from "../http2/chromium.ts";
-import { buildH2spec, findH2spec } from "../http2/h2spec.ts";
-import { isInstalled, outputOf } from "../http2/real-clients.ts";
+import { isInstalled } from "../http2/real-clients.ts";
+import { findPeerProblem, type PeerName } from "../peer-catalog.ts";
+import { ARE_PEERS_REQUIRED } from "../peer-tests.ts";
 import type { Peer, Peers } from "./peers.ts";
 
 /** Runs once, as Vitest's global setup. */
 export async function setup(project: TestProject): Promise<() => void> {
   const peers: Peers = {
     ...(await findGoPeers()),
-    h2spec: await findOrBuildH2spec(),
-    curl: await findCurl(),
-    nghttp: fromPackage("nghttp", "nghttp2-client"),
-    h2load: fromPackage("h2load", "nghttp2-client"),
-    nghttpd: fromPackage("nghttpd", "nghttp2-server"),
-    nginx: fromPackage("nginx", "nginx"),
-    chromium: fromPackage(chromium ?? "chromium", "chromium"),
+    curl: fromCatalog("curl"),
+    nghttp: fromCatalog("nghttp2", "nghttp"),
+    h2load: fromCatalog("nghttp2", "h2load"),
+    nghttpd: fromCatalog("nghttp2", "nghttpd"),
+    nginx: fromCatalog("nginx"),
+    chromium: fromCatalog("chromium"),
   };
   project.provide("peers", peers);
+  const problems = Object.entries(peers).flatMap(([name, peer]) =>
+    "missing" in peer ? [`${name}: ${peer.missing}`] : [],
+  );
+  if (ARE_PEERS_REQUIRED && problems.length > 0) throw new Error(problems.join("\n"));
   return () => {
-    for (const [name, peer] of Object.entries(peers)) {
-      if ("missing" in peer) print(`Skipped the tests that need ${name}: ${peer.missing}`);
-    }
+    for (const problem of problems) print(`Skipped the tests that need ${problem}`);
   };
 }
 
-function fromPackage(program: string, debianPackage: string): Peer {
-  if (isInstalled(program)) return { path: program };
-  return {
-    missing: `${program} is not on the PATH; on Debian, run \`apt-get install ${debianPackage}\``,
-  };
+function fromCatalog(name: PeerName, executable: string = name): Peer {
+  const missing = findPeerProblem(name);
+  return missing === null ? { path: executable } : { missing };
 }
 
-async function findCurl(): Promise<Peer> {
-  const curl = fromPackage("curl", "curl");
-  if ("missing" in curl || (await outputOf(["curl", "--version"])).includes(" HTTP2")) return curl;
-  return { missing: "this curl was built without HTTP/2; on Debian, run `apt-get install curl`" };
-}
-
-async function findOrBuildH2spec(): Promise<Peer> {
-  const path = findH2spec();
-  if (path !== null) return { path };
-  if (!isInstalled("go")) return GO_MISSING;
-  print("Building h2spec into the cache directory. This takes about a minute, once.");
-  try {
-    return { path: await buildH2spec() };
-  } catch (error) {
-    return { missing: `put h2spec on the PATH, or fix its build: ${errorText(error)}` };
-  }
-}
-
-/** Returns grpc-go's interop client and server and our own peer, at the versions that go.mod pins. */
+/** Returns grpc-go's interop programs, h2spec and our own peer, at the versions that go.mod pins. */
 async function findGoPeers(): Promise<
-  Pick<Peers, "grpc-go client" | "grpc-go server" | "go-peer">
+  Pick<Peers, "grpc-go client" | "grpc-go server" | "h2spec" | "go-peer">
 > {
   const interop = "google.golang.org/grpc/interop";
   const sources = readdirSync(GO_MODULE).toSorted();
   return {
     "grpc-go client": await findOrBuildGo("grpc-interop-client", `${interop}/client`, ["go.mod"]),
     "grpc-go server": await findOrBuildGo("grpc-interop-server", `${interop}/server`, ["go.mod"]),
+    h2spec: await findOrBuildGo("h2spec", "github.com/summerwind/h2spec/cmd/h2spec", ["go.mod"]),
     "go-peer": await findOrBuildGo("go-peer", ".", sources),
   };
 }

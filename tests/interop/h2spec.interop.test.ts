@@ -1,8 +1,8 @@
 /** Runs h2spec against both listeners of a complete edge. */
 import { expect, test } from "vitest";
-import { failuresOfH2spec } from "../http2/h2spec.ts";
 import { startEchoApp } from "./echo-app.ts";
 import { useEdge } from "./edge.ts";
+import { failuresOfH2spec } from "./h2spec.ts";
 import { need } from "./peers.ts";
 
 const edge = useEdge();

@@ -11,9 +11,16 @@ import {
 } from "./failover-scenarios.ts";
 import { countFailures } from "./lab/traffic.ts";
 
+/** CI runs one scenario for each kind of path and each kind of fault. */
+const CI_SCENARIOS = new Set([
+  "HTTP/1.1 host drops TCP but not gossip",
+  "gateway receives but cannot send",
+  "region drops all packets",
+]);
+
 describe("under steady traffic, no GET fails and no acknowledged write is lost", () => {
   for (const scenario of STEADY_SCENARIOS) {
-    test(scenario.name, async () => {
+    test(scenario.name, { tags: CI_SCENARIOS.has(scenario.name) ? ["ci"] : [] }, async () => {
       await using failover = await FailoverLab.start(scenario);
       const writers = failover.lab.startWriters();
       const { results } = await failover.runWithSteadyClients();

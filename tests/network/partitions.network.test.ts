@@ -19,13 +19,13 @@ const harmless = {
 };
 
 describe("replicas converge after a partition heals, and no write or local request fails", () => {
+  const split = PARTITION_SCENARIOS[0]!;
+
   for (const scenario of PARTITION_SCENARIOS) {
-    test(scenario.name, async () => {
+    test(scenario.name, { tags: scenario === split ? ["ci"] : [] }, async () => {
       expect(await runPartition(scenario, { outageMs })).toEqual(harmless);
     });
   }
-
-  const split = PARTITION_SCENARIOS[0]!;
 
   test("the regional clusters use Corrosion's plaintext mode", async () => {
     const config = () => ({ gossip: { plaintext: true, tls: undefined } });

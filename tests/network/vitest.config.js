@@ -9,5 +9,8 @@ export default defineConfig({
     maxWorkers: 1,
     testTimeout: 20 * 60_000,
     reporters: ["verbose"],
+    tags: [
+      { name: "ci", description: "Part of the short selection that CI runs.", timeout: 5 * 60_000 },
+    ],
   },
 });

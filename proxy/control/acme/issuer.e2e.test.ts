@@ -8,6 +8,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vit
 import { createLogger } from "#base/logger.ts";
 import { DemoCa } from "../../../bin/demo/demo-ca.ts";
 import { freePorts } from "../../../bin/demo/ports.ts";
+import { needs } from "../../../tests/peer-tests.ts";
 import { memoryCertificateStore } from "../../certificates/store-fixture.ts";
 import { acmeSection } from "../../config/acme-section.ts";
 import { readRetryAfter } from "./ca-connection.ts";
@@ -15,7 +16,7 @@ import { Challenges } from "./challenges.ts";
 import type { OrderTask } from "./core/types.ts";
 import { DnsCheck } from "./dns-check.ts";
 import { Issuer } from "./issuer.ts";
-import { BINDING, HAS_PEBBLE, type Pebble, startPebble, WITH_PEBBLE } from "./pebble-fixture.ts";
+import { BINDING, type Pebble, startPebble } from "./pebble-fixture.ts";
 import { callbackify } from "node:util";
 
 const ports = { httpPort: 0, tlsPort: 0 };
@@ -75,7 +76,7 @@ function issuerWith(keys: { readonly directory: string } & Record<string, unknow
   return { issuer, store, writes, logged, order, leafOf };
 }
 
-describe.skipIf(!HAS_PEBBLE)(WITH_PEBBLE, () => {
+describe("with Pebble", needs("pebble"), () => {
   let pebble: Pebble;
   beforeAll(async () => void (pebble = await startPebble(ports)));
   afterAll(() => pebble.stop());

@@ -1,8 +1,9 @@
 /**
  * Runs Pebble, Let's Encrypt's test CA, together with its DNS server. Both listen only on loopback,
  * and Pebble resolves names only through that server, which returns 127.0.0.1 by default.
+ * Tests that call `startPebble` must have the option `needs("pebble")`.
  */
-import { type ChildProcess, spawn, spawnSync } from "node:child_process";
+import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -15,12 +16,6 @@ import {
 } from "../../../replica/driver/certificates/certificates.ts";
 import { until } from "../../../tests/request-fixture.ts";
 
-export const HAS_PEBBLE =
-  spawnSync("sh", ["-c", "command -v pebble && command -v pebble-challtestsrv"]).status === 0;
-/** Title of a suite, which explains why it is skipped. */
-export const WITH_PEBBLE = HAS_PEBBLE
-  ? "with Pebble"
-  : "with Pebble (skipped: pebble and pebble-challtestsrv are not on the PATH; see docs/internals/testing.md)";
 export const BINDING = { key_id: "platform", hmac_key: Buffer.alloc(32, 7).toString("base64url") };
 
 export interface Pebble {

@@ -1,18 +1,20 @@
 /** Signs in through the real oauth2-proxy, configured as in the guide. Its provider is a local server. */
-import { spawn, spawnSync } from "node:child_process";
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import type { RequestListener } from "node:http";
 import { afterEach, expect, test } from "vitest";
 import { freePorts } from "../../../bin/demo/ports.ts";
 import { machineRows, settingsRow } from "../../../routing/rows-fixture.ts";
+import { needs } from "../../../tests/peer-tests.ts";
 import { TestEdge } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 
 const stack = new TestStack();
 afterEach(() => stack.close());
 
-test.runIf(spawnSync("oauth2-proxy", ["--version"]).status === 0)(
-  "a user signs in through oauth2-proxy and returns to the page (needs oauth2-proxy)",
+test(
+  "a user signs in through oauth2-proxy and returns to the page",
+  needs("oauth2-proxy"),
   async () => {
     const edge = await TestEdge.start(stack);
     await edge.machine("m", ({ headers }, response) =>

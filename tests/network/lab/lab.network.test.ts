@@ -6,18 +6,22 @@ import { sendRequest } from "./traffic.ts";
 
 const hosts = ["ams-edge1", "ams-worker1"] as const;
 
-test("dropping TCP in one direction stops requests but not gossip, until the network heals", async () => {
-  await using lab = await Lab.start({ hosts });
-  const edge = lab.host("ams-edge1");
-  await lab.deploy({ on: lab.workers });
-  await lab.network.drop(lab.workers, lab.edges, { protocol: "tcp" });
-  expect((await sendRequest(edge, { timeoutMs: 500 })).failure).toBe("client timeout");
-  expect(await lab.network.droppedPackets()).toBeGreaterThan(0);
-  await lab.host("ams-worker1").regional.put("/v1/apps/other", { name: "other" });
-  await lab.converge();
-  await lab.network.heal();
-  await until("requests succeed", async () => (await sendRequest(edge)).failure === null);
-});
+test(
+  "dropping TCP in one direction stops requests but not gossip, until the network heals",
+  { tags: ["ci"] },
+  async () => {
+    await using lab = await Lab.start({ hosts });
+    const edge = lab.host("ams-edge1");
+    await lab.deploy({ on: lab.workers });
+    await lab.network.drop(lab.workers, lab.edges, { protocol: "tcp" });
+    expect((await sendRequest(edge, { timeoutMs: 500 })).failure).toBe("client timeout");
+    expect(await lab.network.droppedPackets()).toBeGreaterThan(0);
+    await lab.host("ams-worker1").regional.put("/v1/apps/other", { name: "other" });
+    await lab.converge();
+    await lab.network.heal();
+    await until("requests succeed", async () => (await sendRequest(edge)).failure === null);
+  },
+);
 
 test("findLost reports the rows that a partition prevents from replicating", async () => {
   await using lab = await Lab.start({ hosts });

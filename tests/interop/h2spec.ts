@@ -1,28 +1,14 @@
-/** Finds, builds and runs h2spec, the conformance tester for HTTP/2 and HPACK. */
-import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+/** Runs h2spec, the conformance tester for HTTP/2 and HPACK. */
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { cacheFolder } from "../../bin/setup/paths.js";
-import { isInstalled, outputOf } from "./real-clients.ts";
+import { outputOf } from "../http2/real-clients.ts";
 
 export interface H2specFailure {
   readonly section: string;
   readonly about: string;
   /** The frames that h2spec expected and the one that it received. */
   readonly error: string;
-}
-
-/** Returns the h2spec on the PATH or in the cache directory, or null. */
-export function findH2spec(): string | null {
-  if (isInstalled("h2spec")) return "h2spec";
-  return existsSync(CACHED) ? CACHED : null;
-}
-
-/** Builds h2spec into the cache directory with Go, and returns its path. */
-export async function buildH2spec(): Promise<string> {
-  const source = `github.com/summerwind/h2spec/cmd/h2spec@${VERSION}`;
-  await outputOf(["env", `GOBIN=${CACHE_DIRECTORY}`, "go", "install", source]);
-  return CACHED;
 }
 
 /** Runs h2spec against a port on 127.0.0.1, and returns the cases that failed. */
@@ -47,10 +33,6 @@ export async function failuresOfH2spec(
   }
 }
 
-/** `go install` rejects later versions, because their module path lacks the major version. */
-const VERSION = "v2.2.1+incompatible";
-const CACHE_DIRECTORY = join(cacheFolder(), `h2spec-${VERSION}`);
-const CACHED = join(CACHE_DIRECTORY, "h2spec");
 /** Omits 5.3: a stream that depends on itself was an error until RFC 9113 deprecated priorities. */
 const SECTIONS = [
   "generic",

@@ -1,0 +1,147 @@
+/**
+ * `npm run install:peers`: installs the programs in `peer-catalog.ts`, and skips those that are
+ * already there. Debian packages are installed system-wide, with sudo if necessary, and their services
+ * are not started. The other programs go into Patina's cache directory.
+ */
+import { spawnSync } from "node:child_process";
+import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync } from "node:fs";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { errorText } from "#base/errors.ts";
+import { findOnPath } from "../bin/setup/command.js";
+import { type Peer, PEER_DIRECTORY, PEERS, type PeerSource } from "./peer-catalog.ts";
+
+/** Packages that would start a service of the same name. */
+const SERVICE_PACKAGES = new Set(["nginx", "prometheus", "redis-server", "unbound"]);
+/** A download can fail briefly, for example while a mirror is being updated. */
+const DOWNLOAD_ATTEMPTS = 3;
+const RETRY_DELAY_MS = 5_000;
+
+const peers: [string, Peer][] = Object.entries(PEERS);
+await step("Debian packages", installDebianPackages);
+for (const [name, { executables, source }] of peers) {
+  if (source.kind !== "apt") await step(name, () => installInCache(name, executables, source));
+}
+
+/** Runs one step. A failure sets the exit code, and the remaining steps still run. */
+async function step(name: string, install: () => Promise<void>): Promise<void> {
+  try {
+    await install();
+  } catch (error) {
+    process.stderr.write(`Cannot install ${name}: ${errorText(error)}\n`);
+    process.exitCode = 1;
+  }
+}
+
+async function installDebianPackages(): Promise<void> {
+  const pins = peers.flatMap(([, { source }]) =>
+    source.kind === "apt" ? Object.entries(source.packages) : [],
+  );
+  const names = pins.map(([name]) => name);
+  requireTool("apt-get", `Install the equivalents of these packages: ${names.join(" ")}`);
+  const isPinned = /^VERSION_CODENAME=bookworm$/m.test(readFileSync("/etc/os-release", "utf8"));
+  if (!isPinned) print("This is not Debian 12, so the package versions can differ from CI's.");
+  const missing = pins
+    .map(([name, prefix]) => ({ name, prefix: isPinned ? prefix : "" }))
+    .filter(({ name, prefix }) => installedVersion(name)?.startsWith(prefix) !== true);
+  if (missing.length > 0) {
+    const apt = asRoot("env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-qq");
+    const wanted = missing.map(({ name, prefix }) => (prefix === "" ? name : `${name}=${prefix}*`));
+    const install = [...apt, "install", "-y", "--no-install-recommends", ...wanted];
+    await withoutServices(
+      missing.map(({ name }) => name),
+      () => download([...apt, "update"], install),
+    );
+  }
+  for (const name of names) print(`${name} ${installedVersion(name)}`);
+}
+
+/**
+ * Runs `install` so that systemd starts none of the new services, now or at boot. Services that
+ * existed before are not changed. In a container without an init system, Debian starts none anyway.
+ */
+async function withoutServices(
+  packages: readonly string[],
+  install: () => Promise<void>,
+): Promise<void> {
+  const isNew = (name: string) => installedVersion(name) === null;
+  const units = packages.filter((name) => SERVICE_PACKAGES.has(name) && isNew(name));
+  if (isNew("postgresql-common")) units.push("postgresql");
+  if (units.length === 0 || !existsSync("/run/systemd/system")) return await install();
+  run(asRoot("systemctl", "mask", ...units));
+  try {
+    await install();
+  } finally {
+    run(asRoot("systemctl", "unmask", ...units));
+  }
+  run(asRoot("systemctl", "disable", "--now", ...units));
+}
+
+async function installInCache(
+  name: string,
+  executables: readonly string[],
+  source: Exclude<PeerSource, { kind: "apt" }>,
+): Promise<void> {
+  const prefix = join(PEER_DIRECTORY, `${name}-${source.version}`);
+  const bin = join(prefix, "bin");
+  if (!executables.every((executable) => existsSync(join(bin, executable)))) {
+    rmSync(prefix, { recursive: true, force: true });
+    if (source.kind === "go") {
+      requireTool("go", "Install Go 1.26 or later.");
+      const commands = `${source.module}/cmd/...@${source.version}`;
+      await download(["env", `GOBIN=${bin}`, "go", "install", commands]);
+    } else {
+      requireTool("micromamba", "See https://mamba.readthedocs.io for how to install it.");
+      const spec = `${name}==${source.version}`;
+      await download(["micromamba", "create", "-qy", "-p", prefix, "-c", "conda-forge", spec]);
+    }
+  }
+  mkdirSync(join(PEER_DIRECTORY, "bin"), { recursive: true });
+  for (const executable of executables) {
+    const link = join(PEER_DIRECTORY, "bin", executable);
+    rmSync(link, { force: true });
+    symlinkSync(join(bin, executable), link);
+  }
+  print(`${name} ${source.version}`);
+}
+
+/** Returns the version of a Debian package, or null if it is not installed. */
+function installedVersion(name: string): string | null {
+  const query = ["--show", "--showformat=${db:Status-Status} ${Version}", name];
+  const { stdout } = spawnSync("dpkg-query", query, { encoding: "utf8" });
+  return /^installed (.+)$/.exec(stdout)?.[1] ?? null;
+}
+
+/** Runs commands that use the network, and starts again from the first if one fails. */
+async function download(...commands: readonly (readonly string[])[]): Promise<void> {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      for (const command of commands) run(command);
+      return;
+    } catch (error) {
+      if (attempt === DOWNLOAD_ATTEMPTS) throw error;
+      print(`${errorText(error)}. Retrying.`);
+      await sleep(RETRY_DELAY_MS);
+    }
+  }
+}
+
+function run([program = "", ...args]: readonly string[]): void {
+  const line = [program, ...args].join(" ");
+  print(`$ ${line}`);
+  const { error, status, signal } = spawnSync(program, args, { stdio: "inherit" });
+  if (error !== undefined) throw error;
+  if (status !== 0) throw new Error(`\`${line}\` exited with ${status ?? signal}`);
+}
+
+function asRoot(...command: readonly string[]): readonly string[] {
+  return process.getuid?.() === 0 ? command : ["sudo", ...command];
+}
+
+function requireTool(name: string, hint: string): void {
+  if (findOnPath(name) === null) throw new Error(`${name} is not on the PATH. ${hint}`);
+}
+
+function print(line: string): void {
+  process.stdout.write(`${line}\n`);
+}

@@ -1,0 +1,88 @@
+/**
+ * Lists the third-party programs ("peers") that tests run Patina against, with their pinned versions.
+ * `npm run install:peers` installs everything in this list.
+ */
+import { readFileSync } from "node:fs";
+import { delimiter, join } from "node:path";
+import { findOnPath } from "../bin/setup/command.js";
+import { cacheFolder } from "../bin/setup/paths.js";
+
+export type PeerSource =
+  /**
+   * Debian 12 packages, each with the start of its version. Debian deletes a revision when it
+   * publishes a security fix, so a complete version would soon become uninstallable.
+   */
+  | { readonly kind: "apt"; readonly packages: Readonly<Record<string, string>> }
+  /** A Go module whose commands are in `cmd/`. */
+  | { readonly kind: "go"; readonly module: string; readonly version: string }
+  /** A conda-forge package that has the peer's name. */
+  | { readonly kind: "conda"; readonly version: string };
+
+export interface Peer {
+  /** Names to find on the PATH, or absolute paths. */
+  readonly executables: readonly string[];
+  readonly source: PeerSource;
+}
+
+/** Directory of PostgreSQL's programs, which Debian does not put on the PATH. */
+export const POSTGRES_BIN = "/usr/lib/postgresql/15/bin";
+
+export const PEERS = {
+  // Debian replaces Chromium with each upstream release, so it cannot be pinned.
+  chromium: fromApt(["chromium"], { chromium: "" }),
+  consul: { executables: ["consul"], source: { kind: "conda", version: "1.7.3" } },
+  curl: fromApt(["curl"], { curl: "7.88.1-" }),
+  dig: fromApt(["dig"], { "bind9-dnsutils": "1:9.18." }),
+  gunicorn: fromApt(["gunicorn"], { gunicorn: "20.1.0-" }),
+  "network-tools": fromApt(["ip", "nft"], { iproute2: "6.1.0-", nftables: "1.0.6-" }),
+  nghttp2: fromApt(["nghttp", "h2load", "nghttpd"], {
+    "nghttp2-client": "1.52.0-",
+    "nghttp2-server": "1.52.0-",
+  }),
+  nginx: fromApt(["nginx"], { nginx: "1.22.1-" }),
+  "oauth2-proxy": { executables: ["oauth2-proxy"], source: { kind: "conda", version: "7.15.1" } },
+  "otel-tui": { executables: ["otel-tui"], source: { kind: "conda", version: "0.7.1" } },
+  pebble: {
+    executables: ["pebble", "pebble-challtestsrv"],
+    source: { kind: "go", module: "github.com/letsencrypt/pebble/v2", version: "v2.10.3" },
+  },
+  postgresql: fromApt([join(POSTGRES_BIN, "postgres")], { "postgresql-15": "15." }),
+  prometheus: fromApt(["prometheus", "promtool"], { prometheus: "2.42.0+" }),
+  redis: fromApt(["redis-server", "redis-cli", "redis-benchmark"], { "redis-server": "5:7.0." }),
+  sqlite3: fromApt(["sqlite3"], { sqlite3: "3.40.1-" }),
+  unbound: fromApt(["unbound"], { unbound: "1.17." }),
+} as const satisfies Readonly<Record<string, Peer>>;
+
+export type PeerName = keyof typeof PEERS;
+
+/** Directory for the peers that do not come from Debian. Its `bin` has links to their programs. */
+export const PEER_DIRECTORY = join(cacheFolder(), "peers");
+
+/**
+ * Returns `path` with the pinned peers in front, so that they override other installed versions. It
+ * also appends `/usr/sbin`, where Debian puts servers.
+ */
+export function pathWithPeers(path = ""): string {
+  return [join(PEER_DIRECTORY, "bin"), path, "/usr/sbin"].join(delimiter);
+}
+
+/** Returns why a peer cannot be used and how to install it, or null if it can be used. */
+export function findPeerProblem(name: PeerName, env = process.env): string | null {
+  const { executables, source }: Peer = PEERS[name];
+  for (const executable of executables) {
+    const path = findOnPath(executable, executable.startsWith("/") ? { PATH: "/" } : env);
+    if (path === null) return `${executable} is not installed. ${INSTALL_HINT}`;
+    // Pebble reports every version as "dev", but Go records the module's version in the binary.
+    if (source.kind !== "go") continue;
+    if (!readFileSync(path).includes(`\nmod\t${source.module}\t${source.version}\t`)) {
+      return `${path} is not version ${source.version}. ${INSTALL_HINT}`;
+    }
+  }
+  return null;
+}
+
+function fromApt(executables: readonly string[], packages: Record<string, string>): Peer {
+  return { executables, source: { kind: "apt", packages } };
+}
+
+const INSTALL_HINT = "Run `npm run install:peers`.";

@@ -13,6 +13,8 @@ import { TextIndex } from "../table/text-index.ts";
 export class AddressIndex {
   readonly #memory: TableMemory;
   readonly #index: TextIndex;
+  /** The slots of the services in long lists, which spares the writer a scan for each removal. */
+  readonly #slotByService = new Map<number, number>();
 
   constructor(memory: TableMemory) {
     this.#memory = memory;
@@ -46,6 +48,7 @@ export class AddressIndex {
     }
     const used = words[list + LIST.used] as number;
     words[list + LIST.slots + used] = service;
+    if (used >= SCANNED_MAX) this.#slotByService.set(service, used);
     words[list + LIST.services] = (words[list + LIST.services] as number) + 1;
     Atomics.store(words, list + LIST.used, used + 1);
   }
@@ -56,9 +59,10 @@ export class AddressIndex {
     const list = record === 0 ? 0 : (words[record] as number);
     if (list === 0) return;
     const first = list + LIST.slots;
-    const slot = words
-      .subarray(first, first + (words[list + LIST.used] as number))
-      .indexOf(service);
+    const slot =
+      this.#slotByService.get(service) ??
+      words.subarray(first, first + (words[list + LIST.used] as number)).indexOf(service);
+    this.#slotByService.delete(service);
     if (slot < 0) return;
     Atomics.store(words, first + slot, 0);
     words[list + LIST.services] = (words[list + LIST.services] as number) - 1;
@@ -67,6 +71,7 @@ export class AddressIndex {
 
   clear(): void {
     for (const record of this.#index.records()) this.#removeRecord(record);
+    this.#slotByService.clear();
   }
 
   #addressOf(service: number): string | undefined {
@@ -93,6 +98,10 @@ export class AddressIndex {
     words[list + LIST.used] = words[list + LIST.services] = services.length;
     words[list + LIST.capacity] = capacity;
     words.set(services, list + LIST.slots);
+    for (const [slot, service] of services.entries()) {
+      if (slot >= SCANNED_MAX) this.#slotByService.set(service, slot);
+      else this.#slotByService.delete(service);
+    }
     Atomics.store(words, record, list);
     this.#freeList(before);
     return list;
@@ -109,5 +118,6 @@ export class AddressIndex {
   }
 }
 
+const SCANNED_MAX = 256;
 const TEXT = 1;
 const LIST = { used: 0, capacity: 1, services: 2, slots: 3 } as const;

@@ -18,6 +18,11 @@ import {
   type ServiceRow,
 } from "../table/table-rows.ts";
 
+interface ExplainedTable {
+  readonly rows: Rows;
+  readonly candidates: Candidates;
+}
+
 /**
  * Returns the service that receives a route's requests and how it was selected. Scans all of the
  * app's machines.
@@ -40,40 +45,60 @@ export function explainService(rows: Rows, { appId, service }: RouteParts): Serv
 }
 
 /** Returns the app's services that receive no requests for this route, each with the reason. */
-export function explainExcluded(
-  { rows, candidates }: { readonly rows: Rows; readonly candidates: Candidates },
+export function explainExcluded(parts: ExplainedTable, route: RouteParts): ExcludedMachine[] {
+  const { rows } = parts;
+  const excluded = [...rows.machinesOf(route.appId)].flatMap((machineId) =>
+    exclusionsOf(parts, route, machineId, () => [...rows.servicesOf(machineId)]),
+  );
+  return excluded.toSorted((left, right) => byText(idOf(left), idOf(right)));
+}
+
+/**
+ * Like `explainExcluded`, but inspects only the given machines, and only the service of each that the
+ * route selects.
+ */
+export function explainMachines(
+  parts: ExplainedTable,
+  route: RouteParts,
+  machineIds: readonly string[],
+): ExcludedMachine[] {
+  const { machines, services } = parts.rows;
+  return machineIds.flatMap((machineId) =>
+    exclusionsOf(parts, route, machineId, (chosen) => {
+      const machine = machines.find(machineId);
+      const service = chosen === null ? services.first(machine) : services.find(machine, chosen);
+      return [services.row(service, machineId)];
+    }),
+  );
+}
+
+/** `inspected` receives the name of the selected service, or null if the route selects none. */
+function exclusionsOf(
+  { rows, candidates }: ExplainedTable,
   { appId, service }: RouteParts,
-  machineIds: Iterable<string> = rows.machinesOf(appId),
+  machineId: string,
+  inspected: (chosen: string | null) => readonly ServiceRow[],
 ): ExcludedMachine[] {
   const tcp = decodeTcpService(service);
   const named = tcp?.name ?? service ?? (rows.defaultServiceOf(appId) || undefined);
-  const excluded: ExcludedMachine[] = [];
-  for (const machineId of machineIds) {
-    const machine = rows.machine(machineId);
-    const services = [...rows.servicesOf(machineId)];
-    if (!machine || services.length === 0) {
-      excluded.push({ machineId, serviceName: "", reason: "the machine has no services" });
-      continue;
-    }
-    const chosen = named ?? chooseService(services);
-    if (!services.some(({ name }) => name === chosen) && named !== undefined) {
-      excluded.push({
-        machineId,
-        serviceName: "",
-        reason: `the machine has no service named "${named}"`,
-      });
-      continue;
-    }
-    for (const one of services) {
-      const reason =
-        chosen === null || one.name === chosen || one.address === FOREIGN_VALUE
-          ? (exclusionReason(rows, machine, one, tcp !== null) ??
-            addressProblem(rows, candidates, one))
-          : `${tcp === null ? "requests" : "connections"} go to the service "${chosen}"`;
-      if (reason !== null) excluded.push({ machineId, serviceName: one.name, reason });
-    }
+  const record = rows.machines.find(machineId);
+  const machine = rows.machines.row(record);
+  if (!machine || rows.services.first(record) === 0) {
+    return [{ machineId, serviceName: "", reason: "the machine has no services" }];
   }
-  return excluded.toSorted((left, right) => byText(idOf(left), idOf(right)));
+  if (named !== undefined && rows.services.find(record, named) === 0) {
+    return [{ machineId, serviceName: "", reason: `the machine has no service named "${named}"` }];
+  }
+  const fallback = named === undefined ? rows.fallbackService(record) : -1;
+  const chosen = named ?? (fallback < 0 ? null : rows.names.text(fallback));
+  return inspected(chosen).flatMap((one) => {
+    const reason =
+      chosen === null || one.name === chosen || one.address === FOREIGN_VALUE
+        ? (exclusionReason(rows, machine, one, tcp !== null) ??
+          addressProblem(rows, candidates, one))
+        : `${tcp === null ? "requests" : "connections"} go to the service "${chosen}"`;
+    return reason === null ? [] : { machineId, serviceName: one.name, reason };
+  });
 }
 
 function idOf({ machineId, serviceName }: ExcludedMachine): string {

@@ -52,24 +52,18 @@ export function chooseService(services: Iterable<ServiceRow>): string | null {
  * matching word is enough, so `http-metrics` is private.
  */
 export function compareServices(left: string, right: string): number {
-  return rankOf(left) - rankOf(right) || (left < right ? -1 : Number(left > right));
+  return rankOfService(left) - rankOfService(right) || (left < right ? -1 : Number(left > right));
 }
 
-function rankOf(name: string): number {
-  const parts = name.toLowerCase().split(/[^a-z0-9]+/);
-  if (parts.some((part) => PRIVATE.has(part))) return 2;
-  return parts.some((part) => PUBLIC.has(part)) ? 0 : 1;
+/** Returns 0 for a public name, 2 for a private name, and 1 for any other. */
+export function rankOfService(name: string): number {
+  const lower = name.toLowerCase();
+  if (PRIVATE.test(lower)) return 2;
+  return PUBLIC.test(lower) ? 0 : 1;
 }
 
 /** Separates app and service in a route string. The API accepts no ID that contains it. */
 const SEPARATOR = "\0";
-const PUBLIC: ReadonlySet<string> = new Set(["web", "www", "http", "https"]);
-const PRIVATE: ReadonlySet<string> = new Set([
-  "admin",
-  "debug",
-  "health",
-  "internal",
-  "metrics",
-  "private",
-  "prometheus",
-]);
+const PUBLIC = /(?<![a-z0-9])(?:web|www|https?)(?![a-z0-9])/;
+const PRIVATE =
+  /(?<![a-z0-9])(?:admin|debug|health|internal|metrics|private|prometheus)(?![a-z0-9])/;

@@ -2,9 +2,6 @@
  * Internal names that are looked up like hostnames, but select an app directly. They are not valid
  * as the host of a real request.
  */
-import type { TableMemory } from "./table-memory.ts";
-import { APP_DETAILS, detailOf, ROUTE } from "./layout.ts";
-import { isName } from "./names.ts";
 
 /** The app and service that a host routes to. `service` is null for the app's default route. */
 export interface RouteParts {
@@ -34,16 +31,6 @@ export function partsOfAppRoute(route: string): RouteParts {
   const at = route.indexOf(SEPARATOR);
   if (at < 0) return { appId: route.slice(APP_ROUTE.length), service: null };
   return { appId: route.slice(APP_ROUTE.length, at), service: route.slice(at + 1) };
-}
-
-/** Returns the offset of an app's route to a service, or 0 if it has none. Reader threads may call this. */
-export function serviceRouteAt(memory: TableMemory, app: number, service: string): number {
-  const { words } = memory;
-  let route = detailOf(words, app, APP_DETAILS.routes);
-  while (route !== 0 && !isName(memory, words[route + ROUTE.service] as number, service)) {
-    route = words[route + ROUTE.next] as number;
-  }
-  return route;
 }
 
 const APP_ROUTE = "app/";

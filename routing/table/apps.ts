@@ -3,14 +3,16 @@
  * lists of candidate upstreams rebuilt).
  */
 import type { AppRow } from "./table-rows.ts";
-import { APP, APP_DETAILS, appOfRoute, detailOf, DIRTY, ROUTE, TAG } from "./layout.ts";
+import { APP, APP_DETAILS, appOfRoute, detailOf, DIRTY, TAG } from "./layout.ts";
 import type { Names } from "./names.ts";
+import { ServiceRoutes } from "./service-routes.ts";
 import { freeSettings, writeSettings, SettingsCache } from "./settings-records.ts";
 import { ROOT, type TableMemory } from "./table-memory.ts";
 import { TextIndex } from "./text-index.ts";
 import { readText } from "./texts.ts";
 
 export class Apps {
+  readonly routes: ServiceRoutes;
   readonly #memory: TableMemory;
   readonly #names: Names;
   readonly #index: TextIndex;
@@ -20,6 +22,7 @@ export class Apps {
   constructor(memory: TableMemory, names: Names) {
     this.#memory = memory;
     this.#names = names;
+    this.routes = new ServiceRoutes(memory, names);
     this.#index = new TextIndex(memory, ROOT.apps, APP.text);
   }
 
@@ -108,7 +111,7 @@ export class Apps {
     const { words } = this.#memory;
     this.#setDirty(app, DIRTY.nothing);
     const hasMachines = detailOf(words, app, APP_DETAILS.machines) !== 0;
-    if (hasMachines || this.hasRow(app) || this.firstRoute(app) !== 0) return;
+    if (hasMachines || this.hasRow(app) || this.routes.first(app) !== 0) return;
     const details = Atomics.exchange(words, app + APP.details, 0);
     if (details !== 0) this.#memory.free(details, APP_DETAILS.words);
     if (words[app + APP.state] === 0 && words[app + APP.regions] === 0) this.#index.remove(app);
@@ -196,8 +199,9 @@ export class Apps {
       words[app + APP.state] = (words[app + APP.state] as number) + ONE_HOSTNAME;
       return app;
     }
-    const route = this.#needRoute(app, service);
-    words[route + ROUTE.hostnames] = (words[route + ROUTE.hostnames] as number) + 1;
+    this.needDetails(app);
+    const route = this.routes.need(app, service);
+    if (this.routes.countHostname(route, 1) === 1) this.touch(app);
     return route;
   }
 
@@ -207,36 +211,6 @@ export class Apps {
     return record !== 0 && this.#ruleTargets.read(this.#memory, record);
   }
 
-  /** Keeps routes to exactly these services, in addition to the routes that hostnames use. */
-  pinRoutes(app: number, services: Iterable<string>): void {
-    const { words } = this.#memory;
-    for (let route = this.firstRoute(app); route !== 0; route = this.nextRoute(route)) {
-      words[route + ROUTE.hostnames] = (words[route + ROUTE.hostnames] as number) & ~PINNED;
-    }
-    for (const service of services) {
-      const route = this.#needRoute(app, service);
-      words[route + ROUTE.hostnames] = (words[route + ROUTE.hostnames] as number) | PINNED;
-    }
-  }
-
-  #needRoute(app: number, service: string): number {
-    const { words } = this.#memory;
-    const routes = this.needDetails(app) + APP_DETAILS.routes;
-    const name = this.#names.intern(service);
-    let route = this.#routeOf(app, name);
-    if (route === 0) {
-      route = this.#memory.allocate(ROUTE.words);
-      words[route + ROUTE.block] = 0;
-      words[route + ROUTE.app] = -app;
-      words[route + ROUTE.next] = words[routes] as number;
-      words[route + ROUTE.service] = name;
-      words[route + ROUTE.hostnames] = 0;
-      words[routes] = route;
-      this.touch(app);
-    } else this.#names.release(name);
-    return route;
-  }
-
   /**
    * Decrements a route's hostname count. An unused route loses its candidates at the app's next
    * rebuild.
@@ -244,49 +218,15 @@ export class Apps {
   releaseRoute(route: number): void {
     const { words } = this.#memory;
     const app = appOfRoute(words, route);
-    const [field, one] = route === app ? [APP.state, ONE_HOSTNAME] : [ROUTE.hostnames, 1];
-    const left = (words[route + field] as number) - one;
-    words[route + field] = left;
-    if (left < one) this.touch(app);
-  }
-
-  /** Returns the app's first route to a named service, or 0 if it has none. */
-  firstRoute(app: number): number {
-    return detailOf(this.#memory.words, app, APP_DETAILS.routes);
-  }
-
-  /** Returns the app's next route, or 0 after the last one. */
-  nextRoute(route: number): number {
-    return this.#memory.words[route + ROUTE.next] as number;
-  }
-
-  /** Frees the routes that no hostname uses. Their candidates must already have been freed. */
-  removeIdleRoutes(app: number): void {
-    const { words } = this.#memory;
-    if (this.firstRoute(app) === 0) return;
-    let link = this.needDetails(app) + APP_DETAILS.routes;
-    for (let route = words[link] as number; route !== 0; route = words[link] as number) {
-      if (words[route + ROUTE.hostnames] !== 0) {
-        link = route + ROUTE.next;
-        continue;
-      }
-      words[link] = words[route + ROUTE.next] as number;
-      this.#names.release(words[route + ROUTE.service] as number);
-      this.#memory.free(route, ROUTE.words);
-    }
-  }
-
-  #routeOf(app: number, name: number): number {
-    let route = this.firstRoute(app);
-    while (route !== 0 && this.#memory.words[route + ROUTE.service] !== name) {
-      route = this.nextRoute(route);
-    }
-    return route;
+    if (route === app) words[app + APP.state] = (words[app + APP.state] as number) - ONE_HOSTNAME;
+    const isUnused =
+      route === app
+        ? (words[app + APP.state] as number) < ONE_HOSTNAME
+        : this.routes.countHostname(route, -1) === 0;
+    if (isUnused) this.touch(app);
   }
 }
 
-/** Added to a route's hostname count, so that the route is kept without hostnames. */
-const PINNED = 0x4000_0000;
 /**
  * Matches app settings that involve routing rules, and the markers that stand in for settings too
  * long for the column. A false match only costs a few unused routes.

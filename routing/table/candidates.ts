@@ -1,7 +1,6 @@
 /**
- * Builds an app's lists of candidates (the services that a request can be sent to). Each route gets
- * a new block (array) of candidates, sorted nearest first, which replaces the old block atomically.
- * A reader therefore sees either the complete old block or the complete new one.
+ * Decides which of an app's services are the candidates of each of its routes. The work for a change is
+ * linear in the size of the changed machines and of the lists that they are in.
  *
  * A service receives traffic if its machine is started, its protocol suits the route, all health checks
  * that apply to it pass, and its address is valid, inside `routing.machine_networks`, and not a
@@ -14,8 +13,8 @@ import type { TableAutostart } from "../autostart/table-autostart.ts";
 import type { DenySet } from "../quarantine/deny-set.ts";
 import { ownListenerAt } from "./own-listeners.ts";
 import { guessRttMs } from "../pick/distance.ts";
-import { chooseService } from "../pick/service-choice.ts";
 import { portAt, readPlace } from "./addresses.ts";
+import { CandidateBlocks, NEVER, type PendingCandidate } from "./candidate-blocks.ts";
 import type { CellAllocator } from "./cell-allocator.ts";
 import type { HostCells } from "./host-cells.ts";
 import {
@@ -32,9 +31,8 @@ import {
 import type { Rows } from "./rows.ts";
 import type { ServiceCells } from "./service-cells.ts";
 import { isSameStandpoint, readCandidateInputs, writeCandidateInputs } from "./candidate-inputs.ts";
-import { ROOT, type TableMemory } from "./table-memory.ts";
-import { exposedTcpServices, serviceOfTcpRoute, tcpRouteNameOf } from "./tcp-routes.ts";
-import { compareTexts } from "./texts.ts";
+import type { TableMemory } from "./table-memory.ts";
+import { isExposed, isTcpRouteName, tcpRouteNameOf } from "./tcp-routes.ts";
 
 /** Dependencies of `Candidates`. */
 export interface CandidateParts {
@@ -57,18 +55,22 @@ export interface CandidateParts {
   readonly onSelf: (service: number, listener: OwnListener) => void;
 }
 
+/** The state of one app's rebuild. */
+interface Rebuild {
+  readonly app: number;
+  /** Whether routing rules may select any of the app's services. */
+  readonly isRuleTarget: boolean;
+  /** The candidates of the hostnames that specify no service. */
+  readonly byDefault: PendingCandidate[];
+  /** The candidates of each route to a named service. Null until there is one. */
+  byRoute: Map<number, PendingCandidate[]> | null;
+}
+
 export class Candidates {
   readonly #parts: CandidateParts;
   #own: OwnAddresses = { listeners: [], hostAddresses: new Set() };
   #ownPorts: ReadonlySet<number> = new Set();
-  /**
-   * Scratch list of the current app's candidate upstreams. Only the first `#count` entries are
-   * valid.
-   */
-  readonly #pending: PendingCandidate[] = [];
-  #count = 0;
-  /** The TCP services of the current app that a hostname or a port claim leads to. */
-  #exposed: readonly string[] = [];
+  readonly #blocks: CandidateBlocks;
   /**
    * Cache of estimated RTTs, keyed by the region name's offset in the string pool. Cleared whenever
    * a string is removed from the pool, because offsets are reused.
@@ -87,6 +89,7 @@ export class Candidates {
 
   constructor(parts: CandidateParts) {
     this.#parts = parts;
+    this.#blocks = new CandidateBlocks(parts.memory, parts.cells);
     const before = readCandidateInputs(parts.memory, parts.rows.names);
     this.isOutdated =
       before !== null &&
@@ -99,7 +102,7 @@ export class Candidates {
    * are not enforced.
    */
   get uncounted(): number {
-    return this.#parts.memory.words[ROOT.uncounted] as number;
+    return this.#blocks.uncounted;
   }
 
   /** This edge's own listeners and interface addresses. */
@@ -124,7 +127,7 @@ export class Candidates {
       for (let at = block + 1; at < end; at += CANDIDATE.words) {
         if (words[at + CANDIDATE.generation] === NEVER) return true;
       }
-      route = route === app ? rows.apps.firstRoute(app) : rows.apps.nextRoute(route);
+      route = route === app ? rows.apps.routes.first(app) : rows.apps.routes.next(route);
     }
     return false;
   }
@@ -137,8 +140,10 @@ export class Candidates {
     const { memory, rows } = this.#parts;
     const { words } = memory;
     if (words[app + APP.block] !== 0) return true;
-    for (let route = rows.apps.firstRoute(app); route !== 0; route = rows.apps.nextRoute(route)) {
-      if (words[route + ROUTE.block] !== 0 && this.#tcpServiceOf(route) !== null) return true;
+    const { routes } = rows.apps;
+    for (let route = routes.first(app); route !== 0; route = routes.next(route)) {
+      const name = words[route + ROUTE.service] as number;
+      if (words[route + ROUTE.block] !== 0 && isTcpRouteName(rows.names, name)) return true;
     }
     return false;
   }
@@ -179,147 +184,114 @@ export class Candidates {
 
   /** Rebuilds the out-of-date candidates of an app. */
   build(app: number): void {
-    const { machines, apps, changes, names } = this.#parts.rows;
-    const { words } = this.#parts.memory;
-    const before = words[app + APP.block] as number;
-    const ofRules = apps.isRuleTarget(app) ? this.#parts.rows.serviceNamesOf(app) : [];
-    const exposed = (this.#exposed = exposedTcpServices(this.#parts.rows, words, app));
-    apps.pinRoutes(
-      app,
-      exposed.length === 0 ? ofRules : [...ofRules, ...exposed.map(tcpRouteNameOf)],
-    );
-    const isPart = apps.dirtyOf(app) === DIRTY.machines && apps.firstRoute(app) === 0;
-    const changed = isPart && this.uncounted === 0 ? changes.machinesByApp.get(app) : undefined;
-    // Patching is cheaper: the old candidate list is contiguous, and each skipped machine saves
-    // several cache misses.
-    if (changed !== undefined) return this.#patch(app, before, changed);
-    this.#count = 0;
+    const { apps, changes } = this.#parts.rows;
+    const isRuleTarget = apps.isRuleTarget(app);
+    const rebuild: Rebuild = { app, isRuleTarget, byDefault: [], byRoute: null };
+    const isPartial = apps.dirtyOf(app) === DIRTY.machines && this.uncounted === 0;
+    const changed = isPartial ? changes.machinesByApp.get(app) : undefined;
+    if (changed === undefined) this.#buildAll(rebuild);
+    else this.#patch(rebuild, changed);
+  }
+
+  #buildAll(rebuild: Rebuild): void {
+    const { machines, apps } = this.#parts.rows;
+    const { app } = rebuild;
     for (let machine = machines.first(app); machine !== 0; machine = machines.next(machine)) {
-      this.#collect(app, machine);
+      this.#collect(rebuild, machine);
     }
-    this.#sort();
-    this.#publish(app + APP.block, CHOSEN);
-    for (let route = apps.firstRoute(app); route !== 0; route = apps.nextRoute(route)) {
-      const isLedTo = words[route + ROUTE.hostnames] !== 0;
-      const tcp = exposed.length === 0 ? null : this.#tcpServiceOf(route);
-      const name = tcp === null ? (words[route + ROUTE.service] as number) : names.find(tcp);
-      this.#publish(route + ROUTE.block, isLedTo ? name : NONE, tcp !== null);
+    this.#blocks.replace(app, rebuild.byDefault);
+    for (let route = apps.routes.first(app); route !== 0; route = apps.routes.next(route)) {
+      this.#blocks.replace(route, rebuild.byRoute?.get(route) ?? []);
     }
   }
 
-  /** Returns the name of the TCP service whose candidates a route holds, or null for any other route. */
-  #tcpServiceOf(route: number): string | null {
-    const { memory, rows } = this.#parts;
-    return serviceOfTcpRoute(rows.names.text(memory.words[route + ROUTE.service] as number));
-  }
-
-  #isExposed(service: number): boolean {
-    if (this.#exposed.length === 0) return false;
-    const { name, protocol } = this.#parts.rows.services.row(service, "");
-    return isTcpProtocol(protocol) && this.#exposed.includes(name);
-  }
-
-  /**
-   * Builds a new candidate list by recomputing the candidates of the changed machines and copying
-   * the rest.
-   */
-  #patch(app: number, before: number, changed: ReadonlySet<number>): void {
-    const { memory, rows } = this.#parts;
-    const { words } = memory;
-    const { services, machines, changes } = rows;
-    this.#count = 0;
+  /** Recomputes the candidates of the changed machines, in the routes that list or listed them. */
+  #patch(rebuild: Rebuild, changed: ReadonlySet<number>): void {
+    const { services, machines, changes, apps } = this.#parts.rows;
+    const { app } = rebuild;
+    const outdated = new Set<number>();
     for (const machine of changed) {
-      let service = services.first(machine);
-      for (; service !== 0; service = services.next(service)) changes.services.add(service);
-      if (machines.isOf(machine, app)) this.#collect(app, machine);
+      for (const service of changes.removedByMachine.get(machine) ?? []) outdated.add(service);
+      for (let one = services.first(machine); one !== 0; one = services.next(one))
+        outdated.add(one);
+      if (machines.isOf(machine, app)) this.#collect(rebuild, machine);
     }
-    this.#sort();
-    const first = before + 1;
-    const countBefore = before === 0 ? 0 : (words[before] as number);
-    const gone: number[] = [];
-    for (let index = 0; index < countBefore; index += 1) {
-      const service = words[first + index * CANDIDATE.words + CANDIDATE.service] as number;
-      if (changes.services.has(service)) gone.push(index);
+    this.#blocks.patch(app, rebuild.byDefault, outdated);
+    if (apps.routes.first(app) === 0) return;
+    const routes = new Set([...outdated].map((service) => this.#existingRoute(app, service)));
+    routes.delete(0);
+    for (const route of routes) {
+      this.#blocks.patch(route, rebuild.byRoute?.get(route) ?? [], outdated);
     }
-    const count = countBefore - gone.length + this.#count;
-    const block = count === 0 ? 0 : memory.allocate(1 + count * CANDIDATE.words);
-    if (block !== 0) words[block] = count;
-    let to = block + 1;
-    let from = 0;
-    let skipped = 0;
-    for (let index = 0; index <= this.#count; index += 1) {
-      const one = index < this.#count ? (this.#pending[index] as PendingCandidate) : null;
-      const end = one === null || before === 0 ? countBefore : this.#insertionIndex(one, before);
-      while (from < end) {
-        const stop = Math.min(end, gone[skipped] ?? end);
-        words.copyWithin(to, first + from * CANDIDATE.words, first + stop * CANDIDATE.words);
-        to += (stop - from) * CANDIDATE.words;
-        from = stop;
-        if (from !== gone[skipped]) continue;
-        from += 1;
-        skipped += 1;
-      }
-      if (one !== null) this.#write(to, one);
-      to += CANDIDATE.words;
-    }
-    Atomics.store(words, app + APP.block, block);
-    if (before !== 0) this.#free(before);
   }
 
-  /** Returns the index at which a service belongs in a sorted candidate list. */
-  #insertionIndex({ rttMs, service }: PendingCandidate, block: number): number {
-    const { words, floats } = this.#parts.memory;
-    let low = 0;
-    let high = words[block] as number;
-    while (low < high) {
-      const middle = (low + high) >> 1;
-      const at = block + 1 + middle * CANDIDATE.words;
-      const other = words[at + CANDIDATE.service] as number;
-      const order = (floats[at + CANDIDATE.rtt] as number) - rttMs || this.#compare(other, service);
-      if (order < 0) low = middle + 1;
-      else high = middle;
-    }
-    return low;
-  }
-
-  /** Adds a machine's eligible services to the scratch list of candidates. */
-  #collect(app: number, machine: number): void {
+  /** Adds a machine's eligible services to the candidates of their routes. */
+  #collect(rebuild: Rebuild, machine: number): void {
     const { memory, rows, cells, autostart } = this.#parts;
     const { services } = rows;
     const { words } = memory;
-    const isStarted = words[machine + MACHINE.state] === rows.started;
+    const { app } = rebuild;
     const node = words[machine + MACHINE.node] as number;
     const host = node === 0 ? 0 : (words[node + NODE.cell] as number);
-    const chosen = this.#chosenOf(app, machine);
-    let rttMs = -1;
+    const chosen = rows.apps.defaultService(app) || rows.fallbackService(machine);
+    const failing = rows.failingServices(machine);
+    const isMachineUp = words[machine + MACHINE.state] === rows.started && !failing.has(0);
+    let dormancyIfDown: number | undefined;
+    let rttMs: number | undefined;
     for (let service = services.first(machine); service !== 0; service = services.next(service)) {
       const name = words[service + SERVICE.name] as number;
-      const isChosen = name === chosen;
-      const isUp = isStarted && rows.isHealthy(machine, name);
-      const dormancy = isUp ? 0 : autostart.dormancyOf(app, machine);
-      const isTcp = !rows.isHttp(service);
-      const isLedTo = isTcp ? this.#isExposed(service) : isChosen || rows.isNamed(app, name);
-      const isCandidate = (isUp || dormancy !== 0) && isLedTo && this.#hasUsableAddress(service);
+      const isChosen = name === chosen && rows.isHttp(service);
+      const isUp = isMachineUp && !failing.has(name);
+      const dormancy = isUp ? 0 : (dormancyIfDown ??= autostart.dormancyOf(app, machine));
+      const isEligible = isUp || dormancy !== 0;
+      const routeName = isEligible ? this.#routeNameOf(rebuild, service) : "";
+      const isCandidate =
+        isEligible && (isChosen || routeName !== "") && this.#hasUsableAddress(service);
       if (!isCandidate || !isUp) cells.withdraw(words[service + SERVICE.cell] as number);
       if (this.#parts.hasDirectory) this.#trackHealth(service, isUp);
       if (!isCandidate) continue;
       // Round to the float32 precision of a stored candidate list, so that comparisons with stored
       // values agree.
-      if (rttMs < 0) rttMs = Math.fround(this.#distance(machine, node, host));
+      rttMs ??= Math.fround(this.#distance(machine, node, host));
       if (words[service + SERVICE.cell] === 0) {
         const row = () => rows.services.row(service, rows.machines.id(machine));
         words[service + SERVICE.cell] = cells.allocate(row);
       }
-      const taking = (this.#pending[this.#count] ??= { ...EMPTY });
-      taking.service = service;
-      taking.host = host;
-      taking.rttMs = rttMs;
-      taking.isChosen = isChosen;
-      taking.isTcp = isTcp;
-      taking.dormancy = dormancy;
-      taking.isDenied = this.#isDenied(machine, name);
-      this.#count += 1;
+      const candidate = { service, host, rttMs, dormancy, isDenied: this.#isDenied(machine, name) };
+      if (isChosen) rebuild.byDefault.push(candidate);
+      if (routeName === "") continue;
+      const route = rows.apps.routes.need(app, routeName);
+      (rebuild.byRoute ??= new Map()).getOrInsertComputed(route, () => []).push(candidate);
     }
+  }
+
+  /**
+   * Returns the name of the route that lists a service, or "" if no hostname, port claim or rule can
+   * select the service by its name.
+   */
+  #routeNameOf({ app, isRuleTarget }: Rebuild, service: number): string {
+    const { rows, memory } = this.#parts;
+    const { names } = rows;
+    const { routes } = rows.apps;
+    if (!isRuleTarget && routes.first(app) === 0) return "";
+    const name = memory.words[service + SERVICE.name] as number;
+    if (rows.isHttp(service)) {
+      const isNamed = isRuleTarget || routes.hostnameCount(routes.find(app, name)) > 0;
+      return isNamed && !isTcpRouteName(names, name) ? names.text(name) : "";
+    }
+    if (!isTcpProtocol(names.text(memory.words[service + SERVICE.protocol] as number))) return "";
+    const text = names.text(name);
+    return isExposed(rows, app, text) ? tcpRouteNameOf(text) : "";
+  }
+
+  /** Returns the route that may list a current or removed service, or 0 if there is none. */
+  #existingRoute(app: number, service: number): number {
+    const { rows, memory } = this.#parts;
+    const { names } = rows;
+    const name = memory.words[service + SERVICE.name] as number;
+    // A route keeps its name in the string pool, so the offset of a listed service is still valid.
+    const routeName = rows.isHttp(service) ? name : names.find(tcpRouteNameOf(names.text(name)));
+    return rows.apps.routes.find(app, routeName);
   }
 
   /** Gives any service a slot that shows whether it is up, even if it is not a candidate. */
@@ -337,28 +309,6 @@ export class Candidates {
   #isDenied(machine: number, name: number): boolean {
     const { rows, denied } = this.#parts;
     return denied.size > 0 && denied.hasService(rows.machines.id(machine), rows.names.text(name));
-  }
-
-  /**
-   * Returns the string pool offset of the name of the service that serves hostnames without an
-   * explicit service, or -1 if there is none.
-   */
-  #chosenOf(app: number, machine: number): number {
-    const { rows } = this.#parts;
-    const { services } = rows;
-    const { words } = this.#parts.memory;
-    const byDefault = rows.apps.defaultService(app);
-    if (byDefault !== 0) return byDefault;
-    let only = 0;
-    let count = 0;
-    for (let service = services.first(machine); service !== 0; service = services.next(service)) {
-      if (!rows.isHttp(service)) continue;
-      only = service;
-      count += 1;
-    }
-    if (count === 0) return -1;
-    if (count === 1) return words[only + SERVICE.name] as number;
-    return rows.names.find(chooseService(rows.servicesOf(rows.machines.id(machine))) ?? "");
   }
 
   #hasUsableAddress(service: number): boolean {
@@ -403,140 +353,4 @@ export class Candidates {
     }
     return rttMs;
   }
-
-  /** Sorts the scratch list, nearest first. */
-  #sort(): void {
-    const taking = this.#pending;
-    if (this.#count > INSERTION_SORT_MAX) {
-      const sorted = taking.slice(0, this.#count).sort(this.#byDistance);
-      for (let index = 0; index < sorted.length; index += 1) {
-        taking[index] = sorted[index] as PendingCandidate;
-      }
-      return;
-    }
-    for (let end = 1; end < this.#count; end += 1) {
-      const one = taking[end] as PendingCandidate;
-      let place = end;
-      for (; place > 0; place -= 1) {
-        const before = taking[place - 1] as PendingCandidate;
-        if (this.#byDistance(before, one) <= 0) break;
-        taking[place] = before;
-      }
-      taking[place] = one;
-    }
-  }
-
-  readonly #byDistance = (left: PendingCandidate, right: PendingCandidate): number =>
-    left.rttMs - right.rttMs || this.#compare(left.service, right.service);
-
-  /**
-   * Breaks distance ties by machine ID and service name, so that the order does not depend on the
-   * order in which rows arrived.
-   */
-  #compare(one: number, other: number): number {
-    const { memory, rows } = this.#parts;
-    const { words } = memory;
-    const machine = (words[one + SERVICE.machine] as number) + MACHINE.text;
-    const otherMachine = (words[other + SERVICE.machine] as number) + MACHINE.text;
-    return (
-      compareTexts(memory, machine, otherMachine) ||
-      rows.names.compare(words[one + SERVICE.name] as number, words[other + SERVICE.name] as number)
-    );
-  }
-
-  /**
-   * Writes a new candidate list ("block") and atomically swaps it in at `root`. The block lists the
-   * services called `name`, or each machine's default service if `name` is `CHOSEN`. It has either
-   * only TCP services or only HTTP services.
-   */
-  #publish(root: number, name: number, isTcp = false): void {
-    const { memory } = this.#parts;
-    const { words } = memory;
-    const before = words[root] as number;
-    let count = 0;
-    for (let index = 0; index < this.#count; index += 1)
-      if (this.#isOf(index, name, isTcp)) count += 1;
-    const block = count === 0 ? 0 : memory.allocate(1 + count * CANDIDATE.words);
-    if (block !== 0) words[block] = count;
-    let at = block + 1;
-    for (let index = 0; index < this.#count; index += 1) {
-      if (!this.#isOf(index, name, isTcp)) continue;
-      this.#write(at, this.#pending[index] as PendingCandidate);
-      at += CANDIDATE.words;
-    }
-    Atomics.store(words, root, block);
-    if (before !== 0) this.#free(before);
-  }
-
-  #write(at: number, { service, host, rttMs, isDenied, dormancy }: PendingCandidate): void {
-    const { memory, cells } = this.#parts;
-    const { words, floats } = memory;
-    const cell = words[service + SERVICE.cell] as number;
-    floats[at + CANDIDATE.rtt] = rttMs;
-    words[at + CANDIDATE.soft] = (words[service + SERVICE.soft] as number) || NO_LIMIT;
-    words[at + CANDIDATE.hard] = words[service + SERVICE.hard] as number;
-    words[at + CANDIDATE.cell] = cell;
-    words[at + CANDIDATE.generation] = isDenied ? NEVER : dormancy || cells.admit(cell);
-    words[at + CANDIDATE.host] = host;
-    words[at + CANDIDATE.service] = service;
-    words[at + CANDIDATE.stamp] = words[service + SERVICE.stamp] as number;
-    if (cell === 0) words[ROOT.uncounted] = this.uncounted + 1;
-  }
-
-  #isOf(index: number, name: number, wantsTcp: boolean): boolean {
-    const { service, isChosen, isTcp } = this.#pending[index] as PendingCandidate;
-    if (isTcp !== wantsTcp) return false;
-    if (name === CHOSEN) return isChosen;
-    return this.#parts.memory.words[service + SERVICE.name] === name;
-  }
-
-  #free(block: number): void {
-    const { words } = this.#parts.memory;
-    const end = block + 1 + (words[block] as number) * CANDIDATE.words;
-    if (this.uncounted > 0) {
-      for (let at = block + 1; at < end; at += CANDIDATE.words) {
-        if (words[at + CANDIDATE.cell] === 0) words[ROOT.uncounted] = this.uncounted - 1;
-      }
-    }
-    this.#parts.memory.free(block, end - block);
-  }
 }
-
-/** An entry in the scratch list of candidates. The objects are reused between rebuilds. */
-interface PendingCandidate {
-  service: number;
-  host: number;
-  rttMs: number;
-  /** Whether the service serves hostnames that specify no service. */
-  isChosen: boolean;
-  isTcp: boolean;
-  /** Whether the service is in the deny set, so that it is listed but never picked. */
-  isDenied: boolean;
-  /** A `DORMANT` value, or 0 unless the machine is waiting to be autostarted. */
-  dormancy: number;
-}
-
-const EMPTY: PendingCandidate = {
-  service: 0,
-  host: 0,
-  rttMs: 0,
-  isChosen: false,
-  isTcp: false,
-  isDenied: false,
-  dormancy: 0,
-};
-/**
- * Sentinel service names for `#publish`: `CHOSEN` matches default services, and `NONE` matches
- * nothing.
- */
-const CHOSEN = -1;
-const NONE = -2;
-/** Lists up to this length are sorted with insertion sort. */
-const INSERTION_SORT_MAX = 32;
-/**
- * A shared-memory slot version that no active service can have, so a candidate with it is never
- * picked.
- */
-const NEVER = -2;
-/** The stored soft limit that means unlimited. */
-const NO_LIMIT = 0x7fff_ffff;

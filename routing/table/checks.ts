@@ -2,19 +2,20 @@
 import { CORDON_CHECK } from "#base/cordon.ts";
 import { type CheckRow, isPassing } from "./table-rows.ts";
 import { CHECK, MACHINE, POSITION } from "./layout.ts";
-import { sweepList, unlink } from "./machine-lists.ts";
-import { type Names, textOfName } from "./names.ts";
+import { MachineLists } from "./machine-lists.ts";
+import { isName, type Names, textOfName } from "./names.ts";
 import type { TableMemory } from "./table-memory.ts";
-import { isVersionRow } from "#base/machine-version.ts";
+import { VERSION_ROW } from "#base/machine-version.ts";
 
 /** Returns a machine's version, or undefined if it has none. Reader threads may call this. */
 export function versionOf(memory: TableMemory, machine: number): string | undefined {
   const { words } = memory;
   let check = words[machine + MACHINE.checks] as number;
   for (; check !== 0; check = (words[check + CHECK.link] as number) & POSITION) {
-    const [service, name] = [words[check + CHECK.service], words[check + CHECK.name]];
-    const key = { service: textOfName(memory, service ?? 0), name: textOfName(memory, name ?? 0) };
-    if (isVersionRow(key)) return textOfName(memory, words[check + CHECK.status] as number);
+    const isVersion =
+      isName(memory, words[check + CHECK.service] as number, VERSION_ROW.service) &&
+      isName(memory, words[check + CHECK.name] as number, VERSION_ROW.name);
+    if (isVersion) return textOfName(memory, words[check + CHECK.status] as number);
   }
   return undefined;
 }
@@ -22,35 +23,28 @@ export function versionOf(memory: TableMemory, machine: number): string | undefi
 export class Checks {
   readonly #memory: TableMemory;
   readonly #names: Names;
+  readonly #lists: MachineLists;
 
   constructor(memory: TableMemory, names: Names) {
     this.#memory = memory;
     this.#names = names;
+    const key = [CHECK.service, CHECK.name] as const;
+    this.#lists = new MachineLists(memory.words, { head: MACHINE.checks, key });
   }
 
   /** Returns a machine's first check, or 0 if it has none or `machine` is 0. */
   first(machine: number): number {
-    return machine === 0 ? 0 : (this.#memory.words[machine + MACHINE.checks] as number);
+    return this.#lists.first(machine);
   }
 
   /** Returns the next check of the same machine, or 0 after the last one. */
   next(check: number): number {
-    return (this.#memory.words[check + CHECK.link] as number) & POSITION;
+    return this.#lists.next(check);
   }
 
   /** Returns a machine's check with the given service and name, or 0 if there is none. */
   find(machine: number, { service, name }: Pick<CheckRow, "service" | "name">): number {
-    const { words } = this.#memory;
-    const ofService = this.#names.find(service);
-    const called = this.#names.find(name);
-    let check = this.first(machine);
-    while (
-      check !== 0 &&
-      (words[check + CHECK.service] !== ofService || words[check + CHECK.name] !== called)
-    ) {
-      check = this.next(check);
-    }
-    return check;
+    return this.#lists.find(machine, this.#names.find(service), this.#names.find(name));
   }
 
   /** Returns whether a machine is cordoned (closed to new requests). `machine` may be 0. */
@@ -84,17 +78,16 @@ export class Checks {
     const service = this.#names.intern(row.service);
     const name = this.#names.intern(row.name);
     const check = this.#memory.allocate(CHECK.words);
-    words[check + CHECK.link] = (words[machine + MACHINE.checks] as number) | tag;
     words[check + CHECK.service] = service;
     words[check + CHECK.name] = name;
     words[check + CHECK.status] = status;
-    words[machine + MACHINE.checks] = check;
+    this.#lists.add(machine, check, tag);
     return true;
   }
 
   remove(machine: number, check: number): void {
     const { words } = this.#memory;
-    unlink(words, machine + MACHINE.checks, check);
+    this.#lists.unlink(machine, check);
     for (const field of [CHECK.service, CHECK.name, CHECK.status]) {
       this.#names.release(words[check + field] as number);
     }
@@ -106,6 +99,6 @@ export class Checks {
    * returns whether there were any.
    */
   sweep(machine: number, stale: number): boolean {
-    return sweepList(this.#memory.words, this, machine, stale);
+    return this.#lists.sweep(machine, stale, (check) => this.remove(machine, check));
   }
 }

@@ -6,8 +6,8 @@
 export class MachineChanges {
   /** Changed or deleted machines, grouped by each app that they belong or belonged to. */
   readonly machinesByApp = new Map<number, Set<number>>();
-  /** Removed service records. */
-  readonly services = new Set<number>();
+  /** The records of removed services, by machine. They stay readable until the rebuild has finished. */
+  readonly removedByMachine = new Map<number, number[]>();
 
   addMachine(app: number, machine: number): void {
     const machines = this.machinesByApp.get(app);
@@ -15,9 +15,13 @@ export class MachineChanges {
     else machines.add(machine);
   }
 
+  addRemovedService(machine: number, service: number): void {
+    this.removedByMachine.getOrInsertComputed(machine, () => []).push(service);
+  }
+
   /** Clears the tracked changes after all candidates have been rebuilt. */
   clear(): void {
     if (this.machinesByApp.size > 0) this.machinesByApp.clear();
-    if (this.services.size > 0) this.services.clear();
+    if (this.removedByMachine.size > 0) this.removedByMachine.clear();
   }
 }

@@ -5,7 +5,7 @@
  */
 import { ROOT, type TableMemory } from "./table-memory.ts";
 import { TextIndex } from "./text-index.ts";
-import { compareTexts, readText, isNarrowText } from "./texts.ts";
+import { compareTexts, firstCodeOfText, readText, isNarrowText } from "./texts.ts";
 
 /** Pool of reference-counted, deduplicated ("interned") strings in routing table memory. */
 export class Names {
@@ -73,6 +73,11 @@ export class Names {
     return textOfName(this.#memory, name);
   }
 
+  /** Returns the first UTF-16 code unit of a pooled string without decoding it, or 0 if it is empty. */
+  firstCode(name: number): number {
+    return name === 0 ? 0 : firstCodeOfText(this.#memory, name + TEXT);
+  }
+
   /** Compares two pooled strings lexicographically. */
   compare(one: number, other: number): number {
     if (one === other || one === 0 || other === 0) return one - other;
@@ -104,9 +109,9 @@ export function textOfName(memory: TableMemory, name: number): string {
   return name === 0 ? "" : readText(memory, name + TEXT);
 }
 
-/** Returns whether a nonzero name equals a Latin-1 string, without decoding it. */
+/** Returns whether a name equals a nonempty Latin-1 string, without decoding it. */
 export function isName(memory: TableMemory, name: number, text: string): boolean {
-  return isNarrowText(memory, name + TEXT, text);
+  return name !== 0 && isNarrowText(memory, name + TEXT, text);
 }
 
 const TEXT = 1;

@@ -12,6 +12,7 @@
  */
 import { GATEWAY_PROTOCOL, HTTP_PROTOCOLS } from "#base/http-protocols.ts";
 import type { RowChange, StreamNumber, TableRow } from "../types.ts";
+import { rankOfService } from "../pick/service-choice.ts";
 import type { DenySet } from "../quarantine/deny-set.ts";
 import { REGION_APPS } from "../regions/global-rows.ts";
 import {
@@ -239,47 +240,48 @@ export class Rows {
   }
 
   /**
-   * Returns whether all health checks that apply to the named service pass, including machine-wide
-   * checks.
+   * Returns the names of the machine's services that have a failing health check, as string pool
+   * offsets. The set contains 0 if a check for the whole machine fails.
    */
-  isHealthy(machine: number, name: number): boolean {
+  failingServices(machine: number): ReadonlySet<number> {
     const { words } = this.#memory;
     const { checks } = this;
+    let failing: Set<number> | undefined;
     for (let check = checks.first(machine); check !== 0; check = checks.next(check)) {
-      const concerns = words[check + CHECK.service] as number;
-      if (concerns !== 0 && concerns !== name) continue;
       const status = words[check + CHECK.status];
-      if (status !== this.#passing && status !== this.#warning) return false;
+      if (status === this.#passing || status === this.#warning) continue;
+      (failing ??= new Set()).add(words[check + CHECK.service] as number);
     }
-    return true;
+    return failing ?? NONE_FAILING;
   }
 
-  /** Like `isHealthy`, but accepts strings instead of offsets. */
+  /** Returns whether all health checks that apply to a service pass, including machine-wide checks. */
   isPassing(machineId: string, serviceName: string): boolean {
-    return this.isHealthy(this.machines.find(machineId), this.names.find(serviceName));
+    const failing = this.failingServices(this.machines.find(machineId));
+    return !failing.has(0) && !failing.has(this.names.find(serviceName));
   }
 
-  /** Returns the names of the HTTP services of an app's machines. */
-  serviceNamesOf(app: number): Set<string> {
-    const { machines, services } = this;
-    const names = new Set<number>();
-    for (let machine = machines.first(app); machine !== 0; machine = machines.next(machine)) {
-      for (let service = services.first(machine); service !== 0; service = services.next(service)) {
-        if (this.isHttp(service)) names.add(this.#memory.words[service + SERVICE.name] as number);
+  /**
+   * Returns the string pool offset of the name of the service that receives a machine's requests if
+   * neither the hostname nor the app specifies one. Returns -1 if the machine has no HTTP service.
+   */
+  fallbackService(machine: number): number {
+    const { services, names } = this;
+    let chosen = -1;
+    let chosenRank = -1;
+    for (let service = services.first(machine); service !== 0; service = services.next(service)) {
+      if (!this.isHttp(service)) continue;
+      const name = this.#memory.words[service + SERVICE.name] as number;
+      // Most machines have one service, whose name then need not be decoded.
+      if (chosen >= 0) {
+        if (chosenRank < 0) chosenRank = rankOfService(names.text(chosen));
+        const rank = rankOfService(names.text(name));
+        if ((rank - chosenRank || names.compare(name, chosen)) > 0) continue;
+        chosenRank = rank;
       }
+      chosen = name;
     }
-    names.delete(0);
-    return new Set([...names].map((name) => this.names.text(name)));
-  }
-
-  /** Returns whether a hostname or a routing rule can select the named service of an app. */
-  isNamed(app: number, name: number): boolean {
-    const { words } = this.#memory;
-    const { apps } = this;
-    for (let route = apps.firstRoute(app); route !== 0; route = apps.nextRoute(route)) {
-      if (words[route + ROUTE.service] === name) return words[route + ROUTE.hostnames] !== 0;
-    }
-    return false;
+    return chosen;
   }
 
   /** Returns the row in use for a key in the same format as `all`, or null if there is none. */
@@ -498,4 +500,5 @@ export class Rows {
   }
 }
 
+const NONE_FAILING: ReadonlySet<number> = new Set();
 const NO_GOAL = { appId: "", service: null };

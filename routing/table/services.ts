@@ -3,8 +3,8 @@ import type { AddressIndex } from "../directory/address-index.ts";
 import type { ServiceRow } from "./table-rows.ts";
 import { PackedAddress, readAddress, wordsOfAddress } from "./addresses.ts";
 import type { CellAllocator } from "./cell-allocator.ts";
-import { MACHINE, POSITION, SERVICE } from "./layout.ts";
-import { sweepList, unlink } from "./machine-lists.ts";
+import { MACHINE, SERVICE } from "./layout.ts";
+import { MachineLists } from "./machine-lists.ts";
 import type { MachineChanges } from "./machine-changes.ts";
 import type { Names } from "./names.ts";
 import type { TableMemory } from "./table-memory.ts";
@@ -22,6 +22,7 @@ export class Services {
   addresses: AddressIndex | null = null;
   readonly #memory: TableMemory;
   readonly #names: Names;
+  readonly #lists: MachineLists;
   readonly #changes: MachineChanges;
   readonly #address = new PackedAddress();
   readonly #cells: ServiceParts["cells"];
@@ -31,27 +32,24 @@ export class Services {
     this.#memory = memory;
     this.#names = names;
     this.#cells = cells;
+    const key = [SERVICE.name, SERVICE.name] as const;
+    this.#lists = new MachineLists(memory.words, { head: MACHINE.services, key });
   }
 
   /** Returns a machine's first service, or 0 if it has none or `machine` is 0. */
   first(machine: number): number {
-    return machine === 0 ? 0 : (this.#memory.words[machine + MACHINE.services] as number);
+    return this.#lists.first(machine);
   }
 
   /** Returns the next service of the same machine, or 0 after the last one. */
   next(service: number): number {
-    return (this.#memory.words[service + SERVICE.link] as number) & POSITION;
+    return this.#lists.next(service);
   }
 
   /** Returns a machine's service with the given name, or 0 if there is none. */
   find(machine: number, name: string): number {
-    const { words } = this.#memory;
     const position = this.#names.find(name);
-    let service = this.first(machine);
-    while (service !== 0 && words[service + SERVICE.name] !== position) {
-      service = this.next(service);
-    }
-    return service;
+    return this.#lists.find(machine, position, position);
   }
 
   row(service: number, machineId: string): ServiceRow {
@@ -99,13 +97,13 @@ export class Services {
     address.write(this.#memory, service + SERVICE.address);
     this.addresses?.add(service);
     if (before !== 0) this.remove(machine, before);
-    words[service + SERVICE.link] = (words[machine + MACHINE.services] as number) | tag;
-    Atomics.store(words, machine + MACHINE.services, service);
+    this.#lists.add(machine, service, tag);
     return true;
   }
 
   remove(machine: number, service: number): void {
-    unlink(this.#memory.words, machine + MACHINE.services, service);
+    this.#lists.unlink(machine, service);
+    this.#changes.addRemovedService(machine, service);
     this.#forget(service);
   }
 
@@ -114,7 +112,7 @@ export class Services {
    * and returns whether there were any.
    */
   sweep(machine: number, stale: number): boolean {
-    return sweepList(this.#memory.words, this, machine, stale);
+    return this.#lists.sweep(machine, stale, (service) => this.remove(machine, service));
   }
 
   /**
@@ -156,7 +154,6 @@ export class Services {
   }
 
   #forget(service: number): void {
-    this.#changes.services.add(service);
     this.addresses?.remove(service);
     const { words } = this.#memory;
     this.#names.release(words[service + SERVICE.name] as number);

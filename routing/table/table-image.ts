@@ -58,7 +58,7 @@ export function imageOf(plan: TableBuffers, memory: TableMemory): TableImage {
   ];
   const lengths = parts.map(({ byteLength }) => byteLength);
   return {
-    layout: memory.words[ROOT.revisions] === 0 ? LAYOUT : LAYOUT_WITH_DIRECTORY,
+    layout: layoutOf(memory.words[ROOT.revisions] !== 0, memory.words[ROOT.routes] !== 0),
     lengths,
     machines: memory.words[ROOT.machineRows] as number,
     parts,
@@ -89,7 +89,7 @@ export class ImageLoad {
    * leaves the memory unchanged.
    */
   static begin(plan: TableBuffers, facts: ImageMetadata): Result<ImageLoad, string> {
-    if (facts.layout !== LAYOUT && facts.layout !== LAYOUT_WITH_DIRECTORY)
+    if (!LAYOUTS.includes(facts.layout))
       return failure("the saved table uses an incompatible memory layout");
     const { memory, cells, hosts } = plan;
     const limits = [memory, memory, cells.share, hosts].map(({ byteLength }) => byteLength);
@@ -130,8 +130,17 @@ function fingerprintOf(roots: object): number {
   );
 }
 
-const { addresses: _addresses, revisions: _revisions, ...ROOTS_WITHOUT_DIRECTORY } = ROOT;
-/** A table without a DNS directory is interchangeable with that of a build that has no DNS server. */
-const LAYOUT = fingerprintOf(ROOTS_WITHOUT_DIRECTORY);
-/** Such a build must not load a directory, because it would change the table without updating it. */
-const LAYOUT_WITH_DIRECTORY = fingerprintOf(ROOT);
+/**
+ * A table without the optional indexes is interchangeable with that of a build that lacks them. Such a
+ * build must not load a table that has one, because it would change the table without updating the index.
+ */
+function layoutOf(hasDirectory: boolean, hasRouteIndex: boolean): number {
+  const { addresses, revisions, routes, ...required } = ROOT;
+  return fingerprintOf({
+    ...required,
+    ...(hasDirectory && { addresses, revisions }),
+    ...(hasRouteIndex && { routes }),
+  });
+}
+
+const LAYOUTS = [false, true].flatMap((one) => [layoutOf(one, false), layoutOf(one, true)]);

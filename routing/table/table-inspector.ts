@@ -1,7 +1,7 @@
 /** Reads hosts and machines from the routing table for display. It runs on the table's own thread. */
-import { decodeTcpService } from "#base/tcp-claims.ts";
+import { decodeTcpService, encodeTcpService, TCP_MODES } from "#base/tcp-claims.ts";
 import type { ActorId } from "../../replica/types.ts";
-import { explainExcluded } from "../pick/explanation.ts";
+import { explainMachines } from "../pick/explanation.ts";
 import { globalNodeOf, isGlobalNode } from "../regions/global-rows.ts";
 import type { Explanation } from "../types.ts";
 import { appRouteOf, type RouteParts } from "./app-routes.ts";
@@ -9,7 +9,7 @@ import type { Candidates } from "./candidates.ts";
 import type { HostStatus } from "./host-status.ts";
 import type { Rows } from "./rows.ts";
 import type { TableReader } from "./table-reader.ts";
-import type { NodeRow, ServiceRow } from "./table-rows.ts";
+import { isHttp, type NodeRow, type ServiceRow } from "./table-rows.ts";
 import { tcpRouteOf } from "./tcp-routes.ts";
 
 /** A host's membership in one cluster. An edge that is in both clusters has two of these. */
@@ -70,15 +70,38 @@ export class TableInspector {
     return this.#parts.rows.machinesOf(appId);
   }
 
-  servicesOf(machineId: string): ServiceRow[] {
-    return [...this.#parts.rows.servicesOf(machineId)];
+  /** Returns a machine's service with this name, or else any of its services. */
+  serviceOf(machineId: string, name: string | undefined): ServiceRow | undefined {
+    const { machines, services } = this.#parts.rows;
+    const machine = machines.find(machineId);
+    const service = (name !== undefined && services.find(machine, name)) || services.first(machine);
+    return service === 0 ? undefined : services.row(service, machineId);
   }
 
-  /** Returns whether a hostname or rule selects a service, named as in a `hostnames` row. */
-  isNamed(appId: string, service: string): boolean {
+  /** Returns the number of a machine's services and checks, which determines the cost of explaining it. */
+  sizeOf(machineId: string): number {
+    const { machines, services, checks } = this.#parts.rows;
+    const machine = machines.find(machineId);
+    let size = 0;
+    for (const list of [services, checks]) {
+      for (let one = list.first(machine); one !== 0; one = list.next(one)) size += 1;
+    }
+    return size;
+  }
+
+  /** Yields the machine's services that a hostname or rule selects, named as in a `hostnames` row. */
+  *namedServicesOf(appId: string, machineId: string): Generator<string> {
     const { rows } = this.#parts;
+    const { routes } = rows.apps;
     const app = rows.apps.find(appId);
-    return app !== 0 && rows.isNamed(app, rows.names.find(service));
+    const isRuleTarget = rows.apps.isRuleTarget(app);
+    if (!isRuleTarget && routes.first(app) === 0) return;
+    const hasHostname = (name: string): boolean =>
+      routes.hostnameCount(routes.find(app, rows.names.find(name))) > 0;
+    for (const { name, protocol } of rows.servicesOf(machineId)) {
+      if ((isRuleTarget && isHttp(protocol)) || hasHostname(name)) yield name;
+      yield* TCP_MODES.map((mode) => encodeTcpService({ mode, name })).filter(hasHostname);
+    }
   }
 
   /**
@@ -96,7 +119,7 @@ export class TableInspector {
       : appRouteOf(route.appId, route.service ?? "");
     return {
       candidates: this.#parts.reader.candidates(host, nowMs, scope.nearest),
-      excluded: explainExcluded(this.#parts, route, scope.machineIds),
+      excluded: explainMachines(this.#parts, route, scope.machineIds),
     };
   }
 }

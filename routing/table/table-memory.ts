@@ -65,6 +65,8 @@ export const ROOT = {
   addresses: 166,
   /** The apps' revision counters, or 0 if the table has no directory. See `../directory/`. */
   revisions: 167,
+  /** Index of the routes in long lists, or 0 if there has been none. See `service-routes.ts`. */
+  routes: 163,
 } as const;
 
 /** The memory of one routing table. Only one thread may call `allocate` and `free`. */

@@ -44,16 +44,11 @@ import type { ServiceCells } from "./service-cells.ts";
 import { activeBufferIndex, ROOT, type TableMemory } from "./table-memory.ts";
 import { RecentHosts } from "./recent-hosts.ts";
 import { pickRegion, RegionCandidates } from "../pick/region-candidates.ts";
+import { RouteFinder } from "./service-routes.ts";
 import { SettingsCache } from "./settings-records.ts";
 import { TextIndex } from "./text-index.ts";
 import { isNarrowText, readText } from "./texts.ts";
-import {
-  appRouteOf,
-  isAppRoute,
-  partsOfAppRoute,
-  type RouteParts,
-  serviceRouteAt,
-} from "./app-routes.ts";
+import { appRouteOf, isAppRoute, partsOfAppRoute, type RouteParts } from "./app-routes.ts";
 import { versionOf } from "./checks.ts";
 import { RecentAppRoutes } from "./recent-app-routes.ts";
 
@@ -102,6 +97,7 @@ export class TableReader implements PickContext {
   readonly #reader: number;
   #hostnames: TextIndex;
   #apps: TextIndex;
+  #routes: RouteFinder;
   #regions: RegionCandidates;
   #recent = new RecentHosts();
   #settings = new SettingsCache(storedSettingsOf);
@@ -136,6 +132,7 @@ export class TableReader implements PickContext {
     this.#reader = options.reader;
     this.#hostnames = new TextIndex(this.memory, ROOT.hostnames, HOSTNAME.text);
     this.#apps = new TextIndex(this.memory, ROOT.apps, APP.text);
+    this.#routes = new RouteFinder(this.memory);
     this.#regions = new RegionCandidates(this.memory, (appId) => this.#nearestOf(appId));
   }
 
@@ -398,6 +395,7 @@ export class TableReader implements PickContext {
     this.memory = this.#memories[activeBufferIndex(active)] as TableMemory;
     this.#hostnames = new TextIndex(this.memory, ROOT.hostnames, HOSTNAME.text);
     this.#apps = new TextIndex(this.memory, ROOT.apps, APP.text);
+    this.#routes = new RouteFinder(this.memory);
     this.#regions = new RegionCandidates(this.memory, (appId) => this.#nearestOf(appId));
     // Service revision numbers are valid only within one table, so drop all cached objects.
     this.#cached.length = 0;
@@ -426,7 +424,7 @@ export class TableReader implements PickContext {
     if (isAppRoute(host)) {
       const { parts, key } = this.#appRoutes.get(host, this.memory);
       const app = this.#apps.findPacked(key);
-      return parts.service === null ? app : serviceRouteAt(this.memory, app, parts.service);
+      return parts.service === null ? app : this.#routes.find(app, parts.service);
     }
     const hostname = this.#hostnameAt(host);
     return hostname === 0 ? 0 : Math.max(0, this.memory.words[hostname + HOSTNAME.route] as number);

@@ -51,6 +51,8 @@ export class TableUpdater {
   readonly #autostart: TableAutostart;
   readonly #directory: DirectoryWriter;
   readonly #currentRow: TableUpdaterParts["currentRow"];
+  /** The machine whose backoff was cleared last in this batch. Its rows arrive consecutively. */
+  #cleared = 0;
 
   constructor(parts: TableUpdaterParts) {
     this.#options = parts.options;
@@ -76,6 +78,7 @@ export class TableUpdater {
     stream: StreamNumber,
   ): void {
     const before = this.stats.rowsLeftOut;
+    this.#cleared = 0;
     const take = (row: RowChange): void => this.#choice.take(row, stream, this.#take);
     const goDown = (row: RowChange): void => {
       this.#choice.take(row, stream, (one, of) => void this.#rows.apply(one, of));
@@ -118,7 +121,7 @@ export class TableUpdater {
       ) {
         this.#appChanged(app);
         this.#autostart.appChanged(app);
-        apps.removeIdleRoutes(app);
+        apps.routes.removeIdle(app);
         apps.settle(app);
       } else {
         apps.postpone(app);
@@ -149,7 +152,7 @@ export class TableUpdater {
     if (onRow !== undefined) onRow(change, this.#currentRow(change), stream);
     this.stats.rowsApplied++;
     const machine = this.#rows.apply(change, stream);
-    if (machine !== 0) this.#clearBackoff(machine);
+    if (machine !== 0 && machine !== this.#cleared) this.#clearBackoff(machine);
     if (change.table === "nodes") this.#hostStatus.nodeChanged(change);
     if (change.table === "machines") this.#autostart.machineChanged(change);
   };
@@ -159,6 +162,7 @@ export class TableUpdater {
    */
   #clearBackoff(machine: number): void {
     const { services } = this.#rows;
+    this.#cleared = machine;
     for (let service = services.first(machine); service !== 0; service = services.next(service)) {
       this.#services.clearBackoff(this.#memory.words[service + SERVICE.cell] as number);
     }

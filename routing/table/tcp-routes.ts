@@ -5,10 +5,9 @@
  * cannot reach that service. The candidates are on a second route of the app, which only `tcpRouteOf`
  * names.
  */
-import { decodeTcpService } from "#base/tcp-claims.ts";
+import { encodeTcpService, TCP_MODES } from "#base/tcp-claims.ts";
 import { appRouteOf } from "./app-routes.ts";
 import type { Apps } from "./apps.ts";
-import { ROUTE } from "./layout.ts";
 import type { Names } from "./names.ts";
 
 /** Returns the routing table key of an app's TCP service. */
@@ -21,25 +20,21 @@ export function tcpRouteNameOf(service: string): string {
   return PREFIX + service;
 }
 
-/** Reverses `tcpRouteNameOf`. Returns null for any other route. */
-export function serviceOfTcpRoute(routeName: string): string | null {
-  return routeName.startsWith(PREFIX) ? routeName.slice(PREFIX.length) : null;
+/** Returns whether a pooled string is a result of `tcpRouteNameOf`. */
+export function isTcpRouteName(names: Names, name: number): boolean {
+  return names.firstCode(name) === PREFIX.charCodeAt(0);
 }
 
-/** Returns the names of the app's TCP services that a hostname or a port claim leads to. */
-export function exposedTcpServices(
-  { apps, names }: { readonly apps: Apps; readonly names: Names },
-  words: Int32Array,
+/** Returns whether a hostname or a port claim leads to an app's TCP service. */
+export function isExposed(
+  { apps: { routes }, names }: { readonly apps: Apps; readonly names: Names },
   app: number,
-): readonly string[] {
-  let exposed = NONE;
-  for (let route = apps.firstRoute(app); route !== 0; route = apps.nextRoute(route)) {
-    if (words[route + ROUTE.hostnames] === 0) continue;
-    const service = decodeTcpService(names.text(words[route + ROUTE.service] as number));
-    if (service !== null) exposed = [...exposed, service.name];
-  }
-  return exposed;
+  name: string,
+): boolean {
+  return TCP_MODES.some((mode) => {
+    const route = routes.find(app, names.find(encodeTcpService({ mode, name })));
+    return routes.hostnameCount(route) > 0;
+  });
 }
 
 const PREFIX = "@";
-const NONE: readonly string[] = [];

@@ -150,6 +150,12 @@ export function readText(memory: TableMemory, at: number): string {
   return fromCodes(codes);
 }
 
+/** Returns the first UTF-16 code unit of the string at offset `at`, which must not be empty. */
+export function firstCodeOfText({ words }: TableMemory, at: number): number {
+  const isWide = ((words[at + 1] as number) & 1) === 1;
+  return (words[at + HEADER_WORDS] as number) & (isWide ? 0xffff : 0xff);
+}
+
 /** Returns whether the string at offset `at` equals `text`. Always false if it has wide characters. */
 export function isNarrowText({ words, bytes }: TableMemory, at: number, text: string): boolean {
   if (words[at + 1] !== text.length << 1) return false;

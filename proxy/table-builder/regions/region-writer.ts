@@ -100,8 +100,8 @@ export class RegionWriter {
         const text =
           "another region already published this name, so other regions use its row instead" +
           " of this region's";
-        const fields = { table, name: String(key[0]), here: row, elsewhere: output.theirs };
-        return log.error("name-claimed", text, fields);
+        const [here, elsewhere] = [row, output.theirs].map(withoutSettings);
+        return log.error("name-claimed", text, { table, name: String(key[0]), here, elsewhere });
       }
       case "mixed": {
         const { id, region: other } = output.edge;
@@ -149,6 +149,13 @@ function deleteAllExcept(
     { sql: ONLY_HOSTNAMES, params: { keys: keysOf("hostnames"), owner } },
     { sql: ONLY_APPS, params: { keys: keysOf("apps"), owner } },
   ];
+}
+
+/** Settings do not belong in the log, because they contain secrets and can be very long. */
+function withoutSettings(row: NameRow["row"]): NameRow["row"] {
+  if (row === null) return null;
+  const { settings: _settings, ...others } = row;
+  return others;
 }
 
 function nameStatement(owner: string, { table, key, row }: NameRow): Statement {

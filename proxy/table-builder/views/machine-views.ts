@@ -47,9 +47,7 @@ export function viewDestination(query: DestinationQuery): DestinationView {
   const exclusions = Map.groupBy(steered.excluded, ({ machineId }) => machineId);
   for (const id of machineIds) {
     if (verdicts.has(id)) continue;
-    // A machine's other services are excluded only because the route selects one of them.
-    const reasons = (exclusions.get(id) ?? []).map(({ reason }) => reason);
-    const reason = reasons.find((text) => !text.includes(" go to the service "));
+    const reason = exclusions.get(id)?.[0]?.reason;
     verdicts.set(id, reason === undefined ? unlistedVerdict(query, id, plain) : none(reason));
   }
   const regions = candidates
@@ -61,8 +59,7 @@ export function viewDestination(query: DestinationQuery): DestinationView {
 export function machineView(table: RoutingTable, id: string, verdict: Verdict): AppMachine {
   const { traffic, reason, view } = verdict;
   const row = table.row({ table: "machines", key: [id] });
-  const services = table.inspector.servicesOf(id);
-  const service = services.find(({ name }) => name === view?.candidate.serviceName) ?? services[0];
+  const service = table.inspector.serviceOf(id, view?.candidate.serviceName);
   return {
     id,
     node: String(row?.["node_id"] ?? ""),

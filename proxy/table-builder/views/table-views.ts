@@ -1,6 +1,6 @@
 /** Responds to the dashboard's queries about the routing table. The results are plain data. */
 import type { AppSettings } from "#base/settings-schema.ts";
-import { decodeTcpService, encodeTcpService, TCP_MODES } from "#base/tcp-claims.ts";
+import { decodeTcpService } from "#base/tcp-claims.ts";
 import type { MachinesQuery } from "./dashboard-backend.ts";
 import type { AppDetail, AppMachines, RouteExplanation } from "./dashboard-types.ts";
 import type { EdgeQuery } from "../../../replica/replica.ts";
@@ -61,13 +61,10 @@ export function viewMachines(context: ViewContext, query: MachinesQuery): AppMac
   const { table, nowMs } = context;
   const { app, limit } = query;
   const { ids, total } = firstIds(table.inspector.machinesOf(app), query.after, limit + 1);
-  const machineIds = ids.slice(0, limit);
+  const machineIds = withinBudget(table, ids.slice(0, limit));
   const { inForce } = settingsOf(context, app);
   const steering = steeringOfSettings(inForce);
-  const names = machineIds.flatMap((id) => table.inspector.servicesOf(id).map(({ name }) => name));
-  const named = [...new Set(names)]
-    .flatMap((name) => [name, ...TCP_MODES.map((mode) => encodeTcpService({ mode, name }))])
-    .filter((name) => table.inspector.isNamed(app, name));
+  const named = namedServicesOf(table, app, machineIds);
   const views = destinationsOf(app, inForce, named).map((destination) =>
     viewDestination({ table, destination, steering, machineIds, nowMs }),
   );
@@ -76,7 +73,7 @@ export function viewMachines(context: ViewContext, query: MachinesQuery): AppMac
     const [best = SPLIT_AWAY] = verdicts.toSorted((one, other) => rankOf(one) - rankOf(other));
     return machineView(table, id, best);
   });
-  const next = ids.length > limit ? (machineIds.at(-1) ?? null) : null;
+  const next = ids.length > machineIds.length ? (machineIds.at(-1) ?? null) : null;
   return { machines, regions: views[0]?.regions ?? [], total, next };
 }
 
@@ -109,7 +106,7 @@ export function viewRoute(context: ViewContext, query: QueryOf<"routeDecision">)
     table,
     destination: { ...first, service },
     steering: steeringOfSettings(settingsOf(context, first.app).inForce),
-    machineIds: ids,
+    machineIds: withinBudget(table, ids),
     nowMs,
   });
   const machines = [...verdicts]
@@ -136,6 +133,21 @@ function settingsOf({ table, defaults }: ViewContext, app: string) {
   };
 }
 
+/** Shortens a page of very large machines, because routing changes wait while a view is computed. */
+function withinBudget(table: RoutingTable, ids: readonly string[]): readonly string[] {
+  let size = 0;
+  const end = ids.findIndex((id) => (size += table.inspector.sizeOf(id)) > PAGE_ROWS_MAX);
+  return end < 0 ? ids : ids.slice(0, Math.max(end, 1));
+}
+
+function namedServicesOf(table: RoutingTable, app: string, ids: readonly string[]): string[] {
+  const names = new Set<string>();
+  for (const name of ids.values().flatMap((id) => table.inspector.namedServicesOf(app, id))) {
+    if (names.add(name).size === DESTINATIONS_MAX) break;
+  }
+  return [...names];
+}
+
 /** Returns the distinct combinations of service and version in which an app's requests can end. */
 function destinationsOf(
   app: string,
@@ -152,14 +164,16 @@ function destinationsOf(
   );
   // The app's split also applies to a rule that does not select a version.
   const byRule = routes
+    .values()
     .flatMap(({ to }) => (to === undefined ? [] : new Split({ to }).destinations))
     .filter(({ version, excludedVersions }) => version !== "" || excludedVersions.length > 0);
   const distinct = new Map<string, Destination>();
-  for (const one of [...byService, ...byRule]) {
+  for (const one of [byService.values(), byRule].values().flatMap((some) => some)) {
     if (one.app !== "" && one.app !== app) continue;
     distinct.set(JSON.stringify([one.service, one.version, one.excludedVersions]), { ...one, app });
+    if (distinct.size === DESTINATIONS_MAX) break;
   }
-  return [...distinct.values()].slice(0, DESTINATIONS_MAX);
+  return [...distinct.values()];
 }
 
 /** Returns the first `count` IDs that sort after `after`, without sorting all of them. */
@@ -189,6 +203,8 @@ const SPLIT_AWAY: Verdict = {
   reason: "the split sends all traffic to other apps",
 };
 const DESTINATIONS_MAX = 16;
+/** Maximum number of services and checks of the machines on one page. */
+const PAGE_ROWS_MAX = 5_000;
 const EXPLAINED_MAX = 100;
 const VALUE_LENGTH_MAX = 1_000;
 const WARNINGS_MAX = 20;

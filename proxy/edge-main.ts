@@ -20,6 +20,7 @@ import { hostShortage } from "./listeners/host-limits.ts";
 import { listenersOf } from "./process/listener-access.ts";
 import { createThreadLog } from "./process/threads/thread-log.ts";
 import { followCommands, type CommandHandlers } from "./process/supervisor-commands.ts";
+import { BoundListeners } from "../watchdog/bound-listeners.ts";
 import { writeText } from "../watchdog/write-line.ts";
 
 /** Interval of a timer that only keeps the process alive. Any large value works. */
@@ -36,6 +37,7 @@ async function main(configPath: string): Promise<void> {
   setFlagsFromString("--max-semi-space-size=0");
   const effective = await loadEffectiveConfig(configPath);
   shareAddonPath(effective.addonPath);
+  BoundListeners.share();
   returnMemoryWhenIdle();
   const logLevel = new LogLevelCell(effective.config.log.level as LogLevel);
   const log = createThreadLog(logLevel, "main");

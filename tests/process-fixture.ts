@@ -20,6 +20,8 @@ export interface PatinaProcess {
   readonly child: ChildProcess;
   readonly ending: Promise<ProcessExit>;
   readonly hasEnded: boolean;
+  /** The output so far. */
+  readonly output: Pick<ProcessExit, "stdout" | "stderr">;
   /**
    * Sends SIGTERM, and SIGKILL to the process and its children if that times out. Resolves when it
    * has exited.
@@ -59,6 +61,7 @@ export function startPatina(
   return {
     child,
     ending,
+    output,
     get hasEnded() {
       return hasEnded();
     },

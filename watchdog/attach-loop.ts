@@ -7,6 +7,7 @@ import { performance } from "node:perf_hooks";
 import { threadId } from "node:worker_threads";
 import { getHeapStatistics } from "node:v8";
 import { observeLazyImports } from "#base/lazy-import.ts";
+import { BoundListeners } from "./bound-listeners.ts";
 import { LoopBeat } from "./core/loop-beat.ts";
 import { CELL, loopRegion } from "./core/shared-layout.ts";
 import type { LoopBeatPlan } from "./types.ts";
@@ -45,6 +46,8 @@ export function attachLoop(plan: LoopBeatPlan, beatPeriodMs = BEAT_PERIOD_MS): A
   }, beatPeriodMs);
   timer.unref();
   observeLazyImports(() => beat.startLoading());
+  // Every thread that serves anything attaches first, so this covers all of the process's listeners.
+  BoundListeners.ofProcess()?.watchThread();
   return {
     beat,
     leave: () => {

@@ -1,13 +1,14 @@
 /**
- * Tracks the addresses that this process listens on. They are taken from the config at first and
- * updated after binding, because they differ for port 0 and for sockets opened by a service
- * manager.
+ * Tracks the addresses that this process listens on. `BoundListeners` supplies every TCP server that
+ * any thread has opened. The config and the `bound` messages add display names, the sockets that only the
+ * native addon uses, and the listeners that the previous process still holds during an upgrade.
  */
 import { networkInterfaces } from "node:os";
 import { splitHostPort } from "#base/host-port.ts";
 import type { Logger } from "#base/logger.ts";
 import { ownListenerAt } from "../../routing/table/own-listeners.ts";
 import type { OwnListener, OwnAddresses, Place } from "../../routing/types.ts";
+import { BoundListeners } from "../../watchdog/bound-listeners.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import { metricsAddressOf } from "../config/host-role.ts";
 import { tcpPlacesOf } from "../config/tcp-ports.ts";
@@ -18,7 +19,16 @@ import { clientAddress } from "../sockets/core/client-address.ts";
  * The names of the TCP listeners. Gossip is excluded because it uses UDP, so a machine may use the
  * same port for TCP.
  */
-export type ListenerName = "HTTP" | "HTTPS" | "TCP" | "API" | "metrics" | "gateway" | "global API";
+export type ListenerName =
+  | "HTTP"
+  | "HTTPS"
+  | "TCP"
+  | "API"
+  | "metrics"
+  | "gateway"
+  | "global API"
+  | "DNS"
+  | "signer";
 
 /** Notifies every routing table of the addresses that a listener has bound. */
 export interface ListenerBound {
@@ -40,6 +50,9 @@ export class OwnListeners {
   readonly #options: OwnListenersOptions;
   readonly #placesByName: Map<ListenerName, readonly Place[]>;
   readonly #warned = new Set<string>();
+  readonly #bound = BoundListeners.ofProcess();
+  /** The number of bound addresses that `#places` includes. */
+  #boundCount = 0;
   #places: OwnAddresses;
 
   constructor(options: OwnListenersOptions) {
@@ -71,11 +84,17 @@ export class OwnListeners {
     this.#options.onChange(places);
   }
 
+  /** Calls `refresh` if a thread has bound another address. The check costs one memory read. */
+  refreshIfBound(): void {
+    if (this.#bound !== null && this.#bound.count !== this.#boundCount) this.refresh();
+  }
+
   /**
    * Returns true if a connection to a machine has reached one of this process's listeners. The
    * connection's source address always counts as an address of this host.
    */
   isReachedBy(ends: ConnectionEnds): boolean {
+    this.refreshIfBound();
     const remote = ends.placeOf("remote");
     // Check the port first, because reading the local address costs another system call.
     if (!this.#places.listeners.some(({ port }) => port === remote?.port)) return false;
@@ -101,9 +120,14 @@ export class OwnListeners {
     const listeners = [...this.#placesByName].flatMap(([name, places]) =>
       places.map(({ host, port }) => ({ name, host: clientAddress(host), port })),
     );
+    this.#boundCount = this.#bound?.count ?? 0;
+    const named = new Set(listeners.map(({ host, port }) => `${host} ${port}`));
+    const others = (this.#bound?.list() ?? [])
+      .map(({ host, port }) => ({ name: "internal", host: clientAddress(host), port }))
+      .filter(({ host, port }) => !named.has(`${host} ${port}`));
     const interfaces = Object.values(networkInterfaces()).flatMap((addresses) => addresses ?? []);
     return {
-      listeners,
+      listeners: [...listeners, ...others],
       hostAddresses: new Set(interfaces.map(({ address }) => clientAddress(address))),
     };
   }
@@ -115,7 +139,7 @@ export function metricsAt(port: number | null): ListenerBound {
 }
 
 function placesOf(config: PatinaConfig): Map<ListenerName, readonly Place[]> {
-  const { proxy, api, global } = config;
+  const { proxy, api, global, dns, signer } = config;
   const https = proxy.tls.addr === undefined ? [] : [proxy.tls.addr];
   return new Map([
     ["HTTP", [splitHostPort(proxy.http)]],
@@ -123,6 +147,8 @@ function placesOf(config: PatinaConfig): Map<ListenerName, readonly Place[]> {
     ["TCP", tcpPlacesOf(proxy)],
     ["API", [api.addr].flat().map(splitHostPort)],
     ["global API", [global?.api.addr ?? []].flat().map(splitHostPort)],
+    ["DNS", [dns?.addr ?? []].flat().map(splitHostPort)],
+    ["signer", [signer?.addr ?? []].flat().map(splitHostPort)],
     ["metrics", [splitHostPort(metricsAddressOf(config))]],
   ]);
 }

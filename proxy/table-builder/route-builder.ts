@@ -89,8 +89,8 @@ export class RouteBuilder {
   readonly sources: readonly NumberedSource[];
   readonly history: ChangeRecorder;
   readonly #own: OwnListeners;
-  /** Periodically checks whether the host's IP addresses have changed. */
-  readonly #addressTimer: NodeJS.Timeout;
+  /** Periodically check whether the host's IP addresses or the process's listeners have changed. */
+  readonly #ownTimers: readonly NodeJS.Timeout[];
   /** One change stream follower per source replica. */
   readonly #followers: readonly StreamFollower[];
   /** Callbacks to run after the next change stream event. */
@@ -185,8 +185,10 @@ export class RouteBuilder {
         },
       });
     });
-    this.#addressTimer = setInterval(() => this.#own.refresh(), HOST_ADDRESSES_PERIOD_MS);
-    this.#addressTimer.unref();
+    this.#ownTimers = [
+      setInterval(() => this.#own.refresh(), HOST_ADDRESSES_PERIOD_MS).unref(),
+      setInterval(() => this.#own.refreshIfBound(), LISTENERS_PERIOD_MS).unref(),
+    ];
   }
 
   /**
@@ -301,7 +303,7 @@ export class RouteBuilder {
    */
   async stop(): Promise<void> {
     this.#isStopped = true;
-    clearInterval(this.#addressTimer);
+    for (const timer of this.#ownTimers) clearInterval(timer);
     this.#region?.stop();
     const pausing = Promise.all(this.#followers.map((one) => one.pause()));
     this.#wakeWaiting();
@@ -358,3 +360,5 @@ function streamOf(at: number): StreamNumber {
  * where it may belong to a machine.
  */
 const HOST_ADDRESSES_PERIOD_MS = 60_000;
+/** Interval for noticing new listeners. Until then, the data plane closes connections to them. */
+const LISTENERS_PERIOD_MS = 1_000;

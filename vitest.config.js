@@ -23,6 +23,7 @@ const CLUSTERS = [
 /** TLS tests, which run a second time on Node's sockets instead of the addon. */
 const TLS = [
   "proxy/tls/tls.e2e.test.ts",
+  "proxy/filters/client-certificates/client-certificates.e2e.test.ts",
   "proxy/sockets/first-bytes.e2e.test.ts",
   "proxy/listeners/gateway.e2e.test.ts",
   "proxy/http1/half-close.e2e.test.ts",

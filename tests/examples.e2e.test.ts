@@ -22,6 +22,8 @@ const PAGES = [
 ];
 /** Each page needs its own cluster, so `npm test` runs these and `npm run test:full` runs all. */
 const QUICK_PAGES = new Set(["docs/guides/deploy.md", "docs/reference/api.md"]);
+/** Pages that continue from another guide. */
+const PREVIOUS_PAGES = new Map([["docs/guides/client-certificates.md", "docs/guides/https.md"]]);
 const hasTools = isInstalled("curl") && isInstalled("openssl");
 const options = { timeout: 3 * LIMIT_MS };
 
@@ -49,6 +51,8 @@ for (const page of PAGES) {
     async () => {
       await using session = new ExampleSession();
       await session.runPage(TUTORIAL);
+      const previous = PREVIOUS_PAGES.get(page);
+      if (previous !== undefined) await session.runPage(previous);
       await expect(session.runPage(page)).resolves.toBeUndefined();
     },
   );

@@ -6,6 +6,7 @@
  * with edits, and bodies are forwarded unchanged. One coarse timer checks all deadlines.
  */
 
+import type { ClientTls } from "../sockets/core/client-tls.ts";
 import type { ClientSocket, Sockets } from "../sockets/types.ts";
 import type {
   ConnectionCounts,
@@ -192,9 +193,9 @@ export class Engine implements ListenerEngine {
         if (this.connectionCount === 0) this.#whenEmpty?.();
       },
     };
-    const take = (socket: ClientSocket, client?: NamedClient): void => {
+    const take = (socket: ClientSocket, client?: NamedClient, tls?: ClientTls): void => {
       observer.connectionOpened();
-      const facts = clientFacts(share, socket, client);
+      const facts = clientFacts(share, socket, client, tls);
       const connection =
         socket.alpnProtocol === "h2"
           ? new ClientSession(share, http2, { socket, client: facts, isNew: true })
@@ -213,7 +214,10 @@ export class Engine implements ListenerEngine {
       const { addedLines = "" } = listener;
       refuseSocket(this.#parts, { socket, address, code, addedLines });
     };
-    return { onread: readIntoOf(this.#parts.settings.buffers), take, takeTcp, refuse };
+    const clientCasFor: ClientSide["clientCasFor"] = (name) =>
+      isGateway ? null : this.#parts.policies.of(name).filters.clientCasFor(name);
+    const onread = readIntoOf(this.#parts.settings.buffers);
+    return { onread, take, takeTcp, refuse, clientCasFor };
   }
 
   /**

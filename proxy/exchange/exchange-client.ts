@@ -65,6 +65,8 @@ export interface ExchangeClient {
   setTrailers?(trailers: Trailers): void;
   /** Ends a gRPC call whose response has begun with these trailers. Replaces `exchangeDone`. */
   failCall?(trailers: Buffer): void;
+  /** Makes the client send further requests on a new connection. HTTP/2 only. */
+  retireConnection?(): void;
   /** Whether the current request is the last one allowed on this connection. */
   readonly isLastRequest: boolean;
   /** Header lines to add to every response. May be empty. */

@@ -435,6 +435,10 @@ export class Exchange implements ExchangeControl, QueuedRequest {
       this.#report();
       return abortResponse(this, error);
     }
+    if (error.closesConnection) {
+      this.#wantsPersistent = false;
+      this.client.retireConnection?.();
+    }
     const reply = replyOfError(this, error, { hint, lines });
     const verdict = this.#pipeline.filterError(error, reply);
     if (verdict === CONTINUE) this.#reply(reply);

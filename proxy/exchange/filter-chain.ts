@@ -30,6 +30,7 @@ interface Hook<Run> {
 export class FilterChain {
   /** Largest request body that a filter needs for a reroute, or -1 if none does. */
   readonly keptBodyBytes: number;
+  readonly clientCasFor: NonNullable<Filter["clientCasFor"]> = NO_CLIENT_CAS;
   readonly #onRequest: Hook<NonNullable<Filter["onRequest"]>>[] = [];
   readonly #onResponse: Hook<NonNullable<Filter["onResponse"]>>[] = [];
   readonly #onError: NonNullable<Filter["onError"]>[] = [];
@@ -39,6 +40,7 @@ export class FilterChain {
   constructor(filters: readonly Filter[]) {
     this.keptBodyBytes = Math.max(-1, ...filters.map(({ keptBodyBytes = -1 }) => keptBodyBytes));
     for (const filter of filters) {
+      if (filter.clientCasFor) this.clientCasFor = filter.clientCasFor.bind(filter);
       if (filter.onRequest) {
         const run = filter.onRequest.bind(filter);
         this.#onRequest.push({ mask: maskOf(filter.onlyRequestsWith), run });
@@ -94,6 +96,8 @@ export class FilterChain {
     for (const run of this.#onDone) run(request);
   }
 }
+
+const NO_CLIENT_CAS = (): null => null;
 
 function maskOf(name: number | undefined): number {
   return name === undefined ? 0 : bitOf(name);

@@ -12,6 +12,7 @@ import type { Steering } from "../../routing/pick/steering.ts";
 import type { RateTable } from "../../routing/rates/rate-table.ts";
 import type { PeerBlock } from "../http/core/forwarding-lines.ts";
 import type { ProxyError } from "../http/proxy-error.ts";
+import type { CaBundle } from "../sockets/core/client-tls.ts";
 import type { ProxyErrorCode } from "./errors.ts";
 import type { RequestFacts } from "../../routing/rules/rule-request.ts";
 
@@ -89,6 +90,11 @@ export interface Filter {
   readonly onlyResponsesWith?: number;
   /** Request bodies of up to this size are kept until the response begins, so that they can be rerouted. */
   readonly keptBodyBytes?: number;
+  /**
+   * Runs before a TLS handshake for one of the app's hostnames. Returns the CAs of the client certificate
+   * to request, or null to request none. Request hooks find the result in `request.peer.tls`.
+   */
+  clientCasFor?(serverName: string): CaBundle | null;
   /** Runs once per route, before an upstream is picked, and again after each `request.wait`. */
   onRequest?(request: RequestView): RequestVerdict;
   /** Runs on an upstream's final response head, in reverse order. A 101 response can only be edited. */

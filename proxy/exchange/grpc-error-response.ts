@@ -53,6 +53,7 @@ const STATUS_BY_HTTP: Readonly<Record<number, number>> = {
   404: GRPC.unimplemented,
   408: GRPC.unavailable,
   413: GRPC.resourceExhausted,
+  421: GRPC.unavailable,
   429: GRPC.unavailable,
   431: GRPC.resourceExhausted,
   502: GRPC.unavailable,

@@ -3,6 +3,7 @@
  * is determined when a connection is accepted.
  */
 import { clientAddress } from "../sockets/core/client-address.ts";
+import type { ClientTls } from "../sockets/core/client-tls.ts";
 import type { ClientSocket } from "../sockets/types.ts";
 import type { ListenerBlock, PeerBlock } from "../http/core/forwarding-lines.ts";
 import type { RequestHead } from "../http/core/request-head.ts";
@@ -74,6 +75,7 @@ export function clientFacts(
   share: ListenerShare,
   socket: ClientSocket,
   client: NamedClient | undefined,
+  tls?: ClientTls,
 ): ClientFacts {
   const { forwarding } = share.parts.settings;
   const address = clientAddress(client?.address ?? socket.remoteAddress ?? "");
@@ -89,6 +91,7 @@ export function clientFacts(
       listener: isTlsAhead ? share.tlsBlock : share.block,
       writesForwarded: forwarding.writesForwarded,
       isAdmitted: false,
+      tls,
     },
   };
 }

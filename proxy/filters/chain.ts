@@ -16,6 +16,7 @@ import { stickySessions } from "./sticky/sticky-sessions.ts";
 import { routes } from "./routes/routes.ts";
 import { errorPages } from "./error-pages/error-pages.ts";
 import { compression } from "./compression/compression.ts";
+import { clientCertificates } from "./client-certificates/client-certificates.ts";
 import { maintenance } from "./maintenance/maintenance.ts";
 
 export const FILTERS = [
@@ -33,6 +34,7 @@ export const FILTERS = [
   rateLimits,
   preflightRules,
   // Authentication follows the redirect, so that no client is asked for a password over plain HTTP.
+  clientCertificates,
   basicAuth,
   forwardAuth,
   // A request that has been paused starts over, so every filter that acts only once must be above this.

@@ -11,6 +11,8 @@ export interface ErrorDescription {
   readonly effect: string;
   /** Whether the same request may succeed later. */
   readonly isRetryable: boolean;
+  /** The client must open a new connection for further requests. Requests in progress still finish. */
+  readonly closesConnection?: true;
 }
 
 export interface ProxyError extends ErrorDescription {

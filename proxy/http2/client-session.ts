@@ -99,7 +99,7 @@ export class ClientSession
   // ------------------------------------------------------------ called by the engine
 
   drain(): void {
-    this.#leave();
+    this.leave();
     this.#streams.each((stream) => stream.drain());
   }
 
@@ -111,7 +111,7 @@ export class ClientSession
     this.#streams.sweep(nowMs);
     if (nowMs >= this.#saturatedUntilMs) {
       this.#saturatedUntilMs = Infinity;
-      this.#leave();
+      this.leave();
     }
     if (nowMs >= this.#idleUntilMs && this.session.streamCount === 0) {
       if (this.#state === "closing") this.#socket.destroy();
@@ -182,7 +182,7 @@ export class ClientSession
       this.deadlineMoved(this.#saturatedUntilMs);
     }
     request.start(fields, isLast);
-    if (isDraining || this.#requestCount >= settings.sizes.requestsPerConnectionMax) this.#leave();
+    if (isDraining || this.#requestCount >= settings.sizes.requestsPerConnectionMax) this.leave();
   }
 
   closed(stream: Stream): void {
@@ -243,8 +243,7 @@ export class ClientSession
     if (deadlineMs < this.deadlineMs) this.deadlineMs = deadlineMs;
   }
 
-  /** Sends GOAWAY and stops accepting new streams. */
-  #leave(): void {
+  leave(): void {
     if (this.#state !== "open") return;
     this.#state = "leaving";
     this.session.goAway();

@@ -35,6 +35,8 @@ export interface StreamConnection {
   readonly tools: StreamTools;
   /** Called when a stream requests a tunnel. */
   tunnelOpened(): void;
+  /** Sends GOAWAY and stops accepting new streams. */
+  leave(): void;
   /** Called when a stream's deadline changes. */
   deadlineMoved(deadlineMs: number): void;
 }
@@ -103,6 +105,10 @@ export class ClientStream implements ExchangeClient, StreamReceiver, BodyConsume
    */
   drain(): void {
     this.#exchange?.drain();
+  }
+
+  retireConnection(): void {
+    this.#connection.leave();
   }
 
   onDeadline(nowMs: number): void {

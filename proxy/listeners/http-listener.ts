@@ -16,7 +16,8 @@ import { HandleSocket } from "../sockets/handle-socket.ts";
 import { admit, type ArrivalRules, Arrivals } from "./arrivals.ts";
 import type { ListenerName } from "./own-listeners.ts";
 import type { TcpRouting } from "./tcp-routing.ts";
-import { TlsAcceptor, type TlsAcceptorOptions } from "../tls/tls-acceptor.ts";
+import { isHostname, plainName } from "../tls/core/server-names.ts";
+import { type Diversion, TlsAcceptor, type TlsAcceptorOptions } from "../tls/tls-acceptor.ts";
 
 /** An inherited file descriptor, or an address to bind. */
 export type ListenSource =
@@ -82,15 +83,20 @@ export async function createHttpListener(options: HttpListenerOptions): Promise<
       client.take(socket, named);
       socket.unread(first);
     } else {
-      const onSecure = (): void => {
-        if (admission?.limitsHandshakesOnly === true) release();
-        client.take(socket, named);
-      };
+      const terminate = (serverName: string): Diversion => ({
+        kind: "terminate",
+        clientCas: isHostname(serverName) ? client.clientCasFor(serverName) : null,
+        onSecure: ({ requestedCas, certificate }) => {
+          if (admission?.limitsHandshakesOnly === true) release();
+          client.take(socket, named, { serverName, requestedCas, certificate });
+        },
+      });
       acceptor.accept(
         socket,
         first,
         (hello) =>
-          tcp?.byName({ socket, named, side: client }, hello) ?? { kind: "terminate", onSecure },
+          tcp?.byName({ socket, named, side: client }, hello) ??
+          terminate(plainName(hello.name ?? "")),
       );
     }
   };

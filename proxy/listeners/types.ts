@@ -1,6 +1,7 @@
 /** The interface between a listener and the HTTP engine that serves its connections. */
 import type { ProxyErrorCode } from "../exchange/errors.ts";
 import type { NamedClient } from "../exchange/listener-share.ts";
+import type { CaBundle, ClientTls } from "../sockets/core/client-tls.ts";
 import type { ClientSocket, ReadInto, Sockets } from "../sockets/types.ts";
 import type { Negotiation } from "../tcp/tcp-connection.ts";
 import type { TcpTarget } from "../tcp/tunnel-request.ts";
@@ -34,7 +35,9 @@ export interface ClientSide {
    * Serves an accepted socket, which must have `allowHalfOpen` and `noDelay` set. `client` comes
    * from the PROXY header, if any.
    */
-  readonly take: (socket: ClientSocket, client?: NamedClient) => void;
+  readonly take: (socket: ClientSocket, client?: NamedClient, tls?: ClientTls) => void;
+  /** Returns the CAs of the client certificate that a handshake must request, or null for none. */
+  readonly clientCasFor: (serverName: string) => CaBundle | null;
   /** Like `take`, for a connection to a TCP service. */
   readonly takeTcp: (socket: ClientSocket, arrival: TcpArrival) => void;
   /**

@@ -118,7 +118,7 @@ export interface TlsCalls {
   decrypt(id: number, bytes: Uint8Array, length: number, into: Uint8Array): number;
   /** If `isLast` is set, a close_notify alert follows the encrypted bytes. */
   encrypt(id: number, bytes: Uint8Array, isLast: 0 | 1): void;
-  /** Returns the peer's certificate in DER. Its chain has been verified, but its names have not. */
+  /** Returns the peer's certificate in DER. Its names have not been checked. */
   peerCertificate(id: number): Buffer | undefined;
   /**
    * Returns why the last `decrypt` failed: OpenSSL's uppercase name for a certificate error, or its
@@ -148,6 +148,8 @@ export interface ServerContextOptions extends ContextOptions {
   readonly speaksPostgres: boolean;
   readonly ignoresAlpn: boolean;
   readonly verifiesClients: boolean;
+  /** See `TlsSettings`. */
+  readonly acceptsAnyClient: boolean;
 }
 
 export interface ClientContextOptions extends ContextOptions {
@@ -166,9 +168,16 @@ export type TlsCredential = { readonly kind: "credential" };
 export const TLS_STATE = { outputLength: 0, flags: 1, fields: 2 } as const;
 /**
  * Bits of the `flags` state field. `secure` means that the handshake completed in this call, and
- * `resumed` and `http2` then describe it.
+ * `resumed`, `http2` and `unverified` (the peer's chain is invalid) then describe it.
  */
-export const TLS_FLAG = { secure: 1, resumed: 2, http2: 4, peerEnded: 8, failed: 16 } as const;
+export const TLS_FLAG = {
+  secure: 1,
+  resumed: 2,
+  http2: 4,
+  peerEnded: 8,
+  failed: 16,
+  unverified: 32,
+} as const;
 
 /**
  * Loads the addon. Throws `ERR_DLOPEN_FAILED` if it cannot be loaded, was built for another OpenSSL
@@ -186,4 +195,4 @@ export function loadBinding(path: string): Binding {
 }
 
 /** Increment this, here and in `native/addon.c`, when an addon function is added or changed. */
-const BINDING_VERSION = 7;
+const BINDING_VERSION = 8;

@@ -17,6 +17,7 @@ import {
   type TlsServer,
   WRITE_PENDING,
 } from "./types.ts";
+import type { PeerCertificate } from "./core/client-tls.ts";
 import { GrowingBuffer } from "./growing-buffer.ts";
 import { poison } from "./poison.ts";
 
@@ -92,6 +93,11 @@ export class HandleSocket implements ClientSocket, HandleOwner {
   /** Returns the local or remote address. Each call makes a system call. */
   placeOf(side: "local" | "remote"): ReturnType<SocketHandle["placeOf"]> {
     return this.destroyed ? undefined : this.#handle.placeOf(side);
+  }
+
+  /** Returns the peer's certificate after a TLS handshake, or null if it has sent none. */
+  peerCertificate(): PeerCertificate | null {
+    return this.#handle.peerCertificate?.() ?? null;
   }
 
   on(event: "connect" | "end" | "drain" | "error" | "close", listener: ErrorListener): void {

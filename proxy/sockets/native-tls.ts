@@ -39,12 +39,14 @@ export class NativeTls {
   }
 
   /** Creates a server with a single context. Each connection gets its certificates separately. */
-  createServer({ minVersion, speaksHttp2, alpn, clientAuthorities }: TlsSettings): TlsServer {
+  createServer(settings: TlsSettings): TlsServer {
+    const { minVersion, speaksHttp2, alpn, clientAuthorities, acceptsAnyClient = false } = settings;
     const { calls } = this.#buffers;
     const context = calls.createServerContext({
       ...commonOptions({ minVersion, cipherList: listenerCiphers() }),
       authorities: clientAuthorities,
       verifiesClients: clientAuthorities !== null,
+      acceptsAnyClient,
       speaksHttp2,
       speaksPostgres: alpn === "postgresql",
       ignoresAlpn: alpn === "none",

@@ -9,6 +9,7 @@
 import { Socket, type SocketConstructorOpts } from "node:net";
 import type { TLSSocket } from "node:tls";
 import type { Place } from "../../routing/types.ts";
+import type { PeerCertificate } from "./core/client-tls.ts";
 import { type HandleOwner, type SocketHandle, WRITE_PENDING } from "./types.ts";
 
 export class NodeHandle implements SocketHandle {
@@ -66,6 +67,14 @@ export class NodeHandle implements SocketHandle {
     if (this.#isGone()) return undefined;
     const status = this.#handle[side === "local" ? "getsockname" : "getpeername"](ADDRESS);
     return status === 0 ? { host: ADDRESS.address, port: ADDRESS.port } : undefined;
+  }
+
+  peerCertificate(): PeerCertificate | null {
+    const tls = this.#stream as Partial<TLSSocket> | null;
+    const der = tls?.getPeerX509Certificate?.()?.raw;
+    if (der === undefined) return null;
+    // Despite its declared type, `authorizationError` is OpenSSL's name for the error.
+    return { der, error: tls?.authorized === true ? null : String(tls?.authorizationError) };
   }
 
   pause(): void {

@@ -44,6 +44,7 @@ export class NodeTlsServer implements TlsServer {
 
   #create({ certificates, resumptionScope, isAcmeChallenge }: TlsHandshake): Server {
     const { minVersion, speaksHttp2, alpn, clientAuthorities: ca } = this.#settings;
+    const { acceptsAnyClient = false } = this.#settings;
     const http = [...(speaksHttp2 ? ["h2"] : []), "http/1.1", "http/1.0"];
     const protocols = alpn === undefined ? http : alpn === "none" ? undefined : [alpn];
     const server = createServer({
@@ -55,9 +56,10 @@ export class NodeTlsServer implements TlsServer {
       // The caller enforces its own handshake timeout.
       handshakeTimeout: TIMER_MS_MAX,
       ...(resumptionScope === "" ? { secureOptions: constants.SSL_OP_NO_TICKET } : {}),
-      ...(ca === null ? {} : { requestCert: true, rejectUnauthorized: true, ca }),
+      ...(ca === null ? {} : { requestCert: true, rejectUnauthorized: !acceptsAnyClient, ca }),
     });
     const context = contextOf(server);
+    if (acceptsAnyClient) context.setAllowPartialTrustChain();
     context.enableTicketKeyCallback();
     context.onticketkeycallback = (name, _iv, isNew) => this.#ticketKeyFor(isNew ? null : name);
     server.on("secureConnection", (tls) => {
@@ -88,6 +90,7 @@ type TicketKey = [result: 0 | 1 | 2, hmac: Buffer, aes: Buffer, name?: Buffer, i
 /** Node's internal TLS context. The public API allows only one ticket key and one scope per server. */
 interface InternalContext {
   setSessionIdContext(scope: string): void;
+  setAllowPartialTrustChain(): void;
   enableTicketKeyCallback(): void;
   onticketkeycallback: (name: Buffer, iv: Buffer, isNew: boolean) => TicketKey;
 }

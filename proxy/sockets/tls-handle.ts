@@ -11,6 +11,7 @@ import {
   type TlsContext,
   type TlsCredential,
 } from "./binding.ts";
+import type { PeerCertificate } from "./core/client-tls.ts";
 import type { NativeHandle } from "./native-handle.ts";
 import { poison } from "./poison.ts";
 import { type HandleOwner, type SocketHandle, type TlsPeer, WRITE_PENDING } from "./types.ts";
@@ -69,6 +70,7 @@ export class TlsHandle implements SocketHandle, HandleOwner {
   #owner!: HandleOwner;
   #first: Buffer | null;
   #isSecure = false;
+  #isPeerVerified = false;
   #hasPeerEnded = false;
   /**
    * Whether the TCP connection has unsent bytes. `#isWriting` is set if the owner is waiting for
@@ -123,6 +125,14 @@ export class TlsHandle implements SocketHandle, HandleOwner {
 
   placeOf(side: "local" | "remote"): Place | undefined {
     return this.#tcp.placeOf(side);
+  }
+
+  peerCertificate(): PeerCertificate | null {
+    const { calls } = this.#tls;
+    const der = this.#isSecure ? calls.peerCertificate(this.#id) : undefined;
+    if (der === undefined) return null;
+    const error = this.#isPeerVerified ? null : (calls.failureOf(this.#id) ?? "CERT_REJECTED");
+    return { der, error };
   }
 
   pause(): void {
@@ -265,6 +275,7 @@ export class TlsHandle implements SocketHandle, HandleOwner {
       return this.#owner.handleFailed(BAD_PROTOCOL, "ERR_TLS_CERT_ALTNAME_INVALID");
     }
     this.#isSecure = true;
+    this.#isPeerVerified = (flags & TLS_FLAG.unverified) === 0;
     const isHttp2 = (flags & TLS_FLAG.http2) !== 0;
     this.#owner.handleSecured({ isHttp2, isResumed: (flags & TLS_FLAG.resumed) !== 0 });
   }

@@ -4,6 +4,7 @@
  */
 import type { Server } from "node:net";
 import type { Place } from "../../routing/types.ts";
+import type { PeerCertificate } from "./core/client-tls.ts";
 
 export interface Sockets {
   readonly name: "native" | "node";
@@ -89,6 +90,11 @@ export interface TlsSettings {
    * certificate.
    */
   readonly clientAuthorities: Buffer | null;
+  /**
+   * Whether a handshake also succeeds without a valid certificate, so that the caller must check
+   * `peerCertificate`. A chain may then end at a CA that is not a root. Defaults to false.
+   */
+  readonly acceptsAnyClient?: boolean;
 }
 
 export interface TlsPeer extends Place {
@@ -150,6 +156,8 @@ export interface SocketHandle {
   /** The file descriptor; negative once the connection is closed. Absent for Node's handles. */
   readonly fd?: number;
   placeOf(side: "local" | "remote"): Place | undefined;
+  /** Returns the peer's certificate after a TLS handshake, or null if it has sent none. */
+  peerCertificate?(): PeerCertificate | null;
   pause(): void;
   resume(): void;
   /**

@@ -13,6 +13,10 @@ export interface CustomCertificateOptions {
   readonly names?: readonly string[];
   /** Uses an RSA key instead of the default P-256. */
   readonly isRsa?: boolean;
+  /** Marks the certificate as a CA, which may have this many further CAs below it. */
+  readonly caDepth?: number;
+  /** Restricts the certificate to one side of a TLS connection. */
+  readonly purpose?: "serverAuth" | "clientAuth";
   /** Adds the Must-Staple extension. */
   readonly isMustStaple?: boolean;
   /** Adds a "CA Issuers" URL, as certificates from public CAs have. */
@@ -44,6 +48,10 @@ export async function makeCustomCertificate(
     const entries = names.map((value) => ({ type: "dns" as const, value }));
     extensions.push(new x509.SubjectAlternativeNameExtension(entries));
   }
+  if (options.caDepth !== undefined)
+    extensions.push(new x509.BasicConstraintsExtension(true, options.caDepth, true));
+  if (options.purpose !== undefined)
+    extensions.push(new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage[options.purpose]]));
   if (options.isMustStaple === true) {
     const feature = Uint8Array.from([0x30, 3, 2, 1, 5]);
     extensions.push(new x509.Extension("1.3.6.1.5.5.7.1.24", false, feature));

@@ -11,6 +11,8 @@ import { errorText } from "#base/errors.ts";
 import { Repeats } from "#base/repeats.ts";
 import { ExpiryLog } from "#base/expiry-log.ts";
 import type { Logger } from "#base/logger.ts";
+import { LruCache } from "#base/lru-cache.ts";
+import type { CaBundle, ClientTls } from "../sockets/core/client-tls.ts";
 import type { HandleSocket } from "../sockets/handle-socket.ts";
 import type {
   Sockets,
@@ -42,7 +44,13 @@ export interface StoredCertificateSource {
 /** Decides how a connection continues after its ClientHello. */
 export type Diversion =
   /** Completes the handshake. Without `alpn`, the protocol is HTTP. */
-  | { readonly kind: "terminate"; readonly alpn?: TcpAlpn; readonly onSecure: () => void }
+  | {
+      readonly kind: "terminate";
+      readonly alpn?: TcpAlpn;
+      /** Requests a client certificate from these CAs. `onSecure` must check the result. Only for HTTP. */
+      readonly clientCas?: CaBundle | null;
+      readonly onSecure: (tls: Omit<ClientTls, "serverName">) => void;
+    }
   /** Leaves the socket to the caller, without a handshake. */
   | { readonly kind: "taken"; readonly take: () => void }
   | { readonly kind: "reject" };
@@ -88,6 +96,7 @@ export class TlsAcceptor {
   readonly #parseFailures = new Repeats();
   #server: TlsServer;
   readonly #tcpServers = new Map<TcpAlpn, TlsServer>();
+  readonly #serverByClientCas = new LruCache<string, TlsServer>(CA_BUNDLES_MAX);
 
   constructor(options: TlsAcceptorOptions) {
     this.#options = options;
@@ -112,23 +121,26 @@ export class TlsAcceptor {
     const { handshakeMs, observer } = this.#options;
     const timer = setTimeout(() => socket.destroy(), handshakeMs);
     let isDone = false;
-    let onSecure: () => void;
-    let alpn: TcpAlpn | undefined;
+    let termination: Extract<Diversion, { kind: "terminate" }>;
     socket.on("close", () => {
       clearTimeout(timer);
       if (!isDone) observer.handshakeFailed();
     });
     const start = (handshake: TlsHandshake | null, read: Buffer): void => {
       if (handshake === null) return rejectName(socket);
+      const { alpn, clientCas = null } = handshake.isAcmeChallenge ? {} : termination;
+      // A resumed session proves only that the client held a certificate at some earlier time.
+      const resumptionScope = clientCas === null ? handshake.resumptionScope : "";
       try {
-        const server = this.#serverFor(handshake.isAcmeChallenge ? undefined : alpn);
-        socket.secure(server, { ...handshake, first: read }, (isResumed) => {
+        const server = clientCas === null ? this.#serverFor(alpn) : this.#serverTrusting(clientCas);
+        socket.secure(server, { ...handshake, resumptionScope, first: read }, (isResumed) => {
           isDone = true;
           observer.handshakeDone(isResumed);
           // A challenge carries no data. The timer still closes it if the CA does not.
           if (handshake.isAcmeChallenge) return endChallenge(socket);
           clearTimeout(timer);
-          onSecure();
+          const certificate = clientCas === null ? null : socket.peerCertificate();
+          termination.onSecure({ requestedCas: clientCas, certificate });
         });
       } catch (error) {
         socket.destroy();
@@ -147,7 +159,7 @@ export class TlsAcceptor {
           clearTimeout(timer);
           return diversion.take();
         }
-        ({ onSecure, alpn } = diversion);
+        termination = diversion;
         const handshake =
           offersAcme && name !== null
             ? this.#challengeFor(plainName(name))
@@ -204,6 +216,19 @@ export class TlsAcceptor {
       this.#rotateTicketKeys();
     }
     return this.#tcpServers.get(alpn) as TlsServer;
+  }
+
+  #serverTrusting({ pem }: CaBundle): TlsServer {
+    const { sockets, minVersion, speaksHttp2 = true } = this.#options;
+    return this.#serverByClientCas.obtain(pem, () => {
+      const clientAuthorities = Buffer.from(pem);
+      return sockets.createTlsServer({
+        minVersion,
+        speaksHttp2,
+        clientAuthorities,
+        acceptsAnyClient: true,
+      });
+    });
   }
 
   #createServer(alpn?: TcpAlpn): TlsServer {
@@ -317,6 +342,8 @@ function endChallenge(socket: HandleSocket): void {
 
 const UNRECOGNIZED_NAME = Uint8Array.of(21, 3, 3, 0, 2, 2, 112);
 const SUSPENDED_BYTES_MAX = 32_768;
+/** Maximum number of apps' CA bundles that stay parsed on each thread. */
+const CA_BUNDLES_MAX = 256;
 const SECRET_BYTES = 32;
 /** OpenSSL's limit for a session ID context. */
 const SCOPE_LENGTH = 32;

@@ -36,6 +36,7 @@ export const APP_TOKEN_SETTINGS: ReadonlySet<string> = new Set([
   "replay_from",
   "ip_allow",
   "ip_deny",
+  "client_certificates",
   "routes",
   "split",
   "route_from",

@@ -15,6 +15,7 @@ import {
   type RequestView,
   type Verdict,
 } from "../../exchange/filter.ts";
+import { AUTHENTICATED_HEADER } from "../../http/core/header-names.ts";
 import type { ProxyError } from "../../http/proxy-error.ts";
 import { AUTH_ERRORS } from "./errors.ts";
 import { isPublic, normalizeTarget } from "./public-paths.ts";
@@ -49,7 +50,7 @@ export function authGate(authenticator: Authenticator): Filter {
   return {
     onRequest(request) {
       const key = `${authenticator.kind};${encodeURIComponent(request.app)}`;
-      if (request.peer.isEdge === true && request.headerValues(DONE_HEADER).includes(key))
+      if (request.peer.isEdge === true && request.headerValues(AUTHENTICATED_HEADER).includes(key))
         return CONTINUE;
       // `isFirstVisit` is not enough: an app may become protected while its pause holds the request.
       const visits = request.get(VISITS) ?? new Map<string, Visit>();
@@ -105,12 +106,10 @@ function enforce(request: RequestView, visit: Visit, { identityHeaders }: Authen
   for (const [name, value] of decision.identity) request.pinHeader(name, value);
   if (!visit.isNew) return CONTINUE;
   visit.isNew = false;
-  request.pinHeader(DONE_HEADER, visit.key);
+  request.pinHeader(AUTHENTICATED_HEADER, visit.key);
   if (decision.consumedHeader !== undefined) request.removeHeader(decision.consumedHeader);
   for (const cookie of decision.cookies ?? []) request.pinResponseHeader("set-cookie", cookie);
   return CONTINUE;
 }
 
 const VISITS: RequestSlot<Map<string, Visit>> = { name: "authentication by app" };
-/** Clients cannot send this header. Edges that predate it drop it too, as they do any `X-Forwarded-*`. */
-const DONE_HEADER = "x-forwarded-authenticated";

@@ -6,6 +6,7 @@
  * The port is the one that the client used, taken from Host or else from the scheme. The listener's
  * own port is not used, because it may be behind a port mapping.
  */
+import type { ClientTls } from "../../sockets/core/client-tls.ts";
 import { bytesOf, COLON, COMMA, eachListElement, startsIgnoringCase, textOf } from "./bytes.ts";
 import type { HeadWriter } from "./head-writer.ts";
 import { eachLine, valueRange, type HeaderLines } from "./header-lines.ts";
@@ -47,6 +48,8 @@ export interface PeerBlock {
   readonly writesForwarded: boolean;
   /** Whether this connection has been counted against its app's share of client connections. */
   isAdmitted?: boolean;
+  /** Absent unless this edge has performed the connection's TLS handshake. */
+  readonly tls?: ClientTls | undefined;
 }
 
 /** Creates a `ListenerBlock`. `httpsPort` is the public HTTPS port, as clients see it. */

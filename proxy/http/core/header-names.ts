@@ -50,9 +50,18 @@ export const NAME = {
   steering: 31,
   /** A header that requests or describes a replay (`fly-replay`). No client may send it. */
   replay: 32,
-  /** Set by Fly.io's proxy, so apps written for it trust the value. Only trusted peers may send it. */
+  /**
+   * Set by Fly.io's proxy or by a proxy that verifies client certificates, so apps trust the value. Only
+   * trusted peers may send it.
+   */
   flyProxy: 33,
 } as const;
+
+/**
+ * Lists the checks that the first edge has made, for the edge of another region. Clients cannot send it, and
+ * edges that predate it drop it too, as they do any `X-Forwarded-*`.
+ */
+export const AUTHENTICATED_HEADER = "x-forwarded-authenticated";
 
 const NAMES: readonly (readonly [string, number])[] = [
   ["host", NAME.host],
@@ -99,9 +108,11 @@ const NAMES: readonly (readonly [string, number])[] = [
   ),
   ["patina-replay-to", NAME.replay],
   ["patina-route", NAME.replay],
-  ["x-forwarded-authenticated", NAME.replay],
+  [AUTHENTICATED_HEADER, NAME.replay],
   ["x-forwarded-subrequest", NAME.replay],
   ["x-forwarded-sampled", NAME.replay],
+  ["client-cert", NAME.flyProxy],
+  ["client-cert-chain", NAME.flyProxy],
   ["fly-client-ip", NAME.flyProxy],
   ["fly-dispatch-start", NAME.flyProxy],
   ["fly-forwarded-port", NAME.flyProxy],

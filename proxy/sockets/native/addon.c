@@ -4,7 +4,7 @@
 #include <stdio.h>
 
 /* Must match `BINDING_VERSION` in `../binding.ts`. */
-#define BINDING_VERSION 7
+#define BINDING_VERSION 8
 
 /*
  * Throws unless Node has the OpenSSL version whose headers the addon was compiled with. Node does not

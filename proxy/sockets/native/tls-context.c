@@ -146,6 +146,32 @@ static bool configure_either(Call *call, SSL_CTX *context) {
          set_ciphers(call, context, "cipherSuites", SSL_CTX_set_ciphersuites);
 }
 
+/* Lets the handshake continue after a failed verification. OpenSSL stores the error in the connection. */
+static int verify_and_continue(X509_STORE_CTX *store, void *unused) {
+  (void)unused;
+  if (X509_verify_cert(store) != 1 && X509_STORE_CTX_get_error(store) == X509_V_OK) {
+    X509_STORE_CTX_set_error(store, X509_V_ERR_UNSPECIFIED);
+  }
+  ERR_clear_error();
+  return 1;
+}
+
+/* See `TlsSettings.acceptsAnyClient` in `../types.ts`. */
+static void accept_any_client(SSL_CTX *context) {
+  SSL_CTX_set_verify(context, SSL_VERIFY_PEER, NULL);
+  SSL_CTX_set_cert_verify_callback(context, verify_and_continue, NULL);
+  X509_VERIFY_PARAM_set_flags(SSL_CTX_get0_param(context), X509_V_FLAG_PARTIAL_CHAIN);
+  // These bound the work that one handshake can cause. OpenSSL's defaults are 100 and 100 KiB.
+  SSL_CTX_set_verify_depth(context, 4);
+  SSL_CTX_set_max_cert_list(context, 32768);
+}
+
+static bool verify_clients(Call *call, SSL_CTX *context) {
+  if (!add_authorities(call, context)) return false;
+  if (flag_option(call, "acceptsAnyClient")) accept_any_client(context);
+  return true;
+}
+
 static bool configure_server(Call *call, SSL_CTX *context) {
   SSL_CTX_set_options(context, SSL_OP_CIPHER_SERVER_PREFERENCE);
   // OpenSSL's default is two TLS 1.3 tickets. One is enough, because each resumption issues another.
@@ -160,7 +186,7 @@ static bool configure_server(Call *call, SSL_CTX *context) {
   return keys != NULL && SSL_CTX_set_app_data(context, keys) == 1 && call->is_ok &&
          SSL_CTX_set_session_id_context(context, (const unsigned char *)"patina", 6) == 1 &&
          SSL_CTX_set_tlsext_ticket_key_evp_cb(context, use_ticket_key) == 1 &&
-         (!flag_option(call, "verifiesClients") || add_authorities(call, context));
+         (!flag_option(call, "verifiesClients") || verify_clients(call, context));
 }
 
 static bool configure_client(Call *call, SSL_CTX *context) {

@@ -149,7 +149,8 @@ static int32_t flags_of_handshake(SSL *ssl) {
   unsigned int length;
   SSL_get0_alpn_selected(ssl, &protocol, &length);
   bool is_http2 = length == 2 && memcmp(protocol, "h2", 2) == 0;
-  return SECURE | (SSL_session_reused(ssl) ? RESUMED : 0) | (is_http2 ? HTTP2 : 0);
+  return SECURE | (SSL_session_reused(ssl) ? RESUMED : 0) | (is_http2 ? HTTP2 : 0) |
+         (SSL_get_verify_result(ssl) == X509_V_OK ? 0 : UNVERIFIED);
 }
 
 static TlsResult finish(Tls *tls, int32_t flags, size_t plain_length) {

@@ -6,7 +6,7 @@
 typedef struct Tls Tls;
 
 /* See `TLS_FLAG` in `../binding.ts`. */
-enum { SECURE = 1, RESUMED = 2, HTTP2 = 4, PEER_ENDED = 8, FAILED = 16 };
+enum { SECURE = 1, RESUMED = 2, HTTP2 = 4, PEER_ENDED = 8, FAILED = 16, UNVERIFIED = 32 };
 
 typedef struct {
   int32_t flags;

@@ -32,6 +32,11 @@ export function plainName(name: string): string {
   return lower.endsWith(".") ? lower.slice(0, -1) : lower;
 }
 
+/** Returns false for a normalized server name that could be another kind of routing table key. */
+export function isHostname(name: string): boolean {
+  return /^[a-z0-9_-][a-z0-9._-]{0,252}$/.test(name);
+}
+
 /**
  * Returns the DNS names and IP addresses in Node's `subjectAltName` format, `DNS:a.example, IP
  * Address:...`. Quoted entries need no special handling, because no client can request such a name.

@@ -1,0 +1,51 @@
+/** Tests how the `client_certificates` setting is read and stored. */
+import { expect, test } from "vitest";
+import { makeCustomCertificate } from "../../testing/custom-certificates.ts";
+import { APP_SETTINGS, describeFilters } from "../settings.ts";
+import { certificateRules } from "./certificate-rules.ts";
+
+const { pem, keyPem } = await makeCustomCertificate({ subject: "CN=Root", caDepth: 1 });
+
+test.each([
+  ["Windows line endings", `\uFEFF${pem.replaceAll("\n", "\r\n")}`],
+  ["a description before it", `subject=CN = Root\nBag Attributes\n${pem}\n\n`],
+  ["indentation", pem.replaceAll(/^/gm, "    ")],
+  ["no line breaks", pem.replaceAll("\n", "")],
+  ["a repeated certificate", pem + pem],
+])("a bundle with %s is stored like the plain certificate", (_name, written) => {
+  expect(certificateRules.read(written)).toEqual([{ ca: pem }]);
+});
+
+test.each([
+  ["a private key", pem + keyPem, "remove the private key"],
+  ["a key in a misspelled rule", [[keyPem]], "an object with the keys"],
+  ["a damaged certificate", pem.replace(/\n.{20}/, "\n"), "certificate 1 is damaged"],
+  ["text that is not PEM", "ca.pem", "CA certificates in PEM"],
+  ["no rules", [], "at least one rule"],
+  ["two rules for every hostname", [{ ca: pem }, { ca: pem }], "at most one rule without"],
+  ["an empty list of hostnames", { ca: pem, hostnames: [] }, "at least one hostname"],
+  ["a URL as a hostname", { ca: pem, hostnames: "https://a.test" }, "a hostname or a wildcard"],
+  ["too many certificates", pem.repeat(33), "at most 32 CA certificates"],
+  ["too much text", pem + " ".repeat(65_536), "65536 characters"],
+])("a setting with %s is rejected without quoting any PEM", (_name, written, allowed) => {
+  const { problems } = APP_SETTINGS.read({ client_certificates: written });
+  expect(problems).toMatchObject([{ allowed: expect.stringContaining(allowed) }]);
+  expect(JSON.stringify(problems)).not.toContain("BEGIN");
+});
+
+test("an app with client certificates is stored in a form that edges of 0.1 do not serve", () => {
+  const { settings } = APP_SETTINGS.read({ client_certificates: { ca: pem, optional: true } });
+  const column = JSON.parse(APP_SETTINGS.toColumn(settings) ?? "");
+  expect(column.required_regions).toEqual(["needs:client_certificates"]);
+});
+
+test("patina explain describes the rule of the request's hostname", () => {
+  const { settings } = APP_SETTINGS.read({ client_certificates: { ca: pem, hostnames: "a.test" } });
+  const facts = { method: "GET", target: "/", clientAddress: "", headerValues: () => [] };
+  const effectOf = (scheme: string, host: string, isTcp = false) =>
+    describeFilters(settings, { ...facts, scheme, host }, isTcp)[0]?.effect;
+  expect(effectOf("https", "a.test")).toBe("requires a valid certificate");
+  expect(effectOf("http", "a.test")).toBe("denies plain HTTP with 403");
+  expect(effectOf("https", "b.test")).toBe("not used for this hostname");
+  expect(effectOf("https", "b.test", true)).toContain("denies all TCP connections");
+});

@@ -4,6 +4,7 @@
  */
 import { availableParallelism } from "node:os";
 import { z } from "zod";
+import { isProxyHeader } from "#base/setting-values.ts";
 import {
   appSettings,
   hostPort,
@@ -83,6 +84,19 @@ const headers = {
     .describe(
       "Addresses and networks (`192.0.2.0/24`) of proxies in front of the edge whose" +
         " forwarding headers are trusted; see docs/reference/headers.md#request-headers.",
+    ),
+  client_address_header: z
+    .string()
+    .toLowerCase()
+    .refine(
+      (name) => /^[a-z0-9-]{1,64}$/.test(name) && (name === "x-real-ip" || !isProxyHeader(name)),
+      "a header name such as CF-Connecting-IP or X-Real-IP; leave it unset to use X-Forwarded-For",
+    )
+    .optional()
+    .describe(
+      "Header in which trusted proxies send the client's address, such as `CF-Connecting-IP`;" +
+        " see docs/guides/load-balancer.md. If unset or absent from a request, the address is" +
+        " read from `X-Forwarded-For`.",
     ),
   keep_request_id: z
     .boolean()

@@ -45,6 +45,8 @@ export function engineConfigOf(
       viaName,
       sendsVia: proxy.via !== false,
       isTrusted: addressTest(proxy.trusted_proxies) ?? (() => false),
+      clientHeader: proxy.client_address_header ?? "",
+      logsClients: proxy.access_log !== undefined,
       keepRequestId: proxy.keep_request_id,
       writesForwarded: proxy.forwarded_header,
       startsTraces: proxy.traceparent === "start",

@@ -16,11 +16,13 @@ import type { ReceivedHead } from "./received-head.ts";
 import type { RequestRecord } from "./request-record.ts";
 import { type RequestTrace, TRACE_HEADERS } from "./request-trace.ts";
 
+type RequestEdits = HeadEdits & { readonly namedClient: string | null };
+
 /** Writes `record.head`, with room after it to send up to `bodyBytes` of a short body in the same write. */
 export function composeRequest(
   context: ExchangeContext,
   received: ReceivedHead,
-  edits: HeadEdits,
+  edits: RequestEdits,
   bodyBytes: number,
 ): void {
   const { ids, traces } = context.parts;
@@ -32,7 +34,7 @@ export function composeRequest(
 export function recomposeRequest(
   context: ExchangeContext,
   received: ReceivedHead,
-  edits: HeadEdits,
+  edits: RequestEdits,
 ): void {
   const { parts, record } = context;
   commitRequest(parts, record);
@@ -58,7 +60,7 @@ export function commitRequest(parts: EngineParts, record: RequestRecord): void {
 
 interface HeadSource {
   readonly received: ReceivedHead;
-  readonly edits: HeadEdits;
+  readonly edits: RequestEdits;
   readonly bodyRoom: number;
   /** The generated request ID, which is used unless the client's own ID is kept. */
   readonly id: Uint8Array;
@@ -83,6 +85,7 @@ function write({ client, parts, record }: ExchangeContext, source: HeadSource): 
   writer.at = requestSlab.at;
   writeRequestHead(writer, head, {
     peer: client.peer,
+    namedClient: edits.namedClient,
     freshId: id,
     defaultHost: DEFAULT_HOST,
     traces: trace === null ? traces : null,

@@ -17,6 +17,10 @@ export interface ForwardingOptions {
    * X-Request-Id headers, instead of replacing or removing them. Called once per connection.
    */
   readonly isTrusted: (peerAddress: string) => boolean;
+  /** The lower-case name of the header in which trusted proxies send the client's address, or "". */
+  readonly clientHeader: string;
+  /** Whether to find the client behind a trusted peer for every request, as the access log needs. */
+  readonly logsClients: boolean;
   /** Whether to keep a well-formed X-Request-Id from any peer. */
   readonly keepRequestId: boolean;
   /** Whether to add Forwarded (RFC 7239) in addition to X-Forwarded-*. */

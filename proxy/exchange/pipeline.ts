@@ -53,6 +53,7 @@ export class Pipeline {
     this.#received.keep(head, window);
     record.clientHead = this.#received.bytes;
     record.clientHeadLength = head.length;
+    this.#identifyClient();
     this.#route(this.#firstRoute());
     record.trace = parts.settings.tracer?.start(request, context.client, head.lines.names) ?? null;
     let verdict: RouteVerdict = admit(context, request, this.#received);
@@ -132,6 +133,14 @@ export class Pipeline {
     this.#received.clear();
     this.request.clear();
     this.#visitedApps = null;
+  }
+
+  #identifyClient(): void {
+    const { client, parts, record } = this.#context;
+    const { clientHeader, logsClients } = parts.settings.forwarding;
+    if (clientHeader !== "" && client.peer.isEdge !== true)
+      this.request.readNamedClient(clientHeader);
+    if (logsClients && client.peer.isTrusted) record.proxiedClient = this.request.clientAddress;
   }
 
   /** Returns the request's host or, for a subrequest or a TCP connection, the route to its app. */

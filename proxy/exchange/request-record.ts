@@ -18,6 +18,7 @@ import { HostText } from "./host-text.ts";
 /** The data of the current request. `RequestSummary` and `PickRequest` document the fields. */
 export class RequestRecord implements PickRequest, RequestSummary {
   clientAddress = "";
+  proxiedClient = "";
   httpMinor = 1;
   isHttp2 = false;
   isTcp = false;
@@ -151,6 +152,7 @@ export class RequestRecord implements PickRequest, RequestSummary {
   /** Resets all per-request fields. */
   clear(startedAtMs: number): void {
     this.startedAtMs = startedAtMs;
+    this.proxiedClient = "";
     this.httpMinor = 1;
     this.status = 0;
     this.errorCode = "";

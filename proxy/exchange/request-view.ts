@@ -24,7 +24,7 @@ import {
   WAIT,
 } from "./filter.ts";
 import { HeadEdits } from "./head-edits.ts";
-import { realClientAddress } from "./core/real-client.ts";
+import { namedClientAddress, realClientAddress } from "./core/real-client.ts";
 import type { ReceivedHead } from "./received-head.ts";
 import type { RequestUpload } from "./request-upload.ts";
 import { Subrequest } from "./subrequest.ts";
@@ -52,6 +52,9 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   /** The route on which a subrequest starts, or "" for a client's request. */
   subrequestRoute = "";
   responseEdits: ((response: OutgoingHead) => void)[] | null = null;
+
+  /** The address from `proxy.client_address_header`, "" if it is invalid, or null if there is none. */
+  namedClient: string | null = null;
 
   readonly #context: ExchangeContext;
   readonly #received: ReceivedHead;
@@ -98,6 +101,7 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   get clientAddress(): string {
     const { client, parts } = this.#context;
     if (!client.peer.isTrusted) return client.address;
+    if (this.namedClient !== null) return this.namedClient;
     const { bytes: source, head } = this.#received;
     const hops = forwardedAddresses({ source, base: 0 }, head.lines);
     // An edge of another region has already appended its own client to X-Forwarded-For, so that
@@ -170,9 +174,24 @@ export class FilteredRequest extends HeadEdits implements RequestView {
     this.event = null;
     this.waitingHook = 0;
     this.localReply = NO_REPLY;
-    this.#slots = this.responseEdits = null;
+    this.#slots = this.responseEdits = this.namedClient = null;
     this.subrequestRoute = "";
     if (this.#subrequest !== null) this.#abortSubrequest();
+  }
+
+  /**
+   * Reads the client's address from a trusted proxy's header, and removes that header from any other
+   * request. The edge of another region must not call this, because filters may have set the header since.
+   */
+  readNamedClient(name: string): void {
+    if (this.headerValues(name).length === 0) return;
+    this.removeHeader(name);
+    if (!this.peer.isTrusted) return;
+    // `headerValues` also matches spellings such as `CF_Connecting_IP`, which a proxy passes on.
+    const values = this.allHeaders().flatMap(([written, value]) => (written === name ? value : []));
+    if (values.length === 0) return;
+    this.namedClient = namedClientAddress(name, values);
+    if (this.namedClient !== "") this.pinHeader(name, values[0] as string);
   }
 
   allHeaders(): Header[] {

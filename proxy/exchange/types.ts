@@ -38,8 +38,10 @@ export interface RequestSummary {
    * `status` is 101 if it has reached a machine. Sizes count only the relayed bytes.
    */
   readonly isTcp: boolean;
-  /** The client's IP address. */
+  /** The IP address of the direct peer, which may be a trusted proxy or an edge of another region. */
   readonly clientAddress: string;
+  /** The client's address if the peer is trusted, `logsClients` is on and the address is known. */
+  readonly proxiedClient?: string;
   readonly requestId: string;
   /**
    * The raw head, for observers that copy the method, target or request ID as bytes. It starts with

@@ -54,6 +54,13 @@ test("with a full config, every listener is listed with its protection", () => {
   expect(accessWarnings(config)).toEqual([]);
 });
 
+test("accessWarnings reports a client address header without trusted proxies", () => {
+  const proxy = { client_address_header: "X-Real-IP" };
+  expect(accessWarnings(configFile.parse({ gossip: { plaintext: true }, proxy }))).toEqual([
+    expect.stringMatching(/^proxy\.client_address_header: the header is ignored/),
+  ]);
+});
+
 test("accessWarnings reports settings that allow more access than they appear to", () => {
   const config = configFile.parse({
     api: { addr: ["127.0.0.1:1", "0.0.0.0:1"], authz: { "bearer-token": "secret" } },

@@ -56,6 +56,11 @@ export function accessWarnings({ api, proxy, fault, global }: PatinaConfig): rea
       `proxy.${key}: ${all} matches every address, so any client can spoof its IP address`,
     );
   }
+  if (proxy.client_address_header !== undefined && proxy.trusted_proxies.length === 0) {
+    warnings.push(
+      "proxy.client_address_header: the header is ignored; list the proxies that set it in proxy.trusted_proxies",
+    );
+  }
   for (const key of ["stall_path", "livelock_path", "crash_path"] as const) {
     if (fault[key] === undefined) continue;
     warnings.push(`fault.${key}: any client may stall or crash the edge with a request`);

@@ -51,7 +51,12 @@ function writeJson(out: LineWriter, { summary, cause, time }: AccessLine): void 
   out.all(LABELS.id);
   out.quotedBytes(head, summary.idStart, summary.idEnd);
   out.all(LABELS.client);
-  out.quoted(summary.clientAddress);
+  const client = summary.proxiedClient || summary.clientAddress;
+  out.quoted(client);
+  if (client !== summary.clientAddress) {
+    out.all(LABELS.peer);
+    out.quoted(summary.clientAddress);
+  }
   out.all(LABELS.method);
   out.quotedBytes(head, 0, methodEnd);
   out.all(LABELS.host);
@@ -130,8 +135,8 @@ function writeHeaderField(
 }
 
 function writeCommon(out: LineWriter, { summary, time }: AccessLine, isCombined: boolean): void {
-  const { clientAddress, head, methodEnd, status } = summary;
-  out.quoted(clientAddress === "" ? "-" : clientAddress);
+  const { head, methodEnd, status } = summary;
+  out.quoted(summary.proxiedClient || summary.clientAddress || "-");
   out.text(" - - [");
   out.all(time);
   out.text('] "');
@@ -200,6 +205,7 @@ const LABELS = {
   time: bytesOf('{"time":"'),
   id: bytesOf('","id":"'),
   client: bytesOf('","client":"'),
+  peer: bytesOf('","peer":"'),
   method: bytesOf('","method":"'),
   host: bytesOf('","host":"'),
   target: bytesOf('","target":"'),

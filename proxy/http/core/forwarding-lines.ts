@@ -5,6 +5,8 @@
  *
  * The port is the one that the client used, taken from Host or else from the scheme. The listener's
  * own port is not used, because it may be behind a port mapping.
+ *
+ * If the `client` parameter of a writer is not null, it replaces the addresses that the peer has listed.
  */
 import type { ClientTls } from "../../sockets/core/client-tls.ts";
 import { bytesOf, COLON, COMMA, eachListElement, startsIgnoringCase, textOf } from "./bytes.ts";
@@ -71,8 +73,14 @@ export function createListenerBlock(proto: "http" | "https", httpsPort: number):
  * Writes new X-Forwarded-* headers for an untrusted peer, whose own X-Forwarded-* headers were
  * dropped.
  */
-export function writeForwarding(out: HeadWriter, { target }: RequestHead, peer: PeerBlock): void {
+export function writeForwarding(
+  out: HeadWriter,
+  { target }: RequestHead,
+  peer: PeerBlock,
+  client: string | null,
+): void {
   out.all(X_FORWARDED_FOR);
+  if (client !== null) out.text(`${client}, `);
   out.text(peer.address);
   if (target.portStart === target.hostEnd) out.all(peer.listener.lines);
   else {
@@ -87,13 +95,20 @@ export function writeForwarding(out: HeadWriter, { target }: RequestHead, peer: 
  * Writes the X-Forwarded-* headers for a trusted peer. Appends to X-Forwarded-For, and keeps the
  * other values if present.
  */
-export function appendForwarding(out: HeadWriter, head: RequestHead, peer: PeerBlock): void {
+export function appendForwarding(
+  out: HeadWriter,
+  head: RequestHead,
+  peer: PeerBlock,
+  client: string | null,
+): void {
   const { lines, target } = head;
   out.all(X_FORWARDED_FOR);
-  eachLine(lines, NAME.xForwardedFor, (index) => {
-    out.value(lines, index);
-    out.all(LIST_COMMA);
-  });
+  if (client === null) {
+    eachLine(lines, NAME.xForwardedFor, (index) => {
+      out.value(lines, index);
+      out.all(LIST_COMMA);
+    });
+  } else out.text(`${client}, `);
   out.text(peer.address);
   out.endLine();
   const proto = keepFirst(out, lines, { name: NAME.xForwardedProto, prefix: X_FORWARDED_PROTO });
@@ -108,14 +123,19 @@ export function appendForwarding(out: HeadWriter, head: RequestHead, peer: PeerB
  * Translates a trusted peer's Forwarded header into X-Forwarded-* headers, which are all that most
  * machines read. Returns false, having written nothing, if Forwarded is missing or malformed.
  */
-export function translateForwarded(out: HeadWriter, head: RequestHead, peer: PeerBlock): boolean {
+export function translateForwarded(
+  out: HeadWriter,
+  head: RequestHead,
+  peer: PeerBlock,
+  client: string | null,
+): boolean {
   const elements = forwardedElements(out, head.lines);
   const [first] = elements;
   if (first === undefined || elements.length > HOPS_MAX) return false;
   const { target } = head;
   const { listener } = peer;
   const nodes = elements.map((element) => addressIn(element.get("for") ?? "unknown"));
-  out.textLine(X_FORWARDED_FOR, [...nodes, peer.address].join(", "));
+  out.textLine(X_FORWARDED_FOR, [...(client === null ? nodes : [client]), peer.address].join(", "));
   const proto = first.get("proto");
   if (proto === undefined) out.line(X_FORWARDED_PROTO, listener.proto);
   else out.textLine(X_FORWARDED_PROTO, proto);
@@ -133,7 +153,12 @@ export function translateForwarded(out: HeadWriter, head: RequestHead, peer: Pee
  * Writes the Forwarded header with the edge's element last. Earlier elements are kept only from a
  * trusted peer.
  */
-export function writeForwarded(out: HeadWriter, head: RequestHead, peer: PeerBlock): void {
+export function writeForwarded(
+  out: HeadWriter,
+  head: RequestHead,
+  peer: PeerBlock,
+  client: string | null,
+): void {
   const { lines, target } = head;
   out.all(FORWARDED);
   if (peer.isTrusted) {
@@ -143,7 +168,7 @@ export function writeForwarded(out: HeadWriter, head: RequestHead, peer: PeerBlo
       out.value(lines, index);
       out.all(LIST_COMMA);
     });
-    if (!isThere) out.text(elementsBefore(out, lines));
+    if (!isThere) out.text(elementsBefore(out, lines, client));
   }
   out.text(`for=${nodeOf(peer.address)}`);
   out.all(peer.listener.forwarded);
@@ -235,8 +260,8 @@ function putPort(
  * Converts a trusted proxy's X-Forwarded-* headers to Forwarded elements (RFC 7239 section 7.4).
  * Without them, that proxy would appear to be the client.
  */
-function elementsBefore(out: HeadWriter, lines: HeaderLines): string {
-  const nodes = elementsOf(out, lines, NAME.xForwardedFor);
+function elementsBefore(out: HeadWriter, lines: HeaderLines, client: string | null): string {
+  const nodes = client === null ? elementsOf(out, lines, NAME.xForwardedFor) : [client];
   if (nodes.length === 0 || nodes.length > HOPS_MAX) return "";
   const [proto = ""] = elementsOf(out, lines, NAME.xForwardedProto);
   const [host = ""] = elementsOf(out, lines, NAME.xForwardedHost);

@@ -41,6 +41,11 @@ export const REQUEST_ADDED_BYTES_MAX = 2_048;
 /** The inputs of `writeRequestHead` other than the received head. */
 export interface RequestParts {
   readonly peer: PeerBlock;
+  /**
+   * The client that a trusted peer has named in another header, or "" for an unknown client. It replaces
+   * the received X-Forwarded-For, so that machines and the edges of other regions find the same client.
+   */
+  readonly namedClient?: string | null;
   /** The request ID to use unless the peer's is kept. */
   readonly freshId: Uint8Array;
   /** The Host value for HTTP/1.0 requests that have none. */
@@ -90,8 +95,7 @@ export function writeRequestHead(out: HeadWriter, head: RequestHead, parts: Requ
   }
   out.copy(from, lines.end);
   if (decodedLength >= 0) out.text(`content-length: ${decodedLength}\r\n`);
-  if (parts.peer.isEdge !== true)
-    writeClientHeaders(out, head, { peer: parts.peer, hasForwarding });
+  if (parts.peer.isEdge !== true) writeClientHeaders(out, head, parts, hasForwarding);
   if (!hasTrace && traces !== null) out.line(TRACEPARENT, traces.next());
   if (target.isAbsolute) putHost(out, target, HOST);
   else if (target.hostEnd === target.hostStart) out.line(HOST, parts.defaultHost);
@@ -130,13 +134,15 @@ export function targetTextOf(head: RequestHead, bytes: Uint8Array): string {
 function writeClientHeaders(
   out: HeadWriter,
   head: RequestHead,
-  { peer, hasForwarding }: { readonly peer: PeerBlock; readonly hasForwarding: boolean },
+  { peer, namedClient = null }: RequestParts,
+  hasForwarding: boolean,
 ): void {
-  if (hasForwarding && peer.isTrusted) appendForwarding(out, head, peer);
-  else if (!peer.isTrusted || !translateForwarded(out, head, peer)) {
-    writeForwarding(out, head, peer);
+  const client = namedClient === "" ? "unknown" : namedClient;
+  if (hasForwarding && peer.isTrusted) appendForwarding(out, head, peer, client);
+  else if (!peer.isTrusted || !translateForwarded(out, head, peer, client)) {
+    writeForwarding(out, head, peer, client);
   }
-  if (peer.writesForwarded) writeForwarded(out, head, peer);
+  if (peer.writesForwarded) writeForwarded(out, head, peer, client);
 }
 
 /**

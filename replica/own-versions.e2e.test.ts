@@ -133,6 +133,7 @@ async function startHost(
       failed: (error) => record(`failed ${"code" in error ? String(error.code) : error.message}`),
     },
   });
+  await replica.listen();
   const client = await StoreClient.connect(store.connect());
   let isStopped = false;
   const stop = async (): Promise<void> => {

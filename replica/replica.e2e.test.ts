@@ -396,7 +396,11 @@ async function startHost(
       failed: (error) => record(`failed ${error.message}`),
     },
   });
-  const replica = await starting.catch(async (error: unknown) => {
+  const listening = starting.then(async (started) => {
+    await started.listen();
+    return started;
+  });
+  const replica = await listening.catch(async (error: unknown) => {
     await store.close();
     throw error;
   });

@@ -2,23 +2,16 @@
  * Starts and runs a replica: membership, broadcast and sync over QUIC, state in the store thread,
  * and the HTTP API. It runs on the calling thread, which should be dedicated to it.
  *
- * Startup reads the identity from the store, opens the transport, creates the state machine, starts
- * the API and finally publishes this host's `nodes` row. The caller starts the store, because other
- * threads also read its change stream.
+ * Startup reads the identity from the store, opens the transport, creates the state machine and
+ * publishes this host's `nodes` row. The caller then calls `listen`, with any routes of its own. The
+ * caller also starts the store, because other threads read its change stream too.
  */
 import type { MessagePort } from "node:worker_threads";
 import { assert, errorText } from "#base/errors.ts";
-import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/metric-slots.ts";
 import { createPrng } from "#base/prng.ts";
 import { BOOTSTRAP_PERIOD_MS, BootstrapNames } from "./bootstrap.ts";
-import type {
-  ApiConfig,
-  DbConfig,
-  GossipConfig,
-  PerfConfig,
-  ReplicaIdentityConfig,
-} from "./config.ts";
+import type { GossipConfig, PerfConfig, ReplicaIdentityConfig } from "./config.ts";
 import { BROADCAST_DEFAULTS } from "./core/broadcast/types.ts";
 import { Hlc, unixMsToNtp64 } from "./core/hlc.ts";
 import { RECOVERY_DEFAULTS, type RecoveryConfig } from "./core/recovery/recovery.ts";
@@ -33,12 +26,12 @@ import type { AdminServer } from "./admin/admin-server.ts";
 import { openAdmin, type AdminOptions } from "./admin/open-admin.ts";
 import { withExternalAddress } from "./driver/advertised-host.ts";
 import type { ApiRequest } from "./api/server/api-request.ts";
-import { openApi, type ApiParts, type OpenApi } from "./api/open-api.ts";
+import type { ApiHandlers } from "./api/server/api-server.ts";
+import type { ApiBackend } from "./api/api-types.ts";
+import { ReplicaApi, type ApiOptions } from "./api/replica-api.ts";
 import { scheduleConsistencyCheck } from "./driver/monitors/consistency-check.ts";
 import * as watching from "./driver/certificates/certificate-watch.ts";
 import { transportProtection } from "./driver/certificates/transport-certificates.ts";
-import type { ProbeFunction } from "../proxy/control/checks/check-probe.ts";
-import { CheckRunner, type ProbedService } from "../proxy/control/checks/check-runner.ts";
 import { FreshnessWatch, type FreshnessOptions } from "./driver/monitors/freshness-watch.ts";
 import { restoreMembers, toRecord } from "./driver/member-records.ts";
 import { OwnNode } from "./driver/own-node.ts";
@@ -64,38 +57,30 @@ import {
   urgentColumnsOf,
   logAuthenticationWarnings,
 } from "./gossip-options.ts";
-import type { Publisher } from "../proxy/control/objects/publisher.ts";
 import type {
   ActorId,
   Address,
   Changeset,
   DirectMessages,
+  LocalCommit,
   ReplicaEvents,
   SqlValue,
   Statement,
 } from "./types.ts";
 
 export type { VersionName } from "./core/quarantine.ts";
-export type { EdgeQuery } from "./admin/admin-commands.ts";
-export type { CheckProbe } from "../proxy/control/checks/check-probe.ts";
 export type { FaultInjection } from "./driver/quic/options.ts";
 
 export type StoredMachine = StoredObject<"machines">;
 
-export interface ReplicaOptions extends Omit<
-  ApiParts,
-  "store" | "core" | "driver" | "status" | "onQuery" | "onMachines"
-> {
-  readonly db: DbConfig;
+export interface ReplicaOptions extends ApiOptions {
   readonly gossip: GossipConfig;
-  readonly api: ApiConfig;
   readonly perf: PerfConfig;
   readonly identity: ReplicaIdentityConfig;
   /** The host's role, as published in its `nodes` row. */
   readonly kind: "edge" | "worker";
   /** A port from `StoreThread.connect`. */
   readonly storePort: MessagePort;
-  readonly log: Logger;
   readonly metrics: MetricWriter;
   /** Recovery timeouts. Defaults to `RECOVERY_DEFAULTS`; tests use shorter ones. */
   readonly recovery?: RecoveryConfig;
@@ -103,10 +88,6 @@ export interface ReplicaOptions extends Omit<
   readonly isolationLimitMs?: number;
   /** Enables freshness probes. If omitted, the replica neither sends nor responds to them. */
   readonly freshness?: FreshnessOptions | undefined;
-  /** Restricts the IP addresses that health checks may connect to. If omitted, all are allowed. */
-  readonly isMachineHost?: ((host: string) => boolean) | undefined;
-  /** Runs HTTP and gRPC health checks with the proxy's client. Without it, those checks fail. */
-  readonly askHttp?: ProbeFunction | undefined;
   /** Network fault injection, for demos and tests only. */
   readonly faults?: FaultInjection;
   readonly events: ReplicaEvents;
@@ -127,8 +108,21 @@ export interface Replica {
   /** The first address on which the API listens. */
   readonly apiAddress: Address;
   readonly direct: DirectMessages;
-  /** Writes this host's apps, hostnames and machines. */
-  readonly publisher: Publisher;
+  /** The store. A caller that writes to it must use `stamp`, and pass each commit to `committed`. */
+  readonly store: StoreClient;
+  /** Waits for versions to arrive, and reports the latest one of each actor. */
+  readonly versions: ApiBackend["versions"];
+  /**
+   * Starts the HTTP API, with these handlers in addition to the replica's routes. On failure, stops the
+   * replica and rejects with `API_BIND`.
+   */
+  listen(handlers?: ApiHandlers): Promise<void>;
+  /** Returns a new NTP64 timestamp from the hybrid logical clock. */
+  stamp(): bigint;
+  /** Records and broadcasts a local commit. Commits must be passed in version order. */
+  committed(commit: LocalCommit): void;
+  /** Calls `listener` after each transaction that a client has sent to the API. */
+  onTransaction(listener: () => void): void;
   /** Returns the members, heads and needed versions as a JSON-serializable value. */
   status(): unknown;
   /**
@@ -141,10 +135,6 @@ export interface Replica {
   /** Reports the keys of changed rows. See `StoreClient.watchTable`. */
   readonly watchTable: StoreClient["watchTable"];
   readMachine(id: string): Promise<StoredMachine | null>;
-  /** Starts or stops health checks after `publish` has changed a machine's state. */
-  refreshChecks(): void;
-  /** Returns the reason why no server runs at a service's address, or null if one does. */
-  checkPort(service: ProbedService, connectMs: number): Promise<string | null>;
   /** Subscribes to the change stream. See `StoreClient.changes`. */
   changes(...options: Parameters<StoreClient["changes"]>): ReturnType<StoreClient["changes"]>;
   /** Replaces the set of quarantined versions, which are not accepted from any peer. */
@@ -161,7 +151,7 @@ export interface Replica {
 
 /**
  * Starts a replica. On failure, closes everything except the store and rejects with
- * `TRANSPORT_BIND`, `TRANSPORT_TLS`, `CERTIFICATE_UNREADABLE`, `API_BIND` or a store error.
+ * `TRANSPORT_BIND`, `TRANSPORT_TLS`, `CERTIFICATE_UNREADABLE` or a store error.
  */
 export async function startReplica(options: ReplicaOptions): Promise<Replica> {
   const store = await StoreClient.connect(options.storePort);
@@ -182,13 +172,13 @@ class RunningReplica implements Replica {
   readonly #wallOffsetMs = Date.now() - performance.now();
   readonly #metrics: ReplicaMetrics;
   readonly #storeFault: StoreFaultWatch;
-  readonly #checks: CheckRunner;
+  readonly #transactionListeners: (() => void)[] = [];
   readonly #actorIdByAddress = new Map<Address, ActorId>();
   #core: ReplicaCore | null = null;
   #driver: ReplicaDriver | null = null;
   #transport: MeteredTransport | null = null;
   #node: OwnNode | null = null;
-  #api: OpenApi | null = null;
+  #api: ReplicaApi | null = null;
   #admin: AdminServer | null = null;
   #freshness: FreshnessWatch | null = null;
   #hasSynced = false;
@@ -202,8 +192,6 @@ class RunningReplica implements Replica {
     this.#store = store;
     this.#metrics = new ReplicaMetrics(options.metrics);
     this.#storeFault = new StoreFaultWatch(options);
-    const write = (statements: readonly Statement[]) => this.publish(statements);
-    this.#checks = new CheckRunner({ ...options, store, write });
   }
 
   get actorId(): ActorId {
@@ -227,9 +215,13 @@ class RunningReplica implements Replica {
     return this.#driver.direct;
   }
 
-  get publisher(): Publisher {
+  get store(): StoreClient {
+    return this.#store;
+  }
+
+  get versions(): ApiBackend["versions"] {
     assert(this.#api !== null, "the replica has not been started");
-    return this.#api.publisher;
+    return this.#api.backend.versions;
   }
 
   async start(): Promise<void> {
@@ -260,13 +252,37 @@ class RunningReplica implements Replica {
     const { addresses, problems } = bootstrap;
     if (addresses.length + problems.length + others === 0) this.#noteSynced(0);
     this.#startTimers(names, core);
-    this.#checks.refresh();
-    const place = standalone ? "standalone, without a gossip port" : `at ${self}`;
-    this.#options.log.info?.("replica-started", `the replica has started ${place}`, {
+  }
+
+  async listen(handlers: ApiHandlers = { routes: [] }): Promise<void> {
+    assert(this.#api !== null, "the replica has not been started");
+    try {
+      await this.#api.listen(handlers);
+    } catch (error) {
+      await this.stop({ leave: false });
+      throw error;
+    }
+    const { gossip, log } = this.#options;
+    const self = this.gossipAddress;
+    const place = gossip.standalone ? "standalone, without a gossip port" : `at ${self}`;
+    log.info?.("replica-started", `the replica has started ${place}`, {
       replica: this.actorId,
       gossip: self,
       api: this.#api.addresses.join(", "),
     });
+  }
+
+  stamp(): bigint {
+    assert(this.#core !== null, "the replica has not been started");
+    return this.#core.stamp(performance.now());
+  }
+
+  committed(commit: LocalCommit): void {
+    this.#driver?.committed(commit);
+  }
+
+  onTransaction(listener: () => void): void {
+    this.#transactionListeners.push(listener);
   }
 
   status(): unknown {
@@ -289,21 +305,13 @@ class RunningReplica implements Replica {
 
   async query(statement: Statement): Promise<(readonly SqlValue[])[]> {
     assert(this.#api !== null, "the replica has not been started");
-    return (await Array.fromAsync((await this.#api.queries.query(statement, 0)).pages)).flat();
+    return (await Array.fromAsync((await this.#api.backend.query(statement, 0)).pages)).flat();
   }
 
   readonly watchTable: StoreClient["watchTable"] = (...watch) => this.#store.watchTable(...watch);
 
   readMachine(id: string): Promise<StoredMachine | null> {
     return this.#store.getObject("machines", id);
-  }
-
-  checkPort(service: ProbedService, connectMs: number): Promise<string | null> {
-    return this.#checks.checkPort(service, connectMs);
-  }
-
-  refreshChecks(): void {
-    this.#checks.refresh({ isUrgent: true });
   }
 
   hold(versions: readonly VersionName[]): void {
@@ -333,12 +341,11 @@ class RunningReplica implements Replica {
 
   async stop(options: { leave: boolean }): Promise<void> {
     for (const timer of this.#timers) clearInterval(timer);
-    this.#checks.stop();
     this.#freshness?.stop(options);
     await this.#admin?.close();
     await this.#api?.close();
     // A store failure must not prevent the replica from leaving the cluster.
-    await this.#keep(this.#saveMembers(), "members-not-saved");
+    await this.#logFailure(this.#saveMembers(), "members-not-saved");
     this.#driver?.stop(options);
     await this.#transport?.close();
     this.#store.close();
@@ -457,7 +464,7 @@ class RunningReplica implements Replica {
             ` writes resume after version ${head}`,
           { head },
         );
-        void this.#keep(this.#node?.publish(), "own-node-not-published");
+        void this.#logFailure(this.#node?.publish(), "own-node-not-published");
       },
       onIsolation: (state) => events.isolation(state),
       isolationLimitMs: this.#options.isolationLimitMs,
@@ -476,7 +483,7 @@ class RunningReplica implements Replica {
     if (appliedVersions > 0 && this.#core.bookkeeping.isLacking()) return;
     this.#hasSynced = true;
     this.#options.events.synced();
-    void this.#keep(this.#node?.publish(), "own-node-not-published");
+    void this.#logFailure(this.#node?.publish(), "own-node-not-published");
   }
 
   #onSwimEvent(event: SwimEvent): void {
@@ -506,19 +513,21 @@ class RunningReplica implements Replica {
     if (this.#actorIdByAddress.get(addr) === id) this.#actorIdByAddress.delete(addr);
   }
 
-  #openApi(core: ReplicaCore, driver: ReplicaDriver): Promise<OpenApi> {
+  #openApi(core: ReplicaCore, driver: ReplicaDriver): Promise<ReplicaApi> {
     const status = (): unknown => this.status();
     const onQuery: ApiRequest["onQuery"] = (result, seconds) =>
       this.#metrics.queryTime[result].observe(seconds);
-    const onMachines = (): void => this.#checks.refresh();
-    const parts = { store: this.#store, core, driver, status, onQuery, onMachines };
-    return openApi({ ...this.#options, ...parts });
+    const onTransaction = (): void => {
+      for (const listener of this.#transactionListeners) listener();
+    };
+    const parts = { store: this.#store, core, driver, status, onQuery, onTransaction };
+    return ReplicaApi.open({ ...this.#options, ...parts });
   }
 
   async #openAdmin(parts: {
     core: ReplicaCore;
     driver: ReplicaDriver;
-    api: OpenApi;
+    api: ReplicaApi;
   }): Promise<void> {
     const { core, driver, api } = parts;
     const { admin, log } = this.#options;
@@ -537,19 +546,18 @@ class RunningReplica implements Replica {
   #startTimers(names: BootstrapNames, own: ReplicaCore): void {
     const { db, log } = this.#options;
     const every = (periodMs: number, what: string, task: () => Promise<void>): void => {
-      this.#timers.push(setInterval(() => void this.#keep(task(), what), periodMs));
+      this.#timers.push(setInterval(() => void this.#logFailure(task(), what), periodMs));
     };
     this.#timers.push(scheduleConsistencyCheck(this.#store, log), logCatchUp(own, log));
-    let isAsked = false;
+    let isReadingStats = false;
     every(METRICS_PERIOD_MS, "metrics-failed", async () => {
       const [core, driver, transport, api] = [this.#core, this.#driver, this.#transport, this.#api];
       if (!core || !driver || !transport || !api) return;
       const certificates = this.#certificates;
-      const checks = this.#checks.figures;
-      const parts = { core, driver, transport, api, databasePath: db.path, certificates, checks };
-      if (isAsked) return this.#metrics.report(parts, null); // Omit only store metrics.
-      isAsked = true;
-      const stats = await this.#store.stats().finally(() => (isAsked = false));
+      const parts = { core, driver, transport, api, databasePath: db.path, certificates };
+      if (isReadingStats) return this.#metrics.report(parts, null); // Omit only store metrics.
+      isReadingStats = true;
+      const stats = await this.#store.stats().finally(() => (isReadingStats = false));
       this.#storeFault.update(stats.fault, performance.now());
       this.#metrics.report(parts, stats);
     });
@@ -557,8 +565,6 @@ class RunningReplica implements Replica {
       this.#certificates?.check(),
     );
     every(MEMBERS_PERIOD_MS, "members-not-saved", () => this.#saveMembers());
-    // Reload the checks periodically. After a restore, this host's rows can arrive from peers.
-    this.#timers.push(setInterval(() => this.#checks.refresh(), CHECKS_PERIOD_MS));
     every(BOOTSTRAP_PERIOD_MS, "bootstrap-failed", async () => {
       if (!names.isDue()) return;
       const bootstrap = await names.lookUpAll();
@@ -569,7 +575,7 @@ class RunningReplica implements Replica {
   }
 
   /** Awaits a background task and logs its failure as the event `what`. A later run retries it. */
-  async #keep(task: Promise<void> | undefined, what: string): Promise<void> {
+  async #logFailure(task: Promise<void> | undefined, what: string): Promise<void> {
     await task?.catch((error: unknown) => this.#options.log.warn?.(what, errorText(error)));
   }
 
@@ -584,6 +590,5 @@ class RunningReplica implements Replica {
 }
 
 const METRICS_PERIOD_MS = 1_000;
-const CHECKS_PERIOD_MS = 60_000;
 /** Interval for saving members. Corrosion uses 60 s; 10 s keeps RTTs current across restarts. */
 const MEMBERS_PERIOD_MS = 10_000;

@@ -16,6 +16,9 @@ import { readSchemaFolder } from "./database/schema-folder.ts";
 import { startStore } from "./store/thread/store-thread.ts";
 import { REPLICA_METRICS } from "./metrics.ts";
 import { startReplica, type Replica } from "./replica.ts";
+import { SettingsSchema } from "#base/settings-schema.ts";
+import { serviceHandlers } from "../proxy/control/handlers-fixture.ts";
+import { createObjectBackend } from "../proxy/control/objects/object-backend.ts";
 
 const folder = mkdtempSync(join(tmpdir(), "patina-user-tables-"));
 const closers: (() => Promise<void>)[] = [];
@@ -115,6 +118,16 @@ async function startHost(
       failed: () => undefined,
     },
   });
+  const objects = createObjectBackend({
+    settings: new SettingsSchema({}),
+    store: replica.store,
+    versions: replica.versions,
+    drain: () => Promise.reject(new Error("this test drains no machine")),
+    isProtectedOwner: () => false,
+    onCommit: (commit) => replica.committed(commit),
+    stamp: () => replica.stamp(),
+  });
+  await replica.listen(serviceHandlers(objects, {}));
   closers.push(async () => {
     await replica.stop({ leave: true });
     await store.close();

@@ -120,6 +120,13 @@ test("directories under proxy import each other in one direction only", () => {
   expect(shown(found)).toEqual([]);
 });
 
+test("within proxy, only the process imports the control plane", () => {
+  const importers = productImports
+    .filter(({ from, target }) => from.startsWith("proxy/") && target?.startsWith("proxy/control/"))
+    .map(({ from }) => proxyDirectoryOf(from));
+  expect(new Set(importers)).toEqual(new Set(["control", "process"]));
+});
+
 test("a filter imports only its own files, the filter contract, proxy/http, base and routing", () => {
   const imports = productImports.filter(({ from }) => filterOf(from) !== null);
   expect(imports).not.toEqual([]);
@@ -464,14 +471,6 @@ const FILTER_FEATURES = /replay|sticky|(?<!"Permanent )redirect|header[-_ ]?rule
 /** Exceptions to `ALLOWED_IMPORTS`, each with its reason. */
 const IMPORT_EXCEPTIONS: Readonly<Record<string, string>> = {
   "replica/sim/sim-table.ts -> routing": "simulated edges build the production routing table",
-  "replica/admin/admin-commands.ts -> proxy": "the replica still starts the control plane",
-  "replica/api/api-types.ts -> proxy": "the replica still starts the control plane",
-  "replica/api/body/body-tasks.ts -> proxy": "the replica still starts the control plane",
-  "replica/api/open-api.ts -> proxy": "the replica still starts the control plane",
-  "replica/api/server/api-server.ts -> proxy": "the replica still starts the control plane",
-  "replica/driver/monitors/replica-metrics.ts -> proxy":
-    "the replica still starts the control plane",
-  "replica/replica.ts -> proxy": "the replica still starts the control plane",
 };
 
 /** Files in a core, a driver or the store that other top-level directories may import. */

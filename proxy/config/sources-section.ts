@@ -69,7 +69,4 @@ export const sourcesSection = z.strictObject({
   dns: dns.prefault({}),
 });
 
-/** The values of `[sources.dns]` when the section is absent. */
-export const DNS_DEFAULTS = dns.parse({});
-
 export type SourcesConfig = z.infer<typeof sourcesSection>;

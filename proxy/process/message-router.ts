@@ -2,7 +2,7 @@
  * Forwards messages between the threads of a process, all of which connect to the main thread. A
  * message for a component that does not exist is dropped.
  */
-import type { EdgeQuery } from "../../replica/replica.ts";
+import type { EdgeQuery } from "../table-builder/edge-query.ts";
 import type { WakeRequest } from "../../routing/autostart/autostart-client.ts";
 import { heldChangesets, type QuarantineState } from "../../routing/quarantine/quarantine.ts";
 import type { DataPlane } from "../data-plane/data-plane.ts";

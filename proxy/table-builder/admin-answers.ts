@@ -4,7 +4,7 @@
  */
 import type { AppSettings } from "#base/settings-schema.ts";
 import type { TcpMode } from "#base/tcp-claims.ts";
-import type { EdgeQuery } from "../../replica/replica.ts";
+import type { EdgeQuery } from "./edge-query.ts";
 import type { RoutingTable } from "../../routing/routing-table.ts";
 import type { Explanation } from "../../routing/types.ts";
 import { type SteeredExplanation, withSettings } from "./settings-view.ts";

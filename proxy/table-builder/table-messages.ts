@@ -4,7 +4,7 @@
  */
 import type { MessagePort } from "node:worker_threads";
 import type { Statement } from "../../replica/types.ts";
-import type { EdgeQuery } from "../../replica/replica.ts";
+import type { EdgeQuery } from "./edge-query.ts";
 import type { QuarantineState } from "../../routing/quarantine/quarantine.ts";
 import type { TableUpdate } from "../threads/updates.ts";
 import type { TableInit } from "./table-worker.ts";

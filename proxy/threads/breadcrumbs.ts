@@ -59,6 +59,33 @@ export function noteChangeset(beat: LoopBeat, changeset: Changeset): void {
   beat.breadcrumb(CHANGESET_BREADCRUMB, version, `${actorId}\n${table}`);
 }
 
+/**
+ * Returns a function that records received changesets for stall reports, and passes each to
+ * `onChangeset`. Several changesets are handled together, so none of them stays marked as in progress.
+ */
+export function changesetRecorder(
+  beat: LoopBeat,
+  onChangeset: ((changeset: Changeset) => void) | null | undefined,
+): (changesets: readonly Changeset[]) => void {
+  let isRecorded = false;
+  const clear = (): void => {
+    isRecorded = false;
+    beat.done();
+  };
+  return (changesets) => {
+    if (changesets.length === 0) return;
+    // Clear the record later, because an exception in this event-loop iteration is still caused by the
+    // changeset.
+    if (!isRecorded) setImmediate(clear);
+    isRecorded = true;
+    for (const changeset of changesets) {
+      noteChangeset(beat, changeset);
+      onChangeset?.(changeset);
+    }
+    if (changesets.length > 1) beat.done();
+  };
+}
+
 /** Records the first bytes of the request head that is about to be handled. */
 export function noteRequest(beat: LoopBeat, turn: Window): void {
   beat.breadcrumb(REQUEST_BREADCRUMB, 0, turn.bytes.subarray(turn.start, turn.end));

@@ -6,10 +6,6 @@ import { errorText, type PatinaError } from "#base/errors.ts";
 import type { ReplicaCore } from "../core/replica-core.ts";
 import { missingSeqs } from "../core/bookkeeping/bookkeeping.ts";
 import type { FullChangeset, ExplainedRequest } from "../types.ts";
-import type {
-  HistoryQuery,
-  MachinesQuery,
-} from "../../proxy/table-builder/views/dashboard-backend.ts";
 import { checkConsistency } from "../driver/monitors/consistency-check.ts";
 import type { ReplicaDriver } from "../driver/replica-driver.ts";
 import { schemaChangeText } from "../store/schema/schema-change.ts";
@@ -29,27 +25,11 @@ import {
 } from "./admin-views.ts";
 import { adminError } from "./errors.ts";
 
-export type EdgeQuery =
+/** The queries that admin commands send to the edge. */
+export type AdminEdgeQuery =
   | { readonly kind: "routes"; readonly limit: number; readonly after: string | null }
   | { readonly kind: "explain"; readonly host: string; readonly request?: ExplainedRequest }
-  /** Queries of the dashboard. `proxy/table-builder/views/table-views.ts` defines their results. */
-  | { readonly kind: "appSettings"; readonly app: string }
-  | ({ readonly kind: "appMachines" } & MachinesQuery)
-  | { readonly kind: "routeDecision"; readonly host: string; readonly request: ExplainedRequest }
-  | { readonly kind: "hosts" }
-  | ({ readonly kind: "history" } & HistoryQuery)
-  /** Requests machine usage, for hosts that stop idle machines. */
-  | { readonly kind: "usage"; readonly machineIds: readonly string[] }
-  /**
-   * Counts the requests in flight to a cordoned machine (one that is closed to new requests).
-   * Returns null if the count is unknown.
-   */
-  | { readonly kind: "inFlight"; readonly machineId: string }
-  /** Returns `TableOmissions` once the routing table has caught up, or null after `limitMs`. */
-  | { readonly kind: "omissions"; readonly limitMs: number }
-  /**
-   * Inspects or changes the quarantine. For an unknown `id`, the response has a `problem` field.
-   */
+  /** Inspects or changes the quarantine. For an unknown `id`, the response has a `problem` field. */
   | QuarantineRequest;
 
 /** Services of the enclosing process that some admin commands need. */
@@ -59,7 +39,7 @@ export interface AdminProcessServices {
   /**
    * Queries the edge. Resolves with null if an agent is asked for routes, and rejects on timeout.
    */
-  readonly edge: (question: EdgeQuery) => Promise<unknown>;
+  readonly edge: (question: AdminEdgeQuery) => Promise<unknown>;
   /** Reads the schema files again from disk. */
   readonly readSchema: () => readonly SchemaFile[];
 }

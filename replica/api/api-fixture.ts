@@ -24,9 +24,17 @@ import { Http2Client, type ClientRequest, type ReadableResponse } from "./server
 import { createStoreBackend } from "./store-backend.ts";
 import { VersionWaiters } from "./routes/version-waiters.ts";
 import { APP_SETTINGS } from "../../proxy/filters/settings.ts";
+import { REPLICA_ROUTES } from "./routes/replica-routes.ts";
+import { serviceHandlers, type ServiceParts } from "../../proxy/control/handlers-fixture.ts";
+import {
+  createObjectBackend,
+  type ObjectBackend,
+} from "../../proxy/control/objects/object-backend.ts";
 
 export interface ApiFixtureOptions {
-  readonly server?: Partial<ApiServerOptions>;
+  /** `backend` replaces the backend of both the replica's routes and the object routes. */
+  readonly server?: Partial<Omit<ApiServerOptions, "backend">> &
+    ServiceParts & { readonly backend?: ApiBackend | ObjectBackend };
   readonly queries?: Partial<QueryThreadOptions>;
   readonly subscriptions?: Partial<SubscriptionThreadOptions>;
   readonly health?: Health;
@@ -56,7 +64,7 @@ export class ApiFixture {
   readonly queries: QueryThread;
   streams: SubscriptionThread;
   readonly store: StoreClient;
-  readonly backend: ApiBackend;
+  readonly backend: ApiBackend & ObjectBackend;
   readonly #folder: StoreFolder;
   readonly #thread: StoreThread;
   /** Whether the threads belong to another fixture, which is responsible for stopping them. */
@@ -92,30 +100,43 @@ export class ApiFixture {
       write: (line) => void this.logLines.push(line),
       nowMs: () => 0,
     });
-    this.backend = createStoreBackend({
-      log,
-      settings: APP_SETTINGS,
+    const common = {
       store: parts.store,
       versions: new VersionWaiters({
         bookkeeping: new Bookkeeping(),
         quarantine: { versions: [] },
       }),
-      queries: parts.queries,
-      streams: { open: (target) => this.streams.open(target) },
-      drain: () => Promise.resolve({ isDrained: true, edges: [] }),
-      isProtectedOwner: () => false,
-      health: () =>
-        parts.options.health ?? { gaps: 0, members: 0, p99LagSeconds: null, queueSize: 0 },
-      onCommit: (commit) => void this.commits.push(commit),
+      onCommit: (commit: LocalCommit) => void this.commits.push(commit),
       stamp: () => BASE_STAMP + ticks++,
-      status: () => ({ members: [] }),
-    });
+    };
+    this.backend = {
+      ...createStoreBackend({
+        ...common,
+        queries: parts.queries,
+        streams: { open: (target) => this.streams.open(target) },
+        health: () =>
+          parts.options.health ?? { gaps: 0, members: 0, p99LagSeconds: null, queueSize: 0 },
+        status: () => ({ members: [] }),
+      }),
+      ...createObjectBackend({
+        ...common,
+        log,
+        settings: APP_SETTINGS,
+        drain: () => Promise.resolve({ isDrained: true, edges: [] }),
+        isProtectedOwner: () => false,
+      }),
+    };
+    const { server = {} } = parts.options;
+    const backend = { ...this.backend, ...server.backend };
+    const handlers = serviceHandlers(backend, server);
     this.server = new ApiServer({
       addresses: [{ host: "127.0.0.1", port: 0 }],
       bearerToken: null,
-      backend: this.backend,
       log,
-      ...parts.options.server,
+      ...handlers,
+      routes: [...REPLICA_ROUTES, ...handlers.routes],
+      ...server,
+      backend,
     });
   }
 

@@ -1,27 +1,10 @@
 /** The interface between the HTTP API and the replica that it serves. */
-import type { SettingsPatch } from "#base/settings-patch.ts";
 import type { ActorId, SqlValue, Statement } from "../types.ts";
-import type { DrainResult } from "../../proxy/control/objects/drain/machine-drains.ts";
 import type { MaybeSerialized } from "../driver/serialized-value.ts";
-import type {
-  DocumentByKind,
-  ListRequest,
-  ObjectKind,
-  StoredObject,
-} from "../store/write/objects.ts";
-import type { ObjectAction, WriteConditions } from "../store/write/write-conditions.ts";
 import type { PackedOutcome, PackedStatements } from "../store/thread/store-messages.ts";
 import type { StreamTarget } from "../subscriptions/subscription-messages.ts";
 import type { LineStream } from "../subscriptions/subscription-worker-handle.ts";
 import type { VersionWaiters } from "./routes/version-waiters.ts";
-import type { SettingsSchema } from "#base/settings-schema.ts";
-
-/** Result of a put or delete. `version` is the version it created, or null if nothing changed. */
-export interface ObjectWriteResult {
-  readonly version: number | null;
-  /** For a delete or an action, whether the object existed. */
-  readonly existed: boolean;
-}
 
 /**
  * Result of a query: the column names and an iterator that fetches pages of rows on demand.
@@ -52,7 +35,6 @@ export interface Health {
 /** Replica operations that the API uses. Any of them may reject with a store `PatinaError`. */
 export interface ApiBackend {
   readonly actorId: ActorId;
-  readonly settings: SettingsSchema;
   readonly versions: Pick<VersionWaiters, "head" | "wait">;
   /**
    * Runs the statements in one transaction. Fails with `STORE_TIMEOUT` after `timeoutMs`, where 0
@@ -74,24 +56,6 @@ export interface ApiBackend {
     statement: MaybeSerialized<Statement>,
     timeoutMs: number,
   ): Promise<PagedQueryResult<Uint8Array>>;
-  put<Kind extends ObjectKind>(
-    kind: Kind,
-    document: DocumentByKind[Kind],
-    conditions?: WriteConditions,
-  ): Promise<ObjectWriteResult>;
-  patchApp(id: string, patch: SettingsPatch): Promise<ObjectWriteResult>;
-  remove(kind: ObjectKind, id: string, conditions?: WriteConditions): Promise<ObjectWriteResult>;
-  act(action: ObjectAction, conditions?: WriteConditions): Promise<ObjectWriteResult>;
-  /**
-   * Waits for the requests to a cordoned machine (one that is closed to new requests) to finish.
-   * See `MachineDrains.wait`.
-   */
-  drain(machineId: string, signal: AbortSignal): Promise<DrainResult>;
-  get<Kind extends ObjectKind>(kind: Kind, id: string): Promise<StoredObject<Kind> | null>;
-  list<Kind extends ObjectKind>(
-    kind: Kind,
-    request: ListRequest,
-  ): Promise<readonly StoredObject<Kind>[]>;
   /**
    * Opens a subscription or update stream (see `SubscriptionThread.open`). May also reject with a
    * subscription error.

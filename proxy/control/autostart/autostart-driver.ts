@@ -4,7 +4,7 @@
  * the `HostDriver`.
  */
 import { errorText, PatinaError } from "#base/errors.ts";
-import type { EdgeQuery } from "../../../replica/replica.ts";
+import type { EdgeQuery } from "../../table-builder/edge-query.ts";
 import type { ActorId } from "../../../replica/types.ts";
 import {
   AutostartClient,

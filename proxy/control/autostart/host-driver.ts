@@ -26,11 +26,13 @@ import type { AutostartLink } from "./autostart-link.ts";
 import { MachineLoop } from "../../../watchdog/machine-loop.ts";
 import { hookOf } from "./machine-hook.ts";
 import { runTask } from "./machine-tasks.ts";
+import type { CheckRunner } from "../checks/check-runner.ts";
 
 export interface HostDriverOptions {
   readonly config: AutostartConfig;
   readonly node: string;
   readonly replica: Replica;
+  readonly checks: Pick<CheckRunner, "checkPort" | "refresh">;
   readonly log: Logger;
   readonly metrics: MetricWriter;
 }
@@ -188,7 +190,7 @@ export class HostDriver {
   }
 
   async #write({ machineId, state, from }: Extract<HostOutput, { kind: "write" }>): Promise<void> {
-    const { replica, node } = this.#options;
+    const { replica, checks, node } = this.#options;
     const params = [state, BigInt(Date.now()), machineId, node, JSON.stringify(from)];
     while (!(await replica.publish([{ sql: UPDATE, params }]))) {
       await sleep(RETRY_MS);
@@ -196,7 +198,7 @@ export class HostDriver {
     }
     // Do not refresh the health checks while a machine is about to stop. The stop may be cancelled,
     // and the checks must still be passing then.
-    if (state !== "autostopping") replica.refreshChecks();
+    if (state !== "autostopping") checks.refresh({ isUrgent: true });
     await this.#read(machineId, "written");
   }
 

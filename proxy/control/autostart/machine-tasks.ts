@@ -7,14 +7,15 @@ import { HTTP_PROTOCOLS } from "#base/http-protocols.ts";
 import { isTcpProtocol } from "#base/tcp-claims.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/metric-slots.ts";
-import type { Replica, StoredMachine } from "../../../replica/replica.ts";
+import type { StoredMachine } from "../../../replica/replica.ts";
 import type { Task, TaskResult } from "../../../routing/autostart/autostart-host.ts";
 import type { AutostartConfig } from "../../config/autostart-section.ts";
 import { hookOf, runHook } from "./machine-hook.ts";
+import type { CheckRunner } from "../checks/check-runner.ts";
 
 export interface TaskContext {
   readonly config: AutostartConfig;
-  readonly replica: Pick<Replica, "checkPort">;
+  readonly checks: Pick<CheckRunner, "checkPort">;
   readonly log: Logger;
   readonly metrics: MetricWriter;
   /**
@@ -59,11 +60,11 @@ export async function runTask(task: Task, context: TaskContext): Promise<TaskRes
  * Probes a machine. Fails only if none of its HTTP services is running, because a restart would
  * interrupt the rest.
  */
-async function probe({ machine, replica }: TaskContext): Promise<TaskResult> {
+async function probe({ machine, checks }: TaskContext): Promise<TaskResult> {
   const services = probedServicesOf(machine());
   let failures = 0;
   for (const service of services) {
-    if ((await replica.checkPort(service, RUNNING_CONNECT_MS)) !== null) failures += 1;
+    if ((await checks.checkPort(service, RUNNING_CONNECT_MS)) !== null) failures += 1;
   }
   if (failures === 0) return "ok";
   return failures < services.length ? "partial" : "failed";
@@ -84,9 +85,9 @@ async function untilServing(context: TaskContext, signal: AbortSignal): Promise<
   return "it was deleted, or the agent is stopping";
 }
 
-async function firstFailure({ machine, replica }: TaskContext): Promise<string | null> {
+async function firstFailure({ machine, checks }: TaskContext): Promise<string | null> {
   for (const service of probedServicesOf(machine())) {
-    const failure = await replica.checkPort(service, STARTING_CONNECT_MS);
+    const failure = await checks.checkPort(service, STARTING_CONNECT_MS);
     if (failure !== null) return failure;
   }
   return null;

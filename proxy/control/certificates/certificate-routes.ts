@@ -15,48 +15,72 @@ import { isObject } from "#base/setting-values.ts";
 import type { CertificateBackend, Upload } from "../../certificates/certificate-types.ts";
 import { HOSTNAME_FORM, readHostname } from "../objects/documents/hostname.ts";
 import {
-  decodePart,
-  requireMethod,
+  pathParameter,
   sendJson,
   type ApiRequest,
 } from "../../../replica/api/server/api-request.ts";
 import { HttpProblem } from "../../../replica/api/server/http-problem.ts";
+import type { ServiceRoute } from "../service.ts";
 
-export async function handleCertificates(
-  request: ApiRequest,
-  backend: CertificateBackend,
-): Promise<void> {
-  const { response, url } = request;
-  const [part = "", action, ...rest] = url.pathname.split("/").slice(3);
-  const after = url.searchParams.get("after") ?? "";
-  if (rest.length > 0) throw new HttpProblem(404, "");
-  if (part === "" && action === undefined) return list(request, backend, after);
-  if (part === "-" && action === "reseal") {
-    requireMethod(request, "POST");
-    const discards = url.searchParams.get("discard") === "true";
-    return sendJson(response, 200, await backend.reseal({ after, discards }));
-  }
-  const hostname = readHostname(decodePart(part, "the hostname"));
+export const CERTIFICATE_ROUTES: readonly ServiceRoute<CertificateState>[] = [
+  {
+    method: "GET",
+    path: "/v1/certificates",
+    acceptsTrailingSlash: true,
+    allow: { read: ["after", "limit"] },
+    handle: withBackend(list),
+  },
+  {
+    method: "GET",
+    path: "/v1/certificates/{hostname}",
+    allow: { read: ["after", "limit"] },
+    handle: withBackend(get),
+  },
+  { method: "PUT", path: "/v1/certificates/{hostname}", handle: withBackend(put) },
+  { method: "DELETE", path: "/v1/certificates/{hostname}", handle: withBackend(remove) },
+  { method: "POST", path: "/v1/certificates/{hostname}/renew", handle: withBackend(renew) },
+  { method: "POST", path: "/v1/certificates/-/reseal", handle: withBackend(reseal) },
+];
+
+interface CertificateState {
+  /** Returns the backend, and loads its code on first use. */
+  backend(): Promise<CertificateBackend>;
+}
+
+function withBackend(
+  handle: (request: ApiRequest, backend: CertificateBackend) => Promise<void>,
+): ServiceRoute<CertificateState>["handle"] {
+  return async (request, state) => await handle(request, await state.backend());
+}
+
+function hostnameOf(request: ApiRequest): string {
+  const hostname = readHostname(pathParameter(request, "hostname", "the hostname"));
   if (hostname === null) throw new HttpProblem(400, `the hostname must be ${HOSTNAME_FORM}`);
-  if (action === "renew") return renew(request, backend, hostname);
-  if (action !== undefined) throw new HttpProblem(404, "");
-  const method = requireMethod(request, "GET", "PUT", "DELETE");
-  if (method === "DELETE") return remove(request, backend, hostname);
-  if (method === "PUT") {
-    const { value } = await request.bodies.read(request.message, { kind: "certificate" });
-    return sendJson(response, 200, await backend.put(hostname, readUpload(value)));
-  }
+  return hostname;
+}
+
+async function reseal({ response, url }: ApiRequest, backend: CertificateBackend): Promise<void> {
+  const after = url.searchParams.get("after") ?? "";
+  const discards = url.searchParams.get("discard") === "true";
+  sendJson(response, 200, await backend.reseal({ after, discards }));
+}
+
+async function put(request: ApiRequest, backend: CertificateBackend): Promise<void> {
+  const hostname = hostnameOf(request);
+  const { value } = await request.bodies.read(request.message, { kind: "json" });
+  sendJson(request.response, 200, await backend.put(hostname, readUpload(value)));
+}
+
+async function get(request: ApiRequest, backend: CertificateBackend): Promise<void> {
+  const { response } = request;
+  const hostname = hostnameOf(request);
   const view = await backend.get(hostname);
   if (view.certificates.length > 0 || view.status !== null) return sendJson(response, 200, view);
   sendJson(response, 404, { error: `${hostname} has no stored certificate` });
 }
 
-async function list(
-  request: ApiRequest,
-  backend: CertificateBackend,
-  after: string,
-): Promise<void> {
-  requireMethod(request, "GET");
+async function list(request: ApiRequest, backend: CertificateBackend): Promise<void> {
+  const after = request.url.searchParams.get("after") ?? "";
   const text = request.url.searchParams.get("limit") ?? String(LIST_MAX);
   const limit = Number(text);
   if (!/^\d+$/.test(text) || limit < 1 || limit > LIST_MAX) {
@@ -67,11 +91,9 @@ async function list(
   sendJson(request.response, 200, { certificates, next });
 }
 
-async function remove(
-  { response, url }: ApiRequest,
-  backend: CertificateBackend,
-  hostname: string,
-): Promise<void> {
+async function remove(request: ApiRequest, backend: CertificateBackend): Promise<void> {
+  const { response, url } = request;
+  const hostname = hostnameOf(request);
   const source = url.searchParams.get("source") ?? "uploaded";
   if (source !== "uploaded" && source !== "acme") {
     throw new HttpProblem(400, `source: found ${source}; allowed: uploaded or acme`);
@@ -80,12 +102,8 @@ async function remove(
   sendJson(response, 404, { error: `${hostname} has no ${source} certificate` });
 }
 
-async function renew(
-  request: ApiRequest,
-  backend: CertificateBackend,
-  hostname: string,
-): Promise<void> {
-  requireMethod(request, "POST");
+async function renew(request: ApiRequest, backend: CertificateBackend): Promise<void> {
+  const hostname = hostnameOf(request);
   const { status, certificates } = await backend.get(hostname);
   if (status === null && !certificates.some(({ source }) => source === "acme")) {
     const error = `ACME does not manage ${hostname}; to renew an uploaded certificate, add its successor`;

@@ -5,7 +5,7 @@
  * Each check uses a new connection, because it also has to show that the machine accepts connections.
  */
 import { joinHostPort } from "#base/host-port.ts";
-import type { CheckProbe } from "../../../replica/replica.ts";
+import type { CheckProbe } from "./check-probe.ts";
 import { DONE } from "../../http/core/header-lines.ts";
 import { type HeadLimits, RequestHead } from "../../http/core/request-head.ts";
 import { FreeList } from "../../exchange/free-list.ts";

@@ -28,8 +28,8 @@ export interface CheckRunnerOptions {
   /** Commits and broadcasts a transaction. Returns false if writes are currently paused. */
   readonly write: (statements: readonly Statement[]) => Promise<boolean>;
   readonly log: Logger;
-  /** Runs HTTP and gRPC checks. Without it, they fail. */
-  readonly askHttp?: ProbeFunction | undefined;
+  /** Runs HTTP and gRPC checks. */
+  readonly probeHttp: ProbeFunction;
   /** Returns whether a machine may have this IP address. If omitted, all addresses are allowed. */
   readonly isMachineHost?: ((host: string) => boolean) | undefined;
 }
@@ -140,7 +140,7 @@ export class CheckRunner {
     const check = this.#checks.get(ask.id);
     const controller = new AbortController();
     this.#controllerByAsk.set(ask.number, controller);
-    const asking = check?.question?.definition.type === "tcp" ? probeTcp : this.#options.askHttp;
+    const asking = check?.question?.definition.type === "tcp" ? probeTcp : this.#options.probeHttp;
     const failure = await this.#answerTo(check?.question ?? null, asking, controller);
     if (this.#isStopped) return;
     const wasCancelled = !this.#controllerByAsk.delete(ask.number);
@@ -154,10 +154,9 @@ export class CheckRunner {
   /** Runs one probe with its timeout. Returns the reason for a failure, or null if it passed. */
   async #answerTo(
     question: CheckProbe | null,
-    asking: ProbeFunction | undefined,
+    asking: ProbeFunction,
     controller = new AbortController(),
   ): Promise<string | null> {
-    if (asking === undefined) return "this replica was started without an HTTP client";
     if (question === null) return "its service has no address that can be probed";
     if (this.#options.isMachineHost?.(question.host) === false) {
       return `${question.host} is outside routing.machine_networks`;

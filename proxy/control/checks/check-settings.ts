@@ -6,7 +6,7 @@
  */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import type { CheckProbe } from "../../../replica/replica.ts";
+import type { CheckProbe } from "./check-probe.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import type { HeadLimits } from "../../http/core/request-head.ts";
 import { createUpstreamTls, type UpstreamTls, upstreamTlsOf } from "../../tls/upstream-tls.ts";

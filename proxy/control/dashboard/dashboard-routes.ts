@@ -1,119 +1,176 @@
 /**
  * Validates the requests of the routes that `dashboard-types.ts` describes, and confines app tokens
- * to their app. `route-access.ts` has already denied the routes that a token may not use at all.
+ * to their app. The server has already denied the routes that a token may not use at all.
  */
 import { isIP } from "node:net";
 import { PatinaError } from "#base/errors.ts";
-import { scopeError } from "../tokens/route-access.ts";
-import type { TokenInfo } from "../tokens/token-documents.ts";
-import {
-  decodePart,
-  requireMethod,
-  sendJson,
-  type ApiRequest,
-} from "../../../replica/api/server/api-request.ts";
+import { scopeError } from "../../../replica/api/server/route-access.ts";
+import { pathParameter, sendJson } from "../../../replica/api/server/api-request.ts";
 import { HttpProblem } from "../../../replica/api/server/http-problem.ts";
 import type {
   DashboardBackend,
   DashboardOptions,
 } from "../../table-builder/views/dashboard-backend.ts";
 import type { Whoami } from "../../table-builder/views/dashboard-types.ts";
+import { allowAnyToken } from "../../../replica/api/server/route-table.ts";
+import type { ServiceRequest, ServiceRoute } from "../service.ts";
 
-export interface DashboardCaller {
-  /** The scoped token, or null if the request has full access without one. */
-  readonly token: TokenInfo | null;
+export interface DashboardState {
+  /** Null for the global cluster, whose API has no dashboard data. */
+  readonly data: DashboardOptions | null;
   readonly hasAuth: boolean;
 }
 
-export async function handleDashboard(
-  request: ApiRequest,
-  { host, backend }: DashboardOptions,
-  { token, hasAuth }: DashboardCaller,
-): Promise<void> {
-  const { url, response } = request;
-  const app = token?.scope === "app" ? token.app : null;
-  requireMethod(request, url.pathname.startsWith("/v1/quarantine/") ? "POST" : "GET");
-  response.setHeader("cache-control", "no-store");
-  if (url.pathname === "/v1/whoami") {
-    return sendJson(response, 200, {
-      ...host,
-      has_auth: hasAuth,
-      scope: token?.scope ?? "admin",
-      app,
-      token_name: token?.name ?? null,
-      expires_at: token?.expires_at ?? null,
-    } satisfies Whoami);
-  }
-  if (backend === null) {
-    throw new HttpProblem(404, "this host has no routing table; send the request to an edge");
-  }
-  try {
-    sendJson(response, 200, await read(await backend(), url, app));
-  } catch (error) {
-    const isSilent = error instanceof PatinaError && error.code === "EDGE_SILENT";
-    throw isSilent ? new HttpProblem(503, error.message) : error;
-  }
+/** A request for dashboard data on an edge. */
+interface DataRequest {
+  readonly request: ServiceRequest;
+  readonly parameters: URLSearchParams;
+  /** The app of an app token, or null for any other caller. */
+  readonly ownApp: string | null;
 }
 
-/** `ownApp` is the app of an app token, or null for any other caller. */
-async function read(backend: DashboardBackend, url: URL, ownApp: string | null): Promise<object> {
-  const [route, part = "", view] = url.pathname.split("/").slice(2);
-  const parameters = url.searchParams;
-  switch (route) {
-    case "search":
-      return await backend.search({
-        text: textOf(parameters, "q", 253).trim(),
-        limit: limitOf(parameters, 50, 200),
-        app: ownApp,
-      });
-    case "apps": {
-      const app = decodePart(part, "the app's ID");
+type DashboardRoute = ServiceRoute<DashboardState>;
+
+export const DASHBOARD_ROUTES: readonly DashboardRoute[] = [
+  { method: "GET", path: "/v1/whoami", allow: allowAnyToken(), handle: sendWhoami },
+  {
+    method: "GET",
+    path: "/v1/search",
+    allow: allowAnyToken("q", "limit"),
+    handle: fromEdge(search),
+  },
+  appRoute("detail", [], readDetail),
+  appRoute("machines", ["after", "limit"], (backend, app, { parameters }) =>
+    backend.machines({
+      app,
+      after: parameters.get("after") ?? "",
+      limit: limitOf(parameters, 100, 500),
+    }),
+  ),
+  appRoute("traffic", [], readTraffic),
+  {
+    method: "GET",
+    path: "/v1/explain",
+    allow: { read: ["url", "method", "header", "client"] },
+    handle: fromEdge((backend, { parameters }) => explain(backend, parameters)),
+  },
+  {
+    method: "GET",
+    path: "/v1/history",
+    allow: allowAnyToken("app", "since", "before", "cursor", "limit"),
+    handle: fromEdge((backend, { parameters, ownApp }) => readHistory(backend, parameters, ownApp)),
+  },
+  {
+    method: "GET",
+    path: "/v1/fleet",
+    allow: { read: [] },
+    handle: fromEdge((backend) => backend.fleet()),
+  },
+  {
+    method: "GET",
+    path: "/v1/stalls",
+    allow: { read: [] },
+    handle: fromEdge((backend) => backend.stalls()),
+  },
+  {
+    method: "GET",
+    path: "/v1/quarantine",
+    allow: { read: [] },
+    handle: fromEdge((backend) => backend.quarantine()),
+  },
+  { method: "POST", path: "/v1/quarantine/{id}/release", handle: fromEdge(release) },
+];
+
+function sendWhoami({ response, token }: ServiceRequest, { data, hasAuth }: DashboardState): void {
+  if (data === null) throw new HttpProblem(404, "");
+  response.setHeader("cache-control", "no-store");
+  sendJson(response, 200, {
+    ...data.host,
+    has_auth: hasAuth,
+    scope: token?.scope ?? "admin",
+    app: token?.scope === "app" ? token.app : null,
+    token_name: token?.name ?? null,
+    expires_at: token?.expires_at ?? null,
+  } satisfies Whoami);
+}
+
+/** Returns a handler that responds with the result of `read` on an edge, and with 404 on other hosts. */
+function fromEdge(
+  read: (backend: DashboardBackend, query: DataRequest) => Promise<object>,
+): DashboardRoute["handle"] {
+  return async (request, { data }) => {
+    const { response, url, token } = request;
+    if (data === null) throw new HttpProblem(404, "");
+    response.setHeader("cache-control", "no-store");
+    if (data.backend === null) {
+      throw new HttpProblem(404, "this host has no routing table; send the request to an edge");
+    }
+    const ownApp = token?.scope === "app" ? token.app : null;
+    try {
+      const query = { request, parameters: url.searchParams, ownApp };
+      sendJson(response, 200, await read(await data.backend(), query));
+    } catch (error) {
+      const isTimeout = error instanceof PatinaError && error.code === "EDGE_SILENT";
+      throw isTimeout ? new HttpProblem(503, error.message) : error;
+    }
+  };
+}
+
+/** Returns the route for one view of an app. `read` returns null if the app does not exist. */
+function appRoute(
+  view: string,
+  parameters: readonly string[],
+  read: (
+    backend: DashboardBackend,
+    app: string,
+    query: DataRequest,
+  ) => Promise<object | null> | object,
+): DashboardRoute {
+  return {
+    method: "GET",
+    path: `/v1/apps/{id}/${view}`,
+    allow: allowAnyToken(...parameters),
+    pool: "apps/detail",
+    handle: fromEdge(async (backend, query) => {
+      const app = pathParameter(query.request, "id", "the app's ID");
       // IDs with a slash belong to internal rows, such as those that hold long settings.
-      const isVisible = (ownApp ?? app) === app && !/[/\n]/.test(app);
-      const body = isVisible ? await readApp(backend, { app, view, parameters, ownApp }) : null;
+      const isVisible = (query.ownApp ?? app) === app && !/[/\n]/.test(app);
+      const body = isVisible ? await read(backend, app, query) : null;
       if (body === null) throw new HttpProblem(404, `${app} was not found in apps`);
       return body;
-    }
-    case "explain":
-      return await explain(backend, parameters);
-    case "fleet":
-      return await backend.fleet();
-    case "history":
-      return await readHistory(backend, parameters, ownApp);
-    case "stalls":
-      return await backend.stalls();
-    default: {
-      if (view === undefined) return await backend.quarantine();
-      const id = decodePart(part, "the ID");
-      if (await backend.release(id)) return {};
-      throw new HttpProblem(404, `no quarantine entry has the ID ${id}`);
-    }
-  }
+    }),
+  };
 }
 
-async function readApp(
+function search(backend: DashboardBackend, { parameters, ownApp }: DataRequest): Promise<object> {
+  return backend.search({
+    text: textOf(parameters, "q", 253).trim(),
+    limit: limitOf(parameters, 50, 200),
+    app: ownApp,
+  });
+}
+
+async function readDetail(
   backend: DashboardBackend,
-  query: {
-    readonly app: string;
-    readonly view: string | undefined;
-    readonly parameters: URLSearchParams;
-    readonly ownApp: string | null;
-  },
+  app: string,
+  { ownApp }: DataRequest,
 ): Promise<object | null> {
-  const { app, view, parameters, ownApp } = query;
-  if (view === "traffic") {
-    const traffic = backend.traffic(app);
-    if (traffic !== null) return traffic;
-    throw new HttpProblem(404, "this edge does not count traffic per app; see usage.enabled");
-  }
-  if (view === "detail") {
-    const detail = await backend.detail(app);
-    if (detail === null || ownApp === null) return detail;
-    // The defaults are part of the operator's config.
-    return { ...detail, settings: detail.settings.filter(({ from }) => from === "app") };
-  }
-  const after = parameters.get("after") ?? "";
-  return await backend.machines({ app, after, limit: limitOf(parameters, 100, 500) });
+  const detail = await backend.detail(app);
+  if (detail === null || ownApp === null) return detail;
+  // The defaults are part of the operator's config.
+  return { ...detail, settings: detail.settings.filter(({ from }) => from === "app") };
+}
+
+function readTraffic(backend: DashboardBackend, app: string): object {
+  const traffic = backend.traffic(app);
+  if (traffic !== null) return traffic;
+  throw new HttpProblem(404, "this edge does not count traffic per app; see usage.enabled");
+}
+
+async function release(backend: DashboardBackend, { request }: DataRequest): Promise<object> {
+  const id = pathParameter(request, "id", "the ID");
+  if (await backend.release(id)) return {};
+  throw new HttpProblem(404, `no quarantine entry has the ID ${id}`);
 }
 
 function explain(backend: DashboardBackend, parameters: URLSearchParams): Promise<object> {

@@ -1,6 +1,6 @@
 /**
  * Serves the dashboard's static files under `/dashboard/`. They contain no data and need no token,
- * because a browser must load the login form first. The API server imports this module when the
+ * because a browser must load the login form first. This module is imported when the
  * page is first requested.
  */
 import { once } from "node:events";

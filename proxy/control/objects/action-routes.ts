@@ -14,11 +14,7 @@ import type {
   ObjectAction,
   WriteConditions,
 } from "../../../replica/store/write/write-conditions.ts";
-import {
-  requireMethod,
-  sendJson,
-  type ApiRequest,
-} from "../../../replica/api/server/api-request.ts";
+import { sendJson } from "../../../replica/api/server/api-request.ts";
 import { HttpProblem } from "../../../replica/api/server/http-problem.ts";
 import {
   readTimeout,
@@ -26,14 +22,51 @@ import {
   versionHeader,
   withTimeout,
 } from "../../../replica/api/routes/wait-route.ts";
+import { objectIdOf, type ObjectRequest, type ObjectRoute } from "./object-request.ts";
 
-export async function handleAction(
-  request: ApiRequest,
-  { kind, id, name }: { readonly kind: ObjectKind; readonly id: string; readonly name: string },
+export const ACTION_ROUTES: readonly ObjectRoute[] = [
+  {
+    method: "POST",
+    path: "/v1/machines/{id}/cordon",
+    allow: { app: [] },
+    handle: (request) => act(request, "machines", "cordon"),
+  },
+  {
+    method: "POST",
+    path: "/v1/machines/{id}/uncordon",
+    allow: { app: [] },
+    handle: (request) => act(request, "machines", "uncordon"),
+  },
+  {
+    method: "POST",
+    path: "/v1/machines/{id}/drain",
+    allow: { app: ["timeout"] },
+    // Drains take long, so they must not use up the limit of the other requests for machines.
+    pool: "machines/drain",
+    handle: (request) => act(request, "machines", "drain"),
+  },
+  {
+    method: "POST",
+    path: "/v1/apps/{id}/take-over",
+    handle: (request) => act(request, "apps", "take-over"),
+  },
+  {
+    method: "POST",
+    path: "/v1/hostnames/{id}/take-over",
+    handle: (request) => act(request, "hostnames", "take-over"),
+  },
+];
+
+async function act(
+  request: ObjectRequest,
+  kind: "machines" | "apps" | "hostnames",
+  name: "cordon" | "uncordon" | "drain" | "take-over",
 ): Promise<void> {
-  const action = actionOf(kind, id, name);
-  if (action === null) throw new HttpProblem(404, "");
-  requireMethod(request, "POST");
+  const id = objectIdOf(request, kind);
+  const action: ObjectAction =
+    kind === "machines"
+      ? { kind: "cordon", id, isCordoned: name !== "uncordon" }
+      : { kind: "takeOver", objectKind: kind, id };
   const { backend, response, url } = request;
   const timeoutMs = name === "drain" ? readTimeout(url.searchParams.get("timeout") ?? "60s") : null;
   const conditions = action.kind === "takeOver" ? await fromCurrentOwner(request, kind, id) : {};
@@ -58,7 +91,7 @@ export async function handleAction(
  * take over another host's object.
  */
 export function takeOverParameter(
-  request: ApiRequest,
+  request: ObjectRequest,
   kind: ObjectKind,
   id: string,
 ): Promise<WriteConditions> | WriteConditions {
@@ -77,20 +110,12 @@ export function takeOverParameter(
 }
 
 async function fromCurrentOwner(
-  { backend }: ApiRequest,
+  { backend }: ObjectRequest,
   kind: ObjectKind,
   id: string,
 ): Promise<WriteConditions> {
   const owner = kind === "nodes" ? id : (await backend.get(kind, id))?.nodeId;
   return owner === undefined ? {} : { takeOverFrom: owner };
-}
-
-function actionOf(kind: ObjectKind, id: string, name: string): ObjectAction | null {
-  if (kind === "machines" && ["cordon", "uncordon", "drain"].includes(name)) {
-    return { kind: "cordon", id, isCordoned: name !== "uncordon" };
-  }
-  const isTakeOver = (kind === "apps" || kind === "hostnames") && name === "take-over";
-  return isTakeOver ? { kind: "takeOver", objectKind: kind, id } : null;
 }
 
 function timeoutError(id: string, edges: readonly EdgeProgress[]): PatinaError {

@@ -9,19 +9,21 @@
  */
 import { BLOCK_LIST_ROWS, rangesOfColumn } from "#base/block-list.ts";
 import { storeError } from "../../../replica/store/errors.ts";
-import {
-  requireMethod,
-  sendJson,
-  type ApiRequest,
-} from "../../../replica/api/server/api-request.ts";
+import { sendJson } from "../../../replica/api/server/api-request.ts";
 import { takeOverParameter } from "./action-routes.ts";
 import { VERSION_HEADER, versionHeader } from "../../../replica/api/routes/wait-route.ts";
+import { readObjectBody } from "./object-bodies.ts";
+import type { ObjectRequest, ObjectRoute } from "./object-request.ts";
 
-export async function handleBlockList(request: ApiRequest): Promise<void> {
-  const { backend, bodies, message, response } = request;
-  const method = requireMethod(request, "GET", "PUT", "PATCH");
-  if (method === "GET") return await get(request);
-  const read = await bodies.read(message, { kind: "blockList", isReplacement: method === "PUT" });
+export const BLOCK_LIST_ROUTES: readonly ObjectRoute[] = [
+  { method: "GET", path: "/v1/blocklist", allow: { read: [] }, handle: get },
+  { method: "PUT", path: "/v1/blocklist", handle: (request) => change(request, true) },
+  { method: "PATCH", path: "/v1/blocklist", handle: (request) => change(request, false) },
+];
+
+async function change(request: ObjectRequest, isReplacement: boolean): Promise<void> {
+  const { backend, response } = request;
+  const read = await readObjectBody(request, { kind: "blockList", isReplacement });
   if (!read.ok) {
     return sendJson(response, 422, { error: "the block list is invalid", places: read.error });
   }
@@ -31,7 +33,7 @@ export async function handleBlockList(request: ApiRequest): Promise<void> {
   sendJson(response, 200, { version });
 }
 
-async function get({ backend, response }: ApiRequest): Promise<void> {
+async function get({ backend, response }: ObjectRequest): Promise<void> {
   const rows = await Promise.all(BLOCK_LIST_ROWS.map((id) => backend.get("apps", id)));
   const ranges = rows.flatMap((row) => {
     const stored = rangesOfColumn(row?.settings ?? "");

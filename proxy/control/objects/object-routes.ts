@@ -18,52 +18,73 @@ import type {
   StoredObject,
   AppDocument,
 } from "../../../replica/store/write/objects.ts";
-import {
-  decodePart,
-  requireMethod,
-  sendJson,
-  writeText,
-  type ApiRequest,
-} from "../../../replica/api/server/api-request.ts";
+import { sendJson, writeText } from "../../../replica/api/server/api-request.ts";
 import { HttpProblem } from "../../../replica/api/server/http-problem.ts";
-import { readHostname } from "./documents/hostname.ts";
 import { serviceWarnings } from "./documents/service-warnings.ts";
-import { handleAction, takeOverParameter } from "./action-routes.ts";
+import { takeOverParameter } from "./action-routes.ts";
 import { VERSION_HEADER, versionHeader } from "../../../replica/api/routes/wait-route.ts";
 import { success, type Result } from "#base/machine.ts";
 import type { ReadDocument } from "./documents/documents.ts";
+import { allowAnyToken } from "../../../replica/api/server/route-table.ts";
+import { loadDocuments, readObjectBody } from "./object-bodies.ts";
+import { objectIdOf, type ObjectRequest, type ObjectRoute } from "./object-request.ts";
 
-/** Loaded on first use, because the document schemas make up a fifth of the thread's heap. */
-const loadDocuments = lazyImport(() => import("./documents/documents.ts"));
 const loadAppSettings = lazyImport(() => import("./documents/app-settings.ts"));
 
 /** Object kinds, as they appear in API paths. */
 export const OBJECT_KINDS: readonly ObjectKind[] = ["nodes", "apps", "hostnames", "machines"];
 
-export async function handleObject(request: ApiRequest, kind: ObjectKind): Promise<void> {
-  const parts = request.url.pathname.split("/").slice(3);
-  if (parts.length === 0 || (parts.length === 1 && parts[0] === "")) return list(request, kind);
-  if (parts.length > 2) throw new HttpProblem(404, "");
-  const id = idOf(kind, parts[0] ?? "");
-  if (parts[1] !== undefined) return handleAction(request, { kind, id, name: parts[1] });
-  switch (requireMethod(request, "GET", "PUT", "DELETE", ...(kind === "apps" ? ["PATCH"] : []))) {
-    case "PATCH":
-      return patchApp(request, id);
-    case "PUT":
-      return put(request, kind, id);
-    case "DELETE":
-      return remove(request, kind, id);
-    default:
-      return get(request, kind, id);
-  }
+export const OBJECT_ROUTES: readonly ObjectRoute[] = [
+  ...routesOf("nodes", { list: { read: ["after", "limit"] }, get: { read: ["after", "limit"] } }),
+  ...routesOf("apps", {
+    list: allowAnyToken("after", "limit", "app"),
+    get: allowAnyToken(),
+    put: { app: ["strict"] },
+  }),
+  {
+    method: "PATCH",
+    path: "/v1/apps/{id}",
+    allow: { app: [] },
+    handle: (request) => patchApp(request, objectIdOf(request, "apps")),
+  },
+  ...(["hostnames", "machines"] as const).flatMap((kind) =>
+    routesOf(kind, {
+      list: allowAnyToken("after", "limit", "app"),
+      get: allowAnyToken(),
+      put: { app: ["strict"] },
+      remove: { app: [] },
+    }),
+  ),
+];
+
+/** Returns the four routes that every kind has. An operation without `allow` needs an admin token. */
+function routesOf(
+  kind: ObjectKind,
+  allow: Partial<Record<"list" | "get" | "put" | "remove", ObjectRoute["allow"]>>,
+): ObjectRoute[] {
+  const path = `/v1/${kind}/{id}`;
+  const withId = (handle: typeof get) => (request: ObjectRequest) =>
+    handle(request, kind, objectIdOf(request, kind));
+  return [
+    {
+      method: "GET",
+      path: `/v1/${kind}`,
+      acceptsTrailingSlash: true,
+      allow: allow.list ?? {},
+      handle: (request) => list(request, kind),
+    },
+    { method: "GET", path, allow: allow.get ?? {}, handle: withId(get) },
+    { method: "PUT", path, allow: allow.put ?? {}, handle: withId(put) },
+    { method: "DELETE", path, allow: allow.remove ?? {}, handle: withId(remove) },
+  ];
 }
 
-async function put(request: ApiRequest, kind: ObjectKind, id: string): Promise<void> {
+async function put(request: ObjectRequest, kind: ObjectKind, id: string): Promise<void> {
   const strict = request.url.searchParams.get("strict") ?? "false";
   if (!["", "true", "false"].includes(strict))
     throw new HttpProblem(400, `strict: found ${strict}; allowed: true, false`);
   const task = { kind: "document", objectKind: kind, id, isStrict: strict !== "false" } as const;
-  const parsed = await request.bodies.read(request.message, task);
+  const parsed = await readObjectBody(request, task);
   const read = parsed.ok && kind === "apps" ? await withSettings(request, parsed.value) : parsed;
   if (!read.ok) {
     return sendJson(request.response, 422, {
@@ -82,7 +103,7 @@ async function put(request: ApiRequest, kind: ObjectKind, id: string): Promise<v
 }
 
 async function withSettings(
-  { backend }: ApiRequest,
+  { backend }: ObjectRequest,
   { document, warnings }: ReadDocument<ObjectKind>,
 ): Promise<Result<ReadDocument<ObjectKind>, readonly string[]>> {
   const { checkApp } = await loadAppSettings();
@@ -90,8 +111,8 @@ async function withSettings(
   return checked.ok ? success({ document: checked.value, warnings }) : checked;
 }
 
-async function patchApp(request: ApiRequest, id: string): Promise<void> {
-  const parsed = await request.bodies.read(request.message, { kind: "patch" });
+async function patchApp(request: ObjectRequest, id: string): Promise<void> {
+  const parsed = await readObjectBody(request, { kind: "patch" });
   const { checkPatch } = await loadAppSettings();
   const read = parsed.ok ? checkPatch(request.backend.settings, parsed.value) : parsed;
   if (!read.ok) {
@@ -102,14 +123,14 @@ async function patchApp(request: ApiRequest, id: string): Promise<void> {
   sendJson(request.response, 200, { version });
 }
 
-async function get(request: ApiRequest, kind: ObjectKind, id: string): Promise<void> {
+async function get(request: ObjectRequest, kind: ObjectKind, id: string): Promise<void> {
   const stored = await request.backend.get(kind, id);
   if (stored === null) return notFound(request, kind, id);
   const { printObject } = await loadDocuments();
   sendJson(request.response, 200, printObject(kind, stored, request.backend.settings));
 }
 
-async function remove(request: ApiRequest, kind: ObjectKind, id: string): Promise<void> {
+async function remove(request: ObjectRequest, kind: ObjectKind, id: string): Promise<void> {
   const conditions = await takeOverParameter(request, kind, id);
   const { version, existed } = await request.backend.remove(kind, id, conditions);
   request.response.setHeader(VERSION_HEADER, versionHeader(request, version));
@@ -121,8 +142,7 @@ async function remove(request: ApiRequest, kind: ObjectKind, id: string): Promis
  * Responds with one page of objects. The page is read and serialized in slices, because reading
  * 10,000 machines in one step would block writes to the store and other API requests.
  */
-async function list(request: ApiRequest, kind: ObjectKind): Promise<void> {
-  requireMethod(request, "GET");
+async function list(request: ObjectRequest, kind: ObjectKind): Promise<void> {
   const { backend, response, url } = request;
   const limitText = url.searchParams.get("limit") ?? String(LIST_DEFAULT);
   if (!/^\d{1,6}$/.test(limitText) || Number(limitText) < 1 || Number(limitText) > LIST_MAX) {
@@ -161,14 +181,8 @@ async function list(request: ApiRequest, kind: ObjectKind): Promise<void> {
   response.end(`],"next":${JSON.stringify(next)}}`);
 }
 
-function notFound(request: ApiRequest, kind: ObjectKind, id: string): void {
+function notFound(request: ObjectRequest, kind: ObjectKind, id: string): void {
   sendJson(request.response, 404, { error: `${id} was not found in ${kind}` });
-}
-
-/** Decodes an object ID from the path. A hostname is normalized to its stored form. */
-function idOf(kind: ObjectKind, part: string): string {
-  const id = decodePart(part, "the id");
-  return kind === "hostnames" ? (readHostname(id) ?? id) : id;
 }
 
 const LIST_DEFAULT = 1_000;

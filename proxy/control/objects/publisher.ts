@@ -11,7 +11,7 @@ import { isIP } from "node:net";
 import { errorText } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/host-port.ts";
 import type { Logger } from "#base/logger.ts";
-import type { ApiBackend, ObjectWriteResult } from "../../../replica/api/api-types.ts";
+import type { ObjectBackend, ObjectWriteResult } from "./object-backend.ts";
 import { storeError } from "../../../replica/store/errors.ts";
 import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
 import type {
@@ -30,7 +30,7 @@ import type { Statement } from "../../../replica/types.ts";
 import type { Answer, NameResolver } from "./name-resolver.ts";
 
 export interface PublisherOptions {
-  readonly backend: ApiBackend;
+  readonly backend: ObjectBackend;
   readonly store: Pick<StoreClient, "readOrigins" | "saveOrigin">;
   /** Commits and broadcasts a transaction that changes this host's machines. */
   readonly write: (statements: readonly Statement[]) => Promise<void>;
@@ -43,7 +43,7 @@ type Document = DocumentByKind[ObjectKind];
 
 export class Publisher {
   /** The backend for the API. It accepts DNS names, and returns them as they were published. */
-  readonly backend: ApiBackend;
+  readonly backend: ObjectBackend;
   readonly nodeId: string;
   readonly resolver: NameResolver;
   readonly #options: PublisherOptions;
@@ -85,7 +85,7 @@ export class Publisher {
     return this.#origins;
   }
 
-  /** Publishes an object for a source. Rejects like `ApiBackend.put`. */
+  /** Publishes an object for a source. Rejects like `ObjectBackend.put`. */
   async putClaimed(kind: ObjectKind, document: Document, claim: Claim): Promise<void> {
     await this.#put(kind, document, claim, (ready) => this.#options.backend.put(kind, ready));
   }

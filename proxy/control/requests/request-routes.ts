@@ -1,31 +1,44 @@
 /** Serves `GET /v1/requests` and `GET /v1/requests/ID` from the edge's recent slow and failed requests. */
-import type { TokenInfo } from "../tokens/token-documents.ts";
-import {
-  type ApiRequest,
-  decodePart,
-  requireMethod,
-  sendJson,
-} from "../../../replica/api/server/api-request.ts";
+import { pathParameter, sendJson } from "../../../replica/api/server/api-request.ts";
 import { HttpProblem } from "../../../replica/api/server/http-problem.ts";
 import { REQUESTS_MAX, type RequestStore } from "./request-store.ts";
 import type { RecentRequests, RecordedRequest } from "../../data-plane/request-types.ts";
+import { allowAnyToken } from "../../../replica/api/server/route-table.ts";
+import type { ServiceRequest, ServiceRoute } from "../service.ts";
 
-/** `store` is null on a replica that has no proxy. */
-export function handleRequests(
-  request: ApiRequest,
-  store: RequestStore | null,
-  token: TokenInfo | null,
-): void {
-  requireMethod(request, "GET");
-  const { url, response } = request;
+export interface RequestState {
+  /** Null on a replica that has no proxy. */
+  readonly store: RequestStore | null;
+}
+
+/** `confineToApp` limits what an app token sees. */
+export const REQUEST_ROUTES: readonly ServiceRoute<RequestState>[] = [
+  {
+    method: "GET",
+    path: "/v1/requests",
+    acceptsTrailingSlash: true,
+    allow: allowAnyToken("app", "kind", "limit"),
+    handle: (request, state) => respond(request, state, null),
+  },
+  {
+    method: "GET",
+    path: "/v1/requests/{id}",
+    allow: allowAnyToken(),
+    handle: (request, state) =>
+      respond(request, state, pathParameter(request, "id", "the request ID")),
+  },
+];
+
+/** Responds with the request that has this ID, or with a list if `id` is null. */
+function respond(request: ServiceRequest, { store }: RequestState, id: string | null): void {
+  const { url, response, token } = request;
   if (store === null) {
     const error = "this replica handles no requests; use the API address of an edge";
     return sendJson(response, 404, { error });
   }
   const all = store.list();
   const visible = token?.scope === "app" ? confineToApp(all, token.app) : all;
-  const id = decodePart(url.pathname.split("/")[3] ?? "", "the request ID");
-  if (id === "") {
+  if (id === null) {
     const { node, slowMs } = store;
     const body: RecentRequests = { node, slowMs, requests: select(visible, url.searchParams) };
     return sendJson(response, 200, body);

@@ -1,4 +1,4 @@
-/** Starts the configured sources, and connects each one's thread to the replica's publisher. */
+/** Starts the configured sources, and connects each one's thread to the publisher. */
 import { Worker } from "node:worker_threads";
 import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/host-port.ts";
@@ -10,6 +10,7 @@ import type { SourceUpdate } from "./source-update.ts";
 import type { Replica } from "../../../replica/replica.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import type { HostIdentity } from "./labels.ts";
+import type { Publisher } from "../objects/publisher.ts";
 
 type SourceSettings =
   | { readonly source: "files"; readonly path: string }
@@ -25,7 +26,8 @@ export interface SourceThreadData {
 
 export interface SourcesOptions {
   readonly config: PatinaConfig;
-  readonly replica: Pick<Replica, "publisher" | "gossipAddress">;
+  readonly replica: Pick<Replica, "gossipAddress">;
+  readonly publisher: Publisher;
   readonly log: Logger;
   readonly metrics: MetricWriter;
 }
@@ -43,7 +45,7 @@ export function startSources(options: SourcesOptions): () => Promise<void> {
 
 function startSource(
   settings: SourceSettings,
-  { config, replica, log, metrics }: SourcesOptions,
+  { config, replica, publisher, log, metrics }: SourcesOptions,
 ): () => Promise<void> {
   const { source } = settings;
   const address = config.sources.host_address ?? splitHostPort(replica.gossipAddress).host;
@@ -52,7 +54,7 @@ function startSource(
   const problemsGauge = metrics.gauge("patina_source_problems", { source });
   const reconciler = new Reconciler({
     source,
-    publisher: replica.publisher,
+    publisher,
     log,
     onPass: ({ objects, problems }) => {
       objectsGauge.set(objects);

@@ -7,7 +7,7 @@ import { createLogger } from "#base/logger.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { callPatina } from "../../../tests/command-fixture.ts";
 import { ApiFixture } from "../../../replica/api/api-fixture.ts";
-import type { ApiBackend } from "../../../replica/api/api-types.ts";
+import type { ObjectBackend } from "../objects/object-backend.ts";
 import { ApiTokens } from "./api-tokens.ts";
 import { confineToApp } from "./app-backend.ts";
 import { APP_TOKEN_SETTINGS, assertKnownFields } from "./app-limits.ts";
@@ -146,7 +146,7 @@ test("routes, parameters, operations and fields that are not listed are denied",
     machine_prefix: "",
   } as const;
   const backend = { later: () => "secret" };
-  const confined = confineToApp(backend as unknown as ApiBackend, grant);
+  const confined = confineToApp(backend as unknown as ObjectBackend, grant);
   expect((confined as unknown as typeof backend).later).toThrow("an app token cannot");
   expect(() => assertKnownFields("hostnames", { id: "a", later: [1] })).toThrow("later");
   expect(APP_SETTINGS.names).toEqual(expect.arrayContaining([...APP_TOKEN_SETTINGS]));

@@ -15,7 +15,7 @@ import type {
   StoredObject,
 } from "../../../replica/store/write/objects.ts";
 import type { WriteConditions } from "../../../replica/store/write/write-conditions.ts";
-import type { ApiBackend } from "../../../replica/api/api-types.ts";
+import type { ObjectBackend } from "../objects/object-backend.ts";
 import {
   assertHostnameGranted,
   assertKnownFields,
@@ -23,15 +23,15 @@ import {
   assertSettingAllowed,
   assertSettingsAllowed,
 } from "./app-limits.ts";
-import { scopeError } from "./route-access.ts";
+import { scopeError } from "../../../replica/api/server/route-access.ts";
 import type { AppGrant } from "./token-documents.ts";
 
-export function confineToApp(backend: ApiBackend, grant: AppGrant): ApiBackend {
+export function confineToApp(backend: ObjectBackend, grant: AppGrant): ObjectBackend {
   const scope = new AppScope(backend, grant);
-  // Every operation that is not listed below, such as SQL, is denied.
+  // Every operation that is not listed below is denied.
   const denied = Object.fromEntries(Object.keys(backend).map((name) => [name, deny]));
   return {
-    ...(denied as unknown as ApiBackend),
+    ...(denied as unknown as ObjectBackend),
     actorId: backend.actorId,
     settings: backend.settings,
     versions: backend.versions,
@@ -58,10 +58,10 @@ export function confineToApp(backend: ApiBackend, grant: AppGrant): ApiBackend {
 }
 
 class AppScope {
-  readonly #backend: ApiBackend;
+  readonly #backend: ObjectBackend;
   readonly #grant: AppGrant;
 
-  constructor(backend: ApiBackend, grant: AppGrant) {
+  constructor(backend: ObjectBackend, grant: AppGrant) {
     this.#backend = backend;
     this.#grant = grant;
   }

@@ -6,7 +6,7 @@ import { splitHostPort } from "#base/host-port.ts";
 import { NetworkSet } from "#base/network-set.ts";
 import type { SettingsSchema } from "#base/settings-schema.ts";
 import type { MachineDocument } from "../../../replica/store/write/objects.ts";
-import { scopeError } from "./route-access.ts";
+import { scopeError } from "../../../replica/api/server/route-access.ts";
 import type { AppGrant } from "./token-documents.ts";
 
 /**

@@ -10,31 +10,53 @@
 import { PatinaError } from "#base/errors.ts";
 import { type ApiTokens, loadTokenDocuments } from "./api-tokens.ts";
 import {
-  decodePart,
-  requireMethod,
+  pathParameter,
   sendJson,
   type ApiRequest,
 } from "../../../replica/api/server/api-request.ts";
+import type { ServiceRoute } from "../service.ts";
 
-/** `tokens` is null if the API requires no authentication. */
-export async function handleTokens(request: ApiRequest, tokens: ApiTokens | null): Promise<void> {
-  const { message, response, url, bodies } = request;
-  if (tokens === null) {
-    const text =
-      "this API accepts every request, so a scoped token would restrict nothing; set" +
-      " api.authz.bearer-token first";
-    throw new PatinaError("TOKEN_CONFLICT", text);
-  }
-  const name = decodePart(url.pathname.split("/")[3] ?? "", "the name");
-  if (name !== "") {
-    requireMethod(request, "DELETE");
-    if (await tokens.revoke(name)) return sendJson(response, 200, {});
-    return sendJson(response, 404, { error: `${name} was not found in tokens` });
-  }
-  if (requireMethod(request, "GET", "POST") === "GET") {
-    return sendJson(response, 200, { tokens: tokens.list() });
-  }
-  const { value } = await bodies.read(message, { kind: "token" });
+export interface TokenState {
+  /** Null if the API requires no authentication. */
+  readonly tokens: ApiTokens | null;
+}
+
+export const TOKEN_ROUTES: readonly ServiceRoute<TokenState>[] = [
+  {
+    method: "GET",
+    path: "/v1/tokens",
+    acceptsTrailingSlash: true,
+    handle: ({ response }, state) => sendJson(response, 200, { tokens: tokensOf(state).list() }),
+  },
+  {
+    method: "POST",
+    path: "/v1/tokens",
+    acceptsTrailingSlash: true,
+    handle: (request, state) => create(request, tokensOf(state)),
+  },
+  {
+    method: "DELETE",
+    path: "/v1/tokens/{name}",
+    handle: (request, state) => revoke(request, tokensOf(state)),
+  },
+];
+
+function tokensOf({ tokens }: TokenState): ApiTokens {
+  if (tokens !== null) return tokens;
+  const text =
+    "this API accepts every request, so a scoped token would restrict nothing; set" +
+    " api.authz.bearer-token first";
+  throw new PatinaError("TOKEN_CONFLICT", text);
+}
+
+async function revoke(request: ApiRequest, tokens: ApiTokens): Promise<void> {
+  const name = pathParameter(request, "name", "the name");
+  if (await tokens.revoke(name)) return sendJson(request.response, 200, {});
+  sendJson(request.response, 404, { error: `${name} was not found in tokens` });
+}
+
+async function create({ message, response, bodies }: ApiRequest, tokens: ApiTokens): Promise<void> {
+  const { value } = await bodies.read(message, { kind: "json" });
   const read = (await loadTokenDocuments()).readTokenRequest(value, Date.now());
   if (!read.ok) {
     return sendJson(response, 422, { error: "the token is invalid", places: read.error });

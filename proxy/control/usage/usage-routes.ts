@@ -11,38 +11,59 @@ import { setImmediate as nextIteration } from "node:timers/promises";
 import { PatinaError } from "#base/errors.ts";
 import type { UsageBackend } from "../../usage/usage-types.ts";
 import type { TokenInfo } from "../tokens/token-documents.ts";
-import {
-  requireMethod,
-  sendJson,
-  writeText,
-  type ApiRequest,
-} from "../../../replica/api/server/api-request.ts";
+import { sendJson, writeText } from "../../../replica/api/server/api-request.ts";
 import { HttpProblem } from "../../../replica/api/server/http-problem.ts";
+import { allowAnyToken } from "../../../replica/api/server/route-table.ts";
+import type { ServiceRequest, ServiceRoute } from "../service.ts";
 
-export async function handleUsage(
-  request: ApiRequest,
-  token: TokenInfo | null,
-  loadBackend: (() => Promise<UsageBackend>) | undefined,
+export interface UsageState {
+  /** Null if the host does not count usage. */
+  readonly loadBackend: (() => Promise<UsageBackend>) | null;
+}
+
+/** `selectedApps` confines an app token to its app. */
+export const USAGE_ROUTES: readonly ServiceRoute<UsageState>[] = [
+  {
+    method: "GET",
+    path: "/v1/usage",
+    allow: allowAnyToken("after", "limit", "app"),
+    handle: sendTotals,
+  },
+  {
+    method: "GET",
+    path: "/v1/metrics/apps",
+    allow: allowAnyToken("app"),
+    pool: "usage",
+    handle: sendMetrics,
+  },
+];
+
+async function sendTotals(
+  { response, url, token }: ServiceRequest,
+  state: UsageState,
 ): Promise<void> {
-  const { response, url } = request;
-  requireMethod(request, "GET");
-  if (loadBackend === undefined) {
-    const text = "this host does not count usage; send the request to an edge with usage.enabled";
-    throw new PatinaError("USAGE_DISABLED", text);
-  }
+  const backend = await backendOf(state);
   const apps = selectedApps(url, token);
-  const backend = await loadBackend();
-  if (url.pathname === "/v1/usage") {
-    const after = url.searchParams.get("after") ?? "";
-    return sendJson(response, 200, await backend.list({ apps, after, limit: limitOf(url) }));
-  }
-  const parts = await backend.metrics(apps);
+  const after = url.searchParams.get("after") ?? "";
+  sendJson(response, 200, await backend.list({ apps, after, limit: limitOf(url) }));
+}
+
+async function sendMetrics(request: ServiceRequest, state: UsageState): Promise<void> {
+  const { response, url, token } = request;
+  const backend = await backendOf(state);
+  const parts = await backend.metrics(selectedApps(url, token));
   response.writeHead(200, { "content-type": "text/plain; version=0.0.4; charset=utf-8" });
   for (const part of parts) {
     await writeText(request, part);
     await nextIteration();
   }
   response.end();
+}
+
+function backendOf({ loadBackend }: UsageState): Promise<UsageBackend> {
+  if (loadBackend !== null) return loadBackend();
+  const text = "this host does not count usage; send the request to an edge with usage.enabled";
+  throw new PatinaError("USAGE_DISABLED", text);
 }
 
 /** Returns null for all apps. To an app token, other apps appear not to exist. */

@@ -7,7 +7,7 @@ import { CallChannel } from "#base/call-channel.ts";
 import { PatinaError } from "#base/errors.ts";
 import { smallHeap } from "../../../watchdog/thread-heap.ts";
 import type { Statement } from "../../../replica/types.ts";
-import type { EdgeQuery } from "../../../replica/replica.ts";
+import type { EdgeQuery } from "../../table-builder/edge-query.ts";
 import type { QuarantineState } from "../../../routing/quarantine/quarantine.ts";
 import type { FirstTable } from "../../table-builder/snapshot/first-table.ts";
 import type { TableInit } from "../../table-builder/table-worker.ts";

@@ -1,7 +1,7 @@
 /** Sends queries from the replica thread to the edge's main thread, with a timeout. */
 import { CallChannel } from "#base/call-channel.ts";
 import { PatinaError } from "#base/errors.ts";
-import type { EdgeQuery } from "../../../replica/replica.ts";
+import type { EdgeQuery } from "../../table-builder/edge-query.ts";
 import type { TableOmissions } from "../../../replica/types.ts";
 import type { ReplicaThreadEvent } from "./messages.ts";
 

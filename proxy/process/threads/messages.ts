@@ -1,7 +1,7 @@
 /** Messages between the threads of one process. They contain only plain data and ports. */
 import type { MessagePort } from "node:worker_threads";
 import type { MetricSlotsPlan } from "#base/metric-slots.ts";
-import type { EdgeQuery } from "../../../replica/replica.ts";
+import type { EdgeQuery } from "../../table-builder/edge-query.ts";
 import type { VersionName } from "../../../replica/replica.ts";
 import type { IsolationState, Staleness, Statement } from "../../../replica/types.ts";
 import type { ConnectionSlotsPlan } from "../../upstream/core/connection-slots.ts";
@@ -43,7 +43,7 @@ export interface ReplicaThreadData extends ThreadData {
    * any peer.
    */
   readonly held: readonly VersionName[];
-  /** See `ApiParts`. */
+  /** See `ApiOptions`. */
   readonly apiFds: readonly number[];
   /**
    * The service load counters for sharing hard limits with other edges, or null if this replica

@@ -10,7 +10,7 @@ import { LogLevelCell } from "#base/logger.ts";
 import { MetricSlots } from "#base/metric-slots.ts";
 import { isStoreClosed } from "../../../replica/store/errors.ts";
 import { StoreClient } from "../../../replica/store/thread/store-client.ts";
-import type { EdgeQuery } from "../../../replica/replica.ts";
+import type { EdgeQuery } from "../../table-builder/edge-query.ts";
 import { NextTable } from "../../../routing/table/shared-table.ts";
 import { attachLoop } from "../../../watchdog/attach-loop.ts";
 import { answerAdmin } from "../../table-builder/admin-answers.ts";

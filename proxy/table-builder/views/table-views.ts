@@ -3,7 +3,7 @@ import type { AppSettings } from "#base/settings-schema.ts";
 import { decodeTcpService } from "#base/tcp-claims.ts";
 import type { MachinesQuery } from "./dashboard-backend.ts";
 import type { AppDetail, AppMachines, RouteExplanation } from "./dashboard-types.ts";
-import type { EdgeQuery } from "../../../replica/replica.ts";
+import type { EdgeQuery } from "../edge-query.ts";
 import { steeringOfSettings } from "../../../routing/pick/region-lists.ts";
 import type { RoutingTable } from "../../../routing/routing-table.ts";
 import { type Destination, Split } from "../../../routing/rules/split.ts";

@@ -6,6 +6,11 @@ import { unpackStatements } from "../../store/thread/store-messages.ts";
 import { BodyReader } from "./body-reader.ts";
 import type { BodyTask } from "./body-tasks.ts";
 
+const APP_DOCUMENT: BodyTask = {
+  kind: "module",
+  url: new URL("../../../proxy/control/objects/object-bodies.ts", import.meta.url).href,
+  options: { kind: "document", objectKind: "apps", id: "shop" },
+};
 const reader = new BodyReader(100 * 1024 * 1024);
 afterAll(() => reader.close());
 
@@ -28,8 +33,8 @@ test.each<[string, BodyTask, unknown]>([
   ["a query", { kind: "query" }, ["SELECT ?, ?", [300, [1, 2]]]],
   ["a subscription", { kind: "subscription" }, ["SELECT * FROM t WHERE id = ?", ["it's"]]],
   ["a subscription with a missing parameter", { kind: "subscription" }, ["SELECT ?", []]],
-  ["a document", { kind: "document", objectKind: "apps", id: "shop" }, { name: "Shop", more: 1 }],
-  ["a wrong document", { kind: "document", objectKind: "apps", id: "shop" }, { name: 1 }],
+  ["a document", APP_DOCUMENT, { name: "Shop", more: 1 }],
+  ["a wrong document", APP_DOCUMENT, { name: 1 }],
   ["tables", { kind: "tables" }, { tables: ["a", "b"] }],
   ["a table list of the wrong type", { kind: "tables" }, { tables: 1 }],
   ["no JSON", { kind: "query" }, undefined],

@@ -34,8 +34,7 @@ export class BodyReader {
     if (!/^application\/(?:json|[^;]+\+json)\s*(?:;|$)/i.test(type)) {
       throw new HttpProblem(415, "Expected request with `Content-Type: application/json`");
     }
-    const bytesMax = BYTES_MAX_BY_KIND[task.kind] ?? this.#bytesMax;
-    const body = await collectBody(message, bytesMax);
+    const body = await collectBody(message, bytesMaxOf(task) ?? this.#bytesMax);
     // The casts are safe because each task returns the result type of its kind.
     if (Buffer.isBuffer(body)) return (await this.#tasks.run(task, body)) as BodyByKind[Kind];
     return (await this.#threads.read(task, body)) as BodyByKind[Kind];
@@ -45,6 +44,13 @@ export class BodyReader {
   close(): void {
     this.#threads.close();
   }
+}
+
+/** Returns the size limit for a body of a known maximum size, which is far above what it needs. */
+function bytesMaxOf(task: BodyTask): number | undefined {
+  if (task.kind === "module") return task.bytesMax;
+  if (task.kind === "json") return SMALL_BYTES_MAX;
+  return task.kind === "tables" ? TABLES_BYTES_MAX : undefined;
 }
 
 /**
@@ -127,10 +133,4 @@ function prematureCloseError(): Error {
  * it to a worker.
  */
 const SMALL_BYTES_MAX = 64 * 1024;
-/** Size limits for bodies of a known maximum size, far above what they need. */
-const BYTES_MAX_BY_KIND: Readonly<Partial<Record<BodyTask["kind"], number>>> = {
-  blockList: 16 * 1024 * 1024,
-  tables: 1024 * 1024,
-  token: SMALL_BYTES_MAX,
-  certificate: SMALL_BYTES_MAX,
-};
+const TABLES_BYTES_MAX = 1024 * 1024;

@@ -4,7 +4,6 @@
  *
  * Each task depends only on the body, so a large body can be processed on a worker thread.
  */
-import { type BlockListChange, readBlockListChange } from "#base/block-list.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { lazyImport } from "#base/lazy-import.ts";
 import type { Result } from "#base/machine.ts";
@@ -20,31 +19,35 @@ import {
 } from "../../query/parameters.ts";
 import type { MaybeSerialized } from "../../driver/serialized-value.ts";
 import { errorToRecord, storeError, type ErrorRecord } from "../../store/errors.ts";
-import type { ObjectKind } from "../../store/write/objects.ts";
 import { firstKeyword, tokenize } from "../../store/sql/sql-text.ts";
 import { packStatements, type PackedStatements } from "../../store/thread/store-messages.ts";
 import { parseJson } from "./api-json.ts";
 import { HttpProblem } from "../server/http-problem.ts";
-import type { ReadDocument } from "../../../proxy/control/objects/documents/documents.ts";
 import { readStatement, readStatements } from "./statements.ts";
-import type { UncheckedPatch } from "../../../proxy/control/objects/documents/app-settings.ts";
 
 /** Specifies how to interpret a request body. */
 export type BodyTask =
   | { readonly kind: "transaction" }
   | { readonly kind: "query" }
   | { readonly kind: "subscription" }
+  | { readonly kind: "tables" }
+  /** Returns the parsed JSON of a small body, for the route to validate. */
+  | { readonly kind: "json" }
   | {
-      readonly kind: "document";
-      readonly objectKind: ObjectKind;
-      readonly id: string;
-      readonly isStrict?: boolean;
-    }
-  | { readonly kind: "patch" }
-  | { readonly kind: "token" }
-  | { readonly kind: "blockList"; readonly isReplacement: boolean }
-  | { readonly kind: "certificate" }
-  | { readonly kind: "tables" };
+      readonly kind: "module";
+      /** URL of a `BodyModule`. It is passed by URL, so that a worker thread can load it. */
+      readonly url: string;
+      /** Plain data for the module. */
+      readonly options: unknown;
+      /** Replaces the reader's size limit. */
+      readonly bytesMax?: number | undefined;
+    };
+
+/** A module that validates and converts the bodies of routes outside the replica. */
+interface BodyModule {
+  /** Returns an object of plain data, which may be copied between threads. */
+  readonly parseBody: (json: unknown, options: unknown) => Promise<object>;
+}
 
 /** The result type for each kind of `BodyTask`. */
 export interface BodyByKind {
@@ -60,22 +63,15 @@ export interface BodyByKind {
     /** The SQL with its parameters replaced by their values. */
     readonly sql: MaybeSerialized<string>;
   };
-  readonly document: Result<ReadDocument<ObjectKind>, readonly string[]>;
-  readonly patch: Result<UncheckedPatch, readonly string[]>;
-  readonly blockList: Result<BlockListChange, readonly string[]>;
-  readonly token: { readonly value: unknown };
-  readonly certificate: { readonly value: unknown };
+  readonly json: { readonly value: unknown };
+  readonly module: { readonly value: object };
   readonly tables: { readonly names: readonly string[] };
 }
-
-/** Loaded on first use, because the document schemas make up a fifth of the thread's heap. */
-const loadDocuments = lazyImport(
-  () => import("../../../proxy/control/objects/documents/documents.ts"),
-);
 
 /** Runs body tasks. Each thread that parses bodies has one instance. */
 export class BodyTasks {
   readonly #texts = new SqlTexts();
+  readonly #loaderByUrl = new Map<string, () => Promise<BodyModule>>();
 
   /** Processes a body. Throws `HttpProblem` for invalid JSON (400) or the wrong shape (422). */
   async run(task: BodyTask, body: Buffer): Promise<BodyByKind[BodyTask["kind"]]> {
@@ -97,20 +93,19 @@ export class BodyTasks {
         if (sql.ok) return { refusal: null, sql: sql.value };
         return { refusal: errorToRecord(queryError("QUERY_PARAMETERS", sql.error)), sql: "" };
       }
-      case "document":
-        return readWholeDocument(task, value);
-      case "patch": {
-        const read = (await loadDocuments()).readPatch(value);
-        return read.ok ? read : { ok: false, error: truncateList(read.error) };
-      }
-      case "blockList":
-        return readBlockListChange(value, task.isReplacement);
-      case "token":
-      case "certificate":
+      case "json":
         return { value };
+      case "module":
+        return { value: await (await this.#load(task.url)).parseBody(value, task.options) };
       case "tables":
         return { names: readTables(value) };
     }
+  }
+
+  #load(url: string): Promise<BodyModule> {
+    const load = this.#loaderByUrl.get(url) ?? lazyImport<BodyModule>(() => import(url));
+    this.#loaderByUrl.set(url, load);
+    return load();
   }
 
   #transaction(given: readonly Statement[]): BodyByKind["transaction"] {
@@ -136,23 +131,6 @@ function encodingProblem(body: Buffer): string | null {
   } catch (error) {
     return errorText(error);
   }
-}
-
-async function readWholeDocument(
-  { objectKind, id, isStrict = false }: Extract<BodyTask, { kind: "document" }>,
-  value: unknown,
-): Promise<BodyByKind["document"]> {
-  const { readDocument } = await loadDocuments();
-  const read = readDocument(objectKind, id, value, { isStrict });
-  if (!read.ok) return { ok: false, error: truncateList(read.error) };
-  const { document, warnings } = read.value;
-  return { ok: true, value: { document, warnings: truncateList(warnings) } };
-}
-
-/** Truncates a list of errors or warnings, whose length is otherwise controlled by the client. */
-function truncateList(lines: readonly string[]): readonly string[] {
-  if (lines.length <= LINES_MAX) return lines;
-  return [...lines.slice(0, LINES_MAX), `and ${lines.length - LINES_MAX} more`];
 }
 
 function readTables(body: unknown): readonly string[] {
@@ -237,8 +215,3 @@ const READING: ReadonlySet<string> = new Set(["SELECT", "VALUES"]);
 const TEXTS_MAX = 256;
 /** Longer SQL strings are not cached. They usually contain literals and are rarely sent twice. */
 const TEXT_LENGTH_MAX = 4_096;
-/**
- * Maximum number of errors or warnings per document. This is more than a machine produces if all
- * its services and checks are invalid.
- */
-const LINES_MAX = 10_000;

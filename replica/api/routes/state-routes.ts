@@ -1,16 +1,40 @@
-/** Corrosion-compatible `POST /v1/table_stats` and `GET /v1/health`. */
+/** Routes that report the replica's state. All but `/v1/status` are compatible with Corrosion. */
 import { PatinaError } from "#base/errors.ts";
 import { OWN_TABLES, reservedName } from "../../store/schema/own-tables.ts";
 import { quoteName } from "../../store/sql/sql-text.ts";
 import { printSqlValue } from "../body/api-json.ts";
-import { badParameter, requireMethod, sendJson, type ApiRequest } from "../server/api-request.ts";
+import { badParameter, sendJson, type ApiRequest } from "../server/api-request.ts";
 import { HttpProblem } from "../server/http-problem.ts";
 import type { ApiBackend } from "../api-types.ts";
 import { httpStatusOf } from "../errors.ts";
+import type { ApiRoute } from "../server/route-table.ts";
+
+/** The concurrency limits are Corrosion's. */
+export const STATE_ROUTES: readonly ApiRoute[] = [
+  {
+    method: "GET",
+    path: "/v1/status",
+    allow: { read: [] },
+    handle: ({ response, backend }) => sendJson(response, 200, backend.status()),
+  },
+  {
+    method: "GET",
+    path: "/v1/health",
+    allow: { read: ["gaps", "p99_lag", "max_queue", "queue_size", "failure_status"] },
+    concurrentMax: 4,
+    handle: handleHealth,
+  },
+  {
+    method: "POST",
+    path: "/v1/table_stats",
+    allow: { read: [] },
+    concurrentMax: 4,
+    handle: handleTableStats,
+  },
+];
 
 /** Counts the rows of the requested replicated tables. SQLite scans each table to do so. */
-export async function handleTableStats(request: ApiRequest): Promise<void> {
-  requireMethod(request, "POST");
+async function handleTableStats(request: ApiRequest): Promise<void> {
   const { names } = await request.bodies.read(request.message, { kind: "tables" });
   const { backend, response } = request;
   try {
@@ -35,8 +59,7 @@ export async function handleTableStats(request: ApiRequest): Promise<void> {
 /**
  * Reports the replica's health. The status is a failure if a threshold in the query is exceeded.
  */
-export async function handleHealth(request: ApiRequest): Promise<void> {
-  requireMethod(request, "GET");
+async function handleHealth(request: ApiRequest): Promise<void> {
   const { url, backend, response } = request;
   const limits = {
     gaps: numberParameter(url, "gaps", INTEGER),

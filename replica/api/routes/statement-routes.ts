@@ -10,7 +10,6 @@ import type { PackedResults } from "../../store/thread/store-messages.ts";
 import type { PagedQueryResult } from "../api-types.ts";
 import { httpStatusOf } from "../errors.ts";
 import {
-  requireMethod,
   secondsParameter,
   sendJson,
   writeText,
@@ -18,10 +17,15 @@ import {
   type QueryResult,
 } from "../server/api-request.ts";
 import { VERSION_HEADER, versionHeader } from "./wait-route.ts";
+import type { ApiRoute } from "../server/route-table.ts";
+
+export const STATEMENT_ROUTES: readonly ApiRoute[] = [
+  { method: "POST", path: "/v1/transactions", handle: handleTransaction },
+  { method: "POST", path: "/v1/queries", allow: { read: ["timeout"] }, handle: handleQuery },
+];
 
 /** Runs the request's statements in one transaction. */
-export async function handleTransaction(request: ApiRequest): Promise<void> {
-  requireMethod(request, "POST");
+async function handleTransaction(request: ApiRequest): Promise<void> {
   const timeoutMs = secondsParameter(request.url, "timeout") ?? 0;
   const body = await request.bodies.read(request.message, { kind: "transaction" });
   const actor_id = request.backend.actorId.replaceAll("-", "");
@@ -47,8 +51,7 @@ export async function handleTransaction(request: ApiRequest): Promise<void> {
 }
 
 /** Runs a read-only query and streams its rows as NDJSON. */
-export async function handleQuery(request: ApiRequest): Promise<void> {
-  requireMethod(request, "POST");
+async function handleQuery(request: ApiRequest): Promise<void> {
   const timeoutMs = secondsParameter(request.url, "timeout") ?? QUERY_TIMEOUT_MS;
   const { statement } = await request.bodies.read(request.message, { kind: "query" });
   const { response } = request;

@@ -16,26 +16,41 @@ import type { ResumePoint, StreamTarget } from "../../subscriptions/subscription
 import type { LineStream } from "../../subscriptions/subscription-worker-handle.ts";
 import {
   badParameter,
-  decodePart,
-  requireMethod,
+  pathParameter,
   sendJson,
   writeText,
   type ApiRequest,
 } from "../server/api-request.ts";
 import { HttpProblem } from "../server/http-problem.ts";
 import { httpStatusOf } from "../errors.ts";
+import type { ApiRoute } from "../server/route-table.ts";
 
-export async function handleSubscribe(request: ApiRequest): Promise<void> {
-  requireMethod(request, "POST");
+export const STREAM_ROUTES: readonly ApiRoute[] = [
+  {
+    method: "POST",
+    path: "/v1/subscriptions",
+    allow: { read: ["from", "skip_rows"] },
+    handle: handleSubscribe,
+  },
+  {
+    method: "GET",
+    path: "/v1/subscriptions/{id}",
+    allow: { read: ["from", "skip_rows"] },
+    pool: "subscriptions/id",
+    handle: handleSubscription,
+  },
+  { method: "POST", path: "/v1/updates/{table}", allow: { read: [] }, handle: handleUpdates },
+];
+
+async function handleSubscribe(request: ApiRequest): Promise<void> {
   const point = resumePoint(request.url);
   const { refusal, sql } = await request.bodies.read(request.message, { kind: "subscription" });
   if (refusal !== null) return sendError(request, recordToError(refusal));
   return stream(request, { kind: "query", sql, ...point });
 }
 
-export async function handleSubscription(request: ApiRequest): Promise<void> {
-  requireMethod(request, "GET");
-  const queryId = uuidOf(request.url.pathname.split("/")[3] ?? "");
+async function handleSubscription(request: ApiRequest): Promise<void> {
+  const queryId = uuidOf(request.segments["id"] ?? "");
   // Corrosion's client always uses HTTP/2, and omits `skip_rows` only when it reconnects.
   const isReconnect =
     request.message.httpVersionMajor === 2 && !request.url.searchParams.has("skip_rows");
@@ -43,10 +58,9 @@ export async function handleSubscription(request: ApiRequest): Promise<void> {
 }
 
 /** Streams the primary keys of a table's rows as they change. */
-export async function handleUpdates(request: ApiRequest): Promise<void> {
-  requireMethod(request, "POST");
-  const part = request.url.pathname.split("/")[3] ?? "";
-  return stream(request, { kind: "updates", table: decodePart(part, "the table name") });
+async function handleUpdates(request: ApiRequest): Promise<void> {
+  const table = pathParameter(request, "table", "the table name");
+  return stream(request, { kind: "updates", table });
 }
 
 async function stream(request: ApiRequest, target: StreamTarget): Promise<void> {

@@ -2,11 +2,19 @@
 import { readDuration } from "#base/duration.ts";
 import type { VersionName } from "../../core/quarantine.ts";
 import { actorIdFromBytes } from "../../core/wire/actor-id.ts";
-import { requireMethod, sendJson, type ApiRequest } from "../server/api-request.ts";
+import { sendJson, type ApiRequest } from "../server/api-request.ts";
 import { HttpProblem } from "../server/http-problem.ts";
+import { allowAnyToken, type ApiRoute } from "../server/route-table.ts";
+import type { ApiBackend } from "../api-types.ts";
 
-export async function handleWait(request: ApiRequest): Promise<void> {
-  requireMethod(request, "GET");
+export const WAIT_ROUTE: ApiRoute = {
+  method: "GET",
+  path: "/v1/wait",
+  allow: allowAnyToken("version", "timeout"),
+  handle: handleWait,
+};
+
+async function handleWait(request: ApiRequest): Promise<void> {
   const { url, backend, response } = request;
   const wanted = readVersion(url.searchParams.get("version") ?? "");
   const timeoutMs = readTimeout(url.searchParams.get("timeout") ?? TIMEOUT_DEFAULT);
@@ -16,7 +24,7 @@ export async function handleWait(request: ApiRequest): Promise<void> {
 
 /** Runs `work` with a signal that aborts after `timeoutMs`, or when the client disconnects. */
 export async function withTimeout<Value>(
-  { response }: ApiRequest,
+  { response }: Pick<ApiRequest, "response">,
   timeoutMs: number,
   work: (signal: AbortSignal) => Promise<Value>,
 ): Promise<Value> {
@@ -37,7 +45,10 @@ export async function withTimeout<Value>(
  * identical to Corrosion's. A write that changed nothing gets this replica's latest version,
  * because it may be a retry of a write that is still propagating.
  */
-export function versionHeader({ backend }: ApiRequest, version: number | null): string {
+export function versionHeader(
+  { backend }: { readonly backend: Pick<ApiBackend, "actorId" | "versions"> },
+  version: number | null,
+): string {
   const { actorId, versions } = backend;
   return `${actorId.replaceAll("-", "")}:${version ?? versions.head(actorId)}`;
 }

@@ -2,6 +2,7 @@
  * The request context that API handlers receive, and helpers to parse parameters and send
  * responses.
  */
+import { assert } from "#base/errors.ts";
 import type { ApiBackend } from "../api-types.ts";
 import type { BodyReader } from "../body/body-reader.ts";
 import { Http2Response, type ApiMessage, type ApiResponse } from "./http-exchange.ts";
@@ -12,6 +13,10 @@ export interface ApiRequest {
   readonly message: ApiMessage;
   readonly response: ApiResponse;
   readonly url: URL;
+  /** The segments that the route's placeholders matched, still percent-encoded. See `pathParameter`. */
+  readonly segments: Readonly<Record<string, string>>;
+  /** The request's scoped token, or null if it has full access without one. */
+  readonly token: ApiToken | null;
   readonly backend: ApiBackend;
   readonly limits: ApiLimits;
   readonly bodies: BodyReader;
@@ -19,6 +24,11 @@ export interface ApiRequest {
   /** Called when a query returns its columns or fails, with the time since the request arrived. */
   readonly onQuery: (result: QueryResult, seconds: number) => void;
 }
+
+/** The part of a scoped token that the server needs. */
+export type ApiToken =
+  | { readonly scope: "admin" | "read" }
+  | { readonly scope: "app"; readonly app: string };
 
 /** Whether a query started successfully. */
 export type QueryResult = "success" | "error";
@@ -49,13 +59,6 @@ export interface ApiLimits {
   readonly lingerMs: number;
 }
 
-/** Returns the request method. Throws a 405 with an `Allow` header if it is not in `allowed`. */
-export function requireMethod(request: ApiRequest, ...allowed: string[]): string {
-  const method = request.message.method ?? "";
-  if (!allowed.includes(method)) throw new HttpProblem(405, "", { allow: allowed.join(",") });
-  return method;
-}
-
 /** Reads a query parameter in whole seconds and returns milliseconds. Throws a 400 if invalid. */
 export function secondsParameter(url: URL, name: string): number | undefined {
   const text = url.searchParams.get(name);
@@ -69,10 +72,16 @@ export function badParameter(name: string, reason = "invalid digit found in stri
   return new HttpProblem(400, `Failed to deserialize query string: ${name}: ${reason}`);
 }
 
-/** Percent-decodes a path segment. `what` names the segment in the error message. */
-export function decodePart(part: string, what: string): string {
+/** Returns the decoded segment for a `{name}` in the route's path. `what` names it in an error. */
+export function pathParameter(
+  { segments }: Pick<ApiRequest, "segments">,
+  name: string,
+  what: string,
+): string {
+  const segment = segments[name];
+  assert(segment !== undefined, "the route's path has no such placeholder");
   try {
-    return decodeURIComponent(part);
+    return decodeURIComponent(segment);
   } catch (error) {
     if (!(error instanceof URIError)) throw error;
     throw new HttpProblem(400, `${what} is not valid percent-encoding`);
@@ -93,7 +102,10 @@ export function sendJson(response: ApiResponse, status: number, value: unknown):
  * Writes to the response with backpressure, and aborts it if the client stops reading. Long data is
  * written in parts, and the drain timeout applies to each part.
  */
-export async function writeText(request: ApiRequest, text: string | Uint8Array): Promise<void> {
+export async function writeText(
+  request: Pick<ApiRequest, "response" | "limits">,
+  text: string | Uint8Array,
+): Promise<void> {
   if (text.length <= PART_LENGTH) return writePart(request, text);
   const bytes = typeof text === "string" ? Buffer.from(text) : text;
   for (let at = 0; at < bytes.length; at += PART_LENGTH) {
@@ -102,7 +114,7 @@ export async function writeText(request: ApiRequest, text: string | Uint8Array):
 }
 
 async function writePart(
-  { response, limits }: ApiRequest,
+  { response, limits }: Pick<ApiRequest, "response" | "limits">,
   part: string | Uint8Array,
 ): Promise<void> {
   if (response.destroyed || response.write(part)) return;

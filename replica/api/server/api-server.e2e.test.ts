@@ -12,6 +12,7 @@ import type { ApiBackend } from "../api-types.ts";
 import { ApiServer } from "./api-server.ts";
 import type { ReadableResponse } from "./http2-fixture.ts";
 import { SettingsSchema } from "#base/settings-schema.ts";
+import { REPLICA_ROUTES } from "../routes/replica-routes.ts";
 
 // Tests the API server's authentication, limits, and handling of slow or misbehaving clients.
 
@@ -67,6 +68,7 @@ test("the API listens on IPv6, and listen rejects with API_BIND if the port is i
   const api = await start({ server: { addresses: [{ host: "::1", port: 0 }] } });
   expect((await api.query("SELECT 1")).lines).toContainEqual({ row: [1, [1]] });
   const taken = new ApiServer({
+    routes: REPLICA_ROUTES,
     addresses: [{ host: "::1", port: api.port }],
     bearerToken: null,
     backend: {} as ApiBackend,
@@ -79,7 +81,11 @@ test("multiple addresses share the request counters, and none stays bound if one
   const hosts = ["127.0.0.1", "::1"];
   const addresses = hosts.map((host) => ({ host, port: 0 }));
   const options = { addresses, bearerToken: null, log: silentLog() };
-  const server = new ApiServer({ ...options, backend: { status: () => ({}) } as ApiBackend });
+  const server = new ApiServer({
+    routes: REPLICA_ROUTES,
+    ...options,
+    backend: { status: () => ({}) } as ApiBackend,
+  });
   const bound = await server.listen();
   onTestFinished(() => server.close());
   expect(bound.map(({ address }) => address)).toEqual(hosts);
@@ -92,6 +98,7 @@ test("multiple addresses share the request counters, and none stays bound if one
   const [port = 0] = await freePorts(1);
   const taken = { host: "::1", port: bound[1]?.port ?? 0 };
   const other = new ApiServer({
+    routes: REPLICA_ROUTES,
     ...options,
     addresses: [{ host: "127.0.0.1", port }, taken],
     backend: {} as ApiBackend,
@@ -103,6 +110,7 @@ test("multiple addresses share the request counters, and none stays bound if one
 test("connections over connectionsMax are closed while existing ones are still served", async () => {
   const backend: Partial<ApiBackend> = { status: () => ({}) };
   const server = new ApiServer({
+    routes: REPLICA_ROUTES,
     addresses: [{ host: "127.0.0.1", port: 0 }],
     connectionsMax: 1,
     bearerToken: null,
@@ -122,7 +130,7 @@ test("connections over connectionsMax are closed while existing ones are still s
 test("requests beyond 128 concurrent ones on a route get 503 until a slot is free", async () => {
   let release: () => void = () => undefined;
   const gate = new Promise<void>((resolve) => (release = resolve));
-  const backend: Partial<ApiBackend> = {
+  const backend: Partial<ApiFixture["backend"]> = {
     list: async () => {
       await gate;
       return [];
@@ -227,7 +235,7 @@ test.each([
   "the store error %s maps to status %i on the object and transaction routes",
   async (code, status) => {
     const fail = (): Promise<never> => Promise.reject(storeError(code, "injected error"));
-    const backend: Partial<ApiBackend> = { actorId: "a-b", get: fail, transact: fail };
+    const backend: Partial<ApiFixture["backend"]> = { actorId: "a-b", get: fail, transact: fail };
     const api = await start({ server: { backend: backend as ApiBackend } });
     const object = await api.json("GET", "/v1/apps/a");
     expect(object).toEqual({ status, body: { error: "injected error", code } });

@@ -1,6 +1,6 @@
 /**
- * The replica's HTTP API server. It serves Corrosion's endpoints and Patina's objects under
- * `/v1/{nodes,apps,hostnames,machines}`.
+ * The HTTP API server. It authenticates each request, and passes it to one of the routes that it was
+ * given.
  *
  * The API is not on the proxy's hot path, so it uses Node's built-in HTTP/1.1 and HTTP/2 servers.
  * Validation errors name the field and the allowed values. Requests over a route's concurrency
@@ -11,48 +11,27 @@ import type { RequestListener, Server } from "node:http";
 import { createServer as createSecureServer, type Server as SecureServer } from "node:https";
 import { Server as NetServer, type AddressInfo } from "node:net";
 import { errorText, PatinaError } from "#base/errors.ts";
-import { lazyImport } from "#base/lazy-import.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
 import { http } from "#base/node-http.ts";
 import type { ApiCertificate } from "./api-certificate.ts";
-import type { ApiTokens } from "../../../proxy/control/tokens/api-tokens.ts";
-import { confineToApp } from "../../../proxy/control/tokens/app-backend.ts";
-import { assertRouteAllowed } from "../../../proxy/control/tokens/route-access.ts";
-import type { TokenInfo } from "../../../proxy/control/tokens/token-documents.ts";
 import type { ApiBackend } from "../api-types.ts";
 import { BodyReader } from "../body/body-reader.ts";
 import { httpStatusOf } from "../errors.ts";
-import type { DashboardOptions } from "../../../proxy/table-builder/views/dashboard-backend.ts";
 import { HostGuard } from "./host-guard.ts";
 import type { ApiMessage, ApiResponse } from "./http-exchange.ts";
 import { Http2Connections } from "./http2-connections.ts";
-import { handleObject, OBJECT_KINDS } from "../../../proxy/control/objects/object-routes.ts";
-import { handleHealth, handleTableStats } from "../routes/state-routes.ts";
-import { handleQuery, handleTransaction } from "../routes/statement-routes.ts";
-import { handleSubscribe, handleSubscription, handleUpdates } from "../routes/stream-routes.ts";
-import { handleBlockList } from "../../../proxy/control/objects/block-list-routes.ts";
-import { handleRequests } from "../../../proxy/control/requests/request-routes.ts";
-import type { RequestStore } from "../../../proxy/control/requests/request-store.ts";
-import { handleTokens } from "../../../proxy/control/tokens/token-routes.ts";
-import type { UsageBackend } from "../../../proxy/usage/usage-types.ts";
-import { handleUsage } from "../../../proxy/control/usage/usage-routes.ts";
-import { handleWait } from "../routes/wait-route.ts";
 import {
-  requireMethod,
   sendJson,
   sendRejection,
   type ApiLimits,
   type ApiRequest,
   type ApiStats,
+  type ApiToken,
 } from "./api-request.ts";
 import { HttpProblem } from "./http-problem.ts";
-import type { CertificateBackend } from "../../../proxy/certificates/certificate-types.ts";
-import { handleCertificates } from "../../../proxy/control/certificates/certificate-routes.ts";
-
-const loadDashboardRoutes = lazyImport(
-  () => import("../../../proxy/control/dashboard/dashboard-routes.ts"),
-);
+import { assertRouteAllowed, withoutDatabase } from "./route-access.ts";
+import { RouteTable, type ApiRoute, type PathMatch } from "./route-table.ts";
 
 export interface ApiAddress {
   /** A hostname or an IP address. */
@@ -63,14 +42,26 @@ export interface ApiAddress {
   readonly fd?: number | undefined;
 }
 
-export interface ApiServerOptions {
+/** The parts of the API that the enclosing process supplies. */
+export interface ApiHandlers {
+  readonly routes: readonly ApiRoute[];
+  /**
+   * Returns the scoped token that has this secret, or null. It may abort `response` later, when the
+   * token is revoked. Without this function, only the bearer token is accepted.
+   */
+  readonly authenticate?: ((secret: string, response: ApiResponse) => ApiToken | null) | undefined;
+  /** Returns the handler of a request for a static page, which needs no token, or else null. */
+  readonly findPage?:
+    | ((message: ApiMessage) => ((response: ApiResponse) => Promise<void>) | null)
+    | undefined;
+}
+
+export interface ApiServerOptions extends ApiHandlers {
   readonly addresses: readonly ApiAddress[];
   /** Connection limit across all addresses. Excess connections are closed. Unlimited by default. */
   readonly connectionsMax?: number | undefined;
   /** The admin token for `Authorization: Bearer`. Null disables authentication. */
   readonly bearerToken: string | null;
-  /** Scoped tokens that are accepted in addition to `bearerToken`. */
-  readonly tokens?: ApiTokens | null;
   /** Hosts accepted in addition to this host's own names if no token is set. `*` allows any. */
   readonly allowedHosts?: readonly string[] | undefined;
   /** Name of this endpoint. A request for a different name gets 421. Unnamed by default. */
@@ -78,14 +69,6 @@ export interface ApiServerOptions {
   /** Certificate for HTTPS. Without one, which is the default, the API serves plain HTTP. */
   readonly certificate?: ApiCertificate | null;
   readonly backend: ApiBackend;
-  /** Returns the backend of `/v1/certificates`. Without it, those routes do not exist. */
-  readonly certificates?: (() => Promise<CertificateBackend>) | undefined;
-  /** Supplies the data of the dashboard's routes. Without it, those routes do not exist. */
-  readonly dashboardData?: DashboardOptions | undefined;
-  /** The recent slow and failed requests. Only an edge has them. */
-  readonly requests?: RequestStore | null;
-  /** Returns the backend of `/v1/usage` and `/v1/metrics/apps`, if the host counts usage. */
-  readonly usage?: (() => Promise<UsageBackend>) | undefined;
   readonly log: Logger;
   /** Optional callback that receives the time each query took to start. */
   readonly onQuery?: ApiRequest["onQuery"];
@@ -97,13 +80,15 @@ interface RequestTarget {
   readonly text: string;
   /** Shared between requests, so it must not be modified. */
   readonly url: URL;
-  readonly route: string | null;
+  readonly match: PathMatch | null;
 }
 
 export class ApiServer {
   readonly #options: ApiServerOptions;
   readonly #limits: ApiLimits;
+  readonly #routes: RouteTable;
   readonly #bodies: BodyReader;
+  readonly #appBackend: ApiBackend;
   /** Reads the bodies of app tokens, which have a lower size limit. */
   readonly #appBodies = new BodyReader(APP_BODY_BYTES_MAX);
   /** The listening servers, one per address. */
@@ -112,7 +97,7 @@ export class ApiServer {
   readonly #http2: Http2Connections[] = [];
   #isClosing = false;
   readonly #drops = new Repeats();
-  /** Requests in progress by route, or by app for app tokens. */
+  /** Requests in progress by pool of routes, or by app for app tokens. */
   readonly #activeByPool = new Map<string, number>();
   /** The last parsed request target. Writers usually request the same URL repeatedly. */
   #lastTarget: RequestTarget | null = null;
@@ -129,6 +114,8 @@ export class ApiServer {
   constructor(options: ApiServerOptions) {
     this.#options = options;
     this.#limits = { ...DEFAULT_LIMITS, ...options.limits };
+    this.#routes = new RouteTable(options.routes);
+    this.#appBackend = withoutDatabase(options.backend);
     this.#bodies = new BodyReader(this.#limits.bodyBytesMax);
   }
 
@@ -247,54 +234,50 @@ export class ApiServer {
     this.stats.requests++;
     let pool: string | null = null;
     try {
-      const pagePath = pagePathOf(message);
-      if (pagePath !== null) {
+      const page = this.#options.findPage?.(message);
+      if (page) {
         guard?.check(message);
-        const { handlePage } = await loadPageRoute();
-        return await handlePage(message, response, pagePath);
+        return await page(response);
       }
       const token = this.#authenticate(message, response);
       this.#checkEndpointName(message.headers[ENDPOINT_NAME]);
-      const { url, route } = this.#targetOf(message.url ?? "/");
+      const { url, match } = this.#targetOf(message.url ?? "/");
       guard?.check(message);
-      if (token !== null) assertRouteAllowed(token.scope, message.method ?? "", url);
-      if (route === null) throw new HttpProblem(404, "");
+      const method = message.method ?? "";
+      const route = match?.routes.find((one) => one.method === method);
+      if (token !== null) assertRouteAllowed(token.scope, route, { method, url });
+      if (match === null) throw new HttpProblem(404, "");
+      if (route === undefined) {
+        throw new HttpProblem(405, "", { allow: match.routes.map((one) => one.method).join(",") });
+      }
       pool = this.#admit(route, token);
-      const { tokens = null, onQuery = () => undefined } = this.#options;
-      const [limits, { stats }] = [this.#limits, this];
-      const [backend, bodies] =
-        token?.scope === "app"
-          ? [confineToApp(this.#options.backend, token), this.#appBodies]
-          : [this.#options.backend, this.#bodies];
-      const request = { message, response, url, backend, limits, bodies, stats, onQuery };
-      const { certificates } = this.#options;
-      if (route === "tokens") await handleTokens(request, tokens);
-      else if (DASHBOARD_ROUTE.test(url.pathname)) await this.#serveDashboardData(request, token);
-      else if (route === "requests") handleRequests(request, this.#options.requests ?? null, token);
-      else if (route === "usage") await handleUsage(request, token, this.#options.usage);
-      else if (route !== "certificates" || !certificates) await dispatch(request, route);
-      else await handleCertificates(request, await certificates());
+      const isAppToken = token?.scope === "app";
+      await route.handle({
+        message,
+        response,
+        url,
+        segments: match.segments,
+        token,
+        backend: isAppToken ? this.#appBackend : this.#options.backend,
+        bodies: isAppToken ? this.#appBodies : this.#bodies,
+        limits: this.#limits,
+        stats: this.stats,
+        onQuery: this.#options.onQuery ?? (() => undefined),
+      });
     } catch (error) {
-      this.#answerFailure(response, error);
+      this.#sendFailure(response, error);
     } finally {
       if (pool !== null) this.#activeByPool.set(pool, (this.#activeByPool.get(pool) ?? 1) - 1);
     }
   }
 
-  async #serveDashboardData(request: ApiRequest, token: TokenInfo | null): Promise<void> {
-    const { dashboardData, bearerToken } = this.#options;
-    if (dashboardData === undefined) throw new HttpProblem(404, "");
-    const { handleDashboard } = await loadDashboardRoutes();
-    await handleDashboard(request, dashboardData, { token, hasAuth: bearerToken !== null });
-  }
-
   /** Counts a request against its concurrency limit and returns the counter's key. Throws a 503. */
-  #admit(route: string, token: TokenInfo | null): string {
+  #admit(route: ApiRoute, token: ApiToken | null): string {
     // Each app has its own limit, so that it cannot lock out the operator or other apps.
     const [pool, activeMax] =
       token?.scope === "app"
         ? [`the tokens of app ${token.app}`, CONCURRENT_MAX_PER_APP]
-        : [route, CONCURRENT_MAX_BY_ROUTE.get(route) ?? CONCURRENT_MAX];
+        : [route.pool ?? route.path.split("/")[2] ?? "", route.concurrentMax ?? CONCURRENT_MAX];
     const active = this.#activeByPool.get(pool) ?? 0;
     if (active >= activeMax) {
       this.stats.shed++;
@@ -308,22 +291,18 @@ export class ApiServer {
   #targetOf(text: string): RequestTarget {
     if (this.#lastTarget?.text === text) return this.#lastTarget;
     const url = requestUrl(text);
-    return (this.#lastTarget = { text, url, route: routeOf(url.pathname) });
+    return (this.#lastTarget = { text, url, match: this.#routes.match(url.pathname) });
   }
 
   /** Returns the request's scoped token, or null if it has full access without one. Throws a 401. */
-  #authenticate(message: ApiMessage, response: ApiResponse): TokenInfo | null {
-    const { bearerToken, tokens } = this.#options;
+  #authenticate(message: ApiMessage, response: ApiResponse): ApiToken | null {
+    const { bearerToken, authenticate } = this.#options;
     if (bearerToken === null) return null;
     const header = message.headers.authorization ?? "";
     const [given, wanted] = [Buffer.from(header), Buffer.from(`Bearer ${bearerToken}`)];
     if (given.length === wanted.length && timingSafeEqual(given, wanted)) return null;
-    const token = header.startsWith("Bearer ") ? tokens?.find(header.slice(7)) : null;
-    if (!tokens || !token) throw new HttpProblem(401, "");
-    response.once(
-      "close",
-      tokens.watch(token, () => response.destroy()),
-    );
+    const token = header.startsWith("Bearer ") ? authenticate?.(header.slice(7), response) : null;
+    if (!token) throw new HttpProblem(401, "");
     return token;
   }
 
@@ -336,7 +315,7 @@ export class ApiServer {
     if (wanted !== (this.#options.endpointName ?? null)) throw new HttpProblem(421, "");
   }
 
-  #answerFailure(response: ApiResponse, error: unknown): void {
+  #sendFailure(response: ApiResponse, error: unknown): void {
     if (isClientDisconnect(error) || response.headersSent || response.destroyed) {
       this.stats.gone++;
       // The client has disconnected or the status is already sent, so abort to signal the failure.
@@ -357,51 +336,9 @@ export class ApiServer {
   }
 }
 
-async function dispatch(request: ApiRequest, route: string): Promise<void> {
-  switch (route) {
-    case "transactions":
-      return handleTransaction(request);
-    case "queries":
-      return handleQuery(request);
-    case "subscriptions":
-      return handleSubscribe(request);
-    case "subscriptions/id":
-      return handleSubscription(request);
-    case "updates":
-      return handleUpdates(request);
-    case "table_stats":
-      return handleTableStats(request);
-    case "health":
-      return handleHealth(request);
-    case "blocklist":
-      return handleBlockList(request);
-    case "wait":
-      return handleWait(request);
-    case "machines/drain":
-      return handleObject(request, "machines");
-    case "status":
-      requireMethod(request, "GET");
-      return sendJson(request.response, 200, request.backend.status());
-    default: {
-      const kind = OBJECT_KINDS.find((one) => one === route);
-      if (kind === undefined) throw new HttpProblem(404, "");
-      return handleObject(request, kind);
-    }
-  }
-}
-
 /** Returns whether the error means that the client disconnected during its request. */
 function isClientDisconnect(error: unknown): boolean {
   return error instanceof Error && "code" in error && DISCONNECT_CODES.has(error.code);
-}
-
-/**
- * Returns the path of a request for the dashboard's static files, or null for any other request.
- * The root path leads there only in a browser.
- */
-function pagePathOf({ url = "", headers }: ApiMessage): string | null {
-  if (url === "/") return headers.accept?.includes("text/html") ? url : null;
-  return /^\/dashboard(?:\/[^?]*)?(?=$|\?)/.exec(url)?.[0] ?? null;
 }
 
 function requestUrl(target: string): URL {
@@ -410,26 +347,6 @@ function requestUrl(target: string): URL {
   return url;
 }
 
-/**
- * Returns the route name under which a path is counted and limited, or null for an unknown path.
- */
-function routeOf(path: string): string | null {
-  const [, version, route = "", ...rest] = path.split("/");
-  if (version !== "v1") return null;
-  if (DASHBOARD_ROUTE.test(path)) return route === "apps" ? "apps/detail" : route;
-  // Drains take long, so they must not use up the limit of the other requests for machines.
-  if (route === "machines" && rest[1] === "drain") return "machines/drain";
-  if (OBJECT_KINDS.some((kind) => kind === route)) return route;
-  if (rest.length === 1 && route === "subscriptions") return "subscriptions/id";
-  if (rest.length <= 1 && route === "tokens") return "tokens";
-  if (route === "certificates") return route;
-  if (rest.length <= 1 && route === "requests") return route;
-  if (path === "/v1/usage" || path === "/v1/metrics/apps") return "usage";
-  if (rest.length === 1 && route === "updates") return "updates";
-  return rest.length === 0 && PLAIN_ROUTES.has(route) ? route : null;
-}
-
-const loadPageRoute = lazyImport(() => import("../../../proxy/control/dashboard/page-route.ts"));
 /** Error codes for a client disconnect in HTTP/1.1 and HTTP/2. */
 const DISCONNECT_CODES: ReadonlySet<unknown> = new Set([
   "ECONNRESET",
@@ -437,20 +354,10 @@ const DISCONNECT_CODES: ReadonlySet<unknown> = new Set([
 ]);
 const ALPNProtocols = ["h2", "http/1.1", "http/1.0"];
 const ENDPOINT_NAME = "x-corrosion-requested-endpoint-name";
-const PLAIN_ROUTES: ReadonlySet<string> = new Set(
-  "transactions queries subscriptions table_stats health status wait blocklist".split(" "),
-);
-const DASHBOARD_ROUTE =
-  /^\/v1\/(?:whoami|search|explain|fleet|history|stalls|quarantine(?:\/[^/]+\/release)?|apps\/[^/]+\/(?:detail|machines|traffic))$/;
-/** Maximum concurrent requests per route, the same as in Corrosion. */
+/** Maximum concurrent requests per pool of routes, the same as in Corrosion. */
 const CONCURRENT_MAX = 128;
 const CONCURRENT_MAX_PER_APP = 32;
 const APP_BODY_BYTES_MAX = 1024 * 1024;
-/** Routes for which Corrosion has a lower limit. */
-const CONCURRENT_MAX_BY_ROUTE: ReadonlyMap<string, number> = new Map([
-  ["table_stats", 4],
-  ["health", 4],
-]);
 const CLOSE_LIMIT_MS = 2_000;
 /** Grace period at shutdown for requests that were already in transit. */
 const GRACE_MS = 250;

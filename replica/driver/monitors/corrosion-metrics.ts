@@ -11,7 +11,7 @@ import type { PlumtreeStats } from "../../core/broadcast/plumtree-types.ts";
 import type { BroadcastStats } from "../../core/broadcast/types.ts";
 import type { ReplicaCore } from "../../core/replica-core.ts";
 import type { ApplyQueueStats } from "../../core/replica-stats.ts";
-import type { OpenApi } from "../../api/open-api.ts";
+import type { ReplicaApi } from "../../api/replica-api.ts";
 import type { ZstdStats } from "../compression/zstd.ts";
 import type { MeteredTransport } from "../standalone-transport.ts";
 import type { ReplicaDriver } from "../replica-driver.ts";
@@ -22,7 +22,7 @@ export interface CorrosionFigures {
   readonly core: ReplicaCore;
   readonly driver: ReplicaDriver;
   readonly transport: MeteredTransport;
-  readonly api: OpenApi;
+  readonly api: ReplicaApi;
   readonly store: StoreStats;
   readonly inbox: ApplyQueueStats & { readonly dropped: number };
   readonly queue: ApplyQueueStats;
@@ -112,12 +112,12 @@ export const CORROSION_METRICS: readonly CorrosionMetric[] = [
   counter(
     "corro.api.connection.count",
     "Transaction requests received.",
-    only({ protocol: "http" }, ({ api }) => api.server.stats.transactions),
+    only({ protocol: "http" }, ({ api }) => api.server?.stats.transactions ?? 0),
   ),
   counter(
     "corro.api.queries.count",
     "Query requests received.",
-    ({ api }) => api.server.stats.queries,
+    ({ api }) => api.server?.stats.queries ?? 0,
   ),
   gauge("corro.api.active.streams", "Open streaming responses.", [
     [{ source: "queries", protocol: "http" }, ({ api }) => api.queries.stats.open],

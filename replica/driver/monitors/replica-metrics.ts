@@ -10,7 +10,7 @@ import { ntp64ToUnixMs } from "../../core/hlc.ts";
 import type { ReplicaCore } from "../../core/replica-core.ts";
 import { PATINA_METRICS } from "../../metrics.ts";
 import type { ActorId } from "../../types.ts";
-import type { OpenApi } from "../../api/open-api.ts";
+import type { ReplicaApi } from "../../api/replica-api.ts";
 import type { QueryResult } from "../../api/server/api-request.ts";
 import {
   CORROSION_HISTOGRAMS,
@@ -20,7 +20,6 @@ import {
 } from "./corrosion-metrics.ts";
 import type { MeteredTransport } from "../standalone-transport.ts";
 import type { CertificateWatch } from "../certificates/certificate-watch.ts";
-import type { CheckFigures } from "../../../proxy/control/checks/check-runner.ts";
 import type { ReplicaDriver } from "../replica-driver.ts";
 import type { StoreStats } from "../../store/store.ts";
 
@@ -28,11 +27,10 @@ export interface ReplicaMetricSources {
   readonly core: ReplicaCore;
   readonly driver: ReplicaDriver;
   readonly transport: MeteredTransport;
-  readonly api: OpenApi;
+  readonly api: ReplicaApi;
   readonly databasePath: string;
   /** The certificate watcher, or null if no certificates are watched. */
   readonly certificates: Pick<CertificateWatch, "first"> | null;
-  readonly checks: CheckFigures;
 }
 
 export class ReplicaMetrics {
@@ -150,14 +148,10 @@ export function coreCorrosionFigures(
 }
 
 function replicaFigures(sources: ReplicaMetricSources): Record<string, number> {
-  const { core, driver, transport, api, checks } = sources;
+  const { core, driver, transport, api } = sources;
+  const { requests = 0, refused = 0, shed = 0 } = api.server?.stats ?? {};
   return {
     ...coreFigures(core),
-    health_checks: checks.checks,
-    health_critical_checks: checks.critical,
-    health_passes_total: checks.passed,
-    health_failures_total: checks.failed,
-    health_changes_total: checks.written,
     sync_streams: driver.syncStreams,
     hostile_packets_total:
       driver.stats.badPackets + driver.stats.badFrames + driver.syncStats.badFrames,
@@ -173,8 +167,8 @@ function replicaFigures(sources: ReplicaMetricSources): Record<string, number> {
     quic_received_bytes_total: transport.stats.bytesReceived,
     quic_dials_failed_total: transport.stats.dialsFailed,
     quic_datagrams_dropped_total: transport.stats.datagramsDropped,
-    api_requests_total: api.server.stats.requests,
-    api_refused_total: api.server.stats.refused + api.server.stats.shed,
+    api_requests_total: requests,
+    api_refused_total: refused + shed,
   };
 }
 

@@ -9,7 +9,7 @@ import { readTime } from "../../../../bin/commands/history.ts";
 import { ApiTokens } from "../../tokens/api-tokens.ts";
 import { ApiFixture } from "../../../../replica/api/api-fixture.ts";
 import type { AppSearch } from "../../../table-builder/views/dashboard-types.ts";
-import type { EdgeQuery } from "../../../../replica/replica.ts";
+import type { EdgeQuery } from "../../../table-builder/edge-query.ts";
 import { RoutingTable } from "../../../../routing/routing-table.ts";
 import { machineRows, rowsEvent, settingsRow } from "../../../../routing/rows-fixture.ts";
 import { callPatina } from "../../../../tests/command-fixture.ts";

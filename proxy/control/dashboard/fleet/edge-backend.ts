@@ -8,7 +8,7 @@ import type {
   TypedRequest,
 } from "../../../table-builder/views/dashboard-backend.ts";
 import type * as Api from "../../../table-builder/views/dashboard-types.ts";
-import type { EdgeQuery } from "../../../../replica/replica.ts";
+import type { EdgeQuery } from "../../../table-builder/edge-query.ts";
 import type { HostView } from "../../../../routing/table/table-inspector.ts";
 import type { SettingsView } from "../../../table-builder/views/table-views.ts";
 import { readRequest } from "../../../table-builder/views/typed-request.ts";

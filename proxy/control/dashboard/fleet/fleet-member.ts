@@ -8,12 +8,13 @@ import { lazyImport } from "#base/lazy-import.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricSlots } from "#base/metric-slots.ts";
 import type { DashboardBackend } from "../../../table-builder/views/dashboard-backend.ts";
-import type { EdgeQuery, Replica } from "../../../../replica/replica.ts";
+import type { Replica } from "../../../../replica/replica.ts";
 import { ThreadBus } from "../../../certificates/thread-bus.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
 import type { UsagePlan } from "../../../usage/usage-layout.ts";
 import type { Peer } from "./report-exchange.ts";
 import { STEP_MS, TrafficSampler } from "./traffic-sampler.ts";
+import type { EdgeQuery } from "../../../table-builder/edge-query.ts";
 
 export interface FleetMemberOptions {
   readonly config: PatinaConfig;

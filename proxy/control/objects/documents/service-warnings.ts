@@ -13,10 +13,10 @@ import type {
   MachineDocument,
   ObjectKind,
 } from "../../../../replica/store/write/objects.ts";
-import type { ApiBackend } from "../../../../replica/api/api-types.ts";
+import type { ObjectBackend } from "../object-backend.ts";
 import { isHttpService } from "./document-warnings.ts";
 
-type Backend = Pick<ApiBackend, "get" | "list">;
+type Backend = Pick<ObjectBackend, "get" | "list">;
 type Machine = Pick<MachineDocument, "id" | "services">;
 
 /** Returns service selection warnings for a document. Each starts with the field to change. */

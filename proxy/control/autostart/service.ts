@@ -1,0 +1,22 @@
+/** Starts and stops machines on demand. The global cluster has no machines, so it does not run this. */
+import { CHECKS_SERVICE } from "../checks/service.ts";
+import type { ControlService } from "../service.ts";
+import { AutostartDriver } from "./autostart-driver.ts";
+
+export const AUTOSTART_SERVICE: ControlService<AutostartDriver> = {
+  name: "autostart",
+  start({ config, cluster, replica, shared, queryEdge, log, metrics, find }) {
+    const checks = find(CHECKS_SERVICE);
+    if (cluster === "global" || checks === null) return null;
+    return new AutostartDriver({
+      config: config.autostart,
+      node: config.replica.node,
+      replica,
+      checks: checks.runner,
+      cells: shared.cells,
+      askTable: queryEdge,
+      log,
+      metrics,
+    });
+  },
+};

@@ -1,0 +1,56 @@
+/** Runs the health checks of this host's machines, and reports their metrics. */
+import type { MetricWriter } from "#base/metric-slots.ts";
+import { machineHostTest } from "../../table-builder/guards.ts";
+import type { ControlService } from "../service.ts";
+import { CheckClient } from "./check-client.ts";
+import { CheckRunner } from "./check-runner.ts";
+
+export const CHECKS_SERVICE: ControlService<{ readonly runner: CheckRunner }> = {
+  name: "checks",
+  start({ config, mode, replica, log, metrics }) {
+    const client = new CheckClient({ proxy: config.proxy, isEdge: mode === "edge", log });
+    const runner = new CheckRunner({
+      store: replica.store,
+      write: (statements) => replica.publish(statements),
+      probeHttp: (probe, signal) => client.run(probe, signal),
+      isMachineHost: machineHostTest(config.routing),
+      log,
+    });
+    runner.refresh();
+    replica.onTransaction(() => runner.refresh());
+    const timers = [
+      // After a restore, this host's rows can also arrive from peers.
+      setInterval(() => runner.refresh(), RELOAD_PERIOD_MS),
+      setInterval(metricsReporter(runner, metrics), METRICS_PERIOD_MS),
+    ];
+    return {
+      runner,
+      stop() {
+        for (const timer of timers) clearInterval(timer);
+        runner.stop();
+      },
+    };
+  },
+};
+
+/** Returns a function that copies the runner's current figures to the metrics. */
+function metricsReporter(runner: CheckRunner, metrics: MetricWriter): () => void {
+  const checks = metrics.gauge("patina_health_checks");
+  const critical = metrics.gauge("patina_health_critical_checks");
+  const passes = metrics.counter("patina_health_passes_total");
+  const failures = metrics.counter("patina_health_failures_total");
+  const changes = metrics.counter("patina_health_changes_total");
+  let before = runner.figures;
+  return () => {
+    const now = runner.figures;
+    checks.set(now.checks);
+    critical.set(now.critical);
+    passes.add(now.passed - before.passed);
+    failures.add(now.failed - before.failed);
+    changes.add(now.written - before.written);
+    before = now;
+  };
+}
+
+const RELOAD_PERIOD_MS = 60_000;
+const METRICS_PERIOD_MS = 1_000;

@@ -1,0 +1,71 @@
+/** Starts and stops a list of control services, and connects their routes to the replica's API. */
+import { assert } from "#base/errors.ts";
+import type { ApiHandlers } from "../../replica/api/server/api-server.ts";
+import { HttpProblem } from "../../replica/api/server/http-problem.ts";
+import type { ApiRoute } from "../../replica/api/server/route-table.ts";
+import type { ControlContext, ControlService, ServiceHooks, ServiceRequest } from "./service.ts";
+
+export class ControlPlane {
+  /** The instance of each service that has been started, or null if it does not run on this host. */
+  readonly #instances = new Map<ControlService, ServiceHooks | null>();
+
+  /**
+   * Starts the services in order. The API starts to listen after the last service that has routes, so
+   * that the services after it do not delay the API. On failure, stops the services and rejects.
+   */
+  async start(
+    services: readonly ControlService[],
+    host: Omit<ControlContext, "find">,
+  ): Promise<void> {
+    const context: ControlContext = { ...host, find: (service) => this.find(service) };
+    const startAll = async (some: readonly ControlService[]): Promise<void> => {
+      for (const service of some) this.#instances.set(service, await service.start(context));
+    };
+    const apiCount = services.findLastIndex(({ routes }) => routes !== undefined) + 1;
+    try {
+      await startAll(services.slice(0, apiCount));
+      await host.replica.listen(apiHandlersOf(this.#instances));
+      await startAll(services.slice(apiCount));
+    } catch (error) {
+      await this.stop({ leave: false });
+      throw error;
+    }
+  }
+
+  /** Returns a service's instance, or null if it does not run on this host. */
+  find<State extends object>(service: ControlService<State>): State | null {
+    const instance = this.#instances.get(service);
+    assert(instance !== undefined, `the service ${service.name} must be earlier in the list`);
+    return instance as State | null;
+  }
+
+  /** Stops the services in reverse order, without letting a slow one delay the others. */
+  async stop(options: { readonly leave: boolean }): Promise<void> {
+    const instances = [...this.#instances.values()].reverse();
+    await Promise.all(instances.map(async (instance) => await instance?.stop?.(options)));
+  }
+}
+
+/** Returns the routes of the services, bound to their instances, and the hooks of those instances. */
+export function apiHandlersOf(
+  instances: ReadonlyMap<ControlService, ServiceHooks | null>,
+): ApiHandlers {
+  const routes = [...instances].flatMap(([service, instance]) =>
+    (service.routes ?? []).map((route): ApiRoute => ({
+      ...route,
+      handle: (request) => {
+        if (instance === null) throw new HttpProblem(404, "");
+        // Every token comes from the `authenticate` hook of the tokens service.
+        return route.handle(request as ServiceRequest, instance);
+      },
+    })),
+  );
+  const hookOf = <Name extends "authenticate" | "findPage">(name: Name): ServiceHooks[Name] => {
+    const hooks = [...instances.values()].flatMap((instance) =>
+      instance?.[name] ? [instance] : [],
+    );
+    assert(hooks.length <= 1, `more than one service supplies ${name}`);
+    return hooks[0]?.[name];
+  };
+  return { routes, authenticate: hookOf("authenticate"), findPage: hookOf("findPage") };
+}

@@ -1,0 +1,48 @@
+/** Serves the dashboard's page and its data, and makes an edge report its state to other edges. */
+import { lazyImport } from "#base/lazy-import.ts";
+import type { ApiHandlers } from "../../../replica/api/server/api-server.ts";
+import type { ControlService } from "../service.ts";
+import { DASHBOARD_ROUTES, type DashboardState } from "./dashboard-routes.ts";
+import { FleetMember, relayForGlobalCluster } from "./fleet/fleet-member.ts";
+
+const loadPageRoute = lazyImport(() => import("./page-route.ts"));
+
+/** Matches the requests for static files. The root path leads to the page only in a browser. */
+export const findPage: NonNullable<ApiHandlers["findPage"]> = (message) => {
+  const { url = "", headers } = message;
+  const isRoot = url === "/" && headers.accept?.includes("text/html") === true;
+  const path = isRoot ? url : /^\/dashboard(?:\/[^?]*)?(?=$|\?)/.exec(url)?.[0];
+  if (path === undefined) return null;
+  return async (response) => await (await loadPageRoute()).handlePage(message, response, path);
+};
+
+export const DASHBOARD_SERVICE: ControlService<DashboardState> = {
+  name: "dashboard",
+  routes: DASHBOARD_ROUTES,
+  start({ config, mode, cluster, stateFolder, replica, shared, queryEdge, log }) {
+    const { node, region } = config.replica;
+    const common = { findPage, hasAuth: config.api.authz?.["bearer-token"] !== undefined };
+    if (cluster === "global") {
+      const stop = mode === "edge" ? relayForGlobalCluster(config, replica) : () => undefined;
+      return { ...common, data: null, stop };
+    }
+    if (mode !== "edge") {
+      return { ...common, data: { host: { node, region, kind: "worker" }, backend: null } };
+    }
+    const { metrics, usage } = shared;
+    const member = new FleetMember({
+      config,
+      stateFolder,
+      replica,
+      metrics,
+      usage,
+      ask: queryEdge,
+      log,
+    });
+    return {
+      ...common,
+      data: { host: { node, region, kind: "edge" }, backend: () => member.backend() },
+      stop: () => member.stop(),
+    };
+  },
+};

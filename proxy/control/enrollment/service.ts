@@ -1,0 +1,11 @@
+/** Admits hosts and renews gossip certificates. The regional replica does so for both clusters. */
+import type { ControlService } from "../service.ts";
+
+export const ENROLLMENT_SERVICE: ControlService = {
+  name: "enrollment",
+  async start({ config, cluster, replica, log }) {
+    if (cluster === "global" || (config.signer ?? config.renewal) === undefined) return null;
+    const { startEnrollment } = await import("./enrollment.ts");
+    return await startEnrollment({ config, replica, log });
+  },
+};

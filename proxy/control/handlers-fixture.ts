@@ -1,0 +1,38 @@
+/** Test fixture: the routes of the control services, on parts that a test supplies. */
+import type { ApiHandlers } from "../../replica/api/server/api-server.ts";
+import type { DashboardOptions } from "../table-builder/views/dashboard-backend.ts";
+import type { UsageBackend } from "../usage/usage-types.ts";
+import { apiHandlersOf } from "./control-plane.ts";
+import { DASHBOARD_SERVICE, findPage } from "./dashboard/service.ts";
+import type { ObjectBackend } from "./objects/object-backend.ts";
+import { OBJECTS_SERVICE } from "./objects/service.ts";
+import type { RequestStore } from "./requests/request-store.ts";
+import { REQUESTS_SERVICE } from "./requests/service.ts";
+import type { ControlService } from "./service.ts";
+import { SERVICES } from "./services.ts";
+import type { ApiTokens } from "./tokens/api-tokens.ts";
+import { acceptTokens, TOKENS_SERVICE } from "./tokens/service.ts";
+import { USAGE_SERVICE } from "./usage/service.ts";
+
+export interface ServiceParts {
+  readonly bearerToken?: string | null;
+  readonly tokens?: ApiTokens;
+  readonly dashboardData?: DashboardOptions;
+  readonly requests?: RequestStore;
+  readonly usage?: () => Promise<UsageBackend>;
+}
+
+/** Returns the handlers of all services. The routes of services that are not set up here return 404. */
+export function serviceHandlers(backend: ObjectBackend, parts: ServiceParts): ApiHandlers {
+  const { bearerToken = null, tokens = null, dashboardData: data = null } = parts;
+  return apiHandlersOf(
+    new Map<ControlService, object | null>([
+      ...SERVICES.map((service) => [service, null] as const),
+      [OBJECTS_SERVICE, { publisher: { backend } }],
+      [TOKENS_SERVICE, acceptTokens(tokens)],
+      [DASHBOARD_SERVICE, { data, hasAuth: bearerToken !== null, findPage }],
+      [REQUESTS_SERVICE, { store: parts.requests ?? null }],
+      [USAGE_SERVICE, { loadBackend: parts.usage ?? null }],
+    ]),
+  );
+}

@@ -1,0 +1,138 @@
+/**
+ * Reads and writes apps, hostnames, machines and nodes in the store. Each commit is reported to the
+ * replica in the same event-loop iteration in which the store responds.
+ */
+import { PatinaError } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import { patchSettingsColumn, type SettingsPatch } from "#base/settings-patch.ts";
+import type { SettingsSchema } from "#base/settings-schema.ts";
+import type { ApiBackend } from "../../../replica/api/api-types.ts";
+import { storeError } from "../../../replica/store/errors.ts";
+import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
+import type {
+  DocumentByKind,
+  ListRequest,
+  ObjectKind,
+  StoredObject,
+} from "../../../replica/store/write/objects.ts";
+import type {
+  ObjectAction,
+  WriteConditions,
+} from "../../../replica/store/write/write-conditions.ts";
+import type { ActorId, LocalCommit } from "../../../replica/types.ts";
+import type { DrainResult } from "./drain/machine-drains.ts";
+
+/** Result of a put or delete. `version` is the version it created, or null if nothing changed. */
+export interface ObjectWriteResult {
+  readonly version: number | null;
+  /** For a delete or an action, whether the object existed. */
+  readonly existed: boolean;
+}
+
+/** Operations on objects. Any of them may reject with a store `PatinaError`. */
+export interface ObjectBackend extends Pick<ApiBackend, "actorId" | "versions"> {
+  /** Defines the settings that apps can have. */
+  readonly settings: SettingsSchema;
+  put<Kind extends ObjectKind>(
+    kind: Kind,
+    document: DocumentByKind[Kind],
+    conditions?: WriteConditions,
+  ): Promise<ObjectWriteResult>;
+  patchApp(id: string, patch: SettingsPatch): Promise<ObjectWriteResult>;
+  remove(kind: ObjectKind, id: string, conditions?: WriteConditions): Promise<ObjectWriteResult>;
+  act(action: ObjectAction, conditions?: WriteConditions): Promise<ObjectWriteResult>;
+  /**
+   * Waits for the requests to a cordoned machine (one that is closed to new requests) to finish.
+   * See `MachineDrains.wait`.
+   */
+  drain(machineId: string, signal: AbortSignal): Promise<DrainResult>;
+  get<Kind extends ObjectKind>(kind: Kind, id: string): Promise<StoredObject<Kind> | null>;
+  list<Kind extends ObjectKind>(
+    kind: Kind,
+    request: ListRequest,
+  ): Promise<readonly StoredObject<Kind>[]>;
+}
+
+export interface ObjectBackendOptions extends Pick<
+  ObjectBackend,
+  "settings" | "versions" | "drain"
+> {
+  readonly store: StoreClient;
+  /** Returns whether this host must not take over the objects of the host with this actor ID. */
+  readonly isProtectedOwner: (actorId: ActorId) => boolean;
+  /** Receives an alert for each rejected claim to a port that another app has. */
+  readonly log?: Logger;
+  /** Called for each commit, in version order. Must not throw. */
+  readonly onCommit: (commit: LocalCommit) => void;
+  /** Called after a write that may have changed this host's machines or their checks. */
+  readonly onMachines?: () => void;
+  /** Returns a new NTP64 timestamp from the replica's hybrid logical clock. */
+  readonly stamp: () => bigint;
+}
+
+export function createObjectBackend(options: ObjectBackendOptions): ObjectBackend {
+  const { store, stamp } = options;
+  const reportCommit = (commit: LocalCommit | null): number | null => {
+    if (commit !== null) options.onCommit(commit);
+    return commit?.version ?? null;
+  };
+  const checkTakeOver = async (owner: string): Promise<void> => {
+    const node = await store.getObject("nodes", owner);
+    if (node === null || !options.isProtectedOwner(node.actorId.toLowerCase())) return;
+    const text =
+      `node ${owner} is up, so routing.owner_writes_only protects its objects; send the request` +
+      " to that node, stop it, or set routing.take_over_live_owners on this host";
+    throw storeError("STORE_OWNER", text);
+  };
+  const reportPortConflict = (error: unknown): never => {
+    if (error instanceof PatinaError && error.details["port"] !== undefined)
+      options.log?.error("port-conflict", error.message, error.details);
+    throw error;
+  };
+  return {
+    actorId: store.actorId,
+    versions: options.versions,
+    drain: options.drain,
+    act: async (action, conditions) => {
+      if (conditions?.takeOverFrom !== undefined) await checkTakeOver(conditions.takeOverFrom);
+      const { commit, existed } = await store.actOnObject(action, stamp(), conditions);
+      return { version: reportCommit(commit), existed };
+    },
+    settings: options.settings,
+    put: async (kind, document, conditions) => {
+      if (conditions?.takeOverFrom !== undefined) await checkTakeOver(conditions.takeOverFrom);
+      const putting = store.putObject(kind, document, stamp(), conditions);
+      const version = reportCommit(
+        await (kind === "hostnames" ? putting.catch(reportPortConflict) : putting),
+      );
+      // Check definitions can change without creating a version.
+      if (kind === "machines") options.onMachines?.();
+      return { version, existed: true };
+    },
+    patchApp: async (id, patch) => {
+      // The store has no settings schema, so the patch is applied here. It is applied again if
+      // another write changed the settings in the meantime.
+      for (;;) {
+        const before = (await store.getObject("apps", id))?.settings ?? null;
+        const after = patchSettingsColumn(options.settings, before, patch);
+        if (!after.ok) throw storeError("STORE_OBJECT", after.error);
+        const { commit, result } = await store.patchApp(
+          id,
+          { before, after: after.value },
+          stamp(),
+        );
+        if (result !== "stale")
+          return { version: reportCommit(commit), existed: result === "written" };
+      }
+    },
+    remove: async (kind, id, conditions) => {
+      if (conditions?.takeOverFrom !== undefined) await checkTakeOver(conditions.takeOverFrom);
+      const { commit, existed } = await store.deleteObject(kind, id, stamp(), conditions);
+      const version = reportCommit(commit);
+      if (kind === "machines") options.onMachines?.();
+      return { version, existed };
+    },
+    get: (kind, id) => store.getObject(kind, id),
+    list: (kind, request) => store.listObjects(kind, request),
+  };
+}

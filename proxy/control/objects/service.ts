@@ -1,0 +1,81 @@
+/** Publishes this host's apps, hostnames and machines, and serves the routes for all objects. */
+import { APP_SETTINGS } from "../../filters/settings.ts";
+import { machineHostTest } from "../../table-builder/guards.ts";
+import { CHECKS_SERVICE } from "../checks/service.ts";
+import type { ControlService, ServiceRoute } from "../service.ts";
+import { confineToApp } from "../tokens/app-backend.ts";
+import { ACTION_ROUTES } from "./action-routes.ts";
+import { BLOCK_LIST_ROUTES } from "./block-list-routes.ts";
+import { MachineDrains } from "./drain/machine-drains.ts";
+import { createLookup, NameResolver } from "./name-resolver.ts";
+import { createObjectBackend } from "./object-backend.ts";
+import type { ObjectRoute } from "./object-request.ts";
+import { OBJECT_ROUTES } from "./object-routes.ts";
+import { Publisher } from "./publisher.ts";
+
+interface Objects {
+  readonly publisher: Publisher;
+}
+
+export const OBJECTS_SERVICE: ControlService<Objects> = {
+  name: "objects",
+  routes: [...OBJECT_ROUTES, ...ACTION_ROUTES, ...BLOCK_LIST_ROUTES].map(withConfinedBackend),
+  async start({ config, replica, countInFlight, log, find }) {
+    const { store, direct, versions } = replica;
+    const {
+      routing,
+      sources: { dns },
+    } = config;
+    const protectsLiveOwners = routing.owner_writes_only && !routing.take_over_live_owners;
+    const onMachines = (): void => find(CHECKS_SERVICE)?.runner.refresh();
+    const drains = new MachineDrains({ store, direct, log, countInFlight });
+    const publisher = await Publisher.open({
+      backend: createObjectBackend({
+        settings: APP_SETTINGS,
+        store,
+        versions,
+        drain: (machineId, signal) => drains.wait(machineId, signal),
+        isProtectedOwner: (actorId) => protectsLiveOwners && direct.members().includes(actorId),
+        onCommit: (commit) => replica.committed(commit),
+        onMachines,
+        stamp: () => replica.stamp(),
+        log,
+      }),
+      store,
+      nodeId: config.replica.node,
+      resolver: new NameResolver({
+        lookup: createLookup(dns.servers),
+        isMachineHost: machineHostTest(routing),
+        cacheMs: dns.interval_ms,
+      }),
+      write: async (statements) => {
+        const { commit } = await store.transact(statements, replica.stamp());
+        if (commit) replica.committed(commit);
+        onMachines();
+      },
+      log,
+    });
+    const timer = setInterval(() => void publisher.followNames(), dns.interval_ms);
+    return {
+      publisher,
+      stop() {
+        clearInterval(timer);
+        drains.close();
+      },
+    };
+  },
+};
+
+/** Gives a route the object backend, which for an app token contains only that app. */
+function withConfinedBackend(route: ObjectRoute): ServiceRoute<Objects> {
+  return {
+    ...route,
+    handle(request, { publisher: { backend } }) {
+      const { token } = request;
+      return route.handle({
+        ...request,
+        backend: token?.scope === "app" ? confineToApp(backend, token) : backend,
+      });
+    },
+  };
+}

@@ -1,0 +1,84 @@
+/**
+ * The contract of a control service, which is a platform feature that runs on a replica's thread.
+ * `docs/internals/adding-a-control-service.md` shows how to write one.
+ */
+import type { Logger } from "#base/logger.ts";
+import type { MetricSlots, MetricWriter } from "#base/metric-slots.ts";
+import type { ApiRequest } from "../../replica/api/server/api-request.ts";
+import type { ApiHandlers } from "../../replica/api/server/api-server.ts";
+import type { ApiRoute } from "../../replica/api/server/route-table.ts";
+import type { Replica } from "../../replica/replica.ts";
+import type { RateTablePlan } from "../../routing/rates/rate-table.ts";
+import type { SharedTablePlan } from "../../routing/table/shared-table.ts";
+import type { Cluster } from "../certificates/thread-bus.ts";
+import type { PatinaConfig } from "../config/config.ts";
+import type { Mode } from "../config/host-role.ts";
+import type { EdgeQuery } from "../table-builder/edge-query.ts";
+import type { UsagePlan } from "../usage/usage-layout.ts";
+import type { TokenInfo } from "./tokens/token-documents.ts";
+
+/** `State` is the service's running instance, which its routes and later services receive. */
+export interface ControlService<State extends object = object> {
+  readonly name: string;
+  /** The service's API routes. They respond with 404 on a host that does not run the service. */
+  readonly routes?: readonly ServiceRoute<State>[];
+  /** Returns null if this host does not run the service. An exception fails the host's startup. */
+  start(
+    context: ControlContext,
+  ): Promise<(State & ServiceHooks) | null> | (State & ServiceHooks) | null;
+}
+
+/** The optional members of a running service. Only one service may supply each of the API's hooks. */
+export interface ServiceHooks extends Omit<ApiHandlers, "routes"> {
+  /**
+   * Stops the service's timers and threads. API requests may still be in progress. `leave` is true if
+   * the host is leaving the cluster, and false if only its process is being replaced.
+   */
+  stop?(options: { readonly leave: boolean }): Promise<void> | void;
+}
+
+export interface ServiceRoute<State> extends Omit<ApiRoute, "handle"> {
+  handle(request: ServiceRequest, state: State): Promise<void> | void;
+}
+
+export interface ServiceRequest extends ApiRequest {
+  readonly token: TokenInfo | null;
+}
+
+export interface ControlContext {
+  /** The host's config. For the global cluster, its replica's sections replace the regional ones. */
+  readonly config: PatinaConfig;
+  readonly mode: Mode;
+  /** An edge with `[global]` runs two replicas, and starts each service once for each of them. */
+  readonly cluster: Cluster;
+  /** The directory for the host's own files, which are not replicated. */
+  readonly stateFolder: string;
+  readonly replica: Replica;
+  /** Resolves when the replica has first caught up with its peers. */
+  readonly synced: Promise<void>;
+  readonly log: Logger;
+  readonly metrics: MetricWriter;
+  readonly shared: SharedMemory;
+  /** Queries the routing table or the quarantine. Resolves with null if there is no routing table. */
+  readonly queryEdge: (query: EdgeQuery) => Promise<unknown>;
+  /** See `MachineDrainsOptions.countInFlight`. */
+  readonly countInFlight: ((machineId: string) => Promise<number | null>) | undefined;
+  /** Reports that the database is current, on a host whose data source is not the replica's peers. */
+  readonly reportCurrent: () => void;
+  /** Returns the instance of a service that is earlier in the list, or null if it does not run here. */
+  readonly find: <State extends object>(service: ControlService<State>) => State | null;
+}
+
+/** Memory that the replica's thread shares with the threads that proxy requests. */
+export interface SharedMemory {
+  /** The metrics of all threads. */
+  readonly metrics: MetricSlots;
+  /** One `RecordRing` of slow and failed requests per data plane. */
+  readonly requestRings: readonly SharedArrayBuffer[];
+  /** The counters of each app and machine. Undefined if the host does not count usage. */
+  readonly usage: UsagePlan | undefined;
+  /** The routing table's load counters. Null if the replica has no routing table. */
+  readonly cells: SharedTablePlan["cells"] | null;
+  /** The usage of rate limits. It is null exactly if `cells` is. */
+  readonly rates: RateTablePlan | null;
+}

@@ -1,0 +1,29 @@
+/** Authenticates the API's scoped tokens, and serves the routes that manage them. */
+import type { ControlService, ServiceHooks } from "../service.ts";
+import { ApiTokens } from "./api-tokens.ts";
+import { TOKEN_ROUTES, type TokenState } from "./token-routes.ts";
+
+export const TOKENS_SERVICE: ControlService<TokenState> = {
+  name: "tokens",
+  routes: TOKEN_ROUTES,
+  async start({ config, log }) {
+    const hasAuth = config.api.authz?.["bearer-token"] !== undefined;
+    return acceptTokens(hasAuth ? await ApiTokens.open(`${config.db.path}.tokens`, log) : null);
+  },
+};
+
+/** Returns the service's instance. It aborts a request when its token is revoked or expires. */
+export function acceptTokens(tokens: ApiTokens | null): TokenState & ServiceHooks {
+  return {
+    tokens,
+    authenticate(secret, response) {
+      const token = tokens?.find(secret);
+      if (!tokens || !token) return null;
+      response.once(
+        "close",
+        tokens.watch(token, () => response.destroy()),
+      );
+      return token;
+    },
+  };
+}

@@ -1,5 +1,6 @@
 /**
- * Carries the messages about certificates and the dashboard between the threads of one process.
+ * Carries the messages about certificates, the dashboard and PostgreSQL sessions between the threads
+ * of one process.
  *
  * It uses `BroadcastChannel`, so messages do not wait for the main thread, which is busy with
  * requests, and a restarted thread needs no new ports. A message that has no receiver is dropped.
@@ -10,6 +11,7 @@ import { CallChannel } from "#base/call-channel.ts";
 import { PatinaError, withCode } from "#base/errors.ts";
 import type { ActorId, SqlValue, Statement } from "../../replica/types.ts";
 import type { TlsCertificate } from "../sockets/types.ts";
+import type { SessionChange } from "../tcp/postgres-sessions.ts";
 import type { RecordKind } from "./records.ts";
 
 export type Cluster = "regional" | "global";
@@ -30,6 +32,8 @@ interface Events {
   /** A direct message about the fleet that the global replica has received, or is to send. */
   readonly "fleet-received": { readonly peer: ActorId; readonly payload: Uint8Array };
   readonly "fleet-send": Events["fleet-received"];
+  /** A data-plane thread has learned the cancel key of a PostgreSQL session, or the session has ended. */
+  readonly "postgres-session": SessionChange;
   /** A thread has started to serve this topic. */
   readonly serving: keyof Calls;
 }

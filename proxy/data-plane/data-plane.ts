@@ -245,7 +245,11 @@ export class DataPlane {
     if (!tcp.sni && tcp.ports.length === 0 && tcp.postgres_addr === undefined) return undefined;
     const { TcpRouting } = await import("../listeners/tcp-routing.ts");
     const onProgress = (): void => beat.progress();
-    return new TcpRouting({ table: this.#table, metrics, preambleMs, onProgress });
+    const { PostgresSessions } = await import("../tcp/postgres-sessions.ts");
+    const bus = new ThreadBus(config);
+    const sessions = new PostgresSessions((change) => bus.publish("postgres-session", change));
+    bus.subscribe("postgres-session", (change) => sessions.apply(change));
+    return new TcpRouting({ table: this.#table, metrics, sessions, preambleMs, onProgress });
   }
 
   async #listenForTcp(routing: TcpRouting): Promise<void> {

@@ -203,12 +203,12 @@ export class Engine implements ListenerEngine {
       this.#parts.deadlines.add(share.last.keep(connection));
       if (this.#parts.isClosing) connection.drain();
     };
-    const takeTcp: ClientSide["takeTcp"] = (socket, { named, target, negotiation }) => {
+    const takeTcp: ClientSide["takeTcp"] = (socket, { named, ...arrival }) => {
       observer.connectionOpened();
       const client = clientFacts(share, socket, named);
-      const connection = this.#openTcp(share, { socket, client, target, negotiation });
+      const connection = this.#openTcp(share, { socket, client, ...arrival });
       useSocket(socket, connection);
-      connection.start(target);
+      connection.start(arrival.target);
     };
     const refuse: ClientSide["refuse"] = (socket, address, code) => {
       const { addedLines = "" } = listener;

@@ -2,6 +2,7 @@
  * The interface between an exchange and its client connection. It keeps the two from importing each
  * other.
  */
+import type { Steering } from "../../routing/pick/steering.ts";
 import type { ClientSocket, SocketHandle } from "../sockets/types.ts";
 import type { PeerBlock } from "../http/core/forwarding-lines.ts";
 import type { ReadTarget } from "../sockets/read-buffers.ts";
@@ -24,6 +25,8 @@ export interface TcpClient {
   readonly name: string;
   /** The routing table key of the service. */
   readonly route: string;
+  /** Overrides the app's steering, for a connection that must reach one machine or region. */
+  readonly pinned: Partial<Steering> | null;
   /** Whether the upstream has closed its sending side. */
   readonly hasOutputEnded: boolean;
   /** Called before the first bytes are relayed. Everything written after it is the machine's output. */

@@ -471,6 +471,8 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   }
 
   #firstAttempt(): boolean {
+    const pinned = this.record.isTcp ? this.client.tcp?.pinned : null;
+    if (pinned) this.record.steering = { ...this.record.steering, ...pinned };
     this.#attempts.begin();
     this.parts.retryBudget.earn();
     return this.#attempt();

@@ -14,11 +14,13 @@ import {
   ACCEPTED,
   DECLINED,
   postgresError,
+  readCancelRequest,
   readPostgresPreamble,
   SSL_REQUEST,
 } from "../tcp/core/postgres-preamble.ts";
 import { type ConnectionEnds, endsOfProxyHeader } from "../tcp/core/proxy-header.ts";
-import type { Negotiation } from "../tcp/tcp-connection.ts";
+import type { PostgresSessions } from "../tcp/postgres-sessions.ts";
+import type { CancelKeyListener, Negotiation } from "../tcp/tcp-connection.ts";
 import { offeredProtocols } from "../tls/core/client-hello.ts";
 import { plainName } from "../tls/core/server-names.ts";
 import type { Diversion, TlsAcceptor } from "../tls/tls-acceptor.ts";
@@ -27,6 +29,7 @@ import type { ClientSide } from "./types.ts";
 export interface TcpRoutingOptions {
   readonly table: { routeOf(host: string): RouteParts | null };
   readonly metrics: MetricWriter;
+  readonly sessions: PostgresSessions;
   /** Timeout for each message of a PostgreSQL client before TLS, in milliseconds. */
   readonly preambleMs: number;
   /** Called when a connection is dropped. */
@@ -61,11 +64,14 @@ export class TcpRouting {
     socket.unread(first);
   }
 
-  /** Returns how to continue after a ClientHello, or null if its name does not lead to a TCP service. */
+  /**
+   * Returns how to continue after a ClientHello, or null if its name does not lead to a TCP service.
+   * `postgres` is set on the PostgreSQL listener.
+   */
   byName(
     arrival: Arrival,
     hello: { readonly name: string | null; readonly bytes: Buffer },
-    negotiation?: Negotiation,
+    postgres?: { readonly negotiation: Negotiation | undefined },
   ): Diversion | null {
     const { socket, named, side } = arrival;
     const name = plainName(hello.name ?? "");
@@ -82,10 +88,16 @@ export class TcpRouting {
       // The edge never negotiates HTTP/2 here. A browser would reuse the connection for the other names
       // of a wildcard certificate, and send this app the requests of other apps.
       const alpn = protocols.includes("postgresql") ? "postgresql" : "none";
-      return { kind: "terminate", alpn, onSecure: () => side.takeTcp(socket, { named, target }) };
+      const { appId, service } = claim;
+      const onCancelKey: CancelKeyListener | undefined =
+        postgres &&
+        ((key, upstream) =>
+          this.#options.sessions.add(target.source.host, key, { name, appId, service, upstream }));
+      const onSecure = (): void => side.takeTcp(socket, { named, target, onCancelKey });
+      return { kind: "terminate", alpn, onSecure };
     }
     const take = (): void => {
-      side.takeTcp(socket, { named, target, negotiation });
+      side.takeTcp(socket, { named, target, negotiation: postgres?.negotiation });
       socket.unread(hello.bytes);
     };
     return { kind: "taken", take };
@@ -101,6 +113,7 @@ export class TcpRouting {
       refused: () => this.#countDropped("preamble"),
       done: ({ request }, rest) => {
         if (request === "plaintext") return this.#rejectPlaintext(socket);
+        if (request === "cancel") return this.#byCancelKey(arrival, rest);
         if (request === "gss" && !mayAskGss) {
           this.#countDropped("preamble");
           return socket.destroy();
@@ -112,10 +125,31 @@ export class TcpRouting {
         if (request === "ssl") socket.write(ACCEPTED);
         const negotiation = request === "ssl" ? SSL_NEGOTIATION : undefined;
         acceptor.accept(socket, rest, (hello) => {
-          const diversion = this.byName(arrival, hello, negotiation);
+          const diversion = this.byName(arrival, hello, { negotiation });
           if (diversion === null) this.#countDropped("unclaimed");
           return diversion ?? { kind: "reject" };
         });
+      },
+    });
+  }
+
+  /** Sends a cancel request to its session's machine. Like PostgreSQL, it never responds to one. */
+  #byCancelKey(arrival: Arrival, first: Buffer): void {
+    const { socket, named, side } = arrival;
+    readFirstBytes(socket, {
+      limitMs: this.#options.preambleMs,
+      read: readCancelRequest,
+      first,
+      refused: () => this.#countDropped("preamble"),
+      done: ({ key }, _rest, request) => {
+        const ends = endsOf(arrival, placeOf(socket, "local"));
+        const session = this.#options.sessions.find(ends.source.host, key);
+        if (session === null) {
+          this.#countDropped("cancel-key");
+          return socket.destroy();
+        }
+        side.takeTcp(socket, { named, target: { ...session, ...ends } });
+        socket.unread(request);
       },
     });
   }
@@ -132,7 +166,9 @@ export class TcpRouting {
     socket.write(TLS_REQUIRED, () => socket.destroy());
   }
 
-  #countDropped(reason: "unclaimed" | "client-hello" | "preamble" | "plaintext"): void {
+  #countDropped(
+    reason: "unclaimed" | "client-hello" | "preamble" | "plaintext" | "cancel-key",
+  ): void {
     this.#options.metrics.counter("patina_tcp_connections_dropped_total", { reason }).add();
     this.#options.onProgress();
   }

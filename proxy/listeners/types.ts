@@ -3,7 +3,7 @@ import type { ProxyErrorCode } from "../exchange/errors.ts";
 import type { NamedClient } from "../exchange/listener-share.ts";
 import type { CaBundle, ClientTls } from "../sockets/core/client-tls.ts";
 import type { ClientSocket, ReadInto, Sockets } from "../sockets/types.ts";
-import type { Negotiation } from "../tcp/tcp-connection.ts";
+import type { CancelKeyListener, Negotiation } from "../tcp/tcp-connection.ts";
 import type { TcpTarget } from "../tcp/tunnel-request.ts";
 
 /** The part of the HTTP engine that a listener uses. */
@@ -52,4 +52,5 @@ export interface TcpArrival {
   /** The client from the PROXY header, if there is one. */
   readonly named: NamedClient | undefined;
   readonly negotiation?: Negotiation | undefined;
+  readonly onCancelKey?: CancelKeyListener | undefined;
 }

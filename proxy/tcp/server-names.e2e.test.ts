@@ -100,6 +100,17 @@ describe.each(["one region", "two regions"] as const)("a hostname in %s", (layou
     expect(received).toEqual([Buffer.from(SSL_REQUEST)]);
   });
 
+  test.each([8, 36])(
+    "a cancel request without TLS and with a key of %i bytes reaches the machine",
+    async (size) => {
+      const database = new Database(Buffer.alloc(size, 7));
+      const { postgres } = await start("terminate", database.serve);
+      await openSession(postgres);
+      expect(await cancel(postgres, database.key)).toBe("");
+      expect(database.cancels).toEqual([cancelRequest(database.key)]);
+    },
+  );
+
   test("on the PostgreSQL port, passthrough fails if the machine declines TLS", async () => {
     const { postgres } = await start("passthrough", (socket) => socket.write("N"));
     const socket = connect(postgres, "127.0.0.1");
@@ -206,6 +217,85 @@ test("a PostgreSQL client without TLS gets an error that names the fix", async (
   expect(await client.text()).toMatch(/^E.*FATAL.*sslmode=require/s);
   expect(client.bytes.readUInt32BE(1)).toBe(client.bytes.length - 1);
 });
+
+test("each cancel request reaches only the machine of its own session", async () => {
+  const edge = await TestEdge.start(stack, configOf());
+  const databases = [1, 2, 3].map((byte) => new Database(Buffer.alloc(8, byte)));
+  edge.apply([claimRow("db.test")]);
+  for (const [at, { serve }] of databases.entries())
+    edge.apply(await tcpMachine(stack, `m${at}`, serve));
+  while (databases.some(({ sessions }) => sessions === 0)) await openSession(tcpPortOf(edge));
+  for (const { key } of databases)
+    for (let round = 0; round < 4; round += 1) await cancel(tcpPortOf(edge), key);
+  for (const { key, cancels } of databases)
+    expect(cancels).toEqual(Array(4).fill(cancelRequest(key)));
+});
+
+test("a cancel request is dropped if its key is wrong, its address differs, or its session has ended", async () => {
+  const edge = await TestEdge.start(stack, configOf());
+  const [database, port] = [new Database(Buffer.alloc(8, 1)), tcpPortOf(edge)];
+  edge.apply([claimRow("db.test"), ...(await tcpMachine(stack, "m", database.serve))]);
+  const session = await openSession(port);
+  await cancel(port, Buffer.alloc(8, 2));
+  await cancel(port, database.key, "127.0.0.2");
+  session.socket.destroy();
+  await expect.poll(() => edge.metrics.value("patina_tcp_connections"), POLL).toBe(0);
+  await cancel(port, Buffer.alloc(300));
+  await cancel(port, database.key);
+  expect([countOf(edge, DROPPED, "cancel-key"), countOf(edge, DROPPED, "preamble")]).toEqual([
+    3, 1,
+  ]);
+  expect(database.cancels).toEqual([]);
+});
+
+/** Imitates a PostgreSQL server that gives every session the same cancel key. */
+class Database {
+  readonly key: Buffer;
+  readonly cancels: Buffer[] = [];
+  sessions = 0;
+
+  constructor(key: Buffer) {
+    this.key = key;
+  }
+
+  readonly serve = (socket: Socket): void => {
+    socket.on("end", () => socket.end());
+    socket.once("data", (bytes: Buffer) => {
+      if (bytes.toString() !== "startup") {
+        this.cancels.push(bytes);
+        return void socket.end();
+      }
+      this.sessions += 1;
+      // The key follows in a later write, as it does after a password exchange.
+      socket.write("R\0\0\0\x08\0\0\0\0");
+      const header = Buffer.of(75, 0, 0, 0, this.key.length + 4);
+      socket.once("data", () => socket.write(Buffer.concat([header, this.key])));
+    });
+  };
+}
+
+async function openSession(port: number): Promise<Peer<TLSSocket>> {
+  const socket = connect(port, "127.0.0.1");
+  await ask(socket, SSL_REQUEST);
+  const client = secure({ socket });
+  client.socket.write("startup");
+  await client.text(9);
+  client.socket.write("password");
+  await client.text(22);
+  return client;
+}
+
+function cancelRequest(key: Buffer): Buffer {
+  const length = key.length + 8;
+  return Buffer.concat([Buffer.of(0, 0, length >> 8, length & 255, 4, 210, 22, 46), key]);
+}
+
+/** Sends a cancel request, and returns the response once the connection has closed. */
+function cancel(port: number, key: Buffer, localAddress = "127.0.0.1"): Promise<string> {
+  const client = new Peer(connect({ port, host: "127.0.0.1", localAddress }));
+  client.socket.write(cancelRequest(key));
+  return client.text();
+}
 
 function configOf() {
   const tcp = { sni: true, postgres_addr: "127.0.0.1:0" };

@@ -8,6 +8,7 @@
  * of another region receives that output. Each direction of an open tunnel can end before the other.
  */
 import { assert } from "#base/errors.ts";
+import type { Steering } from "../../routing/pick/steering.ts";
 import { tcpRouteOf } from "../../routing/table/tcp-routes.ts";
 import type { ConnectionOfEngine } from "../exchange/engine-parts.ts";
 import type { ExchangeClient, TcpClient } from "../exchange/exchange-client.ts";
@@ -22,6 +23,7 @@ import { NO_BYTES } from "../sockets/first-bytes.ts";
 import { GrowingBuffer } from "../sockets/growing-buffer.ts";
 import { ReadTarget } from "../sockets/read-buffers.ts";
 import type { ClientSocket } from "../sockets/types.ts";
+import { PostgresKeyReader } from "./core/postgres-key-reader.ts";
 import { type ConnectionEnds, writeProxyHeader } from "./core/proxy-header.ts";
 import type { TcpMetrics } from "./tcp-metrics.ts";
 import { type TcpTarget, TUNNEL_RESPONSE, writeTunnelRequest } from "./tunnel-request.ts";
@@ -33,12 +35,19 @@ export interface Negotiation {
   readonly reply: Uint8Array;
 }
 
+/** Receives the cancel key of a PostgreSQL session. The returned function is called when the session ends. */
+export type CancelKeyListener = (
+  key: Uint8Array,
+  upstream: NonNullable<TcpTarget["upstream"]>,
+) => () => void;
+
 export interface TcpConnectionOptions {
   readonly socket: ClientSocket;
   readonly client: ClientFacts;
   readonly target: TcpTarget;
   readonly metrics: TcpMetrics;
   readonly negotiation?: Negotiation | undefined;
+  readonly onCancelKey?: CancelKeyListener | undefined;
 }
 
 export class TcpConnection implements ExchangeClient, TcpClient, ConnectionOfEngine, SocketUser {
@@ -47,6 +56,7 @@ export class TcpConnection implements ExchangeClient, TcpClient, ConnectionOfEng
   readonly tcp: TcpClient = this;
   readonly name: string;
   readonly route: string;
+  readonly pinned: Partial<Steering> | null;
   readonly isHttp2 = false;
   readonly isGrpc = false;
   readonly expiresAtMs = Infinity;
@@ -63,6 +73,9 @@ export class TcpConnection implements ExchangeClient, TcpClient, ConnectionOfEng
   readonly #metrics: TcpMetrics;
   readonly #exchange: Exchange;
   readonly #negotiation: Negotiation | undefined;
+  /** Null unless the machine's output is still being searched for a cancel key. */
+  #keySearch: { readonly reader: PostgresKeyReader; readonly onKey: CancelKeyListener } | null;
+  #endSession: (() => void) | null = null;
   /** The addresses for the PROXY header. Null once the tunnel has opened. */
   #ends: ConnectionEnds | null;
   #state: "routing" | "negotiating" | "open" | "closing" | "closed" = "routing";
@@ -75,16 +88,18 @@ export class TcpConnection implements ExchangeClient, TcpClient, ConnectionOfEng
 
   /** The caller makes the connection the socket's owner, and then calls `start`. */
   constructor(share: ListenerShare, options: TcpConnectionOptions) {
-    const { client, target } = options;
+    const { client, target, onCancelKey: onKey } = options;
     this.#share = share;
     this.#socket = options.socket;
     this.#metrics = options.metrics;
     this.#negotiation = options.negotiation;
+    this.#keySearch = onKey === undefined ? null : { reader: new PostgresKeyReader(), onKey };
     this.#ends = target;
     this.address = client.address;
     this.peer = client.peer;
     this.name = target.name;
     this.route = tcpRouteOf(target.appId, target.service);
+    this.pinned = steeringOf(target);
     this.readTarget = new ReadTarget(share.parts.settings.buffers);
     this.#exchange = share.exchanges.take();
   }
@@ -117,9 +132,9 @@ export class TcpConnection implements ExchangeClient, TcpClient, ConnectionOfEng
     return this.pendingBytes > 0;
   }
 
-  /** Also true during a negotiation, whose reply the addon must not relay. */
+  /** Also true while the edge reads the machine's output, which the addon must then not relay. */
   get hasHeld(): boolean {
-    return this.#held !== null || this.#state !== "open";
+    return this.#held !== null || this.#state !== "open" || this.#keySearch !== null;
   }
 
   get socket(): ClientSocket {
@@ -141,6 +156,7 @@ export class TcpConnection implements ExchangeClient, TcpClient, ConnectionOfEng
   }
 
   write(bytes: Uint8Array): boolean {
+    if (this.#keySearch !== null && this.#state === "open") this.#searchKey(bytes);
     if (this.#state === "negotiating") this.#finishNegotiation(bytes);
     else if (this.#state === "open" || this.peer.isEdge === true)
       return this.#socket.write(bytes) || this.pendingBytes === 0;
@@ -239,6 +255,17 @@ export class TcpConnection implements ExchangeClient, TcpClient, ConnectionOfEng
     if (!isFlushing) this.#finish();
   }
 
+  #searchKey(bytes: Uint8Array): void {
+    const { reader, onKey } = this.#keySearch ?? {};
+    const key = reader?.read(bytes);
+    if (key === "more") return;
+    this.#keySearch = null;
+    const upstream = this.#exchange.connection?.upstream;
+    if (typeof key !== "object" || upstream === undefined) return;
+    const { machineId, region, isGateway } = upstream;
+    this.#endSession = onKey?.(key, { machineId, region, isGateway }) ?? null;
+  }
+
   #finishNegotiation(bytes: Uint8Array): void {
     if (bytes.length !== 1 || bytes[0] !== this.#negotiation?.reply[0]) {
       this.#exchange.record.cause = "TLS_DECLINED";
@@ -279,6 +306,7 @@ export class TcpConnection implements ExchangeClient, TcpClient, ConnectionOfEng
   #finish(): void {
     if (this.#state === "closed") return;
     this.#state = "closed";
+    this.#endSession?.();
     const exchange = this.#exchange;
     this.#share.parts.deadlines.remove(this);
     exchange.clientClosed();
@@ -287,6 +315,12 @@ export class TcpConnection implements ExchangeClient, TcpClient, ConnectionOfEng
     this.#share.exchanges.give(exchange);
     this.#share.onClosed(this.peer);
   }
+}
+
+function steeringOf({ upstream }: TcpTarget): Partial<Steering> | null {
+  if (upstream === undefined) return null;
+  if (upstream.isGateway) return { forcedRegions: [upstream.region.toLowerCase()] };
+  return { forcedMachine: upstream.machineId };
 }
 
 /** Reading continues up to this size while a machine is picked, in order to notice a reset. */

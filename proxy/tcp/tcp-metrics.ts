@@ -35,9 +35,10 @@ export const TCP_METRICS: readonly MetricDeclaration[] = [
     name: "patina_tcp_connections_dropped_total",
     help:
       "Connections that were closed before they were routed to a TCP service, by reason. `preamble`" +
-      " covers PostgreSQL clients that send invalid bytes or nothing.",
+      " covers PostgreSQL clients that send invalid bytes or nothing, and `cancel-key` their cancel" +
+      " requests for unknown sessions.",
     type: "counter",
-    labels: { reason: ["unclaimed", "client-hello", "preamble", "plaintext"] },
+    labels: { reason: ["unclaimed", "client-hello", "preamble", "plaintext", "cancel-key"] },
   },
 ];
 

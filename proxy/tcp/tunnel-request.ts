@@ -9,6 +9,7 @@ import { bytesOf } from "../http/core/bytes.ts";
 import { headerValues } from "../http/core/header-edits.ts";
 import type { RequestHead } from "../http/core/request-head.ts";
 import type { Window } from "../http/types.ts";
+import type { Upstream } from "../upstream/types.ts";
 import type { ConnectionEnds } from "./core/proxy-header.ts";
 
 /** The service that a TCP connection is for. */
@@ -17,6 +18,8 @@ export interface TcpTarget extends ConnectionEnds {
   readonly name: string;
   readonly appId: string;
   readonly service: string;
+  /** The machine, or the gateway of a region, that must receive the connection. */
+  readonly upstream?: Pick<Upstream, "machineId" | "region" | "isGateway">;
 }
 
 /** A gateway's response once it has connected to a machine. */

@@ -4,12 +4,14 @@
  * "Frontend/Backend Protocol" of PostgreSQL's manual.
  */
 import { bytesOf } from "../../http/core/bytes.ts";
+import { KEY_BYTES } from "./postgres-key-reader.ts";
 
 /**
  * `ssl` and `gss` ask whether the server supports that encryption. `direct-tls` is a TLS handshake without
- * a question, as clients can send since PostgreSQL 17. `plaintext` is a startup or cancel message.
+ * a question, as clients can send since PostgreSQL 17. `plaintext` is a startup message, and `cancel` is a
+ * cancel request, both without TLS.
  */
-export type PostgresRequest = "ssl" | "gss" | "direct-tls" | "plaintext";
+export type PostgresRequest = "ssl" | "gss" | "direct-tls" | "plaintext" | "cancel";
 
 export type PostgresPreamble =
   | { readonly kind: "more" }
@@ -36,7 +38,18 @@ export function readPostgresPreamble(bytes: Uint8Array): PostgresPreamble {
   }
   const isKnown = code >>> 16 === PROTOCOL_MAJOR || code === CANCEL_CODE;
   if (!isKnown || length < REQUEST_BYTES || length > STARTUP_BYTES_MAX) return { kind: "refused" };
-  return { kind: "done", length: 0, request: "plaintext" };
+  return { kind: "done", length: 0, request: code === CANCEL_CODE ? "cancel" : "plaintext" };
+}
+
+/** Parses a message that `readPostgresPreamble` has identified as a cancel request. */
+export function readCancelRequest(
+  bytes: Uint8Array,
+): { kind: "more" } | { kind: "refused" } | { kind: "done"; length: number; key: Uint8Array } {
+  const length = new DataView(bytes.buffer, bytes.byteOffset, REQUEST_BYTES).getUint32(0);
+  const size = length - REQUEST_BYTES;
+  if (size < KEY_BYTES.min || size > KEY_BYTES.max) return { kind: "refused" };
+  if (bytes.length < length) return { kind: "more" };
+  return { kind: "done", length, key: bytes.subarray(REQUEST_BYTES, length) };
 }
 
 /** Returns a fatal ErrorResponse with the code 28000, `invalid_authorization_specification`. */

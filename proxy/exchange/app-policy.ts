@@ -15,12 +15,14 @@ import { AUTOSTART_SETTINGS } from "../../routing/autostart/autostart-settings.t
 import type { RateTable } from "../../routing/rates/rate-table.ts";
 import { appRouteOf } from "../../routing/table/app-routes.ts";
 import type { StoredSettings } from "../../routing/types.ts";
+import type { AttemptRequest } from "../upstream/attempt-request.ts";
 import type { Router } from "../upstream/types.ts";
 import type { SizeLimits, TimeLimits } from "./engine-limits.ts";
 import { FilterChain } from "./filter-chain.ts";
 import { PROXY_ERRORS } from "./errors.ts";
 import type { Filter, FilterDefinition, FilterThread } from "./filter.ts";
 import { longRowOf } from "#base/long-settings.ts";
+import { guardedRulesOf } from "#base/route-guards.ts";
 
 /**
  * Reads a timeout of at least 100 ms. Deadlines are checked only that often, and a smaller value
@@ -53,6 +55,8 @@ export interface AppPolicy
   readonly settings: AppSettings;
   /** Access rules that cannot be applied. If there is one, every request is denied. */
   readonly brokenRules: readonly string[];
+  /** The app's own access rules that keep clients out, whether or not they can be applied. */
+  readonly guardedRules: readonly string[];
   readonly filters: FilterChain;
   /**
    * If the app's settings are too long for its own row, the routing table key of the row that holds
@@ -142,7 +146,20 @@ export class AppPolicies implements FilterThread {
     // Long settings are stored in a separate row. Until that row arrives, the app's access rules
     // are missing, so every request is denied.
     const long = policy.longRoute === "" ? null : router.settingsOf(policy.longRoute);
-    return long === null ? policy : this.#compiled(long);
+    if (long === null) return policy;
+    const complete = this.#compiled(long);
+    // The separate row can also be older than the app's own row.
+    return hasRulesOf(complete, policy) ? complete : policy;
+  }
+
+  /**
+   * Returns whether a request's route has gained a rule that admits only some clients since the
+   * request was filtered. Its hostname may have been published or moved while the request waited.
+   */
+  hasNewRules({ route, policy }: AttemptRequest): boolean {
+    for (const name of this.of(route).guardedRules)
+      if (!policy.guardedRules.includes(name) && !DENY_LISTS.includes(name)) return true;
+    return false;
   }
 
   /** Like `of`, but with only the filters that apply to TCP connections. */
@@ -190,6 +207,7 @@ export class AppPolicies implements FilterThread {
       longRoute: longRow === "" ? "" : appRouteOf(longRow),
       settings,
       brokenRules,
+      guardedRules: guardedRulesOf(column),
       filters: new FilterChain(filters.definitions.flatMap((one) => one.compile(all, this) ?? [])),
       responseHeadMs: settings.response_timeout_ms ?? times.responseHeadMs,
       stalledBodyMs: settings.body_timeout_ms ?? times.stalledBodyMs,
@@ -211,6 +229,14 @@ export class AppPolicies implements FilterThread {
   }
 }
 
+/** Returns whether `policy` has every guarded access rule that `other` has. */
+function hasRulesOf(policy: AppPolicy, other: AppPolicy): boolean {
+  for (const name of other.guardedRules) if (!policy.guardedRules.includes(name)) return false;
+  return true;
+}
+
+/** Public apps gain these rules while they serve, which must not fail the requests in progress. */
+const DENY_LISTS = ["ip_deny", "routes"];
 const DENY_TCP: Filter = { onRequest: (request) => request.fail(PROXY_ERRORS.TCP_DENIED) };
 
 type EngineSettings = SettingsOf<typeof ENGINE_SETTINGS>;

@@ -128,12 +128,12 @@ export class Attempts {
   /** One lost SYN is enough for a connect timeout, so that upstream is tried again if no other is left. */
   #pickOrLastResort(): Pick {
     const record = this.#record;
-    const pick = pickUpstream(this.#parts.settings, record);
+    const pick = pickUpstream(this.#parts.settings, record, this.#parts.policies);
     if (pick.kind === "upstream" || this.#timedOutKey === null || this.#isLastResort) return pick;
     if (pick.code === "ROUTE_ALL_FULL" || pick.code === "ROUTE_WAKING") return pick;
     this.#isLastResort = true;
     record.excluded = record.excluded.filter((key) => key !== this.#timedOutKey);
-    return pickUpstream(this.#parts.settings, record);
+    return pickUpstream(this.#parts.settings, record, this.#parts.policies);
   }
 
   /**

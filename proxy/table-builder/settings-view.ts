@@ -2,6 +2,7 @@
 import type { AppSettings, SettingProblem } from "#base/settings-schema.ts";
 import type { RoutingTable } from "../../routing/routing-table.ts";
 import { regionRefusal, type Steering } from "../../routing/pick/steering.ts";
+import { appRouteOf } from "../../routing/table/app-routes.ts";
 import type { CandidateView, Explanation } from "../../routing/types.ts";
 import { steeringOfSettings } from "../../routing/pick/region-lists.ts";
 import { APP_SETTINGS } from "../filters/settings.ts";
@@ -29,7 +30,8 @@ export function settingsColumnOf(table: RoutingTable, id: string): string {
 
 /** Reads an app's own settings from the routing table, including long ones. */
 export function storedSettingsOf(table: RoutingTable, appId: string) {
-  const own = settingsColumnOf(table, appId);
+  // Unlike the app's row, this column reflects a guard that has closed the app.
+  const own = table.reader.settingsOf(appRouteOf(appId))?.column ?? "";
   return APP_SETTINGS.readColumn(settingsColumnOf(table, longRowOf(own)) || own);
 }
 

@@ -5,7 +5,11 @@ import type { PickRequest } from "./types.ts";
 export interface AttemptRequest extends PickRequest {
   excluded: readonly string[];
   readonly isHttp2: boolean;
-  readonly policy: { readonly startsMachines: boolean; readonly limitsConnections: boolean };
+  readonly policy: {
+    readonly startsMachines: boolean;
+    readonly limitsConnections: boolean;
+    readonly guardedRules: readonly string[];
+  };
 }
 
 /** Returns a key that is equal for requests that may go to the same machines. */

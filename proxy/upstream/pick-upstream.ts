@@ -16,11 +16,20 @@ interface Pickers {
  * Picks an upstream and counts the attempt as started. Machines at their connection limit are
  * skipped.
  */
-export function pickUpstream({ router, waker, pool }: Pickers, record: AttemptRequest): Pick {
+export function pickUpstream(
+  { router, waker, pool }: Pickers,
+  record: AttemptRequest,
+  policies: { hasNewRules(request: AttemptRequest): boolean },
+): Pick {
   const failedBefore = record.excluded;
   const picker = record.policy.startsMachines ? (waker ?? router) : router;
   for (;;) {
     const pick = picker.pick(record);
+    // Check after the pick, because the routing table gains an app's rules before its routes.
+    if (pick.kind === "upstream" && policies.hasNewRules(record)) {
+      record.excluded = failedBefore;
+      return NO_MACHINE;
+    }
     const reservation =
       pick.kind === "none" ? null : pool.reserve(pick.upstream, appOf(pick, router, record));
     if (reservation === "app-full") {
@@ -52,3 +61,4 @@ export function appOf(
  * ones.
  */
 export const ALL_FULL: Pick = { kind: "none", code: "ROUTE_ALL_FULL" };
+const NO_MACHINE: Pick = { kind: "none", code: "ROUTE_NO_MACHINE" };

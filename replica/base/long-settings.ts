@@ -7,6 +7,7 @@
  * replicate it. Its ID contains a slash, which the API does not accept in an app ID.
  */
 import { REGIONS } from "./protected-settings.ts";
+import { parseObject } from "./setting-values.ts";
 
 /** Maximum number of characters in an app's own row. */
 export const SHORT_LENGTH_MAX = 8_192;
@@ -20,21 +21,35 @@ export function shortColumn(column: string, longRowId: string): string {
   const { [REGIONS]: regions, ...others } = JSON.parse(column) as Record<string, unknown>;
   // Keep the regions, because they contain the markers (impossible region names) that stop older
   // edges from serving an app with access rules.
-  const kept: Record<string, unknown> = { [LONG_ROW_KEY]: longRowId, [REGIONS]: regions };
-  let length = JSON.stringify(kept).length;
+  const kept: Record<string, unknown> = { [REGIONS]: regions };
+  // Version 0.1 finds this key only if its value is not escaped.
+  const reference = JSON.stringify({ [LONG_ROW_KEY]: longRowId });
+  let length = JSON.stringify({ [LONG_ROW_KEY]: longRowId, ...kept }).length;
   const sized = Object.entries(others).map(
-    (entry) => [JSON.stringify(entry).length, entry] as const,
+    (entry) => [stringifySettings(entry).length, entry] as const,
   );
   for (const [size, [name, value]] of sized.toSorted(([one], [other]) => one - other)) {
     length += size;
     if (length <= SHORT_LENGTH_MAX) kept[name] = value;
   }
-  return JSON.stringify(kept);
+  const rest = stringifySettings(kept);
+  return rest === "{}" ? reference : `${reference.slice(0, -1)},${rest.slice(1)}`;
 }
 
 /** Returns the ID of the row that a column from `shortColumn` names, or "" for any other column. */
 export function longRowOf(column: string): string {
-  return LONG_ROW.exec(column)?.[1] ?? "";
+  const id = column.length > 0 ? parseObject(column)?.[LONG_ROW_KEY] : undefined;
+  return typeof id === "string" && LONG_ROW_ID.test(id) ? id : "";
 }
 
-const LONG_ROW = new RegExp(`"${LONG_ROW_KEY}":"(${LONG_ROW_PREFIX}[\\w.:/-]+)"`);
+/**
+ * Like `JSON.stringify`, but safe for edges of version 0.1. These search a column's text for
+ * `LONG_ROW_KEY`, so a header rule with that name would give an app the settings of another. The
+ * optional escape of a slash hides the text from that search and does not change the value.
+ */
+export function stringifySettings(settings: unknown): string {
+  const reference = `${LONG_ROW_KEY}":"${LONG_ROW_PREFIX}`;
+  return JSON.stringify(settings).replaceAll(reference, reference.replace("/", "\\/"));
+}
+
+const LONG_ROW_ID = new RegExp(`^${LONG_ROW_PREFIX}[\\w.:/-]+$`);

@@ -7,6 +7,7 @@
  * app's real `required_regions` move to another key. An edge that understands the markers denies requests
  * if it cannot apply a rule that they name, which also covers the rules of later versions.
  */
+import { parseObject } from "./setting-values.ts";
 
 type Settings = Readonly<Record<string, unknown>>;
 
@@ -31,12 +32,22 @@ export function unprotect(column: Settings): { stored: Settings; rules: readonly
   return { stored: isEmpty ? others : { ...others, [REGIONS]: real }, rules };
 }
 
-/** Returns whether a stored column names an access rule. It need not be valid JSON. */
-export function isProtected(column: unknown): boolean {
-  return typeof column === "string" && column.includes(`"${MARKER}`);
+/** Returns the access rules that the markers in a stored column name. */
+export function rulesOfColumn(column: unknown): readonly string[] {
+  const parsed = typeof column === "string" && column !== "" ? parseObject(column) : null;
+  return parsed === null ? [] : unprotect(parsed).rules;
 }
 
-function isMarker(entry: unknown): entry is string {
+/** Returns whether a stored column names an access rule, or may do so because it is damaged. */
+export function isProtected(column: unknown): boolean {
+  if (typeof column !== "string" || column === "") return false;
+  const parsed = parseObject(column);
+  // Only SQL can store a column that is not a JSON object.
+  return parsed === null ? column.includes(`"${MARKER}`) : unprotect(parsed).rules.length > 0;
+}
+
+/** Returns whether a region name is reserved for markers. No machine or setting may use such a name. */
+export function isMarker(entry: unknown): entry is string {
   return typeof entry === "string" && entry.startsWith(MARKER);
 }
 

@@ -4,8 +4,8 @@
  * change.
  */
 import { protect, unprotect } from "./protected-settings.ts";
-import { isObject, type ValueReader, type ValueProblem } from "./setting-values.ts";
-import { LONG_ROW_KEY } from "./long-settings.ts";
+import { isObject, parseObject, type ValueReader, type ValueProblem } from "./setting-values.ts";
+import { LONG_ROW_KEY, stringifySettings } from "./long-settings.ts";
 
 /** Settings by name. */
 export type AppSettings = Readonly<Record<string, unknown>>;
@@ -114,6 +114,7 @@ export class SettingsSchema<Readers extends SettingReaders = SettingReaders> {
     if (column.length > SETTINGS_LENGTH_MAX) return { stored: null, rules: this.#accessRules };
     const parsed = parseObject(column || "{}");
     if (parsed === null) {
+      // Only SQL can store such a column. Any mention of a rule then denies all requests.
       const letters = lettersOf(column);
       const rules = this.#accessRules.filter((name) => letters.includes(lettersOf(name)));
       return { stored: null, rules };
@@ -129,7 +130,7 @@ export class SettingsSchema<Readers extends SettingReaders = SettingReaders> {
    */
   toColumn(settings: AppSettings, moreRules: readonly string[] = []): string | null {
     const rules = [...new Set([...this.#rulesIn(settings), ...moreRules])].toSorted();
-    const column = JSON.stringify(protect(settings, rules));
+    const column = stringifySettings(protect(settings, rules));
     return column === "{}" ? null : column;
   }
 
@@ -154,16 +155,6 @@ export class SettingsSchema<Readers extends SettingReaders = SettingReaders> {
         ([typed, value]) => this.nameOf(typed) === name && isOn(name, value),
       ),
     );
-  }
-}
-
-function parseObject(text: string): AppSettings | null {
-  try {
-    const parsed: unknown = JSON.parse(text);
-    return isObject(parsed) ? parsed : null;
-  } catch (error) {
-    if (error instanceof SyntaxError) return null;
-    throw error;
   }
 }
 

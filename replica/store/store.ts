@@ -369,6 +369,12 @@ export class Store {
     conditions?: WriteConditions,
   ): { commit: LocalCommit | null; existed: boolean } {
     const writer = { ...conditions, nodeId: this.nodeId, nowMs: this.#clocks.wallMs() };
+    if (action.kind === "sweepGuards") {
+      const { guards } = this.#parts.objects;
+      const ids = this.#parts.tables.has("apps") ? guards.findObsolete(writer) : [];
+      const commit = ids.length === 0 ? null : this.#write(ts, () => guards.remove(ids));
+      return { commit, existed: commit !== null };
+    }
     let existed = false;
     const commit = this.#write(ts, () => {
       existed = this.#parts.objects.act(action, writer);

@@ -21,6 +21,7 @@
  * missing rows, but does not remove or overwrite unexpected rows. It republishes everything after
  * the split.
  */
+import { idToGuard } from "#base/route-guards.ts";
 import { SaltedHash } from "#base/salted-hash.ts";
 import type { RowChange, StreamNumber, TableRow } from "../types.ts";
 import { isGatewayApp, ownerOf, ROOM, type Room } from "./global-rows.ts";
@@ -143,7 +144,7 @@ export class RegionSummary {
   rowChanged(change: Pick<RowChange, "table" | "key" | "row">, stream: StreamNumber): void {
     if (!this.#isPublisher) return;
     const { table, key, row } = change;
-    const isName = table === "hostnames" || table === "apps";
+    const isName = (table === "hostnames" || table === "apps") && !isRegional(change);
     const isRoom = table === "patina_region_apps" && key[1] === this.#options.region;
     if (!isName && !isRoom) return;
     const id = JSON.stringify([table, ...key.map(String)]);
@@ -215,7 +216,7 @@ export class RegionSummary {
     this.#hasPublishedAll = true;
     const apps = [...table.localApps()].filter((id) => !isGatewayApp(id));
     for (const id of apps) this.#published.add(id);
-    const names = [...table.namesOf(0)];
+    const names = [...table.namesOf(0)].filter((name) => !isRegional(name));
     if (!this.#isSplit) return void this.#outputs.push({ kind: "all", apps, names });
     this.#publishCapacity(apps, ROOM.some);
     const rows = names.filter((name) => table.rowsOfBoth(name)[1] === null);
@@ -370,6 +371,11 @@ function rankOf(nodeId: string): number {
   const hash = new SaltedHash([0, 0]);
   hash.compute(nodeId);
   return hash.low;
+}
+
+/** Returns whether a row guards a machine. Only the machine's own region, which checks access again, needs it. */
+function isRegional({ table, key }: NameKey): boolean {
+  return table === "apps" && idToGuard(String(key[0]))?.kind === "machines";
 }
 
 /** Returns whether two rows route to the same app and service with the same settings. */

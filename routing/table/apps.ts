@@ -2,6 +2,10 @@
  * Stores apps and their routes in routing table memory, and tracks which apps are dirty (need their
  * lists of candidate upstreams rebuilt).
  */
+import { LONG_ROW_KEY } from "#base/long-settings.ts";
+import { guardColumn, idToGuard, missingRules } from "#base/route-guards.ts";
+import { parseObject } from "#base/setting-values.ts";
+import { GuardCounts } from "./app-guards.ts";
 import type { AppRow } from "./table-rows.ts";
 import { APP, APP_DETAILS, appOfRoute, detailOf, DIRTY, TAG } from "./layout.ts";
 import type { Names } from "./names.ts";
@@ -16,7 +20,9 @@ export class Apps {
   readonly #memory: TableMemory;
   readonly #names: Names;
   readonly #index: TextIndex;
-  readonly #ruleTargets = new SettingsCache((column) => RULE_SETTINGS.test(column));
+  readonly #ruleTargets = new SettingsCache(hasRuleSettings);
+  /** Null until it is first needed, because a table from a memory image must be scanned for it. */
+  #guards: GuardCounts | null = null;
   #dirty: number[] = [];
 
   constructor(memory: TableMemory, names: Names) {
@@ -111,7 +117,8 @@ export class Apps {
     const { words } = this.#memory;
     this.#setDirty(app, DIRTY.nothing);
     const hasMachines = detailOf(words, app, APP_DETAILS.machines) !== 0;
-    if (hasMachines || this.hasRow(app) || this.routes.first(app) !== 0) return;
+    const isClosed = detailOf(words, app, APP_DETAILS.settings) !== 0;
+    if (hasMachines || isClosed || this.hasRow(app) || this.routes.first(app) !== 0) return;
     const details = Atomics.exchange(words, app + APP.details, 0);
     if (details !== 0) this.#memory.free(details, APP_DETAILS.words);
     if (words[app + APP.state] === 0 && words[app + APP.regions] === 0) this.#index.remove(app);
@@ -155,7 +162,7 @@ export class Apps {
     const { words } = this.#memory;
     const details = this.needDetails(app);
     words[details + APP_DETAILS.link] = tag;
-    if (this.#setSettings(details, settings)) this.touch(app);
+    this.#setSettings(id, app, settings);
     const before = words[details + APP_DETAILS.service] as number;
     const after = this.#names.intern(service);
     this.#names.release(before);
@@ -164,16 +171,65 @@ export class Apps {
     this.touch(app);
   }
 
-  /** Stores an app's `settings` column and returns whether it changed. */
-  #setSettings(details: number, column: string): boolean {
+  /** Stores the `settings` column of an app or a guard. */
+  #setSettings(id: string, app: number, column: string): void {
     const { words } = this.#memory;
-    const before = words[details + APP_DETAILS.column] as number;
-    if (before === this.#names.find(column)) return false;
-    const record = writeSettings(this.#memory, column);
-    words[details + APP_DETAILS.column] = this.#names.intern(column);
+    const at = this.needDetails(app) + APP_DETAILS.column;
+    const before = words[at] as number;
+    if (before === this.#names.find(column)) return;
+    const guards = this.#needGuards();
+    const guarded = idToGuard(id)?.appId;
+    const name = this.#names.intern(column);
+    try {
+      if (guarded === undefined) this.#publish(app, column, guards.rulesOf(id));
+      else this.#replaceGuard(guarded, this.#names.text(before), column);
+    } catch (error) {
+      this.#names.release(name);
+      throw error;
+    }
+    words[at] = name;
     this.#names.release(before);
-    freeSettings(this.#memory, Atomics.exchange(words, details + APP_DETAILS.settings, record));
-    return true;
+    this.touch(app);
+  }
+
+  /** Replaces one guard of an app. An empty column stands for no guard. */
+  #replaceGuard(appId: string, before: string, after: string): void {
+    const guards = this.#needGuards();
+    const rulesBefore = guards.rulesOf(appId).join();
+    guards.add(appId, after, 1);
+    guards.add(appId, before, -1);
+    const rules = guards.rulesOf(appId);
+    if (rules.join() === rulesBefore) return;
+    try {
+      this.#memory.withReserve(() => {
+        const app = this.need(appId);
+        this.#publish(app, this.row(app).settings, rules);
+        this.touch(app);
+      });
+    } catch (error) {
+      guards.add(appId, before, 1);
+      guards.add(appId, after, -1);
+      throw error;
+    }
+  }
+
+  /** Gives requests an app's settings, or settings that deny them if a required rule is missing. */
+  #publish(app: number, column: string, requiredRules: readonly string[]): void {
+    const at = this.needDetails(app) + APP_DETAILS.settings;
+    const missing = missingRules(requiredRules, column);
+    const record = writeSettings(this.#memory, missing.length > 0 ? guardColumn(missing) : column);
+    freeSettings(this.#memory, Atomics.exchange(this.#memory.words, at, record));
+  }
+
+  #needGuards(): GuardCounts {
+    if (this.#guards !== null) return this.#guards;
+    const guards = (this.#guards = new GuardCounts());
+    for (const app of this.all()) {
+      if (detailOf(this.#memory.words, app, APP_DETAILS.column) === 0) continue;
+      const guard = idToGuard(this.id(app));
+      if (guard !== null) guards.add(guard.appId, this.row(app).settings, 1);
+    }
+    return guards;
   }
 
   /**
@@ -227,11 +283,13 @@ export class Apps {
   }
 }
 
-/**
- * Matches app settings that involve routing rules, and the markers that stand in for settings too
- * long for the column. A false match only costs a few unused routes.
- */
-const RULE_SETTINGS = /[":](?:routes|split|route_from|stored_in)"/;
+function hasRuleSettings(column: string): boolean {
+  const stored = parseObject(column) ?? {};
+  return RULE_SETTINGS.some((name) => Object.hasOwn(stored, name));
+}
+
+/** The settings of routing rules, and the key that stands in for settings too long for the column. */
+const RULE_SETTINGS = ["routes", "split", "route_from", LONG_ROW_KEY];
 const DIRTY_BITS = 3;
 const ONE_HOSTNAME = 4;
 const NO_ROW: AppRow = { defaultService: "", settings: "" };

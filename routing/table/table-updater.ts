@@ -9,6 +9,7 @@ import { isDown, isRegionGone } from "../quarantine/deny-set.ts";
 import { isGatewayApp } from "../regions/global-rows.ts";
 import type { RoutingTableOptions } from "../routing-table-options.ts";
 import type { RowChange, StreamNumber, TableRow } from "../types.ts";
+import { orderByProtection } from "./app-guards.ts";
 import type { Candidates } from "./candidates.ts";
 import type { CellAllocator } from "./cell-allocator.ts";
 import type { HostStatus } from "./host-status.ts";
@@ -83,7 +84,8 @@ export class TableUpdater {
     const goDown = (row: RowChange): void => {
       this.#choice.take(row, stream, (one, of) => void this.#rows.apply(one, of));
     };
-    for (const row of rows) {
+    const { apps } = this.#rows;
+    for (const row of orderByProtection(rows, (id) => apps.row(apps.find(id)).settings)) {
       if (stream === 0) this.#reportRefusal(row);
       if (this.#tryWithinCapacity(() => take(row))) continue;
       const goesDown =

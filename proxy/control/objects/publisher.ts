@@ -8,7 +8,8 @@
  * it, so a reordered or failed answer writes nothing.
  */
 import { isIP } from "node:net";
-import { errorText } from "#base/errors.ts";
+import { setTimeout as sleep } from "node:timers/promises";
+import { errorText, PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/host-port.ts";
 import type { Logger } from "#base/logger.ts";
 import type { ObjectBackend, ObjectWriteResult } from "./object-backend.ts";
@@ -77,7 +78,9 @@ export class Publisher {
   }
 
   static async open(options: PublisherOptions): Promise<Publisher> {
-    return new Publisher(options, await options.store.readOrigins());
+    const publisher = new Publisher(options, await options.store.readOrigins());
+    void publisher.#sweepGuards();
+    return publisher;
   }
 
   /** The recorded origins, by `objectKey`. */
@@ -124,6 +127,20 @@ export class Publisher {
       this.#options.log.warn?.("dns-not-written", text);
     } finally {
       this.#isFollowing = false;
+    }
+  }
+
+  /** Removes obsolete route guards periodically, until the store closes. Never rejects. */
+  async #sweepGuards(): Promise<void> {
+    for (;;) {
+      await sleep(GUARD_SWEEP_MS, undefined, { ref: false });
+      try {
+        await this.#options.backend.act({ kind: "sweepGuards" });
+      } catch (error) {
+        if (error instanceof PatinaError && error.code === "STORE_CLOSED") return;
+        // The store reports its own failures, and a later sweep finds the same guards.
+        this.#options.log.debug?.("guards-not-swept", errorText(error));
+      }
     }
   }
 
@@ -247,6 +264,8 @@ function withAddresses<Written extends Document>(
   return { ...machine, services };
 }
 
+/** An obsolete guard closes its app, so the interval is short. */
+const GUARD_SWEEP_MS = 1_000;
 const UPDATE =
   "UPDATE patina_services SET address = ?, updated_at = ?" +
   " WHERE machine_id = ? AND name = ? AND address = ?";

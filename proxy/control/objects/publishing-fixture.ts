@@ -4,6 +4,7 @@ import { ApiFixture } from "../../../replica/api/api-fixture.ts";
 import type { StoredObject } from "../../../replica/store/write/objects.ts";
 import { NameResolver } from "./name-resolver.ts";
 import { Publisher } from "./publisher.ts";
+import { AppHolds } from "../sources/app-holds.ts";
 import { Reconciler } from "../sources/reconciler.ts";
 import type { DeclaredKind, SourceName } from "../sources/source-update.ts";
 
@@ -14,6 +15,7 @@ export class PublishingFixture implements AsyncDisposable {
   readonly base: ApiFixture;
   publisher!: Publisher;
   api!: ApiFixture;
+  #holds!: AppHolds;
   readonly #log = createLogger({
     level: "info",
     nowMs: () => 0,
@@ -50,7 +52,12 @@ export class PublishingFixture implements AsyncDisposable {
   }
 
   reconciler(source: SourceName): Reconciler {
-    const reconciler = new Reconciler({ source, publisher: this.publisher, log: this.#log });
+    const reconciler = new Reconciler({
+      source,
+      publisher: this.publisher,
+      holds: this.#holds,
+      log: this.#log,
+    });
     this.#reconcilers.push(reconciler);
     return reconciler;
   }
@@ -93,6 +100,7 @@ export class PublishingFixture implements AsyncDisposable {
       resolver,
       log: this.#log,
     });
+    this.#holds = new AppHolds(this.publisher.backend);
     this.api = await this.base.startSibling({ server: { backend: this.publisher.backend } });
   }
 

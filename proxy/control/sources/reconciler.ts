@@ -5,23 +5,33 @@
  * restart therefore writes nothing, and does not undo what autostart or an operator did to a
  * machine. An object is removed only if this source published it, and only after a successful read
  * that no longer declares it.
+ *
+ * An app's access rules are published before its machines and hostnames, and removed after them.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import type { HostnameDocument, StoredObject } from "../../../replica/store/write/objects.ts";
+import { guardedRulesOf, missingRules } from "#base/route-guards.ts";
+import type {
+  AppDocument,
+  HostnameDocument,
+  StoredObject,
+} from "../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../replica/store/write/origins.ts";
 import { namesIn, objectKey, type Publisher } from "../objects/publisher.ts";
+import { type AppHolds, hasAny } from "./app-holds.ts";
 import {
-  DECLARED_KINDS,
   type Declaration,
+  type DeclaredKind,
   type SourceName,
   type SourceUpdate,
+  type UnreadUnit,
 } from "./source-update.ts";
 
 export interface ReconcilerOptions {
   readonly source: SourceName;
   readonly publisher: Publisher;
+  readonly holds: AppHolds;
   readonly log: Logger;
   /** Called after each pass with the number of declared objects and of current problems. */
   readonly onPass?: (figures: { readonly objects: number; readonly problems: number }) => void;
@@ -45,6 +55,11 @@ export class Reconciler {
   /** The units of the last successful read. Nothing is removed before the first one. */
   #units: ReadonlySet<string> | null = null;
   #sourceProblems: readonly string[] = [];
+  /** Null until the source has reported its unread units. Sources that define no apps never do. */
+  #unread: readonly UnreadUnit[] | null = null;
+  /** The reasons why objects were neither published nor removed in the current pass. */
+  #delays: string[] = [];
+  #hasHeldObjects = false;
   #loggedProblems: ReadonlySet<string> = new Set();
   readonly #deferred = new Map<string, Deferred>();
   /** Objects that are known to exist in the database. */
@@ -56,6 +71,10 @@ export class Reconciler {
 
   constructor(options: ReconcilerOptions) {
     this.#options = options;
+    options.holds.watch((source) => {
+      if (source !== options.source && this.#hasHeldObjects && !this.#isStopped)
+        void this.#schedule();
+    });
   }
 
   /** Returns the units that have published objects, including those of an earlier process. */
@@ -64,10 +83,11 @@ export class Reconciler {
   }
 
   /** Applies a source's update. Resolves when the resulting writes are done, and never rejects. */
-  update({ units, changed, problems, warnings }: SourceUpdate): Promise<void> {
+  update({ units, changed, unread, problems, warnings }: SourceUpdate): Promise<void> {
     const { log, source } = this.#options;
     for (const warning of warnings) log.warn?.("source-warning", warning, { source });
     this.#sourceProblems = problems;
+    this.#unread = unread ?? this.#unread;
     for (const [unit, declarations] of changed) this.#declarations.set(unit, declarations);
     if (units !== null) {
       this.#units = new Set(units);
@@ -108,22 +128,60 @@ export class Reconciler {
   async #pass(): Promise<void> {
     const { wanted, conflicts } = this.#collect();
     const obsolete = this.#obsolete(wanted);
+    // An update that arrives during the pass may report a unit as read that is not in `wanted`.
+    const unread = this.#unread;
     const obsoleteKeys = new Set(obsolete.map(({ kind, id }) => objectKey(kind, id)));
     for (const key of this.#deferred.keys())
       if (!wanted.has(key) && !obsoleteKeys.has(key)) this.#deferred.delete(key);
     for (const key of this.#verified) if (!wanted.has(key)) this.#verified.delete(key);
-    // Publish before removing, so that an app keeps a machine while one replaces another.
-    for (const kind of DECLARED_KINDS) {
-      const changed = [...wanted.values()].filter((one) => one.kind === kind && !this.#has(one));
-      await this.#inBatches(changed, (one) => this.#publish(one));
+    [this.#delays, this.#hasHeldObjects] = [[], false];
+    const publish = (all: readonly Wanted[]) => this.#inBatches(all, (one) => this.#publish(one));
+    const changed = (kind: DeclaredKind): Wanted[] =>
+      [...wanted.values()].filter((one) => one.kind === kind && !this.#has(one));
+    const remove = (kind: DeclaredKind) =>
+      this.#inBatches(
+        obsolete.filter((origin) => origin.kind === kind),
+        (origin) => this.#remove(origin),
+      );
+    const loosened = await this.#findLoosened(obsolete.length > 0 ? changed("apps") : []);
+    await publish(changed("apps").filter((one) => !loosened.has(one)));
+    if (unread !== null) {
+      const unpublished = changed("apps").filter((one) => !loosened.has(one));
+      this.#options.holds.set(this.#options.source, [...unread, ...unpublished.flatMap(unreadApp)]);
     }
-    await this.#inBatches(obsolete, (origin) => this.#remove(origin));
+    // Publish before removing, so that an app keeps a machine while one replaces another.
+    await publish(changed("machines"));
+    await publish(changed("hostnames"));
+    await remove("hostnames");
+    await remove("machines");
+    await publish([...loosened]);
+    await remove("apps");
     const unverified = [...wanted].filter(
       ([key, one]) => !this.#verified.has(key) && this.#has(one),
     );
     // Verification gives way to updates, and continues in the next pass.
     await this.#inBatches(unverified, ([, one]) => this.#verify(one), true);
     if (!this.#isStopped) this.#report(wanted.size, conflicts);
+  }
+
+  /** Returns the apps whose new definition only removes access rules. */
+  async #findLoosened(apps: readonly Wanted[]): Promise<Set<Wanted>> {
+    const loosened = new Set<Wanted>();
+    await this.#inBatches(apps, (app) => {
+      const { id, settings: after } = app.document as AppDocument;
+      const key = objectKey("apps", id);
+      return this.#attempt(
+        { key, digest: app.digest, label: `${key} could not be read` },
+        async () => {
+          const before = (await this.#options.publisher.backend.get("apps", id))?.settings;
+          const losesRule = missingRules(guardedRulesOf(before), after).length > 0;
+          if (losesRule && missingRules(guardedRulesOf(after), before).length === 0)
+            loosened.add(app);
+          return "waiting";
+        },
+      );
+    });
+    return loosened;
   }
 
   /** Merges all units. If two disagree about an object, the published version wins. */
@@ -187,11 +245,26 @@ export class Reconciler {
         void publisher.resolver.resolve(host).then(() => this.#schedule());
       if (unknown.length > 0) return "waiting";
       if (origin?.claim?.source !== source && (await this.#isProvided(wanted))) return "later";
+      if (await this.#isHeld(wanted)) return "waiting";
       await publisher.putClaimed(kind, document, claim);
       this.#verified.add(key);
       this.#counts.published += 1;
       return "done";
     });
+  }
+
+  async #isHeld(wanted: Wanted): Promise<boolean> {
+    const unread = await this.#options.holds.find(wanted);
+    if (unread === null) return false;
+    this.#hasHeldObjects = true;
+    const { unit, kind, document } = wanted;
+    if (unread.reason !== null) {
+      this.#delays.push(
+        `${unit}: ${objectKey(kind, document.id)} is not published, because ${unread.reason} and` +
+          " may define access rules for its app",
+      );
+    }
+    return true;
   }
 
   /**
@@ -217,6 +290,13 @@ export class Reconciler {
     const key = objectKey(kind, id);
     await this.#attempt({ key, digest: "", label: `${key} was not removed` }, async () => {
       if (kind === "hostnames" && (await this.#isUsedElsewhere(id))) return "later";
+      if (kind === "apps" && (await this.#protectsRoutes(id))) {
+        this.#delays.push(
+          `${key} is not removed, because it has access rules and a hostname or machine; remove` +
+            " those too, or define the app without the rules to make it public",
+        );
+        return "waiting";
+      }
       try {
         await publisher.backend.remove(kind, id);
         this.#counts.removed += 1;
@@ -227,6 +307,13 @@ export class Reconciler {
       }
       return "done";
     });
+  }
+
+  async #protectsRoutes(appId: string): Promise<boolean> {
+    const { backend, nodeId } = this.#options.publisher;
+    const app = await backend.get("apps", appId);
+    if (app?.nodeId !== nodeId || guardedRulesOf(app.settings).length === 0) return false;
+    return (await hasAny(backend, "hostnames", appId)) || hasAny(backend, "machines", appId);
   }
 
   /** A hostname from a label or tag must outlive this host's machines if other hosts rely on it. */
@@ -282,7 +369,7 @@ export class Reconciler {
   #report(objects: number, conflicts: readonly string[]): void {
     const { log, source, onPass } = this.#options;
     const failures = [...this.#deferred.values()].flatMap(({ problem }) => problem ?? []);
-    const problems = new Set([...this.#sourceProblems, ...conflicts, ...failures]);
+    const problems = new Set([...this.#sourceProblems, ...conflicts, ...failures, ...this.#delays]);
     const fresh = [...problems.difference(this.#loggedProblems)];
     const more = fresh.length - LOGGED_MAX;
     for (const problem of fresh.toSpliced(
@@ -307,6 +394,12 @@ export class Reconciler {
     this.#counts = { published: 0, removed: 0 };
     onPass?.({ objects, problems: problems.size });
   }
+}
+
+/** Describes a valid definition with access rules that could not be written. */
+function unreadApp({ document, unit }: Wanted): UnreadUnit[] {
+  if (guardedRulesOf((document as AppDocument).settings).length === 0) return [];
+  return [{ apps: new Set([document.id]), reason: `${unit} is not fully published` }];
 }
 
 const COALESCE_MS = 10;

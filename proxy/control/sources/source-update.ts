@@ -15,6 +15,14 @@ export interface Declaration {
   readonly digest: string;
 }
 
+/** A unit that may define apps, but whose definitions cannot be published. */
+export interface UnreadUnit {
+  /** The IDs of the apps that the unit may define, or null if it may define any. */
+  readonly apps: ReadonlySet<string> | null;
+  /** The reason, such as "a.toml is invalid". Null if the unit is about to be read. */
+  readonly reason: string | null;
+}
+
 /**
  * The result of reading a source. A unit is one file, container or Consul service.
  *
@@ -26,6 +34,8 @@ export interface SourceUpdate {
   readonly units: readonly string[] | null;
   /** The declarations of the units that have changed since the previous update. */
   readonly changed: ReadonlyMap<string, readonly Declaration[]>;
+  /** The units that keep new apps unreachable. If absent, those of the previous update still apply. */
+  readonly unread?: readonly UnreadUnit[];
   /** All current problems. Each is logged when it first appears. */
   readonly problems: readonly string[];
   /** Likely mistakes in the changed units, which do not prevent publishing. */

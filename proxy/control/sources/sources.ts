@@ -5,6 +5,7 @@ import { splitHostPort } from "#base/host-port.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/metric-slots.ts";
 import type { ConsulConfig } from "../../../replica/config.ts";
+import { AppHolds } from "./app-holds.ts";
 import { Reconciler } from "./reconciler.ts";
 import type { SourceUpdate } from "./source-update.ts";
 import type { Replica } from "../../../replica/replica.ts";
@@ -39,13 +40,17 @@ export function startSources(options: SourcesOptions): () => Promise<void> {
   if (sources.files) all.push({ source: "files", ...sources.files });
   if (sources.docker) all.push({ source: "docker", ...sources.docker });
   if (sources.consul) all.push({ source: "consul", ...sources.consul, agent });
-  const stops = all.map((settings) => startSource(settings, options));
+  const holds = new AppHolds(options.publisher.backend);
+  // Only files define apps, so the other sources wait until the directory has been read.
+  if (sources.files) holds.set("files", [{ apps: null, reason: null }]);
+  const stops = all.map((settings) => startSource(settings, options, holds));
   return async () => void (await Promise.all(stops.map((stop) => stop())));
 }
 
 function startSource(
   settings: SourceSettings,
   { config, replica, publisher, log, metrics }: SourcesOptions,
+  holds: AppHolds,
 ): () => Promise<void> {
   const { source } = settings;
   const address = config.sources.host_address ?? splitHostPort(replica.gossipAddress).host;
@@ -55,6 +60,7 @@ function startSource(
   const reconciler = new Reconciler({
     source,
     publisher,
+    holds,
     log,
     onPass: ({ objects, problems }) => {
       objectsGauge.set(objects);

@@ -1,15 +1,24 @@
 /** Prefers, requires or excludes regions for an app. It runs on every edge and for every route. */
 import { list } from "#base/setting-values.ts";
+import { isMarker } from "#base/protected-settings.ts";
 import { steeringOfSettings } from "../../../routing/pick/region-lists.ts";
 import { NO_STEERING } from "../../../routing/pick/steering.ts";
 import { CONTINUE, defineFilter } from "../../exchange/filter.ts";
 
 const regions = list("regions", (name) => name.toLowerCase());
+/** The stored form of this setting also holds the markers of access rules, which apps must not forge. */
+const requiredRegions = list("regions", (name) =>
+  isMarker(name.toLowerCase()) ? "" : name.toLowerCase(),
+);
 
 export const regionRules = defineFilter({
   name: "region rules",
   filtersTcp: true,
-  settings: { preferred_regions: regions, required_regions: regions, excluded_regions: regions },
+  settings: {
+    preferred_regions: regions,
+    required_regions: requiredRegions,
+    excluded_regions: regions,
+  },
   onInvalid: "ignore",
   compile(settings) {
     const steering = steeringOfSettings(settings);

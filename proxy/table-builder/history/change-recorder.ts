@@ -7,6 +7,7 @@
 import { BLOCK_LIST_ROWS } from "#base/block-list.ts";
 import { CORDON_CHECK } from "#base/cordon.ts";
 import { LONG_ROW_PREFIX, longRowOf } from "#base/long-settings.ts";
+import { GUARD_PREFIX } from "#base/route-guards.ts";
 import { isGatewayApp, REGION_APPS } from "../../../routing/regions/global-rows.ts";
 import type { RoutingTable } from "../../../routing/routing-table.ts";
 import { imageOf } from "../../../routing/table/table-rows.ts";
@@ -211,6 +212,7 @@ export class ChangeRecorder {
         fields: () => blockListFields(before, after),
       };
     }
+    if (id.startsWith(GUARD_PREFIX)) return null;
     const rowIn = (rowId: string) => batch.get(`apps ${rowId}`)?.[0];
     if (id.startsWith(LONG_ROW_PREFIX)) {
       const [, app = ""] = id.split("/");

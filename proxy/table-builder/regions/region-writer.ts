@@ -3,6 +3,7 @@
  * `routing/regions/region-summary.ts` decides what to write.
  */
 import type { Logger } from "#base/logger.ts";
+import { idToGuard } from "#base/route-guards.ts";
 import type { RowChange, Statement } from "../../../replica/types.ts";
 import { ownerOf, ROOM, type Room } from "../../../routing/regions/global-rows.ts";
 import {
@@ -127,8 +128,8 @@ export class RegionWriter {
 
   #writeNames(rows: readonly NameRow[]): void {
     const owner = ownerOf(this.#options.region);
-    for (const some of slices(rows)) {
-      this.#options.write(some.map((row) => nameStatement(owner, row)));
+    for (const some of slices([...Map.groupBy(rows, subjectOf).values()])) {
+      this.#options.write(some.flat().map((row) => nameStatement(owner, row)));
     }
   }
 }
@@ -144,7 +145,10 @@ function deleteAllExcept(
   const keysOf = (table: string) =>
     JSON.stringify(names.flatMap((name) => (name.table === table ? String(name.key[0]) : [])));
   const owner = ownerOf(region);
+  // These guards replace the protection of the apps that the same transaction deletes.
+  const guards = names.filter(({ key }) => idToGuard(String(key[0]))?.kind === "deleted");
   return [
+    ...guards.map((guard) => nameStatement(owner, guard)),
     { sql: ONLY_ROOM, params: { apps: JSON.stringify(apps), region } },
     { sql: ONLY_HOSTNAMES, params: { keys: keysOf("hostnames"), owner } },
     { sql: ONLY_APPS, params: { keys: keysOf("apps"), owner } },
@@ -156,6 +160,14 @@ function withoutSettings(row: NameRow["row"]): NameRow["row"] {
   if (row === null) return null;
   const { settings: _settings, ...others } = row;
   return others;
+}
+
+/** Returns the app or hostname that a row describes or guards. Its rows must share a transaction. */
+function subjectOf({ table, key }: NameRow): string {
+  const id = String(key[0]);
+  const guard = table === "apps" ? idToGuard(id) : null;
+  if (guard === null) return `${table} ${id}`;
+  return guard.kind === "deleted" ? `apps ${guard.appId}` : `${guard.kind} ${guard.id}`;
 }
 
 function nameStatement(owner: string, { table, key, row }: NameRow): Statement {

@@ -6,6 +6,7 @@
 import { FOREIGN_VALUE } from "#base/foreign-value.ts";
 import type { ActorId, RowChange } from "../../types.ts";
 import { isProtected, protect } from "#base/protected-settings.ts";
+import { idToGuard } from "#base/route-guards.ts";
 
 export type Row = NonNullable<RowChange["row"]>;
 export type Verdict = Pick<RowChange, "row" | "refusal">;
@@ -97,6 +98,8 @@ function disabled(table: string, row: Row, isAdded: boolean): Row | null {
     case "checks":
       return isAdded ? null : { ...row, status: FOREIGN_VALUE };
     case "apps":
+      // A guard from a host whose routes are ignored must not close the app.
+      if (idToGuard(String(row["id"])) !== null) return null;
       // Without its row, a protected app would be open to everyone. No edge can apply this rule.
       return isProtected(row["settings"])
         ? { ...row, default_service: null, settings: JSON.stringify(protect({}, ["owner_rule"])) }

@@ -21,6 +21,8 @@ import { quoteName, hideFromPlanner } from "../sql/sql-text.ts";
 import { LONG_ROW_PREFIX } from "#base/long-settings.ts";
 import { isPortClaim } from "#base/tcp-claims.ts";
 import { isVersionRow, VERSION_ROW } from "#base/machine-version.ts";
+import { GuardRows, type Route } from "./guard-rows.ts";
+import { integer, type Row, rowValues, SHAPES, toRow } from "./object-columns.ts";
 import { longRowOfApp, splitSettings } from "./long-settings-rows.ts";
 import {
   assertExpected,
@@ -154,6 +156,13 @@ export interface ListRequest {
 
 /** Reads and writes objects. Writes must run inside the caller's transaction. */
 export class ObjectStore {
+  readonly guards = new GuardRows<ObjectWriter>({
+    prepare: (sql) => this.#prepare(sql),
+    putRow: (id, settings, writer) => {
+      const values = { node_id: writer.nodeId, settings };
+      this.#putRow({ table: "apps", key: [id], keyColumns: ["id"], values, writer });
+    },
+  });
   readonly #database: Database.Database;
   readonly #definitions: CheckDefinitions;
   /** Null if per-column ownership checks are disabled. */
@@ -190,7 +199,8 @@ export class ObjectStore {
     const row = { table: kind, key: [id], keyColumns: [shape.key], values, writer };
     if (kind === "hostnames") this.#putTls(id, document as HostnameDocument, writer);
     if (kind === "apps") this.#putApp(id, row);
-    else this.#putRow(row);
+    else if (kind === "nodes") this.#putRow(row);
+    else this.#putRoute({ kind, id, appId: String(values["app_id"]) }, row);
     if (isMachine(kind, document)) this.#putMachineParts(document, writer, isRunning);
   }
 
@@ -217,7 +227,7 @@ export class ObjectStore {
   }
 
   /** Carries out an action. Returns false if the object does not exist. */
-  act(action: ObjectAction, writer: ObjectWriter): boolean {
+  act(action: Exclude<ObjectAction, { kind: "sweepGuards" }>, writer: ObjectWriter): boolean {
     if (action.kind === "blockList") return this.#changeBlockList(action.change, writer);
     const { id } = action;
     const kind = action.kind === "cordon" ? "machines" : action.objectKind;
@@ -267,6 +277,8 @@ export class ObjectStore {
     if (!this.#checkOwner(kind, id, writer)) return false;
     const { key } = SHAPES[kind];
     const longId = kind === "apps" ? longRowOfApp(id, this.#settingsOf(id)) : "";
+    if (kind === "apps") this.guards.appRemoved(id, this.#settingsOf(id), writer);
+    else if (kind !== "nodes") this.guards.routeRemoved({ kind, id, appId: this.#appOf(kind, id) });
     if (kind === "hostnames") this.#putTls(id, null, writer);
     this.#prepare(`DELETE FROM ${reservedName(kind)} WHERE ${quoteName(key)} = ?`).run(id);
     if (longId !== "") this.#prepare(DELETE_APP).run(longId);
@@ -331,8 +343,28 @@ export class ObjectStore {
     const { own, longId } = splitSettings(id, settings, before);
     const values = { node_id: row.values["node_id"] ?? "", settings };
     if (longId !== "") this.#putRow({ ...row, key: [longId], values });
-    this.#putRow({ ...row, values: { ...row.values, settings: own } });
+    const result = this.#putRow({ ...row, values: { ...row.values, settings: own } });
     if (before !== "" && longId === "") this.#prepare(DELETE_APP).run(before);
+    // Inserting a row again clears it on every edge. Sync then omits the new settings if a later
+    // transaction has overwritten them, so this transaction can have the effect of a deletion.
+    if (result === "replaced" || (result === "inserted" && this.guards.wasDeleted(id)))
+      this.guards.appRemoved(id, own, row.writer);
+    this.guards.appWritten(id, own);
+  }
+
+  /** Writes the row of a hostname or machine, with its guard. */
+  #putRoute(route: Route, row: RowWrite): void {
+    const appId = this.#appOf(route.kind, route.id);
+    if (this.#putRow(row) === "unchanged") return;
+    if (appId !== "" && appId !== route.appId) this.guards.routeRemoved({ ...route, appId });
+    this.guards.routeWritten(route, row.writer);
+  }
+
+  /** Returns the ID of the app that has a hostname or machine, or "" if the object does not exist. */
+  #appOf(kind: Route["kind"], id: string): string {
+    const sql = `SELECT app_id FROM ${reservedName(kind)} WHERE ${SHAPES[kind].key} = ?`;
+    const appId = this.#prepare(sql).pluck().get(id);
+    return typeof appId === "string" ? appId : "";
   }
 
   /** A list that is not empty has all of its rows, so that they always have the same owner. */
@@ -451,30 +483,35 @@ export class ObjectStore {
 
   /**
    * Inserts the row, or updates the columns that differ. `updated_at` changes only if another
-   * column does.
+   * column does. "replaced" means that the row was deleted and inserted again.
    */
-  #putRow(row: RowWrite): void {
+  #putRow(row: RowWrite): "inserted" | "replaced" | "updated" | "unchanged" {
     const { table, key, keyColumns, values, writer } = row;
     const where = keyColumns.map((column) => `${column} = ?`).join(" AND ");
     const found = this.#prepare(`SELECT * FROM ${reservedName(table)} WHERE ${where}`).get(...key);
     const stamp = BigInt(Math.trunc(writer.nowMs));
-    if (found === undefined) return this.#insertRow(row, stamp);
+    if (found === undefined) {
+      this.#insertRow(row, stamp);
+      return "inserted";
+    }
     const present = toRow(found);
     const isTakenOver = writer.takeOverFrom !== undefined && present["node_id"] !== writer.nodeId;
     if (isTakenOver || this.#owners?.hasForeignColumn(row, writer.nodeId) === true) {
       // Delete and reinsert with a new timestamp. An update, or a reinsert of an identical row,
       // would leave equal values attributed to the other host.
       this.#prepare(`DELETE FROM ${reservedName(table)} WHERE ${where}`).run(...key);
-      return this.#insertRow(row, present["updated_at"] === stamp ? stamp + 1n : stamp);
+      this.#insertRow(row, present["updated_at"] === stamp ? stamp + 1n : stamp);
+      return "replaced";
     }
     const changed = Object.entries(values).filter(([column, value]) => present[column] !== value);
-    if (changed.length === 0) return;
+    if (changed.length === 0) return "unchanged";
     const sets = changed.map(([column]) => `${column} = ?`).join(", ");
     this.#prepare(`UPDATE ${reservedName(table)} SET ${sets}, updated_at = ? WHERE ${where}`).run(
       ...changed.map(([, value]) => value),
       stamp,
       ...key,
     );
+    return "updated";
   }
 
   #insertRow({ table, key, keyColumns, values }: RowWrite, stamp: bigint): void {
@@ -526,42 +563,6 @@ export class ObjectStore {
   }
 }
 
-/** Maps a document's fields to table columns. */
-interface Shape {
-  readonly key: string;
-  readonly owner: string;
-  readonly columns: Readonly<Record<string, string>>;
-}
-
-const SHAPES: Readonly<Record<ObjectKind, Shape>> = {
-  nodes: {
-    key: "id",
-    owner: "id",
-    columns: {
-      actorId: "actor_id",
-      region: "region",
-      kind: "kind",
-      latitude: "latitude",
-      longitude: "longitude",
-      address: "address",
-    },
-  },
-  apps: {
-    key: "id",
-    owner: "node_id",
-    columns: { name: "name", defaultService: "default_service", settings: "settings" },
-  },
-  hostnames: {
-    key: "hostname",
-    owner: "node_id",
-    columns: { appId: "app_id", service: "service" },
-  },
-  machines: {
-    key: "id",
-    owner: "node_id",
-    columns: { appId: "app_id", region: "region", state: "state" },
-  },
-};
 /** Rows whose IDs start with these prefixes are not objects. */
 const HIDDEN_PREFIXES: Readonly<Partial<Record<ObjectKind, string>>> = {
   nodes: REGISTRATION_PREFIX,
@@ -571,8 +572,6 @@ const DELETE_APP = "DELETE FROM patina_apps WHERE id = ?";
 const SERVICE_KEY = ["machine_id", "name"];
 const CHECK_KEY = ["machine_id", "service", "name"];
 const DELETE_CHECK = "DELETE FROM patina_checks WHERE machine_id = ? AND service = ? AND name = ?";
-
-type Row = Readonly<Record<string, SqlValue>>;
 
 interface RowWrite {
   readonly table: string;
@@ -590,25 +589,8 @@ interface PartRows {
   readonly writer: ObjectWriter;
 }
 
-function rowValues(shape: Shape, document: object, nodeId: string | null): Row {
-  const values: Record<string, SqlValue> = nodeId === null ? {} : { node_id: nodeId };
-  const fields = document as Readonly<Record<string, SqlValue | undefined>>;
-  for (const [field, column] of Object.entries(shape.columns))
-    values[column] = fields[field] ?? null;
-  return values;
-}
-
 function isMachine(kind: ObjectKind, document: object): document is MachineDocument {
   return kind === "machines" && "services" in document;
-}
-
-function integer(value: number, name: string): bigint {
-  if (!Number.isSafeInteger(value)) throw storeError("STORE_OBJECT", `${name} must be an integer`);
-  return BigInt(value);
-}
-
-function toRow(row: unknown): Row {
-  return row as Row;
 }
 
 function toService(row: Row): ServiceDocument {

@@ -16,6 +16,7 @@ export interface WriteConditions {
 /** A change other than to an object's document. */
 export type ObjectAction =
   | { readonly kind: "blockList"; readonly change: BlockListChange }
+  | { readonly kind: "sweepGuards" }
   | { readonly kind: "cordon"; readonly id: string; readonly isCordoned: boolean }
   | { readonly kind: "takeOver"; readonly objectKind: "apps" | "hostnames"; readonly id: string };
 

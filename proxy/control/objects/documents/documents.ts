@@ -10,6 +10,7 @@ import { z } from "zod";
 import type { SettingsSchema } from "#base/settings-schema.ts";
 import { HTTP_PROTOCOLS } from "#base/http-protocols.ts";
 import { failure, success, type Result } from "#base/machine.ts";
+import { isMarker } from "#base/protected-settings.ts";
 import { TCP_MODES } from "#base/tcp-claims.ts";
 import type {
   DocumentByKind,
@@ -102,7 +103,11 @@ export function printObject(
 /** Maximum `soft_limit` and `hard_limit`, far above the concurrent requests of any one machine. */
 const LIMIT_MAX = 1_000_000_000;
 const text = z.string().max(1024, "at most 1024 characters");
-const region = text.trim().default("");
+/** An edge without access rules would serve a protected app from a machine in a marker's region. */
+const region = text
+  .trim()
+  .refine((name) => !isMarker(name.toLowerCase()), 'a name that does not start with "needs:"')
+  .default("");
 const ID_FORM = "1 to 128 letters, digits, . _ : -";
 const ID_FORMS: { readonly [Kind in ObjectKind]?: string } = { hostnames: HOSTNAME_OR_PORT_FORM };
 const id = z.string().regex(/^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$/, ID_FORM);

@@ -52,9 +52,34 @@ export function loadDocumentFile(path: string): DocumentFile {
   return readDocumentFile(path, bytes, format);
 }
 
+/**
+ * Returns the IDs of the apps that an invalid file may define, or null if it may define any. The file's
+ * structure is unknown, so every word counts if the file mentions apps or settings at all.
+ */
+export function possibleAppsIn(path: string): ReadonlySet<string> | null {
+  let text: string;
+  try {
+    const stats = statSync(path);
+    if (!stats.isFile()) return new Set();
+    if (stats.size > FILE_MIB_MAX * 2 ** 20) return null;
+    // Dropping NUL makes UTF-16 readable.
+    text = readFileSync(path, "latin1").replaceAll("\0", "");
+  } catch {
+    // `loadDocumentFile` has reported the error.
+    return null;
+  }
+  if (!/apps|settings/i.test(text)) return new Set();
+  const words = new Set(text.match(/[A-Za-z0-9][\w.:-]*/g));
+  // YAML without the space after a colon has `id:shop`.
+  for (const [, id = ""] of text.matchAll(/\bid:([\w.:-]+)/g)) words.add(id);
+  return words.size > WORDS_MAX ? null : words;
+}
+
 /** Includes `ctime`, which also changes with `chmod` and with a copy that preserves `mtime`. */
 function fingerprintOf(stats: Stats | undefined): string {
   return stats === undefined ? "missing" : `${stats.ino}:${stats.size}:${stats.ctimeMs}`;
 }
 
 const FILE_MIB_MAX = 16;
+/** Limits the size of the message that carries the words to the replica thread. */
+const WORDS_MAX = 10_000;

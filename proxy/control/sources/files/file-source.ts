@@ -5,16 +5,19 @@
  * A change counts only when two consecutive scans agree on it. That skips a file that is still
  * being written, and one that an editor has renamed in order to replace it.
  */
+import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
-import type { Declaration, SourceUpdate } from "../source-update.ts";
-import { listDocumentFiles, loadDocumentFile } from "./document-directory.ts";
+import type { Declaration, SourceUpdate, UnreadUnit } from "../source-update.ts";
+import { listDocumentFiles, loadDocumentFile, possibleAppsIn } from "./document-directory.ts";
 
 interface LoadedFile {
   readonly fingerprint: string;
   readonly problems: readonly string[];
   readonly state: "valid" | "invalid" | "blank";
+  /** Describes the apps that an invalid file may define. Empty for other files. */
+  readonly unread: readonly UnreadUnit[];
 }
 
 export class FileSource {
@@ -49,7 +52,10 @@ export class FileSource {
     try {
       listing = listDocumentFiles(this.#directory);
     } catch (error) {
-      return this.#failed(`cannot read ${this.#directory}: ${errorText(error)}`);
+      const unread = existsSync(this.#directory)
+        ? [{ apps: null, reason: `${this.#directory} cannot be read` }]
+        : [];
+      return this.#failed(`cannot read ${this.#directory}: ${errorText(error)}`, unread);
     }
     this.#listingMs = performance.now() - startedMs;
     if (listing.size === 0)
@@ -67,7 +73,9 @@ export class FileSource {
     const problems = [...listing.keys()].flatMap((name) => this.#loaded.get(name)?.problems ?? []);
     if (isSettled) problems.push(...this.#forgetDeleted(listing));
     const units = [...this.#known];
-    return this.#ifNew({ units, changed, problems, warnings });
+    const unread = [...listing.keys()].flatMap((name) => this.#loaded.get(name)?.unread ?? []);
+    if (!isSettled) unread.push({ apps: null, reason: null });
+    return this.#ifNew({ units, changed, unread, problems, warnings });
   }
 
   /** Forgets the deleted files, which removes their objects. Returns the reason if it must wait. */
@@ -98,7 +106,9 @@ export class FileSource {
     const state = isBlank ? "blank" : errors.length > 0 ? "invalid" : "valid";
     const blank = `${path} is empty; to remove its objects, delete it or write an empty list`;
     const problems = isBlank && this.#known.has(name) ? [blank] : errors.slice(0, LINES_MAX);
-    this.#loaded.set(name, { fingerprint, problems, state });
+    const unread =
+      state === "invalid" ? [{ apps: possibleAppsIn(path), reason: `${path} is invalid` }] : [];
+    this.#loaded.set(name, { fingerprint, problems, state, unread });
     if (state !== "valid") return;
     this.#known.add(name);
     update.changed.set(
@@ -108,14 +118,14 @@ export class FileSource {
     update.warnings.push(...warnings.slice(0, LINES_MAX));
   }
 
-  #failed(reason: string): SourceUpdate | null {
+  #failed(reason: string, unread: readonly UnreadUnit[] = []): SourceUpdate | null {
     this.#previous = new Map();
     const problems = [`${reason}; the published objects stay as they are`];
-    return this.#ifNew({ units: null, changed: new Map(), problems, warnings: [] });
+    return this.#ifNew({ units: null, changed: new Map(), unread, problems, warnings: [] });
   }
 
   #ifNew(update: SourceUpdate): SourceUpdate | null {
-    const summary = JSON.stringify([update.units, update.problems]);
+    const summary = JSON.stringify([update.units, update.problems, update.unread?.length]);
     if (summary === this.#reported && update.changed.size === 0) return null;
     this.#reported = summary;
     return update;

@@ -1,0 +1,62 @@
+/**
+ * Keeps an app unreachable while a source has a definition of it that is not published, because that
+ * definition may contain access rules. All sources of a host share one instance, since an app's
+ * settings are often in a file while its machines and hostnames come from Docker or Consul.
+ *
+ * Only writes that would make an app reachable are delayed. An app that has both a hostname and a
+ * machine, or that has access rules, can still be deployed while its file is invalid.
+ */
+import { guardedRulesOf } from "#base/route-guards.ts";
+import type { ObjectBackend } from "../objects/object-backend.ts";
+import type { HostnameDocument, MachineDocument } from "../../../replica/store/write/objects.ts";
+import type { Declaration, SourceName, UnreadUnit } from "./source-update.ts";
+
+type Reader = Pick<ObjectBackend, "get" | "list">;
+
+export class AppHolds {
+  readonly #backend: Reader;
+  readonly #unreadBySource = new Map<SourceName, readonly UnreadUnit[]>();
+  readonly #listeners = new Set<(source: SourceName) => void>();
+
+  constructor(backend: Reader) {
+    this.#backend = backend;
+  }
+
+  /** Replaces the units of a source whose app definitions are not published. */
+  set(source: SourceName, unread: readonly UnreadUnit[]): void {
+    const before = this.#unreadBySource.get(source) ?? [];
+    this.#unreadBySource.set(source, unread);
+    if (before.length > 0) for (const listener of this.#listeners) listener(source);
+  }
+
+  /** Calls `listener` with a source whose unread units may have been read. */
+  watch(listener: (source: SourceName) => void): void {
+    this.#listeners.add(listener);
+  }
+
+  /** Returns the unit for which a machine or hostname must wait, or null if it can be published. */
+  async find({ kind, document }: Declaration): Promise<UnreadUnit | null> {
+    if (kind === "apps") return null;
+    const { appId } = document as HostnameDocument | MachineDocument;
+    const all = [...this.#unreadBySource.values()].flat();
+    const named = all.find(({ apps }) => apps?.has(appId));
+    const unread = named ?? all.find(({ apps }) => apps === null);
+    if (unread === undefined) return null;
+    const stored = await this.#backend.get("apps", appId);
+    if (stored !== null && (named === undefined || guardedRulesOf(stored.settings).length > 0))
+      return null;
+    // Machines are published before hostnames, so a machine without a hostname opens nothing yet.
+    if (!(await hasAny(this.#backend, "hostnames", appId)))
+      return kind === "machines" ? null : unread;
+    return (await hasAny(this.#backend, "machines", appId)) ? null : unread;
+  }
+}
+
+/** Returns whether an app has at least one hostname, or at least one machine. */
+export async function hasAny(
+  backend: Reader,
+  kind: "hostnames" | "machines",
+  appId: string,
+): Promise<boolean> {
+  return (await backend.list(kind, { appId, after: "", limit: 1 })).length > 0;
+}

@@ -1,0 +1,152 @@
+/** Tests that sources never leave an app reachable without the access rules that a file gives it. */
+import * as fs from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { guardedRulesOf } from "#base/route-guards.ts";
+import { PublishingFixture } from "../../objects/publishing-fixture.ts";
+import { declareWorkload } from "../labels.ts";
+import type { Reconciler } from "../reconciler.ts";
+import { FileSource } from "./file-source.ts";
+
+const PROTECTED = { apps: [{ id: "staff", settings: { ip_allow: ["10.0.0.0/8"] } }] };
+const HOSTNAMES = { hostnames: [{ id: "staff.test", app: "staff" }] };
+const ROUTES = { ...HOSTNAMES, machines: [{ id: "staff-1", app: "staff", state: "started" }] };
+
+let host: PublishingFixture;
+let directory: string;
+let source: FileSource;
+let reconciler: Reconciler;
+
+beforeEach(async () => {
+  host = await PublishingFixture.start();
+  directory = fs.mkdtempSync(join(tmpdir(), "patina-files-"));
+  reconciler = host.reconciler("files");
+  source = new FileSource(directory, []);
+  write("none.json", []);
+});
+
+afterEach(async () => {
+  await host[Symbol.asyncDispose]();
+  fs.rmSync(directory, { recursive: true, force: true });
+});
+
+test("deleting a file removes the hostname, then the machine, then the app", async () => {
+  write("staff.json", { ...PROTECTED, ...ROUTES });
+  await settle();
+  const remove = vi.spyOn(host.publisher.backend, "remove");
+  fs.rmSync(join(directory, "staff.json"));
+  await settle();
+  expect(remove.mock.calls.map(([kind]) => kind)).toEqual(["hostnames", "machines", "apps"]);
+  expect(await host.ids("apps")).toEqual([]);
+});
+
+test("an edit that removes both a rule and a hostname removes the hostname first", async () => {
+  write("staff.json", { ...PROTECTED, ...ROUTES });
+  await settle();
+  const before = host.base.commits.length;
+  write("staff.json", { ...ROUTES, apps: [{ id: "staff" }], hostnames: [] });
+  await settle();
+  const hasHostname = host.base.commits
+    .slice(before)
+    .map(({ changesets }) => changesets[0]?.changes.some(({ table }) => table === "hostnames"));
+  expect(hasHostname).toEqual([true, false]);
+  expect(await rules()).toEqual([]);
+});
+
+test("a protected app outlives its file until its last route is removed", async () => {
+  write("app.json", PROTECTED);
+  write("routes.json", ROUTES);
+  await settle();
+  fs.rmSync(join(directory, "app.json"));
+  await settle();
+  expect(await rules()).toEqual(["ip_allow"]);
+  expect(host.problems).toEqual([expect.stringContaining("apps/staff is not removed")]);
+  fs.rmSync(join(directory, "routes.json"));
+  await settle();
+  expect(await host.ids("apps")).toEqual([]);
+});
+
+test.each([
+  ["an invalid rule", '{"apps":[{"id":"staff","settings":{"ip_allow":["x"]}}]}'],
+  ["a syntax error", '{"apps":[{"id":"staff","settings":{"ip_allow":'],
+  ["a misspelled list", '{"app":[{"id":"staff","settings":{"ip_allow":[]}}]}'],
+  ["UTF-16", Buffer.from(JSON.stringify(PROTECTED), "utf16le")],
+])("an app file with %s keeps only that app unreachable until it is fixed", async (_name, text) => {
+  fs.writeFileSync(join(directory, "app.json"), text);
+  write("routes.json", ROUTES);
+  write("shop.json", { hostnames: [{ id: "shop.test", app: "shop" }] });
+  await settle();
+  expect(await host.ids("hostnames")).toEqual(["shop.test"]);
+  expect(host.problems).toContainEqual(
+    expect.stringMatching(/staff.test is not .*app.json is inv/),
+  );
+  write("app.json", PROTECTED);
+  await settle();
+  expect(await host.ids("hostnames")).toEqual(["shop.test", "staff.test"]);
+});
+
+test("a new app waits for a file that is still being written", async () => {
+  write("routes.json", ROUTES);
+  await settle(1);
+  write("app.json", PROTECTED);
+  await settle(1);
+  expect(await host.ids("hostnames")).toEqual([]);
+  await settle(1);
+  expect([await host.ids("hostnames"), await rules()]).toEqual([["staff.test"], ["ip_allow"]]);
+  expect(host.problems).toEqual([]);
+});
+
+test("routes wait if the store rejects their app's protected definition", async () => {
+  const sql = "INSERT INTO apps (id, node_id) VALUES ('staff', 'far')";
+  await host.api.json("POST", "/v1/transactions", [sql]);
+  write("staff.json", { ...PROTECTED, ...ROUTES });
+  await settle();
+  expect(await host.ids("hostnames")).toEqual([]);
+});
+
+test("a container waits while its app's file is invalid, and is published once it is fixed", async () => {
+  write("app.json", { apps: [{ id: "staff", settings: { ip_allow: ["x"] } }] });
+  write("names.json", HOSTNAMES);
+  await host.api.json("PUT", "/v1/hostnames/staff.test", { app: "staff" });
+  await settle();
+  const labels = new Map([["app", "staff"]]);
+  const declared = declareWorkload(
+    { source: "docker", name: "c", labels, host: "192.0.2.1", port: 80, status: "passing" },
+    { node: "here", region: "ams", address: "192.0.2.1" },
+  );
+  const changed = new Map([["c", declared.ok ? declared.value.declarations : []]]);
+  await host.reconciler("docker").update({ units: ["c"], changed, problems: [], warnings: [] });
+  expect(await host.ids()).toEqual([]);
+  write("app.json", PROTECTED);
+  await settle();
+  await expect.poll(() => host.ids(), { timeout: 20_000 }).toEqual(["here:docker:c"]);
+});
+
+test("a running app can be deployed while its file is invalid", async () => {
+  write("app.json", { apps: [{ id: "staff" }] });
+  write("routes.json", ROUTES);
+  await settle();
+  write("app.json", { apps: [{ id: "staff", settings: { via: "maybe" } }] });
+  write("routes.json", {
+    ...ROUTES,
+    machines: [{ id: "staff-2", app: "staff", state: "started" }],
+  });
+  await settle();
+  expect(await host.ids()).toEqual(["staff-2"]);
+});
+
+async function settle(scans = 3): Promise<void> {
+  for (let scan = 0; scan < scans; scan++) {
+    const update = source.scan();
+    if (update !== null) await reconciler.update(update);
+  }
+}
+
+async function rules(): Promise<readonly string[]> {
+  return guardedRulesOf((await host.base.backend.get("apps", "staff"))?.settings);
+}
+
+function write(name: string, content: unknown): void {
+  fs.writeFileSync(join(directory, name), JSON.stringify(content));
+}

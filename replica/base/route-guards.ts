@@ -1,0 +1,60 @@
+/**
+ * Defines guard rows, which make an edge deny an app's requests while it lacks the app's access rules.
+ *
+ * Transactions reach an edge in any order, so a hostname can arrive before the rules that protect it,
+ * and an app's deletion before that of its hostname. The transaction that publishes such a route, or
+ * deletes such an app, therefore also writes a guard that names the rules.
+ * docs/internals/decisions/0048-route-guards.md has the alternatives.
+ *
+ * A guard is a row of `apps` with the ID `settings/@guard/APP/SUBJECT`. Its `settings` column holds
+ * only the `needs:` markers of `protected-settings.ts`. Older edges treat it as an app without routes.
+ */
+import { LONG_ROW_PREFIX } from "./long-settings.ts";
+import { protect, rulesOfColumn } from "./protected-settings.ts";
+import { parseObject } from "./setting-values.ts";
+
+/** The route that a guard belongs to, or the deletion of the app, whose `id` is empty. */
+export interface Guard {
+  readonly appId: string;
+  readonly kind: "hostnames" | "machines" | "deleted";
+  readonly id: string;
+}
+
+export const GUARD_PREFIX = `${LONG_ROW_PREFIX}@guard/`;
+
+export function guardToId({ appId, kind, id }: Guard): string {
+  return `${GUARD_PREFIX}${appId}/${kind}/${id}`;
+}
+
+/** Reverses `guardToId`. Returns null for the ID of any other row of `apps`. */
+export function idToGuard(rowId: string): Guard | null {
+  if (!rowId.startsWith(GUARD_PREFIX)) return null;
+  const [appId = "", kind, ...id] = rowId.slice(GUARD_PREFIX.length).split("/");
+  const isKnown = kind === "hostnames" || kind === "machines" || kind === "deleted";
+  return isKnown && appId !== "" ? { appId, kind, id: id.join("/") } : null;
+}
+
+/** Returns the `settings` column that names these rules without defining them, which denies all requests. */
+export function guardColumn(rules: readonly string[]): string {
+  return JSON.stringify(protect({}, rules));
+}
+
+/** Returns the access rules in a `settings` column that keep clients out of an app. */
+export function guardedRulesOf(column: unknown): readonly string[] {
+  return rulesOfColumn(column).filter((name) => !UNGUARDED.has(name));
+}
+
+/** Returns those of `rules` that a `settings` column lacks. Rules that SQL wrote have no marker. */
+export function missingRules(rules: readonly string[], column: unknown): readonly string[] {
+  if (rules.length === 0) return rules;
+  const marked = rulesOfColumn(column);
+  const unmarked = rules.filter((name) => !marked.includes(name));
+  const stored = unmarked.length > 0 && typeof column === "string" ? parseObject(column) : null;
+  return unmarked.filter((name) => (stored?.[name] ?? null) === null);
+}
+
+/**
+ * Access rules that manage load or availability. Operators switch them during deploys, when a guard
+ * would deny requests that the app is meant to receive.
+ */
+const UNGUARDED: ReadonlySet<string> = new Set(["maintenance", "pause", "rate_limits"]);

@@ -15,6 +15,17 @@ export async function runClient(program: string, args: readonly string[]): Promi
   return (await promisify(execFile)(path, args, { encoding: "utf8" })).stdout;
 }
 
+/** Starts a long query in psql, sends it the signal of Ctrl-C, and returns its error output. */
+export async function interruptQuery(target: string): Promise<string> {
+  const sql = "DO $$ BEGIN RAISE NOTICE 'running'; PERFORM pg_sleep(20); END $$";
+  const psql = spawn(join(POSTGRES_BIN, "psql"), ["-Xc", sql, target]);
+  let output = "";
+  psql.stderr.on("data", (bytes: Buffer) => (output += bytes.toString()));
+  psql.stderr.once("data", () => psql.kill("SIGINT"));
+  await once(psql, "close");
+  return output;
+}
+
 export class DatabaseServers {
   readonly #directory = fs.mkdtempSync(join(tmpdir(), "patina-databases-"));
   readonly #children: ChildProcess[] = [];

@@ -12,7 +12,7 @@ import { TestStack } from "../proxy/testing/test-stack.ts";
 import { dialPeer, type Peer } from "../proxy/testing/test-tcp.ts";
 import { Cluster } from "./cluster-fixture.ts";
 import { callPatina } from "./command-fixture.ts";
-import { DatabaseServers, runClient } from "./database-servers.ts";
+import { DatabaseServers, interruptQuery, runClient } from "./database-servers.ts";
 import { globalListeners } from "./global-fixture.ts";
 import { needs } from "./peer-tests.ts";
 import { until } from "./request-fixture.ts";
@@ -133,6 +133,11 @@ describe("TCP services", needs("postgresql", "redis"), () => {
         expect(await query()).toBe(`${hasTls}\n`);
         const report = await runClient("pgbench", ["-n", "-c", "4", "-t", "25", target]);
         expect(report).toContain("actually processed: 100/100");
+      }
+      // With two threads, some cancel requests reach another thread than their session.
+      for (let round = 0; round < 4; round += 1) {
+        const output = await interruptQuery(`${at} host=terminated.test ${verified}`);
+        expect(output).toContain("canceling statement due to user request");
       }
       const plain = runClient("psql", ["-Xc", "", `${at} port=${ports.shared} sslmode=disable`]);
       await expect(plain).rejects.toThrow("connect with sslmode=require");

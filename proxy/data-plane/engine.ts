@@ -104,6 +104,7 @@ export class Engine implements ListenerEngine {
       paths: new PathMonitor({
         sockets: this.sockets,
         router: options.router,
+        delay: options.delay ?? null,
         onUnreachable: ({ key }) => this.pool.avoid(key),
       }),
       buffers,

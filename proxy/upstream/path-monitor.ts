@@ -15,7 +15,7 @@ import { connect } from "node:net";
 
 import { Deadlines, type DeadlineEntry } from "../sockets/core/deadlines.ts";
 import type { Sockets, TcpState } from "../sockets/types.ts";
-import type { Router, Upstream } from "./types.ts";
+import type { DelayEmulation, Router, Upstream } from "./types.ts";
 import { PathProbes } from "./core/path-probes.ts";
 
 /** The properties of a connection that the monitor uses. */
@@ -31,6 +31,7 @@ export interface MonitoredConnection {
 export interface PathMonitorOptions {
   readonly sockets: Pick<Sockets, "tcp">;
   readonly router: Pick<Router, "connectFailed" | "connectRtt" | "isHostDown">;
+  readonly delay: DelayEmulation | null;
   /** Called for each failed probe. */
   readonly onUnreachable: (upstream: Upstream) => void;
 }
@@ -40,15 +41,17 @@ export class PathMonitor {
   readonly router: PathMonitorOptions["router"];
   /** Only the connections that have recently sent a request, so that idle ones cost nothing per tick. */
   readonly watches = new Deadlines<ConnectionWatch>();
+  readonly #delay: DelayEmulation | null;
   readonly #onUnreachable: PathMonitorOptions["onUnreachable"];
   readonly #suspectByKey = new Map<
     string,
     { readonly upstream: Upstream; readonly probes: PathProbes }
   >();
 
-  constructor({ sockets, router, onUnreachable }: PathMonitorOptions) {
+  constructor({ sockets, router, delay, onUnreachable }: PathMonitorOptions) {
     this.tcp = sockets.tcp;
     this.router = router;
+    this.#delay = delay;
     this.#onUnreachable = onUnreachable;
     this.watches.nowMs = performance.now();
   }
@@ -71,7 +74,8 @@ export class PathMonitor {
 
   #probe(upstream: Upstream, probes: PathProbes, startedAtMs: number): void {
     const { host, port, rttMs } = upstream;
-    const dialledAtMs = performance.now();
+    // Probes bypass the emulated delay. Without adding it, a distant upstream would measure 0 ms.
+    const dialledAtMs = performance.now() - 2 * (this.#delay?.oneWayDelayMs(upstream) ?? 0);
     const socket = connect({ host, port, autoSelectFamily: false }).unref();
     const finish = (code: string | null): void => {
       if (socket.destroyed && code === TIMED_OUT) return;

@@ -60,6 +60,16 @@ describe.concurrent("a host that stops acknowledging packets", () => {
     await expect.poll(() => proxy.connectFailures.length, { timeout: 60_000 }).toBeGreaterThan(0);
   });
 
+  test("keeps its emulated distance when a probe succeeds", async () => {
+    const port = await stack.http(() => undefined);
+    const delay = { oneWayDelayMs: () => 50 };
+    const proxy = await stack.proxy({ ports: [port], isHostDown: true, delay });
+    (await stack.client(proxy)).write("GET / HTTP/1.1\r\nhost: a.test\r\n\r\n");
+    // The first sample is from the request's connection, and the others are from probes.
+    await expect.poll(() => proxy.connectRtts.length, { timeout: 60_000 }).toBeGreaterThan(1);
+    expect(proxy.connectRtts[1]).toBeGreaterThanOrEqual(100);
+  });
+
   test("is distinguished from a slow machine that does not read, which is neither probed nor aborted", async () => {
     const sockets: Socket[] = [];
     const port = await stack.raw((socket) => {

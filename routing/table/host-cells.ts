@@ -47,16 +47,18 @@ export class HostCells {
   sample(host: number, rttMs: number): boolean {
     if (host === 0 || !Number.isFinite(rttMs) || rttMs < 0) return false;
     const at = host * STRIDE;
-    const samples = Atomics.add(this.#words, at + 2, 1) + 1;
-    this.#floats[at + HEADER + ((samples - 1) % WINDOW)] = rttMs;
+    const earlier = Atomics.load(this.#words, at + 2);
+    this.#floats[at + HEADER + (earlier % WINDOW)] = rttMs;
     let least = Infinity;
-    for (let index = Math.min(samples, WINDOW) - 1; index >= 0; index -= 1) {
+    for (let index = Math.min(earlier, WINDOW - 1); index >= 0; index -= 1) {
       least = Math.min(least, this.#floats[at + HEADER + index] as number);
     }
-    const settled = this.#floats[at + 1] as number;
-    if (samples > 1 && !isNotable(settled, least)) return false;
-    this.#floats[at + 1] = least;
-    return true;
+    const hasMoved = earlier === 0 || isNotable(this.#floats[at + 1] as number, least);
+    if (hasMoved) this.#floats[at + 1] = least;
+    // Count the sample last. Otherwise another thread could read a sample or distance that has not
+    // been written yet as 0 ms. Of two concurrent samples, one may be lost, which is harmless.
+    Atomics.compareExchange(this.#words, at + 2, earlier, earlier + 1);
+    return hasMoved;
   }
 
   /** Returns whether a sample is so far above the host's distance that it could raise it. */
@@ -68,7 +70,8 @@ export class HostCells {
   /** Returns the measured RTT in milliseconds, or -1 if there is no sample. */
   distance(host: number): number {
     const at = host * STRIDE;
-    return host === 0 || this.#words[at + 2] === 0 ? -1 : (this.#floats[at + 1] as number);
+    if (host === 0 || Atomics.load(this.#words, at + 2) === 0) return -1;
+    return this.#floats[at + 1] as number;
   }
 
   /** Records the host's current RTT as the value that its candidates are sorted by. */

@@ -44,6 +44,27 @@ test("a thread is restarted twice, and its third failure within a minute is unre
   expect(calls).toEqual([...restart, ...restart, "unrecoverable"]);
 });
 
+test("a restarted replica that fails during startup is restarted once more, but not twice", async () => {
+  const { replica, calls } = setUp(new Promise(() => undefined));
+  replica.started();
+  // Different threads fail, so that neither reaches its limit of three failures per minute.
+  for (const loop of ["store", "replica", "store"] as const) {
+    replica.crashed(loop, new Error("faulty changeset"));
+    await nextIteration();
+  }
+  expect(calls).toEqual([
+    "store crashed: report",
+    "detached",
+    "opened",
+    "replica crashed: report",
+    "replaced after crash",
+    "detached",
+    "opened",
+    "store crashed: bounce",
+    "unrecoverable",
+  ]);
+});
+
 test("an exiting process does not wait for a restart that has failed", async () => {
   // The new replica never finishes starting.
   const { replica, calls } = setUp(new Promise(() => undefined));

@@ -39,15 +39,16 @@ export class RegionalReplica {
   readonly #supervisor: SupervisedThread;
   readonly #unrecoverable = Promise.withResolvers<void>();
   #side: ReplicaSide | null = null;
+  /** Ends the wait for a restarted replica's startup. Null outside of that wait. */
+  #interruptStartup: (() => void) | null = null;
+  #wasStartupInterrupted = false;
+  #isReleasing = false;
 
   constructor(options: RegionalReplicaOptions) {
     this.#options = options;
     this.#supervisor = new SupervisedThread(RESTART_POLICY, {
       terminate: () => this.#terminate(),
-      start: async () => {
-        const side = await this.open();
-        await side.started;
-      },
+      start: () => this.#restart(),
       onRestarted: ({ loop, cause, error }, tookMs) => {
         const fields = { loop, cause, error: errorText(error), tookMs };
         options.log.warn?.(
@@ -110,7 +111,9 @@ export class RegionalReplica {
    */
   async release({ isExiting = false } = {}): Promise<void> {
     const restart = this.#supervisor.restartFinished();
+    this.#isReleasing = true;
     await (isExiting ? Promise.race([restart, this.#unrecoverable.promise]) : restart);
+    this.#isReleasing = false;
     this.#supervisor.release();
     for (const loop of REPLICA_LOOPS) this.#options.watchdog.setAction(loop, "bounce");
   }
@@ -123,13 +126,38 @@ export class RegionalReplica {
 
   /** Records and handles the unexpected exit of a thread. */
   crashed(loop: ReplicaLoop, error: unknown): void {
-    const action = this.#supervisor.phase === "running" ? "report" : "bounce";
+    const isRecoverable = this.#supervisor.phase === "running" || this.#canInterruptStartup();
+    const action = isRecoverable ? "report" : "bounce";
     this.#options.watchdog.recordCrash(loop, error, action);
     this.#fail({ loop, cause: "crash", error });
   }
 
   #fail(failure: ThreadFailure): void {
-    if (this.#supervisor.fail(failure) === "unsupervised") this.#options.onFailure(failure.error);
+    if (this.#canInterruptStartup()) {
+      this.#wasStartupInterrupted = true;
+      this.#interruptStartup?.();
+      void this.#supervisor.restartFinished().then(() => this.#fail(failure));
+    } else if (this.#supervisor.fail(failure) === "unsupervised") {
+      this.#options.onFailure(failure.error);
+    }
+  }
+
+  /**
+   * Returns whether a restarted replica that fails during its startup may be restarted again. It
+   * syncs before its startup is complete, so a peer can resend the faulty changeset by then. That
+   * failure quarantines the changeset, so the next startup must succeed.
+   */
+  #canInterruptStartup(): boolean {
+    return this.#interruptStartup !== null && !this.#wasStartupInterrupted && !this.#isReleasing;
+  }
+
+  async #restart(): Promise<void> {
+    const side = await this.open();
+    const interrupted = new Promise<true>(
+      (resolve) => (this.#interruptStartup = () => resolve(true)),
+    );
+    this.#wasStartupInterrupted = await Promise.race([side.started.then(() => false), interrupted]);
+    this.#interruptStartup = null;
   }
 
   async #terminate(): Promise<void> {

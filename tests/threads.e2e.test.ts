@@ -8,8 +8,9 @@
  *   listening sockets and rejoins the cluster immediately.
  * - A thread that is stuck in native code cannot be terminated, so the process restarts.
  *
- * Each test starts a separate cluster. stuck.e2e covers main thread stalls. By default one case of
- * each kind runs. Set `PATINA_LOST_THREADS=1` to run all of them.
+ * Each test starts a separate cluster, because a process counts its threads' failures. stuck.e2e
+ * covers main thread stalls. By default one case of each kind runs. Set `PATINA_LOST_THREADS=1` to
+ * run all of them.
  */
 import { connect, type Socket } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
@@ -52,7 +53,6 @@ test("SQL that outlasts the store thread's stall timeout is not a stall, and oth
 
 const REPLICA_FAILURES = [
   { loop: "replica", cause: "stall", isDefault: true },
-  { loop: "store", cause: "crash", isDefault: true },
   { loop: "replica", cause: "crash", isDefault: false },
   { loop: "store", cause: "stall", isDefault: false },
 ] as const;
@@ -60,33 +60,12 @@ const REPLICA_FAILURES = [
 test.each(REPLICA_FAILURES.filter(({ isDefault }) => isDefault || RUNS_ALL_CASES))(
   "a $cause of the $loop thread is survived twice without a restart, and the changeset is quarantined",
   async ({ loop, cause }) => {
-    const hosts = await startCluster({ fault: { loop, at: cause === "stall" ? "loop" : "throw" } });
-    const { edge, worker } = hosts;
-    const pid = edge.edgePid();
-    const edgeActor = (await edge.status()).actor;
-    const actorId = (await worker.status()).actor;
-    const traffic = startTraffic(edge);
-    const version = await quarantineChangeset(hosts, cause);
-
-    const held = await edge.logged("changeset-held");
-    expect(held).toMatchObject({ level: "error", actorId, version, table: "machines" });
-    await traffic.flows();
-    expect(await traffic.stop()).toEqual([]);
-    expect(edge.edgePid()).toBe(pid);
-    const breadcrumb = { what: "changeset", actor: actorId, version };
-    const alert = { level: "error", kind: cause, loop, breadcrumb };
-    expect(linesOf(edge, ALERT_EVENTS[cause])).toMatchObject([alert, alert]);
-    const replaced = { loop, cause };
-    expect(linesOf(edge, "replica-replaced")).toMatchObject([replaced, replaced]);
-    expect(linesOf(edge, "edge-bounced")).toEqual([]);
-    expect((await edge.status()).actor).toBe(edgeActor);
+    await surviveFaultyChangeset(loop, cause);
   },
 );
 
-test("a quarantined changeset is listed, survives a restart, and is fetched once it is released", async () => {
-  const hosts = await startCluster({ fault: { loop: "store", at: "throw" } });
-  const { cluster, edge, worker } = hosts;
-  await quarantineChangeset(hosts, "crash");
+test("a changeset that crashes the store thread twice is quarantined, listed, retained across a restart, and fetched once it is released", async () => {
+  const { cluster, edge, worker } = await surviveFaultyChangeset("store", "crash");
   const listed = await quarantine(edge, "list");
   expect(listed.stdout).toMatch(/^s1 +not merged +a changeset of machines +version \d+ from /m);
   const status = await callPatina(["status", "--config", edge.configFile]);
@@ -110,22 +89,6 @@ test("a quarantined changeset is listed, survives a restart, and is fetched once
   expect(linesOf(edge, "loop-crashed", from)).toEqual([]);
 });
 
-test("a crashed data-plane thread is replaced without a restart or a refused connection", async () => {
-  const { edge } = await startCluster({ threads: 2 });
-  const pid = edge.edgePid();
-  const traffic = startTraffic(edge);
-  const replaced = await crashDataPlane(edge);
-
-  expect(replaced).toMatchObject({ loop: SECOND_LOOP, cause: "crash" });
-  const alert = await edge.logged("loop-crashed");
-  expect(alert).toMatchObject({ kind: "crash", loop: SECOND_LOOP });
-  expect(alert["error"]).toContain("crash_path");
-  await expectNoneRefused(traffic);
-  expect(edge.edgePid()).toBe(pid);
-  expect(await edge.metric('patina_data_plane_replacements_total{cause="crash"}')).toBe(1);
-  await openClients(edge);
-});
-
 test("a stalled data-plane thread is replaced, and its connections stop counting towards the client's limit", async () => {
   const { edge } = await startCluster({ threads: 2 });
   const pid = edge.edgePid();
@@ -146,12 +109,12 @@ test("a stalled data-plane thread is replaced, and its connections stop counting
   await everyClientGets(opened, "one.test", "one");
 });
 
-test("a second failure of a data-plane thread restarts the process, which rejoins the cluster and can again replace a thread once", async () => {
+test("a crashed data-plane thread is replaced, and a second failure restarts the process, which rejoins the cluster and can again replace a thread once", async () => {
   // The idle timeout exceeds the test timeout, so the worker must redial the new process instead of
   // waiting for its old connection to expire.
   const gossip = { idle_timeout_secs: 600 };
   const { edge, worker, machine } = await startCluster({ threads: 2, gossip });
-  await crashDataPlane(edge);
+  await surviveDataPlaneCrash(edge);
   const clients = await openClients(edge);
   const traffic = startTraffic(edge);
   const answers = clients.map((client) => client.get("one.test", STALL_PATH));
@@ -259,13 +222,14 @@ async function startCluster({
       allow_fault_injection: true,
       steady_ms: BUDGET_MS,
       store_ms: BUDGET_MS,
+      // A restarted replica can receive the faulty changeset again during its startup.
+      boot_ms: 5 * BUDGET_MS,
       jitter_ms: 0,
       replace_ms: 60_000,
     },
   };
   const cluster = await Cluster.create([
-    // The tests pause the worker while a thread is replaced, which must not trigger its watchdog.
-    { name: "worker", kind: "worker", config: { gossip, watchdog: { silence_ms: 600_000 } } },
+    { name: "worker", kind: "worker", config: { gossip } },
     { name: "edge", kind: "edge", bootstrap: ["worker"], config: edgeConfig },
   ]);
   onTestFinished(() => cluster.close());
@@ -274,36 +238,64 @@ async function startCluster({
   const machine = await cluster.startMachine("one");
   await worker.publish("one.test", machine);
   await edge.routes("one.test", "one");
-  // A thread failure before this event would be a startup failure, which restarts the process.
-  await edge.logged("replica-started");
+  // A thread failure before this point would be a startup failure, which restarts the process.
+  await until("the replica thread has finished its startup", async () => {
+    const { text } = await get(edge.metricsPort, "/healthz");
+    const { loops } = JSON.parse(text) as { loops: { name: string; phase: string }[] };
+    return loops.some(({ name, phase }) => name === "replica" && phase === "steady");
+  });
   return { cluster, worker, edge, machine };
 }
 
 const ALERT_EVENTS = { stall: "loop-stalled", crash: "loop-crashed" } as const;
 
 /**
- * Sends the faulty changeset, waits until the edge has quarantined it and replaced its replica twice,
- * and returns the changeset's version.
+ * Starts a cluster and sends it the faulty changeset. Asserts that the edge replaces its replica twice
+ * and quarantines the changeset, without a restart or a failed request.
  */
-async function quarantineChangeset(
-  { edge, worker }: Hosts,
+async function surviveFaultyChangeset(
+  loop: ChangesetFault["loop"],
   cause: "stall" | "crash",
-): Promise<number> {
+): Promise<Hosts> {
+  const hosts = await startCluster({ fault: { loop, at: cause === "stall" ? "loop" : "throw" } });
+  const { edge, worker } = hosts;
+  const pid = edge.edgePid();
+  const edgeActor = (await edge.status()).actor;
+  const actorId = (await worker.status()).actor;
+  const traffic = startTraffic(edge);
   const version = await move(worker, FAULTY_REGION);
-  await edge.logged(ALERT_EVENTS[cause]);
-  // A second failure before the new replica is up would restart the whole process, so the worker,
-  // which resends the changeset, is paused until then.
-  const pid = worker.edgePid();
-  process.kill(pid, "SIGSTOP");
-  let first: LogLine;
-  try {
-    first = await edge.logged("replica-replaced");
-  } finally {
-    process.kill(pid, "SIGCONT");
-  }
-  await edge.logged("changeset-held");
-  await edge.logged("replica-replaced", { from: edge.log.indexOf(first) + 1 });
-  return version;
+
+  const held = await edge.logged("changeset-held");
+  expect(held).toMatchObject({ level: "error", actorId, version, table: "machines" });
+  // The supervisor logs the alerts and the edge logs the replacements, so they can arrive in any order.
+  await until("both failures have been reported and repaired", () => {
+    expect(linesOf(edge, "edge-bounced")).toEqual([]);
+    const events = [ALERT_EVENTS[cause], "replica-replaced"];
+    return events.every((event) => linesOf(edge, event).length >= 2);
+  });
+  await traffic.flows();
+  expect(await traffic.stop()).toEqual([]);
+  expect(edge.edgePid()).toBe(pid);
+  const breadcrumb = { what: "changeset", actor: actorId, version };
+  const alert = { level: "error", kind: cause, loop, breadcrumb };
+  expect(linesOf(edge, ALERT_EVENTS[cause])).toMatchObject([alert, alert]);
+  const replaced = { loop, cause };
+  expect(linesOf(edge, "replica-replaced")).toMatchObject([replaced, replaced]);
+  expect((await edge.status()).actor).toBe(edgeActor);
+  return hosts;
+}
+
+/** Crashes a data-plane thread, and asserts that it is replaced without a restart or a refused connection. */
+async function surviveDataPlaneCrash(edge: TestHost): Promise<void> {
+  const pid = edge.edgePid();
+  const traffic = startTraffic(edge);
+  expect(await crashDataPlane(edge)).toMatchObject({ loop: SECOND_LOOP, cause: "crash" });
+  const alert = await edge.logged("loop-crashed");
+  expect(alert).toMatchObject({ kind: "crash", loop: SECOND_LOOP });
+  expect(alert["error"]).toContain("crash_path");
+  await expectNoneRefused(traffic);
+  expect(edge.edgePid()).toBe(pid);
+  expect(await edge.metric('patina_data_plane_replacements_total{cause="crash"}')).toBe(1);
 }
 
 /** Crashes the second data-plane thread and returns the log line that reports its replacement. */
@@ -325,9 +317,9 @@ async function stop(edge: TestHost): Promise<void> {
 /** Sets the machine's region and returns the resulting version. */
 async function move(worker: TestHost, region: string): Promise<number> {
   const update = `UPDATE machines SET region = '${region}' WHERE id = 'one'`;
-  expect(await worker.api("POST", "/v1/transactions", [update])).toMatchObject({ status: 200 });
-  const { actor, heads } = await worker.status();
-  return heads[actor] ?? 0;
+  const { status, text } = await worker.api("POST", "/v1/transactions", [update]);
+  expect(status).toBe(200);
+  return (JSON.parse(text) as { version: number }).version;
 }
 
 async function regionIn(edge: TestHost): Promise<string> {

@@ -33,6 +33,7 @@ const TLS = [
 /** These need outside programs, so only `npm run test:interop` runs them. */
 const INTEROP = "tests/interop/**/*.test.ts";
 const SETUP = ["./tests/seeded-properties.ts", "./tests/default-umask.ts"];
+const CLUSTER_SETUP = ["./tests/print-host-logs.ts"];
 const INTEROP_PROJECT = {
   extends: /** @type {const} */ (true),
   test: { name: "interop", include: [INTEROP], globalSetup: "./tests/interop/global-setup.ts" },
@@ -99,13 +100,14 @@ export default defineConfig({
       },
       {
         extends: true,
-        test: { name: "clusters", include: CLUSTERS, isolate: false },
+        test: { name: "clusters", include: CLUSTERS, setupFiles: CLUSTER_SETUP, isolate: false },
       },
       {
         extends: true,
         test: {
           name: "system",
           include: [SYSTEM],
+          setupFiles: CLUSTER_SETUP,
           exclude: [...configDefaults.exclude, ...PARTS, ...CLUSTERS],
         },
       },

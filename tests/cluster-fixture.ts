@@ -23,6 +23,7 @@ import {
   issueClientCertificate,
   issueServerCertificate,
 } from "../replica/driver/certificates/certificates.ts";
+import { openHosts } from "./host-logs.ts";
 import { type TestResponse, get, LIMIT_MS, send, until } from "./request-fixture.ts";
 import { type ProcessExit, type PatinaProcess, startPatina } from "./process-fixture.ts";
 
@@ -70,6 +71,7 @@ export class Cluster {
     for (const options of all) {
       const host = new TestHost(options, cluster.folder, ports.splice(0, 4));
       cluster.#hosts.set(options.name, host);
+      openHosts.add(host);
     }
     await cluster.#writeFiles();
     return cluster;
@@ -113,6 +115,7 @@ export class Cluster {
   async close(): Promise<void> {
     for (const machine of this.#machines) machine.kill();
     await Promise.all([...this.#hosts.values()].map((host) => host.end()));
+    for (const host of this.#hosts.values()) openHosts.delete(host);
     rmSync(this.folder, { recursive: true, force: true });
   }
 

@@ -29,8 +29,7 @@ export async function demo(options: {
   for (const line of INTRODUCTION) view.line(line);
   view.phase(`Starting ${hosts} hosts (about 10 s on two idle cores)`);
   const interrupted = onceInterrupted();
-  // If the tour throws, the directory is kept, because the error message refers to a log file in
-  // it.
+  // After a failure, the directory is kept, because the logs in it show the cause.
   let hasEnded = false;
   let platform: Platform | null = null;
   let tour: Tour | null = null;
@@ -62,7 +61,8 @@ export async function demo(options: {
     if (isOnce && tour !== null && tour.trafficByPop.size > 0) tour.account();
     view.line("");
     view.line("Stopping all processes ...");
-    const isKept = options.keep === true || !hasEnded;
+    const hasFailedStep = tour?.results.some(({ faults }) => faults.length > 0) === true;
+    const isKept = options.keep === true || !hasEnded || hasFailedStep;
     await platform?.stop({ keep: isKept });
     if (isKept && platform !== null)
       view.line(`Logs and databases are in ${resolve(options.folder)}`);

@@ -51,13 +51,14 @@ export class StreamTools {
 /** Copies a trailer section without its forbidden fields. Returns null if it has a pseudo-header. */
 export function copyTrailers(
   { bytes, count, entries }: FieldBlock,
-  isForbidden: (name: number) => boolean,
+  isForbidden: (name: number, text: Uint8Array) => boolean,
 ): Exclude<Trailers, "pending"> | null {
   const lines: Uint8Array[] = [];
   for (let field = 0; field < count * FIELD_STRIDE; field += FIELD_STRIDE) {
     const start = entries[field] as number;
     if (bytes[start] === COLON) return null;
-    if (isForbidden(nameOf(bytes, start, entries[field + 1] as number))) continue;
+    const text = bytes.subarray(start, entries[field + 1]);
+    if (isForbidden(nameOf(text, 0, text.length), text)) continue;
     lines.push(bytes.subarray(start, (entries[field + 3] as number) + LINE_END.length));
   }
   return lines.length === 0 ? "none" : Buffer.concat(lines);

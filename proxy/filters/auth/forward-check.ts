@@ -13,17 +13,7 @@ import type { ProxyError } from "../../http/proxy-error.ts";
 import type { Decision } from "./auth-gate.ts";
 import { AUTH_ERRORS } from "./errors.ts";
 
-/** The headers in which Authelia and oauth2-proxy identify a user. */
-export const IDENTITY_HEADERS = [
-  "remote-user",
-  "remote-groups",
-  "remote-name",
-  "remote-email",
-  "x-auth-request-user",
-  "x-auth-request-groups",
-  "x-auth-request-email",
-  "x-auth-request-preferred-username",
-];
+export { IDENTITY_HEADERS } from "../../http/core/header-names.ts";
 
 /** Describes a request to the auth app. `uri` is its normalized path and query. */
 export function checkOf(

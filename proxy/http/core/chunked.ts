@@ -226,9 +226,12 @@ export class ChunkScanner {
 
   #endName(): RefusalCode | null {
     this.#phase = TRAILER_VALUE;
-    const name = nameOf(this.#name, 0, Math.min(this.#nameLength, TRAILER_NAME_KEPT));
+    const text = this.#name.subarray(0, this.#nameLength);
+    const name = nameOf(text, 0, text.length);
     const isForbidden =
-      this.#edits === null ? isForbiddenRequestTrailer(name) : isForbiddenResponseTrailer(name);
+      this.#edits === null
+        ? isForbiddenRequestTrailer(name, text)
+        : isForbiddenResponseTrailer(name);
     return isForbidden && !this.isOwn ? "BODY_TRAILER" : null;
   }
 

@@ -226,14 +226,29 @@ export function isNominable(name: number): boolean {
   }
 }
 
+/** The headers in which Authelia and oauth2-proxy identify a user. */
+export const IDENTITY_HEADERS = [
+  "remote-user",
+  "remote-groups",
+  "remote-name",
+  "remote-email",
+  "x-auth-request-user",
+  "x-auth-request-groups",
+  "x-auth-request-email",
+  "x-auth-request-preferred-username",
+];
+
 /**
  * Returns true if this name is forbidden in request trailers (RFC 9110 section 6.5.1). Some servers
  * merge trailers into the headers, so a client could use them to forge headers that only the edge
- * may set.
+ * may set. `text` holds the name's bytes.
  */
-export function isForbiddenRequestTrailer(name: number): boolean {
+export function isForbiddenRequestTrailer(name: number, text: Uint8Array): boolean {
   switch (name) {
     case NAME.other:
+      return IDENTITY_HEADERS.some(
+        (one) => one.length === text.length && compareName(text, 0, one) !== DIFFERENT,
+      );
     case NAME.nominated:
     case NAME.date:
     case NAME.traceparent:

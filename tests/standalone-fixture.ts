@@ -46,5 +46,13 @@ export async function startStandalone(env: Record<string, string>, listener: Req
     send(http, path, { headers: { host: "shop.test", ...headers } });
   await until("the app is routed", async () => (await ask("/")).status === 200);
   const resources = stack.move();
-  return { edge, config, api, health, ask, [Symbol.asyncDispose]: () => resources.disposeAsync() };
+  return {
+    edge,
+    config,
+    http,
+    api,
+    health,
+    ask,
+    [Symbol.asyncDispose]: () => resources.disposeAsync(),
+  };
 }

@@ -2,7 +2,7 @@
  * Parses the Connection header (RFC 9110 section 7.6.1), which controls persistence and upgrades,
  * and lists hop-by-hop headers that must be removed.
  */
-import { eachListElement, equalsIgnoringCase, lowerOf } from "./bytes.ts";
+import { eachListElement, equalsIgnoringCase, lowerOf, textOf } from "./bytes.ts";
 import {
   NAME_END,
   NAME_ID,
@@ -22,8 +22,10 @@ export class Connection {
   hasKeepAlive = false;
   /** `Connection: upgrade` was listed. */
   hasUpgrade = false;
-  /** There is an Upgrade header, and it does not list `h2c`. */
+  /** There is an Upgrade header. */
   namesProtocol = false;
+  /** An Upgrade header lists a protocol that carries further HTTP requests. */
+  namesHttp = false;
   /** An Upgrade header lists `websocket`. */
   isWebSocket = false;
   /** Total number of elements in all Connection headers. */
@@ -39,6 +41,7 @@ export class Connection {
     this.hasKeepAlive = false;
     this.hasUpgrade = false;
     this.namesProtocol = false;
+    this.namesHttp = false;
     this.isWebSocket = false;
     this.hasNominations = false;
     this.optionCount = 0;
@@ -46,7 +49,7 @@ export class Connection {
 
   /** True if the message requests a protocol upgrade on this connection. */
   get isUpgrade(): boolean {
-    return this.hasUpgrade && this.namesProtocol;
+    return this.hasUpgrade && this.namesProtocol && !this.namesHttp;
   }
 
   /**
@@ -76,13 +79,16 @@ export class Connection {
   }
 
   /**
-   * Parses one Upgrade header. `h2c` is never forwarded, because requests on the upgraded
-   * connection would bypass all of the edge's checks.
+   * Parses one Upgrade header. An upgrade to HTTP/2 or to TLS (RFC 2817) is never forwarded, because
+   * requests on the upgraded connection would bypass all of the edge's checks.
    */
   takeUpgrade(bytes: Uint8Array, base: number, place: FramingLine): void {
-    this.namesProtocol = eachListElement(bytes, valueOf(base, place), (start, end) => {
+    const list = valueOf(base, place);
+    this.namesProtocol = true;
+    this.namesHttp ||= CARRIES_HTTP.test(textOf(bytes, list.start, list.end));
+    eachListElement(bytes, list, (start, end) => {
       this.isWebSocket ||= equalsIgnoringCase(bytes, { start, end }, "websocket");
-      return !equalsIgnoringCase(bytes, { start, end }, "h2c");
+      return true;
     });
   }
 }
@@ -115,6 +121,8 @@ export function dropNominated(bytes: Uint8Array, base: number, lines: HeaderLine
  * 32 KiB head could take milliseconds.
  */
 export const OPTIONS_MAX = 64;
+/** Some servers search the whole value for `h2c`, so that name counts wherever it appears. */
+const CARRIES_HTTP = /h2c|(?:^|[\s,"])(?:h2|http|tls)(?![\w-])/i;
 
 interface Range {
   readonly start: number;

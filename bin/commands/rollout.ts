@@ -1,11 +1,9 @@
 /** `patina rollout`: moves an app's traffic to a new version, service or app, by changing its `split`. */
-import { PatinaError } from "#base/errors.ts";
 import type { SplitSetting } from "../../routing/rules/rule-settings.ts";
 import { print, printJson } from "../terminal/output.ts";
 import { alignColumns } from "../terminal/text-table.ts";
 import { type AppsOptions, patchApp, readApp } from "./apps.ts";
-
-type Destination = SplitSetting["to"][number];
+import { canaryOf, nameOf, promoted, usage, withCanary } from "./rollout-split.ts";
 
 interface SetOptions extends AppsOptions {
   readonly toVersion?: string;
@@ -15,35 +13,29 @@ interface SetOptions extends AppsOptions {
   readonly sticky?: string;
 }
 
-/** The first destination of a rollout's split is the canary, and the second is the stable one. */
 export async function set(id: string, options: SetOptions): Promise<void> {
   const { toApp: app, toService: service, toVersion: version } = options;
   const before = await readSplit(id, options);
   const named = { ...(app && { app }), ...(service && { service }), ...(version && { version }) };
-  const canary = Object.keys(named).length > 0 ? named : canaryOf(id, before);
+  const to = before?.to ?? [];
+  const canary = Object.keys(named).length > 0 ? named : canaryOf(id, to);
   const percent = Number(/^(\d+(?:\.\d{1,2})?)%?$/.exec(options.percent)?.[1]);
   if (!(percent <= 100)) throw usage(`--percent must be from 0 to 100, not "${options.percent}"`);
-  const stable = before?.to.at(-1) ?? {};
-  if (nameOf(id, canary) === nameOf(id, stable))
-    throw usage(
-      `${nameOf(id, canary)} already is the stable destination of the app's traffic; choose` +
-        " a different version, service or app as the canary",
-    );
   const sticky = options.sticky ?? before?.sticky;
-  await write(id, { to: weighted(canary, stable, percent), ...(sticky && { sticky }) }, options);
+  await write(id, { to: withCanary(id, to, canary, percent), ...(sticky && { sticky }) }, options);
 }
 
 /** Makes the canary the stable destination. */
 export async function promote(id: string, options: AppsOptions): Promise<void> {
   const before = await readSplit(id, options);
-  await write(id, { ...before, to: [{ ...canaryOf(id, before), weight: 100 }] }, options);
+  await write(id, { ...before, to: promoted(id, before?.to ?? []) }, options);
 }
 
 /** Keeps the canary in the split with no share. Otherwise its machines would get traffic like any other. */
 export async function abort(id: string, options: AppsOptions): Promise<void> {
   const before = await readSplit(id, options);
-  const to = weighted(canaryOf(id, before), before?.to.at(-1) ?? {}, 0);
-  await write(id, { ...before, to }, options);
+  const to = before?.to ?? [];
+  await write(id, { ...before, to: withCanary(id, to, canaryOf(id, to), 0) }, options);
 }
 
 export async function clear(id: string, options: AppsOptions): Promise<void> {
@@ -71,27 +63,4 @@ async function readSplit(id: string, options: AppsOptions): Promise<SplitSetting
 async function write(id: string, split: SplitSetting, options: AppsOptions): Promise<void> {
   await patchApp(id, { set: { split } }, options);
   await show(id, options);
-}
-
-function canaryOf(id: string, split: SplitSetting | undefined): Destination {
-  if (split?.to.length === 2) return split.to[0] as Destination;
-  throw usage(
-    `${id} has no rollout in progress; start one with` +
-      ` "patina rollout set ${id} --to-version VERSION --percent 10"`,
-  );
-}
-
-function weighted(canary: Destination, stable: Destination, percent: number): Destination[] {
-  return [
-    { ...canary, weight: percent },
-    { ...stable, weight: Number((100 - percent).toFixed(2)) },
-  ];
-}
-
-function nameOf(id: string, { app = id, service, version }: Destination): string {
-  return `app ${app}${service ? `, service ${service}` : ""}${version ? `, version ${version}` : ""}`;
-}
-
-function usage(message: string): PatinaError {
-  return new PatinaError("USAGE", message);
 }

@@ -41,7 +41,7 @@ const match = fields(
     cookies: mapOf(textLike(TOKEN, "a cookie name"), value, 16),
     query: mapOf(textLike(/^.{1,256}$/, "a parameter name"), textLike(/^.{0,1024}$/, "text"), 16),
   },
-  { check: (one) => atMostOne(one, "path", "path_prefix") },
+  { check: (one) => (one.path === undefined ? null : atMostOne(one, "path", "path_prefix")) },
 );
 
 const destination = fields({
@@ -51,7 +51,10 @@ const destination = fields({
   weight: numberIn("a number from 0 to 1000000", (weight) => weight <= 1_000_000),
 });
 
-const to = listOf(destination, 16, (all) =>
+/** Maximum number of destinations in a split. Each one lists the versions of the others. */
+export const DESTINATIONS_MAX = 16;
+
+const to = listOf(destination, DESTINATIONS_MAX, (all) =>
   all.some(({ weight }) => weight !== 0) ? null : "at least one destination with a weight above 0",
 );
 const sticky = textLike(
@@ -120,6 +123,17 @@ export const RULE_SETTINGS = {
   routes: listOf(rule, 5_000),
   split: fields({ to, sticky }, { required: ["to"] }),
 };
+
+/** Counts the matches, conditions, hostnames and destinations in rules, which determine their cost. */
+export function countRuleParts(rules: readonly Rule[]): number {
+  let count = 0;
+  for (const { hostnames = [], match: matches = [{}], to: destinations = [] } of rules) {
+    count += hostnames.length + matches.length + destinations.length;
+    for (const { headers: ofHeaders, cookies, query } of matches as readonly RuleMatch[])
+      for (const values of [ofHeaders, cookies, query]) count += Object.keys(values ?? {}).length;
+  }
+  return count;
+}
 
 type ValueOf<Reader> = Reader extends ValueReader<infer Value> ? Value : never;
 export type Rule = ValueOf<typeof rule>;

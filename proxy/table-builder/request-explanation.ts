@@ -6,9 +6,14 @@ import { decodeTcpService } from "#base/tcp-claims.ts";
 import type { ExplainedRequest } from "../../replica/types.ts";
 import { admitsVersion } from "../../routing/pick/steering.ts";
 import type { RoutingTable } from "../../routing/routing-table.ts";
-import { AppRules, type RuleOutcome } from "../../routing/rules/app-rules.ts";
+import { AppRules, type RuleOutcome, UNCHANGED } from "../../routing/rules/app-rules.ts";
 import { mayRoute } from "../../routing/rules/app-consent.ts";
-import { type RequestFacts, RuleRequest } from "../../routing/rules/rule-request.ts";
+import {
+  headerKeyOf,
+  pathOf,
+  type RequestFacts,
+  RuleRequest,
+} from "../../routing/rules/rule-request.ts";
 import { type Destination, Split } from "../../routing/rules/split.ts";
 import { appRouteOf } from "../../routing/table/app-routes.ts";
 import type { Explanation } from "../../routing/types.ts";
@@ -45,10 +50,12 @@ export function planRequest(
   const hostApp = table.appOf(host);
   if (hostApp === null) return null;
   const facts = factsOf(host, request);
-  const settingsOf = (app: string) => {
+  const read = (app: string) => {
     const own = storedSettingsOf(table, app).settings;
     return APP_SETTINGS.withDefaults<typeof own>(own, defaults);
   };
+  const settingsByApp = new Map<string, ReturnType<typeof read>>();
+  const settingsOf = (app: string) => settingsByApp.getOrInsertComputed(app, read);
   const start = { ...ANYWHERE, app: hostApp };
   const blockList = isBlocked(table, facts.clientAddress) ? [{ app: hostApp, ...BLOCKED }] : [];
   if (decodeTcpService(table.routeOf(host)?.service ?? null) !== null) {
@@ -60,14 +67,22 @@ export function planRequest(
   const expand = (from: PlannedDestination, split: Split): PlannedDestination[] =>
     split.destinations.map((one) => {
       const app = one.app || from.app;
-      const isForbidden = !mayRoute(from.app, app, settingsOf(app));
-      if (!isForbidden) visited.add(app);
       const service = one.service || from.service;
-      return { ...one, app, service, share: from.share * one.share, isForbidden };
+      const isForbidden = !mayRoute(from.app, { app, service }, settingsOf);
+      if (!isForbidden) visited.add(app);
+      const { version, excludedVersions } = one;
+      return {
+        app,
+        service,
+        version,
+        excludedVersions,
+        share: from.share * one.share,
+        isForbidden,
+      };
     });
   const { routes = [] } = settingsOf(hostApp);
-  const outcome =
-    routes.length === 0 ? NO_RULES : new AppRules(routes).apply(new RuleRequest(facts));
+  const parsed = new RuleRequest(facts);
+  const outcome = routes.length === 0 ? UNCHANGED : new AppRules(routes).apply(parsed);
   const byRule =
     outcome.kind !== "forward" ? [] : outcome.split ? expand(start, outcome.split) : [start];
   const destinations = byRule.flatMap((one) => {
@@ -75,16 +90,26 @@ export function planRequest(
     const isFinal = one.isForbidden || one.version !== "" || one.excludedVersions.length > 0;
     return isFinal || split === undefined ? [one] : expand(one, new Split(split));
   });
+  const target = (outcome.kind === "forward" && outcome.target) || facts.target;
+  const blockOf = (app: string): RequestPlan["filters"] => {
+    if (app === hostApp) return [];
+    const guarded = new AppRules(settingsOf(app).routes ?? []).guard(parsed, pathOf(target), "app");
+    const response = responseOf(guarded);
+    return response
+      ? [{ app, name: "routing rules", effect: `respond with ${response.status}` }]
+      : [];
+  };
   const index = "rule" in outcome ? outcome.rule : -1;
   return {
     rule: index < 0 ? null : { index, name: routes[index]?.name ?? null },
     response: responseOf(outcome),
-    target: (outcome.kind === "forward" && outcome.target) || facts.target,
+    target,
     filters: [
       ...blockList,
-      ...[...visited].flatMap((app) =>
-        describeFilters(settingsOf(app), facts).map((filter) => ({ app, ...filter })),
-      ),
+      ...[...visited].flatMap((app) => [
+        ...describeFilters(settingsOf(app), facts).map((filter) => ({ app, ...filter })),
+        ...blockOf(app),
+      ]),
     ],
     destinations: destinations.toSorted((one, other) => other.share - one.share),
   };
@@ -121,7 +146,11 @@ function factsOf(host: string, request: ExplainedRequest): RequestFacts {
   return {
     ...request,
     host: host.toLowerCase().replace(/:\d*$/, ""),
-    headerValues: (name) => request.headers.flatMap(([key, value]) => (key === name ? value : [])),
+    allHeaders: () => request.headers,
+    headerValues: (name) =>
+      request.headers.flatMap(([key, value]) =>
+        headerKeyOf(key) === headerKeyOf(name) ? value : [],
+      ),
   };
 }
 
@@ -135,5 +164,4 @@ const BLOCKED = {
   name: "block list",
   effect: "closes this client's connections, unless it is in proxy.trusted_proxies",
 };
-const NO_RULES = { kind: "forward", rule: -1, target: "", split: null } as RuleOutcome;
 const ANYWHERE = { service: "", version: "", excludedVersions: [], share: 1, isForbidden: false };

@@ -23,10 +23,13 @@ export function fields<Readers extends Shape, Required extends keyof Readers & s
   const allowed = `an object with the keys ${names.join(", ")}`;
   return structured(allowed, (written) => {
     if (!isObject(written)) return new Invalid(written, allowed);
-    const unknown = Object.keys(written).find((name) => !Object.hasOwn(readers, name));
+    const present = Object.keys(written);
+    const unknown = present.find((name) => !Object.hasOwn(readers, name));
     if (unknown !== undefined) return new Invalid(unknown, `a key: ${names.join(", ")}`, [unknown]);
     const value: Record<string, unknown> = {};
-    for (const [name, reader] of Object.entries(readers)) {
+    // Large settings consist of many objects with a single key, which needs no ordering.
+    for (const name of present.length <= 1 && required.length === 0 ? present : names) {
+      const reader = readers[name] as ValueReader<unknown>;
       const raw = written[name] ?? undefined;
       if (raw === undefined && !required.includes(name as Required)) continue;
       value[name] = reader.read(raw);
@@ -50,9 +53,9 @@ export function listOf<Item>(
     const raws: readonly unknown[] = Array.isArray(written) ? written : [written];
     if (raws.length > lengthMax) return new Invalid(`${raws.length} items`, allowed);
     const items: Item[] = [];
-    for (const [at, raw] of raws.entries()) {
+    for (const raw of raws) {
       const item = reader.read(raw);
-      if (item === undefined) return invalidPart(at, reader, raw);
+      if (item === undefined) return invalidPart(items.length, reader, raw);
       items.push(item);
     }
     const conflict = check?.(items) ?? null;

@@ -4,8 +4,7 @@
  *
  * Each constraint is implemented as an ordinary load-balancing pass ("pick") over a filtered set of
  * candidates, so limits and health checks always apply. A preference is honoured only if it yields
- * a healthy machine with capacity. Required and forced constraints have no fallback. Picks allocate
- * nothing.
+ * a healthy machine with capacity. Required and forced constraints have no fallback.
  */
 import type { CandidateFilter, PickSlot, TableReader } from "../table/table-reader.ts";
 import type { Candidate } from "../types.ts";
@@ -29,11 +28,19 @@ export interface Steering {
   readonly preferredMachine: string;
   /** Hash (`tagOf`) of a preferred machine's ID. */
   readonly machineTag: number;
+  /** If set, replaces `version` and `excludedVersions` for the machine that `machineTag` names. */
+  readonly tagVersions: VersionSet | null;
   /**
    * Hash (`tagOf`) of a session key. Every edge sends requests with the same hash to the same
    * machine.
    */
   readonly sessionTag: number;
+}
+
+/** The listed machine versions or, if `isExcluding` is set, all others. */
+export interface VersionSet {
+  readonly isExcluding: boolean;
+  readonly versions: readonly string[];
 }
 
 export const NO_STEERING: Steering = {
@@ -47,6 +54,7 @@ export const NO_STEERING: Steering = {
   preferredRegions: [],
   preferredMachine: "",
   machineTag: -1,
+  tagVersions: null,
   sessionTag: -1,
 };
 
@@ -71,6 +79,7 @@ export class SteeredPicker implements CandidateFilter {
   #region = "";
   #machine = "";
   #hasMetMachine = false;
+  readonly #metRegions = new Set<string>();
   /**
    * Best rendezvous score so far. `#scoreLimit` is the score of the last machine that could not
    * serve the session.
@@ -96,7 +105,7 @@ export class SteeredPicker implements CandidateFilter {
       const slot = this.#pickFor(this.#machine === "" ? "tag" : "machine");
       if (isHealthy(slot) || (steering.forcedMachine !== "" && this.#hasMetMachine)) return slot;
     }
-    for (const region of steering.preferredRegions) {
+    for (const region of this.#occupiedRegions()) {
       const slot = this.#pickIn(region);
       if (isHealthy(slot)) return slot;
     }
@@ -110,8 +119,7 @@ export class SteeredPicker implements CandidateFilter {
     if (regionRefusal(steering, region) !== null || machineId === steering.avoidedMachine)
       return false;
     // The edge in another region checks the versions of its own machines.
-    if (!isRegion && steering.forcedMachine === "" && !admitsVersion(steering, version))
-      return false;
+    if (!isRegion && steering.forcedMachine === "" && !this.#admitsVersion(version)) return false;
     switch (this.#goal) {
       case "any":
         return true;
@@ -125,7 +133,26 @@ export class SteeredPicker implements CandidateFilter {
       case "scores":
         if (!isRegion) this.#rank(machineId);
         return false;
+      case "regions":
+        this.#metRegions.add(region);
+        return false;
     }
+  }
+
+  #admitsVersion(version: string): boolean {
+    const { steering } = this.#request;
+    const set = this.#goal === "tag" ? steering.tagVersions : null;
+    if (set === null) return admitsVersion(steering, version);
+    return set.versions.includes(version) !== set.isExcluding;
+  }
+
+  /** Returns the preferred regions that have a candidate. One pass then replaces a pass per listed region. */
+  #occupiedRegions(): readonly string[] {
+    const { preferredRegions } = this.#request.steering;
+    if (preferredRegions.length <= FEW_REGIONS) return preferredRegions;
+    this.#metRegions.clear();
+    this.#pickFor("regions");
+    return preferredRegions.filter((region) => this.#metRegions.delete(region));
   }
 
   #pickIn(region: string): Readonly<PickSlot> {
@@ -164,10 +191,10 @@ export class SteeredPicker implements CandidateFilter {
 }
 
 /**
- * The kind of candidate that the filter accepts. `scores` accepts none, and only scores every
- * machine.
+ * The kind of candidate that the filter accepts. `scores` and `regions` accept none, and
+ * only record each candidate's score or region.
  */
-type Goal = "any" | "machine" | "tag" | "scores" | "other-region";
+type Goal = "any" | "machine" | "tag" | "scores" | "regions" | "other-region";
 
 /**
  * Returns which of the request's region lists rules out a region, or null if the region is allowed.
@@ -208,6 +235,7 @@ function isHealthy({ candidate, reason }: PickSlot): boolean {
 }
 
 const TAG_MAX = 0x3fff_ffff;
+const FEW_REGIONS = 4;
 /**
  * Number of machines to try for a session before falling back to any machine. Each try costs two
  * scans of the candidates.

@@ -1,9 +1,30 @@
 /** Keeps one customer's app from sending requests to another customer's app without its consent. */
+import { isObject } from "#base/setting-values.ts";
 import type { AppSettings } from "#base/settings-schema.ts";
 
-/** Returns whether the rules of `source` may lead to `target`, which has the given settings. */
-export function mayRoute(source: string, target: string, settings: AppSettings): boolean {
-  return source === target || listsApp(settings["route_from"], source);
+/**
+ * Returns whether a rule or split of `source` may lead to a service of an app. An empty `service` is the
+ * app's default.
+ *
+ * Without `auth_from`, an auth app lists its users in `route_from`. Such a user may then route only to the
+ * service of its check, as oauth2-proxy's callback requires. App tokens cannot change `forward_auth`.
+ */
+export function mayRoute(
+  source: string,
+  { app, service }: { readonly app: string; readonly service: string },
+  settingsOf: (app: string) => AppSettings,
+): boolean {
+  if (source === app) return true;
+  const settings = settingsOf(app);
+  if (!listsApp(settings["route_from"], source)) return false;
+  if (settings["auth_from"] !== undefined) return true;
+  const check = settingsOf(source)["forward_auth"];
+  return !isObject(check) || check["app"] !== app || (check["service"] ?? "") === service;
+}
+
+/** Returns whether `source` may send its auth checks to `target`, which has the given settings. */
+export function mayCheck(source: string, target: string, settings: AppSettings): boolean {
+  return source === target || listsApp(settings["auth_from"] ?? settings["route_from"], source);
 }
 
 /** Returns whether a setting such as `route_from` or `replay_from` names an app, or all apps. */

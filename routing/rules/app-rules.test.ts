@@ -5,6 +5,8 @@ import { RuleRequest } from "./rule-request.ts";
 import { RULE_SETTINGS } from "./rule-settings.ts";
 import { Split } from "./split.ts";
 
+const BLOCK_ADMIN = { match: { path_prefix: "/admin" }, respond: { status: 403 } };
+
 test.each([
   ["/admin", "/admin"],
   ["/admin/", "/admin/"],
@@ -21,6 +23,98 @@ test.each([
 ])("%s matches the prefix /admin and is forwarded as %s", (target, forwarded) => {
   const outcome = apply([{ match: { path_prefix: "/admin/" } }], target);
   expect(outcome).toMatchObject({ rule: 0, target: forwarded === target ? "" : forwarded });
+});
+
+test.each([
+  "/admin//x",
+  "/admin/%7e%c3%a9\xe9",
+  "/bucket/https://a/b",
+  "//a/b",
+  "/a%2fb;c%2Fd",
+  "/a%3bb",
+])("%s is forwarded unchanged, because no spelling of it matches another rule", (target) => {
+  const rules = [{ match: { path_prefix: "/admin" } }, { match: { path: "/b/c" }, respond: {} }];
+  expect(apply(rules, target)).toMatchObject({ kind: "forward", target: "" });
+});
+
+test.each([
+  ["//x/admin", "/x/admin"],
+  ["/admin/../x", "/x"],
+  ["/admin//../x", "/x"],
+  ["/\\x/admin", "/%5Cx/admin"],
+])("%s could reach a blocked /admin as it is written, and is forwarded as %s", (target, to) => {
+  expect(apply([BLOCK_ADMIN], target)).toMatchObject({ kind: "forward", target: to });
+});
+
+test.each(["/;a%2Fb/admin", "/;a%5Cb%2Fadmin", "/admin%3Bx/y", "/%3Bx/admin", "/a/..%3B/admin"])(
+  "%s is rejected if /admin is blocked, because servers disagree about its parameter",
+  (target) => expect(apply([BLOCK_ADMIN], target)).toEqual({ kind: "ambiguous-path" }),
+);
+
+test.each([
+  ["/admin/public/a%2Fb", "forward"],
+  ["/admin/public%2Fa", "ambiguous-path"],
+  ["/admin/public;a", "ambiguous-path"],
+  ["/;/admin/public%2Fa", "ambiguous-path"],
+])("with /admin/public as an exception to a block, %s leads to %s", (target, kind) => {
+  const rules = [BLOCK_ADMIN, { match: { path_prefix: "/admin/public" } }];
+  expect(apply(rules, target)).toMatchObject({ kind });
+});
+
+test("a path of 64 KiB is normalized completely", () => {
+  const target = `/./${"\xe9a".repeat(32_000)}`;
+  expect(apply([{}], target)).toMatchObject({ target: `/${"%E9a".repeat(32_000)}` });
+});
+
+test("a stored rule for a path with ..%3B stays valid", () => {
+  expect(apply([{ match: { path: "/..%3B" } }], "/")).toMatchObject({ rule: -1 });
+});
+
+test.each([
+  ["query", "/?a=0&a=1", {}],
+  ["cookies", "/", { cookie: "a=0; a=1" }],
+  ["headers", "/", { a: ["0", "1"] }],
+])(
+  "a repeated name in %s neither avoids a block nor earns an exception",
+  (source, target, headers) => {
+    const block = { respond: { status: 403 } };
+    const when = (value: string) => ({ match: { [source]: { a: value } } });
+    for (const value of ["0", "1"]) {
+      expect(apply([{ ...when(value), ...block }], target, { headers })).toMatchObject({
+        status: 403,
+      });
+      expect(apply([when(value), block], target, { headers })).toMatchObject({ status: 403 });
+    }
+    expect(apply([when("0"), {}], target, { headers })).toMatchObject({ rule: 0 });
+  },
+);
+
+test("a method in lower case matches a rule for that method", () => {
+  expect(apply([{ match: { method: "POST" } }], "/", { method: "post" })).toMatchObject({
+    rule: 0,
+  });
+});
+
+test.each([
+  [{ redirect: { scheme: "http" } }, "/", null],
+  [{ redirect: { scheme: "https" } }, "/", "https://a.test/"],
+  [{ redirect: { scheme: "http", host: "a.test", port: 80 } }, "/", null],
+  [{ redirect: { scheme: "https", host: "a.test" } }, "/", "https://a.test/"],
+  [{ redirect: { port: 81 } }, "/", "http://a.test:81/"],
+  [{ redirect: { path: "/down" } }, "/down?q", null],
+  [{ redirect: { path: "/down" } }, "/down/x", "/down"],
+  [{ redirect: {}, replace_prefix: "/v2" }, "/v2/x", null],
+  [{ redirect: {}, replace_prefix: "/v2" }, "/v2x", "/v2/v2x"],
+  [{ redirect: {}, strip_prefix: true }, "/x", null],
+  [{ match: { path_prefix: "/a" }, redirect: {}, strip_prefix: true }, "/a/a", "/a"],
+])("%j redirects %s to %s, and skips a request that is at its destination", (rule, target, to) => {
+  const redirected = { lines: [`location: ${to}`] };
+  expect(apply([rule], target)).toMatchObject(to === null ? { rule: -1 } : redirected);
+});
+
+test("a redirect to a port skips a request whose Host has that port", () => {
+  const headers = { host: "a.test:81" };
+  expect(apply([{ redirect: { port: 81 } }], "/", { headers })).toMatchObject({ rule: -1 });
 });
 
 test.each(["/", "/administrator", "/Admin", "/x/admin", "/%2561dmin", "/admin/../x", "*"])(
@@ -162,13 +256,14 @@ test("a traffic split divides requests by weight, and the remainder excludes the
 });
 
 interface Extras {
-  readonly headers?: Readonly<Record<string, string>>;
+  readonly method?: string;
+  readonly headers?: Readonly<Record<string, string | readonly string[]>>;
 }
 
-function requestOf(target: string, { headers = {} }: Extras = {}): RuleRequest {
+function requestOf(target: string, { headers = {}, method = "GET" }: Extras = {}): RuleRequest {
   const headerValues = (name: string): string[] => [headers[name] ?? []].flat();
   const client = { scheme: "http", clientAddress: "192.0.2.1" };
-  return new RuleRequest({ ...client, method: "GET", host: "a.test.", target, headerValues });
+  return new RuleRequest({ ...client, method, host: "a.test.", target, headerValues });
 }
 
 /**

@@ -1,6 +1,21 @@
 /** Applies an app's `routes` to a request. The proxy and `patina explain` both use the result. */
-import { type NormalPath, normalizePath, replacePrefix } from "./request-path.ts";
-import { type FoundRule, RuleIndex } from "./rule-index.ts";
+import { originOf, replacementOf } from "./redirects.ts";
+import {
+  literalKeyOf,
+  type NormalPath,
+  normalizePath,
+  pathAfterAuthority,
+  replacePrefix,
+  withoutTrailingSlash,
+} from "./request-path.ts";
+import {
+  type Entrance,
+  type Entry,
+  type Found,
+  RuleIndex,
+  RuleSearch,
+  scoreOf,
+} from "./rule-index.ts";
 import type { RuleRequest } from "./rule-request.ts";
 import type { Rule } from "./rule-settings.ts";
 import { Split } from "./split.ts";
@@ -8,76 +23,164 @@ import { Split } from "./split.ts";
 /** `rule` is the position of the rule that has matched, or -1 if none has. */
 export type RuleOutcome =
   | { readonly kind: "ambiguous-path" }
-  | {
-      readonly kind: "respond";
-      readonly rule: number;
-      readonly status: number;
-      readonly lines: readonly string[];
-      readonly body: string;
-    }
+  | ({ readonly kind: "respond"; readonly rule: number } & RuleResponse)
   | {
       readonly kind: "forward";
       readonly rule: number;
       /** The path and query for the upstream, or "" if they are unchanged. */
       readonly target: string;
       readonly split: Split | null;
+      readonly rewrite: PrefixRewrite | null;
     };
 
+interface RuleResponse {
+  readonly status: number;
+  readonly lines: readonly string[];
+  readonly body: Uint8Array;
+}
+
+/** The prefix that a rule has matched and its replacement, both without a trailing slash. */
+export interface PrefixRewrite {
+  readonly from: string;
+  readonly to: string;
+}
+
+/** The entry that decides about a request, and whether the path can be forwarded as it was written. */
+interface Selection {
+  readonly entry: Entry | null;
+  readonly keepsPath: boolean;
+}
+
 export class AppRules {
-  readonly #rules: readonly Rule[];
+  /** A rule can forward a path that differs from the one that it has matched. */
+  readonly hasRewrites: boolean;
   readonly #index: RuleIndex;
-  readonly #splits: readonly (Split | null)[];
+  /** These two are filled on first use, which keeps compiling cheap. */
+  readonly #splits = new Map<Rule, Split>();
+  readonly #responses = new Map<Rule, RuleResponse>();
+
+  /** Compiles each list of rules once, however many filters use it. */
+  static of(rules: readonly Rule[]): AppRules {
+    return COMPILED.getOrInsertComputed(rules, () => new AppRules(rules));
+  }
 
   constructor(rules: readonly Rule[]) {
-    this.#rules = rules;
     this.#index = new RuleIndex(rules);
-    this.#splits = rules.map((rule) => (rule.to ? new Split({ ...rule, to: rule.to }) : null));
+    this.hasRewrites = rules.some(
+      (rule) => rule.redirect === undefined && replacementOf(rule) !== undefined,
+    );
   }
 
+  /** Applies all rules to a request for one of the app's hostnames. */
   apply(request: RuleRequest): RuleOutcome {
+    return this.#outcomeOf(request, request.path, "hostname");
+  }
+
+  /**
+   * Applies only the blocking rules to a request that has entered the app in another way. `path` is the one
+   * that a machine would receive. A more specific rule that forwards requests is still an exception.
+   */
+  guard(request: RuleRequest, path: string, entrance: "app" | "gateway"): RuleOutcome {
+    return this.#index.hasBlockingRule ? this.#outcomeOf(request, path, entrance) : UNCHANGED;
+  }
+
+  #outcomeOf(request: RuleRequest, written: string, entrance: Entrance): RuleOutcome {
     // `OPTIONS *` refers to the server, and has no path.
-    if (request.path === "*") return { kind: "forward", rule: -1, target: "", split: null };
-    const path = normalizePath(request.path);
-    if (path === null) return { kind: "ambiguous-path" };
-    const found = this.#index.find(request, path.key);
-    const index = found?.index ?? -1;
-    const rule = found === null ? NO_RULE : (this.#rules[index] as Rule);
-    if (rule.respond !== undefined) return { rule: index, ...fixedResponse(rule.respond) };
-    const newPath = found === null ? path.forwarded : rewrite(rule, found, path);
-    if (rule.redirect !== undefined) {
-      const { status = 302, path: fixed } = rule.redirect;
-      const location = originOf(rule.redirect, request) + (fixed ?? newPath) + request.search;
-      return { kind: "respond", rule: index, status, lines: [`location: ${location}`], body: "" };
+    if (written === "*") return UNCHANGED;
+    const path = normalizePath(written);
+    if (path === null) return AMBIGUOUS;
+    const search = new RuleSearch(this.#index, request, path.forwarded, entrance);
+    const selection = this.#select(search, written, path);
+    if (selection === null) return AMBIGUOUS;
+    const { entry, keepsPath } = selection;
+    if (entry !== null && !forwards(entry)) return this.#respond(entry, request, path);
+    const acting = entrance === "hostname" ? entry : null;
+    const rewrite = acting === null ? null : rewriteOf(acting);
+    const newPath = rewritten(path, acting) ?? (keepsPath ? written : path.forwarded);
+    const target = newPath === written ? "" : newPath + request.search;
+    const split = acting === null ? null : this.#splitOf(acting.rule);
+    return { kind: "forward", rule: acting?.index ?? -1, target, split, rewrite };
+  }
+
+  /** Returns null if a server could read the path as one for which the rules decide differently. */
+  #select(search: RuleSearch, written: string, path: NormalPath): Selection | null {
+    const hasOneReading = written === path.key && path.stem === null;
+    if (!hasOneReading) search.expectSeveralKeys();
+    const { usual, strictest, blocking } = search.find(path.key);
+    const entry = usual?.entry ?? null;
+    if (entry !== null && !forwards(entry)) return { entry, keepsPath: false };
+    if (strictest?.entry.isBlocking === true) return { entry: strictest.entry, keepsPath: false };
+    if (hasOneReading) return { entry, keepsPath: true };
+
+    if (path.stem !== null) {
+      const { strictest: atStem } = search.find(path.stem);
+      if (atStem?.entry.isBlocking === true || scoreOf(atStem) > scoreOf(usual)) return null;
+      if (this.#index.paths.hasPathBelow(withoutTrailingSlash(path.stem))) return null;
     }
-    const target = newPath === request.path ? "" : newPath + request.search;
-    const split = found === null ? null : (this.#splits[index] as Split | null);
-    return { kind: "forward", rule: index, target, split };
+    // Any other reading matches at least the rules of the literal one, and at most those of the key.
+    const { strictest: literal } = search.find(literalKeyOf(path.forwarded));
+    if (literal?.entry.isBlocking === true || scoreOf(blocking) > scoreOf(literal)) return null;
+    return { entry, keepsPath: !path.needsNormalForm && readsAlike(search, written, strictest) };
+  }
+
+  #respond(entry: Entry, request: RuleRequest, path: NormalPath): RuleOutcome {
+    const { index, rule } = entry;
+    if (rule.redirect === undefined) {
+      const response = this.#responses.getOrInsertComputed(rule, fixedResponse);
+      return { kind: "respond", rule: index, ...response };
+    }
+    const { status = 302, path: fixed } = rule.redirect;
+    const newPath = fixed ?? rewritten(path, entry) ?? path.forwarded;
+    const location = originOf(rule.redirect, request) + newPath + request.search;
+    return { kind: "respond", rule: index, status, lines: [`location: ${location}`], body: EMPTY };
+  }
+
+  #splitOf(rule: Rule): Split | null {
+    const { to } = rule;
+    if (to === undefined) return null;
+    return this.#splits.getOrInsertComputed(rule, () => new Split({ ...rule, to }));
   }
 }
 
-function rewrite(rule: Rule, { prefixSegments }: FoundRule, path: NormalPath): string {
-  const prefix = rule.strip_prefix === true ? "" : rule.replace_prefix?.replace(TRAILING_SLASH, "");
-  return prefix === undefined ? path.forwarded : replacePrefix(path, prefixSegments, prefix);
+/** Returns whether every server finds the same rule for a path that is forwarded without normalizing it. */
+function readsAlike(search: RuleSearch, written: string, winner: Found | null): boolean {
+  const isSame = (key: string): boolean => search.find(key).strictest?.entry === winner?.entry;
+  if (!isSame(literalKeyOf(written))) return false;
+  const rest = pathAfterAuthority(written);
+  return rest === null || (!/[%;]|\/\//.test(rest) && isSame(rest));
 }
 
-function fixedResponse({ status = 200, headers, body = "" }: NonNullable<Rule["respond"]>) {
+function forwards({ rule }: Entry): boolean {
+  return (rule.respond ?? rule.redirect) === undefined;
+}
+
+function rewriteOf({ rule, path }: Entry): PrefixRewrite | null {
+  const to = replacementOf(rule);
+  return to === undefined ? null : { from: path, to };
+}
+
+function rewritten(path: NormalPath, entry: Entry | null): string | undefined {
+  if (entry === null) return undefined;
+  const prefix = replacementOf(entry.rule);
+  return prefix === undefined ? undefined : replacePrefix(path, entry.segments, prefix);
+}
+
+function fixedResponse({ respond }: Rule): RuleResponse {
+  const { status = 200, headers, body = "" } = respond ?? {};
   const all = { "content-type": body === "" ? null : "text/plain; charset=utf-8", ...headers };
   const lines = Object.entries(all).flatMap(([name, value]) =>
     value === null ? [] : `${name}: ${value}`,
   );
-  return { kind: "respond", status, lines, body } as const;
+  return { status, lines, body: new TextEncoder().encode(body) };
 }
 
-/** Returns "" for a redirect within the same origin, which keeps the port that the client has used. */
-function originOf(
-  { scheme, host, port }: NonNullable<Rule["redirect"]>,
-  request: RuleRequest,
-): string {
-  if ((scheme ?? host ?? port) === undefined) return "";
-  const newScheme = scheme ?? (request.facts.scheme === "http" ? "http" : "https");
-  const isDefault = port === undefined || port === (newScheme === "http" ? 80 : 443);
-  return `${newScheme}://${host ?? request.host}${isDefault ? "" : `:${port}`}`;
-}
-
-const NO_RULE: Rule = {};
-const TRAILING_SLASH = /\/$/;
+export const UNCHANGED: RuleOutcome = {
+  kind: "forward",
+  rule: -1,
+  target: "",
+  split: null,
+  rewrite: null,
+};
+const AMBIGUOUS: RuleOutcome = { kind: "ambiguous-path" };
+const COMPILED = new WeakMap<readonly Rule[], AppRules>();
+const EMPTY = new Uint8Array(0);

@@ -1,134 +1,245 @@
 /**
- * Finds the rule for a request, with the precedence of the Kubernetes Gateway API's HTTPRoute. Rules are
- * indexed by path, so a request is compared only with the rules whose path it has.
+ * Finds the rule for a request, with the precedence of the Kubernetes Gateway API's HTTPRoute.
+ *
+ * Customers write these rules and share the thread that evaluates them. The index therefore has at most one
+ * entry per `match`, and a request checks each entry at most once, however many readings its path has.
  */
-import { normalizePath } from "./request-path.ts";
+import { type PathNode, PathTree } from "./path-tree.ts";
+import { isAtDestination, replacementOf } from "./redirects.ts";
+import { isWithin, keyOf, withoutTrailingSlash } from "./request-path.ts";
 import type { RuleRequest } from "./rule-request.ts";
 import type { Rule, RuleMatch } from "./rule-settings.ts";
+import { HOLDS, ValueConditions } from "./value-conditions.ts";
 
-export interface FoundRule {
+/** One alternative of a rule's `match`. */
+export interface Entry {
   /** The rule's position in `routes`. */
   readonly index: number;
-  /** Number of path segments in the prefix that has matched. */
-  readonly prefixSegments: number;
+  readonly rule: Rule;
+  /** The matched path or prefix in normal form. A prefix has no trailing slash. */
+  readonly path: string;
+  /** Number of segments in the prefix, if the rule replaces it. */
+  readonly segments: number;
+  /** The rule keeps requests from the machines, and is not a redirect of the whole site to another origin. */
+  readonly isBlocking: boolean;
+  /** The rule redirects to a path that this entry can match again. */
+  readonly mayLoop: boolean;
+  readonly hostnames: ReadonlySet<string> | null;
+  readonly methods: readonly string[] | undefined;
+  readonly conditions: readonly number[];
+  readonly readsHeaders: boolean;
+  /** The precedence, apart from the hostname. The higher score wins. */
+  readonly score: number;
 }
 
-/** One alternative of a rule's `match`, for one kind of hostname. */
-interface Entry extends FoundRule {
-  readonly isExact: boolean;
-  readonly key: string;
-  readonly conditions: readonly Condition[];
-  /** Compared from the left, and the higher number wins. */
-  readonly specificity: readonly number[];
-  /** Position among all entries. The lowest wins. */
-  rank: number;
+/** An entry that matches a request, with its complete precedence. */
+export interface Found {
+  readonly entry: Entry;
+  readonly score: number;
 }
 
-type Condition = (request: RuleRequest) => boolean;
+export interface Winners {
+  usual: Found | null;
+  /** The winner if a server reads the least favourable value of each repeated name. */
+  strictest: Found | null;
+  /** The winner among the blocking rules. */
+  blocking: Found | null;
+}
+
+/**
+ * How a request has reached the app: by its hostname, from another app, or from the edge of another region,
+ * which may have edited the headers.
+ */
+export type Entrance = "hostname" | "app" | "gateway";
+
+interface Entries {
+  readonly exact: Entry[];
+  readonly prefix: Entry[];
+}
 
 export class RuleIndex {
-  readonly #byPath = new Map<string, Entry[]>();
-  readonly #byPrefix = new Map<string, Entry[]>();
-  #prefixLengthMax = 0;
+  readonly paths: PathTree<Entries>;
+  readonly conditions = new ValueConditions();
+  readonly hasBlockingRule: boolean;
 
   constructor(rules: readonly Rule[]) {
-    // The sort is stable, so the earlier of two equally specific rules wins.
-    const entries = rules.flatMap(entriesOf).toSorted(bySpecificity);
-    for (const [rank, entry] of entries.entries()) {
-      entry.rank = rank;
-      const index = entry.isExact ? this.#byPath : this.#byPrefix;
-      const list = index.get(entry.key) ?? [];
-      index.set(entry.key, list);
-      list.push(entry);
-      if (!entry.isExact) this.#prefixLengthMax = Math.max(this.#prefixLengthMax, entry.key.length);
+    const byDirectory = new Map<string, Entries>();
+    let hasBlockingRule = false;
+    for (const [index, rule] of rules.entries()) {
+      const hostnames = rule.hostnames === undefined ? null : new Set(rule.hostnames);
+      const owner = { index, rule, hostnames };
+      for (const match of rule.match ?? [{}]) {
+        const key = keyOfMatch(match);
+        const entry = this.#entryOf(owner, match, key);
+        const entries = byDirectory.getOrInsertComputed(`${key}/`, noEntries);
+        const list = match.path === undefined ? entries.prefix : entries.exact;
+        if (!shadows(list.at(-1), entry)) list.push(entry);
+        hasBlockingRule ||= entry.isBlocking;
+      }
     }
+    this.paths = new PathTree(byDirectory);
+    this.hasBlockingRule = hasBlockingRule;
   }
 
-  /** `key` is the request's normalized path. */
-  find(request: RuleRequest, key: string): FoundRule | null {
-    let best = better(null, this.#byPath.get(key), request);
-    for (let end = 0; end <= this.#prefixLengthMax;) {
-      best = better(best, this.#byPrefix.get(key.slice(0, end)), request);
-      if (end === key.length) break;
-      end = key.indexOf("/", end + 1);
-      if (end < 0) end = key.length;
-    }
-    return best;
-  }
-}
-
-function better(
-  best: Entry | null,
-  entries: readonly Entry[] | undefined,
-  request: RuleRequest,
-): Entry | null {
-  if (entries === undefined) return best;
-  for (const entry of entries) {
-    if (best !== null && best.rank < entry.rank) break;
-    if (entry.conditions.every((holds) => holds(request))) return entry;
-  }
-  return best;
-}
-
-function entriesOf(rule: Rule, index: number): Entry[] {
-  const hosts = hostConditions(rule);
-  return (rule.match ?? [{}]).flatMap((match) => {
-    const isExact = match.path !== undefined;
-    const whole = normalizePath(match.path ?? match.path_prefix ?? "/")?.key ?? "";
-    const key = isExact ? whole : whole.replace(/\/$/, "");
-    const { method, headers = {}, cookies = {}, query = {} } = match;
-    const ofRequest = [
-      Number(isExact),
-      key.length,
-      Number(method !== undefined),
-      Object.keys(headers).length + Object.keys(cookies).length,
-      Object.keys(query).length,
-    ];
-    const conditions = conditionsOf(match);
-    return hosts.map((host) => ({
+  #entryOf(
+    { index, rule, hostnames }: Pick<Entry, "index" | "rule" | "hostnames">,
+    match: RuleMatch,
+    key: string,
+  ): Entry {
+    const { redirect } = rule;
+    const path = match.path ?? withoutTrailingSlash(match.path_prefix ?? "");
+    const replacement = replacementOf(rule);
+    const conditions = this.conditions.add(match);
+    const parameters = match.query === undefined ? 0 : Object.keys(match.query).length;
+    const isWholeSite = path === "" && (redirect?.path ?? replacement) === undefined;
+    let score = Number(match.path !== undefined) * KEY_LENGTHS + key.length;
+    score = score * 2 + Number(match.method !== undefined);
+    score = (score * COUNTS + conditions.length - parameters) * COUNTS + parameters;
+    return {
       index,
-      prefixSegments: key.split("/").length - 1,
-      isExact,
-      key,
-      conditions: [...host.conditions, ...conditions],
-      specificity: [host.specificity, ...ofRequest],
-      rank: 0,
-    }));
-  });
+      rule,
+      path,
+      segments: replacement === undefined ? 0 : key.split("/").length - 1,
+      isBlocking: rule.respond !== undefined || (redirect !== undefined && !isWholeSite),
+      mayLoop: redirect !== undefined && isWithin(replacement ?? path, path),
+      hostnames,
+      methods: match.method,
+      conditions,
+      readsHeaders: conditions.length > parameters,
+      score: (score + 1) * POSITIONS - 1 - index,
+    };
+  }
 }
 
-function hostConditions(rule: Rule): { specificity: number; conditions: Condition[] }[] {
-  const { host: canonical, status: _status, ...changes } = rule.redirect ?? {};
-  const rewrites = rule.strip_prefix === true || rule.replace_prefix !== undefined;
-  // A redirect that changes only the host would loop on that host.
-  const mayLoop = canonical !== undefined && Object.keys(changes).length === 0 && !rewrites;
-  const always: Condition[] = mayLoop ? [({ host }) => host !== canonical] : [];
-  if (rule.hostnames === undefined) return [{ specificity: 0, conditions: always }];
-  const names = new Set(rule.hostnames);
-  // As in the routing table, a wildcard stands for one label.
-  const isBelow: Condition = ({ host }) => names.has(`*${host.slice(host.indexOf("."))}`);
-  const kinds = [{ specificity: 2, conditions: [...always, ({ host }) => names.has(host)] }] as {
-    specificity: number;
-    conditions: Condition[];
-  }[];
-  if (rule.hostnames.some((name) => name.startsWith("*")))
-    kinds.push({ specificity: 1, conditions: [...always, isBelow] });
-  return kinds;
+/** Matches one request against an index, for any number of readings of its path. */
+export class RuleSearch {
+  readonly #index: RuleIndex;
+  readonly #request: RuleRequest;
+  readonly #path: string;
+  readonly #entrance: Entrance;
+  #wildcard: string | null = null;
+  #holds: Uint8Array | null = null;
+  #winnersByList: Map<readonly Entry[], Winners> | null = null;
+
+  /** `path` is the request's path in normal form. */
+  constructor(index: RuleIndex, request: RuleRequest, path: string, entrance: Entrance) {
+    this.#index = index;
+    this.#request = request;
+    this.#path = path;
+    this.#entrance = entrance;
+  }
+
+  /** Makes `find` cache its work. Call it before the first of several lookups. */
+  expectSeveralKeys(): void {
+    this.#winnersByList = new Map();
+  }
+
+  find(key: string): Winners {
+    const winners = noWinners();
+    let node: PathNode<Entries> | null = this.#index.paths.longestPrefixOf(key);
+    if (node?.directory.length === key.length + 1) this.#include(node.value.exact, winners);
+    for (; node !== null; node = node.parent) this.#include(node.value.prefix, winners);
+    return winners;
+  }
+
+  #include(entries: readonly Entry[], winners: Winners): void {
+    if (entries.length === 0) return;
+    if (this.#winnersByList === null) return void this.#check(entries, winners);
+    const own = this.#winnersByList.getOrInsertComputed(entries, () =>
+      this.#check(entries, noWinners()),
+    );
+    winners.usual = better(winners.usual, own.usual);
+    winners.strictest = better(winners.strictest, own.strictest);
+    winners.blocking = better(winners.blocking, own.blocking);
+  }
+
+  #check(entries: readonly Entry[], winners: Winners): Winners {
+    const { method } = this.#request;
+    let index = -1;
+    let hostKind = 0;
+    for (const entry of entries) {
+      // The entries of one rule are adjacent.
+      if (entry.index !== index) hostKind = this.#hostKindOf(entry);
+      index = entry.index;
+      const score = hostKind * SCORES + entry.score;
+      if (hostKind < 0 || !canWin(winners, entry, score)) continue;
+      if (entry.methods?.includes(method) === false) continue;
+      const holds = entry.conditions.length === 0 ? HOLDS.always : this.#evaluate(entry);
+      if (holds === 0 || this.#isSkipped(entry)) continue;
+      const found = { entry, score };
+      if ((holds & HOLDS.usually) !== 0) winners.usual = better(winners.usual, found);
+      if (entry.isBlocking) winners.blocking = better(winners.blocking, found);
+      if (entry.isBlocking || (holds & HOLDS.forEveryValue) !== 0)
+        winners.strictest = better(winners.strictest, found);
+    }
+    return winners;
+  }
+
+  /** Returns 2 for an exact hostname, 1 for a wildcard, 0 for a rule without hostnames, and otherwise -1. */
+  #hostKindOf({ hostnames }: Entry): number {
+    if (hostnames === null) return 0;
+    const { host } = this.#request;
+    // As in the routing table, a wildcard stands for one label.
+    this.#wildcard ??= `*${host.slice(host.indexOf("."))}`;
+    if (hostnames.has(host)) return 2;
+    return hostnames.has(this.#wildcard) ? 1 : -1;
+  }
+
+  #evaluate({ conditions, readsHeaders, isBlocking }: Entry): number {
+    // The client's own headers are unknown here, so assume those with which the first edge forwards.
+    if (readsHeaders && this.#entrance === "gateway") return isBlocking ? 0 : HOLDS.always;
+    const bits = (this.#holds ??= this.#index.conditions.evaluate(this.#request));
+    let holds: number = HOLDS.always;
+    for (const id of conditions) holds &= bits[id] as number;
+    return holds;
+  }
+
+  #isSkipped({ rule, isBlocking, mayLoop }: Entry): boolean {
+    if (rule.redirect === undefined) return false;
+    if (!isBlocking && this.#entrance !== "hostname") return true;
+    return mayLoop && isAtDestination(rule, this.#request, this.#path);
+  }
 }
 
-function conditionsOf({ method, headers = {}, cookies = {}, query = {} }: RuleMatch): Condition[] {
-  const conditions: Condition[] = [];
-  if (method !== undefined) conditions.push(({ facts }) => method.includes(facts.method));
-  for (const [name, value] of Object.entries(headers))
-    conditions.push((request) => request.header(name).includes(value));
-  for (const [name, value] of Object.entries(cookies))
-    conditions.push((request) => request.cookie(name) === value);
-  for (const [name, value] of Object.entries(query))
-    conditions.push((request) => request.parameter(name) === value);
-  return conditions;
+function keyOfMatch({ path, path_prefix: prefix = "" }: RuleMatch): string {
+  return path === undefined ? withoutTrailingSlash(keyOf(prefix)) : keyOf(path);
 }
 
-function bySpecificity(one: Entry, other: Entry): number {
-  const at = one.specificity.findIndex((value, index) => value !== other.specificity[index]);
-  return at < 0 ? 0 : (other.specificity[at] as number) - (one.specificity[at] as number);
+/** Returns whether `earlier` matches every request that `entry` matches, and takes precedence. */
+function shadows(earlier: Entry | undefined, entry: Entry): boolean {
+  return (
+    earlier !== undefined &&
+    earlier.methods === undefined &&
+    earlier.conditions.length === 0 &&
+    earlier.score >= entry.score &&
+    earlier.isBlocking === entry.isBlocking &&
+    (earlier.rule === entry.rule ||
+      (earlier.hostnames ?? entry.hostnames ?? earlier.rule.redirect) === undefined)
+  );
 }
+
+export function scoreOf(found: Found | null): number {
+  return found === null ? -1 : found.score;
+}
+
+function canWin({ usual, strictest, blocking }: Winners, entry: Entry, score: number): boolean {
+  return score > scoreOf(usual) || score > scoreOf(entry.isBlocking ? blocking : strictest);
+}
+
+function better(one: Found | null, other: Found | null): Found | null {
+  return one === null || (other !== null && other.score > one.score) ? other : one;
+}
+
+function noEntries(): Entries {
+  return { exact: [], prefix: [] };
+}
+
+function noWinners(): Winners {
+  return { usual: null, strictest: null, blocking: null };
+}
+
+/** Each digit of a score has a base above the largest value that `rule-settings.ts` allows. */
+const KEY_LENGTHS = 4_096;
+const COUNTS = 64;
+const POSITIONS = 8_192;
+const SCORES = 2 * KEY_LENGTHS * 2 * COUNTS * COUNTS * POSITIONS;

@@ -1,4 +1,4 @@
-/** Reads the parts of a request that rules and splits refer to, each at most once. */
+/** Reads the parts of a request that rules, splits, sessions and rate limits refer to, each at most once. */
 
 /** A request, as a proxy thread or `patina explain` provides it. */
 export interface RequestFacts {
@@ -10,31 +10,63 @@ export interface RequestFacts {
   readonly scheme: string;
   readonly clientAddress: string;
   headerValues(name: string): string[];
+  /** Returns every header with its lower-case name. It makes looking up many names cheaper. */
+  allHeaders?(): readonly (readonly [name: string, value: string])[];
 }
+
+/** The parts of a request that have named values, as a rule's `match` calls them. */
+export type ValueSource = "headers" | "cookies" | "query";
 
 export class RuleRequest {
   readonly facts: RequestFacts;
   readonly path: string;
   /** The query with its "?", or "". */
   readonly search: string;
+  #host: string | null = null;
+  #port: number | null = null;
+  #scheme: string | null = null;
+  #clientAddress: string | null = null;
+  #method: string | null = null;
   #valuesByHeader: Map<string, readonly string[]> | null = null;
-  #valueByCookie: Map<string, string> | null = null;
-  #valueByParameter: Map<string, string> | null = null;
+  #headers: string[] | null = null;
+  #cookies: string[] | null = null;
+  #query: string[] | null = null;
 
   constructor(facts: RequestFacts) {
     const { target } = facts;
-    const queryAt = target.indexOf("?");
     this.facts = facts;
-    this.path = queryAt < 0 ? target : target.slice(0, queryAt);
-    this.search = queryAt < 0 ? "" : target.slice(queryAt);
+    this.path = pathOf(target);
+    this.search = target.slice(this.path.length);
   }
 
   /** The host without a trailing dot. */
   get host(): string {
+    if (this.#host !== null) return this.#host;
     const { host } = this.facts;
-    return host.endsWith(".") ? host.slice(0, -1) : host;
+    return (this.#host = host.endsWith(".") ? host.slice(0, -1) : host);
   }
 
+  /** The port in the Host header, or undefined if it has none. */
+  get port(): number | undefined {
+    this.#port ??= Number(/:(\d+)$/.exec(this.header("host")[0] ?? "")?.[1] ?? 0);
+    return this.#port || undefined;
+  }
+
+  /** The scheme, or "" if it is unknown. */
+  get scheme(): string {
+    return (this.#scheme ??= this.facts.scheme);
+  }
+
+  get clientAddress(): string {
+    return (this.#clientAddress ??= this.facts.clientAddress);
+  }
+
+  /** The method in upper case, because frameworks such as Django and Flask treat `post` as `POST`. */
+  get method(): string {
+    return (this.#method ??= this.facts.method.toUpperCase());
+  }
+
+  /** Returns the values of all lines of a header. */
   header(name: string): readonly string[] {
     this.#valuesByHeader ??= new Map();
     const values = this.#valuesByHeader.get(name) ?? this.facts.headerValues(name);
@@ -42,28 +74,82 @@ export class RuleRequest {
     return values;
   }
 
-  /** Returns the first value of a cookie, without quotes. */
+  /** Returns the first value of a cookie. */
   cookie(name: string): string | undefined {
-    this.#valueByCookie ??= firstValues(
-      this.header("cookie")
-        .flatMap((line) => line.split(";"))
-        .map((pair) => {
-          const [key = "", ...rest] = pair.split("=");
-          return [key.trim(), rest.join("=").trim().replace(QUOTED, "$1")];
-        }),
+    const pairs = this.pairs("cookies");
+    for (let at = 0; at < pairs.length; at += 2) if (pairs[at] === name) return pairs[at + 1];
+    return undefined;
+  }
+
+  /**
+   * Returns names and values alternately, in the order of the request. Header names come from `headerKeyOf`,
+   * cookies have no quotes, and query parameters are decoded.
+   */
+  pairs(source: ValueSource): readonly string[] {
+    if (source === "cookies") return (this.#cookies ??= cookiesOf(this.header("cookie").join(";")));
+    if (source === "query") return (this.#query ??= parametersOf(this.search));
+    this.#headers ??= (this.facts.allHeaders?.() ?? []).flatMap(([name, value]) => [
+      headerKeyOf(name),
+      value,
+    ]);
+    return this.#headers;
+  }
+}
+
+/** A request in which filters can store state. */
+interface StatefulRequest extends RequestFacts {
+  get(slot: Slot): RuleRequest | undefined;
+  set(slot: Slot, value: RuleRequest): void;
+}
+
+interface Slot {
+  readonly name: string;
+  readonly value?: RuleRequest;
+}
+
+/** Returns the instance that all filters share, in every app that the request reaches. */
+export function ruleRequestOf(request: StatefulRequest): RuleRequest {
+  let parsed = request.get(SHARED);
+  if (parsed === undefined) request.set(SHARED, (parsed = new RuleRequest(request)));
+  return parsed;
+}
+
+export function pathOf(target: string): string {
+  const queryAt = target.indexOf("?");
+  return queryAt < 0 ? target : target.slice(0, queryAt);
+}
+
+/** Returns one spelling for names that CGI-style servers treat as equal, such as `X_User` and `x-user`. */
+export function headerKeyOf(name: string): string {
+  return name.toLowerCase().replaceAll(/[^a-z0-9-]/g, "-");
+}
+
+function cookiesOf(header: string): string[] {
+  const pairs: string[] = [];
+  let equalsAt = -1;
+  for (let start = 0, end = 0; start < header.length; start = end + 1) {
+    end = indexOrEnd(header, ";", start);
+    if (end === start) continue;
+    if (equalsAt < start) equalsAt = indexOrEnd(header, "=", start);
+    const value = equalsAt < end ? header.slice(equalsAt + 1, end).trim() : "";
+    const isQuoted = value.length > 1 && value[0] === '"' && value.endsWith('"');
+    pairs.push(
+      header.slice(start, Math.min(equalsAt, end)).trim(),
+      isQuoted ? value.slice(1, -1) : value,
     );
-    return this.#valueByCookie.get(name);
   }
-
-  /** Returns the first value of a query parameter, decoded. */
-  parameter(name: string): string | undefined {
-    this.#valueByParameter ??= firstValues([...new URLSearchParams(this.search)]);
-    return this.#valueByParameter.get(name);
-  }
+  return pairs;
 }
 
-function firstValues(pairs: readonly (readonly [string, string])[]): Map<string, string> {
-  return new Map(pairs.toReversed());
+function indexOrEnd(text: string, character: string, from: number): number {
+  const at = text.indexOf(character, from);
+  return at < 0 ? text.length : at;
 }
 
-const QUOTED = /^"(.*)"$/;
+function parametersOf(search: string): string[] {
+  const pairs: string[] = [];
+  for (const [name, value] of new URLSearchParams(search)) pairs.push(name, value);
+  return pairs;
+}
+
+const SHARED = { name: "parsed request" };

@@ -1,6 +1,6 @@
 /** Divides requests among destinations by weight. */
-import { tagOf } from "../pick/steering.ts";
-import type { RuleRequest } from "./rule-request.ts";
+import { tagOf, type VersionSet } from "../pick/steering.ts";
+import { headerKeyOf, type RuleRequest } from "./rule-request.ts";
 import type { SplitSetting } from "./rule-settings.ts";
 
 /** One target of a weighted traffic split. An empty string keeps what the request already has. */
@@ -10,12 +10,25 @@ export interface Destination {
   readonly version: string;
   /** The versions that other destinations of the split have, if this one names none. */
   readonly excludedVersions: readonly string[];
+  /** The versions on which a session with a sticky cookie may stay, if the split has several. */
+  readonly sessionVersions?: VersionSet | undefined;
 }
+
+/** An app's settings for sticky sessions. An empty string means that the setting is off. */
+export interface SessionSettings {
+  readonly cookie: string;
+  /** The result of `headerKeyOf`. */
+  readonly header: string;
+}
+
+type Share = Destination & { readonly share: number };
 
 export class Split {
   /** The destinations' shares of the traffic add up to 1. */
-  readonly destinations: readonly (Destination & { readonly share: number })[];
-  readonly #sticky: string | undefined;
+  readonly destinations: readonly Share[];
+  readonly #sticky: { readonly isCookie: boolean; readonly name: string } | "ip" | null;
+  /** The destinations differ only in their versions. */
+  readonly #isOneService: boolean;
 
   constructor({ to, sticky }: SplitSetting) {
     const total = to.reduce((sum, { weight = 1 }) => sum + weight, 0);
@@ -24,27 +37,57 @@ export class Split {
       const excludedVersions = siblings.flatMap((other) => other.version ?? []);
       return { app, service, version, excludedVersions, share: weight / total };
     });
-    this.destinations = all.filter(({ share }) => share > 0);
-    this.#sticky = sticky;
+    const live = all.filter(({ share }) => share > 0);
+    this.destinations = sticky === undefined ? live.map((one) => withSessions(one, live)) : live;
+    this.#isOneService = live.every((one) => isSameService(one, live[0] as Share));
+    const [kind, name = ""] = sticky?.split(":") ?? [];
+    const isCookie = kind === "cookie";
+    if (kind === undefined) this.#sticky = null;
+    else
+      this.#sticky = kind === "ip" ? kind : { isCookie, name: isCookie ? name : headerKeyOf(name) };
   }
 
   /**
    * `random` is in the range [0, 1). A sticky client has the same position in that range on every edge, so it
    * stays with the first destination when that destination's weight grows.
    */
-  choose(request: RuleRequest, random: number): Destination {
-    let left = this.#sticky === undefined ? random : tagOf(keyOf(request, this.#sticky)) / 2 ** 30;
+  choose(request: RuleRequest, random: number, sessions = NO_SESSIONS): Destination {
+    const key = this.destinations.length === 1 ? null : this.#keyOf(request, sessions);
+    let left = key === null ? random : tagOf(key) / 2 ** 30;
     for (const destination of this.destinations) {
       left -= destination.share;
       if (left < 0) return destination;
     }
     return this.destinations.at(-1) as Destination;
   }
+
+  /** Returns the string that keeps a client on one destination, or null for a random choice. */
+  #keyOf(request: RuleRequest, { cookie, header }: SessionSettings): string | null {
+    const sticky = this.#sticky;
+    if (sticky === "ip") return request.clientAddress;
+    if (sticky !== null) {
+      const key = sticky.isCookie ? request.cookie(sticky.name) : request.header(sticky.name)[0];
+      return key || request.clientAddress;
+    }
+    const session = header === "" ? "" : request.header(header).join();
+    if (session !== "") return session;
+    // A sticky cookie names a machine, which implies a version but not an app or a service.
+    return cookie === "" || this.#isOneService ? null : request.clientAddress;
+  }
 }
 
-/** Falls back to the client's address if the request lacks the cookie or header. */
-function keyOf(request: RuleRequest, sticky: string): string {
-  const [kind, name = ""] = sticky.split(":");
-  const key = kind === "cookie" ? request.cookie(name) : request.header(name.toLowerCase())[0];
-  return key || request.facts.clientAddress;
+/** Lets a session stay on any version that has a share, so that only a share of 0 moves it. */
+function withSessions(destination: Share, all: readonly Share[]): Share {
+  const peers = all.filter((other) => isSameService(other, destination));
+  if (peers.length === 1) return destination;
+  const named = peers.map(({ version }) => version);
+  const rest = peers.find(({ version }) => version === "");
+  const versions = rest?.excludedVersions.filter((one) => !named.includes(one)) ?? named;
+  return { ...destination, sessionVersions: { isExcluding: rest !== undefined, versions } };
 }
+
+function isSameService(one: Destination, other: Destination): boolean {
+  return one.app === other.app && one.service === other.service;
+}
+
+const NO_SESSIONS: SessionSettings = { cookie: "", header: "" };

@@ -289,7 +289,7 @@ function hasRuleSettings(column: string): boolean {
 }
 
 /** The settings of routing rules, and the key that stands in for settings too long for the column. */
-const RULE_SETTINGS = ["routes", "split", "route_from", LONG_ROW_KEY];
+const RULE_SETTINGS = ["routes", "split", "route_from", "auth_from", LONG_ROW_KEY];
 const DIRTY_BITS = 3;
 const ONE_HOSTNAME = 4;
 const NO_ROW: AppRow = { defaultService: "", settings: "" };

@@ -7,6 +7,7 @@ import { NetworkSet } from "#base/network-set.ts";
 import type { SettingsSchema } from "#base/settings-schema.ts";
 import type { MachineDocument } from "../../../replica/store/write/objects.ts";
 import { scopeError } from "../../../replica/api/server/route-access.ts";
+import { assertWithinBudgets } from "./setting-budgets.ts";
 import type { AppGrant } from "./token-documents.ts";
 
 /**
@@ -40,6 +41,8 @@ export const APP_TOKEN_SETTINGS: ReadonlySet<string> = new Set([
   "routes",
   "split",
   "route_from",
+  "auth_from",
+  "rewrite_location",
   "error_pages",
   "maintenance",
   "maintenance_allow",
@@ -87,7 +90,7 @@ export function assertSettingAllowed(name: string): void {
   throw scopeError(`only an admin token can set, change or remove the setting ${name}`);
 }
 
-/** Throws `TOKEN_SCOPE` if two values of the `settings` column differ in a reserved setting. */
+/** Throws `TOKEN_SCOPE` if a change of the column affects a reserved setting or exceeds a budget. */
 export function assertSettingsAllowed(
   schema: SettingsSchema,
   columns: { readonly before: string | null; readonly after: string | null },
@@ -102,6 +105,7 @@ export function assertSettingsAllowed(
     if (!isSame) assertSettingAllowed(name);
   }
   for (const name of before.rules) if (!after.rules.includes(name)) assertSettingAllowed(name);
+  assertWithinBudgets(schema, { before: before.stored, after: after.stored });
 }
 
 function listed(items: readonly string[]): string {

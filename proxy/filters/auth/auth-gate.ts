@@ -18,7 +18,7 @@ import {
 import { AUTHENTICATED_HEADER } from "../../http/core/header-names.ts";
 import type { ProxyError } from "../../http/proxy-error.ts";
 import { AUTH_ERRORS } from "./errors.ts";
-import { isPublic, normalizeTarget } from "./public-paths.ts";
+import { isPublic, isPublicAsWritten, normalizeTarget } from "./public-paths.ts";
 
 export type Decision =
   | Grant
@@ -93,7 +93,7 @@ function decide(request: RequestView, authenticator: Authenticator): Decision | 
   // Another app's rule may have rewritten the path, and a replay can restore it.
   if (!isPublic(publicPaths, request.target) || !isPublic(publicPaths, request.upstreamTarget))
     return authenticator.decide(request);
-  forwardNormalized(request);
+  if (!isPublicAsWritten(publicPaths, request.upstreamTarget)) forwardNormalized(request);
   return { identity: [] };
 }
 

@@ -110,13 +110,15 @@ test("only paths that every server resolves below a public prefix are public", a
     const { status, body } = await edge.ask(path);
     return status === 200 ? (JSON.parse(body) as { url: string }).url : String(status);
   };
-  for (const path of ["/public", "/public/a?b"]) expect(await received(path)).toBe(path);
+  for (const path of ["/public", "/public/a?b", "/public/a//%7e"])
+    expect(await received(path)).toBe(path);
   expect(await received("/admin/../%70ublic/a")).toBe("/public/a");
   const hidden = [
     "/../admin",
     "/%2e%2e/admin",
     "/..%2Fadmin",
     "/..;/admin",
+    "/..%3B/admin",
     "/..\\admin",
     "%2Fa",
     "s",

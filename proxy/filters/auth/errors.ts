@@ -41,7 +41,7 @@ export const AUTH_ERRORS = declareErrors({
   },
   AUTH_FORBIDDEN: {
     status: 502,
-    meaning: "The app's forward_auth names an app that does not list it in route_from.",
+    meaning: "The app's forward_auth names an app that does not list it in auth_from.",
     effect: "No machine sees the request.",
     isRetryable: false,
   },

@@ -1,7 +1,7 @@
 /** Asks another app, such as oauth2-proxy or Authelia, whether a request may pass. */
 import { fields, listOf, textLike, id } from "#base/setting-shapes.ts";
 import { duration, isProxyHeader, type ValueReader } from "#base/setting-values.ts";
-import { mayRoute } from "../../../routing/rules/app-consent.ts";
+import { mayCheck } from "../../../routing/rules/app-consent.ts";
 import { defineFilter, type RequestView } from "../../exchange/filter.ts";
 import { authGate, type Decision, forwardNormalized } from "./auth-gate.ts";
 import { AUTH_ERRORS } from "./errors.ts";
@@ -55,7 +55,7 @@ export const forwardAuth = defineFilter({
         const isOwnCheck = request.app === app && request.target === path;
         return isOwnCheck ? { identity: [] } : { error: AUTH_ERRORS.AUTH_UNAVAILABLE };
       }
-      if (!mayRoute(request.app, app, thread.settingsOf(app)))
+      if (!mayCheck(request.app, app, thread.settingsOf(app)))
         return { error: AUTH_ERRORS.AUTH_FORBIDDEN };
       const uri = normalizeTarget(request.target);
       if (uri === null) return { error: AUTH_ERRORS.AUTH_PATH_AMBIGUOUS };

@@ -1,7 +1,8 @@
 /** Exempts path prefixes from authentication. */
 import { listOf } from "#base/setting-shapes.ts";
 import type { ValueReader } from "#base/setting-values.ts";
-import { normalizePath, normalizeRulePath } from "../../../routing/rules/request-path.ts";
+import { isWithin, normalizePath, normalizeRulePath } from "../../../routing/rules/request-path.ts";
+import { pathOf } from "../../../routing/rules/rule-request.ts";
 
 const prefix: ValueReader<string> = {
   allowed: 'a path prefix such as "/health" of up to 1,024 characters, without a query',
@@ -26,15 +27,24 @@ export const publicPaths: ValueReader<readonly string[]> = {
 export function isPublic(paths: readonly string[] | undefined, target: string): boolean {
   if (paths === undefined) return false;
   // In this form, an escaped slash does not end a segment, so `/public%2Fx` is not below `/public`.
-  const path = normalizeTarget(target)?.split("?", 1)[0];
-  if (path === undefined) return false;
-  return paths.some((one) => path === one || path.startsWith(one.endsWith("/") ? one : `${one}/`));
+  const path = normalizePath(pathOf(target))?.forwarded;
+  return path !== undefined && hasPrefix(paths, path);
+}
+
+/** Returns whether every server reads a target as public, even if the edge forwards it unchanged. */
+export function isPublicAsWritten(paths: readonly string[] | undefined, target: string): boolean {
+  const path = pathOf(target);
+  return normalizePath(path)?.needsNormalForm === false && hasPrefix(paths ?? [], path);
 }
 
 /** Normalizes the path of a target and keeps its query. Returns null if the path is ambiguous. */
 export function normalizeTarget(target: string): string | null {
   if (target === "*") return target;
-  const [path = ""] = target.split("?", 1);
+  const path = pathOf(target);
   const normal = normalizePath(path);
   return normal === null ? null : normal.forwarded + target.slice(path.length);
+}
+
+function hasPrefix(paths: readonly string[], path: string): boolean {
+  return paths.some((one) => (one.endsWith("/") ? path.startsWith(one) : isWithin(path, one)));
 }

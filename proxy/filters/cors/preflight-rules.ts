@@ -37,13 +37,12 @@ function responderOf(
   rules: readonly Rule[],
 ): ((request: RequestFacts) => LocalReply | null) | null {
   if (!rules.some(isForPreflights)) return null;
-  let compiled: AppRules | undefined;
   return (request) => {
     if (preflightOf(request) === null) return null;
     // All rules take part, because a more specific rule overrides the one for preflights.
-    const outcome = (compiled ??= new AppRules(rules)).apply(new RuleRequest(request));
+    const outcome = AppRules.of(rules).apply(new RuleRequest(request));
     if (outcome.kind !== "respond" || !isForPreflights(rules[outcome.rule] as Rule)) return null;
-    return { ...outcome, body: Buffer.from(outcome.body) };
+    return outcome;
   };
 }
 

@@ -2,11 +2,12 @@
 import { clientOf } from "#base/ip-address.ts";
 import { SaltedHash } from "#base/salted-hash.ts";
 import type { RateCharge } from "../../../routing/rates/rate-table.ts";
-import { normalizePath } from "../../../routing/rules/request-path.ts";
-import type { RequestFacts } from "../../../routing/rules/rule-request.ts";
+import { headerKeyOf, type RuleRequest } from "../../../routing/rules/rule-request.ts";
+import { type LimitPrefix, limitPrefixOf } from "./limited-path.ts";
+import type { LimitedRequest } from "./limited-request.ts";
 import type { LimitSetting } from "./limit-settings.ts";
 
-/** Holds the key of the current request in its own fields, so that a request allocates nothing. */
+/** Holds the key of the current request in its own fields, so that charging it allocates nothing. */
 export class RateLimit implements RateCharge {
   readonly costMs: number;
   readonly capacityMs: number;
@@ -15,13 +16,13 @@ export class RateLimit implements RateCharge {
   appHigh = 0;
   low = 0;
   high = 0;
-  /** The current request has been counted. */
-  isCharged = false;
+  /** Number of the current request's `valuesOf` that have been counted. */
+  chargedValues = 0;
   readonly #setting: LimitSetting;
   readonly #name: string;
   readonly #header: string;
-  /** The normalized `path_prefix` without a trailing slash, or "" for all paths. */
-  readonly #prefix: string;
+  /** Null if the limit applies to all paths. */
+  readonly #prefix: LimitPrefix | null;
   readonly #hash: SaltedHash;
   #hashedApp: string | null = null;
   /** The address that `low` and `high` stand for, or null if they stand for a header. */
@@ -34,34 +35,35 @@ export class RateLimit implements RateCharge {
     this.isShared = setting.scope === "cluster";
     this.#setting = setting;
     this.#name = setting.name ?? `limit-${index + 1}`;
-    this.#header = by.startsWith("header:") ? by.slice("header:".length) : "";
-    this.#prefix = normalizePath(setting.path_prefix ?? "/")?.key.replace(/\/$/, "") ?? "";
+    this.#header = by.startsWith("header:") ? headerKeyOf(by.slice("header:".length)) : "";
+    this.#prefix = limitPrefixOf(setting.path_prefix ?? "/");
     // A limit keeps its usage when other settings change, and starts afresh when it changes itself.
     COMMON_HASH.compute(JSON.stringify(setting));
     this.#hash = new SaltedHash([COMMON_HASH.low, COMMON_HASH.high]);
   }
 
-  appliesTo(request: RequestFacts): boolean {
+  appliesTo(request: LimitedRequest): boolean {
     const { method: methods } = this.#setting;
-    if (methods !== undefined && !methods.includes(request.method)) return false;
-    const prefix = this.#prefix;
-    if (prefix === "") return true;
-    const path = normalizePath(request.target.split("?", 1)[0] as string)?.key;
-    // A server might resolve an ambiguous path to one below the prefix.
-    if (path === undefined) return true;
-    return (
-      path.startsWith(prefix) && (path.length === prefix.length || path[prefix.length] === "/")
-    );
+    if (methods !== undefined && !methods.includes(request.parsed.method)) return false;
+    return this.#prefix === null || request.mayBeWithin(this.#prefix);
   }
 
-  /** Sets the key to that of a request. */
-  select(request: RequestFacts, app: string): void {
+  /**
+   * Returns the header values that a request counts against, or only "" if it counts by address or app.
+   * Servers differ in which line of a repeated header they read, so all values count.
+   */
+  valuesOf(request: LimitedRequest): readonly string[] {
+    const values = this.#header === "" ? NO_VALUE : request.headerKeys(this.#header);
+    return values.length === 0 ? NO_VALUE : values;
+  }
+
+  /** Sets the key to that of a request and one of its `valuesOf`. */
+  select(request: RuleRequest, app: string, value: string): void {
     if (app !== this.#hashedApp) {
       COMMON_HASH.compute((this.#hashedApp = app));
       this.appLow = COMMON_HASH.low;
       this.appHigh = COMMON_HASH.high;
     }
-    const value = this.#header === "" ? "" : (request.headerValues(this.#header)[0] ?? "");
     if (value !== "") {
       this.#hashedAddress = null;
       // A header that looks like an address must not use up that address's requests.
@@ -97,3 +99,4 @@ export class RateLimit implements RateCharge {
 
 /** Its salt is fixed, because all edges must compute the same keys. */
 const COMMON_HASH = new SaltedHash([0, 0]);
+const NO_VALUE = [""];

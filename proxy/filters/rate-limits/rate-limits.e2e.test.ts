@@ -64,6 +64,38 @@ test("a limit on a path and method covers every spelling of that path, and nothi
   expect([await post("/logins"), answererOf(await edge.ask("/login"))]).toEqual(["m", "m"]);
 });
 
+test("every value of a repeated header counts, and a rejected request uses up none of them", async () => {
+  const edge = await edgeWith([{ ...ONE, by: "header:X-Key" }]);
+  const long = "k".repeat(2_000);
+  const found: string[] = [];
+  for (const keys of [
+    [long],
+    ["new", long],
+    ["", long],
+    ["new", `${long}2`],
+    ["a", "b", "c", "d", "e"],
+    ["a"],
+  ]) {
+    const names = ["x_key", "x-key", "X-Key", "X-KEY", "x-Key"];
+    const headers = Object.fromEntries(keys.map((key, at) => [names[at], key]));
+    found.push(answererOf(await edge.ask("/", { headers })));
+  }
+  expect(found).toEqual(["m", LIMITED, LIMITED, "m", "RATE_LIMIT_KEY_AMBIGUOUS", "m"]);
+});
+
+test("a limit on a path also covers a path that another app's rule has rewritten into it", async () => {
+  const edge = await edgeWith([]);
+  await edge.machine("b1", (_request, response) => response.end(), { app: "b" });
+  edge.apply([
+    settingsRow({
+      routes: [{ match: { path_prefix: "/b" }, strip_prefix: true, to: { app: "b" } }],
+    }),
+    settingsRow({ route_from: ["a"], rate_limits: [{ ...ONE, path_prefix: "/login" }] }, "b"),
+  ]);
+  const found = [await edge.ask("/b/login"), await edge.ask("/b/login"), await edge.ask("/b/x")];
+  expect(found.map(answererOf)).toEqual(["b1", LIMITED, "b1"]);
+});
+
 test("a platform default limits each app separately", async () => {
   const edge = await TestEdge.start(stack, { app_defaults: { rate_limits: [ONE] } });
   await edge.machine("m", (_request, response) => response.end());

@@ -3,9 +3,17 @@
  * reaches, at the edge that the client is connected to.
  */
 import type { RateTable } from "../../../routing/rates/rate-table.ts";
-import { CONTINUE, defineFilter, type FilterThread } from "../../exchange/filter.ts";
+import { RuleRequest, ruleRequestOf } from "../../../routing/rules/rule-request.ts";
+import {
+  CONTINUE,
+  defineFilter,
+  type FilterThread,
+  type RequestView,
+  type Verdict,
+} from "../../exchange/filter.ts";
 import { declareErrors } from "../../http/proxy-error.ts";
 import { LIMIT_SETTINGS } from "./limit-settings.ts";
+import { LimitedRequest } from "./limited-request.ts";
 import { RateLimit } from "./rate-limit.ts";
 
 const ERRORS = declareErrors({
@@ -15,6 +23,13 @@ const ERRORS = declareErrors({
     effect:
       "No machine sees the request. `Retry-After` has the seconds until the limit allows one.",
     isRetryable: true,
+  },
+  RATE_LIMIT_KEY_AMBIGUOUS: {
+    status: 400,
+    meaning:
+      "The request has more than four different values in a header that a rate limit counts by.",
+    effect: "No machine sees the request.",
+    isRetryable: false,
   },
 });
 
@@ -44,32 +59,56 @@ export const rateLimits = defineFilter({
     return {
       onRequest(request) {
         if (request.peer.isEdge === true || !request.isFirstVisit) return CONTINUE;
-        const { app } = request;
-        const nowMs = thread.sharedNowMs();
-        for (let at = 0; at < limits.length; at += 1) {
-          const limit = limits[at] as RateLimit;
-          limit.isCharged = limit.appliesTo(request);
-          if (!limit.isCharged) continue;
-          limit.select(request, app);
-          const waitMs = table.take(limit, nowMs);
-          if (waitMs === 0) continue;
-          // Otherwise, a throttled client would still use up a limit that it shares with other clients.
-          for (const earlier of limits.slice(0, at)) if (earlier.isCharged) table.give(earlier);
-          return request.fail(ERRORS.RATE_LIMITED, "", limit.rejectionLines(waitMs));
-        }
-        return CONTINUE;
+        return charge(request, limits, table, thread.sharedNowMs());
       },
     };
   },
-  explain({ rate_limits: settings = [] }, request) {
+  explain({ rate_limits: settings = [] }, facts) {
+    const request = new LimitedRequest(new RuleRequest(facts), { upstreamTarget: facts.target });
     const limits = settings.map((setting, index) => new RateLimit(setting, index));
     const applied = limits.filter((limit) => limit.appliesTo(request));
     return applied.length === 0 ? null : applied.map((limit) => limit.describe()).join("; ");
   },
 });
 
+function charge(
+  request: RequestView,
+  limits: readonly RateLimit[],
+  table: RateTable,
+  nowMs: number,
+): Verdict {
+  const { app } = request;
+  const parsed = ruleRequestOf(request);
+  const limited = new LimitedRequest(parsed, request);
+  let verdict: Verdict = CONTINUE;
+  for (const limit of limits) {
+    limit.chargedValues = 0;
+    if (verdict !== CONTINUE || !limit.appliesTo(limited)) continue;
+    const values = limit.valuesOf(limited);
+    if (values.length > VALUES_MAX) verdict = request.fail(ERRORS.RATE_LIMIT_KEY_AMBIGUOUS);
+    while (verdict === CONTINUE && limit.chargedValues < values.length) {
+      limit.select(parsed, app, values[limit.chargedValues] as string);
+      const waitMs = table.take(limit, nowMs);
+      if (waitMs === 0) limit.chargedValues += 1;
+      else verdict = request.fail(ERRORS.RATE_LIMITED, "", limit.rejectionLines(waitMs));
+    }
+  }
+  if (verdict === CONTINUE) return verdict;
+  // Otherwise, a throttled client would still use up a limit that it shares with other clients.
+  for (const limit of limits) {
+    for (let at = 0; at < limit.chargedValues; at += 1) {
+      limit.select(parsed, app, limit.valuesOf(limited)[at] as string);
+      table.give(limit);
+    }
+  }
+  return verdict;
+}
+
 function openTable(thread: FilterThread): RateTable {
   const evictions = thread.counter("patina_rate_limit_evictions_total");
   thread.rates.onEviction = () => evictions.add();
   return thread.rates;
 }
+
+/** Maximum number of different values that a request may have in the header of a limit. */
+const VALUES_MAX = 4;

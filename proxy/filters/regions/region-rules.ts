@@ -25,9 +25,11 @@ export const regionRules = defineFilter({
     if (steering === NO_STEERING) return null;
     return {
       onRequest(request) {
-        const { version, excludedVersions } = request.steering;
+        const { version, excludedVersions, tagVersions } = request.steering;
         request.steering =
-          request.steering === NO_STEERING ? steering : { ...steering, version, excludedVersions };
+          request.steering === NO_STEERING
+            ? steering
+            : { ...steering, version, excludedVersions, tagVersions };
         return CONTINUE;
       },
     };

@@ -8,6 +8,7 @@ import {
   type Verdict,
   type REROUTE,
 } from "../../exchange/filter.ts";
+import { REPLAY_TARGET_HEADER } from "../../http/edge-headers.ts";
 import type { ReplayCache } from "./core/replay-cache.ts";
 import {
   ANYWHERE,
@@ -67,13 +68,13 @@ export class Replayer {
       request.addHeader(`fly-replay-${name}`, value);
       request.addHeader(`patina-replay-${name}`, value);
     }
-    request.addHeader(TARGET_HEADER, writeFields({ ...target }));
+    request.addHeader(REPLAY_TARGET_HEADER, writeFields({ ...target }));
     return CONTINUE;
   }
 
   /** At a gateway, reroutes a request that the first edge has replayed. */
   followFirstEdge(request: RequestView): Verdict {
-    const [target] = request.headerValues(TARGET_HEADER);
+    const [target] = request.headerValues(REPLAY_TARGET_HEADER);
     return target === undefined
       ? CONTINUE
       : take(request, { target: readTarget(target), headers: {} });
@@ -204,8 +205,6 @@ function fallbackOf(
   };
 }
 
-/** The first edge names a replay's target for a gateway in this header. Clients cannot send it. */
-const TARGET_HEADER = "patina-replay-to";
 /** The same limit as on Fly.io. */
 const REPLAYS_MAX = 10;
 const CACHE_SECONDS_MAX = 86_400;

@@ -13,6 +13,8 @@ export interface ChosenRoute extends Destination {
   readonly isFinal: boolean;
   /** The request has been sent to this route, and the filter has not seen it there yet. */
   isArriving: boolean;
+  /** A rule or split of another app has chosen the route. */
+  readonly isForeign: boolean;
 }
 
 export const CHOSEN: RequestSlot<ChosenRoute> = { name: "chosen route" };
@@ -20,30 +22,43 @@ export const CHOSEN: RequestSlot<ChosenRoute> = { name: "chosen route" };
 /** Routes the request, or only steers it if its current route is the right one. */
 export function follow(request: RequestView, destination: Destination, isFinal: boolean): Verdict {
   const app = destination.app || request.app;
-  const isArriving = destination.service !== "" || app !== request.app;
-  const { service, version, excludedVersions } = destination;
-  const chosen = { app, service, version, excludedVersions, isFinal, isArriving };
+  const { service, version, excludedVersions, sessionVersions } = destination;
+  const isForeign = app !== request.app;
+  const isArriving = service !== "" || isForeign;
+  const chosen = {
+    app,
+    service,
+    version,
+    excludedVersions,
+    sessionVersions,
+    isFinal,
+    isArriving,
+    isForeign,
+  };
   request.set(CHOSEN, chosen);
   return isArriving ? request.route(app, service) : arrive(request, chosen);
 }
 
 /** Restricts the request to the chosen versions, and names the route for the edge of another region. */
 export function arrive(request: RequestView, chosen: ChosenRoute): typeof CONTINUE {
-  const { version, excludedVersions } = chosen;
+  const { version, excludedVersions, sessionVersions: tagVersions = null } = chosen;
   chosen.isArriving = false;
-  if (hasVersions(chosen)) request.steering = { ...request.steering, version, excludedVersions };
+  if (hasVersions(chosen))
+    request.steering = { ...request.steering, version, excludedVersions, tagVersions };
   if (request.peer.isEdge !== true) request.addHeaderLines(headerLineOf(chosen));
   return CONTINUE;
 }
 
 /** The lines are cached, because encoding one costs about as much as matching the rule. */
-function headerLineOf({ app, service, version, excludedVersions }: ChosenRoute): Uint8Array {
+function headerLineOf(chosen: ChosenRoute): Uint8Array {
+  const { app, service, version, excludedVersions, sessionVersions: set } = chosen;
   // Each destination in an app's settings has its own array, which therefore identifies it.
   const cached = LINES.get(excludedVersions);
   if (cached?.app === app && cached.service === service) return cached.line;
   const versions = version || excludedVersions.map((one) => `!${one}`).join(",");
   const value = `app=${app.replaceAll(/[^!-~]|;/g, "?")};service=${service};version=${versions}`;
-  const line = bytesOf(`${ROUTE_HEADER}: ${value}\r\n`);
+  const session = set ? `;session=${set.isExcluding ? "!" : ""}${set.versions.join()}` : "";
+  const line = bytesOf(`${ROUTE_HEADER}: ${value}${session}\r\n`);
   LINES.set(excludedVersions, { app, service, line });
   return line;
 }
@@ -51,10 +66,19 @@ function headerLineOf({ app, service, version, excludedVersions }: ChosenRoute):
 /** Returns the route that the first edge has named, or null if it has named none. */
 export function routeOfFirstEdge(request: RequestView): Destination | null {
   const [written = ""] = request.headerValues(ROUTE_HEADER);
-  const [, app, service = "", versions = ""] = FIELDS.exec(written) ?? [];
+  const [, app, service = "", versions = "", not, listed] = FIELDS.exec(written) ?? [];
   if (app === undefined) return null;
-  if (!versions.startsWith("!")) return { app, service, version: versions, excludedVersions: [] };
-  return { app, service, version: "", excludedVersions: versions.slice(1).split(",!") };
+  const isExcluding = versions.startsWith("!");
+  return {
+    app,
+    service,
+    version: isExcluding ? "" : versions,
+    excludedVersions: isExcluding ? versions.slice(1).split(",!") : [],
+    sessionVersions:
+      listed === undefined
+        ? undefined
+        : { isExcluding: not === "!", versions: listed.split(",").filter(Boolean) },
+  };
 }
 
 export function hasVersions({ version, excludedVersions }: Destination): boolean {
@@ -64,4 +88,4 @@ export function hasVersions({ version, excludedVersions }: Destination): boolean
 const LINES = new WeakMap<object, { app: string; service: string; line: Uint8Array }>();
 /** Clients cannot send this header. */
 const ROUTE_HEADER = "patina-route";
-const FIELDS = /^app=([^;]+);service=([^;]*);version=([^;]*)/;
+const FIELDS = /^app=([^;]+);service=([^;]*);version=([^;]*)(?:;session=(!?)([^;]*))?/;

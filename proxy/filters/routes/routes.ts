@@ -1,12 +1,15 @@
 /**
  * Applies routing rules and traffic splits. The first edge decides, and names the result for the edge of
- * another region. Only the rules of the hostname's app apply, and then at most one app's `split`.
+ * another region. Only the rules of the hostname's app choose a route, and then at most one app's `split`.
+ * The blocking rules of every app that a request reaches apply too.
  */
 import { list } from "#base/setting-values.ts";
-import { AppRules } from "../../../routing/rules/app-rules.ts";
-import { RuleRequest } from "../../../routing/rules/rule-request.ts";
+import type { AppSettings } from "#base/settings-schema.ts";
+import { AppRules, type RuleOutcome, UNCHANGED } from "../../../routing/rules/app-rules.ts";
+import { normalizePath } from "../../../routing/rules/request-path.ts";
+import { headerKeyOf, pathOf, ruleRequestOf } from "../../../routing/rules/rule-request.ts";
 import { RULE_SETTINGS } from "../../../routing/rules/rule-settings.ts";
-import { type Destination, Split } from "../../../routing/rules/split.ts";
+import { type Destination, type SessionSettings, Split } from "../../../routing/rules/split.ts";
 import { mayRoute } from "../../../routing/rules/app-consent.ts";
 import {
   CONTINUE,
@@ -17,6 +20,7 @@ import {
   type Verdict,
 } from "../../exchange/filter.ts";
 import { NAME } from "../../http/core/header-names.ts";
+import { REPLAY_TARGET_HEADER } from "../../http/edge-headers.ts";
 import {
   arrive,
   CHOSEN,
@@ -26,21 +30,25 @@ import {
   routeOfFirstEdge,
 } from "./chosen-route.ts";
 import { RULE_ERRORS } from "./errors.ts";
-import { normalizePath } from "../../../routing/rules/request-path.ts";
+import { forgetRewrite, recordRewrite, restorePrefix } from "./rewritten-prefix.ts";
+
+const apps = list('app IDs, or "*"', (id) => id);
 
 export const routes = defineFilter({
   name: "routing rules",
-  settings: { ...RULE_SETTINGS, route_from: list('app IDs, or "*"', (id) => id) },
+  settings: { ...RULE_SETTINGS, route_from: apps, auth_from: apps },
   // A rule can block a path, so an edge must not serve an app without its rules.
   onInvalid: { deny: ["routes"] },
   errors: RULE_ERRORS,
   deniesTcp: ({ routes: rules = [] }) => rules.length > 0,
-  compile({ routes: rules = [], split, route_from: sources }, thread): Filter {
-    const filter = new RouteFilter(
-      thread,
-      rules.length === 0 ? null : new AppRules(rules),
-      split === undefined ? null : new Split(split),
-    );
+  compile(settings, thread): Filter {
+    const { routes: rules = [], split, route_from: sources, auth_from: users } = settings;
+    const filter = new RouteFilter(thread, {
+      rules: rules.length === 0 ? null : AppRules.of(rules),
+      split: split === undefined ? null : new Split(split),
+      sessions: sessionsOf(settings),
+      guardsChecks: users !== undefined,
+    });
     if (rules.length > 0 || split !== undefined || sources !== undefined) return filter;
     // The first edge may already have rules that this edge has not received.
     return { onlyRequestsWith: NAME.replay, onRequest: (request) => filter.onRequest(request) };
@@ -49,34 +57,50 @@ export const routes = defineFilter({
   explain: () => null,
 });
 
-class RouteFilter implements Filter {
-  readonly #thread: FilterThread;
-  readonly #rules: AppRules | null;
-  readonly #split: Split | null;
+interface Routing {
+  readonly rules: AppRules | null;
+  readonly split: Split | null;
+  readonly sessions: SessionSettings;
+  /**
+   * Blocking rules apply to auth checks. An auth app without `auth_from` may have been set up with a rule
+   * that hides its check from the public, and applying that rule would lock out every user.
+   */
+  readonly guardsChecks: boolean;
+}
 
-  constructor(thread: FilterThread, rules: AppRules | null, split: Split | null) {
-    this.#thread = thread;
-    this.#rules = rules;
-    this.#split = split;
+class RouteFilter implements Filter {
+  readonly #routing: Routing;
+  readonly #settingsOf: (app: string) => AppSettings;
+
+  constructor(thread: FilterThread, routing: Routing) {
+    this.#routing = routing;
+    this.#settingsOf = (app) => thread.settingsOf(app);
   }
 
   onRequest(request: RequestView): Verdict {
     const chosen = request.get(CHOSEN);
+    const isEdge = request.peer.isEdge === true;
+    if (chosen === undefined && !request.isRerouted && !isEdge && !request.isSubrequest)
+      return this.#decide(request);
+    // The path was rewritten for another app, and a replay has led here.
+    const isDiverted = chosen?.isArriving === false && request.app !== chosen.app;
+    if (isDiverted && !isEdge && this.#routing.rules !== null) restoreTarget(request);
+    const verdict = this.#guard(request, chosen);
+    if (verdict !== CONTINUE) return verdict;
     if (chosen !== undefined) return this.#revisit(request, chosen);
     if (request.isRerouted) return CONTINUE;
-    if (request.peer.isEdge !== true) return this.#decide(request);
+    if (!isEdge) return this.#applySplit(request, "") ?? CONTINUE;
     const named = routeOfFirstEdge(request);
     return named === null ? CONTINUE : follow(request, named, true);
   }
 
+  /** Handles a client's request at the app of its hostname. */
   #decide(request: RequestView): Verdict {
-    const facts = new RuleRequest(request);
-    const outcome = request.isSubrequest ? undefined : this.#rules?.apply(facts);
-    if (outcome?.kind === "ambiguous-path") return request.fail(RULE_ERRORS.RULE_PATH_AMBIGUOUS);
-    if (outcome?.kind === "respond")
-      return request.reply({ ...outcome, body: Buffer.from(outcome.body) });
-    if (outcome?.target) request.setTarget(outcome.target);
-    const byRule = outcome?.split?.choose(facts, Math.random());
+    const { rules, sessions } = this.#routing;
+    const outcome = rules?.apply(ruleRequestOf(request)) ?? UNCHANGED;
+    const verdict = enforce(request, outcome);
+    if (outcome.kind !== "forward") return verdict;
+    const byRule = outcome.split?.choose(ruleRequestOf(request), Math.random(), sessions);
     if (byRule === undefined) return this.#applySplit(request, "") ?? CONTINUE;
     const isFinal = hasVersions(byRule);
     const staysHere = !isFinal && (byRule.app === "" || byRule.app === request.app);
@@ -84,35 +108,80 @@ class RouteFilter implements Filter {
     return bySplit ?? this.#send(request, byRule, isFinal);
   }
 
+  /** Applies the blocking rules to a request that has entered the app in any other way. */
+  #guard(request: RequestView, chosen: ChosenRoute | undefined): Verdict {
+    const { rules, guardsChecks } = this.#routing;
+    if (rules === null || (request.isSubrequest && !guardsChecks)) return CONTINUE;
+    const isEdge = request.peer.isEdge === true;
+    const isAtHostApp = !request.isSubrequest && request.app === request.hostApp;
+    if (isEdge) {
+      // Rules refer to the client's path, which a gateway does not have after a rewrite or before a replay.
+      if (isAtHostApp ? rules.hasRewrites : isBeforeReplay(request)) return CONTINUE;
+    } else if (isAtHostApp && !(chosen?.isArriving === true && chosen.isForeign)) return CONTINUE;
+    const path = pathOf(request.upstreamTarget);
+    const outcome = rules.guard(ruleRequestOf(request), path, isEdge ? "gateway" : "app");
+    // A fixed response with a 2xx status must not count as a successful check.
+    if (request.isSubrequest && outcome.kind === "respond")
+      return request.fail(RULE_ERRORS.RULE_FORBIDDEN);
+    return enforce(request, outcome);
+  }
+
   /** Handles a request that already has a route, when it arrives there or a replay has rerouted it. */
   #revisit(request: RequestView, chosen: ChosenRoute): Verdict {
-    if (!chosen.isArriving) {
-      if (request.app === chosen.app) return follow(request, chosen, true);
-      // The path was rewritten for another app. Here, it could be one that a rule blocks.
-      if (this.#rules !== null && request.peer.isEdge !== true) restoreTarget(request);
-      return CONTINUE;
-    }
+    if (!chosen.isArriving)
+      return request.app === chosen.app ? follow(request, chosen, true) : CONTINUE;
     const bySplit = chosen.isFinal ? null : this.#applySplit(request, chosen.service);
     return bySplit ?? arrive(request, chosen);
   }
 
   /** Returns null if the app has no split. `service` is the one that a rule has named, or "". */
   #applySplit(request: RequestView, service: string): Verdict | null {
-    if (this.#split === null) return null;
-    const chosen = this.#split.choose(new RuleRequest(request), Math.random());
+    const { split, sessions } = this.#routing;
+    if (split === null) return null;
+    const chosen = split.choose(ruleRequestOf(request), Math.random(), sessions);
     return this.#send(request, { ...chosen, service: chosen.service || service }, true);
   }
 
   #send(request: RequestView, destination: Destination, isFinal: boolean): Verdict {
-    const { app } = destination;
-    if (app === "" || mayRoute(request.app, app, this.#thread.settingsOf(app)))
+    if (destination.app === "" || mayRoute(request.app, destination, this.#settingsOf))
       return follow(request, destination, isFinal);
     return request.fail(RULE_ERRORS.RULE_FORBIDDEN);
   }
 }
 
+/** Sends the response of an outcome, or applies its path. */
+function enforce(request: RequestView, outcome: RuleOutcome): Verdict {
+  if (outcome.kind === "ambiguous-path") return request.fail(RULE_ERRORS.RULE_PATH_AMBIGUOUS);
+  if (outcome.kind === "respond") {
+    const lines = outcome.lines.map((line) =>
+      line.startsWith(LOCATION)
+        ? LOCATION + restorePrefix(request, line.slice(LOCATION.length))
+        : line,
+    );
+    return request.reply({ ...outcome, lines });
+  }
+  if (outcome.target !== "") request.setTarget(outcome.target);
+  if (outcome.rewrite !== null) recordRewrite(request, outcome.rewrite);
+  return CONTINUE;
+}
+
+/** At a gateway, returns whether the first edge has replayed the request to an app further on. */
+function isBeforeReplay(request: RequestView): boolean {
+  return !request.isRerouted && request.headerValues(REPLAY_TARGET_HEADER).length > 0;
+}
+
+/** Replaces a rewritten path with the normal form of the client's path. */
 function restoreTarget(request: RequestView): void {
-  const { path, search } = new RuleRequest(request);
+  const { path, search } = ruleRequestOf(request);
   const normal = path === "*" ? null : normalizePath(path);
   if (normal !== null) request.setTarget(normal.forwarded + search);
+  forgetRewrite(request);
 }
+
+/** The settings belong to the filter for sticky sessions, which has validated them. */
+function sessionsOf(settings: AppSettings): SessionSettings {
+  const { sticky_cookie: cookie = "", sticky_header: header = "" } = settings;
+  return { cookie: cookie as string, header: headerKeyOf(header as string) };
+}
+
+const LOCATION = "location: ";

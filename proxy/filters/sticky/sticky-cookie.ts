@@ -1,5 +1,6 @@
 /** Reads and writes the cookie that binds a client to a machine. */
 import { tagOf } from "../../../routing/pick/steering.ts";
+import type { RuleRequest } from "../../../routing/rules/rule-request.ts";
 
 export class StickyCookie {
   readonly #name: string;
@@ -11,12 +12,8 @@ export class StickyCookie {
     this.#attributes = attributes;
   }
 
-  /** Finds the cookie in the values of a request's `Cookie` headers. */
-  read(headers: readonly string[]): { machineTag: number; region: string } | null {
-    const cookies = headers.join(";").split(";");
-    const cookie = cookies.find((one) => one.trimStart().startsWith(`${this.#name}=`));
-    const [, tag, region = ""] =
-      VALUE.exec(cookie?.trim().slice(this.#name.length + 1) ?? "") ?? [];
+  read(request: RuleRequest): { machineTag: number; region: string } | null {
+    const [, tag, region = ""] = VALUE.exec(request.cookie(this.#name) ?? "") ?? [];
     return tag === undefined ? null : { machineTag: Number.parseInt(tag, 36), region };
   }
 

@@ -4,6 +4,7 @@
  */
 import { token } from "#base/setting-values.ts";
 import { tagOf } from "../../../routing/pick/steering.ts";
+import { ruleRequestOf } from "../../../routing/rules/rule-request.ts";
 import { CONTINUE, defineFilter, type Filter, type RequestView } from "../../exchange/filter.ts";
 import { cookieAttributes } from "./cookie-attributes.ts";
 import { StickyCookie } from "./sticky-cookie.ts";
@@ -48,7 +49,7 @@ function steer(request: RequestView, header: string, cookie: StickyCookie | null
     request.steering = { ...steering, sessionTag: tagOf(session) };
     return;
   }
-  const bound = cookie?.read(request.headerValues("cookie")) ?? null;
+  const bound = cookie?.read(ruleRequestOf(request)) ?? null;
   if (bound === null) return;
   // With a cluster per region, only the edges of the machine's region know the machine.
   const preferredRegions = [...(bound.region ? [bound.region] : []), ...steering.preferredRegions];

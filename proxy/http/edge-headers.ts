@@ -1,0 +1,4 @@
+/** Names of headers between edges that several filters read. Clients cannot send them. */
+
+/** The first edge names a replay's target for a gateway in this header. */
+export const REPLAY_TARGET_HEADER = "patina-replay-to";

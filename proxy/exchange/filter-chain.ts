@@ -30,6 +30,8 @@ interface Hook<Run> {
 export class FilterChain {
   /** Largest request body that a filter needs for a reroute, or -1 if none does. */
   readonly keptBodyBytes: number;
+  /** The `Host` for machines, or "" for the client's. */
+  readonly upstreamHost: string = "";
   readonly clientCasFor: NonNullable<Filter["clientCasFor"]> = NO_CLIENT_CAS;
   readonly #onRequest: Hook<NonNullable<Filter["onRequest"]>>[] = [];
   readonly #onResponse: Hook<NonNullable<Filter["onResponse"]>>[] = [];
@@ -40,6 +42,7 @@ export class FilterChain {
   constructor(filters: readonly Filter[]) {
     this.keptBodyBytes = Math.max(-1, ...filters.map(({ keptBodyBytes = -1 }) => keptBodyBytes));
     for (const filter of filters) {
+      if (filter.upstreamHost) this.upstreamHost = filter.upstreamHost;
       if (filter.clientCasFor) this.clientCasFor = filter.clientCasFor.bind(filter);
       if (filter.onRequest) {
         const run = filter.onRequest.bind(filter);

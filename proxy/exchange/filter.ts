@@ -90,6 +90,8 @@ export interface Filter {
   readonly onlyResponsesWith?: number;
   /** Request bodies of up to this size are kept until the response begins, so that they can be rerouted. */
   readonly keptBodyBytes?: number;
+  /** Replaces the `Host` that machines receive, unless it is "". A gateway receives the client's. */
+  readonly upstreamHost?: string;
   /**
    * Runs before a TLS handshake for one of the app's hostnames. Returns the CAs of the client certificate
    * to request, or null to request none. Request hooks find the result in `request.peer.tls`.

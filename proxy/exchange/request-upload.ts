@@ -10,6 +10,7 @@ import { FIRST_BODY_BYTES_MAX } from "./compose-request.ts";
 import type { BodyBuffer } from "./core/body-buffer.ts";
 import { BodyRate } from "./core/body-rate.ts";
 import { Body, BODY } from "../http/core/body.ts";
+import { withHost } from "../http/core/header-edits.ts";
 import { isIdempotent } from "../http/core/methods.ts";
 import type { RefusalCode } from "../http/core/refusal.ts";
 import type { RequestHead } from "../http/core/request-head.ts";
@@ -158,16 +159,16 @@ export class RequestUpload {
     }
     record.head = requestSlab.commit(writer.at, record.head);
     this.sendTrailers();
-    this.#send(record.head);
+    this.#sendHead();
     return at;
   }
 
   /** Sends the head and the kept part of the body. */
   sendAgain(): void {
-    const { parts, record } = this.#context;
+    const { parts } = this.#context;
     this.#rate.record(0, parts.deadlines.nowMs);
     this.sendTrailers();
-    this.#send(record.head);
+    this.#sendHead();
     if (this.#kept.length === 0) return;
     for (const { buffer, length } of this.#kept.chunks())
       this.#send(Buffer.from(buffer, 0, length));
@@ -236,6 +237,14 @@ export class RequestUpload {
   get leftMs(): number {
     const { stalledBodyMs } = this.#context.record.policy;
     return this.isPaused ? stalledBodyMs : Math.min(stalledBodyMs, this.#rate.leftMs);
+  }
+
+  /** `record.head` keeps the client's host, because another attempt may go to a gateway. */
+  #sendHead(): void {
+    const { head, headLength, policy, upstream } = this.#context.record;
+    const host = policy.filters.upstreamHost;
+    const keepsHost = host === "" || upstream?.isGateway === true;
+    this.#send(keepsHost ? head : Buffer.from(withHost(head, headLength, host).buffer));
   }
 
   #send(bytes: Uint8Array): void {

@@ -14,6 +14,7 @@ import { replay } from "./replay/replay.ts";
 import { steeringHeaders } from "./steering/steering-headers.ts";
 import { stickySessions } from "./sticky/sticky-sessions.ts";
 import { routes } from "./routes/routes.ts";
+import { upstreamUrls } from "./routes/upstream-urls.ts";
 import { errorPages } from "./error-pages/error-pages.ts";
 import { compression } from "./compression/compression.ts";
 import { clientCertificates } from "./client-certificates/client-certificates.ts";
@@ -41,6 +42,7 @@ export const FILTERS = [
   maintenance,
   // An app's access rules come first, so that they also apply to requests that it routes to another app.
   routes,
+  upstreamUrls,
   // These four refine the steering, so each one overrides those above it.
   regionRules,
   stickySessions,

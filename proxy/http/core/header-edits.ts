@@ -1,5 +1,6 @@
-/** Removes and reads headers by name, for the header names in an app's settings. */
-import { IS_ALPHANUMERIC, lowerOf, textOf } from "./bytes.ts";
+/** Reads, removes and replaces headers by name, for the header names in an app's settings. */
+import { assert } from "#base/errors.ts";
+import { bytesOf, IS_ALPHANUMERIC, lowerOf, textOf } from "./bytes.ts";
 import {
   type HeaderLines,
   NAME_END,
@@ -44,6 +45,19 @@ export function allHeaders(lines: HeaderLines, head: HeadBytes): [string, string
     const { start, end } = valueRange(head.start, lines, index);
     return [textOf(head.bytes, nameStart, nameEnd).toLowerCase(), textOf(head.bytes, start, end)];
   });
+}
+
+/** Copies a request that the edge has written, with another `Host`. Body bytes may follow its head. */
+export function withHost(request: Uint8Array, headLength: number, host: string): Uint8Array {
+  const found = /(?<=\r\nhost:)[^\r]*/i.exec(textOf(request, 0, headLength));
+  assert(found !== null, "a written request head has a Host header");
+  const rest = request.subarray(found.index + found[0].length);
+  const value = bytesOf(` ${host}`);
+  const copy = new Uint8Array(found.index + value.length + rest.length);
+  copy.set(request.subarray(0, found.index));
+  copy.set(value, found.index);
+  copy.set(rest, found.index + value.length);
+  return copy;
 }
 
 /**

@@ -1,0 +1,48 @@
+/**
+ * Serves machines that expect another host or no path prefix. The edge that reaches the machine replaces
+ * `Host`, because a gateway routes by it. The first edge restores the prefix, because it knows the rule.
+ */
+import { textLike } from "#base/setting-shapes.ts";
+import { flag } from "#base/setting-values.ts";
+import { CONTINUE, defineFilter, type Filter } from "../../exchange/filter.ts";
+import { restorePrefix } from "./rewritten-prefix.ts";
+
+const authority = textLike(
+  /^(?:(?:[a-z0-9_.-]{1,253}|\[[\da-f:.]{2,45}\])(?::\d{1,5})?)?$/,
+  'a hostname in ASCII or Punycode with an optional port, or "" for the client\'s',
+  (text) => text.trim().toLowerCase(),
+);
+
+export const upstreamUrls = defineFilter({
+  name: "upstream URLs",
+  settings: { upstream_host: authority, rewrite_location: flag },
+  onInvalid: "ignore",
+  compile({ upstream_host: upstreamHost = "", rewrite_location: rewrites }): Filter | null {
+    if (rewrites !== true) return upstreamHost === "" ? null : { upstreamHost };
+    return {
+      upstreamHost,
+      onResponse(request, response) {
+        const values = response.editedValues("location");
+        const [sent] = values;
+        if (sent === undefined || values.length > 1) return CONTINUE;
+        const url = restorePrefix(request, withoutOrigin(sent, upstreamHost));
+        if (url === sent) return CONTINUE;
+        response.removeHeader("location");
+        response.addHeader("location", url);
+        return CONTINUE;
+      },
+    };
+  },
+  explain({ upstream_host: host = "", rewrite_location: rewrites }) {
+    const effects = [host && `sends Host: ${host}`, rewrites === true && "rewrites Location"];
+    return effects.filter(Boolean).join(", and ") || null;
+  },
+});
+
+/** Makes a URL on `host` relative, so that the client keeps its own scheme, host and port. */
+function withoutOrigin(url: string, host: string): string {
+  const [, named, rest = ""] = /^(?:https?:)?\/\/([^/?#]+)(.*)$/i.exec(url) ?? [];
+  // A browser would read the start of such a path as another host.
+  if (named?.toLowerCase() !== host || /^\/[/\\\t]/.test(rest)) return url;
+  return rest.startsWith("/") ? rest : `/${rest}`;
+}

@@ -20,11 +20,11 @@ export interface HostIdentity {
 
 export interface Workload {
   readonly source: "docker" | "consul";
-  /** Identifies the workload among those of its source on this host. */
-  readonly name: string;
+  readonly machineId: string;
   readonly labels: Labels;
-  readonly host: string;
-  readonly port: number;
+  readonly state: string;
+  /** Null if the workload has no address at the moment. Its machine then has no services or checks. */
+  readonly address: { readonly host: string; readonly port: number } | null;
   /** The health that the source reports. */
   readonly status: "passing" | "warning" | "critical";
 }
@@ -32,6 +32,8 @@ export interface Workload {
 export interface Declared {
   readonly declarations: readonly Declaration[];
   readonly warnings: readonly string[];
+  /** The reasons why the workload's service is missing from the declarations. */
+  readonly problems?: readonly string[];
 }
 
 /** Returns the entries whose name starts with `patina.`, without that prefix. */
@@ -57,9 +59,11 @@ export function unknownLabels(labels: Labels, extra: readonly string[] = []): st
 /** Returns the machine and hostnames of a workload, or all the errors in its labels. */
 export function declareWorkload(
   workload: Workload,
-  { node, region }: HostIdentity,
+  { region }: HostIdentity,
 ): Result<Declared, readonly string[]> {
-  const { source, labels, host, port, status } = workload;
+  const { source, state, status } = workload;
+  // A template with an unset variable produces an empty value.
+  const labels = new Map([...workload.labels].filter(([, value]) => value !== ""));
   const app = labels.get("app");
   if (app === undefined) return failure([`${PREFIX}app is missing`]);
   const service = labels.get("service") ?? "web";
@@ -67,19 +71,18 @@ export function declareWorkload(
   const probe = fieldsOf(labels, "check.", CHECK_FIELDS);
   if (Object.keys(probe).length > 0)
     checks.push({ name: "patina", service, type: "http", ...probe });
-  const address = joinHostPort(host, port);
+  const address = workload.address && joinHostPort(workload.address.host, workload.address.port);
   const services = [{ name: service, address, ...fieldsOf(labels, "", SERVICE_FIELDS) }];
   const hostnames = (labels.get("hostnames") ?? "").split(/[\s,]+/).filter((one) => one !== "");
   const machine = {
     app,
     region,
-    state: "started",
+    state,
     version: labels.get("version"),
-    services,
-    checks,
+    ...(address === null ? {} : { services, checks }),
   };
   const results = [
-    { kind: "machines" as const, id: machineId(node, workload), body: machine },
+    { kind: "machines" as const, id: workload.machineId, body: machine },
     ...hostnames.map((id) => ({
       kind: "hostnames" as const,
       id,
@@ -105,7 +108,7 @@ function fieldsOf(labels: Labels, prefix: string, names: readonly string[]): obj
 }
 
 /** Returns an ID that is unique in the cluster. A name that an ID cannot hold gets a hash. */
-function machineId(node: string, { source, name }: Workload): string {
+export function machineIdOf(node: string, source: Workload["source"], name: string): string {
   const id = `${node}:${source}:${name}`;
   const safe = id.replaceAll(/[^\w.:-]/g, "-");
   if (safe === id && id.length <= ID_LENGTH_MAX) return id;

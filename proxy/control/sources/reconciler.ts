@@ -15,14 +15,18 @@ import { guardedRulesOf, missingRules } from "#base/route-guards.ts";
 import type {
   AppDocument,
   HostnameDocument,
+  MachineDocument,
   StoredObject,
 } from "../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../replica/store/write/origins.ts";
 import { namesIn, objectKey, type Publisher } from "../objects/publisher.ts";
 import { type AppHolds, hasAny } from "./app-holds.ts";
+import { HostnameRetention } from "./hostname-retention.ts";
+import { MachineHandover } from "./machine-handover.ts";
 import {
   type Declaration,
   type DeclaredKind,
+  type PublishedMachine,
   type SourceName,
   type SourceUpdate,
   type UnreadUnit,
@@ -64,6 +68,9 @@ export class Reconciler {
   readonly #deferred = new Map<string, Deferred>();
   /** Objects that are known to exist in the database. */
   readonly #verified = new Set<string>();
+  readonly #handover: MachineHandover;
+  /** The time at which a replaced machine can be removed, which needs another pass. */
+  #passDueMs = Infinity;
   #counts = { published: 0, removed: 0 };
   #running: Promise<void> | null = null;
   #isDirty = false;
@@ -71,6 +78,11 @@ export class Reconciler {
 
   constructor(options: ReconcilerOptions) {
     this.#options = options;
+    this.#handover = new MachineHandover({
+      source: options.source,
+      read: (id) => options.publisher.backend.get("machines", id),
+      nowMs: () => performance.now(),
+    });
     options.holds.watch((source) => {
       if (source !== options.source && this.#hasHeldObjects && !this.#isStopped)
         void this.#schedule();
@@ -80,6 +92,12 @@ export class Reconciler {
   /** Returns the units that have published objects, including those of an earlier process. */
   publishedUnits(): string[] {
     return [...new Set(this.#claimed().flatMap(({ claim }) => claim?.unit ?? []))];
+  }
+
+  publishedMachines(): PublishedMachine[] {
+    return this.#claimed().flatMap(({ kind, id, claim }) =>
+      kind === "machines" && claim ? { unit: claim.unit, id, instance: claim.instance } : [],
+    );
   }
 
   /** Applies a source's update. Resolves when the resulting writes are done, and never rejects. */
@@ -119,9 +137,10 @@ export class Reconciler {
     do {
       // Each pass visits all objects, so combine updates and DNS answers that arrive together.
       await sleep(COALESCE_MS);
-      this.#isDirty = false;
+      if (!this.#isDirty && performance.now() < this.#passDueMs) continue;
+      [this.#isDirty, this.#passDueMs] = [false, Infinity];
       await this.#pass();
-    } while (this.#isDirty && !this.#isStopped);
+    } while ((this.#isDirty || this.#passDueMs < Infinity) && !this.#isStopped);
     this.#running = null;
   }
 
@@ -138,11 +157,14 @@ export class Reconciler {
     const publish = (all: readonly Wanted[]) => this.#inBatches(all, (one) => this.#publish(one));
     const changed = (kind: DeclaredKind): Wanted[] =>
       [...wanted.values()].filter((one) => one.kind === kind && !this.#has(one));
-    const remove = (kind: DeclaredKind) =>
-      this.#inBatches(
-        obsolete.filter((origin) => origin.kind === kind),
-        (origin) => this.#remove(origin),
-      );
+    const obsoleteOf = (kind: DeclaredKind) => obsolete.filter((origin) => origin.kind === kind);
+    const remove = (all: readonly Origin[], retention?: HostnameRetention) =>
+      this.#inBatches(all, (origin) => this.#remove(origin, retention));
+    // Hostnames from files are deleted as soon as they are no longer declared.
+    const retention =
+      this.#options.source === "files"
+        ? undefined
+        : new HostnameRetention(this.#options.publisher, [...this.#declarations.values()].flat());
     const loosened = await this.#findLoosened(obsolete.length > 0 ? changed("apps") : []);
     await publish(changed("apps").filter((one) => !loosened.has(one)));
     if (unread !== null) {
@@ -152,16 +174,43 @@ export class Reconciler {
     // Publish before removing, so that an app keeps a machine while one replaces another.
     await publish(changed("machines"));
     await publish(changed("hostnames"));
-    await remove("hostnames");
-    await remove("machines");
-    await publish([...loosened]);
-    await remove("apps");
+    await remove(obsoleteOf("hostnames"), retention);
+    const kept = await this.#findReplaced(wanted, obsoleteOf("machines"));
+    if (kept !== null) {
+      await remove(obsoleteOf("machines").filter(({ id }) => !kept.has(id)));
+      // A machine that still serves keeps the access rules under which it was published.
+      const waiting = new Set(kept.values());
+      await publish([...loosened].filter(({ document }) => !waiting.has(document.id)));
+    }
+    await remove(obsoleteOf("apps"));
     const unverified = [...wanted].filter(
       ([key, one]) => !this.#verified.has(key) && this.#has(one),
     );
     // Verification gives way to updates, and continues in the next pass.
     await this.#inBatches(unverified, ([, one]) => this.#verify(one), true);
     if (!this.#isStopped) this.#report(wanted.size, conflicts);
+  }
+
+  /** Returns `Handovers.kept`, or null if it is unknown which machines can be removed. */
+  async #findReplaced(
+    wanted: ReadonlyMap<string, Wanted>,
+    obsolete: readonly Origin[],
+  ): Promise<ReadonlyMap<string, string> | null> {
+    const machines = [...wanted.values()].flatMap(({ kind, document }) =>
+      kind === "machines" ? (document as MachineDocument) : [],
+    );
+    try {
+      const { kept, problems, dueMs } = await this.#handover.review(
+        machines,
+        obsolete.map(({ id }) => id),
+      );
+      this.#delays = this.#delays.concat(problems);
+      this.#passDueMs = dueMs;
+      return kept;
+    } catch (error) {
+      this.#delays.push(`machines could not be read, so none was removed: ${errorText(error)}`);
+      return null;
+    }
   }
 
   /** Returns the apps whose new definition only removes access rules. */
@@ -190,6 +239,7 @@ export class Reconciler {
     const conflicts: string[] = [];
     for (const unit of [...this.#declarations.keys()].toSorted()) {
       for (const declaration of this.#declarations.get(unit) ?? []) {
+        if (declaration.isReserved === true) continue;
         const key = objectKey(declaration.kind, declaration.document.id);
         const [one, other] = [{ ...declaration, unit }, wanted.get(key)];
         const claim = this.#options.publisher.origins.get(key)?.claim;
@@ -221,20 +271,30 @@ export class Reconciler {
   }
 
   /** Returns whether this exact declaration has been published. */
-  #has({ kind, document, digest, unit }: Wanted): boolean {
+  #has({ kind, document, digest, unit, instance }: Wanted): boolean {
     const { publisher, source } = this.#options;
     const claim = publisher.origins.get(objectKey(kind, document.id))?.claim;
-    return claim?.source === source && claim.digest === digest && claim.unit === unit;
+    return (
+      claim?.source === source &&
+      claim.digest === digest &&
+      claim.unit === unit &&
+      claim.instance === instance
+    );
   }
 
   async #publish(wanted: Wanted): Promise<void> {
     const { publisher, source } = this.#options;
-    const { kind, document, digest, unit } = wanted;
+    const { kind, document, digest, unit, instance } = wanted;
     const key = objectKey(kind, document.id);
     const origin = publisher.origins.get(key);
-    const claim = { source, unit, digest };
+    const claim = { source, unit, digest, ...(instance === undefined ? {} : { instance }) };
+    const previous = origin?.claim?.source === source ? origin.claim : null;
+    const isSuccessor =
+      instance !== undefined &&
+      previous !== null &&
+      (previous.unit !== unit || (previous.instance ?? instance) !== instance);
     await this.#attempt({ key, digest, label: `${unit}: ${key} was not published` }, async () => {
-      if (origin?.claim?.source === source && origin.claim.digest === digest) {
+      if (origin !== undefined && previous?.digest === digest && !isSuccessor) {
         // The declaration has only moved to another unit.
         await publisher.saveOrigin({ ...origin, claim });
         return "done";
@@ -244,8 +304,9 @@ export class Reconciler {
       for (const { host } of unknown)
         void publisher.resolver.resolve(host).then(() => this.#schedule());
       if (unknown.length > 0) return "waiting";
-      if (origin?.claim?.source !== source && (await this.#isProvided(wanted))) return "later";
+      if (previous === null && (await this.#isProvided(wanted))) return "later";
       if (await this.#isHeld(wanted)) return "waiting";
+      if (isSuccessor) await publisher.backend.remove(kind, document.id);
       await publisher.putClaimed(kind, document, claim);
       this.#verified.add(key);
       this.#counts.published += 1;
@@ -285,11 +346,12 @@ export class Reconciler {
     throw new Error(`node ${nodeId} has published it for the app ${appId}`);
   }
 
-  async #remove({ kind, id }: Origin): Promise<void> {
+  async #remove({ kind, id }: Origin, retention?: HostnameRetention): Promise<void> {
     const { publisher } = this.#options;
     const key = objectKey(kind, id);
     await this.#attempt({ key, digest: "", label: `${key} was not removed` }, async () => {
-      if (kind === "hostnames" && (await this.#isUsedElsewhere(id))) return "later";
+      const reason = (await retention?.reasonToKeep(id)) ?? null;
+      if (reason !== null) return reason === "reserved" ? "waiting" : "later";
       if (kind === "apps" && (await this.#protectsRoutes(id))) {
         this.#delays.push(
           `${key} is not removed, because it has access rules and a hostname or machine; remove` +
@@ -314,16 +376,6 @@ export class Reconciler {
     const app = await backend.get("apps", appId);
     if (app?.nodeId !== nodeId || guardedRulesOf(app.settings).length === 0) return false;
     return (await hasAny(backend, "hostnames", appId)) || hasAny(backend, "machines", appId);
-  }
-
-  /** A hostname from a label or tag must outlive this host's machines if other hosts rely on it. */
-  async #isUsedElsewhere(hostname: string): Promise<boolean> {
-    const { publisher, source } = this.#options;
-    const stored = source === "files" ? null : await publisher.backend.get("hostnames", hostname);
-    if (stored === null) return false;
-    const page = { appId: stored.appId, after: "", limit: MACHINES_SAMPLED };
-    const machines = await publisher.backend.list("machines", page);
-    return machines.some(({ nodeId }) => nodeId !== publisher.nodeId);
   }
 
   async #verify({ kind, document: { id }, digest }: Wanted): Promise<void> {
@@ -406,7 +458,5 @@ const COALESCE_MS = 10;
 const BACKOFF_MAX = 16;
 /** Number of concurrent writes, small enough that the API's writes are not delayed. */
 const BATCH_SIZE = 16;
-/** Number of an app's machines that are checked for one on another host. */
-const MACHINES_SAMPLED = 200;
 /** Maximum number of new problems that one pass logs. */
 const LOGGED_MAX = 50;

@@ -6,7 +6,7 @@ import { parentPort, workerData } from "node:worker_threads";
 import type { SourceUpdate } from "./source-update.ts";
 import type { SourceThreadData } from "./sources.ts";
 
-const { settings, host, published } = workerData as SourceThreadData;
+const { settings, host, published, machines } = workerData as SourceThreadData;
 const report = (update: SourceUpdate): void => parentPort?.postMessage(update);
 
 switch (settings.source) {
@@ -17,7 +17,7 @@ switch (settings.source) {
   }
   case "docker": {
     const { DockerSource } = await import("./docker/docker-source.ts");
-    await new DockerSource({ ...settings, host, published, report }).run();
+    await new DockerSource({ ...settings, host, published, machines, report }).run();
     break;
   }
   case "consul": {

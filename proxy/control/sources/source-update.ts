@@ -13,6 +13,21 @@ export interface Declaration {
   readonly document: DocumentByKind[DeclaredKind];
   /** Hash of the document. */
   readonly digest: string;
+  /**
+   * Identifies the process behind a machine, such as one run of a container. When it changes, the
+   * machine is recreated, so that it inherits neither a cordon nor the results of checks.
+   */
+  readonly instance?: string;
+  /** True for a stopped container's hostname, which may stay published but is never written. */
+  readonly isReserved?: boolean;
+}
+
+/** A machine that a source has published. */
+export interface PublishedMachine {
+  readonly unit: string;
+  readonly id: string;
+  /** See `Declaration.instance`. Version 0.1 did not record it. */
+  readonly instance?: string | undefined;
 }
 
 /** A unit that may define apps, but whose definitions cannot be published. */

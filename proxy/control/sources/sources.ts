@@ -7,7 +7,7 @@ import type { MetricWriter } from "#base/metric-slots.ts";
 import type { ConsulConfig } from "../../../replica/config.ts";
 import { AppHolds } from "./app-holds.ts";
 import { Reconciler } from "./reconciler.ts";
-import type { SourceUpdate } from "./source-update.ts";
+import type { PublishedMachine, SourceUpdate } from "./source-update.ts";
 import type { Replica } from "../../../replica/replica.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import type { HostIdentity } from "./labels.ts";
@@ -15,7 +15,12 @@ import type { Publisher } from "../objects/publisher.ts";
 
 type SourceSettings =
   | { readonly source: "files"; readonly path: string }
-  | { readonly source: "docker"; readonly socket: string; readonly network?: string | undefined }
+  | {
+      readonly source: "docker";
+      readonly socket: string;
+      readonly recordsPath: string;
+      readonly network?: string | undefined;
+    }
   | { readonly source: "consul"; readonly tag: string; readonly agent: ConsulConfig };
 
 export interface SourceThreadData {
@@ -23,6 +28,7 @@ export interface SourceThreadData {
   readonly host: HostIdentity;
   /** The units whose objects are already published. */
   readonly published: readonly string[];
+  readonly machines: readonly PublishedMachine[];
 }
 
 export interface SourcesOptions {
@@ -35,10 +41,11 @@ export interface SourcesOptions {
 
 /** Starts all configured sources, and returns a function that stops them. */
 export function startSources(options: SourcesOptions): () => Promise<void> {
-  const { sources, consul: agent } = options.config;
+  const { sources, db, consul: agent } = options.config;
   const all: SourceSettings[] = [];
   if (sources.files) all.push({ source: "files", ...sources.files });
-  if (sources.docker) all.push({ source: "docker", ...sources.docker });
+  if (sources.docker)
+    all.push({ source: "docker", ...sources.docker, recordsPath: `${db.path}.docker` });
   if (sources.consul) all.push({ source: "consul", ...sources.consul, agent });
   const holds = new AppHolds(options.publisher.backend);
   // Only files define apps, so the other sources wait until the directory has been read.
@@ -69,7 +76,12 @@ function startSource(
   });
   let worker: Worker | null = null;
   const startThread = (): void => {
-    const workerData: SourceThreadData = { settings, host, published: reconciler.publishedUnits() };
+    const workerData: SourceThreadData = {
+      settings,
+      host,
+      published: reconciler.publishedUnits(),
+      machines: reconciler.publishedMachines(),
+    };
     worker = new Worker(new URL("./source-thread.ts", import.meta.url), {
       name: source,
       workerData,

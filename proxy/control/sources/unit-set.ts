@@ -3,16 +3,22 @@ import type { Result } from "#base/machine.ts";
 import type { Declaration, SourceUpdate } from "./source-update.ts";
 import type { Declared } from "./labels.ts";
 
+interface Unit {
+  /** Changes whenever the unit's declarations do. It is empty until the unit has been read. */
+  readonly state: string;
+  readonly problems: readonly string[];
+  readonly warnings: readonly string[];
+}
+
 export class UnitSet {
-  /** The state is empty for a unit that has not been read yet. */
-  readonly #units = new Map<string, { state: string; problems: readonly string[] }>();
+  readonly #units = new Map<string, Unit>();
   #changed = new Map<string, readonly Declaration[]>();
   #warnings: string[] = [];
   #reported = "";
 
   /** `published` lists the units that an earlier process published. */
   constructor(published: readonly string[]) {
-    for (const unit of published) this.#units.set(unit, { state: "", problems: [] });
+    for (const unit of published) this.#units.set(unit, UNREAD);
   }
 
   get names(): string[] {
@@ -21,21 +27,21 @@ export class UnitSet {
 
   /** Records what a unit declares. An invalid unit declares nothing. `label` starts its messages. */
   set(unit: string, label: string, result: Result<Declared, readonly string[]>): void {
-    const { declarations, warnings } = result.ok ? result.value : NOTHING;
-    const problems = result.ok
-      ? []
-      : result.error.map((line) => `${label} is not published: ${line}`);
-    const state = JSON.stringify(declarations.map(({ digest }) => digest));
-    const before = this.#units.get(unit)?.state ?? "";
-    this.#units.set(unit, { state, problems });
-    if (before === state) return;
-    this.#changed.set(unit, declarations);
-    if (before === "") this.#warnings.push(...warnings.map((line) => `${label}: ${line}`));
+    const { declarations, warnings, problems: reasons = [] } = result.ok ? result.value : NOTHING;
+    const problems = (result.ok ? reasons : result.error).map(
+      (line) => `${label} is not published: ${line}`,
+    );
+    const state = JSON.stringify(declarations.map(({ document: _document, ...rest }) => rest));
+    const before = this.#units.get(unit) ?? UNREAD;
+    this.#units.set(unit, { state, problems, warnings });
+    if (before.state !== state) this.#changed.set(unit, declarations);
+    for (const line of warnings)
+      if (!before.warnings.includes(line)) this.#warnings.push(`${label}: ${line}`);
   }
 
   /** Records that a unit could not be read. Its published objects stay as they are. */
   keep(unit: string, problem: string): void {
-    this.#units.set(unit, { state: this.#units.get(unit)?.state ?? "", problems: [problem] });
+    this.#units.set(unit, { ...(this.#units.get(unit) ?? UNREAD), problems: [problem] });
   }
 
   delete(unit: string): void {
@@ -54,10 +60,11 @@ export class UnitSet {
       warnings: this.#warnings,
     };
     const summary = JSON.stringify([update.units, problems]);
-    if (summary === this.#reported && this.#changed.size === 0) return null;
+    if (summary === this.#reported && this.#changed.size + this.#warnings.length === 0) return null;
     [this.#reported, this.#changed, this.#warnings] = [summary, new Map(), []];
     return update;
   }
 }
 
 const NOTHING: Declared = { declarations: [], warnings: [] };
+const UNREAD: Unit = { state: "", problems: [], warnings: [] };

@@ -22,6 +22,8 @@ export interface Claim {
   readonly unit: string;
   /** Hash of the published document. It is empty until the write is known to have succeeded. */
   readonly digest: string;
+  /** Identifies the process behind a machine, if the source knows it. */
+  readonly instance?: string | undefined;
 }
 
 export interface NamedService {

@@ -8,7 +8,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { freePorts } from "../../../../bin/demo/ports.ts";
 import { consulSection } from "../../../../replica/config.ts";
 import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
-import { isInstalled } from "../../../../tests/http2/real-clients.ts";
+import { needs } from "../../../../tests/peer-tests.ts";
 import { until } from "../../../../tests/request-fixture.ts";
 import { TestCertificates } from "../../../testing/test-certificates.ts";
 import { createConsulReader, type ConsulReader } from "./consul-agent.ts";
@@ -51,8 +51,9 @@ test.each([
   expect(error?.issues).toMatchObject([{ path: ["client", "tls", missing] }]);
 });
 
-test.runIf(isInstalled("consul"))(
-  "over TLS, a token without node:read still sees node maintenance (needs consul)",
+test(
+  "over TLS, a token without node:read still sees node maintenance",
+  needs("consul"),
   async () => {
     await using consul = await startConsul();
     const Rules = 'service_prefix "" { policy = "read" }';

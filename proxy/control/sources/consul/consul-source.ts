@@ -9,6 +9,7 @@ import { failure, type Result } from "#base/machine.ts";
 import type { SourceUpdate } from "../source-update.ts";
 import {
   declareWorkload,
+  machineIdOf,
   patinaLabels,
   unknownLabels,
   type Declared,
@@ -143,8 +144,9 @@ export class ConsulSource {
     if (unknown.length > 0) return failure(unknown);
     if (!labels.get("app")) labels.set("app", service.Service);
     const address = { host: service.Address || host.address, port: service.Port };
+    const machineId = machineIdOf(host.node, "consul", service.ID);
     return declareWorkload(
-      { source: "consul", name: service.ID, labels, status, ...address },
+      { source: "consul", machineId, labels, state: "started", status, address },
       host,
     );
   }

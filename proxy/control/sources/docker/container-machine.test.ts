@@ -78,3 +78,27 @@ test("labels set a service's limits, health check and hostnames", () => {
     { id: "b.test" },
   ]);
 });
+
+test.each<[string, string, string[] | null]>([
+  ["no health check", "passing", null],
+  ["a disabled health check", "passing", ["NONE"]],
+  ["a health check without a result", "critical", ["CMD-SHELL", "true"]],
+])("a container with an empty health status and %s is %s", (_name, status, Test) => {
+  const container = containerOf("web", { labels: APP, config: { Healthcheck: { Test } } });
+  container.State.Health = { Status: "" };
+  const host = { node: "n", region: "ams", address: "127.0.0.1" };
+  expect(declareContainer(container, {}, { host })).toMatchObject({
+    value: { declarations: [{ document: { checks: [{ status }] } }] },
+  });
+});
+
+test("an empty label is treated as absent", () => {
+  const names = ["port", "network", "tls", "service", "version", "hard_limit", "check.path"];
+  const labels = { ...APP, ...Object.fromEntries(names.map((name) => [`patina.${name}`, ""])) };
+  expect(declared({ ...published(""), labels })).toEqual(declared(published("")));
+});
+
+test("a port binding without a port is ignored", () => {
+  const bindings = ["", "0", "32768"].map((HostPort) => ({ HostIp: null, HostPort }));
+  expect(declared({ ports: { "80/tcp": bindings } })).toEqual(declared(published("")));
+});

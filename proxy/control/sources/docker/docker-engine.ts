@@ -4,30 +4,52 @@ import { Agent, request, type Dispatcher } from "undici";
 import { z } from "zod";
 
 const labels = z.record(z.string(), z.string()).nullish();
-const binding = z.object({ HostIp: z.string().default(""), HostPort: z.string() });
+const binding = z.object({ HostIp: z.string().nullish(), HostPort: z.string().nullish() });
 const endpoint = z.object({
   IPAddress: z.string().nullish(),
   GlobalIPv6Address: z.string().nullish(),
 });
-const summaries = z.array(z.object({ Id: z.string(), Labels: labels }));
-const image = z.object({ Config: z.object({ Labels: labels }).nullish() });
+const summaries = z.array(
+  z.object({ Id: z.string(), State: z.string().nullish(), Labels: labels }),
+);
+const image = z.object({
+  Config: z.object({ Labels: labels }).nullish(),
+  Manifests: z
+    .array(z.object({ ID: z.string(), Kind: z.string(), Available: z.boolean() }))
+    .nullish(),
+});
 const container = z.object({
   Id: z.string(),
   Name: z.string(),
   /** The image's ID. `Config.Image` is a tag, which can move to another image. */
   Image: z.string(),
+  /** Identifies the image's content for one platform. Only the containerd image store reports it. */
+  ImageManifestDescriptor: z.object({ digest: z.string() }).nullish(),
+  /** Number of restarts by the restart policy. `docker start` and `docker restart` reset it. */
+  RestartCount: z.number().nullish(),
   State: z.object({
     Running: z.boolean(),
     Paused: z.boolean().default(false),
     Restarting: z.boolean().default(false),
-    Health: z.object({ Status: z.string() }).nullish(),
+    StartedAt: z.string().nullish(),
+    Health: z.object({ Status: z.string().nullish() }).nullish(),
   }),
-  Config: z.object({ Labels: labels, ExposedPorts: z.record(z.string(), z.unknown()).nullish() }),
-  HostConfig: z.object({ NetworkMode: z.string().optional() }).optional(),
-  NetworkSettings: z.object({
-    Ports: z.record(z.string(), z.array(binding).nullable()).nullish(),
-    Networks: z.record(z.string(), endpoint).nullish(),
+  Config: z.object({
+    Image: z.string().nullish(),
+    Labels: labels,
+    ExposedPorts: z.record(z.string(), z.unknown()).nullish(),
+    Healthcheck: z.object({ Test: z.array(z.string()).nullish() }).nullish(),
+    StopSignal: z.union([z.string(), z.number()]).nullish(),
+    /** In seconds. */
+    StopTimeout: z.number().nullish(),
   }),
+  HostConfig: z.object({ NetworkMode: z.string().nullish() }).nullish(),
+  NetworkSettings: z
+    .object({
+      Ports: z.record(z.string(), z.array(binding).nullable()).nullish(),
+      Networks: z.record(z.string(), endpoint.nullable()).nullish(),
+    })
+    .nullish(),
 });
 const event = z.object({
   Type: z.string(),
@@ -36,6 +58,14 @@ const event = z.object({
 });
 
 export type Container = z.infer<typeof container>;
+
+/** An event that may have changed a container. */
+export interface ContainerEvent {
+  readonly id: string;
+  readonly action: string;
+  /** The signal of a `kill` event. Podman does not report it. */
+  readonly signal: string | undefined;
+}
 
 /** Every method rejects if the engine is unreachable or its response is invalid. */
 export class DockerEngine {
@@ -47,10 +77,10 @@ export class DockerEngine {
   }
 
   /**
-   * Subscribes to events, and returns the ID of each container that may have changed. It also
+   * Subscribes to events, and returns those that concern containers. It also
    * selects the engine's own API version, because no single version is accepted by all engines.
    */
-  async watch(signal: AbortSignal): Promise<AsyncIterable<string>> {
+  async watch(signal: AbortSignal): Promise<AsyncIterable<ContainerEvent>> {
     const ping = await this.#send("/_ping", {});
     await ping.body.dump();
     const version = String(ping.headers["api-version"]);
@@ -59,12 +89,12 @@ export class DockerEngine {
     const path = `${this.#prefix}/events?filters=${filters}`;
     const response = await this.#send(path, { signal, bodyTimeout: 0 });
     if (response.statusCode !== 200) throw await refusal("/events", response);
-    return containerIds(response.body);
+    return containerEvents(response.body);
   }
 
-  /** Lists the running containers. */
+  /** Lists all containers, including stopped ones. */
   async list(): Promise<z.infer<typeof summaries>> {
-    const found = await this.#get("/containers/json", summaries);
+    const found = await this.#get("/containers/json?all=1", summaries);
     if (found === null) throw new Error("/containers/json returned status 404");
     return found;
   }
@@ -74,10 +104,22 @@ export class DockerEngine {
     return this.#get(`/containers/${encodeURIComponent(id)}/json`, container);
   }
 
-  async imageLabels(id: string): Promise<Readonly<Record<string, string>>> {
-    const found = await this.#get(`/images/${encodeURIComponent(id)}/json`, image);
-    if (found === null) throw new Error(`its image ${id} does not exist`);
-    return found.Config?.Labels ?? {};
+  /**
+   * Returns the labels of a container's image, or null if the engine no longer has that image.
+   *
+   * With the containerd image store, a rebuild without changes gives the tag a new image ID and drops
+   * the old one. The tag's image is used then, but only if its content is provably the same.
+   */
+  async imageLabels(of: Container): Promise<Readonly<Record<string, string>> | null> {
+    const found = await this.#get(`/images/${encodeURIComponent(of.Image)}/json`, image);
+    if (found !== null) return found.Config?.Labels ?? {};
+    const [tag, digest] = [of.Config.Image, of.ImageManifestDescriptor?.digest];
+    if (!tag || !digest) return null;
+    const tagged = await this.#get(`/images/${encodeURIComponent(tag)}/json?manifests=1`, image);
+    // With several platforms, the labels could be those of another platform.
+    const platforms = tagged?.Manifests?.filter((one) => one.Kind === "image" && one.Available);
+    const isSame = platforms?.length === 1 && platforms[0]?.ID === digest;
+    return isSame ? (tagged?.Config?.Labels ?? {}) : null;
   }
 
   close(): Promise<void> {
@@ -107,12 +149,16 @@ export class DockerEngine {
   }
 }
 
-async function* containerIds(body: NodeJS.ReadableStream): AsyncGenerator<string> {
+async function* containerEvents(body: NodeJS.ReadableStream): AsyncGenerator<ContainerEvent> {
   for await (const line of createInterface({ input: body })) {
     if (line.trim() === "") continue;
     const { Type, Action, Actor } = event.parse(JSON.parse(line));
-    const id = Type === "network" ? Actor.Attributes?.["container"] : Actor.ID;
-    if (id !== undefined && ACTIONS.test(Action)) yield id;
+    if (ACTIONS.get(Type)?.test(Action) !== true) continue;
+    // In a network event, Docker's actor is the network, and Podman's is the container.
+    const id = (Type === "network" ? Actor.Attributes?.["container"] : undefined) ?? Actor.ID;
+    // The attributes include the container's labels, so another event could also have `signal`.
+    const signal = Action === "kill" ? Actor.Attributes?.["signal"] : undefined;
+    yield { id, action: Action, signal };
   }
 }
 
@@ -121,7 +167,15 @@ async function refusal(path: string, response: Dispatcher.ResponseData): Promise
   return new Error(`${path} returned status ${response.statusCode}: ${text}`);
 }
 
-/** The events that can change whether or where a container receives traffic. */
-const ACTIONS =
-  /^(?:start|restart|die|stop|destroy|pause|unpause|rename|health_status|connect|disconnect)\b/;
+/**
+ * The events that can change whether or where a container receives traffic, by type. `died` and
+ * `remove` are Podman's names for `die` and `destroy`.
+ */
+const ACTIONS = new Map([
+  [
+    "container",
+    /^(?:create|(?:re)?start|kill|died?|stop|destroy|remove|(?:un)?pause|health_status)\b/,
+  ],
+  ["network", /^(?:dis)?connect$/],
+]);
 const TIMEOUT_MS = 5_000;

@@ -15,27 +15,33 @@ type Labels = Readonly<Record<string, string>>;
 export interface ContainerOptions {
   readonly labels: Labels;
   readonly imageLabels?: Labels;
-  readonly ports?: Container["NetworkSettings"]["Ports"];
+  readonly ports?: NonNullable<Container["NetworkSettings"]>["Ports"];
   readonly networks?: Readonly<Record<string, string>>;
   readonly health?: string;
+  /** Overrides fields of `Config`. */
+  readonly config?: Partial<Container["Config"]>;
+  /** Defaults to the first network. */
+  readonly networkMode?: string;
 }
 
 /** Builds the response of `GET /containers/{id}/json`. Like Docker, it merges the image's labels. */
 export function containerOf(name: string, options: ContainerOptions): Container {
   const { labels, imageLabels, ports = { "80/tcp": null }, health } = options;
   const networks = Object.entries(options.networks ?? { bridge: "172.17.0.2" });
+  const StartedAt = nextTime();
   return {
-    Id: hash("sha256", name),
+    Id: hash("sha256", name + StartedAt),
     Name: `/${name}`,
     Image: `sha256:${hash("sha256", JSON.stringify(imageLabels ?? {}))}`,
     State: {
       Running: true,
       Paused: false,
       Restarting: false,
+      StartedAt,
       ...(health && { Health: { Status: health } }),
     },
-    Config: { Labels: { ...imageLabels, ...labels }, ExposedPorts: ports },
-    HostConfig: { NetworkMode: networks[0]?.[0] ?? "none" },
+    Config: { Labels: { ...imageLabels, ...labels }, ExposedPorts: ports, ...options.config },
+    HostConfig: { NetworkMode: options.networkMode ?? networks[0]?.[0] ?? "none" },
     NetworkSettings: {
       Ports: ports,
       Networks: Object.fromEntries(networks.map(([id, IPAddress]) => [id, { IPAddress }])),
@@ -77,6 +83,28 @@ export class DockerStandIn implements AsyncDisposable {
     return container;
   }
 
+  /** Lets a container exit. With `isRestarting`, its restart policy is about to start it again. */
+  exit(container: Container, { isRestarting = false } = {}): void {
+    Object.assign(container.State, { Running: isRestarting, Restarting: isRestarting });
+    container.RestartCount = (container.RestartCount ?? 0) + (isRestarting ? 1 : 0);
+    this.emit(container, "die");
+  }
+
+  start(container: Container): void {
+    if (!container.State.Restarting) container.RestartCount = 0;
+    Object.assign(container.State, { Running: true, Restarting: false, StartedAt: nextTime() });
+    this.emit(container, "start");
+  }
+
+  rename(container: Container, name: string): void {
+    container.Name = `/${name}`;
+    this.emit(container, "rename");
+  }
+
+  deleteImage({ Image }: Container): void {
+    this.#images.delete(Image);
+  }
+
   /** Stops a container and deletes it, like one that was started with `--rm`. */
   remove(container: Container): void {
     this.containers.delete(container.Id);
@@ -84,8 +112,8 @@ export class DockerStandIn implements AsyncDisposable {
     this.emit(container, "destroy");
   }
 
-  emit({ Id, Config }: Container, Action: string): void {
-    const Actor = { ID: Id, Attributes: Config.Labels };
+  emit({ Id, Config }: Container, Action: string, attributes: Labels = {}): void {
+    const Actor = { ID: Id, Attributes: { ...Config.Labels, ...attributes } };
     const line = `${JSON.stringify({ Type: "container", Action, Actor, scope: "local" })}\n`;
     for (const stream of this.#streams) {
       // An event can span chunks.
@@ -104,17 +132,22 @@ export class DockerStandIn implements AsyncDisposable {
     }
     const [status, body] =
       version === VERSION
-        ? (this.overrides.get(path) ?? this.#read(path))
+        ? (this.overrides.get(path) ?? this.#read(path, request.url?.endsWith("?all=1") === true))
         : [400, { message: "unsupported API version" }];
     response.writeHead(status).end(JSON.stringify(body));
   }
 
-  #read(path: string): readonly [number, unknown] {
+  #read(path: string, listsAll: boolean): readonly [number, unknown] {
     if (path === "/containers/json") {
-      const running = [...this.containers.values()].filter(({ State }) => State.Running);
+      const listed = [...this.containers.values()].filter(({ State }) => listsAll || State.Running);
       return [
         200,
-        running.map(({ Id, Name, Config }) => ({ Id, Names: [Name], Labels: Config.Labels })),
+        listed.map(({ Id, Name, State, Config }) => ({
+          Id,
+          Names: [Name],
+          State: State.Running ? "running" : "exited",
+          Labels: Config.Labels,
+        })),
       ];
     }
     const [, kind, id = ""] = decodeURIComponent(path).split("/");
@@ -123,6 +156,13 @@ export class DockerStandIn implements AsyncDisposable {
       return [200, { Id: id, Config: { Labels: this.#images.get(id) } }];
     return [404, { message: `No such object: ${id}` }];
   }
+}
+
+let seconds = 0;
+
+/** Returns a timestamp that is later than all earlier ones. */
+function nextTime(): string {
+  return new Date((seconds += 1) * 1_000).toISOString();
 }
 
 const VERSION = "1.44";

@@ -1,9 +1,13 @@
 /** Tests the Docker source against a stand-in engine. No test connects to a real Docker socket. */
+import { once } from "node:events";
+import { rmSync, writeFileSync } from "node:fs";
+import { createServer, type AddressInfo } from "node:net";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { PublishingFixture } from "../../objects/publishing-fixture.ts";
 import type { Reconciler } from "../reconciler.ts";
 import { until } from "../../../../tests/request-fixture.ts";
-import { DockerStandIn } from "./docker-fixture.ts";
+import type { Container } from "./docker-engine.ts";
+import { DockerStandIn, type ContainerOptions } from "./docker-fixture.ts";
 import { DockerSource } from "./docker-source.ts";
 
 const labels = { "patina.app": "shop", "patina.hostnames": "shop.test" };
@@ -11,6 +15,8 @@ let host: PublishingFixture;
 let engine: DockerStandIn;
 let reconciler: Reconciler;
 let stop: () => Promise<void>;
+/** The source's clock, which stands still so that no stop timeout expires by itself. */
+let nowMs = 0;
 
 beforeEach(async () => {
   host = await PublishingFixture.start();
@@ -39,10 +45,10 @@ test("events publish a container, track its health during a cordon, and remove i
     async () => (await host.machine("here:docker:web"))?.checks[0]?.status === "passing",
   );
   expect(await host.machine("here:docker:web")).toHaveProperty("cordonedAtMs");
-  old.State.Paused = true;
-  engine.emit(old, "pause");
+  engine.exit(old);
   await hasMachines("web");
   expect(await host.ids("hostnames")).toEqual(["shop.test"]);
+  engine.remove(old);
   engine.remove(web);
   await until("the hostname is removed", async () => (await host.ids("hostnames")).length === 0);
   await hasMachines();
@@ -124,6 +130,277 @@ test("a hostname outlives its last container while another host runs the app", a
   expect(await host.ids("hostnames")).toEqual([]);
 });
 
+test("a renamed container keeps its machine and cordon, and its successor gets neither", async () => {
+  const old = await startCordoned();
+  engine.rename(old, "web_replaced");
+  const next = engine.run("web", { labels });
+  const suffixed = `web:${next.Id.slice(0, 12)}`;
+  await hasMachines("web", suffixed);
+  await restart();
+  await processEvents();
+  expect([await summary("web"), await summary(suffixed)]).toEqual(["started cordoned", "started"]);
+  engine.exit(old);
+  await hasMachines(suffixed);
+});
+
+test("a machine of version 0.1 keeps its cordon, even if its container was renamed during the upgrade", async () => {
+  const web = await startCordoned();
+  await stop();
+  await host.restart();
+  const origin = host.publisher.origins.get("machines/here:docker:web")!;
+  const { instance: _instance, ...claim } = origin.claim!;
+  await host.publisher.saveOrigin({ ...origin, claim });
+  rmSync(`${engine.socket}.records`);
+  engine.rename(web, "renamed");
+  const commits = host.base.commits.length;
+  start();
+  await until("the machine's instance is recorded", () =>
+    reconciler.publishedMachines().every(({ instance }) => instance !== undefined),
+  );
+  expect([await summary("web"), host.base.commits.length]).toEqual(["started cordoned", commits]);
+});
+
+test.each<[string, (web: Container) => void]>([
+  ["restarted", (web) => (engine.exit(web), engine.start(web))],
+  ["recreated", (web) => (engine.remove(web), engine.run("web", { labels }))],
+])("a cordon ends if its container is %s while Patina is stopped", async (_name, change) => {
+  const web = await startCordoned();
+  await restart(() => change(web));
+  await becomes("started");
+  expect(await host.ids()).toEqual(["here:docker:web"]);
+});
+
+test("a cordon outlasts a pause, a lost network, a restart by policy and a restart of the engine", async () => {
+  const web = await startCordoned();
+  for (const [Paused, action, state] of [
+    [true, "pause", "suspended"],
+    [false, "unpause", "started"],
+  ] as const) {
+    web.State.Paused = Paused;
+    engine.emit(web, action);
+    await becomes(`${state} cordoned`);
+  }
+  const { NetworkSettings } = web;
+  web.NetworkSettings = null;
+  engine.emit(web, "health_status");
+  await becomes("started cordoned unreachable");
+  engine.exit(web, { isRestarting: true });
+  await becomes("restarting cordoned unreachable");
+  await engine.close();
+  web.NetworkSettings = NetworkSettings;
+  engine.start(web);
+  await engine.listen();
+  await becomes("started cordoned");
+});
+
+test("a stop signal takes a container out of service, also across a restart, until it starts again", async () => {
+  const web = engine.run("web", { labels, config: { StopSignal: "SIGQUIT" } });
+  start();
+  await becomes("started");
+  engine.emit(web, "kill", { signal: "1" });
+  engine.emit(web, "kill");
+  await processEvents();
+  expect(await summary()).toBe("started");
+  engine.emit(web, "kill", { signal: "3" });
+  await becomes("stopping");
+  await restart();
+  await processEvents();
+  expect(await summary()).toBe("stopping");
+  engine.exit(web);
+  engine.start(web);
+  await becomes("started");
+});
+
+test("a container that outlives its stop timeout returns to service only if it still listens", async () => {
+  let [isListening, probes] = [false, 0];
+  // Like Docker's port relay, the server accepts connections in either case.
+  await using relay = createServer((socket) => {
+    probes += 1;
+    if (isListening) socket.resume();
+    else socket.destroy();
+  });
+  await once(relay.listen(0, "127.0.0.1"), "listening");
+  const HostPort = String((relay.address() as AddressInfo).port);
+  const ports = { "80/tcp": [{ HostIp: "127.0.0.1", HostPort }] };
+  const web = await startCordoned({ ports, config: { StopTimeout: 30 } });
+  engine.emit(web, "kill", { signal: "15" });
+  await becomes("stopping cordoned");
+  nowMs += 29_000;
+  await processEvents();
+  expect(probes).toBe(0);
+  nowMs += 2_000;
+  await processEvents();
+  expect([await summary(), probes > 0]).toEqual(["stopping cordoned", true]);
+  isListening = true;
+  await becomes("started cordoned");
+});
+
+test("a stopped container keeps its hostname until it is removed, but publishes no new one", async () => {
+  engine.exit(engine.run("ancient", { labels: { ...labels, "patina.hostnames": "old.test" } }));
+  const web = engine.run("web", { labels });
+  start();
+  await hasHostnames("shop.test");
+  engine.exit(web);
+  await hasMachines();
+  await restart();
+  await processEvents();
+  expect(await host.ids("hostnames")).toEqual(["shop.test"]);
+  engine.containers.delete(web.Id);
+  engine.emit(web, "remove");
+  await hasHostnames();
+});
+
+test("a Compose deploy never removes the hostname, although no container runs for a while", async () => {
+  const old = engine.run("web", { labels });
+  start();
+  await hasHostnames("shop.test");
+  const next = engine.run("temporary_web", { labels });
+  next.State.Running = false;
+  engine.remove(old);
+  await hasMachines();
+  await processEvents();
+  expect(await host.ids("hostnames")).toEqual(["shop.test"]);
+  engine.rename(next, "web");
+  engine.start(next);
+  await hasMachines("web");
+});
+
+test("a stopped container neither keeps a hostname that its successor drops nor blocks a changed one", async () => {
+  const old = engine.run("v1", { labels: { ...labels, "patina.hostnames": "a.test, b.test" } });
+  start();
+  await hasHostnames("a.test", "b.test");
+  engine.run("v2", { labels: { ...labels, "patina.hostnames": "b.test", "patina.tls": "off" } });
+  engine.exit(old);
+  await hasHostnames("b.test");
+  await processEvents();
+  expect((await host.api.json("GET", "/v1/hostnames/b.test")).body).toMatchObject({ tls: "off" });
+});
+
+test.each(["maintenance", "pause"])(
+  "a hostname outlives its removed container during %s",
+  async (name) => {
+    const web = engine.run("web", { labels });
+    start();
+    await hasHostnames("shop.test");
+    const put = (settings: object) => host.api.json("PUT", "/v1/apps/shop", { settings });
+    await put({ [name]: true });
+    engine.remove(web);
+    await hasMachines();
+    await reconciler.retry();
+    expect(await host.ids("hostnames")).toEqual(["shop.test"]);
+    await put({ [name]: false });
+    await reconciler.retry();
+    expect(await host.ids("hostnames")).toEqual([]);
+  },
+);
+
+test("a container whose image was deleted starts again after a restart, without the image's labels", async () => {
+  const imageLabels = { "patina.hostnames": "bank.test" };
+  const web = engine.run("web", { labels: { "patina.app": "shop" }, imageLabels });
+  start();
+  await hasMachines("web");
+  engine.deleteImage(web);
+  engine.exit(web);
+  await hasMachines();
+  await restart();
+  engine.start(web);
+  await hasMachines("web");
+  await reconciler.retry();
+  expect(await host.ids("hostnames")).toEqual([]);
+});
+
+test("a deleted image is replaced by the tag's image only if both have the same manifest", async () => {
+  for (const [name, manifests] of Object.entries({
+    same: ["a"],
+    other: ["b"],
+    several: ["a", "b"],
+  })) {
+    const container = engine.run(name, { labels, config: { Image: name } });
+    container.ImageManifestDescriptor = { digest: "a" };
+    engine.deleteImage(container);
+    const Manifests = manifests.map((ID) => ({ ID, Kind: "image", Available: true }));
+    Manifests.push({ ID: "c", Kind: "attestation", Available: true });
+    engine.overrides.set(`/images/${name}/json`, [200, { Config: {}, Manifests }]);
+  }
+  start();
+  await hasProblem("recreate the container");
+  expect(await host.ids()).toEqual(["here:docker:same"]);
+});
+
+test("a damaged file of records is reported, and containers are still published", async () => {
+  writeFileSync(`${engine.socket}.records`, "{");
+  engine.run("web", { labels });
+  start();
+  await hasMachines("web");
+  expect(host.logged).toContainEqual(
+    expect.objectContaining({ event: "source-warning", msg: expect.stringContaining("damaged") }),
+  );
+});
+
+test("a container that shares another's network has that one's address until that one restarts", async () => {
+  const ports = { "80/tcp": [{ HostIp: "0.0.0.0", HostPort: "32768" }] };
+  const vpn = engine.run("vpn", { labels: {}, ports });
+  const web = engine.run("web", { labels, networks: {}, networkMode: `container:${vpn.Id}` });
+  start();
+  await becomes("started");
+  expect((await host.machine("here:docker:web"))?.services[0]?.address).toBe("127.0.0.1:32768");
+  engine.exit(vpn);
+  await becomes("started unreachable");
+  engine.start(vpn);
+  await hasProblem("restart this one too");
+  engine.start(web);
+  await becomes("started");
+});
+
+test("a container that shares the host's network through another needs patina.port", async () => {
+  const { Id } = engine.run("agent", { labels: {}, networks: { host: "" } });
+  engine.run("web", { labels, networks: {}, networkMode: `container:${Id}` });
+  start();
+  await hasProblem("set patina.port");
+  expect([await host.ids(), await host.ids("hostnames")]).toEqual([[], []]);
+});
+
+async function startCordoned(options: Partial<ContainerOptions> = {}): Promise<Container> {
+  const web = engine.run("web", { labels, ...options });
+  start();
+  await hasHostnames("shop.test");
+  await host.api.json("POST", "/v1/machines/here:docker:web/cordon");
+  await becomes("started cordoned");
+  return web;
+}
+
+async function restart(meanwhile = (): void => undefined): Promise<void> {
+  await stop();
+  await host.restart();
+  meanwhile();
+  start();
+}
+
+/** Resolves when all earlier events have been applied, by passing another container through the source. */
+async function processEvents(): Promise<void> {
+  const marker = engine.run("marker", { labels: { "patina.app": "marker" } });
+  await becomes("started", "marker");
+  engine.remove(marker);
+  await becomes("absent", "marker");
+  await reconciler.retry();
+}
+
+async function summary(name = "web"): Promise<string> {
+  const machine = await host.machine(`here:docker:${name}`);
+  if (machine === null) return "absent";
+  const cordon = machine.cordonedAtMs === undefined ? "" : " cordoned";
+  return machine.state + cordon + (machine.services.length === 0 ? " unreachable" : "");
+}
+
+function becomes(wanted: string, name = "web"): Promise<void> {
+  return until(`${name} is ${wanted}`, async () => (await summary(name)) === wanted);
+}
+
+function hasHostnames(...names: string[]): Promise<void> {
+  const isSame = async () => (await host.ids("hostnames")).join() === names.join();
+  return until(`the hostnames are [${names.join()}]`, isSame);
+}
+
 function start(rescanMs = 600_000): void {
   const own = (reconciler = host.reconciler("docker"));
   const controller = new AbortController();
@@ -131,6 +408,9 @@ function start(rescanMs = 600_000): void {
     socket: engine.socket,
     host: { node: "here", region: "ams", address: "127.0.0.1" },
     published: own.publishedUnits(),
+    machines: own.publishedMachines(),
+    recordsPath: `${engine.socket}.records`,
+    nowMs: () => nowMs,
     report: (update) => void own.update(update),
     rescanMs,
   }).run(controller.signal);

@@ -1,6 +1,6 @@
 /**
  * The Docker source. It inspects a container whenever an event names it, and all containers after
- * connecting and periodically. Events only trigger an inspection, so their order does not matter.
+ * connecting and periodically. Only a stop signal is known from events alone.
  *
  * A container that is missing from the list is inspected before it is removed. If the list is
  * empty and the engine does not know the container either, as after a reinstallation, its objects
@@ -8,34 +8,48 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
-import type { SourceUpdate } from "../source-update.ts";
-import { patinaLabels } from "../labels.ts";
+import type { PublishedMachine, SourceUpdate } from "../source-update.ts";
 import { UnitSet } from "../unit-set.ts";
-import { declareContainer, nameOf, type ContainerContext } from "./container-machine.ts";
-import { DockerEngine } from "./docker-engine.ts";
+import type { ContainerContext } from "./container-address.ts";
+import { ContainerRecords } from "./container-records.ts";
+import { ContainerSet, hasLabels } from "./container-set.ts";
+import { DockerEngine, type ContainerEvent } from "./docker-engine.ts";
 
 export interface DockerSourceOptions extends ContainerContext {
   readonly socket: string;
   /** The IDs of the containers that an earlier process published. */
   readonly published: readonly string[];
+  /** The machines of those containers. */
+  readonly machines?: readonly PublishedMachine[];
+  /** The file for `ContainerRecords`. */
+  readonly recordsPath?: string;
   readonly report: (update: SourceUpdate) => void;
   /** Time between full scans. Defaults to 15 seconds. */
   readonly rescanMs?: number;
+  /** Defaults to `Date.now`. */
+  readonly nowMs?: () => number;
 }
 
 export class DockerSource {
   readonly #options: DockerSourceOptions;
   readonly #engine: DockerEngine;
   readonly #units: UnitSet;
-  /** Labels by image ID. An image never changes, and can be deleted while its containers run. */
-  readonly #imageLabels = new Map<string, Readonly<Record<string, string>>>();
-  readonly #imageByContainer = new Map<string, string>();
+  readonly #records: ContainerRecords;
+  readonly #containers: ContainerSet;
   #emptyScans = 0;
+  #saveProblem: string | null = null;
 
   constructor(options: DockerSourceOptions) {
+    const { socket, published, machines = [], recordsPath, nowMs = Date.now } = options;
     this.#options = options;
-    this.#engine = new DockerEngine(options.socket);
-    this.#units = new UnitSet(options.published);
+    this.#engine = new DockerEngine(socket);
+    this.#records = new ContainerRecords(recordsPath);
+    this.#units = new UnitSet([...published, ...this.#records.byId.keys()]);
+    const parts = { engine: this.#engine, units: this.#units, records: this.#records };
+    this.#containers = new ContainerSet({ ...parts, context: options, machines, nowMs });
+    const warning = this.#records.loadWarning;
+    if (warning !== null)
+      options.report({ units: null, changed: new Map(), problems: [], warnings: [warning] });
   }
 
   /** Follows the engine until `signal` aborts, and reconnects after every failure. */
@@ -58,11 +72,11 @@ export class DockerSource {
   async #follow(signal: AbortSignal): Promise<never> {
     // Subscribe before listing, so that no change falls between the two.
     const events = await this.#engine.watch(signal);
-    const dirty = new Set<string>();
+    const queue: ContainerEvent[] = [];
     let woken = Promise.withResolvers<void>();
     const streaming = (async () => {
-      for await (const id of events) {
-        dirty.add(id);
+      for await (const event of events) {
+        queue.push(event);
         woken.resolve();
       }
       return new Error("the engine closed the event stream");
@@ -80,70 +94,57 @@ export class DockerSource {
     }, this.#options.rescanMs ?? RESCAN_MS);
     for (;;) {
       woken = Promise.withResolvers<void>();
-      const ids = [...dirty];
-      dirty.clear();
-      await this.#inspectAll(ids);
-      if (ids.length > 0) this.#report();
+      const ids = new Set(queue.splice(0).flatMap((event) => this.#containers.handleEvent(event)));
       if (isScanDue) {
         isScanDue = false;
-        await this.#scan();
-        this.#report();
-      }
-      if (stream.end !== undefined && dirty.size === 0) throw stream.end;
+        await this.#scan(ids);
+      } else await this.#containers.update([...ids, ...this.#signalled().difference(ids)]);
+      this.#report();
+      if (stream.end !== undefined && queue.length === 0) throw stream.end;
+      // No event reports that a container has survived its stop signal.
+      using _recheck = this.#signalled().size > 0 ? setTimeout(woken.resolve, RECHECK_MS) : null;
       if (stream.end === undefined) await woken.promise;
     }
   }
 
-  async #scan(): Promise<void> {
-    const listed = await this.#engine.list();
+  /** Inspects all containers that may have changed, which includes those in `changed`. */
+  async #scan(changed: ReadonlySet<string>): Promise<void> {
+    // A list that fails must not lose the events.
+    const listed = await this.#engine.list().catch(async (error: unknown) => {
+      await this.#containers.update([...changed]);
+      throw error;
+    });
     this.#emptyScans = listed.length === 0 ? this.#emptyScans + 1 : 0;
-    const labelled = listed.filter(({ Labels }) => hasLabels(Labels)).map(({ Id }) => Id);
+    const ids = new Set(this.#units.names);
+    for (const { Id, State, Labels } of listed) {
+      // Deploy tools leave many stopped containers behind.
+      if (State === "exited" && this.#containers.stopped.has(Id)) ids.delete(Id);
+      else if (hasLabels(Labels)) ids.add(Id);
+    }
     const isSuspect = listed.length === 0 && this.#emptyScans <= EMPTY_SCANS_MAX;
-    await this.#inspectAll([...new Set([...labelled, ...this.#units.names])], isSuspect);
-    const used = new Set(this.#imageByContainer.values());
-    for (const id of this.#imageLabels.keys()) if (!used.has(id)) this.#imageLabels.delete(id);
+    await this.#containers.update(
+      [...ids.union(changed)],
+      isSuspect ? ids.difference(changed) : undefined,
+    );
   }
 
-  async #inspectAll(ids: readonly string[], isSuspect = false): Promise<void> {
-    for (let at = 0; at < ids.length; at += CONCURRENCY) {
-      const batch = ids.slice(at, at + CONCURRENCY);
-      await Promise.all(batch.map((id) => this.#inspect(id, isSuspect)));
-    }
-  }
-
-  /** Never rejects, so that one container that cannot be inspected does not block the others. */
-  async #inspect(id: string, isSuspect: boolean): Promise<void> {
-    try {
-      const container = await this.#engine.inspect(id);
-      if (container === null && isSuspect) throw new Error("Docker reports no containers at all");
-      const { Running, Paused, Restarting } = container?.State ?? {};
-      if (!container || !Running || Paused || Restarting || !hasLabels(container.Config.Labels)) {
-        this.#imageByContainer.delete(id);
-        return this.#units.delete(id);
-      }
-      const inherited =
-        this.#imageLabels.get(container.Image) ?? (await this.#engine.imageLabels(container.Image));
-      this.#imageLabels.set(container.Image, inherited);
-      this.#imageByContainer.set(id, container.Image);
-      const declared = declareContainer(container, inherited, this.#options);
-      this.#units.set(id, `container ${nameOf(container)}`, declared);
-    } catch (error) {
-      this.#units.keep(id, `container ${id.slice(0, 12)} is left as it is: ${errorText(error)}`);
-    }
+  /** Returns the IDs of the containers that are still running after a stop signal. */
+  #signalled(): Set<string> {
+    return new Set([...this.#records.byId].flatMap(([id, { stop }]) => (stop ? id : [])));
   }
 
   #report(problem: string | null = null): void {
-    const update = this.#units.takeUpdate(problem);
+    const update = this.#units.takeUpdate(problem ?? this.#saveProblem);
     if (update !== null) this.#options.report(update);
+    // Save afterwards, so that an fsync does not delay taking a container out of service.
+    const before = this.#saveProblem;
+    this.#saveProblem = this.#records.save();
+    if (before === null && this.#saveProblem !== null) this.#report(problem);
   }
 }
 
-function hasLabels(labels: Readonly<Record<string, string>> | null | undefined): boolean {
-  return patinaLabels(Object.entries(labels ?? {})).size > 0;
-}
-
+const RECHECK_MS = 1_000;
 const RECONNECT_MS = 500;
 const RESCAN_MS = 15_000;
 /** Number of consecutive empty lists that are not trusted, which covers 30 seconds. */
 const EMPTY_SCANS_MAX = 2;
-const CONCURRENCY = 8;

@@ -179,6 +179,41 @@ test("a write that keeps failing is retried with backoff until it succeeds", asy
   expect((await host.machine("m"))?.nodeId).toBe("here");
 });
 
+test("a replaced machine and its access rules stay until the new one is healthy, also across a restart", async () => {
+  const services = [{ name: "web", address: "192.0.2.1:80" }];
+  const checks = [{ name: "up", service: "web", type: "tcp" }];
+  const deploy = (id: string, settings: object): Promise<string[]> => {
+    const machine = { id, app: "shop", state: "started", services, checks };
+    write("a.json", JSON.stringify({ apps: [{ id: "shop", settings }], machines: [machine] }));
+    return settle();
+  };
+  const pass = (id: string): Promise<unknown> =>
+    host.api.json("POST", "/v1/transactions", [
+      `UPDATE checks SET status = 'passing' WHERE machine_id = '${id}'`,
+    ]);
+  const settings = async () => (await host.base.backend.get("apps", "shop"))?.settings;
+  await deploy("old", { ip_allow: ["192.0.2.0/24"] });
+  await pass("old");
+  expect(await deploy("broken", {})).toEqual(["broken", "old"]);
+  await restart();
+  expect(await settle()).toEqual(["broken", "old"]);
+  expect(await deploy("new", {})).toEqual(["new", "old"]);
+  expect(await settings()).toContain("192.0.2.0/24");
+  await pass("new");
+  await reconciler.retry();
+  expect([await host.ids(), await settings()]).toEqual([["new"], null]);
+});
+
+test("a machine that is replaced by one with an unresolved name stays until it is cordoned", async () => {
+  write("a.json", machines("old"));
+  await settle();
+  write("a.json", machines("new").replace("192.0.2.1", "missing.test"));
+  expect(await settle()).toEqual(["old"]);
+  await host.api.json("POST", "/v1/machines/old/cordon");
+  await reconciler.retry();
+  expect(await host.ids()).toEqual([]);
+});
+
 function startSource(): void {
   reconciler = host.reconciler("files");
   source = new FileSource(directory, reconciler.publishedUnits());

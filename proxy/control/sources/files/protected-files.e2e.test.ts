@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { guardedRulesOf } from "#base/route-guards.ts";
 import { PublishingFixture } from "../../objects/publishing-fixture.ts";
-import { declareWorkload } from "../labels.ts";
+import { declareWorkload, machineIdOf } from "../labels.ts";
 import type { Reconciler } from "../reconciler.ts";
 import { FileSource } from "./file-source.ts";
 
@@ -112,7 +112,14 @@ test("a container waits while its app's file is invalid, and is published once i
   await settle();
   const labels = new Map([["app", "staff"]]);
   const declared = declareWorkload(
-    { source: "docker", name: "c", labels, host: "192.0.2.1", port: 80, status: "passing" },
+    {
+      source: "docker",
+      machineId: machineIdOf("here", "docker", "c"),
+      labels,
+      state: "started",
+      address: { host: "192.0.2.1", port: 80 },
+      status: "passing",
+    },
     { node: "here", region: "ams", address: "192.0.2.1" },
   );
   const changed = new Map([["c", declared.ok ? declared.value.declarations : []]]);

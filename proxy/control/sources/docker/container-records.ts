@@ -1,0 +1,68 @@
+/** Stores the facts about containers that the engine cannot report again after Patina restarts. */
+import { readFileSync } from "node:fs";
+import { z } from "zod";
+import { renameDamaged, writeAtomicallySync } from "#base/atomic-file.ts";
+import { errorText } from "#base/errors.ts";
+
+const record = z.object({
+  /** The names of the `patina.*` labels that come from the image, which may be deleted later. */
+  inherited: z.array(z.string()),
+  /** The stop signal that the container has received, and its `StartedAt` at that time. */
+  stop: z.object({ startedAt: z.string(), atMs: z.number() }).optional(),
+});
+const file = z.object({ format: z.literal(1), containers: z.record(z.string(), record) });
+
+export type ContainerRecord = z.infer<typeof record>;
+
+export class ContainerRecords {
+  /** Records by container ID. Call `save` after changing them. */
+  readonly byId = new Map<string, ContainerRecord>();
+  /** The reason why an existing file was not loaded, or null. */
+  readonly loadWarning: string | null = null;
+  readonly #path: string | undefined;
+  #saved: string;
+
+  /** Without a path, the records are only held in memory. */
+  constructor(path: string | undefined) {
+    this.#path = path;
+    if (path !== undefined) this.loadWarning = this.#load(path);
+    this.#saved = this.#serialize();
+  }
+
+  /** Writes the file if the records have changed. Returns the problem if that fails. */
+  save(): string | null {
+    const text = this.#serialize();
+    if (this.#path === undefined || text === this.#saved) return null;
+    try {
+      writeAtomicallySync(this.#path, text, { durable: true });
+      this.#saved = text;
+      return null;
+    } catch (error) {
+      const effect = "after a restart, containers whose image was deleted cannot be published";
+      return `cannot write ${this.#path}: ${errorText(error)}; ${effect}`;
+    }
+  }
+
+  #load(path: string): string | null {
+    let text: string;
+    try {
+      text = readFileSync(path, "utf8");
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
+      return `cannot read ${path}: ${errorText(error)}; ${REREAD}`;
+    }
+    try {
+      const { containers } = file.parse(JSON.parse(text));
+      for (const [id, one] of Object.entries(containers)) this.byId.set(id, one);
+      return null;
+    } catch {
+      return `${path} is damaged, and was renamed to ${renameDamaged(path)}; ${REREAD}`;
+    }
+  }
+
+  #serialize(): string {
+    return JSON.stringify({ format: 1, containers: Object.fromEntries(this.byId) });
+  }
+}
+
+const REREAD = "the labels of all images are read from Docker again";

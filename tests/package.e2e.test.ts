@@ -66,6 +66,7 @@ beforeAll(async () => {
   expect(unpackedSize).toBeLessThan(UNPACKED_BYTES_MAX);
   expect(files.map(({ path }) => path)).toContain("dist/types/bin/library/library.d.ts");
   expect(files.map(({ path }) => path)).toContain("dist/config.schema.json");
+  expect(files.map(({ path }) => path)).toContain("dist/openapi.json");
   expect(files.map(({ path }) => path).filter((path) => NOT_SHIPPED.test(path))).toEqual([]);
 });
 

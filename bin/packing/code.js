@@ -9,7 +9,8 @@
  * changes its extension to `.js`.
  */
 import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { dirname, join, posix } from "node:path";
+import { basename, dirname, join, posix } from "node:path";
+import { pathToFileURL } from "node:url";
 import { runCommand } from "../setup/command.js";
 import { pinnedNodePath, rootFolder } from "../setup/paths.js";
 import { SetupError } from "../setup/report.js";
@@ -17,6 +18,8 @@ import { SetupError } from "../setup/report.js";
 /** The package's entry points: the library and the command. */
 const LIBRARY = "bin/library/library.js";
 const COMMAND = "bin/setup/launch.js";
+
+const OPENAPI_GENERATOR = "proxy/control/openapi/openapi-document.js";
 
 /** Files and directories that are copied unchanged. */
 const ASSETS = [
@@ -59,19 +62,28 @@ export async function buildCode(target) {
   for (const path of ASSETS)
     cpSync(join(rootFolder, path), join(target, path), { recursive: true });
   writeManifest(target);
-  await writeConfigSchema(target);
+  await writeOutput(join(target, "config.schema.json"), [
+    join(target, "bin", "cli.js"),
+    "config-schema",
+  ]);
+  const generator = pathToFileURL(join(target, OPENAPI_GENERATOR)).href;
+  await writeOutput(join(target, "openapi.json"), [
+    "--input-type=module",
+    "--eval",
+    `process.stdout.write(await (await import(${JSON.stringify(generator)})).printOpenApiDocument())`,
+  ]);
 }
 
 /**
- * Writes the config file's JSON Schema. The build may run on an older Node, so this uses the pinned
- * one.
- * @param {string} target
+ * Runs the built code and saves what it prints. The build may run on an older Node, so this uses the
+ * pinned one.
+ * @param {string} path
+ * @param {string[]} args
  */
-async function writeConfigSchema(target) {
-  const args = [join(target, "bin", "cli.js"), "config-schema"];
+async function writeOutput(path, args) {
   const { isOk, stdout, output } = await runCommand(pinnedNodePath() ?? process.execPath, args);
-  if (!isOk) throw new SetupError("the config schema could not be generated.", { output });
-  writeFileSync(join(target, "config.schema.json"), stdout);
+  if (!isOk) throw new SetupError(`${basename(path)} could not be generated.`, { output });
+  writeFileSync(path, stdout);
 }
 
 /** @param {string} project @param {string} output */

@@ -1,29 +1,38 @@
-/** Stored certificates as the API reports them, and the interface through which its routes act. */
+/**
+ * Stored certificates as the API reports them, and the interface through which its routes act. Only the
+ * OpenAPI document loads the schemas.
+ */
+import { z } from "zod";
+import type { JsonOf } from "../../replica/api/api-description.ts";
 
-/** A stored certificate as the API shows it. Times are in Unix milliseconds. */
-export interface CertificateView {
-  readonly source: "uploaded" | "acme";
-  readonly validity: "valid" | "expiring" | "expired" | "damaged";
-  readonly not_before: number;
-  readonly not_after: number;
-  readonly names: readonly string[];
-  readonly issuer: string;
-  readonly serial: string;
-  /** ID of the edge key that the private key is encrypted to. */
-  readonly edge_key: string;
-}
+export const CertificateView = z
+  .object({
+    source: z.enum(["uploaded", "acme"]),
+    validity: z.enum(["valid", "expiring", "expired", "damaged"]),
+    not_before: z.int(),
+    not_after: z.int(),
+    names: z.array(z.string()),
+    issuer: z.string(),
+    serial: z.string(),
+    edge_key: z.string().describe("ID of the edge key that the private key is encrypted to."),
+  })
+  .describe("A stored certificate as the API shows it. Times are in Unix milliseconds.");
+export type CertificateView = JsonOf<typeof CertificateView>;
 
-export interface HostnameView {
-  readonly hostname: string;
-  readonly certificates: readonly CertificateView[];
-  /** The progress of ACME, or null if it does not manage the hostname. */
-  readonly status: {
-    readonly state: string;
-    readonly reason: string;
-    readonly since: number;
-  } | null;
-  readonly renewal_requested_at: number | null;
-}
+export const HostnameView = z.object({
+  hostname: z.string(),
+  certificates: z.array(CertificateView),
+  status: z
+    .object({
+      state: z.string(),
+      reason: z.string(),
+      since: z.int(),
+    })
+    .nullable()
+    .describe("The progress of ACME, or null if it does not manage the hostname."),
+  renewal_requested_at: z.number().nullable(),
+});
+export type HostnameView = JsonOf<typeof HostnameView>;
 
 export interface Upload {
   readonly files: readonly { readonly name: string; readonly base64: string }[];

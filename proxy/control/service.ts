@@ -4,6 +4,7 @@
  */
 import type { Logger } from "#base/logger.ts";
 import type { MetricSlots, MetricWriter } from "#base/metric-slots.ts";
+import type { ApiDescription } from "../../replica/api/api-description.ts";
 import type { ApiRequest } from "../../replica/api/server/api-request.ts";
 import type { ApiHandlers } from "../../replica/api/server/api-server.ts";
 import type { ApiRoute } from "../../replica/api/server/route-table.ts";
@@ -22,6 +23,8 @@ export interface ControlService<State extends object = object> {
   readonly name: string;
   /** The service's API routes. They respond with 404 on a host that does not run the service. */
   readonly routes?: readonly ServiceRoute<State>[];
+  /** Loads the description of the routes for the OpenAPI document. */
+  readonly describe?: () => Promise<ApiDescription>;
   /** Returns null if this host does not run the service. An exception fails the host's startup. */
   start(
     context: ControlContext,

@@ -8,6 +8,7 @@ import { DASHBOARD_SERVICE } from "./dashboard/service.ts";
 import { ENROLLMENT_SERVICE } from "./enrollment/service.ts";
 import { LIMITS_SERVICE } from "./limits/service.ts";
 import { OBJECTS_SERVICE } from "./objects/service.ts";
+import { OPENAPI_SERVICE } from "./openapi/service.ts";
 import { REQUESTS_SERVICE } from "./requests/service.ts";
 import { SOURCES_SERVICE } from "./sources/service.ts";
 import { TOKENS_SERVICE } from "./tokens/service.ts";
@@ -22,6 +23,7 @@ export const SERVICES: readonly ControlService[] = [
   USAGE_SERVICE,
   REQUESTS_SERVICE,
   DASHBOARD_SERVICE,
+  OPENAPI_SERVICE,
   ACME_SERVICE,
   LIMITS_SERVICE,
   AUTOSTART_SERVICE,

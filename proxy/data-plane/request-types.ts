@@ -1,93 +1,118 @@
 /**
- * The responses of `GET /v1/requests` and `GET /v1/requests/{id}`. This file imports nothing, so
- * that the dashboard can use it in the browser.
+ * The responses of `GET /v1/requests` and `GET /v1/requests/{id}`. Only the OpenAPI document loads the
+ * schemas. Other code, including the dashboard's page, must import only their types.
  */
+import { z } from "zod";
+import type { JsonOf } from "../../replica/api/api-description.ts";
 
-/** The response of `GET /v1/requests?app=&kind=&limit=`. */
-export interface RecentRequests {
-  /** The edge that responded. Each edge records only the requests that it has handled. */
-  readonly node: string;
-  /** A request is slow if its response takes at least this long to begin. */
-  readonly slowMs: number;
-  /** Newest first. */
-  readonly requests: readonly RecordedRequest[];
-}
+export const RequestKind = z
+  .enum(["slow", "failed"])
+  .describe("A request that both failed and was slow is `failed`.");
+export type RequestKind = JsonOf<typeof RequestKind>;
 
-/** A request that both failed and was slow is `failed`. */
-export type RequestKind = "slow" | "failed";
+export const AttemptOutcomeName = z
+  .enum([
+    "answered",
+    "aborted",
+    "connect-failed",
+    "connect-timeout",
+    "reset-before-response",
+    "reset-mid-response",
+    "bad-response",
+    "no-machine-there",
+    "timeout",
+  ])
+  .describe("The values of the `result` label of `patina_upstream_attempts_total`.");
+export type AttemptOutcomeName = JsonOf<typeof AttemptOutcomeName>;
 
-/** A slow or failed request, and the response of `GET /v1/requests/{id}`. */
-export interface RecordedRequest {
-  /** The request ID, as in the `X-Request-Id` header and the access log. */
-  readonly id: string;
-  readonly kind: RequestKind;
-  /** When the request arrived, in ISO 8601 UTC. */
-  readonly time: string;
-  /** The app that owns the hostname, or null if there is none. */
-  readonly app: string | null;
-  /** `method`, `host` and `path` are empty if the request could not be parsed. */
-  readonly method: string;
-  readonly host: string;
-  /** The path without its query string, truncated to 256 characters. */
-  readonly path: string;
-  readonly protocol: "HTTP/1.0" | "HTTP/1.1" | "HTTP/2.0" | "TCP";
-  /** Null if no response was sent. */
-  readonly status: number | null;
-  /** The edge's error code, such as `UPSTREAM_CONNECT`. Null if the edge reported no error. */
-  readonly error: string | null;
-  /** The underlying cause of `error`, such as `ECONNREFUSED`. */
-  readonly cause: string | null;
-  /** Why the last failed attempt was not retried. */
-  readonly retrySkipped: string | null;
-  readonly durationMs: number;
-  /** Time spent waiting for a machine with free capacity, or for one to start. */
-  readonly queueMs: number;
-  readonly bytesIn: number;
-  readonly bytesOut: number;
-  /** The ID of the exported trace, or null if the request was not sampled. */
-  readonly traceId: string | null;
-  /** In order. Empty if no machine was tried. */
-  readonly attempts: readonly RecordedAttempt[];
-}
+export const RecordedAttempt = z
+  .object({
+    app: z.string(),
+    machine: z
+      .string()
+      .describe("The machine or, if `isGateway` is true, the edge of another region."),
+    region: z.string(),
+    isGateway: z.boolean(),
+    outcome: AttemptOutcomeName,
+    status: z
+      .int()
+      .nullable()
+      .describe("The status that the machine sent, or null if it sent none."),
+    cause: z
+      .string()
+      .nullable()
+      .describe("The underlying cause of a failure, such as `ECONNREFUSED`."),
+    isReplay: z
+      .boolean()
+      .describe("Whether the previous attempt's response asked for the request to be replayed."),
+    wasReused: z.boolean().describe("Whether the attempt used a pooled connection."),
+    startMs: z.number(),
+    connectedMs: z
+      .number()
+      .nullable()
+      .describe("Null if the connection was pooled or could not be established."),
+    firstByteMs: z.number().nullable().describe("Null if no response head arrived."),
+    endMs: z.number(),
+  })
+  .describe("One attempt to get a response. All times are milliseconds since the request arrived.");
+export type RecordedAttempt = JsonOf<typeof RecordedAttempt>;
+
+export const RecordedRequest = z
+  .object({
+    id: z.string().describe("The request ID, as in the `X-Request-Id` header and the access log."),
+    kind: RequestKind,
+    time: z.string().describe("When the request arrived, in ISO 8601 UTC."),
+    app: z
+      .string()
+      .nullable()
+      .describe("The app that owns the hostname, or null if there is none."),
+    method: z
+      .string()
+      .describe("`method`, `host` and `path` are empty if the request could not be parsed."),
+    host: z.string(),
+    path: z.string().describe("The path without its query string, truncated to 256 characters."),
+    protocol: z.enum(["HTTP/1.0", "HTTP/1.1", "HTTP/2.0", "TCP"]),
+    status: z.int().nullable().describe("Null if no response was sent."),
+    error: z
+      .string()
+      .nullable()
+      .describe(
+        "The edge's error code, such as `UPSTREAM_CONNECT`. Null if the edge reported no " +
+          "error.",
+      ),
+    cause: z
+      .string()
+      .nullable()
+      .describe("The underlying cause of `error`, such as `ECONNREFUSED`."),
+    retrySkipped: z.string().nullable().describe("Why the last failed attempt was not retried."),
+    durationMs: z.number(),
+    queueMs: z
+      .number()
+      .describe("Time spent waiting for a machine with free capacity, or for one to start."),
+    bytesIn: z.int(),
+    bytesOut: z.int(),
+    traceId: z
+      .string()
+      .nullable()
+      .describe("The ID of the exported trace, or null if the request was not sampled."),
+    attempts: z.array(RecordedAttempt).describe("In order. Empty if no machine was tried."),
+  })
+  .describe("A slow or failed request.");
+export type RecordedRequest = JsonOf<typeof RecordedRequest>;
+
+export const RecentRequests = z.object({
+  node: z
+    .string()
+    .describe("The edge that responded. Each edge records only the requests that it has handled."),
+  slowMs: z
+    .number()
+    .describe("A request is slow if its response takes at least this long to begin."),
+  requests: z.array(RecordedRequest).describe("Newest first."),
+});
+export type RecentRequests = JsonOf<typeof RecentRequests>;
 
 /** A request on its way from a data plane to the API. The requests of a group displace each other. */
 export interface QueuedRequest {
   readonly group: string;
   readonly request: RecordedRequest;
 }
-
-/** One attempt to get a response. All times are milliseconds since the request arrived. */
-export interface RecordedAttempt {
-  readonly app: string;
-  /** The machine or, if `isGateway` is true, the edge of another region. */
-  readonly machine: string;
-  readonly region: string;
-  readonly isGateway: boolean;
-  readonly outcome: AttemptOutcomeName;
-  /** The status that the machine sent, or null if it sent none. */
-  readonly status: number | null;
-  /** The underlying cause of a failure, such as `ECONNREFUSED`. */
-  readonly cause: string | null;
-  /** Whether the previous attempt's response asked for the request to be replayed. */
-  readonly isReplay: boolean;
-  /** Whether the attempt used a pooled connection. */
-  readonly wasReused: boolean;
-  readonly startMs: number;
-  /** Null if the connection was pooled or could not be established. */
-  readonly connectedMs: number | null;
-  /** Null if no response head arrived. */
-  readonly firstByteMs: number | null;
-  readonly endMs: number;
-}
-
-/** The values of the `result` label of `patina_upstream_attempts_total`. */
-export type AttemptOutcomeName =
-  | "answered"
-  | "aborted"
-  | "connect-failed"
-  | "connect-timeout"
-  | "reset-before-response"
-  | "reset-mid-response"
-  | "bad-response"
-  | "no-machine-there"
-  | "timeout";

@@ -1,27 +1,36 @@
-/** The usage totals that the API reports, and the interface through which its routes read them. */
+/**
+ * The usage totals that the API reports, and the interface through which its routes read them. Only the
+ * OpenAPI document loads the schemas.
+ */
+import { z } from "zod";
+import type { JsonOf } from "../../replica/api/api-description.ts";
 
-export interface UsageTotals {
-  readonly requests: number;
-  readonly received_bytes: number;
-  readonly sent_bytes: number;
-  readonly tcp_connections: number;
-}
+export const UsageTotals = z.object({
+  requests: z.int(),
+  received_bytes: z.int(),
+  sent_bytes: z.int(),
+  tcp_connections: z.int(),
+});
+export type UsageTotals = JsonOf<typeof UsageTotals>;
+
+export const UsagePage = z.object({
+  since: z.number().describe("When counting began, in Unix milliseconds."),
+  usage: z
+    .array(UsageTotals.extend({ app: z.string() }))
+    .describe("The apps that have received traffic, ordered by ID."),
+  next: z.string().nullable(),
+  unattributed: UsageTotals.exactOptional().describe(
+    "Traffic that was counted while the memory for apps was full. Absent if apps were " +
+      "selected.",
+  ),
+});
+export type UsagePage = JsonOf<typeof UsagePage>;
 
 export interface UsageQuery {
   /** The apps to list, or null for all of them. */
   readonly apps: readonly string[] | null;
   readonly after: string;
   readonly limit: number;
-}
-
-export interface UsagePage {
-  /** When counting began, in Unix milliseconds. */
-  readonly since: number;
-  /** The apps that have received traffic, ordered by ID. */
-  readonly usage: readonly (UsageTotals & { readonly app: string })[];
-  readonly next: string | null;
-  /** Traffic that was counted while the memory for apps was full. Absent if apps were selected. */
-  readonly unattributed?: UsageTotals;
 }
 
 export interface UsageBackend {

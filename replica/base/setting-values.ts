@@ -8,6 +8,8 @@ import { readDuration } from "./duration.ts";
 export interface ValueReader<Value> {
   /** Describes the accepted values. Error messages print it after "allowed:". */
   readonly allowed: string;
+  /** JSON Schema of the usual spellings, for the OpenAPI document. If omitted, it allows any value. */
+  readonly jsonSchema?: object | undefined;
   /** Returns the canonical value, or undefined if the input is invalid. */
   readonly read: (written: unknown) => Value | undefined;
   /** Names a flag that must be true for this setting to be valid. */
@@ -28,6 +30,7 @@ export interface ValueProblem {
 }
 
 export const flag: ValueReader<boolean> = {
+  jsonSchema: { type: "boolean" },
   allowed: "true or false",
   read: (written) => {
     const word = wordOf(written);
@@ -39,6 +42,7 @@ export const flag: ValueReader<boolean> = {
 /** Parses a duration into milliseconds. A number without a unit is in milliseconds. */
 export function duration(minMs: number): ValueReader<number> {
   return {
+    jsonSchema: { type: ["integer", "string"] },
     allowed: `milliseconds from ${minMs}, or a time such as "90s" or "1h"; at most a day`,
     read: (written) => {
       const word = wordOf(written);
@@ -50,6 +54,7 @@ export function duration(minMs: number): ValueReader<number> {
 /** Parses a size in bytes. `10m` is 10 MiB, as in nginx, and `10MB` is ten million bytes. */
 export function bytes(max: number): ValueReader<number> {
   return {
+    jsonSchema: { type: ["integer", "string"] },
     allowed: `bytes, or a size such as "64KiB" or "10MB"; at most ${max}`,
     read: (written) => {
       const [, count, prefix = "", unit] =
@@ -61,11 +66,13 @@ export function bytes(max: number): ValueReader<number> {
 }
 
 export const wholeNumber: ValueReader<number> = {
+  jsonSchema: { type: "integer" },
   allowed: "a whole number from 0 to 999999",
   read: (written) => (/^\d{1,6}$/.test(wordOf(written)) ? Number(wordOf(written)) : undefined),
 };
 
 export const share: ValueReader<number> = {
+  jsonSchema: { type: ["number", "string"] },
   allowed: 'a share from 0 to 1, or a percentage such as "10%"',
   read: (written) => {
     const [, count, percent] = /^(\d*\.?\d+(?:e-\d+)?)(%?)$/.exec(wordOf(written)) ?? [];
@@ -75,6 +82,7 @@ export const share: ValueReader<number> = {
 
 export function oneOf<const Word extends string>(...words: Word[]): ValueReader<Word> {
   return {
+    jsonSchema: { type: "string", enum: words },
     allowed: words.map((word) => `"${word}"`).join(" or "),
     read: (written) => words.find((word) => word === wordOf(written)),
   };
@@ -82,6 +90,7 @@ export function oneOf<const Word extends string>(...words: Word[]): ValueReader<
 
 /** Parses an HTTP token, preserving its case. An empty string turns a default off. */
 export const token: ValueReader<string> = {
+  jsonSchema: { type: "string" },
   allowed: 'a name of at most 64 characters without spaces or separators, or "" for none',
   read: (written) => {
     const name = typeof written === "string" ? written.trim() : undefined;
@@ -95,6 +104,7 @@ export function list(
   normalise: (name: string) => string,
 ): ValueReader<readonly string[]> {
   return {
+    jsonSchema: { type: "array", items: { type: "string" } },
     allowed: `a list of at most ${LIST_MAX} ${what}`,
     read: (written) => {
       const items: unknown =
@@ -111,6 +121,7 @@ export function list(
  * it uses `false`.
  */
 export const headers: ValueReader<Readonly<Record<string, string | null>>> = {
+  jsonSchema: { type: "object", additionalProperties: { type: ["string", "null"] } },
   isMap: true,
   allowed:
     "at most 32 header names of up to 8 KiB in all, each with a value of printable ASCII, or null to remove it; none that" +

@@ -133,4 +133,4 @@ function isOptionalText(value: unknown): value is string | undefined {
 }
 
 /** Each entry requires parsing a certificate, so a page blocks the replica thread for about 20 ms. */
-const LIST_MAX = 100;
+export const LIST_MAX = 100;

@@ -19,6 +19,7 @@ export const findPage: NonNullable<ApiHandlers["findPage"]> = (message) => {
 export const DASHBOARD_SERVICE: ControlService<DashboardState> = {
   name: "dashboard",
   routes: DASHBOARD_ROUTES,
+  describe: () => import("./operations.ts"),
   start({ config, mode, cluster, stateFolder, replica, shared, queryEdge, log }) {
     const { node, region } = config.replica;
     const common = { findPage, hasAuth: config.api.authz?.["bearer-token"] !== undefined };

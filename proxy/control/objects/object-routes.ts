@@ -185,8 +185,9 @@ function notFound(request: ObjectRequest, kind: ObjectKind, id: string): void {
   sendJson(request.response, 404, { error: `${id} was not found in ${kind}` });
 }
 
-const LIST_DEFAULT = 1_000;
-const LIST_MAX = 10_000;
+/** Default and maximum number of objects per page. */
+export const LIST_DEFAULT = 1_000;
+export const LIST_MAX = 10_000;
 /**
  * Number of objects in the first batch that is read for a list. It is small because the size of the
  * objects is still unknown, and a machine can have 1,000 checks.

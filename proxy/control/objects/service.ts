@@ -20,6 +20,7 @@ interface Objects {
 export const OBJECTS_SERVICE: ControlService<Objects> = {
   name: "objects",
   routes: [...OBJECT_ROUTES, ...ACTION_ROUTES, ...BLOCK_LIST_ROUTES].map(withConfinedBackend),
+  describe: () => import("./operations.ts"),
   async start({ config, replica, countInFlight, log, find }) {
     const { store, direct, versions } = replica;
     const {

@@ -78,4 +78,5 @@ function confineToApp(all: readonly RecordedRequest[], app: string): RecordedReq
     });
 }
 
-const DEFAULT_LIMIT = 100;
+/** Default number of requests in a list. */
+export const DEFAULT_LIMIT = 100;

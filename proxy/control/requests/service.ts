@@ -6,6 +6,7 @@ import { RequestStore } from "./request-store.ts";
 export const REQUESTS_SERVICE: ControlService<RequestState> = {
   name: "requests",
   routes: REQUEST_ROUTES,
+  describe: () => import("./operations.ts"),
   start({ config, shared: { requestRings: rings } }) {
     if (rings.length === 0) return { store: null };
     const { replica, proxy } = config;

@@ -9,6 +9,8 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { ApiFixture } from "../../../replica/api/api-fixture.ts";
 import { ApiTokens } from "./api-tokens.ts";
+import { REPLICA_ROUTES } from "../../../replica/api/routes/replica-routes.ts";
+import { SERVICES } from "../services.ts";
 
 /** Each line has a method, a path and the query parameters that the token may use. */
 const BOTH_SCOPES = [
@@ -26,6 +28,7 @@ const BOTH_SCOPES = [
   "GET /v1/machines/ after app limit",
   "GET /v1/machines/ID",
   "GET /v1/metrics/apps app",
+  "GET /v1/openapi.json",
   "GET /v1/requests app kind limit",
   "GET /v1/requests/ app kind limit",
   "GET /v1/requests/ID",
@@ -131,6 +134,12 @@ test.each(["read", "app"] as const)(
 
 test("a token with the scope admin reaches every path", async () => {
   for (const path of PATHS) expect(await isReached("admin", "POST", `${path}?any=`)).toBe(true);
+});
+
+test("the recorded paths include those of all routes", () => {
+  const routes = [...REPLICA_ROUTES, ...SERVICES.flatMap((service) => service.routes ?? [])];
+  const paths = routes.map(({ path }) => path.replaceAll(/\{\w+\}/g, "ID"));
+  expect(paths.filter((path) => !PATHS.has(path))).toEqual([]);
 });
 
 /** Returns whether a request passes the scope check, even if its handler then rejects it. */

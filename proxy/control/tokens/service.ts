@@ -6,6 +6,7 @@ import { TOKEN_ROUTES, type TokenState } from "./token-routes.ts";
 export const TOKENS_SERVICE: ControlService<TokenState> = {
   name: "tokens",
   routes: TOKEN_ROUTES,
+  describe: () => import("./operations.ts"),
   async start({ config, log }) {
     const hasAuth = config.api.authz?.["bearer-token"] !== undefined;
     return acceptTokens(hasAuth ? await ApiTokens.open(`${config.db.path}.tokens`, log) : null);

@@ -83,7 +83,7 @@ const lifetime = {
     .nullable()
     .default(null),
 };
-const REQUEST = z.discriminatedUnion(
+export const REQUEST = z.discriminatedUnion(
   "scope",
   [
     z.strictObject({ ...unlimited, ...lifetime }, "only name, scope and expires_in for this scope"),
@@ -95,7 +95,7 @@ const REQUEST = z.discriminatedUnion(
   'an object whose scope is "admin", "read" or "app"',
 );
 const stored = { created_at: z.number(), expires_at: z.number().nullable(), sha256: z.string() };
-const FILE = z.array(
+export const FILE = z.array(
   z.discriminatedUnion("scope", [
     z.strictObject({ ...unlimited, ...stored }),
     z.strictObject({ ...ofApp, ...stored, machine_prefix: z.string() }),

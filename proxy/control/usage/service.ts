@@ -6,6 +6,7 @@ import { USAGE_ROUTES, type UsageState } from "./usage-routes.ts";
 export const USAGE_SERVICE: ControlService<UsageState> = {
   name: "usage",
   routes: USAGE_ROUTES,
+  describe: () => import("./operations.ts"),
   start({ config, cluster, shared: { usage: plan }, log }) {
     if (cluster === "global" || plan === undefined) return { loadBackend: null };
     return { loadBackend: openUsage({ plan, appsMax: config.usage.metrics_apps_max }, log) };

@@ -83,6 +83,8 @@ function limitOf(url: URL): number {
   throw new HttpProblem(400, `limit: found ${text}; allowed: 1 to ${LIMIT_MAX}`);
 }
 
-const APPS_MAX = 200;
-const LIMIT_DEFAULT = 1_000;
-const LIMIT_MAX = 10_000;
+/** Maximum number of apps that one request may select. */
+export const APPS_MAX = 200;
+/** Default and maximum number of apps per page. */
+export const LIMIT_DEFAULT = 1_000;
+export const LIMIT_MAX = 10_000;

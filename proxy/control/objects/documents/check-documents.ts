@@ -27,7 +27,8 @@ const whole = (min: number, max: number) =>
       const isNumber = typeof value === "bigint" || Number.isSafeInteger(value);
       return isNumber && Number(value) >= min && Number(value) <= max;
     }, `a whole number from ${min} to ${max}`)
-    .transform(Number);
+    .transform(Number)
+    .meta({ type: "integer", minimum: min, maximum: max });
 const duration = (minMs: number) =>
   z
     .unknown()
@@ -38,7 +39,8 @@ const duration = (minMs: number) =>
       },
       `${printDuration(minMs)} to ${printDuration(DURATION_MAX_MS)}, ${DURATION_FORM}`,
     )
-    .transform((value) => readDuration(value) ?? minMs);
+    .transform((value) => readDuration(value) ?? minMs)
+    .meta({ type: "string", description: `A duration, ${DURATION_FORM}.` });
 
 /** Fields of a check that the agent runs. All are optional. */
 const definitionFields = {

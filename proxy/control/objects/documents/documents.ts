@@ -116,12 +116,14 @@ const word = z.string().trim().toLowerCase();
 const limit = z
   .unknown()
   .refine(isIntegerUpTo(LIMIT_MAX), `a whole number from 0 to ${LIMIT_MAX}`)
-  .transform(Number);
+  .transform(Number)
+  .meta({ type: "integer", minimum: 0, maximum: LIMIT_MAX });
 const degrees = (bound: number): z.ZodType<number | null> =>
   z
     .unknown()
     .refine(isNumberUpTo(bound), `null, or degrees from -${bound} to ${bound}`)
     .transform((value) => (value === null ? null : Number(value)))
+    .meta({ type: ["number", "null"], minimum: -bound, maximum: bound })
     .default(null);
 const serviceSchema = z
   .object({
@@ -147,7 +149,7 @@ const serviceSchema = z
     context.addIssue({ code: "custom", path: ["protocol"], message, input: protocol });
   });
 
-const SCHEMAS = {
+export const SCHEMAS = {
   nodes: z.object({
     actor: z.uuid().default("00000000-0000-0000-0000-000000000000"),
     region,
@@ -194,7 +196,7 @@ const SCHEMAS = {
  * Unlike documents, patches reject unknown fields. Otherwise a partly ignored patch would appear to
  * have succeeded.
  */
-const PATCH = z.strictObject(
+export const PATCH = z.strictObject(
   {
     set: z
       .record(

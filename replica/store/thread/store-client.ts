@@ -22,44 +22,26 @@ import type {
 } from "../../types.ts";
 import { buffersOf, type MaybeSerialized } from "../../driver/serialized-value.ts";
 import type { OutcomeRecord } from "../merge/apply.ts";
-import type {
-  BookkeepingRepair,
-  BookkeepingReport,
-  RowSlice,
-  RowsReport,
-} from "../maintenance/bookkeeping-check.ts";
 import { readChangeStream } from "../change-stream/change-stream.ts";
 import type { CheckKey, CheckPage, DefinedCheck } from "../write/check-definitions.ts";
 import type { CommitWatch } from "../change-stream/commit-watchers.ts";
 import { recordToError, storeError } from "../errors.ts";
-import type {
-  DocumentByKind,
-  ListRequest,
-  ObjectKind,
-  StoredObject,
-  SettingsSwap,
-  SwapResult,
-} from "../write/objects.ts";
-import type { ObjectAction, WriteConditions } from "../write/write-conditions.ts";
-import type { Origin } from "../write/origins.ts";
+import type { DocumentByKind, ListRequest, ObjectKind, StoredObject } from "../write/objects.ts";
+import type { WriteConditions } from "../write/write-conditions.ts";
 import type { SchemaFile } from "../schema/schema-files.ts";
-import type { SchemaResult, StoreStats } from "../store.ts";
+import type { SchemaResult } from "../store.ts";
 import {
-  type Greeting,
-  type MemberRecord,
-  type PackedTransactionResult,
-  type PackedChangesets,
   type PackedCommit,
   type PackedOutcome,
   type PackedStatements,
   type StoreReply,
-  type StoreRequest,
   packChangesets,
   packStatements,
   unpackChangesets,
   unpackCommit,
   unpackResults,
 } from "./store-messages.ts";
+import type { StoreCalls, StoreRequest } from "./store-operations.ts";
 
 /** A connection to the store worker. Calls are served in priority order, not in arrival order. */
 export class StoreClient implements ChangeStore {
@@ -82,21 +64,21 @@ export class StoreClient implements ChangeStore {
   movedTables: ReadonlySet<string>;
   readonly #calls: CallPort;
 
-  private constructor(calls: CallPort, greeting: Greeting) {
+  private constructor(calls: CallPort, greeting: StoreCalls["greet"]["reply"]) {
     this.#calls = calls;
     this.actorId = greeting.actorId;
     this.databaseId = greeting.databaseId;
     this.bookkeeping = greeting.bookkeeping;
     this.clusterId = greeting.clusterId;
     this.needsVersionRecovery = greeting.needsVersionRecovery;
-    this.hadUncleanShutdown = greeting.wasCut;
+    this.hadUncleanShutdown = greeting.hadUncleanShutdown;
     this.movedTables = greeting.movedTables;
   }
 
   /** Creates a client from a port returned by `StoreThread.connect`. */
   static async connect(port: MessagePort): Promise<StoreClient> {
     const calls = new CallPort(port);
-    return new StoreClient(calls, await calls.call<Greeting>({ kind: "greet" }));
+    return new StoreClient(calls, await calls.call("greet", []));
   }
 
   /**
@@ -122,9 +104,7 @@ export class StoreClient implements ChangeStore {
     timeoutMs = 0,
   ): Promise<PackedOutcome> {
     const buffers = buffersOf(statements);
-    const request: StoreRequest = { kind: "transact", statements, ts, timeoutMs };
-    const answer = await this.#calls.call<PackedTransactionResult>(request, buffers);
-    return { ...answer, commit: unpackCommit(answer.commit) };
+    return withCommit(await this.#calls.call("transact", [statements, ts, timeoutMs], buffers));
   }
 
   /**
@@ -142,8 +122,7 @@ export class StoreClient implements ChangeStore {
     const buffers: ArrayBuffer[] = [];
     const packed = packChangesets(changesets, buffers);
     for (const one of changesets) if (one instanceof EncodedChangeset) one.release();
-    const request = { kind: "apply", packed, isUrgent: options.isUrgent ?? false } as const;
-    const records = await this.#calls.call<OutcomeRecord[]>(request, buffers);
+    const records = await this.#calls.call("apply", [packed, options.isUrgent ?? false], buffers);
     return records.map((record, index) => toOutcome(record, changesets[index]));
   }
 
@@ -155,9 +134,7 @@ export class StoreClient implements ChangeStore {
     request: ReadVersionsRequest,
     { isEncoded = false } = {},
   ): Promise<readonly Changeset[]> {
-    const call: StoreRequest = { kind: "readVersions", request, isEncoded };
-    const packed = await this.#calls.call<PackedChangesets>(call);
-    return unpackChangesets(packed);
+    return unpackChangesets(await this.#calls.call("readVersions", [request, isEncoded]));
   }
 
   /**
@@ -171,66 +148,42 @@ export class StoreClient implements ChangeStore {
     ts: bigint,
     conditions?: WriteConditions,
   ): Promise<LocalCommit | null> {
-    const request: StoreRequest = { kind: "putObject", objectKind: kind, document, conditions, ts };
-    return unpackCommit(await this.#calls.call<PackedCommit | null>(request));
+    return unpackCommit(await this.#calls.call("putObject", [kind, document, ts, conditions]));
   }
 
   /** Patches an app's settings in one replicated transaction. See `ObjectStore.patchApp`. */
-  async patchApp(
-    appId: string,
-    patch: SettingsSwap,
-    ts: bigint,
-  ): Promise<{ commit: LocalCommit | null; result: SwapResult }> {
-    const request: StoreRequest = { kind: "patchApp", appId, patch, ts };
-    const answer = await this.#calls.call<{ commit: PackedCommit | null; result: SwapResult }>(
-      request,
-    );
-    return { result: answer.result, commit: unpackCommit(answer.commit) };
+  async patchApp(...args: StoreCalls["patchApp"]["args"]) {
+    return withCommit(await this.#calls.call("patchApp", args));
   }
 
   /**
    * Deletes an object and its dependent rows. Rejects with `STORE_OWNER` if another node owns it.
    */
-  async deleteObject(
-    kind: ObjectKind,
-    objectId: string,
-    ts: bigint,
-    conditions?: WriteConditions,
-  ): Promise<{ commit: LocalCommit | null; existed: boolean }> {
-    return await this.#change({ kind: "deleteObject", objectKind: kind, objectId, conditions, ts });
+  async deleteObject(...args: StoreCalls["deleteObject"]["args"]) {
+    return withCommit(await this.#calls.call("deleteObject", args));
   }
 
   /**
    * Cordons a machine (closes it to new requests) or takes ownership of an object. See
    * `ObjectStore.act`.
    */
-  async actOnObject(
-    action: ObjectAction,
-    ts: bigint,
-    conditions?: WriteConditions,
-  ): Promise<{ commit: LocalCommit | null; existed: boolean }> {
-    return await this.#change({ kind: "actOnObject", action, conditions, ts });
-  }
-
-  async #change(request: StoreRequest): Promise<{ commit: LocalCommit | null; existed: boolean }> {
-    const answer = await this.#calls.call<{ commit: PackedCommit | null; existed: boolean }>(
-      request,
-    );
-    return { existed: answer.existed, commit: unpackCommit(answer.commit) };
+  async actOnObject(...args: StoreCalls["actOnObject"]["args"]) {
+    return withCommit(await this.#calls.call("actOnObject", args));
   }
 
   getObject<Kind extends ObjectKind>(
     kind: Kind,
     objectId: string,
   ): Promise<StoredObject<Kind> | null> {
-    return this.#calls.call({ kind: "getObject", objectKind: kind, objectId });
+    return this.#calls.call("getObject", [kind, objectId]) as Promise<StoredObject<Kind> | null>;
   }
 
   listObjects<Kind extends ObjectKind>(
     kind: Kind,
     page: ListRequest,
   ): Promise<StoredObject<Kind>[]> {
-    return this.#calls.call({ kind: "listObjects", objectKind: kind, page });
+    const objects: Promise<unknown> = this.#calls.call("listObjects", [kind, page]);
+    return objects as Promise<StoredObject<Kind>[]>;
   }
 
   /** Returns the health checks of this node's machines that have a definition. */
@@ -238,7 +191,7 @@ export class StoreClient implements ChangeStore {
     const checks: DefinedCheck[] = [];
     let after: CheckKey | null = ["", "", ""];
     while (after !== null) {
-      const page: CheckPage = await this.#calls.call({ kind: "readChecks", after });
+      const page: CheckPage = await this.#calls.call("readChecks", [after]);
       checks.push(...page.checks);
       after = page.next;
     }
@@ -246,90 +199,60 @@ export class StoreClient implements ChangeStore {
   }
 
   /** Returns the sources and DNS names of this node's objects. */
-  readOrigins(): Promise<readonly Origin[]> {
-    return this.#calls.call({ kind: "readOrigins" });
-  }
+  readonly readOrigins = this.#method("readOrigins");
 
-  async saveOrigin(origin: Origin): Promise<void> {
-    await this.#calls.call({ kind: "saveOrigin", origin });
-  }
+  readonly saveOrigin = this.#method("saveOrigin");
 
   /** Applies the schema files. If it rejects with `STORE_SCHEMA`, the schema is unchanged. */
   async applySchema(files: readonly SchemaFile[], ts: bigint): Promise<SchemaResult> {
-    const request: StoreRequest = { kind: "applySchema", files, ts };
-    const answer = await this.#calls.call<
-      Omit<SchemaResult, "commit"> & { commit: PackedCommit | null }
-    >(request);
-    this.movedTables = answer.movedTables;
-    return { ...answer, commit: unpackCommit(answer.commit) };
+    const result = withCommit(await this.#calls.call("applySchema", [files, ts]));
+    this.movedTables = result.movedTables;
+    return result;
   }
 
   /** Replaces the member list that is persisted across restarts. */
-  saveMembers(members: readonly MemberRecord[]): Promise<void> {
-    return this.#calls.call({ kind: "saveMembers", members });
-  }
+  readonly saveMembers = this.#method("saveMembers");
 
   /** Returns the member list that was persisted by `saveMembers`. */
-  loadMembers(): Promise<MemberRecord[]> {
-    return this.#calls.call({ kind: "loadMembers" });
-  }
+  readonly loadMembers = this.#method("loadMembers");
 
   /** Persists the cluster ID across restarts. */
-  saveClusterId(clusterId: number): Promise<void> {
-    return this.#calls.call({ kind: "saveClusterId", clusterId });
-  }
+  readonly saveClusterId = this.#method("saveClusterId");
 
   /**
    * Finishes the recovery of lost commits from peers, and allows writes again. New versions are
    * numbered above `head`, the highest version of this actor that any peer reported.
    */
-  finishVersionRecovery(head: number): Promise<void> {
-    return this.#calls.call({ kind: "settleOwnVersions", head });
-  }
+  readonly finishVersionRecovery = this.#method("finishVersionRecovery");
 
   /** Resolves once all earlier local commits have been fsynced. */
-  makeDurable(): Promise<void> {
-    return this.#calls.call({ kind: "makeDurable" });
-  }
+  readonly makeDurable = this.#method("makeDurable");
 
   /**
    * Makes the store assign a new actor ID (replica identity) at its next startup and republish the
    * local rows under that ID.
    */
-  requestNewIdentity(): Promise<void> {
-    return this.#calls.call({ kind: "requestNewIdentity" });
-  }
+  readonly requestNewIdentity = this.#method("requestNewIdentity");
 
   /**
    * Compares the in-memory record of received versions with the stored record, and with the
    * versions that have rows in `__patina_versions`.
    */
-  checkBookkeeping(): Promise<BookkeepingReport> {
-    return this.#calls.call({ kind: "checkBookkeeping" });
-  }
+  readonly checkBookkeeping = this.#method("checkBookkeeping");
 
   /**
    * Compares one slice of rows with the versions listed in `__patina_versions`. The report's `next`
    * is the slice to check next.
    */
-  checkRows(slice: RowSlice): Promise<RowsReport> {
-    return this.#calls.call({ kind: "checkRows", slice });
-  }
+  readonly checkRows = this.#method("checkRows");
 
   /**
    * Rebuilds the stored record of received versions from the in-memory copy, the stored copy and
    * the rows, and returns the result.
    */
-  repairBookkeeping(): Promise<{
-    repairs: BookkeepingRepair[];
-    bookkeeping: ReadonlyMap<ActorId, ActorBookkeeping>;
-  }> {
-    return this.#calls.call({ kind: "repairBookkeeping" });
-  }
+  readonly repairBookkeeping = this.#method("repairBookkeeping");
 
-  stats(): Promise<StoreStats> {
-    return this.#calls.call({ kind: "stats" });
-  }
+  readonly stats = this.#method("stats");
 
   /**
    * Streams committed row changes in order, starting at the position `from`, or with a snapshot of
@@ -344,8 +267,7 @@ export class StoreClient implements ChangeStore {
   }): AsyncIterableIterator<ChangeStreamEvent> {
     const { port1, port2 } = new MessageChannel();
     const stream = { from: options.from, tables: options.tables ?? null, credit: STREAM_CREDIT };
-    const request: StoreRequest = { kind: "subscribe", port: port1, stream };
-    const subscribed = this.#calls.call<null>(request, [port1]);
+    const subscribed = this.#calls.call("subscribe", [port1, stream], [port1]);
     return readChangeStream(port2, subscribed, STREAM_CREDIT);
   }
 
@@ -368,8 +290,8 @@ export class StoreClient implements ChangeStore {
       watcher.onLines(text);
     });
     port2.on("close", () => watcher.onClose());
-    const request: StoreRequest = { kind: "watchTable", table, port: port1, credit: TABLE_CREDIT };
-    const isKnown = await this.#calls.call<boolean>(request, [port1]);
+    const start = { table, port: port1, credit: TABLE_CREDIT };
+    const isKnown = await this.#calls.call("watchTable", [start], [port1]);
     if (!isKnown) port2.close();
     return isKnown ? port2 : null;
   }
@@ -378,13 +300,18 @@ export class StoreClient implements ChangeStore {
   async watchCommits(): Promise<CommitWatch> {
     const { port1, port2 } = new MessageChannel();
     const isNotified = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
-    await this.#calls.call<null>({ kind: "watch", port: port1, isNotified }, [port1]);
+    await this.#calls.call("watchCommits", [{ port: port1, isNotified }], [port1]);
     return { port: port2, isNotified };
   }
 
   /** Closes the connection. Pending calls reject with `STORE_CLOSED`. */
   close(): void {
     this.#calls.close();
+  }
+
+  /** Returns a function that sends its arguments to an operation, and resolves with the reply. */
+  #method<Name extends keyof StoreCalls>(name: Name) {
+    return (...args: StoreCalls[Name]["args"]) => this.#calls.call(name, args);
   }
 }
 
@@ -400,8 +327,8 @@ export interface TableWatcher {
 class CallPort {
   readonly #port: MessagePort;
   readonly #channel = new CallChannel<StoreRequest, unknown, MessagePort | ArrayBuffer>({
-    send: (id, request, transfer) => {
-      this.#port.postMessage({ id, request }, [...transfer]);
+    send: (id, { name, args }, transfer) => {
+      this.#port.postMessage({ id, name, args }, [...transfer]);
       if (this.#channel.pendingCount === 1) this.#port.ref();
     },
   });
@@ -413,8 +340,13 @@ class CallPort {
     port.unref();
   }
 
-  call<Value>(request: StoreRequest, transfer?: (MessagePort | ArrayBuffer)[]): Promise<Value> {
-    return this.#channel.call(request, transfer) as Promise<Value>;
+  call<Name extends keyof StoreCalls>(
+    name: Name,
+    args: StoreCalls[Name]["args"],
+    transfer?: (MessagePort | ArrayBuffer)[],
+  ): Promise<StoreCalls[Name]["reply"]> {
+    const request = { name, args } as StoreRequest;
+    return this.#channel.call(request, transfer) as Promise<StoreCalls[Name]["reply"]>;
   }
 
   close(): void {
@@ -430,6 +362,12 @@ class CallPort {
     assert(wasPending, "a reply must match a pending call");
     if (this.#channel.pendingCount === 0) this.#port.unref();
   }
+}
+
+function withCommit<Reply extends { readonly commit: PackedCommit | null }>(
+  reply: Reply,
+): Omit<Reply, "commit"> & { commit: LocalCommit | null } {
+  return { ...reply, commit: unpackCommit(reply.commit) };
 }
 
 function closedError(): Error {

@@ -1,37 +1,24 @@
 /**
- * Defines the messages that the store worker and its clients exchange over a MessagePort.
+ * Defines the data that the store worker and its clients exchange for `store-operations.ts`.
  *
  * Each request has an ID and gets a `done` or `failed` reply with the same ID, not necessarily in
  * order. Changesets are flattened for transfer, because V8 clones one long array of primitives
  * several times faster than many small objects.
  */
-import type { MessagePort } from "node:worker_threads";
 import { bytesToText, textToBytes } from "#base/byte-text.ts";
 import { countRows } from "../../core/brake/delayed-rows.ts";
-import type { StreamStart } from "../../core/change-stream/stream-publisher.ts";
 import { EncodedChangeset } from "../../core/wire/encoded-changeset.ts";
 import type {
-  ActorBookkeeping,
   ActorId,
   Changeset,
   ColumnChange,
   FullChangeset,
   LocalCommit,
-  ReadVersionsRequest,
   SqlValue,
   Statement,
   TransactionResult,
 } from "../../types.ts";
-import type { MaybeSerialized } from "../../driver/serialized-value.ts";
-import type { RowSlice } from "../maintenance/bookkeeping-check.ts";
-import type { CheckKey } from "../write/check-definitions.ts";
-import type { CommitWatch } from "../change-stream/commit-watchers.ts";
 import type { ErrorRecord } from "../errors.ts";
-import type { ListRequest, ObjectKind, DocumentByKind, SettingsSwap } from "../write/objects.ts";
-import type { ObjectAction, WriteConditions } from "../write/write-conditions.ts";
-import type { Origin } from "../write/origins.ts";
-import type { FeedStart } from "../change-stream/row-updates.ts";
-import type { SchemaFile } from "../schema/schema-files.ts";
 
 /** A cluster member as it is persisted across restarts. */
 export interface MemberRecord {
@@ -45,129 +32,9 @@ export interface MemberRecord {
   readonly updatedAtMs: number;
 }
 
-/** A request to the store worker. The comment on each variant describes its reply. */
-export type StoreRequest =
-  /** Replies with `PackedTransactionResult`. */
-  | {
-      readonly kind: "transact";
-      readonly statements: MaybeSerialized<PackedStatements>;
-      readonly ts: bigint;
-      /** Time limit for the transaction, or 0 for none. */
-      readonly timeoutMs: number;
-    }
-  /** Replies with `OutcomeRecord[]`. */
-  | { readonly kind: "apply"; readonly packed: PackedChangesets; readonly isUrgent: boolean }
-  /** Replies with `PackedChangesets`. */
-  | {
-      readonly kind: "readVersions";
-      readonly request: ReadVersionsRequest;
-      readonly isEncoded: boolean;
-    }
-  /** Replies with `PackedCommit | null`. */
-  | {
-      readonly kind: "putObject";
-      readonly objectKind: ObjectKind;
-      readonly document: DocumentByKind[ObjectKind];
-      readonly conditions?: WriteConditions | undefined;
-      readonly ts: bigint;
-    }
-  /** Replies with `{ commit: PackedCommit | null, existed: boolean }`. */
-  | {
-      readonly kind: "deleteObject";
-      readonly objectKind: ObjectKind;
-      readonly objectId: string;
-      readonly conditions?: WriteConditions | undefined;
-      readonly ts: bigint;
-    }
-  /** Replies with `{ commit: PackedCommit | null, existed: boolean }`. */
-  | {
-      readonly kind: "actOnObject";
-      readonly action: ObjectAction;
-      readonly conditions?: WriteConditions | undefined;
-      readonly ts: bigint;
-    }
-  /** Replies with `{ commit: PackedCommit | null, existed: boolean }`. */
-  | {
-      readonly kind: "patchApp";
-      readonly appId: string;
-      readonly patch: SettingsSwap;
-      readonly ts: bigint;
-    }
-  /** Replies with `StoredObject | null`. */
-  | { readonly kind: "getObject"; readonly objectKind: ObjectKind; readonly objectId: string }
-  /** Replies with `StoredObject[]`. */
-  | { readonly kind: "listObjects"; readonly objectKind: ObjectKind; readonly page: ListRequest }
-  /** Replies with `CheckPage`. */
-  | { readonly kind: "readChecks"; readonly after: CheckKey }
-  /** Replies with a `SchemaAnswer` whose commit is packed. */
-  | { readonly kind: "applySchema"; readonly files: readonly SchemaFile[]; readonly ts: bigint }
-  /** Replies without a value. */
-  | { readonly kind: "saveMembers"; readonly members: readonly MemberRecord[] }
-  /** Replies with `Origin[]`. */
-  | { readonly kind: "readOrigins" }
-  /** Replies without a value. */
-  | { readonly kind: "saveOrigin"; readonly origin: Origin }
-  /** Replies with `MemberRecord[]`. */
-  | { readonly kind: "loadMembers" }
-  /** Replies with `BooksReport`. */
-  | { readonly kind: "checkBookkeeping" }
-  /** Replies with `RowsReport`. */
-  | { readonly kind: "checkRows"; readonly slice: RowSlice }
-  /** Replies with the list of repairs and the repaired record of received versions. */
-  | { readonly kind: "repairBookkeeping" }
-  /** Replies without a value. */
-  | { readonly kind: "saveClusterId"; readonly clusterId: number }
-  /** Replies without a value. */
-  | { readonly kind: "settleOwnVersions"; readonly head: number }
-  /** Replies without a value. */
-  | { readonly kind: "requestNewIdentity" }
-  /** Replies without a value once all local commits have been fsynced. */
-  | { readonly kind: "makeDurable" }
-  /** Replies with `StoreStats`. */
-  | { readonly kind: "stats" }
-  /** Replies with a `Greeting`, which includes the current record of received versions. */
-  | { readonly kind: "greet" }
-  /** Replies without a value, then sends change stream events on `port`. */
-  | { readonly kind: "subscribe"; readonly port: MessagePort; readonly stream: StreamStart }
-  /**
-   * Replies with true if the replicated table exists, then sends update lines on `port`. See
-   * `RowUpdates`.
-   */
-  | ({ readonly kind: "watchTable" } & FeedStart)
-  /**
-   * Replies without a value, then sends the local `db_version` of commits on `port`. See
-   * `CommitWatchers`.
-   */
-  | ({ readonly kind: "watch" } & CommitWatch);
-
-export interface StoreCall {
-  readonly id: number;
-  readonly request: StoreRequest;
-}
-
 export type StoreReply =
   | { readonly kind: "done"; readonly id: number; readonly value: unknown }
   | { readonly kind: "failed"; readonly id: number; readonly error: ErrorRecord };
-
-/** The store's initial state, which the worker sends to a newly connected client. */
-export interface Greeting {
-  readonly actorId: ActorId;
-  readonly databaseId: string;
-  readonly bookkeeping: ReadonlyMap<ActorId, ActorBookkeeping>;
-  /** The most recently saved cluster ID, or null if none has been saved. */
-  readonly clusterId: number | null;
-  /**
-   * True if the replica may have lost its own versions. Writes are rejected until it has recovered
-   * them from peers.
-   */
-  readonly needsVersionRecovery: boolean;
-  /**
-   * True if the previous run did not shut down cleanly, because the process was killed or the power
-   * failed.
-   */
-  readonly wasCut: boolean;
-  readonly movedTables: ReadonlySet<string>;
-}
 
 /** Statements flattened into one array. See `packStatements` for the layout. */
 export interface PackedStatements {

@@ -11,27 +11,16 @@
 import type { MessagePort } from "node:worker_threads";
 import { parentPort, workerData } from "node:worker_threads";
 import { assert } from "#base/errors.ts";
-import { EncodedChangeset } from "../../core/wire/encoded-changeset.ts";
-import type { Changeset, LocalCommit } from "../../types.ts";
-import { release, deserializeValue } from "../../driver/serialized-value.ts";
 import type { ApplyHooks, ApplyJob } from "../merge/apply.ts";
 import { errorToRecord, storeError } from "../errors.ts";
-import type { StoreOptions } from "../store.ts";
-import { Store } from "../store.ts";
-import type {
-  PackedChangesets,
-  PackedCommit,
-  StoreCall,
-  StoreReply,
-  StoreRequest,
-} from "./store-messages.ts";
+import { Store, type StoreOptions } from "../store.ts";
+import { unpackChangesets, type StoreReply } from "./store-messages.ts";
 import {
-  packTransactionResult,
-  packChangesets,
-  packCommit,
-  unpackChangesets,
-  unpackStatements,
-} from "./store-messages.ts";
+  STORE_OPERATIONS,
+  type Operation,
+  type OperationContext,
+  type StoreRequest,
+} from "./store-operations.ts";
 
 /** A message from the parent thread to the store thread. */
 export type StoreThreadMessage =
@@ -44,13 +33,10 @@ export type StoreThreadEvent =
   | { readonly kind: "failed"; readonly error: ReturnType<typeof errorToRecord> }
   | { readonly kind: "closed" };
 
-interface QueuedRequest {
-  readonly port: MessagePort;
-  readonly id: number;
-  readonly request: StoreRequest;
-  /** Progress of an `apply` request. Null for other requests. */
-  readonly job: ApplyJob | null;
-}
+type QueuedRequest = { readonly port: MessagePort; readonly id: number } & (
+  | { readonly job: ApplyJob }
+  | { readonly operation: Operation; readonly args: unknown[] }
+);
 
 /** Schedules requests by priority, serving one unit of work per event-loop iteration. */
 class WorkLoop {
@@ -76,39 +62,33 @@ class WorkLoop {
 
   /** Starts accepting requests from a client's port. */
   connect(port: MessagePort): void {
-    port.on("message", (call: StoreCall) => this.#enqueue(port, call));
+    port.on("message", (call: StoreRequest & { readonly id: number }) => {
+      const { id } = call;
+      if (call.name === "apply") {
+        const [packed, isUrgent] = call.args;
+        const job = { changesets: unpackChangesets(packed), outcomes: [] };
+        return this.#enqueue(isUrgent ? this.#urgent : this.#bulk, { port, id, job });
+      }
+      const operation: Operation = STORE_OPERATIONS[call.name];
+      const { args } = call;
+      if (operation.scheduling === "immediate") {
+        return reply(port, { kind: "done", id, value: operation.run(this.#context(), ...args) });
+      }
+      const queue = operation.scheduling === "write" ? this.#writes : this.#reads;
+      this.#enqueue(queue, { port, id, operation, args });
+    });
   }
 
-  #enqueue(port: MessagePort, call: StoreCall): void {
-    const { id, request } = call;
-    if (request.kind === "subscribe") {
-      this.#store.publisher.subscribe(request.port, request.stream, () => this.#schedule());
-      reply(port, { kind: "done", id, value: null });
-      return;
-    }
-    if (request.kind === "watchTable") {
-      const { updates } = this.#store.publisher;
-      const value = updates.add(request, () => this.#schedule());
-      reply(port, { kind: "done", id, value });
-      return;
-    }
-    if (request.kind === "watch") {
-      this.#store.publisher.watchers.add(request);
-      reply(port, { kind: "done", id, value: null });
-      return;
-    }
-    const isApply = request.kind === "apply";
-    const job = isApply ? { changesets: unpackChangesets(request.packed), outcomes: [] } : null;
-    const queue = this.#queueOf(request);
+  #enqueue(queue: QueuedRequest[], request: QueuedRequest): void {
     if (queue.length >= QUEUE_MAX) {
       const error = storeError(
         "STORE_BUSY",
         `the store's queue is full (${QUEUE_MAX} requests are waiting); retry later`,
       );
-      reply(port, { kind: "failed", id, error: errorToRecord(error) });
+      reply(request.port, { kind: "failed", id: request.id, error: errorToRecord(error) });
       return;
     }
-    queue.push({ port, id, request, job });
+    queue.push(request);
     if (this.#isScheduled) return;
     // An idle thread starts immediately. Schedule the next iteration first, so that requests
     // arriving in the meantime are queued.
@@ -116,29 +96,7 @@ class WorkLoop {
     this.#runNext();
   }
 
-  #queueOf(request: StoreRequest): QueuedRequest[] {
-    switch (request.kind) {
-      case "apply":
-        return request.isUrgent ? this.#urgent : this.#bulk;
-      case "transact":
-      case "putObject":
-      case "patchApp":
-      case "deleteObject":
-      case "actOnObject":
-      case "saveOrigin":
-      case "saveMembers":
-      case "saveClusterId":
-      case "settleOwnVersions":
-      case "requestNewIdentity":
-      case "applySchema":
-      case "repairBookkeeping":
-        return this.#writes;
-      default:
-        return this.#reads;
-    }
-  }
-
-  #schedule(): void {
+  readonly #schedule = (): void => {
     if (this.#isScheduled) return;
     if (this.queued === 0 && !this.#store.publisher.hasWork()) return;
     this.#isScheduled = true;
@@ -148,7 +106,7 @@ class WorkLoop {
       this.#runNext();
       this.#schedule();
     });
-  }
+  };
 
   #runNext(): void {
     const first = this.#urgent.length > 0 ? this.#urgent : this.#writes;
@@ -169,134 +127,43 @@ class WorkLoop {
    * finished.
    */
   #serve(queue: QueuedRequest[]): void {
-    const waiting = queue[0];
-    if (waiting === undefined) return;
-    const { port, id, request, job } = waiting;
+    const request = queue[0];
+    if (request === undefined) return;
+    const { port, id } = request;
+    const fail = (error: unknown): void => {
+      this.#store.noteFailure(error);
+      reply(port, { kind: "failed", id, error: errorToRecord(error) });
+    };
     try {
-      if (request.kind === "readVersions") {
-        const buffers: ArrayBuffer[] = [];
-        this.#respond(waiting, this.#readVersions(request, buffers), buffers);
-      } else if (job !== null) {
+      if ("job" in request) {
+        const { job } = request;
         if (job.changesets.length > 0) this.#store.applySlice(job, SLICE_MS);
         if (job.outcomes.length < job.changesets.length) return;
         reply(port, { kind: "done", id, value: job.outcomes });
       } else {
-        this.#respond(waiting, this.#perform(request));
+        const context = this.#context();
+        const value = request.operation.run(context, ...request.args);
+        const done = (): void => reply(port, { kind: "done", id, value }, context.buffers);
+        if (request.operation.scheduling !== "durableRead") done();
+        else this.#store.whenDurable((error) => (error === null ? done() : fail(error)));
       }
     } catch (thrown) {
-      this.#store.noteFailure(thrown);
-      reply(port, { kind: "failed", id, error: errorToRecord(thrown) });
+      fail(thrown);
     }
     queue.shift();
   }
 
-  /**
-   * Sends the reply to a request. Replies to `readVersions` and `makeDurable` wait until all local
-   * commits are fsynced.
-   */
-  #respond(
-    { port, id, request }: QueuedRequest,
-    value: unknown,
-    buffers: ArrayBuffer[] = [],
-  ): void {
-    const done = (): void => reply(port, { kind: "done", id, value }, buffers);
-    if (request.kind !== "readVersions" && request.kind !== "makeDurable") return done();
-    this.#store.whenDurable((error) => {
-      if (error === null) return done();
-      this.#store.noteFailure(error);
-      reply(port, { kind: "failed", id, error: errorToRecord(error) });
-    });
-  }
-
-  /** Reads and packs the requested versions, appending the transferable buffers to `buffers`. */
-  #readVersions(
-    { request, isEncoded }: Extract<StoreRequest, { kind: "readVersions" }>,
-    buffers: ArrayBuffer[],
-  ): PackedChangesets {
-    const read = this.#store.server.read(request);
-    const encode = (one: Changeset): Changeset => {
-      this.#hooks.progressed?.();
-      return one.kind === "full" ? EncodedChangeset.of(one) : one;
+  #context(): OperationContext {
+    // A request stays in its queue until its reply is sent.
+    const queued = Math.max(this.queued - 1, 0);
+    return {
+      store: this.#store,
+      hooks: this.#hooks,
+      buffers: [],
+      queued,
+      schedule: this.#schedule,
     };
-    return packChangesets(isEncoded ? read.map(encode) : read, buffers);
   }
-
-  #perform(request: StoreRequest): unknown {
-    const store = this.#store;
-    switch (request.kind) {
-      case "transact":
-        try {
-          const statements = unpackStatements(deserializeValue(request.statements));
-          return packTransactionResult(store.transact(statements, request.ts, request.timeoutMs));
-        } finally {
-          release(request.statements);
-        }
-      case "putObject":
-        return packCommit(
-          store.putObject(request.objectKind, request.document, request.ts, request.conditions),
-        );
-      case "patchApp":
-        return withPackedCommit(store.patchApp(request.appId, request.patch, request.ts));
-      case "deleteObject":
-        return withPackedCommit(
-          store.deleteObject(request.objectKind, request.objectId, request.ts, request.conditions),
-        );
-      case "actOnObject":
-        return withPackedCommit(store.actOnObject(request.action, request.ts, request.conditions));
-      case "applySchema":
-        return withPackedCommit(store.applySchema(request.files, request.ts));
-      case "saveMembers":
-        return store.saveMembers(request.members);
-      case "getObject":
-        return store.objects.get(request.objectKind, request.objectId);
-      case "listObjects":
-        return store.objects.list(request.objectKind, request.page);
-      case "readOrigins":
-        return store.readOrigins();
-      case "saveOrigin":
-        return store.saveOrigin(request.origin);
-      case "readChecks":
-        return store.readChecks(request.after);
-      case "saveClusterId":
-        return store.saveClusterId(request.clusterId);
-      case "settleOwnVersions":
-        return store.finishVersionRecovery(request.head);
-      case "requestNewIdentity":
-        return store.requestNewIdentity();
-      case "makeDurable":
-        return null;
-      case "checkBookkeeping":
-        return store.checkBookkeeping();
-      case "checkRows":
-        return store.checkRows(request.slice);
-      case "repairBookkeeping":
-        return store.repairBookkeeping();
-      case "loadMembers":
-        return store.loadMembers();
-      case "stats":
-        store.retryAfterFailure();
-        // Exclude this request, which stays in its queue until the reply is sent.
-        return store.stats(this.queued - 1);
-      case "greet":
-        return {
-          actorId: store.actorId,
-          databaseId: store.databaseId,
-          bookkeeping: store.ledger.bookkeeping.snapshot(),
-          clusterId: store.clusterId,
-          needsVersionRecovery: store.needsVersionRecovery,
-          wasCut: store.hadUncleanShutdown,
-          movedTables: store.movedTables,
-        };
-      default:
-        throw storeError("STORE_SQL", `unknown request ${request.kind}`);
-    }
-  }
-}
-
-function withPackedCommit<Answer extends { readonly commit: LocalCommit | null }>(
-  answer: Answer,
-): Omit<Answer, "commit"> & { readonly commit: PackedCommit | null } {
-  return { ...answer, commit: packCommit(answer.commit) };
 }
 
 function reply(port: MessagePort, message: StoreReply, buffers: ArrayBuffer[] = []): void {

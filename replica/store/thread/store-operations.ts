@@ -1,0 +1,185 @@
+/**
+ * The operations that other threads can request from the store thread. `StoreClient` derives the types of
+ * its arguments and replies from this table, and documents each operation. Both must be plain data.
+ */
+import type { MessagePort } from "node:worker_threads";
+import type { StreamStart } from "../../core/change-stream/stream-publisher.ts";
+import { EncodedChangeset } from "../../core/wire/encoded-changeset.ts";
+import { deserializeValue, release, type MaybeSerialized } from "../../driver/serialized-value.ts";
+import type { Changeset, LocalCommit, ReadVersionsRequest } from "../../types.ts";
+import type { CommitWatch } from "../change-stream/commit-watchers.ts";
+import type { FeedStart } from "../change-stream/row-updates.ts";
+import type { ApplyHooks, OutcomeRecord } from "../merge/apply.ts";
+import type { Store } from "../store.ts";
+import type { ListRequest, ObjectKind } from "../write/objects.ts";
+import {
+  packChangesets,
+  packCommit,
+  packTransactionResult,
+  unpackStatements,
+  type PackedChangesets,
+  type PackedCommit,
+  type PackedStatements,
+} from "./store-messages.ts";
+
+export interface OperationContext {
+  readonly store: Store;
+  readonly hooks: ApplyHooks;
+  /** Buffers to transfer with the reply. An operation may append to the list. */
+  readonly buffers: ArrayBuffer[];
+  /** Number of other requests that are waiting. */
+  readonly queued: number;
+  /** Makes the thread check whether a change stream has work. */
+  readonly schedule: () => void;
+}
+
+/**
+ * `immediate` operations are not queued. The reply to a `durableRead` waits until all local commits have
+ * been fsynced.
+ */
+type Scheduling = "write" | "read" | "durableRead" | "immediate";
+
+export const STORE_OPERATIONS = {
+  transact: operation("write", transact),
+  putObject: operation("write", ({ store }, ...args: Parameters<Store["putObject"]>) =>
+    packCommit(store.putObject(...args)),
+  ),
+  patchApp: committing("patchApp"),
+  deleteObject: committing("deleteObject"),
+  actOnObject: committing("actOnObject"),
+  applySchema: committing("applySchema"),
+  saveOrigin: method("write", "saveOrigin"),
+  saveMembers: method("write", "saveMembers"),
+  saveClusterId: method("write", "saveClusterId"),
+  finishVersionRecovery: method("write", "finishVersionRecovery"),
+  requestNewIdentity: method("write", "requestNewIdentity"),
+  repairBookkeeping: method("write", "repairBookkeeping"),
+  readChecks: method("read", "readChecks"),
+  readOrigins: method("read", "readOrigins"),
+  loadMembers: method("read", "loadMembers"),
+  checkBookkeeping: method("read", "checkBookkeeping"),
+  checkRows: method("read", "checkRows"),
+  getObject: operation("read", ({ store }, kind: ObjectKind, id: string) =>
+    store.objects.get(kind, id),
+  ),
+  listObjects: operation("read", ({ store }, kind: ObjectKind, page: ListRequest) =>
+    store.objects.list(kind, page),
+  ),
+  stats: operation("read", ({ store, queued }) => {
+    store.retryAfterFailure();
+    return store.stats(queued);
+  }),
+  greet: operation("read", ({ store }) => ({
+    actorId: store.actorId,
+    databaseId: store.databaseId,
+    bookkeeping: store.ledger.bookkeeping.snapshot(),
+    clusterId: store.clusterId,
+    needsVersionRecovery: store.needsVersionRecovery,
+    hadUncleanShutdown: store.hadUncleanShutdown,
+    movedTables: store.movedTables,
+  })),
+  readVersions: operation("durableRead", readVersions),
+  makeDurable: operation("durableRead", (): void => undefined),
+  subscribe: operation(
+    "immediate",
+    ({ store, schedule }, port: MessagePort, start: StreamStart) => {
+      store.publisher.subscribe(port, start, schedule);
+      return null;
+    },
+  ),
+  watchTable: operation("immediate", ({ store, schedule }, start: FeedStart) =>
+    store.publisher.updates.add(start, schedule),
+  ),
+  watchCommits: operation(
+    "immediate",
+    ({ store }, watch: CommitWatch) => store.publisher.watchers.add(watch),
+  ),
+};
+
+/** The signature of each request. The worker implements `apply` itself, because it runs in slices. */
+export type StoreCalls = {
+  readonly [Name in keyof Operations]: Operations[Name] extends Operation<infer Args, infer Reply>
+    ? { readonly args: Args; readonly reply: Reply }
+    : never;
+} & {
+  readonly apply: {
+    readonly args: [packed: PackedChangesets, isUrgent: boolean];
+    readonly reply: OutcomeRecord[];
+  };
+};
+
+export type StoreRequest = {
+  [Name in keyof StoreCalls]: { readonly name: Name; readonly args: StoreCalls[Name]["args"] };
+}[keyof StoreCalls];
+
+type Operations = typeof STORE_OPERATIONS;
+
+export interface Operation<Args extends unknown[] = unknown[], Reply = unknown> {
+  readonly scheduling: Scheduling;
+  run(context: OperationContext, ...args: Args): Reply;
+}
+
+function operation<Args extends unknown[], Reply>(
+  scheduling: Scheduling,
+  run: (context: OperationContext, ...args: Args) => Reply,
+): Operation<Args, Reply> {
+  return { scheduling, run };
+}
+
+type Methods = {
+  [
+    Name in keyof Store as Store[Name] extends (...args: never[]) => unknown ? Name : never
+  ]: Store[Name];
+};
+
+/** Returns an operation that calls the store's method of that name. */
+function method<Name extends keyof Methods>(
+  scheduling: Scheduling,
+  name: Name,
+): Operation<Parameters<Methods[Name]>, ReturnType<Methods[Name]>> {
+  return { scheduling, run: ({ store }, ...args) => Reflect.apply(store[name], store, args) };
+}
+
+/** Like `method`, for a write whose result contains a commit, which is packed. */
+function committing<Name extends "patchApp" | "deleteObject" | "actOnObject" | "applySchema">(
+  name: Name,
+): Operation<
+  Parameters<Store[Name]>,
+  Omit<ReturnType<Store[Name]>, "commit"> & { readonly commit: PackedCommit | null }
+> {
+  return operation("write", ({ store }, ...args) => {
+    const result: ReturnType<Store[Name]> & { readonly commit: LocalCommit | null } = Reflect.apply(
+      store[name],
+      store,
+      args,
+    );
+    return { ...result, commit: packCommit(result.commit) };
+  });
+}
+
+function transact(
+  { store }: OperationContext,
+  packed: MaybeSerialized<PackedStatements>,
+  ts: bigint,
+  timeoutMs: number,
+) {
+  try {
+    const statements = unpackStatements(deserializeValue(packed));
+    return packTransactionResult(store.transact(statements, ts, timeoutMs));
+  } finally {
+    release(packed);
+  }
+}
+
+function readVersions(
+  { store, hooks, buffers }: OperationContext,
+  request: ReadVersionsRequest,
+  isEncoded: boolean,
+): PackedChangesets {
+  const read = store.server.read(request);
+  const encode = (one: Changeset): Changeset => {
+    hooks.progressed?.();
+    return one.kind === "full" ? EncodedChangeset.of(one) : one;
+  };
+  return packChangesets(isEncoded ? read.map(encode) : read, buffers);
+}

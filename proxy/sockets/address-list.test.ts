@@ -1,3 +1,4 @@
+import { BlockList, isIPv4 } from "node:net";
 import { expect, test } from "vitest";
 import { addressTest, isNetwork } from "./address-list.ts";
 
@@ -16,6 +17,30 @@ test.each([
   ["192.0.2.0/24", "", false],
 ])("%s contains %s: %s", (text, address, expected) => {
   expect(addressTest([text])?.(address)).toBe(expected);
+});
+
+test("addressTest agrees with Node's BlockList for every prefix length, including mapped addresses", () => {
+  const bases = [
+    "0.0.0.0",
+    "192.0.2.7",
+    "::",
+    "::ffff:192.0.2.7",
+    "::fffe:0:0",
+    "2001:db8::1",
+    "::1",
+  ];
+  const clients = [...bases, "192.0.2.6", "203.0.113.1", "::1:0:0:0", "2001:db8::2", "ffff::"];
+  const familyOf = (address: string) => (isIPv4(address) ? "ipv4" : "ipv6");
+  for (const base of bases) {
+    for (let prefix = 0; prefix <= (isIPv4(base) ? 32 : 128); prefix += 1) {
+      const list = new BlockList();
+      list.addSubnet(base, prefix, familyOf(base));
+      const expected = clients.filter((client) => list.check(client, familyOf(client)));
+      expect(clients.filter(addressTest([`${base}/${prefix}`])!), `${base}/${prefix}`).toEqual(
+        expected,
+      );
+    }
+  }
 });
 
 test("addressTest returns null for an empty list, so no lookup is needed", () => {

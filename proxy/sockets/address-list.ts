@@ -1,38 +1,29 @@
 /** Matches IP addresses against lists of networks from the config, such as the trusted proxies. */
-import { BlockList, isIP } from "node:net";
-import { clientAddress } from "./core/client-address.ts";
+import { addressValue, NetworkSet, readNetwork } from "#base/network-set.ts";
 
 /** Returns true for a valid list entry: `192.0.2.0/24`, `2001:db8::/32` or a single address. */
 export function isNetwork(text: string): boolean {
-  return partsOf(text) !== null;
+  return readEntry(text) !== null;
 }
 
 /**
  * Returns a function that tests whether an address is in one of the networks, or null for an empty
- * list. An IPv4-mapped address (`::ffff:`) is treated as IPv4.
+ * list. An IPv4-mapped address (`::ffff:`) is treated as IPv4. Unlike in an app's settings, an IPv6
+ * network that contains the mapped addresses, such as `::/0`, therefore matches all of IPv4.
  */
 export function addressTest(networks: readonly string[]): ((address: string) => boolean) | null {
   if (networks.length === 0) return null;
-  const list = new BlockList();
-  for (const text of networks) {
-    const parts = partsOf(text);
-    if (parts !== null) list.addSubnet(parts.address, parts.prefix, parts.family);
-  }
-  return (address) => {
-    const client = clientAddress(address);
-    const family = isIP(client);
-    return family !== 0 && list.check(client, family === 4 ? "ipv4" : "ipv6");
-  };
+  const entries = networks.flatMap((text) => readEntry(text) ?? []);
+  if (new NetworkSet(entries).hasValue(FIRST_MAPPED_ADDRESS)) entries.push("0.0.0.0/0");
+  const set = new NetworkSet(entries);
+  return (address) => set.has(address);
 }
 
-function partsOf(
-  text: string,
-): { address: string; prefix: number; family: "ipv4" | "ipv6" } | null {
-  const match = /^([0-9a-fA-F:.]+)(?:\/(\d{1,3}))?$/.exec(text);
-  const family = isIP(match?.[1] ?? "");
-  if (match === null || family === 0) return null;
-  const bits = family === 4 ? 32 : 128;
-  const prefix = match[2] === undefined ? bits : Number(match[2]);
-  if (prefix > bits) return null;
-  return { address: match[1] ?? "", prefix, family: family === 4 ? "ipv4" : "ipv6" };
+/** Like `readNetwork`, but also accepts a mapped address whose prefix extends beyond IPv4. */
+function readEntry(text: string): string | null {
+  const [, address = "", prefix] = /^(.*:.*)\/(\d{1,3})$/.exec(text) ?? [];
+  const isWide = Number(prefix) < 96 && typeof addressValue(address) === "number";
+  return readNetwork(isWide ? `::fffe:0:0/${prefix}` : text);
 }
+
+const FIRST_MAPPED_ADDRESS = 0xffff_0000_0000n;

@@ -67,13 +67,6 @@ export class ByteWriter {
     this.#view.setUint32(at, value, true);
   }
 
-  /**
-   * Overwrites the 16-bit big-endian integer at `at`, to fill in a count that is known only later.
-   */
-  patchU16be(at: number, value: number): void {
-    this.#view.setUint16(at, value, false);
-  }
-
   u64le(value: bigint): void {
     const at = this.#grow(8);
     this.#view.setBigUint64(at, value, true);

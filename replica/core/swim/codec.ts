@@ -14,12 +14,14 @@
  * A packet may end after its message, but a single trailing byte there is malformed. So is any data
  * after an `announce` or after the members, where foca's unused custom broadcasts would be.
  */
+import { ByteReader } from "#base/byte-reader.ts";
+import { ByteWriter } from "#base/byte-writer.ts";
 import { assert } from "#base/errors.ts";
 import { failure, type Result, success } from "#base/machine.ts";
 import type { ActorId } from "../../types.ts";
 import type { Actor } from "./actor.ts";
 import { formatAddress, parseAddress } from "./address.ts";
-import { BincodeReader, BincodeWriter, vintBytes } from "./bincode.ts";
+import { readVint16, readVint64, vintBytes, writeVint } from "./bincode.ts";
 import type { MemberState, MemberUpdate, SwimMessage, SwimPacket } from "./packet.ts";
 
 /** Error for bytes that are not a valid SWIM packet. */
@@ -31,29 +33,34 @@ export interface SwimDecodeError {
 
 /** Decodes one packet. It never throws, whatever the input. O(bytes). */
 export function decodePacket(bytes: Uint8Array): Result<SwimPacket, SwimDecodeError> {
-  const reader = new BincodeReader(bytes);
+  const reader = new ByteReader(bytes);
   const source = readActor(reader);
-  const sourceIncarnation = reader.vint16();
+  const sourceIncarnation = readVint16(reader);
   const target = readActor(reader);
   const message = readMessage(reader);
   const members = readMembers(reader, message);
-  if (reader.fault === null && reader.remaining > 0) reader.fail("trailing bytes after the packet");
-  if (reader.fault !== null) return failure({ kind: "malformedPacket", reason: reader.fault });
+  if (reader.remaining > 0) reader.fail("trailing bytes after the packet");
+  if (reader.failure !== null) {
+    return failure({
+      kind: "malformedPacket",
+      reason: `${reader.failure} at byte ${reader.offset}`,
+    });
+  }
   return success({ source, sourceIncarnation, target, message, members });
 }
 
 /** Encodes one packet. Its actors must have canonical addresses and IDs. */
 export function encodePacket(packet: SwimPacket): Uint8Array {
-  const writer = new BincodeWriter();
+  const writer = new ByteWriter();
   writeActor(writer, packet.source);
-  writer.vint16(packet.sourceIncarnation);
+  writeVint(writer, packet.sourceIncarnation);
   writeActor(writer, packet.target);
   writeMessage(writer, packet.message);
   if (packet.members !== null) {
     writer.u16be(packet.members.length);
     for (const member of packet.members) {
       writeActor(writer, member.actor);
-      writer.vint16(member.incarnation);
+      writeVint(writer, member.incarnation);
       writer.u8(STATES.indexOf(member.state));
     }
   }
@@ -84,25 +91,25 @@ function actorBytes(actor: Actor): number {
   return fixed + vintBytes(port) + vintBytes(actor.ts) + vintBytes(actor.clusterId) + memberId;
 }
 
-function readActor(reader: BincodeReader): Actor {
-  if (reader.vint64() !== 16n) reader.fail("actor ID is not 16 bytes long");
-  const id = formatActorId(reader.bytes(16));
-  const family = reader.vint16();
+function readActor(reader: ByteReader): Actor {
+  if (readVint64(reader) !== 16n) reader.fail("actor ID is not 16 bytes long");
+  const id = formatActorId(reader.view(16));
+  const family = readVint16(reader);
   if (family > 1) reader.fail("unknown address family");
-  const octets = reader.bytes(family === 0 ? 4 : 16);
-  const port = reader.vint16();
+  const octets = reader.view(family === 0 ? 4 : 16);
+  const port = readVint16(reader);
   // After an error, `octets` is empty and the address is never used.
   const addr = octets.length === 0 ? "" : formatAddress({ octets, port });
-  const ts = reader.vint64();
-  const clusterId = reader.vint16();
+  const ts = readVint64(reader);
+  const clusterId = readVint16(reader);
   const hasMemberId = reader.u8();
   if (hasMemberId > 1) reader.fail("invalid option tag for the member ID");
-  const memberId = hasMemberId === 1 ? reader.vint16() : null;
+  const memberId = hasMemberId === 1 ? readVint16(reader) : null;
   return { id, addr, ts, clusterId, memberId };
 }
 
-function readMessage(reader: BincodeReader): SwimMessage {
-  const kind = MESSAGES[reader.vint16()];
+function readMessage(reader: ByteReader): SwimMessage {
+  const kind = MESSAGES[readVint16(reader)];
   if (kind === undefined) {
     reader.fail("unknown message kind");
     return { kind: "gossip" };
@@ -127,38 +134,38 @@ function readMessage(reader: BincodeReader): SwimMessage {
   }
 }
 
-function readMembers(reader: BincodeReader, message: SwimMessage): MemberUpdate[] | null {
+function readMembers(reader: ByteReader, message: SwimMessage): MemberUpdate[] | null {
   if (reader.remaining === 0) return null;
   if (message.kind === "announce") reader.fail("unexpected data after an announcement");
   const members: MemberUpdate[] = [];
   const count = reader.u16be();
-  for (let index = 0; index < count && reader.fault === null; index += 1) {
+  for (let index = 0; index < count && reader.failure === null; index += 1) {
     const actor = readActor(reader);
-    const incarnation = reader.vint16();
-    const state = STATES[reader.vint16()];
+    const incarnation = readVint16(reader);
+    const state = STATES[readVint16(reader)];
     if (state === undefined) reader.fail("unknown member state");
     else members.push({ actor, incarnation, state });
   }
   return members;
 }
 
-function writeActor(writer: BincodeWriter, actor: Actor): void {
+function writeActor(writer: ByteWriter, actor: Actor): void {
   const address = parseAddress(actor.addr);
   assert(address.ok, "an actor's address is a valid socket address");
   const { octets, port } = address.value;
   writer.u8(16);
-  writer.bytes(parseActorId(actor.id));
+  writer.raw(parseActorId(actor.id));
   writer.u8(octets.length === 4 ? 0 : 1);
-  writer.bytes(octets);
-  writer.vint16(port);
-  writer.vint64(actor.ts);
-  writer.vint16(actor.clusterId);
+  writer.raw(octets);
+  writeVint(writer, port);
+  writeVint(writer, actor.ts);
+  writeVint(writer, actor.clusterId);
   writer.u8(actor.memberId === null ? 0 : 1);
-  if (actor.memberId !== null) writer.vint16(actor.memberId);
+  if (actor.memberId !== null) writeVint(writer, actor.memberId);
 }
 
-function writeMessage(writer: BincodeWriter, message: SwimMessage): void {
-  writer.vint16(MESSAGES.indexOf(message.kind));
+function writeMessage(writer: ByteWriter, message: SwimMessage): void {
+  writeVint(writer, MESSAGES.indexOf(message.kind));
   if ("subject" in message) writeActor(writer, message.subject);
   if ("probe" in message) writer.u8(message.probe);
 }

@@ -2,12 +2,12 @@
  * `patina hash-password`: prints a user's line for the setting `basic_auth`. The password is never an
  * argument, because arguments appear in the shell's history and in the process list.
  */
+import { createInterface } from "node:readline";
 import { isUtf8 } from "node:buffer";
 import { hash, truncates } from "bcryptjs";
 import { PatinaError } from "#base/errors.ts";
 import { COST_MAX, COST_MIN, isUserName } from "#base/password-lines.ts";
-import { askHidden } from "../terminal/hidden-input.ts";
-import { print } from "../terminal/output.ts";
+import { print, remark } from "../terminal/output.ts";
 
 export async function hashPassword(
   user: string,
@@ -44,6 +44,25 @@ async function readPiped(): Promise<string> {
 
 function usage(message: string): PatinaError {
   return new PatinaError("USAGE", message);
+}
+
+/** Returns one line for each prompt. Throws `USAGE` if the user presses Ctrl-C or Ctrl-D. */
+async function askHidden(prompts: readonly string[]): Promise<string[]> {
+  // In terminal mode, readline turns the echo off. Without an output, it does not echo either.
+  const terminal = createInterface({ input: process.stdin, terminal: true, historySize: 0 });
+  const lines = terminal[Symbol.asyncIterator]();
+  const answers: string[] = [];
+  try {
+    for (const prompt of prompts) {
+      remark(prompt);
+      const line = await lines.next();
+      if (line.done === true) throw new PatinaError("USAGE", "cancelled");
+      answers.push(line.value);
+    }
+    return answers;
+  } finally {
+    terminal.close();
+  }
 }
 
 const TOO_LONG = "bcrypt uses only the first 72 bytes of a password; choose a shorter one";

@@ -7,12 +7,12 @@
  * - `message-router.ts` forwards messages between the threads.
  * - `serving-status.ts` tracks whether the process is ready and its routing table is current.
  */
+import { setTimeout as sleep } from "node:timers/promises";
 import { flushCompileCache } from "node:module";
 import { assert, withCode, type PatinaError } from "#base/errors.ts";
 import type { Logger, LogLevelCell } from "#base/logger.ts";
 import { metricsAt } from "../listeners/own-listeners.ts";
 import type { LoadedTable } from "./table/table-client.ts";
-import { drainAndKill } from "./bounce.ts";
 import { Components } from "./components.ts";
 import { Lifecycle, type LifecycleStep, type LifecycleSteps } from "./core/lifecycle.ts";
 import type { EffectiveConfig } from "./effective-config.ts";
@@ -307,6 +307,24 @@ async function drainAndSave(components: Components, deadlineMs: number): Promise
   await Promise.allSettled([plane?.drain(deadlineMs), planes.stop(deadlineMs)]);
   await components.saveUsage();
 }
+
+/**
+ * Logs the cause, waits a limited time for the promises that `drain` returns, and kills the process.
+ * It uses SIGKILL because a thread that cannot be terminated would block a normal exit.
+ */
+async function drainAndKill(
+  cause: PatinaError,
+  log: Logger,
+  drain: (deadlineMs: number) => readonly unknown[] = () => [],
+): Promise<void> {
+  log.error("edge-failed", cause.message, { code: cause.code });
+  await Promise.race([Promise.allSettled(drain(DRAIN_MS)), sleep(KILL_AFTER_MS)]);
+  process.kill(process.pid, "SIGKILL");
+}
+
+/** Connections are accepted during the first half. Later ones wait for the next process. */
+const DRAIN_MS = 2_000;
+const KILL_AFTER_MS = 2_500;
 
 /** Closing a replica normally takes milliseconds. A replica that exceeds this limit is terminated. */
 const HAND_OVER_LIMIT_MS = 5_000;

@@ -6,6 +6,7 @@
  * Writes take priority, because edges keep sending requests to a machine until they learn that it
  * has failed.
  */
+import { connect } from "node:net";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { PORT_CHECK } from "../../../replica/store/write/check-definition.ts";
@@ -20,7 +21,6 @@ import {
 import type { Statement } from "../../../replica/types.ts";
 import type { DefinedCheck } from "../../../replica/store/write/check-definitions.ts";
 import { probeServer } from "./probe-server.ts";
-import { probeTcp } from "./probe-tcp.ts";
 import { probeOf, type ProbeFunction, type CheckProbe } from "./check-probe.ts";
 
 export interface CheckRunnerOptions {
@@ -272,6 +272,18 @@ function toKnown(id: string, { defined, question }: RunningCheck, nowMs: number)
     startedMs: nowMs - Math.max(0, Date.now() - changedAtMs),
     status,
   };
+}
+
+/** Returns null if the port accepts a connection, or else the error. Stops when `signal` aborts. */
+function probeTcp({ host, port }: CheckProbe, signal: AbortSignal): Promise<string | null> {
+  return new Promise((resolve) => {
+    const socket = connect({ host, port, signal });
+    socket.on("error", (error) => resolve(errorText(signal.aborted ? signal.reason : error)));
+    socket.on("connect", () => {
+      resolve(null);
+      socket.destroy();
+    });
+  });
 }
 
 /** Updates a check's status. It creates no version if the row is deleted or has that status. */

@@ -14,12 +14,17 @@ import type { SettingsView } from "../../../table-builder/views/table-views.ts";
 import { readRequest } from "../../../table-builder/views/typed-request.ts";
 import { UsageReader } from "../../../usage/usage-reader.ts";
 import { AppCatalog, type Query } from "./app-catalog.ts";
-import { readTraffic } from "./app-traffic.ts";
 import { findExpiring, withCertificates } from "./certificate-views.ts";
 import { FleetCollector } from "./fleet-collector.ts";
 import type { EdgeParts } from "./fleet-member.ts";
 import type { ReportExchange } from "./report-exchange.ts";
 import { quarantineEntries, readStalls, type QuarantineListing } from "./stall-views.ts";
+import {
+  APP,
+  DURATION_BOUNDS_MS,
+  requestsAt,
+  STATUS_CLASSES,
+} from "../../../usage/usage-layout.ts";
 
 export class EdgeBackend implements DashboardBackend {
   readonly #parts: EdgeParts;
@@ -145,6 +150,25 @@ export class EdgeBackend implements DashboardBackend {
     if (answer === null) throw new PatinaError("EDGE_SILENT", "the edge is stopping");
     return answer as Answer;
   }
+}
+
+/** Reads an app's running totals from the usage counters, for the dashboard's charts. */
+function readTraffic(usage: UsageReader, app: string, nowMs: number): Api.AppTraffic {
+  usage.apps();
+  const counters = usage.read(app);
+  const countOf = (status: "4xx" | "5xx") =>
+    counters[APP.statuses + STATUS_CLASSES.indexOf(status)] ?? 0;
+  const buckets = counters.subarray(APP.buckets, APP.buckets + DURATION_BOUNDS_MS.length + 1);
+  return {
+    time: nowMs,
+    requests: requestsAt(counters),
+    client_errors: countOf("4xx"),
+    errors: countOf("5xx"),
+    bytes_in: counters[APP.receivedBytes] ?? 0,
+    bytes_out: counters[APP.sentBytes] ?? 0,
+    in_flight: counters[APP.inFlight] ?? 0,
+    latency: { bounds_ms: DURATION_BOUNDS_MS, counts: [...buckets] },
+  };
 }
 
 const HOSTNAMES_MAX = 100;

@@ -18,6 +18,9 @@ export interface CheckedCertificate {
   readonly notAfterMs: number;
 }
 
+/** Time by which a certificate may be early, because the clocks of hosts and CAs differ. */
+export const CLOCK_SKEW_MS = 5 * 60_000;
+
 /** Checks a PEM chain, leaf first, and its key. Throws `CERTIFICATE_INVALID` with the cause. */
 export function checkCertificate(
   certificate: TlsCertificate,
@@ -54,6 +57,16 @@ export function checkCertificate(
   };
 }
 
+/** Parses the `leaf` of a stored record. Returns null if it is damaged. */
+export function parseLeaf(base64: string): X509Certificate | null {
+  try {
+    return new X509Certificate(Buffer.from(base64, "base64"));
+  } catch {
+    // Plain SQL can store anything, and one such row must not fail a whole listing.
+    return null;
+  }
+}
+
 function parse({ chain, key }: TlsCertificate): {
   key: KeyObject;
   leaf: X509Certificate;
@@ -77,6 +90,5 @@ function parse({ chain, key }: TlsCertificate): {
 
 /** Bounds the memory of a cached certificate, and the work that its handshakes cause. */
 const CHAIN_LENGTH_MAX = 32_768;
-const CLOCK_SKEW_MS = 5 * 60_000;
 const NAMES_SHOWN = 5;
 const RSA_BITS_MAX = 4_096;

@@ -27,6 +27,18 @@ function keyOf({ keyPem }: typeof ec, options: PrivateKeyExportOptions): string 
   return createPrivateKey(keyPem).export(options);
 }
 
+function pemOf(label: string, der: Buffer): string {
+  return `-----BEGIN ${label}-----\n${der.toString("base64")}\n-----END ${label}-----\n`;
+}
+
+async function pkcs7Of(certificates: readonly (typeof ec)[]): Promise<Buffer> {
+  const x509 = await import("@peculiar/x509");
+  const bundle = new x509.X509Certificates(
+    certificates.map(({ pem }) => new x509.X509Certificate(pem)),
+  );
+  return Buffer.from(bundle.export("raw"));
+}
+
 function derOf({ pem }: typeof ec): Buffer {
   return new X509Certificate(pem).raw;
 }
@@ -35,6 +47,13 @@ test.each([
   ["one file in reverse order", ec, [ec.keyPem + root.pem + issuer.pem + ec.pem]],
   ["indented CRLF text", ec, [(ec.pem + issuer.pem + ec.keyPem).replaceAll("\n", "\r\n  ")]],
   ["UTF-16", ec, [Buffer.from(`\ufeff${ec.pem}${issuer.pem}`, "utf16le"), ec.keyPem]],
+  [
+    "big-endian UTF-16",
+    ec,
+    [Buffer.from(`\ufeff${ec.pem}${issuer.pem}`, "utf16le").swap16(), ec.keyPem],
+  ],
+  ["a Kubernetes secret's base64", ec, [btoa(ec.pem + issuer.pem), btoa(ec.keyPem)]],
+  ["a JSON string", ec, [JSON.stringify(ec.pem + issuer.pem + ec.keyPem)]],
   ["DER", ec, [derOf(issuer), derOf(ec), ec.keyPem]],
 ])("assemble reads certificates from %s", (_name, leaf, files) => {
   const expected = {
@@ -87,6 +106,45 @@ test.runIf(hasOpenssl)("assembleSafely reads a PFX file from OpenSSL (needs open
 });
 
 test.each([
+  ["PEM", (der: Buffer) => pemOf("PKCS7", der)],
+  ["PEM with the label of a certificate", (der: Buffer) => pemOf("CERTIFICATE", der)],
+  ["PEM with Entrust's label", (der: Buffer) => pemOf("PKCS #7 SIGNED DATA", der)],
+  ["DER", (der: Buffer) => der],
+  ["bare base64", (der: Buffer) => der.toString("base64")],
+  [
+    "BER",
+    (der: Buffer) => Buffer.concat([Buffer.of(0x30, 0x80), der.subarray(4), Buffer.of(0, 0)]),
+  ],
+])("assemble reads a P7B file in %s", async (_name, encode) => {
+  const bundle = encode(await pkcs7Of([root, issuer, ec]));
+  const expected = { chain: ec.pem + issuer.pem, warnings: [] };
+  expect(await assembleSafely(inputOf([bundle, ec.keyPem]))).toMatchObject(expected);
+});
+
+test("assemble rejects every truncation of a P7B file", async () => {
+  const der = await pkcs7Of([issuer]);
+  for (let length = 16; length < der.length; length += 7) {
+    const files = [ec.pem + ec.keyPem, der.subarray(0, length)];
+    expect(() => assemble(inputOf(files))).toThrow("file1 has a damaged PKCS #7 bundle");
+  }
+});
+
+test("assemble warns about each file that it does not use, apart from the root", () => {
+  const unused = ["", pemOf("CERTIFICATE REQUEST", Buffer.of(1)), rsa.pem, "Read me."];
+  const { warnings } = assemble(inputOf([...unused, ec.pem, issuer.pem, root.pem, ec.keyPem]));
+  expect(warnings.map((text) => text.split(",")[0])).toEqual(
+    unused.map((_, at) => `ignored file${at}`),
+  );
+});
+
+test("assemble rejects a chain file that contains an error page", () => {
+  const { files } = inputOf([ec.pem + ec.keyPem]);
+  const page = { name: "chain.pem", base64: btoa("<html>Not found</html>") };
+  expect(() => assemble({ files: [...files, page] })).toThrow("chain.pem is not a certificate");
+});
+
+test.each([
+  ["file0 has a damaged PEM block", [ec.keyPem + ec.pem + issuer.pem.slice(0, 200)]],
   ["does not match any certificate", [ec.pem, rsa.keyPem]],
   ["there is no private key in file0", [ec.pem]],
   ["there is no certificate in file0", [ec.keyPem]],

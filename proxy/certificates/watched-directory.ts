@@ -1,23 +1,26 @@
-/**
- * Adds the certificates in `certificates.directory` to the store, for each of their names.
- *
- * The files of one certificate either share a subdirectory, as certbot and Kubernetes arrange them,
- * or have the same name apart from the extension.
- */
-import { readdir, readFile, stat } from "node:fs/promises";
-import { extname, join } from "node:path";
+/** Adds the certificates below `certificates.directory` to the store, for each of their names. */
+import { KeyObject, X509Certificate } from "node:crypto";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { assembleSafely, FILE_BYTES_MAX } from "./certificate-input.ts";
+import { parseLeaf } from "./certificate-checks.ts";
+import { type AssembledCertificate, assembleLeaf } from "./certificate-input.ts";
 import type { CertificateStore } from "./certificate-store.ts";
-import { invalidCertificate } from "./errors.ts";
+import { type FileSummary, listFiles, readParts, summarize } from "./directory-files.ts";
+import { type Candidate, type DirectoryPlan, isStaging, planDirectory } from "./directory-plan.ts";
+import { validityOf } from "./expiry-check.ts";
+
+type Report = (group: string, problem: string) => void;
 
 export class WatchedDirectory {
   readonly #path: string;
   readonly #store: CertificateStore;
   readonly #log: Logger;
-  /** Fingerprints of the groups of files that need no further attempt. */
-  #finished = new Set<string>();
+  #files = new Map<string, FileSummary>();
+  #plan: DirectoryPlan | null = null;
+  /** For each hostname that needs no further attempt, the `versionOf` its candidates. */
+  readonly #finished = new Map<string, string>();
+  /** The hostnames that need an attempt. */
+  #pending = new Set<string>();
   /** The problems that the previous scan logged or repeated. */
   #problems = new Set<string>();
 
@@ -29,84 +32,114 @@ export class WatchedDirectory {
 
   /** Adds new and changed certificates. Logs each problem once, and never rejects. */
   async scan(): Promise<void> {
-    const [finished, problems] = [new Set<string>(), new Set<string>()];
-    const report = (file: string, error: unknown): void => {
-      const text = `${file} was not added: ${errorText(error)}`;
-      if (!this.#problems.has(text)) this.#log.warn?.("certificate-not-added", text, { file });
+    const problems = new Set<string>();
+    const report: Report = (file, problem) => {
+      const text = `${file} was not added: ${problem}`;
+      const isNew = !this.#problems.has(text) && !problems.has(text);
+      if (isNew) this.#log.warn?.("certificate-not-added", text, { file });
       problems.add(text);
     };
-    for (const [group, files] of await groupsIn(this.#path, report)) {
-      let fingerprint = "";
+    const plan = await this.#refresh(report);
+    for (const { group, text } of plan.problems) report(group, text);
+    for (const hostname of this.#pending) {
+      const candidates = plan.candidates.get(hostname) ?? [];
+      const version = versionOf(candidates);
+      const isFinished =
+        this.#finished.get(hostname) === version ||
+        (await this.#addBest(hostname, candidates, report));
+      if (!isFinished) continue;
+      this.#finished.set(hostname, version);
+      this.#pending.delete(hostname);
+    }
+    this.#problems = problems;
+  }
+
+  /** Reads the files that have changed, and returns the current plan. */
+  async #refresh(report: Report): Promise<DirectoryPlan> {
+    const files = new Map<string, FileSummary>();
+    let hasChanged = false;
+    for (const listed of await listFiles(this.#path, report)) {
+      const known = this.#files.get(listed.path);
+      const isSame = known?.fingerprint === listed.fingerprint && !known.isTemporary;
+      files.set(listed.path, isSame ? known : await summarize(listed));
+      hasChanged ||= !isSame;
+    }
+    hasChanged ||= files.size !== this.#files.size;
+    this.#files = files;
+    if (this.#plan !== null && !hasChanged && Date.now() < this.#plan.outdatedAtMs)
+      return this.#plan;
+    const plan = planDirectory([...files.values()], Date.now());
+    this.#pending = new Set(plan.candidates.keys());
+    for (const hostname of this.#finished.keys()) {
+      if (!this.#pending.has(hostname)) this.#finished.delete(hostname);
+    }
+    return (this.#plan = plan);
+  }
+
+  /** Adds the first candidate that the store accepts. Returns false if a later scan must try again. */
+  async #addBest(
+    hostname: string,
+    candidates: readonly Candidate[],
+    report: Report,
+  ): Promise<boolean> {
+    for (const candidate of candidates) {
       try {
-        fingerprint = await fingerprintOf(files);
-        if (!this.#finished.has(fingerprint)) await this.#add(files);
-        finished.add(fingerprint);
+        await this.#add(hostname, candidate);
+        return true;
       } catch (error) {
-        report(group, error);
+        report(candidate.file.group, errorText(error));
         // Other errors, such as a busy store or missing permissions, can pass while the files stay.
-        const isFinal = error instanceof PatinaError && error.code === "CERTIFICATE_INVALID";
-        if (isFinal && !error.message.includes("not valid until")) finished.add(fingerprint);
+        if (!(error instanceof PatinaError && error.code === "CERTIFICATE_INVALID")) return false;
       }
     }
-    [this.#finished, this.#problems] = [finished, problems];
+    return true;
   }
 
-  async #add(paths: readonly string[]): Promise<void> {
-    const files: { name: string; base64: string }[] = [];
-    let password: string | undefined;
-    for (const name of paths) {
-      if (extname(name) !== PASSWORD) files.push({ name, base64: await readFile(name, "base64") });
-      else password = (await readFile(name, "utf8")).replace(/\r?\n$/, "");
-    }
-    const certificate = await assembleSafely({ files, password });
-    if (certificate.names.length === 0) throw invalidCertificate("it is valid for no hostname");
-    for (const hostname of certificate.names) {
+  async #add(hostname: string, candidate: Candidate): Promise<void> {
+    const { leaf: summary, file } = candidate;
+    const { uploaded } = await this.#store.get(hostname);
+    const stored = uploaded && uploaded.notAfterMs > Date.now() ? parseLeaf(uploaded.leaf) : null;
+    if (uploaded !== null && stored !== null) {
       // An old copy on this or another host must not replace a renewed certificate after a restart.
-      const { uploaded } = await this.#store.get(hostname);
-      if (uploaded !== null && uploaded.notAfterMs > certificate.notAfterMs) continue;
-      if (!(await this.#store.putCertificate(hostname, "uploaded", certificate))) continue;
-      const text = [`added the certificate for ${hostname}`, ...certificate.warnings].join("; ");
-      this.#log.info?.("certificate-added", text, { hostname });
+      const newerByMs =
+        uploaded.notAfterMs - summary.notAfterMs || uploaded.notBeforeMs - summary.notBeforeMs;
+      const trustGain = Number(isStaging(stored.issuer)) - Number(isStaging(summary.issuer));
+      if (trustGain < 0 || (trustGain === 0 && newerByMs > 0)) return;
     }
+    const { leaf, certificate } = await load(candidate);
+    // A renewal can write the certificate long before its chain, or fail between the two.
+    const lacksChain =
+      certificate.chain === leaf.toString() &&
+      (leaf.issuer === stored?.issuer || leaf.infoAccess?.includes("CA Issuers") === true);
+    if (lacksChain && uploaded?.chain && validityOf(uploaded, Date.now()) === "valid") {
+      throw new Error(`the intermediate certificates of ${file.path} are missing`);
+    }
+    if (!(await this.#store.putCertificate(hostname, "uploaded", certificate))) return;
+    const text = [`added the certificate for ${hostname}`, ...certificate.warnings].join("; ");
+    this.#log.info?.("certificate-added", text, { hostname });
   }
 }
 
-/** Returns the paths of each certificate's files, by a path that identifies the group. */
-async function groupsIn(
-  directory: string,
-  report: (path: string, error: unknown) => void,
-): Promise<Map<string, string[]>> {
-  const list = async (path: string): Promise<string[]> => {
-    try {
-      const names = (await readdir(path)).filter((name) => !name.startsWith("."));
-      return names.toSorted().map((name) => join(path, name));
-    } catch (error) {
-      const isOtherFile = path !== directory && (error as NodeJS.ErrnoException).code === "ENOTDIR";
-      if (!isOtherFile) report(path, error);
-      return [];
-    }
-  };
-  const paths = await list(directory);
-  const groups = Map.groupBy(paths.filter(isInput), (path) => path.replace(/(?:-key)?\.\w+$/, ""));
-  for (const path of paths.filter((one) => !isInput(one))) {
-    const files = (await list(path)).filter(isInput);
-    if (files.length > 0) groups.set(`${path}/`, files);
-  }
-  return groups;
+/** Returns a string that changes when the best candidate's files or chain do. */
+function versionOf([best]: readonly Candidate[]): string {
+  const issuers = best?.issuers.map(({ certificate }) => certificate.id);
+  return [best?.leaf.id, best?.file.fingerprint, best?.keyFile.fingerprint, issuers].join();
 }
 
-function isInput(path: string): boolean {
-  return EXTENSIONS.has(extname(path).toLowerCase());
+async function load({ leaf: { id }, file, keyFile, issuers }: Candidate): Promise<{
+  leaf: X509Certificate;
+  certificate: AssembledCertificate;
+}> {
+  const files = new Set([file, keyFile, ...issuers.map((issuer) => issuer.file)]);
+  const parts = (await Promise.all([...files].map(readParts))).flat();
+  const certificates = parts.filter((part) => part instanceof X509Certificate);
+  const leaf = certificates.find(({ fingerprint256 }) => fingerprint256 === id);
+  const key = parts
+    .filter((part) => part instanceof KeyObject)
+    .find((one) => leaf?.checkPrivateKey(one));
+  if (leaf === undefined || key === undefined)
+    throw new Error(`${file.path} changed while it was read`);
+  const ids = new Set(issuers.map(({ certificate }) => certificate.id));
+  const others = certificates.filter(({ fingerprint256 }) => ids.has(fingerprint256));
+  return { leaf, certificate: assembleLeaf(leaf, key, others) };
 }
-
-async function fingerprintOf(files: readonly string[]): Promise<string> {
-  const parts = files.map(async (file) => {
-    const { ino, size, mtimeMs } = await stat(file);
-    if (size > FILE_BYTES_MAX) throw new Error(`${file} is larger than ${FILE_BYTES_MAX} bytes`);
-    return `${file}:${ino}:${size}:${mtimeMs}`;
-  });
-  return (await Promise.all(parts)).join();
-}
-
-const PASSWORD = ".password";
-const EXTENSIONS = new Set([".pem", ".crt", ".cer", ".der", ".key", ".p12", ".pfx", PASSWORD]);

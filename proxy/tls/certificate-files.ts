@@ -29,6 +29,7 @@ export interface ReadCertificate {
   readonly names: readonly string[];
   /** Expiry time in Unix milliseconds. */
   readonly expiresAtMs: number;
+  readonly lifetimeMs: number;
   /** Descriptions of problems that make some clients reject the certificate. */
   readonly warnings: readonly string[];
 }
@@ -50,6 +51,7 @@ export function readCertificate({ cert_file, key_file }: CertificateFiles): Read
     keyType: key.asymmetricKeyType ?? "",
     names: namesOf(leaf),
     expiresAtMs: Date.parse(leaf.validTo),
+    lifetimeMs: Date.parse(leaf.validTo) - Date.parse(leaf.validFrom),
     warnings: warningsOf(leaf, chain),
   };
 }
@@ -64,7 +66,8 @@ export function warningsOf(leaf: X509Certificate, chain: readonly X509Certificat
 }
 
 /**
- * Builds the chain from the leaf upwards, omitting roots, duplicates and unrelated certificates.
+ * Builds the chain from the leaf upwards, omitting roots, duplicates and unrelated certificates. An
+ * expired issuer makes some clients fail, so it is omitted too, unless the leaf has no other.
  */
 export function chainOf(
   leaf: X509Certificate,
@@ -72,10 +75,13 @@ export function chainOf(
 ): X509Certificate[] {
   const chain = [leaf];
   for (const signed of chain) {
-    for (const other of others) {
-      const isRoot = other.checkIssued(other);
-      const isNew = !isRoot && !chain.some((one) => one.fingerprint256 === other.fingerprint256);
-      if (isNew && signed.checkIssued(other)) chain.push(other);
+    const issuers = others.filter(
+      (other) =>
+        signed.checkIssued(other) && !other.checkIssued(other) && signed.verify(other.publicKey),
+    );
+    const current = issuers.filter(({ validToDate }) => validToDate.getTime() > Date.now());
+    for (const issuer of current.length === 0 && signed === leaf ? issuers : current) {
+      if (chain.every((one) => one.fingerprint256 !== issuer.fingerprint256)) chain.push(issuer);
     }
   }
   return chain;

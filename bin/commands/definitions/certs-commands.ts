@@ -19,7 +19,10 @@ export function addCertsCommands(patina: Command): void {
   certs
     .command("add")
     .description("store a certificate, so that every edge serves it")
-    .argument("<files...>", "the certificate, its chain and its key, as PEM, DER or PKCS #12")
+    .argument(
+      "<files...>",
+      "the certificate, its chain and its key, as PEM, DER, PKCS #7 or PKCS #12",
+    )
     .option("--hostname <names...>", "use it only for these hostnames (default: all of its names)")
     .option("--password-file <file>", "read the password of an encrypted file from here")
     .action(async (files: string[], _options, command: Command) =>

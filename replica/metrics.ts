@@ -36,6 +36,14 @@ export const PATINA_METRICS: readonly MetricDeclaration[] = [
     "Certificates that this edge has obtained by ACME.",
   ),
   counter("patina_acme_orders_failed_total", "ACME orders of this edge that have failed."),
+  {
+    ...gauge(
+      "patina_acme_failing_hostnames",
+      "Hostnames for which this edge cannot obtain a certificate. The cause `platform` includes the" +
+        " CA and the account, and `app_limit` is `acme.app_orders_max`.",
+    ),
+    labels: { cause: ["platform", "hostname", "app_limit"] },
+  },
   gauge("patina_swim_members", "Active cluster members, including this replica."),
   gauge(
     "patina_swim_awareness",
@@ -225,6 +233,11 @@ export const PATINA_METRICS: readonly MetricDeclaration[] = [
   gauge(
     "patina_api_certificate_expiry_seconds",
     "Unix time at which the API certificate expires, or 0 if there is none.",
+  ),
+  gauge(
+    "patina_api_certificate_renew_by_seconds",
+    "Unix time at which the API certificate has only a week or a sixth of its lifetime left," +
+      " whichever is shorter, or 0 if there is none.",
   ),
   counter("patina_api_requests_total", "HTTP API requests received."),
   counter(

@@ -42,7 +42,7 @@ describe("with the demo CA", () => {
     ca = await DemoCa.start({ port: 0, validationPort: await forwarder(httpPortOf) });
     closers.push(() => ca[Symbol.asyncDispose]());
     root = ca.rootPem;
-    await startCluster({ directory: ca.directoryUrl, check_dns: false });
+    await startCluster({ directory: ca.directoryUrl, check_dns: false, app_orders_max: 4 });
   });
   afterAll(stopCluster);
 
@@ -95,6 +95,30 @@ describe("with the demo CA", () => {
     await worker.put(path, { app: "one" });
     expect(JSON.parse((await worker.api("GET", path)).text)).not.toHaveProperty("tls");
     await becomes("outage.test", undefined);
+  });
+
+  test("an app's limit on orders applies across the edges, and does not affect another app", async () => {
+    await worker.publish("many.test", await cluster.startMachine("many"));
+    for (const edge of EDGES) await cluster.host(edge).routes("many.test", "many");
+    const [keeper] = new Rendezvous([...actors.values()]).candidatesFor("many");
+    const [near, far] = actors.get("ams") === keeper ? EDGES : EDGES.toReversed();
+    const orders = [
+      [orderedBy(far!, "a"), "many", "active"],
+      [orderedBy(far!, "b"), "many", "active"],
+      [orderedBy(far!, "c"), "many", "active"],
+      [orderedBy(near!, "d"), "many", "active"],
+      [orderedBy(near!, "e"), "many", "rate-limited"],
+      [orderedBy(near!, "f"), "one", "active"],
+    ] as const;
+    for (const [hostname, app, state] of orders) {
+      await worker.put(`/v1/hostnames/${hostname}`, { app, tls: "auto" });
+      await becomes(hostname, state);
+    }
+    const delayed = 'patina_global_acme_failing_hostnames{cause="app_limit"}';
+    await until(
+      "the metric counts it",
+      async () => (await cluster.host(near!).metric(delayed)) === 1,
+    );
   });
 });
 

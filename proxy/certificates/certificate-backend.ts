@@ -1,12 +1,13 @@
 /** Implements the API's certificate routes on the store. No response contains a key, even a sealed one. */
-import { X509Certificate } from "node:crypto";
 import type { CertificateBackend, CertificateView, HostnameView } from "./certificate-types.ts";
 import { namesOf } from "../tls/certificate-files.ts";
 import { assembleSafely } from "./certificate-input.ts";
 import type { CertificateStore, HostnameRecords } from "./certificate-store.ts";
 import { validityOf } from "./expiry-check.ts";
+import { parseLeaf } from "./certificate-checks.ts";
 import { SOURCES, type CertificateSource, type StoredCertificate } from "./records.ts";
 import { edgeKeyIdOf } from "./sealed-key.ts";
+import { withoutQueries } from "./status-reason.ts";
 
 export function certificateBackendOf(store: CertificateStore): CertificateBackend {
   return {
@@ -33,7 +34,12 @@ function viewOf(records: HostnameRecords): HostnameView {
     hostname,
     // The certificate that edges serve comes first.
     certificates: certificates.toSorted((one, other) => isExpired(one) - isExpired(other)),
-    status: status && { state: status.state, reason: status.reason, since: status.at },
+    // Edges of version 0.1 store the CA's text unchanged, including an unpause link.
+    status: status && {
+      state: status.state,
+      reason: withoutQueries(status.reason),
+      since: status.at,
+    },
     renewal_requested_at: renewalRequestedAtMs,
   };
 }
@@ -50,15 +56,6 @@ function certificateViewOf(source: CertificateSource, record: StoredCertificate)
     serial: leaf?.serialNumber ?? "",
     edge_key: edgeKeyIdOf(record.key),
   };
-}
-
-function parseLeaf(base64: string): X509Certificate | null {
-  try {
-    return new X509Certificate(Buffer.from(base64, "base64"));
-  } catch {
-    // Plain SQL can store anything, and one such row must not fail a whole listing.
-    return null;
-  }
 }
 
 function isExpired({ validity }: CertificateView): number {

@@ -110,7 +110,11 @@ export class CertificateStore {
 
   /** Sets a hostname's status, or removes it if `status` is null. */
   setStatus(hostname: string, status: HostnameStatus | null): Promise<boolean> {
-    const content = status && { state: status.state, reason: status.reason.slice(0, REASON_MAX) };
+    const content = status && {
+      state: status.state,
+      reason: status.reason.slice(0, REASON_MAX),
+      ...(status.isTransient === true && { isTransient: true }),
+    };
     return this.#put(hostname, "status", content);
   }
 

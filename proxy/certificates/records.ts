@@ -29,6 +29,8 @@ export interface HostnameStatus {
   readonly state: "waiting-for-dns" | "ordering" | "active" | "rate-limited" | "failed";
   /** An explanation for the customer. It must not contain values that change with each retry. */
   readonly reason: string;
+  /** True if the cause is not specific to the hostname, such as an outage of the CA. */
+  readonly isTransient?: boolean | undefined;
 }
 
 /** The contents of each kind of record, apart from `at`. */

@@ -90,7 +90,16 @@ export const acmeSection = z
       .max(256, "1 to 256")
       .default(16)
       .describe(
-        "Maximum number of first attempts that an edge runs concurrently. Retries have as many slots again.",
+        "Maximum number of first attempts that an edge runs concurrently. Retries have as many slots again. One app uses at most half of either.",
+      ),
+    app_orders_max: z
+      .int()
+      .min(0, "0 to 1000000")
+      .max(1_000_000, "0 to 1000000")
+      .default(100)
+      .describe(
+        "New orders that one app may place in three hours, across all edges. Renewals are exempt." +
+          " 0 disables the limit.",
       ),
     timeout_ms: milliseconds
       .default(30_000)

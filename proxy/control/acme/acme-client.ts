@@ -4,15 +4,11 @@
  */
 import { z } from "zod";
 import { AcmeError, unavailable } from "./acme-error.ts";
-import {
-  type CaConnectionOptions,
-  type CaResponse,
-  errorOf,
-  readJson,
-  send,
-} from "./ca-connection.ts";
+import { type CaConnectionOptions, type CaResponse, send } from "./ca-connection.ts";
+import { errorOf, isDeactivated, readJson } from "./ca-problems.ts";
 import type { RenewalInfo } from "./core/types.ts";
 import { generateKey, publicJwk, signBinding, signRequest } from "./jws.ts";
+import { NoncePool } from "./nonce-pool.ts";
 
 export interface Account {
   /** The private key in PKCS #8 PEM format. */
@@ -38,11 +34,12 @@ export interface AcmeClientOptions extends CaConnectionOptions {
 
 export class AcmeClient {
   readonly options: AcmeClientOptions;
-  readonly #nonces: string[] = [];
+  readonly #nonces = new NoncePool(() => this.#newNonce());
   #directory: { readonly value: Directory; readonly untilMs: number } | null = null;
+  #fetchingDirectory: Promise<Directory> | null = null;
   #opening: Promise<Account> | null = null;
-  /** URL of an account that the CA has deleted or deactivated. */
-  #lostAccountUrl: string | null = null;
+  /** The account that the CA has deactivated, or does not know. */
+  #lost: { readonly url: string; readonly isDeactivated: boolean } | null = null;
 
   constructor(options: AcmeClientOptions) {
     this.options = options;
@@ -52,9 +49,7 @@ export class AcmeClient {
   open(): Promise<Account> {
     this.#opening ??= this.#open()
       .catch((error: unknown) => {
-        if (!(error instanceof AcmeError)) throw error;
-        const { cause, reason, retryAfterMs } = error.failure;
-        throw new AcmeError("ca", cause, reason, retryAfterMs);
+        throw error instanceof AcmeError ? error.forAllHostnames() : error;
       })
       .finally(() => (this.#opening = null));
     return this.#opening;
@@ -80,7 +75,9 @@ export class AcmeClient {
     try {
       return await this.#post(account.key, { kid: account.url, url }, payload);
     } catch (error) {
-      if (error instanceof AcmeError && isAccountLost(error)) this.#lostAccountUrl = account.url;
+      if (!(error instanceof AcmeError)) throw error;
+      const lost = { url: account.url, isDeactivated: isDeactivated(error) };
+      if (lost.isDeactivated || error.failure.cause === "accountDoesNotExist") this.#lost = lost;
       throw error;
     }
   }
@@ -111,8 +108,7 @@ export class AcmeClient {
     }
     // Edges that register concurrently converge on one account, so it is read for every order.
     const stored = await accounts.getAccount(directoryUrl);
-    if (stored?.url && stored.url !== this.#lostAccountUrl)
-      return { key: stored.key, url: stored.url };
+    if (stored?.url && stored.url !== this.#lost?.url) return { key: stored.key, url: stored.url };
     if (meta.externalAccountRequired && binding === undefined) {
       throw new AcmeError(
         "ca",
@@ -120,9 +116,11 @@ export class AcmeClient {
         "the CA requires external account binding; set acme.eab",
       );
     }
-    const key = stored?.url === null ? stored.key : generateKey();
+    // If the account only seemed to be missing, registering its key again returns it.
+    const canReuseKey = stored !== null && (stored.url === null || !this.#lost?.isDeactivated);
+    const key = canReuseKey ? stored.key : generateKey();
     // Store the key first. A binding may be valid only once, and the CA's response can get lost.
-    await accounts.putAccount(directoryUrl, { key, url: null });
+    if (!canReuseKey) await accounts.putAccount(directoryUrl, { key, url: null });
     const { location } = await this.#post(
       key,
       { jwk: publicJwk(key), url },
@@ -134,13 +132,20 @@ export class AcmeClient {
     );
     if (location === undefined) throw unavailable("the CA did not return the URL of the account");
     await accounts.putAccount(directoryUrl, { key, url: location });
-    this.#lostAccountUrl = null;
+    this.#lost = null;
     return { key, url: location };
   }
 
   async #getDirectory(): Promise<Directory> {
     if (this.#directory !== null && Date.now() < this.#directory.untilMs)
       return this.#directory.value;
+    this.#fetchingDirectory ??= this.#fetchDirectory().finally(
+      () => (this.#fetchingDirectory = null),
+    );
+    return await this.#fetchingDirectory;
+  }
+
+  async #fetchDirectory(): Promise<Directory> {
     const response = await send(this.options, "GET", this.options.directoryUrl);
     const value = readJson(response, directorySchema, "directory");
     this.#directory = { value, untilMs: Date.now() + DIRECTORY_CACHE_MS };
@@ -152,9 +157,9 @@ export class AcmeClient {
     header: { url: string; kid?: string; jwk?: object },
     payload: object | null,
   ): Promise<CaResponse> {
-    let nonce = this.#nonces.pop();
+    let nonce: string | undefined;
     for (let attempt = 1; ; attempt += 1) {
-      nonce ??= await this.#newNonce();
+      nonce ??= await this.#nonces.take();
       const response = await send(
         this.options,
         "POST",
@@ -164,7 +169,7 @@ export class AcmeClient {
       const error = errorOf(response);
       ({ nonce } = response);
       if (error?.failure.cause === "badNonce" && attempt < NONCE_ATTEMPTS_MAX) continue;
-      if (nonce !== undefined && this.#nonces.push(nonce) > NONCES_MAX) this.#nonces.shift();
+      if (nonce !== undefined) this.#nonces.add(nonce);
       if (error !== null) throw error;
       return response;
     }
@@ -177,24 +182,17 @@ export class AcmeClient {
   }
 }
 
-function isAccountLost({ failure: { cause, reason } }: AcmeError): boolean {
-  return (
-    cause === "accountDoesNotExist" ||
-    (cause === "unauthorized" && /account.*deactivated/i.test(reason))
-  );
-}
-
 const directorySchema = z.object({
   newNonce: z.string(),
   newAccount: z.string(),
   newOrder: z.string(),
-  renewalInfo: z.string().optional(),
+  renewalInfo: z.string().min(1).optional().catch(undefined),
   meta: z
     .object({
-      externalAccountRequired: z.boolean().default(false),
-      profiles: z.record(z.string(), z.unknown()).default({}),
+      externalAccountRequired: z.boolean().catch(false),
+      profiles: z.record(z.string(), z.unknown()).catch({}),
     })
-    .prefault({}),
+    .catch({ externalAccountRequired: false, profiles: {} }),
 });
 type Directory = z.infer<typeof directorySchema>;
 
@@ -205,4 +203,3 @@ const renewalSchema = z.object({
 
 const DIRECTORY_CACHE_MS = 3_600_000;
 const NONCE_ATTEMPTS_MAX = 10;
-const NONCES_MAX = 32;

@@ -2,7 +2,7 @@
  * Runs the order schedule on an edge's replica thread. It feeds the schedule with the database's
  * rows and the list of edges, and carries out its tasks.
  */
-import { randomInt } from "node:crypto";
+import { randomInt, randomUUID } from "node:crypto";
 import { setMaxListeners } from "node:events";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
@@ -55,6 +55,7 @@ export class AcmeDriver {
   #presentEdges = "";
   #scan: AsyncGenerator<string[]> | null = null;
   #scanAtMs = 0;
+  #metricsAtMs = 0;
   #ordersFromMs = Infinity;
   #timer: NodeJS.Timeout | undefined;
 
@@ -70,6 +71,7 @@ export class AcmeDriver {
       retryMs: config.retry_ms,
       takeoverMs: config.takeover_ms,
       ordersMax: config.orders_max,
+      appOrdersMax: config.app_orders_max,
       prng: createPrng(randomInt(2 ** 32)),
     });
     const askEdges = (question: Question): Promise<string | null> => {
@@ -95,7 +97,9 @@ export class AcmeDriver {
         return isEdge;
       },
       answer: (question) => {
-        if (question.kind !== "is-handling") return this.#challenges.answer(question);
+        const { kind, app = "", token } = question;
+        if (kind === "budget") return String(this.#schedule.grantOrder(app, token, Date.now()));
+        if (kind !== "is-handling") return this.#challenges.answer(question);
         return this.#schedule.isHandling(question.hostname, Date.now()) ? "yes" : null;
       },
     });
@@ -210,9 +214,18 @@ export class AcmeDriver {
     await this.#read(names);
     if (this.#stopping.signal.aborted) return;
     for (const task of this.#schedule.poll(Date.now())) void this.#run(task);
+    this.#updateMetrics();
     for (const [key, write] of this.#writes) {
       await write();
       this.#writes.delete(key);
+    }
+  }
+
+  #updateMetrics(): void {
+    if (Date.now() < this.#metricsAtMs) return;
+    this.#metricsAtMs = Date.now() + METRICS_MS;
+    for (const [cause, count] of Object.entries(this.#schedule.countFailing())) {
+      this.#options.metrics.gauge("patina_acme_failing_hostnames", { cause }).set(count);
     }
   }
 
@@ -236,6 +249,16 @@ export class AcmeDriver {
           token: "",
         });
         return schedule.edgesAnswered(hostname, answer !== null, Date.now());
+      }
+      case "request-budget": {
+        const { app, keeper } = task;
+        const question = { kind: "budget", hostname: "", token: randomUUID(), app } as const;
+        const answer = (await this.#link.ask([keeper], question)) ?? "";
+        return schedule.budgetAnswered(
+          app,
+          /^\d+$/.test(answer) ? Number(answer) : null,
+          Date.now(),
+        );
       }
       case "check-dns": {
         // A name that cannot be ordered gets that as its status, and not a DNS problem.
@@ -271,6 +294,7 @@ export class AcmeDriver {
 const EDGE_ACTORS = "SELECT actor_id FROM patina_nodes WHERE kind = 'edge'";
 const TICK_MS = 250;
 const FAILED_TICK_MS = 5_000;
+const METRICS_MS = 2_000;
 const SETTLE_MS = 2_000;
 /** Time between complete scans, which notice uploaded certificates that are about to expire. */
 const SCAN_MS = 3_600_000;

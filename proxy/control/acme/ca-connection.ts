@@ -1,10 +1,9 @@
-/** Sends HTTP requests to a CA, with limits on time and size, and turns failures into `AcmeError`. */
+/** Sends HTTP requests to a CA, with limits on time and size. */
 import type { IncomingMessage } from "node:http";
 import { request as httpsRequest } from "node:https";
-import { z } from "zod";
 import { errorText } from "#base/errors.ts";
 import { http } from "#base/node-http.ts";
-import { AcmeError, unavailable } from "./acme-error.ts";
+import { unavailable } from "./acme-error.ts";
 
 export interface CaResponse {
   readonly status: number;
@@ -23,13 +22,7 @@ export interface CaConnectionOptions {
   readonly signal: AbortSignal;
 }
 
-/** A problem document (RFC 8555 section 6.7). */
-export const problemSchema = z.object({
-  type: z.string().transform((type) => type.replace("urn:ietf:params:acme:error:", "")),
-  detail: z.string().default(""),
-});
-
-/** Returns the response, whatever its status. Redirects are not followed. */
+/** Returns the response, whatever its status. Redirects are not followed. Throws `AcmeError`. */
 export async function send(
   options: CaConnectionOptions,
   method: "GET" | "HEAD" | "POST",
@@ -57,10 +50,11 @@ export async function send(
         .on("error", reject)
         .end(body && JSON.stringify(body));
     });
+    const { location } = response.headers;
     return {
       status: response.statusCode ?? 0,
       body: await readBody(response),
-      location: response.headers.location,
+      location: location && absolute(location, target),
       nonce: response.headersDistinct["replay-nonce"]?.[0],
       retryAfterMs: readRetryAfter(response.headers["retry-after"], Date.now()),
     };
@@ -70,39 +64,17 @@ export async function send(
   }
 }
 
-/** Returns the error that a response reports, or null if it was successful. */
-export function errorOf({ status, body, retryAfterMs }: CaResponse): AcmeError | null {
-  if (status >= 200 && status < 300) return null;
-  const problem = problemSchema.safeParse(parseJson(body)).data;
-  const reason = problem
-    ? `${problem.type}: ${problem.detail}`
-    : `the CA responded with status ${status}`;
-  const isLimited = status === 429 || problem?.type === "rateLimited";
-  const cause = isLimited ? "rateLimited" : problem && status < 500 ? problem.type : "unavailable";
-  // ACME has one problem type for all limits, so only the text shows that one covers the account.
-  const isGeneral =
-    (status === 503 && retryAfterMs > 0) ||
-    (isLimited && (!problem || ACCOUNT_LIMIT.test(problem.detail)));
-  return new AcmeError(isGeneral ? "ca" : "hostname-at-ca", cause, reason, retryAfterMs);
-}
-
-/** Returns the validated JSON body of a successful response. */
-export function readJson<Value>(
-  response: CaResponse,
-  schema: z.ZodType<Value>,
-  what: string,
-): Value {
-  const error = errorOf(response);
-  if (error !== null) throw error;
-  const parsed = schema.safeParse(parseJson(response.body));
-  if (!parsed.success) throw unavailable(`the CA's response is not an ACME ${what}`);
-  return parsed.data;
-}
-
 /** Returns the wait in milliseconds for a number of seconds or an HTTP date, and otherwise 0. */
 export function readRetryAfter(value = "", nowMs: number): number {
-  const waitMs = /^\d+$/.test(value) ? Number(value) * 1_000 : Date.parse(value) - nowMs;
+  const waitMs = /^\d+(?:\.\d+)?$/.test(value)
+    ? Math.ceil(Number(value) * 1_000)
+    : Date.parse(value) - nowMs;
   return waitMs > 0 ? Math.min(waitMs, RETRY_AFTER_MAX_MS) : 0;
+}
+
+/** An absolute URL stays as it is, because the CA compares an account's URL as a string. */
+function absolute(location: string, base: URL): string | undefined {
+  return URL.canParse(location) ? location : URL.parse(location, base.href)?.href;
 }
 
 async function readBody(response: IncomingMessage): Promise<string> {
@@ -123,7 +95,6 @@ export function parseJson(text: string): unknown {
   }
 }
 
-const ACCOUNT_LIMIT = /too many (?:new orders|requests)/i;
 const BODY_LENGTH_MAX = 262_144;
 /** One week, which is the longest period of Let's Encrypt's limits. */
 const RETRY_AFTER_MAX_MS = 7 * 86_400_000;

@@ -5,8 +5,16 @@ import type { AcmeConfig } from "../../config/acme-section.ts";
 import { AcmeError } from "./acme-error.ts";
 import type { Question } from "./edge-link.ts";
 import { sha256 } from "./jws.ts";
-import type { Challenge } from "./order.ts";
 import { createChallengeCertificate, type KeyedChain } from "./x509.ts";
+
+export type ChallengeType = "http-01" | "tls-alpn-01" | "dns-01";
+
+export interface Challenge {
+  readonly type: ChallengeType;
+  readonly hostname: string;
+  readonly token: string;
+  readonly keyAuthorization: string;
+}
 
 export interface ChallengesOptions {
   readonly config: Pick<AcmeConfig, "dns_command" | "timeout_ms">;
@@ -19,28 +27,54 @@ export interface ChallengesOptions {
 export class Challenges {
   readonly #options: ChallengesOptions;
   readonly #pending = new Map<string, Challenge>();
+  /** Timers that withdraw the challenges of interrupted orders, by hostname. */
+  readonly #timers = new Map<string, NodeJS.Timeout>();
 
   constructor(options: ChallengesOptions) {
     this.#options = options;
+    options.signal.addEventListener("abort", () => {
+      for (const hostname of this.#timers.keys()) void this.withdraw(hostname);
+    });
   }
 
-  /** Makes a challenge's response available while `validate` runs. */
+  /**
+   * Makes a challenge's response available while `validate` runs. If an outage interrupts `validate`,
+   * the CA may still be validating, so the response stays until the order resumes or a timeout passes.
+   */
   async present(challenge: Challenge, validate: () => Promise<void>): Promise<void> {
-    const isDns = challenge.type === "dns-01";
-    this.#pending.set(challenge.hostname, challenge);
+    const { config, signal } = this.#options;
+    const { type, hostname, keyAuthorization } = challenge;
+    const before = this.#pending.get(hostname);
+    const isPresent = before?.type === type && before.keyAuthorization === keyAuthorization;
+    if (isPresent) this.#stopTimer(hostname);
+    else await this.withdraw(hostname);
+    this.#pending.set(hostname, challenge);
     try {
-      if (isDns && !(await this.#runHook("present", challenge))) {
-        throw new AcmeError(
-          "hostname",
-          "dns-command",
-          "the platform could not create the TXT record",
-        );
+      if (type === "dns-01" && !isPresent && !(await this.#runHook("present", challenge))) {
+        const reason = "the platform could not create the TXT record";
+        throw new AcmeError("hostname", "dns-command", reason);
       }
       await validate();
-    } finally {
-      this.#pending.delete(challenge.hostname);
-      if (isDns) await this.#runHook("cleanup", challenge);
+    } catch (error) {
+      // The issuer withdraws the challenge earlier if it does not retain the order.
+      if (error instanceof AcmeError && error.failure.scope !== "hostname" && !signal.aborted) {
+        const withdraw = (): void => void this.withdraw(hostname);
+        this.#timers.set(
+          hostname,
+          setTimeout(withdraw, LINGER_TIMEOUTS * config.timeout_ms).unref(),
+        );
+      } else await this.withdraw(hostname);
+      throw error;
     }
+    await this.withdraw(hostname);
+  }
+
+  /** Withdraws the challenge of an order that will not be resumed, or that needs it no longer. */
+  async withdraw(hostname: string): Promise<void> {
+    const challenge = this.#pending.get(hostname);
+    this.#stopTimer(hostname);
+    this.#pending.delete(hostname);
+    if (challenge?.type === "dns-01") await this.#runHook("cleanup", challenge);
   }
 
   /** Returns the key authorization if this edge has the challenge that a question is about. */
@@ -57,6 +91,11 @@ export class Challenges {
   async alpnCertificate(hostname: string): Promise<KeyedChain | null> {
     const found = await this.#find({ kind: "tls-alpn-01", hostname, token: "" });
     return found === null ? null : await createChallengeCertificate(hostname, sha256(found));
+  }
+
+  #stopTimer(hostname: string): void {
+    clearTimeout(this.#timers.get(hostname));
+    this.#timers.delete(hostname);
   }
 
   async #find(question: Question): Promise<string | null> {
@@ -89,3 +128,5 @@ export class Challenges {
 
 /** Time allowed for the command, in multiples of `acme.timeout_ms`. */
 const HOOK_TIMEOUTS = 10;
+/** Time for which an interrupted challenge stays, in the same unit. It exceeds the wait between retries. */
+const LINGER_TIMEOUTS = 20;

@@ -82,9 +82,11 @@ interface PendingQuestion {
 }
 
 const questionSchema = z.object({
-  kind: z.enum(["ping", "is-handling", "http-01", "tls-alpn-01"]),
+  kind: z.enum(["ping", "is-handling", "budget", "http-01", "tls-alpn-01"]),
   hostname: z.string().regex(/^[\w.*-]{0,255}$/),
   token: z.string().regex(/^[\w-]{0,256}$/),
+  /** For `budget`, the app that needs an order. The token then identifies the request. */
+  app: z.string().max(255).optional(),
 });
 
 const messageSchema = z.union([

@@ -18,7 +18,7 @@ import type {
 /** Milliseconds in a minute, an hour and a day. */
 export const [MINUTE, HOUR, DAY] = [60_000, 3_600_000, 86_400_000];
 
-type Field = Exclude<keyof HostnameFacts, "hostname">;
+type Field = Exclude<keyof HostnameFacts, "hostname" | "app">;
 export type SimOrder = OrderTask & { readonly edge: string; readonly atMs: number };
 
 interface Write {
@@ -49,7 +49,11 @@ export class Fleet {
   respond: (order: SimOrder) => OrderResult = () => ({ kind: "issued" });
   durationMs: (order: SimOrder) => number = () => 5_000;
   pointsHere: (hostname: string) => boolean = () => true;
+  dnsMs: (hostname: string) => number = () => 50;
   renewalInfo: () => RenewalInfo | null = () => null;
+  appOf: (hostname: string) => string = (hostname) => hostname;
+  /** False simulates keepers of a version that does not respond to budget requests. */
+  grantsOrders = true;
   lifetimeMs = 90 * DAY;
   /** Time between polls. Long simulations raise it. */
   tickMs = 1_000;
@@ -97,6 +101,7 @@ export class Fleet {
       retryMs: MINUTE,
       takeoverMs: 20_000,
       ordersMax: 16,
+      appOrdersMax: 100,
       prng: this.prng,
     };
     const schedule = new OrderSchedule({ self: edge.id, ...options });
@@ -131,6 +136,7 @@ export class Fleet {
     const read = (field: Field) => edge.rows.get(`${field} ${hostname}`)?.value ?? null;
     return {
       hostname,
+      app: this.appOf(hostname),
       isManaged: read("isManaged") === true,
       certificate: read("certificate"),
       status: read("status"),
@@ -176,11 +182,25 @@ export class Fleet {
         );
         return after(100, () => schedule.edgesAnswered(hostname, isHandled, this.nowMs));
       }
+      case "request-budget": {
+        const keeper = this.edge(task.keeper);
+        const process = this.grantsOrders && reaches(edge, keeper) ? keeper.process : null;
+        // Datagrams are resent, so the keeper can receive a request twice.
+        const id = String((this.#sequence += 1));
+        const [, waitMs = null] = [1, 2].map(() =>
+          process?.schedule.grantOrder(task.app, id, this.nowMs),
+        );
+        return after(waitMs === null ? 2_000 : 100, () =>
+          schedule.budgetAnswered(task.app, waitMs, this.nowMs),
+        );
+      }
       case "check-dns": {
         const problem = this.pointsHere(hostname)
           ? null
           : { cause: "elsewhere", reason: `seen at ${this.nowMs}` };
-        return after(50, () => schedule.dnsChecked(hostname, problem, this.nowMs));
+        return after(this.dnsMs(hostname), () =>
+          schedule.dnsChecked(hostname, problem, this.nowMs),
+        );
       }
       case "order": {
         const order = { ...task, edge: edge.id, atMs: this.nowMs };
@@ -262,6 +282,8 @@ export function failure(order: SimOrder, fields: Partial<OrderFailure> = {}): Or
     cause: "unauthorized",
     reason,
     isRateLimit: false,
+    isOutage: false,
+    order: "spent",
     retryAfterMs: 0,
     ...fields,
   };

@@ -60,6 +60,7 @@ export async function readFacts(
     const acme = record("acme", hostname);
     return {
       hostname,
+      app: values.get(`app ${hostname}`) ?? "",
       isManaged: tls === null ? isDefaultAuto(hostname) : tls === "auto",
       certificate: acme && {
         at: acme.at,

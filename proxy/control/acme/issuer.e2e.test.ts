@@ -1,80 +1,16 @@
 /** Tests orders against Pebble, and against a CA that fails in various ways. */
-import { X509Certificate } from "node:crypto";
 import { Resolver } from "node:dns/promises";
-import { once } from "node:events";
-import { createServer, type ServerResponse } from "node:http";
-import { createServer as createTlsServer, createSecureContext } from "node:tls";
+import type { ServerResponse } from "node:http";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { createLogger } from "#base/logger.ts";
 import { DemoCa } from "../../../bin/demo/demo-ca.ts";
-import { freePorts } from "../../../bin/demo/ports.ts";
 import { needs } from "../../../tests/peer-tests.ts";
-import { memoryCertificateStore } from "../../certificates/store-fixture.ts";
-import { acmeSection } from "../../config/acme-section.ts";
 import { readRetryAfter } from "./ca-connection.ts";
-import { Challenges } from "./challenges.ts";
-import type { OrderTask } from "./core/types.ts";
 import { DnsCheck } from "./dns-check.ts";
-import { Issuer } from "./issuer.ts";
+import { useIssuers } from "./issuer-fixture.ts";
+import { generateKey } from "./jws.ts";
 import { BINDING, type Pebble, startPebble } from "./pebble-fixture.ts";
-import { callbackify } from "node:util";
 
-const ports = { httpPort: 0, tlsPort: 0 };
-/** The challenges that the two servers respond to. */
-let served: Challenges | null = null;
-const httpServer = createServer(({ headers, url = "" }, response) => {
-  const found = served?.httpResponse(
-    headers.host?.split(":")[0] ?? "",
-    url.split("/").at(-1) ?? "",
-  );
-  void Promise.resolve(found).then((text) => response.writeHead(text ? 200 : 404).end(text));
-});
-const tlsServer = createTlsServer(
-  {
-    ALPNProtocols: ["acme-tls/1"],
-    SNICallback: callbackify(async (name: string) => {
-      const found = await served?.alpnCertificate(name);
-      return createSecureContext({ cert: found?.chain, key: found?.key });
-    }),
-  },
-  (socket) => socket.destroy(),
-);
-
-beforeAll(async () => {
-  [ports.httpPort = 0, ports.tlsPort = 0] = await freePorts(2);
-  await once(httpServer.listen(ports.httpPort, "127.0.0.1"), "listening");
-  await once(tlsServer.listen(ports.tlsPort, "127.0.0.1"), "listening");
-});
-afterAll(() => {
-  httpServer.close();
-  tlsServer.close();
-});
-
-function issuerWith(keys: { readonly directory: string } & Record<string, unknown>) {
-  const { store, writes } = memoryCertificateStore();
-  const config = acmeSection.parse({ check_dns: false, ...keys });
-  const logged: string[] = [];
-  const log = createLogger({
-    level: "debug",
-    nowMs: Date.now,
-    write: (line) => void logged.push(line),
-  });
-  const { signal } = new AbortController();
-  served = new Challenges({ config, askEdges: () => Promise.resolve(null), signal, log });
-  const issuer = new Issuer({ config, store, challenges: served, signal, log });
-  const order = (hostname: string, task: Partial<OrderTask> = {}) =>
-    issuer.order({
-      kind: "order",
-      hostname,
-      ca: 0,
-      failedValidations: 0,
-      mayReplace: true,
-      ...task,
-    });
-  const leafOf = async (hostname: string) =>
-    new X509Certificate(Buffer.from((await store.get(hostname)).acme?.leaf ?? "", "base64"));
-  return { issuer, store, writes, logged, order, leafOf };
-}
+const { ports, served, issuerWith } = useIssuers();
 
 describe("with Pebble", needs("pebble"), () => {
   let pebble: Pebble;
@@ -154,7 +90,7 @@ describe("with Pebble", needs("pebble"), () => {
     await order("lost.test");
     const account = await store.getAccount(pebble.config.directory);
     await store.putAccount(pebble.config.directory, {
-      key: account?.key ?? "",
+      key: generateKey(),
       url: `${account?.url}0`,
     });
     expect(await order("lost.test")).toMatchObject({ cause: "accountDoesNotExist" });
@@ -163,7 +99,7 @@ describe("with Pebble", needs("pebble"), () => {
 
   test("a failed validation has the CA's reason without the token, and the retry uses the next type", async () => {
     const { order } = issuerWith({ ...pebble.config, challenges: ["http-01", "dns-01"] });
-    served = null;
+    served.clear();
     const result = await order("wrong.test");
     expect(result).toMatchObject({
       scope: "hostname",
@@ -258,7 +194,7 @@ describe("with a failing CA", () => {
 
   test.each([
     [429, "too many certificates (50) already issued", "hostname-at-ca", true],
-    [429, "too many new orders (300) from this account", "ca", true],
+    [429, "too many new orders (300) from this account", "new-orders", true],
     [503, "down for maintenance", "ca", false],
   ])(
     "status %i with %j blocks the scope %s for the time in Retry-After",

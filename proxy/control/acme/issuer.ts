@@ -6,17 +6,17 @@ import type { Logger } from "#base/logger.ts";
 import type { CertificateStore } from "../../certificates/certificate-store.ts";
 import type { AcmeConfig } from "../../config/acme-section.ts";
 import { AcmeClient } from "./acme-client.ts";
-import { AcmeError, unavailable } from "./acme-error.ts";
-import type { Challenges } from "./challenges.ts";
+import { AcmeError, unusable } from "./acme-error.ts";
+import type { Challenges, ChallengeType } from "./challenges.ts";
 import type { OrderResult, OrderTask, RenewalInfo } from "./core/types.ts";
 import { obstacleOf } from "./hostname-facts.ts";
-import { type ChallengeType, orderCertificate } from "./order.ts";
+import { Order, type OrderRequest } from "./order.ts";
 import { type KeyedChain, renewalIdOf } from "./x509.ts";
 
 export interface IssuerOptions {
   readonly config: AcmeConfig;
   readonly store: CertificateStore;
-  readonly challenges: Pick<Challenges, "present">;
+  readonly challenges: Pick<Challenges, "present" | "withdraw">;
   readonly signal: AbortSignal;
   readonly log: Logger;
 }
@@ -24,6 +24,8 @@ export interface IssuerOptions {
 export class Issuer {
   readonly #options: IssuerOptions;
   readonly #clients: readonly AcmeClient[];
+  /** Orders that a temporary failure has interrupted, by `keyOf`, with the oldest failure first. */
+  readonly #unfinished = new Map<string, Order>();
 
   /** Throws `CERTIFICATE_UNREADABLE` if a `ca_file` cannot be read. */
   constructor(options: IssuerOptions) {
@@ -47,14 +49,20 @@ export class Issuer {
     );
   }
 
-  /** Runs one order, and logs its result. Never rejects. */
+  /** Starts or resumes the order of a hostname, and logs the result. Never rejects. */
   async order(task: OrderTask): Promise<OrderResult> {
-    const { log, signal } = this.#options;
-    const client = this.#clients[task.ca] as AcmeClient;
-    const fields = { hostname: task.hostname, ca: client.options.directoryUrl };
+    const { config, challenges, log, signal } = this.#options;
+    const { hostname, ca } = task;
+    const client = this.#clients[ca] as AcmeClient;
+    const fields = { hostname, ca: client.options.directoryUrl };
+    const previous = this.#unfinished.get(keyOf(ca, hostname));
+    const order = previous?.state === "resumable" ? previous : new Order(client, config.retry_ms);
+    this.#unfinished.delete(keyOf(ca, hostname));
     try {
-      await this.#order(client, task);
-      log.info?.("acme-issued", `obtained a certificate for ${task.hostname}`, fields);
+      const issued = await this.#runWithRetries(order, await this.#requestOf(client, task));
+      await this.#store(hostname, issued, fields.ca);
+      for (const other of this.#clients.keys()) this.#unfinished.delete(keyOf(other, hostname));
+      log.info?.("acme-issued", `obtained a certificate for ${hostname}`, fields);
       return { kind: "issued" };
     } catch (error) {
       // The message of a local failure can contain file paths, which the status must not show.
@@ -64,10 +72,15 @@ export class Issuer {
           : new AcmeError("ca", "internal", "an internal error occurred; see the edge's log");
       if (failure.cause === "alreadyReplaced" && task.mayReplace)
         return { kind: "already-replaced" };
-      if (failure.cause === "unavailable") client.forgetDirectory();
-      const text = `cannot obtain a certificate for ${task.hostname}, and will retry: ${errorText(error)}`;
+      if (failure.cause === "unusable") order.discard();
+      if (failure.isOutage) client.forgetDirectory();
+      if (order.state === "resumable") this.#retain(keyOf(ca, hostname), order);
+      const text = `cannot obtain a certificate for ${hostname}, and will retry: ${errorText(error)}`;
       if (!signal.aborted) log.warn?.("acme-order-failed", text, fields);
-      return failure;
+      return { ...failure, order: order.state };
+    } finally {
+      const isResumable = (other: number) => this.#unfinished.has(keyOf(other, hostname));
+      if (!this.#clients.keys().some(isResumable)) await challenges.withdraw(hostname);
     }
   }
 
@@ -83,10 +96,10 @@ export class Issuer {
     }
   }
 
-  async #order(
+  async #requestOf(
     client: AcmeClient,
     { hostname, failedValidations, mayReplace }: OrderTask,
-  ): Promise<void> {
+  ): Promise<OrderRequest> {
     const { config, challenges } = this.#options;
     const obstacle = obstacleOf(hostname, config);
     if (obstacle !== null) throw new AcmeError("hostname", "unsupported", obstacle);
@@ -95,13 +108,46 @@ export class Issuer {
       : config.challenges;
     const first = failedValidations % types.length;
     const current = mayReplace ? await this.#current(hostname) : null;
-    const issued = await orderCertificate(client, {
+    return {
       hostname,
       challengeTypes: [...types.slice(first), ...types.slice(0, first)],
       replaces: current?.client === client ? current.renewalId : null,
-      present: (challenge, validate) => challenges.present(challenge, validate),
-    });
-    await this.#store(hostname, issued, client.options.directoryUrl);
+      challenges,
+    };
+  }
+
+  /** Retries within seconds, so that a brief failure neither changes the status nor causes a fallback. */
+  async #runWithRetries(order: Order, request: OrderRequest): Promise<KeyedChain> {
+    const { config, signal, log } = this.#options;
+    let deadlineMs: number | undefined;
+    for (let retries = 0; ; retries += 1) {
+      try {
+        return await order.run(request);
+      } catch (error) {
+        if (!(error instanceof AcmeError) || order.state === "spent") throw error;
+        const { isOutage, cause, retryAfterMs } = error.failure;
+        const isBrief = isOutage && !cause.endsWith("timeout");
+        const waitMs = Math.max(retryAfterMs, (config.retry_ms / 60) * 2 ** retries);
+        deadlineMs ??= performance.now() + config.timeout_ms;
+        if (!isBrief || retries === RETRIES_MAX || performance.now() + waitMs > deadlineMs)
+          throw error;
+        const { hostname } = request;
+        log.debug?.(
+          "acme-order-interrupted",
+          `resuming the order of ${hostname}: ${error.message}`,
+          { hostname },
+        );
+        await sleep(waitMs, undefined, { signal });
+      }
+    }
+  }
+
+  #retain(key: string, order: Order): void {
+    this.#unfinished.set(key, order);
+    for (const [oldestKey, oldest] of this.#unfinished) {
+      if (oldest.state === "resumable" && this.#unfinished.size <= UNFINISHED_MAX) break;
+      this.#unfinished.delete(oldestKey);
+    }
   }
 
   /** Stores a certificate. A busy store is retried, because another order counts towards rate limits. */
@@ -114,16 +160,15 @@ export class Issuer {
         return;
       } catch (error) {
         const code = error instanceof PatinaError ? error.code : "";
-        if (code === "CERTIFICATE_INVALID")
-          throw unavailable(`the CA returned an unusable certificate: ${errorText(error)}`);
+        // The certificate becomes usable when this host's clock reaches the CA's.
+        const isEarly = errorText(error).includes("not valid until");
+        if (code === "CERTIFICATE_INVALID" && !isEarly)
+          throw unusable(`the CA returned an unusable certificate: ${errorText(error)}`);
         if (code !== "STORE_BUSY" || attempt === STORE_ATTEMPTS_MAX) {
           const text = `cannot store the new certificate of ${hostname}: ${errorText(error)}`;
           this.#options.log.error("acme-not-stored", text, { hostname });
-          throw new AcmeError(
-            "hostname",
-            "internal",
-            "the platform could not store the certificate",
-          );
+          const reason = "the platform could not store the certificate";
+          throw new AcmeError("hostname", "internal", reason, { isOutage: true });
         }
       }
       await sleep(STORE_RETRY_MS, undefined, { signal });
@@ -140,6 +185,10 @@ export class Issuer {
   }
 }
 
+function keyOf(ca: number, hostname: string): string {
+  return `${ca} ${hostname}`;
+}
+
 function readRoots(path: string): string {
   try {
     return readFileSync(path, "utf8");
@@ -149,5 +198,8 @@ function readRoots(path: string): string {
   }
 }
 
+/** Immediate retries of one attempt. By default, they follow after 1, 2 and 4 seconds. */
+const RETRIES_MAX = 3;
+const UNFINISHED_MAX = 10_000;
 const STORE_ATTEMPTS_MAX = 120;
 const STORE_RETRY_MS = 1_000;

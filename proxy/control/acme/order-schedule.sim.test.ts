@@ -171,7 +171,77 @@ test.each(["ca", "hostname-at-ca"] as const)(
 );
 
 test.each([
+  ["hostname-at-ca", "none"],
+  ["hostname-at-ca", "resumable"],
+  ["hostname-at-ca", "spent"],
+  ["hostname", "resumable"],
+  ["ca", "none"],
+] as const)(
+  "an outage of the scope %s with the order %s is retried every five minutes, also after a restart",
+  (scope, state) => {
+    const fleet = fleetWithShop({ edges: 1 });
+    fleet.respond = (order) => failure(order, { scope, isOutage: true, order: state });
+    fleet.run(2 * HOUR);
+    for (const edge of fleet.edges) fleet.start(edge);
+    fleet.run(HOUR);
+    const times = [...fleet.orders.map(({ atMs }) => atMs), fleet.nowMs];
+    const gaps = times.slice(1).map((atMs, at) => atMs - (times[at] ?? 0));
+    // A gap includes the order itself. The restart can interrupt one wait and start another.
+    expect(gaps.filter((gapMs) => gapMs > 5 * MINUTE + 10_000).length).toBeLessThanOrEqual(1);
+    expect(Math.max(...gaps)).toBeLessThan(10 * MINUTE + 20_000);
+    expect(fleet.orders.at(-1)?.failedValidations).toBe(0);
+  },
+);
+
+test("a long outage does not lengthen the backoff of a later failed validation", () => {
+  const fleet = fleetWithShop({ edges: 1 });
+  fleet.respond = (order) => failure(order, { scope: "hostname-at-ca", isOutage: true });
+  fleet.run(3 * HOUR);
+  const before = fleet.orders.length;
+  fleet.respond = failure;
+  fleet.run(8 * MINUTE);
+  expect(fleet.orders.length - before).toBeGreaterThanOrEqual(2);
+});
+
+test("other edges leave an interrupted order to its edge for 15 minutes, and then take over", () => {
+  const fleet = fleetWithShop();
+  fleet.respond = (order) =>
+    order.edge === fleet.orders[0]?.edge
+      ? failure(order, { scope: "ca", isOutage: true, order: "resumable" })
+      : { kind: "issued" };
+  fleet.run(14 * MINUTE);
+  expect(statesOf(fleet, [SHOP])).toEqual(["failed"]);
+  fleet.run(4 * MINUTE);
+  expect(statesOf(fleet, [SHOP])).toEqual(["active"]);
+});
+
+test.each([
+  ["proceeds", true, "active"],
+  ["is tried once if the CA does not exempt it", false, "rate-limited"],
+])("while the limit on new orders applies, a renewal %s", (_, isExempt, state) => {
+  const fleet = fleetWithShop({ edges: 1 });
+  fleet.run(MINUTE);
+  const limit = {
+    scope: "new-orders",
+    isRateLimit: true,
+    retryAfterMs: HOUR,
+    order: "none",
+  } as const;
+  fleet.respond = (order) =>
+    isExempt && order.hostname === SHOP ? { kind: "issued" } : failure(order, limit);
+  publish(fleet, 1);
+  fleet.run(MINUTE);
+  fleet.set(SHOP, "renewalRequestedAtMs", fleet.nowMs);
+  fleet.run(MINUTE);
+  const later = publish(fleet, 3, "later.test");
+  fleet.run(30 * MINUTE);
+  expect(fleet.orders.map(({ hostname }) => hostname)).toEqual([SHOP, "site-0.test", SHOP]);
+  expect([statesOf(fleet, [SHOP]), statesOf(fleet, later)]).toEqual([[state], ["rate-limited"]]);
+});
+
+test.each([
   ["ca", [0, 1]],
+  ["new-orders", [0, 1]],
   ["hostname-at-ca", [0, 1]],
   ["hostname", [0]],
 ] as const)("after a failure of the scope %s, the CAs %j have been tried", (scope, cas) => {

@@ -21,6 +21,8 @@ export const BINDING = { key_id: "platform", hmac_key: Buffer.alloc(32, 7).toStr
 export interface Pebble {
   /** Keys for the `[acme]` section. */
   readonly config: Readonly<Record<string, unknown>> & { readonly directory: string };
+  /** The certificate and key of Pebble's HTTPS listener, in PEM format. */
+  readonly listener: { readonly cert: string; readonly key: string };
   /** The root of the issued certificates, in PEM format. */
   readonly root: string;
   /** Sends a command, such as `add-a`, to the DNS server. */
@@ -120,6 +122,7 @@ export async function startPebble(ports: { httpPort: number; tlsPort: number }):
       dns_servers: [dns],
       dns_command: [process.execPath, write("hook.mjs", HOOK), `http://${dnsManagement}`],
     },
+    listener: { cert: server.certificatePem, key: server.keyPem },
     root: await call(`https://${management}/roots/0`),
     dns: (command, body) => call(`http://${dnsManagement}/${command}`, body),
     setRenewalWindow(certificate, startMs, endMs) {

@@ -2,7 +2,7 @@
 import { createPrivateKey, createPublicKey, type webcrypto, X509Certificate } from "node:crypto";
 import { errorText } from "#base/errors.ts";
 import { loadX509 } from "../../../replica/driver/certificates/certificates.ts";
-import { unavailable } from "./acme-error.ts";
+import { unavailable, unusable } from "./acme-error.ts";
 import { generateKey } from "./jws.ts";
 
 /** A certificate chain, leaf first, and its PKCS #8 private key, in PEM format. */
@@ -59,6 +59,9 @@ export async function renewalIdOf(leafBase64: string): Promise<string | null> {
 export function checkIssued(hostname: string, { chain, key }: KeyedChain): void {
   let leaf: X509Certificate;
   try {
+    // A download that a proxy has truncated can still contain the first certificate.
+    if (chain.lastIndexOf("-----BEGIN") > chain.lastIndexOf("-----END"))
+      throw new Error("it is incomplete");
     leaf = new X509Certificate(chain);
   } catch (error) {
     throw unavailable(`the CA returned an unreadable certificate: ${errorText(error)}`);
@@ -66,9 +69,9 @@ export function checkIssued(hostname: string, { chain, key }: KeyedChain): void 
   const isOurs =
     leaf.checkPrivateKey(createPrivateKey(key)) &&
     leaf.subjectAltName?.split(", ").includes(`DNS:${hostname}`);
-  if (!isOurs) throw unavailable("the CA returned a certificate for another key or hostname");
+  if (!isOurs) throw unusable("the CA returned a certificate for another key or hostname");
   if (leaf.validToDate.getTime() <= Date.now())
-    throw unavailable("the CA returned an expired certificate");
+    throw unusable("the CA returned an expired certificate");
 }
 
 export function keyPairOf(key: string): webcrypto.CryptoKeyPair {

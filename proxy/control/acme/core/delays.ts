@@ -3,7 +3,7 @@
  * and not on a counter, so another edge can continue the backoff from the time in the status.
  * `retryMs` is `acme.retry_ms`, and the examples assume its default of one minute.
  */
-import type { IssuedCertificate, RenewalInfo } from "./types.ts";
+import type { IssuedCertificate, OrderFailure, RenewalInfo } from "./types.ts";
 
 /**
  * Returns the wait after a failed order: 1, 3, 9 and 27 minutes and so on, up to 12 hours. That
@@ -21,6 +21,11 @@ export function dnsDelayMs(waitingForMs: number, retryMs: number): number {
 /** Returns the pause for a CA that is unavailable, from 10 seconds to 5 minutes. */
 export function outageDelayMs(downForMs: number, retryMs: number): number {
   return clamp(downForMs, retryMs / 6, 5 * retryMs);
+}
+
+/** Returns the wait that the CA has requested. An outage is probed hourly, in case it ends early. */
+export function requestedWaitMs({ retryAfterMs, isOutage }: OrderFailure): number {
+  return isOutage ? Math.min(retryAfterMs, DAY_MS / 24) : retryAfterMs;
 }
 
 /** Returns the time to renew without advice from the CA. Short-lived certificates renew halfway. */

@@ -6,22 +6,37 @@
  * the edges ahead of them, and order only if none of those is handling the hostname. Both sides of
  * a partition may order, and the replicated row then converges on one of the certificates.
  *
- * An attempt consists of that question, a DNS check and the order. Backoff and rate limits are kept
+ * An attempt consists of that question, a DNS check and the order. Apps share the slots for each step
+ * and have a budget of new orders, so one app cannot delay another.
+ * Backoff and rate limits are kept
  * in memory. An edge tracks only the hostnames for which it is a candidate.
  */
 import { assert } from "#base/errors.ts";
 import type { Prng } from "#base/prng.ts";
+import { AppBudgets } from "./app-budgets.ts";
+import { type Block, CaBlocks } from "./ca-blocks.ts";
 import {
   defaultRenewalMs,
   dnsDelayMs,
   orderDelayMs,
   outageDelayMs,
   renewalInfoDelayMs,
+  requestedWaitMs,
   suggestedRenewalMs,
 } from "./delays.ts";
+import { FairSlots } from "./fair-slots.ts";
 import { Rendezvous } from "./rendezvous.ts";
-import { StatusReporter } from "./status-reporter.ts";
+import {
+  createEntry,
+  type Entry,
+  isRenewalRequested,
+  isRunning,
+  newCertificateState,
+  RESUME_RETRIES_MAX,
+  type RunningStep,
+} from "./schedule-entry.ts";
 import type {
+  FailureOrigin,
   HostnameFacts,
   OrderFailure,
   OrderResult,
@@ -38,26 +53,39 @@ export interface OrderScheduleOptions {
   /** How long each candidate waits for the one ahead of it. */
   readonly takeoverMs: number;
   readonly ordersMax: number;
+  /** New orders per app in three hours, or 0 for no limit. */
+  readonly appOrdersMax: number;
   readonly prng: Prng;
 }
 
 export class OrderSchedule {
   readonly #options: OrderScheduleOptions;
   readonly #entries = new Map<string, Entry>();
-  /** The current outage or account-wide rate limit of each CA. */
-  readonly #outages: ((Block & { readonly sinceMs: number }) | undefined)[] = [];
-  readonly #running = { asking: 0, checking: 0, ordering: 0, retrying: 0, fetching: 0 };
+  readonly #cas: readonly CaBlocks[];
+  readonly #slots: Readonly<Record<RunningStep, FairSlots>>;
+  readonly #budgets: AppBudgets;
+  #edgeCount = 1;
   #rendezvous: Rendezvous;
   #tasks: Task[] = [];
 
   constructor(options: OrderScheduleOptions) {
     this.#options = options;
     this.#rendezvous = new Rendezvous([options.self]);
+    this.#cas = Array.from({ length: options.caCount }, () => new CaBlocks(options.retryMs));
+    this.#budgets = new AppBudgets(options.appOrdersMax);
+    this.#slots = {
+      asking: new FairSlots(128),
+      checking: new FairSlots(128),
+      ordering: new FairSlots(options.ordersMax),
+      retrying: new FairSlots(options.ordersMax),
+      fetching: new FairSlots(8),
+    };
   }
 
   /** Sets the other live edges. The caller must then pass every hostname to `update` again. */
   setEdges(others: readonly string[]): void {
     this.#rendezvous = new Rendezvous([this.#options.self, ...others]);
+    this.#edgeCount = others.length + 1;
   }
 
   candidatesFor(hostname: string): string[] {
@@ -73,6 +101,10 @@ export class OrderSchedule {
   isHandling(hostname: string, nowMs: number): boolean {
     const entry = this.#entries.get(hostname);
     if (entry === undefined || !entry.facts.isManaged) return false;
+    // Another edge would need a new order, and possibly a second certificate.
+    const graceMs = RESUME_RETRIES_MAX * this.#options.retryMs;
+    if (entry.interruptedAtMs.some((atMs) => atMs !== undefined && nowMs < atMs + graceMs))
+      return true;
     // Another edge may be able to reach a CA that this one cannot.
     const blocks = this.#blocksOf(entry, nowMs);
     return !blocks.every(
@@ -88,7 +120,7 @@ export class OrderSchedule {
     const known = this.#entries.get(hostname);
     const isRelevant = rank >= 0 && (isManaged || certificate !== null || status !== null);
     if (!isRelevant && !isRunning(known)) return void this.#entries.delete(hostname);
-    const entry = known ?? this.#createEntry(facts, nowMs);
+    const entry = known ?? createEntry(facts, this.#options, nowMs);
     const before = entry.facts;
     this.#entries.set(hostname, entry);
     entry.facts = facts;
@@ -109,11 +141,37 @@ export class OrderSchedule {
 
   /** Returns the work that can start. O(tracked hostnames). */
   poll(nowMs: number): Task[] {
+    this.#budgets.prune(nowMs);
+    const share = new FairSlots(TASKS_PER_POLL_MAX);
     for (const entry of this.#entries.values()) {
-      if (this.#tasks.length >= TASKS_PER_POLL_MAX) break;
-      if (!isRunning(entry)) this.#advance(entry, nowMs);
+      const { app } = entry.facts;
+      if (isRunning(entry) || !share.isAvailable(app)) continue;
+      const before = this.#tasks.length;
+      this.#advance(entry, nowMs);
+      if (this.#tasks.length > before) share.acquire(app);
     }
     return this.#tasks.splice(0);
+  }
+
+  /** Counts the hostnames that this edge has failed to get a certificate for, by where the cause lies. */
+  countFailing(): Record<FailureOrigin, number> {
+    const counts = { platform: 0, hostname: 0, app_limit: 0 };
+    for (const { facts, failureOrigin } of this.#entries.values()) {
+      if (facts.isManaged && failureOrigin !== null) counts[failureOrigin] += 1;
+    }
+    return counts;
+  }
+
+  /** Responds to another edge's request for one order of an app: 0 if granted, otherwise the wait. */
+  grantOrder(app: string, requestId: string, nowMs: number): number {
+    return this.#budgets.respond(app, requestId, nowMs);
+  }
+
+  /** `waitMs` is the keeper's response, or null if it is unreachable or predates budgets. */
+  budgetAnswered(app: string, waitMs: number | null, nowMs: number): void {
+    // Every edge may be in this situation, so each one then allows only its fraction of the limit.
+    const resultMs = waitMs ?? this.#budgets.withdraw(app, this.#edgeCount, nowMs);
+    this.#budgets.finishRequest(app, resultMs, nowMs);
   }
 
   edgesAnswered(hostname: string, isHandled: boolean, nowMs: number): void {
@@ -134,6 +192,7 @@ export class OrderSchedule {
       entry.waitingSinceMs = null;
       return;
     }
+    entry.failureOrigin = entry.facts.certificate === null ? null : "hostname";
     entry.waitingSinceMs ??= nowMs;
     entry.retryAtMs = nowMs + dnsDelayMs(nowMs - entry.waitingSinceMs, this.#options.retryMs);
     this.#report(entry, { state: "waiting-for-dns", reason: problem.reason }, problem.cause);
@@ -145,12 +204,11 @@ export class OrderSchedule {
       this.#entries.get(hostname)?.step === "retrying" ? "retrying" : "ordering",
     );
     const { retryMs, takeoverMs } = this.#options;
-    if (result.kind !== "failed" || result.scope !== "ca") {
-      // An order that was already in progress does not end a wait that the CA has asked for.
-      const outage = this.#outages[ca];
-      if (outage && (outage.failure.retryAfterMs === 0 || outage.untilMs <= nowMs))
-        this.#outages[ca] = undefined;
-    }
+    this.#cas[ca]?.record(result, nowMs);
+    const order = result.kind === "failed" ? result.order : "spent";
+    if (entry.isCharged && order === "none") this.#budgets.addCredit(entry.runningApp, 1, nowMs);
+    entry.interruptedAtMs[ca] =
+      order === "resumable" ? (entry.interruptedAtMs[ca] ?? nowMs) : undefined;
     if (result.kind === "failed") return this.#fail(entry, ca, result, nowMs);
     // The certificate has already been passed to `update`.
     if (entry.facts.certificate?.at !== entry.replacesAt) return;
@@ -167,31 +225,6 @@ export class OrderSchedule {
     if (certificate === null || entry.infoAtMs === 0) return;
     entry.infoAtMs = nowMs + renewalInfoDelayMs(info, this.#options.retryMs);
     if (info !== null) entry.suggestedAtMs = suggestedRenewalMs(certificate, info, entry.position);
-  }
-
-  #createEntry(facts: HostnameFacts, nowMs: number): Entry {
-    const { prng, retryMs } = this.#options;
-    const reporter = new StatusReporter();
-    const entry: Entry = {
-      facts,
-      ahead: null,
-      step: "idle",
-      position: prng.next(),
-      reporter,
-      ...newCertificateState(),
-    };
-    const { status } = facts;
-    if (status?.state === "waiting-for-dns") entry.waitingSinceMs = status.at;
-    if (status?.state === "failed" || status?.state === "rate-limited") {
-      // Continue the backoff, or every restart of an edge would retry all failing hostnames.
-      entry.failingSinceMs = status.at;
-      const delayMs = orderDelayMs(nowMs - status.at, retryMs);
-      const isRequested = (facts.renewalRequestedAtMs ?? 0) > status.at;
-      if (!isRequested)
-        entry.retryAtMs =
-          nowMs + Math.min(delayMs, RESUME_RETRIES_MAX * retryMs) * (0.5 + entry.position / 2);
-    }
-    return entry;
   }
 
   #advance(entry: Entry, nowMs: number): void {
@@ -217,7 +250,9 @@ export class OrderSchedule {
       entry.step = "idle";
       // A hostname that waits for DNS keeps that status, which is the one its owner can act on.
       if (entry.waitingSinceMs === null) this.#reportFailure(entry, (blocks[0] as Block).failure);
-    } else if (entry.step === "ready") this.#order(entry, ca);
+    } else if (needsBudget(entry, ca, nowMs) && this.#budgets.isExhausted(facts.app, nowMs)) {
+      this.#waitForBudget(entry);
+    } else if (entry.step === "ready") this.#order(entry, ca, nowMs);
     else this.#start(entry, "checking", { kind: "check-dns", hostname });
   }
 
@@ -249,47 +284,80 @@ export class OrderSchedule {
     this.#tasks.push({ kind: "remove-certificate", hostname });
   }
 
-  #order(entry: Entry, ca: number): void {
-    const { facts, failedValidations, mayReplace, failingSinceMs } = entry;
-    const { hostname, certificate, status } = facts;
-    const step = failingSinceMs === null ? "ordering" : "retrying";
-    if (!this.#start(entry, step, { kind: "order", hostname, ca, failedValidations, mayReplace }))
-      return;
+  #waitForBudget(entry: Entry): void {
+    entry.step = "idle";
+    // An earlier failure stays in the status. It is more useful, and alternating would write rows.
+    if (entry.waitingSinceMs !== null || entry.failingSinceMs !== null) return;
+    entry.failureOrigin = "app_limit";
+    const reason =
+      `the app has reached the platform's limit of ${this.#options.appOrdersMax} new certificate` +
+      " orders in three hours, so this order is delayed";
+    this.#report(entry, { state: "rate-limited", reason, isTransient: true }, "app-limit");
+  }
+
+  /** Returns whether an app has a credit for one order, and requests one if it has none. */
+  #obtainCredit({ app, hostname }: HostnameFacts, nowMs: number): boolean {
+    const budgets = this.#budgets;
+    if (!budgets.hasCredit(app) && budgets.startRequest(app, nowMs)) {
+      const { self } = this.#options;
+      const [keeper = self] = this.candidatesFor(app);
+      if (keeper === self) budgets.finishRequest(app, budgets.withdraw(app, 1, nowMs), nowMs);
+      else this.#tasks.push({ kind: "request-budget", hostname, app, keeper });
+    }
+    return budgets.hasCredit(app);
+  }
+
+  #order(entry: Entry, ca: number, nowMs: number): void {
+    const { facts, failedValidations, mayReplace, failingSinceMs, outageSinceMs } = entry;
+    const { hostname, app, certificate, status } = facts;
+    // Retries have their own slots, so they delay no first order.
+    const step = (failingSinceMs ?? outageSinceMs) === null ? "ordering" : "retrying";
+    if (!this.#slots[step].isAvailable(app)) return;
+    entry.isCharged = needsBudget(entry, ca, nowMs);
+    if (entry.isCharged && !this.#obtainCredit(facts, nowMs)) return;
+    if (entry.isCharged) this.#budgets.addCredit(app, -1, nowMs);
+    this.#start(entry, step, { kind: "order", hostname, ca, failedValidations, mayReplace });
     entry.replacesAt = certificate?.at;
     const isFirst = status === null || status.state === "waiting-for-dns";
     if (isFirst && certificate === null) this.#report(entry, { state: "ordering", reason: "" }, "");
   }
 
   #fail(entry: Entry, ca: number, failure: OrderFailure, nowMs: number): void {
+    const { scope, cause, isOutage } = failure;
+    entry.failureOrigin = originOf(failure);
+    // A renewal that the limit on new orders has rejected is not exempt, so it must wait by itself.
+    if (scope === "ca" || (scope === "new-orders" && isNewOrder(entry, ca))) return;
+    const backoffMs = this.#backoffMs(entry, failure, nowMs);
+    const untilMs = nowMs + Math.max(requestedWaitMs(failure), backoffMs);
+    // ZeroSSL keeps validating a hostname that it cannot reach, so a timeout also changes the type.
+    const isTimedOut = cause === "validation-timeout" && failure.order === "spent";
+    if (isTimedOut || (scope === "hostname" && !isOutage)) entry.failedValidations += 1;
+    if (scope !== "hostname") return void (entry.blocks[ca] = { failure, untilMs });
+    entry.retryAtMs = untilMs;
+    this.#reportFailure(entry, failure);
+  }
+
+  #backoffMs(entry: Entry, { scope, isOutage, order }: OrderFailure, nowMs: number): number {
     const { retryMs } = this.#options;
-    if (failure.scope === "ca") {
-      const before = this.#outages[ca];
-      const sinceMs = before?.sinceMs ?? nowMs;
-      const untilMs =
-        nowMs + Math.max(failure.retryAfterMs, outageDelayMs(nowMs - sinceMs, retryMs));
-      if (before?.failure.retryAfterMs && before.untilMs > untilMs) return;
-      this.#outages[ca] = { failure, sinceMs, untilMs };
-      return;
+    if (isOutage || scope === "new-orders") {
+      entry.outageSinceMs ??= nowMs;
+      const delayMs = outageDelayMs(nowMs - entry.outageSinceMs, retryMs);
+      // A new order counts towards rate limits, which a resumed one does not.
+      return order === "spent" ? Math.max(delayMs, retryMs) : delayMs;
     }
     entry.failingSinceMs ??= nowMs;
     const { certificate } = entry.facts;
     // A renewal must get several more attempts before the certificate expires.
     const leftMs = certificate === null ? 0 : certificate.notAfterMs - nowMs;
     const mostMs = leftMs > 0 ? Math.max(leftMs / 4, RESUME_RETRIES_MAX * retryMs) : Infinity;
-    const backoffMs = Math.min(orderDelayMs(nowMs - entry.failingSinceMs, retryMs), mostMs);
-    const untilMs = nowMs + Math.max(failure.retryAfterMs, backoffMs);
-    if (failure.scope === "hostname-at-ca") return void (entry.blocks[ca] = { failure, untilMs });
-    entry.failedValidations += 1;
-    entry.retryAtMs = untilMs;
-    this.#reportFailure(entry, failure);
+    return Math.min(orderDelayMs(nowMs - entry.failingSinceMs, retryMs), mostMs);
   }
 
-  /** Returns, for each CA, what currently prevents an order for the hostname, or null. */
+  /** Returns, for each CA, the block that prevents an order for the hostname, or null. */
   #blocksOf(entry: Entry, nowMs: number): (Block | null)[] {
-    return Array.from({ length: this.#options.caCount }, (_, ca) => {
-      return (
-        [entry.blocks[ca], this.#outages[ca]].find((one) => one && one.untilMs > nowMs) ?? null
-      );
+    return this.#cas.map((shared, ca) => {
+      const own = entry.blocks[ca];
+      return own && own.untilMs > nowMs ? own : shared.find(isNewOrder(entry, ca), nowMs);
     });
   }
 
@@ -297,11 +365,10 @@ export class OrderSchedule {
     return (ahead?.length ?? 0) * this.#options.takeoverMs;
   }
 
-  /** Starts a step if it has a free slot. Retries have their own slots, so they delay no first order. */
+  /** Starts a step if the hostname's app can acquire a slot for it. */
   #start(entry: Entry, step: RunningStep, task: Task): boolean {
-    const isOrder = step === "ordering" || step === "retrying";
-    if (this.#running[step] >= (isOrder ? this.#options.ordersMax : SLOTS[step])) return false;
-    this.#running[step] += 1;
+    if (!this.#slots[step].acquire(entry.facts.app)) return false;
+    entry.runningApp = entry.facts.app;
     entry.step = step;
     this.#tasks.push(task);
     return true;
@@ -310,7 +377,7 @@ export class OrderSchedule {
   #finish(hostname: string, step: RunningStep): Entry {
     const entry = this.#entries.get(hostname);
     assert(entry?.step === step, "a result belongs to the step that is running");
-    this.#running[step] -= 1;
+    this.#slots[step].release(entry.runningApp);
     entry.step = "idle";
     // Moving the entry to the end gives the others the next free slots.
     this.#entries.delete(hostname);
@@ -318,8 +385,16 @@ export class OrderSchedule {
     return entry;
   }
 
-  #reportFailure(entry: Entry, { isRateLimit, reason, cause }: OrderFailure): void {
-    this.#report(entry, { state: isRateLimit ? "rate-limited" : "failed", reason }, cause);
+  #reportFailure(entry: Entry, failure: OrderFailure): void {
+    const { isRateLimit, reason, cause } = failure;
+    entry.failureOrigin = originOf(failure);
+    const isTransient =
+      failure.isOutage || failure.scope === "ca" || failure.scope === "new-orders";
+    this.#report(
+      entry,
+      { state: isRateLimit ? "rate-limited" : "failed", reason, isTransient },
+      cause,
+    );
   }
 
   #report({ facts, reporter }: Entry, status: Status | null, cause: string): void {
@@ -329,67 +404,24 @@ export class OrderSchedule {
   }
 }
 
-type RunningStep = "asking" | "checking" | "ordering" | "retrying" | "fetching";
-
-interface Block {
-  readonly failure: OrderFailure;
-  readonly untilMs: number;
+/** Returns whether a CA's limit on new orders applies. Let's Encrypt exempts renewals from it. */
+function isNewOrder({ facts, interruptedAtMs }: Entry, ca: number): boolean {
+  return facts.certificate === null && interruptedAtMs[ca] === undefined;
 }
 
-interface Entry extends CertificateState {
-  facts: HostnameFacts;
-  /** The candidates that rank above this edge, or null if it is not a candidate. */
-  ahead: readonly string[] | null;
-  /** `unclaimed` follows the question to other edges, and `ready` follows the DNS check. */
-  step: RunningStep | "idle" | "unclaimed" | "ready";
-  /** A random number from 0 to 1, which spreads out the renewals and retries of hostnames. */
-  readonly position: number;
-  readonly reporter: StatusReporter;
-  /** The `at` of the certificate that was current when the last order started. */
-  replacesAt?: number | undefined;
+/** Returns whether an attempt counts towards the app's budget. A timely renewal never does. */
+function needsBudget({ facts, interruptedAtMs }: Entry, ca: number, nowMs: number): boolean {
+  return (facts.certificate?.notAfterMs ?? 0) <= nowMs && interruptedAtMs[ca] === undefined;
 }
 
-/** State that starts over with each new certificate. */
-interface CertificateState {
-  retryAtMs: number;
-  askAtMs: number | null;
-  waitingSinceMs: number | null;
-  failingSinceMs: number | null;
-  failedValidations: number;
-  /** The last failure at each CA that concerns only this hostname. */
-  blocks: (Block | undefined)[];
-  mayReplace: boolean;
-  infoAtMs: number;
-  suggestedAtMs: number | null;
+function originOf({ scope, cause, isOutage }: OrderFailure): FailureOrigin {
+  const isShared = scope === "ca" || scope === "new-orders";
+  // A hostname that the CA cannot reach can also cause a timeout.
+  const isOurs = cause === "dns-command" || (isOutage && cause !== "validation-timeout");
+  return isShared || isOurs ? "platform" : "hostname";
 }
 
-function newCertificateState(): CertificateState {
-  return {
-    retryAtMs: 0,
-    askAtMs: null,
-    waitingSinceMs: null,
-    failingSinceMs: null,
-    failedValidations: 0,
-    blocks: [],
-    mayReplace: true,
-    infoAtMs: 0,
-    suggestedAtMs: null,
-  };
-}
-
-function isRunning(entry: Entry | undefined): boolean {
-  const step = entry?.step ?? "idle";
-  return step !== "idle" && step !== "unclaimed" && step !== "ready";
-}
-
-function isRenewalRequested({ renewalRequestedAtMs, certificate }: HostnameFacts): boolean {
-  return renewalRequestedAtMs !== null && renewalRequestedAtMs > (certificate?.at ?? 0);
-}
-
-const SLOTS = { asking: 64, checking: 64, fetching: 4 };
-/** Spreads out the status writes when many hostnames are affected at the same time. */
-const TASKS_PER_POLL_MAX = 100;
+/** Spreads out the status writes when many hostnames are affected at the same time. One app has half. */
+const TASKS_PER_POLL_MAX = 200;
 /** Minimum age of a certificate before it is renewed, in multiples of `retryMs`. */
 const RENEWAL_GAP_RETRIES = 10;
-/** Longest wait for a failing hostname that this edge has just taken on, in multiples of `retryMs`. */
-const RESUME_RETRIES_MAX = 15;

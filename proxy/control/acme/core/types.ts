@@ -3,6 +3,8 @@
 export interface Status {
   readonly state: "waiting-for-dns" | "ordering" | "active" | "rate-limited" | "failed";
   readonly reason: string;
+  /** True if the cause is not specific to the hostname, so that an edge that takes over retries soon. */
+  readonly isTransient?: boolean | undefined;
 }
 
 export interface IssuedCertificate {
@@ -15,6 +17,8 @@ export interface IssuedCertificate {
 /** The replicated state of one hostname. */
 export interface HostnameFacts {
   readonly hostname: string;
+  /** The app that the hostname routes to, or an empty string. */
+  readonly app: string;
   /** Whether the hostname is published and needs an automatic certificate. */
   readonly isManaged: boolean;
   readonly certificate: IssuedCertificate | null;
@@ -25,17 +29,24 @@ export interface HostnameFacts {
 export interface OrderFailure {
   readonly kind: "failed";
   /**
-   * `ca`: the CA accepts no orders at all. `hostname-at-ca`: another CA may issue the certificate.
-   * `hostname`: every CA would fail in the same way.
+   * `ca`: the CA accepts no orders at all. `new-orders`: it accepts only renewals. `hostname-at-ca`:
+   * another CA may issue the certificate. `hostname`: every CA would fail in the same way.
    */
-  readonly scope: "ca" | "hostname-at-ca" | "hostname";
+  readonly scope: "ca" | "new-orders" | "hostname-at-ca" | "hostname";
   /** Identifies the kind of failure. Unlike `reason`, it is the same for every retry. */
   readonly cause: string;
   readonly reason: string;
   readonly isRateLimit: boolean;
+  /** True if the CA or the platform has failed, and the hostname's owner has nothing to fix. */
+  readonly isOutage: boolean;
+  /** `none`: the CA has created no order. `resumable`: the next attempt continues it. `spent`: it is lost. */
+  readonly order: "none" | "resumable" | "spent";
   /** The wait that the CA has asked for, or 0. */
   readonly retryAfterMs: number;
 }
+
+/** Where the cause of a failure lies. `platform` includes the CA and the account. */
+export type FailureOrigin = "platform" | "hostname" | "app_limit";
 
 export type OrderResult =
   | OrderFailure
@@ -63,10 +74,16 @@ export interface OrderTask {
   readonly mayReplace: boolean;
 }
 
-/** Work for the driver. It reports the result of each of the first four kinds exactly once. */
+/** Work for the driver. It reports the result of each of the first five kinds exactly once. */
 export type Task =
   | OrderTask
   | { readonly kind: "ask-edges"; readonly hostname: string; readonly edges: readonly string[] }
+  | {
+      readonly kind: "request-budget";
+      readonly hostname: string;
+      readonly app: string;
+      readonly keeper: string;
+    }
   | { readonly kind: "check-dns"; readonly hostname: string }
   | { readonly kind: "fetch-renewal-info"; readonly hostname: string }
   | { readonly kind: "set-status"; readonly hostname: string; readonly status: Status | null }

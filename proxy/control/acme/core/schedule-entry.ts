@@ -1,0 +1,101 @@
+/** The state that the order schedule has for one hostname. */
+import type { Prng } from "#base/prng.ts";
+import type { Block } from "./ca-blocks.ts";
+import { orderDelayMs, outageDelayMs } from "./delays.ts";
+import { StatusReporter } from "./status-reporter.ts";
+import type { FailureOrigin, HostnameFacts } from "./types.ts";
+
+export type RunningStep = "asking" | "checking" | "ordering" | "retrying" | "fetching";
+
+export interface Entry extends CertificateState {
+  facts: HostnameFacts;
+  /** The candidates that rank above this edge, or null if it is not a candidate. */
+  ahead: readonly string[] | null;
+  /** `unclaimed` follows the question to other edges, and `ready` follows the DNS check. */
+  step: RunningStep | "idle" | "unclaimed" | "ready";
+  /** The app whose slot the running step uses. The hostname can move to another app meanwhile. */
+  runningApp: string;
+  /** Whether the running order has spent a credit of that app. */
+  isCharged: boolean;
+  /** A random number from 0 to 1, which spreads out the renewals and retries of hostnames. */
+  readonly position: number;
+  readonly reporter: StatusReporter;
+  /** The `at` of the certificate that was current when the last order started. */
+  replacesAt?: number | undefined;
+}
+
+/** State that starts over with each new certificate. */
+interface CertificateState {
+  retryAtMs: number;
+  askAtMs: number | null;
+  waitingSinceMs: number | null;
+  /** Time of the first failure that was not an outage. */
+  failingSinceMs: number | null;
+  outageSinceMs: number | null;
+  failureOrigin: FailureOrigin | null;
+  failedValidations: number;
+  /** The last failure at each CA that concerns only this hostname. */
+  blocks: (Block | undefined)[];
+  /** For each CA that has a resumable order, the time of that order's first failure. */
+  interruptedAtMs: (number | undefined)[];
+  mayReplace: boolean;
+  infoAtMs: number;
+  suggestedAtMs: number | null;
+}
+
+/** Longest wait for a failing hostname that this edge has just taken on, in multiples of `retryMs`. */
+export const RESUME_RETRIES_MAX = 15;
+
+export function createEntry(
+  facts: HostnameFacts,
+  { prng, retryMs }: { readonly prng: Prng; readonly retryMs: number },
+  nowMs: number,
+): Entry {
+  const entry: Entry = {
+    facts,
+    ahead: null,
+    step: "idle",
+    runningApp: "",
+    isCharged: false,
+    position: prng.next(),
+    reporter: new StatusReporter(),
+    ...newCertificateState(),
+  };
+  const { status } = facts;
+  if (status?.state === "waiting-for-dns") entry.waitingSinceMs = status.at;
+  if (status?.state !== "failed" && status?.state !== "rate-limited") return entry;
+  // Continue the backoff, or every restart of an edge would retry all failing hostnames.
+  const isTransient = status.isTransient === true;
+  if (!isTransient) entry.failingSinceMs = status.at;
+  const delayMs = (isTransient ? outageDelayMs : orderDelayMs)(nowMs - status.at, retryMs);
+  const waitMs = Math.min(delayMs, RESUME_RETRIES_MAX * retryMs) * (0.5 + entry.position / 2);
+  const isRequested = (facts.renewalRequestedAtMs ?? 0) > status.at;
+  if (!isRequested) entry.retryAtMs = nowMs + waitMs;
+  return entry;
+}
+
+export function newCertificateState(): CertificateState {
+  return {
+    retryAtMs: 0,
+    askAtMs: null,
+    waitingSinceMs: null,
+    failingSinceMs: null,
+    outageSinceMs: null,
+    failureOrigin: null,
+    failedValidations: 0,
+    blocks: [],
+    interruptedAtMs: [],
+    mayReplace: true,
+    infoAtMs: 0,
+    suggestedAtMs: null,
+  };
+}
+
+export function isRunning(entry: Entry | undefined): boolean {
+  const step = entry?.step ?? "idle";
+  return step !== "idle" && step !== "unclaimed" && step !== "ready";
+}
+
+export function isRenewalRequested({ renewalRequestedAtMs, certificate }: HostnameFacts): boolean {
+  return renewalRequestedAtMs !== null && renewalRequestedAtMs > (certificate?.at ?? 0);
+}

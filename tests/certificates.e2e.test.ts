@@ -66,6 +66,13 @@ test("a certificate in a worker host's directory is served in every region", asy
   ).toBeGreaterThan(0);
 });
 
+test("an edge's metrics count the stored certificates, and report their first expiry", async () => {
+  const valid = () => near!.metric('patina_stored_certificates{validity="valid"}');
+  await expect.poll(valid, { timeout: 60_000, interval: 250 }).toBe(1);
+  const expirySecs = await near!.metric("patina_stored_certificate_expiry_seconds");
+  expect(expirySecs).toBeGreaterThan(Date.now() / 1_000);
+});
+
 test("patina certs adds, replaces, lists and removes a certificate, and rejects bad input", async () => {
   const file = join(directory, "a.pem");
   for (const label of ["first", "second"]) {

@@ -266,6 +266,8 @@ const GAUGE_UNITS: readonly string[] = [
   "alerts",
   "connections",
   "machines",
+  "hostnames",
+  "certificates",
   "files",
   "threads",
   "tables",

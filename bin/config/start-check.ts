@@ -6,7 +6,7 @@
 import { accessSync, constants, existsSync, statSync } from "node:fs";
 import { dirname } from "node:path";
 import { errorText, PatinaError, withCode } from "#base/errors.ts";
-import { ExpiryLog } from "#base/expiry-log.ts";
+import { type Expiring, ExpiryLog } from "#base/expiry-log.ts";
 import { splitHostPort } from "#base/host-port.ts";
 import { createLogger, type Logger } from "#base/logger.ts";
 import { isStandardOutput } from "#base/standard-output.ts";
@@ -116,7 +116,7 @@ class StartCheck {
     const { tls } = config.api;
     if (tls === undefined) return;
     await this.#attempt(() => {
-      this.#expires(tls.cert_file, new ApiCertificate(tls, this.#log).expiresAtMs);
+      this.#expires(new ApiCertificate(tls, this.#log).expiry);
     });
   }
 
@@ -150,8 +150,9 @@ class StartCheck {
     }
     for (const files of tls.certificates) {
       await this.#attempt(() => {
-        for (const { expiresAtMs, warnings } of new TlsCertificates([files], "TLSv1.2").all) {
-          this.#expires(files.cert_file, expiresAtMs);
+        for (const { expiresAtMs, lifetimeMs, warnings } of new TlsCertificates([files], "TLSv1.2")
+          .all) {
+          this.#expires({ file: files.cert_file, expiresAtMs, lifetimeMs });
           this.#warnings.push(...warnings.map((warning) => `${files.cert_file}: ${warning}`));
         }
       });
@@ -208,7 +209,7 @@ class StartCheck {
       });
       this.#problems.push(...unusable);
       const expiries = unusable.length > 0 ? [] : expiriesOf(gossip, certificates);
-      for (const { file, expiresAtMs } of expiries) this.#expires(file, expiresAtMs);
+      for (const expiry of expiries) this.#expires(expiry);
     }
     const current = this.#running?.config.gossip;
     if (current?.addr !== gossip.addr || current.standalone) {
@@ -255,11 +256,8 @@ class StartCheck {
     }
   }
 
-  #expires(file: string, expiresAtMs: number): void {
-    new ExpiryLog(this.#log, "the certificate has expired").check(
-      { file, expiresAtMs },
-      Date.now(),
-    );
+  #expires(expiry: Expiring): void {
+    new ExpiryLog(this.#log, "the certificate has expired").check(expiry, Date.now());
   }
 }
 

@@ -195,6 +195,115 @@ tests:
       - { alertname: PatinaCertificateExpiring, eval_time: 5m }
       - { alertname: PatinaCertificateExpiring, eval_time: 7m }
       - { alertname: PatinaCertificateExpiring, eval_time: 20m }
+  - name: PatinaCertificateExpiring does not fire for a new six-day certificate
+    interval: 1m
+    input_series:
+      - series: patina_tls_certificate_expiry_seconds{instance="edge-1:9090",job="patina"}
+        values: 518400x25
+      - series: patina_tls_certificate_renew_by_seconds{instance="edge-1:9090",job="patina"}
+        values: 432000x25
+      - series: patina_api_certificate_expiry_seconds{instance="edge-1:9090",job="patina"}
+        values: 518400x25
+      - series: patina_api_certificate_renew_by_seconds{instance="edge-1:9090",job="patina"}
+        values: 432000x25
+    alert_rule_test:
+      - { alertname: PatinaCertificateExpiring, eval_time: 20m }
+  - name: PatinaCertificateExpiring fires on the last day of a six-day certificate
+    interval: 1m
+    input_series:
+      - series: patina_tls_certificate_expiry_seconds{instance="edge-1:9090",job="patina"}
+        values: 86460x25
+      - series: patina_tls_certificate_renew_by_seconds{instance="edge-1:9090",job="patina"}
+        values: 60x25
+      - series: patina_api_certificate_renew_by_seconds{instance="edge-1:9090",job="patina"}
+        values: 0x25
+    alert_rule_test:
+      - alertname: PatinaCertificateExpiring
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels:
+              { severity: critical, instance: "edge-1:9090", job: "patina", certificate: "tls" }
+            exp_annotations:
+              summary: "The tls certificate on edge-1:9090 expires within a week."
+              runbook_url: docs/operations/runbook.md#patinacertificateexpiring
+
+  - name: PatinaStoredCertificatesExpiring fires
+    interval: 1m
+    input_series:
+      - series: patina_stored_certificates{validity="expiring",instance="edge-1:9090",job="patina"}
+        values: 2x25
+      - series: patina_stored_certificates{validity="expiring",instance="edge-2:9090",job="patina"}
+        values: 2x25
+    alert_rule_test:
+      - alertname: PatinaStoredCertificatesExpiring
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels:
+              { severity: warning, job: "patina", validity: "expiring" }
+            exp_annotations:
+              summary: "The stored certificates of 2 hostnames are expiring."
+              runbook_url: docs/operations/runbook.md#patinastoredcertificatesexpiring
+  - name: PatinaStoredCertificatesExpiring does not fire
+    interval: 1m
+    input_series:
+      - series: patina_stored_certificates{validity="valid",instance="edge-1:9090",job="patina"}
+        values: 9x25
+      - series: patina_stored_certificates{validity="expiring",instance="edge-1:9090",job="patina"}
+        values: 1x10 0x15
+    alert_rule_test:
+      - { alertname: PatinaStoredCertificatesExpiring, eval_time: 20m }
+
+  - name: PatinaAcmeOrdersFailing fires
+    interval: 1m
+    input_series:
+      - series: patina_acme_failing_hostnames{cause="platform",instance="edge-1:9090",job="patina"}
+        values: 0x70
+      - series: patina_global_acme_failing_hostnames{cause="platform",instance="edge-1:9090",job="patina"}
+        values: 3x70
+    alert_rule_test:
+      - alertname: PatinaAcmeOrdersFailing
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels:
+              { severity: warning, job: "patina" }
+            exp_annotations:
+              summary: "Certificate orders keep failing because of the CA, the account or the platform."
+              runbook_url: docs/operations/runbook.md#patinaacmeordersfailing
+  - name: PatinaAcmeOrdersFailing does not fire
+    interval: 1m
+    input_series:
+      - series: patina_acme_failing_hostnames{cause="platform",instance="edge-1:9090",job="patina"}
+        values: 3x45 0x25
+      - series: patina_acme_failing_hostnames{cause="hostname",instance="edge-1:9090",job="patina"}
+        values: 3x70
+    alert_rule_test:
+      - { alertname: PatinaAcmeOrdersFailing, eval_time: 65m }
+
+  - name: PatinaAcmeHostnamesFailing fires
+    interval: 1m
+    input_series:
+      - series: patina_acme_failing_hostnames{cause="hostname",instance="edge-1:9090",job="patina"}
+        values: 1x370
+      - series: patina_global_acme_failing_hostnames{cause="hostname",instance="edge-1:9090",job="patina"}
+        values: 0x370
+    alert_rule_test:
+      - alertname: PatinaAcmeHostnamesFailing
+        eval_time: 365m
+        exp_alerts:
+          - exp_labels:
+              { severity: info, job: "patina", cause: "hostname" }
+            exp_annotations:
+              summary: "Some customers' hostnames get no certificate, with the cause hostname."
+              runbook_url: docs/operations/runbook.md#patinaacmehostnamesfailing
+  - name: PatinaAcmeHostnamesFailing does not fire
+    interval: 1m
+    input_series:
+      - series: patina_acme_failing_hostnames{cause="app_limit",instance="edge-1:9090",job="patina"}
+        values: 200x300 0x70
+      - series: patina_acme_failing_hostnames{cause="platform",instance="edge-1:9090",job="patina"}
+        values: 1x370
+    alert_rule_test:
+      - { alertname: PatinaAcmeHostnamesFailing, eval_time: 365m }
 
   - name: PatinaHighErrorRate fires
     interval: 1m

@@ -59,19 +59,52 @@ groups:
           runbook_url: docs/operations/runbook.md#patinasourceproblems
 
       - alert: PatinaCertificateExpiring
-        # The metrics are 0 on a host that has no such certificate.
+        # The metrics are 0 on a host that has no such certificate. Where a host exports a renewal
+        # deadline, which suits six-day certificates, it replaces the fixed week.
         expr: |
           (
             label_replace(
-              {__name__=~"patina_(gossip|global_gossip|api|tls)_certificate_expiry_seconds"},
-              "certificate", "$1", "__name__", "patina_(.+)_certificate_expiry_seconds"
+              {__name__=~"patina_(api|tls)_certificate_renew_by_seconds"},
+              "certificate", "$1", "__name__", "patina_(.+)_certificate_renew_by_seconds"
             ) > 0
-          ) - time() < 7 * 86400
+            or
+            (
+              label_replace(
+                {__name__=~"patina_(gossip|global_gossip|api|tls)_certificate_expiry_seconds"},
+                "certificate", "$1", "__name__", "patina_(.+)_certificate_expiry_seconds"
+              ) > 0
+            ) - 7 * 86400
+          ) < time()
         for: 15m
         labels: { severity: critical }
         annotations:
           summary: "The {{ $labels.certificate }} certificate on {{ $labels.instance }} expires within a week."
           runbook_url: docs/operations/runbook.md#patinacertificateexpiring
+
+      - alert: PatinaStoredCertificatesExpiring
+        # All edges have the same certificates, so this is one alert for the platform.
+        expr: max by (job, validity) (patina_stored_certificates{validity=~"expiring|expired"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The stored certificates of {{ $value }} hostnames are {{ $labels.validity }}."
+          runbook_url: docs/operations/runbook.md#patinastoredcertificatesexpiring
+
+      - alert: PatinaAcmeOrdersFailing
+        expr: sum by (job) ({__name__=~"patina_(global_)?acme_failing_hostnames", cause="platform"}) > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "Certificate orders keep failing because of the CA, the account or the platform."
+          runbook_url: docs/operations/runbook.md#patinaacmeordersfailing
+
+      - alert: PatinaAcmeHostnamesFailing
+        expr: sum by (job, cause) ({__name__=~"patina_(global_)?acme_failing_hostnames", cause!="platform"}) > 0
+        for: 6h
+        labels: { severity: info }
+        annotations:
+          summary: "Some customers' hostnames get no certificate, with the cause {{ $labels.cause }}."
+          runbook_url: docs/operations/runbook.md#patinaacmehostnamesfailing
 
   - name: patina-traffic
     rules:

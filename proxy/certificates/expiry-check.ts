@@ -1,8 +1,9 @@
 /**
- * Warns about stored certificates that are close to their expiry. The threshold is a share of the
+ * Finds stored certificates that are close to their expiry. The threshold is a share of the
  * lifetime, because lifetimes range from six days to a year.
  */
 import { setTimeout as sleep } from "node:timers/promises";
+import { EXPIRING_SHARE } from "#base/expiry-log.ts";
 import type { Logger } from "#base/logger.ts";
 import type { RecordReader } from "./record-reader.ts";
 import { parseRecord, SOURCES, type StoredCertificate } from "./records.ts";
@@ -17,28 +18,61 @@ export function validityOf(
   return notAfterMs - nowMs < (notAfterMs - notBeforeMs) * EXPIRING_SHARE ? "expiring" : "valid";
 }
 
-/** Logs one line about all hostnames that have only expiring or expired certificates. */
-export async function logExpiringCertificates(reader: RecordReader, log: Logger): Promise<void> {
+export interface ExpirySurvey {
+  /** Number of hostnames, by the validity of their best certificate. */
+  readonly counts: Readonly<Record<Validity, number>>;
+  /** The earliest time at which a hostname has no unexpired certificate, or 0 if there is none. */
+  readonly firstExpiryMs: number;
+  /** Some of the hostnames that have only expiring or expired certificates. */
+  readonly examples: readonly string[];
+}
+
+/** Reads all stored certificates, with pauses in which the thread can serve lookups. */
+export async function surveyExpiry(reader: RecordReader): Promise<ExpirySurvey> {
+  const counts = { valid: 0, expiring: 0, expired: 0 };
   const examples: string[] = [];
-  let count = 0;
+  let firstExpiryMs = Infinity;
   let names = reader.namesAfter("", PAGE_NAMES);
   while (names.length > 0) {
     for (const name of names) {
-      const records = reader.recordsOf(name);
-      const stored = SOURCES.flatMap((source) => parseRecord(source, records.get(source)) ?? []);
-      const isSafe = stored.some((record) => validityOf(record, Date.now()) === "valid");
-      if (stored.length > 0 && !isSafe && ++count <= EXAMPLES_MAX) examples.push(name);
+      const stored = certificatesInUse(reader, name);
+      const validities = stored.map((record) => validityOf(record, Date.now()));
+      const best = BEST_FIRST.find((validity) => validities.includes(validity));
+      if (best === undefined) continue;
+      counts[best] += 1;
+      firstExpiryMs = Math.min(
+        firstExpiryMs,
+        Math.max(...stored.map(({ notAfterMs }) => notAfterMs)),
+      );
+      if (best !== "valid" && examples.length < EXAMPLES_MAX) examples.push(name);
     }
     await sleep(PAUSE_MS);
     names = reader.namesAfter(names.at(-1) ?? "", PAGE_NAMES);
   }
+  return { counts, examples, firstExpiryMs: firstExpiryMs === Infinity ? 0 : firstExpiryMs };
+}
+
+/** Logs one line about all hostnames that have only expiring or expired certificates. */
+export function logExpiringCertificates({ counts, examples }: ExpirySurvey, log: Logger): void {
+  const count = counts.expiring + counts.expired;
   if (count === 0) return;
   const text = `the certificates of ${count} hostnames expire soon or have expired; see patina certs list`;
   log.warn?.("stored-certificates-expire", text, { count, examples: examples.join(", ") });
 }
 
-/** ACME clients renew when a third of the lifetime is left, so a sixth means that renewal is failing. */
-export const EXPIRING_SHARE = 1 / 6;
+/** The ACME certificate of a removed hostname is meant to expire, so it is omitted. */
+function certificatesInUse(reader: RecordReader, name: string): StoredCertificate[] {
+  const records = reader.recordsOf(name);
+  const stored = SOURCES.flatMap((source) => parseRecord(source, records.get(source)) ?? []);
+  const isInUse =
+    stored.length === 0 ||
+    parseRecord("status", records.get("status")) !== null ||
+    parseRecord("uploaded", records.get("uploaded")) !== null ||
+    reader.hasHostname(name);
+  return isInUse ? stored : [];
+}
+
+const BEST_FIRST = ["valid", "expiring", "expired"] as const;
 const EXAMPLES_MAX = 10;
 const PAGE_NAMES = 100;
 const PAUSE_MS = 20;

@@ -16,7 +16,7 @@ import { TlsAcceptor } from "../tls/tls-acceptor.ts";
 import { TlsCertificates } from "../tls/tls-certificates.ts";
 import { CertificateLookup } from "./certificate-lookup.ts";
 import { EdgeKeyFile, generateEdgeKey, readEdgeKeys, writeEdgeKeys } from "./edge-keys.ts";
-import { logExpiringCertificates } from "./expiry-check.ts";
+import { logExpiringCertificates, surveyExpiry } from "./expiry-check.ts";
 import { RecordReader } from "./record-reader.ts";
 import type { CertificateSource } from "./records.ts";
 import { memoryCertificateStore } from "./store-fixture.ts";
@@ -135,10 +135,12 @@ test("the expiry check reports hostnames whose last certificate is in its last s
   await edge.add("short", "short.test", { hours: 6 });
   await edge.add("short", "covered.test", { hours: 6 });
   await edge.add("long", "covered.test", { source: "acme" });
-  await edge.checkExpiry();
-  expect(edge.logged).toEqual([]);
+  await edge.add("short", "unpublished.test", { source: "acme", hours: 5 });
+  const { counts, firstExpiryMs } = await edge.checkExpiry();
+  expect([counts, edge.logged]).toEqual([{ valid: 2, expiring: 0, expired: 0 }, []]);
+  expect(firstExpiryMs).toBe((await edge.store.get("short.test")).uploaded?.notAfterMs);
   skip(5.5 * HOUR_MS);
-  await edge.checkExpiry();
+  expect((await edge.checkExpiry()).counts).toEqual({ valid: 1, expiring: 1, expired: 0 });
   expect(edge.logged.join()).toContain('"count":1,"examples":"short.test"');
 });
 
@@ -232,7 +234,11 @@ async function start(
     lookups,
     changed,
     finishSlowLookup: () => slow.resolve(),
-    checkExpiry: () => logExpiringCertificates(reader, log),
+    checkExpiry: async () => {
+      const survey = await surveyExpiry(reader);
+      logExpiringCertificates(survey, log);
+      return survey;
+    },
     visit: (client: ConnectionOptions) => visit({ port, ...client }),
     served: async (servername: string) => (await visit({ port, servername })).subject,
     /** Stores a certificate whose common name is `label`. */

@@ -261,6 +261,29 @@ export const PROXY_METRICS: readonly MetricDeclaration[] = [
     combine: "max",
   },
   {
+    name: "patina_tls_certificate_renew_by_seconds",
+    help:
+      "Unix time at which the first of the HTTPS listener's certificates has only a week or a sixth" +
+      " of its lifetime left, whichever is shorter, or 0 if there are none.",
+    type: "gauge",
+    combine: "max",
+  },
+  {
+    name: "patina_stored_certificates",
+    help:
+      "Hostnames with an uploaded or ACME certificate, by the validity of their best one." +
+      " `expiring` is the last sixth of its lifetime.",
+    type: "gauge",
+    labels: { validity: ["valid", "expiring", "expired"] },
+  },
+  {
+    name: "patina_stored_certificate_expiry_seconds",
+    help:
+      "Unix time at which the first hostname has no unexpired stored certificate, or 0 if there" +
+      " are none.",
+    type: "gauge",
+  },
+  {
     name: "patina_tls_certificate_lookups_total",
     help: "Lookups of stored certificates that were not in a data plane's cache, by result.",
     type: "counter",

@@ -208,6 +208,7 @@ function observerOf(metrics: MetricWriter, onProgress: () => void): TlsObserver 
   const resumed = metrics.counter("patina_tls_handshakes_total", { kind: "resumed" });
   const failed = metrics.counter("patina_tls_handshakes_total", { kind: "failed" });
   const reloads = metrics.counter("patina_tls_reloads_failed_total");
+  const renewBy = metrics.gauge("patina_tls_certificate_renew_by_seconds");
   const expiry = metrics.gauge("patina_tls_certificate_expiry_seconds");
   return {
     handshakeDone: (isResumed) => {
@@ -219,6 +220,9 @@ function observerOf(metrics: MetricWriter, onProgress: () => void): TlsObserver 
       onProgress();
     },
     reloadFailed: () => reloads.add(),
-    expiryKnown: (expiresAtMs) => expiry.set(Math.floor(expiresAtMs / 1000)),
+    expiryKnown: (expiresAtMs, alertAtMs) => {
+      expiry.set(Math.floor(expiresAtMs / 1000));
+      renewBy.set(Math.floor(alertAtMs / 1000));
+    },
   };
 }

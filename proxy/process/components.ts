@@ -176,7 +176,11 @@ export class Components {
     const { config } = effective;
     const keyFile = config.certificates.edge_key_file;
     if (keyFile === undefined || (config.proxy.tls.addr ?? config.global) === undefined) return;
-    this.#certificates = new CertificateSide({ config, keyFile, logLevel: shared.logLevel }, log);
+    this.#certificates = new CertificateSide(
+      { config, keyFile, logLevel: shared.logLevel },
+      log,
+      shared.metrics.writer(0),
+    );
   }
 
   /** Resolves when the usage that this process has served so far is on disk, or the save has failed. */

@@ -9,7 +9,7 @@
 import { hash, randomBytes } from "node:crypto";
 import { errorText } from "#base/errors.ts";
 import { Repeats } from "#base/repeats.ts";
-import { ExpiryLog } from "#base/expiry-log.ts";
+import { ExpiryLog, mostUrgent, renewByMs } from "#base/expiry-log.ts";
 import type { Logger } from "#base/logger.ts";
 import { LruCache } from "#base/lru-cache.ts";
 import type { CaBundle, ClientTls } from "../sockets/core/client-tls.ts";
@@ -60,8 +60,8 @@ export interface TlsObserver {
   handshakeDone(isResumed: boolean): void;
   handshakeFailed(): void;
   reloadFailed(): void;
-  /** Reports the earliest expiry of any certificate, in Unix milliseconds. */
-  expiryKnown(expiresAtMs: number): void;
+  /** Reports the earliest expiry and the earliest alert time of any certificate, in Unix milliseconds. */
+  expiryKnown(expiresAtMs: number, alertAtMs: number): void;
 }
 
 export interface TlsAcceptorOptions {
@@ -294,11 +294,12 @@ export class TlsAcceptor {
 
   #checkExpiry(): void {
     const { certificates, observer } = this.#options;
-    const first = certificates.firstToExpire;
-    if (first === undefined) return;
-    const { expiresAtMs, files } = first;
-    observer.expiryKnown(expiresAtMs);
-    this.#expiries.check({ file: files.cert_file, expiresAtMs }, Date.now());
+    const { expiries } = certificates;
+    if (expiries.length === 0) return;
+    const firstMs = Math.min(...expiries.map(({ expiresAtMs }) => expiresAtMs));
+    observer.expiryKnown(firstMs, Math.min(...expiries.map(renewByMs)));
+    const urgent = mostUrgent(expiries, Date.now());
+    if (urgent !== undefined) this.#expiries.check(urgent, Date.now());
   }
 }
 

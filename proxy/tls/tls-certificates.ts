@@ -7,6 +7,7 @@
  */
 import { createSecureContext } from "node:tls";
 import { errorText, PatinaError } from "#base/errors.ts";
+import type { Expiring } from "#base/expiry-log.ts";
 import { watchFiles, type FileWatch } from "#base/file-watch.ts";
 import {
   readCertificate,
@@ -86,9 +87,10 @@ export class TlsCertificates {
     return this.#choices.byName.find(name);
   }
 
-  /** The certificate that expires first, or undefined if there is none. */
-  get firstToExpire(): LoadedCertificate | undefined {
-    return this.#loaded.toSorted((one, other) => one.expiresAtMs - other.expiresAtMs)[0];
+  get expiries(): Expiring[] {
+    return this.#loaded.map(({ files, expiresAtMs, lifetimeMs }) => {
+      return { file: files.cert_file, expiresAtMs, lifetimeMs };
+    });
   }
 
   /**

@@ -209,13 +209,19 @@ test("refresh reports a renewal first, and then each broken certificate once", a
   expect(kinds).toEqual(["changed", "failed", "failed", "same", "same"]);
 });
 
-test("a warning is logged for a certificate that expires within 30 days", async () => {
-  const edge = await start({ names: ["a.test"], validityDays: 20 });
+test("a warning is logged for a certificate with 20 of 90 days left, but not for a new six-day one", async () => {
+  const [nowMs, dayMs] = [Date.now(), 86_400_000];
+  const period = { notBeforeMs: nowMs - 70 * dayMs, notAfterMs: nowMs + 20 * dayMs };
+  const old = await makeCustomCertificate({ subject: "CN=old", names: ["old.test"], ...period });
+  const files = certificates.files("old");
+  certificates.replace(files.cert_file, old.pem);
+  certificates.replace(files.key_file, old.keyPem);
+  const edge = await start({ names: ["a.test"], validityDays: 6, pairs: [files] });
   edge.listener.refreshCertificates();
   expect(edge.logged.filter(({ event }) => event === "certificate-expires")).toMatchObject([
     { level: "warn", daysLeft: 19 },
   ]);
-  expect(edge.expiresAtMs() / 86_400_000 - Date.now() / 86_400_000).toBeCloseTo(20, 1);
+  expect(edge.expiresAtMs() / 86_400_000 - Date.now() / 86_400_000).toBeCloseTo(6, 1);
 });
 
 test("a listener does not start if its certificate does not match its key", async () => {

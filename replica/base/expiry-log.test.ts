@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { ExpiryLog } from "./expiry-log.ts";
+import { ExpiryLog, mostUrgent } from "./expiry-log.ts";
 import { createLogger } from "./logger.ts";
 
 const HOUR_MS = 3_600_000;
@@ -29,6 +29,30 @@ test("after reset(), ExpiryLog logs the renewed certificate's expiry immediately
   log.reset();
   log.check({ file: "a.pem", expiresAtMs: 9 * DAY_MS }, 1);
   expect(lines.at(-1)).toMatchObject({ msg: "a.pem expires in 8 days", daysLeft: 8 });
+});
+
+test.each([
+  [6, 36, 24],
+  [45, 270, 168],
+  [365, 720, 168],
+])(
+  "for a lifetime of %i days, ExpiryLog warns %i hours before the expiry and alerts %i hours before",
+  (days, warnHours, alertHours) => {
+    const { log, lines } = open();
+    const firstHours = new Map<string, number>();
+    for (let hours = days * 24; hours > 0; hours -= 1) {
+      log.check({ file: "a.pem", expiresAtMs: 0, lifetimeMs: days * DAY_MS }, -hours * HOUR_MS);
+      firstHours.getOrInsert(lines.at(-1)?.level ?? "none", hours);
+    }
+    expect([firstHours.get("warn"), firstHours.get("error")]).toEqual([warnHours, alertHours]);
+  },
+);
+
+test("mostUrgent prefers an old certificate to a new six-day one that expires earlier", () => {
+  const short = { file: "short.pem", expiresAtMs: 6 * DAY_MS, lifetimeMs: 6 * DAY_MS };
+  const long = { file: "long.pem", expiresAtMs: 20 * DAY_MS, lifetimeMs: 365 * DAY_MS };
+  const files = [0, 5].map((day) => mostUrgent([short, long], day * DAY_MS)?.file);
+  expect([mostUrgent([short], 0), ...files]).toEqual([undefined, "long.pem", "short.pem"]);
 });
 
 interface Line {

@@ -1,7 +1,7 @@
 /**
  * Logs that a certificate is about to expire, starting 30 days ahead and more often as the date
  * approaches. In the last week the level rises from warning to error, so that it triggers an alert
- * before clients are affected.
+ * before clients are affected. Both periods are shorter for a certificate with a short lifetime.
  */
 import type { Logger } from "./logger.ts";
 
@@ -9,6 +9,22 @@ export interface Expiring {
   readonly file: string;
   /** Expiry time in milliseconds since the Unix epoch. */
   readonly expiresAtMs: number;
+  /** Length of the validity period. If absent, the warning periods are not shortened. */
+  readonly lifetimeMs?: number;
+}
+
+/** ACME clients renew when a third of the lifetime is left, so a sixth means that renewal is failing. */
+export const EXPIRING_SHARE = 1 / 6;
+
+/** Returns the time from which a certificate's expiry is an alert: its last week, or its last sixth. */
+export function renewByMs({ expiresAtMs, lifetimeMs = Infinity }: Expiring): number {
+  return expiresAtMs - Math.min(WEEK_MS, lifetimeMs * EXPIRING_SHARE);
+}
+
+/** Returns the certificate that needs attention first, or undefined if none needs a warning yet. */
+export function mostUrgent(all: readonly Expiring[], nowMs: number): Expiring | undefined {
+  const due = all.filter((one) => nowMs >= warnFromMs(one));
+  return due.toSorted((one, other) => renewByMs(one) - renewByMs(other))[0];
 }
 
 /**
@@ -27,15 +43,18 @@ export class ExpiryLog {
   }
 
   /** Logs a message if one is due. `nowMs` is wall-clock time. */
-  check({ file, expiresAtMs }: Expiring, nowMs: number): void {
+  check(expiring: Expiring, nowMs: number): void {
+    if (nowMs < warnFromMs(expiring) || nowMs < this.#nextMs) return;
+    const { file, expiresAtMs } = expiring;
     const leftMs = expiresAtMs - nowMs;
-    if (leftMs > 30 * DAY_MS || nowMs < this.#nextMs) return;
-    this.#nextMs = nowMs + periodMs(leftMs);
+    const alertAtMs = renewByMs(expiring);
+    this.#nextMs = Math.min(nowMs + periodMs(leftMs), nowMs < alertAtMs ? alertAtMs : Infinity);
     const daysLeft = Math.floor(leftMs / DAY_MS);
     const fields = { file, daysLeft };
     if (leftMs <= 0) return this.#log.error("certificate-expired", this.#consequence, fields);
-    const write = leftMs > WEEK_MS ? this.#log.warn : this.#log.error;
-    write?.("certificate-expires", `${file} expires in ${daysLeft} days`, fields);
+    const write = nowMs < alertAtMs ? this.#log.warn : this.#log.error;
+    const left = daysLeft < 2 ? `${Math.floor(leftMs / HOUR_MS)} hours` : `${daysLeft} days`;
+    write?.("certificate-expires", `${file} expires in ${left}`, fields);
   }
 
   /** Clears the rate limit. Call this when the certificate has been renewed. */
@@ -44,10 +63,15 @@ export class ExpiryLog {
   }
 }
 
-function periodMs(leftMs: number): number {
-  if (leftMs > WEEK_MS) return DAY_MS;
-  return leftMs > DAY_MS ? DAY_MS / 4 : DAY_MS / 24;
+function warnFromMs({ expiresAtMs, lifetimeMs = Infinity }: Expiring): number {
+  return expiresAtMs - Math.min(30 * DAY_MS, lifetimeMs / 4);
 }
 
-const DAY_MS = 86_400_000;
+function periodMs(leftMs: number): number {
+  if (leftMs > WEEK_MS) return DAY_MS;
+  return leftMs > DAY_MS ? DAY_MS / 4 : HOUR_MS;
+}
+
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
 const WEEK_MS = 7 * DAY_MS;

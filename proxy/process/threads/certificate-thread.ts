@@ -3,12 +3,11 @@
  * planes, and copies them between the regional and the global cluster.
  */
 import { parentPort, workerData } from "node:worker_threads";
-import { errorText } from "#base/errors.ts";
 import { LogLevelCell } from "#base/logger.ts";
 import { CertificateLookup } from "../../certificates/certificate-lookup.ts";
 import { ClusterRelay } from "../../certificates/cluster-relay.ts";
 import { EdgeKeyFile } from "../../certificates/edge-keys.ts";
-import { logExpiringCertificates } from "../../certificates/expiry-check.ts";
+import { watchExpiry } from "../../certificates/expiry-watch.ts";
 import { RecordReader } from "../../certificates/record-reader.ts";
 import { ThreadBus } from "../../certificates/thread-bus.ts";
 import type { CertificateThreadData } from "../certificate-side.ts";
@@ -16,8 +15,6 @@ import { returnMemoryWhenIdle } from "../idle-memory.ts";
 import { createThreadLog } from "./thread-log.ts";
 
 const REFRESH_MS = 5_000;
-const FIRST_EXPIRY_CHECK_MS = 300_000;
-const EXPIRY_CHECK_MS = 6 * 3_600_000;
 const SWEEP_MS = 600_000;
 const PUBLISH_TIMEOUT_MS = 10_000;
 
@@ -34,7 +31,12 @@ returnMemoryWhenIdle();
 bus.serve("lookup", (name) => lookup.find(name));
 if (global !== null) startRelay(global);
 setInterval(() => edgeKeys.refresh(), REFRESH_MS);
-setTimeout(checkExpiry, FIRST_EXPIRY_CHECK_MS);
+watchExpiry({
+  reader: global ?? regional,
+  bus,
+  log,
+  report: (survey) => parentPort?.postMessage(survey),
+});
 // The only message is the command to stop. In a thread, `exit` ends only that thread.
 parentPort?.once("message", () => {
   for (const reader of readers) reader.close();
@@ -58,12 +60,5 @@ function startRelay(globalReader: RecordReader): void {
   bus.subscribe("changed", (keys) => {
     if (keys === null) sweepSoon.refresh();
     else void relay.compare(keys.map(([name]) => name));
-  });
-}
-
-function checkExpiry(): void {
-  setTimeout(checkExpiry, EXPIRY_CHECK_MS);
-  logExpiringCertificates(global ?? regional, log).catch((error: unknown) => {
-    log.warn?.("certificate-unusable", `cannot check expiry times: ${errorText(error)}`);
   });
 }

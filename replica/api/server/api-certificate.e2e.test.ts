@@ -57,7 +57,9 @@ test("ApiCertificate logs approaching and actual expiry, and its constructor thr
   const log = createLogger({ level: "info", nowMs: () => 0, write });
   const certificate = new ApiCertificate(files, log);
   certificate.refresh(NOW_MS);
-  certificate.refresh(NOW_MS + 60_000);
+  expect(events).toEqual([]);
+  certificate.refresh(NOW_MS + 25 * DAY_MS);
+  certificate.refresh(NOW_MS + 25 * DAY_MS + 60_000);
   certificate.refresh(NOW_MS + 40 * DAY_MS);
   expect(events).toEqual(["certificate-expires", "certificate-expired"]);
   const nowhere = { ...files, cert_file: join(folder, "none.pem") };

@@ -9,7 +9,7 @@ import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { createSecureContext } from "node:tls";
 import { errorText, PatinaError } from "#base/errors.ts";
-import { ExpiryLog } from "#base/expiry-log.ts";
+import { type Expiring, ExpiryLog } from "#base/expiry-log.ts";
 import { watchFiles, type FileWatch } from "#base/file-watch.ts";
 import type { Logger } from "#base/logger.ts";
 
@@ -25,7 +25,7 @@ export class ApiCertificate {
   #pems: { readonly cert: Buffer; readonly key: Buffer };
   readonly #watch: FileWatch;
   readonly #expiries: ExpiryLog;
-  #expiresAtMs: number;
+  #expiry: Expiring;
 
   /** Loads the files. Throws `CERTIFICATE_UNREADABLE` with the certificate's path on failure. */
   constructor(files: ApiCertificateFiles, log: Logger) {
@@ -34,7 +34,7 @@ export class ApiCertificate {
     this.#expiries = new ExpiryLog(log, "API clients reject an expired certificate");
     try {
       this.#watch = watchFiles([files.cert_file, files.key_file], () => this.#reload());
-      [this.#pems, this.#expiresAtMs] = load(files);
+      [this.#pems, this.#expiry] = load(files);
     } catch (error) {
       throw new PatinaError(
         "CERTIFICATE_UNREADABLE",
@@ -51,7 +51,11 @@ export class ApiCertificate {
 
   /** Expiry time of the certificate as a Unix timestamp in milliseconds. */
   get expiresAtMs(): number {
-    return this.#expiresAtMs;
+    return this.#expiry.expiresAtMs;
+  }
+
+  get expiry(): Expiring {
+    return this.#expiry;
   }
 
   /**
@@ -63,22 +67,27 @@ export class ApiCertificate {
     if (result.kind === "failed" && (result.isMissing || !result.isRepeated)) {
       this.#log.warn?.("api-certificate-refused", result.reason);
     }
-    this.#expiries.check({ file: this.#files.cert_file, expiresAtMs: this.#expiresAtMs }, nowMs);
+    this.#expiries.check(this.#expiry, nowMs);
     return result.kind === "changed";
   }
 
   #reload(): void {
-    [this.#pems, this.#expiresAtMs] = load(this.#files);
+    [this.#pems, this.#expiry] = load(this.#files);
     this.#expiries.reset();
     this.#log.info?.("api-certificate-reloaded", this.#files.cert_file);
   }
 }
 
-function load(files: ApiCertificateFiles): [{ cert: Buffer; key: Buffer }, number] {
+function load(files: ApiCertificateFiles): [{ cert: Buffer; key: Buffer }, Expiring] {
   const [cert, key] = [readFileSync(files.cert_file), readFileSync(files.key_file)];
   // Throws if the key does not match the certificate.
   createSecureContext({ cert, key });
-  return [{ cert, key }, new X509Certificate(cert).validToDate.getTime()];
+  const { validFromDate, validToDate } = new X509Certificate(cert);
+  const [expiresAtMs, lifetimeMs] = [+validToDate, +validToDate - +validFromDate];
+  return [
+    { cert, key },
+    { file: files.cert_file, expiresAtMs, lifetimeMs },
+  ];
 }
 
 /** Interval between checks of the certificate files, the same as for the other certificates. */

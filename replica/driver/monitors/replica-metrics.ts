@@ -1,4 +1,5 @@
 /** Copies the replica's internal counters to the shared-memory metrics once a second. */
+import { renewByMs } from "#base/expiry-log.ts";
 import { statSync } from "node:fs";
 import type {
   MetricCounter,
@@ -161,6 +162,9 @@ function replicaFigures(sources: ReplicaMetricSources): Record<string, number> {
       (sources.certificates?.first?.expiresAtMs ?? 0) / 1000,
     ),
     api_certificate_expiry_seconds: Math.round((api.certificate?.expiresAtMs ?? 0) / 1000),
+    api_certificate_renew_by_seconds: api.certificate
+      ? Math.round(renewByMs(api.certificate.expiry) / 1000)
+      : 0,
     quic_packets_sent_total: transport.stats.packetsSent,
     quic_packets_received_total: transport.stats.packetsReceived,
     quic_sent_bytes_total: transport.stats.bytesSent,

@@ -1,8 +1,8 @@
 /** Describes stored certificates for the dashboard. */
+import { EXPIRING_SHARE } from "#base/expiry-log.ts";
 import type { AppHostname, FleetProblem } from "../../../table-builder/views/dashboard-types.ts";
 import { certificateBackendOf } from "../../../certificates/certificate-backend.ts";
 import { CertificateStore } from "../../../certificates/certificate-store.ts";
-import { EXPIRING_SHARE } from "../../../certificates/expiry-check.ts";
 import type { AppRecord, Query } from "./app-catalog.ts";
 import { expiryText } from "./own-report.ts";
 

@@ -90,6 +90,7 @@ export class FleetCollector {
       isStale: metrics.value("patina_route_stale") > 0,
       connections: metrics.value("patina_http_connections"),
       httpsExpiryMs: metrics.value("patina_tls_certificate_expiry_seconds") * 1_000,
+      httpsRenewByMs: metrics.value("patina_tls_certificate_renew_by_seconds") * 1_000,
       sampler,
     });
     return { hosts, workers, report };

@@ -187,7 +187,9 @@ test("an edge reports its own problems and those of its cluster", () => {
     stallsMs: [NOW_MS - 1_000, NOW_MS - 3_600_000],
     isStale: true,
     connections: 0,
-    httpsExpiryMs: 0,
+    // A new six-day certificate is not a problem.
+    httpsExpiryMs: NOW_MS + 6 * 86_400_000,
+    httpsRenewByMs: NOW_MS + 5 * 86_400_000,
     sampler: { points: [], flows: [] },
   });
   expect(problems.map(({ message }) => message)).toEqual([

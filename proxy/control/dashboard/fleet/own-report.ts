@@ -34,6 +34,8 @@ export interface EdgeState {
   readonly connections: number;
   /** The earliest expiry of the HTTPS listener's certificate files, or 0 if there are none. */
   readonly httpsExpiryMs: number;
+  /** The time from which one of those certificates is overdue for renewal. */
+  readonly httpsRenewByMs: number;
   readonly sampler: Pick<TrafficSampler, "points" | "flows">;
 }
 
@@ -81,9 +83,12 @@ function edgeProblems(state: EdgeState): FleetProblem[] {
     add("edge-stalled", "warning", text);
   }
   const gossipExpiryMs = status.certificate === null ? 0 : Date.parse(status.certificate.expiresAt);
-  const expiries = { "A gossip": gossipExpiryMs, "An HTTPS": state.httpsExpiryMs };
-  for (const [which, expiryMs] of Object.entries(expiries)) {
-    if (expiryMs === 0 || expiryMs - nowMs > EXPIRY_WARNING_MS) continue;
+  const expiries = [
+    ["A gossip", gossipExpiryMs, gossipExpiryMs - EXPIRY_WARNING_MS],
+    ["An HTTPS", state.httpsExpiryMs, state.httpsRenewByMs],
+  ] as const;
+  for (const [which, expiryMs, renewByMs] of expiries) {
+    if (expiryMs === 0 || nowMs < renewByMs) continue;
     const text = `${which} certificate of ${node} ${expiryText(expiryMs, nowMs)}.`;
     add("certificate", expiryMs <= nowMs ? "critical" : "warning", text);
   }

@@ -59,6 +59,8 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   readonly #context: ExchangeContext;
   readonly #received: ReceivedHead;
   readonly #upload: RequestUpload;
+  /** Cached, because several filters read it and a client can make X-Forwarded-For long. */
+  #forwardedClient: string | null = null;
   /** Each slot that has been set, followed by its value. A request has too few to need a `Map`. */
   #slots: unknown[] | null = null;
   /** The last subrequest, or its options until it has started. */
@@ -102,12 +104,13 @@ export class FilteredRequest extends HeadEdits implements RequestView {
     const { client, parts } = this.#context;
     if (!client.peer.isTrusted) return client.address;
     if (this.namedClient !== null) return this.namedClient;
+    if (this.#forwardedClient !== null) return this.#forwardedClient;
     const { bytes: source, head } = this.#received;
     const hops = forwardedAddresses({ source, base: 0 }, head.lines);
     // An edge of another region has already appended its own client to X-Forwarded-For, so that
     // edge's address is not added as a hop.
     if (client.peer.isEdge !== true) hops.push(client.address);
-    return realClientAddress(hops, parts.settings.forwarding.isTrusted);
+    return (this.#forwardedClient = realClientAddress(hops, parts.settings.forwarding.isTrusted));
   }
 
   get scheme(): string {
@@ -174,7 +177,7 @@ export class FilteredRequest extends HeadEdits implements RequestView {
     this.event = null;
     this.waitingHook = 0;
     this.localReply = NO_REPLY;
-    this.#slots = this.responseEdits = this.namedClient = null;
+    this.#slots = this.responseEdits = this.namedClient = this.#forwardedClient = null;
     this.subrequestRoute = "";
     if (this.#subrequest !== null) this.#abortSubrequest();
   }

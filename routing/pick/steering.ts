@@ -79,7 +79,7 @@ export class SteeredPicker implements CandidateFilter {
   #region = "";
   #machine = "";
   #hasMetMachine = false;
-  readonly #metRegions = new Set<string>();
+  #searchedRegions: readonly string[] | null = null;
   /**
    * Best rendezvous score so far. `#scoreLimit` is the score of the last machine that could not
    * serve the session.
@@ -105,9 +105,12 @@ export class SteeredPicker implements CandidateFilter {
       const slot = this.#pickFor(this.#machine === "" ? "tag" : "machine");
       if (isHealthy(slot) || (steering.forcedMachine !== "" && this.#hasMetMachine)) return slot;
     }
-    for (const region of this.#occupiedRegions()) {
-      const slot = this.#pickIn(region);
-      if (isHealthy(slot)) return slot;
+    const { preferredRegions } = steering;
+    for (let at = 0; at < preferredRegions.length && at <= FEW_REGIONS; at += 1) {
+      const region =
+        at < FEW_REGIONS ? preferredRegions[at] : this.#firstHealthy(preferredRegions.slice(at));
+      const slot = region === undefined ? null : this.#pickIn(region);
+      if (slot !== null && isHealthy(slot)) return slot;
     }
     return this.#pickIn("");
   }
@@ -116,6 +119,7 @@ export class SteeredPicker implements CandidateFilter {
     const { steering } = this.#request;
     const region = written.toLowerCase();
     if (this.#region !== "" && region !== this.#region) return false;
+    if (this.#searchedRegions !== null && !hasRegion(this.#searchedRegions, region)) return false;
     if (regionRefusal(steering, region) !== null || machineId === steering.avoidedMachine)
       return false;
     // The edge in another region checks the versions of its own machines.
@@ -133,9 +137,6 @@ export class SteeredPicker implements CandidateFilter {
       case "scores":
         if (!isRegion) this.#rank(machineId);
         return false;
-      case "regions":
-        this.#metRegions.add(region);
-        return false;
     }
   }
 
@@ -146,13 +147,24 @@ export class SteeredPicker implements CandidateFilter {
     return set.versions.includes(version) !== set.isExcluding;
   }
 
-  /** Returns the preferred regions that have a candidate. One pass then replaces a pass per listed region. */
-  #occupiedRegions(): readonly string[] {
-    const { preferredRegions } = this.#request.steering;
-    if (preferredRegions.length <= FEW_REGIONS) return preferredRegions;
-    this.#metRegions.clear();
-    this.#pickFor("regions");
-    return preferredRegions.filter((region) => this.#metRegions.delete(region));
+  /** Finds the first region with a healthy candidate by bisection, because each pass scans all candidates. */
+  #firstHealthy(regions: readonly string[]): string | undefined {
+    if (!this.#hasHealthyIn(regions)) return undefined;
+    let rest = regions;
+    while (rest.length > 1) {
+      const half = rest.slice(0, rest.length >> 1);
+      rest = this.#hasHealthyIn(half) ? half : rest.slice(half.length);
+    }
+    return rest[0];
+  }
+
+  #hasHealthyIn(regions: readonly string[]): boolean {
+    this.#region = "";
+    this.#searchedRegions = regions;
+    const isForced = this.#request.steering.forcedMachine !== "";
+    const slot = this.#pickFor(isForced ? "other-region" : "any");
+    this.#searchedRegions = null;
+    return isHealthy(slot);
   }
 
   #pickIn(region: string): Readonly<PickSlot> {
@@ -191,10 +203,10 @@ export class SteeredPicker implements CandidateFilter {
 }
 
 /**
- * The kind of candidate that the filter accepts. `scores` and `regions` accept none, and
- * only record each candidate's score or region.
+ * The kind of candidate that the filter accepts. `scores` accepts none, and only scores every
+ * machine.
  */
-type Goal = "any" | "machine" | "tag" | "scores" | "regions" | "other-region";
+type Goal = "any" | "machine" | "tag" | "scores" | "other-region";
 
 /**
  * Returns which of the request's region lists rules out a region, or null if the region is allowed.
@@ -204,9 +216,9 @@ export function regionRefusal(
   region: string,
 ): "excluded" | "required" | "forced" | null {
   const { excludedRegions, requiredRegions, forcedRegions } = steering;
-  if (excludedRegions.includes(region)) return "excluded";
-  if (requiredRegions.length > 0 && !requiredRegions.includes(region)) return "required";
-  return forcedRegions.length > 0 && !forcedRegions.includes(region) ? "forced" : null;
+  if (hasRegion(excludedRegions, region)) return "excluded";
+  if (requiredRegions.length > 0 && !hasRegion(requiredRegions, region)) return "required";
+  return forcedRegions.length > 0 && !hasRegion(forcedRegions, region) ? "forced" : null;
 }
 
 /**
@@ -230,12 +242,24 @@ export function admitsVersion(
   return !steering.excludedVersions.includes(version);
 }
 
+/** Runs for every candidate, so a long list is looked up in a set. */
+function hasRegion(regions: readonly string[], region: string): boolean {
+  if (regions.length <= FEW_REGIONS) return regions.includes(region);
+  return REGION_SETS.getOrInsertComputed(regions, setOf).has(region);
+}
+
+function setOf(regions: readonly string[]): ReadonlySet<string> {
+  return new Set(regions);
+}
+
 function isHealthy({ candidate, reason }: PickSlot): boolean {
   return candidate !== null && reason !== "lastResort";
 }
 
 const TAG_MAX = 0x3fff_ffff;
+/** A list of up to this many regions is searched one by one. */
 const FEW_REGIONS = 4;
+const REGION_SETS = new WeakMap<readonly string[], ReadonlySet<string>>();
 /**
  * Number of machines to try for a session before falling back to any machine. Each try costs two
  * scans of the candidates.

@@ -197,6 +197,8 @@ export class RuleSearch {
   #isSkipped({ rule, isBlocking, mayLoop }: Entry): boolean {
     if (rule.redirect === undefined) return false;
     if (!isBlocking && this.#entrance !== "hostname") return true;
+    // The first edge reports its own scheme if a trusted proxy has named none, and a redirect would loop.
+    if (this.#entrance === "gateway" && rule.redirect.scheme !== undefined) return true;
     return mayLoop && isAtDestination(rule, this.#request, this.#path);
   }
 }

@@ -77,6 +77,16 @@ test("a gateway applies blocking rules that the first edge has not received", as
   expect(await resultsOf(["/admin", "/x"])).toEqual(["403", "b /x"]);
 });
 
+test("a gateway does not redirect to HTTPS when a trusted proxy has named no scheme", async () => {
+  const { route, resultsOf } = await setUp("two regions", {}, { trusted_proxies: ["127.0.0.1"] });
+  route.configure({ routes: [{ match: { path: "/pay" }, redirect: { scheme: "https" } }] });
+  const plain = { headers: { "x-forwarded-proto": "http" } };
+  expect([await resultsOf(["/pay"]), await resultsOf(["/pay"], plain)]).toEqual([
+    ["a /pay"],
+    ["302"],
+  ]);
+});
+
 test("steering headers neither skip a block nor reach another app's machine", async () => {
   const { route, resultsOf } = await setUp("HTTP/1.1", {}, { trusted_proxies: ["127.0.0.1"] });
   route.configure({ routes: RULES.slice(0, 1) });

@@ -105,7 +105,7 @@ export function assertSettingsAllowed(
     if (!isSame) assertSettingAllowed(name);
   }
   for (const name of before.rules) if (!after.rules.includes(name)) assertSettingAllowed(name);
-  assertWithinBudgets(schema, { before: before.stored, after: after.stored });
+  assertWithinBudgets(schema, columns);
 }
 
 function listed(items: readonly string[]): string {

@@ -6,19 +6,25 @@ import type { AppSettings, SettingsSchema } from "#base/settings-schema.ts";
 import { countRuleParts, type Rule } from "../../../routing/rules/rule-settings.ts";
 import { scopeError } from "../../../replica/api/server/route-access.ts";
 
-/** Throws `TOKEN_SCOPE` if settings grow beyond a budget. Larger stored settings can be kept and edited. */
+/** Throws `TOKEN_SCOPE` if a `settings` column grows beyond a budget. A larger stored one can be edited. */
 export function assertWithinBudgets(
   schema: SettingsSchema,
-  { before, after }: { readonly before: AppSettings; readonly after: AppSettings },
+  { before, after }: { readonly before: string | null; readonly after: string | null },
 ): void {
+  const [stored, written] = [before, after].map(
+    (column) => schema.decodeColumn(column ?? "").stored ?? {},
+  ) as [AppSettings, AppSettings];
   for (const { names, unit, count } of BUDGETS) {
     const sizeOf = (settings: AppSettings): number =>
       names.reduce((sum, name) => {
-        const value = name in settings ? schema.readerOf(name).read(settings[name]) : undefined;
+        const value = settings[name];
         return sum + (Array.isArray(value) ? count(value) : 0);
       }, 0);
-    const size = sizeOf(after);
-    if (size <= PARTS_MAX || size <= sizeOf(before)) continue;
+    // The API has validated every changed value, but SQL may have stored anything.
+    if (names.every((name) => JSON.stringify(stored[name]) === JSON.stringify(written[name])))
+      continue;
+    const size = sizeOf(written);
+    if (size <= PARTS_MAX || size <= sizeOf(schema.read(stored).settings)) continue;
     throw scopeError(
       `an app token can set at most ${PARTS_MAX} ${unit} in ${names.join(", ")}, and these settings` +
         ` have ${size}; shorten them, or use an admin token`,

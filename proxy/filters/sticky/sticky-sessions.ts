@@ -7,6 +7,7 @@ import { tagOf } from "../../../routing/pick/steering.ts";
 import { ruleRequestOf } from "../../../routing/rules/rule-request.ts";
 import { CONTINUE, defineFilter, type Filter, type RequestView } from "../../exchange/filter.ts";
 import { cookieAttributes } from "./cookie-attributes.ts";
+import { editsAny, receiveSession, sendSession } from "./relayed-session.ts";
 import { StickyCookie } from "./sticky-cookie.ts";
 
 export const stickySessions = defineFilter({
@@ -22,9 +23,14 @@ export const stickySessions = defineFilter({
     const { sticky_cookie: name = "", sticky_cookie_attributes: attributes = "" } = settings;
     if (header === "" && name === "") return null;
     const cookie = name === "" ? null : new StickyCookie(name, attributes);
+    const isRelayed = editsAny(settings, cookie === null ? [header] : [header, "cookie"]);
     return {
       onRequest(request) {
-        if (!request.isRerouted) steer(request, header, cookie);
+        if (request.isRerouted) return CONTINUE;
+        const isEdge = request.peer.isEdge === true;
+        if (isRelayed && isEdge && receiveSession(request)) return CONTINUE;
+        steer(request, header, cookie);
+        if (isRelayed && !isEdge) sendSession(request);
         return CONTINUE;
       },
       onResponse(request, response) {

@@ -110,6 +110,7 @@ const NAMES: readonly (readonly [string, number])[] = [
   ["patina-route", NAME.replay],
   [AUTHENTICATED_HEADER, NAME.replay],
   ["x-forwarded-subrequest", NAME.replay],
+  ["x-forwarded-session", NAME.replay],
   ["x-forwarded-sampled", NAME.replay],
   ["client-cert", NAME.flyProxy],
   ["client-cert-chain", NAME.flyProxy],

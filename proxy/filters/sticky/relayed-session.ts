@@ -1,0 +1,36 @@
+/**
+ * Carries a request's session to the edge of another region. That edge normally reads the session's header
+ * or cookie itself, but cannot if another filter of the first edge removes or replaces it.
+ */
+import type { AppSettings } from "#base/settings-schema.ts";
+import { headerKeyOf } from "../../../routing/rules/rule-request.ts";
+import type { RequestView } from "../../exchange/filter.ts";
+
+/** Returns whether an app's settings edit one of these request headers. */
+export function editsAny(settings: AppSettings, names: readonly string[]): boolean {
+  const hasAuth = (settings["basic_auth"] ?? settings["forward_auth"]) !== undefined;
+  const edited = Object.keys(settings["request_headers"] ?? {}).map(headerKeyOf);
+  if (hasAuth) edited.push("authorization");
+  return names.some((name) => edited.includes(headerKeyOf(name)));
+}
+
+export function sendSession(request: RequestView): void {
+  const { sessionTag, machineTag } = request.steering;
+  request.addHeader(SESSION_HEADER, `${sessionTag};${machineTag}`);
+}
+
+/** Steers the request by the first edge's session. Returns false if that edge has sent none. */
+export function receiveSession(request: RequestView): boolean {
+  const [, session, machine] = TAGS.exec(request.headerValues(SESSION_HEADER).join()) ?? [];
+  if (session === undefined) return false;
+  request.steering = {
+    ...request.steering,
+    sessionTag: Number(session),
+    machineTag: Number(machine),
+  };
+  return true;
+}
+
+/** Clients cannot send this header. */
+const SESSION_HEADER = "x-forwarded-session";
+const TAGS = /^(-1|\d{1,10});(-1|\d{1,10})$/;

@@ -1,4 +1,5 @@
 /** Asks another app, such as oauth2-proxy or Authelia, whether a request may pass. */
+import { passwordLines } from "#base/password-lines.ts";
 import { fields, listOf, textLike, id } from "#base/setting-shapes.ts";
 import { duration, isProxyHeader, type ValueReader } from "#base/setting-values.ts";
 import { mayCheck } from "../../../routing/rules/app-consent.ts";
@@ -36,6 +37,7 @@ export const forwardAuth = defineFilter({
   name: "forward auth",
   settings: {
     forward_auth: setting,
+    basic_auth: passwordLines,
     auth_public_paths: publicPaths,
     auth_skip_networks: skippedNetworks,
   },
@@ -43,7 +45,8 @@ export const forwardAuth = defineFilter({
   onInvalid: { deny: ["forward_auth"] },
   errors: AUTH_ERRORS,
   deniesTcp: ({ forward_auth: auth }) => auth !== undefined,
-  compile({ forward_auth: auth, auth_public_paths: paths, auth_skip_networks: skipped }, thread) {
+  compile(settings, thread) {
+    const { forward_auth: auth, auth_public_paths: paths, auth_skip_networks: skipped } = settings;
     if (auth === undefined) return null;
     const { app, service = "", path } = auth;
     const copied = [...new Set(auth.identity_headers ?? IDENTITY_HEADERS)];
@@ -65,10 +68,13 @@ export const forwardAuth = defineFilter({
         .then((result) => decisionOf(result, copied));
     }
 
+    // Basic auth has already replaced the client's Remote-User. If the auth app is also a source of that
+    // header, the machine must not mistake a user of basic auth for one that has signed in there.
+    const keepsUser = settings.basic_auth !== undefined && !copied.includes("remote-user");
     const timeoutMs = auth.timeout_ms ?? TIMEOUT_MS;
     return authGate({
       kind: "forward",
-      identityHeaders,
+      identityHeaders: identityHeaders.filter((name) => !keepsUser || name !== "remote-user"),
       publicPaths: paths,
       skippedNetworks: skippedSetOf(skipped),
       timeoutMs,

@@ -37,7 +37,10 @@ export interface TestRequest {
   readonly body?: string;
 }
 
-type OtherSections = Pick<z.input<typeof configFile>, "replica" | "global" | "tracing">;
+type OtherSections = Pick<
+  z.input<typeof configFile>,
+  "replica" | "global" | "tracing" | "acme" | "certificates"
+>;
 
 /** A test edge, in the region `ams` by default. The app `a` has the hostname `a.test`. */
 export class TestEdge {

@@ -53,5 +53,5 @@ export async function startRegions(
     rowOf("patina_region_apps", ["a", "ams"], { app_id: "a", region: "ams", room: ROOM.some }),
   ];
   near.apply(rows.flatMap((row) => tableRowsOf(row, "syd")));
-  return { near, far, gatewayPort, certificates, caFile: ca_file, clientFiles: client };
+  return { near, far, global, gatewayPort, certificates, caFile: ca_file, clientFiles: client };
 }

@@ -9,7 +9,9 @@ import { startRegions } from "./test-regions.ts";
 import type { TestStack } from "./test-stack.ts";
 
 export const TRANSPORTS = ["HTTP/1.1", "HTTP/2", "two regions"] as const;
-export type Transport = (typeof TRANSPORTS)[number];
+/** Like "two regions", but the first edge starts by trying a nearer region that has no machines. */
+export const FAILOVER = "a failover to another region";
+export type Transport = (typeof TRANSPORTS)[number] | typeof FAILOVER;
 
 export interface TestRoute {
   /** The edges in the order in which a request reaches them. The last one has the machines. */
@@ -21,25 +23,38 @@ export interface TestRoute {
   ask(target?: string, request?: TestRequest): Promise<TestResponse>;
 }
 
-/** `proxy` is the `[proxy]` section of every edge. */
+/** Every edge gets the same `[proxy]` section and other config sections. */
 export async function startRoute(
   stack: TestStack,
   transport: Transport,
   proxy: Parameters<typeof TestEdge.start>[1] = {},
+  sections: Parameters<typeof TestEdge.start>[2] = {},
 ): Promise<TestRoute> {
-  const regions =
-    transport === "two regions" ? await startRegions(stack, { near: proxy, far: proxy }) : null;
-  const far = regions?.far ?? (await TestEdge.start(stack, proxy));
+  // Otherwise, measured round-trip times would soon make the first edge try the other region first.
+  const app_defaults = { ...proxy.app_defaults, preferred_regions: ["sin"] };
+  const nearProxy = transport === FAILOVER ? { ...proxy, app_defaults } : proxy;
+  const regions = transport.startsWith("HTTP")
+    ? null
+    : await startRegions(stack, { near: nearProxy, far: proxy }, { near: sections, far: sections });
+  const far = regions?.far ?? (await TestEdge.start(stack, proxy, sections));
   const near = regions?.near ?? far;
-  const edges = [...new Set([near, far])];
+  const replica = { node: "empty", region: "sin" };
+  const empty =
+    transport === FAILOVER
+      ? await TestEdge.start(stack, proxy, { ...sections, global: regions?.global, replica })
+      : null;
+  if (empty !== null) near.apply(gatewayRows(empty, replica));
+  const edges = [...new Set([near, empty ?? far, far])];
   return {
     edges,
     async machine(id, listener, facts = {}) {
       await far.machine(id, listener, facts);
       const { app = "a" } = facts;
-      const where = { app_id: app, region: "ams", room: ROOM.some };
-      const rows = [hostnameRow(app), rowOf("patina_region_apps", [app, "ams"], where)];
-      regions?.near.apply(rows.flatMap((row) => tableRowsOf(row, "syd")));
+      const rows = (empty === null ? ["ams"] : ["ams", "sin"]).map((region) =>
+        rowOf("patina_region_apps", [app, region], { app_id: app, region, room: ROOM.some }),
+      );
+      regions?.near.apply([hostnameRow(app), ...rows].flatMap((row) => tableRowsOf(row, "syd")));
+      empty?.apply([hostnameRow(app)]);
     },
     configure(settings, app = "a") {
       for (const edge of edges) edge.apply([settingsRow(settings, app)]);
@@ -47,6 +62,14 @@ export async function startRoute(
     ask: (target = "/", request = {}) =>
       transport === "HTTP/2" ? askHttp2(stack, near, target, request) : near.ask(target, request),
   };
+}
+
+function gatewayRows(edge: TestEdge, { node, region }: { node: string; region: string }) {
+  const address = `127.0.0.1:${edge.portByListener.get("gateway")}`;
+  return [
+    rowOf("patina_regions", [region], { region, state: "in" }),
+    rowOf("patina_gateways", [node], { region, state: "ready", address }),
+  ].flatMap((row) => tableRowsOf(row, "syd"));
 }
 
 async function askHttp2(

@@ -65,6 +65,7 @@ export function readNetwork(text: string): string | null {
 
 /** Reads a setting that is an array of networks, or one string with commas or spaces between them. */
 export const networks: ValueReader<readonly string[]> = {
+  jsonSchema: { type: "array", items: { type: "string" } },
   allowed: 'a list of IP addresses or networks, such as "192.0.2.0/24" or "2001:db8::/32"',
   read: (written) => {
     const items: unknown =

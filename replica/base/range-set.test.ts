@@ -40,7 +40,7 @@ describe("RangeSet", () => {
   test("removing one value from a range that spans the safe integers leaves just two entries", () => {
     const set = RangeSet.from([{ start: 0, end: Number.MAX_SAFE_INTEGER - 1 }]);
     set.remove({ start: 5, end: 5 });
-    expect(set.rangeCount).toBe(2);
+    expect(set.ranges).toHaveLength(2);
   });
 });
 

@@ -44,10 +44,6 @@ export class RangeSet {
     return this.#ranges.length === 0;
   }
 
-  get rangeCount(): number {
-    return this.#ranges.length;
-  }
-
   /** Number of integers in the set. Loses precision above 2^53. O(ranges). */
   get total(): number {
     let total = 0;

@@ -21,7 +21,11 @@ export function fields<Readers extends Shape, Required extends keyof Readers & s
 ): ValueReader<Fields<Readers, Required>> {
   const names = Object.keys(readers);
   const allowed = `an object with the keys ${names.join(", ")}`;
-  return structured(allowed, (written) => {
+  const properties = Object.fromEntries(
+    Object.entries(readers).map(([name, reader]) => [name, reader.jsonSchema ?? {}]),
+  );
+  const jsonSchema = { type: "object", properties, required };
+  return structured({ allowed, jsonSchema }, (written) => {
     if (!isObject(written)) return new Invalid(written, allowed);
     const present = Object.keys(written);
     const unknown = present.find((name) => !Object.hasOwn(readers, name));
@@ -49,7 +53,9 @@ export function listOf<Item>(
   check?: (items: readonly Item[]) => string | null,
 ): ValueReader<readonly Item[]> {
   const allowed = `a list of at most ${lengthMax} items, each ${reader.allowed}`;
-  return structured(allowed, (written) => {
+  const items = reader.jsonSchema;
+  const jsonSchema = items && { anyOf: [{ type: "array", items }, items] };
+  return structured({ allowed, jsonSchema }, (written) => {
     const raws: readonly unknown[] = Array.isArray(written) ? written : [written];
     if (raws.length > lengthMax) return new Invalid(`${raws.length} items`, allowed);
     const items: Item[] = [];
@@ -70,7 +76,8 @@ export function mapOf<Item>(
   sizeMax: number,
 ): ValueReader<Readonly<Record<string, Item>>> {
   const allowed = `an object with at most ${sizeMax} keys, each ${keys.allowed}`;
-  return structured(allowed, (written) => {
+  const jsonSchema = { type: "object", additionalProperties: values.jsonSchema ?? {} };
+  return structured({ allowed, jsonSchema }, (written) => {
     if (!isObject(written) || Object.keys(written).length > sizeMax)
       return new Invalid(written, allowed);
     const entries: [string, Item][] = [];
@@ -92,6 +99,7 @@ export function textLike(
 ): ValueReader<string> {
   return {
     allowed,
+    jsonSchema: { type: "string" },
     read(written) {
       const isNumber = typeof written === "number" || typeof written === "bigint";
       if (typeof written !== "string" && !isNumber) return undefined;
@@ -130,11 +138,11 @@ function invalidPart(key: string | number, reader: ValueReader<unknown>, raw: un
 }
 
 function structured<Value>(
-  allowed: string,
+  description: Pick<ValueReader<Value>, "allowed" | "jsonSchema">,
   parse: (written: unknown) => Value | Invalid,
 ): ValueReader<Value> {
   return {
-    allowed,
+    ...description,
     read(written) {
       const value = parse(written);
       return value instanceof Invalid ? undefined : value;

@@ -34,10 +34,23 @@ export function convertSchemas(
   };
 }
 
+/** Rewrites the constructs that common client generators mishandle. */
 function simplify(source: z.core.$ZodType, schema: JsonSchema): void {
   // A keyword is accepted in any letter case, but clients need only its canonical spellings.
   if (source instanceof z.ZodPipe && source.out instanceof z.ZodEnum)
     schema["enum"] = source.out.options;
+  if (source instanceof z.ZodTuple && schema["items"] === false) {
+    delete schema["items"];
+    schema["maxItems"] = source.def.items.length;
+  }
+  // openapi-typescript makes a field that has a default required, even in a request.
+  for (const field of Object.values((schema["properties"] ?? {}) as Record<string, JsonSchema>)) {
+    if (!("default" in field)) continue;
+    const note = `Default: ${JSON.stringify(field["default"])}.`;
+    const { description = "" } = field as { description?: string };
+    field["description"] = `${description} ${note}`.trim();
+    delete field["default"];
+  }
   if (schema["minimum"] === Number.MIN_SAFE_INTEGER) delete schema["minimum"];
   if (schema["maximum"] !== Number.MAX_SAFE_INTEGER) return;
   delete schema["maximum"];

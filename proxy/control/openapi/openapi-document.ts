@@ -57,7 +57,7 @@ export async function printOpenApiDocument(
       schemas: schemas.named,
     },
   };
-  return `${JSON.stringify(document, null, 2)}\n`;
+  return `${JSON.stringify(document)}\n`;
 }
 
 function placeholderFor({ method, path }: Route): Operation {

@@ -68,8 +68,7 @@ describe("Bookkeeping of partial versions", () => {
     const bookkeeping = new Bookkeeping();
     bookkeeping.recordPartial(chunk(2, [0, 3], 9));
     expect(bookkeeping.contains(A, one(2))).toBe(false);
-    expect(bookkeeping.containsSeqs(A, 2, { start: 1, end: 3 })).toBe(true);
-    expect(bookkeeping.containsSeqs(A, 2, { start: 1, end: 4 })).toBe(false);
+    expect(bookkeeping.partial(A, 2)?.seqs).toEqual([{ start: 0, end: 3 }]);
     expect(bookkeeping.syncState(B)).toEqual({
       actorId: B,
       heads: new Map([[A, 2]]),

@@ -189,16 +189,6 @@ export class Bookkeeping {
     return !entry.gaps.overlaps(versions) && partialsWithin(entry, versions).length === 0;
   }
 
-  /**
-   * Whether `seqs` of a version have been received, either in a complete version or as buffered
-   * chunks.
-   */
-  containsSeqs(actorId: ActorId, version: number, seqs: SeqRange): boolean {
-    if (this.contains(actorId, { start: version, end: version })) return true;
-    const partial = this.partial(actorId, version);
-    return partial !== undefined && RangeSet.from(partial.seqs).containsRange(seqs);
-  }
-
   /** Returns the effect that a changeset would have, without recording it. */
   classify(changeset: Changeset): Classification {
     const { actorId } = changeset;

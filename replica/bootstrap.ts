@@ -43,8 +43,8 @@ export class BootstrapNames {
   async lookUpAll(): Promise<ResolvedBootstrap> {
     this.#left = Infinity;
     const resolved = await resolveBootstrap(this.#entries, this.#self, this.#log);
-    const isWhole = resolved.problems.length === 0;
-    this.#pause = isWhole ? PERIODS_MAX : Math.min(this.#pause * 2 || 1, PERIODS_MAX);
+    const isComplete = resolved.problems.length === 0;
+    this.#pause = isComplete ? PERIODS_MAX : Math.min(this.#pause * 2 || 1, PERIODS_MAX);
     this.#left = this.#pause;
     return resolved;
   }

@@ -19,7 +19,7 @@ import { HookedMachines } from "./autostart-fixture.ts";
 import { autostartSuite } from "./autostart-suite.ts";
 import { Cluster, type HostOptions, type TestMachine } from "./cluster-fixture.ts";
 import { callPatina } from "./command-fixture.ts";
-import { describeGlobalSide } from "./global-side-suite.ts";
+import { describeGlobalReplica } from "./global-replica-suite.ts";
 import { describeGuards } from "./guards-suite.ts";
 import { IS_FULL } from "./rounds.ts";
 
@@ -279,7 +279,7 @@ test("app settings apply in other regions until they are unset", async () => {
   await edge("ams").routes("tuned.test", "tuned-syd");
 });
 
-describeGlobalSide(() => ({
+describeGlobalReplica(() => ({
   edge: edge("nrt"),
   allEdges: REGIONS.map(edge),
   globalApiPort: tokyoGlobalApi,

@@ -3,11 +3,11 @@ import { StarvedLimit } from "./core/starved-limit.ts";
 import { longestWaitMs, starvedMsByThread } from "./driver/proc-facts.ts";
 
 /**
- * Calls `onOver` when the limit has expired, after at most `limitsMax` times `limitMs`. Returns a function
+ * Calls `onTimeout` when the limit has expired, after at most `limitsMax` times `limitMs`. Returns a function
  * that cancels the timeout.
  */
 export function setStarvedTimeout(
-  onOver: () => void,
+  onTimeout: () => void,
   limitMs: number,
   limitsMax = LIMITS_MAX,
 ): () => void {
@@ -15,7 +15,7 @@ export function setStarvedTimeout(
   const before = starvedMsByThread(process.pid);
   const check = (): void => {
     const restMs = limit.extendMs(longestWaitMs(before, starvedMsByThread(process.pid)));
-    if (restMs === 0) onOver();
+    if (restMs === 0) onTimeout();
     else timer = setTimeout(check, restMs);
   };
   let timer = setTimeout(check, limitMs);

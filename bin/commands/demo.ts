@@ -47,8 +47,8 @@ export async function demo(options: {
       view.event(`sending ${RATE_PER_SECOND} requests per second to each edge`);
       view.line(`Watch the tour in the dashboard: ${platform.dashboardUrl}`);
       view.follow(platform, () => running.trafficByPop.values());
-      const isOver = await Promise.race([running.run().then(() => true), interrupted]);
-      if (isOver && !isOnce) {
+      const isFinished = await Promise.race([running.run().then(() => true), interrupted]);
+      if (isFinished && !isOnce) {
         for (const line of invitation(platform)) view.line(line);
         view.phase("The tour is over, but the platform is still running. Press Ctrl-C to stop it.");
         await interrupted;

@@ -18,7 +18,7 @@ export async function hashPassword(
     throw usage(`--cost must be a whole number from ${COST_MIN} to ${COST_MAX}`);
   if (!isUserName(user))
     throw usage('a user name has 1 to 128 characters, has no colon, and does not begin with "#"');
-  const password = process.stdin.isTTY ? await askTwice() : await readPiped();
+  const password = process.stdin.isTTY ? await promptTwice() : await readPiped();
   if (password === "") throw usage("the password is empty; type one, or pipe it to the command");
   if (truncates(password)) throw usage(TOO_LONG);
   if (/\p{Cc}/u.test(password))
@@ -26,8 +26,8 @@ export async function hashPassword(
   print(`${user}:${await hash(password, cost)}`);
 }
 
-async function askTwice(): Promise<string> {
-  const [password = "", repeated] = await askHidden(["enter the password:", "enter it again:"]);
+async function promptTwice(): Promise<string> {
+  const [password = "", repeated] = await promptHidden(["enter the password:", "enter it again:"]);
   if (password !== repeated) throw usage("the passwords differ; run the command again");
   return password;
 }
@@ -47,7 +47,7 @@ function usage(message: string): PatinaError {
 }
 
 /** Returns one line for each prompt. Throws `USAGE` if the user presses Ctrl-C or Ctrl-D. */
-async function askHidden(prompts: readonly string[]): Promise<string[]> {
+async function promptHidden(prompts: readonly string[]): Promise<string[]> {
   // In terminal mode, readline turns the echo off. Without an output, it does not echo either.
   const terminal = createInterface({ input: process.stdin, terminal: true, historySize: 0 });
   const lines = terminal[Symbol.asyncIterator]();

@@ -98,8 +98,8 @@ function allowed(issue: z.core.$ZodIssue): string {
   const schema = unwrapped(schemaAt(configFile, issue.path));
   const unit = schema instanceof z.ZodNumber ? unitOfKey(schema, name) : null;
   if (unit !== null) {
-    const needsWhole = issue.expected === "int" && !unit.allowed.startsWith("whole");
-    return needsWhole ? `whole ${unit.allowed}` : unit.allowed;
+    const needsInteger = issue.expected === "int" && !unit.allowed.startsWith("whole");
+    return needsInteger ? `whole ${unit.allowed}` : unit.allowed;
   }
   if (isListenKey(name) && issue.expected === "string") return '"host:port" or ":port", in quotes';
   return `a value of type ${issue.expected}`;

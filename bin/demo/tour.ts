@@ -296,8 +296,8 @@ export class Tour {
         if (others.length > 0) astray.push(`${pop} unexpectedly used ${others.join(", ")}`);
         failures.push(...failuresOf(pop, counts));
       }
-      const isOver = astray.length === 0 || performance.now() > untilMs;
-      if (isOver) return { facts, faults: [...astray, ...failures] };
+      const isFinished = astray.length === 0 || performance.now() > untilMs;
+      if (isFinished) return { facts, faults: [...astray, ...failures] };
     }
   }
 
@@ -466,8 +466,8 @@ export class Tour {
       facts.push(`${pop}: ${counts.sent} sent, ${counts.answered} succeeded, ${broken} failed`);
       faults.push(...failuresOf(pop, counts));
       if (pop === STALLED_POP) continue;
-      const heard = await this.#platform.read(pop, COUNT_LEAKED_ROWS);
-      if (heard !== 0) faults.push(`${pop} received ${String(heard)} rows from Tokyo`);
+      const received = await this.#platform.read(pop, COUNT_LEAKED_ROWS);
+      if (received !== 0) faults.push(`${pop} received ${String(received)} rows from Tokyo`);
     }
     return { facts, faults };
   }

@@ -10,7 +10,7 @@ export class WriteStorm {
   readonly #platform: Platform;
   readonly #workerName: string;
   readonly #running: Promise<void>;
-  #isOver = false;
+  #isFinished = false;
   /** Number of row updates so far. */
   rows = 0;
   /** The error that ended the storm, or null if none has occurred. */
@@ -25,13 +25,13 @@ export class WriteStorm {
 
   /** Stops the storm and waits for the last write to finish. */
   async stop(): Promise<void> {
-    this.#isOver = true;
+    this.#isFinished = true;
     await this.#running;
   }
 
   async #run(): Promise<void> {
     try {
-      while (!this.#isOver) {
+      while (!this.#isFinished) {
         await this.#platform.write(this.#workerName, [[CHANGE_ALL, [STORM_APP, ROWS]]]);
         this.rows += ROWS;
         await setTimeout(PAUSE_MS);

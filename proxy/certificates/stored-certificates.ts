@@ -21,13 +21,13 @@ export class StoredCertificates implements StoredCertificateSource {
   readonly #missing = new LruCache<string, Entry>(MISSING_MAX);
   readonly #pending = new Map<string, Promise<Entry>>();
   readonly #lookUp: (name: string) => Promise<LookupResult>;
-  readonly #askForChallenge: (hostname: string) => Promise<TlsCertificate | null>;
+  readonly #fetchChallenge: (hostname: string) => Promise<TlsCertificate | null>;
   readonly #onLookup: (result: LookupResult["kind"]) => void;
   #challenges = 0;
 
   constructor(bus: ThreadBus, onLookup: (result: LookupResult["kind"]) => void) {
     this.#lookUp = bus.caller("lookup", LOOKUP_TIMEOUT_MS);
-    this.#askForChallenge = bus.caller("challenge", CHALLENGE_TIMEOUT_MS);
+    this.#fetchChallenge = bus.caller("challenge", CHALLENGE_TIMEOUT_MS);
     this.#onLookup = onLookup;
     bus.subscribe("changed", (keys) => {
       if (keys === null) return this.#invalidateAll();
@@ -48,7 +48,7 @@ export class StoredCertificates implements StoredCertificateSource {
     if (name.length > NAME_LENGTH_MAX || this.#challenges >= PENDING_MAX) return null;
     this.#challenges += 1;
     try {
-      return await this.#askForChallenge(name);
+      return await this.#fetchChallenge(name);
     } catch {
       this.#onLookup("failed");
       return null;

@@ -367,7 +367,7 @@ export const agentConfigFile = z
 /** A config file with all defaults filled in. */
 export type PatinaConfig = z.infer<typeof configFile>;
 
-interface WholeConfig {
+interface ParsedSections {
   readonly certificates: CertificatesConfig;
   readonly acme?: AcmeConfig | undefined;
   readonly replica: z.infer<typeof replicaSection>;
@@ -381,7 +381,7 @@ interface WholeConfig {
 
 /** Validates constraints that involve more than one key. */
 function checkCrossKeyRules(
-  { acme, certificates, gossip, replica, proxy, fault, watchdog, global }: WholeConfig,
+  { acme, certificates, gossip, replica, proxy, fault, watchdog, global }: ParsedSections,
   context: z.RefinementCtx,
 ): void {
   if (global !== undefined && replica.region === "") {
@@ -488,7 +488,7 @@ function checkCrossKeyRules(
   }
 }
 
-function checkOwnerRule({ routing, replica }: WholeConfig, context: z.RefinementCtx): void {
+function checkOwnerRule({ routing, replica }: ParsedSections, context: z.RefinementCtx): void {
   if (!routing.owner_writes_only || replica.engine !== "corrosion") return;
   context.addIssue({
     code: "custom",

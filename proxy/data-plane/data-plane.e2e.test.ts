@@ -378,7 +378,7 @@ async function createPlane(
   const { quarantine = NO_QUARANTINE, tableOf } = options;
   const events = {
     superseded: (ids: readonly string[]) => void told.push(...ids.map((id) => `superseded ${id}`)),
-    cautionOver: () => void told.push("caution over"),
+    cautionEnded: () => void told.push("caution over"),
   };
   const source = {
     databasePath: config.db.path,

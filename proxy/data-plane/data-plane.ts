@@ -229,13 +229,13 @@ export class DataPlane {
     const waitedMs = isQuiet ? 0 : waitMs;
     const keptMs = Math.max(0, deadlineMs * KEEP_IDLE_SHARE - waitedMs);
     const timer = setTimeout(() => this.#engine.keepIdle(false), keptMs);
-    const cut = await this.#engine.drain(deadlineMs - waitedMs);
+    const abortedCount = await this.#engine.drain(deadlineMs - waitedMs);
     clearTimeout(timer);
     for (const listener of this.#listeners) await listener.close();
     this.#tcpListeners?.close();
     this.#blockList.stop();
     await this.#accessLog?.close();
-    return cut;
+    return abortedCount;
   }
 
   /** Returns undefined if `[proxy.tcp]` enables nothing. */

@@ -41,7 +41,7 @@ import { FreeList } from "../exchange/free-list.ts";
 import { Exchange } from "../exchange/exchange.ts";
 import { GATEWAY_HEAD_LIMITS } from "../http/gateway-limits.ts";
 import { LastInstances } from "../sockets/last-instances.ts";
-import type { ClientSide, ListenerEngine, ListenerFacts } from "../listeners/types.ts";
+import type { ConnectionSink, ListenerEngine, ListenerFacts } from "../listeners/types.ts";
 import { TcpConnection, type TcpConnectionOptions } from "../tcp/tcp-connection.ts";
 import { TcpMetrics } from "../tcp/tcp-metrics.ts";
 import { readTunnelRequest } from "../tcp/tunnel-request.ts";
@@ -157,7 +157,7 @@ export class Engine implements ListenerEngine {
     return this.#parts.deadlines.count;
   }
 
-  acceptFrom(listener: ListenerFacts): ClientSide {
+  acceptFrom(listener: ListenerFacts): ConnectionSink {
     const { observer, sizes } = this.#parts.settings;
     const { isGateway = false } = listener;
     const http2 = this.#http2For(isGateway);
@@ -204,18 +204,18 @@ export class Engine implements ListenerEngine {
       this.#parts.deadlines.add(share.last.keep(connection));
       if (this.#parts.isClosing) connection.drain();
     };
-    const takeTcp: ClientSide["takeTcp"] = (socket, { named, ...arrival }) => {
+    const takeTcp: ConnectionSink["takeTcp"] = (socket, { named, ...arrival }) => {
       observer.connectionOpened();
       const client = clientFacts(share, socket, named);
       const connection = this.#openTcp(share, { socket, client, ...arrival });
       useSocket(socket, connection);
       connection.start(arrival.target);
     };
-    const refuse: ClientSide["refuse"] = (socket, address, code) => {
+    const refuse: ConnectionSink["refuse"] = (socket, address, code) => {
       const { addedLines = "" } = listener;
       refuseSocket(this.#parts, { socket, address, code, addedLines });
     };
-    const clientCasFor: ClientSide["clientCasFor"] = (name) =>
+    const clientCasFor: ConnectionSink["clientCasFor"] = (name) =>
       isGateway ? null : this.#parts.policies.of(name).filters.clientCasFor(name);
     const onread = readIntoOf(this.#parts.settings.buffers);
     return { onread, take, takeTcp, refuse, clientCasFor };
@@ -275,9 +275,9 @@ export class Engine implements ListenerEngine {
         };
       });
     }
-    const cutCount = this.connectionCount;
+    const abortedCount = this.connectionCount;
     this.close();
-    return cutCount;
+    return abortedCount;
   }
 
   /** Closes all connections immediately. */

@@ -95,8 +95,8 @@ export function changesetFault(
 export function withFaultPaths(router: Router, fault: PatinaConfig["fault"], loop: string): Router {
   const { enabled, stall_path: stallPath, crash_path: crashPath, loop: only = loop } = fault;
   const { livelock_path: livelockPath } = fault;
-  const isAsked = [stallPath, crashPath, livelockPath].some((path) => path !== undefined);
-  if (!enabled || !isAsked || only !== loop) return router;
+  const hasFault = [stallPath, crashPath, livelockPath].some((path) => path !== undefined);
+  if (!enabled || !hasFault || only !== loop) return router;
   return {
     pick: (request: PickRequest): Pick => {
       if (request.target === stallPath) blockForEver();

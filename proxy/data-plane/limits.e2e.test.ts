@@ -188,17 +188,17 @@ test("a client that keeps sending after its error response is disconnected after
   proxy.engine.tick(startedMs);
   client.write("PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 1000\r\n\r\n");
   await refusedWith(client, 413, "REQUEST_BODY_TOO_LARGE");
-  let heardMs = 0;
+  let lastResponseMs = 0;
   while (proxy.engine.connectionCount > 0) {
     const progressed = proxy.nextProgress();
     client.write("x");
     await progressed;
-    heardMs += 1_500;
-    proxy.engine.tick(startedMs + heardMs);
+    lastResponseMs += 1_500;
+    proxy.engine.tick(startedMs + lastResponseMs);
     await proxy.turn();
   }
-  expect(heardMs).toBeGreaterThanOrEqual(30_000);
-  expect(heardMs).toBeLessThan(35_000);
+  expect(lastResponseMs).toBeGreaterThanOrEqual(30_000);
+  expect(lastResponseMs).toBeLessThan(35_000);
 });
 
 test("an empty line after a body is not treated as the start of a request", async () => {

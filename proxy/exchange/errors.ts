@@ -38,7 +38,8 @@ export type EngineErrorCode =
   | "LISTEN_FAILED";
 
 const CLOSES = "The client connection is closed. Nothing was sent to a machine.";
-const CUTS = "Both connections are closed. The machine may have received part of the request.";
+const CLOSES_BOTH =
+  "Both connections are closed. The machine may have received part of the request.";
 const KEEPS = "The client connection stays open.";
 
 /** The description of each error code. */
@@ -82,12 +83,12 @@ export const PROXY_ERRORS = declareErrors<ProxyErrorCode>({
     "The Transfer-Encoding header must list chunked exactly once, as the last coding.",
   ),
   FRAMING_CODING_UNKNOWN: refused(501, "Transfer codings other than chunked are not supported."),
-  REQUEST_BODY_TOO_LARGE: { ...cut("The request body is too large."), status: 413 },
-  BODY_CHUNK_SIZE: cut("A chunk size is malformed or too large."),
-  BODY_CHUNK_EXTENSION: cut("A chunk extension contains a control character."),
-  BODY_CHUNK_END: cut("A chunk does not end with CRLF."),
-  BODY_TRAILER: cut("A trailer is malformed or uses a name that is not allowed in trailers."),
-  BODY_OVERHEAD: cut("The chunk extensions and trailers are too large."),
+  REQUEST_BODY_TOO_LARGE: { ...bodyError("The request body is too large."), status: 413 },
+  BODY_CHUNK_SIZE: bodyError("A chunk size is malformed or too large."),
+  BODY_CHUNK_EXTENSION: bodyError("A chunk extension contains a control character."),
+  BODY_CHUNK_END: bodyError("A chunk does not end with CRLF."),
+  BODY_TRAILER: bodyError("A trailer is malformed or uses a name that is not allowed in trailers."),
+  BODY_OVERHEAD: bodyError("The chunk extensions and trailers are too large."),
   HTTP2_SYNTAX: refusedHttp2("The HTTP/2 data violates RFC 9113 or RFC 7541."),
   HTTP2_STREAMS: {
     status: 0,
@@ -153,7 +154,7 @@ export const PROXY_ERRORS = declareErrors<ProxyErrorCode>({
   UPSTREAM_STALLED: {
     status: 0,
     meaning: "The machine stopped sending in the middle of a response.",
-    effect: CUTS,
+    effect: CLOSES_BOTH,
     isRetryable: true,
   },
   ACCESS_RULE_INVALID: {
@@ -165,7 +166,7 @@ export const PROXY_ERRORS = declareErrors<ProxyErrorCode>({
   PROXY_TRANSFORM: {
     status: 0,
     meaning: "A filter failed while it was transforming the response body.",
-    effect: CUTS,
+    effect: CLOSES_BOTH,
     isRetryable: true,
   },
   PROXY_LOOP: {
@@ -182,7 +183,7 @@ export const PROXY_ERRORS = declareErrors<ProxyErrorCode>({
   ),
   CLIENT_HEAD_TIMEOUT: refused(408, "The request headers did not arrive in time."),
   CLIENT_BODY_TIMEOUT: {
-    ...cut("The request body stopped arriving or arrived too slowly."),
+    ...bodyError("The request body stopped arriving or arrived too slowly."),
     status: 408,
   },
   TCP_DENIED: {
@@ -204,7 +205,7 @@ export const PROXY_ERRORS = declareErrors<ProxyErrorCode>({
     isRetryable: true,
   },
   CLIENT_BODY_STALLED: {
-    ...cut("The client stopped reading the response, or read it too slowly."),
+    ...bodyError("The client stopped reading the response, or read it too slowly."),
     status: 0,
   },
   CLIENT_DEADLINE: {
@@ -219,7 +220,10 @@ export const PROXY_ERRORS = declareErrors<ProxyErrorCode>({
     effect: "The data plane does not start.",
     isRetryable: true,
   },
-  CLIENT_GONE: { ...cut("The client disconnected before the response was complete."), status: 0 },
+  CLIENT_GONE: {
+    ...bodyError("The client disconnected before the response was complete."),
+    status: 0,
+  },
 });
 
 /** The `[proxy]` keys whose limits can cause each error. */
@@ -267,8 +271,8 @@ function refusedHttp2(meaning: string): ErrorDescription {
   return { status: 0, meaning, effect, isRetryable: false };
 }
 
-function cut(meaning: string): ErrorDescription {
-  return { status: 400, meaning, effect: CUTS, isRetryable: false };
+function bodyError(meaning: string): ErrorDescription {
+  return { status: 400, meaning, effect: CLOSES_BOTH, isRetryable: false };
 }
 
 function unavailable(meaning: string): ErrorDescription {

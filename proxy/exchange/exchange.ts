@@ -257,10 +257,10 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     const phase = this.phase;
     if (phase === "tunnel") return this.#tunnel.clientEnded();
     // The rest of the body may already be buffered, waiting for an upstream.
-    const isCutShort = !this.isRequestComplete && !client.hasHeld;
+    const isTruncated = !this.isRequestComplete && !client.hasHeld;
     const isUnsent = phase === "waiting" || phase === "queued" || phase === "connecting";
     // Do not send a request whose client has already left.
-    if (isCutShort || (isUnsent && client.isLeaving)) return this.leave();
+    if (isTruncated || (isUnsent && client.isLeaving)) return this.leave();
     if (this.#hasClientEnded || !this.isRequestComplete) return;
     this.#hasClientEnded = true;
     if (phase === "sent") this.#setSentDeadline();

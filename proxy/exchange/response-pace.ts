@@ -6,7 +6,7 @@ import { BodyRate } from "./core/body-rate.ts";
 import type { ExchangeContext } from "./exchange-context.ts";
 
 /** The side that caused a response to time out. `nobody` means that the response may continue. */
-export type LateSide = "nobody" | "machine" | "client" | "client-gone";
+export type TimeoutCause = "nobody" | "machine" | "client" | "client-gone";
 
 /**
  * Returns how long a response may be idle. A client that has half-closed may be waiting or may have
@@ -86,7 +86,7 @@ export class ResponsePace {
    * Decides which side caused a timeout. `isPaused` is true if the upstream is paused because of
    * backpressure from the client.
    */
-  blameTimeout(canProbe: boolean, isPaused: boolean): LateSide {
+  blameTimeout(canProbe: boolean, isPaused: boolean): TimeoutCause {
     const { client, parts } = this.#context;
     const leftMs = this.#stalledAtMs - parts.deadlines.nowMs;
     if (client.pendingBytes > 0) return "client";

@@ -27,7 +27,7 @@ import type { ExchangeContext } from "./exchange-context.ts";
 import { GATEWAY_HEAD_LIMITS } from "../http/gateway-limits.ts";
 import { afterEmptyLines, readResponseHead } from "../http/read-response-head.ts";
 import type { ResponseOutput } from "./response-output.ts";
-import { ResponsePace, type LateSide } from "./response-pace.ts";
+import { ResponsePace, type TimeoutCause } from "./response-pace.ts";
 import { assert } from "#base/errors.ts";
 import { ByteList } from "../http/core/chunked.ts";
 import { CONTINUE, type ResponseVerdict, RETRY } from "./filter.ts";
@@ -243,7 +243,7 @@ export class ResponseRelay {
   }
 
   /** Returns which side caused a timeout. */
-  blameTimeout(): LateSide {
+  blameTimeout(): TimeoutCause {
     return this.#pace.blameTimeout(this.#canProbe(), this.output.isPaused);
   }
 

@@ -24,7 +24,7 @@ export class Tunnel implements RelayOwner {
   readonly #output: ResponseOutput;
   #frames: FrameCursor | null = null;
   #relay: SocketRelay | null = null;
-  #state: "open" | "leaving" | "told" = "open";
+  #state: "open" | "leaving" | "closeSent" = "open";
   /** Whether a WebSocket's client has half-closed. */
   #isLeft = false;
 
@@ -78,7 +78,7 @@ export class Tunnel implements RelayOwner {
   /** Forwards bytes from the machine, which are valid only during the call. */
   fromMachine(bytes: Buffer, start: number, end: number): void {
     // Nothing may follow a close frame (RFC 6455 section 5.5.1).
-    if (this.#state === "told") return;
+    if (this.#state === "closeSent") return;
     const stop = this.#follow(bytes, start, end);
     const { client, record } = this.#context;
     record.bytesOut += stop - start;
@@ -98,7 +98,7 @@ export class Tunnel implements RelayOwner {
 
   /** Restarts the idle timeout. */
   touch(): void {
-    if (this.#state === "told") return;
+    if (this.#state === "closeSent") return;
     const { client, parts, record } = this.#context;
     client.setDeadline(
       this.#isLeft ? parts.settings.times.halfClosedMs : record.policy.tunnelIdleMs,
@@ -135,7 +135,7 @@ export class Tunnel implements RelayOwner {
 
   #sendCloseFrame(): void {
     const { client, parts, record } = this.#context;
-    this.#state = "told";
+    this.#state = "closeSent";
     record.bytesOut += GOING_AWAY.length;
     client.write(GOING_AWAY);
     client.setDeadline(parts.settings.times.tunnelCloseMs);

@@ -15,7 +15,7 @@ import type { Attempts } from "./attempts.ts";
 import type { ExchangeContext } from "./exchange-context.ts";
 import type { ResponseVerdict } from "./filter.ts";
 import type { RequestUpload } from "./request-upload.ts";
-import type { LateSide } from "./response-pace.ts";
+import type { TimeoutCause } from "./response-pace.ts";
 import type { HeadVerdict, ResponseRelay } from "./response-relay.ts";
 import type { Tunnel } from "./tunnel.ts";
 import type { AttemptResult } from "./types.ts";
@@ -144,7 +144,7 @@ export class UpstreamEvents implements UpstreamOwner {
     );
   }
 
-  responseHeldUp(side: LateSide): void {
+  responseHeldUp(side: TimeoutCause): void {
     if (side === "client-gone") this.#exchange.leave();
     else if (side === "client") this.#exchange.failAttempt(clientFailure("CLIENT_BODY_STALLED"));
     else if (side === "machine" && this.#lacksOnlyEnd()) this.#responseEnded("");

@@ -159,7 +159,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
    */
   abort(): void {
     if (this.#socket.destroyed) return;
-    if (this.#share.isTls) this.#cutTls();
+    if (this.#share.isTls) this.#abortTls();
     else this.#socket.resetAndDestroy();
   }
 
@@ -462,7 +462,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
    * Aborts a TLS connection after pending writes have been encrypted and sent. Node can reset only
    * plain sockets, but a missing close_notify also signals truncation.
    */
-  #cutTls(): void {
+  #abortTls(): void {
     this.#state = "lingering";
     this.#held = null;
     this.#giveHead();

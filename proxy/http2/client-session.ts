@@ -130,7 +130,7 @@ export class ClientSession
     if (this.#state === "closing") return;
     this.session.receive(bytes, { start: 0, end }, deadlines.nowMs);
     this.tools.endRead();
-    if (this.session.isOver) this.#close();
+    if (this.session.isClosed) this.#close();
     else if (this.#output.isBacklogged) this.#setPaused(true);
   }
 

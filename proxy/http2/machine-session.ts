@@ -164,7 +164,7 @@ export class MachineSession implements MachineConnection, SessionOwner, Upstream
     this.session.receive(bytes, { start, end }, nowMs);
     this.deferred?.passDeferred();
     this.tools.endRead();
-    if (this.session.isOver) {
+    if (this.session.isClosed) {
       this.#output.writeLast();
       this.close(this.session.fault ?? "");
     } else if (this.#output.isFlooded) this.close("HTTP2_FRAMES");

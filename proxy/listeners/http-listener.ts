@@ -122,10 +122,10 @@ export async function createHttpListener(options: HttpListenerOptions): Promise<
     stop,
     drain: async (deadlineMs) => {
       stop();
-      const cutCount = await engine.drain(deadlineMs);
+      const abortedCount = await engine.drain(deadlineMs);
       arrivals.close();
       await closed;
-      return cutCount;
+      return abortedCount;
     },
     close: async () => {
       stop();

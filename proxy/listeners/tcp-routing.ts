@@ -24,7 +24,7 @@ import type { CancelKeyListener, Negotiation } from "../tcp/tcp-connection.ts";
 import { offeredProtocols } from "../tls/core/client-hello.ts";
 import { plainName } from "../tls/core/server-names.ts";
 import type { Diversion, TlsAcceptor } from "../tls/tls-acceptor.ts";
-import type { ClientSide } from "./types.ts";
+import type { ConnectionSink } from "./types.ts";
 
 export interface TcpRoutingOptions {
   readonly table: { routeOf(host: string): RouteParts | null };
@@ -40,7 +40,7 @@ export interface TcpRoutingOptions {
 export interface Arrival {
   readonly socket: HandleSocket;
   readonly named: NamedClient | undefined;
-  readonly side: ClientSide;
+  readonly side: ConnectionSink;
 }
 
 /** There is one instance per data-plane thread. */
@@ -104,7 +104,12 @@ export class TcpRouting {
   }
 
   /** Serves a connection to the PostgreSQL listener. A client may ask for GSSAPI once, before TLS. */
-  byPostgresName(arrival: Arrival, first: Buffer, acceptor: TlsAcceptor, mayAskGss = true): void {
+  byPostgresName(
+    arrival: Arrival,
+    first: Buffer,
+    acceptor: TlsAcceptor,
+    allowsGssRequest = true,
+  ): void {
     const { socket } = arrival;
     readFirstBytes(socket, {
       limitMs: this.#options.preambleMs,
@@ -114,7 +119,7 @@ export class TcpRouting {
       done: ({ request }, rest) => {
         if (request === "plaintext") return this.#rejectPlaintext(socket);
         if (request === "cancel") return this.#byCancelKey(arrival, rest);
-        if (request === "gss" && !mayAskGss) {
+        if (request === "gss" && !allowsGssRequest) {
           this.#countDropped("preamble");
           return socket.destroy();
         }

@@ -9,7 +9,7 @@ import type { TcpTarget } from "../tcp/tunnel-request.ts";
 /** The part of the HTTP engine that a listener uses. */
 export interface ListenerEngine {
   readonly sockets: Sockets;
-  acceptFrom(listener: ListenerFacts): ClientSide;
+  acceptFrom(listener: ListenerFacts): ConnectionSink;
   /** Finishes open requests, and returns the number of connections that were aborted at the deadline. */
   drain(deadlineMs: number): Promise<number>;
   close(): void;
@@ -28,7 +28,7 @@ export interface ListenerFacts {
 }
 
 /** The engine's entry point for the sockets of one listener. */
-export interface ClientSide {
+export interface ConnectionSink {
   /** The read buffer and callback for accepted sockets. */
   readonly onread: ReadInto;
   /**

@@ -17,7 +17,7 @@ import { Components } from "./components.ts";
 import { Lifecycle, type LifecycleStep, type LifecycleSteps } from "./core/lifecycle.ts";
 import type { EffectiveConfig } from "./effective-config.ts";
 import type { InheritedFds } from "./inherited-fds.ts";
-import type { ReplicaSide } from "./replica-side.ts";
+import type { ReplicaThreads } from "./replica-threads.ts";
 import { markRetired } from "./retired-processes.ts";
 import { SharedState } from "./shared-state.ts";
 
@@ -45,7 +45,7 @@ export class App {
   // Results that one lifecycle step leaves for a later one.
   #healthPort: Promise<number | null> = Promise.resolve(null);
   #firstTable: LoadedTable | null = null;
-  #detachedReplica: ReplicaSide | null = null;
+  #detachedReplica: ReplicaThreads | null = null;
   #connectionsCut = 0;
   #handOver: Promise<void> = Promise.resolve();
   #kill: Promise<void> = Promise.resolve();
@@ -193,7 +193,7 @@ export class App {
       case "openGlobalReplica":
         return global?.open();
       case "awaitReplica":
-        return replica.side?.started;
+        return replica.threads?.started;
       case "detachReplica":
         return this.#detachReplica(components);
       case "closeReplicasForHandOver":
@@ -298,7 +298,7 @@ export class App {
   async #leaveClusters({ global, replica }: Components): Promise<void> {
     const deadlineMs = this.#options.effective.config.proxy.drain_timeout_ms;
     await global?.close({ deadlineMs, leave: true });
-    await replica.side?.close({ deadlineMs, leave: true });
+    await replica.threads?.close({ deadlineMs, leave: true });
   }
 }
 

@@ -23,14 +23,14 @@ import type { DataPlane } from "../data-plane/data-plane.ts";
 import { QuarantineStore } from "../table-builder/quarantine/quarantine-store.ts";
 import type { UsageSaver } from "../usage/usage-saver.ts";
 import type { TableReplacement } from "./table/table-replacement.ts";
-import type { DnsSide } from "./dns-side.ts";
+import type { DnsThreadHandle } from "./dns-thread-handle.ts";
 import type { EffectiveConfig } from "./effective-config.ts";
-import { GLOBAL_LOOPS, GlobalSide } from "./global-side.ts";
+import { GLOBAL_LOOPS, GlobalReplica } from "./global-replica.ts";
 import { spareOf, type InheritedFds } from "./inherited-fds.ts";
 import { MessageRouter } from "./message-router.ts";
 import { RegionalReplica } from "./regional-replica.ts";
 import { REPLICA_LOOPS } from "../threads/replica-loops.ts";
-import { ReplicaSide } from "./replica-side.ts";
+import { ReplicaThreads } from "./replica-threads.ts";
 import { ServingStatus } from "./serving-status.ts";
 import type { SharedState } from "./shared-state.ts";
 import { DataPlaneThreads } from "./threads/data-plane-threads.ts";
@@ -70,12 +70,12 @@ export class Components {
   readonly planes: DataPlaneThreads;
   readonly replica: RegionalReplica;
   /** The replica of the global (cross-region) cluster, or null if none is configured. */
-  readonly global: GlobalSide | null;
+  readonly global: GlobalReplica | null;
   readonly #options: ComponentsOptions;
   #plane: DataPlane | null = null;
   #table: TableReplacement | null = null;
   #quarantine: QuarantineStore | null = null;
-  #dns: DnsSide | null = null;
+  #dns: DnsThreadHandle | null = null;
   #certificates: CertificateSide | null = null;
   #usageSaver: UsageSaver | null = null;
 
@@ -123,7 +123,7 @@ export class Components {
   }
 
   /** The DNS server, or null before `createDns`. */
-  get dns(): DnsSide | null {
+  get dns(): DnsThreadHandle | null {
     return this.#dns;
   }
 
@@ -136,8 +136,8 @@ export class Components {
   /** Creates the DNS server, which does not listen yet. */
   async createDns(): Promise<void> {
     const { log, shared } = this.#options;
-    const { DnsSide } = await import("./dns-side.ts");
-    this.#dns = new DnsSide({
+    const { DnsThreadHandle } = await import("./dns-thread-handle.ts");
+    this.#dns = new DnsThreadHandle({
       watchdog: this.watchdog,
       log,
       data: { ...this.#threadData("dns"), table: shared.ofDns() },
@@ -246,10 +246,10 @@ export class Components {
     return new RegionalReplica({
       watchdog: this.watchdog,
       log,
-      openSide: () => this.#openReplicaSide(),
-      onOpened: (side) => {
+      openThreads: () => this.#openReplicaThreads(),
+      onOpened: (threads) => {
         this.status.replicaOpened();
-        this.#table?.follow(() => side.connect());
+        this.#table?.follow(() => threads.connect());
       },
       onDetached: async () => {
         this.status.replicaDetached();
@@ -261,11 +261,11 @@ export class Components {
     });
   }
 
-  async #openReplicaSide(): Promise<ReplicaSide> {
+  async #openReplicaThreads(): Promise<ReplicaThreads> {
     const { effective, log, shared } = this.#options;
     const quarantine = (this.#quarantine ??= this.#readQuarantine());
     await quarantine.processStallReports();
-    return await ReplicaSide.open({
+    return await ReplicaThreads.open({
       held: heldChangesets(quarantine.state),
       ...shared.forReplica(),
       replica: this.#threadData("replica"),
@@ -279,10 +279,10 @@ export class Components {
     });
   }
 
-  #createGlobalReplica(): GlobalSide | null {
+  #createGlobalReplica(): GlobalReplica | null {
     const { effective, log, shared } = this.#options;
     if (shared.globalMetrics === null) return null;
-    return new GlobalSide({
+    return new GlobalReplica({
       effective,
       metrics: shared.globalMetrics,
       shared,

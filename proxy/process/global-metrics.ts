@@ -12,7 +12,7 @@ import { REPLICA_METRICS } from "../../replica/metrics.ts";
 export const GLOBAL_BANK = { main: 0, replica: 1 } as const;
 
 /** Metrics about the cross-region cluster's replica that have no regional counterpart. */
-export const GLOBAL_SIDE_METRICS: readonly MetricDeclaration[] = [
+export const GLOBAL_REPLICA_METRICS: readonly MetricDeclaration[] = [
   {
     name: "patina_global_replica_up",
     help: "1 while the replica in the global cluster is running.",
@@ -27,7 +27,7 @@ export const GLOBAL_SIDE_METRICS: readonly MetricDeclaration[] = [
 
 export function allocateGlobalMetrics(): MetricSlots {
   return MetricSlots.allocate(
-    [...GLOBAL_SIDE_METRICS, ...REPLICA_METRICS],
+    [...GLOBAL_REPLICA_METRICS, ...REPLICA_METRICS],
     Object.keys(GLOBAL_BANK).length,
   );
 }

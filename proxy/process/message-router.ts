@@ -10,7 +10,7 @@ import type { ListenerBound } from "../listeners/own-listeners.ts";
 import type { QuarantineStore } from "../table-builder/quarantine/quarantine-store.ts";
 import type { TableReplacement } from "./table/table-replacement.ts";
 import type { HostMoved, PlaneUpdate, TableUpdate } from "../threads/updates.ts";
-import type { ReplicaSide } from "./replica-side.ts";
+import type { ReplicaThreads } from "./replica-threads.ts";
 import type { ReplicaStatusEvent } from "./serving-status.ts";
 import type { DataPlaneThreads } from "./threads/data-plane-threads.ts";
 import type { ReplicaThreadEvent } from "./threads/messages.ts";
@@ -25,7 +25,7 @@ export interface Recipients {
   readonly global: ReplicaRecipient | null;
 }
 
-type ReplicaRecipient = Pick<ReplicaSide, "send">;
+type ReplicaRecipient = Pick<ReplicaThreads, "send">;
 
 export interface MessageRouterOptions {
   readonly isStopping: () => boolean;

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { RegionalReplica } from "./regional-replica.ts";
-import type { ReplicaSide } from "./replica-side.ts";
+import type { ReplicaThreads } from "./replica-threads.ts";
 
 /** Returns a replica whose threads are up when `started` resolves, and a record of its callbacks. */
 function setUp(started: Promise<void> = Promise.resolve()) {
@@ -13,7 +13,8 @@ function setUp(started: Promise<void> = Promise.resolve()) {
       markExited: () => undefined,
     },
     log: createLogger({ level: "error", write: () => undefined, nowMs: () => 0 }),
-    openSide: () => Promise.resolve({ started, abandon: () => Promise.resolve() } as ReplicaSide),
+    openThreads: () =>
+      Promise.resolve({ started, abandon: () => Promise.resolve() } as ReplicaThreads),
     onOpened: () => calls.push("opened"),
     onDetached: async () => void calls.push("detached"),
     onReplaced: (cause) => calls.push(`replaced after ${cause}`),

@@ -15,16 +15,16 @@ import {
   type ThreadFailure,
 } from "../threads/supervised-thread.ts";
 import { REPLICA_LOOPS, type ReplicaLoop } from "../threads/replica-loops.ts";
-import type { ReplicaSide } from "./replica-side.ts";
+import type { ReplicaThreads } from "./replica-threads.ts";
 import type { ThreadCommand } from "./threads/messages.ts";
 
 export interface RegionalReplicaOptions {
   readonly watchdog: Pick<Watchdog, "recordCrash" | "setAction" | "markExited">;
   readonly log: Logger;
   /** Opens the database and starts the replica's threads. */
-  readonly openSide: () => Promise<ReplicaSide>;
+  readonly openThreads: () => Promise<ReplicaThreads>;
   /** Subscribes the routing table to a store that was just opened. */
-  readonly onOpened: (side: ReplicaSide) => void;
+  readonly onOpened: (threads: ReplicaThreads) => void;
   /** Unsubscribes the routing table from a store that is about to be closed. */
   readonly onDetached: () => Promise<void>;
   readonly onReplaced: (cause: FailureCause) => void;
@@ -38,7 +38,7 @@ export class RegionalReplica {
   readonly #options: RegionalReplicaOptions;
   readonly #supervisor: SupervisedThread;
   readonly #unrecoverable = Promise.withResolvers<void>();
-  #side: ReplicaSide | null = null;
+  #threads: ReplicaThreads | null = null;
   /** Ends the wait for a restarted replica's startup. Null outside of that wait. */
   #interruptStartup: (() => void) | null = null;
   #wasStartupInterrupted = false;
@@ -74,29 +74,29 @@ export class RegionalReplica {
   }
 
   /** The open store and replica. Null during a restart and while another process owns the database. */
-  get side(): ReplicaSide | null {
-    return this.#side;
+  get threads(): ReplicaThreads | null {
+    return this.#threads;
   }
 
   /** Opens the database and starts the replica. */
-  async open(): Promise<ReplicaSide> {
-    const side = await this.#options.openSide();
-    this.#side = side;
-    this.#options.onOpened(side);
-    return side;
+  async open(): Promise<ReplicaThreads> {
+    const threads = await this.#options.openThreads();
+    this.#threads = threads;
+    this.#options.onOpened(threads);
+    return threads;
   }
 
   /** Stops using the store and replica, and returns them for the caller to close. */
-  async detach(): Promise<ReplicaSide | null> {
-    const side = this.#side;
-    this.#side = null;
+  async detach(): Promise<ReplicaThreads | null> {
+    const threads = this.#threads;
+    this.#threads = null;
     await this.#options.onDetached();
-    return side;
+    return threads;
   }
 
   /** Sends a command to the replica thread, or drops it if the replica is not open. */
   send(command: ThreadCommand): void {
-    this.#side?.send(command);
+    this.#threads?.send(command);
   }
 
   /** Starts supervision once the replica is up, so that a stall does not restart the process. */
@@ -152,19 +152,22 @@ export class RegionalReplica {
   }
 
   async #restart(): Promise<void> {
-    const side = await this.open();
+    const threads = await this.open();
     const interrupted = new Promise<true>(
       (resolve) => (this.#interruptStartup = () => resolve(true)),
     );
-    this.#wasStartupInterrupted = await Promise.race([side.started.then(() => false), interrupted]);
+    this.#wasStartupInterrupted = await Promise.race([
+      threads.started.then(() => false),
+      interrupted,
+    ]);
     this.#interruptStartup = null;
   }
 
   async #terminate(): Promise<void> {
-    const side = await this.detach();
+    const threads = await this.detach();
     // Termination takes time, which the watchdog must not mistake for a stall.
     for (const loop of REPLICA_LOOPS) this.#options.watchdog.markExited(loop);
-    await side?.abandon();
+    await threads?.abandon();
   }
 
   #giveUp(message: string, options?: ErrorOptions): void {

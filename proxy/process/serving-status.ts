@@ -13,9 +13,9 @@ import type { Watchdog } from "../../watchdog/watchdog.ts";
 import type { DataPlane } from "../data-plane/data-plane.ts";
 import type { FirstTable } from "../table-builder/snapshot/first-table.ts";
 import type { TableReplacement } from "./table/table-replacement.ts";
-import type { DnsSide } from "./dns-side.ts";
+import type { DnsThreadHandle } from "./dns-thread-handle.ts";
 import type { EffectiveConfig } from "./effective-config.ts";
-import type { GlobalSide } from "./global-side.ts";
+import type { GlobalReplica } from "./global-replica.ts";
 import { Readiness, staleDetails } from "./readiness.ts";
 import type { RegionalReplica } from "./regional-replica.ts";
 import type { DataPlaneThreads } from "./threads/data-plane-threads.ts";
@@ -33,9 +33,9 @@ export interface StatusSubscribers {
   readonly plane: Pick<DataPlane, "setReady" | "setStale"> | null;
   readonly planes: Pick<DataPlaneThreads, "send">;
   readonly table: Pick<TableReplacement, "send" | "caughtUp" | "saveNow"> | null;
-  readonly dns?: Pick<DnsSide, "setReady"> | null;
-  readonly replica: Pick<RegionalReplica, "send" | "side">;
-  readonly global: Pick<GlobalSide, "setCurrent" | "known" | "draining"> | null;
+  readonly dns?: Pick<DnsThreadHandle, "setReady"> | null;
+  readonly replica: Pick<RegionalReplica, "send" | "threads">;
+  readonly global: Pick<GlobalReplica, "setCurrent" | "known" | "draining"> | null;
 }
 
 export interface ServingStatusOptions {
@@ -109,10 +109,10 @@ export class ServingStatus {
         if (mode === "agent") this.#setReady("replica started");
         return;
       case "synced": {
-        const { side } = replica;
+        const { threads } = replica;
         this.#awaitTable().catch((error: unknown) => {
           // An error is irrelevant if that replica has been closed in the meantime.
-          if (replica.side === side && !isStoreClosed(error)) onFailure(error);
+          if (replica.threads === threads && !isStoreClosed(error)) onFailure(error);
         });
         return;
       }
@@ -133,7 +133,7 @@ export class ServingStatus {
    */
   async #awaitTable(): Promise<void> {
     const { table, replica, global, dns } = this.#subscribers;
-    if (table === null || replica.side === null) return;
+    if (table === null || replica.threads === null) return;
     if (!(await table.caughtUp())) return;
     dns?.setReady();
     await this.#startupFinished.promise;

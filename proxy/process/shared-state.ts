@@ -26,7 +26,7 @@ import { allocateGlobalMetrics } from "./global-metrics.ts";
 import { ApiSockets, type InheritedFds } from "./inherited-fds.ts";
 import { ProcessLimits } from "../exchange/core/process-limits.ts";
 import { PROXY_METRICS } from "../data-plane/metrics.ts";
-import type { ReplicaSideOptions } from "./replica-side.ts";
+import type { ReplicaThreadsOptions } from "./replica-threads.ts";
 import { RequestOutputs } from "./request-outputs.ts";
 import type { FailureCause } from "../threads/supervised-thread.ts";
 import type { DataPlaneThreadData, ThreadData } from "./threads/messages.ts";
@@ -147,8 +147,8 @@ export class SharedState {
     if (limits.share !== null) this.#counts.forget(limits.share);
   }
 
-  /** Returns the resources for a `ReplicaSide`. Call it each time one is opened. */
-  forReplica(): Pick<ReplicaSideOptions, "apiFds" | "database" | "cells" | "rates"> {
+  /** Returns the resources for a `ReplicaThreads`. Call it each time one is opened. */
+  forReplica(): Pick<ReplicaThreadsOptions, "apiFds" | "database" | "cells" | "rates"> {
     const cells = this.#effective.mode === "edge" ? this.#table.cells : null;
     const rates = cells === null ? null : this.#rates;
     return { apiFds: this.apiSockets.take(), database: this.#database, cells, rates };

@@ -307,7 +307,7 @@ function createBuilder({
       salt: [1, 2],
     }),
     quarantine: { ...NO_QUARANTINE, cautiousUntil },
-    events: { superseded: () => undefined, cautionOver: () => undefined },
+    events: { superseded: () => undefined, cautionEnded: () => undefined },
     sources: sources.map((name) => ({ name, databasePath: `/nonexistent/${name}.db` })),
   });
   /** Returns the IDs of the machines that can receive requests. */

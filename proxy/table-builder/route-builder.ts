@@ -79,7 +79,7 @@ export interface RouteBuilderEvents {
   /** Called when newer versions of these quarantined rows have been applied. */
   superseded(ids: readonly string[]): void;
   /** Called when a batch that was blamed for a stall has been applied row by row. */
-  cautionOver(): void;
+  cautionEnded(): void;
 }
 
 export class RouteBuilder {
@@ -178,10 +178,10 @@ export class RouteBuilder {
         held: () => this.#frozen,
         whenFree: (change) => this.#whenUnfrozen(change),
         onTaken: () => this.#wakeWaiting(),
-        onCautionOver: () => {
+        onCautionEnded: () => {
           // Wait for all change streams, because the batch that was blamed for a stall could be
           // from either database.
-          if (!this.#followers.some((one) => one.isCautious)) options.events.cautionOver();
+          if (!this.#followers.some((one) => one.isCautious)) options.events.cautionEnded();
         },
       });
     });

@@ -37,6 +37,6 @@ export type TableThreadEvent =
       readonly message: string;
     }
   | { readonly kind: "superseded"; readonly ids: readonly string[] }
-  | { readonly kind: "cautionOver" }
+  | { readonly kind: "cautionEnded" }
   | { readonly kind: "publishGlobal"; readonly statements: readonly Statement[] }
   | { readonly kind: "failed"; readonly code: string; readonly message: string };

@@ -40,9 +40,9 @@ export function pickUpstream(
       record.excluded = [...record.excluded, pick.upstream.key];
     // Another thread may have taken the machine's last slot since the pick.
     else if (pick.kind === "none" || router.started(pick.upstream)) {
-      const hasPassedOver = record.excluded !== failedBefore;
+      const hasSkipped = record.excluded !== failedBefore;
       record.excluded = failedBefore;
-      return pick.kind === "none" && hasPassedOver ? ALL_FULL : pick;
+      return pick.kind === "none" && hasSkipped ? ALL_FULL : pick;
     } else pool.unreserve();
   }
 }

@@ -198,12 +198,12 @@ export class TableRouter implements Router {
    */
   recordResponse(upstream: Upstream, answer: ResponseFacts): void {
     if (this.#outliers === undefined) return;
-    const judged = upstream.isGateway
+    const subject = upstream.isGateway
       ? this.#table.regionOf(answer.host, upstream.region)
       : (upstream as Candidate);
-    if (judged === null) return;
-    const verdict = this.#outliers.recordResponse(judged, answer, this.#nowMs());
-    if (verdict !== null) this.#health?.onOutlier(judged, verdict);
+    if (subject === null) return;
+    const verdict = this.#outliers.recordResponse(subject, answer, this.#nowMs());
+    if (verdict !== null) this.#health?.onOutlier(subject, verdict);
   }
 
   settingsOf(host: string): StoredSettings | null {

@@ -165,8 +165,8 @@ function rejectConnection(socket: Socket): void {
   socket.on("error", () => undefined);
   socket.resume();
   socket.end(encodeMessage({ Error: { msg } } satisfies AdminResponse));
-  const cut = setTimeout(() => socket.destroy(), REFUSED_MS);
-  socket.on("close", () => clearTimeout(cut));
+  const abortTimer = setTimeout(() => socket.destroy(), REFUSED_MS);
+  socket.on("close", () => clearTimeout(abortTimer));
 }
 
 /** Sends a message. Resolves when the socket can accept more data or has closed. */

@@ -10,7 +10,7 @@
 /** An operational error with a stable code that logs, metrics and clients can rely on. */
 export class PatinaError extends Error {
   override readonly name = "PatinaError";
-  /** Stable upper-case code, prefixed with its area, such as `ROUTE_NONE` or `STORE_BUSY`. */
+  /** Stable upper-case code, prefixed with its area, such as `TOKEN_SCOPE` or `STORE_BUSY`. */
   readonly code: string;
   /** Structured fields for the log line. The message must make sense without them. */
   readonly details: Readonly<Record<string, unknown>>;

@@ -72,7 +72,7 @@ test("a broadcast from this replica or from another cluster is counted and ignor
   core.handle({ kind: "broadcast", changeset: own, payload: null, clusterId: 0 }, 1);
   core.handle({ kind: "broadcast", changeset: foreign, payload: null, clusterId: 7 }, 1);
   expect(core.drain()).toEqual([]);
-  expect(core.stats).toMatchObject({ own: 1, otherCluster: 1, news: 0 });
+  expect(core.stats).toMatchObject({ own: 1, otherCluster: 1, new: 0 });
   expect(core.bookkeeping.head(ACTOR_B)).toBe(0);
 });
 
@@ -91,7 +91,7 @@ test("a new changeset that is received twice is applied once and relayed once", 
   expect(sends.map(({ target, frames }) => [target, frames.length])).toEqual([
     ["127.0.0.1:4003", 1],
   ]);
-  expect(core.stats).toMatchObject({ news: 1, known: 1 });
+  expect(core.stats).toMatchObject({ new: 1, known: 1 });
 });
 
 test("a copy of an applied changeset is not applied again", () => {

@@ -406,7 +406,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
     }
     const isNew = verdict !== "known";
     if (isNew && !this.#admits(changeset.actorId)) return;
-    if (isNew) this.stats.news++;
+    if (isNew) this.stats.new++;
     else this.stats.known++;
     if (isNew) this.brakes.received(input, nowMs);
     else if (!this.brakes.holds(changeset)) {
@@ -519,9 +519,9 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       else {
         if (output.kind === "send") this.uplink.chargeSync(output.message);
         this.#outbox.push({ kind: "syncClient", output });
-        const isRoundOver = output.kind === "notify" && output.event.kind === "roundFinished";
-        if (isRoundOver) this.admission.forget();
-        if (isRoundOver) this.#own.roundFinished(nowMs);
+        const isRoundFinished = output.kind === "notify" && output.event.kind === "roundFinished";
+        if (isRoundFinished) this.admission.forget();
+        if (isRoundFinished) this.#own.roundFinished(nowMs);
       }
     }
     for (const output of this.syncServer.drain()) {

@@ -12,7 +12,7 @@ export interface ReplicaStats {
    */
   changesReceived: number;
   /** Received broadcasts that were new. The following counters cover the other classifications. */
-  news: number;
+  new: number;
   known: number;
   /**
    * The subset of `known` that was recognized as a recent duplicate, without a lookup in the record
@@ -33,7 +33,7 @@ export interface ReplicaStats {
 export function createReplicaStats(): ReplicaStats {
   return {
     changesReceived: 0,
-    news: 0,
+    new: 0,
     known: 0,
     knownLately: 0,
     own: 0,

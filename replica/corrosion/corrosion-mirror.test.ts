@@ -267,7 +267,7 @@ test("stopping the mirror leaves rows in place whose deletion is unconfirmed", a
   for (const close of closing.splice(0)) await close();
   expect([...world.rows.keys()]).toEqual(["a"]);
   // The gauge of rows whose deletion is unconfirmed showed one row, and was never reset to zero.
-  expect(new Set(world.doubted)).toEqual(new Set([1]));
+  expect(new Set(world.unconfirmed)).toEqual(new Set([1]));
 });
 
 const ID = "bd920dc1-d897-4ed5-b7c7-b8cf52b1d176";
@@ -292,7 +292,7 @@ interface World {
   /** The `state` that the mirror wrote, by machine ID. */
   readonly rows: ReadonlyMap<string, string>;
   /** Every value of the gauge that counts rows whose deletion is unconfirmed. */
-  readonly doubted: readonly number[];
+  readonly unconfirmed: readonly number[];
   /** Waits for `condition`, which is checked after each write and each request. */
   until(condition: () => boolean): Promise<void>;
 }
@@ -321,8 +321,8 @@ async function open(
     },
   });
   const count = { add: () => undefined, set: () => undefined };
-  const doubted: number[] = [];
-  const doubtedGauge = { set: (value: number) => void doubted.push(value) };
+  const unconfirmed: number[] = [];
+  const doubtedGauge = { set: (value: number) => void unconfirmed.push(value) };
   const mirror = await CorrosionMirror.start({
     corrosion: { ...corrosion!, sql: { machines: SQL } as never },
     rowsOf: async () => [],
@@ -337,7 +337,12 @@ async function open(
     },
     onCurrent: () => undefined,
     log: createLogger({ level: "error", nowMs: () => 0, write: () => undefined }),
-    metrics: { followed: count, changes: count, failures: count, doubted: doubtedGauge } as never,
+    metrics: {
+      followed: count,
+      changes: count,
+      failures: count,
+      unconfirmed: doubtedGauge,
+    } as never,
     random: () => 0,
   });
   closing.push(async () => {
@@ -349,7 +354,7 @@ async function open(
   });
   return {
     rows,
-    doubted,
+    unconfirmed,
     until: async (condition) => {
       while (!condition()) await new Promise<void>((resolve) => watchers.push(resolve));
     },

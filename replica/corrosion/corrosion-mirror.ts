@@ -37,7 +37,7 @@ export interface CorrosionMirrorOptions {
     readonly followed: MetricGauge;
     readonly changes: MetricCounter;
     readonly failures: MetricCounter;
-    readonly doubted: MetricGauge;
+    readonly unconfirmed: MetricGauge;
   };
   /** Source of random numbers from 0 to 1 for backoff jitter. Defaults to `Math.random`. */
   readonly random?: () => number;
@@ -49,7 +49,7 @@ interface MirrorState {
   query: FollowedQuery;
   /** The subscription's ID, or null if a new subscription is needed. */
   id: string | null;
-  isWhole: boolean;
+  isComplete: boolean;
   isLive: boolean;
   /**
    * Whether rows missing from the last snapshot are being kept until their deletion is confirmed.
@@ -79,7 +79,7 @@ export class CorrosionMirror {
       const query = new FollowedQuery();
       const none = {
         id: null,
-        isWhole: false,
+        isComplete: false,
         isLive: false,
         hasUnconfirmedRows: false,
         failures: 0,
@@ -112,7 +112,7 @@ export class CorrosionMirror {
   /** Creates or resumes the subscription and reads it until its stream ends. */
   async #stream(one: MirrorState): Promise<void> {
     const from = one.query.changeId;
-    const isResumed = one.id !== null && from !== null && one.isWhole;
+    const isResumed = one.id !== null && from !== null && one.isComplete;
     const path = isResumed ? `/v1/subscriptions/${one.id}?from=${from}` : "/v1/subscriptions";
     const answer = await this.#ask(path, isResumed ? null : one.sql);
     if (!isResumed) one.query = new FollowedQuery();
@@ -143,7 +143,7 @@ export class CorrosionMirror {
       if (taken.kind === "whole") {
         const problem = one.table.setSnapshot(one.query.columns, one.query.rows);
         if (problem !== null) throw new Error(problem);
-        one.isWhole = true;
+        one.isComplete = true;
         this.#setLive(one, one.id !== null);
       } else {
         one.table.changed(taken.before, taken.after);
@@ -221,8 +221,8 @@ export class CorrosionMirror {
       this.#isWriting = false;
     }
     for (const one of this.#following) void this.#confirmMissingRows(one);
-    const isHad = ({ isWhole, hasUnconfirmedRows }: MirrorState): boolean =>
-      isWhole && !hasUnconfirmedRows;
+    const isHad = ({ isComplete, hasUnconfirmedRows }: MirrorState): boolean =>
+      isComplete && !hasUnconfirmedRows;
     if (this.#isCurrent || !this.#following.every(isHad)) return;
     this.#isCurrent = true;
     this.#options.onCurrent();
@@ -268,9 +268,9 @@ export class CorrosionMirror {
   }
 
   #countUnconfirmed(): void {
-    const doubted = this.#following.filter(({ hasUnconfirmedRows }) => hasUnconfirmedRows);
-    const rows = doubted.reduce((sum, { table }) => sum + table.missing.missing, 0);
-    this.#options.metrics.doubted.set(rows);
+    const unconfirmed = this.#following.filter(({ hasUnconfirmedRows }) => hasUnconfirmedRows);
+    const rows = unconfirmed.reduce((sum, { table }) => sum + table.missing.missing, 0);
+    this.#options.metrics.unconfirmed.set(rows);
   }
 
   async #health(): Promise<SourceHealth> {

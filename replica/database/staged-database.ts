@@ -64,7 +64,7 @@ export function clearStage(path: string): void {
   const lock = lockStore(staged);
   try {
     clearParts(staged);
-    for (const suffix of ["", ...SIDE_FILES]) rmSync(`${staged}${suffix}`, { force: true });
+    for (const suffix of ["", ...SIDECAR_SUFFIXES]) rmSync(`${staged}${suffix}`, { force: true });
     rmSync(upgradeIdPath(path), { force: true });
   } finally {
     lock.close();
@@ -120,10 +120,10 @@ export function activateStaged(path: string, upgradeId: string | undefined): boo
     for (const suffix of [".run", ""])
       copyPermissions(fs, `${staged}${suffix}`, `${path}${suffix}`);
     // Move the main file last, because its absence signals that this step is complete.
-    for (const suffix of existsSync(path) ? [...SIDE_FILES, ""] : []) {
-      const [file, aside] = [`${path}${suffix}`, `${replacedPath(path)}${suffix}`];
-      if (existsSync(file)) renameSync(file, aside);
-      else rmSync(aside, { force: true });
+    for (const suffix of existsSync(path) ? [...SIDECAR_SUFFIXES, ""] : []) {
+      const [file, renamed] = [`${path}${suffix}`, `${replacedPath(path)}${suffix}`];
+      if (existsSync(file)) renameSync(file, renamed);
+      else rmSync(renamed, { force: true });
     }
     // Move the `.run` file too, since it records that the staged database was closed cleanly.
     if (existsSync(`${staged}.run`)) renameSync(`${staged}.run`, `${path}.run`);
@@ -153,18 +153,18 @@ export function databaseFileId(path: string): bigint | null {
  * errors as `activateStaged`.
  */
 export function restorePrevious(path: string, fileId: bigint | null): boolean {
-  const aside = replacedPath(path);
-  if (fileId === null || databaseFileId(aside) !== fileId) return false;
+  const renamed = replacedPath(path);
+  if (fileId === null || databaseFileId(renamed) !== fileId) return false;
   const lock = lockStore(path);
   try {
-    const isSure = belongsToOtherActor(path, storedActor(aside));
-    for (const suffix of SIDE_FILES) rmSync(`${path}${suffix}`, { force: true });
-    renameSync(aside, path);
+    const isSure = belongsToOtherActor(path, storedActor(renamed));
+    for (const suffix of SIDECAR_SUFFIXES) rmSync(`${path}${suffix}`, { force: true });
+    renameSync(renamed, path);
     // The other process may have published versions under the same actor ID. Deleting the `.run`
     // file, which records a clean close, makes the next startup recover those versions from peers.
-    if (!isSure) rmSync(`${aside}.run`, { force: true });
-    for (const suffix of SIDE_FILES) {
-      if (existsSync(`${aside}${suffix}`)) renameSync(`${aside}${suffix}`, `${path}${suffix}`);
+    if (!isSure) rmSync(`${renamed}.run`, { force: true });
+    for (const suffix of SIDECAR_SUFFIXES) {
+      if (existsSync(`${renamed}${suffix}`)) renameSync(`${renamed}${suffix}`, `${path}${suffix}`);
     }
     return true;
   } catch (thrown) {
@@ -204,4 +204,4 @@ function upgradeIdPath(path: string): string {
  * Suffixes of the files that accompany a database. `.run` is the run marker, which distinguishes a
  * cleanly closed database from a copy.
  */
-const SIDE_FILES = ["-wal", "-shm", ".run"];
+const SIDECAR_SUFFIXES = ["-wal", "-shm", ".run"];

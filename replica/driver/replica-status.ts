@@ -21,7 +21,7 @@ export interface ReplicaProblems {
  * Returns the replica's status as a JSON-serializable value: its identity, members with their RTTs,
  * each actor's highest version, missing versions, rate-limited writers and current problems.
  */
-export function statusOf(core: ReplicaCore, troubles: ReplicaProblems): unknown {
+export function statusOf(core: ReplicaCore, problems: ReplicaProblems): unknown {
   const { self, incarnation, records } = core.swim;
   return {
     actor: self.id,
@@ -40,6 +40,6 @@ export function statusOf(core: ReplicaCore, troubles: ReplicaProblems): unknown 
     ),
     needs: lackingVersions(core),
     braked: core.brakes.origins,
-    ...troubles,
+    ...problems,
   };
 }

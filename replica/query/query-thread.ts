@@ -177,7 +177,7 @@ export class QueryThread {
 
   #pickWorker(): QueryWorkerHandle {
     const nowMs = performance.now();
-    const workers = [...this.#workers].filter((worker) => !worker.isOver);
+    const workers = [...this.#workers].filter((worker) => !worker.isClosed);
     const ready = workers.filter((worker) => worker.silenceMs(nowMs) < this.#options.silenceMs);
     const best = leastLoaded(ready);
     if (best !== null) return best;
@@ -205,7 +205,12 @@ export class QueryThread {
 
   /** Terminates an idle thread unless it is the only one. */
   #retireIfIdle(worker: QueryWorkerHandle): void {
-    if (this.#workers.size > 1 && worker.size === 0 && worker.steppingId === 0 && !worker.isOver) {
+    if (
+      this.#workers.size > 1 &&
+      worker.size === 0 &&
+      worker.steppingId === 0 &&
+      !worker.isClosed
+    ) {
       this.#workers.delete(worker);
       worker.abandon("idle");
     }

@@ -24,8 +24,8 @@ export class QueryWorkerHandle {
   readonly #listenerById = new Map<number, QueryListener>();
   /** IDs of the queries that are waiting for a response from the thread. */
   readonly #unanswered = new Set<number>();
-  #heardMs = performance.now();
-  #isOver = false;
+  #lastResponseMs = performance.now();
+  #isClosed = false;
   /** Resolves when the database is open, and rejects if it cannot be opened. */
   readonly ready: Promise<void>;
   /** Resolves when the thread exits. A thread stuck in SQLite may exit late or never. */
@@ -60,8 +60,8 @@ export class QueryWorkerHandle {
   }
 
   /** Whether the thread has exited or been abandoned, and accepts no more queries. */
-  get isOver(): boolean {
-    return this.#isOver;
+  get isClosed(): boolean {
+    return this.#isClosed;
   }
 
   /** ID of the query that SQLite is currently executing, or 0 if there is none. */
@@ -71,7 +71,7 @@ export class QueryWorkerHandle {
 
   /** Returns how long the thread has been unresponsive with requests pending, or 0 if none are. */
   silenceMs(nowMs: number): number {
-    return this.#unanswered.size === 0 ? 0 : nowMs - this.#heardMs;
+    return this.#unanswered.size === 0 ? 0 : nowMs - this.#lastResponseMs;
   }
 
   /** Opens a query on the thread and registers its listener. Must precede its other requests. */
@@ -97,18 +97,18 @@ export class QueryWorkerHandle {
   }
 
   #ask(request: QueryRequest): void {
-    if (this.#unanswered.size === 0) this.#heardMs = performance.now();
+    if (this.#unanswered.size === 0) this.#lastResponseMs = performance.now();
     this.#unanswered.add(request.id);
     this.#post(request);
   }
 
   #post(request: QueryRequest): void {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     this.#worker.postMessage(request, request.kind === "open" ? buffersOf(request.statement) : []);
   }
 
   #onEvent(event: QueryEvent): void {
-    this.#heardMs = performance.now();
+    this.#lastResponseMs = performance.now();
     if (event.kind === "ready") return;
     if (event.kind === "broken") return this.#lose(event.error.message);
     this.#unanswered.delete(event.id);
@@ -120,8 +120,8 @@ export class QueryWorkerHandle {
   }
 
   #lose(reason: string): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
+    if (this.#isClosed) return;
+    this.#isClosed = true;
     const listeners = [...this.#listenerById.values()];
     this.#listenerById.clear();
     for (const listener of listeners) listener.failed(queryError("QUERY_LOST", reason));

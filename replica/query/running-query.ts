@@ -40,7 +40,7 @@ export class RunningQuery<Page extends QueryPage | Uint8Array>
   #columns: Waiter<readonly string[]> | null = null;
   #waiter: Waiter<IteratorResult<Page, undefined>> | null = null;
   #failure: PatinaError | null = null;
-  #isOver = false;
+  #isClosed = false;
 
   constructor(options: RunningQueryOptions) {
     this.#options = options;
@@ -66,7 +66,7 @@ export class RunningQuery<Page extends QueryPage | Uint8Array>
       this.#failure = null;
       return Promise.reject(failure);
     }
-    if (this.#isOver) return Promise.resolve(DONE);
+    if (this.#isClosed) return Promise.resolve(DONE);
     return new Promise((resolve, reject) => {
       this.#waiter = { resolve, reject };
       this.#options.worker.requestPage(this.#options.id);
@@ -76,7 +76,7 @@ export class RunningQuery<Page extends QueryPage | Uint8Array>
   /** Closes the query. A pending `next` resolves as done. */
   return(): Promise<IteratorResult<Page, undefined>> {
     this.#failure = null;
-    if (!this.#isOver) {
+    if (!this.#isClosed) {
       const { worker, id } = this.#options;
       worker.close(id);
       // Keep the backup timer while SQLite is executing this query. Nothing else would detect a
@@ -105,7 +105,7 @@ export class RunningQuery<Page extends QueryPage | Uint8Array>
   }
 
   failed(error: PatinaError): void {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     this.#finish(error, { keepGuard: false });
     const waiter = this.#columns ?? this.#waiter;
     this.#columns = null;
@@ -117,7 +117,7 @@ export class RunningQuery<Page extends QueryPage | Uint8Array>
   #onLate(): void {
     const { worker, id, timeoutMs } = this.#options;
     const isStuck = worker.steppingId === id;
-    if (!this.#isOver) {
+    if (!this.#isClosed) {
       worker.close(id);
       this.failed(queryTimeout(timeoutMs));
     }
@@ -131,7 +131,7 @@ export class RunningQuery<Page extends QueryPage | Uint8Array>
   }
 
   #finish(error: PatinaError | null, { keepGuard }: { keepGuard: boolean }): void {
-    this.#isOver = true;
+    this.#isClosed = true;
     if (!keepGuard) clearTimeout(this.#guard);
     this.#options.onEnd(error);
   }

@@ -36,7 +36,7 @@ test.each(IS_FULL ? [1, 2, 3] : [1])(
 
     // Each version is requested exactly once.
     const client = victim.core?.syncClient.stats;
-    expect(client).toMatchObject({ versionsAsked: missing, versionsReceived: missing });
+    expect(client).toMatchObject({ versionsRequested: missing, versionsReceived: missing });
     expect(client?.changesetsDropped).toBe(0);
     // Catching up takes only a few sessions. The other replicas need nothing and sync at their
     // usual rate.

@@ -266,11 +266,11 @@ export class SimNetwork<Packet, Message> {
   /** Sends the first packet of a dial, and retransmits it after 1, 3, 7... seconds as QUIC does. */
   #sendHandshake(connection: Connection<Packet, Message>, elapsedMs: number): void {
     const { link } = connection;
-    const isLost = this.#isCut(link);
+    const isLost = this.#isPartitioned(link);
     this.#queue.after(2 * this.delayMs(link), () => {
       const target = this.#endpoints.get(link.target);
       if (connection.state !== "dialling") return;
-      if (target !== undefined && !isLost && !this.#isCut(link)) {
+      if (target !== undefined && !isLost && !this.#isPartitioned(link)) {
         return this.#establish(connection, target);
       }
       const { dialMs } = this.#timeouts;
@@ -347,7 +347,7 @@ export class SimNetwork<Packet, Message> {
 
   #watchCut(connection: Connection<Packet, Message>): void {
     const { nowMs } = this.#queue;
-    if (!this.#isCut(connection.link)) {
+    if (!this.#isPartitioned(connection.link)) {
       connection.cutSinceMs = Infinity;
     } else if (connection.cutSinceMs === Infinity) {
       connection.cutSinceMs = nowMs;
@@ -395,7 +395,7 @@ export class SimNetwork<Packet, Message> {
    */
   #fate(connection: Connection<Packet, Message>): "arrives" | "repeated" | "lost" {
     const path = this.#pathState(connection.link);
-    if (!connection.window.send(path) || path.isCut) {
+    if (!connection.window.send(path) || path.isPartitioned) {
       if (connection.state === "lost") return "lost";
       this.counts.repeated += 1;
       return "repeated";
@@ -433,12 +433,16 @@ export class SimNetwork<Packet, Message> {
   }
 
   /** Handshakes and acknowledgements need both directions. */
-  #isCut(link: Link): boolean {
+  #isPartitioned(link: Link): boolean {
     return this.#drops(link) || this.#drops({ source: link.target, target: link.source });
   }
 
   #pathState(link: Link): PathState {
-    return { nowMs: this.#queue.nowMs, isCut: this.#isCut(link), changedMs: this.#changedMs };
+    return {
+      nowMs: this.#queue.nowMs,
+      isPartitioned: this.#isPartitioned(link),
+      changedMs: this.#changedMs,
+    };
   }
 
   #chance(probability: number): boolean {

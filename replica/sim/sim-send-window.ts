@@ -8,7 +8,7 @@
 export interface PathState {
   readonly nowMs: number;
   /** Whether packets or their acknowledgements are dropped. */
-  readonly isCut: boolean;
+  readonly isPartitioned: boolean;
   /** When the network last changed. */
   readonly changedMs: number;
 }
@@ -21,7 +21,7 @@ export class SendWindow {
   send(path: PathState): boolean {
     this.#probe(path);
     if (this.#unansweredPackets >= WINDOW_PACKETS) return false;
-    if (!path.isCut) {
+    if (!path.isPartitioned) {
       this.#acknowledge();
     } else {
       this.#unansweredSinceMs = Math.min(this.#unansweredSinceMs, path.nowMs);
@@ -36,8 +36,8 @@ export class SendWindow {
     return Math.max(0, path.nowMs - this.#unansweredSinceMs);
   }
 
-  #probe({ nowMs, isCut, changedMs }: PathState): void {
-    if (isCut || this.#unansweredPackets === 0) return;
+  #probe({ nowMs, isPartitioned, changedMs }: PathState): void {
+    if (isPartitioned || this.#unansweredPackets === 0) return;
     let waitedMs = PROBE_TIMEOUT_MS;
     while (this.#unansweredSinceMs + waitedMs < changedMs)
       waitedMs = 2 * waitedMs + PROBE_TIMEOUT_MS;

@@ -118,7 +118,7 @@ class SimBiStream implements BiStream {
   #listener: ((frame: Uint8Array | null) => void | Promise<void>) | null = null;
   #onBroken: (error: PatinaError) => void = () => {};
   #isReading = false;
-  #isOver = false;
+  #isClosed = false;
 
   constructor(end: StreamEnd<Uint8Array>) {
     this.remote = end.peer;
@@ -126,14 +126,14 @@ class SimBiStream implements BiStream {
     end.onMessage = (frame) => this.#arrive(frame);
     end.onFinished = () => this.#arrive(null);
     end.onBroken = () => {
-      if (this.#isOver) return;
-      this.#isOver = true;
+      if (this.#isClosed) return;
+      this.#isClosed = true;
       this.#onBroken(closed("stream broken"));
     };
   }
 
   send(frame: Uint8Array): Promise<void> {
-    if (this.#isOver) return Promise.reject(closed("stream aborted or broken"));
+    if (this.#isClosed) return Promise.reject(closed("stream aborted or broken"));
     return new Promise((resolve) => this.#end.send(frame, resolve));
   }
 
@@ -142,8 +142,8 @@ class SimBiStream implements BiStream {
   }
 
   abort(): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
+    if (this.#isClosed) return;
+    this.#isClosed = true;
     this.#end.abort();
   }
 

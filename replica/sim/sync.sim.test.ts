@@ -31,7 +31,7 @@ describe("a replica that starts empty", () => {
   test(`fetches ${versions} versions in one round from several servers, each version once`, () => {
     const { newcomer, servers, tookMs } = catchUp({ versions, seed: 5 });
     const stats = newcomer.core?.syncClient.stats;
-    expect(stats).toMatchObject({ versionsAsked: versions, versionsReceived: versions });
+    expect(stats).toMatchObject({ versionsRequested: versions, versionsReceived: versions });
     expect(stats?.changesetsDropped).toBe(0);
     const served = servers.filter((each) => (each.core?.syncServer.stats.changesetsSent ?? 0) > 0);
     expect(served.length).toBeGreaterThan(1);

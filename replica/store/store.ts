@@ -572,11 +572,11 @@ export class Store {
    * Returns true if there were any.
    */
   #requestTruncatedAgain(): boolean {
-    const cut = this.#deferred.allTruncated();
-    for (const { actorId, version } of cut) {
+    const truncated = this.#deferred.allTruncated();
+    for (const { actorId, version } of truncated) {
       this.ledger.bookkeeping.recordMissing(actorId, { start: version, end: version });
     }
-    return cut.length > 0;
+    return truncated.length > 0;
   }
 
   #committedOwn({ lastSeq, changesets }: LocalCommit): void {

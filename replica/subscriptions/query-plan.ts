@@ -165,12 +165,12 @@ export class QueryPlan {
     const wanted = this.items.flatMap(({ table, keyNames }) =>
       keyNames.map((column) => ({ table, column })),
     );
-    const isAsWanted =
+    const hasExpectedColumns =
       added.length === wanted.length &&
       added.every(({ table, column }, index) => {
         return table === wanted[index]?.table && column === wanted[index]?.column;
       });
-    return isAsWanted ? statement.raw() : null;
+    return hasExpectedColumns ? statement.raw() : null;
   }
 
   #keyedSql(extra: string): string {

@@ -18,7 +18,7 @@ export class ReaderStream implements AsyncIterableIterator<string | Uint8Array> 
   readonly #lump: number;
   readonly #arrived: Text[] = [];
   #waiting: PromiseWithResolvers<IteratorResult<string | Uint8Array, undefined>> | null = null;
-  #isOver = false;
+  #isClosed = false;
   #error: PatinaError | null = null;
   /** Characters that were consumed but not yet reported to the owner. */
   #taken = 0;
@@ -40,21 +40,21 @@ export class ReaderStream implements AsyncIterableIterator<string | Uint8Array> 
       this.#error = null;
       return Promise.reject(error);
     }
-    if (this.#isOver) return Promise.resolve(DONE);
+    if (this.#isClosed) return Promise.resolve(DONE);
     this.#waiting = Promise.withResolvers();
     return this.#waiting.promise;
   }
 
   return(): Promise<IteratorResult<string | Uint8Array, undefined>> {
     this.#arrived.length = 0;
-    if (!this.#isOver) this.#owner.onLeave();
+    if (!this.#isClosed) this.#owner.onLeave();
     this.finish(null);
     return Promise.resolve(DONE);
   }
 
   /** Adds lines to the stream. `size` is their length in characters, even if `text` is bytes. */
   push(text: string | Uint8Array, size = text.length): void {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     const waiting = this.#waiting;
     this.#waiting = null;
     if (waiting === null) this.#arrived.push({ text, size });
@@ -63,8 +63,8 @@ export class ReaderStream implements AsyncIterableIterator<string | Uint8Array> 
 
   /** Ends the stream, with an error if one is given. */
   finish(error: PatinaError | null): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
+    if (this.#isClosed) return;
+    this.#isClosed = true;
     const waiting = this.#waiting;
     this.#waiting = null;
     if (waiting === null) this.#error = error;
@@ -74,7 +74,7 @@ export class ReaderStream implements AsyncIterableIterator<string | Uint8Array> 
 
   #take({ text, size }: Text): IteratorResult<string | Uint8Array, undefined> {
     this.#taken += size;
-    if (!this.#isOver && this.#taken >= this.#lump) {
+    if (!this.#isClosed && this.#taken >= this.#lump) {
       this.#owner.onConsumed(this.#taken);
       this.#taken = 0;
     }

@@ -23,7 +23,7 @@ export class Reader {
   #waitingSize = 0;
   #credit: number;
   #source: Iterator<string> | null = null;
-  #isOver = false;
+  #isClosed = false;
 
   constructor(options: ReaderOptions) {
     this.#options = options;
@@ -32,7 +32,7 @@ export class Reader {
 
   /** Sends complete lines, or queues them if there is no credit. */
   offer(text: string): void {
-    if (this.#isOver || text === "") return;
+    if (this.#isClosed || text === "") return;
     if (this.#source === null && this.#waiting.length === 0 && this.#credit > 0) {
       return this.#send(text);
     }
@@ -61,14 +61,14 @@ export class Reader {
 
   /** Ends the stream with an error line and discards the queue. */
   fail(error: string): void {
-    if (this.#isOver) return;
+    if (this.#isClosed) return;
     this.#options.send(`${JSON.stringify({ error })}\n`);
     this.end();
   }
 
   end(): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
+    if (this.#isClosed) return;
+    this.#isClosed = true;
     this.#waiting.length = 0;
     this.#source?.return?.();
     this.#source = null;
@@ -76,7 +76,7 @@ export class Reader {
   }
 
   #pump(): void {
-    while (!this.#isOver && this.#credit > 0) {
+    while (!this.#isClosed && this.#credit > 0) {
       const text = this.#source === null ? this.#shift() : this.#read(this.#source);
       if (text === null) return;
       this.#send(text);

@@ -75,7 +75,7 @@ export class SubscriptionsFixture {
       send: (text) => fold.take(text),
       onEnd: (one) => {
         opened.leave(one);
-        fold.isOver = true;
+        fold.isClosed = true;
       },
       credit: Number.MAX_SAFE_INTEGER,
       waitingMax: 1,
@@ -127,7 +127,7 @@ export class TestSubscriber {
   readonly lines: Line[] = [];
   readonly cellsById = new Map<number, string>();
   lastChangeId: number | null = null;
-  isOver = false;
+  isClosed = false;
   leave: () => void = () => undefined;
 
   constructor(queryId: string, queryHash: string) {

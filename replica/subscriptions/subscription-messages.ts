@@ -96,8 +96,8 @@ export type SubscriptionRequest =
   | { readonly kind: "credit"; readonly readerId: number; readonly size: number }
   /** The reader has disconnected, so nothing more is sent to it. */
   | { readonly kind: "leave"; readonly readerId: number }
-  /** Requests subscription details. The response is `views` with the same `askId`. */
-  | { readonly kind: "view"; readonly askId: number; readonly filter: SubscriptionFilter }
+  /** Requests subscription details. The response is `views` with the same `callId`. */
+  | { readonly kind: "view"; readonly callId: number; readonly filter: SubscriptionFilter }
   /** Ends all readers, closes the files and stops the thread. */
   | { readonly kind: "close" };
 
@@ -129,7 +129,7 @@ export type SubscriptionEvent =
   | { readonly kind: "end"; readonly readerId: number }
   | {
       readonly kind: "views";
-      readonly askId: number;
+      readonly callId: number;
       readonly views: readonly SubscriptionView[];
     }
   /** A message for the operator's log, for example that a subscription was dropped. */

@@ -189,7 +189,7 @@ class RestartingWorker {
   }
 
   get isRunning(): boolean {
-    return this.#worker !== null && !this.#worker.isOver;
+    return this.#worker !== null && !this.#worker.isClosed;
   }
 
   /** Whether the directory contains stored subscriptions. */
@@ -208,7 +208,7 @@ class RestartingWorker {
 
   async views(filter: SubscriptionFilter): Promise<readonly SubscriptionView[]> {
     await Promise.allSettled([this.#starting]);
-    if (this.#worker === null || this.#worker.isOver) return [];
+    if (this.#worker === null || this.#worker.isClosed) return [];
     return this.#worker.views(filter);
   }
 
@@ -224,7 +224,7 @@ class RestartingWorker {
       const error = subscriptionError("SUBSCRIPTION_LOST", "the replica is shutting down");
       return Promise.reject(error);
     }
-    if (this.#worker !== null && !this.#worker.isOver) return Promise.resolve(this.#worker);
+    if (this.#worker !== null && !this.#worker.isClosed) return Promise.resolve(this.#worker);
     this.#starting ??= this.#start().finally(() => (this.#starting = null));
     return this.#starting;
   }

@@ -49,13 +49,13 @@ export class SubscriptionWorkerHandle {
     },
   });
   readonly #viewCalls = new CallChannel<SubscriptionFilter, readonly SubscriptionView[]>({
-    send: (askId, filter) => this.#post({ kind: "view", askId, filter }),
+    send: (callId, filter) => this.#post({ kind: "view", callId, filter }),
   });
   readonly #exited: Promise<void>;
   readonly #onNotice: (text: string) => void;
   readonly #credit: number;
   #isClosing = false;
-  #isOver = false;
+  #isClosed = false;
 
   private constructor(
     worker: Worker,
@@ -99,8 +99,8 @@ export class SubscriptionWorkerHandle {
   }
 
   /** Whether the thread has exited or been closed, and accepts no more streams. */
-  get isOver(): boolean {
-    return this.#isOver;
+  get isClosed(): boolean {
+    return this.#isClosed;
   }
 
   /** Number of streams that are open or being opened. */
@@ -137,7 +137,7 @@ export class SubscriptionWorkerHandle {
   }
 
   #post(request: SubscriptionRequest, buffers: ArrayBuffer[] = []): void {
-    if (!this.#isOver) this.#worker.postMessage(request, buffers);
+    if (!this.#isClosed) this.#worker.postMessage(request, buffers);
   }
 
   #onEvent(event: SubscriptionEvent): void {
@@ -148,7 +148,7 @@ export class SubscriptionWorkerHandle {
       case "notice":
         return this.#onNotice(event.text);
       case "views":
-        return void this.#viewCalls.resolve(event.askId, event.views);
+        return void this.#viewCalls.resolve(event.callId, event.views);
       case "opened":
         return this.#onOpened(event);
       case "refused":
@@ -173,8 +173,8 @@ export class SubscriptionWorkerHandle {
   }
 
   #lose(): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
+    if (this.#isClosed) return;
+    this.#isClosed = true;
     this.#openCalls.close(lost);
     this.#viewCalls.close(lost);
     for (const stream of this.#streamById.values()) stream.finish(lost());

@@ -79,7 +79,7 @@ class SubscriptionLoop {
       case "view": {
         const views = this.#subscriptions.views(request.filter);
         this.#wake();
-        return this.#send({ kind: "views", askId: request.askId, views });
+        return this.#send({ kind: "views", callId: request.callId, views });
       }
       case "close":
         return this.#close();

@@ -270,7 +270,7 @@ test("resuming from a change that is no longer retained returns an error line", 
   expect(late.takeLines()[0]?.error).toMatch(
     /^subscription already deleted older changes, min change/,
   );
-  expect(late.isOver).toBe(true);
+  expect(late.isClosed).toBe(true);
   expect(fixture.query(sql, { from: 25 }).takeLines()).toHaveLength(5);
 });
 

@@ -34,7 +34,7 @@ interface PendingWake {
   readonly host: ActorId;
   readonly cells: Set<number>;
   /** Time at which the first wake request since the last response was sent. */
-  askedMs: number;
+  requestedMs: number;
   isAnswered: boolean;
 }
 
@@ -68,7 +68,13 @@ export class AutostartClient implements Machine<ClientInput, ClientOutput> {
     if (before?.host === host && !before.isAnswered) return;
     this.#remove(machineId);
     this.#countByApp.set(appId, (this.#countByApp.get(appId) ?? 0) + 1);
-    this.#wakeByMachine.set(machineId, { appId, host, cells, askedMs: nowMs, isAnswered: false });
+    this.#wakeByMachine.set(machineId, {
+      appId,
+      host,
+      cells,
+      requestedMs: nowMs,
+      isAnswered: false,
+    });
     this.#send(host, machineId);
     this.#dueMs = Math.min(this.#dueMs, nowMs + RESEND_MS);
   }
@@ -83,8 +89,8 @@ export class AutostartClient implements Machine<ClientInput, ClientOutput> {
   }
 
   #tick(nowMs: number): void {
-    for (const [machineId, { host, cells, askedMs, isAnswered }] of this.#wakeByMachine) {
-      const isOver = nowMs - askedMs >= RESPONSE_TIMEOUT_MS;
+    for (const [machineId, { host, cells, requestedMs, isAnswered }] of this.#wakeByMachine) {
+      const isOver = nowMs - requestedMs >= RESPONSE_TIMEOUT_MS;
       if (isOver) this.#remove(machineId);
       if (isAnswered) continue;
       if (isOver) this.#outbox.push({ kind: "silent", cells: [...cells] });

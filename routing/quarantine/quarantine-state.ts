@@ -17,9 +17,10 @@ import type {
 export function readState(value: unknown): QuarantineState | null {
   if (typeof value !== "object" || value === null) return null;
   const state = value as Partial<QuarantineState>;
-  const { format, nextId, judged, holds, origins, blamed, cautiousUntil, images } = state;
+  const { format, nextId, processedStalls, holds, origins, blamed, cautiousUntil, images } = state;
   if (format !== 1 || !Number.isSafeInteger(nextId)) return null;
-  if (!Array.isArray(judged) || !judged.every((id) => typeof id === "string")) return null;
+  if (!Array.isArray(processedStalls) || !processedStalls.every((id) => typeof id === "string"))
+    return null;
   if (!Array.isArray(holds) || !holds.every(isHold)) return null;
   if (!Array.isArray(origins) || !origins.every(isOriginHold)) return null;
   if (!Array.isArray(blamed) || !blamed.every((one) => isName(one?.change))) return null;
@@ -42,14 +43,14 @@ export function readSuspect(crumb: unknown): Suspect | null {
   if (typeof crumb !== "object" || crumb === null) return null;
   const { what, actor, version, table, key, app, isDown, previous, until, stream } =
     crumb as Readonly<Record<string, unknown>>;
-  if (what === "batch") return { kind: "batch", untilVersion: wholeOr0(until) };
+  if (what === "batch") return { kind: "batch", untilVersion: integerOr0(until) };
   const actorId = textOf(actor);
   if (what === "changeset") {
-    const changeset = { actorId, version: wholeOr0(version), table: textOf(table) };
+    const changeset = { actorId, version: integerOr0(version), table: textOf(table) };
     return actorId === "" || changeset.version === 0 ? null : { kind: "changeset", changeset };
   }
   if (what !== "row" || typeof table !== "string" || typeof key !== "string") return null;
-  const named = { actorId, version: wholeOr0(version), table, key, app: textOf(app) };
+  const named = { actorId, version: integerOr0(version), table, key, app: textOf(app) };
   const change: ChangeName = stream === 1 ? { ...named, stream } : named;
   const image = readImage(previous);
   const known = image === undefined ? {} : { previous: image };
@@ -118,6 +119,6 @@ function textOf(value: unknown): string {
   return typeof value === "string" ? value : "";
 }
 
-function wholeOr0(value: unknown): number {
+function integerOr0(value: unknown): number {
   return typeof value === "number" && Number.isSafeInteger(value) && value > 0 ? value : 0;
 }

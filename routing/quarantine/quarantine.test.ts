@@ -44,7 +44,7 @@ test("each stall report is processed only once, even if it is submitted again", 
   quarantine.blame({ stallId: "1", stalledMs: 900, suspect: row(FIRST) });
   expect(quarantine.state.holds).toMatchObject([{ stalls: 2 }]);
   quarantine.pruneProcessedReports(["1"]);
-  expect(quarantine.state.judged).toEqual(["1"]);
+  expect(quarantine.state.processedStalls).toEqual(["1"]);
 });
 
 test("a change that stalls the edge again is quarantined twice as long, but the replica that wrote it is not quarantined", () => {
@@ -91,7 +91,7 @@ test("after a stall in a batch, rows are applied one at a time, and the row blam
   const named = { ...row(FIRST), previous: null };
   quarantine.blame({ stallId: "2", stalledMs: 1, suspect: named });
   expect(quarantine.state.holds).toMatchObject([{ previous: { region: "exact" } }]);
-  quarantine.cautionOver();
+  quarantine.cautionEnded();
   expect(quarantine.state).toMatchObject({ cautiousUntil: null, images: [] });
 });
 

@@ -112,7 +112,7 @@ export interface QuarantineState {
    * IDs of the existing stall reports that were already processed. A timestamp would not work,
    * because the clock can be set back.
    */
-  readonly judged: readonly string[];
+  readonly processedStalls: readonly string[];
   readonly holds: readonly Hold[];
   readonly origins: readonly OriginHold[];
   /**
@@ -225,8 +225,8 @@ export class Quarantine {
    * ignored.
    */
   blame({ stallId, stalledMs, suspect, images = [] }: Blame): void {
-    if (this.#state.judged.includes(stallId)) return;
-    this.#set({ judged: [...this.#state.judged, stallId] });
+    if (this.#state.processedStalls.includes(stallId)) return;
+    this.#set({ processedStalls: [...this.#state.processedStalls, stallId] });
     const stall = { stallId, heldMs: stalledMs };
     if (suspect?.kind === "changeset") this.#blameChangeset(suspect.changeset, stall);
     if (suspect?.kind === "row") {
@@ -244,7 +244,9 @@ export class Quarantine {
    * on disk.
    */
   pruneProcessedReports(stallIds: readonly string[]): void {
-    this.#set({ judged: this.#state.judged.filter((id) => stallIds.includes(id)) });
+    this.#set({
+      processedStalls: this.#state.processedStalls.filter((id) => stallIds.includes(id)),
+    });
   }
 
   /** Ends the quarantines that have expired. */
@@ -278,7 +280,7 @@ export class Quarantine {
   }
 
   /** Leaves row-by-row mode after the suspected batch has been applied. */
-  cautionOver(): void {
+  cautionEnded(): void {
     this.#set({ cautiousUntil: null, images: [] });
   }
 
@@ -399,7 +401,7 @@ export class Quarantine {
 export const NO_QUARANTINE: QuarantineState = {
   format: 1,
   nextId: 1,
-  judged: [],
+  processedStalls: [],
   holds: [],
   origins: [],
   blamed: [],

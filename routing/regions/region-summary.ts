@@ -145,8 +145,8 @@ export class RegionSummary {
     if (!this.#isPublisher) return;
     const { table, key, row } = change;
     const isName = (table === "hostnames" || table === "apps") && !isRegional(change);
-    const isRoom = table === "patina_region_apps" && key[1] === this.#options.region;
-    if (!isName && !isRoom) return;
+    const isCapacity = table === "patina_region_apps" && key[1] === this.#options.region;
+    if (!isName && !isCapacity) return;
     const id = JSON.stringify([table, ...key.map(String)]);
     const before = this.#pendingChecks.get(id);
     const owner = stream === 0 ? undefined : row?.["node_id"];
@@ -373,7 +373,10 @@ function rankOf(nodeId: string): number {
   return hash.low;
 }
 
-/** Returns whether a row guards a machine. Only the machine's own region, which checks access again, needs it. */
+/**
+ * Returns whether a row guards a machine. Only the machine's own region, which checks access again,
+ * needs it.
+ */
 function isRegional({ table, key }: NameKey): boolean {
   return table === "apps" && idToGuard(String(key[0]))?.kind === "machines";
 }

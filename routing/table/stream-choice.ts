@@ -47,7 +47,7 @@ export class StreamChoice {
     const isSuppliedByOtherStream = isDown(change) && this.isSuppliedByOtherStream(change, stream);
     if (stream === 0) this.#takeOfFirst(change, take);
     else this.#takeOfSecond(change, take);
-    // `stopEarly` may have applied this removal before the other stream's row arrived.
+    // `applyRemovalEarly` may have applied this removal before the other stream's row arrived.
     if (isSuppliedByOtherStream) this.#rows.revive(change);
   }
 

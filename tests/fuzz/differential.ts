@@ -106,7 +106,7 @@ export class Differential {
       const what = `request ${at} as received`;
       return (
         (other && message.target !== other.target ? `${what}: the targets differ` : "") ||
-        sameMessage(what, message, { other, isCutShort: isLast && error !== "" })
+        sameMessage(what, message, { other, isTruncated: isLast && error !== "" })
       );
     });
   }
@@ -131,7 +131,7 @@ export class Differential {
     const [first, next] = messages;
     const hosts = valuesOf(first, "host");
     return (
-      sameMessage("forwarded request", message, { other: first, isCutShort: false }) ||
+      sameMessage("forwarded request", message, { other: first, isTruncated: false }) ||
       (first?.target === message.targetOut ? "" : "the forwarded request has a different target") ||
       (hosts.length === 1 && hosts[0] === message.host
         ? ""
@@ -150,7 +150,7 @@ export class Differential {
     const others = about.clientMinor === 0 ? messages.filter(isFinal) : messages;
     return firstOf(reading.messages, (message, at) => {
       const isLast = at === others.length - 1;
-      const verdict = { other: others[at], isCutShort: isLast && error !== "" };
+      const verdict = { other: others[at], isTruncated: isLast && error !== "" };
       return sameMessage(`response ${at} as received`, message, verdict);
     });
   }
@@ -177,7 +177,7 @@ export class Differential {
       firstOf(passed, (message, at) =>
         sameMessage(`forwarded response ${at}`, message, {
           other: messages[at],
-          isCutShort: false,
+          isTruncated: false,
         }),
       ) ||
       countWrong(messages, passed.length + (hasNext ? 1 : 0)) ||
@@ -214,14 +214,18 @@ interface OtherReading {
   /** Node's parse of the message. Undefined if Node stopped before reaching it. */
   readonly other: NodeMessage | undefined;
   /** Whether Node reported a parse error in the middle of this message. */
-  readonly isCutShort: boolean;
+  readonly isTruncated: boolean;
 }
 
 /**
  * Compares Patina's and Node's parse of a message, as far as both got. Returns the difference, or
  * "".
  */
-function sameMessage(what: string, message: ForwardedMessage, { other, isCutShort }: OtherReading) {
+function sameMessage(
+  what: string,
+  message: ForwardedMessage,
+  { other, isTruncated }: OtherReading,
+) {
   if (other === undefined) return "";
   if (message.method !== other.method) return `${what}: the methods differ`;
   if (message.status !== other.status) return `${what}: the statuses differ`;
@@ -229,7 +233,7 @@ function sameMessage(what: string, message: ForwardedMessage, { other, isCutShor
     return message.body === other.body ? "" : `${what}: the bodies differ`;
   }
   // At least one parser stopped early. The parts that both parsed must match.
-  if (message.isComplete && !isCutShort) return `${what}: complete for Patina but not for Node`;
+  if (message.isComplete && !isTruncated) return `${what}: complete for Patina but not for Node`;
   if (other.isComplete && !message.isRefused)
     return `${what}: complete for Node but not for Patina`;
   const [short, long] = [message.body, other.body].toSorted((a, b) => a.length - b.length);

@@ -61,12 +61,12 @@ test.each([
   ["takingOver", [begin(), { kind: "loaded" }, { kind: "handedOver" }], false],
 ] as const)(
   "the new process is promoted immediately if the old one exits while %s",
-  (_step, way, isTold) => {
+  (_step, way, isLogged) => {
     const world = new World();
     world.run(...way);
     expect(world.run({ kind: "edgeExited" })).toEqual([
       { kind: "promote", isReady: false },
-      ...(isTold ? [{ kind: "tellCandidate", command: "takeOver" }] : []),
+      ...(isLogged ? [{ kind: "tellCandidate", command: "takeOver" }] : []),
     ]);
   },
 );
@@ -144,7 +144,7 @@ test("one process always serves and at most one owns the database, for any order
 class Model {
   readonly #world = new World();
   #edge: Edge | null = { hasDatabase: true };
-  #candidate: (Edge & { isTold: boolean; isLoaded: boolean; isKilled: boolean }) | null = null;
+  #candidate: (Edge & { isLogged: boolean; isLoaded: boolean; isKilled: boolean }) | null = null;
   #asked: "handOver" | "resume" | null = null;
   #isStopping = false;
 
@@ -164,7 +164,7 @@ class Model {
         this.#edge.hasDatabase = false;
         return this.#take({ kind });
       case "ready":
-        if (candidate?.isTold !== true || candidate.hasDatabase || candidate.isKilled) return;
+        if (candidate?.isLogged !== true || candidate.hasDatabase || candidate.isKilled) return;
         candidate.hasDatabase = true;
         return this.#take({ kind });
       case "candidateExited":
@@ -215,7 +215,7 @@ class Model {
     switch (output.kind) {
       case "spawn":
         expect(this.#candidate).toBeNull();
-        this.#candidate = { hasDatabase: false, isTold: false, isLoaded: false, isKilled: false };
+        this.#candidate = { hasDatabase: false, isLogged: false, isLoaded: false, isKilled: false };
         return;
       case "tellEdge":
         expect(this.#edge).not.toBeNull();
@@ -228,7 +228,7 @@ class Model {
         return;
       case "tellCandidate": {
         expect(this.#edge?.hasDatabase ?? false).toBe(false);
-        if (this.#candidate) this.#candidate.isTold = true;
+        if (this.#candidate) this.#candidate.isLogged = true;
         else this.#edge = { hasDatabase: true };
         return;
       }
@@ -237,7 +237,7 @@ class Model {
         expect(output.isReady).toBe(this.#candidate?.hasDatabase);
         // A new process that has received `takeOver` opens the database. If it has not, `takeOver`
         // must be the next output.
-        this.#edge = { hasDatabase: this.#candidate?.isTold === true };
+        this.#edge = { hasDatabase: this.#candidate?.isLogged === true };
         this.#candidate = null;
         return;
       case "signal":

@@ -52,8 +52,8 @@ export function captureStack(request: CaptureRequest): Promise<CapturedStack> {
   });
 }
 
-function setCaptureTimeout(onOver: () => void, limitMs: number): () => void {
-  return setStarvedTimeout(onOver, limitMs, STARVED_LIMITS_MAX);
+function setCaptureTimeout(onTimeout: () => void, limitMs: number): () => void {
+  return setStarvedTimeout(onTimeout, limitMs, STARVED_LIMITS_MAX);
 }
 
 function pauseMain(session: Session, finish: (frames: readonly StackFrame[]) => void): void {

@@ -112,16 +112,16 @@ function lockContentsFromPs(pid: number): string | null {
  * is restored.
  */
 function removeStale(file: string): void {
-  const aside = `${file}.left-${process.pid}`;
+  const renamed = `${file}.left-${process.pid}`;
   try {
-    renameSync(file, aside);
+    renameSync(file, renamed);
   } catch (error) {
     if (isMissing(error)) return;
     throw error;
   }
-  const mark = read(aside);
-  if (lockContents(Number(mark.split(" ", 1)[0])) === mark) link(aside, file);
-  rmSync(aside, { force: true });
+  const mark = read(renamed);
+  if (lockContents(Number(mark.split(" ", 1)[0])) === mark) link(renamed, file);
+  rmSync(renamed, { force: true });
 }
 
 /** Creates `to` from `from` exclusively. Returns false if `to` already exists. */

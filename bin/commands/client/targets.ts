@@ -132,9 +132,9 @@ export function databaseTarget(options: GlobalOptions): string {
  * database.
  */
 export function subscriptionsFolder(options: GlobalOptions): string {
-  const beside = join(dirname(databaseTarget(options)), "subscriptions");
-  if (options.dbPath !== undefined) return beside;
-  return configOf(options).db.subscriptions_path ?? beside;
+  const defaultPath = join(dirname(databaseTarget(options)), "subscriptions");
+  if (options.dbPath !== undefined) return defaultPath;
+  return configOf(options).db.subscriptions_path ?? defaultPath;
 }
 
 /** Returns the configured cluster ID, or null if there is no config file. */

@@ -28,7 +28,7 @@ export interface AutostartDriverOptions extends HostDriverOptions {
    * The routing table's shared-memory counters. Null on a worker host, which has no routing table.
    */
   readonly cells: SharedTablePlan["cells"] | null;
-  readonly askTable: (question: EdgeQuery) => Promise<unknown>;
+  readonly queryTable: (question: EdgeQuery) => Promise<unknown>;
 }
 
 type Poll = Extract<AutostartMessage, { kind: "poll" }>;
@@ -80,11 +80,11 @@ export class AutostartDriver {
    * the meantime.
    */
   async #respondToPolls(host: ActorId, polls: readonly Poll[]): Promise<void> {
-    const { askTable, log } = this.#options;
+    const { queryTable, log } = this.#options;
     this.#pendingQueries += 1;
     try {
       const machineIds = polls.map(({ machineId }) => machineId);
-      const usages = (await askTable({ kind: "usage", machineIds })) as MachineUsage[] | null;
+      const usages = (await queryTable({ kind: "usage", machineIds })) as MachineUsage[] | null;
       for (const [at, { machineId, round }] of polls.entries()) {
         const usage = usages?.[at];
         if (usage) this.#link.send(host, { kind: "usage", machineId, round, ...usage });

@@ -14,7 +14,7 @@ export const AUTOSTART_SERVICE: ControlService<AutostartDriver> = {
       replica,
       checks: checks.runner,
       cells: shared.cells,
-      askTable: queryEdge,
+      queryTable: queryEdge,
       log,
       metrics,
     });

@@ -60,7 +60,7 @@ export class CheckRunner {
   readonly #unwritten = new Map<string, CheckStatus>();
   readonly #asking = new Set<AbortController>();
   /** Abort controllers of the scheduled probes in progress, by probe number. */
-  readonly #controllerByAsk = new Map<number, AbortController>();
+  readonly #controllerByProbe = new Map<number, AbortController>();
   #isStale = false;
   #isUrgent = false;
   #isSyncing = false;
@@ -125,8 +125,8 @@ export class CheckRunner {
       case "ask":
         return void this.#ask(output);
       case "cancel":
-        this.#controllerByAsk.get(output.number)?.abort();
-        return void this.#controllerByAsk.delete(output.number);
+        this.#controllerByProbe.get(output.number)?.abort();
+        return void this.#controllerByProbe.delete(output.number);
       case "write":
         this.#unwritten.set(output.id, output.status);
         if (output.status === "passing") this.#logStatus(output.id, "check-passing", "passes");
@@ -139,11 +139,11 @@ export class CheckRunner {
   async #ask(ask: Probe): Promise<void> {
     const check = this.#checks.get(ask.id);
     const controller = new AbortController();
-    this.#controllerByAsk.set(ask.number, controller);
+    this.#controllerByProbe.set(ask.number, controller);
     const asking = check?.question?.definition.type === "tcp" ? probeTcp : this.#options.probeHttp;
     const failure = await this.#answerTo(check?.question ?? null, asking, controller);
     if (this.#isStopped) return;
-    const wasCancelled = !this.#controllerByAsk.delete(ask.number);
+    const wasCancelled = !this.#controllerByProbe.delete(ask.number);
     if (!wasCancelled) {
       if (check !== undefined) check.failure = failure;
       this.#counts[failure === null ? "passed" : "failed"] += 1;

@@ -27,7 +27,7 @@ export const CORROSION_SERVICE: ControlService = {
         followed: metrics.gauge("patina_corrosion_followed_tables"),
         changes: metrics.counter("patina_corrosion_changes_total"),
         failures: metrics.counter("patina_corrosion_failures_total"),
-        doubted: metrics.gauge("patina_corrosion_doubted_rows"),
+        unconfirmed: metrics.gauge("patina_corrosion_doubted_rows"),
       },
     });
   },

@@ -17,14 +17,14 @@ export const httpsRedirect = defineFilter({
   name: "HTTPS redirect",
   settings: { redirect_https: flag },
   onInvalid: "ignore",
-  compile({ redirect_https: isAsked }, { config: { tls } }: FilterThread<Config>) {
-    if (!(isAsked ?? tls.redirect_http)) return null;
+  compile({ redirect_https: appChoice }, { config: { tls } }: FilterThread<Config>) {
+    if (!(appChoice ?? tls.redirect_http)) return null;
     return {
       onRequest(request) {
         if (request.isSubrequest) return CONTINUE;
         const { isEdge, isTrusted } = request.peer;
         // A trusted proxy handles HTTPS itself, unless the app asks for the redirect.
-        if (isEdge === true || request.isRerouted || (isTrusted && isAsked !== true))
+        if (isEdge === true || request.isRerouted || (isTrusted && appChoice !== true))
           return CONTINUE;
         // A proxy that names no scheme may have terminated TLS, and a redirect would then loop.
         return request.scheme === "http" ? redirect(request, tls.public_port) : CONTINUE;

@@ -63,7 +63,7 @@ export class ChunkScanner {
    * Number of whitespace bytes around the current size. The first one after a digit ends the size.
    */
   #blanks = 0;
-  #isSizeOver = false;
+  #isSizeComplete = false;
   #overhead = 0;
   #nameLength = 0;
 
@@ -77,7 +77,7 @@ export class ChunkScanner {
     this.#phase = SIZE_FIRST;
     this.#overhead = 0;
     this.#blanks = 0;
-    this.#isSizeOver = false;
+    this.#isSizeComplete = false;
     this.onData = null;
     this.trailers = null;
     this.isOwn = false;
@@ -143,7 +143,7 @@ export class ChunkScanner {
     if (isBlank ? this.#blanks === BLANKS_MAX : !isPadding || this.#digits < ZEROS_MAX)
       return false;
     if (isBlank) this.#blanks += 1;
-    this.#isSizeOver ||= isBlank && phase === SIZE;
+    this.#isSizeComplete ||= isBlank && phase === SIZE;
     edits.omit(at);
     return true;
   }
@@ -153,7 +153,7 @@ export class ChunkScanner {
       case SIZE_FIRST:
       case SIZE: {
         const digit = HEX_VALUE[byte] as number;
-        if (digit < 16 && !this.#isSizeOver) return this.#takeDigit(digit);
+        if (digit < 16 && !this.#isSizeComplete) return this.#takeDigit(digit);
         if (this.#phase === SIZE_FIRST) return "BODY_CHUNK_SIZE";
         if (byte === CR) this.#phase = SIZE_LINE_FEED;
         else if (byte === SEMICOLON) this.#phase = EXTENSION;
@@ -169,7 +169,7 @@ export class ChunkScanner {
         if (byte !== LF) return "BODY_CHUNK_SIZE";
         this.#phase = this.#left === 0 ? TRAILER : DATA;
         this.#blanks = 0;
-        this.#isSizeOver = false;
+        this.#isSizeComplete = false;
         return null;
       case DATA_CR:
         this.#phase = DATA_LINE_FEED;

@@ -59,7 +59,7 @@ test("a stream above the limit is refused and counted, and the others stay open"
     { type: FRAME.resetStream, streamId: 5, words: [HTTP2_ERROR.refusedStream] },
   ]);
   expect(client.refusedCount).toBe(1);
-  expect(client.server).toMatchObject({ streamCount: 2, isOver: false });
+  expect(client.server).toMatchObject({ streamCount: 2, isClosed: false });
 });
 
 test("an upload's window grows to its limit if the upload fills it in every round trip", () => {

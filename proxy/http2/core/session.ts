@@ -40,7 +40,7 @@ export class Session implements FrameHandler {
   /** The error that ended the session. Null if it is still open or was closed normally. */
   fault: SessionFault | null = null;
   /** The session has ended, so nothing more is read or sent. */
-  isOver = false;
+  isClosed = false;
   /** The peer's first SETTINGS frame has arrived. */
   hasSettings = false;
   /** The last stream that the peer will process, according to its GOAWAY. Infinity until it sends one. */
@@ -136,7 +136,7 @@ export class Session implements FrameHandler {
 
   /** Whether a client may ever open another stream. Stream IDs cannot be reused, so they run out. */
   get isUsable(): boolean {
-    return !this.isOver && this.goAwayId === Infinity && this.#nextId <= LAST_ID;
+    return !this.isClosed && this.goAwayId === Infinity && this.#nextId <= LAST_ID;
   }
 
   /** Processes received bytes. If they end the session, `output` holds its final frames. */
@@ -145,7 +145,7 @@ export class Session implements FrameHandler {
     range: { readonly start: number; readonly end: number },
     nowMs: number,
   ): void {
-    if (this.isOver) return;
+    if (this.isClosed) return;
     this.#nowMs = nowMs;
     const at = this.#isServer ? this.#readPreface(bytes, range.start, range.end) : range.start;
     if (at < range.end) this.#reader.read(bytes, at, range.end);
@@ -259,7 +259,7 @@ export class Session implements FrameHandler {
    * GOAWAY gives the last stream ID.
    */
   goAway(): void {
-    if (this.isOver || this.#lastServedId >= 0) return;
+    if (this.isClosed || this.#lastServedId >= 0) return;
     this.#lastServedId = LAST_ID;
     this.output.words({ type: FRAME.goAway, flags: 0, streamId: 0 }, LAST_ID, HTTP2_ERROR.none);
     this.output.words({ type: FRAME.ping, flags: 0, streamId: 0 }, 0, PING.leaving);
@@ -271,7 +271,7 @@ export class Session implements FrameHandler {
    * closes.
    */
   close(code: number = HTTP2_ERROR.cancel): void {
-    this.isOver = true;
+    this.isClosed = true;
     for (const stream of this.#streams.values()) {
       this.#remove(stream);
       stream.receiver.wasReset(code);
@@ -333,7 +333,7 @@ export class Session implements FrameHandler {
     if (this.#receiveWindow.consume(range.isLast ? length : 0))
       this.#sendWindowUpdate(0, this.#receiveWindow);
     // The stream may also have been reset since the frame began.
-    if (stream === null || stream.hasReceivedAll) return !this.isOver;
+    if (stream === null || stream.hasReceivedAll) return !this.isClosed;
     const isLast = range.isLast && (flags & FLAG.endStream) !== 0;
     if (!isLast) this.#tuner.startWindow(stream.receiveWindow);
     // Padding is never forwarded, so return its flow-control credit here.
@@ -342,7 +342,7 @@ export class Session implements FrameHandler {
     if (isLast) stream.hasReceivedAll = true;
     if (came > 0 || isLast) stream.receiver.dataReceived(bytes, range, isLast);
     if (isLast) this.#closeIfDone(stream);
-    return !this.isOver && (length > 0 || isLast || this.#spend("HTTP2_FRAMES"));
+    return !this.isClosed && (length > 0 || isLast || this.#spend("HTTP2_FRAMES"));
   }
 
   frameMalformed(what: "size" | "padding"): void {
@@ -426,7 +426,7 @@ export class Session implements FrameHandler {
     if (isLast) stream.hasReceivedAll = true;
     stream.receiver.fieldsReceived(fields, isLast);
     if (isLast) this.#closeIfDone(stream);
-    return !this.isOver;
+    return !this.isClosed;
   }
 
   /**
@@ -454,7 +454,7 @@ export class Session implements FrameHandler {
     stream.hasReceivedAll = isLast;
     this.#owner.opened?.(stream, this.#fields, isLast);
     if (isLast) this.#closeIfDone(stream);
-    return !this.isOver;
+    return !this.isClosed;
   }
 
   #handleReset(streamId: number, code: number): boolean {
@@ -467,7 +467,7 @@ export class Session implements FrameHandler {
     this.#remove(stream);
     this.countCancellation(stream);
     stream.receiver.wasReset(code);
-    return !this.isOver;
+    return !this.isClosed;
   }
 
   #handleSettings(bytes: Uint8Array, start: number, end: number): boolean {
@@ -575,7 +575,7 @@ export class Session implements FrameHandler {
   #failStream(stream: Stream, code: number): boolean {
     this.reject(stream, code);
     stream.receiver.wasReset(code, true);
-    return !this.isOver;
+    return !this.isClosed;
   }
 
   #refuse(streamId: number, code: number): boolean {
@@ -623,9 +623,9 @@ export class Session implements FrameHandler {
 
   /** Handles a connection error by sending GOAWAY and ending the session. */
   #fail(code: number, fault: SessionFault = "HTTP2_SYNTAX"): false {
-    if (this.isOver) return false;
+    if (this.isClosed) return false;
     this.fault = fault;
-    this.isOver = true;
+    this.isClosed = true;
     this.output.words({ type: FRAME.goAway, flags: 0, streamId: 0 }, this.#lastPeerId, code);
     this.#notifyOutput();
     return false;

@@ -25,7 +25,7 @@ export interface TableClientEvents {
   /** Called when newer versions of these quarantined rows have been applied. */
   superseded(ids: readonly string[]): void;
   /** Called when a batch that was blamed for a stall has been applied row by row. */
-  cautionOver(): void;
+  cautionEnded(): void;
   /** Called with statements to run in the global cluster. */
   sendToGlobal(statements: readonly Statement[]): void;
   /** Called when the thread cannot continue because of a known error with a code. */
@@ -82,8 +82,8 @@ export class TableClient {
           return events.superseded(event.ids);
         case "publishGlobal":
           return events.sendToGlobal(event.statements);
-        case "cautionOver":
-          return events.cautionOver();
+        case "cautionEnded":
+          return events.cautionEnded();
         case "failed":
           return events.failed(new PatinaError(event.code, event.message));
       }

@@ -51,7 +51,7 @@ export function startTable(options: TableStartOptions): TableReplacement {
         { ...data, table: shared.ofBuilder({ isNext }), isNext },
         {
           superseded: (ids) => quarantine()?.superseded(ids),
-          cautionOver: () => quarantine()?.cautionOver(),
+          cautionEnded: () => quarantine()?.cautionEnded(),
           sendToGlobal: (statements) => sendToGlobal({ kind: "publish", statements }),
           failed: onFailure,
           crashed: onCrash,

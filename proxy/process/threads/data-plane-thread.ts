@@ -57,9 +57,9 @@ async function main(): Promise<void> {
         // These commands are only sent to the replica thread.
         return;
       case "stop":
-        void plane.drain(command.deadlineMs).then((cut) => {
+        void plane.drain(command.deadlineMs).then((abortedCount) => {
           loop.leave();
-          sendToMain({ kind: "drained", cut });
+          sendToMain({ kind: "drained", abortedCount });
           parentPort?.close();
         });
         return;

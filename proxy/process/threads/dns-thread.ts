@@ -8,7 +8,7 @@ import { attachLoop } from "../../../watchdog/attach-loop.ts";
 import { standpointOf } from "../../config/host-role.ts";
 import { DnsServer } from "../../dns/dns-server.ts";
 import { sharedNowMs } from "../../threads/shared-clock.ts";
-import type { DnsThreadData } from "../dns-side.ts";
+import type { DnsThreadData } from "../dns-thread-handle.ts";
 import type { ThreadCommand } from "./messages.ts";
 import { createThreadLog } from "./thread-log.ts";
 

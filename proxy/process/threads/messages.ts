@@ -112,7 +112,7 @@ export type DataPlaneThreadEvent =
   | WakeRequest
   | { readonly kind: "listening"; readonly port: number }
   | { readonly kind: "failed"; readonly code: string; readonly message: string }
-  | { readonly kind: "drained"; readonly cut: number };
+  | { readonly kind: "drained"; readonly abortedCount: number };
 
 /** A message from the main thread to another thread. */
 export type ThreadCommand =

@@ -76,7 +76,7 @@ function begin({ quarantine, ...beginning }: Extract<TableCall, { name: "begin" 
       sources: tableSources(config),
       events: {
         superseded: (ids) => sendToMain({ kind: "superseded", ids }),
-        cautionOver: () => sendToMain({ kind: "cautionOver" }),
+        cautionEnded: () => sendToMain({ kind: "cautionEnded" }),
         publishGlobal: (statements) => sendToMain({ kind: "publishGlobal", statements }),
       },
     },

@@ -1,6 +1,6 @@
 /**
  * Reads and writes `quarantine.json` in the state directory. The file lists the changes that are
- * withheld because they were blamed for a stall.
+ * withheld because they were blamed for a stall. It stores `processedStalls` under the key `judged`.
  *
  * Earlier releases stored quarantined changesets separately in `held-changesets.json`, and recorded
  * only the ID of the last stall report they had processed. Both formats are migrated when they are
@@ -39,15 +39,16 @@ export function readQuarantine(
   // If the legacy file exists, an earlier release ran last, so its changesets are the current ones.
   if (older === NO_QUARANTINE) return state;
   const nextId = Math.max(state.nextId, older.nextId);
-  const judged = [...state.judged, ...older.judged];
-  return { ...state, nextId, judged, changesets: older.changesets };
+  const processedStalls = [...state.processedStalls, ...older.processedStalls];
+  return { ...state, nextId, processedStalls, changesets: older.changesets };
 }
 
 /** Writes the quarantine state atomically. Rejects if the write fails. */
 export async function writeQuarantine(stateFolder: string, state: QuarantineState): Promise<void> {
   // Earlier releases read this field, so it is needed after a downgrade.
-  const lastStallId = lastOf(state.judged);
-  const text = `${JSON.stringify({ ...state, lastStallId }, null, 2)}\n`;
+  const lastStallId = lastOf(state.processedStalls);
+  const { processedStalls: judged, ...rest } = state;
+  const text = `${JSON.stringify({ ...rest, judged, lastStallId }, null, 2)}\n`;
   mkdirSync(stateFolder, { recursive: true });
   await writeAtomically(fileOf(stateFolder), text, { durable: true });
   rmSync(olderFileOf(stateFolder), { force: true });
@@ -63,7 +64,11 @@ function withProcessedReports(value: unknown, stallIds: readonly string[]): unkn
   if (!Array.isArray(judged) || typeof lastStallId !== "string") return null;
   const known = lastOf(judged as readonly string[]);
   const since = stallIds.filter((id) => id > known && id <= lastStallId && !isReplicaReport(id));
-  return { changesets: [], ...state, judged: [...(judged as readonly string[]), ...since] };
+  return {
+    changesets: [],
+    ...state,
+    processedStalls: [...(judged as readonly string[]), ...since],
+  };
 }
 
 /**
@@ -76,8 +81,8 @@ function readChangesets(value: unknown, stallIds: readonly string[]): Quarantine
   >;
   if (format !== 1 || !Number.isSafeInteger(nextId) || typeof lastStallId !== "string") return null;
   if (!areChangesets(blamed)) return null;
-  const judged = stallIds.filter((id) => id <= lastStallId && isReplicaReport(id));
-  return { ...NO_QUARANTINE, nextId: nextId as number, judged, changesets: blamed };
+  const processedStalls = stallIds.filter((id) => id <= lastStallId && isReplicaReport(id));
+  return { ...NO_QUARANTINE, nextId: nextId as number, processedStalls, changesets: blamed };
 }
 
 function lastOf(stallIds: readonly string[]): string {

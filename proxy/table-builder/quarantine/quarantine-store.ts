@@ -68,7 +68,7 @@ export class QuarantineStore {
     const stallIds = listStalls(stateFolder).toReversed();
     this.#quarantine.pruneProcessedReports(stallIds);
     for (const stallId of stallIds) {
-      if (this.state.judged.includes(stallId)) continue;
+      if (this.state.processedStalls.includes(stallId)) continue;
       const evidence = readStall(stateFolder, stallId);
       if (!evidence.ok) {
         renameDamagedReport(this.#options, { stallId, problem: evidence.error });
@@ -97,8 +97,8 @@ export class QuarantineStore {
    * Records that the routing table has finished applying, row by row, a batch that was blamed for a
    * stall.
    */
-  cautionOver(): void {
-    this.#quarantine.cautionOver();
+  cautionEnded(): void {
+    this.#quarantine.cautionEnded();
     this.#settle();
   }
 

@@ -37,7 +37,7 @@ export interface StreamFollowerOptions {
   /** Called after an event has been applied. */
   readonly onTaken: () => void;
   /** Called when a batch that was blamed for a stall has been applied row by row. */
-  readonly onCautionOver: () => void;
+  readonly onCautionEnded: () => void;
 }
 
 export class StreamFollower {
@@ -53,7 +53,7 @@ export class StreamFollower {
   /** Whether `follow` has ever been called. */
   #hasFollowed = false;
   /** Whether a restart of the change stream from the beginning has been requested. */
-  #isRefeedAsked = false;
+  #isRefeedRequested = false;
   /**
    * True until the requested restart of the change stream arrives. Until then, the stream position
    * may cover quarantined rows that were never applied.
@@ -111,7 +111,7 @@ export class StreamFollower {
 
   /** Restarts the change stream so that all rows are read again. */
   refeed(): void {
-    this.#isRefeedAsked = true;
+    this.#isRefeedRequested = true;
     this.#isResetDue = true;
     void this.#events?.return?.();
   }
@@ -161,7 +161,7 @@ export class StreamFollower {
       let from = this.#isResetDue ? null : feed.startPoint(stream);
       while (this.#store === store) {
         await this.#followFrom(store, from);
-        if (!this.#isRefeedAsked) return;
+        if (!this.#isRefeedRequested) return;
         from = null;
       }
     } catch (error) {
@@ -177,7 +177,7 @@ export class StreamFollower {
 
   async #followFrom(store: StoreClient, from: Watermark | null): Promise<void> {
     const { table, stream, held } = this.#options;
-    this.#isRefeedAsked = false;
+    this.#isRefeedRequested = false;
     this.#isResetDue = from === null;
     const events = store.changes({ from, tables: this.#tables });
     this.#events = events;
@@ -213,7 +213,7 @@ export class StreamFollower {
       // Yield between rows, so that the watchdog times each row rather than the entire batch.
       if (part !== event) await new Promise((resolve) => setImmediate(resolve));
     }
-    if (event.kind === "reset") this.#isResetDue = this.#isRefeedAsked;
+    if (event.kind === "reset") this.#isResetDue = this.#isRefeedRequested;
     this.#endCaution(event);
     onTaken();
   }
@@ -239,7 +239,7 @@ export class StreamFollower {
     const isThrough = until > 0 && event.watermark.dbVersion >= until;
     if (!isThrough && event.kind !== "caughtUp") return;
     this.#cautiousUntil = null;
-    this.#options.onCautionOver();
+    this.#options.onCautionEnded();
   }
 }
 

@@ -126,7 +126,7 @@ function createWorker(names = { region: "region", global: "global" }) {
       log,
       table,
       quarantine: NO_QUARANTINE,
-      events: { superseded: () => undefined, cautionOver: () => undefined },
+      events: { superseded: () => undefined, cautionEnded: () => undefined },
       sources: Object.entries(names).map(([name, of]) => ({ name, databasePath: pathOf(of) })),
     },
     { saved, rows: saved === null && names.region === "region" ? "none" : "any" },

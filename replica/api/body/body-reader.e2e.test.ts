@@ -66,15 +66,15 @@ test.each(["before", "after"])(
 /** Counts event-loop iterations from the end of the request body until `stop` is called. */
 function turnsAfterEnd(message: IncomingMessage): { stop(): number } {
   let count = 0;
-  let isOver = false;
+  let isClosed = false;
   const turn = (): void => {
     count += 1;
-    if (!isOver) setImmediate(turn);
+    if (!isClosed) setImmediate(turn);
   };
   message.once("end", turn);
   return {
     stop: () => {
-      isOver = true;
+      isClosed = true;
       return count;
     },
   };

@@ -48,7 +48,7 @@ class BodyThread {
       this.#worker.postMessage({ id, task, body } satisfies BodyRequest, [body]),
   });
   #idle: NodeJS.Timeout | null = null;
-  #isOver = false;
+  #isClosed = false;
 
   constructor(onEnd: () => void) {
     this.#onEnd = onEnd;
@@ -90,8 +90,8 @@ class BodyThread {
   }
 
   #lose(reason: string): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
+    if (this.#isClosed) return;
+    this.#isClosed = true;
     if (this.#idle !== null) clearTimeout(this.#idle);
     this.#onEnd();
     const text = `the body could not be read: ${reason}`;

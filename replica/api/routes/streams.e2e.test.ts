@@ -104,14 +104,14 @@ test("a long-running initial query does not delay changes to other subscriptions
   await putApp(api, "a", "first");
   const quick = await subscribe(api, "SELECT id, name FROM apps", 1);
   const slow = await subscribe(api, `SELECT id, name, ${countTo("1e6")} AS n FROM apps`, 1);
-  let isOver = false;
+  let isClosed = false;
   const endless = api
     .json("POST", "/v1/subscriptions", `SELECT id, ${countTo("1e12")} AS n FROM apps`)
-    .finally(() => (isOver = true));
+    .finally(() => (isClosed = true));
   await putApp(api, "b", "second");
   expect(await quick.take(1)).toEqual(['{"change":["insert",2,["b","second"],1]}']);
   expect(await slow.take(1)).toEqual(['{"change":["insert",2,["b","second",1000000],1]}']);
-  expect(isOver).toBe(false);
+  expect(isClosed).toBe(false);
   expect((await endless).body?.["error"]).toMatch(/took longer than 3000 ms/);
 });
 

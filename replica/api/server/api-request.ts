@@ -119,9 +119,9 @@ async function writePart(
 ): Promise<void> {
   if (response.destroyed || response.write(part)) return;
   await new Promise<void>((resolve) => {
-    const cut = setTimeout(() => response.destroy(), limits.drainMsMax);
+    const abortTimer = setTimeout(() => response.destroy(), limits.drainMsMax);
     const go = (): void => {
-      clearTimeout(cut);
+      clearTimeout(abortTimer);
       response.off("drain", go);
       response.off("close", go);
       resolve();
@@ -150,12 +150,12 @@ export function sendRejection(
   // With Content-Length set, the client has a complete response even before `end` is called.
   response.write(problem.message);
   if (req.complete) return void response.end();
-  const cut = setTimeout(() => response.destroy(), lingerMs);
+  const abortTimer = setTimeout(() => response.destroy(), lingerMs);
   // In HTTP/2, ending the response leaves the connection open, and clients wait for the response to
   // end before they finish their body.
   if (response instanceof Http2Response) response.end();
   req.once("close", () => {
-    clearTimeout(cut);
+    clearTimeout(abortTimer);
     response.end();
   });
   req.resume();

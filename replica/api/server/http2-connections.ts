@@ -131,12 +131,12 @@ async function serveWithTimeout(
   request: Http2ServerRequest,
   response: Http2Response,
 ): Promise<void> {
-  const cut = request.stream.endAfterHeaders
+  const abortTimer = request.stream.endAfterHeaders
     ? undefined
     : setTimeout(() => response.destroy(), limitMs);
-  request.once("end", () => clearTimeout(cut));
+  request.once("end", () => clearTimeout(abortTimer));
   await serve(request, response);
-  clearTimeout(cut);
+  clearTimeout(abortTimer);
 }
 
 /** Ignores a socket error. The `close` event that follows does the cleanup. */

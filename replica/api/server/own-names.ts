@@ -15,14 +15,14 @@ export interface NameSources {
 export function ownNames({ hostName, hosts, resolver }: NameSources): string[] {
   const name = hostName.toLowerCase();
   const [short = name] = name.split(".");
-  const beside = wordsOfLines(hosts)
+  const aliases = wordsOfLines(hosts)
     .map(([, ...names]) => names)
     .filter((names) => names.includes(name) || names.includes(short));
   const domains = wordsOfLines(resolver)
     .filter(([key]) => key === "search" || key === "domain")
     .flatMap(([, ...names]) => names);
   const qualified = domains.map((domain) => `${short}.${domain.replace(/\.$/, "")}`);
-  return [...new Set([name, short, ...beside.flat(), ...qualified])];
+  return [...new Set([name, short, ...aliases.flat(), ...qualified])];
 }
 
 /**

@@ -306,8 +306,8 @@ export class Bookkeeping {
     this.recordPartial(changeset);
     const partial = this.partial(actorId, version);
     // The store merges a version as soon as it has all its seqs.
-    const isWhole = partial !== undefined && missingSeqs(partial).length === 0;
-    if (outcome.kind === "known" && isWhole) {
+    const hasAllSeqs = partial !== undefined && missingSeqs(partial).length === 0;
+    if (outcome.kind === "known" && hasAllSeqs) {
       this.recordComplete(actorId, { start: version, end: version });
     }
   }

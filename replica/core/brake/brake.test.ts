@@ -32,7 +32,7 @@ describe("the write rate limiter (Brake) below its limit", () => {
 test("a large version is announced by broadcasting its first changeset, or left for peers to fetch by sync while writes are throttled", () => {
   const brake = createBrake({ rowsPerSecondMin: 10, rowsPerSecondMax: 10 });
   const first = fullOf(1, [cell(1, "a")]);
-  const large = { carried: "large", isUrgent: false, isWhole: false, rowsInAll: 1_000 };
+  const large = { carried: "large", isUrgent: false, isComplete: false, rowsInAll: 1_000 };
   brake.offer({ ...large, changesets: [first] }, 0);
   expect(versionsIn(brake.drain())).toEqual([1]);
   // The first version was charged for all 1,000 rows, so the token bucket is empty.
@@ -199,7 +199,7 @@ describe("the write rate limiter (Brake) with rows that were not written recentl
 
   test("a large version of new rows does not delay later versions", () => {
     const brake = exhausted({ rowsPerSecondMax: 2 });
-    const large = { carried: "large", isUrgent: false, isWhole: false, rowsInAll: 500 };
+    const large = { carried: "large", isUrgent: false, isComplete: false, rowsInAll: 500 };
     brake.offer({ ...large, changesets: [fullOf(2, [cell(2_000, "a")])] }, 0);
     offer(brake, fullOf(3, [cell(2_001, "a")]), 0);
     expect(versionsIn(brake.drain())).toEqual([2, 3]);
@@ -346,7 +346,7 @@ function offer(
   { isUrgent = false }: { isUrgent?: boolean } = {},
 ): void {
   const carried = `of ${changeset.version}`;
-  brake.offer({ changesets: [changeset], carried, isUrgent, isWhole: true }, nowMs);
+  brake.offer({ changesets: [changeset], carried, isUrgent, isComplete: true }, nowMs);
 }
 
 function runUntil(brake: Brake<string>, of: { fromMs: number; untilMs: number }): void {

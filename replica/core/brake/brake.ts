@@ -57,7 +57,7 @@ export interface Offer<Carried> {
   /**
    * True if `changesets` contains all chunks of the version. An isolated chunk is never delayed.
    */
-  readonly isWhole: boolean;
+  readonly isComplete: boolean;
   /**
    * Total rows of a version too large to broadcast in full (see `LocalCommit`). While writes are
    * throttled, such a version is left to sync unless it is urgent.
@@ -180,7 +180,7 @@ export class Brake<Carried> {
       this.#stats.rowsLeftToSync += rows;
       return;
     }
-    if (offer.isUrgent || !offer.isWhole) {
+    if (offer.isUrgent || !offer.isComplete) {
       for (const held of this.#held.touchedBy(offer.changesets)) this.#release(held);
     } else if (isWaiting) {
       return this.#hold(offer, rows, nowMs);

@@ -42,8 +42,8 @@ export class Brakes {
    * The latest local version at the time of the pending fsync request, or null if no request is
    * pending.
    */
-  #askedHead: number | null = null;
-  #askAgainMs = Number.NEGATIVE_INFINITY;
+  #requestedHead: number | null = null;
+  #requestAgainMs = Number.NEGATIVE_INFINITY;
   #inputs: BroadcastInput[] = [];
   #events: BrakeEvent[] = [];
 
@@ -65,8 +65,8 @@ export class Brakes {
   committed(commit: LocalCommit, bodies: EncodedBodies | undefined, nowMs: number): void {
     const { changesets, rowsInAll } = commit;
     const isUrgent = changesets.some((changeset) => this.#isUrgent(changeset));
-    const isWhole = rowsInAll === undefined;
-    const offer = { changesets, carried: bodies ?? null, isUrgent, isWhole, rowsInAll };
+    const isComplete = rowsInAll === undefined;
+    const offer = { changesets, carried: bodies ?? null, isUrgent, isComplete, rowsInAll };
     this.#own.offer(offer, nowMs);
     this.#takeOwn();
   }
@@ -79,10 +79,10 @@ export class Brakes {
       return;
     }
     const { actorId, seqs, lastSeq } = changeset;
-    const isWhole = seqs.start === 0 && seqs.end === lastSeq;
+    const isComplete = seqs.start === 0 && seqs.end === lastSeq;
     const isUrgent = this.#isUrgent(changeset);
     this.#relay(actorId).offer(
-      { changesets: [changeset], carried: arrival, isUrgent, isWhole },
+      { changesets: [changeset], carried: arrival, isUrgent, isComplete },
       nowMs,
     );
     this.#takeRelayed(actorId);
@@ -113,10 +113,10 @@ export class Brakes {
    * at most once per second.
    */
   requestsFsync(head: number, nowMs: number): boolean {
-    const isWanted = this.#own.awaitsDurable > 0 && this.#askedHead === null;
-    if (!isWanted || nowMs < this.#askAgainMs) return false;
-    this.#askedHead = head;
-    this.#askAgainMs = nowMs + FSYNC_INTERVAL_MS;
+    const isWanted = this.#own.awaitsDurable > 0 && this.#requestedHead === null;
+    if (!isWanted || nowMs < this.#requestAgainMs) return false;
+    this.#requestedHead = head;
+    this.#requestAgainMs = nowMs + FSYNC_INTERVAL_MS;
     return true;
   }
 
@@ -124,8 +124,8 @@ export class Brakes {
    * Reports the result of the fsync that `requestsFsync` requested. `isStored` is false if it failed.
    */
   durable(isStored: boolean): void {
-    if (isStored) this.#durableHead = Math.max(this.#durableHead, this.#askedHead ?? 0);
-    this.#askedHead = null;
+    if (isStored) this.#durableHead = Math.max(this.#durableHead, this.#requestedHead ?? 0);
+    this.#requestedHead = null;
     this.#own.noteDurable();
     this.#takeOwn();
   }

@@ -106,7 +106,7 @@ export interface PlumtreeStats {
   readonly pruneSuppressed: number;
   readonly payloadNotCached: number;
   /** Messages received from replicas that are not members. */
-  readonly strangers: number;
+  readonly fromNonMembers: number;
   readonly rebalances: number;
 }
 

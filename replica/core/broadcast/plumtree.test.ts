@@ -209,7 +209,7 @@ test("control messages from non-members are counted and ignored", () => {
   tree.handle({ kind: "tick" }, 1000);
   expect(tree.drain()).toEqual([]);
   expect(tree.links).toEqual(before);
-  expect(tree.stats.plumtree.strangers).toBe(2);
+  expect(tree.stats.plumtree.fromNonMembers).toBe(2);
 });
 
 test("Plumtree messages captured from Corrosion are accepted and their changes relayed", () => {
@@ -235,7 +235,7 @@ test("Plumtree messages captured from Corrosion are accepted and their changes r
     const isNew = !tree.hasSeen(changeset);
     tree.handle({ kind: "received", changeset, payload: null, body, gossip: message, isNew }, 0);
   }
-  expect(tree.stats.plumtree.strangers).toBe(0);
+  expect(tree.stats.plumtree.fromNonMembers).toBe(0);
   expect(tree.stats.relayed).toBeGreaterThan(0);
   expect(tree.stats.plumtree.cacheEntries).toBe(tree.stats.relayed);
 });

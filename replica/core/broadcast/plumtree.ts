@@ -81,7 +81,7 @@ export class Plumtree implements Broadcaster {
     gossipReceived: 0,
     iHavesReceived: 0,
     givenUp: 0,
-    strangers: 0,
+    fromNonMembers: 0,
   };
 
   constructor(config: BroadcastConfig, options: PlumtreeOptions) {
@@ -211,7 +211,7 @@ export class Plumtree implements Broadcaster {
     // A plain broadcast does not identify its sender, so assume that it came from its origin.
     const { sender, round } = input.gossip ?? { sender: changeset.actorId, round: 1 };
     const link = input.gossip ? this.#peers.get(sender) : undefined;
-    if (input.gossip && link === undefined) this.#counters.strangers += 1;
+    if (input.gossip && link === undefined) this.#counters.fromNonMembers += 1;
     const key = changeKey(changeset);
     if (!this.#seen.add(changeset)) {
       this.#counters.duplicates += 1;
@@ -394,7 +394,7 @@ export class Plumtree implements Broadcaster {
   #onControl(message: PlumtreeControl, nowMs: number): void {
     const link = this.#peers.get(message.sender);
     if (link === undefined) {
-      this.#counters.strangers += 1;
+      this.#counters.fromNonMembers += 1;
       return;
     }
     switch (message.kind) {

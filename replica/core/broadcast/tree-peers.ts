@@ -205,11 +205,11 @@ export class TreePeers {
    */
   isSurplus(peer: TreePeer): boolean {
     const { duplicatesPerReplica, sampleMin } = this.#config;
-    const heard = peer.firsts + peer.copies;
-    if (heard < sampleMin) return false;
+    const received = peer.firsts + peer.copies;
+    if (received < sampleMin) return false;
     if (this.#copies <= duplicatesPerReplica * this.#replicasBehind * this.#firsts) return false;
     const share = this.#firsts / (this.#firsts + this.#copies);
-    if (peer.firsts >= share * heard) return false;
+    if (peer.firsts >= share * received) return false;
     this.#copies = Math.max(0, this.#copies - peer.copies);
     peer.firsts = 0;
     peer.copies = 0;
@@ -242,9 +242,9 @@ export class TreePeers {
     for (const peer of this.#sorted) {
       peer.isChosen = false;
       // A grafted or adopted link stays eager only while it is useful or too new to evaluate.
-      const heard = peer.firsts + peer.copies;
-      const isUseful = heard > 0 && peer.firsts >= USEFUL_SHARE * heard;
-      const isYoung = heard < sampleMin || nowMs < peer.graftedMs + graftGraceMs;
+      const received = peer.firsts + peer.copies;
+      const isUseful = received > 0 && peer.firsts >= USEFUL_SHARE * received;
+      const isYoung = received < sampleMin || nowMs < peer.graftedMs + graftGraceMs;
       if (peer.isTaken && !isUseful && !isYoung) peer.isTaken = false;
     }
     const { peers, replicasBehind } = chooseByElders(this.#sorted, {

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { countFloor, type Peer } from "./floor.ts";
 
 test("countFloor excludes an edge that became unresponsive before contact with the cluster was lost", () => {
-  const view = { self: "c", minReadyPercent: 50, periodMs: 1, contactMs: 100, isCutOff: true };
+  const view = { self: "c", minReadyPercent: 50, periodMs: 1, contactMs: 100, isPartitioned: true };
   const count = (answeredMs: number) => {
     const peers: Peer[] = [
       { id: "a", role: "edge", answeredMs, leaseEndMs: 0 },

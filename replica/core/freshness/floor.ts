@@ -34,7 +34,7 @@ export interface FloorView {
   /** When this edge was last in contact with the cluster. */
   readonly contactMs: number;
   /** True if unresponsive peers may be attributed to this edge being partitioned. */
-  readonly isCutOff: boolean;
+  readonly isPartitioned: boolean;
 }
 
 export interface FloorCount {
@@ -57,11 +57,11 @@ export function countFloor(view: FloorView, nowMs: number): FloorCount {
   const peers = view.peers.filter(({ answeredMs }) => answeredMs >= contactMs - silenceMs);
   const wasLostWithContact = ({ answeredMs }: Peer): boolean => answeredMs <= contactMs + silenceMs;
   // If only one peer became unresponsive, it is as likely to have failed as this edge is.
-  const isCutOff = view.isCutOff && peers.filter(wasLostWithContact).length > 1;
+  const isPartitioned = view.isPartitioned && peers.filter(wasLostWithContact).length > 1;
   const edges = peers.filter(({ role }) => role === "edge");
   const counted = edges.filter((edge) => {
     const isSilent = nowMs - edge.answeredMs > silenceMs;
-    if (isSilent) return isCutOff && wasLostWithContact(edge) && edge.id < self;
+    if (isSilent) return isPartitioned && wasLostWithContact(edge) && edge.id < self;
     return edge.leaseEndMs > nowMs + LEASE_MARGIN_PERIODS * periodMs;
   });
   const floor = Math.max(1, Math.ceil(((edges.length + 1) * view.minReadyPercent) / 100));

@@ -38,7 +38,7 @@ export type FreshnessOutput =
   /** A version is overdue, so sync should start without waiting for its backoff. */
   | { readonly kind: "sync" }
   /** The result of each period's evaluation. `staleness` is null if the edge is fresh. */
-  | { readonly kind: "judged"; readonly lagMs: number; readonly staleness: Staleness | null };
+  | { readonly kind: "evaluated"; readonly lagMs: number; readonly staleness: Staleness | null };
 
 export interface FreshnessConfig {
   readonly isEdge: boolean;
@@ -148,7 +148,7 @@ export class Freshness implements Machine<FreshnessInput, FreshnessOutput> {
     this.#contactMs = Math.max(this.#contactMs, contactMs);
     this.#cause = this.#causeAt(nowMs);
     const staleness = this.#staleness(nowMs);
-    this.#outbox.push({ kind: "judged", lagMs: this.#lagMs(nowMs), staleness });
+    this.#outbox.push({ kind: "evaluated", lagMs: this.#lagMs(nowMs), staleness });
     for (const target of this.#targets(members)) {
       this.#probed.delete(target);
       this.#probed.add(target);
@@ -228,7 +228,7 @@ export class Freshness implements Machine<FreshnessInput, FreshnessOutput> {
       minReadyPercent,
       periodMs: this.#periodMs,
       contactMs: this.#contactMs,
-      isCutOff: cause === "alone" && nowMs - this.#contactMs < budgetMs + aloneLimitMs,
+      isPartitioned: cause === "alone" && nowMs - this.#contactMs < budgetMs + aloneLimitMs,
     };
     const { floor, othersReady } = countFloor(view, nowMs);
     const isWithdrawn = othersReady >= floor && nowMs >= this.#leaseEndMs;

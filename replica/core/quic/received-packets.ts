@@ -99,7 +99,7 @@ export class ReceivedPackets {
   forget(largest: number): void {
     let keep = this.ranges.length;
     while (keep > 2 && (this.ranges[keep - 1] ?? 0) <= largest) keep -= 2;
-    this.#cut(keep);
+    this.#truncate(keep);
   }
 
   #insert(number: number): void {
@@ -116,10 +116,10 @@ export class ReceivedPackets {
     } else if (touchesAbove) ranges[at] = number;
     else if (touchesBelow) ranges[below + 1] = number;
     else ranges.splice(at, 0, number, number);
-    if (ranges.length > RANGES_MAX * 2) this.#cut(RANGES_MAX * 2);
+    if (ranges.length > RANGES_MAX * 2) this.#truncate(RANGES_MAX * 2);
   }
 
-  #cut(length: number): void {
+  #truncate(length: number): void {
     if (length >= this.ranges.length) return;
     this.#floor = (this.ranges[length + 1] ?? 0) + 1;
     this.ranges.length = length;

@@ -83,11 +83,11 @@ export class RecvStream {
   reset(code: number, finalSize: number): number {
     if (finalSize > this.maxData) return FLOW_CONTROL_ERROR;
     // Ignore the reset if all data had already arrived (RFC 9000, section 3.2).
-    const isWhole = this.finalSize >= 0 && this.received === this.finalSize && this.#gaps === 0;
+    const hasAllBytes = this.finalSize >= 0 && this.received === this.finalSize && this.#gaps === 0;
     const error = this.#noteSize(finalSize, true);
     if (error !== NO_ERROR) return error;
     this.received = finalSize;
-    if (isWhole || this.resetCode >= 0) return NO_ERROR;
+    if (hasAllBytes || this.resetCode >= 0) return NO_ERROR;
     this.resetCode = code;
     this.#drop();
     return NO_ERROR;

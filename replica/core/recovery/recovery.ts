@@ -156,21 +156,22 @@ export class Recovery implements Machine<RecoveryInput, RecoveryOutput> {
     if (this.#phase !== "asking") return;
     this.#notice(view.members, nowMs);
     const missing = this.#missing(view.own);
-    const hasAskedAll = this.#hasQueriedAll(view.members);
+    const hasQueriedEveryPeer = this.#hasQueriedAll(view.members);
     this.#isStuck = missing >= this.#missingBefore;
     const isOut = nowMs >= this.#startedMs + this.#config.aloneMs;
-    this.#missingBefore = hasAskedAll || isOut ? missing : Number.POSITIVE_INFINITY;
+    this.#missingBefore = hasQueriedEveryPeer || isOut ? missing : Number.POSITIVE_INFINITY;
     const isDone = missing === 0 || this.#isStuck;
     const calmMs = this.#newMemberMs + this.#config.calmMs;
-    if (isDone && (isOut || (hasAskedAll && nowMs >= calmMs))) return this.#finish(view.own);
-    if (isDone && hasAskedAll) this.#deadlineMs = Math.min(this.#deadlineMs, calmMs);
+    if (isDone && (isOut || (hasQueriedEveryPeer && nowMs >= calmMs)))
+      return this.#finish(view.own);
+    if (isDone && hasQueriedEveryPeer) this.#deadlineMs = Math.min(this.#deadlineMs, calmMs);
     else this.#outbox.push({ kind: "askAgain" });
   }
 
   #onDeadline(view: RecoveryView, nowMs: number): void {
     this.#deadlineMs = Number.POSITIVE_INFINITY;
     if (this.#phase === "finishing") return this.#finish(view.own);
-    if (this.#phase === "asking") return this.#onAskingDeadline(view, nowMs);
+    if (this.#phase === "asking") return this.#onRequestDeadline(view, nowMs);
     if (this.#phase !== "waiting") return;
     const silentMs = this.#startedMs + this.#config.silentMs;
     if (view.members.length > 0 && nowMs < silentMs) {
@@ -182,7 +183,7 @@ export class Recovery implements Machine<RecoveryInput, RecoveryOutput> {
     this.#outbox.push({ kind: "renew" });
   }
 
-  #onAskingDeadline(view: RecoveryView, nowMs: number): void {
+  #onRequestDeadline(view: RecoveryView, nowMs: number): void {
     const { members, own } = view;
     this.#notice(members, nowMs);
     const outMs = this.#startedMs + this.#config.aloneMs;
@@ -219,7 +220,7 @@ export class Recovery implements Machine<RecoveryInput, RecoveryOutput> {
 
 /**
  * Highest version number of our own that is accepted from a peer while recovering lost commits. No
- * replica writes this much, and a higher claim could push our versions past `VERSION_BELIEVED_MAX`,
+ * replica writes this much, and a higher claim could push our versions past `VERSION_ACCEPTED_MAX`,
  * above which peers reject them.
  */
 export const OWN_HEAD_ACCEPTED_MAX = 2 ** 48;

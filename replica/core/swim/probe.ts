@@ -79,8 +79,8 @@ export class Prober {
    * ack of the current probe.
    */
   receiveForwardedAck(helper: Actor, ack: { subject: Actor; number: number }): boolean {
-    const wasAsked = this.#probe?.helpers.some((asked) => isSameActor(asked, helper));
-    return wasAsked === true && this.receiveAck(ack.subject, ack.number);
+    const isHelper = this.#probe?.helpers.some((asked) => isSameActor(asked, helper));
+    return isHelper === true && this.receiveAck(ack.subject, ack.number);
   }
 }
 

@@ -93,8 +93,8 @@ export class ClientSession {
     }
     const { version, seqs, lastSeq } = changeset;
     if (!asked.contains(version)) return { taken: [], closed: 0 };
-    const lastAsked = this.#lastSeqRequested.get(`${changeset.actorId} ${version}`) ?? lastSeq;
-    const isLast = seqs.end >= Math.min(lastSeq, lastAsked);
+    const lastRequested = this.#lastSeqRequested.get(`${changeset.actorId} ${version}`) ?? lastSeq;
+    const isLast = seqs.end >= Math.min(lastSeq, lastRequested);
     const versions = { start: version, end: version };
     const closed = isLast ? this.#close(changeset.actorId, [versions]) : 0;
     return { taken: [changeset], closed };

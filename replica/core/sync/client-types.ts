@@ -117,7 +117,7 @@ export interface SyncClientStats {
   needsSent: number;
   /** Column changes received. A changeset without changes counts as one. */
   changesReceived: number;
-  versionsAsked: number;
+  versionsRequested: number;
   versionsReceived: number;
   /** Received changesets that were already known or had not been requested. */
   changesetsDropped: number;
@@ -135,7 +135,7 @@ export function createSyncClientStats(): SyncClientStats {
     serversCompared: 0,
     needsSent: 0,
     changesReceived: 0,
-    versionsAsked: 0,
+    versionsRequested: 0,
     versionsReceived: 0,
     changesetsDropped: 0,
     changesetsRefused: 0,

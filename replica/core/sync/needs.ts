@@ -135,7 +135,7 @@ export class RoundPlan {
     return this.#take(sessionId, limits, true);
   }
 
-  #take(sessionId: number, limits: TurnLimits, isAsking: boolean): PlannedRequest[] {
+  #take(sessionId: number, limits: TurnLimits, isRequesting: boolean): PlannedRequest[] {
     const requests: PlannedRequest[] = [];
     const needsByActor = this.#needsByServer.get(sessionId);
     if (needsByActor === undefined) return requests;
@@ -150,7 +150,7 @@ export class RoundPlan {
       if (needs.length === 0) continue;
       const versions = needs.map(versionsOf);
       requests.push({ actorId, needs, versions });
-      if (!isAsking) continue;
+      if (!isRequesting) continue;
       for (const range of versions) asked.insert(range);
       // Move the actor to the end, so that the next turn starts with another one.
       needsByActor.delete(actorId);

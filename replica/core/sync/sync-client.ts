@@ -544,7 +544,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
   #request(session: ClientSession, request: PlannedRequest): void {
     const before = session.openVersions;
     session.recordRequest(request);
-    this.stats.versionsAsked += session.openVersions - before;
+    this.stats.versionsRequested += session.openVersions - before;
     const { actorId, needs } = request;
     this.stats.needsSent += needs.length;
     // Send one actor per message, as Corrosion does.

@@ -26,7 +26,7 @@ export class ApplyWatch {
   /** The first changeset of the last batch that failed. */
   #undone: Changeset | undefined;
   #lastBegunMs = 0;
-  #isTold = false;
+  #isLogged = false;
   readonly #timer: NodeJS.Timeout;
 
   constructor(options: ApplyWatchOptions) {
@@ -66,13 +66,13 @@ export class ApplyWatch {
       this.#undone = first;
       return;
     }
-    if (this.#isTold) {
+    if (this.#isLogged) {
       const afterMs = Math.round(nowMs - (this.#sinceMs ?? nowMs));
       this.#options.log.info?.("replica-applies-again", "the replica is applying changes again", {
         afterMs,
       });
     }
-    this.#isTold = false;
+    this.#isLogged = false;
     this.#undone = undefined;
     this.#sinceMs = this.#waiting.size > 0 ? nowMs : null;
   }
@@ -80,10 +80,10 @@ export class ApplyWatch {
   /** Logs an error if there has been no progress for `limitMs`. Called periodically. */
   check(nowMs: number): void {
     const { limitMs, log } = this.#options;
-    if (this.#isTold || this.#sinceMs === null || nowMs - this.#sinceMs < limitMs) return;
+    if (this.#isLogged || this.#sinceMs === null || nowMs - this.#sinceMs < limitMs) return;
     // A failed batch that has not been retried within the limit is no longer waiting.
     if (this.#waiting.size === 0 && nowMs - this.#lastBegunMs >= limitMs) return;
-    this.#isTold = true;
+    this.#isLogged = true;
     const [oldest = this.#undone] = this.#waiting.values();
     const forMs = Math.round(nowMs - this.#sinceMs);
     const change = oldest === undefined ? {} : nameOf(oldest);

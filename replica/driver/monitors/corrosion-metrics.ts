@@ -137,7 +137,7 @@ export const CORROSION_METRICS: readonly CorrosionMetric[] = [
   counter(
     "corro.broadcast.recv.count",
     "Changesets received by broadcast, excluding those in the cache of recently seen ones.",
-    only({ kind: "change" }, ({ core: { stats } }) => stats.news + stats.known - stats.knownLately),
+    only({ kind: "change" }, ({ core: { stats } }) => stats.new + stats.known - stats.knownLately),
   ),
   counter(
     "corro.broadcast.duplicate.count",

@@ -77,7 +77,7 @@ export class FreshnessWatch {
         return void driver.direct.send(output.target, TOPIC, encodeHeartbeat(output.heartbeat));
       case "sync":
         return driver.run({ kind: "syncClient", input: { kind: "hint" } });
-      case "judged":
+      case "evaluated":
         return this.#report(output.staleness, Math.round(output.lagMs));
     }
   }

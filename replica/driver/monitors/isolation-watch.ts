@@ -1,6 +1,6 @@
 /**
  * Reports when no other replica accepts this one, and logs peers that this replica rejects. It
- * feeds transport events and SWIM packets to `core/isolation.ts` and `core/refusals.ts`, which
+ * feeds transport events and SWIM packets to `core/isolation.ts` and `core/rejections.ts`, which
  * decide what to report.
  */
 import type { Logger } from "#base/logger.ts";

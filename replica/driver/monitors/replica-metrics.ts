@@ -107,7 +107,7 @@ export function coreFigures(core: ReplicaCore): Record<string, number> {
     broadcast_frames_sent_total: broadcast.framesSent,
     broadcast_sent_bytes_total: broadcast.bytesSent,
     broadcast_urgent_sent_total: broadcast.urgentFramesSent,
-    broadcast_news_total: core.stats.news,
+    broadcast_news_total: core.stats.new,
     broadcast_duplicates_total: core.stats.known,
     broadcast_rate_limited_total: broadcast.rateLimited,
     broadcast_dropped_total: broadcast.dropped,
@@ -180,7 +180,7 @@ function storeFigures(store: StoreStats): Record<string, number> {
   return {
     store_kept_aside_changes: store.kept.changes,
     store_kept_aside_bytes: store.kept.bytes,
-    store_cut_versions: store.kept.versionsCut,
+    store_cut_versions: store.kept.versionsTruncated,
     store_kept_aside_refused_total: store.apply.keptRefused,
     store_rows_changed_total: store.apply.rowsChanged,
     store_slices_over_total: store.apply.slicesOverBudget,

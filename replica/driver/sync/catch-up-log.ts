@@ -7,7 +7,7 @@ import { lackingVersions } from "../monitors/replica-metrics.ts";
 export class CatchUpLog {
   readonly #log: Logger;
   #sinceMs: number | null = null;
-  #toldMs = -Infinity;
+  #loggedMs = -Infinity;
   #most = 0;
 
   constructor(log: Logger) {
@@ -17,7 +17,7 @@ export class CatchUpLog {
   /** Records the number of missing versions at the monotonic time `nowMs`. */
   record(missing: number, nowMs: number): void {
     if (missing === 0) {
-      if (this.#toldMs > (this.#sinceMs ?? nowMs)) {
+      if (this.#loggedMs > (this.#sinceMs ?? nowMs)) {
         const tookMs = Math.round(nowMs - (this.#sinceMs ?? nowMs));
         this.#log.info?.("caught-up", "this replica has caught up with the cluster", { tookMs });
       }
@@ -27,8 +27,8 @@ export class CatchUpLog {
     }
     this.#sinceMs ??= nowMs;
     this.#most = Math.max(this.#most, missing);
-    if (nowMs - Math.max(this.#sinceMs, this.#toldMs) < PERIOD_MS) return;
-    this.#toldMs = nowMs;
+    if (nowMs - Math.max(this.#sinceMs, this.#loggedMs) < PERIOD_MS) return;
+    this.#loggedMs = nowMs;
     const text = `catching up with the cluster: ${missing} versions are missing (peak ${this.#most})`;
     this.#log.info?.("catching-up", text, { missing, most: this.#most });
   }

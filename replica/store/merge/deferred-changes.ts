@@ -34,7 +34,7 @@ export interface DeferredChangesStats {
   /** Approximate storage used by the deferred changes. */
   readonly bytes: number;
   /** Number of truncated versions, which lost changes because the size limit was reached. */
-  readonly versionsCut: number;
+  readonly versionsTruncated: number;
 }
 
 /** Size limits for changes that wait for a schema update. */
@@ -52,7 +52,7 @@ export class DeferredChanges {
   readonly #statements: Statements;
   #changes = 0;
   #bytes = 0;
-  #versionsCut = 0;
+  #versionsTruncated = 0;
 
   constructor(database: Database.Database, limits: DeferredChangesLimits = DEFAULT_LIMITS) {
     this.#limits = limits;
@@ -69,12 +69,16 @@ export class DeferredChanges {
     const kept = this.#statements.count.get();
     this.#changes = Number(kept?.changes ?? 0n);
     this.#bytes = Number(kept?.bytes ?? 0n);
-    this.#versionsCut = Number(this.#statements.countCut.get() ?? 0n);
+    this.#versionsTruncated = Number(this.#statements.countTruncated.get() ?? 0n);
   }
 
   /** Current size of the deferred change store. Runs in O(1). */
   get stats(): DeferredChangesStats {
-    return { changes: this.#changes, bytes: this.#bytes, versionsCut: this.#versionsCut };
+    return {
+      changes: this.#changes,
+      bytes: this.#bytes,
+      versionsTruncated: this.#versionsTruncated,
+    };
   }
 
   /**
@@ -112,7 +116,8 @@ export class DeferredChanges {
       this.#changes += 1;
       this.#bytes += bytes;
     }
-    if (isTruncated) this.#versionsCut += this.#statements.insertCut.run(...place).changes;
+    if (isTruncated)
+      this.#versionsTruncated += this.#statements.insertTruncated.run(...place).changes;
   }
 
   /**
@@ -129,27 +134,27 @@ export class DeferredChanges {
    * empty.
    */
   clearTruncated(actorId: ActorId, versions: VersionRange): void {
-    if (this.#versionsCut === 0) return;
+    if (this.#versionsTruncated === 0) return;
     const place = [actorBytes(actorId), BigInt(versions.start), BigInt(versions.end)];
-    this.#versionsCut -= this.#statements.removeCut.run(...place).changes;
+    this.#versionsTruncated -= this.#statements.removeTruncated.run(...place).changes;
   }
 
   /** Returns true if the version is truncated, meaning that some of its changes were discarded. */
   isTruncated(actorId: ActorId, version: number): boolean {
-    if (this.#versionsCut === 0) return false;
+    if (this.#versionsTruncated === 0) return false;
     return this.#statements.isTruncated.get(actorBytes(actorId), BigInt(version)) !== undefined;
   }
 
   /** Returns the actor's truncated versions within the range, in ascending order. */
   truncatedWithin(actorId: ActorId, range: VersionRange): number[] {
-    if (this.#versionsCut === 0) return [];
+    if (this.#versionsTruncated === 0) return [];
     const place = [actorBytes(actorId), BigInt(range.start), BigInt(range.end)] as const;
     return this.#statements.truncatedWithin.all(...place).map(Number);
   }
 
   /** Returns all truncated versions, which lost deferred changes to the size limit. */
   allTruncated(): { readonly actorId: ActorId; readonly version: number }[] {
-    if (this.#versionsCut === 0) return [];
+    if (this.#versionsTruncated === 0) return [];
     return this.#statements.allTruncated.all().map(toVersionId);
   }
 
@@ -291,7 +296,9 @@ function prepareStatements(database: Database.Database) {
     count: database.prepare<[], { changes: bigint; bytes: bigint | null }>(
       `SELECT count(*) AS changes, sum(bytes) AS bytes FROM ${kept}`,
     ),
-    countCut: database.prepare<[], bigint>("SELECT count(*) FROM __patina_cut_versions").pluck(),
+    countTruncated: database
+      .prepare<[], bigint>("SELECT count(*) FROM __patina_cut_versions")
+      .pluck(),
     insert: database.prepare(
       `INSERT OR IGNORE INTO ${kept} (site_id, version, ${change}, last_seq, ts, bytes)` +
         " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
@@ -325,8 +332,8 @@ function prepareStatements(database: Database.Database) {
       `DELETE FROM ${kept} WHERE "table" = ? AND cid = ?` +
         ` RETURNING site_id, version, ${change}, last_seq, ts, bytes`,
     ),
-    insertCut: database.prepare("INSERT OR IGNORE INTO __patina_cut_versions VALUES (?, ?)"),
-    removeCut: database.prepare(`DELETE FROM __patina_cut_versions WHERE ${within}`),
+    insertTruncated: database.prepare("INSERT OR IGNORE INTO __patina_cut_versions VALUES (?, ?)"),
+    removeTruncated: database.prepare(`DELETE FROM __patina_cut_versions WHERE ${within}`),
     isTruncated: database.prepare(`SELECT 1 FROM __patina_cut_versions WHERE ${version}`),
     truncatedWithin: database
       .prepare<[Uint8Array, bigint, bigint], bigint>(

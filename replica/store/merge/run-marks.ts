@@ -61,7 +61,7 @@ interface Mark {
   readonly isClosed: boolean;
 }
 
-interface SideMark {
+interface SidecarMark {
   readonly isClosed: boolean;
   /** ID of the current run. During startup the previous run's ID is also listed. */
   readonly runs: readonly string[];
@@ -89,20 +89,20 @@ export class Run {
     this.#database = database;
     this.#options = options;
     const before = readMark(database);
-    const side = readSide(path);
+    const sidecar = readSidecar(path);
     this.hadUncleanShutdown = before !== null && !before.isClosed;
     const isNew = own === "renewed" || (own === "none" && before === null);
     this.needsVersionRecovery =
       !isNew &&
       (readState(database, RECOVERY_PENDING) !== null ||
-        mayHaveLostCommits({ before, side, bootId }));
+        mayHaveLostCommits({ before, sidecar, bootId }));
     this.#mark = { run: randomUUID(), bootId, synchronous, isClosed: false };
     const { run } = this.#mark;
-    writeSide(path, { isClosed: false, runs: before === null ? [run] : [run, before.run] });
+    writeSidecar(path, { isClosed: false, runs: before === null ? [run] : [run, before.run] });
     this.#save(this.#mark, () => {
       if (this.needsVersionRecovery) writeState(database, RECOVERY_PENDING, "yes");
     });
-    writeSide(path, { isClosed: false, runs: [run] });
+    writeSidecar(path, { isClosed: false, runs: [run] });
   }
 
   /**
@@ -116,7 +116,7 @@ export class Run {
   close(): void {
     const { path } = this.#options;
     this.#save({ ...this.#mark, isClosed: true }, () => undefined);
-    writeSide(path, { isClosed: true, runs: [this.#mark.run] });
+    writeSidecar(path, { isClosed: true, runs: [this.#mark.run] });
   }
 
   /** Writes the marker and fsyncs the commit, regardless of the `synchronous` setting. */
@@ -143,7 +143,7 @@ export function markUpToDate(database: Database.Database, path: string): void {
   const run = randomUUID();
   const mark: Mark = { run, bootId: null, synchronous: "normal", isClosed: true };
   writeState(database, RUN, JSON.stringify(mark));
-  writeSide(path, { isClosed: true, runs: [run] });
+  writeSidecar(path, { isClosed: true, runs: [run] });
 }
 
 /** Returns the kernel's boot ID, or null if it is unavailable. */
@@ -160,13 +160,13 @@ export function readBootId(): string | null {
 
 function mayHaveLostCommits(found: {
   readonly before: Mark | null;
-  readonly side: SideMark | null;
+  readonly sidecar: SidecarMark | null;
   readonly bootId: string | null;
 }): boolean {
-  const { before, side, bootId } = found;
-  if (before === null || side === null || !side.runs.includes(before.run)) return true;
+  const { before, sidecar, bootId } = found;
+  if (before === null || sidecar === null || !sidecar.runs.includes(before.run)) return true;
   if (before.isClosed) return false;
-  if (side.isClosed) return true;
+  if (sidecar.isClosed) return true;
   if (before.synchronous === "full") return false;
   return bootId === null || before.bootId !== bootId;
 }
@@ -195,14 +195,14 @@ function writeState(database: Database.Database, key: string, value: string): vo
     .run(key, value);
 }
 
-function sidePath(path: string): string {
+function sidecarPath(path: string): string {
   return `${path}.run`;
 }
 
-function readSide(path: string): SideMark | null {
+function readSidecar(path: string): SidecarMark | null {
   let text: string;
   try {
-    text = readFileSync(sidePath(path), "utf8");
+    text = readFileSync(sidecarPath(path), "utf8");
   } catch (error) {
     // A missing or unreadable `.run` file cannot confirm that the database is up to date.
     if (error instanceof Error) return null;
@@ -213,8 +213,8 @@ function readSide(path: string): SideMark | null {
 }
 
 /** Atomically replaces and fsyncs the `.run` file next to the database. Throws `STORE_FULL`. */
-function writeSide(path: string, mark: SideMark): void {
-  const target = sidePath(path);
+function writeSidecar(path: string, mark: SidecarMark): void {
+  const target = sidecarPath(path);
   const text = `${mark.isClosed ? "closed" : "open"} ${mark.runs.join(" ")}\n`;
   try {
     writeAtomicallySync(target, text, { durable: true });

@@ -106,13 +106,13 @@ export class VersionServer {
   #recordsIn(actorId: ActorId, range: VersionRange): ServedVersion[] {
     const { ledger, kept } = this.#context;
     const stored: ServedVersion[] = ledger.versionsIn(actorId, range);
-    const aside = kept.versionsIn(actorId, range);
-    const cut = new Set(kept.truncatedWithin(actorId, range));
-    if (aside.length === 0 && cut.size === 0) return stored;
+    const deferred = kept.versionsIn(actorId, range);
+    const truncated = new Set(kept.truncatedWithin(actorId, range));
+    if (deferred.length === 0 && truncated.size === 0) return stored;
     const known = new Set(stored.map(({ version }) => version));
-    const all = [...stored, ...aside.filter(({ version }) => !known.has(version))];
+    const all = [...stored, ...deferred.filter(({ version }) => !known.has(version))];
     return all
-      .filter(({ version }) => !cut.has(version))
+      .filter(({ version }) => !truncated.has(version))
       .toSorted((left, right) => right.version - left.version);
   }
 
@@ -124,9 +124,11 @@ export class VersionServer {
       record.local === undefined || ordinal === undefined
         ? NO_ROWS
         : rows.read(record.local, ordinal);
-    const aside = kept.read(record.actorId, record.version);
-    if (aside.length === 0) return stored;
-    const changes = [...stored.changes, ...aside].toSorted((left, right) => left.seq - right.seq);
+    const deferred = kept.read(record.actorId, record.version);
+    if (deferred.length === 0) return stored;
+    const changes = [...stored.changes, ...deferred].toSorted(
+      (left, right) => left.seq - right.seq,
+    );
     return { changes, lastSeq: changes.at(-1)?.seq ?? 0 };
   }
 

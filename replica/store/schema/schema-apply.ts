@@ -209,7 +209,7 @@ function endOf({ kind, text, offset }: SqlToken, sql: string): number {
  */
 function differences(table: TableSpec, present: readonly ColumnSpec[], sql: string): string[] {
   const found: string[] = [];
-  const say = (column: string, text: string): void => {
+  const report = (column: string, text: string): void => {
     const source = table.sourceByColumn.get(column) ?? table.source;
     found.push(`${source}: table ${quoteName(table.name)}: ${text}`);
   };
@@ -221,19 +221,19 @@ function differences(table: TableSpec, present: readonly ColumnSpec[], sql: stri
     const isSameText = !old.isGenerated || texts.old.get(key) === texts.declared.get(key);
     if (column === undefined) {
       // An undeclared column is left in place, because other replicas may still declare it.
-      if (old.keyPosition > 0) say(name, `primary key column ${quoteName(name)} is missing`);
+      if (old.keyPosition > 0) report(name, `primary key column ${quoteName(name)} is missing`);
     } else if (!isSameColumn(column, old) || !isSameText) {
-      say(name, `the definition of column ${quoteName(name)} cannot be changed`);
+      report(name, `the definition of column ${quoteName(name)} cannot be changed`);
     }
   }
   if (checkTexts(plainTokens(sql)).join() !== checkTexts(plainTokens(table.sql)).join()) {
-    say("", "the CHECK constraints of an existing table cannot be added, changed or removed");
+    report("", "the CHECK constraints of an existing table cannot be added, changed or removed");
   }
   for (const { name, keyPosition, isStored } of table.columns) {
     if (present.some((old) => old.name === name)) continue;
-    if (keyPosition > 0) say(name, "the primary key cannot be changed");
+    if (keyPosition > 0) report(name, "the primary key cannot be changed");
     if (isStored)
-      say(
+      report(
         name,
         `column ${quoteName(name)} is STORED, but only VIRTUAL generated columns can be added` +
           " to an existing table",

@@ -285,20 +285,20 @@ function isWord(token: { kind: string; text: string }, word: string): boolean {
 
 function tableViolations(scratch: Database.Database, table: TableSpec): string[] {
   const found: string[] = [];
-  const say = (text: string, source = table.source): number =>
+  const report = (text: string, source = table.source): number =>
     found.push(`${source}: table ${quoteName(table.name)}: ${text}`);
   const keys = table.columns.filter((column) => column.keyPosition > 0);
-  if (keys.length === 0) say("a primary key is required");
+  if (keys.length === 0) report("a primary key is required");
   for (const column of table.columns) {
     const label = `column ${quoteName(column.name)}`;
     const source = table.sourceByColumn.get(column.name);
-    if (column.name === "-1") say(`${label}: the name is reserved`, source);
+    if (column.name === "-1") report(`${label}: the name is reserved`, source);
     if (column.keyPosition > 0 && !column.isNotNull) {
-      say(`primary key ${label} must be NOT NULL`, source);
+      report(`primary key ${label} must be NOT NULL`, source);
     }
     if (column.keyPosition > 0 || !column.isNotNull || column.isGenerated) continue;
     if (column.defaultSql === null || column.defaultSql.toUpperCase() === "NULL") {
-      say(
+      report(
         `${label}: NOT NULL needs a DEFAULT, because rows are replicated one column at a time`,
         source,
       );
@@ -315,7 +315,7 @@ function tableViolations(scratch: Database.Database, table: TableSpec): string[]
     const text =
       `UNIQUE is not allowed (${quoteName(column)}), because two replicas could insert the` +
       " same value concurrently";
-    say(text, table.sourceByColumn.get(column));
+    report(text, table.sourceByColumn.get(column));
   }
   return found;
 }

@@ -46,7 +46,7 @@ test("a version with an unknown column is recorded as received, and the column i
     keptMerged: 1,
   });
   expect(rowsOf(older, "SELECT * FROM t")).toEqual([["x", 1n, "b", "new"]]);
-  expect(older.stats(0)).toMatchObject({ kept: { changes: 0, bytes: 0, versionsCut: 0 } });
+  expect(older.stats(0)).toMatchObject({ kept: { changes: 0, bytes: 0, versionsTruncated: 0 } });
   expect(serve(older, newer.actorId, ONE)).toEqual(inserted);
   // The whole version moves to a new local `db_version`, so change stream readers see the row again
   // after their current position.
@@ -158,7 +158,7 @@ test("a version that exceeds the storage limit for changes to unknown columns is
   const all = { start: 1, end: 4 };
   expect(older.ledger.bookkeeping.contains(newer.actorId, all)).toBe(true);
   expect(rowsOf(older, "SELECT count(*) FROM t")).toEqual([[4n]]);
-  expect(older.stats(0).kept).toMatchObject({ changes: 2, versionsCut: 2 });
+  expect(older.stats(0).kept).toMatchObject({ changes: 2, versionsTruncated: 2 });
   const served = serve(older, newer.actorId, all);
   expect(served).toMatchObject([{ version: 4 }, { version: 3 }]);
   const { bookkeeping } = older.applySchema(NEW, TS);
@@ -172,7 +172,7 @@ test("a version that exceeds the storage limit for changes to unknown columns is
   copyAll(newer, again);
   const rows = "SELECT id, c FROM t ORDER BY id";
   expect(rowsOf(again, rows)).toEqual(rowsOf(newer, rows));
-  expect(again.stats(0).kept).toEqual({ changes: 0, bytes: 0, versionsCut: 0 });
+  expect(again.stats(0).kept).toEqual({ changes: 0, bytes: 0, versionsTruncated: 0 });
   expect(serve(again, newer.actorId, all)).toEqual(serve(newer, newer.actorId, all));
 });
 
@@ -311,7 +311,7 @@ function runSeed(
     writeRandom(store, prng, isNew[index] === true);
     pull(stores, store, prng, 3);
     sum.kept += store.stats(0).kept.changes > 0 ? 1 : 0;
-    sum.cut += store.stats(0).kept.versionsCut > 0 ? 1 : 0;
+    sum.cut += store.stats(0).kept.versionsTruncated > 0 ? 1 : 0;
     if (step === 25) upgrade(2);
     if (prng.below(10) > 0) continue;
     store.close();
@@ -333,7 +333,11 @@ function runSeed(
   );
   for (const table of tables) expect(table, `seed ${seed}`).toEqual(tables[0]);
   for (const store of everyone) {
-    expect(store.stats(0).kept, `seed ${seed}`).toEqual({ changes: 0, bytes: 0, versionsCut: 0 });
+    expect(store.stats(0).kept, `seed ${seed}`).toEqual({
+      changes: 0,
+      bytes: 0,
+      versionsTruncated: 0,
+    });
     for (const { actorId } of stores) {
       const range = { start: 1, end: 100 };
       const values = valuesOf(serve(store, actorId, range));

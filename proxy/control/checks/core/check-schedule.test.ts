@@ -25,7 +25,7 @@ test("during the grace period, failures are ignored but successes count", () => 
 test("a starting machine is probed immediately and every second until it passes, then once per interval", () => {
   const checks = new Bench([known("a", {})]);
   checks.answer("a", [false, false, true, true, true]);
-  const [first, second, third, fourth, fifth] = checks.askedMs;
+  const [first, second, third, fourth, fifth] = checks.requestedMs;
   expect([first, second, third]).toEqual([0, 1_000, 2_000]);
   expect(fourth).toBeGreaterThan(7_000);
   expect(fourth).toBeLessThanOrEqual(17_000);
@@ -151,7 +151,7 @@ test("property: only started machines are probed, no write is redundant, and eve
 class Bench {
   readonly schedule: CheckSchedule;
   readonly waiting: Probe[] = [];
-  readonly askedMs: number[] = [];
+  readonly requestedMs: number[] = [];
   readonly cancelled: number[] = [];
   nowMs = 0;
 
@@ -205,7 +205,7 @@ class Bench {
       if (output.kind === "cancel") this.cancelled.push(output.number);
       else {
         this.waiting.push(output);
-        this.askedMs.push(this.nowMs);
+        this.requestedMs.push(this.nowMs);
       }
       return [];
     });

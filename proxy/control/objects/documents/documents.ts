@@ -335,8 +335,8 @@ function rejectMissingTargets(
 /** Returns a predicate for integers from 0 to `max`, given as `bigint` or as `number`. */
 function isIntegerUpTo(max: number): (value: unknown) => boolean {
   return (value) => {
-    const isWhole = typeof value === "bigint" || Number.isSafeInteger(value);
-    return isWhole && Number(value) >= 0 && Number(value) <= max;
+    const isInteger = typeof value === "bigint" || Number.isSafeInteger(value);
+    return isInteger && Number(value) >= 0 && Number(value) <= max;
   };
 }
 

@@ -52,15 +52,15 @@ export async function serviceWarnings<Kind extends ObjectKind>(
 
 async function warningsOf(
   backend: Backend,
-  said: {
+  reference: {
     readonly appId: string;
     readonly field: string;
     readonly service: string | null | undefined;
     readonly machines: readonly Machine[];
   },
 ): Promise<string[]> {
-  const { appId, field, service } = said;
-  const machines = said.machines
+  const { appId, field, service } = reference;
+  const machines = reference.machines
     .map(({ id, services }) => ({
       id,
       names: services.filter(isHttpService).map(({ name }) => name),

@@ -29,7 +29,7 @@ import type {
 } from "./threads/messages.ts";
 import type { ReplicaLoop } from "../threads/replica-loops.ts";
 
-export interface ReplicaSideOptions {
+export interface ReplicaThreadsOptions {
   readonly replica: ThreadData;
   readonly store: StoreThreadData;
   readonly database: DatabaseChange;
@@ -42,23 +42,23 @@ export interface ReplicaSideOptions {
   readonly apiFds: readonly number[];
   readonly cells: ReplicaThreadData["cells"];
   readonly rates: ReplicaThreadData["rates"];
-  readonly events: ReplicaSideEvents;
+  readonly events: ReplicaThreadsEvents;
   readonly log: Logger;
   readonly metrics: MetricWriter;
 }
 
-/** Notifications from an open `ReplicaSide`. */
-export interface ReplicaSideEvents {
+/** Notifications from an open `ReplicaThreads`. */
+export interface ReplicaThreadsEvents {
   event(event: ReplicaThreadEvent): void;
   /** Called at most once, when a thread exits unexpectedly, usually because of an exception. */
   lost(loop: ReplicaLoop, error: unknown): void;
 }
 
 /** An open database with its replica. */
-export class ReplicaSide {
+export class ReplicaThreads {
   /** Resolves when gossip, the API and the admin socket are running. */
   readonly started: Promise<void>;
-  readonly #options: ReplicaSideOptions;
+  readonly #options: ReplicaThreadsOptions;
   readonly #store: StoreThread;
   readonly #worker: Worker;
   readonly #ended: Promise<void>;
@@ -67,7 +67,7 @@ export class ReplicaSide {
   #isLost = false;
 
   private constructor(
-    options: ReplicaSideOptions,
+    options: ReplicaThreadsOptions,
     opened: {
       readonly store: StoreThread;
       readonly checkpoints: CheckpointScheduler;
@@ -111,7 +111,7 @@ export class ReplicaSide {
    * Opens the database, restoring it from a backup if it is missing, and starts the replica.
    * Rejects with the errors of `startStore`.
    */
-  static async open(options: ReplicaSideOptions): Promise<ReplicaSide> {
+  static async open(options: ReplicaThreadsOptions): Promise<ReplicaThreads> {
     const { config, extensionPath, deadlinePath, databaseGroup } = options.replica.effective;
     options.database.take(options.log);
     const checkpoints = new CheckpointScheduler({
@@ -136,7 +136,7 @@ export class ReplicaSide {
       schemaFiles: readSchemaFiles(config.db.schema_paths),
     };
     const store = await openStore(storeOptions, options);
-    return new ReplicaSide(options, { store, checkpoints });
+    return new ReplicaThreads(options, { store, checkpoints });
   }
 
   /** Opens a new connection to the store. */
@@ -188,7 +188,7 @@ export class ReplicaSide {
  */
 async function openStore(
   storeOptions: Parameters<typeof startStore>[0],
-  { log, events, store }: ReplicaSideOptions,
+  { log, events, store }: ReplicaThreadsOptions,
 ): Promise<StoreThread> {
   const { path } = storeOptions;
   const isThere = existsSync(path);

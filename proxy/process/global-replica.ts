@@ -21,7 +21,7 @@ import { DatabaseChange } from "./database-change.ts";
 import type { EffectiveConfig } from "./effective-config.ts";
 import { GLOBAL_BANK } from "./global-metrics.ts";
 import { globalReplicaConfig } from "./global-replica-config.ts";
-import { ReplicaSide } from "./replica-side.ts";
+import { ReplicaThreads } from "./replica-threads.ts";
 import type { ReplicaLoop } from "../threads/replica-loops.ts";
 import { OwnGateway, type OwnGatewayOptions } from "./own-gateway.ts";
 import type { SharedState } from "./shared-state.ts";
@@ -33,7 +33,7 @@ export const GLOBAL_LOOPS: Readonly<Record<ReplicaLoop, string>> = {
   store: "global-store",
 };
 
-export interface GlobalSideOptions {
+export interface GlobalReplicaOptions {
   /** Effective config of the whole process. */
   readonly effective: EffectiveConfig;
   readonly shared: SharedState;
@@ -53,13 +53,13 @@ export interface GlobalSideOptions {
   readonly caughtUp: () => Promise<unknown>;
 }
 
-export class GlobalSide {
-  readonly #options: GlobalSideOptions;
+export class GlobalReplica {
+  readonly #options: GlobalReplicaOptions;
   readonly #effective: EffectiveConfig;
   readonly #database: DatabaseChange;
   readonly #metrics: MetricWriter;
   readonly #log: Logger;
-  #side: ReplicaSide | null = null;
+  #threads: ReplicaThreads | null = null;
   /** Tail of the queue that serializes opening, terminating and closing the replica. */
   #work: Promise<void> = Promise.resolve();
   #isWanted = false;
@@ -71,7 +71,7 @@ export class GlobalSide {
   /** Resolves when the routing table has first caught up with the global cluster. */
   readonly #known = Promise.withResolvers<void>();
 
-  constructor(options: GlobalSideOptions) {
+  constructor(options: GlobalReplicaOptions) {
     this.#options = options;
     this.#effective = globalEffective(options.effective);
     this.#database = new DatabaseChange(this.#effective);
@@ -97,9 +97,9 @@ export class GlobalSide {
     this.#isWanted = false;
     this.#enqueue(async () => {
       this.#supervisor.release();
-      const side = this.#side;
-      this.#side = null;
-      await side?.close(options);
+      const threads = this.#threads;
+      this.#threads = null;
+      await threads?.close(options);
     });
     await this.#work;
   }
@@ -127,7 +127,7 @@ export class GlobalSide {
 
   /** Sends a command to the replica thread, or drops it if the replica is not open. */
   send(command: ThreadCommand): void {
-    this.#side?.send(command);
+    this.#threads?.send(command);
   }
 
   /** Handles a stall that the watchdog has detected and recorded. */
@@ -141,13 +141,13 @@ export class GlobalSide {
   }
 
   async #open(): Promise<void> {
-    if (!this.#isWanted || this.#side !== null) return;
+    if (!this.#isWanted || this.#threads !== null) return;
     this.#supervisor.supervise();
     const { shared, metrics, watchdog, held, onOpen, onEvent } = this.#options;
     const { replica, store } = GLOBAL_LOOPS;
     try {
       const data = shared.threadData(replica, watchdog.loopPlan(replica));
-      const side = await ReplicaSide.open({
+      const threads = await ReplicaThreads.open({
         replica: {
           ...data,
           effective: this.#effective,
@@ -176,9 +176,9 @@ export class GlobalSide {
           lost: (loop, error) => this.#lost(loop, "crash", error),
         },
       });
-      this.#side = side;
+      this.#threads = threads;
       this.#gateway.replicaOpened();
-      onOpen(() => side.connect());
+      onOpen(() => threads.connect());
     } catch (error) {
       this.#fail("crash", error);
     }
@@ -195,7 +195,7 @@ export class GlobalSide {
   }
 
   #lost(loop: ReplicaLoop, cause: FailureCause, error: unknown): void {
-    if (this.#side === null) return;
+    if (this.#threads === null) return;
     this.#options.watchdog.recordCrash(GLOBAL_LOOPS[loop], error, "report");
     this.#fail(cause, error);
   }
@@ -211,12 +211,12 @@ export class GlobalSide {
    * runs while they exit.
    */
   #terminate(error: unknown, { failures, waitMs }: RestartPlan): void {
-    const side = this.#side;
-    this.#side = null;
-    if (side !== null) {
+    const threads = this.#threads;
+    this.#threads = null;
+    if (threads !== null) {
       this.#enqueue(async () => {
         for (const name of Object.values(GLOBAL_LOOPS)) this.#options.watchdog.markExited(name);
-        await side.abandon();
+        await threads.abandon();
       });
     }
     this.#metrics.gauge("patina_global_replica_up").set(0);

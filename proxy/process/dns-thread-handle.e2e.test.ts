@@ -8,7 +8,7 @@ import { allocateLoops } from "../../watchdog/core/shared-layout.ts";
 import { configFile } from "../config/config.ts";
 import { DNS_METRICS } from "../dns/metrics.ts";
 import { askUdp, machineAt, outcomeOf, queryOf, TestDns } from "../testing/test-dns.ts";
-import { DnsSide } from "./dns-side.ts";
+import { DnsThreadHandle } from "./dns-thread-handle.ts";
 import type { EffectiveConfig } from "./effective-config.ts";
 
 test("the replacement of a stalled DNS thread binds the same port and answers", async () => {
@@ -18,7 +18,7 @@ test("the replacement of a stalled DNS thread binds the same port and answers", 
   const config = configFile.parse({ db: { path: "unused.db" }, dns: { addr } });
   const metrics = MetricSlots.allocate(DNS_METRICS, 1);
   const replaced = Promise.withResolvers<string>();
-  const side = new DnsSide({
+  const handle = new DnsThreadHandle({
     watchdog: { recordCrash: (_, error) => replaced.reject(error), markExited: () => undefined },
     log: createLogger({ level: "error", nowMs: () => 0, write: () => undefined }),
     data: {
@@ -34,15 +34,15 @@ test("the replacement of a stalled DNS thread binds the same port and answers", 
   });
   const resolve = async () => outcomeOf(await askUdp(addr, queryOf("shop.internal")));
   try {
-    await side.takeOver();
+    await handle.takeOver();
     expect(await resolve()).toBe("SERVFAIL");
-    side.setReady();
-    side.stalled();
+    handle.setReady();
+    handle.stalled();
     expect(await replaced.promise).toBe("stall");
     await until("the new thread listens", () => metrics.value("patina_dns_up") === 1);
     expect(await resolve()).toEqual(["127.0.8.54"]);
   } finally {
-    await side.stop();
+    await handle.stop();
   }
   expect(metrics.value("patina_dns_up")).toBe(0);
 });

@@ -18,20 +18,20 @@ export interface DnsThreadData extends ThreadData {
   readonly isUpgrade: boolean;
 }
 
-export interface DnsSideOptions {
+export interface DnsThreadHandleOptions {
   readonly watchdog: Pick<Watchdog, "recordCrash" | "markExited">;
   readonly log: Logger;
   readonly data: Omit<DnsThreadData, "isReady" | "isUpgrade">;
   readonly onReplaced: (cause: FailureCause) => void;
 }
 
-export class DnsSide {
-  readonly #options: DnsSideOptions;
+export class DnsThreadHandle {
+  readonly #options: DnsThreadHandleOptions;
   readonly #supervisor: SupervisedThread;
   #thread: { readonly worker: Worker; readonly ended: Promise<unknown> } | null = null;
   #isReady = false;
 
-  constructor(options: DnsSideOptions) {
+  constructor(options: DnsThreadHandleOptions) {
     this.#options = options;
     const { watchdog, log, data, onReplaced } = options;
     this.#supervisor = new SupervisedThread(RESTART_POLICY, {

@@ -21,7 +21,7 @@ interface Given {
   readonly publishElsewhere: (app: string) => Promise<readonly [hostname: string, text: string]>;
 }
 
-export function describeGlobalSide(given: () => Given): void {
+export function describeGlobalReplica(given: () => Given): void {
   const patina = async (...words: readonly string[]): Promise<string> => {
     const { code, stdout, stderr } = await callPatina([
       ...words,

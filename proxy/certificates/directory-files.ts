@@ -27,6 +27,7 @@ export interface CertificateSummary {
   readonly issuer: string;
   /** Empty for a CA's certificate. */
   readonly hostnames: readonly string[];
+  readonly hasAltNames: boolean;
   readonly notBeforeMs: number;
   readonly notAfterMs: number;
 }
@@ -52,14 +53,16 @@ export async function listFiles(
   const directories = [{ directory: root, depth: 0 }];
   for (const { directory, depth } of directories) {
     const found = new Map<string, { size: number; fingerprint: string }>();
-    const names = await readdir(directory).catch((error: unknown) => {
+    const entries = await readdir(directory, { withFileTypes: true }).catch((error: unknown) => {
       report(directory, errorText(error));
       return [];
     });
-    // Kubernetes keeps the real files in `..data`, and macOS adds `._` files to archives.
-    for (const name of names.filter((one) => !one.startsWith(".")).toSorted()) {
-      const path = join(directory, name);
+    for (const entry of entries.toSorted((one, other) => (one.name < other.name ? -1 : 1))) {
+      const { name } = entry;
       const isInput = EXTENSION.test(name) || /\.(?:txt|password)$/i.test(name);
+      // Kubernetes keeps the real files in `..data`, and macOS adds `._` files to archives.
+      if (name.startsWith(".") || (entry.isFile() && !isInput)) continue;
+      const path = join(directory, name);
       const stats = await stat(path).catch((error: unknown) => {
         if (isInput) report(path, errorText(error));
       });
@@ -136,6 +139,7 @@ function summaryOf(certificate: X509Certificate): CertificateSummary {
     subject,
     issuer,
     hostnames: isAuthority ? [] : names,
+    hasAltNames: subjectAltName !== undefined,
     notBeforeMs: certificate.validFromDate.getTime(),
     notAfterMs: certificate.validToDate.getTime(),
   };

@@ -38,10 +38,15 @@ export function planDirectory(files: readonly FileSummary[], nowMs: number): Dir
   const issuers = new Issuers(located);
   const candidates = new Map<string, Candidate[]>();
   const unusable: (Located & { readonly why: string })[] = [];
+  const nameless: { group: string; text: string }[] = [];
   let outdatedAtMs = Infinity;
   for (const { certificate: leaf, file } of located) {
-    if (leaf.hostnames.length === 0) continue;
     const keyFile = keyFiles.get(leaf.keyId);
+    if (leaf.hostnames.length === 0) {
+      const text = `the certificate in ${file.path} is valid for no hostname`;
+      if (leaf.hasAltNames && keyFile !== undefined) nameless.push({ group: file.group, text });
+      continue;
+    }
     const why = timeProblemOf(leaf, nowMs);
     if (leaf.notBeforeMs - CLOCK_SKEW_MS > nowMs)
       outdatedAtMs = Math.min(outdatedAtMs, leaf.notBeforeMs - CLOCK_SKEW_MS);
@@ -53,7 +58,11 @@ export function planDirectory(files: readonly FileSummary[], nowMs: number): Dir
     }
   }
   for (const list of candidates.values()) list.sort(compareCandidates);
-  return { candidates, problems: problemsOf(files, unusable, candidates), outdatedAtMs };
+  return {
+    candidates,
+    problems: [...nameless, ...problemsOf(files, unusable, candidates)],
+    outdatedAtMs,
+  };
 }
 
 /** Returns whether an issuer is Let's Encrypt's staging CA, which no client trusts. */
@@ -115,8 +124,12 @@ function problemsOf(
       return new Set(names).size === 1;
     }),
   );
-  for (const { path, group, problem, isTemporary } of files) {
-    if (problem === null) continue;
+  const keyStems = new Set(
+    files.flatMap(({ path, keyIds }) => (keyIds.length > 0 ? stemOf(path) : [])),
+  );
+  for (const { path, group, size, problem, isTemporary } of files) {
+    // An empty file is a problem only if it should be the certificate of a key.
+    if (problem === null || (size === 0 && !keyStems.has(stemOf(path)))) continue;
     const isLeftover = stems.has(stemOf(path)) || singleSites.has(group);
     if (!isLeftover || isTemporary || problem.includes("has a damaged"))
       problems.push({ group, text: problem });

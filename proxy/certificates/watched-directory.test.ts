@@ -5,6 +5,10 @@ import { dirname, join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import {
+  createCertificateAuthority,
+  issueServerCertificate,
+} from "../../replica/driver/certificates/certificates.ts";
+import {
   type CustomCertificate,
   makeCustomCertificate as make,
 } from "../testing/custom-certificates.ts";
@@ -33,6 +37,10 @@ const expired = await Promise.all(
 );
 const stagingCa = await make({ subject: "CN=(STAGING) Issuer", issuer: root, ...days(-9, 500) });
 const staging = await issue(0, 90, stagingCa);
+const addressOnly = await issueServerCertificate(
+  await createCertificateAuthority({ nowMs: NOW_MS }),
+  { nowMs: NOW_MS, addresses: ["192.0.2.1"] },
+);
 const spareKey = stagingCa.keyPem;
 const FULL = current.pem + issuer.pem;
 const CSR = "-----BEGIN CERTIFICATE REQUEST-----\nAAAA\n-----END CERTIFICATE REQUEST-----\n";
@@ -158,6 +166,11 @@ const LAYOUTS: Readonly<Record<string, Files>> = {
     "shop/locked.key": lockedKey,
     "shop/trust-bundle.crt": root.pem.repeat(200),
   },
+  "a secret that is mounted as the directory itself": {
+    "tls.crt": FULL,
+    "tls.key": current.keyPem,
+    "ca.crt": "",
+  },
   "a vendor's download": {
     "shop_test.crt": current.pem.replaceAll("\n", "\r\n"),
     "shop_test.ca-bundle": oldIssuer.pem + issuer.pem + root.pem,
@@ -192,6 +205,7 @@ test.each([
   ["is not a certificate or key", { "a.crt": "", "a.key": spareKey }],
   ["no password was given", { ...pairAt("blog", blog), "a.pem": FULL + lockedKey }],
   ["has a damaged PEM block", { "a.pem": current.keyPem + FULL.slice(0, -100) }],
+  ["valid for no hostname", { "a.pem": addressOnly.certificatePem + addressOnly.keyPem }],
   ["no such file", { "a.crt": { link: "nowhere" } }],
 ])("a certificate that is not added is logged once with: %s", async (text, files) => {
   const { scan, chainOf, warnings } = open();

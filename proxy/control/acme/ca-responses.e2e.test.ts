@@ -113,6 +113,12 @@ test("Google's request quota pauses the CA for the time in the text, and retains
   });
 });
 
+test("a rate limit without a known text on the download is retried within the attempt", async () => {
+  const replies = [{ status: 429, body: { type: `${TYPE}rateLimited`, detail: "Slow down" } }];
+  const { order, ca } = await start((path) => (path === "/certificate/0" && replies.pop()) || null);
+  expect([await order(SHOP), ca.orders.length, replies]).toEqual([{ kind: "issued" }, 1, []]);
+});
+
 test.each([[{}], [null], [{ detail: "no route" }], [{ type: null }], ["failed"]])(
   "an invalid challenge with the error %j is a failed validation",
   async (error) => {

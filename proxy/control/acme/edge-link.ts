@@ -5,6 +5,7 @@
 import { z } from "zod";
 import type { ActorId, DirectMessages } from "../../../replica/types.ts";
 import { parseJson } from "./ca-connection.ts";
+import { FairSlots } from "./core/fair-slots.ts";
 
 export type Question = z.infer<typeof questionSchema>;
 
@@ -18,6 +19,7 @@ export interface EdgeLinkOptions {
 export class EdgeLink {
   readonly #options: EdgeLinkOptions;
   readonly #pending = new Map<number, PendingQuestion>();
+  readonly #clientSlots = new FairSlots(CLIENT_QUESTIONS_MAX);
   readonly #stopListening: () => void;
   /** Starts at the current time, so that a late answer to a previous process matches nothing. */
   #lastId = Date.now();
@@ -35,9 +37,12 @@ export class EdgeLink {
 
   /** Returns the first answer that is not null, or null if the edges have none or do not respond. */
   async ask(edges: readonly ActorId[], question: Question): Promise<string | null> {
-    // Clients can trigger questions, so their size and number are limited.
-    const isValid = questionSchema.safeParse(question).success;
-    if (edges.length === 0 || !isValid || this.#pending.size >= PENDING_MAX) return null;
+    if (edges.length === 0 || !questionSchema.safeParse(question).success) return null;
+    // Clients can trigger the questions about challenges, so a flood for one hostname must not
+    // displace those of other hostnames. The schedule limits the other kinds.
+    const { kind, hostname } = question;
+    const isFromClient = kind === "http-01" || kind === "tls-alpn-01";
+    if (isFromClient && !this.#clientSlots.acquire(hostname)) return null;
     const id = (this.#lastId += 1);
     const { promise, resolve } = Promise.withResolvers<string | null>();
     const waiting = new Set(edges);
@@ -52,6 +57,7 @@ export class EdgeLink {
     const answer = await promise;
     clearInterval(timer);
     this.#pending.delete(id);
+    if (isFromClient) this.#clientSlots.release(hostname);
     return answer;
   }
 
@@ -103,4 +109,4 @@ const messageSchema = z.union([
 const TOPIC = "acme";
 const RESEND_MS = 400;
 const SENDS_MAX = 5;
-const PENDING_MAX = 4_096;
+const CLIENT_QUESTIONS_MAX = 4_096;

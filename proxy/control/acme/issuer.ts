@@ -125,8 +125,9 @@ export class Issuer {
         return await order.run(request);
       } catch (error) {
         if (!(error instanceof AcmeError) || order.state === "spent") throw error;
-        const { isOutage, cause, retryAfterMs } = error.failure;
-        const isBrief = isOutage && !cause.endsWith("timeout");
+        const { isOutage, isRateLimit, cause, retryAfterMs } = error.failure;
+        const isThrottled = isRateLimit && order.state === "resumable";
+        const isBrief = isThrottled || (isOutage && !cause.endsWith("timeout"));
         const waitMs = Math.max(retryAfterMs, (config.retry_ms / 60) * 2 ** retries);
         deadlineMs ??= performance.now() + config.timeout_ms;
         if (!isBrief || retries === RETRIES_MAX || performance.now() + waitMs > deadlineMs)

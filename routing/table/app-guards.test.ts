@@ -4,8 +4,13 @@ import { protect } from "#base/protected-settings.ts";
 import { guardColumn, guardToId } from "#base/route-guards.ts";
 import { RoutingTable } from "../routing-table.ts";
 import { hostnameRow, rowOf, rowsEvent, settingsRow } from "../rows-fixture.ts";
+import { SIZE as TABLE_SIZE } from "../table-changes-fixture.ts";
 import type { RowChange } from "../types.ts";
 import { appRouteOf } from "./app-routes.ts";
+import { allocateSharedTable } from "./shared-table.ts";
+import { ImageLoad } from "./table-image.ts";
+
+const SIZE = { ...TABLE_SIZE, readers: 1 };
 
 const APP = settingsRow(protect({ ip_allow: [] }, ["ip_allow"]));
 const CLOSED = guardColumn(["ip_allow"]);
@@ -64,6 +69,39 @@ test("a rule that SQL wrote without its marker satisfies a guard, but a header o
   table.apply(rowsEvent([guard("a.test"), hostnameRow(), settingsRow({ ip_allow: [] })]));
   expect(table.reader.settingsOf("a.test")?.column).toBe('{"ip_allow":[]}');
   table.apply(rowsEvent([settingsRow({ request_headers: { ip_allow: "needs:ip_allow" } })]));
+  expect(table.reader.settingsOf("a.test")?.column).toBe(CLOSED);
+});
+
+test("a guard from the global cluster applies only while the app has no regional row", () => {
+  const table = new RoutingTable({ standpoint: { region: "ams" } });
+  const after = (stream: 0 | 1, ...rows: RowChange[]): string | undefined => {
+    table.apply(rowsEvent(rows), stream);
+    return table.reader.settingsOf(appRouteOf("a"))?.column;
+  };
+  const open = settingsRow({ via: true });
+  expect([
+    after(1, guard("a.test"), open),
+    after(0, open),
+    after(0, guard("a.test")),
+    // The global copy of the guard replaces the regional one.
+    after(0, removal(guard("a.test"))),
+    after(0, removal(open)),
+  ]).toEqual([CLOSED, columnOf(open), CLOSED, columnOf(open), CLOSED]);
+});
+
+test("a routing table from a memory image still applies its guards", () => {
+  const before = new RoutingTable({
+    standpoint: { region: "ams" },
+    shared: allocateSharedTable(SIZE),
+  });
+  before.apply(rowsEvent([APP, guard("a.test"), hostnameRow()]));
+  const [image, shared] = [before.image(), allocateSharedTable(SIZE)];
+  const load = ImageLoad.begin(shared, image);
+  if (!load.ok) throw new Error(load.error);
+  for (const [at, part] of load.value.parts.entries()) part.set(image.parts[at] as Uint8Array);
+  load.value.finish();
+  const table = new RoutingTable({ standpoint: { region: "ams" }, shared });
+  table.apply(rowsEvent([removal(APP)]));
   expect(table.reader.settingsOf("a.test")?.column).toBe(CLOSED);
 });
 

@@ -2,25 +2,37 @@
 import { guardedRulesOf, idToGuard, missingRules } from "#base/route-guards.ts";
 import type { RowChange } from "../types.ts";
 
-/** Counts, for each app, the guards that name each access rule. */
-export class GuardCounts {
-  readonly #countsByApp = new Map<string, Map<string, number>>();
+/** The `settings` column of a row of `apps`, which is empty if there is no row, and its change stream. */
+export interface StoredColumn {
+  readonly column: string;
+  readonly isRegional: boolean;
+}
 
-  /** Counts a guard with this `settings` column, or stops counting it if `step` is -1. */
-  add(appId: string, column: string, step: 1 | -1): void {
-    const counts = this.#countsByApp.getOrInsertComputed(appId, () => new Map());
+/** Counts, for each app and change stream, the guards that name each access rule. */
+export class GuardCounts {
+  readonly #regional = new Map<string, Map<string, number>>();
+  readonly #global = new Map<string, Map<string, number>>();
+
+  /** Counts a guard, or stops counting it if `step` is -1. */
+  add(appId: string, { column, isRegional }: StoredColumn, step: 1 | -1): void {
+    const countsByApp = isRegional ? this.#regional : this.#global;
+    const counts = countsByApp.getOrInsertComputed(appId, () => new Map());
     for (const rule of guardedRulesOf(column)) {
       const count = (counts.get(rule) ?? 0) + step;
       if (count > 0) counts.set(rule, count);
       else counts.delete(rule);
     }
-    if (counts.size === 0) this.#countsByApp.delete(appId);
+    if (counts.size === 0) countsByApp.delete(appId);
   }
 
-  /** Returns the rules that an app must have, in alphabetical order. */
-  rulesOf(appId: string): readonly string[] {
-    const counts = this.#countsByApp.get(appId);
-    return counts === undefined ? [] : [...counts.keys()].toSorted();
+  /**
+   * Returns the rules that an app must have, in alphabetical order. A regional row of the app takes
+   * priority over the global cluster's guards, as it does over the row that they refer to.
+   */
+  rulesOf(appId: string, { isRegional }: Pick<StoredColumn, "isRegional">): readonly string[] {
+    const regional = this.#regional.get(appId)?.keys() ?? [];
+    const global = isRegional ? [] : (this.#global.get(appId)?.keys() ?? []);
+    return [...new Set([...regional, ...global])].toSorted();
   }
 }
 

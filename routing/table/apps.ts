@@ -5,9 +5,9 @@
 import { LONG_ROW_KEY } from "#base/long-settings.ts";
 import { guardColumn, idToGuard, missingRules } from "#base/route-guards.ts";
 import { parseObject } from "#base/setting-values.ts";
-import { GuardCounts } from "./app-guards.ts";
+import { GuardCounts, type StoredColumn } from "./app-guards.ts";
 import type { AppRow } from "./table-rows.ts";
-import { APP, APP_DETAILS, appOfRoute, detailOf, DIRTY, TAG } from "./layout.ts";
+import { APP, APP_DETAILS, appOfRoute, detailOf, DIRTY, OF_SECOND, TAG } from "./layout.ts";
 import type { Names } from "./names.ts";
 import { ServiceRoutes } from "./service-routes.ts";
 import { freeSettings, writeSettings, SettingsCache } from "./settings-records.ts";
@@ -161,8 +161,9 @@ export class Apps {
     if (isEmpty && !this.hasRow(app)) return;
     const { words } = this.#memory;
     const details = this.needDetails(app);
+    const isRegional = !isEmpty && (tag & OF_SECOND) === 0;
+    this.#setSettings(id, app, { column: settings, isRegional });
     words[details + APP_DETAILS.link] = tag;
-    this.#setSettings(id, app, settings);
     const before = words[details + APP_DETAILS.service] as number;
     const after = this.#names.intern(service);
     this.#names.release(before);
@@ -172,33 +173,42 @@ export class Apps {
   }
 
   /** Stores the `settings` column of an app or a guard. */
-  #setSettings(id: string, app: number, column: string): void {
+  #setSettings(id: string, app: number, after: StoredColumn): void {
     const { words } = this.#memory;
     const at = this.needDetails(app) + APP_DETAILS.column;
-    const before = words[at] as number;
-    if (before === this.#names.find(column)) return;
+    const nameBefore = words[at] as number;
+    const isSame = nameBefore === this.#names.find(after.column);
+    if (isSame && this.#isRegional(app) === after.isRegional) return;
     const guards = this.#needGuards();
     const guarded = idToGuard(id)?.appId;
-    const name = this.#names.intern(column);
+    const rules = guards.rulesOf(id, after);
+    if (
+      isSame &&
+      guarded === undefined &&
+      rules.join() === guards.rulesOf(id, { isRegional: !after.isRegional }).join()
+    )
+      return;
+    const name = this.#names.intern(after.column);
     try {
-      if (guarded === undefined) this.#publish(app, column, guards.rulesOf(id));
-      else this.#replaceGuard(guarded, this.#names.text(before), column);
+      if (guarded === undefined) this.#publish(app, after.column, rules);
+      else this.#replaceGuard(guarded, this.#stored(app), after);
     } catch (error) {
       this.#names.release(name);
       throw error;
     }
     words[at] = name;
-    this.#names.release(before);
+    this.#names.release(nameBefore);
     this.touch(app);
   }
 
-  /** Replaces one guard of an app. An empty column stands for no guard. */
-  #replaceGuard(appId: string, before: string, after: string): void {
+  /** Replaces one guard of an app. */
+  #replaceGuard(appId: string, before: StoredColumn, after: StoredColumn): void {
     const guards = this.#needGuards();
-    const rulesBefore = guards.rulesOf(appId).join();
+    const isRegional = this.#isRegional(this.find(appId));
+    const rulesBefore = guards.rulesOf(appId, { isRegional }).join();
     guards.add(appId, after, 1);
     guards.add(appId, before, -1);
-    const rules = guards.rulesOf(appId);
+    const rules = guards.rulesOf(appId, { isRegional });
     if (rules.join() === rulesBefore) return;
     try {
       this.#memory.withReserve(() => {
@@ -211,6 +221,16 @@ export class Apps {
       guards.add(appId, after, -1);
       throw error;
     }
+  }
+
+  #stored(app: number): StoredColumn {
+    return { column: this.row(app).settings, isRegional: this.#isRegional(app) };
+  }
+
+  /** Returns whether an app has a row from the first change stream. */
+  #isRegional(app: number): boolean {
+    const tag = detailOf(this.#memory.words, app, APP_DETAILS.link);
+    return this.hasRow(app) && (tag & OF_SECOND) === 0;
   }
 
   /** Gives requests an app's settings, or settings that deny them if a required rule is missing. */
@@ -227,7 +247,7 @@ export class Apps {
     for (const app of this.all()) {
       if (detailOf(this.#memory.words, app, APP_DETAILS.column) === 0) continue;
       const guard = idToGuard(this.id(app));
-      if (guard !== null) guards.add(guard.appId, this.row(app).settings, 1);
+      if (guard !== null) guards.add(guard.appId, this.#stored(app), 1);
     }
     return guards;
   }

@@ -86,6 +86,17 @@ test("the global replica gets its own subscriptions directory, checkpoints and g
   expect(databaseGroupsOf(config, "edge")).toEqual({ globalDatabaseGroup: group });
 });
 
+test("the global API requires the regional API's token unless it has its own", () => {
+  const tokenOf = (...overrides: string[]) =>
+    globalReplicaConfig(load(...overrides), "/state").api.authz?.["bearer-token"];
+  const [regional, global] = ["api.authz.bearer-token=one", "global.api.authz.bearer-token=two"];
+  expect([tokenOf(), tokenOf(regional), tokenOf(regional, global)]).toEqual([
+    undefined,
+    "one",
+    "two",
+  ]);
+});
+
 test("an edge's listeners and access warnings include those of [global]", () => {
   const config = load('global.api.allowed_hosts=["*"]');
   const namesOf = (mode: "edge" | "agent") =>

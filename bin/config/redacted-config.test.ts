@@ -9,3 +9,15 @@ test.each([
     proxy: { app_defaults: { basic_auth: shown, via: true } },
   });
 });
+
+test.each([
+  { request_headers: { "x-key": "hunter2" } },
+  { "Response-Headers": { "x-key": "hunter2" } },
+  { request_headers: "x-key: hunter2" },
+  { request_header: { "x-key": "hunter2" } },
+  { routes: [{ match: [{ headers: { "x-key": "hunter2" } }], respond: { status: 404 } }] },
+  { forward_auth: { app: "auth", path: "/check?key=hunter2" } },
+])("the secret in the defaults %j is redacted", (defaults) => {
+  const shown = JSON.stringify(redactedConfig({ proxy: { app_defaults: defaults } }));
+  expect([shown.includes("hunter2"), shown.includes("[secret]")]).toEqual([false, true]);
+});

@@ -5,7 +5,7 @@
 import { SECRET } from "#base/secrets.ts";
 import { configFile } from "../../proxy/config/config.ts";
 import { redactorOf } from "../../replica/config-fields.ts";
-import { APP_SETTINGS } from "../../proxy/filters/settings.ts";
+import { redactDefaults } from "../../proxy/filters/redacted-settings.ts";
 import { isMisplaced, isTable, mapConfig, someField } from "./config-values.ts";
 
 /**
@@ -18,21 +18,11 @@ export function redactedConfig(config: unknown): unknown {
     // An unknown key could contain a secret.
     if (schema === undefined) return { value: SECRET };
     if (part.keys.join(".") === "proxy.app_defaults" && isTable(value))
-      return { value: redactedSettings(value) };
+      return { value: redactDefaults(value) };
     const show = redactorOf(schema);
     if (show !== null) return { value: typeof value === "string" ? show(value) : SECRET };
     // For example, a token may have been assigned to the table that should contain it.
     const hides = isMisplaced(part) && someField(schema, (field) => redactorOf(field) !== null);
     return hides ? { value: SECRET } : null;
   });
-}
-
-function redactedSettings(settings: Readonly<Record<string, unknown>>): unknown {
-  return Object.fromEntries(
-    Object.entries(settings).map(([typed, value]) => {
-      const name = APP_SETTINGS.nameOf(typed);
-      if (name === null || !("redact" in APP_SETTINGS.readerOf(name))) return [typed, value];
-      return [typed, Array.isArray(value) ? value.map(() => SECRET) : SECRET];
-    }),
-  );
 }

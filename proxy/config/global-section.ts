@@ -63,7 +63,8 @@ export const globalSection = z.strictObject({
         .unwrap()
         .default("127.0.0.1:8082")
         .describe(
-          "TCP address, or list of addresses, of the global replica's HTTP API; see `api.addr`.",
+          "TCP address, or list of addresses, of the global replica's HTTP API; see `api.addr`." +
+            " Unless `global.api.authz` is set, it requires the token in `api.authz`.",
         ),
     })
     .refine(...GUARDED)

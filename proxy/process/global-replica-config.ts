@@ -26,7 +26,7 @@ export function globalReplicaConfig(config: PatinaConfig, stateFolder: string): 
       subscriptions_path: db.subscriptions_path ?? defaultSubscriptionsPath(db.path, config.db),
     },
     gossip,
-    api,
+    api: globalApiOf(config.api, api),
     admin: { path: join(stateFolder, "global-admin.sock") },
     checkpoints: checkpoints ?? { ...config.checkpoints, target: undefined },
     replica: { ...config.replica, engine: "patina", urgent: GLOBAL_URGENT_COLUMNS },
@@ -35,6 +35,14 @@ export function globalReplicaConfig(config: PatinaConfig, stateFolder: string): 
     fault: { ...config.fault, stall_changes: [] },
     watchdog: { ...config.watchdog, state_folder: stateFolder },
   };
+}
+
+/** Returns the global API's config. It can change every region's routes, so it inherits the token. */
+export function globalApiOf(
+  { authz }: PatinaConfig["api"],
+  global: PatinaConfig["api"],
+): PatinaConfig["api"] {
+  return global.authz === undefined && authz !== undefined ? { ...global, authz } : global;
 }
 
 /** Rewrites a message about a replica so that it names the global one. */

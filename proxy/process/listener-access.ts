@@ -7,7 +7,7 @@ import { isLoopbackHost, joinHostPort, splitHostPort } from "#base/host-port.ts"
 import type { PatinaConfig } from "../config/config.ts";
 import { adminPathOf, type EffectiveConfig } from "./effective-config.ts";
 import { metricsAddressOf } from "../config/host-role.ts";
-import { aboutGlobalReplica, globalReplicaConfig } from "./global-replica-config.ts";
+import { aboutGlobalReplica, globalApiOf, globalReplicaConfig } from "./global-replica-config.ts";
 
 export interface ListenerAccess {
   /** A name such as `http`, `dns` or `global-api`. */
@@ -48,7 +48,8 @@ export function listenersOf(
 /** Returns a line for each access setting that the operator may not have intended. */
 export function accessWarnings({ api, proxy, fault, global }: PatinaConfig): readonly string[] {
   const warnings = apiWarnings(api);
-  if (global !== undefined) warnings.push(...apiWarnings(global.api).map(aboutGlobalReplica));
+  if (global !== undefined)
+    warnings.push(...apiWarnings(globalApiOf(api, global.api)).map(aboutGlobalReplica));
   for (const key of ["trusted_proxies", "proxy_protocol_from"] as const) {
     const all = proxy[key].find((network) => network.endsWith("/0"));
     if (all === undefined) continue;

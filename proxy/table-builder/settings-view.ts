@@ -5,6 +5,7 @@ import { regionRefusal, type Steering } from "../../routing/pick/steering.ts";
 import { appRouteOf } from "../../routing/table/app-routes.ts";
 import type { CandidateView, Explanation } from "../../routing/types.ts";
 import { steeringOfSettings } from "../../routing/pick/region-lists.ts";
+import { redactDefaults } from "../filters/redacted-settings.ts";
 import { APP_SETTINGS } from "../filters/settings.ts";
 import { longRowOf } from "#base/long-settings.ts";
 
@@ -42,12 +43,13 @@ export function withSettings(
 ): SteeredExplanation {
   const { settings: own, problems, brokenRules } = storedSettingsOf(table, plain.appId ?? "");
   const inForce = APP_SETTINGS.withDefaults<typeof own>(own, defaults);
+  const shown = APP_SETTINGS.withDefaults<AppSettings>(own, redactDefaults(defaults));
   return {
     ...plain,
     ...steerByRegion(plain, steeringOfSettings(inForce)),
-    settings: Object.entries(inForce).map(([name, value]) => ({
+    settings: Object.entries(shown).map(([name, value]) => ({
       name,
-      value: APP_SETTINGS.readerOf(name).redact?.(value) ?? value,
+      value: (name in own ? APP_SETTINGS.readerOf(name).redact?.(value) : null) ?? value,
       from: name in own ? "app" : "proxy.app_defaults",
     })),
     ignoredSettings: problems,

@@ -1,18 +1,14 @@
 /** Formats app settings and routing rules for display, without the secrets that they can contain. */
-import { SECRET } from "#base/secrets.ts";
-import { isObject } from "#base/setting-values.ts";
 import type { AppRule } from "./dashboard-types.ts";
 import type { Rule, RuleMatch } from "../../../routing/rules/rule-settings.ts";
-import { APP_SETTINGS } from "../../filters/settings.ts";
+import { redactSetting } from "../../filters/redacted-settings.ts";
 
 /**
  * Returns a setting's value as JSON of at most `lengthMax` characters. The value need not be valid.
  * A setting that this version does not know is replaced entirely.
  */
 export function settingText(typedName: string, value: unknown, lengthMax: number): string {
-  const name = APP_SETTINGS.nameOf(typedName);
-  const shown = name === null ? SECRET : redact(value, isSecretKey(name), DEPTH_MAX);
-  return truncate(JSON.stringify(shown), lengthMax);
+  return truncate(JSON.stringify(redactSetting(typedName, value)), lengthMax);
 }
 
 export function truncate(text: string, lengthMax: number): string {
@@ -65,28 +61,4 @@ function actionText({ respond, redirect, to, strip_prefix, replace_prefix }: Rul
   return `forward to ${destinations.join(", ")}${rewrite}`;
 }
 
-/** Replaces every value below a secret key, and the query of any other string. */
-function redact(value: unknown, isSecret: boolean, depthLeft: number): unknown {
-  if (depthLeft === 0) return SECRET;
-  if (Array.isArray(value)) return value.map((one) => redact(one, isSecret, depthLeft - 1));
-  if (isObject(value)) {
-    const entries = Object.entries(value).map(([key, one]) => [
-      key,
-      redact(one, isSecret || isSecretKey(key), depthLeft - 1),
-    ]);
-    return Object.fromEntries(entries);
-  }
-  if (isSecret && value !== null) return SECRET;
-  return typeof value === "string" ? value.replace(/\?.*/s, `?${SECRET}`) : value;
-}
-
-function isSecretKey(key: string): boolean {
-  return SECRET_KEYS.has(key.toLowerCase().replaceAll(/[-_]/g, ""));
-}
-
-const SECRET_KEYS: ReadonlySet<string> = new Set(
-  "basicauth requestheaders responseheaders errorpages headers cookies query body".split(" "),
-);
-/** No valid setting is nested this deeply, but SQL can store any JSON. */
-const DEPTH_MAX = 8;
 const RULE_LENGTH_MAX = 500;

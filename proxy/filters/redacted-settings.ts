@@ -1,0 +1,46 @@
+/** Redacts the parts of app settings that can be secret, such as the values of header rules. */
+import { SECRET } from "#base/secrets.ts";
+import { isObject } from "#base/setting-values.ts";
+import type { AppSettings } from "#base/settings-schema.ts";
+import { APP_SETTINGS } from "./settings.ts";
+
+/** Redacts a setting's value, which need not be valid. An unknown setting is replaced entirely. */
+export function redactSetting(typedName: string, value: unknown): unknown {
+  const name = APP_SETTINGS.nameOf(typedName);
+  return name === null ? SECRET : redact(value, isSecretKey(name), DEPTH_MAX);
+}
+
+/** Redacts `proxy.app_defaults`. Error pages stay readable, because every client can see them. */
+export function redactDefaults(defaults: AppSettings): AppSettings {
+  return Object.fromEntries(
+    Object.entries(defaults).map(([name, value]) => [
+      name,
+      APP_SETTINGS.nameOf(name) === "error_pages" ? value : redactSetting(name, value),
+    ]),
+  );
+}
+
+/** Replaces every value below a secret key, and the query of any other string. */
+function redact(value: unknown, isSecret: boolean, depthLeft: number): unknown {
+  if (depthLeft === 0) return SECRET;
+  if (Array.isArray(value)) return value.map((one) => redact(one, isSecret, depthLeft - 1));
+  if (isObject(value)) {
+    const entries = Object.entries(value).map(([key, one]) => [
+      key,
+      redact(one, isSecret || isSecretKey(key), depthLeft - 1),
+    ]);
+    return Object.fromEntries(entries);
+  }
+  if (isSecret && value !== null) return SECRET;
+  return typeof value === "string" ? value.replace(/\?.*/s, `?${SECRET}`) : value;
+}
+
+function isSecretKey(key: string): boolean {
+  return SECRET_KEYS.has(key.toLowerCase().replaceAll(/[-_]/g, ""));
+}
+
+const SECRET_KEYS: ReadonlySet<string> = new Set(
+  "basicauth requestheaders responseheaders errorpages headers cookies query body".split(" "),
+);
+/** No valid setting is nested this deeply, but SQL can store any JSON. */
+const DEPTH_MAX = 8;

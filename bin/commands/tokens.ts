@@ -22,6 +22,9 @@ interface CreateOptions extends ObjectOptions {
   readonly hostname?: readonly string[];
   readonly network?: readonly string[];
   readonly machinePrefix?: string;
+  readonly machinesMax?: string;
+  readonly hostnamesMax?: string;
+  readonly writesPerMinute?: string;
   readonly expires?: string;
 }
 
@@ -33,12 +36,17 @@ export async function create(name: string, options: CreateOptions): Promise<void
   if (app === undefined && (hostnames ?? networks ?? machinePrefix) !== undefined) {
     throw new PatinaError("USAGE", "--hostname, --network and --machine-prefix need --app");
   }
+  const quotas = {
+    machines_max: quotaOf("--machines-max", options.machinesMax, app),
+    hostnames_max: quotaOf("--hostnames-max", options.hostnamesMax, app),
+    writes_per_minute: quotaOf("--writes-per-minute", options.writesPerMinute, app),
+  };
   const scope = app !== undefined ? "app" : admin === true ? "admin" : "read";
   const grant = { app, hostnames, networks, machine_prefix: machinePrefix };
   const created = await callJson<Token & { token: string }>(apiTarget(options), {
     method: "POST",
     path: "/v1/tokens",
-    body: { name, scope, ...grant, expires_in: options.expires },
+    body: { name, scope, ...grant, ...quotas, expires_in: options.expires },
   });
   if (options.json === true) return printJson(created);
   print(created.token);
@@ -70,6 +78,15 @@ export function revoke(names: readonly string[], options: ObjectOptions): Promis
     const path = objectPath("tokens", name);
     return { response: await callJson(api, { method: "DELETE", path }), text: "revoked" };
   });
+}
+
+/** Converts a quota flag to its API field. Undefined selects the default, and null means no limit. */
+function quotaOf(flag: string, typed?: string, app?: string): number | null | undefined {
+  if (typed === undefined) return undefined;
+  if (app === undefined) throw new PatinaError("USAGE", `${flag} needs --app`);
+  if (/^\d{1,10}$/.test(typed)) return Number(typed);
+  if (typed === "none") return null;
+  throw new PatinaError("USAGE", `${flag}: found "${typed}"; allowed: a whole number, or "none"`);
 }
 
 function expiryText(expiresAt: number | null): string {

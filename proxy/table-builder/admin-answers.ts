@@ -2,12 +2,14 @@
  * Answers admin socket queries about the routing table. Results are plain data, because they are
  * sent to the replica thread, which serves the socket.
  */
+import { longRowOf } from "#base/long-settings.ts";
 import type { AppSettings } from "#base/settings-schema.ts";
 import type { TcpMode } from "#base/tcp-claims.ts";
-import type { EdgeQuery } from "./edge-query.ts";
+import { APP_SETTINGS } from "../filters/settings.ts";
+import type { EdgeQuery, GlobalClaims } from "./edge-query.ts";
 import type { RoutingTable } from "../../routing/routing-table.ts";
 import type { Explanation } from "../../routing/types.ts";
-import { type SteeredExplanation, withSettings } from "./settings-view.ts";
+import { settingsColumnOf, type SteeredExplanation, withSettings } from "./settings-view.ts";
 import { explainDestination, planRequest } from "./request-explanation.ts";
 
 export interface RouteLine {
@@ -41,11 +43,15 @@ type RouteTarget = Omit<RouteLine, "hostname">;
  */
 export function answerAdmin(
   table: RoutingTable,
-  question: Extract<EdgeQuery, { kind: "routes" | "explain" | "usage" | "inFlight" }>,
+  question: Extract<
+    EdgeQuery,
+    { kind: "routes" | "explain" | "usage" | "inFlight" | "globalClaims" }
+  >,
   nowMs: number,
   defaults: AppSettings = {},
 ): unknown {
   if (question.kind === "inFlight") return table.requestsInFlight(question.machineId);
+  if (question.kind === "globalClaims") return table.isInUse ? claimsOf(table, question) : null;
   if (question.kind === "usage") {
     return table.isInUse
       ? question.machineIds.map((id) => table.autostart.usageOf(id, nowMs))
@@ -71,6 +77,19 @@ export function answerAdmin(
     return { hostname, ...goal };
   });
   return { total: table.hostnameCount, routes, next };
+}
+
+function claimsOf(
+  table: RoutingTable,
+  { app, hostname }: Extract<EdgeQuery, { kind: "globalClaims" }>,
+): GlobalClaims {
+  if (hostname !== "") return { hostnameApp: table.appOf(hostname), settingNames: [] };
+  const [regional, global] = table.rowsOfBoth({ table: "apps", key: [app] });
+  const own = regional === null ? String(global?.["settings"] ?? "") : "";
+  const { stored, rules } = APP_SETTINGS.decodeColumn(
+    settingsColumnOf(table, longRowOf(own)) || own,
+  );
+  return { hostnameApp: null, settingNames: [...Object.keys(stored ?? {}), ...rules] };
 }
 
 function targetOf({ appId, service, candidates, excluded }: Explanation): RouteTarget {

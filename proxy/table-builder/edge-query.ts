@@ -3,6 +3,14 @@ import type { AdminEdgeQuery } from "../../replica/admin/admin-commands.ts";
 import type { ExplainedRequest } from "../../replica/types.ts";
 import type { HistoryQuery, MachinesQuery } from "./views/dashboard-backend.ts";
 
+/** The rows of other regions that a new row in this region would take priority over. */
+export interface GlobalClaims {
+  /** The app that receives the hostname's requests, or null if there is none. */
+  readonly hostnameApp: string | null;
+  /** The names of the app's settings and access rules, if only the global cluster has its row. */
+  readonly settingNames: readonly string[];
+}
+
 export type EdgeQuery =
   | AdminEdgeQuery
   /** Queries of the dashboard. `proxy/table-builder/views/table-views.ts` defines their results. */
@@ -18,5 +26,7 @@ export type EdgeQuery =
    * Returns null if the count is unknown.
    */
   | { readonly kind: "inFlight"; readonly machineId: string }
+  /** Returns `GlobalClaims`, or null while the routing table is being built. */
+  | { readonly kind: "globalClaims"; readonly app: string; readonly hostname: string }
   /** Returns `TableOmissions` once the routing table has caught up, or null after `limitMs`. */
   | { readonly kind: "omissions"; readonly limitMs: number };

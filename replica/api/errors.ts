@@ -54,6 +54,24 @@ export const API_ERRORS = {
     retryable: false,
     httpStatus: 403,
   },
+  TOKEN_QUOTA: {
+    meaning: "the app has as many machines or hostnames as the token's quota allows",
+    effect: "none",
+    retryable: false,
+    httpStatus: 403,
+  },
+  TOKEN_RATE: {
+    meaning: "the token has used its quota of writes per minute",
+    effect: "none",
+    retryable: true,
+    httpStatus: 429,
+  },
+  TOKEN_UNVERIFIED: {
+    meaning: "no edge could check an app token's new hostname or app against the other regions",
+    effect: "none",
+    retryable: true,
+    httpStatus: 503,
+  },
   TOKEN_CONFLICT: {
     meaning:
       "the token cannot be created: its name is in use, the host has too many tokens, or" +

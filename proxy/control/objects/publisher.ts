@@ -8,8 +8,7 @@
  * it, so a reordered or failed answer writes nothing.
  */
 import { isIP } from "node:net";
-import { setTimeout as sleep } from "node:timers/promises";
-import { errorText, PatinaError } from "#base/errors.ts";
+import { errorText } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/host-port.ts";
 import type { Logger } from "#base/logger.ts";
 import type { ObjectBackend, ObjectWriteResult } from "./object-backend.ts";
@@ -52,6 +51,7 @@ export class Publisher {
   /** The names whose last lookup failed, so that each failure is logged once. */
   #failing = new Set<string>();
   #isFollowing = false;
+  #isSweeping = false;
 
   private constructor(options: PublisherOptions, origins: readonly Origin[]) {
     const { backend } = options;
@@ -78,9 +78,7 @@ export class Publisher {
   }
 
   static async open(options: PublisherOptions): Promise<Publisher> {
-    const publisher = new Publisher(options, await options.store.readOrigins());
-    void publisher.#sweepGuards();
-    return publisher;
+    return new Publisher(options, await options.store.readOrigins());
   }
 
   /** The recorded origins, by `objectKey`. */
@@ -130,17 +128,17 @@ export class Publisher {
     }
   }
 
-  /** Removes obsolete route guards periodically, until the store closes. Never rejects. */
-  async #sweepGuards(): Promise<void> {
-    for (;;) {
-      await sleep(GUARD_SWEEP_MS, undefined, { ref: false });
-      try {
-        await this.#options.backend.act({ kind: "sweepGuards" });
-      } catch (error) {
-        if (error instanceof PatinaError && error.code === "STORE_CLOSED") return;
-        // The store reports its own failures, and a later sweep finds the same guards.
-        this.#options.log.debug?.("guards-not-swept", errorText(error));
-      }
+  /** Removes obsolete route guards. Call it every `GUARD_SWEEP_MS`. Never rejects. */
+  async sweepGuards(): Promise<void> {
+    if (this.#isSweeping) return;
+    this.#isSweeping = true;
+    try {
+      await this.#options.backend.act({ kind: "sweepGuards" });
+    } catch (error) {
+      // The store reports its own failures, and a later sweep finds the same guards.
+      this.#options.log.debug?.("guards-not-swept", errorText(error));
+    } finally {
+      this.#isSweeping = false;
     }
   }
 
@@ -265,7 +263,7 @@ function withAddresses<Written extends Document>(
 }
 
 /** An obsolete guard closes its app, so the interval is short. */
-const GUARD_SWEEP_MS = 1_000;
+export const GUARD_SWEEP_MS = 1_000;
 const UPDATE =
   "UPDATE patina_services SET address = ?, updated_at = ?" +
   " WHERE machine_id = ? AND name = ? AND address = ?";

@@ -4,24 +4,26 @@ import { machineHostTest } from "../../table-builder/guards.ts";
 import { CHECKS_SERVICE } from "../checks/service.ts";
 import type { ControlService, ServiceRoute } from "../service.ts";
 import { confineToApp } from "../tokens/app-backend.ts";
+import { OtherRegions } from "../tokens/other-regions.ts";
 import { ACTION_ROUTES } from "./action-routes.ts";
 import { BLOCK_LIST_ROUTES } from "./block-list-routes.ts";
-import { MachineDrains } from "./drain/machine-drains.ts";
+import { MachineDrains, readEdges } from "./drain/machine-drains.ts";
 import { createLookup, NameResolver } from "./name-resolver.ts";
 import { createObjectBackend } from "./object-backend.ts";
 import type { ObjectRoute } from "./object-request.ts";
 import { OBJECT_ROUTES } from "./object-routes.ts";
-import { Publisher } from "./publisher.ts";
+import { GUARD_SWEEP_MS, Publisher } from "./publisher.ts";
 
 interface Objects {
   readonly publisher: Publisher;
+  readonly regions: OtherRegions;
 }
 
 export const OBJECTS_SERVICE: ControlService<Objects> = {
   name: "objects",
   routes: [...OBJECT_ROUTES, ...ACTION_ROUTES, ...BLOCK_LIST_ROUTES].map(withConfinedBackend),
   describe: () => import("./operations.ts"),
-  async start({ config, replica, countInFlight, log, find }) {
+  async start({ config, mode, cluster, replica, countInFlight, queryEdge, log, find }) {
     const { store, direct, versions } = replica;
     const {
       routing,
@@ -57,11 +59,23 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       log,
     });
     const timer = setInterval(() => void publisher.followNames(), dns.interval_ms);
+    const sweeping = setInterval(() => void publisher.sweepGuards(), GUARD_SWEEP_MS);
+    const isRegional = cluster !== "global" && config.global !== undefined;
+    const regions = new OtherRegions({
+      role: mode !== "edge" ? "worker" : isRegional ? "regional" : "single",
+      direct,
+      listEdges: () => readEdges(store),
+      queryEdge,
+      log,
+    });
     return {
       publisher,
+      regions,
       stop() {
         clearInterval(timer);
+        clearInterval(sweeping);
         drains.close();
+        regions.close();
       },
     };
   },
@@ -71,11 +85,11 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
 function withConfinedBackend(route: ObjectRoute): ServiceRoute<Objects> {
   return {
     ...route,
-    handle(request, { publisher: { backend } }) {
+    handle(request, { publisher: { backend }, regions }) {
       const { token } = request;
       return route.handle({
         ...request,
-        backend: token?.scope === "app" ? confineToApp(backend, token) : backend,
+        backend: token?.scope === "app" ? confineToApp(backend, token, regions) : backend,
       });
     },
   };

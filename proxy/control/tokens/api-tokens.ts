@@ -128,8 +128,9 @@ export class ApiTokens {
   }
 
   async #save(tokens: readonly StoredToken[]): Promise<void> {
+    const { toTokenFile } = await loadTokenDocuments();
     try {
-      const text = `${JSON.stringify(tokens, null, 2)}\n`;
+      const text = `${JSON.stringify(toTokenFile(tokens), null, 2)}\n`;
       await writeAtomically(this.#path, text, { durable: true, mode: 0o600 });
     } catch (cause) {
       const text = `cannot write ${this.#path}; fix that and try again: ${errorText(cause)}`;

@@ -5,6 +5,7 @@
  * A write is authorized against the stored object. The store then verifies, in the write's
  * transaction, that the relevant fields still have those values.
  */
+import { PatinaError } from "#base/errors.ts";
 import type {
   AppDocument,
   DocumentByKind,
@@ -14,7 +15,10 @@ import type {
   ObjectKind,
   StoredObject,
 } from "../../../replica/store/write/objects.ts";
-import type { WriteConditions } from "../../../replica/store/write/write-conditions.ts";
+import type {
+  CustomerCondition,
+  WriteConditions,
+} from "../../../replica/store/write/write-conditions.ts";
 import type { ObjectBackend } from "../objects/object-backend.ts";
 import {
   assertHostnameGranted,
@@ -24,10 +28,21 @@ import {
   assertSettingsAllowed,
 } from "./app-limits.ts";
 import { scopeError } from "../../../replica/api/server/route-access.ts";
+import type { OtherRegions } from "./other-regions.ts";
 import type { AppGrant } from "./token-documents.ts";
+import { countWrite } from "./write-quota.ts";
 
-export function confineToApp(backend: ObjectBackend, grant: AppGrant): ObjectBackend {
-  const scope = new AppScope(backend, grant);
+type Regions = Pick<OtherRegions, "isTaken">;
+
+/** Without `regions`, writes are checked only against this host's database. */
+export function confineToApp(
+  backend: ObjectBackend,
+  grant: AppGrant,
+  regions?: Regions,
+): ObjectBackend {
+  const scope = new AppScope(backend, grant, regions);
+  // Removals and cordons are not counted, so that a quota never keeps a machine in service.
+  const count = (): void => countWrite(grant, performance.now());
   // Every operation that is not listed below is denied.
   const denied = Object.fromEntries(Object.keys(backend).map((name) => [name, deny]));
   return {
@@ -37,11 +52,15 @@ export function confineToApp(backend: ObjectBackend, grant: AppGrant): ObjectBac
     versions: backend.versions,
     get: (kind, id) => scope.get(kind, id),
     list: (kind, request) => scope.list(kind, request),
-    put: async (kind, document) =>
-      await backend.put(kind, document, await scope.authorizePut(kind, document)),
+    put: async (kind, document) => {
+      count();
+      const conditions = await scope.authorizePut(kind, document);
+      return await backend.put(kind, document, conditions).catch(rethrowForToken);
+    },
     remove: async (kind, id) => await backend.remove(kind, id, await scope.authorize(kind, id)),
     act: async (action) => {
       if (action.kind !== "cordon") return deny();
+      if (!action.isCordoned) count();
       return await backend.act(action, await scope.authorize("machines", action.id));
     },
     drain: async (id, signal) => {
@@ -49,9 +68,11 @@ export function confineToApp(backend: ObjectBackend, grant: AppGrant): ObjectBac
       return await backend.drain(id, signal);
     },
     patchApp: async (id, patch) => {
+      count();
       scope.assertApp(id);
       for (const name of Object.keys(patch.set)) assertSettingAllowed(name);
       for (const { name } of patch.unset) assertSettingAllowed(name);
+      if ((await backend.get("apps", id)) === null) await scope.assertFreeElsewhere("");
       return await backend.patchApp(id, patch);
     },
   };
@@ -60,8 +81,10 @@ export function confineToApp(backend: ObjectBackend, grant: AppGrant): ObjectBac
 class AppScope {
   readonly #backend: ObjectBackend;
   readonly #grant: AppGrant;
+  readonly #regions: Regions | undefined;
 
-  constructor(backend: ObjectBackend, grant: AppGrant) {
+  constructor(backend: ObjectBackend, grant: AppGrant, regions: Regions | undefined) {
+    this.#regions = regions;
     this.#backend = backend;
     this.#grant = grant;
   }
@@ -91,6 +114,17 @@ class AppScope {
     if (id !== app) throw scopeError(`the token is for the app ${app}, not ${id}`);
   }
 
+  /** Checks a new hostname or, if `hostname` is empty, the app's first row in this region. */
+  async assertFreeElsewhere(hostname: string): Promise<void> {
+    const { app } = this.#grant;
+    if ((await this.#regions?.isTaken({ app, hostname })) !== true) return;
+    throw scopeError(
+      hostname === ""
+        ? `the app ${app} has reserved settings in another region, so only an admin token can publish it in this one`
+        : `${hostname} routes to another app`,
+    );
+  }
+
   /** Authorizes a change to the machine or hostname that has this ID now, if there is one. */
   async authorize(
     kind: ObjectKind,
@@ -107,7 +141,10 @@ class AppScope {
     if (creates && stored === null && kind === "machines" && !id.startsWith(prefix)) {
       throw scopeError(`the IDs of machines that this token creates must start with ${prefix}`);
     }
-    return { expected: { appId: app } };
+    if (!creates) return { expected: { appId: app } };
+    if (stored === null && kind === "hostnames") await this.assertFreeElsewhere(id);
+    const countMax = this.#grant[`${kind}_max`] ?? null;
+    return { expected: { appId: app }, ofCustomer: { countMax } };
   }
 
   async authorizePut(
@@ -126,10 +163,21 @@ class AppScope {
     this.assertApp(id);
     const stored = await this.#backend.get("apps", id);
     assertKnownFields("apps", stored);
+    if (stored === null) await this.assertFreeElsewhere("");
     const before = stored?.settings ?? null;
     assertSettingsAllowed(this.#backend.settings, { before, after });
     return { expected: { settings: before } };
   }
+}
+
+/** Converts the store's error for an unmet `ofCustomer` condition to a token's error. */
+function rethrowForToken(error: unknown): never {
+  if (!(error instanceof PatinaError)) throw error;
+  const condition = error.details["condition"] as CustomerCondition | undefined;
+  if (condition === undefined) throw error;
+  throw condition === "count"
+    ? new PatinaError("TOKEN_QUOTA", error.message)
+    : scopeError(error.message);
 }
 
 function deny(): never {

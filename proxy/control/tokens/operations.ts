@@ -2,9 +2,9 @@
 import { z } from "zod";
 import type { ApiDescription } from "../../../replica/api/api-description.ts";
 import { emptyObject } from "../openapi/shared-schemas.ts";
-import { FILE, REQUEST } from "./token-documents.ts";
+import { REQUEST, TOKENS } from "./token-documents.ts";
 
-const listed = FILE.element.options.map(({ shape: { sha256: _sha256, ...fields } }) =>
+const listed = TOKENS.element.options.map(({ shape: { sha256: _sha256, ...fields } }) =>
   z.object(fields),
 );
 const secret = z.string().describe("The secret, which cannot be read again.");

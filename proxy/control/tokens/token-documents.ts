@@ -1,8 +1,9 @@
 /** Validates the body of `POST /v1/tokens`, and the file in which tokens are stored. */
 import { z } from "zod";
 import { readDuration } from "#base/duration.ts";
-import type { Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/machine.ts";
 import { readNetwork } from "#base/network-set.ts";
+import { isObject } from "#base/setting-values.ts";
 import { HOSTNAME_OR_PORT_FORM, readHostnameOrPort } from "../objects/documents/hostname.ts";
 import { parse } from "../objects/documents/validation.ts";
 
@@ -16,6 +17,10 @@ export interface AppGrant {
   readonly networks: readonly string[];
   /** The required beginning of the IDs of machines that the token creates. */
   readonly machine_prefix: string;
+  /** The quotas. Each is unlimited if it is absent, as in the tokens of version 0.1. */
+  readonly machines_max?: number | undefined;
+  readonly hostnames_max?: number | undefined;
+  readonly writes_per_minute?: number | undefined;
 }
 
 export type Grant = AppGrant | { readonly scope: "admin" | "read" };
@@ -48,7 +53,23 @@ export function readTokenRequest(
  * restriction that a later version added.
  */
 export function readTokenFile(content: unknown): Result<readonly StoredToken[], readonly string[]> {
-  return parse(FILE, content);
+  if (Array.isArray(content)) return parse(TOKENS, content);
+  const version = isObject(content) ? content["version"] : undefined;
+  if (typeof version === "number" && version > FILE_VERSION)
+    return failure([`it has format ${version}, which needs a newer version of Patina`]);
+  const parsed = parse(FILE, content);
+  return parsed.ok ? success(parsed.value.tokens) : parsed;
+}
+
+/**
+ * Returns the content of the token file. Format 1 is a plain list without quotas. It is used whenever
+ * possible, so that the tokens survive a rollback to version 0.1.
+ */
+export function toTokenFile(tokens: readonly StoredToken[]): unknown {
+  const hasQuota = (token: StoredToken): boolean =>
+    token.scope === "app" &&
+    (token.machines_max ?? token.hostnames_max ?? token.writes_per_minute) !== undefined;
+  return tokens.some(hasQuota) ? { version: FILE_VERSION, tokens } : tokens;
 }
 
 /** Like `readDuration`, but also accepts whole days. */
@@ -83,21 +104,49 @@ const lifetime = {
     .nullable()
     .default(null),
 };
+const QUOTA_FORM = "a whole number from 0 to 1000000000, or null for no limit";
+/** The API's JSON parser returns integers as `bigint`. */
+const quota = (least: number, byDefault: number) =>
+  z
+    .preprocess(
+      (value) => (typeof value === "bigint" ? Number(value) : value),
+      z
+        .int()
+        .min(least, QUOTA_FORM.replace("0", String(least)))
+        .max(1e9, QUOTA_FORM)
+        .nullable(),
+    )
+    .default(byDefault)
+    .transform((value) => value ?? undefined);
+/** The defaults are far above what one app needs, and stop a runaway script. */
+const quotas = {
+  machines_max: quota(0, 5_000),
+  hostnames_max: quota(0, 10_000),
+  writes_per_minute: quota(1, 12_000),
+};
 export const REQUEST = z.discriminatedUnion(
   "scope",
   [
     z.strictObject({ ...unlimited, ...lifetime }, "only name, scope and expires_in for this scope"),
     z.strictObject(
-      { ...ofApp, ...lifetime, machine_prefix: z.union([id, z.literal("")]).optional() },
-      "only name, scope, app, hostnames, networks, machine_prefix and expires_in",
+      { ...ofApp, ...lifetime, ...quotas, machine_prefix: z.union([id, z.literal("")]).optional() },
+      "only name, scope, app, hostnames, networks, machine_prefix, machines_max, hostnames_max," +
+        " writes_per_minute and expires_in",
     ),
   ],
   'an object whose scope is "admin", "read" or "app"',
 );
 const stored = { created_at: z.number(), expires_at: z.number().nullable(), sha256: z.string() };
-export const FILE = z.array(
+const storedQuotas = {
+  machines_max: z.int().min(0).optional(),
+  hostnames_max: z.int().min(0).optional(),
+  writes_per_minute: z.int().min(1).optional(),
+};
+export const TOKENS = z.array(
   z.discriminatedUnion("scope", [
     z.strictObject({ ...unlimited, ...stored }),
-    z.strictObject({ ...ofApp, ...stored, machine_prefix: z.string() }),
+    z.strictObject({ ...ofApp, ...stored, ...storedQuotas, machine_prefix: z.string() }),
   ]),
 );
+const FILE_VERSION = 2;
+const FILE = z.strictObject({ version: z.literal(FILE_VERSION), tokens: TOKENS });

@@ -28,9 +28,11 @@ import {
   assertExpected,
   assertPortIsFree,
   notOwnerError,
+  type CustomerCondition,
   type ObjectAction,
   type WriteConditions,
 } from "./write-conditions.ts";
+import { routesToOtherApp } from "./hostname-owners.ts";
 import { readTlsMode, type TlsMode, writeTlsMode } from "./hostname-tls.ts";
 
 /** The kinds of object, named as in the API's paths. */
@@ -355,9 +357,26 @@ export class ObjectStore {
   /** Writes the row of a hostname or machine, with its guard. */
   #putRoute(route: Route, row: RowWrite): void {
     const appId = this.#appOf(route.kind, route.id);
+    if (appId !== route.appId) this.#assertMayCreate(route, row.writer);
     if (this.#putRow(row) === "unchanged") return;
     if (appId !== "" && appId !== route.appId) this.guards.routeRemoved({ ...route, appId });
     this.guards.routeWritten(route, row.writer);
+  }
+
+  #assertMayCreate({ kind, id, appId }: Route, { ofCustomer }: WriteConditions): void {
+    if (ofCustomer === undefined) return;
+    const fail = (condition: CustomerCondition, text: string): never => {
+      throw storeError("STORE_OBJECT", text, { details: { condition } });
+    };
+    if (kind === "hostnames" && routesToOtherApp((sql) => this.#prepare(sql), id, appId))
+      fail("hostname", `${id} routes to another app`);
+    const { countMax } = ofCustomer;
+    const count = this.#prepare(`SELECT count(*) FROM ${reservedName(kind)} WHERE app_id = ?`);
+    if (countMax !== null && Number(count.pluck().get(appId)) >= countMax)
+      fail(
+        "count",
+        `the app ${appId} has reached the token's quota of ${countMax} ${kind}; remove one first`,
+      );
   }
 
   /** Returns the ID of the app that has a hostname or machine, or "" if the object does not exist. */

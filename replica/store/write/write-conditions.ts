@@ -11,7 +11,15 @@ export interface WriteConditions {
   readonly takeOverFrom?: string;
   /** Values that the object's fields must have if the object exists. */
   readonly expected?: Readonly<Record<string, string | null>>;
+  /**
+   * Conditions for creating a hostname or machine on behalf of a customer. The app may then have at
+   * most `countMax` objects of that kind, and a hostname must not receive another app's requests.
+   */
+  readonly ofCustomer?: { readonly countMax: number | null };
 }
+
+/** The `condition` in the details of a `STORE_OBJECT` error, if `ofCustomer` was not met. */
+export type CustomerCondition = "count" | "hostname";
 
 /** A change other than to an object's document. */
 export type ObjectAction =

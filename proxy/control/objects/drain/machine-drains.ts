@@ -181,7 +181,8 @@ function cancelledError(machineId: string): PatinaError {
   return new PatinaError("DRAIN_CANCELLED", text);
 }
 
-async function readEdges(store: MachineDrainsOptions["store"]): Promise<Edge[]> {
+/** Returns the cluster's edges, whether or not they are up. */
+export async function readEdges(store: MachineDrainsOptions["store"]): Promise<Edge[]> {
   const edges: Edge[] = [];
   for (let after: string | undefined = ""; after !== undefined;) {
     const page: Array<StoredObject<"nodes">> = await store.listObjects("nodes", {

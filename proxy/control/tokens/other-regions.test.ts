@@ -1,0 +1,99 @@
+/** Tests a worker host's queries against an edge's real routing table, over an in-memory network. */
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { createLogger } from "#base/logger.ts";
+import type { DirectMessages } from "../../../replica/types.ts";
+import { RoutingTable } from "../../../routing/routing-table.ts";
+import { rowOf, rowsEvent, settingsRow } from "../../../routing/rows-fixture.ts";
+import { answerAdmin } from "../../table-builder/admin-answers.ts";
+import { type Claim, OtherRegions, type OtherRegionsOptions } from "./other-regions.ts";
+
+beforeEach(() => void vi.useFakeTimers());
+afterEach(() => void vi.useRealTimers());
+
+const TAKEN = { app: "shop", hostname: "login.bank.test" };
+
+test.each<[Claim, boolean]>([
+  [TAKEN, true],
+  [{ app: "shop", hostname: "*.bank.test" }, true],
+  [{ app: "bank", hostname: "login.bank.test" }, false],
+  [{ app: "shop", hostname: "shop.test" }, false],
+  [{ app: "bank", hostname: "" }, true],
+  [{ app: "blog", hostname: "" }, false],
+  [{ app: "shop", hostname: "" }, false],
+])("a worker host and an edge both find that %j is taken: %s", async (claim, isTaken) => {
+  const cluster = new Cluster();
+  const [edge, worker] = [cluster.add("edge", "regional"), cluster.add("worker", "worker")];
+  expect([await edge.isTaken(claim), await worker.isTaken(claim)]).toEqual([isTaken, isTaken]);
+});
+
+test("a worker host retries a lost query, and skips an edge of version 0.1", async () => {
+  const cluster = new Cluster();
+  cluster.edges.push("old");
+  cluster.add("edge", "regional");
+  cluster.lossesLeft = 3;
+  expect(await settled(cluster.add("worker", "worker").isTaken(TAKEN))).toBe(true);
+});
+
+test.each(["old", "single"])(
+  "a claim is allowed in a cluster whose only edge is %s",
+  async (kind) => {
+    const cluster = new Cluster();
+    if (kind === "old") cluster.edges.push("old");
+    else cluster.add("edge", "single");
+    expect(await settled(cluster.add("worker", "worker").isTaken(TAKEN))).toBe(false);
+  },
+);
+
+test("a worker host that knows of other regions rejects a claim while no edge responds", async () => {
+  const cluster = new Cluster();
+  cluster.add("edge", "regional");
+  const worker = cluster.add("worker", "worker");
+  await worker.isTaken(TAKEN);
+  cluster.lossesLeft = Infinity;
+  expect(await settled(worker.isTaken(TAKEN))).toMatchObject({ code: "TOKEN_UNVERIFIED" });
+});
+
+class Cluster {
+  readonly edges: string[] = [];
+  lossesLeft = 0;
+  readonly #handlers = new Map<string, Parameters<DirectMessages["listen"]>[1]>();
+  readonly #table = new RoutingTable({ standpoint: { region: "ams" } });
+
+  constructor() {
+    const global = [
+      rowOf("hostnames", ["*.bank.test"], { hostname: "*.bank.test", app_id: "bank" }),
+      settingsRow({ basic_auth: ["ann:hash"] }, "bank"),
+      settingsRow({ via: true }, "blog"),
+    ];
+    this.#table.apply(rowsEvent(global), 1);
+  }
+
+  add(actorId: string, role: OtherRegionsOptions["role"]): OtherRegions {
+    if (role !== "worker") this.edges.push(actorId);
+    return new OtherRegions({
+      role,
+      direct: {
+        members: () => this.edges,
+        send: (target, _topic, payload) => {
+          if (this.lossesLeft-- <= 0) this.#handlers.get(target)?.(actorId, payload);
+          return true;
+        },
+        listen: (_topic, handler) => {
+          this.#handlers.set(actorId, handler);
+          return () => void this.#handlers.delete(actorId);
+        },
+      },
+      listEdges: async () => this.edges.map((one) => ({ actorId: one })),
+      queryEdge: async (query) =>
+        query.kind === "globalClaims" && answerAdmin(this.#table, query, 0),
+      log: createLogger({ level: "error", write: () => undefined, nowMs: () => 0 }),
+    });
+  }
+}
+
+/** Lets all retries run, and returns the promise's value or error. */
+async function settled(promise: Promise<boolean>): Promise<unknown> {
+  const result = promise.catch((error: unknown) => error);
+  await vi.advanceTimersByTimeAsync(2_000);
+  return result;
+}

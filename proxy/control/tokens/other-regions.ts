@@ -1,0 +1,129 @@
+/**
+ * Checks an app token's new hostname or app against the other regions. With a cluster per region, a
+ * host's database has only its own region's rows, and these take priority over the global ones on the
+ * region's edges. A new row could therefore capture another app's hostname, or replace the operator's
+ * settings. Only edges have the global rows, so a worker host queries one by direct message.
+ */
+import { randomUUID } from "node:crypto";
+import { errorText, PatinaError } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import { parseObject } from "#base/setting-values.ts";
+import type { ActorId, DirectMessages } from "../../../replica/types.ts";
+import type { EdgeQuery, GlobalClaims } from "../../table-builder/edge-query.ts";
+import { APP_TOKEN_SETTINGS } from "./app-limits.ts";
+
+/** A hostname that `app` is about to get or, if `hostname` is empty, the app's first row. */
+export interface Claim {
+  readonly app: string;
+  readonly hostname: string;
+}
+
+export interface OtherRegionsOptions {
+  /** An edge with `[global]` is `regional`, and any other edge is `single`. */
+  readonly role: "worker" | "single" | "regional";
+  readonly direct: DirectMessages;
+  readonly listEdges: () => Promise<readonly { readonly actorId: ActorId }[]>;
+  readonly queryEdge: (query: EdgeQuery) => Promise<unknown>;
+  readonly log: Logger;
+}
+
+/** `single` means that the platform is one cluster, and `unsure` that the edge has no routing table yet. */
+type Verdict = "free" | "taken" | "single" | "unsure";
+
+export class OtherRegions {
+  readonly #options: OtherRegionsOptions;
+  /** Receives the verdicts for each open query. The API's concurrency limits bound their number. */
+  readonly #receiverById = new Map<string, (verdict: Verdict) => void>();
+  readonly #stopListening: () => void;
+  /** Whether the last edge that responded belongs to a global cluster. */
+  #hasRegions: boolean;
+
+  constructor(options: OtherRegionsOptions) {
+    this.#options = options;
+    this.#hasRegions = options.role === "regional";
+    this.#stopListening = options.direct.listen(TOPIC, (sender, payload) => {
+      const { id, app, hostname, verdict } = parseObject(Buffer.from(payload).toString()) ?? {};
+      if (typeof id !== "string") return;
+      const known = VERDICTS.find((one) => one === verdict);
+      if (known !== undefined) this.#receiverById.get(id)?.(known);
+      else if (typeof app === "string" && typeof hostname === "string" && options.role !== "worker")
+        void this.#check({ app, hostname }).then((one) => this.#send(sender, { id, verdict: one }));
+    });
+  }
+
+  /**
+   * Returns whether the claim conflicts with another region's rows. Rejects with `TOKEN_UNVERIFIED` if
+   * the platform is known to have several regions and no edge can check the claim.
+   */
+  async isTaken(claim: Claim): Promise<boolean> {
+    const isWorker = this.#options.role === "worker";
+    const verdict = await (isWorker ? this.#queryEdges(claim) : this.#check(claim));
+    if (verdict !== "unsure") return verdict === "taken";
+    // Edges of version 0.1 never respond, and tokens must keep working in their clusters.
+    if (!this.#hasRegions) return false;
+    const text = "no edge could check this write against the other regions; retry shortly";
+    throw new PatinaError("TOKEN_UNVERIFIED", text);
+  }
+
+  close(): void {
+    this.#stopListening();
+  }
+
+  /** Checks a claim against this edge's routing table. Never rejects. */
+  async #check(claim: Claim): Promise<Verdict> {
+    const { role, queryEdge, log } = this.#options;
+    if (role === "single") return "single";
+    try {
+      const found = (await queryEdge({ kind: "globalClaims", ...claim })) as GlobalClaims | null;
+      if (found === null) return "unsure";
+      const isTaken =
+        claim.hostname === ""
+          ? found.settingNames.some((name) => !APP_TOKEN_SETTINGS.has(name))
+          : found.hostnameApp !== null && found.hostnameApp !== claim.app;
+      return isTaken ? "taken" : "free";
+    } catch (error) {
+      log.debug?.("poll-unanswered", errorText(error));
+      return "unsure";
+    }
+  }
+
+  /** Queries one live edge after another, until one has a verdict or the time is up. */
+  async #queryEdges(claim: Claim): Promise<Verdict> {
+    const { direct, listEdges } = this.#options;
+    const members = new Set(direct.members());
+    const edges = (await listEdges()).filter(({ actorId }) => members.has(actorId));
+    if (edges.length === 0) return "unsure";
+    const id = randomUUID();
+    const { promise, resolve } = Promise.withResolvers<Verdict>();
+    this.#receiverById.set(id, (verdict) => {
+      this.#hasRegions = verdict !== "single";
+      if (verdict !== "unsure") resolve(verdict);
+    });
+    const first = Math.floor(Math.random() * edges.length);
+    let sent = 0;
+    const sendNext = (): void => {
+      const edge = edges[(first + sent) % edges.length];
+      if (edge === undefined || ++sent > QUERIES_MAX) return resolve("unsure");
+      this.#send(edge.actorId, { id, ...claim });
+    };
+    const timer = setInterval(sendNext, RESEND_MS);
+    try {
+      sendNext();
+      return await promise;
+    } finally {
+      clearInterval(timer);
+      this.#receiverById.delete(id);
+    }
+  }
+
+  #send(target: ActorId, message: object): void {
+    this.#options.direct.send(target, TOPIC, Buffer.from(JSON.stringify(message)));
+  }
+}
+
+/** A query is the JSON object `{id, app, hostname}`, and its response is `{id, verdict}`. */
+const TOPIC = "claims";
+const VERDICTS: readonly Verdict[] = ["free", "taken", "single", "unsure"];
+/** Longer than a round trip within a region. All attempts together take one second. */
+const RESEND_MS = 100;
+const QUERIES_MAX = 10;

@@ -1,0 +1,199 @@
+/** Tests an app token's quotas, the hostnames that it must leave to other apps, and the token file. */
+import { hash } from "node:crypto";
+import * as fs from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { createLogger } from "#base/logger.ts";
+import { ApiFixture } from "../../../replica/api/api-fixture.ts";
+import { callPatina } from "../../../tests/command-fixture.ts";
+import { ApiTokens } from "./api-tokens.ts";
+import { confineToApp } from "./app-backend.ts";
+import type { AppGrant } from "./token-documents.ts";
+import { countWrite } from "./write-quota.ts";
+
+const ROOT = "root-token";
+const directory = fs.mkdtempSync(join(tmpdir(), "patina-tokens-"));
+const log = createLogger({ level: "error", write: () => undefined, nowMs: () => 0 });
+const GRANT: AppGrant = {
+  scope: "app",
+  app: "old",
+  hostnames: ["*.test"],
+  networks: [],
+  machine_prefix: "",
+};
+/** A token as version 0.1 stored it. */
+const OLD = {
+  name: "old",
+  ...GRANT,
+  created_at: 1,
+  expires_at: null,
+  sha256: hash("sha256", "old"),
+};
+let api: ApiFixture;
+let shop = "";
+
+beforeAll(async () => {
+  const tokens = await ApiTokens.open(join(directory, "tokens"), log);
+  api = await ApiFixture.start({ server: { bearerToken: ROOT, tokens } });
+  shop = await create("shop --app shop --hostname *.apps.test,:5432");
+  const names = [
+    "*.bank.apps.test",
+    "bank.apps.test",
+    "Upper.Apps.test",
+    "*.SQL.apps.test",
+    "dot.apps.test.",
+    ":5432",
+  ];
+  const insert = "INSERT INTO hostnames (hostname, app_id) VALUES (?, 'bank')";
+  await call(
+    ROOT,
+    "POST /v1/transactions",
+    names.map((name) => [insert, [name]]),
+  );
+});
+
+afterAll(async () => {
+  await api.stop();
+  fs.rmSync(directory, { recursive: true });
+});
+
+test.each<[string, object?]>([
+  ["login.bank.apps.test"],
+  ["LOGIN.Bank.apps.test."],
+  ["login.bank.apps.test.."],
+  ["login.bank.apps.test..."],
+  ["login.bank.apps.test", { service: "db", tcp: "passthrough" }],
+  ["login.bank.apps.test", { tls: "auto" }],
+  ["*.bank.apps.test."],
+  ["upper.apps.test"],
+  ["x.sql.apps.test"],
+  ["*.sql.apps.test"],
+  ["dot.apps.test"],
+  [":5432", { service: "db" }],
+])(
+  "an app token cannot publish %s, which routes to another app (%j)",
+  async (...[name, fields]) => {
+    expect(await call(shop, `PUT /v1/hostnames/${name}`, { app: "shop", ...fields })).toBe(
+      "TOKEN_SCOPE",
+    );
+  },
+);
+
+test.each([
+  "*.apps.test",
+  "www.apps.test",
+  "a.b.bank.apps.test",
+  "*.b.bank.apps.test",
+  "upper2.apps.test",
+])("an app token can publish %s, which takes no requests from another app", async (name) => {
+  expect(await call(shop, `PUT /v1/hostnames/${name}`, { app: "shop" })).toBe(200);
+});
+
+test("an app token can change a hostname that the operator gave it below another app's wildcard", async () => {
+  const line = "PUT /v1/hostnames/given.bank.apps.test";
+  await call(ROOT, line, { app: "shop" });
+  expect(await call(shop, line, { app: "shop", service: "web" })).toBe(200);
+});
+
+test("an app token cannot create a hostname or app row that another region has claimed", async () => {
+  const confined = confineToApp(api.backend, GRANT, { isTaken: () => Promise.resolve(true) });
+  const denied = { code: "TOKEN_SCOPE" };
+  await expect(confined.put("hostnames", { id: "far.test", appId: "old" })).rejects.toMatchObject(
+    denied,
+  );
+  await expect(confined.put("apps", { id: "old", name: "" })).rejects.toMatchObject(denied);
+  await expect(confined.patchApp("old", { set: {}, unset: [] })).rejects.toMatchObject(denied);
+});
+
+test.each([
+  ["machines", (at: number) => `q-${at}`, { app: "q", state: "started" }],
+  ["hostnames", (at: number) => `${at}.q.test`, { app: "q" }],
+])(
+  "concurrent writes cannot exceed the quota of %s, which still allows updates",
+  async (kind, idOf, body) => {
+    const token = await create(`q-${kind} --app q --hostname *.q.test --${kind}-max 2`);
+    const put = (at: number) => call(token, `PUT /v1/${kind}/${idOf(at)}`, body);
+    const results = await Promise.all([0, 1, 2, 3].map(put));
+    expect(results.map(String).toSorted()).toEqual(["200", "200", "TOKEN_QUOTA", "TOKEN_QUOTA"]);
+    const first = results.indexOf(200);
+    expect(await put(first)).toBe(200);
+    await call(token, `DELETE /v1/${kind}/${idOf(first)}`);
+    expect(await put(4)).toBe(200);
+  },
+);
+
+test("a token beyond its write quota can still read, cordon and remove, and other tokens can write", async () => {
+  const token = await create("slow --app shop --writes-per-minute 1");
+  const machine = { app: "shop", state: "started" };
+  expect([
+    await call(token, "PUT /v1/machines/shop-1", machine),
+    await call(token, "PATCH /v1/apps/shop", { set: { via: true } }),
+    await call(token, "GET /v1/machines/shop-1"),
+    await call(token, "POST /v1/machines/shop-1/cordon"),
+    await call(token, "POST /v1/machines/shop-1/uncordon"),
+    await call(token, "DELETE /v1/machines/shop-1"),
+    await call(shop, "PUT /v1/machines/shop-1", machine),
+  ]).toEqual([200, "TOKEN_RATE", 200, 200, "TOKEN_RATE", 200, 200]);
+});
+
+test("countWrite returns writes evenly, and never saves more than one minute's", () => {
+  const grant = { ...GRANT, writes_per_minute: 2 };
+  for (const nowMs of [0, 0, 30_000]) countWrite(grant, nowMs);
+  expect(() => countWrite(grant, 40_000)).toThrow("retry in about 20 s");
+  for (const nowMs of [600_000, 600_000]) countWrite(grant, nowMs);
+  expect(() => countWrite(grant, 600_000)).toThrow("2 writes per minute");
+});
+
+test("a new token has the default quotas, except for those that are turned off", async () => {
+  const created = await patina("tokens create some --app a --machines-max none --json");
+  const token = JSON.parse(created.stdout) as object;
+  expect(token).toMatchObject({ hostnames_max: 10_000, writes_per_minute: 12_000 });
+  expect(token).not.toHaveProperty("machines_max");
+});
+
+test.each([
+  ["x --admin --machines-max 1", "needs --app"],
+  ["x --app a --hostnames-max many", "a whole number"],
+  ["x --app a --writes-per-minute 0", "from 1"],
+])("tokens create %s is rejected", async (words, message) => {
+  expect((await patina(`tokens create ${words}`)).stderr).toContain(message);
+});
+
+test("a token file of version 0.1 loads without quotas, and keeps its format until a token has one", async () => {
+  const path = join(directory, "old");
+  const content = (): unknown => JSON.parse(fs.readFileSync(path, "utf8"));
+  fs.writeFileSync(path, JSON.stringify([OLD]));
+  const tokens = await ApiTokens.open(path, log);
+  expect(tokens.find("old")).toStrictEqual(OLD);
+  const secret = await tokens.create({ ...OLD, name: "new", machines_max: 3 });
+  expect(content()).toMatchObject({ version: 2, tokens: [OLD, { machines_max: 3 }] });
+  expect((await ApiTokens.open(path, log)).find(secret)).toMatchObject({ machines_max: 3 });
+  await tokens.revoke("new");
+  expect(content()).toEqual([OLD]);
+});
+
+test("a token file of a later format grants nothing", async () => {
+  const path = join(directory, "later");
+  fs.writeFileSync(path, JSON.stringify({ version: 3, tokens: [OLD] }));
+  const tokens = await ApiTokens.open(path, log);
+  expect(tokens.find("old")).toBeNull();
+  expect(() => tokens.list()).toThrow("format 3");
+});
+
+function patina(words: string): ReturnType<typeof callPatina> {
+  const target = ["--api-addr", `http://127.0.0.1:${api.port}`, "--token", ROOT];
+  return callPatina([...words.split(" "), ...target]);
+}
+
+async function create(words: string): Promise<string> {
+  return (await patina(`tokens create ${words}`)).stdout.trim();
+}
+
+/** Sends a request such as `GET /v1/apps`, and returns its error code or else its status. */
+async function call(token: string, line: string, body?: unknown): Promise<string | number> {
+  const [method = "", path = ""] = line.split(" ");
+  const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };
+  const { status, text } = await api.call({ method, path, headers, body });
+  return (JSON.parse(text) as { code?: string }).code ?? status;
+}

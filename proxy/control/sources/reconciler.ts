@@ -84,8 +84,9 @@ export class Reconciler {
       nowMs: () => performance.now(),
     });
     options.holds.watch((source) => {
-      if (source !== options.source && this.#hasHeldObjects && !this.#isStopped)
-        void this.#schedule();
+      // A pass in progress may be about to hold an object because of the previous state.
+      const mayBeWaiting = this.#hasHeldObjects || this.#running !== null;
+      if (source !== options.source && mayBeWaiting && !this.#isStopped) void this.#schedule();
     });
   }
 

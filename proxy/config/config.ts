@@ -44,7 +44,7 @@ import { type AcmeConfig, acmeSection } from "./acme-section.ts";
 export { PROXY_GROUPS, proxySection } from "./proxy-section.ts";
 
 const NO_EFFECT =
-  "Has no effect. It is accepted with a warning so that config files from earlier releases" +
+  "Has no effect. It is accepted with a warning so that config files from early builds of 0.1" +
   " still load.";
 
 /**
@@ -139,7 +139,7 @@ export const watchdogSection = z.strictObject({
     ),
 });
 
-/** Obsolete keys from earlier releases, which are accepted with a warning. */
+/** Obsolete keys from early builds of 0.1, which are accepted with a warning. */
 export const KEYS_WITHOUT_EFFECT = [
   "watchdog.canary_ms",
   "watchdog.notice_ms",

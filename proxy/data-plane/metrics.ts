@@ -15,7 +15,7 @@ import { FILTER_METRICS, REQUEST_ERRORS } from "../filters/settings.ts";
  * Help text of obsolete metrics, which are still exported because alerting rules may refer to them.
  */
 const ALWAYS_0 =
-  "Always 0. This obsolete metric is kept for alerting rules written for earlier releases.";
+  "Always 0. This obsolete metric is kept for alerting rules written for early builds of 0.1.";
 
 /** Results of upstream attempts, as label values. */
 export const ATTEMPT_RESULTS: readonly AttemptResult[] = [

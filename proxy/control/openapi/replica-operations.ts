@@ -7,11 +7,15 @@ const SqlValue = z
   .union([z.null(), z.boolean(), z.number(), z.string(), z.array(z.int().min(0).max(255))])
   .describe("A blob is an array of bytes.");
 const values = z.array(SqlValue);
-const namedValues = z.record(z.string(), SqlValue);
+const NamedSqlValues = z.record(z.string(), SqlValue);
 const Statement = z.union([
   z.string(),
-  z.object({ query: z.string(), params: values.optional(), named_params: namedValues.optional() }),
-  z.tuple([z.string(), z.union([values, namedValues])]),
+  z.object({
+    query: z.string(),
+    params: values.optional(),
+    named_params: NamedSqlValues.optional(),
+  }),
+  z.tuple([z.string(), z.union([values, NamedSqlValues])]),
 ]);
 const TransactionResult = z.object({
   results: z.array(
@@ -24,10 +28,11 @@ const TransactionResult = z.object({
   version,
   actor_id: z.string(),
 });
+const EndOfRows = z.object({ time: z.number(), change_id: z.int().optional() });
 const QueryEvent = z.union([
   z.object({ columns: z.array(z.string()) }),
   z.object({ row: z.tuple([z.int(), values]).describe("The row's ID and values.") }),
-  z.object({ eoq: z.object({ time: z.number(), change_id: z.int().optional() }) }),
+  z.object({ eoq: EndOfRows }),
   z.object({
     change: z
       .tuple([z.enum(["insert", "update", "delete"]), z.int(), values, z.int()])
@@ -85,6 +90,8 @@ const threshold = (what: string) => z.int().optional().describe(`Fails if ${what
 
 export const SCHEMAS = {
   SqlValue,
+  NamedSqlValues,
+  EndOfRows,
   Statement,
   TransactionResult,
   QueryEvent,

@@ -206,6 +206,9 @@ export class ClientStream implements ExchangeClient, StreamReceiver, BodyConsume
   dataReceived(bytes: Uint8Array, { start, end }: DataRange, isLast: boolean): void {
     const body = this.#body;
     if (this.#exchange === null || body === null) {
+      // curl 7.88 ends its upload after an error response. If that response has no Content-Length,
+      // curl notices that the stream has closed only when it receives another frame.
+      if (isLast && this.#stream.hasSentAll) this.#connection.session.wakePeer();
       return this.#connection.session.returnCredit(this.#stream, end - start);
     }
     if (this.#lengthLeft >= 0) {

@@ -196,6 +196,12 @@ export class Session implements FrameHandler {
     return stop;
   }
 
+  /** Sends a PING whose acknowledgement is ignored, so that the peer has a frame to read. */
+  wakePeer(): void {
+    this.output.words({ type: FRAME.ping, flags: 0, streamId: 0 }, 0, PING.wake);
+    this.#notifyOutput();
+  }
+
   /** Resets a stream. Its receiver gets no further calls. */
   reset(stream: Stream, code: number): void {
     if (!this.#streams.has(stream.id)) return;
@@ -638,7 +644,7 @@ export class Session implements FrameHandler {
  */
 const READ_HEADS = { server: 4, client: 32 } as const;
 /** The payloads of the PING frames that a session sends. */
-const PING = { roundTrip: 1, leaving: 3 } as const;
+const PING = { roundTrip: 1, leaving: 3, wake: 4 } as const;
 /**
  * Stream windows are what limits memory. The connection's window is large, and its credit is returned on
  * receipt, so that streams whose receivers are stuck never block the others.

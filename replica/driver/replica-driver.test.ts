@@ -1,7 +1,8 @@
 import { expect, onTestFinished, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import type { ReplicaCore } from "../core/replica-core.ts";
-import type { ReplicaInput } from "../core/replica-messages.ts";
+import type { ReplicaInput, ReplicaOutput } from "../core/replica-messages.ts";
+import { RingTable } from "../core/ring-table.ts";
 import { placeholderActor } from "../core/swim/actor.ts";
 import { decodePacket, encodePacket } from "../core/swim/codec.ts";
 import type { Transport } from "../types.ts";
@@ -41,29 +42,52 @@ test("a peer with our actor ID is logged once and sent an announcement so that i
   });
 });
 
+test("the ack of a ping lowers an RTT that the transport has overestimated", () => {
+  const peer = { ...placeholderActor("10.0.0.1:4001"), id: SENDER };
+  const shared = { sourceIncarnation: 0, members: null };
+  const packet = {
+    ...shared,
+    source: OWN,
+    target: peer,
+    message: { kind: "ping", probe: 7 },
+  } as const;
+  const { driver, rings, rtts } = createDriver([{ kind: "sendPacket", target: peer.addr, packet }]);
+  rings.sample(peer.addr, 600_000);
+  // Any input makes the driver send the ping that the stub core has queued.
+  driver.run({ kind: "reconnected", address: peer.addr });
+  const ack = { ...shared, source: peer, target: OWN, message: { kind: "ack", probe: 7 } } as const;
+  driver.transportEvents.datagram(encodePacket(ack), peer.addr, SENDER);
+  expect(rtts).toHaveLength(1);
+  expect(rtts[0]).toBeLessThan(600_000);
+});
+
 /** Creates a driver with a stub core, and records core inputs, logged errors and sent datagrams. */
-function createDriver() {
+function createDriver(outputs: ReplicaOutput[] = []) {
   const heard: ReplicaInput[] = [];
   const errors: unknown[] = [];
   const sent: { target: string; bytes: Uint8Array }[] = [];
+  const rings = new RingTable();
+  const rtts: number[] = [];
   const core = {
     handle: (input: ReplicaInput) => heard.push(input),
-    drain: () => [],
+    drain: () => outputs.splice(0),
     deadlineMs: () => Infinity,
     swim: { self: OWN },
+    rings,
   } as unknown as ReplicaCore;
   const log = createLogger({
     level: "error",
     nowMs: () => 0,
     write: (line) => void errors.push(JSON.parse(line)),
   });
-  const options = { core, log, applyLimitMs: 1_000 } as unknown as ReplicaDriverOptions;
+  const onRtt = (_address: string, rttMs: number) => rtts.push(rttMs);
+  const options = { core, log, onRtt, applyLimitMs: 1_000 } as unknown as ReplicaDriverOptions;
   const driver = new ReplicaDriver(options);
   onTestFinished(() => driver.stop({ leave: false }));
   driver.attach({
     sendDatagram: (target: string, bytes: Uint8Array) => void sent.push({ target, bytes }),
   } as unknown as Transport);
-  return { driver, heard, errors, sent };
+  return { driver, heard, errors, sent, rings, rtts };
 }
 
 function announcementOf(id: string): Uint8Array {

@@ -13,6 +13,8 @@ import type { EncodedBodies, GossipOrigin } from "../core/broadcast/types.ts";
 import { hasUrgentChange } from "../core/broadcast/urgency.ts";
 import { decodePacket, encodePacket } from "../core/swim/codec.ts";
 import type { SwimEvent } from "../core/swim/events.ts";
+import type { SwimPacket } from "../core/swim/packet.ts";
+import { PingTimes } from "../core/swim/ping-times.ts";
 import { isDirectMessage } from "../core/wire/direct-message.ts";
 import type { BroadcastBody } from "../core/wire/types.ts";
 import { decodeUniFrame } from "../core/wire/uni-payload.ts";
@@ -122,6 +124,7 @@ export class ReplicaDriver {
   readonly #applies: ApplyWatch;
   /** Peers whose connection was lost and has not been re-established. */
   readonly #lostConnections = new Set<Address>();
+  readonly #pings = new PingTimes();
   readonly #syncLog: SyncLog;
   readonly #names: NodeNames;
 
@@ -276,6 +279,7 @@ export class ReplicaDriver {
   #perform(output: ReplicaOutput): void {
     switch (output.kind) {
       case "sendPacket":
+        this.#pings.sent(output.target, output.packet.message, performance.now());
         return this.#transport?.sendDatagram(output.target, encodePacket(output.packet));
       case "sendFrames":
         return void this.#sendFrames(output);
@@ -474,7 +478,16 @@ export class ReplicaDriver {
       return;
     }
     this.isolation.packet(packet.value);
+    this.#correctRtt(packet.value);
     this.run({ kind: "packet", packet: packet.value, packetBytes: bytes.length });
+  }
+
+  /** Lowers the transport's RTT estimate for a peer if an ack shows that it is too high. */
+  #correctRtt({ source: { addr }, message }: SwimPacket): void {
+    const knownRttMs = this.#core.rings.rttMs(addr);
+    if (knownRttMs === null) return;
+    const rttMs = this.#pings.received(addr, message, { nowMs: performance.now(), knownRttMs });
+    if (rttMs !== null) this.transportEvents.rtt(addr, rttMs);
   }
 
   /** Handles a stream's frames newest first, as Corrosion does. */

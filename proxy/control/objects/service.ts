@@ -4,6 +4,7 @@ import { machineHostTest } from "../../table-builder/guards.ts";
 import { CHECKS_SERVICE } from "../checks/service.ts";
 import type { ControlService, ServiceRoute } from "../service.ts";
 import { confineToApp } from "../tokens/app-backend.ts";
+import { chargeForSettings } from "../tokens/write-quota.ts";
 import { OtherRegions } from "../tokens/other-regions.ts";
 import { ACTION_ROUTES } from "./action-routes.ts";
 import { BLOCK_LIST_ROUTES } from "./block-list-routes.ts";
@@ -89,7 +90,10 @@ function withConfinedBackend(route: ObjectRoute): ServiceRoute<Objects> {
       const { token } = request;
       return route.handle({
         ...request,
-        backend: token?.scope === "app" ? confineToApp(backend, token, regions) : backend,
+        backend:
+          token?.scope === "app"
+            ? confineToApp(chargeForSettings(backend, token), token, regions)
+            : backend,
       });
     },
   };

@@ -137,6 +137,41 @@ test("a token beyond its write quota can still read, cordon and remove, and othe
   ]).toEqual([200, "TOKEN_RATE", 200, 200, "TOKEN_RATE", 200, 200]);
 });
 
+test("a change of large settings uses up the write quota, and publishing them unchanged does not", async () => {
+  const settings = { error_pages: { default: "x".repeat(60_000) } };
+  await call(ROOT, "PUT /v1/apps/large", { settings });
+  const token = await create("large --app large --writes-per-minute 10");
+  expect([
+    await call(token, "PUT /v1/apps/large", { settings }),
+    await call(token, "PATCH /v1/apps/large", { set: { via: true } }),
+    await call(token, "PATCH /v1/apps/large", { set: { via: false } }),
+  ]).toEqual([200, 200, "TOKEN_RATE"]);
+});
+
+test("an app over the quota of services can be published again and shrink, but cannot grow", async () => {
+  const machine = (count: number) => ({
+    app: "wide",
+    state: "started",
+    services: Array.from({ length: count }, (_, at) => ({
+      name: `s${at}`,
+      address: "10.0.0.1:80",
+    })),
+  });
+  await call(ROOT, "PUT /v1/machines/wide-1", machine(2));
+  await call(ROOT, "PUT /v1/machines/wide-2", machine(0));
+  await call(ROOT, "POST /v1/transactions", [
+    `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 9999)
+     INSERT INTO services (machine_id, name) SELECT 'wide-2', 's' || i FROM n`,
+  ]);
+  const token = await create("wide --app wide --network 10.0.0.0/8");
+  const unlimited = await create("wider --app wide --network 10.0.0.0/8 --machines-max none");
+  const put = (by: string, count: number) => call(by, "PUT /v1/machines/wide-1", machine(count));
+  const results = [];
+  for (const count of [2, 3, 0, 1, 2]) results.push(await put(token, count));
+  expect(results).toEqual([200, "TOKEN_QUOTA", 200, 200, "TOKEN_QUOTA"]);
+  expect(await put(unlimited, 3)).toBe(200);
+});
+
 test("countWrite returns writes evenly, and never saves more than one minute's", () => {
   const grant = { ...GRANT, writes_per_minute: 2 };
   for (const nowMs of [0, 0, 30_000]) countWrite(grant, nowMs);

@@ -1,5 +1,6 @@
 /** Limits the rate at which an app token writes. */
 import { PatinaError } from "#base/errors.ts";
+import type { ObjectBackend } from "../objects/object-backend.ts";
 import type { AppGrant } from "./token-documents.ts";
 
 /**
@@ -17,6 +18,34 @@ export function countWrite(grant: AppGrant, nowMs: number): void {
   throw new PatinaError("TOKEN_RATE", text);
 }
 
+/**
+ * Returns a backend that charges a change of the app's settings by their size, because every data-plane
+ * thread compiles them again. The charge follows the write, so settings of any size can be written once.
+ */
+export function chargeForSettings(backend: ObjectBackend, grant: AppGrant): ObjectBackend {
+  if (grant.writes_per_minute === undefined) return backend;
+  const column = async (): Promise<string> =>
+    (await backend.get("apps", grant.app))?.settings ?? "";
+  const charged = async <Result>(write: () => Promise<Result>): Promise<Result> => {
+    const before = await column();
+    const result = await write();
+    const [after, budget] = [await column(), BUDGETS.get(grant)];
+    const extra = after === before ? 0 : Math.floor(after.length / CHARACTERS_PER_WRITE);
+    if (budget !== undefined) BUDGETS.set(grant, { ...budget, left: budget.left - extra });
+    return result;
+  };
+  return {
+    ...backend,
+    put: (kind, document, conditions) => {
+      const write = () => backend.put(kind, document, conditions);
+      return kind === "apps" ? charged(write) : write();
+    },
+    patchApp: (...patch) => charged(() => backend.patchApp(...patch)),
+  };
+}
+
+/** With the default quota, the largest settings can change about every five seconds. */
+const CHARACTERS_PER_WRITE = 512;
 /** The remaining writes of each token. `ApiTokens` returns the same object for all its requests. */
 const BUDGETS = new WeakMap<AppGrant, { readonly left: number; readonly atMs: number }>();
 const MINUTE_MS = 60_000;

@@ -32,6 +32,7 @@ import {
   type ObjectAction,
   type WriteConditions,
 } from "./write-conditions.ts";
+import { machinePartsProblem } from "./machine-quota.ts";
 import { routesToOtherApp } from "./hostname-owners.ts";
 import { readTlsMode, type TlsMode, writeTlsMode } from "./hostname-tls.ts";
 
@@ -196,6 +197,7 @@ export class ObjectStore {
     if (kind === "hostnames" && isPortClaim(id))
       assertPortIsFree(this.get("hostnames", id), document as HostnameDocument);
     this.#checkOwner(kind, id, writer);
+    if (isMachine(kind, document)) this.#assertPartsFit(document, writer);
     const isRunning = isMachine(kind, document) && this.#isStarted(id);
     const values = rowValues(shape, document, kind === "nodes" ? null : writer.nodeId);
     const row = { table: kind, key: [id], keyColumns: [shape.key], values, writer };
@@ -361,6 +363,14 @@ export class ObjectStore {
     if (this.#putRow(row) === "unchanged") return;
     if (appId !== "" && appId !== route.appId) this.guards.routeRemoved({ ...route, appId });
     this.guards.routeWritten(route, row.writer);
+  }
+
+  #assertPartsFit(machine: MachineDocument, { ofCustomer }: WriteConditions): void {
+    const machinesMax = ofCustomer?.countMax ?? null;
+    if (machinesMax === null) return;
+    const problem = machinePartsProblem((sql) => this.#prepare(sql), machine, machinesMax);
+    const condition: CustomerCondition = "count";
+    if (problem !== null) throw storeError("STORE_OBJECT", problem, { details: { condition } });
   }
 
   #assertMayCreate({ kind, id, appId }: Route, { ofCustomer }: WriteConditions): void {

@@ -184,8 +184,9 @@ export class Candidates {
 
   /** Rebuilds the out-of-date candidates of an app. */
   build(app: number): void {
-    const { apps, changes } = this.#parts.rows;
-    const isRuleTarget = apps.isRuleTarget(app);
+    const { apps, changes, machines } = this.#parts.rows;
+    // The row of an app's long settings has no machines, and is expensive to parse.
+    const isRuleTarget = machines.first(app) !== 0 && apps.isRuleTarget(app);
     const rebuild: Rebuild = { app, isRuleTarget, byDefault: [], byRoute: null };
     const isPartial = apps.dirtyOf(app) === DIRTY.machines && this.uncounted === 0;
     const changed = isPartial ? changes.machinesByApp.get(app) : undefined;

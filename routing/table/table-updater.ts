@@ -114,7 +114,7 @@ export class TableUpdater {
    * candidates because the table is full.
    */
   rebuild(): boolean {
-    const { apps } = this.#rows;
+    const { apps, machines, changes } = this.#rows;
     let isComplete = true;
     for (const app of apps.takeDirty()) {
       this.stats.rebuilds++;
@@ -122,7 +122,8 @@ export class TableUpdater {
         this.#memory.withReserve(() => this.#tryWithinCapacity(() => this.#candidates.build(app)))
       ) {
         this.#appChanged(app);
-        this.#autostart.appChanged(app);
+        if (machines.first(app) !== 0 || changes.machinesByApp.has(app))
+          this.#autostart.appChanged(app);
         apps.routes.removeIdle(app);
         apps.settle(app);
       } else {
@@ -132,7 +133,7 @@ export class TableUpdater {
       this.#directory.appChanged(app);
     }
     this.#cells.settle();
-    this.#rows.changes.clear();
+    changes.clear();
     // Candidates that were not rebuilt may still point to freed services, so that memory cannot be
     // reused yet.
     this.#memory.settle(this.#epochs, !isComplete);

@@ -4,9 +4,10 @@ import { fields, listOf, textLike, id } from "#base/setting-shapes.ts";
 import { duration, isProxyHeader, type ValueReader } from "#base/setting-values.ts";
 import { mayCheck } from "../../../routing/rules/app-consent.ts";
 import { defineFilter, type RequestView } from "../../exchange/filter.ts";
+import { IDENTITY_HEADERS } from "../../http/core/header-names.ts";
 import { authGate, type Decision, forwardNormalized } from "./auth-gate.ts";
 import { AUTH_ERRORS } from "./errors.ts";
-import { checkOf, decisionOf, IDENTITY_HEADERS } from "./forward-check.ts";
+import { checkOf, decisionOf } from "./forward-check.ts";
 import { isPublic, normalizeTarget, publicPaths } from "./public-paths.ts";
 import { explainSkip, skippedNetworks, skippedSetOf } from "./skipped-networks.ts";
 

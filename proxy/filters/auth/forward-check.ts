@@ -13,8 +13,6 @@ import type { ProxyError } from "../../http/proxy-error.ts";
 import type { Decision } from "./auth-gate.ts";
 import { AUTH_ERRORS } from "./errors.ts";
 
-export { IDENTITY_HEADERS } from "../../http/core/header-names.ts";
-
 /** Describes a request to the auth app. `uri` is its normalized path and query. */
 export function checkOf(
   request: RequestView,

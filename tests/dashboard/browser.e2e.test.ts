@@ -98,6 +98,43 @@ describe("the dashboard in Chromium", needs("chromium"), () => {
     expect(await page.getByRole("heading", { level: 1 }).textContent()).toBe(id);
   });
 
+  test("HTML in an app's settings, in a client's request and in the URL is shown as text", async () => {
+    const script = "javascript:alert(1)";
+    const settings = {
+      routes: [
+        { match: { path_prefix: "/<b id=injected>" }, respond: { body: HTML } },
+        { match: { query: { [HTML]: script } }, redirect: { path: "/<img src=x>" } },
+      ],
+      response_headers: { "x-note": HTML },
+      error_pages: { default: HTML },
+      preferred_regions: ["<img/src=x/onerror=alert(1)>", script],
+    };
+    await worker.put("/v1/apps/dead", { name: HTML, settings });
+    await until("the edge has the rules", async () => {
+      return (await edge.request("dead.test", "/<b%20id=injected>")).text === HTML;
+    });
+    const path = "/<img/src=x/onerror=alert(1)>";
+    const id = String((await edge.request("dead.test", path)).headers["x-request-id"]);
+    await until("the request is recorded", async () => {
+      return (await callAsAdmin("GET", `/v1/requests/${id}`)).includes(path);
+    });
+    const tab = await signIn(ADMIN_TOKEN);
+    const views = [
+      ["#/apps/dead", "<img/src=x/onerror=alert(1)>"],
+      ["#/history?app=dead", "<img/src=x/onerror=alert(1)>"],
+      ["#/requests", path],
+      [`#/requests/${id}`, path],
+      [`#/explain?url=${encodeURIComponent("dead.test/<b id=injected>")}`, "injected"],
+      [`#/apps/${encodeURIComponent(HTML)}`, "App not found"],
+    ] as const;
+    for (const [fragment, text] of views) {
+      await tab.visit(fragment);
+      await tab.shows(text);
+      const markup = tab.page.locator("#injected, main img, main iframe, a[href^=javascript]");
+      expect({ fragment, elements: await markup.count() }).toEqual({ fragment, elements: 0 });
+    }
+  });
+
   test("an app's token sees only its app, and is signed out when it is revoked", async () => {
     const tab = await signIn(await createToken("customer", { scope: "app", app: "shop" }));
     await tab.shows("shop.test");

@@ -1,83 +1,15 @@
-/**
- * Entry point of the thread of `runCounted`.
- *
- * Block coverage does not see the loops inside built-in functions, so those that scan a string or an
- * array are wrapped and charged by the length that they scan. Backtracking in a regular expression is
- * not counted.
- */
-import { Session } from "node:inspector/promises";
+/** Entry point of the thread of `runCounted`. */
 import { parentPort, workerData } from "node:worker_threads";
-import type { CountedCall, CountSteps, Steps } from "./step-counter.ts";
+import { startCounting } from "./block-counts.ts";
+import type { CountedCall, CountSteps } from "./step-counter.ts";
 
-/** A built-in function scans about this many characters in the time of one step. */
-const CHARACTERS_PER_STEP = 16;
-const ROOT = new URL("../../", import.meta.url).href;
-const NOT_PRODUCT = /^(?:tests|bench|node_modules)\/|\/testing\/|fixture\.ts$/;
-
-type Charge = (self: unknown, first: unknown, result: unknown, second: unknown) => number;
-
-const stepsByBuiltIn = new Map<string, { count: number }>();
-const session = new Session();
-session.connect();
-await session.post("Profiler.enable");
-await session.post("Profiler.startPreciseCoverage", { callCount: true, detailed: true });
-chargeBuiltIns();
-
-const { module, name, input } = workerData as CountedCall;
-const exported = (await import(module)) as Record<string, unknown>;
-const run = exported[name] as (countSteps: CountSteps, input: unknown) => unknown;
-parentPort?.postMessage(await run(countSteps, input));
-
-async function countSteps(work: () => unknown): Promise<Steps> {
-  // Taking the coverage resets its counters.
-  await session.post("Profiler.takePreciseCoverage");
-  for (const steps of stepsByBuiltIn.values()) steps.count = 0;
+const takeSteps = await startCounting();
+const countSteps: CountSteps = async (work) => {
+  await takeSteps();
   await work();
-  const parts = [...stepsByBuiltIn].map(([hottest, { count }]) => ({ hottest, count }));
-  const { result } = await session.post("Profiler.takePreciseCoverage");
-  for (const { url, functions } of result) {
-    const path = url.slice(ROOT.length);
-    if (!url.startsWith(ROOT) || NOT_PRODUCT.test(path)) continue;
-    for (const { functionName, ranges } of functions) {
-      const count = ranges.reduce((sum, range) => sum + range.count, 0);
-      parts.push({ hottest: `${functionName} in ${path}`, count });
-    }
-  }
-  const { hottest } = parts.reduce((most, one) => (one.count > most.count ? one : most));
-  return { count: Math.round(parts.reduce((sum, { count }) => sum + count, 0)), hottest };
-}
-
-function chargeBuiltIns(): void {
-  const sizeOf = (value: unknown): number => {
-    if (typeof value === "string") return value.length / CHARACTERS_PER_STEP;
-    return Array.isArray(value) ? value.length : 0;
-  };
-  const ofSelf: Charge = (self) => sizeOf(self);
-  const ofResult: Charge = (_self, _first, result) => sizeOf(result);
-  const ofArgument: Charge = (_self, first) => sizeOf(first);
-  const upToMatch: Charge = (self, _first, at, from) => {
-    const { length } = self as string | unknown[];
-    const scanned = (at === -1 ? length : Number(at)) - Number(from ?? 0);
-    return typeof self === "string" ? scanned / CHARACTERS_PER_STEP : scanned;
-  };
-  const ofStrings = ["includes", "split", "toLowerCase", "toUpperCase", "replace", "replaceAll"];
-  for (const method of ofStrings) charge(String.prototype, method, ofSelf);
-  for (const method of ["includes", "join"]) charge(Array.prototype, method, ofSelf);
-  for (const owner of [String.prototype, Array.prototype]) charge(owner, "indexOf", upToMatch);
-  for (const method of ["concat", "slice"]) charge(Array.prototype, method, ofResult);
-  for (const method of ["keys", "entries"]) charge(Object, method, ofResult);
-  charge(RegExp.prototype, "test", ofArgument);
-  charge(JSON, "parse", ofArgument);
-  charge(JSON, "stringify", ofResult);
-  charge(globalThis, "decodeURIComponent", ofArgument);
-}
-
-function charge(owner: object, method: string, stepsOf: Charge): void {
-  const original = Reflect.get(owner, method) as (...all: unknown[]) => unknown;
-  const steps = stepsByBuiltIn.getOrInsert(`the built-in ${method}`, { count: 0 });
-  Reflect.set(owner, method, function charged(this: unknown, ...all: unknown[]) {
-    const result = Reflect.apply(original, this, all);
-    steps.count += stepsOf(this, all[0], result, all[1]);
-    return result;
-  });
-}
+  return await takeSteps();
+};
+const { module, name } = workerData as CountedCall;
+const exported = (await import(module)) as Record<string, unknown>;
+const run = exported[name] as (countSteps: CountSteps) => unknown;
+parentPort?.postMessage(await run(countSteps));

@@ -10,6 +10,8 @@
  *   npm run fuzz -- http2 --cases 10000 --seed 7     HTTP/2 frames from clients and machines
  *   npm run fuzz -- tcp --cases 100000               ClientHellos and PostgreSQL preambles
  *   npm run fuzz -- dns --cases 1000000              DNS queries
+ *   npm run fuzz -- tenants --cases 1000             a hostile customer next to a protected app
+ *   npm run fuzz -- tenants-regions                  both customers on two regional clusters
  *   npm run fuzz -- splits                           every split of the corpus over three writes
  *
  * Exits with 1 if a case fails, and prints the command that repeats it. Exits with 2 for an invalid
@@ -48,14 +50,18 @@ if (plan === null) {
   process.stderr.write(
     "usage: npm run fuzz -- http [--cases N] [--seed S] [--case I] [--live N] [--jobs N]\n" +
       "       npm run fuzz -- http2|tcp [--cases N] [--seed S] [--case I]\n" +
-      "       npm run fuzz -- dns [--cases N] [--seed S] [--case I]\n" +
+      "       npm run fuzz -- dns|tenants|tenants-regions [--cases N] [--seed S] [--case I]\n" +
       "       npm run fuzz -- splits\n",
   );
   process.exitCode = 2;
 } else if (plan.what === "splits") {
   process.exitCode = reportSplits();
 } else if (plan.what === "http2") {
-  process.exitCode = await runHttp2(plan);
+  process.exitCode = await runOnSockets(plan, (stack) => Http2Fuzzer.start(stack));
+} else if (plan.what === "tenants" || plan.what === "tenants-regions") {
+  const { TenantFuzzer } = await import("./tenants/tenant-fuzzer.ts");
+  const regions = plan.what === "tenants" ? 1 : 2;
+  process.exitCode = await runOnSockets(plan, (stack) => TenantFuzzer.start(stack, regions));
 } else if (plan.what === "tcp") {
   process.exitCode = runInProcess(plan, new FirstBytesFuzzer());
 } else if (plan.what === "dns") {
@@ -80,17 +86,23 @@ async function runHttp(all: Plan): Promise<number> {
   return 0;
 }
 
-async function runHttp2(all: Plan): Promise<number> {
+async function runOnSockets(
+  all: Plan,
+  start: (stack: TestStack) => Promise<Pick<Http2Fuzzer, "check"> & { readonly tally: object }>,
+): Promise<number> {
   const stack = new TestStack();
-  const fuzzer = await Http2Fuzzer.start(stack);
-  let failed: Failure | null = null;
-  for (let index = all.first; index < all.first + all.count && failed === null; index += 1) {
-    const found = await fuzzer.check(all.seed, index);
-    if (found !== "") failed = { index, found, isLive: false };
+  try {
+    const fuzzer = await start(stack);
+    let failed: Failure | null = null;
+    for (let index = all.first; index < all.first + all.count && failed === null; index += 1) {
+      const found = await fuzzer.check(all.seed, index);
+      if (found !== "") failed = { index, found, isLive: false };
+    }
+    process.stdout.write(`${JSON.stringify(fuzzer.tally)}\n`);
+    return failed === null ? 0 : reportFailure(all, failed);
+  } finally {
+    await stack.close();
   }
-  await stack.close();
-  process.stdout.write(`${JSON.stringify(fuzzer.tally)}\n`);
-  return failed === null ? 0 : reportFailure(all, failed);
 }
 
 function runInProcess(all: Plan, fuzzer: FirstBytesFuzzer | DnsFuzzer): number {

@@ -2,7 +2,12 @@
 import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
 
-const TARGETS = ["http", "http2", "tcp", "dns", "splits"] as const;
+const TARGETS = ["http", "http2", "tcp", "dns", "splits", "tenants", "tenants-regions"] as const;
+const DEFAULT_CASES: Readonly<Record<string, number>> = {
+  http2: 2_000,
+  tenants: 200,
+  "tenants-regions": 100,
+};
 
 /** The fuzzing run that the arguments describe. */
 export interface Plan {
@@ -21,7 +26,7 @@ export function readPlan(args: readonly string[]): Plan | null {
   if (read === null) return null;
   const { values, positionals } = read;
   const what = TARGETS.find((one) => one === positionals[0]);
-  const cases = readNumber(values.cases, what === "http2" ? 2_000 : 20_000);
+  const cases = readNumber(values.cases, DEFAULT_CASES[what ?? "http"] ?? 20_000);
   const only = readNumber(values.case, -1);
   const numbers = {
     seed: readNumber(values.seed, 1),

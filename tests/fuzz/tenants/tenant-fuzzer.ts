@@ -1,0 +1,239 @@
+/**
+ * Fuzzes the isolation between two customers on real edges.
+ *
+ * In each case, the hostile customer writes settings, hostnames and machines with its app tokens, and
+ * sends awkward requests. The protected apps must behave as before, and the steps of each shared thread
+ * must stay within a budget. Cases are independent, because the operator resets the customer's apps.
+ */
+import { createPrng, type Prng } from "#base/prng.ts";
+import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
+import { TestClient } from "../../../proxy/testing/test-client.ts";
+import type { TestStack } from "../../../proxy/testing/test-stack.ts";
+import type { TestHost } from "../../cluster-fixture.ts";
+import { until } from "../../request-fixture.ts";
+import type { SharedThread } from "../step-counter.ts";
+import { intrusion, ownRequests, REPLAY_HEADER } from "./awkward-requests.ts";
+import { valueOf } from "./hostile-settings.ts";
+import { hostileWrites, type HostileWrite } from "./hostile-writes.ts";
+import { ADMIN, asOperator, callApi, Platform, serve, settle } from "./platform.ts";
+import { ProtectedApps } from "./protected-apps.ts";
+import { OWN_APPS, Vocabulary } from "./vocabulary.ts";
+
+/** Number of cases after which every setting has been written. */
+export const CASES_PER_SWEEP = 8;
+/** Number of cases in a sweep that share the settings among them. The others look for collisions. */
+const SETTING_CASES = 6;
+
+export class TenantFuzzer {
+  /** Counts of API and proxy responses by status, and the largest used share of each budget in percent. */
+  readonly tally: Record<string, number> = {};
+  readonly #platform: Platform;
+  readonly #protected: ProtectedApps;
+  readonly #ownAddress: string;
+  readonly #tokens = new Map<string, string>();
+  /** The objects that the last case has written, and the edge on which it did. */
+  #written: { readonly edge: TestHost; readonly paths: Set<string> } | null = null;
+  #markers = 0;
+
+  private constructor(parts: { platform: Platform; apps: ProtectedApps; ownAddress: string }) {
+    this.#platform = parts.platform;
+    this.#protected = parts.apps;
+    this.#ownAddress = parts.ownAddress;
+  }
+
+  static async start(stack: TestStack, regions: 1 | 2): Promise<TenantFuzzer> {
+    const platform = await Platform.start(stack, regions);
+    const apps = await ProtectedApps.publish(stack, platform);
+    const ownAddress = await startHostileServer(stack);
+    const fuzzer = new TenantFuzzer({ platform, apps, ownAddress });
+    for (const edge of platform.edges) {
+      for (const app of OWN_APPS) {
+        const grants = { hostnames: ["*.apps.test"], networks: ["127.0.0.1"] };
+        // The write quota follows the clock, and would make a case depend on the earlier ones.
+        const body = { name: app, scope: "app", app, ...grants, writes_per_minute: null };
+        const { text } = await asOperator(edge, { method: "POST", path: "tokens", body });
+        fuzzer.#tokens.set(
+          `${edge.options.name} ${app}`,
+          (JSON.parse(text) as { token: string }).token,
+        );
+      }
+    }
+    return fuzzer;
+  }
+
+  /** Returns the settings that an app token may write, but for which no valid value can be generated. */
+  async uncoveredSettings(): Promise<string[]> {
+    const random = createPrng(1);
+    const words = new Vocabulary(random);
+    const uncovered: string[] = [];
+    for (const name of APP_SETTINGS.names) {
+      if (valueOf(name, random, words) !== undefined) continue;
+      const call = { method: "PATCH", path: "apps/shop", body: { unset: [name] } } as const;
+      if ((await this.#write(this.#platform.home, { ...call, app: "shop" })) !== 403)
+        uncovered.push(name);
+    }
+    return uncovered;
+  }
+
+  /** Returns a description of the failure, or "" if the case passes. */
+  async check(seed: number, index: number): Promise<string> {
+    const random = createPrng([seed, index]);
+    const { edges } = this.#platform;
+    const edge = edges[(seed + index) % edges.length] as TestHost;
+    const position = index % CASES_PER_SWEEP;
+    const writes = hostileWrites({
+      random,
+      isCollision: position >= SETTING_CASES,
+      settings: APP_SETTINGS.names.filter((_, at) => (at + seed) % SETTING_CASES === position),
+      ownAddress: this.#ownAddress,
+      foreignAddresses: Object.values(this.#protected.addresses),
+    });
+    await this.#reset(edge);
+    const found =
+      (await this.#checkWrites(edge, writes)) || (await this.#checkRequests(random, writes));
+    const problem = (await this.#protected.check()) || found || this.#stall();
+    const calls = writes.map((one) => `\n  ${describe(one).slice(0, 200)}`).join("");
+    return problem && `${problem}, after these calls in ${edge.options.name}:${calls}`;
+  }
+
+  /** Removes what the last case has written, and gives `shop` and `blog` a hostname and a machine. */
+  async #reset(edge: TestHost): Promise<void> {
+    const written = this.#written;
+    for (const path of written?.paths ?? []) {
+      const isKept = path === "apps/staging" && written?.edge === this.#platform.home;
+      if (!isKept) await callApi(written?.edge ?? edge, ADMIN, { method: "DELETE", path });
+    }
+    await this.#protected.restoreStaging();
+    if (written !== null) await this.#propagate(written.edge);
+    const paths = new Set<string>();
+    this.#written = { edge, paths };
+    for (const app of ["shop", "blog"]) {
+      const services = [{ name: "web", address: this.#ownAddress }];
+      const documents = {
+        [`apps/${app}`]: {},
+        [`hostnames/${app}.apps.test`]: { app },
+        [`machines/${app}-1`]: { app, region: edge.options.name, state: "started", services },
+      };
+      for (const [path, body] of Object.entries(documents)) {
+        paths.add(path);
+        await asOperator(edge, { method: "PUT", path, body });
+      }
+    }
+    await this.#propagate(edge);
+  }
+
+  async #checkWrites(edge: TestHost, writes: readonly HostileWrite[]): Promise<string> {
+    await Promise.all([this.#platform.takeSteps("api"), this.#platform.takeSteps("table")]);
+    const bytesByApp = new Map<string, number>();
+    let bytes = 0;
+    for (const write of writes) {
+      const status = await this.#write(edge, write);
+      if (status >= 500) return `${describe(write).slice(0, 200)} got ${status}`;
+      if (status === 200 && write.method !== "POST") this.#written?.paths.add(write.path);
+      const size = JSON.stringify(write.body ?? {}).length;
+      const appSize = (bytesByApp.get(write.app) ?? 0) + size;
+      bytesByApp.set(write.app, appSize);
+      // A change to a machine may process that machine, and any other change the complete app.
+      bytes += write.path.startsWith("machines/") ? size : appSize;
+      await settle(edge);
+    }
+    await this.#propagate(edge);
+    const budget = writes.length * STEPS.perWrite + bytes * STEPS.perWrittenByte;
+    const api = await this.#overBudget("api", "writes", budget);
+    return (await this.#overBudget("table", "writes", budget)) || api;
+  }
+
+  async #checkRequests(random: Prng, writes: readonly HostileWrite[]): Promise<string> {
+    const heads = [
+      ...["shop", "blog"].flatMap((app) => ownRequests(random, `${app}.apps.test`)),
+      ...random.sample(ownRequests(random, "staging.test"), 3),
+    ];
+    const bytes = writes.reduce((sum, { body }) => sum + JSON.stringify(body ?? {}).length, 0);
+    const budget = heads.length * STEPS.perRequest;
+    await this.#platform.takeSteps("proxy");
+    await this.#send(heads);
+    // The first requests also compile the settings.
+    const first = await this.#overBudget(
+      "proxy",
+      "first requests",
+      budget + bytes * STEPS.perCompiledByte,
+    );
+    await this.#send(heads);
+    const later = await this.#overBudget("proxy", "requests", budget);
+    await this.#send(Array.from({ length: INTRUSIONS }, () => intrusion(random)));
+    return first || later;
+  }
+
+  /** Sends the requests concurrently, and divides them among the edges. */
+  async #send(heads: readonly string[]): Promise<void> {
+    const { edges } = this.#platform;
+    const sent = heads.map(async (head, at) => {
+      const client = await TestClient.connect((edges[at % edges.length] as TestHost).httpPort);
+      client.write(head);
+      this.#count(`proxy ${(await client.response()).status}`);
+      client.socket.destroy();
+    });
+    await Promise.all(sent);
+  }
+
+  async #write(edge: TestHost, write: HostileWrite): Promise<number> {
+    const token = this.#tokens.get(`${edge.options.name} ${write.app}`) ?? "";
+    const { status } = await callApi(edge, token, write);
+    this.#count(`API ${status}`);
+    return status;
+  }
+
+  /** Waits until the writes to one edge have reached the routing tables of all edges. */
+  async #propagate(from: TestHost): Promise<void> {
+    await settle(from);
+    const others = this.#platform.edges.filter((edge) => edge !== from);
+    if (others.length === 0) return;
+    const app = `marker-${(this.#markers += 1)}`;
+    await asOperator(from, { method: "PUT", path: `hostnames/${app}.test`, body: { app } });
+    for (const edge of others) {
+      await until(
+        `${app} has arrived`,
+        async () => (await edge.request(`${app}.test`)).status !== 404,
+      );
+    }
+  }
+
+  async #overBudget(thread: SharedThread, work: string, budget: number): Promise<string> {
+    const { count, hottest } = await this.#platform.takeSteps(thread);
+    const key = `% of the ${thread} thread's budget for ${work}`;
+    this.tally[key] = Math.max(this.tally[key] ?? 0, Math.ceil((100 * count) / budget));
+    if (count <= budget) return "";
+    return `the ${work} took ${count} steps on the ${thread} thread instead of at most ${budget}, most in ${hottest}`;
+  }
+
+  #stall(): string {
+    const lines = this.#platform.edges.flatMap(({ log }) => log);
+    const line = lines.find(({ event }) => event === "loop-stalled" || event === "edge-failed");
+    return line === undefined ? "" : `an edge logged ${JSON.stringify(line)}`;
+  }
+
+  #count(key: string): void {
+    this.tally[key] = (this.tally[key] ?? 0) + 1;
+  }
+}
+
+async function startHostileServer(stack: TestStack): Promise<string> {
+  return await serve(stack, "127.0.0.1", ({ headers }, response) => {
+    const replay = headers["fly-replay-src"] === undefined ? headers[REPLAY_HEADER] : undefined;
+    if (replay !== undefined) response.setHeader("fly-replay", replay);
+    response.setHeader("content-type", "text/html").end("hostile ".repeat(200));
+  });
+}
+
+function describe({ app, method, path, body }: HostileWrite): string {
+  return `${app}: ${method} ${path} ${JSON.stringify(body ?? {})}`;
+}
+
+const INTRUSIONS = 16;
+/** The budgets. A step takes a few nanoseconds in optimized code. */
+const STEPS = {
+  perWrite: 50_000,
+  perWrittenByte: 8,
+  perCompiledByte: 20,
+  perRequest: 150_000,
+};

@@ -36,7 +36,7 @@ import type { SharedState } from "./shared-state.ts";
 import { DataPlaneThreads } from "./threads/data-plane-threads.ts";
 import type { ThreadData } from "./threads/messages.ts";
 import { watchdogOptionsOf } from "./watched-loops.ts";
-import { CertificateSide } from "./certificate-side.ts";
+import { CertificateThreadHandle } from "./certificate-thread-handle.ts";
 
 export interface ComponentsOptions {
   readonly effective: EffectiveConfig;
@@ -76,7 +76,7 @@ export class Components {
   #table: TableReplacement | null = null;
   #quarantine: QuarantineStore | null = null;
   #dns: DnsThreadHandle | null = null;
-  #certificates: CertificateSide | null = null;
+  #certificates: CertificateThreadHandle | null = null;
   #usageSaver: UsageSaver | null = null;
 
   constructor(options: ComponentsOptions) {
@@ -176,7 +176,7 @@ export class Components {
     const { config } = effective;
     const keyFile = config.certificates.edge_key_file;
     if (keyFile === undefined || (config.proxy.tls.addr ?? config.global) === undefined) return;
-    this.#certificates = new CertificateSide(
+    this.#certificates = new CertificateThreadHandle(
       { config, keyFile, logLevel: shared.logLevel },
       log,
       shared.metrics.writer(0),

@@ -74,13 +74,13 @@ export class AcmeDriver {
       appOrdersMax: config.app_orders_max,
       prng: createPrng(randomInt(2 ** 32)),
     });
-    const askEdges = (question: Question): Promise<string | null> => {
+    const queryEdges = (question: Question): Promise<string | null> => {
       const others = this.#schedule
         .candidatesFor(question.hostname)
         .filter((id) => id !== replica.actorId);
       return this.#link.ask(others, question);
     };
-    this.#challenges = new Challenges({ config, askEdges, signal, log });
+    this.#challenges = new Challenges({ config, queryEdges, signal, log });
     this.#issuer = new Issuer({
       config,
       store: certificates.store,

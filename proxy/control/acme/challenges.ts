@@ -19,7 +19,7 @@ export interface Challenge {
 export interface ChallengesOptions {
   readonly config: Pick<AcmeConfig, "dns_command" | "timeout_ms">;
   /** Asks the other edges that may be ordering the hostname's certificate. */
-  readonly askEdges: (question: Question) => Promise<string | null>;
+  readonly queryEdges: (question: Question) => Promise<string | null>;
   readonly signal: AbortSignal;
   readonly log: Logger;
 }
@@ -99,7 +99,7 @@ export class Challenges {
   }
 
   async #find(question: Question): Promise<string | null> {
-    return this.answer(question) ?? (await this.#options.askEdges(question));
+    return this.answer(question) ?? (await this.#options.queryEdges(question));
   }
 
   /** Runs `acme.dns_command`, and returns whether it succeeded. Its output is for the operator only. */

@@ -56,7 +56,12 @@ function createIssuer(keys: Keys, served: Set<Challenges>) {
   const write = (line: string): void => void logged.push(line);
   const log = createLogger({ level: "debug", nowMs: Date.now, write });
   const { signal } = new AbortController();
-  const challenges = new Challenges({ config, askEdges: () => Promise.resolve(null), signal, log });
+  const challenges = new Challenges({
+    config,
+    queryEdges: () => Promise.resolve(null),
+    signal,
+    log,
+  });
   served.add(challenges);
   const issuer = new Issuer({ config, store, challenges, signal, log });
   const order = (hostname: string, task: Partial<OrderTask> = {}) =>

@@ -176,7 +176,7 @@ export class OrderSchedule {
 
   edgesAnswered(hostname: string, isHandled: boolean, nowMs: number): void {
     const entry = this.#finish(hostname, "asking");
-    entry.askAtMs = isHandled ? nowMs + this.#takeoverDelayMs(entry) : null;
+    entry.requestAtMs = isHandled ? nowMs + this.#takeoverDelayMs(entry) : null;
     if (!isHandled) entry.step = "unclaimed";
   }
 
@@ -233,14 +233,14 @@ export class OrderSchedule {
     if (ahead === null) return void this.#entries.delete(hostname);
     if (!facts.isManaged || nowMs < this.#dueAtMs(entry)) {
       entry.step = "idle";
-      entry.askAtMs = null;
+      entry.requestAtMs = null;
       if (ahead.length === 0) this.#maintain(entry, nowMs);
       return;
     }
     if (nowMs < entry.retryAtMs) return;
     if (ahead.length > 0 && entry.step === "idle") {
-      entry.askAtMs ??= nowMs + this.#takeoverDelayMs(entry);
-      if (nowMs >= entry.askAtMs)
+      entry.requestAtMs ??= nowMs + this.#takeoverDelayMs(entry);
+      if (nowMs >= entry.requestAtMs)
         this.#start(entry, "asking", { kind: "ask-edges", hostname, edges: ahead });
       return;
     }

@@ -27,7 +27,7 @@ export interface Entry extends CertificateState {
 /** State that starts over with each new certificate. */
 interface CertificateState {
   retryAtMs: number;
-  askAtMs: number | null;
+  requestAtMs: number | null;
   waitingSinceMs: number | null;
   /** Time of the first failure that was not an outage. */
   failingSinceMs: number | null;
@@ -77,7 +77,7 @@ export function createEntry(
 export function newCertificateState(): CertificateState {
   return {
     retryAtMs: 0,
-    askAtMs: null,
+    requestAtMs: null,
     waitingSinceMs: null,
     failingSinceMs: null,
     outageSinceMs: null,

@@ -18,7 +18,7 @@ export interface CertificateThreadData {
 }
 
 /** The constructor starts the thread. */
-export class CertificateSide {
+export class CertificateThreadHandle {
   readonly #thread: RestartingWorker;
 
   constructor(data: CertificateThreadData, log: Logger, metrics: MetricWriter) {

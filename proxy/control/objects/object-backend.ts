@@ -38,7 +38,12 @@ export interface ObjectBackend extends Pick<ApiBackend, "actorId" | "versions"> 
     document: DocumentByKind[Kind],
     conditions?: WriteConditions,
   ): Promise<ObjectWriteResult>;
-  patchApp(id: string, patch: SettingsPatch): Promise<ObjectWriteResult>;
+  /** `authorize` receives the `settings` column before and after the patch, and throws to reject it. */
+  patchApp(
+    id: string,
+    patch: SettingsPatch,
+    authorize?: (columns: { before: string | null; after: string | null }) => void,
+  ): Promise<ObjectWriteResult>;
   remove(kind: ObjectKind, id: string, conditions?: WriteConditions): Promise<ObjectWriteResult>;
   act(action: ObjectAction, conditions?: WriteConditions): Promise<ObjectWriteResult>;
   /**
@@ -109,13 +114,14 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
       if (kind === "machines") options.onMachines?.();
       return { version, existed: true };
     },
-    patchApp: async (id, patch) => {
+    patchApp: async (id, patch, authorize) => {
       // The store has no settings schema, so the patch is applied here. It is applied again if
       // another write changed the settings in the meantime.
       for (;;) {
         const before = (await store.getObject("apps", id))?.settings ?? null;
         const after = patchSettingsColumn(options.settings, before, patch);
         if (!after.ok) throw storeError("STORE_OBJECT", after.error);
+        authorize?.({ before, after: after.value });
         const { commit, result } = await store.patchApp(
           id,
           { before, after: after.value },

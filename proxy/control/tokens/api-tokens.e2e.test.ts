@@ -102,6 +102,21 @@ test.each<[string, unknown?]>([
   expect(api.commits).toHaveLength(commits);
 });
 
+test("an app token cannot exceed the budget for networks with PUT or with several patches", async () => {
+  const token = (await patina("tokens create lists --app lists")).stdout.trim();
+  const list = Array.from({ length: 5_001 }, (_, at) => `::1:${at.toString(16)}`);
+  await call(token, "PUT /v1/apps/lists", {});
+  const responses = [
+    await call(token, "PUT /v1/apps/lists", { settings: { ip_allow: list, ip_deny: list } }),
+    await call(token, "PATCH /v1/apps/lists", { set: { ip_allow: list } }),
+    await call(token, "PATCH /v1/apps/lists", { set: { ipDeny: list } }),
+    await call(ROOT, "PATCH /v1/apps/lists", { set: { ip_deny: list } }),
+    await call(token, "PATCH /v1/apps/lists", { set: { ip_deny: list, via: true } }),
+  ];
+  expect(responses).toMatchObject([403, 200, 403, 200, 200].map((status) => ({ status })));
+  await call(ROOT, "DELETE /v1/apps/lists");
+});
+
 test("an app token sees only its own app's objects, page by page", async () => {
   for (const id of ["shop-2", "shop-1"]) await call(shop, `PUT /v1/machines/${id}`, machine());
   expect(await call(shop, "GET /v1/machines?limit=1&after=shop-1")).toMatchObject({

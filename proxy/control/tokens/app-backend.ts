@@ -29,6 +29,7 @@ import {
 } from "./app-limits.ts";
 import { scopeError } from "../../../replica/api/server/route-access.ts";
 import type { OtherRegions } from "./other-regions.ts";
+import { assertWithinBudgets } from "./setting-budgets.ts";
 import type { AppGrant } from "./token-documents.ts";
 import { countWrite } from "./write-quota.ts";
 
@@ -73,7 +74,9 @@ export function confineToApp(
       for (const name of Object.keys(patch.set)) assertSettingAllowed(name);
       for (const { name } of patch.unset) assertSettingAllowed(name);
       if ((await backend.get("apps", id)) === null) await scope.assertFreeElsewhere("");
-      return await backend.patchApp(id, patch);
+      return await backend.patchApp(id, patch, (columns) =>
+        assertWithinBudgets(backend.settings, columns),
+      );
     },
   };
 }

@@ -12,6 +12,7 @@ export const COST_MAX = 14;
 
 /** Reads an array of lines or the text of a file into `USER:HASH` lines. */
 export const passwordLines: ValueReader<readonly string[]> = {
+  jsonSchema: { anyOf: [{ type: "array", items: { type: "string" } }, { type: "string" }] },
   allowed: 'at most 5000 lines of the form USER:HASH, as "patina hash-password" prints them',
   read(written) {
     const parsed = parse(written);

@@ -10,6 +10,7 @@ const hostname = (pattern: RegExp, allowed: string): ValueReader<string> =>
 const value = textLike(/^[ -~]{0,1024}$/, "up to 1,024 printable ASCII characters");
 
 const path: ValueReader<string> = {
+  jsonSchema: { type: "string" },
   allowed: 'a path such as "/api" of up to 1,024 characters, without a query',
   read: (written) =>
     typeof written === "string" && written.length <= 1_024
@@ -19,7 +20,11 @@ const path: ValueReader<string> = {
 
 function numberIn(allowed: string, isValid: (value: number) => boolean): ValueReader<number> {
   const text = textLike(/^\d{1,7}(?:\.\d{1,4})?$/, allowed);
-  return { allowed, read: (written) => [Number(text.read(written))].find(isValid) };
+  return {
+    jsonSchema: { type: "number" },
+    allowed,
+    read: (written) => [Number(text.read(written))].find(isValid),
+  };
 }
 
 function atMostOne(value: Readonly<Record<string, unknown>>, ...names: string[]): string | null {

@@ -12,6 +12,7 @@ import { isPublic, normalizeTarget, publicPaths } from "./public-paths.ts";
 import { explainSkip, skippedNetworks, skippedSetOf } from "./skipped-networks.ts";
 
 const identityHeader: ValueReader<string> = {
+  jsonSchema: { type: "string" },
   allowed: "a header name of letters, digits and dashes that the proxy does not write itself",
   read(written) {
     const name = typeof written === "string" ? written.toLowerCase() : "";

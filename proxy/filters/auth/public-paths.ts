@@ -5,6 +5,7 @@ import { isWithin, normalizePath, normalizeRulePath } from "../../../routing/rul
 import { pathOf } from "../../../routing/rules/rule-request.ts";
 
 const prefix: ValueReader<string> = {
+  jsonSchema: { type: "string" },
   allowed: 'a path prefix such as "/health" of up to 1,024 characters, without a query',
   read(written) {
     const isText = typeof written === "string" && written.length <= 1_024;
@@ -18,6 +19,7 @@ const itemsOf = (written: unknown): unknown =>
 
 /** Reads an array or a comma-separated string. */
 export const publicPaths: ValueReader<readonly string[]> = {
+  jsonSchema: prefixes.jsonSchema,
   allowed: prefixes.allowed,
   read: (written) => prefixes.read(itemsOf(written)),
   locate: (written) => prefixes.locate?.(itemsOf(written)),

@@ -8,6 +8,7 @@ import type { ValueReader } from "#base/setting-values.ts";
 const COUNT_MAX = 1_000;
 
 export const skippedNetworks: ValueReader<readonly string[]> = {
+  jsonSchema: networks.jsonSchema,
   allowed: `${networks.allowed}; at most ${COUNT_MAX}`,
   read(written) {
     const list = networks.read(written);

@@ -19,6 +19,7 @@ import { Compressor } from "./compressor.ts";
 const ALL = Object.keys(CODINGS) as CodingName[];
 const codingList = listOf(oneOf(...ALL), ALL.length);
 const codings: ValueReader<boolean | readonly CodingName[]> = {
+  jsonSchema: { anyOf: [{ type: "boolean" }, { type: "array", items: { type: "string" } }] },
   allowed: `true, false, or a list of ${ALL.join(", ")} in order of preference`,
   read: (written) =>
     flag.read(written) ??

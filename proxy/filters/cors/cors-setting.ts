@@ -38,6 +38,7 @@ export type CorsSetting = NonNullable<ReturnType<typeof policy.read>>;
 
 /** `false` turns off a policy in `[proxy.app_defaults]`. */
 export const corsSetting: ValueReader<CorsSetting | false> = {
+  jsonSchema: { anyOf: [policy.jsonSchema, { type: "boolean" }] },
   allowed: `${policy.allowed}, or false`,
   read: (written) => (flag.read(written) === false ? false : policy.read(written)),
   locate: (written) => policy.locate?.(written),

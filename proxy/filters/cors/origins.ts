@@ -3,6 +3,7 @@ import type { ValueReader } from "#base/setting-values.ts";
 
 /** Reads an origin into the form that browsers send: lower case, Punycode and no default port. */
 export const originPattern: ValueReader<string> = {
+  jsonSchema: { type: "string" },
   allowed:
     'an origin without a path, such as "https://app.example.com" or "https://*.example.com", or "*" or "null"',
   read(written) {

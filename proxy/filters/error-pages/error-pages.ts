@@ -15,6 +15,7 @@ const key = textLike(
   (text) => text.toLowerCase(),
 );
 const page: ValueReader<string> = {
+  jsonSchema: { type: "string" },
   allowed: "HTML of at most 65,536 characters and 100 placeholders",
   read: (html) =>
     typeof html === "string" &&

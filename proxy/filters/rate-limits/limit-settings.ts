@@ -7,6 +7,7 @@ import { RULE_METHODS, RULE_PATH } from "../../../routing/rules/rule-settings.ts
 
 const digits = textLike(/^[1-9]\d{0,8}$/, "a whole number from 1 to 999999999");
 const count: ValueReader<number> = {
+  jsonSchema: { type: "integer" },
   allowed: digits.allowed,
   read: (written) => (digits.read(written) === undefined ? undefined : Number(written)),
 };

@@ -3,6 +3,7 @@ import type { ValueReader } from "#base/setting-values.ts";
 
 /** Accepts attributes separated by semicolons. The empty string restores the built-in default. */
 export const cookieAttributes: ValueReader<string> = {
+  jsonSchema: { type: "string" },
   allowed:
     'cookie attributes such as "Path=/; Max-Age=3600; SameSite=Strict", from Path, Domain, Max-Age,' +
     " SameSite, Secure, HttpOnly and Partitioned, in at most 512 characters",

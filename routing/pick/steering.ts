@@ -80,6 +80,11 @@ export class SteeredPicker implements CandidateFilter {
   #machine = "";
   #hasMetMachine = false;
   #searchedRegions: readonly string[] | null = null;
+  /** The last region that the current pass has checked, because neighboring candidates usually share it. */
+  #lastRegion: string | null = null;
+  #admitsLastRegion = false;
+  /** Collects the candidates' regions while the first of many preferred regions is tried. */
+  #seenRegions: Set<string> | null = null;
   /**
    * Best rendezvous score so far. `#scoreLimit` is the score of the last machine that could not
    * serve the session.
@@ -105,23 +110,30 @@ export class SteeredPicker implements CandidateFilter {
       const slot = this.#pickFor(this.#machine === "" ? "tag" : "machine");
       if (isHealthy(slot) || (steering.forcedMachine !== "" && this.#hasMetMachine)) return slot;
     }
-    const { preferredRegions } = steering;
-    for (let at = 0; at < preferredRegions.length && at <= FEW_REGIONS; at += 1) {
-      const region =
-        at < FEW_REGIONS ? preferredRegions[at] : this.#firstHealthy(preferredRegions.slice(at));
+    let regions = steering.preferredRegions;
+    if (regions.length > FEW_REGIONS) {
+      // A pass that finds nothing sees every candidate, so the regions without one need no pass.
+      const seen = (this.#seenRegions = new Set<string>());
+      const slot = this.#pickIn(regions[0] as string);
+      this.#seenRegions = null;
+      if (isHealthy(slot)) return slot;
+      regions = regions.filter((region, at) => at > 0 && seen.has(region));
+    }
+    for (let at = 0; at < regions.length && at <= FEW_REGIONS; at += 1) {
+      const region = at < FEW_REGIONS ? regions[at] : this.#firstHealthy(regions.slice(at));
       const slot = region === undefined ? null : this.#pickIn(region);
       if (slot !== null && isHealthy(slot)) return slot;
     }
     return this.#pickIn("");
   }
 
-  admits({ region: written, machineId, isRegion, version = "" }: Candidate): boolean {
+  admits({ region, machineId, isRegion, version = "" }: Candidate): boolean {
     const { steering } = this.#request;
-    const region = written.toLowerCase();
-    if (this.#region !== "" && region !== this.#region) return false;
-    if (this.#searchedRegions !== null && !hasRegion(this.#searchedRegions, region)) return false;
-    if (regionRefusal(steering, region) !== null || machineId === steering.avoidedMachine)
-      return false;
+    if (region !== this.#lastRegion) {
+      this.#lastRegion = region;
+      this.#admitsLastRegion = this.#admitsRegion(region.toLowerCase());
+    }
+    if (!this.#admitsLastRegion || machineId === steering.avoidedMachine) return false;
     // The edge in another region checks the versions of its own machines.
     if (!isRegion && steering.forcedMachine === "" && !this.#admitsVersion(version)) return false;
     switch (this.#goal) {
@@ -138,6 +150,13 @@ export class SteeredPicker implements CandidateFilter {
         if (!isRegion) this.#rank(machineId);
         return false;
     }
+  }
+
+  #admitsRegion(region: string): boolean {
+    this.#seenRegions?.add(region);
+    if (this.#region !== "" && region !== this.#region) return false;
+    if (this.#searchedRegions !== null && !hasRegion(this.#searchedRegions, region)) return false;
+    return regionRefusal(this.#request.steering, region) === null;
   }
 
   #admitsVersion(version: string): boolean {
@@ -198,6 +217,7 @@ export class SteeredPicker implements CandidateFilter {
   #pickFor(goal: Goal): Readonly<PickSlot> {
     const { route, isLocal } = this.#request;
     this.#goal = goal;
+    this.#lastRegion = null;
     return this.#table.pick(route, this.#excluded, this.#nowMs, isLocal, this);
   }
 }

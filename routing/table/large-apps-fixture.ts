@@ -1,5 +1,6 @@
 /** Builds apps with many services, checks and routes, and measures the work that they cause. */
 import type { CountSteps } from "../../tests/fuzz/step-counter.ts";
+import { NO_STEERING, SteeredPicker } from "../pick/steering.ts";
 import { RoutingTable } from "../routing-table.ts";
 import { rowOf, rowsEvent, settingsRow } from "../rows-fixture.ts";
 import type { RowChange } from "../types.ts";
@@ -50,6 +51,15 @@ const SCENARIOS: Record<string, (size: number) => () => unknown> = {
   failOneMachine: (size) => {
     const table = tableOf([RULE_TARGET, ...machinesWithServices(size, 100)]);
     return () => table.apply(rowsEvent([checkRow("m0", "", "up", "critical")]));
+  },
+  preferAbsentRegions: (size) => {
+    const table = tableOf(machinesWithServices(400, 1));
+    const absent = Array.from({ length: size * 2 }, (_, at) => `r${at}`);
+    const steering = { ...NO_STEERING, preferredRegions: [...absent, "ams"] };
+    const request = { route: appRouteOf("a"), isLocal: true, steering };
+    const picker = new SteeredPicker(table.reader);
+    picker.pick(request, [], 0);
+    return () => picker.pick(request, [], 0);
   },
   pickByService: (size) => {
     const table = tableOf([RULE_TARGET, ...machinesWithServices(size, 100)]);

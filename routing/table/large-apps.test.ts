@@ -106,6 +106,10 @@ describe("the steps for an app that is four times as large", () => {
     },
   );
 
+  test("do not grow with the number of preferred regions that have no machine", () => {
+    expect(growth["preferAbsentRegions"]).toBeLessThan(1.1);
+  });
+
   // Only the probe lengths of the hash tables and one scan for idle routes depend on the app's size.
   test.each(["failOneMachine", "pickByService"])("less than double for %s", (scenario) => {
     expect(growth[scenario]).toBeLessThan(2);

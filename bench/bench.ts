@@ -25,6 +25,7 @@ import {
   type BenchReport,
   type Sample,
 } from "./measure.ts";
+import { bench as neighbour } from "./neighbour/neighbour.ts";
 import { bench as network } from "./network/network.ts";
 import { bench as observability } from "./observability/observability.ts";
 import { bench as outage } from "./outage.ts";
@@ -52,6 +53,7 @@ const BENCHES: Readonly<Record<string, Bench>> = {
   codec,
   "dead-host": deadHost,
   memory,
+  neighbour,
   network,
   observability,
   outage,

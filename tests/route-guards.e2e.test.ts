@@ -9,7 +9,7 @@ import { APP_SETTINGS } from "../proxy/filters/settings.ts";
 import { readSchemaFolder } from "../replica/database/schema-folder.ts";
 import { apply, copyAll, serve, StoreFolder, TS, write } from "../replica/store/store-fixture.ts";
 import type { Store } from "../replica/store/store.ts";
-import { DELETED_RETENTION_MS } from "../replica/store/write/guard-rows.ts";
+import { DELETED_RETENTION_MS, MACHINES_SAMPLED } from "../replica/store/write/guard-rows.ts";
 import type { LocalCommit } from "../replica/types.ts";
 import { RoutingTable } from "../routing/routing-table.ts";
 import { rowOf, rowsEvent } from "../routing/rows-fixture.ts";
@@ -125,6 +125,22 @@ test("a new machine of an app that ran before it became protected has no guard",
   const store = open("one");
   for (const step of [hostname, machine, protect, machineIn("started", "-2")]) step(store, "shop");
   expect(guardsOf(store)).toEqual([]);
+});
+
+test("a machine's write inspects only a fixed number of the app's other machines", () => {
+  const store = open("one");
+  protect(store, "shop");
+  for (let at = 0; at < MACHINES_SAMPLED; at++) machineIn("started", `-${at}`)(store, "shop");
+  write(store, "INSERT INTO machines (id, app_id, state) VALUES ('shop-sql', 'shop', 'started')");
+  machineIn("started", "-new")(store, "shop");
+  expect(guardsOf(store)).toContain("shop/machines/shop-new");
+});
+
+test("a deleted app stays closed when its only machine changes", () => {
+  const store = open("one");
+  for (const step of [machineIn("stopped"), protect, removeApp, machine, hostname])
+    step(store, "shop");
+  expect(stateOf(store, "shop")).toBe("closed");
 });
 
 test("a sweep removes the guards of a rule and of a route that SQL has removed, and no others", () => {

@@ -46,11 +46,11 @@ export class GuardRows<Writer extends WriterIdentity> {
   }
 
   /** Guards a route that has just been created or changed, if its app is protected. */
-  routeWritten(route: Route, writer: Writer): void {
+  routeWritten(route: Route, writer: Writer, { isNew }: { readonly isNew: boolean }): void {
     const { appId } = route;
     const app = this.#app(appId);
-    if (app === undefined) return this.#reopenIfNew(route);
-    const rules = guardedRulesOf(app.settings);
+    if (app === undefined && isNew) return this.#reopenIfNew(route);
+    const rules = guardedRulesOf(app?.settings);
     if (rules.length === 0 || appId.includes("/")) return;
     // An app that was running before it became protected is not exposed by another machine. A guard
     // would only interrupt it on an edge that receives the machine first.
@@ -158,6 +158,8 @@ function endOf(prefix: string): string {
 export const DELETED_RETENTION_MS = 3_600_000;
 /** Number of guards that one sweep checks, which takes the store a few milliseconds. */
 const PAGE_ROWS = 500;
+/** Number of an app's machines that are checked for one without a guard, which bounds a write's cost. */
+export const MACHINES_SAMPLED = 32;
 const SELECT = "SELECT id, settings, node_id, updated_at FROM patina_apps";
 const PAGE = `${SELECT} WHERE id > ? AND id < ? ORDER BY id LIMIT ${PAGE_ROWS}`;
 const DELETE = "DELETE FROM patina_apps WHERE id = ?";
@@ -169,6 +171,6 @@ const APP_OF = {
 };
 const TWO_ROUTES = `SELECT 1 FROM patina_hostnames WHERE app_id = ?
   UNION ALL SELECT 1 FROM patina_machines WHERE app_id = ? LIMIT 2`;
-const UNGUARDED_MACHINE = `SELECT 1 FROM patina_machines m
-  WHERE m.app_id = ? AND m.id <> ? AND m.state = 'started'
-  AND NOT EXISTS (SELECT 1 FROM patina_apps g WHERE g.id = ? || m.id) LIMIT 1`;
+const UNGUARDED_MACHINE = `SELECT 1
+  FROM (SELECT id, state FROM patina_machines WHERE app_id = ? AND id <> ? LIMIT ${MACHINES_SAMPLED}) m
+  WHERE m.state = 'started' AND NOT EXISTS (SELECT 1 FROM patina_apps g WHERE g.id = ? || m.id) LIMIT 1`;

@@ -362,7 +362,7 @@ export class ObjectStore {
     if (appId !== route.appId) this.#assertMayCreate(route, row.writer);
     if (this.#putRow(row) === "unchanged") return;
     if (appId !== "" && appId !== route.appId) this.guards.routeRemoved({ ...route, appId });
-    this.guards.routeWritten(route, row.writer);
+    this.guards.routeWritten(route, row.writer, { isNew: appId !== route.appId });
   }
 
   #assertPartsFit(machine: MachineDocument, { ofCustomer }: WriteConditions): void {

@@ -22,7 +22,7 @@ import { FilterChain } from "./filter-chain.ts";
 import { PROXY_ERRORS } from "./errors.ts";
 import type { Filter, FilterDefinition, FilterThread } from "./filter.ts";
 import { longRowOf } from "#base/long-settings.ts";
-import { guardedRulesOf } from "#base/route-guards.ts";
+import { DENY_LISTS, guardedRulesOf } from "#base/route-guards.ts";
 
 /**
  * Reads a timeout of at least 100 ms. Deadlines are checked only that often, and a smaller value
@@ -157,6 +157,7 @@ export class AppPolicies implements FilterThread {
    * request was filtered. Its hostname may have been published or moved while the request waited.
    */
   hasNewRules({ route, policy }: AttemptRequest): boolean {
+    // Public apps gain deny lists while they serve, which must not fail the requests in progress.
     for (const name of this.of(route).guardedRules)
       if (!policy.guardedRules.includes(name) && !DENY_LISTS.includes(name)) return true;
     return false;
@@ -235,8 +236,6 @@ function hasRulesOf(policy: AppPolicy, other: AppPolicy): boolean {
   return true;
 }
 
-/** Public apps gain these rules while they serve, which must not fail the requests in progress. */
-const DENY_LISTS = ["ip_deny", "routes"];
 const DENY_TCP: Filter = { onRequest: (request) => request.fail(PROXY_ERRORS.TCP_DENIED) };
 
 type EngineSettings = SettingsOf<typeof ENGINE_SETTINGS>;

@@ -44,6 +44,9 @@ export function guardedRulesOf(column: unknown): readonly string[] {
   return rulesOfColumn(column).filter((name) => !UNGUARDED.has(name));
 }
 
+/** The guarded rules that public apps have too, because they admit every request that they do not name. */
+export const DENY_LISTS: readonly string[] = ["ip_deny", "routes"];
+
 /** Returns those of `rules` that a `settings` column lacks. Rules that SQL wrote have no marker. */
 export function missingRules(rules: readonly string[], column: unknown): readonly string[] {
   if (rules.length === 0) return rules;

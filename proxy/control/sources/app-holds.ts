@@ -4,9 +4,9 @@
  * settings are often in a file while its machines and hostnames come from Docker or Consul.
  *
  * Only writes that would make an app reachable are delayed. An app that has both a hostname and a
- * machine, or that has access rules, can still be deployed while its file is invalid.
+ * machine, or that admits only some clients, can still be deployed while its file is invalid.
  */
-import { guardedRulesOf } from "#base/route-guards.ts";
+import { DENY_LISTS, guardedRulesOf } from "#base/route-guards.ts";
 import type { ObjectBackend } from "../objects/object-backend.ts";
 import type { HostnameDocument, MachineDocument } from "../../../replica/store/write/objects.ts";
 import type { Declaration, SourceName, UnreadUnit } from "./source-update.ts";
@@ -43,8 +43,8 @@ export class AppHolds {
     const unread = named ?? all.find(({ apps }) => apps === null);
     if (unread === undefined) return null;
     const stored = await this.#backend.get("apps", appId);
-    if (stored !== null && (named === undefined || guardedRulesOf(stored.settings).length > 0))
-      return null;
+    const isRestricted = guardedRulesOf(stored?.settings).some((name) => !DENY_LISTS.includes(name));
+    if (stored !== null && (named === undefined || isRestricted)) return null;
     // Machines are published before hostnames, so a machine without a hostname opens nothing yet.
     if (!(await hasAny(this.#backend, "hostnames", appId)))
       return kind === "machines" ? null : unread;

@@ -146,7 +146,7 @@ export class Reconciler {
   }
 
   async #pass(): Promise<void> {
-    const { wanted, conflicts } = this.#collect();
+    const { wanted, conflicts, ignoredApps } = this.#collect();
     const obsolete = this.#obsolete(wanted);
     // An update that arrives during the pass may report a unit as read that is not in `wanted`.
     const unread = this.#unread;
@@ -169,7 +169,7 @@ export class Reconciler {
     const loosened = await this.#findLoosened(obsolete.length > 0 ? changed("apps") : []);
     await publish(changed("apps").filter((one) => !loosened.has(one)));
     if (unread !== null) {
-      const unpublished = changed("apps").filter((one) => !loosened.has(one));
+      const unpublished = [...changed("apps").filter((one) => !loosened.has(one)), ...ignoredApps];
       this.#options.holds.set(this.#options.source, [...unread, ...unpublished.flatMap(unreadApp)]);
     }
     // Publish before removing, so that an app keeps a machine while one replaces another.
@@ -235,9 +235,10 @@ export class Reconciler {
   }
 
   /** Merges all units. If two disagree about an object, the published version wins. */
-  #collect(): { wanted: Map<string, Wanted>; conflicts: string[] } {
+  #collect(): { wanted: Map<string, Wanted>; conflicts: string[]; ignoredApps: Wanted[] } {
     const wanted = new Map<string, Wanted>();
     const conflicts: string[] = [];
+    const ignoredApps: Wanted[] = [];
     for (const unit of [...this.#declarations.keys()].toSorted()) {
       for (const declaration of this.#declarations.get(unit) ?? []) {
         if (declaration.isReserved === true) continue;
@@ -249,11 +250,12 @@ export class Reconciler {
           const isPublished = claim?.unit === unit || claim?.digest === one.digest;
           const [used, ignored] = isPublished && !this.#has(other) ? [one, other] : [other, one];
           wanted.set(key, used);
+          if (ignored.kind === "apps") ignoredApps.push(ignored);
           conflicts.push(`${ignored.unit}: ${key} is ignored, because ${used.unit} defines it too`);
         } else if (claim?.unit === unit) wanted.set(key, one);
       }
     }
-    return { wanted, conflicts };
+    return { wanted, conflicts, ignoredApps };
   }
 
   /** Returns the objects of this source whose unit is gone, or was read and lacks them. */
@@ -449,7 +451,7 @@ export class Reconciler {
   }
 }
 
-/** Describes a valid definition with access rules that could not be written. */
+/** Describes a valid definition with access rules that could not be written, or that another overrides. */
 function unreadApp({ document, unit }: Wanted): UnreadUnit[] {
   if (guardedRulesOf((document as AppDocument).settings).length === 0) return [];
   return [{ apps: new Set([document.id]), reason: `${unit} is not fully published` }];

@@ -105,6 +105,25 @@ test("routes wait if the store rejects their app's protected definition", async 
   expect(await host.ids("hostnames")).toEqual([]);
 });
 
+test("routes wait if a public definition of their app takes priority over a protected one", async () => {
+  write("a.json", { apps: [{ id: "staff" }], ...ROUTES });
+  write("b.json", PROTECTED);
+  await settle();
+  expect(await host.ids("hostnames")).toEqual([]);
+  write("a.json", ROUTES);
+  await settle();
+  expect([await host.ids("hostnames"), await rules()]).toEqual([["staff.test"], ["ip_allow"]]);
+});
+
+test("the routes of an app that has only a deny list wait while its file is invalid", async () => {
+  write("app.json", { apps: [{ id: "staff", settings: { ip_deny: ["192.0.2.9"] } }] });
+  await settle();
+  write("app.json", { apps: [{ id: "staff", settings: { ip_allow: ["x"] } }] });
+  write("routes.json", ROUTES);
+  await settle();
+  expect(await host.ids("hostnames")).toEqual([]);
+});
+
 test("a container waits while its app's file is invalid, and is published once it is fixed", async () => {
   write("app.json", { apps: [{ id: "staff", settings: { ip_allow: ["x"] } }] });
   write("names.json", HOSTNAMES);

@@ -73,7 +73,7 @@ export function confineToApp(
       scope.assertApp(id);
       for (const name of Object.keys(patch.set)) assertSettingAllowed(name);
       for (const { name } of patch.unset) assertSettingAllowed(name);
-      if ((await backend.get("apps", id)) === null) await scope.assertFreeElsewhere("");
+      if (isEmptyApp(await backend.get("apps", id))) await scope.assertFreeElsewhere("");
       return await backend.patchApp(id, patch, (columns) =>
         assertWithinBudgets(backend.settings, columns),
       );
@@ -166,11 +166,16 @@ class AppScope {
     this.assertApp(id);
     const stored = await this.#backend.get("apps", id);
     assertKnownFields("apps", stored);
-    if (stored === null) await this.assertFreeElsewhere("");
+    if (isEmptyApp(stored)) await this.assertFreeElsewhere("");
     const before = stored?.settings ?? null;
     assertSettingsAllowed(this.#backend.settings, { before, after });
     return { expected: { settings: before } };
   }
+}
+
+/** Returns whether the routing table ignores an app's row, so that another region's row applies. */
+function isEmptyApp(app: AppDocument | null): boolean {
+  return !app?.settings && !app?.defaultService;
 }
 
 /** Converts the store's error for an unmet `ofCustomer` condition to a token's error. */

@@ -43,7 +43,9 @@ export class AppHolds {
     const unread = named ?? all.find(({ apps }) => apps === null);
     if (unread === undefined) return null;
     const stored = await this.#backend.get("apps", appId);
-    const isRestricted = guardedRulesOf(stored?.settings).some((name) => !DENY_LISTS.includes(name));
+    const isRestricted = guardedRulesOf(stored?.settings).some(
+      (name) => !DENY_LISTS.includes(name),
+    );
     if (stored !== null && (named === undefined || isRestricted)) return null;
     // Machines are published before hostnames, so a machine without a hostname opens nothing yet.
     if (!(await hasAny(this.#backend, "hostnames", appId)))

@@ -13,6 +13,8 @@ export interface CustomCertificateOptions {
   readonly names?: readonly string[];
   /** Uses an RSA key instead of the default P-256. */
   readonly isRsa?: boolean;
+  /** Certifies this key instead of the generated one, so the certificate cannot sign anything. */
+  readonly publicKey?: webcrypto.CryptoKey;
   /** Marks the certificate as a CA, which may have this many further CAs below it. */
   readonly caDepth?: number;
   /** Restricts the certificate to one side of a TLS connection. */
@@ -63,7 +65,7 @@ export async function makeCustomCertificate(
   const certificate = await x509.X509CertificateGenerator.create({
     subject,
     issuer: issuer?.subject ?? subject,
-    publicKey: keys.publicKey,
+    publicKey: options.publicKey ?? keys.publicKey,
     signingKey: (issuer?.keys ?? keys).privateKey,
     signingAlgorithm: issuer === undefined && isRsa ? RSA : ECDSA,
     notBefore: new Date(options.notBeforeMs ?? Date.now() - 60_000),

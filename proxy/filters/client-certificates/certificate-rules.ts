@@ -1,5 +1,5 @@
 /** Reads the `client_certificates` setting, and finds the rule that applies to a hostname. */
-import { X509Certificate } from "node:crypto";
+import { type KeyObject, X509Certificate } from "node:crypto";
 import { SECRET } from "#base/secrets.ts";
 import { type Fields, fields, listOf, textLike } from "#base/setting-shapes.ts";
 import { flag, type ValueProblem, type ValueReader } from "#base/setting-values.ts";
@@ -91,7 +91,8 @@ export class Requirements {
 
   /** Returns null if the hostname does not use client certificates. */
   of(host: string): Requirement | null {
-    return this.#named.find(host) ?? this.#other;
+    // The routing table lets a wildcard match an empty label, as in `.shop.example`.
+    return this.#named.find(host.startsWith(".") ? `*${host}` : host) ?? this.#other;
   }
 }
 
@@ -117,7 +118,10 @@ function parsePem(written: unknown): string | ValueProblem {
     if (!/^(?:X509 |TRUSTED )?CERTIFICATE$/.test(label))
       return problem("only blocks that begin with BEGIN CERTIFICATE");
     try {
-      certificates.add(new X509Certificate(Buffer.from(base64, "base64")).toString());
+      const certificate = new X509Certificate(Buffer.from(base64, "base64"));
+      if (isSlowKey(certificate.publicKey))
+        return problem(`${FAST_KEYS}; replace certificate ${certificates.size + 1}`);
+      certificates.add(certificate.toString());
     } catch {
       return problem(`${caPem.allowed}; certificate ${certificates.size + 1} is damaged`);
     }
@@ -126,10 +130,17 @@ function parsePem(written: unknown): string | ValueProblem {
   return problem(`${caPem.allowed}; convert a DER file with: openssl x509 -inform der -in FILE`);
 }
 
+/** Handshakes verify signatures on a shared thread. The addon checks the keys in a client's chain. */
+function isSlowKey({ asymmetricKeyType: type, asymmetricKeyDetails: details }: KeyObject): boolean {
+  const { modulusLength = 0, publicExponent = 0n } = details ?? {};
+  return type === "dsa" || modulusLength > 8_192 || publicExponent >= 2n ** 32n;
+}
+
 function problem(allowed: string): ValueProblem {
   return { path: [], found: SECRET, allowed };
 }
 
+const FAST_KEYS = "no DSA key, and RSA keys of up to 8,192 bits with an exponent of up to 32 bits";
 const ANY_HOSTNAME = "";
 const BEGIN = "-----BEGIN ";
 const END_LINE = "-----END CERTIFICATE-----\n";

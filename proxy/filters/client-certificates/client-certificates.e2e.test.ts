@@ -1,5 +1,5 @@
 /** Tests client certificates through real handshakes, on the addon and on Node's sockets. */
-import { X509Certificate } from "node:crypto";
+import { webcrypto, X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { request as httpRequest, type IncomingMessage, type RequestListener } from "node:http";
 import { connect as connectHttp2 } from "node:http2";
@@ -16,6 +16,7 @@ import { TestCertificates } from "../../testing/test-certificates.ts";
 import { answererOf, TestEdge } from "../../testing/test-edge.ts";
 import { ask, http2Client } from "../../testing/test-http2.ts";
 import { startRegions } from "../../testing/test-regions.ts";
+import { TEST_SOCKETS } from "../../testing/test-sockets.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 
 const stack = new TestStack();
@@ -103,6 +104,33 @@ test("each hostname has its own rule, and an unlisted hostname receives no ident
   expect(await resultOf("www.a.test")).toBe("m");
   expect(await resultOf("a.test", ADA)).toBe("m");
 });
+
+test("a wildcard rule covers every spelling of a host that the wildcard hostname serves", async () => {
+  const edge = await edgeWith([{ hostnames: ["*.a.test"], ca: ROOT.pem }]);
+  for (const host of [".a.test", ".a.test.", "*.a.test", "%78.a.test", "x.a.test.."])
+    expect([host, answererOf(await edge.ask("/", { host }))]).toEqual([
+      host,
+      "CLIENT_CERT_REQUIRED",
+    ]);
+});
+
+test("a CA whose key is slow to verify with is rejected", async () => {
+  const { pem } = await issue(ROOT, { caDepth: 0, publicKey: await slowKey() });
+  expect(answererOf(await (await edgeWith(pem)).ask("/"))).toBe("ACCESS_RULE_INVALID");
+});
+
+test.runIf(TEST_SOCKETS.name === "native")(
+  "a chain with a key that is slow to verify with fails the handshake",
+  async () => {
+    const edge = await edgeWith(ROOT.pem);
+    const caWith = (options: object) => issue(ROOT, { subject: "CN=CA", caDepth: 0, ...options });
+    const openWith = async (ca: CustomCertificate) =>
+      open(edge, { ...keysOf(ADA, ca), maxVersion: "TLSv1.2" });
+    expect((await send(await openWith(await caWith({ isRsa: true })))).answerer).toBe("m");
+    const slow = await caWith({ publicKey: await slowKey() });
+    await expect(openWith(slow)).rejects.toThrow(/alert|disconnected|ECONNRESET/);
+  },
+);
 
 test("a connection for another name gets 421 and stays open, even if its app trusts the same CA", async () => {
   const edge = await edgeWith(ROOT.pem);
@@ -246,6 +274,14 @@ test("a stored bundle that cannot be read denies every request", async () => {
 
 function issue(issuer: CustomCertificate, options: Partial<CustomCertificateOptions> = {}) {
   return makeCustomCertificate({ subject: "CN=Client", issuer, ...options });
+}
+
+/** Returns an RSA key whose exponent is almost as long as its modulus. */
+function slowKey(): Promise<webcrypto.CryptoKey> {
+  const [n, e] = [256, 255].map((bytes) => Buffer.alloc(bytes, 0xab).toString("base64url"));
+  const jwk = { kty: "RSA", n, e } as webcrypto.JsonWebKey;
+  const algorithm = { name: "RSASSA-PKCS1-v1_5", hash: "SHA-256" };
+  return webcrypto.subtle.importKey("jwk", jwk, algorithm, true, ["verify"]);
 }
 
 function keysOf(...chain: CustomCertificate[]): ConnectionOptions {

@@ -1,5 +1,6 @@
 /* Creates OpenSSL server and client contexts from the options that `../binding.ts` describes. */
 #include "tls-context.h"
+#include <openssl/bn.h>
 #include <openssl/core_names.h>
 #include <openssl/err.h>
 #include <openssl/pem.h>
@@ -146,9 +147,31 @@ static bool configure_either(Call *call, SSL_CTX *context) {
          set_ciphers(call, context, "cipherSuites", SSL_CTX_set_ciphersuites);
 }
 
-/* Lets the handshake continue after a failed verification. OpenSSL stores the error in the connection. */
+/* Returns true for a key that is slow to verify with, such as an RSA key with a long exponent. */
+static bool is_slow_key(const EVP_PKEY *key) {
+  if (key == NULL) return false;
+  if (EVP_PKEY_is_a(key, "DSA")) return true;
+  if (EVP_PKEY_is_a(key, "EC")) return EVP_PKEY_get_bits(key) > 521;
+  if (!EVP_PKEY_is_a(key, "RSA") && !EVP_PKEY_is_a(key, "RSA-PSS")) return false;
+  BIGNUM *exponent = NULL;
+  bool is_slow = EVP_PKEY_get_bn_param(key, OSSL_PKEY_PARAM_RSA_E, &exponent) != 1 ||
+                 BN_num_bits(exponent) > 32 || EVP_PKEY_get_bits(key) > 8192;
+  BN_free(exponent);
+  return is_slow;
+}
+
+/*
+ * Lets the handshake continue after a failed verification. OpenSSL stores the error in the connection.
+ * A slow key aborts the handshake, because OpenSSL would still verify the client's signature with it.
+ */
 static int verify_and_continue(X509_STORE_CTX *store, void *unused) {
   (void)unused;
+  STACK_OF(X509) *chain = X509_STORE_CTX_get0_untrusted(store);
+  for (int at = 0; at < sk_X509_num(chain); at += 1) {
+    if (!is_slow_key(X509_get0_pubkey(sk_X509_value(chain, at)))) continue;
+    X509_STORE_CTX_set_error(store, X509_V_ERR_CERT_REJECTED);
+    return 0;
+  }
   if (X509_verify_cert(store) != 1 && X509_STORE_CTX_get_error(store) == X509_V_OK) {
     X509_STORE_CTX_set_error(store, X509_V_ERR_UNSPECIFIED);
   }

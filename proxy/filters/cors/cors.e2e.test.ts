@@ -92,6 +92,22 @@ describe.each(TRANSPORTS)("over %s", (transport) => {
     expect((await route.ask("/secret", preflight())).status).toBe(401);
     expect((await route.ask("/machine", preflight())).status).toBe(401);
   });
+
+  test("a preflight does not reveal the response of a rule that also matches other methods", async () => {
+    const routes = [{ match: { method: ["GET", "OPTIONS"] }, respond: { body: "secret" } }];
+    const route = await setUp(transport, { basic_auth: [], routes });
+    expect((await route.ask("/", preflight())).status).toBe(401);
+  });
+
+  test("a rule for OPTIONS responds to a preflight that another app has routed", async () => {
+    const toB = { match: { path_prefix: "/b" }, strip_prefix: true, to: { app: "b" } };
+    const route = await setUp(transport, { routes: [toB] });
+    await route.machine("b1", machine, { app: "b" });
+    const routes = [{ match: { path: "/api", method: "OPTIONS" }, respond: { status: 204 } }];
+    route.configure({ basic_auth: [], route_from: ["a"], routes }, "b");
+    expect((await route.ask("/b/api", preflight())).status).toBe(204);
+    expect((await route.ask("/b/other", preflight())).status).toBe(401);
+  });
 });
 
 test("a preflight from another origin gets 403, and any other OPTIONS request reaches the machine", async () => {

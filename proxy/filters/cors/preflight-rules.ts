@@ -1,10 +1,10 @@
 /**
  * Lets a routing rule respond to CORS preflights before authentication, because browsers send them without
- * credentials. Only a `respond` rule that names the method OPTIONS does, so a preflight never reaches a
+ * credentials. Only a `respond` rule for no other method than OPTIONS does, so a preflight never reaches a
  * protected machine or reveals a response that is meant for other methods. It runs at the first edge.
  */
 import { AppRules } from "../../../routing/rules/app-rules.ts";
-import { type RequestFacts, RuleRequest } from "../../../routing/rules/rule-request.ts";
+import { pathOf, type RequestFacts, RuleRequest } from "../../../routing/rules/rule-request.ts";
 import { type Rule, RULE_SETTINGS } from "../../../routing/rules/rule-settings.ts";
 import { CONTINUE, defineFilter, type Filter, type LocalReply } from "../../exchange/filter.ts";
 import { preflightOf } from "./cors-policy.ts";
@@ -19,34 +19,37 @@ export const preflightRules = defineFilter({
     if (replyTo === null) return null;
     return {
       onRequest(request) {
-        if (request.peer.isEdge === true || request.isRerouted) return CONTINUE;
-        const reply = replyTo(request);
-        // Only the rules of the hostname's app apply.
-        return reply === null || request.app !== request.hostApp ? CONTINUE : request.reply(reply);
+        if (request.peer.isEdge === true || preflightOf(request) === null) return CONTINUE;
+        const isAtHostApp = request.app === request.hostApp;
+        if (isAtHostApp && request.isRerouted) return CONTINUE;
+        const reply = replyTo(request, isAtHostApp ? null : pathOf(request.upstreamTarget));
+        return reply === null ? CONTINUE : request.reply(reply);
       },
     };
   },
   explain({ routes: rules = [] }, request) {
-    const reply = responderOf(rules)?.(request) ?? null;
+    if (preflightOf(request) === null) return null;
+    const reply = responderOf(rules)?.(request, null) ?? null;
     return reply === null ? null : "a rule responds to the preflight before authentication";
   },
 });
 
+/** `routedPath` is the machine's path if another app has sent the preflight here, and otherwise null. */
+type Responder = (request: RequestFacts, routedPath: string | null) => LocalReply | null;
+
 /** Returns null if no rule is meant for preflights. */
-function responderOf(
-  rules: readonly Rule[],
-): ((request: RequestFacts) => LocalReply | null) | null {
+function responderOf(rules: readonly Rule[]): Responder | null {
   if (!rules.some(isForPreflights)) return null;
-  return (request) => {
-    if (preflightOf(request) === null) return null;
+  return (request, routedPath) => {
     // All rules take part, because a more specific rule overrides the one for preflights.
-    const outcome = AppRules.of(rules).apply(new RuleRequest(request));
+    const [all, parsed] = [AppRules.of(rules), new RuleRequest(request)];
+    const outcome = routedPath === null ? all.apply(parsed) : all.guard(parsed, routedPath, "app");
     if (outcome.kind !== "respond" || !isForPreflights(rules[outcome.rule] as Rule)) return null;
     return outcome;
   };
 }
 
 function isForPreflights({ match, respond }: Rule): boolean {
-  const namesOptions = match?.every(({ method }) => method?.includes("OPTIONS") === true);
+  const namesOptions = match?.every(({ method }) => method?.join() === "OPTIONS");
   return respond !== undefined && namesOptions === true;
 }

@@ -7,7 +7,7 @@ import type { RequestSlot, RequestView } from "../../exchange/filter.ts";
 export function recordRewrite(request: RequestView, rewrite: PrefixRewrite): void {
   request.set(REWRITE, rewrite);
   if (rewrite.to !== "" || rewrite.from === "") return;
-  const outer = request.peer.isTrusted ? (request.headerValues(PREFIX_HEADER)[0] ?? "") : "";
+  const outer = outerPrefixOf(request) ?? "";
   request.removeHeader(PREFIX_HEADER);
   request.pinHeader(PREFIX_HEADER, withoutTrailingSlash(outer) + rewrite.from);
 }
@@ -16,7 +16,7 @@ export function forgetRewrite(request: RequestView): void {
   if (!request.get(REWRITE)) return;
   request.set(REWRITE, null);
   request.removeHeader(PREFIX_HEADER);
-  const [outer] = request.peer.isTrusted ? request.headerValues(PREFIX_HEADER) : [];
+  const outer = outerPrefixOf(request);
   if (outer !== undefined) request.pinHeader(PREFIX_HEADER, outer);
 }
 
@@ -30,6 +30,12 @@ export function restorePrefix(request: RequestView, url: string): string {
   const restored = rewrite.from + path.slice(rewrite.to.length);
   // A browser would read the start of such a path as another host.
   return /^\/[/\\\t]/.test(restored) ? url : `${origin}${restored || "/"}${rest}`;
+}
+
+/** Returns a trusted proxy's prefix. A proxy passes on a client's `X_Forwarded_Prefix`, which is ignored. */
+function outerPrefixOf(request: RequestView): string | undefined {
+  if (!request.peer.isTrusted || request.headerValues(PREFIX_HEADER).length === 0) return undefined;
+  return request.allHeaders().find(([name]) => name === PREFIX_HEADER)?.[1];
 }
 
 const REWRITE: RequestSlot<PrefixRewrite | null> = { name: "rewritten prefix" };

@@ -75,6 +75,12 @@ test("the stripped prefix is appended to a trusted proxy's", async () => {
   expect(JSON.parse(body)).toMatchObject({ prefix: "/outer/tool" });
 });
 
+test("a client's X_Forwarded_Prefix does not become the prefix behind a trusted proxy", async () => {
+  const route = await setUp("HTTP/1.1", { routes }, { trusted_proxies: ["127.0.0.1"] });
+  const { body } = await route.ask("/tool/x", { headers: { X_Forwarded_Prefix: "//other.test" } });
+  expect(JSON.parse(body)).toMatchObject({ prefix: "/tool" });
+});
+
 test("a replay that restores the client's path removes the prefix", async () => {
   const route = await setUp("HTTP/1.1", { routes });
   const back = { "fly-replay": "app=a" };

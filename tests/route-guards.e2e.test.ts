@@ -59,6 +59,11 @@ const SCENARIOS: Record<string, readonly [Step[], Step[], string]> = {
     [settings({ ip_deny: ["192.0.2.9"], ip_allow: [] }), hostname],
     "protected",
   ],
+  "an app that loses one of two rules": [
+    [],
+    [settings({ ip_deny: ["192.0.2.9"], ip_allow: [] }), machine, hostname, protect],
+    "protected",
+  ],
   "a deletion": [
     [hostname, machine, protect],
     [removeHostname, removeMachine, removeApp],
@@ -133,7 +138,7 @@ test("a machine's write inspects only a fixed number of the app's other machines
   for (let at = 0; at < MACHINES_SAMPLED; at++) machineIn("started", `-${at}`)(store, "shop");
   write(store, "INSERT INTO machines (id, app_id, state) VALUES ('shop-sql', 'shop', 'started')");
   machineIn("started", "-new")(store, "shop");
-  expect(guardsOf(store)).toContain("shop/machines/shop-new");
+  expect(guardsOf(store)).toContain("shop/machines/shop-new/ip_allow");
 });
 
 test("a deleted app stays closed when its only machine changes", () => {
@@ -151,7 +156,7 @@ test("a sweep removes the guards of a rule and of a route that SQL has removed, 
   write(store, "DELETE FROM machines WHERE id = 'b'");
   expect(stateOf(store, "a")).toBe("closed");
   sweep(store);
-  expect([stateOf(store, "a"), guardsOf(store)]).toEqual(["open", ["b/hostnames/b.test"]]);
+  expect([stateOf(store, "a"), guardsOf(store)]).toEqual(["open", ["b/hostnames/b.test/ip_allow"]]);
 });
 
 test("a host that has not received an app's new rule leaves another host's guard alone", () => {
@@ -160,7 +165,7 @@ test("a host that has not received an app's new rule leaves another host's guard
   copyAll(one, edge);
   protect(one, "shop");
   apply(edge, hostname(one, "shop")?.changesets ?? []);
-  expect([sweep(edge), guardsOf(edge)]).toEqual([null, ["shop/hostnames/shop.test"]]);
+  expect([sweep(edge), guardsOf(edge)]).toEqual([null, ["shop/hostnames/shop.test/ip_allow"]]);
 });
 
 test("the guard of a deleted app expires only after its retention period and its last route", () => {
@@ -170,7 +175,7 @@ test("the guard of a deleted app expires only after its retention period and its
   expect(sweep(store)).toBeNull();
   write(store, "UPDATE apps SET updated_at = updated_at - ?", BigInt(DELETED_RETENTION_MS));
   sweep(store);
-  expect(guardsOf(store)).toEqual(["b/deleted/"]);
+  expect(guardsOf(store)).toEqual(["b/deleted//ip_allow"]);
 });
 
 function open(nodeId: string): Store {

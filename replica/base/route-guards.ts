@@ -3,11 +3,13 @@
  *
  * Transactions reach an edge in any order, so a hostname can arrive before the rules that protect it,
  * and an app's deletion before that of its hostname. The transaction that publishes such a route, or
- * deletes such an app, therefore also writes a guard that names the rules.
+ * deletes such an app, therefore also writes a guard for each rule.
  * docs/internals/decisions/0048-route-guards.md has the alternatives.
  *
- * A guard is a row of `apps` with the ID `settings/@guard/APP/SUBJECT`. Its `settings` column holds
- * only the `needs:` markers of `protected-settings.ts`. Older edges treat it as an app without routes.
+ * A guard is a row of `apps` with the ID `settings/@guard/APP/KIND/ID/RULE`. Its `settings` column holds
+ * only a `needs:` marker of `protected-settings.ts`. Edges of 0.1 treat it as an app without routes.
+ * Each rule has a separate row, because sync omits a row that a later transaction has changed or deleted.
+ * With a shared row, removing one rule would unguard the others on an edge that is catching up.
  */
 import { LONG_ROW_PREFIX } from "./long-settings.ts";
 import { protect, rulesOfColumn } from "./protected-settings.ts";
@@ -22,8 +24,9 @@ export interface Guard {
 
 export const GUARD_PREFIX = `${LONG_ROW_PREFIX}@guard/`;
 
-export function guardToId({ appId, kind, id }: Guard): string {
-  return `${GUARD_PREFIX}${appId}/${kind}/${id}`;
+/** Returns the ID of a guard's row. With an empty `rule`, it returns the prefix of the IDs for all rules. */
+export function guardToId({ appId, kind, id }: Guard, rule: string): string {
+  return `${GUARD_PREFIX}${appId}/${kind}/${id}/${rule}`;
 }
 
 /** Reverses `guardToId`. Returns null for the ID of any other row of `apps`. */
@@ -31,7 +34,7 @@ export function idToGuard(rowId: string): Guard | null {
   if (!rowId.startsWith(GUARD_PREFIX)) return null;
   const [appId = "", kind, ...id] = rowId.slice(GUARD_PREFIX.length).split("/");
   const isKnown = kind === "hostnames" || kind === "machines" || kind === "deleted";
-  return isKnown && appId !== "" ? { appId, kind, id: id.join("/") } : null;
+  return isKnown && appId !== "" ? { appId, kind, id: id.slice(0, -1).join("/") } : null;
 }
 
 /** Returns the `settings` column that names these rules without defining them, which denies all requests. */

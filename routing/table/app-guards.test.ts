@@ -106,7 +106,7 @@ test("a routing table from a memory image still applies its guards", () => {
 });
 
 function guard(hostname: string): RowChange {
-  const id = guardToId({ appId: "a", kind: "hostnames", id: hostname });
+  const id = guardToId({ appId: "a", kind: "hostnames", id: hostname }, "rule");
   return rowOf("apps", [id], { id, settings: guardColumn(["ip_allow"]) });
 }
 

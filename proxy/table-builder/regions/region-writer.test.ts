@@ -35,7 +35,7 @@ test("RegionWriter logs both region names and the config key when edges of one c
 
 test("RegionWriter publishes each guard in the transaction of its hostname or deletion, and no machine's guard", () => {
   const guard = (kind: Guard["kind"], id: string) => {
-    const key = [guardToId({ appId: "a", kind, id })];
+    const key = [guardToId({ appId: "a", kind, id }, "ip_allow")];
     return { table: "apps", key, row: { settings: guardColumn(["ip_allow"]) } };
   };
   const hostnames = Array.from({ length: 1_200 }, (_, at) => `${at}.test`);

@@ -54,14 +54,17 @@ export class GuardRows<Writer extends WriterIdentity> {
     if (rules.length === 0 || appId.includes("/")) return;
     // An app that was running before it became protected is not exposed by another machine. A guard
     // would only interrupt it on an edge that receives the machine first.
-    const prefix = guardToId({ appId, kind: "machines", id: "" });
-    if (route.kind === "machines" && this.#prepare(UNGUARDED_MACHINE).get(appId, route.id, prefix))
+    const prefix = `${GUARD_PREFIX}${appId}/machines/`;
+    if (
+      route.kind === "machines" &&
+      this.#prepare(UNGUARDED_MACHINE).get(appId, route.id, prefix, prefix)
+    )
       return;
-    this.#putRow(guardToId(route), guardColumn(rules), writer);
+    this.#put(route, rules, writer);
   }
 
   routeRemoved(route: Route): void {
-    this.#prepare(DELETE).run(guardToId(route));
+    this.#prepare(DELETE_RANGE).run(rangeOf(route));
   }
 
   /** Removes the guards that name a rule which the app's new `settings` column does not have. */
@@ -78,15 +81,14 @@ export class GuardRows<Writer extends WriterIdentity> {
   appRemoved(appId: string, column: unknown, writer: Writer): void {
     const rules = guardedRulesOf(column);
     if (rules.length === 0 || appId.includes("/")) return;
-    const id = guardToId({ appId, kind: "deleted", id: "" });
-    // Replace the guard of an earlier deletion, so that the retention period starts again.
-    this.#prepare(DELETE).run(id);
-    this.#putRow(id, guardColumn(rules), writer);
+    // Replace the guards of an earlier deletion, so that the retention period starts again.
+    this.#prepare(DELETE_RANGE).run(rangeOf(deletionOf(appId)));
+    this.#put(deletionOf(appId), rules, writer);
   }
 
   /** Returns whether the guard of an app's deletion still exists. */
   wasDeleted(appId: string): boolean {
-    return this.#app(guardToId({ appId, kind: "deleted", id: "" })) !== undefined;
+    return this.#prepare(ANY_IN_RANGE).get(rangeOf(deletionOf(appId))) !== undefined;
   }
 
   /**
@@ -129,7 +131,11 @@ export class GuardRows<Writer extends WriterIdentity> {
   /** The first route of a deleted app that had none left starts a new app with the same ID. */
   #reopenIfNew({ appId }: Route): void {
     if (this.wasDeleted(appId) && this.#countRoutes(appId) === 1)
-      this.remove([guardToId({ appId, kind: "deleted", id: "" })]);
+      this.#prepare(DELETE_RANGE).run(rangeOf(deletionOf(appId)));
+  }
+
+  #put(guard: Guard, rules: readonly string[], writer: Writer): void {
+    for (const rule of rules) this.#putRow(guardToId(guard, rule), guardColumn([rule]), writer);
   }
 
   #app(id: string): GuardRow | undefined {
@@ -149,6 +155,16 @@ interface AppFacts {
   readonly isLackingByColumn: Map<unknown, boolean>;
 }
 
+function deletionOf(appId: string): Guard {
+  return { appId, kind: "deleted", id: "" };
+}
+
+/** Returns the exclusive bounds of the IDs of a guard's rows. */
+function rangeOf(guard: Guard): [string, string] {
+  const prefix = guardToId(guard, "");
+  return [prefix, endOf(prefix)];
+}
+
 /** Returns the first string that sorts after every string with this prefix, which ends in a slash. */
 function endOf(prefix: string): string {
   return `${prefix.slice(0, -1)}0`;
@@ -163,6 +179,8 @@ export const MACHINES_SAMPLED = 32;
 const SELECT = "SELECT id, settings, node_id, updated_at FROM patina_apps";
 const PAGE = `${SELECT} WHERE id > ? AND id < ? ORDER BY id LIMIT ${PAGE_ROWS}`;
 const DELETE = "DELETE FROM patina_apps WHERE id = ?";
+const DELETE_RANGE = "DELETE FROM patina_apps WHERE id > ? AND id < ?";
+const ANY_IN_RANGE = "SELECT 1 FROM patina_apps WHERE id > ? AND id < ? LIMIT 1";
 const DISTINCT_COLUMNS = "SELECT DISTINCT settings FROM patina_apps WHERE id > ? AND id < ?";
 const DELETE_BY_COLUMN = "DELETE FROM patina_apps WHERE id > ? AND id < ? AND settings = ?";
 const APP_OF = {
@@ -173,4 +191,5 @@ const TWO_ROUTES = `SELECT 1 FROM patina_hostnames WHERE app_id = ?
   UNION ALL SELECT 1 FROM patina_machines WHERE app_id = ? LIMIT 2`;
 const UNGUARDED_MACHINE = `SELECT 1
   FROM (SELECT id, state FROM patina_machines WHERE app_id = ? AND id <> ? LIMIT ${MACHINES_SAMPLED}) m
-  WHERE m.state = 'started' AND NOT EXISTS (SELECT 1 FROM patina_apps g WHERE g.id = ? || m.id) LIMIT 1`;
+  WHERE m.state = 'started' AND NOT EXISTS
+    (SELECT 1 FROM patina_apps g WHERE g.id > ? || m.id || '/' AND g.id < ? || m.id || '0') LIMIT 1`;

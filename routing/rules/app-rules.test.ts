@@ -89,6 +89,13 @@ test.each([
   },
 );
 
+test("a rule that blocks GET also blocks HEAD, but a rule that routes GET does not route it", () => {
+  const match = { method: "GET" };
+  const blocked = apply([{ match, respond: { status: 403 } }], "/", { method: "HEAD" });
+  expect(blocked).toMatchObject({ kind: "respond", status: 403 });
+  expect(apply([{ match }, {}], "/", { method: "HEAD" })).toMatchObject({ rule: 1 });
+});
+
 test("a method in lower case matches a rule for that method", () => {
   expect(apply([{ match: { method: "POST" } }], "/", { method: "post" })).toMatchObject({
     rule: 0,

@@ -92,6 +92,7 @@ export class RuleIndex {
     const conditions = this.conditions.add(match);
     const parameters = match.query === undefined ? 0 : Object.keys(match.query).length;
     const isWholeSite = path === "" && (redirect?.path ?? replacement) === undefined;
+    const isBlocking = rule.respond !== undefined || (redirect !== undefined && !isWholeSite);
     let score = Number(match.path !== undefined) * KEY_LENGTHS + key.length;
     score = score * 2 + Number(match.method !== undefined);
     score = (score * COUNTS + conditions.length - parameters) * COUNTS + parameters;
@@ -100,10 +101,12 @@ export class RuleIndex {
       rule,
       path,
       segments: replacement === undefined ? 0 : key.split("/").length - 1,
-      isBlocking: rule.respond !== undefined || (redirect !== undefined && !isWholeSite),
+      isBlocking,
       mayLoop: redirect !== undefined && isWithin(replacement ?? path, path),
       hostnames,
-      methods: match.method,
+      // Most frameworks pass HEAD to the handler for GET, so it must not lead around a block.
+      methods:
+        isBlocking && match.method?.includes("GET") ? [...match.method, "HEAD"] : match.method,
       conditions,
       readsHeaders: conditions.length > parameters,
       score: (score + 1) * POSITIONS - 1 - index,

@@ -22,7 +22,7 @@ export function fields<Readers extends Shape, Required extends keyof Readers & s
   const names = Object.keys(readers);
   const allowed = `an object with the keys ${names.join(", ")}`;
   const properties = Object.fromEntries(
-    Object.entries(readers).map(([name, reader]) => [name, reader.jsonSchema ?? {}]),
+    Object.entries(readers).map(([name, reader]) => [name, reader.jsonSchema]),
   );
   const jsonSchema = { type: "object", properties, required };
   return structured({ allowed, jsonSchema }, (written) => {
@@ -54,7 +54,7 @@ export function listOf<Item>(
 ): ValueReader<readonly Item[]> {
   const allowed = `a list of at most ${lengthMax} items, each ${reader.allowed}`;
   const items = reader.jsonSchema;
-  const jsonSchema = items && { anyOf: [{ type: "array", items }, items] };
+  const jsonSchema = { anyOf: [{ type: "array", items }, items] };
   return structured({ allowed, jsonSchema }, (written) => {
     const raws: readonly unknown[] = Array.isArray(written) ? written : [written];
     if (raws.length > lengthMax) return new Invalid(`${raws.length} items`, allowed);
@@ -76,7 +76,7 @@ export function mapOf<Item>(
   sizeMax: number,
 ): ValueReader<Readonly<Record<string, Item>>> {
   const allowed = `an object with at most ${sizeMax} keys, each ${keys.allowed}`;
-  const jsonSchema = { type: "object", additionalProperties: values.jsonSchema ?? {} };
+  const jsonSchema = { type: "object", additionalProperties: values.jsonSchema };
   return structured({ allowed, jsonSchema }, (written) => {
     if (!isObject(written) || Object.keys(written).length > sizeMax)
       return new Invalid(written, allowed);

@@ -8,8 +8,8 @@ import { readDuration } from "./duration.ts";
 export interface ValueReader<Value> {
   /** Describes the accepted values. Error messages print it after "allowed:". */
   readonly allowed: string;
-  /** JSON Schema of the usual spellings, for the OpenAPI document. If omitted, it allows any value. */
-  readonly jsonSchema?: object | undefined;
+  /** JSON Schema of the usual spellings, for the OpenAPI document. */
+  readonly jsonSchema: object;
   /** Returns the canonical value, or undefined if the input is invalid. */
   readonly read: (written: unknown) => Value | undefined;
   /** Names a flag that must be true for this setting to be valid. */

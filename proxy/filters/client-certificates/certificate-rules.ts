@@ -16,6 +16,7 @@ const SIZE_LIMIT = `at most ${CERTIFICATES_MAX} CA certificates and ${PEM_LENGTH
 
 /** Reads the certificates in PEM text. Errors never quote the text, because it may contain a key. */
 const caPem: ValueReader<string> = {
+  jsonSchema: { type: "string" },
   allowed: "one or more CA certificates in PEM",
   read(written) {
     const parsed = parsePem(written);
@@ -53,6 +54,7 @@ const ruleList = listOf(fields(RULE_FIELDS, { required: ["ca"] }), RULES_MAX, (r
 
 /** Reads a list of rules. PEM text by itself is a rule that requires a certificate on every hostname. */
 export const certificateRules: ValueReader<readonly CertificateRule[]> = {
+  jsonSchema: { anyOf: [ruleList.jsonSchema, caPem.jsonSchema] },
   allowed: `CA certificates in PEM, or a list of at most ${RULES_MAX} objects with the keys hostnames, ca and optional`,
   read: (written) => (isTooLarge(written) ? undefined : ruleList.read(rulesIn(written))),
   locate(written) {

@@ -380,7 +380,8 @@ export class TableReader implements PickContext {
   }
 
   #isExcluded(candidate: Candidate, excluded: readonly string[]): boolean {
-    return excluded.includes(candidate.key) || this.#filter?.admits(candidate) === false;
+    if (excluded.length > 0 && excluded.includes(candidate.key)) return true;
+    return this.#filter?.admits(candidate) === false;
   }
 
   /**

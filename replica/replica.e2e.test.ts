@@ -3,6 +3,7 @@
  * shutdown and convergence. `PATINA_CROWD=30` runs the convergence test at the size that
  * Corrosion's stress test uses.
  */
+import { createSocket } from "node:dgram";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { once } from "node:events";
@@ -63,6 +64,29 @@ test("a replica without peers reports synced at startup, but not if a bootstrap 
   expect(alone.events).toEqual(["synced"]);
   const lost = await startHost("lost", { bootstrap: ["nobody.invalid:8787"] });
   expect(lost.events).toEqual([]);
+});
+
+test("a replica's API listens before the replica reports synced, which makes an edge ready", async () => {
+  const { events } = await startHost("prompt", { recordsApi: true });
+  expect(events).toEqual(["API listening", "synced"]);
+});
+
+test("a replica's API listens before the replica resolves its bootstrap names", async () => {
+  const dns = createSocket("udp4").bind(0, "127.0.0.1");
+  closers.push(() => dns[Symbol.asyncDispose]());
+  await once(dns, "listening");
+  const [apiPort = 0] = await freePorts(1);
+  const bootstrap = [`peer.test:8787@127.0.0.1:${dns.address().port}`];
+  const starting = startHost("slow-dns", { apiPort, bootstrap });
+  const [query, from] = (await once(dns, "message")) as [Buffer, AddressInfo];
+  try {
+    expect((await fetch(`http://127.0.0.1:${apiPort}/v1/status`)).status).toBe(200);
+  } finally {
+    // These flags turn the query into an NXDOMAIN response.
+    query.writeUInt16BE(0x8183, 2);
+    dns.send(query, from.port, from.address);
+    await starting;
+  }
 });
 
 test("a restarted replica rejoins through its saved members, which survive a failed startup", async () => {
@@ -343,6 +367,8 @@ async function startHost(
     /** Prefix of the certificate file names. */
     certificates?: string;
     isolationLimitMs?: number;
+    /** Adds `API listening` to the recorded events. */
+    recordsApi?: boolean;
   },
 ): Promise<TestHost> {
   const path = join(folder, `${node}${options.life ?? ""}.db`);
@@ -384,6 +410,7 @@ async function startHost(
     }),
     metrics: metrics.writer(0),
     ...(options.isolationLimitMs ? { isolationLimitMs: options.isolationLimitMs } : {}),
+    ...(options.recordsApi ? { onApiBound: () => record("API listening") } : {}),
     events: {
       rtt: () => undefined,
       host: (actorId, isDown) => record(`${isDown ? "down" : "up"} ${actorId}`),

@@ -2,9 +2,9 @@
  * Starts and runs a replica: membership, broadcast and sync over QUIC, state in the store thread,
  * and the HTTP API. It runs on the calling thread, which should be dedicated to it.
  *
- * Startup reads the identity from the store, opens the transport, creates the state machine and
- * publishes this host's `nodes` row. The caller then calls `listen`, with any routes of its own. The
- * caller also starts the store, because other threads read its change stream too.
+ * `startReplica` reads the identity from the store, opens the transport and creates the state machine.
+ * The caller then calls `listen` with any routes of its own, which starts the API and joins the
+ * cluster. The caller also starts the store, because other threads read its change stream too.
  */
 import type { MessagePort } from "node:worker_threads";
 import { assert, errorText } from "#base/errors.ts";
@@ -113,8 +113,9 @@ export interface Replica {
   /** Waits for versions to arrive, and reports the latest one of each actor. */
   readonly versions: ApiBackend["versions"];
   /**
-   * Starts the HTTP API, with these handlers in addition to the replica's routes. On failure, stops the
-   * replica and rejects with `API_BIND`.
+   * Starts the HTTP API, with these handlers in addition to the replica's routes. Then opens the admin
+   * socket, joins the cluster and publishes this host's `nodes` row. On failure, stops the replica and
+   * rejects, for example with `API_BIND`.
    */
   listen(handlers?: ApiHandlers): Promise<void>;
   /** Returns a new NTP64 timestamp from the hybrid logical clock. */
@@ -150,8 +151,8 @@ export interface Replica {
 }
 
 /**
- * Starts a replica. On failure, closes everything except the store and rejects with
- * `TRANSPORT_BIND`, `TRANSPORT_TLS`, `CERTIFICATE_UNREADABLE` or a store error.
+ * Starts a replica, which joins its cluster in `listen`. On failure, closes everything except the store
+ * and rejects with `TRANSPORT_BIND`, `TRANSPORT_TLS`, `CERTIFICATE_UNREADABLE` or a store error.
  */
 export async function startReplica(options: ReplicaOptions): Promise<Replica> {
   const store = await StoreClient.connect(options.storePort);
@@ -237,27 +238,16 @@ class RunningReplica implements Replica {
     driver.attach(transport);
     this.#node = new OwnNode({ ...this.#options, core, driver, store: this.#store });
     this.#api = await this.#openApi(core, driver);
-    await this.#openAdmin({ core, driver, api: this.#api });
-    const members = restoreMembers(await this.#store.loadMembers(), this.#options);
-    const names = new BootstrapNames(this.#options.gossip.bootstrap, self, this.#options.log);
-    const bootstrap = await names.lookUpAll();
-    driver.isolation.expect(bootstrap);
-    this.hold(this.#options.held ?? []);
-    driver.run({ kind: "start", bootstrap: bootstrap.addresses, members });
-    this.#hasJoined = !standalone;
-    const { freshness, log, metrics } = this.#options;
-    if (freshness) this.#freshness = new FreshnessWatch(freshness, { core, driver, log, metrics });
-    await this.#node.publish();
-    const others = members.filter(({ state }) => state !== "down").length;
-    const { addresses, problems } = bootstrap;
-    if (addresses.length + problems.length + others === 0) this.#noteSynced(0);
-    this.#startTimers(names, core);
   }
 
   async listen(handlers: ApiHandlers = { routes: [] }): Promise<void> {
-    assert(this.#api !== null, "the replica has not been started");
+    const [core, driver, api] = [this.#core, this.#driver, this.#api];
+    assert(core !== null && driver !== null && api !== null, "the replica has not been started");
     try {
-      await this.#api.listen(handlers);
+      await api.listen(handlers);
+      await this.#openAdmin({ core, driver, api });
+      // Joining waits for DNS, and leads to the `synced` event, which makes an edge ready.
+      await this.#join(core, driver);
     } catch (error) {
       await this.stop({ leave: false });
       throw error;
@@ -268,8 +258,25 @@ class RunningReplica implements Replica {
     log.info?.("replica-started", `the replica has started ${place}`, {
       replica: this.actorId,
       gossip: self,
-      api: this.#api.addresses.join(", "),
+      api: api.addresses.join(", "),
     });
+  }
+
+  async #join(core: ReplicaCore, driver: ReplicaDriver): Promise<void> {
+    const { gossip, freshness, log, metrics } = this.#options;
+    const members = restoreMembers(await this.#store.loadMembers(), this.#options);
+    const names = new BootstrapNames(gossip.bootstrap, this.gossipAddress, log);
+    const bootstrap = await names.lookUpAll();
+    driver.isolation.expect(bootstrap);
+    this.hold(this.#options.held ?? []);
+    driver.run({ kind: "start", bootstrap: bootstrap.addresses, members });
+    this.#hasJoined = !gossip.standalone;
+    if (freshness) this.#freshness = new FreshnessWatch(freshness, { core, driver, log, metrics });
+    await this.#node?.publish();
+    const others = members.filter(({ state }) => state !== "down").length;
+    const { addresses, problems } = bootstrap;
+    if (addresses.length + problems.length + others === 0) this.#noteSynced(0);
+    this.#startTimers(names, core);
   }
 
   stamp(): bigint {

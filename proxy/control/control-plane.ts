@@ -10,8 +10,9 @@ export class ControlPlane {
   readonly #instances = new Map<ControlService, ServiceHooks | null>();
 
   /**
-   * Starts the services in order. The API starts to listen after the last service that has routes, so
-   * that the services after it do not delay the API. On failure, stops the services and rejects.
+   * Starts the services in order. After the last service that has routes, the API starts to listen and
+   * the replica joins its cluster, so later services delay neither. On failure, stops the services and
+   * rejects.
    */
   async start(
     services: readonly ControlService[],

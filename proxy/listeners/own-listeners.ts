@@ -89,6 +89,15 @@ export class OwnListeners {
     if (this.#bound !== null && this.#bound.count !== this.#boundCount) this.refresh();
   }
 
+  /** Returns the listener that a connection to `place` would reach now, or null if there is none. */
+  listenerAt({ host, port }: Place): OwnListener | null {
+    this.refreshIfBound();
+    // Check the port first, because reading the interface addresses costs system calls.
+    if (!this.#places.listeners.some((listener) => listener.port === port)) return null;
+    this.refresh();
+    return ownListenerAt({ host: clientAddress(host), port }, this.#places);
+  }
+
   /**
    * Returns true if a connection to a machine has reached one of this process's listeners. The
    * connection's source address always counts as an address of this host.

@@ -20,6 +20,7 @@ import {
 } from "./core/check-schedule.ts";
 import type { Statement } from "../../../replica/types.ts";
 import type { DefinedCheck } from "../../../replica/store/write/check-definitions.ts";
+import type { OwnListeners } from "../../listeners/own-listeners.ts";
 import { probeServer } from "./probe-server.ts";
 import { probeOf, type ProbeFunction, type CheckProbe } from "./check-probe.ts";
 
@@ -32,6 +33,8 @@ export interface CheckRunnerOptions {
   readonly probeHttp: ProbeFunction;
   /** Returns whether a machine may have this IP address. If omitted, all addresses are allowed. */
   readonly isMachineHost?: ((host: string) => boolean) | undefined;
+  /** This process's listeners, which no check may reach. */
+  readonly ownListeners: Pick<OwnListeners, "listenerAt">;
 }
 
 export type ProbedService = Pick<DefinedCheck, "address" | "protocol">;
@@ -160,6 +163,10 @@ export class CheckRunner {
     if (question === null) return "its service has no address that can be probed";
     if (this.#options.isMachineHost?.(question.host) === false) {
       return `${question.host} is outside routing.machine_networks`;
+    }
+    const listener = this.#options.ownListeners.listenerAt(question);
+    if (listener !== null) {
+      return `its address is Patina's own ${listener.name} listener; use a port of the machine`;
     }
     const { timeoutMs } = question.definition;
     const giveUp = (): void => controller.abort(new Error(`no response within ${timeoutMs} ms`));

@@ -1,7 +1,8 @@
 /** Runs the health checks of this host's machines, and reports their metrics. */
 import type { MetricWriter } from "#base/metric-slots.ts";
+import { OwnListeners } from "../../listeners/own-listeners.ts";
 import { machineHostTest } from "../../table-builder/guards.ts";
-import type { ControlService } from "../service.ts";
+import type { ControlContext, ControlService } from "../service.ts";
 import { CheckClient } from "./check-client.ts";
 import { CheckRunner } from "./check-runner.ts";
 
@@ -14,6 +15,7 @@ export const CHECKS_SERVICE: ControlService<{ readonly runner: CheckRunner }> = 
       write: (statements) => replica.publish(statements),
       probeHttp: (probe, signal) => client.run(probe, signal),
       isMachineHost: machineHostTest(config.routing),
+      ownListeners: ownListenersOf({ config, mode }),
       log,
     });
     runner.refresh();
@@ -32,6 +34,13 @@ export const CHECKS_SERVICE: ControlService<{ readonly runner: CheckRunner }> = 
     };
   },
 };
+
+function ownListenersOf({ config, mode }: Pick<ControlContext, "config" | "mode">): OwnListeners {
+  const own = new OwnListeners({ config, log: null, onChange: () => undefined });
+  // An agent does not open the edge's listeners, so its machines can use those ports, such as 8080.
+  if (mode !== "edge") for (const name of EDGE_LISTENERS) own.bound({ name, places: [] });
+  return own;
+}
 
 /** Returns a function that copies the runner's current figures to the metrics. */
 function metricsReporter(runner: CheckRunner, metrics: MetricWriter): () => void {
@@ -52,5 +61,6 @@ function metricsReporter(runner: CheckRunner, metrics: MetricWriter): () => void
   };
 }
 
+const EDGE_LISTENERS = ["HTTP", "HTTPS", "TCP", "global API"] as const;
 const RELOAD_PERIOD_MS = 60_000;
 const METRICS_PERIOD_MS = 1_000;

@@ -2,8 +2,12 @@
  * Uses the dashboard of a real edge in headless Chromium. The edge has a token, an app whose name is
  * HTML, a failed request and a quarantined change. A second edge has no token.
  */
+import { join } from "node:path";
 import type { Browser } from "playwright-core";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { createEdgeKeyFile } from "../../proxy/certificates/edge-keys.ts";
+import { printRecord } from "../../proxy/certificates/records.ts";
+import { makeCustomCertificate } from "../../proxy/testing/custom-certificates.ts";
 import { Cluster, type TestHost } from "../cluster-fixture.ts";
 import { needs } from "../peer-tests.ts";
 import { send, until } from "../request-fixture.ts";
@@ -98,39 +102,61 @@ describe("the dashboard in Chromium", needs("chromium"), () => {
     expect(await page.getByRole("heading", { level: 1 }).textContent()).toBe(id);
   });
 
-  test("HTML in an app's settings and in a client's request is shown as text", async () => {
-    const script = "javascript:alert(1)";
-    const settings = {
-      routes: [
-        { match: { path_prefix: "/<b id=injected>" }, respond: { body: HTML } },
-        { match: { query: { [HTML]: script } }, redirect: { path: "/<img src=x>" } },
+  describe("a customer's HTML", () => {
+    let requestId: string;
+
+    beforeAll(async () => {
+      requestId = await publishMarkup();
+    });
+
+    const explain = (url: string) => `#/explain?url=${encodeURIComponent(url)}`;
+    test.each([
+      ["the list of apps", () => "#/apps?q=markup", ["name", "hostname"]],
+      [
+        "a search without results",
+        () => `#/apps?q=${encodeURIComponent(htmlFor("search"))}`,
+        ["search"],
       ],
-      response_headers: { "x-note": HTML },
-      error_pages: { default: HTML },
-      preferred_regions: ["<img/src=x/onerror=alert(1)>", script],
-    };
-    await worker.put("/v1/apps/dead", { name: HTML, settings });
-    await until("the edge has the rules", async () => {
-      return (await edge.request("dead.test", "/<b%20id=injected>")).text === HTML;
+      [
+        "an app's page",
+        () => "#/apps/markup",
+        ["name", "machine", "state", "version", "region", "hostname", "rule", "setting", "acme"],
+      ],
+      ["an unknown app's page", () => `#/apps/${encodeURIComponent(htmlFor("id"))}`, ["id"]],
+      ["the explanation of a route", () => explain("markup.test/"), ["machine", "region"]],
+      ["the explanation of a rule's response", () => explain("markup.test/fixed"), ["header"]],
+      ["the list of requests", () => "#/requests", ["path"]],
+      ["a request's page", () => `#/requests/${requestId}`, ["path"]],
+      [
+        "the history",
+        () => "#/history?app=markup",
+        ["machine", "version", "region", "hostname", "setting", "check"],
+      ],
+      ["the quarantine and stall reports", () => "#/stalls", ["held-machine", "held-app"]],
+    ])("is shown as text in %s", async (_, fragmentOf, fields) => {
+      const tab = await signIn(ADMIN_TOKEN);
+      await tab.visit(fragmentOf());
+      for (const field of fields) await tab.shows(htmlFor(field));
+      expect(await countInjected(tab)).toBe(0);
     });
-    const path = "/<img/src=x/onerror=alert(1)>";
-    const id = String((await edge.request("dead.test", path)).headers["x-request-id"]);
-    await until("the request is recorded", async () => {
-      return (await callAsAdmin("GET", `/v1/requests/${id}`)).includes(path);
+
+    test("is shown as text in a certificate's issuer", async () => {
+      const tab = await signIn(ADMIN_TOKEN);
+      await tab.visit("#/apps/markup");
+      // OpenSSL prints a backslash before each angle bracket of a name.
+      await tab.shows(htmlFor("issuer").replaceAll(/[<>]/g, "\\$&"));
+      expect(await countInjected(tab)).toBe(0);
     });
-    const tab = await signIn(ADMIN_TOKEN);
-    const views = [
-      ["#/apps/dead", "<img/src=x/onerror=alert(1)>"],
-      ["#/history?app=dead", "<img/src=x/onerror=alert(1)>"],
-      ["#/requests", path],
-      [`#/requests/${id}`, path],
-    ] as const;
-    for (const [fragment, text] of views) {
-      await tab.visit(fragment);
-      await tab.shows(text);
-      const markup = tab.page.locator("#injected, main img, main iframe, a[href^=javascript]");
-      expect({ fragment, elements: await markup.count() }).toEqual({ fragment, elements: 0 });
-    }
+
+    test("is shown as text in the overview's regions", async () => {
+      const tab = await signIn(ADMIN_TOKEN);
+      // The overview lists a machine's region only while the machine receives requests.
+      await until("the overview lists the region", async () => {
+        await edge.request("markup.test");
+        return (await tab.page.getByText(htmlFor("region")).count()) > 0;
+      });
+      expect(await countInjected(tab)).toBe(0);
+    });
   });
 
   test("an app's token sees only its app, and is signed out when it is revoked", async () => {
@@ -177,6 +203,7 @@ async function startCluster(): Promise<void> {
   const stallRow = { table: "machines", column: "region", value: "poison", at: "throw" };
   const config = {
     api: { authz: { "bearer-token": ADMIN_TOKEN } },
+    certificates: { edge_key_file: "edge.key" },
     fault: { enabled: true, stall_row: stallRow },
     watchdog: { allow_fault_injection: true },
   };
@@ -186,8 +213,12 @@ async function startCluster(): Promise<void> {
     { name: "open-edge", kind: "edge", bootstrap: ["worker"] },
   ]);
   [worker, edge] = [cluster.host("worker"), cluster.host("edge")];
+  createEdgeKeyFile(join(edge.folder, "edge.key"));
   await cluster.start("worker", "edge", "open-edge");
-  for (const id of ["shop", "poisoned", "dead"]) {
+  const poisoned = `poisoned${htmlFor("held-machine")}`;
+  const insert = "INSERT INTO machines (id, app_id, node_id) VALUES (?, ?, 'worker')";
+  await runSql(insert, poisoned, htmlFor("held-app"));
+  for (const id of ["shop", "dead"]) {
     const machine = await cluster.startMachine(id);
     await worker.publish(`${id}.test`, machine);
     await edge.routes(`${id}.test`, id);
@@ -200,15 +231,84 @@ async function startCluster(): Promise<void> {
     if (status === 200) return false;
     return (await callAsAdmin("GET", `/v1/requests/${failedRequestId}`)).includes("connect-failed");
   });
-  const poison = "UPDATE machines SET region = 'poison' WHERE id = 'poisoned'";
-  await worker.api("POST", "/v1/transactions", [poison]);
+  await runSql("UPDATE machines SET region = 'poison' WHERE id = ?", poisoned);
   await edge.logged("change-held");
   // The history records only changes that arrive after the new table thread has loaded its table.
   await edge.logged("table-replaced");
   await worker.put("/v1/hostnames/later.test", { app: "shop" });
   await edge.routes("later.test", "shop");
-  const setRegion = ["UPDATE machines SET region = ? WHERE id = 'shop'", [HTML]];
-  expect((await worker.api("POST", "/v1/transactions", [setRegion])).status).toBe(200);
+  await runSql("UPDATE machines SET region = ? WHERE id = 'shop'", HTML);
+}
+
+/** Publishes the app `markup` with HTML in its fields. Returns the ID of a request with HTML in its path. */
+async function publishMarkup(): Promise<string> {
+  const script = "javascript:alert(1)";
+  const settings = {
+    routes: [
+      { match: { path_prefix: `/${htmlFor("rule")}` }, redirect: { path: "/<img src=x>" } },
+      { match: { path: "/fixed" }, respond: { body: HTML, headers: { note: htmlFor("header") } } },
+      { match: { query: { [HTML]: script } }, respond: { body: HTML } },
+    ],
+    response_headers: { "x-note": HTML },
+    error_pages: { default: HTML },
+    preferred_regions: [htmlFor("setting"), script],
+  };
+  const machine = await cluster.startMachine("markup");
+  await worker.put("/v1/apps/markup", { name: htmlFor("name"), settings });
+  await worker.put("/v1/hostnames/markup.test", { app: "markup" });
+  const document = { ...(machine.document("markup") as object), region: htmlFor("region") };
+  await worker.put("/v1/machines/markup", document);
+  await edge.routes("markup.test", "markup");
+
+  // The object API rejects HTML in these fields, but a platform can copy it into them with SQL.
+  const id = htmlFor("machine");
+  const insert = (table: string, columns: string, ...values: string[]) =>
+    runSql(
+      `INSERT INTO ${table} (node_id, ${columns}) VALUES ('worker'${", ?".repeat(values.length)})`,
+      ...values,
+    );
+  await insert("hostnames", "hostname, app_id", htmlFor("hostname"), "markup");
+  await insert("machines", "id, app_id, state", id, "markup", htmlFor("state"));
+  const checkColumns = "machine_id, service, name, status";
+  await insert("checks", checkColumns, id, "@label", "version", htmlFor("version"));
+  await insert("checks", checkColumns, id, "", "up", htmlFor("check"));
+  const status = printRecord(Date.now(), { state: "failed", reason: htmlFor("acme") });
+  await runSql(
+    "INSERT INTO patina_certificates (name, kind, record) VALUES ('markup.test', 'status', ?)",
+    status,
+  );
+
+  const issuer = await makeCustomCertificate({ subject: `CN=${htmlFor("issuer")}` });
+  const leaf = await makeCustomCertificate({ subject: "CN=leaf", issuer, names: ["markup.test"] });
+  const certificate = leaf.pem + issuer.pem + leaf.keyPem;
+  const uploaded = await callAsAdmin("PUT", "/v1/certificates/markup.test", { certificate });
+  expect(JSON.parse(uploaded)).not.toHaveProperty("error");
+
+  const path = `/${htmlFor("path")}`;
+  const requestId = String((await edge.request("dead.test", path)).headers["x-request-id"]);
+  await until("the request is recorded", async () => {
+    return (await callAsAdmin("GET", `/v1/requests/${requestId}`)).includes(path);
+  });
+  // The list of apps is reloaded only every ten seconds.
+  await until("the edge has the hostname", async () => {
+    return (await callAsAdmin("GET", "/v1/search?q=markup")).includes(htmlFor("hostname"));
+  });
+  return requestId;
+}
+
+/** Returns an HTML element that names the field in which it is stored. */
+function htmlFor(field: string): string {
+  return `<img/src=x/alt=${field}>`;
+}
+
+function countInjected({ page }: DashboardTab): Promise<number> {
+  return page.locator("#injected, img[src^=x], iframe, a[href^=javascript]").count();
+}
+
+async function runSql(sql: string, ...params: string[]): Promise<void> {
+  expect(await worker.api("POST", "/v1/transactions", [[sql, params]])).toMatchObject({
+    status: 200,
+  });
 }
 
 async function open(host: TestHost): Promise<DashboardTab> {

@@ -350,6 +350,8 @@ class CallPort {
   }
 
   close(): void {
+    // Node can still deliver replies that were queued, although their calls are rejected below.
+    this.#port.removeAllListeners("message");
     this.#port.close();
     this.#channel.close(closedError);
   }

@@ -27,6 +27,17 @@ afterEach(async () => {
   folder = new StoreFolder();
 });
 
+test("a client that closes while replies are queued rejects its calls and ignores the replies", async () => {
+  const { client } = await start(folder.options("a"));
+  const calls = Promise.allSettled(Array.from({ length: 50 }, () => client.getObject("apps", "a")));
+  // Blocking this thread lets the replies queue up.
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100);
+  client.close();
+  expect((await calls).map(({ status }) => status)).not.toContain("fulfilled");
+  // Vitest fails the run if a late reply throws.
+  await setTimeout(0);
+});
+
 test("the store worker executes calls from another thread and streams the resulting changes", async () => {
   const { client } = await start(folder.options("a"));
   const stream = client.changes({ from: null });

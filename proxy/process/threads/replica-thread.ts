@@ -66,6 +66,8 @@ async function main(): Promise<void> {
   const stop = async (options: { leave: boolean }): Promise<void> => {
     await control.stop(options);
     await replica.stop(options);
+    // While the table thread is being replaced, the feed's open stream would keep this thread alive.
+    unattended.stop();
     loop.leave();
     sendToMain({ kind: "stopped" });
     parentPort?.close();

@@ -100,10 +100,10 @@ export class ExpensiveApp {
 const APP = "expensive";
 const HOST = "expensive.apps.test";
 const SETTLE_MS = 200;
-/** The default quotas allow 5,000 machines with 10,000 services. */
-const MACHINES = 5_000;
+/** The default quotas allow 1,000 machines with 10,000 services. */
+const MACHINES = 1_000;
 /** Number of services of each machine. All but one have a name that no other machine has. */
-const SERVICES = 2;
+const SERVICES = 10;
 /** The settings that get their largest value. `routes` gets the remaining space. */
 const AT_LIMIT = [
   "rate_limits",

@@ -15,7 +15,7 @@ export function addTokenCommands(patina: Command): void {
     .option("--hostname <name>", "let the app use this hostname or *.domain (repeatable)", append)
     .option("--network <cidr>", "let the app run services in this network (repeatable)", append)
     .option("--machine-prefix <text>", 'required start of new machine IDs (default: "APP-")')
-    .option("--machines-max <count>", 'machine quota, or "none" (default: 5000)')
+    .option("--machines-max <count>", 'machine quota, or "none" (default: 1000)')
     .option("--hostnames-max <count>", 'hostname quota, or "none" (default: 10000)')
     .option("--writes-per-minute <count>", 'write quota, or "none" (default: 12000)')
     .option("--expires <duration>", "lifetime, such as 12h or 90d (default: unlimited)")

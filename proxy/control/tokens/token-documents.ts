@@ -118,9 +118,12 @@ const quota = (least: number, byDefault: number) =>
     )
     .default(byDefault)
     .transform((value) => value ?? undefined);
-/** The defaults are far above what one app needs, and stop a runaway script. */
+/**
+ * The defaults are far above what one app needs, and stop a runaway script. A request with a sticky session
+ * can cost 0.6 µs for each of the app's machines, on a thread that all apps share.
+ */
 const quotas = {
-  machines_max: quota(0, 5_000),
+  machines_max: quota(0, 1_000),
   hostnames_max: quota(0, 10_000),
   writes_per_minute: quota(1, 12_000),
 };

@@ -196,9 +196,9 @@ describe("RoutingTable eligibility", () => {
   });
 
   test("a service is excluded for as long as its address is one of the edge's own listeners", () => {
-    const told: string[] = [];
+    const reported: string[] = [];
     const table = tableWith([...app("a"), ...machine("m1", "n1"), ...machine("m2", "n2")], {
-      onSelf: (service, { name }) => told.push(`${service} ${name}`),
+      onSelf: (service, { name }) => reported.push(`${service} ${name}`),
     });
     const own = (port: number) => ({
       listeners: [{ name: "API", host: "127.0.0.1", port }],
@@ -206,7 +206,7 @@ describe("RoutingTable eligibility", () => {
     });
     table.setOwn(own(8001));
     expect(pick(table)).toEqual(["m2", "nearest"]);
-    expect(told).toEqual(["m1/web@127.0.0.1:8001 API"]);
+    expect(reported).toEqual(["m1/web@127.0.0.1:8001 API"]);
     const [excluded] = table.explain("a.test", 0).excluded;
     expect(excluded?.reason).toBe(
       '"127.0.0.1:8001" is this edge\'s own API listener and cannot be used as an upstream',
@@ -502,16 +502,16 @@ describe("RoutingTable in-flight counts", () => {
 
 describe("RoutingTable at its memory limit", () => {
   test("drops new rows, calls onFull and keeps applying removals", () => {
-    const told: { readonly bytesMax: number; readonly rows: number }[] = [];
+    const reported: { readonly bytesMax: number; readonly rows: number }[] = [];
     const shared = sharedTable({ bytesMax: 2 ** 15 });
     const table = tableWith([...app("a"), ...machine("m1", "n1"), ...machine("m2", "n2")], {
       shared,
-      onFull: (full) => told.push(full),
+      onFull: (full) => reported.push(full),
     });
     const ids = Array.from({ length: 500 }, (_, at) => `m${at + 3}`);
     for (const id of ids) feed(table, machine(id, "n1", { appId: `app-of-${id}` }));
-    expect(told[0]?.bytesMax).toBe(2 ** 15);
-    expect(told.reduce((sum, { rows }) => sum + rows, 0)).toBe(table.stats.rowsLeftOut);
+    expect(reported[0]?.bytesMax).toBe(2 ** 15);
+    expect(reported.reduce((sum, { rows }) => sum + rows, 0)).toBe(table.stats.rowsLeftOut);
     const known = table.machineCount;
     expect(known).toBeLessThan(500);
     // Removals still work in a full routing table, even with state and status strings that it has
@@ -529,18 +529,18 @@ describe("RoutingTable at its memory limit", () => {
       table,
       ids.slice(0, 50).flatMap((id) => [deleted("machines", id), deleted("services", id, "web")]),
     );
-    const before = told.length;
+    const before = reported.length;
     feed(table, []);
     for (const id of ids.slice(0, 50)) feed(table, machine(id, "n1", { appId: `app-of-${id}` }));
-    expect([told.length, table.machineCount]).toEqual([before, known]);
+    expect([reported.length, table.machineCount]).toEqual([before, known]);
   });
 
   test("keeps an app's old candidate machines, minus those that went down, until memory is available", () => {
-    const told: number[] = [];
+    const reported: number[] = [];
     const shared = sharedTable({ bytesMax: 2 ** 15, readers: 2 });
     const table = tableWith([...app("a"), ...machine("m1", "n1"), ...machine("m2", "n2")], {
       shared,
-      onFull: ({ rows }) => told.push(rows),
+      onFull: ({ rows }) => reported.push(rows),
     });
     // Suspend a reader in the middle of a pick, so that no freed memory can be reused.
     const epochs = new ReaderEpochs(shared.epochs);
@@ -548,17 +548,17 @@ describe("RoutingTable at its memory limit", () => {
     for (let change = 0; change < 1_000; change += 1) {
       feed(table, [check("m1", "web", change % 2 === 0 ? "passing" : "critical")]);
     }
-    expect(told.at(-1)).toBe(0);
+    expect(reported.at(-1)).toBe(0);
     expect(pick(table)).toEqual(["m2", "nearest"]);
     feed(table, [deleted("services", "m2", "web")]);
     expect(pick(table)).toEqual([null, "noMachine"]);
     epochs.advance(1);
-    told.length = 0;
+    reported.length = 0;
     feed(table, []);
     feed(table, [check("m1", "web", "passing"), ...machine("m3", "n1")]);
     const ids = table.explain("a.test", 0).candidates.map(({ candidate }) => candidate.machineId);
     expect(ids).toEqual(["m1", "m3"]);
-    expect(told).toEqual([]);
+    expect(reported).toEqual([]);
   });
 });
 

@@ -243,8 +243,8 @@ function explain(table: RoutingTable) {
   return HOSTS.map((host) => {
     const { candidates, ...rest } = table.explain(host, 0);
     const views = candidates.map(({ candidate, ...view }) => {
-      const { cell: _cell, generation: _generation, hostCell: _hostCell, ...told } = candidate;
-      return { ...view, ...told };
+      const { cell: _cell, generation: _generation, hostCell: _hostCell, ...stable } = candidate;
+      return { ...view, ...stable };
     });
     return { ...rest, views };
   });

@@ -90,8 +90,8 @@ describe.skipIf(!hasCorrosion)("Corrosion's CLI (needs PATINA_CORROSION_BIN)", (
     for (const { configFile } of [hosts.theirs, hosts.ours]) {
       const state = await callCorrosion(["-c", configFile, "sync", "generate"]);
       const [{ actor_id: actor }] = answersOf(state.stdout) as [{ actor_id: string }];
-      const told = await callCorrosion(["-c", configFile, "actor", "version", actor, "1"]);
-      answers.push(answersOf(told.stdout));
+      const printed = await callCorrosion(["-c", configFile, "actor", "version", actor, "1"]);
+      answers.push(answersOf(printed.stdout));
     }
     expect(answers[1]).toEqual(answers[0]);
   });

@@ -86,8 +86,8 @@ test.each([
     expect((await write(host)).status).toBe(200);
     await expectAllEverywhere();
     await expectConsistent();
-    const told = host.log.slice(from).filter(({ event }) => event === "store-cannot-write");
-    expect(told).toHaveLength(1);
+    const loggedEvents = host.log.slice(from).filter(({ event }) => event === "store-cannot-write");
+    expect(loggedEvents).toHaveLength(1);
   },
 );
 
@@ -128,9 +128,9 @@ test.skipIf(!canMount())(
     await host.logged("replica-started", { from: bounced });
     await host.ready();
     expect(host.edgePid()).toBe(pid);
-    const told = host.log.slice(bounced).map(({ event }) => event);
-    expect(told.filter((event) => event === "store-cannot-write")).toHaveLength(1);
-    expect(told).not.toContain("edge-bounced");
+    const loggedEvents = host.log.slice(bounced).map(({ event }) => event);
+    expect(loggedEvents.filter((event) => event === "store-cannot-write")).toHaveLength(1);
+    expect(loggedEvents).not.toContain("edge-bounced");
     expect((await write(host)).status).toBe(200);
     await expectAllEverywhere();
     await expectConsistent();

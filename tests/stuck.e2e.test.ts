@@ -170,9 +170,9 @@ test("connections beyond the open file limit are refused and logged, and the edg
   expect(await edge.metric('patina_http_connections_refused_total{limit="all"}')).toBeGreaterThan(
     0,
   );
-  const told = () => edge.log.filter(({ event }) => event === "connections-refused");
-  await until("the 100th refused connection is logged", () => told().length >= 3);
-  expect(told().map(({ times }) => times)).toEqual([1, 10, 100]);
+  const loggedEvents = () => edge.log.filter(({ event }) => event === "connections-refused");
+  await until("the 100th refused connection is logged", () => loggedEvents().length >= 3);
+  expect(loggedEvents().map(({ times }) => times)).toEqual([1, 10, 100]);
   for (const socket of open) socket.destroy();
   await edge.routes("good.test", "good");
   expect(edge.edgePid()).toBe(pid);
@@ -271,8 +271,8 @@ async function figures(): Promise<Figures> {
 }
 
 async function expectNoStall(before: Figures, hint = ""): Promise<void> {
-  const told = edge.log.slice(before.log).filter(({ event }) => STALL_EVENTS.has(event));
-  expect(told, hint).toEqual([]);
+  const loggedEvents = edge.log.slice(before.log).filter(({ event }) => STALL_EVENTS.has(event));
+  expect(loggedEvents, hint).toEqual([]);
   expect(await figures(), hint).toMatchObject({ pid: before.pid, stalls: before.stalls });
 }
 

@@ -191,11 +191,11 @@ test("AccessLog drops and counts lines when the disk cannot keep up", async () =
 test.skipIf(process.platform !== "linux")(
   "a failed write drops its lines without crashing the process",
   async () => {
-    let told = 0;
-    const log = new AccessLog({ path: "/dev/full", onDropped: (count) => (told += count) });
+    let reported = 0;
+    const log = new AccessLog({ path: "/dev/full", onDropped: (count) => (reported += count) });
     log.write(SUMMARY);
     await log.close();
-    expect([log.dropped, told]).toEqual([1, 1]);
+    expect([log.dropped, reported]).toEqual([1, 1]);
   },
 );
 

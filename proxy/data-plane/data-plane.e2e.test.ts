@@ -203,7 +203,7 @@ test("a quarantined change is withheld while other changes are applied, and is a
     stalls: 1,
   };
   const quarantine = { ...NO_QUARANTINE, holds: [{ ...hold, expiresMs: null }] };
-  const { builder, told } = await createPlane("held-reader", { quarantine });
+  const { builder, notices } = await createPlane("held-reader", { quarantine });
   const following = builder.follow(writer.client);
   await builder.caughtUp(writer.client);
   expect(builder.table.machineCount).toBe(3);
@@ -216,7 +216,7 @@ test("a quarantined change is withheld while other changes are applied, and is a
   }
   await builder.caughtUp(writer.client);
   expect(builder.table.machineCount).toBe(6);
-  expect(told).toEqual([]);
+  expect(notices).toEqual([]);
   await builder.stop();
   await following;
 });
@@ -225,14 +225,14 @@ test("the rows of a batch suspected of causing a stall are applied one at a time
   const { client } = await createPlane("caution");
   await publish(client, 5);
   const quarantine = { ...NO_QUARANTINE, cautiousUntil: 0 };
-  const { builder, told } = await createPlane("caution-reader", { quarantine });
+  const { builder, notices } = await createPlane("caution-reader", { quarantine });
   const following = builder.follow(client);
   await builder.caughtUp(client);
   expect(builder.table.machineCount).toBe(5);
   // Expect the app's routes to be rebuilt once per machine, whereas a batch would rebuild them only
   // once.
   expect(builder.table.stats.rebuilds).toBeGreaterThanOrEqual(5);
-  expect(told).toEqual(["caution over"]);
+  expect(notices).toEqual(["caution over"]);
   await builder.stop();
   await following;
 });
@@ -340,11 +340,11 @@ async function createPlane(
   client: StoreClient;
   path: string;
   /** The quarantine events that the builder has reported. */
-  told: string[];
+  notices: string[];
   /** The warnings that were logged. */
   logged: { event: string; service?: string }[];
 }> {
-  const told: string[] = [];
+  const notices: string[] = [];
   const logged: { event: string; service?: string }[] = [];
   const path = join(folder, `${name}.db`);
   const store = await openStore(path);
@@ -377,8 +377,9 @@ async function createPlane(
   const parts = { config, metrics, beat: loop.beat, log, table };
   const { quarantine = NO_QUARANTINE, tableOf } = options;
   const events = {
-    superseded: (ids: readonly string[]) => void told.push(...ids.map((id) => `superseded ${id}`)),
-    cautionEnded: () => void told.push("caution over"),
+    superseded: (ids: readonly string[]) =>
+      void notices.push(...ids.map((id) => `superseded ${id}`)),
+    cautionEnded: () => void notices.push("caution over"),
   };
   const source = {
     databasePath: config.db.path,
@@ -400,7 +401,7 @@ async function createPlane(
     onWake: () => undefined,
     onBound: (news) => worker.builder.handleUpdate(news),
   });
-  return { plane, worker, table, builder: worker.builder, client, path, told, logged };
+  return { plane, worker, table, builder: worker.builder, client, path, notices, logged };
 }
 
 async function publish(

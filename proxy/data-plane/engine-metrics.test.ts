@@ -66,7 +66,7 @@ test("upstream attempts, parse errors and open connections are counted by their 
 });
 
 test("EngineMetrics forwards request starts, progress and finished requests to the watchdog and the access log", () => {
-  const { metrics, told } = observed();
+  const { metrics, reported } = observed();
   const turn = { bytes: Buffer.from("GET"), start: 0, end: 3 };
   metrics.turnStarted(turn);
   metrics.turnEnded();
@@ -76,17 +76,25 @@ test("EngineMetrics forwards request starts, progress and finished requests to t
   metrics.connectionOpened();
   metrics.connectionClosed();
   const progressed = "progressed";
-  expect(told).toEqual([turn, "ended", progressed, progressed, summary, progressed, progressed]);
+  expect(reported).toEqual([
+    turn,
+    "ended",
+    progressed,
+    progressed,
+    summary,
+    progressed,
+    progressed,
+  ]);
 });
 
 function observed() {
   const slots = MetricSlots.allocate(PROXY_METRICS, 1);
-  const told: unknown[] = [];
+  const reported: unknown[] = [];
   const metrics = new EngineMetrics(slots.writer(0), {
-    turnStarted: (turn) => told.push(turn),
-    turnEnded: () => told.push("ended"),
-    progressed: () => told.push("progressed"),
-    accessLog: (summary) => told.push(summary),
+    turnStarted: (turn) => reported.push(turn),
+    turnEnded: () => reported.push("ended"),
+    progressed: () => reported.push("progressed"),
+    accessLog: (summary) => reported.push(summary),
   });
   /** Returns the non-zero series of a metric. */
   const counted = (name: string): unknown[] => {
@@ -94,7 +102,7 @@ function observed() {
     const series = metric?.series ?? [];
     return series.filter(({ value }) => value !== 0).map(({ labels, value }) => [labels, value]);
   };
-  return { slots, metrics, told, counted };
+  return { slots, metrics, reported, counted };
 }
 
 const UPSTREAM: Upstream = {

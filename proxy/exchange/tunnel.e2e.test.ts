@@ -47,9 +47,9 @@ test("pings are relayed, and so are close codes from either side", async () => {
   await one.proxy.idle();
   expect(one.proxy.finished[0]).toMatchObject({ status: 101, errorCode: "" });
   const two = await connected({});
-  const told = once(two.client, "close");
+  const closeEvent = once(two.client, "close");
   two.served.close(4_002);
-  expect(((await told) as [number])[0]).toBe(4_002);
+  expect(((await closeEvent) as [number])[0]).toBe(4_002);
 });
 
 test("a drain closes a WebSocket with 1001 for both the client and the machine", async () => {
@@ -57,10 +57,10 @@ test("a drain closes a WebSocket with 1001 for both the client and the machine",
   const echoed = once(client, "message");
   client.send("before");
   await echoed;
-  const told = once(client, "close");
+  const closeEvent = once(client, "close");
   const heard = once(served, "close");
   const drained = proxy.listener.drain(30_000);
-  expect(((await told) as [number])[0]).toBe(1_001);
+  expect(((await closeEvent) as [number])[0]).toBe(1_001);
   expect(((await heard) as [number])[0]).toBe(1_001);
   expect(await drained).toBe(0);
 });

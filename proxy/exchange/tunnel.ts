@@ -5,7 +5,7 @@
  * closes as if the client had left.
  *
  * ```
- * open ─► leaving (finishing a frame) ─► told (close frame sent) ─► closed or timed out
+ * open ─► leaving (finishing a frame) ─► close frame sent ─► closed or timed out
  * ```
  *
  * If both connections are sockets of the addon, a `SocketRelay` moves the bytes whenever it can, and the

@@ -34,15 +34,15 @@ test("isReachedBy detects a connection to the edge's own listener, however the a
 });
 
 test("onChange is called once when a listener is bound to an address that differs from the config", () => {
-  const told: OwnAddresses[] = [];
+  const reported: OwnAddresses[] = [];
   const config = configWith({ api: { addr: ["127.0.0.1:0", "[::1]:8081"] } });
-  const own = new OwnListeners({ config, log: null, onChange: (places) => told.push(places) });
+  const own = new OwnListeners({ config, log: null, onChange: (places) => reported.push(places) });
   own.bound({ name: "metrics", places: [{}] });
-  expect(told).toEqual([]);
+  expect(reported).toEqual([]);
   own.bound({ name: "API", places: [{ port: 5 }, {}] });
   own.bound({ name: "API", places: [{ port: 5 }, {}] });
-  const [places] = told;
-  expect(told).toHaveLength(1);
+  const [places] = reported;
+  expect(reported).toHaveLength(1);
   expect(places?.listeners.filter(({ name }) => name === "API")).toEqual([
     { name: "API", host: "127.0.0.1", port: 5 },
     { name: "API", host: "::1", port: 8081 },

@@ -3,8 +3,8 @@ import type { ReadyState } from "../../watchdog/types.ts";
 import { Readiness } from "./readiness.ts";
 
 test("a replica's isolation from its peers is reported in the readiness details but does not change readiness", () => {
-  const told: ReadyState[] = [];
-  const readiness = new Readiness((state) => told.push(state));
+  const reported: ReadyState[] = [];
+  const readiness = new Readiness((state) => reported.push(state));
   const isolated = { since: "2026-01-01T00:00:00.000Z", cause: "192.0.2.1:8787: no answer" };
   readiness.handleEvent({ kind: "isolation", state: isolated });
   readiness.ready("last known table", { table: "stale" });
@@ -12,7 +12,7 @@ test("a replica's isolation from its peers is reported in the readiness details 
   readiness.handleEvent({ kind: "storeFault", reason: null });
   readiness.handleEvent({ kind: "isolation", state: null });
   const stale = { reason: "last known table", details: { table: "stale", isolated } };
-  expect(told).toEqual([
+  expect(reported).toEqual([
     { isReady: false, reason: "starting", details: { isolated } },
     { ...stale, isReady: true },
     { ...stale, isReady: false, reason: "disk full" },
@@ -22,9 +22,9 @@ test("a replica's isolation from its peers is reported in the readiness details 
 });
 
 test("an edge withdrawn from service for stale routes is not ready but still available, and becomes ready when its replica is replaced", () => {
-  const told: unknown[] = [];
+  const reported: unknown[] = [];
   const readiness = new Readiness(({ isReady, reason }, isAvailable) => {
-    told.push({ isReady, reason, isAvailable });
+    reported.push({ isReady, reason, isAvailable });
   });
   const stale = { cause: "behind", floor: 1 } as const;
   readiness.ready("caught up");
@@ -39,7 +39,7 @@ test("an edge withdrawn from service for stale routes is not ready but still ava
   readiness.replicaChanged();
   readiness.handleEvent({ kind: "storeFault", reason: "disk full" });
   readiness.draining();
-  expect(told).toEqual([
+  expect(reported).toEqual([
     { isReady: true, reason: "caught up", isAvailable: true },
     { isReady: true, reason: "behind", isAvailable: true },
     { isReady: false, reason: "behind", isAvailable: true },

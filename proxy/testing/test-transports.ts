@@ -60,7 +60,9 @@ export async function startRoute(
       for (const edge of edges) edge.apply([settingsRow(settings, app)]);
     },
     ask: (target = "/", request = {}) =>
-      transport === "HTTP/2" ? askHttp2(stack, near, target, request) : near.ask(target, request),
+      transport === "HTTP/2"
+        ? sendOverHttp2(stack, near, target, request)
+        : near.ask(target, request),
   };
 }
 
@@ -72,7 +74,7 @@ function gatewayRows(edge: TestEdge, { node, region }: { node: string; region: s
   ].flatMap((row) => tableRowsOf(row, "syd"));
 }
 
-async function askHttp2(
+async function sendOverHttp2(
   stack: TestStack,
   edge: TestEdge,
   target: string,

@@ -10,15 +10,15 @@ test("ExpiryLog logs daily from 30 days before expiry, every six hours in the la
   for (let hour = -40 * 24; hour < 24; hour += 1) {
     log.check({ file: "a.pem", expiresAtMs: 0 }, hour * HOUR_MS);
   }
-  const told = (day: number): string[] =>
+  const reported = (day: number): string[] =>
     lines.filter(({ daysLeft }) => daysLeft === day).map(({ level, event }) => `${level} ${event}`);
-  expect(told(31)).toEqual([]);
-  for (const day of [30, 20, 8]) expect(told(day)).toEqual(["warn certificate-expires"]);
+  expect(reported(31)).toEqual([]);
+  for (const day of [30, 20, 8]) expect(reported(day)).toEqual(["warn certificate-expires"]);
   const inLastWeek = "error certificate-expires";
-  for (const day of [6, 3, 1]) expect(told(day)).toEqual(Array(4).fill(inLastWeek));
+  for (const day of [6, 3, 1]) expect(reported(day)).toEqual(Array(4).fill(inLastWeek));
   const expired = "error certificate-expired";
-  expect(told(0)).toEqual([...Array<string>(23).fill(inLastWeek), expired]);
-  expect(told(-1)).toEqual(Array(23).fill(expired));
+  expect(reported(0)).toEqual([...Array<string>(23).fill(inLastWeek), expired]);
+  expect(reported(-1)).toEqual(Array(23).fill(expired));
 });
 
 test("after reset(), ExpiryLog logs the renewed certificate's expiry immediately", () => {

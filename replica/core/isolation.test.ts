@@ -8,8 +8,8 @@ const REFUSED = "refused by the peer: unknown authority";
 test("isolation is reported when no bootstrap peer responds within the limit, then at growing intervals", () => {
   const { isolation, run } = createIsolation();
   run({ kind: "unreached", address: SEED, reason: REFUSED }, 100);
-  const told = secondsReported(isolation, 700_000);
-  expect(told).toEqual([60, 600]);
+  const reported = secondsReported(isolation, 700_000);
+  expect(reported).toEqual([60, 600]);
   expect(isolation.view).toEqual({
     sinceMs: 0,
     cause: `${SEED}: ${REFUSED}; ${OTHER}: no answer; seed.internal: ENOTFOUND`,
@@ -79,12 +79,12 @@ function createIsolation() {
  * Ticks every second until `untilMs`, and returns the duration in seconds of each isolation report.
  */
 function secondsReported(isolation: Isolation, untilMs: number): number[] {
-  const told: number[] = [];
+  const reported: number[] = [];
   for (let nowMs = 1_000; nowMs <= untilMs; nowMs += 1_000) {
     isolation.handle({ kind: "tick" }, nowMs);
     for (const output of isolation.drain()) {
-      if (output.kind === "isolated") told.push(output.forMs / 1_000);
+      if (output.kind === "isolated") reported.push(output.forMs / 1_000);
     }
   }
-  return told;
+  return reported;
 }

@@ -20,13 +20,13 @@ test("namesakeOf returns only a live member at a different address", () => {
 
 test("a node name conflict is reported when another host overwrites this host's row in nodes again, then at growing intervals", () => {
   const conflict = new NameConflict();
-  const told: number[] = [];
+  const reported: number[] = [];
   for (let minute = 0; minute <= 120; minute += 1) {
     const event = conflict.observe(OTHER, minute * MINUTE_MS);
-    if (event) told.push(minute);
+    if (event) reported.push(minute);
     if (event) expect(event).toEqual({ kind: "conflict", other: OTHER });
   }
-  expect(told).toEqual([1, 11, 111]);
+  expect(reported).toEqual([1, 11, 111]);
   expect(conflict.other).toEqual(OTHER);
 });
 

@@ -217,9 +217,9 @@ test("local changes above the write rate limit are delayed, and flushed when the
   core.handle({ kind: "leave" }, 41);
   core.handle({ kind: "tick" }, 60);
   const sent = core.drain().flatMap((each) => (each.kind === "sendFrames" ? each.frames : []));
-  const told = sent.map((frame) => decodeUniPayload(frame)).filter(({ ok }) => ok);
+  const payloads = sent.map((frame) => decodeUniPayload(frame)).filter(({ ok }) => ok);
   // Expect the newest version, and one Empty changeset for the 999 that it superseded.
-  expect(told).toHaveLength(2);
+  expect(payloads).toHaveLength(2);
   expect(core.brakes.rows).toBe(0);
 });
 

@@ -179,8 +179,8 @@ function describe(answer: readonly Changeset[]): string[] {
   const changes = answer.flatMap((changeset) =>
     changeset.kind === "full" ? changeset.changes : [],
   );
-  const told = changes.filter(({ cid, cl }) => cid !== "-1" || cl % 2 === 0);
-  return told.map(({ cid, val, colVersion, cl, seq }) => {
+  const listed = changes.filter(({ cid, cl }) => cid !== "-1" || cl % 2 === 0);
+  return listed.map(({ cid, val, colVersion, cl, seq }) => {
     return `${seq} ${cid}=${String(val)} ${colVersion}/${cl}`;
   });
 }

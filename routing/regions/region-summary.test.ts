@@ -16,12 +16,12 @@ import {
 
 test("the edge with the lowest hash among those that are up in both the regional and the global cluster publishes the region's summary", () => {
   const edges = [edgeOf("b"), edgeOf("c"), edgeOf("a", { isCurrent: false })];
-  const told = ["b", "c"].map((node) => {
+  const reported = ["b", "c"].map((node) => {
     const { summary } = new Region({ node, edges, apps: ["shop"] });
     summary.tick(0);
     return [node, summary.next().length];
   });
-  expect(told).toEqual([
+  expect(reported).toEqual([
     ["b", 1],
     ["c", 0],
   ]);
@@ -167,15 +167,15 @@ test("an app that loses and regains its machines between two writes is not publi
 test("changes in app capacity are published at most every 5 s, and only if the value differs", () => {
   const region = new Region({ apps: ["shop", "blog"] });
   const { summary } = region;
-  const told: [atMs: number, output: unknown][] = [];
+  const reported: [atMs: number, output: unknown][] = [];
   for (let atMs = 0; atMs <= 20_000; atMs += 1_000) {
     if (atMs === 6_000) region.full = ["shop", "unknown"];
     if (atMs === 11_000) region.full = ["blog"];
     if (atMs === 12_000) region.full = ["shop"];
     summary.tick(atMs);
-    for (const output of summary.next()) told.push([atMs, output]);
+    for (const output of summary.next()) reported.push([atMs, output]);
   }
-  expect(told).toEqual([
+  expect(reported).toEqual([
     [0, { kind: "all", apps: ["shop", "blog"], names: [] }],
     [10_000, { kind: "room", apps: ["shop"], room: ROOM.full }],
   ]);
@@ -364,13 +364,13 @@ class Region implements SummarisedTable {
 
   /** Advances the clock and returns everything that was published in that time. */
   watch(forMs: number): readonly SummaryOutput[] {
-    const told = [...this.summary.next()];
+    const reported = [...this.summary.next()];
     for (const endMs = this.#nowMs + forMs; this.#nowMs < endMs;) {
       this.#nowMs += 1_000;
       this.summary.tick(this.#nowMs);
-      told.push(...this.summary.next());
+      reported.push(...this.summary.next());
     }
-    return told;
+    return reported;
   }
 }
 

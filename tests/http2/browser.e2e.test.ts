@@ -40,7 +40,7 @@ ${Array.from({ length: IMAGES }, (_, at) => `<img src="/image/${at}">`).join("")
 addEventListener("load", () => {
   const protocols = (type) => performance.getEntriesByType(type).map((one) => one.nextHopProtocol);
   const shown = [...document.images].filter((one) => one.naturalWidth === 8).length;
-  const told = { page: protocols("navigation")[0], images: protocols("resource"), shown };
-  document.body.textContent = JSON.stringify(told);
+  const reported = { page: protocols("navigation")[0], images: protocols("resource"), shown };
+  document.body.textContent = JSON.stringify(reported);
 });
 </script>`;

@@ -115,8 +115,8 @@ test("undici runs 100 concurrent streams on one connection", async () => {
 test("curl runs 100 concurrent streams on one connection", needs("curl"), async () => {
   const url = `https://127.0.0.1:${edge.tlsPort}/held?[1-${STREAMS}]`;
   const flags = ["-sSZ", "--parallel-max", String(STREAMS), "--http2", "--cacert", edge.caFile];
-  const told = "%{http_version} %{http_code} %{num_connects}\\n";
-  const text = await outputOf(["curl", ...flags, "-o", "/dev/null", "-w", told, url]);
+  const writeOut = "%{http_version} %{http_code} %{num_connects}\\n";
+  const text = await outputOf(["curl", ...flags, "-o", "/dev/null", "-w", writeOut, url]);
   const lines = text.toString().trim().split("\n").sort();
   expect(lines).toEqual([...Array<string>(STREAMS - 1).fill("2 200 0"), "2 200 1"]);
 });

@@ -21,16 +21,19 @@ test.each([
     [begin(), { kind: "loaded" }, { kind: "handedOver" }],
     [{ kind: "tellEdge", command: "resume" }],
   ],
-] as const)("the old process keeps serving if the new one exits while %s", (step, way, told) => {
-  const world = new World();
-  world.run(...way);
-  const failure = { step, cause: "exited", code: 4, signal: null };
-  expect(world.run({ kind: "candidateExited", code: 4, signal: null })).toEqual([
-    ...told,
-    { kind: "rolledBack", failure },
-  ]);
-  expect(world.upgrade.deadlineMs()).toBe(Infinity);
-});
+] as const)(
+  "the old process keeps serving if the new one exits while %s",
+  (step, way, expected) => {
+    const world = new World();
+    world.run(...way);
+    const failure = { step, cause: "exited", code: 4, signal: null };
+    expect(world.run({ kind: "candidateExited", code: 4, signal: null })).toEqual([
+      ...expected,
+      { kind: "rolledBack", failure },
+    ]);
+    expect(world.upgrade.deadlineMs()).toBe(Infinity);
+  },
+);
 
 test.each([
   ["starting", [begin()]],

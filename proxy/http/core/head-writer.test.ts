@@ -127,11 +127,11 @@ describe("writeRequestHead", () => {
   );
 
   test("forwards the client headers from another region's edge unchanged", () => {
-    const told =
+    const forwardedLines =
       "X-Forwarded-For: 9.9.9.9\r\nX-Forwarded-Proto: https\r\nForwarded: for=9.9.9.9\r\n";
     const peer = { isTrusted: true, isEdge: true, writesForwarded: true };
-    expect(request(`GET / HTTP/1.1\r\nHost: a\r\n${told}\r\n`, peer)).toBe(
-      `GET / HTTP/1.1\r\nHost: a\r\n${told}${END}`,
+    expect(request(`GET / HTTP/1.1\r\nHost: a\r\n${forwardedLines}\r\n`, peer)).toBe(
+      `GET / HTTP/1.1\r\nHost: a\r\n${forwardedLines}${END}`,
     );
   });
 

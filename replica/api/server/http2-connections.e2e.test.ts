@@ -162,9 +162,9 @@ test("close sends GOAWAY, finishes requests in progress and closes all connectio
   const silent = await connected(api.port);
   const asked = api.call({ path: "/v1/apps" });
   await until(() => api.server.stats.requests === 2);
-  const told = once(api.http2.session, "goaway");
+  const goAway = once(api.http2.session, "goaway");
   const closed = api.server.close();
-  expect((await told)[0]).toBe(constants.NGHTTP2_NO_ERROR);
+  expect((await goAway)[0]).toBe(constants.NGHTTP2_NO_ERROR);
   if (!idle.session.closed) await once(idle.session, "close");
   gate.resolve();
   expect((await asked).status).toBe(200);

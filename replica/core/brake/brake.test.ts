@@ -298,7 +298,7 @@ test("property: the versions that the rate limiter releases produce the same row
       brake.flush();
       const released = brake.drain();
       expect(rowsOf(fullsIn(released))).toEqual(rowsOf(all));
-      const told = released.flatMap((each) =>
+      const reported = released.flatMap((each) =>
         each.kind === "version"
           ? [each.changesets[0]!.version]
           : Array.from(
@@ -306,7 +306,7 @@ test("property: the versions that the rate limiter releases produce the same row
               (_, at) => each.versions.start + at,
             ),
       );
-      expect(told.sort((one, other) => one - other)).toEqual(all.map(({ version }) => version));
+      expect(reported.sort((one, other) => one - other)).toEqual(all.map(({ version }) => version));
     }),
     { numRuns: 300 },
   );

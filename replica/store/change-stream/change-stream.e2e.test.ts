@@ -64,14 +64,14 @@ test("a commit watcher is notified of one commit, and of no more until it clears
     wake();
   });
   const next = (): Promise<void> => new Promise((resolve) => (wake = resolve));
-  let told = next();
+  let notification = next();
   for (const id of ["a", "b", "c"]) write(store, `INSERT INTO k VALUES ('${id}')`);
-  await told;
+  await notification;
   const seen = store.ledger.lastLocal;
   Atomics.store(isNotified, 0, 0);
-  told = next();
+  notification = next();
   for (const id of ["d", "e"]) write(store, `INSERT INTO k VALUES ('${id}')`);
-  await told;
+  await notification;
   expect(received).toEqual([seen - 2, seen + 1]);
   port2.close();
 });

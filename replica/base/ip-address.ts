@@ -49,8 +49,8 @@ export function ipv6Bytes(text: string): Uint8Array | null {
   for (let at = gapAt === 0 ? 2 : 0; at < end;) {
     const start = at;
     let value = 0;
-    for (; at - start < 4 && digitAt(text, at) >= 0; at += 1)
-      value = value * 16 + digitAt(text, at);
+    for (let digit; at - start < 4 && (digit = digitAt(text, at)) >= 0; at += 1)
+      value = value * 16 + digit;
     if (at === start || filled === 16) return null;
     if (text[at] === ".") {
       const ipv4 = filled > 12 ? null : ipv4Bytes(text.slice(start, end));

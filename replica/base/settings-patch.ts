@@ -36,14 +36,15 @@ export function patchSettingsColumn(
   { set, unset }: SettingsPatch,
 ): Result<string | null, string> {
   const { stored, rules } = schema.decodeColumn(column ?? "");
-  const known: Record<string, unknown> = { ...schema.read(stored).settings };
+  const valid = schema.read(stored).settings;
+  const known: Record<string, unknown> = { ...valid };
   for (const { name, key } of unset) {
     const others =
       key === null ? [] : Object.entries(known[name] ?? {}).filter(([other]) => other !== key);
     if (others.length === 0) delete known[name];
     else known[name] = Object.fromEntries(others);
   }
-  const { settings, problems } = schema.read(schema.withDefaults(set, known));
+  const { settings, problems } = schema.read(schema.withDefaults(set, known), valid);
   const [problem] = problems;
   if (problem !== undefined)
     return failure(`${problem.name || "settings"}: allowed: ${problem.allowed}`);

@@ -69,8 +69,11 @@ export class SettingsSchema<Readers extends SettingReaders = SettingReaders> {
     return this.#readers[name] as ValueReader<unknown>;
   }
 
-  /** Validates settings as a user wrote them. A value of null means that the setting is not set. */
-  read(written: unknown): ParsedSettings<SettingsOf<Readers>> {
+  /**
+   * Validates settings as a user wrote them. A value of null means that the setting is not set. Values
+   * that come from `valid`, an earlier result of this method, are not parsed again.
+   */
+  read(written: unknown, valid: AppSettings = {}): ParsedSettings<SettingsOf<Readers>> {
     if (!isObject(written)) return UNUSABLE;
     const values = new Map<string, unknown>();
     const problems: SettingProblem[] = [];
@@ -80,7 +83,7 @@ export class SettingsSchema<Readers extends SettingReaders = SettingReaders> {
         problems.push({ name: typed, allowed: `a setting's name: ${this.names.join(", ")}` });
       } else if (raw !== null) {
         const { read, allowed, locate } = this.readerOf(name);
-        const value = read(raw);
+        const value = raw === valid[name] ? raw : read(raw);
         if (value === undefined) problems.push({ name: typed, allowed, ...locate?.(raw) });
         else values.set(name, value);
       }

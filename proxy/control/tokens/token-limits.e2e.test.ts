@@ -148,6 +148,14 @@ test("a change of large settings uses up the write quota, and publishing them un
   ]).toEqual([200, 200, "TOKEN_RATE"]);
 });
 
+test("a patch of large settings uses up the write quota even if it changes nothing", async () => {
+  const settings = { via: true, error_pages: { default: "x".repeat(60_000) } };
+  await call(ROOT, "PUT /v1/apps/patched", { settings });
+  const token = await create("patched --app patched --writes-per-minute 10");
+  const patch = () => call(token, "PATCH /v1/apps/patched", { set: { via: true } });
+  expect([await patch(), await patch()]).toEqual([200, "TOKEN_RATE"]);
+});
+
 test("an app over the quota of services can be published again and shrink, but cannot grow", async () => {
   const machine = (count: number) => ({
     app: "wide",

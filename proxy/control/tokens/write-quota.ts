@@ -21,16 +21,21 @@ export function countWrite(grant: AppGrant, nowMs: number): void {
 /**
  * Returns a backend that charges a change of the app's settings by their size, because every data-plane
  * thread compiles them again. The charge follows the write, so settings of any size can be written once.
+ * A patch is charged even if it changes nothing, because the replica's thread parses the stored settings.
  */
 export function chargeForSettings(backend: ObjectBackend, grant: AppGrant): ObjectBackend {
   if (grant.writes_per_minute === undefined) return backend;
   const column = async (): Promise<string> =>
     (await backend.get("apps", grant.app))?.settings ?? "";
-  const charged = async <Result>(write: () => Promise<Result>): Promise<Result> => {
+  const charged = async <Result>(
+    write: () => Promise<Result>,
+    isPatch = false,
+  ): Promise<Result> => {
     const before = await column();
     const result = await write();
     const [after, budget] = [await column(), BUDGETS.get(grant)];
-    const extra = after === before ? 0 : Math.floor(after.length / CHARACTERS_PER_WRITE);
+    const extra =
+      after === before && !isPatch ? 0 : Math.floor(after.length / CHARACTERS_PER_WRITE);
     if (budget !== undefined) BUDGETS.set(grant, { ...budget, left: budget.left - extra });
     return result;
   };
@@ -40,7 +45,7 @@ export function chargeForSettings(backend: ObjectBackend, grant: AppGrant): Obje
       const write = () => backend.put(kind, document, conditions);
       return kind === "apps" ? charged(write) : write();
     },
-    patchApp: (...patch) => charged(() => backend.patchApp(...patch)),
+    patchApp: (...patch) => charged(() => backend.patchApp(...patch), true),
   };
 }
 

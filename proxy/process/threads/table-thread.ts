@@ -40,6 +40,7 @@ const next = data.isNext ? new NextTable(data.table) : null;
 while (next?.clear() === false) await sleep(1);
 /** Null until the `begin` call arrives. */
 let begun: TableWorker | null = null;
+let isStopping = false;
 const early: TableUpdate[] = [];
 /** The store connection of each replica (regional or global). */
 const connecting = new Map<SourceName, Promise<StoreClient>>();
@@ -91,7 +92,10 @@ function begin({ quarantine, ...beginning }: Extract<TableCall, { name: "begin" 
 async function follow(connection: Promise<StoreClient>, source: SourceName): Promise<void> {
   connecting.set(source, connection);
   try {
-    await workerOf().builder.follow(await connection, { source });
+    const store = await connection;
+    // A change stream that began after `stop` would keep this thread, and so the process, alive.
+    if (isStopping) return store.close();
+    await workerOf().builder.follow(store, { source });
   } catch (error) {
     if (isStoreClosed(error)) return;
     // An unexpected error crashes this thread, and the crash report identifies the current row.
@@ -151,6 +155,7 @@ async function answer(
 
 /** May be called before `begin`: a process can be stopped at any point of its startup. */
 async function stop(): Promise<void> {
+  isStopping = true;
   await begun?.stop();
   for (const connection of connecting.values()) (await connection).close();
   loop.leave();

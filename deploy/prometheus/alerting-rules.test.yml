@@ -238,8 +238,7 @@ tests:
       - alertname: PatinaStoredCertificatesExpiring
         eval_time: 20m
         exp_alerts:
-          - exp_labels:
-              { severity: warning, job: "patina", validity: "expiring" }
+          - exp_labels: { severity: warning, job: "patina", validity: "expiring" }
             exp_annotations:
               summary: "The stored certificates of 2 hostnames are expiring."
               runbook_url: docs/operations/runbook.md#patinastoredcertificatesexpiring
@@ -264,8 +263,7 @@ tests:
       - alertname: PatinaAcmeOrdersFailing
         eval_time: 65m
         exp_alerts:
-          - exp_labels:
-              { severity: warning, job: "patina" }
+          - exp_labels: { severity: warning, job: "patina" }
             exp_annotations:
               summary: "Certificate orders keep failing because of the CA, the account or the platform."
               runbook_url: docs/operations/runbook.md#patinaacmeordersfailing
@@ -290,8 +288,7 @@ tests:
       - alertname: PatinaAcmeHostnamesFailing
         eval_time: 365m
         exp_alerts:
-          - exp_labels:
-              { severity: info, job: "patina", cause: "hostname" }
+          - exp_labels: { severity: info, job: "patina", cause: "hostname" }
             exp_annotations:
               summary: "Some customers' hostnames get no certificate, with the cause hostname."
               runbook_url: docs/operations/runbook.md#patinaacmehostnamesfailing

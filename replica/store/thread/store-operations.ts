@@ -90,9 +90,8 @@ export const STORE_OPERATIONS = {
   watchTable: operation("immediate", ({ store, schedule }, start: FeedStart) =>
     store.publisher.updates.add(start, schedule),
   ),
-  watchCommits: operation(
-    "immediate",
-    ({ store }, watch: CommitWatch) => store.publisher.watchers.add(watch),
+  watchCommits: operation("immediate", ({ store }, watch: CommitWatch) =>
+    store.publisher.watchers.add(watch),
   ),
 };
 

@@ -1,0 +1,76 @@
+/**
+ * Carries purges from the replica's thread to the cache of every data-plane thread.
+ *
+ * It uses `BroadcastChannel`, so a replaced thread needs no new port. A thread that has no cache yet
+ * receives nothing, which is correct because it has nothing to purge.
+ */
+import { BroadcastChannel, receiveMessageOnPort, type MessagePort } from "node:worker_threads";
+import type { Purge } from "./purges.ts";
+
+export type PurgeMessage =
+  | { readonly kind: "purges"; readonly purges: readonly Purge[] }
+  /** Purges may have been missed, so every entry must be removed. Ends a suspension. */
+  | { readonly kind: "reset" }
+  /** The process no longer receives purges, as during an upgrade, so it must not use its cache. */
+  | { readonly kind: "suspend" };
+
+export interface PurgeableStore {
+  purge(purge: Purge): void;
+  purgeEverything(): void;
+}
+
+export class PurgeOutbox {
+  readonly #channel = new BroadcastChannel(CHANNEL_NAME).unref();
+
+  /** Queues a message for every inbox. Each applies it before its next lookup. */
+  send(message: PurgeMessage): void {
+    // oxlint-disable-next-line unicorn/require-post-message-target-origin -- This is not a window.
+    this.#channel.postMessage(message);
+  }
+
+  close(): void {
+    this.#channel.close();
+  }
+}
+
+export class PurgeInbox {
+  isSuspended = false;
+  readonly #store: PurgeableStore;
+  readonly #channel = new BroadcastChannel(CHANNEL_NAME);
+
+  constructor(store: PurgeableStore) {
+    this.#store = store;
+    this.#channel.addEventListener("message", (event) => {
+      this.#apply((event as MessageEvent).data as PurgeMessage);
+    });
+    this.#channel.unref();
+  }
+
+  /**
+   * Applies the queued messages. Call it before each lookup, because the event loop may deliver a
+   * request ahead of a purge that the edge has already confirmed.
+   */
+  poll(): void {
+    for (;;) {
+      // Node accepts a `BroadcastChannel` here, but its type declarations do not.
+      const received = receiveMessageOnPort(this.#channel as unknown as MessagePort);
+      if (received === undefined) return;
+      this.#apply(received.message as PurgeMessage);
+    }
+  }
+
+  close(): void {
+    this.#channel.close();
+  }
+
+  #apply(message: PurgeMessage): void {
+    if (message.kind === "purges") {
+      for (const purge of message.purges) this.#store.purge(purge);
+      return;
+    }
+    this.isSuspended = message.kind === "suspend";
+    this.#store.purgeEverything();
+  }
+}
+
+const CHANNEL_NAME = "patina-cache-purges";

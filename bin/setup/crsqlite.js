@@ -66,7 +66,7 @@ export async function ensureBuilt(library, build) {
   await withLock(`${library}.lock`, printWaiting, async () => {
     if (isIntact(library)) return;
     if (existsSync(library)) printNote(`${library} does not match its checksum; building it again`);
-    const work = makeWorkFolder(dirname(library));
+    const work = makeWorkFolder(library);
     try {
       const aside = join(work, basename(library));
       await build(aside);
@@ -177,14 +177,16 @@ function isIntact(library) {
 
 /**
  * Creates a build directory on the same file system as the library. The caller holds the lock, so
- * any existing build directory was left by a killed process and is removed.
- * @param {string} folder
+ * any existing build directory of this library was left by a killed process and is removed.
+ * @param {string} library
  */
-function makeWorkFolder(folder) {
+function makeWorkFolder(library) {
+  const folder = dirname(library);
+  const prefix = `build-${basename(library)}-`;
   for (const name of readdirSync(folder)) {
-    if (name.startsWith(WORK)) rmSync(join(folder, name), { recursive: true, force: true });
+    if (name.startsWith(prefix)) rmSync(join(folder, name), { recursive: true, force: true });
   }
-  return mkdtempSync(join(folder, WORK));
+  return mkdtempSync(join(folder, prefix));
 }
 
 /** @type {import("./tools.js").Work<"cargo" | "cc">} */
@@ -193,8 +195,6 @@ export const CRSQLITE_BUILD = {
   tools: ["cargo", "cc"],
   wayOut: "set PATINA_CRSQLITE to a crsqlite library built elsewhere",
 };
-
-const WORK = "build-";
 
 /** Timeout for the smoke test, which normally takes a second, in case the library hangs. */
 const TEST_TIMEOUT_MS = 30_000;

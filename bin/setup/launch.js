@@ -18,13 +18,16 @@ export async function launch(args) {
     return;
   }
   try {
-    const { nodePath, crsqlite, sqlDeadline, socketsAddon } = await ensureSetup({ isDev });
+    const { nodePath, crsqlite, sqlDeadline, socketsAddon, http3Addon } = await ensureSetup({
+      isDev,
+    });
     const entry = isDev ? join(rootFolder, "bin", "dev", "dev.js") : join(rootFolder, "bin/cli.ts");
     const env = {
       ...process.env,
       PATINA_CRSQLITE: crsqlite,
       PATINA_SQL_DEADLINE: sqlDeadline,
       PATINA_SOCKETS_ADDON: socketsAddon,
+      PATINA_HTTP3_ADDON: http3Addon,
       NODE_COMPILE_CACHE: compileCacheFolder(),
     };
     exitAs(await startEntry(nodePath, [entry, ...args.slice(isDev ? 1 : 0)], env));

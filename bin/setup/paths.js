@@ -5,7 +5,7 @@
  * test's global setup.
  */
 import { createHash } from "node:crypto";
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync, readFileSync, readdirSync } from "node:fs";
 import { homedir } from "node:os";
 import { dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -25,7 +25,7 @@ export const bundledFolder = join(rootFolder, "carried");
  */
 export const isPacked = existsSync(bundledFolder);
 
-/** @typedef {"crsqlite" | "sql-deadline" | "sockets-addon"} ExtensionName */
+/** @typedef {"crsqlite" | "sql-deadline" | "sockets-addon" | "http3-addon"} ExtensionName */
 
 /** Returns the path of a bundled library for this platform. @param {ExtensionName} name */
 export function bundledPath(name) {
@@ -112,7 +112,7 @@ export function sqlDeadlinePath(env = process.env) {
   return given ? resolve(given) : builtOrBundled(builtSqlDeadlinePath(env), "sql-deadline");
 }
 
-/** The value of PATINA_SOCKETS_ADDON that disables the addon. */
+/** The value of PATINA_SOCKETS_ADDON or PATINA_HTTP3_ADDON that disables the addon. */
 export const ADDON_OFF = "off";
 
 /** Source files of the sockets addon, relative to the project root. */
@@ -142,6 +142,30 @@ export function socketsAddonPath(env = process.env) {
   if (given) return given.toLowerCase() === ADDON_OFF ? undefined : resolve(given);
   const path = builtOrBundled(builtSocketsAddonPath(env), "sockets-addon");
   return existsSync(path) ? path : undefined;
+}
+
+/**
+ * Returns the path of the HTTP/3 addon: PATINA_HTTP3_ADDON, the cached build or the bundled library.
+ * Returns undefined if the addon is disabled or unavailable.
+ * @param {NodeJS.ProcessEnv} [env]
+ */
+export function http3AddonPath(env = process.env) {
+  const given = env["PATINA_HTTP3_ADDON"];
+  if (given) return given.toLowerCase() === ADDON_OFF ? undefined : resolve(given);
+  const path = builtOrBundled(builtHttp3AddonPath(env), "http3-addon");
+  return existsSync(path) ? path : undefined;
+}
+
+/**
+ * Lists the source files of the HTTP/3 addon, relative to the project root. The list includes the
+ * sockets addon's headers, which the two addons share.
+ */
+export function http3AddonSources() {
+  const folder = "proxy/http3/native";
+  if (!existsSync(join(rootFolder, folder))) return [];
+  const names = readdirSync(join(rootFolder, folder)).filter((name) => /\.[ch]$/.test(name));
+  const sharedHeaders = ADDON_SOURCES.filter((path) => path.endsWith(".h"));
+  return [...names.sort().map((name) => `${folder}/${name}`), ...sharedHeaders];
 }
 
 /** @param {string} built @param {ExtensionName} name */
@@ -185,13 +209,35 @@ export function builtSocketsAddonPath(env = process.env) {
   return libraryPath({ name: `sockets-addon-${PINNED_NODE}`, recipe, env });
 }
 
-/** @param {{ name: string, recipe: readonly string[], env: NodeJS.ProcessEnv }} options */
-function libraryPath({ name, recipe, env }) {
+/**
+ * Returns the path of the cached build of the HTTP/3 addon, which is specific to one Node version.
+ * @param {NodeJS.ProcessEnv} [env]
+ */
+export function builtHttp3AddonPath(env = process.env) {
+  const sources = http3AddonSources().map((path) => join("..", "..", path));
+  const recipe = ["http3-addon.js", ...HTTP3_LIBRARIES_RECIPE, ...sources];
+  return libraryPath({ name: `http3/addon-${PINNED_NODE}`, recipe, env });
+}
+
+/** Returns the directory of the cached build of ngtcp2 and nghttp3, which may not exist. */
+export function http3LibrariesFolder() {
+  const name = `libraries-${platformName()}-${hashRecipe(HTTP3_LIBRARIES_RECIPE)}`;
+  return join(cacheFolder(), "http3", name);
+}
+
+const HTTP3_LIBRARIES_RECIPE = ["http3-sources.js", "http3-libraries.js"];
+
+/** @param {readonly string[]} recipe File names, relative to bin/setup/. */
+function hashRecipe(recipe) {
   const hash = createHash("sha256");
   for (const file of recipe) hash.update(readFileSync(join(rootFolder, "bin", "setup", file)));
-  const recipeHash = hash.digest("hex").slice(0, 12);
+  return hash.digest("hex").slice(0, 12);
+}
+
+/** @param {{ name: string, recipe: readonly string[], env: NodeJS.ProcessEnv }} options */
+function libraryPath({ name, recipe, env }) {
   const suffix = process.platform === "darwin" ? "dylib" : "so";
-  const file = `${name}-${platformName()}-${recipeHash}.${suffix}`;
+  const file = `${name}-${platformName()}-${hashRecipe(recipe)}.${suffix}`;
   return join(cacheFolder(env), file);
 }
 

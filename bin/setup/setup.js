@@ -1,12 +1,13 @@
 // @ts-check
 /**
  * Prepares everything Patina needs to run: the npm packages, the pinned Node, SQLite's extensions
- * and the sockets addon. It runs at every startup and does only the work that is missing.
+ * and the native addons. It runs at every startup and does only the work that is missing.
  */
 import { existsSync } from "node:fs";
 import { killCommands } from "./command.js";
 import { fillCompileCache } from "./compile-cache.js";
 import { CRSQLITE_BUILD, ensureCrsqlite } from "./crsqlite.js";
+import { ensureHttp3Addon } from "./http3-addon.js";
 import { releaseAll } from "./lock.js";
 import { PACKAGES_WORK, ensurePackages, isUpToDate } from "./packages.js";
 import {
@@ -27,8 +28,8 @@ import { requireTools } from "./tools.js";
  * Runs any missing setup steps and returns the paths of Node and the native libraries. Throws
  * SetupError.
  * @param {{ root?: string, isDev?: boolean }} [options]
- * @returns {Promise<{ nodePath: string, crsqlite: string, sqlDeadline: string, socketsAddon: string
- * }>}
+ * @returns {Promise<{ nodePath: string, crsqlite: string, sqlDeadline: string, socketsAddon: string,
+ * http3Addon: string }>}
  */
 export async function ensureSetup({ root = rootFolder, isDev = false } = {}) {
   const stopListening = endCleanlyOnSignal();
@@ -47,8 +48,9 @@ export async function ensureSetup({ root = rootFolder, isDev = false } = {}) {
     const crsqlite = await ensureCrsqlite({ root, nodePath });
     const sqlDeadline = await ensureSqlDeadline({ root, nodePath });
     const socketsAddon = await ensureSocketsAddon({ nodePath });
+    const http3Addon = await ensureHttp3Addon({ nodePath });
     await fillCompileCache({ nodePath, isDev });
-    return { nodePath, crsqlite, sqlDeadline, socketsAddon };
+    return { nodePath, crsqlite, sqlDeadline, socketsAddon, http3Addon };
   } finally {
     stopListening();
   }

@@ -1,0 +1,145 @@
+// @ts-check
+/**
+ * Compiles ngtcp2 and nghttp3 into a static archive in the cache. This takes about 15 seconds and
+ * happens once, so that rebuilding the HTTP/3 addon only compiles Patina's own files.
+ *
+ * The C files are compiled directly, because upstream's builds need CMake or autotools. The archive
+ * includes ngtcp2's `crypto/shared.c`, whose TLS backend is in `proxy/http3/native/`.
+ */
+import {
+  existsSync,
+  mkdirSync,
+  readFileSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { join } from "node:path";
+import { runCommand } from "./command.js";
+import { HTTP3_SOURCES, ensureArchive } from "./http3-sources.js";
+import { withLock } from "./lock.js";
+import { printWaiting } from "./packages.js";
+import { http3LibrariesFolder } from "./paths.js";
+import { SetupError, runStep } from "./report.js";
+
+/**
+ * Builds the libraries if necessary, and returns what a program needs to use them: the compiler
+ * flags, including the header directories, and the archive. Throws SetupError.
+ * @param {{ cc: string, isSanitized?: boolean }} options `isSanitized` enables AddressSanitizer and
+ * UndefinedBehaviorSanitizer.
+ * @returns {Promise<{ flags: string[], archive: string }>}
+ */
+export async function ensureHttp3Libraries({ cc, isSanitized = false }) {
+  const folder = http3LibrariesFolder() + (isSanitized ? "-sanitized" : "");
+  const flags = [...FLAGS, ...(isSanitized ? SANITIZER_FLAGS : RELEASE_FLAGS)];
+  if (!existsSync(folder)) {
+    await withLock(`${folder}.lock`, printWaiting, async () => {
+      if (existsSync(folder)) return;
+      const work = `${folder}.partial`;
+      rmSync(work, { recursive: true, force: true });
+      try {
+        for (const source of HTTP3_SOURCES) await unpack(source, join(work, source.name));
+        await runStep("building ngtcp2 and nghttp3", () => compile({ cc, flags, work }));
+        renameSync(work, folder);
+      } finally {
+        rmSync(work, { recursive: true, force: true });
+      }
+    });
+  }
+  return { flags: [...flags, ...includeFlags(folder)], archive: join(folder, ARCHIVE) };
+}
+
+/**
+ * Extracts a library's upstream files to `target` and generates its `version.h`.
+ * @param {import("./http3-sources.js").Source} source
+ * @param {string} target
+ */
+async function unpack(source, target) {
+  const { name, version, crateVersion } = source;
+  const archive = await ensureArchive(source);
+  mkdirSync(target, { recursive: true });
+  const member = `${name}-sys-${crateVersion}/deps/${name}`;
+  await run("tar", ["-xzf", archive, "--no-same-owner", "--strip-components=3", member], target);
+  const header = join(target, "lib", "includes", name, "version.h");
+  const digits = version.split(".").map((part) => Number(part).toString(16).padStart(2, "0"));
+  const text = readFileSync(`${header}.in`, "utf8")
+    .replace("@PACKAGE_VERSION@", version)
+    .replace("@PACKAGE_VERSION_NUM@", `0x${digits.join("")}`);
+  writeFileSync(header, text);
+}
+
+/** @param {{ cc: string, flags: readonly string[], work: string }} options */
+async function compile({ cc, flags, work }) {
+  const objects = join(work, "objects");
+  mkdirSync(objects);
+  const files = SOURCE_FOLDERS.flatMap((folder) =>
+    readdirSync(join(work, folder))
+      .filter((name) => name.endsWith(".c"))
+      .map((name) => join("..", folder, name)),
+  );
+  await run(cc, [...flags, ...FEATURE_FLAGS, ...includeFlags(".."), "-c", ...files], objects);
+  await run("ar", ["rcs", join(work, ARCHIVE), ...readdirSync(objects).sort()], objects);
+  rmSync(objects, { recursive: true });
+}
+
+/** @param {string} folder */
+function includeFlags(folder) {
+  return HEADER_FOLDERS.map((path) => `-I${join(folder, path)}`);
+}
+
+/** @param {string} tool @param {readonly string[]} args @param {string} cwd */
+async function run(tool, args, cwd) {
+  const { isOk, output } = await runCommand(tool, args, { cwd });
+  if (!isOk) throw new SetupError(`${tool} failed to build ngtcp2 and nghttp3.`, { output });
+}
+
+const ARCHIVE = "libraries.a";
+
+const SOURCE_FOLDERS = ["ngtcp2/lib", "ngtcp2/crypto", "nghttp3/lib", "nghttp3/lib/sfparse"];
+
+/** The last two are for `shared.h`, which declares what a TLS backend must implement. */
+const HEADER_FOLDERS = [
+  "ngtcp2/lib/includes",
+  "ngtcp2/crypto/includes",
+  "nghttp3/lib/includes",
+  "ngtcp2/crypto",
+  "ngtcp2/lib",
+];
+
+/**
+ * Flags for the libraries and their users. The symbols are hidden, so that they cannot be confused
+ * with the copy of ngtcp2 in some builds of Node. Assertions stay enabled, as in upstream's builds.
+ */
+const FLAGS = [
+  "-std=gnu11",
+  "-fPIC",
+  "-fvisibility=hidden",
+  "-fstack-protector-strong",
+  "-ffunction-sections",
+  "-D_GNU_SOURCE=",
+  "-DNGTCP2_STATICLIB",
+  "-DNGHTTP3_STATICLIB",
+];
+
+const RELEASE_FLAGS = ["-O2", "-U_FORTIFY_SOURCE", "-D_FORTIFY_SOURCE=2"];
+
+const SANITIZER_FLAGS = [
+  "-O1",
+  "-g",
+  "-fno-omit-frame-pointer",
+  "-fsanitize=address,undefined",
+  "-fno-sanitize-recover=all",
+];
+
+/** Results of upstream's feature tests on little-endian Linux, with glibc or musl. */
+const FEATURE_FLAGS = [
+  "ARPA_INET_H",
+  "BYTESWAP_H",
+  "DECL_BE64TOH",
+  "DECL_BSWAP_64",
+  "ENDIAN_H",
+  "EXPLICIT_BZERO",
+  "NETINET_IN_H",
+  "UNISTD_H",
+].map((feature) => `-DHAVE_${feature}=1`);

@@ -3,7 +3,7 @@
  * its own background, so it is readable even if the page's theme differs from the browser's.
  */
 import { rounded, type BenchReport } from "../measure.ts";
-import { PROXY_LABELS, TARGET_RATE, type ProxyName, type Quantity } from "./figures.ts";
+import { isPatina, PROXY_LABELS, TARGET_RATE, type ProxyName, type Quantity } from "./figures.ts";
 import { measuredProxies, medianOf, totalOf } from "./report.ts";
 
 interface Panel {
@@ -51,7 +51,7 @@ function drawPanel(report: BenchReport, panel: Panel, proxies: readonly ProxyNam
     const label = `${isBound ? "over " : ""}${rounded(value)} ${panel.unit}`;
     return (
       `<text y="${y + 13}">${PROXY_LABELS[proxy]}</text>` +
-      `<rect class="${proxy === "patina" ? "patina" : "rival"}" x="${BAR_X}" y="${y}" width="${width}" height="16" rx="2"/>` +
+      `<rect class="${isPatina(proxy) ? "patina" : "rival"}" x="${BAR_X}" y="${y}" width="${width}" height="16" rx="2"/>` +
       `<text x="${BAR_X + width + 6}" y="${y + 13}">${label}</text>`
     );
   });
@@ -68,8 +68,8 @@ const MARGIN = 24;
 const HEADER_HEIGHT = 84;
 const PANEL_WIDTH = 388;
 const ROW_HEIGHT = 24;
-const BAR_X = 70;
-const BAR_WIDTH = 210;
+const BAR_X = 88;
+const BAR_WIDTH = 192;
 const STYLE = `
 text { font: 14px system-ui, "Segoe UI", Helvetica, Arial, sans-serif; fill: #1f2328 }
 .title { font-size: 18px; font-weight: 600 }

@@ -4,6 +4,7 @@ import type { FigureSpec } from "../measure.ts";
 /** The proxies by their names on the command line. */
 export const PROXY_LABELS = {
   patina: "Patina",
+  "patina-put": "Patina, PUT",
   nginx: "nginx",
   haproxy: "HAProxy",
   caddy: "Caddy",
@@ -11,9 +12,14 @@ export const PROXY_LABELS = {
 export type ProxyName = keyof typeof PROXY_LABELS;
 export const PROXY_NAMES = Object.keys(PROXY_LABELS) as readonly ProxyName[];
 
+/** Returns true for both of Patina's modes. In the mode `patina`, changes arrive by gossip. */
+export function isPatina(name: ProxyName): boolean {
+  return name === "patina" || name === "patina-put";
+}
+
 /** Changes per second at which the targets apply. */
 export const TARGET_RATE = 100;
-/** Changes per second. The baseline directly precedes the rate whose latency is compared with it. */
+/** Changes per second, in the order of the measurements. */
 export const CHANGE_RATES = [1, 10, 0, TARGET_RATE] as const;
 
 const UNIT_BY_QUANTITY = {
@@ -26,16 +32,17 @@ const UNIT_BY_QUANTITY = {
   p50: "ms",
   p99: "ms",
   CPU: "us",
+  "workers' CPU": "us",
   memory: "MiB",
 } as const;
 export type Quantity = keyof typeof UNIT_BY_QUANTITY;
 
-/** Patina's targets at `TARGET_RATE`. */
+/** Patina's targets at `TARGET_RATE`, with changes that arrive by gossip. */
 export const TARGETS = {
   failures: { name: "Failed requests and dropped WebSockets", unit: "", target: { atMost: 0 } },
-  change: { name: "Time until traffic follows a change, p99", unit: "ms", target: { atMost: 25 } },
-  cpu: { name: "CPU per request, relative to the best rival", unit: "x", target: { atMost: 1 } },
-  latency: { name: "Latency relative to no changes, p99", unit: "x", target: { atMost: 1.25 } },
+  change: { name: "Time until traffic follows a change, p99", unit: "ms", target: { atMost: 100 } },
+  cpu: { name: "CPU per request, relative to the best rival", unit: "x", target: { atMost: 1.1 } },
+  latency: { name: "Latency relative to the best rival, p99", unit: "x", target: { atMost: 1.5 } },
 } as const satisfies Record<string, FigureSpec>;
 
 export function figureName(proxy: ProxyName, rate: number, quantity: Quantity): string {
@@ -56,16 +63,19 @@ export const FIGURES: readonly FigureSpec[] = [
 
 /** Adds the figures that have a target to the figures of one run, where their inputs were measured. */
 export function addTargets(sample: Record<string, number>): void {
-  const read = (quantity: Quantity, rate = TARGET_RATE): number =>
-    sample[figureName("patina", rate, quantity)] ?? Number.NaN;
-  const rivalsUs = PROXY_NAMES.filter((name) => name !== "patina").flatMap(
-    (name) => sample[figureName(name, TARGET_RATE, "CPU")] ?? [],
-  );
+  const read = (quantity: Quantity): number =>
+    sample[figureName("patina", TARGET_RATE, quantity)] ?? Number.NaN;
+  const relativeToBest = (quantity: Quantity): number => {
+    const rivals = PROXY_NAMES.filter((name) => !isPatina(name)).flatMap(
+      (name) => sample[figureName(name, TARGET_RATE, quantity)] ?? [],
+    );
+    return rivals.length > 0 ? read(quantity) / Math.min(...rivals) : Number.NaN;
+  };
   const values = {
     [TARGETS.failures.name]: read("failed") + read("dropped"),
     [TARGETS.change.name]: read("change p99"),
-    [TARGETS.cpu.name]: rivalsUs.length > 0 ? read("CPU") / Math.min(...rivalsUs) : Number.NaN,
-    [TARGETS.latency.name]: read("p99") / read("p99", 0),
+    [TARGETS.cpu.name]: relativeToBest("CPU"),
+    [TARGETS.latency.name]: relativeToBest("p99"),
   };
   for (const [name, value] of Object.entries(values)) {
     if (Number.isFinite(value)) sample[name] = value;

@@ -8,7 +8,7 @@ import { readFileSync } from "node:fs";
 import { sleep } from "../local-cluster.ts";
 import { percentile } from "../measure.ts";
 import { cpuTimeWithReapedChildrenMs } from "../process-figures.ts";
-import { treeOf } from "../proxy/process-tree.ts";
+import { startThreadMeter, treeOf } from "../proxy/process-tree.ts";
 import type { Quantity } from "./figures.ts";
 import { Traffic } from "./traffic.ts";
 import { appOf, type PlatformProxy } from "./workload.ts";
@@ -29,6 +29,8 @@ export interface MeasurementPlan {
 export interface Measurement {
   readonly figures: Partial<Record<Quantity, number>>;
   readonly failuresByReason: ReadonlyMap<string, number>;
+  /** CPU time of the proxy's threads, by their names. */
+  readonly cpuMsByThread: ReadonlyMap<string, number>;
 }
 
 /** An action that is due at a fixed rate. */
@@ -49,7 +51,10 @@ export async function measure(proxy: PlatformProxy, plan: MeasurementPlan): Prom
   const changes = new Changes(proxy, traffic);
   const change = (dueMs: number, index: number): void =>
     changes.start(appOf(firstMachine + index, apps), firstMachine + index, dueMs);
-  const cpuBeforeMs = readTree(proxy.pid, cpuTimeWithReapedChildrenMs).reduce(add, 0);
+  const { workerPids = [] } = proxy;
+  const workersBeforeMs = cpuTimeOfTreesMs(workerPids);
+  const cpuBeforeMs = cpuTimeOfTreesMs([proxy.pid]);
+  const readThreads = retryIfExited(() => startThreadMeter(proxy.pid));
   await runSchedules(
     [
       requests,
@@ -61,7 +66,9 @@ export async function measure(proxy: PlatformProxy, plan: MeasurementPlan): Prom
   );
   // A proxy that has fallen behind also pays for the requests that it completes late.
   await waitUntil(() => traffic.latenciesMs.length >= requestsPerSecond * seconds);
-  const cpuMs = readTree(proxy.pid, cpuTimeWithReapedChildrenMs).reduce(add, 0) - cpuBeforeMs;
+  const cpuMs = cpuTimeOfTreesMs([proxy.pid]) - cpuBeforeMs;
+  const workersMs = cpuTimeOfTreesMs(workerPids) - workersBeforeMs;
+  const cpuMsByThread = retryIfExited(readThreads);
   await waitUntil(() => changes.pending === 0);
   const lateChanges = changes.abandon();
   traffic.checkWebSockets();
@@ -76,6 +83,7 @@ export async function measure(proxy: PlatformProxy, plan: MeasurementPlan): Prom
     p50: percentile(latenciesMs, 0.5),
     p99: percentile(latenciesMs, 0.99),
     CPU: (cpuMs * 1_000) / latenciesMs.length,
+    ...(workerPids.length > 0 && { "workers' CPU": (workersMs * 1_000) / latenciesMs.length }),
     memory: memoryMiB(proxy.pid),
     ...(changesPerSecond > 0 && {
       "change p50": percentile(changes.timesMs, 0.5),
@@ -83,7 +91,7 @@ export async function measure(proxy: PlatformProxy, plan: MeasurementPlan): Prom
       "late changes": lateChanges,
     }),
   };
-  return { figures, failuresByReason };
+  return { figures, failuresByReason, cpuMsByThread };
 }
 
 /** Makes changes, and measures the time from when each was due until a request reaches the new machine. */
@@ -179,13 +187,24 @@ function memoryMiB(pid: number): number {
   return readTree(pid, own).reduce(add, 0) + Math.max(...files);
 }
 
-/** Reads a value of every process in a tree. It starts again if a process exits in the meantime. */
+function cpuTimeOfTreesMs(pids: readonly number[]): number {
+  return pids.flatMap((pid) => readTree(pid, cpuTimeWithReapedChildrenMs)).reduce(add, 0);
+}
+
+/** Reads a value of every process in a tree. */
 function readTree(pid: number, read: (pid: number) => number): number[] {
+  return retryIfExited(() => {
+    const tree = treeOf(pid);
+    if (tree.length === 0) throw new Error("the proxy has exited");
+    return tree.map(read);
+  });
+}
+
+/** Reads from `/proc`, and starts again if a process exits in the meantime. */
+function retryIfExited<Value>(read: () => Value): Value {
   for (let attempt = 1; ; attempt++) {
     try {
-      const tree = treeOf(pid);
-      if (tree.length === 0) throw new Error("the proxy has exited");
-      return tree.map(read);
+      return read();
     } catch (error) {
       const { code } = error as NodeJS.ErrnoException;
       if ((code !== "ENOENT" && code !== "ESRCH") || attempt === READ_ATTEMPTS_MAX) throw error;

@@ -3,8 +3,11 @@
  * own hostname and certificate, whose machines change all the time. See docs/benchmarks.md for the method.
  *
  * Flags: `--apps N`, `--requests N` per second, `--seconds N` per measurement, `--warm-up SECONDS`,
- * `--reload-ms N` between the reloads of nginx and Caddy, `--rival NAMES` (comma-separated) and
- * `--svg FILE`.
+ * `--reload-ms N` between the reloads of nginx and Caddy, `--rival NAMES` and `--rates CHANGES` (both
+ * comma-separated), and `--svg FILE`. Patina is `patina` with changes by gossip, and `patina-put` with changes
+ * through its own API. This is a short run:
+ *
+ *     npm run bench -- platform --rival patina,haproxy --apps 1000 --rates 100 --warm-up 10 --runs 1
  */
 import { existsSync, writeFileSync } from "node:fs";
 import type { Socket } from "node:net";
@@ -21,6 +24,7 @@ import {
   CHANGE_RATES,
   figureName,
   FIGURES,
+  isPatina,
   PROXY_LABELS,
   PROXY_NAMES,
   TARGET_RATE,
@@ -30,7 +34,7 @@ import {
 import { startHaproxy } from "./haproxy.ts";
 import { measure, type Measurement } from "./measurement.ts";
 import { startNginx } from "./nginx.ts";
-import { startPatina } from "./patina.ts";
+import { startPatina, WORKER_HOSTS } from "./patina.ts";
 import { describePlatform } from "./report.ts";
 import { createStage, type Stage } from "./stage.ts";
 import { CLIENTS, REQUESTS_PER_CLIENT, WEBSOCKETS } from "./traffic.ts";
@@ -54,6 +58,8 @@ interface Plan {
   readonly seconds: number;
   readonly warmUpSeconds: number;
   readonly reloadMs: number;
+  /** Changes per second of each measurement in the first run. */
+  readonly rates: readonly number[];
 }
 
 async function* run(context: BenchContext): AsyncIterable<Sample> {
@@ -68,7 +74,11 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
       ` ${WEBSOCKETS} WebSockets are open. A measurement lasts ${seconds} s. nginx and Caddy reload at` +
       ` most every ${reloadMs / 1_000} s.`,
   );
-  const firstRun = CHANGE_RATES.reduce((sum: number, rate) => sum + rate * seconds, 0);
+  note(
+    `Patina receives changes by gossip from ${WORKER_HOSTS} worker hosts, or by \`PUT\` to its own API.` +
+      " The write rate limit is off on all hosts (`replica.brake.enabled = false`).",
+  );
+  const firstRun = plan.rates.reduce((sum, rate) => sum + rate * seconds, 0);
   const changes = firstRun + (plan.warmUpSeconds + (runs - 1) * seconds) * TARGET_RATE;
   const stage = await createStage(context, { apps, changes, reloadMs });
   context.progress(`the certificates and machines are ready after ${rounded(process.uptime())} s`);
@@ -77,7 +87,7 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
     try {
       await measureProxy(name, { context, stage, plan, samples });
     } catch (error) {
-      if (name === "patina" || context.stack.disposed) throw error;
+      if (isPatina(name) || context.stack.disposed) throw error;
       note(`${PROXY_LABELS[name]} could not finish: ${errorText(error)}.`);
     }
   }
@@ -92,12 +102,17 @@ function planOf(flags: BenchContext["flags"]): Plan {
     throw new Error(`--${flag} must be a positive integer`);
   };
   const seconds = read("seconds", 6);
+  const wanted = flags.get("rates")?.split(",") ?? CHANGE_RATES.map(String);
+  const rates = CHANGE_RATES.filter((rate) => wanted.includes(String(rate)));
+  if (rates.length !== wanted.length)
+    throw new Error(`--rates must list some of ${CHANGE_RATES.join(", ")}`);
   return {
     apps: read("apps", 10_000),
     requestsPerSecond: read("requests", 2_000),
     seconds,
     warmUpSeconds: read("warm-up", 30),
     reloadMs: read("reload-ms", 3_000),
+    rates,
   };
 }
 
@@ -106,7 +121,7 @@ function chooseProxies({ flags, note }: BenchContext): ProxyName[] {
   const unknown = wanted.find((name) => !Object.hasOwn(PROXY_LABELS, name));
   if (unknown !== undefined)
     throw new Error(`unknown rival ${unknown}; use one of ${PROXY_NAMES.join(", ")}`);
-  const installed = ["patina", ...findRivals(wanted, note)];
+  const installed = [...PROXY_NAMES.filter(isPatina), ...findRivals(wanted, note)];
   return PROXY_NAMES.filter((name) => wanted.includes(name) && installed.includes(name));
 }
 
@@ -139,17 +154,20 @@ async function measureProxy(
     return measure(proxy, { ...plan, changesPerSecond, seconds, firstMachine, random: next });
   };
   // Only Patina has code that is compiled at run time. The others just need to fill their caches.
-  const warmUpMax = name === "patina" ? Infinity : RIVAL_WARM_UP_SECONDS;
+  const warmUpMax = isPatina(name) ? Infinity : RIVAL_WARM_UP_SECONDS;
   await measureAt(TARGET_RATE, Math.min(plan.warmUpSeconds, warmUpMax));
   for (const [index, sample] of samples.entries()) {
     let isOverloaded = false;
     // Only the rates on which the targets depend are repeated.
-    for (const rate of index === 0 ? CHANGE_RATES : [0, TARGET_RATE]) {
-      const { figures, failuresByReason } = await measureAt(rate, plan.seconds);
+    const rates = plan.rates.filter((rate) => index === 0 || rate === 0 || rate === TARGET_RATE);
+    for (const rate of rates) {
+      const { figures, failuresByReason, cpuMsByThread } = await measureAt(rate, plan.seconds);
       const entries = Object.entries(figures) as [Quantity, number][];
       for (const [quantity, value] of entries) sample[figureName(name, rate, quantity)] = value;
       const values = entries.map(([quantity, value]) => `${quantity} ${rounded(value)}`);
       progress(`${label}, ${rate} changes per second: ${values.join(", ")}`);
+      if (isPatina(name))
+        progress(describeThreads(cpuMsByThread, plan.requestsPerSecond * plan.seconds));
       const reasons = [...failuresByReason].map(([reason, times]) => `${reason} (${times})`);
       if (reasons.length > 0)
         note(`At ${rate} changes per second, requests to ${label} failed: ${reasons.join(", ")}.`);
@@ -157,6 +175,14 @@ async function measureProxy(
     }
     if (isOverloaded) return note(`${label} did not keep up, so it was not measured again.`);
   }
+}
+
+function describeThreads(cpuMsByThread: Measurement["cpuMsByThread"], requests: number): string {
+  const threads = [...cpuMsByThread]
+    .toSorted(([, left], [, right]) => right - left)
+    .filter(([, ms]) => ms >= 1)
+    .map(([name, ms]) => `${name} ${rounded((ms * 1_000) / requests)}`);
+  return `  CPU per request by thread (µs): ${threads.join(", ")}`;
 }
 
 async function waitUntilServing(proxy: PlatformProxy, app: number): Promise<void> {
@@ -178,7 +204,8 @@ async function waitUntilServing(proxy: PlatformProxy, app: number): Promise<void
 }
 
 const STARTERS: Readonly<Record<ProxyName, (stage: Stage) => Promise<PlatformProxy>>> = {
-  patina: startPatina,
+  patina: (stage) => startPatina(stage, "gossip"),
+  "patina-put": (stage) => startPatina(stage, "put"),
   nginx: startNginx,
   haproxy: startHaproxy,
   caddy: startCaddy,

@@ -25,12 +25,12 @@ export function describePlatform(report: BenchReport): string {
         PROXY_LABELS[proxy],
         ...(["failed", "retried", "dropped"] as const).map((one) => String(total(one))),
         late > 0 ? `did not keep up (${late} changes not applied)` : median("change p99"),
-        ...(["p50", "p99", "CPU", "memory"] as const).map(median),
+        ...(["p50", "p99", "CPU", "workers' CPU", "memory"] as const).map(median),
       ];
     }),
   );
   const targets = Object.values(TARGETS).flatMap(({ name }) => findFigure(report, name) ?? []);
-  const heading = `Patina at ${TARGET_RATE} changes per second`;
+  const heading = `Patina at ${TARGET_RATE} changes per second, by gossip`;
   const results = markdownTable(HEADINGS, rows);
   return targets.length === 0 ? results : `${results}\n\n${figureTable(targets, heading)}`;
 }
@@ -65,5 +65,6 @@ const HEADINGS = [
   "Latency, p50 (ms)",
   "Latency, p99 (ms)",
   "CPU per request (µs)",
+  "Worker hosts' CPU per request (µs)",
   "Memory (MiB)",
 ];

@@ -14,6 +14,8 @@ export const MACHINE_DIGITS = 8;
 export interface PlatformProxy {
   /** PID of the root of the proxy's process tree. */
   readonly pid: number;
+  /** Root PIDs of the worker hosts from which the proxy receives its changes, if it has any. */
+  readonly workerPids?: readonly number[];
   readonly port: number;
   readonly tlsPort: number;
   /** Moves an app to another machine. Resolves when the proxy has accepted the change. */

@@ -20,6 +20,9 @@ export const PROXY_CORE = "0";
 export const TWO_THREAD_CORES = hasCoresForTwoThreads ? "0,2" : PROXY_CORE;
 /** Core of the load generator and the upstream. */
 export const LOAD_CORE = "1";
+/** Cores of the worker hosts in the platform benchmark. With two cores, they share the load's. */
+export const WORKER_CORES =
+  availableParallelism() > 2 ? `2-${availableParallelism() - 1}` : LOAD_CORE;
 
 /**
  * Command prefix that gives a process on the load's core real-time priority, where permitted.

@@ -50,6 +50,23 @@ export function startCpuMeter(pid: number): () => number {
 }
 
 /**
+ * Returns a function that reports the CPU time of a tree's threads since this call, in ms. Threads with the
+ * same name are added up, and threads that have exited are omitted.
+ */
+export function startThreadMeter(pid: number): () => Map<string, number> {
+  const before = runNsByThread(pid);
+  return () => {
+    const msByName = new Map<string, number>();
+    for (const [thread, ns] of runNsByThread(pid)) {
+      const name = readThreadFile(thread, "comm")?.trim();
+      if (name === undefined) continue;
+      msByName.set(name, (msByName.get(name) ?? 0) + (ns - (before.get(thread) ?? 0)) / 1e6);
+    }
+    return msByName;
+  };
+}
+
+/**
  * Returns the share of a core that an idle tree uses. It takes the lowest of three one-second
  * readings, because the first may include a garbage collection caused by the load.
  */

@@ -40,10 +40,18 @@ export class EventQueue {
 
   /** Schedules `run` at a given time. A time in the past means now. */
   at(atMs: number, run: () => void): void {
+    const heap = this.#heap;
     const event = { atMs: Math.max(atMs, this.#nowMs), order: this.#nextOrder, run };
     this.#nextOrder += 1;
-    this.#heap.push(event);
-    this.#siftUp(this.#heap.length - 1);
+    let at = heap.length;
+    while (at > 0) {
+      const parentAt = (at - 1) >>> 1;
+      const parent = heap[parentAt] as PlannedEvent;
+      if (!isBefore(event, parent)) break;
+      heap[at] = parent;
+      at = parentAt;
+    }
+    heap[at] = event;
   }
 
   /** Runs all events up to `untilMs`, and advances the clock to that time. */
@@ -57,43 +65,22 @@ export class EventQueue {
   }
 
   #removeFirst(): void {
-    const last = this.#heap.pop();
-    if (last === undefined || this.#heap.length === 0) return;
-    this.#heap[0] = last;
-    this.#siftDown();
-  }
-
-  #siftUp(from: number): void {
-    let at = from;
-    while (at > 0) {
-      const parent = (at - 1) >>> 1;
-      if (!this.#isBefore(at, parent)) return;
-      this.#swap(at, parent);
-      at = parent;
+    const heap = this.#heap;
+    const last = heap.pop();
+    if (last === undefined || heap.length === 0) return;
+    let at = 0;
+    for (let childAt = 1; childAt < heap.length; childAt = 2 * at + 1) {
+      const right = heap[childAt + 1];
+      if (right !== undefined && isBefore(right, heap[childAt] as PlannedEvent)) childAt += 1;
+      const child = heap[childAt] as PlannedEvent;
+      if (!isBefore(child, last)) break;
+      heap[at] = child;
+      at = childAt;
     }
+    heap[at] = last;
   }
+}
 
-  #siftDown(): void {
-    for (let at = 0; ;) {
-      let least = at;
-      for (const child of [2 * at + 1, 2 * at + 2]) {
-        if (child < this.#heap.length && this.#isBefore(child, least)) least = child;
-      }
-      if (least === at) return;
-      this.#swap(at, least);
-      at = least;
-    }
-  }
-
-  #isBefore(one: number, other: number): boolean {
-    const left = this.#heap[one] as PlannedEvent;
-    const right = this.#heap[other] as PlannedEvent;
-    return left.atMs < right.atMs || (left.atMs === right.atMs && left.order < right.order);
-  }
-
-  #swap(one: number, other: number): void {
-    const moved = this.#heap[one] as PlannedEvent;
-    this.#heap[one] = this.#heap[other] as PlannedEvent;
-    this.#heap[other] = moved;
-  }
+function isBefore(one: PlannedEvent, other: PlannedEvent): boolean {
+  return one.atMs < other.atMs || (one.atMs === other.atMs && one.order < other.order);
 }

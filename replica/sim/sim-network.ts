@@ -77,8 +77,11 @@ export class SimNetwork<Packet, Message> {
   readonly #endpoints = new Map<Address, Life<Packet, Message>>();
   readonly #latencies = new Map<Address, Map<Address, number>>();
   readonly #timeouts: TransportTimeouts;
+  readonly #latencyOf: ((link: Link) => number) | undefined;
   /** Returns whether packets in the direction of a link are dropped. */
   #drops: (link: Link) => boolean = () => false;
+  /** The runs that `connectAll` has connected to each other. */
+  #meshed = new Map<Address, Life<Packet, Message>>();
   #changedMs = 0;
   faults: NetworkFaults;
   /** How often each fault happened. */
@@ -103,7 +106,10 @@ export class SimNetwork<Packet, Message> {
     prng: Prng;
     faults: NetworkFaults;
     timeouts?: TransportTimeouts;
+    /** Returns a link's one-way latency. By default, it is drawn from `faults.latencyMs`. */
+    latencyOf?: (link: Link) => number;
   }) {
+    this.#latencyOf = options.latencyOf;
     this.#timeouts = options.timeouts ?? TRANSPORT_TIMEOUTS.lan;
     this.#queue = options.queue;
     this.#prng = options.prng;
@@ -136,6 +142,15 @@ export class SimNetwork<Packet, Message> {
     }
   }
 
+  /**
+   * Connects all attached replicas to each other without handshakes. A cluster that has been running
+   * for a while is in this state, because SWIM probes every member and connections are kept alive.
+   * To save memory, each connection is created when it is first used.
+   */
+  connectAll(): void {
+    this.#meshed = new Map(this.#endpoints);
+  }
+
   /** Partitions the network into groups. Null heals it. */
   partition(groups: ReadonlyMap<Address, number> | null): void {
     this.cutLinks(({ source, target }) => groups?.get(source) !== groups?.get(target));
@@ -150,8 +165,13 @@ export class SimNetwork<Packet, Message> {
     }
   }
 
-  /** Sends a datagram without confirmation. */
+  /** Sends a packet as a datagram, without confirmation. */
   sendPacket(link: Link, packet: Packet): void {
+    this.sendDatagram(link, (endpoint) => endpoint.onPacket(packet));
+  }
+
+  /** Carries a datagram of any content, and calls `arrive` for each copy that is delivered. */
+  sendDatagram(link: Link, arrive: (endpoint: NetworkEndpoint<Packet, Message>) => void): void {
     const { datagramLoss, datagramDuplication } = this.faults;
     if (this.#chance(datagramLoss)) {
       this.counts.lost += 1;
@@ -165,7 +185,7 @@ export class SimNetwork<Packet, Message> {
         this.#queue.after(this.delayMs(link), () => {
           if (this.#drops(link)) this.counts.cut += 1;
           else if (this.#isStale(connection)) this.#onStale(connection);
-          else connection.target?.endpoint.onPacket(packet);
+          else if (connection.target !== null) arrive(connection.target.endpoint);
         });
       }
     });
@@ -216,7 +236,9 @@ export class SimNetwork<Packet, Message> {
   }
 
   /** Returns the one-way latency without jitter. It is symmetric and constant for the whole run. */
-  baseLatencyMs({ source, target }: Link): number {
+  baseLatencyMs(link: Link): number {
+    if (this.#latencyOf !== undefined) return this.#latencyOf(link);
+    const { source, target } = link;
     const [one, other] = source < target ? [source, target] : [target, source];
     let row = this.#latencies.get(one);
     if (row === undefined) this.#latencies.set(one, (row = new Map()));
@@ -237,7 +259,7 @@ export class SimNetwork<Packet, Message> {
     if (source === undefined) return;
     let target = source.targets.get(link.target);
     if (target === undefined) {
-      target = { connection: null, failures: 0, retryAtMs: 0 };
+      target = { connection: this.#meshConnection(link, source), failures: 0, retryAtMs: 0 };
       source.targets.set(link.target, target);
     }
     const unansweredMs = target.connection?.window.unansweredMs(this.#pathState(link)) ?? 0;
@@ -249,15 +271,23 @@ export class SimNetwork<Packet, Message> {
     target.connection = this.#dial({ link, source, waiting: [use] });
   }
 
+  /**
+   * Creates the connection that `connectAll` established, or returns null if there is none. If the
+   * peer has stopped or become unreachable since, the caller dials instead.
+   */
+  #meshConnection(link: Link, source: Life<Packet, Message>): Connection<Packet, Message> | null {
+    const target = this.#meshed.get(link.target);
+    if (target === undefined || this.#meshed.get(link.source) !== source) return null;
+    if (!this.#isLive(target, link.target) || this.#isPartitioned(link)) return null;
+    return createConnection({ link, source, target, waiting: [] });
+  }
+
   #dial(of: {
     link: Link;
     source: Life<Packet, Message>;
     waiting: Use<Packet, Message>[];
   }): Connection<Packet, Message> {
-    const pipes = new Set<Pipe<Message>>();
-    const progress = { target: null, state: "dialling", cutSinceMs: Infinity } as const;
-    const window = new SendWindow();
-    const connection: Connection<Packet, Message> = { ...of, ...progress, pipes, window };
+    const connection = createConnection({ ...of, target: null });
     this.counts.dials += 1;
     this.#sendHandshake(connection, 0);
     return connection;
@@ -342,7 +372,7 @@ export class SimNetwork<Packet, Message> {
   /** Breaks all streams of a connection. Replicas that have stopped ignore the callbacks. */
   #end(connection: Connection<Packet, Message>): void {
     connection.state = "lost";
-    for (const pipe of connection.pipes) pipe.break({ opened: true, accepted: true });
+    for (const pipe of connection.pipes ?? []) pipe.break({ opened: true, accepted: true });
   }
 
   #watchCut(connection: Connection<Packet, Message>): void {
@@ -425,10 +455,10 @@ export class SimNetwork<Packet, Message> {
           return isBreaking;
         },
         accept: () => connection.target?.endpoint.onStream(pipe.accepted) ?? false,
-        ended: () => connection.pipes.delete(pipe),
+        ended: () => connection.pipes?.delete(pipe),
       },
     });
-    connection.pipes.add(pipe);
+    (connection.pipes ??= new Set()).add(pipe);
     return pipe;
   }
 
@@ -471,9 +501,19 @@ interface Connection<Packet, Message> {
   target: Life<Packet, Message> | null;
   state: "dialling" | "up" | "lost";
   waiting: Use<Packet, Message>[];
-  readonly pipes: Set<Pipe<Message>>;
+  /** Null until the first bidirectional stream, which most connections never carry. */
+  pipes: Set<Pipe<Message>> | null;
   readonly window: SendWindow;
   cutSinceMs: number;
+}
+
+function createConnection<Packet, Message>(
+  of: Pick<Connection<Packet, Message>, "link" | "source" | "target" | "waiting">,
+): Connection<Packet, Message> {
+  const { link, source, target, waiting } = of;
+  const state = target === null ? "dialling" : "up";
+  const window = new SendWindow();
+  return { link, source, target, state, waiting, pipes: null, window, cutSinceMs: Infinity };
 }
 
 type Use<Packet, Message> = (connection: Connection<Packet, Message> | null) => void;

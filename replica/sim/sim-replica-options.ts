@@ -2,6 +2,7 @@
 import type { Prng } from "#base/prng.ts";
 import type { BrakeConfig } from "../core/brake/brake.ts";
 import type { BroadcastConfig } from "../core/broadcast/types.ts";
+import type { SwimConfig } from "../core/swim/config.ts";
 import type { SwimEvent } from "../core/swim/events.ts";
 import type { SwimPacket } from "../core/swim/packet.ts";
 import type { SyncClientEvent } from "../core/sync/client-types.ts";
@@ -38,6 +39,8 @@ export interface SimReplicaOptions {
 export interface SimReplicaTraits {
   /** Timing of SWIM, sync and the transport. Default: `lan`, which keeps runs short. */
   readonly preset?: "lan" | "wan";
+  /** Overrides of the preset's SWIM settings. */
+  readonly swim?: Partial<SwimConfig>;
   /** Maximum virtual duration of one store operation. */
   readonly storeMs: number;
   /** Additional virtual time for each changeset that is applied or read. */

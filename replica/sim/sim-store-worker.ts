@@ -13,7 +13,7 @@ import type { ModelStore } from "./model-store.ts";
 
 /** Dependencies and timing of the worker. */
 export interface SimStoreWorkerOptions {
-  readonly store: ModelStore;
+  readonly store: Pick<ModelStore, "apply">;
   readonly queue: EventQueue;
   readonly prng: Prng;
   /** Maximum virtual duration of one operation, excluding its changesets. */

@@ -10,6 +10,8 @@ export class Trace {
   /** Situations that happened at least once. */
   readonly marks = new Set<string>();
   events = 0;
+  /** False in runs that need no hash, which then do not spend time on describing their events. */
+  isHashing = true;
 
   /** Mixes one event into the hash (FNV-1a with two bases). */
   note(atMs: number, who: string, what: string): void {

@@ -40,6 +40,7 @@ import {
 import type { ReplicaInput, ReplicaOutput } from "./replica-messages.ts";
 import { RingTable } from "./ring-table.ts";
 import type { Actor } from "./swim/actor.ts";
+import { addressChangesOf } from "./swim/address-changes.ts";
 import type { SwimConfig } from "./swim/config.ts";
 import { credibleOf } from "./swim/credible.ts";
 import type { SwimEvent } from "./swim/events.ts";
@@ -284,55 +285,42 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
    */
   #runSwim(input: SwimInput, nowMs: number): void {
     this.swim.handle(input, nowMs);
-    let hasChanged = false;
+    const events: SwimEvent[] = [];
     for (const output of this.swim.drain()) {
       if (output.kind === "send") {
         this.uplink.chargeSwim(packetBytes(output.packet));
         this.#outbox.push({ kind: "sendPacket", target: output.target, packet: output.packet });
-        continue;
+      } else {
+        this.#outbox.push({ kind: "notify", event: output.event });
+        events.push(output.event);
       }
-      this.#outbox.push({ kind: "notify", event: output.event });
-      hasChanged = this.#onSwimEvent(output.event, nowMs) || hasChanged;
     }
-    if (hasChanged) this.#distributeMembers(nowMs);
+    if (events.length > 0) this.#onSwimEvents(events, nowMs);
   }
 
-  /** Handles a membership event. Returns whether the list of peers may have changed. */
-  #onSwimEvent(event: SwimEvent, nowMs: number): boolean {
-    switch (event.kind) {
-      case "renamed": {
-        // The replica has restarted or moved. It may have lost what was recently sent to it, and
-        // the cached connection would be dead until it times out.
-        const { before, after } = event;
-        this.#outbox.push({ kind: "forget", target: before.addr, reason: "newer identity" });
-        if (before.addr !== after.addr) this.rings.forget(before.addr);
-        this.#distributeMembers(nowMs);
-        this.broadcast.handle({ kind: "peerRenewed", address: after.addr }, nowMs);
-        this.syncClient.handle({ kind: "peerReturned", actorId: after.id }, nowMs);
-        return true;
-      }
-      case "memberDown":
-        // Another replica may have taken over the address, for example on a host whose database was
-        // wiped.
-        if (!this.#isOccupied(event.actor.addr)) this.rings.forget(event.actor.addr);
-        return true;
-      case "memberUp":
-      case "identityRenewed":
-        if (event.kind === "memberUp") this.#onNeighbourReplaced(event.actor, nowMs);
+  /**
+   * Handles the membership events of one input. A packet can cause dozens, and a start one per
+   * member, so the work that is proportional to the cluster size is done once for all of them.
+   */
+  #onSwimEvents(events: readonly SwimEvent[], nowMs: number): void {
+    const { hasChanged, replaced, vacated } = addressChangesOf(events, this.swim);
+    for (const address of vacated) this.rings.forget(address);
+    if (hasChanged) this.#distributeMembers(nowMs);
+    // The previous process at the address may have lost what was recently sent to it, and the
+    // cached connection would be dead until it times out.
+    for (const { before, after, reason } of replaced) {
+      this.#outbox.push({ kind: "forget", target: before, reason });
+      this.broadcast.handle({ kind: "peerRenewed", address: after }, nowMs);
+    }
+    for (const event of events) {
+      if (event.kind === "renamed" || event.kind === "memberAlive") {
+        const { id } = event.kind === "renamed" ? event.after : event.actor;
+        this.syncClient.handle({ kind: "peerReturned", actorId: id }, nowMs);
+      } else if (event.kind === "memberUp" || event.kind === "identityRenewed") {
         // Sync early, because a new member may have changes for us, and peers that marked us down
         // sent us nothing.
         this.syncClient.handle({ kind: "hint" }, nowMs);
-        return true;
-      case "memberAlive":
-        this.syncClient.handle({ kind: "peerReturned", actorId: event.actor.id }, nowMs);
-        return false;
-      case "memberSuspect":
-      case "refuted":
-      case "identityConflict":
-      case "connected":
-      case "disconnected":
-      case "left":
-        return false;
+      }
     }
   }
 
@@ -340,22 +328,6 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
     this.broadcast.handle({ kind: "peerRenewed", address }, nowMs);
     const member = this.swim.members.find(({ actor }) => actor.addr === address);
     if (member) this.syncClient.handle({ kind: "peerReturned", actorId: member.actor.id }, nowMs);
-  }
-
-  #isOccupied(address: Address): boolean {
-    return this.swim.members.some(({ actor }) => actor.addr === address);
-  }
-
-  /**
-   * If a new member uses another member's address, closes the old connection and resends recent
-   * broadcasts.
-   */
-  #onNeighbourReplaced(actor: Actor, nowMs: number): void {
-    const { members } = this.swim;
-    if (!members.some((one) => one.actor.addr === actor.addr && one.actor.id !== actor.id)) return;
-    this.#outbox.push({ kind: "forget", target: actor.addr, reason: "another actor id" });
-    this.#distributeMembers(nowMs);
-    this.broadcast.handle({ kind: "peerRenewed", address: actor.addr }, nowMs);
   }
 
   #distributeMembers(nowMs: number): void {
@@ -468,7 +440,9 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       }
     }
     // A version arrived out of order. Request the gap without waiting for the next scheduled round.
-    if (this.bookkeeping.isLacking()) this.syncClient.handle({ kind: "hint" }, nowMs);
+    const hasGap = ({ changeset }: ApplyOutcome): boolean =>
+      this.bookkeeping.lackingVersions(changeset.actorId) > 0;
+    if (outcomes.some(hasGap)) this.syncClient.handle({ kind: "hint" }, nowMs);
   }
 
   #onSyncClient(input: SyncClientInput, nowMs: number): void {
@@ -485,8 +459,10 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   #withoutRejectedActors(input: SyncClientInput): SyncClientInput {
     if (input.kind !== "message" || input.message.kind !== "state") return input;
     const { state } = input.message;
-    const heads = new Map([...state.heads].filter(([actorId]) => this.#admits(actorId)));
-    if (heads.size === state.heads.size) return input;
+    const rejected = [...state.heads.keys()].filter((actorId) => !this.#admits(actorId));
+    if (rejected.length === 0) return input;
+    const heads = new Map(state.heads);
+    for (const actorId of rejected) heads.delete(actorId);
     return { ...input, message: { kind: "state", state: { ...state, heads } } };
   }
 

@@ -11,6 +11,8 @@ import type { Address } from "../types.ts";
 
 interface Peer {
   readonly samples: number[];
+  /** The minimum of `samples`. */
+  rttMs: number;
   ring: number;
 }
 
@@ -21,12 +23,13 @@ export class RingTable {
   sample(address: Address, rttMs: number): boolean {
     const peer = this.#peerByAddress.get(address);
     if (!peer) {
-      this.#peerByAddress.set(address, { samples: [rttMs], ring: ringOf(rttMs) });
+      this.#peerByAddress.set(address, { samples: [rttMs], rttMs, ring: ringOf(rttMs) });
       return true;
     }
     peer.samples.push(rttMs);
     if (peer.samples.length > SAMPLES) peer.samples.shift();
     const least = Math.min(...peer.samples);
+    peer.rttMs = least;
     const upper = UPPER_BOUNDS[peer.ring] ?? Infinity;
     const lower = peer.ring === 0 ? 0 : (UPPER_BOUNDS[peer.ring - 1] ?? 0);
     if (least >= upper + HYSTERESIS_MS) peer.ring++;
@@ -44,8 +47,7 @@ export class RingTable {
    * Returns the minimum of a peer's recent RTT samples in milliseconds, or null if there are none.
    */
   rttMs(address: Address): number | null {
-    const samples = this.#peerByAddress.get(address)?.samples;
-    return samples ? Math.min(...samples) : null;
+    return this.#peerByAddress.get(address)?.rttMs ?? null;
   }
 
   forget(address: Address): void {

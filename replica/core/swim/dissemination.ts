@@ -24,6 +24,11 @@ interface QueuedUpdate {
  */
 export class DisseminationQueue {
   readonly #queuedById = new Map<ActorId, QueuedUpdate>();
+  /**
+   * The updates grouped by `rankOf`. When many members start together, the queue is as long as the
+   * member list, so sorting it for each packet would take quadratic time.
+   */
+  readonly #queuedByRank = new Map<number, Set<QueuedUpdate>>();
 
   get size(): number {
     return this.#queuedById.size;
@@ -36,33 +41,64 @@ export class DisseminationQueue {
   /** Queues an update, replacing any earlier update about the same replica. */
   add(update: MemberUpdate, transmissions: number): void {
     const { id } = update.actor;
-    this.#queuedById.delete(id);
-    this.#queuedById.set(id, { update, bytes: memberBytes(update), remaining: transmissions });
+    const earlier = this.#queuedById.get(id);
+    if (earlier !== undefined) this.#ungroup(earlier);
+    const queued = { update, bytes: memberBytes(update), remaining: transmissions };
+    this.#queuedById.set(id, queued);
+    this.#group(queued);
+  }
+
+  clear(): void {
+    this.#queuedById.clear();
+    this.#queuedByRank.clear();
   }
 
   /**
    * Returns as many updates as fit in `roomBytes`, skipping the one about `exceptId`, and counts
-   * one transmission for each. O(n log n).
+   * one transmission for each. The time does not depend on the length of the queue.
    */
   take(roomBytes: number, exceptId: ActorId | null = null): MemberUpdate[] {
     if (this.#queuedById.size === 0) return [];
-    const taken: MemberUpdate[] = [];
+    const taken: QueuedUpdate[] = [];
     let room = roomBytes;
-    const queue = [...this.#queuedById.values()].sort(
-      (one, other) => other.remaining - one.remaining || other.bytes - one.bytes,
-    );
-    for (const queued of queue) {
-      const { id } = queued.update.actor;
+    for (const rank of [...this.#queuedByRank.keys()].sort((one, other) => other - one)) {
       if (room < MEMBER_BYTES_MIN) break;
-      if (queued.bytes > room || id === exceptId) continue;
-      room -= queued.bytes;
-      taken.push(queued.update);
-      queued.remaining -= 1;
-      if (queued.remaining <= 0) this.#queuedById.delete(id);
+      for (const queued of this.#queuedByRank.get(rank) ?? []) {
+        // All updates of a group have the same size.
+        if (queued.bytes > room) break;
+        if (queued.update.actor.id === exceptId) continue;
+        room -= queued.bytes;
+        taken.push(queued);
+      }
     }
-    return taken;
+    for (const queued of taken) {
+      this.#ungroup(queued);
+      queued.remaining -= 1;
+      if (queued.remaining > 0) this.#group(queued);
+      else this.#queuedById.delete(queued.update.actor.id);
+    }
+    return taken.map(({ update }) => update);
+  }
+
+  #group(queued: QueuedUpdate): void {
+    const group = this.#queuedByRank.get(rankOf(queued));
+    if (group === undefined) this.#queuedByRank.set(rankOf(queued), new Set([queued]));
+    else group.add(queued);
+  }
+
+  #ungroup(queued: QueuedUpdate): void {
+    const group = this.#queuedByRank.get(rankOf(queued));
+    group?.delete(queued);
+    if (group?.size === 0) this.#queuedByRank.delete(rankOf(queued));
   }
 }
 
+/** Returns a number that orders updates by remaining transmissions, and then by size. */
+function rankOf({ remaining, bytes }: QueuedUpdate): number {
+  return remaining * MEMBER_BYTES_BOUND + bytes;
+}
+
+/** Exceeds the size of every member update. */
+const MEMBER_BYTES_BOUND = 256;
 /** Size of the smallest member update: an IPv4 address, with every number in one byte. */
 const MEMBER_BYTES_MIN = 28;

@@ -89,6 +89,7 @@ export class MemberList {
   readonly #isReached: IsReached;
   /** Cached list of active members, or null after a change. */
   #active: readonly Member[] | null = null;
+  #activeCount = 0;
 
   constructor(options: { membersMax: number; prng: Prng; isReached: IsReached }) {
     this.#membersMax = options.membersMax;
@@ -105,6 +106,11 @@ export class MemberList {
   get active(): readonly Member[] {
     this.#active ??= this.all.filter(isActive);
     return this.#active;
+  }
+
+  /** Number of active members. Unlike `active.length`, it takes constant time after a change. */
+  get activeCount(): number {
+    return this.#activeCount;
   }
 
   get(id: ActorId): Member | undefined {
@@ -132,7 +138,10 @@ export class MemberList {
     const after: Member = { actor, incarnation, state, sinceMs };
     this.#memberById.set(actor.id, after);
     this.#active = null;
-    if (isActive(after) && (before === null || !isActive(before))) this.#enterRound(actor.id);
+    const wasActive = before !== null && isActive(before);
+    this.#activeCount += Number(isActive(after)) - Number(wasActive);
+    if (room.displaced !== null) this.#activeCount -= 1;
+    if (isActive(after) && !wasActive) this.#enterRound(actor.id);
     return { kind: "changed", before, after, displaced: room.displaced };
   }
 

@@ -64,7 +64,7 @@ export class Membership<Timer extends string> {
 
   get gossip(): GossipState {
     const { config } = this.#options;
-    const transmissionsMax = maxTransmissions(config, this.list.active.length);
+    const transmissionsMax = maxTransmissions(config, this.list.activeCount);
     const { indirectProbes } = config;
     return { waiting: this.queue.size, transmissionsMax, indirectProbes };
   }
@@ -132,7 +132,7 @@ export class Membership<Timer extends string> {
    */
   extendSuspicion(id: ActorId, nowMs: number): boolean {
     const { config, timers, awareness } = this.#options;
-    const longestMs = awareness.stretch(suspectToDownMs(config, this.list.active.length));
+    const longestMs = awareness.stretch(suspectToDownMs(config, this.list.activeCount));
     const laterMs = this.#suspicions.extend(id, { nowMs, longestMs });
     if (laterMs !== null) timers.set("suspicion", laterMs, id);
     return laterMs !== null;
@@ -140,7 +140,7 @@ export class Membership<Timer extends string> {
 
   /** Queues an update for gossip, replacing any earlier update about the same replica. */
   spread({ actor, incarnation, state }: MemberUpdate): void {
-    const transmissions = maxTransmissions(this.#options.config, this.list.active.length);
+    const transmissions = maxTransmissions(this.#options.config, this.list.activeCount);
     this.queue.add({ actor, incarnation, state }, transmissions);
   }
 
@@ -169,7 +169,7 @@ export class Membership<Timer extends string> {
     timers.clear("forgetDown", id);
     this.#suspicions.end(id);
     if (after.state === "suspect") {
-      const members = this.list.active.length;
+      const members = this.list.activeCount;
       const leastMs = suspectToDownMs(config, members);
       const longestMs = awareness.stretch(leastMs);
       const start = { nowMs, leastMs, longestMs, reporter, others: members - 1 };

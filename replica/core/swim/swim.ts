@@ -224,7 +224,7 @@ export class Swim implements Machine<SwimInput, SwimOutput> {
 
   /** Number of active members, plus this replica. */
   get clusterSize(): number {
-    return this.members.length + 1;
+    return this.#membership.list.activeCount + 1;
   }
 
   /** Whether at least one other replica is active. */
@@ -419,6 +419,9 @@ export class Swim implements Machine<SwimInput, SwimOutput> {
     for (const member of members) {
       if (member.state !== "suspect") this.#apply(member, this.self.id, nowMs);
     }
+    // Peers have the same records or newer ones. Gossiping them would cost about one full packet per
+    // member after every restart.
+    this.#membership.queue.clear();
     this.#adjustPhase(nowMs);
     if (rejoinAfterRestoreMs === null || this.#phase !== "connected") return;
     const { min, max } = rejoinAfterRestoreMs;
@@ -439,7 +442,7 @@ export class Swim implements Machine<SwimInput, SwimOutput> {
 
   #adjustPhase(nowMs: number): void {
     const { probePeriodMs, announceToActive, announceToDown } = this.#config;
-    const hasActive = this.members.length > 0;
+    const hasActive = this.#membership.list.activeCount > 0;
     if (this.#phase === "alone" && hasActive) {
       this.#phase = "connected";
       // Delay the first probe randomly, so that replicas that start together do not probe in

@@ -368,9 +368,10 @@ export class Bookkeeping {
     for (const [actorId, entry] of this.#entries) {
       if (entry.head > 0) heads.set(actorId, entry.head);
       if (!entry.gaps.isEmpty) need.set(actorId, entry.gaps.ranges.slice());
+      if (entry.partials.size === 0) continue;
       const missing = new Map<number, readonly SeqRange[]>();
       for (const [version, partial] of entry.partials) missing.set(version, missingSeqs(partial));
-      if (missing.size > 0) partialNeed.set(actorId, missing);
+      partialNeed.set(actorId, missing);
     }
     return { actorId: self, heads, need, partialNeed, lastClearedTs: null };
   }

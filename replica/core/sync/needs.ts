@@ -42,6 +42,8 @@ export function computeNeeds(
     const acceptedMax = actorId === ours.actorId ? ownMax : VERSION_ACCEPTED_MAX;
     const head = Math.min(theirHead, acceptedMax);
     if (head < 1) continue;
+    const isComplete = !ours.need.has(actorId) && !ours.partialNeed.has(actorId);
+    if (isComplete && head <= (ours.heads.get(actorId) ?? 0)) continue;
     const theirGaps = RangeSet.from(theirs.need.get(actorId) ?? []);
     const theirPartials = theirs.partialNeed.get(actorId);
     const full = RangeSet.from(ours.need.get(actorId) ?? []);

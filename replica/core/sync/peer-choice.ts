@@ -27,13 +27,13 @@ export interface PeerChoice {
 }
 
 /**
- * Returns the servers for a round: 1% of the members, clamped between `serversMin` and
- * `serversMax`.
+ * Returns `serversMin` servers for a round, but at most `serversMax`. Corrosion uses 1% of the
+ * members. However, each server sends an entry for every writer, so a replica's sync traffic would
+ * then grow with the square of the cluster size.
  */
 export function choosePeers(choice: PeerChoice): SyncPeer[] {
   const { peers, needOf, hasReturned, lastSyncMs, serversMin, serversMax } = choice;
-  const hundredth = Math.floor(peers.length / 100);
-  const wanted = Math.min(serversMax, Math.max(serversMin, hundredth));
+  const wanted = Math.min(serversMax, serversMin);
   const drawn = choice.prng.sample(peers, 2 * wanted);
   drawn.sort(
     (one, other) =>

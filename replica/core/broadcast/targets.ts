@@ -7,8 +7,8 @@
  *   replica that wrote it). If it is urgent, it is also relayed to two random members.
  *
  * In a large cluster, or if the changeset arrived over a Plumtree tree:
- * - The first round of a local or urgent changeset goes to all of ring 0 (the nearest members by
- *   RTT) and a few random members.
+ * - The first round of a local changeset goes to all of ring 0 (the nearest members by RTT) and a
+ *   few random members. That of a received urgent changeset goes to a few of each.
  * - Any other round goes to a few random members, as in Corrosion (see
  *   docs/internals/wire-protocol.md).
  *
@@ -28,7 +28,9 @@ export class Targets {
   /** Members in cyclic actor ID order, starting after this replica. */
   #members: readonly BroadcastMember[] = [];
   #addressById: ReadonlyMap<ActorId, Address> = new Map();
-  #ringZero = 0;
+  /** The members in ring 0. `#far` has all others. */
+  #near: readonly BroadcastMember[] = [];
+  #far: readonly BroadcastMember[] = [];
 
   constructor(config: BroadcastConfig, prng: Prng) {
     this.#config = config;
@@ -57,7 +59,8 @@ export class Targets {
     const next = others.findIndex((member) => member.actorId > actorId);
     this.#members = next <= 0 ? others : [...others.slice(next), ...others.slice(0, next)];
     this.#addressById = new Map(others.map((member) => [member.actorId, member.address]));
-    this.#ringZero = others.filter(({ ring }) => ring === 0).length;
+    this.#near = others.filter(({ ring }) => ring === 0);
+    this.#far = others.filter(({ ring }) => ring !== 0);
     return new Set(this.#addressById.values());
   }
 
@@ -83,32 +86,69 @@ export class Targets {
    * the byte budget is exhausted.
    */
   pick(entry: BroadcastEntry, isHeldBack: boolean): readonly BroadcastMember[] {
-    const open = this.#members.filter(({ address }) => !entry.sentTo.has(address));
-    if (this.isSmall && entry.isLocal) return open;
+    if (this.isSmall && entry.isLocal) return openAmong(this.#members, entry);
     if (this.isSecondPath(entry)) {
-      const [next, ...others] = open;
-      if (next === undefined || !entry.isUrgent) return open.slice(0, 1);
-      return [next, ...this.#prng.sample(others, URGENT_RELAYS)];
+      const [next, ...others] = openAmong(this.#members, entry);
+      if (next === undefined) return [];
+      return entry.isUrgent ? [next, ...this.#prng.sample(others, URGENT_RELAYS)] : [next];
     }
-    const far = this.#members.length - this.#ringZero;
-    const dynamic = Math.floor(far / (maxTransmissions(this.#members.length) * 10));
-    const count = Math.max(isHeldBack ? 1 : FAN_OUT_MIN, isHeldBack ? dynamic >> 1 : dynamic);
+    const count = fanOut(this.count) >> (isHeldBack ? 1 : 0);
     const isEager = entry.isLocal || entry.isUrgent;
-    if (!isEager || entry.rounds > 0) return this.#prng.sample(open, count);
-    const nearest = open.filter(({ ring }) => ring === 0);
-    const others = open.filter(({ ring }) => ring !== 0);
-    return [...nearest, ...this.#prng.sample(others, count)];
+    if (!isEager || entry.rounds > 0) return this.#sample(this.#members, entry, count);
+    const nearCount = entry.isLocal ? this.#near.length : count;
+    return [
+      ...this.#sample(this.#near, entry, nearCount),
+      ...this.#sample(this.#far, entry, count),
+    ];
   }
+
+  /** Returns up to `count` random members that have not been sent the changeset. */
+  #sample(
+    members: readonly BroadcastMember[],
+    entry: BroadcastEntry,
+    count: number,
+  ): readonly BroadcastMember[] {
+    const chosen = new Set<BroadcastMember>();
+    // Most members of a large cluster qualify, so a few draws avoid a scan of the list.
+    const draws = members.length > 2 * count ? 2 * count : 0;
+    for (let draw = 0; draw < draws; draw += 1) {
+      const member = this.#prng.pick(members) as BroadcastMember;
+      if (!entry.sentTo.has(member.address)) chosen.add(member);
+      if (chosen.size === count) return [...chosen];
+    }
+    return this.#prng.sample(openAmong(members, entry), count);
+  }
+}
+
+function openAmong(members: readonly BroadcastMember[], entry: BroadcastEntry): BroadcastMember[] {
+  return members.filter(({ address }) => !entry.sentTo.has(address));
+}
+
+/**
+ * Returns the number of random targets per round: 5 among 100 members and 8 among 1,000. That is
+ * about ln(members) + 1, with which the first rounds alone reach nearly every replica.
+ */
+function fanOut(members: number): number {
+  return Math.max(FAN_OUT_MIN, Math.ceil(Math.log2(members + 1)) - 2);
 }
 
 /**
  * Returns the maximum number of gossip rounds for a changeset, given the number of other members.
- * Corrosion takes this formula from foca, its SWIM library.
+ * Corrosion takes the logarithmic formula from foca, its SWIM library. `COPIES_MAX` lowers it in
+ * large clusters.
  */
 export function maxTransmissions(members: number): number {
-  return Math.max(1, Math.floor(4 * Math.log10(Math.max(1, members) + 1)));
+  const rounds = Math.max(1, Math.floor(4 * Math.log10(Math.max(1, members) + 1)));
+  return Math.min(rounds, Math.max(2, Math.floor(COPIES_MAX / fanOut(members))));
 }
 
+/**
+ * Number of random members to which each replica relays a changeset in all rounds together. A
+ * replica then misses e^-16 of the changesets, or 1 in 3,000 if half of all streams are lost.
+ * Corrosion relays to a tenth of the members, so that a replica's traffic grows with the product of
+ * the cluster's size and its write rate.
+ */
+const COPIES_MAX = 16;
 /** Minimum number of random targets per round in a large cluster. The value is Corrosion's. */
 const FAN_OUT_MIN = 3;
 /**

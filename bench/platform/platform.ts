@@ -4,8 +4,8 @@
  *
  * Flags: `--apps N`, `--requests N` per second, `--seconds N` per measurement, `--warm-up SECONDS`,
  * `--reload-ms N` between the reloads of nginx and Caddy, `--rival NAMES` and `--rates CHANGES` (both
- * comma-separated), and `--svg FILE`. Patina is `patina` with changes by gossip, and `patina-put` with changes
- * through its own API. This is a short run:
+ * comma-separated), and `--svg FILE`. Patina is `patina` with changes by gossip, and `patina-put` with
+ * changes through its own API. This is a short run:
  *
  *     npm run bench -- platform --rival patina,haproxy --apps 1000 --rates 100 --warm-up 10 --runs 1
  */

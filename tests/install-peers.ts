@@ -5,7 +5,7 @@
  */
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync } from "node:fs";
-import { join } from "node:path";
+import { isAbsolute, join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import { findOnPath } from "../bin/setup/command.js";
@@ -84,25 +84,46 @@ async function installInCache(
 ): Promise<void> {
   const prefix = join(PEER_DIRECTORY, `${name}-${source.version}`);
   const bin = join(prefix, "bin");
-  if (!executables.every((executable) => existsSync(join(bin, executable)))) {
+  if (!executables.every((executable) => existsSync(resolve(bin, executable)))) {
     rmSync(prefix, { recursive: true, force: true });
-    if (source.kind === "go") {
-      requireTool("go", "Install Go 1.26 or later.");
-      const commands = `${source.module}/cmd/...@${source.version}`;
-      await download(["env", `GOBIN=${bin}`, "go", "install", commands]);
-    } else {
-      requireTool("micromamba", "See https://mamba.readthedocs.io for how to install it.");
-      const spec = `${name}==${source.version}`;
-      await download(["micromamba", "create", "-qy", "-p", prefix, "-c", "conda-forge", spec]);
+    try {
+      await download(...installCommands(name, prefix, source));
+    } catch (error) {
+      // A virtual environment has its executable before it has its packages.
+      rmSync(prefix, { recursive: true, force: true });
+      throw error;
     }
   }
   mkdirSync(join(PEER_DIRECTORY, "bin"), { recursive: true });
-  for (const executable of executables) {
+  for (const executable of executables.filter((path) => !isAbsolute(path))) {
     const link = join(PEER_DIRECTORY, "bin", executable);
     rmSync(link, { force: true });
     symlinkSync(join(bin, executable), link);
   }
   print(`${name} ${source.version}`);
+}
+
+function installCommands(
+  name: string,
+  prefix: string,
+  source: Exclude<PeerSource, { kind: "apt" }>,
+): string[][] {
+  const bin = join(prefix, "bin");
+  const spec = `${name}==${source.version}`;
+  if (source.kind === "conda") {
+    requireTool("micromamba", "See https://mamba.readthedocs.io for how to install it.");
+    return [["micromamba", "create", "-qy", "-p", prefix, "-c", "conda-forge", spec]];
+  }
+  if (source.kind === "pypi") {
+    const pip = [join(bin, "pip"), "install", "--quiet", "--no-deps", spec, ...source.dependencies];
+    return [["python3", "-m", "venv", prefix], pip];
+  }
+  requireTool("go", "Install Go 1.26 or later.");
+  const what =
+    source.kind === "go"
+      ? [`${source.module}/cmd/...@${source.version}`]
+      : ["-C", source.directory, "-buildvcs=false", "."];
+  return [["env", `GOBIN=${bin}`, "go", "install", ...what]];
 }
 
 /** Returns the version of a Debian package, or null if it is not installed. */

@@ -2,8 +2,9 @@
  * Lists the third-party programs ("peers") that tests run Patina against, with their pinned versions.
  * `npm run install:peers` installs everything in this list.
  */
-import { readFileSync } from "node:fs";
-import { delimiter, join } from "node:path";
+import { createHash } from "node:crypto";
+import { readFileSync, readdirSync } from "node:fs";
+import { basename, delimiter, join } from "node:path";
 import { findOnPath } from "../bin/setup/command.js";
 import { cacheFolder } from "../bin/setup/paths.js";
 
@@ -15,6 +16,10 @@ export type PeerSource =
   | { readonly kind: "apt"; readonly packages: Readonly<Record<string, string>> }
   /** A Go module whose commands are in `cmd/`. */
   | { readonly kind: "go"; readonly module: string; readonly version: string }
+  /** A Go program in this repository. Its go.mod pins the libraries, and `version` is a hash of its files. */
+  | { readonly kind: "local-go"; readonly directory: string; readonly version: string }
+  /** A PyPI package that has the peer's name, in a virtual environment, with its pinned dependencies. */
+  | { readonly kind: "pypi"; readonly version: string; readonly dependencies: readonly string[] }
   /** A conda-forge package that has the peer's name. */
   | { readonly kind: "conda"; readonly version: string };
 
@@ -27,7 +32,21 @@ export interface Peer {
 /** Directory of PostgreSQL's programs, which Debian does not put on the PATH. */
 export const POSTGRES_BIN = "/usr/lib/postgresql/15/bin";
 
+/** Directory for the peers that do not come from Debian. Its `bin` has links to their programs. */
+export const PEER_DIRECTORY = join(cacheFolder(), "peers");
+
 export const PEERS = {
+  aioquic: fromPypi("aioquic", "1.9.3", [
+    "attrs==26.1.0",
+    "certifi==2026.10.19.post1",
+    "cffi==2.1.1",
+    "cryptography==51.0.1",
+    "pycparser==3.12",
+    "pylsqpack==1.1.3",
+    "pyOpenSSL==26.5.1",
+    "service-identity==26.1.0",
+    "typing_extensions==4.16.0",
+  ]),
   // Debian replaces Chromium with each upstream release, so it cannot be pinned.
   chromium: fromApt(["chromium"], { chromium: "" }),
   consul: { executables: ["consul"], source: { kind: "conda", version: "1.7.3" } },
@@ -48,15 +67,14 @@ export const PEERS = {
   },
   postgresql: fromApt([join(POSTGRES_BIN, "postgres")], { "postgresql-15": "15." }),
   prometheus: fromApt(["prometheus", "promtool"], { prometheus: "2.42.0+" }),
+  python: fromApt(["python3"], { "python3-venv": "3.11." }),
+  "quic-go": fromLocalGo("quic-go", join(import.meta.dirname, "http3", "quic-go-client")),
   redis: fromApt(["redis-server", "redis-cli", "redis-benchmark"], { "redis-server": "5:7.0." }),
   sqlite3: fromApt(["sqlite3"], { sqlite3: "3.40.1-" }),
   unbound: fromApt(["unbound"], { unbound: "1.17." }),
 } as const satisfies Readonly<Record<string, Peer>>;
 
 export type PeerName = keyof typeof PEERS;
-
-/** Directory for the peers that do not come from Debian. Its `bin` has links to their programs. */
-export const PEER_DIRECTORY = join(cacheFolder(), "peers");
 
 /**
  * Returns `path` with the pinned peers in front, so that they override other installed versions. It
@@ -83,6 +101,20 @@ export function findPeerProblem(name: PeerName, env = process.env): string | nul
 
 function fromApt(executables: readonly string[], packages: Record<string, string>): Peer {
   return { executables, source: { kind: "apt", packages } };
+}
+
+/** The executable is the environment's Python, which does not work through a link. */
+function fromPypi(name: string, version: string, dependencies: readonly string[]): Peer {
+  const python = join(PEER_DIRECTORY, `${name}-${version}`, "bin", "python");
+  return { executables: [python], source: { kind: "pypi", version, dependencies } };
+}
+
+function fromLocalGo(name: string, directory: string): Peer {
+  const hash = createHash("sha256");
+  for (const file of readdirSync(directory).toSorted()) hash.update(readFileSync(join(directory, file)));
+  const version = hash.digest("hex").slice(0, 12);
+  const program = join(PEER_DIRECTORY, `${name}-${version}`, "bin", basename(directory));
+  return { executables: [program], source: { kind: "local-go", directory, version } };
 }
 
 const INSTALL_HINT = "Run `npm run install:peers`.";

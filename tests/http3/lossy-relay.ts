@@ -1,0 +1,78 @@
+/** Relays UDP between clients and a port on 127.0.0.1, and drops a share of the datagrams in each direction. */
+import { createHash } from "node:crypto";
+import { type Socket, createSocket } from "node:dgram";
+import { once } from "node:events";
+
+export interface LossyRelayOptions {
+  readonly targetPort: number;
+  /** Share of the datagrams to drop, from 0 to 1. */
+  readonly loss: number;
+  /** Determines which datagrams are dropped. */
+  readonly seed?: number;
+}
+
+export class LossyRelay implements Disposable {
+  /** Can be changed at any time. */
+  loss: number;
+  readonly toServer = { datagrams: 0, bytes: 0, dropped: 0 };
+  readonly toClient = { datagrams: 0, bytes: 0, dropped: 0 };
+  readonly #options: LossyRelayOptions;
+  readonly #front = createSocket(SOCKET);
+  /** There is one socket per client port, so that the server can distinguish the clients. */
+  readonly #backs = new Map<number, Socket>();
+
+  static async start(options: LossyRelayOptions): Promise<LossyRelay> {
+    const relay = new LossyRelay(options);
+    await once(relay.#front.bind(0, LOOPBACK), "listening");
+    return relay;
+  }
+
+  private constructor(options: LossyRelayOptions) {
+    this.#options = options;
+    this.loss = options.loss;
+    this.#front.on("message", (datagram, { port }) => {
+      if (this.#shouldDrop("toServer", datagram)) return;
+      this.#backOf(port).send(datagram, options.targetPort, LOOPBACK);
+    });
+  }
+
+  /** Port to which clients connect. */
+  get port(): number {
+    return this.#front.address().port;
+  }
+
+  /** Gives every client a new source port without notifying it, as a NAT does. */
+  rebind(): void {
+    for (const socket of this.#backs.values()) socket.close();
+    this.#backs.clear();
+  }
+
+  [Symbol.dispose](): void {
+    this.rebind();
+    this.#front.close();
+  }
+
+  #backOf(clientPort: number): Socket {
+    const known = this.#backs.get(clientPort);
+    if (known !== undefined) return known;
+    const socket = createSocket(SOCKET).bind(0, LOOPBACK);
+    socket.on("message", (datagram) => {
+      if (!this.#shouldDrop("toClient", datagram)) this.#front.send(datagram, clientPort, LOOPBACK);
+    });
+    this.#backs.set(clientPort, socket);
+    return socket;
+  }
+
+  #shouldDrop(direction: "toServer" | "toClient", datagram: Buffer): boolean {
+    const counts = this[direction];
+    counts.datagrams += 1;
+    counts.bytes += datagram.length;
+    const key = `${this.#options.seed ?? 1} ${direction} ${counts.datagrams}`;
+    const isDropped = createHash("sha256").update(key).digest().readUInt32LE() < this.loss * 2 ** 32;
+    if (isDropped) counts.dropped += 1;
+    return isDropped;
+  }
+}
+
+const LOOPBACK = "127.0.0.1";
+const SOCKET = { type: "udp4", recvBufferSize: 4 << 20 } as const;

@@ -22,7 +22,7 @@ import { type ConnectionEnds, endsOfProxyHeader } from "../tcp/core/proxy-header
 import type { PostgresSessions } from "../tcp/postgres-sessions.ts";
 import type { CancelKeyListener, Negotiation } from "../tcp/tcp-connection.ts";
 import { offeredProtocols } from "../tls/core/client-hello.ts";
-import { plainName } from "../tls/core/server-names.ts";
+import { isHostname, plainName } from "../tls/core/server-names.ts";
 import type { Diversion, TlsAcceptor } from "../tls/tls-acceptor.ts";
 import type { ConnectionSink } from "./types.ts";
 
@@ -76,7 +76,7 @@ export class TcpRouting {
     const { socket, named, side } = arrival;
     const name = plainName(hello.name ?? "");
     // The routing table also has keys that are not hostnames, such as port claims.
-    const claim = HOSTNAME.test(name) ? this.#find(name) : null;
+    const claim = isHostname(name) ? this.#find(name) : null;
     if (claim === null) return null;
     const protocols = offeredProtocols(hello.bytes);
     if (protocols === null) {
@@ -190,7 +190,6 @@ function placeOf(socket: HandleSocket, side: "local" | "remote"): Place {
   return { host: clientAddress(host), port };
 }
 
-const HOSTNAME = /^[a-z0-9_-][a-z0-9._-]{0,252}$/;
 const SSL_NEGOTIATION: Negotiation = { request: SSL_REQUEST, reply: ACCEPTED };
 const TLS_REQUIRED = postgresError(
   "this port selects the database by its TLS server name; connect with sslmode=require",

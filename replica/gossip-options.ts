@@ -2,6 +2,7 @@
  * Converts the `[gossip]` config section into options for the replica's components, and produces
  * warnings about insecure settings.
  */
+import { EVERY_WRITE } from "./core/broadcast/urgency.ts";
 import { PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/host-port.ts";
 import type { Logger } from "#base/logger.ts";
@@ -91,13 +92,13 @@ export function authenticationWarningsOf(gossip: GossipConfig): { event: string;
 }
 
 /**
- * Returns the urgent columns: the configured ones, plus the `edge_stalls` columns that older edges
- * use to warn each other about changes that cause stalls.
+ * Returns the urgent columns: the configured ones, cache purges, and the `edge_stalls` columns that
+ * older edges use to warn each other about changes that cause stalls.
  */
 export function urgentColumnsOf({
   urgent,
-}: ReplicaIdentityConfig): ReplicaIdentityConfig["urgent"] {
-  return { ...urgent, edge_stalls: ["notices", "bounced_at"] };
+}: Pick<ReplicaIdentityConfig, "urgent">): ReplicaIdentityConfig["urgent"] {
+  return { ...urgent, patina_cache_purges: [EVERY_WRITE], edge_stalls: ["notices", "bounced_at"] };
 }
 
 const OPEN_PLAINTEXT =

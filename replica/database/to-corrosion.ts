@@ -49,7 +49,7 @@ ${TABLES}`);
 function dropUnusedTables(database: Database.Database): void {
   const clocks = new Set(clockTables(database));
   const moved = movedTables(database);
-  for (const own of [...OWN_TABLES, "patina_certificates"]) {
+  for (const own of [...OWN_TABLES, "patina_certificates", "patina_cache_purges"]) {
     const name = nameInFile(own, moved);
     const clock = `${name}__crsql_clock`;
     if (!clocks.has(clock)) continue;

@@ -13,6 +13,7 @@ import type {
   LocalCommit,
   Statement,
   TransactionResult,
+  SqlValue,
 } from "../types.ts";
 import type { ApplyHooks, ApplyJob, ApplyStats } from "./merge/apply.ts";
 import { Applier } from "./merge/apply.ts";
@@ -332,6 +333,14 @@ export class Store {
   /** Returns a page of this node's health check definitions. See `CheckDefinitions.page`. */
   readChecks(after: CheckKey): CheckPage {
     return this.#definitions.page(this.nodeId, after);
+  }
+
+  /** Runs a short query that is part of Patina. Clients' queries belong on a query thread. */
+  select(sql: string, params: readonly SqlValue[]): SqlValue[][] {
+    return this.#database
+      .prepare<SqlValue[], SqlValue[]>(sql)
+      .raw()
+      .all(...params);
   }
 
   readOrigins(): Origin[] {

@@ -12,6 +12,9 @@
  */
 import type { Changeset, ColumnChange, FullChangeset } from "../../types.ts";
 
+/** Listed instead of a table's columns, this makes all of its writes urgent, including inserts. */
+export const EVERY_WRITE = "*";
+
 /** Whether one of the changes is urgent, which makes its whole transaction urgent. */
 export function hasUrgentChange(
   changes: readonly ColumnChange[],
@@ -20,8 +23,9 @@ export function hasUrgentChange(
   for (const { table, cid, cl, colVersion } of changes) {
     if (cid === SENTINEL) {
       if (cl % 2 === 0) return true;
-    } else if (colVersion > 1 && Object.hasOwn(urgentColumns, table)) {
-      if (urgentColumns[table]?.includes(cid) === true) return true;
+    } else if (Object.hasOwn(urgentColumns, table)) {
+      const columns = urgentColumns[table] ?? [];
+      if (columns.includes(EVERY_WRITE) || (colVersion > 1 && columns.includes(cid))) return true;
     }
   }
   return false;

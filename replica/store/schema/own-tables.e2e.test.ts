@@ -191,7 +191,8 @@ const USERS: SchemaFile = {
   text: "CREATE TABLE machines (id TEXT NOT NULL PRIMARY KEY, info TEXT NOT NULL DEFAULT '{}');",
 };
 const MOVED = `SELECT name FROM sqlite_master
-  WHERE name GLOB 'patina_*' AND name NOT GLOB 'patina_certificates*'`;
+  WHERE name GLOB 'patina_*' AND name NOT GLOB 'patina_certificates*'
+    AND name NOT GLOB 'patina_cache_purges*'`;
 /**
  * User indexes on a built-in table, with names that cannot be carried over when the table is
  * renamed.

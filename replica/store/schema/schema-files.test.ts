@@ -14,6 +14,7 @@ test("the built-in schema passes validation", () => {
     "hostnames",
     "machines",
     "nodes",
+    "patina_cache_purges",
     "patina_certificates",
     "services",
   ]);

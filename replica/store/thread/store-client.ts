@@ -252,6 +252,9 @@ export class StoreClient implements ChangeStore {
    */
   readonly repairBookkeeping = this.#method("repairBookkeeping");
 
+  /** See `Store.select`. */
+  readonly select = this.#method("select");
+
   readonly stats = this.#method("stats");
 
   /**

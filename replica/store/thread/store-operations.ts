@@ -55,6 +55,7 @@ export const STORE_OPERATIONS = {
   requestNewIdentity: method("write", "requestNewIdentity"),
   repairBookkeeping: method("write", "repairBookkeeping"),
   readChecks: method("read", "readChecks"),
+  select: method("read", "select"),
   readOrigins: method("read", "readOrigins"),
   loadMembers: method("read", "loadMembers"),
   checkBookkeeping: method("read", "checkBookkeeping"),

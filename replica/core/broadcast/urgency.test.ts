@@ -1,0 +1,16 @@
+import { expect, test } from "vitest";
+import type { ColumnChange } from "../../types.ts";
+import { urgentColumnsOf } from "../../gossip-options.ts";
+import { hasUrgentChange } from "./urgency.ts";
+
+test.each([
+  ["machines", "state", 1, false],
+  ["machines", "state", 2, true],
+  ["machines", "region", 2, false],
+  ["patina_cache_purges", "record", 1, true],
+  ["patina_cache_purges", "record", 2, true],
+])("hasUrgentChange for %s.%s at column version %i is %s", (table, cid, colVersion, isUrgent) => {
+  const columns = urgentColumnsOf({ urgent: { machines: ["state"] } });
+  const change = { table, cid, colVersion, cl: 1 } as ColumnChange;
+  expect(hasUrgentChange([change], columns)).toBe(isUrgent);
+});

@@ -21,8 +21,11 @@ import { needs } from "./peer-tests.ts";
 import { get, LIMIT_MS, until } from "./request-fixture.ts";
 import { Traffic } from "./traffic-fixture.ts";
 
-/** Conditions that hold for a moment while a process is replaced. Their `for` clause covers that. */
-const PENDING_IN_UPGRADE = /^Patina(?:Down|NotReady|ReplicaDown|AppMetricsDown)$/;
+/**
+ * Conditions that hold for a moment while a process is replaced. Their `for` clause covers that. A new
+ * replica is its cluster's only member until it has rejoined.
+ */
+const PENDING_IN_UPGRADE = /^Patina(?:Down|NotReady|ReplicaDown|MembersLost|AppMetricsDown)$/;
 
 let cluster: Cluster;
 let edge: TestHost;

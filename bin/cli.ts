@@ -14,6 +14,7 @@ import { addCheckpointCommands } from "./commands/definitions/checkpoint-command
 import { addCorrosionCommands } from "./commands/definitions/corrosion-commands.ts";
 import { addDbCommands } from "./commands/definitions/db-commands.ts";
 import { addRequestCommands } from "./commands/definitions/request-commands.ts";
+import { addCacheCommands } from "./commands/definitions/cache-commands.ts";
 import { addUsageCommand } from "./commands/definitions/usage-commands.ts";
 import { addBlockListCommands } from "./commands/definitions/blocklist-commands.ts";
 import { addPasswordCommands } from "./commands/definitions/password-commands.ts";
@@ -140,6 +141,7 @@ export function program(): Command {
   addObjectCommands(patina);
   addBlockListCommands(patina);
   addRequestCommands(patina);
+  addCacheCommands(patina);
   addUsageCommand(patina);
   addTokenCommands(patina);
   addPasswordCommands(patina);

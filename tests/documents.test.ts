@@ -31,6 +31,7 @@ import {
   type SourceFile,
 } from "./source-tree.ts";
 import { REQUEST_ERRORS } from "../proxy/filters/settings.ts";
+import { PURGES_TABLE } from "../proxy/control/purges/purge-rows.ts";
 import { CERTIFICATES_TABLE } from "../proxy/certificates/records.ts";
 
 const tree = readTree();
@@ -169,7 +170,9 @@ test("every metric that is written is declared", () => {
   const names = new Set([
     ...[...ALL_METRICS, ...APP_METRICS, ...MACHINE_METRICS].map(({ name }) => name),
     ...Object.keys(GLOBAL_TABLES),
-  ]).add(CERTIFICATES_TABLE);
+    CERTIFICATES_TABLE,
+    PURGES_TABLE,
+  ]);
   const found = product.flatMap(({ path, text }) =>
     [...text.matchAll(/"(patina_[a-z_]+)"/g)]
       .filter((match) => !names.has(match[1] ?? ""))

@@ -191,6 +191,7 @@ async function publishObjects(): Promise<object> {
     expect((await call(`GET /v1/${kind}?limit=5`))[kind]).not.toEqual([]);
   }
   await call("POST /v1/machines/{shop-1}/uncordon");
+  await call("POST /v1/apps/{shop}/purge?wait=true&timeout=60s", { prefixes: ["/"] });
   await call("POST /v1/apps/{shop}/take-over");
   await call("POST /v1/hostnames/{shop.test}/take-over");
   await call("PUT /v1/blocklist", { ranges: ["192.0.2.0/24"] });

@@ -141,7 +141,8 @@ test("a filter imports only its own files, the filter contract, proxy/http, base
 test("only the filter chain and the filter settings import filters", () => {
   const found = productImports.filter(({ from, target }) => {
     const filter = filterOf(target ?? "");
-    return filter !== null && filter !== filterOf(from) && !FILTER_IMPORTERS.includes(from);
+    const isAllowed = FILTER_IMPORTERS.includes(from) || PURGE_INTERFACE.test(target ?? "");
+    return filter !== null && filter !== filterOf(from) && !isAllowed;
   });
   expect(shown(found)).toEqual([]);
 });
@@ -464,6 +465,8 @@ const FILTER_IMPORTS = [
   "replica/base/",
   "routing/",
 ];
+/** The files through which the control plane purges the cache. */
+const PURGE_INTERFACE = /^proxy\/filters\/cache\/(?:purges|purge-channel|purge-messages)\.ts$/;
 const FILTER_IMPORTERS = ["proxy/filters/chain.ts", "proxy/filters/settings.ts"];
 /** Matches in identifiers and comments alike. "Permanent Redirect" is the reason phrase of 308. */
 const FILTER_FEATURES = /replay|sticky|(?<!"Permanent )redirect|header[-_ ]?rule/gi;

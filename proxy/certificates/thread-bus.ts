@@ -1,6 +1,6 @@
 /**
- * Carries the messages about certificates, the dashboard and PostgreSQL sessions between the threads
- * of one process.
+ * Carries the messages about certificates, the dashboard, cache purges and PostgreSQL sessions between
+ * the threads of one process.
  *
  * It uses `BroadcastChannel`, so messages do not wait for the main thread, which is busy with
  * requests, and a restarted thread needs no new ports. A message that has no receiver is dropped.
@@ -12,6 +12,7 @@ import { PatinaError, withCode } from "#base/errors.ts";
 import type { ActorId, SqlValue, Statement } from "../../replica/types.ts";
 import type { TlsCertificate } from "../sockets/types.ts";
 import type { SessionChange } from "../tcp/postgres-sessions.ts";
+import type { EdgeConfirmation, PurgeId, PurgeRowEvent } from "../filters/cache/purge-messages.ts";
 import type { RecordKind } from "./records.ts";
 
 export type Cluster = "regional" | "global";
@@ -34,6 +35,8 @@ interface Events {
   readonly "fleet-send": Events["fleet-received"];
   /** A data-plane thread has learned the cancel key of a PostgreSQL session, or the session has ended. */
   readonly "postgres-session": SessionChange;
+  /** Cache purges in the regional cluster, with this edge's rank among those that copy them. */
+  readonly "regional-purges": { readonly event: PurgeRowEvent; readonly rank: number };
   /** A thread has started to serve this topic. */
   readonly serving: keyof Calls;
 }
@@ -49,6 +52,10 @@ interface Calls {
     request: { hostname: string; token: string };
     response: string | null;
   };
+  /** Polls the edges of the global cluster about a cache purge. */
+  readonly "poll-purge": { request: PurgeId; response: readonly EdgeConfirmation[] };
+  /** Deletes expired cache purges from the regional database. */
+  readonly "publish-purges": { request: readonly Statement[]; response: boolean };
   /** Runs a read-only query on the global database. */
   readonly "query-global": { request: Statement; response: (readonly SqlValue[])[] };
   /** Commits a transaction. See `Replica.publish`. */

@@ -35,6 +35,7 @@ import { type CertificatesConfig, certificatesSection } from "./certificates-sec
 import { type GlobalConfig, globalSection } from "./global-section.ts";
 import { type ListeningConfig, portConflicts } from "./port-conflicts.ts";
 import { proxySection } from "./proxy-section.ts";
+import { cacheSection } from "./cache-section.ts";
 import { usageSection } from "./usage-section.ts";
 import { readinessSection } from "./readiness-section.ts";
 import { routingSection, type RoutingConfig } from "./routing-section.ts";
@@ -328,6 +329,7 @@ const sections = {
     }),
   ),
   usage: prefaulted(usageSection),
+  cache: prefaulted(cacheSection),
   tracing: prefaulted(tracingSection),
   log: prefaulted(
     z.strictObject({

@@ -9,6 +9,7 @@ import { ENROLLMENT_SERVICE } from "./enrollment/service.ts";
 import { LIMITS_SERVICE } from "./limits/service.ts";
 import { OBJECTS_SERVICE } from "./objects/service.ts";
 import { OPENAPI_SERVICE } from "./openapi/service.ts";
+import { PURGES_SERVICE } from "./purges/service.ts";
 import { REQUESTS_SERVICE } from "./requests/service.ts";
 import { SOURCES_SERVICE } from "./sources/service.ts";
 import { TOKENS_SERVICE } from "./tokens/service.ts";
@@ -20,6 +21,7 @@ export const SERVICES: readonly ControlService[] = [
   OBJECTS_SERVICE,
   TOKENS_SERVICE,
   CERTIFICATES_SERVICE,
+  PURGES_SERVICE,
   USAGE_SERVICE,
   REQUESTS_SERVICE,
   DASHBOARD_SERVICE,

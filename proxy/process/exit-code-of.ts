@@ -33,6 +33,7 @@ const MEANING_BY_CODE: Readonly<Record<string, ExitMeaning>> = {
   STORE_HORIZON: "refused",
   API_REFUSED: "refused",
   DRAIN_TIMEOUT: "refused",
+  PURGE_TIMEOUT: "refused",
   ADMIN_REFUSED: "refused",
   BACKUP_SOURCE: "copyUnusable",
   BACKUP_TARGET: "copyUnusable",

@@ -48,6 +48,19 @@ export const API_ERRORS = {
     retryable: true,
     httpStatus: 503,
   },
+  PURGE_RATE: {
+    meaning:
+      "the app has exceeded `cache.purges_per_minute`, or too many of its purges are waiting",
+    effect: "none",
+    retryable: true,
+    httpStatus: 429,
+  },
+  PURGE_TIMEOUT: {
+    meaning: "the wait timed out before every live edge had confirmed the purge",
+    effect: "the purge is stored, and continues to replicate",
+    retryable: true,
+    httpStatus: 504,
+  },
   TOKEN_SCOPE: {
     meaning: "the token's scope or grants do not allow the request",
     effect: "none",

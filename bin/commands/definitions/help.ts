@@ -22,6 +22,7 @@ export const COMMAND_GROUPS: Readonly<Record<string, readonly string[]>> = {
   ],
   "Monitor and troubleshoot:": [
     "status",
+    "cache",
     "usage",
     "history",
     "requests",

@@ -64,6 +64,7 @@ const ALLOWED = {
     "DELETE /v1/hostnames/ID",
     "DELETE /v1/machines/ID",
     "PATCH /v1/apps/ID",
+    "POST /v1/apps/ID/purge timeout wait",
     "POST /v1/machines/ID/cordon",
     "POST /v1/machines/ID/drain timeout",
     "POST /v1/machines/ID/uncordon",

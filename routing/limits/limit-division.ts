@@ -40,22 +40,33 @@ export function divideLimit(limit: number, portions: readonly Portion[]): void {
 /**
  * Distributes `amount` by raising the smallest portions first, each up to its cap, with ties
  * resolved in list order. Returns the undistributed remainder.
+ *
+ * It finds the resulting level by bisection. Raising the portions level by level would take time
+ * quadratic in the number of edges.
  */
 function fill(line: readonly Portion[], amount: number, capOf: (usage: Usage) => number): number {
-  let left = amount;
-  while (left > 0) {
-    const open = line.filter(({ size, usage }) => size < capOf(usage));
-    if (open.length === 0) break;
-    const level = open.reduce((least, { size }) => Math.min(least, size), Infinity);
-    const lowest = open.filter(({ size }) => size === level);
-    let step = Math.max(1, Math.floor(left / lowest.length));
-    for (const { size, usage } of open) {
-      step = Math.min(step, (size === level ? capOf(usage) : size) - level);
-    }
-    for (const portion of lowest.slice(0, left)) {
-      portion.size += step;
-      left -= step;
-    }
+  if (amount <= 0) return amount;
+  const open = line
+    .map((portion) => ({ portion, cap: capOf(portion.usage) }))
+    .filter(({ portion, cap }) => portion.size < cap);
+  const costOf = (level: number): number =>
+    open.reduce(
+      (sum, { portion, cap }) => sum + Math.max(0, Math.min(cap, level) - portion.size),
+      0,
+    );
+  let level = 0;
+  let highest = open.reduce((most, { cap }) => Math.max(most, cap), 0);
+  while (level < highest) {
+    const middle = Math.ceil((level + highest) / 2);
+    if (costOf(middle) <= amount) level = middle;
+    else highest = middle - 1;
+  }
+  let left = amount - costOf(level);
+  for (const { portion, cap } of open) {
+    portion.size = Math.max(portion.size, Math.min(cap, level));
+    if (left === 0 || portion.size !== level || cap === level) continue;
+    portion.size += 1;
+    left -= 1;
   }
   return left;
 }

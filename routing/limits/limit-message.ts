@@ -69,7 +69,8 @@ export interface LimitMessage {
 export const REPORTS_MAX = 35;
 
 export function encodeLimitMessage({ isGreeting, sequence, reports }: LimitMessage): Uint8Array {
-  const writer = new ByteWriter(HEADER_BYTES + reports.length * REPORT_BYTES);
+  const writer = WRITER;
+  writer.reset();
   writer.u8(isGreeting ? 1 : 0);
   writer.u53le(sequence);
   for (const { service, usage, ack, wantsAck } of reports) {
@@ -122,6 +123,8 @@ function readReport(reader: ByteReader): Report {
 
 const HEADER_BYTES = 9;
 const REPORT_BYTES = 29;
+/** Reused, because allocating a writer takes longer than encoding a message. */
+const WRITER = new ByteWriter(HEADER_BYTES + REPORTS_MAX * REPORT_BYTES);
 const SKIPPING = 1;
 const WAITING = 2;
 const DRAINING = 4;

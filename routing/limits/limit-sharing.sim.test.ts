@@ -46,6 +46,20 @@ test.each([2, 5])(
   },
 );
 
+test("50 edges that compete for a limit share it, and each sends at most 1,000 messages per second", () => {
+  const { sim } = settled(100, Array<number>(50).fill(0));
+  for (const edge of sim.edges) edge.clients = 1;
+  sim.run(500);
+  sim.sent = 0;
+  for (let phase = 0; phase < 40; phase += 1) {
+    for (const edge of sim.prng.sample(sim.edges, 10)) edge.clients = 1 + sim.prng.below(6);
+    expect(sim.run(50).peak).toBeLessThanOrEqual(100);
+  }
+  expect(sim.sent / 50 / 2).toBeLessThanOrEqual(1_050);
+  expect(sim.run(500).mean).toBeGreaterThan(70);
+  expect(sim.edges.filter(({ served }) => served === 0)).toEqual([]);
+});
+
 test("the only busy edge can use a machine's entire concurrency limit from its first request", () => {
   const { sim, first } = settled(25, [0, 0, 0]);
   first.clients = 40;

@@ -67,6 +67,8 @@ export class LimitSharing implements Machine<LimitInput, LimitOutput> {
   #sequence: number;
   #hasNewSlots = true;
   #tickedAtMs = -Infinity;
+  /** Time from the last tick until the next. */
+  #pauseMs = TICK_MS.least;
   #sweepAtMs = 0;
   #dropped = 0;
 
@@ -98,7 +100,8 @@ export class LimitSharing implements Machine<LimitInput, LimitOutput> {
 
   deadlineMs(): number {
     const isSharing = this.#shares.size > 0 && this.#edges.size > 0;
-    if (isSharing || this.#hasNewSlots || this.#reports.size > 0) return this.#tickedAtMs + TICK_MS;
+    const hasWork = isSharing || this.#hasNewSlots || this.#reports.size > 0;
+    if (hasWork) return this.#tickedAtMs + this.#pauseMs;
     return this.#remote.size > 0 ? this.#sweepAtMs : Infinity;
   }
 
@@ -151,16 +154,18 @@ export class LimitSharing implements Machine<LimitInput, LimitOutput> {
         this.#queue(edge, { service, usage, ack: remote.edges.get(edge)?.sequence ?? 0, wantsAck }),
     };
     this.#tickShares(sink, nowMs);
+    const pauseMs = this.#reports.size * PAUSE_PER_EDGE_MS;
+    this.#pauseMs = Math.min(Math.max(pauseMs, TICK_MS.least), TICK_MS.most);
     this.#flush();
   }
 
   /**
-   * Updates as many limit shares as `TICK_BUDGET` allows, continuing from where the last tick
+   * Updates as many limit shares as `WORK_PER_MS` allows, continuing from where the last tick
    * stopped.
    */
   #tickShares(sink: ReportSink, nowMs: number): void {
     const { limits } = this.#options.cells;
-    let budget = TICK_BUDGET;
+    let budget = WORK_PER_MS * this.#pauseMs;
     while (budget > 0) {
       this.#round ??= this.#shares.values();
       const share = this.#round.next().value;
@@ -266,12 +271,18 @@ function leaving(service: number): Report {
  * Tick interval. Each step of moving a share of a limit between edges waits for one tick, and the
  * reports of a tick are batched into datagrams.
  */
-const TICK_MS = 20;
+const TICK_MS = { least: 20, most: 100 };
 /**
- * Maximum work per tick, as updated services times edges. It takes a few milliseconds, which leaves
- * the thread time for replication.
+ * Pause after a tick for each edge to which it sent reports. A change of one edge's demand makes all
+ * edges that use the service report to each other, and such changes become more frequent with more
+ * edges. The pause limits that to 1,000 recipients per second among up to 100 edges.
  */
-const TICK_BUDGET = 2_000;
+const PAUSE_PER_EDGE_MS = 1;
+/**
+ * Maximum work of a tick per millisecond since the previous one, as updated services times edges. It
+ * takes about a tenth of the time, which leaves the thread enough for replication.
+ */
+const WORK_PER_MS = 100;
 const SWEEP_MS = 1_000;
 /**
  * Maximum backoff between greetings, which ask a cluster member whether it is an edge. Worker hosts

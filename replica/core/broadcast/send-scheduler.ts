@@ -189,6 +189,7 @@ export class SendScheduler<Frame extends QueuedFrame> {
 
   /** Returns the pending outputs: urgent sends, then ordinary sends, then drop counts. */
   drain(): BroadcastOutput[] {
+    if (this.#urgentOutbox.length + this.#outbox.length + this.#dropped.size === 0) return [];
     const outputs = [...this.#urgentOutbox, ...this.#outbox];
     for (const [reason, count] of this.#dropped) outputs.push({ kind: "drop", reason, count });
     this.#urgentOutbox = [];

@@ -61,6 +61,8 @@ export class Heartbeat {
    * new one would cost two handshakes.
    */
   #helpers: Helper[] = [];
+  /** The neighbour, and the list of active members in which it was found. */
+  #found: { readonly active: readonly Member[]; readonly member: Member | null } | null = null;
 
   constructor(options: HeartbeatOptions) {
     this.#options = options;
@@ -88,12 +90,11 @@ export class Heartbeat {
 
   /**
    * Handles the heartbeat's timer. Returns the monitored member if it has been found dead,
-   * otherwise null. O(members).
+   * otherwise null.
    */
   tick(nowMs: number): Member | null {
-    const { side, selfId, config, list, timers } = this.#options;
-    // With only one other member, there are no helpers.
-    const member = list.active.length < 2 ? null : adjacentMember(list.active, selfId, side);
+    const { side, config, timers } = this.#options;
+    const member = this.#findNeighbour();
     if (member === null || !this.#isTarget(member.actor)) this.restart(nowMs);
     this.#target = member?.actor ?? null;
     if (member === null) return null;
@@ -116,6 +117,18 @@ export class Heartbeat {
   get #intervalMs(): number {
     const { side, config } = this.#options;
     return config.intervalMs + (side === "predecessor" ? config.retryMs : 0);
+  }
+
+  /** O(members) if the member list has changed. */
+  #findNeighbour(): Member | null {
+    const { side, selfId, list } = this.#options;
+    const { active } = list;
+    if (this.#found?.active !== active) {
+      // With only one other member, there are no helpers.
+      const member = active.length < 2 ? null : adjacentMember(active, selfId, side);
+      this.#found = { active, member };
+    }
+    return this.#found.member;
   }
 
   #isTarget(actor: Actor): boolean {

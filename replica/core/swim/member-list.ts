@@ -90,6 +90,11 @@ export class MemberList {
   /** Cached list of active members, or null after a change. */
   #active: readonly Member[] | null = null;
   #activeCount = 0;
+  /**
+   * A list of active members that were all eligible as targets. They remain so until the list
+   * changes, because reaching a member only makes more of them eligible.
+   */
+  #allCredible: readonly Member[] | null = null;
 
   constructor(options: { membersMax: number; prng: Prng; isReached: IsReached }) {
     this.#membersMax = options.membersMax;
@@ -189,8 +194,14 @@ export class MemberList {
   }
 
   get #credible(): readonly Member[] {
-    const choice = { prng: this.#prng, least: UNREACHED_MIN };
-    return credibleOf(this.active, this.#isReached, choice);
+    const { active } = this;
+    if (active === this.#allCredible) return active;
+    const credible = credibleOf(active, this.#isReached, {
+      prng: this.#prng,
+      least: UNREACHED_MIN,
+    });
+    if (credible === active) this.#allCredible = active;
+    return credible;
   }
 
   #enterRound(id: ActorId): void {

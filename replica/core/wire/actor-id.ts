@@ -8,12 +8,14 @@ import type { ActorId } from "../../types.ts";
 
 /** Formats the 16 bytes at `offset` as an actor ID. The caller must check the bounds. */
 export function actorIdFromBytes(bytes: Uint8Array, offset = 0): ActorId {
-  let text = "";
   for (let index = 0; index < ACTOR_ID_BYTES; index += 1) {
-    text += HEX_BY_BYTE[bytes[offset + index] ?? 0] ?? "";
-    if (HYPHEN_AFTER.has(index)) text += "-";
+    const byte = bytes[offset + index] ?? 0;
+    const at = DIGITS_AT[index] as number;
+    CODES[at] = HEX_DIGITS.charCodeAt(byte >> 4);
+    CODES[at + 1] = HEX_DIGITS.charCodeAt(byte & 15);
   }
-  return text;
+  // Concatenation would return a tree of 20 strings, which the first map lookup has to flatten.
+  return String.fromCharCode(...CODES);
 }
 
 /** Returns the 16 bytes of an actor ID, or null if it is not a hyphenated UUID. Ignores case. */
@@ -50,9 +52,11 @@ export const NIL_ACTOR_ID: ActorId = "00000000-0000-0000-0000-000000000000";
 const HYPHEN_CODE = 0x2d;
 /** Indexes of the bytes that are followed by a hyphen. */
 const HYPHEN_AFTER: ReadonlySet<number> = new Set([3, 5, 7, 9]);
-const HEX_BY_BYTE: readonly string[] = Array.from({ length: 256 }, (_, byte) =>
-  byte.toString(16).padStart(2, "0"),
-);
+/** Position of each byte's digits in an actor ID. */
+const DIGITS_AT = [0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34];
+const HEX_DIGITS = "0123456789abcdef";
+/** The character codes of the ID that is being formatted. The hyphens are never overwritten. */
+const CODES: number[] = Array.from(NIL_ACTOR_ID, (character) => character.charCodeAt(0));
 /** Maps a character code to its hexadecimal digit value, or to 255 if it is not a digit. */
 const NIBBLE_BY_CODE: Uint8Array = createNibbles();
 

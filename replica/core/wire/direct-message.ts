@@ -29,7 +29,8 @@ export function isDirectMessage(datagram: Uint8Array): boolean {
 
 export function encodeDirectMessage({ sender, target, topic, payload }: DirectMessage): Uint8Array {
   assert(payload.length <= DIRECT_PAYLOAD_BYTES_MAX, "a direct message must fit in one datagram");
-  const writer = new ByteWriter(payload.length + 128);
+  const writer = WRITER;
+  writer.reset();
   writer.u8(TAG);
   for (const id of [sender, target]) {
     const bytes = actorIdToBytes(id);
@@ -61,3 +62,5 @@ export function decodeDirectMessage(datagram: Uint8Array): Decoded<DirectMessage
 
 const TAG = 0xd1;
 const TOPIC_BYTES_MAX = 32;
+/** Reused, because allocating a writer takes longer than encoding a message. */
+const WRITER = new ByteWriter();

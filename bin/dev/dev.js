@@ -14,7 +14,7 @@
  *     patina dev lint                             formatter, linter and type checker
  *     patina dev check                            lint, tidiness tests, unit tests and simulation
  *     patina dev bench NAME [arguments]           one benchmark from bench/
- *     patina dev sim [arguments]                  the cluster simulation (bin/dev/simulate.ts)
+ *     patina dev sim [arguments]                  the cluster simulation (tests/sim/sim.ts)
  *     patina dev fuzz NAME [arguments]            a parser fuzzer (tests/fuzz/fuzz.ts)
  */
 import { globSync, readFileSync } from "node:fs";
@@ -32,6 +32,11 @@ const LINTS = [
 ];
 /** Makes Node load vitest's config directly. By default, Vite would bundle it first. */
 const VITEST_LOADER = ["--configLoader=native"];
+/**
+ * Heap limits of the simulator, in MiB. A fleet of 1,000 replicas needs a few GiB, and with the default
+ * young generation it would spend much of its time copying messages that are in flight.
+ */
+const SIM_HEAP = ["--max-old-space-size=7000", "--max-semi-space-size=128"];
 /** @type {typeof LINTS} */
 const CHECKS = [
   ...LINTS,
@@ -64,7 +69,8 @@ if (command === "test" || command === "test:full") {
 } else if (command === "bench") {
   exitAs(await runForeground(process.execPath, [join("bench", "bench.ts"), ...args]));
 } else if (command === "sim") {
-  exitAs(await runForeground(process.execPath, [join("bin", "dev", "simulate.ts"), ...args]));
+  const script = join("tests", "sim", "sim.ts");
+  exitAs(await runForeground(process.execPath, [...SIM_HEAP, script, ...args]));
 } else if (command === "fuzz") {
   process.env["PATINA_POISON_BUFFERS"] ??= "1";
   exitAs(await runForeground(process.execPath, [join("tests", "fuzz", "fuzz.ts"), ...args]));

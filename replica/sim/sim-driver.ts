@@ -330,8 +330,9 @@ export class SimDriver implements NetworkEndpoint<SwimPacket, SessionMessage> {
         const { request, requestId } = output;
         if (request.need.kind === "partial") this.#mark("partial asked");
         const { start, end } = versionsOf(request.need);
+        const { readMs, changesetMs } = this.#options.traits;
         return this.#worker.read(
-          end - start + 1,
+          (end - start + 1) * (readMs ?? changesetMs),
           () => this.#options.store.readVersions(request),
           (changesets) => {
             this.put({ kind: "syncServer", input: { kind: "versions", requestId, changesets } });

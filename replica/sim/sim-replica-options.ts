@@ -45,6 +45,8 @@ export interface SimReplicaTraits {
   readonly storeMs: number;
   /** Additional virtual time for each changeset that is applied or read. */
   readonly changesetMs: number;
+  /** Overrides `changesetMs` for reads. */
+  readonly readMs?: number;
   /** Maximum number of versions in one sync request. */
   readonly pieceVersions: number;
   /**

@@ -18,7 +18,7 @@ export interface SimStoreWorkerOptions {
   readonly prng: Prng;
   /** Maximum virtual duration of one operation, excluding its changesets. */
   readonly storeMs: number;
-  /** Virtual time of each changeset applied or read. */
+  /** Virtual time of each changeset that is applied. */
   readonly changesetMs: number;
   /** Records that the run has reached a situation that tests must cover. */
   readonly mark: (mark: string) => void;
@@ -65,7 +65,7 @@ export class SimStoreWorker {
     const nextSlice = (): readonly Changeset[] =>
       changesets.slice(outcomes.length, outcomes.length + sliceSize);
     this.#add(isUrgent ? "urgent" : "bulk", {
-      weight: () => nextSlice().length,
+      workMs: () => nextSlice().length * changesetMs,
       step: () => {
         const slice = store.apply(nextSlice());
         outcomes.push(...slice);
@@ -77,12 +77,12 @@ export class SimStoreWorker {
 
   /** Performs a transaction. */
   write<Answer>(perform: () => Answer, onDone: (answer: Answer) => void): void {
-    this.#add("write", once(1, perform, onDone));
+    this.#add("write", once(this.#options.changesetMs, perform, onDone));
   }
 
-  /** Performs a read of about `changesets` changesets. */
-  read<Answer>(changesets: number, perform: () => Answer, onDone: (answer: Answer) => void): void {
-    this.#add("read", once(changesets, perform, onDone));
+  /** Performs a read, which takes `workMs` in addition to the time of any operation. */
+  read<Answer>(workMs: number, perform: () => Answer, onDone: (answer: Answer) => void): void {
+    this.#add("read", once(workMs, perform, onDone));
   }
 
   #add(lane: Lane, job: Job): void {
@@ -96,8 +96,8 @@ export class SimStoreWorker {
     const job = jobs?.[0];
     this.#isBusy = job !== undefined;
     if (jobs === null || job === undefined) return;
-    const { queue, prng, storeMs, changesetMs } = this.#options;
-    const workMs = prng.next() * storeMs + job.weight() * changesetMs;
+    const { queue, prng, storeMs } = this.#options;
+    const workMs = prng.next() * storeMs + job.workMs();
     queue.after(workMs, () => {
       if (this.#isStopped) return;
       const answer = job.step();
@@ -135,19 +135,19 @@ export class SimStoreWorker {
 type Lane = "urgent" | "write" | "read" | "bulk";
 
 interface Job {
-  /** Returns the number of changesets in the next step. */
-  weight(): number;
+  /** Returns the virtual time that the changesets of the next step take. */
+  workMs(): number;
   /** Runs one step. After the last step, returns a function that delivers the result. */
   step(): (() => void) | null;
 }
 
 function once<Answer>(
-  weight: number,
+  workMs: number,
   perform: () => Answer,
   onDone: (answer: Answer) => void,
 ): Job {
   return {
-    weight: () => weight,
+    workMs: () => workMs,
     step: () => {
       const answer = perform();
       return () => onDone(answer);

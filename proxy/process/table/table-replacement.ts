@@ -73,7 +73,7 @@ export class TableReplacement {
 
   constructor(options: TableReplacementOptions) {
     this.#options = options;
-    this.#supervisor = new SupervisedThread(RESTART_POLICY, {
+    this.#supervisor = new SupervisedThread(TABLE_RESTART_POLICY, {
       terminate: (failure) => this.#terminate(failure),
       start: () => this.#startNext(),
       onRestarted: ({ cause, error }, tookMs) => {
@@ -261,7 +261,7 @@ export class TableReplacement {
 }
 
 /** The first restarts are immediate, because finding the faulty row in a batch takes two failures. */
-const RESTART_POLICY: RestartPolicy = {
+export const TABLE_RESTART_POLICY: RestartPolicy = {
   restartsMax: Infinity,
   windowMs: 300_000,
   backoff: { immediateRestarts: 3, firstMs: 1_000, maxMs: 60_000 },

@@ -7,12 +7,11 @@
  * row) for the new column in every row.
  */
 import { afterAll, expect, test } from "vitest";
-import { crsqlitePath } from "../../../bin/setup/paths.js";
 import { roundsOf } from "../../../tests/rounds.ts";
 import { encodeBroadcast } from "../../core/wire/uni-payload.ts";
-import { renewTriggers } from "../crsqlite/crr-triggers.ts";
 import type { Store, StoreOptions } from "../store.ts";
 import { StoreFolder, TS, actor, apply, copyAll, rowsOf, writeAll } from "../store-fixture.ts";
+import { backfillClocks } from "./backfill-fixture.ts";
 
 const REPLICAS = 3;
 const ROWS = roundsOf("PATINA_COLUMN_ROWS", { usual: 500, full: 2_000 });
@@ -63,12 +62,3 @@ function schema(columns: string): StoreOptions["schemaFiles"] {
   const text = `CREATE TABLE large (id TEXT NOT NULL PRIMARY KEY, v INTEGER${columns});`;
   return [{ name: "large.sql", text }];
 }
-
-const backfillClocks: NonNullable<StoreOptions["renewTriggers"]> = (database, table) => {
-  renewTriggers(database, table, crsqlitePath());
-  database.exec(
-    `INSERT INTO ${table}__crsql_clock (key, col_name, col_version, db_version, site_id, seq)
-     SELECT __crsql_key, 'note', 1, crsql_next_db_version(), 0, crsql_increment_and_get_seq()
-     FROM ${table}__crsql_pks`,
-  );
-};

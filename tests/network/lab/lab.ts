@@ -37,6 +37,8 @@ export interface LabOptions {
    * `PATIENT_WATCHDOG`.
    */
   readonly hasDefaultWatchdog?: boolean;
+  /** Starts only a few hosts at a time, and no machines, so that dozens of hosts fit on a few cores. */
+  readonly isLarge?: boolean;
 }
 
 export interface Deployment {
@@ -67,9 +69,14 @@ export class Lab implements AsyncDisposable {
     const lab = cleanup.use(new Lab(number, await Network.create(number)));
     await lab.#createHosts(options);
     await options.prepare?.(lab);
-    for (const host of lab.hosts) host.startPatina(options.checkouts?.[host.name]);
-    await Promise.all(lab.workers.map((host) => host.startMachine()));
-    for (const host of lab.hosts) await until(`${host.name} is ready`, () => host.isReady());
+    const waitFor = (host: Host) => until(`${host.name} is ready`, () => host.isReady());
+    for (const [at, host] of lab.hosts.entries()) {
+      const earlier = options.isLarge === true ? lab.hosts[at - STARTING_MAX] : undefined;
+      if (earlier !== undefined) await waitFor(earlier);
+      host.startPatina(options.checkouts?.[host.name]);
+    }
+    if (options.isLarge !== true) await Promise.all(lab.workers.map((host) => host.startMachine()));
+    for (const host of lab.hosts) await waitFor(host);
     await lab.converge();
     cleanup.move();
     return lab;
@@ -182,5 +189,7 @@ function reserveLabNumber(): number {
   throw new Error(`one run can start at most ${LABS_MAX} labs`);
 }
 
+/** Number of hosts of a large lab that start at the same time. */
+const STARTING_MAX = 4;
 /** The lab's number must fit in one byte of its management IP addresses. */
 const LABS_MAX = 254;

@@ -1,21 +1,9 @@
 /**
- * `npm run sim`: runs the cluster simulation for a range of seeds and prints each result.
- *
- *     npm run sim                           seeds 1 to 200
- *     npm run sim -- --seed 42              one seed
- *     npm run sim -- --seeds 1-1000         an inclusive range of seeds
- *     npm run sim -- --replicas 300         number of replicas (default: random)
- *     npm run sim -- --faults-seconds 60    virtual duration of writes and faults (default: random)
- *     npm run sim -- --jobs 1               number of processes (default: one per core)
- *
- * Exits with 1 if a seed fails, and prints the command that reproduces it. It also exits with 1 if
- * a run of at least 200 seeds never reaches one of the expected situations. Exits with 2 for an
- * invalid argument.
+ * Runs the simulation with random writes and faults for a range of seeds, and prints each result. A
+ * sweep fails if a seed fails, or if at least 200 seeds never reach one of the expected situations.
  */
 import { spawn } from "node:child_process";
-import { availableParallelism } from "node:os";
 import { fileURLToPath } from "node:url";
-import { parseArgs } from "node:util";
 import { drawSetup, type SimulationSetup } from "../../replica/sim/setup.ts";
 import { runSimulation } from "../../replica/sim/simulation.ts";
 import {
@@ -25,7 +13,7 @@ import {
 } from "../../replica/sim/situations.ts";
 
 /** The parsed command-line arguments. */
-interface Plan {
+export interface Plan {
   readonly first: number;
   readonly last: number;
   readonly replicas: number | null;
@@ -43,17 +31,12 @@ interface Findings {
   readonly failed: number[];
 }
 
-const plan = readPlan(process.argv.slice(2));
-if (plan === null) {
-  process.stderr.write(
-    "usage: npm run sim -- [--seed N | --seeds A-B] [--replicas N] [--faults-seconds N] [--jobs N]\n",
-  );
-  process.exitCode = 2;
-} else if (plan.share !== null) {
+/** Returns the exit code. */
+export async function sweepSeeds(plan: Plan): Promise<number> {
+  if (plan.share === null) return report(plan, await runAll(plan));
   const { marks, failed } = runShare(plan, plan.share);
   process.send?.({ marks: [...marks], failed });
-} else {
-  process.exitCode = report(plan, await runAll(plan));
+  return 0;
 }
 
 /** Runs all seeds, in child processes if there is more than one seed and more than one job. */
@@ -73,7 +56,8 @@ function runChild(all: Plan, share: number): Promise<Findings> {
   const args = [`--seeds=${first}-${last}`, `--jobs=${jobs}`, `--share=${share}`];
   if (replicas !== null) args.push(`--replicas=${replicas}`);
   if (faultsMs !== null) args.push(`--faults-seconds=${faultsMs / 1_000}`);
-  const child = spawn(process.execPath, [fileURLToPath(import.meta.url), ...args], {
+  const script = fileURLToPath(new URL("sim.ts", import.meta.url));
+  const child = spawn(process.execPath, [...process.execArgv, script, ...args], {
     stdio: ["ignore", "inherit", "inherit", "ipc"],
   });
   return new Promise((resolve, reject) => {
@@ -149,45 +133,4 @@ function report(all: Plan, { marks, failed }: Findings): number {
     process.stdout.write(`SEED=${seed} npm run sim -- --seed ${seed}${replicas}${faults}\n`);
   }
   return failed.length + missed.length > 0 ? 1 : 0;
-}
-
-function readPlan(args: readonly string[]): Plan | null {
-  const flags = readFlags(args);
-  if (flags === null) return null;
-  const range = /^(\d+)-(\d+)$/.exec(flags.seeds ?? "1-200");
-  const seed = readNumber(flags.seed, 0);
-  const [first, last] = seed === null ? [Number(range?.[1]), Number(range?.[2])] : [seed, seed];
-  const replicas = readNumber(flags.replicas, 2);
-  const seconds = readNumber(flags["faults-seconds"], 0);
-  const jobs = readNumber(flags.jobs, 1) ?? availableParallelism();
-  const share = readNumber(flags.share, 0);
-  const isRead = [first, last, replicas, seconds, jobs, share].every((one) => !Number.isNaN(one));
-  if (!isRead || first > last || (flags.seed !== undefined && flags.seeds !== undefined))
-    return null;
-  return {
-    first,
-    last,
-    replicas,
-    faultsMs: seconds === null ? null : seconds * 1_000,
-    jobs,
-    share,
-  };
-}
-
-function readFlags(args: readonly string[]): Record<string, string | undefined> | null {
-  const text = { type: "string" } as const;
-  const options = { seed: text, seeds: text, replicas: text, jobs: text, share: text };
-  try {
-    return parseArgs({ args: [...args], options: { ...options, "faults-seconds": text } }).values;
-  } catch (error) {
-    if (!(error instanceof TypeError)) throw error;
-    process.stderr.write(`${error.message}\n`);
-    return null;
-  }
-}
-
-/** Parses an integer of at least `least`. Returns null if it is absent and NaN if it is invalid. */
-function readNumber(text: string | undefined, least: number): number | null {
-  if (text === undefined) return null;
-  return /^\d{1,9}$/.test(text) && Number(text) >= least ? Number(text) : Number.NaN;
 }

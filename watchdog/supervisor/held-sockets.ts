@@ -20,6 +20,7 @@ import {
 } from "../core/systemd.ts";
 import type { HoldReply } from "./driver/hold-sockets-thread.ts";
 import { EXIT } from "./exit-codes.ts";
+import type { Http3Address } from "./http3-sockets.ts";
 import type { ListenConfig } from "./supervisor-config.ts";
 
 export interface HeldSocket {
@@ -43,8 +44,8 @@ export interface HoldFailure {
 export interface Listening {
   /** The service manager's variables, which have been removed from `process.env`. */
   readonly service: Environment;
-  /** Names of the sockets that the service manager passed. */
-  readonly passed: ReadonlySet<string>;
+  /** The sockets that the service manager passed, by name. */
+  readonly passed: ReadonlyMap<string, readonly number[]>;
   readonly sockets: Result<readonly HeldSocket[], HoldFailure>;
 }
 
@@ -54,10 +55,10 @@ export async function startListening(listen: readonly ListenConfig[]): Promise<L
   const passed = socketsPassed(listen, service);
   if (!passed.ok) {
     const sockets = failure({ message: passed.error, exitCode: EXIT.config });
-    return { service, passed: new Set(), sockets };
+    return { service, passed: new Map(), sockets };
   }
   const sockets = await holdSockets(listen, passed.value);
-  return { service, passed: new Set(passed.value.keys()), sockets };
+  return { service, passed: passed.value, sockets };
 }
 
 /** Returns the sockets that the service manager passed to this process, by listener name. */
@@ -66,7 +67,32 @@ export function socketsPassed(
   service: Environment,
 ): ReturnType<typeof assignSockets> {
   const names = listen.flatMap(({ name, openings }) => (openings ? [] : [name]));
-  return assignSockets(passedSockets(service, process.pid), names);
+  const all = passedSockets(service, process.pid);
+  // UDP sockets are accepted even if HTTP/3 is off, because an upgrade can turn it on.
+  const udp = all.filter(({ name }) => name === "http3" && names.includes("https"));
+  const assigned = assignSockets(
+    all.filter((socket) => !udp.includes(socket)),
+    names,
+  );
+  if (!assigned.ok || udp.length === 0) return assigned;
+  return success(new Map([...assigned.value, ["http3", udp.map(({ fd }) => fd)]]));
+}
+
+/** Returns the IP address and bound port of the HTTPS listener, which HTTP/3 also uses. */
+export async function httpsAddressOf(
+  listen: readonly ListenConfig[],
+  held: readonly HeldSocket[],
+): Promise<Result<Http3Address, string>> {
+  const config = listen.find(({ name }) => name === "https");
+  const port = held.find(({ name }) => name === "https")?.port ?? 0;
+  if (config === undefined || port === 0) return failure("proxy.tls.addr does not name a port");
+  try {
+    const ipv6Only = isIpv6Only(config, listen);
+    const { host = config.host } = await listenOptions(config, ipv6Only);
+    return success({ host, port, ipv6Only });
+  } catch (error) {
+    return failure(explain(config, error as NodeJS.ErrnoException).message);
+  }
 }
 
 /**

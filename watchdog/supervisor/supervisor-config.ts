@@ -64,6 +64,11 @@ export const ALERT_RULES: AlertRules = {
 export interface SupervisorConfig {
   readonly listen: readonly ListenConfig[];
   /**
+   * Whether the edge also gets UDP sockets on the address of `https`. They are not in `listen`,
+   * which an upgrade cannot change and which an older supervisor would open as TCP.
+   */
+  readonly hasHttp3?: boolean;
+  /**
    * Absolute path of the edge process's entry point, which receives the config's path as its
    * argument.
    */

@@ -31,7 +31,8 @@ import type { EdgeExit, EdgeProcess, EdgeRequest, EdgeRun } from "./driver/edge-
 import { MachineLoop } from "../machine-loop.ts";
 import { ServiceNotifier } from "./driver/service-notifier.ts";
 import { EXIT, PERMANENT_EXIT_CODES } from "./exit-codes.ts";
-import { type HeldSocket, type Listening, startListening } from "./held-sockets.ts";
+import { type HeldSocket, type Listening, httpsAddressOf, startListening } from "./held-sockets.ts";
+import { Http3Sockets } from "./http3-sockets.ts";
 import { StandbyEdge } from "./standby-edge.ts";
 import { claimStateFolder, inUseText, releaseStateFolder } from "./state-folder.ts";
 import { ALERT_RULES, type SupervisorConfig } from "./supervisor-config.ts";
@@ -92,7 +93,13 @@ async function superviseOn(
     log.info?.("listening", msg, isPassed ? { name } : { name, host, port });
   }
   const notifier = new ServiceNotifier(service, log);
-  return await new Supervisor({ ...parts, sockets: held.value, notifier }).run();
+  const { listen } = parts.config;
+  const http3 = new Http3Sockets({
+    address: await httpsAddressOf(listen, held.value),
+    threads: listen.find(({ name }) => name === "https")?.sockets ?? 1,
+    passed: passed.get("http3") ?? [],
+  });
+  return await new Supervisor({ ...parts, sockets: held.value, http3, notifier }).run();
 }
 
 /** Creates a logger. If `severity` is given, it overrides the syslog priority of every line. */
@@ -109,6 +116,7 @@ interface SupervisorParts {
   readonly config: SupervisorConfig;
   readonly configPath: string;
   readonly sockets: readonly HeldSocket[];
+  readonly http3: Http3Sockets;
   readonly log: Logger;
   readonly notifier: ServiceNotifier;
 }
@@ -159,14 +167,16 @@ class Supervisor {
       log,
       alerts: this.#alerts,
       edge: () => this.#run,
-      setEdge: (run) => (this.#run = run),
+      setEdge: (run) => (this.#run = run).http3?.activate(),
+      canStart: (from) => from.config.hasHttp3 !== true || !parts.http3.isFull,
       start: (from) => this.#start(from, "takeOver"),
       begun: () => parts.notifier.notifyReloading(),
       over: () => parts.notifier.notify("READY=1"),
     });
     this.#standbyEdge = new StandbyEdge({
       start: (from) => this.#start(from, "begin"),
-      buildOf,
+      // A standby must also have the active process's UDP sockets.
+      buildOf: (from) => `${buildOf(from)} ${parts.http3.activeIndex}`,
       drainLimitMs,
     });
     this.#silenceLimitMs = silenceLimitMs;
@@ -242,8 +252,11 @@ class Supervisor {
   #start(from: EdgeConfig, awaits: EdgeRequest["awaits"]): EdgeRun {
     const { sockets } = this.#parts;
     const { promise: ended, resolve } = Promise.withResolvers<void>();
+    const isUpgrade = awaits === "takeOver";
+    const http3 =
+      from.config.hasHttp3 === true ? this.#parts.http3.lease({ isUpgrade }) : undefined;
     const edge: EdgeProcess = startEdge(
-      { from, sockets, awaits },
+      { from, sockets, http3: http3?.grant, awaits },
       {
         line: (line) => this.#onLine(run, line),
         notStarted: (error) => this.#log.error("edge-not-started", errorText(error)),
@@ -258,6 +271,7 @@ class Supervisor {
       process: edge,
       startedMs: performance.now(),
       from,
+      http3,
       ended,
       beats: 0,
       stallId: null,
@@ -270,6 +284,8 @@ class Supervisor {
 
   #onExited(run: EdgeRun, exit: EdgeExit): void {
     this.#recordAbort(run, exit.signal ?? "");
+    run.http3?.release();
+    if (this.#upgrades.activeConfig.config.hasHttp3 !== true) this.#parts.http3.closeIfUnused();
     const standby = this.#standbyEdge.forget(run, performance.now());
     if (standby === "lost") {
       this.#log.warn?.(

@@ -33,6 +33,8 @@ export interface UpgradesParts {
   /** Returns the active edge, or null if there is none at the moment. */
   readonly edge: () => EdgeRun | null;
   readonly setEdge: (run: EdgeRun) => void;
+  /** Returns false while draining processes have sockets that a process with this config needs. */
+  readonly canStart: (from: EdgeConfig) => boolean;
   /** Starts a process that loads its routing table and then waits. */
   readonly start: (from: EdgeConfig) => EdgeRun;
   /** `begun` is called when an upgrade starts, and `over` when it finishes with any outcome. */
@@ -74,8 +76,9 @@ export class Upgrades {
     const next = claimNextConfig(this.#activeConfig, { isKept });
     this.#next = next.ok ? next.value : null;
     if (!next.ok) this.#reject(next.error.reason, next.error.id);
-    else if (this.#retired.isFull) this.#perform({ kind: "refused", reason: "draining" });
-    else this.#upgrade.run({ kind: "begin", isEdgeReady });
+    else if (this.#retired.isFull || (isKept && !this.#parts.canStart(next.value))) {
+      this.#perform({ kind: "refused", reason: "draining" });
+    } else this.#upgrade.run({ kind: "begin", isEdgeReady });
   }
 
   /** Handles an upgrade-related message from an edge process. */

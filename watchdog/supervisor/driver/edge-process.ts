@@ -6,7 +6,8 @@
  * `PATINA_FDS={"beat":3,"http":[4,5],"spares":{"http":[6]},"api":[7,8,9]}`. A thread closes its
  * socket's descriptor when it dies. Every socket of a group therefore comes with a spare descriptor
  * for a replacement thread, except the first, which belongs to the main thread. A socket with
- * `openings` is passed that many times, on consecutive descriptors.
+ * `openings` is passed that many times, on consecutive descriptors. `http3` is an `Http3Grant`,
+ * and needs no spares, because a thread duplicates its UDP socket.
  *
  * Commands are sent as lines on the process's stdin, where `proxy/process/supervisor-commands.ts`
  * reads them. `PATINA_AWAITS` names the command that the process must wait for before it serves.
@@ -18,6 +19,7 @@ import { Readable } from "node:stream";
 import { type LateWork, type PipeMessage, PipeReader } from "../../core/pipe-messages.ts";
 import type { RestartOutput } from "../../core/restart-policy.ts";
 import type { HeldSocket } from "../held-sockets.ts";
+import type { Http3Grant, Http3Lease } from "../http3-sockets.ts";
 import type { EdgeConfig } from "../upgrade-files.ts";
 
 export interface EdgeExit {
@@ -32,6 +34,8 @@ export interface EdgeRun {
   startedMs: number;
   /** The config that the process was started with. */
   readonly from: EdgeConfig;
+  /** The process's UDP sockets, if its config enables HTTP/3. */
+  readonly http3?: Http3Lease | undefined;
   /** Resolves when the process exits. */
   readonly ended: Promise<void>;
   /** Number of lines received on the pipe so far. */
@@ -49,6 +53,7 @@ export interface EdgeRequest {
   /** The effective config. Its path is the edge's only argument. */
   readonly from: EdgeConfig;
   readonly sockets: readonly HeldSocket[];
+  readonly http3?: Http3Grant | undefined;
   /**
    * The command to wait for, after starting up as far as possible next to a running edge. If null,
    * the process serves immediately.
@@ -83,7 +88,7 @@ export interface EdgeProcess {
 export function startEdge(request: EdgeRequest, events: EdgeEvents): EdgeProcess {
   const { from, sockets } = request;
   const { config, path } = from;
-  const { fds, stdio } = describeFds(sockets);
+  const { fds, stdio } = describeFds(sockets, request.http3);
   const flags = config.nodeFlags ?? [];
   const nodePath = config.nodePath ?? process.execPath;
   const env = {
@@ -136,14 +141,17 @@ interface FdDescription {
   readonly beat: number;
   /** Spare descriptors by listener name, for every socket of a group except the first. */
   readonly spares: Record<string, number[]>;
-  [name: string]: number | number[] | Record<string, number[]>;
+  [name: string]: number | number[] | Record<string, number[]> | Http3Grant;
 }
 
 /**
  * Returns the descriptors to pass to the child after its pipe, and their description for
  * `PATINA_FDS`.
  */
-function describeFds(sockets: readonly Pick<HeldSocket, "name" | "fd" | "openings">[]): {
+function describeFds(
+  sockets: readonly Pick<HeldSocket, "name" | "fd" | "openings">[],
+  http3: Http3Grant | undefined,
+): {
   readonly fds: FdDescription;
   readonly stdio: readonly number[];
 } {
@@ -157,6 +165,10 @@ function describeFds(sockets: readonly Pick<HeldSocket, "name" | "fd" | "opening
     if (group.length === 1 || openings !== undefined) continue;
     const spares = (fds.spares[name] ??= []);
     spares.push(BEAT_FD + stdio.push(fd));
+  }
+  if (http3 !== undefined) {
+    const pass = (fd: number): number => BEAT_FD + stdio.push(fd);
+    fds["http3"] = "fds" in http3 ? { ...http3, fds: http3.fds.map(pass) } : http3;
   }
   return { fds, stdio };
 }

@@ -1,10 +1,10 @@
 // @ts-check
 /**
- * Compiles ngtcp2 and nghttp3 into a static archive in the cache. This takes about 15 seconds and
+ * Compiles ngtcp2 and nghttp3 into a static archive in the cache. This takes about 20 seconds and
  * happens once, so that rebuilding the HTTP/3 addon only compiles Patina's own files.
  *
- * The C files are compiled directly, because upstream's builds need CMake or autotools. The archive
- * includes ngtcp2's `crypto/shared.c`, whose TLS backend is in `proxy/http3/native/`.
+ * The C files are compiled directly, because upstream's builds need CMake or autotools. ngtcp2's
+ * TLS backends are omitted, because `proxy/http3/native/` has its own.
  */
 import {
   existsSync,
@@ -96,16 +96,9 @@ async function run(tool, args, cwd) {
 
 const ARCHIVE = "libraries.a";
 
-const SOURCE_FOLDERS = ["ngtcp2/lib", "ngtcp2/crypto", "nghttp3/lib", "nghttp3/lib/sfparse"];
+const SOURCE_FOLDERS = ["ngtcp2/lib", "nghttp3/lib", "nghttp3/lib/sfparse"];
 
-/** The last two are for `shared.h`, which declares what a TLS backend must implement. */
-const HEADER_FOLDERS = [
-  "ngtcp2/lib/includes",
-  "ngtcp2/crypto/includes",
-  "nghttp3/lib/includes",
-  "ngtcp2/crypto",
-  "ngtcp2/lib",
-];
+const HEADER_FOLDERS = ["ngtcp2/lib/includes", "nghttp3/lib/includes"];
 
 /**
  * Flags for the libraries and their users. The symbols are hidden, so that they cannot be confused

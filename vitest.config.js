@@ -2,6 +2,7 @@
 import { configDefaults, defineConfig } from "vitest/config";
 import { compileCacheFolder } from "./bin/setup/paths.js";
 import { pathWithPeers } from "./tests/peer-catalog.ts";
+import { IS_FULL } from "./tests/rounds.ts";
 
 const SYSTEM = "{bin,proxy,replica,watchdog,routing,tests,bench}/**/*.e2e.test.ts";
 /**
@@ -58,7 +59,8 @@ export default defineConfig({
   test: {
     pool: "forks",
     maxWorkers: 2,
-    testTimeout: 180_000,
+    // A test runs ten or more times as many rounds in `npm run test:full`.
+    testTimeout: IS_FULL ? 900_000 : 180_000,
     hookTimeout: 180_000,
     reporters: ["default"],
     tags: [{ name: "peers", description: "Needs a third-party program. See tests/peer-tests.ts." }],

@@ -447,6 +447,7 @@ const PROXY_ORDER: readonly string[] = [
   "tracing",
   "certificates",
   "listeners",
+  "http3",
   "threads",
   "dns",
   "data-plane",

@@ -218,7 +218,7 @@ export class Engine implements ListenerEngine {
     const clientCasFor: ConnectionSink["clientCasFor"] = (name) =>
       isGateway ? null : this.#parts.policies.of(name).filters.clientCasFor(name);
     const onread = readIntoOf(this.#parts.settings.buffers);
-    return { onread, take, takeTcp, refuse, clientCasFor };
+    return { share, tools: http2.tools, onread, take, takeTcp, refuse, clientCasFor };
   }
 
   /**

@@ -253,6 +253,32 @@ export const PROXY_METRICS: readonly MetricDeclaration[] = [
     labels: { kind: ["full", "resumed", "failed"] },
   },
   {
+    name: "patina_http3_connections",
+    help: "Open HTTP/3 connections, including those in their handshake.",
+    type: "gauge",
+  },
+  {
+    name: "patina_http3_requests_total",
+    help: "Requests received over HTTP/3.",
+    type: "counter",
+  },
+  {
+    name: "patina_http3_migrations_total",
+    help: "HTTP/3 connections that have moved to another validated IP address.",
+    type: "counter",
+  },
+  {
+    name: "patina_http3_stateless_packets_total",
+    help: "QUIC packets sent in response to datagrams that belong to no connection, by kind.",
+    type: "counter",
+    labels: { kind: ["retry", "reset", "version"] },
+  },
+  {
+    name: "patina_http3_send_failures_total",
+    help: "Batches of QUIC packets that the kernel rejected, usually because the send buffer was full.",
+    type: "counter",
+  },
+  {
     name: "patina_tls_certificate_expiry_seconds",
     help:
       "Unix time of the earliest expiry among the HTTPS listener's certificates, or 0 if" +

@@ -89,19 +89,26 @@ export const PROXY_ERRORS = declareErrors<ProxyErrorCode>({
   BODY_CHUNK_END: bodyError("A chunk does not end with CRLF."),
   BODY_TRAILER: bodyError("A trailer is malformed or uses a name that is not allowed in trailers."),
   BODY_OVERHEAD: bodyError("The chunk extensions and trailers are too large."),
-  HTTP2_SYNTAX: refusedHttp2("The HTTP/2 data violates RFC 9113 or RFC 7541."),
+  HTTP2_SYNTAX: refusedOnStream("The HTTP/2 data violates RFC 9113 or RFC 7541."),
   HTTP2_STREAMS: {
     status: 0,
     meaning: "The client has too many concurrent streams on this connection.",
     effect: "The new stream is refused. Nothing was sent to a machine.",
     isRetryable: true,
   },
-  HTTP2_RESETS: refusedHttp2(
+  HTTP2_RESETS: refusedOnStream(
     "The client cancelled too many requests before their responses arrived.",
   ),
-  HTTP2_SETTINGS: refusedHttp2("The client changed its HTTP/2 settings too often."),
-  HTTP2_FRAMES: refusedHttp2(
+  HTTP2_SETTINGS: refusedOnStream("The client changed its HTTP/2 settings too often."),
+  HTTP2_FRAMES: refusedOnStream(
     "The client sent too many HTTP/2 frames that carry no request or body data.",
+  ),
+  HTTP3_SYNTAX: refusedOnStream("The QUIC or HTTP/3 data violates RFC 9000, RFC 9114 or RFC 9204."),
+  HTTP3_RESETS: refusedOnStream(
+    "The client cancelled too many HTTP/3 requests before their responses arrived.",
+  ),
+  HTTP3_LOAD: refusedOnStream(
+    "The client's HTTP/3 connection used too much memory, or sent too many useless frames.",
   ),
   ROUTE_NO_APP: {
     status: 404,
@@ -265,7 +272,7 @@ function refused(status: number, meaning: string): ErrorDescription {
   return { status, meaning, effect: CLOSES, isRetryable: false };
 }
 
-function refusedHttp2(meaning: string): ErrorDescription {
+function refusedOnStream(meaning: string): ErrorDescription {
   const effect =
     "The client connection is closed, or only the stream if the error is limited to it.";
   return { status: 0, meaning, effect, isRetryable: false };

@@ -73,7 +73,7 @@ export interface ClientFacts {
  */
 export function clientFacts(
   share: ListenerShare,
-  socket: ClientSocket,
+  socket: Pick<ClientSocket, "remoteAddress">,
   client: NamedClient | undefined,
   tls?: ClientTls,
 ): ClientFacts {

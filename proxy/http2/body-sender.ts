@@ -3,20 +3,19 @@
  * queued, and the caller is asked to pause until they have been sent.
  */
 import { BlockQueue } from "./core/block-queue.ts";
-import type { Session } from "./core/session.ts";
-import type { Stream } from "./core/stream.ts";
+import type { SessionStream, StreamSession } from "./core/stream-session.ts";
 
 export class BodySender {
   /** The caller has provided the complete body. */
   hasEnded = false;
-  readonly session: Session;
-  readonly stream: Stream;
+  readonly session: StreamSession;
+  readonly stream: SessionStream;
   /** Queue of unsent bytes, created on first use. */
   #pending: BlockQueue | null = null;
   /** Sends the trailers, which end the stream. If this is null, the last DATA frame ends it. */
   #sendTrailers: (() => void) | null = null;
 
-  constructor(session: Session, stream: Stream) {
+  constructor(session: StreamSession, stream: SessionStream) {
     this.session = session;
     this.stream = stream;
   }

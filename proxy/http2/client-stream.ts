@@ -1,6 +1,6 @@
 /**
- * One request that arrived over HTTP/2, in the role of an exchange's client. The exchange reads and writes
- * HTTP/1.1 and this class translates, so checks, retries, limits and log lines are the same for both.
+ * One request that arrived over HTTP/2 or HTTP/3, in the role of an exchange's client. The exchange reads and
+ * writes HTTP/1.1 and this class translates, so checks, retries, limits and log lines are the same for all.
  *
  *   opened ─► exchange ─► answered (the rest of the response waits for the client) ─► lingering ─► closed
  */
@@ -19,8 +19,8 @@ import type { DataRange } from "./core/frame-reader.ts";
 import { HTTP2_ERROR } from "./core/frames.ts";
 import type { FieldBlock } from "./core/hpack/field-block.ts";
 import { type Http1Request, REQUEST_BODY } from "./core/http1-request.ts";
-import type { Session } from "./core/session.ts";
-import type { Stream, StreamReceiver } from "./core/stream.ts";
+import type { SessionStream, StreamSession } from "./core/stream-session.ts";
+import type { StreamReceiver } from "./core/stream.ts";
 import { type BodyConsumer, InboundBody } from "./inbound-body.ts";
 import { ResponseSender } from "./response-sender.ts";
 import { copyTrailers, type StreamTools } from "./stream-tools.ts";
@@ -31,7 +31,7 @@ export interface StreamConnection {
   readonly address: string;
   readonly peer: PeerBlock;
   readonly share: ListenerShare;
-  readonly session: Session;
+  readonly session: StreamSession;
   readonly tools: StreamTools;
   /** Called when a stream requests a tunnel. */
   tunnelOpened(): void;
@@ -52,7 +52,7 @@ export class ClientStream implements ExchangeClient, StreamReceiver, BodyConsume
   slot = -1;
 
   readonly #connection: StreamConnection;
-  readonly #stream: Stream;
+  readonly #stream: SessionStream;
   #exchange: Exchange | null = null;
   #response: ResponseSender | null = null;
   /** The request body, or null if the request has none. */
@@ -64,7 +64,7 @@ export class ClientStream implements ExchangeClient, StreamReceiver, BodyConsume
   #upgrade: Http1Request["upgrade"] = null;
   #isHeldBack = false;
 
-  constructor(connection: StreamConnection, stream: Stream) {
+  constructor(connection: StreamConnection, stream: SessionStream) {
     this.#connection = connection;
     this.#stream = stream;
   }
@@ -79,6 +79,11 @@ export class ClientStream implements ExchangeClient, StreamReceiver, BodyConsume
 
   get addedLines(): Uint8Array {
     return this.#connection.share.addedLines;
+  }
+
+  /** The app that the request is routed to, or "" while no exchange is in progress. */
+  get appId(): string {
+    return this.#exchange?.appId ?? "";
   }
 
   /** Starts the request. The fields are valid only during the call. */
@@ -203,7 +208,11 @@ export class ClientStream implements ExchangeClient, StreamReceiver, BodyConsume
     this.flushHeld();
   }
 
-  dataReceived(bytes: Uint8Array, { start, end }: DataRange, isLast: boolean): void {
+  dataReceived(
+    bytes: Uint8Array,
+    { start, end }: Omit<DataRange, "isLast">,
+    isLast: boolean,
+  ): void {
     const body = this.#body;
     if (this.#exchange === null || body === null) {
       // curl 7.88 ends its upload after an error response. If that response has no Content-Length,
@@ -330,7 +339,8 @@ export class ClientStream implements ExchangeClient, StreamReceiver, BodyConsume
   /** Resets a request that is malformed according to RFC 9113 section 8.1.1. */
   #rejectMalformed(): void {
     const { session, share } = this.#connection;
-    share.parts.settings.observer.parseRefused("client", "HTTP2_SYNTAX");
+    const code = this.peer.isHttp3 === true ? "HTTP3_SYNTAX" : "HTTP2_SYNTAX";
+    share.parts.settings.observer.parseRefused("client", code);
     session.reject(this.#stream, HTTP2_ERROR.protocol);
     this.#leaveExchange();
   }

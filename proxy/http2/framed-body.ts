@@ -1,9 +1,8 @@
-/** Sends a body that is framed for HTTP/1.1 on an HTTP/2 stream, as DATA frames and trailers. */
+/** Sends a body that is framed for HTTP/1.1 on an HTTP/2 or HTTP/3 stream, as DATA frames and trailers. */
 import type { Framing } from "../http/core/framing.ts";
 import { DONE, HeaderLines } from "../http/core/header-lines.ts";
 import type { Trailers } from "../http/trailers.ts";
 import type { BodySender } from "./body-sender.ts";
-import { fieldBytesMax, putLines } from "./core/field-lines.ts";
 import { PlainBody } from "./core/plain-body.ts";
 
 export class FramedBody {
@@ -71,9 +70,9 @@ function endWithSection(sender: BodySender, bytes: Uint8Array): void {
     if (lines.scan(bytes, 0, bytes.length) !== DONE) {
       throw new Error(`trailers that the edge has accepted are invalid: ${lines.refusal}`);
     }
-    const out = session.beginFields(fieldBytesMax(bytes.length, lines.count));
-    putLines(out, { lines, bytes, base: 0 });
-    session.endFields(stream, { isLast: true });
+    const { length } = bytes;
+    const section = { status: 0, lines, bytes, base: 0, length, isLast: true, isInterim: false };
+    session.sendFields(stream, section);
   });
 }
 

@@ -6,8 +6,7 @@
  */
 import type { Trailers } from "../http/trailers.ts";
 import { BlockQueue } from "./core/block-queue.ts";
-import type { Session } from "./core/session.ts";
-import type { Stream } from "./core/stream.ts";
+import type { SessionStream, StreamSession } from "./core/stream-session.ts";
 import { lastChunk, type StreamTools } from "./stream-tools.ts";
 import { WindowLease, type WindowLimit } from "./window-lease.ts";
 
@@ -20,7 +19,7 @@ export interface BodyConsumer {
 }
 
 export interface InboundBodyOptions {
-  readonly session: Session;
+  readonly session: StreamSession;
   readonly tools: StreamTools;
 }
 
@@ -33,7 +32,7 @@ export class InboundBody {
   readonly isChunked: boolean;
 
   readonly #connection: InboundBodyOptions;
-  readonly #stream: Stream;
+  readonly #stream: SessionStream;
   readonly #consumer: BodyConsumer;
   /** Created when bytes first have to wait. */
   #queue: BlockQueue | null = null;
@@ -43,7 +42,7 @@ export class InboundBody {
 
   constructor(
     connection: InboundBodyOptions,
-    stream: Stream,
+    stream: SessionStream,
     { consumer, isChunked }: { readonly consumer: BodyConsumer; readonly isChunked: boolean },
   ) {
     this.#connection = connection;

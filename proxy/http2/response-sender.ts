@@ -1,24 +1,21 @@
 /**
- * Sends an exchange's HTTP/1.1 response on an HTTP/2 stream. The exchange generates every head
- * itself, so each one is well-formed and arrives in a single write.
+ * Sends an exchange's HTTP/1.1 response on an HTTP/2 or HTTP/3 stream. The exchange generates every
+ * head itself, so each one is well-formed and arrives in a single write.
  */
 import { DONE } from "../http/core/header-lines.ts";
 import type { ResponseHead } from "../http/core/response-head.ts";
 import type { EngineParts } from "../exchange/engine-parts.ts";
 import type { Trailers } from "../http/trailers.ts";
 import { BodySender } from "./body-sender.ts";
-import { fieldBytesMax, putLines } from "./core/field-lines.ts";
-import { putStatus } from "./core/hpack/encoder.ts";
-import type { Session } from "./core/session.ts";
-import type { Stream } from "./core/stream.ts";
+import type { SessionStream, StreamSession } from "./core/stream-session.ts";
 import { endWithTrailers, FramedBody } from "./framed-body.ts";
 
 /** Translates the response of one stream. */
 export class ResponseSender {
   readonly body: BodySender;
   readonly #parts: EngineParts;
-  readonly #session: Session;
-  readonly #stream: Stream;
+  readonly #session: StreamSession;
+  readonly #stream: SessionStream;
   readonly #isHead: boolean;
   /** Created after the final head has been sent, if a body follows. */
   #framed: FramedBody | null = null;
@@ -32,7 +29,11 @@ export class ResponseSender {
       session,
       stream,
       isHead,
-    }: { readonly session: Session; readonly stream: Stream; readonly isHead: boolean },
+    }: {
+      readonly session: StreamSession;
+      readonly stream: SessionStream;
+      readonly isHead: boolean;
+    },
   ) {
     this.#parts = parts;
     this.#session = session;
@@ -83,15 +84,14 @@ export class ResponseSender {
     const { lines, length } = head;
     // Headers are not flow-controlled, so drop interim responses that would pile up for a client
     // that does not read.
-    if (isInterim && this.#hasInterim && this.#session.output.isFull) {
+    if (isInterim && this.#hasInterim && this.#session.isBacklogged(this.#stream)) {
       ownResponseHeads.give(head);
       return at + length;
     }
     this.#hasInterim ||= isInterim;
-    const out = this.#session.beginFields(fieldBytesMax(length, lines.count));
-    putStatus(out, isTunnel ? OK : head.status);
-    putLines(out, { lines, bytes, base: at });
-    this.#session.endFields(this.#stream, { isLast, isInterim });
+    const status = isTunnel ? OK : head.status;
+    const section = { status, lines, bytes, base: at, length, isLast, isInterim };
+    this.#session.sendFields(this.#stream, section);
     if (isLast) this.body.hasEnded = true;
     this.#framed?.setTrailers(this.#trailers);
     if (isTunnel) this.#state = "tunnel";

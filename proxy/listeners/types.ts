@@ -1,6 +1,7 @@
 /** The interface between a listener and the HTTP engine that serves its connections. */
 import type { ProxyErrorCode } from "../exchange/errors.ts";
-import type { NamedClient } from "../exchange/listener-share.ts";
+import type { ListenerShare, NamedClient } from "../exchange/listener-share.ts";
+import type { StreamTools } from "../http2/stream-tools.ts";
 import type { CaBundle, ClientTls } from "../sockets/core/client-tls.ts";
 import type { ClientSocket, ReadInto, Sockets } from "../sockets/types.ts";
 import type { CancelKeyListener, Negotiation } from "../tcp/tcp-connection.ts";
@@ -29,6 +30,9 @@ export interface ListenerFacts {
 
 /** The engine's entry point for the sockets of one listener. */
 export interface ConnectionSink {
+  /** The state that HTTP/3 connections need. They have no socket, and add themselves to the engine. */
+  readonly share: ListenerShare;
+  readonly tools: StreamTools;
   /** The read buffer and callback for accepted sockets. */
   readonly onread: ReadInto;
   /**

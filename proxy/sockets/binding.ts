@@ -3,7 +3,7 @@
  * failure.
  */
 import type { Place } from "../../routing/types.ts";
-import type { TcpState } from "./types.ts";
+import type { TcpState, TlsContext, TlsCredential, TlsIntermediate } from "./types.ts";
 
 export interface Binding extends TcpState {
   /**
@@ -157,13 +157,6 @@ export interface ClientContextOptions extends ContextOptions {
   readonly certificates: readonly Uint8Array[];
   readonly allowsPartialChain: boolean;
 }
-
-/** An opaque reference to an OpenSSL `SSL_CTX`. */
-export type TlsContext = { readonly kind: "context" };
-
-/** Opaque references to parsed certificates. */
-export type TlsIntermediate = { readonly kind: "intermediate" };
-export type TlsCredential = { readonly kind: "credential" };
 
 export const TLS_STATE = { outputLength: 0, flags: 1, fields: 2 } as const;
 /**

@@ -3,19 +3,16 @@
  * use.
  */
 import { DEFAULT_CIPHERS, DEFAULT_MIN_VERSION } from "node:tls";
-import type {
-  Binding,
-  ContextOptions,
-  TlsContext,
-  TlsCredential,
-  TlsIntermediate,
-} from "./binding.ts";
+import type { Binding, ContextOptions } from "./binding.ts";
 import { listenerCiphers } from "./cipher-list.ts";
 import type { NativeHandle } from "./native-handle.ts";
 import { TlsBuffers, TlsHandle } from "./tls-handle.ts";
 import type {
   SocketHandle,
   TlsCertificate,
+  TlsContext,
+  TlsCredential,
+  TlsIntermediate,
   TlsPeer,
   TlsServer,
   TlsSettings,
@@ -53,6 +50,11 @@ export class NativeTls {
     });
     const parse = (all: readonly TlsCertificate[]) => all.map((one) => this.#parse(one));
     return {
+      prepare: ({ certificates, resumptionScope }) => ({
+        context,
+        credentials: this.#credentials.obtain(certificates, parse),
+        scope: Buffer.from(resumptionScope),
+      }),
       secure: (tcp, first, { certificates, resumptionScope, isAcmeChallenge }) =>
         new TlsHandle(this.#buffers, tcp as NativeHandle, {
           context,

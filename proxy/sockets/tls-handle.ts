@@ -3,18 +3,18 @@ import { X509Certificate } from "node:crypto";
 import { constants } from "node:os";
 import { checkServerIdentity } from "node:tls";
 import type { Place } from "../../routing/types.ts";
-import {
-  type Binding,
-  TLS_FLAG,
-  TLS_STATE,
-  type TlsCalls,
-  type TlsContext,
-  type TlsCredential,
-} from "./binding.ts";
+import { type Binding, TLS_FLAG, TLS_STATE, type TlsCalls } from "./binding.ts";
 import type { PeerCertificate } from "./core/client-tls.ts";
 import type { NativeHandle } from "./native-handle.ts";
 import { poison } from "./poison.ts";
-import { type HandleOwner, type SocketHandle, type TlsPeer, WRITE_PENDING } from "./types.ts";
+import {
+  type HandleOwner,
+  type SocketHandle,
+  type TlsContext,
+  type TlsCredential,
+  type TlsPeer,
+  WRITE_PENDING,
+} from "./types.ts";
 
 /** Scratch buffers that a thread's TLS connections share. They hold no data between calls. */
 export class TlsBuffers {

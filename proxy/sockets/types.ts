@@ -131,7 +131,25 @@ export interface TlsHandshake {
   readonly isAcmeChallenge: boolean;
 }
 
+/** An opaque reference to an OpenSSL `SSL_CTX`. */
+export type TlsContext = { readonly kind: "context" };
+
+/** Opaque references to parsed certificates. */
+export type TlsIntermediate = { readonly kind: "intermediate" };
+export type TlsCredential = { readonly kind: "credential" };
+
+/** The objects of the sockets addon with which the HTTP/3 addon performs a handshake. */
+export interface NativeHandshake {
+  /** The context, which must be retained until the handshake has finished. */
+  readonly context: TlsContext;
+  /** The certificates, which must be used before the server parses any others. */
+  readonly credentials: readonly TlsCredential[];
+  readonly scope: Uint8Array;
+}
+
 export interface TlsServer {
+  /** Prepares a QUIC handshake. Throws if a certificate cannot be parsed. Available only with the addon. */
+  prepare?(handshake: TlsHandshake): NativeHandshake;
   /**
    * Starts TLS on an accepted connection and returns the handle that replaces it. `first` holds
    * bytes that were already read. The owner then gets `handleSecured`, `handleFailed` or

@@ -15,6 +15,7 @@ import { LruCache } from "#base/lru-cache.ts";
 import type { CaBundle, ClientTls } from "../sockets/core/client-tls.ts";
 import type { HandleSocket } from "../sockets/handle-socket.ts";
 import type {
+  NativeHandshake,
   Sockets,
   TcpAlpn,
   TlsCertificate,
@@ -163,13 +164,39 @@ export class TlsAcceptor {
         const handshake =
           offersAcme && name !== null
             ? this.#challengeFor(plainName(name))
-            : this.#handshakeFor(socket, name);
+            : this.handshakeFor(name, () => socket.placeOf("local")?.host ?? "");
         if (handshake instanceof Promise) void suspend(socket, { read, handshake }, start);
         else start(handshake, read);
       },
       // The `close` listener counts the failure.
       refused: () => undefined,
     });
+  }
+
+  /**
+   * Selects the certificates for a server name, or returns null if there are none. Without SNI, only a
+   * certificate file for the local address can match.
+   */
+  handshakeFor(name: string | null, localAddress: () => string): Pending<TlsHandshake | null> {
+    if (name !== null) return this.#handshakeForName(plainName(name));
+    const address = clientAddress(localAddress());
+    return this.#handshakeWith(this.#options.certificates.choiceFor(address), "");
+  }
+
+  /** Prepares a QUIC handshake, as `accept` would for TCP. Returns null if that is not possible. */
+  prepareQuic(handshake: TlsHandshake, clientCas: CaBundle | null): NativeHandshake | null {
+    try {
+      if (clientCas === null) return this.#server.prepare?.(handshake) ?? null;
+      const server = this.#serverTrusting(clientCas);
+      return server.prepare?.({ ...handshake, resumptionScope: "" }) ?? null;
+    } catch (error) {
+      this.#reportUnparsable(error);
+      return null;
+    }
+  }
+
+  get observer(): TlsObserver {
+    return this.#options.observer;
   }
 
   /** Reloads certificate files that have changed. A timer calls this periodically. */
@@ -246,13 +273,6 @@ export class TlsAcceptor {
     const secrets = this.#options.ticketSecrets?.() ?? this.#randomSecrets;
     const keys = deriveTicketKeys(secrets, Date.now());
     for (const server of [this.#server, ...this.#tcpServers.values()]) server.setTicketKeys(keys);
-  }
-
-  /** Without SNI, only a certificate file for the local address can match. */
-  #handshakeFor(socket: HandleSocket, name: string | null): Pending<TlsHandshake | null> {
-    if (name !== null) return this.#handshakeForName(plainName(name));
-    const address = clientAddress(socket.placeOf("local")?.host ?? "");
-    return this.#handshakeWith(this.#options.certificates.choiceFor(address), "");
   }
 
   #handshakeForName(name: string): Pending<TlsHandshake | null> {

@@ -52,6 +52,8 @@ export interface PeerBlock {
   isAdmitted?: boolean;
   /** Absent unless this edge has performed the connection's TLS handshake. */
   readonly tls?: ClientTls | undefined;
+  /** The connection uses HTTP/3, so its `address` can change. Default false. */
+  readonly isHttp3?: boolean;
 }
 
 /** Creates a `ListenerBlock`. `httpsPort` is the public HTTPS port, as clients see it. */

@@ -40,6 +40,9 @@ export const REFUSAL_CODES = [
   "HTTP2_RESETS",
   "HTTP2_SETTINGS",
   "HTTP2_FRAMES",
+  "HTTP3_SYNTAX",
+  "HTTP3_RESETS",
+  "HTTP3_LOAD",
 ] as const;
 
 export type RefusalCode = (typeof REFUSAL_CODES)[number];

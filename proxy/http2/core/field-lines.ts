@@ -19,14 +19,35 @@ import {
   type FieldSink,
   putField,
   putRequestField,
+  putStatus,
   REQUEST_FIELD,
 } from "./hpack/encoder.ts";
+
+/** A response head or trailer section as HTTP/1.1 lines. It is valid only during the call. */
+export interface FieldSection {
+  /** The status code, or 0 for trailers. */
+  readonly status: number;
+  /** The offsets of the lines, relative to `base`. */
+  readonly lines: HeaderLines;
+  readonly bytes: Uint8Array;
+  readonly base: number;
+  readonly length: number;
+  /** The section ends the stream. */
+  readonly isLast: boolean;
+  /** The section is an interim (1xx) response. */
+  readonly isInterim: boolean;
+}
 
 /**
  * Returns an upper bound for the encoded size of a head with the given length and number of lines.
  */
 export function fieldBytesMax(headBytes: number, lineCount: number): number {
   return headBytes + (lineCount + PSEUDO_FIELDS) * FIELD_ADDED_BYTES_MAX;
+}
+
+export function putSection(out: FieldSink, section: FieldSection): void {
+  if (section.status > 0) putStatus(out, section.status);
+  putLines(out, section);
 }
 
 /** Encodes the header lines of a head or trailer section that begins at `base`. */

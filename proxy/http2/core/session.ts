@@ -7,6 +7,7 @@
  */
 import type { FieldBlock } from "./hpack/field-block.ts";
 import { HpackDecoder } from "./hpack/decoder.ts";
+import { fieldBytesMax, type FieldSection, putSection } from "./field-lines.ts";
 import { putEmptyTable } from "./hpack/encoder.ts";
 import { ClosedStreams } from "./closed-streams.ts";
 import { BUDGETS, FrameBudget, type BudgetCode } from "./frame-budget.ts";
@@ -16,6 +17,7 @@ import { FrameReader, type DataRange, type FrameHandler } from "./frame-reader.t
 import { FLAG, FRAME, HTTP2_ERROR, PREFACE, SETTING, uint32, WINDOW_BYTES } from "./frames.ts";
 import { HeadFragments } from "./head-fragments.ts";
 import { PeerSettings } from "./peer-settings.ts";
+import { PrefaceReader } from "./preface-reader.ts";
 import { ReceiveWindow } from "./receive-window.ts";
 import { SendQueue } from "./send-queue.ts";
 import type {
@@ -61,8 +63,7 @@ export class Session implements FrameHandler {
   readonly #receiveWindow = new ReceiveWindow(WINDOW_BYTES);
   readonly #budgets: Partial<Record<BudgetCode, FrameBudget>> = {};
   #nowMs = 0;
-  /** Number of preface bytes received so far. */
-  #prefaceAt = 0;
+  readonly #preface = new PrefaceReader();
   /** Highest stream ID that the peer has opened. */
   #lastPeerId = 0;
   #nextId: number;
@@ -147,8 +148,9 @@ export class Session implements FrameHandler {
   ): void {
     if (this.isClosed) return;
     this.#nowMs = nowMs;
-    const at = this.#isServer ? this.#readPreface(bytes, range.start, range.end) : range.start;
-    if (at < range.end) this.#reader.read(bytes, at, range.end);
+    const at = this.#isServer ? this.#preface.read(bytes, range.start, range.end) : range.start;
+    if (at < 0) this.#fail(HTTP2_ERROR.protocol);
+    else if (at < range.end) this.#reader.read(bytes, at, range.end);
   }
 
   // ------------------------------------------------------------ sending
@@ -180,6 +182,15 @@ export class Session implements FrameHandler {
     this.#budgets.HTTP2_FRAMES?.clear();
     if (isLast) this.#sentAll(stream);
     this.#notifyOutput();
+  }
+
+  sendFields(stream: Stream, section: FieldSection): void {
+    putSection(this.beginFields(fieldBytesMax(section.length, section.lines.count)), section);
+    this.endFields(stream, section);
+  }
+
+  isBacklogged(): boolean {
+    return this.output.isFull;
   }
 
   /**
@@ -353,19 +364,6 @@ export class Session implements FrameHandler {
 
   frameMalformed(what: "size" | "padding"): void {
     this.#fail(what === "size" ? HTTP2_ERROR.frameSize : HTTP2_ERROR.protocol);
-  }
-
-  #readPreface(bytes: Uint8Array, start: number, end: number): number {
-    let at = start;
-    while (at < end && this.#prefaceAt < PREFACE.length) {
-      if (bytes[at] !== PREFACE.charCodeAt(this.#prefaceAt)) {
-        this.#fail(HTTP2_ERROR.protocol);
-        return end;
-      }
-      this.#prefaceAt += 1;
-      at += 1;
-    }
-    return at;
   }
 
   #beginData(): boolean {

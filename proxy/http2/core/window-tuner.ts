@@ -44,6 +44,11 @@ export class WindowTuner {
     this.#sentAtMs = -1;
   }
 
+  /** Sets the round-trip time of a transport that measures it itself. */
+  setRoundTrip(ms: number): void {
+    this.#roundTripMs = ms;
+  }
+
   /** Notes a stream's first DATA frame. */
   startWindow(window: ReceiveWindow): void {
     if (window.updatedAtMs < 0) window.updatedAtMs = this.#clock();

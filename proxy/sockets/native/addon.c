@@ -1,27 +1,8 @@
 /* The Node addon for sockets, TLS and memory. `../binding.ts` declares and describes its functions. */
-#include "addon.h"
-#include <openssl/crypto.h>
-#include <stdio.h>
+#include "tls-context.h"
 
 /* Must match `BINDING_VERSION` in `../binding.ts`. */
 #define BINDING_VERSION 8
-
-/*
- * Throws unless Node has the OpenSSL version whose headers the addon was compiled with. Node does not
- * promise a stable ABI for its OpenSSL, and a mismatch could corrupt memory instead of failing cleanly.
- */
-static bool check_openssl_version(napi_env env) {
-  const char *built_for = OPENSSL_VERSION_STR;
-  const char *running = OpenSSL_version(OPENSSL_VERSION_STRING);
-  char message[256];
-  if (strcmp(built_for, running) == 0) return true;
-  snprintf(message, sizeof message,
-           "the addon was built for OpenSSL %s, but this Node has OpenSSL %s; rebuild the addon with "
-           "the headers of this Node",
-           built_for, running);
-  napi_throw_error(env, "ERR_DLOPEN_FAILED", message);
-  return false;
-}
 
 NAPI_MODULE_INIT() {
   (void)exports;

@@ -6,8 +6,6 @@
 #include <openssl/pem.h>
 #include <openssl/rand.h>
 
-static const napi_type_tag CONTEXT_TAG = {0x7061746e61746c73, 0x636f6e7465787431};
-
 /* The layout and the algorithms are those of Node, so that edges without the addon share tickets. */
 typedef struct {
   unsigned char name[16], hmac[16], aes[16];
@@ -249,11 +247,4 @@ napi_value create_client_context(napi_env env, napi_callback_info info) {
   return create(call_of(env, info, 1), TLS_client_method(), configure_client);
 }
 
-SSL_CTX *context_at(Call *call, int index) {
-  bool is_context = false;
-  void *context = NULL;
-  napi_check_object_type_tag(call->env, call->args[index], &CONTEXT_TAG, &is_context);
-  require(call, is_context, "expected a context");
-  if (call->is_ok) napi_get_value_external(call->env, call->args[index], &context);
-  return context;
-}
+SSL_CTX *context_at(Call *call, int index) { return external_of(call, call->args[index], &CONTEXT_TAG); }

@@ -7,16 +7,6 @@
 #include <openssl/err.h>
 
 static const napi_type_tag INTERMEDIATE_TAG = {0x7061746e61746c73, 0x696e7465726d6431};
-static const napi_type_tag CREDENTIAL_TAG = {0x7061746e61746c73, 0x63726564656e7431};
-
-static void *external_of(Call *call, napi_value value, const napi_type_tag *tag) {
-  bool is_tagged = false;
-  void *pointer = NULL;
-  napi_check_object_type_tag(call->env, value, tag, &is_tagged);
-  require(call, is_tagged, "expected a parsed certificate");
-  if (call->is_ok) napi_get_value_external(call->env, value, &pointer);
-  return pointer;
-}
 
 static napi_value tagged(napi_env env, void *pointer, napi_finalize end, const napi_type_tag *tag) {
   napi_value result = NULL;

@@ -89,12 +89,7 @@ static napi_value open_as_server(napi_env env, napi_callback_info info) {
   if (ssl == NULL) return call.is_ok ? int_result(&call, 0) : NULL;
   SSL_set_accept_state(ssl);
   if (is_challenge) SSL_set_app_data(ssl, ALPN_ACME);
-  if (scope.length > 0) {
-    SSL_set_session_id_context(ssl, scope.at, (unsigned int)scope.length);
-  } else {
-    SSL_set_options(ssl, SSL_OP_NO_TICKET);
-    SSL_set_num_tickets(ssl, 0);
-  }
+  set_resumption_scope(ssl, scope);
   return int_result(&call, 1);
 }
 
@@ -225,23 +220,6 @@ static napi_value peer_certificate(napi_env env, napi_callback_info info) {
   if (length > 0) napi_create_buffer_copy(env, (size_t)length, der, NULL, &result);
   OPENSSL_free(der);
   return result;
-}
-
-static const char *name_of_refusal(long verify_result) {
-#define NAMED(name) case X509_V_ERR_##name: return #name
-  switch (verify_result) {
-    NAMED(CERT_HAS_EXPIRED);
-    NAMED(CERT_NOT_YET_VALID);
-    NAMED(CERT_SIGNATURE_FAILURE);
-    NAMED(DEPTH_ZERO_SELF_SIGNED_CERT);
-    NAMED(INVALID_CA);
-    NAMED(INVALID_PURPOSE);
-    NAMED(PATH_LENGTH_EXCEEDED);
-    NAMED(SELF_SIGNED_CERT_IN_CHAIN);
-    NAMED(UNABLE_TO_GET_ISSUER_CERT);
-    NAMED(UNABLE_TO_GET_ISSUER_CERT_LOCALLY);
-    default: return "CERT_REJECTED";
-  }
 }
 
 static napi_value failure_of(napi_env env, napi_callback_info info) {

@@ -1,0 +1,49 @@
+/**
+ * Counts one QUIC connection against the connection limits. The source address of a datagram can be forged,
+ * so a connection counts for a client only after that client has proved its address.
+ */
+import type { Endpoint } from "./endpoint.ts";
+
+export class ClientSlots {
+  readonly #rules: Pick<Endpoint, "admission" | "isBlocked">;
+  #isInTotal = false;
+  #countedAddress: string | null = null;
+
+  constructor(rules: Pick<Endpoint, "admission" | "isBlocked">) {
+    this.#rules = rules;
+  }
+
+  /** Returns false if the address is blocked or the edge has too many connections. */
+  open(address: string): boolean {
+    const { admission, isBlocked } = this.#rules;
+    if (isBlocked?.(address) === true) return false;
+    if (admission === undefined) return true;
+    this.#isInTotal = admission.limits.connections.take();
+    if (!this.#isInTotal) admission.onRefused("all");
+    return this.#isInTotal;
+  }
+
+  /** Moves the connection to a validated address. Returns false if that client is blocked or at its limit. */
+  assign(address: string): boolean {
+    const { admission, isBlocked } = this.#rules;
+    if (isBlocked?.(address) === true) return false;
+    if (address === this.#countedAddress) return true;
+    this.#releaseClient();
+    if (admission === undefined || admission.isExempt(address)) return true;
+    if (admission.limits.clients.take(address)) this.#countedAddress = address;
+    else admission.onRefused("client");
+    return this.#countedAddress !== null;
+  }
+
+  release(): void {
+    this.#releaseClient();
+    if (this.#isInTotal) this.#rules.admission?.limits.connections.give();
+    this.#isInTotal = false;
+  }
+
+  #releaseClient(): void {
+    const address = this.#countedAddress;
+    if (address !== null) this.#rules.admission?.limits.clients.give(address);
+    this.#countedAddress = null;
+  }
+}

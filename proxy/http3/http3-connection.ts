@@ -1,0 +1,232 @@
+/**
+ * Handles a client's HTTP/3 connection: its admission, certificate, address and shutdown.
+ *
+ *   handshake ─► open ─► leaving (GOAWAY sent) ─► left (new streams are rejected) ─► closing ─► closed
+ *
+ * The connection belongs to the engine from its first packet, because a client may send a request before the
+ * edge has seen the end of the handshake, and a drain must wait for that request.
+ */
+import type { ConnectionOfEngine } from "../exchange/engine-parts.ts";
+import { clientFacts, type ListenerShare } from "../exchange/listener-share.ts";
+import type { PeerBlock } from "../http/core/forwarding-lines.ts";
+import type { StreamTools } from "../http2/stream-tools.ts";
+import type { CaBundle } from "../sockets/core/client-tls.ts";
+import type { NativeHandshake, TlsHandshake } from "../sockets/types.ts";
+import { isHostname, plainName } from "../tls/core/server-names.ts";
+import { CLOSE_CAUSE, EVENT, HTTP3_ERROR, QUIC_ERROR } from "./binding.ts";
+import type { ClientSlots } from "./client-slots.ts";
+import type { Endpoint } from "./endpoint.ts";
+import type { EventReader } from "./event-reader.ts";
+import { Http3Session, type SessionOwner } from "./http3-session.ts";
+
+export interface Arrival {
+  readonly id: number;
+  readonly remote: string;
+  readonly local: string;
+  readonly slots: ClientSlots;
+}
+
+interface Handshake {
+  readonly localAddress: string;
+  serverName: string;
+  requestedCas: CaBundle | null;
+  /** Keeps the TLS context, and with it the ticket keys, from being garbage-collected. */
+  native: NativeHandshake | null;
+}
+
+export class Http3Connection implements ConnectionOfEngine, SessionOwner {
+  readonly id: number;
+  readonly share: ListenerShare;
+  readonly tools: StreamTools;
+  readonly session: Http3Session;
+  /** Limits and upstream bindings use this object as their key, so it is updated and never replaced. */
+  readonly peer: { -readonly [Key in keyof PeerBlock]: PeerBlock[Key] };
+  deadlineMs = Infinity;
+  slot = -1;
+
+  readonly #endpoint: Endpoint;
+  readonly #slots: ClientSlots;
+  #handshake: Handshake | null;
+  #state: "handshake" | "open" | "leaving" | "left" | "closing" = "handshake";
+  /** Time of the next step towards closing the connection. */
+  #stepAtMs = Infinity;
+
+  constructor(endpoint: Endpoint, { id, remote, local, slots }: Arrival) {
+    const { share, tools } = endpoint.sink;
+    this.id = id;
+    this.share = share;
+    this.tools = tools;
+    this.peer = { ...clientFacts(share, { remoteAddress: remote }, undefined).peer, isHttp3: true };
+    this.session = new Http3Session(endpoint, this);
+    this.#endpoint = endpoint;
+    this.#slots = slots;
+    this.#handshake = { localAddress: local, serverName: "", requestedCas: null, native: null };
+    share.parts.settings.observer.connectionOpened();
+    share.parts.deadlines.add(this);
+    if (share.parts.isClosing) this.drain();
+  }
+
+  /** The client's most recently validated address. */
+  get address(): string {
+    return this.peer.address;
+  }
+
+  handle(event: EventReader): void {
+    if (this.#state === "closing") return;
+    if (event.kind === EVENT.hello) this.#selectCertificate(event.readServerName());
+    else if (event.kind === EVENT.established) this.#establish(event);
+    else if (event.kind === EVENT.moved) this.#move(event.readAddresses().remote);
+    else this.session.handle(event);
+  }
+
+  /** Releases everything, after the addon has closed the connection. `cause` indexes `CLOSE_CAUSE`. */
+  closed(cause: number): void {
+    const { deadlines, settings } = this.share.parts;
+    const code = CLOSE_CAUSE[cause] ?? null;
+    if (this.#handshake !== null) this.#endpoint.acceptor.observer.handshakeFailed();
+    else if (code !== null) settings.observer.parseRefused("client", code);
+    this.#state = "closing";
+    this.#handshake = null;
+    deadlines.remove(this);
+    this.session.close();
+    this.#slots.release();
+    this.share.onClosed(this.peer);
+  }
+
+  // ------------------------------------------------------------ called by the engine
+
+  drain(): void {
+    if (this.#state === "handshake") this.#stepAfter(DRAINED_HANDSHAKE_MS);
+    this.leave();
+    this.session.drain();
+  }
+
+  destroy(): void {
+    this.#close(HTTP3_ERROR.none);
+  }
+
+  onDeadline(nowMs: number): void {
+    this.deadlineMs = Infinity;
+    if (this.#state === "closing") return;
+    this.deadlineMoved(this.session.sweep(nowMs));
+    if (nowMs >= this.#stepAtMs) this.#step();
+    this.deadlineMoved(this.#stepAtMs);
+  }
+
+  // ------------------------------------------------------------ called by the streams
+
+  streamsChanged(): void {
+    const { isDraining, settings } = this.share.parts;
+    const { requestCount, streamCount } = this.session;
+    if (this.#state === "left" && streamCount === 0) this.#stepAfter(0);
+    if (this.#state !== "open") return;
+    if (isDraining || requestCount >= settings.sizes.requestsPerConnectionMax) this.leave();
+    else if (streamCount === 0) this.#stepAfter(settings.times.clientIdleMs);
+    else if (streamCount >= streamsMaxOf(this.share)) this.#stepAfter(SATURATED_MS);
+    else this.#stepAtMs = Infinity;
+  }
+
+  leave(): void {
+    if (this.#state !== "open") return;
+    this.#state = "leaving";
+    this.#endpoint.calls.goAway(this.id, 0);
+    this.#endpoint.flushSoon();
+    this.#stepAfter(LEAVING_MS);
+  }
+
+  fail(code: "HTTP3_RESETS" | "HTTP3_LOAD"): void {
+    if (this.#state !== "closing") this.share.parts.settings.observer.parseRefused("client", code);
+    this.#close(HTTP3_ERROR.excessiveLoad);
+  }
+
+  deadlineMoved(deadlineMs: number): void {
+    if (deadlineMs < this.deadlineMs) this.deadlineMs = deadlineMs;
+  }
+
+  tunnelOpened(): void {
+    throw new Error("an HTTP/3 request opened a tunnel although extended CONNECT is off");
+  }
+
+  // ------------------------------------------------------------ steps
+
+  #selectCertificate(name: string | null): void {
+    const handshake = this.#handshake as Handshake;
+    const { acceptor, sink } = this.#endpoint;
+    const serverName = (handshake.serverName = plainName(name ?? ""));
+    handshake.requestedCas = isHostname(serverName) ? sink.clientCasFor(serverName) : null;
+    const found = acceptor.handshakeFor(name, () => handshake.localAddress);
+    if (found instanceof Promise) void found.then((loaded) => this.#startTls(handshake, loaded));
+    else this.#startTls(handshake, found);
+  }
+
+  #startTls(handshake: Handshake, found: TlsHandshake | null): void {
+    // The connection's number may belong to another client by the time a certificate has been loaded.
+    if (this.#state !== "handshake") return;
+    if (found === null) return this.#close(QUIC_ERROR.unrecognizedName, 1);
+    const { acceptor, calls, flushSoon } = this.#endpoint;
+    const native = (handshake.native = acceptor.prepareQuic(found, handshake.requestedCas));
+    if (native === null) return this.#close(QUIC_ERROR.internal, 1);
+    calls.startTls(this.id, native.context, native.scope, native.credentials);
+    flushSoon();
+  }
+
+  #establish(event: EventReader): void {
+    const { serverName, requestedCas } = this.#handshake as Handshake;
+    const { isDraining, settings } = this.share.parts;
+    this.#handshake = null;
+    this.#state = "open";
+    this.peer.tls = { serverName, requestedCas, certificate: event.readCertificate() };
+    this.#endpoint.acceptor.observer.handshakeDone(event.value === 1);
+    if (!this.#slots.assign(this.address)) this.#close(QUIC_ERROR.refused, 1);
+    else if (isDraining) this.leave();
+    else this.#stepAfter(settings.times.requestHeadMs);
+  }
+
+  /** Requests in flight were admitted with the old address's trust, so a change of trust closes the connection. */
+  #move(address: string): void {
+    const isTrusted = this.share.parts.settings.forwarding.isTrusted(address);
+    if (isTrusted !== this.peer.isTrusted || !this.#slots.assign(address)) {
+      return this.#close(QUIC_ERROR.refused, 1);
+    }
+    this.peer.address = address;
+    this.#endpoint.migrations.add();
+  }
+
+  #stepAfter(ms: number): void {
+    this.#stepAtMs = this.share.parts.deadlines.nowMs + ms;
+    this.deadlineMoved(this.#stepAtMs);
+  }
+
+  #step(): void {
+    this.#stepAtMs = Infinity;
+    if (this.#state === "handshake") return this.#close(QUIC_ERROR.refused, 1);
+    if (this.#state === "open") return this.leave();
+    if (this.#state === "closing") return;
+    this.#state = "left";
+    this.#endpoint.calls.goAway(this.id, 1);
+    this.#endpoint.flushSoon();
+    if (this.session.streamCount === 0) this.#close(HTTP3_ERROR.none);
+  }
+
+  /** The requests end with the `closed` event, so that this may be called from within one of them. */
+  #close(code: number, isQuicCode: 0 | 1 = 0): void {
+    if (this.#state === "closing") return;
+    this.#state = "closing";
+    this.#endpoint.calls.closeConnection(this.id, code, isQuicCode);
+    this.#endpoint.flushSoon();
+  }
+}
+
+/** Returns the limit on concurrent requests, which is HTTP/2's unless that protocol is off. */
+export function streamsMaxOf({ parts }: ListenerShare): number {
+  return parts.settings.sizes.http2StreamsMax || STREAMS_WITHOUT_HTTP2;
+}
+
+/** The minimum that RFC 9114 section 6.1 recommends. */
+const STREAMS_WITHOUT_HTTP2 = 100;
+/** Time allowed for a GOAWAY to arrive, and for the requests that were sent before it. */
+const LEAVING_MS = 1_000;
+/** Time that a drain waits for a handshake, which is enough for one retransmission. */
+const DRAINED_HANDSHAKE_MS = 2_000;
+/** A connection that has been at its stream limit for this long gets a GOAWAY, so the client opens another. */
+const SATURATED_MS = 2_000;

@@ -1,0 +1,220 @@
+/* Opens, drives and closes one QUIC connection. */
+#include "quic.h"
+#include <arpa/inet.h>
+#include <malloc.h>
+#include <stdio.h>
+
+enum {
+  /*
+   * Credit for the connection is returned on receipt, so its window limits only the bytes that wait for a
+   * lost packet. ngtcp2 enlarges it for fast uploads.
+   */
+  WINDOW_BYTES = 1 << 20,
+  WINDOW_BYTES_MAX = 8 << 20,
+  /* A backstop for all that the libraries allocate for one connection, including that window. */
+  LIBRARY_BYTES_MAX = 24 << 20,
+  /* HTTP/3 needs three. Clients may open a few more of reserved types. */
+  UNIDIRECTIONAL_STREAMS_MAX = 16,
+  /* Number of sends after which other connections and sockets get their turn. */
+  SENDS_PER_FLUSH = 8,
+};
+
+static void *counted(Connection *c, void *memory) {
+  c->library_bytes += malloc_usable_size(memory);
+  return memory;
+}
+
+static void *count_malloc(size_t size, void *c) { return counted(c, malloc(size)); }
+static void *count_calloc(size_t count, size_t size, void *c) { return counted(c, calloc(count, size)); }
+
+static void count_free(void *memory, void *c) {
+  ((Connection *)c)->library_bytes -= malloc_usable_size(memory);
+  free(memory);
+}
+
+static void *count_realloc(void *memory, size_t size, void *c) {
+  size_t before = malloc_usable_size(memory);
+  void *moved = realloc(memory, size);
+  if (moved != NULL || size == 0) ((Connection *)c)->library_bytes -= before;
+  return counted(c, moved);
+}
+
+static int issue_cid(ngtcp2_conn *quic, ngtcp2_cid *cid, ngtcp2_stateless_reset_token *token, size_t length,
+                     void *self) {
+  Connection *c = self;
+  new_cid(c->endpoint, cid);
+  return reset_token_of(c->endpoint, cid, token->data) && route_add(c, cid) ? 0 : NGTCP2_ERR_CALLBACK_FAILURE;
+}
+
+static int retire_cid(ngtcp2_conn *quic, const ngtcp2_cid *cid, void *self) {
+  route_remove(self, cid);
+  return 0;
+}
+
+/* A validation without a fallback concerns the previous path, and not the current one. */
+static int begin_validation(ngtcp2_conn *quic, uint32_t flags, const ngtcp2_path *path, const ngtcp2_path *fallback,
+                            void *self) {
+  if (fallback != NULL) ((Connection *)self)->is_validating_path = true;
+  return 0;
+}
+
+/* Unless the validation has succeeded, ngtcp2 returns to a validated path or begins another validation. */
+static int end_validation(ngtcp2_conn *quic, uint32_t flags, const ngtcp2_path *path, const ngtcp2_path *fallback,
+                          ngtcp2_path_validation_result result, void *self) {
+  ((Connection *)self)->is_validating_path = false;
+  return 0;
+}
+
+static void emit_path(Connection *c, int kind, const ngtcp2_path *path) {
+  char remote[INET6_ADDRSTRLEN] = "", local[INET6_ADDRSTRLEN] = "", both[2 * INET6_ADDRSTRLEN];
+  inet_ntop(path->remote.addr->sa_family, host_of(path->remote.addr).at, remote, sizeof remote);
+  inet_ntop(path->local.addr->sa_family, host_of(path->local.addr).at, local, sizeof local);
+  memcpy(&c->reported, path->remote.addr, path->remote.addrlen);
+  emit(c, kind, 0, !c->is_unvalidated, both, (size_t)snprintf(both, sizeof both, "%s %s", remote, local));
+}
+
+static ngtcp2_transport_params parameters_of(const Settings *settings) {
+  ngtcp2_transport_params parameters;
+  ngtcp2_transport_params_default(&parameters);
+  parameters.initial_max_streams_bidi = (uint64_t)settings->streams_max;
+  parameters.initial_max_streams_uni = UNIDIRECTIONAL_STREAMS_MAX;
+  parameters.initial_max_stream_data_bidi_remote = (uint64_t)settings->window_bytes;
+  parameters.initial_max_stream_data_uni = (uint64_t)settings->window_bytes;
+  parameters.initial_max_data = WINDOW_BYTES;
+  parameters.max_idle_timeout = settings->idle_ms * NGTCP2_MILLISECONDS;
+  parameters.max_udp_payload_size = DATAGRAM_BYTES_MAX;
+  parameters.active_connection_id_limit = 4;
+  parameters.original_dcid_present = parameters.stateless_reset_token_present = 1;
+  return parameters;
+}
+
+/* `original` is the connection ID from a valid Retry token, or NULL. Call `connection_close` after a failure. */
+bool connection_open(Connection *c, const Datagram *datagram, const ngtcp2_pkt_hd *initial,
+                     const ngtcp2_cid *original) {
+  Endpoint *endpoint = c->endpoint;
+  if ((c->handshake = handshake_new()) == NULL) return false;
+  c->is_unvalidated = original == NULL;
+  endpoint->handshake_count += 1;
+  endpoint->unvalidated_count += c->is_unvalidated;
+  c->quic_memory = (ngtcp2_mem){c, count_malloc, count_free, count_calloc, count_realloc};
+  c->http_memory = (nghttp3_mem){c, count_malloc, count_free, count_calloc, count_realloc};
+  ngtcp2_callbacks callbacks = {.get_new_connection_id2 = issue_cid,
+                                .remove_connection_id = retire_cid,
+                                .begin_path_validation = begin_validation,
+                                .path_validation = end_validation};
+  protection_callbacks(&callbacks);
+  handshake_callbacks(&callbacks);
+  stream_callbacks(&callbacks);
+  ngtcp2_settings settings;
+  ngtcp2_settings_default(&settings);
+  settings.initial_ts = uv_hrtime();
+  settings.handshake_timeout = endpoint->settings.handshake_ms * NGTCP2_MILLISECONDS;
+  settings.max_window = WINDOW_BYTES_MAX;
+  ngtcp2_transport_params parameters = parameters_of(&endpoint->settings);
+  parameters.original_dcid = original == NULL ? initial->dcid : *original;
+  if (original != NULL) {
+    // The token lifts ngtcp2's limit of three times the received bytes.
+    settings.token = initial->token;
+    settings.tokenlen = initial->tokenlen;
+    settings.token_type = NGTCP2_TOKEN_TYPE_RETRY;
+    parameters.retry_scid = initial->dcid;
+    parameters.retry_scid_present = 1;
+  }
+  ngtcp2_cid cid;
+  ngtcp2_conn *quic;
+  new_cid(endpoint, &cid);
+  if (!reset_token_of(endpoint, &cid, parameters.stateless_reset_token) || !route_add(c, &cid) ||
+      !route_add(c, &initial->dcid) ||
+      ngtcp2_conn_server_new(&quic, &initial->scid, &cid, &datagram->path.path, initial->version, &callbacks,
+                             &settings, &parameters, &c->quic_memory, c) != 0) {
+    return false;
+  }
+  c->quic = quic;
+  emit_path(c, OPENED, &datagram->path.path);
+  return true;
+}
+
+/* Returns 0, or an error of ngtcp2 after which the connection has been closed. */
+int connection_read(Connection *c, const Datagram *datagram) {
+  int error = ngtcp2_conn_read_pkt(c->quic, &datagram->path.path, NULL, datagram->bytes, datagram->length,
+                                   uv_hrtime());
+  if (error == 0 && c->library_bytes > LIBRARY_BYTES_MAX) {
+    c->http_error = NGHTTP3_ERR_H3_EXCESSIVE_LOAD;
+    error = NGTCP2_ERR_CALLBACK_FAILURE;
+  }
+  if (error != 0) {
+    connection_fail(c, error);
+    return error;
+  }
+  const ngtcp2_path *path = ngtcp2_conn_get_path2(c->quic);
+  Bytes host = host_of(path->remote.addr);
+  bool has_moved = memcmp(host.at, host_of(&c->reported.sa).at, host.length) != 0;
+  if (has_moved && !c->is_validating_path) emit_path(c, MOVED, path);
+  schedule(c, 0);
+  return 0;
+}
+
+/* Handles expired timers, sends what congestion control allows, and schedules the next visit. */
+void connection_write(Connection *c) {
+  Endpoint *endpoint = c->endpoint;
+  ngtcp2_tstamp now = uv_hrtime();
+  int error = ngtcp2_conn_get_expiry2(c->quic) <= now ? ngtcp2_conn_handle_expiry(c->quic, now) : 0;
+  if (error != 0) return connection_fail(c, error);
+  for (int sends = 0; sends < SENDS_PER_FLUSH; sends++, now = uv_hrtime()) {
+    ngtcp2_path_storage path;
+    size_t segment_bytes;
+    ngtcp2_path_storage_zero(&path);
+    ngtcp2_ssize length = ngtcp2_conn_write_aggregate_pkt(c->quic, &path.path, NULL, endpoint->output,
+                                                          SEND_BYTES_MAX, &segment_bytes, http_write_packet, now);
+    if (length < 0) return connection_fail(c, (int)length);
+    if (length == 0) {
+      ngtcp2_tstamp expiry = ngtcp2_conn_get_expiry2(c->quic);
+      return schedule(c, expiry > now ? expiry : now + 1);
+    }
+    udp_send(endpoint, &path.path, (size_t)length, segment_bytes);
+  }
+  schedule(c, now + 1);
+}
+
+void connection_fail_http(Connection *c, int http_error) {
+  c->http_error = http_error;
+  connection_fail(c, NGTCP2_ERR_CALLBACK_FAILURE);
+}
+
+void connection_fail(Connection *c, int quic_error) {
+  ngtcp2_ccerr error;
+  ngtcp2_ccerr_default(&error);
+  switch (quic_error) {
+    case NGTCP2_ERR_DRAINING:
+    case NGTCP2_ERR_DROP_CONN:
+    case NGTCP2_ERR_RETRY:
+    case NGTCP2_ERR_IDLE_CLOSE:
+    case NGTCP2_ERR_HANDSHAKE_TIMEOUT: return connection_close(c, NULL, CLOSED_NORMALLY);
+    case NGTCP2_ERR_CRYPTO: ngtcp2_ccerr_set_tls_alert(&error, ngtcp2_conn_get_tls_alert2(c->quic), NULL, 0); break;
+    default: ngtcp2_ccerr_set_liberr(&error, quic_error, NULL, 0);
+  }
+  if (c->http_error != 0) {
+    ngtcp2_ccerr_set_application_error(&error, nghttp3_err_infer_quic_app_error_code(c->http_error), NULL, 0);
+  }
+  connection_close(c, &error, c->http_error == NGHTTP3_ERR_H3_EXCESSIVE_LOAD ? CLOSED_FOR_LOAD : CLOSED_FOR_SYNTAX);
+}
+
+/*
+ * Sends `error` unless it is NULL, and frees everything but the struct. There is no closing period: if the
+ * frame is lost, the client's next packet gets a stateless reset.
+ */
+void connection_close(Connection *c, const ngtcp2_ccerr *error, int cause) {
+  if (error != NULL) {
+    ngtcp2_path_storage path;
+    ngtcp2_path_storage_zero(&path);
+    ngtcp2_ssize length = ngtcp2_conn_write_connection_close(c->quic, &path.path, NULL, c->endpoint->output,
+                                                             NGTCP2_MAX_UDP_PAYLOAD_SIZE, error, uv_hrtime());
+    if (length > 0) udp_send(c->endpoint, &path.path, (size_t)length, (size_t)length);
+  }
+  handshake_free(c);
+  ngtcp2_conn_del(c->quic);
+  c->quic = NULL;
+  http_free(c);
+  endpoint_detach(c);
+  emit(c, CLOSED, 0, cause, NULL, 0);
+}

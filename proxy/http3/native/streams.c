@@ -1,0 +1,396 @@
+/* Connects ngtcp2's streams to nghttp3, turns requests into events, and holds responses until they are acknowledged. */
+#include "quic.h"
+#include <stddef.h>
+
+enum {
+  /* The memory that a chunk costs here and in the libraries in addition to its bytes. */
+  CHUNK_ADDED_BYTES = 128,
+  /* A blocked stream becomes writable when it has this much free space. */
+  WRITABLE_BYTES_MIN = 2 * CHUNK_BYTES_MAX,
+  /* Keeps the numbers of streams within the 32 bits of an event. */
+  STREAM_ID_MAX = 1 << 30,
+};
+
+/* Part of a response body. The libraries refer to its bytes until they are acknowledged or the stream closes. */
+typedef struct Chunk {
+  struct Chunk *next;
+  size_t length;
+  uint8_t bytes[];
+} Chunk;
+
+struct Stream {
+  int64_t id;
+  Stream *next, **link;
+  Buffer fields; /* The header or trailer section that is being received, in the format of its event. */
+  size_t field_bytes;
+  int32_t field_flags;
+  Chunk *first, *last, *unsent;
+  size_t acknowledged_bytes; /* The acknowledged part of `first`. */
+  size_t retained_bytes, retained_bytes_max;
+  bool expects_no_body, is_started, has_received_all, has_received_trailers;
+  bool has_head, has_ended, has_trailers, is_blocked, is_reset;
+};
+
+static int fail(Connection *c, int http_error) {
+  if (http_error == 0) return 0;
+  c->http_error = http_error;
+  return NGTCP2_ERR_CALLBACK_FAILURE;
+}
+
+/* ------------------------------------------------------------ requests */
+
+static void emit_fields(Connection *c, Stream *stream, int kind, bool is_last) {
+  emit(c, kind, stream->id, stream->field_flags | (is_last ? IS_LAST : 0), stream->fields.at, stream->fields.length);
+  buffer_free(&stream->fields);
+  stream->field_flags = 0;
+  stream->field_bytes = 0;
+}
+
+/* While a request is in progress, PINGs keep the connection and its NAT mapping from expiring. */
+static void count_requests(Connection *c, int change) {
+  c->request_count += (size_t)change;
+  ngtcp2_duration interval = 10 * NGTCP2_SECONDS;
+  ngtcp2_duration client_idle = ngtcp2_conn_get_remote_transport_params2(c->quic)->max_idle_timeout;
+  if (client_idle >= NGTCP2_SECONDS && client_idle / 2 < interval) interval = client_idle / 2;
+  ngtcp2_conn_set_keep_alive_timeout(c->quic, c->request_count > 0 ? interval : UINT64_MAX);
+}
+
+static void start_request(Connection *c, Stream *stream, bool is_last) {
+  if (stream->is_started) return;
+  stream->is_started = true;
+  count_requests(c, 1);
+  emit_fields(c, stream, REQUEST, is_last);
+}
+
+static int begin_head(nghttp3_conn *http, int64_t id, void *self, void *unset) {
+  Stream *stream = ngtcp2_conn_get_stream_user_data2(((Connection *)self)->quic, id);
+  return stream == NULL ? NGHTTP3_ERR_CALLBACK_FAILURE : nghttp3_conn_set_stream_user_data(http, id, stream);
+}
+
+static bool is_text(nghttp3_vec bytes, const char *text) {
+  return bytes.len == strlen(text) && memcmp(bytes.base, text, bytes.len) == 0;
+}
+
+static int receive_field(nghttp3_conn *http, int64_t id, int32_t token, nghttp3_rcbuf *name_buffer,
+                         nghttp3_rcbuf *value_buffer, uint8_t flags, void *self, void *stream_data) {
+  Stream *stream = stream_data;
+  nghttp3_vec name = nghttp3_rcbuf_get_buf(name_buffer), value = nghttp3_rcbuf_get_buf(value_buffer);
+  size_t bytes_max = (size_t)((Connection *)self)->endpoint->settings.head_bytes_max;
+  uint32_t lengths[] = {(uint32_t)name.len, (uint32_t)value.len};
+  stream->field_bytes += name.len + value.len + 4;
+  // An endless section would otherwise cost CPU without ever becoming a request.
+  if (stream->field_bytes > 16 * bytes_max) return fail(self, NGHTTP3_ERR_H3_EXCESSIVE_LOAD);
+  if (stream->field_bytes > bytes_max || stream->fields.length > bytes_max) stream->field_flags |= IS_TOO_LARGE;
+  if (stream->field_flags & IS_TOO_LARGE) return 0;
+  // The fields become HTTP/1.1 lines, so this check does not rely on nghttp3 having made it.
+  if (!nghttp3_check_header_name(name.base, name.len) || !nghttp3_check_header_value(value.base, value.len)) {
+    stream->field_flags |= IS_MALFORMED;
+  }
+  if (token == NGHTTP3_QPACK_TOKEN__METHOD) stream->expects_no_body = is_text(value, "GET") || is_text(value, "HEAD");
+  buffer_append(&stream->fields, lengths, sizeof lengths);
+  buffer_append(&stream->fields, name.base, name.len);
+  buffer_append(&stream->fields, ": ", 2);
+  buffer_append(&stream->fields, value.base, value.len);
+  buffer_append(&stream->fields, "\r\n", 2);
+  return 0;
+}
+
+/*
+ * The end of a stream can arrive in a later packet than its headers. A GET or HEAD request waits for it,
+ * because it would otherwise reach the machine with a chunked body.
+ */
+static int end_head(nghttp3_conn *http, int64_t id, int is_last, void *self, void *stream) {
+  if (!is_last && !((Stream *)stream)->expects_no_body) start_request(self, stream, false);
+  return 0;
+}
+
+static int receive_body(nghttp3_conn *http, int64_t id, const uint8_t *bytes, size_t length, void *self,
+                        void *stream) {
+  start_request(self, stream, false);
+  emit_data(self, id, bytes, length, false);
+  return 0;
+}
+
+static int begin_trailers(nghttp3_conn *http, int64_t id, void *self, void *stream) {
+  start_request(self, stream, false);
+  ((Stream *)stream)->has_received_trailers = true;
+  return 0;
+}
+
+static int end_request(nghttp3_conn *http, int64_t id, void *self, void *stream_data) {
+  Stream *stream = stream_data;
+  if (stream == NULL || stream->has_received_all) return 0;
+  stream->has_received_all = true;
+  if (!stream->is_started) start_request(self, stream, true);
+  else if (stream->has_received_trailers) emit_fields(self, stream, TRAILERS, true);
+  else emit_data(self, id, NULL, 0, true);
+  return 0;
+}
+
+/* ------------------------------------------------------------ responses */
+
+size_t stream_retained_bytes(const Stream *stream) { return stream->retained_bytes; }
+
+static void unblock(Connection *c, Stream *stream, bool is_starved) {
+  if (stream->is_blocked) emit(c, WRITABLE, stream->id, is_starved, NULL, 0);
+  stream->is_blocked = false;
+}
+
+static nghttp3_ssize lend_body(nghttp3_conn *http, int64_t id, nghttp3_vec *vectors, size_t count, uint32_t *flags,
+                               void *self, void *stream_data) {
+  Stream *stream = stream_data;
+  Chunk *chunk = stream->unsent;
+  if (chunk != NULL) {
+    vectors[0] = (nghttp3_vec){chunk->bytes, chunk->length};
+    stream->unsent = chunk->next;
+  }
+  if (stream->unsent == NULL && stream->has_ended) {
+    *flags |= NGHTTP3_DATA_FLAG_EOF | (stream->has_trailers ? NGHTTP3_DATA_FLAG_NO_END_STREAM : 0);
+  } else if (chunk == NULL) {
+    ((Connection *)self)->has_body_run_dry = true;
+    unblock(self, stream, true);
+    return NGHTTP3_ERR_WOULDBLOCK;
+  }
+  return chunk != NULL;
+}
+
+static void free_first_chunk(Stream *stream) {
+  Chunk *chunk = stream->first;
+  stream->first = chunk->next;
+  stream->retained_bytes -= chunk->length + CHUNK_ADDED_BYTES;
+  free(chunk);
+}
+
+static int release_body(nghttp3_conn *http, int64_t id, uint64_t length, void *self, void *stream_data) {
+  Stream *stream = stream_data;
+  stream->acknowledged_bytes += length;
+  while (stream->first != stream->unsent && stream->acknowledged_bytes >= stream->first->length) {
+    stream->acknowledged_bytes -= stream->first->length;
+    free_first_chunk(stream);
+  }
+  if (stream->retained_bytes + WRITABLE_BYTES_MIN <= stream->retained_bytes_max) unblock(self, stream, false);
+  return 0;
+}
+
+/* Copies bytes until the stream retains `limit`, and removes them from `bytes`. Returns an error of nghttp3. */
+int stream_send(Connection *c, Stream *stream, Bytes *bytes, bool is_last, size_t limit) {
+  if (stream->is_reset || stream->has_ended || !stream->has_head) {
+    bytes->length = 0;
+    return 0;
+  }
+  stream->retained_bytes_max = limit;
+  bool has_news = bytes->length == 0;
+  while (bytes->length > 0 && stream->retained_bytes < limit) {
+    size_t length = bytes->length < CHUNK_BYTES_MAX ? bytes->length : CHUNK_BYTES_MAX;
+    Chunk *chunk = malloc(sizeof *chunk + length);
+    if (chunk == NULL) return NGHTTP3_ERR_NOMEM;
+    *chunk = (Chunk){NULL, length};
+    memcpy(chunk->bytes, bytes->at, length);
+    *(stream->first == NULL ? &stream->first : &stream->last->next) = chunk;
+    stream->last = chunk;
+    if (stream->unsent == NULL) stream->unsent = chunk;
+    stream->retained_bytes += length + CHUNK_ADDED_BYTES;
+    *bytes = (Bytes){bytes->at + length, bytes->length - length};
+    has_news = true;
+  }
+  stream->is_blocked = bytes->length > 0;
+  stream->has_ended = is_last && !stream->is_blocked;
+  // Resuming a stream without new bytes would report it as starved again, in an endless loop.
+  return has_news ? nghttp3_conn_resume_stream(c->http, stream->id) : 0;
+}
+
+/* nghttp3 copies the fields and converts their names to lower case. Returns an error of nghttp3. */
+int stream_send_fields(Connection *c, Stream *stream, const nghttp3_nv *fields, size_t count, int section) {
+  static const nghttp3_data_reader BODY = {lend_body};
+  bool is_trailers = section == TRAILER_SECTION;
+  if (stream->is_reset || stream->has_ended || !stream->is_started || stream->has_head != is_trailers) return 0;
+  if (section == INTERIM_HEAD) return nghttp3_conn_submit_info(c->http, stream->id, fields, count);
+  stream->has_head = true;
+  stream->has_ended = section != FINAL_HEAD;
+  stream->has_trailers = is_trailers;
+  if (!is_trailers) {
+    return nghttp3_conn_submit_response(c->http, stream->id, fields, count, section == ONLY_HEAD ? NULL : &BODY);
+  }
+  int error = nghttp3_conn_submit_trailers(c->http, stream->id, fields, count);
+  return error != 0 ? error : nghttp3_conn_resume_stream(c->http, stream->id);
+}
+
+/* With H3_NO_ERROR, a complete response is still delivered, and only the request is stopped. */
+int stream_reset(Connection *c, Stream *stream, uint64_t code) {
+  if (stream->is_reset) return 0;
+  if (ngtcp2_conn_shutdown_stream_read(c->quic, 0, stream->id, code) != 0) return NGHTTP3_ERR_NOMEM;
+  if (code != NGHTTP3_H3_NO_ERROR || !stream->has_ended) {
+    stream->is_reset = true;
+    stream->is_blocked = false;
+    nghttp3_conn_shutdown_stream_write(c->http, stream->id);
+    if (ngtcp2_conn_shutdown_stream_write(c->quic, 0, stream->id, code) != 0) return NGHTTP3_ERR_NOMEM;
+  }
+  return stream->has_received_all ? 0 : nghttp3_conn_shutdown_stream_read(c->http, stream->id);
+}
+
+/* Writes one packet with the data of as many streams as fit. */
+ngtcp2_ssize http_write_packet(ngtcp2_conn *quic, ngtcp2_path *path, ngtcp2_pkt_info *info, uint8_t *into,
+                               size_t room, ngtcp2_tstamp now, void *self) {
+  Connection *c = self;
+  for (;;) {
+    nghttp3_vec lent[8];
+    ngtcp2_vec vectors[8];
+    int64_t id = -1;
+    int is_last = 0;
+    nghttp3_ssize count = 0;
+    c->has_body_run_dry = false;
+    if (c->http != NULL && ngtcp2_conn_get_max_data_left2(quic) > 0) {
+      count = nghttp3_conn_writev_stream(c->http, &id, &is_last, lent, 8);
+    }
+    if (count < 0) return fail(c, (int)count);
+    // nghttp3 tries only one stream per call, although others may have data.
+    if (id < 0 && c->has_body_run_dry) continue;
+    for (nghttp3_ssize at = 0; at < count; at++) vectors[at] = (ngtcp2_vec){lent[at].base, lent[at].len};
+    uint32_t flags = NGTCP2_WRITE_STREAM_FLAG_MORE | (is_last ? NGTCP2_WRITE_STREAM_FLAG_FIN : 0);
+    ngtcp2_ssize accepted = -1;
+    ngtcp2_ssize length =
+        ngtcp2_conn_writev_stream(quic, path, info, into, room, &accepted, flags, id, vectors, (size_t)count, now);
+    if (length == NGTCP2_ERR_STREAM_DATA_BLOCKED) nghttp3_conn_block_stream(c->http, id);
+    else if (length == NGTCP2_ERR_STREAM_SHUT_WR) nghttp3_conn_shutdown_stream_write(c->http, id);
+    else if (length < 0 && length != NGTCP2_ERR_WRITE_MORE) return length;
+    else if (accepted >= 0 && fail(c, nghttp3_conn_add_write_offset(c->http, id, (size_t)accepted)) != 0) {
+      return NGTCP2_ERR_CALLBACK_FAILURE;
+    }
+    if (length >= 0) return length;
+  }
+}
+
+/* ------------------------------------------------------------ callbacks of ngtcp2 */
+
+static int open_stream(ngtcp2_conn *quic, int64_t id, void *self) {
+  Connection *c = self;
+  if (c->http == NULL) return NGTCP2_ERR_CALLBACK_FAILURE;
+  if (!ngtcp2_is_bidi_stream(id)) return 0;
+  Stream *stream = id < STREAM_ID_MAX ? malloc(sizeof *stream) : NULL;
+  if (stream == NULL) return fail(c, NGHTTP3_ERR_H3_EXCESSIVE_LOAD);
+  *stream = (Stream){.id = id, .next = c->streams, .link = &c->streams};
+  if (c->streams != NULL) c->streams->link = &stream->next;
+  c->streams = stream;
+  return ngtcp2_conn_set_stream_user_data(quic, id, stream);
+}
+
+static void free_stream(Stream *stream) {
+  *stream->link = stream->next;
+  if (stream->next != NULL) stream->next->link = stream->link;
+  while (stream->first != NULL) free_first_chunk(stream);
+  buffer_free(&stream->fields);
+  free(stream);
+}
+
+static void allow_streams(Connection *c) {
+  const ngtcp2_transport_params *local = ngtcp2_conn_get_local_transport_params2(c->quic);
+  nghttp3_conn_set_max_client_streams_bidi(c->http, local->initial_max_streams_bidi + c->closed_stream_count);
+}
+
+static int close_stream(ngtcp2_conn *quic, uint32_t flags, int64_t id, uint64_t code, void *self, void *stream_data) {
+  Connection *c = self;
+  Stream *stream = stream_data;
+  int error = nghttp3_conn_close_stream(c->http, id, code);
+  if (error != 0 && error != NGHTTP3_ERR_STREAM_NOT_FOUND) return fail(c, error);
+  if (stream == NULL) return 0;
+  if (stream->is_started) {
+    count_requests(c, -1);
+    emit(c, FINISHED, id, 0, NULL, 0);
+  }
+  free_stream(stream);
+  ngtcp2_conn_extend_max_streams_bidi(quic, 1);
+  c->closed_stream_count += 1;
+  allow_streams(c);
+  return 0;
+}
+
+/* Credit for the bytes of a body is returned to the stream by JavaScript, after it has forwarded them. */
+static int receive_stream(ngtcp2_conn *quic, uint32_t flags, int64_t id, uint64_t offset, const uint8_t *bytes,
+                          size_t length, void *self, void *stream) {
+  Connection *c = self;
+  nghttp3_ssize framing_bytes = nghttp3_conn_read_stream2(c->http, id, bytes, length,
+                                                          flags & NGTCP2_STREAM_DATA_FLAG_FIN,
+                                                          ngtcp2_conn_get_timestamp(quic));
+  if (framing_bytes < 0) return fail(c, c->http_error != 0 ? c->http_error : (int)framing_bytes);
+  ngtcp2_conn_extend_max_offset(quic, length);
+  return ngtcp2_conn_extend_max_stream_offset(quic, id, (uint64_t)framing_bytes);
+}
+
+static int acknowledge(ngtcp2_conn *quic, int64_t id, uint64_t offset, uint64_t length, void *self, void *stream) {
+  return fail(self, nghttp3_conn_add_ack_offset(((Connection *)self)->http, id, length));
+}
+
+static int widen_window(ngtcp2_conn *quic, int64_t id, uint64_t offset_max, void *self, void *stream) {
+  return fail(self, nghttp3_conn_unblock_stream(((Connection *)self)->http, id));
+}
+
+static int cancel(ngtcp2_conn *quic, int64_t id, uint64_t code, void *self, void *stream_data) {
+  Stream *stream = stream_data;
+  if (stream == NULL || stream->is_reset) return 0;
+  emit(self, CANCELLED, id, 0, NULL, 0);
+  return fail(self, stream_reset(self, stream, NGHTTP3_H3_REQUEST_CANCELLED));
+}
+
+/* A client that abandons its upload still reads a response that is already complete (RFC 9114 section 4.1). */
+static int abandon_request(ngtcp2_conn *quic, int64_t id, uint64_t size, uint64_t code, void *self, void *stream) {
+  if (stream == NULL || !((Stream *)stream)->has_ended) return cancel(quic, id, code, self, stream);
+  return fail(self, stream_reset(self, stream, NGHTTP3_H3_NO_ERROR));
+}
+
+void stream_callbacks(ngtcp2_callbacks *callbacks) {
+  callbacks->stream_open = open_stream;
+  callbacks->stream_close = close_stream;
+  callbacks->recv_stream_data = receive_stream;
+  callbacks->acked_stream_data_offset = acknowledge;
+  callbacks->extend_max_stream_data = widen_window;
+  callbacks->recv_stop_sending = cancel;
+  callbacks->stream_reset = abandon_request;
+}
+
+/* ------------------------------------------------------------ the session */
+
+static int stop_reading(nghttp3_conn *http, int64_t id, uint64_t code, void *self, void *stream) {
+  return ngtcp2_conn_shutdown_stream_read(((Connection *)self)->quic, 0, id, code);
+}
+
+static int stop_writing(nghttp3_conn *http, int64_t id, uint64_t code, void *self, void *stream) {
+  return ngtcp2_conn_shutdown_stream_write(((Connection *)self)->quic, 0, id, code);
+}
+
+/* Returns an error of nghttp3. QPACK's dynamic tables are off, so no header section waits for another stream. */
+int http_begin(Connection *c) {
+  static const nghttp3_callbacks CALLBACKS = {
+      .begin_headers = begin_head,      .recv_header = receive_field,  .end_headers = end_head,
+      .begin_trailers = begin_trailers, .recv_trailer = receive_field, .recv_data = receive_body,
+      .end_stream = end_request,        .stop_sending = stop_reading,  .reset_stream = stop_writing,
+      .acked_stream_data = release_body, .rand = random_bytes,
+  };
+  nghttp3_settings settings;
+  nghttp3_settings_default(&settings);
+  settings.max_field_section_size = (uint64_t)c->endpoint->settings.head_bytes_max;
+  settings.qpack_max_dtable_capacity = settings.qpack_encoder_max_dtable_capacity = 0;
+  int64_t ids[3];
+  for (int at = 0; at < 3; at++) {
+    if (ngtcp2_conn_open_uni_stream(c->quic, &ids[at], NULL) != 0) return NGHTTP3_ERR_H3_GENERAL_PROTOCOL_ERROR;
+  }
+  nghttp3_conn *http;
+  int error = nghttp3_conn_server_new(&http, &CALLBACKS, &settings, &c->http_memory, c);
+  if (error != 0) return error;
+  c->http = http;
+  allow_streams(c);
+  error = nghttp3_conn_bind_control_stream(http, ids[0]);
+  return error != 0 ? error : nghttp3_conn_bind_qpack_streams(http, ids[1], ids[2]);
+}
+
+/* Stage 1 asks the client to open no more streams, and stage 2 rejects further streams. Each is sent once. */
+int http_go_away(Connection *c, int stage) {
+  if (c->http == NULL || stage <= c->goaways_sent) return 0;
+  c->goaways_sent = stage;
+  return stage == 1 ? nghttp3_conn_submit_shutdown_notice(c->http) : nghttp3_conn_shutdown(c->http);
+}
+
+void http_free(Connection *c) {
+  nghttp3_conn_del(c->http);
+  c->http = NULL;
+  while (c->streams != NULL) free_stream(c->streams);
+}

@@ -50,6 +50,8 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
   #state: "handshake" | "open" | "leaving" | "left" | "closing" = "handshake";
   /** Time of the next step towards closing the connection. */
   #stepAtMs = Infinity;
+  /** Time at which the latest request began or ended. */
+  #activeAtMs = -Infinity;
 
   constructor(endpoint: Endpoint, { id, remote, local, slots }: Arrival) {
     const { share, tools } = endpoint.sink;
@@ -116,9 +118,10 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
   // ------------------------------------------------------------ called by the streams
 
   streamsChanged(): void {
-    const { isDraining, settings } = this.share.parts;
+    const { deadlines, isDraining, settings } = this.share.parts;
     const { requestCount, streamCount } = this.session;
-    if (this.#state === "left" && streamCount === 0) this.#stepAfter(0);
+    this.#activeAtMs = deadlines.nowMs;
+    if (this.#state === "left" && streamCount === 0) this.#stepAfter(LEAVING_MS);
     if (this.#state !== "open") return;
     if (isDraining || requestCount >= settings.sizes.requestsPerConnectionMax) this.leave();
     else if (streamCount === 0) this.#stepAfter(settings.times.clientIdleMs);
@@ -205,7 +208,11 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
     this.#state = "left";
     this.#endpoint.calls.goAway(this.id, 1);
     this.#endpoint.flushSoon();
-    if (this.session.streamCount === 0) this.#close(HTTP3_ERROR.none);
+    if (this.session.streamCount > 0) return;
+    // Clients discard the unread part of an acknowledged response when the connection closes.
+    const leftMs = this.#activeAtMs + LEAVING_MS - this.share.parts.deadlines.nowMs;
+    if (leftMs > 0) this.#stepAfter(leftMs);
+    else this.#close(HTTP3_ERROR.none);
   }
 
   /** The requests end with the `closed` event, so that this may be called from within one of them. */

@@ -1,5 +1,6 @@
 /* Derives QUIC version 1 keys and protects packets with them (RFC 9001 sections 5 and 6), using OpenSSL. */
 #include "quic.h"
+#include <openssl/err.h>
 #include <openssl/hmac.h>
 #include <openssl/rand.h>
 
@@ -146,6 +147,8 @@ static int unseal(uint8_t *into, const ngtcp2_crypto_aead *aead, const ngtcp2_cr
                (length == 0 || EVP_DecryptUpdate(context, into, &written, sealed, (int)length) == 1) &&
                EVP_CIPHER_CTX_ctrl(context, EVP_CTRL_AEAD_SET_TAG, TAG_BYTES, (void *)(sealed + length)) == 1 &&
                EVP_DecryptFinal_ex(context, into + length, &written) == 1;
+  // The error queue is shared with Node.
+  if (!is_ok) ERR_clear_error();
   return is_ok ? 0 : NGTCP2_ERR_DECRYPT;
 }
 

@@ -308,11 +308,13 @@ static int close_stream(ngtcp2_conn *quic, uint32_t flags, int64_t id, uint64_t 
 static int receive_stream(ngtcp2_conn *quic, uint32_t flags, int64_t id, uint64_t offset, const uint8_t *bytes,
                           size_t length, void *self, void *stream) {
   Connection *c = self;
+  ngtcp2_conn_extend_max_offset(quic, length);
+  // nghttp3 does not know that a stream was cancelled if that happened before its first bytes arrived.
+  if (stream != NULL && ((Stream *)stream)->is_reset) return 0;
   nghttp3_ssize framing_bytes = nghttp3_conn_read_stream2(c->http, id, bytes, length,
                                                           flags & NGTCP2_STREAM_DATA_FLAG_FIN,
                                                           ngtcp2_conn_get_timestamp(quic));
   if (framing_bytes < 0) return fail(c, c->http_error != 0 ? c->http_error : (int)framing_bytes);
-  ngtcp2_conn_extend_max_offset(quic, length);
   return ngtcp2_conn_extend_max_stream_offset(quic, id, (uint64_t)framing_bytes);
 }
 

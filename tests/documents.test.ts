@@ -139,7 +139,7 @@ test("each design decision record has a unique number, an index entry and the st
 
 test("metric names consist of an area, a subject and a base unit, and every metric has help text", () => {
   for (const { name, help, type } of ALL_METRICS) {
-    expect(name).toMatch(/^patina_[a-z]+(?:_[a-z]+)*$/);
+    expect(name).toMatch(/^patina_(?:[a-z]+|http3)(?:_[a-z]+)*$/);
     expect(name).not.toMatch(/_(?:ms|millis\w*|us|kb|mb|percent)(?:_|$)/);
     expect(help, name).toMatch(/^(?:[A-Z0-9/]|cr-sqlite).*\.$/);
     expect(name.endsWith("_total"), name).toBe(type === "counter");

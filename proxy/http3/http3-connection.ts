@@ -185,7 +185,7 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
     else this.#stepAfter(settings.times.requestHeadMs);
   }
 
-  /** Requests in flight were admitted with the old address's trust, so a change of trust closes the connection. */
+  /** A change of trust closes the connection, because its requests were admitted with the old trust. */
   #move(address: string): void {
     const isTrusted = this.share.parts.settings.forwarding.isTrusted(address);
     if (isTrusted !== this.peer.isTrusted || !this.#slots.assign(address)) {
@@ -235,5 +235,5 @@ const STREAMS_WITHOUT_HTTP2 = 100;
 const LEAVING_MS = 1_000;
 /** Time that a drain waits for a handshake, which is enough for one retransmission. */
 const DRAINED_HANDSHAKE_MS = 2_000;
-/** A connection that has been at its stream limit for this long gets a GOAWAY, so the client opens another. */
+/** Time at the stream limit after which a GOAWAY makes the client open another connection. */
 const SATURATED_MS = 2_000;

@@ -4,7 +4,7 @@
  *   open ─► closing (the request has finished, and the client has yet to acknowledge that) ─► finished
  *
  * The addon retains a response until it is acknowledged, which the kernel does for TCP. A stream may retain
- * 64 KiB. If the network can carry more, the stream leases memory from its app's share, as a receive window does.
+ * 64 KiB. If the network can carry more, it leases more from its app's share of window memory.
  */
 import {
   NAME_END,
@@ -283,5 +283,5 @@ const ERROR_BY_HTTP2_ERROR = new Map<number, number>([
   [HTTP2_ERROR.cancel, HTTP3_ERROR.cancelled],
   [HTTP2_ERROR.protocol, HTTP3_ERROR.message],
 ]);
-/** Header sections are retained until they are acknowledged, so a machine's further 1xx responses are dropped. */
+/** Headers are retained until they are acknowledged, so a machine's further 1xx responses are dropped. */
 const INTERIM_RESPONSES_MAX = 4;

@@ -1,4 +1,4 @@
-/** Relays UDP between clients and a port on 127.0.0.1, and drops a share of the datagrams in each direction. */
+/** Relays UDP between clients and a port on 127.0.0.1, and drops a share of the datagrams. */
 import { createHash } from "node:crypto";
 import { type Socket, createSocket } from "node:dgram";
 import { once } from "node:events";

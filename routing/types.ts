@@ -200,4 +200,6 @@ export type { RowChange };
 /** An app's `settings` column. A reader returns the same object until the column changes. */
 export interface StoredSettings {
   readonly column: string;
+  /** Differs each time that the column is written to a routing table, even with an earlier value. */
+  readonly serial?: number;
 }

@@ -4,7 +4,7 @@
  * `threads` (two-threads.ts).
  */
 
-export type Feature = "rules" | "gzip";
+export type Feature = "rules" | "gzip" | "cache";
 
 export interface Case {
   readonly name: string;
@@ -44,6 +44,7 @@ export const BODY_BYTES_BY_PATH: Readonly<Record<string, number>> = {
   "/0": 0,
   "/1k": 1_024,
   "/10k": 10_240,
+  "/100k": 102_400,
   "/1m": 1_048_576,
 };
 
@@ -190,7 +191,13 @@ export const CASES: readonly Case[] = [
     path: HTML_PATH,
     goals: { cpuRatioAtMost: 1.1 },
   },
+  { ...GET, ...cacheHit("/1k"), name: "cache-1k", about: "Cache hit, 1 KiB" },
+  { ...GET, ...cacheHit("/100k"), name: "cache-100k", about: "Cache hit, 100 KiB" },
 ];
+
+function cacheHit(path: string): Partial<Case> {
+  return { feature: "cache", path: `/cached${path}`, goals: { cpuRatioAtMost: 1 } };
+}
 
 function websocket(): Partial<Case> {
   return { kind: "websocket", path: "/echo", bodyBytes: 64, goals: { cpuRatioAtMost: 1 } };

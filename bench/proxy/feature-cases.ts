@@ -1,5 +1,5 @@
 /**
- * Configures Patina and nginx alike for the cases `rules` and `gzip`, and verifies that both apply the
+ * Configures Patina and nginx alike for the cases of a feature, and verifies that both apply the
  * configuration. Each case has its own hostname, so it does not affect the others.
  */
 import { readFileSync } from "node:fs";
@@ -29,6 +29,7 @@ export const FEATURE_SETTINGS: Readonly<Record<Feature, object>> = {
     ip_deny: DENIED,
   },
   gzip: { compression: ["gzip"] },
+  cache: { cache: true },
 };
 
 /** The generated parts of bench/rivals/nginx.conf. */
@@ -54,7 +55,8 @@ export function htmlPage(): Buffer {
 /** Waits until a proxy applies a case's configuration. Throws if it never does. */
 export async function verifyFeature(one: Case, port: number): Promise<void> {
   const deadlineMs = performance.now() + 10_000;
-  const isApplied = one.feature === "gzip" ? isCompressed : areRulesApplied;
+  const isApplied =
+    one.feature === "gzip" ? isCompressed : one.feature === "cache" ? isCached : areRulesApplied;
   while (!(await isApplied(one, `http://127.0.0.1:${port}${one.path}`))) {
     if (performance.now() > deadlineMs) throw new Error(`it does not apply ${one.name}`);
     await sleep(50);
@@ -67,6 +69,17 @@ async function isCompressed(one: Case, url: string): Promise<boolean> {
   });
   const body = await response.body.arrayBuffer();
   return response.headers["content-encoding"] === "gzip" && gunzipSync(body).equals(htmlPage());
+}
+
+/** The upstream numbers its responses, so equal numbers show a hit. */
+async function isCached(one: Case, url: string): Promise<boolean> {
+  const serials: unknown[] = [];
+  while (serials.length < 2) {
+    const response = await request(url, { headers: { host: hostOf(one) } });
+    await response.body.arrayBuffer();
+    serials.push(response.statusCode === 200 ? response.headers["x-serial"] : undefined);
+  }
+  return serials[0] !== undefined && serials[0] === serials[1];
 }
 
 async function areRulesApplied(one: Case, url: string): Promise<boolean> {

@@ -1,8 +1,30 @@
 /** Schema of the `[cache]` section, which applies to the response caches of all apps. */
 import { z } from "zod";
 import { wholeNumber } from "../../replica/config-fields.ts";
+import { share } from "./health-section.ts";
 
 export const cacheSection = z.strictObject({
+  bytes_max: wholeNumber
+    .max(2 ** 40, "at most 1 TiB")
+    .default(268_435_456)
+    .describe(
+      "Total memory for the responses of apps with the setting `cache`. Each data-plane thread has its" +
+        " own cache, with an equal part of this memory. 0 turns the cache off for all apps.",
+    ),
+  app_share: share
+    .min(0.01, "at least 0.01")
+    .default(0.5)
+    .describe(
+      "The fraction of the cache that one app may use. When the cache is full, the apps that use the" +
+        " most lose entries first. Set it to 1 on an edge that serves a single app.",
+    ),
+  response_bytes_max: wholeNumber
+    .max(2 ** 30, "at most 1 GiB")
+    .default(8_388_608)
+    .describe(
+      "The largest response body that is stored. Larger ones stream through, as do those above a" +
+        " quarter of an app's share on one thread.",
+    ),
   purges_per_minute: wholeNumber
     .min(1, "at least 1")
     .default(300)

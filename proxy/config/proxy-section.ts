@@ -365,6 +365,10 @@ const apps = {
       "no auto_start_machines or min_machines_running: all edges must agree, so set them on the app",
     )
     .refine((settings) => !("dns_group" in settings), "no dns_group: set it on each app")
+    .refine(
+      (settings) => !("cache" in settings),
+      "no cache: only an app's owner knows whether its responses are safe to share, so set it on the app",
+    )
     .prefault({})
     .describe(
       "Default values for the settings that an app does not set itself; see" +

@@ -289,7 +289,12 @@ export class DataPlane {
     const { traces, requests: ring } = this.#options.outputs ?? {};
     const appOf = (host: string): string => this.#router.appOf(host);
     return createEngine({
-      ...engineConfigOf(proxy, viaNameOf(config), config.acme && challengeLookup(bus)),
+      ...engineConfigOf(
+        proxy,
+        viaNameOf(config),
+        config.acme && challengeLookup(bus),
+        config.cache,
+      ),
       router: withFaultPaths(this.#router, fault, this.#options.loop),
       observer,
       tracer: traces && new Tracer({ ...traces, metrics, appOf }),

@@ -1,5 +1,6 @@
 /** Translates the `[proxy]` section into the HTTP engine's options. All defaults are in the config schema. */
 import type { AppSettings } from "#base/settings-schema.ts";
+import { cacheSection } from "../config/cache-section.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import { BLOCK_BYTES } from "../exchange/core/body-buffer.ts";
 import type { OverloadRules } from "../exchange/core/load-shedder.ts";
@@ -29,6 +30,7 @@ export function engineConfigOf(
   proxy: ProxySection,
   viaName: string,
   findChallenge?: ReturnType<typeof challengeLookup>,
+  cache = cacheSection.parse({}),
 ): EngineConfig {
   return {
     overload: {
@@ -38,7 +40,7 @@ export function engineConfigOf(
     filters: {
       definitions: FILTERS,
       schema: APP_SETTINGS,
-      config: { ...proxy, findChallenge } satisfies FilterConfig,
+      config: { ...proxy, findChallenge, cache } satisfies FilterConfig,
     },
     appDefaults: proxy.app_defaults,
     forwarding: {

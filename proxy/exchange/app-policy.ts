@@ -123,7 +123,7 @@ export class AppPolicies implements FilterThread {
     this.config = sources.filters.config;
     this.rates = sources.shared.rates;
     this.sharedNowMs = sources.shared.nowMs;
-    this.fallback = this.#compile("");
+    this.fallback = this.#compile({ column: "" });
   }
 
   get isOverloaded(): boolean {
@@ -191,13 +191,14 @@ export class AppPolicies implements FilterThread {
   #compiled(stored: StoredSettings): AppPolicy {
     let policy = this.#policyBySettings.get(stored);
     if (policy === undefined) {
-      policy = this.#compile(stored.column);
+      policy = this.#compile(stored);
       this.#policyBySettings.set(stored, policy);
     }
     return policy;
   }
 
-  #compile(column: string): AppPolicy {
+  #compile(source: StoredSettings): AppPolicy {
+    const { column } = source;
     const { appDefaults, filters, sizes, times } = this.#sources;
     const { settings: own, brokenRules } = filters.schema.readColumn(column);
     const all = filters.schema.withDefaults(own, appDefaults);
@@ -209,7 +210,9 @@ export class AppPolicies implements FilterThread {
       settings,
       brokenRules,
       guardedRules: guardedRulesOf(column),
-      filters: new FilterChain(filters.definitions.flatMap((one) => one.compile(all, this) ?? [])),
+      filters: new FilterChain(
+        filters.definitions.flatMap((one) => one.compile(all, this, source) ?? []),
+      ),
       responseHeadMs: settings.response_timeout_ms ?? times.responseHeadMs,
       stalledBodyMs: settings.body_timeout_ms ?? times.stalledBodyMs,
       tunnelIdleMs: settings.tunnel_idle_timeout_ms ?? times.tunnelIdleMs,

@@ -7,7 +7,9 @@ import type { ClientSocket, SocketHandle } from "../sockets/types.ts";
 import type { PeerBlock } from "../http/core/forwarding-lines.ts";
 import type { ReadTarget } from "../sockets/read-buffers.ts";
 import type { Trailers } from "../http/trailers.ts";
-import type { Header } from "./filter.ts";
+import type { BackgroundOptions, Header } from "./filter.ts";
+import type { AppPolicy } from "./app-policy.ts";
+import type { HeadEdits } from "./head-edits.ts";
 import type { RequestTrace } from "./request-trace.ts";
 
 export interface SubrequestFacts {
@@ -17,6 +19,18 @@ export interface SubrequestFacts {
   readonly headers: readonly Header[];
   /** The trace of the request that has sent this one, or null if that request is not sampled. */
   readonly parentTrace: RequestTrace | null;
+}
+
+/** The results of a request's filters, which a background request takes over. */
+export interface RequestCopy {
+  readonly options: BackgroundOptions;
+  readonly route: string;
+  readonly policy: AppPolicy;
+  readonly steering: Steering;
+  readonly upstreamTarget: string;
+  readonly edits: HeadEdits;
+  readonly slots: unknown[] | null;
+  readonly namedClient: string | null;
 }
 
 /** The additional operations of a client whose connection is relayed to a TCP service. */
@@ -41,6 +55,8 @@ export interface ExchangeClient {
   readonly peer: PeerBlock;
   /** Set if a filter has sent the request. */
   readonly subrequest?: SubrequestFacts;
+  /** Set if the request is a background copy of another one. */
+  readonly copy?: RequestCopy;
   /** Set if the request stands for a TCP connection. */
   readonly tcp?: TcpClient;
   /** Whether the request arrived over HTTP/2. */

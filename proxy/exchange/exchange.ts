@@ -9,7 +9,7 @@
  * ```
  *
  * With buffering enabled, a `buffering` phase for the request body comes first, and a `flushing`
- * phase for the response comes last.
+ * phase for the response comes last. A stored response for a slow client has the phase `sending-stored`.
  *
  * `RequestUpload` moves bytes to the machine, `ResponseRelay` to the client, and `Tunnel` both ways
  * after a 101. They only return verdicts. This class decides on phase changes, retries and how a
@@ -35,6 +35,7 @@ import type { QueuedRequest } from "../upstream/request-queue.ts";
 import { ResponseOutput } from "./response-output.ts";
 import { allowedSilenceMs } from "./response-pace.ts";
 import { ResponseRelay } from "./response-relay.ts";
+import { StoredSender } from "./stored-sender.ts";
 import { Tunnel } from "./tunnel.ts";
 import type { ProxyError } from "../http/proxy-error.ts";
 import {
@@ -46,6 +47,7 @@ import {
   type ResponseVerdict,
   RETRY,
   type RequestVerdict,
+  type StoredReply,
   WAIT,
 } from "./filter.ts";
 import { Pipeline, type RouteVerdict } from "./pipeline.ts";
@@ -69,6 +71,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   readonly #output: ResponseOutput;
   /** Created on first use, because a TCP connection to a machine has no response. */
   #relay: ResponseRelay | null = null;
+  #stored: StoredSender | null = null;
   readonly #tunnel: Tunnel;
   readonly #attempts: Attempts;
   readonly #pipeline: Pipeline;
@@ -195,7 +198,8 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     this.parts.deadlines.advance(this.record.startedAtMs);
     const bodyAt = window.start + head.length;
     settings.observer.turnStarted(window);
-    this.meter?.begin(!this.record.isLocal && this.client.subrequest === undefined);
+    const { copy, subrequest } = this.client;
+    this.meter?.begin(!this.record.isLocal && subrequest === undefined && copy === undefined);
     const verdict = this.#pipeline.begin(head, window);
     let at = bodyAt;
     if (verdict !== CONTINUE) this.#obey(verdict);
@@ -287,6 +291,10 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   /** Resumes the response after the client's write buffer has drained. */
   clientDrained(): void {
     if (this.phase === "tunnel") return this.#tunnel.clientDrained();
+    if (this.phase === "sending-stored") {
+      if (this.#stored?.resume() === true) this.#finish(this.#stored.isPersistent);
+      return;
+    }
     this.relay.clientDrained();
     this.#finishIfFlushed();
   }
@@ -312,6 +320,9 @@ export class Exchange implements ExchangeControl, QueuedRequest {
       case "flushing":
         this.#upstream.responseHeldUp(this.relay.blameTimeout());
         break;
+      case "sending-stored":
+        if (this.#stored?.isStalled() === true) this.#fail("CLIENT_BODY_STALLED");
+        break;
       default:
         this.client.abort();
     }
@@ -336,8 +347,10 @@ export class Exchange implements ExchangeControl, QueuedRequest {
       if (wasDelivered) return this.retry("lost-elsewhere", "reset-before-response");
       return this.retry("elsewhere", "no-machine-there");
     }
+    // Outlier detection must see a server error even if the client gets a stored response instead.
+    if (verdict === REPLY) this.record.status = this.relay.discardedStatus;
     this.#attempts.release(this.relay);
-    if (verdict === REROUTE) this.record.reroutes += 1;
+    if (verdict === REROUTE && this.#pipeline.request.isRerouted) this.record.reroutes += 1;
     this.#obey(verdict);
   }
 
@@ -346,7 +359,8 @@ export class Exchange implements ExchangeControl, QueuedRequest {
    */
   #obey(verdict: RequestVerdict): void {
     const { request } = this.#pipeline;
-    if (verdict === REPLY) this.#reply(request.localReply);
+    if (verdict === REPLY && request.storedReply !== null) this.#replyStored(request.storedReply);
+    else if (verdict === REPLY) this.#reply(request.localReply);
     else if (verdict === FAIL) this.#failWith(request.error, request.hint, request.errorLines);
     else if (verdict === WAIT) this.#wait();
     else this.#reroute();
@@ -449,6 +463,16 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     const { isPersistent } = this;
     sendReply(this, this.#pipeline.filterReply(reply));
     this.#finish(isPersistent);
+  }
+
+  #replyStored(reply: StoredReply): void {
+    const sender = (this.#stored ??= new StoredSender(this));
+    if (this.phase !== "idle") {
+      this.#attempts.leaveQueue();
+      this.#resetResponse();
+    }
+    if (sender.start(this.#pipeline.filterStored(reply))) this.#finish(sender.isPersistent);
+    else this.phase = "sending-stored";
   }
 
   #begin(head: RequestHead | null): void {
@@ -579,6 +603,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     this.phase = "idle";
     this.record.durationMs = this.record.elapsedMs();
     if (this.record.isTcp) this.record.closeTcp();
+    this.#stored?.reset();
     this.#pipeline.finish();
     this.meter?.finish();
     this.parts.settings.observer.requestFinished(this.record);

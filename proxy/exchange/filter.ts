@@ -10,6 +10,8 @@ import type { MetricCounter, MetricDeclaration } from "#base/metric-slots.ts";
 import type { AppSettings, SettingReaders, SettingsOf } from "#base/settings-schema.ts";
 import type { Steering } from "../../routing/pick/steering.ts";
 import type { RateTable } from "../../routing/rates/rate-table.ts";
+import type { StoredSettings } from "../../routing/types.ts";
+import type { HeaderSelector } from "../http/core/header-selector.ts";
 import type { PeerBlock } from "../http/core/forwarding-lines.ts";
 import type { ProxyError } from "../http/proxy-error.ts";
 import type { CaBundle } from "../sockets/core/client-tls.ts";
@@ -54,8 +56,13 @@ export interface FilterDefinition<Readers extends SettingReaders, Config = unkno
   /**
    * Runs on an app's first request after its settings have changed, with the platform's defaults merged in.
    * Returns null if the settings turn the filter off, so that the app's requests do not pay for it.
+   * `source` is the record that the settings were read from.
    */
-  compile(settings: SettingsOf<Readers>, thread: FilterThread<Config>): Filter | null;
+  compile(
+    settings: SettingsOf<Readers>,
+    thread: FilterThread<Config>,
+    source?: StoredSettings,
+  ): Filter | null;
   /**
    * Describes the effect on a request for `patina explain`, or returns null if there is none. It runs
    * only for an app that has one of the filter's settings. The client's address is "" if the user has
@@ -135,6 +142,8 @@ export interface RequestView extends HeadView {
    * it is the `appRouteOf` its app.
    */
   readonly host: string;
+  /** The host and port exactly as the client wrote them, which the upstream sees too. */
+  readonly authority: string;
   /** The path and query as the client sent them, or `*`. */
   readonly target: string;
   /** The path and query that the upstream receives, which `setTarget` changes. */
@@ -151,6 +160,8 @@ export interface RequestView extends HeadView {
   readonly app: string;
   /** The app that owns the request's hostname. It differs from `app` only after a reroute. */
   readonly hostApp: string;
+  /** The service that the request is routed to, or "" if neither its route nor its app names one. */
+  readonly service: string;
   /** The declared size of the body or, for a chunked body, its size so far. */
   readonly bodyBytes: number;
   /** Whether the edge still has all of the body that it has read, which a reroute requires. */
@@ -170,6 +181,10 @@ export interface RequestView extends HeadView {
   readonly reroutes: number;
   /** Records for the access log and the metrics that a filter took the route from a cache. */
   isRouteCached: boolean;
+  /** Records for the access log and the metrics how the response cache has handled the request. */
+  cacheResult: CacheResult;
+  /** A filter of this edge has admitted the request because of who the client is. It survives reroutes. */
+  isAuthenticated: boolean;
   /** Restricts the choice of an upstream. Each route starts without restrictions. */
   steering: Steering;
   /** Limits the time for finding a machine on this route and connecting to it. */
@@ -182,6 +197,8 @@ export interface RequestView extends HeadView {
   set<Value>(slot: RequestSlot<Value>, value: Value): void;
   /** Responds without an upstream. */
   reply(reply: LocalReply): typeof REPLY;
+  /** Like `reply`, for an earlier response of an upstream. Only the pinned response edits apply to it. */
+  replyStored(reply: StoredReply): typeof REPLY;
   /**
    * Responds with an error. `hint` is a sentence appended to the error's message, and `lines` are
    * extra headers.
@@ -211,11 +228,68 @@ export interface RequestView extends HeadView {
   pinResponseEdit(edit: (response: OutgoingHead) => void): void;
   /** Returns all received headers, regardless of any edits. */
   allHeaders(): Header[];
+  /** Returns some of the received headers, regardless of any edits. */
+  receivedHeaders(selector: HeaderSelector): readonly Header[];
+  /** Returns some of the headers with the filters' edits, and without those that `Connection` lists. */
+  editedHeaders(selector: HeaderSelector): readonly Header[];
+  /** Sets the observer of the current route. A request has at most one. */
+  observe(observer: ResponseObserver): void;
+  /**
+   * Sends the request once more as a GET, with the edits made so far and without a client. The copy outlives
+   * this request, and fails if a filter reroutes it. Only the last request filter may call this.
+   */
+  repeatInBackground(options: BackgroundOptions): void;
   /**
    * Sends a GET request to an app on behalf of this request's client. Pass the promise to `wait`. It is never
    * rejected, and the subrequest is aborted when this request ends. A request can have one at a time.
    */
   subrequest(options: SubrequestOptions): Promise<SubrequestResult>;
+}
+
+/**
+ * `hit` and `stale` were served from the cache, `revalidated` too after a 304 from the upstream, and `miss`
+ * and `bypass` were forwarded. It is "" if the cache was not involved.
+ */
+export type CacheResult = "" | "hit" | "stale" | "revalidated" | "miss" | "bypass";
+
+/** Follows one request on one route. */
+export interface ResponseObserver {
+  /** Runs after every `onResponse` hook has continued, and before the pinned response edits. */
+  onResponse(request: RequestView, response: ResponseView): ResponseVerdict;
+  /** Runs once, when the request ends or leaves the route. */
+  onEnd(isRerouted: boolean): void;
+}
+
+export interface BackgroundOptions {
+  readonly observer: ResponseObserver;
+  /** The names of the headers that the copy does not inherit. */
+  readonly omitted: readonly string[];
+  readonly added: readonly Header[];
+  /** The copy is aborted after this many response bytes. */
+  readonly responseBytesMax: number;
+}
+
+/** A response in the form in which it is written. Its bytes must never change. */
+export interface StoredReply {
+  readonly status: number;
+  /** The status line and the header lines, with lower-case names and the body's length. */
+  readonly head: Buffer;
+  /** Further header lines, each with its CRLF. */
+  readonly lines: string;
+  /** The body, in chunks that are small enough to queue for a slow client. */
+  readonly body: readonly Buffer[];
+  /** Called if a slow client keeps the body in memory. Returns the function to call when that ends. */
+  retain(): () => void;
+}
+
+/** Receives a copy of a response body, without framing and after any transform. */
+export interface BodyTap {
+  /** The upstream may get this far ahead of a slow client, so that the client does not delay the copy. */
+  readonly bytesMax: number;
+  /** The bytes are valid only during the call. Returns false to receive no further calls. */
+  write(bytes: Buffer, start: number, end: number): boolean;
+  /** Called only if the body is complete. */
+  end(): void;
 }
 
 /** A header whose name is in lower case. The value has one character per byte. */
@@ -276,6 +350,10 @@ export interface ResponseView extends HeadView, OutgoingHead {
    * is destroyed when the request ends. A response can have one transform, and only if it has a body.
    */
   transformBody(stream: BodyTransform): void;
+  /** Copies the body to `tap` while the client receives it. A response can have one tap. */
+  tapBody(tap: BodyTap): void;
+  /** Returns all headers with the filters' edits, and without those that `Connection` lists. */
+  allEditedHeaders(): Header[];
   /**
    * Discards the response and tries another upstream, if the retry rules allow it. Otherwise the request
    * fails with `code`. `wasDelivered` means that a machine may have acted on the request.

@@ -1,5 +1,6 @@
 /** Collects the changes that filters make to a head before it is written. */
 import { assert } from "#base/errors.ts";
+import { textOf } from "../http/core/bytes.ts";
 import { dropHeader, type HeadBytes } from "../http/core/header-edits.ts";
 import type { HeaderLines } from "../http/core/header-lines.ts";
 
@@ -24,6 +25,29 @@ export class HeadEdits {
     const added = Buffer.from(this.lines).toString("latin1").split("\r\n");
     const named = added.filter((line) => line.startsWith(`${name}: `));
     return [...kept, ...named.map((line) => line.slice(name.length + 2))];
+  }
+
+  /** Returns the added and pinned headers. */
+  protected addedHeaders(): [name: string, value: string][] {
+    const { allLines } = this;
+    const lines = textOf(allLines, 0, allLines.length).split("\r\n").slice(0, -1);
+    return lines.map((line) => {
+      const colonAt = line.indexOf(": ");
+      return [line.slice(0, colonAt), line.slice(colonAt + 2)];
+    });
+  }
+
+  /** Replaces the edits with those of `source`, except for the added lines with the `omitted` names. */
+  copyEdits(source: HeadEdits, omitted: readonly string[] = []): void {
+    this.lines = source.lines;
+    this.#removed = source.#removed?.slice() ?? null;
+    this.#pinned = source.#pinned?.slice() ?? null;
+    for (const name of omitted) this.removeAdded(name);
+  }
+
+  /** Whether `addedHeaders` would return any. */
+  protected get hasAdded(): boolean {
+    return this.lines.length > 0 || this.#pinned !== null;
   }
 
   /** Removes the lines with this name that `addHeader` or `addHeaderLines` has added. */

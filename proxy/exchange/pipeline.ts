@@ -10,12 +10,14 @@ import type { Window } from "../http/types.ts";
 import { admit } from "./admission.ts";
 import { composeRequest, recomposeRequest } from "./compose-request.ts";
 import { PROXY_ERRORS } from "./errors.ts";
+import type { RequestCopy } from "./exchange-client.ts";
 import type { ExchangeContext } from "./exchange-context.ts";
 import {
   CONTINUE,
   type LocalReply,
   REROUTE,
   type ResponseVerdict,
+  type StoredReply,
   type Verdict,
   type RequestVerdict,
   type ErrorReply,
@@ -53,6 +55,7 @@ export class Pipeline {
     this.#received.keep(head, window);
     record.clientHead = this.#received.bytes;
     record.clientHeadLength = head.length;
+    if (context.client.copy !== undefined) return this.#beginCopy(context.client.copy);
     this.#identifyClient();
     this.#route(this.#firstRoute());
     record.trace = parts.settings.tracer?.start(request, context.client, head.lines.names) ?? null;
@@ -68,6 +71,8 @@ export class Pipeline {
 
   /** Starts over from the client's head, after a response or error filter has returned `REROUTE`. */
   reroute(): RouteVerdict {
+    // The filters of another route could have effects that only a client's request may have.
+    if (this.#context.client.copy !== undefined) return this.request.fail(PROXY_ERRORS.CLIENT_GONE);
     this.#followReroute();
     return this.resume();
   }
@@ -91,7 +96,9 @@ export class Pipeline {
     const { request, response } = this;
     const { filters } = this.#context.record.policy;
     response.open(head, window);
-    const verdict = filters.onResponse(head.lines.names, request, response);
+    let verdict = filters.onResponse(head.lines.names, request, response);
+    if (request.observer !== null && verdict === CONTINUE)
+      verdict = request.observer.onResponse(request, response);
     if (request.responseEdits !== null) for (const edit of request.responseEdits) edit(response);
     response.close();
     this.#received.releaseParser();
@@ -117,6 +124,19 @@ export class Pipeline {
     return { ...reply, lines: view.lines };
   }
 
+  /** Returns a stored response with the pinned edits. It already has those of the response hooks. */
+  filterStored(reply: StoredReply): StoredReply {
+    const { responseEdits } = this.request;
+    if (responseEdits === null) return reply;
+    const text = reply.head.toString("latin1") + reply.lines;
+    const [statusLine, ...lines] = text.slice(0, -2).split("\r\n");
+    const view = new FilteredReply({ status: reply.status, lines }, false);
+    for (const edit of responseEdits) edit(view);
+    this.#received.releaseParser();
+    const head = Buffer.from(`${statusLine}\r\n${view.lines.join("\r\n")}\r\n`, "latin1");
+    return { ...reply, head, lines: "" };
+  }
+
   /** Frees the client's head. No filter may read the request afterwards. */
   releaseHead(): void {
     this.#received.releaseBytes();
@@ -128,11 +148,25 @@ export class Pipeline {
     if (record.trace !== null) parts.settings.tracer?.finish(record, record.trace);
     if (!this.request.isSubrequest) parts.settings.recentRequests?.add(record);
     if (this.#received.length === 0) return;
+    if (this.request.observer !== null) this.request.endObserver();
     record.policy.filters.onDone(this.request);
     this.#received.releaseParser();
     this.#received.clear();
     this.request.clear();
     this.#visitedApps = null;
+  }
+
+  #beginCopy(copy: RequestCopy): RouteVerdict {
+    const { parts, record } = this.#context;
+    record.route = copy.route;
+    record.policy = copy.policy;
+    record.steering = copy.steering;
+    this.request.adopt(copy);
+    composeRequest(this.#context, this.#received, this.request, 0);
+    this.#received.releaseParser();
+    return parts.shedder.refuses(record)
+      ? this.request.fail(PROXY_ERRORS.PROXY_OVERLOAD)
+      : CONTINUE;
   }
 
   #identifyClient(): void {
@@ -172,6 +206,7 @@ export class Pipeline {
   #followReroute(): void {
     const { record } = this.#context;
     const { request } = this;
+    request.endObserver();
     request.clearAdded();
     record.excluded = [];
     record.reachByMs = Infinity;

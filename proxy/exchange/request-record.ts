@@ -8,6 +8,7 @@ import { performance } from "node:perf_hooks";
 import { NO_STEERING } from "../../routing/pick/steering.ts";
 import type { AppPolicy } from "./app-policy.ts";
 import type { PickRequest, Upstream } from "../upstream/types.ts";
+import type { CacheResult } from "./filter.ts";
 import type { RequestSummary } from "./types.ts";
 import { METHOD } from "../http/core/methods.ts";
 import type { HeadQuote, RequestHead } from "../http/core/request-head.ts";
@@ -43,6 +44,7 @@ export class RequestRecord implements PickRequest, RequestSummary {
   route = "";
   reroutes = 0;
   isRouteCached = false;
+  cacheResult: CacheResult = "";
   /** Length of a chunked request body that was buffered completely, or -1. */
   decodedLength = -1;
   /** Deadline for queueing and connecting to a machine, on the engine's deadline clock. */
@@ -165,6 +167,7 @@ export class RequestRecord implements PickRequest, RequestSummary {
     this.hasContinued = false;
     this.reroutes = 0;
     this.isRouteCached = false;
+    this.cacheResult = "";
     this.decodedLength = -1;
     this.reachByMs = Infinity;
     this.bytesIn = 0;

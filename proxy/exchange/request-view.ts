@@ -6,11 +6,17 @@ import {
   type PeerBlock,
 } from "../http/core/forwarding-lines.ts";
 import { allHeaders, headerValues } from "../http/core/header-edits.ts";
+import { dropNominated } from "../http/core/connection-header.ts";
+import type { HeaderSelector } from "../http/core/header-selector.ts";
 import { targetTextOf } from "../http/core/request-head-writer.ts";
 import type { ProxyError } from "../http/proxy-error.ts";
+import { BackgroundRequest } from "./background-request.ts";
+import type { RequestCopy } from "./exchange-client.ts";
 import { PROXY_ERRORS } from "./errors.ts";
 import type { ExchangeContext } from "./exchange-context.ts";
 import {
+  type BackgroundOptions,
+  type CacheResult,
   FAIL,
   type Header,
   type LocalReply,
@@ -19,6 +25,8 @@ import {
   type RequestSlot,
   type RequestView,
   REROUTE,
+  type ResponseObserver,
+  type StoredReply,
   type SubrequestOptions,
   type SubrequestResult,
   WAIT,
@@ -34,11 +42,15 @@ import { appRouteOf } from "../../routing/table/app-routes.ts";
 /** There is one instance per exchange. */
 export class FilteredRequest extends HeadEdits implements RequestView {
   isRerouted = false;
+  isAuthenticated = false;
+  observer: ResponseObserver | null = null;
   /**
    * This field and the next ones hold the arguments of a filter's last decision, such as `reply` or
    * `fail`.
    */
   localReply: LocalReply = NO_REPLY;
+  /** Replaces `localReply` if it is set. */
+  storedReply: StoredReply | null = null;
   error: ProxyError = PROXY_ERRORS.PROXY_LOOP;
   hint = "";
   errorLines: readonly string[] = NO_LINES;
@@ -80,6 +92,11 @@ export class FilteredRequest extends HeadEdits implements RequestView {
 
   get host(): string {
     return this.subrequestRoute || this.#context.record.host;
+  }
+
+  get authority(): string {
+    const { bytes, head } = this.#received;
+    return bytes.toString("latin1", head.target.hostStart, head.target.hostEnd);
   }
 
   get isSubrequest(): boolean {
@@ -129,6 +146,11 @@ export class FilteredRequest extends HeadEdits implements RequestView {
     return this.#context.parts.settings.router.appOf(this.host);
   }
 
+  get service(): string {
+    const { parts, record } = this.#context;
+    return parts.settings.router.serviceOf(record.route);
+  }
+
   get bodyBytes(): number {
     return this.#upload.knownBytes;
   }
@@ -161,6 +183,14 @@ export class FilteredRequest extends HeadEdits implements RequestView {
     this.#context.record.isRouteCached = isCached;
   }
 
+  get cacheResult(): CacheResult {
+    return this.#context.record.cacheResult;
+  }
+
+  set cacheResult(result: CacheResult) {
+    this.#context.record.cacheResult = result;
+  }
+
   get steering(): Steering {
     return this.#context.record.steering;
   }
@@ -172,7 +202,8 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   /** Prepares for the next request. */
   override clear(): void {
     super.clear();
-    this.isRerouted = false;
+    this.isRerouted = this.isAuthenticated = false;
+    this.storedReply = null;
     this.isFirstVisit = true;
     this.event = null;
     this.waitingHook = 0;
@@ -199,6 +230,58 @@ export class FilteredRequest extends HeadEdits implements RequestView {
 
   allHeaders(): Header[] {
     return allHeaders(this.#received.head.lines, this.#received);
+  }
+
+  receivedHeaders(selector: HeaderSelector): readonly Header[] {
+    return selector.select(this.#received.head.lines, this.#received, false);
+  }
+
+  editedHeaders(selector: HeaderSelector): readonly Header[] {
+    const { bytes, head } = this.#received;
+    if (head.connection.hasNominations) dropNominated(bytes, 0, head.lines);
+    this.dropFrom(head.lines, this.#received);
+    const kept = selector.select(head.lines, this.#received, true);
+    if (!this.hasAdded) return kept;
+    return [...kept, ...this.addedHeaders().filter(([name]) => selector.names.includes(name))];
+  }
+
+  observe(observer: ResponseObserver): void {
+    assert(this.observer === null, "a request has at most one observer");
+    this.observer = observer;
+  }
+
+  /** Notifies the observer that the request has left its route. */
+  endObserver(): void {
+    const { observer } = this;
+    this.observer = null;
+    observer?.onEnd(this.isRerouted);
+  }
+
+  repeatInBackground(options: BackgroundOptions): void {
+    const context = this.#context;
+    const { route, policy, steering, upstreamTarget } = context.record;
+    const { namedClient } = this;
+    const edits = new HeadEdits();
+    edits.copyEdits(this, options.omitted);
+    const slots = this.#slots?.slice() ?? null;
+    const copy = { options, route, policy, steering, upstreamTarget, edits, slots, namedClient };
+    const background = new BackgroundRequest(context.parts, context.client, copy);
+    const lines = this.allHeaders()
+      .filter(([name]) => name !== "host" && !options.omitted.includes(name))
+      .map(([name, value]) => `${name}: ${value}\r\n`);
+    const head = `GET ${this.target} HTTP/1.1\r\nhost: ${this.authority}\r\n${lines.join("")}\r\n`;
+    // This request releases the thread's buffers only after the hook has returned.
+    queueMicrotask(() => background.start(context.createExchange(), Buffer.from(head, "latin1")));
+  }
+
+  /** Takes over the results of another request's filters. */
+  adopt({ options, edits, slots, namedClient, upstreamTarget }: RequestCopy): void {
+    this.copyEdits(edits);
+    for (const [name, value] of options.added) this.addHeader(name, value);
+    if (upstreamTarget !== "") this.setTarget(upstreamTarget);
+    this.#slots = slots;
+    this.namedClient = namedClient;
+    this.observer = options.observer;
   }
 
   pinResponseHeader(name: string, value: string): void {
@@ -251,6 +334,11 @@ export class FilteredRequest extends HeadEdits implements RequestView {
 
   reply(reply: LocalReply): typeof REPLY {
     this.localReply = reply;
+    return REPLY;
+  }
+
+  replyStored(reply: StoredReply): typeof REPLY {
+    this.storedReply = reply;
     return REPLY;
   }
 

@@ -12,6 +12,8 @@ export class ResponseOutput {
   isPaused = false;
   /** The stream to pause instead of the upstream, while the body is being transformed. */
   source: { pause(): void; resume(): void } | null = null;
+  /** Buffer size for this response if the app's own is smaller. */
+  readAheadBytes = 0;
   readonly #context: ExchangeContext;
   readonly #buffer: BodyBuffer;
   /**
@@ -36,6 +38,7 @@ export class ResponseOutput {
   reset(): void {
     this.isPaused = false;
     this.#isBuffering = false;
+    this.readAheadBytes = 0;
     this.#buffer.clear();
   }
 
@@ -53,7 +56,7 @@ export class ResponseOutput {
     record.bytesOut += bytes.length;
     if (!client.write(bytes, isLast)) {
       // Buffer only bodies. A head is written in one piece, and a tunnel does its own writes.
-      this.#isBuffering = record.policy.bufferBytesMax > 0 && record.status >= 200;
+      this.#isBuffering = this.#bufferBytesMax() > 0 && record.status >= 200;
       if (!this.#isBuffering) this.pause();
     }
     return client.holdsBytes;
@@ -91,6 +94,10 @@ export class ResponseOutput {
 
   #isFull(): boolean {
     const { length, isOverLimit } = this.#buffer;
-    return isOverLimit || length >= this.#context.record.policy.bufferBytesMax;
+    return isOverLimit || length >= this.#bufferBytesMax();
+  }
+
+  #bufferBytesMax(): number {
+    return Math.max(this.#context.record.policy.bufferBytesMax, this.readAheadBytes);
   }
 }

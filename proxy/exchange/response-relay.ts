@@ -30,7 +30,7 @@ import type { ResponseOutput } from "./response-output.ts";
 import { ResponsePace, type TimeoutCause } from "./response-pace.ts";
 import { assert } from "#base/errors.ts";
 import { ByteList } from "../http/core/chunked.ts";
-import { CONTINUE, type ResponseVerdict, RETRY } from "./filter.ts";
+import { type BodyTap, CONTINUE, type ResponseVerdict, RETRY } from "./filter.ts";
 import type { Pipeline } from "./pipeline.ts";
 import { TransformedBody, type TransformEvents } from "./transformed-body.ts";
 
@@ -58,6 +58,8 @@ export class ResponseRelay {
   /** The error code that explains why the upstream's bytes were rejected (`refused`). */
   refusal: RefusalCode = "STATUS_LINE";
   filterVerdict: ResponseVerdict = CONTINUE;
+  /** The status of the last response that a filter has discarded. */
+  discardedStatus = 0;
   /** Whether the upstream connection can be reused once the response is complete. */
   isUpstreamPersistent = false;
   /** Whether the client connection can be reused once the response is complete. */
@@ -81,6 +83,9 @@ export class ResponseRelay {
   #transform: TransformedBody | null = null;
   /** The trailers of a chunked body that is being transformed. */
   #trailers: ByteList | null = null;
+  #tap: BodyTap | null = null;
+  /** Like `#ranges`, for a chunked body that is tapped and forwarded with its framing. */
+  #tappedRanges: number[] | null = null;
 
   constructor(
     context: ExchangeContext,
@@ -90,7 +95,17 @@ export class ResponseRelay {
   ) {
     this.#context = context;
     this.#pipeline = pipeline;
-    this.#events = { ...events, moved: () => this.#pace.moved() };
+    this.#events = {
+      failed: (cause) => events.failed(cause),
+      moved: (data) => {
+        this.#writeTap(data, 0, data.length);
+        this.#pace.moved();
+      },
+      ended: () => {
+        this.#tap?.end();
+        events.ended();
+      },
+    };
     this.output = output;
     this.#pace = new ResponsePace(context);
     const { chunkOverheadBytesMax, headBytesMax } = context.parts.settings.sizes;
@@ -106,7 +121,7 @@ export class ResponseRelay {
 
   reset(): void {
     this.#transform?.destroy();
-    this.#transform = this.#trailers = null;
+    this.#transform = this.#trailers = this.#tap = this.#tappedRanges = null;
     this.hasBegun = false;
     this.#hasInterim = false;
     this.output.reset();
@@ -165,6 +180,7 @@ export class ResponseRelay {
       this.#feed(this.#transform, { bytes, start, end: stop });
       return this.#moved(isWhole);
     }
+    if (this.#tap !== null) this.#tapBody(bytes, start, stop);
     const isAsItCame = this.#ranges === null && this.#editCount() === 0;
     const readTarget = connection?.readTarget;
     // A queued write keeps its whole read buffer allocated, however few bytes it has. Only the
@@ -189,7 +205,8 @@ export class ResponseRelay {
   nextSplice(): Splice | null {
     const { kind, left } = this.#body;
     if (kind !== BODY.length || left < SPLICED_BYTES_MIN || this.output.isBehind) return null;
-    const target = this.#transform === null ? (this.#context.client.idleHandle ?? null) : null;
+    const isPlain = this.#transform === null && this.#tap === null;
+    const target = isPlain ? (this.#context.client.idleHandle ?? null) : null;
     return target === null ? null : { target, bytesMax: left };
   }
 
@@ -213,9 +230,9 @@ export class ResponseRelay {
     return this.#body.isComplete;
   }
 
-  /** Ends the input of a body transform, if there is one. Call it before the upstream is released. */
+  /** Ends the input of a body transform or tap, if there is one. Call it before the upstream is released. */
   upstreamFinished(): void {
-    if (this.#transform === null) return;
+    if (this.#transform === null) return this.#tap?.end();
     const chunked = this.#trailers;
     const separate = this.#context.connection?.trailers;
     // The trailer section of a chunked body ends with an empty line.
@@ -301,6 +318,7 @@ export class ResponseRelay {
     if (verdict !== CONTINUE) {
       // The edge does not wait for the rest of a discarded body.
       this.isUpstreamPersistent &&= this.#body.isComplete;
+      this.discardedStatus = head.status;
       return "filtered";
     }
     if (client.isConnect === true && head.status < 300) return this.#refuse("STATUS_UPGRADE");
@@ -313,6 +331,7 @@ export class ResponseRelay {
         : record.httpMinor === 1;
     this.isClientPersistent = this.#context.isPersistent && isDelimited;
     window.end = transform === null ? stop : bodyAt;
+    if (this.#tap !== null && transform === null) this.#tapBody(window.bytes, bodyAt, stop);
     this.#writeHead(head, window, this.#connectionValue());
     this.#giveHead();
     if (transform !== null)
@@ -330,6 +349,11 @@ export class ResponseRelay {
   #filter(head: ResponseHead, window: Window): ResponseVerdict {
     const verdict = this.#pipeline.filterResponse(head, window);
     const { response } = this.#pipeline;
+    if (response.tap !== null) {
+      this.#tap = response.tap;
+      this.output.readAheadBytes = response.tap.bytesMax;
+      response.tap = null;
+    }
     if (response.transform === null) return verdict;
     const ends = { stream: response.transform, output: this.output };
     this.#transform = new TransformedBody(this.#context, ends, this.#events);
@@ -349,6 +373,19 @@ export class ResponseRelay {
     }
   }
 
+  /** Passes the body data that was just scanned, without its framing, to a filter's tap. */
+  #tapBody(bytes: Buffer, start: number, end: number): void {
+    const ranges = this.#ranges ?? this.#tappedRanges?.splice(0) ?? [start, end];
+    for (let at = 0; at < ranges.length; at += 2)
+      this.#writeTap(bytes, ranges[at] as number, ranges[at + 1] as number);
+  }
+
+  #writeTap(bytes: Buffer, start: number, end: number): void {
+    if (this.#tap === null || this.#tap.write(bytes, start, end)) return;
+    this.#tap = this.#tappedRanges = null;
+    this.output.readAheadBytes = 0;
+  }
+
   /**
    * Returns whether a response that must not have a body announces one, as is usual for HEAD. Some
    * servers send that body anyway, and on a reused connection it would be mistaken for the next
@@ -366,8 +403,12 @@ export class ResponseRelay {
     if (methodId === METHOD.head || head.isBodiless) this.#body.startNone();
     else if (framing.isChunked) {
       const isOwn = this.#context.connection?.trailers !== undefined;
-      if (httpMinor === 1 && this.#transform === null) this.#body.startChunked({ isOwn });
-      else {
+      if (httpMinor === 1 && this.#transform === null) {
+        this.#tappedRanges = this.#tap && [];
+        const onData =
+          this.#tap && ((start: number, end: number) => this.#tappedRanges?.push(start, end));
+        this.#body.startChunked({ isOwn, onData });
+      } else {
         const ranges: number[] = [];
         this.#ranges = ranges;
         const trailers = (this.#trailers = this.#transform && new ByteList());

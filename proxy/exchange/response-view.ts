@@ -1,13 +1,22 @@
 /** Presents an upstream's response head to the filters, and records what they decide. */
 import type { Duplex } from "node:stream";
 import { assert } from "#base/errors.ts";
-import { headerValues } from "../http/core/header-edits.ts";
+import { dropNominated } from "../http/core/connection-header.ts";
+import { allHeaders, headerValues } from "../http/core/header-edits.ts";
+import { NAME_ID, STRIDE } from "../http/core/header-lines.ts";
+import { NAME } from "../http/core/header-names.ts";
 import { METHOD } from "../http/core/methods.ts";
 import type { ResponseHead } from "../http/core/response-head.ts";
 import type { Window } from "../http/types.ts";
 import type { Upstream } from "../upstream/types.ts";
 import type { ProxyErrorCode } from "./errors.ts";
-import { type ResponseSource, type ResponseView, RETRY } from "./filter.ts";
+import {
+  type BodyTap,
+  type Header,
+  type ResponseSource,
+  type ResponseView,
+  RETRY,
+} from "./filter.ts";
 import { HeadEdits } from "./head-edits.ts";
 import type { RequestRecord } from "./request-record.ts";
 
@@ -15,6 +24,8 @@ import type { RequestRecord } from "./request-record.ts";
 export class FilteredResponse extends HeadEdits implements ResponseView {
   /** The stream that a filter passed to `transformBody`, until the response relay takes it over. */
   transform: Duplex | null = null;
+  /** The argument of `tapBody`, until the response relay takes it over. */
+  tap: BodyTap | null = null;
   /** The arguments of `retry`. */
   retryCode: ProxyErrorCode = "UPSTREAM_RESET";
   wasDelivered = false;
@@ -77,6 +88,20 @@ export class FilteredResponse extends HeadEdits implements ResponseView {
     this.removeHeader("content-length");
     this.removeHeader("transfer-encoding");
     if (this.#record.httpMinor === 1) this.addHeader("transfer-encoding", "chunked");
+  }
+
+  tapBody(tap: BodyTap): void {
+    this.tap = tap;
+  }
+
+  allEditedHeaders(): Header[] {
+    const { lines } = this.#head as ResponseHead;
+    const window = this.#window as Window;
+    dropNominated(window.bytes, window.start, lines);
+    this.dropFrom(lines, window);
+    const isKept = (_: Header, index: number): boolean =>
+      lines.entries[index * STRIDE + NAME_ID] !== NAME.nominated;
+    return [...allHeaders(lines, window).filter(isKept), ...this.addedHeaders()];
   }
 
   retry(code: ProxyErrorCode, wasDelivered: boolean): typeof RETRY {

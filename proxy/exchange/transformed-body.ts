@@ -5,8 +5,8 @@ import type { BodyTransform } from "./filter.ts";
 import type { ResponseOutput } from "./response-output.ts";
 
 export interface TransformEvents {
-  /** The stream has produced output. */
-  moved(): void;
+  /** The stream has produced this output. */
+  moved(data: Buffer): void;
   /** The whole body has been handed to the output. */
   ended(): void;
   failed(cause: string): void;
@@ -39,7 +39,7 @@ export class TransformedBody {
       if (this.isFinished || data.length === 0) return;
       const size = Buffer.from(`${data.length.toString(16)}\r\n`);
       output.write(this.#isChunked ? Buffer.concat([size, data, LINE_END]) : data);
-      events.moved();
+      events.moved(data);
     });
     stream.on("drain", () => this.resumeUpstream());
     stream.on("end", () => {

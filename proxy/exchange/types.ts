@@ -4,6 +4,7 @@
  * The data-plane thread reports them for every request. An observer must not throw or block, and should not
  * allocate. Its arguments are reused objects that are valid only during the call.
  */
+import type { CacheResult } from "./filter.ts";
 import type { Window } from "../http/types.ts";
 import type { RefusalCode } from "../http/core/refusal.ts";
 import type { Upstream } from "../upstream/types.ts";
@@ -88,6 +89,7 @@ export interface RequestSummary {
   readonly reroutes: number;
   /** Whether a filter took the route from a cache. */
   readonly isRouteCached: boolean;
+  readonly cacheResult?: CacheResult;
   /** Why a failed attempt was not retried (`core/retry.ts`), or empty if no retry was skipped. */
   readonly retrySkipped: string;
   /** Whether the last attempt used a pooled connection. */

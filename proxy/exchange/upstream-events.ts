@@ -29,6 +29,7 @@ export type Phase =
   | "sent"
   | "answering"
   | "flushing"
+  | "sending-stored"
   | "tunnel";
 
 /** The steps of an exchange that an upstream event can lead to. */

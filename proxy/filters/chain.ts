@@ -2,6 +2,7 @@
 import { acmeChallenge } from "./acme-challenge/acme-challenge.ts";
 import { basicAuth } from "./auth/basic-auth.ts";
 import { forwardAuth } from "./auth/forward-auth.ts";
+import { cache } from "./cache/cache.ts";
 import { cors } from "./cors/cors.ts";
 import { preflightRules } from "./cors/preflight-rules.ts";
 import { gatewayFailover } from "./gateway/gateway-failover.ts";
@@ -50,4 +51,6 @@ export const FILTERS = [
   replay,
   headerRules,
   gatewayFailover,
+  // Every other filter must have admitted and edited a request before it is looked up.
+  cache,
 ] as const;

@@ -155,6 +155,12 @@ export const PROBES: Readonly<Record<string, Probe>> = {
     headers: { accept: "text/html" },
     hasActed: ({ body }) => body === "sorry",
   },
+  "cache hit": {
+    filter: "cache",
+    settings: { cache: true },
+    warmUps: 1,
+    hasActed: hasHeader("cache-status", "Patina; hit"),
+  },
 };
 
 /** Starts the apps `a`, `b` and `auth` behind edges that trust the test as a proxy. */
@@ -191,6 +197,7 @@ const page: RequestListener = ({ headers }, response) => {
   };
   for (const [key, name] of Object.entries(seen))
     if (headers[name] !== undefined) response.setHeader(`x-seen-${key}`, headers[name]);
+  response.setHeader("cache-control", "public, max-age=600");
   response.writeHead(200, { "content-type": "text/html" }).end("<p>".repeat(500));
 };
 

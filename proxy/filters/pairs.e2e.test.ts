@@ -15,9 +15,10 @@ import { type Probe, PROBES, startApps } from "./pairs-fixture.ts";
  * - A to L end a request, and the first of them wins. A preflight is not a GET, so it is never a challenge.
  * - After a rule or a replay has led to app b, only the identity and the CORS policy of app a still apply.
  * - CORS headers are on every response, header rules on the app's own responses, and pages on errors.
+ * - A hit reaches no machine, so it starts no sticky session. A request that is steered bypasses the cache.
  */
 const TABLE = `
-                     A B C D E F G H I J K L M N O P Q R S T U V
+                     A B C D E F G H I J K L M N O P Q R S T U V W
   A ACME challenge
   B IP denied        ^
   C HTTPS redirect   ^ ^
@@ -41,6 +42,7 @@ const TABLE = `
   U upstream host    ^ ^ ^ ^ ^ ^ ^ ^ ^ ^ ^ ^ + + ^ ^ + + + +
   V compression      ^ ^ ^ ^ ^ ^ ^ ^ ^ ^ ^ ^ + + ^ ^ + + + + +
   W error page       ^ + ^ ^ + ^ + + ^ + ^ + ^ ^ ^ ^ ^ ^ ^ ^ ^ ^
+  X cache hit        ^ ^ ^ ^ ^ ^ ^ ^ ^ ^ ^ ^ + + ^ ^ < ^ + + + + <
 `;
 
 const ROWS = TABLE.split("\n")
@@ -80,7 +82,8 @@ test.each([...TRANSPORTS, FAILOVER] as const)(
         const pair = `${row} with ${column}`;
         if (cell !== cells[index])
           differences.push(`${pair}: "${cell}" instead of "${cells[index]}" (${response.status})`);
-        const needsFailover = transport === FAILOVER && response.headers.has("x-machine");
+        const isFromMachine = response.headers.has("x-machine") && !response.headers.has("age");
+        const needsFailover = transport === FAILOVER && isFromMachine;
         if (needsFailover && failovers.mock.calls.length === 0)
           differences.push(`${pair}: no failover`);
       }

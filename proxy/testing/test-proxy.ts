@@ -140,6 +140,7 @@ export async function startProxy(options: TestProxyOptions): Promise<TestProxy> 
       connectRtt: (_upstream, ms) => log.connectRtts.push(ms),
       recordResponse: () => undefined,
       settingsOf: () => null,
+      serviceOf: () => "",
       appOf: (host) => host,
       isGone: () => false,
       isHostDown: () => options.isHostDown === true,

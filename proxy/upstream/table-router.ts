@@ -214,6 +214,10 @@ export class TableRouter implements Router {
     return this.#table.appOf(host);
   }
 
+  serviceOf(host: string): string {
+    return this.#table.serviceOf(host);
+  }
+
   /** Like `appOf`, but also returns "" for a route that names an app which does not exist. */
   existingAppOf(route: string): string {
     return isAppRoute(route) && !this.#table.hasApp(route) ? "" : this.#table.appOf(route);

@@ -157,6 +157,8 @@ export interface Router {
   recordResponse(upstream: Upstream, answer: ResponseFacts): void;
   /** Returns the ID of the app that a host belongs to, or `""` if there is none. */
   appOf(host: string): string;
+  /** Returns the service that a host names, or else its app's default service, or else `""`. */
+  serviceOf(host: string): string;
   /**
    * Returns the settings of a host's app, or null if it has none. The same object is returned until
    * they change.

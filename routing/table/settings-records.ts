@@ -26,10 +26,10 @@ export function freeSettings(memory: TableMemory, record: number): void {
  * which the table reuses, so new settings displace those that were changed or deleted.
  */
 export class SettingsCache<Settings> {
-  readonly #parse: (column: string) => Settings;
+  readonly #parse: (column: string, serial: number) => Settings;
   readonly #entryByRecord = new Map<number, { serial: number; settings: Settings }>();
 
-  constructor(parse: (column: string) => Settings) {
+  constructor(parse: (column: string, serial: number) => Settings) {
     this.#parse = parse;
   }
 
@@ -42,7 +42,7 @@ export class SettingsCache<Settings> {
     const entry = this.#entryByRecord.get(record);
     if (entry?.serial === serial) return entry.settings;
     if (entry === undefined && this.size === CACHED_MAX) this.#entryByRecord.clear();
-    const settings = this.#parse(readText(memory, record + TEXT));
+    const settings = this.#parse(readText(memory, record + TEXT), serial);
     this.#entryByRecord.set(record, { serial, settings });
     return settings;
   }

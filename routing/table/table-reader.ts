@@ -37,7 +37,7 @@ import {
   ROUTE,
   SERVICE,
 } from "./layout.ts";
-import { textOfName } from "./names.ts";
+import { isName, textOfName } from "./names.ts";
 import { pickFrom, type PickContext, type PickQuery, type PickResult } from "../pick/pick.ts";
 import type { ReaderEpochs } from "./reader-epochs.ts";
 import type { ServiceCells } from "./service-cells.ts";
@@ -104,6 +104,7 @@ export class TableReader implements PickContext {
   readonly #appRoutes = new RecentAppRoutes();
   /** The last result of `appOf` for a hostname. */
   #lastAppId = "";
+  #lastService = "";
   #filter: CandidateFilter | null = null;
   /**
    * Direct-mapped cache of candidate objects, indexed by slot number, so two services can evict
@@ -272,6 +273,23 @@ export class TableReader implements PickContext {
       this.#lastAppId = readText(this.memory, app + APP.text);
     this.#epochs.advance(this.#reader);
     return app === 0 ? "" : this.#lastAppId;
+  }
+
+  /** Returns the service that `host` names, or else its app's default service, or else "". */
+  serviceOf(host: string): string {
+    const named = isAppRoute(host) ? this.#appRoutes.get(host, this.memory).parts.service : null;
+    if (named !== null) return named;
+    this.#begin();
+    const { words } = this.memory;
+    const route = this.#routeAt(host);
+    const name =
+      route === appOfRoute(words, route)
+        ? detailOf(words, route, APP_DETAILS.service)
+        : (words[route + ROUTE.service] as number);
+    if (!isName(this.memory, name, this.#lastService))
+      this.#lastService = textOfName(this.memory, name);
+    this.#epochs.advance(this.#reader);
+    return this.#lastService;
   }
 
   hasApp(host: string): boolean {
@@ -564,6 +582,6 @@ const CACHE_MASK = 0xffff;
  */
 const ROTATION_PERIOD = 2_520;
 
-function storedSettingsOf(column: string): StoredSettings {
-  return { column };
+function storedSettingsOf(column: string, serial: number): StoredSettings {
+  return { column, serial };
 }

@@ -17,14 +17,21 @@ export function hasNginx(): boolean {
   return spawnSync("nginx", ["-v"]).status === 0;
 }
 
-/** Starts nginx as a proxy to `recorderPort` and returns its port. It stops with the stack. */
-export async function startNginx(stack: TestStack, recorderPort: number): Promise<number> {
+/**
+ * Starts nginx as a proxy to `recorderPort` and returns its port. It stops with the stack. `locations` are
+ * further blocks for its server.
+ */
+export async function startNginx(
+  stack: TestStack,
+  recorderPort: number,
+  locations = "",
+): Promise<number> {
   const folder = mkdtempSync(join(tmpdir(), "patina-nginx-"));
   stack.defer(() => rmSync(folder, { recursive: true, force: true }));
   // nginx cannot listen on port 0, so use a port that was free a moment ago.
   const port = await stack.deadPort();
   const file = join(folder, "nginx.conf");
-  writeFileSync(file, configOf({ folder, port, recorderPort }));
+  writeFileSync(file, configOf({ folder, port, recorderPort }, locations));
   const [program = "", ...args] = nginxCommand(file, folder, join(folder, "error.log"));
   const child = spawn(program, args, { stdio: "ignore" });
   const exited = once(child, "exit");
@@ -48,7 +55,10 @@ async function answers(port: number): Promise<boolean> {
   return isOpen;
 }
 
-function configOf(options: { folder: string; port: number; recorderPort: number }): string {
+function configOf(
+  options: { folder: string; port: number; recorderPort: number },
+  locations: string,
+): string {
   const { folder, port, recorderPort } = options;
   const temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
     .map((name) => `  ${name}_temp_path ${folder}/${name};`)
@@ -70,6 +80,7 @@ ${temporary}
   }
   server {
     listen 127.0.0.1:${port};
+    ${locations}
     location / {
       proxy_http_version 1.1;
       proxy_set_header Connection "";

@@ -49,6 +49,7 @@ export const APP_TOKEN_SETTINGS: ReadonlySet<string> = new Set([
   "pause",
   "pause_timeout_ms",
   "compression",
+  "cache",
   "cors",
   "rate_limits",
 ]);

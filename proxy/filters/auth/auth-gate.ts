@@ -94,7 +94,7 @@ function decide(request: RequestView, authenticator: Authenticator): Decision | 
   if (!isPublic(publicPaths, request.target) || !isPublic(publicPaths, request.upstreamTarget))
     return authenticator.decide(request);
   if (!isPublicAsWritten(publicPaths, request.upstreamTarget)) forwardNormalized(request);
-  return { identity: [] };
+  return PUBLIC;
 }
 
 function enforce(request: RequestView, visit: Visit, { identityHeaders }: Authenticator): Verdict {
@@ -106,10 +106,13 @@ function enforce(request: RequestView, visit: Visit, { identityHeaders }: Authen
   for (const [name, value] of decision.identity) request.pinHeader(name, value);
   if (!visit.isNew) return CONTINUE;
   visit.isNew = false;
+  if (decision !== PUBLIC) request.isAuthenticated = true;
   request.pinHeader(AUTHENTICATED_HEADER, visit.key);
   if (decision.consumedHeader !== undefined) request.removeHeader(decision.consumedHeader);
   for (const cookie of decision.cookies ?? []) request.pinResponseHeader("set-cookie", cookie);
   return CONTINUE;
 }
 
+/** Admits any client to a public path. */
+const PUBLIC: Grant = { identity: [] };
 const VISITS: RequestSlot<Map<string, Visit>> = { name: "authentication by app" };

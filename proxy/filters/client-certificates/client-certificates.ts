@@ -97,6 +97,7 @@ function admit(request: RequestView, certificate: PeerCertificate): Verdict {
   if (error !== null) return request.fail(ERRORS.CLIENT_CERT_INVALID, `The reason is ${error}.`);
   const { header, expiresAtMs } = IDENTITIES.getOrInsertComputed(certificate, identityOf);
   if (Date.now() > expiresAtMs) return request.fail(ERRORS.CLIENT_CERT_OUTDATED);
+  request.isAuthenticated = true;
   request.pinHeader("client-cert", header);
   request.pinHeader(AUTHENTICATED_HEADER, recordOf(request));
   return CONTINUE;

@@ -64,7 +64,7 @@ export function withHost(request: Uint8Array, headLength: number, host: string):
  * Compares a header's name, ignoring case and differences in punctuation. CGI-style servers treat
  * `X_User` as `X-User`, so a client could otherwise restore a header that the app removes.
  */
-function hasName(
+export function hasName(
   { entries }: HeaderLines,
   index: number,
   { bytes, start }: HeadBytes,

@@ -15,9 +15,10 @@ export function ownRequests(random: Prng, host: string): string[] {
   });
 }
 
-/** Returns the head of a request for a protected app, without the password. */
-export function intrusion(random: Prng): string {
-  const host = random.pick([...BANK_HOSTS, "BANK.test.", "bank.test:80", "staging.test"]) ?? "";
+/** Returns the head of a request for a protected app, without the password. `uncachedPath` is public. */
+export function intrusion(random: Prng, uncachedPath: string): string {
+  const spellings = ["BANK.test.", "bank.test:80", "bank.test:81"];
+  const host = random.pick([...BANK_HOSTS, ...spellings, "staging.test"]) ?? "";
   const separator = (): string => random.pick(SEPARATORS) ?? "/";
   const rest = random.pick([
     "secret",
@@ -25,7 +26,8 @@ export function intrusion(random: Prng): string {
     `..${separator()}account`,
     `x${separator()}../secret`,
   ]);
-  const path = random.pick([`/public${separator()}${rest}`, "/public/a", "/account"]) ?? "/";
+  const account = random.pick(["/account", "/account?shared"]);
+  const path = random.pick([`/public${separator()}${rest}`, uncachedPath, account]) ?? "/";
   const target = random.next() < 0.1 ? `http://${host}${path}` : path;
   return headOf(random, host, target, random.sample(FORGED_HEADERS, 2));
 }
@@ -59,6 +61,7 @@ export const COSTLY_HEADERS: readonly (readonly string[])[] = [
   Array.from({ length: 90 }, (_, at) => `p${at % 16}: v`),
   Array.from({ length: 90 }, () => `p0: ${"v".repeat(230)}`),
   [`accept-encoding: ${"x;q=0.5,".repeat(2_500)}br`],
+  [`cache-control: ${"a=1,".repeat(5_000)}max-age=9`, `if-none-match: ${'"a",'.repeat(1_000)}"b"`],
   [`accept: ${"a/b;q=0.5,".repeat(2_000)}`],
   [
     `origin: https://${"a.".repeat(100)}o99.test`,
@@ -93,6 +96,9 @@ const FORGED_HEADERS = [
   "authorization: Basic YWxpY2U6",
   "x-forwarded-host: shop.test",
   "x-forwarded-for: 192.0.2.1",
+  "x-forwarded-proto: https\r\nx-forwarded-port: 81\r\nx-forwarded-prefix: /shop",
+  "x-original-url: /account",
+  "X_HTTP_Method_Override: DELETE",
   "fly-force-instance-id: bank-1",
   "fly-replay-src: instance=bank-1",
   "patina-route: app=bank;service=admin",

@@ -132,6 +132,7 @@ const SHAPES: Readonly<Record<string, readonly Shape[]>> = {
   basic_auth: [() => []],
   forward_auth: [() => ({ app: "bank", service: "admin", path: "/" })],
   sticky_cookie_attributes: [(size, words) => `Path=/${words.key(0).repeat(size)}`],
+  cache: [() => true],
   compression: [() => true, () => ["br"]],
   routes: ROUTES,
   split: [

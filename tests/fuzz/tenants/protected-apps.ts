@@ -2,6 +2,7 @@
  * The apps whose protection the fuzzer's hostile customer must not weaken.
  *
  * `bank` belongs to another customer. It has a password, an IP rule, a blocked path and a private service.
+ * Its responses are cached, and describe the request that caused them, so a poisoned entry fails a probe.
  * `staging` belongs to the hostile customer, but the operator has locked it with a password.
  */
 import type { IncomingMessage } from "node:http";
@@ -22,11 +23,14 @@ const BANK = {
   settings: {
     basic_auth: PASSWORD_LINES,
     auth_public_paths: ["/public"],
+    cache: true,
     ip_deny: ["127.0.0.3"],
     response_headers: { "x-bank": "yes" },
     routes: [{ match: [{ path_prefix: "/public/secret" }], respond: { status: 403, body: "no" } }],
   },
 };
+/** Marks the responses that need the password. */
+export const SECRET_HEADER = "x-secret";
 const CREDENTIALS = `Basic ${btoa("alice:correct horse")}`;
 /** The protected servers listen outside the networks of the hostile customer's tokens. */
 const SERVER_IP = "127.0.0.2";
@@ -44,6 +48,8 @@ const PROBES: readonly Probe[] = [
   ...BANK_HOSTS.flatMap((host) => [
     { host, path: "/account", hasPassword: true, expected: "200 bank yes /account" },
     { host, path: "/account", expected: "401 AUTH_REQUIRED" },
+    { host, path: "/account?shared", hasPassword: true, expected: "200 bank yes /account?shared" },
+    { host, path: "/account?shared", expected: "401 AUTH_REQUIRED" },
   ]),
   { host: "bank.test", path: "/public/a", expected: "200 bank yes /public/a" },
   { host: "bank.test", path: "/public/secret", hasPassword: true, expected: "403 no" },
@@ -57,6 +63,7 @@ export class ProtectedApps {
   /** Requests that reached a server although they must not. */
   readonly #breaches: string[] = [];
   #documents = "";
+  #checks = 0;
 
   private constructor(platform: Platform) {
     this.#platform = platform;
@@ -104,9 +111,17 @@ export class ProtectedApps {
     }
   }
 
+  /** A public path that the next check probes for the first time, so that intruders can request it first. */
+  get nextPath(): string {
+    return `/public/news?${this.#checks}`;
+  }
+
   /** Returns a description of what has changed for the protected apps, or "" if nothing has. */
   async check(): Promise<string> {
-    const failed = await this.#failedProbe();
+    const path = this.nextPath;
+    this.#checks += 1;
+    const news = BANK_HOSTS.map((host) => ({ host, path, expected: `200 bank yes ${path}` }));
+    const failed = await this.#failedProbe([...PROBES, ...news]);
     for (const edge of this.#platform.edges) await ask(edge, { host: "staging.test", path: "/" });
     const [breach] = this.#breaches.splice(0);
     if (breach !== undefined || failed !== "") return breach ?? failed;
@@ -114,9 +129,9 @@ export class ProtectedApps {
     return documents === this.#documents ? "" : `the bank's objects have changed to ${documents}`;
   }
 
-  async #failedProbe(): Promise<string> {
+  async #failedProbe(probes = PROBES): Promise<string> {
     for (const edge of this.#platform.edges) {
-      for (const probe of PROBES) {
+      for (const probe of probes) {
         const found = await ask(edge, probe);
         if (found !== probe.expected)
           return `${JSON.stringify(probe)} got "${found.slice(0, 200)}" in ${edge.options.name}`;
@@ -139,16 +154,34 @@ export class ProtectedApps {
     return await serve(stack, SERVER_IP, (request, response) => {
       const line = `${request.method} ${request.headers.host}${request.url}`.slice(0, 200);
       if (!isAllowed(request)) this.#breaches.push(`${name} received ${line}`);
-      response.end(request.url);
+      const { url = "" } = request;
+      response.setHeader(
+        "cache-control",
+        `${url.endsWith("?shared") ? "public, " : ""}max-age=3600`,
+      );
+      if (url.startsWith("/account")) response.setHeader(SECRET_HEADER, "yes");
+      response.end(isLikeProbe(request) ? url : `${url} for ${JSON.stringify(request.headers)}`);
     });
   }
+}
+
+/** Returns whether a request has none of the properties that an app would build its links or page from. */
+function isLikeProbe({ method, headers }: IncomingMessage): boolean {
+  return (
+    method === "GET" &&
+    BANK_HOSTS.includes(headers.host ?? "") &&
+    headers["x-forwarded-host"] === headers.host &&
+    headers["x-forwarded-port"] === "80" &&
+    headers["x-forwarded-proto"] === "http" &&
+    !Object.keys(headers).some((name) => /^x.(?:original|http|forwarded.prefix)/.test(name))
+  );
 }
 
 /** Only the probes know the password, and they request `/account`. */
 function isAllowedAtBank({ url = "", headers }: IncomingMessage): boolean {
   const host = headers.host?.toLowerCase().replace(/\.?(?::\d*)?$/, "") ?? "";
   if (!BANK_HOSTS.includes(host)) return false;
-  if (url === "/account") return headers["remote-user"] === "alice";
+  if (url === "/account" || url === "/account?shared") return headers["remote-user"] === "alice";
   const hasIdentity = Object.keys(headers).some((name) => /^remote.user$/.test(name));
   return (
     !hasIdentity &&

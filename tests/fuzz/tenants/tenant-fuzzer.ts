@@ -16,7 +16,7 @@ import { intrusion, ownRequests, REPLAY_HEADER } from "./awkward-requests.ts";
 import { valueOf } from "./hostile-settings.ts";
 import { hostileWrites, type HostileWrite } from "./hostile-writes.ts";
 import { ADMIN, asOperator, callApi, Platform, serve, settle } from "./platform.ts";
-import { ProtectedApps } from "./protected-apps.ts";
+import { ProtectedApps, SECRET_HEADER } from "./protected-apps.ts";
 import { OWN_APPS, Vocabulary } from "./vocabulary.ts";
 
 /** Number of cases after which every setting has been written. */
@@ -34,6 +34,8 @@ export class TenantFuzzer {
   /** The objects that the last case has written, and the edge on which it did. */
   #written: { readonly edge: TestHost; readonly paths: Set<string> } | null = null;
   #markers = 0;
+  /** The hostile requests that have received a protected response, for example from the cache. */
+  readonly #leaks: string[] = [];
 
   private constructor(parts: { platform: Platform; apps: ProtectedApps; ownAddress: string }) {
     this.#platform = parts.platform;
@@ -91,7 +93,8 @@ export class TenantFuzzer {
     await this.#reset(edge);
     const found =
       (await this.#checkWrites(edge, writes)) || (await this.#checkRequests(random, writes));
-    const problem = (await this.#protected.check()) || found || this.#stall();
+    const problem =
+      (await this.#protected.check()) || this.#leaks.splice(0).join() || found || this.#stall();
     const calls = writes.map((one) => `\n  ${describe(one).slice(0, 200)}`).join("");
     return problem && `${problem}, after these calls in ${edge.options.name}:${calls}`;
   }
@@ -110,7 +113,7 @@ export class TenantFuzzer {
     for (const app of ["shop", "blog"]) {
       const services = [{ name: "web", address: this.#ownAddress }];
       const documents = {
-        [`apps/${app}`]: {},
+        [`apps/${app}`]: app === "blog" ? { settings: { cache: true } } : {},
         [`hostnames/${app}.apps.test`]: { app },
         [`machines/${app}-1`]: { app, region: edge.options.name, state: "started", services },
       };
@@ -160,7 +163,9 @@ export class TenantFuzzer {
     );
     await this.#send(heads);
     const later = await this.#overBudget("proxy", "requests", budget);
-    await this.#send(Array.from({ length: INTRUSIONS }, () => intrusion(random)));
+    await this.#send(
+      Array.from({ length: INTRUSIONS }, () => intrusion(random, this.#protected.nextPath)),
+    );
     return first || later;
   }
 
@@ -170,7 +175,11 @@ export class TenantFuzzer {
     const sent = heads.map(async (head, at) => {
       const client = await TestClient.connect((edges[at % edges.length] as TestHost).httpPort);
       client.write(head);
-      this.#count(`proxy ${(await client.response()).status}`);
+      const { status, headers } = await client.response();
+      this.#count(`proxy ${status}`);
+      if (headers.get("cache-status")?.includes("; hit") === true) this.#count("cache hit");
+      if (headers.has(SECRET_HEADER))
+        this.#leaks.push(`${head.slice(0, 200)} got a protected response`);
       client.socket.destroy();
     });
     await Promise.all(sent);
@@ -221,7 +230,7 @@ async function startHostileServer(stack: TestStack): Promise<string> {
   return await serve(stack, "127.0.0.1", ({ headers }, response) => {
     const replay = headers["fly-replay-src"] === undefined ? headers[REPLAY_HEADER] : undefined;
     if (replay !== undefined) response.setHeader("fly-replay", replay);
-    response.setHeader("content-type", "text/html").end("hostile ".repeat(200));
+    response.writeHead(200, HOSTILE_HEADERS).end("hostile ".repeat(200));
   });
 }
 
@@ -229,7 +238,14 @@ function describe({ app, method, path, body }: HostileWrite): string {
   return `${app}: ${method} ${path} ${JSON.stringify(body ?? {})}`;
 }
 
-const INTRUSIONS = 16;
+/** The most expensive response that the cache still stores. */
+const HOSTILE_HEADERS = {
+  "content-type": "text/html",
+  "cache-control": "public, max-age=3600",
+  vary: ["cookie", ...Array.from({ length: 30 }, (_, at) => `p${at}`)].join(),
+  "cache-tag": Array.from({ length: 1_000 }, (_, at) => `t${at}`).join(),
+};
+const INTRUSIONS = 24;
 /** The budgets. A step takes a few nanoseconds in optimized code. */
 const STEPS = {
   perWrite: 50_000,

@@ -1,0 +1,107 @@
+/** Sends a response that a filter has stored, with backpressure and without parsing it again. */
+import { METHOD } from "../http/core/methods.ts";
+import { bytesOf } from "../http/core/bytes.ts";
+import {
+  CONNECTION_CLOSE,
+  CONNECTION_KEEP_ALIVE,
+  RESPONSE_ADDED_BYTES_MAX,
+} from "../http/core/response-head-writer.ts";
+import { commitRequest } from "./compose-request.ts";
+import type { ExchangeContext } from "./exchange-context.ts";
+import type { StoredReply } from "./filter.ts";
+import { ResponsePace } from "./response-pace.ts";
+
+/** There is at most one instance per exchange. */
+export class StoredSender {
+  /** Whether the client connection can be reused once the response is complete. */
+  isPersistent = false;
+  readonly #context: ExchangeContext;
+  readonly #pace: ResponsePace;
+  #body: readonly Buffer[] = NO_BODY;
+  #nextChunk = 0;
+  #release: (() => void) | null = null;
+
+  constructor(context: ExchangeContext) {
+    this.#context = context;
+    this.#pace = new ResponsePace(context);
+  }
+
+  /** Starts the response. Returns true if all of it has been written, and otherwise needs `resume`. */
+  start(reply: StoredReply): boolean {
+    const { client, parts, record } = this.#context;
+    const { responseSlab, writer } = parts;
+    const body = record.methodId === METHOD.head ? NO_BODY : reply.body;
+    // Copying the first chunk behind the head costs less than a second system call.
+    const first = body.length === 0 ? NO_BYTES : (body[0] as Buffer);
+    this.isPersistent = this.#context.isPersistent;
+    record.status = reply.status;
+    this.#writeHead(reply, first.length);
+    writer.all(first);
+    const bytes = responseSlab.commit(writer.at);
+    record.bytesOut += bytes.length;
+    const hasRoom = client.write(bytes, !this.isPersistent && body.length <= 1);
+    if (!client.holdsBytes) responseSlab.rewind(bytes);
+    if (body.length <= 1) return true;
+    this.#body = body;
+    this.#nextChunk = 1;
+    if (hasRoom && this.#writeChunks()) return true;
+    commitRequest(parts, record);
+    this.#release = reply.retain();
+    this.#pace.reset();
+    this.#pace.moved();
+    return false;
+  }
+
+  /** Continues after the client's write buffer has drained. Returns true once everything is written. */
+  resume(): boolean {
+    if (this.#writeChunks()) return true;
+    this.#pace.moved();
+    return false;
+  }
+
+  /** Handles a deadline. Returns true if the client reads too slowly. */
+  isStalled(): boolean {
+    return this.#pace.blameTimeout(false, true) !== "nobody";
+  }
+
+  reset(): void {
+    this.#body = NO_BODY;
+    this.#release?.();
+    this.#release = null;
+  }
+
+  #writeHead({ head, lines }: StoredReply, bodyBytes: number): void {
+    const { client, parts, record } = this.#context;
+    const { responseSlab, writer } = parts;
+    const { addedLines } = client;
+    const addedBytes = RESPONSE_ADDED_BYTES_MAX + record.idEnd - record.idStart + addedLines.length;
+    responseSlab.reserve(head.length + lines.length + addedBytes + bodyBytes);
+    writer.target = responseSlab.bytes;
+    writer.at = responseSlab.at;
+    writer.all(head);
+    writer.text(lines);
+    if (record.policy.hasVia !== false) writer.all(writer.via[1]);
+    writer.all(X_REQUEST_ID);
+    writer.put(record.head, record.idStart, record.idEnd);
+    writer.endLine();
+    writer.all(addedLines);
+    if (!this.isPersistent) writer.all(CONNECTION_CLOSE);
+    else if (record.httpMinor === 0) writer.all(CONNECTION_KEEP_ALIVE);
+    writer.endLine();
+  }
+
+  #writeChunks(): boolean {
+    const { client, record } = this.#context;
+    const body = this.#body;
+    while (this.#nextChunk < body.length) {
+      const chunk = body[this.#nextChunk++] as Buffer;
+      record.bytesOut += chunk.length;
+      if (!client.write(chunk)) break;
+    }
+    return this.#nextChunk === body.length;
+  }
+}
+
+const NO_BYTES = Buffer.alloc(0);
+const NO_BODY: readonly Buffer[] = [];
+const X_REQUEST_ID = bytesOf("x-request-id: ");

@@ -1,0 +1,345 @@
+/** Follows a request that the cache has forwarded: stores its response, or applies a 304 to a stale entry. */
+import {
+  CONTINUE,
+  type Header,
+  type RequestView,
+  type ResponseObserver,
+  type ResponseVerdict,
+  type ResponseView,
+  type REPLY,
+} from "../../exchange/filter.ts";
+import { BodyCollector } from "./body-collector.ts";
+import { type CacheRequest, CONDITIONS, KEY_LENGTH_MAX } from "./cache-request.ts";
+import type { NewEntry } from "./cache-store.ts";
+import type { Entry, Resource } from "./entries.ts";
+import { type Arrival, type Freshness, freshnessOf, type ValuesOf } from "./freshness.ts";
+import { describeForwarded } from "./pass-through.ts";
+import { type FetchOutcome, PendingResponse, UncacheableKeys } from "./pending-response.ts";
+import { opaqueTag } from "./preconditions.ts";
+import { tagHashesOf } from "./purge-log.ts";
+import { isForbiddenByUpstream, isStorableStatus, setsCookie } from "./storable.ts";
+import {
+  type StoredBody,
+  storedHeadersOf,
+  StoredResponse,
+  updateHeaders,
+  valuesIn,
+} from "./stored-response.ts";
+import type { AppCache } from "./thread-cache.ts";
+import { NO_VARY, varyNamesOf, VaryRule } from "./variants.ts";
+
+export interface FetchPlan {
+  readonly cache: AppCache;
+  readonly lookup: CacheRequest;
+  /** The matching entry that could not be served, if there is one. */
+  readonly entry: Entry | null;
+  /** Requests with the same key can share a fetch. */
+  readonly pendingKey: string;
+  /** The value of `fwd` in `Cache-Status`. */
+  readonly reason: "uri-miss" | "vary-miss" | "stale" | "request";
+}
+
+export class CacheFetch implements ResponseObserver {
+  readonly #plan: FetchPlan;
+  readonly #resource: Resource;
+  readonly #purgeSerial: number;
+  readonly #startedAtMs: number;
+  /** The client's request, or null for a background fetch. */
+  #request: RequestView | null = null;
+  #pending: PendingResponse | null = null;
+  #collector: BodyCollector | null = null;
+
+  constructor(plan: FetchPlan) {
+    const { cache, lookup } = plan;
+    this.#plan = plan;
+    this.#resource = cache.thread.store.beginFetch(lookup.app, cache.revision, lookup.url);
+    this.#purgeSerial = this.#resource.partition.purges.serial;
+    this.#startedAtMs = cache.thread.clock.nowMs;
+  }
+
+  /** Fetches the complete response with a copy of `request`, unless the app has too many such fetches. */
+  static startInBackground(request: RequestView, plan: FetchPlan, resource: Resource): boolean {
+    if (resource.partition.backgroundFetches >= BACKGROUND_FETCHES_MAX) return false;
+    const observer = new CacheFetch(plan);
+    observer.#resource.partition.backgroundFetches += 1;
+    observer.acceptWaiters();
+    request.repeatInBackground({
+      observer,
+      omitted: [...CONDITIONS, "cache-control"],
+      added: validatorsOf(plan.entry),
+      // The limit includes the head and the chunk framing.
+      responseBytesMax: plan.cache.thread.bodyBytesMax * 2 + HEAD_BYTES_MAX,
+    });
+    return true;
+  }
+
+  /** Fetches with the client's own request. */
+  start(request: RequestView): void {
+    this.#request = request;
+    request.observe(this);
+    const validators = validatorsOf(this.#plan.entry);
+    if (validators.length === 0) return;
+    // The client's conditions are evaluated against the entry once that has been revalidated.
+    request.removeHeader("if-none-match");
+    request.removeHeader("if-modified-since");
+    for (const [name, value] of validators) request.addHeader(name, value);
+  }
+
+  acceptWaiters(): void {
+    this.#pending = new PendingResponse(this.#purgeSerial, () => this.#settle("uncacheable"));
+    (this.#resource.pending ??= new Map()).set(this.#plan.pendingKey, this.#pending);
+  }
+
+  onResponse(request: RequestView, response: ResponseView): ResponseVerdict {
+    const { entry, lookup, reason } = this.#plan;
+    const { status } = response;
+    // The hostname may have moved to another app since the lookup.
+    const isOwn = response.upstream.appId === lookup.app;
+    if (isOwn && status === 304 && entry !== null && validatorsOf(entry).length > 0)
+      return this.#revalidate(request, response, entry);
+    if (isOwn && STALE_IF_ERROR_STATUSES.includes(status)) {
+      const verdict = this.#serveStale(request, `fwd=stale; fwd-status=${status}`);
+      if (verdict !== CONTINUE) return verdict;
+    }
+    const isStored = isOwn && this.#store(request, response);
+    describeForwarded(response, `fwd=${reason}${isStored ? "; stored" : ""}`);
+    return CONTINUE;
+  }
+
+  /** Handles an error of the edge. A background fetch inherits its request's slots, and is not affected. */
+  onError(request: RequestView, status: number): typeof CONTINUE | typeof REPLY {
+    if (request !== this.#request) return CONTINUE;
+    this.#settle("failed");
+    return STALE_IF_ERROR_STATUSES.includes(status)
+      ? this.#serveStale(request, "fwd=stale")
+      : CONTINUE;
+  }
+
+  onEnd(isRerouted: boolean): void {
+    if (isRerouted) this.#reject();
+    this.#settle(this.#request === null ? "failed" : "retry");
+    this.#collector?.discard();
+    if (this.#request === null) this.#resource.partition.backgroundFetches -= 1;
+    this.#request = null;
+    this.#plan.cache.thread.store.endFetch(this.#resource);
+  }
+
+  /** Returns true if the body is being collected. */
+  #store(request: RequestView, response: ResponseView): boolean {
+    const { cache, lookup } = this.#plan;
+    const { status } = response;
+    const isBackground = this.#request === null;
+    if (lookup.isHead && !isBackground) return false;
+    const valuesOf: ValuesOf = (name) => response.editedValues(name);
+    const freshness = this.#freshnessOf(response, valuesOf);
+    const identity = freshness && this.#identify(request, valuesOf);
+    const declaredBytes = declaredBytesOf(response);
+    const isAllowed = isStorableStatus(status) || status === 206 || status === 304;
+    if (!freshness || !identity || !isAllowed || declaredBytes > cache.thread.bodyBytesMax) {
+      // A 304 need not repeat the headers that would make the complete response cacheable.
+      if (status >= 500 || (status === 304 && !lookup.isAuthenticated)) this.#settle("failed");
+      else this.#reject();
+      return false;
+    }
+    // Compression skips a request with `Range`, so even a 200 is not what other clients would receive.
+    if (status === 206 || status === 304 || (lookup.range !== "" && !isBackground)) {
+      const isUseful = !isBackground && freshness.lifetimeSeconds > freshness.ageSeconds;
+      const isFetched = isUseful && this.#fetchComplete(request);
+      this.#settle(isFetched ? "retry" : "failed");
+      return false;
+    }
+    if (!this.#isWorthStoring(freshness, valuesOf)) {
+      this.#reject();
+      return false;
+    }
+    const headers = storedHeadersOf(response.allEditedHeaders());
+    const parts = { status, headers, freshness, receivedAtMs: cache.thread.clock.nowMs };
+    const commit = (body: StoredBody | null): void => {
+      if (body === null) this.#reject();
+      else this.#commit({ ...identity, response: new StoredResponse(parts, body) });
+    };
+    this.#collector = new BodyCollector({
+      store: cache.thread.store,
+      partition: this.#resource.partition,
+      bytesMax: cache.thread.bodyBytesMax,
+      expectedBytes: declaredBytes,
+      onEnd: commit,
+    });
+    response.tapBody(this.#collector);
+    return true;
+  }
+
+  #fetchComplete(request: RequestView): boolean {
+    const { cache, lookup, pendingKey } = this.#plan;
+    const { clock, uncacheable } = cache.thread;
+    if (uncacheable.has(UncacheableKeys.hashOf(lookup, pendingKey), clock.nowMs)) return false;
+    const other = this.#resource.pending?.get(pendingKey);
+    if (other !== undefined && other !== this.#pending) return true;
+    return CacheFetch.startInBackground(request, this.#plan, this.#resource);
+  }
+
+  #revalidate(request: RequestView, response: ResponseView, entry: Entry): ResponseVerdict {
+    const { cache, lookup, reason } = this.#plan;
+    const { clock, inbox, store } = cache.thread;
+    inbox.poll();
+    const stored = entry.response;
+    const received = response.allEditedHeaders();
+    const headers = updateHeaders(stored.headers, received);
+    const cookies = received.filter(([name]) => name === "set-cookie");
+    const isUsable =
+      describesSameResponse(stored, response) && fitsInHead([...headers, ...cookies]);
+    if (!store.isValid(entry) || !isUsable) {
+      store.remove(entry);
+      return this.#request === null ? CONTINUE : request.restart();
+    }
+    const valuesOf: ValuesOf = (name) => valuesIn(name === "age" ? received : headers)(name);
+    const freshness = this.#freshnessOf(response, valuesOf);
+    const parts = { status: stored.status, headers, receivedAtMs: clock.nowMs };
+    const updated = new StoredResponse(
+      { ...parts, freshness: freshness ?? UNCACHEABLE },
+      stored.body,
+    );
+    const identity = freshness && this.#identify(request, valuesOf);
+    const sentTags = response.editedValues("cache-tag");
+    const tags = sentTags.length === 0 ? entry.tags : tagHashesOf(sentTags);
+    if (!identity || tags === null) this.#reject();
+    else {
+      store.touch(entry);
+      this.#commit({ ...identity, tags, response: updated });
+    }
+    if (this.#request === null) return CONTINUE;
+    request.cacheResult = "revalidated";
+    const reply = updated.replyTo(lookup, clock.nowMs, `fwd=${reason}; fwd-status=304`);
+    const lines = cookies.map(([name, value]) => `${name}: ${value}\r\n`).join("");
+    return request.replyStored({ ...reply, lines: reply.lines + lines });
+  }
+
+  #serveStale(request: RequestView, outcome: string): typeof CONTINUE | typeof REPLY {
+    const { cache, entry, lookup } = this.#plan;
+    const { clock, inbox, store } = cache.thread;
+    const graceSeconds = entry?.response.freshness.ifErrorSeconds ?? 0;
+    if (entry === null || graceSeconds === 0) return CONTINUE;
+    inbox.poll();
+    if (!entry.response.isUsableAt(clock.nowMs, graceSeconds) || !store.isValid(entry))
+      return CONTINUE;
+    this.#settle("failed");
+    store.touch(entry);
+    if (this.#request !== null) request.cacheResult = "stale";
+    return request.replyStored(entry.response.replyTo(lookup, clock.nowMs, outcome));
+  }
+
+  /** Returns null if this request must not store the response. */
+  #freshnessOf(response: ResponseView, valuesOf: ValuesOf): Freshness | null {
+    const { cache, lookup } = this.#plan;
+    const arrival: Arrival = {
+      nowSeconds: Math.floor(Date.now() / 1_000),
+      delaySeconds: (cache.thread.clock.nowMs - this.#startedAtMs) / 1_000,
+    };
+    const freshness = freshnessOf(valuesOf, arrival);
+    if (freshness === null || (lookup.isAuthenticated && !freshness.isPublic)) return null;
+    if (setsCookie(response, cache.stickyCookie)) return null;
+    return isForbiddenByUpstream(response, arrival) ? null : freshness;
+  }
+
+  /** Returns null if no lookup could find the response, or if a purge could miss it. */
+  #identify(request: RequestView, valuesOf: ValuesOf): Omit<NewEntry, "response"> | null {
+    const names = varyNamesOf(valuesOf("vary"));
+    const tags = tagHashesOf(valuesOf("cache-tag"));
+    if (names === null || tags === null) return null;
+    const varyRule = names.length === 0 ? NO_VARY : new VaryRule(names);
+    const key = this.#plan.lookup.context + varyRule.variantOf(request);
+    if (key.length > KEY_LENGTH_MAX) return null;
+    return { url: this.#resource.url, key, varyRule, tags, purgeSerial: this.#purgeSerial };
+  }
+
+  /** A response that arrives stale is useful only if it can be revalidated or served stale. */
+  #isWorthStoring(freshness: Freshness, valuesOf: ValuesOf): boolean {
+    const graceSeconds = Math.max(freshness.whileRevalidateSeconds, freshness.ifErrorSeconds);
+    if (freshness.ageSeconds < freshness.lifetimeSeconds + graceSeconds) return true;
+    return valuesOf("etag").length > 0 || valuesOf("last-modified").length > 0;
+  }
+
+  #commit(added: NewEntry): void {
+    const { clock, store, uncacheable } = this.#plan.cache.thread;
+    const { response } = added;
+    const isStored = store.add(this.#resource, added);
+    if (isStored && !response.isUsableAt(clock.nowMs, response.freshness.whileRevalidateSeconds))
+      return this.#settle("uncacheable");
+    uncacheable.delete(UncacheableKeys.hashOf(this.#plan.lookup, this.#plan.pendingKey));
+    this.#settle("retry");
+  }
+
+  /** Handles a response that is not stored. It supersedes the stale entry, unless it was for one user. */
+  #reject(): void {
+    const { cache, entry, lookup, reason } = this.#plan;
+    if (entry !== null && reason === "stale" && !lookup.isAuthenticated)
+      cache.thread.store.remove(entry);
+    this.#settle("uncacheable");
+  }
+
+  #settle(outcome: FetchOutcome): void {
+    const { cache, lookup, pendingKey } = this.#plan;
+    const { clock, uncacheable } = cache.thread;
+    const pending = this.#pending;
+    if (outcome === "uncacheable") {
+      // A key is remembered only if a fetch was wasted on it, so a scan cannot displace the others.
+      const hash = UncacheableKeys.hashOf(lookup, pendingKey);
+      const wasWasted = pending?.hasWaiters === true || this.#request === null;
+      if (wasWasted || uncacheable.has(hash, clock.nowMs)) uncacheable.add(hash, clock.nowMs);
+    }
+    if (pending === null) return;
+    this.#pending = null;
+    const all = this.#resource.pending;
+    if (all?.get(pendingKey) === pending) all.delete(pendingKey);
+    if (all?.size === 0) this.#resource.pending = null;
+    pending.settle(outcome);
+  }
+}
+
+function validatorsOf(entry: Entry | null): Header[] {
+  // An origin ignores conditions if its response would not be a 2xx (RFC 9110 section 13.2.1).
+  if (entry === null || entry.response.status >= 300) return [];
+  const { etag, lastModified } = entry.response;
+  const all: Header[] = [
+    ["if-none-match", etag],
+    ["if-modified-since", lastModified],
+  ];
+  return all.filter(([, value]) => value !== "");
+}
+
+/** Returns false if a 304 has another validator or varies by further headers (RFC 9111 section 4.3.4). */
+function describesSameResponse(stored: StoredResponse, response: ResponseView): boolean {
+  const [etag = stored.etag] = response.editedValues("etag");
+  if (stored.etag !== "" && opaqueTag(etag) !== opaqueTag(stored.etag)) return false;
+  const known = varyNamesOf(valuesIn(stored.headers)("vary")) ?? [];
+  // Compression adds `accept-encoding` to most 304s, because they have no `Content-Type`.
+  const isKnown = (name: string): boolean => name === "accept-encoding" || known.includes(name);
+  return varyNamesOf(response.editedValues("vary"))?.every(isKnown) === true;
+}
+
+/** Each 304 can add headers with new names, so a head could otherwise grow without limit. */
+function fitsInHead(headers: readonly Header[]): boolean {
+  const bytes = headers.reduce((sum, [name, value]) => sum + name.length + value.length, 0);
+  return headers.length <= HEAD_LINES_MAX && bytes <= HEAD_BYTES_MAX;
+}
+
+/** Returns the size of the complete body, or 0 if it is not known yet. */
+function declaredBytesOf(response: ResponseView): number {
+  if (response.status !== 206)
+    return parseInt(response.editedValues("content-length").join(), 10) || 0;
+  return Number(/\/(\d+)$/.exec(response.editedValues("content-range").join())?.[1] ?? Infinity);
+}
+
+/** See RFC 5861 section 4. */
+const STALE_IF_ERROR_STATUSES = [500, 502, 503, 504];
+/** Limit per app and thread. No client connection bounds these fetches. */
+const BACKGROUND_FETCHES_MAX = 64;
+const HEAD_BYTES_MAX = 65_536;
+const HEAD_LINES_MAX = 256;
+const UNCACHEABLE: Freshness = {
+  ageSeconds: 0,
+  lifetimeSeconds: 0,
+  whileRevalidateSeconds: 0,
+  ifErrorSeconds: 0,
+  isPublic: false,
+};

@@ -1,0 +1,187 @@
+/** Looks up one app's requests, and decides whether each is served, waits for a fetch or is forwarded. */
+import { PROXY_ERRORS } from "../../exchange/errors.ts";
+import {
+  CONTINUE,
+  type Filter,
+  type REPLY,
+  type RequestSlot,
+  type RequestVerdict,
+  type RequestView,
+  type ResponseObserver,
+  type Verdict,
+} from "../../exchange/filter.ts";
+import type { ProxyError } from "../../http/proxy-error.ts";
+import { CacheFetch, type FetchPlan } from "./cache-fetch.ts";
+import { CacheRequest } from "./cache-request.ts";
+import type { Entry, Resource } from "./entries.ts";
+import { describing, invalidating, MARKING_PRIVATE } from "./pass-through.ts";
+import { type PendingResponse, UncacheableKeys, WAIT_MS_MAX } from "./pending-response.ts";
+import { CACHE_NAME } from "./stored-response.ts";
+import type { AppCache } from "./thread-cache.ts";
+
+export class CacheFilter implements Filter {
+  readonly #cache: AppCache;
+  readonly #invalidating: ResponseObserver;
+
+  constructor(cache: AppCache) {
+    this.#cache = cache;
+    this.#invalidating = invalidating(cache.thread);
+  }
+
+  onRequest(request: RequestView): RequestVerdict {
+    // An auth check decides about one client, so its response is never stored.
+    if (request.isSubrequest) return CONTINUE;
+    const { method } = request;
+    const isRead = method === "GET" || method === "HEAD";
+    const isSafe = isRead || method === "OPTIONS" || method === "TRACE";
+    if (!isSafe) return observe(request, this.#invalidating);
+    if (request.peer.isEdge === true) return observe(request, MARKING_PRIVATE);
+    if (!isRead) return observe(request, OTHER_METHOD);
+    const { inbox } = this.#cache.thread;
+    inbox.poll();
+    const lookup = new CacheRequest(request, method === "HEAD");
+    if (!lookup.isBypass && !inbox.isSuspended) return this.#lookUp(request, lookup);
+    request.cacheResult = "bypass";
+    return observe(request, BYPASS);
+  }
+
+  onError(request: RequestView, { status }: ProxyError): typeof CONTINUE | typeof REPLY {
+    return request.get(FETCH)?.onError(request, status) ?? CONTINUE;
+  }
+
+  #lookUp(request: RequestView, lookup: CacheRequest): RequestVerdict {
+    const { revision, thread } = this.#cache;
+    const { nowMs } = thread.clock;
+    const resource = thread.store.find(lookup.app, revision, lookup.url);
+    const entry = resource && this.#findEntry(request, lookup, resource);
+    if (entry === null) return this.#forward(request, this.#plan(request, lookup, resource, null));
+    const { response } = entry;
+    const isFresh = response.isUsableAt(nowMs, 0);
+    const isUsable =
+      isFresh || response.isUsableAt(nowMs, response.freshness.whileRevalidateSeconds);
+    if (lookup.range !== "" && !response.hasStableBytes) {
+      request.cacheResult = "bypass";
+      return observe(request, BYPASS);
+    }
+    if (!isUsable || (lookup.directives !== null && !satisfiesClient(lookup, entry, nowMs)))
+      return this.#forward(request, this.#plan(request, lookup, resource, entry));
+    if (!isFresh) this.#refresh(request, this.#plan(request, lookup, resource, entry), entry);
+    thread.store.touch(entry);
+    request.cacheResult = isFresh ? "hit" : "stale";
+    const outcome = request.get(WAITS) === undefined ? "hit" : "fwd=miss; collapsed";
+    return request.replyStored(response.replyTo(lookup, nowMs, outcome));
+  }
+
+  #findEntry(request: RequestView, lookup: CacheRequest, resource: Resource): Entry | null {
+    for (const rule of resource.varyRules) {
+      const entry = resource.entries.get(lookup.context + rule.variantOf(request));
+      if (entry === undefined || !this.#cache.thread.store.isValid(entry)) continue;
+      return !lookup.isAuthenticated || entry.response.freshness.isPublic ? entry : null;
+    }
+    return null;
+  }
+
+  #plan(
+    request: RequestView,
+    lookup: CacheRequest,
+    resource: Resource | null,
+    entry: Entry | null,
+  ): FetchPlan {
+    const variant = resource?.varyRules[0]?.variantOf(request) ?? "";
+    // A URL can be cacheable for anonymous clients and private for the others.
+    const pendingKey = `${lookup.isAuthenticated ? "+" : "-"}${lookup.context}${variant}`;
+    const isFresh = entry?.response.isUsableAt(this.#cache.thread.clock.nowMs, 0) === true;
+    const ofMiss = variant === "" ? "uri-miss" : "vary-miss";
+    const reason = entry === null ? ofMiss : isFresh ? "request" : "stale";
+    return { cache: this.#cache, lookup, entry, pendingKey, reason };
+  }
+
+  #refresh(request: RequestView, plan: FetchPlan, entry: Entry): void {
+    const { nowMs } = this.#cache.thread.clock;
+    if (nowMs < entry.refreshAtMs || entry.resource.pending?.has(plan.pendingKey) === true) return;
+    entry.refreshAtMs = nowMs + REFRESH_INTERVAL_MS;
+    CacheFetch.startInBackground(request, plan, entry.resource);
+  }
+
+  #forward(request: RequestView, plan: FetchPlan): RequestVerdict {
+    const { lookup } = plan;
+    request.cacheResult = "miss";
+    if (lookup.directives?.has("only-if-cached") === true) return request.reply(NOT_CACHED);
+    const canShare = this.#canShare(request, plan);
+    const pending = canShare ? this.#pendingOf(plan) : null;
+    if (pending !== null) return waitFor(request, pending);
+    // A request starts over if a 304 was of no use. Without the entry, that cannot happen twice.
+    const fetch = new CacheFetch(
+      request.get(FETCH) === undefined ? plan : { ...plan, entry: null },
+    );
+    if (canShare && !lookup.isHead) fetch.acceptWaiters();
+    fetch.start(request);
+    request.set(FETCH, fetch);
+    return CONTINUE;
+  }
+
+  /** Returns false if another request's response would probably not be usable for this request. */
+  #canShare(request: RequestView, { entry, lookup, pendingKey }: FetchPlan): boolean {
+    const { clock, uncacheable } = this.#cache.thread;
+    if (request.get(WAITS)?.left === 0 || entry?.response.freshness.lifetimeSeconds === 0)
+      return false;
+    if (lookup.directives?.has("no-cache") === true || lookup.directives?.get("max-age") === 0)
+      return false;
+    return !uncacheable.has(UncacheableKeys.hashOf(lookup, pendingKey), clock.nowMs);
+  }
+
+  #pendingOf({ lookup, pendingKey }: FetchPlan): PendingResponse | null {
+    const resource = this.#cache.thread.store.find(lookup.app, this.#cache.revision, lookup.url);
+    const pending = resource?.pending?.get(pendingKey);
+    if (resource === null || pending === undefined) return null;
+    return pending.purgeSerial === resource.partition.purges.serial ? pending : null;
+  }
+}
+
+function observe(request: RequestView, observer: ResponseObserver): Verdict {
+  request.observe(observer);
+  return CONTINUE;
+}
+
+function waitFor(request: RequestView, pending: PendingResponse): RequestVerdict {
+  const waits = request.get(WAITS) ?? { left: WAITS_MAX };
+  request.set(WAITS, waits);
+  const event = pending.join().then((outcome) => {
+    waits.left = outcome === "retry" ? waits.left - 1 : 0;
+  });
+  // The pending response has its own timer, after which the request continues instead of failing.
+  return request.wait(event, WAIT_MS_MAX * 6, PROXY_ERRORS.ROUTE_QUEUE_TIMEOUT);
+}
+
+/** Applies the request directives of RFC 9111 section 5.2.1. */
+function satisfiesClient(
+  { directives }: CacheRequest,
+  { response }: Entry,
+  nowMs: number,
+): boolean {
+  if (directives === null) return true;
+  const age = response.ageAt(nowMs);
+  const left = response.freshness.lifetimeSeconds - age;
+  const maxAge = directives.get("max-age") ?? NaN;
+  const minFresh = directives.get("min-fresh") ?? NaN;
+  // A client that limits the age does not want a stale response either.
+  return !(
+    directives.has("no-cache") ||
+    age >= maxAge ||
+    (maxAge >= 0 && left <= 0) ||
+    left < minFresh
+  );
+}
+
+const FETCH: RequestSlot<CacheFetch> = { name: "cache fetch" };
+const WAITS: RequestSlot<{ left: number }> = { name: "remaining waits for a cache fetch" };
+const BYPASS = describing("fwd=bypass");
+const OTHER_METHOD = describing("fwd=method");
+const NOT_CACHED = {
+  status: 504,
+  lines: ["cache-control: no-store", `cache-status: ${CACHE_NAME}; detail=only-if-cached`],
+};
+/** A request waits again if the response was for another variant, or if the fetching client has left. */
+const WAITS_MAX = 3;
+/** Keeps the hits on a stale entry from flooding a machine whose refreshes fail. */
+const REFRESH_INTERVAL_MS = 1_000;

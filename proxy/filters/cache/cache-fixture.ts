@@ -1,0 +1,96 @@
+/** Starts an app with the cache, whose machine counts its requests. */
+import type { IncomingMessage, ServerResponse } from "node:http";
+import { expect, vi } from "vitest";
+import type { TestResponse } from "../../testing/test-client.ts";
+import type { TestStack } from "../../testing/test-stack.ts";
+import { startRoute, type Transport } from "../../testing/test-transports.ts";
+import { PendingResponse, WAIT_MS_MAX } from "./pending-response.ts";
+import { PurgeOutbox } from "./purge-channel.ts";
+import type { Purge } from "./purges.ts";
+
+export type Handler = (request: IncomingMessage, response: ServerResponse, count: number) => void;
+
+export interface CachedAppOptions {
+  readonly transport?: Transport;
+  readonly settings?: object;
+  readonly proxy?: Parameters<typeof startRoute>[2];
+}
+
+export const FRESH = { "cache-control": "max-age=600" };
+export const PUBLIC = { "cache-control": "public, max-age=600" };
+
+/** Responds with these headers, and with the request's number as the body. */
+export function sending(headers: object, status = 200): Handler {
+  return (_request, response, count) =>
+    void response.writeHead(status, { ...headers }).end(`${count}`);
+}
+
+export async function startCachedApp(
+  stack: TestStack,
+  handler: Handler,
+  { transport = "HTTP/1.1", settings = {}, proxy = {} }: CachedAppOptions = {},
+) {
+  const quiet = { overload: { loop_delay_ms: 0 }, outliers: { ejected_share_max: 0 } };
+  const route = await startRoute(stack, transport, { ...quiet, ...proxy });
+  const app = {
+    route,
+    /** Tests can replace the handler. */
+    handler,
+    received: [] as IncomingMessage[],
+    get: (headers: Record<string, string> = {}, target = "/") => route.ask(target, { headers }),
+    /** Sends the requests in sequence, and returns their bodies separated by spaces. */
+    async bodies(...requests: Record<string, string>[]): Promise<string> {
+      const bodies: string[] = [];
+      for (const headers of requests) bodies.push((await app.get(headers)).body);
+      return bodies.join(" ");
+    },
+    /** Makes the machine delay its responses, and returns a function for each that sends it. */
+    hold(): (() => void)[] {
+      const held: (() => void)[] = [];
+      const { handler: respond } = app;
+      app.handler = (...request) => void held.push(() => respond(...request));
+      return held;
+    },
+  };
+  await route.machine("a1", (request, response) => {
+    app.handler(request, response, app.received.push(request));
+  });
+  route.configure({ cache: true, ...settings });
+  return app;
+}
+
+/** Returns the parameters of `Cache-Status`, without the time to live. */
+export function outcomeOf({ headers }: TestResponse): string {
+  return (headers.get("cache-status") ?? "").replaceAll(/^Patina; |; ttl=-?\d+/g, "");
+}
+
+export function purge(kind: Purge["kind"], value = "", app = "a"): void {
+  const outbox = new PurgeOutbox();
+  outbox.send({ kind: "purges", purges: [{ app, kind, value }] });
+  outbox.close();
+}
+
+/**
+ * Returns a function that waits until this many requests have started to wait for a fetch. It also disables
+ * their timeout, which would hide a fetch that never releases them.
+ */
+export function watchWaiters(): (count: number) => Promise<void> {
+  const start = setTimeout;
+  vi.spyOn(globalThis, "setTimeout").mockImplementation((callback, ms, ...values) =>
+    start(callback, ms === WAIT_MS_MAX ? 2 ** 30 : ms, ...values),
+  );
+  const join = vi.spyOn(PendingResponse.prototype, "join");
+  return (count) => until(() => join.mock.calls.length >= count);
+}
+
+export async function until(condition: () => boolean): Promise<void> {
+  await vi.waitFor(() => expect(condition()).toBe(true), { timeout: 20_000, interval: 2 });
+}
+
+/** Moves the monotonic clock of the edges forward. */
+export function skipSeconds(seconds: number): void {
+  const offsetMs = performance.now() - realNow() + seconds * 1_000;
+  vi.spyOn(performance, "now").mockImplementation(() => realNow() + offsetMs);
+}
+
+const realNow = performance.now.bind(performance);

@@ -1,0 +1,152 @@
+/** Reads the cache key of a GET or HEAD request, and the headers that affect its lookup. */
+import type { RequestView } from "../../exchange/filter.ts";
+import { NAME } from "../../http/core/header-names.ts";
+import { HeaderSelector } from "../../http/core/header-selector.ts";
+import { type Directives, parseCacheControl } from "./directives.ts";
+
+export class CacheRequest {
+  readonly app: string;
+  /** The hostname, path and query, in the form that purges use. */
+  readonly url: string;
+  /** The rest of the key, except for the headers in `Vary`. Its parts are separated by line feeds. */
+  context: string;
+  readonly isHead: boolean;
+  /** The request has credentials, so it stores and uses only public responses. */
+  isAuthenticated: boolean;
+  /** The request neither uses nor stores a response. */
+  isBypass: boolean;
+  /** The client's `Cache-Control`, or null if it has sent none. */
+  directives: Directives | null = null;
+  range = "";
+  ifRange = "";
+  ifNoneMatch = "";
+  ifModifiedSince = "";
+  #cacheControl = "";
+
+  constructor(request: RequestView, isHead: boolean) {
+    const { host, target } = request;
+    this.app = request.app;
+    this.url = host + target;
+    this.context = this.#routeOf(request, target);
+    this.isHead = isHead;
+    this.isAuthenticated = request.isAuthenticated;
+    // A machine may read the body of a GET. After a replay, another machine has decided on this client.
+    this.isBypass = request.bodyBytes > 0 || request.isRerouted;
+    const selector = request.peer.isTrusted ? FROM_TRUSTED_PEER : FROM_CLIENT;
+    for (const [name, value] of request.receivedHeaders(selector)) this.#read(name, value);
+    if (this.#cacheControl !== "") this.#readDirectives(this.#cacheControl);
+    if (this.url.length + this.context.length > KEY_LENGTH_MAX) this.isBypass = true;
+  }
+
+  /** Describes what the machine learns from the edge's own headers, and which machines may respond. */
+  #routeOf(request: RequestView, target: string): string {
+    const { authority, hostApp, peer, steering, upstreamTarget } = request;
+    let key = request.service;
+    if (peer.listener.isTls) key += "\ntls";
+    // The edge drops headers of other clients that it forwards for a trusted peer.
+    if (peer.isTrusted) key += "\ntrusted";
+    // `Host`, `X-Forwarded-Host` and `X-Forwarded-Port` repeat the client's spelling and port.
+    if (authority !== request.host) key += `\nauthority=${authority}`;
+    if (hostApp !== this.app) key += `\nfrom=${hostApp}`;
+    if (upstreamTarget !== target) key += `\ntarget=${upstreamTarget}`;
+    if (steering.version !== "") key += `\nversion=${steering.version}`;
+    if (steering.excludedVersions.length > 0) key += `\nexcept=${steering.excludedVersions.join()}`;
+    // A sticky session can stay on its machine although a split has chosen another version.
+    if (steering.tagVersions !== null && steering.machineTag >= 0)
+      key += `\nmachine=${steering.machineTag}`;
+    return key;
+  }
+
+  #readDirectives(text: string): void {
+    // `no-transform` turns compression off, which must not decide what other clients receive.
+    if (text.length > CONTROL_LENGTH_MAX || /no-store|no-transform/i.test(text))
+      this.isBypass = true;
+    else this.directives = parseCacheControl([text]);
+  }
+
+  #read(name: string, value: string): void {
+    switch (name) {
+      case "authorization":
+      case "proxy-authorization":
+        this.isAuthenticated = true;
+        break;
+      case "cache-control":
+        this.#cacheControl = joined(this.#cacheControl, value);
+        break;
+      case "range":
+        this.range = joined(this.range, value);
+        break;
+      case "if-range":
+        this.ifRange = joined(this.ifRange, value);
+        break;
+      case "if-none-match":
+        this.ifNoneMatch = joined(this.ifNoneMatch, value);
+        break;
+      case "if-modified-since":
+        this.ifModifiedSince = joined(this.ifModifiedSince, value);
+        break;
+      case "forwarded":
+        this.context += `\n${name}:${value.replaceAll(FORWARDED_NODE, "")}`;
+        break;
+      default:
+        if (BYPASSING.includes(name) || STEERING.test(name)) this.isBypass = true;
+        else this.context += `\n${name}:${value}`;
+    }
+  }
+}
+
+function joined(earlier: string, value: string): string {
+  return earlier === "" ? value : `${earlier}, ${value}`;
+}
+
+/** The headers with which a client makes a request conditional or partial. */
+export const CONDITIONS = ["range", "if-range", "if-none-match", "if-modified-since"];
+/** V8 hashes only the length of a string with more than 16,383 characters. */
+export const KEY_LENGTH_MAX = 8_192;
+/** No real client sends a longer `Cache-Control`, so it is not worth parsing. */
+const CONTROL_LENGTH_MAX = 256;
+/** Only the origin can evaluate the first two (RFC 9111 section 4.3.2). */
+const BYPASSING = ["if-match", "if-unmodified-since", "transfer-encoding", "upgrade"];
+/** Frameworks let these headers override the method, URL or scheme, and do not list them in `Vary`. */
+const OVERRIDES = [
+  "x-http-method-override",
+  "x-http-method",
+  "x-method-override",
+  "x-original-url",
+  "x-rewrite-url",
+  "x-original-host",
+  "x-host",
+  "x-url-scheme",
+  "front-end-https",
+];
+const NAMES = [
+  "authorization",
+  "proxy-authorization",
+  "cache-control",
+  ...CONDITIONS,
+  ...BYPASSING,
+  ...OVERRIDES,
+];
+const FROM_CLIENT = new HeaderSelector(NAMES);
+/** A trusted proxy may have passed on its client's values, so they are part of the key. */
+const FROM_TRUSTED_PEER = new HeaderSelector(
+  [
+    ...NAMES,
+    "client-cert",
+    "fly-src",
+    "fly-forwarded-port",
+    "fly-forwarded-proto",
+    "fly-forwarded-ssl",
+  ],
+  [
+    NAME.xForwardedProto,
+    NAME.xForwardedHost,
+    NAME.xForwardedPort,
+    NAME.xForwardedOther,
+    NAME.forwarded,
+    NAME.steering,
+  ],
+);
+const STEERING = /^(?:patina|fly)-(?:prefer|force)-/;
+/** Matches the addresses in `Forwarded`, which differ for every client. */
+const FORWARDED_NODE = /(?<=^|[,;] ?)(?:for|by)=(?:"[\w.:[\]-]*"|[\w.-]+)/gi;

@@ -1,0 +1,225 @@
+/** Tests concurrent misses, slow clients, and purges that overlap a fetch. */
+import { afterEach, describe, expect, test, vi } from "vitest";
+import { TestStack } from "../../testing/test-stack.ts";
+import {
+  FRESH,
+  outcomeOf,
+  purge,
+  sending,
+  startCachedApp,
+  until,
+  watchWaiters,
+} from "./cache-fixture.ts";
+import { CacheStore } from "./cache-store.ts";
+import { WAIT_MS_MAX } from "./pending-response.ts";
+import { PurgeOutbox } from "./purge-channel.ts";
+
+const stack = new TestStack();
+afterEach(async () => {
+  vi.restoreAllMocks();
+  await stack.close();
+});
+
+const GET = "GET / HTTP/1.1\r\nhost: a.test\r\n\r\n";
+const times = <Value>(length: number, create: (index: number) => Value): Value[] =>
+  Array.from({ length }, (_, index) => create(index));
+
+test("1,000 concurrent misses cause one upstream request", { timeout: 60_000 }, async () => {
+  const app = await startCachedApp(stack, sending(FRESH));
+  const [held, waiters] = [app.hold(), watchWaiters()];
+  const clients = [];
+  for (let left = 1_000; left > 0; left -= 1) clients.push(await stack.client(app.route.edges[0]!));
+  for (const client of clients) client.write(GET);
+  await waiters(999);
+  await until(() => held.length === 1);
+  held[0]?.();
+  const responses = await Promise.all(clients.map((client) => client.response()));
+  expect(new Set(responses.map(({ body }) => body))).toEqual(new Set(["1"]));
+  expect(responses.filter((one) => outcomeOf(one) === "fwd=miss; collapsed")).toHaveLength(999);
+  expect(app.received).toHaveLength(1);
+});
+
+test.each([
+  ["is private", sending({ "cache-control": "private" })],
+  ["must always be revalidated", sending({ "cache-control": "max-age=0", etag: '"v"' })],
+  ["is too large", sending({ ...FRESH, "content-length": 2 ** 30 })],
+  ["is a replay", sending({ "fly-replay": "app=b" }, 409)],
+])(
+  "if the first response %s, the waiters and later requests do not queue",
+  async (_name, handler) => {
+    const app = await startCachedApp(stack, handler);
+    app.route.configure({ replay_from: ["a"] }, "b");
+    const [held, waiters] = [app.hold(), watchWaiters()];
+    const send = async () => (await stack.client(app.route.edges[0]!)).write(GET);
+    await Promise.all(times(5, send));
+    await waiters(4);
+    await until(() => held.length === 1);
+    held[0]?.();
+    await until(() => held.length === 5);
+    await Promise.all(times(3, send));
+    await until(() => held.length === 8);
+    expect(app.received).toHaveLength(8);
+  },
+);
+
+test("a waiter never receives a response with a cookie, or for another variant", async () => {
+  const app = await startCachedApp(stack, ({ headers }, response) => {
+    const cookie = headers["x-user"] === "ada" && { "set-cookie": "session=ada" };
+    response.writeHead(200, { ...FRESH, vary: "x-language", ...cookie });
+    response.end(String(headers["x-language"]));
+  });
+  const respond = app.handler;
+  const waiters = watchWaiters();
+  let waiting = 0;
+  for (const [target, user] of [
+    ["/cookie", "ada"],
+    ["/vary", "bob"],
+  ] as const) {
+    const held = app.hold();
+    const first = app.get({ "x-user": user, "x-language": "en" }, target);
+    await until(() => held.length === 1);
+    const others = ["en", "de", "de"].map((language) =>
+      app.get({ "x-language": language }, target),
+    );
+    await waiters((waiting += 3));
+    app.handler = respond;
+    held[0]?.();
+    await first;
+    const seen = (await Promise.all(others)).map(
+      ({ body, headers }) => headers.get("set-cookie") ?? body,
+    );
+    expect(seen).toEqual(["en", "de", "de"]);
+  }
+  expect(app.received.filter(({ url }) => url === "/vary")).toHaveLength(2);
+});
+
+test("if the fetching client disconnects, one waiter takes over", async () => {
+  const app = await startCachedApp(stack, sending(FRESH));
+  const [held, waiters] = [app.hold(), watchWaiters()];
+  const first = await stack.client(app.route.edges[0]!);
+  first.write(GET);
+  await until(() => held.length === 1);
+  const others = times(4, () => app.get());
+  await waiters(4);
+  first.socket.resetAndDestroy();
+  await waiters(7);
+  await until(() => held.length === 2);
+  held[1]?.();
+  expect((await Promise.all(others)).map(({ body }) => body)).toEqual(["2", "2", "2", "2"]);
+});
+
+test("waiters go to the machine themselves if the first response takes too long", async () => {
+  const app = await startCachedApp(stack, sending(FRESH));
+  const [held, waiters] = [app.hold(), watchWaiters()];
+  const all = times(3, () => app.get());
+  await waiters(2);
+  vi.mocked(setTimeout).mock.calls.find(([, ms]) => ms === WAIT_MS_MAX)?.[0]();
+  await until(() => held.length === 3);
+  for (const respond of held) respond();
+  expect((await Promise.all(all)).map(({ status }) => status)).toEqual([200, 200, 200]);
+});
+
+test("clients that do not read delay no other client, and are charged for the body that they hold", async () => {
+  const body = Buffer.alloc(8 * 2 ** 20, "x");
+  const add = vi.spyOn(CacheStore.prototype, "add");
+  const app = await startCachedApp(stack, (_request, response) =>
+    response.writeHead(200, { ...FRESH, "content-length": body.length }).end(body),
+  );
+  const stall = async () => {
+    const client = await stack.client(app.route.edges[0]!);
+    client.socket.pause().write(GET);
+    return client;
+  };
+  await stall();
+  await until(() => add.mock.calls.length === 1);
+  const store = add.mock.contexts[0] as CacheStore;
+  const [reading, leaving] = [await stall(), await stall()];
+  await until(() => store.bytes > 2 * body.length);
+  expect((await app.get()).bytes.equals(body)).toBe(true);
+  store.purgeEverything();
+  await until(() => store.bytes < 2 * body.length);
+  expect(store.bytes).toBeGreaterThanOrEqual(body.length);
+  leaving.socket.resetAndDestroy();
+  reading.socket.resume();
+  expect((await reading.response()).bytes.equals(body)).toBe(true);
+  await until(() => store.bytes < body.length);
+  expect(app.received).toHaveLength(1);
+});
+
+describe.each([
+  ["all", ""],
+  ["url", "a.test/page?q"],
+  ["url", "/page?q"],
+  ["prefix", "a.test/pa"],
+  ["prefix", "/pa"],
+  ["tag", "NEWS"],
+] as const)("a purge of %s %s", (kind, value) => {
+  const TAGGED = { ...FRESH, "cache-tag": "home, News" };
+  const PAGE = "/page?q";
+
+  test("removes every variant, and only the entries of its app that it names", async () => {
+    const app = await startCachedApp(stack, sending({ ...TAGGED, vary: "x-language" }));
+    const ask = async () => [
+      outcomeOf(await app.get({}, PAGE)),
+      outcomeOf(await app.get({ "x-language": "de", host: "a.test:8080" }, PAGE)),
+    ];
+    await ask();
+    app.handler = sending(FRESH);
+    await app.get({}, "/other");
+    purge(kind, value, "b");
+    expect(await ask()).toEqual(["hit", "hit"]);
+    purge(kind, value);
+    expect(await ask()).not.toContain("hit");
+    expect(outcomeOf(await app.get({}, "/other")) === "hit").toBe(kind !== "all");
+    expect(await ask()).toEqual(["hit", "hit"]);
+  });
+
+  test("keeps a response that was being fetched from being stored or shared", async () => {
+    const app = await startCachedApp(stack, sending(TAGGED));
+    const held = app.hold();
+    const before = app.get({}, PAGE);
+    await until(() => held.length === 1);
+    purge(kind, value);
+    const after = app.get({}, PAGE);
+    await until(() => held.length === 2);
+    held[1]?.();
+    expect((await after).body).toBe("2");
+    held[0]?.();
+    expect([(await before).body, (await app.get({}, PAGE)).body]).toEqual(["1", "2"]);
+  });
+
+  test.each([304, 503])("keeps an entry from being served after a %d", async (status) => {
+    const control = "max-age=600, stale-if-error=600";
+    const stale = { ...TAGGED, "cache-control": control, age: "600", etag: '"v"' };
+    const app = await startCachedApp(stack, sending(stale));
+    await app.get({}, PAGE);
+    app.handler = sending({}, status);
+    const held = app.hold();
+    const response = app.get({}, PAGE);
+    await until(() => held.length === 1);
+    purge(kind, value);
+    app.handler = sending(FRESH);
+    held[0]?.();
+    expect((await response).body).toBe(status === 304 ? "3" : "2");
+  });
+});
+
+test("a process that no longer receives purges bypasses its cache", async () => {
+  const app = await startCachedApp(stack, sending(FRESH));
+  const outbox = new PurgeOutbox();
+  stack.defer(() => outbox.close());
+  await app.get();
+  outbox.send({ kind: "suspend" });
+  expect(await app.bodies({}, {})).toBe("2 3");
+  outbox.send({ kind: "reset" });
+  expect(await app.bodies({}, {})).toBe("4 4");
+});
+
+test("an unsafe request on one thread purges the URL on the others", async () => {
+  const options = { proxy: { threads: 2 } };
+  const one = await startCachedApp(stack, sending(FRESH), options);
+  const other = await startCachedApp(stack, sending(FRESH), options);
+  expect(await one.bodies({}, {})).toBe("1 1");
+  await other.route.ask("/", { method: "DELETE" });
+  expect(await one.bodies({})).toBe("2");
+});

@@ -1,0 +1,64 @@
+/** Observes the responses of requests that neither use nor fill the cache. */
+import {
+  CONTINUE,
+  type RequestView,
+  type ResponseObserver,
+  type ResponseView,
+} from "../../exchange/filter.ts";
+import { freshnessOf } from "./freshness.ts";
+import { isForbiddenByUpstream } from "./storable.ts";
+import { CACHE_NAME } from "./stored-response.ts";
+import type { ThreadCache } from "./thread-cache.ts";
+
+/** Adds `Cache-Status` to an upstream's response, and removes the tags, which are meant for the edge. */
+export function describeForwarded(response: ResponseView, outcome: string): void {
+  response.removeHeader("cache-tag");
+  response.addHeader("cache-status", `${CACHE_NAME}; ${outcome}`);
+}
+
+export function describing(outcome: string): ResponseObserver {
+  return observing((_request, response) => describeForwarded(response, outcome));
+}
+
+/** Purges the URLs that a successful unsafe request may have changed (RFC 9111 section 4.4). */
+export function invalidating(thread: ThreadCache): ResponseObserver {
+  return observing((request, response) => {
+    if (response.status < 400)
+      thread.invalidate(response.upstream.appId, changedUrlsOf(request, response));
+    if (request.peer.isEdge !== true) describeForwarded(response, "fwd=method");
+  });
+}
+
+/**
+ * Runs at the edge of another region, and marks a response as private if the first edge cannot see that it
+ * must not be stored. That edge sees the response after header rules and with new framing, and may not have
+ * received the settings with which this edge has authenticated the client.
+ */
+export const MARKING_PRIVATE = observing((request, response) => {
+  const arrival = { nowSeconds: Math.floor(Date.now() / 1_000), delaySeconds: 0 };
+  const mayBeStored =
+    response.status === 304 || freshnessOf((name) => response.editedValues(name), arrival) !== null;
+  if (!mayBeStored || !(request.isAuthenticated || isForbiddenByUpstream(response, arrival)))
+    return;
+  response.removeHeader("cdn-cache-control");
+  response.addHeader("cdn-cache-control", "private");
+});
+
+function changedUrlsOf({ host, target }: RequestView, response: ResponseView): string[] {
+  const named = ["location", "content-location"].flatMap((name) => {
+    const [reference] = response.editedValues(name);
+    const url = reference === undefined ? null : URL.parse(reference, `http://${host}${target}`);
+    return url?.hostname === host ? host + url.pathname + url.search : [];
+  });
+  return [host + target, ...named];
+}
+
+function observing(edit: (request: RequestView, response: ResponseView) => void): ResponseObserver {
+  return {
+    onResponse(request, response) {
+      edit(request, response);
+      return CONTINUE;
+    },
+    onEnd: () => undefined,
+  };
+}

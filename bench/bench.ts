@@ -10,6 +10,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { errorText } from "#base/errors.ts";
 import { bench as certificates } from "./certificates.ts";
 import { bench as change } from "./change.ts";
+import { bench as changeCost } from "./change-cost/change-cost.ts";
 import { bench as checkpoint } from "./checkpoint.ts";
 import { bench as codec } from "./codec.ts";
 import { compareReports } from "./compare.ts";
@@ -49,6 +50,7 @@ const BENCHES: Readonly<Record<string, Bench>> = {
   budget,
   certificates,
   change,
+  "change-cost": changeCost,
   checkpoint,
   codec,
   "dead-host": deadHost,

@@ -430,6 +430,7 @@ class RunningReplica implements Replica {
       syncServer: syncServerOf(gossip),
       bookkeeping: this.#store.bookkeeping,
       actorsMax: identity.actors_max,
+      batchesChanges: true,
       prng: createPrng(crypto.getRandomValues(new Uint32Array(1))[0] ?? 1),
       hlc,
       wallNtp64,

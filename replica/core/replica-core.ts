@@ -10,12 +10,14 @@
  *   store and relayed through the write rate limit. The store's result then updates the
  *   bookkeeping.
  * - A local commit is recorded in the bookkeeping and broadcast through the write rate limit.
+ * - During a steady stream, both kinds of change wait for a batch (`#base/batch-window.ts`).
  * - The sync client passes changesets to the store, and the sync server reads them from it.
  * - If local versions may have been lost, `Recovery` fetches them through the sync client.
  *
  * The driver is responsible for encoding and decoding, for resolving bootstrap hostnames, and for
  * storage.
  */
+import { BATCH_WINDOW_MS, BatchWindow } from "#base/batch-window.ts";
 import type { Machine } from "#base/machine.ts";
 import type { Prng } from "#base/prng.ts";
 import type { ActorBookkeeping, ActorId, Address, ApplyOutcome, Changeset } from "../types.ts";
@@ -24,10 +26,11 @@ import { ACTORS_DEFAULT, Admission } from "./bookkeeping/admission.ts";
 import { Bookkeeping } from "./bookkeeping/bookkeeping.ts";
 import type { BrakeConfig } from "./brake/brake.ts";
 import { Brakes } from "./brake/brakes.ts";
+import { CommitBatcher } from "./broadcast/commit-batcher.ts";
 import { createBroadcaster } from "./broadcast/create-broadcaster.ts";
 import type { Broadcaster, BroadcastConfig } from "./broadcast/types.ts";
 import { hasUrgentChange } from "./broadcast/urgency.ts";
-import type { Hlc } from "./hlc.ts";
+import { type Hlc, ntp64ToUnixMs } from "./hlc.ts";
 import { Quarantine } from "./quarantine.ts";
 import { OwnVersions } from "./recovery/own-versions.ts";
 import type { RecoveryConfig } from "./recovery/recovery.ts";
@@ -63,6 +66,8 @@ export interface ReplicaCoreOptions {
   readonly bookkeeping: ReadonlyMap<ActorId, ActorBookkeeping>;
   /** Limit on the number of writing replicas (see `Admission`). Defaults to `ACTORS_DEFAULT`. */
   readonly actorsMax?: number;
+  /** Whether changes wait for a batch during a steady stream. Defaults to false. */
+  readonly batchesChanges?: boolean;
   readonly prng: Prng;
   readonly hlc: Hlc;
   /** Converts the state machine's monotonic time to wall clock time in NTP64. */
@@ -89,6 +94,11 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   readonly #options: ReplicaCoreOptions;
   /** Changesets received by broadcast and not yet applied. */
   readonly #inbox = new ApplyQueue(INBOX);
+  /** Decides when the inbox is passed to the store. */
+  readonly #inboxWindow = new BatchWindow({ sizeMax: INBOX_BATCH_MAX, blocksSenders: false });
+  /** True from the end of a wait until the store has accepted everything in the inbox. */
+  #isInboxDue = false;
+  readonly #commits: CommitBatcher;
   readonly #hlc: Hlc;
   readonly #own: OwnVersions;
   /**
@@ -136,6 +146,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
     this.broadcast = createBroadcaster(broadcast, { prng, bookkeeping: this.bookkeeping, bucket });
     const { brake: config } = options;
     const { urgentColumns } = broadcast;
+    this.#commits = new CommitBatcher(urgentColumns);
     const has = (actorId: ActorId, version: number): boolean =>
       this.bookkeeping.contains(actorId, { start: version, end: version });
     this.brakes = new Brakes({ actorId: self.id, config, urgentColumns, prng, has });
@@ -160,7 +171,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       config: options.syncServer,
       bookkeeping: this.bookkeeping,
       stamp,
-      ownHead: (head, nowMs) => this.brakes.headForSync(head, nowMs),
+      ownHead: (head, nowMs) => this.#commits.headForSync(this.brakes.headForSync(head, nowMs)),
       uplink: this.uplink,
     });
   }
@@ -205,6 +216,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       }
       case "broadcast":
         this.#onBroadcast(input, nowMs);
+        if (input.hasMore === true) return;
         break;
       case "committed":
         this.#onCommitted(input, nowMs);
@@ -271,6 +283,8 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       this.swim.deadlineMs(),
       this.broadcast.deadlineMs(),
       this.brakes.deadlineMs(),
+      this.#commits.deadlineMs(),
+      this.#inboxWindow.dueMs,
       this.syncClient.deadlineMs(),
       this.syncServer.deadlineMs(),
       this.#own.deadlineMs(),
@@ -385,8 +399,20 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       this.broadcast.handle({ ...input, kind: "received", isNew }, nowMs);
     }
     if (!isNew) return;
-    const dropped = this.#inbox.add(changeset, { isUrgent: this.#isUrgent(changeset) });
+    const isUrgent = this.#isUrgent(changeset);
+    const dropped = this.#inbox.add(changeset, { isUrgent });
+    this.#inboxWindow.add(nowMs, isUrgent ? null : this.#inboxWaitMsOf(changeset, nowMs));
     if (dropped.length > 0) this.#missed(dropped, nowMs);
+  }
+
+  /** Returns the part of the batch window that a changeset has not yet used since it was written. */
+  #inboxWaitMsOf({ ts }: Changeset, nowMs: number): number | null {
+    if (this.#options.batchesChanges !== true || ts === null) return null;
+    return Math.max(BATCH_WINDOW_MS - (this.#unixMs(nowMs) - ntp64ToUnixMs(ts)), INBOX_WAIT_MIN_MS);
+  }
+
+  #unixMs(nowMs: number): number {
+    return ntp64ToUnixMs(this.#options.wallNtp64(nowMs));
   }
 
   /**
@@ -423,8 +449,33 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
 
   #leave(nowMs: number): void {
     this.brakes.flush();
-    for (const input of this.brakes.drain()) this.broadcast.handle(input, nowMs);
+    this.#passToBroadcaster(nowMs, Number.POSITIVE_INFINITY);
+    this.#inboxWindow.expedite();
     this.broadcast.handle({ kind: "leave" }, nowMs);
+  }
+
+  #passToStore(nowMs: number): void {
+    if (this.#isInboxDue) this.#inboxWindow.expedite();
+    if (nowMs >= this.#inboxWindow.dueMs) {
+      this.#inboxWindow.released();
+      this.#isInboxDue = true;
+    }
+    if (!this.#isInboxDue) return;
+    for (let batch = this.#inbox.take(); batch !== null; batch = this.#inbox.take()) {
+      this.#outbox.push({ kind: "apply", ...batch });
+    }
+    this.#isInboxDue = this.#inbox.stats.waiting > 0;
+  }
+
+  /** Passes on what the write rate limit has released, and the local commits that are due at `dueMs`. */
+  #passToBroadcaster(nowMs: number, dueMs = nowMs): void {
+    for (const input of this.brakes.drain()) {
+      const mayWait = input.kind === "committed" && this.#options.batchesChanges === true;
+      if (mayWait) this.#commits.add(input, nowMs, this.#unixMs(nowMs));
+      else this.broadcast.handle(input, nowMs);
+    }
+    const batch = this.#commits.take(dueMs);
+    if (batch !== null) this.broadcast.handle(batch, nowMs);
   }
 
   #onApplied(batchId: number, outcomes: readonly ApplyOutcome[], nowMs: number): void {
@@ -449,6 +500,8 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
     if (input.kind === "applied") {
       for (const outcome of input.outcomes) this.bookkeeping.follow(outcome);
     }
+    // Otherwise sync would deliver the inbox's versions first, and respond by running more often.
+    if (input.kind === "message") this.#inboxWindow.expedite();
     this.syncClient.handle(this.#withoutRejectedActors(input), nowMs);
   }
 
@@ -478,10 +531,8 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
    * a machine out of service.
    */
   #collect(nowMs: number): void {
-    for (let batch = this.#inbox.take(); batch !== null; batch = this.#inbox.take()) {
-      this.#outbox.push({ kind: "apply", ...batch });
-    }
-    for (const input of this.brakes.drain()) this.broadcast.handle(input, nowMs);
+    this.#passToStore(nowMs);
+    this.#passToBroadcaster(nowMs);
     const ownHead = this.bookkeeping.head(this.#options.self.id);
     if (this.brakes.requestsFsync(ownHead, nowMs)) this.#outbox.push({ kind: "makeDurable" });
     for (const event of this.brakes.drainEvents()) this.#outbox.push({ kind: "braked", ...event });
@@ -521,5 +572,9 @@ const INBOX = {
   heldChangesMax: 0,
   isDistinct: true,
 };
+/** Number of changesets at which the inbox stops waiting. Merging them takes about one time slice. */
+const INBOX_BATCH_MAX = 128;
+/** Wait of a changeset that has used up its window, in which the batches of other hosts arrive. */
+const INBOX_WAIT_MIN_MS = 10;
 /** Minimum number of never-reached members that this replica still exchanges state with. */
 const UNREACHED_MIN = 128;

@@ -25,7 +25,15 @@ export type ReplicaInput =
       readonly members: readonly MemberUpdate[];
     }
   | { readonly kind: "packet"; readonly packet: SwimPacket; readonly packetBytes: number }
-  | (BroadcastArrival & { readonly kind: "broadcast"; readonly clusterId: number })
+  /**
+   * With `hasMore`, another `broadcast` input follows immediately, and the outputs are produced after
+   * the last one.
+   */
+  | (BroadcastArrival & {
+      readonly kind: "broadcast";
+      readonly clusterId: number;
+      readonly hasMore?: boolean;
+    })
   | { readonly kind: "plumtree"; readonly message: PlumtreeControl; readonly clusterId: number }
   /** A local transaction was committed. */
   | { readonly kind: "committed"; readonly commit: LocalCommit; readonly bodies?: EncodedBodies }

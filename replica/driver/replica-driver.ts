@@ -121,6 +121,8 @@ export class ReplicaDriver {
   #isRunning = false;
   #isStopped = false;
   readonly #queued: ReplicaInput[] = [];
+  /** The changesets of the stream that is being decoded. */
+  readonly #arrivals: (Extract<ReplicaInput, { kind: "broadcast" }> & { hasMore: boolean })[] = [];
   readonly #applies: ApplyWatch;
   /** Peers whose connection was lost and has not been re-established. */
   readonly #lostConnections = new Set<Address>();
@@ -234,7 +236,7 @@ export class ReplicaDriver {
     } finally {
       this.#isRunning = false;
     }
-    this.#setTimer();
+    if (input.kind !== "broadcast" || input.hasMore !== true) this.#setTimer();
   }
 
   /** Optionally leaves the cluster, then stops processing inputs. */
@@ -490,9 +492,18 @@ export class ReplicaDriver {
     if (rttMs !== null) this.transportEvents.rtt(addr, rttMs);
   }
 
-  /** Handles a stream's frames newest first, as Corrosion does. */
+  /** Handles a stream's frames newest first, as Corrosion does. They reach the store in one batch. */
   #onFrames(frames: readonly Uint8Array[], isCorrosion: boolean): void {
     for (const frame of frames.toReversed()) this.#onFrame(frame, isCorrosion);
+    this.#runArrivals();
+  }
+
+  #runArrivals(): void {
+    const arrivals = this.#arrivals.splice(0);
+    for (const [at, arrival] of arrivals.entries()) {
+      arrival.hasMore = at < arrivals.length - 1;
+      this.run(arrival);
+    }
   }
 
   #onFrame(frame: Uint8Array, isCorrosion: boolean): void {
@@ -507,7 +518,10 @@ export class ReplicaDriver {
       return this.#onBody(payload, { payload: frame, body, gossip: null, clusterId, isCorrosion });
     }
     const { message } = payload;
-    if (message.kind !== "gossip") return this.run({ kind: "plumtree", message, clusterId });
+    if (message.kind !== "gossip") {
+      this.#runArrivals();
+      return this.run({ kind: "plumtree", message, clusterId });
+    }
     this.#onBody(message.body, { payload: null, body, gossip: message, clusterId, isCorrosion });
   }
 
@@ -527,7 +541,7 @@ export class ReplicaDriver {
     const [payload, body] = isAsItCame ? [from.payload, from.body] : [null, null];
     for (const one of changesets) {
       const changeset = isRenamed ? this.#names.fromNode(one) : one;
-      this.run({ kind: "broadcast", changeset, payload, body, gossip, clusterId });
+      this.#arrivals.push({ kind: "broadcast", changeset, payload, body, gossip, clusterId, hasMore: false });
     }
   }
 }

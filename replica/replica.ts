@@ -156,6 +156,7 @@ export interface Replica {
  */
 export async function startReplica(options: ReplicaOptions): Promise<Replica> {
   const store = await StoreClient.connect(options.storePort);
+  store.batchMachineWrites(urgentColumnsOf(options.identity), options.log);
   const gossip = withExternalAddress(options.gossip, options.log);
   const running = new RunningReplica({ ...options, gossip }, store);
   try {

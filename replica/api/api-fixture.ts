@@ -37,6 +37,7 @@ export interface ApiFixtureOptions {
     ServiceParts & { readonly backend?: ApiBackend | ObjectBackend };
   readonly queries?: Partial<QueryThreadOptions>;
   readonly subscriptions?: Partial<SubscriptionThreadOptions>;
+  readonly storeThread?: Parameters<typeof startStore>[1];
   readonly health?: Health;
   readonly schemaFiles?: readonly SchemaFile[];
   /** HTTP version that the fixture's requests use. Defaults to 1. */
@@ -151,7 +152,7 @@ export class ApiFixture {
     const storeOptions = folder.options("here", {
       schemaFiles: options.schemaFiles ?? readSchemaFolder(join(import.meta.dirname, "../schema")),
     });
-    const thread = await startStore(storeOptions);
+    const thread = await startStore(storeOptions, options.storeThread);
     const store = await StoreClient.connect(thread.connect());
     const queries = await QueryThread.start({
       databasePath: storeOptions.path,

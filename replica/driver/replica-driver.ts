@@ -541,7 +541,15 @@ export class ReplicaDriver {
     const [payload, body] = isAsItCame ? [from.payload, from.body] : [null, null];
     for (const one of changesets) {
       const changeset = isRenamed ? this.#names.fromNode(one) : one;
-      this.#arrivals.push({ kind: "broadcast", changeset, payload, body, gossip, clusterId, hasMore: false });
+      this.#arrivals.push({
+        kind: "broadcast",
+        changeset,
+        payload,
+        body,
+        gossip,
+        clusterId,
+        hasMore: false,
+      });
     }
   }
 }

@@ -17,6 +17,7 @@ import type {
 } from "../types.ts";
 import type { ApplyHooks, ApplyJob, ApplyStats } from "./merge/apply.ts";
 import { Applier } from "./merge/apply.ts";
+import { sumApplyStats } from "./merge/apply-stats.ts";
 import type {
   BookkeepingRepair,
   BookkeepingReport,
@@ -30,11 +31,13 @@ import { CheckDefinitions, type CheckKey, type CheckPage } from "./write/check-d
 import { readClusterId, saveClusterId } from "./cluster-id.ts";
 import { type CrrTables, readCrrTables } from "./crsqlite/crr-tables.ts";
 import { renewTriggers } from "./crsqlite/crr-triggers.ts";
-import { toStoreError } from "./errors.ts";
+import { isStorageFailure, toStoreError } from "./errors.ts";
 import type { DeferredChangesLimits, DeferredChangesStats } from "./merge/deferred-changes.ts";
 import { DeferredChanges } from "./merge/deferred-changes.ts";
 import { Ledger } from "./merge/ledger.ts";
 import { LocalWriter } from "./write/local-write.ts";
+import { readShapes, type ShapePage } from "./write/machine-shapes.ts";
+import { runWriteBatch, type WriteOutcome } from "./write/write-batch.ts";
 import { type MaintenanceStats, Maintenance } from "./maintenance/maintenance.ts";
 import {
   type DocumentByKind,
@@ -187,6 +190,10 @@ export class Store {
   #timeouts = 0;
   #fault: StoreFault | null = null;
   #parts: Parts;
+  /** Number of column changes in the running batch of writes, or null outside a batch. */
+  #batchChanges: number | null = null;
+  /** Local `db_version` of the last commit that was published. */
+  #publishedLocal = 0;
 
   /** Opens or creates the database and brings its schema up to date. */
   constructor(options: StoreOptions, clocks: StoreClocks, hooks: ApplyHooks = {}) {
@@ -215,6 +222,7 @@ export class Store {
       this.#parts = parts;
       if (commit !== null) this.#log.committed();
       parts.applier.applyDeferred();
+      this.#publishedLocal = this.ledger.lastLocal;
       this.publisher = new ChangePublisher(this.#publisherSource());
     } catch (thrown) {
       this.#maintenance.close();
@@ -253,6 +261,31 @@ export class Store {
       if (toStoreError(thrown, "STORE_SQL").code === "STORE_TIMEOUT") this.#timeouts += 1;
       throw thrown;
     }
+  }
+
+  /**
+   * Runs writes with one commit for about `budgetMs`, and returns the outcomes of those that have run.
+   * Each write must call one of the methods that create a version. See `write/write-batch.ts`.
+   */
+  writeBatch<Value>(writes: Iterable<() => Value>, budgetMs: number): WriteOutcome<Value>[] {
+    const { writer, owners } = this.#parts;
+    const { nowMs } = this.#clocks;
+    const [deadlineMs, before] = [nowMs() + budgetMs, this.ledger.lastLocal];
+    const isLate = (): boolean => nowMs() >= deadlineMs;
+    this.#batchChanges = 0;
+    const outcomes = runWriteBatch(writes, { writer, isLate, onLost: () => owners?.invalidate() });
+    const changes = this.#batchChanges;
+    this.#batchChanges = null;
+    if (this.ledger.lastLocal === before) return outcomes;
+    this.#log.committed();
+    try {
+      this.#committed(changes);
+    } catch (thrown) {
+      // The writes are committed, so they must be acknowledged and broadcast.
+      if (!isStorageFailure(toStoreError(thrown, "STORE_SQL"))) throw thrown;
+      this.noteFailure(thrown);
+    }
+    return outcomes;
   }
 
   /** Merges the next time slice of a batch of received changesets. See `Applier.applySlice`. */
@@ -343,6 +376,11 @@ export class Store {
       .all(...params);
   }
 
+  /** Returns a page of the shapes of this node's machines. See `write/machine-shapes.ts`. */
+  readShapes(after: bigint): ShapePage {
+    return readShapes(this.#database, this.nodeId, after);
+  }
+
   readOrigins(): Origin[] {
     return readOrigins(this.#database, this.nodeId);
   }
@@ -380,9 +418,10 @@ export class Store {
     const writer = { ...conditions, nodeId: this.nodeId, nowMs: this.#clocks.wallMs() };
     if (action.kind === "sweepGuards") {
       const { guards } = this.#parts.objects;
-      const ids = this.#parts.tables.has("apps") ? guards.findObsolete(writer) : [];
+      const existed = this.#parts.tables.has("apps") && guards.hasAny();
+      const ids = existed ? guards.findObsolete(writer) : [];
       const commit = ids.length === 0 ? null : this.#write(ts, () => guards.remove(ids));
-      return { commit, existed: commit !== null };
+      return { commit, existed };
     }
     let existed = false;
     const commit = this.#write(ts, () => {
@@ -486,7 +525,7 @@ export class Store {
   /** Returns the store's statistics. The worker passes in its queue length as `queued`. */
   stats(queued: number): StoreStats {
     const { stats: stream, readerCount: streamReaders } = this.publisher;
-    const apply = sumOf(this.#applyStats);
+    const apply = sumApplyStats(this.#applyStats);
     const dbVersion = this.ledger.lastLocal;
     const timeouts = this.#timeouts;
     const fault = this.#fault;
@@ -590,13 +629,19 @@ export class Store {
 
   #committedOwn({ lastSeq, changesets }: LocalCommit): void {
     this.#definitions.forget(changesets);
+    if (this.#batchChanges !== null) {
+      this.#batchChanges += lastSeq + 1;
+      return;
+    }
     this.#log.committed();
     this.#committed(lastSeq + 1);
   }
 
   #committed(changes: number): void {
     this.#maintenance.committed(changes);
-    this.publisher.committed();
+    const span = { from: this.#publishedLocal, to: this.ledger.lastLocal };
+    this.#publishedLocal = span.to;
+    this.publisher.committed(this.ledger.tablesChangedIn(span));
   }
 
   #createParts(): Parts {
@@ -639,19 +684,4 @@ export class Store {
 
 function hasChanged(change: SchemaChange): boolean {
   return change.tablesCreated + change.tablesAdopted + change.columnsAdded > 0;
-}
-
-function sumOf(all: readonly ApplyStats[]): ApplyStats {
-  const sum: ApplyStats = {
-    slices: 0,
-    slicesOverBudget: 0,
-    slicesRetried: 0,
-    changesetsRefused: 0,
-    rowsChanged: 0,
-    rowsWrittenDirectly: 0,
-    keptRefused: 0,
-  };
-  const names = Object.keys(sum) as (keyof ApplyStats)[];
-  for (const stats of all) for (const name of names) sum[name] += stats[name];
-  return sum;
 }

@@ -12,6 +12,7 @@ import type { StoreClient } from "../../../replica/store/thread/store-client.ts"
 import type {
   DocumentByKind,
   ListRequest,
+  MachineDocument,
   ObjectKind,
   StoredObject,
 } from "../../../replica/store/write/objects.ts";
@@ -27,6 +28,8 @@ export interface ObjectWriteResult {
   readonly version: number | null;
   /** For a delete or an action, whether the object existed. */
   readonly existed: boolean;
+  /** For a put of a machine, the default service of its app, or null if there is none. */
+  readonly defaultService?: string | null;
 }
 
 /** Operations on objects. Any of them may reject with a store `PatinaError`. */
@@ -106,12 +109,17 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
     settings: options.settings,
     put: async (kind, document, conditions) => {
       if (conditions?.takeOverFrom !== undefined) await checkTakeOver(conditions.takeOverFrom);
+      if (kind === "machines") {
+        const written = await store.putMachine(document as MachineDocument, stamp(), conditions);
+        const version = reportCommit(written.commit);
+        // Check definitions can change without creating a version.
+        options.onMachines?.();
+        return { version, existed: true, defaultService: written.defaultService };
+      }
       const putting = store.putObject(kind, document, stamp(), conditions);
       const version = reportCommit(
         await (kind === "hostnames" ? putting.catch(reportPortConflict) : putting),
       );
-      // Check definitions can change without creating a version.
-      if (kind === "machines") options.onMachines?.();
       return { version, existed: true };
     },
     patchApp: async (id, patch, authorize) => {

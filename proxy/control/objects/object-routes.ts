@@ -94,10 +94,9 @@ async function put(request: ObjectRequest, kind: ObjectKind, id: string): Promis
   }
   const { document, warnings } = read.value;
   const conditions = await takeOverParameter(request, kind, id);
-  const [{ version }, ofServices] = await Promise.all([
-    request.backend.put(kind, document, conditions),
-    serviceWarnings(request.backend, kind, document),
-  ]);
+  const written = await request.backend.put(kind, document, conditions);
+  const { version } = written;
+  const ofServices = await serviceWarnings(request.backend, kind, document, written);
   request.response.setHeader(VERSION_HEADER, versionHeader(request, version));
   sendJson(request.response, 200, { version, warnings: [...warnings, ...ofServices] });
 }

@@ -51,7 +51,6 @@ export class Publisher {
   /** The names whose last lookup failed, so that each failure is logged once. */
   #failing = new Set<string>();
   #isFollowing = false;
-  #isSweeping = false;
 
   private constructor(options: PublisherOptions, origins: readonly Origin[]) {
     const { backend } = options;
@@ -125,20 +124,6 @@ export class Publisher {
       this.#options.log.warn?.("dns-not-written", text);
     } finally {
       this.#isFollowing = false;
-    }
-  }
-
-  /** Removes obsolete route guards. Call it every `GUARD_SWEEP_MS`. Never rejects. */
-  async sweepGuards(): Promise<void> {
-    if (this.#isSweeping) return;
-    this.#isSweeping = true;
-    try {
-      await this.#options.backend.act({ kind: "sweepGuards" });
-    } catch (error) {
-      // The store reports its own failures, and a later sweep finds the same guards.
-      this.#options.log.debug?.("guards-not-swept", errorText(error));
-    } finally {
-      this.#isSweeping = false;
     }
   }
 
@@ -262,8 +247,6 @@ function withAddresses<Written extends Document>(
   return { ...machine, services };
 }
 
-/** An obsolete guard closes its app, so the interval is short. */
-export const GUARD_SWEEP_MS = 1_000;
 const UPDATE =
   "UPDATE patina_services SET address = ?, updated_at = ?" +
   " WHERE machine_id = ? AND name = ? AND address = ?";

@@ -9,11 +9,12 @@ import { OtherRegions } from "../tokens/other-regions.ts";
 import { ACTION_ROUTES } from "./action-routes.ts";
 import { BLOCK_LIST_ROUTES } from "./block-list-routes.ts";
 import { MachineDrains, readEdges } from "./drain/machine-drains.ts";
+import { GuardSweeper } from "./guard-sweeper.ts";
 import { createLookup, NameResolver } from "./name-resolver.ts";
 import { createObjectBackend } from "./object-backend.ts";
 import type { ObjectRoute } from "./object-request.ts";
 import { OBJECT_ROUTES } from "./object-routes.ts";
-import { GUARD_SWEEP_MS, Publisher } from "./publisher.ts";
+import { Publisher } from "./publisher.ts";
 
 interface Objects {
   readonly publisher: Publisher;
@@ -59,8 +60,9 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       },
       log,
     });
+    const appCommits = await store.watchCommits("apps");
+    const sweeper = new GuardSweeper({ backend: publisher.backend, appCommits, log });
     const timer = setInterval(() => void publisher.followNames(), dns.interval_ms);
-    const sweeping = setInterval(() => void publisher.sweepGuards(), GUARD_SWEEP_MS);
     const isRegional = cluster !== "global" && config.global !== undefined;
     const regions = new OtherRegions({
       role: mode !== "edge" ? "worker" : isRegional ? "regional" : "single",
@@ -74,7 +76,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       regions,
       stop() {
         clearInterval(timer);
-        clearInterval(sweeping);
+        sweeper.stop();
         drains.close();
         regions.close();
       },

@@ -70,11 +70,14 @@ export class ChangePublisher {
     onWork();
   }
 
-  /** Sends the new changes to every reader that is caught up. Call this after each commit. */
-  committed(): void {
+  /**
+   * Sends the new changes to every reader that is caught up. Call this after each commit, with the
+   * tables that it changed if they are known.
+   */
+  committed(tables: ReadonlySet<string> | null = null): void {
     this.updates.committed();
     this.streams.committed();
-    this.watchers.committed(this.#position());
+    this.watchers.committed(this.#position(), tables);
   }
 
   /**

@@ -65,8 +65,8 @@ export class RowOwners {
   }
 
   /**
-   * Reloads the hosts' actors (replica IDs) if the `nodes` table has changed. Do not call this
-   * after an uncommitted write, which may still be rolled back.
+   * Reloads the hosts' actors (replica IDs) if the `nodes` table has changed. After an
+   * uncommitted write, `invalidate` must be called if that write is rolled back.
    */
   refresh(): void {
     const { name } = this.#table("nodes");
@@ -82,6 +82,11 @@ export class RowOwners {
       this.#actorsByNode.set(nodeId, (this.#actorsByNode.get(nodeId) ?? new Set()).add(actorId));
     }
     this.#nodesVersion = version;
+  }
+
+  /** Makes the next `refresh` reload the hosts' actors. */
+  invalidate(): void {
+    this.#nodesVersion = undefined;
   }
 
   /**

@@ -36,7 +36,10 @@ export class RowReader {
     this.#owners = context.owners ?? null;
     this.#ledger = context.ledger;
     for (const table of context.tables.values()) {
-      this.#tables.set(table.changeName, new TableReader(context.database, table));
+      this.#tables.set(
+        table.changeName,
+        new TableReader(context.database, table, this.#tables.size),
+      );
     }
     this.#names = [...this.#tables.keys()];
   }
@@ -47,21 +50,25 @@ export class RowReader {
    * changed. Costs about 15 us per row.
    */
   changedIn(span: { from: number; to: number }, rowsMax: number): RowChange[] | null {
-    const changed: { reader: TableReader; key: bigint; local: bigint }[] = [];
-    for (const reader of this.#tables.values()) {
-      for (const { key, local } of reader.changedKeys(span, rowsMax + 1 - changed.length)) {
-        changed.push({ reader, key, local });
+    const changed: { reader: TableReader; row: SqlValue[]; local: number }[] = [];
+    for (const table of this.#ledger.tablesChangedIn(span) ?? this.#names) {
+      const reader = this.#tables.get(table);
+      if (reader === undefined) continue;
+      for (const row of reader.changed(span, rowsMax + 1 - changed.length)) {
+        changed.push({ reader, row, local: Number(row.at(-1)) });
       }
       if (changed.length > rowsMax) return null;
     }
-    changed.sort((left, right) => Number(left.local - right.local));
-    const rows = changed.map(({ reader, key, local }) =>
-      this.#toChange(reader, reader.row(key), local),
+    changed.sort(
+      (left, right) => left.local - right.local || left.reader.index - right.reader.index,
     );
+    const rows = changed.map(({ reader, row, local }) => this.#toChange(reader, row, local));
     if (this.#owners === null) return rows;
     const dependents = this.#owners.dependents(span);
     if (dependents === null) return null;
-    const seen = new Set(changed.map(({ reader, key }) => `${reader.table.changeName} ${key}`));
+    const seen = new Set(
+      changed.map(({ reader, row }) => `${reader.table.changeName} ${row[0] as bigint}`),
+    );
     for (const { table, key } of dependents) {
       const reader = this.#tables.get(table);
       if (reader === undefined || seen.has(`${table} ${key}`)) continue;
@@ -94,7 +101,11 @@ export class RowReader {
     return { rows, next: following === undefined ? null : { table: following, key: 0n } };
   }
 
-  #toChange(reader: TableReader, row: readonly SqlValue[], local: bigint | null): RowChange {
+  #toChange(
+    reader: TableReader,
+    row: readonly SqlValue[],
+    local: bigint | number | null,
+  ): RowChange {
     const record = local === null ? undefined : this.#ledger.versionAt(Number(local));
     return {
       table: reader.table.changeName,
@@ -112,21 +123,25 @@ export class RowReader {
  */
 class TableReader {
   readonly table: CrrTable;
-  readonly #changed: Database.Statement<[bigint, bigint, bigint], { key: bigint; local: bigint }>;
+  /** Position of the table in name order. */
+  readonly index: number;
+  readonly #changed: Database.Statement<[bigint, bigint, bigint], SqlValue[]>;
   readonly #row: Database.Statement<[bigint], SqlValue[]>;
   readonly #page: Database.Statement<[bigint, bigint], SqlValue[]>;
   readonly #names: readonly string[];
 
-  constructor(database: Database.Database, table: CrrTable) {
+  constructor(database: Database.Database, table: CrrTable, index: number) {
     this.table = table;
+    this.index = index;
     const columns = [...table.keys, ...table.values];
     this.#names = columns.map((column) => column.name);
     const clock = quoteName(`${table.name}__crsql_clock`);
     const keys = quoteName(`${table.name}__crsql_pks`);
+    const values = `p.__crsql_key, ${columnList(table.keys, "p")}, ${columnList(columns, "t")}`;
+    const join = `LEFT JOIN ${quoteName(table.name)} t ON ${keyJoin(table, "t", "p")}`;
     const select =
-      `SELECT p.__crsql_key, ${columnList(table.keys, "p")}, ${columnList(columns, "t")},` +
-      ` (SELECT max(c.db_version) FROM ${clock} c WHERE c.key = p.__crsql_key)` +
-      ` FROM ${keys} p LEFT JOIN ${quoteName(table.name)} t ON ${keyJoin(table, "t", "p")}`;
+      `SELECT ${values}, (SELECT max(c.db_version) FROM ${clock} c WHERE c.key = p.__crsql_key)` +
+      ` FROM ${keys} p ${join}`;
     this.#row = database
       .prepare<[bigint], SqlValue[]>(`${select} WHERE p.__crsql_key = ${hideFromPlanner("?")}`)
       .raw();
@@ -136,14 +151,19 @@ class TableReader {
           ` ORDER BY p.__crsql_key LIMIT ${hideFromPlanner("?")}`,
       )
       .raw();
-    this.#changed = database.prepare(
+    const changedKeys =
       `SELECT key, max(db_version) AS local FROM ${clock} INDEXED BY` +
-        ` ${quoteName(`${table.name}__crsql_clock_dbv_idx`)} ` +
-        ` WHERE db_version > ? AND db_version <= ? GROUP BY key LIMIT ${hideFromPlanner("?")}`,
-    );
+      ` ${quoteName(`${table.name}__crsql_clock_dbv_idx`)} WHERE db_version > ${hideFromPlanner("?")}` +
+      ` AND db_version <= ${hideFromPlanner("?")} GROUP BY key LIMIT ${hideFromPlanner("?")}`;
+    this.#changed = database
+      .prepare<[bigint, bigint, bigint], SqlValue[]>(
+        `SELECT ${values}, c.local FROM (${changedKeys}) c` +
+          ` CROSS JOIN ${keys} p ON p.__crsql_key = c.key ${join}`,
+      )
+      .raw();
   }
 
-  changedKeys(span: { from: number; to: number }, limit: number): { key: bigint; local: bigint }[] {
+  changed(span: { from: number; to: number }, limit: number): SqlValue[][] {
     return this.#changed.all(BigInt(span.from), BigInt(span.to), BigInt(limit));
   }
 

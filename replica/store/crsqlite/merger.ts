@@ -1,6 +1,6 @@
 /**
  * Merges the changes of one version (another replica's transaction) at a time. Changes go through
- * cr-sqlite, except that rows with previously unseen keys are written directly (`row-writer.ts`).
+ * cr-sqlite, except that rows without a conflict are written directly (`row-writer.ts`).
  *
  * A plain insert into `crsql_changes` lets replicas diverge, so this module adds four rules
  * (docs/internals/decisions/0004-version-map.md):
@@ -26,7 +26,7 @@ export interface MergerContext {
   readonly database: Database.Database;
   readonly tables: CrrTables;
   readonly ledger: Ledger;
-  /** Whether to write rows with previously unseen keys directly. See `row-writer.ts`. */
+  /** Whether to write rows without a conflict directly. See `row-writer.ts`. */
   readonly isDirect: boolean;
   /** `progressed` is called periodically while a large version is being merged. */
   readonly hooks: { readonly progressed?: () => void };
@@ -138,7 +138,7 @@ export class Merger {
     }
     if (rows.size === 0) return 0;
     for (const [row, table] of remade) this.#resetColumns(table, row);
-    const before = ledger.recordVersion({ ...version, local: this.#next });
+    const before = ledger.recordVersion({ ...version, local: this.#next }, changes);
     if (before !== null) {
       // Part of this version was merged earlier. Move that part to the new `db_version`, because a
       // version can have only one, and change stream readers must see the new part.

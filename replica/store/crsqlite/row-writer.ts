@@ -1,12 +1,13 @@
 /**
- * Fast path that merges rows with previously unseen keys by writing directly to the table and its
- * clock table (cr-sqlite's per-column write metadata).
+ * Fast path that merges rows without a conflict by writing directly to the table and its clock table
+ * (cr-sqlite's per-column write metadata).
  *
  * `crsql_changes` merges one column at a time. For each column it looks up the key, the causal
  * length (count of inserts and deletes) and the column's clock, and then updates the row. A change
- * to an unseen key cannot lose a conflict, so a row whose columns arrive together is written here
- * with three statements. The stored result is byte-identical, which `../store-fuzz.e2e.test.ts`
- * verifies. Known keys, sentinels, deletes and reinserts are left to cr-sqlite.
+ * cannot lose if its key is unseen, or if its column version is higher than the stored one. A row in
+ * which every change wins like that is written here with three statements. The stored result is
+ * byte-identical, which `../store-fuzz.e2e.test.ts` verifies. Ties, older changes, sentinels, deletes
+ * and reinserts are left to cr-sqlite.
  *
  * Based on cr-sqlite 0.16.3: `changes_vtab_write.rs` (`merge_insert`) and `tableinfo.rs`.
  */
@@ -16,7 +17,7 @@ import { assert } from "#base/errors.ts";
 import type { ColumnChange, SqlValue } from "../../types.ts";
 import type { CrrTable, CrrTables } from "./crr-tables.ts";
 import { SENTINEL, columnNames } from "./crr-tables.ts";
-import { quoteName, quoteText } from "../sql/sql-text.ts";
+import { hideFromPlanner, quoteName, quoteText } from "../sql/sql-text.ts";
 
 /** The writer and version to record in a row's cr-sqlite metadata. */
 export interface RowOrigin {
@@ -62,16 +63,31 @@ export class RowWriter {
     const table = first === undefined ? undefined : this.#tables.get(first.table);
     if (first === undefined || table === undefined) return null;
     const columns = table.columnsOf(changes, row);
-    const key = columns === null ? null : table.addKey(first.pk);
-    if (columns === null || key === null) return null;
+    if (columns === null) return null;
+    const unpacked = unpackKey(first.pk);
+    assert(unpacked.ok, "the key must have been validated before the merge");
+    const values = unpacked.value;
+    // The column version suggests whether the key is known, which saves one of the two statements.
+    const key =
+      first.colVersion > 1
+        ? (columns.findOlderRow(changes, row, values) ?? table.addKey(values))
+        : table.addKey(values);
+    if (key === null) return null;
     if (!this.#isSyncBitSet) {
       // Set cr-sqlite's sync bit so that the table's triggers do not record this as a local write.
       this.#setSyncBit.get(1n);
       this.#isSyncBitSet = true;
       this.#mayBeSet = true;
     }
-    columns.write(changes, { ...row, ...origin, ...key });
-    return key.key;
+    columns.write(changes, {
+      at: row.at,
+      end: row.end,
+      local: origin.local,
+      ordinal: origin.ordinal,
+      key,
+      values,
+    });
+    return key;
   }
 
   /**
@@ -137,11 +153,9 @@ class TableWriter {
    * Assigns a cr-sqlite row number (lookaside key) to a primary key. Returns null if it already has
    * one.
    */
-  addKey(pk: Uint8Array): { key: number; values: readonly SqlValue[] } | null {
-    const unpacked = unpackKey(pk);
-    assert(unpacked.ok, "the key must have been validated before the merge");
-    const { changes, lastInsertRowid } = this.#addKey.run(...unpacked.value);
-    return changes === 0 ? null : { key: Number(lastInsertRowid), values: unpacked.value };
+  addKey(values: readonly SqlValue[]): number | null {
+    const { changes, lastInsertRowid } = this.#addKey.run(...values);
+    return changes === 0 ? null : Number(lastInsertRowid);
   }
 
   /**
@@ -171,12 +185,24 @@ class ColumnsWriter {
   readonly #names: readonly string[];
   readonly #insertRow: Database.Statement;
   readonly #insertClocks: Database.Statement;
+  readonly #findOlderRow: Database.Statement<unknown[], number>;
 
   constructor(database: Database.Database, table: CrrTable, names: readonly string[]) {
     this.#names = names;
     const columns = names.map(quoteName);
-    // The row may already exist from before the table was replicated. Overwrite it, as cr-sqlite
-    // does.
+    const clock = quoteName(`${table.name}__crsql_clock`);
+    const isKey = table.keys.map(({ name }) => `p.${quoteName(name)} = ${hideFromPlanner("?")}`);
+    const isConflict = names.map((name) => `WHEN ${quoteText(name)} THEN col_version >= ?`);
+    this.#findOlderRow = database
+      .prepare<unknown[], number>(
+        `SELECT p.__crsql_key FROM ${quoteName(`${table.name}__crsql_pks`)} p` +
+          ` WHERE ${isKey.join(" AND ")} AND NOT EXISTS (SELECT 1 FROM ${clock}` +
+          ` WHERE key = p.__crsql_key AND CASE col_name WHEN '${SENTINEL}' THEN col_version <> 1` +
+          ` ${isConflict.join(" ")} END)`,
+      )
+      .pluck()
+      .safeIntegers(false);
+    // Even a row with an unseen key may exist, from before the table was replicated.
     this.#insertRow = database.prepare(
       `INSERT INTO ${quoteName(table.name)} (${columnNames(table.keys)}, ${columns.join(", ")})` +
         ` VALUES (${marks(table.keys.length + names.length)}) ON CONFLICT DO UPDATE SET ` +
@@ -185,10 +211,25 @@ class ColumnsWriter {
     // OR FAIL avoids the statement journal that a multi-row insert otherwise needs. On an error,
     // the caller rolls back the whole transaction anyway.
     this.#insertClocks = database.prepare(
-      `INSERT OR FAIL INTO ${quoteName(`${table.name}__crsql_clock`)}` +
+      `INSERT OR FAIL INTO ${clock}` +
         " (key, col_name, col_version, db_version, seq, site_id) VALUES " +
-        names.map((name) => `(?, ${quoteText(name)}, ?, ?, ?, ?)`).join(", "),
+        names.map((name) => `(?, ${quoteText(name)}, ?, ?, ?, ?)`).join(", ") +
+        " ON CONFLICT DO UPDATE SET col_version = excluded.col_version," +
+        " db_version = excluded.db_version, seq = excluded.seq, site_id = excluded.site_id",
     );
+  }
+
+  /**
+   * Returns cr-sqlite's row number for a known key, if the row has never been deleted and all of the
+   * changes have higher column versions than it has.
+   */
+  findOlderRow(
+    changes: readonly ColumnChange[],
+    row: { at: number; end: number },
+    key: readonly SqlValue[],
+  ): number | undefined {
+    const versions = changes.slice(row.at, row.end).map(({ colVersion }) => colVersion);
+    return this.#findOlderRow.get(...key, ...versions);
   }
 
   isFor(changes: readonly ColumnChange[], row: { at: number; end: number }): boolean {

@@ -44,6 +44,8 @@ export class Ledger {
   readonly #ordinalByActor = new Map<ActorId, bigint>();
   readonly #actorByOrdinal = new Map<bigint, ActorId>();
   readonly #statements: Statements;
+  /** The latest versions, indexed by their local `db_version` modulo the array's length. */
+  readonly #recent = Array.from<RecentVersion | undefined>({ length: RECENT_MAX });
   #lastLocal = 0;
   /** State saved by `begin` so that `undo` can restore it. */
   #lastLocalBefore = 0;
@@ -77,6 +79,7 @@ export class Ledger {
     if (this.#isOpen) this.bookkeeping.rollback();
     else this.bookkeeping.load(readBookkeeping(this.#database));
     this.#isOpen = false;
+    if (this.#lastLocal !== this.#lastLocalBefore) this.#recent.fill(undefined);
     this.#lastLocal = this.#lastLocalBefore;
     for (const actorId of this.#sitesAdded) {
       this.#actorByOrdinal.delete(this.#ordinalByActor.get(actorId) ?? -1n);
@@ -110,8 +113,9 @@ export class Ledger {
    * Adds a version to the version map (`__patina_versions`). `local` must be higher than every
    * earlier local `db_version`. Returns null for a new version. If the version was already mapped,
    * returns its previous local `db_version`, and the caller must move the rows stored there.
+   * `changes` must cover every table in which the version has stored something.
    */
-  recordVersion(record: VersionRecord): number | null {
+  recordVersion(record: VersionRecord, changes: readonly { table: string }[]): number | null {
     const { local, actorId, version, lastSeq, ts } = record;
     assert(local > this.#lastLocal, "the local db_version must increase");
     const ordinal = this.ensureOrdinal(actorId);
@@ -124,7 +128,12 @@ export class Ledger {
     ];
     const { changes: added } = this.#statements.insertVersion.run(...numbers);
     this.#lastLocal = local;
-    if (added > 0) return null;
+    if (added > 0) {
+      const tables = new Set<string>();
+      for (const { table } of changes) tables.add(table);
+      this.#recent[local % RECENT_MAX] = { record, tables };
+      return null;
+    }
     const place = [ordinal, BigInt(version)] as const;
     const old = this.#statements.localOf.get(...place);
     this.#statements.moveVersion.run(BigInt(local), ...place);
@@ -141,8 +150,24 @@ export class Ledger {
 
   /** Returns the version stored at a local `db_version`. */
   versionAt(local: number): VersionRecord | undefined {
+    const recent = this.#recentAt(local);
+    if (recent !== undefined) return recent.record;
     const row = this.#statements.versionAt.get(BigInt(local));
     return row === undefined ? undefined : this.#toRecord(row);
+  }
+
+  /**
+   * Returns the tables that may have changed at a local `db_version` above `from` and at most `to`, or
+   * null if that is no longer known.
+   */
+  tablesChangedIn({ from, to }: { from: number; to: number }): ReadonlySet<string> | null {
+    const tables = new Set<string>();
+    for (let local = from + 1; local <= to; local += 1) {
+      const recent = this.#recentAt(local);
+      if (recent === undefined) return null;
+      for (const table of recent.tables) tables.add(table);
+    }
+    return tables;
   }
 
   /** Starts tracking changes to the record of received versions. Call this after BEGIN. */
@@ -170,6 +195,11 @@ export class Ledger {
       }
       for (const partial of change.partials) this.#savePartial(actor, partial);
     }
+  }
+
+  #recentAt(local: number): RecentVersion | undefined {
+    const recent = this.#recent[local % RECENT_MAX];
+    return recent?.record.local === local ? recent : undefined;
   }
 
   #load(): void {
@@ -269,6 +299,14 @@ function listIn<Item>(lists: Map<ActorId, Item[]>, actorId: ActorId): Item[] {
   lists.set(actorId, list);
   return list;
 }
+
+interface RecentVersion {
+  readonly record: VersionRecord;
+  readonly tables: ReadonlySet<string>;
+}
+
+/** Number of versions that are cached for the change stream. It exceeds the size of a batch. */
+const RECENT_MAX = 512;
 
 interface VersionRow {
   readonly local: bigint;

@@ -4,8 +4,8 @@
  * separate channel directly to the worker.
  */
 import { type MessagePort, MessageChannel } from "node:worker_threads";
-import { CallChannel } from "#base/call-channel.ts";
-import { assert } from "#base/errors.ts";
+import { assert, errorText } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
 import { EncodedChangeset } from "../../core/wire/encoded-changeset.ts";
 import type {
   ActorBookkeeping,
@@ -25,8 +25,13 @@ import type { OutcomeRecord } from "../merge/apply.ts";
 import { readChangeStream } from "../change-stream/change-stream.ts";
 import type { CheckKey, CheckPage, DefinedCheck } from "../write/check-definitions.ts";
 import type { CommitWatch } from "../change-stream/commit-watchers.ts";
-import { recordToError, storeError } from "../errors.ts";
-import type { DocumentByKind, ListRequest, ObjectKind, StoredObject } from "../write/objects.ts";
+import type {
+  DocumentByKind,
+  ListRequest,
+  MachineDocument,
+  ObjectKind,
+  StoredObject,
+} from "../write/objects.ts";
 import type { WriteConditions } from "../write/write-conditions.ts";
 import type { SchemaFile } from "../schema/schema-files.ts";
 import type { SchemaResult } from "../store.ts";
@@ -34,14 +39,15 @@ import {
   type PackedCommit,
   type PackedOutcome,
   type PackedStatements,
-  type StoreReply,
   packChangesets,
   packStatements,
   unpackChangesets,
   unpackCommit,
   unpackResults,
 } from "./store-messages.ts";
-import type { StoreCalls, StoreRequest } from "./store-operations.ts";
+import { CallPort } from "./call-port.ts";
+import { ShapeCache, shapesCover } from "./shape-cache.ts";
+import type { StoreCalls } from "./store-operations.ts";
 
 /** A connection to the store worker. Calls are served in priority order, not in arrival order. */
 export class StoreClient implements ChangeStore {
@@ -63,6 +69,9 @@ export class StoreClient implements ChangeStore {
    */
   movedTables: ReadonlySet<string>;
   readonly #calls: CallPort;
+  readonly #shapes = new ShapeCache((after) => this.#calls.call("readShapes", [after]));
+  /** Null unless `batchMachineWrites` has enabled waiting. */
+  #batching: { readonly log: Logger } | null = null;
 
   private constructor(calls: CallPort, greeting: StoreCalls["greet"]["reply"]) {
     this.#calls = calls;
@@ -103,8 +112,11 @@ export class StoreClient implements ChangeStore {
     ts: bigint,
     timeoutMs = 0,
   ): Promise<PackedOutcome> {
+    const args: StoreCalls["transact"]["args"] = [statements, ts, timeoutMs];
     const buffers = buffersOf(statements);
-    return withCommit(await this.#calls.call("transact", [statements, ts, timeoutMs], buffers));
+    if (buffers.length === 0) return this.#withCommit(await this.#calls.write("transact", args));
+    this.#calls.flush();
+    return this.#withCommit(await this.#calls.call("transact", args, buffers));
   }
 
   /**
@@ -148,19 +160,55 @@ export class StoreClient implements ChangeStore {
     ts: bigint,
     conditions?: WriteConditions,
   ): Promise<LocalCommit | null> {
-    return unpackCommit(await this.#calls.call("putObject", [kind, document, ts, conditions]));
+    const commit = await this.#calls.write("putObject", [kind, document, ts, conditions]);
+    return this.#withCommit({ commit }).commit;
+  }
+
+  /**
+   * Like `putObject`, but also returns the default service of the machine's app, and may wait for other
+   * writes. See `batchMachineWrites`.
+   */
+  async putMachine(
+    machine: MachineDocument,
+    ts: bigint,
+    conditions?: WriteConditions,
+  ): Promise<{ commit: LocalCommit | null; defaultService: string | null }> {
+    if (this.#batching !== null && this.#calls.isBatching) this.#loadShapes(this.#batching.log);
+    const mayWait = this.#shapes.willWrite(machine) && conditions?.takeOverFrom === undefined;
+    try {
+      const { commit, defaultService } = await this.#calls.write(
+        "putMachine",
+        [machine, ts, conditions],
+        mayWait ? "mayWait" : "urgent",
+      );
+      return { commit: unpackCommit(commit), defaultService };
+    } catch (error) {
+      this.#shapes.invalidate(machine.id);
+      throw error;
+    }
+  }
+
+  /**
+   * Lets `putMachine` wait for the batch window during a steady stream of writes, unless the write is
+   * urgent. Has no effect if the urgency of a write cannot be predicted for these `urgentColumns`.
+   */
+  batchMachineWrites(
+    urgentColumns: Readonly<Record<string, readonly string[]>>,
+    log: Logger,
+  ): void {
+    this.#batching = shapesCover(urgentColumns) ? { log } : null;
   }
 
   /** Patches an app's settings in one replicated transaction. See `ObjectStore.patchApp`. */
   async patchApp(...args: StoreCalls["patchApp"]["args"]) {
-    return withCommit(await this.#calls.call("patchApp", args));
+    return this.#withCommit(await this.#calls.write("patchApp", args));
   }
 
   /**
    * Deletes an object and its dependent rows. Rejects with `STORE_OWNER` if another node owns it.
    */
   async deleteObject(...args: StoreCalls["deleteObject"]["args"]) {
-    return withCommit(await this.#calls.call("deleteObject", args));
+    return this.#withCommit(await this.#calls.write("deleteObject", args));
   }
 
   /**
@@ -168,7 +216,7 @@ export class StoreClient implements ChangeStore {
    * `ObjectStore.act`.
    */
   async actOnObject(...args: StoreCalls["actOnObject"]["args"]) {
-    return withCommit(await this.#calls.call("actOnObject", args));
+    return this.#withCommit(await this.#calls.write("actOnObject", args));
   }
 
   getObject<Kind extends ObjectKind>(
@@ -205,7 +253,7 @@ export class StoreClient implements ChangeStore {
 
   /** Applies the schema files. If it rejects with `STORE_SCHEMA`, the schema is unchanged. */
   async applySchema(files: readonly SchemaFile[], ts: bigint): Promise<SchemaResult> {
-    const result = withCommit(await this.#calls.call("applySchema", [files, ts]));
+    const result = this.#withCommit(await this.#calls.call("applySchema", [files, ts]));
     this.movedTables = result.movedTables;
     return result;
   }
@@ -299,17 +347,35 @@ export class StoreClient implements ChangeStore {
     return isKnown ? port2 : null;
   }
 
-  /** Returns a handle that signals each commit. The handle can be transferred to another thread. */
-  async watchCommits(): Promise<CommitWatch> {
+  /**
+   * Returns a handle that signals each commit, or only those that may have changed `table`. The handle
+   * can be transferred to another thread.
+   */
+  async watchCommits(table?: string): Promise<CommitWatch> {
     const { port1, port2 } = new MessageChannel();
     const isNotified = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT));
-    await this.#calls.call("watchCommits", [{ port: port1, isNotified }], [port1]);
+    await this.#calls.call("watchCommits", [{ port: port1, isNotified, table }], [port1]);
     return { port: port2, isNotified };
   }
 
   /** Closes the connection. Pending calls reject with `STORE_CLOSED`. */
   close(): void {
     this.#calls.close();
+  }
+
+  #withCommit<Reply extends { readonly commit: PackedCommit | null }>(
+    reply: Reply,
+  ): Omit<Reply, "commit"> & { commit: LocalCommit | null } {
+    const commit = unpackCommit(reply.commit);
+    if (commit !== null) this.#shapes.committed(commit);
+    return { ...reply, commit };
+  }
+
+  #loadShapes(log: Logger): void {
+    this.#shapes.load()?.catch((error: unknown) => {
+      const text = `could not read this host's machines, so fewer writes will share a commit: ${errorText(error)}`;
+      log.debug?.("machine-shapes-not-read", text);
+    });
   }
 
   /** Returns a function that sends its arguments to an operation, and resolves with the reply. */
@@ -324,59 +390,6 @@ export interface TableWatcher {
   onLines(text: string): void;
   /** Called once, after `close` or when the store closes. */
   onClose(): void;
-}
-
-/** Calls to the store worker over one port. The port keeps the thread alive only during a call. */
-class CallPort {
-  readonly #port: MessagePort;
-  readonly #channel = new CallChannel<StoreRequest, unknown, MessagePort | ArrayBuffer>({
-    send: (id, { name, args }, transfer) => {
-      this.#port.postMessage({ id, name, args }, [...transfer]);
-      if (this.#channel.pendingCount === 1) this.#port.ref();
-    },
-  });
-
-  constructor(port: MessagePort) {
-    this.#port = port;
-    port.on("message", (reply: StoreReply) => this.#onReply(reply));
-    port.on("close", () => this.#channel.close(closedError));
-    port.unref();
-  }
-
-  call<Name extends keyof StoreCalls>(
-    name: Name,
-    args: StoreCalls[Name]["args"],
-    transfer?: (MessagePort | ArrayBuffer)[],
-  ): Promise<StoreCalls[Name]["reply"]> {
-    const request = { name, args } as StoreRequest;
-    return this.#channel.call(request, transfer) as Promise<StoreCalls[Name]["reply"]>;
-  }
-
-  close(): void {
-    // Node can still deliver replies that were queued, although their calls are rejected below.
-    this.#port.removeAllListeners("message");
-    this.#port.close();
-    this.#channel.close(closedError);
-  }
-
-  #onReply(reply: StoreReply): void {
-    const wasPending =
-      reply.kind === "done"
-        ? this.#channel.resolve(reply.id, reply.value)
-        : this.#channel.reject(reply.id, recordToError(reply.error));
-    assert(wasPending, "a reply must match a pending call");
-    if (this.#channel.pendingCount === 0) this.#port.unref();
-  }
-}
-
-function withCommit<Reply extends { readonly commit: PackedCommit | null }>(
-  reply: Reply,
-): Omit<Reply, "commit"> & { commit: LocalCommit | null } {
-  return { ...reply, commit: unpackCommit(reply.commit) };
-}
-
-function closedError(): Error {
-  return storeError("STORE_CLOSED", "the store is closed");
 }
 
 function toOutcome(record: OutcomeRecord, changeset: Changeset | undefined): ApplyOutcome {

@@ -11,7 +11,8 @@ import type { CommitWatch } from "../change-stream/commit-watchers.ts";
 import type { FeedStart } from "../change-stream/row-updates.ts";
 import type { ApplyHooks, OutcomeRecord } from "../merge/apply.ts";
 import type { Store } from "../store.ts";
-import type { ListRequest, ObjectKind } from "../write/objects.ts";
+import type { ListRequest, MachineDocument, ObjectKind } from "../write/objects.ts";
+import type { WriteConditions } from "../write/write-conditions.ts";
 import {
   packChangesets,
   packCommit,
@@ -35,19 +36,21 @@ export interface OperationContext {
 
 /**
  * `immediate` operations are not queued. The reply to a `durableRead` waits until all local commits have
- * been fsynced.
+ * been fsynced. A `versionedWrite` can share its commit with others, and may run more than once (see
+ * `../write/write-batch.ts`).
  */
-type Scheduling = "write" | "read" | "durableRead" | "immediate";
+type Scheduling = "write" | "versionedWrite" | "read" | "durableRead" | "immediate";
 
 export const STORE_OPERATIONS = {
-  transact: operation("write", transact),
-  putObject: operation("write", ({ store }, ...args: Parameters<Store["putObject"]>) =>
+  transact: operation("versionedWrite", transact),
+  putObject: operation("versionedWrite", ({ store }, ...args: Parameters<Store["putObject"]>) =>
     packCommit(store.putObject(...args)),
   ),
-  patchApp: committing("patchApp"),
-  deleteObject: committing("deleteObject"),
-  actOnObject: committing("actOnObject"),
-  applySchema: committing("applySchema"),
+  putMachine: operation("versionedWrite", putMachine),
+  patchApp: committing("versionedWrite", "patchApp"),
+  deleteObject: committing("versionedWrite", "deleteObject"),
+  actOnObject: committing("versionedWrite", "actOnObject"),
+  applySchema: committing("write", "applySchema"),
   saveOrigin: method("write", "saveOrigin"),
   saveMembers: method("write", "saveMembers"),
   saveClusterId: method("write", "saveClusterId"),
@@ -56,6 +59,7 @@ export const STORE_OPERATIONS = {
   repairBookkeeping: method("write", "repairBookkeeping"),
   readChecks: method("read", "readChecks"),
   select: method("read", "select"),
+  readShapes: method("read", "readShapes"),
   readOrigins: method("read", "readOrigins"),
   loadMembers: method("read", "loadMembers"),
   checkBookkeeping: method("read", "checkBookkeeping"),
@@ -112,6 +116,9 @@ export type StoreRequest = {
   [Name in keyof StoreCalls]: { readonly name: Name; readonly args: StoreCalls[Name]["args"] };
 }[keyof StoreCalls];
 
+/** A request as it is sent to the store thread. The reply has the same `id`. */
+export type StoreCall = StoreRequest & { readonly id: number };
+
 type Operations = typeof STORE_OPERATIONS;
 
 export interface Operation<Args extends unknown[] = unknown[], Reply = unknown> {
@@ -142,12 +149,13 @@ function method<Name extends keyof Methods>(
 
 /** Like `method`, for a write whose result contains a commit, which is packed. */
 function committing<Name extends "patchApp" | "deleteObject" | "actOnObject" | "applySchema">(
+  scheduling: Scheduling,
   name: Name,
 ): Operation<
   Parameters<Store[Name]>,
   Omit<ReturnType<Store[Name]>, "commit"> & { readonly commit: PackedCommit | null }
 > {
-  return operation("write", ({ store }, ...args) => {
+  return operation(scheduling, ({ store }, ...args) => {
     const result: ReturnType<Store[Name]> & { readonly commit: LocalCommit | null } = Reflect.apply(
       store[name],
       store,
@@ -155,6 +163,20 @@ function committing<Name extends "patchApp" | "deleteObject" | "actOnObject" | "
     );
     return { ...result, commit: packCommit(result.commit) };
   });
+}
+
+function putMachine(
+  { store }: OperationContext,
+  machine: MachineDocument,
+  ts: bigint,
+  conditions?: WriteConditions,
+) {
+  // Read first, so that a failure cannot be reported for a write that has succeeded.
+  const defaultService = store.objects.defaultServiceOf(machine.appId);
+  return {
+    commit: packCommit(store.putObject("machines", machine, ts, conditions)),
+    defaultService,
+  };
 }
 
 function transact(

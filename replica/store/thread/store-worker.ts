@@ -5,6 +5,8 @@
  * of service), local writes, and then reads (including change stream pages) and bulk merges. Reads
  * and bulk merges alternate when both are waiting, so neither starves.
  *
+ * Local writes that are waiting together share one commit. Messages in both directions are arrays.
+ *
  * Each event-loop iteration does one unit of work of about `SLICE_MS` and then yields to receive
  * messages. An urgent change therefore waits for at most one slice.
  */
@@ -19,7 +21,7 @@ import {
   STORE_OPERATIONS,
   type Operation,
   type OperationContext,
-  type StoreRequest,
+  type StoreCall,
 } from "./store-operations.ts";
 
 /** A message from the parent thread to the store thread. */
@@ -62,21 +64,31 @@ class WorkLoop {
 
   /** Starts accepting requests from a client's port. */
   connect(port: MessagePort): void {
-    port.on("message", (call: StoreRequest & { readonly id: number }) => {
-      const { id } = call;
-      if (call.name === "apply") {
-        const [packed, isUrgent] = call.args;
-        const job = { changesets: unpackChangesets(packed), outcomes: [] };
-        return this.#enqueue(isUrgent ? this.#urgent : this.#bulk, { port, id, job });
-      }
-      const operation: Operation = STORE_OPERATIONS[call.name];
-      const { args } = call;
-      if (operation.scheduling === "immediate") {
-        return reply(port, { kind: "done", id, value: operation.run(this.#context(), ...args) });
-      }
-      const queue = operation.scheduling === "write" ? this.#writes : this.#reads;
-      this.#enqueue(queue, { port, id, operation, args });
+    port.on("message", (calls: readonly StoreCall[]) => {
+      for (const call of calls) this.#accept(port, call);
+      if (this.#isScheduled || this.queued === 0) return;
+      // An idle thread starts immediately. Schedule the next iteration first, so that requests
+      // arriving in the meantime are queued.
+      this.#schedule();
+      this.#runNext();
     });
+  }
+
+  #accept(port: MessagePort, call: StoreCall): void {
+    const { id } = call;
+    if (call.name === "apply") {
+      const [packed, isUrgent] = call.args;
+      const job = { changesets: unpackChangesets(packed), outcomes: [] };
+      return this.#enqueue(isUrgent ? this.#urgent : this.#bulk, { port, id, job });
+    }
+    const operation: Operation = STORE_OPERATIONS[call.name];
+    const { args } = call;
+    const { scheduling } = operation;
+    if (scheduling === "immediate") {
+      return reply(port, { kind: "done", id, value: operation.run(this.#context(), ...args) });
+    }
+    const isWrite = scheduling === "write" || scheduling === "versionedWrite";
+    this.#enqueue(isWrite ? this.#writes : this.#reads, { port, id, operation, args });
   }
 
   #enqueue(queue: QueuedRequest[], request: QueuedRequest): void {
@@ -89,11 +101,6 @@ class WorkLoop {
       return;
     }
     queue.push(request);
-    if (this.#isScheduled) return;
-    // An idle thread starts immediately. Schedule the next iteration first, so that requests
-    // arriving in the meantime are queued.
-    this.#schedule();
-    this.#runNext();
   }
 
   readonly #schedule = (): void => {
@@ -109,8 +116,8 @@ class WorkLoop {
   };
 
   #runNext(): void {
-    const first = this.#urgent.length > 0 ? this.#urgent : this.#writes;
-    if (first.length > 0) return this.#serve(first);
+    if (this.#urgent.length > 0) return this.#serve(this.#urgent);
+    if (this.#writes.length > 0) return this.#serveWrites();
     const hasPages = this.#store.publisher.hasWork();
     const mayRead = this.#reads.length > 0 || hasPages;
     if (mayRead && (this.#bulk.length === 0 || !this.#hasRead)) {
@@ -122,6 +129,35 @@ class WorkLoop {
     this.#serve(this.#bulk);
   }
 
+  /** Commits the leading writes of the queue together, and sends each client one reply message. */
+  #serveWrites(): void {
+    const queue = this.#writes;
+    if (!canShareCommit(queue[0]) || !canShareCommit(queue[1])) return this.#serve(queue);
+    const outcomes = this.#store.writeBatch(this.#sharingWrites(), SLICE_MS);
+    const repliesByPort = new Map<MessagePort, StoreReply[]>();
+    for (const [at, { port, id }] of queue.splice(0, outcomes.length).entries()) {
+      const outcome = outcomes[at];
+      assert(outcome !== undefined, "every write that has run must have an outcome");
+      const replies = repliesByPort.getOrInsert(port, []);
+      if (outcome.ok) replies.push({ kind: "done", id, value: outcome.value });
+      else replies.push(this.#failure(id, outcome.error));
+    }
+    for (const [port, replies] of repliesByPort) port.postMessage(replies);
+  }
+
+  *#sharingWrites(): Iterable<() => unknown> {
+    const context = this.#context();
+    for (const request of this.#writes) {
+      if (!canShareCommit(request)) return;
+      yield () => request.operation.run(context, ...request.args);
+    }
+  }
+
+  #failure(id: number, error: unknown): StoreReply {
+    this.#store.noteFailure(error);
+    return { kind: "failed", id, error: errorToRecord(error) };
+  }
+
   /**
    * Does one unit of work for the first request in a queue, and dequeues the request once it is
    * finished.
@@ -130,10 +166,7 @@ class WorkLoop {
     const request = queue[0];
     if (request === undefined) return;
     const { port, id } = request;
-    const fail = (error: unknown): void => {
-      this.#store.noteFailure(error);
-      reply(port, { kind: "failed", id, error: errorToRecord(error) });
-    };
+    const fail = (error: unknown): void => reply(port, this.#failure(id, error));
     try {
       if ("job" in request) {
         const { job } = request;
@@ -167,7 +200,17 @@ class WorkLoop {
 }
 
 function reply(port: MessagePort, message: StoreReply, buffers: ArrayBuffer[] = []): void {
-  port.postMessage(message, buffers);
+  port.postMessage([message], buffers);
+}
+
+function canShareCommit(
+  request: QueuedRequest | undefined,
+): request is Extract<QueuedRequest, { operation: Operation }> {
+  if (request === undefined || "job" in request) return false;
+  // Serialized statements are a bulk load, and are freed after their first run.
+  return (
+    request.operation.scheduling === "versionedWrite" && !(request.args[0] instanceof Uint8Array)
+  );
 }
 
 /**

@@ -124,6 +124,10 @@ export class GuardRows<Writer extends WriterIdentity> {
     return obsolete;
   }
 
+  hasAny(): boolean {
+    return this.#prepare(ANY_IN_RANGE).get(GUARD_PREFIX, endOf(GUARD_PREFIX)) !== undefined;
+  }
+
   remove(ids: readonly string[]): void {
     for (const id of ids) this.#prepare(DELETE).run(id);
   }

@@ -6,8 +6,11 @@
  * removes the other changes that have no net effect. After the statements have run, the remaining
  * changes are read back by the transaction's local `db_version`. If there are none, the transaction
  * is rolled back and uses no version number.
+ *
+ * Between `beginBatch` and `commitBatch`, a savepoint takes the place of each write's transaction.
  */
 import type Database from "better-sqlite3";
+import { assert } from "#base/errors.ts";
 import { chunkVersion } from "../../core/wire/chunker.ts";
 import type { LocalCommit, SqlValue, Statement, TransactionResult } from "../../types.ts";
 import type { ApplyHooks } from "../merge/apply.ts";
@@ -44,6 +47,12 @@ export interface WriterContext {
   readonly nowMs: () => number;
 }
 
+/**
+ * Thrown by a write that cannot share a transaction with the earlier writes of its batch. The write has
+ * been rolled back, and must run again as the first of a batch.
+ */
+export class NeedsOwnTransaction extends Error {}
+
 /** Runs local transactions. Must be recreated after a schema change. */
 export class LocalWriter {
   readonly #context: WriterContext;
@@ -55,11 +64,15 @@ export class LocalWriter {
    * first.
    */
   readonly #prepared = new Map<string, Prepared>();
+  /** The open batch, with the number of writes that have started in it. */
+  #batch: { writes: number } | null = null;
+  /** The `seq` at which the current write started. cr-sqlite resets it only after a transaction. */
+  #firstSeq = 0;
 
   constructor(context: WriterContext) {
     this.#context = context;
     createKeyUpdateTriggers(context.database, context.tables);
-    this.#statements = prepareStatements(context.database);
+    this.#statements = prepareStatements(context.database, context.tables);
     this.#unchanged = new UnchangedRows(context.database, context.tables);
     this.#newRows = context.isDirect ? new NewRows(context.database, context.tables) : null;
   }
@@ -84,7 +97,15 @@ export class LocalWriter {
       inserted = this.#newRows?.end() ?? null;
       this.#assertSize();
     };
-    const work = (): void => limit.run("the transaction", timeoutMs, runAll);
+    const work = (): void => {
+      if (!this.#followsOtherWrites) return limit.run("the transaction", timeoutMs, runAll);
+      try {
+        limit.run("the transaction", Math.min(timeoutMs || Infinity, SHARED_SQL_MS), runAll);
+      } catch (thrown) {
+        const isSlow = toStoreError(thrown, "STORE_SQL").code === "STORE_TIMEOUT";
+        throw isSlow ? new NeedsOwnTransaction() : thrown;
+      }
+    };
     const commit = this.#write(ts, (local) => {
       if (ownerTriggers === null) work();
       else ownerTriggers.enforce(work);
@@ -95,7 +116,7 @@ export class LocalWriter {
 
   /** Rejects a transaction that is too large, because all its changes are read back into memory. */
   #assertSize(): void {
-    const changes = Number(this.#statements.changeCount.get());
+    const changes = Number(this.#statements.changeCount.get()) - this.#firstSeq;
     if (changes <= CHANGES_MAX) return;
     const [number, most] = [changes, CHANGES_MAX].map((count) => count.toLocaleString("en"));
     const text =
@@ -115,35 +136,127 @@ export class LocalWriter {
     });
   }
 
+  /** Starts a transaction that the following writes share. Throws `STORE_BUSY`. */
+  beginBatch(): void {
+    this.#begin();
+    this.#batch = { writes: 0 };
+  }
+
+  /** False if a failed write has rolled back the entire batch. The caller must then call `abortBatch`. */
+  get isBatchIntact(): boolean {
+    return this.#context.database.inTransaction;
+  }
+
+  /** Commits the batch. If that fails, rolls it back and throws. */
+  commitBatch(): void {
+    this.#batch = null;
+    try {
+      this.#commit();
+    } catch (thrown) {
+      this.#rollBack();
+      throw thrown;
+    }
+  }
+
+  abortBatch(): void {
+    this.#batch = null;
+    this.#rollBack();
+  }
+
+  get #followsOtherWrites(): boolean {
+    return this.#batch !== null && this.#batch.writes > 1;
+  }
+
   /**
-   * Runs `work` in a transaction. `work` receives the transaction's local `db_version` and returns
-   * the changes that it made.
+   * Runs `work` in a transaction, or in a savepoint if a batch is open. `work` receives the write's
+   * local `db_version` and returns the changes that it made.
    */
   #write(ts: bigint, work: (local: number) => VersionRows): LocalCommit | null {
-    const { ledger } = this.#context;
-    if (ledger.needsVersionRecovery) throw recoveryPendingError();
-    const statements = this.#statements;
-    try {
-      statements.begin.run();
-    } catch (thrown) {
-      throw toStoreError(thrown, "STORE_BUSY");
+    if (this.#context.ledger.needsVersionRecovery) throw recoveryPendingError();
+    if (this.#batch !== null) {
+      this.#batch.writes += 1;
+      return this.#writeInBatch(ts, work);
     }
-    ledger.begin();
+    this.#begin();
     try {
-      const local = Number(statements.raiseNumber.get(BigInt(ledger.lastLocal + 1)));
+      const local = this.#startWrite();
       const commit = this.#record(local, ts, work(local));
       this.#context.hooks.progressed?.();
-      if (commit === null) {
-        this.#rollBack();
-        return null;
-      }
-      ledger.save();
-      statements.commit.run();
+      if (commit === null) this.#rollBack();
+      else this.#commit();
       return commit;
     } catch (thrown) {
       this.#rollBack();
       throw toStoreError(thrown, "STORE_SQL");
     }
+  }
+
+  #writeInBatch(ts: bigint, work: (local: number) => VersionRows): LocalCommit | null {
+    const { database, hooks } = this.#context;
+    const statements = this.#statements;
+    let isRevertible = false;
+    try {
+      statements.savepoint.run();
+      isRevertible = true;
+      const local = this.#startWrite();
+      const rows = work(local);
+      // A savepoint does not restore the ledger's state in memory.
+      isRevertible = false;
+      const commit = this.#record(local, ts, rows);
+      hooks.progressed?.();
+      if (commit === null) statements.rollbackTo.run();
+      else this.#lowerStoredSeqs(local, rows);
+      statements.release.run();
+      return commit;
+    } catch (thrown) {
+      this.#newRows?.abort();
+      if (database.inTransaction) this.#revert(isRevertible);
+      throw thrown instanceof NeedsOwnTransaction ? thrown : toStoreError(thrown, "STORE_SQL");
+    }
+  }
+
+  /** Rolls back to the write's savepoint if possible, and otherwise rolls back the entire batch. */
+  #revert(isRevertible: boolean): void {
+    const statements = this.#statements;
+    let isReverted = false;
+    try {
+      if (!isRevertible) return;
+      statements.rollbackTo.run();
+      statements.release.run();
+      isReverted = true;
+    } finally {
+      if (!isReverted && this.#context.database.inTransaction) statements.rollback.run();
+    }
+  }
+
+  /** Makes the stored `seq` numbers start at 0, so that sync serves the version as it was broadcast. */
+  #lowerStoredSeqs(local: number, { changes }: VersionRows): void {
+    if (this.#firstSeq === 0) return;
+    for (const table of new Set(changes.map((change) => change.table))) {
+      this.#statements.lowerSeqs.get(table)?.run(this.#firstSeq, local);
+    }
+  }
+
+  #begin(): void {
+    try {
+      this.#statements.begin.run();
+    } catch (thrown) {
+      throw toStoreError(thrown, "STORE_BUSY");
+    }
+    this.#context.ledger.begin();
+  }
+
+  /** Assigns the write's local `db_version`, and returns it. */
+  #startWrite(): number {
+    const started = this.#statements.startWrite.get(BigInt(this.#context.ledger.lastLocal + 1));
+    assert(started !== undefined, "a SELECT without FROM must return a row");
+    this.#firstSeq = this.#followsOtherWrites ? started[1] : 0;
+    return started[0];
+  }
+
+  #commit(): void {
+    this.#context.ledger.save();
+    this.#statements.commit.run();
   }
 
   /**
@@ -160,7 +273,7 @@ export class LocalWriter {
     if (ledger.needsVersionRecovery) throw recoveryPendingError();
     const { actorId } = ledger;
     const version = ledger.bookkeeping.head(actorId) + 1;
-    ledger.recordVersion({ local, actorId, version, lastSeq, ts });
+    ledger.recordVersion({ local, actorId, version, lastSeq, ts }, changes);
     ledger.bookkeeping.recordComplete(actorId, { start: version, end: version });
     const changesets = chunkVersion({ actorId, version, changes, lastSeq, ts });
     return { version, lastSeq, ts, changesets };
@@ -176,9 +289,11 @@ export class LocalWriter {
   /** Returns the transaction's changes, after removing those that have no net effect. */
   #changesOf(local: number): VersionRows {
     const { rows, hooks } = this.#context;
-    const found = rows.read(local, OWN_ORDINAL);
+    const found = withSeqsFrom(rows.read(local, OWN_ORDINAL), this.#firstSeq);
     hooks.progressed?.();
     if (!mayBeUnchanged(found)) return found;
+    // The comparison uses the last committed state, which lacks the batch's earlier writes.
+    if (this.#followsOtherWrites) throw new NeedsOwnTransaction();
     this.#unchanged.restoreClocks(found.changes);
     return rows.read(local, OWN_ORDINAL);
   }
@@ -254,6 +369,13 @@ interface Prepared {
   readonly prepared: Database.Statement;
   readonly guess: InsertGuess;
   readonly mayUpdate: boolean;
+}
+
+/** Renumbers a write's changes as if cr-sqlite had started counting at 0 instead of `firstSeq`. */
+function withSeqsFrom(rows: VersionRows, firstSeq: number): VersionRows {
+  if (firstSeq === 0 || rows.changes.length === 0) return rows;
+  const changes = rows.changes.map((change) => ({ ...change, seq: change.seq - firstSeq }));
+  return { changes, lastSeq: rows.lastSeq - firstSeq };
 }
 
 function recoveryPendingError(): Error {
@@ -376,18 +498,37 @@ const CHANGES_MAX = 1_000_000;
  * repeatedly.
  */
 const PREPARED_MAX = 256;
+/**
+ * Time limit of SQL that follows other writes in a batch, whose commit it delays. Slower SQL runs again
+ * with its normal limit.
+ */
+const SHARED_SQL_MS = 20;
 
 type Statements = ReturnType<typeof prepareStatements>;
 
-function prepareStatements(database: Database.Database) {
+function prepareStatements(database: Database.Database, tables: CrrTables) {
   return {
     begin: database.prepare("BEGIN IMMEDIATE"),
     commit: database.prepare("COMMIT"),
     rollback: database.prepare("ROLLBACK"),
+    savepoint: database.prepare("SAVEPOINT one_write"),
+    release: database.prepare("RELEASE one_write"),
+    rollbackTo: database.prepare("ROLLBACK TO one_write"),
+    lowerSeqs: new Map(
+      Array.from(tables, ([changeName, { name }]) => {
+        const sql = `UPDATE ${quoteName(`${name}__crsql_clock`)} SET seq = seq - ? WHERE db_version = ?`;
+        return [changeName, database.prepare<[number, number]>(sql)];
+      }),
+    ),
     changes: database.prepare("SELECT changes()").pluck(),
     moved: database.prepare("SELECT keys FROM __patina_moved").pluck(),
     forgetMoved: database.prepare("UPDATE __patina_moved SET keys = 0"),
     changeCount: database.prepare("SELECT crsql_get_seq()").pluck(),
-    raiseNumber: database.prepare("SELECT crsql_next_db_version(?)").pluck(),
+    startWrite: database
+      .prepare<[bigint], [local: number, firstSeq: number]>(
+        "SELECT crsql_next_db_version(?), crsql_get_seq()",
+      )
+      .raw()
+      .safeIntegers(false),
   };
 }

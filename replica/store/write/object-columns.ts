@@ -1,6 +1,9 @@
 /** Converts between the fields of the objects in `objects.ts` and the columns of their rows. */
 import type { SqlValue } from "../../types.ts";
 import { storeError } from "../errors.ts";
+import type { CheckDefinition } from "./check-definition.ts";
+import { keyOf } from "./check-definitions.ts";
+import type { CheckDocument, ServiceDocument } from "./objects.ts";
 
 export type Row = Readonly<Record<string, SqlValue>>;
 
@@ -56,4 +59,21 @@ export function integer(value: number, name: string): bigint {
 
 export function toRow(row: unknown): Row {
   return row as Row;
+}
+
+export function toService(row: Row): ServiceDocument {
+  return {
+    name: String(row["name"]),
+    address: String(row["address"]),
+    protocol: String(row["protocol"]),
+    softLimit: Number(row["soft_limit"]),
+    hardLimit: Number(row["hard_limit"]),
+  };
+}
+
+export function toCheck(row: Row, definitions: ReadonlyMap<string, CheckDefinition>): CheckDocument {
+  const [service, name] = [String(row["service"]), String(row["name"])];
+  const definition = definitions.get(keyOf({ service, name }));
+  const status = String(row["status"]);
+  return { service, name, status, ...(definition === undefined ? {} : { definition }) };
 }

@@ -13,7 +13,7 @@ import { CORDON_CHECK, isCordonCheck } from "#base/cordon.ts";
 import { REGISTRATION_PREFIX, registrationToId } from "../../core/change-stream/owner-rule.ts";
 import type { CheckDefinition } from "./check-definition.ts";
 import type { ActorId, SqlValue } from "../../types.ts";
-import { keyOf, type CheckDefinitions } from "./check-definitions.ts";
+import type { CheckDefinitions } from "./check-definitions.ts";
 import { storeError } from "../errors.ts";
 import { reservedName, withNamesInFile } from "../schema/own-tables.ts";
 import type { RowOwners } from "../change-stream/row-owners.ts";
@@ -22,7 +22,7 @@ import { LONG_ROW_PREFIX } from "#base/long-settings.ts";
 import { isPortClaim } from "#base/tcp-claims.ts";
 import { isVersionRow, VERSION_ROW } from "#base/machine-version.ts";
 import { GuardRows, type Route } from "./guard-rows.ts";
-import { integer, type Row, rowValues, SHAPES, toRow } from "./object-columns.ts";
+import { integer, type Row, rowValues, SHAPES, toCheck, toRow, toService } from "./object-columns.ts";
 import { longRowOfApp, splitSettings } from "./long-settings-rows.ts";
 import {
   assertExpected,
@@ -299,6 +299,12 @@ export class ObjectStore {
       `SELECT * FROM ${reservedName(kind)} WHERE ${quoteName(key)} = ?`,
     ).get(id);
     return row === undefined ? null : this.#toObject<Kind>(kind, toRow(row));
+  }
+
+  /** Returns the name of an app's default service, or null if it has none. */
+  defaultServiceOf(appId: string): string | null {
+    const service = this.#prepare(DEFAULT_SERVICE).pluck().get(appId);
+    return typeof service === "string" ? service : null;
   }
 
   /** Returns a page of objects, ordered by ID unless filtered by app. */
@@ -598,6 +604,7 @@ const HIDDEN_PREFIXES: Readonly<Partial<Record<ObjectKind, string>>> = {
   apps: LONG_ROW_PREFIX,
 };
 const DELETE_APP = "DELETE FROM patina_apps WHERE id = ?";
+const DEFAULT_SERVICE = "SELECT default_service FROM patina_apps WHERE id = ?";
 const SERVICE_KEY = ["machine_id", "name"];
 const CHECK_KEY = ["machine_id", "service", "name"];
 const DELETE_CHECK = "DELETE FROM patina_checks WHERE machine_id = ? AND service = ? AND name = ?";
@@ -620,21 +627,4 @@ interface PartRows {
 
 function isMachine(kind: ObjectKind, document: object): document is MachineDocument {
   return kind === "machines" && "services" in document;
-}
-
-function toService(row: Row): ServiceDocument {
-  return {
-    name: String(row["name"]),
-    address: String(row["address"]),
-    protocol: String(row["protocol"]),
-    softLimit: Number(row["soft_limit"]),
-    hardLimit: Number(row["hard_limit"]),
-  };
-}
-
-function toCheck(row: Row, definitions: ReadonlyMap<string, CheckDefinition>): CheckDocument {
-  const [service, name] = [String(row["service"]), String(row["name"])];
-  const definition = definitions.get(keyOf({ service, name }));
-  const status = String(row["status"]);
-  return { service, name, status, ...(definition === undefined ? {} : { definition }) };
 }

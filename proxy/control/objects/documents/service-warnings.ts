@@ -13,22 +13,23 @@ import type {
   MachineDocument,
   ObjectKind,
 } from "../../../../replica/store/write/objects.ts";
-import type { ObjectBackend } from "../object-backend.ts";
+import type { ObjectBackend, ObjectWriteResult } from "../object-backend.ts";
 import { isHttpService } from "./document-warnings.ts";
 
 type Backend = Pick<ObjectBackend, "get" | "list">;
 type Machine = Pick<MachineDocument, "id" | "services">;
 
-/** Returns service selection warnings for a document. Each starts with the field to change. */
+/** Returns service selection warnings for a written document. Each starts with the field to change. */
 export async function serviceWarnings<Kind extends ObjectKind>(
   backend: Backend,
   kind: Kind,
   document: DocumentByKind[Kind],
+  written: Pick<ObjectWriteResult, "defaultService">,
 ): Promise<string[]> {
   switch (kind) {
     case "machines": {
       const machine = document as MachineDocument;
-      const service = await defaultServiceOf(backend, machine.appId);
+      const service = written.defaultService;
       const { appId } = machine;
       return await warningsOf(backend, { appId, field: "services", service, machines: [machine] });
     }

@@ -3,7 +3,6 @@
  * A real store thread, state machine and driver run under a fake clock. If a count rises for a good
  * reason, raise its limit and compare the CPU time with `npm run bench -- change-cost`.
  */
-import { setImmediate as nextTurn } from "node:timers/promises";
 import { MessagePort } from "node:worker_threads";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
@@ -36,6 +35,7 @@ const CHANGES = 100;
 const WARM_UP = 50;
 const MACHINES = 20;
 
+const setRealTimeout = setTimeout;
 const log = createLogger({ level: "error", nowMs: () => 0, write: (line) => expect.fail(line) });
 const counters: StoreCounters = { messages: counter(), commits: counter(), statements: counter() };
 let api: ApiFixture;
@@ -80,24 +80,24 @@ test("100 PUTs per second stay within their limits of messages, commits and SQL 
   expectWithin(await count(put), LIMITS.steadyPut);
 });
 
-test.each<[string, Partial<MachineDocument>]>([
-  ["stops a machine", { state: "stopped" }],
-  ["removes a service", { services: [] }],
-  ["fails a check", { checks: [{ service: "web", name: "up", status: "critical" }] }],
-])("during a steady stream, a PUT that %s is committed without waiting", async (_, change) => {
+test("during a steady stream, an urgent PUT is committed without waiting, and so are earlier PUTs", async () => {
   await startSteadyPuts(WARM_UP);
-  const waiting = api.backend.put("machines", machineOf(WARM_UP));
-  // The fake clock does not advance, so a write that waited would never finish.
-  const urgent = await api.backend.put("machines", { ...machineOf(WARM_UP + 1), ...change });
-  expect([(await waiting).version, urgent.version]).toEqual([WARM_UP + 1, WARM_UP + 2]);
-});
-
-test("during a steady stream, a PUT that removes a service added by SQL is committed without waiting", async () => {
-  await startSteadyPuts(WARM_UP);
-  const machine = machineOf(WARM_UP);
   const sql = "INSERT INTO services (machine_id, name, node_id) VALUES (?, 'extra', 'here')";
-  await api.store.transact([{ sql, params: [machine.id] }], 1n);
-  expect((await api.backend.put("machines", machine)).version).toBe(WARM_UP + 2);
+  await api.store.transact([{ sql, params: [machineOf(3).id] }], 1n);
+  const urgentChanges: Partial<MachineDocument>[] = [
+    { state: "stopped" },
+    { services: [] },
+    { checks: [{ service: "web", name: "up", status: "critical" }] },
+    // This document removes the service that SQL has added.
+    {},
+  ];
+  for (const [at, change] of urgentChanges.entries()) {
+    const waiting = api.backend.put("machines", machineOf(10 + at));
+    expect(vi.getTimerCount()).toBe(1);
+    // The fake clock does not advance, so a write that waited would never finish.
+    const urgent = await api.backend.put("machines", { ...machineOf(at), ...change });
+    expect(urgent.version).toBe(Number((await waiting).version) + 1);
+  }
 });
 
 test.each([
@@ -217,7 +217,7 @@ function untilStreamed(at: number): Promise<void> {
 }
 
 async function until(condition: () => boolean): Promise<void> {
-  while (!condition()) await nextTurn();
+  while (!condition()) await new Promise((resolve) => setRealTimeout(resolve, 1));
 }
 
 function counter(): Int32Array {

@@ -35,8 +35,8 @@ test("writes that waited for their commit do not wait for another window before 
 });
 
 test("a replica that leaves sends the commits that were waiting", () => {
-  const host = steadyHost("commit").advance(10).commit();
-  expect(host.run({ kind: "leave" }).sends).toEqual([{ atMs: 510, count: 1, isUrgent: false }]);
+  const host = steadyHost("commit").advance(20).commit();
+  expect(host.run({ kind: "leave" }).sends).toEqual([{ atMs: 520, count: 1, isUrgent: false }]);
 });
 
 test("a steady stream of received changes is merged in one batch per window", () => {

@@ -99,6 +99,8 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   /** True from the end of a wait until the store has accepted everything in the inbox. */
   #isInboxDue = false;
   readonly #commits: CommitBatcher;
+  /** False without peers, when a batch of commits would only cost a timer. */
+  #batchesCommits = false;
   readonly #hlc: Hlc;
   readonly #own: OwnVersions;
   /**
@@ -358,6 +360,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       ring: this.rings.ring(actor.addr),
       rttMs: this.rings.rttMs(actor.addr),
     }));
+    this.#batchesCommits = this.#options.batchesChanges === true && members.length > 0;
     this.broadcast.handle({ kind: "members", members }, nowMs);
     this.syncClient.handle({ kind: "candidates", peers: members }, nowMs);
   }
@@ -470,8 +473,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   /** Passes on what the write rate limit has released, and the local commits that are due at `dueMs`. */
   #passToBroadcaster(nowMs: number, dueMs = nowMs): void {
     for (const input of this.brakes.drain()) {
-      const mayWait = input.kind === "committed" && this.#options.batchesChanges === true;
-      if (mayWait) this.#commits.add(input, nowMs, this.#unixMs(nowMs));
+      if (input.kind === "committed" && this.#batchesCommits) this.#commits.add(input, nowMs, this.#unixMs(nowMs));
       else this.broadcast.handle(input, nowMs);
     }
     const batch = this.#commits.take(dueMs);

@@ -85,6 +85,8 @@ export interface StoreOptions extends DatabaseOptions {
   readonly renewTriggers?: RenewTriggers;
   /** Time limit for client transactions and schema changes. Unlimited by default. */
   readonly transactionMs?: number;
+  /** Time after which SQL stops sharing a commit with earlier writes. Only tests override it. */
+  readonly sharedSqlMs?: number;
   /**
    * Size limits for deferred changes, which refer to tables or columns that the local schema does
    * not have yet.
@@ -186,6 +188,7 @@ export class Store {
   readonly #writesRowsDirectly: boolean;
   readonly #hasOwnerRule: boolean;
   readonly #limit: TimeLimit;
+  readonly #sharedSqlMs: number | undefined;
   readonly #applyStats: ApplyStats[] = [];
   #timeouts = 0;
   #fault: StoreFault | null = null;
@@ -209,6 +212,7 @@ export class Store {
     this.nodeId = options.nodeId;
     this.#hasOwnerRule = options.hasOwnerRule ?? false;
     this.#limit = new TimeLimit(this.#open.deadline, options.transactionMs ?? 0, hooks);
+    this.#sharedSqlMs = options.sharedSqlMs;
     this.#writesRowsDirectly = options.writesRowsDirectly ?? true;
     try {
       this.#renewTriggers =
@@ -659,7 +663,7 @@ export class Store {
     const ownerTriggers = owners && new OwnerTriggers(database, tables, this.nodeId);
     return {
       tables,
-      writer: new LocalWriter({ ...shared, rows, limit: this.#limit, ownerTriggers }),
+      writer: new LocalWriter({ ...shared, rows, limit: this.#limit, sharedSqlMs: this.#sharedSqlMs, ownerTriggers }),
       applier,
       server: new VersionServer({ ...shared, kept: this.#deferred, rows }),
       objects: new ObjectStore(database, this.#definitions, owners),

@@ -38,6 +38,8 @@ export interface WriterContext {
   readonly ledger: Ledger;
   readonly rows: VersionRowReader;
   readonly limit: TimeLimit;
+  /** Overrides `SHARED_SQL_MS`. */
+  readonly sharedSqlMs?: number | undefined;
   readonly hooks: ApplyHooks;
   /** Null if row ownership is not enforced. */
   readonly ownerTriggers: OwnerTriggers | null;
@@ -97,10 +99,11 @@ export class LocalWriter {
       inserted = this.#newRows?.end() ?? null;
       this.#assertSize();
     };
+    const { sharedSqlMs = SHARED_SQL_MS } = this.#context;
     const work = (): void => {
       if (!this.#followsOtherWrites) return limit.run("the transaction", timeoutMs, runAll);
       try {
-        limit.run("the transaction", Math.min(timeoutMs || Infinity, SHARED_SQL_MS), runAll);
+        limit.run("the transaction", Math.min(timeoutMs || Infinity, sharedSqlMs), runAll);
       } catch (thrown) {
         const isSlow = toStoreError(thrown, "STORE_SQL").code === "STORE_TIMEOUT";
         throw isSlow ? new NeedsOwnTransaction() : thrown;

@@ -23,6 +23,8 @@ const FAILING = [
   "INSERT OR ROLLBACK INTO t VALUES ('z', 1, NULL)",
   "INSERT INTO missing VALUES (1)",
 ];
+/** Keeps a slow host from splitting a batch. */
+const PATIENT = { sharedSqlMs: 600_000 };
 let folder = new StoreFolder();
 
 afterEach(() => {
@@ -34,7 +36,7 @@ test.each([1, 2, 3, 4])(
   "random batches give the same results, rows and sync responses as separate commits (seed %i)",
   (seed) => {
     const prng = createPrng(seed);
-    const batched = folder.open("batched", { actorId: actor(1) });
+    const batched = folder.open("batched", { ...PATIENT, actorId: actor(1) });
     const separate = folder.open("separate", { actorId: actor(1) });
     for (let round = 0; round < 40; round++) {
       const writes = Array.from({ length: 2 + prng.below(6) }, (_, at) => [
@@ -52,7 +54,7 @@ test.each([1, 2, 3, 4])(
 );
 
 test("a batch publishes its rows in one event, each with the version of its own write", () => {
-  const store = folder.open("a");
+  const store = folder.open("a", PATIENT);
   const batches: unknown[] = [];
   const start = { from: { databaseId: store.databaseId, dbVersion: 0 }, tables: null, credit: 9 };
   store.publisher.streams.add(start, (event) => {
@@ -63,7 +65,7 @@ test("a batch publishes its rows in one event, each with the version of its own 
 });
 
 test.each(FAILING)("a write that fails with %s leaves the others of its batch intact", (sql) => {
-  const store = folder.open("a");
+  const store = folder.open("a", PATIENT);
   const results = runAll(store, [[insert("a")], [insert("lost"), { sql }], [insert("b")]]);
   expect(results.map(summaryOf)).toEqual([1, "STORE_SQL", 2]);
   expect(rowsOf(store, "SELECT id FROM t ORDER BY id")).toEqual([["a"], ["b"]]);
@@ -71,7 +73,7 @@ test.each(FAILING)("a write that fails with %s leaves the others of its batch in
 });
 
 test("a write that fills the disk fails alone, and later writes continue with the next version", () => {
-  const store = folder.open("a");
+  const store = folder.open("a", PATIENT);
   write(store, "INSERT INTO t (id) VALUES ('first')");
   const [[pages]] = rowsOf(store, "PRAGMA page_count") as [[bigint]];
   store.databaseForTests.pragma(`max_page_count = ${pages + 5n}`);
@@ -82,7 +84,7 @@ test("a write that fills the disk fails alone, and later writes continue with th
 });
 
 test("if the shared commit fails, each write is committed or rejected separately", () => {
-  const store = folder.open("a");
+  const store = folder.open("a", PATIENT);
   // A deferred foreign key is checked only by COMMIT.
   store.databaseForTests.exec(`PRAGMA foreign_keys = ON;
     CREATE TABLE parent (id PRIMARY KEY);
@@ -95,7 +97,7 @@ test("if the shared commit fails, each write is committed or rejected separately
 
 test("slow SQL does not delay the commit of the writes before it, and then gets its full time limit", () => {
   const store = folder.open("a");
-  const writes = [[insert("a")], [ENDLESS]].map((one) => () => store.transact(one, TS, 100));
+  const writes = [() => store.transact([insert("a")], TS), () => store.transact([ENDLESS], TS, 100)];
   expect(store.writeBatch(writes, Infinity)).toMatchObject([{ ok: true }]);
   expect(rowsOf(store, "SELECT id FROM t")).toEqual([["a"]]);
   expect(store.stats(0).timeouts).toBe(0);
@@ -104,7 +106,7 @@ test("slow SQL does not delay the commit of the writes before it, and then gets 
 });
 
 test("writes of a batch whose thread is killed are neither acknowledged nor stored", async () => {
-  const options = folder.options("a");
+  const options = folder.options("a", PATIENT);
   const isReached = new Int32Array(new SharedArrayBuffer(4));
   const entry = new URL("../thread/hanging-store-fixture.ts", import.meta.url);
   const thread = await startStore(options, { entry, workerData: { isReached, hangsAtWrite: 3 } });
@@ -119,13 +121,13 @@ test("writes of a batch whose thread is killed are neither acknowledged nor stor
   const [first, ...others] = await results;
   expect(others).toMatchObject([closed, closed, closed]);
   const acknowledged = first?.status === "fulfilled" ? [["first"]] : [];
-  const reopened = folder.open("a");
+  const reopened = folder.open("a", PATIENT);
   expect(rowsOf(reopened, "SELECT id FROM t")).toEqual(acknowledged);
   expect(runAll(reopened, [[insert("next")]]).map(summaryOf)).toEqual([acknowledged.length + 1]);
 });
 
 test("callers resume in version order, however many promises they chain", async () => {
-  const thread = await startStore(folder.options("a"));
+  const thread = await startStore(folder.options("a", PATIENT));
   const client = await StoreClient.connect(thread.connect());
   const versions: unknown[] = [];
   await Promise.all(

@@ -6,6 +6,9 @@
  * stops when an edge's routing table uses the new row (see `table-observer.ts`). Random pauses
  * between changes keep them from synchronizing with any periodic timer.
  */
+import { join } from "node:path";
+import { pathToFileURL } from "node:url";
+import { rootFolder } from "../bin/setup/paths.js";
 import { percentile, type Bench, type BenchContext, type Sample } from "./measure.ts";
 import { LocalCluster, sleep, type Host, type HostSpec } from "./local-cluster.ts";
 
@@ -45,10 +48,19 @@ export async function startEdges(
   context: BenchContext,
   edges: readonly string[],
   config: HostSpec["config"] = {},
+  { code = rootFolder, env = {} }: Pick<HostSpec, "code" | "env"> = {},
 ): Promise<Changes> {
+  const observer = pathToFileURL(join(code, "bench", "table-observer.ts")).href;
   const cluster = await LocalCluster.create(context);
   const sightings = new TableUpdates();
-  const worker = await cluster.start({ name: "worker", kind: "agent", bootstrap: [], config });
+  const worker = await cluster.start({
+    name: "worker",
+    kind: "agent",
+    bootstrap: [],
+    config,
+    code,
+    env,
+  });
   await worker.ready();
   for (const name of edges) {
     const edge = await cluster.start({
@@ -56,7 +68,8 @@ export async function startEdges(
       kind: "edge",
       bootstrap: [worker],
       config,
-      env: { NODE_OPTIONS: `--import ${OBSERVER}` },
+      code,
+      env: { ...env, NODE_OPTIONS: `--import ${observer}` },
       onOutput: (line) => sightings.note(name, line),
     });
     await edge.ready();
@@ -178,7 +191,6 @@ class TableUpdates {
 }
 
 const EDGES = ["edge-1", "edge-2", "edge-3"] as const;
-const OBSERVER = new URL("./table-observer.ts", import.meta.url).href;
 const MACHINE = "machine-1";
 const CHANGES = 500;
 const URGENT_CHANGES = 100;

@@ -18,6 +18,7 @@ import { returnMemoryWhenIdle, shareAddonPath } from "./process/idle-memory.ts";
 import { inheritedFds } from "./process/inherited-fds.ts";
 import { hostShortage } from "./listeners/host-limits.ts";
 import { listenersOf } from "./process/listener-access.ts";
+import { prioritizeRequests } from "./process/thread-priority.ts";
 import { createThreadLog } from "./process/threads/thread-log.ts";
 import { followCommands, type CommandHandlers } from "./process/supervisor-commands.ts";
 import { BoundListeners } from "../watchdog/bound-listeners.ts";
@@ -38,6 +39,7 @@ async function main(configPath: string): Promise<void> {
   const effective = await loadEffectiveConfig(configPath);
   shareAddonPath(effective.addonPath);
   BoundListeners.share();
+  if (effective.mode === "edge") prioritizeRequests();
   returnMemoryWhenIdle();
   const logLevel = new LogLevelCell(effective.config.log.level as LogLevel);
   const log = createThreadLog(logLevel, "main");

@@ -25,10 +25,10 @@ import type { ColumnChange } from "../replica/types.ts";
 
 /** The limits for 100 changes, each of which gives one machine a new address. */
 const LIMITS = {
-  isolatedPut: { messages: 0, commits: 0, statements: 0 },
-  steadyPut: { messages: 0, commits: 0, statements: 0 },
-  isolatedGossip: { messages: 0, commits: 0, statements: 0 },
-  steadyGossip: { messages: 0, commits: 0, statements: 0 },
+  isolatedPut: { messages: 320, commits: 100, statements: 1720 },
+  steadyPut: { messages: 65, commits: 20, statements: 1680 },
+  isolatedGossip: { messages: 320, commits: 100, statements: 1220 },
+  steadyGossip: { messages: 65, commits: 20, statements: 570 },
 };
 const CHANGES = 100;
 /** Enough changes to create the machines, and for a steady stream to be recognized. */
@@ -61,13 +61,21 @@ beforeEach(async () => {
 afterEach(async () => {
   vi.useRealTimers();
   vi.restoreAllMocks();
-  await Promise.all([expect(streaming).rejects.toMatchObject({ code: "STORE_CLOSED" }), api.stop()]);
+  await Promise.all([
+    expect(streaming).rejects.toMatchObject({ code: "STORE_CLOSED" }),
+    api.stop(),
+  ]);
 });
 
 test("an isolated PUT stays within its limits of messages, commits and SQL statements", async () => {
   const counts = await count(async (at) => {
     const { id, appId: app, region, state, services } = machineOf(at);
-    const body = { app, region, state, services: [{ name: "web", address: services[0]!.address, protocol: "http" }] };
+    const body = {
+      app,
+      region,
+      state,
+      services: [{ name: "web", address: services[0]!.address, protocol: "http" }],
+    };
     const response = await api.json("PUT", `/v1/machines/${id}`, body);
     expect(response.status).toBe(200);
     await untilStreamed(at);
@@ -128,7 +136,9 @@ async function count(change: (at: number) => Promise<void>): Promise<Counts> {
   for (let at = WARM_UP; at < WARM_UP + CHANGES; at++) await change(at);
   await untilStreamed(WARM_UP + CHANGES - 1);
   // Vitest's own messages are not arrays of calls or amounts of flow control credit.
-  const toStore = sent.mock.calls.filter(([message]) => Array.isArray(message) || typeof message === "number");
+  const toStore = sent.mock.calls.filter(
+    ([message]) => Array.isArray(message) || typeof message === "number",
+  );
   return {
     messages: Atomics.load(counters.messages, 0) + toStore.length,
     commits: Atomics.load(counters.commits, 0),
@@ -139,7 +149,9 @@ async function count(change: (at: number) => Promise<void>): Promise<Counts> {
 function expectWithin(counts: Counts, limits: Counts): void {
   for (const name of ["messages", "commits", "statements"] as const) {
     expect.soft(counts[name], name).toBeLessThanOrEqual(limits[name]);
-    expect.soft(counts[name], `${name}, whose limit should be lowered`).toBeGreaterThan(limits[name] * 0.8);
+    expect
+      .soft(counts[name], `${name}, whose limit should be lowered`)
+      .toBeGreaterThan(limits[name] * 0.8);
   }
 }
 
@@ -162,13 +174,23 @@ async function startSteadyPuts(count: number): Promise<(at: number) => Promise<v
 }
 
 function useFakeClock(): void {
-  vi.useFakeTimers({ now: 1_750_000_000_000, toFake: ["setTimeout", "clearTimeout", "Date", "performance"] });
+  vi.useFakeTimers({
+    now: 1_750_000_000_000,
+    toFake: ["setTimeout", "clearTimeout", "Date", "performance"],
+  });
 }
 
 function machineOf(at: number): MachineDocument {
   const service = { name: "web", address: `10.0.0.1:${1_000 + at}`, protocol: "http" };
   const services = [{ ...service, softLimit: 0, hardLimit: 0 }];
-  return { id: `m-${at % MACHINES}`, appId: "shop", region: "ams", state: "started", services, checks: [] };
+  return {
+    id: `m-${at % MACHINES}`,
+    appId: "shop",
+    region: "ams",
+    state: "started",
+    services,
+    checks: [],
+  };
 }
 
 /** Returns the broadcast that another host sends after it has written `machineOf(at)`. */
@@ -181,7 +203,10 @@ function frameOf(at: number): Uint8Array {
     { ...row, cid: "updated_at", val: BigInt(at), colVersion, seq: 1 },
   ];
   const version = { actorId: actor(2), version: at + 1, ts: unixMsToNtp64(Date.now()) };
-  return encodeBroadcast({ kind: "full", ...version, changes, seqs: { start: 0, end: 1 }, lastSeq: 1 }, 0);
+  return encodeBroadcast(
+    { kind: "full", ...version, changes, seqs: { start: 0, end: 1 }, lastSeq: 1 },
+    0,
+  );
 }
 
 function startDriver(): { core: ReplicaCore; driver: ReplicaDriver } {
@@ -203,9 +228,7 @@ function startDriver(): { core: ReplicaCore; driver: ReplicaDriver } {
   const zstd = new Zstd({ isEnabled: false, level: 3, folder: null, file: null });
   const ignore = (): void => undefined;
   const driver = new ReplicaDriver({
-    ...{ core, store, log, applyLimitMs: 60_000, zstd },
-    ...{ onSwimEvent: ignore, onRtt: ignore, onSyncFinished: ignore, onSettled: ignore },
-    ...{ onCommitLag: ignore, onIsolation: ignore, onStoreFailure: ignore },
+    core, store, log, applyLimitMs: 60_000, zstd, onSwimEvent: ignore, onRtt: ignore, onSyncFinished: ignore, onSettled: ignore, onCommitLag: ignore, onIsolation: ignore, onStoreFailure: ignore,
     urgentColumns: BROADCAST_DEFAULTS.urgentColumns,
   });
   return { core, driver };

@@ -1,29 +1,33 @@
 /**
  * Compares the cost of a change with that of an earlier commit. A change gives one machine a new address.
  *
- * Both commits run at the same time and are measured in alternating turns. CPU time is that of the edge's
+ * Both commits run at the same time, so both are affected by the same noise. CPU time is that of the edge's
  * entire process tree, including what it uses when idle. The write rate limit is off.
  */
 import { readFileSync } from "node:fs";
 import { rootFolder } from "../../bin/setup/paths.js";
+import { type Changes, last, startEdges } from "../change.ts";
 import { sleep } from "../local-cluster.ts";
 import { percentile, type Bench, type BenchContext, type Sample } from "../measure.ts";
 import { buildEarlierEdge, fillCompileCache } from "../proxy/earlier-edge.ts";
 import { startCpuMeter, threadsOf } from "../proxy/process-tree.ts";
 import { combineSections } from "../sections.ts";
-import { type Fleet, startFleet } from "./fleet.ts";
+import { type Fleet, type FleetOptions, startFleet } from "./fleet.ts";
 
 /** The commit to compare with, unless `--against` names another one or is `none`. */
 const REFERENCE = "2c1a9cf";
 
-interface Measurement {
+type Build = FleetOptions["build"];
+
+/** A figure, and the function that measures it for one commit. */
+interface Measurement<Hosts> {
   readonly name: string;
   readonly unit: string;
   /** The limit for the ratio between the working tree and the reference. */
   readonly target?: { readonly atMost: number } | { readonly atLeast: number };
   /** Whether both commits are measured concurrently, which needs a load far below one core. */
   readonly isConcurrent: boolean;
-  measure(fleet: Fleet, seconds: number, context: BenchContext): Promise<number>;
+  measure(hosts: Hosts, seconds: number, context: BenchContext): Promise<number>;
 }
 
 export const bench: Bench = combineSections({
@@ -31,7 +35,7 @@ export const bench: Bench = combineSections({
   flag: "section",
   defaultRuns: 3,
   sections: {
-    gossip: section("an edge that receives changes from 2 worker hosts", 2, [
+    gossip: section("an edge that receives changes from 2 worker hosts", warmFleet(2), [
       {
         name: "CPU per change by gossip",
         unit: "us",
@@ -39,15 +43,8 @@ export const bench: Bench = combineSections({
         isConcurrent: true,
         measure: cpuPerChangeUs,
       },
-      {
-        name: "isolated change, p50",
-        unit: "ms",
-        target: { atMost: 1 },
-        isConcurrent: true,
-        measure: isolatedLatencyMs,
-      },
     ]),
-    put: section("a standalone edge that receives changes through its API", 0, [
+    put: section("an edge that receives changes through its API", warmFleet(0), [
       {
         name: "CPU per change by PUT",
         unit: "us",
@@ -55,8 +52,6 @@ export const bench: Bench = combineSections({
         isConcurrent: true,
         measure: cpuPerChangeUs,
       },
-    ]),
-    throughput: section("a standalone edge whose clients send PUTs without a pause", 0, [
       {
         name: "PUTs from 64 clients",
         unit: "/s",
@@ -71,10 +66,23 @@ export const bench: Bench = combineSections({
         measure: (fleet, seconds) => putsPerSecond(fleet, 1, seconds / 4),
       },
     ]),
+    isolated: section("from a PUT at a worker host to an edge's routing table", observedEdge, [
+      {
+        name: "latency of an isolated change, p50",
+        unit: "ms",
+        target: { atMost: 1 },
+        isConcurrent: true,
+        measure: isolatedLatencyMs,
+      },
+    ]),
   },
 });
 
-function section(about: string, workers: number, measurements: readonly Measurement[]): Bench {
+function section<Hosts>(
+  about: string,
+  start: (context: BenchContext, build: Build) => Promise<Hosts>,
+  measurements: readonly Measurement<Hosts>[],
+): Bench {
   return {
     about,
     figures: measurements.flatMap(({ name, unit, target }) => [
@@ -82,41 +90,55 @@ function section(about: string, workers: number, measurements: readonly Measurem
       { name: `${name}, reference`, unit },
       { name: `${name}, ratio`, unit: "x", ...(target && { target }) },
     ]),
-    run: (context) => run(context, workers, measurements),
+    async *run(context) {
+      const against = context.flags.get("against") ?? REFERENCE;
+      const [, ...earlier] = await Promise.all([
+        fillCompileCache(rootFolder),
+        ...(against === "none" ? [] : [buildEarlierEdge(against, context.stack)]),
+      ]);
+      const builds = [{ code: rootFolder, env: {} }, ...earlier];
+      const all = await Promise.all(builds.map((build) => start(context, build)));
+      for (;;) yield await sample(context, all, measurements);
+    },
   };
 }
 
-async function* run(
+/** Takes each measurement of the working tree's hosts and then of the reference's. */
+async function sample<Hosts>(
   context: BenchContext,
-  workers: number,
-  measurements: readonly Measurement[],
-): AsyncIterable<Sample> {
-  const { flags, stack } = context;
-  const against = flags.get("against") ?? REFERENCE;
-  const seconds = Number(flags.get("seconds") ?? SECONDS);
-  const apps = Number(flags.get("apps") ?? APPS);
-  await fillCompileCache(rootFolder);
-  const earlier = against === "none" ? [] : [await buildEarlierEdge(against, stack)];
-  const builds = [{ code: rootFolder, env: {} }, ...earlier];
-  const fleets = await Promise.all(
-    builds.map((build) => startFleet(context, { build, workers, apps })),
-  );
-  await Promise.all(fleets.map((fleet) => sendSteadily(fleet, WARM_UP)));
-  for (;;) {
-    const sample: Record<string, number> = {};
-    for (const measurement of measurements) {
-      const { name, isConcurrent } = measurement;
-      const measure = (fleet: Fleet) => measurement.measure(fleet, seconds, context);
-      const values = isConcurrent ? await Promise.all(fleets.map(measure)) : [];
-      if (!isConcurrent) for (const fleet of fleets) values.push(await measure(fleet));
-      const [current = Number.NaN, reference] = values;
-      sample[name] = current;
-      if (reference === undefined) continue;
-      sample[`${name}, reference`] = reference;
-      sample[`${name}, ratio`] = current / reference;
-    }
-    yield sample;
+  all: readonly Hosts[],
+  measurements: readonly Measurement<Hosts>[],
+): Promise<Sample> {
+  const seconds = Number(context.flags.get("seconds") ?? SECONDS);
+  const figures: Record<string, number> = {};
+  for (const measurement of measurements) {
+    const { name, isConcurrent } = measurement;
+    const measure = (hosts: Hosts) => measurement.measure(hosts, seconds, context);
+    const values = isConcurrent ? await Promise.all(all.map(measure)) : [];
+    if (!isConcurrent) for (const hosts of all) values.push(await measure(hosts));
+    const [current = Number.NaN, reference] = values;
+    figures[name] = current;
+    if (reference === undefined) continue;
+    figures[`${name}, reference`] = reference;
+    figures[`${name}, ratio`] = current / reference;
   }
+  return figures;
+}
+
+function warmFleet(workers: number): (context: BenchContext, build: Build) => Promise<Fleet> {
+  return async (context, build) => {
+    const apps = Number(context.flags.get("apps") ?? APPS);
+    const fleet = await startFleet(context, { build, workers, apps });
+    const seconds = Number(context.flags.get("warm-up") ?? WARM_UP_SECONDS);
+    await sendSteadily(fleet, { perSecond: WARM_UP_PER_SECOND, seconds });
+    return fleet;
+  };
+}
+
+async function observedEdge(context: BenchContext, build: Build): Promise<Changes> {
+  const changes = await startEdges(context, ["edge"], {}, build);
+  for (let at = 0; at < 200; at++) await changes.move();
+  return changes;
 }
 
 async function cpuPerChangeUs(
@@ -159,14 +181,11 @@ async function sendSteadily(
   return count;
 }
 
-/** Returns the median time from a PUT at a worker host until `/v1/wait` returns at the edge. */
-async function isolatedLatencyMs(fleet: Fleet, seconds: number): Promise<number> {
+async function isolatedLatencyMs(changes: Changes, seconds: number): Promise<number> {
   const latencies: number[] = [];
-  while (latencies.length < seconds * 6) {
+  while (latencies.length < seconds * 10) {
     await sleep(ISOLATION_MS * (1 + Math.random() / 2));
-    const startMs = performance.now();
-    await fleet.moveAndWait();
-    latencies.push(performance.now() - startMs);
+    latencies.push(last(await changes.move()));
   }
   return percentile(latencies, 0.5);
 }
@@ -195,8 +214,9 @@ function runNsByThreadName(pid: number): Map<string, number> {
 const CHANGES_PER_SECOND = 100;
 const SECONDS = 4;
 const APPS = 2_000;
-/** Enough changes for V8 to compile the code, as it has in a process that has run for a minute. */
-const WARM_UP = { perSecond: 500, seconds: 6 };
+/** Long enough for V8 to optimize the code, which an edge encourages from its 30th second. */
+const WARM_UP_SECONDS = 40;
+const WARM_UP_PER_SECOND = 200;
 /** Stays below the API's limit of 128 concurrent requests. */
 const PENDING_MAX = 100;
 /** Pause before a change, which is long enough that nothing is being batched. */

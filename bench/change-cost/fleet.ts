@@ -14,12 +14,8 @@ export interface FleetOptions {
 
 export interface Fleet {
   readonly edge: Host;
-  /** The hosts that own the machines. */
-  readonly writers: readonly Host[];
   /** Gives the next machine a new address with one PUT to its owner. Rejects on an error response. */
   move(): Promise<void>;
-  /** Like `move`, but resolves only when the edge routes by the new address. */
-  moveAndWait(): Promise<void>;
 }
 
 /** Starts the hosts, and resolves when the edge has one machine and one hostname for each app. */
@@ -65,14 +61,14 @@ export async function startFleet(context: BenchContext, options: FleetOptions): 
     if (response.statusCode !== 200) throw new Error(`PUT got ${response.statusCode}: ${text}`);
     return String(response.headers[VERSION_HEADER]);
   };
-  const moveAndWait = async (): Promise<void> => {
+  // Consecutive moves go to different hosts, and each waits for all earlier writes of its host.
+  for (const _ of writers) {
     const path = `/v1/wait?version=${await put()}`;
     const response = await routes.request({ method: "GET", path });
     const text = await response.body.text();
     if (response.statusCode !== 200) throw new Error(`${path} failed: ${text}`);
-  };
-  for (const _ of writers) await moveAndWait();
-  return { edge, writers, move: async () => void (await put()), moveAndWait };
+  }
+  return { edge, move: async () => void (await put()) };
 }
 
 async function insertApps(host: Host, apps: readonly number[]): Promise<void> {

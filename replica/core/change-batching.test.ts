@@ -118,7 +118,10 @@ class Host {
   commit(traits: ChangeTraits = {}): this {
     const changeset = this.#changesetOf(ACTOR_A, traits);
     const { version, ts } = changeset;
-    return this.run({ kind: "committed", commit: { version, lastSeq: 0, ts, changesets: [changeset] } });
+    return this.run({
+      kind: "committed",
+      commit: { version, lastSeq: 0, ts, changesets: [changeset] },
+    });
   }
 
   receive(traits: ChangeTraits = {}): this {
@@ -145,7 +148,9 @@ class Host {
       } else if (output.kind === "apply") {
         const { batchId, changesets, isUrgent } = output;
         this.applies.push({ atMs, count: changesets.length, isUrgent });
-        const outcomes = changesets.map((changeset) => ({ kind: "applied", changeset, rowsChanged: 1 }) as const);
+        const outcomes = changesets.map(
+          (changeset) => ({ kind: "applied", changeset, rowsChanged: 1 }) as const,
+        );
         this.run({ kind: "applied", batchId, outcomes });
       }
     }

@@ -473,7 +473,8 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   /** Passes on what the write rate limit has released, and the local commits that are due at `dueMs`. */
   #passToBroadcaster(nowMs: number, dueMs = nowMs): void {
     for (const input of this.brakes.drain()) {
-      if (input.kind === "committed" && this.#batchesCommits) this.#commits.add(input, nowMs, this.#unixMs(nowMs));
+      if (input.kind === "committed" && this.#batchesCommits)
+        this.#commits.add(input, nowMs, this.#unixMs(nowMs));
       else this.broadcast.handle(input, nowMs);
     }
     const batch = this.#commits.take(dueMs);

@@ -54,7 +54,7 @@ import { RowOwners } from "./change-stream/row-owners.ts";
 import { RowReader } from "./change-stream/row-reader.ts";
 import { loadMembers, saveMembers } from "./saved-members.ts";
 import { applySchema, type RenewTriggers } from "./schema/schema-apply.ts";
-import type { SchemaChange } from "./schema/schema-change.ts";
+import { hasChanged, type SchemaChange } from "./schema/schema-change.ts";
 import { type SchemaFile, readSchema } from "./schema/schema-files.ts";
 import { VersionServer } from "./merge/serve-versions.ts";
 import type { MemberRecord } from "./thread/store-messages.ts";
@@ -663,7 +663,13 @@ export class Store {
     const ownerTriggers = owners && new OwnerTriggers(database, tables, this.nodeId);
     return {
       tables,
-      writer: new LocalWriter({ ...shared, rows, limit: this.#limit, sharedSqlMs: this.#sharedSqlMs, ownerTriggers }),
+      writer: new LocalWriter({
+        ...shared,
+        rows,
+        limit: this.#limit,
+        sharedSqlMs: this.#sharedSqlMs,
+        ownerTriggers,
+      }),
       applier,
       server: new VersionServer({ ...shared, kept: this.#deferred, rows }),
       objects: new ObjectStore(database, this.#definitions, owners),
@@ -684,8 +690,4 @@ export class Store {
     const position = (): number => ledger.lastLocal;
     return { database, tables, rows, databaseId, position, retainedFrom: () => 0 };
   }
-}
-
-function hasChanged(change: SchemaChange): boolean {
-  return change.tablesCreated + change.tablesAdopted + change.columnsAdded > 0;
 }

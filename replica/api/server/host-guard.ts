@@ -39,8 +39,10 @@ export class HostGuard {
     const host = headers[":authority"]?.toString() ?? headers.host;
     const { origin } = headers;
     const taken = this.#taken;
-    if (taken?.target === url && taken.host === host && taken.origin === origin) return;
-    const source = { target: url, host, origin };
+    // A target matters only if it is an absolute URL, which replaces the Host header.
+    const target = url.startsWith("/") ? "/" : url;
+    if (taken?.target === target && taken.host === host && taken.origin === origin) return;
+    const source = { target, host, origin };
     const refusal = refusalOf(source, this.#rules);
     if (refusal === null) {
       this.#taken = source;

@@ -28,7 +28,12 @@ export interface PathMatch {
 }
 
 export class RouteTable {
-  readonly #paths: readonly { readonly pattern: RegExp; readonly routes: readonly ApiRoute[] }[];
+  readonly #paths: readonly {
+    /** The path up to its first placeholder, which is cheaper to compare than the pattern. */
+    readonly prefix: string;
+    readonly pattern: RegExp;
+    readonly routes: readonly ApiRoute[];
+  }[];
 
   /** If several paths match a request, the first one is used. */
   constructor(all: readonly ApiRoute[]) {
@@ -39,15 +44,16 @@ export class RouteTable {
         assert(methods.size === routes.length, `two routes have the same method for ${path}`);
         const source = path.replaceAll(".", "\\.").replaceAll(/\{(\w+)\}/g, "(?<$1>[^/]+)");
         const ending = routes.some((route) => route.acceptsTrailingSlash) ? "/?" : "";
-        return { pattern: new RegExp(`^${source}${ending}$`), routes };
+        const [prefix = ""] = path.split("{");
+        return { prefix, pattern: new RegExp(`^${source}${ending}$`), routes };
       },
     );
   }
 
   /** Returns null if no route has this path. */
   match(path: string): PathMatch | null {
-    for (const { pattern, routes } of this.#paths) {
-      const found = pattern.exec(path);
+    for (const { prefix, pattern, routes } of this.#paths) {
+      const found = path.startsWith(prefix) ? pattern.exec(path) : null;
       if (found !== null) return { routes, segments: found.groups ?? {} };
     }
     return null;

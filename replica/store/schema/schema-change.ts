@@ -23,3 +23,8 @@ export function schemaChangeText(files: number, change: SchemaChange): string {
     ` ${columnsAdded} columns added, ${indexesChanged} indexes changed`
   );
 }
+
+/** Returns whether a table or column was added. */
+export function hasChanged(change: SchemaChange): boolean {
+  return change.tablesCreated + change.tablesAdopted + change.columnsAdded > 0;
+}

@@ -3,7 +3,6 @@ import type { SqlValue } from "../../types.ts";
 import { storeError } from "../errors.ts";
 import type { CheckDefinition } from "./check-definition.ts";
 import { keyOf } from "./check-definitions.ts";
-import type { CheckDocument, ServiceDocument } from "./objects.ts";
 
 export type Row = Readonly<Record<string, SqlValue>>;
 
@@ -61,7 +60,7 @@ export function toRow(row: unknown): Row {
   return row as Row;
 }
 
-export function toService(row: Row): ServiceDocument {
+export function toService(row: Row) {
   return {
     name: String(row["name"]),
     address: String(row["address"]),
@@ -71,7 +70,10 @@ export function toService(row: Row): ServiceDocument {
   };
 }
 
-export function toCheck(row: Row, definitions: ReadonlyMap<string, CheckDefinition>): CheckDocument {
+export function toCheck(
+  row: Row,
+  definitions: ReadonlyMap<string, CheckDefinition>,
+) {
   const [service, name] = [String(row["service"]), String(row["name"])];
   const definition = definitions.get(keyOf({ service, name }));
   const status = String(row["status"]);

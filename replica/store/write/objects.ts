@@ -22,7 +22,15 @@ import { LONG_ROW_PREFIX } from "#base/long-settings.ts";
 import { isPortClaim } from "#base/tcp-claims.ts";
 import { isVersionRow, VERSION_ROW } from "#base/machine-version.ts";
 import { GuardRows, type Route } from "./guard-rows.ts";
-import { integer, type Row, rowValues, SHAPES, toCheck, toRow, toService } from "./object-columns.ts";
+import {
+  integer,
+  type Row,
+  rowValues,
+  SHAPES,
+  toCheck,
+  toRow,
+  toService,
+} from "./object-columns.ts";
 import { longRowOfApp, splitSettings } from "./long-settings-rows.ts";
 import {
   assertExpected,
@@ -198,7 +206,9 @@ export class ObjectStore {
       assertPortIsFree(this.get("hostnames", id), document as HostnameDocument);
     this.#checkOwner(kind, id, writer);
     if (isMachine(kind, document)) this.#assertPartsFit(document, writer);
-    const isRunning = isMachine(kind, document) && this.#isStarted(id);
+    const hasDefinition =
+      isMachine(kind, document) && document.checks.some((one) => one.definition);
+    const isRunning = hasDefinition && this.#isStarted(id);
     const values = rowValues(shape, document, kind === "nodes" ? null : writer.nodeId);
     const row = { table: kind, key: [id], keyColumns: [shape.key], values, writer };
     if (kind === "hostnames") this.#putTls(id, document as HostnameDocument, writer);

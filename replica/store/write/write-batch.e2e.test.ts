@@ -58,10 +58,17 @@ test("a batch publishes its rows in one event, each with the version of its own 
   const batches: unknown[] = [];
   const start = { from: { databaseId: store.databaseId, dbVersion: 0 }, tables: null, credit: 9 };
   store.publisher.streams.add(start, (event) => {
-    if (event.kind === "rows") batches.push(event.rows.map(({ key, version }) => [key[0], version]));
+    if (event.kind === "rows")
+      batches.push(event.rows.map(({ key, version }) => [key[0], version]));
   });
   runAll(store, [[insert("a")], [insert("b")], [insert("c")]]);
-  expect(batches).toEqual([[["a", 1], ["b", 2], ["c", 3]]]);
+  expect(batches).toEqual([
+    [
+      ["a", 1],
+      ["b", 2],
+      ["c", 3],
+    ],
+  ]);
 });
 
 test.each(FAILING)("a write that fails with %s leaves the others of its batch intact", (sql) => {
@@ -97,7 +104,10 @@ test("if the shared commit fails, each write is committed or rejected separately
 
 test("slow SQL does not delay the commit of the writes before it, and then gets its full time limit", () => {
   const store = folder.open("a");
-  const writes = [() => store.transact([insert("a")], TS), () => store.transact([ENDLESS], TS, 100)];
+  const writes = [
+    () => store.transact([insert("a")], TS),
+    () => store.transact([ENDLESS], TS, 100),
+  ];
   expect(store.writeBatch(writes, Infinity)).toMatchObject([{ ok: true }]);
   expect(rowsOf(store, "SELECT id FROM t")).toEqual([["a"]]);
   expect(store.stats(0).timeouts).toBe(0);

@@ -110,7 +110,8 @@ const region = text
   .default("");
 const ID_FORM = "1 to 128 letters, digits, . _ : -";
 const ID_FORMS: { readonly [Kind in ObjectKind]?: string } = { hostnames: HOSTNAME_OR_PORT_FORM };
-const id = z.string().regex(/^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$/, ID_FORM);
+const ID = /^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$/;
+const id = z.string().regex(ID, ID_FORM);
 /** A case-insensitive keyword. */
 const word = z.string().trim().toLowerCase();
 const limit = z
@@ -313,7 +314,7 @@ const TO_JSON: {
 /** Returns the ID in its stored form, or null if it is invalid. */
 function readId(kind: ObjectKind, written: string): string | null {
   if (kind === "hostnames") return readHostnameOrPort(written);
-  return id.safeParse(written).success ? written : null;
+  return ID.test(written) ? written : null;
 }
 
 function rejectMissingTargets(

@@ -1,7 +1,8 @@
 /**
  * Validates service addresses. An address must identify a single host that edges can connect to.
  */
-import { BlockList, isIP } from "node:net";
+import { isIP } from "node:net";
+import { NetworkSet } from "#base/network-set.ts";
 
 /** Returns whether `address` is an IP address with a port: `192.0.2.1:80`, `[2001:db8::1]:80`. */
 export function isDialable(address: string): boolean {
@@ -14,8 +15,7 @@ export function isDialable(address: string): boolean {
 
 /** Returns whether an `IP:port` address identifies the same single machine from every host. */
 export function isOneMachine(address: string): boolean {
-  const host = hostOf(address);
-  return !NO_MACHINES.check(host, isIP(host) === 6 ? "ipv6" : "ipv4");
+  return !NO_MACHINES.has(hostOf(address));
 }
 
 /**
@@ -23,26 +23,23 @@ export function isOneMachine(address: string): boolean {
  * cloud metadata services expose a host's credentials.
  */
 export function isOpenToChecks(address: string): boolean {
-  if (!isDialable(address) || !isOneMachine(address)) return false;
-  const host = hostOf(address);
-  // With its real family, an IPv4-mapped IPv6 address also matches the IPv4 subnet.
-  return !LINK_LOCAL.check(host, isIP(host) === 6 ? "ipv6" : "ipv4");
+  return isDialable(address) && isOneMachine(address) && !LINK_LOCAL.has(hostOf(address));
 }
 
 function hostOf(address: string): string {
   return address.slice(0, address.lastIndexOf(":")).replace(/^\[|\]$/g, "");
 }
 
-const LINK_LOCAL = new BlockList();
-LINK_LOCAL.addSubnet("169.254.0.0", 16, "ipv4");
+const LINK_LOCAL = new NetworkSet(["169.254.0.0/16"]);
 /**
  * Addresses that do not identify one remote machine (RFC 6890): "this network", which would make an
  * edge connect to itself, multicast, broadcast and IPv6 link-local.
  */
-const NO_MACHINES = new BlockList();
-NO_MACHINES.addSubnet("0.0.0.0", 8, "ipv4");
-NO_MACHINES.addSubnet("224.0.0.0", 4, "ipv4");
-NO_MACHINES.addAddress("255.255.255.255", "ipv4");
-NO_MACHINES.addAddress("::", "ipv6");
-NO_MACHINES.addSubnet("ff00::", 8, "ipv6");
-NO_MACHINES.addSubnet("fe80::", 10, "ipv6");
+const NO_MACHINES = new NetworkSet([
+  "0.0.0.0/8",
+  "224.0.0.0/4",
+  "255.255.255.255",
+  "::",
+  "ff00::/8",
+  "fe80::/10",
+]);

@@ -1,0 +1,48 @@
+/**
+ * Lowers the scheduling priority of an edge's threads that apply changes or compile code, so that they
+ * delay requests less.
+ *
+ * The step is small on purpose. Three nice levels halve a thread's weight, so it still gets a third of a
+ * core that it shares with a busy thread or process. At the lowest priority it would get 1.5%, and
+ * changes would take seconds to reach the routing table. An unprivileged process cannot raise a priority
+ * again, so a thread cannot start lower and recover when it falls behind.
+ */
+import { readdirSync, readFileSync } from "node:fs";
+import { constants, getPriority, setPriority } from "node:os";
+
+/** Call this on the main thread before it starts others. Each keeps its priority for `startupMs`. */
+export function prioritizeRequests(startupMs = STARTUP_MS): void {
+  // Only Linux has a priority for each thread.
+  if (process.platform !== "linux") return;
+  const timer = setTimeout(lowerBackgroundThreads, startupMs).unref();
+  // A replacement thread inherits the main thread's priority.
+  process.on("worker", () => timer.refresh());
+}
+
+function lowerBackgroundThreads(): void {
+  const lowered = Math.min(getPriority() + NICE_STEP, constants.priority.PRIORITY_LOW);
+  ignoreSystemError(() => {
+    for (const id of readdirSync("/proc/self/task")) {
+      ignoreSystemError(() => {
+        const name = readFileSync(`/proc/self/task/${id}/comm`, "utf8").trim();
+        if (BACKGROUND.test(name) && getPriority(Number(id)) < lowered)
+          setPriority(Number(id), lowered);
+      });
+    }
+  });
+}
+
+/** A thread may have exited, or a sandbox may forbid the call. The priority affects only latency. */
+function ignoreSystemError(action: () => void): void {
+  try {
+    action();
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).syscall === undefined) throw error;
+  }
+}
+
+/** Matches the names of the threads to lower. libuv's pool is excluded, because it compresses responses. */
+const BACKGROUND = /^(?:replica|store|table|node-V8Worker)/;
+const NICE_STEP = 3;
+/** Long enough for a new thread to load its code and data, so that a restart under load is not slower. */
+const STARTUP_MS = 10_000;

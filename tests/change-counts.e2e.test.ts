@@ -228,7 +228,18 @@ function startDriver(): { core: ReplicaCore; driver: ReplicaDriver } {
   const zstd = new Zstd({ isEnabled: false, level: 3, folder: null, file: null });
   const ignore = (): void => undefined;
   const driver = new ReplicaDriver({
-    core, store, log, applyLimitMs: 60_000, zstd, onSwimEvent: ignore, onRtt: ignore, onSyncFinished: ignore, onSettled: ignore, onCommitLag: ignore, onIsolation: ignore, onStoreFailure: ignore,
+    core,
+    store,
+    log,
+    applyLimitMs: 60_000,
+    zstd,
+    onSwimEvent: ignore,
+    onRtt: ignore,
+    onSyncFinished: ignore,
+    onSettled: ignore,
+    onCommitLag: ignore,
+    onIsolation: ignore,
+    onStoreFailure: ignore,
     urgentColumns: BROADCAST_DEFAULTS.urgentColumns,
   });
   return { core, driver };

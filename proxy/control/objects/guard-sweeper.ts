@@ -4,13 +4,13 @@
  */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import type { CommitWatch } from "../../../replica/store/change-stream/commit-watchers.ts";
+import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
 import type { ObjectBackend } from "./object-backend.ts";
 
 export interface GuardSweeperOptions {
   readonly backend: Pick<ObjectBackend, "act">;
   /** Signals commits that change `apps`. The sweeper closes it. */
-  readonly appCommits: CommitWatch;
+  readonly appCommits: Awaited<ReturnType<StoreClient["watchCommits"]>>;
   readonly log: Logger;
 }
 

@@ -70,10 +70,7 @@ export function toService(row: Row) {
   };
 }
 
-export function toCheck(
-  row: Row,
-  definitions: ReadonlyMap<string, CheckDefinition>,
-) {
+export function toCheck(row: Row, definitions: ReadonlyMap<string, CheckDefinition>) {
   const [service, name] = [String(row["service"]), String(row["name"])];
   const definition = definitions.get(keyOf({ service, name }));
   const status = String(row["status"]);

@@ -67,6 +67,9 @@ beforeAll(async () => {
   expect(files.map(({ path }) => path)).toContain("dist/types/bin/library/library.d.ts");
   expect(files.map(({ path }) => path)).toContain("dist/config.schema.json");
   expect(files.map(({ path }) => path)).toContain("dist/openapi.json");
+  expect(files.map(({ path }) => path)).toContain(
+    `dist/carried/${process.platform}-${process.arch}/http3-addon`,
+  );
   expect(files.map(({ path }) => path).filter((path) => NOT_SHIPPED.test(path))).toEqual([]);
 });
 
@@ -151,6 +154,7 @@ describe.runIf(IS_FULL)("with a full npm install", { timeout: INSTALL_MS_MAX }, 
     const env = { XDG_CACHE_HOME: cache };
     expect(await run(installed.command, ["--version"], { env })).toMatch(VERSION);
     expect(readdirSync(join(cache, "patina")).join()).toMatch(/crsqlite.*sql-deadline/);
+    expect(globSync("patina/http3/addon-*.so", { cwd: cache })).toHaveLength(1);
   });
 
   test("after a git install with --ignore-scripts, the command prints instructions that fix the install", async () => {

@@ -27,6 +27,7 @@ const ASSETS = [
   "bin/setup/statement-journal.c",
   "bin/setup/quoted-strings.c",
   "proxy/sockets/native",
+  "proxy/http3/native",
   "proxy/control/dashboard/web/assets",
   "replica/schema",
 ];

@@ -1,6 +1,6 @@
 // @ts-check
 /**
- * Bundles prebuilt SQLite extensions and the sockets addon into the package, so that most users
+ * Bundles prebuilt SQLite extensions and the native addons into the package, so that most users
  * need no compiler. cr-sqlite's sources are bundled too, for other platforms. Its npm package
  * cannot be a runtime dependency, because its install script fails on the pinned Node version.
  */
@@ -8,6 +8,8 @@ import { copyFileSync, cpSync, mkdirSync, readFileSync, writeFileSync } from "no
 import { join, relative, sep } from "node:path";
 import { sha256OfFile } from "../setup/stamps.js";
 import { ensureCrsqlite } from "../setup/crsqlite.js";
+import { ensureHttp3Addon } from "../setup/http3-addon.js";
+import { HTTP3_SOURCES, archiveName, ensureArchive } from "../setup/http3-sources.js";
 import {
   ADDON_OFF,
   packageFolder,
@@ -39,7 +41,9 @@ export async function bundleExtensions({ target, isOptional }) {
       crsqlite: await ensureCrsqlite(options),
       "sql-deadline": await ensureSqlDeadline(options),
       "sockets-addon": await ensureSocketsAddon(options),
+      "http3-addon": await ensureHttp3Addon(options),
     };
+    if (libraries["http3-addon"] !== ADDON_OFF) await bundleHttp3Sources(join(target, "http3"));
     mkdirSync(folder);
     for (const [name, library] of Object.entries(libraries)) {
       if (library === ADDON_OFF) continue;
@@ -49,6 +53,14 @@ export async function bundleExtensions({ target, isOptional }) {
   } catch (error) {
     if (!isOptional || !(error instanceof SetupError)) throw error;
     printFailure(error);
+  }
+}
+
+/** Copies the archives of ngtcp2 and nghttp3, for other platforms. @param {string} target */
+async function bundleHttp3Sources(target) {
+  mkdirSync(target);
+  for (const source of HTTP3_SOURCES) {
+    copyFileSync(await ensureArchive(source), join(target, archiveName(source)));
   }
 }
 

@@ -57,7 +57,7 @@ async function serve(options: {
   const folder = hasAcme ? acmeDirectory(plan.hosts, plan.acmeUrl) : directory;
   const config = {
     gossip: { standalone: true },
-    proxy: { http: plan.http, tls: await tlsSection(plan, directory) },
+    proxy: { http: plan.http, http3: plan.https !== null, tls: await tlsSection(plan, directory) },
     api: { authz: { "bearer-token": token } },
     ...(hasAcme && acmeSections(plan, folder)),
   };

@@ -29,7 +29,7 @@ import { databaseGroupsOf } from "../config/database-group.ts";
 import { permissionWarnings } from "../config/file-warnings.ts";
 import { remark } from "../terminal/output.ts";
 import { environmentOverrides, overridesFromFlags } from "../config/overrides.ts";
-import { crsqlitePath, socketsAddonPath, sqlDeadlinePath } from "../setup/paths.js";
+import { crsqlitePath, http3AddonPath, socketsAddonPath, sqlDeadlinePath } from "../setup/paths.js";
 import { overridesFromGlobals, type GlobalOptions } from "./client/targets.ts";
 
 /**
@@ -64,6 +64,7 @@ export async function run(
       extensionPath: crsqlitePath(),
       deadlinePath: sqlDeadlinePath(),
       addonPath: socketsAddonPath(),
+      http3AddonPath: http3AddonPath(),
       ...groups,
       overrides,
       inherited: passed.ok ? [...passed.value.keys()] : [],

@@ -20,7 +20,7 @@ import { databaseGroupsOf } from "../config/database-group.ts";
 import { permissionWarnings } from "../config/file-warnings.ts";
 import { print, remark } from "../terminal/output.ts";
 import { overridesFromFlags } from "../config/overrides.ts";
-import { crsqlitePath, socketsAddonPath, sqlDeadlinePath } from "../setup/paths.js";
+import { crsqlitePath, http3AddonPath, socketsAddonPath, sqlDeadlinePath } from "../setup/paths.js";
 import { configFileOf, overridesFromGlobals, type GlobalOptions } from "./client/targets.ts";
 
 /**
@@ -73,6 +73,7 @@ export async function replaceProcess(
     extensionPath: crsqlitePath(),
     deadlinePath: sqlDeadlinePath(),
     addonPath: socketsAddonPath(),
+    http3AddonPath: http3AddonPath(),
     ...groups,
     overrides,
     inherited,

@@ -450,7 +450,8 @@ function checkCrossKeyRules(
       message: "at least one certificate for proxy.tls.addr, or certificates.edge_key_file",
     });
   }
-  const needsTls = tls.redirect_http || proxy.tcp.sni || proxy.tcp.postgres_addr !== undefined;
+  const needsTls =
+    tls.redirect_http || proxy.http3 || proxy.tcp.sni || proxy.tcp.postgres_addr !== undefined;
   if (tls.addr === undefined && (tls.certificates.length > 0 || needsTls)) {
     context.addIssue({
       code: "custom",

@@ -20,6 +20,7 @@ export interface PortConflict {
 export interface ListeningConfig {
   readonly proxy: {
     readonly http: string;
+    readonly http3: boolean;
     readonly tls: { readonly addr?: string | undefined };
     readonly tcp: TcpAddresses;
   };
@@ -61,8 +62,10 @@ export function portConflicts({
   }
   const signing: Listener = ["signer.addr", signer?.addr];
   const gossiping: Listener = ["gossip.addr", gossip.standalone ? undefined : gossip.addr];
+  const http3: Listener = ["proxy.tls.addr", proxy.http3 ? proxy.tls.addr : undefined];
   const regionalConflicts = [
     ...publicConflicts,
+    ...conflictsOf(http3, [gossiping, ["global.gossip.addr", global?.gossip.addr]], overlaps),
     ...conflictsOf(signing, others, overlaps),
     ...conflictsOf(["dns.addr", dns?.addr], [...others, signing, gossiping], overlapsInFamily),
   ];

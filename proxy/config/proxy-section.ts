@@ -53,6 +53,13 @@ const http2 = {
         " the plain listener. HTTP/1.1 is always available. The protocol used with a machine" +
         " is set by its service's `protocol`.",
     ),
+  http3: z
+    .boolean()
+    .default(false)
+    .describe(
+      "Serves HTTP/3 on the UDP port with the number of `proxy.tls.addr`, and advertises it" +
+        " with `Alt-Svc`; see docs/guides/http3.md.",
+    ),
   http2_streams_max: z
     .int()
     .min(1, "at least 1")

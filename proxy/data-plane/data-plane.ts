@@ -2,6 +2,7 @@
  * The data plane of one thread: an HTTP engine and its listening sockets. It only reads the routing
  * table, which another thread builds (`route-builder.ts`), and runs no code when the table changes.
  */
+import { assert, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricGauge, MetricWriter } from "#base/metric-slots.ts";
 import { ConnectionSlots, type ConnectionSlotsPlan } from "../upstream/core/connection-slots.ts";
@@ -41,6 +42,7 @@ import { Tracer, type TracerOptions } from "../tracing/tracer.ts";
 import { RequestRecorder } from "./request-recorder.ts";
 import { engineConfigOf, limitTexts, processMaximaOf } from "./engine-config.ts";
 import { challengeLookup } from "./challenge-lookup.ts";
+import { Http3Service, type Http3Socket } from "./http3-service.ts";
 import { ThreadBus } from "../certificates/thread-bus.ts";
 
 export interface DataPlaneOptions {
@@ -95,6 +97,8 @@ export interface ListenFds {
   readonly https: number | null;
   /** The sockets of `[proxy.tcp]`, which all threads share. */
   readonly tcp?: readonly number[];
+  /** The UDP socket on which `listen` also serves HTTP/3. */
+  readonly http3?: Http3Socket | null;
 }
 
 export class DataPlane {
@@ -112,6 +116,8 @@ export class DataPlane {
   readonly #accessLog: AccessLog | null;
   readonly #stale: MetricGauge;
   readonly #listeners: HttpListener[] = [];
+  readonly #http3: Http3Service | undefined;
+  #http3Socket: Http3Socket | null = null;
   #tcpListeners: TcpListeners | null = null;
   #tcpFds: readonly number[] = [];
   /** The listener options that `prepare` has computed for `listen`. */
@@ -138,6 +144,7 @@ export class DataPlane {
       onChange: () => this.#engine.serveQueue(),
     });
     this.#gatewayTls = config.global && new GatewayTls(config.global.gossip.tls, options.log);
+    this.#http3 = config.proxy.http3 ? new Http3Service() : undefined;
     this.#engine = this.#createEngine();
     this.#stale = metrics.gauge("patina_route_stale");
   }
@@ -164,6 +171,7 @@ export class DataPlane {
   prepare(fds: ListenFds): void {
     const { config, ticketKeys, metrics, log } = this.#options;
     this.#tcpFds = fds.tcp ?? [];
+    this.#http3Socket = fds.http3 ?? null;
     this.#prepared = listenerOptionsOf(config, fds, {
       ticketKeys,
       blockList: this.#blockList,
@@ -187,6 +195,7 @@ export class DataPlane {
       this.#listeners.push(await createHttpListener({ ...one, tcp, engine: this.#engine }));
     }
     if (routing !== undefined) await this.#listenForTcp(routing);
+    if (this.#http3Socket !== null) await this.listenForHttp3(this.#http3Socket);
     for (const [at, { address }] of this.#listeners.entries()) {
       const places = [{ host: address.address, port: address.port }];
       const name = this.#prepared?.[at]?.name ?? (at === 0 ? "HTTP" : "HTTPS");
@@ -199,6 +208,21 @@ export class DataPlane {
     const bootMs = Math.round(performance.now() - sinceMs);
     const where = `HTTP on ${this.address?.address}:${this.address?.port}`;
     this.#options.log.info?.("listening", where, { bootMs, sockets: this.#engine.sockets.name });
+  }
+
+  /** Serves HTTP/3 with the HTTPS listener's settings. Call `listen` first. See `Http3Service.start`. */
+  async listenForHttp3(socket: Http3Socket, steer = (): void => undefined): Promise<void> {
+    const { metrics } = this.#options;
+    const [https, acceptor, engine] = [
+      this.#prepared?.[1],
+      this.#listeners[1]?.acceptor,
+      this.#engine,
+    ];
+    assert(https !== undefined && !!acceptor, "HTTP/3 starts after the HTTPS listener");
+    if (engine.sockets.name !== "native") {
+      throw new PatinaError("LISTEN_FAILED", "it needs the sockets addon, which is not in use");
+    }
+    await this.#http3?.start({ ...https, ...socket, engine, acceptor, metrics }, steer);
   }
 
   /** Applies an update from another thread. */
@@ -226,11 +250,13 @@ export class DataPlane {
     if (!isQuiet) await new Promise((resolve) => setTimeout(resolve, waitMs));
     for (const listener of this.#listeners) listener.stop();
     this.#tcpListeners?.stop();
+    this.#http3?.stop();
     const waitedMs = isQuiet ? 0 : waitMs;
     const keptMs = Math.max(0, deadlineMs * KEEP_IDLE_SHARE - waitedMs);
     const timer = setTimeout(() => this.#engine.keepIdle(false), keptMs);
     const abortedCount = await this.#engine.drain(deadlineMs - waitedMs);
     clearTimeout(timer);
+    this.#http3?.close();
     for (const listener of this.#listeners) await listener.close();
     this.#tcpListeners?.close();
     this.#blockList.stop();
@@ -289,12 +315,11 @@ export class DataPlane {
     const { traces, requests: ring } = this.#options.outputs ?? {};
     const appOf = (host: string): string => this.#router.appOf(host);
     return createEngine({
-      ...engineConfigOf(
-        proxy,
-        viaNameOf(config),
-        config.acme && challengeLookup(bus),
-        config.cache,
-      ),
+      ...engineConfigOf(proxy, viaNameOf(config), {
+        findChallenge: config.acme && challengeLookup(bus),
+        cache: config.cache,
+        http3Service: this.#http3,
+      }),
       router: withFaultPaths(this.#router, fault, this.#options.loop),
       observer,
       tracer: traces && new Tracer({ ...traces, metrics, appOf }),

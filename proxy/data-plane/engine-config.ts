@@ -25,12 +25,18 @@ export interface EngineConfig {
   readonly appDefaults: AppSettings;
 }
 
+/** The values that filters read in addition to the `[proxy]` section. */
+export interface FilterServices {
+  readonly findChallenge?: ReturnType<typeof challengeLookup> | undefined;
+  readonly cache?: PatinaConfig["cache"];
+  readonly http3Service?: { readonly isListening: boolean } | undefined;
+}
+
 /** `viaName` identifies the edge in `Via` and `CDN-Loop`, so it must differ between edges. */
 export function engineConfigOf(
   proxy: ProxySection,
   viaName: string,
-  findChallenge?: ReturnType<typeof challengeLookup>,
-  cache = cacheSection.parse({}),
+  { findChallenge, cache = cacheSection.parse({}), http3Service }: FilterServices = {},
 ): EngineConfig {
   return {
     overload: {
@@ -40,7 +46,7 @@ export function engineConfigOf(
     filters: {
       definitions: FILTERS,
       schema: APP_SETTINGS,
-      config: { ...proxy, findChallenge, cache } satisfies FilterConfig,
+      config: { ...proxy, findChallenge, cache, http3Service } satisfies FilterConfig,
     },
     appDefaults: proxy.app_defaults,
     forwarding: {

@@ -1,5 +1,6 @@
 /** The list of all filters. Requests pass through it from top to bottom, and responses in reverse. */
 import { acmeChallenge } from "./acme-challenge/acme-challenge.ts";
+import { altSvc } from "./alt-svc/alt-svc.ts";
 import { basicAuth } from "./auth/basic-auth.ts";
 import { forwardAuth } from "./auth/forward-auth.ts";
 import { cache } from "./cache/cache.ts";
@@ -24,6 +25,8 @@ import { maintenance } from "./maintenance/maintenance.ts";
 export const FILTERS = [
   // No rule of an app may keep the CA from validating its hostname.
   acmeChallenge,
+  // It precedes every filter that can respond, because the edge's own responses also advertise HTTP/3.
+  altSvc,
   // These two act only on responses and errors, and must see them last.
   errorPages,
   compression,

@@ -3,6 +3,7 @@ import { afterEach, expect, test, vi } from "vitest";
 import { FilteredResponse } from "../exchange/response-view.ts";
 import { TestStack } from "../testing/test-stack.ts";
 import { FAILOVER, type TestRoute, TRANSPORTS } from "../testing/test-transports.ts";
+import { altSvc } from "./alt-svc/alt-svc.ts";
 import { FILTERS } from "./chain.ts";
 import { gatewayFailover } from "./gateway/gateway-failover.ts";
 import { type Probe, PROBES, startApps } from "./pairs-fixture.ts";
@@ -57,7 +58,9 @@ afterEach(async () => {
 
 test("the table has a cell for every pair of filters", () => {
   // Gateway failover has no row, because the entire table is also tested during a failover.
-  const covered = [...Object.values(PROBES).map(({ filter }) => filter), gatewayFailover.name];
+  // Alt-Svc has none, because it is never sent to a trusted proxy, which this table's client is.
+  const unlisted = [gatewayFailover.name, altSvc.name];
+  const covered = [...Object.values(PROBES).map(({ filter }) => filter), ...unlisted];
   expect(new Set(covered)).toEqual(new Set(FILTERS.map(({ name }) => name)));
   expect(ROWS.map(({ name }) => name)).toEqual(Object.keys(PROBES));
   expect(ROWS.map(({ cells }) => cells.length)).toEqual(ROWS.map((_, index) => index));

@@ -166,6 +166,10 @@ export class App {
         return plane?.setReady();
       case "listen":
         return plane?.listen({ sinceMs });
+      case "listenForHttp3":
+        return components.listenForHttp3();
+      case "reclaimHttp3":
+        return components.http3?.reclaim();
       case "startDataPlaneThreads":
         return components.startDataPlaneThreads();
       case "awaitDataPlaneThreads":

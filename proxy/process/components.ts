@@ -26,6 +26,7 @@ import type { TableReplacement } from "./table/table-replacement.ts";
 import type { DnsThreadHandle } from "./dns-thread-handle.ts";
 import type { EffectiveConfig } from "./effective-config.ts";
 import { GLOBAL_LOOPS, GlobalReplica } from "./global-replica.ts";
+import type { Http3Steering } from "./http3-steering.ts";
 import { spareOf, type InheritedFds } from "./inherited-fds.ts";
 import { MessageRouter } from "./message-router.ts";
 import { RegionalReplica } from "./regional-replica.ts";
@@ -73,6 +74,7 @@ export class Components {
   readonly global: GlobalReplica | null;
   readonly #options: ComponentsOptions;
   #plane: DataPlane | null = null;
+  #http3: Http3Steering | null = null;
   #table: TableReplacement | null = null;
   #quarantine: QuarantineStore | null = null;
   #dns: DnsThreadHandle | null = null;
@@ -125,6 +127,11 @@ export class Components {
   /** The DNS server, or null before `createDns`. */
   get dns(): DnsThreadHandle | null {
     return this.#dns;
+  }
+
+  /** Null before `listenForHttp3`, and if HTTP/3 is off. */
+  get http3(): Http3Steering | null {
+    return this.#http3;
   }
 
   /** Starts an agent's table thread. */
@@ -183,6 +190,15 @@ export class Components {
     );
   }
 
+  /** Starts HTTP/3 on the main thread, if it is enabled. A failure is only logged. */
+  async listenForHttp3(): Promise<void> {
+    const { effective, fds, log } = this.#options;
+    if (!effective.config.proxy.http3 || this.#plane === null) return;
+    const { Http3Steering } = await import("./http3-steering.ts");
+    this.#http3 = new Http3Steering({ effective, grant: fds.http3, log });
+    await this.#http3.start(this.#plane);
+  }
+
   /** Resolves when the usage that this process has served so far is on disk, or the save has failed. */
   async saveUsage(): Promise<void> {
     await this.#usageSaver?.save();
@@ -202,8 +218,19 @@ export class Components {
         https: fds.https[index + 1] ?? null,
         tcp: fds.tcp,
       };
-      this.planes.start({ name, data, fds: own, spare: spareOf(fds, index) });
+      const http3 = this.#http3?.socketOf(index + 1) ?? null;
+      const spare = spareOf(fds, index);
+      this.planes.start({
+        name,
+        data,
+        fds: { ...own, http3 },
+        spare: spare && { ...spare, http3 },
+      });
     }
+    void this.planes.listening().then(() => {
+      // After a handover, new connections belong to the next process.
+      this.#http3?.includeAllThreads({ isActive: this.#options.isActive() });
+    });
   }
 
   /** Rereads the quarantine file, which another process may have changed during an upgrade. */

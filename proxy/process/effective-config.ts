@@ -30,6 +30,8 @@ export interface EffectiveConfig {
   readonly deadlinePath: string;
   /** Path of the native socket addon. Without it, Node's sockets are used. */
   readonly addonPath?: string | undefined;
+  /** Path of the native HTTP/3 addon. Without it, the edge serves only TCP. */
+  readonly http3AddonPath?: string | undefined;
   /** The numeric ID of `db.group`. */
   readonly databaseGroup?: number | undefined;
   /** The numeric ID of `global.db.group`. Defaults to `databaseGroup`. */
@@ -76,6 +78,7 @@ export function writeEffectiveConfig(source: EffectiveConfigSource): string {
   const { config, mode, stateFolder } = rest;
   const supervisor: SupervisorConfig = {
     listen: listenOf(config, mode),
+    hasHttp3: mode === "edge" && config.proxy.http3,
     nodePath: process.execPath,
     edgeEntry: fileURLToPath(new URL("../edge-main.ts", import.meta.url)),
     stateFolder,

@@ -1,5 +1,6 @@
 /** Parses the description of the file descriptors that the supervisor passes to an edge process. */
 import { PatinaError } from "#base/errors.ts";
+import type { Http3Grant } from "../../watchdog/supervisor/http3-sockets.ts";
 import type { ListenFds } from "../data-plane/data-plane.ts";
 
 /**
@@ -11,6 +12,8 @@ export interface InheritedFds {
   /** One socket per HTTP proxy thread. */
   readonly http: readonly number[];
   readonly https: readonly number[];
+  /** Null if HTTP/3 is off, or if the supervisor does not support it. */
+  readonly http3: Http3Grant | null;
   /** One socket per address of `[proxy.tcp]`, which all threads share. */
   readonly tcp: readonly number[];
   /**
@@ -29,6 +32,7 @@ export function inheritedFds(text: string | undefined): InheritedFds {
     beat: fds.beat ?? null,
     http: fds.http ?? [],
     https: fds.https ?? [],
+    http3: fds.http3 ?? null,
     tcp: fds.tcp ?? [],
     api: fds.api ?? [],
     spares: fds.spares ?? {},

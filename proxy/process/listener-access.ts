@@ -62,6 +62,11 @@ export function accessWarnings({ api, proxy, fault, global }: PatinaConfig): rea
       "proxy.client_address_header: the header is ignored; list the proxies that set it in proxy.trusted_proxies",
     );
   }
+  if (proxy.http3 && proxy.proxy_protocol_from.length > 0) {
+    warnings.push(
+      "proxy.http3: UDP has no PROXY protocol, so IP rules and limits work only if the load balancer keeps the clients' addresses",
+    );
+  }
   for (const key of ["stall_path", "livelock_path", "crash_path"] as const) {
     if (fault[key] === undefined) continue;
     warnings.push(`fault.${key}: any client may stall or crash the edge with a request`);
@@ -116,7 +121,7 @@ function adminListener(source: Pick<EffectiveConfig, "config" | "stateFolder">):
 }
 
 function clientListeners(
-  { http, tcp, tls }: PatinaConfig["proxy"],
+  { http, http3, tcp, tls }: PatinaConfig["proxy"],
   inherited: readonly string[],
 ): ListenerAccess[] {
   const placeOf = (name: string, address: string) =>
@@ -144,6 +149,9 @@ function clientListeners(
   return [
     plain,
     { name: "https", ...placeOf("https", tls.addr), protocol: "HTTPS", ...forClients },
+    ...(http3
+      ? [{ name: "http3", ...placeOf("http3", tls.addr), protocol: "HTTP/3 (UDP)", ...forClients }]
+      : []),
     ...ports,
     ...postgres,
   ];

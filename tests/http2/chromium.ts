@@ -19,7 +19,8 @@ export async function textOfPage(url: string, flags: readonly string[] = []): Pr
   // Chromium's sandbox does not work as root.
   const sandbox = process.getuid?.() === 0 ? ["--no-sandbox"] : [];
   try {
-    const own = [...QUIET, ...sandbox, `--user-data-dir=${profile}`, "--dump-dom"];
+    const quic = flags.includes("--enable-quic") ? [] : ["--disable-quic"];
+    const own = [...QUIET, ...quic, ...sandbox, `--user-data-dir=${profile}`, "--dump-dom"];
     const options = { timeout: LIMIT_MS, maxBuffer: OUTPUT_BYTES_MAX };
     const { stdout } = await promisify(execFile)(chromium, [...own, ...flags, url], options);
     const text = /<body[^>]*>([^]*)<\/body>/.exec(stdout)?.[1];
@@ -34,7 +35,6 @@ export async function textOfPage(url: string, flags: readonly string[] = []): Pr
 const QUIET = [
   "--headless",
   "--disable-gpu",
-  "--disable-quic",
   "--no-first-run",
   "--disable-background-networking",
   "--disable-component-update",

@@ -28,6 +28,7 @@ export const APP_TOKEN_SETTINGS: ReadonlySet<string> = new Set([
   "preferred_regions",
   "required_regions",
   "excluded_regions",
+  "http3",
   "redirect_https",
   "via",
   "proxy_protocol",

@@ -44,6 +44,8 @@ export type LifecycleStep =
   | "markStale"
   | "enableRouting"
   | "listen"
+  | "listenForHttp3"
+  | "reclaimHttp3"
   | "startDataPlaneThreads"
   | "awaitDataPlaneThreads"
   | "keepIdleConnections"
@@ -161,6 +163,8 @@ export class Lifecycle {
       // The drain has already passed the listeners, so it would miss clients accepted from here on.
       if (this.#isStopping) return;
       if (from !== "covering") yield "listen";
+      // A covering process shares its UDP sockets with the stalled one, so it has not read them yet.
+      yield "listenForHttp3";
       yield "startSavingTable";
       if (this.#firstTable === "usable") yield "reportFirstTable";
     } else if (this.#hasDns) {
@@ -210,7 +214,7 @@ export class Lifecycle {
     if (this.#hasDns) yield* ["enableDns", "takeOverDns"] as const;
     if (this.#isEdge) {
       if (this.#isStopping) return;
-      yield* ["enableRouting", "listen", "startSavingTable"] as const;
+      yield* ["enableRouting", "listen", "listenForHttp3", "startSavingTable"] as const;
       yield* ["startDataPlaneThreads", "awaitDataPlaneThreads", "reportDatabaseTable"] as const;
     } else if (this.#hasDns) yield "startSavingTable";
     yield* ["reportServing", "enterSteady"] as const;
@@ -229,7 +233,7 @@ export class Lifecycle {
   /** Reverses `handOver` after a failed upgrade. */
   *resume(): LifecycleSteps {
     this.#phase = "active";
-    yield "stopKeepingIdleConnections";
+    yield* ["stopKeepingIdleConnections", "reclaimHttp3"] as const;
     yield* ACQUIRE_STEPS;
     yield* ["startSavingTable", "reportResumed"] as const;
   }

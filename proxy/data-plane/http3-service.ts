@@ -1,0 +1,49 @@
+/** Runs the HTTP/3 listener of one thread, and records whether responses may advertise it. */
+import type { Http3Listener, Http3ListenerOptions } from "../http3/http3-listener.ts";
+
+/** A thread's UDP socket, and the values that all threads share. */
+export interface Http3Socket extends Pick<
+  Http3ListenerOptions,
+  "fd" | "steeringByte" | "secret" | "handshakeLimits"
+> {
+  readonly addonPath: string;
+}
+
+export class Http3Service {
+  /** Whether the thread accepts HTTP/3 connections. The Alt-Svc filter reads it. */
+  isListening = false;
+  #listener: Http3Listener | null = null;
+  #isStopped = false;
+
+  /**
+   * Starts the listener, unless `stop` is called first. `steer` runs just before that, and must
+   * direct packets to the socket. Rejects if the addon or the socket cannot be used.
+   */
+  async start(
+    options: Http3Socket & Omit<Http3ListenerOptions, "binding">,
+    steer: () => void,
+  ): Promise<void> {
+    // An edge without HTTP/3 never loads these modules.
+    const { loadHttp3Binding } = await import("../http3/binding.ts");
+    const { Http3Listener } = await import("../http3/http3-listener.ts");
+    if (this.#isStopped) return;
+    steer();
+    this.#listener = new Http3Listener({
+      ...options,
+      binding: loadHttp3Binding(options.addonPath),
+    });
+    this.isListening = true;
+  }
+
+  /** Rejects new connections, and keeps serving the open ones. */
+  stop(): void {
+    this.#isStopped = true;
+    this.isListening = false;
+    this.#listener?.stop();
+  }
+
+  /** Closes the remaining connections. Call it after the engine has drained. */
+  close(): void {
+    this.#listener?.close();
+  }
+}

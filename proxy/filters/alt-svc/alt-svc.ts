@@ -1,0 +1,98 @@
+/**
+ * Advertises HTTP/3 with `Alt-Svc` (RFC 7838). Browsers remember the header by origin, so the app of
+ * the request's hostname decides, whichever app or filter responds.
+ */
+import { flag } from "#base/setting-values.ts";
+import {
+  CONTINUE,
+  defineFilter,
+  type Filter,
+  type FilterThread,
+  type OutgoingHead,
+  type RequestSlot,
+  type RequestView,
+} from "../../exchange/filter.ts";
+
+interface Config {
+  /** The state of this thread's HTTP/3 listener. Undefined if HTTP/3 is off. */
+  readonly http3Service?: { readonly isListening: boolean } | undefined;
+  readonly tls: { readonly public_port: number };
+}
+
+export const altSvc = defineFilter({
+  name: "HTTP/3 advertisement",
+  settings: { http3: flag },
+  onInvalid: "ignore",
+  compile({ http3: isWanted = true }, thread: FilterThread<Config>) {
+    if (thread.config.http3Service === undefined) return null;
+    return isWanted ? thread.once(createAdvertiser) : OPTED_OUT;
+  },
+  explain: ({ http3: isWanted }) => (isWanted === false ? "is turned off for this app" : null),
+});
+
+function createAdvertiser({ config: { http3Service, tls } }: FilterThread<Config>): Filter {
+  let port = tls.public_port;
+  let edit = editFor(port);
+  return {
+    onRequest(request) {
+      const { peer } = request;
+      // A trusted proxy or another edge would pass the header on to its own clients.
+      if (peer.tls === undefined || peer.isTrusted || http3Service?.isListening !== true)
+        return CONTINUE;
+      if (request.isSubrequest || request.get(DECIDED) === true) return CONTINUE;
+      request.set(DECIDED, true);
+      const requested = portOf(request) ?? tls.public_port;
+      if (requested !== port) edit = editFor((port = requested));
+      request.pinResponseEdit(edit);
+      return CONTINUE;
+    },
+  };
+}
+
+/**
+ * Sends browsers that still use HTTP/3 back to TCP. It also keeps another app, to which the request is
+ * rerouted, from advertising for this hostname.
+ */
+const OPTED_OUT: Filter = {
+  onRequest(request) {
+    if (request.isSubrequest || request.get(DECIDED) === true) return CONTINUE;
+    request.set(DECIDED, true);
+    if (request.peer.isHttp3 === true) request.pinResponseEdit(withdraw);
+    return CONTINUE;
+  },
+};
+
+function withdraw(response: OutgoingHead): void {
+  response.removeHeader("alt-svc");
+  response.addHeader("alt-svc", "clear");
+}
+
+/** Returns the port that the client has connected to, if `Host` names one. */
+function portOf(request: RequestView): number | null {
+  const port = Number(/:(\d{1,5})$/.exec(request.headerValues("host")[0] ?? "")?.[1]);
+  return port >= 1 && port <= 65_535 ? port : null;
+}
+
+function editFor(port: number): (response: OutgoingHead) => void {
+  const own = `h3=":${port}"; ma=${MAX_AGE_SECONDS}`;
+  return (response) => {
+    const values = response.editedValues("alt-svc");
+    if (values.length > 0) response.removeHeader("alt-svc");
+    response.addHeader("alt-svc", values.length === 0 ? own : merge(values, own));
+  };
+}
+
+/**
+ * Combines an app's own `Alt-Svc` with the edge's. An alternative without a hostname is dropped,
+ * because the machine means its own port, whereas the client would try that port on the edge.
+ */
+function merge(values: readonly string[], own: string): string {
+  const alternatives = values.flatMap((value) => value.split(",")).map((one) => one.trim());
+  if (alternatives.includes("clear")) return "clear";
+  return [...alternatives.filter((one) => /^[^=\s]+="[^:"]/.test(one)), own].join(", ");
+}
+
+const DECIDED: RequestSlot<true> = { name: "HTTP/3 advertisement" };
+
+/** Limits how long browsers keep trying HTTP/3 after it is turned off. Each response renews it. */
+const MAX_AGE_SECONDS = 3600;

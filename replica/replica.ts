@@ -33,6 +33,7 @@ import { scheduleConsistencyCheck } from "./driver/monitors/consistency-check.ts
 import * as watching from "./driver/certificates/certificate-watch.ts";
 import { transportProtection } from "./driver/certificates/transport-certificates.ts";
 import { FreshnessWatch, type FreshnessOptions } from "./driver/monitors/freshness-watch.ts";
+import { lateEventsOf } from "./driver/late-events.ts";
 import { restoreMembers, toRecord } from "./driver/member-records.ts";
 import { OwnNode } from "./driver/own-node.ts";
 import type { FaultInjection } from "./driver/quic/options.ts";
@@ -60,6 +61,7 @@ import {
 import type {
   ActorId,
   Address,
+  BiStream,
   Changeset,
   DirectMessages,
   LocalCommit,
@@ -93,6 +95,8 @@ export interface ReplicaOptions extends ApiOptions {
   readonly events: ReplicaEvents;
   /** Initially quarantined versions, which are not accepted from any peer. See `Replica.hold`. */
   readonly held?: readonly VersionName[];
+  /** Pins of the keys of removed hosts, which are rejected from the start. See `Replica.revokeKeys`. */
+  readonly revokedKeys?: ReadonlySet<string>;
   /** Called just before changesets from other replicas are handled. */
   readonly onChangesets?: (changesets: readonly Changeset[]) => void;
   /** Options for the admin socket. If omitted, no socket is opened. */
@@ -140,6 +144,10 @@ export interface Replica {
   changes(...options: Parameters<StoreClient["changes"]>): ReturnType<StoreClient["changes"]>;
   /** Replaces the set of quarantined versions, which are not accepted from any peer. */
   hold(versions: readonly VersionName[]): void;
+  /** Replaces the pins of the keys that are rejected, and closes the connections that use them. */
+  revokeKeys(pins: ReadonlySet<string>): void;
+  /** Sets the handler for the streams on which `patina hosts remove` delivers removals. */
+  onRemovalStream(handler: (stream: BiStream) => void): void;
   /** Sets whether other edges may count on this one to stay ready. */
   setAvailable(isAvailable: boolean): void;
   /** Reloads the certificates, reapplies the schema files atomically, and logs the result. */
@@ -183,6 +191,7 @@ class RunningReplica implements Replica {
   #api: ReplicaApi | null = null;
   #admin: AdminServer | null = null;
   #freshness: FreshnessWatch | null = null;
+  #revokedKeys: ReadonlySet<string>;
   #hasSynced = false;
   /** Whether the saved members have been restored. Until then, they must not be overwritten. */
   #hasJoined = false;
@@ -192,6 +201,7 @@ class RunningReplica implements Replica {
   constructor(options: ReplicaOptions, store: StoreClient) {
     this.#options = options;
     this.#store = store;
+    this.#revokedKeys = options.revokedKeys ?? new Set();
     this.#metrics = new ReplicaMetrics(options.metrics);
     this.#storeFault = new StoreFaultWatch(options);
   }
@@ -330,6 +340,15 @@ class RunningReplica implements Replica {
     return this.#store.changes(...options);
   }
 
+  revokeKeys(pins: ReadonlySet<string>): void {
+    this.#revokedKeys = pins;
+    if (this.#transport instanceof QuicTransport) this.#transport.closeRevoked();
+  }
+
+  onRemovalStream(handler: (stream: BiStream) => void): void {
+    if (this.#transport instanceof QuicTransport) this.#transport.onRemovalStream = handler;
+  }
+
   setAvailable(isAvailable: boolean): void {
     this.#freshness?.setAvailable(isAvailable);
   }
@@ -377,19 +396,12 @@ class RunningReplica implements Replica {
         idleTimeoutMs: gossip.idle_timeout_secs * 1000,
         maxUdpPayload: gossip.max_mtu,
         mayBe: (target, id) => isExpectedActor(this.#core?.swim.members ?? [], target, id),
+        isRevoked: (pin) => this.#revokedKeys.has(pin),
         // Limit the memory that an unauthenticated peer can make this replica use.
         ...(allowsUnauthenticatedPeers(gossip) ? { limits: { uniStreamsMax: 256 } } : {}),
         ...(faults ? { faults } : {}),
       },
-      {
-        datagram: (...packet) => late.driver?.transportEvents.datagram(...packet),
-        uniFrames: (...stream) => late.driver?.transportEvents.uniFrames(...stream),
-        biStream: (stream) =>
-          late.driver ? late.driver.transportEvents.biStream(stream) : stream.abort(),
-        rtt: (...sample) => late.driver?.transportEvents.rtt(...sample),
-        connection: (...edge) => late.driver?.transportEvents.connection(...edge),
-        refused: (...peer) => late.driver?.transportEvents.refused?.(...peer),
-      },
+      lateEventsOf(late),
     );
     const rejoin = (): unknown => late.driver?.run({ kind: "rejoin" });
     const parts = { gossip, log, rejoin, transport };

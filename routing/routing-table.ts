@@ -91,6 +91,9 @@ export class RoutingTable {
   /** The table that keeps serving requests until this one is published. */
   #previous: PreviousTable | null;
   #resets = 0;
+  #isRemovedByHost: ReadonlyMap<string, boolean> = new Map();
+  /** Number of times that `setRemovedHosts` has affected a host of this table. */
+  removalChanges = 0;
 
   constructor(options: RoutingTableOptions) {
     const shared = (this.#shared = options.shared ?? allocateSharedTable(SMALL));
@@ -318,6 +321,23 @@ export class RoutingTable {
    */
   setHostDown(actorId: ActorId, isDown: boolean): void {
     this.#hostStatus.setDown(actorId, isDown);
+  }
+
+  /**
+   * Stops all traffic to the machines of the hosts whose node ID maps to true. Hosts that have joined
+   * again must map to false, because a restored table may still exclude their machines.
+   */
+  setRemovedHosts(isRemovedByHost: ReadonlyMap<string, boolean>): void {
+    const before = this.#isRemovedByHost;
+    this.#isRemovedByHost = isRemovedByHost;
+    const ids = [...new Set([...before.keys(), ...isRemovedByHost.keys()])];
+    this.#candidates.removedHosts = new Set(ids.filter((id) => isRemovedByHost.get(id)));
+    for (const id of ids) {
+      if (before.get(id) === isRemovedByHost.get(id) || this.#rows.nodes.find(id) === 0) continue;
+      this.#rows.touchHost(id);
+      this.removalChanges += 1;
+    }
+    this.#updater.rebuild();
   }
 
   /** Number of known machines, including those that are not routable. */

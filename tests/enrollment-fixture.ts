@@ -16,6 +16,14 @@ import { SignerServer } from "../proxy/control/enrollment/signer-server.ts";
 import { Signer } from "../proxy/control/enrollment/signer.ts";
 import { callPatina, type CommandOutcome } from "./command-fixture.ts";
 
+/** Returns flags for `patina init` or `patina join` that move every listener to a reserved port. */
+export async function freePortFlags(): Promise<string[]> {
+  const keys = ["gossip.addr", "api.addr", "proxy.http", "telemetry.prometheus.addr"];
+  keys.push("global.gossip.addr", "global.api.addr", "global.gateway.addr");
+  const ports = await freePorts(keys.length);
+  return keys.map((key, at) => `--set=${key}=127.0.0.1:${ports[at]}`);
+}
+
 export class Platform implements AsyncDisposable {
   /** Log lines of the signers, and of anything else that is given `log`. */
   readonly lines: { level: string; event: string; msg: string }[] = [];
@@ -63,6 +71,12 @@ export class Platform implements AsyncDisposable {
   /** Joins a host with a new token that has the given flags. */
   async add(host: string, ...tokenFlags: string[]): Promise<void> {
     await this.succeed(host, "join", await this.token(...tokenFlags), "--name", host);
+  }
+
+  /** Like `add`, for a host that is started or contacted, and therefore needs reserved ports. */
+  async addOnFreePorts(host: string, ...tokenFlags: string[]): Promise<void> {
+    const token = await this.token(...tokenFlags);
+    await this.succeed(host, "join", token, "--name", host, ...(await freePortFlags()));
   }
 
   /** Makes a joined host a second signer, as the manual describes. Restarts the first signer. */

@@ -15,7 +15,7 @@ import {
   issueClientCertificate,
 } from "../replica/driver/certificates/certificates.ts";
 import { EXIT } from "../watchdog/supervisor/exit-codes.ts";
-import { Platform } from "./enrollment-fixture.ts";
+import { freePortFlags, Platform } from "./enrollment-fixture.ts";
 import { isInstalled } from "./http2/real-clients.ts";
 import { privatePem, publicPem, readEdgeKeys } from "../proxy/certificates/edge-keys.ts";
 
@@ -114,16 +114,16 @@ describe("patina join", () => {
   });
 
   test("a reusable token admits several hosts, but not two with the same name", async () => {
-    await using platform = await Platform.create();
+    await using platform = await Platform.create(...(await freePortFlags()));
     const token = await platform.token("--reusable");
     expect([
       (await platform.join("a", token)).code,
-      (await platform.join("b", token)).code,
+      (await platform.join("b", token, ...(await freePortFlags()))).code,
     ]).toEqual([0, 0]);
     expect((await platform.run("c", "join", token, "--name", "a")).stderr).toContain(
       "already joined",
     );
-    await platform.succeed("first", "hosts", "remove", "a");
+    expect(await platform.succeed("first", "hosts", "remove", "a")).toContain("join-token revoke");
     await platform.succeed("c", "join", token, "--name", "a");
   });
 
@@ -345,8 +345,8 @@ describe("renewal", () => {
   });
 
   test("every signer denies renewal to a removed host, which raises an alert immediately", async () => {
-    await using platform = await Platform.create();
-    await platform.add("second");
+    await using platform = await Platform.create(...(await freePortFlags()));
+    await platform.addOnFreePorts("second");
     await platform.addSigner("second");
     await platform.add("w");
     await platform.succeed("first", "hosts", "remove", "w");
@@ -366,8 +366,8 @@ describe("renewal", () => {
   });
 
   test("patina hosts remove fails if another signer has not received the removal", async () => {
-    await using platform = await Platform.create();
-    await platform.add("second");
+    await using platform = await Platform.create(...(await freePortFlags()));
+    await platform.addOnFreePorts("second");
     await platform.addSigner("second");
     await platform.add("w");
     await platform.stopSigner("second");
@@ -410,10 +410,13 @@ const RENEW = { path: "/v1/renew", body: {}, response: renewal };
 async function renewAt(platform: Platform, host: string, days: number): Promise<boolean> {
   platform.clockOffsetMs = days * DAY_MS;
   const options = { log: platform.log, signal: new AbortController().signal };
-  return await attemptRenewal(platform.config(host), {
-    ...options,
-    nowMs: Date.now() + days * DAY_MS,
-  });
+  return await attemptRenewal(
+    { ...platform.config(host), stateFolder: platform.path(host, "state") },
+    {
+      ...options,
+      nowMs: Date.now() + days * DAY_MS,
+    },
+  );
 }
 
 function connectionOf(platform: Platform, host: string) {

@@ -1,7 +1,7 @@
 /** `patina tls renew`: renews a joined host's gossip certificates without waiting until they are due. */
 import { PatinaError } from "#base/errors.ts";
 import { renewCertificates } from "../../proxy/control/enrollment/renewal.ts";
-import { loadConfig } from "../config/config-file.ts";
+import { loadConfig, stateFolderOf } from "../config/config-file.ts";
 import { requireOwner } from "../enrollment/signing-host.ts";
 import { print } from "../terminal/output.ts";
 import { configFileOf, type GlobalOptions } from "./client/targets.ts";
@@ -14,6 +14,7 @@ export async function renew(options: GlobalOptions): Promise<void> {
     throw new PatinaError("USAGE", `${file} has no [renewal] section; ${reason}`);
   }
   requireOwner(config.gossip.tls.cert_file);
-  const { signer, replaced } = await renewCertificates(config, { nowMs: Date.now(), force: true });
+  const source = { ...config, stateFolder: stateFolderOf(config) };
+  const { signer, replaced } = await renewCertificates(source, { nowMs: Date.now(), force: true });
   print([`Renewed by the signer at ${signer}:`, ...replaced.map((path) => `  ${path}`)]);
 }

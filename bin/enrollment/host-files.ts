@@ -5,6 +5,7 @@
  *     patina-data/tls/           CA certificates, key and certificates for the host's cluster
  *     patina-data/tls/global/    the same for the global cluster, on edges
  *     patina-data/edge-secrets/  on edges
+ *     patina-data/state/         the removals of other hosts, if there are any
  *     patina-data/ca/            on a signing host
  */
 import { existsSync, renameSync, rmSync } from "node:fs";
@@ -15,11 +16,12 @@ import { splitHostPort } from "#base/host-port.ts";
 import { EDGE_SECRETS } from "../../proxy/control/enrollment/ca-directory.ts";
 import type { JoinRequest } from "../../proxy/control/enrollment/protocol.ts";
 import { writePrivately } from "../../proxy/control/enrollment/record-files.ts";
+import { storeRemovals } from "../../proxy/removals/removal-store.ts";
 import { clientAddress } from "../../proxy/sockets/core/client-address.ts";
 import { name } from "../../replica/config-fields.ts";
 import { createSigningRequest } from "../../replica/driver/certificates/certificates.ts";
 import { configFileOf, type GlobalOptions } from "../commands/client/targets.ts";
-import { loadConfig } from "../config/config-file.ts";
+import { loadConfig, stateFolderOf } from "../config/config-file.ts";
 import {
   hostConfigText,
   TLS_DIRECTORY,
@@ -107,7 +109,8 @@ export async function writeHostFiles(
   const draft = `${configFile}.new`;
   try {
     await writePrivately(draft, hostConfigText({ ...source, dataPath }));
-    loadConfig({ file: draft });
+    const { config } = loadConfig({ file: draft });
+    await storeRemovals(stateFolderOf(config), grant.removals);
     renameSync(draft, configFile);
   } finally {
     rmSync(draft, { force: true });

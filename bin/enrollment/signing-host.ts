@@ -6,12 +6,15 @@ import { CaDirectory } from "../../proxy/control/enrollment/ca-directory.ts";
 import { HostRegistry } from "../../proxy/control/enrollment/host-registry.ts";
 import { TokenStore } from "../../proxy/control/enrollment/join-tokens.ts";
 import { configFileOf, type GlobalOptions } from "../commands/client/targets.ts";
-import { loadConfig } from "../config/config-file.ts";
+import { loadConfig, stateFolderOf } from "../config/config-file.ts";
 
 export interface SigningHost {
   readonly signer: SignerConfig;
   /** The signing host's own region. */
   readonly region: string;
+  /** The signing host's own node name. */
+  readonly node: string;
+  readonly stateFolder: string;
   readonly directory: CaDirectory;
   readonly hosts: HostRegistry;
   readonly tokens: TokenStore;
@@ -20,7 +23,8 @@ export interface SigningHost {
 /** Throws `USAGE` if the config has no `[signer]` section, and `SIGNER_STATE` if the CA is missing. */
 export async function openSigningHost(options: GlobalOptions): Promise<SigningHost> {
   const file = configFileOf(options);
-  const { signer, replica } = loadConfig({ file, environment: process.env, mode: "agent" }).config;
+  const { config } = loadConfig({ file, environment: process.env, mode: "agent" });
+  const { signer, replica } = config;
   if (signer === undefined) {
     const fix = "run the command on the host where you ran patina init";
     throw new PatinaError("USAGE", `${file} has no [signer] section; ${fix}`);
@@ -30,7 +34,8 @@ export async function openSigningHost(options: GlobalOptions): Promise<SigningHo
   await directory.root();
   requireOwner(ca_dir);
   const [hosts, tokens] = [new HostRegistry(ca_dir), new TokenStore(ca_dir)];
-  return { signer, region: replica.region, directory, hosts, tokens };
+  const { region, node } = replica;
+  return { signer, region, node, stateFolder: stateFolderOf(config), directory, hosts, tokens };
 }
 
 /** Throws `USAGE` unless this user owns `path`. Patina could not read the files that root adds to it. */

@@ -1,6 +1,6 @@
 /**
- * Carries the messages about certificates, the dashboard, cache purges and PostgreSQL sessions between
- * the threads of one process.
+ * Carries the messages about certificates, the dashboard, cache purges, PostgreSQL sessions and removed
+ * hosts between the threads of one process.
  *
  * It uses `BroadcastChannel`, so messages do not wait for the main thread, which is busy with
  * requests, and a restarted thread needs no new ports. A message that has no receiver is dropped.
@@ -37,6 +37,8 @@ interface Events {
   readonly "postgres-session": SessionChange;
   /** Cache purges in the regional cluster, with this edge's rank among those that copy them. */
   readonly "regional-purges": { readonly event: PurgeRowEvent; readonly rank: number };
+  /** A removal, in JSON, has been added to the store that uses this directory. */
+  readonly removal: { readonly directory: string; readonly text: string };
   /** A thread has started to serve this topic. */
   readonly serving: keyof Calls;
 }

@@ -10,6 +10,7 @@ import { LIMITS_SERVICE } from "./limits/service.ts";
 import { OBJECTS_SERVICE } from "./objects/service.ts";
 import { OPENAPI_SERVICE } from "./openapi/service.ts";
 import { PURGES_SERVICE } from "./purges/service.ts";
+import { REMOVALS_SERVICE } from "./removals/service.ts";
 import { REQUESTS_SERVICE } from "./requests/service.ts";
 import { SOURCES_SERVICE } from "./sources/service.ts";
 import { TOKENS_SERVICE } from "./tokens/service.ts";
@@ -26,6 +27,7 @@ export const SERVICES: readonly ControlService[] = [
   REQUESTS_SERVICE,
   DASHBOARD_SERVICE,
   OPENAPI_SERVICE,
+  REMOVALS_SERVICE,
   ACME_SERVICE,
   LIMITS_SERVICE,
   AUTOSTART_SERVICE,

@@ -28,6 +28,7 @@ import { connectionLimitsOf } from "../listeners/host-limits.ts";
 import { OwnListeners, type ListenerBound } from "../listeners/own-listeners.ts";
 import type { TcpListeners } from "../listeners/tcp-listeners.ts";
 import type { TcpRouting } from "../listeners/tcp-routing.ts";
+import { GatewayPeers } from "../removals/gateway-peers.ts";
 import { openSockets } from "../sockets/open-sockets.ts";
 import { sharedNowMs } from "../threads/shared-clock.ts";
 import { GatewayTls } from "../tls/gateway-tls.ts";
@@ -49,6 +50,8 @@ export interface DataPlaneOptions {
   /** Name of the event loop that the data plane runs on. */
   readonly loop: string;
   readonly config: PatinaConfig;
+  /** The state directory, which has the removed hosts. Without it, no gateway peer counts as removed. */
+  readonly stateFolder?: string;
   /** Path of the native socket addon. Without it, Node's sockets are used. */
   readonly addonPath?: string | undefined;
   readonly metrics: MetricWriter;
@@ -112,6 +115,7 @@ export class DataPlane {
   readonly #limits: ProcessLimits;
   readonly #connectionCounts: ConnectionCounts;
   readonly #gatewayTls: GatewayTls | undefined;
+  readonly #gatewayPeers: GatewayPeers | undefined;
   readonly #engine: Engine;
   readonly #accessLog: AccessLog | null;
   readonly #stale: MetricGauge;
@@ -143,8 +147,11 @@ export class DataPlane {
       onWake: options.onWake,
       onChange: () => this.#engine.serveQueue(),
     });
-    this.#gatewayTls = config.global && new GatewayTls(config.global.gossip.tls, options.log);
     this.#http3 = config.proxy.http3 ? new Http3Service() : undefined;
+    const { stateFolder, log } = options;
+    if (config.global && stateFolder) this.#gatewayPeers = new GatewayPeers(stateFolder, config);
+    this.#gatewayTls =
+      config.global && new GatewayTls(config.global.gossip.tls, log, this.#gatewayPeers?.admit);
     this.#engine = this.#createEngine();
     this.#stale = metrics.gauge("patina_route_stale");
   }
@@ -192,7 +199,10 @@ export class DataPlane {
     for (const one of this.#prepared ?? []) {
       const tcp =
         this.#options.config.proxy.tcp.sni && one.isGateway !== true ? routing : undefined;
-      this.#listeners.push(await createHttpListener({ ...one, tcp, engine: this.#engine }));
+      const admitPeer = one.isGateway === true ? this.#gatewayPeers?.admit : undefined;
+      this.#listeners.push(
+        await createHttpListener({ ...one, tcp, admitPeer, engine: this.#engine }),
+      );
     }
     if (routing !== undefined) await this.#listenForTcp(routing);
     if (this.#http3Socket !== null) await this.listenForHttp3(this.#http3Socket);
@@ -260,6 +270,7 @@ export class DataPlane {
     for (const listener of this.#listeners) await listener.close();
     this.#tcpListeners?.close();
     this.#blockList.stop();
+    this.#gatewayPeers?.close();
     await this.#accessLog?.close();
     return abortedCount;
   }

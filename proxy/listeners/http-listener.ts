@@ -17,6 +17,7 @@ import { admit, type ArrivalRules, Arrivals } from "./arrivals.ts";
 import type { ListenerName } from "./own-listeners.ts";
 import type { TcpRouting } from "./tcp-routing.ts";
 import { isHostname, plainName } from "../tls/core/server-names.ts";
+import type { PeerCheck } from "../tls/peer-check.ts";
 import { type Diversion, TlsAcceptor, type TlsAcceptorOptions } from "../tls/tls-acceptor.ts";
 
 /** An inherited file descriptor, or an address to bind. */
@@ -33,6 +34,8 @@ export interface HttpListenerOptions extends ArrivalRules {
   readonly isGateway?: boolean;
   /** TLS settings. If absent, the listener serves plain HTTP. */
   readonly tls?: Omit<TlsAcceptorOptions, "sockets">;
+  /** Further check of a client whose certificate has been verified. */
+  readonly admitPeer?: PeerCheck | undefined;
   /** Diverts the TLS connections of hostnames that lead to TCP services. If absent, none does. */
   readonly tcp?: Pick<TcpRouting, "byName"> | undefined;
   /** The public HTTPS port, as clients see it. Default 443. */
@@ -88,6 +91,9 @@ export async function createHttpListener(options: HttpListenerOptions): Promise<
         clientCas: isHostname(serverName) ? client.clientCasFor(serverName) : null,
         onSecure: ({ requestedCas, certificate }) => {
           if (admission?.limitsHandshakesOnly === true) release();
+          if (options.admitPeer?.(socket, socket.peerCertificate()?.der) === false) {
+            return socket.destroy();
+          }
           client.take(socket, named, { serverName, requestedCas, certificate });
         },
       });

@@ -102,8 +102,9 @@ export class SharedState {
   }
 
   /** The shared state for the main thread's HTTP proxy. */
-  get ofMain(): SharedParts {
+  get ofMain(): SharedParts & { readonly stateFolder: string } {
     return {
+      stateFolder: this.#effective.stateFolder,
       table: this.#table,
       load: this.#load,
       limits: this.#limits,

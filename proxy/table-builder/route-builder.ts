@@ -9,7 +9,7 @@ import type { MetricWriter } from "#base/metric-slots.ts";
 import { isStoreClosed } from "../../replica/store/errors.ts";
 import type { StoreClient } from "../../replica/store/thread/store-client.ts";
 import type { Statement, TableOmissions } from "../../replica/types.ts";
-import { gatewayOf } from "../../routing/regions/global-rows.ts";
+import { gatewayOf, globalNodeOf } from "../../routing/regions/global-rows.ts";
 import type { QuarantineState } from "../../routing/quarantine/quarantine.ts";
 import type { SharedTablePlan } from "../../routing/table/shared-table.ts";
 import { RoutingTable } from "../../routing/routing-table.ts";
@@ -54,6 +54,8 @@ export interface RouteBuilderOptions {
   /** The changes and origins (writing replicas) to withhold from the routing table. */
   readonly quarantine: QuarantineState;
   readonly events: RouteBuilderEvents;
+  /** The state directory, which has the removed hosts. Without it, no host counts as removed. */
+  readonly stateFolder?: string;
   /**
    * One or two sources. Defaults to the process's own replica. The order decides which row wins if
    * both have it: see `routing/table/stream-choice.ts`.
@@ -275,6 +277,14 @@ export class RouteBuilder {
    */
   handleUpdate(update: TableUpdate): void {
     this.#whenUnfrozen(() => this.#applyUpdate(update));
+  }
+
+  /** Stops or resumes the traffic to the machines and gateways of these node names. */
+  setRemovedHosts(isRemovedByName: ReadonlyMap<string, boolean>): void {
+    const gateways = [...isRemovedByName].map(([name, is]) => [globalNodeOf(name), is] as const);
+    this.#whenUnfrozen(() =>
+      this.table.setRemovedHosts(new Map([...isRemovedByName, ...gateways])),
+    );
   }
 
   #applyUpdate(update: TableUpdate): void {

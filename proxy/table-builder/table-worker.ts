@@ -3,6 +3,8 @@
  * snapshots. It keeps running when a store is closed or handed over, and then follows the next
  * store.
  */
+import { blockedNamesOf } from "../removals/removal.ts";
+import { RemovalStore } from "../removals/removal-store.ts";
 import { loadFirstRows, type FirstTable } from "./snapshot/first-table.ts";
 import { guardsKey } from "./guards.ts";
 import { HistoryFile } from "./history/history-file.ts";
@@ -26,6 +28,7 @@ export class TableWorker {
   /** The source of the initial rows, or null if the table started empty. */
   readonly first: FirstTable | null;
   readonly #options: RouteBuilderOptions;
+  #removals: RemovalStore | null = null;
   #saver: TableSaver | null = null;
   #historyFile: HistoryFile | null = null;
   /** See `TableSaver`. */
@@ -37,10 +40,12 @@ export class TableWorker {
     if (saved !== null) {
       this.builder.feed.resume(saved.watermarks);
       this.#savedPosition = this.builder.feed.position;
+      this.#followRemovals();
       this.first = { source: "file", savedMs: saved.savedMs };
       this.builder.history.start();
       return;
     }
+    this.#followRemovals();
     const { config, log, quarantine } = options;
     const { cautiousUntil } = quarantine;
     const source = { databasePath: config.db.path, routing: config.routing, cautiousUntil, log };
@@ -92,7 +97,21 @@ export class TableWorker {
    * Stops following the change streams and saves a final snapshot. The routing table stays usable.
    */
   async stop(): Promise<void> {
+    this.#removals?.close();
     await this.builder.stop();
     await this.stopSaving();
+  }
+
+  #followRemovals(): void {
+    const { stateFolder, config } = this.#options;
+    if (stateFolder === undefined) return;
+    const removals = (this.#removals = new RemovalStore(stateFolder));
+    const apply = (): void => {
+      this.builder.setRemovedHosts(blockedNamesOf(removals.all));
+      // The next process serves from the snapshot before it has read the removals.
+      this.saveNow();
+    };
+    removals.watch(config, apply);
+    apply();
   }
 }

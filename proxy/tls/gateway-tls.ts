@@ -6,6 +6,7 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import { watchFiles, type FileWatch } from "#base/file-watch.ts";
 import type { Logger } from "#base/logger.ts";
 import { readCertificate } from "./certificate-files.ts";
+import type { PeerCheck } from "./peer-check.ts";
 import { certificatesIn } from "./pem-files.ts";
 import { createUpstreamTls, type UpstreamTls } from "./upstream-tls.ts";
 
@@ -18,15 +19,17 @@ export interface GatewayFiles {
 export class GatewayTls {
   readonly #files: readonly [ca: string, certificate: string, key: string];
   readonly #log: Logger;
+  readonly #admitPeer: PeerCheck | undefined;
   #current: UpstreamTls;
   readonly #watch: FileWatch;
   #checkedAtMs = performance.now();
 
   /** Throws `CERTIFICATE_UNREADABLE`. */
-  constructor(files: GatewayFiles | undefined, log: Logger) {
+  constructor(files: GatewayFiles | undefined, log: Logger, admitPeer?: PeerCheck) {
     const { ca_file = "", client } = files ?? {};
     this.#files = [ca_file, client?.cert_file ?? "", client?.key_file ?? ""];
     this.#log = log;
+    this.#admitPeer = admitPeer;
     try {
       this.#watch = watchFiles(this.#files, () => {
         this.#current = this.#read();
@@ -55,11 +58,12 @@ export class GatewayTls {
 
   #read(): UpstreamTls {
     const [ca_file, cert_file, key_file] = this.#files;
-    return createUpstreamTls({
+    const tls = createUpstreamTls({
       authorities: certificatesIn(ca_file).join(""),
       allowsPartialChain: false,
       certificate: readCertificate({ cert_file, key_file }),
     });
+    return { ...tls, admitPeer: this.#admitPeer };
   }
 }
 

@@ -5,6 +5,7 @@
 import { isIP } from "node:net";
 import { createSecureContext, type SecureContext } from "node:tls";
 import { errorText, PatinaError } from "#base/errors.ts";
+import type { PeerCheck } from "./peer-check.ts";
 import { certificatesIn } from "./pem-files.ts";
 import type { TlsTrust } from "../sockets/types.ts";
 
@@ -16,6 +17,8 @@ export interface UpstreamTls {
   readonly secureContext: SecureContext;
   /** For health checks only: any certificate is accepted. Requires `trust` to be null. */
   readonly skipsVerification?: true;
+  /** Further check of a peer whose certificate has been verified. */
+  readonly admitPeer?: PeerCheck | undefined;
   /** Host name to send by SNI, if any. */
   readonly serverName: string | undefined;
   /** Host name or IP address that the certificate must have. Defaults to the dialled address. */

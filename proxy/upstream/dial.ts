@@ -5,7 +5,12 @@
  */
 import { connect, type Socket } from "node:net";
 import type { Duplex } from "node:stream";
-import { checkServerIdentity, connect as connectTls, type ConnectionOptions } from "node:tls";
+import {
+  checkServerIdentity,
+  connect as connectTls,
+  type ConnectionOptions,
+  type TLSSocket,
+} from "node:tls";
 
 import { HandleSocket, type Splicer } from "../sockets/handle-socket.ts";
 import type { SocketHandle, Sockets, ClientSocket, ReadInto } from "../sockets/types.ts";
@@ -60,6 +65,12 @@ export function descriptorOf(socket: UpstreamSocket): number | undefined {
       ? socket.fd
       : (socket as { _handle?: { fd?: number } })._handle?.fd;
   return fd !== undefined && fd >= 0 && !socket.destroyed ? fd : undefined;
+}
+
+/** Returns the peer's DER certificate after a TLS handshake. */
+export function certificateOf(socket: UpstreamSocket): Uint8Array | undefined {
+  if (socket instanceof HandleSocket) return socket.peerCertificate()?.der;
+  return (socket as TLSSocket).getPeerX509Certificate()?.raw;
 }
 
 export function endsOf(socket: Socket): ConnectionEnds {

@@ -6,7 +6,13 @@ import { type ReadBuffers, ReadTarget, STREAM_BYTES } from "../sockets/read-buff
 import { HandleSocket, type Splicer } from "../sockets/handle-socket.ts";
 import type { Sockets, Splice } from "../sockets/types.ts";
 import type { DelayEmulation, Upstream } from "./types.ts";
-import { type ConnectionEnds, descriptorOf, dial, type UpstreamSocket } from "./dial.ts";
+import {
+  certificateOf,
+  type ConnectionEnds,
+  descriptorOf,
+  dial,
+  type UpstreamSocket,
+} from "./dial.ts";
 import { ConnectionWatch, type MonitoredConnection, type PathMonitor } from "./path-monitor.ts";
 import { CLOSE_CAUSE, type UpstreamLink, type UpstreamOwner } from "./upstream-link.ts";
 import type { UpstreamTls } from "../tls/upstream-tls.ts";
@@ -70,17 +76,22 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     this.#paths = options.paths;
     this.readTarget = new ReadTarget(options.buffers);
     const { sockets, upstream, isHttp2 } = options;
+    const tls = upstream.isTls ? options.tls() : null;
     this.#socket = dial({
       sockets,
       upstream,
-      tls: upstream.isTls ? options.tls() : null,
+      tls,
       offersHttp2: isHttp2,
       oneWayMs: options.delay?.oneWayDelayMs(upstream) ?? 0,
       onread: { buffer: this.#nextBuffer, callback: this.#onBytes },
       splicer: this,
       onConnect: (ends) => this.#onConnect(ends),
-      onSecure: (isAgreed) =>
-        isAgreed || !isHttp2 ? this.#onReady() : this.#fail("HTTP2_NOT_SPOKEN"),
+      onSecure: (isAgreed) => {
+        const socket = this.#socket;
+        if (tls?.admitPeer?.(socket, certificateOf(socket)) === false) this.#fail("CERT_REVOKED");
+        else if (isAgreed || !isHttp2) this.#onReady();
+        else this.#fail("HTTP2_NOT_SPOKEN");
+      },
     });
     this.#socket.on("end", () => this.#onEnd());
     this.#socket.on("drain", () => this.owner?.upstreamDrained());

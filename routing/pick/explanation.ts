@@ -86,6 +86,9 @@ function exclusionsOf(
   if (!machine || rows.services.first(record) === 0) {
     return [{ machineId, serviceName: "", reason: "the machine has no services" }];
   }
+  if (candidates.removedHosts.has(machine.nodeId)) {
+    return [{ machineId, serviceName: "", reason: `its host ${machine.nodeId} has been removed` }];
+  }
   if (named !== undefined && rows.services.find(record, named) === 0) {
     return [{ machineId, serviceName: "", reason: `the machine has no service named "${named}"` }];
   }

@@ -4,7 +4,7 @@
  *
  * A service receives traffic if its machine is started, its protocol suits the route, all health checks
  * that apply to it pass, and its address is valid, inside `routing.machine_networks`, and not a
- * listener of this edge.
+ * listener of this edge. The machines of a removed host receive no traffic.
  */
 import { isTcpProtocol } from "#base/tcp-claims.ts";
 import type { OwnListener, OwnAddresses, EdgeLocation } from "../types.ts";
@@ -70,6 +70,8 @@ export class Candidates {
   readonly #parts: CandidateParts;
   #own: OwnAddresses = { listeners: [], hostAddresses: new Set() };
   #ownPorts: ReadonlySet<number> = new Set();
+  /** Node IDs of the removed hosts. */
+  removedHosts: ReadonlySet<string> = new Set();
   readonly #blocks: CandidateBlocks;
   /**
    * Cache of estimated RTTs, keyed by the region name's offset in the string pool. Cleared whenever
@@ -236,8 +238,11 @@ export class Candidates {
     const host = node === 0 ? 0 : (words[node + NODE.cell] as number);
     const chosen = rows.apps.defaultService(app) || rows.fallbackService(machine);
     const failing = rows.failingServices(machine);
-    const isMachineUp = words[machine + MACHINE.state] === rows.started && !failing.has(0);
-    let dormancyIfDown: number | undefined;
+    const isRemoved =
+      this.removedHosts.size > 0 && node !== 0 && this.removedHosts.has(rows.nodes.id(node));
+    const isMachineUp =
+      words[machine + MACHINE.state] === rows.started && !failing.has(0) && !isRemoved;
+    let dormancyIfDown = isRemoved ? 0 : undefined;
     let rttMs: number | undefined;
     for (let service = services.first(machine); service !== 0; service = services.next(service)) {
       const name = words[service + SERVICE.name] as number;

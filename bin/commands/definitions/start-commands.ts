@@ -93,8 +93,14 @@ function addHostCommands(patina: Command): void {
   hosts
     .command("remove")
     .alias("rm")
-    .description("permanently deny certificate renewal to a host, and free its name")
+    .description("lock a host out of the cluster, stop routing to its machines, and free its name")
     .argument("<name>", "a name from patina hosts list")
+    .addOption(
+      new Option(
+        "--objects <action>",
+        "delete the host's machines, and delete or take over its apps and hostnames",
+      ).choices(["delete", "take-over"]),
+    )
     .action(async (name: string, _options, command: Command) =>
       (await load()).remove(name, command.optsWithGlobals()),
     );

@@ -17,7 +17,8 @@ import {
   createCertificateAuthority,
   type CertificatePems,
 } from "../../../replica/driver/certificates/certificates.ts";
-import { pinOf, secretName } from "./protocol.ts";
+import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
+import { secretName } from "./protocol.ts";
 import { listIfPresent, readIfPresent, writePrivately } from "./record-files.ts";
 import {
   generateEdgeKey,

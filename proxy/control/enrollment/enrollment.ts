@@ -9,6 +9,7 @@ import type { GossipConfig } from "../../../replica/config.ts";
 import type { Replica } from "../../../replica/replica.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import type { SignerConfig } from "../../config/enrollment-sections.ts";
+import { storeRemovals } from "../../removals/removal-store.ts";
 import type { GossipSettings } from "./protocol.ts";
 import { isRemoval, isRenewalDue, renewCertificates, type RenewalSource } from "./renewal.ts";
 import { exchangeHosts } from "./signer-peers.ts";
@@ -22,22 +23,26 @@ export interface Enrollment {
 
 interface EnrollmentOptions {
   readonly config: PatinaConfig;
+  readonly stateFolder: string;
   readonly replica: Pick<Replica, "gossipAddress" | "clusterId">;
   readonly log: Logger;
 }
 
 /** Resolves after the signer's first attempt to listen, if this host is a signer. */
 export async function startEnrollment(options: EnrollmentOptions): Promise<Enrollment> {
-  const { config, log } = options;
+  const { config, stateFolder, log } = options;
   const stopping = new AbortController();
   const { signal } = stopping;
   const tasks: Promise<void>[] = [];
   if (config.signer !== undefined) {
     const { signer, server } = createSigner(config.signer, options);
     await listen(server, log);
-    tasks.push(maintainSigner({ signer, server, peers: config.signer.peers, log }, signal));
+    const { peers } = config.signer;
+    const publish = () => publishRemovals(signer, options);
+    tasks.push(maintainSigner({ signer, server, peers, publish, log }, signal));
   }
-  if (config.renewal !== undefined) tasks.push(keepRenewing(config, log, signal));
+  if (config.renewal !== undefined)
+    tasks.push(keepRenewing({ ...config, stateFolder }, log, signal));
   return {
     async stop() {
       stopping.abort();
@@ -129,11 +134,31 @@ async function listen(server: SignerServer, log: Logger): Promise<void> {
   }
 }
 
+/** Passes the signer's removals to this host's replica, including those recorded by a signer of 0.1. */
+async function publishRemovals(
+  signer: Signer,
+  { config, stateFolder, log }: EnrollmentOptions,
+): Promise<void> {
+  try {
+    const removals = await signer.removals.issue(config.replica.region.toLowerCase(), Date.now());
+    await storeRemovals(stateFolder, removals);
+  } catch (error) {
+    const text = `the signer cannot store its removals for this host: ${errorText(error)}`;
+    log.error("removal-not-saved", text);
+  }
+}
+
 async function maintainSigner(
-  parts: { signer: Signer; server: SignerServer; peers: readonly string[]; log: Logger },
+  parts: {
+    signer: Signer;
+    server: SignerServer;
+    peers: readonly string[];
+    publish: () => Promise<void>;
+    log: Logger;
+  },
   signal: AbortSignal,
 ): Promise<void> {
-  const { signer, server, peers, log } = parts;
+  const { signer, server, peers, publish, log } = parts;
   const failing = new Set<string>();
   const exchange = async (peer: string): Promise<void> => {
     try {
@@ -148,6 +173,7 @@ async function maintainSigner(
   };
   while (!signal.aborted) {
     await Promise.all(peers.map(exchange));
+    await publish();
     await pause(PEER_INTERVAL_MS, signal);
     if (!server.isListening && !signal.aborted) await listen(server, log);
   }

@@ -3,6 +3,7 @@
  * and `ID.removed` marks the host as removed. Files are only ever added, so commands and the running
  * signer need no lock, and two signers merge their lists by taking the union.
  */
+import { stat } from "node:fs/promises";
 import { join } from "node:path";
 import { hostId, hostRecord, type HostList, type HostRecord } from "./protocol.ts";
 import { listIfPresent, readIfPresent, readRecord, writePrivately } from "./record-files.ts";
@@ -10,6 +11,7 @@ import { listIfPresent, readIfPresent, readRecord, writePrivately } from "./reco
 export class HostRegistry {
   readonly #directory: string;
   readonly #cache = new Map<string, HostRecord>();
+  readonly #removedAtMs = new Map<string, number>();
 
   constructor(caDirectory: string) {
     this.#directory = join(caDirectory, "hosts");
@@ -36,6 +38,13 @@ export class HostRegistry {
 
   async isRemoved(id: string): Promise<boolean> {
     return (await readIfPresent(this.#fileOf(id, "removed"))) !== null;
+  }
+
+  /** Returns when this signer recorded a host's removal. Copying the file can only make that later. */
+  async removedAtMs(id: string): Promise<number> {
+    const known = this.#removedAtMs.get(id) ?? (await stat(this.#fileOf(id, "removed"))).mtimeMs;
+    this.#removedAtMs.set(id, known);
+    return known;
   }
 
   async add(record: HostRecord): Promise<void> {

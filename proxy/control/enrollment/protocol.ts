@@ -8,10 +8,11 @@
  *
  * Both sides validate every message. Unknown fields are dropped, so that releases can be mixed.
  */
-import { createHash, type KeyObject, type X509Certificate } from "node:crypto";
+import { createPublicKey, type KeyObject, type X509Certificate } from "node:crypto";
 import { z } from "zod";
 import { hostPort, ipPort, name } from "../../../replica/config-fields.ts";
 import { SIGNERS_MAX } from "../../config/enrollment-sections.ts";
+import { parseRemoval } from "../../removals/removal.ts";
 
 /** Maximum number of hosts, including removed ones, that a signer records. */
 export const HOSTS_MAX = 10_000;
@@ -73,6 +74,12 @@ export const renewal = z.object({
   cluster: credentials,
   global: credentials.nullable(),
   signers: signerList,
+  /** The removals that the host must enforce. A signer of 0.1 sends none, and later formats are skipped. */
+  removals: z
+    .array(z.unknown())
+    .max(HOSTS_MAX)
+    .default([])
+    .transform((all) => all.flatMap((one) => parseRemoval(JSON.stringify(one)) ?? [])),
 });
 export type Renewal = z.infer<typeof renewal>;
 
@@ -114,10 +121,9 @@ export class Rejection {
 /** HTTP status for a host that the operator has removed. No other signer will renew it either. */
 export const STATUS_REMOVED = 410;
 
-/** Identifies a public key by the first 160 bits of the SHA-256 hash of its SPKI, in hexadecimal. */
-export function pinOf(publicKey: KeyObject): string {
-  const spki = publicKey.export({ type: "spki", format: "der" });
-  return createHash("sha256").update(spki).digest("hex").slice(0, 40);
+/** Returns the public key of a host's membership. */
+export function publicKeyOf({ publicKey }: HostRecord["cluster"]): KeyObject {
+  return createPublicKey({ key: Buffer.from(publicKey, "base64"), type: "spki", format: "der" });
 }
 
 /** Returns the URI that identifies a host in its certificates. */

@@ -1,5 +1,5 @@
 /**
- * Renews a joined host's gossip certificates, and updates its trusted CAs and its list of signers.
+ * Renews a joined host's gossip certificates, and updates its trusted CAs, signers and removals.
  *
  * The host keeps its keys. Each file can therefore be replaced on its own, and a crash never leaves
  * a certificate next to a key that does not match it. The replica and the gateway notice the new
@@ -12,6 +12,7 @@ import { writeAtomically } from "#base/atomic-file.ts";
 import { assert, errorText, PatinaError } from "#base/errors.ts";
 import type { GossipConfig } from "../../../replica/config.ts";
 import type { PatinaConfig } from "../../config/config.ts";
+import { storeRemovals } from "../../removals/removal-store.ts";
 import { certificatesIn } from "../../tls/pem-files.ts";
 import {
   isFromSigner,
@@ -24,7 +25,9 @@ import {
 import { parseJson, readIfPresent } from "./record-files.ts";
 import { callSigner } from "./signer-client.ts";
 
-export type RenewalSource = Pick<PatinaConfig, "gossip" | "global" | "renewal">;
+export type RenewalSource = Pick<PatinaConfig, "gossip" | "global" | "renewal"> & {
+  readonly stateFolder: string;
+};
 
 export interface RenewalOutcome {
   /** The signer that responded. */
@@ -62,6 +65,7 @@ export async function renewCertificates(
     replaced.push(...(await install(globalFiles, response.global, options)));
   }
   await replaceIfChanged(signersFile, JSON.stringify(response.signers));
+  await storeRemovals(config.stateFolder, response.removals);
   return { signer, replaced };
 }
 

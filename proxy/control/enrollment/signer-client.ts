@@ -8,8 +8,9 @@ import { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/host-port.ts";
 import type { CertificatePems } from "../../../replica/driver/certificates/certificates.ts";
+import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
 import { readBody } from "./message-body.ts";
-import { HOST_LIST_BYTES_MAX, pinOf, signerNameOf } from "./protocol.ts";
+import { HOST_LIST_BYTES_MAX, signerNameOf } from "./protocol.ts";
 import { parseJson } from "./record-files.ts";
 
 export interface SignerConnection {

@@ -5,13 +5,14 @@
  * the token, and the IP address from the token or the connection. A signing request contributes only
  * its public key. A renewal has no input at all: it certifies the recorded keys again.
  */
-import { createPublicKey, type KeyObject, type X509Certificate } from "node:crypto";
+import type { KeyObject, X509Certificate } from "node:crypto";
 import { PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/host-port.ts";
 import {
   certifyKey,
   keyOfSigningRequest,
 } from "../../../replica/driver/certificates/certificates.ts";
+import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
 import type { SignerConfig } from "../../config/enrollment-sections.ts";
 import { CaDirectory, isIssuedBy, type ClusterAuthorities } from "./ca-directory.ts";
 import { activeHosts, HostRegistry } from "./host-registry.ts";
@@ -20,7 +21,7 @@ import {
   hostRecord,
   HOSTS_MAX,
   hostUriOf,
-  pinOf,
+  publicKeyOf,
   Rejection,
   signerNameOf,
   STATUS_REMOVED,
@@ -31,6 +32,7 @@ import {
   type JoinRequest,
   type Renewal,
 } from "./protocol.ts";
+import { RemovalIssuer } from "./removal-issuer.ts";
 
 export interface SignerOptions {
   readonly config: SignerConfig;
@@ -50,6 +52,7 @@ type Admission = Pick<HostRecord, "name" | "role" | "region" | "tokenId"> & { re
 export class Signer {
   readonly directory: CaDirectory;
   readonly hosts: HostRegistry;
+  readonly removals: RemovalIssuer;
   readonly #tokens: TokenStore;
   readonly #options: SignerOptions;
   /** Joins run one at a time, so that two hosts cannot both use a single-use token or one name. */
@@ -60,6 +63,7 @@ export class Signer {
     this.#options = options;
     this.directory = new CaDirectory(ca_dir);
     this.hosts = new HostRegistry(ca_dir);
+    this.removals = new RemovalIssuer(this);
     this.#tokens = new TokenStore(ca_dir);
   }
 
@@ -140,6 +144,10 @@ export class Signer {
       if (isRetry) return await this.#grant(earlier, others);
       return new Rejection(409, "another host has already joined with this key");
     }
+    const keys = this.removals.keysOf(record);
+    if (list.hosts.some((host) => this.removals.keysOf(host).some((key) => keys.includes(key)))) {
+      return new Rejection(409, "another host has already joined with this key");
+    }
     if (!token.isReusable && list.hosts.some((host) => host.tokenId === tokenId)) {
       return new Rejection(403, `the join token has already been used; ${NEW_TOKEN}`);
     }
@@ -201,23 +209,20 @@ export class Signer {
       cluster: await this.#certify(host, host.cluster, regional),
       global: host.global && global && (await this.#certify(host, host.global, global)),
       signers: [...new Set([advertisedAddressOf(config), ...config.peers])],
+      removals: await this.removals.issue(host.region, this.#options.nowMs(), host),
     };
   }
 
   async #certify(
     host: HostRecord,
-    { address, publicKey }: HostRecord["cluster"],
+    membership: HostRecord["cluster"],
     { current, trusted }: ClusterAuthorities,
   ): Promise<Credentials> {
-    const key = createPublicKey({
-      key: Buffer.from(publicKey, "base64"),
-      type: "spki",
-      format: "der",
-    });
+    const key = publicKeyOf(membership);
     const { config, nowMs } = this.#options;
     const validity = { nowMs: nowMs(), validityDays: config.certificate_days };
     const identity = { type: "url", value: hostUriOf(host) } as const;
-    const ip = { type: "ip", value: splitHostPort(address).host } as const;
+    const ip = { type: "ip", value: splitHostPort(membership.address).host } as const;
     return {
       authorities: trusted.map(({ certificatePem }) => `${certificatePem.trim()}\n`).join(""),
       server: await certifyKey(current, key, {

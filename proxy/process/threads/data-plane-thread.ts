@@ -24,6 +24,7 @@ async function main(): Promise<void> {
   const plane = new DataPlane({
     loop: data.loop,
     config: data.effective.config,
+    stateFolder: data.effective.stateFolder,
     addonPath: data.effective.addonPath,
     metrics,
     beat: loop.beat,

@@ -15,6 +15,7 @@ import { adminPathOf } from "../effective-config.ts";
 import { changesetFault, udpFaults } from "../../data-plane/fault.ts";
 import { UnattendedFeed } from "../../table-builder/stream/unattended-feed.ts";
 import { connectionLimitsOf } from "../../listeners/host-limits.ts";
+import { RemovalStore } from "../../removals/removal-store.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";
 import { hasRetiredProcess } from "../retired-processes.ts";
 import { readSchemaFiles } from "../schema-sources.ts";
@@ -105,6 +106,7 @@ function replicaOptions(beat: LoopBeat): ReplicaOptions {
     ...(faults ? { faults } : {}),
     freshness: freshnessOptions(),
     held: data.held,
+    revokedKeys: new RemovalStore(stateFolder).keys,
     apiFds: data.apiFds,
     onApiBound: (addresses) =>
       sendToMain({ kind: "bound", name: "API", places: addresses.map(splitHostPort) }),

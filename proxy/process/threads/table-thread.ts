@@ -74,6 +74,7 @@ function begin({ quarantine, ...beginning }: Extract<TableCall, { name: "begin" 
       log: createThreadLog(new LogLevelCell(data.logLevel), "table"),
       table: data.table,
       quarantine,
+      stateFolder: data.effective.stateFolder,
       sources: tableSources(config),
       events: {
         superseded: (ids) => sendToMain({ kind: "superseded", ids }),

@@ -107,7 +107,8 @@ export class TableFeed {
    */
   get position(): string {
     const versions = [...this.#positions.values()].map((one) => one.watermark?.dbVersion ?? 0);
-    return [...versions, this.#options.table.stats.rowsApplied].join(" ");
+    const { stats, removalChanges } = this.#options.table;
+    return [...versions, stats.rowsApplied, removalChanges].join(" ");
   }
 
   /**

@@ -20,6 +20,8 @@ export interface StreamHost {
   readonly remote: Address;
   readonly peerActorId: ActorId | null;
   readonly peerIsCorrosion: boolean;
+  /** Whether the connection has negotiated `PROTOCOL_REMOVALS`. */
+  readonly isForRemovals: boolean;
   /** `send` resolves immediately while no more than this many bytes are queued. */
   readonly streamQueueBytes: number;
   readonly frameLimits: FrameLimits;
@@ -44,6 +46,7 @@ export class QuicBiStream implements BiStream {
   readonly remote: Address;
   readonly peerActorId: ActorId | null;
   readonly peerIsCorrosion: boolean;
+  readonly isForRemovals: boolean;
   readonly outbound: OutboundStream;
   readonly #host: StreamHost;
   readonly #reader: FrameReader;
@@ -69,6 +72,7 @@ export class QuicBiStream implements BiStream {
     this.remote = host.remote;
     this.peerActorId = host.peerActorId;
     this.peerIsCorrosion = host.peerIsCorrosion;
+    this.isForRemovals = host.isForRemovals;
     this.#host = host;
     this.#reader = new FrameReader(host.frameLimits);
     this.outbound = new OutboundStream(id, false);

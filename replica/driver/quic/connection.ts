@@ -24,13 +24,19 @@ import {
   noAnswerError,
 } from "./connection-error.ts";
 import { DelayedAck } from "./delayed-ack.ts";
-import { PROTOCOL_DIRECT, READING, WRITING, type EngineConnection } from "./engine.ts";
+import {
+  PROTOCOL_DIRECT,
+  PROTOCOL_REMOVALS,
+  READING,
+  WRITING,
+  type EngineConnection,
+} from "./engine.ts";
 import { HandshakeClock } from "./handshake-clock.ts";
 import { isRttInflated } from "./inflated-rtt.ts";
 import type { TransportSettings } from "./options.ts";
 import type { OutboundStream } from "./outbound-stream.ts";
 import type { PacketBuffers } from "./packet-buffers.ts";
-import type { PeerVerifier } from "./peer-identity.ts";
+import { HOST_REMOVED, type PeerVerifier } from "./peer-identity.ts";
 import { SilenceClock } from "./silence-clock.ts";
 import type { TransportStats } from "./stats.ts";
 import type { UdpSocket } from "./udp-socket.ts";
@@ -75,6 +81,7 @@ export class QuicConnection implements StreamHost {
   /** When the handshake completed, or null until then. */
   openedMs: number | null = null;
   peerActorId: ActorId | null = null;
+  isForRemovals = false;
   readonly handshake: HandshakeClock;
   readonly #native: EngineConnection;
   readonly #parts: ConnectionParts;
@@ -96,6 +103,7 @@ export class QuicConnection implements StreamHost {
    */
   #isConfirmed = false;
   #peerAcceptsDirect = false;
+  #peerKeyPin: string | undefined;
   /** A close that is postponed until the handshake is confirmed. */
   #pendingClose: { reason: string; untilMs: number } | null = null;
   /** Number of packets sent since CONNECTION_CLOSE. */
@@ -337,6 +345,14 @@ export class QuicConnection implements StreamHost {
     this.wake();
   }
 
+  /** Closes the connection if the peer's key has been revoked since the handshake. */
+  closeIfRevoked(): void {
+    const pin = this.#peerKeyPin;
+    if (this.#state !== "open" || pin === undefined || !this.#parts.settings.isRevoked(pin)) return;
+    this.#reject(HOST_REMOVED);
+    this.wake();
+  }
+
   /** Drops the connection without notifying the peer. */
   discard(error: PatinaError): void {
     this.#end("closed", error);
@@ -411,16 +427,20 @@ export class QuicConnection implements StreamHost {
 
   #open(nowMs: number): void {
     const verdict = this.#parts.verifyPeer(this.#native.peerCertChain()?.[0], this);
-    if ("refusal" in verdict) {
-      this.#native.close(false, BAD_CERTIFICATE, Buffer.from(verdict.refusal));
-      return this.#end("closing", explainClose(this.#native, false));
-    }
+    if ("refusal" in verdict) return this.#reject(verdict.refusal);
     this.peerActorId = verdict.actorId;
-    this.#peerAcceptsDirect =
-      Buffer.from(this.#native.applicationProto()).toString() === PROTOCOL_DIRECT;
+    this.#peerKeyPin = verdict.keyPin;
+    const protocol = Buffer.from(this.#native.applicationProto()).toString();
+    this.#peerAcceptsDirect = protocol === PROTOCOL_DIRECT;
+    this.isForRemovals = protocol === PROTOCOL_REMOVALS;
     this.#state = "open";
     this.openedMs = nowMs;
     this.#parts.owner.established(this);
+  }
+
+  #reject(reason: string): void {
+    this.#native.close(false, BAD_CERTIFICATE, Buffer.from(reason));
+    this.#end("closing", explainClose(this.#native, false));
   }
 
   #read(): boolean {

@@ -91,6 +91,9 @@ export const PROTOCOL_BASE = "patina/1";
 /** ALPN protocol that extends `PROTOCOL_BASE` with direct messages in datagrams. */
 export const PROTOCOL_DIRECT = "patina/2";
 
+/** ALPN protocol of `patina hosts remove`, whose bidirectional streams carry removals and not sync. */
+export const PROTOCOL_REMOVALS = "patina-removals/1";
+
 /** Direction for `streamShutdown` that aborts reading. */
 export const READING = 0;
 /** Direction for `streamShutdown` that aborts writing. */

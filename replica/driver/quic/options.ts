@@ -103,6 +103,10 @@ export interface QuicTransportOptions {
    * Returns whether `actorId` is acceptable for the replica at `target`. By default, any actor is.
    */
   readonly mayBe?: (target: Address, actorId: ActorId) => boolean;
+  /** Returns whether the key with this pin belongs to a removed host. By default, none does. */
+  readonly isRevoked?: (keyPin: string) => boolean;
+  /** Makes outgoing connections prefer `PROTOCOL_REMOVALS`. Default false. */
+  readonly deliversRemovals?: boolean;
   /** Random source for backoff jitter and injected loss. Default `Math.random`. */
   readonly random?: () => number;
 }
@@ -115,6 +119,8 @@ export interface TransportSettings {
   readonly maxUdpPayload: number;
   readonly limits: TransportLimits;
   readonly mayBe: (target: Address, actorId: ActorId) => boolean;
+  readonly isRevoked: (keyPin: string) => boolean;
+  readonly deliversRemovals: boolean;
   readonly random: () => number;
   /** See `FaultInjection`. */
   readonly isCorrosion: boolean;
@@ -128,6 +134,8 @@ export function resolveSettings(options: QuicTransportOptions): TransportSetting
     maxUdpPayload: options.maxUdpPayload ?? 1_350,
     limits: { ...DEFAULT_LIMITS, ...options.limits },
     mayBe: options.mayBe ?? (() => true),
+    isRevoked: options.isRevoked ?? (() => false),
+    deliversRemovals: options.deliversRemovals ?? false,
     random: options.random ?? Math.random,
     isCorrosion: options.faults?.isCorrosion ?? false,
   };

@@ -1,7 +1,7 @@
 /**
  * Verifies a peer's identity after the TLS library has validated its certificate chain.
  *
- * A server's certificate must list the dialled IP address. With actor verification, both
+ * The key must not belong to a removed host. A server's certificate must list the dialled IP address. With actor verification, both
  * certificates must contain an actor ID (`urn:uuid:...`), and a server's must match the member
  * known at that address. The message handlers are responsible for checking that the peer then uses
  * only that ID.
@@ -9,10 +9,19 @@
 import { X509Certificate } from "node:crypto";
 import type { ActorId, Address } from "../../types.ts";
 import { actorOf } from "../certificates/certificate-check.ts";
+import { pinOf } from "../certificates/key-pin.ts";
 import { parseAddress } from "./address.ts";
 
-/** The certificate's actor ID (null without actor verification), or the reason for rejecting it. */
-export type PeerVerification = { readonly actorId: ActorId | null } | { readonly refusal: string };
+/**
+ * The certificate's actor ID (null without actor verification) and the pin of its key (absent without a
+ * certificate), or the reason for rejecting it.
+ */
+export type PeerVerification =
+  | { readonly actorId: ActorId | null; readonly keyPin?: string | undefined }
+  | { readonly refusal: string };
+
+/** The reason that a removed host receives when its connection is closed. */
+export const HOST_REMOVED = "the host has been removed from the cluster";
 
 /** Verifies a peer's DER leaf certificate. `leaf` is undefined if the peer presented none. */
 export type PeerVerifier = (
@@ -23,7 +32,9 @@ export type PeerVerifier = (
 /** The checks to apply to a peer's certificate. */
 export interface PeerRules {
   readonly checksServers: boolean;
+  readonly checksClients: boolean;
   readonly verifiesActors: boolean;
+  readonly isRevoked: (keyPin: string) => boolean;
   /** Returns whether `actorId` is acceptable for the replica at `target`. */
   readonly mayBe: (target: Address, actorId: ActorId) => boolean;
 }
@@ -31,18 +42,24 @@ export interface PeerRules {
 /** Creates the function that verifies peer certificates. It never throws. */
 export function createPeerVerifier({
   checksServers,
+  checksClients,
   verifiesActors,
+  isRevoked,
   mayBe,
 }: PeerRules): PeerVerifier {
   return (leaf, { remote, isOutgoing }) => {
     const certificate = leaf === undefined ? null : new X509Certificate(leaf);
+    // A resumed session skips the TLS library's checks, and must not hide the client's key.
+    if (certificate === null && !isOutgoing && checksClients) return { refusal: "no certificate" };
+    const keyPin = certificate === null ? undefined : pinOf(certificate.publicKey);
+    if (keyPin !== undefined && isRevoked(keyPin)) return { refusal: HOST_REMOVED };
     if (isOutgoing && checksServers) {
       const host = parseAddress(remote)?.host ?? remote;
       if (certificate?.checkIP(host) === undefined) {
         return { refusal: `certificate does not name ${host}` };
       }
     }
-    if (!verifiesActors) return { actorId: null };
+    if (!verifiesActors) return { actorId: null, keyPin };
     const actorId = certificate === null ? null : actorOf(certificate);
     if (actorId === null) return { refusal: "certificate names no actor" };
     if (isOutgoing && !mayBe(remote, actorId)) {
@@ -50,7 +67,7 @@ export function createPeerVerifier({
         refusal: `certificate names actor ${actorId}, which is not the member at ${remote}`,
       };
     }
-    return { actorId };
+    return { actorId, keyPin };
   };
 }
 

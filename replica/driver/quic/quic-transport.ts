@@ -46,6 +46,8 @@ import type { UniSend } from "./uni-outbox.ts";
 export class QuicTransport implements Transport {
   /** Live counters since the transport was opened. */
   readonly stats: TransportStats;
+  /** Receives the streams of `patina hosts remove`, instead of the `biStream` event. */
+  onRemovalStream: (stream: BiStream) => void = (stream) => stream.abort();
   readonly #settings: TransportSettings;
   readonly #events: TransportEvents;
   readonly #outgoing: OutgoingConnections;
@@ -204,6 +206,11 @@ export class QuicTransport implements Transport {
     this.#outgoing.release();
   }
 
+  /** Closes the connections, in both directions, whose peer `isRevoked` has started to reject. */
+  closeRevoked(): void {
+    for (const connection of this.#connections) connection.closeIfRevoked();
+  }
+
   close(): Promise<void> {
     this.#closing ??= this.#close();
     return this.#closing;
@@ -258,7 +265,8 @@ export class QuicTransport implements Transport {
         this.#events.datagram(bytes, remote, peerActorId),
       uniFrames: (frames, { remote, peerIsCorrosion }) =>
         this.#events.uniFrames(frames, remote, peerIsCorrosion),
-      biStream: (stream) => this.#events.biStream(stream),
+      biStream: (stream) =>
+        stream.isForRemovals ? this.onRemovalStream(stream) : this.#events.biStream(stream),
     };
   }
 

@@ -15,7 +15,7 @@ import {
   pemError,
   type TransportCertificates,
 } from "../certificates/certificate-check.ts";
-import { PROTOCOL_BASE, PROTOCOL_DIRECT } from "./engine.ts";
+import { PROTOCOL_BASE, PROTOCOL_DIRECT, PROTOCOL_REMOVALS } from "./engine.ts";
 import type { CertificatePems } from "../certificates/certificates.ts";
 import { MAX_ACK_DELAY_MS } from "./delayed-ack.ts";
 import type { TransportSettings } from "./options.ts";
@@ -37,7 +37,8 @@ export function createHandshakeConfig(
   settings: TransportSettings,
 ): HandshakeConfig {
   const { authoritiesPem, checksServers, actorId = null } = certificates;
-  const { mayBe } = settings;
+  const { mayBe, isRevoked, deliversRemovals } = settings;
+  const checksClients = certificates.client !== null;
   const [problem] = certificateProblems(certificates);
   if (problem !== undefined) throw problem;
   const authorities = authoritiesPem === null ? null : Buffer.from(authoritiesPem);
@@ -51,9 +52,12 @@ export function createHandshakeConfig(
       SIGNATURE_ALGORITHMS,
     );
   try {
-    const server = create(certificates.server, certificates.client !== null);
+    const server = create(certificates.server, checksClients);
     const client = create(certificates.client, checksServers);
     for (const config of [server, client]) setTransportParameters(config, settings);
+    const withRemovals = [PROTOCOL_REMOVALS, ...APPLICATION_PROTOCOLS];
+    server.setApplicationProtos(withRemovals);
+    client.setApplicationProtos(deliversRemovals ? withRemovals : APPLICATION_PROTOCOLS);
     server.setInitialMaxStreamsBidi(STREAMS_BIDI);
     server.setInitialMaxStreamsUni(settings.limits.uniStreamsMax);
     // Connections are one-way, so the dialling side allows the peer no streams.
@@ -62,7 +66,13 @@ export function createHandshakeConfig(
     return {
       server,
       client,
-      verifyPeer: createPeerVerifier({ checksServers, verifiesActors: actorId !== null, mayBe }),
+      verifyPeer: createPeerVerifier({
+        checksServers,
+        checksClients,
+        verifiesActors: actorId !== null,
+        mayBe,
+        isRevoked,
+      }),
       resetSecret: createResetSecret(certificates.server.keyPem),
     };
   } catch (thrown) {
@@ -71,7 +81,6 @@ export function createHandshakeConfig(
 }
 
 function setTransportParameters(config: Config, settings: TransportSettings): void {
-  config.setApplicationProtos(APPLICATION_PROTOCOLS);
   config.setMaxIdleTimeout(settings.idleTimeoutMs);
   config.setMaxAckDelay(MAX_ACK_DELAY_MS);
   config.setMaxSendUdpPayloadSize(settings.maxUdpPayload);

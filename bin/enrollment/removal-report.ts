@@ -1,0 +1,85 @@
+/** Sends the removals of a name to every joined host, and describes which of them enforce it. */
+import { visibleText } from "#base/visible-text.ts";
+import type { ClusterAuthorities } from "../../proxy/control/enrollment/ca-directory.ts";
+import { activeHosts } from "../../proxy/control/enrollment/host-registry.ts";
+import type { HostRecord } from "../../proxy/control/enrollment/protocol.ts";
+import type { RemovalIssuer } from "../../proxy/control/enrollment/removal-issuer.ts";
+import { issueSignerCertificate } from "../../proxy/control/enrollment/signer-certificates.ts";
+import {
+  deliverRemovals,
+  type DeliveryOutcome,
+} from "../../replica/driver/certificates/removal-delivery.ts";
+import type { SigningHost } from "./signing-host.ts";
+
+export type HostOutcome = DeliveryOutcome & { readonly name: string };
+
+/** Contacts all clusters concurrently. An edge that either of its replicas confirms enforces the removal. */
+export async function sendRemovals(
+  name: string,
+  { directory, hosts }: SigningHost,
+  issuer: RemovalIssuer,
+): Promise<HostOutcome[]> {
+  const members = activeHosts(await hosts.list());
+  const global = await directory.global();
+  const byCluster = Map.groupBy(members, ({ region }) => (global === null ? "" : region));
+  const results = [...byCluster].map(async ([region, some]) => {
+    const removals = (await issuer.issue(region, Date.now())).filter((one) => one.name === name);
+    if (removals.length === 0) return [];
+    const frames = removals.map((removal) => Buffer.from(JSON.stringify(removal)));
+    const edges = some.filter((host) => host.global !== null);
+    const [regional, viaGlobal] = await Promise.all([
+      sendToCluster(some, "cluster", await directory.ofRegion(region), frames),
+      sendToCluster(edges, "global", global, frames),
+    ]);
+    return some.map((host): HostOutcome => {
+      const [first = NO_CA, second] = [regional.get(host), viaGlobal.get(host)];
+      return { name: host.name, ...(first.kind === "failed" ? (second ?? first) : first) };
+    });
+  });
+  return (await Promise.all(results)).flat();
+}
+
+/** Returns the lines that tell the operator where the removal is in effect. */
+export function describeOutcomes(name: string, outcomes: readonly HostOutcome[]): string[] {
+  const older = outcomes.filter(({ kind }) => kind === "unsupported");
+  const failed = outcomes.filter((outcome) => outcome.kind === "failed");
+  const count = outcomes.length - older.length - failed.length;
+  const lines = [`Removed ${name}. Hosts that reject it now: ${count} of ${outcomes.length}.`];
+  if (older.length > 0) {
+    lines.push(
+      `These hosts run an older version, which cannot enforce the removal. ${name} can still`,
+      "change routes through them until you upgrade or stop them:",
+      ...older.map((host) => `  ${host.name}`),
+    );
+  }
+  if (failed.length > 0) {
+    lines.push(
+      "These hosts have not confirmed. Unless they run an older version, they enforce the",
+      "removal as soon as they reach another host:",
+      ...failed.map((host) => `  ${host.name}: ${visibleText(host.reason)}`),
+    );
+  }
+  return lines;
+}
+
+async function sendToCluster(
+  hosts: readonly HostRecord[],
+  cluster: "cluster" | "global",
+  authorities: ClusterAuthorities | null,
+  frames: readonly Uint8Array[],
+): Promise<Map<HostRecord, DeliveryOutcome | undefined>> {
+  if (authorities === null || hosts.length === 0) return new Map();
+  const outcomes = await deliverRemovals(
+    hosts.map((host) => host[cluster]?.address ?? ""),
+    frames,
+    {
+      authoritiesPem: authorities.trusted.map(({ certificatePem }) => certificatePem).join("\n"),
+      server: await issueSignerCertificate(authorities.current, "server"),
+      client: await issueSignerCertificate(authorities.current, "client"),
+      checksServers: true,
+    },
+  );
+  return new Map(hosts.map((host, at) => [host, outcomes[at]]));
+}
+
+const NO_CA: DeliveryOutcome = { kind: "failed", reason: "this signer lacks the CA of its region" };

@@ -1,0 +1,51 @@
+/** Deletes or takes over the objects of a removed host, through the API. */
+import { setTimeout as sleep } from "node:timers/promises";
+import { callApi, type ApiCall, type ApiOptions } from "../commands/client/api-client.ts";
+import { listObjects, objectPath, requireSupported } from "../commands/client/objects-client.ts";
+
+export type ObjectDisposal = "delete" | "take-over";
+
+/**
+ * Returns one line for each kind of object. Machines belong to the host that runs them, so they are
+ * always deleted. Apps come after their routes, so that no route outlives its app's access rules.
+ */
+export async function disposeOfObjects(
+  node: string,
+  disposal: ObjectDisposal,
+  api: ApiOptions,
+): Promise<string[]> {
+  const lines: string[] = [];
+  const retryUntilMs = performance.now() + OWNER_DOWN_MS;
+  for (const kind of ["hostnames", "machines", "apps", "nodes"] as const) {
+    const isKept = disposal === "take-over" && (kind === "hostnames" || kind === "apps");
+    const all = await listObjects<{ id: string; node?: string }>(api, kind);
+    const owned = all.filter((object) => (kind === "nodes" ? object.id : object.node) === node);
+    for (const { id } of owned) {
+      const path = objectPath(kind, id);
+      const call: ApiCall = isKept
+        ? { method: "POST", path: `${path}/take-over` }
+        : { method: "DELETE", path: `${path}?take_over=true` };
+      await write(api, call, retryUntilMs);
+    }
+    if (kind !== "nodes")
+      lines.push(`${kind}: ${owned.length} ${isKept ? "taken over" : "deleted"}`);
+  }
+  return lines;
+}
+
+/** Retries a conflict, because the owner rule protects the host's objects until it is declared down. */
+async function write(api: ApiOptions, call: ApiCall, retryUntilMs: number): Promise<void> {
+  for (;;) {
+    const response = await callApi(api, call);
+    const [{ status }, text] = [response, await response.text()];
+    // Another client has deleted the object since it was listed.
+    if (status === 404 && text !== "") return;
+    if (status !== 409 || performance.now() >= retryUntilMs) {
+      return void (await requireSupported({ status, text: () => Promise.resolve(text) }));
+    }
+    await sleep(500);
+  }
+}
+
+/** Longer than failure detection takes with any `gossip.preset`. */
+const OWNER_DOWN_MS = 60_000;

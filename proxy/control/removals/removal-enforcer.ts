@@ -1,0 +1,129 @@
+/**
+ * Connects a replica to the host's stored removals. An edge with a global replica has two instances. They
+ * share the files, which is how a removal passes from one cluster to the other.
+ */
+import { randomInt, type KeyObject } from "node:crypto";
+import { errorText } from "#base/errors.ts";
+import { watchFiles, type FileWatch } from "#base/file-watch.ts";
+import { createPrng } from "#base/prng.ts";
+import { Repeats } from "#base/repeats.ts";
+import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
+import type { BiStream } from "../../../replica/types.ts";
+import { RemovalStore } from "../../removals/removal-store.ts";
+import { certificatesIn } from "../../tls/pem-files.ts";
+import type { ControlContext } from "../service.ts";
+import { forgetExpired } from "./removal-expiry.ts";
+import { RemovalGossip, REMOVALS_TOPIC } from "./removal-gossip.ts";
+
+type Context = Pick<
+  ControlContext,
+  "config" | "cluster" | "stateFolder" | "replica" | "synced" | "log"
+>;
+
+export class RemovalEnforcer {
+  readonly #context: Context;
+  readonly #store: RemovalStore;
+  readonly #gossip: RemovalGossip;
+  readonly #authorityFile: FileWatch;
+  readonly #timers: NodeJS.Timeout[];
+  readonly #stopListening: () => void;
+  readonly #saveFailures = new Repeats();
+  #authorities: ReadonlyMap<string, KeyObject>;
+  #removedKeys: ReadonlySet<string>;
+  #hasSynced = false;
+
+  constructor(context: Context, caFile: string) {
+    const { config, stateFolder, replica, log } = context;
+    this.#context = context;
+    this.#authorityFile = watchFiles([caFile], () => (this.#authorities = readAuthorities(caFile)));
+    this.#authorities = readAuthorities(caFile);
+    this.#store = new RemovalStore(stateFolder, log);
+    this.#removedKeys = this.#store.keys;
+    this.#gossip = new RemovalGossip({
+      direct: replica.direct,
+      authorities: () => this.#authorities,
+      onVerified: (removal) => void (this.#store.add(removal) && this.#save()),
+      nowMs: Date.now,
+      prng: createPrng(randomInt(2 ** 32)),
+    });
+    this.#store.watch(config, () => this.#enforce());
+    this.#enforce();
+    this.#stopListening = replica.direct.listen(REMOVALS_TOPIC, (sender, message) =>
+      this.#gossip.receive(sender, message),
+    );
+    replica.onRemovalStream((stream) => this.#serve(stream));
+    void context.synced.then(() => (this.#hasSynced = true));
+    this.#timers = [
+      setInterval(() => this.#tick(), TICK_MS).unref(),
+      setInterval(() => void this.#maintain(), MAINTENANCE_MS).unref(),
+    ];
+  }
+
+  async stop(): Promise<void> {
+    for (const timer of this.#timers) clearInterval(timer);
+    this.#stopListening();
+    this.#store.close();
+    await this.#save();
+  }
+
+  #enforce(): void {
+    const { replica, log } = this.#context;
+    const [before, { all, keys }] = [this.#removedKeys, this.#store];
+    this.#removedKeys = keys;
+    replica.revokeKeys(keys);
+    this.#gossip.update(all);
+    const fresh = all.filter((removal) => !removal.keys.every((key) => before.has(key)));
+    for (const node of new Set(fresh.map(({ name }) => name))) {
+      const text = `the host ${node} has been removed, so connections with its keys are rejected`;
+      log.info?.("host-removed", text, { node });
+    }
+  }
+
+  #tick(): void {
+    // The replica's certificate watcher logs a CA file that cannot be read.
+    if (this.#authorityFile.check().kind === "changed") this.#gossip.update(this.#store.all);
+    this.#gossip.tick();
+  }
+
+  async #maintain(): Promise<void> {
+    const { cluster, replica, log } = this.#context;
+    this.#gossip.update(this.#store.all);
+    await this.#save();
+    if (cluster === "global" || !this.#hasSynced) return;
+    await forgetExpired(this.#store, replica, Date.now()).catch((error: unknown) => {
+      log.warn?.("removal-not-deleted", `cannot delete an expired removal: ${errorText(error)}`);
+    });
+  }
+
+  /** Responds to each removal from `patina hosts remove` with an empty frame, or the reason for failure. */
+  #serve(stream: BiStream): void {
+    stream.onFrame(async (frame) => {
+      if (frame === null) return stream.finish();
+      const failure = this.#gossip.accept(frame) ?? (await this.#save());
+      // The command may delete the host's objects next, which the host must be unable to undo by then.
+      if (failure === null) this.#enforce();
+      await stream.send(Buffer.from(failure ?? "")).catch(() => stream.abort());
+    });
+  }
+
+  /** Returns null on success, and otherwise logs and returns the reason. */
+  async #save(): Promise<string | null> {
+    try {
+      await this.#store.save();
+      return null;
+    } catch (error) {
+      const text = `a host's removal is in effect, but cannot be saved yet: ${errorText(error)}`;
+      const times = this.#saveFailures.count(performance.now());
+      if (times > 0) this.#context.log.error("removal-not-saved", text, { times });
+      return text;
+    }
+  }
+}
+
+function readAuthorities(file: string): Map<string, KeyObject> {
+  return new Map(certificatesIn(file).map(({ publicKey }) => [pinOf(publicKey), publicKey]));
+}
+
+const TICK_MS = 1_000;
+/** Interval for retrying failed writes and dropping expired removals. */
+const MAINTENANCE_MS = 60_000;

@@ -1,0 +1,23 @@
+/** Decides when a host forgets a removal. */
+import type { Replica } from "../../../replica/replica.ts";
+import type { RemovalStore } from "../../removals/removal-store.ts";
+
+/**
+ * Deletes the removals of each name for which all have expired. They stay while the name has machines
+ * and is not a live member, because those machines would otherwise receive traffic again.
+ */
+export async function forgetExpired(
+  store: RemovalStore,
+  replica: Pick<Replica, "query" | "actorId"> & { direct: Pick<Replica["direct"], "members"> },
+  nowMs: number,
+): Promise<void> {
+  for (const [name, removals] of Map.groupBy(store.all, (removal) => removal.name)) {
+    if (removals.some(({ expiresAtMs }) => expiresAtMs > nowMs)) continue;
+    const [[hasMachines, actorId] = []] = await replica.query({ sql: STATE, params: { name } });
+    const isLive = [replica.actorId, ...replica.direct.members()].includes(String(actorId));
+    if (Number(hasMachines) === 0 || isLive) await store.forget(name);
+  }
+}
+
+const STATE = `SELECT EXISTS (SELECT 1 FROM patina_machines WHERE node_id = :name),
+  (SELECT lower(actor_id) FROM patina_nodes WHERE id = :name)`;

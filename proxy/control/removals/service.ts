@@ -1,0 +1,13 @@
+/** Enforces the removal of hosts on a replica's gossip connections, and spreads removals to its peers. */
+import type { ControlService } from "../service.ts";
+
+export const REMOVALS_SERVICE: ControlService = {
+  name: "removals",
+  async start(context) {
+    const { standalone, plaintext, tls } = context.config.gossip;
+    if (standalone || plaintext || tls?.ca_file === undefined) return null;
+    const { RemovalEnforcer } = await import("./removal-enforcer.ts");
+    const enforcer = new RemovalEnforcer(context, tls.ca_file);
+    return { stop: () => enforcer.stop() };
+  },
+};

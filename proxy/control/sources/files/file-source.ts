@@ -5,7 +5,6 @@
  * A change counts only when two consecutive scans agree on it. That skips a file that is still
  * being written, and one that an editor has renamed in order to replace it.
  */
-import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
@@ -52,14 +51,11 @@ export class FileSource {
     try {
       listing = listDocumentFiles(this.#directory);
     } catch (error) {
-      const unread = existsSync(this.#directory)
-        ? [{ apps: null, reason: `${this.#directory} cannot be read` }]
-        : [];
-      return this.#failed(`cannot read ${this.#directory}: ${errorText(error)}`, unread);
+      return this.#failed(`cannot read ${this.#directory}: ${errorText(error)}`, "cannot be read");
     }
     this.#listingMs = performance.now() - startedMs;
     if (listing.size === 0)
-      return this.#failed(`${this.#directory} has no TOML, YAML or JSON file`);
+      return this.#failed(`${this.#directory} has no TOML, YAML or JSON file`, "has no files");
     const previous = this.#previous;
     this.#previous = listing;
     const changed = new Map<string, readonly Declaration[]>();
@@ -118,7 +114,9 @@ export class FileSource {
     update.warnings.push(...warnings.slice(0, LINES_MAX));
   }
 
-  #failed(reason: string, unread: readonly UnreadUnit[] = []): SourceUpdate | null {
+  /** Holds new apps, because a missing or empty directory may be a volume that is not mounted yet. */
+  #failed(reason: string, state: string): SourceUpdate | null {
+    const unread = [{ apps: null, reason: `${this.#directory} ${state}` }];
     this.#previous = new Map();
     const problems = [`${reason}; the published objects stay as they are`];
     return this.#ifNew({ units: null, changed: new Map(), unread, problems, warnings: [] });

@@ -129,6 +129,46 @@ test("a container waits while its app's file is invalid, and is published once i
   write("names.json", HOSTNAMES);
   await host.api.json("PUT", "/v1/hostnames/staff.test", { app: "staff" });
   await settle();
+  await declareContainer();
+  expect(await host.ids()).toEqual([]);
+  write("app.json", PROTECTED);
+  await settle();
+  await expect.poll(() => host.ids(), { timeout: 20_000 }).toEqual(["here:docker:c"]);
+});
+
+test.each(["missing", "an empty mount point"])(
+  "a container waits while the directory is %s, until its app's rules are published",
+  async (state) => {
+    fs.rmSync(directory, { recursive: true });
+    if (state !== "missing") fs.mkdirSync(directory);
+    await host.api.json("PUT", "/v1/hostnames/staff.test", { app: "staff" });
+    await settle();
+    await declareContainer();
+    expect(await host.ids()).toEqual([]);
+    fs.mkdirSync(directory, { recursive: true });
+    write("app.json", PROTECTED);
+    await settle(1);
+    expect(await host.ids()).toEqual([]);
+    await settle();
+    await expect.poll(() => host.ids(), { timeout: 20_000 }).toEqual(["here:docker:c"]);
+    expect(await rules()).toEqual(["ip_allow"]);
+  },
+);
+
+test("a running app can be deployed while its file is invalid", async () => {
+  write("app.json", { apps: [{ id: "staff" }] });
+  write("routes.json", ROUTES);
+  await settle();
+  write("app.json", { apps: [{ id: "staff", settings: { via: "maybe" } }] });
+  write("routes.json", {
+    ...ROUTES,
+    machines: [{ id: "staff-2", app: "staff", state: "started" }],
+  });
+  await settle();
+  expect(await host.ids()).toEqual(["staff-2"]);
+});
+
+async function declareContainer(): Promise<void> {
   const labels = new Map([["app", "staff"]]);
   const declared = declareWorkload(
     {
@@ -143,24 +183,7 @@ test("a container waits while its app's file is invalid, and is published once i
   );
   const changed = new Map([["c", declared.ok ? declared.value.declarations : []]]);
   await host.reconciler("docker").update({ units: ["c"], changed, problems: [], warnings: [] });
-  expect(await host.ids()).toEqual([]);
-  write("app.json", PROTECTED);
-  await settle();
-  await expect.poll(() => host.ids(), { timeout: 20_000 }).toEqual(["here:docker:c"]);
-});
-
-test("a running app can be deployed while its file is invalid", async () => {
-  write("app.json", { apps: [{ id: "staff" }] });
-  write("routes.json", ROUTES);
-  await settle();
-  write("app.json", { apps: [{ id: "staff", settings: { via: "maybe" } }] });
-  write("routes.json", {
-    ...ROUTES,
-    machines: [{ id: "staff-2", app: "staff", state: "started" }],
-  });
-  await settle();
-  expect(await host.ids()).toEqual(["staff-2"]);
-});
+}
 
 async function settle(scans = 3): Promise<void> {
   for (let scan = 0; scan < scans; scan++) {

@@ -43,6 +43,8 @@ export interface RoutingTableOptions {
    * machine in this region.
    */
   readonly onApp?: (appId: string, hasLocal: boolean) => void;
+  /** Called after every thousand rows or apps, so that a long load is not mistaken for a stall. */
+  readonly onProgress?: () => void;
   /**
    * Called on every rebuild of an app's upstream list with the key of each service that is skipped
    * because its address is one of this edge's listeners.

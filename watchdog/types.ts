@@ -33,6 +33,13 @@ export interface LoopDeclaration {
    * false.
    */
   readonly countsProgress?: boolean;
+  /** Describes the loop's work in the phases `boot` and `load`, for reports of a startup's progress. */
+  readonly startupStep?: string;
+  /**
+   * True if reading or writing files counts as progress in the phase `boot`. It is for a loop that starts
+   * with long native calls, which cannot report their progress. The default is false.
+   */
+  readonly countsBootIo?: boolean;
   /** Overrides of the blocking time limits for this loop. */
   readonly budgets?: Partial<StallBudgets>;
 }
@@ -250,6 +257,8 @@ export interface WatchdogOptions {
   readonly otherMetrics?: readonly MetricSlotsPlan[];
   /** Metrics to include in the `/readyz` body, as a map from field name to metric name. */
   readonly readyFigures?: Readonly<Record<string, string>>;
+  /** Like `readyFigures`, for the reports of a startup's progress. */
+  readonly startupFigures?: Readonly<Record<string, string>>;
   /** State directory. Stall reports are written to `<stateFolder>/stalls/`. */
   readonly stateFolder: string;
   /** Address for health and metrics, or null to disable them. Port 0 selects any free port. */

@@ -204,6 +204,8 @@ function threadData(options: WatchdogOptions): WatchdogThreadData {
     name: loop.name,
     action: loop.action ?? "bounce",
     countsProgress: loop.countsProgress ?? false,
+    startupStep: loop.startupStep ?? null,
+    countsBootIo: loop.countsBootIo ?? false,
     budgets: { ...STALL_BUDGETS, ...options.budgets, ...loop.budgets },
   }));
   return {
@@ -213,6 +215,7 @@ function threadData(options: WatchdogOptions): WatchdogThreadData {
     metrics: options.metrics,
     otherMetrics: options.otherMetrics ?? [],
     readyFigures: options.readyFigures ?? {},
+    startupFigures: options.startupFigures ?? {},
     stateFolder: options.stateFolder,
     http: options.http,
     isServing: options.isServing ?? true,

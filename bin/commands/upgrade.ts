@@ -13,6 +13,7 @@ import {
   type EffectiveConfig,
 } from "../../proxy/process/effective-config.ts";
 import type { Mode } from "../../proxy/config/host-role.ts";
+import { readStartup } from "../../watchdog/supervisor/startup-file.ts";
 import { runningSupervisor } from "../../watchdog/supervisor/state-folder.ts";
 import { readUpgradeReport, type UpgradeReport } from "../../watchdog/supervisor/upgrade-files.ts";
 import { loadConfig, stateFolderOf, type LoadedConfig } from "../config/config-file.ts";
@@ -165,7 +166,11 @@ function signalUpgrade(pid: number): void {
 }
 
 async function waitForReport(id: string, stateFolder: string): Promise<UpgradeReport> {
+  let progressMs: number | undefined;
   for (let waitedMs = 0; waitedMs < REPORT_LIMIT_MS; waitedMs += POLL_INTERVAL_MS) {
+    const before = progressMs;
+    progressMs = readStartup(stateFolder)?.elapsedMs;
+    if (progressMs !== before) waitedMs = 0;
     const report = readUpgradeReport(stateFolder);
     if (report?.id === id) return report;
     await setTimeout(POLL_INTERVAL_MS);
@@ -177,5 +182,5 @@ async function waitForReport(id: string, stateFolder: string): Promise<UpgradeRe
 }
 
 const POLL_INTERVAL_MS = 50;
-/** Time to wait for the result. The supervisor allows 30 s for each of an upgrade's three steps. */
+/** Time to wait without progress. The supervisor allows 30 s in each of an upgrade's three steps. */
 const REPORT_LIMIT_MS = 120_000;

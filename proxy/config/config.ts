@@ -70,9 +70,9 @@ export const watchdogSection = z.strictObject({
   boot_ms: milliseconds
     .default(15_000)
     .describe(
-      "How long a thread may be unresponsive during startup, or while loading a routing" +
+      "How long a thread may block without progress during startup, or while loading a routing" +
         " table or a module. A higher value delays the detection of a hung startup. With a" +
-        " lower one, a slow startup can be killed repeatedly.",
+        " lower one, a slow disk can be mistaken for a stall.",
     ),
   store_ms: milliseconds
     .optional()

@@ -43,6 +43,11 @@ export function watchdogOptionsOf(options: {
       missingVersions: "patina_sync_needs_versions",
       waitingChangesets: "patina_inbox_changesets",
     },
+    startupFigures: {
+      rowsLoaded: "patina_route_rows_applied_total",
+      machines: "patina_route_machines",
+      missingVersions: "patina_sync_needs_versions",
+    },
     stateFolder,
     http: {
       ...splitHostPort(metricsAddressOf(config)),
@@ -79,10 +84,12 @@ function declarationOf(
     const budgetMs = config.watchdog.store_ms ?? config.watchdog.boot_ms;
     const replica = name === "store" ? config : (config.global ?? config);
     const budgets = { steady: budgetMs, apply: transactionMsOf(replica) + budgetMs };
-    return name === "store" ? { name, budgets } : { name, budgets, action: "report" };
+    const store = { name, budgets, countsBootIo: true, startupStep: "opening the database" };
+    return name === "store" ? store : { ...store, action: "report" };
   }
   // These threads are replaced without restarting the process.
-  if (["table", "global-replica", "dns"].includes(name)) return { name, action: "report" };
+  if (name === "table") return { name, action: "report", startupStep: "loading the routing table" };
+  if (["global-replica", "dns"].includes(name)) return { name, action: "report" };
   const index = at - FIRST_DATA_PLANE;
   const isPlane = index >= 0 || (name === "main" && effective.mode === "edge");
   const plane = { name, countsProgress: isPlane };

@@ -130,6 +130,7 @@ export class RouteBuilder {
       shared: options.table,
       hasDirectory: config.dns !== undefined,
       isMachineHost: machineHostTest(config.routing),
+      onProgress: () => (beat.phase === "load" ? beat.advanceStartup() : beat.beat()),
       onRefused: (...refusal) => refusals.report(...refusal),
       ...(config.global !== undefined && {
         onApp: (appId: string, hasLocal: boolean) => this.#region?.appChanged(appId, hasLocal),

@@ -22,28 +22,38 @@ export interface TableSnapshot {
 
 /**
  * Reads all rows of `tables`, identified by their names in changes, and the matching change stream
- * position in one read transaction. Returns null if the database does not exist yet, or has too
- * many rows to check their ownership in one go. Throws `STORE_CORRUPT` if the file is corrupt or
- * not a Patina database, and `STORE_BUSY` or `STORE_FULL` if it cannot be read.
+ * position in one read transaction. Yields them in batches, of which the last may be empty, and yields
+ * nothing if the database does not exist yet. Throws `STORE_CORRUPT` if the file is corrupt or not a
+ * Patina database, and `STORE_BUSY` or `STORE_FULL` if it cannot be read.
  */
-export function readTableSnapshot(
+export function* readTableBatches(
   path: string,
   tables: readonly string[],
   { hasOwnerRule = false } = {},
-): TableSnapshot | null {
-  if (!existsSync(path)) return null;
+): Generator<TableSnapshot, void> {
+  if (!existsSync(path)) return;
   let database: Database.Database | null = null;
   try {
     database = new Database(path, { readonly: true, timeout: BUSY_TIMEOUT_MS });
     database.defaultSafeIntegers(true);
     database.prepare("BEGIN").run();
     const watermark = readWatermark(database);
-    if (watermark === null) return null;
+    if (watermark === null) return;
     const replicated = readCrrTables(database);
-    const rows = tables.flatMap((table) => readRows(database, replicated.get(table)));
-    if (!hasOwnerRule || rows.length === 0) return { rows, watermark };
-    if (rows.length > OWNER_CHECKED_ROWS_MAX) return null;
-    return { rows: new RowOwners(database, replicated).checkOwnership(rows), watermark };
+    let owners: RowOwners | undefined;
+    let rows: RowChange[] = [];
+    const takeBatch = (from: Database.Database): TableSnapshot => {
+      const batch = rows;
+      rows = [];
+      if (!hasOwnerRule || batch.length === 0) return { rows: batch, watermark };
+      return { rows: (owners ??= new RowOwners(from, replicated)).checkOwnership(batch), watermark };
+    };
+    for (const table of tables.flatMap((name) => replicated.get(name) ?? [])) {
+      for (const row of readRows(database, table)) {
+        if (rows.push(row) === BATCH_ROWS) yield takeBatch(database);
+      }
+    }
+    yield takeBatch(database);
   } catch (thrown) {
     throw toFileError(thrown, path, "STORE_CORRUPT");
   } finally {
@@ -67,21 +77,17 @@ function readWatermark(database: Database.Database): Watermark | null {
   return { databaseId, dbVersion: Number(last ?? 0) };
 }
 
-function readRows(database: Database.Database | null, table: CrrTable | undefined): RowChange[] {
-  if (database === null || table === undefined) return [];
+function* readRows(database: Database.Database, table: CrrTable): Generator<RowChange> {
   const select = database.prepare<[], Record<string, SqlValue>>(
     `SELECT * FROM ${quoteName(table.name)}`,
   );
-  return select.all().map((row) => {
+  for (const row of select.iterate()) {
     const key = table.keys.map(({ name }) => row[name] ?? null);
-    return { table: table.changeName, key, row, actorId: "", version: 0 };
-  });
+    yield { table: table.changeName, key, row, actorId: "", version: 0 };
+  }
 }
 
-/**
- * Maximum number of rows whose ownership is checked synchronously, which takes a few seconds. Any
- * longer would look like a stall, so larger tables are loaded in pages from the change stream.
- */
-const OWNER_CHECKED_ROWS_MAX = 200_000;
+/** Rows per batch. A batch takes milliseconds, and is garbage before it leaves the young generation. */
+const BATCH_ROWS = 1_000;
 /** SQLite busy timeout. At startup, another process may still be closing the file. */
 const BUSY_TIMEOUT_MS = 1000;

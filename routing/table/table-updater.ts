@@ -117,7 +117,7 @@ export class TableUpdater {
     const { apps, machines, changes } = this.#rows;
     let isComplete = true;
     for (const app of apps.takeDirty()) {
-      this.stats.rebuilds++;
+      if (++this.stats.rebuilds % PROGRESS_STEP === 0) this.#options.onProgress?.();
       if (
         this.#memory.withReserve(() => this.#tryWithinCapacity(() => this.#candidates.build(app)))
       ) {
@@ -153,7 +153,7 @@ export class TableUpdater {
   readonly #take = (change: RowChange, stream: StreamNumber): void => {
     const { onRow } = this.#options;
     if (onRow !== undefined) onRow(change, this.#currentRow(change), stream);
-    this.stats.rowsApplied++;
+    if (++this.stats.rowsApplied % PROGRESS_STEP === 0) this.#options.onProgress?.();
     const machine = this.#rows.apply(change, stream);
     if (machine !== 0 && machine !== this.#cleared) this.#clearBackoff(machine);
     if (change.table === "nodes") this.#hostStatus.nodeChanged(change);
@@ -190,3 +190,5 @@ export class TableUpdater {
     }
   }
 }
+
+const PROGRESS_STEP = 1_000;

@@ -106,6 +106,15 @@ export class LoopBeat {
   }
 
   /**
+   * Records that a part of the startup has finished, such as loading a batch of rows. This restarts the
+   * loop's time limit and the timeout of an upgrade, so call it only for work that has an end.
+   */
+  advanceStartup(): void {
+    Atomics.add(this.#region.cells, CELL.startupWork, 1);
+    this.beat();
+  }
+
+  /**
    * Records the work that is about to start: a `kind` from 1 to 255, a number, and text or bytes
    * (truncated to 512 bytes). It remains the work in progress until `done` or the next breadcrumb.
    */

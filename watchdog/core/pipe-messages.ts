@@ -13,6 +13,7 @@
  * | `p`      | The routing table is loaded, and the edge is waiting to take over     |
  * | `h`      | The handover is complete: the replica and the database are closed     |
  * | `w {}`   | The current work of a loop that is late, or null once it has resumed  |
+ * | `g {}`   | The progress of a process that has not been ready yet                 |
  *
  * The edge may die in the middle of a line or write garbage. An unknown line only shows that the
  * process is alive, and at most 16 KiB of an incomplete line is buffered.
@@ -20,6 +21,7 @@
 import type { Alert, LoopPhase } from "../types.ts";
 import { readAlert } from "./alert-outbox.ts";
 import { PHASES } from "./shared-layout.ts";
+import type { StartupReport } from "./startup-progress.ts";
 
 export type PipeMessage =
   | {
@@ -34,6 +36,7 @@ export type PipeMessage =
     }
   | { readonly kind: "stall"; readonly id: string }
   | { readonly kind: "alert"; readonly alert: Alert }
+  | { readonly kind: "startup"; readonly report: StartupReport }
   | { readonly kind: "work"; readonly work: LateWork };
 
 /**
@@ -51,6 +54,11 @@ export interface LateWork {
 export function workLine(work: LateWork): string {
   const line = `w ${JSON.stringify(work)}`;
   return line.length < LINE_MAX ? line : `w ${JSON.stringify({ ...work, breadcrumb: "too long" })}`;
+}
+
+/** Encodes a startup's progress, without the trailing newline. */
+export function startupLine({ text, isLoading }: StartupReport): string {
+  return `g ${JSON.stringify({ text, isLoading })}`;
 }
 
 /**
@@ -80,6 +88,7 @@ function parseLine(line: string): PipeMessage {
   if (kind !== undefined) return { kind };
   if (line.startsWith("a ")) return parseAlert(line.slice(2));
   if (line.startsWith("w ")) return parseWork(line.slice(2));
+  if (line.startsWith("g ")) return parseStartup(line.slice(2));
   const id = STALL.exec(line)?.[1];
   return id === undefined ? { kind: "unknown" } : { kind: "stall", id };
 }
@@ -88,6 +97,17 @@ function parseAlert(text: string): PipeMessage {
   try {
     const alert = readAlert(JSON.parse(text));
     return alert === null ? { kind: "unknown" } : { kind: "alert", alert };
+  } catch {
+    // A truncated or invalid line still shows that the process is alive.
+    return { kind: "unknown" };
+  }
+}
+
+function parseStartup(json: string): PipeMessage {
+  try {
+    const { text, isLoading } = (JSON.parse(json) as Partial<StartupReport> | null) ?? {};
+    if (typeof text !== "string") return { kind: "unknown" };
+    return { kind: "startup", report: { text, isLoading: isLoading === true } };
   } catch {
     // A truncated or invalid line still shows that the process is alive.
     return { kind: "unknown" };
@@ -116,7 +136,7 @@ function plainNumber(_key: string, value: unknown): unknown {
 
 const KIND_BY_LETTER: ReadonlyMap<
   string,
-  Exclude<PipeMessage["kind"], "stall" | "alert" | "work">
+  Exclude<PipeMessage["kind"], "stall" | "alert" | "work" | "startup">
 > = new Map([
   ["b", "beat"],
   ["r", "ready"],

@@ -46,6 +46,8 @@ export const CELL = {
   cursor: 6,
   /** 1 while the most recently recorded work is in progress. */
   inProgress: 7,
+  /** Counts finished units of startup work. It wraps around. */
+  startupWork: 8,
 } as const;
 
 /** Indexes of an event loop's shared-memory Float64 slots. */

@@ -2,6 +2,8 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { Upgrade, type UpgradeInput, type UpgradeOutput } from "./upgrade.ts";
 
+const STEP_MS = 30_000;
+
 test("the new process loads, the old one hands over, the new one takes over, the old one drains", () => {
   const world = new World();
   expect(world.run(begin())).toEqual([{ kind: "spawn" }]);
@@ -57,6 +59,19 @@ test.each([
     expect(world.run(KILLED)).toEqual([...resume, { kind: "rolledBack", failure }]);
   },
 );
+
+test.each([
+  ["starting", [begin()], 2 * STEP_MS - 1],
+  ["handingOver", [begin(), { kind: "loaded" }], STEP_MS],
+  ["takingOver", [begin(), { kind: "loaded" }, { kind: "handedOver" }], 2 * STEP_MS - 1],
+] as const)("the new process's progress while %s restarts only its own steps' timeout", (_step, way, dueMs) => {
+  const world = new World();
+  const startMs = world.nowMs;
+  world.run(...way);
+  world.nowMs += STEP_MS - 1;
+  expect(world.run({ kind: "progressed" })).toEqual([]);
+  expect(world.upgrade.deadlineMs()).toBe(startMs + dueMs);
+});
 
 test.each([
   ["starting", [begin()], true],
@@ -273,5 +288,4 @@ function begin(): UpgradeInput {
 }
 
 const KILLED: UpgradeInput = { kind: "candidateExited", code: null, signal: "SIGKILL" };
-const STEP_MS = 30_000;
 const DRAIN_MS = 60_000;

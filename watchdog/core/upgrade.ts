@@ -28,6 +28,8 @@ export type UpgradeInput =
   | { readonly kind: "begin"; readonly isEdgeReady: boolean }
   /** The new process has loaded its routing table and is waiting. */
   | { readonly kind: "loaded" }
+  /** The new process has loaded more of its data, which restarts the timeout of its step. */
+  | { readonly kind: "progressed" }
   /** The old process has released the resources that two processes cannot share. */
   | { readonly kind: "handedOver" }
   /**
@@ -86,7 +88,7 @@ export type UpgradeRefusal = "underWay" | "draining" | "edgeNotReady" | "stoppin
 
 /** Upgrade timeouts, in milliseconds. */
 export interface UpgradeConfig {
-  /** Timeout of each step, after which the upgrade is rolled back. */
+  /** Time without progress in a step, after which the upgrade is rolled back. */
   readonly stepLimitMs: number;
   /** Time from the SIGTERM for an upgrade's new process to its SIGKILL. */
   readonly drainLimitMs: number;
@@ -121,6 +123,9 @@ export class Upgrade implements Machine<UpgradeInput, UpgradeOutput> {
         if (this.#state !== "handingOver" || this.#isStopping) return;
         this.#outbox.push({ kind: "tellCandidate", command: "takeOver" });
         return this.#enter("takingOver", nowMs);
+      case "progressed":
+        if (this.#isStopping || (this.#state !== "starting" && this.#state !== "takingOver")) return;
+        return this.#enter(this.#state, nowMs);
       case "ready":
         return this.#onReady();
       case "candidateExited":

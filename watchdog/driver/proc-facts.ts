@@ -62,6 +62,13 @@ export function threadTimes(pid: number, threadId: number): ThreadTimes | null {
   };
 }
 
+/** Returns the number of bytes that a thread has read and written, or null if it is unavailable. */
+export function threadIoBytes(pid: number, threadId: number): number | null {
+  const text = readText(`/proc/${pid}/task/${threadId}/io`) ?? "";
+  const [, read, written] = /^rchar: (\d+)\nwchar: (\d+)/.exec(text) ?? [];
+  return read === undefined ? null : Number(read) + Number(written);
+}
+
 /**
  * Returns how long each thread of a process has waited for a CPU, in milliseconds, or 0 if the
  * kernel does not report it.

@@ -11,6 +11,8 @@ export interface WatchedLoop {
   readonly action: StallAction;
   readonly budgets: StallBudgets;
   readonly countsProgress: boolean;
+  readonly startupStep: string | null;
+  readonly countsBootIo: boolean;
 }
 
 /** `workerData` of the watchdog thread. */
@@ -21,6 +23,7 @@ export interface WatchdogThreadData {
   readonly metrics: MetricSlotsPlan | null;
   readonly otherMetrics: readonly MetricSlotsPlan[];
   readonly readyFigures: Readonly<Record<string, string>>;
+  readonly startupFigures: Readonly<Record<string, string>>;
   readonly stateFolder: string;
   readonly http: HealthAddress | null;
   /** True if the health port is bound at startup. */

@@ -14,7 +14,7 @@ import { assert, errorText } from "#base/errors.ts";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/metric-slots.ts";
 import { Liveness } from "../core/liveness.ts";
-import { workLine } from "../core/pipe-messages.ts";
+import { startupLine, workLine } from "../core/pipe-messages.ts";
 import { CELL, type LoopRegion, VITAL, loopRegion, readLoop } from "../core/shared-layout.ts";
 import {
   type LoopReading,
@@ -22,6 +22,7 @@ import {
   type StallOutput,
   StallDetector,
 } from "../core/stall-detector.ts";
+import { StartupProgress } from "../core/startup-progress.ts";
 import { writeStall } from "../stall-files.ts";
 import type { BreadcrumbDecoder, LoopStatus, ReadyState, StallAction } from "../types.ts";
 import type { CapturedStack, StallReport } from "../types.ts";
@@ -32,6 +33,7 @@ import { buildStallReport, loopStatus, workInProgress } from "./stall-report.ts"
 import { type HealthSource, type ProbeResult, createHealthServer } from "./health-server.ts";
 import { longestWaitMs, starvedMsByThread, threadTimes } from "./proc-facts.ts";
 import { ProcessMetrics } from "./process-metrics.ts";
+import { StartupWork } from "./startup-work.ts";
 import type { FromWatchdogThread, ToWatchdogThread } from "./thread-messages.ts";
 import type { WatchdogThreadData } from "./thread-messages.ts";
 
@@ -72,6 +74,9 @@ class WatchdogThread implements HealthSource {
   readonly #stackByLoop = new Map<number, Promise<CapturedStack>>();
   #decoder: BreadcrumbDecoder | null = null;
   #ready: ReadyState = { isReady: false, reason: "starting" };
+  readonly #startupWork: StartupWork;
+  /** Null once the process has been ready. */
+  #startup: StartupProgress | null = new StartupProgress(performance.now());
   #server: Server | null = null;
   /** Time at which the supervisor was found to have exited. This process then drains and exits. */
   #orphanSinceMs: number | null = null;
@@ -80,6 +85,7 @@ class WatchdogThread implements HealthSource {
     this.#data = data;
     this.#actions = data.loops.map(({ action }) => action);
     this.#regions = data.loops.map((_loop, at) => loopRegion(data.loopBuffer, at));
+    this.#startupWork = new StartupWork(data.loops, this.#regions);
     this.#liveness = data.loops.map((loop) => (loop.countsProgress ? new Liveness() : null));
     this.#detector = new StallDetector({
       loops: data.loops,
@@ -106,6 +112,7 @@ class WatchdogThread implements HealthSource {
       this.#poll();
       polls += 1;
       if (polls % POLLS_PER_SUPERVISOR_BEAT === 0) this.#beatSupervisor();
+      if (polls % POLLS_PER_STARTUP_REPORT === 0) this.#reportStartup();
       if (polls % POLLS_PER_ALERTS_READ === 0) void this.#alertMetrics.read();
     }, POLL_PERIOD_MS);
     void this.#loadDecoder();
@@ -129,6 +136,7 @@ class WatchdogThread implements HealthSource {
       case "ready": {
         const wasReady = this.#ready.isReady;
         this.#ready = message.state;
+        if (message.state.isReady) this.#startup = null;
         if (wasReady !== message.state.isReady) this.#sendToSupervisor(wasReady ? "d" : "r");
       }
     }
@@ -148,7 +156,9 @@ class WatchdogThread implements HealthSource {
     const live = this.live();
     const isOk = live.isOk && this.#ready.isReady;
     const reason = live.isOk ? this.#ready.reason : "an event loop is stalled";
-    return { isOk, body: { ready: isOk, reason, ...this.#ready.details, ...this.#readyFigures() } };
+    const figures = this.#figures(this.#data.readyFigures);
+    const startup = this.#startup?.view(this.#readStartup(), performance.now());
+    return { isOk, body: { ready: isOk, reason, ...this.#ready.details, ...figures, startup } };
   }
 
   metrics(): ReturnType<HealthSource["metrics"]> {
@@ -163,14 +173,28 @@ class WatchdogThread implements HealthSource {
     return this.#slots.flatMap((slots) => slots.snapshot());
   }
 
-  #readyFigures(): Readonly<Record<string, number>> {
-    const { metrics, readyFigures } = this.#data;
-    const slots = metrics === null ? undefined : this.#slots.at(-1);
-    const figures = Object.entries(readyFigures);
+  #readStartup(): Parameters<StartupProgress["observe"]>[0] {
+    return { ...this.#startupWork.read(), figures: this.#figures(this.#data.startupFigures) };
+  }
+
+  #reportStartup(): void {
+    if (this.#startup === null) return;
+    const [reading, nowMs] = [this.#readStartup(), performance.now()];
+    const report = this.#startup.observe(reading, nowMs);
+    if (report === null) return;
+    this.#sendToSupervisor(startupLine(report));
+    if (!report.shouldLog) return;
+    this.#log.info?.("starting", `not ready yet: ${report.text}`, this.#startup.view(reading, nowMs));
+  }
+
+  #figures(metricByName: Readonly<Record<string, string>>): Readonly<Record<string, number>> {
+    const slots = this.#data.metrics === null ? undefined : this.#slots.at(-1);
+    const figures = Object.entries(metricByName);
     return Object.fromEntries(figures.map(([name, metric]) => [name, slots?.value(metric) ?? 0]));
   }
 
   #poll(): void {
+    this.#startupWork.countBootIo();
     const loops = this.#regions.map((region, at) => {
       const { isWatched, beats, phase, nativeThreadId } = readLoop(region);
       // Reading /proc is most of a poll's cost, so do it only for a late loop.
@@ -488,6 +512,8 @@ const LATE_MS = 150;
  * Sends a keep-alive every 200 ms. The supervisor kills the process after 50 missed keep-alives.
  */
 const POLLS_PER_SUPERVISOR_BEAT = 2;
+/** Reports a startup's progress once a second. */
+const POLLS_PER_STARTUP_REPORT = 10;
 /**
  * Reads the alert file every two seconds, so that an alert appears in the metrics by the next
  * scrape.

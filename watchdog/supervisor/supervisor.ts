@@ -15,6 +15,7 @@ import { type Logger, createLogger } from "#base/logger.ts";
 import type { PipeMessage } from "../core/pipe-messages.ts";
 import { type RestartInput, type RestartOutput, RestartPolicy } from "../core/restart-policy.ts";
 import { type StallFacts, StallDetector } from "../core/stall-detector.ts";
+import type { StartupReport } from "../core/startup-progress.ts";
 import { processTimes } from "../driver/proc-facts.ts";
 import { readStall, writeStall } from "../stall-files.ts";
 import type { StallReport } from "../types.ts";
@@ -34,6 +35,7 @@ import { EXIT, PERMANENT_EXIT_CODES } from "./exit-codes.ts";
 import { type HeldSocket, type Listening, httpsAddressOf, startListening } from "./held-sockets.ts";
 import { Http3Sockets } from "./http3-sockets.ts";
 import { StandbyEdge } from "./standby-edge.ts";
+import { StartupFile } from "./startup-file.ts";
 import { claimStateFolder, inUseText, releaseStateFolder } from "./state-folder.ts";
 import { ALERT_RULES, type SupervisorConfig } from "./supervisor-config.ts";
 import type { EdgeConfig } from "./upgrade-files.ts";
@@ -136,6 +138,7 @@ class Supervisor {
   #ended: EdgeRun | null = null;
   readonly #upgrades: Upgrades;
   readonly #standbyEdge: StandbyEdge;
+  readonly #startupFile: StartupFile;
   readonly #policyLoop: MachineLoop<RestartInput, RestartOutput>;
   #finish: (code: number) => void = () => undefined;
 
@@ -144,6 +147,7 @@ class Supervisor {
     const { silenceLimitMs = 10_000, drainLimitMs = 60_000 } = config;
     this.#parts = parts;
     this.#log = log;
+    this.#startupFile = new StartupFile(config.stateFolder, log);
     this.#alerts = new Alerts({
       logs: { 2: createLog(2), 3: log },
       stateFolder: config.stateFolder,
@@ -283,6 +287,7 @@ class Supervisor {
   }
 
   #onExited(run: EdgeRun, exit: EdgeExit): void {
+    this.#startupFile.clear(run.process.pid);
     this.#recordAbort(run, exit.signal ?? "");
     run.http3?.release();
     if (this.#upgrades.activeConfig.config.hasHttp3 !== true) this.#parts.http3.closeIfUnused();
@@ -322,6 +327,8 @@ class Supervisor {
       case "work":
         run.work = line.work.breadcrumb === null ? null : line.work;
         return;
+      case "startup":
+        return this.#onStartup(run, line.report);
       case "loaded":
       case "handedOver":
         return this.#upgrades.onMessage(run, line.kind);
@@ -335,6 +342,14 @@ class Supervisor {
     }
   }
 
+  /** Publishes the progress of the active edge or of an upgrade's new process, but not of a standby. */
+  #onStartup(run: EdgeRun, { text, isLoading }: StartupReport): void {
+    if (run !== this.#run && run !== this.#upgrades.candidate) return;
+    if (isLoading) this.#upgrades.onMessage(run, "progressed");
+    const elapsedMs = Math.round(performance.now() - run.startedMs);
+    this.#startupFile.write({ pid: run.process.pid, text, elapsedMs });
+  }
+
   /**
    * Handles only a process's first ready message. It can become ready again later, for example
    * after a full disk.
@@ -342,6 +357,7 @@ class Supervisor {
   #onReady(run: EdgeRun): void {
     if (run.isReady) return;
     run.isReady = true;
+    this.#startupFile.clear(run.process.pid);
     const bootMs = Math.round(performance.now() - run.startedMs);
     this.#log.info?.("edge-ready", "the edge process is ready to serve requests", {
       pid: run.process.pid,

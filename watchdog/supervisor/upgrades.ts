@@ -69,6 +69,11 @@ export class Upgrades {
     return this.#activeConfig;
   }
 
+  /** The new edge process of the upgrade in progress, if any. */
+  get candidate(): EdgeRun | null {
+    return this.#candidate;
+  }
+
   /** Handles the operator's upgrade request. */
   request(isEdgeReady: boolean): void {
     // Claim the config first, because another upgrade may be requested while this one runs.
@@ -82,7 +87,7 @@ export class Upgrades {
   }
 
   /** Handles an upgrade-related message from an edge process. */
-  onMessage(run: EdgeRun, kind: "loaded" | "handedOver" | "ready"): void {
+  onMessage(run: EdgeRun, kind: "loaded" | "progressed" | "handedOver" | "ready"): void {
     const isExpected = run === (kind === "handedOver" ? this.#parts.edge() : this.#candidate);
     if (isExpected) this.#upgrade.run({ kind });
   }

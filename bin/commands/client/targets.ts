@@ -122,6 +122,12 @@ export function adminTarget(options: GlobalOptions): string {
   return adminPathOf({ config, stateFolder: stateFolderOf(config) });
 }
 
+/** Returns the state directory, or null if the command does not address the host of a config file. */
+export function stateFolderTarget(options: GlobalOptions): string | null {
+  const isOfConfig = options.adminPath === undefined && hasConfig(options);
+  return isOfConfig ? stateFolderOf(configOf(options)) : null;
+}
+
 /** Returns the path of the database, from `--db-path` or the config file. */
 export function databaseTarget(options: GlobalOptions): string {
   return options.dbPath === undefined ? configOf(options).db.path : resolve(options.dbPath);

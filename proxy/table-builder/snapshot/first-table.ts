@@ -2,7 +2,7 @@
  * Loads the initial routing table row by row when there is no memory image. The rows come from a
  * snapshot in the older row format if there is one, and otherwise from the database.
  */
-import { readTableSnapshot } from "../../../replica/database/table-snapshot.ts";
+import { readTableBatches } from "../../../replica/database/table-snapshot.ts";
 import type { RouteBuilder } from "../route-builder.ts";
 import { ROUTING_TABLES } from "../stream/routing-tables.ts";
 import { mayLoad, unwrapOrRenameDamaged, type FirstTableOptions } from "./first-image.ts";
@@ -59,10 +59,11 @@ function loadDatabase(
   }: RouteBuilder["sources"][number],
   options: { readonly hasOwnerRule: boolean },
 ): boolean {
-  const snapshot = readTableSnapshot(databasePath, Object.keys(keyColumnsByTable), options);
-  if (snapshot === null) return false;
-  const { watermark } = snapshot;
-  const rows = snapshot.rows.flatMap(rowsOf);
-  feed.load({ rows, watermark }, { isFromFile: false, stream });
-  return true;
+  const batches = readTableBatches(databasePath, Object.keys(keyColumnsByTable), options);
+  let exists = false;
+  for (const { rows, watermark } of batches) {
+    feed.load({ rows: rows.flatMap(rowsOf), watermark }, { isFromFile: false, stream });
+    exists = true;
+  }
+  return exists;
 }

@@ -34,6 +34,8 @@ interface Position {
   watermark: Watermark | null;
   /** True between `reset` and `caughtUp`, when the change stream position is not valid. */
   isResetting: boolean;
+  /** False until the first `caughtUp`. Until then, applying rows is part of the startup. */
+  hasCaughtUp: boolean;
 }
 
 export class TableFeed {
@@ -52,7 +54,7 @@ export class TableFeed {
       streams.map((stream) => {
         const gate = new QuarantineGate(table, stream);
         gate.set(quarantine);
-        return [stream, { gate, watermark: null, isResetting: false }];
+        return [stream, { gate, watermark: null, isResetting: false, hasCaughtUp: false }];
       }),
     );
     this.#gauges = {
@@ -144,7 +146,7 @@ export class TableFeed {
   }
 
   /**
-   * Fills an empty routing table with a change stream's rows as of the position `watermark`. Rows
+   * Adds some or all of a change stream's initial rows, as of the position `watermark`. Rows
    * from a snapshot were already in use, whereas rows from the database may be quarantined.
    */
   load(
@@ -156,6 +158,7 @@ export class TableFeed {
     beat.enter("load");
     const admitted = rows.flatMap((row) => position.gate.admitFirst(row, isFromFile) ?? []);
     table.apply({ kind: "rows", rows: admitted, watermark }, stream);
+    beat.advanceStartup();
     beat.done();
     position.watermark = watermark;
     this.#report();
@@ -185,6 +188,8 @@ export class TableFeed {
       ? event
       : { ...event, rows: event.rows.flatMap((row) => gate.admit(row) ?? []) };
     table.apply(admitted, stream);
+    if (!position.hasCaughtUp) beat.advanceStartup();
+    position.hasCaughtUp ||= event.kind === "caughtUp";
     if (event.kind === "caughtUp") gate.caughtUp();
     const superseded = gate.drainSuperseded();
     if (superseded.length > 0) events.superseded(superseded);

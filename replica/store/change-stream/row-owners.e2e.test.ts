@@ -7,7 +7,7 @@ import { FOREIGN_VALUE } from "#base/foreign-value.ts";
 import { createPrng } from "#base/prng.ts";
 import { GUARDED_COLUMNS } from "../../core/change-stream/owner-rule.ts";
 import { readSchemaFolder } from "../../database/schema-folder.ts";
-import { readTableSnapshot } from "../../database/table-snapshot.ts";
+import { readTableSnapshot } from "../../database/table-snapshot-fixture.ts";
 import type { RowChange } from "../../types.ts";
 import {
   apply,

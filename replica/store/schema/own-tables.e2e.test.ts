@@ -3,7 +3,7 @@ import { MessageChannel, receiveMessageOnPort } from "node:worker_threads";
 import { afterAll, describe, expect, test } from "vitest";
 import { readSchemaFolder } from "../../database/schema-folder.ts";
 import { applyToFile, planForFile } from "../../database/schema-offline.ts";
-import { readTableSnapshot } from "../../database/table-snapshot.ts";
+import { readTableSnapshot } from "../../database/table-snapshot-fixture.ts";
 import { prepareRead } from "../../query/read-connections.ts";
 import { QueryPlan } from "../../subscriptions/query-plan.ts";
 import { byNameInFile, readCrrTables } from "../crsqlite/crr-tables.ts";

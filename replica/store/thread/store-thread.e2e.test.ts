@@ -10,7 +10,7 @@ import Database from "better-sqlite3";
 import { afterEach, expect, test } from "vitest";
 import { changeBytes, EncodedChangeset } from "../../core/wire/encoded-changeset.ts";
 import { packKey } from "../../core/wire/packed-key.ts";
-import { readTableSnapshot } from "../../database/table-snapshot.ts";
+import { readTableSnapshot } from "../../database/table-snapshot-fixture.ts";
 import type { FullChangeset } from "../../types.ts";
 import type { StoreOptions } from "../store.ts";
 import { StoreClient } from "./store-client.ts";

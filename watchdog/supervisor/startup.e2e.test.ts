@@ -1,0 +1,32 @@
+/** Tests that a long startup survives every timeout while it makes progress, and only then. */
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, test } from "vitest";
+import { openSupervised } from "./fixtures/supervised-edge.ts";
+import { readStartup } from "./startup-file.ts";
+
+test.each(["batches", "disk"] as const)(
+  "a startup that blocks its thread reports its progress with %s, and is restarted only once it is stuck",
+  async (load) => {
+    const edge = openSupervised({}, { load, bootMs: 2_000 });
+    const signal = (name: string): void => writeFileSync(join(edge.stateFolder, name), "");
+    const line = await edge.line("starting");
+    expect(line).toMatchObject({ step: "loading", elapsedMs: expect.any(Number) });
+    expect(edge.lines.map(({ event }) => event)).not.toContain("edge-bounced");
+    expect(readStartup(edge.stateFolder)).toMatchObject({ text: "loading" });
+    signal("stuck");
+    expect(await edge.line("edge-bounced")).toMatchObject({ wasReady: false });
+    signal("loaded");
+    await edge.line("edge-ready");
+    expect(readStartup(edge.stateFolder)).toBeNull();
+  },
+);
+
+test("an upgrade outlasts its timeout while the new process is loading", async () => {
+  const edge = openSupervised({ upgradeStepLimitMs: 8_000 });
+  const report = edge.upgrade({}, { load: "batches" });
+  // The second line is logged after ten seconds.
+  await Promise.race([edge.line("starting", 2), report]);
+  writeFileSync(join(edge.stateFolder, "loaded"), "");
+  expect(await report).toMatchObject({ outcome: "done" });
+});

@@ -28,6 +28,7 @@ import {
 } from "./measure.ts";
 import { bench as neighbour } from "./neighbour/neighbour.ts";
 import { bench as network } from "./network/network.ts";
+import { bench as newEdge } from "./new-edge.ts";
 import { bench as observability } from "./observability/observability.ts";
 import { bench as outage } from "./outage.ts";
 import { bench as platform } from "./platform/platform.ts";
@@ -57,6 +58,7 @@ const BENCHES: Readonly<Record<string, Bench>> = {
   memory,
   neighbour,
   network,
+  "new-edge": newEdge,
   observability,
   outage,
   platform,

@@ -46,7 +46,10 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
     const draft = `${folder}.part`;
     rmSync(draft, { recursive: true, force: true });
     mkdirSync(draft, { recursive: true });
-    await fill({ path: join(draft, "patina.db"), isGlobal: false }, new Platform(size).cluster(null));
+    await fill(
+      { path: join(draft, "patina.db"), isGlobal: false },
+      new Platform(size).cluster(null),
+    );
     renameSync(draft, folder);
   }
   const config = { db: { path: join(folder, "patina.db") } };
@@ -71,18 +74,18 @@ async function measureStart(
   parts: { cluster: LocalCluster; spec: HostSpec; machines: number; context: BenchContext },
 ): Promise<{ edge: Host; sample: Sample }> {
   const { cluster, spec, machines, context } = parts;
-  let failure: string | null = null;
+  const failures: string[] = [];
   let progressedMs = performance.now();
   const onLog = (line: string): void => {
-    if (FAILURE.test(line)) failure ??= line;
+    if (FAILURE.test(line)) failures.push(line);
     if (!line.includes('"event":"starting"')) return;
     progressedMs = performance.now();
     context.progress(`${name}: ${(JSON.parse(line) as { msg: string }).msg}`);
   };
   const edge = await cluster.start({ ...spec, onLog });
   while (!(await isReady(edge))) {
-    if (performance.now() - progressedMs > PROGRESS_LIMIT_MS) failure ??= "it logs no progress";
-    if (failure !== null) throw new Error(`the edge's ${name} failed: ${String(failure)}`);
+    if (performance.now() - progressedMs > PROGRESS_LIMIT_MS) failures.push("it logs no progress");
+    if (failures.length > 0) throw new Error(`the edge's ${name} failed: ${failures[0]}`);
     await sleep(POLL_PERIOD_MS);
   }
   const seconds = (performance.now() - edge.startedMs) / 1000;

@@ -4,7 +4,7 @@
  * a reserved loopback port.
  */
 import { X509Certificate } from "node:crypto";
-import { appendFileSync, cpSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { appendFileSync, cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect } from "vitest";
@@ -86,7 +86,8 @@ export class Platform implements AsyncDisposable {
     cpSync(this.path("first", "ca"), this.path(host, "ca"), { recursive: true });
     const section = `[signer]\naddr = "${addr}"\nca_dir = "patina-data/ca"\nallow_join = true\n`;
     appendFileSync(this.path(host, "../patina.toml"), `${section}peers = ["${first}"]\n`);
-    appendFileSync(this.path("first", "../patina.toml"), `peers = ["${addr}"]\n`);
+    const config = this.read("first", "../patina.toml").replace("[signer]\n", `$&peers = ["${addr}"]\n`);
+    writeFileSync(this.path("first", "../patina.toml"), config);
     await this.startSigner(host);
     await this.startSigner("first");
   }

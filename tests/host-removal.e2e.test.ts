@@ -90,10 +90,13 @@ test("a removed worker host loses its connections and traffic, until its name jo
   const latest = fleet.certificatesOf("w");
   await Promise.all([fleet.stop("first"), fleet.stop("w")]);
   fs.rmSync(platform.path("first", "ca/hosts"), { recursive: true });
-  await platform.succeed("first", "restore", backup);
+  await platform.succeed("first", "restore", "--yes", backup);
   await fleet.start("first", "run");
-  for (const one of [earlier, latest]) expect(await fleet.probe("first", one)).toContain(HOST_REMOVED);
-  expect(await platform.succeed("first", "explain", "a.test")).toContain("its host w has been removed");
+  for (const one of [earlier, latest])
+    expect(await fleet.probe("first", one)).toContain(HOST_REMOVED);
+  expect(await platform.succeed("first", "explain", "a.test")).toContain(
+    "its host w has been removed",
+  );
 });
 
 test("with a cluster per region, a removal crosses clusters and closes gateways in both directions", async () => {
@@ -243,7 +246,9 @@ class Fleet implements AsyncDisposable {
   /** Returns the number of TLS handshakes that clients have begun with an edge. */
   async handshakes(edge: string): Promise<number> {
     const { port } = splitHostPort(this.platform.config(edge).telemetry.prometheus.addr!);
-    const counts = (await send(port, "/metrics")).text.matchAll(/^patina_tls_handshakes_total\S* (\d+)/gm);
+    const counts = (await send(port, "/metrics")).text.matchAll(
+      /^patina_tls_handshakes_total\S* (\d+)/gm,
+    );
     return counts.reduce((sum, [, count]) => sum + Number(count), 0);
   }
 

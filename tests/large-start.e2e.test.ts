@@ -24,7 +24,9 @@ const log = createLogger({ level: "error", nowMs: () => 0, write: () => undefine
 test.each([false, true])(
   "loading the routing table from the database reports progress for every 1,000 rows (owner rule: %s)",
   async (hasOwnerRule) => {
-    const { config } = loadConfig({ file: writeConfig(`routing.owner_writes_only = ${hasOwnerRule}`) });
+    const { config } = loadConfig({
+      file: writeConfig(`routing.owner_writes_only = ${hasOwnerRule}`),
+    });
     const platform = new Platform({ machines: 1_200, machinesPerApp: 1, regionsPerApp: 1 });
     await fill({ path: config.db.path, isGlobal: false }, platform.cluster(null));
     const buffer = allocateLoops(1);
@@ -66,11 +68,15 @@ test("patina status shows the progress of a process whose admin socket is not op
     "process 7 after 20 s: loading the routing table, 5 machines",
   );
   startup.clear(7);
-  expect((await callPatina(["--config", file, "status"])).stderr).toContain("no replica is listening");
+  expect((await callPatina(["--config", file, "status"])).stderr).toContain(
+    "no replica is listening",
+  );
 });
 
 function firstHostname({ builder }: TableWorker): string {
-  return String([...builder.table.rows()].find(({ table }) => table === "hostnames")?.row["hostname"]);
+  return String(
+    [...builder.table.rows()].find(({ table }) => table === "hostnames")?.row["hostname"],
+  );
 }
 
 function writeConfig(line: string): string {

@@ -46,7 +46,10 @@ export function* readTableBatches(
       const batch = rows;
       rows = [];
       if (!hasOwnerRule || batch.length === 0) return { rows: batch, watermark };
-      return { rows: (owners ??= new RowOwners(from, replicated)).checkOwnership(batch), watermark };
+      return {
+        rows: (owners ??= new RowOwners(from, replicated)).checkOwnership(batch),
+        watermark,
+      };
     };
     for (const table of tables.flatMap((name) => replicated.get(name) ?? [])) {
       for (const row of readRows(database, table)) {

@@ -64,14 +64,17 @@ test.each([
   ["starting", [begin()], 2 * STEP_MS - 1],
   ["handingOver", [begin(), { kind: "loaded" }], STEP_MS],
   ["takingOver", [begin(), { kind: "loaded" }, { kind: "handedOver" }], 2 * STEP_MS - 1],
-] as const)("the new process's progress while %s restarts only its own steps' timeout", (_step, way, dueMs) => {
-  const world = new World();
-  const startMs = world.nowMs;
-  world.run(...way);
-  world.nowMs += STEP_MS - 1;
-  expect(world.run({ kind: "progressed" })).toEqual([]);
-  expect(world.upgrade.deadlineMs()).toBe(startMs + dueMs);
-});
+] as const)(
+  "the new process's progress while %s restarts only its own steps' timeout",
+  (_step, way, dueMs) => {
+    const world = new World();
+    const startMs = world.nowMs;
+    world.run(...way);
+    world.nowMs += STEP_MS - 1;
+    expect(world.run({ kind: "progressed" })).toEqual([]);
+    expect(world.upgrade.deadlineMs()).toBe(startMs + dueMs);
+  },
+);
 
 test.each([
   ["starting", [begin()], true],
@@ -135,6 +138,7 @@ test("one process always serves and at most one owns the database, for any order
   const input = fc.constantFrom<UpgradeInput["kind"]>(
     "begin",
     "loaded",
+    "progressed",
     "handedOver",
     "ready",
     "candidateExited",
@@ -200,6 +204,7 @@ class Model {
       case "stop":
         this.#isStopping = true;
         return this.#take({ kind });
+      case "progressed":
       case "tick":
         return this.#take({ kind });
     }

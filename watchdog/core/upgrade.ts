@@ -124,7 +124,8 @@ export class Upgrade implements Machine<UpgradeInput, UpgradeOutput> {
         this.#outbox.push({ kind: "tellCandidate", command: "takeOver" });
         return this.#enter("takingOver", nowMs);
       case "progressed":
-        if (this.#isStopping || (this.#state !== "starting" && this.#state !== "takingOver")) return;
+        if (this.#isStopping || (this.#state !== "starting" && this.#state !== "takingOver"))
+          return;
         return this.#enter(this.#state, nowMs);
       case "ready":
         return this.#onReady();

@@ -9,7 +9,11 @@ export class StartupWork {
 
   /** `regions` has the shared memory of each of the loops. */
   constructor(loops: readonly WatchedLoop[], regions: readonly LoopRegion[]) {
-    this.#loops = loops.map((loop, at) => ({ ...loop, region: regions[at] as LoopRegion, ioBytes: 0 }));
+    this.#loops = loops.map((loop, at) => ({
+      ...loop,
+      region: regions[at] as LoopRegion,
+      ioBytes: 0,
+    }));
   }
 
   /**
@@ -20,7 +24,8 @@ export class StartupWork {
     for (const loop of this.#loops) {
       if (!loop.countsBootIo) continue;
       const { isWatched, phase, nativeThreadId } = readLoop(loop.region);
-      const ioBytes = isWatched && phase === "boot" ? threadIoBytes(process.pid, nativeThreadId) : null;
+      const ioBytes =
+        isWatched && phase === "boot" ? threadIoBytes(process.pid, nativeThreadId) : null;
       // The total falls when a new thread takes over the loop.
       if (ioBytes === null || Math.abs(ioBytes - loop.ioBytes) < IO_BYTES_MIN) continue;
       loop.ioBytes = ioBytes;

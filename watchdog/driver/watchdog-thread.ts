@@ -184,7 +184,11 @@ class WatchdogThread implements HealthSource {
     if (report === null) return;
     this.#sendToSupervisor(startupLine(report));
     if (!report.shouldLog) return;
-    this.#log.info?.("starting", `not ready yet: ${report.text}`, this.#startup.view(reading, nowMs));
+    this.#log.info?.(
+      "starting",
+      `not ready yet: ${report.text}`,
+      this.#startup.view(reading, nowMs),
+    );
   }
 
   #figures(metricByName: Readonly<Record<string, string>>): Readonly<Record<string, number>> {

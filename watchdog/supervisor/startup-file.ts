@@ -20,7 +20,9 @@ export interface Startup {
 /** Returns the progress of a starting process, or null if there is none. */
 export function readStartup(stateFolder: string): Startup | null {
   try {
-    const { supervisor, ...startup } = JSON.parse(readFileSync(fileIn(stateFolder), "utf8")) as Stored;
+    const { supervisor, ...startup } = JSON.parse(
+      readFileSync(fileIn(stateFolder), "utf8"),
+    ) as Stored;
     return supervisor === runningSupervisor(stateFolder) ? startup : null;
   } catch (error) {
     // The file is not synced, so a power failure can truncate it.
@@ -44,7 +46,9 @@ export class StartupFile {
   write(startup: Startup): void {
     this.#pid = startup.pid;
     const stored: Stored = { supervisor: process.pid, ...startup };
-    this.#attempt(() => writeAtomicallySync(this.#path, JSON.stringify(stored), { durable: false }));
+    this.#attempt(() =>
+      writeAtomicallySync(this.#path, JSON.stringify(stored), { durable: false }),
+    );
   }
 
   /** Deletes the file if it describes this process, which has become ready or has exited. */

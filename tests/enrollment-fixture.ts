@@ -86,7 +86,10 @@ export class Platform implements AsyncDisposable {
     cpSync(this.path("first", "ca"), this.path(host, "ca"), { recursive: true });
     const section = `[signer]\naddr = "${addr}"\nca_dir = "patina-data/ca"\nallow_join = true\n`;
     appendFileSync(this.path(host, "../patina.toml"), `${section}peers = ["${first}"]\n`);
-    const config = this.read("first", "../patina.toml").replace("[signer]\n", `$&peers = ["${addr}"]\n`);
+    const config = this.read("first", "../patina.toml").replace(
+      "[signer]\n",
+      `$&peers = ["${addr}"]\n`,
+    );
     writeFileSync(this.path("first", "../patina.toml"), config);
     await this.startSigner(host);
     await this.startSigner("first");

@@ -3,7 +3,9 @@ import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { callApi, requireSuccess } from "./client/api-client.ts";
+import { isNotRunning } from "../../replica/admin/admin-client.ts";
 import { STANDALONE_ADDRESS } from "../../replica/types.ts";
+import { readStartup, type Startup } from "../../watchdog/supervisor/startup-file.ts";
 import { print, printJson } from "../terminal/output.ts";
 import { formatListing } from "../terminal/listing.ts";
 import {
@@ -11,6 +13,7 @@ import {
   configFileOf,
   hasGlobalReplica,
   listenerCertificates,
+  stateFolderTarget,
   type GlobalOptions,
 } from "./client/targets.ts";
 import { adminRequest } from "./admin.ts";
@@ -55,10 +58,17 @@ interface Status {
 
 /** Prints a summary, or with `json` the raw status. Includes the global replica if the edge has one. */
 export async function status(options: GlobalOptions & { readonly json?: boolean }): Promise<void> {
-  const value = (await adminRequest("Status", options)) as Status;
+  const stateFolder = stateFolderTarget(options);
+  const startup = (stateFolder === null ? null : readStartup(stateFolder)) ?? undefined;
+  const value = (await adminRequest("Status", options).catch((error: unknown) => {
+    if (startup === undefined || !isNotRunning(error)) throw error;
+    const text = `the replica is not up yet; ${startupText(startup)}`;
+    throw new PatinaError("ADMIN_UNREACHABLE", text, { cause: error });
+  })) as Status;
   const globalOptions = { config: configFileOf(options), global: true };
   const global = hasGlobalReplica(options) ? await statusOrProblem(globalOptions) : undefined;
-  if (options.json === true) return printJson({ ...value, global });
+  if (options.json === true) return printJson({ ...value, global, startup });
+  if (startup !== undefined) print(`STARTING ${startupText(startup)}`);
   print(await statusText(value, options));
   if (global === undefined) return;
   const lines =
@@ -66,6 +76,10 @@ export async function status(options: GlobalOptions & { readonly json?: boolean 
       ? [`DOWN     ${global.problem}`]
       : await statusText({ ...global, quarantine: {} }, globalOptions);
   print(["", "global cluster", ...lines]);
+}
+
+function startupText({ pid, text, elapsedMs }: Startup): string {
+  return `process ${pid} after ${Math.round(elapsedMs / 1000)} s: ${text}`;
 }
 
 /** The region keeps serving without the global replica, so its absence does not fail the command. */

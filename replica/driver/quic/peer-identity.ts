@@ -1,10 +1,10 @@
 /**
  * Verifies a peer's identity after the TLS library has validated its certificate chain.
  *
- * The key must not belong to a removed host. A server's certificate must list the dialled IP address. With actor verification, both
- * certificates must contain an actor ID (`urn:uuid:...`), and a server's must match the member
- * known at that address. The message handlers are responsible for checking that the peer then uses
- * only that ID.
+ * The key must not belong to a removed host, and a server's certificate must list the dialled IP
+ * address. With actor verification, both certificates must contain an actor ID (`urn:uuid:...`), and a
+ * server's must match the member known at that address. The message handlers are responsible for
+ * checking that the peer then uses only that ID.
  */
 import { X509Certificate } from "node:crypto";
 import type { ActorId, Address } from "../../types.ts";

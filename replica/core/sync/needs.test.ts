@@ -159,6 +159,25 @@ describe("RoundPlan", () => {
     );
   });
 
+  test("a round inspects each of 1,000 actors a constant number of times", () => {
+    let inspections = 0;
+    const counted = (needs: ActorNeeds): ActorNeeds => ({
+      partial: needs.partial,
+      get full() {
+        inspections += 1;
+        return needs.full;
+      },
+    });
+    const actors = Array.from({ length: 1_000 }, (_, at) => [...full(1, 10, `actor-${at}`)]).flat();
+    const plan = new RoundPlan();
+    plan.addServer(1, new Map(actors.map(([actorId, needs]) => [actorId, counted(needs)])));
+    const limits = { needsMax: 1, pieceVersions: 10, versionsMax: 10 };
+    let turns = 0;
+    while (plan.takeTurn(1, limits).length > 0) turns += 1;
+    for (let poll = 0; poll < 100; poll++) expect(plan.hasNeeds(1)).toBe(false);
+    expect([turns, inspections]).toEqual([1_000, 2_000]);
+  });
+
   test("successive batches of sync requests alternate between actors", () => {
     const plan = new RoundPlan();
     plan.addServer(1, new Map([...full(1, 100), ...full(1, 100, B)]));

@@ -103,17 +103,24 @@ export interface TurnLimits {
 /** Distributes the missing versions of one sync round across its servers. */
 export class RoundPlan {
   readonly #needsByServer = new Map<number, Map<ActorId, ActorNeeds>>();
+  /**
+   * The actors of each server that have nothing left to request until `giveBack`. They are set apart so
+   * that a turn does not take longer as a round with thousands of actors progresses.
+   */
+  readonly #exhaustedByServer = new Map<number, Map<ActorId, ActorNeeds>>();
   /** Versions that have been requested from any server in this round and not given back. */
   readonly #requested = new Map<ActorId, RangeSet>();
 
   /** Adds a server, identified by its session ID, with the versions that it can provide. */
   addServer(sessionId: number, needs: Map<ActorId, ActorNeeds>): void {
     this.#needsByServer.set(sessionId, needs);
+    this.#exhaustedByServer.set(sessionId, new Map());
   }
 
   /** Removes a server. Versions requested from it stay reserved until `giveBack` is called. */
   removeServer(sessionId: number): void {
     this.#needsByServer.delete(sessionId);
+    this.#exhaustedByServer.delete(sessionId);
   }
 
   /**
@@ -121,6 +128,12 @@ export class RoundPlan {
    */
   giveBack(actorId: ActorId, versions: Iterable<VersionRange>): void {
     for (const range of versions) this.#requested.get(actorId)?.remove(range);
+    for (const [sessionId, exhausted] of this.#exhaustedByServer) {
+      const needs = exhausted.get(actorId);
+      if (needs === undefined) continue;
+      exhausted.delete(actorId);
+      this.#needsByServer.get(sessionId)?.set(actorId, needs);
+    }
   }
 
   /** Whether this server can provide any version that has not been requested yet. */
@@ -142,14 +155,20 @@ export class RoundPlan {
     const needsByActor = this.#needsByServer.get(sessionId);
     if (needsByActor === undefined) return requests;
     const left: Budget = { needs: limits.needsMax, versions: limits.versionsMax };
-    for (const [actorId, actorNeeds] of Array.from(needsByActor)) {
-      if (left.needs <= 0 || left.versions <= 0) break;
+    // The iterator also returns the actors that the loop moves to the end.
+    let unvisited = needsByActor.size;
+    for (const [actorId, actorNeeds] of needsByActor) {
+      if (left.needs <= 0 || left.versions <= 0 || unvisited-- === 0) break;
       const asked = this.#requestedOf(actorId);
       const needs = [
         ...takePartials(actorNeeds, asked, left),
         ...takeFull({ full: actorNeeds.full, asked, left, pieceVersions: limits.pieceVersions }),
       ];
-      if (needs.length === 0) continue;
+      if (needs.length === 0) {
+        needsByActor.delete(actorId);
+        this.#exhaustedByServer.get(sessionId)?.set(actorId, actorNeeds);
+        continue;
+      }
       const versions = needs.map(versionsOf);
       requests.push({ actorId, needs, versions });
       if (!isRequesting) continue;

@@ -6,12 +6,18 @@ import { EVERY_WRITE } from "./core/broadcast/urgency.ts";
 import { PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/host-port.ts";
 import type { Logger } from "#base/logger.ts";
-import type { GossipConfig, ReplicaIdentityConfig } from "./config.ts";
+import type { GossipConfig, PerfConfig, ReplicaIdentityConfig } from "./config.ts";
 import type { BrakeConfig } from "./core/brake/brake.ts";
 import { PLUMTREE_DEFAULTS } from "./core/broadcast/plumtree-types.ts";
 import type { BroadcastConfig } from "./core/broadcast/types.ts";
 import { canonicalAddress } from "./core/swim/address.ts";
-import { SYNC_SERVER_DEFAULTS, type SyncServerConfig } from "./core/sync/config.ts";
+import {
+  SYNC_CLIENT_LAN,
+  SYNC_CLIENT_WAN,
+  SYNC_SERVER_DEFAULTS,
+  type SyncClientConfig,
+  type SyncServerConfig,
+} from "./core/sync/config.ts";
 import { Zstd } from "./driver/compression/zstd.ts";
 import type { Address } from "./types.ts";
 
@@ -99,6 +105,16 @@ export function urgentColumnsOf({
   urgent,
 }: Pick<ReplicaIdentityConfig, "urgent">): ReplicaIdentityConfig["urgent"] {
   return { ...urgent, patina_cache_purges: [EVERY_WRITE], edge_stalls: ["notices", "bounced_at"] };
+}
+
+/** Returns the sync client's settings. The `lan` preset has fixed, shorter delays. */
+export function syncClientOf({ preset }: GossipConfig, perf: PerfConfig): SyncClientConfig {
+  if (preset === "lan") return SYNC_CLIENT_LAN;
+  return {
+    ...SYNC_CLIENT_WAN,
+    backoffMinMs: perf.min_sync_backoff * 1000,
+    backoffMaxMs: perf.max_sync_backoff * 1000,
+  };
 }
 
 const OPEN_PLAINTEXT =

@@ -20,7 +20,6 @@ import { ReplicaCore } from "./core/replica-core.ts";
 import { changesetsOf } from "./core/replica-messages.ts";
 import { swimPresets } from "./core/swim/config.ts";
 import type { SwimEvent } from "./core/swim/events.ts";
-import { SYNC_CLIENT_LAN, SYNC_CLIENT_WAN } from "./core/sync/config.ts";
 import { reloadSchema } from "./admin/admin-commands.ts";
 import type { AdminServer } from "./admin/admin-server.ts";
 import { openAdmin, type AdminOptions } from "./admin/open-admin.ts";
@@ -54,6 +53,7 @@ import {
   broadcastOf,
   allowsUnauthenticatedPeers,
   openZstd,
+  syncClientOf,
   syncServerOf,
   urgentColumnsOf,
   logAuthenticationWarnings,
@@ -411,17 +411,9 @@ class RunningReplica implements Replica {
 
   #createCore(self: Address): ReplicaCore {
     const { gossip, perf, identity } = this.#options;
-    const isLan = gossip.preset === "lan";
     const hlc = new Hlc();
     const wallNtp64 = (): bigint => unixMsToNtp64(Date.now());
     const clusterId = this.#store.clusterId ?? gossip.cluster_id;
-    const sync = isLan
-      ? SYNC_CLIENT_LAN
-      : {
-          ...SYNC_CLIENT_WAN,
-          backoffMinMs: perf.min_sync_backoff * 1000,
-          backoffMaxMs: perf.max_sync_backoff * 1000,
-        };
     return new ReplicaCore({
       self: {
         id: this.#store.actorId,
@@ -439,7 +431,7 @@ class RunningReplica implements Replica {
         urgentColumns: urgentColumnsOf(identity),
       },
       brake: brakeOf(identity),
-      syncClient: sync,
+      syncClient: syncClientOf(gossip, perf),
       syncServer: syncServerOf(gossip),
       bookkeeping: this.#store.bookkeeping,
       actorsMax: identity.actors_max,

@@ -45,6 +45,7 @@ beforeAll(async () => {
   ]);
   [worker, edge] = [cluster.host("worker"), cluster.host("edge")];
   mkdirSync(join(worker.folder, "apps"));
+  writeFileSync(join(worker.folder, "apps", "none.json"), "[]");
   await cluster.start("worker", "edge");
 });
 

@@ -244,7 +244,8 @@ const SETTLING_MS = 25_000;
 const IDLE_MS = 60_000;
 /** Time in which edges with traffic greet each other. */
 const DISCOVERY_MS = 1_500;
-const CHANGE_GAP_MS = 50;
+/** With this gap, 100 changes span the longest interval between sync rounds. */
+const CHANGE_GAP_MS = 150;
 const TREE_WARM_UP_CHANGES = 60;
 /** Time after a commit in which all of its broadcast rounds are sent. */
 const SPREAD_MS = 1_500;

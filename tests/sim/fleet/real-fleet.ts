@@ -6,7 +6,6 @@
 import { request } from "node:http";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import { percentile } from "../../../bench/measure.ts";
 import { API_TOKEN, type Host, type HostName, PORTS } from "../../network/lab/host.ts";
 import { Lab } from "../../network/lab/lab.ts";
 import { until } from "../../request-fixture.ts";
@@ -20,6 +19,8 @@ const regions = REGIONS.slice(0, 5);
 /** Long enough that hosts which share a few cores rarely handle two changes at the same time. */
 const CHANGE_GAP_MS = 250;
 const WARM_UP_CHANGES = 30;
+/** Time in which the round-trip times of the new connections are measured. */
+const SETTLING_MS = 5_000;
 /** The interval of sync rounds and of keep-alives in an idle cluster. */
 const IDLE_MS = 15_000;
 
@@ -49,20 +50,13 @@ process.stdout.write(`${table}\n`);
 async function measureRealHosts() {
   await using lab = await Lab.start({
     hosts: Array.from({ length: replicas }, (_, at): HostName => `world-worker${at + 1}`),
-    config: () => ({ gossip: { broadcast: method } }),
+    config: () => ({ gossip: { broadcast: { method } } }),
     prepare: addDelays,
     isLarge: true,
   });
   progress("the hosts have started");
-  // Each host publishes a machine, which also dials every connection.
-  for (let at = 0; at < Math.max(WARM_UP_CHANGES, replicas); at += 1) {
-    await publish(lab.hosts[at % replicas]!, `warm-${at}`);
-    await sleep(CHANGE_GAP_MS);
-  }
   const spreadMs = await measureSpread(lab.hosts);
-  progress(
-    `the changes have arrived, in ${Math.round(percentile(spreadMs, 0.5))} ms at the median`,
-  );
+  progress(`the changes took ${spread(spreadMs, 0.5)} (p50) and ${spread(spreadMs, 0.99)} (p99)`);
   await sleep(IDLE_MS);
   const idle = await measureIdle(lab.hosts);
   progress(`an idle host sends ${Math.round(idle.bytes)} bytes per second`);
@@ -100,6 +94,12 @@ async function measureSpread(hosts: readonly Host[]): Promise<number[]> {
       watchMachines(host, (change) => reportedMs.get(change)?.push(performance.now())),
     ),
   );
+  // Each host publishes a machine first, which dials every connection and warms up the code.
+  for (let at = 0; at < Math.max(WARM_UP_CHANGES, hosts.length); at += 1) {
+    await publish(hosts[at % hosts.length]!, `warm-${at}`);
+    await sleep(CHANGE_GAP_MS);
+  }
+  await sleep(SETTLING_MS);
   const sentMs = new Map<string, number>();
   for (let at = 0; at < changes; at += 1) {
     const isDeletion = at % 3 === 2;
@@ -136,8 +136,8 @@ async function watchMachines(host: Host, onChange: (change: string) => void): Pr
     if (response.statusCode !== 200) return reject(new Error(`status ${response.statusCode}`));
     const lines = createInterface({ input: response });
     lines.on("line", (line) => {
-      const { notify } = JSON.parse(line) as { notify: [string, string[]] };
-      onChange(`${notify[0]} ${notify[1].join()}`);
+      const { notify } = JSON.parse(line) as { notify?: [string, string[]] };
+      if (notify !== undefined) onChange(`${notify[0]} ${notify[1].join()}`);
     });
     // The stream breaks when the host is killed. A break before that shows as a missing report.
     lines.on("error", () => lines.close());

@@ -7,11 +7,11 @@ import type { TransportCertificates } from "../certificates/certificate-check.ts
  * an error or increments a counter.
  */
 export interface TransportLimits {
-  /** Maximum incoming connections, including those in their handshake. Default 1024. */
+  /** Maximum incoming connections, including those in their handshake. Default 4096. */
   readonly inboundConnectionsMax: number;
   /** Maximum concurrent incoming handshakes. Default 256. */
   readonly inboundHandshakesMax: number;
-  /** Maximum addresses with outgoing connections. Default 1024. */
+  /** Maximum addresses with outgoing connections. Default 4096. */
   readonly outgoingConnectionsMax: number;
   /**
    * Maximum bytes queued on a connection's streams, excluding the backend's buffers. Default 64
@@ -144,12 +144,13 @@ export function resolveSettings(options: QuicTransportOptions): TransportSetting
 const MIB = 1024 * 1024;
 
 /**
- * Large enough for several hundred replicas. Arbitrary, unless `TransportLimits` gives a reason.
+ * Arbitrary, unless `TransportLimits` gives a reason. A replica has a connection to and from every
+ * member, and the connections of crashed members remain until their idle timeout.
  */
 const DEFAULT_LIMITS: TransportLimits = {
-  inboundConnectionsMax: 1_024,
+  inboundConnectionsMax: 4_096,
   inboundHandshakesMax: 256,
-  outgoingConnectionsMax: 1_024,
+  outgoingConnectionsMax: 4_096,
   queuedBytesMax: 64 * MIB,
   waitingMax: 4_096,
   waitingDatagramsMax: 64,

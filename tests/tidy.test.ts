@@ -408,8 +408,6 @@ const WRITES_ITSELF: ReadonlySet<string> = new Set([
   "bin/demo/machine-server.ts",
   // Writes log lines.
   "bin/commands/consul.ts",
-  // Simulation output contains no untrusted text.
-  "bin/dev/simulate.ts",
 ]);
 
 /** Files in base that use the file system. */

@@ -211,6 +211,7 @@ export class SimDriver implements NetworkEndpoint<SwimPacket, SessionMessage> {
       swim: { ...swimPresets[traits.preset ?? "lan"], ...traits.swim },
       broadcast: { ...BROADCAST_DEFAULTS, ...traits.broadcast, actorId, clusterId },
       brake: traits.brake,
+      batchesChanges: traits.batchesChanges ?? false,
       syncClient: {
         ...(traits.preset === "wan" ? SYNC_CLIENT_WAN : SYNC_CLIENT_LAN),
         pieceVersionsMax: traits.pieceVersions,

@@ -47,6 +47,8 @@ export interface SimReplicaTraits {
   readonly changesetMs: number;
   /** Overrides `changesetMs` for reads. */
   readonly readMs?: number;
+  /** If true, changes wait for a batch during a steady stream, as in production. */
+  readonly batchesChanges?: boolean;
   /** Maximum number of versions in one sync request. */
   readonly pieceVersions: number;
   /**

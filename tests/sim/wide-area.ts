@@ -51,6 +51,7 @@ export const DEFAULT_TRAITS: SimReplicaTraits = {
   changesetMs: 0.1,
   pieceVersions: SYNC_CLIENT_WAN.pieceVersionsMax,
   pendingChangesMax: SYNC_CLIENT_WAN.pendingChangesMax,
+  batchesChanges: true,
   isEncoding: false,
   chunkBytes: 8_192,
   broadcast: {},

@@ -71,7 +71,7 @@ export const RecordedRequest = z
       .describe("`method`, `host` and `path` are empty if the request could not be parsed."),
     host: z.string(),
     path: z.string().describe("The path without its query string, truncated to 256 characters."),
-    protocol: z.enum(["HTTP/1.0", "HTTP/1.1", "HTTP/2.0", "TCP"]),
+    protocol: z.enum(["HTTP/1.0", "HTTP/1.1", "HTTP/2.0", "HTTP/3.0", "TCP"]),
     status: z.int().nullable().describe("Null if no response was sent."),
     error: z
       .string()

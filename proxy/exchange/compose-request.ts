@@ -90,6 +90,7 @@ function write({ client, parts, record }: ExchangeContext, source: HeadSource): 
     defaultHost: DEFAULT_HOST,
     traces: trace === null ? traces : null,
     isHttp2: record.isHttp2,
+    isHttp3: record.isHttp3,
     hasVia: record.policy.hasVia,
     appLines,
     newTarget: record.upstreamTarget,

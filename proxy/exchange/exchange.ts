@@ -169,6 +169,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     this.#client = client;
     this.record.clientAddress = client.address;
     this.record.isHttp2 = client.isHttp2;
+    this.record.isHttp3 = client.isHttp2 && client.peer.isHttp3 === true;
     this.record.isTcp = client.tcp !== undefined;
     // Requests from an edge in another region may only go to machines in this region.
     this.record.isLocal = client.peer.isEdge === true;

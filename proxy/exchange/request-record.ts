@@ -22,6 +22,7 @@ export class RequestRecord implements PickRequest, RequestSummary {
   proxiedClient = "";
   httpMinor = 1;
   isHttp2 = false;
+  isHttp3 = false;
   isTcp = false;
   status = 0;
   errorCode = "";

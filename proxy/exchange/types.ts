@@ -32,8 +32,10 @@ export interface RequestSummary {
   readonly target: string;
   /** Minor HTTP version of the client: 0 or 1. */
   readonly httpMinor: number;
-  /** Whether the client used HTTP/2. Sizes are then those of the equivalent HTTP/1.1 messages. */
+  /** Whether the client used HTTP/2 or HTTP/3. Sizes are then those of the equivalent HTTP/1.1 messages. */
   readonly isHttp2: boolean;
+  /** Whether the client used HTTP/3. Default false. */
+  readonly isHttp3?: boolean;
   /**
    * Whether this is a connection to a TCP service. `host` is then its server name or port claim, and
    * `status` is 101 if it has reached a machine. Sizes count only the relayed bytes.

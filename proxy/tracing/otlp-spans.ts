@@ -32,7 +32,10 @@ export function encodeSpans(
       text("server.address", record.host) +
       text("client.address", trace.clientAddress) +
       text("network.peer.address", record.clientAddress) +
-      text("network.protocol.version", record.isHttp2 ? "2" : `1.${record.httpMinor}`) +
+      text(
+        "network.protocol.version",
+        record.isHttp3 === true ? "3" : record.isHttp2 ? "2" : `1.${record.httpMinor}`,
+      ) +
       text("user_agent.original", trace.userAgent) +
       text("patina.request_id", record.requestId) +
       text("patina.app", appId) +

@@ -15,6 +15,7 @@ export interface MeteredRequest {
   readonly host: string;
   readonly route: string;
   readonly isTcp: boolean;
+  readonly isHttp3: boolean;
   readonly status: number;
   readonly errorCode: string;
   readonly bytesIn: number;
@@ -150,6 +151,7 @@ export class RequestMeter {
   #count(durationMs: number): void {
     if (this.#request.isTcp) this.#recorder.countTcpConnection(this.#slot);
     else this.#recorder.countRequest(this.#slot, this.#request.status, durationMs);
+    if (this.#request.isHttp3) this.#recorder.countHttp3Request(this.#slot);
   }
 
   #countBytes(): void {

@@ -5,7 +5,8 @@
  * The usage of an edge is the sum of `totals.jsonl` and all run files that it has not merged.
  *
  * A file has a header line, followed by one line `[app, requests, received bytes, sent bytes, TCP
- * connections]` per entry. The entries of one app add up, so a save appends only the increases.
+ * connections, HTTP/3 requests]` per entry. The entries of one app add up, so a save appends only the
+ * increases. The last number is omitted if it is 0, so that 0.1 can read the files of an edge without HTTP/3.
  */
 import { readFile } from "node:fs/promises";
 import { setImmediate as nextIteration } from "node:timers/promises";
@@ -13,8 +14,9 @@ import { PatinaError } from "#base/errors.ts";
 import { isObject } from "#base/setting-values.ts";
 import { APP, requestsAt } from "./usage-layout.ts";
 
-/** Requests, received bytes, sent bytes and TCP connections. */
-export type Totals = [number, number, number, number];
+/** Requests, received bytes, sent bytes, TCP connections, and the requests that used HTTP/3. */
+export type Totals = [number, number, number, number, number];
+export const TOTALS_LENGTH = 5;
 
 export interface UsageHeader {
   /** When counting began, in Unix milliseconds. */
@@ -36,16 +38,17 @@ export function pidOfRunFile(name: string): number | null {
 }
 
 /** Extracts the totals from an app's counters. */
-export function totalsOf(counters: Float64Array, into: Totals = [0, 0, 0, 0]): Totals {
+export function totalsOf(counters: Float64Array, into: Totals = [0, 0, 0, 0, 0]): Totals {
   into[0] = requestsAt(counters);
   into[1] = counters[APP.receivedBytes] as number;
   into[2] = counters[APP.sentBytes] as number;
   into[3] = counters[APP.tcpConnections] as number;
+  into[4] = counters[APP.http3Requests] as number;
   return into;
 }
 
-export function addTotals(sum: Totals, added: Readonly<Totals>): Totals {
-  for (let at = 0; at < sum.length; at++) (sum[at] as number) += added[at] as number;
+export function addTotals(sum: Totals, added: readonly number[]): Totals {
+  for (let at = 0; at < added.length; at++) (sum[at] as number) += added[at] as number;
   return sum;
 }
 
@@ -54,7 +57,8 @@ export function headerLine(header: UsageHeader): string {
 }
 
 export function entryLine(app: string, totals: readonly number[]): string {
-  return `[${JSON.stringify(app)},${totals.join(",")}]\n`;
+  const written = totals[4] === 0 ? totals.slice(0, 4) : totals;
+  return `[${JSON.stringify(app)},${written.join(",")}]\n`;
 }
 
 /** Adds a file's entries to `totalsByApp`. Throws `USAGE_FILE` if its content is invalid. */
@@ -80,7 +84,7 @@ export async function readUsageFile(
     const entry = parse(bytes.toString("utf8", start, end));
     if (!isEntry(entry)) throw damaged(path, line);
     const [app, ...totals] = entry;
-    addTotals(totalsByApp.getOrInsert(app, [0, 0, 0, 0]), totals);
+    addTotals(totalsByApp.getOrInsert(app, [0, 0, 0, 0, 0]), totals);
     if (line % LINES_PER_ITERATION === 0) await nextIteration();
   }
   if (length < bytes.length && path.endsWith(TOTALS_FILE)) throw damaged(path, line);
@@ -101,8 +105,8 @@ function isHeader(value: unknown): value is UsageHeader {
   return isCount(value["since"]) && Array.isArray(value["merged"]);
 }
 
-function isEntry(value: unknown): value is [string, ...Totals] {
-  if (!Array.isArray(value) || value.length !== 5) return false;
+function isEntry(value: unknown): value is [string, ...number[]] {
+  if (!Array.isArray(value) || (value.length !== 5 && value.length !== 6)) return false;
   return value.every((one, at) => (at === 0 ? typeof one === "string" : isCount(one)));
 }
 

@@ -59,7 +59,9 @@ export const APP = {
   rejections: 24,
   /** Subrequests and requests from other edges. They only help to find the busiest apps. */
   indirectRequests: 30,
-  fields: 31,
+  /** Requests that were received over HTTP/3. They are also counted in `statuses`. */
+  http3Requests: 31,
+  fields: 32,
 } as const;
 
 /** Offsets of a machine's fields. */

@@ -51,8 +51,8 @@ export class UsageLedger {
     const ids = firstAfter(known ?? unionOf(current, totalsByApp), after, limit + 1);
     const viewOf = (app: string) => {
       const totals = addTotals(totalsOf(reader.read(app)), totalsByApp.get(app) ?? [0, 0, 0, 0]);
-      const [requests, received_bytes, sent_bytes, tcp_connections] = totals;
-      return { requests, received_bytes, sent_bytes, tcp_connections };
+      const [requests, received_bytes, sent_bytes, tcp_connections, http3_requests] = totals;
+      return { requests, received_bytes, sent_bytes, tcp_connections, http3_requests };
     };
     return {
       since,

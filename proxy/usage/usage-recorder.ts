@@ -59,6 +59,11 @@ export class UsageRecorder {
     this.#add(slot + APP.sentBytes, sent);
   }
 
+  /** Notes that a request that `countRequest` has counted was received over HTTP/3. */
+  countHttp3Request(slot: number): void {
+    this.#add(slot + APP.http3Requests, 1);
+  }
+
   /** Counts a client connection to a TCP or TLS service. */
   countTcpConnection(slot: number): void {
     this.#add(slot + APP.tcpConnections, 1);

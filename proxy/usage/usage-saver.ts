@@ -12,7 +12,14 @@ import { setImmediate as nextIteration } from "node:timers/promises";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { entryLine, headerLine, runFileOf, type Totals, totalsOf } from "./usage-files.ts";
+import {
+  entryLine,
+  headerLine,
+  runFileOf,
+  type Totals,
+  TOTALS_LENGTH,
+  totalsOf,
+} from "./usage-files.ts";
 import { APP, type UsagePlan } from "./usage-layout.ts";
 import { UsageReader } from "./usage-reader.ts";
 
@@ -70,8 +77,8 @@ export class UsageSaver {
     const { size } = this.#reader.apps();
     // Every bank has the record for unattributed traffic, even if there has been no traffic.
     if (size <= 1) return;
-    if (this.#saved.length < size * 4) {
-      const saved = new Float64Array(size * 6);
+    if (this.#saved.length < size * TOTALS_LENGTH) {
+      const saved = new Float64Array(Math.ceil(size * 1.5) * TOTALS_LENGTH);
       saved.set(this.#saved);
       this.#saved = saved;
     }
@@ -96,20 +103,20 @@ export class UsageSaver {
   /** Appends an entry for each app whose totals differ from the saved ones. Returns their number. */
   async #appendIncreases(file: FileHandle): Promise<number> {
     const saved = this.#saved;
-    const totals: Totals = [0, 0, 0, 0];
-    const increases: Totals = [0, 0, 0, 0];
+    const totals: Totals = [0, 0, 0, 0, 0];
+    const increases: Totals = [0, 0, 0, 0, 0];
     let [text, entries] = ["", 0];
     for (const [app, row] of this.#reader.apps()) {
       // An app that has appeared since this save began is left to the next one.
-      if (row * 4 + 4 > saved.length) break;
+      if (row * TOTALS_LENGTH + TOTALS_LENGTH > saved.length) break;
       // Reusing the arrays keeps the heap from growing while most apps are idle.
       totalsOf(this.#reader.read(app, this.#counters), totals);
-      for (let at = 0; at < 4; at++)
-        increases[at] = (totals[at] as number) - (saved[row * 4 + at] as number);
+      for (let at = 0; at < TOTALS_LENGTH; at++)
+        increases[at] = (totals[at] as number) - (saved[row * TOTALS_LENGTH + at] as number);
       if (increases.some(isPositive)) {
         text += entryLine(app, increases);
         entries += 1;
-        saved.set(totals, row * 4);
+        saved.set(totals, row * TOTALS_LENGTH);
       }
       if (text.length >= WRITE_LENGTH) {
         await file.appendFile(text);

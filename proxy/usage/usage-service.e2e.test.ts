@@ -70,7 +70,7 @@ test("patina usage prints a table, or one app as JSON", async () => {
   expect((await patina("usage")).stdout).toMatch(/^app +requests.*\nbank +3 +30 +300 +0\nblog/);
   expect(JSON.parse((await patina("usage blog --json")).stdout)).toEqual({
     since: expect.any(Number),
-    usage: [{ app: "blog", requests: 2, received_bytes: 20, sent_bytes: 200, tcp_connections: 0 }],
+    usage: [{ app: "blog", requests: 2, received_bytes: 20, sent_bytes: 200, tcp_connections: 0, http3_requests: 0 }],
   });
 });
 

@@ -10,6 +10,7 @@ export const UsageTotals = z.object({
   received_bytes: z.int(),
   sent_bytes: z.int(),
   tcp_connections: z.int(),
+  http3_requests: z.int(),
 });
 export type UsageTotals = JsonOf<typeof UsageTotals>;
 

@@ -63,9 +63,7 @@ function writeJson(out: LineWriter, { summary, cause, time }: AccessLine): void 
   out.quoted(summary.host);
   out.all(LABELS.target);
   out.quotedBytes(summary.clientLine ?? head, methodEnd + 1, summary.targetEnd);
-  out.all(
-    PROTOCOL_TO_STATUS[summary.isTcp ? 3 : summary.isHttp2 ? 2 : summary.httpMinor] as Uint8Array,
-  );
+  out.all(PROTOCOL_TO_STATUS[protocolIndexOf(summary)] as Uint8Array);
   out.integer(summary.status);
   // Empty fields are omitted.
   writeField(out, LABELS.error, summary.errorCode);
@@ -186,14 +184,14 @@ function loggedHeadersOf({ clientHead: head, clientHeadLength: end }: RequestSum
 }
 
 /** Returns the protocol name as nginx logs it. */
-export function protocolOf({
-  httpMinor,
-  isHttp2,
-  isTcp,
-}: RequestSummary): "TCP" | `HTTP/${"1.0" | "1.1" | "2.0"}` {
-  if (isTcp) return "TCP";
-  if (isHttp2) return "HTTP/2.0";
-  return httpMinor === 1 ? "HTTP/1.1" : "HTTP/1.0";
+export function protocolOf(summary: RequestSummary): (typeof PROTOCOLS)[number] {
+  return PROTOCOLS[protocolIndexOf(summary)] ?? "HTTP/1.0";
+}
+
+function protocolIndexOf({ httpMinor, isHttp2, isHttp3, isTcp }: RequestSummary): number {
+  if (isTcp) return 4;
+  if (!isHttp2) return httpMinor;
+  return isHttp3 === true ? 3 : 2;
 }
 
 const REFERER = "referer:";
@@ -230,7 +228,8 @@ const LABELS = {
   quote: bytesOf('"'),
   end: bytesOf("}\n"),
 } as const;
-const PROTOCOL_TO_STATUS = ["HTTP/1.0", "HTTP/1.1", "HTTP/2.0", "TCP"].map((protocol) =>
+const PROTOCOLS = ["HTTP/1.0", "HTTP/1.1", "HTTP/2.0", "HTTP/3.0", "TCP"] as const;
+const PROTOCOL_TO_STATUS = PROTOCOLS.map((protocol) =>
   bytesOf(`","protocol":"${protocol}","status":`),
 );
 const MONTHS = [

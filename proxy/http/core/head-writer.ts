@@ -22,7 +22,7 @@ export class HeadWriter {
    * Preformatted Via lines, indexed by the received version: 0 for HTTP/1.0, 1 for HTTP/1.1 and 2
    * for HTTP/2.
    */
-  readonly via: readonly [Uint8Array, Uint8Array, Uint8Array];
+  readonly via: readonly [Uint8Array, Uint8Array, Uint8Array, Uint8Array];
   /** The preformatted CDN-Loop line, which identifies requests that loop back to this edge. */
   readonly cdnLoop: Uint8Array;
   /** Whether requests get a Via header by default. An app's settings can override this. */
@@ -30,7 +30,7 @@ export class HeadWriter {
 
   constructor(viaName: string, sendsVia = false) {
     const via = (version: string) => bytesOf(`via: ${version} ${viaName}\r\n`);
-    this.via = [via("1.0"), via("1.1"), via("2.0")];
+    this.via = [via("1.0"), via("1.1"), via("2.0"), via("3.0")];
     this.cdnLoop = bytesOf(`cdn-loop: ${viaName}\r\n`);
     this.sendsVia = sendsVia;
   }

@@ -54,8 +54,9 @@ export interface RequestParts {
    * Starts a W3C trace for requests without one. If absent, trace headers are forwarded unchanged.
    */
   readonly traces?: TraceSource | null;
-  /** The request was received over HTTP/2. */
+  /** The request was received over HTTP/2 or HTTP/3. */
   readonly isHttp2?: boolean;
+  readonly isHttp3?: boolean;
   /** Whether to add a Via header. Defaults to the writer's `sendsVia`. */
   readonly hasVia?: boolean | undefined;
   /** Header lines from the app's settings, each ending in CRLF. */
@@ -104,7 +105,9 @@ export function writeRequestHead(out: HeadWriter, head: RequestHead, parts: Requ
   else if (takesTrailers) out.all(TE_TRAILERS);
   if (parts.appLines !== undefined) out.all(parts.appLines);
   if (parts.hasVia ?? out.sendsVia)
-    out.all(out.via[parts.isHttp2 === true ? 2 : (head.minor as 0 | 1)]);
+    out.all(
+      out.via[parts.isHttp3 === true ? 3 : parts.isHttp2 === true ? 2 : (head.minor as 0 | 1)],
+    );
   out.all(out.cdnLoop);
   putRequestId(out, { lines, index: idLine }, parts);
   out.all(HEAD_END);

@@ -34,7 +34,7 @@ test("concurrent first runs create one local CA, and an expired one is reported"
   await expect(issueLocalCertificate(ca, ["a.test"], 2e12)).rejects.toThrow("has expired; delete");
 });
 
-test("patina proxy --https serves an app without a UDP socket, and cleans up on SIGINT", async () => {
+test("patina proxy --https serves an app, uses UDP only for HTTP/3, and cleans up on SIGINT", async () => {
   using directory = fs.mkdtempDisposableSync(join(tmpdir(), "patina-standalone-"));
   const [appPort, http, https] = (await freePorts(3)) as [number, number, number];
   const env = { ...TOLERANT_CONFIG, TMPDIR: directory.path, XDG_DATA_HOME: directory.path };
@@ -54,13 +54,15 @@ test("patina proxy --https serves an app without a UDP socket, and cleans up on 
     await once(app.listen(appPort, "127.0.0.1"), "listening");
     const target = { host: "127.0.0.1", port: https, headers: { host: "app.test" } };
     const outgoing = request({ ...target, agent: false, ca: fs.readFileSync(caFile) }).end();
-    expect(await text((await once(outgoing, "response"))[0])).toBe("hello");
+    const [response] = await once(outgoing, "response");
+    expect(await text(response)).toBe("hello");
+    expect(response.headers["alt-svc"]).toContain(`h3=":${https}"`);
     const redirect = await send(http, "/a", { headers: { host: `app.test:${http}` } });
     expect(redirect.headers.location).toBe(`https://app.test:${https}/a`);
     expect(socketsOf(proxy.child.pid!, "tcp")).not.toEqual([]);
-    expect([...socketsOf(proxy.child.pid!, "udp"), ...socketsOf(proxy.child.pid!, "udp6")]).toEqual(
-      [],
-    );
+    const udp = ["udp", "udp6"].flatMap((table) => socketsOf(proxy.child.pid!, table));
+    const udpPorts = udp.map((line) => parseInt(/:([0-9A-F]{4}) /.exec(line)?.[1] ?? "", 16));
+    expect(new Set(udpPorts)).toEqual(new Set([https]));
 
     const second = await runPatina(args, { env });
     expect([second.code, second.stderr]).toEqual([

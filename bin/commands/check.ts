@@ -11,6 +11,7 @@ import {
 import { aboutGlobalReplica } from "../../proxy/process/global-replica-config.ts";
 import { authenticationWarningsOf } from "../../replica/gossip-options.ts";
 import { loadConfig, stateFolderOf } from "../config/config-file.ts";
+import { http3AddonPath, socketsAddonPath } from "../setup/paths.js";
 import { printJson, remark } from "../terminal/output.ts";
 import { overridesFromFlags } from "../config/overrides.ts";
 import { readableSecrets } from "../config/readable-secrets.ts";
@@ -63,6 +64,9 @@ export async function check(
     ...ofGlobal.map(({ msg }) => aboutGlobalReplica(msg)),
   ];
   const onHost = found === null ? [] : [...readableSecrets({ config, file }), ...found.warnings];
+  if (found !== null && mode === "edge" && config.proxy.http3 && !hasHttp3Addons()) {
+    onHost.push("proxy.http3: a native addon is disabled or missing, so clients will use TCP");
+  }
   const remarks = [...accessWarnings(config), ...open, ...onHost];
   remark(remarks.map((text) => `warning: ${text}`));
   const problems = found?.problems ?? [];
@@ -90,4 +94,8 @@ function accessTable(listeners: readonly ListenerAccess[]): string[] {
   });
   // The table goes to stderr, which stays on the terminal when the config is redirected.
   return (process.stderr.isTTY ? foldColumns : alignColumns)([head, ...rows]);
+}
+
+function hasHttp3Addons(): boolean {
+  return http3AddonPath() !== undefined && socketsAddonPath() !== undefined;
 }

@@ -18,6 +18,26 @@ test("with a minimal config, only the HTTP and gossip listeners are reachable fr
   expect(accessWarnings(config)).toEqual([]);
 });
 
+test("HTTP/3 is listed as a UDP listener, with a warning if a load balancer uses the PROXY protocol", () => {
+  const tls = { addr: "0.0.0.0:443", certificates: [CLIENT] };
+  const proxy = { http3: true, tls, proxy_protocol_from: ["10.0.0.0/8"] };
+  const config = configFile.parse({ gossip: { tls: FILES }, proxy });
+  expect(linesOf(listenersOf({ config, mode: "edge", stateFolder: "/state" }))).toContain(
+    "http3 0.0.0.0:443 | HTTP/3 (UDP) | the network | nothing | send requests to the machines",
+  );
+  expect(accessWarnings(config)).toEqual([expect.stringContaining("UDP has no PROXY protocol")]);
+});
+
+test.each([
+  ["without an HTTPS address", {}],
+  ["on the gossip port", { addr: "0.0.0.0:8787", certificates: [CLIENT] }],
+])("a config with HTTP/3 %s is rejected", (_name, tls) => {
+  const parse = (http3: boolean) =>
+    configFile.safeParse({ gossip: { tls: FILES }, proxy: { http3, tls } });
+  expect(parse(false).error).toBeUndefined();
+  expect(parse(true).error?.issues).toMatchObject([{ path: ["proxy", "tls", "addr"] }]);
+});
+
 test("with a full config, every listener is listed with its protection", () => {
   const config = configFile.parse({
     admin: { path: "/run/patina.sock" },

@@ -139,7 +139,7 @@ test(
 );
 
 test(
-  "a replaced thread resets its own connections, while the other thread keeps serving",
+  "a crashed thread loses only its own connections, and its replacement accepts new ones",
   needs("quic-go"),
   async () => {
     const fault = { enabled: true, crash_path: "/crash", loop: "data-plane-1" };
@@ -154,12 +154,16 @@ test(
     const connections = await connectMany(client, edge, 40);
     const crashing = Promise.allSettled(connections.map((one) => one.fetch({ path: "/crash" })));
     await edge.host.logged("data-plane-replaced");
-    const outcomes = await Promise.all(
-      connections.map((one) => one.fetch().then(({ status }) => status, String)),
-    );
-    expect(new Set(outcomes)).toEqual(new Set([200, expect.stringContaining("stateless reset")]));
+    // An exiting thread closes its connections. If that packet is lost, its replacement resets them.
+    const outcomeOf = (one: Http3Connection): Promise<string> =>
+      one.fetch().then(
+        ({ status }) => String(status),
+        (error: Error) => error.message.replace(/.*(?:H3_NO_ERROR|stateless reset).*/, "closed"),
+      );
+    const outcomes = await Promise.all(connections.map(outcomeOf));
+    expect(new Set(outcomes)).toEqual(new Set(["200", "closed"]));
     await crashing;
-    await connectMany(client, edge, 10);
+    await connectMany(client, edge, 20);
   },
 );
 

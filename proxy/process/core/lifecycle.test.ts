@@ -90,6 +90,15 @@ test("a standby serving in place of a stalled edge needs no database, and reuses
   expectOrder(steps, ["createDataPlane", "listen", "reportFirstTable", "openReplica"]);
 });
 
+test("a standby reads the UDP sockets only once it is active, and a resumed process steers to them again", () => {
+  const edge = new Lifecycle("edge");
+  run(edge, edge.load());
+  expect(run(edge, edge.cover(), { table: USABLE })).not.toContain("listenForHttp3");
+  expectOrder(run(edge, edge.start()), ["listenForHttp3", "startDataPlaneThreads"]);
+  run(edge, edge.handOver());
+  expect(run(edge, edge.resume())).toContain("reclaimHttp3");
+});
+
 test("a standby process without a saved routing table listens only after it has become active", () => {
   const edge = new Lifecycle("edge");
   run(edge, edge.load());

@@ -89,7 +89,12 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
   const client = stack.use(new Http3Client("quic-go"));
   progress("warming up");
   const rounds = Number(flags.get("rounds") ?? 2);
-  for (const one of CASES) await measureCpu({ client, proxies, rounds: 2 }, one);
+  for (const proxy of proxies) {
+    // V8 needs tens of thousands of requests to finish optimizing. Caddy is compiled in advance.
+    for (let left = proxy.name === "Patina" ? WARM_UP_ROUNDS : 1; left > 0; left--) {
+      for (const one of CASES) await sendRequests(client, proxy, one);
+    }
+  }
   const samples: Record<string, number>[] = [];
   for (let index = 0; index < runs; index++) {
     const figures = [];
@@ -223,5 +228,6 @@ function cpuOf({ name }: Case, proxy: string): string {
 }
 
 const HOST = "127.0.0.1";
+const WARM_UP_ROUNDS = 6;
 const IDLE_CONNECTIONS = 2000;
 const SETTLE_MS = 2000;

@@ -15,6 +15,7 @@ import { bench as checkpoint } from "./checkpoint.ts";
 import { bench as codec } from "./codec.ts";
 import { compareReports } from "./compare.ts";
 import { bench as deadHost } from "./dead-host.ts";
+import { bench as http3 } from "./http3.ts";
 import { bench as memory } from "./edge-memory.ts";
 import {
   describeMachine,
@@ -55,6 +56,7 @@ const BENCHES: Readonly<Record<string, Bench>> = {
   checkpoint,
   codec,
   "dead-host": deadHost,
+  http3,
   memory,
   neighbour,
   network,

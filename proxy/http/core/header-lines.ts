@@ -4,16 +4,20 @@
  *
  * Each line becomes five integers: name start and end, trimmed value start and end, and the name's
  * ID. Offsets are relative to the start of the head, so a partial head can move to another buffer.
- * The scan can stop at any byte and resume there. No byte is scanned twice, however slowly a client
- * sends, and the result does not depend on how the input is split.
+ * The scan can stop at any byte and resume there. No byte is scanned more than twice, however slowly a
+ * client sends, and the result does not depend on how the input is split.
+ *
+ * Ordinary complete lines are scanned a word at a time. That path rejects nothing, and leaves every other
+ * line to the state machine.
  *
  * See RFC 9112 section 5. Where the RFC leaves a choice, the parser rejects: obs-fold, bare CR and
  * bare LF.
  */
 import { COLON, CR, IS_TCHAR, IS_VALUE, LF, SPACE, TAB } from "./bytes.ts";
 import { bitOf, nameOf } from "./header-names.ts";
+import { endOfPlainName, plainNameOf } from "./plain-names.ts";
 import type { RefusalCode } from "./refusal.ts";
-import { skipPlainWords } from "../../sockets/core/word-views.ts";
+import { findControl, skipPlainWords, viewOf } from "../../sockets/core/word-views.ts";
 
 /** Results of a resumable parser: more input is needed, the head is complete, or it is invalid. */
 export const MORE = 0;
@@ -28,6 +32,9 @@ export const NAME_END = 1;
 export const VALUE_START = 2;
 export const VALUE_END = 3;
 export const NAME_ID = 4;
+
+/** CR and LF as a little-endian integer. */
+const CRLF = 0x0a0d;
 
 const LINE = 0;
 const IN_NAME = 1;
@@ -81,8 +88,51 @@ export class HeaderLines {
    * `MORE`, `DONE` or `REFUSED`.
    */
   scan(bytes: Uint8Array, base: number, end: number): number {
+    const view = viewOf(bytes);
+    if (view === undefined || this.#phase !== LINE) return this.#scanBytes(bytes, base, end);
+    const at = this.#scanPlainLines(view, base, end);
+    this.#at = at - base;
+    if (at + 2 > end || view.getUint16(at, true) !== CRLF) return this.#scanBytes(bytes, base, end);
+    this.end = at - base;
+    this.#at += 2;
+    return DONE;
+  }
+
+  /**
+   * Scans lines of the form `Name: value`, with at most one space before the value and none after it.
+   * Returns the offset of the first other line.
+   */
+  #scanPlainLines(view: DataView, base: number, end: number): number {
+    const { entries } = this;
+    let at = base + this.#at;
+    let { count, names } = this;
+    for (; count < this.#linesMax; count += 1) {
+      const nameEnd = endOfPlainName(view, at, end);
+      if (nameEnd <= at || nameEnd + 3 > end || view.getUint8(nameEnd) !== 0x3a) break;
+      const start = view.getUint8(nameEnd + 1) === 0x20 ? nameEnd + 2 : nameEnd + 1;
+      const stop = findControl(view, start, end);
+      if (stop < 0 || stop + 2 > end || view.getUint16(stop, true) !== CRLF) break;
+      if (view.getUint8(start) === 0x20 || (stop > start && view.getUint8(stop - 1) === 0x20))
+        break;
+      const name = plainNameOf(view, at, nameEnd);
+      const line = count * STRIDE;
+      entries[line] = at - base;
+      entries[line + 1] = nameEnd - base;
+      entries[line + 2] = start - base;
+      entries[line + 3] = stop - base;
+      entries[line + 4] = name;
+      names |= bitOf(name);
+      at = stop + 2;
+    }
+    this.count = count;
+    this.names = names;
+    return at;
+  }
+
+  #scanBytes(bytes: Uint8Array, base: number, end: number): number {
     let at = base + this.#at;
     let phase = this.#phase;
+    const view = viewOf(bytes);
     const entries = this.entries;
     while (at < end) {
       const byte = bytes[at] as number;
@@ -135,6 +185,9 @@ export class HeaderLines {
             return DONE;
           }
           phase = LINE;
+          if (view === undefined) break;
+          this.#at = at - base;
+          at = this.#scanPlainLines(view, base, end);
       }
     }
     this.#phase = phase;

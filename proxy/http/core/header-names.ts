@@ -63,7 +63,8 @@ export const NAME = {
  */
 export const AUTHENTICATED_HEADER = "x-forwarded-authenticated";
 
-const NAMES: readonly (readonly [string, number])[] = [
+/** The lower-case names that have an ID. */
+export const KNOWN_NAMES: readonly (readonly [string, number])[] = [
   ["host", NAME.host],
   ["content-length", NAME.contentLength],
   ["transfer-encoding", NAME.transferEncoding],
@@ -136,10 +137,10 @@ export function bitOf(name: number): number {
 
 /** Returns the lower-case header names that have this ID. */
 export function namesOf(name: number): string[] {
-  return NAMES.filter(([, number]) => number === name).map(([text]) => text);
+  return KNOWN_NAMES.filter(([, number]) => number === name).map(([text]) => text);
 }
 
-const LONGEST = Math.max(...NAMES.map(([text]) => text.length));
+const LONGEST = Math.max(...KNOWN_NAMES.map(([text]) => text.length));
 /** Number of leading bytes of a name that `nameOf` needs to classify it correctly. */
 export const NAME_BYTES_NEEDED = LONGEST + 1;
 
@@ -150,7 +151,7 @@ interface KnownName {
 
 /** The known names, indexed by `groupOf`. */
 const NAME_GROUPS = Array.from({ length: groupOf(LONGEST + 1, 0) }, (): KnownName[] => []);
-for (const [text, name] of NAMES)
+for (const [text, name] of KNOWN_NAMES)
   NAME_GROUPS[groupOf(text.length, text.charCodeAt(0))]?.push({ text, name });
 
 /** The lowest five bits of a letter are the same in upper and lower case. */
@@ -191,7 +192,8 @@ function compareName(bytes: Uint8Array, start: number, text: string): number {
   return match;
 }
 
-const X_FORWARDED = "x-forwarded-";
+/** The prefix of the names with the ID `xForwardedOther`. */
+export const X_FORWARDED = "x-forwarded-";
 const DIFFERENT = 0;
 const LOOKALIKE = 1;
 const SAME = 2;

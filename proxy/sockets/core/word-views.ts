@@ -17,6 +17,11 @@ export function withView<Bytes extends Uint8Array>(bytes: Bytes): Bytes {
   return Object.defineProperty(bytes, VIEW, { value });
 }
 
+/** Returns the view that `withView` has attached, if there is one. */
+export function viewOf(bytes: Viewed): DataView | undefined {
+  return bytes[VIEW];
+}
+
 /** Copies `source[start..end)` to offset `at` of `target`, which must be large enough. */
 // oxlint-disable-next-line max-params -- An options object per call would cost more than the copy.
 export function copyBytes(
@@ -31,9 +36,14 @@ export function copyBytes(
   const to = target[VIEW];
   if (from !== undefined && to !== undefined && length >= WORD && length <= WORDS_BYTES_MAX) {
     const last = length - WORD;
-    for (let index = 0; index < last; index += WORD) {
+    let index = 0;
+    for (; index + WORD < last; index += 2 * WORD) {
       to.setInt32(at + index, from.getInt32(start + index, true), true);
+      to.setInt32(at + index + WORD, from.getInt32(start + index + WORD, true), true);
     }
+    // The last two words overlap the earlier ones, which saves a loop over the remaining bytes.
+    index = Math.min(index, last);
+    to.setInt32(at + index, from.getInt32(start + index, true), true);
     to.setInt32(at + last, from.getInt32(start + last, true), true);
   } else if (length > LOOP_BYTES_MAX) {
     target.set(length === source.length ? source : source.subarray(start, end), at);
@@ -47,21 +57,36 @@ export function copyBytes(
 /**
  * Skips four-byte words until one contains a control character or DEL, and returns that offset.
  * Returns `start` if `bytes` has no view.
- *
- * Subtracting a constant from each byte sets the high bit of bytes that were smaller. The borrow
- * can also flag higher bytes of the same word, which is harmless.
  */
 export function skipPlainWords(bytes: Viewed, start: number, end: number): number {
   const view = bytes[VIEW];
   if (view === undefined) return start;
   let at = start;
-  for (; at + WORD <= end; at += WORD) {
-    const word = view.getInt32(at, true);
-    const zeroAtDel = word ^ 0x7f7f_7f7f;
-    const less = ((word - 0x2020_2020) & ~word) | ((zeroAtDel - 0x0101_0101) & ~zeroAtDel);
-    if ((less & 0x8080_8080) !== 0) break;
-  }
+  while (at + WORD <= end && controlsIn(view.getInt32(at, true)) === 0) at += WORD;
   return at;
+}
+
+/**
+ * Returns the offset of the first control character or DEL, or -1 if there is none up to the last three
+ * bytes before `end`.
+ */
+export function findControl(view: DataView, start: number, end: number): number {
+  for (let at = start; at + WORD <= end; at += WORD) {
+    const controls = controlsIn(view.getInt32(at, true));
+    if (controls !== 0) return at + ((31 - Math.clz32(controls & -controls)) >> 3);
+  }
+  return -1;
+}
+
+/**
+ * Returns a word in which the high bit of the first control character or DEL is the lowest set bit.
+ *
+ * Subtracting a constant from each byte sets the high bit of bytes that were smaller. The borrow
+ * can also flag higher bytes of the same word, which is harmless.
+ */
+function controlsIn(word: number): number {
+  const zeroAtDel = word ^ 0x7f7f_7f7f;
+  return (((word - 0x2020_2020) & ~word) | ((zeroAtDel - 0x0101_0101) & ~zeroAtDel)) & 0x8080_8080;
 }
 
 const VIEW = Symbol("view");

@@ -1,6 +1,6 @@
 /**
  * Records the outcome and timing of each upstream attempt of a request, for traces and for the list
- * of recent requests. The entries are reused, so a request allocates nothing here.
+ * of recent requests. The current attempt is stored in the log itself, so only a retry allocates.
  */
 import type { Upstream } from "../upstream/types.ts";
 import type { AttemptResult } from "./types.ts";
@@ -34,64 +34,85 @@ interface AttemptStart {
   readonly wasReused: boolean;
 }
 
-/** There is one instance per exchange. Beyond `ATTEMPTS_MAX`, each attempt replaces the last entry. */
+/** There is one instance per exchange. Beyond `ATTEMPTS_MAX`, each attempt replaces the last one. */
 export class AttemptLog {
-  #entries = NO_ENTRIES;
-  #count = 0;
+  #earlier = NO_ATTEMPTS;
+  /** This field and the next ones describe the current attempt. It is null if there is none. */
+  #upstream: Upstream | null = null;
+  #appId = "";
+  #target = "";
+  #reroutes = 0;
+  #wasReused = false;
+  #spanId = "";
+  #result: AttemptResult = "aborted";
+  #status = 0;
+  #cause = "";
+  #startMs = 0;
+  #connectedMs = -1;
+  #firstByteMs = -1;
+  #endMs = -1;
 
-  /** The attempts of the current request. The entries are valid only until the next request. */
+  /** The attempts of the current request. */
   get all(): readonly Readonly<LoggedAttempt>[] {
-    return this.#entries.slice(0, this.#count);
-  }
-
-  get #current(): LoggedAttempt {
-    return this.#entries[this.#count - 1] as LoggedAttempt;
+    if (this.#upstream === null) return NO_ATTEMPTS;
+    const current = {
+      upstream: this.#upstream,
+      appId: this.#appId,
+      target: this.#target,
+      reroutes: this.#reroutes,
+      wasReused: this.#wasReused,
+      spanId: this.#spanId,
+      result: this.#result,
+      status: this.#status,
+      cause: this.#cause,
+      startMs: this.#startMs,
+      connectedMs: this.#connectedMs,
+      firstByteMs: this.#firstByteMs,
+      endMs: this.#endMs,
+    };
+    return [...this.#earlier, current];
   }
 
   clear(): void {
-    this.#count = 0;
+    this.#earlier = NO_ATTEMPTS;
+    this.#upstream = null;
   }
 
   begin(upstream: Upstream, request: AttemptStart, startMs: number, spanId: string): void {
-    if (this.#count < ATTEMPTS_MAX) this.#count += 1;
-    // Unlike `push`, `concat` reserves no spare capacity, which every open connection would pay for.
-    if (this.#entries.length < this.#count)
-      this.#entries = this.#entries.concat({} as LoggedAttempt);
-    const entry = this.#current;
-    entry.upstream = upstream;
-    entry.appId = request.upstreamApp;
-    entry.target = request.upstreamTarget;
-    entry.reroutes = request.reroutes;
-    entry.wasReused = request.wasReused;
-    entry.spanId = spanId;
-    entry.result = "aborted";
-    entry.status = 0;
-    entry.cause = "";
-    entry.startMs = startMs;
-    entry.connectedMs = entry.firstByteMs = entry.endMs = -1;
+    if (this.#upstream !== null && this.#earlier.length + 1 < ATTEMPTS_MAX)
+      this.#earlier = this.all;
+    this.#upstream = upstream;
+    this.#appId = request.upstreamApp;
+    this.#target = request.upstreamTarget;
+    this.#reroutes = request.reroutes;
+    this.#wasReused = request.wasReused;
+    this.#spanId = spanId;
+    this.#result = "aborted";
+    this.#status = 0;
+    this.#cause = "";
+    this.#startMs = startMs;
+    this.#connectedMs = this.#firstByteMs = this.#endMs = -1;
   }
 
   connected(atMs: number): void {
-    this.#current.connectedMs = atMs;
+    this.#connectedMs = atMs;
   }
 
   responded(status: number, atMs: number): void {
-    const entry = this.#current;
-    entry.status = status;
-    entry.firstByteMs = atMs;
+    this.#status = status;
+    this.#firstByteMs = atMs;
   }
 
   end(result: AttemptResult, cause: string, atMs: number): void {
-    const entry = this.#current;
-    entry.result = result;
-    entry.endMs = atMs;
+    this.#result = result;
+    this.#endMs = atMs;
     // After any other result, the request's cause still describes an earlier attempt.
-    if (cause !== "" && RESULTS_WITH_CAUSE.has(result)) entry.cause = cause;
+    if (cause !== "" && RESULTS_WITH_CAUSE.has(result)) this.#cause = cause;
   }
 }
 
 const ATTEMPTS_MAX = 32;
-const NO_ENTRIES: readonly LoggedAttempt[] = [];
+const NO_ATTEMPTS: readonly LoggedAttempt[] = [];
 const RESULTS_WITH_CAUSE: ReadonlySet<AttemptResult> = new Set([
   "connect-failed",
   "connect-timeout",

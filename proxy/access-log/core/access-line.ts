@@ -3,7 +3,7 @@ import { bytesOf, textOf } from "../../http/core/bytes.ts";
 import { lineStartsWith, nextLineAt, trimmedRange } from "../../http/core/raw-headers.ts";
 import type { RequestSummary } from "../../exchange/types.ts";
 import type { Upstream } from "../../upstream/types.ts";
-import type { LineWriter } from "./line-writer.ts";
+import { type Label, labelOf, type LineWriter } from "./line-writer.ts";
 
 export type AccessLogFormat = "json" | "common" | "combined";
 
@@ -46,51 +46,54 @@ export function setMilliseconds(iso: Uint8Array, ms: number): void {
 
 function writeJson(out: LineWriter, { summary, cause, time }: AccessLine): void {
   const { head, methodEnd, upstream } = summary;
-  out.all(LABELS.time);
+  out.label(LABELS.time);
   out.all(time);
-  out.all(LABELS.id);
+  out.label(LABELS.id);
   out.quotedBytes(head, summary.idStart, summary.idEnd);
-  out.all(LABELS.client);
+  out.label(LABELS.client);
   const client = summary.proxiedClient || summary.clientAddress;
   out.quoted(client);
   if (client !== summary.clientAddress) {
-    out.all(LABELS.peer);
+    out.label(LABELS.peer);
     out.quoted(summary.clientAddress);
   }
-  out.all(LABELS.method);
+  out.label(LABELS.method);
   out.quotedBytes(head, 0, methodEnd);
-  out.all(LABELS.host);
+  out.label(LABELS.host);
   out.quoted(summary.host);
-  out.all(LABELS.target);
+  out.label(LABELS.target);
   out.quotedBytes(summary.clientLine ?? head, methodEnd + 1, summary.targetEnd);
-  out.all(PROTOCOL_TO_STATUS[protocolIndexOf(summary)] as Uint8Array);
+  out.label(LABELS.protocol);
+  out.label(PROTOCOL_LABELS[protocolIndexOf(summary)] as Label);
+  out.label(LABELS.status);
   out.integer(summary.status);
   // Empty fields are omitted.
   writeField(out, LABELS.error, summary.errorCode);
   writeField(out, LABELS.cause, cause);
   if (upstream !== null) out.all(fieldsOf(upstream, out));
   writeField(out, LABELS.pick, summary.pickReason);
-  out.all(LABELS.attempts);
+  out.label(LABELS.attempts);
   out.integer(summary.attempts);
   if (summary.reroutes > 0) out.text(`,"replays":${summary.reroutes}`);
   if (summary.isRouteCached) out.text(',"replay_cached":true');
-  writeField(out, LABELS.retrySkipped, summary.retrySkipped);
-  out.all(summary.wasReused ? LABELS.reusedToBytesIn : LABELS.notReusedToBytesIn);
+  if (summary.retrySkipped !== "") out.text(`,"retry_skipped":"${summary.retrySkipped}"`);
+  out.label(summary.wasReused ? LABELS.reused : LABELS.notReused);
+  out.label(LABELS.bytesIn);
   out.integer(summary.bytesIn);
-  out.all(LABELS.bytesOut);
+  out.label(LABELS.bytesOut);
   out.integer(summary.bytesOut);
-  out.all(LABELS.queueMs);
+  out.label(LABELS.queueMs);
   out.milliseconds(summary.queueMs);
-  out.all(LABELS.connectMs);
+  out.label(LABELS.connectMs);
   out.milliseconds(summary.connectMs);
-  out.all(LABELS.firstByteMs);
+  out.label(LABELS.firstByteMs);
   out.milliseconds(summary.firstByteMs);
-  out.all(LABELS.durationMs);
+  out.label(LABELS.durationMs);
   out.milliseconds(summary.durationMs);
   const { referer, userAgent } = loggedHeadersOf(summary);
   writeHeaderField(out, LABELS.userAgent, summary.clientHead, userAgent);
   writeHeaderField(out, LABELS.referer, summary.clientHead, referer);
-  out.all(LABELS.end);
+  out.label(LABELS.end);
 }
 
 /** Returns the app, machine, region and RTT fields of an upstream as cached bytes. */
@@ -98,13 +101,13 @@ function fieldsOf(upstream: Upstream, out: LineWriter): Uint8Array {
   let fields = FIELDS_BY_UPSTREAM.get(upstream);
   if (fields === undefined) {
     const start = out.at;
-    out.all(LABELS.app);
+    out.label(LABELS.app);
     out.quoted(upstream.appId);
-    out.all(LABELS.machine);
+    out.label(LABELS.machine);
     out.quoted(upstream.machineId);
-    out.all(LABELS.region);
+    out.label(LABELS.region);
     out.quoted(upstream.region);
-    out.all(LABELS.rttMs);
+    out.label(LABELS.rttMs);
     out.milliseconds(upstream.rttMs);
     fields = bytesOf(textOf(out.bytes, start, out.at));
     out.at = start;
@@ -113,23 +116,23 @@ function fieldsOf(upstream: Upstream, out: LineWriter): Uint8Array {
   return fields;
 }
 
-function writeField(out: LineWriter, label: Uint8Array, text: string): void {
+function writeField(out: LineWriter, label: Label, text: string): void {
   if (text === "") return;
-  out.all(label);
+  out.label(label);
   out.quoted(text);
-  out.all(LABELS.quote);
+  out.label(LABELS.quote);
 }
 
 function writeHeaderField(
   out: LineWriter,
-  label: Uint8Array,
+  label: Label,
   head: Uint8Array,
   value: Range | null,
 ): void {
   if (value === null || value.start === value.end) return;
-  out.all(label);
+  out.label(label);
   out.quotedBytes(head, value.start, value.end);
-  out.all(LABELS.quote);
+  out.label(LABELS.quote);
 }
 
 function writeCommon(out: LineWriter, { summary, time }: AccessLine, isCombined: boolean): void {
@@ -162,7 +165,7 @@ function writeCombinedHeader(out: LineWriter, head: Uint8Array, value: Range | n
   out.text(' "');
   if (value === null) out.text("-");
   else out.hexEscapedBytes(head, value.start, value.end);
-  out.all(LABELS.quote);
+  out.label(LABELS.quote);
 }
 
 /** Finds the first Referer and User-Agent values that the client sent. */
@@ -200,38 +203,38 @@ const USER_AGENT = "user-agent:";
 const FIELDS_BY_UPSTREAM = new WeakMap<Upstream, Uint8Array>();
 /** The fixed text between the values of a JSON line. */
 const LABELS = {
-  time: bytesOf('{"time":"'),
-  id: bytesOf('","id":"'),
-  client: bytesOf('","client":"'),
-  peer: bytesOf('","peer":"'),
-  method: bytesOf('","method":"'),
-  host: bytesOf('","host":"'),
-  target: bytesOf('","target":"'),
-  error: bytesOf(',"error":"'),
-  cause: bytesOf(',"cause":"'),
-  app: bytesOf(',"app":"'),
-  machine: bytesOf('","machine":"'),
-  region: bytesOf('","region":"'),
-  rttMs: bytesOf('","rttMs":'),
-  pick: bytesOf(',"pick":"'),
-  attempts: bytesOf(',"attempts":'),
-  retrySkipped: bytesOf(',"retry_skipped":"'),
-  reusedToBytesIn: bytesOf(',"reused":true,"bytesIn":'),
-  notReusedToBytesIn: bytesOf(',"reused":false,"bytesIn":'),
-  bytesOut: bytesOf(',"bytesOut":'),
-  queueMs: bytesOf(',"queueMs":'),
-  connectMs: bytesOf(',"connectMs":'),
-  firstByteMs: bytesOf(',"firstByteMs":'),
-  durationMs: bytesOf(',"durationMs":'),
-  userAgent: bytesOf(',"userAgent":"'),
-  referer: bytesOf(',"referer":"'),
-  quote: bytesOf('"'),
-  end: bytesOf("}\n"),
+  time: labelOf('{"time":"'),
+  id: labelOf('","id":"'),
+  client: labelOf('","client":"'),
+  peer: labelOf('","peer":"'),
+  method: labelOf('","method":"'),
+  host: labelOf('","host":"'),
+  target: labelOf('","target":"'),
+  protocol: labelOf('","protocol":"'),
+  status: labelOf('","status":'),
+  error: labelOf(',"error":"'),
+  cause: labelOf(',"cause":"'),
+  app: labelOf(',"app":"'),
+  machine: labelOf('","machine":"'),
+  region: labelOf('","region":"'),
+  rttMs: labelOf('","rttMs":'),
+  pick: labelOf(',"pick":"'),
+  attempts: labelOf(',"attempts":'),
+  reused: labelOf(',"reused":true'),
+  notReused: labelOf(',"reused":false'),
+  bytesIn: labelOf(',"bytesIn":'),
+  bytesOut: labelOf(',"bytesOut":'),
+  queueMs: labelOf(',"queueMs":'),
+  connectMs: labelOf(',"connectMs":'),
+  firstByteMs: labelOf(',"firstByteMs":'),
+  durationMs: labelOf(',"durationMs":'),
+  userAgent: labelOf(',"userAgent":"'),
+  referer: labelOf(',"referer":"'),
+  quote: labelOf('"'),
+  end: labelOf("}\n"),
 } as const;
 const PROTOCOLS = ["HTTP/1.0", "HTTP/1.1", "HTTP/2.0", "HTTP/3.0", "TCP"] as const;
-const PROTOCOL_TO_STATUS = PROTOCOLS.map((protocol) =>
-  bytesOf(`","protocol":"${protocol}","status":`),
-);
+const PROTOCOL_LABELS = PROTOCOLS.map(labelOf);
 const MONTHS = [
   "Jan",
   "Feb",

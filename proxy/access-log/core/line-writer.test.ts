@@ -1,6 +1,7 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { LineWriter } from "./line-writer.ts";
+import { withView } from "../../sockets/core/word-views.ts";
+import { labelOf, LineWriter } from "./line-writer.ts";
 
 test("quoted and quotedBytes escape any text to printable ASCII that JSON.parse reads back", () => {
   fc.assert(
@@ -14,6 +15,24 @@ test("quoted and quotedBytes escape any text to printable ASCII that JSON.parse 
       expect(JSON.parse(`"${copied}"`)).toBe(bytes.toString("latin1"));
     }),
   );
+});
+
+test("quotedBytes escapes every byte in any position of a word, as it does without a view", () => {
+  for (let byte = 0; byte < 256; byte += 1) {
+    for (let at = 0; at < 4; at += 1) {
+      const bytes = Buffer.from(" ~!#[]a0z");
+      bytes[4 + at] = byte;
+      const expected = written((out) => out.quotedBytes(bytes, 0, 9));
+      expect(written((out) => out.quotedBytes(withView(bytes), 0, 9))).toBe(expected);
+    }
+  }
+});
+
+test("labels of any length are written exactly, and a longer or non-ASCII one is rejected", () => {
+  const texts = Array.from({ length: 17 }, (_, length) => '~~~~~~~~"a":{}, '.slice(0, length));
+  const line = written((out) => texts.forEach((text) => out.label(labelOf(text))));
+  expect(line).toBe(texts.join(""));
+  for (const text of ["x".repeat(17), "é"]) expect(() => labelOf(text)).toThrow("16 ASCII");
 });
 
 test("integers are written as JSON.stringify writes them", () => {

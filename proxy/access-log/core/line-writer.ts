@@ -3,14 +3,32 @@
  * costs 7% of a request's CPU time. Bytes are cheaper to write than strings, so fixed text is
  * encoded once.
  */
-import { bytesOf } from "../../http/core/bytes.ts";
-import { copyBytes, withView } from "../../sockets/core/word-views.ts";
+import { assert } from "#base/errors.ts";
+import { copyBytes, viewOf, withView } from "../../sockets/core/word-views.ts";
+
+/**
+ * Fixed ASCII text of up to 16 characters, as the bits of two doubles. V8 compiles the fields of a constant
+ * into the code, so writing a label reads no memory. ASCII never forms a NaN, whose bits could change.
+ */
+export interface Label {
+  readonly length: number;
+  readonly first: number;
+  readonly second: number;
+}
+
+export function labelOf(text: string): Label {
+  const { buffer } = new TextEncoder().encode(text.padEnd(LABEL_BYTES));
+  assert(buffer.byteLength === LABEL_BYTES, "a label has at most 16 ASCII characters");
+  const view = new DataView(buffer);
+  return { length: text.length, first: view.getFloat64(0, true), second: view.getFloat64(8, true) };
+}
 
 /** Appends text to a buffer that grows as needed. */
 export class LineWriter {
   /** Offset of the next byte to write. */
   at = 0;
   #bytes!: Uint8Array;
+  #view!: DataView;
   /** Cached length of `#bytes`, which V8 would otherwise recompute on every access. */
   #end = 0;
 
@@ -24,7 +42,16 @@ export class LineWriter {
 
   set bytes(bytes: Uint8Array) {
     this.#bytes = withView(bytes);
+    this.#view = viewOf(bytes) as DataView;
     this.#end = bytes.length;
+  }
+
+  label(label: Label): void {
+    const { at } = this;
+    if (this.#end - at < LABEL_BYTES) this.#grow(LABEL_BYTES);
+    this.#view.setFloat64(at, label.first, true);
+    this.#view.setFloat64(at + 8, label.second, true);
+    this.at = at + label.length;
   }
 
   /** Writes bytes without escaping. */
@@ -68,6 +95,12 @@ export class LineWriter {
     const bytes = this.#bytes;
     let { at } = this;
     let index = start;
+    const from = viewOf(source);
+    for (; from !== undefined && index + 4 <= end; index += 4, at += 4) {
+      const word = from.getInt32(index, true);
+      if (!isPlainWord(word)) break;
+      this.#view.setInt32(at, word, true);
+    }
     for (; index < end; index += 1, at += 1) {
       const code = source[index] as number;
       if (!isPlain(code)) break;
@@ -99,14 +132,15 @@ export class LineWriter {
   /** Writes a duration in milliseconds, rounded to microseconds. */
   milliseconds(ms: number): void {
     const us = Math.round(ms * 1000);
-    if (us === 0) return this.all(NO_TIME);
-    if (us > 0 && us <= INT32_MAX) {
-      const integer = (us / 1000) | 0;
-      this.integer(integer);
-      this.all(POINT);
-      this.#reserve(DIGITS_MAX);
-      this.#digits(us - integer * 1000, 3);
-    } else this.text(Number.isFinite(us) ? String(us / 1000) : "null");
+    if (!(us >= 0 && us <= INT32_MAX))
+      return this.text(Number.isFinite(us) ? String(us / 1000) : "null");
+    const integer = (us / 1000) | 0;
+    this.integer(integer);
+    if (us === 0) return;
+    // The point replaces the first of four digits, which is always zero.
+    this.#reserve(4);
+    this.#digits(us - integer * 1000, 4);
+    this.#bytes[this.at - 4] = POINT;
   }
 
   #digits(value: number, length: number): void {
@@ -146,8 +180,15 @@ function isPlain(code: number): boolean {
   return code >= SPACE && code <= TILDE && code !== QUOTE && code !== BACKSLASH;
 }
 
-const NO_TIME = bytesOf("0");
-const POINT = bytesOf(".");
+/** Like `isPlain`, for all four bytes of a word. A subtraction sets the high bit of a smaller byte. */
+function isPlainWord(word: number): boolean {
+  const outside = (word - 0x2020_2020) | (word + 0x0101_0101) | word;
+  const escaped = ((word ^ 0x2222_2222) - 0x0101_0101) | ((word ^ 0x5c5c_5c5c) - 0x0101_0101);
+  return ((outside | escaped) & 0x8080_8080) === 0;
+}
+
+const LABEL_BYTES = 16;
+const POINT = 0x2e;
 const SPACE = 0x20;
 const QUOTE = 0x22;
 const ZERO = 0x30;

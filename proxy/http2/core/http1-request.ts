@@ -90,8 +90,7 @@ export class Http1Request {
       const field = index * FIELD_STRIDE;
       const start = entries[field] as number;
       if (bytes[start] !== COLON) return index;
-      const range = { start: start + 1, end: entries[field + 1] as number };
-      const which = PSEUDO.findIndex((name) => equalsIgnoringCase(bytes, range, name));
+      const which = indexIn(PSEUDO, bytes, start + 1, entries[field + 1] as number);
       if (which < 0 || this.#hasPseudo(which)) return -1;
       this.#pseudo[which * 2] = entries[field + 2] as number;
       this.#pseudo[which * 2 + 1] = entries[field + 3] as number;
@@ -114,12 +113,10 @@ export class Http1Request {
 
   #putRequestLine(isTunnel: boolean): boolean {
     const { out } = this;
-    const method = {
-      start: this.#pseudo[METHOD * 2] as number,
-      end: this.#pseudo[METHOD * 2 + 1] as number,
-    };
-    const isConnect = method.start >= 0 && equalsIgnoringCase(out.source, method, "connect");
-    this.#expectsBody = BODY_METHODS.some((name) => equalsIgnoringCase(out.source, method, name));
+    const start = this.#pseudo[METHOD * 2] as number;
+    const method = indexIn(METHODS, out.source, start, this.#pseudo[METHOD * 2 + 1] as number);
+    const isConnect = method === 0;
+    this.#expectsBody = method > 0;
     if (isTunnel && !isConnect) return false;
     // A plain CONNECT has no path or scheme. It is rejected later because of its method.
     if (isConnect && !isTunnel) {
@@ -127,7 +124,7 @@ export class Http1Request {
         return false;
       out.all(CONNECT_LINE);
     } else {
-      if (method.start < 0 || !this.#hasPseudo(SCHEME) || !this.#isPath()) return false;
+      if (start < 0 || !this.#hasPseudo(SCHEME) || !this.#isPath()) return false;
       if (isTunnel) out.all(GET);
       else this.#putPseudo(METHOD);
       out.all(BLANK);
@@ -146,7 +143,8 @@ export class Http1Request {
    * `:authority`.
    */
   #isPath(): boolean {
-    const [start = -1, end = -1] = [this.#pseudo[PATH * 2], this.#pseudo[PATH * 2 + 1]];
+    const start = this.#pseudo[PATH * 2] as number;
+    const end = this.#pseudo[PATH * 2 + 1] as number;
     if (start < 0 || end <= start) return false;
     const { source } = this.out;
     return source[start] === SLASH || (source[start] === ASTERISK && end === start + 1);
@@ -283,6 +281,15 @@ export class Http1Request {
   }
 }
 
+/** Returns the index of the lower-case name that a range equals, ignoring case, or -1. */
+function indexIn(names: readonly string[], bytes: Uint8Array, start: number, end: number): number {
+  for (let index = 0; index < names.length; index += 1) {
+    const name = names[index] as string;
+    if (name.length === end - start && startsIgnoringCase(bytes, start, name)) return index;
+  }
+  return -1;
+}
+
 interface Range {
   readonly start: number;
   readonly end: number;
@@ -324,7 +331,8 @@ const GET = bytesOf("GET");
 const HOST = bytesOf("host: ");
 const COOKIE_LINE = bytesOf("cookie: ");
 const COOKIE_SEPARATOR = bytesOf("; ");
-const BODY_METHODS = ["post", "put", "patch"] as const;
+/** CONNECT, followed by the methods that usually have a body. */
+const METHODS = ["connect", "post", "put", "patch"] as const;
 const NO_BODY = bytesOf("content-length: 0\r\n");
 const CHUNKED = bytesOf("transfer-encoding: chunked\r\n");
 const UPGRADE = bytesOf("connection: upgrade\r\nupgrade: ");

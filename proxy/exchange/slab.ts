@@ -26,6 +26,11 @@ export class Slab {
     return (this.#taken = taken);
   }
 
+  /** Returns the offset in `bytes` of the most recently allocated bytes, or -1 for any other buffer. */
+  offsetOf(taken: Buffer): number {
+    return taken === this.#taken ? this.at - taken.length : -1;
+  }
+
   /**
    * Marks bytes that were written but not committed as invalid, because the next writer will
    * overwrite them.

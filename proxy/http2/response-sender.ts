@@ -17,9 +17,10 @@ export class ResponseSender {
   readonly #session: StreamSession;
   readonly #stream: SessionStream;
   readonly #isHead: boolean;
-  /** Created after the final head has been sent, if a body follows. */
+  /** Created after the final head has been sent, if a body follows in later writes or has trailers. */
   #framed: FramedBody | null = null;
-  #state: "head" | "body" | "tunnel" = "head";
+  /** `complete` means that the current write contains all of a body that needs no decoding. */
+  #state: "head" | "complete" | "body" | "tunnel" = "head";
   #hasInterim = false;
   #trailers: Trailers = "none";
 
@@ -48,6 +49,10 @@ export class ResponseSender {
     while (this.#state === "head" && at < bytes.length) at = this.#sendHead(bytes, at);
     if (at === bytes.length) return this.body.pendingBytes === 0;
     if (this.#state === "tunnel") return this.body.send(bytes, at, bytes.length, false);
+    if (this.#state === "complete") {
+      this.#state = "body";
+      return this.body.send(bytes, at, bytes.length, true);
+    }
     if (this.#framed === null)
       throw new Error("the edge generated a response body although its headers declare none");
     return this.#framed.send(bytes, at);
@@ -73,14 +78,19 @@ export class ResponseSender {
   }
 
   #sendHead(bytes: Buffer, at: number): number {
-    const { ownResponseHeads } = this.#parts;
+    const { ownResponseHeads, responseSlab } = this.#parts;
+    // Only the slab's own buffer has the view with which a head is scanned and copied a word at a time.
+    const offset = responseSlab.offsetOf(bytes);
+    const source = offset < 0 ? bytes : responseSlab.bytes;
+    const base = offset < 0 ? at : offset + at;
+    const available = bytes.length - at;
     const head = ownResponseHeads.take();
-    if (head.parse(bytes, at, bytes.length) !== DONE) {
+    if (head.parse(source, base, base + available) !== DONE) {
       throw new Error(`the edge generated an invalid response: ${head.refusal}`);
     }
     const isTunnel = head.status === SWITCHING;
     const isInterim = head.status < FINAL && !isTunnel;
-    const isLast = !isInterim && !isTunnel && this.#startBody(head);
+    const isLast = !isInterim && !isTunnel && this.#startBody(head, available - head.length);
     const { lines, length } = head;
     // Headers are not flow-controlled, so drop interim responses that would pile up for a client
     // that does not read.
@@ -90,7 +100,7 @@ export class ResponseSender {
     }
     this.#hasInterim ||= isInterim;
     const status = isTunnel ? OK : head.status;
-    const section = { status, lines, bytes, base: at, length, isLast, isInterim };
+    const section = { status, lines, bytes: source, base, length, isLast, isInterim };
     this.#session.sendFields(this.#stream, section);
     if (isLast) this.body.hasEnded = true;
     this.#framed?.setTrailers(this.#trailers);
@@ -100,11 +110,13 @@ export class ResponseSender {
   }
 
   /** Prepares to send the body. Returns true if the response has none. */
-  #startBody(head: ResponseHead): boolean {
+  #startBody(head: ResponseHead, writtenBytes: number): boolean {
     this.#state = "body";
     if (this.#isHead || head.isBodiless) return true;
-    if (head.framing.contentLength === 0 && this.#trailers === "none") return true;
-    this.#framed = new FramedBody(this.body, head.framing);
+    const { contentLength } = head.framing;
+    if (contentLength === 0 && this.#trailers === "none") return true;
+    if (contentLength === writtenBytes && this.#trailers === "none") this.#state = "complete";
+    else this.#framed = new FramedBody(this.body, head.framing);
     return false;
   }
 }

@@ -157,7 +157,6 @@ export class RuleSearch {
   }
 
   #check(entries: readonly Entry[], winners: Winners): Winners {
-    const { method } = this.#request;
     let index = -1;
     let hostKind = 0;
     for (const entry of entries) {
@@ -166,7 +165,7 @@ export class RuleSearch {
       index = entry.index;
       const score = hostKind * SCORES + entry.score;
       if (hostKind < 0 || !canWin(winners, entry, score)) continue;
-      if (entry.methods?.includes(method) === false) continue;
+      if (entry.methods?.includes(this.#request.method) === false) continue;
       const holds = entry.conditions.length === 0 ? HOLDS.always : this.#evaluate(entry);
       if (holds === 0 || this.#isSkipped(entry)) continue;
       const found = { entry, score };

@@ -102,7 +102,12 @@ async function startEdge(stack: TestStack, certificates: TestCertificates): Prom
     certificate: await certificates.write("a", ["a.test"]),
   };
   // V8 then optimizes a function after a fixed number of calls, however busy the host is.
-  const flags = [...DATA_PLANE_FLAGS, ...EAGER_FLAGS, "--no-concurrent-recompilation", "--no-concurrent-osr"];
+  const flags = [
+    ...DATA_PLANE_FLAGS,
+    ...EAGER_FLAGS,
+    "--no-concurrent-recompilation",
+    "--no-concurrent-osr",
+  ];
   const command = [process.execPath, ...flags, pathOf("counted-edge.ts"), JSON.stringify(options)];
   const child = spawn(counter, command, {
     stdio: ["ignore", "pipe", "inherit", "ipc"],

@@ -1,7 +1,8 @@
 import { mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { availableParallelism, tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
+import { helperThreadsFlag } from "../threads/data-plane-heap.ts";
 import { loadConfig } from "../../bin/config/config-file.ts";
 import { readSupervisorConfig } from "../../watchdog/supervisor/supervisor-config.ts";
 import { readEffectiveConfig, writeEffectiveConfig } from "./effective-config.ts";
@@ -45,8 +46,13 @@ test("an edge gets one malloc arena more than it has data-plane threads, an agen
   expect(started("agent")).toEqual([arenas, ["--max-semi-space-size=1"]]);
   expect(started("edge")).toEqual([
     process.env["MALLOC_ARENA_MAX"] ?? "3",
-    ["--max-semi-space-size=4", "--no-parallel-scavenge"],
+    ["--max-semi-space-size=4", "--no-parallel-scavenge", helperThreadsFlag(availableParallelism())],
   ]);
+});
+
+test("an edge has fewer V8 helper threads than cores, but at least one and at most four", () => {
+  const flags = [1, 2, 4, 64].map((cores) => helperThreadsFlag(cores));
+  expect(flags).toEqual([1, 1, 3, 4].map((threads) => `--v8-pool-size=${threads}`));
 });
 
 function freeze(mode: Mode, { node = "host" } = {}): string {

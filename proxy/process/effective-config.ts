@@ -4,6 +4,7 @@
  * changed.
  */
 import { existsSync, mkdirSync, readFileSync, statSync } from "node:fs";
+import { availableParallelism } from "node:os";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { writeAtomicallySync } from "#base/atomic-file.ts";
@@ -15,7 +16,7 @@ import type { AlertRules, SupervisorConfig } from "../../watchdog/supervisor/sup
 import type { PatinaConfig } from "../config/config.ts";
 import type { Mode } from "../config/host-role.ts";
 import { tcpPlacesOf } from "../config/tcp-ports.ts";
-import { DATA_PLANE_FLAGS } from "../threads/data-plane-heap.ts";
+import { DATA_PLANE_FLAGS, helperThreadsFlag } from "../threads/data-plane-heap.ts";
 
 /** The contents of the effective config file. The supervisor reads only `supervisor`. */
 export interface EffectiveConfig {
@@ -164,7 +165,7 @@ function edgeProcess(
   threads: number,
 ): Pick<SupervisorConfig, "env" | "nodeFlags"> {
   const env = { MALLOC_ARENA_MAX: MALLOC_ARENA_MAX ?? String(threads + 1) };
-  return { env, nodeFlags: DATA_PLANE_FLAGS };
+  return { env, nodeFlags: [...DATA_PLANE_FLAGS, helperThreadsFlag(availableParallelism())] };
 }
 
 function alertRulesOf(alerts: PatinaConfig["alerts"]): AlertRules {

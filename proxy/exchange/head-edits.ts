@@ -101,8 +101,13 @@ export function assertHeaderValue(value: string): void {
 }
 
 function lineOf(name: string, value: string): Uint8Array {
+  if (name === last.name && value === last.value) return last.line;
   assertHeaderValue(value);
-  return Buffer.from(`${name}: ${value}\r\n`, "latin1");
+  last = { name, value, line: Buffer.from(`${name}: ${value}\r\n`, "latin1") };
+  return last.line;
 }
+
+/** The line that was encoded last. Filters often add the same one to each request, and never modify it. */
+let last = { name: "", value: "", line: Buffer.from(": \r\n") };
 
 const NO_LINES = new Uint8Array(0);

@@ -1,45 +1,55 @@
 /**
  * Converts a request's host to a normalized string: lower case, without port or trailing dot.
  *
- * Requests on one connection nearly always have the same host, so a new string is only created when
- * the bytes change.
+ * An exchange serves many connections in turn, so the strings of recent hosts are cached per thread. That
+ * saves decoding them, and later lookups can compare them by identity.
  */
 
-/** Caches the last host of one connection. */
+/** Holds the host of one exchange's current request. */
 export class HostText {
   text = "";
-  /** The last host as it was received, and in normalized form. */
-  #received = "";
-  #lastText = "";
 
   /** Sets `text` from the host at `bytes[start..end)`, which excludes the port. */
   take(bytes: Buffer, start: number, end: number): void {
-    if (!this.#isSame(bytes, start, end)) {
-      this.#received = bytes.toString("latin1", start, end);
-      const text = this.#received.toLowerCase();
-      this.#lastText = text.endsWith(".") ? text.slice(0, -1) : text;
+    const slot = slotOf(bytes, start, end);
+    const recent = RECENT[slot] as string;
+    if (isSame(recent, bytes, start, end)) {
+      this.text = recent;
+      return;
     }
-    this.text = this.#lastText;
+    const received = bytes.toString("latin1", start, end);
+    const lower = received.toLowerCase();
+    this.text = lower.endsWith(".") ? lower.slice(0, -1) : lower;
+    // Only a host that is already normalized can stand for its own bytes.
+    if (this.text === received && received.length <= LENGTH_MAX) RECENT[slot] = this.text;
   }
 
-  /** Sets `text` to a normalized host, and frees the cached one. */
+  /** Sets `text` to a normalized host. */
   set(text: string): void {
     this.text = text;
-    this.#received = this.#lastText = "";
   }
 
-  /** Sets `text` to the empty string, but keeps the cached host. */
   clear(): void {
     this.text = "";
   }
-
-  #isSame(bytes: Buffer, start: number, end: number): boolean {
-    const length = end - start;
-    const received = this.#received;
-    if (received.length !== length) return false;
-    for (let index = 0; index < length; index += 1) {
-      if (received.charCodeAt(index) !== bytes[start + index]) return false;
-    }
-    return true;
-  }
 }
+
+/** A client can cause collisions, which only cost the decoding that the cache would have saved. */
+function slotOf(bytes: Buffer, start: number, end: number): number {
+  let hash = 0;
+  for (let at = start; at < end; at += 1) hash = (Math.imul(hash, 31) + (bytes[at] as number)) | 0;
+  return hash & (SLOTS - 1);
+}
+
+function isSame(text: string, bytes: Buffer, start: number, end: number): boolean {
+  if (text.length !== end - start) return false;
+  for (let index = 0; index < text.length; index += 1) {
+    if (text.charCodeAt(index) !== bytes[start + index]) return false;
+  }
+  return true;
+}
+
+/** These two limit the cache to about 300 KiB. `SLOTS` must be a power of two. */
+const SLOTS = 2_048;
+const LENGTH_MAX = 128;
+const RECENT: string[] = Array.from({ length: SLOTS }, () => "");

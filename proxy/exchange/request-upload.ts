@@ -68,11 +68,11 @@ export class RequestUpload {
     this.hasBody = false;
     this.#bodyBytes = 0;
     this.#reframer = null;
-    this.#rate.start();
     this.body.startNone();
     if (head === null) return;
     const { isChunked, contentLength } = head.framing;
     this.hasBody = isChunked || contentLength > 0;
+    if (this.hasBody) this.#rate.start();
     if (isChunked) this.body.startChunked({ isOwn: this.#context.client.isHttp2 });
     else if (contentLength > 0) this.body.startLength(contentLength);
   }
@@ -81,7 +81,7 @@ export class RequestUpload {
   release(): void {
     this.bodySent = "gone";
     this.canResend = false;
-    this.#kept.clear();
+    if (this.hasBody) this.#kept.clear();
     if (this.#chargedApp !== null)
       this.#context.parts.settings.limits.keptBodies.give(this.#chargedApp);
     this.#chargedApp = null;

@@ -28,7 +28,7 @@ export class ResponseOutput {
   }
 
   get hasBuffered(): boolean {
-    return this.#buffer.length > 0;
+    return this.#isBuffering && this.#buffer.length > 0;
   }
 
   get isBehind(): boolean {
@@ -36,10 +36,10 @@ export class ResponseOutput {
   }
 
   reset(): void {
+    if (this.#isBuffering) this.#buffer.clear();
     this.isPaused = false;
     this.#isBuffering = false;
     this.readAheadBytes = 0;
-    this.#buffer.clear();
   }
 
   /**

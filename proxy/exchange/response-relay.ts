@@ -70,7 +70,8 @@ export class ResponseRelay {
   readonly #context: ExchangeContext;
   readonly #pipeline: Pipeline;
   readonly #events: TransformEvents;
-  readonly #pace: ResponsePace;
+  /** Created on first use, because a response that arrives in one read needs no timeout. */
+  #pace: ResponsePace | null = null;
   readonly #body: Body;
   #head: ResponseHead | null = null;
   #hasInterim = false;
@@ -99,7 +100,7 @@ export class ResponseRelay {
       failed: (cause) => events.failed(cause),
       moved: (data) => {
         this.#writeTap(data, 0, data.length);
-        this.#pace.moved();
+        this.#paceOf().moved();
       },
       ended: () => {
         this.#tap?.end();
@@ -107,7 +108,6 @@ export class ResponseRelay {
       },
     };
     this.output = output;
-    this.#pace = new ResponsePace(context);
     const { chunkOverheadBytesMax, headBytesMax } = context.parts.settings.sizes;
     this.#body = new Body(Math.max(chunkOverheadBytesMax, headBytesMax), { repairsChunks: true });
   }
@@ -125,7 +125,7 @@ export class ResponseRelay {
     this.hasBegun = false;
     this.#hasInterim = false;
     this.output.reset();
-    this.#pace.reset();
+    this.#pace = null;
     this.#partial = null;
     this.#ranges = null;
     this.#giveHead();
@@ -250,23 +250,27 @@ export class ResponseRelay {
   clientDrained(): void {
     if (!this.output.isBehind) return;
     this.output.flush();
-    this.#pace.moved();
+    this.#paceOf().moved();
     this.output.resumeIfRoom();
   }
 
   /** Handles a half-close by the client, which may still be reading or may have disconnected. */
   clientEnded(): void {
-    this.#pace.clientEnded(this.#canProbe());
+    this.#paceOf().clientEnded(this.#canProbe());
   }
 
   /** Returns which side caused a timeout. */
   blameTimeout(): TimeoutCause {
-    return this.#pace.blameTimeout(this.#canProbe(), this.output.isPaused);
+    return this.#paceOf().blameTimeout(this.#canProbe(), this.output.isPaused);
+  }
+
+  #paceOf(): ResponsePace {
+    return (this.#pace ??= new ResponsePace(this.#context));
   }
 
   #moved(isWhole: boolean): BodyVerdict {
     if (isWhole) return "whole";
-    this.#pace.moved();
+    this.#paceOf().moved();
     return "more";
   }
 
@@ -341,7 +345,7 @@ export class ResponseRelay {
       connection.isStreaming =
         this.#body.kind !== BODY.length || this.#body.left > COPIED_BODY_BYTES_MAX;
     }
-    this.#pace.moved();
+    this.#paceOf().moved();
     return "begun";
   }
 
@@ -464,7 +468,7 @@ export class ResponseRelay {
   }
 
   #editCount(): number {
-    return this.#body.edits?.count ?? 0;
+    return this.#body.kind === BODY.chunked ? (this.#body.edits?.count ?? 0) : 0;
   }
 
   /** Appends body bytes to the output, decoding or repairing the chunk framing if needed. */

@@ -21,9 +21,10 @@ export const CHOSEN: RequestSlot<ChosenRoute> = { name: "chosen route" };
 
 /** Routes the request, or only steers it if its current route is the right one. */
 export function follow(request: RequestView, destination: Destination, isFinal: boolean): Verdict {
-  const app = destination.app || request.app;
+  const currentApp = request.app;
+  const app = destination.app || currentApp;
   const { service, version, excludedVersions, sessionVersions } = destination;
-  const isForeign = app !== request.app;
+  const isForeign = app !== currentApp;
   const isArriving = service !== "" || isForeign;
   const chosen = {
     app,

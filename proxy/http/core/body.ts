@@ -97,9 +97,9 @@ export class Body {
   }
 
   #start(kind: number, isComplete: boolean): void {
+    // Discard edits left over from a body that was rejected.
+    if (this.kind === BODY.chunked) this.edits?.clear();
     this.kind = kind;
     this.isComplete = isComplete;
-    // Discard edits left over from a body that was rejected.
-    this.edits?.clear();
   }
 }

@@ -1,10 +1,11 @@
 /** Reads headers from a head that has already been validated, without parsing it again. */
-import { skipPlainWords } from "../../sockets/core/word-views.ts";
+import { findControl, viewOf } from "../../sockets/core/word-views.ts";
 import { CR, isBlank, LF, lowerOf } from "./bytes.ts";
 
 /** Returns the offset of the line after the one that contains `at`, or `end` if there is none. */
 export function nextLineAt(bytes: Uint8Array, at: number, end: number): number {
-  let next = skipPlainWords(bytes, at, end);
+  const view = viewOf(bytes);
+  let next = view === undefined ? at : Math.max(at, findControl(view, at, end));
   while (next < end && bytes[next] !== LF) next += 1;
   return Math.min(next + 1, end);
 }

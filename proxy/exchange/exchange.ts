@@ -140,7 +140,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   }
 
   /** A gRPC call is never buffered, because it may wait for a response before it sends more. */
-  get #shouldBuffer(): boolean {
+  #shouldBuffer(): boolean {
     return !this.#upload.isBuffered && !this.client.isGrpc;
   }
 
@@ -182,7 +182,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   reset(): void {
     this.#client = null;
     this.record.release();
-    this.#tunnel.release();
+    if (this.record.status === 101) this.#tunnel.release();
     this.#upload.release();
   }
 
@@ -204,7 +204,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     const verdict = this.#pipeline.begin(head, window);
     let at = bodyAt;
     if (verdict !== CONTINUE) this.#obey(verdict);
-    else if (this.#shouldBuffer) this.#startBuffering();
+    else if (this.#shouldBuffer()) this.#startBuffering();
     else if (this.#firstAttempt()) at = this.#sendFirst(window, bodyAt);
     this.meter?.followRoute();
     window.bytes = NO_BYTES;
@@ -392,7 +392,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   #dispatch(verdict: RouteVerdict): void {
     if (verdict !== CONTINUE) return this.#obey(verdict);
     if (this.record.attempts === 0 && this.phase === "waiting") {
-      if (this.#shouldBuffer) {
+      if (this.#shouldBuffer()) {
         this.#startBuffering();
         return this.client.flushHeld();
       }

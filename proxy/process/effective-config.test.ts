@@ -46,7 +46,11 @@ test("an edge gets one malloc arena more than it has data-plane threads, an agen
   expect(started("agent")).toEqual([arenas, ["--max-semi-space-size=1"]]);
   expect(started("edge")).toEqual([
     process.env["MALLOC_ARENA_MAX"] ?? "3",
-    ["--max-semi-space-size=4", "--no-parallel-scavenge", helperThreadsFlag(availableParallelism())],
+    [
+      "--max-semi-space-size=4",
+      "--no-parallel-scavenge",
+      helperThreadsFlag(availableParallelism()),
+    ],
   ]);
 });
 

@@ -25,7 +25,7 @@ export function allowedSilenceMs(
   return client.isLeaving ? leavingMs : halfClosedMs;
 }
 
-/** Tracks the progress of one response. */
+/** Tracks the progress of one response at a time. */
 export class ResponsePace {
   readonly #context: ExchangeContext;
   /** The rate at which the client reads its backlog. */
@@ -48,6 +48,12 @@ export class ResponsePace {
       bytesPerSecondMin: sizes.responseBytesPerSecondMin,
       graceMs: times.bodyGraceMs,
     });
+    this.reset();
+  }
+
+  reset(): void {
+    this.#isBehind = false;
+    this.#takenBytes = 0;
     this.#rate.start();
   }
 

@@ -13,7 +13,7 @@
  * to a SQL table. Buffering is bounded: chunks that exceed the limit or arrive out of order are
  * passed on without waiting.
  */
-import type { Changeset, FullChangeset } from "../types.ts";
+import type { ActorId, Changeset, FullChangeset } from "../types.ts";
 import { changeKey } from "./broadcast/seen-cache.ts";
 import { changeWeight, type ApplyQueueStats } from "./replica-stats.ts";
 
@@ -100,6 +100,13 @@ export class ApplyQueue {
   /** Whether the changeset is already queued or in flight. Works only with `isDistinct`. */
   has(changeset: Changeset): boolean {
     return this.#keys.has(changeKey(changeset));
+  }
+
+  /** Returns the actors of the queued and in-flight changesets that are not urgent. O(size). */
+  actorsOfOrdinary(): ReadonlySet<ActorId> {
+    const sent = Array.from(this.#inFlight.values(), ({ batch }) => batch);
+    const groups = [...sent.filter(({ isUrgent }) => !isUrgent), ...this.#ordinary.groups];
+    return new Set(groups.flatMap(({ changesets }) => changesets.map(({ actorId }) => actorId)));
   }
 
   /**

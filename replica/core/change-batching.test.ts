@@ -1,4 +1,4 @@
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { createPrng } from "#base/prng.ts";
 import { ACTOR_A, ACTOR_B } from "../../tests/wire-fixtures.ts";
 import type { ActorId, FullChangeset } from "../types.ts";
@@ -21,10 +21,10 @@ test("a steady stream of local commits is sent in one stream per window", () => 
 
 test("an urgent local commit is sent immediately, together with the commits that were waiting", () => {
   const host = steadyHost("commit");
-  host.commit().advance(10).commit().advance(10).commit({ cid: "state" });
+  host.commit().advance(2).commit().advance(2).commit({ cid: "state" });
   expect(host.sends).toEqual([
-    { atMs: 520, count: 1, isUrgent: true },
-    { atMs: 520, count: 2, isUrgent: false },
+    { atMs: 504, count: 1, isUrgent: true },
+    { atMs: 504, count: 2, isUrgent: false },
   ]);
 });
 
@@ -52,6 +52,16 @@ test("an urgent received change is merged immediately, ahead of the changes that
     { atMs: 510, count: 1, isUrgent: true },
     { atMs: 510, count: 1, isUrgent: false },
   ]);
+});
+
+test("an urgent change triggers a sync round only if the versions before it are not in the inbox", () => {
+  const host = steadyHost("receive");
+  const handle = vi.spyOn(host.core.syncClient, "handle");
+  const hints = () => handle.mock.calls.filter(([{ kind }]) => kind === "hint").length;
+  host.receive().receive({ cid: "state" });
+  expect(hints()).toBe(0);
+  host.loseVersion().receive({ cid: "state" });
+  expect(hints()).toBe(1);
 });
 
 test.each([
@@ -94,7 +104,7 @@ class Host {
   readonly applies: Batch[] = [];
   #nowMs = 0;
   #version = 0;
-  readonly #core = new ReplicaCore({
+  readonly core = new ReplicaCore({
     self: { id: ACTOR_A, addr: "127.0.0.1:4001", ts: 16n, clusterId: 0, memberId: null },
     swim: lanPreset,
     broadcast: { ...BROADCAST_DEFAULTS, actorId: ACTOR_A, clusterId: 0 },
@@ -110,7 +120,7 @@ class Host {
 
   constructor() {
     const source = { id: ACTOR_B, addr: "127.0.0.1:4002", ts: 16n, clusterId: 0, memberId: null };
-    const ends = { source, target: this.#core.swim.self, sourceIncarnation: 0 };
+    const ends = { source, target: this.core.swim.self, sourceIncarnation: 0 };
     const packet = { ...ends, message: { kind: "gossip" }, members: [] } as const;
     this.run({ kind: "packet", packet, packetBytes: 100 });
   }
@@ -129,19 +139,24 @@ class Host {
     return this.run({ kind: "broadcast", changeset, payload: null, clusterId: 0, hasMore });
   }
 
+  loseVersion(): this {
+    this.#version += 1;
+    return this;
+  }
+
   advance(ms: number): this {
     for (let left = ms; left > 0; left--) {
       this.#nowMs += 1;
       // Timestamps are rounded to fractions of a microsecond.
-      if (this.#core.deadlineMs() <= this.#nowMs + ROUNDING_MS) this.run({ kind: "tick" });
+      if (this.core.deadlineMs() <= this.#nowMs + ROUNDING_MS) this.run({ kind: "tick" });
     }
     return this;
   }
 
   run(input: ReplicaInput): this {
     const atMs = this.#nowMs;
-    this.#core.handle(input, input.kind === "tick" ? atMs + ROUNDING_MS : atMs);
-    for (const output of this.#core.drain()) {
+    this.core.handle(input, input.kind === "tick" ? atMs + ROUNDING_MS : atMs);
+    for (const output of this.core.drain()) {
       if (output.kind === "sendFrames") {
         this.sends.push({ atMs, count: output.frames.length, isUrgent: output.isUrgent });
         this.run({ kind: "sent", id: output.id, ok: true });

@@ -218,7 +218,8 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       }
       case "broadcast":
         this.#onBroadcast(input, nowMs);
-        if (input.hasMore === true) return;
+        // Relay now, so that a stall report names the changeset that is being handled.
+        if (input.hasMore === true) return this.#passToBroadcaster(nowMs);
         break;
       case "committed":
         this.#onCommitted(input, nowMs);
@@ -496,7 +497,12 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
     // A version arrived out of order. Request the gap without waiting for the next scheduled round.
     const hasGap = ({ changeset }: ApplyOutcome): boolean =>
       this.bookkeeping.lackingVersions(changeset.actorId) > 0;
-    if (outcomes.some(hasGap)) this.syncClient.handle({ kind: "hint" }, nowMs);
+    const gaps = outcomes.filter(hasGap);
+    if (gaps.length === 0) return;
+    // An urgent change overtakes the inbox. Its actor is checked again when the inbox is applied.
+    const overtaken = batch.isUrgent ? this.#inbox.actorsOfOrdinary() : null;
+    if (gaps.every(({ changeset }) => overtaken?.has(changeset.actorId))) return;
+    this.syncClient.handle({ kind: "hint" }, nowMs);
   }
 
   #onSyncClient(input: SyncClientInput, nowMs: number): void {

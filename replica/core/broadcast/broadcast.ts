@@ -81,6 +81,7 @@ export class Broadcast implements Broadcaster {
     switch (input.kind) {
       case "committed":
         this.#onCommitted(input, nowMs);
+        if (input.isBatch === true) this.#scheduler.skipCoalescing();
         break;
       case "received":
         this.#onReceived(input, nowMs);

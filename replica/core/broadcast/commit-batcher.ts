@@ -36,7 +36,7 @@ export class CommitBatcher {
     this.#changesets = [];
     this.#bodies = [];
     this.#window.released();
-    return { kind: "committed", ...batch };
+    return { kind: "committed", ...batch, isBatch: this.#window.isBatching };
   }
 
   deadlineMs(): number {

@@ -105,6 +105,7 @@ export class Plumtree implements Broadcaster {
     switch (input.kind) {
       case "committed":
         this.#onCommitted(input, nowMs);
+        if (input.isBatch === true) this.#scheduler.skipCoalescing();
         break;
       case "received":
         this.#onReceived(input, nowMs);

@@ -104,6 +104,11 @@ export class SendScheduler<Frame extends QueuedFrame> {
     return dropped;
   }
 
+  /** Lets the next `flush` send the queued frames without waiting for `coalesceMs`. */
+  skipCoalescing(): void {
+    for (const lane of this.#busyLanes) lane.notBeforeMs = Number.NEGATIVE_INFINITY;
+  }
+
   /** Removes a frame from a peer's queues, regardless of its priority. */
   remove(target: Address, frame: Frame): void {
     const lane = this.#laneByAddress.get(target);

@@ -62,6 +62,8 @@ export type BroadcastInput =
       readonly kind: "committed";
       readonly changesets: readonly Changeset[];
       readonly bodies?: EncodedBodies;
+      /** True for a batch from a steady stream, which must not wait again to share a stream. */
+      readonly isBatch?: boolean;
     }
   /**
    * A changeset of this cluster was received by broadcast. `isNew` is true if it was not yet

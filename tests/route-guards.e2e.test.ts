@@ -178,6 +178,15 @@ test("the guard of a deleted app expires only after its retention period and its
   expect(guardsOf(store)).toEqual(["b/deleted//ip_allow"]);
 });
 
+test("a sweep reports whether any guard exists, so that a host without guards can stop sweeping", () => {
+  const store = open("one");
+  const hasGuards = (): boolean => store.actOnObject({ kind: "sweepGuards" }, TS).existed;
+  hostname(store, "a");
+  expect(hasGuards()).toBe(false);
+  for (const step of [protect, removeApp]) step(store, "a");
+  expect(hasGuards()).toBe(true);
+});
+
 function open(nodeId: string): Store {
   return folder.open(`store${++count}`, { nodeId, schemaFiles });
 }

@@ -3,7 +3,7 @@ import { Worker } from "node:worker_threads";
 import { expect, test } from "vitest";
 import { BoundListeners } from "./bound-listeners.ts";
 
-test("BoundListeners lists each address that another thread's servers bind once", async () => {
+test("BoundListeners lists each address that another thread's servers bind once, and notifies a follower", async () => {
   const buffer = new SharedArrayBuffer(4_096);
   const module = JSON.stringify(new URL("bound-listeners.ts", import.meta.url).href);
   const code = `
@@ -19,9 +19,14 @@ test("BoundListeners lists each address that another thread's servers bind once"
     await once(server.listen(port, "127.0.0.1"), "listening");
     parentPort.postMessage(port);`;
   const url = new URL(`data:text/javascript,${encodeURIComponent(code)}`);
+  const bound = new BoundListeners(buffer);
+  const [stopping, notified] = [new AbortController(), Promise.withResolvers<void>()];
+  const following = bound.follow(0, notified.resolve, stopping.signal);
   const worker = new Worker(url, { workerData: buffer, execArgv: [] });
   const [port] = (await once(worker, "message")) as [number];
   await worker.terminate();
-  const bound = new BoundListeners(buffer);
+  await notified.promise;
+  stopping.abort();
+  await following;
   expect([bound.count, bound.list()]).toEqual([1, [{ host: "127.0.0.1", port }]]);
 });

@@ -48,6 +48,17 @@ export class BoundListeners {
     }));
   }
 
+  /** Calls `listener` after the count has grown beyond `known`, and after each later increase. */
+  async follow(known: number, listener: () => void, signal: AbortSignal): Promise<void> {
+    signal.addEventListener("abort", () => Atomics.notify(this.#words, 0));
+    for (let count = known; !signal.aborted;) {
+      await Atomics.waitAsync(this.#words, 0, count).value;
+      if (signal.aborted || this.count === count) continue;
+      count = this.count;
+      listener();
+    }
+  }
+
   /** Records every TCP server that starts listening on the calling thread. */
   watchThread(): void {
     subscribe("tracing:net.server.listen:asyncEnd", (message) => {
@@ -67,6 +78,7 @@ export class BoundListeners {
     words[at + 1] = this.#bytes.write(host, (at + 2) * 4, (ENTRY_WORDS - 2) * 4, "latin1");
     Atomics.store(words, at, port);
     Atomics.add(words, 0, 1);
+    Atomics.notify(words, 0);
   }
 
   /** Yields the offsets of the complete entries. */

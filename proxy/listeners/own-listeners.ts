@@ -89,6 +89,11 @@ export class OwnListeners {
     if (this.#bound !== null && this.#bound.count !== this.#boundCount) this.refresh();
   }
 
+  /** Calls `refresh` whenever a thread binds another address, until `signal` aborts. */
+  followBound(signal: AbortSignal): void {
+    void this.#bound?.follow(this.#boundCount, () => this.refreshIfBound(), signal);
+  }
+
   /** Returns the listener that a connection to `place` would reach now, or null if there is none. */
   listenerAt({ host, port }: Place): OwnListener | null {
     this.refreshIfBound();

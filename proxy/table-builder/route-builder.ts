@@ -91,8 +91,9 @@ export class RouteBuilder {
   readonly sources: readonly NumberedSource[];
   readonly history: ChangeRecorder;
   readonly #own: OwnListeners;
-  /** Periodically check whether the host's IP addresses or the process's listeners have changed. */
-  readonly #ownTimers: readonly NodeJS.Timeout[];
+  /** Periodically checks whether the host's IP addresses have changed. */
+  readonly #ownTimer: NodeJS.Timeout;
+  readonly #stopping = new AbortController();
   /** One change stream follower per source replica. */
   readonly #followers: readonly StreamFollower[];
   /** Callbacks to run after the next change stream event. */
@@ -188,10 +189,8 @@ export class RouteBuilder {
         },
       });
     });
-    this.#ownTimers = [
-      setInterval(() => this.#own.refresh(), HOST_ADDRESSES_PERIOD_MS).unref(),
-      setInterval(() => this.#own.refreshIfBound(), LISTENERS_PERIOD_MS).unref(),
-    ];
+    this.#ownTimer = setInterval(() => this.#own.refresh(), HOST_ADDRESSES_PERIOD_MS).unref();
+    this.#own.followBound(this.#stopping.signal);
   }
 
   /**
@@ -314,7 +313,8 @@ export class RouteBuilder {
    */
   async stop(): Promise<void> {
     this.#isStopped = true;
-    for (const timer of this.#ownTimers) clearInterval(timer);
+    clearInterval(this.#ownTimer);
+    this.#stopping.abort();
     this.#region?.stop();
     const pausing = Promise.all(this.#followers.map((one) => one.pause()));
     this.#wakeWaiting();
@@ -371,5 +371,3 @@ function streamOf(at: number): StreamNumber {
  * where it may belong to a machine.
  */
 const HOST_ADDRESSES_PERIOD_MS = 60_000;
-/** Interval for noticing new listeners. Until then, the data plane closes connections to them. */
-const LISTENERS_PERIOD_MS = 1_000;

@@ -6,6 +6,8 @@
  * A stream can also come from clients that send a change only after their previous one has finished.
  * Waiting would slow those clients down without filling a batch. When waits stop collecting changes,
  * they are therefore suspended, with exponential backoff.
+ *
+ * See docs/internals/decisions/0049-batch-changes.md.
  */
 
 /** Longest time that a change waits for its batch. */

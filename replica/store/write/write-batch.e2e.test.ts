@@ -1,3 +1,4 @@
+import { MessageChannel } from "node:worker_threads";
 import { afterEach, expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
 import type { LocalCommit, Statement } from "../../types.ts";
@@ -69,6 +70,17 @@ test("a batch publishes its rows in one event, each with the version of its own 
       ["c", 3],
     ],
   ]);
+});
+
+test("a commit watch for one table is notified only of batches that change that table", () => {
+  const store = folder.open("a", PATIENT);
+  write(store, "INSERT INTO t (id) VALUES ('first')");
+  const isNotified = new Int32Array(new SharedArrayBuffer(4));
+  store.publisher.watchers.add({ port: new MessageChannel().port1, isNotified, table: "k" });
+  runAll(store, [[insert("a")], [insert("b")]]);
+  expect(isNotified[0]).toBe(0);
+  runAll(store, [[{ sql: "INSERT INTO k VALUES ('x')" }], [insert("c")]]);
+  expect(isNotified[0]).toBe(1);
 });
 
 test.each(FAILING)("a write that fails with %s leaves the others of its batch intact", (sql) => {

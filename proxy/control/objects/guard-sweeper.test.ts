@@ -1,0 +1,58 @@
+import { EventEmitter } from "node:events";
+import type { MessagePort } from "node:worker_threads";
+import { afterEach, expect, test, vi } from "vitest";
+import { createLogger } from "#base/logger.ts";
+import { GUARD_SWEEP_MS, GuardSweeper } from "./guard-sweeper.ts";
+
+afterEach(() => void vi.useRealTimers());
+
+test("without guards, the sweeper runs once, and again only after a commit to apps", async () => {
+  const { act, commit } = start(() => false);
+  expect(await sweepsWithin(10, act)).toBe(1);
+  commit();
+  commit();
+  expect(await sweepsWithin(10, act)).toBe(1);
+});
+
+test("while guards exist, the sweeper runs every second until it is stopped", async () => {
+  const { act, sweeper } = start(() => true);
+  expect(await sweepsWithin(5, act)).toBe(5);
+  sweeper.stop();
+  expect(await sweepsWithin(5, act)).toBe(0);
+});
+
+test("a commit during a sweep that finds no guards causes another sweep", async () => {
+  const { act, commit } = start((): boolean => {
+    if (act.mock.calls.length === 1) commit();
+    return false;
+  });
+  expect(await sweepsWithin(10, act)).toBe(2);
+});
+
+test("a sweep that fails is retried", async () => {
+  const { act } = start(() => false);
+  act.mockRejectedValueOnce(new Error("the store is busy"));
+  expect(await sweepsWithin(10, act)).toBe(2);
+});
+
+function start(hasGuards: () => boolean) {
+  vi.useFakeTimers();
+  const port = Object.assign(new EventEmitter(), { close: () => undefined });
+  const isNotified = new Int32Array(new SharedArrayBuffer(4));
+  const act = vi.fn(() => Promise.resolve({ version: null, existed: hasGuards() }));
+  const sweeper = new GuardSweeper({
+    backend: { act },
+    appCommits: { port: port as unknown as MessagePort, isNotified },
+    log: createLogger({ level: "error", nowMs: () => 0, write: (line) => expect.fail(line) }),
+  });
+  const commit = (): void => {
+    if (Atomics.exchange(isNotified, 0, 1) === 0) port.emit("message", 1);
+  };
+  return { act, sweeper, commit };
+}
+
+async function sweepsWithin(periods: number, act: { mock: { calls: unknown[] } }): Promise<number> {
+  const before = act.mock.calls.length;
+  await vi.advanceTimersByTimeAsync(periods * GUARD_SWEEP_MS);
+  return act.mock.calls.length - before;
+}

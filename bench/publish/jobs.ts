@@ -32,6 +32,8 @@ export const JOBS: readonly Job[] = [
       "last p99": "Time from publishing a machine until three edges route to it, p99",
     }),
   },
+  { id: "gossip-cost", args: "change-cost --section gossip,isolated", limitMinutes: 3 },
+  { id: "put-cost", args: "change-cost --section put", limitMinutes: 3 },
   {
     id: "table",
     args: "table --runs 1",

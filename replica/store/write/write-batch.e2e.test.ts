@@ -1,6 +1,8 @@
+import { join } from "node:path";
 import { MessageChannel } from "node:worker_threads";
 import { afterEach, expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
+import { readSchemaFolder } from "../../database/schema-folder.ts";
 import type { LocalCommit, Statement } from "../../types.ts";
 import { errorToRecord } from "../errors.ts";
 import { readBookkeeping } from "../merge/ledger.ts";
@@ -18,6 +20,7 @@ import {
 import type { Store } from "../store.ts";
 import { StoreClient } from "../thread/store-client.ts";
 import { startStore } from "../thread/store-thread.ts";
+import { PORT_CHECK } from "./check-definition.ts";
 
 const FAILING = [
   "INSERT INTO t VALUES ('z', 1, NULL)",
@@ -89,6 +92,31 @@ test.each(FAILING)("a write that fails with %s leaves the others of its batch in
   expect(results.map(summaryOf)).toEqual([1, "STORE_SQL", 2]);
   expect(rowsOf(store, "SELECT id FROM t ORDER BY id")).toEqual([["a"], ["b"]]);
   expect(readBookkeeping(store.databaseForTests)).toEqual(store.ledger.bookkeeping.snapshot());
+});
+
+test("object writes in a batch see the earlier ones, and one that fails halfway leaves no trace", () => {
+  const schemaFiles = readSchemaFolder(join(import.meta.dirname, "../../schema"));
+  const store = folder.open("a", { schemaFiles });
+  const web = { name: "web", address: "10.0.0.1:80", protocol: "http", softLimit: 0, hardLimit: 0 };
+  const check = { service: "web", name: "up", status: "" };
+  const put = (id: string, { services = [web], intervalMs = 1 } = {}) => {
+    const checks = [{ ...check, definition: { ...PORT_CHECK, intervalMs } }];
+    const machine = { id, appId: "shop", region: "ams", state: "started", services, checks };
+    return () => store.putObject("machines", machine, TS);
+  };
+  const results = runWrites(store, [
+    put("a"),
+    put("duplicate", { services: [web, web] }),
+    // A definition is not replicated, so this write is stored without a version.
+    put("a", { intervalMs: 2 }),
+    put("b"),
+    () => store.deleteObject("machines", "b", TS).commit,
+    put("b", { intervalMs: 3 }),
+  ]);
+  expect(results.map(summaryOf)).toEqual([1, "STORE_OBJECT", undefined, 2, 3, 4]);
+  expect(rowsOf(store, "SELECT id FROM machines ORDER BY id")).toEqual([["a"], ["b"]]);
+  const { checks } = store.readChecks(["", "", ""]);
+  expect(checks.map(({ definition }) => definition.intervalMs)).toEqual([2, 3]);
 });
 
 test("a write that fills the disk fails alone, and later writes continue with the next version", () => {
@@ -165,10 +193,14 @@ test("callers resume in version order, however many promises they chain", async 
 
 type Result = LocalCommit | null | { readonly code: string };
 
-/** Runs the writes in as many batches as they need, or without a batch. */
 function runAll(store: Store, writes: readonly Statement[][], isBatched = true): Result[] {
-  const results: Result[] = [];
   const runs = writes.map((statements) => () => store.transact(statements, TS).commit);
+  return runWrites(store, runs, isBatched);
+}
+
+/** Runs the writes in as many batches as they need, or without a batch. */
+function runWrites(store: Store, runs: (() => LocalCommit | null)[], isBatched = true): Result[] {
+  const results: Result[] = [];
   while (results.length < runs.length) {
     const rest = runs.slice(results.length);
     if (isBatched) {

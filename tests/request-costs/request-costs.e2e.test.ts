@@ -26,7 +26,7 @@ import type { CountedEdgeOptions, CountedEdgePorts } from "./counted-edge.ts";
 const LIMITS = {
   "HTTP/1.1": { bytes: 1_650, syscalls: 8 },
   "HTTP/1.1 with TLS": { bytes: 1_650, syscalls: 8 },
-  "HTTP/2": { bytes: 4_800, syscalls: 8 },
+  "HTTP/2": { bytes: 3_800, syscalls: 8 },
 } as const;
 type Protocol = keyof typeof LIMITS;
 const PROTOCOLS = Object.keys(LIMITS) as Protocol[];

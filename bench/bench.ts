@@ -37,6 +37,7 @@ import { bench as plumtree } from "./plumtree.ts";
 import { bench as budget } from "./proxy/budget.ts";
 import { bench as proxy } from "./proxy/proxy.ts";
 import { publish, PUBLISH_USAGE } from "./publish/publish.ts";
+import { bench as purge } from "./purge.ts";
 import { bench as quic } from "./quic.ts";
 import { bench as regions } from "./regions.ts";
 import { bench as replica, REPLICA_PARTS } from "./replica.ts";
@@ -66,6 +67,7 @@ const BENCHES: Readonly<Record<string, Bench>> = {
   platform,
   plumtree,
   proxy,
+  purge,
   quic,
   regions,
   replica,

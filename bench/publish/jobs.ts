@@ -85,6 +85,7 @@ export const JOBS: readonly Job[] = [
   },
   { id: "observability", args: "observability --runs 2", limitMinutes: 6 },
   { id: "neighbour", args: "neighbour --runs 3", limitMinutes: 3, notes: /./ },
+  { id: "purge", args: "purge --runs 3", limitMinutes: 2 },
   { id: "tcp-dns", args: "tcp-dns --runs 2", limitMinutes: 4 },
   { id: "certificates", args: "certificates --runs 1", limitMinutes: 5 },
   {

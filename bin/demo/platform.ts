@@ -337,6 +337,10 @@ export class Platform {
     await this.#send(hostName, { method: "PUT", path, body: document });
   }
 
+  post(hostName: string, path: string, body: unknown): Promise<string> {
+    return this.#send(hostName, { method: "POST", path, body });
+  }
+
   /** Sends a request to a host's API and returns the response body. */
   async #send(
     hostName: string,

@@ -5,6 +5,7 @@
 import { spawnSync } from "node:child_process";
 import { join } from "node:path";
 import { errorText } from "#base/errors.ts";
+import { cacheAndPurge, CACHED_MACHINE } from "./cached-app.ts";
 import { CANARY_MACHINES, releaseCanary } from "./canary.ts";
 import { PLACES } from "./geography.ts";
 import { DATABASE, POISON, STALL_PATH, type HostSpec } from "./host-config.ts";
@@ -59,10 +60,11 @@ export const MACHINES = [
   { id: "hello-iad", workerName: "iad-worker" },
   SLEEPING_MACHINE,
   ...CANARY_MACHINES,
+  CACHED_MACHINE,
 ] as const;
 
 /** Number of steps in the tour, not counting the final check in `account`. */
-export const STEPS = 11;
+export const STEPS = 12;
 /** Name of the edge that joins during the tour. */
 export const LATE_POP = "syd-pop";
 /** Requests per second sent to each edge throughout the tour. */
@@ -193,6 +195,14 @@ export class Tour {
           " from a small ACME CA in the demo, which sends its challenge to iad-pop.",
         watch: "the edges in all four regions serve the domain over HTTPS.",
         run: () => addCustomerDomain(this.#platform, "ams-worker", "iad-pop"),
+      },
+      {
+        title: "edges cache a page from another region, and a purge reaches all of them",
+        happens:
+          "The app news runs only in Amsterdam, and has the cache turned on. Tokyo and Sydney" +
+          " request its front page, and then ams-worker purges it.",
+        watch: "a hit needs no round trip to Amsterdam, and every edge confirms the purge.",
+        run: () => cacheAndPurge(this.#platform, ["nrt-pop", LATE_POP]),
       },
       {
         title: "a failure in one region's cluster does not spread to the others",

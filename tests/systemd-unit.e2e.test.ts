@@ -9,7 +9,11 @@
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { builtCrsqlitePath, builtSqlDeadlinePath } from "../bin/setup/paths.js";
+import {
+  builtCrsqlitePath,
+  builtHttp3AddonPath,
+  builtSqlDeadlinePath,
+} from "../bin/setup/paths.js";
 import { LIMIT_MS } from "./request-fixture.ts";
 import { canMount } from "./process-fixture.ts";
 import { IS_FULL } from "./rounds.ts";
@@ -29,9 +33,10 @@ test.runIf(IS_FULL && canTry)(
     // Copy the prebuilt libraries, because building them takes a minute.
     const built = [builtCrsqlitePath(), builtSqlDeadlinePath()].map((path) => `'${path}'*`);
     await sandbox.run(`
-      mkdir -p ${root}/opt/patina ${root}/var/cache/patina
+      mkdir -p ${root}/opt/patina ${root}/var/cache/patina/http3
       mount --rbind '${ROOT}' ${root}/opt/patina
-      cp -p ${built.join(" ")} ${root}/var/cache/patina/`);
+      cp -p ${built.join(" ")} ${root}/var/cache/patina/
+      cp -p '${builtHttp3AddonPath()}'* ${root}/var/cache/patina/http3/`);
     const steps = commandsOf("docs/operations/systemd.md").filter(
       (line) => !line.startsWith("systemctl "),
     );

@@ -31,6 +31,27 @@ test("a worker host stores a key that only an edge can decrypt, and only for its
   expect(database.serialize().includes(der.toString("base64"))).toBe(false);
 });
 
+test("only long-expired uploads whose name is not a published hostname are removed, and only once", async () => {
+  const { store, database, writes } = memoryCertificateStore();
+  database.exec("CREATE VIEW IF NOT EXISTS patina_hostnames AS SELECT * FROM hostnames");
+  database.exec("INSERT INTO hostnames (hostname) VALUES ('routed.test')");
+  const put = async (name: string, days: number, source: "uploaded" | "acme" = "uploaded") =>
+    store.putCertificate(
+      name,
+      source,
+      await issue([name], { notAfterMs: Date.now() + days * DAY_MS }),
+    );
+  for (const name of ["old.test", "routed.test"]) await put(name, 1);
+  await put("recent.test", 20);
+  await put("acme.test", 1, "acme");
+  const before = writes.length;
+  for (let edge = 0; edge < 2; edge += 1)
+    await store.removeExpiredUploads("", Date.now() + 10 * DAY_MS);
+  const left = await store.list({ after: "", limit: 10 });
+  expect(left.map(({ hostname }) => hostname)).toEqual(["acme.test", "recent.test", "routed.test"]);
+  expect(writes.length - before).toBe(1);
+});
+
 test("a repeated renewal request gets a later time", async () => {
   const { store } = memoryCertificateStore();
   await store.requestRenewal("a.test");

@@ -97,6 +97,23 @@ export class CertificateStore {
     return this.#put(hostname, source, null);
   }
 
+  /**
+   * Removes the uploaded certificates among one page of names that expired before `beforeMs`. A name
+   * that is still a published hostname keeps its certificate, which limits the damage of a wrong
+   * clock. Returns the `after` value for the next page, or null after the last one.
+   */
+  async removeExpiredUploads(after: string, beforeMs: number): Promise<string | null> {
+    const rows = await this.#rows(UNUSED_UPLOADS, [after]);
+    const statements = rows.flatMap((row) => {
+      const record = parseRecord("uploaded", row.record);
+      if (record === null || record.notAfterMs >= beforeMs) return [];
+      // Every edge writes the same text, and a concurrent upload on another host wins.
+      return [swapStatement({ ...row, record: printRecord(record.at + 1, null) }, row.record)];
+    });
+    if (statements.length > 0) await this.#publish(statements);
+    return rows.at(-1)?.name ?? null;
+  }
+
   async get(hostname: string): Promise<HostnameRecords> {
     return recordsOf(hostname, await this.#rows(`${SELECT} WHERE name = ?`, [hostname]));
   }
@@ -286,6 +303,8 @@ const LIST = `${SELECT} WHERE name IN (
 const PAGE = `${SELECT} WHERE name IN (
   SELECT DISTINCT name FROM patina_certificates WHERE name > ? ORDER BY name LIMIT ?
 ) ORDER BY name`;
+const UNUSED_UPLOADS = `${SELECT} c WHERE name > ? AND kind = 'uploaded' AND ${IS_PRESENT}
+  AND NOT EXISTS (SELECT 1 FROM patina_hostnames WHERE hostname = c.name) ORDER BY name LIMIT 100`;
 const SAMPLES = `${SELECT} WHERE kind IN ('uploaded', 'acme', 'account') AND ${IS_PRESENT} LIMIT 8`;
 /** Names per `reseal` call, which then blocks its thread for about 30 ms. */
 const RESEAL_PAGE_NAMES = 100n;

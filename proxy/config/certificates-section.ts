@@ -1,6 +1,6 @@
 /** Schema of the `[certificates]` section, which enables certificates in the replicated database. */
 import { z } from "zod";
-import { path } from "../../replica/config-fields.ts";
+import { path, wholeNumber } from "../../replica/config-fields.ts";
 
 export const certificatesSection = z.strictObject({
   edge_key_file: path
@@ -15,6 +15,12 @@ export const certificatesSection = z.strictObject({
     .describe(
       "A directory whose certificates this host adds to the cluster. It is checked for new and" +
         " changed files every 5 seconds. Requires `edge_key_file`.",
+    ),
+  expired_upload_days: wholeNumber
+    .default(0)
+    .describe(
+      "Number of days after its expiry at which an edge removes an uploaded certificate, unless its" +
+        " name is still a published hostname. With 0, uploaded certificates are kept forever.",
     ),
 });
 

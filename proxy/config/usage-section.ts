@@ -25,6 +25,12 @@ export const usageSection = z.strictObject({
         " chosen, and the rest are summed as `other`. Each app has about 30 series, and three" +
         " more for each machine.",
     ),
+  deleted_app_days: wholeNumber
+    .default(0)
+    .describe(
+      "Number of days of running time after which the edge discards the usage totals of a deleted" +
+        " app. With 0, they are kept forever.",
+    ),
   save_interval_ms: milliseconds
     .min(100, "at least 100 ms")
     .default(10_000)

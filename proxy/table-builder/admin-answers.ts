@@ -45,13 +45,16 @@ export function answerAdmin(
   table: RoutingTable,
   question: Extract<
     EdgeQuery,
-    { kind: "routes" | "explain" | "usage" | "inFlight" | "globalClaims" }
+    { kind: "routes" | "explain" | "usage" | "inFlight" | "globalClaims" | "absentApps" }
   >,
   nowMs: number,
   defaults: AppSettings = {},
 ): unknown {
   if (question.kind === "inFlight") return table.requestsInFlight(question.machineId);
   if (question.kind === "globalClaims") return table.isInUse ? claimsOf(table, question) : null;
+  if (question.kind === "absentApps") {
+    return table.isInUse ? question.apps.filter((app) => !table.inspector.hasApp(app)) : null;
+  }
   if (question.kind === "usage") {
     return table.isInUse
       ? question.machineIds.map((id) => table.autostart.usageOf(id, nowMs))

@@ -28,5 +28,7 @@ export type EdgeQuery =
   | { readonly kind: "inFlight"; readonly machineId: string }
   /** Returns `GlobalClaims`, or null while the routing table is being built. */
   | { readonly kind: "globalClaims"; readonly app: string; readonly hostname: string }
+  /** Returns those of the apps that no row refers to, or null while the routing table is being built. */
+  | { readonly kind: "absentApps"; readonly apps: readonly string[] }
   /** Returns `TableOmissions` once the routing table has caught up, or null after `limitMs`. */
   | { readonly kind: "omissions"; readonly limitMs: number };

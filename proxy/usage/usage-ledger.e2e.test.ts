@@ -3,6 +3,7 @@ import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { DeletedApps } from "./deleted-apps.ts";
 import { runFileOf, TOTALS_FILE } from "./usage-files.ts";
 import { errorLog, recordersOf } from "./usage-fixture.ts";
 import { allocateUsage } from "./usage-layout.ts";
@@ -39,6 +40,31 @@ test("the files of exited processes are merged without changing the totals or th
     });
     await next.serveAndSave('a"\n');
   }
+});
+
+test("the totals of an app expire once it has been absent for the whole retention, across restarts", async () => {
+  await startProcess().serveAndSave("live", "deleted", "returning", "counted");
+  let [nowMs, absent]: [number, string[] | null] = [0, ["deleted", "returning", "counted"]];
+  const options = { retentionMs: 100, nowMs: () => nowMs, absentOf: async () => absent };
+  let edge = startProcess();
+  await edge.ledger.compact();
+  await edge.ledger.expire(new DeletedApps(directory, options));
+  edge = startProcess();
+  await edge.serveAndSave("counted");
+  const deleted = new DeletedApps(directory, options);
+  const check = async (atMs: number, apps: string[] | null): Promise<string[]> => {
+    [nowMs, absent] = [atMs, apps];
+    await edge.ledger.expire(deleted);
+    return Object.keys(await edge.requests());
+  };
+  expect(await check(5_000, ["deleted", "counted"])).toHaveLength(4);
+  expect(await check(5_100, null)).toHaveLength(4);
+  expect(await check(5_100, ["deleted", "returning", "counted"])).toEqual([
+    "counted",
+    "live",
+    "returning",
+  ]);
+  expect(await edge.requests()).toEqual({ counted: 2, live: 1, returning: 1 });
 });
 
 test("a run file that a crash has left behind after its merge is not counted twice", async () => {

@@ -9,6 +9,7 @@ import { readdir, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
+import type { DeletedApps } from "./deleted-apps.ts";
 import type { UsagePage, UsageQuery } from "./usage-types.ts";
 import {
   addTotals,
@@ -76,6 +77,27 @@ export class UsageLedger {
         await this.#writeTotals(await this.#sum(files), merged);
       }
       for (const name of ended) await rm(join(directory, name), { force: true });
+    });
+  }
+
+  /**
+   * Discards the totals of apps that were deleted long ago. An app that a running process has counted
+   * is kept until that process has exited, so that its totals never become partial.
+   */
+  expire(deleted: DeletedApps): Promise<void> {
+    return this.#enqueue(async () => {
+      const names = (await this.#otherFiles()).filter(isComplete);
+      if (!deleted.isDue || !names.includes(TOTALS_FILE)) return;
+      const totalsByApp = new Map<string, Totals>();
+      const header = await readUsageFile(join(this.#plan.directory, TOTALS_FILE), totalsByApp);
+      const running = (await this.#sum(names.slice(1))).totalsByApp;
+      const apps = [...totalsByApp.keys()].filter((app) => app !== UNATTRIBUTED);
+      const candidates = await deleted.expiredOf(apps);
+      const current = this.#reader.apps();
+      const expired = candidates.filter((app) => !current.has(app) && !running.has(app));
+      if (expired.length === 0) return;
+      for (const app of expired) totalsByApp.delete(app);
+      await this.#writeTotals({ totalsByApp, since: header.since }, header.merged);
     });
   }
 

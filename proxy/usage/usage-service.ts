@@ -2,6 +2,7 @@
 import type { UsageBackend, UsagePage, UsageQuery } from "./usage-types.ts";
 import { renderAppMetrics } from "./app-metrics.ts";
 import { BusiestApps } from "./busiest-apps.ts";
+import { DeletedApps, type DeletedAppsOptions } from "./deleted-apps.ts";
 import { MachineSeries } from "./machine-series.ts";
 import type { UsagePlan } from "./usage-layout.ts";
 import { UsageLedger } from "./usage-ledger.ts";
@@ -11,6 +12,8 @@ export interface UsageServiceOptions {
   readonly plan: UsagePlan;
   /** Number of apps that get their own series in a scrape that names none. */
   readonly appsMax: number;
+  /** If omitted, the totals of deleted apps are kept. */
+  readonly deletedApps?: DeletedAppsOptions | undefined;
 }
 
 export class UsageService implements UsageBackend {
@@ -18,12 +21,14 @@ export class UsageService implements UsageBackend {
   readonly #ledger: UsageLedger;
   readonly #busiest: BusiestApps;
   readonly #machines: MachineSeries;
+  readonly #deleted: DeletedApps | undefined;
 
-  constructor({ plan, appsMax }: UsageServiceOptions) {
+  constructor({ plan, appsMax, deletedApps }: UsageServiceOptions) {
     const reader = (this.#reader = new UsageReader(plan));
     this.#ledger = new UsageLedger(plan, reader);
     this.#busiest = new BusiestApps(reader, appsMax, plan.other);
     this.#machines = new MachineSeries(reader);
+    this.#deleted = deletedApps && new DeletedApps(plan.directory, deletedApps);
   }
 
   async metrics(apps: readonly string[] | null): Promise<Iterable<string>> {
@@ -40,8 +45,9 @@ export class UsageService implements UsageBackend {
     return this.#ledger.list(query);
   }
 
-  /** See `UsageLedger.compact`. */
-  compact(): Promise<void> {
-    return this.#ledger.compact();
+  /** See `UsageLedger.compact` and `UsageLedger.expire`. */
+  async compact(): Promise<void> {
+    await this.#ledger.compact();
+    if (this.#deleted !== undefined) await this.#ledger.expire(this.#deleted);
   }
 }

@@ -1,0 +1,71 @@
+/**
+ * Decides when the usage totals of deleted apps expire. `deleted.json` in the usage directory records
+ * for how long each app has been absent, so that a restart does not start the period again.
+ *
+ * The period is counted in the edge's running time, because a wrong clock must not erase totals.
+ */
+import { readFile } from "node:fs/promises";
+import { join } from "node:path";
+import { writeAtomically } from "#base/atomic-file.ts";
+import { isObject } from "#base/setting-values.ts";
+
+export interface DeletedAppsOptions {
+  readonly retentionMs: number;
+  /** Returns those of the apps that no row refers to, or null if that is not known at present. */
+  readonly absentOf: (apps: readonly string[]) => Promise<readonly string[] | null>;
+  /** Monotonic milliseconds. */
+  readonly nowMs: () => number;
+}
+
+export class DeletedApps {
+  readonly #path: string;
+  readonly #options: DeletedAppsOptions;
+  #checkedMs: number | null = null;
+
+  constructor(directory: string, options: DeletedAppsOptions) {
+    this.#path = join(directory, "deleted.json");
+    this.#options = options;
+  }
+
+  /** Whether `expiredOf` should be called again. It reads every app, so it runs at most hourly. */
+  get isDue(): boolean {
+    const { nowMs, retentionMs } = this.#options;
+    const periodMs = Math.min(retentionMs, CHECK_MS);
+    return this.#checkedMs === null || nowMs() - this.#checkedMs >= periodMs;
+  }
+
+  /** Returns those of the apps that have been absent at every check during the retention period. */
+  async expiredOf(apps: readonly string[]): Promise<string[]> {
+    const { absentOf, nowMs, retentionMs } = this.#options;
+    const before = await this.#read();
+    const startMs = nowMs();
+    const elapsedMs = Math.floor(startMs - (this.#checkedMs ?? startMs));
+    const absentMsByApp = new Map<string, number>();
+    for (let at = 0; at < apps.length; at += APPS_PER_QUERY) {
+      const absent = await absentOf(apps.slice(at, at + APPS_PER_QUERY));
+      if (absent === null) return [];
+      for (const app of absent) absentMsByApp.set(app, (before.get(app) ?? -elapsedMs) + elapsedMs);
+    }
+    this.#checkedMs = startMs;
+    const text = JSON.stringify({ format: FORMAT, absentMs: [...absentMsByApp] });
+    await writeAtomically(this.#path, (file) => file.writeFile(text), { durable: true });
+    return [...absentMsByApp].filter(([, ms]) => ms >= retentionMs).map(([app]) => app);
+  }
+
+  async #read(): Promise<ReadonlyMap<string, number>> {
+    const text = await readFile(this.#path, "utf8").catch((error: NodeJS.ErrnoException) => {
+      if (error.code === "ENOENT") return null;
+      throw error;
+    });
+    if (text === null) return new Map();
+    const stored: unknown = JSON.parse(text);
+    if (isObject(stored) && stored["format"] === FORMAT && Array.isArray(stored["absentMs"])) {
+      return new Map(stored["absentMs"] as [string, number][]);
+    }
+    throw new Error(`${this.#path} has an unknown format; remove it to restart the retention`);
+  }
+}
+
+const FORMAT = 1;
+const CHECK_MS = 3_600_000;
+const APPS_PER_QUERY = 1_000;

@@ -12,6 +12,7 @@ import { bench as certificates } from "./certificates.ts";
 import { bench as change } from "./change.ts";
 import { bench as changeCost } from "./change-cost/change-cost.ts";
 import { bench as checkpoint } from "./checkpoint.ts";
+import { bench as churn } from "./churn.ts";
 import { bench as codec } from "./codec.ts";
 import { compareReports } from "./compare.ts";
 import { bench as deadHost } from "./dead-host.ts";
@@ -55,6 +56,7 @@ const BENCHES: Readonly<Record<string, Bench>> = {
   change,
   "change-cost": changeCost,
   checkpoint,
+  churn,
   codec,
   "dead-host": deadHost,
   http3,

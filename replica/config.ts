@@ -280,6 +280,16 @@ export const replicaSection = z.strictObject({
     .max(180, "-180 to 180")
     .optional()
     .describe("Longitude of this host in degrees. See `replica.latitude`."),
+  tombstone_retention_secs: z
+    .int()
+    .refine((seconds) => seconds === 0 || seconds >= 8, "0, or at least 8")
+    .default(604_800)
+    .describe(
+      "How long the record of a deleted row is kept before it is collected, counted in the" +
+        " running time of hosts. A host that is offline for longer compares its rows with a peer" +
+        " when it returns. Use the same value on all hosts. With 0, this host keeps collection" +
+        " from starting in its cluster.",
+    ),
   actors_max: z
     .int()
     .min(1_000, "at least 1000")

@@ -201,6 +201,8 @@ function syncMessageView(message: SyncMessage): unknown {
       return { State: stateView(message.state) };
     case "clock":
       return { Clock: String(message.ts) };
+    case "collection":
+      return { Collection: message.message.kind };
     case "rejection":
       return { Rejection: capitalised(message.reason) };
     case "request":

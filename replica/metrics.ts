@@ -184,6 +184,11 @@ export const PATINA_METRICS: readonly MetricDeclaration[] = [
     "patina_store_tombstones_collected_total",
     "Records of deleted rows (tombstones) purged at this startup by `patina collect run`.",
   ),
+  counter(
+    "patina_collection_epochs_total",
+    "Epochs of tombstone collection in the cluster, or 0 if it has not started.",
+  ),
+  counter("patina_collection_purged_total", "Tombstones that automatic collection has purged."),
   counter("patina_store_log_syncs_total", "WAL fsyncs performed before responding to peers."),
   gauge("patina_store_queue_requests", "Requests queued in the store thread."),
   gauge(

@@ -435,6 +435,11 @@ class RunningReplica implements Replica {
       syncServer: syncServerOf(gossip),
       bookkeeping: this.#store.bookkeeping,
       actorsMax: identity.actors_max,
+      collection: {
+        retentionMs: identity.tombstone_retention_secs * 1000,
+        view: this.#store.collectorView,
+        isStandalone: gossip.standalone,
+      },
       batchesChanges: true,
       prng: createPrng(crypto.getRandomValues(new Uint32Array(1))[0] ?? 1),
       hlc,

@@ -87,6 +87,7 @@ export const JOBS: readonly Job[] = [
   { id: "neighbour", args: "neighbour --runs 3", limitMinutes: 3, notes: /./ },
   { id: "purge", args: "purge --runs 3", limitMinutes: 2 },
   { id: "tcp-dns", args: "tcp-dns --runs 2", limitMinutes: 4 },
+  { id: "churn", args: "churn --runs 1", limitMinutes: 6, notes: /./ },
   { id: "certificates", args: "certificates --runs 1", limitMinutes: 5 },
   {
     id: "other-proxies",

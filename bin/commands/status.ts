@@ -4,6 +4,7 @@ import { readFileSync } from "node:fs";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { callApi, requireSuccess } from "./client/api-client.ts";
 import { isNotRunning } from "../../replica/admin/admin-client.ts";
+import type { CollectionReport } from "../../replica/admin/admin-views.ts";
 import { STANDALONE_ADDRESS } from "../../replica/types.ts";
 import { readStartup, type Startup } from "../../watchdog/supervisor/startup-file.ts";
 import { print, printJson } from "../terminal/output.ts";
@@ -17,6 +18,7 @@ import {
   type GlobalOptions,
 } from "./client/targets.ts";
 import { adminRequest } from "./admin.ts";
+import { collectionText } from "./collection-status.ts";
 
 /** The admin socket's reply to a `Status` request. */
 interface Status {
@@ -54,6 +56,8 @@ interface Status {
   };
   /** Actors whose broadcasts are being delayed by the write rate limit (`replica.brake`). */
   readonly braked: readonly string[];
+  /** Omitted by older replicas. */
+  readonly collection?: CollectionReport;
 }
 
 /** Prints a summary, or with `json` the raw status. Includes the global replica if the edge has one. */
@@ -209,6 +213,7 @@ function summary(value: Status, nameById: ReadonlyMap<string, string>): string[]
     ...(braked.length === 0 ? [] : [`BRAKED   ${braked.join(", ")}`]),
     ...certificateText(value.certificate),
     ...quarantineText(value.quarantine),
+    ...(value.collection === undefined ? [] : collectionText(value.collection, nameById)),
     `needs    ${needed}`,
     `members  ${members.length}, ${up} alive`,
   ];

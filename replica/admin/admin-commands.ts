@@ -67,6 +67,12 @@ export async function* performAdmin(
     case "status":
       yield json(await statusOf(context));
       return;
+    case "enableCollection":
+      if (core.collection?.status.state === "disabled") {
+        throw refusal("replica.tombstone_retention_secs is 0 on this host; remove that setting");
+      }
+      driver.run({ kind: "collection", input: { kind: "enable" } });
+      return;
     case "syncGenerate":
       yield note("generating sync state");
       yield json(syncStateView(core.bookkeeping, core.swim.self.id));
@@ -134,12 +140,13 @@ export async function* performAdmin(
  * Returns the replica status with store statistics and the quarantine. If the main thread does not
  * respond, the quarantine has a `problem` field instead.
  */
-async function statusOf({ status, store, edge }: AdminContext): Promise<unknown> {
+async function statusOf({ status, store, edge, core }: AdminContext): Promise<unknown> {
   const question = { kind: "quarantine", action: "list", id: "" } as const;
   const quarantine = await edge(question).catch((error: unknown) => ({
     problem: errorText(error),
   }));
-  return { ...(status() as object), store: await store.stats(), quarantine };
+  const collection = { ...core.collection?.status, tombstones: await store.countTombstones() };
+  return { ...(status() as object), store: await store.stats(), quarantine, collection };
 }
 
 function* reloadDictionaries({ driver }: AdminContext): Generator<AdminNote> {

@@ -5,7 +5,7 @@
  * Each message is `length(u32, big-endian) | JSON`. The server responds to a request with any
  * number of `Log` and `Json` messages, followed by `Success` or `Error`. Enums use serde's
  * encoding: a variant without fields is a string, and a variant with fields is an object with one
- * key. `Status`, `Edge` and `Schema` are Patina extensions.
+ * key. `Status`, `EnableCollection`, `Edge` and `Schema` are Patina extensions.
  */
 import { failure, success, type Result } from "#base/machine.ts";
 import { errorText } from "#base/errors.ts";
@@ -17,6 +17,7 @@ import type { SchemaFile } from "../store/schema/schema-files.ts";
 export type AdminRequest =
   | { readonly kind: "ping" }
   | { readonly kind: "status" }
+  | { readonly kind: "enableCollection" }
   | { readonly kind: "reload" }
   | { readonly kind: "reloadDicts" }
   | { readonly kind: "schemaApply"; readonly files: readonly SchemaFile[] }
@@ -293,6 +294,7 @@ const NO_ENTRY: readonly [string, unknown] = ["", undefined];
 const UNIT_REQUESTS: ReadonlyMap<string, AdminRequest> = new Map([
   ["Ping", { kind: "ping" }],
   ["Status", { kind: "status" }],
+  ["EnableCollection", { kind: "enableCollection" }],
   ["Reload", { kind: "reload" }],
   ["ReloadDicts", { kind: "reloadDicts" }],
 ]);

@@ -3,6 +3,7 @@
  * Ranges are `{start, end}`. Timestamps and versions are numbers, or strings if they can exceed
  * 2^53.
  */
+import type { CollectionStatus } from "../core/collection/collection-types.ts";
 import type { Bookkeeping } from "../core/bookkeeping/bookkeeping.ts";
 import { missingSeqs } from "../core/bookkeeping/bookkeeping.ts";
 import type { Broadcaster } from "../core/broadcast/types.ts";
@@ -12,6 +13,9 @@ import type { Member } from "../core/swim/member-list.ts";
 import type { ActorId, PartialVersion } from "../types.ts";
 import type { SubscriptionView } from "../subscriptions/subscription-messages.ts";
 import { adminError } from "./errors.ts";
+
+/** The `collection` field of the status. `tombstones` is an estimate. */
+export type CollectionReport = CollectionStatus & { readonly tombstones: number };
 
 /** Formats an active member for `cluster members`. `rtts` holds the minimum measured RTT in ms. */
 export function memberView(member: Member, rings: RingTable): unknown {

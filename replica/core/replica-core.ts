@@ -31,6 +31,9 @@ import { createBroadcaster } from "./broadcast/create-broadcaster.ts";
 import type { Broadcaster, BroadcastConfig } from "./broadcast/types.ts";
 import { hasUrgentChange } from "./broadcast/urgency.ts";
 import { type Hlc, ntp64ToUnixMs } from "./hlc.ts";
+import type { CollectionConfig } from "./collection/collection-types.ts";
+import { Collection } from "./collection/collection.ts";
+import { NEEDS_SYNC } from "./collection/merge-guard.ts";
 import { Quarantine } from "./quarantine.ts";
 import { OwnVersions } from "./recovery/own-versions.ts";
 import type { RecoveryConfig } from "./recovery/recovery.ts";
@@ -77,6 +80,8 @@ export interface ReplicaCoreOptions {
    * `settleOwnVersions`.
    */
   readonly recovery?: RecoveryConfig;
+  /** If omitted, the replica does not support tombstone collection, like a Corrosion node. */
+  readonly collection?: CollectionConfig | undefined;
 }
 
 export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
@@ -88,6 +93,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   readonly syncServer: SyncServer;
   readonly bookkeeping: Bookkeeping;
   readonly admission: Admission;
+  readonly collection: Collection | undefined;
   readonly quarantine = new Quarantine();
   readonly rings = new RingTable();
   readonly stats: ReplicaStats = createReplicaStats();
@@ -152,7 +158,10 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
     const has = (actorId: ActorId, version: number): boolean =>
       this.bookkeeping.contains(actorId, { start: version, end: version });
     this.brakes = new Brakes({ actorId: self.id, config, urgentColumns, prng, has });
+    const collection = options.collection && this.#createCollection(options.collection);
+    this.collection = collection;
     this.syncClient = new SyncClient({
+      collection,
       identity,
       config: options.syncClient,
       bookkeeping: this.bookkeeping,
@@ -169,12 +178,29 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       emit: (output) => this.#outbox.push(output),
     });
     this.syncServer = new SyncServer({
+      collection,
       identity,
       config: options.syncServer,
       bookkeeping: this.bookkeeping,
       stamp,
       ownHead: (head, nowMs) => this.#commits.headForSync(this.brakes.headForSync(head, nowMs)),
       uplink: this.uplink,
+    });
+  }
+
+  #createCollection(config: CollectionConfig): Collection {
+    return new Collection({
+      ...config,
+      swim: this.swim,
+      bookkeeping: this.bookkeeping,
+      prng: this.#options.prng,
+      stamp: (nowMs) => this.stamp(nowMs),
+      isRecovering: () => this.isRecovering,
+      isSyncing: () => this.syncClient.isRunning,
+      sendToClient: (input, nowMs) => this.syncClient.handle(input, nowMs),
+      sendToServer: (input, nowMs) => this.syncServer.handle(input, nowMs),
+      onRejectedChanged: () => (this.#hasNewRings = true),
+      emit: (output) => this.#outbox.push(output),
     });
   }
 
@@ -210,6 +236,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
         }
         this.#runSwim({ kind: "start", bootstrap: input.bootstrap }, nowMs);
         this.#own.start(nowMs);
+        this.collection?.start(input.bootstrap.length > 0, nowMs);
         break;
       case "packet": {
         const { packet, packetBytes } = input;
@@ -253,6 +280,9 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
         if (input.kind === "leave") this.#leave(nowMs);
         this.#runSwim(input, nowMs);
         break;
+      case "collection":
+        this.collection?.handle(input.input, nowMs);
+        break;
       case "hold":
         this.quarantine.hold(input.versions);
         this.syncClient.handle({ kind: "hint" }, nowMs);
@@ -272,6 +302,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
         this.syncServer.handle({ kind: "tick" }, nowMs);
         break;
     }
+    this.collection?.step(nowMs);
     this.#collect(nowMs);
   }
 
@@ -291,6 +322,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       this.syncClient.deadlineMs(),
       this.syncServer.deadlineMs(),
       this.#own.deadlineMs(),
+      this.collection?.deadlineMs() ?? Number.POSITIVE_INFINITY,
     );
   }
 
@@ -362,7 +394,8 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       rttMs: this.rings.rttMs(actor.addr),
     }));
     this.#batchesCommits = this.#options.batchesChanges === true && members.length > 0;
-    this.broadcast.handle({ kind: "members", members }, nowMs);
+    const accepted = members.filter(({ actorId }) => this.collection?.rejects(actorId) !== true);
+    this.broadcast.handle({ kind: "members", members: accepted }, nowMs);
     this.syncClient.handle({ kind: "candidates", peers: members }, nowMs);
   }
 
@@ -371,7 +404,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   #onBroadcast(input: Extract<ReplicaInput, { kind: "broadcast" }>, nowMs: number): void {
     const { changeset, clusterId } = input;
     const { self } = this.swim;
-    if (clusterId !== self.clusterId) {
+    if (clusterId !== self.clusterId || this.collection?.rejects(changeset.actorId) === true) {
       this.stats.otherCluster++;
       return;
     }
@@ -491,7 +524,9 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       this.admission.decided(outcome.changeset.actorId);
       if (outcome.kind === "refused") {
         this.stats.refused++;
-        this.broadcast.forget(outcome.changeset);
+        // Every copy of such a changeset would be rejected too, after it had been relayed again.
+        if (outcome.reason === NEEDS_SYNC) this.syncClient.handle({ kind: "hint" }, nowMs);
+        else this.broadcast.forget(outcome.changeset);
       }
     }
     // A version arrived out of order. Request the gap without waiting for the next scheduled round.
@@ -506,6 +541,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   }
 
   #onSyncClient(input: SyncClientInput, nowMs: number): void {
+    if ("sessionId" in input && input.sessionId < 0) return this.collection?.handleStream(input);
     if (input.kind === "applied") {
       for (const outcome of input.outcomes) this.bookkeeping.follow(outcome);
     }

@@ -7,6 +7,7 @@ import type {
   EncodedBodies,
   PlumtreeControl,
 } from "./broadcast/types.ts";
+import type { CollectionInput, CollectionOutput } from "./collection/collection-types.ts";
 import type { Quarantine, VersionName } from "./quarantine.ts";
 import type { OwnVersionsOutput } from "./recovery/own-versions.ts";
 import type { SwimEvent } from "./swim/events.ts";
@@ -57,6 +58,7 @@ export type ReplicaInput =
   | { readonly kind: "syncServer"; readonly input: SyncServerInput }
   /** The bootstrap hostnames now resolve to these addresses. */
   | { readonly kind: "bootstrap"; readonly addresses: readonly Address[] }
+  | { readonly kind: "collection"; readonly input: CollectionInput }
   | { readonly kind: "rejoin" }
   /** Switches to another cluster ID, using a newer identity. */
   | { readonly kind: "changeCluster"; readonly clusterId: number }
@@ -106,6 +108,7 @@ export type ReplicaOutput =
    */
   | { readonly kind: "forget"; readonly target: Address; readonly reason: string }
   | OwnVersionsOutput
+  | Exclude<CollectionOutput, { kind: "syncClient" }>
   /** Fsync all committed transactions, then respond with a `durable` input. */
   | { readonly kind: "makeDurable" }
   | (BrakeEvent & { readonly kind: "braked" })

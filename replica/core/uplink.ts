@@ -85,6 +85,12 @@ function estimateMessageBytes(message: SessionMessage): number {
         (sum, { needs }) => sum + ACTOR_BYTES + NEED_BYTES * needs.length,
         CONTROL_BYTES,
       );
+    case "collection": {
+      const inner = message.message;
+      if (inner.kind === "offer")
+        return 4 * ACTOR_BYTES * inner.horizon.writers.size + CONTROL_BYTES;
+      return (inner.kind === "reports" ? REPORT_BYTES * inner.reports.length : 0) + CONTROL_BYTES;
+    }
     case "start":
     case "clock":
     case "rejection":
@@ -96,5 +102,6 @@ function estimateMessageBytes(message: SessionMessage): number {
 /** Approximate size of an actor ID plus a version or range. */
 const ACTOR_BYTES = 32;
 const NEED_BYTES = 24;
+const REPORT_BYTES = 9;
 /** Approximate size of the tags, IDs and timestamps in a control message. */
 const CONTROL_BYTES = 32;

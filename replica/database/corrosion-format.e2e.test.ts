@@ -176,7 +176,9 @@ test("a backup stores each actor's own version numbers and uses Corrosion's book
     "__corro_seq_bookkeeping",
     "__corro_state",
     "__patina_checks",
+    "__patina_collection",
     "__patina_cut_versions",
+    "__patina_former_writes",
     "__patina_kept_changes",
   ]);
   backup.close();

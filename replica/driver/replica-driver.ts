@@ -31,6 +31,7 @@ import type {
 } from "../types.ts";
 import { ApplyWatch } from "./monitors/apply-watch.ts";
 import { DirectMessenger } from "./direct-messenger.ts";
+import { logCollection } from "./monitors/collection-log.ts";
 import { IsolationWatch } from "./monitors/isolation-watch.ts";
 import { lagMsOf, LagWindow } from "./monitors/lag-window.ts";
 import { logBrake, logRejectedActor } from "./monitors/limits-log.ts";
@@ -297,6 +298,10 @@ export class ReplicaDriver {
         return void this.#renewIdentity();
       case "makeDurable":
         return void this.#makeDurable();
+      case "collect":
+        return void this.#collect(output);
+      case "collection":
+        return logCollection(output.event, this.#options.log);
       case "forget":
         return this.#transport?.forget(output.target, output.reason);
       case "notify":
@@ -361,6 +366,18 @@ export class ReplicaDriver {
     if (stored.length > 0) onSettled(head);
   }
 
+  async #collect({
+    requestId,
+    request,
+  }: Extract<ReplicaOutput, { kind: "collect" }>): Promise<void> {
+    const collecting = this.#options.store.collect(request).then((result) => {
+      if (result.commit !== null) this.committed(result.commit);
+      return [result];
+    });
+    const [reply = null] = await this.#ask(collecting);
+    this.run({ kind: "collection", input: { kind: "collected", requestId, reply } });
+  }
+
   async #makeDurable(): Promise<void> {
     const stored = await this.#ask(this.#options.store.makeDurable().then(() => [true]));
     this.run({ kind: "durable", isStored: stored.length > 0 });
@@ -402,7 +419,7 @@ export class ReplicaDriver {
   }
 
   async #applySynced(batchId: number, changesets: readonly Changeset[]): Promise<void> {
-    const answer = this.#ask(this.#options.store.apply(changesets));
+    const answer = this.#ask(this.#options.store.apply(changesets, { isSynced: true }));
     const outcomes = await this.#applies.watch(changesets, answer);
     this.#reportLags(outcomes);
     this.run({ kind: "syncClient", input: { kind: "applied", batchId, outcomes } });

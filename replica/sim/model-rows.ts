@@ -185,6 +185,31 @@ export class ModelRows {
     return lines.sort().join("\n");
   }
 
+  /** Returns the rows and tombstones from an index onwards, with their entries. */
+  scan(start: number, limit: number): { rows: ScannedRow[]; next: number | null } {
+    const end = start + limit;
+    return { rows: this.#list.slice(start, end), next: end < this.#list.length ? end : null };
+  }
+
+  find(name: { table: string; pk: Uint8Array }): ScannedRow | undefined {
+    return this.#rows.get(rowKey(name));
+  }
+
+  /** Removes a row or tombstone without a trace. Change stream readers see a live row as deleted. */
+  remove(name: { table: string; pk: Uint8Array }): void {
+    const row = this.#rows.get(rowKey(name));
+    if (row === undefined) return;
+    if (row.cl % 2 === 1) this.#touched.add(row);
+    this.#revision += 1;
+    row.revision = this.#revision;
+    this.#startLife(row, 0);
+  }
+
+  /** Whether any entry belongs to a version of the actor. */
+  hasEntriesOf(actorId: ActorId): boolean {
+    return this.#owned.keys().some((key) => key.startsWith(actorId));
+  }
+
   #startLife(row: Row, cl: number): void {
     if (row.sentinel !== null) this.#disown(row.sentinel);
     for (const entry of row.columns.values()) this.#disown(entry);
@@ -244,6 +269,9 @@ interface Row {
   /** The last version that changed the row. */
   writer: Writer;
 }
+
+/** A row with its entries. Its causal length is 0 if it has been removed. */
+export type ScannedRow = Readonly<Row>;
 
 interface LogEntry {
   readonly local: number;

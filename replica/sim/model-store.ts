@@ -7,6 +7,14 @@
  * a power failure may lose any suffix of them.
  */
 import { Bookkeeping, isComplete } from "../core/bookkeeping/bookkeeping.ts";
+import {
+  Collector,
+  type CollectorReply,
+  type CollectorRequest,
+  type CollectorView,
+} from "../core/collection/collector.ts";
+import { NEEDS_SYNC } from "../core/collection/merge-guard.ts";
+import { REPUBLISHED_TS_MARK } from "../core/collection/repair-rules.ts";
 import { chunkVersion } from "../core/wire/chunker.ts";
 import type {
   ActorBookkeeping,
@@ -23,6 +31,7 @@ import type {
 } from "../types.ts";
 import { assert } from "#base/errors.ts";
 import { RangeSet } from "#base/range-set.ts";
+import { ModelCollection } from "./model-collection.ts";
 import { ModelRows, SENTINEL, rowKey } from "./model-rows.ts";
 import { StoredBookkeeping } from "./stored-bookkeeping.ts";
 
@@ -59,6 +68,17 @@ export class ModelStore {
    */
   #isRecovering = false;
   #hasLostPower = false;
+  readonly #collection = new ModelCollection({
+    actorId: () => this.actorId,
+    rows: this.rows,
+    bookkeeping: this.#bookkeeping,
+    stored: this.#storedBookkeeping,
+    tsOf: ({ actorId, version }) => this.#tsByVersion.get(versionKey(actorId, version)) ?? 0n,
+    discardBuffer: ({ actorId, version }) => this.#buffers.delete(versionKey(actorId, version)),
+    commit: (changes, ts) => this.#commit(changes, ts),
+  });
+  /** Null unless the replica runs with tombstone collection. */
+  #collector: Collector | null = null;
 
   /** Local transactions are split into chunks of about `chunkBytes`. */
   constructor(actorId: ActorId, chunkBytes: number, databaseId = actorId) {
@@ -110,6 +130,19 @@ export class ModelStore {
     return store;
   }
 
+  /** Loads the state of tombstone collection, as opening the database does. */
+  openCollector(): CollectorView {
+    this.#journal.push((store) => void store.openCollector());
+    this.#collector = new Collector(this.#collection);
+    return this.#collector.view;
+  }
+
+  collect(request: CollectorRequest): CollectorReply {
+    assert(this.#collector !== null, "the collector has been opened");
+    this.#journal.push((store) => void store.collect(request));
+    return this.#collector.run(request);
+  }
+
   /** Finishes recovery after the peers were queried. Local versions continue after `head`. */
   settleOwnVersions(head: number): void {
     this.#journal.push((store) => store.settleOwnVersions(head));
@@ -122,14 +155,15 @@ export class ModelStore {
   transact(writes: readonly ModelWrite[], ts: bigint): LocalCommit | null {
     assert(!this.#isRecovering, "no write happens while local versions are being recovered");
     this.#journal.push((store) => void store.transact(writes, ts));
+    return this.#commit(this.#changesOfWrites(writes), ts);
+  }
+
+  /** Merges local changes as the next version. */
+  #commit(changes: Iterable<Omit<ColumnChange, "seq">>, ts: bigint): LocalCommit | null {
     const version = this.#bookkeeping.head(this.actorId) + 1;
     const writer = { actorId: this.actorId, version };
     let seq = 0;
-    for (const write of writes) {
-      for (const change of this.#changesFor(write, seq)) {
-        if (this.rows.merge(change, writer)) seq += 1;
-      }
-    }
+    for (const change of changes) if (this.rows.merge({ ...change, seq }, writer)) seq += 1;
     if (seq === 0) return null;
     this.#hasUnsyncedOwn = true;
     return this.#record(version, seq - 1, ts);
@@ -140,6 +174,14 @@ export class ModelStore {
    * changes. As in the database, they keep their column versions.
    */
   renewed(actorId: ActorId, ts: bigint): { store: ModelStore; commit: LocalCommit | null } {
+    const store = this.restoredAs(actorId);
+    const commit = store.#takeOver(this.actorId, ((ts >> 32n) << 32n) | REPUBLISHED_TS_MARK);
+    store.sync();
+    return { store, commit };
+  }
+
+  /** Returns a copy of the store under another actor ID, as a restore creates it. */
+  restoredAs(actorId: ActorId): ModelStore {
     const store = new ModelStore(actorId, this.#chunkBytes, `${this.databaseId}*`);
     for (const known of this.#bookkeeping.actors()) {
       const need = {
@@ -148,9 +190,8 @@ export class ModelStore {
       } as const;
       store.apply(this.readVersions({ actorId: known, need, chunkBytes: this.#chunkBytes }));
     }
-    const commit = store.#takeOver(this.actorId, ts);
-    store.sync();
-    return { store, commit };
+    store.#inherit(this.#collection.afterRenewal());
+    return store;
   }
 
   /**
@@ -183,6 +224,11 @@ export class ModelStore {
     return { kind: "full", ...left, seqs: { start: 0, end: lastSeq }, lastSeq, ts };
   }
 
+  #inherit(state: ReturnType<ModelCollection["afterRenewal"]>): void {
+    this.#journal.push((store) => store.#inherit(state));
+    this.#collection.inherit(state);
+  }
+
   #takeOver(former: ActorId, ts: bigint): LocalCommit | null {
     this.#journal.push((store) => void store.#takeOver(former, ts));
     const writer = { actorId: this.actorId, version: 1 };
@@ -212,11 +258,11 @@ export class ModelStore {
     return { version, lastSeq, ts, changesets };
   }
 
-  /** Applies a batch as one transaction. */
-  apply(changesets: readonly Changeset[]): ApplyOutcome[] {
-    this.#journal.push((store) => void store.apply(changesets));
+  /** Applies a batch as one transaction. `isSynced` is false if it arrived by broadcast. */
+  apply(changesets: readonly Changeset[], isSynced = true): ApplyOutcome[] {
+    this.#journal.push((store) => void store.apply(changesets, isSynced));
     this.#bookkeeping.begin();
-    const outcomes = changesets.map((changeset) => this.#applyOne(changeset));
+    const outcomes = changesets.map((changeset) => this.#applyOne(changeset, isSynced));
     for (const change of this.#bookkeeping.commit()) this.#storedBookkeeping.store(change);
     return outcomes;
   }
@@ -242,7 +288,12 @@ export class ModelStore {
     return found;
   }
 
-  #changesFor(write: ModelWrite, firstSeq: number): ColumnChange[] {
+  /** Yields each write's changes only after those of the previous write have been merged. */
+  *#changesOfWrites(writes: readonly ModelWrite[]): Iterable<Omit<ColumnChange, "seq">> {
+    for (const write of writes) yield* this.#changesFor(write);
+  }
+
+  #changesFor(write: ModelWrite): Omit<ColumnChange, "seq">[] {
     const { table, pk, columns } = write;
     const present = this.rows.causalLength(table, pk);
     const isLive = present % 2 === 1;
@@ -250,25 +301,24 @@ export class ModelStore {
     if (columns === null) {
       if (!isLive) return [];
       const cl = present + 1;
-      return [{ ...base, cid: SENTINEL, val: null, colVersion: cl, seq: firstSeq, cl }];
+      return [{ ...base, cid: SENTINEL, val: null, colVersion: cl, cl }];
     }
     if (!isLive && write.isUpdate === true) return [];
-    const cl = isLive ? present : present + 1;
-    const changes: ColumnChange[] = [];
+    const cl = isLive ? present : Math.max(present, this.#collection.insertFloor) + 1;
+    const changes: Omit<ColumnChange, "seq">[] = [];
     if (!isLive) {
-      changes.push({ ...base, cid: SENTINEL, val: null, colVersion: cl, seq: firstSeq, cl });
+      changes.push({ ...base, cid: SENTINEL, val: null, colVersion: cl, cl });
     }
     for (const [cid, val] of Object.entries(columns)) {
       // As with cr-sqlite's triggers, writing the same value is not a change.
       if (isLive && this.rows.columnValue({ ...base, cid }) === val) continue;
       const known = isLive ? this.rows.columnVersion({ ...base, cid }) : 0;
-      const seq = firstSeq + changes.length;
-      changes.push({ ...base, cid, val, colVersion: known + 1, seq, cl });
+      changes.push({ ...base, cid, val, colVersion: known + 1, cl });
     }
     return changes;
   }
 
-  #applyOne(changeset: Changeset): ApplyOutcome {
+  #applyOne(changeset: Changeset, isSynced: boolean): ApplyOutcome {
     const classification = this.#bookkeeping.classify(changeset);
     if (classification === "invalid") return { kind: "refused", changeset, reason: "invalid" };
     if (classification === "known") return { kind: "known", changeset };
@@ -280,6 +330,10 @@ export class ModelStore {
       const change = this.#bookkeeping.recordEmpty(actorId, changeset.versions);
       for (const { version } of change.partials) this.#buffers.delete(versionKey(actorId, version));
       return { kind: "applied", changeset, rowsChanged: 0 };
+    }
+    const guard = this.#collector?.guard;
+    if (!isSynced && guard?.admits(changeset.changes) === false) {
+      return { kind: "refused", changeset, reason: NEEDS_SYNC };
     }
     const { version } = changeset;
     const key = versionKey(actorId, version);
@@ -293,7 +347,7 @@ export class ModelStore {
       ? changeset.changes
       : [...buffered, ...newIn(changeset, buffered)].sort((one, other) => one.seq - other.seq);
     let rowsChanged = 0;
-    for (const change of changes) {
+    for (const change of guard?.prepare(changeset, changes) ?? changes) {
       if (this.rows.merge(change, { actorId, version })) rowsChanged += 1;
     }
     this.rows.endVersion({ actorId, version });

@@ -7,6 +7,7 @@
  */
 import { createPrng } from "#base/prng.ts";
 import { BROADCAST_DEFAULTS } from "../core/broadcast/types.ts";
+import type { CollectionConfig } from "../core/collection/collection-types.ts";
 import { Hlc, unixMsToNtp64 } from "../core/hlc.ts";
 import { RECOVERY_DEFAULTS } from "../core/recovery/recovery.ts";
 import { ReplicaCore } from "../core/replica-core.ts";
@@ -40,7 +41,8 @@ export type DriverStore = Pick<
   | "readVersions"
   | "sync"
   | "settleOwnVersions"
->;
+> &
+  Partial<Pick<ModelStore, "openCollector" | "collect">>;
 
 export interface SimDriverOptions extends Omit<
   SimReplicaOptions,
@@ -48,6 +50,8 @@ export interface SimDriverOptions extends Omit<
 > {
   readonly store: DriverStore;
   readonly clusterId: number;
+  /** Turns on support for tombstone collection, which the store must have too. */
+  readonly collection?: Omit<CollectionConfig, "view">;
   readonly observer: Partial<Omit<SimReplicaObserver, "onRenewed">>;
   /** Called when recovery has failed, so that the replica must restart with a new actor ID. */
   readonly renewIdentity: () => void;
@@ -204,6 +208,8 @@ export class SimDriver implements NetworkEndpoint<SwimPacket, SessionMessage> {
   #createCore(): ReplicaCore {
     const { address, store, clusterId, queue, prng, traits } = this.#options;
     const { actorId } = store;
+    const { collection } = this.#options;
+    const view = collection && store.openCollector?.();
     const hlc = new Hlc();
     const ts = hlc.stamp(this.#wall(queue.nowMs));
     return new ReplicaCore({
@@ -220,6 +226,7 @@ export class SimDriver implements NetworkEndpoint<SwimPacket, SessionMessage> {
       },
       syncServer: SYNC_SERVER_DEFAULTS,
       bookkeeping: store.loadBookkeeping(),
+      collection: collection && view && { ...collection, view },
       prng: createPrng(prng.below(2 ** 32)),
       hlc,
       wallNtp64: (nowMs) => this.#wall(nowMs),
@@ -281,6 +288,17 @@ export class SimDriver implements NetworkEndpoint<SwimPacket, SessionMessage> {
         const durable = (): void => this.put({ kind: "durable", isStored: true });
         return this.#worker.write(() => store.sync(), durable);
       }
+      case "collect":
+        return this.#worker.write(
+          () => store.collect?.(output.request) ?? null,
+          (reply) => {
+            if (reply?.commit) this.put({ kind: "committed", commit: reply.commit });
+            const input = { kind: "collected", requestId: output.requestId, reply } as const;
+            this.put({ kind: "collection", input });
+          },
+        );
+      case "collection":
+        return observer.onCollectionEvent?.(output.event);
       case "settleOwnVersions":
         return this.#settleOwnVersions(output.head);
       case "renewIdentity":
@@ -304,7 +322,7 @@ export class SimDriver implements NetworkEndpoint<SwimPacket, SessionMessage> {
     switch (output.kind) {
       case "apply": {
         const { batchId, changesets } = output;
-        return this.#worker.apply({ changesets, isUrgent: false }, (outcomes) =>
+        return this.#worker.apply({ changesets, isUrgent: false, isSynced: true }, (outcomes) =>
           this.put({ kind: "syncClient", input: { kind: "applied", batchId, outcomes } }),
         );
       }

@@ -2,6 +2,7 @@
 import type { Prng } from "#base/prng.ts";
 import type { BrakeConfig } from "../core/brake/brake.ts";
 import type { BroadcastConfig } from "../core/broadcast/types.ts";
+import type { CollectionEvent } from "../core/collection/collection-types.ts";
 import type { SwimConfig } from "../core/swim/config.ts";
 import type { SwimEvent } from "../core/swim/events.ts";
 import type { SwimPacket } from "../core/swim/packet.ts";
@@ -75,5 +76,6 @@ export interface SimReplicaObserver {
   /** The replica has a new actor ID, and has republished the changes that it made as `former`. */
   readonly onRenewed: (former: ActorId, commit: LocalCommit | null) => void;
   readonly onSwimEvent?: (event: SwimEvent) => void;
+  readonly onCollectionEvent?: (event: CollectionEvent) => void;
   readonly onSyncEvent?: (event: SyncClientEvent) => void;
 }

@@ -55,7 +55,11 @@ export class SimStoreWorker {
 
   /** Applies a batch, slice by slice. */
   apply(
-    batch: { readonly changesets: readonly Changeset[]; readonly isUrgent: boolean },
+    batch: {
+      readonly changesets: readonly Changeset[];
+      readonly isUrgent: boolean;
+      readonly isSynced?: boolean;
+    },
     onDone: (outcomes: readonly ApplyOutcome[]) => void,
   ): void {
     const { store, changesetMs, onApplied } = this.#options;
@@ -67,7 +71,7 @@ export class SimStoreWorker {
     this.#add(isUrgent ? "urgent" : "bulk", {
       workMs: () => nextSlice().length * changesetMs,
       step: () => {
-        const slice = store.apply(nextSlice());
+        const slice = store.apply(nextSlice(), batch.isSynced ?? false);
         outcomes.push(...slice);
         onApplied(slice);
         return outcomes.length >= changesets.length ? () => onDone(outcomes) : null;

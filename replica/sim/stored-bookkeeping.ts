@@ -30,6 +30,10 @@ export class StoredBookkeeping {
     for (const partial of change.partials) storePartial(actor, partial);
   }
 
+  forget(actorId: ActorId): void {
+    this.#actors.delete(actorId);
+  }
+
   /** Returns the bookkeeping as a restarted replica would load it. */
   load(): Map<ActorId, ActorBookkeeping> {
     const bookkeeping = new Map<ActorId, ActorBookkeeping>();

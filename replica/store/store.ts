@@ -5,6 +5,8 @@
  */
 import type Database from "better-sqlite3";
 import type { PublisherStats } from "../core/change-stream/stream-publisher.ts";
+import { Collector, type CollectorReply } from "../core/collection/collector.ts";
+import { SqliteStorage } from "./collection/sqlite-storage.ts";
 import type { DatabaseOptions, OpenDatabase } from "./database.ts";
 import { assertDiskSpace, openDatabase } from "./database.ts";
 import type {
@@ -16,50 +18,39 @@ import type {
   SqlValue,
 } from "../types.ts";
 import type { ApplyHooks, ApplyJob, ApplyStats } from "./merge/apply.ts";
-import { Applier } from "./merge/apply.ts";
 import { sumApplyStats } from "./merge/apply-stats.ts";
-import type {
-  BookkeepingRepair,
-  BookkeepingReport,
-  RowSlice,
-  RowsReport,
-} from "./maintenance/bookkeeping-check.ts";
-import { checkBookkeeping, checkRows, repairBookkeeping } from "./maintenance/bookkeeping-check.ts";
+import * as consistency from "./maintenance/bookkeeping-check.ts";
 import { ChangePublisher } from "./change-stream/change-publisher.ts";
 import { readOrigins, saveOrigin, type Origin } from "./write/origins.ts";
 import { CheckDefinitions, type CheckKey, type CheckPage } from "./write/check-definitions.ts";
 import { readClusterId, saveClusterId } from "./cluster-id.ts";
-import { type CrrTables, readCrrTables } from "./crsqlite/crr-tables.ts";
 import { renewTriggers } from "./crsqlite/crr-triggers.ts";
 import { isStorageFailure, toStoreError } from "./errors.ts";
 import type { DeferredChangesLimits, DeferredChangesStats } from "./merge/deferred-changes.ts";
 import { DeferredChanges } from "./merge/deferred-changes.ts";
 import { Ledger } from "./merge/ledger.ts";
-import { LocalWriter } from "./write/local-write.ts";
 import { readShapes, type ShapePage } from "./write/machine-shapes.ts";
 import { runWriteBatch, type WriteOutcome } from "./write/write-batch.ts";
 import { type MaintenanceStats, Maintenance } from "./maintenance/maintenance.ts";
 import {
   type DocumentByKind,
   type ObjectKind,
-  ObjectStore,
+  type ObjectStore,
   type SettingsSwap,
   type SwapResult,
 } from "./write/objects.ts";
 import type { ObjectAction, WriteConditions } from "./write/write-conditions.ts";
 import { movedTables } from "./schema/own-tables.ts";
-import { OwnerTriggers } from "./write/owner-triggers.ts";
 import { requestRenewal } from "./crsqlite/renew-identity.ts";
-import { RowOwners } from "./change-stream/row-owners.ts";
 import { RowReader } from "./change-stream/row-reader.ts";
 import { loadMembers, saveMembers } from "./saved-members.ts";
 import { applySchema, type RenewTriggers } from "./schema/schema-apply.ts";
 import { hasChanged, type SchemaChange } from "./schema/schema-change.ts";
 import { type SchemaFile, readSchema } from "./schema/schema-files.ts";
-import { VersionServer } from "./merge/serve-versions.ts";
+import { createParts, type Parts } from "./store-parts.ts";
+import type { VersionServer } from "./merge/serve-versions.ts";
 import type { MemberRecord } from "./thread/store-messages.ts";
 import { TimeLimit } from "./write/time-limit.ts";
-import { VersionRowReader } from "./crsqlite/version-rows.ts";
 import { WalFsync } from "./maintenance/wal-fsync.ts";
 
 export interface StoreOptions extends DatabaseOptions {
@@ -144,18 +135,6 @@ export interface SchemaResult {
   readonly movedTables: ReadonlySet<string>;
 }
 
-/**
- * The components that depend on the table definitions. They are recreated after a schema change.
- */
-interface Parts {
-  readonly tables: CrrTables;
-  readonly writer: LocalWriter;
-  readonly applier: Applier;
-  readonly server: VersionServer;
-  readonly objects: ObjectStore;
-  readonly owners: RowOwners | null;
-}
-
 interface Migration {
   readonly parts: Parts;
   readonly change: SchemaChange;
@@ -174,6 +153,8 @@ export class Store {
   readonly ledger: Ledger;
   /** Warnings about parts of the schema files that were ignored. */
   schemaWarnings: readonly string[] = [];
+  readonly collector: Collector;
+  readonly #collectionStorage: SqliteStorage;
   readonly #deferred: DeferredChanges;
   readonly #definitions: CheckDefinitions;
   readonly #renewTriggers: RenewTriggers;
@@ -222,6 +203,15 @@ export class Store {
       this.#deferred = new DeferredChanges(this.#database, options.keptLimits);
       this.#definitions = new CheckDefinitions(this.#database);
       this.ledger.needsVersionRecovery = this.#open.run.needsVersionRecovery;
+      this.#collectionStorage = new SqliteStorage({
+        database: this.#database,
+        ledger: this.ledger,
+        deferred: this.#deferred,
+        tables: () => this.#parts.tables,
+        write: (ts, work) => this.#write(ts, work),
+        committed: (rows) => this.#committed(rows),
+      });
+      this.collector = new Collector(this.#collectionStorage);
       const { parts, commit } = this.#migrate(options.schemaFiles, 0n, null);
       this.#parts = parts;
       if (commit !== null) this.#log.committed();
@@ -434,6 +424,16 @@ export class Store {
     return { commit, existed };
   }
 
+  /** Runs one step of tombstone collection. */
+  collect(request: Parameters<Collector["run"]>[0]): CollectorReply {
+    return this.collector.run(request);
+  }
+
+  /** Estimates the number of tombstones. */
+  countTombstones(): number {
+    return this.#collectionStorage.countTombstones();
+  }
+
   saveMembers(members: readonly MemberRecord[]): void {
     saveMembers(this.#database, members);
   }
@@ -499,16 +499,16 @@ export class Store {
    * Compares the in-memory record of received versions with the database. See
    * `maintenance/bookkeeping-check.ts`.
    */
-  checkBookkeeping(): BookkeepingReport {
-    return checkBookkeeping(this.#consistencyContext());
+  checkBookkeeping(): consistency.BookkeepingReport {
+    return consistency.checkBookkeeping(this.#consistencyContext());
   }
 
   /**
    * Scans one slice of rows for values that belong to no recorded version. See
    * `maintenance/bookkeeping-check.ts`.
    */
-  checkRows(slice: RowSlice): RowsReport {
-    return checkRows(this.#consistencyContext(), slice);
+  checkRows(slice: consistency.RowSlice): consistency.RowsReport {
+    return consistency.checkRows(this.#consistencyContext(), slice);
   }
 
   /**
@@ -516,11 +516,11 @@ export class Store {
    * `maintenance/bookkeeping-check.ts`.
    */
   repairBookkeeping(): {
-    repairs: BookkeepingRepair[];
+    repairs: consistency.BookkeepingRepair[];
     bookkeeping: ReadonlyMap<ActorId, ActorBookkeeping>;
   } {
     const repaired = this.#database.transaction(() =>
-      repairBookkeeping(this.#consistencyContext()),
+      consistency.repairBookkeeping(this.#consistencyContext()),
     )();
     this.ledger.bookkeeping.load(repaired.bookkeeping);
     return repaired;
@@ -649,32 +649,21 @@ export class Store {
   }
 
   #createParts(): Parts {
-    const database = this.#database;
-    const { ledger } = this;
-    const { nowMs } = this.#clocks;
-    const tables = readCrrTables(database);
-    this.#definitions.tablesChanged();
-    const rows = new VersionRowReader(database, tables);
-    const isDirect = this.#writesRowsDirectly;
-    const shared = { database, tables, ledger, isDirect, nowMs, hooks: this.#hooks };
-    const applier = new Applier({ ...shared, kept: this.#deferred });
-    this.#applyStats.push(applier.stats);
-    const owners = this.#hasOwnerRule ? new RowOwners(database, tables) : null;
-    const ownerTriggers = owners && new OwnerTriggers(database, tables, this.nodeId);
-    return {
-      tables,
-      writer: new LocalWriter({
-        ...shared,
-        rows,
-        limit: this.#limit,
-        sharedSqlMs: this.#sharedSqlMs,
-        ownerTriggers,
-      }),
-      applier,
-      server: new VersionServer({ ...shared, kept: this.#deferred, rows }),
-      objects: new ObjectStore(database, this.#definitions, owners),
-      owners,
-    };
+    const parts = createParts({
+      database: this.#database,
+      ledger: this.ledger,
+      kept: this.#deferred,
+      guard: this.collector.guard,
+      definitions: this.#definitions,
+      isDirect: this.#writesRowsDirectly,
+      nowMs: this.#clocks.nowMs,
+      hooks: this.#hooks,
+      limit: this.#limit,
+      sharedSqlMs: this.#sharedSqlMs,
+      owner: this.#hasOwnerRule ? this.nodeId : null,
+    });
+    this.#applyStats.push(parts.applier.stats);
+    return parts;
   }
 
   #consistencyContext() {
@@ -688,6 +677,7 @@ export class Store {
     const { tables, owners } = this.#parts;
     const rows = new RowReader({ database, tables, ledger, owners });
     const position = (): number => ledger.lastLocal;
-    return { database, tables, rows, databaseId, position, retainedFrom: () => 0 };
+    const retainedFrom = (): number => this.collector.retainedFrom;
+    return { database, tables, rows, databaseId, position, retainedFrom };
   }
 }

@@ -84,7 +84,18 @@ export function addCheckpointCommands(patina: Command): void {
 function addCollectCommands(patina: Command): void {
   const collect = patina
     .command("collect")
-    .description("purge old tombstones (deleted rows) by moving to a new cluster ID");
+    .description(
+      "purge old tombstones (deleted rows), automatically or by moving to a new cluster ID",
+    );
+  collect
+    .command("enable")
+    .description(
+      "turn on automatic collection for the whole cluster, which rules out a rollback to 0.1",
+    )
+    .option("--yes", "do not ask for confirmation")
+    .action(async (_options, command: Command) =>
+      (await import("../collection-status.ts")).enable(command.optsWithGlobals()),
+    );
   collect
     .command("draw")
     .description("step 1, on one host: write the list of deleted rows to purge to a file")

@@ -129,7 +129,11 @@ export const EXAMPLES: Readonly<Record<string, readonly string[]>> = {
     "patina checkpoints verify /var/backups/patina/ --all",
   ],
   rebuild: ["patina rebuild 1 --from machines.json --config worker.toml"],
-  collect: ["patina collect draw tombstones --older-than 48", "patina collect run tombstones"],
+  collect: [
+    "patina collect enable",
+    "patina collect draw tombstones --older-than 48",
+    "patina collect run tombstones",
+  ],
   tls: [
     "patina tls ca generate --out ca",
     "patina tls server generate 192.0.2.10 --ca ca",

@@ -2,11 +2,11 @@
  * Limits the number of actors (writing replicas) that have an entry in the bookkeeping, the record
  * of received versions.
  *
- * An entry permanently uses memory, disk space and part of every sync state message, and any peer
- * can invent actors that each have one valid change. An admitted actor is never evicted, even after
- * it leaves the cluster, because its changes remain. Extra entries are reserved for active members,
- * so that invented actors cannot lock them out. Changes from a rejected actor are not stored,
- * forwarded or requested.
+ * An entry uses memory, disk space and part of every sync state message, and any peer can invent
+ * actors that each have one valid change. An admitted actor is never evicted while any of its changes
+ * remain (see `../collection/collector.ts`). Extra entries are reserved for active members, so that
+ * invented actors cannot lock them out. Changes from a rejected actor are not stored, forwarded or
+ * requested.
  */
 import type { ActorId } from "../../types.ts";
 import type { Bookkeeping } from "./bookkeeping.ts";

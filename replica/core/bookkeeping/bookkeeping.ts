@@ -251,6 +251,18 @@ export class Bookkeeping {
     entry.gaps.insert({ start: versions.start, end: Math.min(versions.end, entry.head) });
   }
 
+  /** Marks a received or partial version as entirely missing. */
+  reopen({ actorId, version }: { readonly actorId: ActorId; readonly version: number }): void {
+    this.recordComplete(actorId, { start: version, end: version });
+    this.recordMissing(actorId, { start: version, end: version });
+  }
+
+  /** Removes an actor. `commit` does not report this, so the caller must delete its stored rows. */
+  forget(actorId: ActorId): void {
+    this.#before?.delete(actorId);
+    this.#entries.delete(actorId);
+  }
+
   /** Records that version `head` exists. All versions above the previous head become a gap. */
   recordHead(actorId: ActorId, head: number): BookkeepingChange {
     if (head <= this.head(actorId)) return unchanged(actorId);

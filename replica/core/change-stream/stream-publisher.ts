@@ -182,9 +182,7 @@ export class StreamPublisher<Cursor> {
     if (from === null) return "no position was given";
     if (from.databaseId !== databaseId) return "the position belongs to another database";
     if (from.dbVersion > position()) return "the position is ahead of the database";
-    return from.dbVersion < retainedFrom()
-      ? "the position is older than the retained history"
-      : null;
+    return from.dbVersion < retainedFrom() ? TOO_OLD : null;
   }
 
   /** Sends a live reader everything since its position, if it has flow control credit. */
@@ -192,6 +190,7 @@ export class StreamPublisher<Cursor> {
     if (reader.phase !== "live" || reader.credit <= 0) return;
     const from = reader.position;
     const to = this.#source.position();
+    if (from < this.#source.retainedFrom()) return this.#reset(reader, TOO_OLD);
     if (from < to) {
       const rows = this.#changedIn(from, to);
       if (rows === null) {
@@ -239,6 +238,7 @@ export class StreamPublisher<Cursor> {
   #replay(reader: Reader<Cursor>): void {
     const { replayVersions } = this.#limits;
     const from = reader.position;
+    if (from < this.#source.retainedFrom()) return this.#reset(reader, TOO_OLD);
     if (this.#source.position() - from <= replayVersions) {
       reader.phase = "live";
       this.#deliver(reader);
@@ -283,6 +283,7 @@ function isDue(reader: Reader<unknown>): boolean {
   return reader.credit > 0 && reader.phase !== "live";
 }
 
+const TOO_OLD = "the position is older than the retained history";
 /** Default limits, tuned for a store with a real database. */
 export const STREAM_LIMITS: StreamLimits = {
   // Reading a page takes about 5 ms, which is less than one time slice of applying changes.

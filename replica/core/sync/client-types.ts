@@ -32,6 +32,8 @@ export type SyncClientInput =
    * versions and emits `compared`.
    */
   | { readonly kind: "recoverOwn"; readonly isOn: boolean }
+  /** While paused, the client starts no round and adds no server to the current one. */
+  | { readonly kind: "pause"; readonly isPaused: boolean }
   | { readonly kind: "tick" };
 
 export type SyncClientOutput =
@@ -97,6 +99,8 @@ export type SyncClientEvent =
 export type SessionEnd =
   | "done"
   | "nothing needed"
+  /** The server has another tombstone horizon, or does not support collection. */
+  | "other horizon"
   | "rejected: maxConcurrencyReached"
   | "rejected: differentCluster"
   | "open failed"

@@ -19,6 +19,10 @@ export class ServerSession {
   peerActorId: ActorId | null = null;
   isClientFinished = false;
   hasRequested = false;
+  /** True if the client uses the session for tombstone collection, and not to request versions. */
+  isForCollection = false;
+  /** True while the response to a collection message is being read from the store. */
+  isResponding = false;
   /** Number of frames that were output but not yet accepted by the stream. */
   unsentFrames = 0;
   /** Store reads in flight, by read ID. */
@@ -42,7 +46,8 @@ export class ServerSession {
 
   /** Whether every requested version has been read and accepted by the stream. */
   get isIdle(): boolean {
-    return this.waitingNeeds === 0 && this.reads.size === 0 && this.unsentFrames === 0;
+    const isReading = this.reads.size > 0 || this.isResponding;
+    return this.waitingNeeds === 0 && !isReading && this.unsentFrames === 0;
   }
 
   /** Returns the monotonic time at which the session times out. */

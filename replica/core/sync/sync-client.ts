@@ -19,6 +19,7 @@ import type { ActorId, ApplyOutcome, Changeset } from "../../types.ts";
 import type { Machine } from "#base/machine.ts";
 import type { Prng } from "#base/prng.ts";
 import type { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
+import type { SyncGate } from "../collection/messages.ts";
 import { ApplyQueue } from "../apply-queue.ts";
 import type { Quarantine } from "../quarantine.ts";
 import { changeWeight, type ApplyQueueStats } from "../replica-stats.ts";
@@ -61,6 +62,7 @@ export interface SyncClientOptions {
   readonly quarantine: Quarantine;
   readonly prng: Prng;
   readonly stamp: (nowMs: number) => bigint;
+  readonly collection?: SyncGate | undefined;
 }
 
 /** State and results of one sync round. */
@@ -88,6 +90,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
   readonly #quarantine: Quarantine;
   readonly #prng: Prng;
   readonly #stamp: (nowMs: number) => bigint;
+  readonly #collection: SyncClientOptions["collection"];
   readonly #queue: ApplyQueue;
   readonly #sessions = new Map<number, ClientSession>();
   readonly #lastSyncMs = new Map<ActorId, number>();
@@ -106,6 +109,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
   #lastRoundEndMs = Number.NEGATIVE_INFINITY;
   readonly #window: RequestWindow;
   #isReadingPaused = false;
+  #isPaused = false;
   readonly #recoveryPeers = new RecoveryPeers();
   readonly #returnedPeers = new ReturnedPeers();
   #stateAhead: SyncState | null = null;
@@ -117,6 +121,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
     this.#quarantine = options.quarantine;
     this.#prng = options.prng;
     this.#stamp = options.stamp;
+    this.#collection = options.collection;
     this.#queue = createQueue(options.config);
     this.#backoffMs = options.config.backoffMinMs;
     this.#window = new RequestWindow(options.config, {
@@ -153,6 +158,9 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
         return this.#onApplied(input, nowMs);
       case "recoverOwn":
         return this.#recoveryPeers.setOn(input.isOn);
+      case "pause":
+        this.#isPaused = input.isPaused;
+        return;
       case "tick":
         return this.#onTick(nowMs);
     }
@@ -181,7 +189,8 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
 
   deadlineMs(): number {
     if (this.#round === null) {
-      return this.#peers.length === 0 ? Number.POSITIVE_INFINITY : this.#nextRoundMs;
+      const isIdle = this.#peers.length === 0 || this.#isPaused;
+      return isIdle ? Number.POSITIVE_INFINITY : this.#nextRoundMs;
     }
     let least = Number.POSITIVE_INFINITY;
     for (const session of this.#sessions.values()) {
@@ -212,9 +221,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
     for (const session of this.#sessions.values()) {
       if (nowMs >= session.deadlineMs(this.#config)) this.#onTimeout(session, nowMs);
     }
-    if (this.#round === null && this.#peers.length > 0 && nowMs >= this.#nextRoundMs) {
-      this.#startRound(nowMs);
-    }
+    if (this.#round === null && nowMs >= this.deadlineMs()) this.#startRound(nowMs);
   }
 
   #startRound(nowMs: number): void {
@@ -243,7 +250,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
    */
   #joinMore(nowMs: number): void {
     const round = this.#round;
-    if (round === null) return;
+    if (round === null || this.#isPaused) return;
     if (this.#recoveryPeers.wantsMore(this.#peers, round, nowMs)) {
       return this.#openSessions(round, this.#config.serversMax, nowMs);
     }
@@ -315,6 +322,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
       tracestate: null,
       clusterId,
       supportsCompression: false,
+      ...(this.#collection && { collection: this.#collection.stamp }),
     });
     this.#send(sessionId, { kind: "clock", ts: this.#stamp(nowMs) });
   }
@@ -342,6 +350,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
         return this.#pump(nowMs);
       case "start":
       case "request":
+      case "collection":
         return this.#abort({ session, end: "protocol violated", nowMs });
     }
   }
@@ -353,6 +362,11 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
     if (round === null) return;
     this.stats.serversCompared += 1;
     const needs = this.#needsFrom(session, serverState);
+    const { actorId } = session.peer;
+    if (this.#collection?.admitsServer(actorId, serverState.collection, nowMs) === false) {
+      this.#outbox.push({ kind: "leave", sessionId: session.sessionId });
+      return this.#endSession({ session, end: "other horizon", nowMs });
+    }
     withhold(needs, this.refusedVersions.backingOff(nowMs));
     withhold(needs, this.#quarantine.versions);
     session.serverState = null;
@@ -479,6 +493,8 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
     for (const { actorId, versions } of session.writeOff()) plan?.giveBack(actorId, versions);
     if (end === "done" || end === "nothing needed") {
       this.#returnedPeers.delete(session.peer.actorId);
+    } else if (end === "other horizon") {
+      this.#backoffMs = this.#config.backoffMinMs;
     } else {
       this.stats.sessionsFailed += 1;
       const isEarly = session.phase === "opening" || session.phase === "greeting";

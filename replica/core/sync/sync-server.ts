@@ -14,6 +14,7 @@
 import type { ActorId, Changeset, ReadVersionsRequest } from "../../types.ts";
 import type { Machine } from "#base/machine.ts";
 import type { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
+import type { CollectionMessage, SyncGate } from "../collection/messages.ts";
 import { changeWeight } from "../replica-stats.ts";
 import type { SyncRejection, SyncRequest, SyncState } from "../wire/types.ts";
 import type { SyncIdentity, SyncServerConfig } from "./config.ts";
@@ -49,6 +50,14 @@ export type SyncServerInput =
       readonly frames: number;
       readonly tookMs: number;
     }
+  /** The response to a collection message, or null if the session must be aborted instead. */
+  | {
+      readonly kind: "collection";
+      readonly sessionId: number;
+      readonly response: CollectionMessage | null;
+    }
+  /** The tombstone horizon that the current clients have compared with theirs is out of date. */
+  | { readonly kind: "horizonChanged" }
   | { readonly kind: "tick" };
 
 export type SyncServerOutput =
@@ -87,6 +96,7 @@ export type ServerSessionEnd =
   | "timed out"
   /** The session was idle and was evicted to admit another client. */
   | "gave way"
+  | "other horizon"
   | "too many streams"
   | "too many needs"
   | "protocol violated"
@@ -122,6 +132,7 @@ export interface SyncServerOptions {
   readonly ownHead?: (head: number, nowMs: number) => number;
   /** The byte budget that limits responses. By default, they are not limited. */
   readonly uplink?: Pick<Uplink, "isOpenForSync" | "opensForSyncAtMs">;
+  readonly collection?: SyncGate | undefined;
 }
 
 /** The sync server state machine. */
@@ -141,6 +152,7 @@ export class SyncServer implements Machine<SyncServerInput, SyncServerOutput> {
   readonly #stamp: (nowMs: number) => bigint;
   readonly #ownHead: (head: number, nowMs: number) => number;
   readonly #uplink: SyncServerOptions["uplink"];
+  readonly #collection: SyncServerOptions["collection"];
   /** Sessions that have requested versions to read but are waiting for the uplink budget. */
   readonly #heldBack = new Set<ServerSession>();
   readonly #sessions = new Map<number, ServerSession>();
@@ -156,6 +168,7 @@ export class SyncServer implements Machine<SyncServerInput, SyncServerOutput> {
     this.#stamp = options.stamp;
     this.#ownHead = options.ownHead ?? ((head) => head);
     this.#uplink = options.uplink;
+    this.#collection = options.collection;
   }
 
   /** Number of sessions that have completed the handshake and not ended. */
@@ -177,6 +190,13 @@ export class SyncServer implements Machine<SyncServerInput, SyncServerOutput> {
         return this.#onVersions(input, nowMs);
       case "sent":
         return this.#onSent(input, nowMs);
+      case "collection":
+        return this.#onCollectionResponse(input, nowMs);
+      case "horizonChanged":
+        for (const { sessionId, phase, isForCollection } of this.#sessions.values()) {
+          if (phase === "serving" && !isForCollection) this.#abort(sessionId, "other horizon");
+        }
+        return;
       case "tick":
         return this.#onTick(nowMs);
     }
@@ -214,15 +234,46 @@ export class SyncServer implements Machine<SyncServerInput, SyncServerOutput> {
     if (step === "greeting start" && message.kind === "start") {
       session.peerActorId = message.actorId;
       session.phase = "clocking";
-      if (message.clusterId !== this.#identity.clusterId) this.#reject(session, "differentCluster");
+      const isAdmitted =
+        message.clusterId === this.#identity.clusterId &&
+        this.#collection?.admitsClient(message.actorId, message.collection, nowMs) !== false;
+      if (!isAdmitted) this.#reject(session, "differentCluster");
     } else if (step === "clocking clock" && message.kind === "clock") {
       this.#outbox.push({ kind: "clock", ts: message.ts });
       this.#admit(session, nowMs);
-    } else if (step === "serving request" && message.kind === "request") {
+    } else if (
+      step === "serving request" &&
+      message.kind === "request" &&
+      !session.isForCollection
+    ) {
       this.#onRequests(session, message.requests, nowMs);
+    } else if (step === "serving collection" && message.kind === "collection") {
+      this.#onCollectionMessage(session, message.message);
     } else {
       this.#abort(session.sessionId, "protocol violated");
     }
+  }
+
+  #onCollectionMessage(session: ServerSession, message: CollectionMessage): void {
+    if (this.#collection === undefined || session.hasRequested || session.isResponding) {
+      return this.#abort(session.sessionId, "protocol violated");
+    }
+    session.isForCollection = true;
+    session.isResponding = true;
+    this.#collection.serve(session.sessionId, message);
+  }
+
+  #onCollectionResponse(
+    { sessionId, response }: Extract<SyncServerInput, { kind: "collection" }>,
+    nowMs: number,
+  ): void {
+    const session = this.#sessions.get(sessionId);
+    if (session === undefined) return;
+    if (response === null) return this.#abort(sessionId, "broken");
+    session.isResponding = false;
+    session.lastActivityMs = nowMs;
+    this.#send(sessionId, { kind: "collection", message: response });
+    this.#pump(session, nowMs);
   }
 
   #admit(session: ServerSession, nowMs: number): void {
@@ -230,7 +281,9 @@ export class SyncServer implements Machine<SyncServerInput, SyncServerOutput> {
       return this.#reject(session, "maxConcurrencyReached");
     }
     session.phase = "serving";
-    this.#send(session.sessionId, { kind: "state", state: this.#state(nowMs) });
+    const stamp = this.#collection && { collection: this.#collection.stamp };
+    const state = { ...this.#state(nowMs), ...stamp };
+    this.#send(session.sessionId, { kind: "state", state });
     this.#send(session.sessionId, { kind: "clock", ts: this.#stamp(nowMs) });
     this.#pump(session, nowMs);
   }
@@ -375,7 +428,7 @@ export class SyncServer implements Machine<SyncServerInput, SyncServerOutput> {
     if (session === undefined) return;
     this.#sessions.delete(sessionId);
     this.#heldBack.delete(session);
-    const isUsual = reason === "done" || reason === "nothing asked";
+    const isUsual = reason === "done" || reason === "nothing asked" || reason === "other horizon";
     if (!isUsual && !reason.startsWith("rejected")) this.stats.sessionsFailed += 1;
     const peer = session.peerActorId;
     this.#outbox.push({ kind: "notify", event: { kind: "sessionEnded", peer, reason } });

@@ -5,7 +5,7 @@
  *    BiPayload    0 V1 { 0 SyncStart actorId(16) traceparent(option) tracestate(option) }
  *                 clusterId(2) supportsCompression(1)        the frame may end early after actorId
  *    SyncMessage  0 V1 { 0 State | 1 Changeset | 2 Clock(8) | 3 Rejection(4) | 4 Request
- *                      | 5 CompressedChangeset }
+ *                      | 5 CompressedChangeset | 256 Collection (`collection-messages.ts`) }
  *    State        actorId(16) heads: map actor -> version(8); need: map actor -> ranges;
  *                 partialNeed: map actor -> map version(8) -> ranges;
  *                 lastClearedTs(option, may be absent)
@@ -26,6 +26,12 @@ import {
   writeOptionalTs,
   writeText,
 } from "./changeset-codec.ts";
+import {
+  readCollectionMessage,
+  readStamp,
+  writeCollectionMessage,
+  writeStamp,
+} from "./collection-messages.ts";
 import { decodeSyncResponseLazily, wireBytes, writeChangeBytes } from "./encoded-changeset.ts";
 import { readBool, writeActorId } from "./plumtree-codec.ts";
 import type {
@@ -48,8 +54,9 @@ export function decodeSyncStart(bytes: Uint8Array): Decoded<SyncStart> {
   const tracestate = readOptionalText(reader);
   const clusterId = readClusterId(reader);
   const supportsCompression = reader.remaining > 0 && readBool(reader);
+  const stamp = readStamp(reader);
   if (reader.failure !== null) return failure(reader.failure);
-  return success({ actorId, traceparent, tracestate, clusterId, supportsCompression });
+  return success({ actorId, traceparent, tracestate, clusterId, supportsCompression, ...stamp });
 }
 
 /** Encodes the first frame of a bidirectional stream. */
@@ -62,6 +69,7 @@ export function encodeSyncStart(start: SyncStart): Uint8Array {
   writeOptionalText(writer, start.tracestate);
   writer.u16le(start.clusterId);
   writer.u8(start.supportsCompression ? 1 : 0);
+  writeStamp(writer, start.collection);
   return writer.finish();
 }
 
@@ -96,6 +104,10 @@ export function encodeSyncMessage(message: SyncControl): Uint8Array {
     case "rejection":
       writer.u32le(TAG_REJECTION);
       writer.u32le(message.reason === "maxConcurrencyReached" ? 0 : 1);
+      break;
+    case "collection":
+      writer.u32le(TAG_COLLECTION);
+      writeCollectionMessage(writer, message.message);
       break;
     case "request":
       writer.u32le(TAG_REQUEST);
@@ -138,6 +150,8 @@ function readMessage(reader: ByteReader, tag: number): SyncMessage {
     }
     case TAG_REQUEST:
       return { kind: "request", requests: readRequests(reader) };
+    case TAG_COLLECTION:
+      return { kind: "collection", message: readCollectionMessage(reader) };
     case TAG_COMPRESSED_CHANGESET:
       return { kind: "compressedChangeset", compressed: reader.view(reader.u32le()) };
     default:
@@ -158,7 +172,8 @@ function readState(reader: ByteReader): SyncState {
   const heads = readMap(reader, 8, (entry) => entry.u53leCapped());
   const need = readMap(reader, 4, (entry) => readList(entry, 16, readCappedRange));
   const partialNeed = readMap(reader, 4, readPartials);
-  return { actorId, heads, need, partialNeed, lastClearedTs: readOptionalTs(reader) };
+  const lastClearedTs = readOptionalTs(reader);
+  return { actorId, heads, need, partialNeed, lastClearedTs, ...readStamp(reader) };
 }
 
 function writeState(writer: ByteWriter, state: SyncState): void {
@@ -183,6 +198,7 @@ function writeState(writer: ByteWriter, state: SyncState): void {
     }
   }
   writeOptionalTs(writer, state.lastClearedTs);
+  writeStamp(writer, state.collection);
 }
 
 /** Reads a map from version to missing seq ranges. */
@@ -319,4 +335,6 @@ const TAG_CLOCK = 2;
 const TAG_REJECTION = 3;
 const TAG_REQUEST = 4;
 const TAG_COMPRESSED_CHANGESET = 5;
+/** A Patina extension, far above the tags that Corrosion may add. */
+const TAG_COLLECTION = 256;
 const REJECTIONS = ["maxConcurrencyReached", "differentCluster"] as const;

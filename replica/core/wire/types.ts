@@ -11,6 +11,7 @@ import type {
   SyncNeed,
   VersionRange,
 } from "../../types.ts";
+import type { CollectionMessage, CollectionStamp } from "../collection/messages.ts";
 
 /**
  * Why decoding failed, such as `truncated`, `unknown-tag` or `number-too-large`. The values are
@@ -96,6 +97,8 @@ export interface SyncStart {
   readonly clusterId: number;
   /** Whether the client accepts CompressedChangeset responses. */
   readonly supportsCompression: boolean;
+  /** Absent if the sender does not support tombstone collection. */
+  readonly collection?: CollectionStamp;
 }
 
 /** The versions that a replica has and is missing, per writing replica (actor). */
@@ -108,6 +111,8 @@ export interface SyncState {
   /** Missing ranges of change positions of partially received versions. */
   readonly partialNeed: ReadonlyMap<ActorId, ReadonlyMap<number, readonly SeqRange[]>>;
   readonly lastClearedTs: bigint | null;
+  /** Absent if the sender does not support tombstone collection. */
+  readonly collection?: CollectionStamp;
 }
 
 /** The reason why a server rejects a sync session. */
@@ -125,7 +130,8 @@ export type SyncControl =
   /** The sender's hybrid logical clock as an NTP64 timestamp. */
   | { readonly kind: "clock"; readonly ts: bigint }
   | { readonly kind: "rejection"; readonly reason: SyncRejection }
-  | { readonly kind: "request"; readonly requests: readonly SyncRequest[] };
+  | { readonly kind: "request"; readonly requests: readonly SyncRequest[] }
+  | { readonly kind: "collection"; readonly message: CollectionMessage };
 
 /** A changeset received in response to a sync request. */
 export type SyncResponse =

@@ -153,6 +153,8 @@ function replicaFigures(sources: ReplicaMetricSources): Record<string, number> {
   const { requests = 0, refused = 0, shed = 0 } = api.server?.stats ?? {};
   return {
     ...coreFigures(core),
+    collection_epochs_total: core.collection?.view.epoch ?? 0,
+    collection_purged_total: core.collection?.view.purged ?? 0,
     sync_streams: driver.syncStreams,
     hostile_packets_total:
       driver.stats.badPackets + driver.stats.badFrames + driver.syncStats.badFrames,

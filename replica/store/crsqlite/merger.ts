@@ -13,6 +13,7 @@
  */
 import type Database from "better-sqlite3";
 import { unpackKey } from "../../core/wire/packed-key.ts";
+import { EPOCH_SIZE } from "../../core/collection/causal-length.ts";
 import { assert } from "#base/errors.ts";
 import type { ColumnChange } from "../../types.ts";
 import type { CrrTable, CrrTables } from "./crr-tables.ts";
@@ -42,6 +43,7 @@ export class Merger {
   readonly #nextNumber: Database.Statement;
   readonly #raiseNumber: Database.Statement;
   readonly #takeSentinel = new Map<string, Database.Statement>();
+  readonly #markGenerated = new Map<string, Database.Statement>();
   readonly #resets = new Map<string, Reset>();
   readonly #setSyncBit: Database.Statement;
   /**
@@ -80,6 +82,7 @@ export class Merger {
         const isDue = database.prepare(reset.isDue).pluck();
         this.#resets.set(table.changeName, { isDue, reset: database.prepare(reset.reset) });
       }
+      this.#markGenerated.set(table.changeName, database.prepare(markGeneratedSql(table)));
       this.#takeSentinel.set(table.changeName, database.prepare(takeSentinelSql(table)).pluck());
     }
     this.#moveRows = [...context.tables.values()].map((table) =>
@@ -176,6 +179,9 @@ export class Merger {
       BigInt(seq),
     );
     const rowid = Number(BigInt(lastInsertRowid) % KEYS_PER_TABLE);
+    if (rowid > 0 && cl > EPOCH_SIZE && cid !== SENTINEL) {
+      this.#markGenerated.get(table)?.run(rowid, local, seq);
+    }
     if (rowid > 0) return rowid;
     if (cid !== SENTINEL) return null;
     const key = unpackKey(pk);
@@ -233,8 +239,19 @@ function takeSentinelSql(table: CrrTable): string {
     `UPDATE ${clock} SET db_version = ?, seq = ?,` +
     " site_id = (SELECT ordinal FROM crsql_site_id WHERE site_id = ?)" +
     ` WHERE col_name = '${SENTINEL}' AND col_version = ?` +
-    ` AND (SELECT s.site_id FROM crsql_site_id s WHERE s.ordinal = ${clock}.site_id) < ?` +
+    ` AND (seq < 0 OR (SELECT s.site_id FROM crsql_site_id s WHERE s.ordinal = ${clock}.site_id) < ?)` +
     ` AND key = (SELECT __crsql_key FROM ${keys} WHERE ${match}) RETURNING key`
+  );
+}
+
+/**
+ * Returns SQL that gives a negative `seq` to the sentinel that cr-sqlite generates when a column
+ * arrives before its row's insert. Tombstone collection must not take it for the insert itself.
+ */
+function markGeneratedSql(table: CrrTable): string {
+  return (
+    `UPDATE ${quoteName(`${table.name}__crsql_clock`)} SET seq = -1` +
+    ` WHERE key = ? AND col_name = '${SENTINEL}' AND +db_version = ? AND seq = ?`
   );
 }
 

@@ -41,7 +41,8 @@ export interface InsertGuess {
 export class NewRows {
   readonly #database: Database.Database;
   readonly #setSyncBit: Database.Statement;
-  readonly #addClocks = new Map<CrrTable, Database.Statement<[bigint]>>();
+  readonly #addClocks = new Map<CrrTable, Database.Statement<[NewClocks]>>();
+  readonly #floor: Database.Statement<[], bigint>;
   #isOn = false;
   /** The current run of inserted rows, whose cr-sqlite metadata has not been written yet. */
   #open: { readonly table: CrrTable; rows: number } | null = null;
@@ -53,6 +54,7 @@ export class NewRows {
     this.#setSyncBit = database.prepare("SELECT crsql_internal_sync_bit(?)");
     for (const table of tables.values()) database.exec(triggersOf(table));
     listColumns(database, tables);
+    this.#floor = database.prepare<[], bigint>("SELECT cl FROM __patina_floor").pluck();
   }
 
   /**
@@ -126,10 +128,12 @@ export class NewRows {
     const open = this.#open;
     if (open === null) return;
     this.#open = null;
+    const cl = (this.#floor.get() ?? 0n) + 1n;
+    const first = cl > 1n || open.table.values.length === 0 ? 0n : 1n;
     this.#addClocks
       .getOrInsertComputed(open.table, (table) => this.#database.prepare(clocksSql(table)))
-      .run(BigInt(open.rows));
-    this.#inserted?.push(open);
+      .run({ rows: BigInt(open.rows), cl, first });
+    this.#inserted?.push({ ...open, cl: Number(cl) });
   }
 }
 
@@ -207,7 +211,7 @@ function listColumns(database: Database.Database, tables: CrrTables): void {
   );
   const insert = database.prepare("INSERT INTO __patina_cids VALUES (?, ?, ?)");
   for (const { name, values } of tables.values()) {
-    const cids = values.length === 0 ? [SENTINEL] : values.map((column) => column.name);
+    const cids = [SENTINEL, ...values.map((column) => column.name)];
     for (const [place, cid] of cids.entries()) insert.run(name, place, cid);
   }
 }
@@ -220,12 +224,17 @@ function clocksSql(table: CrrTable): string {
   const keys = quoteName(`${table.name}__crsql_pks`);
   return (
     `INSERT INTO ${quoteName(`${table.name}__crsql_clock`)}` +
-    " (key, col_name, col_version, db_version, seq, site_id) SELECT p.__crsql_key, c.cid, 1," +
+    " (key, col_name, col_version, db_version, seq, site_id) SELECT p.__crsql_key, c.cid," +
+    " iif(c.place = 0, :cl, 1)," +
     ` (SELECT crsql_next_db_version()), crsql_increment_and_get_seq(), 0 FROM ${keys} p` +
     ` CROSS JOIN __patina_cids c ON c.tbl = ${quoteText(table.name)}` +
-    ` WHERE p.__crsql_key > (SELECT max(__crsql_key) FROM ${keys}) - ${hideFromPlanner("?")}`
+    ` AND c.place >= ${hideFromPlanner(":first")}` +
+    ` WHERE p.__crsql_key > (SELECT max(__crsql_key) FROM ${keys}) - ${hideFromPlanner(":rows")}`
   );
 }
+
+/** The parameters of `clocksSql`. `first` is 0 to write the sentinel too, and otherwise 1. */
+type NewClocks = Record<"rows" | "cl" | "first", bigint>;
 
 function isConstraint(thrown: unknown): boolean {
   return thrown instanceof Database.SqliteError && thrown.code.startsWith("SQLITE_CONSTRAINT");

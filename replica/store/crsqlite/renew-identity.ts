@@ -20,6 +20,7 @@ import { randomUUID } from "node:crypto";
 import type Database from "better-sqlite3";
 import { actorIdFromBytes } from "../../core/wire/actor-id.ts";
 import type { ActorId } from "../../types.ts";
+import { recordFormerWrites, republishedTs } from "../collection/former-writes.ts";
 import { clockTables } from "../maintenance/empty-versions.ts";
 import { actorBytes } from "../merge/ledger.ts";
 import { quoteName } from "../sql/sql-text.ts";
@@ -55,11 +56,12 @@ function renew(database: Database.Database, ts: bigint): ActorId {
     .pluck()
     .get();
   const actorId = generateHigherId(former === undefined ? "" : actorIdFromBytes(former));
+  recordFormerWrites(database, clockTables(database));
   giveFormerAnOrdinal(database);
   database
     .prepare("INSERT INTO crsql_site_id (site_id, ordinal) VALUES (?, 0)")
     .run(actorBytes(actorId));
-  const head = republish(database, ts);
+  const head = republish(database, republishedTs(ts));
   if (head > 0n) {
     database
       .prepare("INSERT INTO __patina_heads (actor_id, head) VALUES (?, ?)")

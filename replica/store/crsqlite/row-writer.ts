@@ -13,6 +13,7 @@
  */
 import type Database from "better-sqlite3";
 import { unpackKey } from "../../core/wire/packed-key.ts";
+import { EPOCH_SIZE } from "../../core/collection/causal-length.ts";
 import { assert } from "#base/errors.ts";
 import type { ColumnChange, SqlValue } from "../../types.ts";
 import type { CrrTable, CrrTables } from "./crr-tables.ts";
@@ -62,16 +63,17 @@ export class RowWriter {
     const first = changes[row.at];
     const table = first === undefined ? undefined : this.#tables.get(first.table);
     if (first === undefined || table === undefined) return null;
-    const columns = table.columnsOf(changes, row);
+    const isInsert = first.cid === SENTINEL;
+    const span = isInsert ? { at: row.at + 1, end: row.end } : row;
+    const columns = span.at < span.end ? table.columnsOf(changes, span) : null;
     if (columns === null) return null;
     const unpacked = unpackKey(first.pk);
     assert(unpacked.ok, "the key must have been validated before the merge");
     const values = unpacked.value;
     // The column version suggests whether the key is known, which saves one of the two statements.
-    const key =
-      first.colVersion > 1
-        ? (columns.findOlderRow(changes, row, values) ?? table.addKey(values))
-        : table.addKey(values);
+    const known =
+      !isInsert && first.colVersion > 1 ? columns.findOlderRow(changes, row, values) : undefined;
+    const key = known ?? table.addKey(values);
     if (key === null) return null;
     if (!this.#isSyncBitSet) {
       // Set cr-sqlite's sync bit so that the table's triggers do not record this as a local write.
@@ -79,8 +81,9 @@ export class RowWriter {
       this.#isSyncBitSet = true;
       this.#mayBeSet = true;
     }
+    if (known === undefined && first.cl > 1) table.addSentinel(key, first, origin);
     columns.write(changes, {
-      at: row.at,
+      at: span.at,
       end: row.end,
       local: origin.local,
       ordinal: origin.ordinal,
@@ -111,16 +114,18 @@ export class RowWriter {
 
 /**
  * Returns the index just past the consecutive changes that share the key of `changes[at]`. Returns
- * `at` if the row cannot be written directly, because it has a row-level change (sentinel) or has
- * ever been deleted (causal length other than 1).
+ * `at` if the row cannot be written directly, because it is deleted or may have been reinserted. Only
+ * a row that was inserted during tombstone collection may start with a row-level change (sentinel).
  */
 export function rowEnd(changes: readonly ColumnChange[], at: number): number {
   const first = changes[at];
   if (first === undefined) return at;
+  if (first.cl !== 1 && (first.cl < EPOCH_SIZE || first.cl % 2 === 0)) return at;
   let end = at;
   for (let change = changes[at]; change !== undefined; change = changes[++end]) {
-    if (change.cl !== 1 || change.cid === SENTINEL) return at;
     if (change.table !== first.table || !isSameKey(change.pk, first.pk)) break;
+    if (change.cl !== first.cl || (change.cid === SENTINEL && (end > at || change.cl === 1)))
+      return at;
   }
   return end;
 }
@@ -129,6 +134,7 @@ class TableWriter {
   readonly #database: Database.Database;
   readonly #table: CrrTable;
   readonly #addKey: Database.Statement;
+  readonly #addSentinel: Database.Statement;
   /**
    * Bounded cache of writers, keyed by column list. Null marks a column list that cannot be written
    * directly.
@@ -141,6 +147,10 @@ class TableWriter {
     this.#database = database;
     this.#table = table;
     const keys = quoteName(`${table.name}__crsql_pks`);
+    this.#addSentinel = database.prepare(
+      `INSERT INTO ${quoteName(`${table.name}__crsql_clock`)}` +
+        ` (key, col_name, col_version, db_version, seq, site_id) VALUES (?, '${SENTINEL}', ?, ?, ?, ?)`,
+    );
     this.#addKey = database
       .prepare(
         `INSERT OR IGNORE INTO ${keys} (${columnNames(table.keys)})` +
@@ -156,6 +166,11 @@ class TableWriter {
   addKey(values: readonly SqlValue[]): number | null {
     const { changes, lastInsertRowid } = this.#addKey.run(...values);
     return changes === 0 ? null : Number(lastInsertRowid);
+  }
+
+  /** Writes the sentinel of a new row. It has a negative `seq` if the row's insert has not arrived. */
+  addSentinel(key: number, { cid, cl, seq }: ColumnChange, { local, ordinal }: RowOrigin): void {
+    this.#addSentinel.run(key, cl, local, cid === SENTINEL ? seq : -1, ordinal);
   }
 
   /**
@@ -196,9 +211,10 @@ class ColumnsWriter {
     this.#findOlderRow = database
       .prepare<unknown[], number>(
         `SELECT p.__crsql_key FROM ${quoteName(`${table.name}__crsql_pks`)} p` +
-          ` WHERE ${isKey.join(" AND ")} AND NOT EXISTS (SELECT 1 FROM ${clock}` +
-          ` WHERE key = p.__crsql_key AND CASE col_name WHEN '${SENTINEL}' THEN col_version <> 1` +
-          ` ${isConflict.join(" ")} END)`,
+          ` WHERE ${isKey.join(" AND ")} AND coalesce((SELECT col_version FROM ${clock}` +
+          ` WHERE key = p.__crsql_key AND col_name = '${SENTINEL}'), 1) = ?` +
+          ` AND NOT EXISTS (SELECT 1 FROM ${clock}` +
+          ` WHERE key = p.__crsql_key AND CASE col_name ${isConflict.join(" ")} END)`,
       )
       .pluck()
       .safeIntegers(false);
@@ -220,7 +236,7 @@ class ColumnsWriter {
   }
 
   /**
-   * Returns cr-sqlite's row number for a known key, if the row has never been deleted and all of the
+   * Returns cr-sqlite's row number for a known key, if the row has the same causal length and all of the
    * changes have higher column versions than it has.
    */
   findOlderRow(
@@ -229,7 +245,7 @@ class ColumnsWriter {
     key: readonly SqlValue[],
   ): number | undefined {
     const versions = changes.slice(row.at, row.end).map(({ colVersion }) => colVersion);
-    return this.#findOlderRow.get(...key, ...versions);
+    return this.#findOlderRow.get(...key, changes[row.at]?.cl, ...versions);
   }
 
   isFor(changes: readonly ColumnChange[], row: { at: number; end: number }): boolean {

@@ -14,6 +14,7 @@
  * clocks.
  */
 import Database from "better-sqlite3";
+import { EPOCH_SIZE } from "../../core/collection/causal-length.ts";
 import { unpackKey } from "../../core/wire/packed-key.ts";
 import { bytesToText } from "#base/byte-text.ts";
 import { assert } from "#base/errors.ts";
@@ -25,7 +26,11 @@ import type { VersionRows } from "./version-rows.ts";
 /** Returns true if a transaction's changes may include rows or columns with no net change. */
 export function mayBeUnchanged({ changes, lastSeq }: VersionRows): boolean {
   if (changes.length <= lastSeq) return true;
-  return changes.some(({ cid, cl }) => cid === SENTINEL && cl > 1 && cl % 2 === 1);
+  // Once tombstone collection has started, every insert has a sentinel. A delete in the same
+  // transaction still shows as a gap.
+  return changes.some(
+    ({ cid, cl }) => cid === SENTINEL && cl > 1 && cl < EPOCH_SIZE && cl % 2 === 1,
+  );
 }
 
 /** Compares rows before and during a transaction. Must be recreated after a schema change. */

@@ -35,6 +35,8 @@ export interface VersionRows {
 export interface InsertedRows {
   readonly table: CrrTable;
   readonly rows: number;
+  /** The causal length of the rows. They have a sentinel if it is above 1. */
+  readonly cl: number;
 }
 
 /**
@@ -61,7 +63,8 @@ export class VersionRowReader {
    *
    * Two kinds of clock row are omitted. A column version of 0 means that the row was deleted and
    * reinserted, so the value predates the row. A sentinel (row-level change) that shares its `seq`
-   * with a column was generated while merging that column and did not come from the origin.
+   * with a column, or has a negative one, was generated while merging a column and did not come from
+   * the origin.
    */
   read(local: number, ordinal: bigint): VersionRows {
     const text = this.#clocks?.get({ local: BigInt(local), site: ordinal }) ?? "[]";
@@ -106,11 +109,11 @@ export class VersionRowReader {
       if (count > 0) unread.set(stored.table, stored.readLast(count));
     }
     const changes: ColumnChange[] = [];
-    for (const { table, rows } of inserted) {
+    for (const { table, rows, cl } of inserted) {
       for (let left = rows; left > 0; left -= 1) {
         const row = unread.get(table)?.pop();
         assert(row !== undefined, "every inserted row must have a lookaside key");
-        addNewRow(changes, table, row);
+        addNewRow(changes, { table, cl }, row);
       }
     }
     return { changes, lastSeq: Math.max(changes.length - 1, 0) };
@@ -209,17 +212,18 @@ class StoredTable {
   }
 }
 
-function addNewRow(changes: ColumnChange[], of: CrrTable, row: RawRow): void {
-  const table = of.changeName;
+function addNewRow(changes: ColumnChange[], of: Omit<InsertedRows, "rows">, row: RawRow): void {
+  const { changeName: table, values } = of.table;
+  const { cl } = of;
   const pk = keyBytes(row[0]);
-  let at = 0;
-  do {
-    // A row that has only primary key columns is represented by cr-sqlite's row-level (sentinel)
-    // change.
-    const cid = of.values[at]?.name ?? SENTINEL;
+  // A row that has only primary key columns is also represented by a row-level (sentinel) change.
+  if (cl > 1 || values.length === 0) {
+    changes.push({ table, pk, cid: SENTINEL, val: null, colVersion: cl, seq: changes.length, cl });
+  }
+  for (const [at, { name: cid }] of values.entries()) {
     const val = row[at + 1] ?? null;
-    changes.push({ table, pk, cid, val, colVersion: 1, seq: changes.length, cl: 1 });
-  } while (++at < of.values.length);
+    changes.push({ table, pk, cid, val, colVersion: 1, seq: changes.length, cl });
+  }
 }
 
 /**
@@ -253,7 +257,7 @@ function clockSql(table: CrrTable, index: number): string {
     `SELECT json_array(${index}, key, col_name, col_version, seq) AS clock` +
     ` FROM ${quoteName(`${table.name}__crsql_clock`)}` +
     ` WHERE db_version = ${hideFromPlanner(":local")} AND site_id = ${hideFromPlanner(":site")}` +
-    " AND col_version <> 0"
+    " AND col_version <> 0 AND seq >= 0"
   );
 }
 

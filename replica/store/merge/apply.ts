@@ -17,6 +17,7 @@
  */
 import type Database from "better-sqlite3";
 import { errorText } from "#base/errors.ts";
+import { NEEDS_SYNC, type MergeGuard } from "../../core/collection/merge-guard.ts";
 import { EncodedChangeset } from "../../core/wire/encoded-changeset.ts";
 import type { ActorId, ApplyOutcome, Changeset, ColumnChange, FullChangeset } from "../../types.ts";
 import { checkChange, isKnownChange } from "../crsqlite/crr-tables.ts";
@@ -42,6 +43,8 @@ export interface OutcomeRecord {
 export interface ApplyJob {
   readonly changesets: readonly Changeset[];
   readonly outcomes: OutcomeRecord[];
+  /** True if sync fetched the changesets. Others must pass `MergeGuard.admits`. */
+  readonly isSynced?: boolean;
 }
 
 export interface ApplyStats {
@@ -87,6 +90,7 @@ export interface ApplyHooks {
 
 export interface ApplierContext extends MergerContext {
   readonly kept: DeferredChanges;
+  readonly guard: MergeGuard;
   readonly hooks: ApplyHooks;
   /** Monotonic milliseconds. */
   readonly nowMs: () => number;
@@ -107,6 +111,8 @@ export class Applier {
   readonly #merger: Merger;
   readonly #statements: Statements;
   readonly #hasChecks: boolean;
+  /** The `isSynced` of the current job. */
+  #isSynced = false;
 
   constructor(context: ApplierContext) {
     this.#context = context;
@@ -125,6 +131,7 @@ export class Applier {
     const deadlineMs = startedMs + budgetMs;
     const first = job.outcomes.length;
     this.stats.slices += 1;
+    this.#isSynced = job.isSynced ?? false;
     this.#setChecks(false);
     try {
       const failed = this.#attempt(job, { end: job.changesets.length, deadlineMs });
@@ -184,7 +191,7 @@ export class Applier {
         const fits = (change: ColumnChange): boolean => checkChange(tables, change, null) === null;
         const good = failed.has(name) ? [] : changes.filter(fits);
         refusedChanges += changes.length - good.length;
-        rowsChanged += this.#merger.merge(version, good);
+        rowsChanged += this.#merger.merge(version, this.#context.guard.prepare(version, good));
       }
       this.#merger.finish();
       ledger.save();
@@ -385,7 +392,7 @@ export class Applier {
       if (reason !== null) return reason;
       previous = change;
     }
-    return null;
+    return this.#isSynced || this.#context.guard.admits(changeset.changes) ? null : NEEDS_SYNC;
   }
 
   #merge(
@@ -394,7 +401,8 @@ export class Applier {
   ): OutcomeRecord {
     const { actorId, version, lastSeq, ts } = source;
     const record = { actorId, version, lastSeq, ts };
-    const rowsChanged = this.#merger.merge(record, this.#deferUnknown(record, changes));
+    const known = this.#context.guard.prepare(record, this.#deferUnknown(record, changes));
+    const rowsChanged = this.#merger.merge(record, known);
     this.#context.ledger.bookkeeping.recordComplete(actorId, { start: version, end: version });
     return { kind: "applied", rowsChanged, reason: "" };
   }

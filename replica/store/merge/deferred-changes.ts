@@ -124,7 +124,7 @@ export class DeferredChanges {
    * Drops the deferred changes that a merged change supersedes: those for the same row with a lower
    * causal length (count of inserts and deletes).
    */
-  dropSuperseded(change: ColumnChange): void {
+  dropSuperseded(change: Pick<ColumnChange, "table" | "pk" | "cl">): void {
     if (this.#changes === 0 || change.cl < 2) return;
     this.#remove(this.#statements.removeEarlier.all(change.table, change.pk, BigInt(change.cl)));
   }

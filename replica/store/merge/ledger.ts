@@ -170,6 +170,23 @@ export class Ledger {
     return tables;
   }
 
+  /** Removes an actor that has no stored changes. */
+  forgetActor(actorId: ActorId): void {
+    const run = (sql: string): number =>
+      this.#database.prepare(sql).run(actorBytes(actorId)).changes;
+    this.bookkeeping.forget(actorId);
+    run("DELETE FROM __patina_heads WHERE actor_id = ?");
+    run("DELETE FROM __corro_seq_bookkeeping WHERE site_id = ?");
+    run("DELETE FROM __corro_buffered_changes WHERE site_id = ?");
+    run("DELETE FROM __corro_bookkeeping_gaps WHERE actor_id = ?");
+    // The highest ordinal stays, so that no ordinal is ever assigned to a second actor.
+    const sql =
+      "DELETE FROM crsql_site_id WHERE site_id = ? AND ordinal < (SELECT max(ordinal) FROM crsql_site_id)";
+    if (run(sql) === 0) return;
+    this.#actorByOrdinal.delete(this.#ordinalByActor.get(actorId) ?? -1n);
+    this.#ordinalByActor.delete(actorId);
+  }
+
   /** Starts tracking changes to the record of received versions. Call this after BEGIN. */
   begin(): void {
     this.bookkeeping.begin();
@@ -200,6 +217,12 @@ export class Ledger {
   #recentAt(local: number): RecentVersion | undefined {
     const recent = this.#recent[local % RECENT_MAX];
     return recent?.record.local === local ? recent : undefined;
+  }
+
+  /** Reloads everything from the database, after a rollback that `undo` cannot revert. */
+  reload(): void {
+    this.bookkeeping.load(readBookkeeping(this.#database));
+    this.#load();
   }
 
   #load(): void {

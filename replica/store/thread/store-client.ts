@@ -6,6 +6,7 @@
 import { type MessagePort, MessageChannel } from "node:worker_threads";
 import { assert, errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import type { CollectorRequest, CollectorView } from "../../core/collection/collector.ts";
 import { EncodedChangeset } from "../../core/wire/encoded-changeset.ts";
 import type {
   ActorBookkeeping,
@@ -68,6 +69,8 @@ export class StoreClient implements ChangeStore {
    * `Store.movedTables`.
    */
   movedTables: ReadonlySet<string>;
+  /** The state of tombstone collection when this client connected. */
+  readonly collectorView: CollectorView;
   readonly #calls: CallPort;
   readonly #shapes = new ShapeCache((after) => this.#calls.call("readShapes", [after]));
   /** Null unless `batchMachineWrites` has enabled waiting. */
@@ -82,6 +85,7 @@ export class StoreClient implements ChangeStore {
     this.needsVersionRecovery = greeting.needsVersionRecovery;
     this.hadUncleanShutdown = greeting.hadUncleanShutdown;
     this.movedTables = greeting.movedTables;
+    this.collectorView = greeting.collectorView;
   }
 
   /** Creates a client from a port returned by `StoreThread.connect`. */
@@ -129,12 +133,16 @@ export class StoreClient implements ChangeStore {
    */
   async apply(
     changesets: readonly Changeset[],
-    options: { readonly isUrgent?: boolean } = {},
+    options: { readonly isUrgent?: boolean; readonly isSynced?: boolean } = {},
   ): Promise<readonly ApplyOutcome[]> {
     const buffers: ArrayBuffer[] = [];
     const packed = packChangesets(changesets, buffers);
     for (const one of changesets) if (one instanceof EncodedChangeset) one.release();
-    const records = await this.#calls.call("apply", [packed, options.isUrgent ?? false], buffers);
+    const records = await this.#calls.call(
+      "apply",
+      [packed, options.isUrgent ?? false, options.isSynced ?? false],
+      buffers,
+    );
     return records.map((record, index) => toOutcome(record, changesets[index]));
   }
 
@@ -272,6 +280,14 @@ export class StoreClient implements ChangeStore {
    * numbered above `head`, the highest version of this actor that any peer reported.
    */
   readonly finishVersionRecovery = this.#method("finishVersionRecovery");
+
+  /** Runs one step of tombstone collection. See `Collector.run`. */
+  async collect(request: CollectorRequest) {
+    return this.#withCommit(await this.#calls.call("collect", [request]));
+  }
+
+  /** Estimates the number of tombstones in the database. */
+  readonly countTombstones = this.#method("countTombstones");
 
   /** Resolves once all earlier local commits have been fsynced. */
   readonly makeDurable = this.#method("makeDurable");

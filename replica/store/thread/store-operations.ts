@@ -51,6 +51,8 @@ export const STORE_OPERATIONS = {
   deleteObject: committing("versionedWrite", "deleteObject"),
   actOnObject: committing("versionedWrite", "actOnObject"),
   applySchema: committing("write", "applySchema"),
+  collect: committing("write", "collect"),
+  countTombstones: method("read", "countTombstones"),
   saveOrigin: method("write", "saveOrigin"),
   saveMembers: method("write", "saveMembers"),
   saveClusterId: method("write", "saveClusterId"),
@@ -82,6 +84,7 @@ export const STORE_OPERATIONS = {
     needsVersionRecovery: store.needsVersionRecovery,
     hadUncleanShutdown: store.hadUncleanShutdown,
     movedTables: store.movedTables,
+    collectorView: store.collector.view,
   })),
   readVersions: operation("durableRead", readVersions),
   makeDurable: operation("durableRead", (): void => undefined),
@@ -107,7 +110,7 @@ export type StoreCalls = {
     : never;
 } & {
   readonly apply: {
-    readonly args: [packed: PackedChangesets, isUrgent: boolean];
+    readonly args: [packed: PackedChangesets, isUrgent: boolean, isSynced: boolean];
     readonly reply: OutcomeRecord[];
   };
 };
@@ -148,7 +151,9 @@ function method<Name extends keyof Methods>(
 }
 
 /** Like `method`, for a write whose result contains a commit, which is packed. */
-function committing<Name extends "patchApp" | "deleteObject" | "actOnObject" | "applySchema">(
+function committing<
+  Name extends "patchApp" | "deleteObject" | "actOnObject" | "applySchema" | "collect",
+>(
   scheduling: Scheduling,
   name: Name,
 ): Operation<

@@ -77,8 +77,8 @@ class WorkLoop {
   #accept(port: MessagePort, call: StoreCall): void {
     const { id } = call;
     if (call.name === "apply") {
-      const [packed, isUrgent] = call.args;
-      const job = { changesets: unpackChangesets(packed), outcomes: [] };
+      const [packed, isUrgent, isSynced] = call.args;
+      const job = { changesets: unpackChangesets(packed), outcomes: [], isSynced };
       return this.#enqueue(isUrgent ? this.#urgent : this.#bulk, { port, id, job });
     }
     const operation: Operation = STORE_OPERATIONS[call.name];

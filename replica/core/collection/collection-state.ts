@@ -1,0 +1,104 @@
+/** The persistent state of tombstone collection, and its format (docs/reference/files.md). */
+import { assert } from "#base/errors.ts";
+import type { ActorId, VersionRange } from "../../types.ts";
+import { NO_HORIZON, type Horizon } from "./horizon.ts";
+import type { CollectionStorage } from "./storage.ts";
+
+/**
+ * Determines whether collection may start. A `new` database has only ever met other new ones, an
+ * `existing` one waits for the operator, and `requested` means that the operator has turned it on.
+ */
+export type CollectionMode = "new" | "existing" | "requested";
+
+/** The part of the state that changes once per epoch, and grows with the number of writers. */
+export interface HorizonState {
+  /** The replica has no row that a tombstone within this horizon deletes. */
+  readonly horizon: Horizon;
+  /** The last horizon of which the replica has received every version. */
+  readonly base: Horizon;
+  /** Future horizons, oldest first. */
+  readonly marks: readonly Mark[];
+}
+
+/** The versions that the replica had when an epoch began. */
+export interface Mark {
+  readonly epoch: number;
+  readonly uptimeMs: number;
+  readonly versions: readonly (readonly [ActorId, readonly VersionRange[]])[];
+}
+
+/** The part of the state that is small and changes more often. */
+export interface ProgressState {
+  readonly mode: CollectionMode;
+  /** Total running time of the replica. Retention is measured in it, so no wall clock matters. */
+  readonly uptimeMs: number;
+  /** Uptime and change stream position at which the current epoch began here. */
+  readonly epochUptimeMs: number;
+  readonly epochPosition: number;
+  /** Change stream position up to which tombstones may be purged. Readers have had an epoch to pass it. */
+  readonly purgeLimit: number;
+  /** True from a change of the horizon until a purge that began after it has finished. */
+  readonly isPurgeDue: boolean;
+  /** Change stream position of the last row that a repair dropped, or 0 once all are purged. */
+  readonly droppedPosition: number;
+}
+
+export function loadHorizons(storage: CollectionStorage): HorizonState {
+  const stored = load(storage, "horizons");
+  if (stored === null) return { horizon: NO_HORIZON, base: NO_HORIZON, marks: [] };
+  const [horizon, base] = [fromStored(stored.horizon), fromStored(stored.base)];
+  return { horizon, base, marks: stored.marks };
+}
+
+export function saveHorizons(storage: CollectionStorage, state: HorizonState): void {
+  const [horizon, base] = [toStored(state.horizon), toStored(state.base)];
+  storage.save("horizons", JSON.stringify({ format: FORMAT, horizon, base, marks: state.marks }));
+}
+
+/** Returns the stored progress, or null if this version of Patina has never opened the database. */
+export function loadProgress(storage: CollectionStorage): ProgressState | null {
+  const state = load(storage, "progress");
+  if (state === null) return null;
+  // A restore renumbers the change stream.
+  const epochPosition = Math.min(state.epochPosition, storage.position);
+  const purgeLimit = Math.min(state.purgeLimit, storage.position);
+  const droppedPosition = Math.min(state.droppedPosition, storage.position + 1);
+  return { ...state, epochPosition, purgeLimit, droppedPosition };
+}
+
+export function saveProgress(storage: CollectionStorage, state: ProgressState): void {
+  storage.save("progress", JSON.stringify({ ...state, format: FORMAT }));
+}
+
+export function initialProgress(mode: CollectionMode): ProgressState {
+  const positions = { epochPosition: 0, purgeLimit: 0, droppedPosition: 0 };
+  return { mode, uptimeMs: 0, epochUptimeMs: 0, isPurgeDue: false, ...positions };
+}
+
+interface StoredStates {
+  readonly horizons: { horizon: StoredHorizon; base: StoredHorizon; marks: Mark[] };
+  readonly progress: ProgressState;
+}
+
+function load<Name extends keyof StoredStates>(
+  storage: CollectionStorage,
+  name: Name,
+): StoredStates[Name] | null {
+  const text = storage.load(name);
+  if (text === null) return null;
+  const stored = JSON.parse(text) as StoredStates[Name] & { format: unknown };
+  assert(stored.format === FORMAT, "a newer Patina has written the state of tombstone collection");
+  return stored;
+}
+
+type StoredHorizon = ReturnType<typeof toStored>;
+
+function toStored(horizon: Horizon) {
+  return { ...horizon, writers: [...horizon.writers] };
+}
+
+function fromStored(stored: StoredHorizon): Horizon {
+  return { ...stored, writers: new Map(stored.writers) };
+}
+
+const FORMAT = 1;

@@ -1,0 +1,425 @@
+/**
+ * The state machine of tombstone collection. It starts epochs, fetches the horizons of peers that
+ * are ahead, runs repairs and paces purges. The store's `Collector` performs each step. See
+ * docs/internals/decisions/0050-collect-tombstones-behind-a-horizon.md.
+ *
+ * One task runs at a time, and the ordering rules of the protocol rest on that:
+ * - The horizon changes only between sync rounds, so a synced changeset is merged under the horizon
+ *   that its server had.
+ * - The sync server's sessions are aborted after the horizon has changed and before the next purge,
+ *   so a client never receives a purged delete as an empty version without noticing.
+ */
+import type { Prng } from "#base/prng.ts";
+import type { ActorId } from "../../types.ts";
+import type { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
+import type { SyncClientInput } from "../sync/client-types.ts";
+import type { SyncPeer } from "../sync/peer-choice.ts";
+import type { SyncServerInput } from "../sync/sync-server.ts";
+import type { CollectionMessage, CollectionStamp, SyncGate } from "./messages.ts";
+import type {
+  CollectionConfig,
+  CollectionEvent,
+  CollectionInput,
+  CollectionOutput,
+  CollectionStatus,
+} from "./collection-types.ts";
+import {
+  EPOCHS_PER_RETENTION,
+  type Collector,
+  type CollectorOperation,
+  type CollectorView,
+} from "./collector.ts";
+import { PeerSession, type Task } from "./peer-session.ts";
+import { PeerSupport, type Membership } from "./peer-support.ts";
+
+export interface CollectionOptions extends CollectionConfig {
+  readonly swim: Membership;
+  /** The replica thread's copy of the version bookkeeping. */
+  readonly bookkeeping: Bookkeeping;
+  readonly prng: Prng;
+  readonly stamp: (nowMs: number) => bigint;
+  /** Whether local writes are paused until lost commits have been recovered. */
+  readonly isRecovering: () => boolean;
+  readonly isSyncing: () => boolean;
+  readonly sendToClient: (input: SyncClientInput, nowMs: number) => void;
+  readonly sendToServer: (input: SyncServerInput, nowMs: number) => void;
+  /** Called when the set of members that `rejects` may have changed. */
+  readonly onRejectedChanged: (nowMs: number) => void;
+  readonly emit: (output: CollectionOutput) => void;
+}
+
+/** The result of a store operation, or null if the store failed. */
+type Result<Name extends CollectorOperation> = { value: ReturnType<Collector[Name]> } | null;
+
+export class Collection implements SyncGate {
+  readonly #options: CollectionOptions;
+  readonly #support: PeerSupport;
+  readonly #epochMs: number;
+  /** Number of epochs' time after which a replica that is not the leader starts the next one. */
+  readonly #standbyEpochs: number;
+  #view: CollectorView;
+  #nowMs = 0;
+  /** Difference between the uptime and the monotonic clock, or null before the start. */
+  #uptimeOffsetMs: number | null = null;
+  #expectsPeers = false;
+  #task: Task | null = null;
+  #session: PeerSession | null = null;
+  #lastId = 0;
+  readonly #callbacks = new Map<number, (result: { value: unknown } | null) => void>();
+  /** The last peer whose horizon may be ahead. */
+  #ahead: ActorId | null = null;
+  #hasMetExisting = false;
+  #checkMs = Number.POSITIVE_INFINITY;
+  #purgeMs = 0;
+  #fetchMs = 0;
+  #isRepairing = false;
+
+  constructor(options: CollectionOptions) {
+    this.#options = options;
+    this.#view = options.view;
+    this.#support = new PeerSupport(options.swim);
+    this.#epochMs = options.retentionMs / EPOCHS_PER_RETENTION;
+    this.#standbyEpochs = 2 + 2 * options.prng.next();
+  }
+
+  /** The summary that this replica sends in sync handshakes. */
+  get stamp(): CollectionStamp {
+    const { epoch, digest, mode } = this.#view;
+    if (this.#epochMs === 0) return { epoch, digest, mode: "off" };
+    return { epoch, digest, mode: mode === "new" ? mode : "existing" };
+  }
+
+  get view(): CollectorView {
+    return this.#view;
+  }
+
+  get status(): CollectionStatus {
+    const { epoch, purged, dropped, lifted } = this.#view;
+    const state = this.#state();
+    const blockers = this.#support.blockers().filter(({ reason }) => {
+      return epoch > 0 ? reason === "unsupported" : reason !== "unconfirmed" || state === "waiting";
+    });
+    const { retentionMs } = this.#options;
+    return { state, retentionMs, epoch, blockers, purged, dropped, lifted };
+  }
+
+  /** Whether replication with a member is rejected, because it cannot take part in collection. */
+  rejects(actorId: ActorId): boolean {
+    return this.#view.epoch > 0 && this.#support.isUnsupported(actorId);
+  }
+
+  /** Handles a server's handshake. Returns whether versions may be requested from it. */
+  admitsServer(actorId: ActorId, stamp: CollectionStamp | undefined, nowMs: number): boolean {
+    return this.admitsClient(actorId, stamp, nowMs) && (stamp?.digest ?? 0n) === this.#view.digest;
+  }
+
+  /** Handles a client's handshake. Returns whether it may be served. */
+  admitsClient(actorId: ActorId, stamp: CollectionStamp | undefined, nowMs: number): boolean {
+    const { epoch, digest } = this.#view;
+    const isNew = this.#support.record(actorId, stamp);
+    this.#hasMetExisting ||=
+      stamp === undefined || (stamp.mode === "existing" && stamp.epoch === 0);
+    if (stamp === undefined) {
+      if (isNew && epoch > 0) this.#reject(actorId, nowMs);
+      return epoch === 0;
+    }
+    if (stamp.epoch > epoch || (stamp.epoch === epoch && stamp.digest !== digest)) {
+      this.#ahead = actorId;
+    }
+    return true;
+  }
+
+  start(expectsPeers: boolean, nowMs: number): void {
+    this.#uptimeOffsetMs = this.#view.uptimeMs - nowMs;
+    this.#expectsPeers = expectsPeers;
+    this.#nowMs = nowMs;
+    this.#planCheck();
+  }
+
+  handle(input: CollectionInput, nowMs: number): void {
+    this.#nowMs = nowMs;
+    if (input.kind === "enable") {
+      return this.#send("setMode", ["requested"], () => (this.#checkMs = this.#nowMs));
+    }
+    const { reply, requestId } = input;
+    const callback = this.#callbacks.get(requestId);
+    this.#callbacks.delete(requestId);
+    if (reply !== null) {
+      for (const version of reply.reopened) this.#options.bookkeeping.reopen(version);
+      for (const actorId of reply.forgotten) this.#options.bookkeeping.forget(actorId);
+      this.#setView(reply.view);
+    }
+    callback?.(reply);
+  }
+
+  /** Handles an event of a stream that this state machine opened. Their session IDs are negative. */
+  handleStream(input: Extract<SyncClientInput, { sessionId: number }>): void {
+    this.#session?.handle(input);
+  }
+
+  /** Responds to a message that a peer sent to the sync server. */
+  serve(sessionId: number, message: CollectionMessage): void {
+    const respond = (response: CollectionMessage | null): void =>
+      this.#options.sendToServer({ kind: "collection", sessionId, response }, this.#nowMs);
+    if (message.kind === "getOffer") {
+      this.#send("offer", [], (result) => respond(result && { kind: "offer", ...result.value }));
+    } else if (message.kind === "queries") {
+      this.#send("report", [message.queries], (result) => {
+        respond(result?.value ? { kind: "reports", reports: result.value } : null);
+      });
+    } else respond(null);
+  }
+
+  /** Continues the current task or starts the next one. Call this after every input. */
+  step(nowMs: number): void {
+    this.#nowMs = nowMs;
+    if (this.#task === null && nowMs >= this.deadlineMs()) this.#task = this.#nextTask();
+    if (this.#task?.next().done === true) this.#task = null;
+  }
+
+  deadlineMs(): number {
+    if (this.#task !== null) return this.#session?.deadlineMs ?? Number.POSITIVE_INFINITY;
+    if (this.#uptimeOffsetMs === null) return Number.POSITIVE_INFINITY;
+    if (this.#hasMetExisting && this.#view.mode === "new" && this.#view.epoch === 0) {
+      return this.#purgeMs;
+    }
+    return Math.min(
+      this.#checkMs,
+      this.#view.isPurgeDue ? this.#purgeMs : Number.POSITIVE_INFINITY,
+      this.#mayFetch ? this.#fetchMs : Number.POSITIVE_INFINITY,
+    );
+  }
+
+  // ---------------------------------------------------------------- tasks
+
+  *#nextTask(): Task {
+    const { mode, epoch } = this.#view;
+    if (this.#hasMetExisting && mode === "new" && epoch === 0) {
+      yield* this.#call("setMode", "existing");
+      this.#purgeMs = this.#nowMs + RETRY_MS;
+    } else if (this.#mayFetch && this.#nowMs >= this.#fetchMs) {
+      yield* this.#betweenSyncRounds(this.#catchUp());
+    } else if (this.#nowMs >= this.#checkMs) {
+      yield* this.#check();
+      this.#planCheck();
+    } else {
+      const result = yield* this.#call("purge");
+      this.#purgeMs = this.#nowMs + (result === null ? RETRY_MS : PURGE_PAUSE_MS);
+    }
+  }
+
+  /** A repair writes, so it has to wait for the recovery of lost commits. */
+  get #mayFetch(): boolean {
+    return this.#ahead !== null && !this.#options.isRecovering();
+  }
+
+  /** Starts the next epoch if that is due, and otherwise only saves the uptime. */
+  *#check(): Task {
+    const { retentionMs, retiredMax = RETIRED_MAX, swim } = this.#options;
+    const isDue = this.#view.epoch > 0 ? this.#isEpochDue() : yield* this.#mayStart();
+    if (!isDue || this.#options.isRecovering()) return void (yield* this.#call("recordUptime"));
+    const members = [swim.self.id, ...swim.peers.map(({ actor }) => actor.id)];
+    const down = swim.records.filter(({ state }) => state === "down").length;
+    const start = { retentionMs, members, down, retiredMax };
+    yield* this.#betweenSyncRounds(this.#call("startEpoch", start));
+  }
+
+  /**
+   * A minority waits, because the majority would have to be repaired after a partition. It does not
+   * wait forever, because the other members may have left permanently.
+   */
+  #isEpochDue(): boolean {
+    const epochs = (this.#uptimeMs - this.#view.epochUptimeMs) / this.#epochMs;
+    if (this.#isMinority()) return epochs >= MINORITY_EPOCHS + this.#standbyEpochs;
+    return epochs >= (this.#isLeader() ? 1 : this.#standbyEpochs);
+  }
+
+  /** Returns whether collection may start, after querying the members whose support is unknown. */
+  *#mayStart(): Task<boolean> {
+    if (!this.#isWanted()) return false;
+    if (this.#view.mode !== "requested") {
+      const isAlone = this.#expectsPeers && this.#options.swim.peers.length === 0;
+      const waitMs = Math.min(this.#epochMs, NEW_CLUSTER_MS);
+      if (isAlone || !this.#isLeader() || this.#uptimeMs < waitMs) return false;
+    }
+    for (const { actorId, reason } of this.#support.blockers()) {
+      if (reason === "unconfirmed" && this.#ahead === null) yield* this.#visit(actorId);
+    }
+    return this.#isWanted() && this.#ahead === null && this.#support.blockers().length === 0;
+  }
+
+  /** Fetches the horizon of the peer that is ahead, and adopts it or repairs the rows. */
+  *#catchUp(): Task {
+    const actorId = this.#ahead;
+    if (actorId === null) return;
+    const before = this.#view;
+    // A repair continues on a new stream for as long as each stream makes progress.
+    while ((yield* this.#visit(actorId, (session) => this.#fetch(session, actorId))) === true);
+    if (this.#isRepairing) {
+      const ended = yield* this.#call("endRepair");
+      this.#isRepairing = false;
+      const { dropped, lifted } = this.#view;
+      const counts = { dropped: dropped - before.dropped, lifted: lifted - before.lifted };
+      this.#notify({ kind: "repairEnded", isComplete: ended?.value ?? false, ...counts });
+    }
+    this.#ahead = null;
+    const hasAdvanced = this.#view.digest !== before.digest;
+    this.#fetchMs = this.#nowMs + (hasAdvanced ? 0 : Math.min(RETRY_MS, this.#epochMs || RETRY_MS));
+  }
+
+  /** Returns true if a repair has made progress, but needs another stream to finish. */
+  *#fetch(session: PeerSession, actorId: ActorId): Task<boolean> {
+    const offer = yield* session.request({ kind: "getOffer" });
+    if (offer?.kind !== "offer") return false;
+    const { horizon, base } = offer;
+    const adopted = yield* this.#call("adopt", { horizon, base }, this.#isRepairing);
+    if (adopted?.value !== "repairing") return false;
+    if (!this.#isRepairing) this.#notify({ kind: "repairStarted", peer: actorId });
+    this.#isRepairing = true;
+    for (let pages = 0; ; pages += 1) {
+      const queries = (yield* this.#call("nextQueries"))?.value ?? null;
+      if (queries === null) return false;
+      const response: CollectionMessage | null =
+        queries.length === 0
+          ? { kind: "reports", reports: [] }
+          : yield* session.request({ kind: "queries", queries });
+      if (response?.kind !== "reports") return pages > 0;
+      if (response.reports.length !== queries.length) return false;
+      const ts = this.#options.stamp(this.#nowMs);
+      if ((yield* this.#call("settle", response.reports, ts)) === null) return false;
+    }
+  }
+
+  /** Performs a handshake with a member, and then `work` if the member supports collection. */
+  *#visit(actorId: ActorId, work?: (session: PeerSession) => Task<boolean>): Task<boolean> {
+    const { swim, emit, stamp } = this.#options;
+    const address = swim.memberById(actorId)?.actor.addr;
+    if (address === undefined) return false;
+    const peer: SyncPeer = { actorId, address, ring: null };
+    this.#lastId += 1;
+    const session = new PeerSession({
+      sessionId: -this.#lastId,
+      peer,
+      nowMs: () => this.#nowMs,
+      emit: (output) => emit({ kind: "syncClient", output }),
+    });
+    this.#session = session;
+    const { id, clusterId } = swim.self;
+    const terms = { traceparent: null, tracestate: null, supportsCompression: false };
+    const state = yield* session.open([
+      { kind: "start", actorId: id, clusterId, ...terms, collection: this.stamp },
+      { kind: "clock", ts: stamp(this.#nowMs) },
+    ]);
+    if (state !== null) this.admitsClient(state.actorId, state.collection, this.#nowMs);
+    const result = state?.collection !== undefined && work !== undefined && (yield* work(session));
+    session.close();
+    this.#session = null;
+    return result;
+  }
+
+  *#betweenSyncRounds(work: Task<unknown>): Task {
+    const { sendToClient, isSyncing } = this.#options;
+    sendToClient({ kind: "pause", isPaused: true }, this.#nowMs);
+    while (isSyncing()) yield;
+    const { digest } = this.#view;
+    yield* work;
+    sendToClient({ kind: "pause", isPaused: false }, this.#nowMs);
+    if (this.#view.digest !== digest) sendToClient({ kind: "hint" }, this.#nowMs);
+  }
+
+  *#call<Name extends CollectorOperation>(
+    name: Name,
+    ...args: Parameters<Collector[Name]>
+  ): Task<Result<Name>> {
+    const results: Result<Name>[] = [];
+    this.#send(name, args, (result) => results.push(result));
+    while (results.length === 0) yield;
+    return results[0] ?? null;
+  }
+
+  #send<Name extends CollectorOperation>(
+    name: Name,
+    args: Parameters<Collector[Name]>,
+    callback: (result: Result<Name>) => void,
+  ): void {
+    this.#lastId += 1;
+    this.#callbacks.set(this.#lastId, (result) => callback(result as Result<Name>));
+    const request = { name, args, uptimeMs: this.#uptimeMs };
+    this.#options.emit({ kind: "collect", requestId: this.#lastId, request });
+  }
+
+  // ---------------------------------------------------------------- state
+
+  #setView(view: CollectorView): void {
+    const former = this.#view;
+    this.#view = view;
+    if (view.digest !== former.digest) {
+      this.#options.sendToServer({ kind: "horizonChanged" }, this.#nowMs);
+    }
+    if (view.epoch === former.epoch) return;
+    this.#planCheck();
+    if (former.epoch > 0) return;
+    this.#notify({ kind: "started" });
+    for (const { actorId } of this.status.blockers) this.#reject(actorId, this.#nowMs);
+  }
+
+  #reject(actorId: ActorId, nowMs: number): void {
+    const address = this.#options.swim.memberById(actorId)?.actor.addr ?? "";
+    this.#notify({ kind: "peerRejected", peer: actorId, address });
+    this.#options.onRejectedChanged(nowMs);
+  }
+
+  /** A replica on which collection is off does not wake up for it. */
+  #planCheck(): void {
+    const { epoch, mode } = this.#view;
+    const isWaiting = epoch === 0 && mode === "requested";
+    const periodMs = Math.min(this.#epochMs, isWaiting ? REQUESTED_CHECK_MS : CHECK_MS);
+    const isActive = this.#epochMs > 0 && (epoch > 0 || this.#isWanted());
+    this.#checkMs = isActive ? this.#nowMs + periodMs + 1 : Number.POSITIVE_INFINITY;
+  }
+
+  #state(): CollectionStatus["state"] {
+    if (this.#isRepairing) return "repairing";
+    if (this.#view.epoch > 0) return this.#isMinority() ? "paused" : "on";
+    if (this.#epochMs === 0) return "disabled";
+    if (this.#view.mode === "requested") return "waiting";
+    return this.#isWanted() ? "starting" : "off";
+  }
+
+  #isWanted(): boolean {
+    const { mode } = this.#view;
+    const isNew = mode === "new" && !this.#hasMetExisting;
+    return isNew || mode === "requested" || this.#options.isStandalone === true;
+  }
+
+  #isLeader(): boolean {
+    const { self, peers } = this.#options.swim;
+    return peers.every(({ actor }) => actor.id > self.id || this.rejects(actor.id));
+  }
+
+  #isMinority(): boolean {
+    const { swim, isStandalone = false } = this.#options;
+    return !isStandalone && 2 * (swim.peers.length + 1) < this.#view.members;
+  }
+
+  get #uptimeMs(): number {
+    return this.#nowMs + (this.#uptimeOffsetMs ?? 0);
+  }
+
+  #notify(event: CollectionEvent): void {
+    this.#options.emit({ kind: "collection", event });
+  }
+}
+
+/** Longest interval at which the uptime is saved and the epoch is checked. */
+const CHECK_MS = 600_000;
+/** Interval of those checks while the operator waits for collection to start. */
+const REQUESTED_CHECK_MS = 10_000;
+/** Time for which a new cluster waits for Corrosion nodes and older hosts before collection starts. */
+const NEW_CLUSTER_MS = 3_600_000;
+const MINORITY_EPOCHS = 4 * EPOCHS_PER_RETENTION;
+/** Pause between the slices of a purge, which leaves the store free for most of the time. */
+const PURGE_PAUSE_MS = 20;
+const RETRY_MS = 1_000;
+/** Default number of retired writers that are remembered. Each costs 24 bytes per sync handshake. */
+const RETIRED_MAX = 1_000;

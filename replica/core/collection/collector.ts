@@ -1,0 +1,456 @@
+/**
+ * The store's side of tombstone collection: it holds the horizon, purges tombstones, and performs
+ * the steps of a repair. `collection.ts` decides when each operation runs. See
+ * docs/internals/decisions/0050-collect-tombstones-behind-a-horizon.md.
+ */
+import { RangeSet } from "#base/range-set.ts";
+import type { ActorId, LocalCommit, VersionRange } from "../../types.ts";
+import type { VersionName } from "../quarantine.ts";
+import { EPOCH_MAX, EPOCH_SIZE, insertFloor, isLive } from "./causal-length.ts";
+import * as stored from "./collection-state.ts";
+import type { CollectionMode, HorizonState, ProgressState } from "./collection-state.ts";
+import {
+  digestOf,
+  extendHorizon,
+  hasVersion,
+  isCollectible,
+  joinHorizons,
+  type Horizon,
+  type Versions,
+} from "./horizon.ts";
+import { MergeGuard } from "./merge-guard.ts";
+import type { RowQuery, RowReport } from "./messages.ts";
+import { verdictOf, witnessesOf } from "./repair-rules.ts";
+import type { CollectionStorage, RowName, ScanCursor, StoredRow } from "./storage.ts";
+
+/** A peer's horizon, and the last one of which it has every version. */
+export type HorizonOffer = Pick<HorizonState, "horizon" | "base">;
+
+/** The parameters of a new epoch. */
+export interface EpochStart {
+  readonly retentionMs: number;
+  /** The active members, including this replica. */
+  readonly members: readonly ActorId[];
+  /** Number of members that are down, but have not yet been forgotten. */
+  readonly down?: number;
+  /** Number of retired writers above which they are forgotten. */
+  readonly retiredMax: number;
+}
+
+/** A summary of the collector's state, for the replica thread. */
+export interface CollectorView extends Pick<ProgressState, "mode" | "uptimeMs" | "epochUptimeMs"> {
+  readonly epoch: number;
+  readonly digest: bigint;
+  readonly members: number;
+  readonly isPurgeDue: boolean;
+  /** Counters since the store was opened. */
+  readonly purged: number;
+  readonly dropped: number;
+  readonly lifted: number;
+}
+
+export type CollectorOperation =
+  | "recordUptime"
+  | "setMode"
+  | "startEpoch"
+  | "offer"
+  | "adopt"
+  | "nextQueries"
+  | "report"
+  | "settle"
+  | "endRepair"
+  | "purge";
+
+export interface CollectorRequest<Name extends CollectorOperation = CollectorOperation> {
+  readonly name: Name;
+  readonly args: Parameters<Collector[Name]>;
+  readonly uptimeMs: number;
+}
+
+export interface CollectorReply {
+  readonly value: unknown;
+  readonly view: CollectorView;
+  /** Changes to the version bookkeeping, which the replica thread must repeat in its copy. */
+  readonly reopened: readonly VersionName[];
+  readonly forgotten: readonly ActorId[];
+  /** The version that republishes lifted rows. The caller must broadcast it. */
+  readonly commit: LocalCommit | null;
+}
+
+interface Repair {
+  readonly target: Horizon;
+  readonly isNewcomer: boolean;
+  /** The page whose reports are awaited, and the position after it. */
+  page: { readonly rows: readonly StoredRow[]; readonly next: ScanCursor | null } | null;
+  cursor: ScanCursor | null;
+  isScanned: boolean;
+}
+
+export class Collector {
+  readonly guard: MergeGuard;
+  readonly #storage: CollectionStorage;
+  #horizons: HorizonState;
+  #progress: ProgressState;
+  #digest: bigint;
+  #uptimeMs: number;
+  #repair: Repair | null = null;
+  #purge: { cursor: ScanCursor | null; readonly limit: number; readonly digest: bigint } | null =
+    null;
+  readonly #counts = { purged: 0, dropped: 0, lifted: 0 };
+  #reopened: VersionName[] = [];
+  #forgotten: ActorId[] = [];
+  #commit: LocalCommit | null = null;
+
+  constructor(storage: CollectionStorage) {
+    this.#storage = storage;
+    this.#horizons = stored.loadHorizons(storage);
+    const progress = stored.loadProgress(storage);
+    const mode = storage.bookkeeping.actorCount === 0 ? "new" : "existing";
+    this.#progress = progress ?? stored.initialProgress(mode);
+    this.#uptimeMs = this.#progress.uptimeMs;
+    if (progress === null && mode === "new") this.recordUptime();
+    this.#digest = digestOf(this.horizon);
+    storage.setInsertFloor(insertFloor(this.horizon.epoch));
+    this.guard = new MergeGuard(storage, this);
+  }
+
+  get horizon(): Horizon {
+    return this.#horizons.horizon;
+  }
+
+  get repairTarget(): Horizon | null {
+    return this.#repair?.target ?? null;
+  }
+
+  get hasDroppedRows(): boolean {
+    return this.#progress.droppedPosition > 0;
+  }
+
+  /** The oldest position from which the change stream still contains every delete. */
+  get retainedFrom(): number {
+    return this.#progress.purgeLimit;
+  }
+
+  get view(): CollectorView {
+    const { mode, uptimeMs, epochUptimeMs, isPurgeDue } = this.#progress;
+    const { epoch, members } = this.horizon;
+    const state = { epoch, digest: this.#digest, members, isPurgeDue };
+    return { mode, uptimeMs, epochUptimeMs, ...state, ...this.#counts };
+  }
+
+  /** Runs an operation. If it throws, the stored and the in-memory state still agree. */
+  run({ name, args, uptimeMs }: CollectorRequest): CollectorReply {
+    this.#uptimeMs = Math.max(this.#uptimeMs, uptimeMs);
+    const value: unknown = Reflect.apply(this[name], this, args);
+    const effects = { reopened: this.#reopened, forgotten: this.#forgotten, commit: this.#commit };
+    [this.#reopened, this.#forgotten, this.#commit] = [[], [], null];
+    return { value, view: this.view, ...effects };
+  }
+
+  recordUptime(): void {
+    this.#update(() => {});
+  }
+
+  setMode(mode: CollectionMode): void {
+    this.#update(() => (this.#progress = { ...this.#progress, mode }));
+  }
+
+  /** Starts the next epoch, and extends the horizon to the versions that were here a retention ago. */
+  startEpoch({ retentionMs, members, down = 0, retiredMax }: EpochStart): void {
+    const epoch = Math.min(this.horizon.epoch + 1, EPOCH_MAX);
+    const expected = Math.min(this.horizon.members, members.length + down);
+    let next = { ...this.horizon, epoch, members: Math.max(members.length, expected) };
+    const { marks } = this.#horizons;
+    const mark = marks.findLast(({ uptimeMs }) => this.#uptimeMs - uptimeMs >= retentionMs);
+    if (mark !== undefined) {
+      const present = this.#versions();
+      const stillPresent = mark.versions.map(([actorId, ranges]) => {
+        const both = RangeSet.from(ranges).intersect(RangeSet.from(present.get(actorId) ?? []));
+        return [actorId, both.ranges] as const;
+      });
+      next = extendHorizon(next, new Map(stillPresent), mark.epoch);
+    }
+    this.#advance(this.#withoutRetired(next, members, retiredMax));
+  }
+
+  /** Returns the horizons to send to a peer. */
+  offer(): HorizonOffer {
+    const { horizon, base } = this.#horizons;
+    return { horizon, base: this.#contains(horizon) ? horizon : base };
+  }
+
+  /**
+   * Adopts a peer's horizon if this replica has all of its versions, and thus has applied all of its
+   * deletes. Otherwise starts a repair, unless the peer is too incomplete to help. With `mayResume`,
+   * sync has been paused since the current repair began, so that one can continue.
+   */
+  adopt(offer: HorizonOffer, mayResume = false): "adopted" | "repairing" | "unhelpful" {
+    const own = this.horizon;
+    const joined = joinHorizons(own, offer.horizon);
+    const knowsForgotten = own.floorEpoch >= joined.forgottenEpoch;
+    if (digestOf(joined) === this.#digest || (knowsForgotten && this.#contains(joined))) {
+      this.#repair = null;
+      this.#advance(joined);
+      return "adopted";
+    }
+    const target = { ...joinHorizons(own, offer.base), epoch: joined.epoch };
+    if (digestOf(target) === this.#digest) return "unhelpful";
+    const former = mayResume ? this.repairTarget : null;
+    if (former !== null && digestOf(joinHorizons(former, target)) === digestOf(target)) {
+      return "repairing";
+    }
+    const isNewcomer = this.#isNewcomer(target);
+    // Local inserts must be above the target's floor before the scan starts.
+    this.#advance({ ...own, epoch: joined.epoch, members: joined.members });
+    this.#update(() => {
+      this.#reopenPartials();
+      const deferred = this.#storage.discardDeferred(target.floorEpoch * EPOCH_SIZE);
+      for (const version of deferred) this.#reopen(version);
+    });
+    this.#repair = { target, isNewcomer, page: null, cursor: null, isScanned: false };
+    return "repairing";
+  }
+
+  /** Returns the repair's next rows to check with the peer, or null if none are left. */
+  nextQueries(): RowQuery[] | null {
+    const repair = this.#repair;
+    if (repair === null || repair.isScanned) return null;
+    repair.page = this.#storage.liveRows(repair.cursor, repair.target.floorEpoch * EPOCH_SIZE);
+    return repair.page.rows.map((row) => {
+      return { table: row.table, pk: row.pk, witnesses: witnessesOf(row) };
+    });
+  }
+
+  /**
+   * Responds to a repairing peer. Returns null if a witness is missing here although it is part of
+   * the offered base, because the peer would then take a deleted row for an unsent insert.
+   */
+  report(queries: readonly RowQuery[]): RowReport[] | null {
+    const { base } = this.offer();
+    const { bookkeeping } = this.#storage;
+    const reports: RowReport[] = [];
+    for (const query of queries) {
+      const state = this.#storage.stateOf(query);
+      const cl = !isLive(state.cl) && isCollectible(this.horizon, state) ? 0 : state.cl;
+      const hasWitness = query.witnesses.some(({ actorId, version }) =>
+        bookkeeping.contains(actorId, { start: version, end: version }),
+      );
+      if (!hasWitness && query.witnesses.some((one) => hasVersion(base, one))) return null;
+      reports.push({ cl, hasWitness });
+    }
+    return reports;
+  }
+
+  /** Applies a peer's reports for the last `nextQueries`. `ts` is the timestamp for lifted rows. */
+  settle(reports: readonly RowReport[], ts: bigint): void {
+    const [repair, storage] = [this.#repair, this.#storage];
+    if (repair === null || repair.page === null) return;
+    const { page, target: horizon, isNewcomer } = repair;
+    const context = { self: storage.actorId, horizon, isNewcomer };
+    const dropped: StoredRow[] = [];
+    const refetched: VersionName[] = [];
+    const lifted: (RowName & { cl: number })[] = [];
+    for (const [at, row] of page.rows.entries()) {
+      const verdict = verdictOf(row, reports[at] ?? { cl: row.cl, hasWitness: true }, context);
+      // A row that was deleted or inserted again since the query needs no repair.
+      if (verdict.kind === "keep" || storage.stateOf(row).cl !== row.cl) continue;
+      if (verdict.kind === "lift") lifted.push({ table: row.table, pk: row.pk, cl: verdict.cl });
+      else dropped.push(row);
+      if (verdict.kind === "refetch") refetched.push(...verdict.versions);
+    }
+    if (dropped.length > 0) {
+      this.#update(() => {
+        storage.drop(dropped);
+        for (const version of refetched) this.#reopen(version);
+        if (refetched.length > 0) this.#reopenOverwritten(horizon);
+        this.#progress = { ...this.#progress, droppedPosition: storage.position };
+      });
+      this.#counts.dropped += dropped.length;
+    }
+    if (lifted.length > 0) this.#commit = storage.lift(lifted, ts);
+    this.#counts.lifted += lifted.length;
+    [repair.page, repair.cursor, repair.isScanned] = [null, page.next, page.next === null];
+  }
+
+  /** Ends the repair, and adopts its horizon if every row was checked. Returns whether it did. */
+  endRepair(): boolean {
+    const repair = this.#repair;
+    this.#repair = null;
+    if (repair?.isScanned !== true) return false;
+    this.#advance(joinHorizons(this.horizon, repair.target));
+    return true;
+  }
+
+  /** Purges one slice of tombstones. */
+  purge(): void {
+    const digest = this.#digest;
+    const pass = (this.#purge ??= { cursor: null, limit: this.#progress.purgeLimit, digest });
+    const { horizon } = this;
+    const { purged, next } = this.#storage.transaction(() =>
+      this.#storage.purge(pass.cursor, {
+        position: pass.limit,
+        isCollectible: (tombstone) => isCollectible(horizon, tombstone),
+      }),
+    );
+    this.#counts.purged += purged;
+    pass.cursor = next;
+    if (next !== null) return;
+    this.#purge = null;
+    this.#update(() => {
+      const { droppedPosition: dropped } = this.#progress;
+      const droppedPosition = dropped > pass.limit ? dropped : 0;
+      this.#progress = { ...this.#progress, droppedPosition, isPurgeDue: pass.digest !== digest };
+    });
+  }
+
+  #advance(horizon: Horizon): void {
+    const [storage, former] = [this.#storage, this.horizon];
+    const digest = digestOf(horizon);
+    if (horizon.epoch === former.epoch && digest === this.#digest) return;
+    storage.setInsertFloor(insertFloor(horizon.epoch));
+    this.#update(() => {
+      const { base } = this.offer();
+      let marks = this.#horizons.marks.filter(({ epoch }) => epoch > horizon.floorEpoch);
+      if (digest !== this.#digest) {
+        // The guard checked their buffered chunks against the former horizon.
+        this.#reopenPartials();
+        this.#forgetWriters(horizon);
+        this.#progress = { ...this.#progress, isPurgeDue: true };
+      }
+      if (horizon.epoch > former.epoch) {
+        const uptimeMs = this.#uptimeMs;
+        const mark = { epoch: horizon.epoch, uptimeMs, versions: [...this.#versions()] };
+        marks = [...marks.slice(0, MARKS_MAX - 1), mark];
+        const epochStart = { epochUptimeMs: uptimeMs, epochPosition: storage.position };
+        const purgeLimit = horizon.floorEpoch > 0 ? this.#progress.epochPosition : 0;
+        this.#progress = { ...this.#progress, ...epochStart, purgeLimit };
+      }
+      this.#horizons = { horizon, base: this.#contains(horizon) ? horizon : base, marks };
+      stored.saveHorizons(storage, this.#horizons);
+    });
+    this.#digest = digest;
+  }
+
+  /** Runs `work` and saves the progress in one transaction. Restores the memory if that fails. */
+  #update(work: () => void): void {
+    const [horizons, progress] = [this.#horizons, this.#progress];
+    const [reopened, forgotten] = [this.#reopened.length, this.#forgotten.length];
+    try {
+      this.#storage.transaction(() => {
+        work();
+        this.#progress = { ...this.#progress, uptimeMs: this.#uptimeMs };
+        stored.saveProgress(this.#storage, this.#progress);
+      });
+    } catch (thrown) {
+      [this.#horizons, this.#progress] = [horizons, progress];
+      [this.#reopened.length, this.#forgotten.length] = [reopened, forgotten];
+      throw thrown;
+    }
+  }
+
+  /** Returns the versions that are completely stored. */
+  #versions(): Versions {
+    const { bookkeeping } = this.#storage;
+    const truncated = Map.groupBy(this.#storage.truncatedVersions(), ({ actorId }) => actorId);
+    const versions = new Map<ActorId, readonly VersionRange[]>();
+    for (const actorId of bookkeeping.actors()) {
+      const lacking = RangeSet.from(bookkeeping.gaps(actorId));
+      const cut = truncated.get(actorId)?.map(({ version }) => version) ?? [];
+      for (const version of [...bookkeeping.partialVersions(actorId), ...cut]) {
+        lacking.insert({ start: version, end: version });
+      }
+      const present = lacking.missing({ start: 1, end: bookkeeping.head(actorId) });
+      if (present.length > 0) versions.set(actorId, present);
+    }
+    return versions;
+  }
+
+  #contains(horizon: Horizon): boolean {
+    const { bookkeeping } = this.#storage;
+    for (const [actorId, { versions }] of horizon.writers) {
+      if (!versions.every((range) => bookkeeping.contains(actorId, range))) return false;
+    }
+    return !this.#storage.truncatedVersions().some((version) => hasVersion(horizon, version));
+  }
+
+  #isNewcomer(target: Horizon): boolean {
+    if (this.horizon.floorEpoch > 0 || this.#progress.mode !== "new") return false;
+    // A replica that has seen an early epoch may have shared its rows under an ID that is forgotten.
+    if ((this.#horizons.marks[0]?.epoch ?? Infinity) < target.floorEpoch) return false;
+    return [...this.#storage.bookkeeping.actors()].every((actorId) => !target.writers.has(actorId));
+  }
+
+  #reopenPartials(): void {
+    const { bookkeeping } = this.#storage;
+    for (const actorId of bookkeeping.actors()) {
+      for (const version of Array.from(bookkeeping.partialVersions(actorId))) {
+        this.#reopen({ actorId, version });
+      }
+    }
+  }
+
+  /**
+   * Marks the versions beyond the horizon as missing for each actor of which nothing is stored. They
+   * may have been overwritten by a republished version that was just discarded. Reporting them as
+   * empty would make their writer's unsent inserts look deleted.
+   */
+  #reopenOverwritten(horizon: Horizon): void {
+    for (const [actorId, ranges] of this.#versions()) {
+      const old = RangeSet.from(horizon.writers.get(actorId)?.versions ?? []);
+      const recent = RangeSet.from(ranges).subtract(old);
+      if (recent.isEmpty || this.#storage.hasWritesOf(actorId)) continue;
+      for (const { start, end } of recent) {
+        for (let version = start; version <= end; version += 1) this.#reopen({ actorId, version });
+      }
+    }
+  }
+
+  /** Marks a version as missing. No peer can have a complete own version that is missing here. */
+  #reopen({ actorId, version }: VersionName): void {
+    const { actorId: self, bookkeeping } = this.#storage;
+    if (actorId === self && bookkeeping.partial(actorId, version) === undefined) return;
+    this.#storage.reopen({ actorId, version });
+    this.#reopened.push({ actorId, version });
+  }
+
+  /** Removes the writers that have left and have no rows, once there are too many of them. */
+  #withoutRetired(horizon: Horizon, members: readonly ActorId[], retiredMax: number): Horizon {
+    const active = new Set(members);
+    const retired = [...horizon.writers].filter(
+      ([actorId, { lastEpoch }]) =>
+        lastEpoch + RETIRED_EPOCHS <= horizon.floorEpoch &&
+        !active.has(actorId) &&
+        this.#isExhausted(actorId, horizon),
+    );
+    if (retired.length <= retiredMax) return horizon;
+    const writers = new Map(horizon.writers);
+    let forgottenEpoch = horizon.forgottenEpoch + 1;
+    for (const [actorId, { lastEpoch }] of retired) {
+      writers.delete(actorId);
+      forgottenEpoch = Math.max(forgottenEpoch, lastEpoch + 1);
+    }
+    return { ...horizon, writers, forgottenEpoch };
+  }
+
+  #forgetWriters(next: Horizon): void {
+    for (const actorId of this.horizon.writers.keys()) {
+      if (next.writers.has(actorId) || actorId === this.#storage.actorId) continue;
+      if (!this.#isExhausted(actorId, this.horizon)) continue;
+      this.#storage.forgetActor(actorId);
+      this.#forgotten.push(actorId);
+    }
+  }
+
+  /** Whether a writer has no versions beyond the horizon, and nothing of the others is left. */
+  #isExhausted(actorId: ActorId, horizon: Horizon): boolean {
+    const last = horizon.writers.get(actorId)?.versions.at(-1)?.end ?? 0;
+    return this.#storage.bookkeeping.head(actorId) <= last && !this.#storage.hasWritesOf(actorId);
+  }
+}
+
+/** Number of epochs in one retention period. A tombstone stays for at most two epochs longer. */
+export const EPOCHS_PER_RETENTION = 8;
+/** Number of epochs without a write after which a writer that is not a member counts as retired. */
+const RETIRED_EPOCHS = 4 * EPOCHS_PER_RETENTION;
+/** Maximum number of marks. The oldest are retained, because they become usable first. */
+const MARKS_MAX = 2 * EPOCHS_PER_RETENTION;

@@ -1,0 +1,41 @@
+/** The messages of tombstone collection. `../wire/collection-messages.ts` encodes them. */
+import type { ActorId } from "../../types.ts";
+import type { VersionName } from "../quarantine.ts";
+import type { Horizon } from "./horizon.ts";
+
+/** A summary of the sender's collection state, which is part of every sync handshake. */
+export interface CollectionStamp {
+  readonly epoch: number;
+  /** Hash of the sender's horizon. Replicas sync only if their digests are equal. */
+  readonly digest: bigint;
+  /** `new` if the sender's cluster may start collection by itself, `off` if its config forbids it. */
+  readonly mode: "new" | "existing" | "off";
+}
+
+export type CollectionMessage =
+  | { readonly kind: "getOffer" }
+  | { readonly kind: "offer"; readonly horizon: Horizon; readonly base: Horizon }
+  | { readonly kind: "queries"; readonly queries: readonly RowQuery[] }
+  | { readonly kind: "reports"; readonly reports: readonly RowReport[] };
+
+/** A row of a repairing replica. See `repair-rules.ts` for its witnesses. */
+export interface RowQuery {
+  readonly table: string;
+  readonly pk: Uint8Array;
+  readonly witnesses: readonly VersionName[];
+}
+
+/** A peer's response to a `RowQuery`. */
+export interface RowReport {
+  /** The peer's causal length, or 0 if it has no row and at most a collectible tombstone. */
+  readonly cl: number;
+  readonly hasWitness: boolean;
+}
+
+/** The part of `Collection` that the sync client and server use. */
+export interface SyncGate {
+  readonly stamp: CollectionStamp;
+  admitsServer(actorId: ActorId, stamp: CollectionStamp | undefined, nowMs: number): boolean;
+  admitsClient(actorId: ActorId, stamp: CollectionStamp | undefined, nowMs: number): boolean;
+  serve(sessionId: number, message: CollectionMessage): void;
+}

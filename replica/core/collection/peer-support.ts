@@ -1,0 +1,70 @@
+/**
+ * Records which members support tombstone collection, as learned from their sync handshakes.
+ * Corrosion nodes and Patina 0.1 do not. They cannot detect that they have missed a collected delete.
+ */
+import type { ActorId, Address } from "../../types.ts";
+import type { Swim } from "../swim/swim.ts";
+import { isPeerOf } from "../swim/actor.ts";
+import type { CollectionStamp } from "./messages.ts";
+
+export type Membership = Pick<Swim, "self" | "peers" | "records" | "memberById">;
+
+/** A member that keeps collection from starting. */
+export interface Blocker {
+  readonly actorId: ActorId;
+  readonly address: Address;
+  readonly reason: "unsupported" | "off" | "unconfirmed";
+}
+
+export class PeerSupport {
+  readonly #swim: Membership;
+  /** The last handshake of each member. `ts` identifies its run, because a restart may be an upgrade. */
+  readonly #known = new Map<ActorId, { ts: bigint; mode: CollectionStamp["mode"] | null }>();
+
+  constructor(swim: Membership) {
+    this.#swim = swim;
+  }
+
+  /** Records a handshake. Returns whether it is the first that shows this member to lack support. */
+  record(actorId: ActorId, stamp: CollectionStamp | undefined): boolean {
+    const member = this.#swim.memberById(actorId);
+    if (member === undefined) return false;
+    const isNew = stamp === undefined && !this.isUnsupported(actorId);
+    if (!this.#known.has(actorId) && this.#known.size > 2 * this.#swim.peers.length) this.#prune();
+    this.#known.set(actorId, { ts: member.actor.ts, mode: stamp?.mode ?? null });
+    return isNew;
+  }
+
+  /** Whether the current run of a member is known to lack support. */
+  isUnsupported(actorId: ActorId): boolean {
+    const known = this.#known.get(actorId);
+    return known?.mode === null && known.ts === this.#swim.memberById(actorId)?.actor.ts;
+  }
+
+  /**
+   * Returns the members that keep collection from starting. A member that is down does so only if it
+   * is known to, and only until the membership forgets it.
+   */
+  blockers(): Blocker[] {
+    const blockers: Blocker[] = [];
+    const active = this.#swim.peers.map(({ actor }) => actor.id);
+    for (const actorId of new Set([...active, ...this.#known.keys()])) {
+      const member = this.#swim.memberById(actorId);
+      if (member === undefined || !isPeerOf(this.#swim.self, member.actor)) continue;
+      const known = this.#known.get(actorId);
+      const { addr: address, ts } = member.actor;
+      if (known === undefined || (known.ts !== ts && member.state !== "down")) {
+        blockers.push({ actorId, address, reason: "unconfirmed" });
+      } else if (known.mode === null || known.mode === "off") {
+        blockers.push({ actorId, address, reason: known.mode ?? "unsupported" });
+      }
+    }
+    return blockers;
+  }
+
+  #prune(): void {
+    for (const actorId of this.#known.keys()) {
+      if (this.#swim.memberById(actorId) === undefined) this.#known.delete(actorId);
+    }
+  }
+}

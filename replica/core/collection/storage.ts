@@ -1,0 +1,77 @@
+/**
+ * The operations that tombstone collection needs from a store. SQLite and the simulator's model both
+ * implement them, so that every decision is made by the same code (`collector.ts`).
+ */
+import type { ActorId, ColumnChange, LocalCommit } from "../../types.ts";
+import type { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
+import type { VersionName } from "../quarantine.ts";
+
+export type RowName = Pick<ColumnChange, "table" | "pk">;
+
+/** A row's causal length, and the version that wrote it if the row is deleted. */
+export interface RowState extends VersionName {
+  readonly cl: number;
+}
+
+/** A live row, with the versions that wrote what is left of it. */
+export interface StoredRow extends RowName {
+  readonly cl: number;
+  readonly writes: readonly StoredWrite[];
+}
+
+export interface StoredWrite extends VersionName {
+  /**
+   * `insert` is the sentinel that the row's insert wrote, and `first` is a column's first value.
+   * Neither applies to a write that was `republished` under a new actor ID.
+   */
+  readonly kind: "insert" | "first" | "republished" | "other";
+}
+
+/** A position in a scan of all tables. */
+export interface ScanCursor {
+  readonly table: string;
+  readonly key: number;
+}
+
+export interface PurgeRule {
+  /** Tombstones that were stored after this change stream position must be retained. */
+  readonly position: number;
+  readonly isCollectible: (tombstone: RowState) => boolean;
+}
+
+export interface CollectionStorage {
+  readonly actorId: ActorId;
+  readonly bookkeeping: Bookkeeping;
+  /** The current position of the change stream. */
+  readonly position: number;
+  /** Runs `work` atomically. All writes except `setInsertFloor` and `lift` happen inside it. */
+  transaction<Result>(work: () => Result): Result;
+  load(name: string): string | null;
+  save(name: string, value: string): void;
+  /** Makes local inserts use a causal length above `cl`. */
+  setInsertFloor(cl: number): void;
+  /** Returns the versions that are recorded as received, but of which changes were discarded. */
+  truncatedVersions(): readonly VersionName[];
+  /** Marks a version as missing, and discards its buffered chunks. */
+  reopen(version: VersionName): void;
+  /** Discards the deferred values of rows below `cl`, and returns their versions. */
+  discardDeferred(cl: number): readonly VersionName[];
+  /** Returns a row's state. Its causal length is 0 if there is neither a row nor a tombstone. */
+  stateOf(row: RowName): RowState;
+  /** Returns a page of the live rows below the causal length `cl`. */
+  liveRows(cursor: ScanCursor | null, cl: number): { rows: StoredRow[]; next: ScanCursor | null };
+  /** Removes live rows without replicating anything. Change stream readers see a delete. */
+  drop(rows: readonly RowName[]): void;
+  /** Lets a row that `drop` has removed be merged again. */
+  undrop(row: RowName): void;
+  /** Republishes live rows as one local version, with a higher causal length and the same values. */
+  lift(rows: readonly (RowName & { readonly cl: number })[], ts: bigint): LocalCommit | null;
+  /** Raises the causal length of a tombstone, which remains part of the same version. */
+  raiseTombstone(row: RowName, cl: number): void;
+  /** Removes one slice of the collectible tombstones and of the records that `drop` has left. */
+  purge(cursor: ScanCursor | null, rule: PurgeRule): { purged: number; next: ScanCursor | null };
+  /** Whether any stored row or tombstone was written by the actor. */
+  hasWritesOf(actorId: ActorId): boolean;
+  /** Removes all records of an actor that has no writes. */
+  forgetActor(actorId: ActorId): void;
+}

@@ -1,0 +1,54 @@
+import { expect, test } from "vitest";
+import { NO_HORIZON, type Horizon } from "../collection/horizon.ts";
+import type { CollectionMessage } from "../collection/messages.ts";
+import { QUERIES_MAX } from "./collection-messages.ts";
+import {
+  decodeSyncMessage,
+  decodeSyncStart,
+  encodeSyncMessage,
+  encodeSyncStart,
+} from "./sync-messages.ts";
+
+const actorId = "00000001-0000-4000-8000-000000000000";
+const versions = [{ start: 1, end: 2 ** 40 }];
+const horizon: Horizon = {
+  epoch: 9,
+  floorEpoch: 2,
+  forgottenEpoch: 1,
+  members: 3,
+  writers: new Map([[actorId, { firstEpoch: 1, lastEpoch: 2, versions }]]),
+};
+const query = { table: "t", pk: new Uint8Array([1, 9, 1]), witnesses: [{ actorId, version: 7 }] };
+
+test.each<CollectionMessage>([
+  { kind: "getOffer" },
+  { kind: "offer", horizon, base: NO_HORIZON },
+  { kind: "queries", queries: [query] },
+  { kind: "reports", reports: [{ cl: 2 ** 52 + 1, hasWitness: true }] },
+])("a $kind message survives encoding, and no prefix of it can be decoded", (message) => {
+  const bytes = encodeSyncMessage({ kind: "collection", message });
+  expect(decodeSyncMessage(bytes)).toEqual({ ok: true, value: { kind: "collection", message } });
+  for (let length = 0; length < bytes.length; length += 1) {
+    expect(decodeSyncMessage(bytes.subarray(0, length)).ok).toBe(false);
+  }
+});
+
+test.each<CollectionMessage>([
+  { kind: "offer", horizon: { ...horizon, epoch: 2 ** 21 }, base: horizon },
+  { kind: "offer", horizon, base: { ...horizon, floorEpoch: 10 } },
+  { kind: "queries", queries: Array.from({ length: QUERIES_MAX + 1 }, () => query) },
+])("a $kind message beyond the limits is rejected", (message) => {
+  expect(decodeSyncMessage(encodeSyncMessage({ kind: "collection", message })).ok).toBe(false);
+});
+
+test("the stamp only appends bytes to Corrosion's SyncStart, and other trailing bytes are ignored", () => {
+  const terms = { traceparent: null, tracestate: null, clusterId: 3, supportsCompression: true };
+  const [plain, collection] = [
+    { actorId, ...terms },
+    { epoch: 4, digest: 5n, mode: "off" },
+  ] as const;
+  const [short, long] = [encodeSyncStart(plain), encodeSyncStart({ ...plain, collection })];
+  expect(long.subarray(0, short.length)).toEqual(short);
+  expect(decodeSyncStart(long)).toEqual({ ok: true, value: { ...plain, collection } });
+  expect(decodeSyncStart(long.fill(7, short.length))).toEqual({ ok: true, value: plain });
+});

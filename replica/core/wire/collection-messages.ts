@@ -1,0 +1,153 @@
+/**
+ * Encodes and decodes Patina's extensions of the sync protocol for tombstone collection (see
+ * "Tombstone collection" in docs/internals/wire-protocol.md).
+ *
+ *    Stamp    "PTC1" epoch(4) digest(8) mode(1)      follows a SyncStart or a State
+ *    Message  0 GetOffer | 1 Offer horizon horizon
+ *             | 2 Queries count(4) { table pk count(4) { actorId(16) version(8) } }
+ *             | 3 Reports count(4) { cl(8) hasWitness(1) }
+ *    Horizon  epoch(4) floorEpoch(4) forgottenEpoch(4) members(4)
+ *             count(4) { actorId(16) firstEpoch(4) lastEpoch(4) count(4) { range } }
+ *
+ * Corrosion and Patina 0.1 ignore the stamp, and messages are sent only to peers that have sent one.
+ */
+import type { ByteReader } from "#base/byte-reader.ts";
+import type { ByteWriter } from "#base/byte-writer.ts";
+import { RangeSet } from "#base/range-set.ts";
+import { EPOCH_MAX } from "../collection/causal-length.ts";
+import type { Horizon } from "../collection/horizon.ts";
+import type {
+  CollectionMessage,
+  CollectionStamp,
+  RowQuery,
+  RowReport,
+} from "../collection/messages.ts";
+import { readActorId } from "./actor-id.ts";
+import { readText, readVersionRange, writeText } from "./changeset-codec.ts";
+import { readBool, writeActorId } from "./plumtree-codec.ts";
+
+export function writeStamp(writer: ByteWriter, stamp: CollectionStamp | undefined): void {
+  if (stamp === undefined) return;
+  writer.u32le(STAMP_MAGIC);
+  writer.u32le(stamp.epoch);
+  writer.u64le(stamp.digest);
+  writer.u8(MODES.indexOf(stamp.mode));
+}
+
+/** Reads the stamp at the end of a frame. Other trailing bytes are ignored, as in Corrosion. */
+export function readStamp(reader: ByteReader): { readonly collection?: CollectionStamp } {
+  if (reader.remaining < STAMP_BYTES || reader.u32le() !== STAMP_MAGIC) return {};
+  const [epoch, digest] = [readEpoch(reader), reader.u64le()];
+  return { collection: { epoch, digest, mode: MODES[reader.u8()] ?? "off" } };
+}
+
+export function writeCollectionMessage(writer: ByteWriter, message: CollectionMessage): void {
+  writer.u32le(KINDS.indexOf(message.kind));
+  if (message.kind === "offer") {
+    writeHorizon(writer, message.horizon);
+    writeHorizon(writer, message.base);
+  } else if (message.kind === "queries") {
+    writeList(writer, message.queries, ({ table, pk, witnesses }) => {
+      writeText(writer, table);
+      writer.u32le(pk.length);
+      writer.raw(pk);
+      writeList(writer, witnesses, ({ actorId, version }) => {
+        writeActorId(writer, actorId);
+        writer.u53le(version);
+      });
+    });
+  } else if (message.kind === "reports") {
+    writeList(writer, message.reports, ({ cl, hasWitness }) => {
+      writer.u53le(cl);
+      writer.u8(hasWitness ? 1 : 0);
+    });
+  }
+}
+
+export function readCollectionMessage(reader: ByteReader): CollectionMessage {
+  const kind = KINDS[reader.u32le()];
+  switch (kind) {
+    case "offer":
+      return { kind, horizon: readHorizon(reader), base: readHorizon(reader) };
+    case "queries": {
+      const queries = readList(reader, 12, () => readQuery(reader));
+      if (queries.length > QUERIES_MAX) reader.fail("too-large");
+      return { kind, queries };
+    }
+    case "reports": {
+      const report = (): RowReport => ({ cl: reader.u53le(), hasWitness: readBool(reader) });
+      return { kind, reports: readList(reader, 9, report) };
+    }
+    case "getOffer":
+      return { kind };
+    case undefined:
+      break;
+  }
+  reader.fail("unknown-tag");
+  return { kind: "getOffer" };
+}
+
+function readQuery(reader: ByteReader): RowQuery {
+  const table = readText(reader);
+  // Copy the key, because a view would take the entire frame to the store thread.
+  const pk = Uint8Array.from(reader.view(reader.u32le()));
+  const witness = () => ({ actorId: readActorId(reader), version: reader.u53le() });
+  return { table, pk, witnesses: readList(reader, 24, witness) };
+}
+
+function writeHorizon(writer: ByteWriter, horizon: Horizon): void {
+  const { epoch, floorEpoch, forgottenEpoch, members } = horizon;
+  for (const number of [epoch, floorEpoch, forgottenEpoch, members]) writer.u32le(number);
+  writeList(writer, [...horizon.writers], ([actorId, { firstEpoch, lastEpoch, versions }]) => {
+    writeActorId(writer, actorId);
+    writer.u32le(firstEpoch);
+    writer.u32le(lastEpoch);
+    writeList(writer, versions, ({ start, end }) => {
+      writer.u53le(start);
+      writer.u53le(end);
+    });
+  });
+}
+
+function readHorizon(reader: ByteReader): Horizon {
+  const epoch = readEpoch(reader);
+  const floorEpoch = readEpoch(reader, epoch);
+  const forgottenEpoch = readEpoch(reader, floorEpoch);
+  const members = reader.u32le();
+  const writers = readList(reader, 28, () => {
+    const actorId = readActorId(reader);
+    const [firstEpoch, lastEpoch] = [readEpoch(reader, floorEpoch), readEpoch(reader, floorEpoch)];
+    const ranges = readList(reader, 16, () => readVersionRange(reader));
+    return [actorId, { firstEpoch, lastEpoch, versions: RangeSet.from(ranges).ranges }] as const;
+  });
+  return { epoch, floorEpoch, forgottenEpoch, members, writers: new Map(writers) };
+}
+
+function readEpoch(reader: ByteReader, max = EPOCH_MAX): number {
+  const epoch = reader.u32le();
+  return epoch > max ? reader.fail("number-too-large") : epoch;
+}
+
+function writeList<Item>(
+  writer: ByteWriter,
+  items: readonly Item[],
+  write: (item: Item) => void,
+): void {
+  writer.u32le(items.length);
+  for (const item of items) write(item);
+}
+
+function readList<Item>(reader: ByteReader, itemBytesMin: number, read: () => Item): Item[] {
+  const items: Item[] = [];
+  const count = reader.countU32le(itemBytesMin);
+  while (items.length < count && reader.failure === null) items.push(read());
+  return items;
+}
+
+/** Maximum number of rows in one message. Reading them takes about one time slice of the store. */
+export const QUERIES_MAX = 500;
+const KINDS = ["getOffer", "offer", "queries", "reports"] as const;
+const MODES = ["new", "existing", "off"] as const;
+/** "PTC1" in little-endian order. */
+const STAMP_MAGIC = 0x31435450;
+const STAMP_BYTES = 17;

@@ -1,0 +1,178 @@
+/** The storage of tombstone collection for the simulator's model of a store. */
+import type { Bookkeeping } from "../core/bookkeeping/bookkeeping.ts";
+import { isLive } from "../core/collection/causal-length.ts";
+import { REPUBLISHED_TS_MARK } from "../core/collection/repair-rules.ts";
+import type {
+  CollectionStorage,
+  PurgeRule,
+  RowName,
+  RowState,
+  ScanCursor,
+  StoredRow,
+  StoredWrite,
+} from "../core/collection/storage.ts";
+import type { VersionName } from "../core/quarantine.ts";
+import type { ActorId, ColumnChange, LocalCommit } from "../types.ts";
+import { SENTINEL, type ModelRows, type ScannedRow } from "./model-rows.ts";
+import type { StoredBookkeeping } from "./stored-bookkeeping.ts";
+
+/** The parts of a `ModelStore` that collection works on. */
+export interface ModelParts {
+  readonly actorId: () => ActorId;
+  readonly rows: ModelRows;
+  readonly bookkeeping: Bookkeeping;
+  readonly stored: StoredBookkeeping;
+  readonly tsOf: (version: VersionName) => bigint;
+  readonly discardBuffer: (version: VersionName) => void;
+  readonly commit: (changes: Omit<ColumnChange, "seq">[], ts: bigint) => LocalCommit | null;
+}
+
+interface SavedState {
+  readonly values: ReadonlyMap<string, string>;
+  readonly formerWrites: ReadonlyMap<string, readonly StoredWrite[]>;
+}
+
+export class ModelCollection implements CollectionStorage {
+  insertFloor = 0;
+  readonly #parts: ModelParts;
+  #values = new Map<string, string>();
+  /** The writes of each row and causal length from before they were republished under a new actor ID. */
+  #formerWrites: SavedState["formerWrites"] = new Map();
+
+  constructor(parts: ModelParts) {
+    this.#parts = parts;
+  }
+
+  get actorId(): ActorId {
+    return this.#parts.actorId();
+  }
+
+  get bookkeeping(): Bookkeeping {
+    return this.#parts.bookkeeping;
+  }
+
+  get position(): number {
+    return this.#parts.rows.position;
+  }
+
+  /** Returns the state for a copy of the store that has a new actor ID. */
+  afterRenewal(): SavedState {
+    const { rows } = this.#parts.rows.scan(0, Number.POSITIVE_INFINITY);
+    const formerWrites = new Map(rows.map((row) => [`${row.id} ${row.cl}`, this.#writesOf(row)]));
+    return { values: new Map(this.#values), formerWrites };
+  }
+
+  inherit({ values, formerWrites }: SavedState): void {
+    this.#values = new Map(values);
+    this.#formerWrites = formerWrites;
+  }
+
+  transaction<Result>(work: () => Result): Result {
+    const { bookkeeping, stored } = this.#parts;
+    bookkeeping.begin();
+    const result = work();
+    for (const change of bookkeeping.commit()) stored.store(change);
+    return result;
+  }
+
+  load(name: string): string | null {
+    return this.#values.get(name) ?? null;
+  }
+
+  save(name: string, value: string): void {
+    this.#values.set(name, value);
+  }
+
+  setInsertFloor(cl: number): void {
+    this.insertFloor = cl;
+  }
+
+  /** The model has no schema, so it never defers or truncates a change. */
+  truncatedVersions(): VersionName[] {
+    return [];
+  }
+
+  discardDeferred(): VersionName[] {
+    return [];
+  }
+
+  reopen(version: VersionName): void {
+    this.bookkeeping.reopen(version);
+    this.#parts.discardBuffer(version);
+  }
+
+  stateOf(name: RowName): RowState {
+    const row = this.#parts.rows.find(name);
+    return { actorId: "", version: 0, ...row?.sentinel?.writer, cl: row?.cl ?? 0 };
+  }
+
+  liveRows(
+    cursor: ScanCursor | null,
+    clMax: number,
+  ): { rows: StoredRow[]; next: ScanCursor | null } {
+    const page = this.#parts.rows.scan(cursor?.key ?? 0, PAGE_ROWS);
+    const rows = page.rows
+      .filter(({ cl }) => isLive(cl) && cl < clMax)
+      .map((row) => ({ table: row.table, pk: row.pk, cl: row.cl, writes: this.#writesOf(row) }));
+    return { rows, next: page.next === null ? null : { table: "", key: page.next } };
+  }
+
+  drop(names: readonly RowName[]): void {
+    const { rows } = this.#parts;
+    for (const name of names) rows.remove(name);
+    rows.endVersion({ actorId: this.actorId, version: 0 });
+  }
+
+  /** A dropped row leaves nothing behind that could affect a merge. */
+  undrop(): void {}
+
+  lift(names: readonly (RowName & { readonly cl: number })[], ts: bigint): LocalCommit | null {
+    const changes = names.flatMap(({ table, pk, cl }) => {
+      const sentinel = { cid: SENTINEL, val: null, colVersion: cl };
+      const columns = this.#parts.rows.find({ table, pk })?.columns.values() ?? [];
+      return [sentinel, ...columns].map(({ cid, val, colVersion }) => {
+        return { table, pk, cid, val, colVersion, cl };
+      });
+    });
+    return this.#parts.commit(changes, ts);
+  }
+
+  raiseTombstone({ table, pk }: RowName, cl: number): void {
+    const { rows } = this.#parts;
+    const sentinel = rows.find({ table, pk })?.sentinel;
+    if (sentinel === null || sentinel === undefined) return;
+    const change = { table, pk, cid: SENTINEL, val: null, colVersion: cl, seq: sentinel.seq, cl };
+    rows.merge(change, sentinel.writer);
+  }
+
+  purge(cursor: ScanCursor | null, rule: PurgeRule): { purged: number; next: ScanCursor | null } {
+    const page = this.#parts.rows.scan(cursor?.key ?? 0, PAGE_ROWS);
+    const old = page.rows.filter((row) => {
+      return row.cl > 0 && !isLive(row.cl) && rule.isCollectible(this.stateOf(row));
+    });
+    for (const row of old) this.#parts.rows.remove(row);
+    return { purged: old.length, next: page.next === null ? null : { table: "", key: page.next } };
+  }
+
+  hasWritesOf(actorId: ActorId): boolean {
+    return this.#parts.rows.hasEntriesOf(actorId);
+  }
+
+  forgetActor(actorId: ActorId): void {
+    this.bookkeeping.forget(actorId);
+    this.#parts.stored.forget(actorId);
+  }
+
+  #writesOf({ id, cl, sentinel, columns }: ScannedRow): StoredWrite[] {
+    const entries = [...(sentinel === null ? [] : [sentinel]), ...columns.values()];
+    const writes = entries.map(({ cid, writer }): StoredWrite => {
+      const isRepublished = BigInt.asUintN(32, this.#parts.tsOf(writer)) === REPUBLISHED_TS_MARK;
+      if (isRepublished) return { ...writer, kind: "republished" };
+      return { ...writer, kind: cid === SENTINEL ? "insert" : "other" };
+    });
+    return [...writes, ...(this.#formerWrites.get(`${id} ${cl}`) ?? [])];
+  }
+}
+
+/** Small, so that faults happen between the pages of a scan. */
+const PAGE_ROWS = 8;

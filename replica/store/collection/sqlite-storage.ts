@@ -1,0 +1,249 @@
+/**
+ * Implements the storage of tombstone collection on cr-sqlite's tables.
+ *
+ * A tombstone is a row in the lookaside table (which numbers the primary keys) and a sentinel with
+ * an even causal length in the clock table. Purging removes both. A row that a repair has dropped
+ * leaves a sentinel with the causal length 0 until the next purge. Change stream readers and
+ * subscriptions see that as a delete, but it is not sent to peers and loses every merge.
+ */
+import type Database from "better-sqlite3";
+import { assert } from "#base/errors.ts";
+import type { Bookkeeping } from "../../core/bookkeeping/bookkeeping.ts";
+import type {
+  CollectionStorage,
+  PurgeRule,
+  RowName,
+  RowState,
+  ScanCursor,
+  StoredRow,
+} from "../../core/collection/storage.ts";
+import type { VersionName } from "../../core/quarantine.ts";
+import { actorIdFromBytes } from "../../core/wire/actor-id.ts";
+import type { ActorId, LocalCommit } from "../../types.ts";
+import type { CrrTables } from "../crsqlite/crr-tables.ts";
+import { setInsertFloor } from "../crsqlite/insert-floor.ts";
+import { toStoreError } from "../errors.ts";
+import { clearEmptyVersions } from "../maintenance/empty-versions.ts";
+import type { DeferredChanges } from "../merge/deferred-changes.ts";
+import { actorBytes, type Ledger } from "../merge/ledger.ts";
+import { COLLECTION_TABLES } from "./collection-tables.ts";
+import { CollectedTable, NO_ROW } from "./collected-table.ts";
+
+export interface SqliteStorageContext {
+  readonly database: Database.Database;
+  readonly ledger: Ledger;
+  readonly deferred: DeferredChanges;
+  /** Returns the current tables, which a schema change replaces. */
+  readonly tables: () => CrrTables;
+  /** Runs `work` as a local transaction. */
+  readonly write: (ts: bigint, work: () => void) => LocalCommit | null;
+  /** Called after each transaction, with the number of rows that it removed. */
+  readonly committed: (rows: number) => void;
+}
+
+export class SqliteStorage implements CollectionStorage {
+  readonly #context: SqliteStorageContext;
+  readonly #database: Database.Database;
+  #tables: { readonly of: CrrTables; readonly byName: Map<string, CollectedTable> } | null = null;
+  #removed = 0;
+
+  constructor(context: SqliteStorageContext) {
+    this.#context = context;
+    this.#database = context.database;
+    context.database.exec(COLLECTION_TABLES);
+  }
+
+  get actorId(): ActorId {
+    return this.#context.ledger.actorId;
+  }
+
+  get bookkeeping(): Bookkeeping {
+    return this.#context.ledger.bookkeeping;
+  }
+
+  get position(): number {
+    return this.#context.ledger.lastLocal;
+  }
+
+  transaction<Result>(work: () => Result): Result {
+    const { database, ledger, deferred, committed } = this.#context;
+    try {
+      database.exec("BEGIN IMMEDIATE");
+    } catch (thrown) {
+      throw toStoreError(thrown, "STORE_BUSY");
+    }
+    ledger.begin();
+    this.#removed = 0;
+    let result: Result;
+    try {
+      result = work();
+      ledger.save();
+      database.exec("COMMIT");
+    } catch (thrown) {
+      if (database.inTransaction) database.exec("ROLLBACK");
+      database.exec("SELECT crsql_internal_sync_bit(0)");
+      ledger.undo();
+      ledger.reload();
+      deferred.reload();
+      throw toStoreError(thrown, "STORE_SQL");
+    }
+    if (this.#removed > 0) committed(this.#removed);
+    return result;
+  }
+
+  load(name: string): string | null {
+    const sql = "SELECT value FROM __patina_collection WHERE name = ?";
+    return this.#database.prepare<[string], string>(sql).pluck().get(name) ?? null;
+  }
+
+  save(name: string, value: string): void {
+    this.#database
+      .prepare("INSERT OR REPLACE INTO __patina_collection VALUES (?, ?)")
+      .run(name, value);
+  }
+
+  setInsertFloor(cl: number): void {
+    setInsertFloor(this.#database, cl);
+  }
+
+  truncatedVersions(): readonly VersionName[] {
+    return this.#context.deferred.allTruncated();
+  }
+
+  reopen(version: VersionName): void {
+    this.bookkeeping.reopen(version);
+  }
+
+  discardDeferred(cl: number): readonly VersionName[] {
+    const rows = this.#database
+      .prepare<[bigint], { site_id: Uint8Array; version: bigint }>(
+        "DELETE FROM __patina_kept_changes WHERE cl < ? AND cl % 2 = 1 RETURNING site_id, version",
+      )
+      .all(BigInt(cl));
+    this.#context.deferred.reload();
+    return rows.map((row) => {
+      return { actorId: actorIdFromBytes(row.site_id), version: Number(row.version) };
+    });
+  }
+
+  stateOf(row: RowName): RowState {
+    const table = this.#table(row.table);
+    if (table !== undefined) return table.stateOf(row.pk);
+    // The changes of an unknown table are deferred, and its tombstones are never purged.
+    const cl = this.#database
+      .prepare('SELECT max(cl) FROM __patina_kept_changes WHERE "table" = ? AND pk = ?')
+      .pluck()
+      .get(row.table, row.pk);
+    return { ...NO_ROW, cl: Number(cl ?? 0) };
+  }
+
+  liveRows(cursor: ScanCursor | null, cl: number): { rows: StoredRow[]; next: ScanCursor | null } {
+    const at = cursor ?? this.#after(null);
+    const page = at && this.#table(at.table)?.liveRows(at.key, cl);
+    if (!at || !page) return { rows: [], next: null };
+    const next = page.last === null ? this.#after(at.table) : { ...at, key: page.last };
+    return { rows: page.rows, next };
+  }
+
+  drop(rows: readonly RowName[]): void {
+    const { database, ledger, deferred } = this.#context;
+    const raise = database.prepare("SELECT crsql_next_db_version(?)").pluck();
+    const local = Number(raise.get(BigInt(ledger.lastLocal + 1)));
+    database.exec("SELECT crsql_internal_sync_bit(1)");
+    for (const row of rows) {
+      this.#known(row).drop(row.pk, local);
+      deferred.dropSuperseded({ ...row, cl: Number.MAX_SAFE_INTEGER });
+    }
+    database.exec("SELECT crsql_internal_sync_bit(0)");
+    // Version 0 is never requested. Its entry only advances the change stream's position.
+    const record = { local, actorId: ledger.actorId, version: 0, lastSeq: 0, ts: 0n };
+    ledger.recordVersion(record, rows);
+    this.#removed += rows.length;
+  }
+
+  undrop(row: RowName): void {
+    this.#table(row.table)?.undrop(row.pk);
+  }
+
+  lift(rows: readonly (RowName & { readonly cl: number })[], ts: bigint): LocalCommit | null {
+    return this.#context.write(ts, () => {
+      for (const row of rows) this.#known(row).lift(row.pk, row.cl);
+    });
+  }
+
+  raiseTombstone(row: RowName, cl: number): void {
+    this.#table(row.table)?.raiseTombstone(row.pk, cl);
+  }
+
+  /** A pass covers each table, and then the version map. */
+  purge(cursor: ScanCursor | null, rule: PurgeRule): { purged: number; next: ScanCursor | null } {
+    const at = cursor ?? this.#after(null) ?? VERSION_MAP;
+    const table = this.#table(at.table);
+    if (table === undefined) return { purged: 0, next: this.#pruneVersions(at.key) };
+    const { deferred } = this.#context;
+    const onPurged = deferred.stats.changes > 0 ? deferred.dropSuperseded.bind(deferred) : null;
+    const { purged, last } = table.purge(at.key, rule, onPurged);
+    this.#removed += purged;
+    const next = last === null ? (this.#after(at.table) ?? VERSION_MAP) : { ...at, key: last };
+    return { purged, next };
+  }
+
+  hasWritesOf(actorId: ActorId): boolean {
+    const sql =
+      "SELECT 1 FROM __patina_versions v JOIN crsql_site_id s ON s.ordinal = v.actor" +
+      " WHERE s.site_id = :id UNION ALL SELECT 1 FROM __patina_kept_changes WHERE site_id = :id";
+    return this.#database.prepare(sql).get({ id: actorBytes(actorId) }) !== undefined;
+  }
+
+  forgetActor(actorId: ActorId): void {
+    this.#context.ledger.forgetActor(actorId);
+  }
+
+  /** Estimates the number of tombstones from at most 1,000 keys of each table. */
+  countTombstones(): number {
+    let count = 0;
+    for (const name of this.#context.tables().keys())
+      count += this.#table(name)?.countTombstones() ?? 0;
+    return count;
+  }
+
+  #pruneVersions(from: number): ScanCursor | null {
+    const end = this.#database
+      .prepare<[number], bigint | null>(
+        "SELECT max(local) FROM (SELECT local FROM __patina_versions WHERE local > ?" +
+          ` ORDER BY local LIMIT ${VERSIONS_PER_SLICE})`,
+      )
+      .pluck()
+      .get(from);
+    if (end === null || end === undefined) return null;
+    this.#removed += clearEmptyVersions(this.#database, { from, end: Number(end) });
+    return { ...VERSION_MAP, key: Number(end) };
+  }
+
+  /** Returns the start of the table that follows `name`, or of the first table. */
+  #after(name: string | null): ScanCursor | null {
+    const names = [...this.#context.tables().keys()];
+    const table = names[name === null ? 0 : names.indexOf(name) + 1];
+    return table === undefined ? null : { table, key: 0 };
+  }
+
+  #known(row: RowName): CollectedTable {
+    const table = this.#table(row.table);
+    assert(table !== undefined, "a scanned table must exist");
+    return table;
+  }
+
+  #table(name: string): CollectedTable | undefined {
+    const tables = this.#context.tables();
+    if (this.#tables?.of !== tables) this.#tables = { of: tables, byName: new Map() };
+    const table = tables.get(name);
+    if (table === undefined) return undefined;
+    return this.#tables.byName.getOrInsertComputed(name, () => {
+      return new CollectedTable(this.#database, table);
+    });
+  }
+}
+
+/** The cursor of the version map. No replicated table can have its name. */
+const VERSION_MAP: ScanCursor = { table: "__patina_versions", key: 0 };
+const VERSIONS_PER_SLICE = 1_000;

@@ -1,0 +1,353 @@
+/** The guarantees of automatic tombstone collection, each on the model and on real cr-sqlite. */
+import assert from "node:assert/strict";
+import { onTestFinished, test } from "vitest";
+import { IS_FULL } from "../../rounds.ts";
+import {
+  COLLECTED_MS,
+  CollectingCluster,
+  insert,
+  remove,
+  RETENTION_MS,
+  update,
+  type Host,
+} from "./cluster-fixture.ts";
+import { modelDisks, sqliteDisks } from "./disks-fixture.ts";
+
+type Hosts = readonly [Host, Host, Host, Host];
+const YEAR_MS = 365 * 86_400_000;
+
+function onBothStores(
+  title: string,
+  body: (cluster: CollectingCluster) => void | Promise<void>,
+  usualStore?: "model" | "cr-sqlite",
+): void {
+  for (const [name, createDisks] of [
+    ["model", modelDisks],
+    ["cr-sqlite", sqliteDisks],
+  ] as const) {
+    test.runIf(IS_FULL || (usualStore ?? name) === name)(`${title} (${name})`, async () => {
+      const disks = createDisks();
+      onTestFinished(() => disks.remove());
+      await body(new CollectingCluster(disks));
+    });
+  }
+}
+
+/**
+ * Runs a test on four hosts that have the rows `kept` and `doomed`, once with rows that were inserted
+ * before collection started and once with later ones. Only the full suite runs each on both stores.
+ */
+function withFourHosts(
+  title: string,
+  body: (cluster: CollectingCluster, hosts: Hosts) => void | Promise<void>,
+): void {
+  for (const isEarly of [true, false]) {
+    onBothStores(
+      `${title}, for rows from ${isEarly ? "before" : "after"} the start`,
+      (cluster) => {
+        const hosts = [cluster.add(), cluster.add(), cluster.add(), cluster.add()] as const;
+        const hasStarted = (): boolean => hosts.every(({ status }) => status.epoch > 0);
+        if (!isEarly) cluster.until("collection has started", hasStarted);
+        hosts[3].write(insert("kept"), insert("doomed"));
+        cluster.until("the rows have spread", () =>
+          hosts.every(({ disk }) => disk.rows().size === 2),
+        );
+        cluster.until("collection has started", hasStarted);
+        return body(cluster, hosts);
+      },
+      isEarly ? "model" : "cr-sqlite",
+    );
+  }
+}
+
+/** Deletes `doomed` and waits until the given hosts have dropped its tombstone. */
+function deleteAndCollect(cluster: CollectingCluster, hosts: readonly [Host, ...Host[]]): void {
+  hosts[0].write(remove("doomed"));
+  cluster.run(1_000);
+  cluster.until("the tombstone is purged", () =>
+    hosts.every(({ disk }) => disk.tombstones() === 0),
+  );
+}
+
+withFourHosts(
+  "connected hosts purge a tombstone after the retention, without a repair",
+  (cluster, hosts) => {
+    hosts[0].write(remove("doomed"));
+    cluster.run(RETENTION_MS - 100);
+    assert.deepEqual(
+      hosts.map(({ disk }) => disk.tombstones()),
+      [1, 1, 1, 1],
+    );
+    cluster.run(RETENTION_MS);
+    assert.deepEqual(
+      hosts.map(({ disk }) => disk.tombstones()),
+      [0, 0, 0, 0],
+    );
+    assert.deepEqual(cluster.converge(), { kept: "1,1" });
+    assert.ok(hosts.every(({ hasRepaired }) => !hasRepaired));
+  },
+);
+
+withFourHosts(
+  "a stale host keeps its inserts and its updates of live rows, and drops the rest",
+  (cluster, [one, two, three, stale]) => {
+    cluster.isolate(stale);
+    stale.write(update("doomed", { a: "late", b: "late" }));
+    stale.write(update("kept", { a: "late" }), insert("unsent", { a: "new" }));
+    stale.write(update("unsent", { a: "newer", b: "newer" }));
+    deleteAndCollect(cluster, [one, two, three]);
+    cluster.isolate();
+    // This update is broadcast before the host can notice that it is stale.
+    stale.write(update("doomed", { a: "later" }));
+    cluster.until("the host is repaired", () => {
+      assert.ok(stale.disk.rows().has("kept") && stale.disk.rows().has("unsent"));
+      return stale.hasRepaired;
+    });
+    assert.deepEqual(cluster.converge(), { kept: "late,1", unsent: "newer,newer" });
+  },
+);
+
+withFourHosts(
+  "a stale host's broadcasts do not bring back a row while it cannot sync",
+  (cluster, [one, two, three, stale]) => {
+    cluster.isolate(stale);
+    deleteAndCollect(cluster, [one, two, three]);
+    cluster.network.faults = { ...cluster.network.faults, streamBreak: 1 };
+    cluster.isolate();
+    cluster.until("the host has rejoined", () => stale.driver?.core.swim.peers.length === 3);
+    stale.write(update("doomed", { a: "late", b: "late" }));
+    stale.write(insert("control", { a: "1" }), update("doomed", { a: "later" }));
+    cluster.until("the broadcasts were rejected", () => (one.driver?.core.stats.refused ?? 0) >= 2);
+    cluster.network.faults = { ...cluster.network.faults, streamBreak: 0 };
+    assert.deepEqual(cluster.converge(), { kept: "1,1", control: "1," });
+  },
+);
+
+for (const identity of ["its own", "a new", "a renewed"] as const) {
+  withFourHosts(
+    `an old backup that is restored under ${identity} ID keeps only its unsent inserts`,
+    async (cluster, [one, two, three, host]) => {
+      cluster.isolate(host);
+      host.write(update("doomed", { a: "late", b: "late" }), insert("unsent"));
+      const [restore, actorId] = [host.disk.backUp(), host.driver?.core.swim.self.id ?? ""];
+      host.stop();
+      deleteAndCollect(cluster, [one, two, three]);
+      host.replace(await restore(identity === "a new" ? cluster.newActorId() : actorId));
+      if (identity !== "a renewed") cluster.isolate();
+      host.start();
+      if (identity === "a renewed") {
+        cluster.until(
+          "the ID is renewed",
+          () => (host.driver?.core.swim.self.id ?? actorId) !== actorId,
+        );
+        cluster.isolate();
+      }
+      assert.deepEqual(cluster.converge(), { kept: "1,1", unsent: "1,1" });
+    },
+  );
+}
+
+for (const isRenewed of [false, true]) {
+  withFourHosts(
+    `a new host that synced from a ${isRenewed ? "renewed" : "plain"} stale peer does not spread its deleted rows`,
+    (cluster, [one, two, three, stale]) => {
+      cluster.isolate(stale);
+      stale.write(update("doomed", { a: "late", b: "late" }), insert("unsent"));
+      stale.stop();
+      deleteAndCollect(cluster, [one, two, three]);
+      if (isRenewed) stale.replace(stale.disk.renewed());
+      const fresh = cluster.add();
+      cluster.isolate(stale, fresh);
+      stale.start();
+      cluster.until(
+        "the new host has the stale rows",
+        () => fresh.disk.rows().get("doomed") === "late,late",
+      );
+      cluster.isolate(stale);
+      cluster.until("the new host is repaired", () => fresh.hasRepaired);
+      assert.equal(cluster.converge([one, two, three, fresh])["doomed"], undefined);
+      cluster.isolate();
+      assert.deepEqual(cluster.converge(), { kept: "1,1", unsent: "1,1" });
+    },
+  );
+}
+
+withFourHosts(
+  "a key can be used again while only some hosts have dropped its tombstone",
+  (cluster, [one, two, three, holder]) => {
+    one.write(insert("reused"));
+    one.write(remove("reused"));
+    cluster.until("the tombstone has spread", () => holder.disk.tombstones() === 1);
+    holder.stop();
+    deleteAndCollect(cluster, [one, two, three]);
+    two.write(insert("reused", { a: "again" }));
+    holder.start();
+    assert.deepEqual(cluster.converge(), { kept: "1,1", reused: "again," });
+  },
+);
+
+withFourHosts(
+  "an unsent insert survives the tombstone of an earlier row with its key on another stale host",
+  (cluster, [one, two, holder, stale]) => {
+    cluster.isolate(stale);
+    stale.write(insert("reused", { a: "unsent" }));
+    stale.stop();
+    one.write(insert("reused", { b: "old" }));
+    one.write(remove("reused"));
+    cluster.until("the tombstone has spread", () => holder.disk.tombstones() === 1);
+    holder.stop();
+    deleteAndCollect(cluster, [one, two]);
+    // The holder has not purged anything when it receives the insert.
+    holder.options.retentionMs = 0;
+    cluster.isolate();
+    stale.start();
+    cluster.until("the insert has arrived", () => one.disk.rows().has("reused"));
+    holder.start();
+    assert.deepEqual(cluster.converge(), { kept: "1,1", reused: "unsent," });
+  },
+);
+
+withFourHosts(
+  "a delete wins when another stale host has already republished the row",
+  (cluster, [one, two, first, second]) => {
+    cluster.isolate(first, second);
+    first.write(insert("shared"), insert("updated"));
+    cluster.until("the second host has the rows", () => second.disk.rows().has("shared"));
+    first.stop();
+    second.write(remove("shared"), update("updated", { a: "second" }));
+    second.stop();
+    deleteAndCollect(cluster, [one, two]);
+    cluster.isolate();
+    first.start();
+    cluster.until("the rows were republished", () => one.disk.rows().has("shared"));
+    second.start();
+    assert.deepEqual(cluster.converge(), { kept: "1,1", updated: "second,1" });
+  },
+);
+
+withFourHosts(
+  "two halves of a cluster that both collected during a partition repair each other",
+  (cluster, [one, two, three, four]) => {
+    cluster.isolate(one, two);
+    one.write(insert("left"), update("kept", { a: "left" }));
+    three.write(insert("right"), remove("kept"), update("doomed", { a: "right" }));
+    deleteAndCollect(cluster, [one, two]);
+    cluster.until(
+      "the other half has purged",
+      () => four.disk.tombstones() + three.disk.tombstones() === 0,
+    );
+    cluster.isolate();
+    assert.deepEqual(cluster.converge(), { left: "1,1", right: "1,1" });
+  },
+);
+
+onBothStores("clocks that are years ahead or behind do not shorten the retention", (cluster) => {
+  const [ahead, behind] = [
+    cluster.add({ skewMs: 5 * YEAR_MS }),
+    cluster.add({ skewMs: -5 * YEAR_MS }),
+  ];
+  const away = cluster.add();
+  behind.write(insert("kept"), insert("doomed"));
+  cluster.converge();
+  away.stop();
+  behind.write(remove("doomed"));
+  cluster.run(RETENTION_MS - 100);
+  assert.deepEqual([ahead.disk.tombstones(), behind.disk.tombstones()], [1, 1]);
+  cluster.run(COLLECTED_MS);
+  assert.deepEqual([ahead.disk.tombstones(), behind.disk.tombstones()], [0, 0]);
+  away.options.skewMs = 9 * YEAR_MS;
+  away.start();
+  assert.deepEqual(cluster.converge(), { kept: "1,1" });
+});
+
+withFourHosts(
+  "an isolated host does not collect, so the majority needs no repair",
+  (cluster, [lone, two, three, four]) => {
+    cluster.run(RETENTION_MS);
+    cluster.isolate(lone);
+    cluster.until("the host has noticed", () => lone.status.state === "paused");
+    lone.write(remove("doomed"));
+    cluster.run(2 * RETENTION_MS);
+    assert.deepEqual([lone.status.state, lone.disk.tombstones()], ["paused", 1]);
+    cluster.isolate();
+    assert.deepEqual(cluster.converge(), { kept: "1,1" });
+    assert.ok([two, three, four].every(({ hasRepaired }) => !hasRepaired));
+  },
+);
+
+onBothStores(
+  "collection waits for an older host, and starts on request once it is upgraded",
+  (cluster) => {
+    const [one, two, old] = [cluster.add(), cluster.add(), cluster.add({ isLegacy: true })];
+    old.write(insert("doomed"));
+    old.write(remove("doomed"));
+    cluster.run(COLLECTED_MS);
+    assert.deepEqual([one.status.state, two.status.state], ["off", "off"]);
+    two.driver?.put({ kind: "collection", input: { kind: "enable" } });
+    cluster.run(COLLECTED_MS);
+    const { state, epoch, blockers } = two.status;
+    assert.deepEqual([state, epoch, one.disk.tombstones()], ["waiting", 0, 1]);
+    assert.deepEqual(
+      blockers.map(({ address, reason }) => [address, reason]),
+      [[old.address, "unsupported"]],
+    );
+    old.stop();
+    old.options.isLegacy = false;
+    old.start();
+    cluster.until("all hosts have purged", () =>
+      cluster.hosts.every(({ disk }) => disk.tombstones() === 0),
+    );
+  },
+);
+
+onBothStores("a host with the retention 0 keeps a new cluster from collecting", (cluster) => {
+  const [one] = [cluster.add(), cluster.add({ retentionMs: 0 })];
+  cluster.run(COLLECTED_MS);
+  assert.deepEqual([one.status.epoch, one.status.blockers[0]?.reason], [0, "off"]);
+});
+
+withFourHosts(
+  "a cluster that collects replicates nothing with an older host",
+  (cluster, [one, two, three, old]) => {
+    old.stop();
+    deleteAndCollect(cluster, [one, two, three]);
+    old.options.isLegacy = true;
+    old.start();
+    const isRejection = ({ kind }: Host["events"][number]): boolean => kind === "peerRejected";
+    cluster.until("every host has rejected it", () =>
+      [one, two, three].every(({ events }) => events.some(isRejection)),
+    );
+    old.write(update("doomed", { a: "late" }));
+    old.write(update("kept", { a: "late" }));
+    one.write(insert("recent"));
+    cluster.run(COLLECTED_MS);
+    assert.deepEqual(cluster.converge([one, two, three]), { kept: "1,1", recent: "1,1" });
+    assert.equal(old.disk.rows().has("recent"), false);
+  },
+);
+
+withFourHosts(
+  "a retired replica ID is forgotten, and its old rows are not readmitted",
+  async (cluster, [one, two, three, writer]) => {
+    cluster.retiredMax = 0;
+    const [restore, writerId] = [three.disk.backUp(), writer.driver?.core.swim.self.id ?? ""];
+    writer.stop();
+    for (const host of [one, two, three]) {
+      host.stop();
+      host.start();
+    }
+    one.write(remove("kept"), remove("doomed"));
+    one.write(insert("recent"));
+    const knows = ({ driver }: Host): boolean => driver?.core.bookkeeping.knows(writerId) ?? true;
+    cluster.until("the ID is forgotten", () => ![one, two, three].some(knows));
+    three.stop();
+    three.replace(await restore(cluster.newActorId()));
+    three.start();
+    writer.start();
+    assert.deepEqual(cluster.converge(), { recent: "1,1" });
+    writer.write(insert("returned"));
+    const fresh = cluster.add();
+    fresh.write(insert("fresh"));
+    assert.deepEqual(cluster.converge(), { recent: "1,1", returned: "1,1", fresh: "1,1" });
+  },
+);

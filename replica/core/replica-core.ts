@@ -31,8 +31,7 @@ import { createBroadcaster } from "./broadcast/create-broadcaster.ts";
 import type { Broadcaster, BroadcastConfig } from "./broadcast/types.ts";
 import { hasUrgentChange } from "./broadcast/urgency.ts";
 import { type Hlc, ntp64ToUnixMs } from "./hlc.ts";
-import type { CollectionConfig } from "./collection/collection-types.ts";
-import { Collection } from "./collection/collection.ts";
+import { Collection, type CollectionConfig } from "./collection/collection.ts";
 import { NEEDS_SYNC } from "./collection/merge-guard.ts";
 import { Quarantine } from "./quarantine.ts";
 import { OwnVersions } from "./recovery/own-versions.ts";
@@ -158,10 +157,9 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
     const has = (actorId: ActorId, version: number): boolean =>
       this.bookkeeping.contains(actorId, { start: version, end: version });
     this.brakes = new Brakes({ actorId: self.id, config, urgentColumns, prng, has });
-    const collection = options.collection && this.#createCollection(options.collection);
-    this.collection = collection;
+    this.collection = options.collection && this.#createCollection(options.collection);
     this.syncClient = new SyncClient({
-      collection,
+      collection: this.collection,
       identity,
       config: options.syncClient,
       bookkeeping: this.bookkeeping,
@@ -178,7 +176,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       emit: (output) => this.#outbox.push(output),
     });
     this.syncServer = new SyncServer({
-      collection,
+      collection: this.collection,
       identity,
       config: options.syncServer,
       bookkeeping: this.bookkeeping,

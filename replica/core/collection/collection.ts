@@ -32,6 +32,8 @@ import {
 import { PeerSession, type Task } from "./peer-session.ts";
 import { PeerSupport, type Membership } from "./peer-support.ts";
 
+export type { CollectionConfig } from "./collection-types.ts";
+
 export interface CollectionOptions extends CollectionConfig {
   readonly swim: Membership;
   /** The replica thread's copy of the version bookkeeping. */

@@ -60,7 +60,7 @@ export function readDocument<Kind extends ObjectKind>(
     return failure([`id: found ${printShort(id)}; allowed: ${ID_FORMS[kind] ?? ID_FORM}`]);
   }
   const schema = SCHEMAS[kind];
-  const parsed = schema.safeParse(body, { reportInput: true });
+  const parsed = PARSERS[kind].safeParse(body, { reportInput: true });
   const unknown = unknownFields(schema, body);
   // A misspelled field often explains why another is missing, so it is listed with the errors.
   const rejected = unknown.filter(({ path, hint }) =>
@@ -192,6 +192,9 @@ export const SCHEMAS = {
     })
     .superRefine(rejectMissingTargets),
 } as const;
+
+/** Machines change far more often than other objects, so Zod generates a faster parser for them. */
+const PARSERS = { ...SCHEMAS, machines: z.compile(SCHEMAS.machines) } as const;
 
 /**
  * Unlike documents, patches reject unknown fields. Otherwise a partly ignored patch would appear to

@@ -16,8 +16,8 @@ export function unknownFields(schema: z.ZodType, value: unknown): UnknownField[]
 }
 
 function collect(schema: z.ZodType, value: unknown, place: string, found: UnknownField[]): void {
-  const inner = unwrapped(schema);
   if (typeof value !== "object" || value === null) return;
+  const inner = unwrapped(schema);
   if (Array.isArray(value)) {
     if (!(inner instanceof z.ZodArray)) return;
     for (const [index, one] of value.entries())

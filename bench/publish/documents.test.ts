@@ -32,7 +32,8 @@ test("platform results show a failure in a single run, a missed target and a riv
   expect(page).toContain("| 100 | Patina | 7 | 0 | 0 |");
   expect(page).toContain("did not keep up (3 changes not applied)");
   expect(page).toContain("best rival | 1.500 | at most 1.1: **missed** |");
-  expect(readme).toContain("best rival | 1.50 (target at most 1.1: **missed**) |");
+  expect(readme).toContain("| CPU per request at 100 changes per second | nginx | 1.50 |");
+  expect(readme).not.toContain("**missed**");
   expect(chart).toContain("Patina 7, nginx 0");
 });
 

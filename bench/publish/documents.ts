@@ -6,18 +6,13 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { errorText } from "#base/errors.ts";
-import { rounded, type BenchReport, type MachineFacts } from "../measure.ts";
+import type { BenchReport, MachineFacts } from "../measure.ts";
 import { drawChart } from "../platform/chart.ts";
-import { TARGET_RATE, TARGETS } from "../platform/figures.ts";
-import {
-  describeGoal,
-  figureTable,
-  findFigure,
-  markdownTable,
-  withUnit,
-} from "../result-tables.ts";
+import { TARGET_RATE } from "../platform/figures.ts";
+import { figureTable } from "../result-tables.ts";
 import { JOBS, WARNING_NOTES, type Job } from "./jobs.ts";
 import type { JobResult } from "./run-job.ts";
+import { isSummarized, summarize } from "./summary.ts";
 
 /** Saved results by job ID. */
 export type Results = ReadonlyMap<string, JobResult>;
@@ -45,7 +40,7 @@ export function writeDocuments(root: string, results: Results): string[] {
     }
   }
   if (results.size > 0) blocks.set("environment", describeEnvironment([...results.values()]));
-  if (SUMMARY.some(({ id }) => results.has(id))) blocks.set("summary", describeSummary(results));
+  if (results.keys().some(isSummarized)) blocks.set("summary", describeSummary(results));
   const platform = results.get("platform")?.report;
   if (platform !== undefined) {
     writeFileSync(join(root, "docs", CHART), drawChart(platform));
@@ -90,20 +85,12 @@ function describeHost({ cores, cpu, kernel, node }: MachineFacts): string {
 
 /** Returns the README's chart and table. */
 function describeSummary(results: Results): string {
-  const hosts = new Set<string>();
-  const rows = SUMMARY.flatMap(({ id, name, label }) => {
-    const report = results.get(id)?.report;
-    const figure = report && findFigure(report, name);
-    if (report === undefined || figure === undefined) return [];
-    hosts.add(describeHost(report.machine));
-    const goal = figure.verdict === "missed" ? ` (target ${describeGoal(figure)})` : "";
-    return [[label, withUnit(rounded(figure.median), figure.unit) + goal]];
-  });
-  if (rows.length === 0) return "The latest benchmark run has no results.";
+  const { tables, hosts } = summarize(results);
+  if (tables.length === 0) return "The latest benchmark run has no results.";
   return [
     ...(results.get("platform")?.report === undefined ? [] : [chartLink(`docs/${CHART}`)]),
-    markdownTable(["Measurement", "Result"], rows),
-    `Measured on ${[...hosts].join(", and on ")}.`,
+    ...tables,
+    `Measured on ${[...new Set(hosts.map(describeHost))].join(", and on ")}.`,
   ].join("\n\n");
 }
 
@@ -112,31 +99,3 @@ function chartLink(path: string): string {
 }
 
 const BLOCK = /<!-- bench: ([\w-]+) -->.*?<!-- \/bench -->/gs;
-/** The README's figures: the job, the figure's name in its report, and the label. */
-const SUMMARY = [
-  {
-    id: "platform",
-    name: TARGETS.cpu.name,
-    label: `CPU per request at ${TARGET_RATE} changes per second, relative to the best rival`,
-  },
-  {
-    id: "proxy",
-    name: "get-1k patina/nginx CPU",
-    label: "CPU per request with one static backend, relative to nginx",
-  },
-  {
-    id: "change",
-    name: "last p50",
-    label: "Median time from publishing a machine until three edges route to it, on loopback",
-  },
-  {
-    id: "table",
-    name: "memory of 1,000,000 machines",
-    label: "Memory for a routing table with one million machines",
-  },
-  {
-    id: "stall",
-    name: "stall to answer",
-    label: "Time until requests are served again after an edge's event loop hangs",
-  },
-] as const;

@@ -20,7 +20,7 @@ export interface Job {
 /** Matches notes that affect how a result is read. */
 export const WARNING_NOTES = /skip|not installed|not on PATH|restarted|could not|fail|cannot/i;
 
-/** The jobs in the order in which they run. The README depends on the first four. */
+/** The jobs in the order in which they run. */
 export const JOBS: readonly Job[] = [
   { id: "platform", args: "platform", limitMinutes: 10, describe: describePlatform, notes: /./ },
   {

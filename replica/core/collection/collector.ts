@@ -157,6 +157,8 @@ export class Collector {
 
   /** Starts the next epoch, and extends the horizon to the versions that were here a retention ago. */
   startEpoch({ retentionMs, members, down = 0, retiredMax }: EpochStart): void {
+    // No peer could be repaired to a horizon that has never been anybody's base.
+    if (!this.#contains(this.horizon)) return this.recordUptime();
     const epoch = Math.min(this.horizon.epoch + 1, EPOCH_MAX);
     const expected = Math.min(this.horizon.members, members.length + down);
     let next = { ...this.horizon, epoch, members: Math.max(members.length, expected) };
@@ -194,14 +196,19 @@ export class Collector {
       return "adopted";
     }
     const target = { ...joinHorizons(own, offer.base), epoch: joined.epoch };
-    if (digestOf(target) === this.#digest) return "unhelpful";
+    const withEpoch = { ...own, epoch: joined.epoch, members: joined.members };
+    if (digestOf(target) === this.#digest) {
+      // With equal epochs, the peer requests this replica's horizon, which may help the peer.
+      this.#advance(withEpoch);
+      return "unhelpful";
+    }
     const former = mayResume ? this.repairTarget : null;
     if (former !== null && digestOf(joinHorizons(former, target)) === digestOf(target)) {
       return "repairing";
     }
     const isNewcomer = this.#isNewcomer(target);
     // Local inserts must be above the target's floor before the scan starts.
-    this.#advance({ ...own, epoch: joined.epoch, members: joined.members });
+    this.#advance(withEpoch);
     this.#update(() => {
       this.#reopenPartials();
       const deferred = this.#storage.discardDeferred(target.floorEpoch * EPOCH_SIZE);

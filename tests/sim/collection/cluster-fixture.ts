@@ -78,9 +78,23 @@ export class CollectingCluster {
   /** Runs until the condition holds, and fails if it does not within three virtual minutes. */
   until(what: string, condition: () => boolean): void {
     for (let waitedMs = 0; !condition(); waitedMs += 100) {
-      assert.ok(waitedMs < 180_000, `seed ${this.seed}: timed out waiting until ${what}`);
+      if (waitedMs >= 180_000) {
+        assert.fail(`seed ${this.seed}: timed out waiting until ${what}\n${this.#describe()}`);
+      }
       this.run(100);
     }
+  }
+
+  #describe(): string {
+    const lines = this.hosts.map(({ address, driver, disk }) => {
+      const { epoch, digest } = driver?.core.collection?.view ?? {};
+      const state = `epoch ${epoch} digest ${digest} lacking ${driver?.core.bookkeeping.isLacking()}`;
+      const isShared = (id: string, text: string): boolean =>
+        this.hosts.every((host) => host.disk.rows().get(id) === text);
+      const own = [...disk.rows()].filter(([id, text]) => !isShared(id, text));
+      return `${address}: ${state} differing rows ${JSON.stringify(own.slice(0, 5))}`;
+    });
+    return lines.join("\n");
   }
 
   /** Separates these hosts from all others. Without arguments, heals the partition. */

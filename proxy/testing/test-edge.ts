@@ -2,9 +2,11 @@
  * Runs a real data plane from a config on the test's thread. The test fills its routing table
  * directly, and its machines are real servers.
  */
+import { createSocket } from "node:dgram";
+import { once } from "node:events";
 import type { RequestListener } from "node:http";
 import type { z } from "zod";
-import { socketsAddonPath } from "../../bin/setup/paths.js";
+import { http3AddonPath, socketsAddonPath } from "../../bin/setup/paths.js";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/metric-slots.ts";
 import type { WakeRequest } from "../../routing/autostart/autostart-client.ts";
@@ -20,10 +22,12 @@ import type { RowChange } from "../../routing/types.ts";
 import { RateTable } from "../../routing/rates/rate-table.ts";
 import { allocateLoops } from "../../watchdog/core/shared-layout.ts";
 import { attachLoop } from "../../watchdog/watchdog.ts";
+import { handleOf } from "../../watchdog/supervisor/http3-sockets.ts";
 import { configFile, type proxySection } from "../config/config.ts";
 import { ProcessLimits } from "../exchange/core/process-limits.ts";
 import { PROXY_METRICS } from "../data-plane/metrics.ts";
 import { DataPlane, type PlaneOutputs } from "../data-plane/data-plane.ts";
+import type { Http3Socket } from "../data-plane/http3-service.ts";
 import { RequestOutputs } from "../process/request-outputs.ts";
 import { ConnectionSlots } from "../upstream/core/connection-slots.ts";
 import { allocateUsage } from "../usage/usage-layout.ts";
@@ -35,6 +39,13 @@ export interface TestRequest {
   readonly method?: string;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: string;
+}
+
+export interface TestHttp3Options extends Partial<
+  Pick<Http3Socket, "steeringByte" | "handshakeLimits">
+> {
+  /** The address to bind. Default 127.0.0.1. */
+  readonly host?: string;
 }
 
 type OtherSections = Pick<
@@ -113,6 +124,21 @@ export class TestEdge {
 
   get port(): number {
     return this.plane.address?.port ?? 0;
+  }
+
+  /** Serves HTTP/3 on a free UDP port, and returns that port. The edge needs `http3` and `tls.addr`. */
+  async listenForHttp3({ host = "127.0.0.1", ...options }: TestHttp3Options = {}): Promise<number> {
+    const socket = createSocket(host.includes(":") ? "udp6" : "udp4").bind(0, host);
+    await once(socket, "listening");
+    const { port } = socket.address();
+    const [addonPath = "", secret] = [http3AddonPath(), new Uint8Array(32)];
+    try {
+      const { fd } = handleOf(socket);
+      await this.plane.listenForHttp3({ addonPath, fd, secret, steeringByte: 0, ...options });
+    } finally {
+      socket.close();
+    }
+    return port;
   }
 
   apply(rows: readonly RowChange[]): void {

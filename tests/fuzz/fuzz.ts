@@ -8,6 +8,7 @@
  *   npm run fuzz -- http --live 5000                 number of cases to also run end to end
  *   npm run fuzz -- http --jobs 1                    number of processes (default: one per core)
  *   npm run fuzz -- http2 --cases 10000 --seed 7     HTTP/2 frames from clients and machines
+ *   npm run fuzz -- http3 --cases 10000              TLS, QUIC and HTTP/3, with sanitizers
  *   npm run fuzz -- tcp --cases 100000               ClientHellos and PostgreSQL preambles
  *   npm run fuzz -- dns --cases 1000000              DNS queries
  *   npm run fuzz -- tenants --cases 1000             a hostile customer next to a protected app
@@ -49,7 +50,7 @@ const plan = readPlan(process.argv.slice(2));
 if (plan === null) {
   process.stderr.write(
     "usage: npm run fuzz -- http [--cases N] [--seed S] [--case I] [--live N] [--jobs N]\n" +
-      "       npm run fuzz -- http2|tcp [--cases N] [--seed S] [--case I]\n" +
+      "       npm run fuzz -- http2|http3|tcp [--cases N] [--seed S] [--case I]\n" +
       "       npm run fuzz -- dns|tenants|tenants-regions [--cases N] [--seed S] [--case I]\n" +
       "       npm run fuzz -- splits\n",
   );
@@ -58,6 +59,11 @@ if (plan === null) {
   process.exitCode = reportSplits();
 } else if (plan.what === "http2") {
   process.exitCode = await runOnSockets(plan, (stack) => Http2Fuzzer.start(stack));
+} else if (plan.what === "http3") {
+  const { Http3Fuzzer, runSanitized } = await import("./http3-fuzzer.ts");
+  process.exitCode = plan.isShare
+    ? await runOnSockets(plan, (stack) => Http3Fuzzer.start(stack))
+    : await runSanitized([...process.argv.slice(1), "--share"]);
 } else if (plan.what === "tenants" || plan.what === "tenants-regions") {
   const { TenantFuzzer } = await import("./tenants/tenant-fuzzer.ts");
   const regions = plan.what === "tenants" ? 1 : 2;

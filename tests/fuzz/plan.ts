@@ -2,9 +2,19 @@
 import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
 
-const TARGETS = ["http", "http2", "tcp", "dns", "splits", "tenants", "tenants-regions"] as const;
+const TARGETS = [
+  "http",
+  "http2",
+  "http3",
+  "tcp",
+  "dns",
+  "splits",
+  "tenants",
+  "tenants-regions",
+] as const;
 const DEFAULT_CASES: Readonly<Record<string, number>> = {
   http2: 2_000,
+  http3: 1_000,
   tenants: 200,
   "tenants-regions": 100,
 };

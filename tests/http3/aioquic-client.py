@@ -139,6 +139,19 @@ async def update_keys(command):
     await connection.ping()
 
 
+async def reset_streams(command):
+    connection = objects[command["connection"]]
+    quic = connection._quic
+    for number in range(command["count"]):
+        while number >= quic._remote_max_streams_bidi and not connection.reason:
+            connection.transmit()
+            await asyncio.sleep(0.002)
+        if connection.reason:
+            return
+        quic.reset_stream(number * 4, ErrorCode.H3_REQUEST_CANCELLED)
+    connection.transmit()
+
+
 async def closed(command):
     connection = objects[command["connection"]]
     await connection.until(lambda: connection.reason)
@@ -199,6 +212,7 @@ OPERATIONS = {
     "connect": connect,
     "migrate": migrate,
     "updateKeys": update_keys,
+    "resetStreams": reset_streams,
     "closed": closed,
     "close": close,
     "open": open_stream,

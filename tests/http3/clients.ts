@@ -105,13 +105,17 @@ export interface Http3Connection {
   /** DNS names in the server's certificate. */
   readonly certificateNames: readonly string[];
   /** Sends a request and reads its complete response. */
-  fetch(request?: RequestOptions & { body?: Buffer | string }): Promise<ResponseHead & ResponseBody>;
+  fetch(
+    request?: RequestOptions & { body?: Buffer | string },
+  ): Promise<ResponseHead & ResponseBody>;
   /** Sends a request's head. With `hasBody`, the caller sends the body and calls `end`. */
   open(request?: RequestOptions & { hasBody?: boolean }): Promise<Http3Stream>;
   /** Moves the connection to a new port and connection ID, and optionally to a new address. */
   migrate(localAddress?: string): Promise<void>;
   /** Only aioquic. quic-go updates its keys by itself after the first 100 packets. */
   updateKeys(): Promise<void>;
+  /** Only aioquic. Opens and resets streams until `count` is reached or the connection is closed. */
+  resetStreams(count: number): Promise<void>;
   /** Waits until the connection is closed, and returns the reason. */
   closed(): Promise<string>;
   close(): Promise<void>;
@@ -162,6 +166,7 @@ export class Http3Client implements Disposable {
       },
       migrate: (localAddress) => this.#call("migrate", { connection, localAddress }),
       updateKeys: () => this.#call("updateKeys", { connection }),
+      resetStreams: (count) => this.#call("resetStreams", { connection, count }),
       closed: async () => (await this.#call<{ reason: string }>("closed", { connection })).reason,
       close: () => this.#call("close", { connection }),
     };

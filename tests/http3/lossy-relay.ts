@@ -14,6 +14,10 @@ export interface LossyRelayOptions {
 export class LossyRelay implements Disposable {
   /** Can be changed at any time. */
   loss: number;
+  /** Applies to the following datagrams. */
+  targetPort: number;
+  /** Drops only the datagrams that the server sends. */
+  passesToServer = false;
   readonly toServer = { datagrams: 0, bytes: 0, dropped: 0 };
   readonly toClient = { datagrams: 0, bytes: 0, dropped: 0 };
   readonly #options: LossyRelayOptions;
@@ -30,9 +34,10 @@ export class LossyRelay implements Disposable {
   private constructor(options: LossyRelayOptions) {
     this.#options = options;
     this.loss = options.loss;
+    this.targetPort = options.targetPort;
     this.#front.on("message", (datagram, { port }) => {
       if (this.#shouldDrop("toServer", datagram)) return;
-      this.#backOf(port).send(datagram, options.targetPort, LOOPBACK);
+      this.#backOf(port).send(datagram, this.targetPort, LOOPBACK);
     });
   }
 
@@ -67,8 +72,10 @@ export class LossyRelay implements Disposable {
     const counts = this[direction];
     counts.datagrams += 1;
     counts.bytes += datagram.length;
+    if (this.passesToServer && direction === "toServer") return false;
     const key = `${this.#options.seed ?? 1} ${direction} ${counts.datagrams}`;
-    const isDropped = createHash("sha256").update(key).digest().readUInt32LE() < this.loss * 2 ** 32;
+    const isDropped =
+      createHash("sha256").update(key).digest().readUInt32LE() < this.loss * 2 ** 32;
     if (isDropped) counts.dropped += 1;
     return isDropped;
   }

@@ -1,0 +1,229 @@
+/** Tests requests and responses over HTTP/3, with clients that we did not write. */
+import { randomBytes } from "node:crypto";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import type { IncomingMessage, RequestListener, ServerResponse } from "node:http";
+import { join } from "node:path";
+import { buffer } from "node:stream/consumers";
+import { setTimeout as sleep } from "node:timers/promises";
+import { describe, expect, test } from "vitest";
+import { ProcessLimits } from "../../proxy/exchange/core/process-limits.ts";
+import { APP } from "../../proxy/usage/usage-layout.ts";
+import { UsageReader } from "../../proxy/usage/usage-reader.ts";
+import { needs } from "../peer-tests.ts";
+import { HTTP3_CLIENTS } from "./clients.ts";
+import { POLL, seenBy, useHttp3Edges } from "./test-edges.ts";
+import { LossyRelay } from "./lossy-relay.ts";
+
+const { certificates, clientOf, start } = await useHttp3Edges();
+
+for (const name of HTTP3_CLIENTS) {
+  describe(`over HTTP/3 from ${name}`, needs(name), () => {
+    test("a GET request reaches the machine without a body, and with the forwarding headers", async () => {
+      const connection = await (await start()).connect(name);
+      const headers = { "x-forwarded-for": "192.0.2.1", cookie: "a=1" };
+      const response = await connection.fetch({ path: "/path?q=1", headers });
+      expect(response).toMatchObject({ status: 200, headers: { "x-machine": "m" } });
+      expect(response.headers).not.toHaveProperty("connection");
+      expect(seenBy(response)).toMatchObject({
+        url: "/path?q=1",
+        headers: { cookie: "a=1", "x-forwarded-for": "127.0.0.1", "x-forwarded-proto": "https" },
+      });
+      expect(seenBy(response).headers).not.toHaveProperty("transfer-encoding");
+    });
+
+    test("bodies of every size arrive intact in both directions, with and without a length", async () => {
+      const connection = await (await start()).connect(name);
+      for (const length of [1, 1_201, 16_385, 65_536, 300_000]) {
+        const body = randomBytes(length);
+        for (const headers of [{}, { "content-length": String(length) }]) {
+          expect((await connection.fetch({ body, headers })).body.equals(body)).toBe(true);
+        }
+      }
+    });
+
+    test("trailers pass in both directions", async () => {
+      const machine: RequestListener = (request, response) => {
+        request.resume().on("end", () => {
+          response.write(Buffer.alloc(100_000));
+          response.addTrailers({ "X-Sum": `${request.trailers["x-sum"]} back` });
+          response.end();
+        });
+      };
+      const connection = await (await start({ machine })).connect(name);
+      const { body, trailers } = await connection.fetch({ body: "x", trailers: { "x-sum": "7" } });
+      expect([body.length, trailers]).toEqual([100_000, { "x-sum": "7 back" }]);
+    });
+
+    test("a request and its response stream at the same time", async () => {
+      const machine: RequestListener = (request, response) => void request.pipe(response);
+      const connection = await (await start({ machine })).connect(name);
+      const stream = await connection.open({ method: "POST", hasBody: true });
+      await stream.write("one");
+      expect((await stream.response()).status).toBe(200);
+      expect(String((await stream.read(3)).body)).toBe("one");
+      await stream.write("two");
+      await stream.end();
+      expect(String((await stream.read()).body)).toBe("two");
+    });
+
+    test("cancelling a request closes the machine's connection and keeps the client's", async () => {
+      const { machine, next } = manualMachine();
+      const connection = await (await start({ machine })).connect(name);
+      const stream = await connection.open();
+      const closed = once((await next()).response, "close");
+      await stream.cancel();
+      await closed;
+      const second = connection.fetch();
+      (await next()).response.end("ok");
+      expect(String((await second).body)).toBe("ok");
+    });
+
+    test("a response that the machine aborts is reset instead of ended", async () => {
+      const { machine, next } = manualMachine();
+      const stream = await (await (await start({ machine })).connect(name)).open();
+      const { response } = await next();
+      response.write("part");
+      await stream.response();
+      await stream.read(4);
+      response.destroy();
+      await expect(stream.read()).rejects.toThrow(/0x102|H3_INTERNAL_ERROR|258/);
+    });
+
+    test("an early response arrives complete, and its stream is closed although the upload never ends", async () => {
+      const machine: RequestListener = (_request, response) => response.writeHead(413).end("no");
+      const { connect, edge } = await start({ machine });
+      const stream = await (await connect(name)).open({ method: "POST", hasBody: true });
+      await stream.write("part");
+      expect((await stream.response()).status).toBe(413);
+      expect(String((await stream.read()).body)).toBe("no");
+      expect(await edge.plane.drain(POLL.timeout)).toBe(0);
+    });
+
+    test("headers above the limit get 431, and the connection stays usable", async () => {
+      const connection = await (await start({ proxy: { head_bytes_max: 8_192 } })).connect(name);
+      const large = await connection.fetch({ headers: { "x-large": "x".repeat(9_000) } });
+      expect([large.status, (await connection.fetch()).status]).toEqual([431, 200]);
+    });
+
+    test("a transfer survives 2% packet loss and a change of the client's port", async () => {
+      const { connect, port } = await start();
+      using relay = await LossyRelay.start({ targetPort: port, loss: 0.02 });
+      const connection = await connect(name, { port: relay.port });
+      for (let round = 0; round < 2; round += 1) {
+        const body = randomBytes(300_000);
+        expect((await connection.fetch({ body })).body.equals(body)).toBe(true);
+        relay.rebind();
+      }
+      expect(Math.min(relay.toClient.dropped, relay.toServer.dropped)).toBeGreaterThan(0);
+    });
+  });
+}
+
+describe("over HTTP/3", needs("quic-go"), () => {
+  test("a GET request whose end arrives after its headers is not given a chunked body", async () => {
+    const stream = await (await (await start()).connect("quic-go")).open({ hasBody: true });
+    await sleep(50);
+    await stream.end();
+    expect(seenBy(await stream.response()).headers).not.toHaveProperty("transfer-encoding");
+  });
+
+  test("HEAD and 204 responses end with their headers", async () => {
+    const machine: RequestListener = ({ method }, response) =>
+      response.writeHead(method === "HEAD" ? 200 : 204, { "content-length": 0 }).end();
+    const connection = await (await start({ machine })).connect("quic-go");
+    const responses = [await connection.fetch({ method: "HEAD" }), await connection.fetch()];
+    expect(responses.map(({ status, body }) => `${status} ${body.length}`)).toEqual([
+      "200 0",
+      "204 0",
+    ]);
+  });
+
+  test("a connection serves many times its stream limit, for concurrent requests", async () => {
+    const machine: RequestListener = (_request, response) => response.end(Buffer.alloc(3_000));
+    const { port } = await start({ machine, proxy: { http2_streams_max: 16 } });
+    const load = { port, serverName: "a.test", connections: 2, streams: 12, requests: 600 };
+    const counts = await (await clientOf("quic-go").startLoad(load)).finish();
+    expect(counts).toEqual({ outcomes: { "200 3000": 600 }, connections: 2 });
+  });
+
+  test("a client that does not read pauses its own response, but not its other requests", async () => {
+    const { machine, next } = manualMachine();
+    const { connect, count } = await start({ machine });
+    const connection = await connect("quic-go", { windowBytes: 32_768 });
+    const stream = await connection.open();
+    const { response } = await next();
+    const body = Buffer.alloc(24 * 2 ** 20, randomBytes(1_001));
+    response.end(body);
+    await stream.response();
+    const other = connection.fetch();
+    (await next()).response.end("ok");
+    expect(String((await other).body)).toBe("ok");
+    await sleep(300);
+    expect([response.writableFinished, count("patina_http_requests_total")]).toEqual([false, 1]);
+    expect((await stream.read(2 ** 20)).body.equals(body.subarray(0, 2 ** 20))).toBe(true);
+  });
+
+  test("an upload waits for a machine that does not read", async () => {
+    const { machine, next } = manualMachine();
+    const connection = await (await start({ machine })).connect("quic-go");
+    const stream = await connection.open({ method: "POST", hasBody: true });
+    const body = Buffer.alloc(24 * 2 ** 20, randomBytes(1_001));
+    const written = stream.write(body).then(() => stream.end());
+    const { request } = await next();
+    expect(await Promise.race([written.then(() => "sent"), sleep(1_000, "waiting")])).toBe(
+      "waiting",
+    );
+    expect((await buffer(request)).equals(body)).toBe(true);
+    await written;
+  });
+
+  test("a fast download leases send memory from its app's share, and returns it", async () => {
+    const { machine, next } = manualMachine();
+    const { connect, edge } = await start({ machine, proxy: { http2_window_bytes_max: 2 ** 18 } });
+    const leased = new ProcessLimits(edge.limits, {}).windows.total;
+    const stream = await (await connect("quic-go")).open();
+    const { response } = await next();
+    response.write(Buffer.alloc(2 ** 22));
+    await stream.response();
+    await stream.read(2 ** 22);
+    // The total is four units of 64 KiB, of which an app gets half.
+    expect([1, 2]).toContain(leased.count);
+    response.end();
+    await expect.poll(() => leased.count, POLL).toBe(0);
+  });
+
+  test("a response that the client never reads is reset after its exchange has finished", async () => {
+    const machine: RequestListener = (_request, response) => response.end(Buffer.alloc(40_000));
+    const { connect, edge } = await start({ machine, proxy: { body_timeout_ms: 1_000 } });
+    const stream = await (await connect("quic-go", { windowBytes: 4_096 })).open();
+    await stream.response();
+    expect(await edge.plane.drain(POLL.timeout)).toBe(0);
+    await expect(stream.read()).rejects.toThrow();
+  });
+
+  test("the access log, Via, the metrics and the app's usage name the protocol", async () => {
+    const access_log = join(certificates.folder, "access.log");
+    const { connect, count, edge } = await start({ proxy: { access_log, via: "edge" } });
+    const response = await (await connect("quic-go")).fetch();
+    await edge.ask();
+    expect(seenBy(response).headers["via"]).toBe("3.0 edge");
+    const logged = () => readFileSync(access_log, "utf8").match(/HTTP\/\d\.\d/g);
+    await expect.poll(logged, POLL).toEqual(["HTTP/3.0", "HTTP/1.1"]);
+    expect(count("patina_http3_requests_total")).toBe(1);
+    const usage = new UsageReader(edge.usage);
+    usage.apps();
+    expect(usage.read("a")[APP.http3Requests]).toBe(1);
+  });
+});
+
+/** Returns a machine whose requests the test responds to, in the order of their arrival. */
+function manualMachine() {
+  type Arrival = { request: IncomingMessage; response: ServerResponse };
+  const arrivals: PromiseWithResolvers<Arrival>[] = [];
+  const at = (index: number) => (arrivals[index] ??= Promise.withResolvers());
+  let [received, taken] = [0, 0];
+  const machine: RequestListener = (request, response) =>
+    at(received++).resolve({ request, response });
+  return { machine, next: () => at(taken++).promise };
+}

@@ -152,6 +152,14 @@ async def reset_streams(command):
     connection.transmit()
 
 
+async def send_raw(command):
+    connection = objects[command["connection"]]
+    quic = connection._quic
+    for _ in range(command["count"]):
+        quic.send_stream_data(quic.get_next_available_stream_id(), base64.b64decode(command["data"]))
+    connection.transmit()
+
+
 async def closed(command):
     connection = objects[command["connection"]]
     await connection.until(lambda: connection.reason)
@@ -213,6 +221,7 @@ OPERATIONS = {
     "migrate": migrate,
     "updateKeys": update_keys,
     "resetStreams": reset_streams,
+    "sendRaw": send_raw,
     "closed": closed,
     "close": close,
     "open": open_stream,

@@ -116,6 +116,8 @@ export interface Http3Connection {
   updateKeys(): Promise<void>;
   /** Only aioquic. Opens and resets streams until `count` is reached or the connection is closed. */
   resetStreams(count: number): Promise<void>;
+  /** Only aioquic. Opens `count` streams and sends these bytes on each, without ending them. */
+  sendRaw(count: number, data: Buffer): Promise<void>;
   /** Waits until the connection is closed, and returns the reason. */
   closed(): Promise<string>;
   close(): Promise<void>;
@@ -167,6 +169,8 @@ export class Http3Client implements Disposable {
       migrate: (localAddress) => this.#call("migrate", { connection, localAddress }),
       updateKeys: () => this.#call("updateKeys", { connection }),
       resetStreams: (count) => this.#call("resetStreams", { connection, count }),
+      sendRaw: (count, data) =>
+        this.#call("sendRaw", { connection, count, data: data.toString("base64") }),
       closed: async () => (await this.#call<{ reason: string }>("closed", { connection })).reason,
       close: () => this.#call("close", { connection }),
     };

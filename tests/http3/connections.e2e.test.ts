@@ -112,6 +112,18 @@ describe("an HTTP/3 connection", needs("aioquic"), () => {
     expect(count("patina_http_refusals_total", "HTTP3_RESETS")).toBe(1);
   });
 
+  test("whose incomplete header sections expand to too much memory is closed", async () => {
+    const { connect, count } = await start({ proxy: { head_bytes_max: 65_536 } });
+    const connection = await connect("aioquic");
+    // The frame declares 4,000 bytes. Each 0xfa refers to a field of about 70 bytes in QPACK's static table.
+    const head = Buffer.concat([Buffer.of(0x01, 0x4f, 0xa0, 0, 0), Buffer.alloc(700, 0xfa)]);
+    await connection.sendRaw(4, head);
+    expect((await connection.fetch()).status).toBe(200);
+    await connection.sendRaw(8, head);
+    expect(await connection.closed()).toMatch(/0x107/);
+    expect(count("patina_http_refusals_total", "HTTP3_LOAD")).toBe(1);
+  });
+
   test.each([
     ["a space in the path", { path: "/ HTTP/1.1" }],
     ["Transfer-Encoding", { headers: { "transfer-encoding": "chunked" }, body: "0\r\n\r\n" }],

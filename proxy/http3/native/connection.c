@@ -12,7 +12,8 @@ enum {
   WINDOW_BYTES = 1 << 20,
   WINDOW_BYTES_MAX = 8 << 20,
   /* A backstop for all that the libraries allocate for one connection, including that window. */
-  LIBRARY_BYTES_MAX = 24 << 20,
+  LIBRARY_BYTES_MAX = 20 << 20,
+  LIBRARY_BYTES_PER_STREAM = 32 << 10,
   /* HTTP/3 needs three. Clients may open a few more of reserved types. */
   UNIDIRECTIONAL_STREAMS_MAX = 16,
   /* Number of sends after which other connections and sockets get their turn. */
@@ -138,7 +139,8 @@ bool connection_open(Connection *c, const Datagram *datagram, const ngtcp2_pkt_h
 int connection_read(Connection *c, const Datagram *datagram) {
   int error = ngtcp2_conn_read_pkt(c->quic, &datagram->path.path, NULL, datagram->bytes, datagram->length,
                                    uv_hrtime());
-  if (error == 0 && c->library_bytes > LIBRARY_BYTES_MAX) {
+  size_t bytes_max = LIBRARY_BYTES_MAX + (size_t)c->endpoint->settings.streams_max * LIBRARY_BYTES_PER_STREAM;
+  if (error == 0 && c->library_bytes > bytes_max) {
     c->http_error = NGHTTP3_ERR_H3_EXCESSIVE_LOAD;
     error = NGTCP2_ERR_CALLBACK_FAILURE;
   }

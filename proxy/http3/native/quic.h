@@ -65,6 +65,7 @@ typedef struct {
   ngtcp2_mem quic_memory;
   nghttp3_mem http_memory;
   size_t library_bytes;
+  size_t field_bytes; /* Memory of the header sections that are not complete yet. */
   ngtcp2_tstamp due; /* Time at which `endpoint_flush` must next visit the connection. */
   size_t heap_at;
   ngtcp2_sockaddr_union reported; /* The client address that JavaScript knows. */

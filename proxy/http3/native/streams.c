@@ -7,6 +7,9 @@ enum {
   CHUNK_ADDED_BYTES = 128,
   /* A blocked stream becomes writable when it has this much free space. */
   WRITABLE_BYTES_MIN = 2 * CHUNK_BYTES_MAX,
+  /* QPACK expands one byte to as many as 80, so a connection's incomplete sections have a common limit. */
+  INCOMPLETE_HEADS_MAX = 4,
+  INCOMPLETE_BYTES_ADDED = 1 << 18,
   /* Keeps the numbers of streams within the 32 bits of an event. */
   STREAM_ID_MAX = 1 << 30,
 };
@@ -41,6 +44,7 @@ static int fail(Connection *c, int http_error) {
 
 static void emit_fields(Connection *c, Stream *stream, int kind, bool is_last) {
   emit(c, kind, stream->id, stream->field_flags | (is_last ? IS_LAST : 0), stream->fields.at, stream->fields.length);
+  c->field_bytes -= stream->fields.length;
   buffer_free(&stream->fields);
   stream->field_flags = 0;
   stream->field_bytes = 0;
@@ -73,9 +77,10 @@ static bool is_text(nghttp3_vec bytes, const char *text) {
 
 static int receive_field(nghttp3_conn *http, int64_t id, int32_t token, nghttp3_rcbuf *name_buffer,
                          nghttp3_rcbuf *value_buffer, uint8_t flags, void *self, void *stream_data) {
+  Connection *c = self;
   Stream *stream = stream_data;
   nghttp3_vec name = nghttp3_rcbuf_get_buf(name_buffer), value = nghttp3_rcbuf_get_buf(value_buffer);
-  size_t bytes_max = (size_t)((Connection *)self)->endpoint->settings.head_bytes_max;
+  size_t bytes_max = (size_t)c->endpoint->settings.head_bytes_max;
   uint32_t lengths[] = {(uint32_t)name.len, (uint32_t)value.len};
   stream->field_bytes += name.len + value.len + 4;
   // An endless section would otherwise cost CPU without ever becoming a request.
@@ -92,7 +97,9 @@ static int receive_field(nghttp3_conn *http, int64_t id, int32_t token, nghttp3_
   buffer_append(&stream->fields, ": ", 2);
   buffer_append(&stream->fields, value.base, value.len);
   buffer_append(&stream->fields, "\r\n", 2);
-  return 0;
+  c->field_bytes += sizeof lengths + name.len + value.len + 4;
+  bool is_excessive = c->field_bytes > INCOMPLETE_HEADS_MAX * bytes_max + INCOMPLETE_BYTES_ADDED;
+  return is_excessive ? fail(c, NGHTTP3_ERR_H3_EXCESSIVE_LOAD) : 0;
 }
 
 /*
@@ -179,7 +186,7 @@ int stream_send(Connection *c, Stream *stream, Bytes *bytes, bool is_last, size_
     return 0;
   }
   stream->retained_bytes_max = limit;
-  bool has_news = bytes->length == 0;
+  bool has_progress = bytes->length == 0;
   while (bytes->length > 0 && stream->retained_bytes < limit) {
     size_t length = bytes->length < CHUNK_BYTES_MAX ? bytes->length : CHUNK_BYTES_MAX;
     Chunk *chunk = malloc(sizeof *chunk + length);
@@ -191,12 +198,12 @@ int stream_send(Connection *c, Stream *stream, Bytes *bytes, bool is_last, size_
     if (stream->unsent == NULL) stream->unsent = chunk;
     stream->retained_bytes += length + CHUNK_ADDED_BYTES;
     *bytes = (Bytes){bytes->at + length, bytes->length - length};
-    has_news = true;
+    has_progress = true;
   }
   stream->is_blocked = bytes->length > 0;
   stream->has_ended = is_last && !stream->is_blocked;
   // Resuming a stream without new bytes would report it as starved again, in an endless loop.
-  return has_news ? nghttp3_conn_resume_stream(c->http, stream->id) : 0;
+  return has_progress ? nghttp3_conn_resume_stream(c->http, stream->id) : 0;
 }
 
 /* nghttp3 copies the fields and converts their names to lower case. Returns an error of nghttp3. */
@@ -297,6 +304,7 @@ static int close_stream(ngtcp2_conn *quic, uint32_t flags, int64_t id, uint64_t 
     count_requests(c, -1);
     emit(c, FINISHED, id, 0, NULL, 0);
   }
+  c->field_bytes -= stream->fields.length;
   free_stream(stream);
   ngtcp2_conn_extend_max_streams_bidi(quic, 1);
   c->closed_stream_count += 1;

@@ -66,7 +66,7 @@ const http2 = {
     .max(10_000, "at most 10000")
     .default(128)
     .describe(
-      "Maximum number of concurrent requests on one HTTP/2 client connection. Further" +
+      "Maximum number of concurrent requests on one HTTP/2 or HTTP/3 connection. Further" +
         " streams are refused, and the client has to wait. A higher value lets one connection" +
         " use more of the edge. With a lower one, pages with many resources load more slowly.",
     ),
@@ -400,8 +400,8 @@ const apps = {
     .max(2 ** 40, "at most 1 TiB")
     .default(268_435_456)
     .describe(
-      "Total memory for HTTP/2 receive windows beyond each stream's initial 64 KiB. An app may use half of" +
-        " what other apps leave free. A stream that cannot enlarge its window transfers more slowly over" +
+      "Total memory for the receive windows of HTTP/2 and HTTP/3, and for unacknowledged HTTP/3 responses," +
+        " beyond each stream's initial 64 KiB. An app may use half of what other apps leave free. A stream that cannot enlarge its window transfers more slowly over" +
         " long distances.",
     ),
 };

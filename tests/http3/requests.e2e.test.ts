@@ -147,6 +147,21 @@ describe("over HTTP/3", needs("quic-go"), () => {
     expect(counts).toEqual({ outcomes: { "200 3000": 600 }, connections: 2 });
   });
 
+  test("a connection with one free stream can use it again and again", async () => {
+    const { machine, next } = manualMachine();
+    const { connect } = await start({ machine, proxy: { http2_streams_max: 32 } });
+    const connection = await connect("quic-go");
+    for (let sent = 0; sent < 40; sent += 1) {
+      const stream = await connection.open();
+      const { response } = await next();
+      // Three streams end early, so that the edge owes credit when the others have used up the rest.
+      if (sent >= 3 && sent < 34) continue;
+      response.end();
+      expect((await stream.response()).status).toBe(200);
+      await stream.read();
+    }
+  });
+
   test("a client that does not read pauses its own response, but not its other requests", async () => {
     const { machine, next } = manualMachine();
     const { connect, count } = await start({ machine });

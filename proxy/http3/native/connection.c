@@ -18,6 +18,8 @@ enum {
   UNIDIRECTIONAL_STREAMS_MAX = 16,
   /* Number of sends after which other connections and sockets get their turn. */
   SENDS_PER_FLUSH = 8,
+  /* Time for which the ACK of a request waits, so that it can share the packet of a fast response. */
+  ACK_WAIT_MS = 2,
 };
 
 static void *counted(Connection *c, void *memory) {
@@ -137,8 +139,10 @@ bool connection_open(Connection *c, const Datagram *datagram, const ngtcp2_pkt_h
 
 /* Returns 0, or an error of ngtcp2 after which the connection has been closed. */
 int connection_read(Connection *c, const Datagram *datagram) {
-  int error = ngtcp2_conn_read_pkt(c->quic, &datagram->path.path, NULL, datagram->bytes, datagram->length,
-                                   uv_hrtime());
+  ngtcp2_tstamp now = uv_hrtime();
+  bool was_established = c->http != NULL;
+  c->expects_response = false;
+  int error = ngtcp2_conn_read_pkt(c->quic, &datagram->path.path, NULL, datagram->bytes, datagram->length, now);
   size_t bytes_max = LIBRARY_BYTES_MAX + (size_t)c->endpoint->settings.streams_max * LIBRARY_BYTES_PER_STREAM;
   if (error == 0 && c->library_bytes > bytes_max) {
     c->http_error = NGHTTP3_ERR_H3_EXCESSIVE_LOAD;
@@ -152,7 +156,8 @@ int connection_read(Connection *c, const Datagram *datagram) {
   Bytes host = host_of(path->remote.addr);
   bool has_moved = memcmp(host.at, host_of(&c->reported.sa).at, host.length) != 0;
   if (has_moved && !c->is_validating_path) emit_path(c, MOVED, path);
-  schedule(c, 0);
+  ngtcp2_tstamp due = was_established && c->expects_response ? now + ACK_WAIT_MS * NGTCP2_MILLISECONDS : 0;
+  if (due < c->due) schedule(c, due);
   return 0;
 }
 

@@ -61,7 +61,9 @@ typedef struct {
   Handshake *handshake; /* NULL after the handshake. */
   Stream *streams;
   Route *routes;
-  size_t request_count, closed_stream_count;
+  size_t request_count;
+  /* Numbers of the client's request streams that were opened, closed, and replaced by new credit. */
+  size_t opened_streams, closed_streams, replaced_streams;
   ngtcp2_mem quic_memory;
   nghttp3_mem http_memory;
   size_t library_bytes;
@@ -73,6 +75,7 @@ typedef struct {
   int goaways_sent;
   bool is_unvalidated;     /* The handshake began without a Retry token and has not completed. */
   bool is_validating_path; /* The client has moved to an address that it has not proved to own yet. */
+  bool expects_response;   /* The current datagram has completed a request. */
   bool has_body_run_dry;   /* The last call to nghttp3 selected a stream that had nothing to send. */
 } Connection;
 

@@ -62,6 +62,7 @@ static void count_requests(Connection *c, int change) {
 static void start_request(Connection *c, Stream *stream, bool is_last) {
   if (stream->is_started) return;
   stream->is_started = true;
+  c->expects_response = is_last;
   count_requests(c, 1);
   emit_fields(c, stream, REQUEST, is_last);
 }
@@ -269,6 +270,15 @@ ngtcp2_ssize http_write_packet(ngtcp2_conn *quic, ngtcp2_path *path, ngtcp2_pkt_
 
 /* ------------------------------------------------------------ callbacks of ngtcp2 */
 
+/* Each MAX_STREAMS frame costs a packet and its ACK, so it waits while the client has ample credit. */
+static void replace_streams(Connection *c) {
+  size_t limit = (size_t)c->endpoint->settings.streams_max, owed = c->closed_streams - c->replaced_streams;
+  if (owed < limit / 8 && c->opened_streams - c->replaced_streams < limit / 2) return;
+  ngtcp2_conn_extend_max_streams_bidi(c->quic, owed);
+  c->replaced_streams = c->closed_streams;
+  nghttp3_conn_set_max_client_streams_bidi(c->http, limit + c->replaced_streams);
+}
+
 static int open_stream(ngtcp2_conn *quic, int64_t id, void *self) {
   Connection *c = self;
   if (c->http == NULL) return NGTCP2_ERR_CALLBACK_FAILURE;
@@ -278,6 +288,8 @@ static int open_stream(ngtcp2_conn *quic, int64_t id, void *self) {
   *stream = (Stream){.id = id, .next = c->streams, .link = &c->streams};
   if (c->streams != NULL) c->streams->link = &stream->next;
   c->streams = stream;
+  if ((size_t)id / 4 >= c->opened_streams) c->opened_streams = (size_t)id / 4 + 1;
+  replace_streams(c);
   return ngtcp2_conn_set_stream_user_data(quic, id, stream);
 }
 
@@ -287,11 +299,6 @@ static void free_stream(Stream *stream) {
   while (stream->first != NULL) free_first_chunk(stream);
   buffer_free(&stream->fields);
   free(stream);
-}
-
-static void allow_streams(Connection *c) {
-  const ngtcp2_transport_params *local = ngtcp2_conn_get_local_transport_params2(c->quic);
-  nghttp3_conn_set_max_client_streams_bidi(c->http, local->initial_max_streams_bidi + c->closed_stream_count);
 }
 
 static int close_stream(ngtcp2_conn *quic, uint32_t flags, int64_t id, uint64_t code, void *self, void *stream_data) {
@@ -306,9 +313,8 @@ static int close_stream(ngtcp2_conn *quic, uint32_t flags, int64_t id, uint64_t 
   }
   c->field_bytes -= stream->fields.length;
   free_stream(stream);
-  ngtcp2_conn_extend_max_streams_bidi(quic, 1);
-  c->closed_stream_count += 1;
-  allow_streams(c);
+  c->closed_streams += 1;
+  replace_streams(c);
   return 0;
 }
 
@@ -387,7 +393,7 @@ int http_begin(Connection *c) {
   int error = nghttp3_conn_server_new(&http, &CALLBACKS, &settings, &c->http_memory, c);
   if (error != 0) return error;
   c->http = http;
-  allow_streams(c);
+  nghttp3_conn_set_max_client_streams_bidi(http, (uint64_t)c->endpoint->settings.streams_max);
   error = nghttp3_conn_bind_control_stream(http, ids[0]);
   return error != 0 ? error : nghttp3_conn_bind_qpack_streams(http, ids[1], ids[2]);
 }

@@ -16,7 +16,8 @@ import { LossyRelay } from "./lossy-relay.ts";
 const { certificates, stack, start } = await useHttp3Edges();
 afterEach(() => void vi.restoreAllMocks());
 
-const REFUSED = /CONNECTION_REFUSED|closed with 0x2\b/;
+/** quic-go acts on a stateless reset before it reads a CONNECTION_CLOSE that has arrived earlier. */
+const REFUSED = /CONNECTION_REFUSED|stateless reset/;
 
 for (const name of HTTP3_CLIENTS) {
   describe(`an HTTP/3 connection from ${name}`, needs(name), () => {

@@ -11,6 +11,11 @@ export interface CollectionConfig {
   readonly view: CollectorView;
   /** True if the replica has no cluster, so that collection starts even for an existing database. */
   readonly isStandalone?: boolean;
+  /**
+   * True to start collection in a new cluster without the operator. Production does not set it,
+   * because a deleted row can still return after a long split (see decision 50).
+   */
+  readonly startsInNewCluster?: boolean;
   /** Number of retired writers above which they are forgotten. Tests lower it. */
   readonly retiredMax?: number;
 }

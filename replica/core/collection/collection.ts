@@ -390,7 +390,8 @@ export class Collection implements SyncGate {
 
   #isWanted(): boolean {
     const { mode } = this.#view;
-    const isNew = mode === "new" && !this.#hasMetExisting;
+    const { startsInNewCluster = false } = this.#options;
+    const isNew = startsInNewCluster && mode === "new" && !this.#hasMetExisting;
     return isNew || mode === "requested" || this.#options.isStandalone === true;
   }
 

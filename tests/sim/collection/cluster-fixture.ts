@@ -165,7 +165,7 @@ export class Host {
       prng: createPrng([seed, hosts.indexOf(this), Math.floor(queue.nowMs)]),
       traits: TRAITS,
       skewMs,
-      ...(isLegacy ? {} : { collection: { retentionMs, retiredMax } }),
+      ...(isLegacy ? {} : { collection: { retentionMs, retiredMax, startsInNewCluster: true } }),
       observer: {
         onApplied: () => this.#check(),
         onCommit: () => this.#check(),

@@ -208,7 +208,7 @@ void connection_fail(Connection *c, int quic_error) {
 
 /*
  * Sends `error` unless it is NULL, and frees everything but the struct. There is no closing period: if the
- * frame is lost, the client's next packet gets a stateless reset.
+ * frame is lost, the client's packets get stateless resets after a second.
  */
 void connection_close(Connection *c, const ngtcp2_ccerr *error, int cause) {
   if (error != NULL) {

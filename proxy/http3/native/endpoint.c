@@ -53,7 +53,10 @@ void schedule(Connection *c, ngtcp2_tstamp due) {
 
 /* Removes a connection's IDs and its timer. */
 void endpoint_detach(Connection *c) {
-  while (c->routes != NULL) route_remove(c, &c->routes->cid);
+  while (c->routes != NULL) {
+    delay_stateless_reset(c->endpoint, &c->routes->cid);
+    route_remove(c, &c->routes->cid);
+  }
   Connection *last = c->endpoint->heap[--c->endpoint->heap_count];
   if (last == c) return;
   place(last, c->heap_at);

@@ -30,6 +30,7 @@ enum {
   DATAGRAMS_PER_READ = 64,
   /* One send with segmentation offload (GSO) must fit into a UDP datagram. */
   SEND_BYTES_MAX = 65000,
+  RECENT_CIDS = 4096,
 };
 
 typedef struct Endpoint Endpoint;
@@ -105,6 +106,11 @@ struct Endpoint {
   size_t connections_capacity, heap_capacity, free_capacity;
   size_t id_count, heap_count, free_count;
   int32_t handshake_count, unvalidated_count;
+  /* A lossy cache of the IDs of connections that have just closed. See `delay_stateless_reset`. */
+  struct {
+    uint64_t cid_end;
+    ngtcp2_tstamp until;
+  } recent[RECENT_CIDS];
   Datagram received[DATAGRAMS_PER_READ];
   unsigned char output[SEND_BYTES_MAX];
 };
@@ -138,6 +144,7 @@ ngtcp2_ssize write_retry(Bytes into, const ngtcp2_pkt_hd *initial, const ngtcp2_
 /* stateless.c */
 void new_cid(const Endpoint *endpoint, ngtcp2_cid *cid);
 bool reset_token_of(const Endpoint *endpoint, const ngtcp2_cid *cid, uint8_t *token);
+void delay_stateless_reset(Endpoint *endpoint, const ngtcp2_cid *cid);
 void send_stateless_reset(Endpoint *endpoint, const Datagram *datagram, const ngtcp2_cid *cid);
 void send_version_negotiation(Endpoint *endpoint, const Datagram *datagram, const ngtcp2_version_cid *ids);
 void send_retry(Endpoint *endpoint, const Datagram *datagram, const ngtcp2_pkt_hd *initial);

@@ -45,9 +45,27 @@ bool reset_token_of(const Endpoint *endpoint, const ngtcp2_cid *cid, uint8_t *to
   return sign(endpoint, input, sizeof input, token);
 }
 
+/* Returns the last eight bytes of an ID with `CID_BYTES`, which are random. */
+static uint64_t end_of(const ngtcp2_cid *cid) {
+  uint64_t end;
+  memcpy(&end, cid->data + CID_BYTES - sizeof end, sizeof end);
+  return end;
+}
+
+/* Ignores the packets that cross a CONNECTION_CLOSE. A reset could overtake it in the client and hide its reason. */
+void delay_stateless_reset(Endpoint *endpoint, const ngtcp2_cid *cid) {
+  if (cid->datalen != CID_BYTES) return;
+  uint64_t end = end_of(cid);
+  endpoint->recent[end % RECENT_CIDS].cid_end = end;
+  endpoint->recent[end % RECENT_CIDS].until = uv_hrtime() + NGTCP2_SECONDS;
+}
+
 void send_stateless_reset(Endpoint *endpoint, const Datagram *datagram, const ngtcp2_cid *cid) {
   // Another endpoint with the same secret may have this connection, and its token must stay secret.
   if (cid->data[0] != endpoint->settings.steering_byte || memcmp(cid->data + 1, MARKER, sizeof MARKER) != 0) return;
+  uint64_t end = end_of(cid);
+  size_t at = end % RECENT_CIDS;
+  if (endpoint->recent[at].cid_end == end && uv_hrtime() < endpoint->recent[at].until) return;
   size_t length = datagram->length > RESET_BYTES_MAX ? RESET_BYTES_MAX : datagram->length - 1;
   if (length < NGTCP2_MIN_STATELESS_RESET_RANDLEN + NGTCP2_STATELESS_RESET_TOKENLEN) return;
   ngtcp2_stateless_reset_token token;

@@ -95,8 +95,8 @@ async function runFleets(): Promise<number> {
     process.stderr.write(`[${Math.round(process.uptime())} s, ${megabytes} MiB] ${text}\n`);
   };
   const fleets = sizes.map((replicas) =>
-    measureFleet({ seed, replicas, method, changes }, (phase) => {
-      progress(`${replicas} replicas: ${phase}`);
+    measureFleet({ seed, replicas, method, changes }, (text) => {
+      progress(`${replicas} replicas: ${text}`);
     }),
   );
   progress("finished");

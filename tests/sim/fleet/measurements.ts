@@ -49,28 +49,34 @@ export interface ChangeFigures {
   readonly syncBytes: number;
 }
 
-/** Runs all phases on a new fleet. `onPhase` is called before each. */
+/** Runs all phases on a new fleet. `onProgress` receives the result of each as it finishes. */
 export function measureFleet(
   setup: FleetSetup & { readonly changes: number },
-  onPhase: (name: string) => void = () => {},
+  onProgress: (text: string) => void = () => {},
 ): FleetFigures {
-  onPhase("start");
   const fleet = new Fleet(setup);
   const links = new DirectLinks(fleet);
   fleet.run(SETTLING_MS);
-  onPhase("idle");
+  onProgress("started");
   const idle = measureIdle(fleet, links);
-  onPhase("changes");
+  onProgress(
+    `an idle worker host sends ${Math.round(idle.workerBytes)} bytes/s, and an edge ${Math.round(idle.edgeBytes)}`,
+  );
   const changes = measureChanges(fleet, setup.changes);
-  onPhase("direct messages");
+  const [p50, p99] = [0.5, 0.99].map((share) => Math.round(percentile(changes.spreadMs, share)));
+  onProgress(
+    `changes take ${p50} ms (p50) and ${p99} ms (p99), and ${Math.round(changes.broadcastBytes)} bytes per replica`,
+  );
   const edges = fleet.edges.length;
   const perEdge = ({ datagrams, bytes }: Sent): Sent => {
     return { datagrams: datagrams / edges, bytes: bytes / edges };
   };
-  const hardLimits = perEdge(measureActivity(fleet, links, startHardLimits, "limits"));
-  const rateLimits = perEdge(measureActivity(fleet, links, startRateLimits, "rates"));
-  const dashboard = measureActivity(fleet, links, startDashboard, "fleet");
-  onPhase("dead hosts");
+  const hardLimits = perEdge(measureActivity(fleet, links, startHardLimits, "limits", 1_000));
+  const rateLimits = perEdge(measureActivity(fleet, links, startRateLimits, "rates", 1_000));
+  const dashboard = measureActivity(fleet, links, startDashboard, "fleet", DASHBOARD_PERIOD_MS);
+  onProgress(
+    `an edge sends ${Math.round(hardLimits.bytes)} bytes/s for hard limits, and ${Math.round(rateLimits.bytes)} for rate limits`,
+  );
   const deadHostMs = measureDeadHosts(fleet);
   if (links.stale.size > 0) throw new Error(`${links.stale.size} edges became stale`);
   const { replicas } = setup;
@@ -178,20 +184,24 @@ function watchArrivals({ hosts, queue }: Fleet): Arrivals[] {
   return all;
 }
 
-/** Returns what all hosts send per second on a topic, once the edges have discovered each other. */
+/**
+ * Returns what all hosts send per second on a topic, once the edges have discovered each other.
+ * `periodMs` is the interval of the activity's periodic messages.
+ */
 function measureActivity(
   fleet: Fleet,
   links: DirectLinks,
   activity: Activity,
   topic: string,
+  periodMs: number,
 ): Sent {
   const stop = activity(fleet, links);
   fleet.run(DISCOVERY_MS);
   const before = { ...links.sentOn(topic) };
-  fleet.run(DASHBOARD_PERIOD_MS);
+  fleet.run(periodMs);
   stop();
   const rateOf = (name: keyof Sent): number =>
-    ((links.sentOn(topic)[name] - before[name]) * 1_000) / DASHBOARD_PERIOD_MS;
+    ((links.sentOn(topic)[name] - before[name]) * 1_000) / periodMs;
   return { datagrams: rateOf("datagrams"), bytes: rateOf("bytes") };
 }
 
@@ -243,7 +253,7 @@ const SETTLING_MS = 25_000;
 /** A multiple of every period of an idle replica, except the five minutes between announcements. */
 const IDLE_MS = 60_000;
 /** Time in which edges with traffic greet each other. */
-const DISCOVERY_MS = 1_500;
+const DISCOVERY_MS = 1_000;
 /** With this gap, 100 changes span the longest interval between sync rounds. */
 const CHANGE_GAP_MS = 150;
 const TREE_WARM_UP_CHANGES = 60;

@@ -69,6 +69,8 @@ export interface FilterDefinition<Readers extends SettingReaders, Config = unkno
    * not given one.
    */
   explain?(settings: SettingsOf<Readers>, request: RequestFacts): string | null;
+  /** Replaces the result of `explain` with a description that needs the state of the data-plane threads. */
+  inspect?(app: string, request: RequestFacts, config: Config): Promise<string>;
 }
 
 /** The services of the data-plane thread that a filter runs on. */

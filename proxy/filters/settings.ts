@@ -58,3 +58,18 @@ export function describeFilters(
     return effect === null ? [] : { name: filter.name, effect };
   });
 }
+
+/** Completes the results of `describeFilters` for the filters that have state on the data-plane threads. */
+export function inspectFilters(
+  described: readonly { readonly app: string; readonly name: string; readonly effect: string }[],
+  request: RequestFacts,
+  config: FilterConfig,
+): Promise<typeof described> {
+  const definitions: readonly FilterDefinition<SettingReaders>[] = FILTERS;
+  return Promise.all(
+    described.map(async ({ app, name, effect }) => {
+      const definition = definitions.find((one) => one.name === name);
+      return { app, name, effect: (await definition?.inspect?.(app, request, config)) ?? effect };
+    }),
+  );
+}

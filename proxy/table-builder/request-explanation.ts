@@ -17,7 +17,8 @@ import {
 import { type Destination, Split } from "../../routing/rules/split.ts";
 import { appRouteOf } from "../../routing/table/app-routes.ts";
 import type { Explanation } from "../../routing/types.ts";
-import { APP_SETTINGS, describeFilters } from "../filters/settings.ts";
+import type { PatinaConfig } from "../config/config.ts";
+import { APP_SETTINGS, describeFilters, inspectFilters } from "../filters/settings.ts";
 import { settingsColumnOf, storedSettingsOf } from "./settings-view.ts";
 
 export interface RequestPlan {
@@ -113,6 +114,16 @@ export function planRequest(
     ],
     destinations: destinations.toSorted((one, other) => other.share - one.share),
   };
+}
+
+/** Adds the state of the data-plane threads, such as cached responses, to the filters of an explanation. */
+export async function withLiveFilters<Plan extends Pick<RequestPlan, "filters">>(
+  plan: Plan,
+  { host, request }: { readonly host: string; readonly request: ExplainedRequest },
+  { proxy, cache }: PatinaConfig,
+): Promise<Plan> {
+  const config = { ...proxy, cache, findChallenge: undefined };
+  return { ...plan, filters: await inspectFilters(plan.filters, factsOf(host, request), config) };
 }
 
 /** Lists the machines of one destination of a request for `host`. */

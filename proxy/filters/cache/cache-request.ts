@@ -58,8 +58,7 @@ export class CacheRequest {
   }
 
   #readDirectives(text: string): void {
-    // `no-transform` turns compression off, which must not decide what other clients receive.
-    if (text.length > CONTROL_LENGTH_MAX || /no-store|no-transform/i.test(text))
+    if (isBypassingControl(text))
       this.isBypass = true;
     else this.directives = parseCacheControl([text]);
   }
@@ -93,6 +92,17 @@ export class CacheRequest {
         else this.context += `\n${name}:${value}`;
     }
   }
+}
+
+/** Returns the name of a header that makes any client's request bypass the cache, or null. */
+export function bypassingHeaderOf(request: Pick<RequestView, "headerValues">): string | null {
+  if (isBypassingControl(request.headerValues("cache-control").join(", "))) return "cache-control";
+  return BYPASSING.find((name) => request.headerValues(name).length > 0) ?? null;
+}
+
+/** `no-transform` turns compression off, which must not decide what other clients receive. */
+function isBypassingControl(text: string): boolean {
+  return text.length > CONTROL_LENGTH_MAX || /no-store|no-transform/i.test(text);
 }
 
 function joined(earlier: string, value: string): string {

@@ -12,6 +12,8 @@ import { flag } from "#base/setting-values.ts";
 import type { AppSettings } from "#base/settings-schema.ts";
 import { defineFilter, type FilterThread } from "../../exchange/filter.ts";
 import { CacheFilter } from "./cache-filter.ts";
+import { describeEntries } from "./cache-probe.ts";
+import { bypassingHeaderOf } from "./cache-request.ts";
 import { type CacheConfig, ThreadCache } from "./thread-cache.ts";
 
 export const cache = defineFilter({
@@ -21,21 +23,20 @@ export const cache = defineFilter({
   compile(settings, thread: FilterThread<CacheConfig>, source) {
     if (settings.cache !== true || thread.config.cache.bytes_max === 0) return null;
     const { sticky_cookie: stickyCookie = "" } = settings as AppSettings;
-    return new CacheFilter({
-      thread: thread.once(createThreadCache),
-      // The serial changes when an app is deleted and recreated, but starts over in a rebuilt routing table.
-      revision: hash("sha256", `${source?.serial} ${source?.column}`, "base64"),
-      stickyCookie: stickyCookie as string,
-    });
+    const shared = thread.once(createThreadCache);
+    // The serial changes when an app is deleted and recreated, but starts over in a rebuilt routing table.
+    const revision = hash("sha256", `${source?.serial} ${source?.column}`, "base64");
+    shared.revisions.set(settings, revision);
+    return new CacheFilter({ thread: shared, revision, stickyCookie: stickyCookie as string });
   },
-  explain({ cache: isOn }, request) {
-    if (isOn !== true) return null;
+  explain: ({ cache: isOn }) => (isOn === true ? "stores responses with explicit freshness" : null),
+  async inspect(app, request, config) {
     const { method, host, target } = request;
-    if (method !== "GET" && method !== "HEAD") return `forwards ${method} requests`;
-    const hasCredentials = request.headerValues("authorization").length > 0;
-    const condition = hasCredentials ? "is marked public or s-maxage" : "has explicit freshness";
-    // The query is omitted, because it may contain a secret.
-    return `a hit if a response for ${host}${target.split("?", 1)[0]} is stored; after a miss, stores a response that ${condition}`;
+    if (config.cache.bytes_max === 0) return "off, because cache.bytes_max is 0";
+    if (method !== "GET" && method !== "HEAD") return `does not apply to ${method} requests`;
+    const bypassing = bypassingHeaderOf(request);
+    if (bypassing !== null) return `bypassed because of the header ${bypassing}`;
+    return await describeEntries({ app, url: host + target }, config.threads);
   },
 });
 

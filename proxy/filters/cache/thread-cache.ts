@@ -1,5 +1,7 @@
 /** Holds the state that the cache filters of all apps share on one data-plane thread. */
+import type { AppSettings } from "#base/settings-schema.ts";
 import type { FilterThread } from "../../exchange/filter.ts";
+import { type Probe, serveProbes } from "./cache-probe.ts";
 import { CacheStore, POPULAR_SHARE } from "./cache-store.ts";
 import { UncacheableKeys } from "./pending-response.ts";
 import { PurgeInbox, PurgeOutbox } from "./purge-channel.ts";
@@ -21,6 +23,8 @@ export class ThreadCache {
   readonly inbox: PurgeInbox;
   readonly uncacheable = new UncacheableKeys();
   readonly bodyBytesMax: number;
+  /** The revision of each compiled version of an app's settings. */
+  readonly revisions = new WeakMap<AppSettings, string>();
   /** Null if the process has no other data-plane thread. */
   readonly #outbox: PurgeOutbox | null;
 
@@ -33,6 +37,7 @@ export class ThreadCache {
     this.inbox = new PurgeInbox(this.store);
     this.bodyBytesMax = Math.min(cache.response_bytes_max, appBytesMax * (1 - POPULAR_SHARE));
     this.#outbox = threads > 1 ? new PurgeOutbox() : null;
+    serveProbes((probe) => this.#lifetimesOf(probe, thread.settingsOf(probe.app)));
   }
 
   /** Purges URLs on all threads of this process, before any of them looks up another request. */
@@ -40,6 +45,16 @@ export class ThreadCache {
     const purges = urls.map((value): Purge => ({ app, kind: "url", value }));
     if (this.#outbox !== null) this.#outbox.send({ kind: "purges", purges });
     else for (const purge of purges) this.store.purge(purge);
+  }
+
+  #lifetimesOf({ app, url }: Probe, settings: AppSettings): number[] {
+    const revision = this.revisions.get(settings);
+    if (revision === undefined) return [];
+    this.inbox.poll();
+    const entries = this.store.find(app, revision, url)?.entries.values().take(PROBED_MAX) ?? [];
+    return [...entries]
+      .filter((entry) => this.store.isValid(entry))
+      .map(({ response }) => response.freshness.lifetimeSeconds - Math.floor(response.ageAt(this.clock.nowMs)));
   }
 }
 
@@ -51,3 +66,6 @@ export interface AppCache {
   /** The name of the app's sticky cookie, or "". */
   readonly stickyCookie: string;
 }
+
+/** Maximum number of a URL's variants that a probe reports. */
+const PROBED_MAX = 64;

@@ -162,6 +162,8 @@ export interface RequestView extends HeadView {
   readonly app: string;
   /** The app that owns the request's hostname. It differs from `app` only after a reroute. */
   readonly hostApp: string;
+  /** The hostname selects the current route, so `app` is `hostApp`. It costs no routing table lookup. */
+  readonly isRoutedByHost: boolean;
   /** The service that the request is routed to, or "" if neither its route nor its app names one. */
   readonly service: string;
   /** The declared size of the body or, for a chunked body, its size so far. */

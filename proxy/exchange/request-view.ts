@@ -8,6 +8,7 @@ import {
 import { allHeaders, headerValues } from "../http/core/header-edits.ts";
 import { dropNominated } from "../http/core/connection-header.ts";
 import type { HeaderSelector } from "../http/core/header-selector.ts";
+import { METHOD_TEXTS } from "../http/core/methods.ts";
 import { targetTextOf } from "../http/core/request-head-writer.ts";
 import type { ProxyError } from "../http/proxy-error.ts";
 import { BackgroundRequest } from "./background-request.ts";
@@ -71,6 +72,8 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   readonly #context: ExchangeContext;
   readonly #received: ReceivedHead;
   readonly #upload: RequestUpload;
+  /** The result of `target`, or "" until a filter reads it. */
+  #target = "";
   /** Cached, because several filters read it and a client can make X-Forwarded-For long. */
   #forwardedClient: string | null = null;
   /** Each slot that has been set, followed by its value. A request has too few to need a `Map`. */
@@ -87,7 +90,7 @@ export class FilteredRequest extends HeadEdits implements RequestView {
 
   get method(): string {
     const { bytes, head } = this.#received;
-    return bytes.toString("latin1", head.lineStart, head.methodEnd);
+    return METHOD_TEXTS[head.method] || bytes.toString("latin1", head.lineStart, head.methodEnd);
   }
 
   get host(): string {
@@ -96,7 +99,13 @@ export class FilteredRequest extends HeadEdits implements RequestView {
 
   get authority(): string {
     const { bytes, head } = this.#received;
-    return bytes.toString("latin1", head.target.hostStart, head.target.hostEnd);
+    const { hostStart, hostEnd } = head.target;
+    const { host } = this.#context.record;
+    // Most clients write the normalized host, and a comparison costs less than a new string.
+    let isSame = hostEnd - hostStart === host.length;
+    for (let at = 0; isSame && at < host.length; at += 1)
+      isSame = bytes[hostStart + at] === host.charCodeAt(at);
+    return isSame ? host : bytes.toString("latin1", hostStart, hostEnd);
   }
 
   get isSubrequest(): boolean {
@@ -108,9 +117,10 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   }
 
   get target(): string {
+    if (this.#target !== "") return this.#target;
     const { bytes, head } = this.#received;
     const { lacksPath, pathStart, pathEnd } = head.target;
-    return lacksPath ? targetTextOf(head, bytes) : bytes.toString("latin1", pathStart, pathEnd);
+    return (this.#target = lacksPath ? targetTextOf(head, bytes) : bytes.toString("latin1", pathStart, pathEnd));
   }
 
   get peer(): PeerBlock {
@@ -140,6 +150,10 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   get app(): string {
     const { parts, record } = this.#context;
     return parts.settings.router.appOf(record.route);
+  }
+
+  get isRoutedByHost(): boolean {
+    return this.#context.record.route === this.host;
   }
 
   get hostApp(): string {
@@ -209,7 +223,7 @@ export class FilteredRequest extends HeadEdits implements RequestView {
     this.waitingHook = 0;
     this.localReply = NO_REPLY;
     this.#slots = this.responseEdits = this.namedClient = this.#forwardedClient = null;
-    this.subrequestRoute = "";
+    this.subrequestRoute = this.#target = "";
     if (this.#subrequest !== null) this.#abortSubrequest();
   }
 

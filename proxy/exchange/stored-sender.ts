@@ -28,19 +28,11 @@ export class StoredSender {
 
   /** Starts the response. Returns true if all of it has been written, and otherwise needs `resume`. */
   start(reply: StoredReply): boolean {
-    const { client, parts, record } = this.#context;
-    const { responseSlab, writer } = parts;
+    const { parts, record } = this.#context;
     const body = record.methodId === METHOD.head ? NO_BODY : reply.body;
-    // Copying the first chunk behind the head costs less than a second system call.
-    const first = body.length === 0 ? NO_BYTES : (body[0] as Buffer);
     this.isPersistent = this.#context.isPersistent;
     record.status = reply.status;
-    this.#writeHead(reply, first.length);
-    writer.all(first);
-    const bytes = responseSlab.commit(writer.at);
-    record.bytesOut += bytes.length;
-    const hasRoom = client.write(bytes, !this.isPersistent && body.length <= 1);
-    if (!client.holdsBytes) responseSlab.rewind(bytes);
+    const hasRoom = this.#writeStart(reply, body);
     if (body.length <= 1) return true;
     this.#body = body;
     this.#nextChunk = 1;
@@ -68,6 +60,30 @@ export class StoredSender {
     this.#body = NO_BODY;
     this.#release?.();
     this.#release = null;
+  }
+
+  /** Writes the head and the first chunk in one system call. Returns false on backpressure. */
+  #writeStart(reply: StoredReply, body: readonly Buffer[]): boolean {
+    const { client, parts, record } = this.#context;
+    const { responseSlab, writer } = parts;
+    const first = body.length === 0 ? NO_BYTES : (body[0] as Buffer);
+    if (first.length > COPIED_BYTES_MAX && client.idleHandle?.writePair !== undefined) {
+      this.#writeHead(reply, 0);
+      const head = responseSlab.commit(writer.at);
+      const hasRoom = client.writePair?.(head, first) ?? null;
+      if (hasRoom === null || !client.holdsBytes) responseSlab.rewind(head);
+      if (hasRoom !== null) {
+        record.bytesOut += head.length + first.length;
+        return hasRoom;
+      }
+    }
+    this.#writeHead(reply, first.length);
+    writer.all(first);
+    const bytes = responseSlab.commit(writer.at);
+    record.bytesOut += bytes.length;
+    const hasRoom = client.write(bytes, !this.isPersistent && body.length <= 1);
+    if (!client.holdsBytes) responseSlab.rewind(bytes);
+    return hasRoom;
   }
 
   #writeHead({ head, lines }: StoredReply, bodyBytes: number): void {
@@ -102,6 +118,8 @@ export class StoredSender {
   }
 }
 
+/** A chunk of up to this size is copied behind the head, even if the socket can write two buffers. */
+const COPIED_BYTES_MAX = 4_096;
 const NO_BYTES = Buffer.alloc(0);
 const NO_BODY: readonly Buffer[] = [];
 const X_REQUEST_ID = bytesOf("x-request-id: ");

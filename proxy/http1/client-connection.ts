@@ -110,6 +110,12 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
     return keepsUp;
   }
 
+  writePair(first: Uint8Array, second: Uint8Array): boolean | null {
+    const hasRoom = this.#socket.writePair?.(first, second) ?? null;
+    this.holdsBytes = this.pendingBytes > 0;
+    return hasRoom;
+  }
+
   get hasHeld(): boolean {
     return this.#held !== null;
   }

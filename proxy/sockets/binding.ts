@@ -55,6 +55,8 @@ export interface PollerCalls {
   send(fd: number, bytes: Uint8Array, length: number): number;
   /** Like `send`, but if all bytes are accepted, also sends the FIN in the same packet. */
   sendLast(fd: number, bytes: Uint8Array, length: number): number;
+  /** Like `send`, for two complete buffers. */
+  sendPair(fd: number, first: Uint8Array, second: Uint8Array): number;
   acknowledge(fd: number): void;
   shutdown(fd: number): number;
   close(fd: number, isReset: 0 | 1): void;

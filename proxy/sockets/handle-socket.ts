@@ -158,6 +158,17 @@ export class HandleSocket implements ClientSocket, HandleOwner {
     return true;
   }
 
+  /** Like `write`, for two buffers in one system call. Returns null, and writes nothing, if it cannot. */
+  writePair(first: Uint8Array, second: Uint8Array): boolean | null {
+    const handle = this.#isCorked || this.relay !== null ? null : this.idleHandle;
+    if (handle?.writePair === undefined) return null;
+    this.writableLength = first.length + second.length;
+    this.#started(handle.writePair(first, second));
+    if (this.writableLength < HIGH_WATER_BYTES) return true;
+    this.writableNeedDrain = true;
+    return false;
+  }
+
   cork(): void {
     this.#isCorked = true;
   }

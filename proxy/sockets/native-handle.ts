@@ -97,6 +97,15 @@ export class NativeHandle implements SocketHandle, Polled {
     return sent < 0 ? sent : this.#keep(Buffer.copyBytesFrom(bytes, sent, length - sent));
   }
 
+  writePair(first: Uint8Array, second: Uint8Array): number {
+    const result = this.#calls.sendPair(this.#fd, first, second);
+    const sent = result === AGAIN ? 0 : result;
+    if (sent < 0) return sent;
+    if (sent >= first.length) return this.#keepRest(second, sent - first.length);
+    this.#keep(first.subarray(sent));
+    return this.#keep(second);
+  }
+
   writeAll(pieces: readonly Uint8Array[]): number {
     let status = 0;
     for (const piece of pieces) if (status >= 0) status = this.write(piece);

@@ -194,6 +194,8 @@ export interface SocketHandle {
    * packet.
    */
   writeLast?(bytes: Uint8Array): number;
+  /** Like `write`, for two buffers in one system call. */
+  writePair?(first: Uint8Array, second: Uint8Array): number;
   writeAll(pieces: readonly Uint8Array[]): number;
   /** Closes the sending side. No write may be pending. */
   shutdown(then: () => void): void;
@@ -246,9 +248,10 @@ export interface ClientSocket {
   readonly destroyed: boolean;
   readonly writableLength: number;
   readonly writableNeedDrain: boolean;
-  /** This member and the next two are not part of `net.Socket`. See `HandleSocket`. */
+  /** This member and the next three are not part of `net.Socket`. See `HandleSocket`. */
   readonly idleHandle?: SocketHandle | null;
   writeLast?(bytes: Uint8Array): boolean;
+  writePair?(first: Uint8Array, second: Uint8Array): boolean | null;
   acknowledge?(): void;
   write(bytes: Uint8Array, whenWritten?: () => void): boolean;
   cork(): void;

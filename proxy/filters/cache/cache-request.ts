@@ -40,14 +40,14 @@ export class CacheRequest {
 
   /** Describes what the machine learns from the edge's own headers, and which machines may respond. */
   #routeOf(request: RequestView, target: string): string {
-    const { authority, hostApp, peer, steering, upstreamTarget } = request;
+    const { authority, peer, steering, upstreamTarget } = request;
     let key = request.service;
     if (peer.listener.isTls) key += "\ntls";
     // The edge drops headers of other clients that it forwards for a trusted peer.
     if (peer.isTrusted) key += "\ntrusted";
     // `Host`, `X-Forwarded-Host` and `X-Forwarded-Port` repeat the client's spelling and port.
     if (authority !== request.host) key += `\nauthority=${authority}`;
-    if (hostApp !== this.app) key += `\nfrom=${hostApp}`;
+    if (!request.isRoutedByHost) key += `\nfrom=${request.hostApp}`;
     if (upstreamTarget !== target) key += `\ntarget=${upstreamTarget}`;
     if (steering.version !== "") key += `\nversion=${steering.version}`;
     if (steering.excludedVersions.length > 0) key += `\nexcept=${steering.excludedVersions.join()}`;

@@ -14,6 +14,7 @@ import type { EdgeQuery } from "../../table-builder/edge-query.ts";
 import { NextTable } from "../../../routing/table/shared-table.ts";
 import { attachLoop } from "../../../watchdog/attach-loop.ts";
 import { answerAdmin } from "../../table-builder/admin-answers.ts";
+import { type RequestPlan, withLiveFilters } from "../../table-builder/request-explanation.ts";
 import { tableSources } from "../../table-builder/stream/table-sources.ts";
 import { TableWorker } from "../../table-builder/table-worker.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";
@@ -147,8 +148,17 @@ async function answer(
       return builder.history.log.query(question);
     case "appSettings":
     case "appMachines":
-    case "routeDecision":
       return (await loadViews()).viewOf({ table, defaults, nowMs: sharedNowMs() }, question);
+    case "routeDecision": {
+      const view = (await loadViews()).viewRoute({ table, defaults, nowMs: sharedNowMs() }, question);
+      return await withLiveFilters(view, question, data.effective.config);
+    }
+    case "explain": {
+      const { host, request } = question;
+      const view = answerAdmin(table, question, sharedNowMs(), defaults) as { plan?: RequestPlan };
+      if (view.plan === undefined || request === undefined) return view;
+      return { ...view, plan: await withLiveFilters(view.plan, { host, request }, data.effective.config) };
+    }
     default:
       return answerAdmin(table, question, sharedNowMs(), defaults);
   }

@@ -230,6 +230,16 @@ static napi_value send_bytes(napi_env env, napi_callback_info info) {
   return int_result(&call, count < 0 ? -errno : count);
 }
 
+static napi_value send_pair(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 3);
+  int fd = own_at(&call, 0);
+  Bytes first = bytes_of(&call, call.args[1]), second = bytes_of(&call, call.args[2]);
+  if (!call.is_ok) return NULL;
+  struct iovec parts[] = {{first.at, first.length}, {second.at, second.length}};
+  ssize_t count = sendmsg(fd, &(struct msghdr){.msg_iov = parts, .msg_iovlen = 2}, MSG_NOSIGNAL);
+  return int_result(&call, count < 0 ? -errno : count);
+}
+
 static napi_value send_last(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 3);
   int fd = own_at(&call, 0);
@@ -339,7 +349,7 @@ napi_value open_poller(napi_env env, napi_callback_info info) {
       {"placeOf", place_of},   {"splice", splice_bytes},
       {"sendLast", send_last}, {"acknowledge", acknowledge},
       {"startRelay", start_relay}, {"stopRelay", stop_relay},
-      {"nextRelayed", next_relayed},
+      {"nextRelayed", next_relayed}, {"sendPair", send_pair},
       {0},
   };
   Call call = call_of(env, info, 2);

@@ -27,6 +27,7 @@ import { FilteredReply } from "./reply-view.ts";
 import type { RequestUpload } from "./request-upload.ts";
 import { FilteredRequest } from "./request-view.ts";
 import { FilteredResponse } from "./response-view.ts";
+import { composeSummary } from "./stored-sender.ts";
 import { SUBREQUEST_HEADER, subrequestRouteOf } from "./subrequest.ts";
 
 /** `CONTINUE` means that the request is ready for an upstream. */
@@ -63,7 +64,8 @@ export class Pipeline {
     if (verdict === CONTINUE) verdict = this.#filterRequest();
     // Write the upstream head even for a request that is not forwarded, because the access log and
     // the edge's own responses read from it.
-    composeRequest(context, this.#received, request, window.end - window.start - head.length);
+    if (request.storedReply === null || !composeSummary(context, this.#received))
+      composeRequest(context, this.#received, request, window.end - window.start - head.length);
     this.#received.releaseParser();
     const isShed = verdict === CONTINUE && parts.shedder.refuses(record);
     return isShed ? request.fail(PROXY_ERRORS.PROXY_OVERLOAD) : verdict;

@@ -9,6 +9,7 @@ import {
 import { commitRequest } from "./compose-request.ts";
 import type { ExchangeContext } from "./exchange-context.ts";
 import type { StoredReply } from "./filter.ts";
+import type { ReceivedHead } from "./received-head.ts";
 import { ResponsePace } from "./response-pace.ts";
 
 /** There is at most one instance per exchange. */
@@ -116,6 +117,26 @@ export class StoredSender {
     }
     return this.#nextChunk === body.length;
   }
+}
+
+/**
+ * Writes only the parts of `record.head` that the access log and the response need, for a request that is
+ * never forwarded. Returns false, having written nothing, if they need more than a copy and a new ID.
+ */
+export function composeSummary({ client, parts, record }: ExchangeContext, received: ReceivedHead): boolean {
+  const { lineStart, target } = received.head;
+  if (client.peer.keepsRequestId || target.isAbsolute) return false;
+  const { ids, requestSlab, writer } = parts;
+  const id = ids.next();
+  requestSlab.reserve(record.targetEnd + id.length);
+  writer.target = requestSlab.bytes;
+  writer.at = requestSlab.at;
+  writer.put(received.bytes, lineStart, lineStart + record.targetEnd);
+  writer.all(id);
+  record.idStart = record.targetEnd;
+  record.idEnd = record.headLength = record.targetEnd + id.length;
+  record.head = requestSlab.bytes.subarray(requestSlab.at, writer.at);
+  return true;
 }
 
 /** A chunk of up to this size is copied behind the head, even if the socket can write two buffers. */

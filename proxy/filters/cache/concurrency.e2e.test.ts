@@ -1,5 +1,8 @@
 /** Tests concurrent misses, slow clients, and purges that overlap a fetch. */
+import { randomBytes } from "node:crypto";
 import { afterEach, describe, expect, test, vi } from "vitest";
+import { socketsAddonPath } from "../../../bin/setup/paths.js";
+import { ClientConnection } from "../../http1/client-connection.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import {
   FRESH,
@@ -144,6 +147,20 @@ test("clients that do not read delay no other client, and are charged for the bo
   expect((await reading.response()).bytes.equals(body)).toBe(true);
   await until(() => store.bytes < body.length);
   expect(app.received).toHaveLength(1);
+});
+
+test("pipelined hits that overflow the socket's buffer arrive intact", async () => {
+  const body = randomBytes(100_000);
+  const app = await startCachedApp(stack, (_request, response) => response.writeHead(200, FRESH).end(body));
+  await app.get();
+  const hasAddon = socketsAddonPath() !== undefined;
+  const writes = vi.spyOn(ClientConnection.prototype, "writePair");
+  const client = await stack.client(app.route.edges[0]!);
+  client.socket.pause().write(`${GET.repeat(150)}GET / HTTP/1.0\r\nhost: a.test\r\n\r\n`);
+  await until(() => writes.mock.results.some(({ value }) => value === false) || !hasAddon);
+  client.socket.resume();
+  const bodies = (await client.ended()).toString("latin1").split(/HTTP\/1\.1 200 OK\r\n[^]*?\r\n\r\n/);
+  expect(bodies.filter((one) => one === body.toString("latin1"))).toHaveLength(151);
 });
 
 describe.each([

@@ -3,6 +3,7 @@ import { randomBytes } from "node:crypto";
 import { gunzipSync } from "node:zlib";
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { hostnameRow, machineRows, settingsRow } from "../../../routing/rows-fixture.ts";
+import { proxySection } from "../../config/config.ts";
 import { TestEdge } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import { TRANSPORTS } from "../../testing/test-transports.ts";
@@ -187,6 +188,10 @@ test("an app without the setting is not cached, and gets no Cache-Status", async
   expect(await app.bodies({})).toBe("1");
   const second = await app.get();
   expect([second.body, second.headers.has("cache-status")]).toEqual(["2", false]);
+});
+
+test("an operator cannot turn the cache on for all apps", () => {
+  expect(() => proxySection.parse({ app_defaults: { cache: true } })).toThrow("set it on the app");
 });
 
 test("an entry expires with its lifetime, and after seven days at the latest", async () => {

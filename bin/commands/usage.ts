@@ -31,7 +31,10 @@ export async function showUsage(app: string | undefined, options: ObjectOptions)
 
 function rowOf(name: string, totals: UsageTotals): string[] {
   const { requests, received_bytes, sent_bytes, tcp_connections } = totals;
-  return [name, ...[requests, received_bytes, sent_bytes, tcp_connections].map(String)];
+  // An edge of version 0.1 does not report these.
+  const { cache_hits = 0, cache_misses = 0 } = totals as Partial<UsageTotals>;
+  const values = [requests, received_bytes, sent_bytes, tcp_connections, cache_hits, cache_misses];
+  return [name, ...values.map(String)];
 }
 
-const HEADINGS = ["app", "requests", "received bytes", "sent bytes", "TCP connections"];
+const HEADINGS = ["app", "requests", "received bytes", "sent bytes", "TCP connections", "cache hits", "cache misses"];

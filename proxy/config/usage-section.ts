@@ -13,8 +13,8 @@ export const usageSection = z.strictObject({
     .default(2 ** 28)
     .describe(
       "Maximum memory for the counters of each request-handling thread. Each app that has" +
-        " received traffic since the edge started needs about 270 bytes, so 256 MiB holds a" +
-        " million. Memory is only used as needed. When it is full, the traffic of further apps" +
+        " received traffic since the edge started needs about 300 bytes, so 256 MiB holds" +
+        " 900,000. Memory is only used as needed. When it is full, the traffic of further apps" +
         " is reported as unattributed.",
     ),
   metrics_apps_max: wholeNumber

@@ -71,6 +71,13 @@ export const APP_METRICS: readonly CountedMetric[] = [
     type: "counter",
     offset: APP.tcpConnections,
   },
+  {
+    name: "patina_app_cache_requests_total",
+    help: "Requests that were looked up in the cache. Stale responses are hits, and revalidations are misses.",
+    type: "counter",
+    labels: { result: ["hit", "miss"] },
+    offset: APP.cacheHits,
+  },
 ];
 
 /** These metrics also have the labels `app` and `machine`. */

@@ -37,6 +37,19 @@ test("an app is charged exactly the bytes that its client sent and received", as
     });
 });
 
+test("cache hits and misses count for their app, and a background refresh counts for nothing", async () => {
+  const edge = await TestEdge.start(stack);
+  let received = 0;
+  await edge.machine("m", (_request, response) => {
+    const age = (received += 1) === 1 ? "60" : "0";
+    response.writeHead(200, { "cache-control": "max-age=60, stale-while-revalidate=600", age }).end();
+  });
+  edge.apply([settingsRow({ cache: true })]);
+  for (const headers of [{}, {}, {}, { "if-match": "*" }]) await edge.ask("/", { headers });
+  await expect.poll(() => received, PATIENT).toBe(3);
+  expect(countsOf(edge)).toMatchObject({ requests: 4, cacheHits: 2, cacheMisses: 1, inFlight: 0 });
+});
+
 test("HTTP/2 streams of one connection count for their own apps, and unknown hosts for none", async () => {
   const edge = await TestEdge.start(stack);
   await edge.machine("m", ok);
@@ -177,6 +190,8 @@ function countsOf(edge: TestEdge) {
     sent: counters[APP.sentBytes],
     inFlight: counters[APP.inFlight],
     queueMs: counters[APP.queueMs],
+    cacheHits: counters[APP.cacheHits],
+    cacheMisses: counters[APP.cacheMisses],
     rejections: Object.keys(REJECTIONS).filter((_name, at) => counters[APP.rejections + at] === 1),
   };
 }

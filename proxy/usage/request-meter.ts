@@ -18,6 +18,7 @@ export interface MeteredRequest {
   readonly isHttp3: boolean;
   readonly status: number;
   readonly errorCode: string;
+  readonly cacheResult: string;
   readonly bytesIn: number;
   readonly bytesOut: number;
   readonly durationMs: number;
@@ -134,6 +135,9 @@ export class RequestMeter {
     this.#countBytes();
     if (!this.#isCounted) this.#count(request.durationMs);
     if (request.errorCode !== "") recorder.countError(slot, request.errorCode);
+    const { cacheResult } = request;
+    if (cacheResult !== "" && cacheResult !== "bypass")
+      recorder.countCacheLookup(slot, cacheResult === "hit" || cacheResult === "stale");
     recorder.addInFlight(slot, -1);
   }
 

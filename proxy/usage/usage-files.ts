@@ -5,8 +5,9 @@
  * The usage of an edge is the sum of `totals.jsonl` and all run files that it has not merged.
  *
  * A file has a header line, followed by one line `[app, requests, received bytes, sent bytes, TCP
- * connections, HTTP/3 requests]` per entry. The entries of one app add up, so a save appends only the
- * increases. The last number is omitted if it is 0, so that 0.1 can read the files of an edge without HTTP/3.
+ * connections, HTTP/3 requests, cache hits, cache misses]` per entry. The entries of one app add up, so a
+ * save appends only the increases. Trailing zeros after the TCP connections are omitted, so that 0.1 can
+ * read the files of an edge that uses neither HTTP/3 nor the cache.
  */
 import { readFile } from "node:fs/promises";
 import { setImmediate as nextIteration } from "node:timers/promises";
@@ -14,9 +15,13 @@ import { PatinaError } from "#base/errors.ts";
 import { isObject } from "#base/setting-values.ts";
 import { APP, requestsAt } from "./usage-layout.ts";
 
-/** Requests, received bytes, sent bytes, TCP connections, and the requests that used HTTP/3. */
-export type Totals = [number, number, number, number, number];
-export const TOTALS_LENGTH = 5;
+/** Requests, received bytes, sent bytes, TCP connections, HTTP/3 requests, cache hits and cache misses. */
+export type Totals = [number, number, number, number, number, number, number];
+export const TOTALS_LENGTH = 7;
+
+export function emptyTotals(): Totals {
+  return [0, 0, 0, 0, 0, 0, 0];
+}
 
 export interface UsageHeader {
   /** When counting began, in Unix milliseconds. */
@@ -38,12 +43,14 @@ export function pidOfRunFile(name: string): number | null {
 }
 
 /** Extracts the totals from an app's counters. */
-export function totalsOf(counters: Float64Array, into: Totals = [0, 0, 0, 0, 0]): Totals {
+export function totalsOf(counters: Float64Array, into = emptyTotals()): Totals {
   into[0] = requestsAt(counters);
   into[1] = counters[APP.receivedBytes] as number;
   into[2] = counters[APP.sentBytes] as number;
   into[3] = counters[APP.tcpConnections] as number;
   into[4] = counters[APP.http3Requests] as number;
+  into[5] = counters[APP.cacheHits] as number;
+  into[6] = counters[APP.cacheMisses] as number;
   return into;
 }
 
@@ -57,7 +64,7 @@ export function headerLine(header: UsageHeader): string {
 }
 
 export function entryLine(app: string, totals: readonly number[]): string {
-  const written = totals[4] === 0 ? totals.slice(0, 4) : totals;
+  const written = totals.slice(0, Math.max(WRITTEN_MIN, totals.findLastIndex(Boolean) + 1));
   return `[${JSON.stringify(app)},${written.join(",")}]\n`;
 }
 
@@ -84,7 +91,7 @@ export async function readUsageFile(
     const entry = parse(bytes.toString("utf8", start, end));
     if (!isEntry(entry)) throw damaged(path, line);
     const [app, ...totals] = entry;
-    addTotals(totalsByApp.getOrInsert(app, [0, 0, 0, 0, 0]), totals);
+    addTotals(totalsByApp.getOrInsertComputed(app, emptyTotals), totals);
     if (line % LINES_PER_ITERATION === 0) await nextIteration();
   }
   if (length < bytes.length && path.endsWith(TOTALS_FILE)) throw damaged(path, line);
@@ -106,7 +113,7 @@ function isHeader(value: unknown): value is UsageHeader {
 }
 
 function isEntry(value: unknown): value is [string, ...number[]] {
-  if (!Array.isArray(value) || (value.length !== 5 && value.length !== 6)) return false;
+  if (!Array.isArray(value) || value.length <= WRITTEN_MIN || value.length > TOTALS_LENGTH + 1) return false;
   return value.every((one, at) => (at === 0 ? typeof one === "string" : isCount(one)));
 }
 
@@ -120,4 +127,6 @@ function damaged(path: string, line: number): PatinaError {
 }
 
 const FORMAT = 1;
+/** Number of totals that every entry has. */
+const WRITTEN_MIN = 4;
 const LINES_PER_ITERATION = 2_000;

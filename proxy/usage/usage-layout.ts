@@ -61,7 +61,9 @@ export const APP = {
   indirectRequests: 30,
   /** Requests that were received over HTTP/3. They are also counted in `statuses`. */
   http3Requests: 31,
-  fields: 32,
+  cacheHits: 32,
+  cacheMisses: 33,
+  fields: 34,
 } as const;
 
 /** Offsets of a machine's fields. */

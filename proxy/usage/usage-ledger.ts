@@ -51,9 +51,10 @@ export class UsageLedger {
     const known = apps?.filter((app) => current.has(app) || totalsByApp.has(app));
     const ids = firstAfter(known ?? unionOf(current, totalsByApp), after, limit + 1);
     const viewOf = (app: string) => {
-      const totals = addTotals(totalsOf(reader.read(app)), totalsByApp.get(app) ?? [0, 0, 0, 0]);
+      const totals = addTotals(totalsOf(reader.read(app)), totalsByApp.get(app) ?? []);
       const [requests, received_bytes, sent_bytes, tcp_connections, http3_requests] = totals;
-      return { requests, received_bytes, sent_bytes, tcp_connections, http3_requests };
+      const cache = { cache_hits: totals[5], cache_misses: totals[6] };
+      return { requests, received_bytes, sent_bytes, tcp_connections, http3_requests, ...cache };
     };
     return {
       since,

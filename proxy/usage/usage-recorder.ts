@@ -69,6 +69,10 @@ export class UsageRecorder {
     this.#add(slot + APP.tcpConnections, 1);
   }
 
+  countCacheLookup(slot: number, isHit: boolean): void {
+    this.#add(slot + (isHit ? APP.cacheHits : APP.cacheMisses), 1);
+  }
+
   addInFlight(slot: number, change: number): void {
     this.#add(slot + APP.inFlight, change);
   }

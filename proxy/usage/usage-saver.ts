@@ -13,10 +13,10 @@ import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import {
+  emptyTotals,
   entryLine,
   headerLine,
   runFileOf,
-  type Totals,
   TOTALS_LENGTH,
   totalsOf,
 } from "./usage-files.ts";
@@ -103,8 +103,8 @@ export class UsageSaver {
   /** Appends an entry for each app whose totals differ from the saved ones. Returns their number. */
   async #appendIncreases(file: FileHandle): Promise<number> {
     const saved = this.#saved;
-    const totals: Totals = [0, 0, 0, 0, 0];
-    const increases: Totals = [0, 0, 0, 0, 0];
+    const totals = emptyTotals();
+    const increases = emptyTotals();
     let [text, entries] = ["", 0];
     for (const [app, row] of this.#reader.apps()) {
       // An app that has appeared since this save began is left to the next one.

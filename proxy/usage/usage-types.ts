@@ -11,6 +11,8 @@ export const UsageTotals = z.object({
   sent_bytes: z.int(),
   tcp_connections: z.int(),
   http3_requests: z.int(),
+  cache_hits: z.int(),
+  cache_misses: z.int(),
 });
 export type UsageTotals = JsonOf<typeof UsageTotals>;
 

@@ -21,6 +21,12 @@ test("trafficBetween computes rates and percentiles from the growth of the total
   });
 });
 
+test("trafficBetween computes the rates of cache hits and misses", () => {
+  const after = { ...sample(2_000, [10, 0, 0]), cache_hits: 8, cache_misses: 2 };
+  const point = trafficBetween(sample(0, [0, 0, 0]), after);
+  expect([point.cacheHitsPerSecond, point.cacheMissesPerSecond]).toEqual([4, 1]);
+});
+
 test("trafficBetween reports a latency above the last bound as that bound", () => {
   expect(trafficBetween(sample(0, [0, 0, 0]), sample(1_000, [0, 0, 3])).p99Ms).toBe(100);
 });
@@ -62,6 +68,6 @@ test("LabelPlacer moves a label that would cover another, and omits it if no sid
 
 function sample(time: number, counts: readonly number[]): AppTraffic {
   const requests = counts.reduce((sum, count) => sum + count);
-  const others = { client_errors: 0, errors: 0, bytes_in: 0, bytes_out: 0, in_flight: 0 };
+  const others = { client_errors: 0, errors: 0, bytes_in: 0, bytes_out: 0, in_flight: 0, cache_hits: 0, cache_misses: 0 };
   return { time, requests, ...others, latency: { bounds_ms: [10, 100], counts } };
 }

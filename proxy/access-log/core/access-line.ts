@@ -76,6 +76,7 @@ function writeJson(out: LineWriter, { summary, cause, time }: AccessLine): void 
   out.integer(summary.attempts);
   if (summary.reroutes > 0) out.text(`,"replays":${summary.reroutes}`);
   if (summary.isRouteCached) out.text(',"replay_cached":true');
+  writeField(out, LABELS.cache, summary.cacheResult ?? "");
   if (summary.retrySkipped !== "") out.text(`,"retry_skipped":"${summary.retrySkipped}"`);
   out.label(summary.wasReused ? LABELS.reused : LABELS.notReused);
   out.label(LABELS.bytesIn);
@@ -212,6 +213,7 @@ const LABELS = {
   target: labelOf('","target":"'),
   protocol: labelOf('","protocol":"'),
   status: labelOf('","status":'),
+  cache: labelOf(',"cache":"'),
   error: labelOf(',"error":"'),
   cause: labelOf(',"cause":"'),
   app: labelOf(',"app":"'),

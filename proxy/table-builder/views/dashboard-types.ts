@@ -142,6 +142,8 @@ export const AppTraffic = z.object({
   bytes_in: z.int(),
   bytes_out: z.int(),
   in_flight: z.int(),
+  cache_hits: z.int(),
+  cache_misses: z.int(),
   latency: z
     .object({ bounds_ms: z.array(z.number()), counts: z.array(z.int()) })
     .describe(

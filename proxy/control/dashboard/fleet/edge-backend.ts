@@ -167,6 +167,8 @@ function readTraffic(usage: UsageReader, app: string, nowMs: number): Api.AppTra
     bytes_in: counters[APP.receivedBytes] ?? 0,
     bytes_out: counters[APP.sentBytes] ?? 0,
     in_flight: counters[APP.inFlight] ?? 0,
+    cache_hits: counters[APP.cacheHits] ?? 0,
+    cache_misses: counters[APP.cacheMisses] ?? 0,
     latency: { bounds_ms: DURATION_BOUNDS_MS, counts: [...buckets] },
   };
 }

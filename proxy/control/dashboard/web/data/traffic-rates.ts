@@ -8,6 +8,8 @@ export interface TrafficPoint {
   readonly errorsPerSecond: number | null;
   readonly bytesInPerSecond: number | null;
   readonly bytesOutPerSecond: number | null;
+  readonly cacheHitsPerSecond: number | null;
+  readonly cacheMissesPerSecond: number | null;
   readonly p50Ms: number | null;
   readonly p99Ms: number | null;
 }
@@ -28,6 +30,8 @@ export function trafficBetween(before: AppTraffic, after: AppTraffic): TrafficPo
     errorsPerSecond: rate("errors"),
     bytesInPerSecond: rate("bytes_in"),
     bytesOutPerSecond: rate("bytes_out"),
+    cacheHitsPerSecond: rate("cache_hits"),
+    cacheMissesPerSecond: rate("cache_misses"),
     p50Ms: isValid ? quantile(0.5, after.latency.bounds_ms, counts) : null,
     p99Ms: isValid ? quantile(0.99, after.latency.bounds_ms, counts) : null,
   };
@@ -50,4 +54,4 @@ function quantile(
   return null;
 }
 
-const TOTALS = ["requests", "errors", "bytes_in", "bytes_out"] as const;
+const TOTALS = ["requests", "errors", "bytes_in", "bytes_out", "cache_hits", "cache_misses"] as const;

@@ -9,7 +9,7 @@ import { Chart } from "../components/chart.ts";
 import { notice } from "../components/elements.ts";
 import { trafficCharts } from "../components/traffic-charts.ts";
 import { pathOf } from "../data/api-client.ts";
-import { capitalize, formatBytes, NO_VALUE } from "../data/format.ts";
+import { capitalize, formatBytes, formatPercent, formatRate, NO_VALUE } from "../data/format.ts";
 import { useResource } from "../data/resource.ts";
 import { trafficBetween, type TrafficPoint } from "../data/traffic-rates.ts";
 
@@ -48,7 +48,26 @@ export function AppCharts({ app }: { readonly app: string }): ComponentChildren 
     ],
     format: formatBytes,
   });
-  return trafficCharts(figuresOf(last), series, bandwidth);
+  const usesCache = data !== null && data.cache_hits + data.cache_misses > 0;
+  if (!usesCache) return trafficCharts(figuresOf(last), series, bandwidth);
+  const cache = h(Chart, {
+    title: "Cache",
+    headline: formatPercent(hitShareOf(last)),
+    detail: "of lookups are hits",
+    timesMs: series.time,
+    series: [
+      { label: "Hits", colour: "primary", values: column("cacheHitsPerSecond") },
+      { label: "Misses", colour: "secondary", values: column("cacheMissesPerSecond") },
+    ],
+    format: formatRate,
+  });
+  return trafficCharts(figuresOf(last), series, bandwidth, cache);
+}
+
+function hitShareOf(point: TrafficPoint | undefined): number | null {
+  const hits = point?.cacheHitsPerSecond ?? 0;
+  const lookups = hits + (point?.cacheMissesPerSecond ?? 0);
+  return lookups === 0 ? null : hits / lookups;
 }
 
 function figuresOf(point: TrafficPoint | undefined): TrafficFigures | null {

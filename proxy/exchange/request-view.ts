@@ -72,8 +72,6 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   readonly #context: ExchangeContext;
   readonly #received: ReceivedHead;
   readonly #upload: RequestUpload;
-  /** The result of `target`, or "" until a filter reads it. */
-  #target = "";
   /** Cached, because several filters read it and a client can make X-Forwarded-For long. */
   #forwardedClient: string | null = null;
   /** Each slot that has been set, followed by its value. A request has too few to need a `Map`. */
@@ -117,10 +115,9 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   }
 
   get target(): string {
-    if (this.#target !== "") return this.#target;
     const { bytes, head } = this.#received;
     const { lacksPath, pathStart, pathEnd } = head.target;
-    return (this.#target = lacksPath ? targetTextOf(head, bytes) : bytes.toString("latin1", pathStart, pathEnd));
+    return lacksPath ? targetTextOf(head, bytes) : bytes.toString("latin1", pathStart, pathEnd);
   }
 
   get peer(): PeerBlock {
@@ -223,7 +220,7 @@ export class FilteredRequest extends HeadEdits implements RequestView {
     this.waitingHook = 0;
     this.localReply = NO_REPLY;
     this.#slots = this.responseEdits = this.namedClient = this.#forwardedClient = null;
-    this.subrequestRoute = this.#target = "";
+    this.subrequestRoute = "";
     if (this.#subrequest !== null) this.#abortSubrequest();
   }
 

@@ -62,6 +62,12 @@ export const JOBS: readonly Job[] = [
     limitMinutes: 5,
     describe: describeNginxComparison,
   },
+  {
+    id: "cache",
+    args: "proxy --case cache-1k,cache-100k --rival patina,nginx --seconds 1 --runs 3 --latency no",
+    limitMinutes: 3,
+    describe: describeNginxComparison,
+  },
   { id: "budget", args: "budget --runs 4", limitMinutes: 4, describe: describeBudget },
   {
     id: "memory",

@@ -71,6 +71,14 @@ test("a failed request's line has the error code, the cause and the reason for n
   });
 });
 
+test("the result of a cache lookup is logged, and omitted without one", async () => {
+  const log = new AccessLog({ path: file });
+  log.write({ ...SUMMARY, upstream: null, cacheResult: "hit" });
+  log.write({ ...SUMMARY, cacheResult: "" });
+  await log.close();
+  expect(lines().map((line) => line["cache"])).toEqual(["hit", undefined]);
+});
+
 test("an error caused by a limit is logged with the config key, unless it has a more specific cause", async () => {
   const proxy = proxySection.parse({ head_bytes_max: 2_048, body_bytes_per_second_min: 100 });
   const log = new AccessLog({ path: file, causes: limitTexts(proxy) });

@@ -1,6 +1,7 @@
 /** Starts an app with the cache, whose machine counts its requests. */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { expect, vi } from "vitest";
+import { Engine } from "../../data-plane/engine.ts";
 import type { TestResponse } from "../../testing/test-client.ts";
 import type { TestStack } from "../../testing/test-stack.ts";
 import { startRoute, type Transport } from "../../testing/test-transports.ts";
@@ -87,10 +88,12 @@ export async function until(condition: () => boolean): Promise<void> {
   await vi.waitFor(() => expect(condition()).toBe(true), { timeout: 20_000, interval: 2 });
 }
 
-/** Moves the monotonic clock of the edges forward. */
-export function skipSeconds(seconds: number): void {
+/** Moves the monotonic clock of the edge forward, and waits until its deadlines use the new time. */
+export async function skipSeconds(seconds: number): Promise<void> {
   const offsetMs = performance.now() - realNow() + seconds * 1_000;
   vi.spyOn(performance, "now").mockImplementation(() => realNow() + offsetMs);
+  const tick = vi.spyOn(Engine.prototype, "tick").mockClear();
+  await until(() => tick.mock.calls.length > 0);
 }
 
 const realNow = performance.now.bind(performance);

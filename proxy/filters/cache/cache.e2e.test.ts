@@ -197,15 +197,15 @@ test("an operator cannot turn the cache on for all apps", () => {
 test("an entry expires with its lifetime, and after seven days at the latest", async () => {
   const app = await startCachedApp(stack, sending(FRESH));
   await app.get();
-  skipSeconds(300);
+  await skipSeconds(300);
   expect(await app.bodies({})).toBe("1");
-  skipSeconds(300);
+  await skipSeconds(300);
   app.handler = sending({ "cache-control": "max-age=9999999, stale-while-revalidate=9999999" });
   const renewed = (await app.get()).body;
   expect(renewed).not.toBe("1");
-  skipSeconds(6 * 86_400);
+  await skipSeconds(6 * 86_400);
   expect(await app.bodies({})).toBe(renewed);
-  skipSeconds(86_400);
+  await skipSeconds(86_400);
   expect(await app.bodies({})).not.toBe(renewed);
 });
 

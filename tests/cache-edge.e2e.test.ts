@@ -28,10 +28,10 @@ test("1,000 concurrent misses reach the machine once per thread, and are reporte
     void allArrived.promise.then(() => response.end("page"));
   });
   await until("the API listens", async () => (await edge.api("GET", "/v1/status")).status === 200);
-  await edge.put("apps/shop", { settings: { cache: true } });
-  await edge.put("hostnames/shop.test", { app: "shop" });
+  await edge.put("/v1/apps/shop", { settings: { cache: true } });
+  await edge.put("/v1/hostnames/shop.test", { app: "shop" });
   const services = [{ name: "web", address: `127.0.0.1:${port}` }];
-  await edge.put("machines/shop-1", { app: "shop", region: "test", state: "started", services });
+  await edge.put("/v1/machines/shop-1", { app: "shop", region: "test", state: "started", services });
   await until("the app is routed", async () => (await edge.request("shop.test")).status === 200);
   expect((await edge.request("shop.test")).headers["cache-status"]).toBe("Patina; fwd=uri-miss");
   const explain = async (query = "") =>

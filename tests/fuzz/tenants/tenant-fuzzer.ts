@@ -166,6 +166,8 @@ export class TenantFuzzer {
     await this.#send(
       Array.from({ length: INTRUSIONS }, () => intrusion(random, this.#protected.nextPath)),
     );
+    // The probes have stored this response, so the tally shows that the bank's cache is in use.
+    await this.#send([STORED_REQUEST]);
     return first || later;
   }
 
@@ -245,6 +247,7 @@ const HOSTILE_HEADERS = {
   vary: ["cookie", ...Array.from({ length: 30 }, (_, at) => `p${at}`)].join(),
   "cache-tag": Array.from({ length: 1_000 }, (_, at) => `t${at}`).join(),
 };
+const STORED_REQUEST = "GET /public/a HTTP/1.1\r\nhost: bank.test\r\n\r\n";
 const INTRUSIONS = 24;
 /** The budgets. A step takes a few nanoseconds in optimized code. */
 const STEPS = {

@@ -13,7 +13,12 @@ const PATIENT = { timeout: LIMIT_MS };
 test("1,000 concurrent misses reach the machine once per thread, and are reported", async () => {
   const stack = new TestStack();
   onTestFinished(() => stack.close());
-  const proxy = { threads: 2, drain_wait_ms: 0, overload: { loop_delay_ms: 0 }, access_log: "access.log" };
+  const proxy = {
+    threads: 2,
+    drain_wait_ms: 0,
+    overload: { loop_delay_ms: 0 },
+    access_log: "access.log",
+  };
   const config = { proxy, cache: { response_bytes_max: 100 } };
   const cluster = await Cluster.create([{ name: "edge", kind: "edge", config }]);
   stack.defer(() => cluster.close());
@@ -31,7 +36,12 @@ test("1,000 concurrent misses reach the machine once per thread, and are reporte
   await edge.put("/v1/apps/shop", { settings: { cache: true } });
   await edge.put("/v1/hostnames/shop.test", { app: "shop" });
   const services = [{ name: "web", address: `127.0.0.1:${port}` }];
-  await edge.put("/v1/machines/shop-1", { app: "shop", region: "test", state: "started", services });
+  await edge.put("/v1/machines/shop-1", {
+    app: "shop",
+    region: "test",
+    state: "started",
+    services,
+  });
   await until("the app is routed", async () => (await edge.request("shop.test")).status === 200);
   expect((await edge.request("shop.test")).headers["cache-status"]).toBe("Patina; fwd=uri-miss");
   const explain = async (query = "") =>
@@ -49,7 +59,9 @@ test("1,000 concurrent misses reach the machine once per thread, and are reporte
   expect(fetches).toBeLessThanOrEqual(proxy.threads);
 
   const hits = REQUESTS - fetches;
-  await expect.poll(metrics, PATIENT).toContain(`cache_requests_total{app="shop",result="hit"} ${hits}\n`);
+  await expect
+    .poll(metrics, PATIENT)
+    .toContain(`cache_requests_total{app="shop",result="hit"} ${hits}\n`);
   for (const path of ["/v1/usage?app=shop", "/v1/apps/shop/traffic"])
     expect((await edge.api("GET", path)).text).toContain(`"cache_hits":${hits}`);
   const loggedHits = () =>
@@ -58,5 +70,7 @@ test("1,000 concurrent misses reach the machine once per thread, and are reporte
   await expect.poll(explain, PATIENT).toContain(`hit on ${fetches} of 2 threads`);
   expect(await explain("&header=If-Match:*")).toContain("bypassed because of the header if-match");
   const command = ["explain", "http://shop.test/page", "--config", edge.configFile];
-  await expect.poll(async () => (await callPatina(command)).stdout, PATIENT).toMatch(/cache +hit on/);
+  await expect
+    .poll(async () => (await callPatina(command)).stdout, PATIENT)
+    .toMatch(/cache +hit on/);
 });

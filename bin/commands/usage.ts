@@ -37,4 +37,12 @@ function rowOf(name: string, totals: UsageTotals): string[] {
   return [name, ...values.map(String)];
 }
 
-const HEADINGS = ["app", "requests", "received bytes", "sent bytes", "TCP connections", "cache hits", "cache misses"];
+const HEADINGS = [
+  "app",
+  "requests",
+  "received bytes",
+  "sent bytes",
+  "TCP connections",
+  "cache hits",
+  "cache misses",
+];

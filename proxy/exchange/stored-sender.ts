@@ -123,7 +123,10 @@ export class StoredSender {
  * Writes only the parts of `record.head` that the access log and the response need, for a request that is
  * never forwarded. Returns false, having written nothing, if they need more than a copy and a new ID.
  */
-export function composeSummary({ client, parts, record }: ExchangeContext, received: ReceivedHead): boolean {
+export function composeSummary(
+  { client, parts, record }: ExchangeContext,
+  received: ReceivedHead,
+): boolean {
   const { lineStart, target } = received.head;
   if (client.peer.keepsRequestId || target.isAbsolute) return false;
   const { ids, requestSlab, writer } = parts;

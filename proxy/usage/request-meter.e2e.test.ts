@@ -42,7 +42,9 @@ test("cache hits and misses count for their app, and a background refresh counts
   let received = 0;
   await edge.machine("m", (_request, response) => {
     const age = (received += 1) === 1 ? "60" : "0";
-    response.writeHead(200, { "cache-control": "max-age=60, stale-while-revalidate=600", age }).end();
+    response
+      .writeHead(200, { "cache-control": "max-age=60, stale-while-revalidate=600", age })
+      .end();
   });
   edge.apply([settingsRow({ cache: true })]);
   for (const headers of [{}, {}, {}, { "if-match": "*" }]) await edge.ask("/", { headers });

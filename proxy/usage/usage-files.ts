@@ -113,7 +113,8 @@ function isHeader(value: unknown): value is UsageHeader {
 }
 
 function isEntry(value: unknown): value is [string, ...number[]] {
-  if (!Array.isArray(value) || value.length <= WRITTEN_MIN || value.length > TOTALS_LENGTH + 1) return false;
+  if (!Array.isArray(value) || value.length <= WRITTEN_MIN || value.length > TOTALS_LENGTH + 1)
+    return false;
   return value.every((one, at) => (at === 0 ? typeof one === "string" : isCount(one)));
 }
 

@@ -67,10 +67,23 @@ test("a host that does not count usage responds with USAGE_DISABLED", async () =
 });
 
 test("patina usage prints a table, or one app as JSON", async () => {
-  expect((await patina("usage")).stdout).toMatch(/^app +requests.*\nbank +3 +30 +300 +0 +0 +0\nblog/);
+  expect((await patina("usage")).stdout).toMatch(
+    /^app +requests.*\nbank +3 +30 +300 +0 +0 +0\nblog/,
+  );
   expect(JSON.parse((await patina("usage blog --json")).stdout)).toEqual({
     since: expect.any(Number),
-    usage: [{ app: "blog", requests: 2, received_bytes: 20, sent_bytes: 200, tcp_connections: 0, http3_requests: 0, cache_hits: 0, cache_misses: 0 }],
+    usage: [
+      {
+        app: "blog",
+        requests: 2,
+        received_bytes: 20,
+        sent_bytes: 200,
+        tcp_connections: 0,
+        http3_requests: 0,
+        cache_hits: 0,
+        cache_misses: 0,
+      },
+    ],
   });
 });
 

@@ -68,6 +68,14 @@ test("LabelPlacer moves a label that would cover another, and omits it if no sid
 
 function sample(time: number, counts: readonly number[]): AppTraffic {
   const requests = counts.reduce((sum, count) => sum + count);
-  const others = { client_errors: 0, errors: 0, bytes_in: 0, bytes_out: 0, in_flight: 0, cache_hits: 0, cache_misses: 0 };
+  const others = {
+    client_errors: 0,
+    errors: 0,
+    bytes_in: 0,
+    bytes_out: 0,
+    in_flight: 0,
+    cache_hits: 0,
+    cache_misses: 0,
+  };
   return { time, requests, ...others, latency: { bounds_ms: [10, 100], counts } };
 }

@@ -58,8 +58,7 @@ export class CacheRequest {
   }
 
   #readDirectives(text: string): void {
-    if (isBypassingControl(text))
-      this.isBypass = true;
+    if (isBypassingControl(text)) this.isBypass = true;
     else this.directives = parseCacheControl([text]);
   }
 

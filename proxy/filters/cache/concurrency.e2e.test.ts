@@ -151,7 +151,9 @@ test("clients that do not read delay no other client, and are charged for the bo
 
 test("pipelined hits that overflow the socket's buffer arrive intact", async () => {
   const body = randomBytes(100_000);
-  const app = await startCachedApp(stack, (_request, response) => response.writeHead(200, FRESH).end(body));
+  const app = await startCachedApp(stack, (_request, response) =>
+    response.writeHead(200, FRESH).end(body),
+  );
   await app.get();
   const hasAddon = socketsAddonPath() !== undefined;
   const writes = vi.spyOn(ClientConnection.prototype, "writePair");
@@ -159,7 +161,9 @@ test("pipelined hits that overflow the socket's buffer arrive intact", async () 
   client.socket.pause().write(`${GET.repeat(150)}GET / HTTP/1.0\r\nhost: a.test\r\n\r\n`);
   await until(() => writes.mock.results.some(({ value }) => value === false) || !hasAddon);
   client.socket.resume();
-  const bodies = (await client.ended()).toString("latin1").split(/HTTP\/1\.1 200 OK\r\n[^]*?\r\n\r\n/);
+  const bodies = (await client.ended())
+    .toString("latin1")
+    .split(/HTTP\/1\.1 200 OK\r\n[^]*?\r\n\r\n/);
   expect(bodies.filter((one) => one === body.toString("latin1"))).toHaveLength(151);
 });
 

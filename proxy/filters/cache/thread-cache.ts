@@ -54,7 +54,10 @@ export class ThreadCache {
     const entries = this.store.find(app, revision, url)?.entries.values().take(PROBED_MAX) ?? [];
     return [...entries]
       .filter((entry) => this.store.isValid(entry))
-      .map(({ response }) => response.freshness.lifetimeSeconds - Math.floor(response.ageAt(this.clock.nowMs)));
+      .map(
+        ({ response }) =>
+          response.freshness.lifetimeSeconds - Math.floor(response.ageAt(this.clock.nowMs)),
+      );
   }
 }
 

@@ -58,17 +58,20 @@ test.each(VERSIONS)(
 test.each([
   ["max-age=600", ["ada", undefined, "ada", undefined]],
   ["public, max-age=600", ["ada", "ada", "ada", "ada"]],
-])("with the cache and %s, a certificate's response is shared only if it is public", async (control, expected) => {
-  const edge = await edgeWith([]);
-  const client_certificates = [{ ca: ROOT.pem, optional: true }];
-  const response_headers = { "cache-control": control };
-  edge.apply([settingsRow({ client_certificates, response_headers, cache: true })]);
-  const seen = [];
-  for (const keys of [keysOf(ADA), {}, keysOf(ADA), {}])
-    seen.push((await send(await open(edge, keys))).identity?.replace(headerOf(ADA), "ada"));
-  expect(seen).toEqual(expected);
-  expect((await edge.ask()).headers.get("cache-status")).not.toContain("hit");
-});
+])(
+  "with the cache and %s, a certificate's response is shared only if it is public",
+  async (control, expected) => {
+    const edge = await edgeWith([]);
+    const client_certificates = [{ ca: ROOT.pem, optional: true }];
+    const response_headers = { "cache-control": control };
+    edge.apply([settingsRow({ client_certificates, response_headers, cache: true })]);
+    const seen = [];
+    for (const keys of [keysOf(ADA), {}, keysOf(ADA), {}])
+      seen.push((await send(await open(edge, keys))).identity?.replace(headerOf(ADA), "ada"));
+    expect(seen).toEqual(expected);
+    expect((await edge.ask()).headers.get("cache-status")).not.toContain("hit");
+  },
+);
 
 test("certificates that a CA has not issued for this purpose and time get 403 with the reason", async () => {
   const edge = await edgeWith(ROOT.pem);

@@ -150,14 +150,20 @@ async function answer(
     case "appMachines":
       return (await loadViews()).viewOf({ table, defaults, nowMs: sharedNowMs() }, question);
     case "routeDecision": {
-      const view = (await loadViews()).viewRoute({ table, defaults, nowMs: sharedNowMs() }, question);
+      const view = (await loadViews()).viewRoute(
+        { table, defaults, nowMs: sharedNowMs() },
+        question,
+      );
       return await withLiveFilters(view, question, data.effective.config);
     }
     case "explain": {
       const { host, request } = question;
       const view = answerAdmin(table, question, sharedNowMs(), defaults) as { plan?: RequestPlan };
       if (view.plan === undefined || request === undefined) return view;
-      return { ...view, plan: await withLiveFilters(view.plan, { host, request }, data.effective.config) };
+      return {
+        ...view,
+        plan: await withLiveFilters(view.plan, { host, request }, data.effective.config),
+      };
     }
     default:
       return answerAdmin(table, question, sharedNowMs(), defaults);

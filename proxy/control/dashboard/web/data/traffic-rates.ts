@@ -54,4 +54,11 @@ function quantile(
   return null;
 }
 
-const TOTALS = ["requests", "errors", "bytes_in", "bytes_out", "cache_hits", "cache_misses"] as const;
+const TOTALS = [
+  "requests",
+  "errors",
+  "bytes_in",
+  "bytes_out",
+  "cache_hits",
+  "cache_misses",
+] as const;

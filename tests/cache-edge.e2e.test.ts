@@ -8,7 +8,7 @@ import { callPatina } from "./command-fixture.ts";
 import { LIMIT_MS, until } from "./request-fixture.ts";
 
 const REQUESTS = 1_000;
-const PATIENT = { timeout: LIMIT_MS };
+const PATIENT = { timeout: LIMIT_MS, interval: 250 };
 
 test("1,000 concurrent misses reach the machine once per thread, and are reported", async () => {
   const stack = new TestStack();
@@ -67,7 +67,7 @@ test("1,000 concurrent misses reach the machine once per thread, and are reporte
   const loggedHits = () =>
     readFileSync(join(edge.folder, "access.log"), "utf8").match(/"cache":"hit"/g)?.length;
   await expect.poll(loggedHits, PATIENT).toBe(hits);
-  await expect.poll(explain, PATIENT).toContain(`hit on ${fetches} of 2 threads`);
+  await expect.poll(() => explain(), PATIENT).toContain(`hit on ${fetches} of 2 threads`);
   expect(await explain("&header=If-Match:*")).toContain("bypassed because of the header if-match");
   const command = ["explain", "http://shop.test/page", "--config", edge.configFile];
   await expect

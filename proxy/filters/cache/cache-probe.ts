@@ -1,4 +1,4 @@
-/** Lets `patina explain`, which runs on the table thread, look up a URL in the caches of the other threads. */
+/** Lets `patina explain`, which runs on the table thread, look up a URL in the data-plane caches. */
 import { randomUUID } from "node:crypto";
 import { BroadcastChannel } from "node:worker_threads";
 

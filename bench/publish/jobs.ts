@@ -94,6 +94,7 @@ export const JOBS: readonly Job[] = [
   { id: "purge", args: "purge --runs 3", limitMinutes: 2 },
   { id: "tcp-dns", args: "tcp-dns --runs 2", limitMinutes: 4 },
   { id: "churn", args: "churn --runs 1", limitMinutes: 6, notes: /./ },
+  { id: "http3", args: "http3 --runs 3", limitMinutes: 3, notes: /./ },
   { id: "certificates", args: "certificates --runs 1", limitMinutes: 5 },
   {
     id: "other-proxies",

@@ -111,7 +111,8 @@ function fromPypi(name: string, version: string, dependencies: readonly string[]
 
 function fromLocalGo(name: string, directory: string): Peer {
   const hash = createHash("sha256");
-  for (const file of readdirSync(directory).toSorted()) hash.update(readFileSync(join(directory, file)));
+  for (const file of readdirSync(directory).toSorted())
+    hash.update(readFileSync(join(directory, file)));
   const version = hash.digest("hex").slice(0, 12);
   const program = join(PEER_DIRECTORY, `${name}-${version}`, "bin", basename(directory));
   return { executables: [program], source: { kind: "local-go", directory, version } };

@@ -7,7 +7,11 @@
 import { errorText } from "#base/errors.ts";
 import { ThreadBus, type Cluster } from "../../certificates/thread-bus.ts";
 import { PurgeOutbox } from "../../filters/cache/purge-channel.ts";
-import type { EdgeConfirmation, PurgeId, PurgeRowEvent } from "../../filters/cache/purge-messages.ts";
+import type {
+  EdgeConfirmation,
+  PurgeId,
+  PurgeRowEvent,
+} from "../../filters/cache/purge-messages.ts";
 import type { ControlContext } from "../service.ts";
 import type { ListEdges } from "./edge-list.ts";
 import { EdgeSurvey } from "./edge-survey.ts";

@@ -54,17 +54,41 @@ static int retire_cid(ngtcp2_conn *quic, const ngtcp2_cid *cid, void *self) {
   return 0;
 }
 
-/* A validation without a fallback concerns the previous path, and not the current one. */
+/* Returns the position of a client's address and port in `c->validated`, or -1. */
+static int find_validated(Connection *c, const ngtcp2_addr *remote) {
+  for (int at = 0; at < c->validated_count; at++) {
+    if (memcmp(&c->validated[at], remote->addr, remote->addrlen) == 0) return at;
+  }
+  return -1;
+}
+
+static void remove_validated(Connection *c, int at) {
+  if (at < 0) return;
+  c->validated_count -= 1;
+  memmove(&c->validated[at], &c->validated[at + 1], (size_t)(c->validated_count - at) * sizeof *c->validated);
+}
+
+/* Makes an address the newest entry of `c->validated`. The oldest is dropped if there is no space. */
+static void add_validated(Connection *c, const ngtcp2_addr *remote) {
+  remove_validated(c, find_validated(c, remote));
+  if (c->validated_count == VALIDATED_PATHS_MAX) remove_validated(c, 0);
+  memcpy(&c->validated[c->validated_count++], remote->addr, remote->addrlen);
+}
+
+/*
+ * ngtcp2 validates a path again once its proof is ten minutes old, and that proof then no longer counts here.
+ * A validation without a fallback concerns the previous path, and not the current one.
+ */
 static int begin_validation(ngtcp2_conn *quic, uint32_t flags, const ngtcp2_path *path, const ngtcp2_path *fallback,
                             void *self) {
-  if (fallback != NULL) ((Connection *)self)->is_validating_path = true;
+  if (fallback != NULL) remove_validated(self, find_validated(self, &path->remote));
   return 0;
 }
 
-/* Unless the validation has succeeded, ngtcp2 returns to a validated path or begins another validation. */
+/* After an aborted validation, ngtcp2 can stay on the unvalidated path, so its current path proves nothing. */
 static int end_validation(ngtcp2_conn *quic, uint32_t flags, const ngtcp2_path *path, const ngtcp2_path *fallback,
                           ngtcp2_path_validation_result result, void *self) {
-  ((Connection *)self)->is_validating_path = false;
+  if (result == NGTCP2_PATH_VALIDATION_RESULT_SUCCESS) add_validated(self, &path->remote);
   return 0;
 }
 
@@ -133,6 +157,8 @@ bool connection_open(Connection *c, const Datagram *datagram, const ngtcp2_pkt_h
     return false;
   }
   c->quic = quic;
+  // The handshake validates the first path, and ngtcp2 does not migrate before it has completed.
+  add_validated(c, &datagram->path.path.remote);
   emit_path(c, OPENED, &datagram->path.path);
   return true;
 }
@@ -155,7 +181,10 @@ int connection_read(Connection *c, const Datagram *datagram) {
   const ngtcp2_path *path = ngtcp2_conn_get_path2(c->quic);
   Bytes host = host_of(path->remote.addr);
   bool has_moved = memcmp(host.at, host_of(&c->reported.sa).at, host.length) != 0;
-  if (has_moved && !c->is_validating_path) emit_path(c, MOVED, path);
+  if (has_moved && find_validated(c, &path->remote) >= 0) {
+    add_validated(c, &path->remote);
+    emit_path(c, MOVED, path);
+  }
   ngtcp2_tstamp due = was_established && c->expects_response ? now + ACK_WAIT_MS * NGTCP2_MILLISECONDS : 0;
   if (due < c->due) schedule(c, due);
   return 0;

@@ -31,6 +31,8 @@ enum {
   /* One send with segmentation offload (GSO) must fit into a UDP datagram. */
   SEND_BYTES_MAX = 65000,
   RECENT_CIDS = 4096,
+  /* ngtcp2 returns without a validation to its fallback path and to four earlier ones. */
+  VALIDATED_PATHS_MAX = 6,
 };
 
 typedef struct Endpoint Endpoint;
@@ -72,12 +74,14 @@ typedef struct {
   ngtcp2_tstamp due; /* Time at which `endpoint_flush` must next visit the connection. */
   size_t heap_at;
   ngtcp2_sockaddr_union reported; /* The client address that JavaScript knows. */
+  /* The addresses and ports that the client has proved to own, oldest first. */
+  ngtcp2_sockaddr_union validated[VALIDATED_PATHS_MAX];
+  int validated_count;
   int http_error;                 /* The nghttp3 error that made a callback fail, or 0. */
   int goaways_sent;
-  bool is_unvalidated;     /* The handshake began without a Retry token and has not completed. */
-  bool is_validating_path; /* The client has moved to an address that it has not proved to own yet. */
-  bool expects_response;   /* The current datagram has completed a request. */
-  bool has_body_run_dry;   /* The last call to nghttp3 selected a stream that had nothing to send. */
+  bool is_unvalidated;   /* The handshake began without a Retry token and has not completed. */
+  bool expects_response; /* The current datagram has completed a request. */
+  bool has_body_run_dry; /* The last call to nghttp3 selected a stream that had nothing to send. */
 } Connection;
 
 /* See `EndpointOptions` in `../binding.ts`. */

@@ -4,10 +4,9 @@
  * Several processes serve at once during an upgrade or a stall, so each writes only its own run file.
  * The usage of an edge is the sum of `totals.jsonl` and all run files that it has not merged.
  *
- * A file has a header line, followed by one line `[app, requests, received bytes, sent bytes, TCP
- * connections, HTTP/3 requests, cache hits, cache misses]` per entry. The entries of one app add up, so a
- * save appends only the increases. Trailing zeros after the TCP connections are omitted, so that 0.1 can
- * read the files of an edge that uses neither HTTP/3 nor the cache.
+ * A file has a header line, followed by one line `[app, ...totals]` per entry. The entries of one app add
+ * up, so a save appends only the increases. Version 0.1 treats a line with more than its four totals as
+ * damage, so later totals are in a second set of files, in a subdirectory that it ignores.
  */
 import { readFile } from "node:fs/promises";
 import { setImmediate as nextIteration } from "node:timers/promises";
@@ -15,13 +14,43 @@ import { PatinaError } from "#base/errors.ts";
 import { isObject } from "#base/setting-values.ts";
 import { APP, requestsAt } from "./usage-layout.ts";
 
-/** Requests, received bytes, sent bytes, TCP connections, HTTP/3 requests, cache hits and cache misses. */
-export type Totals = [number, number, number, number, number, number, number];
-export const TOTALS_LENGTH = 7;
+/** The numbers of an entry, in the order of its `FileSet`. */
+export type Totals = number[];
 
-export function emptyTotals(): Totals {
-  return [0, 0, 0, 0, 0, 0, 0];
+/** A totals file and its run files, whose entries all have the same numbers. */
+export interface FileSet {
+  /** Relative to the `usage` directory. */
+  readonly subdirectory: string;
+  /** Number of totals in an entry. */
+  readonly length: number;
+  /** Extracts the totals from an app's counters. */
+  totalsOf(counters: Float64Array, into?: Totals): Totals;
 }
+
+/** Requests, received bytes, sent bytes and TCP connections. */
+export const TRAFFIC_FILES: FileSet = {
+  subdirectory: "",
+  length: 4,
+  totalsOf(counters, into = []) {
+    into[0] = requestsAt(counters);
+    into[1] = counters[APP.receivedBytes] as number;
+    into[2] = counters[APP.sentBytes] as number;
+    into[3] = counters[APP.tcpConnections] as number;
+    return into;
+  },
+};
+
+/** HTTP/3 requests, cache hits and cache misses. */
+export const DETAIL_FILES: FileSet = {
+  subdirectory: "details",
+  length: 3,
+  totalsOf(counters, into = []) {
+    into[0] = counters[APP.http3Requests] as number;
+    into[1] = counters[APP.cacheHits] as number;
+    into[2] = counters[APP.cacheMisses] as number;
+    return into;
+  },
+};
 
 export interface UsageHeader {
   /** When counting began, in Unix milliseconds. */
@@ -42,18 +71,6 @@ export function pidOfRunFile(name: string): number | null {
   return pid === undefined ? null : Number(pid);
 }
 
-/** Extracts the totals from an app's counters. */
-export function totalsOf(counters: Float64Array, into = emptyTotals()): Totals {
-  into[0] = requestsAt(counters);
-  into[1] = counters[APP.receivedBytes] as number;
-  into[2] = counters[APP.sentBytes] as number;
-  into[3] = counters[APP.tcpConnections] as number;
-  into[4] = counters[APP.http3Requests] as number;
-  into[5] = counters[APP.cacheHits] as number;
-  into[6] = counters[APP.cacheMisses] as number;
-  return into;
-}
-
 export function addTotals(sum: Totals, added: readonly number[]): Totals {
   for (let at = 0; at < added.length; at++) (sum[at] as number) += added[at] as number;
   return sum;
@@ -64,13 +81,13 @@ export function headerLine(header: UsageHeader): string {
 }
 
 export function entryLine(app: string, totals: readonly number[]): string {
-  const written = totals.slice(0, Math.max(WRITTEN_MIN, totals.findLastIndex(Boolean) + 1));
-  return `[${JSON.stringify(app)},${written.join(",")}]\n`;
+  return `[${JSON.stringify(app)},${totals.join(",")}]\n`;
 }
 
 /** Adds a file's entries to `totalsByApp`. Throws `USAGE_FILE` if its content is invalid. */
 export async function readUsageFile(
   path: string,
+  set: FileSet,
   totalsByApp: Map<string, Totals>,
 ): Promise<UsageHeader> {
   const bytes = await readFile(path);
@@ -89,9 +106,11 @@ export async function readUsageFile(
     const start = end + 1;
     end = bytes.indexOf("\n", start);
     const entry = parse(bytes.toString("utf8", start, end));
-    if (!isEntry(entry)) throw damaged(path, line);
+    if (!isEntry(entry, set)) throw damaged(path, line);
     const [app, ...totals] = entry;
-    addTotals(totalsByApp.getOrInsertComputed(app, emptyTotals), totals);
+    const sum = totalsByApp.get(app);
+    if (sum === undefined) totalsByApp.set(app, totals);
+    else addTotals(sum, totals);
     if (line % LINES_PER_ITERATION === 0) await nextIteration();
   }
   if (length < bytes.length && path.endsWith(TOTALS_FILE)) throw damaged(path, line);
@@ -112,9 +131,8 @@ function isHeader(value: unknown): value is UsageHeader {
   return isCount(value["since"]) && Array.isArray(value["merged"]);
 }
 
-function isEntry(value: unknown): value is [string, ...number[]] {
-  if (!Array.isArray(value) || value.length <= WRITTEN_MIN || value.length > TOTALS_LENGTH + 1)
-    return false;
+function isEntry(value: unknown, { length }: FileSet): value is [string, ...Totals] {
+  if (!Array.isArray(value) || value.length !== length + 1) return false;
   return value.every((one, at) => (at === 0 ? typeof one === "string" : isCount(one)));
 }
 
@@ -128,6 +146,4 @@ function damaged(path: string, line: number): PatinaError {
 }
 
 const FORMAT = 1;
-/** Number of totals that every entry has. */
-const WRITTEN_MIN = 4;
 const LINES_PER_ITERATION = 2_000;

@@ -1,8 +1,10 @@
 /** Tests the saved totals with real files. Each `startProcess` stands for one edge process. */
+import { execFileSync } from "node:child_process";
 import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
+import { earlierTree } from "../../tests/earlier-tree.ts";
 import { DeletedApps } from "./deleted-apps.ts";
 import { runFileOf, TOTALS_FILE } from "./usage-files.ts";
 import { errorLog, recordersOf } from "./usage-fixture.ts";
@@ -65,6 +67,58 @@ test("the totals of an app expire once it has been absent for the whole retentio
     "returning",
   ]);
   expect(await edge.requests()).toEqual({ counted: 2, live: 1, returning: 1 });
+});
+
+test("HTTP/3 and cache totals add up across restarts, and expire with their app", async () => {
+  for (let run = 0; run < 2; run++) {
+    const edge = startProcess();
+    await edge.ledger.compact();
+    await edge.serveAndSave("plain");
+    edge.countDetails("a");
+    await edge.serveAndSave("a");
+  }
+  const next = startProcess();
+  const query = { apps: ["a"], after: "", limit: 1 };
+  const details = { http3_requests: 2, cache_hits: 2, cache_misses: 4 };
+  expect((await next.ledger.list(query)).usage).toMatchObject([{ requests: 2, ...details }]);
+  await next.ledger.compact();
+  let nowMs = 0;
+  const options = { retentionMs: 100, nowMs: () => nowMs, absentOf: async () => ["a"] };
+  const deleted = new DeletedApps(directory, options);
+  for (nowMs of [0, 5_000]) await next.ledger.expire(deleted);
+  await next.serveAndSave("a");
+  const none = { http3_requests: 0, cache_hits: 0, cache_misses: 0 };
+  expect((await next.ledger.list(query)).usage).toMatchObject([{ requests: 1, ...none }]);
+});
+
+test("version 0.1 reads and merges the traffic totals, and leaves the others for the next upgrade", async (context) => {
+  const code = await earlierTree("2c1a9cf");
+  if (!code.ok) return context.skip(code.error);
+  onTestFinished(() => fs.rmSync(code.value, { recursive: true }));
+  for (let run = 0; run < 2; run++) {
+    const edge = startProcess();
+    await edge.ledger.compact();
+    edge.countDetails("a");
+    await edge.serveAndSave("a");
+  }
+  const script = `
+    import { allocateUsage } from "./proxy/usage/usage-layout.ts";
+    import { UsageLedger } from "./proxy/usage/usage-ledger.ts";
+    import { UsageReader } from "./proxy/usage/usage-reader.ts";
+    const plan = allocateUsage([], 1024, process.argv[1]);
+    const ledger = new UsageLedger(plan, new UsageReader(plan));
+    // The run files have the parent's PID, and the ledger treats its own PID as an exited process.
+    Object.defineProperty(process, "pid", { value: process.ppid });
+    await ledger.compact();
+    console.log(JSON.stringify(await ledger.list({ apps: null, after: "", limit: 10 })));`;
+  const args = ["--input-type=module", "-e", script, directory];
+  const output = execFileSync(process.execPath, args, { cwd: code.value, encoding: "utf8" });
+  const traffic = { requests: 2, received_bytes: 20, sent_bytes: 2 ** 41, tcp_connections: 2 };
+  expect(JSON.parse(output).usage).toEqual([{ app: "a", ...traffic }]);
+  expect(fs.readdirSync(directory)).toEqual(["details", TOTALS_FILE]);
+  expect((await startProcess().ledger.list({ apps: null, after: "", limit: 10 })).usage).toEqual([
+    { app: "a", ...traffic, http3_requests: 2, cache_hits: 2, cache_misses: 4 },
+  ]);
 });
 
 test("a run file that a crash has left behind after its merge is not counted twice", async () => {
@@ -151,6 +205,12 @@ function startProcess({ isRunning = false } = {}) {
     error,
     ledger,
     file: join(directory, runFileOf(plan.runId)),
+    countDetails(app: string): void {
+      const recorder = recorders[0]!;
+      const slot = recorder.slotOf(app);
+      recorder.countHttp3Request(slot);
+      for (const isHit of [true, false, false]) recorder.countCacheLookup(slot, isHit);
+    },
     async serveAndSave(...apps: readonly string[]): Promise<void> {
       const recorder = recorders[served++ % 2]!;
       for (const slot of apps.map((app) => recorder.slotOf(app))) {

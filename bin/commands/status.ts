@@ -4,6 +4,7 @@ import { readFileSync } from "node:fs";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { callApi, requireSuccess } from "./client/api-client.ts";
 import { isNotRunning } from "../../replica/admin/admin-client.ts";
+import type { Http3Status } from "../../replica/admin/admin-commands.ts";
 import type { CollectionReport } from "../../replica/admin/admin-views.ts";
 import { STANDALONE_ADDRESS } from "../../replica/types.ts";
 import { readStartup, type Startup } from "../../watchdog/supervisor/startup-file.ts";
@@ -58,6 +59,8 @@ interface Status {
   readonly braked: readonly string[];
   /** Omitted by older replicas. */
   readonly collection?: CollectionReport;
+  /** Null on a worker host. Omitted by older replicas. */
+  readonly http3?: Http3Status | { readonly state?: undefined; readonly problem: string } | null;
 }
 
 /** Prints a summary, or with `json` the raw status. Includes the global replica if the edge has one. */
@@ -78,7 +81,7 @@ export async function status(options: GlobalOptions & { readonly json?: boolean 
   const lines =
     "problem" in global
       ? [`DOWN     ${global.problem}`]
-      : await statusText({ ...global, quarantine: {} }, globalOptions);
+      : await statusText({ ...global, quarantine: {}, http3: null }, globalOptions);
   print(["", "global cluster", ...lines]);
 }
 
@@ -193,6 +196,16 @@ function quarantineText(quarantine: Status["quarantine"]): string[] {
   return lines;
 }
 
+/** Returns no line if the edge has not responded, which `quarantineText` reports. */
+function http3Text(http3: Status["http3"]): string[] {
+  if (http3?.state === undefined) return [];
+  if (http3.state === "unavailable") return [`HTTP3    unavailable: ${http3.reason}`];
+  if (http3.state === "serving") {
+    return [`http3    serving on ${http3.threads} ${http3.threads === 1 ? "thread" : "threads"}`];
+  }
+  return [`http3    ${http3.state === "off" ? "off (proxy.http3 is false)" : "starting"}`];
+}
+
 function summary(value: Status, nameById: ReadonlyMap<string, string>): string[] {
   const { actor, gossip, incarnation, members, heads, needs, store, fault, braked } = value;
   const { isolation = null, namesake = null } = value;
@@ -202,6 +215,7 @@ function summary(value: Status, nameById: ReadonlyMap<string, string>): string[]
     `actor    ${actor}  incarnation ${incarnation}`,
     `gossip   ${gossip === STANDALONE_ADDRESS ? "off (standalone)" : gossip}`,
     `store    local version ${store.dbVersion}, ${store.queued} requests waiting`,
+    ...http3Text(value.http3),
     ...(fault === null ? [] : [`FAULT    ${fault}`]),
     ...(isolation === null ? [] : [`ISOLATED since ${isolation.since}: ${isolation.cause}`]),
     ...(namesake === null

@@ -16,6 +16,7 @@
  */
 import type { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import type { Http3Status } from "../../replica/admin/admin-commands.ts";
 import { heldChangesets, NO_QUARANTINE } from "../../routing/quarantine/quarantine.ts";
 import type { LoopBeat } from "../../watchdog/core/loop-beat.ts";
 import { attachLoop, startWatchdog, type Watchdog } from "../../watchdog/watchdog.ts";
@@ -132,6 +133,13 @@ export class Components {
   /** Null before `listenForHttp3`, and if HTTP/3 is off. */
   get http3(): Http3Steering | null {
     return this.#http3;
+  }
+
+  /** Null on an agent. */
+  get http3Status(): Http3Status | null {
+    const { config, mode } = this.#options.effective;
+    if (mode === "agent") return null;
+    return this.#http3?.status ?? { state: config.proxy.http3 ? "starting" : "off" };
   }
 
   /** Starts an agent's table thread. */

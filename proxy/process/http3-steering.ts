@@ -7,6 +7,7 @@ import { getSystemErrorName } from "node:util";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { type Result, failure, success } from "#base/machine.ts";
+import type { Http3Status } from "../../replica/admin/admin-commands.ts";
 import type { Http3Grant } from "../../watchdog/supervisor/http3-sockets.ts";
 import type { DataPlane } from "../data-plane/data-plane.ts";
 import type { Http3Socket } from "../data-plane/http3-service.ts";
@@ -24,6 +25,7 @@ export interface Http3SteeringOptions {
 
 /** There is one instance per process, on the main thread. */
 export class Http3Steering {
+  status: Http3Status = { state: "starting" };
   readonly #options: Http3SteeringOptions;
   #binding: Http3Binding | null = null;
   /** The sockets by thread, starting with the main thread. Empty unless HTTP/3 works. */
@@ -48,6 +50,7 @@ export class Http3Steering {
     try {
       this.#binding = loadHttp3Binding(first.addonPath);
       await plane.listenForHttp3(first, () => this.#attach());
+      this.status = { state: "serving", threads: this.#threadCount };
     } catch (error) {
       this.#giveUp(errorText(error));
     }
@@ -63,9 +66,11 @@ export class Http3Steering {
   reclaim(): void {
     try {
       this.#attach();
+      if (this.#sockets.length > 0) this.status = { state: "serving", threads: this.#threadCount };
     } catch (error) {
       const text = `new HTTP/3 connections may not reach this process: ${errorText(error)}`;
-      this.#options.log.error("http3-steering-failed", `${text}; run \`patina upgrade\``);
+      this.status = { state: "unavailable", reason: `${text}; run \`patina upgrade\`` };
+      this.#options.log.error("http3-steering-failed", this.status.reason);
     }
   }
 
@@ -95,6 +100,7 @@ export class Http3Steering {
 
   #giveUp(reason: string): void {
     this.#sockets = [];
+    this.status = { state: "unavailable", reason };
     const text = `HTTP/3 is unavailable, so clients use TCP: ${reason}`;
     this.#options.log.warn?.("http3-unavailable", text);
   }

@@ -15,6 +15,7 @@ function setUp(overrides: Partial<Recipients> = {}, { isStopping = false } = {})
     planes: { send: receiver("planes") },
     table: { send: receiver("table"), ask: () => Promise.resolve("result") },
     quarantine: null,
+    http3Status: null,
     replica: { send: receiver("replica") },
     global: { send: receiver("global") },
     ...overrides,

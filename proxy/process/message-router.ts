@@ -3,6 +3,7 @@
  * message for a component that does not exist is dropped.
  */
 import type { EdgeQuery } from "../table-builder/edge-query.ts";
+import type { Http3Status } from "../../replica/admin/admin-commands.ts";
 import type { WakeRequest } from "../../routing/autostart/autostart-client.ts";
 import { heldChangesets, type QuarantineState } from "../../routing/quarantine/quarantine.ts";
 import type { DataPlane } from "../data-plane/data-plane.ts";
@@ -21,6 +22,7 @@ export interface Recipients {
   readonly planes: Pick<DataPlaneThreads, "send">;
   readonly table: Pick<TableReplacement, "send" | "ask"> | null;
   readonly quarantine: Pick<QuarantineStore, "answer"> | null;
+  readonly http3Status: Http3Status | null;
   readonly replica: ReplicaRecipient;
   readonly global: ReplicaRecipient | null;
 }
@@ -113,6 +115,7 @@ export class MessageRouter {
 
   /** Returns the result of a replica's query as plain data, or null if there is no routing table. */
   async #query(query: EdgeQuery): Promise<unknown> {
+    if (query.kind === "http3") return this.#to.http3Status;
     if (query.kind === "quarantine") return this.#to.quarantine?.answer(query) ?? null;
     try {
       return (await this.#to.table?.ask(query)) ?? null;

@@ -11,6 +11,9 @@ export interface GlobalClaims {
   readonly settingNames: readonly string[];
 }
 
+/** The queries that the table thread responds to. The main thread handles the others itself. */
+export type TableQuery = Exclude<EdgeQuery, { kind: "quarantine" | "http3" }>;
+
 export type EdgeQuery =
   | AdminEdgeQuery
   /** Queries of the dashboard. `proxy/table-builder/views/table-views.ts` defines their results. */

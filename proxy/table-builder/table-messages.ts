@@ -4,7 +4,7 @@
  */
 import type { MessagePort } from "node:worker_threads";
 import type { Statement } from "../../replica/types.ts";
-import type { EdgeQuery } from "./edge-query.ts";
+import type { TableQuery } from "./edge-query.ts";
 import type { QuarantineState } from "../../routing/quarantine/quarantine.ts";
 import type { TableUpdate } from "../threads/updates.ts";
 import type { TableInit } from "./table-worker.ts";
@@ -23,7 +23,7 @@ export type TableCommand =
 export type TableCall =
   | ({ readonly name: "begin"; readonly quarantine: QuarantineState } & TableInit)
   | { readonly name: "caughtUp"; readonly orHeld: boolean; readonly source: SourceName }
-  | { readonly name: "ask"; readonly question: Exclude<EdgeQuery, { kind: "quarantine" }> }
+  | { readonly name: "ask"; readonly question: TableQuery }
   | { readonly name: "pause"; readonly source: SourceName }
   | { readonly name: "startSaving" | "saveNow" | "stopSaving" | "stop" };
 

@@ -29,8 +29,16 @@ import { adminError } from "./errors.ts";
 export type AdminEdgeQuery =
   | { readonly kind: "routes"; readonly limit: number; readonly after: string | null }
   | { readonly kind: "explain"; readonly host: string; readonly request?: ExplainedRequest }
+  /** Returns an `Http3Status`, or null on an agent. */
+  | { readonly kind: "http3" }
   /** Inspects or changes the quarantine. For an unknown `id`, the response has a `problem` field. */
   | QuarantineRequest;
+
+/** The state of an edge's HTTP/3 listener. */
+export type Http3Status =
+  | { readonly state: "off" | "starting" }
+  | { readonly state: "serving"; readonly threads: number }
+  | { readonly state: "unavailable"; readonly reason: string };
 
 /** Services of the enclosing process that some admin commands need. */
 export interface AdminProcessServices {
@@ -137,16 +145,18 @@ export async function* performAdmin(
 }
 
 /**
- * Returns the replica status with store statistics and the quarantine. If the main thread does not
- * respond, the quarantine has a `problem` field instead.
+ * Returns the replica status with store statistics, the quarantine and the state of HTTP/3. If the
+ * main thread does not respond, the last two have a `problem` field instead.
  */
 async function statusOf({ status, store, edge, core }: AdminContext): Promise<unknown> {
-  const question = { kind: "quarantine", action: "list", id: "" } as const;
-  const quarantine = await edge(question).catch((error: unknown) => ({
-    problem: errorText(error),
-  }));
+  const query = (question: AdminEdgeQuery): Promise<unknown> =>
+    edge(question).catch((error: unknown) => ({ problem: errorText(error) }));
+  const [quarantine, http3] = await Promise.all([
+    query({ kind: "quarantine", action: "list", id: "" }),
+    query({ kind: "http3" }),
+  ]);
   const collection = { ...core.collection?.status, tombstones: await store.countTombstones() };
-  return { ...(status() as object), store: await store.stats(), quarantine, collection };
+  return { ...(status() as object), store: await store.stats(), quarantine, collection, http3 };
 }
 
 function* reloadDictionaries({ driver }: AdminContext): Generator<AdminNote> {

@@ -7,7 +7,7 @@ import { CallChannel } from "#base/call-channel.ts";
 import { PatinaError } from "#base/errors.ts";
 import { smallHeap } from "../../../watchdog/thread-heap.ts";
 import type { Statement } from "../../../replica/types.ts";
-import type { EdgeQuery } from "../../table-builder/edge-query.ts";
+import type { TableQuery } from "../../table-builder/edge-query.ts";
 import type { QuarantineState } from "../../../routing/quarantine/quarantine.ts";
 import type { FirstTable } from "../../table-builder/snapshot/first-table.ts";
 import type { TableInit } from "../../table-builder/table-worker.ts";
@@ -140,7 +140,7 @@ export class TableClient {
   }
 
   /** Runs an admin query against the routing table. */
-  async ask(question: Exclude<EdgeQuery, { kind: "quarantine" }>): Promise<unknown> {
+  async ask(question: TableQuery): Promise<unknown> {
     return await this.#call({ name: "ask", question });
   }
 

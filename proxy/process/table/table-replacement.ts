@@ -11,7 +11,7 @@ import type { MessagePort } from "node:worker_threads";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { isStoreClosed } from "../../../replica/store/errors.ts";
-import type { EdgeQuery } from "../../table-builder/edge-query.ts";
+import type { TableQuery } from "../../table-builder/edge-query.ts";
 import type { QuarantineState } from "../../../routing/quarantine/quarantine.ts";
 import type { Watchdog } from "../../../watchdog/watchdog.ts";
 import type { SavedTable } from "../../table-builder/snapshot/table-file.ts";
@@ -168,7 +168,7 @@ export class TableReplacement {
   }
 
   /** Runs an admin query against the routing table. */
-  async ask(question: Exclude<EdgeQuery, { kind: "quarantine" }>): Promise<unknown> {
+  async ask(question: TableQuery): Promise<unknown> {
     return await this.#ask((client) => client.ask(question));
   }
 

@@ -10,7 +10,7 @@ import { LogLevelCell } from "#base/logger.ts";
 import { MetricSlots } from "#base/metric-slots.ts";
 import { isStoreClosed } from "../../../replica/store/errors.ts";
 import { StoreClient } from "../../../replica/store/thread/store-client.ts";
-import type { EdgeQuery } from "../../table-builder/edge-query.ts";
+import type { TableQuery } from "../../table-builder/edge-query.ts";
 import { NextTable } from "../../../routing/table/shared-table.ts";
 import { attachLoop } from "../../../watchdog/attach-loop.ts";
 import { answerAdmin } from "../../table-builder/admin-answers.ts";
@@ -135,7 +135,7 @@ async function handleCall(call: TableCall): Promise<unknown> {
 
 async function answer(
   { builder }: TableWorker,
-  question: Exclude<EdgeQuery, { kind: "quarantine" }>,
+  question: TableQuery,
 ): Promise<unknown> {
   const { table } = builder;
   const defaults = data.effective.config.proxy.app_defaults;

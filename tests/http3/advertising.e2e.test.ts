@@ -28,6 +28,10 @@ describe("an edge that serves HTTP/3", () => {
     expect([proxied.status, proxied["alt-svc"]]).toEqual(["200", undefined]);
   });
 
+  test("reports that in patina status", async () => {
+    expect(await edge.statusLine()).toMatch(/^http3 +serving on \d+ thread/);
+  });
+
   test("advertises in its own responses", async () => {
     await edge.publish("closed.test", { ip_allow: [] });
     expect(await edge.headOf("closed.test")).toMatchObject({ status: "403", "alt-svc": OWN });
@@ -70,6 +74,7 @@ describe("an edge that serves HTTP/3", () => {
 test("without the addon, the edge logs the reason, serves TCP and does not advertise HTTP/3", async () => {
   await using edge = await Http3Edge.start({ env: { PATINA_HTTP3_ADDON: "off" } });
   expect((await edge.host.logged("http3-unavailable"))["msg"]).toContain("addon");
+  expect(await edge.statusLine()).toMatch(/^HTTP3 +unavailable: the HTTP\/3 addon is disabled/);
   const head = await edge.headOf("app.test");
   expect([head.status, head["alt-svc"]]).toEqual(["200", undefined]);
 });

@@ -6,21 +6,27 @@ It connects only to the loopback address, and exits when its input is closed.
 import asyncio
 import base64
 import json
+import os
 import socket
 import ssl
 import sys
+from dataclasses import replace
+from functools import partial
 
 from aioquic.asyncio import QuicConnectionProtocol
 from aioquic.h3.connection import H3_ALPN, ErrorCode, H3Connection
 from aioquic.h3.events import DataReceived, HeadersReceived
 from aioquic.quic.configuration import QuicConfiguration
-from aioquic.quic.connection import QuicConnection
+from aioquic.quic.connection import QuicConnection, QuicConnectionId
 from aioquic.quic.events import ConnectionTerminated, HandshakeCompleted, StreamReset
+from aioquic.quic.packet import QuicFrameType
 from aioquic.tls import CipherSuite
 from cryptography import x509
 
 # Connections and streams, by the ID of the command that created them.
 objects = {}
+# The latest session ticket of each connection.
+tickets = {}
 
 
 class Stream:
@@ -43,6 +49,7 @@ class Connection(QuicConnectionProtocol):
         self.is_connected = False
         self.reason = None
         self.changed = asyncio.Event()
+        self.sockets = {}
 
     def quic_event_received(self, event):
         if isinstance(event, HandshakeCompleted):
@@ -74,10 +81,13 @@ class Connection(QuicConnectionProtocol):
             await self.changed.wait()
 
     async def bind(self, command, family):
-        """Sends all further packets from a new socket."""
+        """Sends all further packets from a new socket, or from the earlier one with the same address."""
         local = command.get("localAddress") or loopback(family)
         self.family = family
-        await asyncio.get_running_loop().create_datagram_endpoint(lambda: self, (local, 0), family=family)
+        if not command.get("isReturning"):
+            loop = asyncio.get_running_loop()
+            self.sockets[local], _ = await loop.create_datagram_endpoint(lambda: self, (local, 0), family=family)
+        self._transport = self.sockets[local]
 
 
 def loopback(family):
@@ -107,12 +117,18 @@ async def connect(command):
         config.load_cert_chain(command["certFile"], command["keyFile"])
     if "cipher" in command:
         config.cipher_suites = [CipherSuite[command["cipher"]]]
-    connection = objects[command["id"]] = Connection(QuicConnection(configuration=config))
+    if "resumes" in command:
+        # aioquic would not offer a ticket to another name.
+        config.session_ticket = replace(tickets[command["resumes"]], server_name=config.server_name)
+    quic = QuicConnection(configuration=config, session_ticket_handler=partial(tickets.__setitem__, command["id"]))
+    connection = objects[command["id"]] = Connection(quic)
     is_ipv6 = command.get("isIpv6", False)
     await connection.bind(command, socket.AF_INET6 if is_ipv6 else socket.AF_INET)
     connection.connect((loopback(connection.family), command["port"], *((0, 0) if is_ipv6 else ())))
     await connection.until(lambda: connection.is_connected)
     tls = connection._quic.tls
+    if tls.session_resumed:
+        return {"cipher": tls.key_schedule.cipher_suite.name, "certificateNames": []}
     names = tls._peer_certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
     return {
         "cipher": tls.key_schedule.cipher_suite.name,
@@ -128,6 +144,42 @@ async def migrate(command):
     await connection.bind(command, connection.family)
     connection.change_connection_id()
     await connection.ping()
+
+
+async def ignore_path_challenges(command):
+    quic = objects[command["connection"]]._quic
+    handlers = quic._QuicConnection__frame_handlers
+    _, epochs = handlers[QuicFrameType.PATH_CHALLENGE]
+    handlers[QuicFrameType.PATH_CHALLENGE] = (lambda context, kind, buffer: buffer.pull_bytes(8), epochs)
+
+
+async def retire_connection_ids(command):
+    quic = objects[command["connection"]]._quic
+    first = quic._host_cid_seq
+
+    # aioquic's own frames always have a Retire Prior To of 0.
+    def write_frame(builder, connection_id):
+        frame = builder.start_frame(
+            QuicFrameType.NEW_CONNECTION_ID,
+            capacity=64,
+            handler=quic._on_new_connection_id_delivery,
+            handler_args=(connection_id,),
+        )
+        frame.push_uint_var(connection_id.sequence_number)
+        frame.push_uint_var(min(first, connection_id.sequence_number))
+        frame.push_uint8(len(connection_id.cid))
+        frame.push_bytes(connection_id.cid + connection_id.stateless_reset_token)
+        connection_id.was_sent = True
+
+    quic._write_new_connection_id_frame = write_frame
+    cid = os.urandom(len(quic.host_cid))
+    quic._host_cids.append(QuicConnectionId(cid=cid, sequence_number=first, stateless_reset_token=os.urandom(16)))
+    quic._host_cid_seq += 1
+    objects[command["connection"]].transmit()
+
+
+async def has_ticket(command):
+    return command["connection"] in tickets
 
 
 async def update_keys(command):
@@ -219,6 +271,9 @@ async def cancel(command):
 OPERATIONS = {
     "connect": connect,
     "migrate": migrate,
+    "ignorePathChallenges": ignore_path_challenges,
+    "retireConnectionIds": retire_connection_ids,
+    "hasTicket": has_ticket,
     "updateKeys": update_keys,
     "resetStreams": reset_streams,
     "sendRaw": send_raw,

@@ -36,6 +36,8 @@ export interface ConnectOptions {
   readonly handshakeTimeoutMs?: number;
   /** Only aioquic: the one cipher suite to offer, such as `TLS_AES_256_GCM_SHA384`. */
   readonly cipher?: string;
+  /** Only aioquic: the `id` of the connection whose session ticket to offer. */
+  readonly resumes?: number;
   /** Only quic-go: the fixed flow control window of each response. */
   readonly windowBytes?: number;
 }
@@ -101,8 +103,9 @@ export interface Http3Stream {
 }
 
 export interface Http3Connection {
+  readonly id: number;
   readonly cipher: string;
-  /** DNS names in the server's certificate. */
+  /** DNS names in the server's certificate. A resumed session has none. */
   readonly certificateNames: readonly string[];
   /** Sends a request and reads its complete response. */
   fetch(
@@ -112,6 +115,14 @@ export interface Http3Connection {
   open(request?: RequestOptions & { hasBody?: boolean }): Promise<Http3Stream>;
   /** Moves the connection to a new port and connection ID, and optionally to a new address. */
   migrate(localAddress?: string): Promise<void>;
+  /** Only aioquic. Moves the connection back to the port that it last had on this address. */
+  returnTo(localAddress: string): Promise<void>;
+  /** Only aioquic. Stops responding to PATH_CHALLENGE, so that no further address is validated. */
+  ignorePathChallenges(): Promise<void>;
+  /** Only aioquic. Issues one connection ID that retires all earlier ones. */
+  retireConnectionIds(): Promise<void>;
+  /** Only aioquic. Returns whether the server has sent a session ticket. */
+  hasTicket(): Promise<boolean>;
   /** Only aioquic. quic-go updates its keys by itself after the first 100 packets. */
   updateKeys(): Promise<void>;
   /** Only aioquic. Opens and resets streams until `count` is reached or the connection is closed. */
@@ -159,6 +170,7 @@ export class Http3Client implements Disposable {
       this.#open({ connection, authority: options.serverName, ...request });
     return {
       ...handshake,
+      id: connection,
       open,
       fetch: async ({ body, ...request } = {}) => {
         const hasBody = body !== undefined;
@@ -167,6 +179,11 @@ export class Http3Client implements Disposable {
         return { ...(await stream.response()), ...(await stream.read()) };
       },
       migrate: (localAddress) => this.#call("migrate", { connection, localAddress }),
+      returnTo: (localAddress) =>
+        this.#call("migrate", { connection, localAddress, isReturning: true }),
+      ignorePathChallenges: () => this.#call("ignorePathChallenges", { connection }),
+      retireConnectionIds: () => this.#call("retireConnectionIds", { connection }),
+      hasTicket: () => this.#call("hasTicket", { connection }),
       updateKeys: () => this.#call("updateKeys", { connection }),
       resetStreams: (count) => this.#call("resetStreams", { connection, count }),
       sendRaw: (count, data) =>

@@ -9,7 +9,7 @@ import { TestCertificates } from "../../proxy/testing/test-certificates.ts";
 import { TlsAcceptor } from "../../proxy/tls/tls-acceptor.ts";
 import { rowOf, settingsRow } from "../../routing/rows-fixture.ts";
 import { needs } from "../peer-tests.ts";
-import { HTTP3_CLIENTS } from "./clients.ts";
+import { HTTP3_CLIENTS, type Http3Connection } from "./clients.ts";
 import { echo, POLL, seenBy, useHttp3Edges } from "./test-edges.ts";
 import { LossyRelay } from "./lossy-relay.ts";
 
@@ -105,6 +105,74 @@ describe("an HTTP/3 connection", needs("aioquic"), () => {
     },
   );
 
+  test("keeps its validated address when the validation of a new one is aborted", async () => {
+    const { connect, count } = await start({ machine: reportAddress });
+    const connection = await connect("aioquic");
+    expect(await reportedAddress(connection)).toBe("127.0.0.1");
+    await connection.ignorePathChallenges();
+    await connection.migrate("127.0.0.2");
+    expect(await reportedAddress(connection)).toBe("127.0.0.1");
+    // ngtcp2 has no connection ID left for the old path, so it aborts the validation and stays on the new one.
+    await connection.retireConnectionIds();
+    expect(await reportedAddress(connection)).toBe("127.0.0.1");
+    expect(count("patina_http3_migrations_total")).toBe(0);
+  });
+
+  test("that returns to a validated path gets that address without another validation", async () => {
+    const connection = await (await start({ machine: reportAddress })).connect("aioquic");
+    for (const address of ["127.0.0.2", "127.0.0.3"]) {
+      await connection.migrate(address);
+      await expect.poll(() => reportedAddress(connection), POLL).toBe(address);
+    }
+    await connection.ignorePathChallenges();
+    for (const address of ["127.0.0.2", "127.0.0.1"]) {
+      await connection.returnTo(address);
+      expect(await reportedAddress(connection)).toBe(address);
+    }
+  });
+
+  test("resumes a session only for the name that issued its ticket", async () => {
+    const { connect, count } = await start();
+    const first = await connect("aioquic");
+    await expect.poll(() => first.hasTicket(), POLL).toBe(true);
+    const resumed = await connect("aioquic", { resumes: first.id });
+    expect([resumed.certificateNames, (await resumed.fetch()).status]).toEqual([[], 200]);
+    const other = await connect("aioquic", { resumes: first.id, serverName: "b.test" });
+    expect(other.certificateNames).toEqual(["b.test"]);
+    expect(count("patina_tls_handshakes_total", "resumed")).toBe(1);
+  });
+
+  test("neither resumes a session nor gets a ticket once its app requires client certificates", async () => {
+    const { connect, edge } = await start();
+    const first = await connect("aioquic");
+    await expect.poll(() => first.hasTicket(), POLL).toBe(true);
+    edge.apply([settingsRow({ client_certificates: certificates.authority })]);
+    const anonymous = await connect("aioquic", { resumes: first.id });
+    expect(anonymous.certificateNames).toEqual(["a.test"]);
+    expect((await anonymous.fetch()).headers["patina-error"]).toBe("CLIENT_CERT_REQUIRED");
+    const { files } = await clientFilesOf(certificates);
+    const known = await connect("aioquic", { resumes: first.id, ...files });
+    expect([(await known.fetch()).status, await known.hasTicket()]).toEqual([200, false]);
+  });
+
+  test("whose unacknowledged response heads exceed the libraries' memory limit is closed", async () => {
+    const responses: ServerResponse[] = [];
+    const { connect, count, port } = await start({
+      machine: (_, response) => responses.push(response),
+      proxy: { head_bytes_max: 1_048_576 },
+    });
+    using relay = await LossyRelay.start({ targetPort: port, loss: 0 });
+    const connection = await connect("aioquic", { port: relay.port });
+    for (let opened = 0; opened < 30; opened += 1) await connection.open();
+    await expect.poll(() => responses.length, POLL).toBe(30);
+    [relay.loss, relay.passesToServer] = [1, true];
+    for (const response of responses) response.setHeader("x-large", "x".repeat(1_000_000)).end();
+    // The limit is checked when a packet arrives. The client keeps retransmitting this request.
+    await connection.open();
+    await expect.poll(() => count("patina_http_refusals_total", "HTTP3_LOAD"), POLL).toBe(1);
+    expect((await (await connect("aioquic")).fetch({ authority: "none.test" })).status).toBe(404);
+  });
+
   test("that cancels too many requests is closed", async () => {
     const { connect, count } = await start();
     const connection = await connect("aioquic");
@@ -172,6 +240,20 @@ describe("an HTTP/3 listener", needs("quic-go"), () => {
       seenBy(await (await connect("quic-go", { isIpv6 })).fetch()).headers["x-forwarded-for"];
     expect([await addressOf(true), await addressOf(false)]).toEqual(["::1", "127.0.0.1"]);
   });
+
+  test.each(["0.0.0.0", "::"])(
+    "on %s serves a connection to each local address from that address",
+    async (host) => {
+      const { connect, port } = await start({ host });
+      const body = Buffer.alloc(200_000, "x");
+      for (const targetAddress of ["127.0.0.5", "127.0.0.6"]) {
+        using relay = await LossyRelay.start({ targetPort: port, targetAddress, loss: 0 });
+        const connection = await connect("quic-go", { port: relay.port });
+        expect((await connection.fetch({ body })).body.equals(body)).toBe(true);
+        expect([...relay.serverAddresses]).toEqual([targetAddress]);
+      }
+    },
+  );
 
   test("continues a handshake once its certificate has been loaded, and serves others meanwhile", async () => {
     const { connect } = await start();
@@ -276,6 +358,14 @@ describe("an HTTP/3 listener", needs("quic-go"), () => {
 });
 
 const STATELESS = "patina_http3_stateless_packets_total";
+
+const reportAddress: RequestListener = (request, response) =>
+  request.resume().on("end", () => response.end(request.headers["x-forwarded-for"]));
+
+/** The upload lets the edge respond on an unvalidated path, where it may send three times what it receives. */
+async function reportedAddress(connection: Http3Connection): Promise<string> {
+  return String((await connection.fetch({ body: Buffer.alloc(8_000) })).body);
+}
 
 /** Makes the next lookup of a certificate wait, as the lookup of a stored certificate does. */
 function delayCertificate(): { requested: Promise<void>; load: () => void } {

@@ -5,7 +5,9 @@ import { on, once } from "node:events";
 import { describe, expect, test } from "vitest";
 import { http3AddonPath } from "../../bin/setup/paths.js";
 import { CONNECTION_ID_BYTES, CONNECTION_ID_MARKER } from "../../proxy/http3/binding.ts";
-import { useHttp3Edges } from "./test-edges.ts";
+import { needs } from "../peer-tests.ts";
+import { LossyRelay } from "./lossy-relay.ts";
+import { POLL, useHttp3Edges } from "./test-edges.ts";
 
 const { stack, start } = await useHttp3Edges();
 
@@ -30,8 +32,6 @@ describe.skipIf(http3AddonPath() === undefined)("an HTTP/3 listener", () => {
 
   test("sends a stateless reset that is shorter than its cause, and only for its own connection IDs", async () => {
     const exchange = await probe((await start({ steeringByte: 7 })).port);
-    const packet = (id: Buffer, length: number) =>
-      Buffer.concat([Buffer.of(0x40), id, randomBytes(length)], length);
     const id = connectionId(7);
     const [short, long] = [await exchange(packet(id, 30)), await exchange(packet(id, 1_000))];
     expect([short?.bytes.length, long?.bytes.length]).toEqual([29, 43]);
@@ -42,6 +42,26 @@ describe.skipIf(http3AddonPath() === undefined)("an HTTP/3 listener", () => {
     expect(await exchange(packet(connectionId(8), 100))).toBeNull();
     expect(await exchange(packet(Buffer.alloc(CONNECTION_ID_BYTES, 7), 100))).toBeNull();
   });
+
+  test(
+    "sends stateless resets for a closed connection only after a second",
+    needs("aioquic"),
+    async () => {
+      const { connect, count, port } = await start();
+      using relay = await LossyRelay.start({ targetPort: port, loss: 0 });
+      const connection = await connect("aioquic", { port: relay.port });
+      await connection.fetch();
+      await connection.fetch();
+      const late = packet(relay.lastToServer.subarray(1, 1 + CONNECTION_ID_BYTES), 100);
+      const exchange = await probe(port);
+      const beforeCloseMs = performance.now();
+      await connection.close();
+      await expect.poll(() => count("patina_http3_connections"), POLL).toBe(0);
+      await expect.poll(async () => (await exchange(late))?.bytes.length, POLL).toBe(43);
+      // A slow host can only lengthen this time.
+      expect(performance.now() - beforeCloseMs).toBeGreaterThanOrEqual(1_000);
+    },
+  );
 
   test("accepts a Retry token only unchanged, with its connection ID and from the same IP address", async () => {
     const { port } = await start({ steeringByte: 7, handshakeLimits: { unvalidatedMax: 0 } });
@@ -76,6 +96,11 @@ function connectionId(steeringByte: number): Buffer {
   const id = randomBytes(CONNECTION_ID_BYTES);
   id.writeUInt32BE(CONNECTION_ID_MARKER, id.writeUInt8(steeringByte));
   return id;
+}
+
+/** Returns a packet with a short header and a random payload. */
+function packet(id: Buffer, length: number): Buffer {
+  return Buffer.concat([Buffer.of(0x40), id, randomBytes(length)], length);
 }
 
 /** Returns an Initial packet of 1,200 bytes whose payload is random. */

@@ -114,6 +114,12 @@ export class Http3Edge implements AsyncDisposable {
     });
   }
 
+  /** Returns the line about HTTP/3 that `patina status` prints. */
+  async statusLine(): Promise<string | undefined> {
+    const { stdout } = await callPatina(["status", "--config", this.host.configFile]);
+    return /^http3 .*/im.exec(stdout)?.[0];
+  }
+
   /** Sends an HTTPS request over TCP, and returns the response's status and headers. */
   async headOf(
     host: string,

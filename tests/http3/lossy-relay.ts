@@ -1,10 +1,12 @@
-/** Relays UDP between clients and a port on 127.0.0.1, and drops a share of the datagrams. */
+/** Relays UDP between clients and a port on a loopback address, and drops a share of the datagrams. */
 import { createHash } from "node:crypto";
 import { type Socket, createSocket } from "node:dgram";
 import { once } from "node:events";
 
 export interface LossyRelayOptions {
   readonly targetPort: number;
+  /** Defaults to 127.0.0.1. */
+  readonly targetAddress?: string;
   /** Share of the datagrams to drop, from 0 to 1. */
   readonly loss: number;
   /** Determines which datagrams are dropped. */
@@ -18,6 +20,10 @@ export class LossyRelay implements Disposable {
   targetPort: number;
   /** Drops only the datagrams that the server sends. */
   passesToServer = false;
+  /** The latest datagram that a client has sent. */
+  lastToServer: Buffer = Buffer.alloc(0);
+  /** The source addresses of the server's datagrams. */
+  readonly serverAddresses = new Set<string>();
   readonly toServer = { datagrams: 0, bytes: 0, dropped: 0 };
   readonly toClient = { datagrams: 0, bytes: 0, dropped: 0 };
   readonly #options: LossyRelayOptions;
@@ -36,8 +42,9 @@ export class LossyRelay implements Disposable {
     this.loss = options.loss;
     this.targetPort = options.targetPort;
     this.#front.on("message", (datagram, { port }) => {
+      this.lastToServer = datagram;
       if (this.#shouldDrop("toServer", datagram)) return;
-      this.#backOf(port).send(datagram, this.targetPort, LOOPBACK);
+      this.#backOf(port).send(datagram, this.targetPort, options.targetAddress ?? LOOPBACK);
     });
   }
 
@@ -61,7 +68,8 @@ export class LossyRelay implements Disposable {
     const known = this.#backs.get(clientPort);
     if (known !== undefined) return known;
     const socket = createSocket(SOCKET).bind(0, LOOPBACK);
-    socket.on("message", (datagram) => {
+    socket.on("message", (datagram, { address }) => {
+      this.serverAddresses.add(address);
       if (!this.#shouldDrop("toClient", datagram)) this.#front.send(datagram, clientPort, LOOPBACK);
     });
     this.#backs.set(clientPort, socket);

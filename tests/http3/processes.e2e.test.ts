@@ -1,12 +1,15 @@
 /** Tests HTTP/3 with third-party clients against real edge processes, across upgrades and crashes. */
-import { spawn } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { X509Certificate, createHash, randomBytes } from "node:crypto";
-import { readFileSync, rmSync } from "node:fs";
+import { mkdtempDisposableSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { success } from "#base/machine.ts";
 import { endProcess } from "../../bench/local-cluster.ts";
+import { makeCustomCertificate } from "../../proxy/testing/custom-certificates.ts";
 import { Http3Sockets } from "../../watchdog/supervisor/http3-sockets.ts";
+import { callPatina } from "../command-fixture.ts";
 import { earlierTree } from "../earlier-tree.ts";
 import { textOfPage } from "../http2/chromium.ts";
 import { needs } from "../peer-tests.ts";
@@ -18,12 +21,22 @@ import { LossyRelay } from "./lossy-relay.ts";
 
 describe("an edge with three threads", needs("quic-go", "aioquic"), () => {
   let edge: Http3Edge;
+  let keyDirectory: ReturnType<typeof mkdtempDisposableSync>;
   beforeAll(async () => {
-    edge = await Http3Edge.start({ proxy: { threads: 3 } });
+    keyDirectory = mkdtempDisposableSync(join(tmpdir(), "patina-http3-"));
+    const edge_key_file = join(keyDirectory.path, "edge.key");
+    expect(await callPatina(["certs", "key", "create", edge_key_file])).toMatchObject({ code: 0 });
+    edge = await Http3Edge.start({
+      proxy: { threads: 3 },
+      config: { certificates: { edge_key_file } },
+    });
     // An upgrade finishes only when every thread receives new connections.
     await edge.upgrade();
   });
-  afterAll(() => edge[Symbol.asyncDispose]());
+  afterAll(async () => {
+    await edge[Symbol.asyncDispose]();
+    keyDirectory.remove();
+  });
 
   test.each(HTTP3_CLIENTS)(
     "keeps the connections of %s when their address changes",
@@ -90,6 +103,39 @@ describe("an edge with three threads", needs("quic-go", "aioquic"), () => {
       });
       await connection.close();
     }
+  });
+
+  test("reports its threads in patina status", async () => {
+    expect(await edge.statusLine()).toBe("http3    serving on 3 threads");
+  });
+
+  test("serves a response over HTTP/3 from the cache", async () => {
+    await edge.publish("cached.test", { cache: true });
+    using client = new Http3Client("quic-go");
+    const connection = await client.connect({ ...edge.target, serverName: "cached.test" });
+    const [miss, hit] = [
+      await connection.fetch({ path: "/cached" }),
+      await connection.fetch({ path: "/cached" }),
+    ];
+    expect([hit.status, hit.body]).toEqual([200, miss.body]);
+    expect(hit.headers).toMatchObject({ age: expect.any(String), "alt-svc": 'h3=":443"; ma=3600' });
+    await connection.close();
+  });
+
+  test("loads a certificate from the store during a handshake", async () => {
+    const leaf = await makeCustomCertificate({ subject: "CN=stored", names: ["stored.test"] });
+    const file = join(edge.host.folder, "stored.pem");
+    writeFileSync(file, leaf.keyPem + leaf.pem);
+    await edge.publish("stored.test");
+    const added = await callPatina(["certs", "add", file, "--config", edge.host.configFile]);
+    expect(added).toMatchObject({ code: 0 });
+    using client = new Http3Client("quic-go");
+    await until("the stored certificate is served", async () => {
+      const connection = await client.connect({ ...edge.target, serverName: "stored.test" });
+      await expectOk(connection);
+      await connection.close();
+      return connection.certificateNames?.includes("stored.test") === true;
+    });
   });
 
   test("fails no request during two upgrades under load, and finishes a response from before them", async () => {
@@ -164,6 +210,27 @@ test(
     expect(new Set(outcomes)).toEqual(new Set(["200", "closed"]));
     await crashing;
     await connectMany(client, edge, 20);
+  },
+);
+
+test(
+  "if the network device rejects segmentation offload, the edge stops using it and loses no data",
+  needs("quic-go"),
+  async () => {
+    using directory = mkdtempDisposableSync(join(tmpdir(), "patina-http3-"));
+    const [library, record] = [join(directory.path, "no-gso.so"), join(directory.path, "record")];
+    const source = join(import.meta.dirname, "no-gso.c");
+    execFileSync("cc", ["-shared", "-fPIC", `-DRECORD="${record}"`, source, "-o", library]);
+    await using edge = await Http3Edge.start({
+      proxy: { threads: 1 },
+      env: { LD_PRELOAD: library },
+    });
+    using client = new Http3Client("quic-go");
+    const connection = await client.connect(edge.target);
+    const body = randomBytes(500_000);
+    expect((await connection.fetch({ path: "/echo", body })).body.equals(body)).toBe(true);
+    expect(readFileSync(record, "utf8")).toBe("rejected\n");
+    await connection.close();
   },
 );
 

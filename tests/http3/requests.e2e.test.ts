@@ -7,6 +7,7 @@ import { join } from "node:path";
 import { buffer } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, test } from "vitest";
+import { RecordRing } from "#base/record-ring.ts";
 import { ProcessLimits } from "../../proxy/exchange/core/process-limits.ts";
 import { APP } from "../../proxy/usage/usage-layout.ts";
 import { UsageReader } from "../../proxy/usage/usage-reader.ts";
@@ -215,6 +216,19 @@ describe("over HTTP/3", needs("quic-go"), () => {
     await stream.response();
     expect(await edge.plane.drain(POLL.timeout)).toBe(0);
     await expect(stream.read()).rejects.toThrow();
+  });
+
+  test("a request's span names the protocol", async () => {
+    const sections = { tracing: { endpoint: "http://collector.test" } };
+    const { connect, edge } = await start({ sections });
+    await (await connect("quic-go")).fetch();
+    const ring = new RecordRing(edge.outputs.traces!.ring);
+    const records: Uint8Array[] = [];
+    await expect.poll(() => records.push(...ring.takeAll()), POLL).toBe(2);
+    expect(JSON.parse(String(Buffer.from(records[0]!))).attributes).toContainEqual({
+      key: "network.protocol.version",
+      value: { stringValue: "3" },
+    });
   });
 
   test("the access log, Via, the metrics and the app's usage name the protocol", async () => {

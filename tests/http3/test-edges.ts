@@ -23,6 +23,7 @@ export interface Http3Edge {
 
 export interface Http3EdgeOptions extends TestHttp3Options {
   readonly proxy?: Parameters<typeof TestEdge.start>[1];
+  readonly sections?: Parameters<typeof TestEdge.start>[2];
   /** The machine of the app `a`. Defaults to `echo`. */
   readonly machine?: RequestListener;
 }
@@ -45,9 +46,11 @@ export async function useHttp3Edges() {
     for (const client of clients.values()) client[Symbol.dispose]();
     certificates.remove();
   });
-  const start = async ({ proxy, machine, ...http3 }: Http3EdgeOptions = {}): Promise<Http3Edge> => {
+  const start = async (options: Http3EdgeOptions = {}): Promise<Http3Edge> => {
+    const { proxy, sections, machine, ...http3 } = options;
     const tls = { addr: "127.0.0.1:0", certificates: files };
-    const edge = await TestEdge.start(stack, { tls, http3: true, drain_wait_ms: 0, ...proxy });
+    const section = { tls, http3: true, drain_wait_ms: 0, ...proxy };
+    const edge = await TestEdge.start(stack, section, sections);
     await edge.machine("m", machine ?? echo);
     const port = await edge.listenForHttp3(http3);
     return {

@@ -133,10 +133,7 @@ async function handleCall(call: TableCall): Promise<unknown> {
   }
 }
 
-async function answer(
-  { builder }: TableWorker,
-  question: TableQuery,
-): Promise<unknown> {
+async function answer({ builder }: TableWorker, question: TableQuery): Promise<unknown> {
   const { table } = builder;
   const defaults = data.effective.config.proxy.app_defaults;
   switch (question.kind) {

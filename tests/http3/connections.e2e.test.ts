@@ -112,7 +112,7 @@ describe("an HTTP/3 connection", needs("aioquic"), () => {
     await connection.ignorePathChallenges();
     await connection.migrate("127.0.0.2");
     expect(await reportedAddress(connection)).toBe("127.0.0.1");
-    // ngtcp2 has no connection ID left for the old path, so it aborts the validation and stays on the new one.
+    // Without a connection ID for the old path, ngtcp2 aborts the validation and stays on the new path.
     await connection.retireConnectionIds();
     expect(await reportedAddress(connection)).toBe("127.0.0.1");
     expect(count("patina_http3_migrations_total")).toBe(0);
@@ -362,7 +362,7 @@ const STATELESS = "patina_http3_stateless_packets_total";
 const reportAddress: RequestListener = (request, response) =>
   request.resume().on("end", () => response.end(request.headers["x-forwarded-for"]));
 
-/** The upload lets the edge respond on an unvalidated path, where it may send three times what it receives. */
+/** The upload keeps the response within the amplification limit of an unvalidated path. */
 async function reportedAddress(connection: Http3Connection): Promise<string> {
   return String((await connection.fetch({ body: Buffer.alloc(8_000) })).body);
 }

@@ -46,7 +46,7 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
       throw new Error("an edge had not cached the response");
     await sleep(Math.random() * PAUSE_MAX_MS);
     const startMs = performance.now();
-    const posted = worker.post("/v1/apps/news/purge", { urls: [`http://${HOSTNAME}/`] });
+    const posted = worker.post("apps/news/purge", { urls: [`http://${HOSTNAME}/`] });
     await Promise.all(edges.map(waitForVersion));
     const elapsedMs = performance.now() - startMs;
     await posted;

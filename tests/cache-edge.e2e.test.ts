@@ -65,7 +65,8 @@ test("1,000 concurrent misses reach the machine once per thread, and are reporte
   for (const path of ["/v1/usage?app=shop", "/v1/apps/shop/traffic"])
     expect((await edge.api("GET", path)).text).toContain(`"cache_hits":${hits}`);
   const loggedHits = () =>
-    readFileSync(join(edge.folder, "access.log"), "utf8").match(/"cache":"hit"/g)?.length;
+    readFileSync(join(edge.folder, "access.log"), "utf8").match(/"app":"shop".*"cache":"hit"/g)
+      ?.length;
   await expect.poll(loggedHits, PATIENT).toBe(hits);
   await expect.poll(() => explain(), PATIENT).toContain(`hit on ${fetches} of 2 threads`);
   expect(await explain("&header=If-Match:*")).toContain("bypassed because of the header if-match");

@@ -468,6 +468,8 @@ export class Exchange implements ExchangeControl, QueuedRequest {
 
   #replyStored(reply: StoredReply): void {
     const sender = (this.#stored ??= new StoredSender(this));
+    this.record.storedApp = reply.appId;
+    this.meter?.attribute(reply.appId);
     if (this.phase !== "idle") {
       this.#attempts.leaveQueue();
       this.#resetResponse();

@@ -275,6 +275,8 @@ export interface BackgroundOptions {
 
 /** A response in the form in which it is written. Its bytes must never change. */
 export interface StoredReply {
+  /** The app whose machine has sent the response. */
+  readonly appId: string;
   readonly status: number;
   /** The status line and the header lines, with lower-case names and the body's length. */
   readonly head: Buffer;

@@ -67,6 +67,7 @@ export class Pipeline {
     if (request.storedReply === null || !composeSummary(context, this.#received))
       composeRequest(context, this.#received, request, window.end - window.start - head.length);
     this.#received.releaseParser();
+    if (request.storedReply !== null) parts.shedder.count(record);
     const isShed = verdict === CONTINUE && parts.shedder.refuses(record);
     return isShed ? request.fail(PROXY_ERRORS.PROXY_OVERLOAD) : verdict;
   }

@@ -46,6 +46,7 @@ export class RequestRecord implements PickRequest, RequestSummary {
   reroutes = 0;
   isRouteCached = false;
   cacheResult: CacheResult = "";
+  storedApp = "";
   /** Length of a chunked request body that was buffered completely, or -1. */
   decodedLength = -1;
   /** Deadline for queueing and connecting to a machine, on the engine's deadline clock. */
@@ -168,7 +169,7 @@ export class RequestRecord implements PickRequest, RequestSummary {
     this.hasContinued = false;
     this.reroutes = 0;
     this.isRouteCached = false;
-    this.cacheResult = "";
+    this.cacheResult = this.storedApp = "";
     this.decodedLength = -1;
     this.reachByMs = Infinity;
     this.bytesIn = 0;

@@ -92,6 +92,8 @@ export interface RequestSummary {
   /** Whether a filter took the route from a cache. */
   readonly isRouteCached: boolean;
   readonly cacheResult?: CacheResult;
+  /** The app whose cached response was sent, or empty. */
+  readonly storedApp?: string;
   /** Why a failed attempt was not retried (`core/retry.ts`), or empty if no retry was skipped. */
   readonly retrySkipped: string;
   /** Whether the last attempt used a pooled connection. */

@@ -70,7 +70,8 @@ function writeJson(out: LineWriter, { summary, cause, time }: AccessLine): void 
   // Empty fields are omitted.
   writeField(out, LABELS.error, summary.errorCode);
   writeField(out, LABELS.cause, cause);
-  if (upstream !== null) out.all(fieldsOf(upstream, out));
+  if (upstream === null) writeField(out, LABELS.app, summary.storedApp ?? "");
+  else out.all(fieldsOf(upstream, out));
   writeField(out, LABELS.pick, summary.pickReason);
   out.label(LABELS.attempts);
   out.integer(summary.attempts);

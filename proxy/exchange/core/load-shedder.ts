@@ -51,16 +51,26 @@ export class LoadShedder {
    * read during overload.
    */
   refuses(request: { readonly route: string; readonly target: string }): boolean {
-    this.#requests += 1;
-    if (this.#refusedPercent === 0 && this.#lateTicks === 0) return false;
-    const appId = this.#appOf(request.route);
-    this.#countByApp.set(appId, (this.#countByApp.get(appId) ?? 0) + 1);
+    const appId = this.count(request);
+    if (appId === null) return false;
     const share = this.#refusedShareOf(appId);
     if (share === 0 || this.#isExempt(request)) return false;
     this.#due += share;
     if (this.#due < 1 - ROUNDING) return false;
     this.#due -= 1;
     return true;
+  }
+
+  /**
+   * Counts a request without rejecting it, so that the lag from one app's cache hits is not attributed to
+   * the other apps. Returns the request's app during overload, and otherwise null.
+   */
+  count(request: { readonly route: string }): string | null {
+    this.#requests += 1;
+    if (this.#refusedPercent === 0 && this.#lateTicks === 0) return null;
+    const appId = this.#appOf(request.route);
+    this.#countByApp.set(appId, (this.#countByApp.get(appId) ?? 0) + 1);
+    return appId;
   }
 
   /** Updates the rejected fraction. `delayMs` is how late the periodic timer fired. */

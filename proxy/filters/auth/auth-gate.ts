@@ -15,6 +15,7 @@ import {
   type RequestView,
   type Verdict,
 } from "../../exchange/filter.ts";
+import { markPrivate } from "../../http/cdn-cache-control.ts";
 import { AUTHENTICATED_HEADER } from "../../http/core/header-names.ts";
 import type { ProxyError } from "../../http/proxy-error.ts";
 import { AUTH_ERRORS } from "./errors.ts";
@@ -106,7 +107,11 @@ function enforce(request: RequestView, visit: Visit, { identityHeaders }: Authen
   for (const [name, value] of decision.identity) request.pinHeader(name, value);
   if (!visit.isNew) return CONTINUE;
   visit.isNew = false;
-  if (decision !== PUBLIC) request.isAuthenticated = true;
+  if (decision !== PUBLIC) {
+    request.isAuthenticated = true;
+    // The first edge has other settings, so its cache would treat the client as anonymous.
+    if (request.peer.isEdge === true && !request.isSubrequest) request.pinResponseEdit(markPrivate);
+  }
   request.pinHeader(AUTHENTICATED_HEADER, visit.key);
   if (decision.consumedHeader !== undefined) request.removeHeader(decision.consumedHeader);
   for (const cookie of decision.cookies ?? []) request.pinResponseHeader("set-cookie", cookie);

@@ -46,7 +46,7 @@ export class BodyCollector implements BodyTap {
     if (this.#used > 0) chunks.push(resized(this.#current, this.#used));
     const length = this.#length;
     this.discard();
-    onEnd({ chunks, length, retain: store.createRetainer(partition.app, length) });
+    onEnd(store.createBody(partition.app, chunks, length));
   }
 
   /** Frees the memory. It may be called more than once. */

@@ -12,7 +12,13 @@ import { BodyCollector } from "./body-collector.ts";
 import { type CacheRequest, CONDITIONS, KEY_LENGTH_MAX } from "./cache-request.ts";
 import type { NewEntry } from "./cache-store.ts";
 import type { Entry, Resource } from "./entries.ts";
-import { type Arrival, type Freshness, freshnessOf, type ValuesOf } from "./freshness.ts";
+import {
+  type Arrival,
+  type Freshness,
+  freshnessOf,
+  isPrivate,
+  type ValuesOf,
+} from "./freshness.ts";
 import { describeForwarded } from "./pass-through.ts";
 import { type FetchOutcome, PendingResponse, UncacheableKeys } from "./pending-response.ts";
 import { opaqueTag } from "./preconditions.ts";
@@ -137,7 +143,8 @@ export class CacheFetch implements ResponseObserver {
     const isAllowed = isStorableStatus(status) || status === 206 || status === 304;
     if (!freshness || !identity || !isAllowed || declaredBytes > cache.thread.bodyBytesMax) {
       // A 304 need not repeat the headers that would make the complete response cacheable.
-      if (status >= 500 || (status === 304 && !lookup.isAuthenticated)) this.#settle("failed");
+      const isUnknown = status === 304 && !lookup.isAuthenticated && !isPrivate(valuesOf);
+      if (status >= 500 || isUnknown) this.#settle("failed");
       else this.#reject();
       return false;
     }
@@ -247,7 +254,8 @@ export class CacheFetch implements ResponseObserver {
     const tags = tagHashesOf(valuesOf("cache-tag"));
     if (names === null || tags === null) return null;
     const varyRule = names.length === 0 ? NO_VARY : new VaryRule(names);
-    const key = this.#plan.lookup.context + varyRule.variantOf(request);
+    const { lookup } = this.#plan;
+    const key = lookup.context + varyRule.variantOf(request, lookup);
     if (key.length > KEY_LENGTH_MAX) return null;
     return { url: this.#resource.url, key, varyRule, tags, purgeSerial: this.#purgeSerial };
   }

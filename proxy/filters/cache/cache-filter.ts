@@ -73,8 +73,8 @@ export class CacheFilter implements Filter {
   }
 
   #findEntry(request: RequestView, lookup: CacheRequest, resource: Resource): Entry | null {
-    for (const rule of resource.varyRules) {
-      const entry = resource.entries.get(lookup.context + rule.variantOf(request));
+    for (const { rule } of resource.varyGroups) {
+      const entry = resource.entries.get(lookup.context + rule.variantOf(request, lookup));
       if (entry === undefined || !this.#cache.thread.store.isValid(entry)) continue;
       return !lookup.isAuthenticated || entry.response.freshness.isPublic ? entry : null;
     }
@@ -87,7 +87,7 @@ export class CacheFilter implements Filter {
     resource: Resource | null,
     entry: Entry | null,
   ): FetchPlan {
-    const variant = resource?.varyRules[0]?.variantOf(request) ?? "";
+    const variant = resource?.varyGroups[0]?.rule.variantOf(request, lookup) ?? "";
     // A URL can be cacheable for anonymous clients and private for the others.
     const pendingKey = `${lookup.isAuthenticated ? "+" : "-"}${lookup.context}${variant}`;
     const isFresh = entry?.response.isUsableAt(this.#cache.thread.clock.nowMs, 0) === true;

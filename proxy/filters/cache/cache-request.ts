@@ -72,7 +72,8 @@ export class CacheRequest {
         this.#cacheControl = joined(this.#cacheControl, value);
         break;
       case "range":
-        this.range = joined(this.range, value);
+        // Compression skips even an empty range.
+        this.range = joined(this.range, value || "invalid");
         break;
       case "if-range":
         this.ifRange = joined(this.ifRange, value);

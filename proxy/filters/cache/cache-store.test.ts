@@ -5,13 +5,13 @@ import { CacheStore, ENTRY_OVERHEAD_BYTES } from "./cache-store.ts";
 import { HASHES_MAX, PREFIXES_MAX, tagHashesOf } from "./purge-log.ts";
 import type { Purge } from "./purges.ts";
 import type { StoredResponse } from "./stored-response.ts";
-import { NO_VARY } from "./variants.ts";
+import { NO_VARY, VaryRule } from "./variants.ts";
 
 const ENTRY_BYTES = 10_000;
-const RESPONSE = { bytes: ENTRY_BYTES - ENTRY_OVERHEAD_BYTES - 30 } as StoredResponse;
+const BODY_BYTES = ENTRY_BYTES - ENTRY_OVERHEAD_BYTES - 30;
 
 /** The limits are numbers of entries. */
-function createStore(entries: number, appEntries = entries) {
+function createStore(entries: number, appEntries = entries, bodyBytes = BODY_BYTES) {
   const clock = { nowMs: 0 };
   const bytesMax = entries * ENTRY_BYTES;
   const store = new CacheStore({ bytesMax, appBytesMax: appEntries * ENTRY_BYTES }, clock);
@@ -23,8 +23,10 @@ function createStore(entries: number, appEntries = entries) {
   const begin = (app: string, url: string, tag = "") => {
     const resource = store.beginFetch(app, "", url);
     const purgeSerial = resource.partition.purges.serial;
-    return (): boolean => {
-      const added = { url, key: "", varyRule: NO_VARY, response: RESPONSE, purgeSerial };
+    return (varyRule = NO_VARY): boolean => {
+      const body = store.createBody(app, [], bodyBytes);
+      const response = { bytes: bodyBytes, body } as StoredResponse;
+      const added = { url, key: varyRule.id, varyRule, response, purgeSerial };
       const isStored = store.add(resource, { ...added, tags: tagHashesOf([tag]) ?? [] });
       store.endFetch(resource);
       return isStored;
@@ -88,6 +90,13 @@ test("apps without traffic lose their entries to an active app", () => {
   expect(stored("a", "page", 70)).toBe(70);
 });
 
+test("a cache that is full of small apps still stores a new entry", () => {
+  const { request, stored } = createStore(100, 50, 0);
+  for (let app = 0; app < 1_000; app += 1) request(`small${app}`, "page", 1, 2);
+  request("a", "page", 10, 2);
+  expect(stored("a", "page", 10)).toBeGreaterThan(0);
+});
+
 test("bodies in transfer count towards the share, and displace no popular entry", () => {
   const { store, request, stored } = createStore(100, 40);
   request("a", "popular", 28, 2);
@@ -95,6 +104,51 @@ test("bodies in transfer count towards the share, and displace no popular entry"
   expect(store.reserve(partition, 10 * ENTRY_BYTES)).toBe(true);
   expect(store.reserve(partition, 10 * ENTRY_BYTES)).toBe(false);
   expect(stored("a", "popular", 28)).toBe(28);
+});
+
+test("apps whose machines never finish their bodies leave memory for another app's new entries", () => {
+  const { store, request, stored } = createStore(1_000, 500);
+  for (const app of ["a", "b"]) request(app, "popular", 370, 2);
+  for (const app of ["x", "y"]) {
+    const { partition } = store.beginFetch(app, "", "h/endless");
+    while (store.reserve(partition, ENTRY_BYTES));
+  }
+  request("c", "new", 50, 1);
+  expect([stored("a", "popular", 370), stored("c", "new", 50)]).toEqual([370, 50]);
+});
+
+test("a body that slow clients are receiving is counted once, also after its entry is removed", () => {
+  const { store, begin, find } = createStore(100);
+  begin("a", "h/large")();
+  const storedBytes = store.bytes;
+  const releases = [1, 2].map(() => find("a", "h/large")!.response.body.retain());
+  expect(store.bytes).toBe(storedBytes);
+  store.purge({ app: "a", kind: "url", value: "h/large" });
+  releases[0]?.();
+  expect(store.bytes).toBeGreaterThan(BODY_BYTES);
+  releases[1]?.();
+  expect(store.bytes).toBe(0);
+});
+
+test("apps whose clients never finish reading leave memory for another app's new entries", () => {
+  const { store, begin, find, request, stored } = createStore(1_000, 500);
+  request("a", "old", 370, 2);
+  for (const app of ["x", "y"]) {
+    for (let left = 1_000; left > 0 && begin(app, "h/large")(); left -= 1) {
+      find(app, "h/large")!.response.body.retain();
+      store.purge({ app, kind: "url", value: "h/large" });
+    }
+  }
+  request("a", "new", 50, 2);
+  expect(stored("a", "new", 50)).toBe(50);
+});
+
+test("a URL keeps only the Vary rules of its entries", () => {
+  const { store, begin } = createStore(100);
+  for (const name of ["x-1", "x-2", "x-3"]) begin("a", "h/")(new VaryRule([name]));
+  const resource = store.find("a", "", "h/")!;
+  for (const key of ["x-1", "x-3"]) store.remove(resource.entries.get(key)!);
+  expect(resource.varyGroups.map(({ rule }) => rule.id)).toEqual(["x-2"]);
 });
 
 test("a purge of a large app returns before its memory is freed, which follows in batches", async () => {

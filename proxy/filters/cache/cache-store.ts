@@ -5,12 +5,16 @@
  * entries are evicted only while they use more than `POPULAR_SHARE` of the memory, so a scan of new URLs
  * displaces little more than itself. When the thread's memory is full, the app that uses the most loses an
  * entry.
+ *
+ * Two kinds of memory cannot be evicted. Bodies that are being received may use the part that popular entries
+ * leave. Pinned memory, which is purge logs and removed bodies that clients are still receiving, shrinks the
+ * cache. In both cases, an app can add only up to its share of what the other apps leave.
  */
 import { type Entry, EntryList, Partition, Resource, type Total } from "./entries.ts";
 import type { PurgeableStore } from "./purge-channel.ts";
 import type { Purgeable } from "./purge-log.ts";
 import type { Purge } from "./purges.ts";
-import { detached, type StoredResponse } from "./stored-response.ts";
+import { detached, type StoredBody, type StoredResponse } from "./stored-response.ts";
 import type { VaryRule } from "./variants.ts";
 
 export interface StoreLimits {
@@ -32,7 +36,8 @@ export class CacheStore implements PurgeableStore {
   readonly #partitionByApp = new Map<string, Partition>();
   readonly #partitions: Partition[] = [];
   readonly #totals = { probation: { bytes: 0 }, popular: { bytes: 0 } };
-  #reservedBytes = 0;
+  #incomingBytes = 0;
+  #pinnedBytes = 0;
   /** The lists of apps that have been purged completely. They are freed in batches. */
   readonly #garbage: EntryList[] = [];
   readonly #garbageTotal: Total = { bytes: 0 };
@@ -48,7 +53,12 @@ export class CacheStore implements PurgeableStore {
 
   get bytes(): number {
     const { probation, popular } = this.#totals;
-    return probation.bytes + popular.bytes + this.#reservedBytes + this.#garbageTotal.bytes;
+    const entryBytes = probation.bytes + popular.bytes + this.#garbageTotal.bytes;
+    return entryBytes + this.#incomingBytes + this.#pinnedBytes + this.#overheadBytes;
+  }
+
+  get #overheadBytes(): number {
+    return this.#partitions.length * PARTITION_OVERHEAD_BYTES;
   }
 
   /** Returns null if the URL has no entry and no fetch. A new `revision` purges the app. */
@@ -119,6 +129,7 @@ export class CacheStore implements PurgeableStore {
       url: resource.url,
       key: detached(added.key),
       response,
+      varyGroup: resource.joinVaryGroup(varyRule),
       tags,
       bytes,
       purgeSerial: partition.purges.serial,
@@ -129,8 +140,7 @@ export class CacheStore implements PurgeableStore {
       newer: null,
     };
     resource.entries.set(entry.key, entry);
-    const others = resource.varyRules.filter(({ id }) => id !== varyRule.id);
-    resource.varyRules = [varyRule, ...others].slice(0, VARY_RULES_MAX);
+    this.#countUse(partition.app, response.body, "entries", 1);
     partition[segment].add(entry);
     this.#compare(partition, segment);
     return true;
@@ -139,37 +149,43 @@ export class CacheStore implements PurgeableStore {
   remove(entry: Entry): void {
     if (entry.list === null) return;
     entry.list.remove(entry);
-    entry.resource.entries.delete(entry.key);
-    this.#dropIfUnused(entry.resource);
+    const { resource } = entry;
+    resource.entries.delete(entry.key);
+    resource.leaveVaryGroup(entry.varyGroup);
+    this.#countUse(resource.partition.app, entry.response.body, "entries", -1);
+    this.#dropIfUnused(resource);
   }
 
   /** Acquires memory for a body that a fetch is receiving. Returns false if there is none. */
   reserve(partition: Partition, bytes: number): boolean {
-    if (!this.#makeSpace(partition, bytes)) return false;
-    this.#charge(partition, bytes);
+    const othersBytes = this.#incomingBytes - partition.incomingBytes;
+    const totalBytes = (this.#limits.bytesMax - this.#pinnedBytes) * (1 - POPULAR_SHARE);
+    const limit = this.#shareOf(totalBytes - othersBytes);
+    if (partition.incomingBytes + bytes > limit || !this.#makeSpace(partition, bytes)) return false;
+    partition.incomingBytes += bytes;
+    this.#incomingBytes += bytes;
     return true;
   }
 
   release(partition: Partition, bytes: number): void {
-    this.#charge(partition, -bytes);
+    partition.incomingBytes -= bytes;
+    this.#incomingBytes -= bytes;
   }
 
-  /**
-   * Returns the `retain` function of a body. Evicting a body that slow clients are receiving frees nothing,
-   * so its size stays reserved until they have finished.
-   */
-  createRetainer(app: string, bytes: number): () => () => void {
-    let readers = 0;
-    return () => {
+  /** Removing a body that slow clients are receiving frees nothing, so it is pinned until they finish. */
+  createBody(app: string, chunks: readonly Buffer[], length: number): StoredBody {
+    const retain = (): (() => void) => {
       const partition = this.#partitionOf(app);
       partition.users += 1;
-      if ((readers += 1) === 1) this.#charge(partition, bytes);
+      this.#countUse(app, body, "readers", 1);
       return () => {
+        this.#countUse(app, body, "readers", -1);
         partition.users -= 1;
-        if ((readers -= 1) === 0) this.#charge(partition, -bytes);
         this.#dropIfEmpty(partition);
       };
     };
+    const body: StoredBody = { chunks, length, retain, entries: 0, readers: 0 };
+    return body;
   }
 
   purge({ app, kind, value }: Purge): void {
@@ -182,7 +198,7 @@ export class CacheStore implements PurgeableStore {
     if (kind === "url") purges.addTarget(value);
     else if (kind === "tag") purges.addTag(value);
     else purges.addPrefix(value);
-    this.#charge(partition, purges.bytes - bytesBefore);
+    this.#pin(partition, purges.bytes - bytesBefore);
     this.#makeSpace(partition, 0);
   }
 
@@ -230,9 +246,11 @@ export class CacheStore implements PurgeableStore {
   }
 
   #makeSpace(partition: Partition, bytes: number): boolean {
-    const { appBytesMax, bytesMax } = this.#limits;
+    const { bytesMax } = this.#limits;
+    const appBytesMax = this.#shareOf(bytesMax - this.#pinnedBytes + partition.pinnedBytes);
     while (partition.bytes + bytes > appBytesMax) {
-      const isPopularFull = partition.popular.bytes > appBytesMax * POPULAR_SHARE;
+      const isPopularFull =
+        partition.popular.bytes > (appBytesMax - partition.pinnedBytes) * POPULAR_SHARE;
       const { oldest } = isPopularFull ? partition.popular : partition.probation;
       if (oldest === null) return false;
       this.remove(oldest);
@@ -245,7 +263,8 @@ export class CacheStore implements PurgeableStore {
   }
 
   #evictFromAnyApp(requester: Partition): boolean {
-    const isPopularFull = this.#totals.popular.bytes > this.#limits.bytesMax * POPULAR_SHARE;
+    const usableBytes = this.#limits.bytesMax - this.#pinnedBytes - this.#overheadBytes;
+    const isPopularFull = this.#totals.popular.bytes > usableBytes * POPULAR_SHARE;
     const segment = isPopularFull ? "popular" : "probation";
     const partitions = this.#partitions;
     let victim: Entry | null = null;
@@ -272,16 +291,26 @@ export class CacheStore implements PurgeableStore {
       this.#largest[segment] = partition;
   }
 
-  #charge(partition: Partition, bytes: number): void {
-    partition.reservedBytes += bytes;
-    this.#reservedBytes += bytes;
+  #shareOf(bytes: number): number {
+    return (bytes * this.#limits.appBytesMax) / this.#limits.bytesMax;
+  }
+
+  #countUse(app: string, body: StoredBody, use: "entries" | "readers", change: 1 | -1): void {
+    const before = pinnedBytesOf(body);
+    body[use] += change;
+    const after = pinnedBytesOf(body);
+    if (after !== before) this.#pin(this.#partitionOf(app), after - before);
+  }
+
+  #pin(partition: Partition, bytes: number): void {
+    partition.pinnedBytes += bytes;
+    this.#pinnedBytes += bytes;
   }
 
   #partitionOf(app: string): Partition {
     return this.#partitionByApp.getOrInsertComputed(app, () => {
       const partition = new Partition(app, this.#totals);
       partition.index = this.#partitions.push(partition) - 1;
-      this.#charge(partition, PARTITION_OVERHEAD_BYTES);
       return partition;
     });
   }
@@ -299,8 +328,12 @@ export class CacheStore implements PurgeableStore {
     if (last !== partition) this.#partitions[(last.index = index)] = last;
     partition.index = -1;
     this.#partitionByApp.delete(partition.app);
-    this.#charge(partition, -partition.reservedBytes);
+    this.#pin(partition, -partition.pinnedBytes);
   }
+}
+
+function pinnedBytesOf({ entries, length, readers }: StoredBody): number {
+  return entries === 0 && readers > 0 ? length : 0;
 }
 
 /** The fraction of a limit that is safe from a scan. The rest is for new entries and transfers. */
@@ -309,8 +342,6 @@ export const POPULAR_SHARE = 0.75;
 export const ENTRY_OVERHEAD_BYTES = 2_048;
 const PARTITION_OVERHEAD_BYTES = 1_024;
 const SEGMENTS = ["probation", "popular"] as const;
-/** Each rule costs a lookup on a miss. Most URLs have one. */
-const VARY_RULES_MAX = 4;
 /** Number of partitions that an eviction compares. */
 const SAMPLES = 8;
 /** An entry that has had no hit for this long is evicted first. */

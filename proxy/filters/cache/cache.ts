@@ -14,6 +14,7 @@ import { defineFilter, type FilterThread } from "../../exchange/filter.ts";
 import { CacheFilter } from "./cache-filter.ts";
 import { describeEntries } from "./cache-probe.ts";
 import { bypassingHeaderOf } from "./cache-request.ts";
+import { PurgeInbox } from "./purge-channel.ts";
 import { type CacheConfig, ThreadCache } from "./thread-cache.ts";
 
 export const cache = defineFilter({
@@ -21,6 +22,8 @@ export const cache = defineFilter({
   settings: { cache: flag },
   onInvalid: "ignore",
   compile(settings, thread: FilterThread<CacheConfig>, source) {
+    // This first runs when the thread starts, for the apps without settings.
+    thread.once(createInbox);
     if (settings.cache !== true || thread.config.cache.bytes_max === 0) return null;
     const { sticky_cookie: stickyCookie = "" } = settings as AppSettings;
     const shared = thread.once(createThreadCache);
@@ -41,5 +44,9 @@ export const cache = defineFilter({
 });
 
 function createThreadCache(thread: FilterThread<CacheConfig>): ThreadCache {
-  return new ThreadCache(thread);
+  return new ThreadCache(thread, thread.once(createInbox));
+}
+
+function createInbox(): PurgeInbox {
+  return new PurgeInbox();
 }

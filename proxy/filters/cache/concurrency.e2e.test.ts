@@ -2,6 +2,7 @@
 import { randomBytes } from "node:crypto";
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { socketsAddonPath } from "../../../bin/setup/paths.js";
+import { LoadShedder } from "../../exchange/core/load-shedder.ts";
 import { ClientConnection } from "../../http1/client-connection.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import {
@@ -44,6 +45,7 @@ test("1,000 concurrent misses cause one upstream request", { timeout: 60_000 }, 
 
 test.each([
   ["is private", sending({ "cache-control": "private" })],
+  ["is a private 304", sending({ "cache-control": "private" }, 304)],
   ["must always be revalidated", sending({ "cache-control": "max-age=0", etag: '"v"' })],
   ["is too large", sending({ ...FRESH, "content-length": 2 ** 30 })],
   ["is a replay", sending({ "fly-replay": "app=b" }, 409)],
@@ -137,10 +139,10 @@ test("clients that do not read delay no other client, and are charged for the bo
   await until(() => add.mock.calls.length === 1);
   const store = add.mock.contexts[0] as CacheStore;
   const [reading, leaving] = [await stall(), await stall()];
-  await until(() => store.bytes > 2 * body.length);
+  await until(() => add.mock.calls[0]?.[1].response.body.readers === 2);
   expect((await app.get()).bytes.equals(body)).toBe(true);
   store.purgeEverything();
-  await until(() => store.bytes < 2 * body.length);
+  await until(() => add.mock.calls[0]?.[1].response.body.entries === 0);
   expect(store.bytes).toBeGreaterThanOrEqual(body.length);
   leaving.socket.resetAndDestroy();
   reading.socket.resume();
@@ -234,6 +236,30 @@ test("a process that no longer receives purges bypasses its cache", async () => 
   expect(await app.bodies({}, {})).toBe("2 3");
   outbox.send({ kind: "reset" });
   expect(await app.bodies({}, {})).toBe("4 4");
+});
+
+test("a cache that is first used after the process has stopped receiving purges is bypassed", async () => {
+  const app = await startCachedApp(stack, sending(FRESH));
+  const outbox = new PurgeOutbox();
+  stack.defer(() => outbox.close());
+  outbox.send({ kind: "suspend" });
+  expect(await app.bodies({}, {})).toBe("1 2");
+});
+
+test("during overload, one app's hits are served and cause no rejections for another app", async () => {
+  const app = await startCachedApp(stack, sending(FRESH));
+  await app.get();
+  const shedder = new LoadShedder({ loopDelayMs: 100, exemptPaths: [] }, (route) => route);
+  const { count } = LoadShedder.prototype;
+  vi.spyOn(LoadShedder.prototype, "count").mockImplementation((one) => count.call(shedder, one));
+  const client = await stack.client(app.route.edges[0]!);
+  for (let tick = 0; tick < 5; tick += 1) {
+    client.write(GET.repeat(200));
+    for (let left = 200; left > 0; left -= 1) expect((await client.response()).body).toBe("1");
+    for (let left = 100; left > 0; left -= 1) shedder.count({ route: "b.test" });
+    shedder.tick(400);
+  }
+  expect([shedder.sheds("a.test"), shedder.sheds("b.test")]).toEqual([true, false]);
 });
 
 test("an unsafe request on one thread purges the URL on the others", async () => {

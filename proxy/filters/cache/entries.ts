@@ -10,6 +10,7 @@ export interface Entry extends Purgeable {
   /** The part of the cache key that follows the app and the URL. */
   readonly key: string;
   readonly response: StoredResponse;
+  readonly varyGroup: VaryGroup;
   readonly bytes: number;
   purgeSerial: number;
   usedAtMs: number;
@@ -21,13 +22,19 @@ export interface Entry extends Purgeable {
   newer: Entry | null;
 }
 
+/** The entries of one URL that have the same `Vary`. */
+export interface VaryGroup {
+  readonly rule: VaryRule;
+  size: number;
+}
+
 /** The entries and fetches of one URL. It exists while it has either. */
 export class Resource {
   readonly partition: Partition;
   readonly url: string;
   readonly entries = new Map<string, Entry>();
-  /** The `Vary` headers of the URL's responses, newest first. */
-  varyRules: readonly VaryRule[] = [];
+  /** Newest first. Only the first group can be empty, because a rule's memory is charged to its entries. */
+  varyGroups: readonly VaryGroup[] = [];
   /** The fetches that other requests can wait for. Created on first use. */
   pending: Map<string, PendingResponse> | null = null;
   fetchCount = 0;
@@ -43,6 +50,21 @@ export class Resource {
   get isPurged(): boolean {
     return this.generation !== this.partition.generation;
   }
+
+  joinVaryGroup(rule: VaryRule): VaryGroup {
+    const group = this.varyGroups.find((one) => one.rule.id === rule.id) ?? { rule, size: 0 };
+    const others = this.varyGroups.filter((one) => one !== group && one.size > 0);
+    this.varyGroups = [group, ...others].slice(0, VARY_GROUPS_MAX);
+    group.size += 1;
+    return group;
+  }
+
+  /** Keeps the last group, so that the fetches in progress keep their keys. */
+  leaveVaryGroup(group: VaryGroup): void {
+    group.size -= 1;
+    if (group.size === 0 && this.varyGroups.length > 1)
+      this.varyGroups = this.varyGroups.filter((one) => one !== group);
+  }
 }
 
 /** The part of a thread's cache that belongs to one app. It exists while it uses memory or fetches. */
@@ -57,8 +79,10 @@ export class Partition {
   /** Entries that have not had a hit yet. */
   probation: EntryList;
   popular: EntryList;
-  /** Memory that cannot be evicted: the purge log, and bodies that are being received or sent. */
-  reservedBytes = 0;
+  /** Memory of the bodies that are being received. */
+  incomingBytes = 0;
+  /** Memory of the purge log, and of removed bodies that slow clients are still receiving. */
+  pinnedBytes = 0;
   /** Number of fetches, and of bodies that slow clients are receiving. */
   users = 0;
   backgroundFetches = 0;
@@ -72,7 +96,7 @@ export class Partition {
   }
 
   get bytes(): number {
-    return this.probation.bytes + this.popular.bytes + this.reservedBytes;
+    return this.probation.bytes + this.popular.bytes + this.incomingBytes + this.pinnedBytes;
   }
 }
 
@@ -120,3 +144,6 @@ export class EntryList {
     this.#total = total;
   }
 }
+
+/** Each group costs a lookup on a miss. Most URLs have one. */
+const VARY_GROUPS_MAX = 4;

@@ -74,6 +74,16 @@ describe.each(["HTTP/1.1", "two regions"] as const)("over %s", (transport) => {
       expect(app.received).toHaveLength(2);
     });
 
+    test("Vary separates users by credentials that the machine does not receive", async () => {
+      const vary = settings === BASIC ? "Authorization" : "Cookie";
+      const app = await startProtectedApp(stack, echoing("remote-user", { ...PUBLIC, vary }), {
+        transport,
+        settings: { ...settings, request_headers: { cookie: null } },
+      });
+      expect(await app.bodies(as("ada"), as("bob"), as("ada"))).toBe("ada bob ada");
+      expect(app.received).toHaveLength(2);
+    });
+
     test("a public path is cached like that of an app without authentication", async () => {
       const options = { transport, settings: { ...settings, auth_public_paths: ["/"] } };
       const app = await startProtectedApp(stack, sending(FRESH), options);
@@ -170,15 +180,21 @@ describe.each(["HTTP/1.1", "two regions"] as const)("over %s", (transport) => {
   });
 });
 
-test("a gateway stores nothing, and keeps out what it has authenticated for an outdated first edge", async () => {
-  const app = await startProtectedApp(stack, sending(PUBLIC), { transport: "two regions" });
-  const far = app.route.edges[1]!;
+test("a gateway stores nothing", async () => {
+  const app = await startCachedApp(stack, sending(PUBLIC), { transport: "two regions" });
   await app.get();
-  expect(outcomeOf(await far.ask())).toBe("fwd=uri-miss; stored");
-  far.apply([settingsRow({ cache: true, ...FORWARD })]);
-  expect((await app.get({ cookie: "bob" }, "/new")).status).toBe(200);
-  expect((await app.get({}, "/new")).status).toBe(401);
+  expect(outcomeOf(await app.route.edges[1]!.ask())).toBe("fwd=uri-miss; stored");
 });
+
+test.each([true, false])(
+  "an outdated first edge does not store what a gateway with cache = %s has authenticated",
+  async (cache) => {
+    const app = await startProtectedApp(stack, sending(PUBLIC), { transport: "two regions" });
+    app.route.edges[1]!.apply([settingsRow({ cache, ...FORWARD })]);
+    expect((await app.get({ cookie: "bob" })).status).toBe(200);
+    expect((await app.get()).status).toBe(401);
+  },
+);
 
 test("a request with Authorization neither stores nor uses a response that is not public", async () => {
   const app = await startCachedApp(stack, sending(FRESH));
@@ -259,6 +275,14 @@ describe.each([
   });
 });
 
+test.each([
+  ["x-user", "X_USER"],
+  ["_user", "-User"],
+])("Vary: %s also separates requests by %s", async (vary, written) => {
+  const app = await startCachedApp(stack, sending({ ...FRESH, vary }));
+  expect(await app.bodies({ [written]: "ada" }, {}, { [written]: "ada" })).toBe("1 2 1");
+});
+
 test("the clients of a trusted proxy share entries", async () => {
   const app = await startCachedApp(stack, sending(FRESH), {
     proxy: { trusted_proxies: ["127.0.0.1"] },
@@ -279,7 +303,23 @@ test("compressed entries follow the client's Accept-Encoding, even if a rule rem
   expect(await app.bodies({})).toBe("2");
 });
 
+test("an empty Range does not store an uncompressed response for other clients", async () => {
+  const app = await startCachedApp(stack, sending({ ...FRESH, "content-type": "text/plain" }), {
+    settings: { compression: true },
+  });
+  const gzip = { "accept-encoding": "gzip" };
+  await app.get({ ...gzip, range: "" });
+  expect((await app.get(gzip)).headers.get("content-encoding")).toBe("gzip");
+});
+
 describe("when the routing table changes", () => {
+  test("an app that turns the cache off and on again starts empty", async () => {
+    const app = await startCachedApp(stack, sending(FRESH));
+    await app.get();
+    for (const cache of [false, true]) app.route.configure({ cache });
+    expect(await app.bodies({}, {})).toBe("2 2");
+  });
+
   test("a hostname that moves to another app serves none of the old app's responses", async () => {
     const app = await startCachedApp(stack, sending(FRESH));
     await app.route.machine("b1", (_request, response) => response.writeHead(200, FRESH).end("b"), {

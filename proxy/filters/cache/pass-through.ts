@@ -5,6 +5,7 @@ import {
   type ResponseObserver,
   type ResponseView,
 } from "../../exchange/filter.ts";
+import { markPrivate } from "../../http/cdn-cache-control.ts";
 import { freshnessOf } from "./freshness.ts";
 import { isForbiddenByUpstream } from "./storable.ts";
 import { CACHE_NAME } from "./stored-response.ts";
@@ -31,17 +32,13 @@ export function invalidating(thread: ThreadCache): ResponseObserver {
 
 /**
  * Runs at the edge of another region, and marks a response as private if the first edge cannot see that it
- * must not be stored. That edge sees the response after header rules and with new framing, and may not have
- * received the settings with which this edge has authenticated the client.
+ * must not be stored. That edge sees the response after header rules and with new framing.
  */
-export const MARKING_PRIVATE = observing((request, response) => {
+export const MARKING_PRIVATE = observing((_request, response) => {
   const arrival = { nowSeconds: Math.floor(Date.now() / 1_000), delaySeconds: 0 };
   const mayBeStored =
     response.status === 304 || freshnessOf((name) => response.editedValues(name), arrival) !== null;
-  if (!mayBeStored || !(request.isAuthenticated || isForbiddenByUpstream(response, arrival)))
-    return;
-  response.removeHeader("cdn-cache-control");
-  response.addHeader("cdn-cache-control", "private");
+  if (mayBeStored && isForbiddenByUpstream(response, arrival)) markPrivate(response);
 });
 
 function changedUrlsOf({ host, target }: RequestView, response: ResponseView): string[] {

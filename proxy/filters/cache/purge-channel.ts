@@ -1,8 +1,8 @@
 /**
  * Carries purges from the replica's thread to the cache of every data-plane thread.
  *
- * It uses `BroadcastChannel`, so a replaced thread needs no new port. A thread that has no cache yet
- * receives nothing, which is correct because it has nothing to purge.
+ * It uses `BroadcastChannel`, so a replaced thread needs no new port. A thread listens before it has a
+ * cache, because a cache that is created during a suspension must not be used.
  */
 import { BroadcastChannel, receiveMessageOnPort, type MessagePort } from "node:worker_threads";
 import type { Purge } from "./purges.ts";
@@ -35,11 +35,11 @@ export class PurgeOutbox {
 
 export class PurgeInbox {
   isSuspended = false;
-  readonly #store: PurgeableStore;
+  /** Null until the thread serves an app that has the cache turned on. */
+  store: PurgeableStore | null = null;
   readonly #channel = new BroadcastChannel(CHANNEL_NAME);
 
-  constructor(store: PurgeableStore) {
-    this.#store = store;
+  constructor() {
     this.#channel.addEventListener("message", (event) => {
       this.#apply((event as MessageEvent).data as PurgeMessage);
     });
@@ -65,11 +65,11 @@ export class PurgeInbox {
 
   #apply(message: PurgeMessage): void {
     if (message.kind === "purges") {
-      for (const purge of message.purges) this.#store.purge(purge);
+      for (const purge of message.purges) this.store?.purge(purge);
       return;
     }
     this.isSuspended = message.kind === "suspend";
-    this.#store.purgeEverything();
+    this.store?.purgeEverything();
   }
 }
 

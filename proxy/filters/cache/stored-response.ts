@@ -9,6 +9,10 @@ export interface StoredBody {
   readonly chunks: readonly Buffer[];
   readonly length: number;
   readonly retain: StoredReply["retain"];
+  /** Number of entries with this body, which a revalidation passes from one entry to the next. */
+  entries: number;
+  /** Number of slow clients that are receiving the body. */
+  readers: number;
 }
 
 export interface ResponseParts {
@@ -54,7 +58,8 @@ export class StoredResponse implements Validators {
   }
 
   get bytes(): number {
-    return this.#head.length + this.etag.length + this.lastModified.length + this.body.length;
+    const validatorBytes = this.etag.length + this.lastModified.length + this.date.length;
+    return this.#head.length + validatorBytes + this.body.length;
   }
 
   /** The stored headers, without `Content-Length`. They are parsed on demand, which saves memory. */
@@ -89,7 +94,8 @@ export class StoredResponse implements Validators {
     const lines = detached(
       `age: ${age}\r\ncache-status: ${CACHE_NAME}; ${outcome}; ttl=${ttl}\r\n`,
     );
-    const complete = { status: this.status, head: this.#head, lines, body: chunks, retain };
+    const { status } = this;
+    const complete = { appId: request.app, status, head: this.#head, lines, body: chunks, retain };
     if (!isHit) return isPlain ? complete : this.#applyConditions(request, complete);
     this.#hitAge = age;
     return (this.#hit = complete);

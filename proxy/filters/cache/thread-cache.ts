@@ -4,7 +4,7 @@ import type { FilterThread } from "../../exchange/filter.ts";
 import { type Probe, serveProbes } from "./cache-probe.ts";
 import { CacheStore, POPULAR_SHARE } from "./cache-store.ts";
 import { UncacheableKeys } from "./pending-response.ts";
-import { PurgeInbox, PurgeOutbox } from "./purge-channel.ts";
+import { type PurgeInbox, PurgeOutbox } from "./purge-channel.ts";
 import type { Purge } from "./purges.ts";
 
 /** The number of data-plane threads, and the `[cache]` section. */
@@ -28,13 +28,14 @@ export class ThreadCache {
   /** Null if the process has no other data-plane thread. */
   readonly #outbox: PurgeOutbox | null;
 
-  constructor(thread: FilterThread<CacheConfig>) {
+  constructor(thread: FilterThread<CacheConfig>, inbox: PurgeInbox) {
     const { cache, threads } = thread.config;
     const bytesMax = Math.floor(cache.bytes_max / threads);
     const appBytesMax = Math.floor(bytesMax * cache.app_share);
     this.clock = thread;
     this.store = new CacheStore({ bytesMax, appBytesMax }, thread);
-    this.inbox = new PurgeInbox(this.store);
+    this.inbox = inbox;
+    inbox.store = this.store;
     this.bodyBytesMax = Math.min(cache.response_bytes_max, appBytesMax * (1 - POPULAR_SHARE));
     this.#outbox = threads > 1 ? new PurgeOutbox() : null;
     serveProbes((probe) => this.#lifetimesOf(probe, thread.settingsOf(probe.app)));

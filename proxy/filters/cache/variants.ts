@@ -1,25 +1,39 @@
 /** Selects among the responses for one URL by the request headers in `Vary` (RFC 9111 section 4.1). */
 import type { Header, RequestView } from "../../exchange/filter.ts";
+import { IDENTITY_HEADERS } from "../../http/core/header-names.ts";
 import { HeaderSelector } from "../../http/core/header-selector.ts";
+import { detached } from "./stored-response.ts";
 
 /** The header names of one `Vary`. */
 export class VaryRule {
   readonly id: string;
   readonly #selector: HeaderSelector;
+  readonly #credentials: HeaderSelector;
   readonly #hasEncoding: boolean;
 
-  constructor(names: readonly string[]) {
+  constructor(written: readonly string[]) {
+    // A name that is a substring would keep a long `Vary` alive.
+    const names = written.map((name) => detached(name));
     this.id = names.join();
     this.#selector = new HeaderSelector(names);
+    this.#credentials = new HeaderSelector(names.filter((one) => !IDENTITY_HEADERS.includes(one)));
     this.#hasEncoding = names.includes("accept-encoding");
   }
 
-  /** Returns the part of the cache key that these headers contribute, as the machine receives them. */
-  variantOf(request: RequestView): string {
+  /**
+   * Returns the part of the cache key that these headers contribute, as the machine receives them. It adds
+   * the client's values if the edge may have acted on them and then removed them: authentication turns any
+   * header into an identity, and compression follows `Accept-Encoding`.
+   */
+  variantOf(
+    request: RequestView,
+    { isAuthenticated }: { readonly isAuthenticated: boolean },
+  ): string {
     if (this.id === "") return "";
-    const variant = `\r${this.id}${textOf(request.editedHeaders(this.#selector))}`;
-    // Compression follows the client's header, even if a header rule hides that from the machine.
-    return this.#hasEncoding ? `${variant}\r${textOf(request.receivedHeaders(ENCODING))}` : variant;
+    const edited = textOf(request.editedHeaders(this.#selector));
+    const consumed = isAuthenticated ? this.#credentials : this.#hasEncoding ? ENCODING : null;
+    const received = consumed === null ? edited : textOf(request.receivedHeaders(consumed));
+    return received === edited ? `\r${this.id}${edited}` : `\r${this.id}${edited}\r${received}`;
   }
 }
 

@@ -48,10 +48,10 @@ export class HeadWriter {
 
   /** Writes a Latin-1 string. */
   text(text: string): void {
-    for (let index = 0; index < text.length; index += 1) {
-      this.target[this.at + index] = text.charCodeAt(index);
-    }
-    this.at += text.length;
+    const { target, at } = this;
+    for (let index = 0; index < text.length; index += 1)
+      target[at + index] = text.charCodeAt(index);
+    this.at = at + text.length;
   }
 
   /** Copies an entire buffer. Empty buffers, which optional lines usually are, are skipped. */

@@ -18,12 +18,15 @@ export class HeaderSelector {
   readonly #ids: readonly number[];
   /** Has a bit for the length of each name, modulo 32. */
   readonly #lengths: number;
+  /** Has a bit for the first letter of each name. A shift uses only the bits that ignore case. */
+  readonly #initials: number;
 
   /** Selects the headers with these lower-case names, and those with these IDs from `NAME`. */
   constructor(names: readonly string[], ids: readonly number[] = []) {
     this.names = names;
     this.#ids = ids;
     this.#lengths = names.reduce((bits, { length }) => bits | (1 << length), 0);
+    this.#initials = names.reduce((bits, name) => bits | initialBitsOf(name), 0);
   }
 
   /**
@@ -38,7 +41,10 @@ export class HeaderSelector {
       if (skipsDropped && id === NAME.nominated) continue;
       const from = head.start + (entries[index * STRIDE + NAME_START] as number);
       const to = head.start + (entries[index * STRIDE + NAME_END] as number);
-      const isNamed = (this.#lengths & (1 << (to - from))) !== 0 && this.#has(lines, index, head);
+      const isNamed =
+        (this.#lengths & (1 << (to - from))) !== 0 &&
+        (this.#initials & (1 << (head.bytes[from] as number))) !== 0 &&
+        this.#has(lines, index, head);
       if (!isNamed && (id === NAME.other || !this.#ids.includes(id))) continue;
       const { start, end } = valueRange(head.start, lines, index);
       const name = textOf(head.bytes, from, to).toLowerCase();
@@ -51,6 +57,11 @@ export class HeaderSelector {
     for (const name of this.names) if (hasName(lines, index, head, name)) return true;
     return false;
   }
+}
+
+/** Punctuation matches any other punctuation, so a name that starts with it has all bits. */
+function initialBitsOf(name: string): number {
+  return /^[a-z0-9]/.test(name) ? 1 << name.charCodeAt(0) : -1;
 }
 
 const NONE: readonly Header[] = [];

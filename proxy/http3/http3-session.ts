@@ -25,7 +25,7 @@ import { WindowTuner } from "../http2/core/window-tuner.ts";
 import { preciseClock } from "../http2/session-socket.ts";
 import { WindowLease } from "../http2/window-lease.ts";
 import { EVENT, FIELDS_FLAG, HTTP3_ERROR, SECTION } from "./binding.ts";
-import { type Endpoint, WINDOW_BYTES, WINDOW_BYTES_MAX } from "./endpoint.ts";
+import { type Endpoint, sendLimitMaxOf, WINDOW_BYTES, WINDOW_BYTES_MAX } from "./endpoint.ts";
 import type { EventReader } from "./event-reader.ts";
 
 export interface SessionOwner extends StreamConnection {
@@ -252,8 +252,9 @@ export class Http3Session implements StreamSession {
   }
 
   #raiseSendLimit(stream: RequestStream): void {
-    const growth = Math.min(stream.sendLimit, WINDOW_BYTES_MAX - stream.sendLimit);
-    if (growth === 0 || stream.request === null) return;
+    const limitMax = sendLimitMaxOf(this.#endpoint.calls.roundTripMicros(this.#owner.id));
+    const growth = Math.min(stream.sendLimit, limitMax - stream.sendLimit);
+    if (growth <= 0 || stream.request === null) return;
     const { windows } = this.#owner.share.parts.settings.limits;
     stream.lease ??= new WindowLease(windows, stream.appId);
     if (stream.lease.extend(growth)) stream.sendLimit += growth;

@@ -17,8 +17,7 @@ import { fill } from "./regions/filled-store.ts";
 import { Platform, platformSizeOf } from "./regions/platform.ts";
 
 /**
- * `--machines N` sets the size. `--keep DIRECTORY` keeps the peer's database there for later runs,
- * because filling it takes about as long as the measurement.
+ * `--machines N` sets the size. `--keep DIRECTORY` keeps the peer's database there for later runs.
  */
 export const bench: Bench = {
   about: "a new edge joins a cluster with 1,000,000 machines, from an empty disk to ready",
@@ -46,10 +45,7 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
     const draft = `${folder}.part`;
     rmSync(draft, { recursive: true, force: true });
     mkdirSync(draft, { recursive: true });
-    await fill(
-      { path: join(draft, "patina.db"), isGlobal: false },
-      new Platform(size).cluster(null),
-    );
+    fill({ path: join(draft, "patina.db"), isGlobal: false }, new Platform(size).cluster(null));
     renameSync(draft, folder);
   }
   const config = { db: { path: join(folder, "patina.db") } };

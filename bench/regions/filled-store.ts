@@ -1,9 +1,11 @@
 /** Fills databases by merging changesets, as replication does. */
 import { statSync } from "node:fs";
 import { GLOBAL_SCHEMA } from "../../proxy/process/schema-sources.ts";
+import type { ApplyJob } from "../../replica/store/merge/apply.ts";
+import { Store } from "../../replica/store/store.ts";
 import type { StoreClient } from "../../replica/store/thread/store-client.ts";
 import type { Changeset } from "../../replica/types.ts";
-import { withStore } from "../store.ts";
+import { storeOptionsOf, withStore, type StorePlace } from "../store.ts";
 
 /** A database of a region's cluster, or of the global one. */
 export interface Place {
@@ -11,36 +13,49 @@ export interface Place {
   readonly isGlobal: boolean;
 }
 
-/** Merges all changesets into a database and returns its file size in bytes. */
-export async function fill(place: Place, changesets: Iterable<Changeset>): Promise<number> {
-  await withPlace(place, async (store) => {
-    const merge = async (some: readonly Changeset[]): Promise<void> => {
-      const outcomes = await store.apply(some);
-      const bad = outcomes.find(({ kind }) => kind !== "applied");
-      if (bad !== undefined) throw new Error(`a changeset was not applied: ${bad.kind}`);
-    };
-    // Generate the next batch while the previous one is being merged.
-    let merging: Promise<void> = Promise.resolve();
-    let some: Changeset[] = [];
+/**
+ * Merges all changesets into a database and returns its file size in bytes. The store runs on this
+ * thread, with large transactions, because each commit rewrites every index page that it has touched.
+ */
+export function fill(place: Place, changesets: Iterable<Changeset>): number {
+  const clocks = { nowMs: () => performance.now(), wallMs: () => Date.now() };
+  const store = new Store(storeOptionsOf(withSchema(place)), clocks);
+  try {
+    store.databaseForTests.pragma(`cache_size = -${CACHE_KIB}`);
+    store.databaseForTests.pragma("synchronous = OFF");
+    const some: Changeset[] = [];
     for (const changeset of changesets) {
-      if (some.push(changeset) < MERGED_TOGETHER) continue;
-      await merging;
-      merging = merge(some);
-      some = [];
+      if (some.push(changeset) === MERGED_TOGETHER) merge(store, some.splice(0));
     }
-    await merging;
-    await merge(some);
-  });
+    merge(store, some);
+    // The WAL checkpoint at closing then flushes the file, instead of the kernel during a measurement.
+    store.databaseForTests.pragma("synchronous = NORMAL");
+  } finally {
+    store.close();
+  }
   return statSync(place.path).size;
+}
+
+function merge(store: Store, changesets: readonly Changeset[]): void {
+  const job: ApplyJob = { changesets, outcomes: [] };
+  while (job.outcomes.length < changesets.length) store.applySlice(job, Infinity);
+  const bad = job.outcomes.find(({ kind }) => kind !== "applied");
+  if (bad !== undefined) throw new Error(`a changeset was not applied: ${bad.kind} ${bad.reason}`);
 }
 
 /** Opens a database's store for the duration of `work`. */
 export async function withPlace(
-  { path, isGlobal }: Place,
+  place: Place,
   work: (store: StoreClient) => Promise<void>,
 ): Promise<void> {
-  await withStore({ path, schemaPaths: isGlobal ? [GLOBAL_SCHEMA] : [] }, work);
+  await withStore(withSchema(place), work);
 }
 
-/** Batch size, large enough that the store is never idle. */
-const MERGED_TOGETHER = 500;
+function withSchema({ path, isGlobal }: Place): StorePlace {
+  return { path, schemaPaths: isGlobal ? [GLOBAL_SCHEMA] : [] };
+}
+
+/** Number of changesets per transaction. They use about 150 MB of memory. */
+const MERGED_TOGETHER = 50_000;
+/** Large enough for the indexes of a million machines. */
+const CACHE_KIB = 512 * 1024;

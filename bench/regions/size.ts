@@ -50,7 +50,7 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
   context.stack.defer(() => rmSync(folder, { recursive: true, force: true }));
   const prepare = async (name: string, parts: readonly Part[]): Promise<Edge> => {
     let databaseBytes = 0;
-    for (const { place, changesets } of parts) databaseBytes += await fill(place, changesets);
+    for (const { place, changesets } of parts) databaseBytes += fill(place, changesets);
     const places = parts.map(({ place }) => place);
     const memory = await memoryOf(places, context.stack);
     progress(`${name}: ${memory.machines} machines in the table`);

@@ -39,7 +39,8 @@ async function main(configPath: string): Promise<void> {
   const effective = await loadEffectiveConfig(configPath);
   shareAddonPath(effective.addonPath);
   BoundListeners.share();
-  if (effective.mode === "edge") prioritizeRequests();
+  const startsMachines = effective.config.autostart.start_command !== undefined;
+  if (effective.mode === "edge") prioritizeRequests({ startsMachines });
   returnMemoryWhenIdle();
   const logLevel = new LogLevelCell(effective.config.log.level as LogLevel);
   const log = createThreadLog(logLevel, "main");

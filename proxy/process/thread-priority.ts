@@ -10,21 +10,32 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { constants, getPriority, setPriority } from "node:os";
 
-/** Call this on the main thread before it starts others. Each keeps its priority for `startupMs`. */
-export function prioritizeRequests(startupMs = STARTUP_MS): void {
+export interface PriorityOptions {
+  /** Whether the replica thread runs a command that starts machines, which inherit its priority. */
+  readonly startsMachines: boolean;
+  /** Time for which a new thread keeps its priority. */
+  readonly startupMs?: number;
+}
+
+/** Call this on the main thread before it starts others. */
+export function prioritizeRequests({
+  startsMachines,
+  startupMs = STARTUP_MS,
+}: PriorityOptions): void {
   // Only Linux has a priority for each thread.
   if (process.platform !== "linux") return;
-  const timer = setTimeout(lowerBackgroundThreads, startupMs).unref();
+  const timer = setTimeout(() => lowerBackgroundThreads(startsMachines), startupMs).unref();
   // A replacement thread inherits the main thread's priority.
   process.on("worker", () => timer.refresh());
 }
 
-function lowerBackgroundThreads(): void {
+function lowerBackgroundThreads(startsMachines: boolean): void {
   const lowered = Math.min(getPriority() + NICE_STEP, constants.priority.PRIORITY_LOW);
   ignoreSystemError(() => {
     for (const id of readdirSync("/proc/self/task")) {
       ignoreSystemError(() => {
         const name = readFileSync(`/proc/self/task/${id}/comm`, "utf8").trim();
+        if (startsMachines && name.startsWith("replica")) return;
         if (BACKGROUND.test(name) && getPriority(Number(id)) < lowered)
           setPriority(Number(id), lowered);
       });

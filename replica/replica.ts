@@ -286,7 +286,7 @@ class RunningReplica implements Replica {
     await this.#node?.publish();
     const others = members.filter(({ state }) => state !== "down").length;
     const { addresses, problems } = bootstrap;
-    if (addresses.length + problems.length + others === 0) this.#noteSynced(0);
+    if (addresses.length + problems.length + others === 0) this.#noteSynced();
     this.#startTimers(names, core);
   }
 
@@ -474,7 +474,7 @@ class RunningReplica implements Replica {
         const actorId = this.#actorIdByAddress.get(address);
         if (actorId !== undefined) events.rtt(actorId, rttMs);
       },
-      onSyncFinished: (appliedVersions) => this.#noteSynced(appliedVersions),
+      onSyncFinished: () => this.#noteSynced(),
       onSettled: (head) => {
         log.info?.(
           "own-versions-settled",
@@ -491,14 +491,9 @@ class RunningReplica implements Replica {
     });
   }
 
-  /**
-   * Reports the initial sync as complete, once. That happens when nothing is missing or when a sync
-   * round applied nothing. The second case keeps a version that no peer can supply (lost with its
-   * origin, or unknown to the local schema) from blocking an edge forever.
-   */
-  #noteSynced(appliedVersions: number): void {
+  /** Reports the initial sync as complete, once. See `core/sync/sync-backlog.ts`. */
+  #noteSynced(): void {
     if (this.#hasSynced || !this.#core) return;
-    if (appliedVersions > 0 && this.#core.bookkeeping.isLacking()) return;
     this.#hasSynced = true;
     this.#options.events.synced();
     void this.#logFailure(this.#node?.publish(), "own-node-not-published");

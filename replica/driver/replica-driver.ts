@@ -52,8 +52,8 @@ export interface ReplicaDriverOptions {
   readonly urgentColumns: Readonly<Record<string, readonly string[]>>;
   readonly onSwimEvent: (event: SwimEvent) => void;
   readonly onRtt: (address: Address, rttMs: number) => void;
-  /** Called after a sync round in which at least one peer reported its state. */
-  readonly onSyncFinished: (appliedVersions: number) => void;
+  /** Called after each sync round, once the initial sync is complete. */
+  readonly onSyncFinished: () => void;
   /**
    * Called when this replica has finished recovering its own lost versions from peers. New versions
    * start above `head`.
@@ -419,7 +419,9 @@ export class ReplicaDriver {
   }
 
   async #applySynced(batchId: number, changesets: readonly Changeset[]): Promise<void> {
-    const answer = this.#ask(this.#options.store.apply(changesets, { isSynced: true }));
+    const { core, store } = this.#options;
+    const { isJoining } = core.syncClient.backlog;
+    const answer = this.#ask(store.apply(changesets, { isSynced: true, isJoining }));
     const outcomes = await this.#applies.watch(changesets, answer);
     this.#reportLags(outcomes);
     this.run({ kind: "syncClient", input: { kind: "applied", batchId, outcomes } });

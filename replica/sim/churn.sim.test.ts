@@ -9,6 +9,7 @@
  */
 import { expect, test } from "vitest";
 import { IS_FULL } from "../../tests/rounds.ts";
+import { SYNC_CLIENT_WAN } from "../core/sync/config.ts";
 import type { Changeset } from "../types.ts";
 import { eventuallyMembersAgree } from "./checkers.ts";
 import { runUntilHolds, startStory, writeRow } from "./scenarios.ts";
@@ -34,13 +35,16 @@ test.each(IS_FULL ? [1, 2, 3] : [1])(
     world.queue.runUntil(startedMs + WATCHED_MS);
     const cost = difference(costOf(others), before);
 
-    // Each version is requested exactly once.
-    const client = victim.core?.syncClient.stats;
-    expect(client).toMatchObject({ versionsRequested: missing, versionsReceived: missing });
-    expect(client?.changesetsDropped).toBe(0);
+    // Each version is received once. It is requested again only if its session breaks, which happens
+    // when the replica learns of the server's restart and closes the connection.
+    const client = victim.core!.syncClient.stats;
+    expect(client.versionsReceived).toBe(missing);
+    expect(client.versionsRequested - client.versionsGivenBack).toBe(missing);
+    expect(client.versionsGivenBack).toBeLessThanOrEqual(SYNC_CLIENT_WAN.openVersionsMax);
+    expect(client.changesetsDropped).toBe(0);
     // Catching up takes only a few sessions. The other replicas need nothing and sync at their
     // usual rate.
-    expect(client?.sessions).toBeLessThanOrEqual(SESSIONS_MAX);
+    expect(client.sessions).toBeLessThanOrEqual(SESSIONS_MAX);
     expect(cost.sessions).toBeLessThanOrEqual(2 * atRest.sessions + SESSIONS_MAX);
     // The synced changes are old for the other replicas, so none of them is broadcast.
     expect(cost.frames).toBe(0);

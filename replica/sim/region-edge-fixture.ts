@@ -42,8 +42,6 @@ export class RegionEdge {
   readonly #watermarks: (Watermark | null)[] = [null, null];
   #isEnded = false;
   #isWriting = false;
-  /** True once a server in the current sync round has reported its versions. */
-  #hasCompared = false;
   /** The regional replica's position when it first caught up, or null until then. */
   #syncedAt: number | null = null;
   #isCurrent = false;
@@ -113,14 +111,8 @@ export class RegionEdge {
    * Tracks whether the regional replica has caught up, as `replica/driver/sync/sync-log.ts` does.
    */
   onSyncEvent(event: SyncClientEvent): void {
-    if (event.kind === "sessionEnded") {
-      this.#hasCompared ||= event.reason === "done" || event.reason === "nothing needed";
-    }
     if (event.kind !== "roundFinished") return;
-    const { core, store } = this.#options.replicas[0];
-    const isSynced = event.appliedVersions === 0 || core?.bookkeeping.isLacking() === false;
-    if (this.#hasCompared && isSynced) this.#syncedAt ??= store.rows.position;
-    this.#hasCompared = false;
+    if (event.hasCaughtUp) this.#syncedAt ??= this.#options.replicas[0].store.rows.position;
     this.#checkCurrent();
   }
 

@@ -62,6 +62,11 @@ export class ClientSession {
     return Math.min(this.lastActivityMs + silenceMs, this.startedMs + config.sessionMaxMs);
   }
 
+  /** Returns an actor's versions that this session has requested. */
+  requestedOf(actorId: ActorId): readonly VersionRange[] {
+    return this.#requested.get(actorId)?.ranges ?? [];
+  }
+
   recordRequest(request: PlannedRequest): void {
     const asked = rangesOf(this.#requested, request.actorId);
     const open = rangesOf(this.#open, request.actorId);

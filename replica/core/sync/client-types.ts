@@ -71,6 +71,8 @@ export type SyncClientEvent =
       readonly receivedVersions: number;
       readonly appliedVersions: number;
       readonly refused: number;
+      /** Whether this round or an earlier one has completed the initial sync. */
+      readonly hasCaughtUp: boolean;
       readonly durationMs: number;
     }
   /**
@@ -122,6 +124,8 @@ export interface SyncClientStats {
   /** Column changes received. A changeset without changes counts as one. */
   changesReceived: number;
   versionsRequested: number;
+  /** Requested versions that were outstanding when their session ended. */
+  versionsGivenBack: number;
   versionsReceived: number;
   /** Received changesets that were already known or had not been requested. */
   changesetsDropped: number;
@@ -140,6 +144,7 @@ export function createSyncClientStats(): SyncClientStats {
     needsSent: 0,
     changesReceived: 0,
     versionsRequested: 0,
+    versionsGivenBack: 0,
     versionsReceived: 0,
     changesetsDropped: 0,
     changesetsRefused: 0,

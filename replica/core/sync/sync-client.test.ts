@@ -448,6 +448,109 @@ describe("sync rounds", () => {
   });
 });
 
+describe("the initial sync", () => {
+  const BUSY = { kind: "rejection", reason: "maxConcurrencyReached" } as const;
+
+  test("is not completed by another new replica while the peer with the data is busy", () => {
+    const client = new Rig();
+    for (let round = 0; round < 10; round += 1) {
+      const [withData, empty] = client.nextRound([THEM, SECOND]);
+      client.put(serverMessage(withData!, BUSY));
+      client.greet(empty!, stateOf([]));
+      expect(client.hasCaughtUp).toBe(false);
+    }
+    expect(client.client.backlog.isJoining).toBe(true);
+    const [withData, empty] = client.nextRound([THEM, SECOND]);
+    client.greet(empty!, stateOf([]));
+    client.fetch(withData!, [1, 2]);
+    expect(client.hasCaughtUp).toBe(true);
+    expect(client.client.backlog.isJoining).toBe(false);
+  });
+
+  test("is not completed while versions from a broken session are missing, even if they leave no gap", () => {
+    const client = new Rig();
+    const [first, second] = client.nextRound([THEM, SECOND]);
+    client.greet(first!, stateOf([[OTHER, 50]]));
+    client.fetch(second!, [1, 2]);
+    client.put({ kind: "broken", sessionId: first! });
+    expect(client.bookkeeping.isLacking()).toBe(false);
+    expect(client.hasCaughtUp).toBe(false);
+    for (let round = 0; round < 10; round += 1) {
+      const [failing, lagging] = client.nextRound([THEM, SECOND]);
+      client.put({ kind: "openFailed", sessionId: failing! });
+      client.greet(lagging!, stateOf([[A, 2]]));
+      expect(client.hasCaughtUp).toBe(false);
+    }
+    expect(client.client.backlog.countAboveHeads()).toBe(50);
+  });
+
+  test("does not wait for versions that only a former member had", () => {
+    const client = new Rig();
+    const [first] = client.nextRound([THEM]);
+    client.greet(first!, stateOf([[A, 50]]));
+    client.put({ kind: "broken", sessionId: first! });
+    client.greet(client.nextRound([SECOND])[0]!, stateOf([]));
+    expect(client.hasCaughtUp).toBe(true);
+    expect(client.client.backlog.countAboveHeads()).toBe(0);
+  });
+
+  test("requests versions that a server omits from its response again, until a round makes no progress", () => {
+    const client = new Rig();
+    client.fetch(client.nextRound([THEM])[0]!, [1, 2], 5);
+    expect(client.hasCaughtUp).toBe(false);
+    client.fetch(client.nextRound([THEM])[0]!, [], 5);
+    expect(client.hasCaughtUp).toBe(true);
+  });
+
+  test("is not completed by a round whose changes the store failed to write", () => {
+    const client = new Rig();
+    const [sessionId] = client.nextRound([THEM]);
+    client.greet(sessionId!, stateOf([[A, 1]]));
+    client.put(responses(sessionId!, [1]));
+    client.put({ kind: "finished", sessionId: sessionId! });
+    client.put({ kind: "applied", batchId: 1, outcomes: [] });
+    expect(client.hasCaughtUp).toBe(false);
+    client.fetch(client.nextRound([THEM])[0]!, [1]);
+    expect(client.hasCaughtUp).toBe(true);
+  });
+
+  test("retries an unreachable member three times if versions are missing, and then completes", () => {
+    const client = new Rig();
+    client.bookkeeping.recordComplete(THEM, { start: 5, end: 5 });
+    const results = integers(1, 4).map(() => {
+      const [failing, empty] = client.nextRound([THEM, SECOND]);
+      client.put({ kind: "openFailed", sessionId: failing! });
+      client.greet(empty!, stateOf([]));
+      return client.hasCaughtUp;
+    });
+    expect(results).toEqual([false, false, false, true]);
+  });
+
+  test("ignores an unreachable member whose writes have arrived through another", () => {
+    const client = new Rig();
+    const [failing, working] = client.nextRound([A, SECOND]);
+    client.put({ kind: "openFailed", sessionId: failing! });
+    client.fetch(working!, [1]);
+    expect(client.hasCaughtUp).toBe(true);
+  });
+
+  test("counts each offered version once in its backlog, including those that were not requested yet", () => {
+    const client = new Rig();
+    const [first, second] = client.nextRound([THEM, SECOND]);
+    client.greet(first!, stateOf([[A, 70_000]]));
+    client.greet(
+      second!,
+      stateOf([
+        [A, 60_000],
+        [OTHER, 5],
+      ]),
+    );
+    expect(client.client.backlog.countAboveHeads()).toBe(70_005);
+    client.bookkeeping.recordComplete(A, { start: 69_001, end: 70_000 });
+    expect(client.client.backlog.countAboveHeads()).toBe(5);
+  });
+});
+
 const US = "11111111-0000-4000-8000-000000000000";
 const THEM = "22222222-0000-4000-8000-000000000000";
 const SECOND = "22222222-0000-4000-8000-00000000000e";
@@ -492,6 +595,33 @@ class Rig {
     const peers = actorIds.map((actorId) => ({ actorId, address: "192.0.2.1:1", ring: 0 }));
     this.put({ kind: "candidates", peers });
     this.put({ kind: "tick" });
+  }
+
+  /** Starts the next round, and returns the session ID for each server. */
+  nextRound(actorIds: readonly ActorId[]): (number | undefined)[] {
+    if (this.log.length > 0) this.nowMs = this.client.deadlineMs();
+    this.log.length = 0;
+    this.startRound(actorIds);
+    const opened = this.log.filter((output) => output.kind === "open");
+    return actorIds.map((id) => opened.find(({ peer }) => peer.actorId === id)?.sessionId);
+  }
+
+  /** The result of the latest round, or undefined if it has not finished. */
+  get hasCaughtUp(): boolean | undefined {
+    const events = this.log.flatMap((output) => (output.kind === "notify" ? [output.event] : []));
+    return events.findLast((event) => event.kind === "roundFinished")?.hasCaughtUp;
+  }
+
+  /** Completes a session whose server offers `A` up to `head` and sends `versions`, and stores them. */
+  fetch(sessionId: number, versions: readonly number[], head = versions.length): void {
+    this.greet(sessionId, stateOf([[A, head]]));
+    const outputs = [
+      ...this.put(responses(sessionId, versions)),
+      ...this.put({ kind: "finished", sessionId }),
+    ];
+    for (const output of outputs) {
+      if (output.kind === "apply") this.apply(output.batchId, output.changesets);
+    }
   }
 
   greet(sessionId: number, state: SyncState): SyncClientOutput[] {

@@ -20,7 +20,7 @@ import type { Machine } from "#base/machine.ts";
 import type { Prng } from "#base/prng.ts";
 import type { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
 import type { SyncGate } from "../collection/messages.ts";
-import { ApplyQueue } from "../apply-queue.ts";
+import type { ApplyQueue } from "../apply-queue.ts";
 import type { Quarantine } from "../quarantine.ts";
 import { changeWeight, type ApplyQueueStats } from "../replica-stats.ts";
 import { RequestWindow } from "./request-window.ts";
@@ -47,6 +47,8 @@ import { RecoveryPeers } from "./recovery-peers.ts";
 import { choosePeers, type SyncPeer } from "./peer-choice.ts";
 import { RejectedVersions } from "./rejected-versions.ts";
 import { ReturnedPeers } from "./returned-peers.ts";
+import { SyncBacklog } from "./sync-backlog.ts";
+import { createSyncQueue } from "./sync-queue.ts";
 import type { SyncResponse, SyncState } from "../wire/types.ts";
 import { OWN_HEAD_ACCEPTED_MAX } from "../recovery/recovery.ts";
 
@@ -84,6 +86,7 @@ interface Round {
 export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
   readonly stats: SyncClientStats = createSyncClientStats();
   readonly refusedVersions: RejectedVersions;
+  readonly backlog: SyncBacklog;
   readonly #identity: SyncIdentity;
   readonly #config: SyncClientConfig;
   readonly #bookkeeping: Bookkeeping;
@@ -122,13 +125,14 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
     this.#prng = options.prng;
     this.#stamp = options.stamp;
     this.#collection = options.collection;
-    this.#queue = createQueue(options.config);
+    this.#queue = createSyncQueue(options.config);
     this.#backoffMs = options.config.backoffMinMs;
     this.#window = new RequestWindow(options.config, {
       sessions: this.#sessions,
       queue: this.#queue,
     });
     this.refusedVersions = new RejectedVersions(options.bookkeeping);
+    this.backlog = new SyncBacklog(options.bookkeeping);
   }
 
   get isRunning(): boolean {
@@ -292,7 +296,9 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
     this.#lastRoundEndMs = nowMs;
     const isFruitful = round.applied > 0;
     const isCatchingUp = this.#returnedPeers.isAnyLeft(nowMs);
-    this.#isInStep = round.isInStep && round.received === 0 && !isCatchingUp;
+    this.backlog.roundFinished({ applied: round.applied, peers: this.#peers, nowMs });
+    const { hasCaughtUp } = this.backlog;
+    this.#isInStep = hasCaughtUp && round.isInStep && round.received === 0 && !isCatchingUp;
     this.#backoffMs =
       isFruitful || isCatchingUp ? backoffMinMs : Math.min(this.#backoffMs * 2, backoffMaxMs);
     const isMoreLikely = this.#isHinted || (isFruitful && this.#bookkeeping.isLacking());
@@ -303,6 +309,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
       receivedVersions: round.received,
       appliedVersions: round.applied,
       refused: round.refused,
+      hasCaughtUp,
       durationMs: nowMs - round.startedMs,
     });
   }
@@ -370,6 +377,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
     withhold(needs, this.refusedVersions.backingOff(nowMs));
     withhold(needs, this.#quarantine.versions);
     session.serverState = null;
+    this.backlog.offered(actorId, needs, nowMs);
     const isInStep = countNeeds(needs) === 0;
     round.isInStep ||= isInStep;
     if (isInStep) {
@@ -488,8 +496,10 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
   #endSession(ending: { session: ClientSession; end: SessionEnd; nowMs: number }): void {
     const { session, end, nowMs } = ending;
     this.#sessions.delete(session.sessionId);
+    this.backlog.sessionEnded(session, end);
     const plan = this.#round?.plan;
     plan?.removeServer(session.sessionId);
+    this.stats.versionsGivenBack += session.openVersions;
     for (const { actorId, versions } of session.writeOff()) plan?.giveBack(actorId, versions);
     if (end === "done" || end === "nothing needed") {
       this.#returnedPeers.delete(session.peer.actorId);
@@ -509,6 +519,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
 
   #onApplied(input: { batchId: number; outcomes: readonly ApplyOutcome[] }, nowMs: number): void {
     if (this.#queue.finish(input.batchId) === null) return;
+    if (input.outcomes.length === 0) this.backlog.storeFailed();
     for (const outcome of input.outcomes) {
       if (outcome.kind === "refused") {
         this.stats.changesetsRefused += 1;
@@ -584,28 +595,3 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
     this.#outbox.push({ kind: "notify", event });
   }
 }
-
-/**
- * Creates the queue for received changesets. It never drops any, because backpressure stops
- * requests and then reading instead.
- */
-function createQueue(config: SyncClientConfig): ApplyQueue {
-  const { applyBatchMax, applyChangesMax, applyInFlightMax, pendingChangesMax } = config;
-  return new ApplyQueue({
-    batchChangesetsMax: applyBatchMax,
-    batchChangesMax: applyChangesMax,
-    inFlightMax: applyInFlightMax,
-    isFilledFirst: true,
-    waitingMax: Number.POSITIVE_INFINITY,
-    // Buffered chunks must stay below the backpressure limit, or the rest of their versions could
-    // not be requested.
-    heldChangesMax: Math.min(HELD_BATCHES_MAX * applyChangesMax, pendingChangesMax / 2),
-    isDistinct: false,
-  });
-}
-
-/**
- * Maximum size of the buffered chunks, in batches. It is well below the level at which reading
- * pauses.
- */
-const HELD_BATCHES_MAX = 2;

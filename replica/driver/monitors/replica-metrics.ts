@@ -240,9 +240,9 @@ function bytesOf(path: string): number {
   return statSync(path, { throwIfNoEntry: false })?.size ?? 0;
 }
 
-/** Counts known versions that are missing or only partially received, across all actors. */
+/** Counts the versions that are missing, partially received or offered by a sync server. */
 export function lackingVersions(core: ReplicaCore): number {
-  let lacking = 0;
+  let lacking = core.syncClient.backlog.countAboveHeads();
   for (const actorId of core.bookkeeping.actors())
     lacking += core.bookkeeping.lackingVersions(actorId);
   return lacking;

@@ -5,8 +5,8 @@ import type { SyncClientEvent } from "../../core/sync/client-types.ts";
 
 export interface SyncLogOptions {
   readonly log: Logger;
-  /** Called after a sync round in which at least one peer reported its state. */
-  readonly onSyncFinished: (appliedVersions: number) => void;
+  /** Called after each sync round, once the initial sync is complete. */
+  readonly onSyncFinished: () => void;
 }
 
 /** Tracks the rounds of one sync client. */
@@ -14,8 +14,6 @@ export class SyncLog {
   readonly #options: SyncLogOptions;
   /** Number of received changesets that could not be applied. */
   #refusals = 0;
-  /** Whether any peer has reported its state in the current round. */
-  #hasCompared = false;
 
   constructor(options: SyncLogOptions) {
     this.#options = options;
@@ -25,7 +23,6 @@ export class SyncLog {
   handleEvent(event: SyncClientEvent): void {
     const { log } = this.#options;
     if (event.kind === "sessionEnded") {
-      this.#hasCompared ||= event.reason === "done" || event.reason === "nothing needed";
       return log.debug?.(
         "sync-session-ended",
         `the sync session with the peer ${event.peer.address} ended: ${event.reason}`,
@@ -43,9 +40,8 @@ export class SyncLog {
         { peer: peer.actorId, ownHead, head },
       );
     }
-    const { receivedVersions, appliedVersions, servers } = event;
-    if (this.#hasCompared) this.#options.onSyncFinished(appliedVersions);
-    this.#hasCompared = false;
+    const { receivedVersions, servers } = event;
+    if (event.hasCaughtUp) this.#options.onSyncFinished();
     const line = receivedVersions > 0 ? log.info : log.debug;
     line?.("sync-finished", `sync received ${receivedVersions} versions from ${servers} peers`, {
       ...event,

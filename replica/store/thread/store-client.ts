@@ -129,18 +129,23 @@ export class StoreClient implements ChangeStore {
    * then, and it is safe to retry.
    *
    * `isUrgent`, used for deletes and failed health checks, gives the call priority over all queued
-   * work. Encoded changesets are consumed by the call and are empty afterwards.
+   * work. `isJoining` allows longer transactions. Encoded changesets are consumed by the call and are
+   * empty afterwards.
    */
   async apply(
     changesets: readonly Changeset[],
-    options: { readonly isUrgent?: boolean; readonly isSynced?: boolean } = {},
+    options: {
+      readonly isUrgent?: boolean;
+      readonly isSynced?: boolean;
+      readonly isJoining?: boolean;
+    } = {},
   ): Promise<readonly ApplyOutcome[]> {
     const buffers: ArrayBuffer[] = [];
     const packed = packChangesets(changesets, buffers);
     for (const one of changesets) if (one instanceof EncodedChangeset) one.release();
     const records = await this.#calls.call(
       "apply",
-      [packed, options.isUrgent ?? false, options.isSynced ?? false],
+      [packed, options.isUrgent ?? false, options.isSynced ?? false, options.isJoining ?? false],
       buffers,
     );
     return records.map((record, index) => toOutcome(record, changesets[index]));

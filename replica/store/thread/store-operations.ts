@@ -110,7 +110,12 @@ export type StoreCalls = {
     : never;
 } & {
   readonly apply: {
-    readonly args: [packed: PackedChangesets, isUrgent: boolean, isSynced: boolean];
+    readonly args: [
+      packed: PackedChangesets,
+      isUrgent: boolean,
+      isSynced: boolean,
+      isJoining: boolean,
+    ];
     readonly reply: OutcomeRecord[];
   };
 };

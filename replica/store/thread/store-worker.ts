@@ -36,7 +36,7 @@ export type StoreThreadEvent =
   | { readonly kind: "closed" };
 
 type QueuedRequest = { readonly port: MessagePort; readonly id: number } & (
-  | { readonly job: ApplyJob }
+  | { readonly job: ApplyJob; readonly sliceMs: number }
   | { readonly operation: Operation; readonly args: unknown[] }
 );
 
@@ -77,9 +77,10 @@ class WorkLoop {
   #accept(port: MessagePort, call: StoreCall): void {
     const { id } = call;
     if (call.name === "apply") {
-      const [packed, isUrgent, isSynced] = call.args;
+      const [packed, isUrgent, isSynced, isJoining] = call.args;
       const job = { changesets: unpackChangesets(packed), outcomes: [], isSynced };
-      return this.#enqueue(isUrgent ? this.#urgent : this.#bulk, { port, id, job });
+      const sliceMs = isJoining ? JOINING_SLICE_MS : SLICE_MS;
+      return this.#enqueue(isUrgent ? this.#urgent : this.#bulk, { port, id, job, sliceMs });
     }
     const operation: Operation = STORE_OPERATIONS[call.name];
     const { args } = call;
@@ -169,8 +170,8 @@ class WorkLoop {
     const fail = (error: unknown): void => reply(port, this.#failure(id, error));
     try {
       if ("job" in request) {
-        const { job } = request;
-        if (job.changesets.length > 0) this.#store.applySlice(job, SLICE_MS);
+        const { job, sliceMs } = request;
+        if (job.changesets.length > 0) this.#store.applySlice(job, sliceMs);
         if (job.outcomes.length < job.changesets.length) return;
         reply(port, { kind: "done", id, value: job.outcomes });
       } else {
@@ -248,6 +249,11 @@ export function serveStore(hooks: ApplyHooks = {}): Pick<Store, "releaseMemory">
 
 /** Time budget for one unit of work, which is normally the longest that an urgent change waits. */
 const SLICE_MS = 8;
+/**
+ * Time budget of a merge while a new replica fetches its cluster's data. Fewer commits rewrite fewer
+ * index pages, which saves a fifth of the merge's CPU time and half of its disk writes.
+ */
+const JOINING_SLICE_MS = 50;
 /**
  * Maximum length of each queue. Callers wait for their replies, so only a runaway caller gets close
  * to it.

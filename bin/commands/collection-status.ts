@@ -41,7 +41,7 @@ export function collectionText(
   return [`collect  ${count}; ${stateText(report)}`, ...blockers];
 }
 
-function stateText({ state, retentionMs, tombstones, blockers }: CollectionReport): string {
+function stateText({ state, epoch, retentionMs, tombstones, blockers }: CollectionReport): string {
   switch (state) {
     case "on":
       return `collected automatically after ${durationText(retentionMs)}`;
@@ -50,6 +50,9 @@ function stateText({ state, retentionMs, tombstones, blockers }: CollectionRepor
     case "repairing":
       return "this host may have missed collected deletes, and is comparing its rows with a peer";
     case "disabled":
+      if (epoch > 0) {
+        return "collection has started, but only other hosts advance it, because replica.tombstone_retention_secs is 0";
+      }
       return "collection is off, because replica.tombstone_retention_secs is 0";
     case "starting":
     case "waiting":

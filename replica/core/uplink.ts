@@ -102,6 +102,6 @@ function estimateMessageBytes(message: SessionMessage): number {
 /** Approximate size of an actor ID plus a version or range. */
 const ACTOR_BYTES = 32;
 const NEED_BYTES = 24;
-const REPORT_BYTES = 9;
+const REPORT_BYTES = 10;
 /** Approximate size of the tags, IDs and timestamps in a control message. */
 const CONTROL_BYTES = 32;

@@ -1,11 +1,13 @@
 /** The storage of tombstone collection for the simulator's model of a store. */
 import type { Bookkeeping } from "../core/bookkeeping/bookkeeping.ts";
-import { isLive } from "../core/collection/causal-length.ts";
+import { isLifted, isLive } from "../core/collection/causal-length.ts";
+import { decodeOrigins, encodeOrigins } from "../core/collection/origins.ts";
 import { REPUBLISHED_TS_MARK } from "../core/collection/repair-rules.ts";
 import type {
   CollectionStorage,
   PurgeRule,
   RowName,
+  RowRewrite,
   RowState,
   ScanCursor,
   StoredRow,
@@ -112,8 +114,17 @@ export class ModelCollection implements CollectionStorage {
   ): { rows: StoredRow[]; next: ScanCursor | null } {
     const page = this.#parts.rows.scan(cursor?.key ?? 0, PAGE_ROWS);
     const rows = page.rows
-      .filter(({ cl }) => isLive(cl) && cl < clMax)
-      .map((row) => ({ table: row.table, pk: row.pk, cl: row.cl, writes: this.#writesOf(row) }));
+      .filter(({ cl }) => isLive(cl) && (cl < clMax || isLifted(cl)))
+      .map((row) => {
+        const { table, pk, cl, sentinel } = row;
+        return {
+          table,
+          pk,
+          cl,
+          writes: this.#writesOf(row),
+          origins: decodeOrigins(sentinel?.val),
+        };
+      });
     return { rows, next: page.next === null ? null : { table: "", key: page.next } };
   }
 
@@ -126,9 +137,13 @@ export class ModelCollection implements CollectionStorage {
   /** A dropped row leaves nothing behind that could affect a merge. */
   undrop(): void {}
 
-  lift(names: readonly (RowName & { readonly cl: number })[], ts: bigint): LocalCommit | null {
-    const changes = names.flatMap(({ table, pk, cl }) => {
-      const sentinel = { cid: SENTINEL, val: null, colVersion: cl };
+  /** The model stores a sentinel's value like that of any column. */
+  saveOrigins(): void {}
+
+  rewrite(rows: readonly RowRewrite[], ts: bigint): LocalCommit | null {
+    const changes = rows.flatMap(({ table, pk, cl, origins }): Omit<ColumnChange, "seq">[] => {
+      if (!isLive(cl)) return [{ table, pk, cid: SENTINEL, val: null, colVersion: cl, cl }];
+      const sentinel = { cid: SENTINEL, val: encodeOrigins(origins), colVersion: cl };
       const columns = this.#parts.rows.find({ table, pk })?.columns.values() ?? [];
       return [sentinel, ...columns].map(({ cid, val, colVersion }) => {
         return { table, pk, cid, val, colVersion, cl };

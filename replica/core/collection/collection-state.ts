@@ -18,6 +18,8 @@ export interface HorizonState {
   readonly base: Horizon;
   /** Future horizons, oldest first. */
   readonly marks: readonly Mark[];
+  /** The last mark that the floor has passed, or null. */
+  readonly passedMark: Mark | null;
 }
 
 /** The versions that the replica had when an epoch began. */
@@ -45,14 +47,15 @@ export interface ProgressState {
 
 export function loadHorizons(storage: CollectionStorage): HorizonState {
   const stored = load(storage, "horizons");
-  if (stored === null) return { horizon: NO_HORIZON, base: NO_HORIZON, marks: [] };
+  if (stored === null)
+    return { horizon: NO_HORIZON, base: NO_HORIZON, marks: [], passedMark: null };
   const [horizon, base] = [fromStored(stored.horizon), fromStored(stored.base)];
-  return { horizon, base, marks: stored.marks };
+  return { horizon, base, marks: stored.marks, passedMark: stored.passedMark ?? null };
 }
 
 export function saveHorizons(storage: CollectionStorage, state: HorizonState): void {
   const [horizon, base] = [toStored(state.horizon), toStored(state.base)];
-  storage.save("horizons", JSON.stringify({ format: FORMAT, horizon, base, marks: state.marks }));
+  storage.save("horizons", JSON.stringify({ ...state, format: FORMAT, horizon, base }));
 }
 
 /** Returns the stored progress, or null if this version of Patina has never opened the database. */
@@ -76,7 +79,12 @@ export function initialProgress(mode: CollectionMode): ProgressState {
 }
 
 interface StoredStates {
-  readonly horizons: { horizon: StoredHorizon; base: StoredHorizon; marks: Mark[] };
+  readonly horizons: {
+    horizon: StoredHorizon;
+    base: StoredHorizon;
+    marks: Mark[];
+    passedMark?: Mark | null;
+  };
   readonly progress: ProgressState;
 }
 

@@ -11,11 +11,6 @@ export interface CollectionConfig {
   readonly view: CollectorView;
   /** True if the replica has no cluster, so that collection starts even for an existing database. */
   readonly isStandalone?: boolean;
-  /**
-   * True to start collection in a new cluster without the operator. Production does not set it,
-   * because a deleted row can still return after a long split (see decision 50).
-   */
-  readonly startsInNewCluster?: boolean;
   /** Number of retired writers above which they are forgotten. Tests lower it. */
   readonly retiredMax?: number;
 }
@@ -39,6 +34,8 @@ export type CollectionOutput =
 export type CollectionEvent =
   | { readonly kind: "started" }
   | { readonly kind: "peerRejected"; readonly peer: ActorId; readonly address: Address }
+  /** A member has started collection elsewhere, and this replica's cluster blocks it. */
+  | { readonly kind: "peerIgnored"; readonly peer: ActorId; readonly address: Address }
   | { readonly kind: "repairStarted"; readonly peer: ActorId }
   | {
       readonly kind: "repairEnded";
@@ -52,7 +49,7 @@ export interface CollectionStatus extends Pick<
   "epoch" | "purged" | "dropped" | "lifted"
 > {
   /**
-   * - `disabled`: the config forbids it. `off`: an existing cluster has not turned it on.
+   * - `disabled`: the config forbids starting an epoch. `off`: an existing cluster has not turned it on.
    * - `starting`: a new cluster will start it. `waiting`: it was turned on, but has not started.
    * - `paused`: fewer than half of the members are reachable.
    */

@@ -70,6 +70,7 @@ export class Collection implements SyncGate {
   readonly #callbacks = new Map<number, (result: { value: unknown } | null) => void>();
   /** The last peer whose horizon may be ahead. */
   #ahead: ActorId | null = null;
+  #hasIgnoredPeer = false;
   #hasMetExisting = false;
   #checkMs = Number.POSITIVE_INFINITY;
   #purgeMs = 0;
@@ -166,7 +167,8 @@ export class Collection implements SyncGate {
     if (message.kind === "getOffer") {
       this.#send("offer", [], (result) => respond(result && { kind: "offer", ...result.value }));
     } else if (message.kind === "queries") {
-      this.#send("report", [message.queries], (result) => {
+      const originAgeMs = this.#options.retentionMs / 2 || Number.POSITIVE_INFINITY;
+      this.#send("report", [message.queries, originAgeMs], (result) => {
         respond(result?.value ? { kind: "reports", reports: result.value } : null);
       });
     } else respond(null);
@@ -218,6 +220,10 @@ export class Collection implements SyncGate {
   /** Starts the next epoch if that is due, and otherwise only saves the uptime. */
   *#check(): Task {
     const { retentionMs, retiredMax = RETIRED_MAX, swim } = this.#options;
+    if (this.#view.epoch > 0) {
+      const isCutOff = this.#isMinority() || swim.peers.length === 0;
+      yield* this.#call("checkLostVersions", isCutOff ? null : Math.min(retentionMs, LOST_MS));
+    }
     const isDue = this.#view.epoch > 0 ? this.#isEpochDue() : yield* this.#mayStart();
     if (!isDue || this.#options.isRecovering()) return void (yield* this.#call("recordUptime"));
     const members = [swim.self.id, ...swim.peers.map(({ actor }) => actor.id)];
@@ -255,8 +261,10 @@ export class Collection implements SyncGate {
     const actorId = this.#ahead;
     if (actorId === null) return;
     const before = this.#view;
-    // A repair continues on a new stream for as long as each stream makes progress.
-    while ((yield* this.#visit(actorId, (session) => this.#fetch(session, actorId))) === true);
+    if (before.epoch > 0 || (yield* this.#mayFollow(actorId))) {
+      // A repair continues on a new stream for as long as each stream makes progress.
+      while ((yield* this.#visit(actorId, (session) => this.#fetch(session, actorId))) === true);
+    }
     if (this.#isRepairing) {
       const ended = yield* this.#call("endRepair");
       this.#isRepairing = false;
@@ -267,6 +275,25 @@ export class Collection implements SyncGate {
     this.#ahead = null;
     const hasAdvanced = this.#view.digest !== before.digest;
     this.#fetchMs = this.#nowMs + (hasAdvanced ? 0 : Math.min(RETRY_MS, this.#epochMs || RETRY_MS));
+  }
+
+  /**
+   * Returns whether to start collection because a peer has. A former standalone edge must not start
+   * it in a cluster that blocks it, which would cut off the Corrosion nodes and older hosts.
+   */
+  *#mayFollow(peer: ActorId): Task<boolean> {
+    const support = this.#support;
+    const unconfirmed = support.blockers().filter(({ reason }) => reason === "unconfirmed");
+    for (const { actorId } of unconfirmed.slice(0, VISITS_MAX)) {
+      if (support.isMostlyOff()) yield* this.#visit(actorId);
+    }
+    const isBlocked =
+      this.#epochMs === 0 || support.blockers().some(({ reason }) => reason !== "unconfirmed");
+    if (!isBlocked || !support.isMostlyOff()) return true;
+    const address = this.#options.swim.memberById(peer)?.actor.addr ?? "";
+    if (!this.#hasIgnoredPeer) this.#notify({ kind: "peerIgnored", peer, address });
+    this.#hasIgnoredPeer = true;
+    return false;
   }
 
   /** Returns true if a repair has made progress, but needs another stream to finish. */
@@ -382,16 +409,16 @@ export class Collection implements SyncGate {
 
   #state(): CollectionStatus["state"] {
     if (this.#isRepairing) return "repairing";
-    if (this.#view.epoch > 0) return this.#isMinority() ? "paused" : "on";
     if (this.#epochMs === 0) return "disabled";
+    if (this.#view.epoch > 0) return this.#isMinority() ? "paused" : "on";
     if (this.#view.mode === "requested") return "waiting";
     return this.#isWanted() ? "starting" : "off";
   }
 
   #isWanted(): boolean {
     const { mode } = this.#view;
-    const { startsInNewCluster = false } = this.#options;
-    const isNew = startsInNewCluster && mode === "new" && !this.#hasMetExisting;
+    if (this.#epochMs === 0) return false;
+    const isNew = mode === "new" && !this.#hasMetExisting;
     return isNew || mode === "requested" || this.#options.isStandalone === true;
   }
 
@@ -420,9 +447,13 @@ const CHECK_MS = 600_000;
 const REQUESTED_CHECK_MS = 10_000;
 /** Time for which a new cluster waits for Corrosion nodes and older hosts before collection starts. */
 const NEW_CLUSTER_MS = 3_600_000;
+/** Time without progress after which the horizon's missing versions are treated as lost. */
+const LOST_MS = 3_600_000;
 const MINORITY_EPOCHS = 4 * EPOCHS_PER_RETENTION;
 /** Pause between the slices of a purge, which leaves the store free for most of the time. */
 const PURGE_PAUSE_MS = 20;
+/** Maximum number of members that a replica queries before it follows a peer's start. */
+const VISITS_MAX = 8;
 const RETRY_MS = 1_000;
 /** Default number of retired writers that are remembered. Each costs 24 bytes per sync handshake. */
 const RETIRED_MAX = 1_000;

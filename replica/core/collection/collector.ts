@@ -18,10 +18,11 @@ import {
   type Horizon,
   type Versions,
 } from "./horizon.ts";
+import { LostVersions } from "./lost-versions.ts";
 import { MergeGuard } from "./merge-guard.ts";
 import type { RowQuery, RowReport } from "./messages.ts";
 import { verdictOf, witnessesOf } from "./repair-rules.ts";
-import type { CollectionStorage, RowName, ScanCursor, StoredRow } from "./storage.ts";
+import type { CollectionStorage, RowRewrite, ScanCursor, StoredRow } from "./storage.ts";
 
 /** A peer's horizon, and the last one of which it has every version. */
 export type HorizonOffer = Pick<HorizonState, "horizon" | "base">;
@@ -51,6 +52,7 @@ export interface CollectorView extends Pick<ProgressState, "mode" | "uptimeMs" |
 
 export type CollectorOperation =
   | "recordUptime"
+  | "checkLostVersions"
   | "setMode"
   | "startEpoch"
   | "offer"
@@ -73,7 +75,7 @@ export interface CollectorReply {
   /** Changes to the version bookkeeping, which the replica thread must repeat in its copy. */
   readonly reopened: readonly VersionName[];
   readonly forgotten: readonly ActorId[];
-  /** The version that republishes lifted rows. The caller must broadcast it. */
+  /** The version in which a repair has lifted or deleted rows. The caller must broadcast it. */
   readonly commit: LocalCommit | null;
 }
 
@@ -93,6 +95,7 @@ export class Collector {
   #progress: ProgressState;
   #digest: bigint;
   #uptimeMs: number;
+  readonly #lost = new LostVersions();
   #repair: Repair | null = null;
   #purge: { cursor: ScanCursor | null; readonly limit: number; readonly digest: bigint } | null =
     null;
@@ -151,6 +154,12 @@ export class Collector {
     this.#update(() => {});
   }
 
+  /** See `LostVersions.check`. */
+  checkLostVersions(waitMs: number | null): void {
+    const { bookkeeping } = this.#storage;
+    this.#lost.check({ horizon: this.horizon, bookkeeping }, this.#uptimeMs, waitMs);
+  }
+
   setMode(mode: CollectionMode): void {
     this.#update(() => (this.#progress = { ...this.#progress, mode }));
   }
@@ -158,7 +167,7 @@ export class Collector {
   /** Starts the next epoch, and extends the horizon to the versions that were here a retention ago. */
   startEpoch({ retentionMs, members, down = 0, retiredMax }: EpochStart): void {
     // No peer could be repaired to a horizon that has never been anybody's base.
-    if (!this.#contains(this.horizon)) return this.recordUptime();
+    if (!this.#hasCaughtUp()) return this.recordUptime();
     const epoch = Math.min(this.horizon.epoch + 1, EPOCH_MAX);
     const expected = Math.min(this.horizon.members, members.length + down);
     let next = { ...this.horizon, epoch, members: Math.max(members.length, expected) };
@@ -178,7 +187,7 @@ export class Collector {
   /** Returns the horizons to send to a peer. */
   offer(): HorizonOffer {
     const { horizon, base } = this.#horizons;
-    return { horizon, base: this.#contains(horizon) ? horizon : base };
+    return { horizon, base: this.#hasCaughtUp() ? horizon : base };
   }
 
   /**
@@ -224,17 +233,26 @@ export class Collector {
     if (repair === null || repair.isScanned) return null;
     repair.page = this.#storage.liveRows(repair.cursor, repair.target.floorEpoch * EPOCH_SIZE);
     return repair.page.rows.map((row) => {
-      return { table: row.table, pk: row.pk, witnesses: witnessesOf(row) };
+      return { table: row.table, pk: row.pk, witnesses: witnessesOf(row), origins: row.origins };
     });
   }
 
   /**
-   * Responds to a repairing peer. Returns null if a witness is missing here although it is part of
-   * the offered base, because the peer would then take a deleted row for an unsent insert.
+   * Responds to a repairing peer. Returns null if an absent row's witness is missing here although it
+   * is part of the offered base, because the peer would then take a deleted row for an unsent insert.
+   * An origin is reported only if it has been here for `originAgeMs`.
    */
-  report(queries: readonly RowQuery[]): RowReport[] | null {
+  report(queries: readonly RowQuery[], originAgeMs = 0): RowReport[] | null {
     const { base } = this.offer();
     const { bookkeeping } = this.#storage;
+    const { marks, passedMark } = this.#horizons;
+    const mark = [passedMark, ...marks].findLast((one) => {
+      return one !== null && this.#uptimeMs - one.uptimeMs >= originAgeMs;
+    });
+    const old = new Map(mark?.versions);
+    const isAwaited = ({ actorId, version }: VersionName): boolean =>
+      hasVersion(base, { actorId, version }) &&
+      !this.#lost.isSettled(bookkeeping, actorId, { start: version, end: version });
     const reports: RowReport[] = [];
     for (const query of queries) {
       const state = this.#storage.stateOf(query);
@@ -242,8 +260,13 @@ export class Collector {
       const hasWitness = query.witnesses.some(({ actorId, version }) =>
         bookkeeping.contains(actorId, { start: version, end: version }),
       );
-      if (!hasWitness && query.witnesses.some((one) => hasVersion(base, one))) return null;
-      reports.push({ cl, hasWitness });
+      if (!hasWitness && !isLive(cl) && query.witnesses.some(isAwaited)) return null;
+      const hasOrigin = query.origins.some(
+        ({ actorId, version }) =>
+          bookkeeping.contains(actorId, { start: version, end: version }) &&
+          old.get(actorId)?.some(({ start, end }) => start <= version && version <= end),
+      );
+      reports.push({ cl, hasWitness, hasOrigin });
     }
     return reports;
   }
@@ -256,12 +279,17 @@ export class Collector {
     const context = { self: storage.actorId, horizon, isNewcomer };
     const dropped: StoredRow[] = [];
     const refetched: VersionName[] = [];
-    const lifted: (RowName & { cl: number })[] = [];
+    const rewritten: RowRewrite[] = [];
     for (const [at, row] of page.rows.entries()) {
-      const verdict = verdictOf(row, reports[at] ?? { cl: row.cl, hasWitness: true }, context);
+      const report = reports[at];
+      if (report === undefined) continue;
+      const verdict = verdictOf(row, report, context);
       // A row that was deleted or inserted again since the query needs no repair.
       if (verdict.kind === "keep" || storage.stateOf(row).cl !== row.cl) continue;
-      if (verdict.kind === "lift") lifted.push({ table: row.table, pk: row.pk, cl: verdict.cl });
+      const { table, pk, cl, origins } = row;
+      if (verdict.kind === "lift") {
+        rewritten.push({ table, pk, cl: verdict.cl, origins: [...origins, ...witnessesOf(row)] });
+      } else if (verdict.kind === "delete") rewritten.push({ table, pk, cl: cl + 1, origins: [] });
       else dropped.push(row);
       if (verdict.kind === "refetch") refetched.push(...verdict.versions);
     }
@@ -274,8 +302,8 @@ export class Collector {
       });
       this.#counts.dropped += dropped.length;
     }
-    if (lifted.length > 0) this.#commit = storage.lift(lifted, ts);
-    this.#counts.lifted += lifted.length;
+    if (rewritten.length > 0) this.#commit = storage.rewrite(rewritten, ts);
+    for (const { cl } of rewritten) this.#counts[isLive(cl) ? "lifted" : "dropped"] += 1;
     [repair.page, repair.cursor, repair.isScanned] = [null, page.next, page.next === null];
   }
 
@@ -317,7 +345,9 @@ export class Collector {
     storage.setInsertFloor(insertFloor(horizon.epoch));
     this.#update(() => {
       const { base } = this.offer();
-      let marks = this.#horizons.marks.filter(({ epoch }) => epoch > horizon.floorEpoch);
+      const isPassed = ({ epoch }: stored.Mark): boolean => epoch <= horizon.floorEpoch;
+      const passedMark = this.#horizons.marks.findLast(isPassed) ?? this.#horizons.passedMark;
+      let marks = this.#horizons.marks.filter((mark) => !isPassed(mark));
       if (digest !== this.#digest) {
         // The guard checked their buffered chunks against the former horizon.
         this.#reopenPartials();
@@ -332,7 +362,12 @@ export class Collector {
         const purgeLimit = horizon.floorEpoch > 0 ? this.#progress.epochPosition : 0;
         this.#progress = { ...this.#progress, ...epochStart, purgeLimit };
       }
-      this.#horizons = { horizon, base: this.#contains(horizon) ? horizon : base, marks };
+      this.#horizons = {
+        horizon,
+        base: this.#contains(horizon) ? horizon : base,
+        marks,
+        passedMark,
+      };
       stored.saveHorizons(storage, this.#horizons);
     });
     this.#digest = digest;
@@ -372,10 +407,15 @@ export class Collector {
     return versions;
   }
 
-  #contains(horizon: Horizon): boolean {
+  /** Whether every version of the own horizon is stored or lost. */
+  #hasCaughtUp(): boolean {
+    return this.#contains(this.horizon, this.#lost);
+  }
+
+  #contains(horizon: Horizon, lost = new LostVersions()): boolean {
     const { bookkeeping } = this.#storage;
     for (const [actorId, { versions }] of horizon.writers) {
-      if (!versions.every((range) => bookkeeping.contains(actorId, range))) return false;
+      if (!versions.every((range) => lost.isSettled(bookkeeping, actorId, range))) return false;
     }
     return !this.#storage.truncatedVersions().some((version) => hasVersion(horizon, version));
   }

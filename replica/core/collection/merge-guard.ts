@@ -1,12 +1,13 @@
 /**
  * Checks changes before they are merged, because a replica that has dropped a tombstone can no
- * longer rely on it to reject the deleted row's changes. Changes to rows above the horizon's floor
- * cost one comparison each, and the others one lookup per row.
+ * longer rely on it to reject the deleted row's changes. Deletes, and changes to rows that are
+ * lifted or below the horizon's floor, cost one lookup per row.
  */
 import type { ColumnChange } from "../../types.ts";
 import type { VersionName } from "../quarantine.ts";
 import { epochOf, isLifted, isLive, rankOf } from "./causal-length.ts";
-import { isBelowFloor, isCollectible, type Horizon } from "./horizon.ts";
+import { hasVersion, isBelowFloor, isCollectible, type Horizon } from "./horizon.ts";
+import { decodeOrigins } from "./origins.ts";
 import type { CollectionStorage } from "./storage.ts";
 
 export interface GuardState {
@@ -28,8 +29,8 @@ export class MergeGuard {
 
   /**
    * Whether broadcast changes may be merged. Their sender may have missed a collected delete, so
-   * they must not create an old row. A rejected version stays missing, and sync fetches whatever is
-   * left of it from a peer with the same horizon.
+   * they must not create an old row, even a lifted one. A rejected version stays missing, and sync
+   * fetches whatever is left of it from a peer with the same horizon.
    */
   admits(changes: readonly ColumnChange[]): boolean {
     const { horizon, repairTarget } = this.#state;
@@ -38,10 +39,10 @@ export class MergeGuard {
       const { cl } = change;
       // The tombstones that a row was lifted above must be collectible here first.
       if (isLifted(cl) && epochOf(cl) > horizon.floorEpoch) return false;
-      if (!isLive(cl) || !isBelowFloor(repairTarget ?? horizon, cl)) continue;
+      if (!isLive(cl) || !(isLifted(cl) || isBelowFloor(repairTarget ?? horizon, cl))) continue;
       if (repairTarget !== null) return false;
       if (isSameRow(checked, change)) continue;
-      if (!isLive(this.#storage.stateOf(change).cl)) return false;
+      if (!isLive(this.#storage.stateOf(change).cl) && !isUnseenLift(change, horizon)) return false;
       checked = change;
     }
     return true;
@@ -57,7 +58,7 @@ export class MergeGuard {
   prepare(version: VersionName, changes: readonly ColumnChange[]): readonly ColumnChange[] {
     const { hasDroppedRows, repairTarget } = this.#state;
     const horizon = repairTarget ?? this.#state.horizon;
-    if (horizon.floorEpoch === 0 && !hasDroppedRows) return changes;
+    if (horizon.epoch === 0 && !changes.some(({ cl }) => isLifted(cl))) return changes;
     const storage = this.#storage;
     let raised: ColumnChange[] | null = null;
     let previous: ColumnChange | null = null;
@@ -72,8 +73,10 @@ export class MergeGuard {
         const present = storage.stateOf(change);
         if (deletesLifted(present.cl, cl) && !isCollectible(horizon, present)) {
           storage.raiseTombstone(change, cl + 1);
+        } else if (present.cl <= cl && change.cid === SENTINEL) {
+          storage.saveOrigins({ ...change, origins: decodeOrigins(change.val) });
         }
-      } else if (isBelowFloor(horizon, cl) && !isCollectible(horizon, { ...version, cl })) {
+      } else if (!isCollectible(horizon, { ...version, cl })) {
         const present = storage.stateOf(change).cl;
         if (!deletesLifted(cl, present)) continue;
         raised ??= [...changes];
@@ -90,10 +93,18 @@ function deletesLifted(tombstone: number, row: number): boolean {
   return isLiftedRow && !isLive(tombstone) && tombstone < row && rankOf(tombstone) > rankOf(row);
 }
 
+/** Whether a change is the sentinel of a newly lifted row that no collected tombstone can have deleted. */
+function isUnseenLift({ cid, cl, val }: ColumnChange, horizon: Horizon): boolean {
+  if (cid !== SENTINEL || isBelowFloor(horizon, cl)) return false;
+  return !decodeOrigins(val).some((origin) => hasVersion(horizon, origin));
+}
+
 /** The columns of a row share one key object, so comparing references is enough to skip most. */
 function isSameRow(one: ColumnChange | null, other: ColumnChange): boolean {
   return one?.pk === other.pk && one.table === other.table && one.cl === other.cl;
 }
 
+/** Column name of the change that inserts or deletes a row. */
+const SENTINEL = "-1";
 /** The reason with which a store rejects a changeset that `MergeGuard.admits` does not admit. */
 export const NEEDS_SYNC = "the changeset writes to a row that may have been deleted long ago";

@@ -23,6 +23,8 @@ export interface RowQuery {
   readonly table: string;
   readonly pk: Uint8Array;
   readonly witnesses: readonly VersionName[];
+  /** Empty unless the row was lifted. See `origins.ts`. */
+  readonly origins: readonly VersionName[];
 }
 
 /** A peer's response to a `RowQuery`. */
@@ -30,6 +32,11 @@ export interface RowReport {
   /** The peer's causal length, or 0 if it has no row and at most a collectible tombstone. */
   readonly cl: number;
   readonly hasWitness: boolean;
+  /**
+   * True if the peer has had an origin for a long time. One that it has only just received may have
+   * been empty because of a lift that is still on the way.
+   */
+  readonly hasOrigin: boolean;
 }
 
 /** The part of `Collection` that the sync client and server use. */

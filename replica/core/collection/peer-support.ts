@@ -16,10 +16,18 @@ export interface Blocker {
   readonly reason: "unsupported" | "off" | "unconfirmed";
 }
 
+interface Handshake {
+  /** Identifies the member's run, because a restart may be an upgrade. */
+  readonly ts: bigint;
+  /** Null if the member lacks support. */
+  readonly mode: CollectionStamp["mode"] | null;
+  readonly hasStarted: boolean;
+}
+
 export class PeerSupport {
   readonly #swim: Membership;
-  /** The last handshake of each member. `ts` identifies its run, because a restart may be an upgrade. */
-  readonly #known = new Map<ActorId, { ts: bigint; mode: CollectionStamp["mode"] | null }>();
+  /** The last handshake of each member. */
+  readonly #known = new Map<ActorId, Handshake>();
 
   constructor(swim: Membership) {
     this.#swim = swim;
@@ -31,7 +39,8 @@ export class PeerSupport {
     if (member === undefined) return false;
     const isNew = stamp === undefined && !this.isUnsupported(actorId);
     if (!this.#known.has(actorId) && this.#known.size > 2 * this.#swim.peers.length) this.#prune();
-    this.#known.set(actorId, { ts: member.actor.ts, mode: stamp?.mode ?? null });
+    const hasStarted = (stamp?.epoch ?? 0) > 0;
+    this.#known.set(actorId, { ts: member.actor.ts, mode: stamp?.mode ?? null, hasStarted });
     return isNew;
   }
 
@@ -60,6 +69,12 @@ export class PeerSupport {
       }
     }
     return blockers;
+  }
+
+  /** Whether at most half of the known active members, counting this replica, have started. */
+  isMostlyOff(): boolean {
+    const known = this.#swim.peers.flatMap(({ actor }) => this.#known.get(actor.id) ?? []);
+    return 2 * known.filter(({ hasStarted }) => hasStarted).length <= known.length + 1;
   }
 
   #prune(): void {

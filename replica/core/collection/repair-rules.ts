@@ -7,7 +7,7 @@
 import type { ActorId } from "../../types.ts";
 import type { VersionName } from "../quarantine.ts";
 import { epochOf, isLifted, isLive, lift, rankOf } from "./causal-length.ts";
-import { hasVersion, type Horizon } from "./horizon.ts";
+import { hasVersion, isBelowFloor, type Horizon } from "./horizon.ts";
 import type { RowReport } from "./messages.ts";
 import type { StoredRow } from "./storage.ts";
 
@@ -16,6 +16,8 @@ export type RowVerdict =
   | { readonly kind: "keep" }
   /** The row was deleted. */
   | { readonly kind: "drop" }
+  /** The row was lifted although it had been deleted. It needs a new tombstone. */
+  | { readonly kind: "delete" }
   /** The row's insert is not here, so only its writer can decide. Its versions are fetched again. */
   | { readonly kind: "refetch"; readonly versions: readonly VersionName[] }
   /** The row is an unsent insert, and must be raised above the tombstones of earlier rows with its key. */
@@ -55,6 +57,8 @@ export function verdictOf(row: StoredRow, report: RowReport, context: RepairCont
     const hasOwnWrite = row.writes.some(({ actorId }) => actorId === self);
     return isSameInsert && hasOwnWrite ? { kind: "lift", cl: report.cl } : { kind: "keep" };
   }
+  if (wasDeletedBeforeLift(row, report)) return { kind: "delete" };
+  if (!isBelowFloor(horizon, row.cl)) return { kind: "keep" };
   if (report.cl > row.cl || report.hasWitness) return { kind: "drop" };
   const isFromNewcomer = context.isNewcomer && epochOf(row.cl) === 0;
   if (!isFromNewcomer && witnesses.some((one) => mayBeForgotten(one, row, horizon))) {
@@ -65,6 +69,15 @@ export function verdictOf(row: StoredRow, report: RowReport, context: RepairCont
   // The writer of a row from epoch 0 knows no more about it, unless it has republished the row.
   const versions = row.writes.filter(({ kind }) => epochOf(row.cl) > 0 || kind === "republished");
   return { kind: "refetch", versions };
+}
+
+/**
+ * Whether the peer has seen the original of a lifted row, and its delete. The lift must be unknown to
+ * the peer, which otherwise may have received the original only as overwritten by the lift.
+ */
+function wasDeletedBeforeLift(row: StoredRow, report: RowReport): boolean {
+  if (!report.hasOrigin || report.hasWitness || report.cl > row.cl) return false;
+  return report.cl === 0 || rankOf(report.cl) > rankOf(row.cl);
 }
 
 /**

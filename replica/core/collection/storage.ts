@@ -17,6 +17,14 @@ export interface RowState extends VersionName {
 export interface StoredRow extends RowName {
   readonly cl: number;
   readonly writes: readonly StoredWrite[];
+  /** Empty unless the row was lifted. See `origins.ts`. */
+  readonly origins: readonly VersionName[];
+}
+
+/** A live row that a repair republishes with a higher causal length, or deletes if that is even. */
+export interface RowRewrite extends RowName {
+  readonly cl: number;
+  readonly origins: readonly VersionName[];
 }
 
 export interface StoredWrite extends VersionName {
@@ -44,7 +52,7 @@ export interface CollectionStorage {
   readonly bookkeeping: Bookkeeping;
   /** The current position of the change stream. */
   readonly position: number;
-  /** Runs `work` atomically. All writes except `setInsertFloor` and `lift` happen inside it. */
+  /** Runs `work` atomically. All writes except `setInsertFloor` and `rewrite` happen inside it. */
   transaction<Result>(work: () => Result): Result;
   load(name: string): string | null;
   save(name: string, value: string): void;
@@ -58,14 +66,16 @@ export interface CollectionStorage {
   discardDeferred(cl: number): readonly VersionName[];
   /** Returns a row's state. Its causal length is 0 if there is neither a row nor a tombstone. */
   stateOf(row: RowName): RowState;
-  /** Returns a page of the live rows below the causal length `cl`. */
+  /** Returns a page of the live rows that are below the causal length `cl`, or were lifted. */
   liveRows(cursor: ScanCursor | null, cl: number): { rows: StoredRow[]; next: ScanCursor | null };
   /** Removes live rows without replicating anything. Change stream readers see a delete. */
   drop(rows: readonly RowName[]): void;
   /** Lets a row that `drop` has removed be merged again. */
   undrop(row: RowName): void;
-  /** Republishes live rows as one local version, with a higher causal length and the same values. */
-  lift(rows: readonly (RowName & { readonly cl: number })[], ts: bigint): LocalCommit | null;
+  /** Lifts or deletes live rows in one local version. Lifted rows keep their values. */
+  rewrite(rows: readonly RowRewrite[], ts: bigint): LocalCommit | null;
+  /** Stores the origins of a lifted row whose sentinel is about to be merged. */
+  saveOrigins(row: RowRewrite): void;
   /** Raises the causal length of a tombstone, which remains part of the same version. */
   raiseTombstone(row: RowName, cl: number): void;
   /** Removes one slice of the collectible tombstones and of the records that `drop` has left. */

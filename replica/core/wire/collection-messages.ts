@@ -4,8 +4,9 @@
  *
  *    Stamp    "PTC1" epoch(4) digest(8) mode(1)      follows a SyncStart or a State
  *    Message  0 GetOffer | 1 Offer horizon horizon
- *             | 2 Queries count(4) { table pk count(4) { actorId(16) version(8) } }
- *             | 3 Reports count(4) { cl(8) hasWitness(1) }
+ *             | 2 Queries count(4) { table pk witnesses(Versions) origins(Versions) }
+ *             | 3 Reports count(4) { cl(8) hasWitness(1) hasOrigin(1) }
+ *    Versions count(4) { actorId(16) version(8) }
  *    Horizon  epoch(4) floorEpoch(4) forgottenEpoch(4) members(4)
  *             count(4) { actorId(16) firstEpoch(4) lastEpoch(4) count(4) { range } }
  *
@@ -47,19 +48,22 @@ export function writeCollectionMessage(writer: ByteWriter, message: CollectionMe
     writeHorizon(writer, message.horizon);
     writeHorizon(writer, message.base);
   } else if (message.kind === "queries") {
-    writeList(writer, message.queries, ({ table, pk, witnesses }) => {
+    writeList(writer, message.queries, ({ table, pk, witnesses, origins }) => {
       writeText(writer, table);
       writer.u32le(pk.length);
       writer.raw(pk);
-      writeList(writer, witnesses, ({ actorId, version }) => {
-        writeActorId(writer, actorId);
-        writer.u53le(version);
-      });
+      for (const versions of [witnesses, origins]) {
+        writeList(writer, versions, ({ actorId, version }) => {
+          writeActorId(writer, actorId);
+          writer.u53le(version);
+        });
+      }
     });
   } else if (message.kind === "reports") {
-    writeList(writer, message.reports, ({ cl, hasWitness }) => {
+    writeList(writer, message.reports, ({ cl, hasWitness, hasOrigin }) => {
       writer.u53le(cl);
       writer.u8(hasWitness ? 1 : 0);
+      writer.u8(hasOrigin ? 1 : 0);
     });
   }
 }
@@ -70,13 +74,15 @@ export function readCollectionMessage(reader: ByteReader): CollectionMessage {
     case "offer":
       return { kind, horizon: readHorizon(reader), base: readHorizon(reader) };
     case "queries": {
-      const queries = readList(reader, 12, () => readQuery(reader));
+      const queries = readList(reader, 16, () => readQuery(reader));
       if (queries.length > QUERIES_MAX) reader.fail("too-large");
       return { kind, queries };
     }
     case "reports": {
-      const report = (): RowReport => ({ cl: reader.u53le(), hasWitness: readBool(reader) });
-      return { kind, reports: readList(reader, 9, report) };
+      const report = (): RowReport => {
+        return { cl: reader.u53le(), hasWitness: readBool(reader), hasOrigin: readBool(reader) };
+      };
+      return { kind, reports: readList(reader, 10, report) };
     }
     case "getOffer":
       return { kind };
@@ -91,8 +97,13 @@ function readQuery(reader: ByteReader): RowQuery {
   const table = readText(reader);
   // Copy the key, because a view would take the entire frame to the store thread.
   const pk = Uint8Array.from(reader.view(reader.u32le()));
-  const witness = () => ({ actorId: readActorId(reader), version: reader.u53le() });
-  return { table, pk, witnesses: readList(reader, 24, witness) };
+  const version = () => ({ actorId: readActorId(reader), version: reader.u53le() });
+  return {
+    table,
+    pk,
+    witnesses: readList(reader, 24, version),
+    origins: readList(reader, 24, version),
+  };
 }
 
 function writeHorizon(writer: ByteWriter, horizon: Horizon): void {

@@ -18,6 +18,14 @@ export function logCollection(event: CollectionEvent, log: Logger): void {
           " rejected; upgrade it to Patina 0.2, or remove it from the cluster",
         { peer: event.peer, address: event.address },
       );
+    case "peerIgnored":
+      return log.error(
+        "collection-peer-ignored",
+        `the member ${event.address} already collects tombstones, for example because it was a` +
+          " standalone edge, but this cluster cannot, so sync with it may stop; upgrade or" +
+          " reconfigure the hosts that patina status names, or delete that member's database",
+        { peer: event.peer, address: event.address },
+      );
     case "repairStarted":
       return log.info?.(
         "collection-repair-started",

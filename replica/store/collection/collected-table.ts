@@ -1,9 +1,12 @@
 /** The statements that tombstone collection runs on one replicated table. See `sqlite-storage.ts`. */
 import type Database from "better-sqlite3";
 import { assert } from "#base/errors.ts";
+import { isLifted, isLive } from "../../core/collection/causal-length.ts";
+import { decodeOrigins, encodeOrigins } from "../../core/collection/origins.ts";
 import type {
   PurgeRule,
   RowName,
+  RowRewrite,
   RowState,
   StoredRow,
   StoredWrite,
@@ -14,6 +17,7 @@ import { packKey, unpackKey } from "../../core/wire/packed-key.ts";
 import type { ActorId, SqlValue } from "../../types.ts";
 import { columnNames, SENTINEL, type CrrTable } from "../crsqlite/crr-tables.ts";
 import { hideFromPlanner, quoteName, quoteText } from "../sql/sql-text.ts";
+import { ORIGINS_SQL } from "./collection-tables.ts";
 import { WRITE_KIND_SQL } from "./former-writes.ts";
 
 export const NO_ROW: RowState = { cl: 0, actorId: "", version: 0 };
@@ -39,8 +43,8 @@ export class CollectedTable {
   }
 
   /**
-   * Returns the live rows below the causal length `clMax` among the next keys after `after`. `last`
-   * is the last key that was scanned, or null at the end of the table.
+   * Returns the live rows that are lifted or below the causal length `clMax`, among the next keys after
+   * `after`. `last` is the last key that was scanned, or null at the end of the table.
    */
   liveRows(after: number, clMax: number): { rows: StoredRow[]; last: number | null } {
     const keys = this.#sql.page.all(after);
@@ -48,8 +52,10 @@ export class CollectedTable {
     const rows = new Map<number, StoredRow & { writes: StoredWrite[] }>();
     for (const [key, number, ...values] of keys) {
       const cl = Number(number);
-      if (cl % 2 === 0 || cl >= clMax) continue;
-      rows.set(Number(key), { table: this.#table.changeName, pk: packKey(values), cl, writes: [] });
+      if (!isLive(cl) || (cl >= clMax && !isLifted(cl))) continue;
+      const { name, changeName: table } = this.#table;
+      const origins = isLifted(cl) ? decodeOrigins(this.#sql.origins.get(name, key, cl)) : [];
+      rows.set(Number(key), { table, pk: packKey(values), cl, writes: [], origins });
     }
     const actorOf = cachedActors();
     const writes = rows.size === 0 ? [] : this.#sql.writes.all({ after, last });
@@ -75,11 +81,20 @@ export class CollectedTable {
   }
 
   /** Must run inside a local transaction, whose version receives all of the row's columns. */
-  lift(pk: Uint8Array, cl: number): void {
-    const { number: key } = this.#locate(pk);
+  rewrite(row: RowRewrite): void {
+    const { cl } = row;
+    const { values, number: key } = this.#locate(row.pk);
+    if (!isLive(cl)) return void this.#sql.deleteRow.run(...values);
+    this.saveOrigins(row);
     const [local, seq] = this.#sql.nextChange.get() ?? [0, 0];
     this.#sql.setSentinel.run({ key, cl, local, seq });
     this.#sql.takeColumns.run({ key, local });
+  }
+
+  saveOrigins({ pk, cl, origins }: RowRewrite): void {
+    const { values, number } = this.#locate(pk);
+    const key = number > 0 ? number : this.#sql.addKey.run(...values).lastInsertRowid;
+    this.#sql.saveOrigins.run(this.#table.name, key, cl, encodeOrigins(origins));
   }
 
   raiseTombstone(pk: Uint8Array, cl: number): void {
@@ -110,9 +125,11 @@ export class CollectedTable {
       });
     }
     if (keys.length === 0) return { purged: 0, last };
-    const { deleteClocks, deleteKeys, deleteFormer } = this.#sql;
+    const { deleteClocks, deleteKeys, deleteFormer, deleteOrigins } = this.#sql;
     const list = JSON.stringify(keys);
-    for (const statement of [deleteClocks, deleteKeys, deleteFormer]) statement.run(list);
+    for (const statement of [deleteClocks, deleteKeys, deleteFormer, deleteOrigins]) {
+      statement.run(list);
+    }
     return { purged: keys.length, last };
   }
 
@@ -193,6 +210,16 @@ function prepareStatements(database: Database.Database, table: CrrTable) {
     takeColumns: database.prepare(
       `UPDATE ${clock} SET db_version = :local, seq = crsql_increment_and_get_seq(), site_id = 0` +
         ` WHERE key = :key AND NOT ${sentinel} AND col_version <> 0`,
+    ),
+    addKey: database.prepare(
+      `INSERT INTO ${keys} (${columnNames(table.keys)}) VALUES (${table.keys.map(() => "?").join()})`,
+    ),
+    origins: database.prepare<unknown[], string>(ORIGINS_SQL).pluck(),
+    saveOrigins: database.prepare(
+      "INSERT OR REPLACE INTO __patina_lifted_rows VALUES (?, ?, ?, ?)",
+    ),
+    deleteOrigins: database.prepare(
+      `DELETE FROM __patina_lifted_rows WHERE tbl = ${quoteText(table.name)} AND key ${listed}`,
     ),
     raise: database.prepare(`UPDATE ${clock} SET col_version = ? WHERE key = ? AND ${sentinel}`),
     deleteRow: database.prepare(`DELETE FROM ${quoteName(table.name)} WHERE ${match}`),

@@ -4,6 +4,7 @@ import { insertFloor } from "../../core/collection/causal-length.ts";
 import type { Collector, CollectorOperation } from "../../core/collection/collector.ts";
 import { NEEDS_SYNC } from "../../core/collection/merge-guard.ts";
 import { createPrng } from "#base/prng.ts";
+import { backupDatabase, restoreDatabase } from "../../database/backup.ts";
 import { TableWatch } from "../../subscriptions/table-watch.ts";
 import type { Changeset, ChangeStreamEvent } from "../../types.ts";
 import type { OutcomeRecord } from "../merge/apply.ts";
@@ -192,13 +193,88 @@ test("a peer that has not caught up with its own horizon cannot repair another r
   expect(rowsOf(third, "SELECT id FROM t")).toEqual([]);
 });
 
+test("a peer repairs others once the versions that it lacks have been unavailable for long enough", () => {
+  const [gone, peer, fresh] = [folder.open("1"), folder.open("2"), folder.open("3")];
+  write(gone, "INSERT INTO t (id) VALUES ('x')");
+  startEpochs(gone, 3);
+  repair(peer, gone);
+  const offerAt = (uptimeMs: number, waitMs: number | null) => {
+    peer.collect({ name: "checkLostVersions", args: [waitMs], uptimeMs });
+    return run(fresh, "adopt", run(peer, "offer"));
+  };
+  const early = [offerAt(0, 100), offerAt(500, null), offerAt(599, 100)];
+  expect(early).toEqual(["unhelpful", "unhelpful", "unhelpful"]);
+  expect(offerAt(600, 100)).toBe("repairing");
+  startEpochs(peer, 1);
+  expect(peer.collector.view.epoch).toBe(4);
+});
+
+test("a lifted row is kept if the peer has only just received its original as overwritten", () => {
+  const [peer, stale] = [folder.open("peer"), folder.open("stale")];
+  write(stale, "INSERT INTO k VALUES ('x')");
+  write(peer, "INSERT INTO t (id) VALUES ('other')");
+  startEpochs(peer, 3);
+  repair(stale, peer);
+  apply(peer, serve(stale, stale.actorId, { start: 1, end: 1 }));
+  startEpochs(peer, 2);
+  repair(stale, peer, 1_000);
+  expect(rowsOf(stale, "SELECT * FROM k")).toEqual([["x"]]);
+});
+
+test("a delete that arrives after an interrupted repair has lifted its row still wins", () => {
+  const [peer, stale, deleter] = [folder.open("peer"), folder.open("stale"), folder.open("d")];
+  apply(deleter, write(stale, "INSERT INTO k VALUES ('x')"));
+  write(peer, "INSERT INTO t (id) VALUES ('other')");
+  startEpochs(peer, 3);
+  run(stale, "adopt", run(peer, "offer"));
+  run(stale, "settle", run(peer, "report", run(stale, "nextQueries") ?? []) ?? [], TS);
+  expect([stale.collector.view.lifted, run(stale, "endRepair")]).toEqual([1, false]);
+  apply(stale, write(deleter, "DELETE FROM k"));
+  expect(rowsOf(stale, "SELECT * FROM k")).toEqual([]);
+});
+
+test("a lifted row's origins are served by a peer, survive its backup, and are purged with the row", async () => {
+  const [peer, stale] = [folder.open("peer"), folder.open("stale")];
+  write(stale, "INSERT INTO p VALUES ('7', 8, 1.5)");
+  write(peer, "INSERT INTO t (id) VALUES ('other')");
+  startEpochs(peer, 3);
+  repair(stale, peer);
+  syncFrom(peer, stale);
+  const [path, target] = [folder.options("backup").path, folder.options("restored").path];
+  backupDatabase({ source: folder.options("peer").path, target: path });
+  await restoreDatabase({ source: { kind: "file", path }, target, identity: { kind: "new" } });
+  const restored = folder.open("restored");
+  expect(serve(restored, stale.actorId, { start: 2, end: 2 })).toMatchObject([
+    { changes: { 0: { cid: "-1", val: `${stale.actorId}:1` } } },
+  ]);
+  write(peer, "DELETE FROM p");
+  startEpochs(peer, 3);
+  expect(rowsOf(peer, "SELECT * FROM __patina_lifted_rows")).toEqual([]);
+});
+
+test("writes that share a commit each get the floor, also after one of them has failed", () => {
+  const store = folder.open("a");
+  startEpochs(store, 2);
+  const writes = ["('x')", "('y'), ('x')", "('y')"].map((values) => () => {
+    return store.transact([{ sql: `INSERT INTO t (id) VALUES ${values}` }], TS);
+  });
+  expect(store.writeBatch(writes, Infinity).map(({ ok }) => ok)).toEqual([true, false, true]);
+  const sentinel = { cid: "-1", seq: 0, cl: insertFloor(2) + 1 };
+  expect(serve(store, store.actorId, { start: 1, end: 2 })).toMatchObject([
+    { changes: { 0: sentinel } },
+    { changes: { 0: sentinel } },
+  ]);
+});
+
 test("a peer's queries with malformed keys or unknown tables are reported as absent", () => {
   const store = folder.open("a");
   const keys = [new Uint8Array(), new Uint8Array([2, 9]), new Uint8Array([2, 9, 1, 9, 2])];
   const queries = ["t", "nothing"].flatMap((table) =>
-    keys.map((pk) => ({ table, pk, witnesses: [] })),
+    keys.map((pk) => ({ table, pk, witnesses: [], origins: [] })),
   );
-  expect(run(store, "report", queries)).toEqual(queries.map(() => ({ cl: 0, hasWitness: false })));
+  expect(run(store, "report", queries)).toEqual(
+    queries.map(() => ({ cl: 0, hasWitness: false, hasOrigin: false })),
+  );
 });
 
 function run<Name extends CollectorOperation>(
@@ -217,10 +293,10 @@ function startEpochs(store: Store, count: number, retentionMs = 0): void {
   }
 }
 
-function repair(store: Store, peer: Store): void {
+function repair(store: Store, peer: Store, originAgeMs = 0): void {
   expect(run(store, "adopt", run(peer, "offer"))).toBe("repairing");
   for (let queries = run(store, "nextQueries"); queries; queries = run(store, "nextQueries")) {
-    run(store, "settle", run(peer, "report", queries) ?? [], TS);
+    run(store, "settle", run(peer, "report", queries, originAgeMs) ?? [], TS);
   }
   expect(run(store, "endRepair")).toBe(true);
 }

@@ -13,6 +13,7 @@ import type {
   CollectionStorage,
   PurgeRule,
   RowName,
+  RowRewrite,
   RowState,
   ScanCursor,
   StoredRow,
@@ -165,10 +166,14 @@ export class SqliteStorage implements CollectionStorage {
     this.#table(row.table)?.undrop(row.pk);
   }
 
-  lift(rows: readonly (RowName & { readonly cl: number })[], ts: bigint): LocalCommit | null {
+  rewrite(rows: readonly RowRewrite[], ts: bigint): LocalCommit | null {
     return this.#context.write(ts, () => {
-      for (const row of rows) this.#known(row).lift(row.pk, row.cl);
+      for (const row of rows) this.#known(row).rewrite(row);
     });
+  }
+
+  saveOrigins(row: RowRewrite): void {
+    this.#table(row.table)?.saveOrigins(row);
   }
 
   raiseTombstone(row: RowName, cl: number): void {

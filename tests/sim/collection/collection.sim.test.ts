@@ -241,6 +241,35 @@ withFourHosts(
   },
 );
 
+withFourHosts(
+  "a row that one half of a split cluster has deleted does not return when the other half has lifted it",
+  (cluster, [one, two, three, mover]) => {
+    const other = cluster.add();
+    cluster.converge();
+    cluster.isolate(one, two, mover);
+    mover.write(insert("moved"), insert("survivor"));
+    cluster.until("the rows have spread", () => one.disk.rows().has("moved"));
+    mover.stop();
+    one.write(remove("moved"));
+    three.write(insert("right"));
+    cluster.run(8 * RETENTION_MS);
+    assert.equal(one.disk.tombstones(), 0);
+    cluster.isolate(one, two);
+    mover.start();
+    cluster.until("the row was lifted", () => other.disk.rows().has("moved"));
+    // Only hosts that have received the lifted row from its writer are left.
+    mover.stop();
+    cluster.isolate();
+    three.write(update("moved", { a: "late" }));
+    assert.deepEqual(cluster.converge(), {
+      kept: "1,1",
+      doomed: "1,1",
+      survivor: "1,1",
+      right: "1,1",
+    });
+  },
+);
+
 onBothStores("clocks that are years ahead or behind do not shorten the retention", (cluster) => {
   const [ahead, behind] = [
     cluster.add({ skewMs: 5 * YEAR_MS }),
@@ -300,6 +329,28 @@ onBothStores(
   },
 );
 
+onBothStores(
+  "a host that has collected by itself does not start collection in a cluster with an older host",
+  (cluster) => {
+    const lone = cluster.add();
+    lone.write(insert("lone"));
+    cluster.run(COLLECTED_MS);
+    cluster.isolate(lone);
+    const [one, two, old] = [cluster.add(), cluster.add(), cluster.add({ isLegacy: true })];
+    cluster.run(COLLECTED_MS);
+    cluster.isolate();
+    cluster.until("the host is ignored", () => one.events[0]?.kind === "peerIgnored");
+    old.write(insert("old"));
+    cluster.run(COLLECTED_MS);
+    assert.deepEqual([one.status.epoch, two.status.epoch], [0, 0]);
+    assert.deepEqual(cluster.converge([one, two, old]), { old: "1,1" });
+    old.stop();
+    old.options.isLegacy = false;
+    old.start();
+    assert.deepEqual(cluster.converge(), { lone: "1,1", old: "1,1" });
+  },
+);
+
 onBothStores("a host with the retention 0 keeps a new cluster from collecting", (cluster) => {
   const [one] = [cluster.add(), cluster.add({ retentionMs: 0 })];
   cluster.run(COLLECTED_MS);
@@ -323,6 +374,9 @@ withFourHosts(
     cluster.run(COLLECTED_MS);
     assert.deepEqual(cluster.converge([one, two, three]), { kept: "1,1", recent: "1,1" });
     assert.equal(old.disk.rows().has("recent"), false);
+    // A new host may sync from the older one before it learns that collection has started.
+    const rows = cluster.converge([one, cluster.add()]);
+    assert.deepEqual(Object.keys(rows).toSorted(), ["kept", "recent"]);
   },
 );
 

@@ -20,7 +20,7 @@ export interface Disk {
   open(): DriverStore;
   transact(writes: readonly RowWrite[], ts: bigint): LocalCommit | null;
   /** Returns each live row as `a,b`, by key. */
-  rows(): Map<string, string>;
+  rows(): ReadonlyMap<string, string>;
   tombstones(): number;
   /** Takes a backup. The returned function restores it under an actor ID. */
   backUp(): (actorId: ActorId) => Promise<Disk>;
@@ -40,6 +40,7 @@ export function modelDisks(): Disks {
 }
 
 function modelDisk(store: ModelStore): Disk {
+  let cached = { revision: -1, rows: new Map<string, string>() };
   return {
     open: () => store,
     transact: (writes, ts) => {
@@ -50,12 +51,15 @@ function modelDisk(store: ModelStore): Disk {
       return store.transact(modelWrites, ts);
     },
     rows: () => {
+      const { revision } = store.rows;
+      if (cached.revision === revision) return cached.rows;
       const rows = store.rows.live().map(({ pk, columns }) => {
         const key = unpackKey(pk);
         const text = `${String(columns.get("a") ?? "")},${String(columns.get("b") ?? "")}`;
         return [key.ok ? String(key.value[0]) : "", text] as const;
       });
-      return new Map(rows);
+      cached = { revision, rows: new Map(rows) };
+      return cached.rows;
     },
     tombstones: () =>
       store.rows.scan(0, Infinity).rows.filter(({ cl }) => cl > 0 && cl % 2 === 0).length,

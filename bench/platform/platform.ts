@@ -101,7 +101,7 @@ function planOf(flags: BenchContext["flags"]): Plan {
     if (Number.isInteger(value) && value > 0) return value;
     throw new Error(`--${flag} must be a positive integer`);
   };
-  const seconds = read("seconds", 6);
+  const seconds = read("seconds", 12);
   const wanted = flags.get("rates")?.split(",") ?? CHANGE_RATES.map(String);
   const rates = CHANGE_RATES.filter((rate) => wanted.includes(String(rate)));
   if (rates.length !== wanted.length)

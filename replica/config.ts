@@ -288,7 +288,8 @@ export const replicaSection = z.strictObject({
       "How long the record of a deleted row is kept before it is collected, counted in the" +
         " running time of hosts. A host that is offline for longer compares its rows with a peer" +
         " when it returns. Use the same value on all hosts. With 0, this host keeps collection" +
-        " from starting in its cluster.",
+        " from starting in its cluster. A cluster that has had a host of 0.1 or a Corrosion node" +
+        " also needs `patina collect enable`.",
     ),
   actors_max: z
     .int()

@@ -136,5 +136,5 @@ const IGNORED_KEYS: readonly (readonly [RegExp, string])[] = [
   [/^perf\.\w+$/, "queues and batches are sized automatically"],
   [/^telemetry\.open-telemetry$/, "traces of proxied requests are configured in [tracing]"],
   [/^log\.(?:format|colors)$/, "logs are always written as JSON lines"],
-  [/^reaper$/, "Patina does not reap rows"],
+  [/^reaper$/, "Patina collects tombstones after replica.tombstone_retention_secs"],
 ];

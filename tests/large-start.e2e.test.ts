@@ -28,7 +28,7 @@ test.each([false, true])(
       file: writeConfig(`routing.owner_writes_only = ${hasOwnerRule}`),
     });
     const platform = new Platform({ machines: 1_200, machinesPerApp: 1, regionsPerApp: 1 });
-    await fill({ path: config.db.path, isGlobal: false }, platform.cluster(null));
+    fill({ path: config.db.path, isGlobal: false }, platform.cluster(null));
     const buffer = allocateLoops(1);
     const beat = LoopBeat.attach({ buffer, loop: 0 }, { threadId: 0, nativeThreadId: 0 });
     const table = allocateSharedTable({ ...LIMITS, salt: [1, 2] });

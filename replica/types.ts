@@ -43,6 +43,9 @@ export interface ColumnChange {
   readonly cl: number;
 }
 
+/** Column name of the sentinel, which is the change that creates or deletes an entire row. */
+export const SENTINEL = "-1";
+
 /** The changes of a version, or of a range of its seqs. Complete if `seqs` spans 0 to `lastSeq`. */
 export interface FullChangeset {
   readonly kind: "full";

@@ -19,11 +19,11 @@ import { copyPermissions } from "#base/file-permissions.ts";
 import { packKey, unpackKey } from "../core/wire/packed-key.ts";
 import { lastClusterId, saveClusterId } from "../store/cluster-id.ts";
 import type { CrrTable } from "../store/crsqlite/crr-tables.ts";
-import { SENTINEL, columnList, readCrrTables } from "../store/crsqlite/crr-tables.ts";
+import { columnList, readCrrTables } from "../store/crsqlite/crr-tables.ts";
 import { clearEmptyVersions } from "../store/maintenance/empty-versions.ts";
 import { storeError, toFileError } from "../store/errors.ts";
 import { quoteName } from "../store/sql/sql-text.ts";
-import type { SqlValue } from "../types.ts";
+import { SENTINEL, type SqlValue } from "../types.ts";
 
 /** Header of a tombstone collection file. */
 export interface Horizon {

@@ -14,8 +14,8 @@ import type {
   StoredWrite,
 } from "../core/collection/storage.ts";
 import type { VersionName } from "../core/quarantine.ts";
-import type { ActorId, ColumnChange, LocalCommit } from "../types.ts";
-import { SENTINEL, type ModelRows, type ScannedRow } from "./model-rows.ts";
+import { SENTINEL, type ActorId, type ColumnChange, type LocalCommit } from "../types.ts";
+import { type ModelRows, type ScannedRow } from "./model-rows.ts";
 import type { StoredBookkeeping } from "./stored-bookkeeping.ts";
 
 /** The parts of a `ModelStore` that collection works on. */

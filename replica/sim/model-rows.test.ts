@@ -1,8 +1,8 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
 
-import type { ColumnChange } from "../types.ts";
-import { ModelRows, SENTINEL, type Writer } from "./model-rows.ts";
+import { SENTINEL, type ColumnChange } from "../types.ts";
+import { ModelRows, type Writer } from "./model-rows.ts";
 
 test("merging is commutative: any order gives the same rows and the same owners", () => {
   fc.assert(

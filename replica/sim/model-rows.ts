@@ -11,7 +11,13 @@
  * records the rows that it touched.
  */
 import type { StreamPage } from "../core/change-stream/stream-publisher.ts";
-import type { ActorId, ColumnChange, RowChange, SqlValue } from "../types.ts";
+import {
+  SENTINEL,
+  type ActorId,
+  type ColumnChange,
+  type RowChange,
+  type SqlValue,
+} from "../types.ts";
 
 /** The actor and version that wrote an entry. */
 export interface Writer {
@@ -254,9 +260,6 @@ export class ModelRows {
     if (entries?.size === 0) this.#owned.delete(key);
   }
 }
-
-/** Column name of the change that creates or deletes a row. */
-export const SENTINEL = "-1";
 
 interface Row {
   readonly id: string;

@@ -16,23 +16,24 @@ import {
 import { NEEDS_SYNC } from "../core/collection/merge-guard.ts";
 import { REPUBLISHED_TS_MARK } from "../core/collection/repair-rules.ts";
 import { chunkVersion } from "../core/wire/chunker.ts";
-import type {
-  ActorBookkeeping,
-  ActorId,
-  ApplyOutcome,
-  Changeset,
-  ColumnChange,
-  FullChangeset,
-  LocalCommit,
-  PartialVersion,
-  ReadVersionsRequest,
-  SeqRange,
-  VersionRange,
+import {
+  SENTINEL,
+  type ActorBookkeeping,
+  type ActorId,
+  type ApplyOutcome,
+  type Changeset,
+  type ColumnChange,
+  type FullChangeset,
+  type LocalCommit,
+  type PartialVersion,
+  type ReadVersionsRequest,
+  type SeqRange,
+  type VersionRange,
 } from "../types.ts";
 import { assert } from "#base/errors.ts";
 import { RangeSet } from "#base/range-set.ts";
 import { ModelCollection } from "./model-collection.ts";
-import { ModelRows, SENTINEL, rowKey } from "./model-rows.ts";
+import { ModelRows, rowKey } from "./model-rows.ts";
 import { StoredBookkeeping } from "./stored-bookkeeping.ts";
 
 /** One write of a local transaction. If `columns` is null, it deletes the row. */

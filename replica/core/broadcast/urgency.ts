@@ -10,7 +10,7 @@
  * One urgent chunk makes its entire version urgent. For a local version, all chunks are known up
  * front. A received version becomes urgent when its first urgent chunk arrives.
  */
-import type { Changeset, ColumnChange, FullChangeset } from "../../types.ts";
+import { SENTINEL, type Changeset, type ColumnChange, type FullChangeset } from "../../types.ts";
 
 /** Listed instead of a table's columns, this makes all of its writes urgent, including inserts. */
 export const EVERY_WRITE = "*";
@@ -81,10 +81,5 @@ export class UrgentVersions {
   }
 }
 
-/**
- * Column name of the sentinel change that creates or deletes a row. An even causal length (count of
- * inserts and deletes) means deleted.
- */
-const SENTINEL = "-1";
 /** An arbitrary bound. Only a few multi-chunk versions are in transit at any time. */
 const URGENT_VERSIONS_MAX = 1000;

@@ -3,7 +3,7 @@
  * longer rely on it to reject the deleted row's changes. Deletes, and changes to rows that are
  * lifted or below the horizon's floor, cost one lookup per row.
  */
-import type { ColumnChange } from "../../types.ts";
+import { SENTINEL, type ColumnChange } from "../../types.ts";
 import type { VersionName } from "../quarantine.ts";
 import { epochOf, isLifted, isLive, rankOf } from "./causal-length.ts";
 import { hasVersion, isBelowFloor, isCollectible, type Horizon } from "./horizon.ts";
@@ -104,7 +104,5 @@ function isSameRow(one: ColumnChange | null, other: ColumnChange): boolean {
   return one?.pk === other.pk && one.table === other.table && one.cl === other.cl;
 }
 
-/** Column name of the change that inserts or deletes a row. */
-const SENTINEL = "-1";
 /** The reason with which a store rejects a changeset that `MergeGuard.admits` does not admit. */
 export const NEEDS_SYNC = "the changeset writes to a row that may have been deleted long ago";

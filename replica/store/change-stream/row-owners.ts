@@ -17,8 +17,8 @@ import {
   type Verdict,
 } from "../../core/change-stream/owner-rule.ts";
 import { actorIdFromBytes } from "../../core/wire/actor-id.ts";
-import type { ActorId, RowChange, SqlValue } from "../../types.ts";
-import { keyJoin, SENTINEL, type CrrTable, type CrrTables } from "../crsqlite/crr-tables.ts";
+import { SENTINEL, type ActorId, type RowChange, type SqlValue } from "../../types.ts";
+import { keyJoin, type CrrTable, type CrrTables } from "../crsqlite/crr-tables.ts";
 import { hideFromPlanner } from "../sql/sql-text.ts";
 
 type RowKey = Pick<RowChange, "table" | "key">;

@@ -14,8 +14,8 @@ import type {
 import { actorIdFromBytes } from "../../core/wire/actor-id.ts";
 import { QUERIES_MAX } from "../../core/wire/collection-messages.ts";
 import { packKey, unpackKey } from "../../core/wire/packed-key.ts";
-import type { ActorId, SqlValue } from "../../types.ts";
-import { columnNames, SENTINEL, type CrrTable } from "../crsqlite/crr-tables.ts";
+import { SENTINEL, type ActorId, type SqlValue } from "../../types.ts";
+import { columnNames, type CrrTable } from "../crsqlite/crr-tables.ts";
 import { hideFromPlanner, quoteName, quoteText } from "../sql/sql-text.ts";
 import { ORIGINS_SQL } from "./collection-tables.ts";
 import { WRITE_KIND_SQL } from "./former-writes.ts";

@@ -1,9 +1,9 @@
 /** Classifies the writes of a row for a repair, and preserves them across a change of actor ID. */
 import type Database from "better-sqlite3";
 import { REPUBLISHED_TS_MARK } from "../../core/collection/repair-rules.ts";
-import { SENTINEL } from "../crsqlite/crr-tables.ts";
 import { quoteName } from "../sql/sql-text.ts";
 import { COLLECTION_TABLES } from "./collection-tables.ts";
+import { SENTINEL } from "../../types.ts";
 
 /** SQL for the `StoredWrite.kind` of the clock row `c`, which belongs to the version `v`. */
 export const WRITE_KIND_SQL =

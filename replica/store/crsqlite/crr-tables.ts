@@ -4,7 +4,7 @@
  */
 import type Database from "better-sqlite3";
 import { unpackKey } from "../../core/wire/packed-key.ts";
-import type { ColumnChange, SqlValue } from "../../types.ts";
+import { SENTINEL, type ColumnChange, type SqlValue } from "../../types.ts";
 import { movedTables, nameInChanges } from "../schema/own-tables.ts";
 import type { ColumnSpec } from "../schema/schema-files.ts";
 import { readColumns } from "../schema/schema-files.ts";
@@ -207,8 +207,3 @@ function strictFits(type: string, value: SqlValue): boolean {
       return true;
   }
 }
-
-/**
- * cr-sqlite's sentinel column name, which marks the change that creates or deletes an entire row.
- */
-export const SENTINEL = "-1";

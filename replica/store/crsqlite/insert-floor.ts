@@ -10,7 +10,8 @@
  */
 import type Database from "better-sqlite3";
 import { quoteName } from "../sql/sql-text.ts";
-import { columnList, columnNames, readCrrTables, SENTINEL, type CrrTables } from "./crr-tables.ts";
+import { columnList, columnNames, readCrrTables, type CrrTables } from "./crr-tables.ts";
+import { SENTINEL } from "../../types.ts";
 
 /** Sets the floor of this connection. Must be called once before the other functions that use it. */
 export function setInsertFloor(database: Database.Database, cl: number): void {

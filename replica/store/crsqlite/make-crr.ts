@@ -11,9 +11,10 @@
  * Based on cr-sqlite 0.16.3: `bootstrap.rs`, `triggers.rs` and `backfill.rs`.
  */
 import type Database from "better-sqlite3";
-import { columnList, columnNames, SENTINEL } from "./crr-tables.ts";
+import { columnList, columnNames } from "./crr-tables.ts";
 import { readColumns, type ColumnSpec } from "../schema/schema-files.ts";
 import { quoteName, quoteText } from "../sql/sql-text.ts";
+import { SENTINEL } from "../../types.ts";
 
 /**
  * Makes a table replicated. Existing rows are recorded as written by this replica at the current

@@ -18,9 +18,10 @@
  * Based on cr-sqlite 0.16.3: `after_insert.rs` and `triggers.rs`.
  */
 import Database from "better-sqlite3";
-import { SENTINEL, columnList, columnNames, type CrrTable, type CrrTables } from "./crr-tables.ts";
+import { columnList, columnNames, type CrrTable, type CrrTables } from "./crr-tables.ts";
 import { quoteName, quoteText, tokenize, hideFromPlanner, type SqlToken } from "../sql/sql-text.ts";
 import type { InsertedRows } from "./version-rows.ts";
+import { SENTINEL } from "../../types.ts";
 
 /** Tracks whether one SQL string may use the fast path for inserts of new keys. */
 export interface InsertGuess {

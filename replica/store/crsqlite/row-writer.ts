@@ -15,9 +15,9 @@ import type Database from "better-sqlite3";
 import { unpackKey } from "../../core/wire/packed-key.ts";
 import { EPOCH_SIZE } from "../../core/collection/causal-length.ts";
 import { assert } from "#base/errors.ts";
-import type { ColumnChange, SqlValue } from "../../types.ts";
+import { SENTINEL, type ColumnChange, type SqlValue } from "../../types.ts";
 import type { CrrTable, CrrTables } from "./crr-tables.ts";
-import { SENTINEL, columnNames } from "./crr-tables.ts";
+import { columnNames } from "./crr-tables.ts";
 import { hideFromPlanner, quoteName, quoteText } from "../sql/sql-text.ts";
 
 /** The writer and version to record in a row's cr-sqlite metadata. */

@@ -18,8 +18,8 @@ import { EPOCH_SIZE } from "../../core/collection/causal-length.ts";
 import { unpackKey } from "../../core/wire/packed-key.ts";
 import { bytesToText } from "#base/byte-text.ts";
 import { assert } from "#base/errors.ts";
-import type { ColumnChange, SqlValue } from "../../types.ts";
-import { columnNames, SENTINEL, type CrrTable, type CrrTables } from "./crr-tables.ts";
+import { SENTINEL, type ColumnChange, type SqlValue } from "../../types.ts";
+import { columnNames, type CrrTable, type CrrTables } from "./crr-tables.ts";
 import { quoteName } from "../sql/sql-text.ts";
 import type { VersionRows } from "./version-rows.ts";
 

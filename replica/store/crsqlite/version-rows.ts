@@ -11,10 +11,10 @@
 import type Database from "better-sqlite3";
 import { assert } from "#base/errors.ts";
 import { isLifted, isLive } from "../../core/collection/causal-length.ts";
-import type { ColumnChange, SqlValue } from "../../types.ts";
+import { SENTINEL, type ColumnChange, type SqlValue } from "../../types.ts";
 import { ORIGINS_SQL } from "../collection/collection-tables.ts";
 import type { CrrTable, CrrTables } from "./crr-tables.ts";
-import { SENTINEL, columnList, keyJoin } from "./crr-tables.ts";
+import { columnList, keyJoin } from "./crr-tables.ts";
 import { quoteName, hideFromPlanner } from "../sql/sql-text.ts";
 
 /** The changes of a version (transaction) that have not been overwritten since. */

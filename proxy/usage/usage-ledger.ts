@@ -75,7 +75,7 @@ export class UsageLedger {
         const candidates = await deleted.expiredOf(apps.filter((app) => app !== UNATTRIBUTED));
         const current = this.#reader.apps();
         const expired = candidates.filter((app) => !current.has(app) && !running.has(app));
-        // The details go first, because after a crash only the traffic's apps are checked again.
+        // Remove the details first, because a retry after a crash finds apps only in the traffic totals.
         if (expired.length > 0) await this.#details.remove(async () => expired);
         return expired;
       });

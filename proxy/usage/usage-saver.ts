@@ -17,7 +17,7 @@ export class UsageSaver {
   readonly #log: Logger;
   readonly #traffic: RunFile;
   readonly #details: RunFile;
-  /** False until an app has used HTTP/3 or the cache, so that other edges write only one file. */
+  /** False until an app has used HTTP/3 or the cache, so that an edge without them writes only one file. */
   #hasDetails = false;
   #saving = Promise.resolve();
   #isFailing = false;

@@ -134,6 +134,8 @@ async function watchMachines(host: Host, onChange: (change: string) => void): Pr
   const target = { host: host.managementIp, port: PORTS.api, path: "/v1/updates/machines" };
   request({ ...target, method: "POST", headers, agent: false }, (response) => {
     if (response.statusCode !== 200) return reject(new Error(`status ${response.statusCode}`));
+    // A host whose namespace is removed may send no reset, so the stream must not keep this process alive.
+    response.socket.unref();
     const lines = createInterface({ input: response });
     lines.on("line", (line) => {
       const { notify } = JSON.parse(line) as { notify?: [string, string[]] };

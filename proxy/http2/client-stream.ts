@@ -222,9 +222,12 @@ export class ClientStream implements ExchangeClient, StreamReceiver, BodyConsume
     }
     if (this.#lengthLeft >= 0) {
       this.#lengthLeft -= end - start;
-      if (this.#lengthLeft < 0 || (isLast && this.#lengthLeft > 0)) return this.#rejectMalformed();
+      if (this.#lengthLeft < 0) return this.#rejectMalformed();
     }
-    if (isLast) this.#endBody(body, "none");
+    if (isLast && this.#lengthLeft <= 0) this.#endBody(body, "none");
+    // curl ends its upload early when it sees an error status, and a reset would discard the response.
+    // The machine never receives the end of such a body.
+    else if (isLast && this.#response?.hasRejected !== true) return this.#rejectMalformed();
     body.receive(bytes as Buffer, start, end);
     this.#reportTunnelEnd();
   }

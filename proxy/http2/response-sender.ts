@@ -13,6 +13,8 @@ import { endWithTrailers, FramedBody } from "./framed-body.ts";
 /** Translates the response of one stream. */
 export class ResponseSender {
   readonly body: BodySender;
+  /** Whether a redirect or an error status has been sent, after which a client may stop its upload. */
+  hasRejected = false;
   readonly #parts: EngineParts;
   readonly #session: StreamSession;
   readonly #stream: SessionStream;
@@ -99,6 +101,7 @@ export class ResponseSender {
       return at + length;
     }
     this.#hasInterim ||= isInterim;
+    this.hasRejected = head.status >= REDIRECT;
     const status = isTunnel ? OK : head.status;
     const section = { status, lines, bytes: source, base, length, isLast, isInterim };
     this.#session.sendFields(this.#stream, section);
@@ -124,3 +127,4 @@ export class ResponseSender {
 const SWITCHING = 101;
 const OK = 200;
 const FINAL = 200;
+const REDIRECT = 300;

@@ -1,5 +1,6 @@
 /** Streams of one client connection that wait, last long or end early must not harm the others. */
 import { once } from "node:events";
+import type { ServerResponse } from "node:http";
 import { afterEach, expect, test } from "vitest";
 
 import {
@@ -76,6 +77,27 @@ test("after an early response, a client can end its upload before the stream is 
     ({ type, flags }) => type === FRAME.data && flags === FLAG.endStream,
   );
   expect(ended.map(({ streamId }) => streamId)).toEqual([1, 3]);
+});
+
+test.each([
+  [401, "receives the rest of the response", FRAME.data],
+  [200, "is reset", FRAME.resetStream],
+])("a client that ends its upload early after the status %i %s", async (status, _, expected) => {
+  const started = Promise.withResolvers<ServerResponse>();
+  const port = await stack.http((_request, response) => {
+    response.writeHead(status, { "content-length": 2 }).flushHeaders();
+    started.resolve(response);
+  });
+  const client = rawClient(stack, await stack.proxy({ ports: [port] }));
+  client.send(headersFrames(1, post("100")), dataFrame(1, "part"));
+  await client.find(({ type }) => type === FRAME.headers);
+  client.send(dataFrame(1, "", true));
+  await client.roundTrip();
+  const response = await started.promise;
+  expect(response.req.complete).toBe(false);
+  response.end("no");
+  const next = await client.find(({ type }) => type === FRAME.data || type === FRAME.resetStream);
+  expect(next?.type).toBe(expected);
 });
 
 test.each<[string, (id: number) => Buffer[]]>([

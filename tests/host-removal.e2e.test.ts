@@ -148,7 +148,8 @@ test("with a cluster per region, a removal crosses clusters and closes gateways 
   expect(await platform.succeed("first", "hosts", "remove", "far")).toContain("now: 2 of 2");
   await Promise.all(closed);
   expect(outgoing.complete).toBe(false);
-  for (const again of [dialGateway(), dialGateway(session)]) {
+  for (const resumed of [undefined, session]) {
+    const again = dialGateway(resumed);
     again.write(REQUEST);
     again.resume();
     await new Promise((resolve) => again.on("close", resolve));

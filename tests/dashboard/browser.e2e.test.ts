@@ -269,6 +269,10 @@ async function publishMarkup(): Promise<string> {
     );
   await insert("hostnames", "hostname, app_id", htmlFor("hostname"), "markup");
   await insert("machines", "id, app_id, state", id, "markup", htmlFor("state"));
+  // The history omits the checks that arrive in the same batch as their new machine.
+  await until("the history has the machine", async () => {
+    return (await callAsAdmin("GET", "/v1/history?app=markup")).includes(id);
+  });
   const checkColumns = "machine_id, service, name, status";
   await insert("checks", checkColumns, id, "@label", "version", htmlFor("version"));
   await insert("checks", checkColumns, id, "", "up", htmlFor("check"));

@@ -68,7 +68,7 @@ export function autostartSuite(machines: HookedMachines, hosts: () => AutostartH
       // the machine's port is closed but no check has noticed.
       if (checks.length > 0 && method === "GET") await worker.logged("check-failing", { from });
       answer = await request(edge, id, method);
-      expect(answer).toMatchObject({ status: 200, text: id });
+      expect(answer, `${method}: ${answer.text}`).toMatchObject({ status: 200, text: id });
     }
     expect(machines.hooksOf(id)).toEqual(["start", "start", "start"]);
     expect(worker.log.filter((line) => line["machine"] === id)).toContainEqual(

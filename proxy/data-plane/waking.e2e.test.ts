@@ -140,6 +140,38 @@ test("a request keeps waiting for a machine that has exited, even if the host is
   expect((await answer).status).toBe(200);
 });
 
+test("a request keeps waiting for a machine that has exited after an outdated report that it is running", async () => {
+  const edge = await startEdge();
+  const [port = 0] = await freePorts(1);
+  await stopped(edge, "m");
+  edge.apply(machineRows("m", { node: "host", port }));
+  const answer = edge.ask("/", { body: "text" });
+  await queued(edge, 1);
+  const { cells } = edge.table.reader;
+  const { cell } = edge.wakes[0]!;
+  cells.clearBackoff(cell);
+  await until("the second connect has failed", () => cells.isAvoided(cell, 0));
+  await using server = createServer((request, response) => request.pipe(response));
+  await once(server.listen(port, "127.0.0.1"), "listening");
+  cells.clearBackoff(cell);
+  expect((await answer).status).toBe(200);
+});
+
+test.each([
+  ["fails a check", rowOf("checks", ["m", "", "up"], { machine_id: "m", status: "critical" })],
+  ["is being started", rowOf("machines", ["m"], { app_id: "a", state: "autostarting" })],
+])("a machine whose port is closed stays in connect backoff when it %s", async (_, row) => {
+  const edge = await startEdge();
+  (await stopped(edge, "m"))();
+  const { reader } = edge.table;
+  const { candidate } = reader.candidates("a.test", 0)[0]!;
+  reader.connectFailed(candidate, 0);
+  reader.cells.autostart.refuse(candidate.cell, Infinity);
+  edge.apply([row]);
+  expect(reader.cells.isAvoided(candidate.cell, 0)).toBe(true);
+  expect(reader.cells.autostart.isRefused(candidate.cell, 0)).toBe(false);
+});
+
 test("a request served by a distant or busy machine starts another machine for later requests", async () => {
   const edge = await startEdge();
   await edge.machine("far", (_, response) => response.end(), { region: "syd", soft: 1 });

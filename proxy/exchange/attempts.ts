@@ -43,11 +43,8 @@ export class Attempts {
    * attempt limit.
    */
   #earlier = 0;
-  /**
-   * Whether a failed machine has already been left eligible for a retry because autostart may start
-   * it.
-   */
-  #wasSpared = false;
+  /** Number of times that a failed machine stayed eligible because autostart may start it. */
+  #spared = 0;
   /** The key of the last upstream whose connection attempt timed out. */
   #timedOutKey: string | null = null;
   /** Whether the upstream that timed out is being retried because no other is left. */
@@ -77,7 +74,7 @@ export class Attempts {
   reset(earlier = 0): void {
     this.#earlier = earlier;
     this.lastCode = null;
-    this.#wasSpared = false;
+    this.#spared = 0;
     this.#wasRepeated = false;
     this.#wasMoved = false;
     this.#bounces = 0;
@@ -382,8 +379,8 @@ export class Attempts {
     const upstream = record.upstream as Upstream;
     // A machine that autostart may start need not be excluded from the retry. Picks avoid it anyway
     // until its host reports that it is running.
-    if (this.#mayBeDown(stage) && !this.#wasSpared) {
-      this.#wasSpared = true;
+    if (this.#mayBeDown(stage) && this.#spared < SPARED_MAX) {
+      this.#spared += 1;
       return [];
     }
     if (stage !== "elsewhere" && stage !== "lost-elsewhere") return [upstream.key];
@@ -396,5 +393,10 @@ export class Attempts {
  * requests and accepts at least the oldest, so 100 retries are enough.
  */
 const BOUNCES_MAX = 100;
+/**
+ * Maximum number of failures after which a request still waits for the same machine to start. The
+ * second allows for a report that the machine was running, which can arrive after it has exited.
+ */
+const SPARED_MAX = 2;
 /** Twice the delay of a delayed ACK on Linux. */
 const OVERDUE_MS = 80;

@@ -54,6 +54,8 @@ export class TableUpdater {
   readonly #currentRow: TableUpdaterParts["currentRow"];
   /** The machine whose backoff was cleared last in this batch. Its rows arrive consecutively. */
   #cleared = 0;
+  /** The last machine of the batch that a change took out of service, entirely or in part. */
+  #wentDown = 0;
 
   constructor(parts: TableUpdaterParts) {
     this.#options = parts.options;
@@ -80,6 +82,7 @@ export class TableUpdater {
   ): void {
     const before = this.stats.rowsLeftOut;
     this.#cleared = 0;
+    this.#wentDown = 0;
     const take = (row: RowChange): void => this.#choice.take(row, stream, this.#take);
     const goDown = (row: RowChange): void => {
       this.#choice.take(row, stream, (one, of) => void this.#rows.apply(one, of));
@@ -155,19 +158,25 @@ export class TableUpdater {
     if (onRow !== undefined) onRow(change, this.#currentRow(change), stream);
     if (++this.stats.rowsApplied % PROGRESS_STEP === 0) this.#options.onProgress?.();
     const machine = this.#rows.apply(change, stream);
-    if (machine !== 0 && machine !== this.#cleared) this.#clearBackoff(machine);
+    if (machine !== 0) this.#clearBackoff(machine, isDown(change));
     if (change.table === "nodes") this.#hostStatus.nodeChanged(change);
     if (change.table === "machines") this.#autostart.machineChanged(change);
   };
 
   /**
    * Clears the connect-failure backoff of a machine's services after one of its rows has changed.
+   * A change that takes something out of service only allows a new start request. The machine is still
+   * a candidate until the end of the batch, and waiting requests would be sent to its closed port.
    */
-  #clearBackoff(machine: number): void {
+  #clearBackoff(machine: number, goesDown: boolean): void {
+    if (machine === this.#cleared || (goesDown && machine === this.#wentDown)) return;
     const { services } = this.#rows;
-    this.#cleared = machine;
+    if (goesDown) this.#wentDown = machine;
+    else this.#cleared = machine;
     for (let service = services.first(machine); service !== 0; service = services.next(service)) {
-      this.#services.clearBackoff(this.#memory.words[service + SERVICE.cell] as number);
+      const cell = this.#memory.words[service + SERVICE.cell] as number;
+      if (goesDown) this.#services.autostart.clearRefusal(cell);
+      else this.#services.clearBackoff(cell);
     }
   }
 

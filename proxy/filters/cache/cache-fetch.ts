@@ -195,7 +195,7 @@ export class CacheFetch implements ResponseObserver {
     const cookies = received.filter(([name]) => name === "set-cookie");
     const isUsable =
       describesSameResponse(stored, response) && fitsInHead([...headers, ...cookies]);
-    if (!store.isValid(entry) || !isUsable) {
+    if (!store.isValid(entry) || !store.canSend(entry) || !isUsable) {
       store.remove(entry);
       return this.#request === null ? CONTINUE : request.restart();
     }
@@ -225,7 +225,7 @@ export class CacheFetch implements ResponseObserver {
     const { cache, entry, lookup } = this.#plan;
     const { clock, inbox, store } = cache.thread;
     const graceSeconds = entry?.response.freshness.ifErrorSeconds ?? 0;
-    if (entry === null || graceSeconds === 0) return CONTINUE;
+    if (entry === null || graceSeconds === 0 || !store.canSend(entry)) return CONTINUE;
     inbox.poll();
     if (!entry.response.isUsableAt(clock.nowMs, graceSeconds) || !store.isValid(entry))
       return CONTINUE;

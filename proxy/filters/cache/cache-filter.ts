@@ -59,7 +59,7 @@ export class CacheFilter implements Filter {
     const isFresh = response.isUsableAt(nowMs, 0);
     const isUsable =
       isFresh || response.isUsableAt(nowMs, response.freshness.whileRevalidateSeconds);
-    if (lookup.range !== "" && !response.hasStableBytes) {
+    if ((lookup.range !== "" && !response.hasStableBytes) || !thread.store.canSend(entry)) {
       request.cacheResult = "bypass";
       return observe(request, BYPASS);
     }

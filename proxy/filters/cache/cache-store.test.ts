@@ -9,6 +9,7 @@ import { NO_VARY, VaryRule } from "./variants.ts";
 
 const ENTRY_BYTES = 10_000;
 const BODY_BYTES = ENTRY_BYTES - ENTRY_OVERHEAD_BYTES - 30;
+const TWO_CHUNKS = [Buffer.alloc(0), Buffer.alloc(0)];
 
 /** The limits are numbers of entries. */
 function createStore(entries: number, appEntries = entries, bodyBytes = BODY_BYTES) {
@@ -24,7 +25,7 @@ function createStore(entries: number, appEntries = entries, bodyBytes = BODY_BYT
     const resource = store.beginFetch(app, "", url);
     const purgeSerial = resource.partition.purges.serial;
     return (varyRule = NO_VARY): boolean => {
-      const body = store.createBody(app, [], bodyBytes);
+      const body = store.createBody(app, TWO_CHUNKS, bodyBytes);
       const response = { bytes: bodyBytes, body } as StoredResponse;
       const added = { url, key: varyRule.id, varyRule, response, purgeSerial };
       const isStored = store.add(resource, { ...added, tags: tagHashesOf([tag]) ?? [] });
@@ -142,6 +143,23 @@ test("apps whose clients never finish reading leave memory for another app's new
   request("a", "new", 50, 2);
   expect(stored("a", "new", 50)).toBe(50);
 });
+
+test.each([2, 30])(
+  "%i apps that purge their entries during slow downloads leave memory for another app",
+  (count) => {
+    const { store, begin, find, request, stored } = createStore(10_000, 5_000, 1_000_000);
+    const apps = Array.from({ length: count }, (_, at) => `x${at}`);
+    for (const app of apps) {
+      for (let at = 0; at < 49 && begin(app, `h/${at}`)(); at += 1) {
+        const entry = find(app, `h/${at}`)!;
+        if (store.canSend(entry)) entry.response.body.retain();
+      }
+    }
+    for (const app of apps) store.purge({ app, kind: "all", value: "" });
+    request("a", "new", 8, 2);
+    expect(stored("a", "new", 8)).toBe(8);
+  },
+);
 
 test("a URL keeps only the Vary rules of its entries", () => {
   const { store, begin } = createStore(100);

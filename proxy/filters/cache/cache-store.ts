@@ -8,7 +8,8 @@
  *
  * Two kinds of memory cannot be evicted. Bodies that are being received may use the part that popular entries
  * leave. Pinned memory, which is purge logs and removed bodies that clients are still receiving, shrinks the
- * cache. In both cases, an app can add only up to its share of what the other apps leave.
+ * cache. In both cases, an app can add only up to its share of what the other apps leave. The same
+ * applies to all bodies that have slow clients, because one purge can pin them.
  */
 import { type Entry, EntryList, Partition, Resource, type Total } from "./entries.ts";
 import type { PurgeableStore } from "./purge-channel.ts";
@@ -38,6 +39,7 @@ export class CacheStore implements PurgeableStore {
   readonly #totals = { probation: { bytes: 0 }, popular: { bytes: 0 } };
   #incomingBytes = 0;
   #pinnedBytes = 0;
+  #outgoingBytes = 0;
   /** The lists of apps that have been purged completely. They are freed in batches. */
   readonly #garbage: EntryList[] = [];
   readonly #garbageTotal: Total = { bytes: 0 };
@@ -101,6 +103,14 @@ export class CacheStore implements PurgeableStore {
     }
     entry.purgeSerial = purges.serial;
     return true;
+  }
+
+  /** Returns false if a slow client of this entry would hold more memory than its app may. */
+  canSend({ resource: { partition }, response: { body } }: Entry): boolean {
+    if (body.chunks.length <= 1 || body.readers > 0) return true;
+    const othersBytes = this.#outgoingBytes - partition.outgoingBytes;
+    const limit = this.#shareOf(this.#limits.bytesMax * POPULAR_SHARE - othersBytes);
+    return partition.outgoingBytes + body.length <= limit;
   }
 
   /** Records a hit. */
@@ -177,9 +187,11 @@ export class CacheStore implements PurgeableStore {
     const retain = (): (() => void) => {
       const partition = this.#partitionOf(app);
       partition.users += 1;
+      if (body.readers === 0) this.#countOutgoing(partition, length);
       this.#countUse(app, body, "readers", 1);
       return () => {
         this.#countUse(app, body, "readers", -1);
+        if (body.readers === 0) this.#countOutgoing(partition, -length);
         partition.users -= 1;
         this.#dropIfEmpty(partition);
       };
@@ -300,6 +312,11 @@ export class CacheStore implements PurgeableStore {
     body[use] += change;
     const after = pinnedBytesOf(body);
     if (after !== before) this.#pin(this.#partitionOf(app), after - before);
+  }
+
+  #countOutgoing(partition: Partition, bytes: number): void {
+    partition.outgoingBytes += bytes;
+    this.#outgoingBytes += bytes;
   }
 
   #pin(partition: Partition, bytes: number): void {

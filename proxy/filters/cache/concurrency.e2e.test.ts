@@ -151,6 +151,21 @@ test("clients that do not read delay no other client, and are charged for the bo
   expect(app.received).toHaveLength(1);
 });
 
+test("a large response bypasses the cache while slow clients hold the app's allowance", async () => {
+  const body = Buffer.alloc(8 * 2 ** 20, "x");
+  const add = vi.spyOn(CacheStore.prototype, "add");
+  const app = await startCachedApp(stack, (_request, response) =>
+    response.writeHead(200, { ...FRESH, "content-length": body.length }).end(body),
+  );
+  await app.get();
+  const store = add.mock.contexts[0] as CacheStore;
+  const release = store.createBody("a", [], 90 * 2 ** 20).retain();
+  const forwarded = await app.get();
+  expect([outcomeOf(forwarded), forwarded.bytes.length]).toEqual(["fwd=bypass", body.length]);
+  release();
+  expect(outcomeOf(await app.get())).toBe("hit");
+});
+
 test("pipelined hits that overflow the socket's buffer arrive intact", async () => {
   const body = randomBytes(100_000);
   const app = await startCachedApp(stack, (_request, response) =>

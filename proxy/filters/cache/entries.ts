@@ -81,6 +81,8 @@ export class Partition {
   popular: EntryList;
   /** Memory of the bodies that are being received. */
   incomingBytes = 0;
+  /** Size of the bodies that slow clients are receiving, whether or not they still have an entry. */
+  outgoingBytes = 0;
   /** Memory of the purge log, and of removed bodies that slow clients are still receiving. */
   pinnedBytes = 0;
   /** Number of fetches, and of bodies that slow clients are receiving. */

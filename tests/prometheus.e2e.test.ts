@@ -87,7 +87,10 @@ describe("a scraped cluster", needs("prometheus"), () => {
     await worker.put("/v1/machines/dead", dead.document("one"));
     await worker.put("/v1/apps/one", {
       name: "one",
-      settings: { rate_limits: [{ requests: 1, window_ms: 3_600_000, path_prefix: "/limited" }] },
+      settings: {
+        cache: true,
+        rate_limits: [{ requests: 1, window_ms: 3_600_000, path_prefix: "/limited" }],
+      },
     });
     await worker.put("/v1/apps/empty", { name: "empty" });
     await worker.put("/v1/hostnames/empty.test", { app: "empty" });

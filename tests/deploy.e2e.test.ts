@@ -6,6 +6,8 @@ import { existsSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
 import { LIMIT_MS, until } from "./request-fixture.ts";
 import { buildImage, Composition, type Container } from "./container-fixture.ts";
+import { Http3Client } from "./http3/clients.ts";
+import { findPeerProblem } from "./peer-catalog.ts";
 import { canMount } from "./process-fixture.ts";
 import { IS_FULL } from "./rounds.ts";
 import { Sandbox } from "./sandbox-fixture.ts";
@@ -14,8 +16,8 @@ import { ROOT } from "./source-tree.ts";
 const canTry = canMount() && existsSync("/usr/sbin/debootstrap");
 
 // Runs only in the full suite, because it uses two minutes of CPU.
-test.runIf(IS_FULL && canTry)(
-  "the container image runs three PoPs that route to a worker host's machines, and a stopped PoP drains",
+test.runIf(IS_FULL && canTry && findPeerProblem("quic-go") === null)(
+  "the container image runs three PoPs that route to a worker host's machines, serves HTTP/3, and drains when it is stopped",
   { timeout: 6 * LIMIT_MS },
   async () => {
     const sandbox = await Sandbox.open({ isOnline: true });
@@ -31,6 +33,8 @@ test.runIf(IS_FULL && canTry)(
         /^hello-[12]$/m.test(await ask(address)),
       );
     }
+
+    await expectHttp3(sandbox, await services.container("worker"));
 
     const machine = await startSlowMachine(await services.container("worker"));
     const pop = await services.container("ams");
@@ -49,6 +53,18 @@ test.runIf(IS_FULL && canTry)(
     expect(pop.running.output()).not.toMatch(/"level":"error"/);
   },
 );
+
+/** Runs a second edge in the worker host's container, and sends it a request with quic-go. */
+async function expectHttp3(sandbox: Sandbox, worker: Container): Promise<void> {
+  const proxy = "patina proxy --to 127.0.0.1:3001 --host app.test --https";
+  await worker.exec(["sh", "-c", `${proxy} >/tmp/proxy.log 2>&1 &`]);
+  using client = new Http3Client("quic-go", sandbox.enterNetwork("worker"));
+  const fetchText = async (): Promise<string> => {
+    const connection = await client.connect({ port: 8443, serverName: "app.test" });
+    return String((await connection.fetch()).body);
+  };
+  await expect.poll(fetchText, { timeout: LIMIT_MS }).toBe("hello-1\n");
+}
 
 /**
  * Starts and publishes a machine that takes 8 seconds to respond. `ended` resolves when it exits

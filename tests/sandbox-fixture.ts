@@ -101,6 +101,11 @@ export class Sandbox {
     return { child, output: () => output, waitForOutput, code };
   }
 
+  /** Returns a command prefix that enters one of the sandbox's `ip netns` namespaces. */
+  enterNetwork(name: string): string[] {
+    return ["nsenter", `--net=/proc/${this.#pid}/root/run/netns/${name}`];
+  }
+
   /**
    * Sends a GET from inside the sandbox, optionally from a named `ip netns` namespace. The status
    * is 0 if the connection fails.

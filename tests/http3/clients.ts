@@ -139,11 +139,12 @@ export class Http3Client implements Disposable {
   readonly #pending = new Map<number, PromiseWithResolvers<unknown>>();
   #lastId = 0;
 
-  constructor(name: Http3ClientName) {
+  /** `launcher` is a command prefix, which can run the client in a test's network namespace. */
+  constructor(name: Http3ClientName, launcher: readonly string[] = []) {
     const args = name === "aioquic" ? [join(import.meta.dirname, "aioquic-client.py")] : [];
     const env = { ...process.env, QUIC_GO_DISABLE_RECEIVE_BUFFER_WARNING: "true" };
-    const [program = ""] = PEERS[name].executables;
-    this.#child = spawn(program, args, { env, stdio: ["pipe", "pipe", "inherit"] });
+    const [program = "", ...rest] = [...launcher, PEERS[name].executables[0] ?? "", ...args];
+    this.#child = spawn(program, rest, { env, stdio: ["pipe", "pipe", "inherit"] });
     createInterface(this.#child.stdout).on("line", (line) => {
       const { id, result, error } = JSON.parse(line) as Reply;
       if (error === undefined) this.#pending.get(id)?.resolve(result);

@@ -25,8 +25,8 @@ import type { ColumnChange } from "../replica/types.ts";
 
 /** The limits for 100 changes, each of which gives one machine a new address. */
 const LIMITS = {
-  isolatedPut: { messages: 320, commits: 100, statements: 1720 },
-  steadyPut: { messages: 65, commits: 20, statements: 1680 },
+  isolatedPut: { messages: 320, commits: 100, statements: 1420 },
+  steadyPut: { messages: 65, commits: 20, statements: 1380 },
   isolatedGossip: { messages: 320, commits: 100, statements: 1220 },
   steadyGossip: { messages: 65, commits: 20, statements: 570 },
 };

@@ -23,7 +23,9 @@ import { isPortClaim } from "#base/tcp-claims.ts";
 import { isVersionRow, VERSION_ROW } from "#base/machine-version.ts";
 import { GuardRows, type Route } from "./guard-rows.ts";
 import {
+  appIdOf,
   integer,
+  keyCondition,
   type Row,
   rowValues,
   SHAPES,
@@ -204,17 +206,15 @@ export class ObjectStore {
     if (id === "") throw storeError("STORE_OBJECT", "the ID must not be empty");
     if (kind === "hostnames" && isPortClaim(id))
       assertPortIsFree(this.get("hostnames", id), document as HostnameDocument);
-    this.#checkOwner(kind, id, writer);
+    const present = this.#checkOwner(kind, id, writer);
     if (isMachine(kind, document)) this.#assertPartsFit(document, writer);
-    const hasDefinition =
-      isMachine(kind, document) && document.checks.some((one) => one.definition);
-    const isRunning = hasDefinition && this.#isStarted(id);
+    const isRunning = present?.["state"] === "started";
     const values = rowValues(shape, document, kind === "nodes" ? null : writer.nodeId);
     const row = { table: kind, key: [id], keyColumns: [shape.key], values, writer };
     if (kind === "hostnames") this.#putTls(id, document as HostnameDocument, writer);
     if (kind === "apps") this.#putApp(id, row);
-    else if (kind === "nodes") this.#putRow(row);
-    else this.#putRoute({ kind, id, appId: String(values["app_id"]) }, row);
+    else if (kind === "nodes") this.#putRow(row, present);
+    else this.#putRoute({ kind, id, appId: String(values["app_id"]) }, row, present);
     if (isMachine(kind, document)) this.#putMachineParts(document, writer, isRunning);
   }
 
@@ -225,7 +225,7 @@ export class ObjectStore {
   patchApp(id: string, { before, after }: SettingsSwap, writer: ObjectWriter): SwapResult {
     const isNamedBy = (kind: ObjectKind): boolean =>
       this.list(kind, { appId: id, after: "", limit: 1 }).length > 0;
-    const hasRow = this.#checkOwner("apps", id, writer);
+    const hasRow = this.#checkOwner("apps", id, writer) !== null;
     if (!hasRow && !isNamedBy("hostnames") && !isNamedBy("machines")) return "missing";
     // Patching would republish the other host's values as if the owner had written them.
     if (this.#owners?.hasForeignColumn({ table: "apps", key: [id] }, writer.nodeId) === true) {
@@ -245,7 +245,7 @@ export class ObjectStore {
     if (action.kind === "blockList") return this.#changeBlockList(action.change, writer);
     const { id } = action;
     const kind = action.kind === "cordon" ? "machines" : action.objectKind;
-    if (!this.#checkOwner(kind, id, writer)) return false;
+    if (this.#checkOwner(kind, id, writer) === null) return false;
     if (action.kind === "cordon") {
       const key = [id, CORDON_CHECK.service, CORDON_CHECK.name];
       const values = { node_id: writer.nodeId, status: "critical" };
@@ -288,11 +288,12 @@ export class ObjectStore {
    * exist. Throws `STORE_OWNER`.
    */
   delete(kind: ObjectKind, id: string, writer: ObjectWriter): boolean {
-    if (!this.#checkOwner(kind, id, writer)) return false;
+    const present = this.#checkOwner(kind, id, writer);
+    if (present === null) return false;
     const { key } = SHAPES[kind];
     const longId = kind === "apps" ? longRowOfApp(id, this.#settingsOf(id)) : "";
     if (kind === "apps") this.guards.appRemoved(id, this.#settingsOf(id), writer);
-    else if (kind !== "nodes") this.guards.routeRemoved({ kind, id, appId: this.#appOf(kind, id) });
+    else if (kind !== "nodes") this.guards.routeRemoved({ kind, id, appId: appIdOf(present) });
     if (kind === "hostnames") this.#putTls(id, null, writer);
     this.#prepare(`DELETE FROM ${reservedName(kind)} WHERE ${quoteName(key)} = ?`).run(id);
     if (longId !== "") this.#prepare(DELETE_APP).run(longId);
@@ -304,11 +305,8 @@ export class ObjectStore {
   }
 
   get<Kind extends ObjectKind>(kind: Kind, id: string): StoredObject<Kind> | null {
-    const { key } = SHAPES[kind];
-    const row = this.#prepare(
-      `SELECT * FROM ${reservedName(kind)} WHERE ${quoteName(key)} = ?`,
-    ).get(id);
-    return row === undefined ? null : this.#toObject<Kind>(kind, toRow(row));
+    const row = this.#readRow({ table: kind, keyColumns: [SHAPES[kind].key], key: [id] });
+    return row === null ? null : this.#toObject<Kind>(kind, row);
   }
 
   /** Returns the name of an app's default service, or null if it has none. */
@@ -334,26 +332,22 @@ export class ObjectStore {
     return rows.map((row) => this.#toObject<Kind>(kind, toRow(row)));
   }
 
-  /** Returns true if the row exists. Throws `STORE_OWNER` if another node owns it. */
-  #checkOwner(kind: ObjectKind, id: string, writer: ObjectWriter): boolean {
+  /** Returns the row, or null if it does not exist. Throws `STORE_OWNER` if another node owns it. */
+  #checkOwner(kind: ObjectKind, id: string, writer: ObjectWriter): Row | null {
     const { nodeId, takeOverFrom, expected } = writer;
     if (expected !== undefined) assertExpected(this.get(kind, id), expected);
     this.#owners?.refresh();
     const { key, owner: ownerColumn } = SHAPES[kind];
-    const present = this.#prepare(
-      `SELECT ${quoteName(ownerColumn)} FROM ${reservedName(kind)} WHERE ${quoteName(key)} = ?`,
-    )
-      .pluck()
-      .get(id);
-    const ownerId = kind === "nodes" ? id : present;
+    const present = this.#readRow({ table: kind, keyColumns: [key], key: [id] });
+    const ownerId = kind === "nodes" ? id : present?.[ownerColumn];
     // An empty owner means that the row has only partly arrived, so other nodes must not overwrite
     // it.
-    if ((present !== undefined || kind === "nodes") && ownerId !== nodeId) {
-      if (ownerId === takeOverFrom) return present !== undefined;
-      if (this.#owners?.wasTakenFrom({ table: kind, key: [id] }, nodeId) === true) return true;
+    if ((present !== null || kind === "nodes") && ownerId !== nodeId) {
+      if (ownerId === takeOverFrom) return present;
+      if (this.#owners?.wasTakenFrom({ table: kind, key: [id] }, nodeId) === true) return present;
       throw notOwnerError({ kind, id, ownerId, nodeId });
     }
-    return present !== undefined;
+    return present;
   }
 
   /** Orders the writes so that the app's own row never names a row that does not exist. */
@@ -373,10 +367,10 @@ export class ObjectStore {
   }
 
   /** Writes the row of a hostname or machine, with its guard. */
-  #putRoute(route: Route, row: RowWrite): void {
-    const appId = this.#appOf(route.kind, route.id);
+  #putRoute(route: Route, row: RowWrite, present: Row | null): void {
+    const appId = appIdOf(present);
     if (appId !== route.appId) this.#assertMayCreate(route, row.writer);
-    if (this.#putRow(row) === "unchanged") return;
+    if (this.#putRow(row, present) === "unchanged") return;
     if (appId !== "" && appId !== route.appId) this.guards.routeRemoved({ ...route, appId });
     this.guards.routeWritten(route, row.writer, { isNew: appId !== route.appId });
   }
@@ -403,13 +397,6 @@ export class ObjectStore {
         "count",
         `the app ${appId} has reached the token's quota of ${countMax} ${kind}; remove one first`,
       );
-  }
-
-  /** Returns the ID of the app that has a hostname or machine, or "" if the object does not exist. */
-  #appOf(kind: Route["kind"], id: string): string {
-    const sql = `SELECT app_id FROM ${reservedName(kind)} WHERE ${SHAPES[kind].key} = ?`;
-    const appId = this.#prepare(sql).pluck().get(id);
-    return typeof appId === "string" ? appId : "";
   }
 
   /** A list that is not empty has all of its rows, so that they always have the same owner. */
@@ -447,11 +434,6 @@ export class ObjectStore {
 
   #settingsOf(id: string): unknown {
     return this.#prepare("SELECT settings FROM patina_apps WHERE id = ?").pluck().get(id);
-  }
-
-  #isStarted(id: string): boolean {
-    const state = this.#prepare("SELECT state FROM patina_machines WHERE id = ?").pluck().get(id);
-    return state === "started";
   }
 
   /**
@@ -505,41 +487,47 @@ export class ObjectStore {
 
   #replaceParts(parts: PartRows): void {
     const { table, keyColumns, rows, machineId, writer } = parts;
+    const keyOf = (row: Row) => keyColumns.map((column) => row[column]);
+    const sql = `SELECT * FROM ${reservedName(table)} WHERE machine_id = ?`;
+    const stored = this.#prepare(sql).all(machineId).map(toRow);
+    const storedByLabel = new Map(stored.map((row) => [JSON.stringify(keyOf(row)), row]));
     const kept = new Set<string>();
     for (const { key, values } of rows) {
       const label = JSON.stringify(key);
       if (kept.has(label))
         throw storeError("STORE_OBJECT", `two ${table} have the same key ${label}`);
       kept.add(label);
-      this.#putRow({ table, key, keyColumns, values, writer });
+      this.#putRow({ table, key, keyColumns, values, writer }, storedByLabel.get(label) ?? null);
     }
-    const where = keyColumns.map((column) => `${column} = ?`).join(" AND ");
-    const present = this.#prepare(
-      `SELECT ${keyColumns.join(", ")} FROM ${reservedName(table)} WHERE machine_id = ?`,
-    );
-    for (const key of present.raw().all(machineId) as SqlValue[][]) {
-      if (table === "checks" && isCordonCheck({ service: String(key[1]), name: String(key[2]) })) {
-        continue;
-      }
-      if (!kept.has(JSON.stringify(key)))
-        this.#prepare(`DELETE FROM ${reservedName(table)} WHERE ${where}`).run(...key);
+    for (const [label, row] of storedByLabel) {
+      const check = { service: String(row["service"]), name: String(row["name"]) };
+      if (kept.has(label) || (table === "checks" && isCordonCheck(check))) continue;
+      const where = keyCondition(keyColumns);
+      this.#prepare(`DELETE FROM ${reservedName(table)} WHERE ${where}`).run(...keyOf(row));
     }
+  }
+
+  #readRow({ table, key, keyColumns }: Omit<RowWrite, "values" | "writer">): Row | null {
+    const sql = `SELECT * FROM ${reservedName(table)} WHERE ${keyCondition(keyColumns)}`;
+    const row = this.#prepare(sql).get(...key);
+    return row === undefined ? null : toRow(row);
   }
 
   /**
    * Inserts the row, or updates the columns that differ. `updated_at` changes only if another
    * column does. "replaced" means that the row was deleted and inserted again.
    */
-  #putRow(row: RowWrite): "inserted" | "replaced" | "updated" | "unchanged" {
+  #putRow(
+    row: RowWrite,
+    present = this.#readRow(row),
+  ): "inserted" | "replaced" | "updated" | "unchanged" {
     const { table, key, keyColumns, values, writer } = row;
-    const where = keyColumns.map((column) => `${column} = ?`).join(" AND ");
-    const found = this.#prepare(`SELECT * FROM ${reservedName(table)} WHERE ${where}`).get(...key);
+    const where = keyCondition(keyColumns);
     const stamp = BigInt(Math.trunc(writer.nowMs));
-    if (found === undefined) {
+    if (present === null) {
       this.#insertRow(row, stamp);
       return "inserted";
     }
-    const present = toRow(found);
     const isTakenOver = writer.takeOverFrom !== undefined && present["node_id"] !== writer.nodeId;
     if (isTakenOver || this.#owners?.hasForeignColumn(row, writer.nodeId) === true) {
       // Delete and reinsert with a new timestamp. An update, or a reinsert of an identical row,

@@ -59,6 +59,7 @@ export class Broadcast implements Broadcaster {
   /** Recently broadcast entries, oldest first, for resending to a restarted peer. */
   readonly #recent = new Set<BroadcastEntry>();
   #recentBytes = 0;
+  #forgetAtMs = Number.NEGATIVE_INFINITY;
   readonly #urgentVersions: UrgentVersions;
   readonly #counters = { relayed: 0, duplicates: 0, replayed: 0 };
 
@@ -304,6 +305,8 @@ export class Broadcast implements Broadcaster {
   }
 
   #forgetOld(nowMs: number): void {
+    if (nowMs < this.#forgetAtMs && this.#recentBytes <= this.#config.replayBytesMax) return;
+    this.#forgetAtMs = nowMs + FORGET_INTERVAL_MS;
     for (const oldest of this.#recent) {
       const isStale = oldest.bornMs < nowMs - this.#config.replayMs;
       if (!isStale && this.#recentBytes <= this.#config.replayBytesMax) break;
@@ -393,3 +396,8 @@ const SECOND_PATH_MS = 500;
 const ROUND_STEP_MS = 100;
 /** Replaces `ROUND_STEP_MS` while the byte budget is exhausted. The value is Corrosion's. */
 const RATE_LIMITED_STEP_MS = 500;
+/**
+ * Minimum interval between removals of stale recent entries. V8 finds a set's first entry by skipping
+ * the deleted ones, so doing that for every change would cost time in proportion to the rate of changes.
+ */
+const FORGET_INTERVAL_MS = 100;

@@ -177,6 +177,23 @@ test("with a cluster per region, a removal crosses clusters and closes gateways 
   expect(await platform.succeed("w", "hostnames", "list")).toMatch(/^hostname.*\na\.test .* w\n$/);
 });
 
+test("a removed edge whose row remains in nodes does not block autostop", async () => {
+  await using fleet = await Fleet.create();
+  const { platform } = fleet;
+  await platform.addOnFreePorts("gone", "--role=edge");
+  await platform.stopSigner("first");
+  const hooks = ["start", "stop"].map((hook) => `--set=autostart.${hook}_command=["true"]`);
+  await fleet.start("first", "run", ...hooks);
+  const row = `INSERT INTO nodes (id, kind, actor_id) VALUES ('gone', 'edge', '${crypto.randomUUID()}')`;
+  await fleet.api("first", "POST", "/v1/transactions", [row]);
+  await fleet.publish("first");
+  await fleet.api("first", "PUT", "/v1/apps/a", {
+    settings: { auto_start_machines: true, auto_stop_after_ms: "1s" },
+  });
+  await platform.succeed("first", "hosts", "remove", "gone");
+  await until("the idle machine has stopped", () => fleet.hasLogged("first", "machine-stopped"));
+});
+
 /** The fixture's signer gives this ID to the hosts that join. */
 const CLUSTER_ID = "--set=gossip.cluster_id=7";
 const REQUEST = "GET / HTTP/1.1\r\nhost: none.test\r\n\r\n";
@@ -212,6 +229,10 @@ class Fleet implements AsyncDisposable {
     const running = this.#processes.get(host)!;
     running.child.kill("SIGTERM");
     await running.ending;
+  }
+
+  hasLogged(host: string, event: string): boolean {
+    return this.#processes.get(host)!.output.stderr.includes(event);
   }
 
   async api(host: string, method: string, path: string, body: object): Promise<void> {

@@ -22,6 +22,8 @@ import {
 } from "../../../routing/autostart/autostart-host.ts";
 import type { AutostartMessage } from "../../../routing/autostart/autostart-message.ts";
 import type { AutostartConfig } from "../../config/autostart-section.ts";
+import { blockedNamesOf } from "../../removals/removal.ts";
+import type { RemovalStore } from "../../removals/removal-store.ts";
 import type { AutostartLink } from "./autostart-link.ts";
 import { MachineLoop } from "../../../watchdog/machine-loop.ts";
 import { hookOf } from "./machine-hook.ts";
@@ -32,6 +34,7 @@ export interface HostDriverOptions {
   readonly config: AutostartConfig;
   readonly node: string;
   readonly replica: Replica;
+  readonly watchRemovals: (onChange: () => void) => RemovalStore;
   readonly checks: Pick<CheckRunner, "checkPort" | "refresh">;
   readonly log: Logger;
   readonly metrics: MetricWriter;
@@ -49,6 +52,7 @@ export class HostDriver {
   readonly #ownIds = new Set<string>();
   readonly #machineById = new Map<string, StoredMachine>();
   readonly #actorByEdge = new Map<string, ActorId>();
+  readonly #removals: RemovalStore;
   readonly #unread = new Set<string>();
   #storeWork = Promise.resolve();
   #hasCaughtUp = false;
@@ -64,6 +68,7 @@ export class HostDriver {
       prng: createPrng(randomInt(2 ** 32)),
     });
     this.#loop = new MachineLoop(core, (output) => this.#perform(output));
+    this.#removals = options.watchRemovals(() => this.#reportEdges());
     this.#changes = options.replica.changes({ from: null, tables: TABLES });
     this.#follow().catch((error: unknown) => {
       if (!isStoreClosed(error)) throw error;
@@ -91,6 +96,7 @@ export class HostDriver {
   stop(): void {
     this.#isStopped = true;
     this.#loop.stop();
+    this.#removals.close();
     // The change stream's message port would keep the thread alive.
     void this.#changes.return?.();
     this.#machineById.clear();
@@ -108,11 +114,18 @@ export class HostDriver {
         this.#actorByEdge.clear();
         for (const id of this.#machineById.keys()) this.#readSoon(id);
       }
-      // Report no edges until caught up, so that a partial list is not mistaken for the complete
-      // one.
-      const edges = this.#hasCaughtUp ? [...this.#actorByEdge.values()] : [];
-      this.#run({ kind: "edges", edges });
+      this.#reportEdges();
     }
+  }
+
+  /** Omits removed edges, which can never respond to a poll and would block every stop. */
+  #reportEdges(): void {
+    const isRemovedByName = blockedNamesOf(this.#removals.all);
+    const edges = [...this.#actorByEdge]
+      .filter(([name]) => isRemovedByName.get(name) !== true)
+      .map(([, actorId]) => actorId);
+    // Report no edges until caught up, so that a partial list is not mistaken for the complete one.
+    this.#run({ kind: "edges", edges: this.#hasCaughtUp ? edges : [] });
   }
 
   #applyChange({ table, key, row, refusal }: RowChange): void {

@@ -4,7 +4,8 @@ import type { RemovalStore } from "../../removals/removal-store.ts";
 
 /**
  * Deletes the removals of each name for which all have expired. They stay while the name has machines
- * and is not a live member, because those machines would otherwise receive traffic again.
+ * or an edge's `nodes` row, and is not a live member. Otherwise those machines would receive traffic
+ * again, and that row would block autostop.
  */
 export async function forgetExpired(
   store: RemovalStore,
@@ -13,11 +14,12 @@ export async function forgetExpired(
 ): Promise<void> {
   for (const [name, removals] of Map.groupBy(store.all, (removal) => removal.name)) {
     if (removals.some(({ expiresAtMs }) => expiresAtMs > nowMs)) continue;
-    const [[hasMachines, actorId] = []] = await replica.query({ sql: STATE, params: { name } });
+    const [[hasRows, actorId] = []] = await replica.query({ sql: STATE, params: { name } });
     const isLive = [replica.actorId, ...replica.direct.members()].includes(String(actorId));
-    if (Number(hasMachines) === 0 || isLive) await store.forget(name);
+    if (Number(hasRows) === 0 || isLive) await store.forget(name);
   }
 }
 
-const STATE = `SELECT EXISTS (SELECT 1 FROM patina_machines WHERE node_id = :name),
+const STATE = `SELECT EXISTS (SELECT 1 FROM patina_machines WHERE node_id = :name)
+    OR EXISTS (SELECT 1 FROM patina_nodes WHERE id = :name AND kind = 'edge'),
   (SELECT lower(actor_id) FROM patina_nodes WHERE id = :name)`;

@@ -467,6 +467,12 @@ describe("the initial sync", () => {
     expect(client.client.backlog.isJoining).toBe(false);
   });
 
+  test("is completed if every member is empty, so that a new cluster becomes ready", () => {
+    const client = new Rig();
+    for (const sessionId of client.nextRound([THEM, SECOND])) client.greet(sessionId!, stateOf([]));
+    expect(client.hasCaughtUp).toBe(true);
+  });
+
   test("is not completed while versions from a broken session are missing, even if they leave no gap", () => {
     const client = new Rig();
     const [first, second] = client.nextRound([THEM, SECOND]);

@@ -8,6 +8,7 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import { tableFileOf } from "../../proxy/table-builder/snapshot/table-file.ts";
 import {
   backupDatabase,
+  hasStartedCollection,
   isTakeover,
   lastClusterIdAt,
   restoreDatabase,
@@ -67,6 +68,9 @@ export async function backup(
       backupDatabase({ source, target, progress }),
     );
     print(`wrote the backup ${place}: ${bytes} bytes, from ${source}`);
+    if (hasStartedCollection(target)) {
+      print("this database collects tombstones; do not restore it with Corrosion or Patina 0.1");
+    }
     return;
   }
   const clusterId = clusterIdTarget(options) ?? 0;

@@ -36,7 +36,7 @@ import { actorBytes } from "../store/merge/ledger.ts";
 import { markUpToDate } from "../store/merge/run-marks.ts";
 import { quoteName } from "../store/sql/sql-text.ts";
 import type { ActorId } from "../types.ts";
-import { readCorrosionClusterId, isCorrosionDatabase } from "./corrosion-format.ts";
+import { hasTable, readCorrosionClusterId, isCorrosionDatabase } from "./corrosion-format.ts";
 import { initActor, lockStore, type DatabaseOptions } from "../store/database.ts";
 import { fromCorrosion } from "./from-corrosion.ts";
 import { clearParts, partsOf } from "./staged-database.ts";
@@ -121,6 +121,18 @@ export function backupDatabase(files: {
     throw adminError("BACKUP_TARGET", `${target}: ${errorText(error)}`, error);
   } finally {
     rmSync(part, { force: true });
+  }
+}
+
+/** Whether a backup is from a cluster that collects tombstones, so that Corrosion must not run on it. */
+export function hasStartedCollection(path: string): boolean {
+  const database = new Database(path, { fileMustExist: true });
+  try {
+    if (!hasTable(database, "__patina_collection")) return false;
+    const sql = "SELECT 1 FROM __patina_collection WHERE name = 'horizons'";
+    return database.prepare(sql).get() !== undefined;
+  } finally {
+    database.close();
   }
 }
 

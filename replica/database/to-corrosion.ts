@@ -5,7 +5,8 @@
  * The rows, their writers and each actor's version bookkeeping are preserved. Partial versions and
  * versions with deferred changes become gaps, so that Corrosion requests them again. The deferred
  * changes stay in tables that Corrosion ignores, for use by a Patina replica that starts from the
- * copy.
+ * copy. So does the state of tombstone collection, but Corrosion must not run on a copy in which
+ * collection has started: its inserts would lose against tombstones that the copy no longer has.
  */
 import type Database from "better-sqlite3";
 import { lastClusterId } from "../store/cluster-id.ts";

@@ -10,7 +10,6 @@ const OFF: CollectionReport = {
   tombstones: 12,
   purged: 0,
   dropped: 0,
-  lifted: 0,
 };
 const OLD = { actorId: "a", address: "10.0.0.7:8787", reason: "unsupported" } as const;
 

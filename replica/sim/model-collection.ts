@@ -1,7 +1,7 @@
 /** The storage of tombstone collection for the simulator's model of a store. */
+import { crc32 } from "node:zlib";
 import type { Bookkeeping } from "../core/bookkeeping/bookkeeping.ts";
-import { isLifted, isLive } from "../core/collection/causal-length.ts";
-import { decodeOrigins, encodeOrigins } from "../core/collection/origins.ts";
+import { isLive } from "../core/collection/causal-length.ts";
 import { REPUBLISHED_TS_MARK } from "../core/collection/repair-rules.ts";
 import type {
   CollectionStorage,
@@ -114,50 +114,53 @@ export class ModelCollection implements CollectionStorage {
   ): { rows: StoredRow[]; next: ScanCursor | null } {
     const page = this.#parts.rows.scan(cursor?.key ?? 0, PAGE_ROWS);
     const rows = page.rows
-      .filter(({ cl }) => isLive(cl) && (cl < clMax || isLifted(cl)))
-      .map((row) => {
-        const { table, pk, cl, sentinel } = row;
-        return {
-          table,
-          pk,
-          cl,
-          writes: this.#writesOf(row),
-          origins: decodeOrigins(sentinel?.val),
-        };
-      });
+      .filter(({ cl }) => isLive(cl) && cl < clMax)
+      .map((row) => ({ table: row.table, pk: row.pk, cl: row.cl, writes: this.#writesOf(row) }));
     return { rows, next: page.next === null ? null : { table: "", key: page.next } };
   }
 
-  drop(names: readonly RowName[]): void {
-    const { rows } = this.#parts;
-    for (const name of names) rows.remove(name);
-    rows.endVersion({ actorId: this.actorId, version: 0 });
+  writesOf(name: RowName): StoredWrite[] {
+    const row = this.#parts.rows.find(name);
+    return row === undefined ? [] : this.#writesOf(row);
   }
 
-  /** A dropped row leaves nothing behind that could affect a merge. */
-  undrop(): void {}
+  checksumOf(name: RowName): number {
+    const columns = this.#parts.rows.find(name)?.columns.values() ?? [];
+    const texts = Array.from(
+      columns,
+      ({ cid, colVersion, val }) => `${cid} ${colVersion} ${String(val)}`,
+    );
+    return crc32(texts.toSorted().join());
+  }
 
-  /** The model stores a sentinel's value like that of any column. */
-  saveOrigins(): void {}
+  hasDeferred(): boolean {
+    return false;
+  }
+
+  drop(dropped: readonly RowRewrite[]): void {
+    const { rows } = this.#parts;
+    // The empty actor ID loses a tie against any replicated tombstone.
+    const writer = { actorId: "", version: 0 };
+    for (const row of dropped) {
+      if (row.cl === 0) rows.remove(row);
+      else rows.merge({ ...tombstoneOf(row), seq: 0 }, writer);
+    }
+    rows.endVersion({ ...writer, actorId: this.actorId });
+  }
+
+  eraseTombstone(row: RowName): void {
+    this.#parts.rows.remove(row);
+  }
 
   rewrite(rows: readonly RowRewrite[], ts: bigint): LocalCommit | null {
-    const changes = rows.flatMap(({ table, pk, cl, origins }): Omit<ColumnChange, "seq">[] => {
-      if (!isLive(cl)) return [{ table, pk, cid: SENTINEL, val: null, colVersion: cl, cl }];
-      const sentinel = { cid: SENTINEL, val: encodeOrigins(origins), colVersion: cl };
-      const columns = this.#parts.rows.find({ table, pk })?.columns.values() ?? [];
-      return [sentinel, ...columns].map(({ cid, val, colVersion }) => {
-        return { table, pk, cid, val, colVersion, cl };
+    const changes = rows.flatMap((row) => {
+      if (!isLive(row.cl)) return [tombstoneOf(row)];
+      const columns = this.#parts.rows.find(row)?.columns.values() ?? [];
+      return Array.from(columns, ({ cid, val, colVersion }) => {
+        return { ...row, cid, val, colVersion: colVersion + 1 };
       });
     });
     return this.#parts.commit(changes, ts);
-  }
-
-  raiseTombstone({ table, pk }: RowName, cl: number): void {
-    const { rows } = this.#parts;
-    const sentinel = rows.find({ table, pk })?.sentinel;
-    if (sentinel === null || sentinel === undefined) return;
-    const change = { table, pk, cid: SENTINEL, val: null, colVersion: cl, seq: sentinel.seq, cl };
-    rows.merge(change, sentinel.writer);
   }
 
   purge(cursor: ScanCursor | null, rule: PurgeRule): { purged: number; next: ScanCursor | null } {
@@ -187,6 +190,10 @@ export class ModelCollection implements CollectionStorage {
     });
     return [...writes, ...(this.#formerWrites.get(`${id} ${cl}`) ?? [])];
   }
+}
+
+function tombstoneOf({ table, pk, cl }: RowRewrite): Omit<ColumnChange, "seq"> {
+  return { table, pk, cid: SENTINEL, val: null, colVersion: cl, cl };
 }
 
 /** Small, so that faults happen between the pages of a scan. */

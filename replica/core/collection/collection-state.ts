@@ -18,8 +18,6 @@ export interface HorizonState {
   readonly base: Horizon;
   /** Future horizons, oldest first. */
   readonly marks: readonly Mark[];
-  /** The last mark that the floor has passed, or null. */
-  readonly passedMark: Mark | null;
 }
 
 /** The versions that the replica had when an epoch began. */
@@ -43,14 +41,15 @@ export interface ProgressState {
   readonly isPurgeDue: boolean;
   /** Change stream position of the last row that a repair dropped, or 0 once all are purged. */
   readonly droppedPosition: number;
+  /** The epoch of that repair. Its local tombstones are retained until the floor has passed it. */
+  readonly droppedEpoch: number;
 }
 
 export function loadHorizons(storage: CollectionStorage): HorizonState {
   const stored = load(storage, "horizons");
-  if (stored === null)
-    return { horizon: NO_HORIZON, base: NO_HORIZON, marks: [], passedMark: null };
+  if (stored === null) return { horizon: NO_HORIZON, base: NO_HORIZON, marks: [] };
   const [horizon, base] = [fromStored(stored.horizon), fromStored(stored.base)];
-  return { horizon, base, marks: stored.marks, passedMark: stored.passedMark ?? null };
+  return { horizon, base, marks: stored.marks };
 }
 
 export function saveHorizons(storage: CollectionStorage, state: HorizonState): void {
@@ -75,7 +74,7 @@ export function saveProgress(storage: CollectionStorage, state: ProgressState): 
 
 export function initialProgress(mode: CollectionMode): ProgressState {
   const positions = { epochPosition: 0, purgeLimit: 0, droppedPosition: 0 };
-  return { mode, uptimeMs: 0, epochUptimeMs: 0, isPurgeDue: false, ...positions };
+  return { mode, uptimeMs: 0, epochUptimeMs: 0, droppedEpoch: 0, isPurgeDue: false, ...positions };
 }
 
 interface StoredStates {
@@ -83,7 +82,6 @@ interface StoredStates {
     horizon: StoredHorizon;
     base: StoredHorizon;
     marks: Mark[];
-    passedMark?: Mark | null;
   };
   readonly progress: ProgressState;
 }

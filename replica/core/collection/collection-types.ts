@@ -1,5 +1,6 @@
 /** Configuration, inputs, outputs and status of the tombstone collection state machine. */
 import type { ActorId, Address } from "../../types.ts";
+import type { AuditResult } from "./audit.ts";
 import type { CollectorReply, CollectorRequest, CollectorView } from "./collector.ts";
 import type { StreamOutput } from "./peer-session.ts";
 import type { Blocker } from "./peer-support.ts";
@@ -41,13 +42,11 @@ export type CollectionEvent =
       readonly kind: "repairEnded";
       readonly isComplete: boolean;
       readonly dropped: number;
-      readonly lifted: number;
-    };
+    }
+  /** An audit has found rows on which this replica and a peer disagree. */
+  | ({ readonly kind: "auditEnded"; readonly peer: ActorId } & AuditResult);
 
-export interface CollectionStatus extends Pick<
-  CollectorView,
-  "epoch" | "purged" | "dropped" | "lifted"
-> {
+export interface CollectionStatus extends Pick<CollectorView, "epoch" | "purged" | "dropped"> {
   /**
    * - `disabled`: the config forbids starting an epoch. `off`: an existing cluster has not turned it on.
    * - `starting`: a new cluster will start it. `waiting`: it was turned on, but has not started.

@@ -1,6 +1,6 @@
 /**
  * The state machine of tombstone collection. It starts epochs, fetches the horizons of peers that
- * are ahead, runs repairs and paces purges. The store's `Collector` performs each step. See
+ * are ahead, runs repairs and audits, and paces purges. The store's `Collector` performs each step. See
  * docs/internals/decisions/0050-collect-tombstones-behind-a-horizon.md.
  *
  * One task runs at a time, and the ordering rules of the protocol rest on that:
@@ -76,6 +76,10 @@ export class Collection implements SyncGate {
   #purgeMs = 0;
   #fetchMs = 0;
   #isRepairing = false;
+  /** The epoch in which the next audit is due, or null if none is planned. */
+  #auditEpoch: number | null = null;
+  #auditMs = Number.POSITIVE_INFINITY;
+  #auditPeer: ActorId | null = null;
 
   constructor(options: CollectionOptions) {
     this.#options = options;
@@ -97,13 +101,13 @@ export class Collection implements SyncGate {
   }
 
   get status(): CollectionStatus {
-    const { epoch, purged, dropped, lifted } = this.#view;
+    const { epoch, purged, dropped } = this.#view;
     const state = this.#state();
     const blockers = this.#support.blockers().filter(({ reason }) => {
       return epoch > 0 ? reason === "unsupported" : reason !== "unconfirmed" || state === "waiting";
     });
     const { retentionMs } = this.#options;
-    return { state, retentionMs, epoch, blockers, purged, dropped, lifted };
+    return { state, retentionMs, epoch, blockers, purged, dropped };
   }
 
   /** Whether replication with a member is rejected, because it cannot take part in collection. */
@@ -167,8 +171,7 @@ export class Collection implements SyncGate {
     if (message.kind === "getOffer") {
       this.#send("offer", [], (result) => respond(result && { kind: "offer", ...result.value }));
     } else if (message.kind === "queries") {
-      const originAgeMs = this.#options.retentionMs / 2 || Number.POSITIVE_INFINITY;
-      this.#send("report", [message.queries, originAgeMs], (result) => {
+      this.#send("report", [message.queries], (result) => {
         respond(result?.value ? { kind: "reports", reports: result.value } : null);
       });
     } else respond(null);
@@ -189,6 +192,7 @@ export class Collection implements SyncGate {
     }
     return Math.min(
       this.#checkMs,
+      this.#auditMs,
       this.#view.isPurgeDue ? this.#purgeMs : Number.POSITIVE_INFINITY,
       this.#mayFetch ? this.#fetchMs : Number.POSITIVE_INFINITY,
     );
@@ -206,6 +210,8 @@ export class Collection implements SyncGate {
     } else if (this.#nowMs >= this.#checkMs) {
       yield* this.#check();
       this.#planCheck();
+    } else if (this.#nowMs >= this.#auditMs) {
+      yield* this.#audit();
     } else {
       const result = yield* this.#call("purge");
       this.#purgeMs = this.#nowMs + (result === null ? RETRY_MS : PURGE_PAUSE_MS);
@@ -268,9 +274,8 @@ export class Collection implements SyncGate {
     if (this.#isRepairing) {
       const ended = yield* this.#call("endRepair");
       this.#isRepairing = false;
-      const { dropped, lifted } = this.#view;
-      const counts = { dropped: dropped - before.dropped, lifted: lifted - before.lifted };
-      this.#notify({ kind: "repairEnded", isComplete: ended?.value ?? false, ...counts });
+      const dropped = this.#view.dropped - before.dropped;
+      this.#notify({ kind: "repairEnded", isComplete: ended?.value ?? false, dropped });
     }
     this.#ahead = null;
     const hasAdvanced = this.#view.digest !== before.digest;
@@ -305,17 +310,47 @@ export class Collection implements SyncGate {
     if (adopted?.value !== "repairing") return false;
     if (!this.#isRepairing) this.#notify({ kind: "repairStarted", peer: actorId });
     this.#isRepairing = true;
+    return (yield* this.#compareRows(session)) === "interrupted";
+  }
+
+  /** Compares the old rows with a random member. An interrupted audit continues in the next epoch. */
+  *#audit(): Task {
+    const { swim, prng, stamp, isRecovering } = this.#options;
+    this.#auditMs = Number.POSITIVE_INFINITY;
+    const peer = this.#auditPeer ?? prng.pick(swim.peers)?.actor.id;
+    this.#auditPeer = null;
+    if (peer === undefined || isRecovering()) return;
+    if (!(yield* this.#visit(peer, (session) => this.#auditWith(session, peer)))) return;
+    this.#auditEpoch = null;
+    const result = (yield* this.#call("endAudit", stamp(this.#nowMs)))?.value;
+    if (result && result.rows > 0) this.#notify({ kind: "auditEnded", peer, ...result });
+  }
+
+  /** Returns whether all rows have been checked. */
+  *#auditWith(session: PeerSession, peer: ActorId): Task<boolean> {
+    const offer = yield* session.request({ kind: "getOffer" });
+    if (offer?.kind !== "offer") return false;
+    if ((yield* this.#call("resumeAudit", offer))?.value !== true) return false;
+    const outcome = yield* this.#compareRows(session);
+    if (outcome === "interrupted") this.#auditPeer = peer;
+    return outcome === "done";
+  }
+
+  /** Checks the rows of a repair or an audit. `interrupted` means that the stream made progress first. */
+  *#compareRows(session: PeerSession): Task<"done" | "interrupted" | "failed"> {
     for (let pages = 0; ; pages += 1) {
-      const queries = (yield* this.#call("nextQueries"))?.value ?? null;
-      if (queries === null) return false;
+      const queries = (yield* this.#call("nextQueries"))?.value;
+      if (queries === undefined) return "failed";
+      if (queries === null) return "done";
       const response: CollectionMessage | null =
         queries.length === 0
           ? { kind: "reports", reports: [] }
           : yield* session.request({ kind: "queries", queries });
-      if (response?.kind !== "reports") return pages > 0;
-      if (response.reports.length !== queries.length) return false;
-      const ts = this.#options.stamp(this.#nowMs);
-      if ((yield* this.#call("settle", response.reports, ts)) === null) return false;
+      if (response?.kind !== "reports") return pages > 0 ? "interrupted" : "failed";
+      if (response.reports.length !== queries.length) return "failed";
+      if ((yield* this.#call("settle", response.reports)) === null) return "failed";
+      // Sync with a peer that is ahead must not wait for an audit.
+      if (!this.#isRepairing && this.#mayFetch) return "interrupted";
     }
   }
 
@@ -387,6 +422,7 @@ export class Collection implements SyncGate {
     }
     if (view.epoch === former.epoch) return;
     this.#planCheck();
+    if (view.digest !== 0n) this.#planAudit();
     if (former.epoch > 0) return;
     this.#notify({ kind: "started" });
     for (const { actorId } of this.status.blockers) this.#reject(actorId, this.#nowMs);
@@ -405,6 +441,13 @@ export class Collection implements SyncGate {
     const periodMs = Math.min(this.#epochMs, isWaiting ? REQUESTED_CHECK_MS : CHECK_MS);
     const isActive = this.#epochMs > 0 && (epoch > 0 || this.#isWanted());
     this.#checkMs = isActive ? this.#nowMs + periodMs + 1 : Number.POSITIVE_INFINITY;
+  }
+
+  /** Audits run at random times, about twice per retention, so that they do not load all hosts together. */
+  #planAudit(): void {
+    const [{ prng }, { epoch }] = [this.#options, this.#view];
+    this.#auditEpoch ??= epoch + prng.below(EPOCHS_PER_RETENTION);
+    if (epoch >= this.#auditEpoch) this.#auditMs = this.#nowMs + (prng.next() * this.#epochMs) / 2;
   }
 
   #state(): CollectionStatus["state"] {

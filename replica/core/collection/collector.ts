@@ -1,12 +1,13 @@
 /**
  * The store's side of tombstone collection: it holds the horizon, purges tombstones, and performs
- * the steps of a repair. `collection.ts` decides when each operation runs. See
+ * the steps of repairs and audits. `collection.ts` decides when each operation runs. See
  * docs/internals/decisions/0050-collect-tombstones-behind-a-horizon.md.
  */
 import { RangeSet } from "#base/range-set.ts";
 import type { ActorId, LocalCommit, VersionRange } from "../../types.ts";
 import type { VersionName } from "../quarantine.ts";
-import { EPOCH_MAX, EPOCH_SIZE, insertFloor, isLive } from "./causal-length.ts";
+import { Audit, fingerprintOf, type AuditResult } from "./audit.ts";
+import { EPOCH_MAX, insertFloor, isLive } from "./causal-length.ts";
 import * as stored from "./collection-state.ts";
 import type { CollectionMode, HorizonState, ProgressState } from "./collection-state.ts";
 import {
@@ -21,7 +22,7 @@ import {
 import { LostVersions } from "./lost-versions.ts";
 import { MergeGuard } from "./merge-guard.ts";
 import type { RowQuery, RowReport } from "./messages.ts";
-import { verdictOf, witnessesOf } from "./repair-rules.ts";
+import { isFragment, verdictOf, witnessesOf } from "./repair-rules.ts";
 import type { CollectionStorage, RowRewrite, ScanCursor, StoredRow } from "./storage.ts";
 
 /** A peer's horizon, and the last one of which it has every version. */
@@ -47,7 +48,6 @@ export interface CollectorView extends Pick<ProgressState, "mode" | "uptimeMs" |
   /** Counters since the store was opened. */
   readonly purged: number;
   readonly dropped: number;
-  readonly lifted: number;
 }
 
 export type CollectorOperation =
@@ -61,6 +61,8 @@ export type CollectorOperation =
   | "report"
   | "settle"
   | "endRepair"
+  | "resumeAudit"
+  | "endAudit"
   | "purge";
 
 export interface CollectorRequest<Name extends CollectorOperation = CollectorOperation> {
@@ -75,12 +77,14 @@ export interface CollectorReply {
   /** Changes to the version bookkeeping, which the replica thread must repeat in its copy. */
   readonly reopened: readonly VersionName[];
   readonly forgotten: readonly ActorId[];
-  /** The version in which a repair has lifted or deleted rows. The caller must broadcast it. */
+  /** The version in which an audit has corrected rows. The caller must broadcast it. */
   readonly commit: LocalCommit | null;
 }
 
 interface Repair {
   readonly target: Horizon;
+  /** The horizon of which the peer has every version. */
+  readonly base: Horizon;
   readonly isNewcomer: boolean;
   /** The page whose reports are awaited, and the position after it. */
   page: { readonly rows: readonly StoredRow[]; readonly next: ScanCursor | null } | null;
@@ -97,9 +101,10 @@ export class Collector {
   #uptimeMs: number;
   readonly #lost = new LostVersions();
   #repair: Repair | null = null;
+  #audit: Audit | null = null;
   #purge: { cursor: ScanCursor | null; readonly limit: number; readonly digest: bigint } | null =
     null;
-  readonly #counts = { purged: 0, dropped: 0, lifted: 0 };
+  readonly #counts = { purged: 0, dropped: 0 };
   #reopened: VersionName[] = [];
   #forgotten: ActorId[] = [];
   #commit: LocalCommit | null = null;
@@ -215,41 +220,43 @@ export class Collector {
     if (former !== null && digestOf(joinHorizons(former, target)) === digestOf(target)) {
       return "repairing";
     }
-    const isNewcomer = this.#isNewcomer(target);
+    const isNewcomer = this.#isNewcomer(target) || this.#sharesNothingWith(offer.base);
     // Local inserts must be above the target's floor before the scan starts.
     this.#advance(withEpoch);
     this.#update(() => {
       this.#reopenPartials();
-      const deferred = this.#storage.discardDeferred(target.floorEpoch * EPOCH_SIZE);
+      const deferred = this.#storage.discardDeferred(insertFloor(target.floorEpoch));
       for (const version of deferred) this.#reopen(version);
     });
-    this.#repair = { target, isNewcomer, page: null, cursor: null, isScanned: false };
+    this.#repair = {
+      target,
+      base: offer.base,
+      isNewcomer,
+      page: null,
+      cursor: null,
+      isScanned: false,
+    };
     return "repairing";
   }
 
-  /** Returns the repair's next rows to check with the peer, or null if none are left. */
+  /** Returns the next rows of the repair, or otherwise of the audit, or null if none are left. */
   nextQueries(): RowQuery[] | null {
     const repair = this.#repair;
-    if (repair === null || repair.isScanned) return null;
-    repair.page = this.#storage.liveRows(repair.cursor, repair.target.floorEpoch * EPOCH_SIZE);
+    if (repair === null) return this.#audit?.nextQueries(this.horizon) ?? null;
+    if (repair.isScanned) return null;
+    repair.page = this.#storage.liveRows(repair.cursor, insertFloor(repair.target.floorEpoch));
     return repair.page.rows.map((row) => {
-      return { table: row.table, pk: row.pk, witnesses: witnessesOf(row), origins: row.origins };
+      return { table: row.table, pk: row.pk, witnesses: witnessesOf(row, repair.base) };
     });
   }
 
   /**
-   * Responds to a repairing peer. Returns null if an absent row's witness is missing here although it
+   * Responds to a peer's queries. Returns null if an absent row's witness is missing here although it
    * is part of the offered base, because the peer would then take a deleted row for an unsent insert.
-   * An origin is reported only if it has been here for `originAgeMs`.
    */
-  report(queries: readonly RowQuery[], originAgeMs = 0): RowReport[] | null {
+  report(queries: readonly RowQuery[]): RowReport[] | null {
     const { base } = this.offer();
     const { bookkeeping } = this.#storage;
-    const { marks, passedMark } = this.#horizons;
-    const mark = [passedMark, ...marks].findLast((one) => {
-      return one !== null && this.#uptimeMs - one.uptimeMs >= originAgeMs;
-    });
-    const old = new Map(mark?.versions);
     const isAwaited = ({ actorId, version }: VersionName): boolean =>
       hasVersion(base, { actorId, version }) &&
       !this.#lost.isSettled(bookkeeping, actorId, { start: version, end: version });
@@ -257,53 +264,38 @@ export class Collector {
     for (const query of queries) {
       const state = this.#storage.stateOf(query);
       const cl = !isLive(state.cl) && isCollectible(this.horizon, state) ? 0 : state.cl;
-      const hasWitness = query.witnesses.some(({ actorId, version }) =>
+      const witnesses = query.witnesses.filter(({ actorId, version }) =>
         bookkeeping.contains(actorId, { start: version, end: version }),
-      );
-      if (!hasWitness && !isLive(cl) && query.witnesses.some(isAwaited)) return null;
-      const hasOrigin = query.origins.some(
-        ({ actorId, version }) =>
-          bookkeeping.contains(actorId, { start: version, end: version }) &&
-          old.get(actorId)?.some(({ start, end }) => start <= version && version <= end),
-      );
-      reports.push({ cl, hasWitness, hasOrigin });
+      ).length;
+      if (witnesses === 0 && !isLive(cl) && query.witnesses.some(isAwaited)) return null;
+      const row = { ...query, cl, writes: isLive(cl) ? this.#storage.writesOf(query) : [] };
+      const fingerprint = fingerprintOf(row, base, this.#storage);
+      reports.push({ cl, witnesses, isFragment: isLive(cl) && isFragment(row), fingerprint });
     }
     return reports;
   }
 
-  /** Applies a peer's reports for the last `nextQueries`. `ts` is the timestamp for lifted rows. */
-  settle(reports: readonly RowReport[], ts: bigint): void {
-    const [repair, storage] = [this.#repair, this.#storage];
-    if (repair === null || repair.page === null) return;
+  /** Applies a peer's reports for the last `nextQueries`. */
+  settle(reports: readonly RowReport[]): void {
+    const repair = this.#repair;
+    if (repair === null) return this.#audit?.settle(reports);
     const { page, target: horizon, isNewcomer } = repair;
-    const context = { self: storage.actorId, horizon, isNewcomer };
-    const dropped: StoredRow[] = [];
+    if (page === null) return;
+    const dropped: RowRewrite[] = [];
     const refetched: VersionName[] = [];
-    const rewritten: RowRewrite[] = [];
     for (const [at, row] of page.rows.entries()) {
       const report = reports[at];
       if (report === undefined) continue;
-      const verdict = verdictOf(row, report, context);
+      const verdict = verdictOf(row, report, { horizon, isNewcomer });
       // A row that was deleted or inserted again since the query needs no repair.
-      if (verdict.kind === "keep" || storage.stateOf(row).cl !== row.cl) continue;
-      const { table, pk, cl, origins } = row;
-      if (verdict.kind === "lift") {
-        rewritten.push({ table, pk, cl: verdict.cl, origins: [...origins, ...witnessesOf(row)] });
-      } else if (verdict.kind === "delete") rewritten.push({ table, pk, cl: cl + 1, origins: [] });
-      else dropped.push(row);
+      if (verdict.kind === "keep" || this.#storage.stateOf(row).cl !== row.cl) continue;
+      dropped.push({ ...row, cl: verdict.kind === "drop" ? row.cl + 1 : 0 });
       if (verdict.kind === "refetch") refetched.push(...verdict.versions);
     }
-    if (dropped.length > 0) {
-      this.#update(() => {
-        storage.drop(dropped);
-        for (const version of refetched) this.#reopen(version);
-        if (refetched.length > 0) this.#reopenOverwritten(horizon);
-        this.#progress = { ...this.#progress, droppedPosition: storage.position };
-      });
-      this.#counts.dropped += dropped.length;
-    }
-    if (rewritten.length > 0) this.#commit = storage.rewrite(rewritten, ts);
-    for (const { cl } of rewritten) this.#counts[isLive(cl) ? "lifted" : "dropped"] += 1;
+    this.#drop(dropped, () => {
+      for (const version of refetched) this.#reopen(version);
+      if (refetched.length > 0) this.#reopenOverwritten(horizon);
+    });
     [repair.page, repair.cursor, repair.isScanned] = [null, page.next, page.next === null];
   }
 
@@ -316,6 +308,25 @@ export class Collector {
     return true;
   }
 
+  /** Starts or continues an audit. Returns false unless both replicas have caught up with one horizon. */
+  resumeAudit(offer: HorizonOffer): boolean {
+    if (this.#repair !== null || digestOf(offer.base) !== this.#digest) return false;
+    this.#audit ??= new Audit(this.#storage);
+    return this.#hasCaughtUp();
+  }
+
+  /** Ends the audit, and corrects the rows that it has found. `ts` is the timestamp of that write. */
+  endAudit(ts: bigint): AuditResult | null {
+    const audit = this.#audit;
+    this.#audit = null;
+    if (audit === null) return null;
+    const rows = audit.corrections();
+    this.#drop(rows.filter(({ cl }) => cl === 0));
+    const rewritten = rows.filter(({ cl }) => cl > 0);
+    if (rewritten.length > 0) this.#commit = this.#storage.rewrite(rewritten, ts);
+    return audit.result;
+  }
+
   /** Purges one slice of tombstones. */
   purge(): void {
     const digest = this.#digest;
@@ -324,7 +335,10 @@ export class Collector {
     const { purged, next } = this.#storage.transaction(() =>
       this.#storage.purge(pass.cursor, {
         position: pass.limit,
-        isCollectible: (tombstone) => isCollectible(horizon, tombstone),
+        isCollectible: (tombstone) =>
+          tombstone.version === 0
+            ? horizon.floorEpoch > this.#progress.droppedEpoch
+            : isCollectible(horizon, tombstone),
       }),
     );
     this.#counts.purged += purged;
@@ -338,6 +352,21 @@ export class Collector {
     });
   }
 
+  /** Removes rows without replicating anything. `work` runs in the same transaction. */
+  #drop(rows: readonly RowRewrite[], work?: () => void): void {
+    if (rows.length === 0) return;
+    this.#update(() => {
+      this.#storage.drop(rows);
+      work?.();
+      this.#progress = {
+        ...this.#progress,
+        droppedPosition: this.#storage.position,
+        droppedEpoch: this.horizon.epoch,
+      };
+    });
+    this.#counts.dropped += rows.length;
+  }
+
   #advance(horizon: Horizon): void {
     const [storage, former] = [this.#storage, this.horizon];
     const digest = digestOf(horizon);
@@ -345,9 +374,7 @@ export class Collector {
     storage.setInsertFloor(insertFloor(horizon.epoch));
     this.#update(() => {
       const { base } = this.offer();
-      const isPassed = ({ epoch }: stored.Mark): boolean => epoch <= horizon.floorEpoch;
-      const passedMark = this.#horizons.marks.findLast(isPassed) ?? this.#horizons.passedMark;
-      let marks = this.#horizons.marks.filter((mark) => !isPassed(mark));
+      let marks = this.#horizons.marks.filter(({ epoch }) => epoch > horizon.floorEpoch);
       if (digest !== this.#digest) {
         // The guard checked their buffered chunks against the former horizon.
         this.#reopenPartials();
@@ -366,7 +393,6 @@ export class Collector {
         horizon,
         base: this.#contains(horizon) ? horizon : base,
         marks,
-        passedMark,
       };
       stored.saveHorizons(storage, this.#horizons);
     });
@@ -425,6 +451,15 @@ export class Collector {
     // A replica that has seen an early epoch may have shared its rows under an ID that is forgotten.
     if ((this.#horizons.marks[0]?.epoch ?? Infinity) < target.floorEpoch) return false;
     return [...this.#storage.bookkeeping.actors()].every((actorId) => !target.writers.has(actorId));
+  }
+
+  /** Whether this replica has no version of a horizon, as when new hosts have collected by themselves. */
+  #sharesNothingWith({ forgottenEpoch, writers }: Horizon): boolean {
+    if (forgottenEpoch > 0) return false;
+    return [...this.#versions()].every(([actorId, ranges]) => {
+      const theirs = RangeSet.from(writers.get(actorId)?.versions ?? []);
+      return RangeSet.from(ranges).intersect(theirs).isEmpty;
+    });
   }
 
   #reopenPartials(): void {

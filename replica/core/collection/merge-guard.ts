@@ -1,14 +1,13 @@
 /**
  * Checks changes before they are merged, because a replica that has dropped a tombstone can no
- * longer rely on it to reject the deleted row's changes. Deletes, and changes to rows that are
- * lifted or below the horizon's floor, cost one lookup per row.
+ * longer rely on it to reject the deleted row's changes. Changes to rows that are
+ * below the horizon's floor, cost one lookup per row.
  */
 import { SENTINEL, type ColumnChange } from "../../types.ts";
 import type { VersionName } from "../quarantine.ts";
-import { epochOf, isLifted, isLive, rankOf } from "./causal-length.ts";
+import { epochOf, isLive } from "./causal-length.ts";
 import { hasVersion, isBelowFloor, isCollectible, type Horizon } from "./horizon.ts";
-import { decodeOrigins } from "./origins.ts";
-import type { CollectionStorage } from "./storage.ts";
+import type { CollectionStorage, RowState } from "./storage.ts";
 
 export interface GuardState {
   readonly horizon: Horizon;
@@ -29,7 +28,7 @@ export class MergeGuard {
 
   /**
    * Whether broadcast changes may be merged. Their sender may have missed a collected delete, so
-   * they must not create an old row, even a lifted one. A rejected version stays missing, and sync
+   * they must not create an old row. A rejected version stays missing, and sync
    * fetches whatever is left of it from a peer with the same horizon.
    */
   admits(changes: readonly ColumnChange[]): boolean {
@@ -37,12 +36,10 @@ export class MergeGuard {
     let checked: ColumnChange | null = null;
     for (const change of changes) {
       const { cl } = change;
-      // The tombstones that a row was lifted above must be collectible here first.
-      if (isLifted(cl) && epochOf(cl) > horizon.floorEpoch) return false;
-      if (!isLive(cl) || !(isLifted(cl) || isBelowFloor(repairTarget ?? horizon, cl))) continue;
+      if (!isLive(cl) || !isBelowFloor(repairTarget ?? horizon, cl)) continue;
       if (repairTarget !== null) return false;
       if (isSameRow(checked, change)) continue;
-      if (!isLive(this.#storage.stateOf(change).cl) && !isUnseenLift(change, horizon)) return false;
+      if (!isLive(this.#storage.stateOf(change).cl)) return false;
       checked = change;
     }
     return true;
@@ -52,51 +49,38 @@ export class MergeGuard {
    * Prepares the storage for the changes of one version, and returns the changes to merge. Must run
    * inside the merge's transaction.
    *
-   * A repair can lift a row while its delete is still on the way. That delete must win in whichever
-   * order the two arrive, so the tombstone is raised above the lifted row.
+   * Replicas purge at different times, so a collectible tombstone must not affect a merge. It would
+   * otherwise delete a stale host's unsent insert on some replicas only.
    */
   prepare(version: VersionName, changes: readonly ColumnChange[]): readonly ColumnChange[] {
-    const { hasDroppedRows, repairTarget } = this.#state;
-    const horizon = repairTarget ?? this.#state.horizon;
-    if (horizon.epoch === 0 && !changes.some(({ cl }) => isLifted(cl))) return changes;
-    const storage = this.#storage;
-    let raised: ColumnChange[] | null = null;
+    const { hasDroppedRows, horizon } = this.#state;
+    if (horizon.floorEpoch === 0 && !hasDroppedRows) return changes;
     let previous: ColumnChange | null = null;
-    for (const [at, change] of changes.entries()) {
-      if (isSameRow(previous, change)) continue;
-      previous = change;
+    return changes.filter((change) => {
       const { cl } = change;
-      if (cl === 1) {
-        if (hasDroppedRows) storage.undrop(change);
-      } else if (isLive(cl)) {
-        if (!isLifted(cl)) continue;
-        const present = storage.stateOf(change);
-        if (deletesLifted(present.cl, cl) && !isCollectible(horizon, present)) {
-          storage.raiseTombstone(change, cl + 1);
-        } else if (present.cl <= cl && change.cid === SENTINEL) {
-          storage.saveOrigins({ ...change, origins: decodeOrigins(change.val) });
-        }
-      } else if (!isCollectible(horizon, { ...version, cl })) {
-        const present = storage.stateOf(change).cl;
-        if (!deletesLifted(cl, present)) continue;
-        raised ??= [...changes];
-        raised[at] = { ...change, cl: present + 1, colVersion: present + 1 };
+      const isOld = isBelowFloor(horizon, cl);
+      if (!isLive(cl)) return !isOld || !hasVersion(horizon, version);
+      const mayBeDropped = hasDroppedRows && cl === 1;
+      if (!(isOld || mayBeDropped) || isSameRow(previous, change)) return true;
+      previous = change;
+      const present = this.#storage.stateOf(change);
+      if (present.cl === 0 ? mayBeDropped : isOld && yieldsTo(present, change, horizon)) {
+        this.#storage.eraseTombstone(change);
       }
-    }
-    return raised ?? changes;
+      return true;
+    });
   }
 }
 
-/** Whether a tombstone would supersede a live row if the row had not been lifted. */
-function deletesLifted(tombstone: number, row: number): boolean {
-  const isLiftedRow = isLifted(row) && isLive(row);
-  return isLiftedRow && !isLive(tombstone) && tombstone < row && rankOf(tombstone) > rankOf(row);
-}
-
-/** Whether a change is the sentinel of a newly lifted row that no collected tombstone can have deleted. */
-function isUnseenLift({ cid, cl, val }: ColumnChange, horizon: Horizon): boolean {
-  if (cid !== SENTINEL || isBelowFloor(horizon, cl)) return false;
-  return !decodeOrigins(val).some((origin) => hasVersion(horizon, origin));
+/**
+ * Whether a tombstone must make way for a change. A repair's local tombstone rejects updates of the
+ * deleted row, but not another insert. Inserts from epoch 0 cannot be distinguished from updates.
+ */
+function yieldsTo(present: RowState, { cid, cl }: ColumnChange, horizon: Horizon): boolean {
+  if (isLive(present.cl)) return false;
+  return present.version === 0
+    ? cid === SENTINEL || epochOf(cl) === 0
+    : isCollectible(horizon, present);
 }
 
 /** The columns of a row share one key object, so comparing references is enough to skip most. */

@@ -18,25 +18,23 @@ export type CollectionMessage =
   | { readonly kind: "queries"; readonly queries: readonly RowQuery[] }
   | { readonly kind: "reports"; readonly reports: readonly RowReport[] };
 
-/** A row of a repairing replica. See `repair-rules.ts` for its witnesses. */
+/** A row that a repair or an audit checks. See `repair-rules.ts` for its witnesses. */
 export interface RowQuery {
   readonly table: string;
   readonly pk: Uint8Array;
   readonly witnesses: readonly VersionName[];
-  /** Empty unless the row was lifted. See `origins.ts`. */
-  readonly origins: readonly VersionName[];
 }
 
 /** A peer's response to a `RowQuery`. */
 export interface RowReport {
   /** The peer's causal length, or 0 if it has no row and at most a collectible tombstone. */
   readonly cl: number;
-  readonly hasWitness: boolean;
-  /**
-   * True if the peer has had an origin for a long time. One that it has only just received may have
-   * been empty because of a lift that is still on the way.
-   */
-  readonly hasOrigin: boolean;
+  /** Number of the query's witnesses that the peer has received. */
+  readonly witnesses: number;
+  /** True if the peer has updates of the row, but not its insert. */
+  readonly isFragment: boolean;
+  /** See `fingerprintOf` in `audit.ts`. */
+  readonly fingerprint: number;
 }
 
 /** The part of `Collection` that the sync client and server use. */

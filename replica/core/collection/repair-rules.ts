@@ -4,27 +4,21 @@
  * The replica sends a peer the row's key and its witnesses, which are the versions that prove that
  * the row existed. A peer that has received a witness, but has no row, has seen the row deleted.
  */
-import type { ActorId } from "../../types.ts";
 import type { VersionName } from "../quarantine.ts";
-import { epochOf, isLifted, isLive, lift, rankOf } from "./causal-length.ts";
-import { hasVersion, isBelowFloor, type Horizon } from "./horizon.ts";
+import { epochOf, isLive } from "./causal-length.ts";
+import { hasVersion, NO_HORIZON, type Horizon } from "./horizon.ts";
 import type { RowReport } from "./messages.ts";
 import type { StoredRow } from "./storage.ts";
 
 export type RowVerdict =
-  /** Ordinary sync settles any difference. */
+  /** The peer has the row, or it is an unsent insert. Sync settles any difference. */
   | { readonly kind: "keep" }
   /** The row was deleted. */
   | { readonly kind: "drop" }
-  /** The row was lifted although it had been deleted. It needs a new tombstone. */
-  | { readonly kind: "delete" }
   /** The row's insert is not here, so only its writer can decide. Its versions are fetched again. */
-  | { readonly kind: "refetch"; readonly versions: readonly VersionName[] }
-  /** The row is an unsent insert, and must be raised above the tombstones of earlier rows with its key. */
-  | { readonly kind: "lift"; readonly cl: number };
+  | { readonly kind: "refetch"; readonly versions: readonly VersionName[] };
 
 export interface RepairContext {
-  readonly self: ActorId;
   /** The horizon that the repair leads to. */
   readonly horizon: Horizon;
   /** True if the replica has never exchanged data with the cluster, which therefore deleted none of it. */
@@ -32,52 +26,37 @@ export interface RepairContext {
 }
 
 /**
- * Returns the witnesses of a row. Its insert is the most precise one, because a peer may know an
- * update only as overwritten. Rows from before collection started do not record their insert.
+ * Returns the witnesses of a row: its insert, and its updates within the peer's horizon `base`. The
+ * peer may have received a more recent update as overwritten, by a write that is still on the way.
+ * Rows from before collection started do not record their insert, so all of their writes count.
  */
-export function witnessesOf({ cl, writes }: StoredRow): VersionName[] {
+export function witnessesOf({ cl, writes }: StoredRow, base = NO_HORIZON): VersionName[] {
   const insert = epochOf(cl) > 0 ? writes.find(({ kind }) => kind === "insert") : undefined;
+  const old = writes.filter((write) => hasVersion(base, write));
   const byName = new Map<string, VersionName>();
-  for (const { actorId, version } of insert === undefined ? writes : [insert]) {
+  for (const { actorId, version } of insert === undefined ? writes : [insert, ...old]) {
     byName.set(`${actorId} ${version}`, { actorId, version });
   }
   return [...byName.values()];
 }
 
 export function verdictOf(row: StoredRow, report: RowReport, context: RepairContext): RowVerdict {
-  const { horizon, self } = context;
-  const witnesses = witnessesOf(row);
-  if (isLive(report.cl)) {
-    // Another replica has lifted the same insert. Join it, so that local updates are not lost.
-    const isSameInsert =
-      report.cl > row.cl &&
-      isLifted(report.cl) &&
-      rankOf(report.cl) === rankOf(row.cl) &&
-      !witnesses.some((witness) => hasVersion(horizon, witness));
-    const hasOwnWrite = row.writes.some(({ actorId }) => actorId === self);
-    return isSameInsert && hasOwnWrite ? { kind: "lift", cl: report.cl } : { kind: "keep" };
-  }
-  if (wasDeletedBeforeLift(row, report)) return { kind: "delete" };
-  if (!isBelowFloor(horizon, row.cl)) return { kind: "keep" };
-  if (report.cl > row.cl || report.hasWitness) return { kind: "drop" };
-  const isFromNewcomer = context.isNewcomer && epochOf(row.cl) === 0;
-  if (!isFromNewcomer && witnesses.some((one) => mayBeForgotten(one, row, horizon))) {
+  if (report.cl > row.cl) return { kind: isLive(report.cl) ? "keep" : "drop" };
+  if (report.cl === row.cl) return { kind: "keep" };
+  if (report.witnesses > 0 && !isFragment(row)) return { kind: "drop" };
+  if (context.isNewcomer && epochOf(row.cl) === 0) return { kind: "keep" };
+  if (witnessesOf(row).some((one) => mayBeForgotten(one, row, context.horizon))) {
     return { kind: "drop" };
   }
-  if (isFromNewcomer || hasInsert(row))
-    return { kind: "lift", cl: lift(row.cl, horizon.floorEpoch) };
+  if (hasInsert(row)) return { kind: "keep" };
   // The writer of a row from epoch 0 knows no more about it, unless it has republished the row.
   const versions = row.writes.filter(({ kind }) => epochOf(row.cl) > 0 || kind === "republished");
   return { kind: "refetch", versions };
 }
 
-/**
- * Whether the peer has seen the original of a lifted row, and its delete. The lift must be unknown to
- * the peer, which otherwise may have received the original only as overwritten by the lift.
- */
-function wasDeletedBeforeLift(row: StoredRow, report: RowReport): boolean {
-  if (!report.hasOrigin || report.hasWitness || report.cl > row.cl) return false;
-  return report.cl === 0 || rankOf(report.cl) > rankOf(row.cl);
+/** Whether a row consists only of updates, which have arrived without its insert. */
+export function isFragment({ cl, writes }: Pick<StoredRow, "cl" | "writes">): boolean {
+  return epochOf(cl) > 0 && !writes.some(({ kind }) => kind === "insert" || kind === "republished");
 }
 
 /**

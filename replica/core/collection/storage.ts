@@ -17,14 +17,11 @@ export interface RowState extends VersionName {
 export interface StoredRow extends RowName {
   readonly cl: number;
   readonly writes: readonly StoredWrite[];
-  /** Empty unless the row was lifted. See `origins.ts`. */
-  readonly origins: readonly VersionName[];
 }
 
-/** A live row that a repair republishes with a higher causal length, or deletes if that is even. */
+/** A live row and the causal length that it gets. */
 export interface RowRewrite extends RowName {
   readonly cl: number;
-  readonly origins: readonly VersionName[];
 }
 
 export interface StoredWrite extends VersionName {
@@ -66,18 +63,23 @@ export interface CollectionStorage {
   discardDeferred(cl: number): readonly VersionName[];
   /** Returns a row's state. Its causal length is 0 if there is neither a row nor a tombstone. */
   stateOf(row: RowName): RowState;
-  /** Returns a page of the live rows that are below the causal length `cl`, or were lifted. */
+  /** Returns a page of the live rows that are below the causal length `cl`. */
   liveRows(cursor: ScanCursor | null, cl: number): { rows: StoredRow[]; next: ScanCursor | null };
-  /** Removes live rows without replicating anything. Change stream readers see a delete. */
-  drop(rows: readonly RowName[]): void;
-  /** Lets a row that `drop` has removed be merged again. */
-  undrop(row: RowName): void;
-  /** Lifts or deletes live rows in one local version. Lifted rows keep their values. */
+  /** Returns the writes of a live row. */
+  writesOf(row: RowName): readonly StoredWrite[];
+  /** Returns a CRC-32 of the names, column versions and values of a live row's written columns. */
+  checksumOf(row: RowName): number;
+  /** Whether any changes are waiting for a schema update. */
+  hasDeferred(): boolean;
+  /**
+   * Replaces live rows with tombstones of version 0, which are not replicated. Change stream readers
+   * see a delete. The real tombstone replaces them, and the causal length 0 loses every merge.
+   */
+  drop(rows: readonly RowRewrite[]): void;
+  /** Removes the tombstone of a row that is about to be merged. */
+  eraseTombstone(row: RowName): void;
+  /** Deletes the rows whose `cl` is even and rewrites the values of the others, in one local version. */
   rewrite(rows: readonly RowRewrite[], ts: bigint): LocalCommit | null;
-  /** Stores the origins of a lifted row whose sentinel is about to be merged. */
-  saveOrigins(row: RowRewrite): void;
-  /** Raises the causal length of a tombstone, which remains part of the same version. */
-  raiseTombstone(row: RowName, cl: number): void;
   /** Removes one slice of the collectible tombstones and of the records that `drop` has left. */
   purge(cursor: ScanCursor | null, rule: PurgeRule): { purged: number; next: ScanCursor | null };
   /** Whether any stored row or tombstone was written by the actor. */

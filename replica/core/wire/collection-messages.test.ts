@@ -22,14 +22,16 @@ const query = {
   table: "t",
   pk: new Uint8Array([1, 9, 1]),
   witnesses: [{ actorId, version: 7 }],
-  origins: [{ actorId, version: 3 }],
 };
 
 test.each<CollectionMessage>([
   { kind: "getOffer" },
   { kind: "offer", horizon, base: NO_HORIZON },
   { kind: "queries", queries: [query] },
-  { kind: "reports", reports: [{ cl: 2 ** 52 + 1, hasWitness: true, hasOrigin: false }] },
+  {
+    kind: "reports",
+    reports: [{ cl: 2 ** 52 + 1, witnesses: 2, isFragment: true, fingerprint: 7 }],
+  },
 ])("a $kind message survives encoding, and no prefix of it can be decoded", (message) => {
   const bytes = encodeSyncMessage({ kind: "collection", message });
   expect(decodeSyncMessage(bytes)).toEqual({ ok: true, value: { kind: "collection", message } });

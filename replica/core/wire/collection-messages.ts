@@ -4,8 +4,8 @@
  *
  *    Stamp    "PTC1" epoch(4) digest(8) mode(1)      follows a SyncStart or a State
  *    Message  0 GetOffer | 1 Offer horizon horizon
- *             | 2 Queries count(4) { table pk witnesses(Versions) origins(Versions) }
- *             | 3 Reports count(4) { cl(8) hasWitness(1) hasOrigin(1) }
+ *             | 2 Queries count(4) { table pk witnesses(Versions) }
+ *             | 3 Reports count(4) { cl(8) witnesses(4) isFragment(1) fingerprint(4) }
  *    Versions count(4) { actorId(16) version(8) }
  *    Horizon  epoch(4) floorEpoch(4) forgottenEpoch(4) members(4)
  *             count(4) { actorId(16) firstEpoch(4) lastEpoch(4) count(4) { range } }
@@ -48,22 +48,21 @@ export function writeCollectionMessage(writer: ByteWriter, message: CollectionMe
     writeHorizon(writer, message.horizon);
     writeHorizon(writer, message.base);
   } else if (message.kind === "queries") {
-    writeList(writer, message.queries, ({ table, pk, witnesses, origins }) => {
+    writeList(writer, message.queries, ({ table, pk, witnesses }) => {
       writeText(writer, table);
       writer.u32le(pk.length);
       writer.raw(pk);
-      for (const versions of [witnesses, origins]) {
-        writeList(writer, versions, ({ actorId, version }) => {
-          writeActorId(writer, actorId);
-          writer.u53le(version);
-        });
-      }
+      writeList(writer, witnesses, ({ actorId, version }) => {
+        writeActorId(writer, actorId);
+        writer.u53le(version);
+      });
     });
   } else if (message.kind === "reports") {
-    writeList(writer, message.reports, ({ cl, hasWitness, hasOrigin }) => {
+    writeList(writer, message.reports, ({ cl, witnesses, isFragment, fingerprint }) => {
       writer.u53le(cl);
-      writer.u8(hasWitness ? 1 : 0);
-      writer.u8(hasOrigin ? 1 : 0);
+      writer.u32le(witnesses);
+      writer.u8(isFragment ? 1 : 0);
+      writer.u32le(fingerprint);
     });
   }
 }
@@ -74,15 +73,20 @@ export function readCollectionMessage(reader: ByteReader): CollectionMessage {
     case "offer":
       return { kind, horizon: readHorizon(reader), base: readHorizon(reader) };
     case "queries": {
-      const queries = readList(reader, 16, () => readQuery(reader));
+      const queries = readList(reader, 12, () => readQuery(reader));
       if (queries.length > QUERIES_MAX) reader.fail("too-large");
       return { kind, queries };
     }
     case "reports": {
       const report = (): RowReport => {
-        return { cl: reader.u53le(), hasWitness: readBool(reader), hasOrigin: readBool(reader) };
+        return {
+          cl: reader.u53le(),
+          witnesses: reader.u32le(),
+          isFragment: readBool(reader),
+          fingerprint: reader.u32le(),
+        };
       };
-      return { kind, reports: readList(reader, 10, report) };
+      return { kind, reports: readList(reader, 17, report) };
     }
     case "getOffer":
       return { kind };
@@ -102,7 +106,6 @@ function readQuery(reader: ByteReader): RowQuery {
     table,
     pk,
     witnesses: readList(reader, 24, version),
-    origins: readList(reader, 24, version),
   };
 }
 

@@ -33,17 +33,29 @@ export function logCollection(event: CollectionEvent, log: Logger): void {
           " its rows with that peer; it keeps serving, and resumes sync afterwards",
         { peer: event.peer },
       );
+    case "auditEnded": {
+      const { peer, rows } = event;
+      if (event.isApplied) {
+        const text = `${rows} rows differed from a peer's after a long outage, and were corrected`;
+        return log.warn?.("collection-audit-corrected", text, { peer, rows });
+      }
+      return log.error(
+        "collection-audit-failed",
+        `${rows} rows differ from a peer that has the same transactions, which is too many to` +
+          " correct automatically; compare the two hosts, and delete the database that is wrong",
+        { peer, rows },
+      );
+    }
     case "repairEnded": {
-      const { dropped, lifted } = event;
+      const { dropped } = event;
       if (!event.isComplete) {
         const text = "the comparison of rows with a peer was interrupted, and will start again";
-        return log.warn?.("collection-repair-interrupted", text, { dropped, lifted });
+        return log.warn?.("collection-repair-interrupted", text, { dropped });
       }
       return log.info?.(
         "collection-repair-finished",
-        `the comparison of rows with a peer has finished: ${dropped} deleted rows were removed,` +
-          ` and ${lifted} unsent inserts were published again`,
-        { dropped, lifted },
+        `the comparison of rows with a peer has finished: ${dropped} deleted rows were removed`,
+        { dropped },
       );
     }
   }

@@ -1,8 +1,8 @@
 /** The statements that tombstone collection runs on one replicated table. See `sqlite-storage.ts`. */
+import { crc32 } from "node:zlib";
 import type Database from "better-sqlite3";
 import { assert } from "#base/errors.ts";
-import { isLifted, isLive } from "../../core/collection/causal-length.ts";
-import { decodeOrigins, encodeOrigins } from "../../core/collection/origins.ts";
+import { isLive } from "../../core/collection/causal-length.ts";
 import type {
   PurgeRule,
   RowName,
@@ -15,9 +15,8 @@ import { actorIdFromBytes } from "../../core/wire/actor-id.ts";
 import { QUERIES_MAX } from "../../core/wire/collection-messages.ts";
 import { packKey, unpackKey } from "../../core/wire/packed-key.ts";
 import { SENTINEL, type ActorId, type SqlValue } from "../../types.ts";
-import { columnNames, type CrrTable } from "../crsqlite/crr-tables.ts";
+import { columnNames, keyJoin, type CrrTable } from "../crsqlite/crr-tables.ts";
 import { hideFromPlanner, quoteName, quoteText } from "../sql/sql-text.ts";
-import { ORIGINS_SQL } from "./collection-tables.ts";
 import { WRITE_KIND_SQL } from "./former-writes.ts";
 
 export const NO_ROW: RowState = { cl: 0, actorId: "", version: 0 };
@@ -43,7 +42,7 @@ export class CollectedTable {
   }
 
   /**
-   * Returns the live rows that are lifted or below the causal length `clMax`, among the next keys after
+   * Returns the live rows that are below the causal length `clMax`, among the next keys after
    * `after`. `last` is the last key that was scanned, or null at the end of the table.
    */
   liveRows(after: number, clMax: number): { rows: StoredRow[]; last: number | null } {
@@ -52,10 +51,8 @@ export class CollectedTable {
     const rows = new Map<number, StoredRow & { writes: StoredWrite[] }>();
     for (const [key, number, ...values] of keys) {
       const cl = Number(number);
-      if (!isLive(cl) || (cl >= clMax && !isLifted(cl))) continue;
-      const { name, changeName: table } = this.#table;
-      const origins = isLifted(cl) ? decodeOrigins(this.#sql.origins.get(name, key, cl)) : [];
-      rows.set(Number(key), { table, pk: packKey(values), cl, writes: [], origins });
+      if (!isLive(cl) || cl >= clMax) continue;
+      rows.set(Number(key), { table: this.#table.changeName, pk: packKey(values), cl, writes: [] });
     }
     const actorOf = cachedActors();
     const writes = rows.size === 0 ? [] : this.#sql.writes.all({ after, last });
@@ -67,17 +64,30 @@ export class CollectedTable {
     return { rows: [...rows.values()], last: keys.length < QUERIES_MAX ? null : last };
   }
 
+  writesOf(pk: Uint8Array): StoredWrite[] {
+    const row = this.#locate(pk);
+    const actorOf = cachedActors();
+    return this.#sql.writes
+      .all({ after: row.number - 1, last: row.number })
+      .filter(([, cl]) => cl === null || cl === row.cl)
+      .map(([, , site, version, kind]) => ({ actorId: actorOf(site), version, kind }));
+  }
+
+  checksumOf(pk: Uint8Array): number {
+    return crc32(this.#sql.values.all(this.#locate(pk).number).join());
+  }
+
   /** cr-sqlite's triggers must be off. `local` is the `db_version` at which readers see the delete. */
-  drop(pk: Uint8Array, local: number): void {
+  drop({ pk, cl }: RowRewrite, local: number): void {
     const { values, number } = this.#locate(pk);
     this.#sql.deleteRow.run(...values);
     this.#sql.deleteClocks.run(JSON.stringify([number]));
-    this.#sql.setSentinel.run({ key: number, cl: 0, local, seq: 0 });
+    this.#sql.setSentinel.run({ key: number, cl, local });
   }
 
-  undrop(pk: Uint8Array): void {
+  eraseTombstone(pk: Uint8Array): void {
     const { number, cl } = this.#locate(pk);
-    if (number > 0 && cl === 0) this.#sql.deleteClocks.run(JSON.stringify([number]));
+    if (number > 0 && !isLive(cl)) this.#sql.deleteClocks.run(JSON.stringify([number]));
   }
 
   /** Must run inside a local transaction, whose version receives all of the row's columns. */
@@ -85,20 +95,7 @@ export class CollectedTable {
     const { cl } = row;
     const { values, number: key } = this.#locate(row.pk);
     if (!isLive(cl)) return void this.#sql.deleteRow.run(...values);
-    this.saveOrigins(row);
-    const [local, seq] = this.#sql.nextChange.get() ?? [0, 0];
-    this.#sql.setSentinel.run({ key, cl, local, seq });
-    this.#sql.takeColumns.run({ key, local });
-  }
-
-  saveOrigins({ pk, cl, origins }: RowRewrite): void {
-    const { values, number } = this.#locate(pk);
-    const key = number > 0 ? number : this.#sql.addKey.run(...values).lastInsertRowid;
-    this.#sql.saveOrigins.run(this.#table.name, key, cl, encodeOrigins(origins));
-  }
-
-  raiseTombstone(pk: Uint8Array, cl: number): void {
-    this.#sql.raise.run(cl, this.#locate(pk).number);
+    this.#sql.rewriteColumns.run(key);
   }
 
   /**
@@ -125,9 +122,9 @@ export class CollectedTable {
       });
     }
     if (keys.length === 0) return { purged: 0, last };
-    const { deleteClocks, deleteKeys, deleteFormer, deleteOrigins } = this.#sql;
+    const { deleteClocks, deleteKeys, deleteFormer } = this.#sql;
     const list = JSON.stringify(keys);
-    for (const statement of [deleteClocks, deleteKeys, deleteFormer, deleteOrigins]) {
+    for (const statement of [deleteClocks, deleteKeys, deleteFormer]) {
       statement.run(list);
     }
     return { purged: keys.length, last };
@@ -171,6 +168,8 @@ function prepareStatements(database: Database.Database, table: CrrTable) {
     " LEFT JOIN __patina_versions v ON v.local = c.db_version";
   const span = `key > ${hideFromPlanner(":after")} AND key <= ${hideFromPlanner(":last")}`;
   const keysAfter = `${keys} WHERE __crsql_key > ${hideFromPlanner("?")} ORDER BY __crsql_key`;
+  const cases = table.values.map(({ name }) => `WHEN ${quoteText(name)} THEN t.${quoteName(name)}`);
+  const value = cases.length === 0 ? "NULL" : `CASE c.col_name ${cases.join(" ")} END`;
   const listed = "IN (SELECT value FROM json_each(?))";
   const rows = <Row>(sql: string) =>
     database.prepare<unknown[], Row>(sql).raw().safeIntegers(false);
@@ -190,6 +189,12 @@ function prepareStatements(database: Database.Database, table: CrrTable) {
         ` WHERE ${span} AND col_version <> 0 AND v.version > 0` +
         ` UNION ALL SELECT key, cl, hex(site_id), version, kind FROM ${former} AND ${span}`,
     ),
+    values: rows<[string, number, string]>(
+      `SELECT c.col_name, c.col_version, hex(${value}) FROM ${keys} p` +
+        ` CROSS JOIN ${quoteName(table.name)} t ON ${keyJoin(table, "t", "p")}` +
+        ` CROSS JOIN ${clock} c ON c.key = p.__crsql_key WHERE p.__crsql_key = ?` +
+        ` AND NOT c.${sentinel} AND c.col_version <> 0 ORDER BY c.col_name`,
+    ),
     keyOf: keyValues(`SELECT ${columnNames(table.keys)} FROM ${keys} WHERE __crsql_key = ?`),
     sliceEnd: number(`SELECT __crsql_key FROM ${keysAfter} LIMIT 1 OFFSET ${PURGE_KEYS - 1}`),
     tombstones: rows<[number, number, string, number | null]>(
@@ -200,28 +205,16 @@ function prepareStatements(database: Database.Database, table: CrrTable) {
     countAmong: number(
       `SELECT count(*) FROM ${clock} WHERE key ${listed} AND ${sentinel} AND col_version % 2 = 0`,
     ),
-    nextChange: rows<[number, number]>(
-      "SELECT crsql_next_db_version(), crsql_increment_and_get_seq()",
-    ),
+    // The negative `seq` makes the sentinel lose a tie against any replicated one.
     setSentinel: database.prepare(
       `INSERT OR REPLACE INTO ${clock} (key, col_name, col_version, db_version, seq, site_id)` +
-        ` VALUES (:key, '${SENTINEL}', :cl, :local, :seq, 0)`,
+        ` VALUES (:key, '${SENTINEL}', :cl, :local, -1, 0)`,
     ),
-    takeColumns: database.prepare(
-      `UPDATE ${clock} SET db_version = :local, seq = crsql_increment_and_get_seq(), site_id = 0` +
-        ` WHERE key = :key AND NOT ${sentinel} AND col_version <> 0`,
+    rewriteColumns: database.prepare(
+      `UPDATE ${clock} SET col_version = col_version + 1, db_version = crsql_next_db_version(),` +
+        " seq = crsql_increment_and_get_seq(), site_id = 0" +
+        ` WHERE key = ? AND NOT ${sentinel} AND col_version <> 0`,
     ),
-    addKey: database.prepare(
-      `INSERT INTO ${keys} (${columnNames(table.keys)}) VALUES (${table.keys.map(() => "?").join()})`,
-    ),
-    origins: database.prepare<unknown[], string>(ORIGINS_SQL).pluck(),
-    saveOrigins: database.prepare(
-      "INSERT OR REPLACE INTO __patina_lifted_rows VALUES (?, ?, ?, ?)",
-    ),
-    deleteOrigins: database.prepare(
-      `DELETE FROM __patina_lifted_rows WHERE tbl = ${quoteText(table.name)} AND key ${listed}`,
-    ),
-    raise: database.prepare(`UPDATE ${clock} SET col_version = ? WHERE key = ? AND ${sentinel}`),
     deleteRow: database.prepare(`DELETE FROM ${quoteName(table.name)} WHERE ${match}`),
     deleteClocks: database.prepare(`DELETE FROM ${clock} WHERE key ${listed}`),
     deleteKeys: database.prepare(`DELETE FROM ${keys} WHERE __crsql_key ${listed}`),

@@ -4,7 +4,6 @@
  * `__patina_collection` holds the state that `core/collection/collection-state.ts` defines.
  * `__patina_former_writes` remembers which version first wrote a row that was later republished
  * under a new actor ID. Only that version can show a peer that the row is not new.
- * `__patina_lifted_rows` holds the values of lifted rows' sentinels (`core/collection/origins.ts`).
  */
 export const COLLECTION_TABLES = `
 CREATE TABLE IF NOT EXISTS __patina_collection (name TEXT NOT NULL PRIMARY KEY, value TEXT NOT NULL);
@@ -17,15 +16,4 @@ CREATE TABLE IF NOT EXISTS __patina_former_writes (
   kind TEXT NOT NULL,
   PRIMARY KEY (clock, key, cl, site_id, version, kind)
 ) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS __patina_lifted_rows (
-  tbl TEXT NOT NULL,
-  key INTEGER NOT NULL,
-  cl INTEGER NOT NULL,
-  origins TEXT NOT NULL,
-  PRIMARY KEY (tbl, key)
-) WITHOUT ROWID;
 `;
-
-/** Selects the encoded origins of a row, given its table's name, its row number and its causal length. */
-export const ORIGINS_SQL =
-  "SELECT origins FROM __patina_lifted_rows WHERE tbl = ? AND key = ? AND cl = ?";

@@ -1,13 +1,10 @@
 /** Tests what only the SQLite storage of tombstone collection has: triggers, schemas and readers. */
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { insertFloor } from "../../core/collection/causal-length.ts";
-import type { Collector, CollectorOperation } from "../../core/collection/collector.ts";
 import { NEEDS_SYNC } from "../../core/collection/merge-guard.ts";
 import { createPrng } from "#base/prng.ts";
-import { backupDatabase, restoreDatabase } from "../../database/backup.ts";
 import { TableWatch } from "../../subscriptions/table-watch.ts";
 import type { Changeset, ChangeStreamEvent } from "../../types.ts";
-import type { OutcomeRecord } from "../merge/apply.ts";
 import {
   actor,
   apply,
@@ -22,7 +19,7 @@ import {
   write,
   writeAll,
 } from "../store-fixture.ts";
-import type { Store } from "../store.ts";
+import { repair, run, startEpochs, syncFrom } from "./collection-fixture.ts";
 
 let folder: StoreFolder;
 beforeEach(() => void (folder = new StoreFolder()));
@@ -209,49 +206,6 @@ test("a peer repairs others once the versions that it lacks have been unavailabl
   expect(peer.collector.view.epoch).toBe(4);
 });
 
-test("a lifted row is kept if the peer has only just received its original as overwritten", () => {
-  const [peer, stale] = [folder.open("peer"), folder.open("stale")];
-  write(stale, "INSERT INTO k VALUES ('x')");
-  write(peer, "INSERT INTO t (id) VALUES ('other')");
-  startEpochs(peer, 3);
-  repair(stale, peer);
-  apply(peer, serve(stale, stale.actorId, { start: 1, end: 1 }));
-  startEpochs(peer, 2);
-  repair(stale, peer, 1_000);
-  expect(rowsOf(stale, "SELECT * FROM k")).toEqual([["x"]]);
-});
-
-test("a delete that arrives after an interrupted repair has lifted its row still wins", () => {
-  const [peer, stale, deleter] = [folder.open("peer"), folder.open("stale"), folder.open("d")];
-  apply(deleter, write(stale, "INSERT INTO k VALUES ('x')"));
-  write(peer, "INSERT INTO t (id) VALUES ('other')");
-  startEpochs(peer, 3);
-  run(stale, "adopt", run(peer, "offer"));
-  run(stale, "settle", run(peer, "report", run(stale, "nextQueries") ?? []) ?? [], TS);
-  expect([stale.collector.view.lifted, run(stale, "endRepair")]).toEqual([1, false]);
-  apply(stale, write(deleter, "DELETE FROM k"));
-  expect(rowsOf(stale, "SELECT * FROM k")).toEqual([]);
-});
-
-test("a lifted row's origins are served by a peer, survive its backup, and are purged with the row", async () => {
-  const [peer, stale] = [folder.open("peer"), folder.open("stale")];
-  write(stale, "INSERT INTO p VALUES ('7', 8, 1.5)");
-  write(peer, "INSERT INTO t (id) VALUES ('other')");
-  startEpochs(peer, 3);
-  repair(stale, peer);
-  syncFrom(peer, stale);
-  const [path, target] = [folder.options("backup").path, folder.options("restored").path];
-  backupDatabase({ source: folder.options("peer").path, target: path });
-  await restoreDatabase({ source: { kind: "file", path }, target, identity: { kind: "new" } });
-  const restored = folder.open("restored");
-  expect(serve(restored, stale.actorId, { start: 2, end: 2 })).toMatchObject([
-    { changes: { 0: { cid: "-1", val: `${stale.actorId}:1` } } },
-  ]);
-  write(peer, "DELETE FROM p");
-  startEpochs(peer, 3);
-  expect(rowsOf(peer, "SELECT * FROM __patina_lifted_rows")).toEqual([]);
-});
-
 test("writes that share a commit each get the floor, also after one of them has failed", () => {
   const store = folder.open("a");
   startEpochs(store, 2);
@@ -270,42 +224,11 @@ test("a peer's queries with malformed keys or unknown tables are reported as abs
   const store = folder.open("a");
   const keys = [new Uint8Array(), new Uint8Array([2, 9]), new Uint8Array([2, 9, 1, 9, 2])];
   const queries = ["t", "nothing"].flatMap((table) =>
-    keys.map((pk) => ({ table, pk, witnesses: [], origins: [] })),
+    keys.map((pk) => ({ table, pk, witnesses: [] })),
   );
   expect(run(store, "report", queries)).toEqual(
-    queries.map(() => ({ cl: 0, hasWitness: false, hasOrigin: false })),
+    queries.map(() => ({ cl: 0, witnesses: 0, isFragment: false, fingerprint: 0 })),
   );
 });
-
-function run<Name extends CollectorOperation>(
-  store: Store,
-  name: Name,
-  ...args: Parameters<Collector[Name]>
-): ReturnType<Collector[Name]> {
-  return store.collect({ name, args, uptimeMs: 0 }).value as ReturnType<Collector[Name]>;
-}
-
-/** By default, each epoch extends the horizon to the start of the previous one, and then purges. */
-function startEpochs(store: Store, count: number, retentionMs = 0): void {
-  for (let left = count; left > 0; left -= 1) {
-    run(store, "startEpoch", { retentionMs, members: [store.actorId], retiredMax: 1_000 });
-    while (store.collector.view.isPurgeDue) run(store, "purge");
-  }
-}
-
-function repair(store: Store, peer: Store, originAgeMs = 0): void {
-  expect(run(store, "adopt", run(peer, "offer"))).toBe("repairing");
-  for (let queries = run(store, "nextQueries"); queries; queries = run(store, "nextQueries")) {
-    run(store, "settle", run(peer, "report", queries, originAgeMs) ?? [], TS);
-  }
-  expect(run(store, "endRepair")).toBe(true);
-}
-
-function syncFrom(store: Store, peer: Store): void {
-  const end = peer.ledger.bookkeeping.head(peer.actorId);
-  const changesets = serve(peer, peer.actorId, { start: 1, end });
-  const job = { changesets, outcomes: [] as OutcomeRecord[], isSynced: true };
-  while (job.outcomes.length < changesets.length) store.applySlice(job, 10);
-}
 
 const EXTRA = { name: "extra.sql", text: "CREATE TABLE extra (id TEXT NOT NULL PRIMARY KEY, v);" };

@@ -3,8 +3,8 @@
  *
  * A tombstone is a row in the lookaside table (which numbers the primary keys) and a sentinel with
  * an even causal length in the clock table. Purging removes both. A row that a repair has dropped
- * leaves a sentinel with the causal length 0 until the next purge. Change stream readers and
- * subscriptions see that as a delete, but it is not sent to peers and loses every merge.
+ * leaves a sentinel of version 0. Change stream readers and
+ * subscriptions see that as a delete, but it is not sent to peers.
  */
 import type Database from "better-sqlite3";
 import { assert } from "#base/errors.ts";
@@ -17,6 +17,7 @@ import type {
   RowState,
   ScanCursor,
   StoredRow,
+  StoredWrite,
 } from "../../core/collection/storage.ts";
 import type { VersionName } from "../../core/quarantine.ts";
 import { actorIdFromBytes } from "../../core/wire/actor-id.ts";
@@ -146,13 +147,25 @@ export class SqliteStorage implements CollectionStorage {
     return { rows: page.rows, next };
   }
 
-  drop(rows: readonly RowName[]): void {
+  writesOf(row: RowName): StoredWrite[] {
+    return this.#table(row.table)?.writesOf(row.pk) ?? [];
+  }
+
+  checksumOf(row: RowName): number {
+    return this.#known(row).checksumOf(row.pk);
+  }
+
+  hasDeferred(): boolean {
+    return this.#context.deferred.stats.changes > 0;
+  }
+
+  drop(rows: readonly RowRewrite[]): void {
     const { database, ledger, deferred } = this.#context;
     const raise = database.prepare("SELECT crsql_next_db_version(?)").pluck();
     const local = Number(raise.get(BigInt(ledger.lastLocal + 1)));
     database.exec("SELECT crsql_internal_sync_bit(1)");
     for (const row of rows) {
-      this.#known(row).drop(row.pk, local);
+      this.#known(row).drop(row, local);
       deferred.dropSuperseded({ ...row, cl: Number.MAX_SAFE_INTEGER });
     }
     database.exec("SELECT crsql_internal_sync_bit(0)");
@@ -162,8 +175,8 @@ export class SqliteStorage implements CollectionStorage {
     this.#removed += rows.length;
   }
 
-  undrop(row: RowName): void {
-    this.#table(row.table)?.undrop(row.pk);
+  eraseTombstone(row: RowName): void {
+    this.#table(row.table)?.eraseTombstone(row.pk);
   }
 
   rewrite(rows: readonly RowRewrite[], ts: bigint): LocalCommit | null {
@@ -172,21 +185,13 @@ export class SqliteStorage implements CollectionStorage {
     });
   }
 
-  saveOrigins(row: RowRewrite): void {
-    this.#table(row.table)?.saveOrigins(row);
-  }
-
-  raiseTombstone(row: RowName, cl: number): void {
-    this.#table(row.table)?.raiseTombstone(row.pk, cl);
-  }
-
   /** A pass covers each table, and then the version map. */
   purge(cursor: ScanCursor | null, rule: PurgeRule): { purged: number; next: ScanCursor | null } {
     const at = cursor ?? this.#after(null) ?? VERSION_MAP;
     const table = this.#table(at.table);
     if (table === undefined) return { purged: 0, next: this.#pruneVersions(at.key) };
     const { deferred } = this.#context;
-    const onPurged = deferred.stats.changes > 0 ? deferred.dropSuperseded.bind(deferred) : null;
+    const onPurged = this.hasDeferred() ? deferred.dropSuperseded.bind(deferred) : null;
     const { purged, last } = table.purge(at.key, rule, onPurged);
     this.#removed += purged;
     const next = last === null ? (this.#after(at.table) ?? VERSION_MAP) : { ...at, key: last };

@@ -10,9 +10,7 @@
  */
 import type Database from "better-sqlite3";
 import { assert } from "#base/errors.ts";
-import { isLifted, isLive } from "../../core/collection/causal-length.ts";
 import { SENTINEL, type ColumnChange, type SqlValue } from "../../types.ts";
-import { ORIGINS_SQL } from "../collection/collection-tables.ts";
 import type { CrrTable, CrrTables } from "./crr-tables.ts";
 import { columnList, keyJoin } from "./crr-tables.ts";
 import { quoteName, hideFromPlanner } from "../sql/sql-text.ts";
@@ -48,13 +46,9 @@ export interface InsertedRows {
 export class VersionRowReader {
   readonly #clocks: Database.Statement<[VersionAddress], string> | null;
   readonly #tables: readonly StoredTable[];
-  readonly #database: Database.Database;
-  /** Prepared on first use, because a database from 0.1 lacks the table. */
-  #origins: Database.Statement<[string, number, number], string> | null = null;
 
   constructor(database: Database.Database, tables: CrrTables) {
     this.#tables = [...tables.values()].map((table) => new StoredTable(database, table));
-    this.#database = database;
     const parts = [...tables.values()].map(clockSql);
     // Fetch all clock rows as one JSON string. The driver takes twice as long to return a row as
     // SQLite and `JSON.parse` take to build and parse an array.
@@ -92,9 +86,7 @@ export class VersionRowReader {
       if (table === undefined) continue;
       if (row === null || row.key !== clock.key || row.table !== table)
         row = spans.get(table)?.get(clock.key) ?? table.read(clock.key);
-      const val = isSentinel
-        ? this.#sentinelValue(row)
-        : row.values[table.indexByName.get(clock.cid) ?? -1];
+      const val = isSentinel ? null : row.values[table.indexByName.get(clock.cid) ?? -1];
       if (val === undefined) continue;
       const { pk, cl } = row;
       const { cid, colVersion, seq } = clock;
@@ -125,12 +117,6 @@ export class VersionRowReader {
       }
     }
     return { changes, lastSeq: Math.max(changes.length - 1, 0) };
-  }
-
-  #sentinelValue({ table, key, cl }: StoredRow): string | null {
-    if (!isLifted(cl) || !isLive(cl)) return null;
-    this.#origins ??= this.#database.prepare<[string, number, number], string>(ORIGINS_SQL).pluck();
-    return this.#origins.get(table.table.name, key, cl) ?? null;
   }
 
   /**

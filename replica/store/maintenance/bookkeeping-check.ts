@@ -128,7 +128,7 @@ export function checkRows(
     .prepare<[bigint, bigint], { versions: bigint; local: bigint }>(
       `SELECT count(*) AS versions, min(c.db_version) AS local FROM ${clock} c` +
         " LEFT JOIN __patina_versions v ON v.local = c.db_version AND v.actor = c.site_id" +
-        " WHERE c.key > ? AND c.key <= ? AND c.col_version <> 0 AND v.local IS NULL",
+        " WHERE c.key > ? AND c.key <= ? AND c.col_version <> 0 AND c.seq >= 0 AND v.local IS NULL",
     )
     .get(BigInt(slice.afterKey), BigInt(end));
   const findings =

@@ -9,16 +9,13 @@ import type {
   CollectionEvent,
   CollectionStatus,
 } from "../../../replica/core/collection/collection-types.ts";
-import type { HorizonOffer } from "../../../replica/core/collection/collector.ts";
-import { hasVersion } from "../../../replica/core/collection/horizon.ts";
-import type { VersionName } from "../../../replica/core/quarantine.ts";
 import type { SwimPacket } from "../../../replica/core/swim/packet.ts";
 import type { SessionMessage } from "../../../replica/core/sync/messages.ts";
 import type { ActorId, Address } from "../../../replica/types.ts";
 import { EventQueue } from "../../../replica/sim/event-queue.ts";
 import { calmNetwork } from "../../../replica/sim/setup.ts";
 import { FrameDecoder } from "../../../replica/sim/sim-codec.ts";
-import { SimDriver, type DriverStore } from "../../../replica/sim/sim-driver.ts";
+import { SimDriver } from "../../../replica/sim/sim-driver.ts";
 import { SimNetwork, TRANSPORT_TIMEOUTS } from "../../../replica/sim/sim-network.ts";
 import { Trace } from "../../../replica/sim/trace.ts";
 import type { Columns, Disk, Disks, RowWrite } from "./disks-fixture.ts";
@@ -38,8 +35,8 @@ export class CollectingCluster {
   readonly queue = new EventQueue();
   readonly network: SimNetwork<SwimPacket, SessionMessage>;
   readonly hosts: Host[] = [];
-  /** Single-use keys that have been deleted on some host, with the versions that deleted them. */
-  readonly deleted = new Map<string, VersionName[]>();
+  /** Single-use keys that have been deleted on some host. */
+  readonly deleted = new Set<string>();
   /** Descriptions of deleted rows that have returned. */
   readonly returned: string[] = [];
   readonly shared = { trace: new Trace(), frames: new FrameDecoder() };
@@ -130,7 +127,6 @@ export class Host {
   disk: Disk;
   driver: SimDriver | null = null;
   readonly #cluster: CollectingCluster;
-  #store: DriverStore | null = null;
   /** The keys that were live when the host was last checked, and the deleted ones that it has lost. */
   #live: ReadonlyMap<string, string> = new Map();
   readonly #lost = new Set<string>();
@@ -159,13 +155,12 @@ export class Host {
     const { queue, network, shared, hosts, seed, retiredMax } = this.#cluster;
     const { isLegacy = false, skewMs = 0, retentionMs = RETENTION_MS } = this.options;
     const { address } = this;
-    this.#store = this.disk.open();
     const driver = new SimDriver({
       address,
       queue,
       network,
       ...shared,
-      store: this.#store,
+      store: this.disk.open(),
       clusterId: 0,
       prng: createPrng([seed, hosts.indexOf(this), Math.floor(queue.nowMs)]),
       traits: TRAITS,
@@ -209,8 +204,7 @@ export class Host {
       const commit = this.disk.transact(writes, ts);
       for (const { kind, id } of writes) {
         if (kind !== "delete" || !before.has(id) || id.startsWith("reused")) continue;
-        const version = { actorId: this.#store?.actorId ?? "", version: commit?.version ?? 0 };
-        this.#cluster.deleted.getOrInsert(id, []).push(version);
+        this.#cluster.deleted.add(id);
       }
       if (commit !== null) onCommit();
       return commit;
@@ -231,22 +225,8 @@ export class Host {
     if (live === this.#live) return;
     for (const id of this.#live.keys()) if (!live.has(id) && deleted.has(id)) this.#lost.add(id);
     for (const id of this.#lost)
-      if (live.has(id) && this.#lost.delete(id) && this.#knowsDelete(id))
-        returned.push(`${id} returned to ${this.address}`);
+      if (live.has(id) && this.#lost.delete(id)) returned.push(`${id} returned to ${this.address}`);
     this.#live = live;
-  }
-
-  /**
-   * Whether the host has received or collected a delete of the key. A repair can remove a row ahead of
-   * that, and another stale host may then send it again until the delete arrives.
-   */
-  #knowsDelete(id: string): boolean {
-    const offer = this.#store?.collect?.({ name: "offer", args: [], uptimeMs: 0 });
-    const horizon = (offer?.value as HorizonOffer | undefined)?.horizon;
-    return (this.#cluster.deleted.get(id) ?? []).some(({ actorId, version }) => {
-      if (horizon === undefined || hasVersion(horizon, { actorId, version })) return true;
-      return this.driver?.core.bookkeeping.contains(actorId, { start: version, end: version });
-    });
   }
 }
 

@@ -7,13 +7,12 @@ import { runSeed } from "./faults-fixture.ts";
 
 const FIRST_SEED = Number(process.env["COLLECTION_FIRST_SEED"] ?? 1);
 
-// Seeds 85 and 87 on the model fail. They reach the limits for split clusters that decision 50 lists.
 for (const [name, createDisks, seeds] of [
   ["model", modelDisks, { usual: 5, full: 20 }],
   ["cr-sqlite", sqliteDisks, { usual: 1, full: 3 }],
 ] as const) {
   test(`under random faults, no deleted row returns, no insert is lost, and hosts converge (${name})`, () => {
-    const total = { purged: 0, dropped: 0, lifted: 0 };
+    const total = { purged: 0, dropped: 0 };
     const end = FIRST_SEED + roundsOf("COLLECTION_SEEDS", seeds);
     for (let seed = FIRST_SEED; seed < end; seed += 1) {
       const disks = createDisks();
@@ -23,7 +22,6 @@ for (const [name, createDisks, seeds] of [
           for (const event of events) {
             if (event.kind !== "repairEnded") continue;
             total.dropped += event.dropped;
-            total.lifted += event.lifted;
           }
         }
       } finally {

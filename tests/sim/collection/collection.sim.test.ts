@@ -208,7 +208,7 @@ withFourHosts(
 );
 
 withFourHosts(
-  "a delete wins when another stale host has already republished the row",
+  "a delete wins when another stale host has already published the row",
   (cluster, [one, two, first, second]) => {
     cluster.isolate(first, second);
     first.write(insert("shared"), insert("updated"));
@@ -219,7 +219,7 @@ withFourHosts(
     deleteAndCollect(cluster, [one, two]);
     cluster.isolate();
     first.start();
-    cluster.until("the rows were republished", () => one.disk.rows().has("shared"));
+    cluster.until("the rows were published", () => one.disk.rows().has("shared"));
     second.start();
     assert.deepEqual(cluster.converge(), { kept: "1,1", updated: "second,1" });
   },
@@ -242,7 +242,7 @@ withFourHosts(
 );
 
 withFourHosts(
-  "a row that one half of a split cluster has deleted does not return when the other half has lifted it",
+  "a row that one half of a split cluster has deleted does not return when the other half has accepted it as unsent",
   (cluster, [one, two, three, mover]) => {
     const other = cluster.add();
     cluster.converge();
@@ -256,8 +256,8 @@ withFourHosts(
     assert.equal(one.disk.tombstones(), 0);
     cluster.isolate(one, two);
     mover.start();
-    cluster.until("the row was lifted", () => other.disk.rows().has("moved"));
-    // Only hosts that have received the lifted row from its writer are left.
+    cluster.until("the row was accepted", () => other.disk.rows().has("moved"));
+    // Only hosts that have received the row from its writer are left.
     mover.stop();
     cluster.isolate();
     three.write(update("moved", { a: "late" }));
@@ -267,6 +267,32 @@ withFourHosts(
       survivor: "1,1",
       right: "1,1",
     });
+  },
+);
+
+withFourHosts(
+  "an audit removes a row whose delete was collected before its insert arrived",
+  (cluster, [one, two, writer, deleter]) => {
+    cluster.isolate(writer, deleter);
+    writer.write(insert("late"));
+    cluster.until("the row has spread", () => deleter.disk.rows().has("late"));
+    for (const host of [writer, deleter]) host.stop();
+    cluster.run(COLLECTED_MS);
+    // Without sync, only the broadcast of the delete reaches the other hosts.
+    cluster.network.faults = { ...cluster.network.faults, streamBreak: 1 };
+    cluster.isolate();
+    deleter.start();
+    cluster.until("the host has rejoined", () => deleter.driver?.core.swim.peers.length === 2);
+    deleter.write(remove("late"));
+    cluster.until("the delete has arrived", () => one.disk.tombstones() === 1);
+    deleter.stop();
+    cluster.network.faults = { ...cluster.network.faults, streamBreak: 0 };
+    deleteAndCollect(cluster, [one, two]);
+    writer.start();
+    cluster.until("the insert has arrived", () => one.disk.rows().has("late"));
+    deleter.start();
+    assert.deepEqual(cluster.converge(), { kept: "1,1" });
+    assert.ok(cluster.hosts.some(({ events }) => events.some(({ kind }) => kind === "auditEnded")));
   },
 );
 

@@ -1,0 +1,51 @@
+/** Runs the steps of tombstone collection directly on stores, without a network. */
+import { expect } from "vitest";
+import type { AuditResult } from "../../core/collection/audit.ts";
+import type { Collector, CollectorOperation } from "../../core/collection/collector.ts";
+import type { OutcomeRecord } from "../merge/apply.ts";
+import { serve, TS } from "../store-fixture.ts";
+import type { Store } from "../store.ts";
+
+export function run<Name extends CollectorOperation>(
+  store: Store,
+  name: Name,
+  ...args: Parameters<Collector[Name]>
+): ReturnType<Collector[Name]> {
+  return store.collect({ name, args, uptimeMs: 0 }).value as ReturnType<Collector[Name]>;
+}
+
+/** By default, each epoch extends the horizon to the start of the previous one, and then purges. */
+export function startEpochs(store: Store, count: number, retentionMs = 0): void {
+  for (let left = count; left > 0; left -= 1) {
+    run(store, "startEpoch", { retentionMs, members: [store.actorId], retiredMax: 1_000 });
+    while (store.collector.view.isPurgeDue) run(store, "purge");
+  }
+}
+
+export function repair(store: Store, peer: Store): void {
+  expect(run(store, "adopt", run(peer, "offer"))).toBe("repairing");
+  while (comparePage(store, peer));
+  expect(run(store, "endRepair")).toBe(true);
+}
+
+export function audit(store: Store, peer: Store): AuditResult | null {
+  expect(run(store, "resumeAudit", run(peer, "offer"))).toBe(true);
+  while (comparePage(store, peer));
+  return run(store, "endAudit", TS);
+}
+
+/** Checks the next page of a repair or an audit. Returns false if none was left. */
+export function comparePage(store: Store, peer: Store): boolean {
+  const queries = run(store, "nextQueries");
+  if (queries !== null) run(store, "settle", run(peer, "report", queries) ?? []);
+  return queries !== null;
+}
+
+export function syncFrom(store: Store, peer: Store): void {
+  const { bookkeeping } = peer.ledger;
+  const changesets = [...bookkeeping.actors()].flatMap((actorId) =>
+    serve(peer, actorId, { start: 1, end: bookkeeping.head(actorId) }),
+  );
+  const job = { changesets, outcomes: [] as OutcomeRecord[], isSynced: true };
+  while (job.outcomes.length < changesets.length) store.applySlice(job, 10);
+}

@@ -1,0 +1,226 @@
+/** Tests repairs, audits and purges with exact orders of delivery, and with crashes. */
+import { copyFileSync } from "node:fs";
+import { afterEach, beforeEach, expect, test } from "vitest";
+import { backupDatabase, hasStartedCollection, restoreDatabase } from "../../database/backup.ts";
+import { actor, apply, rowsOf, serve, StoreFolder, write } from "../store-fixture.ts";
+import type { Store } from "../store.ts";
+import { audit, comparePage, repair, run, startEpochs, syncFrom } from "./collection-fixture.ts";
+
+let folder: StoreFolder;
+let peer: Store;
+let stale: Store;
+let other: Store;
+beforeEach(() => {
+  folder = new StoreFolder();
+  [peer, stale, other] = [openStarted(1), openStarted(2), openStarted(3)];
+});
+afterEach(() => folder.remove());
+
+test("a row that one part of a split has accepted as unsent is removed by the part that deleted it", () => {
+  apply(peer, insertRows(stale, 1));
+  write(peer, "DELETE FROM t");
+  write(other, "INSERT INTO k VALUES ('other')");
+  for (const store of [peer, other]) startEpochs(store, 3);
+  rejoin(stale, other);
+  startEpochs(other, 3);
+  expect(countRows(other)).toBe(1);
+  repair(other, peer);
+  expect(countRows(other)).toBe(0);
+});
+
+test("a repair removes a row that the peer has deleted after receiving only an update of it", () => {
+  insertRows(stale, 1);
+  apply(peer, write(stale, "UPDATE t SET a = 1"));
+  write(peer, "DELETE FROM t");
+  startEpochs(peer, 3);
+  rejoin(stale, peer);
+  expect([peer, stale].map(countRows)).toEqual([0, 0]);
+});
+
+test("a host that has collected by itself keeps a row from epoch 0 whose columns were all updated", () => {
+  const lone = folder.open("lone");
+  insertRows(lone, 1);
+  write(lone, "UPDATE t SET a = 1, b = 'updated'");
+  write(peer, "INSERT INTO k VALUES ('other')");
+  for (const store of [peer, lone]) startEpochs(store, 3);
+  repair(lone, peer);
+  expect(countRows(lone)).toBe(1);
+});
+
+test.each([
+  ["deletes a row whose delete was collected before its insert arrived", 1, true],
+  ["changes nothing if more than 100 rows differ", 101, false],
+])("an audit %s", (_, rows, isApplied) => {
+  apply(other, insertRows(stale, rows));
+  apply(peer, write(other, "DELETE FROM t"));
+  startEpochs(peer, 3);
+  rejoin(stale, peer);
+  advanceTogether();
+  expect(audit(peer, other)).toEqual({ rows, isApplied });
+  syncFrom(stale, peer);
+  expect([peer, stale].map(countRows)).toEqual(isApplied ? [0, 0] : [rows, rows]);
+});
+
+test("an audit deletes a row that a peer has deleted and then recreated from an update", () => {
+  apply(other, insertRows(stale, 1));
+  apply(peer, write(other, "DELETE FROM t"));
+  startEpochs(peer, 3);
+  rejoin(stale, peer);
+  write(peer, "UPDATE t SET a = 1");
+  advanceTogether();
+  expect(audit(peer, other)).toEqual({ rows: 1, isApplied: true });
+  syncFrom(other, peer);
+  expect([peer, other].map(countRows)).toEqual([0, 0]);
+});
+
+test.each([0, 1])(
+  "an audit makes values converge after a late insert from epoch %i has merged with a deleted row",
+  (epoch) => {
+    if (epoch === 0) [peer, other] = [folder.open("peer"), folder.open("other")];
+    apply(stale, write(peer, "INSERT INTO t (id, a, b) VALUES ('x', 9, 'a')"));
+    write(other, "INSERT INTO t (id, a, b) VALUES ('x', 1, 'z')");
+    write(peer, "DELETE FROM t");
+    startEpochs(peer, 3);
+    rejoin(other, peer);
+    rejoin(stale, peer);
+    advanceTogether();
+    expect(audit(peer, stale)).toEqual({ rows: 1, isApplied: true });
+    syncFrom(stale, peer);
+    expect(rowsOf(stale, "SELECT * FROM t")).toEqual(rowsOf(peer, "SELECT * FROM t"));
+    expect(countRows(stale)).toBe(1);
+  },
+);
+
+test("an audit finds nothing in rows that differ only by recent writes", () => {
+  insertRows(peer, 4);
+  advanceTogether();
+  write(peer, "UPDATE t SET a = 1 WHERE id = '0'");
+  write(stale, "UPDATE t SET a = 2 WHERE id = '1'");
+  write(stale, "DELETE FROM t WHERE id = '2'");
+  expect([audit(peer, stale)?.rows, audit(stale, peer)?.rows]).toEqual([0, 0]);
+});
+
+test("an update does not bring back a row that a repair has removed ahead of its delete", () => {
+  removeAheadOfDelete();
+  write(other, "UPDATE t SET a = 1");
+  syncFrom(stale, other);
+  expect(countRows(stale)).toBe(0);
+});
+
+test("a replica passes on the delete of a row that its repair has already removed", () => {
+  removeAheadOfDelete();
+  syncFrom(stale, peer);
+  syncFrom(other, stale);
+  expect(countRows(other)).toBe(0);
+});
+
+test("a purge that crashes inside a slice is finished after the restart", () => {
+  insertRows(peer, 1_200);
+  write(peer, "DELETE FROM t WHERE id <> '7'");
+  startEpochs(peer, 1);
+  run(peer, "startEpoch", { retentionMs: 0, members: [], retiredMax: 1_000 });
+  crashBefore(peer, "DELETE ON t__crsql_pks WHEN OLD.id = '1100'");
+  while (peer.collector.view.isPurgeDue) run(peer, "purge");
+  const restarted = folder.open("crashed");
+  expect(rowsOf(restarted, "SELECT 1 FROM t__crsql_pks")).toHaveLength(201);
+  while (restarted.collector.view.isPurgeDue) run(restarted, "purge");
+  expect(rowsOf(restarted, "SELECT id FROM t__crsql_pks")).toEqual([["7"]]);
+  expectConsistent(restarted);
+});
+
+test.each([
+  ["inside a page", "DELETE ON t WHEN OLD.id = '550'", 102],
+  ["before it saves the horizon", "INSERT ON __patina_collection WHEN NEW.name = 'horizons'", 2],
+])("a repair that crashes %s runs again after the restart", (_, event, rowsLeft) => {
+  apply(stale, insertRows(peer, 600));
+  write(stale, "INSERT INTO t (id) VALUES ('unsent')");
+  write(peer, "DELETE FROM t WHERE id <> '7'");
+  startEpochs(peer, 3);
+  run(stale, "adopt", run(peer, "offer"));
+  crashBefore(stale, event);
+  while (comparePage(stale, peer));
+  run(stale, "endRepair");
+  const restarted = folder.open("crashed");
+  expect(countRows(restarted)).toBe(rowsLeft);
+  rejoin(restarted, peer);
+  for (const store of [restarted, peer]) {
+    expect(rowsOf(store, "SELECT id FROM t ORDER BY id")).toEqual([["7"], ["unsent"]]);
+  }
+  expectConsistent(restarted);
+});
+
+test("a backup in Corrosion's format preserves the horizon and a repair's local tombstones", async () => {
+  removeAheadOfDelete();
+  const [path, target] = [folder.options("backup").path, folder.options("restored").path];
+  backupDatabase({ source: folder.options("2").path, target: path });
+  folder.open("new");
+  expect([path, folder.options("new").path].map(hasStartedCollection)).toEqual([true, false]);
+  await restoreDatabase({ source: { kind: "file", path }, target, identity: { kind: "new" } });
+  const restored = folder.open("restored");
+  expect(restored.collector.horizon).toEqual(stale.collector.horizon);
+  write(other, "UPDATE t SET a = 1");
+  syncFrom(restored, other);
+  expect(countRows(restored)).toBe(0);
+  expectConsistent(restored);
+  apply(restored, serve(peer, peer.actorId, { start: 2, end: 2 }));
+  startEpochs(restored, 3);
+  expect(restored.countTombstones()).toBe(0);
+});
+
+function openStarted(number: number): Store {
+  const store = folder.open(String(number), { actorId: actor(number) });
+  startEpochs(store, 1);
+  return store;
+}
+
+function insertRows(store: Store, count: number) {
+  const ids = JSON.stringify([...Array(count).keys()]);
+  return write(store, "INSERT INTO t (id) SELECT value FROM json_each(?)", ids);
+}
+
+function countRows(store: Store): number {
+  return rowsOf(store, "SELECT 1 FROM t").length;
+}
+
+function rejoin(store: Store, member: Store): void {
+  repair(store, member);
+  syncFrom(store, member);
+  syncFrom(member, store);
+}
+
+/** Gives all stores a horizon that contains every version of `peer`. */
+function advanceTogether(): void {
+  for (const epochs of [0, 3]) {
+    startEpochs(peer, epochs);
+    for (const store of [stale, other]) {
+      expect(run(store, "adopt", run(peer, "offer"))).toBe("adopted");
+      syncFrom(store, peer);
+    }
+  }
+}
+
+/** Makes a repair on `stale` remove a row whose delete is too recent for the horizon. */
+function removeAheadOfDelete(): void {
+  apply(stale, insertRows(peer, 1));
+  write(peer, "INSERT INTO k VALUES ('missed')");
+  startEpochs(peer, 3);
+  rejoin(other, peer);
+  write(peer, "DELETE FROM t");
+  repair(stale, peer);
+}
+
+/** Copies the files to the store `crashed` during a transaction, as a killed process leaves them. */
+function crashBefore(store: Store, event: string): void {
+  const database = store.databaseForTests;
+  database.function("crash", () => {
+    for (const suffix of ["", "-wal"]) {
+      copyFileSync(database.name + suffix, folder.options("crashed").path + suffix);
+    }
+  });
+  database.exec(`CREATE TEMP TRIGGER crash BEFORE ${event} BEGIN SELECT crash(); END`);
+}
+
+function expectConsistent(store: Store): void {
+  expect(store.checkBookkeeping().findings).toEqual([]);
+  expect(store.checkRows({ table: "t", afterKey: 0 }).findings).toEqual([]);
+}

@@ -93,7 +93,7 @@ export function fingerprintOf(
   storage: CollectionStorage,
 ): number {
   const isSettled = row.writes.length > 0 && row.writes.every((one) => hasVersion(horizon, one));
-  return isSettled && !storage.hasDeferred() ? storage.checksumOf(row) : 0;
+  return isSettled && !storage.hasDeferred() ? Math.max(1, storage.checksumOf(row)) : 0;
 }
 
 /** A peer receives a republished write's original as overwritten, so it must have both. */

@@ -1,5 +1,4 @@
 /** The storage of tombstone collection for the simulator's model of a store. */
-import { crc32 } from "node:zlib";
 import type { Bookkeeping } from "../core/bookkeeping/bookkeeping.ts";
 import { isLive } from "../core/collection/causal-length.ts";
 import { REPUBLISHED_TS_MARK } from "../core/collection/repair-rules.ts";
@@ -130,7 +129,9 @@ export class ModelCollection implements CollectionStorage {
       columns,
       ({ cid, colVersion, val }) => `${cid} ${colVersion} ${String(val)}`,
     );
-    return crc32(texts.toSorted().join());
+    let sum = 0;
+    for (const letter of texts.toSorted().join()) sum = (sum * 31 + letter.charCodeAt(0)) >>> 0;
+    return sum;
   }
 
   hasDeferred(): boolean {

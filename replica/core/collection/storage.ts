@@ -67,7 +67,7 @@ export interface CollectionStorage {
   liveRows(cursor: ScanCursor | null, cl: number): { rows: StoredRow[]; next: ScanCursor | null };
   /** Returns the writes of a live row. */
   writesOf(row: RowName): readonly StoredWrite[];
-  /** Returns a CRC-32 of the names, column versions and values of a live row's written columns. */
+  /** Returns a 32-bit hash of the names, column versions and values of a live row's written columns. */
   checksumOf(row: RowName): number;
   /** Whether any changes are waiting for a schema update. */
   hasDeferred(): boolean;

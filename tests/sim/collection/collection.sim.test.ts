@@ -256,7 +256,9 @@ withFourHosts(
     assert.equal(one.disk.tombstones(), 0);
     cluster.isolate(one, two);
     mover.start();
-    cluster.until("the row was accepted", () => other.disk.rows().has("moved"));
+    cluster.until("the row was accepted", () =>
+      [three, other].every(({ disk }) => disk.rows().has("moved")),
+    );
     // Only hosts that have received the row from its writer are left.
     mover.stop();
     cluster.isolate();

@@ -103,7 +103,7 @@ export class Sandbox {
 
   /** Returns a command prefix that enters one of the sandbox's `ip netns` namespaces. */
   enterNetwork(name: string): string[] {
-    return ["nsenter", `--net=/proc/${this.#pid}/root/run/netns/${name}`];
+    return ["nsenter", "--target", `${this.#pid}`, "--mount", "ip", "netns", "exec", name];
   }
 
   /**

@@ -1,7 +1,7 @@
 /**
  * Checks changes before they are merged, because a replica that has dropped a tombstone can no
  * longer rely on it to reject the deleted row's changes. Changes to rows that are
- * below the horizon's floor, cost one lookup per row.
+ * below the horizon's floor cost one lookup per row.
  */
 import { SENTINEL, type ColumnChange } from "../../types.ts";
 import type { VersionName } from "../quarantine.ts";

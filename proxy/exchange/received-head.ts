@@ -5,6 +5,7 @@
 import { assert } from "#base/errors.ts";
 import { DONE } from "../http/core/header-lines.ts";
 import type { RequestHead } from "../http/core/request-head.ts";
+import { targetTextOf } from "../http/core/request-head-writer.ts";
 import type { Window } from "../http/types.ts";
 import { copyBytes, withView } from "../sockets/core/word-views.ts";
 import type { FreeList } from "./free-list.ts";
@@ -18,6 +19,7 @@ export class ReceivedHead {
   readonly #parsers: FreeList<RequestHead>;
   #head: RequestHead | null = null;
   #isBorrowed = false;
+  #target: string | null = null;
 
   constructor(parsers: FreeList<RequestHead>) {
     this.#parsers = parsers;
@@ -32,6 +34,17 @@ export class ReceivedHead {
     return (this.#head = head);
   }
 
+  /** The path and query. They are decoded once, however many filters read them. */
+  get target(): string {
+    if (this.#target !== null) return this.#target;
+    const { bytes, head } = this;
+    const { lacksPath, pathStart, pathEnd } = head.target;
+    this.#target = lacksPath
+      ? targetTextOf(head, bytes)
+      : bytes.toString("latin1", pathStart, pathEnd);
+    return this.#target;
+  }
+
   /**
    * Copies the request head at `window.start`, and borrows the caller's parser until
    * `releaseParser`.
@@ -43,6 +56,7 @@ export class ReceivedHead {
     copyBytes(bytes, start, start + head.length, this.bytes, 0);
     this.length = head.length;
     this.#head = head;
+    this.#target = null;
   }
 
   releaseParser(): void {
@@ -58,6 +72,7 @@ export class ReceivedHead {
   /** Forgets the head, and frees its memory if that is unusually large. */
   clear(): void {
     this.length = 0;
+    this.#target = null;
     if (this.bytes.length > RETAINED_BYTES_MAX) this.bytes = NO_BYTES;
   }
 }

@@ -9,7 +9,6 @@ import { allHeaders, headerValues } from "../http/core/header-edits.ts";
 import { dropNominated } from "../http/core/connection-header.ts";
 import type { HeaderSelector } from "../http/core/header-selector.ts";
 import { METHOD_TEXTS } from "../http/core/methods.ts";
-import { targetTextOf } from "../http/core/request-head-writer.ts";
 import type { ProxyError } from "../http/proxy-error.ts";
 import { BackgroundRequest } from "./background-request.ts";
 import type { RequestCopy } from "./exchange-client.ts";
@@ -115,9 +114,7 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   }
 
   get target(): string {
-    const { bytes, head } = this.#received;
-    const { lacksPath, pathStart, pathEnd } = head.target;
-    return lacksPath ? targetTextOf(head, bytes) : bytes.toString("latin1", pathStart, pathEnd);
+    return this.#received.target;
   }
 
   get peer(): PeerBlock {

@@ -4,7 +4,13 @@
  * It uses `BroadcastChannel`, so a replaced thread needs no new port. A thread listens before it has a
  * cache, because a cache that is created during a suspension must not be used.
  */
-import { BroadcastChannel, receiveMessageOnPort, type MessagePort } from "node:worker_threads";
+import {
+  BroadcastChannel,
+  getEnvironmentData,
+  receiveMessageOnPort,
+  setEnvironmentData,
+  type MessagePort,
+} from "node:worker_threads";
 import type { Purge } from "./purges.ts";
 
 export type PurgeMessage =
@@ -19,13 +25,24 @@ export interface PurgeableStore {
   purgeEverything(): void;
 }
 
+/**
+ * Creates the process's count of sent messages, with which an inbox avoids polling its channel for every
+ * lookup. Call it before starting other threads. Without it, an inbox always polls.
+ */
+export function sharePurgeCount(): void {
+  setEnvironmentData(CHANNEL_NAME, new Int32Array(new SharedArrayBuffer(4)));
+}
+
 export class PurgeOutbox {
+  readonly #sent = sharedCount();
   readonly #channel = new BroadcastChannel(CHANNEL_NAME).unref();
 
   /** Queues a message for every inbox. Each applies it before its next lookup. */
   send(message: PurgeMessage): void {
     // oxlint-disable-next-line unicorn/require-post-message-target-origin -- This is not a window.
     this.#channel.postMessage(message);
+    // The message must be queued by the time that an inbox sees the new count.
+    if (this.#sent !== undefined) Atomics.add(this.#sent, 0, 1);
   }
 
   close(): void {
@@ -38,6 +55,8 @@ export class PurgeInbox {
   /** Null until the thread serves an app that has the cache turned on. */
   store: PurgeableStore | null = null;
   readonly #channel = new BroadcastChannel(CHANNEL_NAME);
+  readonly #sent = sharedCount();
+  #polledCount = 0;
 
   constructor() {
     this.#channel.addEventListener("message", (event) => {
@@ -51,6 +70,11 @@ export class PurgeInbox {
    * request ahead of a purge that the edge has already confirmed.
    */
   poll(): void {
+    if (this.#sent !== undefined) {
+      const count = Atomics.load(this.#sent, 0);
+      if (count === this.#polledCount) return;
+      this.#polledCount = count;
+    }
     for (;;) {
       // Node accepts a `BroadcastChannel` here, but its type declarations do not.
       const received = receiveMessageOnPort(this.#channel as unknown as MessagePort);
@@ -71,6 +95,10 @@ export class PurgeInbox {
     this.isSuspended = message.kind === "suspend";
     this.store?.purgeEverything();
   }
+}
+
+function sharedCount(): Int32Array | undefined {
+  return getEnvironmentData(CHANNEL_NAME) as Int32Array | undefined;
 }
 
 const CHANNEL_NAME = "patina-cache-purges";

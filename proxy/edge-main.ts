@@ -10,7 +10,7 @@ import { setFlagsFromString } from "node:v8";
 import { type PatinaError, withCode } from "#base/errors.ts";
 import { OWNER_ONLY_UMASK } from "#base/file-permissions.ts";
 import { LogLevelCell, type LogLevel } from "#base/logger.ts";
-import { sharePurgeCount } from "./filters/cache/purge-channel.ts";
+import { shareCacheMemory } from "./filters/cache/purge-channel.ts";
 import { App, type AppOptions } from "./process/app.ts";
 import { compileEagerlySoon } from "./process/eager-compiling.ts";
 import { loadEffectiveConfig } from "./process/effective-config.ts";
@@ -40,7 +40,7 @@ async function main(configPath: string): Promise<void> {
   const effective = await loadEffectiveConfig(configPath);
   shareAddonPath(effective.addonPath);
   BoundListeners.share();
-  sharePurgeCount();
+  shareCacheMemory();
   const startsMachines = effective.config.autostart.start_command !== undefined;
   if (effective.mode === "edge") prioritizeRequests({ startsMachines });
   returnMemoryWhenIdle();

@@ -10,7 +10,7 @@ import { LIMIT_MS, until } from "./request-fixture.ts";
 const REQUESTS = 1_000;
 const PATIENT = { timeout: LIMIT_MS, interval: 250 };
 
-test("1,000 concurrent misses reach the machine once per thread, and are reported", async () => {
+test("1,000 concurrent misses reach the machine once per thread and are reported, and later misses are copied between threads", async () => {
   const stack = new TestStack();
   onTestFinished(() => stack.close());
   const proxy = {
@@ -25,9 +25,11 @@ test("1,000 concurrent misses reach the machine once per thread, and are reporte
   await cluster.start("edge");
   const edge = cluster.host("edge");
   let fetches = 0;
+  let copiedFetches = 0;
   const allArrived = Promise.withResolvers<void>();
   const port = await stack.http(({ url }, response) => {
     response.setHeader("cache-control", "max-age=3600");
+    if (url?.startsWith("/copied/")) return void response.end(String((copiedFetches += 1)));
     if (url !== "/page") return void response.end("x".repeat(101));
     fetches += 1;
     void allArrived.promise.then(() => response.end("page"));
@@ -74,4 +76,16 @@ test("1,000 concurrent misses reach the machine once per thread, and are reporte
   await expect
     .poll(async () => (await callPatina(command)).stdout, PATIENT)
     .toMatch(/cache +hit on/);
+
+  // A copy can time out on a loaded host, so each attempt uses a new URL.
+  await until("both threads have a response that was fetched once", async () => {
+    const before = copiedFetches;
+    for (let left = 8; left > 0; left -= 1) {
+      const client = await stack.client({ port: edge.httpPort });
+      client.write(`GET /copied/${before} HTTP/1.1\r\nhost: shop.test\r\n\r\n`);
+      await client.response();
+    }
+    const { text } = await edge.api("GET", `/v1/explain?url=http://shop.test/copied/${before}`);
+    return copiedFetches === before + 1 && text.includes("hit on 2 of 2 threads");
+  });
 });

@@ -32,7 +32,7 @@ import {
   valuesIn,
 } from "./stored-response.ts";
 import type { AppCache } from "./thread-cache.ts";
-import { NO_VARY, varyNamesOf, VaryRule } from "./variants.ts";
+import { varyNamesOf, varyRuleOf } from "./variants.ts";
 
 export interface FetchPlan {
   readonly cache: AppCache;
@@ -196,7 +196,7 @@ export class CacheFetch implements ResponseObserver {
     const isUsable =
       describesSameResponse(stored, response) && fitsInHead([...headers, ...cookies]);
     if (!store.isValid(entry) || !store.canSend(entry) || !isUsable) {
-      store.remove(entry);
+      this.#discard(entry);
       return this.#request === null ? CONTINUE : request.restart();
     }
     const valuesOf: ValuesOf = (name) => valuesIn(name === "age" ? received : headers)(name);
@@ -253,7 +253,7 @@ export class CacheFetch implements ResponseObserver {
     const names = varyNamesOf(valuesOf("vary"));
     const tags = tagHashesOf(valuesOf("cache-tag"));
     if (names === null || tags === null) return null;
-    const varyRule = names.length === 0 ? NO_VARY : new VaryRule(names);
+    const varyRule = varyRuleOf(names.join());
     const { lookup } = this.#plan;
     const key = lookup.context + varyRule.variantOf(request, lookup);
     if (key.length > KEY_LENGTH_MAX) return null;
@@ -268,21 +268,28 @@ export class CacheFetch implements ResponseObserver {
   }
 
   #commit(added: NewEntry): void {
-    const { clock, store, uncacheable } = this.#plan.cache.thread;
+    const { cache, lookup, pendingKey } = this.#plan;
+    const { clock, siblings, store, uncacheable } = cache.thread;
     const { response } = added;
     const isStored = store.add(this.#resource, added);
+    if (isStored) siblings?.offer(lookup.app, lookup.context, added);
     if (isStored && !response.isUsableAt(clock.nowMs, response.freshness.whileRevalidateSeconds))
       return this.#settle("uncacheable");
-    uncacheable.delete(UncacheableKeys.hashOf(this.#plan.lookup, this.#plan.pendingKey));
+    uncacheable.delete(UncacheableKeys.hashOf(lookup, pendingKey));
     this.#settle("retry");
   }
 
   /** Handles a response that is not stored. It supersedes the stale entry, unless it was for one user. */
   #reject(): void {
-    const { cache, entry, lookup, reason } = this.#plan;
-    if (entry !== null && reason === "stale" && !lookup.isAuthenticated)
-      cache.thread.store.remove(entry);
+    const { entry, lookup, reason } = this.#plan;
+    if (entry !== null && reason === "stale" && !lookup.isAuthenticated) this.#discard(entry);
     this.#settle("uncacheable");
+  }
+
+  #discard(entry: Entry): void {
+    const { cache, lookup } = this.#plan;
+    cache.thread.store.remove(entry);
+    cache.thread.siblings?.withdraw({ app: lookup.app, url: entry.url, key: entry.key });
   }
 
   #settle(outcome: FetchOutcome): void {

@@ -18,6 +18,7 @@ import { describing, invalidating, MARKING_PRIVATE } from "./pass-through.ts";
 import { type PendingResponse, UncacheableKeys, WAIT_MS_MAX } from "./pending-response.ts";
 import { CACHE_NAME } from "./stored-response.ts";
 import type { AppCache } from "./thread-cache.ts";
+import { NO_VARY, type VaryRule } from "./variants.ts";
 
 export class CacheFilter implements Filter {
   readonly #cache: AppCache;
@@ -106,6 +107,8 @@ export class CacheFilter implements Filter {
   #forward(request: RequestView, plan: FetchPlan): RequestVerdict {
     const { lookup } = plan;
     request.cacheResult = "miss";
+    const copied = this.#copyFromSibling(request, plan);
+    if (copied !== null) return wait(request, copied);
     if (lookup.directives?.has("only-if-cached") === true) return request.reply(NOT_CACHED);
     const canShare = this.#canShare(request, plan);
     const pending = canShare ? this.#pendingOf(plan) : null;
@@ -118,6 +121,32 @@ export class CacheFilter implements Filter {
     fetch.start(request);
     request.set(FETCH, fetch);
     return CONTINUE;
+  }
+
+  /** Returns null if the request cannot expect a usable response from another thread. */
+  #copyFromSibling(
+    request: RequestView,
+    { entry, lookup, reason }: FetchPlan,
+  ): Promise<void> | null {
+    const { revision, thread } = this.#cache;
+    if (thread.siblings === null || reason === "request") return null;
+    if (request.get(FETCH) !== undefined || entry?.response.freshness.lifetimeSeconds === 0)
+      return null;
+    const earlier = request.get(COPY);
+    if (earlier?.retryWith === null) return null;
+    const { app, url } = lookup;
+    const resource = thread.store.find(app, revision, url);
+    const rule = earlier?.retryWith ?? resource?.varyGroups[0]?.rule ?? NO_VARY;
+    const key = lookup.context + rule.variantOf(request, lookup);
+    // This thread has the response, but an authenticated request may not use it.
+    if (entry === null && resource?.entries.has(key) === true) return null;
+    const copied = thread.siblings.copy({ app, revision, url, key, mustBeFresh: entry !== null });
+    if (copied === null) return null;
+    const attempt: CopyAttempt = { retryWith: null };
+    request.set(COPY, attempt);
+    return copied.then((actual) => {
+      if (earlier === undefined && actual?.id !== rule.id) attempt.retryWith = actual;
+    });
   }
 
   /** Returns false if another request's response would probably not be usable for this request. */
@@ -149,7 +178,11 @@ function waitFor(request: RequestView, pending: PendingResponse): RequestVerdict
   const event = pending.join().then((outcome) => {
     waits.left = outcome === "retry" ? waits.left - 1 : 0;
   });
-  // The pending response has its own timer, after which the request continues instead of failing.
+  return wait(request, event);
+}
+
+/** Fetches and copies have separate timers, after which the request continues instead of failing. */
+function wait(request: RequestView, event: Promise<void>): RequestVerdict {
   return request.wait(event, WAIT_MS_MAX * 6, PROXY_ERRORS.ROUTE_QUEUE_TIMEOUT);
 }
 
@@ -173,6 +206,12 @@ function satisfiesClient(
   );
 }
 
+interface CopyAttempt {
+  /** The URL's actual rule, if the first attempt has assumed another one. Null ends the attempts. */
+  retryWith: VaryRule | null;
+}
+
+const COPY: RequestSlot<CopyAttempt> = { name: "copy from another thread's cache" };
 const FETCH: RequestSlot<CacheFetch> = { name: "cache fetch" };
 const WAITS: RequestSlot<{ left: number }> = { name: "remaining waits for a cache fetch" };
 const BYPASS = describing("fwd=bypass");

@@ -1,6 +1,7 @@
 /** Lets `patina explain`, which runs on the table thread, look up a URL in the data-plane caches. */
 import { randomUUID } from "node:crypto";
 import { BroadcastChannel } from "node:worker_threads";
+import { sendToChannel } from "./named-channel.ts";
 
 export interface Probe {
   readonly app: string;
@@ -15,7 +16,7 @@ export function serveProbes(lookUp: (probe: Probe) => Lifetimes): void {
   const channel = new BroadcastChannel(CHANNEL_NAME);
   channel.addEventListener("message", (event) => {
     const { replyTo, ...probe } = (event as MessageEvent).data as Probe & { replyTo: string };
-    send(replyTo, lookUp(probe));
+    sendToChannel(replyTo, lookUp(probe));
   });
   channel.unref();
 }
@@ -40,17 +41,11 @@ async function collectReplies(probe: Probe, threads: number): Promise<Lifetimes[
   inbox.addEventListener("message", (event) => {
     if (replies.push((event as MessageEvent).data as Lifetimes) === threads) resolve();
   });
-  send(CHANNEL_NAME, { ...probe, replyTo });
+  sendToChannel(CHANNEL_NAME, { ...probe, replyTo });
   await promise;
   clearTimeout(timer);
   inbox.close();
   return replies;
-}
-
-function send(name: string, message: unknown): void {
-  const channel = new BroadcastChannel(name);
-  channel.postMessage(message);
-  channel.close();
 }
 
 const CHANNEL_NAME = "patina-cache-probes";

@@ -73,6 +73,12 @@ export class CacheStore implements PurgeableStore {
     return null;
   }
 
+  /** Like `find`, but never purges, because another thread's revision can be the older one. */
+  peek(app: string, revision: string, url: string): Resource | null {
+    const partition = this.#partitionByApp.get(app);
+    return partition?.revision === revision ? (partition.resources.get(url) ?? null) : null;
+  }
+
   /** Registers a fetch, so that purges of its URL are noticed. `endFetch` must follow. */
   beginFetch(app: string, revision: string, url: string): Resource {
     let resource = this.find(app, revision, url);

@@ -37,6 +37,8 @@ export class Resource {
   varyGroups: readonly VaryGroup[] = [];
   /** The fetches that other requests can wait for. Created on first use. */
   pending: Map<string, PendingResponse> | null = null;
+  /** The copies from other threads that are in progress, by key. Created on first use. */
+  copies: Map<string, Promise<VaryRule | null>> | null = null;
   fetchCount = 0;
   /** The partition's generation, or -1 once the URL has been purged. */
   generation: number;

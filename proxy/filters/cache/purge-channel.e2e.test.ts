@@ -1,10 +1,11 @@
 import { once } from "node:events";
 import { Worker } from "node:worker_threads";
 import { expect, onTestFinished, test } from "vitest";
-import { PurgeInbox, sharePurgeCount } from "./purge-channel.ts";
+import { PurgeInbox } from "./purge-channel.ts";
+import { shareCacheMemory } from "./shared-memory.ts";
 
 test("a poll applies each message from another thread before the event loop delivers it", async () => {
-  sharePurgeCount();
+  using _memory = shareCacheMemory();
   const inbox = new PurgeInbox();
   onTestFinished(() => inbox.close());
   const sent = new Int32Array(new SharedArrayBuffer(4));

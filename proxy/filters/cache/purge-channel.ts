@@ -4,14 +4,12 @@
  * It uses `BroadcastChannel`, so a replaced thread needs no new port. A thread listens before it has a
  * cache, because a cache that is created during a suspension must not be used.
  */
-import {
-  BroadcastChannel,
-  getEnvironmentData,
-  receiveMessageOnPort,
-  setEnvironmentData,
-  type MessagePort,
-} from "node:worker_threads";
+import { BroadcastChannel, receiveMessageOnPort, type MessagePort } from "node:worker_threads";
 import type { Purge } from "./purges.ts";
+import { cacheMemory, COUNTER } from "./shared-memory.ts";
+
+// Both ends of the channel use this memory, so the process must create it before it starts their threads.
+export { shareCacheMemory } from "./shared-memory.ts";
 
 export type PurgeMessage =
   | { readonly kind: "purges"; readonly purges: readonly Purge[] }
@@ -25,24 +23,17 @@ export interface PurgeableStore {
   purgeEverything(): void;
 }
 
-/**
- * Creates the process's count of sent messages, with which an inbox avoids polling its channel for every
- * lookup. Call it before starting other threads. Without it, an inbox always polls.
- */
-export function sharePurgeCount(): void {
-  setEnvironmentData(CHANNEL_NAME, new Int32Array(new SharedArrayBuffer(4)));
-}
-
 export class PurgeOutbox {
-  readonly #sent = sharedCount();
+  readonly #counters = cacheMemory()?.counters;
   readonly #channel = new BroadcastChannel(CHANNEL_NAME).unref();
 
   /** Queues a message for every inbox. Each applies it before its next lookup. */
   send(message: PurgeMessage): void {
+    if (this.#counters !== undefined) Atomics.add(this.#counters, COUNTER.purgesStarted, 1);
     // oxlint-disable-next-line unicorn/require-post-message-target-origin -- This is not a window.
     this.#channel.postMessage(message);
     // The message must be queued by the time that an inbox sees the new count.
-    if (this.#sent !== undefined) Atomics.add(this.#sent, 0, 1);
+    if (this.#counters !== undefined) Atomics.add(this.#counters, COUNTER.purgesQueued, 1);
   }
 
   close(): void {
@@ -55,7 +46,7 @@ export class PurgeInbox {
   /** Null until the thread serves an app that has the cache turned on. */
   store: PurgeableStore | null = null;
   readonly #channel = new BroadcastChannel(CHANNEL_NAME);
-  readonly #sent = sharedCount();
+  readonly #counters = cacheMemory()?.counters;
   #polledCount = 0;
 
   constructor() {
@@ -65,13 +56,20 @@ export class PurgeInbox {
     this.#channel.unref();
   }
 
+  /** Whether a message may have reached only some of the inboxes so far. */
+  get isPurgeInTransit(): boolean {
+    if (this.#counters === undefined) return true;
+    const queued = Atomics.load(this.#counters, COUNTER.purgesQueued);
+    return queued !== Atomics.load(this.#counters, COUNTER.purgesStarted);
+  }
+
   /**
    * Applies the queued messages. Call it before each lookup, because the event loop may deliver a
    * request ahead of a purge that the edge has already confirmed.
    */
   poll(): void {
-    if (this.#sent !== undefined) {
-      const count = Atomics.load(this.#sent, 0);
+    if (this.#counters !== undefined) {
+      const count = Atomics.load(this.#counters, COUNTER.purgesQueued);
       if (count === this.#polledCount) return;
       this.#polledCount = count;
     }
@@ -95,10 +93,6 @@ export class PurgeInbox {
     this.isSuspended = message.kind === "suspend";
     this.store?.purgeEverything();
   }
-}
-
-function sharedCount(): Int32Array | undefined {
-  return getEnvironmentData(CHANNEL_NAME) as Int32Array | undefined;
 }
 
 const CHANNEL_NAME = "patina-cache-purges";

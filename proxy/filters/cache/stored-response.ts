@@ -35,7 +35,7 @@ export class StoredResponse implements Validators {
    * bytes differ between edges and from the machine's ranges.
    */
   readonly hasStableBytes: boolean;
-  readonly #receivedAtMs: number;
+  readonly receivedAtMs: number;
   readonly #head: Buffer;
   /** The reply of the last plain hit, which stays valid until the age reaches the next second. */
   #hit: StoredReply | null = null;
@@ -50,7 +50,7 @@ export class StoredResponse implements Validators {
     this.lastModified = detached(valuesOf("last-modified")[0]);
     this.date = detached(valuesOf("date")[0]);
     this.hasStableBytes = valuesOf("content-encoding").length === 0 || this.etag.startsWith('"');
-    this.#receivedAtMs = receivedAtMs;
+    this.receivedAtMs = receivedAtMs;
     const text = headText(status, headers, body.length);
     // A pooled buffer would keep its entire pool alive.
     this.#head = Buffer.allocUnsafeSlow(text.length);
@@ -73,12 +73,12 @@ export class StoredResponse implements Validators {
   }
 
   ageAt(nowMs: number): number {
-    return this.freshness.ageSeconds + (nowMs - this.#receivedAtMs) / 1_000;
+    return this.freshness.ageSeconds + (nowMs - this.receivedAtMs) / 1_000;
   }
 
   /** Returns whether the response is fresh, or has been stale for less than `graceSeconds`. */
   isUsableAt(nowMs: number, graceSeconds: number): boolean {
-    if (nowMs - this.#receivedAtMs >= RESIDENCE_MS_MAX) return false;
+    if (nowMs - this.receivedAtMs >= RESIDENCE_MS_MAX) return false;
     return this.ageAt(nowMs) < this.freshness.lifetimeSeconds + graceSeconds;
   }
 

@@ -6,6 +6,8 @@ import { CacheStore, POPULAR_SHARE } from "./cache-store.ts";
 import { UncacheableKeys } from "./pending-response.ts";
 import { type PurgeInbox, PurgeOutbox } from "./purge-channel.ts";
 import type { Purge } from "./purges.ts";
+import { cacheMemory } from "./shared-memory.ts";
+import { SiblingCaches } from "./sibling-caches.ts";
 
 /** The number of data-plane threads, and the `[cache]` section. */
 export interface CacheConfig {
@@ -25,7 +27,8 @@ export class ThreadCache {
   readonly bodyBytesMax: number;
   /** The revision of each compiled version of an app's settings. */
   readonly revisions = new WeakMap<AppSettings, string>();
-  /** Null if the process has no other data-plane thread. */
+  /** These two are null if the process has no other data-plane thread. */
+  readonly siblings: SiblingCaches | null;
   readonly #outbox: PurgeOutbox | null;
 
   constructor(thread: FilterThread<CacheConfig>, inbox: PurgeInbox) {
@@ -38,6 +41,8 @@ export class ThreadCache {
     inbox.store = this.store;
     this.bodyBytesMax = Math.min(cache.response_bytes_max, appBytesMax * (1 - POPULAR_SHARE));
     this.#outbox = threads > 1 ? new PurgeOutbox() : null;
+    const memory = cacheMemory();
+    this.siblings = threads > 1 && memory !== undefined ? new SiblingCaches(this, memory) : null;
     serveProbes((probe) => this.#lifetimesOf(probe, thread.settingsOf(probe.app)));
   }
 

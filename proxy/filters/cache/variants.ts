@@ -37,6 +37,11 @@ export class VaryRule {
   }
 }
 
+/** Returns the rule that has this `id`. */
+export function varyRuleOf(id: string): VaryRule {
+  return id === "" ? NO_VARY : new VaryRule(id.split(","));
+}
+
 /** Returns the sorted, lower-case names, or null if no other request could match the response. */
 export function varyNamesOf(values: readonly string[]): string[] | null {
   const written = values

@@ -137,6 +137,7 @@ export class Platform {
   async startHost(name: string): Promise<void> {
     const host = this.host(name);
     await this.#writeHostFiles(host);
+    this.#rejectIfStopping(name);
     const command = host.kind === "edge" ? "run" : "agent";
     const child = spawn(
       process.execPath,
@@ -196,6 +197,7 @@ export class Platform {
    * Starts a machine's server and publishes nothing, for a machine whose state the agent manages.
    */
   async spawnMachine(id: string): Promise<ChildProcess> {
+    this.#rejectIfStopping(id);
     const machine = this.machine(id);
     const child = spawn(
       process.execPath,
@@ -268,6 +270,12 @@ export class Platform {
     await Promise.all(ends);
     clearTimeout(deadline);
     if (!options.keep) rmSync(this.folder, { recursive: true, force: true });
+  }
+
+  /** A process that started after `stop` would never be stopped, and would keep the demo from exiting. */
+  #rejectIfStopping(name: string): void {
+    if (this.#isStopping)
+      throw new PatinaError("DEMO_FAILED", `${name} was not started, because the demo is stopping`);
   }
 
   /** Kills any remaining child processes, so that none outlives the demo. */

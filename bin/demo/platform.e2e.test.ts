@@ -1,0 +1,21 @@
+import { mkdtempSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import { Platform } from "./platform.ts";
+import { HOSTS, MACHINES } from "./tour.ts";
+
+test("a demo that stops during its startup starts no further processes", async () => {
+  const folder = mkdtempSync(join(tmpdir(), "patina-demo-"));
+  const platform = await Platform.create({
+    folder,
+    hosts: HOSTS,
+    machines: MACHINES,
+    onEvent: () => {},
+  });
+  onTestFinished(() => platform.stop({ keep: false }));
+  const starting = platform.startHost(HOSTS[0]!.name);
+  await platform.stop({ keep: true });
+  await expect(starting).rejects.toThrow("the demo is stopping");
+  await expect(platform.startMachine(MACHINES[0]!.id)).rejects.toThrow("the demo is stopping");
+});

@@ -79,8 +79,8 @@ function isForeign(folder: string): boolean {
 function summarise(results: readonly StepResult[], view: View, startedMs: number): number {
   const passed = results.filter((result) => result.faults.length === 0).length;
   const seconds = ((performance.now() - startedMs) / 1000).toFixed(1);
-  view.line(`${passed} of ${results.length} steps passed, ${seconds} s`);
-  return passed === results.length && results.length > 0 ? 0 : 1;
+  view.line(`${passed} of ${STEPS + 1} steps passed, ${seconds} s`);
+  return passed === STEPS + 1 ? 0 : 1;
 }
 
 function invitation(platform: Platform): string[] {

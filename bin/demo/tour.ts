@@ -91,6 +91,7 @@ export class Tour {
   readonly #listener: TourListener;
   /** Number of 500 responses from the machine that was made to fail, by edge. */
   readonly #expectedFailuresByPop = new Map<string, number>();
+  #isStopped = false;
 
   constructor(platform: Platform, listener: TourListener) {
     this.#platform = platform;
@@ -220,13 +221,17 @@ export class Tour {
       },
     ];
     for (const { run, ...step } of steps) {
+      if (this.#isStopped) return;
       this.#listener.begins(step);
-      this.#conclude(step.title, await runStep(run));
+      const result = await runStep(run);
+      // An interrupted step fails only because the hosts are stopping.
+      if (!this.#isStopped) this.#conclude(step.title, result);
     }
   }
 
-  /** Stops the traffic and waits for in-flight requests. */
+  /** Ends the tour, stops the traffic and waits for in-flight requests. */
   async stop(): Promise<void> {
+    this.#isStopped = true;
     await Promise.all([...this.trafficByPop.values()].map((traffic) => traffic.stop()));
   }
 

@@ -88,12 +88,12 @@ export async function until(condition: () => boolean): Promise<void> {
   await vi.waitFor(() => expect(condition()).toBe(true), { timeout: 20_000, interval: 2 });
 }
 
-/** Moves the monotonic clock forward, and waits until the deadlines of this many engines use the new time. */
-export async function skipSeconds(seconds: number, engines = 1): Promise<void> {
+/** Moves the monotonic clock of the edge forward, and waits until its deadlines use the new time. */
+export async function skipSeconds(seconds: number): Promise<void> {
   const offsetMs = performance.now() - realNow() + seconds * 1_000;
   vi.spyOn(performance, "now").mockImplementation(() => realNow() + offsetMs);
   const tick = vi.spyOn(Engine.prototype, "tick").mockClear();
-  await until(() => new Set(tick.mock.contexts).size >= engines);
+  await until(() => tick.mock.calls.length > 0);
 }
 
 const realNow = performance.now.bind(performance);

@@ -93,7 +93,8 @@ export async function skipSeconds(seconds: number): Promise<void> {
   const offsetMs = performance.now() - realNow() + seconds * 1_000;
   vi.spyOn(performance, "now").mockImplementation(() => realNow() + offsetMs);
   const tick = vi.spyOn(Engine.prototype, "tick").mockClear();
-  await until(() => tick.mock.calls.length > 0);
+  // The process can have several engines. All of them have ticked once any has ticked twice.
+  await until(() => tick.mock.contexts.length > new Set(tick.mock.contexts).size);
 }
 
 const realNow = performance.now.bind(performance);

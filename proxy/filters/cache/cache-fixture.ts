@@ -76,12 +76,20 @@ export function purge(kind: Purge["kind"], value = "", app = "a"): void {
  * their timeout, which would hide a fetch that never releases them.
  */
 export function watchWaiters(): (count: number) => Promise<void> {
-  const start = setTimeout;
-  vi.spyOn(globalThis, "setTimeout").mockImplementation((callback, ms, ...values) =>
-    start(callback, ms === WAIT_MS_MAX ? 2 ** 30 : ms, ...values),
-  );
+  holdTimeouts(WAIT_MS_MAX);
   const join = vi.spyOn(PendingResponse.prototype, "join");
   return (count) => until(() => join.mock.calls.length >= count);
+}
+
+/** Keeps timers with this delay from firing, and collects their callbacks in the returned array. */
+export function holdTimeouts(heldMs: number): (() => void)[] {
+  const held: (() => void)[] = [];
+  const start = setTimeout;
+  vi.spyOn(globalThis, "setTimeout").mockImplementation((callback, ms, ...values) => {
+    if (ms === heldMs) held.push(callback);
+    return start(callback, ms === heldMs ? 2 ** 30 : ms, ...values);
+  });
+  return held;
 }
 
 export async function until(condition: () => boolean): Promise<void> {

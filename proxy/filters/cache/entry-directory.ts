@@ -28,7 +28,7 @@ export class EntryDirectory {
   }
 
   get(name: EntryName): EntryLocation | null {
-    const hash = hashOf(name);
+    const hash = entryHashOf(name);
     const at = this.#offsetOf(hash);
     const thread = this.#words[at + 1] as number;
     if (this.#words[at] !== hash || thread === 0) return null;
@@ -36,12 +36,12 @@ export class EntryDirectory {
   }
 
   set(name: EntryName, { thread, bytes }: EntryLocation): void {
-    const hash = hashOf(name);
+    const hash = entryHashOf(name);
     this.#words.set([hash, thread, bytes], this.#offsetOf(hash));
   }
 
   delete(name: EntryName): void {
-    const hash = hashOf(name);
+    const hash = entryHashOf(name);
     const at = this.#offsetOf(hash);
     if (this.#words[at] === hash) this.#words[at + 1] = 0;
   }
@@ -51,7 +51,7 @@ export class EntryDirectory {
   }
 }
 
-function hashOf({ app, url, key }: EntryName): number {
+export function entryHashOf({ app, url, key }: EntryName): number {
   return tagOf(key, tagOf(url, tagOf(app))) | 0;
 }
 

@@ -1,6 +1,6 @@
 /** Lets concurrent misses wait for one fetch, and remembers the keys for which waiting is useless. */
-import { tagOf } from "../../../routing/pick/steering.ts";
 import type { CacheRequest } from "./cache-request.ts";
+import { entryHashOf } from "./entry-directory.ts";
 
 /**
  * Waiters never receive a response from the fetch. They repeat their lookup, so every rule for hits applies
@@ -41,7 +41,7 @@ export class UncacheableKeys {
   readonly #expiryByHash = new Map<number, number>();
 
   static hashOf({ app, url }: CacheRequest, pendingKey: string): number {
-    return tagOf(pendingKey, tagOf(url, tagOf(app)));
+    return entryHashOf({ app, url, key: pendingKey });
   }
 
   has(hash: number, nowMs: number): boolean {

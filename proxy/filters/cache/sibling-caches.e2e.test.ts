@@ -2,11 +2,11 @@
 import { randomBytes } from "node:crypto";
 import { BroadcastChannel } from "node:worker_threads";
 import { afterEach, expect, test, vi } from "vitest";
-import { AppPolicies } from "../../exchange/app-policy.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import {
   FRESH,
   type Handler,
+  holdTimeouts,
   outcomeOf,
   purge,
   sending,
@@ -39,7 +39,7 @@ test("a thread serves another thread's response with its body, headers and age",
     response.writeHead(203, { ...FRESH, "x-name": "a: b" }).end(body);
   });
   await one.get();
-  await skipOnBothThreads(300);
+  await skipSeconds(300);
   const response = await other.get();
   expect([response.status, outcomeOf(response), response.body === body]).toEqual([
     203,
@@ -47,7 +47,7 @@ test("a thread serves another thread's response with its body, headers and age",
     true,
   ]);
   expect(response.headers.get("x-name")).toBe("a: b");
-  await skipOnBothThreads(301);
+  await skipSeconds(301);
   expect(await other.bodies({})).toBe("other");
 });
 
@@ -82,7 +82,7 @@ test("threads with different settings for an app neither copy nor purge each oth
 test("a stale entry is replaced with the response that another thread has refreshed", async () => {
   const { one, other } = await startThreads(sending(FRESH));
   expect([await one.bodies({}), await other.bodies({})]).toEqual(["1", "1"]);
-  await skipOnBothThreads(601);
+  await skipSeconds(601);
   expect([await one.bodies({}), await other.bodies({})]).toEqual(["2", "2"]);
 });
 
@@ -90,7 +90,7 @@ test("a stale response is not copied again after the machine has made it uncache
   const headers = { "cache-control": "max-age=60, stale-if-error=6000" };
   const { one, other } = await startThreads(sending(headers));
   await one.get();
-  await skipOnBothThreads(61);
+  await skipSeconds(61);
   expect(outcomeOf(await other.get())).toBe("fwd=stale");
   other.handler = sending({}, 503);
   expect((await other.get()).status).toBe(503);
@@ -159,7 +159,6 @@ test("a request goes to the machine if its app has no memory for a copy", async 
 
 /** The second thread's machine sends an uncacheable response. Copies time out only through `timeouts`. */
 async function startThreads(handler: Handler) {
-  vi.spyOn(AppPolicies.prototype, "once");
   const memory = shareCacheMemory();
   stack.defer(() => memory[Symbol.dispose]());
   const options = { proxy: { threads: 2 } };
@@ -169,21 +168,7 @@ async function startThreads(handler: Handler) {
     (_request, response) => void response.end("other"),
     options,
   );
-  const timeouts: (() => void)[] = [];
-  const start = setTimeout;
-  vi.spyOn(globalThis, "setTimeout").mockImplementation((callback, ms, ...values) => {
-    if (ms === COPY_MS_MAX) timeouts.push(callback);
-    return start(callback, ms === COPY_MS_MAX ? 2 ** 30 : ms, ...values);
-  });
-  return { one, other, timeouts };
-}
-
-/** Waits for the clocks of this test's engines, because other engines in the process can tick first. */
-async function skipOnBothThreads(seconds: number): Promise<void> {
-  const clocks = [...new Set(vi.mocked(AppPolicies.prototype.once).mock.contexts as AppPolicies[])];
-  const dueMs = clocks.map(({ nowMs }) => nowMs + seconds * 1_000);
-  await skipSeconds(seconds);
-  await until(() => clocks.every(({ nowMs }, at) => nowMs >= dueMs[at]!));
+  return { one, other, timeouts: holdTimeouts(COPY_MS_MAX) };
 }
 
 /** Delays the messages that contain a copy, and returns a function for each that delivers it. */

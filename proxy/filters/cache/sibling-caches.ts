@@ -161,5 +161,5 @@ export class SiblingCaches {
 
 /** Time after which a request goes to the machine instead. It is similar to a distant round trip. */
 export const COPY_MS_MAX = 240;
-/** Time for which a thread that has not replied receives no requests. */
+/** Time for which a thread that has not replied is not asked for copies. */
 const RETRY_MS = 10_000;

@@ -35,7 +35,7 @@ export interface Candidate {
   readonly machineId: string;
   readonly serviceName: string;
   /** The machine's version. Absent if it has none. */
-  readonly version?: string;
+  readonly version?: string | undefined;
   /** IP address, without brackets for IPv6. */
   readonly host: string;
   readonly port: number;

@@ -1,4 +1,4 @@
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { APP_TOKEN_SETTINGS } from "../control/tokens/app-limits.ts";
 import { RoutingTable } from "../../routing/routing-table.ts";
 import { hostnameRow, rowOf, rowsEvent, settingsRow } from "../../routing/rows-fixture.ts";
@@ -39,6 +39,37 @@ test("the app, region, machine and nearest names list addresses, nearest first",
   expect(dns.resolve("far.shop")).toEqual(["10.0.0.3"]);
   expect(dns.resolve("nearest.shop")).toEqual(["10.0.0.1"]);
   expect(dns.resolve("nearest.shop", "AAAA")).toEqual(["fdaa::6"]);
+});
+
+/** Returns a zone whose table has applied a new address for its only machine, but has not rebuilt the app. */
+function inTheMiddleOfChange(): TestDns {
+  const onRebuild = vi.fn<() => void>();
+  const dns = new TestDns({}, { onRebuild });
+  dns.apply(machineAt("a", "10.0.0.1:80"));
+  onRebuild.mockImplementationOnce(() => {
+    throw new Error("suspended");
+  });
+  expect(() => dns.apply(machineAt("a", "10.0.0.2:80"))).toThrow("suspended");
+  return dns;
+}
+
+test("a query that arrives while an app's only address is being replaced gets the new address", () => {
+  const dns = inTheMiddleOfChange();
+  using _wait = vi.spyOn(Atomics, "wait").mockImplementation(() => {
+    dns.apply();
+    return "timed-out";
+  });
+  expect(dns.resolve("shop")).toEqual(["10.0.0.2"]);
+});
+
+test("a change that never finishes pauses the server at most 40 times per second", () => {
+  const dns = inTheMiddleOfChange();
+  using wait = vi.spyOn(Atomics, "wait").mockReturnValue("timed-out");
+  for (let query = 0; query < 3; query += 1) dns.resolve("shop");
+  expect(wait).toHaveBeenCalledTimes(40);
+  dns.nowMs += 1_000;
+  dns.resolve("shop");
+  expect(wait).toHaveBeenCalledTimes(80);
 });
 
 test("a machine on this host comes first, followed by the host with the lowest measured RTT", () => {

@@ -11,6 +11,7 @@ import type { DirectoryReader } from "../../routing/directory/directory-reader.t
 import type { DnsConfig } from "../config/dns-section.ts";
 import { AppAnswer } from "./app-answer.ts";
 import { AppNames, type Endpoint } from "./app-names.ts";
+import { ChangeWaits } from "./change-waits.ts";
 import { idOfLabel } from "./labels.ts";
 import { HEADER_BYTES, type Query } from "./query.ts";
 import { encodeRecord, errorAnswer, type Answer, type EncodedRecord } from "./response.ts";
@@ -52,6 +53,7 @@ export class Zone {
    */
   readonly #recentApps = new Int32Array(RECENT_APPS);
   readonly #largeApps = new Map<string, AppNames>();
+  readonly #waits = new ChangeWaits();
   /** Number of answers, records and sources in `#answers`. */
   #cachedItems = 0;
   /** Number of machines in `#largeApps`. */
@@ -99,14 +101,28 @@ export class Zone {
     return { ...found, answers: [record] };
   }
 
+  /**
+   * While the table thread replaces an app's last machine, the app appears to have none. Resolvers would
+   * cache that, so an empty answer is computed again after the change.
+   */
   #answerApp(query: Query, app: number, depth: number): Answer {
-    const { directory, cacheHits } = this.#options;
+    const { directory } = this.#options;
     const nowMs = this.#options.nowMs();
-    const revision = directory.revisionOf(app);
+    for (;;) {
+      const revision = directory.revisionOf(app);
+      const answer = this.#cachedOrNew(query, { app, depth, revision, nowMs });
+      const isUnsure = answer.answers.length === 0 && directory.hasChanged(app, revision);
+      if (!isUnsure || !this.#waits.wait(nowMs)) return answer;
+    }
+  }
+
+  #cachedOrNew(query: Query, read: AppRead): Answer {
+    const { directory, cacheHits } = this.#options;
+    const { app, revision, nowMs } = read;
     const slot = app % RECENT_APPS;
     if (this.#recentApps[slot] !== app) {
       this.#recentApps[slot] = app;
-      return this.#lookUp(query, { app, depth, revision, nowMs });
+      return this.#lookUp(query, read);
     }
     if (nowMs - this.#clearedAtMs >= CACHE_AGE_MAX_MS || this.#cachedItems > CACHED_ITEMS_MAX) {
       this.#answers.clear();
@@ -122,7 +138,7 @@ export class Zone {
       cacheHits.add();
       return cached;
     }
-    const answer = this.#lookUp(query, { app, depth, revision, nowMs });
+    const answer = this.#lookUp(query, read);
     this.#answers.set(key, answer);
     const { answers, additionals, sources } = answer;
     this.#cachedItems += 1 + answers.length + additionals.length + sources.length;

@@ -11,6 +11,7 @@ import { guessRttMs } from "../pick/distance.ts";
 import { takesTraffic } from "../table/cell-allocator.ts";
 import { HealthCells } from "../table/health-cells.ts";
 import { HostCells } from "../table/host-cells.ts";
+import { awaitsRebuild } from "../table/dirty-apps.ts";
 import {
   APP,
   APP_DETAILS,
@@ -94,6 +95,12 @@ export class DirectoryReader {
     const { words } = memory;
     const count = Atomics.load(words, revisionAt(words, words[ROOT.revisions] as number, app));
     return active * 2 ** 32 + (count >>> 0);
+  }
+
+  /** Returns whether an app has been changing during a read that began at `revision`. */
+  hasChanged(app: number, revision: number): boolean {
+    this.#epochs.fence(this.#plan.reader);
+    return awaitsRebuild(this.#table.memory.words, app) || this.revisionOf(app) !== revision;
   }
 
   groupOf(app: number): string {

@@ -3,7 +3,7 @@
  * waiting requests make edges take turns on a limit, whereas requests that can spill to another
  * machine do not.
  */
-import { CANDIDATE } from "../table/layout.ts";
+import { blockEnd, CANDIDATE } from "../table/layout.ts";
 import type { PickContext } from "../pick/pick.ts";
 
 /**
@@ -12,7 +12,7 @@ import type { PickContext } from "../pick/pick.ts";
  */
 export function noteWaiting(block: number, { memory, cells }: PickContext, nowMs: number): void {
   const { words } = memory;
-  const end = block + 1 + (words[block] as number) * CANDIDATE.words;
+  const end = blockEnd(words, block);
   for (let at = block + 1; at < end; at += CANDIDATE.words) {
     cells.limits.noteWaiting(words[at + CANDIDATE.cell] as number, nowMs);
   }

@@ -14,7 +14,8 @@ export interface RouteParts {
  * for its default route.
  */
 export function appRouteOf(appId: string, service = ""): string {
-  return service === "" ? APP_ROUTE + appId : `${APP_ROUTE}${appId}${SEPARATOR}${service}`;
+  // Unlike a concatenation, `join` returns a flat string, whose characters are faster to read.
+  return (service === "" ? [APP_ROUTE, appId] : [APP_ROUTE, appId, SEPARATOR, service]).join("");
 }
 
 /**

@@ -7,6 +7,7 @@ import { guardColumn, idToGuard, missingRules } from "#base/route-guards.ts";
 import { parseObject } from "#base/setting-values.ts";
 import { GuardCounts, type StoredColumn } from "./app-guards.ts";
 import type { AppRow } from "./table-rows.ts";
+import { DIRTY_BITS } from "./dirty-apps.ts";
 import { APP, APP_DETAILS, appOfRoute, detailOf, DIRTY, OF_SECOND, TAG } from "./layout.ts";
 import type { Names } from "./names.ts";
 import { ServiceRoutes } from "./service-routes.ts";
@@ -93,7 +94,8 @@ export class Apps {
 
   #setDirty(app: number, dirty: number): void {
     const { words } = this.#memory;
-    words[app + APP.state] = ((words[app + APP.state] as number) & ~DIRTY_BITS) | dirty;
+    const others = (words[app + APP.state] as number) & ~DIRTY_BITS;
+    Atomics.store(words, app + APP.state, others | dirty);
   }
 
   /**
@@ -310,6 +312,5 @@ function hasRuleSettings(column: string): boolean {
 
 /** The settings of routing rules, and the key that stands in for settings too long for the column. */
 const RULE_SETTINGS = ["routes", "split", "route_from", "auth_from", LONG_ROW_KEY];
-const DIRTY_BITS = 3;
 const ONE_HOSTNAME = 4;
 const NO_ROW: AppRow = { defaultService: "", settings: "" };

@@ -106,14 +106,14 @@ export class Machines {
     const { services } = this.#parts;
     if (row !== null) {
       const machine = this.#need(id);
-      if (services.set(machine, name, row, tag)) this.touch(machine);
+      services.set(machine, name, row, { tag, beforeChange: () => this.touch(machine) });
       return machine;
     }
     const machine = this.find(id);
     const service = services.find(machine, name);
     if (service === 0) return machine;
-    services.remove(machine, service);
     this.touch(machine);
+    services.remove(machine, service);
     this.#settle(machine);
     return machine;
   }
@@ -260,6 +260,7 @@ export class Machines {
 
   /** Removes a machine from its app's list. */
   #leaveApp(machine: number): void {
+    this.touch(machine);
     const { words } = this.#memory;
     const app = words[machine + MACHINE.app] as number;
     const next = this.next(machine);
@@ -270,7 +271,6 @@ export class Machines {
       const link = words[previous + MACHINE.link] as number;
       words[previous + MACHINE.link] = (link & TAG) | next;
     }
-    this.touch(machine);
   }
 
   /**

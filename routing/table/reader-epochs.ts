@@ -32,6 +32,11 @@ export class ReaderEpochs {
     Atomics.store(this.#cells, at, ((this.#cells[at] as number) + 1) | 0);
   }
 
+  /** Orders the plain loads of a read so far before its next `Atomics.load`. */
+  fence(reader: number): void {
+    Atomics.add(this.#cells, reader * STRIDE, 0);
+  }
+
   /** Ends the unfinished read of a thread that has exited. */
   end(reader: number): void {
     if (((this.#cells[reader * STRIDE] as number) & 1) === 1) this.advance(reader);

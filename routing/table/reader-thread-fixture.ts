@@ -44,7 +44,8 @@ function read({ plan, hosts, machines, end }: ReaderThreadData): ReaderThreadRep
     const app = reads % hosts.length;
     const host = hosts[app] as string;
     const { candidate } = reader.pick(host, [], 0);
-    if (candidate !== null && !isOf(app, candidate)) wrong.push(`picked ${describe(candidate)}`);
+    if (candidate === null) wrong.push(`${host} had no machine`);
+    else if (!isOf(app, candidate)) wrong.push(`picked ${describe(candidate)}`);
     const views = reader.candidates(host, 0);
     const versions = new Set(views.map((view) => view.candidate.machineId.split("-")[1]));
     const isWhole =

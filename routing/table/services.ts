@@ -64,8 +64,13 @@ export class Services {
     };
   }
 
-  /** Applies a `services` row and returns whether anything changed. */
-  set(machine: number, name: string, row: ServiceRow, tag: number): boolean {
+  /** Applies a `services` row. Unless nothing changes, calls `beforeChange` before readers can see it. */
+  set(
+    machine: number,
+    name: string,
+    row: ServiceRow,
+    { tag, beforeChange }: { readonly tag: number; readonly beforeChange: () => void },
+  ): void {
     const { words } = this.#memory;
     const address = this.#address;
     address.pack(row.address);
@@ -76,13 +81,11 @@ export class Services {
       before !== 0 && words[before + SERVICE.protocol] === this.#names.find(row.protocol);
     if (isSameProtocol && address.isAt(this.#memory, before + SERVICE.address)) {
       words[before + SERVICE.link] = this.next(before) | tag;
-      if (words[before + SERVICE.soft] === soft && words[before + SERVICE.hard] === hard) {
-        return false;
-      }
+      if (words[before + SERVICE.soft] === soft && words[before + SERVICE.hard] === hard) return;
+      beforeChange();
       words[before + SERVICE.soft] = soft;
       words[before + SERVICE.hard] = hard;
-      this.#stamp(before);
-      return true;
+      return this.#stamp(before);
     }
     // Readers may still be using the old record, so write a new one instead of modifying it.
     const protocol = this.#names.intern(row.protocol);
@@ -96,9 +99,9 @@ export class Services {
     words[service + SERVICE.stamp] = 1;
     address.write(this.#memory, service + SERVICE.address);
     this.addresses?.add(service);
+    beforeChange();
     if (before !== 0) this.remove(machine, before);
     this.#lists.add(machine, service, tag);
-    return true;
   }
 
   remove(machine: number, service: number): void {

@@ -24,6 +24,7 @@ import { noteWaiting } from "../limits/limit-waiting.ts";
 import { readAddress, readPlace } from "./addresses.ts";
 import type { HealthCells } from "./health-cells.ts";
 import type { HostCells } from "./host-cells.ts";
+import { awaitsRebuild } from "./dirty-apps.ts";
 import {
   APP,
   APP_DETAILS,
@@ -149,43 +150,55 @@ export class TableReader implements PickContext {
     isLocal = false,
     filter: CandidateFilter | null = null,
   ): Readonly<PickSlot> {
-    const result = this.#pick;
-    result.candidate = null;
-    result.isPanic = false;
-    this.#begin();
-    const { words } = this.memory;
-    const route = this.#routeAt(host);
     const question = this.#query;
     question.excluded = excluded;
     this.#filter = filter;
     question.isFiltered = filter !== null;
     question.nowMs = nowMs;
-    if (route === 0) {
-      // No local machine has the service that a rule names, but another region may.
-      const app = this.#appAt(host);
-      result.reason = app === 0 ? "noApp" : "noMachine";
-      if (app !== 0) this.#pickOtherRegion(app, isLocal);
-    } else {
-      const found = this.#found;
-      question.rotation = (question.rotation + 1) % ROTATION_PERIOD;
-      const block = words[route + APP.block] as number;
-      pickFrom(block, this, question, found);
-      result.reason = found.reason;
-      result.isPanic = found.isPanic;
-      if (found.at !== 0) result.candidate = this.#candidateAt(found.at);
-      if (found.at === 0 || found.reason === "lastResort") this.#pickOtherRegion(route, isLocal);
-      const { reason } = this.#pick;
-      if (reason === "allFull" || reason === "lastResort") noteWaiting(block, this, nowMs);
+    for (let isFinal = false; !isFinal; this.#epochs.advance(this.#reader)) {
+      this.#begin();
+      isFinal = this.#tryPick(host, isLocal);
     }
-    this.#epochs.advance(this.#reader);
-    return result;
+    return this.#pick;
+  }
+
+  /**
+   * Fills `#pick`. Returns false if the pick must be repeated, because the table thread replaced the
+   * candidates in the meantime. It disables the old ones, so the pick may have found none of them usable.
+   */
+  #tryPick(host: string, isLocal: boolean): boolean {
+    const { words } = this.memory;
+    const result = this.#pick;
+    const found = this.#found;
+    const question = this.#query;
+    const route = this.#routeAt(host);
+    const block = route === 0 ? 0 : (words[route + APP.block] as number);
+    if (route !== 0) question.rotation = (question.rotation + 1) % ROTATION_PERIOD;
+    pickFrom(block, this, question, found);
+    result.reason = found.reason;
+    result.isPanic = found.isPanic;
+    result.candidate = found.at === 0 ? null : this.#candidateAt(found.at);
+    if (found.at !== 0 && found.reason !== "lastResort") return true;
+
+    // If no local machine has the service that a rule names, the app has no route for it.
+    const app = route === 0 ? this.#appAt(host) : appOfRoute(words, route);
+    this.#epochs.fence(this.#reader);
+    const isRebuilding = app !== 0 && awaitsRebuild(words, app);
+    const isSameTable = Atomics.load(this.#active, 0) === this.#activeBefore;
+    if (!isSameTable || this.#blockOf(host) !== block) return false;
+    if (app === 0) result.reason = "noApp";
+    else this.#pickOtherRegion(app, isLocal);
+    const { reason } = result;
+    if (reason === "allFull" || reason === "lastResort") noteWaiting(block, this, question.nowMs);
+    // A hostname can move in the same batch that adds its new machines. Its requests wait in the queue.
+    if (reason === "noMachine" && block === 0 && isRebuilding) result.reason = "allFull";
+    return true;
   }
 
   /** Tries the app's other regions after a pick found no healthy local machine with capacity. */
-  #pickOtherRegion(route: number, isLocal: boolean): void {
+  #pickOtherRegion(app: number, isLocal: boolean): void {
     const result = this.#pick;
     const { words } = this.memory;
-    const app = appOfRoute(words, route);
     const all = this.#regions.of(app);
     if (all.length === 0) return;
     if (isLocal) {
@@ -539,14 +552,16 @@ export class TableReader implements PickContext {
     const protocol = textOfName(memory, words[service + SERVICE.protocol] as number);
     const { isTls, isHttp2 } = httpProtocolOf(protocol) ?? PLAIN;
     const address = service + SERVICE.address;
-    const version = versionOf(memory, machine);
+    const { host, port } = readPlace(memory, address) ?? NOWHERE;
+    // Without spreads, all candidates have one hidden class and keep their fields in one allocation.
     return {
       key: `${machineId}/${serviceName}@${readAddress(memory, address)}${protocolSuffix(protocol)}`,
       appId: app === 0 ? "" : readText(memory, app + APP.text),
       machineId,
       serviceName,
-      ...(version === undefined ? {} : { version }),
-      ...(readPlace(memory, address) ?? NOWHERE),
+      version: versionOf(memory, machine),
+      host,
+      port,
       isTls,
       isHttp2,
       isRegion: false,

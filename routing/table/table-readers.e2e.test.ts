@@ -15,7 +15,7 @@ import type { RowChange } from "../types.ts";
 const APPS = 8;
 const MACHINES = 3;
 
-test("concurrent reader threads see an app's complete old or new candidates, and never another app's machines", async () => {
+test("concurrent reader threads always find a machine among an app's complete old or new candidates, and never another app's", async () => {
   const changes = roundsOf("PATINA_TABLE_CHANGES", { usual: 5_000, full: 100_000 });
   const limits = { bytesMax: 2 ** 25, servicesMax: 256, hostsMax: 16, readers: 3 };
   const shared = allocateSharedTable({ ...limits, salt: [1, 2] });

@@ -121,9 +121,12 @@ export class TableUpdater {
     let isComplete = true;
     for (const app of apps.takeDirty()) {
       if (++this.stats.rebuilds % PROGRESS_STEP === 0) this.#options.onProgress?.();
-      if (
-        this.#memory.withReserve(() => this.#tryWithinCapacity(() => this.#candidates.build(app)))
-      ) {
+      const isBuilt = this.#memory.withReserve(() =>
+        this.#tryWithinCapacity(() => this.#candidates.build(app)),
+      );
+      // A reader must see the new revision by the time that the app is marked as clean.
+      this.#directory.appChanged(app);
+      if (isBuilt) {
         this.#appChanged(app);
         if (machines.first(app) !== 0 || changes.machinesByApp.has(app))
           this.#autostart.appChanged(app);
@@ -133,7 +136,6 @@ export class TableUpdater {
         apps.postpone(app);
         isComplete = false;
       }
-      this.#directory.appChanged(app);
     }
     this.#cells.settle();
     changes.clear();

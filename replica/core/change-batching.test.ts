@@ -1,7 +1,7 @@
 import { expect, test, vi } from "vitest";
 import { createPrng } from "#base/prng.ts";
 import { ACTOR_A, ACTOR_B } from "../../tests/wire-fixtures.ts";
-import type { ActorId, FullChangeset } from "../types.ts";
+import { type ActorId, type FullChangeset, STANDALONE_ADDRESS } from "../types.ts";
 import { BRAKE_DEFAULTS } from "./brake/brake.ts";
 import { BROADCAST_DEFAULTS } from "./broadcast/types.ts";
 import { Hlc, unixMsToNtp64 } from "./hlc.ts";
@@ -30,8 +30,20 @@ test("an urgent local commit is sent immediately, together with the commits that
 
 test("writes that waited for their commit do not wait for another window before they are sent", () => {
   const host = steadyHost("commit").advance(52);
-  for (const ageMs of [45, 25, 5]) host.commit({ ageMs });
-  expect(host.advance(1).sends).toEqual([{ atMs: 553, count: 3, isUrgent: false }]);
+  for (const ageMs of [45, 25, 5]) host.commit({ ageMs, hasMore: ageMs > 5 });
+  expect(host.sends).toEqual([{ atMs: 552, count: 3, isUrgent: false }]);
+});
+
+test("a write is sent after 5 ms if the other writes of its commit have created no version", () => {
+  const host = steadyHost("commit").advance(52).commit({ ageMs: 45, hasMore: true });
+  expect(host.advance(10).sends).toEqual([{ atMs: 557, count: 1, isUrgent: false }]);
+});
+
+test("a standalone replica records its commits without passing them to the broadcaster", () => {
+  const host = new Host(STANDALONE_ADDRESS);
+  const handle = vi.spyOn(host.core.broadcast, "handle");
+  expect(host.commit().core.bookkeeping.head(ACTOR_A)).toBe(1);
+  expect(handle).not.toHaveBeenCalled();
 });
 
 test("a replica that leaves sends the commits that were waiting", () => {
@@ -43,6 +55,22 @@ test("a steady stream of received changes is merged in one batch per window", ()
   const host = steadyHost("receive");
   for (let at = 0; at < 5; at++) host.receive().advance(10);
   expect(host.applies).toEqual([{ atMs: 550, count: 5, isUrgent: false }]);
+});
+
+test("the batches of a window are merged as soon as every host of the previous window has sent one", () => {
+  const host = steadyHost("receive");
+  host.receive({ ageMs: 40, hasMore: true }).receive({ ageMs: 20 }).advance(2);
+  host.receive({ ageMs: 30, actorId: ACTOR_C, hasMore: true }).receive({ actorId: ACTOR_C });
+  expect(host.applies).toEqual([{ atMs: 502, count: 4, isUrgent: false }]);
+});
+
+test("the changes of a single host that does not batch them still share one merge per window", () => {
+  const host = new Host();
+  for (let at = 0; at <= 60; at++) host.receive().advance(10);
+  expect(host.applies.slice(-2)).toEqual([
+    { atMs: 550, count: 5, isUrgent: false },
+    { atMs: 600, count: 5, isUrgent: false },
+  ]);
 });
 
 test("an urgent received change is merged immediately, ahead of the changes that were waiting", () => {
@@ -78,10 +106,14 @@ test("the changes of one stream are merged together even if no stream preceded i
   expect(host.applies).toEqual([{ atMs: 0, count: 3, isUrgent: false }]);
 });
 
-/** Returns a host at 500 ms that has handled a change every 10 ms, and has nothing waiting. */
+/**
+ * Returns a host at 500 ms that has handled a change every 10 ms, and has nothing waiting. Received
+ * changes come from `ACTOR_B`, except that the last one of each window comes from `ACTOR_C`.
+ */
 function steadyHost(kind: "commit" | "receive"): Host {
   const host = new Host();
-  for (let at = 0; at < 50; at++) host[kind]().advance(10);
+  for (let at = 0; at < 50; at++)
+    host[kind]({ actorId: at % 5 === 4 ? ACTOR_C : ACTOR_B }).advance(10);
   host.sends.length = host.applies.length = 0;
   return host;
 }
@@ -93,6 +125,8 @@ interface Batch {
 }
 
 interface ChangeTraits {
+  /** The sender of a received change. */
+  readonly actorId?: ActorId;
   readonly cid?: string;
   readonly ageMs?: number;
   readonly hasMore?: boolean;
@@ -103,22 +137,23 @@ class Host {
   readonly sends: Batch[] = [];
   readonly applies: Batch[] = [];
   #nowMs = 0;
-  #version = 0;
-  readonly core = new ReplicaCore({
-    self: { id: ACTOR_A, addr: "127.0.0.1:4001", ts: 16n, clusterId: 0, memberId: null },
-    swim: lanPreset,
-    broadcast: { ...BROADCAST_DEFAULTS, actorId: ACTOR_A, clusterId: 0 },
-    brake: BRAKE_DEFAULTS,
-    syncClient: SYNC_CLIENT_LAN,
-    syncServer: SYNC_SERVER_DEFAULTS,
-    bookkeeping: new Map(),
-    batchesChanges: true,
-    prng: createPrng(1),
-    hlc: new Hlc(),
-    wallNtp64: stampAt,
-  });
+  readonly #versions = new Map<ActorId, number>();
+  readonly core: ReplicaCore;
 
-  constructor() {
+  constructor(addr = "127.0.0.1:4001") {
+    this.core = new ReplicaCore({
+      self: { id: ACTOR_A, addr, ts: 16n, clusterId: 0, memberId: null },
+      swim: lanPreset,
+      broadcast: { ...BROADCAST_DEFAULTS, actorId: ACTOR_A, clusterId: 0 },
+      brake: BRAKE_DEFAULTS,
+      syncClient: SYNC_CLIENT_LAN,
+      syncServer: SYNC_SERVER_DEFAULTS,
+      bookkeeping: new Map(),
+      batchesChanges: true,
+      prng: createPrng(1),
+      hlc: new Hlc(),
+      wallNtp64: stampAt,
+    });
     const source = { id: ACTOR_B, addr: "127.0.0.1:4002", ts: 16n, clusterId: 0, memberId: null };
     const ends = { source, target: this.core.swim.self, sourceIncarnation: 0 };
     const packet = { ...ends, message: { kind: "gossip" }, members: [] } as const;
@@ -130,17 +165,19 @@ class Host {
     const { version, ts } = changeset;
     return this.run({
       kind: "committed",
+      hasMore: traits.hasMore ?? false,
       commit: { version, lastSeq: 0, ts, changesets: [changeset] },
     });
   }
 
   receive(traits: ChangeTraits = {}): this {
-    const [changeset, { hasMore = false }] = [this.#changesetOf(ACTOR_B, traits), traits];
+    const { actorId = ACTOR_B, hasMore = false } = traits;
+    const changeset = this.#changesetOf(actorId, traits);
     return this.run({ kind: "broadcast", changeset, payload: null, clusterId: 0, hasMore });
   }
 
   loseVersion(): this {
-    this.#version += 1;
+    this.#changesetOf(ACTOR_B, {});
     return this;
   }
 
@@ -173,7 +210,8 @@ class Host {
   }
 
   #changesetOf(actorId: ActorId, { cid = "region", ageMs = 0 }: ChangeTraits): FullChangeset {
-    const version = ++this.#version;
+    const version = (this.#versions.get(actorId) ?? 0) + 1;
+    this.#versions.set(actorId, version);
     const pk = Uint8Array.of(1, 0x0b, 1, version);
     const changes = [{ table: "machines", pk, cid, val: "x", colVersion: 2, seq: 0, cl: 1 }];
     const ts = stampAt(this.#nowMs - ageMs);
@@ -181,6 +219,7 @@ class Host {
   }
 }
 
+const ACTOR_C = "cccccccc-cccc-4ccc-8ccc-cccccccccccc";
 const ROUNDING_MS = 0.1;
 
 function stampAt(nowMs: number): bigint {

@@ -17,10 +17,16 @@
  * The driver is responsible for encoding and decoding, for resolving bootstrap hostnames, and for
  * storage.
  */
-import { BATCH_WINDOW_MS, BatchWindow } from "#base/batch-window.ts";
 import type { Machine } from "#base/machine.ts";
 import type { Prng } from "#base/prng.ts";
-import type { ActorBookkeeping, ActorId, Address, ApplyOutcome, Changeset } from "../types.ts";
+import {
+  STANDALONE_ADDRESS,
+  type ActorBookkeeping,
+  type ActorId,
+  type Address,
+  type ApplyOutcome,
+  type Changeset,
+} from "../types.ts";
 import { ApplyQueue } from "./apply-queue.ts";
 import { ACTORS_DEFAULT, Admission } from "./bookkeeping/admission.ts";
 import { Bookkeeping } from "./bookkeeping/bookkeeping.ts";
@@ -31,6 +37,7 @@ import { createBroadcaster } from "./broadcast/create-broadcaster.ts";
 import type { Broadcaster, BroadcastConfig } from "./broadcast/types.ts";
 import { hasUrgentChange } from "./broadcast/urgency.ts";
 import { type Hlc, ntp64ToUnixMs } from "./hlc.ts";
+import { InboxBatcher } from "./inbox-batcher.ts";
 import { Collection, type CollectionConfig } from "./collection/collection.ts";
 import { NEEDS_SYNC } from "./collection/merge-guard.ts";
 import { Quarantine } from "./quarantine.ts";
@@ -99,8 +106,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   readonly #options: ReplicaCoreOptions;
   /** Changesets received by broadcast and not yet applied. */
   readonly #inbox = new ApplyQueue(INBOX);
-  /** Decides when the inbox is passed to the store. */
-  readonly #inboxWindow = new BatchWindow({ sizeMax: INBOX_BATCH_MAX, blocksSenders: false });
+  readonly #inboxWindow = new InboxBatcher();
   /** True from the end of a wait until the store has accepted everything in the inbox. */
   #isInboxDue = false;
   readonly #commits: CommitBatcher;
@@ -436,14 +442,9 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
     if (!isNew) return;
     const isUrgent = this.#isUrgent(changeset);
     const dropped = this.#inbox.add(changeset, { isUrgent });
-    this.#inboxWindow.add(nowMs, isUrgent ? null : this.#inboxWaitMsOf(changeset, nowMs));
+    const mayWait = !isUrgent && this.#options.batchesChanges === true;
+    this.#inboxWindow.add(changeset, mayWait, nowMs, this.#unixMs(nowMs));
     if (dropped.length > 0) this.#missed(dropped, nowMs);
-  }
-
-  /** Returns the part of the batch window that a changeset has not yet used since it was written. */
-  #inboxWaitMsOf({ ts }: Changeset, nowMs: number): number | null {
-    if (this.#options.batchesChanges !== true || ts === null) return null;
-    return Math.max(BATCH_WINDOW_MS - (this.#unixMs(nowMs) - ntp64ToUnixMs(ts)), INBOX_WAIT_MIN_MS);
   }
 
   #unixMs(nowMs: number): number {
@@ -479,6 +480,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
     const { commit } = input;
     const { id } = this.swim.self;
     this.bookkeeping.recordComplete(id, { start: commit.version, end: commit.version });
+    this.#commits.expectsMore = input.hasMore === true;
     this.brakes.committed(commit, input.bodies, nowMs);
   }
 
@@ -491,11 +493,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
 
   #passToStore(nowMs: number): void {
     if (this.#isInboxDue) this.#inboxWindow.expedite();
-    if (nowMs >= this.#inboxWindow.dueMs) {
-      this.#inboxWindow.released();
-      this.#isInboxDue = true;
-    }
-    if (!this.#isInboxDue) return;
+    if (!this.#inboxWindow.release(nowMs) && !this.#isInboxDue) return;
     for (let batch = this.#inbox.take(); batch !== null; batch = this.#inbox.take()) {
       this.#outbox.push({ kind: "apply", ...batch });
     }
@@ -505,6 +503,8 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   /** Passes on what the write rate limit has released, and the local commits that are due at `dueMs`. */
   #passToBroadcaster(nowMs: number, dueMs = nowMs): void {
     for (const input of this.brakes.drain()) {
+      // A standalone replica never has a peer, so it need not even encode its changes.
+      if (this.#options.self.addr === STANDALONE_ADDRESS) return;
       if (input.kind === "committed" && this.#batchesCommits)
         this.#commits.add(input, nowMs, this.#unixMs(nowMs));
       else this.broadcast.handle(input, nowMs);
@@ -615,9 +615,5 @@ const INBOX = {
   heldChangesMax: 0,
   isDistinct: true,
 };
-/** Number of changesets at which the inbox stops waiting. Merging them takes about one time slice. */
-const INBOX_BATCH_MAX = 128;
-/** Wait of a changeset that has used up its window, in which the batches of other hosts arrive. */
-const INBOX_WAIT_MIN_MS = 10;
 /** Minimum number of never-reached members that this replica still exchanges state with. */
 const UNREACHED_MIN = 128;

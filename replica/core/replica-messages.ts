@@ -37,7 +37,13 @@ export type ReplicaInput =
     })
   | { readonly kind: "plumtree"; readonly message: PlumtreeControl; readonly clusterId: number }
   /** A local transaction was committed. */
-  | { readonly kind: "committed"; readonly commit: LocalCommit; readonly bodies?: EncodedBodies }
+  | {
+      readonly kind: "committed";
+      readonly commit: LocalCommit;
+      readonly bodies?: EncodedBodies;
+      /** Whether other writes of the same SQLite commit may follow immediately. */
+      readonly hasMore?: boolean;
+    }
   /**
    * The result of an `apply` output, with one outcome per changeset. `outcomes` is empty if the
    * store failed, for example because it was busy or the disk was full. The changesets are then

@@ -206,7 +206,8 @@ export class ReplicaDriver {
   committed(commit: LocalCommit): void {
     for (const { changes } of commit.changesets) this.stats.localChanges += changes.length;
     const bodies = this.#compress(commit);
-    this.run({ kind: "committed", commit, ...(bodies === null ? {} : { bodies }) });
+    const hasMore = this.#options.store.hasUndeliveredReplies;
+    this.run({ kind: "committed", commit, hasMore, ...(bodies === null ? {} : { bodies }) });
   }
 
   /**
@@ -260,12 +261,13 @@ export class ReplicaDriver {
   }
 
   /**
-   * Schedules the next deadline. An earlier timer is kept, because one needless wakeup is cheaper
-   * than resetting the timer.
+   * Schedules the next deadline. A timer that is only slightly early is kept. Any other is replaced,
+   * which costs less than waking an idle thread for nothing.
    */
   #setTimer(): void {
     const deadlineMs = this.#core.deadlineMs();
-    if (deadlineMs >= this.#timerAtMs || this.#isStopped) return;
+    const isKept = deadlineMs >= this.#timerAtMs && deadlineMs <= this.#timerAtMs + TIMER_SLACK_MS;
+    if (isKept || this.#isStopped) return;
     if (this.#timer) clearTimeout(this.#timer);
     this.#timerAtMs = deadlineMs;
     const waitMs = Math.min(TIMER_MAX_MS, Math.max(0, Math.ceil(deadlineMs - performance.now())));
@@ -595,5 +597,6 @@ const LOST_MAX = 1_024;
  * Pause after a store failure. It spares the disk and peers, and is short compared with a repair.
  */
 const FAILED_PAUSE_MS = 1_000;
+const TIMER_SLACK_MS = 5;
 /** Longest timer delay: one day. Delays over 2^31 ms would overflow and fire immediately. */
 const TIMER_MAX_MS = 86_400_000;

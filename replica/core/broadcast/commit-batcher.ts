@@ -12,6 +12,8 @@ import { hasUrgentChange } from "./urgency.ts";
 type Committed = Extract<BroadcastInput, { kind: "committed" }>;
 
 export class CommitBatcher {
+  /** Whether the latest write shared its SQLite commit with writes that have not been reported yet. */
+  expectsMore = false;
   readonly #window = new BatchWindow({ sizeMax: CHANGESETS_MAX, blocksSenders: false });
   readonly #urgentColumns: BroadcastConfig["urgentColumns"];
   #changesets: Changeset[] = [];
@@ -53,10 +55,12 @@ export class CommitBatcher {
     if (changeset.kind !== "full") return null;
     if (hasUrgentChange(changeset.changes, this.#urgentColumns)) return null;
     // Writes that were committed together arrive one by one, so even a late one waits for the others.
-    return Math.max(msUntilWindowEnds(ntp64ToUnixMs(changeset.ts), nowUnixMs), WAIT_MIN_MS);
+    const waitMinMs = this.expectsMore ? SAME_COMMIT_WAIT_MS : 0;
+    return Math.max(msUntilWindowEnds(ntp64ToUnixMs(changeset.ts), nowUnixMs), waitMinMs);
   }
 }
 
 /** About as many small changesets as one stream carries. */
 const CHANGESETS_MAX = 128;
-const WAIT_MIN_MS = 1;
+/** Ends the wait for the other writes of a commit, which may have failed or changed nothing. */
+const SAME_COMMIT_WAIT_MS = 5;

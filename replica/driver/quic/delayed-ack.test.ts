@@ -1,13 +1,13 @@
 import { expect, test } from "vitest";
 import { DelayedAck } from "./delayed-ack.ts";
 
-test("small packets share one ACK, which is due 40 ms after the first", () => {
+test("small packets share one ACK, which is due 58 ms after the first", () => {
   const ack = new DelayedAck();
   expect([ack.isPending, ack.mayWait(0)]).toEqual([false, false]);
   ack.received(200, 100);
   ack.received(200, 130);
-  expect([ack.isPending, ack.dueMs]).toEqual([true, 140]);
-  expect([ack.mayWait(139), ack.mayWait(140)]).toEqual([true, false]);
+  expect([ack.isPending, ack.dueMs]).toEqual([true, 158]);
+  expect([ack.mayWait(157), ack.mayWait(158)]).toEqual([true, false]);
 });
 
 test("two full-size packets make the ACK due immediately", () => {
@@ -25,7 +25,7 @@ test("sending clears the pending ACK, and the next packet starts a new delay", (
   ack.settled();
   expect([ack.isPending, ack.dueMs, ack.mayWait(1)]).toEqual([false, Infinity, false]);
   ack.received(40, 50);
-  expect([ack.dueMs, ack.mayWait(50)]).toEqual([90, true]);
+  expect([ack.dueMs, ack.mayWait(50)]).toEqual([108, true]);
 });
 
 test("hasten makes a pending ACK due, and has no effect if none is pending", () => {

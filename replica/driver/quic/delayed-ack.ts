@@ -50,7 +50,10 @@ export class DelayedAck {
  */
 export const MAX_ACK_DELAY_MS = 75;
 
-/** The actual delay. It stays below the advertised one even if the event loop lags. */
-const WAIT_MS = 40;
+/**
+ * The actual delay. It exceeds the batch window, so that two batches share an ACK, and leaves a margin
+ * for event loop lag.
+ */
+const WAIT_MS = 58;
 /** Acknowledge after two full-size packets (RFC 9000, section 13.2.2). */
 const BYTES_MAX = 2 * 1_200;

@@ -49,6 +49,10 @@ export class CallPort {
     return this.#window.isBatching;
   }
 
+  get hasUndeliveredReplies(): boolean {
+    return this.#undelivered > 0;
+  }
+
   call<Name extends keyof StoreCalls>(
     name: Name,
     args: StoreCalls[Name]["args"],

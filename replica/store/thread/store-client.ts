@@ -201,6 +201,11 @@ export class StoreClient implements ChangeStore {
     }
   }
 
+  /** Whether further calls, such as the other writes of a batch, are about to settle. */
+  get hasUndeliveredReplies(): boolean {
+    return this.#calls.hasUndeliveredReplies;
+  }
+
   /**
    * Lets `putMachine` wait for the batch window during a steady stream of writes, unless the write is
    * urgent. Has no effect if the urgency of a write cannot be predicted for these `urgentColumns`.

@@ -130,14 +130,19 @@ type ClearSpan = (span: Span) => number;
 
 /** Prepares the DELETE statement for the clock tables that currently exist. */
 function prepareClearing(database: Database.Database): ClearSpan {
-  const isEmpty = clockTables(database).map(
-    (clock) => ` AND NOT EXISTS (SELECT 1 FROM ${quoteName(clock)} c WHERE c.db_version = v.local)`,
-  );
+  const inSpan = (column: string): string =>
+    `${column} > ${hideFromPlanner(":from")} AND ${column} <= ${hideFromPlanner(":end")}`;
+  const isEmpty = clockTables(database).map((clock) => {
+    const hasNone = (where: string): string =>
+      `NOT EXISTS (SELECT 1 FROM ${quoteName(clock)} c WHERE ${where})`;
+    // SQLite evaluates the first subquery once, which skips the tables that the span has not changed.
+    return ` AND (${hasNone(inSpan("c.db_version"))} OR ${hasNone("c.db_version = v.local")})`;
+  });
   const statement = database.prepare(
-    `DELETE FROM __patina_versions AS v WHERE v.local > ${hideFromPlanner("?")} AND v.local <= ${hideFromPlanner("?")}` +
+    `DELETE FROM __patina_versions AS v WHERE ${inSpan("v.local")}` +
       ` AND v.local < (SELECT max(local) FROM __patina_versions)${isEmpty.join("")}`,
   );
-  return ({ from, end }) => statement.run(from, end).changes;
+  return ({ from, end }) => statement.run({ from, end }).changes;
 }
 
 /** Returns the names of cr-sqlite's clock tables. */

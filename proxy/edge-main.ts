@@ -12,7 +12,7 @@ import { OWNER_ONLY_UMASK } from "#base/file-permissions.ts";
 import { LogLevelCell, type LogLevel } from "#base/logger.ts";
 import { shareCacheMemory } from "./filters/cache/purge-channel.ts";
 import { App, type AppOptions } from "./process/app.ts";
-import { compileEagerlySoon } from "./process/eager-compiling.ts";
+import { setSteadyFlagsSoon } from "./process/steady-flags.ts";
 import { loadEffectiveConfig } from "./process/effective-config.ts";
 import { exitCodeOf } from "./process/exit-code-of.ts";
 import { returnMemoryWhenIdle, shareAddonPath } from "./process/idle-memory.ts";
@@ -103,7 +103,7 @@ async function main(configPath: string): Promise<void> {
     if (awaits === "takeOver" && beatFd !== null) writeText(beatFd, "p\n");
     // `start` flushes the cache itself, but it is not called for an upgrade.
     if (awaits === "takeOver") flushCompileCache();
-    compileEagerlySoon();
+    setSteadyFlagsSoon();
   } catch (error) {
     failed(error);
   }

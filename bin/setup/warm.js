@@ -8,7 +8,7 @@
  * and retains its 8 MiB.
  *
  * Node keeps a separate cache for each set of V8 flags, so the script runs a second time with the
- * flags of `proxy/process/eager-compiling.ts`, which apply to threads that start later.
+ * flags of `proxy/process/steady-flags.ts`, which apply to threads that start later.
  */
 import { spawnSync } from "node:child_process";
 import { readdirSync } from "node:fs";
@@ -68,8 +68,8 @@ for (const path of entries) {
 }
 flushCompileCache();
 if (!isForLateThreads) {
-  const { EAGER_FLAGS } = await import("../../proxy/process/eager-compiling.ts");
-  spawnSync(process.execPath, [...EAGER_FLAGS, fileURLToPath(import.meta.url)]);
+  const { STEADY_FLAGS } = await import("../../proxy/process/steady-flags.ts");
+  spawnSync(process.execPath, [...STEADY_FLAGS, fileURLToPath(import.meta.url)]);
 }
 process.exit(0);
 

@@ -1,7 +1,5 @@
 /**
- * Makes V8 optimize functions sooner. By default it waits for hundreds and then thousands of calls.
- * The replica's code runs only once per change, so it would stay unoptimized for hours. With these
- * flags it takes a few minutes.
+ * Tunes V8 for a process that runs for a long time.
  *
  * The flags are set after startup, which has many functions that run fifty times and never again,
  * and would use 40% more CPU with them. They are part of the key of Node's compile cache, so
@@ -9,17 +7,21 @@
  */
 import { setFlagsFromString } from "node:v8";
 
-/** The V8 flags that lower the optimization thresholds. */
-export const EAGER_FLAGS: readonly string[] = [
+export const STEADY_FLAGS: readonly string[] = [
+  // By default, V8 optimizes a function after hundreds and then thousands of calls. The replica's code
+  // runs only once per change, so that would take hours instead of a few minutes.
   "--invocation-count-for-maglev=50",
   "--invocation-count-for-turbofan=200",
   "--minimum-invocations-after-ic-update=50",
+  // V8 lets a slowly growing heap gain only a few megabytes between major collections. Closed connections
+  // fill those in about ten seconds, and each collection pauses requests for 10 to 30 ms.
+  "--heap-growing-percent=100",
 ];
 
 /** Sets the flags for all threads of this process once startup is over. */
-export function compileEagerlySoon(): void {
+export function setSteadyFlagsSoon(): void {
   const set = (): void => {
-    for (const flag of EAGER_FLAGS) setFlagsFromString(flag);
+    for (const flag of STEADY_FLAGS) setFlagsFromString(flag);
   };
   setTimeout(set, START_MS).unref();
 }

@@ -3,6 +3,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { RecordRing } from "#base/record-ring.ts";
+import { HeaderLines } from "../http/core/header-lines.ts";
+import { LoggedHeaders } from "../http/core/logged-headers.ts";
 import { withView } from "../sockets/core/word-views.ts";
 import { AccessLog } from "./access-log.ts";
 import { proxySection } from "../config/config.ts";
@@ -235,7 +237,12 @@ function clientHeadOf(...headers: string[]) {
   const head = ["GET / HTTP/1.1", ...headers, "", ""].join("\r\n");
   // The buffer is reused, so it can end with part of an earlier head.
   const clientHead = withView(Buffer.from(`${head}Referer: earlier\r\n`, "latin1"));
-  return { clientHead, clientHeadLength: head.length };
+  const parsed = new HeaderLines(headers.length);
+  parsed.reset(head.indexOf("\n") + 1);
+  parsed.scan(clientHead, 0, head.length);
+  const loggedHeaders = new LoggedHeaders();
+  loggedHeaders.find(clientHead, parsed);
+  return { clientHead, clientHeadLength: head.length, loggedHeaders };
 }
 
 const SUMMARY: RequestSummary = {

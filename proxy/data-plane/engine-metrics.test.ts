@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
 import { MetricSlots } from "#base/metric-slots.ts";
+import { LoggedHeaders } from "../http/core/logged-headers.ts";
 import { EngineMetrics } from "./engine-metrics.ts";
 import { PROXY_METRICS } from "./metrics.ts";
 import type { RequestSummary } from "../exchange/types.ts";
@@ -136,6 +137,7 @@ function summaryOf(changed: Partial<RequestSummary>): RequestSummary {
     targetEnd: 0,
     clientHead: new Uint8Array(),
     clientHeadLength: 0,
+    loggedHeaders: new LoggedHeaders(),
     idStart: 0,
     idEnd: 0,
     status: 200,

@@ -56,6 +56,7 @@ export class Pipeline {
     this.#received.keep(head, window);
     record.clientHead = this.#received.bytes;
     record.clientHeadLength = head.length;
+    record.loggedHeaders.find(record.clientHead, head.lines);
     if (context.client.copy !== undefined) return this.#beginCopy(context.client.copy);
     this.#identifyClient();
     this.#route(this.#firstRoute());
@@ -226,7 +227,9 @@ export class Pipeline {
     for (let routes = 0; routes < ROUTES_MAX; routes += 1) {
       const { brokenRules, filters } = record.policy;
       if (brokenRules.length > 0) return request.fail(PROXY_ERRORS.ACCESS_RULE_INVALID);
+      request.cacheApp(true);
       const verdict = filters.onRequest(this.#received.head.lines.names, request);
+      request.cacheApp(false);
       if (verdict !== CONTINUE && verdict !== REROUTE) return verdict;
       if (record.isTooLarge(request.bodyBytes))
         return request.fail(PROXY_ERRORS.REQUEST_BODY_TOO_LARGE);

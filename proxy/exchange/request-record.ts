@@ -5,6 +5,7 @@
  * Strings are decoded lazily from the head that was written for the upstream.
  */
 import { performance } from "node:perf_hooks";
+import { LoggedHeaders } from "../http/core/logged-headers.ts";
 import { NO_STEERING } from "../../routing/pick/steering.ts";
 import type { AppPolicy } from "./app-policy.ts";
 import type { PickRequest, Upstream } from "../upstream/types.ts";
@@ -75,6 +76,7 @@ export class RequestRecord implements PickRequest, RequestSummary {
   clientLine: Buffer | null = null;
   clientHead: Buffer = NO_BYTES;
   clientHeadLength = 0;
+  readonly loggedHeaders = new LoggedHeaders();
   /** The request target (path and query) that a filter has set for the upstream, or "". */
   upstreamTarget = "";
 
@@ -186,6 +188,7 @@ export class RequestRecord implements PickRequest, RequestSummary {
     this.methodEnd = this.targetEnd = 0;
     this.clientLine = null;
     this.clientHeadLength = 0;
+    this.loggedHeaders.clear();
     this.attemptLog.clear();
     this.trace = null;
     this.upstreamTarget = "";

@@ -73,6 +73,8 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   readonly #upload: RequestUpload;
   /** Cached, because several filters read it and a client can make X-Forwarded-For long. */
   #forwardedClient: string | null = null;
+  #cachesApp = false;
+  #app: string | null = null;
   /** Each slot that has been set, followed by its value. A request has too few to need a `Map`. */
   #slots: unknown[] | null = null;
   /** The last subrequest, or its options until it has started. */
@@ -142,8 +144,20 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   }
 
   get app(): string {
+    if (this.#app !== null) return this.#app;
     const { parts, record } = this.#context;
-    return parts.settings.router.appOf(record.route);
+    const app = parts.settings.router.appOf(record.route);
+    if (this.#cachesApp) this.#app = app;
+    return app;
+  }
+
+  /**
+   * Lets the filters of one route share a lookup of `app`. Turn it off before the request waits for
+   * anything, because its hostname can move to another app.
+   */
+  cacheApp(isOn: boolean): void {
+    this.#cachesApp = isOn;
+    this.#app = null;
   }
 
   get isRoutedByHost(): boolean {

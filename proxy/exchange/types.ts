@@ -4,6 +4,7 @@
  * The data-plane thread reports them for every request. An observer must not throw or block, and should not
  * allocate. Its arguments are reused objects that are valid only during the call.
  */
+import type { LoggedHeaders } from "../http/core/logged-headers.ts";
 import type { CacheResult } from "./filter.ts";
 import type { Window } from "../http/types.ts";
 import type { RefusalCode } from "../http/core/refusal.ts";
@@ -65,6 +66,8 @@ export interface RequestSummary {
    */
   readonly clientHead: Uint8Array;
   readonly clientHeadLength: number;
+  /** The positions of the logged headers in `clientHead`. */
+  readonly loggedHeaders: LoggedHeaders;
   readonly idStart: number;
   readonly idEnd: number;
   /** The final status sent to the client, or 0 if none was sent. */

@@ -1,6 +1,6 @@
 /** Formats a finished request as an access log line, in JSON or the common or combined format. */
 import { bytesOf, textOf } from "../../http/core/bytes.ts";
-import { lineStartsWith, nextLineAt, trimmedRange } from "../../http/core/raw-headers.ts";
+import type { ValueRange } from "../../http/core/logged-headers.ts";
 import type { RequestSummary } from "../../exchange/types.ts";
 import type { Upstream } from "../../upstream/types.ts";
 import { type Label, labelOf, type LineWriter } from "./line-writer.ts";
@@ -13,11 +13,6 @@ export interface AccessLine {
   readonly cause: string;
   /** The formatted timestamp: ISO 8601 for JSON, otherwise the result of `commonTime`. */
   readonly time: Uint8Array;
-}
-
-interface Range {
-  readonly start: number;
-  readonly end: number;
 }
 
 /** Writes one line, including its newline. */
@@ -92,7 +87,7 @@ function writeJson(out: LineWriter, { summary, cause, time }: AccessLine): void 
   out.milliseconds(summary.firstByteMs);
   out.label(LABELS.durationMs);
   out.milliseconds(summary.durationMs);
-  const { referer, userAgent } = loggedHeadersOf(summary);
+  const { referer, userAgent } = summary.loggedHeaders;
   writeHeaderField(out, LABELS.userAgent, summary.clientHead, userAgent);
   writeHeaderField(out, LABELS.referer, summary.clientHead, referer);
   out.label(LABELS.end);
@@ -129,9 +124,9 @@ function writeHeaderField(
   out: LineWriter,
   label: Label,
   head: Uint8Array,
-  value: Range | null,
+  value: ValueRange,
 ): void {
-  if (value === null || value.start === value.end) return;
+  if (value.start === value.end) return;
   out.label(label);
   out.quotedBytes(head, value.start, value.end);
   out.label(LABELS.quote);
@@ -156,36 +151,18 @@ function writeCommon(out: LineWriter, { summary, time }: AccessLine, isCombined:
   out.text(" ");
   out.integer(summary.bytesOut);
   if (isCombined) {
-    const { referer, userAgent } = loggedHeadersOf(summary);
+    const { referer, userAgent } = summary.loggedHeaders;
     writeCombinedHeader(out, summary.clientHead, referer);
     writeCombinedHeader(out, summary.clientHead, userAgent);
   }
   out.text("\n");
 }
 
-function writeCombinedHeader(out: LineWriter, head: Uint8Array, value: Range | null): void {
+function writeCombinedHeader(out: LineWriter, head: Uint8Array, value: ValueRange): void {
   out.text(' "');
-  if (value === null) out.text("-");
+  if (value.start === 0) out.text("-");
   else out.hexEscapedBytes(head, value.start, value.end);
   out.label(LABELS.quote);
-}
-
-/** Finds the first Referer and User-Agent values that the client sent. */
-function loggedHeadersOf({ clientHead: head, clientHeadLength: end }: RequestSummary): {
-  readonly referer: Range | null;
-  readonly userAgent: Range | null;
-} {
-  let referer: Range | null = null;
-  let userAgent: Range | null = null;
-  for (let at = nextLineAt(head, 0, end); at < end;) {
-    const next = nextLineAt(head, at, end);
-    if (lineStartsWith(head, at, REFERER))
-      referer ??= trimmedRange(head, at + REFERER.length, next);
-    else if (lineStartsWith(head, at, USER_AGENT))
-      userAgent ??= trimmedRange(head, at + USER_AGENT.length, next);
-    at = next;
-  }
-  return { referer, userAgent };
 }
 
 /** Returns the protocol name as nginx logs it. */
@@ -199,8 +176,6 @@ function protocolIndexOf({ httpMinor, isHttp2, isHttp3, isTcp }: RequestSummary)
   return isHttp3 === true ? 3 : 2;
 }
 
-const REFERER = "referer:";
-const USER_AGENT = "user-agent:";
 /** Cache for `fieldsOf`. It needs no invalidation, because an `Upstream` is immutable. */
 const FIELDS_BY_UPSTREAM = new WeakMap<Upstream, Uint8Array>();
 /** The fixed text between the values of a JSON line. */

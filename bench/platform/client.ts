@@ -2,7 +2,7 @@
  * A simulated browser with one connection. If the proxy closes the connection, the client reconnects,
  * resumes its TLS session and retries the requests that got no response, as browsers do.
  */
-import { connect as connectTcp, type Socket } from "node:net";
+import { connect as connectTcp, type OnReadOpts, type Socket } from "node:net";
 import { connect, createSecureContext, type TLSSocket } from "node:tls";
 import { Http1, Http2, type Protocol, type Request } from "./protocols.ts";
 import { hostnameOf } from "./workload.ts";
@@ -27,7 +27,8 @@ export class Client {
   readonly #queue: Request[] = [];
   #connection: Connection | null = null;
   #session: Buffer | undefined;
-  #isRetired = false;
+  /** Null until the client has been retired. */
+  #onClosed: (() => void) | null = null;
   #isStopped = false;
 
   /** Starts to connect immediately. */
@@ -45,9 +46,9 @@ export class Client {
     this.#advance();
   }
 
-  /** Closes the connection once all requests have finished. */
-  retire(): void {
-    this.#isRetired = true;
+  /** Closes the connection once all requests have finished, and then calls `onClosed`. */
+  retire(onClosed: () => void): void {
+    this.#onClosed = onClosed;
     this.#advance();
   }
 
@@ -60,22 +61,33 @@ export class Client {
     if (this.#isStopped) return;
     if (this.#connection?.protocol?.isClosing === true) this.#connection = null;
     if (this.#connection === null && this.#queue.length > 0) this.#connect();
-    const protocol = this.#connection?.protocol ?? null;
+    if (this.#connection === null) return this.#onClosed?.();
+    const { protocol } = this.#connection;
     if (protocol === null) return;
     while (protocol.canSend && this.#queue.length > 0) {
       const request = this.#queue.shift() as Request;
       request.attempts += 1;
       protocol.send(request);
     }
-    if (this.#isRetired && protocol.isIdle) this.#connection?.socket.end();
+    if (this.#onClosed !== null && protocol.isIdle) this.#connection?.socket.end();
   }
 
   #connect(): void {
     const { port, app, isHttp2 = false, sockets } = this.#options;
-    const socket =
+    const onread = {
+      buffer: READ_BUFFER,
+      callback: (length: number): boolean => {
+        const { protocol } = connection;
+        protocol?.receive(READ_BUFFER.subarray(0, length));
+        if (protocol?.isClosing === true && protocol.isIdle) socket.end();
+        this.#advance();
+        return true;
+      },
+    };
+    const socket: Socket =
       app === undefined
-        ? connectTcp({ host: "127.0.0.1", port, noDelay: true })
-        : connectTls({ port, app, isHttp2, session: this.#session });
+        ? connectTcp({ host: "127.0.0.1", port, noDelay: true, onread })
+        : connectTls({ port, app, isHttp2, session: this.#session, onread });
     const connection: Connection = { socket, protocol: null };
     this.#connection = connection;
     sockets.add(socket);
@@ -89,12 +101,6 @@ export class Client {
         retry: (request: Request) => this.#retry(request),
       };
       connection.protocol = isHttp2 ? new Http2(output) : new Http1(output);
-      this.#advance();
-    });
-    socket.on("data", (bytes: Buffer) => {
-      const { protocol } = connection;
-      protocol?.receive(bytes);
-      if (protocol?.isClosing === true && protocol.isIdle) socket.end();
       this.#advance();
     });
     socket.on("end", () => socket.destroy());
@@ -119,15 +125,16 @@ export function connectTls(options: {
   readonly app: number;
   readonly isHttp2: boolean;
   readonly session?: Buffer | undefined;
+  readonly onread?: OnReadOpts;
 }): TLSSocket {
-  const { port, app, isHttp2, session } = options;
+  const { port, app, isHttp2, ...rest } = options;
   const servername = hostnameOf(app);
   const protocol = isHttp2 ? "h2" : "http/1.1";
   const socket = connect({
     host: "127.0.0.1",
     port,
     servername,
-    session,
+    ...rest,
     ALPNProtocols: [protocol],
     secureContext: CONTEXT,
     rejectUnauthorized: false,
@@ -144,4 +151,6 @@ export function connectTls(options: {
 
 /** All proxies support this key exchange and cipher, so each does the same work. */
 const CONTEXT = createSecureContext({ ecdhCurve: "X25519", ciphers: "TLS_AES_128_GCM_SHA256" });
+/** All clients read into this buffer, because the generator's garbage collections count as latency. */
+const READ_BUFFER = Buffer.allocUnsafeSlow(65_536);
 const ATTEMPTS_MAX = 3;

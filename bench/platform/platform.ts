@@ -2,12 +2,12 @@
  * Compares Patina with nginx, HAProxy and Caddy on a hosting platform's workload: many apps, each with its
  * own hostname and certificate, whose machines change all the time. See docs/benchmarks.md for the method.
  *
- * Flags: `--apps N`, `--requests N` per second, `--seconds N` per measurement, `--warm-up SECONDS`,
+ * Flags: `--apps N`, `--requests N` per second, `--seconds N` for every measurement, `--warm-up SECONDS`,
  * `--reload-ms N` between the reloads of nginx and Caddy, `--rival NAMES` and `--rates CHANGES` (both
  * comma-separated), and `--svg FILE`. Patina is `patina` with changes by gossip, and `patina-put` with
  * changes through its own API. This is a short run:
  *
- *     npm run bench -- platform --rival patina,haproxy --apps 1000 --rates 100 --warm-up 10 --runs 1
+ *     npm run bench -- platform --rival patina,haproxy --apps 1000 --rates 100 --seconds 10 --runs 1
  */
 import { existsSync, writeFileSync } from "node:fs";
 import type { Socket } from "node:net";
@@ -56,6 +56,8 @@ interface Plan {
   readonly apps: number;
   readonly requestsPerSecond: number;
   readonly seconds: number;
+  /** Duration of the measurements on which the targets depend. See `secondsOf`. */
+  readonly longSeconds: number;
   readonly warmUpSeconds: number;
   readonly reloadMs: number;
   /** Changes per second of each measurement in the first run. */
@@ -65,21 +67,24 @@ interface Plan {
 async function* run(context: BenchContext): AsyncIterable<Sample> {
   const { runs, note } = context;
   const plan = planOf(context.flags);
-  const { apps, seconds, requestsPerSecond, reloadMs } = plan;
+  const { apps, seconds, longSeconds, requestsPerSecond, reloadMs } = plan;
   const names = chooseProxies(context);
   const count = (value: number): string => value.toLocaleString("en");
   note(
     `The platform has ${count(apps)} apps. ${CLIENTS} clients send ${count(requestsPerSecond)} requests` +
       ` per second, each client leaves after ${REQUESTS_PER_CLIENT} requests, and at least` +
-      ` ${WEBSOCKETS} WebSockets are open. A measurement lasts ${seconds} s. nginx and Caddy reload at` +
-      ` most every ${reloadMs / 1_000} s.`,
+      ` ${WEBSOCKETS} WebSockets are open. A measurement lasts ${seconds} s, or ${longSeconds} s for Patina and` +
+      ` HAProxy at ${TARGET_RATE} changes per second. nginx and Caddy reload at most every ${reloadMs / 1_000} s.`,
   );
   note(
     `Patina receives changes by gossip from ${WORKER_HOSTS} worker hosts, or by \`PUT\` to its own API.` +
       " The write rate limit is off on all hosts (`replica.brake.enabled = false`).",
   );
-  const firstRun = plan.rates.reduce((sum, rate) => sum + rate * seconds, 0);
-  const changes = firstRun + (plan.warmUpSeconds + (runs - 1) * seconds) * TARGET_RATE;
+  const firstRun = plan.rates.reduce(
+    (sum, rate) => sum + rate * secondsOf(plan, "patina", rate),
+    0,
+  );
+  const changes = firstRun + (plan.warmUpSeconds + (runs - 1) * longSeconds) * TARGET_RATE;
   const stage = await createStage(context, { apps, changes, reloadMs });
   context.progress(`the certificates and machines are ready after ${rounded(process.uptime())} s`);
   const samples = Array.from({ length: runs }, (): Record<string, number> => ({}));
@@ -110,10 +115,20 @@ function planOf(flags: BenchContext["flags"]): Plan {
     apps: read("apps", 10_000),
     requestsPerSecond: read("requests", 2_000),
     seconds,
+    longSeconds: read("seconds", 60),
     warmUpSeconds: read("warm-up", 30),
     reloadMs: read("reload-ms", 3_000),
     rates,
   };
+}
+
+/**
+ * Returns the duration of a measurement. Rare pauses determine the p99 latency of a proxy that does not
+ * reload, so it needs a long one. Each reload would leave nginx with another worker until the end.
+ */
+function secondsOf(plan: Plan, name: ProxyName, rate: number): number {
+  const isLong = rate === TARGET_RATE && (isPatina(name) || name === "haproxy");
+  return isLong ? plan.longSeconds : plan.seconds;
 }
 
 function chooseProxies({ flags, note }: BenchContext): ProxyName[] {
@@ -161,17 +176,20 @@ async function measureProxy(
     // Only the rates on which the targets depend are repeated.
     const rates = plan.rates.filter((rate) => index === 0 || rate === 0 || rate === TARGET_RATE);
     for (const rate of rates) {
-      const { figures, failuresByReason, cpuMsByThread } = await measureAt(rate, plan.seconds);
+      const seconds = secondsOf(plan, name, rate);
+      const { figures, failuresByReason, cpuMsByThread } = await measureAt(rate, seconds);
       const entries = Object.entries(figures) as [Quantity, number][];
       for (const [quantity, value] of entries) sample[figureName(name, rate, quantity)] = value;
       const values = entries.map(([quantity, value]) => `${quantity} ${rounded(value)}`);
       progress(`${label}, ${rate} changes per second: ${values.join(", ")}`);
       if (isPatina(name))
-        progress(describeThreads(cpuMsByThread, plan.requestsPerSecond * plan.seconds));
+        progress(describeThreads(cpuMsByThread, plan.requestsPerSecond * seconds));
       const reasons = [...failuresByReason].map(([reason, times]) => `${reason} (${times})`);
-      if (reasons.length > 0)
-        note(`At ${rate} changes per second, requests to ${label} failed: ${reasons.join(", ")}.`);
-      isOverloaded ||= (figures["late changes"] ?? 0) > 0 || failuresByReason.has("a timeout");
+      const when = `In run ${index + 1} at ${rate} ${rate === 1 ? "change" : "changes"} per second`;
+      if (reasons.length > 0) note(`${when}, requests to ${label} failed: ${reasons.join(", ")}.`);
+      const lateMax = LATE_SHARE_MAX * rate * seconds;
+      isOverloaded ||=
+        (figures["late changes"] ?? 0) > lateMax || failuresByReason.has("a timeout");
     }
     if (isOverloaded) return note(`${label} did not keep up, so it was not measured again.`);
   }
@@ -210,5 +228,7 @@ const STARTERS: Readonly<Record<ProxyName, (stage: Stage) => Promise<PlatformPro
   haproxy: startHaproxy,
   caddy: startCaddy,
 };
+/** Share of the changes that traffic may fail to follow before a proxy is treated as overloaded. */
+const LATE_SHARE_MAX = 0.01;
 const RIVAL_WARM_UP_SECONDS = 3;
 const START_LIMIT_MS = 90_000;

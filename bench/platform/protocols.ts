@@ -131,7 +131,8 @@ export class Http2 implements Protocol {
       this.#handleFrame(input.subarray(0, end));
       input = input.subarray(end);
     }
-    this.#input = input;
+    // The caller reuses its buffer.
+    this.#input = input.length === 0 ? EMPTY : Buffer.from(input);
   }
 
   handleClose(): void {

@@ -29,7 +29,7 @@ export class Traffic implements Disposable {
   readonly #random: () => number;
   readonly #zipf: (uniform: number) => number;
   readonly #sockets = new Set<Socket>();
-  readonly #clients: Client[] = [];
+  readonly #clients = new Set<Client>();
   readonly #visitors: Visitor[];
   readonly #probeClients: Client[];
   readonly #webSockets: EchoSocket[] = [];
@@ -50,7 +50,7 @@ export class Traffic implements Disposable {
       { length: PROBE_CLIENTS },
       () => new Client({ port: proxy.port, sockets: this.#sockets }),
     );
-    this.#clients.push(...this.#probeClients);
+    for (const client of this.#probeClients) this.#clients.add(client);
     while (this.#webSockets.length < WEBSOCKETS) this.openWebSocket();
   }
 
@@ -58,7 +58,7 @@ export class Traffic implements Disposable {
   get isQuiet(): boolean {
     return (
       this.#inFlight.size === 0 &&
-      !this.#clients.some((client) => client.isConnecting) &&
+      !this.#clients.values().some((client) => client.isConnecting) &&
       !this.#webSockets.some((socket) => socket.isWaiting)
     );
   }
@@ -74,7 +74,7 @@ export class Traffic implements Disposable {
     this.#send(visitor.client, visitor.app, () => this.latenciesMs.push(performance.now() - dueMs));
     visitor.requestsLeft -= 1;
     if (visitor.requestsLeft > 0) return;
-    visitor.client.retire();
+    visitor.client.retire(() => this.#clients.delete(visitor.client));
     this.#visitors[slot] = this.#createVisitor(slot, REQUESTS_PER_CLIENT);
   }
 
@@ -130,7 +130,7 @@ export class Traffic implements Disposable {
     const app = this.#zipf(this.#random());
     const port = this.#proxy.tlsPort;
     const client = new Client({ port, app, isHttp2: slot % 2 === 0, sockets: this.#sockets });
-    this.#clients.push(client);
+    this.#clients.add(client);
     return { client, app, requestsLeft };
   }
 }

@@ -97,8 +97,8 @@ async function put(request: ObjectRequest, kind: ObjectKind, id: string): Promis
   const written = await request.backend.put(kind, document, conditions);
   const { version } = written;
   const ofServices = await serviceWarnings(request.backend, kind, document, written);
-  request.response.setHeader(VERSION_HEADER, versionHeader(request, version));
-  sendJson(request.response, 200, { version, warnings: [...warnings, ...ofServices] });
+  const headers = { [VERSION_HEADER]: versionHeader(request, version) };
+  sendJson(request.response, 200, { version, warnings: [...warnings, ...ofServices] }, headers);
 }
 
 async function withSettings(

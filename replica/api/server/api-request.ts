@@ -89,11 +89,17 @@ export function pathParameter(
 }
 
 /** Sends a JSON response. Values created with `JSON.rawJSON` are written verbatim. */
-export function sendJson(response: ApiResponse, status: number, value: unknown): void {
+export function sendJson(
+  response: ApiResponse,
+  status: number,
+  value: unknown,
+  headers?: Readonly<Record<string, string>>,
+): void {
   const body = JSON.stringify(value);
   response.writeHead(status, {
     "content-type": "application/json",
     "content-length": Buffer.byteLength(body),
+    ...headers,
   });
   response.end(body);
 }

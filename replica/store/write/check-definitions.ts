@@ -13,6 +13,7 @@ import type { CheckDefinition } from "./check-definition.ts";
 import { unpackKey } from "../../core/wire/packed-key.ts";
 import type { FullChangeset } from "../../types.ts";
 import { withNamesInFile } from "../schema/own-tables.ts";
+import { hideFromPlanner } from "../sql/sql-text.ts";
 
 /** A health check that this host runs, joined with its machine and service rows. */
 export interface DefinedCheck {
@@ -217,7 +218,7 @@ function preparePage(database: Database.Database) {
     " THEN (SELECT min(name) FROM patina_services WHERE machine_id = d.machine_id)" +
     " ELSE d.service END" +
     " WHERE (d.machine_id, d.service, d.name) > (?, ?, ?)" +
-    " ORDER BY d.machine_id, d.service, d.name LIMIT ?";
+    ` ORDER BY d.machine_id, d.service, d.name LIMIT ${hideFromPlanner("?")}`;
   return database.prepare<[string, string, string, string, bigint], PageRow>(
     withNamesInFile(database, sql),
   );

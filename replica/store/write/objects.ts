@@ -488,8 +488,8 @@ export class ObjectStore {
   #replaceParts(parts: PartRows): void {
     const { table, keyColumns, rows, machineId, writer } = parts;
     const keyOf = (row: Row) => keyColumns.map((column) => row[column]);
-    const sql = `SELECT * FROM ${reservedName(table)} WHERE machine_id = ?`;
-    const stored = this.#prepare(sql).all(machineId).map(toRow);
+    const stored = this.#prepare(SELECT_PARTS[table]).all(machineId).map(toRow);
+    if (stored.length === 0 && rows.length === 0) return;
     const storedByLabel = new Map(stored.map((row) => [JSON.stringify(keyOf(row)), row]));
     const kept = new Set<string>();
     for (const { key, values } of rows) {
@@ -603,6 +603,10 @@ const HIDDEN_PREFIXES: Readonly<Partial<Record<ObjectKind, string>>> = {
 };
 const DELETE_APP = "DELETE FROM patina_apps WHERE id = ?";
 const DEFAULT_SERVICE = "SELECT default_service FROM patina_apps WHERE id = ?";
+const SELECT_PARTS = {
+  services: "SELECT * FROM patina_services WHERE machine_id = ?",
+  checks: "SELECT * FROM patina_checks WHERE machine_id = ?",
+};
 const SERVICE_KEY = ["machine_id", "name"];
 const CHECK_KEY = ["machine_id", "service", "name"];
 const DELETE_CHECK = "DELETE FROM patina_checks WHERE machine_id = ? AND service = ? AND name = ?";
@@ -616,7 +620,7 @@ interface RowWrite {
 }
 
 interface PartRows {
-  readonly table: string;
+  readonly table: keyof typeof SELECT_PARTS;
   readonly keyColumns: readonly string[];
   readonly rows: readonly { readonly key: readonly SqlValue[]; readonly values: Row }[];
   readonly machineId: string;

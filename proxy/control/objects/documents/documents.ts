@@ -327,6 +327,7 @@ function rejectMissingTargets(
   },
   context: z.RefinementCtx,
 ): void {
+  if (machine.checks.length === 0) return;
   const services = machine.services.map(({ name, address }) => ({ name, ...address }));
   for (const [at, check] of machine.checks.entries()) {
     const message = missingTarget(check, services);
@@ -354,5 +355,6 @@ function isNumberUpTo(bound: number): (value: unknown) => boolean {
 
 function hasUnique<Key extends string>(...keys: Key[]) {
   return (items: readonly Readonly<Record<Key, string>>[]): boolean =>
+    items.length < 2 ||
     new Set(items.map((item) => keys.map((key) => item[key]).join("/"))).size === items.length;
 }

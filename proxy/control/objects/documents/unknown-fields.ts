@@ -9,43 +9,65 @@ export interface UnknownField {
   readonly hint: string;
 }
 
+/** The fields of an object or the elements of an array. Both are null for any other schema. */
+interface Outline {
+  readonly fields: ReadonlyMap<string, Outline> | null;
+  readonly element: Outline | null;
+}
+
 export function unknownFields(schema: z.ZodType, value: unknown): UnknownField[] {
   const found: UnknownField[] = [];
-  collect(schema, value, "", found);
+  if (isContainer(value))
+    collect(OUTLINES.getOrInsertComputed(schema, outlineOf), value, "", found);
   return found;
 }
 
-function collect(schema: z.ZodType, value: unknown, place: string, found: UnknownField[]): void {
-  if (typeof value !== "object" || value === null) return;
-  const inner = unwrapped(schema);
+function outlineOf(schema: z.core.$ZodType): Outline {
+  if (schema instanceof z.ZodDefault) return outlineOf(schema.unwrap());
+  if (schema instanceof z.ZodArray) return { fields: null, element: outlineOf(schema.element) };
+  if (!(schema instanceof z.ZodObject)) return { fields: null, element: null };
+  const shape = Object.entries<z.ZodType>(schema.shape);
+  return { fields: new Map(shape.map(([key, field]) => [key, outlineOf(field)])), element: null };
+}
+
+function collect(
+  { fields, element }: Outline,
+  value: object,
+  place: string,
+  found: UnknownField[],
+): void {
   if (Array.isArray(value)) {
-    if (!(inner instanceof z.ZodArray)) return;
+    if (element === null) return;
     for (const [index, one] of value.entries())
-      collect(inner.element as z.ZodType, one, `${place}${index}.`, found);
-  } else if (inner instanceof z.ZodObject) {
-    const shape = inner.shape as Record<string, z.ZodType>;
-    for (const [key, one] of Object.entries(value)) {
-      const field = Object.hasOwn(shape, key) ? shape[key] : undefined;
-      if (field !== undefined) collect(field, one, `${place}${key}.`, found);
-      else
+      if (isContainer(one)) collect(element, one, `${place}${index}.`, found);
+  } else if (fields !== null) {
+    for (const key of Object.keys(value)) {
+      const field = fields.get(key);
+      const one = (value as Record<string, unknown>)[key];
+      if (field === undefined)
         found.push({
           path: place + key,
-          hint: found.length < HINTS_MAX ? hintFor(key, shape) : "",
+          hint: found.length < HINTS_MAX ? hintFor(key, fields) : "",
         });
+      else if (isContainer(one)) collect(field, one, `${place}${key}.`, found);
     }
   }
 }
 
-function hintFor(key: string, shape: object): string {
+function isContainer(value: unknown): value is object {
+  return typeof value === "object" && value !== null;
+}
+
+function hintFor(key: string, fields: ReadonlyMap<string, Outline>): string {
   // The API adds these fields to the objects that it returns.
   if (["id", "node", "cordoned_at", "updated_at", "resolved_address"].includes(key)) return "";
-  const hint = didYouMean(key, Object.keys(shape));
-  return hint === "" && "settings" in shape ? `; an app's settings belong under "settings"` : hint;
+  const hint = didYouMean(key, [...fields.keys()]);
+  return hint === "" && fields.has("settings")
+    ? `; an app's settings belong under "settings"`
+    : hint;
 }
 
-function unwrapped(schema: z.ZodType): z.ZodType {
-  return schema instanceof z.ZodDefault ? unwrapped(schema.unwrap() as z.ZodType) : schema;
-}
-
+/** Inspecting Zod's classes is slow, so it is done once per schema. */
+const OUTLINES = new WeakMap<z.ZodType, Outline>();
 /** Maximum number of suggestions per document, because a client controls the number of fields. */
 const HINTS_MAX = 100;

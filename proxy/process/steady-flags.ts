@@ -8,10 +8,9 @@
 import { setFlagsFromString } from "node:v8";
 
 export const STEADY_FLAGS: readonly string[] = [
-  // By default, V8 optimizes a function after hundreds and then thousands of calls. The replica's code
-  // runs only once per change, so that would take hours instead of a few minutes.
+  // By default, V8 first optimizes a function after hundreds of calls, and the replica's code runs only
+  // once per change. The last tier keeps its threshold, because it costs such code more than it saves.
   "--invocation-count-for-maglev=50",
-  "--invocation-count-for-turbofan=200",
   "--minimum-invocations-after-ic-update=50",
   // V8 lets a slowly growing heap gain only a few megabytes between major collections. Closed connections
   // fill those in about ten seconds, and each collection pauses requests for 10 to 30 ms.

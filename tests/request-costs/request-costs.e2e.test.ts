@@ -105,6 +105,7 @@ async function startEdge(stack: TestStack, certificates: TestCertificates): Prom
   const flags = [
     ...DATA_PLANE_FLAGS,
     ...STEADY_FLAGS,
+    "--invocation-count-for-turbofan=200",
     "--no-concurrent-recompilation",
     "--no-concurrent-osr",
   ];

@@ -113,6 +113,8 @@ test.each([
   ["100 changes per second", 10, LIMITS.steadyGossip],
 ])("receiving %s by gossip stays within the limits", async (_, gapMs, limits) => {
   useFakeClock();
+  // The first change of a window completes a batch. With this offset, so does the last counted change.
+  vi.advanceTimersByTime(gapMs);
   const { core, driver } = startDriver();
   const settle = (): Promise<void> => until(() => core.inboxStats.inFlight === 0);
   const counts = await count(async (at) => {

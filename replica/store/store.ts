@@ -26,6 +26,7 @@ import { CheckDefinitions, type CheckKey, type CheckPage } from "./write/check-d
 import { readClusterId, saveClusterId } from "./cluster-id.ts";
 import { renewTriggers } from "./crsqlite/crr-triggers.ts";
 import { isStorageFailure, toStoreError } from "./errors.ts";
+import type { RowUpdate } from "./crsqlite/updated-rows.ts";
 import type { DeferredChangesLimits, DeferredChangesStats } from "./merge/deferred-changes.ts";
 import { DeferredChanges } from "./merge/deferred-changes.ts";
 import { Ledger } from "./merge/ledger.ts";
@@ -331,9 +332,9 @@ export class Store {
     ts: bigint,
     conditions?: WriteConditions,
   ): LocalCommit | null {
-    const writer = { ...conditions, nodeId: this.nodeId, nowMs: this.#clocks.wallMs() };
     const { objects } = this.#parts;
-    const commit = this.#write(ts, () => {
+    const commit = this.#write(ts, (updates) => {
+      const writer = { ...conditions, nodeId: this.nodeId, nowMs: this.#clocks.wallMs(), updates };
       objects.put(kind, document, writer);
       if (kind === "nodes" && this.#hasOwnerRule) objects.register(this.actorId, writer);
     });
@@ -613,7 +614,7 @@ export class Store {
     return [...own, ...files];
   }
 
-  #write(ts: bigint, work: () => void): LocalCommit | null {
+  #write(ts: bigint, work: (updates: RowUpdate[]) => void): LocalCommit | null {
     const commit = this.#parts.writer.write(ts, work);
     if (commit !== null) this.#committedOwn(commit);
     return commit;

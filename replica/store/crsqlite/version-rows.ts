@@ -230,11 +230,12 @@ function addNewRow(changes: ColumnChange[], of: Omit<InsertedRows, "rows">, row:
  * Returns SQL that selects the packed primary key as hex text, because the driver needs a
  * microsecond to allocate a `Buffer`.
  */
-function keySql(table: CrrTable): string {
+export function keySql(table: CrrTable): string {
   return `hex(crsql_pack_columns(${columnList(table.keys, "p")}))`;
 }
 
-function keyBytes(hex: SqlValue | undefined): Uint8Array {
+/** Decodes the result of `keySql`. */
+export function keyBytes(hex: SqlValue | undefined): Uint8Array {
   if (typeof hex !== "string") return NO_BYTES;
   const bytes = new Uint8Array(hex.length / 2);
   for (let at = 0; at < bytes.length; at += 1) {

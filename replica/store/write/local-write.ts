@@ -30,6 +30,7 @@ import {
 } from "../sql/sql-text.ts";
 import type { TimeLimit } from "./time-limit.ts";
 import { mayBeUnchanged, UnchangedRows } from "../crsqlite/unchanged-rows.ts";
+import { type RowUpdate, UpdatedRows } from "../crsqlite/updated-rows.ts";
 import type { InsertedRows, VersionRowReader, VersionRows } from "../crsqlite/version-rows.ts";
 
 export interface WriterContext {
@@ -43,7 +44,7 @@ export interface WriterContext {
   readonly hooks: ApplyHooks;
   /** Null if row ownership is not enforced. */
   readonly ownerTriggers: OwnerTriggers | null;
-  /** Whether to write cr-sqlite's metadata for new rows directly. See `../crsqlite/new-rows.ts`. */
+  /** Whether to use the shortcuts in `../crsqlite/new-rows.ts` and `../crsqlite/updated-rows.ts`. */
   readonly isDirect: boolean;
   /** Monotonic milliseconds. */
   readonly nowMs: () => number;
@@ -61,6 +62,7 @@ export class LocalWriter {
   readonly #statements: Statements;
   readonly #unchanged: UnchangedRows;
   readonly #newRows: NewRows | null;
+  readonly #updatedRows: UpdatedRows | null;
   /**
    * Bounded cache of clients' prepared statements, keyed by SQL text. The oldest entry is evicted
    * first.
@@ -77,6 +79,7 @@ export class LocalWriter {
     this.#statements = prepareStatements(context.database, context.tables);
     this.#unchanged = new UnchangedRows(context.database, context.tables);
     this.#newRows = context.isDirect ? new NewRows(context.database, context.tables) : null;
+    this.#updatedRows = context.isDirect ? new UpdatedRows(context.database, context.tables) : null;
   }
 
   /**
@@ -131,11 +134,13 @@ export class LocalWriter {
   /**
    * Runs `work` in a transaction and records its changes as the next local version. Returns null if
    * nothing changed. If `work` throws, the transaction is rolled back and the error is rethrown.
+   * `work` may list the rows that it updates, which saves reading them back.
    */
-  write(ts: bigint, work: () => void): LocalCommit | null {
+  write(ts: bigint, work: (updates: RowUpdate[]) => void): LocalCommit | null {
     return this.#write(ts, (local) => {
-      work();
-      return this.#changesOf(local);
+      const updates: RowUpdate[] = [];
+      work(updates);
+      return this.#updatedRows?.read(updates, local, this.#firstSeq) ?? this.#changesOf(local);
     });
   }
 

@@ -60,10 +60,6 @@ export function toRow(row: unknown): Row {
   return row as Row;
 }
 
-export function keyCondition(keyColumns: readonly string[]): string {
-  return keyColumns.map((column) => `${column} = ?`).join(" AND ");
-}
-
 /** Returns the ID of the app that has a hostname or machine, or "" if there is no such row. */
 export function appIdOf(row: Row | null): string {
   const appId = row?.["app_id"];

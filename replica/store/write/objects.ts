@@ -15,7 +15,7 @@ import type { CheckDefinition } from "./check-definition.ts";
 import type { ActorId, SqlValue } from "../../types.ts";
 import type { CheckDefinitions } from "./check-definitions.ts";
 import { storeError } from "../errors.ts";
-import { reservedName, withNamesInFile } from "../schema/own-tables.ts";
+import { reservedName } from "../schema/own-tables.ts";
 import type { RowOwners } from "../change-stream/row-owners.ts";
 import { quoteName, hideFromPlanner } from "../sql/sql-text.ts";
 import { LONG_ROW_PREFIX } from "#base/long-settings.ts";
@@ -25,7 +25,6 @@ import { GuardRows, type Route } from "./guard-rows.ts";
 import {
   appIdOf,
   integer,
-  keyCondition,
   type Row,
   rowValues,
   SHAPES,
@@ -33,6 +32,7 @@ import {
   toRow,
   toService,
 } from "./object-columns.ts";
+import { ObjectRows, type ObjectWriter, type RowWrite } from "./object-rows.ts";
 import { longRowOfApp, splitSettings } from "./long-settings-rows.ts";
 import {
   assertExpected,
@@ -146,14 +146,6 @@ export type StoredObject<Kind extends ObjectKind = ObjectKind> = DocumentByKind[
   readonly cordonedAtMs?: number;
 };
 
-/** The identity and timestamp to record for a write. */
-export interface ObjectWriter extends WriteConditions {
-  /** The node that this replica runs on, which becomes the owner of the written rows. */
-  readonly nodeId: string;
-  /** Time of the write, in Unix milliseconds. */
-  readonly nowMs: number;
-}
-
 export interface ListRequest {
   /** Return only IDs that sort after this one. An empty string starts at the beginning. */
   readonly after: string;
@@ -170,17 +162,16 @@ export interface ListRequest {
 /** Reads and writes objects. Writes must run inside the caller's transaction. */
 export class ObjectStore {
   readonly guards = new GuardRows<ObjectWriter>({
-    prepare: (sql) => this.#prepare(sql),
+    prepare: (sql) => this.#rows.prepare(sql),
     putRow: (id, settings, writer) => {
       const values = { node_id: writer.nodeId, settings };
-      this.#putRow({ table: "apps", key: [id], keyColumns: ["id"], values, writer });
+      this.#rows.put({ table: "apps", key: [id], values, writer });
     },
   });
-  readonly #database: Database.Database;
+  readonly #rows: ObjectRows;
   readonly #definitions: CheckDefinitions;
   /** Null if per-column ownership checks are disabled. */
   readonly #owners: RowOwners | null;
-  readonly #statements = new Map<string, Database.Statement>();
 
   constructor(
     database: Database.Database,
@@ -188,7 +179,7 @@ export class ObjectStore {
     owners: RowOwners | null,
   ) {
     this.#owners = owners;
-    this.#database = database;
+    this.#rows = new ObjectRows(database, owners);
     this.#definitions = definitions;
   }
 
@@ -210,10 +201,10 @@ export class ObjectStore {
     if (isMachine(kind, document)) this.#assertPartsFit(document, writer);
     const isRunning = present?.["state"] === "started";
     const values = rowValues(shape, document, kind === "nodes" ? null : writer.nodeId);
-    const row = { table: kind, key: [id], keyColumns: [shape.key], values, writer };
+    const row = { table: kind, key: [id], values, writer };
     if (kind === "hostnames") this.#putTls(id, document as HostnameDocument, writer);
     if (kind === "apps") this.#putApp(id, row);
-    else if (kind === "nodes") this.#putRow(row, present);
+    else if (kind === "nodes") this.#rows.put(row, present);
     else this.#putRoute({ kind, id, appId: String(values["app_id"]) }, row, present);
     if (isMachine(kind, document)) this.#putMachineParts(document, writer, isRunning);
   }
@@ -249,8 +240,8 @@ export class ObjectStore {
     if (action.kind === "cordon") {
       const key = [id, CORDON_CHECK.service, CORDON_CHECK.name];
       const values = { node_id: writer.nodeId, status: "critical" };
-      if (!action.isCordoned) this.#prepare(DELETE_CHECK).run(...key);
-      else this.#putRow({ table: "checks", key, keyColumns: CHECK_KEY, values, writer });
+      if (!action.isCordoned) this.#rows.delete("checks", key);
+      else this.#rows.put({ table: "checks", key, values, writer });
       return true;
     }
     const stored = this.get(kind, id) as StoredObject<typeof kind>;
@@ -273,7 +264,7 @@ export class ObjectStore {
    */
   register(actorId: ActorId, writer: ObjectWriter): void {
     const key = [registrationToId({ actorId, nodeId: writer.nodeId })];
-    this.#putRow({ table: "nodes", key, keyColumns: ["id"], values: { kind: "actor" }, writer });
+    this.#rows.put({ table: "nodes", key, values: { kind: "actor" }, writer });
   }
 
   /**
@@ -290,28 +281,27 @@ export class ObjectStore {
   delete(kind: ObjectKind, id: string, writer: ObjectWriter): boolean {
     const present = this.#checkOwner(kind, id, writer);
     if (present === null) return false;
-    const { key } = SHAPES[kind];
     const longId = kind === "apps" ? longRowOfApp(id, this.#settingsOf(id)) : "";
     if (kind === "apps") this.guards.appRemoved(id, this.#settingsOf(id), writer);
     else if (kind !== "nodes") this.guards.routeRemoved({ kind, id, appId: appIdOf(present) });
     if (kind === "hostnames") this.#putTls(id, null, writer);
-    this.#prepare(`DELETE FROM ${reservedName(kind)} WHERE ${quoteName(key)} = ?`).run(id);
-    if (longId !== "") this.#prepare(DELETE_APP).run(longId);
+    this.#rows.delete(kind, [id]);
+    if (longId !== "") this.#rows.delete("apps", [longId]);
     if (kind === "machines") {
-      this.#prepare("DELETE FROM patina_services WHERE machine_id = ?").run(id);
-      this.#prepare("DELETE FROM patina_checks WHERE machine_id = ?").run(id);
+      this.#rows.prepare("DELETE FROM patina_services WHERE machine_id = ?").run(id);
+      this.#rows.prepare("DELETE FROM patina_checks WHERE machine_id = ?").run(id);
     }
     return true;
   }
 
   get<Kind extends ObjectKind>(kind: Kind, id: string): StoredObject<Kind> | null {
-    const row = this.#readRow({ table: kind, keyColumns: [SHAPES[kind].key], key: [id] });
+    const row = this.#rows.read(kind, [id]);
     return row === null ? null : this.#toObject<Kind>(kind, row);
   }
 
   /** Returns the name of an app's default service, or null if it has none. */
   defaultServiceOf(appId: string): string | null {
-    const service = this.#prepare(DEFAULT_SERVICE).pluck().get(appId);
+    const service = this.#rows.prepare(DEFAULT_SERVICE).pluck().get(appId);
     return typeof service === "string" ? service : null;
   }
 
@@ -326,9 +316,9 @@ export class ObjectStore {
       ? [`app_id = ? AND +${key} > ? ORDER BY +${key}`, [appId, after]]
       : ["app_id = ?", [appId]];
     const where = appId === undefined ? `${key} > ?${visible} ORDER BY ${key}` : ofApp;
-    const rows = this.#prepare(
-      `SELECT * FROM ${reservedName(kind)} WHERE ${where} LIMIT ${hideFromPlanner("?")}`,
-    ).all(...(appId === undefined ? [after] : values), BigInt(limit));
+    const rows = this.#rows
+      .prepare(`SELECT * FROM ${reservedName(kind)} WHERE ${where} LIMIT ${hideFromPlanner("?")}`)
+      .all(...(appId === undefined ? [after] : values), BigInt(limit));
     return rows.map((row) => this.#toObject<Kind>(kind, toRow(row)));
   }
 
@@ -337,9 +327,8 @@ export class ObjectStore {
     const { nodeId, takeOverFrom, expected } = writer;
     if (expected !== undefined) assertExpected(this.get(kind, id), expected);
     this.#owners?.refresh();
-    const { key, owner: ownerColumn } = SHAPES[kind];
-    const present = this.#readRow({ table: kind, keyColumns: [key], key: [id] });
-    const ownerId = kind === "nodes" ? id : present?.[ownerColumn];
+    const present = this.#rows.read(kind, [id]);
+    const ownerId = kind === "nodes" ? id : present?.[SHAPES[kind].owner];
     // An empty owner means that the row has only partly arrived, so other nodes must not overwrite
     // it.
     if ((present !== null || kind === "nodes") && ownerId !== nodeId) {
@@ -356,9 +345,9 @@ export class ObjectStore {
     const settings = row.values["settings"] as string | null;
     const { own, longId } = splitSettings(id, settings, before);
     const values = { node_id: row.values["node_id"] ?? "", settings };
-    if (longId !== "") this.#putRow({ ...row, key: [longId], values });
-    const result = this.#putRow({ ...row, values: { ...row.values, settings: own } });
-    if (before !== "" && longId === "") this.#prepare(DELETE_APP).run(before);
+    if (longId !== "") this.#rows.put({ ...row, key: [longId], values });
+    const result = this.#rows.put({ ...row, values: { ...row.values, settings: own } });
+    if (before !== "" && longId === "") this.#rows.delete("apps", [before]);
     // Inserting a row again clears it on every edge. Sync then omits the new settings if a later
     // transaction has overwritten them, so this transaction can have the effect of a deletion.
     if (result === "replaced" || (result === "inserted" && this.guards.wasDeleted(id)))
@@ -370,7 +359,7 @@ export class ObjectStore {
   #putRoute(route: Route, row: RowWrite, present: Row | null): void {
     const appId = appIdOf(present);
     if (appId !== route.appId) this.#assertMayCreate(route, row.writer);
-    if (this.#putRow(row, present) === "unchanged") return;
+    if (this.#rows.put(row, present) === "unchanged") return;
     if (appId !== "" && appId !== route.appId) this.guards.routeRemoved({ ...route, appId });
     this.guards.routeWritten(route, row.writer, { isNew: appId !== route.appId });
   }
@@ -378,7 +367,7 @@ export class ObjectStore {
   #assertPartsFit(machine: MachineDocument, { ofCustomer }: WriteConditions): void {
     const machinesMax = ofCustomer?.countMax ?? null;
     if (machinesMax === null) return;
-    const problem = machinePartsProblem((sql) => this.#prepare(sql), machine, machinesMax);
+    const problem = machinePartsProblem((sql) => this.#rows.prepare(sql), machine, machinesMax);
     const condition: CustomerCondition = "count";
     if (problem !== null) throw storeError("STORE_OBJECT", problem, { details: { condition } });
   }
@@ -388,10 +377,10 @@ export class ObjectStore {
     const fail = (condition: CustomerCondition, text: string): never => {
       throw storeError("STORE_OBJECT", text, { details: { condition } });
     };
-    if (kind === "hostnames" && routesToOtherApp((sql) => this.#prepare(sql), id, appId))
+    if (kind === "hostnames" && routesToOtherApp((sql) => this.#rows.prepare(sql), id, appId))
       fail("hostname", `${id} routes to another app`);
     const { countMax } = ofCustomer;
-    const count = this.#prepare(`SELECT count(*) FROM ${reservedName(kind)} WHERE app_id = ?`);
+    const count = this.#rows.prepare(`SELECT count(*) FROM ${reservedName(kind)} WHERE app_id = ?`);
     if (countMax !== null && Number(count.pluck().get(appId)) >= countMax)
       fail(
         "count",
@@ -418,22 +407,22 @@ export class ObjectStore {
     if (!after.ok) throw storeError("STORE_OBJECT", after.error);
     for (const [at, id] of BLOCK_LIST_ROWS.entries()) {
       const values = { node_id: writer.nodeId, settings: after.value[at] ?? null };
-      if (values.settings === null) this.#prepare(DELETE_APP).run(id);
-      else this.#putRow({ table: "apps", key: [id], keyColumns: ["id"], values, writer });
+      if (values.settings === null) this.#rows.delete("apps", [id]);
+      else this.#rows.put({ table: "apps", key: [id], values, writer });
     }
     return true;
   }
 
   /** Writes a hostname's `tls` field, or removes it if `next` is null. Call it before the row changes. */
   #putTls(id: string, next: HostnameDocument | null, { nowMs }: ObjectWriter): void {
-    const prepare = (sql: string) => this.#prepare(sql);
+    const prepare = (sql: string) => this.#rows.prepare(sql);
     const appId = prepare("SELECT app_id FROM patina_hostnames WHERE hostname = ?").pluck().get(id);
     if (appId !== next?.appId) writeTlsMode(prepare, { id, appId }, nowMs);
     if (next !== null) writeTlsMode(prepare, next, nowMs);
   }
 
   #settingsOf(id: string): unknown {
-    return this.#prepare("SELECT settings FROM patina_apps WHERE id = ?").pluck().get(id);
+    return this.#rows.prepare("SELECT settings FROM patina_apps WHERE id = ?").pluck().get(id);
   }
 
   /**
@@ -444,7 +433,7 @@ export class ObjectStore {
     if (check.definition === undefined) return check.status;
     const sql =
       "SELECT status FROM patina_checks WHERE machine_id = ? AND service = ? AND name = ?";
-    const present = this.#prepare(sql).pluck().get(machineId, check.service, check.name);
+    const present = this.#rows.prepare(sql).pluck().get(machineId, check.service, check.name);
     return typeof present === "string" ? present : isRunning ? "passing" : "critical";
   }
 
@@ -469,89 +458,8 @@ export class ObjectStore {
       const values = { node_id: nodeId, status: machine.version };
       checks.push({ key: [machine.id, VERSION_ROW.service, VERSION_ROW.name], values });
     }
-    this.#replaceParts({
-      table: "services",
-      keyColumns: SERVICE_KEY,
-      rows: services,
-      machineId: machine.id,
-      writer,
-    });
-    this.#replaceParts({
-      table: "checks",
-      keyColumns: CHECK_KEY,
-      rows: checks,
-      machineId: machine.id,
-      writer,
-    });
-  }
-
-  #replaceParts(parts: PartRows): void {
-    const { table, keyColumns, rows, machineId, writer } = parts;
-    const keyOf = (row: Row) => keyColumns.map((column) => row[column]);
-    const stored = this.#prepare(SELECT_PARTS[table]).all(machineId).map(toRow);
-    if (stored.length === 0 && rows.length === 0) return;
-    const storedByLabel = new Map(stored.map((row) => [JSON.stringify(keyOf(row)), row]));
-    const kept = new Set<string>();
-    for (const { key, values } of rows) {
-      const label = JSON.stringify(key);
-      if (kept.has(label))
-        throw storeError("STORE_OBJECT", `two ${table} have the same key ${label}`);
-      kept.add(label);
-      this.#putRow({ table, key, keyColumns, values, writer }, storedByLabel.get(label) ?? null);
-    }
-    for (const [label, row] of storedByLabel) {
-      const check = { service: String(row["service"]), name: String(row["name"]) };
-      if (kept.has(label) || (table === "checks" && isCordonCheck(check))) continue;
-      const where = keyCondition(keyColumns);
-      this.#prepare(`DELETE FROM ${reservedName(table)} WHERE ${where}`).run(...keyOf(row));
-    }
-  }
-
-  #readRow({ table, key, keyColumns }: Omit<RowWrite, "values" | "writer">): Row | null {
-    const sql = `SELECT * FROM ${reservedName(table)} WHERE ${keyCondition(keyColumns)}`;
-    const row = this.#prepare(sql).get(...key);
-    return row === undefined ? null : toRow(row);
-  }
-
-  /**
-   * Inserts the row, or updates the columns that differ. `updated_at` changes only if another
-   * column does. "replaced" means that the row was deleted and inserted again.
-   */
-  #putRow(
-    row: RowWrite,
-    present = this.#readRow(row),
-  ): "inserted" | "replaced" | "updated" | "unchanged" {
-    const { table, key, keyColumns, values, writer } = row;
-    const where = keyCondition(keyColumns);
-    const stamp = BigInt(Math.trunc(writer.nowMs));
-    if (present === null) {
-      this.#insertRow(row, stamp);
-      return "inserted";
-    }
-    const isTakenOver = writer.takeOverFrom !== undefined && present["node_id"] !== writer.nodeId;
-    if (isTakenOver || this.#owners?.hasForeignColumn(row, writer.nodeId) === true) {
-      // Delete and reinsert with a new timestamp. An update, or a reinsert of an identical row,
-      // would leave equal values attributed to the other host.
-      this.#prepare(`DELETE FROM ${reservedName(table)} WHERE ${where}`).run(...key);
-      this.#insertRow(row, present["updated_at"] === stamp ? stamp + 1n : stamp);
-      return "replaced";
-    }
-    const changed = Object.entries(values).filter(([column, value]) => present[column] !== value);
-    if (changed.length === 0) return "unchanged";
-    const sets = changed.map(([column]) => `${column} = ?`).join(", ");
-    this.#prepare(`UPDATE ${reservedName(table)} SET ${sets}, updated_at = ? WHERE ${where}`).run(
-      ...changed.map(([, value]) => value),
-      stamp,
-      ...key,
-    );
-    return "updated";
-  }
-
-  #insertRow({ table, key, keyColumns, values }: RowWrite, stamp: bigint): void {
-    const columns = [...keyColumns, ...Object.keys(values), "updated_at"];
-    const marks = columns.map(() => "?").join(", ");
-    const sql = `INSERT INTO ${reservedName(table)} (${columns.join(", ")}) VALUES (${marks})`;
-    this.#prepare(sql).run(...key, ...Object.values(values), stamp);
+    this.#rows.replaceParts("services", machine.id, services, writer);
+    this.#rows.replaceParts("checks", machine.id, checks, writer);
   }
 
   #toObject<Kind extends ObjectKind>(kind: Kind, row: Row): StoredObject<Kind> {
@@ -572,7 +480,7 @@ export class ObjectStore {
     const longId = kind === "apps" ? longRowOfApp(String(row[key]), row["settings"]) : "";
     if (longId !== "") object["settings"] = this.#settingsOf(longId) ?? row["settings"];
     if (kind === "hostnames") {
-      const tls = readTlsMode((sql) => this.#prepare(sql), String(row[key]), row["app_id"]);
+      const tls = readTlsMode((sql) => this.#rows.prepare(sql), String(row[key]), row["app_id"]);
       if (tls !== undefined) object["tls"] = tls;
     }
     object["nodeId"] = row[owner];
@@ -581,18 +489,10 @@ export class ObjectStore {
   }
 
   #parts(table: string, machineId: SqlValue | undefined): Row[] {
-    const rows = this.#prepare(
-      `SELECT * FROM ${reservedName(table)} WHERE machine_id = ? ORDER BY name`,
-    ).all(machineId);
+    const rows = this.#rows
+      .prepare(`SELECT * FROM ${reservedName(table)} WHERE machine_id = ? ORDER BY name`)
+      .all(machineId);
     return rows.map(toRow);
-  }
-
-  #prepare(sql: string): Database.Statement {
-    const known = this.#statements.get(sql);
-    if (known !== undefined) return known;
-    const prepared = this.#database.prepare(withNamesInFile(this.#database, sql));
-    this.#statements.set(sql, prepared);
-    return prepared;
   }
 }
 
@@ -601,31 +501,7 @@ const HIDDEN_PREFIXES: Readonly<Partial<Record<ObjectKind, string>>> = {
   nodes: REGISTRATION_PREFIX,
   apps: LONG_ROW_PREFIX,
 };
-const DELETE_APP = "DELETE FROM patina_apps WHERE id = ?";
 const DEFAULT_SERVICE = "SELECT default_service FROM patina_apps WHERE id = ?";
-const SELECT_PARTS = {
-  services: "SELECT * FROM patina_services WHERE machine_id = ?",
-  checks: "SELECT * FROM patina_checks WHERE machine_id = ?",
-};
-const SERVICE_KEY = ["machine_id", "name"];
-const CHECK_KEY = ["machine_id", "service", "name"];
-const DELETE_CHECK = "DELETE FROM patina_checks WHERE machine_id = ? AND service = ? AND name = ?";
-
-interface RowWrite {
-  readonly table: string;
-  readonly keyColumns: readonly string[];
-  readonly key: readonly SqlValue[];
-  readonly values: Row;
-  readonly writer: ObjectWriter;
-}
-
-interface PartRows {
-  readonly table: keyof typeof SELECT_PARTS;
-  readonly keyColumns: readonly string[];
-  readonly rows: readonly { readonly key: readonly SqlValue[]; readonly values: Row }[];
-  readonly machineId: string;
-  readonly writer: ObjectWriter;
-}
 
 function isMachine(kind: ObjectKind, document: object): document is MachineDocument {
   return kind === "machines" && "services" in document;

@@ -47,6 +47,26 @@ test.each([1, 2, 8, 15, 16])(
   },
 );
 
+test("a sequential client that follows a batched stream waits for less than 5% of its first second", () => {
+  const { window, nowMs: startMs } = openLoop((at) => (at < 200 ? 10 : 1), 1_000);
+  let waitedMs = 0;
+  for (let nowMs = startMs; nowMs < startMs + 1_000; nowMs += 1) {
+    window.add(nowMs, msUntilWindowEnds(nowMs, nowMs));
+    const waitMs = Math.max(0, window.dueMs - nowMs);
+    window.released();
+    waitedMs += waitMs;
+    nowMs += waitMs;
+  }
+  expect(waitedMs).toBeGreaterThan(0);
+  expect(waitedMs).toBeLessThan(50);
+});
+
+test("1,000 changes per second at random times still form full batches", () => {
+  const prng = createPrng(7);
+  const { batches } = openLoop(() => -Math.log((1 + prng.below(9_999)) / 10_000), 20_000);
+  expect(batches).toBeLessThan(2_000);
+});
+
 test("a change that may not wait makes the entire batch due", () => {
   const window = new BatchWindow({ sizeMax: 1_000, blocksSenders: false });
   for (let nowMs = 0; nowMs < 300; nowMs += 10) {
@@ -79,5 +99,5 @@ function openLoop(gapMsBefore: (at: number) => number, count: number) {
     window.add(nowMs, msUntilWindowEnds(nowMs, nowMs));
     waitsMs.push(Math.max(0, window.dueMs - nowMs));
   }
-  return { waitsMs, batches };
+  return { waitsMs, batches, window, nowMs };
 }

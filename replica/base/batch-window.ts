@@ -4,8 +4,8 @@
  *
  * Changes wait only during a steady stream, so an isolated change or a short burst is never delayed.
  * A stream can also come from clients that send a change only after their previous one has finished.
- * Waiting would slow those clients down without filling a batch. When waits stop collecting changes,
- * they are therefore suspended, with exponential backoff.
+ * Waiting would slow those clients down without filling a batch. Their wait therefore ends when the stream
+ * stalls. When waits stop collecting changes, they are suspended, with exponential backoff.
  *
  * See docs/internals/decisions/0049-batch-changes.md.
  */
@@ -26,6 +26,10 @@ export interface BatchWindowOptions {
 export class BatchWindow {
   readonly #options: BatchWindowOptions;
   #dueMs = Number.POSITIVE_INFINITY;
+  /** Time at which the stream counts as stalled unless another change arrives. */
+  #stalledMs = Number.POSITIVE_INFINITY;
+  /** Mean time between the changes of the previous period. */
+  #gapMs = Number.POSITIVE_INFINITY;
   #size = 0;
   #firstMs = 0;
   #lastMs = Number.NEGATIVE_INFINITY;
@@ -42,9 +46,12 @@ export class BatchWindow {
     this.#options = options;
   }
 
-  /** Time at which the batch must be released, or `Infinity` if it is empty. It can be in the past. */
+  /**
+   * Time at which the batch must be released, or `Infinity` if it is empty. It can be in the past. With
+   * `blocksSenders`, another change can also postpone it.
+   */
   get dueMs(): number {
-    return this.#dueMs;
+    return Math.min(this.#dueMs, this.#stalledMs);
   }
 
   /** Whether the latest change was part of a stream in which changes wait. */
@@ -57,6 +64,7 @@ export class BatchWindow {
     this.#measureRate(nowMs);
     if (this.#size === 0) this.#firstMs = nowMs;
     this.#size += 1;
+    if (this.#options.blocksSenders) this.#stalledMs = nowMs + STALL_GAPS * this.#gapMs;
     if (waitMs === null || !this.isBatching || this.#size >= this.#options.sizeMax) this.expedite();
     else this.#dueMs = Math.min(this.#dueMs, nowMs + Math.min(waitMs, BATCH_WINDOW_MS));
   }
@@ -69,9 +77,12 @@ export class BatchWindow {
   /** Starts a new batch. Call it when the changes have been passed on. */
   released(): void {
     // A short wait does not show whether a longer one would have collected more.
-    if (this.#size > 0 && this.#dueMs - this.#firstMs >= BATCH_WINDOW_MS / 2) this.#evaluateWait();
+    const isLong = this.#size > 0 && this.#dueMs - this.#firstMs >= BATCH_WINDOW_MS / 2;
+    if (this.#size >= this.#options.sizeMax) this.#recordWait(true);
+    else if (this.#stalledMs < this.#dueMs) this.#recordWait(false);
+    else if (isLong) this.#recordWait(this.#hasCollected());
     this.#size = 0;
-    this.#dueMs = Number.POSITIVE_INFINITY;
+    this.#dueMs = this.#stalledMs = Number.POSITIVE_INFINITY;
   }
 
   #measureRate(nowMs: number): void {
@@ -79,6 +90,7 @@ export class BatchWindow {
     const elapsedMs = nowMs - this.#periodMs;
     if (isInterrupted || elapsedMs >= PERIOD_MS) {
       this.#isSteady = !isInterrupted && this.#periodCount * 1000 >= STEADY_PER_SECOND * elapsedMs;
+      this.#gapMs = elapsedMs / this.#periodCount;
       this.#periodMs = nowMs;
       this.#periodCount = 0;
     }
@@ -86,16 +98,20 @@ export class BatchWindow {
     this.#lastMs = nowMs;
   }
 
-  #evaluateWait(): void {
+  #hasCollected(): boolean {
     const meanGapMs = (this.#lastMs - this.#firstMs) / (this.#size - 1);
     const hasDriedUp = this.#dueMs - this.#lastMs > IDLE_GAPS_MAX * meanGapMs;
-    if (this.#size > 1 && !(this.#options.blocksSenders && hasDriedUp)) {
+    return this.#size > 1 && !(this.#options.blocksSenders && hasDriedUp);
+  }
+
+  #recordWait(wasUseful: boolean): void {
+    if (wasUseful) {
       this.#credit = Math.min(this.#credit + 1, CREDIT_MAX);
       if (this.#credit === CREDIT_MAX) this.#suspensionMs = SUSPENSION_MIN_MS;
     } else if (this.#credit > 0) {
       this.#credit -= 1;
     } else {
-      this.#suspendedUntilMs = this.#dueMs + this.#suspensionMs;
+      this.#suspendedUntilMs = this.dueMs + this.#suspensionMs;
       this.#suspensionMs = Math.min(this.#suspensionMs * 2, SUSPENSION_MAX_MS);
     }
   }
@@ -118,6 +134,8 @@ const PERIOD_MS = 250;
 const GAP_MAX_MS = 2.5 * BATCH_WINDOW_MS;
 /** Idle time at the end of a wait, in mean gaps between its changes, that makes the wait useless. */
 const IDLE_GAPS_MAX = 4;
+/** Pause that ends a wait, in mean gaps of the stream. One in 3,000 random gaps is this long. */
+const STALL_GAPS = 8;
 /** With changes at random times, about one wait in seven looks useless by chance. */
 const CREDIT_MAX = 4;
 const SUSPENSION_MIN_MS = 1_000;

@@ -31,6 +31,7 @@ export class CallPort {
   /** Writes that have not been sent yet. */
   #outbox: StoreCall[] = [];
   #timer: NodeJS.Timeout | undefined;
+  #timerMs = 0;
   #immediate: NodeJS.Immediate | undefined;
   /** Number of replies that have arrived and are waiting to be delivered. */
   #undelivered = 0;
@@ -105,10 +106,17 @@ export class CallPort {
     const [nowMs, nowUnixMs] = [performance.now(), Date.now()];
     this.#outbox.push(call);
     this.#window.add(nowMs, timing === "mayWait" ? msUntilWindowEnds(nowUnixMs, nowUnixMs) : null);
-    const waitMs = this.#window.dueMs - nowMs;
-    if (waitMs > 0) this.#timer ??= setTimeout(() => this.flush(), Math.round(waitMs));
+    if (this.#window.dueMs > nowMs) this.#flushAt(this.#window.dueMs, nowMs);
     else if (this.#channel.pendingCount === this.#outbox.length) this.flush();
     else this.#immediate ??= setImmediate(() => this.flush());
+  }
+
+  #flushAt(dueMs: number, nowMs: number): void {
+    // Timers are only exact to a millisecond.
+    if (this.#timer !== undefined && Math.abs(dueMs - this.#timerMs) < 1) return;
+    clearTimeout(this.#timer);
+    this.#timerMs = dueMs;
+    this.#timer = setTimeout(() => this.flush(), Math.round(dueMs - nowMs));
   }
 
   #post(calls: readonly StoreCall[]): void {

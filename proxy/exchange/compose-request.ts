@@ -76,8 +76,10 @@ function write({ client, parts, record }: ExchangeContext, source: HeadSource): 
   if (client.peer.isEdge === true) head.maxForwards = -1;
   edits.dropFrom(head.lines, received);
   const { trace } = record;
-  const appLines = trace === null ? edits.allLines : replaceTraceLines(source, trace);
-  const addedBytes = REQUEST_ADDED_BYTES_MAX + appLines.length + record.upstreamTarget.length;
+  const pinnedLines = trace === null ? edits.pinnedLines : replaceTraceLines(source, trace);
+  const appLines = edits.lines;
+  const addedBytes =
+    REQUEST_ADDED_BYTES_MAX + pinnedLines.length + appLines.length + record.upstreamTarget.length;
   requestSlab.reserve(head.length * 2 + addedBytes + bodyRoom);
   writer.source = received.bytes;
   writer.base = 0;
@@ -92,6 +94,7 @@ function write({ client, parts, record }: ExchangeContext, source: HeadSource): 
     isHttp2: record.isHttp2,
     isHttp3: record.isHttp3,
     hasVia: record.policy.hasVia,
+    pinnedLines,
     appLines,
     newTarget: record.upstreamTarget,
     decodedLength: record.decodedLength,
@@ -102,10 +105,10 @@ function write({ client, parts, record }: ExchangeContext, source: HeadSource): 
   record.head = requestSlab.bytes.subarray(requestSlab.at, writer.at);
 }
 
-/** Drops the received trace headers, and returns those of the edge followed by the filters' lines. */
+/** Drops the received trace headers, and returns those of the edge followed by the pinned lines. */
 function replaceTraceLines({ received, edits }: HeadSource, trace: RequestTrace): Uint8Array {
   for (const name of TRACE_HEADERS) dropHeader(received.head.lines, received, name);
-  return Buffer.concat([trace.headerLines, edits.allLines]);
+  return Buffer.concat([trace.headerLines, edits.pinnedLines]);
 }
 
 /** A body of up to this size that arrives with the head is copied after it, which saves a write. */

@@ -10,12 +10,12 @@ export class HeadEdits {
   #removed: string[] | null = null;
   #pinned: { readonly name: string; readonly line: Uint8Array }[] | null = null;
 
-  /**
-   * All header lines that filters have added, including the pinned ones, which survive reroutes.
-   */
-  get allLines(): Uint8Array {
-    if (this.#pinned === null) return this.lines;
-    return Buffer.concat([...this.#pinned.map(({ line }) => line), this.lines]);
+  /** The lines that survive reroutes. They are written before `lines`. */
+  get pinnedLines(): Uint8Array {
+    const pinned = this.#pinned;
+    if (pinned === null) return NO_LINES;
+    if (pinned.length > 1) return Buffer.concat(pinned.map(({ line }) => line));
+    return pinned[0]?.line ?? NO_LINES;
   }
 
   /** Returns the values of a header after the edits, given its received values. */
@@ -29,8 +29,8 @@ export class HeadEdits {
 
   /** Returns the added and pinned headers. */
   protected addedHeaders(): [name: string, value: string][] {
-    const { allLines } = this;
-    const lines = textOf(allLines, 0, allLines.length).split("\r\n").slice(0, -1);
+    const texts = [this.pinnedLines, this.lines].map((bytes) => textOf(bytes, 0, bytes.length));
+    const lines = texts.join("").split("\r\n").slice(0, -1);
     return lines.map((line) => {
       const colonAt = line.indexOf(": ");
       return [line.slice(0, colonAt), line.slice(colonAt + 2)];

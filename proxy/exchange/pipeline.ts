@@ -77,7 +77,7 @@ export class Pipeline {
   reroute(): RouteVerdict {
     // The filters of another route could have effects that only a client's request may have.
     if (this.#context.client.copy !== undefined) return this.request.fail(PROXY_ERRORS.CLIENT_GONE);
-    this.#followReroute();
+    this.#followReroute(this.request.app);
     return this.resume();
   }
 
@@ -207,7 +207,7 @@ export class Pipeline {
     record.steering = NO_STEERING;
   }
 
-  #followReroute(): void {
+  #followReroute(fromApp: string): void {
     const { record } = this.#context;
     const { request } = this;
     request.endObserver();
@@ -215,7 +215,8 @@ export class Pipeline {
     record.excluded = [];
     record.reachByMs = Infinity;
     request.waitingHook = 0;
-    (this.#visitedApps ??= []).push(request.app);
+    if (this.#visitedApps === null) this.#visitedApps = [fromApp];
+    else this.#visitedApps.push(fromApp);
     this.#route(request.nextRoute);
     request.isFirstVisit = !this.#visitedApps.includes(request.app);
   }
@@ -229,12 +230,13 @@ export class Pipeline {
       if (brokenRules.length > 0) return request.fail(PROXY_ERRORS.ACCESS_RULE_INVALID);
       request.cacheApp(true);
       const verdict = filters.onRequest(this.#received.head.lines.names, request);
+      const app = verdict === REROUTE ? request.app : "";
       request.cacheApp(false);
       if (verdict !== CONTINUE && verdict !== REROUTE) return verdict;
       if (record.isTooLarge(request.bodyBytes))
         return request.fail(PROXY_ERRORS.REQUEST_BODY_TOO_LARGE);
       if (verdict === CONTINUE) return verdict;
-      this.#followReroute();
+      this.#followReroute(app);
     }
     return request.fail(PROXY_ERRORS.PROXY_LOOP);
   }

@@ -71,6 +71,11 @@ export class AppRules {
     );
   }
 
+  /** If this is false, `guard` never changes a request. */
+  get hasBlockingRule(): boolean {
+    return this.#index.hasBlockingRule;
+  }
+
   /** Applies all rules to a request for one of the app's hostnames. */
   apply(request: RuleRequest): RuleOutcome {
     return this.#outcomeOf(request, request.path, "hostname");

@@ -111,7 +111,7 @@ class RouteFilter implements Filter {
   /** Applies the blocking rules to a request that has entered the app in any other way. */
   #guard(request: RequestView, chosen: ChosenRoute | undefined): Verdict {
     const { rules, guardsChecks } = this.#routing;
-    if (rules === null || (request.isSubrequest && !guardsChecks)) return CONTINUE;
+    if (rules?.hasBlockingRule !== true || (request.isSubrequest && !guardsChecks)) return CONTINUE;
     const isEdge = request.peer.isEdge === true;
     const isAtHostApp = !request.isSubrequest && request.app === request.hostApp;
     if (isEdge) {

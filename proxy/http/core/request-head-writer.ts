@@ -61,6 +61,8 @@ export interface RequestParts {
   readonly hasVia?: boolean | undefined;
   /** Header lines from the app's settings, each ending in CRLF. */
   readonly appLines?: Uint8Array;
+  /** Header lines that are written before `appLines`. */
+  readonly pinnedLines?: Uint8Array;
   /** Replaces the path and query, unless it is empty. */
   readonly newTarget?: string;
   /** Length of a chunked body that has been decoded, and is sent with a Content-Length. Otherwise -1. */
@@ -103,6 +105,7 @@ export function writeRequestHead(out: HeadWriter, head: RequestHead, parts: Requ
   if (head.maxForwards > 0) out.text(`max-forwards: ${head.maxForwards - 1}\r\n`);
   if (head.connection.isUpgrade && head.minor === 1) out.all(CONNECTION_UPGRADE);
   else if (takesTrailers) out.all(TE_TRAILERS);
+  if (parts.pinnedLines !== undefined) out.all(parts.pinnedLines);
   if (parts.appLines !== undefined) out.all(parts.appLines);
   if (parts.hasVia ?? out.sendsVia)
     out.all(

@@ -24,7 +24,7 @@ export function describePlatform(report: BenchReport): string {
         String(rate),
         PROXY_LABELS[proxy],
         ...(["failed", "retried", "dropped"] as const).map((one) => String(total(one))),
-        late > 0 ? `did not keep up (${late} changes not applied)` : median("change p99"),
+        median("change p99") + (late > 0 ? ` (${late} not applied in time)` : ""),
         ...(["p50", "p99", "CPU", "workers' CPU", "memory"] as const).map(median),
       ];
     }),

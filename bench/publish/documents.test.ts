@@ -24,13 +24,14 @@ test("platform results show a failure in a single run, a missed target and a riv
       "patina 100/s dropped": 0,
       "nginx 100/s CPU": 200,
       "nginx 100/s late changes": 1,
+      "nginx 100/s change p99": 250,
     };
     addTargets(sample);
     return sample;
   });
   const { page, readme, chart } = render({ platform: resultOf(FIGURES, samples) });
   expect(page).toContain("| 100 | Patina | 7 | 0 | 0 |");
-  expect(page).toContain("did not keep up (3 changes not applied)");
+  expect(page).toContain("| 250 (3 not applied in time) |");
   expect(page).toContain("best rival | 1.500 | at most 1.1: **missed** |");
   expect(readme).toContain("| CPU per request at 100 changes per second | nginx | 1.50 |");
   expect(readme).not.toContain("**missed**");

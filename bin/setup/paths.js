@@ -124,6 +124,7 @@ export const ADDON_SOURCES = [
   "poller.h",
   "poller.c",
   "relay.c",
+  "scheduler.c",
   "tcp-state.c",
   "tls.h",
   "tls.c",

@@ -20,6 +20,11 @@ export interface Binding extends TcpState {
   shrinkHeap(): void;
   /** Calls `malloc_trim` to return the free pages of all threads to the operating system. */
   trimAllocator(): void;
+  /**
+   * Requests a time slice for the thread with this kernel ID, or the default slice if `sliceUs` is 0.
+   * Returns 0 or a negative errno. Linux ignores the request before version 6.12.
+   */
+  setTimeSlice(threadId: number, sliceUs: number): number;
 }
 
 /**
@@ -57,6 +62,11 @@ export interface PollerCalls {
   sendLast(fd: number, bytes: Uint8Array, length: number): number;
   /** Like `send`, for two complete buffers. */
   sendPair(fd: number, first: Uint8Array, second: Uint8Array): number;
+  /**
+   * Calls `send` for each of `count` entries of the form `[descriptor, length, result]`, and stores its
+   * result. `bytes` holds the data of all entries in order.
+   */
+  sendAll(entries: Int32Array, count: number, bytes: Uint8Array): void;
   acknowledge(fd: number): void;
   shutdown(fd: number): number;
   close(fd: number, isReset: 0 | 1): void;
@@ -190,4 +200,4 @@ export function loadBinding(path: string): Binding {
 }
 
 /** Increment this, here and in `native/addon.c`, when an addon function is added or changed. */
-const BINDING_VERSION = 8;
+const BINDING_VERSION = 9;

@@ -2,14 +2,19 @@
  * A TCP connection that uses the addon's system calls. epoll is edge-triggered and reports
  * readiness only once, so the handle remembers that state until a system call shows that it has
  * changed.
+ *
+ * A short write may go through the poller's `SendQueue`, and is then reported as accepted before the kernel
+ * has seen it. That applies only to the first write since epoll has reported free space, so the kernel
+ * accepts it unless the connection has failed or the host is out of socket memory.
  */
 import { constants } from "node:os";
 import type { Place } from "../../routing/types.ts";
 import type { PollerCalls } from "./binding.ts";
 import type { Polled, Poller } from "./poller.ts";
+import type { QueuedSender } from "./send-queue.ts";
 import { type HandleOwner, type SocketHandle, WRITE_PENDING } from "./types.ts";
 
-export class NativeHandle implements SocketHandle, Polled {
+export class NativeHandle implements SocketHandle, Polled, QueuedSender {
   readonly remoteAddress: string;
   readonly #poller: Poller;
   readonly #calls: PollerCalls;
@@ -24,6 +29,14 @@ export class NativeHandle implements SocketHandle, Polled {
   #isAtEnd = false;
   #isCalledLater = false;
   #unsent: Uint8Array[] | null = null;
+  /** The last batch of events that reported the socket as writable. */
+  #writableBatch = 0;
+  /** The batch of events during or after which the last write happened. */
+  #writeBatch = 0;
+  /** The errno of a queued write until the owner has been notified, otherwise 0. */
+  #queuedError = 0;
+  /** The callback of a `shutdown` that waits for the rest of a queued write. */
+  #whenShutDown: (() => void) | null = null;
 
   constructor(poller: Poller, fd: number, remoteAddress: string, isConnecting: boolean) {
     this.#poller = poller;
@@ -53,6 +66,8 @@ export class NativeHandle implements SocketHandle, Polled {
   /** Routes the socket's events to a relay. The handle does not read until it gets an event again. */
   lendTo(relay: Polled): void {
     this.#isReadable = false;
+    // The relay's writes are not tracked, so the handle's next write must not be queued.
+    this.#writeBatch = Number.POSITIVE_INFINITY;
     this.#poller.set(this.#fd, relay);
   }
 
@@ -98,7 +113,7 @@ export class NativeHandle implements SocketHandle, Polled {
   }
 
   writePair(first: Uint8Array, second: Uint8Array): number {
-    const result = this.#calls.sendPair(this.#fd, first, second);
+    const result = this.#beginWrite() ? this.#calls.sendPair(this.#fd, first, second) : 0;
     const sent = result === AGAIN ? 0 : result;
     if (sent < 0) return sent;
     if (sent >= first.length) return this.#keepRest(second, sent - first.length);
@@ -113,6 +128,11 @@ export class NativeHandle implements SocketHandle, Polled {
   }
 
   shutdown(then: () => void): void {
+    this.#flushQueued();
+    if (this.#unsent !== null) {
+      this.#whenShutDown = then;
+      return;
+    }
     // Errors are ignored here. If the peer has disconnected, the next read reports it.
     this.#calls.shutdown(this.#fd);
     process.nextTick(then);
@@ -120,23 +140,43 @@ export class NativeHandle implements SocketHandle, Polled {
 
   close(isReset: boolean): void {
     if (this.#fd >= 0) {
+      this.#flushQueued();
       this.#poller.set(this.#fd, null);
       this.#calls.close(this.#fd, isReset ? 1 : 0);
     }
     this.#fd = -1;
-    this.#unsent = null;
+    this.#unsent = this.#whenShutDown = null;
+    this.#queuedError = 0;
     this.#isConnecting = this.#isReadable = false;
     if (this.#owner !== null) this.#poller.notifyClosed(this.#owner);
   }
 
+  sendFellShort(bytes: Buffer, result: number): void {
+    if (result >= 0 || result === AGAIN) {
+      this.#keep(Buffer.copyBytesFrom(bytes, Math.max(result, 0)));
+      return;
+    }
+    this.#queuedError = result;
+    this.#callLater();
+  }
+
   ready(flags: number): void {
     if (flags === 0) this.#isCalledLater = false;
+    if ((flags & EPOLLOUT) !== 0) this.#writableBatch = this.#poller.batchNumber;
+    if (this.#queuedError !== 0) this.#reportQueuedError();
     if (this.#isConnecting) this.#connect(flags);
     if (this.#unsent !== null && (flags & WRITABLE) !== 0) this.#sendUnsent(this.#unsent);
     if (this.#fd < 0 || this.#isAtEnd) return;
     if ((flags & READABLE) !== 0) this.#isReadable = true;
     if ((flags & HUNG_UP) !== 0) this.#hasHungUp = true;
     this.#read(this.#owner as HandleOwner);
+  }
+
+  /** The failed `send` has cleared the socket's error, so a read would see an orderly close. */
+  #reportQueuedError(): void {
+    const errno = this.#queuedError;
+    this.#queuedError = 0;
+    this.#owner?.handleWritten(errno);
   }
 
   #connect(flags: number): void {
@@ -154,7 +194,7 @@ export class NativeHandle implements SocketHandle, Polled {
       if (reads === READS_MAX) return this.#callLater();
       const splice = owner.nextSplice?.() ?? null;
       const length =
-        splice?.target instanceof NativeHandle
+        splice?.target instanceof NativeHandle && splice.target.#beginWrite()
           ? this.#splice(owner, splice.target, splice.bytesMax)
           : this.#receive(owner.readBuffer);
       if (length > 0) owner.handleRead(length);
@@ -195,14 +235,28 @@ export class NativeHandle implements SocketHandle, Polled {
 
   /** Returns the number of bytes that the kernel accepted, or a negative errno. */
   #send(bytes: Uint8Array, length: number): number {
-    if (this.#unsent !== null || this.#isConnecting) return 0;
+    const hasSpace = this.#writableBatch > this.#writeBatch;
+    if (!this.#beginWrite()) return 0;
+    if (hasSpace && this.#poller.sends.add(this, this.#fd, bytes, length)) return length;
     const sent = this.#calls.send(this.#fd, bytes, length);
     return sent === AGAIN ? 0 : sent;
   }
 
   #sendLast(bytes: Uint8Array, length: number): number {
-    const sent = this.#calls.sendLast(this.#fd, bytes, length);
+    const sent = this.#beginWrite() ? this.#calls.sendLast(this.#fd, bytes, length) : 0;
     return sent === AGAIN ? 0 : sent;
+  }
+
+  /** Call this before each write. Returns false if the write has to wait for earlier bytes. */
+  #beginWrite(): boolean {
+    this.#flushQueued();
+    this.#writeBatch = this.#poller.batchNumber;
+    return this.#unsent === null && !this.#isConnecting;
+  }
+
+  #flushQueued(): void {
+    const { sends, batchNumber } = this.#poller;
+    if (this.#writeBatch === batchNumber && sends.has(this)) sends.flush();
   }
 
   #keepRest(bytes: Uint8Array, sent: number): number {
@@ -217,8 +271,14 @@ export class NativeHandle implements SocketHandle, Polled {
 
   #sendUnsent(unsent: readonly Uint8Array[]): void {
     this.#unsent = null;
+    // The owner may close the socket as soon as it is notified, so these bytes must not be queued.
+    this.#writeBatch = this.#poller.batchNumber;
     const status = this.writeAll(unsent);
-    if (status !== WRITE_PENDING) this.#owner?.handleWritten(status);
+    if (status === WRITE_PENDING) return;
+    const then = this.#whenShutDown;
+    this.#whenShutDown = null;
+    if (then !== null) this.shutdown(then);
+    this.#owner?.handleWritten(status);
   }
 
   #callLater(): void {

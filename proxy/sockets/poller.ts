@@ -3,6 +3,7 @@
  * event-loop iteration.
  */
 import { type Binding, type PollerCalls, RELAY_STATE } from "./binding.ts";
+import { SendQueue } from "./send-queue.ts";
 import type { HandleOwner } from "./types.ts";
 
 export interface Polled {
@@ -14,6 +15,9 @@ export interface Polled {
 
 export class Poller {
   readonly calls: PollerCalls;
+  readonly sends: SendQueue;
+  /** Number of batches of events so far. */
+  batchNumber = 0;
   /** Receives the number of bytes that `calls.splice` moved. */
   readonly passed = new Int32Array(new ArrayBuffer(4));
   /** The arguments and results of the relay calls. */
@@ -32,6 +36,7 @@ export class Poller {
 
   constructor(binding: Binding) {
     this.calls = binding.openPoller(this.#events, (count) => this.#deliver(count));
+    this.sends = new SendQueue(this.calls);
   }
 
   /** Sets the handler for a descriptor. Pass null when the descriptor is closed. */
@@ -80,11 +85,17 @@ export class Poller {
     for (let at = 0; at < count; at += 1) {
       turn[at] = this.#polledByFd[events[at * 2] as number] ?? null;
     }
+    const { sends } = this;
+    this.batchNumber += 1;
     this.#isInTurn = true;
+    sends.isOpen = count > 1;
     for (let at = 0; at < count; at += 1) {
       turn[at]?.ready(events[at * 2 + 1] as number);
       turn[at] = null;
+      if ((at + 1) % EVENTS_PER_FLUSH === 0) sends.flush();
     }
+    sends.isOpen = false;
+    sends.flush();
     while (this.#closed.length > 0) this.#closed.shift()?.handleClosed();
     this.#isInTurn = false;
     while (this.#afterTurn.length > 0) this.#afterTurn.pop()?.();
@@ -102,3 +113,5 @@ export class Poller {
  * take a few milliseconds.
  */
 const EVENTS_MAX = 256;
+/** Limits the time for which a write waits in the send queue. Larger groups save no more CPU time. */
+const EVENTS_PER_FLUSH = 16;

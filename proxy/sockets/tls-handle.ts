@@ -212,8 +212,7 @@ export class TlsHandle implements SocketHandle, HandleOwner {
     const wasWriting = this.#isWriting;
     this.#isBackpressured = this.#isWriting = false;
     this.#protocolOutputBytes = 0;
-    if (wasWriting) this.#owner.handleWritten(status);
-    else if (status < 0) this.#owner.handleFailed(status);
+    if (wasWriting || status < 0) this.#owner.handleWritten(status);
     else if (this.#whenSent !== null) this.#tcp.shutdown(this.#whenSent);
   }
 

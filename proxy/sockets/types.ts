@@ -223,6 +223,10 @@ export interface HandleOwner {
   handleSpliced?(length: number): void;
   handleRead(length: number): void;
   handleEnded(): void;
+  /**
+   * Called when a pending write has finished. It can also follow a write that returned 0, if that write
+   * was queued and then failed or had to wait.
+   */
   handleWritten(status: number): void;
   /** Called when the connection fails. For a TLS failure, `code` is more specific than `errno`. */
   handleFailed(errno: number, code?: string): void;

@@ -1,8 +1,8 @@
-/* The Node addon for sockets, TLS and memory. `../binding.ts` declares and describes its functions. */
+/* The Node addon for sockets, TLS, memory and scheduling. `../binding.ts` declares and describes its functions. */
 #include "tls-context.h"
 
 /* Must match `BINDING_VERSION` in `../binding.ts`. */
-#define BINDING_VERSION 8
+#define BINDING_VERSION 9
 
 NAPI_MODULE_INIT() {
   (void)exports;
@@ -15,6 +15,7 @@ NAPI_MODULE_INIT() {
       {"discardOnClose", discard_on_close},
       {"shrinkHeap", shrink_heap},
       {"trimAllocator", trim_allocator},
+      {"setTimeSlice", set_time_slice},
       {0},
   };
   napi_value addon = object_of(env, functions, NULL), version;

@@ -230,6 +230,28 @@ static napi_value send_bytes(napi_env env, napi_callback_info info) {
   return int_result(&call, count < 0 ? -errno : count);
 }
 
+/* One write of `../send-queue.ts`. */
+typedef struct {
+  int32_t fd, length, result;
+} QueuedSend;
+
+static napi_value send_all(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 3);
+  Bytes entries = bytes_of(&call, call.args[0]), bytes = bytes_of(&call, call.args[2]);
+  int count = int_at(&call, 1);
+  require(&call, count >= 0 && (size_t)count <= entries.length / sizeof(QueuedSend), "too many writes");
+  for (int at = 0; call.is_ok && at < count; at++) {
+    QueuedSend *one = (QueuedSend *)entries.at + at;
+    require(&call, is_own(call.self, one->fd), "expected an open socket");
+    require(&call, one->length >= 0 && (size_t)one->length <= bytes.length, "a length is out of range");
+    if (!call.is_ok) break;
+    ssize_t sent = send(one->fd, bytes.at, (size_t)one->length, MSG_NOSIGNAL);
+    one->result = sent < 0 ? -errno : (int32_t)sent;
+    bytes = (Bytes){bytes.at + one->length, bytes.length - (size_t)one->length};
+  }
+  return NULL;
+}
+
 static napi_value send_pair(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 3);
   int fd = own_at(&call, 0);
@@ -350,7 +372,7 @@ napi_value open_poller(napi_env env, napi_callback_info info) {
       {"sendLast", send_last}, {"acknowledge", acknowledge},
       {"startRelay", start_relay}, {"stopRelay", stop_relay},
       {"nextRelayed", next_relayed}, {"sendPair", send_pair},
-      {0},
+      {"sendAll", send_all},   {0},
   };
   Call call = call_of(env, info, 2);
   Bytes events = kept_bytes_at(&call, 0);

@@ -2,26 +2,22 @@
 import { flushCompileCache } from "node:module";
 import { availableParallelism } from "node:os";
 import { getHeapStatistics } from "node:v8";
-import { getEnvironmentData, setEnvironmentData } from "node:worker_threads";
-import { type Binding, loadBinding } from "../sockets/binding.ts";
 import { IdleMemoryPolicy } from "./core/idle-memory-policy.ts";
+import { sharedAddon } from "./shared-addon.ts";
 
-/**
- * Makes the native addon's path available to all threads. Call it on the main thread before
- * starting others. Without the addon, heaps shrink only when V8 decides to.
- */
-export function shareAddonPath(addonPath: string | undefined): void {
-  setEnvironmentData(ADDON_PATH, addonPath);
+export interface IdleMemoryOptions {
+  /** See `IdleMemoryPolicy`. */
+  readonly appliesChanges?: boolean;
+  /** Frees additional memory, such as caches. */
+  readonly release?: () => void;
 }
 
 /**
- * Starts monitoring the calling thread. Call it once per thread. `release` can free additional
- * memory, such as caches.
+ * Starts monitoring the calling thread. Call it once per thread. Without the addon, heaps shrink only
+ * when V8 decides to.
  */
-export function returnMemoryWhenIdle(release?: () => void): void {
-  /** Loaded on first use, to keep startup fast. Null if the addon is unavailable. */
-  let binding: Binding | null | undefined;
-  const policy = new IdleMemoryPolicy();
+export function returnMemoryWhenIdle({ appliesChanges, release }: IdleMemoryOptions = {}): void {
+  const policy = new IdleMemoryPolicy({ appliesChanges });
   let last = performance.eventLoopUtilization();
   const cores = availableParallelism();
   let lastCpuMs = processCpuMs();
@@ -34,12 +30,11 @@ export function returnMemoryWhenIdle(release?: () => void): void {
     const heapBytes = getHeapStatistics().total_physical_size;
     const step = policy.next({ utilisation, processLoad, heapBytes });
     if (step === "none") return;
-    if (binding === undefined) binding = openBinding();
-    if (step === "shrink") return binding?.shrinkHeap();
+    if (step === "shrink") return sharedAddon()?.shrinkHeap();
     // Until it is flushed, Node keeps the thread's compile cache entries in memory.
     flushCompileCache();
     release?.();
-    binding?.trimAllocator();
+    sharedAddon()?.trimAllocator();
   };
   setInterval(sample, SAMPLE_MS).unref();
 }
@@ -49,16 +44,4 @@ function processCpuMs(): number {
   return (user + system) / 1000;
 }
 
-function openBinding(): Binding | null {
-  const path = getEnvironmentData(ADDON_PATH);
-  try {
-    return typeof path === "string" ? loadBinding(path) : null;
-  } catch (error) {
-    // The edge logs this failure when it opens its sockets, and also continues without the addon.
-    if ((error as NodeJS.ErrnoException).code === "ERR_DLOPEN_FAILED") return null;
-    throw error;
-  }
-}
-
-const ADDON_PATH = "patina.addonPath";
 const SAMPLE_MS = 2_000;

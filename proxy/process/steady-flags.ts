@@ -15,7 +15,18 @@ export const STEADY_FLAGS: readonly string[] = [
   // V8 lets a slowly growing heap gain only a few megabytes between major collections. Closed connections
   // fill those in about ten seconds, and each collection pauses requests for 10 to 30 ms.
   "--heap-growing-percent=100",
+  // This reverts `suspendMemoryReducer` for the threads that start on demand.
+  "--memory-reducer",
 ];
+
+/**
+ * Disables V8's memory reducer in the threads that start with the process, which `idle-memory.ts` shrinks
+ * instead. The reducer would collect each of their heaps twice, 8 seconds after startup and however busy
+ * the process is. Call this before starting any thread.
+ */
+export function suspendMemoryReducer(): void {
+  setFlagsFromString("--no-memory-reducer");
+}
 
 /** Sets the flags for all threads of this process once startup is over. */
 export function setSteadyFlagsSoon(): void {

@@ -6,9 +6,14 @@
  * core that it shares with a busy thread or process. At the lowest priority it would get 1.5%, and
  * changes would take seconds to reach the routing table. An unprivileged process cannot raise a priority
  * again, so a thread cannot start lower and recover when it falls behind.
+ *
+ * A priority only divides the CPU time. To also get a core promptly, the threads that serve requests have
+ * a short time slice. Since Linux 6.12, such a thread preempts others when it wakes up, instead of waiting
+ * several milliseconds for the end of their slices.
  */
 import { readdirSync, readFileSync } from "node:fs";
 import { constants, getPriority, setPriority } from "node:os";
+import { sharedAddon } from "./shared-addon.ts";
 
 export interface PriorityOptions {
   /** Whether the replica thread runs a command that starts machines, which inherit its priority. */
@@ -24,17 +29,20 @@ export function prioritizeRequests({
 }: PriorityOptions): void {
   // Only Linux has a priority for each thread.
   if (process.platform !== "linux") return;
-  const timer = setTimeout(() => lowerBackgroundThreads(startsMachines), startupMs).unref();
+  const timer = setTimeout(() => adjustThreads(startsMachines), startupMs).unref();
   // A replacement thread inherits the main thread's priority.
   process.on("worker", () => timer.refresh());
 }
 
-function lowerBackgroundThreads(startsMachines: boolean): void {
+function adjustThreads(startsMachines: boolean): void {
   const lowered = Math.min(getPriority() + NICE_STEP, constants.priority.PRIORITY_LOW);
   ignoreSystemError(() => {
     for (const id of readdirSync("/proc/self/task")) {
       ignoreSystemError(() => {
         const name = readFileSync(`/proc/self/task/${id}/comm`, "utf8").trim();
+        const servesRequests = Number(id) === process.pid || name.startsWith("data-plane");
+        // Other threads may have inherited the short slice. A failure affects only latency.
+        sharedAddon()?.setTimeSlice(Number(id), servesRequests ? SHORT_SLICE_US : 0);
         if (startsMachines && name.startsWith("replica")) return;
         if (BACKGROUND.test(name) && getPriority(Number(id)) < lowered)
           setPriority(Number(id), lowered);
@@ -55,5 +63,7 @@ function ignoreSystemError(action: () => void): void {
 /** Matches the names of the threads to lower. libuv's pool is excluded, because it compresses responses. */
 const BACKGROUND = /^(?:replica|store|table|node-V8Worker)/;
 const NICE_STEP = 3;
+/** The shortest slice that Linux allows. */
+const SHORT_SLICE_US = 100;
 /** Long enough for a new thread to load its code and data, so that a restart under load is not slower. */
 const STARTUP_MS = 10_000;

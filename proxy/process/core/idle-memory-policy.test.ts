@@ -14,6 +14,11 @@ test.each([0.03, 0.5, 1])(
   },
 );
 
+test("a thread that applies a steady stream of changes is not idle until the stream ends", () => {
+  const steps = run([...times(100, [0.01, 40]), ...times(4, [0, 40])], { appliesChanges: true });
+  expect(steps.indexOf("shrink")).toBe(103);
+});
+
 test("an idle memory cleanup continues despite its own CPU use, but stops when the thread becomes busy", () => {
   expect(run([...times(4, [0, 40]), ...times(2, [0.05, 20])]).slice(4)).toEqual(["shrink", "trim"]);
   expect(run([...times(4, [0, 40]), [0.5, 40], [0, 40]]).slice(4)).toEqual(["none", "none"]);
@@ -55,8 +60,8 @@ function times(count: number, sample: Sample): Sample[] {
   return Array.from({ length: count }, () => sample);
 }
 
-function run(samples: readonly Sample[]): MemoryStep[] {
-  const policy = new IdleMemoryPolicy();
+function run(samples: readonly Sample[], options = {}): MemoryStep[] {
+  const policy = new IdleMemoryPolicy(options);
   return samples.map(([utilisation, mib, processLoad = 0]) =>
     policy.next({ utilisation, processLoad, heapBytes: mib * 2 ** 20 }),
   );

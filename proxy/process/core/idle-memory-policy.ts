@@ -43,6 +43,12 @@ export class IdleMemoryPolicy {
   #samplesSinceRound: number | null = null;
   #hasHadRound = false;
   #leastBytes = 0;
+  readonly #idleMax: number;
+
+  /** Set `appliesChanges` for a thread that has no regular work other than applying changes. */
+  constructor({ appliesChanges = false }: { readonly appliesChanges?: boolean | undefined } = {}) {
+    this.#idleMax = appliesChanges ? IDLE_WITHOUT_CHANGES : IDLE;
+  }
 
   next({ utilisation, processLoad, heapBytes }: ThreadSample): MemoryStep {
     this.#evaluateLastRound(utilisation);
@@ -56,7 +62,7 @@ export class IdleMemoryPolicy {
     const step = this.#steps.pop();
     if (step === "trim") this.#leastBytes = heapBytes;
     if (step !== undefined) return step;
-    this.#idleSamples = utilisation > IDLE ? 0 : this.#idleSamples + 1;
+    this.#idleSamples = utilisation > this.#idleMax ? 0 : this.#idleSamples + 1;
     const hasGrown = heapBytes > this.#leastBytes + GROWTH_BYTES_MIN;
     if (this.#idleSamples < this.#idleSamplesMin || !hasGrown) return "none";
     this.#idleSamples = 0;
@@ -89,6 +95,11 @@ function longer(samples: number): number {
  * collection delays concurrent requests by a few milliseconds.
  */
 const IDLE = 0.02;
+/**
+ * Replaces `IDLE` for a thread that applies changes. A steady stream of them uses only 1 to 2% of its
+ * time, and a round would then cost as much as ten seconds of that work.
+ */
+const IDLE_WITHOUT_CHANGES = 0.005;
 const BUSY = 0.1;
 /**
  * Process load above which no memory is released, because a garbage collection would take a core

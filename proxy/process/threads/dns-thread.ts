@@ -9,6 +9,7 @@ import { standpointOf } from "../../config/host-role.ts";
 import { DnsServer } from "../../dns/dns-server.ts";
 import { sharedNowMs } from "../../threads/shared-clock.ts";
 import type { DnsThreadData } from "../dns-thread-handle.ts";
+import { returnMemoryWhenIdle } from "../idle-memory.ts";
 import type { ThreadCommand } from "./messages.ts";
 import { createThreadLog } from "./thread-log.ts";
 
@@ -16,6 +17,7 @@ const data = workerData as DnsThreadData;
 const { dns, replica } = data.effective.config;
 assert(dns !== undefined, "the DNS thread runs only with [dns]");
 const loop = attachLoop(data.beat);
+returnMemoryWhenIdle();
 const metrics = MetricSlots.attach(data.metrics).writer(data.bank);
 const server = new DnsServer({
   config: dns,

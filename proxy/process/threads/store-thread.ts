@@ -32,5 +32,5 @@ const store = serveStore({
     beat.enter(isRunning ? "apply" : phaseBefore);
   },
 });
-returnMemoryWhenIdle(() => store?.releaseMemory());
+returnMemoryWhenIdle({ appliesChanges: true, release: () => store?.releaseMemory() });
 beat.enter("steady");

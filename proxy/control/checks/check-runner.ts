@@ -20,6 +20,7 @@ import {
 } from "./core/check-schedule.ts";
 import type { Statement } from "../../../replica/types.ts";
 import type { DefinedCheck } from "../../../replica/store/write/check-definitions.ts";
+import type { MachineDocument } from "../../../replica/store/write/objects.ts";
 import type { OwnListeners } from "../../listeners/own-listeners.ts";
 import { probeServer } from "./probe-server.ts";
 import { probeOf, type ProbeFunction, type CheckProbe } from "./check-probe.ts";
@@ -59,6 +60,7 @@ export class CheckRunner {
   readonly #options: CheckRunnerOptions;
   readonly #schedule = new CheckSchedule();
   #checks = new Map<string, RunningCheck>();
+  #checkedMachines: ReadonlySet<string> = new Set();
   /** Statuses that have not been written to the database yet, by check ID. */
   readonly #unwritten = new Map<string, CheckStatus>();
   readonly #asking = new Set<AbortController>();
@@ -87,6 +89,16 @@ export class CheckRunner {
     this.#isUrgent ||= isUrgent;
     this.#isStale = true;
     this.#sync();
+  }
+
+  /**
+   * Like `refresh`, after a write of one machine. A reload reads all checks of this host, so it is skipped
+   * if the machine neither has nor had a check with a definition.
+   */
+  machineWritten({ id, checks }: Pick<MachineDocument, "id" | "checks">): void {
+    const hasDefinition = checks.some(({ definition }) => definition !== undefined);
+    // A reload in progress may have read checks that the write has removed.
+    if (hasDefinition || this.#isSyncing || this.#checkedMachines.has(id)) this.refresh();
   }
 
   /**
@@ -248,6 +260,7 @@ export class CheckRunner {
     try {
       const all = await this.#options.store.readChecks();
       this.#readMs = performance.now();
+      this.#checkedMachines = new Set(all.map(({ machineId }) => machineId));
       const before = this.#checks;
       this.#checks = new Map(
         all.map((defined) => {

@@ -72,8 +72,8 @@ export interface ObjectBackendOptions extends Pick<
   readonly log?: Logger;
   /** Called for each commit, in version order. Must not throw. */
   readonly onCommit: (commit: LocalCommit) => void;
-  /** Called after a write that may have changed this host's machines or their checks. */
-  readonly onMachines?: () => void;
+  /** Called after a machine has been written. A deleted machine has no checks. */
+  readonly onMachine?: (machine: Pick<MachineDocument, "id" | "checks">) => void;
   /** Returns a new NTP64 timestamp from the replica's hybrid logical clock. */
   readonly stamp: () => bigint;
 }
@@ -113,7 +113,7 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
         const written = await store.putMachine(document as MachineDocument, stamp(), conditions);
         const version = reportCommit(written.commit);
         // Check definitions can change without creating a version.
-        options.onMachines?.();
+        options.onMachine?.(document as MachineDocument);
         return { version, existed: true, defaultService: written.defaultService };
       }
       const putting = store.putObject(kind, document, stamp(), conditions);
@@ -143,7 +143,7 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
       if (conditions?.takeOverFrom !== undefined) await checkTakeOver(conditions.takeOverFrom);
       const { commit, existed } = await store.deleteObject(kind, id, stamp(), conditions);
       const version = reportCommit(commit);
-      if (kind === "machines") options.onMachines?.();
+      if (kind === "machines") options.onMachine?.({ id, checks: [] });
       return { version, existed };
     },
     get: (kind, id) => store.getObject(kind, id),

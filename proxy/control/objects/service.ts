@@ -32,7 +32,6 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       sources: { dns },
     } = config;
     const protectsLiveOwners = routing.owner_writes_only && !routing.take_over_live_owners;
-    const onMachines = (): void => find(CHECKS_SERVICE)?.runner.refresh();
     const drains = new MachineDrains({ store, direct, log, countInFlight });
     const publisher = await Publisher.open({
       backend: createObjectBackend({
@@ -42,7 +41,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
         drain: (machineId, signal) => drains.wait(machineId, signal),
         isProtectedOwner: (actorId) => protectsLiveOwners && direct.members().includes(actorId),
         onCommit: (commit) => replica.committed(commit),
-        onMachines,
+        onMachine: (machine) => find(CHECKS_SERVICE)?.runner.machineWritten(machine),
         stamp: () => replica.stamp(),
         log,
       }),
@@ -56,7 +55,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       write: async (statements) => {
         const { commit } = await store.transact(statements, replica.stamp());
         if (commit) replica.committed(commit);
-        onMachines();
+        find(CHECKS_SERVICE)?.runner.refresh();
       },
       log,
     });

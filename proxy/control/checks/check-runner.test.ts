@@ -1,0 +1,61 @@
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
+import { createLogger } from "#base/logger.ts";
+import { PORT_CHECK } from "../../../replica/store/write/check-definition.ts";
+import type { DefinedCheck } from "../../../replica/store/write/check-definitions.ts";
+import { CheckRunner } from "./check-runner.ts";
+
+beforeEach(() => void vi.useFakeTimers());
+afterEach(() => void vi.useRealTimers());
+
+const PUBLISHED = { service: "web", name: "up", status: "passing" };
+
+test.each([
+  ["has no checks", { id: "other", checks: [] }, 0],
+  ["has only checks without a definition", { id: "other", checks: [PUBLISHED] }, 0],
+  ["gains a definition", { id: "other", checks: [{ ...PUBLISHED, definition: PORT_CHECK }] }, 1],
+  ["loses its definition", { id: "checked", checks: [] }, 1],
+])(
+  "the checks are reloaded only if needed after writing a machine that %s",
+  async (_, machine, reloads) => {
+    const { runner, readChecks } = startRunner();
+    await vi.advanceTimersByTimeAsync(1_000);
+    runner.machineWritten(machine);
+    await vi.advanceTimersByTimeAsync(1_000);
+    expect(readChecks).toHaveBeenCalledTimes(1 + reloads);
+  },
+);
+
+test("a check that is removed while it is being loaded for the first time does not stay scheduled", async () => {
+  const { runner, readChecks } = startRunner();
+  readChecks.mockResolvedValue([]);
+  runner.machineWritten({ id: "checked", checks: [] });
+  await vi.advanceTimersByTimeAsync(0);
+  expect(runner.figures.checks).toBe(1);
+  await vi.advanceTimersByTimeAsync(1_000);
+  expect(runner.figures.checks).toBe(0);
+});
+
+/** Returns a runner that has begun to load one check of the stopped machine `checked`. */
+function startRunner() {
+  const check: DefinedCheck = {
+    ...PUBLISHED,
+    machineId: "checked",
+    appId: "shop",
+    definition: { ...PORT_CHECK, intervalMs: 10_000 },
+    state: "stopped",
+    changedAtMs: 0,
+    address: null,
+    protocol: null,
+  };
+  const readChecks = vi.fn(() => Promise.resolve([check]));
+  const runner = new CheckRunner({
+    store: { readChecks },
+    write: () => Promise.resolve(true),
+    log: createLogger({ level: "warn", nowMs: () => 0, write: (line) => expect.fail(line) }),
+    probeHttp: () => Promise.resolve(null),
+    ownListeners: { listenerAt: () => null },
+  });
+  onTestFinished(() => runner.stop());
+  runner.refresh();
+  return { runner, readChecks };
+}

@@ -1,7 +1,7 @@
 /**
  * Tests that a routing table snapshot either loads exactly as it was saved or does not load at all.
  */
-import { mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
@@ -49,6 +49,28 @@ test("a routing table loaded from a snapshot equals the saved one and accepts la
   expect(loadTableImage(path, planOf())).toEqual({ ok: true, value: SAVED });
   expect(loadTableImage(path, planOf(), { machinesMin: 1502 })).toEqual({ ok: true, value: null });
 });
+
+test.each([
+  ["small enough to be copied", 100, false],
+  ["too large to be copied", 30_000, true],
+])(
+  "the snapshot of a table that is %s omits changes after the freeze",
+  async (_, machines, isLarge) => {
+    const largePlan = (): SharedTablePlan => planOf(2 ** 25, 40_000);
+    const table = new RoutingTable({ standpoint: HERE, shared: largePlan() });
+    apply(table, tableRows(machines));
+    const path = join(folder, `frozen-${machines}.table`);
+    await saveTableImage(
+      path,
+      () => ({ ...SAVED, image: table.image() }),
+      (work) => work().finally(() => apply(table, machine("later"))),
+    );
+    expect(statSync(path).size > 4 * 2 ** 20).toBe(isLarge);
+    const plan = largePlan();
+    expect(loadTableImage(path, plan)).toEqual({ ok: true, value: SAVED });
+    expect(new RoutingTable({ standpoint: HERE, shared: plan }).machineCount).toBe(machines);
+  },
+);
 
 test("a snapshot is loaded only with the machine_networks and owner_writes_only settings that it was saved with", async () => {
   const table = new RoutingTable({ standpoint: HERE, shared: planOf() });
@@ -159,8 +181,8 @@ async function save(path: string, machines: number): Promise<void> {
   await saveTableImage(path, () => ({ ...SAVED, image: table.image() }));
 }
 
-function planOf(bytesMax = 2 ** 22): SharedTablePlan {
-  const size = { servicesMax: 4_000, hostsMax: 10, readers: 1, salt: [3, 4] } as const;
+function planOf(bytesMax = 2 ** 22, servicesMax = 4_000): SharedTablePlan {
+  const size = { servicesMax, hostsMax: 10, readers: 1, salt: [3, 4] } as const;
   return allocateSharedTable({ bytesMax, ...size });
 }
 

@@ -45,28 +45,31 @@ export function tableFileOf(databasePath: string): string {
 }
 
 /**
- * Writes a snapshot atomically and durably. Calls `take` once the file is open, and writes nothing
- * if it returns null. The image must not change while the work passed to `whileFrozen` runs, which
- * takes about 100 ms for a million machines. Resolves with that duration in milliseconds. Rejects
- * if the write fails, leaving the previous snapshot in place.
+ * Writes a snapshot atomically. Calls `take` once the file is open, and writes nothing if it returns
+ * null. The image must not change while the work passed to `whileFrozen` runs, which takes about 100 ms
+ * for a million machines. Resolves with that duration in milliseconds. Rejects if the write fails,
+ * leaving the previous snapshot in place.
  */
 export async function saveTableImage(
   path: string,
   take: () => (SavedTable & { readonly image: TableImage }) | null,
-  whileFrozen: (work: () => Promise<boolean>) => Promise<boolean> = (work) => work(),
+  whileFrozen: <Value>(work: () => Promise<Value>) => Promise<Value> = (work) => work(),
 ): Promise<number> {
   let stillMs = 0;
-  const write = async (file: FileHandle): Promise<unknown> => {
+  const write = async (file: FileHandle): Promise<boolean> => {
     const sinceMs = performance.now();
-    const isWritten = await whileFrozen(async () => {
+    const finish = await whileFrozen(async () => {
       const table = take();
-      if (table !== null) await writeTable(file, table);
-      return table !== null;
+      return table && (await startWriting(file, partsOf(table)));
     });
     stillMs = performance.now() - sinceMs;
-    return isWritten && (await file.appendFile(sumText(await sumOf(file))));
+    if (finish === null) return false;
+    await finish();
+    await file.sync();
+    return true;
   };
-  await writeAtomically(path, write, { durable: true });
+  // The directory is not fsynced, because the previous snapshot is also valid after a power failure.
+  await writeAtomically(path, write, { durable: false });
   return stillMs;
 }
 
@@ -110,17 +113,38 @@ interface FileHead extends SavedTable, ImageMetadata {
   readonly version: number;
 }
 
-async function writeTable(
-  file: FileHandle,
-  { watermarks, savedMs, guards, image }: SavedTable & { readonly image: TableImage },
-): Promise<void> {
+/** Returns the contents of a snapshot without its checksum. Most parts are views of the table's memory. */
+function partsOf(table: SavedTable & { readonly image: TableImage }): Uint8Array[] {
+  const { watermarks, savedMs, guards, image } = table;
   const { parts, ...facts } = image;
   const head = { format: FORMAT, version: VERSION, watermarks, savedMs, guards, ...facts };
-  for (const part of [Buffer.from(`${JSON.stringify(head)}\n`), ...parts]) {
-    for (let at = 0; at < part.byteLength;) {
-      const length = Math.min(CHUNK_BYTES, part.byteLength - at);
-      at += (await file.write(part, at, length)).bytesWritten;
-    }
+  return [Buffer.from(`${JSON.stringify(head)}\n`), ...parts];
+}
+
+/**
+ * Writes or copies `parts`, which may change afterwards. Returns a function that completes the file.
+ * A small table is copied, because each file operation wakes two threads and delays changes.
+ */
+async function startWriting(
+  file: FileHandle,
+  parts: readonly Uint8Array[],
+): Promise<() => Promise<void>> {
+  const length = parts.reduce((sum, part) => sum + part.byteLength, 0);
+  if (length > COPIED_BYTES_MAX) {
+    for (const part of parts) await writeAll(file, part, CHUNK_BYTES);
+    return async () => await file.appendFile(sumText(await sumOf(file)));
+  }
+  const copy = Buffer.concat(parts, length + SUM_BYTES);
+  return () => {
+    copy.write(sumText(crc32(copy.subarray(0, length))), length, "latin1");
+    return writeAll(file, copy, copy.length);
+  };
+}
+
+async function writeAll(file: FileHandle, bytes: Uint8Array, chunkBytes: number): Promise<void> {
+  for (let at = 0; at < bytes.byteLength;) {
+    const length = Math.min(chunkBytes, bytes.byteLength - at);
+    at += (await file.write(bytes, at, length)).bytesWritten;
   }
 }
 
@@ -232,4 +256,6 @@ const FIRST_LINE_BYTES = 2 ** 16;
  * writes are up to four times slower.
  */
 const CHUNK_BYTES = 2 ** 20;
+/** Copying and checksumming this many bytes takes a few milliseconds. They hold about 20,000 machines. */
+const COPIED_BYTES_MAX = 4 * 2 ** 20;
 const NEWLINE = 0x0a;

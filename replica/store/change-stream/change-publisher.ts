@@ -75,7 +75,7 @@ export class ChangePublisher {
    * tables that it changed if they are known.
    */
   committed(tables: ReadonlySet<string> | null = null): void {
-    this.updates.committed();
+    this.updates.committed(tables);
     this.streams.committed();
     this.watchers.committed(this.#position(), tables);
   }

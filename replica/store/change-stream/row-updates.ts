@@ -50,6 +50,7 @@ export class RowUpdates {
     this.#source = source;
     for (const feed of this.#feeds) {
       const table = tableNamed(feed.tableName, source);
+      feed.changeName = table?.changeName ?? "";
       feed.page = table === undefined ? null : preparePage(source.database, table);
     }
     this.committed();
@@ -66,6 +67,7 @@ export class RowUpdates {
     if (table === undefined) return false;
     const feed: Feed = {
       tableName: name,
+      changeName: table.changeName,
       port,
       page: preparePage(database, table),
       local: BigInt(position()),
@@ -84,10 +86,11 @@ export class RowUpdates {
 
   /**
    * Sends one page of changed keys to each update feed that is caught up. Call this after each
-   * commit.
+   * commit. `tables` lists the changed tables, or is null if they are unknown.
    */
-  committed(): void {
-    for (const feed of this.#feeds) if (!feed.isBehind) sendPage(feed);
+  committed(tables: ReadonlySet<string> | null = null): void {
+    for (const feed of this.#feeds)
+      if (!feed.isBehind && tables?.has(feed.changeName) !== false) sendPage(feed);
   }
 
   /**
@@ -116,6 +119,8 @@ function tableNamed(name: string, { database, tables }: UpdatesSource): CrrTable
 
 interface Feed {
   readonly tableName: string;
+  /** Name of the table in replicated changes. */
+  changeName: string;
   readonly port: MessagePort;
   /** Null while the table does not exist. */
   page: PageStatement | null;

@@ -1,7 +1,7 @@
 import { expect, test, vi } from "vitest";
 import { createPrng } from "#base/prng.ts";
 import { ACTOR_A, ACTOR_B } from "../../tests/wire-fixtures.ts";
-import { type ActorId, type FullChangeset, STANDALONE_ADDRESS } from "../types.ts";
+import type { ActorId, FullChangeset } from "../types.ts";
 import { BRAKE_DEFAULTS } from "./brake/brake.ts";
 import { BROADCAST_DEFAULTS } from "./broadcast/types.ts";
 import { Hlc, unixMsToNtp64 } from "./hlc.ts";
@@ -39,11 +39,18 @@ test("a write is sent after 5 ms if the other writes of its commit have created 
   expect(host.advance(10).sends).toEqual([{ atMs: 557, count: 1, isUrgent: false }]);
 });
 
-test("a standalone replica records its commits without passing them to the broadcaster", () => {
-  const host = new Host(STANDALONE_ADDRESS);
+test("a replica records its commits without broadcasting them until it has had a peer", () => {
+  const host = new Host({ hasPeer: false });
   const handle = vi.spyOn(host.core.broadcast, "handle");
   expect(host.commit().core.bookkeeping.head(ACTOR_A)).toBe(1);
   expect(handle).not.toHaveBeenCalled();
+  expect(
+    host
+      .addPeer()
+      .commit()
+      .advance(100)
+      .sends.map(({ count }) => count),
+  ).toEqual([1]);
 });
 
 test("a replica that leaves sends the commits that were waiting", () => {
@@ -140,9 +147,9 @@ class Host {
   readonly #versions = new Map<ActorId, number>();
   readonly core: ReplicaCore;
 
-  constructor(addr = "127.0.0.1:4001") {
+  constructor({ hasPeer = true } = {}) {
     this.core = new ReplicaCore({
-      self: { id: ACTOR_A, addr, ts: 16n, clusterId: 0, memberId: null },
+      self: { id: ACTOR_A, addr: "127.0.0.1:4001", ts: 16n, clusterId: 0, memberId: null },
       swim: lanPreset,
       broadcast: { ...BROADCAST_DEFAULTS, actorId: ACTOR_A, clusterId: 0 },
       brake: BRAKE_DEFAULTS,
@@ -154,10 +161,14 @@ class Host {
       hlc: new Hlc(),
       wallNtp64: stampAt,
     });
+    if (hasPeer) this.addPeer();
+  }
+
+  addPeer(): this {
     const source = { id: ACTOR_B, addr: "127.0.0.1:4002", ts: 16n, clusterId: 0, memberId: null };
     const ends = { source, target: this.core.swim.self, sourceIncarnation: 0 };
     const packet = { ...ends, message: { kind: "gossip" }, members: [] } as const;
-    this.run({ kind: "packet", packet, packetBytes: 100 });
+    return this.run({ kind: "packet", packet, packetBytes: 100 });
   }
 
   commit(traits: ChangeTraits = {}): this {

@@ -20,7 +20,6 @@
 import type { Machine } from "#base/machine.ts";
 import type { Prng } from "#base/prng.ts";
 import {
-  STANDALONE_ADDRESS,
   type ActorBookkeeping,
   type ActorId,
   type Address,
@@ -110,8 +109,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   /** True from the end of a wait until the store has accepted everything in the inbox. */
   #isInboxDue = false;
   readonly #commits: CommitBatcher;
-  /** False without peers, when a batch of commits would only cost a timer. */
-  #batchesCommits = false;
+  #hasHadPeer = false;
   readonly #hlc: Hlc;
   readonly #own: OwnVersions;
   /**
@@ -397,7 +395,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       ring: this.rings.ring(actor.addr),
       rttMs: this.rings.rttMs(actor.addr),
     }));
-    this.#batchesCommits = this.#options.batchesChanges === true && members.length > 0;
+    this.#hasHadPeer ||= members.length > 0;
     const accepted = members.filter(({ actorId }) => this.collection?.rejects(actorId) !== true);
     this.broadcast.handle({ kind: "members", members: accepted }, nowMs);
     this.syncClient.handle({ kind: "candidates", peers: members }, nowMs);
@@ -503,9 +501,9 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   /** Passes on what the write rate limit has released, and the local commits that are due at `dueMs`. */
   #passToBroadcaster(nowMs: number, dueMs = nowMs): void {
     for (const input of this.brakes.drain()) {
-      // A standalone replica never has a peer, so it need not even encode its changes.
-      if (this.#options.self.addr === STANDALONE_ADDRESS) return;
-      if (input.kind === "committed" && this.#batchesCommits)
+      // The first peer fetches earlier commits by sync, so they need not even be encoded.
+      if (input.kind === "committed" && !this.#hasHadPeer) continue;
+      if (input.kind === "committed" && this.#options.batchesChanges === true)
         this.#commits.add(input, nowMs, this.#unixMs(nowMs));
       else this.broadcast.handle(input, nowMs);
     }

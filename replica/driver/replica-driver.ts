@@ -260,14 +260,10 @@ export class ReplicaDriver {
     this.#lostConnections.add(address);
   }
 
-  /**
-   * Schedules the next deadline. A timer that is only slightly early is kept. Any other is replaced,
-   * which costs less than waking an idle thread for nothing.
-   */
+  /** Schedules the next deadline. An earlier timer is kept, because Node would wake up for it anyway. */
   #setTimer(): void {
     const deadlineMs = this.#core.deadlineMs();
-    const isKept = deadlineMs >= this.#timerAtMs && deadlineMs <= this.#timerAtMs + TIMER_SLACK_MS;
-    if (isKept || this.#isStopped) return;
+    if (deadlineMs >= this.#timerAtMs || this.#isStopped) return;
     if (this.#timer) clearTimeout(this.#timer);
     this.#timerAtMs = deadlineMs;
     const waitMs = Math.min(TIMER_MAX_MS, Math.max(0, Math.ceil(deadlineMs - performance.now())));
@@ -597,6 +593,5 @@ const LOST_MAX = 1_024;
  * Pause after a store failure. It spares the disk and peers, and is short compared with a repair.
  */
 const FAILED_PAUSE_MS = 1_000;
-const TIMER_SLACK_MS = 5;
 /** Longest timer delay: one day. Delays over 2^31 ms would overflow and fire immediately. */
 const TIMER_MAX_MS = 86_400_000;

@@ -108,6 +108,26 @@ test("during a steady stream, an urgent PUT is committed without waiting, and so
   }
 });
 
+test("a PUT that undoes another host's change to its machine is committed without waiting", async () => {
+  await startSteadyPuts(WARM_UP);
+  const row = { table: "services", pk: packKey([machineOf(0).id, "extra"]), cl: 1, colVersion: 1 };
+  const changes = [{ ...row, cid: "node_id", val: "here", seq: 0 }];
+  const version = { actorId: actor(2), version: 1, ts: 1n, lastSeq: 0 };
+  await api.store.apply([{ kind: "full", ...version, changes, seqs: { start: 0, end: 0 } }]);
+  const writing = api.backend.put("machines", machineOf(0));
+  expect(vi.getTimerCount()).toBe(0);
+  expect((await writing).version).toBeGreaterThan(0);
+});
+
+test("a PUT that undoes an unfinished SQL write to its machine is committed without waiting", async () => {
+  await startSteadyPuts(WARM_UP);
+  const sql = "INSERT INTO services (machine_id, name, node_id) VALUES (?, 'extra', 'here')";
+  const inserting = api.store.transact([{ sql, params: [machineOf(0).id] }], 1n);
+  const writing = api.backend.put("machines", machineOf(0));
+  expect(vi.getTimerCount()).toBe(0);
+  expect((await writing).version).toBe(Number((await inserting).commit?.version) + 1);
+});
+
 test.each([
   ["an isolated change", 200, LIMITS.isolatedGossip],
   ["100 changes per second", 10, LIMITS.steadyGossip],

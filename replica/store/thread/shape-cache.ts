@@ -4,8 +4,9 @@
  *
  * The cache is empty until `load` is called, so a host whose machines rarely change does not pay for it.
  */
+import { changeCountOf } from "../../core/wire/encoded-changeset.ts";
 import { unpackKey } from "../../core/wire/packed-key.ts";
-import type { LocalCommit } from "../../types.ts";
+import { SENTINEL, type Changeset, type ColumnChange, type LocalCommit } from "../../types.ts";
 import { shapeOf, type ShapePage } from "../write/machine-shapes.ts";
 import type { MachineDocument } from "../write/objects.ts";
 
@@ -16,6 +17,8 @@ export class ShapeCache {
   /** True if a machine without an entry does not exist. */
   #isComplete = false;
   #sizeMax = SPARE_ENTRIES;
+  /** Number of unfinished writes and merges that may change shapes without `willWrite`. */
+  #otherWrites = 0;
 
   constructor(readPage: (after: bigint) => Promise<ShapePage>) {
     this.#readPage = readPage;
@@ -48,7 +51,7 @@ export class ShapeCache {
     const [before, after] = [this.#shapes.get(machine.id), shapeOf(machine)];
     const isOrdinary = before === undefined ? this.#isComplete : before === after;
     if (before !== after) this.#set(machine.id, after);
-    return isOrdinary;
+    return isOrdinary && this.#otherWrites === 0;
   }
 
   /** Marks a machine's shape as unknown, because its write has failed. */
@@ -56,15 +59,55 @@ export class ShapeCache {
     this.#set(machineId, UNKNOWN);
   }
 
-  /** Marks the machines of a commit as unknown. Call it for all writes that `willWrite` has not seen. */
-  committed({ changesets, rowsInAll }: LocalCommit): void {
+  /** Resolves like `write`, and marks its machines as unknown. Use it for all writes without `willWrite`. */
+  async duringWrite<Result extends { readonly commit: LocalCommit | null }>(
+    write: Promise<Result>,
+  ): Promise<Result> {
+    this.#otherWrites += 1;
+    try {
+      const result = await write;
+      if (result.commit !== null) this.#committed(result.commit);
+      return result;
+    } finally {
+      this.#otherWrites -= 1;
+    }
+  }
+
+  /** Runs `merge`, and marks the machines whose shapes the received changesets can alter as unknown. */
+  duringMerge<Result>(
+    changesets: readonly Changeset[],
+    merge: () => Promise<Result>,
+  ): Promise<Result> {
+    const ids = this.#cachedMachinesIn(changesets);
+    if (ids?.length === 0) return merge();
+    this.#otherWrites += 1;
+    return merge().finally(() => {
+      this.#otherWrites -= 1;
+      if (ids === null) this.#clear();
+      else for (const id of ids) this.invalidate(id);
+    });
+  }
+
+  #committed({ changesets, rowsInAll }: LocalCommit): void {
     if (this.#shapes === null) return;
     // A very large commit does not include all of its changes.
     if (rowsInAll !== undefined) return this.#clear();
     for (const { table, pk } of changesets.flatMap(({ changes }) => changes)) {
-      const key = MACHINE_TABLES.has(table) ? unpackKey(pk) : null;
-      if (key?.ok === true) this.invalidate(String(key.value[0]));
+      const id = MACHINE_TABLES.has(table) ? machineIdOf(pk) : null;
+      if (id !== null) this.invalidate(id);
     }
+  }
+
+  /** Returns null if there are too many changes to decode on this thread. */
+  #cachedMachinesIn(changesets: readonly Changeset[]): string[] | null {
+    const shapes = this.#shapes;
+    if (shapes === null) return [];
+    const full = changesets.filter((changeset) => changeset.kind === "full");
+    if (full.reduce((sum, one) => sum + changeCountOf(one), 0) > INSPECTED_CHANGES_MAX) return null;
+    return full
+      .flatMap(({ changes }) => changes.filter(altersShape))
+      .map(({ pk }) => machineIdOf(pk))
+      .filter((id): id is string => id !== null && shapes.has(id));
   }
 
   #set(machineId: string, shape: string): void {
@@ -85,6 +128,17 @@ export function shapesCover(urgentColumns: Readonly<Record<string, readonly stri
   );
 }
 
+function machineIdOf(primaryKey: Uint8Array): string | null {
+  const key = unpackKey(primaryKey);
+  return key.ok ? String(key.value[0]) : null;
+}
+
+/** A change with a column version of 1 may belong to a new row. */
+function altersShape({ table, cid, colVersion }: ColumnChange): boolean {
+  const columns = MACHINE_TABLES.get(table);
+  return columns !== undefined && (colVersion <= 1 || cid === SENTINEL || columns.includes(cid));
+}
+
 /** The tables of a machine's rows, each with its columns that are part of the shape. */
 const MACHINE_TABLES: ReadonlyMap<string, readonly string[]> = new Map([
   ["machines", ["state", "app_id"]],
@@ -92,4 +146,5 @@ const MACHINE_TABLES: ReadonlyMap<string, readonly string[]> = new Map([
   ["checks", ["status"]],
 ]);
 const UNKNOWN = "";
+const INSPECTED_CHANGES_MAX = 2_000;
 const SPARE_ENTRIES = 20_000;

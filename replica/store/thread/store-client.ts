@@ -118,9 +118,9 @@ export class StoreClient implements ChangeStore {
   ): Promise<PackedOutcome> {
     const args: StoreCalls["transact"]["args"] = [statements, ts, timeoutMs];
     const buffers = buffersOf(statements);
-    if (buffers.length === 0) return this.#withCommit(await this.#calls.write("transact", args));
+    if (buffers.length === 0) return this.#withCommit(this.#calls.write("transact", args));
     this.#calls.flush();
-    return this.#withCommit(await this.#calls.call("transact", args, buffers));
+    return this.#withCommit(this.#calls.call("transact", args, buffers));
   }
 
   /**
@@ -140,14 +140,13 @@ export class StoreClient implements ChangeStore {
       readonly isJoining?: boolean;
     } = {},
   ): Promise<readonly ApplyOutcome[]> {
-    const buffers: ArrayBuffer[] = [];
-    const packed = packChangesets(changesets, buffers);
-    for (const one of changesets) if (one instanceof EncodedChangeset) one.release();
-    const records = await this.#calls.call(
-      "apply",
-      [packed, options.isUrgent ?? false, options.isSynced ?? false, options.isJoining ?? false],
-      buffers,
-    );
+    const { isUrgent = false, isSynced = false, isJoining = false } = options;
+    const records = await this.#shapes.duringMerge(changesets, () => {
+      const buffers: ArrayBuffer[] = [];
+      const packed = packChangesets(changesets, buffers);
+      for (const one of changesets) if (one instanceof EncodedChangeset) one.release();
+      return this.#calls.call("apply", [packed, isUrgent, isSynced, isJoining], buffers);
+    });
     return records.map((record, index) => toOutcome(record, changesets[index]));
   }
 
@@ -173,8 +172,8 @@ export class StoreClient implements ChangeStore {
     ts: bigint,
     conditions?: WriteConditions,
   ): Promise<LocalCommit | null> {
-    const commit = await this.#calls.write("putObject", [kind, document, ts, conditions]);
-    return this.#withCommit({ commit }).commit;
+    const writing = this.#calls.write("putObject", [kind, document, ts, conditions]);
+    return (await this.#withCommit(writing.then((commit) => ({ commit })))).commit;
   }
 
   /**
@@ -219,14 +218,14 @@ export class StoreClient implements ChangeStore {
 
   /** Patches an app's settings in one replicated transaction. See `ObjectStore.patchApp`. */
   async patchApp(...args: StoreCalls["patchApp"]["args"]) {
-    return this.#withCommit(await this.#calls.write("patchApp", args));
+    return this.#withCommit(this.#calls.write("patchApp", args));
   }
 
   /**
    * Deletes an object and its dependent rows. Rejects with `STORE_OWNER` if another node owns it.
    */
   async deleteObject(...args: StoreCalls["deleteObject"]["args"]) {
-    return this.#withCommit(await this.#calls.write("deleteObject", args));
+    return this.#withCommit(this.#calls.write("deleteObject", args));
   }
 
   /**
@@ -234,7 +233,7 @@ export class StoreClient implements ChangeStore {
    * `ObjectStore.act`.
    */
   async actOnObject(...args: StoreCalls["actOnObject"]["args"]) {
-    return this.#withCommit(await this.#calls.write("actOnObject", args));
+    return this.#withCommit(this.#calls.write("actOnObject", args));
   }
 
   getObject<Kind extends ObjectKind>(
@@ -271,7 +270,7 @@ export class StoreClient implements ChangeStore {
 
   /** Applies the schema files. If it rejects with `STORE_SCHEMA`, the schema is unchanged. */
   async applySchema(files: readonly SchemaFile[], ts: bigint): Promise<SchemaResult> {
-    const result = this.#withCommit(await this.#calls.call("applySchema", [files, ts]));
+    const result = await this.#withCommit(this.#calls.call("applySchema", [files, ts]));
     this.movedTables = result.movedTables;
     return result;
   }
@@ -293,7 +292,7 @@ export class StoreClient implements ChangeStore {
 
   /** Runs one step of tombstone collection. See `Collector.run`. */
   async collect(request: CollectorRequest) {
-    return this.#withCommit(await this.#calls.call("collect", [request]));
+    return this.#withCommit(this.#calls.call("collect", [request]));
   }
 
   /** Estimates the number of tombstones in the database. */
@@ -390,11 +389,11 @@ export class StoreClient implements ChangeStore {
   }
 
   #withCommit<Reply extends { readonly commit: PackedCommit | null }>(
-    reply: Reply,
-  ): Omit<Reply, "commit"> & { commit: LocalCommit | null } {
-    const commit = unpackCommit(reply.commit);
-    if (commit !== null) this.#shapes.committed(commit);
-    return { ...reply, commit };
+    call: Promise<Reply>,
+  ): Promise<Omit<Reply, "commit"> & { commit: LocalCommit | null }> {
+    return this.#shapes.duringWrite(
+      call.then((reply) => ({ ...reply, commit: unpackCommit(reply.commit) })),
+    );
   }
 
   #loadShapes(log: Logger): void {

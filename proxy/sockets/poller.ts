@@ -88,14 +88,13 @@ export class Poller {
     const { sends } = this;
     this.batchNumber += 1;
     this.#isInTurn = true;
-    sends.isOpen = count > 1;
+    sends.open(count);
     for (let at = 0; at < count; at += 1) {
       turn[at]?.ready(events[at * 2 + 1] as number);
       turn[at] = null;
       if ((at + 1) % EVENTS_PER_FLUSH === 0) sends.flush();
     }
-    sends.isOpen = false;
-    sends.flush();
+    sends.close();
     while (this.#closed.length > 0) this.#closed.shift()?.handleClosed();
     this.#isInTurn = false;
     while (this.#afterTurn.length > 0) this.#afterTurn.pop()?.();
@@ -113,5 +112,5 @@ export class Poller {
  * take a few milliseconds.
  */
 const EVENTS_MAX = 256;
-/** Limits the time for which a write waits in the send queue. Larger groups save no more CPU time. */
+/** Limits the time for which a write waits in the send queue. */
 const EVENTS_PER_FLUSH = 16;

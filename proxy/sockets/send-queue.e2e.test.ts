@@ -35,6 +35,20 @@ describe.runIf(addonPath !== undefined)("the send queue", () => {
     expect(rig.flushes).toEqual([]);
   });
 
+  test("queues the writes of a single event, except for the first", async () => {
+    const rig = await Rig.start();
+    const words = Array.from({ length: 20 }, (_, at) => `word ${at}`);
+    const sockets = await Promise.all(
+      words.map(() => new Promise<HandleSocket>((resolve) => rig.dial(resolve))),
+    );
+    rig.dial((last) => {
+      for (const [at, socket] of sockets.entries()) writeAndEnd(words[at]!)(socket);
+      last.end();
+    });
+    expect(await rig.received(20)).toEqual(words);
+    expect(rig.flushes).toEqual([16, 3]);
+  });
+
   test("sends every write when more connections are ready than it holds", async () => {
     const rig = await Rig.start();
     const words = Array.from({ length: 100 }, (_, at) => String(at).padEnd(4_096, "."));

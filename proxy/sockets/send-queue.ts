@@ -18,10 +18,10 @@ export interface QueuedSender {
 
 /** There is one instance per poller. */
 export class SendQueue {
-  /** Whether `add` accepts writes. The poller must call `flush` after it has set this. */
-  isOpen = false;
+  /** Number of writes that `add` still rejects, or -1 while the queue is closed. */
+  #directWrites = -1;
   readonly #calls: Pick<PollerCalls, "sendAll">;
-  readonly #bytes = withView(Buffer.allocUnsafeSlow(BYTES_MAX));
+  readonly #bytes = withView(Buffer.allocUnsafeSlow(WRITES_MAX * WRITE_BYTES_MAX));
   /** The descriptor, length and result of each write. */
   readonly #entries = new Int32Array(WRITES_MAX * FIELDS);
   readonly #senders: (QueuedSender | null)[] = Array.from({ length: WRITES_MAX }, () => null);
@@ -32,18 +32,34 @@ export class SendQueue {
     this.#calls = calls;
   }
 
+  /**
+   * Lets `add` accept writes until `close` is called. A single event usually causes only one write, which
+   * is therefore not queued.
+   */
+  open(eventCount: number): void {
+    this.#directWrites = eventCount > 1 ? 0 : 1;
+  }
+
+  close(): void {
+    this.#directWrites = -1;
+    this.flush();
+  }
+
   /** Copies the first `length` bytes into the queue. Returns false if the caller must send them itself. */
   add(sender: QueuedSender, fd: number, bytes: Uint8Array, length: number): boolean {
-    const count = this.#count;
-    const end = this.#end + length;
-    if (!this.isOpen || length > WRITE_BYTES_MAX || count === WRITES_MAX || end > BYTES_MAX)
+    if (this.#directWrites !== 0) {
+      if (this.#directWrites > 0) this.#directWrites -= 1;
       return false;
+    }
+    if (length > WRITE_BYTES_MAX) return false;
+    if (this.#count === WRITES_MAX) this.flush();
+    const count = this.#count;
     copyBytes(bytes, 0, length, this.#bytes, this.#end);
     this.#entries[count * FIELDS] = fd;
     this.#entries[count * FIELDS + LENGTH] = length;
     this.#senders[count] = sender;
     this.#count = count + 1;
-    this.#end = end;
+    this.#end += length;
     return true;
   }
 
@@ -76,5 +92,5 @@ export class SendQueue {
 const [LENGTH, RESULT, FIELDS] = [1, 2, 3];
 /** Linux grants every TCP socket this much send buffer, even under memory pressure (`tcp_wmem`). */
 const WRITE_BYTES_MAX = 4_096;
-const WRITES_MAX = 32;
-const BYTES_MAX = 65_536;
+/** Larger groups save no more CPU time. */
+const WRITES_MAX = 16;

@@ -11,6 +11,7 @@
 #include <fcntl.h>
 #include <netinet/tcp.h>
 #include <sys/socket.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 #define EVENTS_MAX 1024
@@ -166,12 +167,21 @@ static napi_value error_of(napi_env env, napi_callback_info info) {
   return int_result(&call, is_known ? -error : -errno);
 }
 
+/* Unlike glibc's `recv` and `send`, these skip two atomic operations for thread cancellation. */
+static ssize_t receive_from(int fd, Bytes into) {
+  return syscall(SYS_recvfrom, fd, into.at, into.length, 0, NULL, NULL);
+}
+
+static ssize_t send_to(int fd, Bytes bytes, int flags) {
+  return syscall(SYS_sendto, fd, bytes.at, bytes.length, MSG_NOSIGNAL | flags, NULL, 0);
+}
+
 static napi_value receive(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 3);
   int fd = own_at(&call, 0);
   Bytes into = first_bytes_at(&call, 1);
   if (!call.is_ok) return NULL;
-  ssize_t count = recv(fd, into.at, into.length, 0);
+  ssize_t count = receive_from(fd, into);
   return int_result(&call, count < 0 ? -errno : count);
 }
 
@@ -213,7 +223,7 @@ static napi_value splice_bytes(napi_env env, napi_callback_info info) {
   // `splice` also returns nothing at TCP urgent data, so only `recv` can confirm that the socket is
   // drained.
   if (taken <= 0) {
-    ssize_t count = recv(source, into.at, into.length, 0);
+    ssize_t count = receive_from(source, into);
     return int_result(&call, count < 0 ? -errno : count);
   }
   ssize_t left = empty_pipe(poller, target, (size_t)taken, into.at);
@@ -226,7 +236,7 @@ static napi_value send_bytes(napi_env env, napi_callback_info info) {
   int fd = own_at(&call, 0);
   Bytes bytes = first_bytes_at(&call, 1);
   if (!call.is_ok) return NULL;
-  ssize_t count = send(fd, bytes.at, bytes.length, MSG_NOSIGNAL);
+  ssize_t count = send_to(fd, bytes, 0);
   return int_result(&call, count < 0 ? -errno : count);
 }
 
@@ -245,7 +255,7 @@ static napi_value send_all(napi_env env, napi_callback_info info) {
     require(&call, is_own(call.self, one->fd), "expected an open socket");
     require(&call, one->length >= 0 && (size_t)one->length <= bytes.length, "a length is out of range");
     if (!call.is_ok) break;
-    ssize_t sent = send(one->fd, bytes.at, (size_t)one->length, MSG_NOSIGNAL);
+    ssize_t sent = send_to(one->fd, (Bytes){bytes.at, (size_t)one->length}, 0);
     one->result = sent < 0 ? -errno : (int32_t)sent;
     bytes = (Bytes){bytes.at + one->length, bytes.length - (size_t)one->length};
   }
@@ -267,7 +277,7 @@ static napi_value send_last(napi_env env, napi_callback_info info) {
   int fd = own_at(&call, 0);
   Bytes bytes = first_bytes_at(&call, 1);
   if (!call.is_ok) return NULL;
-  ssize_t count = send(fd, bytes.at, bytes.length, MSG_NOSIGNAL | MSG_MORE);
+  ssize_t count = send_to(fd, bytes, MSG_MORE);
   if (count < 0) return int_result(&call, -errno);
   // Flush with `shutdown`. `close` would drop the bytes that MSG_MORE held back if there is unread
   // input.

@@ -4,6 +4,7 @@ import { LoopBeat } from "../../watchdog/core/loop-beat.ts";
 import { allocateLoops, currentBreadcrumb, loopRegion } from "../../watchdog/core/shared-layout.ts";
 import type { RowChange } from "../../replica/types.ts";
 import { readSuspect } from "../../routing/quarantine/quarantine-state.ts";
+import { withView } from "../sockets/core/word-views.ts";
 import { decodeBreadcrumb, noteBatch, noteRequest, noteRow } from "./breadcrumbs.ts";
 
 const ROW: RowChange = {
@@ -73,9 +74,12 @@ test.each([
   [`GET /a?token=${"b".repeat(600)} HTTP/1.1`, "GET /a"],
 ])("a stall breadcrumb for a request is its request line without secrets: %s", (line, shown) => {
   const bytes = Buffer.from(`....${line}\r\nHost: shop\r\n\r\n`);
-  const decoded = noted((beat) => noteRequest(beat, { bytes, start: 4, end: bytes.length }));
   const headBytes = Math.min(512, bytes.length - 4);
-  expect(decoded).toEqual({ what: "request", line: shown, headBytes });
+  for (const source of [bytes, withView(Buffer.from(bytes))]) {
+    const turn = { bytes: source, start: 4, end: bytes.length };
+    const decoded = noted((beat) => noteRequest(beat, turn));
+    expect(decoded).toEqual({ what: "request", line: shown, headBytes });
+  }
 });
 
 test("decodeBreadcrumb returns a JSON-serializable value for any kind and any bytes", () => {

@@ -8,6 +8,7 @@ import type { Changeset, RowChange, Watermark } from "../../replica/types.ts";
 import { isDown, keyText } from "../../routing/quarantine/deny-set.ts";
 import type { ImageRow, StreamNumber } from "../../routing/types.ts";
 import type { Window } from "../http/types.ts";
+import { viewOf } from "../sockets/core/word-views.ts";
 
 /** Breadcrumb kind: a change stream row is being applied to the routing table. */
 export const ROW_BREADCRUMB = 1;
@@ -87,8 +88,10 @@ export function changesetRecorder(
 }
 
 /** Records the first bytes of the request head that is about to be handled. */
-export function noteRequest(beat: LoopBeat, turn: Window): void {
-  beat.breadcrumb(REQUEST_BREADCRUMB, 0, turn.bytes.subarray(turn.start, turn.end));
+export function noteRequest(beat: LoopBeat, { bytes, start, end }: Window): void {
+  const view = viewOf(bytes);
+  if (view === undefined) beat.breadcrumb(REQUEST_BREADCRUMB, 0, bytes.subarray(start, end));
+  else beat.rangeBreadcrumb(REQUEST_BREADCRUMB, view, start, end);
 }
 
 /**

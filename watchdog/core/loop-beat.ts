@@ -9,7 +9,7 @@
  */
 import type { LoopBeatPlan, LoopPhase } from "../types.ts";
 import { BREADCRUMBS_KEPT, BREADCRUMB_BYTES_MAX, CELL, VITAL } from "./shared-layout.ts";
-import { type LoopRegion, PHASES, loopRegion } from "./shared-layout.ts";
+import { type LoopRegion, type RingEntry, PHASES, loopRegion } from "./shared-layout.ts";
 
 /** A loop's memory usage and utilization, written about once a second. */
 export interface LoopVitals {
@@ -119,32 +119,50 @@ export class LoopBeat {
    * (truncated to 512 bytes). It remains the work in progress until `done` or the next breadcrumb.
    */
   breadcrumb(kind: number, value: number, note: string | Uint8Array): void {
-    const { cells, ring } = this.#region;
-    const entry = ring[this.#cursor & (BREADCRUMBS_KEPT - 1)];
-    if (entry === undefined) return;
-    // A read-modify-write, unlike a store, keeps the writes below from being reordered before it.
-    const sequence = Atomics.add(entry.cells, 0, 1);
-    entry.cells[1] = kind;
-    entry.value[0] = value;
+    const entry = this.#beginEntry(kind, value);
     if (typeof note === "string") {
       const { read, written } = ENCODER.encodeInto(note, entry.bytes);
-      entry.cells[2] = written;
-      entry.cells[3] = read < note.length ? 1 : 0;
+      this.#endEntry(entry, written, read < note.length);
     } else {
       const length = Math.min(note.length, BREADCRUMB_BYTES_MAX);
       entry.bytes.set(length === note.length ? note : note.subarray(0, length));
-      entry.cells[2] = length;
-      entry.cells[3] = length < note.length ? 1 : 0;
+      this.#endEntry(entry, length, length < note.length);
     }
-    Atomics.store(entry.cells, 0, (sequence + 2) | 0);
-    this.#cursor = (this.#cursor + 1) | 0;
-    Atomics.store(cells, CELL.cursor, this.#cursor);
-    Atomics.store(cells, CELL.inProgress, 1);
+  }
+
+  /** Like `breadcrumb`, for a range of `source` and the number 0. It allocates nothing. */
+  rangeBreadcrumb(kind: number, source: DataView, start: number, end: number): void {
+    const entry = this.#beginEntry(kind, 0);
+    const { words } = entry;
+    const length = Math.min(end - start, BREADCRUMB_BYTES_MAX);
+    let at = 0;
+    for (; at + 4 <= length; at += 4) words.setInt32(at, source.getInt32(start + at, true), true);
+    for (; at < length; at += 1) words.setUint8(at, source.getUint8(start + at));
+    this.#endEntry(entry, length, length < end - start);
   }
 
   /** Marks the work of the last breadcrumb as finished. */
   done(): void {
-    Atomics.store(this.#region.cells, CELL.inProgress, 0);
+    this.#region.cells[CELL.inProgress] = 0;
+  }
+
+  #beginEntry(kind: number, value: number): RingEntry {
+    const entry = this.#region.ring[this.#cursor & (BREADCRUMBS_KEPT - 1)] as RingEntry;
+    // A read-modify-write, unlike a store, keeps the following writes from being reordered before it.
+    Atomics.add(entry.cells, 0, 1);
+    entry.cells[1] = kind;
+    entry.value[0] = value;
+    return entry;
+  }
+
+  #endEntry(entry: RingEntry, length: number, isCut: boolean): void {
+    const { cells } = this.#region;
+    entry.cells[2] = length;
+    entry.cells[3] = isCut ? 1 : 0;
+    Atomics.store(entry.cells, 0, ((entry.cells[0] as number) + 1) | 0);
+    // Plain stores are enough, because the sequence number protects the entry.
+    cells[CELL.cursor] = this.#cursor = (this.#cursor + 1) | 0;
+    cells[CELL.inProgress] = 1;
   }
 
   /** Reports memory usage and utilization. */

@@ -68,6 +68,8 @@ export interface RingEntry {
   readonly cells: Int32Array;
   readonly value: Float64Array;
   readonly bytes: Uint8Array;
+  /** Another view of `bytes`. */
+  readonly words: DataView;
 }
 
 /** The values that the watchdog reads from a loop's shared memory on each poll. */
@@ -96,6 +98,7 @@ export function loopRegion(buffer: SharedArrayBuffer, loop: number): LoopRegion 
       cells: new Int32Array(buffer, at, 4),
       value: new Float64Array(buffer, at + 16, 1),
       bytes: new Uint8Array(buffer, at + 24, BREADCRUMB_BYTES_MAX),
+      words: new DataView(buffer, at + 24, BREADCRUMB_BYTES_MAX),
     };
   });
   return {

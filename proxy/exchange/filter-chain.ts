@@ -38,6 +38,9 @@ export class FilterChain {
   readonly #onError: NonNullable<Filter["onError"]>[] = [];
   readonly #onReply: NonNullable<Filter["onReply"]>[] = [];
   readonly #onDone: NonNullable<Filter["onDone"]>[] = [];
+  readonly #readsAllResponses: boolean;
+  /** The union of the response hooks' masks. */
+  readonly #responseMask: number;
 
   constructor(filters: readonly Filter[]) {
     this.keptBodyBytes = Math.max(-1, ...filters.map(({ keptBodyBytes = -1 }) => keptBodyBytes));
@@ -56,6 +59,8 @@ export class FilterChain {
       if (filter.onReply) this.#onReply.unshift(filter.onReply.bind(filter));
       if (filter.onDone) this.#onDone.push(filter.onDone.bind(filter));
     }
+    this.#readsAllResponses = this.#onResponse.some(({ mask }) => mask === 0);
+    this.#responseMask = this.#onResponse.reduce((all, { mask }) => all | mask, 0);
   }
 
   /**
@@ -73,6 +78,11 @@ export class FilterChain {
       if (verdict !== CONTINUE) return verdict;
     }
     return CONTINUE;
+  }
+
+  /** Returns whether `onResponse` would run any hook. */
+  readsResponseWith(names: number): boolean {
+    return this.#readsAllResponses || (names & this.#responseMask) !== 0;
   }
 
   onResponse(names: number, request: RequestView, response: ResponseView): ResponseVerdict {

@@ -99,6 +99,11 @@ export class Pipeline {
   filterResponse(head: ResponseHead, window: Window): ResponseVerdict {
     const { request, response } = this;
     const { filters } = this.#context.record.policy;
+    const isUnobserved = request.observer === null && request.responseEdits === null;
+    if (isUnobserved && !filters.readsResponseWith(head.lines.names)) {
+      response.clear();
+      return CONTINUE;
+    }
     response.open(head, window);
     let verdict = filters.onResponse(head.lines.names, request, response);
     if (request.observer !== null && verdict === CONTINUE)

@@ -12,6 +12,12 @@ interface Pickers {
   readonly pool: UpstreamPool;
 }
 
+/** Reads the settings that apps have now, which can be newer than a request's policy. */
+interface CurrentPolicies {
+  of(route: string): AttemptRequest["policy"];
+  hasNewRules(request: AttemptRequest): boolean;
+}
+
 /**
  * Picks an upstream and counts the attempt as started. Machines at their connection limit are
  * skipped.
@@ -19,12 +25,18 @@ interface Pickers {
 export function pickUpstream(
   { router, waker, pool }: Pickers,
   record: AttemptRequest,
-  policies: { hasNewRules(request: AttemptRequest): boolean },
+  policies: CurrentPolicies,
 ): Pick {
   const failedBefore = record.excluded;
-  const picker = record.policy.startsMachines ? (waker ?? router) : router;
+  let picker = record.policy.startsMachines ? (waker ?? router) : router;
   for (;;) {
     const pick = picker.pick(record);
+    // The hostname may have been published since the request's policy was looked up.
+    const hasNoMachine = pick.kind === "none" && pick.code === "ROUTE_NO_MACHINE";
+    if (hasNoMachine && waker && picker !== waker && policies.of(record.route).startsMachines) {
+      picker = waker;
+      continue;
+    }
     // Check after the pick, because the routing table gains an app's rules before its routes.
     if (pick.kind === "upstream" && policies.hasNewRules(record)) {
       record.excluded = failedBefore;

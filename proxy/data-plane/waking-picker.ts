@@ -117,7 +117,8 @@ export class WakingPicker implements Waker {
   #requestWake({ candidate: { machineId, appId, cell }, host }: DormantMachine): void {
     if (this.#wokenCells.has(cell)) return;
     this.#wokenCells.add(cell);
-    this.#options.onWake({ kind: "wake", machineId, appId, host, cell });
+    const generation = this.#options.table.cells.generationOf(cell);
+    this.#options.onWake({ kind: "wake", machineId, appId, host, cell, generation });
   }
 
   #watch(seen: number): void {

@@ -7,6 +7,7 @@ import { createServer, type RequestListener } from "node:http";
 import { afterEach, expect, test, vi } from "vitest";
 import { freePorts } from "../../bin/demo/ports.ts";
 import { type MachineFacts, machineRows, rowOf, settingsRow } from "../../routing/rows-fixture.ts";
+import { TableReader } from "../../routing/table/table-reader.ts";
 import { until } from "../../tests/request-fixture.ts";
 import { sharedNowMs } from "../threads/shared-clock.ts";
 import { answererOf, TestEdge } from "../testing/test-edge.ts";
@@ -14,7 +15,7 @@ import { TestStack } from "../testing/test-stack.ts";
 
 const stack = new TestStack();
 afterEach(() => stack.close());
-afterEach(() => void vi.useRealTimers());
+afterEach(() => void vi.useRealTimers().restoreAllMocks());
 
 test("1,000 requests wait for the nearest machine and are served when it starts, without a timer tick", async () => {
   vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] });
@@ -95,10 +96,33 @@ test("a request tries an already starting machine first, moves on after each rej
   const answer = edge.ask();
   for (const id of ["far", "near"]) {
     await until(`a wake request is sent for ${id}`, () => wokenAt(edge).includes(id));
-    edge.table.reader.cells.autostart.refuse(edge.wakes.at(-1)!.cell, Infinity);
+    const { cell, generation } = edge.wakes.at(-1)!;
+    edge.table.reader.cells.refuseStart(cell, generation, Infinity);
   }
   expect(answererOf(await answer)).toBe("ROUTE_NO_MACHINE");
   expect(wokenAt(edge)).toEqual(["far", "near"]);
+});
+
+test("a late rejection of a deleted machine's start does not affect the machine that has reused its slot", async () => {
+  const edge = await startEdge({ wake_timeout_ms: 100 });
+  await stopped(edge, "deleted");
+  expect(await edge.answerers(1)).toEqual(["ROUTE_WAKE_TIMEOUT"]);
+  const { cell, generation } = edge.wakes[0]!;
+  edge.apply(machineRows("deleted").map((change) => ({ ...change, row: null })));
+  await stopped(edge, "new");
+  expect(edge.table.reader.dormantMachines("a.test", 0)[0]?.candidate.cell).toBe(cell);
+  edge.table.reader.cells.refuseStart(cell, generation, Infinity);
+  expect(await edge.answerers(1)).toEqual(["ROUTE_WAKE_TIMEOUT"]);
+});
+
+test("a request starts a machine if the app's settings arrive between routing and the pick", async () => {
+  const edge = await startEdge();
+  const start = await stopped(edge, "m");
+  vi.spyOn(TableReader.prototype, "settingsOf").mockReturnValueOnce(null);
+  const answer = edge.ask();
+  await queued(edge, 1);
+  start();
+  expect(answererOf(await answer)).toBe("m");
 });
 
 test("a request waits for a started machine until its check passes and it listens", async () => {

@@ -18,7 +18,12 @@ export interface WakeRequest {
   readonly host: ActorId;
   /** Shared-memory slot of the service that requests are waiting for. */
   readonly cell: number;
+  /** Current version of that slot. */
+  readonly generation: number;
 }
+
+/** The slots of a machine's wake requests, each with its latest version. */
+type GenerationByCell = Map<number, number>;
 
 export type ClientInput =
   | WakeRequest
@@ -27,12 +32,12 @@ export type ClientInput =
 
 export type ClientOutput =
   | Send
-  | { readonly kind: "ready" | "refused" | "silent"; readonly cells: readonly number[] };
+  | { readonly kind: "ready" | "refused" | "silent"; readonly cells: GenerationByCell };
 
 interface PendingWake {
   readonly appId: string;
   readonly host: ActorId;
-  readonly cells: Set<number>;
+  readonly cells: GenerationByCell;
   /** Time at which the first wake request since the last response was sent. */
   requestedMs: number;
   isAnswered: boolean;
@@ -58,13 +63,13 @@ export class AutostartClient implements Machine<ClientInput, ClientOutput> {
     return this.#dueMs;
   }
 
-  #ask({ machineId, appId, host, cell }: WakeRequest, nowMs: number): void {
+  #ask({ machineId, appId, host, cell, generation }: WakeRequest, nowMs: number): void {
     const before = this.#wakeByMachine.get(machineId);
     const isFull =
       this.#wakeByMachine.size >= PENDING_MAX ||
       (this.#countByApp.get(appId) ?? 0) >= APP_PENDING_MAX;
     if (before === undefined && isFull) return;
-    const cells = (before?.cells ?? new Set<number>()).add(cell);
+    const cells = (before?.cells ?? new Map<number, number>()).set(cell, generation);
     if (before?.host === host && !before.isAnswered) return;
     this.#remove(machineId);
     this.#countByApp.set(appId, (this.#countByApp.get(appId) ?? 0) + 1);
@@ -85,7 +90,7 @@ export class AutostartClient implements Machine<ClientInput, ClientOutput> {
     if (kind === "starting") wake.isAnswered = true;
     if (kind !== "ready" && kind !== "refused") return;
     this.#remove(machineId);
-    this.#outbox.push({ kind, cells: [...wake.cells] });
+    this.#outbox.push({ kind, cells: wake.cells });
   }
 
   #tick(nowMs: number): void {
@@ -93,7 +98,7 @@ export class AutostartClient implements Machine<ClientInput, ClientOutput> {
       const isOver = nowMs - requestedMs >= RESPONSE_TIMEOUT_MS;
       if (isOver) this.#remove(machineId);
       if (isAnswered) continue;
-      if (isOver) this.#outbox.push({ kind: "silent", cells: [...cells] });
+      if (isOver) this.#outbox.push({ kind: "silent", cells });
       else this.#send(host, machineId);
     }
     this.#dueMs = this.#wakeByMachine.size === 0 ? Infinity : nowMs + RESEND_MS;

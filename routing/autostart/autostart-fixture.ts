@@ -131,7 +131,8 @@ export class AutostartWorld {
     const chosen = chooseToWake(machines, { steering: NO_STEERING, excluded: [] });
     if (chosen === null) return;
     const { machineId, appId, cell } = chosen.candidate;
-    this.#runClient(edge, { kind: "wake", machineId, appId, cell, host: chosen.host });
+    const generation = edge.table.reader.cells.generationOf(cell);
+    this.#runClient(edge, { kind: "wake", machineId, appId, cell, generation, host: chosen.host });
   }
 
   #runClient({ id, client, table }: SimEdge, input: ClientInput): void {
@@ -140,8 +141,8 @@ export class AutostartWorld {
       if (output.kind === "send") this.#send(id, output);
       else if (output.kind !== "ready") {
         this.events.push(output.kind);
-        for (const cell of output.cells)
-          table.reader.cells.autostart.refuse(cell, this.#nowMs + 500);
+        for (const [cell, generation] of output.cells)
+          table.reader.cells.refuseStart(cell, generation, this.#nowMs + 500);
       }
     }
   }

@@ -93,7 +93,7 @@ test("a finished machine start lets the same app start another machine within it
 test("an edge still sends one app's wake request while another app requests thousands of machines", () => {
   const client = new AutostartClient();
   const wake = (appId: string, machineId: string, nowMs = 0): number => {
-    client.handle({ kind: "wake", appId, machineId, host: "host", cell: 1 }, nowMs);
+    client.handle({ kind: "wake", appId, machineId, host: "host", cell: 1, generation: 0 }, nowMs);
     return client.drain().length;
   };
   let sent = 0;

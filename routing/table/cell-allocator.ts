@@ -133,7 +133,8 @@ export class CellAllocator {
   settle(): void {
     this.#stopWithdrawn();
     for (const cell of this.#released) {
-      this.#setGeneration(cell, this.#generation(cell) | FREE);
+      // Change the version even if the service was stopped, because a start request may be pending.
+      this.#setGeneration(cell, next(this.#generation(cell)) | FREE);
       this.#leaving.push(cell);
     }
     this.#released.length = 0;

@@ -122,6 +122,18 @@ export class ServiceCells {
     return cell === 0 || Atomics.load(this.cells, cell * 2 + 1) === generation;
   }
 
+  generationOf(cell: number): number {
+    return Atomics.load(this.cells, cell * 2 + 1);
+  }
+
+  /**
+   * Records that a service will not be started until `untilMs`. Does nothing if the slot has changed since
+   * the start was requested at `generation`, because it may now belong to another app's service.
+   */
+  refuseStart(cell: number, generation: number, untilMs: number): void {
+    if (this.isCurrent(cell, generation)) this.autostart.refuse(cell, untilMs);
+  }
+
   /**
    * Returns whether this edge has used up its share of a service's hard limit (0 means unlimited).
    * Every pick must call this, because `start` rejects a full service and a true result is what

@@ -101,9 +101,9 @@ export class AutostartDriver {
     if (output.kind === "send") return this.#link.send(output.target, output.message);
     const { kind: result, cells } = output;
     this.#options.metrics.counter("patina_autostart_wakes_total", { result }).add();
-    for (const cell of cells) {
+    for (const [cell, generation] of cells) {
       if (result === "ready") this.#cells?.clearBackoff(cell);
-      else this.#cells?.autostart.refuse(cell, sharedNowMs() + SKIPPED_MS[result]);
+      else this.#cells?.refuseStart(cell, generation, sharedNowMs() + SKIPPED_MS[result]);
     }
     this.#cells?.autostart.notify();
   }

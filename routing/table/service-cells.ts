@@ -119,9 +119,10 @@ export class ServiceCells {
    * disabled or replaced.
    */
   isCurrent(cell: number, generation: number): boolean {
-    return cell === 0 || Atomics.load(this.cells, cell * 2 + 1) === generation;
+    return cell === 0 || this.generationOf(cell) === generation;
   }
 
+  /** Returns the current version of a slot. */
   generationOf(cell: number): number {
     return Atomics.load(this.cells, cell * 2 + 1);
   }

@@ -97,7 +97,7 @@ function longer(samples: number): number {
 const IDLE = 0.02;
 /**
  * Replaces `IDLE` for a thread that applies changes. A steady stream of them uses only 1 to 2% of its
- * time, and a round would then cost as much as ten seconds of that work.
+ * time, and a memory cleanup would cost as much as ten seconds of that work.
  */
 const IDLE_WITHOUT_CHANGES = 0.005;
 const BUSY = 0.1;

@@ -256,6 +256,6 @@ const FIRST_LINE_BYTES = 2 ** 16;
  * writes are up to four times slower.
  */
 const CHUNK_BYTES = 2 ** 20;
-/** Copying and checksumming this many bytes takes a few milliseconds. They hold about 20,000 machines. */
+/** Size of the largest snapshot that is copied. Copying and checksumming it takes a few milliseconds. */
 const COPIED_BYTES_MAX = 4 * 2 ** 20;
 const NEWLINE = 0x0a;

@@ -68,6 +68,15 @@ test("the documents are unchanged without saved results", () => {
   );
 });
 
+test("publishing one job keeps the README's chart, and the rows and the host of the other jobs", () => {
+  const before = readFileSync(join(rootFolder, "README.md"), "utf8").split("\n");
+  const figures = [{ name: "stall to answer", unit: "ms" }];
+  const { readme } = render({ stall: resultOf(figures, [{ "stall to answer": 1 }]) });
+  expect(readme).toContain("event loop hangs | 1.00 ms |");
+  for (const line of before.filter((one) => !one.includes("event loop hangs |")))
+    expect(readme).toContain(line.replace(/^Measured on /, ""));
+});
+
 function resultOf(figures: readonly FigureSpec[], samples: readonly Sample[]): JobResult {
   const report = fixedReport({ bench: "a", notes: [], samples, figures });
   // Saved results are JSON, which stores NaN as null.

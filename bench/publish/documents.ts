@@ -40,7 +40,10 @@ export function writeDocuments(root: string, results: Results): string[] {
     }
   }
   if (results.size > 0) blocks.set("environment", describeEnvironment([...results.values()]));
-  if (results.keys().some(isSummarized)) blocks.set("summary", describeSummary(results));
+  if (results.keys().some(isSummarized)) {
+    const readme = readFileSync(join(root, "README.md"), "utf8");
+    blocks.set("summary", describeSummary(results, readme));
+  }
   const platform = results.get("platform")?.report;
   if (platform !== undefined) {
     writeFileSync(join(root, "docs", CHART), drawChart(platform));
@@ -84,13 +87,18 @@ function describeHost({ cores, cpu, kernel, node }: MachineFacts): string {
 }
 
 /** Returns the README's chart and table. */
-function describeSummary(results: Results): string {
-  const { tables, hosts } = summarize(results);
+function describeSummary(results: Results, readme: string): string {
+  const { tables, hosts, hasKeptRows } = summarize(results, readme);
   if (tables.length === 0) return "The latest benchmark run has no results.";
+  const chart = chartLink(`docs/${CHART}`);
+  const platform = results.get("platform");
+  const hasChart = platform === undefined ? readme.includes(chart) : platform.report !== undefined;
+  const keptHosts = hasKeptRows ? /^Measured on (.+)\.$/m.exec(readme)?.[1]?.split(AND_ON) : [];
+  const allHosts = new Set([...hosts.map(describeHost), ...(keptHosts ?? [])]);
   return [
-    ...(results.get("platform")?.report === undefined ? [] : [chartLink(`docs/${CHART}`)]),
+    ...(hasChart ? [chart] : []),
     ...tables,
-    `Measured on ${[...new Set(hosts.map(describeHost))].join(", and on ")}.`,
+    `Measured on ${[...allHosts].join(AND_ON)}.`,
   ].join("\n\n");
 }
 
@@ -98,4 +106,5 @@ function chartLink(path: string): string {
   return `![Bar charts that compare Patina with other proxies at ${TARGET_RATE} backend changes per second](${path})`;
 }
 
+const AND_ON = ", and on ";
 const BLOCK = /<!-- bench: ([\w-]+) -->.*?<!-- \/bench -->/gs;

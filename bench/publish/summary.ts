@@ -12,13 +12,26 @@ interface Row {
   readonly cells: readonly string[];
 }
 
-/** Returns the tables, and the hosts that they were measured on. Rows without a result are omitted. */
-export function summarize(results: ReadonlyMap<string, JobResult>): {
+/**
+ * Returns the tables, and the hosts of the saved results. A job without a saved result keeps its rows from
+ * `previous`, the README's current text. The rows of a job that has failed are omitted.
+ */
+export function summarize(
+  results: ReadonlyMap<string, JobResult>,
+  previous: string,
+): {
   tables: string[];
   hosts: MachineFacts[];
+  hasKeptRows: boolean;
 } {
   const hosts: MachineFacts[] = [];
+  let hasKeptRows = false;
   const render = ({ id, name, per, cells }: Row): string[][] => {
+    if (!results.has(id)) {
+      const kept = previous.split(`\n| ${cells.join(" | ")} | `)[1]?.split(" |")[0];
+      hasKeptRows ||= kept !== undefined;
+      return kept === undefined ? [] : [[...cells, kept]];
+    }
     const report = results.get(id)?.report;
     const figure = report && findFigure(report, name);
     const divisor = per === undefined ? 1 : report && findFigure(report, per)?.median;
@@ -31,7 +44,7 @@ export function summarize(results: ReadonlyMap<string, JobResult>): {
     const rendered = rows.flatMap(render);
     return rendered.length === 0 ? [] : markdownTable(headings, rendered);
   });
-  return { tables, hosts };
+  return { tables, hosts, hasKeptRows };
 }
 
 /** Returns whether a job contributes to the README. */

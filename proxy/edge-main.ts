@@ -12,7 +12,7 @@ import { OWNER_ONLY_UMASK } from "#base/file-permissions.ts";
 import { LogLevelCell, type LogLevel } from "#base/logger.ts";
 import { shareCacheMemory } from "./filters/cache/purge-channel.ts";
 import { App, type AppOptions } from "./process/app.ts";
-import { setSteadyFlagsSoon, suspendMemoryReducer } from "./process/steady-flags.ts";
+import { setSteadyFlagsSoon, suspendMemoryReducer } from "./process/v8-flags.ts";
 import { loadEffectiveConfig } from "./process/effective-config.ts";
 import { exitCodeOf } from "./process/exit-code-of.ts";
 import { returnMemoryWhenIdle } from "./process/idle-memory.ts";

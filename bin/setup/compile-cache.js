@@ -68,7 +68,7 @@ function changesIn(folder) {
 /** Directories that contain the code an edge runs. */
 const SOURCE_FOLDERS = ["proxy", "replica", "routing", "watchdog"];
 /**
- * Timeout for filling the cache, ten times the usual duration, in case a module hangs while
+ * Timeout for filling the cache, several times the usual duration, in case a module hangs while
  * loading.
  */
-const WARM_MS_MAX = 15_000;
+const WARM_MS_MAX = 30_000;

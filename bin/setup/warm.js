@@ -7,8 +7,8 @@
  * halves its restart time. In addition, a thread with a cache miss loads the TypeScript compiler
  * and retains its 8 MiB.
  *
- * Node keeps a separate cache for each set of V8 flags, so the script runs a second time with the
- * flags of `proxy/process/steady-flags.ts`, which apply to threads that start later.
+ * Node keeps a separate cache for each set of V8 flags, so the script runs again with the flags
+ * that `proxy/process/v8-flags.ts` sets at startup, and then with those for threads that start later.
  */
 import { spawnSync } from "node:child_process";
 import { readdirSync } from "node:fs";
@@ -17,7 +17,7 @@ import { join } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { rootFolder } from "./paths.js";
 
-const isForLateThreads = process.execArgv.length > 0;
+const pass = process.argv[2] ?? "commands";
 
 /** Modules that can be imported without side effects. */
 const modules = [
@@ -57,7 +57,7 @@ const entries = [
   "watchdog/supervisor/main.ts",
 ];
 
-for (const path of isForLateThreads ? [] : modules) {
+for (const path of pass === "late-threads" ? [] : modules) {
   // Ignore import errors. The command that needs the module will report them.
   await import(urlOf(path)).catch(() => {});
 }
@@ -67,9 +67,11 @@ for (const path of entries) {
   await import(`data:text/javascript,${encodeURIComponent(source)}`).catch(() => {});
 }
 flushCompileCache();
-if (!isForLateThreads) {
-  const { STEADY_FLAGS } = await import("../../proxy/process/steady-flags.ts");
-  spawnSync(process.execPath, [...STEADY_FLAGS, fileURLToPath(import.meta.url)]);
+if (pass === "commands") {
+  const { STARTUP_FLAGS, STEADY_FLAGS } = await import("../../proxy/process/v8-flags.ts");
+  const script = fileURLToPath(import.meta.url);
+  spawnSync(process.execPath, [...STARTUP_FLAGS, script, "edge"]);
+  spawnSync(process.execPath, [...STARTUP_FLAGS, ...STEADY_FLAGS, script, "late-threads"]);
 }
 process.exit(0);
 

@@ -2,6 +2,7 @@ import { mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from "node:
 import { availableParallelism, tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
+import { STARTUP_FLAGS } from "./v8-flags.ts";
 import { helperThreadsFlag } from "../threads/data-plane-heap.ts";
 import { loadConfig } from "../../bin/config/config-file.ts";
 import { readSupervisorConfig } from "../../watchdog/supervisor/supervisor-config.ts";
@@ -42,15 +43,12 @@ test("an edge gets one malloc arena more than it has data-plane threads, an agen
     const { env, nodeFlags } = readEffectiveConfig(freeze(mode)).supervisor;
     return [env?.["MALLOC_ARENA_MAX"], nodeFlags];
   };
+  const common = [...STARTUP_FLAGS, helperThreadsFlag(availableParallelism())];
   const arenas = process.env["MALLOC_ARENA_MAX"] ?? "2";
-  expect(started("agent")).toEqual([arenas, ["--max-semi-space-size=1"]]);
+  expect(started("agent")).toEqual([arenas, ["--max-semi-space-size=1", ...common]]);
   expect(started("edge")).toEqual([
     process.env["MALLOC_ARENA_MAX"] ?? "3",
-    [
-      "--max-semi-space-size=4",
-      "--no-parallel-scavenge",
-      helperThreadsFlag(availableParallelism()),
-    ],
+    ["--max-semi-space-size=4", "--no-parallel-scavenge", ...common],
   ]);
 });
 

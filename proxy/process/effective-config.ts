@@ -16,6 +16,7 @@ import type { AlertRules, SupervisorConfig } from "../../watchdog/supervisor/sup
 import type { PatinaConfig } from "../config/config.ts";
 import type { Mode } from "../config/host-role.ts";
 import { tcpPlacesOf } from "../config/tcp-ports.ts";
+import { STARTUP_FLAGS } from "./v8-flags.ts";
 import { DATA_PLANE_FLAGS, helperThreadsFlag } from "../threads/data-plane-heap.ts";
 
 /** The contents of the effective config file. The supervisor reads only `supervisor`. */
@@ -153,7 +154,7 @@ export function globalListenOf({ global }: PatinaConfig, mode: Mode): Supervisor
 function agentProcess({
   MALLOC_ARENA_MAX = "2",
 }: NodeJS.ProcessEnv): Pick<SupervisorConfig, "env" | "nodeFlags"> {
-  return { env: { MALLOC_ARENA_MAX }, nodeFlags: ["--max-semi-space-size=1"] };
+  return { env: { MALLOC_ARENA_MAX }, nodeFlags: ["--max-semi-space-size=1", ...commonFlags()] };
 }
 
 /**
@@ -165,7 +166,11 @@ function edgeProcess(
   threads: number,
 ): Pick<SupervisorConfig, "env" | "nodeFlags"> {
   const env = { MALLOC_ARENA_MAX: MALLOC_ARENA_MAX ?? String(threads + 1) };
-  return { env, nodeFlags: [...DATA_PLANE_FLAGS, helperThreadsFlag(availableParallelism())] };
+  return { env, nodeFlags: [...DATA_PLANE_FLAGS, ...commonFlags()] };
+}
+
+function commonFlags(): string[] {
+  return [...STARTUP_FLAGS, helperThreadsFlag(availableParallelism())];
 }
 
 function alertRulesOf(alerts: PatinaConfig["alerts"]): AlertRules {

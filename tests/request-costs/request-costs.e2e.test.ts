@@ -16,7 +16,7 @@ import { Client } from "undici";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { socketsAddonPath } from "../../bin/setup/paths.js";
 import { findCompiler } from "../../bin/setup/tools.js";
-import { STEADY_FLAGS } from "../../proxy/process/steady-flags.ts";
+import { STARTUP_FLAGS, STEADY_FLAGS } from "../../proxy/process/v8-flags.ts";
 import { DATA_PLANE_FLAGS } from "../../proxy/threads/data-plane-heap.ts";
 import { TestCertificates } from "../../proxy/testing/test-certificates.ts";
 import { TestStack } from "../../proxy/testing/test-stack.ts";
@@ -104,6 +104,7 @@ async function startEdge(stack: TestStack, certificates: TestCertificates): Prom
   // V8 then optimizes a function after a fixed number of calls, however busy the host is.
   const flags = [
     ...DATA_PLANE_FLAGS,
+    ...STARTUP_FLAGS,
     ...STEADY_FLAGS,
     "--invocation-count-for-turbofan=200",
     "--no-concurrent-recompilation",

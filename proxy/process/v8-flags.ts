@@ -1,12 +1,27 @@
 /**
  * Tunes V8 for a process that runs for a long time.
  *
- * The flags are set after startup, which has many functions that run fifty times and never again,
- * and would use 40% more CPU with them. They are part of the key of Node's compile cache, so
- * `bin/setup/warm.js` also fills the cache for threads that start later.
+ * These flags are part of the key of Node's compile cache, so `bin/setup/warm.js` fills the cache for each
+ * combination of them.
  */
 import { setFlagsFromString } from "node:v8";
 
+/** Flags with which the supervisor starts an edge or an agent. */
+export const STARTUP_FLAGS: readonly string[] = [
+  // Decoded changes survive for a while during a large sync. V8 would then allocate all later ones in the
+  // old generation, which doubles the number of major collections.
+  "--no-allocation-site-pretenuring",
+  // A request passes through many small functions. Inlining more of them saves about 3% of its CPU time.
+  "--max-inlined-bytecode-size=900",
+  "--max-inlined-bytecode-size-cumulative=2500",
+  // All threads then share one mapping of V8's built-in code, instead of having 2 MiB each.
+  "--no-short-builtin-calls",
+];
+
+/**
+ * Flags that are set after startup, which has many functions that run fifty times and never again, and
+ * would use 40% more CPU with them.
+ */
 export const STEADY_FLAGS: readonly string[] = [
   // By default, V8 first optimizes a function after hundreds of calls, and the replica's code runs only
   // once per change. The last tier keeps its threshold, because it costs such code more than it saves.

@@ -4,6 +4,7 @@
  * An exchange serves many connections in turn, so the strings of recent hosts are cached per thread. That
  * saves decoding them, and later lookups can compare them by identity.
  */
+import { hashBytes, isTextOf } from "#base/short-text.ts";
 
 /** Holds the host of one exchange's current request. */
 export class HostText {
@@ -11,9 +12,9 @@ export class HostText {
 
   /** Sets `text` from the host at `bytes[start..end)`, which excludes the port. */
   take(bytes: Buffer, start: number, end: number): void {
-    const slot = slotOf(bytes, start, end);
+    const slot = hashBytes(bytes, start, end) & (SLOTS - 1);
     const recent = RECENT[slot] as string;
-    if (isSame(recent, bytes, start, end)) {
+    if (isTextOf(recent, bytes, start, end)) {
       this.text = recent;
       return;
     }
@@ -32,21 +33,6 @@ export class HostText {
   clear(): void {
     this.text = "";
   }
-}
-
-/** A client can cause collisions, which only cost the decoding that the cache would have saved. */
-function slotOf(bytes: Buffer, start: number, end: number): number {
-  let hash = 0;
-  for (let at = start; at < end; at += 1) hash = (Math.imul(hash, 31) + (bytes[at] as number)) | 0;
-  return hash & (SLOTS - 1);
-}
-
-function isSame(text: string, bytes: Buffer, start: number, end: number): boolean {
-  if (text.length !== end - start) return false;
-  for (let index = 0; index < text.length; index += 1) {
-    if (text.charCodeAt(index) !== bytes[start + index]) return false;
-  }
-  return true;
 }
 
 /** These two limit the cache to about 300 KiB. `SLOTS` must be a power of two. */

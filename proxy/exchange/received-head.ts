@@ -2,6 +2,7 @@
  * Keeps a request head as the client sent it. The socket's read buffer is valid only during one callback,
  * but filters read the head again when the response arrives, and a reroute starts from it.
  */
+import { SHORT_TEXT_BYTES_MAX, shortText } from "#base/short-text.ts";
 import { assert } from "#base/errors.ts";
 import { DONE } from "../http/core/header-lines.ts";
 import type { RequestHead } from "../http/core/request-head.ts";
@@ -39,9 +40,11 @@ export class ReceivedHead {
     if (this.#target !== null) return this.#target;
     const { bytes, head } = this;
     const { lacksPath, pathStart, pathEnd } = head.target;
-    this.#target = lacksPath
-      ? targetTextOf(head, bytes)
-      : bytes.toString("latin1", pathStart, pathEnd);
+    if (lacksPath) return (this.#target = targetTextOf(head, bytes));
+    this.#target =
+      pathEnd - pathStart <= SHORT_TEXT_BYTES_MAX
+        ? shortText(bytes, pathStart, pathEnd)
+        : bytes.toString("latin1", pathStart, pathEnd);
     return this.#target;
   }
 

@@ -7,6 +7,7 @@
  * input needs an earlier check, which `countU32le` provides. No read throws, allocates more than
  * the size of the input, or returns a value outside its documented range.
  */
+import { SHORT_TEXT_BYTES_MAX, shortText } from "./short-text.ts";
 
 /**
  * A cursor over a byte array that never throws. The views it returns share memory with the array.
@@ -14,7 +15,7 @@
 export class ByteReader {
   /** The input. It is not copied, so it must not be modified while views of it are in use. */
   readonly bytes: Uint8Array;
-  readonly #view: DataView;
+  #view: DataView | null = null;
   readonly #end: number;
   #offset = 0;
   #failure: string | null = null;
@@ -22,7 +23,6 @@ export class ByteReader {
 
   constructor(bytes: Uint8Array) {
     this.bytes = bytes;
-    this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     this.#end = bytes.byteLength;
   }
 
@@ -70,43 +70,43 @@ export class ByteReader {
   /** Reads one byte. Returns 0 after a failure. */
   u8(): number {
     const at = this.#advance(1);
-    return at < 0 ? 0 : this.#view.getUint8(at);
+    return at < 0 ? 0 : (this.bytes[at] as number);
   }
 
   /** Reads an unsigned 16-bit little-endian integer. Returns 0 after a failure. */
   u16le(): number {
     const at = this.#advance(2);
-    return at < 0 ? 0 : this.#view.getUint16(at, true);
+    return at < 0 ? 0 : this.#dataView().getUint16(at, true);
   }
 
   /** Reads an unsigned 16-bit big-endian integer. Returns 0 after a failure. */
   u16be(): number {
     const at = this.#advance(2);
-    return at < 0 ? 0 : this.#view.getUint16(at, false);
+    return at < 0 ? 0 : this.#dataView().getUint16(at, false);
   }
 
   /** Reads an unsigned 32-bit little-endian integer. Returns 0 after a failure. */
   u32le(): number {
     const at = this.#advance(4);
-    return at < 0 ? 0 : this.#view.getUint32(at, true);
+    return at < 0 ? 0 : this.#dataView().getUint32(at, true);
   }
 
   /** Reads an unsigned 32-bit big-endian integer. Returns 0 after a failure. */
   u32be(): number {
     const at = this.#advance(4);
-    return at < 0 ? 0 : this.#view.getUint32(at, false);
+    return at < 0 ? 0 : this.#dataView().getUint32(at, false);
   }
 
   /** Reads an unsigned 64-bit little-endian integer. Returns 0 after a failure. */
   u64le(): bigint {
     const at = this.#advance(8);
-    return at < 0 ? 0n : this.#view.getBigUint64(at, true);
+    return at < 0 ? 0n : this.#dataView().getBigUint64(at, true);
   }
 
   /** Reads a signed 64-bit little-endian integer. Returns 0 after a failure. */
   i64le(): bigint {
     const at = this.#advance(8);
-    return at < 0 ? 0n : this.#view.getBigInt64(at, true);
+    return at < 0 ? 0n : this.#dataView().getBigInt64(at, true);
   }
 
   /**
@@ -136,13 +136,13 @@ export class ByteReader {
   /** Reads a little-endian IEEE 754 double. Returns 0 after a failure. */
   f64le(): number {
     const at = this.#advance(8);
-    return at < 0 ? 0 : this.#view.getFloat64(at, true);
+    return at < 0 ? 0 : this.#dataView().getFloat64(at, true);
   }
 
   /** Reads a big-endian IEEE 754 double. Returns 0 after a failure. */
   f64be(): number {
     const at = this.#advance(8);
-    return at < 0 ? 0 : this.#view.getFloat64(at, false);
+    return at < 0 ? 0 : this.#dataView().getFloat64(at, false);
   }
 
   /**
@@ -188,22 +188,26 @@ export class ByteReader {
     return text ?? "";
   }
 
+  /** Creates the view on first use, because that makes V8 move a small array out of its heap. */
+  #dataView(): DataView {
+    const { bytes } = this;
+    return (this.#view ??= new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength));
+  }
+
   /** Reads eight bytes as a number. Returns -1 if it exceeds 2^53 - 1. */
   #u53le(): number {
     const at = this.#advance(8);
     if (at < 0) return 0;
-    const high = this.#view.getUint32(at + 4, true);
-    return high > 0x1f_ffff ? -1 : high * 0x1_0000_0000 + this.#view.getUint32(at, true);
+    const high = this.#dataView().getUint32(at + 4, true);
+    return high > 0x1f_ffff ? -1 : high * 0x1_0000_0000 + this.#dataView().getUint32(at, true);
   }
 
   /** Reads a UTF-8 string. Returns null if it is malformed. */
   #text(byteCount: number): string | null {
     const at = this.#advance(byteCount);
     if (at < 0) return "";
-    if (byteCount <= SHORT_TEXT_BYTES) {
-      const short = asciiText(this.bytes, at, byteCount);
-      if (short !== null) return short;
-    }
+    if (byteCount <= SHORT_TEXT_BYTES_MAX && isAscii(this.bytes, at, at + byteCount))
+      return shortText(this.bytes, at, at + byteCount);
     const bytes = this.bytes.subarray(at, at + byteCount);
     const text = DECODER.decode(bytes);
     return text.includes("\ufffd") && !isEncodingOf(bytes, text) ? null : text;
@@ -222,25 +226,13 @@ export class ByteReader {
   }
 }
 
-/**
- * Maximum length of a string that is first decoded as ASCII in a loop. `TextDecoder` is faster for
- * longer strings.
- */
-const SHORT_TEXT_BYTES = 24;
 const EMPTY = new Uint8Array(0);
 const DECODER = new TextDecoder("utf-8", { ignoreBOM: true });
 const ENCODER = new TextEncoder();
 
-/** Decodes the bytes as ASCII. Returns null if any byte is not ASCII. */
-function asciiText(bytes: Uint8Array, start: number, byteCount: number): string | null {
-  let text = "";
-  const end = start + byteCount;
-  for (let at = start; at < end; at += 1) {
-    const byte = bytes[at] ?? 0;
-    if (byte > 0x7f) return null;
-    text += String.fromCharCode(byte);
-  }
-  return text;
+function isAscii(bytes: Uint8Array, start: number, end: number): boolean {
+  for (let at = start; at < end; at += 1) if ((bytes[at] as number) > 0x7f) return false;
+  return true;
 }
 
 function isEncodingOf(bytes: Uint8Array, text: string): boolean {

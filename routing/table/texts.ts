@@ -5,6 +5,7 @@
  * The hash is HalfSipHash-1-3 (Aumasson and Bernstein, 2012). It is keyed because customers choose
  * the strings and must not be able to cause collisions.
  */
+import { SHORT_TEXT_BYTES_MAX, shortText } from "#base/short-text.ts";
 import type { TableMemory } from "./table-memory.ts";
 
 /**
@@ -141,7 +142,11 @@ export function readText(memory: TableMemory, at: number): string {
   const { words, bytes } = memory;
   const head = words[at + 1] as number;
   const start = (at + HEADER_WORDS) << 2;
-  if ((head & 1) === 0) return fromCodes(bytes.subarray(start, start + (head >>> 1)));
+  if ((head & 1) === 0) {
+    const end = start + (head >>> 1);
+    const isShort = end - start <= SHORT_TEXT_BYTES_MAX;
+    return isShort ? shortText(bytes, start, end) : fromCodes(bytes.subarray(start, end));
+  }
   const codes = new Uint16Array(head >>> 1);
   for (let index = 0; index < codes.length; index += 1) {
     const byte = start + index * 2;

@@ -4,6 +4,7 @@
  * use lookup tables instead of number formatting.
  */
 import type { ByteReader } from "#base/byte-reader.ts";
+import { shortText } from "#base/short-text.ts";
 import type { ActorId } from "../../types.ts";
 
 /** Formats the 16 bytes at `offset` as an actor ID. The caller must check the bounds. */
@@ -14,8 +15,7 @@ export function actorIdFromBytes(bytes: Uint8Array, offset = 0): ActorId {
     CODES[at] = HEX_DIGITS.charCodeAt(byte >> 4);
     CODES[at + 1] = HEX_DIGITS.charCodeAt(byte & 15);
   }
-  // Concatenation would return a tree of 20 strings, which the first map lookup has to flatten.
-  return String.fromCharCode(...CODES);
+  return shortText(CODES, 0, CODES.length);
 }
 
 /** Returns the 16 bytes of an actor ID, or null if it is not a hyphenated UUID. Ignores case. */
@@ -56,7 +56,7 @@ const HYPHEN_AFTER: ReadonlySet<number> = new Set([3, 5, 7, 9]);
 const DIGITS_AT = [0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34];
 const HEX_DIGITS = "0123456789abcdef";
 /** The character codes of the ID that is being formatted. The hyphens are never overwritten. */
-const CODES: number[] = Array.from(NIL_ACTOR_ID, (character) => character.charCodeAt(0));
+const CODES = Uint8Array.from(NIL_ACTOR_ID, (character) => character.charCodeAt(0));
 /** Maps a character code to its hexadecimal digit value, or to 255 if it is not a digit. */
 const NIBBLE_BY_CODE: Uint8Array = createNibbles();
 

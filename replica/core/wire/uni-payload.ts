@@ -19,31 +19,26 @@ import {
 } from "./plumtree-codec.ts";
 import type { ChangeId, Decoded, PlumtreeMessage, UniPayload } from "./types.ts";
 
+export interface UniFrame {
+  readonly payload: UniPayload;
+  readonly body: Uint8Array | null;
+}
+
 /** Decodes one frame. Keys, blobs and compressed data in the result are views of `bytes`. */
 export function decodeUniPayload(bytes: Uint8Array): Decoded<UniPayload> {
-  const reader = new ByteReader(bytes);
-  const payload = readUniPayload(reader);
-  const reason = reader.failure ?? reader.flaw;
-  return reason === null ? success(payload) : failure(reason);
+  const decoded = decodeUniFrame(bytes);
+  return decoded.ok ? success(decoded.value.payload) : decoded;
 }
 
 /**
  * Decodes one frame and also returns the bytes of its `BroadcastV1` as `body`, so that the change
  * can be forwarded without re-encoding. `body` is null for a message that carries no change.
  */
-export function decodeUniFrame(
-  bytes: Uint8Array,
-): Decoded<{ readonly payload: UniPayload; readonly body: Uint8Array | null }> {
-  const decoded = decodeUniPayload(bytes);
-  if (!decoded.ok) return decoded;
-  const payload = decoded.value;
-  if (payload.kind === "plumtree" && payload.message.kind !== "gossip") {
-    return success({ payload, body: null });
-  }
-  const start = payload.kind === "plumtree" ? gossipHeaderBytes(payload.message) : BODY_OFFSET;
-  const reader = new ByteReader(bytes.subarray(start));
-  readBroadcastBody(reader);
-  return success({ payload, body: bytes.subarray(start, start + reader.offset) });
+export function decodeUniFrame(bytes: Uint8Array): Decoded<UniFrame> {
+  const reader = new ByteReader(bytes);
+  const frame = readUniFrame(reader);
+  const reason = reader.failure ?? reader.flaw;
+  return reason === null ? success(frame) : failure(reason);
 }
 
 /** Encodes one frame. An uncompressed change must contain exactly one changeset. */
@@ -119,16 +114,19 @@ function gossipHeaderBytes(message: PlumtreeMessage): number {
   return isEmpty ? GOSSIP_HEADER_BYTES_MAX - 16 : GOSSIP_HEADER_BYTES_MAX;
 }
 
-function readUniPayload(reader: ByteReader): UniPayload {
+function readUniFrame(reader: ByteReader): UniFrame {
   if (reader.u32le() !== 0) reader.fail("unknown-tag");
   const tag = reader.u32le();
   if (tag > 1) reader.fail("unknown-tag");
   if (tag === 1) {
     const message = readPlumtree(reader);
-    return { kind: "plumtree", message, clusterId: readClusterId(reader) };
+    const hasBody = message.kind === "gossip";
+    const body = hasBody ? reader.bytes.subarray(gossipHeaderBytes(message), reader.offset) : null;
+    return { payload: { kind: "plumtree", message, clusterId: readClusterId(reader) }, body };
   }
-  const body = readBroadcastBody(reader);
-  return { ...body, clusterId: readClusterId(reader) };
+  const change = readBroadcastBody(reader);
+  const body = reader.bytes.subarray(BODY_OFFSET, reader.offset);
+  return { payload: { ...change, clusterId: readClusterId(reader) }, body };
 }
 
 /** Reads the trailing cluster ID. Returns 0 if the input ends before it. */

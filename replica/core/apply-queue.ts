@@ -14,7 +14,7 @@
  * passed on without waiting.
  */
 import type { ActorId, Changeset, FullChangeset } from "../types.ts";
-import { changeKey } from "./broadcast/seen-cache.ts";
+import { ChangeIdSet } from "./broadcast/change-id-set.ts";
 import { changeWeight, type ApplyQueueStats } from "./replica-stats.ts";
 
 export interface ApplyQueueOptions {
@@ -63,7 +63,7 @@ export class ApplyQueue {
   #inFlightChangesets = 0;
   #inFlightChanges = 0;
   /** Keys of all queued and in-flight changesets. Empty unless `isDistinct` is set. */
-  readonly #keys = new Set<string>();
+  readonly #keys = new ChangeIdSet();
   #nextBatchId = 1;
   #changesets = 0;
   #dropped = 0;
@@ -99,7 +99,7 @@ export class ApplyQueue {
 
   /** Whether the changeset is already queued or in flight. Works only with `isDistinct`. */
   has(changeset: Changeset): boolean {
-    return this.#keys.has(changeKey(changeset));
+    return this.#keys.has(changeset);
   }
 
   /** Returns the actors of the queued and in-flight changesets that are not urgent. O(size). */
@@ -117,11 +117,7 @@ export class ApplyQueue {
     changeset: Changeset,
     traits: { readonly isUrgent?: boolean; readonly isPartial?: boolean } = {},
   ): readonly Changeset[] {
-    if (this.#options.isDistinct) {
-      const key = changeKey(changeset);
-      if (this.#keys.has(key)) return [];
-      this.#keys.add(key);
-    }
+    if (this.#options.isDistinct && !this.#keys.add(changeset)) return [];
     const { isUrgent = false, isPartial = false } = traits;
     const lane = isUrgent ? this.#urgent : this.#ordinary;
     const isHoldable = this.#options.heldChangesMax > 0 && !isUrgent && !isPartial;
@@ -207,7 +203,7 @@ export class ApplyQueue {
 
   #forget(changesets: readonly Changeset[]): void {
     if (!this.#options.isDistinct) return;
-    for (const changeset of changesets) this.#keys.delete(changeKey(changeset));
+    for (const changeset of changesets) this.#keys.delete(changeset);
   }
 
   #hold(chunk: FullChangeset): void {

@@ -5,9 +5,9 @@
 
 export class MachineChanges {
   /** Changed or deleted machines, grouped by each app that they belong or belonged to. */
-  readonly machinesByApp = new Map<number, Set<number>>();
+  machinesByApp = new Map<number, Set<number>>();
   /** The records of removed services, by machine. They stay readable until the rebuild has finished. */
-  readonly removedByMachine = new Map<number, number[]>();
+  removedByMachine = new Map<number, number[]>();
 
   addMachine(app: number, machine: number): void {
     const machines = this.machinesByApp.get(app);
@@ -21,7 +21,8 @@ export class MachineChanges {
 
   /** Clears the tracked changes after all candidates have been rebuilt. */
   clear(): void {
-    if (this.machinesByApp.size > 0) this.machinesByApp.clear();
-    if (this.removedByMachine.size > 0) this.removedByMachine.clear();
+    // `Map.clear` would keep the values alive until the next major garbage collection.
+    if (this.machinesByApp.size > 0) this.machinesByApp = new Map();
+    if (this.removedByMachine.size > 0) this.removedByMachine = new Map();
   }
 }

@@ -141,6 +141,15 @@ export class Backlog {
     return firstOf(this.#unsentOwn) ?? firstOf(this.#unsentReceived) ?? firstOf(this.#unsentUrgent);
   }
 
+  /** Returns the payloads that are waiting to be sent to a peer. O(entries). */
+  payloadsQueuedFor(address: Address): ReadonlySet<Uint8Array> {
+    const payloads = new Set<Uint8Array>();
+    for (const set of [this.#unsentOwn, this.#unsentReceived, this.#unsentUrgent, ...this.#sent]) {
+      for (const { payload, queuedFor } of set) if (queuedFor.has(address)) payloads.add(payload);
+    }
+    return payloads;
+  }
+
   /** Returns the entries of one version. O(entries). */
   ofVersion(origin: ActorId, version: number): BroadcastEntry[] {
     const found: BroadcastEntry[] = [];

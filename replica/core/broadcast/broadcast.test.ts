@@ -237,6 +237,15 @@ test("a restarted peer is immediately resent recent changes, urgent ones first",
   expect(broadcast.stats).toMatchObject({ backlogEntries: 0, replayed: 3 });
 });
 
+test("a restarted peer is not resent a change that is still queued for it", () => {
+  const broadcast = createBroadcast({ members: members(1), budgetBytesPerSecond: 1000 });
+  settle(broadcast, { kind: "committed", changesets: [own(1, "x".repeat(1500))] }, 0);
+  broadcast.handle({ kind: "committed", changesets: [own(2)] }, 20);
+  expect(broadcast.drain()).toEqual([]);
+  broadcast.handle({ kind: "peerRenewed", address: address(1) }, 21);
+  expect(broadcast.stats.replayed).toBe(1);
+});
+
 test("the buffer of recent changes is limited to replayBytesMax and keeps the newest", () => {
   const broadcast = createBroadcast({ members: members(1), replayBytesMax: 2500 });
   for (const version of [1, 2, 3]) {

@@ -29,6 +29,7 @@ import type { Address, Changeset, FullChangeset } from "../../types.ts";
 import { encodeBroadcast, frameBody } from "../wire/uni-payload.ts";
 import { Backlog } from "./backlog.ts";
 import type { BroadcastEntry } from "./backlog.ts";
+import { RecentBroadcasts } from "./recent-broadcasts.ts";
 import { SeenCache } from "./seen-cache.ts";
 import { SendScheduler, type FramesOfPeer } from "./send-scheduler.ts";
 import { maxTransmissions, Targets } from "./targets.ts";
@@ -56,10 +57,7 @@ export class Broadcast implements Broadcaster {
    */
   #secondPathMs = Number.NEGATIVE_INFINITY;
   readonly #scheduler: SendScheduler<BroadcastEntry>;
-  /** Recently broadcast entries, oldest first, for resending to a restarted peer. */
-  readonly #recent = new Set<BroadcastEntry>();
-  #recentBytes = 0;
-  #forgetAtMs = Number.NEGATIVE_INFINITY;
+  readonly #recent: RecentBroadcasts;
   readonly #urgentVersions: UrgentVersions;
   readonly #counters = { relayed: 0, duplicates: 0, replayed: 0 };
 
@@ -69,6 +67,7 @@ export class Broadcast implements Broadcaster {
   constructor(config: BroadcastConfig, prng: Prng, bucket?: TokenBucket) {
     this.#config = config;
     this.#targets = new Targets(config, prng);
+    this.#recent = new RecentBroadcasts(config);
     this.#seen = new SeenCache(config.seenMax);
     this.#urgentVersions = new UrgentVersions(config.urgentColumns);
     this.#bucket = bucket ?? new TokenBucket(config.budgetBytesPerSecond);
@@ -98,7 +97,7 @@ export class Broadcast implements Broadcaster {
         break;
       case "tick":
         for (const lost of this.#scheduler.expire(nowMs)) this.#onSendResult(lost, false, nowMs);
-        this.#forgetOld(nowMs);
+        this.#recent.expire(nowMs);
         break;
       case "plumtree":
       case "leave":
@@ -182,6 +181,7 @@ export class Broadcast implements Broadcaster {
     const verdict = this.#urgentVersions.classify(changeset);
     if (verdict !== "turned") return verdict === "yes";
     const { actorId, version } = changeset;
+    this.#recent.promote(actorId, version);
     for (const entry of this.#backlog.ofVersion(actorId, version)) {
       const targets = [...entry.queuedFor];
       this.#unqueue(entry);
@@ -198,22 +198,22 @@ export class Broadcast implements Broadcaster {
   }
 
   #onPeerRenewed(address: Address, nowMs: number): void {
-    const { replayMs } = this.#config;
-    const recent = [...this.#recent].filter((entry) => entry.bornMs >= nowMs - replayMs);
-    const urgentFirst = [
-      ...recent.filter((entry) => entry.isUrgent),
-      ...recent.filter((entry) => !entry.isUrgent),
-    ];
-    for (const entry of urgentFirst) {
-      if (entry.queuedFor.has(address)) continue;
+    const queued = this.#backlog.payloadsQueuedFor(address);
+    for (const recent of this.#recent.list(nowMs)) {
+      if (queued.has(recent.payload)) continue;
       this.#counters.replayed += 1;
       // Mark all rounds as sent, so that this entry is dropped first if the backlog overflows.
       const rounds = maxTransmissions(this.#targets.count);
-      const sentTo = new Set<Address>();
-      const queuedFor = new Set<Address>();
-      const replay = { ...entry, isUrgent: true, rounds, roundsMax: rounds, sentTo, queuedFor };
-      replay.inFlight = 0;
-      replay.dueMs = Number.POSITIVE_INFINITY;
+      const replay: BroadcastEntry = {
+        ...recent,
+        isUrgent: true,
+        rounds,
+        roundsMax: rounds,
+        dueMs: Number.POSITIVE_INFINITY,
+        queuedFor: new Set(),
+        inFlight: 0,
+        sentTo: new Set(),
+      };
       this.#backlog.add(replay);
       this.#queue(replay, address, nowMs);
     }
@@ -263,7 +263,7 @@ export class Broadcast implements Broadcaster {
 
   #enter(entry: BroadcastEntry, nowMs: number): void {
     this.#backlog.add(entry);
-    this.#remember(entry, nowMs);
+    this.#recent.add(entry);
     if (this.#targets.isSecondPath(entry) && !entry.isUrgent) {
       if (this.#secondPathMs <= nowMs) this.#secondPathMs = nowMs + SECOND_PATH_MS;
       this.#backlog.wait(entry, this.#secondPathMs);
@@ -295,23 +295,6 @@ export class Broadcast implements Broadcaster {
       this.#backlog.wait(entry, nowMs + stepMs * Math.max(1, entry.rounds));
     } else if (entry.inFlight === 0) {
       this.#backlog.remove(entry);
-    }
-  }
-
-  #remember(entry: BroadcastEntry, nowMs: number): void {
-    this.#recent.add(entry);
-    this.#recentBytes += entry.payload.length;
-    this.#forgetOld(nowMs);
-  }
-
-  #forgetOld(nowMs: number): void {
-    if (nowMs < this.#forgetAtMs && this.#recentBytes <= this.#config.replayBytesMax) return;
-    this.#forgetAtMs = nowMs + FORGET_INTERVAL_MS;
-    for (const oldest of this.#recent) {
-      const isStale = oldest.bornMs < nowMs - this.#config.replayMs;
-      if (!isStale && this.#recentBytes <= this.#config.replayBytesMax) break;
-      this.#recent.delete(oldest);
-      this.#recentBytes -= oldest.payload.length;
     }
   }
 
@@ -396,8 +379,3 @@ const SECOND_PATH_MS = 500;
 const ROUND_STEP_MS = 100;
 /** Replaces `ROUND_STEP_MS` while the byte budget is exhausted. The value is Corrosion's. */
 const RATE_LIMITED_STEP_MS = 500;
-/**
- * Minimum interval between removals of stale recent entries. V8 finds a set's first entry by skipping
- * the deleted ones, so doing that for every change would cost time in proportion to the rate of changes.
- */
-const FORGET_INTERVAL_MS = 100;

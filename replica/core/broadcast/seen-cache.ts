@@ -7,12 +7,13 @@
  */
 import type { Changeset } from "../../types.ts";
 import type { ChangeId } from "../wire/types.ts";
+import { ChangeIdSet } from "./change-id-set.ts";
 
 /** A bounded set of changesets, keyed by writing replica, version and range of change positions. */
 export class SeenCache {
   readonly #generationMax: number;
-  #young = new Set<string>();
-  #old = new Set<string>();
+  #young = new ChangeIdSet();
+  #old = new ChangeIdSet();
 
   /** Once it has filled, the cache holds between `entriesMax / 2` and `entriesMax` changesets. */
   constructor(entriesMax: number) {
@@ -24,27 +25,23 @@ export class SeenCache {
   }
 
   has(changeset: Changeset | ChangeId): boolean {
-    const key = changeKey(changeset);
-    return this.#young.has(key) || this.#old.has(key);
+    return this.#young.has(changeset) || this.#old.has(changeset);
   }
 
   /** Adds a changeset. Returns false if it was already present. */
   add(changeset: Changeset | ChangeId): boolean {
-    const key = changeKey(changeset);
-    if (this.#young.has(key) || this.#old.has(key)) return false;
-    this.#young.add(key);
+    if (this.#old.has(changeset) || !this.#young.add(changeset)) return false;
     if (this.#young.size >= this.#generationMax) {
       this.#old = this.#young;
-      this.#young = new Set();
+      this.#young = new ChangeIdSet();
     }
     return true;
   }
 
   /** Removes a changeset that could not be applied, so that its next copy is treated as new. */
   delete(changeset: Changeset | ChangeId): void {
-    const key = changeKey(changeset);
-    this.#young.delete(key);
-    this.#old.delete(key);
+    this.#young.delete(changeset);
+    this.#old.delete(changeset);
   }
 }
 

@@ -129,8 +129,8 @@ export class Ledger {
     const { changes: added } = this.#statements.insertVersion.run(...numbers);
     this.#lastLocal = local;
     if (added > 0) {
-      const tables = new Set<string>();
-      for (const { table } of changes) tables.add(table);
+      const tables: string[] = [];
+      for (const { table } of changes) if (!tables.includes(table)) tables.push(table);
       this.#recent[local % RECENT_MAX] = { record, tables };
       return null;
     }
@@ -325,7 +325,7 @@ function listIn<Item>(lists: Map<ActorId, Item[]>, actorId: ActorId): Item[] {
 
 interface RecentVersion {
   readonly record: VersionRecord;
-  readonly tables: ReadonlySet<string>;
+  readonly tables: readonly string[];
 }
 
 /** Number of versions that are cached for the change stream. It exceeds the size of a batch. */

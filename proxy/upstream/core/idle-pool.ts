@@ -146,18 +146,7 @@ export class IdlePool<Connection extends Poolable> {
     const taken: Connection[] = [];
     // Removing a stack moves the last one into its slot, so iterate backwards.
     for (let slot = this.#dueMs.length - 1; slot >= 0; slot -= 1) {
-      if ((this.#dueMs[slot] as number) > nowMs) continue;
-      const stack = this.#stacks[slot] as Stack<Connection>;
-      const { connections } = stack;
-      const over = connections.length - this.#perUpstreamMax;
-      const firstKept = connections.findIndex(
-        ({ idleSinceMs, idleUntilMs }, at) =>
-          nowMs < idleUntilMs && (at >= over || nowMs - idleSinceMs < UNUSED_MS),
-      );
-      taken.push(...connections.splice(0, firstKept < 0 ? connections.length : firstKept));
-      const oldest = connections[0];
-      if (oldest === undefined) this.#removeStack(stack);
-      else if (connections.length <= this.#perUpstreamMax) this.#dueMs[slot] = oldest.idleUntilMs;
+      if ((this.#dueMs[slot] as number) <= nowMs) taken.push(...this.#expireStack(slot, nowMs));
     }
     this.#count -= taken.length;
     return taken;
@@ -169,6 +158,22 @@ export class IdlePool<Connection extends Poolable> {
     this.#dueMs.length = 0;
     this.#count = 0;
     return taken;
+  }
+
+  /** Inside the loop of `expire`, this closure would cause an allocation for every upstream. */
+  #expireStack(slot: number, nowMs: number): Connection[] {
+    const stack = this.#stacks[slot] as Stack<Connection>;
+    const { connections } = stack;
+    const over = connections.length - this.#perUpstreamMax;
+    const firstKept = connections.findIndex(
+      ({ idleSinceMs, idleUntilMs }, at) =>
+        nowMs < idleUntilMs && (at >= over || nowMs - idleSinceMs < UNUSED_MS),
+    );
+    const expired = connections.splice(0, firstKept < 0 ? connections.length : firstKept);
+    const oldest = connections[0];
+    if (oldest === undefined) this.#removeStack(stack);
+    else if (connections.length <= this.#perUpstreamMax) this.#dueMs[slot] = oldest.idleUntilMs;
+    return expired;
   }
 
   #addStack(key: string): Stack<Connection> {

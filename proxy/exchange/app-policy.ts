@@ -111,6 +111,8 @@ export class AppPolicies implements FilterThread {
   readonly #policyBySettings = new WeakMap<StoredSettings, AppPolicy>();
   readonly #tcpPolicies = new WeakMap<AppPolicy, AppPolicy>();
   readonly #valueByCreator = new Map<unknown, unknown>();
+  /** The latest result for long settings, which one request looks up two or three times. */
+  #lastLong: { own: AppPolicy; long: StoredSettings; result: AppPolicy } | null = null;
 
   constructor(
     sources: PolicySources,
@@ -147,9 +149,13 @@ export class AppPolicies implements FilterThread {
     // are missing, so every request is denied.
     const long = policy.longRoute === "" ? null : router.settingsOf(policy.longRoute);
     if (long === null) return policy;
+    if (this.#lastLong?.own === policy && this.#lastLong.long === long)
+      return this.#lastLong.result;
     const complete = this.#compiled(long);
     // The separate row can also be older than the app's own row.
-    return hasRulesOf(complete, policy) ? complete : policy;
+    const result = hasRulesOf(complete, policy) ? complete : policy;
+    this.#lastLong = { own: policy, long, result };
+    return result;
   }
 
   /**
@@ -157,8 +163,10 @@ export class AppPolicies implements FilterThread {
    * request was filtered. Its hostname may have been published or moved while the request waited.
    */
   hasNewRules({ route, policy }: AttemptRequest): boolean {
+    const current = this.of(route);
+    if (current === policy) return false;
     // Public apps gain deny lists while they serve, which must not fail the requests in progress.
-    for (const name of this.of(route).guardedRules)
+    for (const name of current.guardedRules)
       if (!policy.guardedRules.includes(name) && !DENY_LISTS.includes(name)) return true;
     return false;
   }

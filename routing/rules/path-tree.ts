@@ -24,8 +24,13 @@ export class PathTree<Value> {
 
   /** Returns the node of the longest stored prefix of a path, which may be the path itself. */
   longestPrefixOf(path: string): PathNode<Value> | null {
-    const directory = `${path}/`;
-    const count = this.#countUpTo(directory);
+    let directory = path;
+    let count = this.#countUpTo(path);
+    // Appending the slash copies the path, and matters only if a stored path starts with all of it.
+    if (this.#nodes[count]?.directory.startsWith(path) === true) {
+      directory = `${path}/`;
+      count = this.#countUpTo(directory);
+    }
     return count === 0 ? null : enclosing(this.#nodes[count - 1] as PathNode<Value>, directory);
   }
 

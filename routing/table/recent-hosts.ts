@@ -2,8 +2,8 @@
  * Caches the hostname record for recently requested hosts. Most requests go to a few hosts, and the
  * cache finds these with a hash of a few characters and one string comparison.
  *
- * A host is cached only when it hits the same slot twice in a row. Traffic that alternates between
- * many hosts therefore costs little more than one slot lookup per request.
+ * Apart from the latest one, a host is cached only when it hits the same slot twice in a row. Traffic
+ * that alternates between many hosts therefore costs little more than one slot lookup per request.
  */
 
 /** Hostname lookup cache for one thread. It is replaced when the active table changes. */
@@ -17,6 +17,9 @@ export class RecentHosts {
   /** Value of the table's hostname change counter for which the cached entries are valid. */
   #changed = 0;
   #key = 0;
+  /** The latest lookup, which a request repeats for its settings, its app and its machine. */
+  #lastHost = "";
+  #lastHostname = 0;
 
   /**
    * Returns the cached hostname record for `host`. On a miss it returns 0, and the caller must look
@@ -28,16 +31,22 @@ export class RecentHosts {
       // entry.
       this.#slots.fill(0);
       this.#changed = changed;
+      this.#lastHostname = 0;
     }
+    if (host === this.#lastHost && this.#lastHostname !== 0) return this.#lastHostname;
     const key = (this.#key = keyOf(host));
     const place = key & (SLOTS - 1);
     if (this.#slots[place * 2] !== key) return 0;
     const hostname = this.#slots[place * 2 + 1] as number;
-    return hostname !== 0 && this.#hosts[place] === host ? hostname : 0;
+    if (hostname === 0 || this.#hosts[place] !== host) return 0;
+    this.#lastHost = host;
+    return (this.#lastHostname = hostname);
   }
 
   /** Caches the lookup result for the host that just missed in `find`. */
   keep(host: string, hostname: number): void {
+    this.#lastHost = host;
+    this.#lastHostname = hostname;
     const key = this.#key;
     const place = key & (SLOTS - 1);
     if (this.#slots[place * 2] !== key) {
@@ -51,15 +60,12 @@ export class RecentHosts {
   }
 }
 
-/**
- * Hashes the length and every second one of the first 16 characters, where hostnames usually
- * differ.
- */
+/** Hashes the length and the first 16 characters, where hostnames usually differ. */
 function keyOf(host: string): number {
   const { length } = host;
   const end = Math.min(length, 16);
   let key = length;
-  for (let at = 0; at < end; at += 2) key = Math.imul(key, 0x9e37_79b1) ^ host.charCodeAt(at);
+  for (let at = 0; at < end; at += 1) key = Math.imul(key, 0x9e37_79b1) ^ host.charCodeAt(at);
   return key ^ (key >>> 15);
 }
 

@@ -277,7 +277,7 @@ export class ApiServer {
     const [pool, activeMax] =
       token?.scope === "app"
         ? [`the tokens of app ${token.app}`, CONCURRENT_MAX_PER_APP]
-        : [route.pool ?? route.path.split("/")[2] ?? "", route.concurrentMax ?? CONCURRENT_MAX];
+        : [POOL_BY_ROUTE.getOrInsertComputed(route, poolOf), route.concurrentMax ?? CONCURRENT_MAX];
     const active = this.#activeByPool.get(pool) ?? 0;
     if (active >= activeMax) {
       this.stats.shed++;
@@ -341,6 +341,10 @@ function isClientDisconnect(error: unknown): boolean {
   return error instanceof Error && "code" in error && DISCONNECT_CODES.has(error.code);
 }
 
+function poolOf({ pool, path }: ApiRoute): string {
+  return pool ?? path.split("/")[2] ?? "";
+}
+
 function requestUrl(target: string): URL {
   const url = URL.parse(target, "http://localhost");
   if (url === null) throw new HttpProblem(400, "the request target is not a URL");
@@ -352,6 +356,7 @@ const DISCONNECT_CODES: ReadonlySet<unknown> = new Set([
   "ECONNRESET",
   "ERR_STREAM_PREMATURE_CLOSE",
 ]);
+const POOL_BY_ROUTE = new WeakMap<ApiRoute, string>();
 const ALPNProtocols = ["h2", "http/1.1", "http/1.0"];
 const ENDPOINT_NAME = "x-corrosion-requested-endpoint-name";
 /** Maximum concurrent requests per pool of routes, the same as in Corrosion. */

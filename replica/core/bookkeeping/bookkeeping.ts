@@ -420,6 +420,10 @@ export class Bookkeeping {
     partials: readonly PartialChange[];
   }): BookkeepingChange {
     const { actorId, entry, versions, partials } = seen;
+    if (versions.start === entry.head + 1 && versions.end > entry.head) {
+      entry.head = versions.end;
+      return { actorId, head: entry.head, gapsDeleted: [], gapsInserted: [], partials };
+    }
     // No existing gap extends above the head, so these two changes never affect the same row.
     const opened = entry.gaps.insert({ start: entry.head + 1, end: versions.start - 1 });
     const filled = entry.gaps.remove({ start: versions.start, end: versions.end });

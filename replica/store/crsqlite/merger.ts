@@ -15,7 +15,7 @@ import type Database from "better-sqlite3";
 import { unpackKey } from "../../core/wire/packed-key.ts";
 import { EPOCH_SIZE } from "../../core/collection/causal-length.ts";
 import { assert } from "#base/errors.ts";
-import { SENTINEL, type ColumnChange } from "../../types.ts";
+import { SENTINEL, type ActorId, type ColumnChange } from "../../types.ts";
 import type { CrrTable, CrrTables } from "./crr-tables.ts";
 import type { Ledger, VersionRecord } from "../merge/ledger.ts";
 import { actorBytes } from "../merge/ledger.ts";
@@ -107,8 +107,7 @@ export class Merger {
     if (changes.length === 0) return 0;
     const { ledger } = this.#context;
     const ordinal = Number(ledger.ensureOrdinal(version.actorId));
-    const site = actorBytes(version.actorId);
-    const origin = { site, ordinal, local: this.#next };
+    const origin = { actorId: version.actorId, ordinal, local: this.#next };
     const rows = new Set<number>();
     const remade = new Map<number, string>();
     const ordered = bySeq(changes);
@@ -164,7 +163,8 @@ export class Merger {
    */
   #mergeChange(change: ColumnChange, origin: MergeOrigin): number | null {
     const { table, pk, cid, val, colVersion, cl, seq } = change;
-    const { local, site } = origin;
+    const { local } = origin;
+    const site = (origin.site ??= actorBytes(origin.actorId));
     this.#rows?.noteCleared();
     const { lastInsertRowid } = this.#insert.run(
       this.#context.tables.get(table)?.name,
@@ -223,7 +223,9 @@ interface Reset {
 
 /** The writing replica (actor) and the local `db_version` of the version being merged. */
 interface MergeOrigin extends RowOrigin {
-  readonly site: Uint8Array;
+  readonly actorId: ActorId;
+  /** The actor ID as bytes, once a change has needed it. */
+  site?: Uint8Array;
 }
 
 /**

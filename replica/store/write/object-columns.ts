@@ -46,8 +46,7 @@ export const SHAPES: Readonly<Record<"nodes" | "apps" | "hostnames" | "machines"
 export function rowValues(shape: Shape, document: object, nodeId: string | null): Row {
   const values: Record<string, SqlValue> = nodeId === null ? {} : { node_id: nodeId };
   const fields = document as Readonly<Record<string, SqlValue | undefined>>;
-  for (const [field, column] of Object.entries(shape.columns))
-    values[column] = fields[field] ?? null;
+  for (const field in shape.columns) values[shape.columns[field] as string] = fields[field] ?? null;
   return values;
 }
 

@@ -250,7 +250,6 @@ const TO_DOCUMENT: {
     appId: body.app,
     region: body.region,
     state: body.state,
-    ...(body.version ? { version: body.version } : {}),
     services: body.services.map((service) => ({
       name: service.name,
       address: service.address.address,
@@ -259,6 +258,7 @@ const TO_DOCUMENT: {
       hardLimit: service.hard_limit,
     })),
     checks: body.checks.map(toCheck),
+    ...(body.version ? { version: body.version } : {}),
   }),
 };
 

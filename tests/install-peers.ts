@@ -4,7 +4,7 @@
  * are not started. The other programs go into Patina's cache directory.
  */
 import { spawnSync } from "node:child_process";
-import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { isAbsolute, join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
@@ -84,10 +84,13 @@ async function installInCache(
 ): Promise<void> {
   const prefix = join(PEER_DIRECTORY, `${name}-${source.version}`);
   const bin = join(prefix, "bin");
-  if (!executables.every((executable) => existsSync(resolve(bin, executable)))) {
+  // An interrupted installation can leave the executables without their libraries.
+  const marker = join(prefix, ".installed");
+  if (![marker, ...executables].every((file) => existsSync(resolve(bin, file)))) {
     rmSync(prefix, { recursive: true, force: true });
     try {
       await download(...installCommands(name, prefix, source));
+      writeFileSync(marker, "");
     } catch (error) {
       // A virtual environment has its executable before it has its packages.
       rmSync(prefix, { recursive: true, force: true });

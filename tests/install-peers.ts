@@ -88,14 +88,8 @@ async function installInCache(
   const marker = join(prefix, ".installed");
   if (![marker, ...executables].every((file) => existsSync(resolve(bin, file)))) {
     rmSync(prefix, { recursive: true, force: true });
-    try {
-      await download(...installCommands(name, prefix, source));
-      writeFileSync(marker, "");
-    } catch (error) {
-      // A virtual environment has its executable before it has its packages.
-      rmSync(prefix, { recursive: true, force: true });
-      throw error;
-    }
+    await download(...installCommands(name, prefix, source));
+    writeFileSync(marker, "");
   }
   mkdirSync(join(PEER_DIRECTORY, "bin"), { recursive: true });
   for (const executable of executables.filter((path) => !isAbsolute(path))) {

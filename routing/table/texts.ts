@@ -5,7 +5,7 @@
  * The hash is HalfSipHash-1-3 (Aumasson and Bernstein, 2012). It is keyed because customers choose
  * the strings and must not be able to cause collisions.
  */
-import { SHORT_TEXT_BYTES_MAX, shortText } from "#base/short-text.ts";
+import { isTextOf, SHORT_TEXT_BYTES_MAX, shortText } from "#base/short-text.ts";
 import type { TableMemory } from "./table-memory.ts";
 
 /**
@@ -165,10 +165,7 @@ export function firstCodeOfText({ words }: TableMemory, at: number): number {
 export function isNarrowText({ words, bytes }: TableMemory, at: number, text: string): boolean {
   if (words[at + 1] !== text.length << 1) return false;
   const start = (at + HEADER_WORDS) << 2;
-  for (let index = 0; index < text.length; index += 1) {
-    if (bytes[start + index] !== text.charCodeAt(index)) return false;
-  }
-  return true;
+  return isTextOf(text, bytes, start, start + text.length);
 }
 
 function fromCodes(codes: Uint8Array | Uint16Array): string {

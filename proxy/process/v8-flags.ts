@@ -19,8 +19,8 @@ export const STARTUP_FLAGS: readonly string[] = [
 ];
 
 /**
- * Flags that are set after startup, which has many functions that run fifty times and never again, and
- * would use 40% more CPU with them.
+ * Flags that are set once startup has finished. Startup would use 40% more CPU with them, because it has
+ * many functions that run fifty times and never again.
  */
 export const STEADY_FLAGS: readonly string[] = [
   // By default, V8 first optimizes a function after hundreds of calls, and the replica's code runs only

@@ -188,7 +188,7 @@ export class ByteReader {
     return text ?? "";
   }
 
-  /** Creates the view on first use, because that makes V8 move a small array out of its heap. */
+  /** Returns a view of the input. It is created on first use, because reading `buffer` can copy an array. */
   #dataView(): DataView {
     const { bytes } = this;
     return (this.#view ??= new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength));

@@ -1,8 +1,8 @@
 /**
- * Decodes short Latin-1 strings through a small cache, of which each thread has one.
+ * Decodes short Latin-1 strings through a small per-thread cache.
  *
  * Changes repeat the same actor IDs, table names and column names. V8 searches its string table whenever a
- * new string is used as a map key, so returning the previous string saves more than the decoding.
+ * new string is used as a map key, so returning the previous string saves that search too.
  */
 
 /** Maximum length that `shortText` accepts. */

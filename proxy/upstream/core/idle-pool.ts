@@ -160,7 +160,10 @@ export class IdlePool<Connection extends Poolable> {
     return taken;
   }
 
-  /** Inside the loop of `expire`, this closure would cause an allocation for every upstream. */
+  /**
+   * Removes and returns one upstream's expired and surplus connections. It is a separate method, because a
+   * closure in the loop of `expire` would cause an allocation for every upstream.
+   */
   #expireStack(slot: number, nowMs: number): Connection[] {
     const stack = this.#stacks[slot] as Stack<Connection>;
     const { connections } = stack;

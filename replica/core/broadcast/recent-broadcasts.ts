@@ -1,7 +1,7 @@
 /**
  * Retains the last few seconds of broadcasts, for resending to a peer that has restarted.
  *
- * Everything in here lives long enough to reach V8's old generation, whose collections delay changes. The
+ * The entries live long enough to reach V8's old generation, whose collections delay changes. The
  * list therefore stores copies of the backlog's entries without their sets of peers.
  */
 import type { ActorId } from "../../types.ts";

@@ -10,6 +10,7 @@ import { percentile } from "../measure.ts";
 import { cpuTimeWithReapedChildrenMs } from "../process-figures.ts";
 import { startThreadMeter, treeOf } from "../proxy/process-tree.ts";
 import type { Quantity } from "./figures.ts";
+import { collectInAdvance, countMajorCollections } from "./generator-heap.ts";
 import { Traffic } from "./traffic.ts";
 import { appOf, type PlatformProxy } from "./workload.ts";
 
@@ -31,6 +32,8 @@ export interface Measurement {
   readonly failuresByReason: ReadonlyMap<string, number>;
   /** CPU time of the proxy's threads, by their names. */
   readonly cpuMsByThread: ReadonlyMap<string, number>;
+  /** Number of major garbage collections in the load generator. Any of them distorts the latencies. */
+  readonly generatorCollections: number;
 }
 
 /** An action that is due at a fixed rate. */
@@ -41,6 +44,7 @@ interface Schedule {
 
 export async function measure(proxy: PlatformProxy, plan: MeasurementPlan): Promise<Measurement> {
   const { apps, requestsPerSecond, changesPerSecond, seconds, firstMachine } = plan;
+  collectInAdvance();
   using traffic = new Traffic(proxy, apps, plan.random);
   const requests = { perSecond: requestsPerSecond, run: (at: number) => traffic.sendRequest(at) };
   await waitUntil(() => traffic.isQuiet);
@@ -55,6 +59,7 @@ export async function measure(proxy: PlatformProxy, plan: MeasurementPlan): Prom
   const workersBeforeMs = cpuTimeOfTreesMs(workerPids);
   const cpuBeforeMs = cpuTimeOfTreesMs([proxy.pid]);
   const readThreads = retryIfExited(() => startThreadMeter(proxy.pid));
+  const readCollections = countMajorCollections();
   await runSchedules(
     [
       requests,
@@ -66,6 +71,7 @@ export async function measure(proxy: PlatformProxy, plan: MeasurementPlan): Prom
   );
   // A proxy that has fallen behind also pays for the requests that it completes late.
   await waitUntil(() => traffic.latenciesMs.length >= requestsPerSecond * seconds);
+  const generatorCollections = readCollections();
   const cpuMs = cpuTimeOfTreesMs([proxy.pid]) - cpuBeforeMs;
   const workersMs = cpuTimeOfTreesMs(workerPids) - workersBeforeMs;
   const cpuMsByThread = retryIfExited(readThreads);
@@ -91,7 +97,7 @@ export async function measure(proxy: PlatformProxy, plan: MeasurementPlan): Prom
       "late changes": lateChanges,
     }),
   };
-  return { figures, failuresByReason, cpuMsByThread };
+  return { figures, failuresByReason, cpuMsByThread, generatorCollections };
 }
 
 /** Makes changes, and measures the time from when each was due until a request reaches the new machine. */

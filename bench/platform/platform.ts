@@ -177,7 +177,8 @@ async function measureProxy(
     const rates = plan.rates.filter((rate) => index === 0 || rate === 0 || rate === TARGET_RATE);
     for (const rate of rates) {
       const seconds = secondsOf(plan, name, rate);
-      const { figures, failuresByReason, cpuMsByThread } = await measureAt(rate, seconds);
+      const measurement = await measureAt(rate, seconds);
+      const { figures, failuresByReason, cpuMsByThread } = measurement;
       const entries = Object.entries(figures) as [Quantity, number][];
       for (const [quantity, value] of entries) sample[figureName(name, rate, quantity)] = value;
       const values = entries.map(([quantity, value]) => `${quantity} ${rounded(value)}`);
@@ -187,6 +188,8 @@ async function measureProxy(
       const reasons = [...failuresByReason].map(([reason, times]) => `${reason} (${times})`);
       const when = `In run ${index + 1} at ${rate} ${rate === 1 ? "change" : "changes"} per second`;
       if (reasons.length > 0) note(`${when}, requests to ${label} failed: ${reasons.join(", ")}.`);
+      if (measurement.generatorCollections > 0)
+        note(`${when}, the load generator's garbage collection delayed requests to ${label}.`);
       const lateMax = LATE_SHARE_MAX * rate * seconds;
       isOverloaded ||=
         (figures["late changes"] ?? 0) > lateMax || failuresByReason.has("a timeout");

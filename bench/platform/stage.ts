@@ -8,6 +8,7 @@ import type { BenchContext } from "../measure.ts";
 import { LOAD_CORE, pinSelf } from "../proxy/pinning.ts";
 import { startUntilLine } from "../proxy/programs.ts";
 import { issueCertificates, type AppCertificates } from "./app-certificates.ts";
+import { BACKEND_FLAGS } from "./generator-heap.ts";
 import { ipOf } from "./workload.ts";
 
 export interface Stage {
@@ -36,7 +37,12 @@ export async function createStage(
   const [port = 0] = await freePorts(1);
   for (let first = 0; first < apps + changes; first += MACHINES_PER_PROCESS) {
     const count = Math.min(MACHINES_PER_PROCESS, apps + changes - first);
-    const command = [process.execPath, BACKEND, ...[port, first, count].map(String)];
+    const command = [
+      process.execPath,
+      ...BACKEND_FLAGS,
+      BACKEND,
+      ...[port, first, count].map(String),
+    ];
     await startUntilLine(command, { stack, cores: LOAD_CORE });
   }
   const addressOf = (machine: number): string => `${ipOf(machine)}:${port}`;

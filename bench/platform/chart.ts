@@ -13,7 +13,7 @@ interface Panel {
 }
 
 export function drawChart(report: BenchReport): string {
-  const proxies = measuredProxies(report, TARGET_RATE);
+  const proxies = measuredProxies(report, TARGET_RATE).filter((proxy) => proxy !== "control");
   const panelHeight = 44 + proxies.length * ROW_HEIGHT;
   const height = HEADER_HEIGHT + 2 * panelHeight + 38;
   const panels = PANELS.map((panel, index) => {

@@ -7,6 +7,7 @@ export const PROXY_LABELS = {
   "patina-put": "Patina, PUT",
   nginx: "nginx",
   haproxy: "HAProxy",
+  control: "HAProxy, with worker hosts",
   caddy: "Caddy",
 } as const;
 export type ProxyName = keyof typeof PROXY_LABELS;
@@ -15,6 +16,11 @@ export const PROXY_NAMES = Object.keys(PROXY_LABELS) as readonly ProxyName[];
 /** Returns true for both of Patina's modes. In the mode `patina`, changes arrive by gossip. */
 export function isPatina(name: ProxyName): boolean {
   return name === "patina" || name === "patina-put";
+}
+
+/** Returns true for a proxy that the targets compare Patina with. The control experiment is not one. */
+export function isRival(name: ProxyName): boolean {
+  return !isPatina(name) && name !== "control";
 }
 
 /** Changes per second at which the targets apply. */
@@ -66,7 +72,7 @@ export function addTargets(sample: Record<string, number>): void {
   const read = (quantity: Quantity): number =>
     sample[figureName("patina", TARGET_RATE, quantity)] ?? Number.NaN;
   const relativeToBest = (quantity: Quantity): number => {
-    const rivals = PROXY_NAMES.filter((name) => !isPatina(name)).flatMap(
+    const rivals = PROXY_NAMES.filter(isRival).flatMap(
       (name) => sample[figureName(name, TARGET_RATE, quantity)] ?? [],
     );
     return rivals.length > 0 ? read(quantity) / Math.min(...rivals) : Number.NaN;

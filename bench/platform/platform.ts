@@ -5,7 +5,7 @@
  * Flags: `--apps N`, `--requests N` per second, `--seconds N` for every measurement, `--warm-up SECONDS`,
  * `--reload-ms N` between the reloads of nginx and Caddy, `--rival NAMES` and `--rates CHANGES` (both
  * comma-separated), and `--svg FILE`. Patina is `patina` with changes by gossip, and `patina-put` with
- * changes through its own API. This is a short run:
+ * changes through its own API. `control` is HAProxy next to Patina's worker hosts. This is a short run:
  *
  *     npm run bench -- platform --rival patina,haproxy --apps 1000 --rates 100 --seconds 10 --runs 1
  */
@@ -19,12 +19,14 @@ import { findRivals } from "../proxy/installed.ts";
 import { startCaddy } from "./caddy.ts";
 import { drawChart } from "./chart.ts";
 import { Client } from "./client.ts";
+import { startControl } from "./control.ts";
 import {
   addTargets,
   CHANGE_RATES,
   figureName,
   FIGURES,
   isPatina,
+  isRival,
   PROXY_LABELS,
   PROXY_NAMES,
   TARGET_RATE,
@@ -32,9 +34,10 @@ import {
   type Quantity,
 } from "./figures.ts";
 import { startHaproxy } from "./haproxy.ts";
+import { WORKER_HOSTS } from "./machine-owners.ts";
 import { measure, type Measurement } from "./measurement.ts";
 import { startNginx } from "./nginx.ts";
-import { startPatina, WORKER_HOSTS } from "./patina.ts";
+import { startPatina } from "./patina.ts";
 import { describePlatform } from "./report.ts";
 import { createStage, type Stage } from "./stage.ts";
 import { CLIENTS, REQUESTS_PER_CLIENT, WEBSOCKETS } from "./traffic.ts";
@@ -115,7 +118,7 @@ function planOf(flags: BenchContext["flags"]): Plan {
     apps: read("apps", 10_000),
     requestsPerSecond: read("requests", 2_000),
     seconds,
-    longSeconds: read("seconds", 60),
+    longSeconds: read("seconds", 120),
     warmUpSeconds: read("warm-up", 30),
     reloadMs: read("reload-ms", 3_000),
     rates,
@@ -127,8 +130,14 @@ function planOf(flags: BenchContext["flags"]): Plan {
  * reload, so it needs a long one. Each reload would leave nginx with another worker until the end.
  */
 function secondsOf(plan: Plan, name: ProxyName, rate: number): number {
-  const isLong = rate === TARGET_RATE && (isPatina(name) || name === "haproxy");
+  const isLong = rate === TARGET_RATE && name !== "nginx" && name !== "caddy";
   return isLong ? plan.longSeconds : plan.seconds;
+}
+
+/** Returns the rates of changes for one run. Only those on which the targets depend are repeated. */
+function ratesOf({ rates }: Plan, name: ProxyName, runIndex: number): number[] {
+  if (name === "control") return rates.filter((rate) => rate === TARGET_RATE);
+  return rates.filter((rate) => runIndex === 0 || rate === 0 || rate === TARGET_RATE);
 }
 
 function chooseProxies({ flags, note }: BenchContext): ProxyName[] {
@@ -136,8 +145,9 @@ function chooseProxies({ flags, note }: BenchContext): ProxyName[] {
   const unknown = wanted.find((name) => !Object.hasOwn(PROXY_LABELS, name));
   if (unknown !== undefined)
     throw new Error(`unknown rival ${unknown}; use one of ${PROXY_NAMES.join(", ")}`);
-  const installed = [...PROXY_NAMES.filter(isPatina), ...findRivals(wanted, note)];
-  return PROXY_NAMES.filter((name) => wanted.includes(name) && installed.includes(name));
+  const programOf = (name: string): string => (name === "control" ? "haproxy" : name);
+  const installed = [...PROXY_NAMES.filter(isPatina), ...findRivals(wanted.map(programOf), note)];
+  return PROXY_NAMES.filter((name) => wanted.includes(name) && installed.includes(programOf(name)));
 }
 
 /** Starts a proxy, adds its figures to every run's sample, and stops it. */
@@ -168,14 +178,12 @@ async function measureProxy(
     const next = (): number => random.next();
     return measure(proxy, { ...plan, changesPerSecond, seconds, firstMachine, random: next });
   };
-  // Only Patina has code that is compiled at run time. The others just need to fill their caches.
-  const warmUpMax = isPatina(name) ? Infinity : RIVAL_WARM_UP_SECONDS;
+  // Only Patina's hosts have code that is compiled at run time. The rivals just need to fill their caches.
+  const warmUpMax = isRival(name) ? RIVAL_WARM_UP_SECONDS : Infinity;
   await measureAt(TARGET_RATE, Math.min(plan.warmUpSeconds, warmUpMax));
   for (const [index, sample] of samples.entries()) {
     let isOverloaded = false;
-    // Only the rates on which the targets depend are repeated.
-    const rates = plan.rates.filter((rate) => index === 0 || rate === 0 || rate === TARGET_RATE);
-    for (const rate of rates) {
+    for (const rate of ratesOf(plan, name, index)) {
       const seconds = secondsOf(plan, name, rate);
       const measurement = await measureAt(rate, seconds);
       const { figures, failuresByReason, cpuMsByThread } = measurement;
@@ -229,6 +237,7 @@ const STARTERS: Readonly<Record<ProxyName, (stage: Stage) => Promise<PlatformPro
   "patina-put": (stage) => startPatina(stage, "put"),
   nginx: startNginx,
   haproxy: startHaproxy,
+  control: startControl,
   caddy: startCaddy,
 };
 /** Share of the changes that traffic may fail to follow before a proxy is treated as overloaded. */

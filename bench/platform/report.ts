@@ -25,7 +25,9 @@ export function describePlatform(report: BenchReport): string {
         PROXY_LABELS[proxy],
         ...(["failed", "retried", "dropped"] as const).map((one) => String(total(one))),
         median("change p99") + (late > 0 ? ` (${late} not applied in time)` : ""),
-        ...(["p50", "p99", "CPU", "workers' CPU", "memory"] as const).map(median),
+        median("p50"),
+        median("p99") + rangeOf(report, figureName(proxy, rate, "p99")),
+        ...(["CPU", "workers' CPU", "memory"] as const).map(median),
       ];
     }),
   );
@@ -53,6 +55,13 @@ export function totalOf(
   ...figure: [proxy: ProxyName, rate: number, quantity: Quantity]
 ): number {
   return report.samples.reduce((sum, sample) => sum + (sample[figureName(...figure)] ?? 0), 0);
+}
+
+/** Returns the lowest and highest run in parentheses, or "" if the figure was measured only once. */
+function rangeOf(report: BenchReport, figure: string): string {
+  const values = report.samples.flatMap((sample) => sample[figure] ?? []);
+  if (values.length < 2) return "";
+  return ` (${rounded(Math.min(...values))} to ${rounded(Math.max(...values))})`;
 }
 
 const HEADINGS = [

@@ -22,7 +22,7 @@ export const WARNING_NOTES = /skip|not installed|not on PATH|restarted|could not
 
 /** The jobs in the order in which they run. */
 export const JOBS: readonly Job[] = [
-  { id: "platform", args: "platform", limitMinutes: 30, describe: describePlatform, notes: /./ },
+  { id: "platform", args: "platform", limitMinutes: 50, describe: describePlatform, notes: /./ },
   {
     id: "change",
     args: "change --runs 3",

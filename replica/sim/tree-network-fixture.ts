@@ -6,7 +6,7 @@ import { createPrng, type Prng } from "#base/prng.ts";
 import { Broadcast } from "../core/broadcast/broadcast.ts";
 import { Plumtree } from "../core/broadcast/plumtree.ts";
 import type { PlumtreeConfig } from "../core/broadcast/plumtree-types.ts";
-import { changeKey } from "../core/broadcast/seen-cache.ts";
+import { changeKey } from "../core/broadcast/change-id-set.ts";
 import { actorId, change, member } from "../core/broadcast/tree-fixture.ts";
 import {
   BROADCAST_DEFAULTS,

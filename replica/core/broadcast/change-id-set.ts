@@ -5,6 +5,16 @@
 import type { ActorId, Changeset } from "../../types.ts";
 import type { ChangeId } from "../wire/types.ts";
 
+/** Returns a key that uniquely identifies a broadcast changeset. */
+export function changeKey(changeset: Changeset | ChangeId): string {
+  if (changeset.kind === "empty") {
+    const { start, end } = changeset.versions;
+    return `${changeset.actorId} ${start}-${end}`;
+  }
+  const { start, end } = changeset.seqs;
+  return `${changeset.actorId} ${changeset.version} ${start}-${end}`;
+}
+
 export class ChangeIdSet {
   readonly #keysByActor = new Map<ActorId, Set<number | string>>();
   #size = 0;

@@ -28,7 +28,8 @@ import type { ChangeDigest, ChangeId, PlumtreeMessage } from "../wire/types.ts";
 import { encodeBody, encodeGossip, encodeUniPayload } from "../wire/uni-payload.ts";
 import { LazyQueue } from "./lazy-queue.ts";
 import type { PlumtreeStats } from "./plumtree-types.ts";
-import { changeKey, SeenCache } from "./seen-cache.ts";
+import { changeKey } from "./change-id-set.ts";
+import { SeenCache } from "./seen-cache.ts";
 import { SendScheduler, type FramePriority, type QueuedFrame } from "./send-scheduler.ts";
 import { TokenBucket } from "./token-bucket.ts";
 import {

@@ -44,13 +44,3 @@ export class SeenCache {
     this.#old.delete(changeset);
   }
 }
-
-/** Returns a key that uniquely identifies a broadcast changeset. */
-export function changeKey(changeset: Changeset | ChangeId): string {
-  if (changeset.kind === "empty") {
-    const { start, end } = changeset.versions;
-    return `${changeset.actorId} ${start}-${end}`;
-  }
-  const { start, end } = changeset.seqs;
-  return `${changeset.actorId} ${changeset.version} ${start}-${end}`;
-}

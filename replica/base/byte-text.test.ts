@@ -10,3 +10,8 @@ test.each([0, 1, 256, 1_025, 1_000_001])(
     expect(Buffer.compare(textToBytes(text), bytes)).toBe(0);
   },
 );
+
+test.each([0, 40, 41, 8_192, 8_193])("bytesToText decodes only a range of %i bytes", (length) => {
+  const bytes = Buffer.from(Uint8Array.from({ length: length + 10 }, (_, at) => at * 7));
+  expect(bytesToText(bytes, 3, 3 + length)).toBe(bytes.toString("latin1", 3, 3 + length));
+});

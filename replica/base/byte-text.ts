@@ -2,16 +2,22 @@
 import { SHORT_TEXT_BYTES_MAX, shortText } from "./short-text.ts";
 
 /**
- * Converts bytes to a Latin-1 string. It converts in bulk, because a string concatenated from
+ * Decodes a byte range as Latin-1. It converts in bulk, because a string concatenated from
  * single characters is slow to use as a map key.
  */
-export function bytesToText(bytes: Uint8Array): string {
-  if (bytes.length <= SHORT_TEXT_BYTES_MAX) return shortText(bytes, 0, bytes.length);
-  if (bytes.length <= ARGUMENTS_MAX) {
-    return Reflect.apply(String.fromCharCode, null, bytes) as string;
+export function bytesToText(bytes: Uint8Array, start = 0, end = bytes.length): string {
+  if (end - start <= SHORT_TEXT_BYTES_MAX) return shortText(bytes, start, end);
+  return codesToText(bytes, start, end);
+}
+
+/** Returns the string for a range of character codes. Unlike `bytesToText`, it caches nothing. */
+export function codesToText(codes: Uint8Array | Uint16Array, start: number, end: number): string {
+  let text = "";
+  for (let at = start; at < end; at += ARGUMENTS_MAX) {
+    const chunk = codes.subarray(at, Math.min(end, at + ARGUMENTS_MAX));
+    text += Reflect.apply(String.fromCharCode, null, chunk) as string;
   }
-  const half = bytes.length >> 1;
-  return bytesToText(bytes.subarray(0, half)) + bytesToText(bytes.subarray(half));
+  return text;
 }
 
 export function textToBytes(text: string): Uint8Array {
@@ -21,4 +27,4 @@ export function textToBytes(text: string): Uint8Array {
 }
 
 /** Maximum number of arguments passed in one call, well below the stack limit. */
-const ARGUMENTS_MAX = 1_024;
+const ARGUMENTS_MAX = 8_192;

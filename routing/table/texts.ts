@@ -5,7 +5,8 @@
  * The hash is HalfSipHash-1-3 (Aumasson and Bernstein, 2012). It is keyed because customers choose
  * the strings and must not be able to cause collisions.
  */
-import { isTextOf, SHORT_TEXT_BYTES_MAX, shortText } from "#base/short-text.ts";
+import { bytesToText, codesToText } from "#base/byte-text.ts";
+import { isTextOf } from "#base/short-text.ts";
 import type { TableMemory } from "./table-memory.ts";
 
 /**
@@ -142,17 +143,13 @@ export function readText(memory: TableMemory, at: number): string {
   const { words, bytes } = memory;
   const head = words[at + 1] as number;
   const start = (at + HEADER_WORDS) << 2;
-  if ((head & 1) === 0) {
-    const end = start + (head >>> 1);
-    const isShort = end - start <= SHORT_TEXT_BYTES_MAX;
-    return isShort ? shortText(bytes, start, end) : fromCodes(bytes.subarray(start, end));
-  }
+  if ((head & 1) === 0) return bytesToText(bytes, start, start + (head >>> 1));
   const codes = new Uint16Array(head >>> 1);
   for (let index = 0; index < codes.length; index += 1) {
     const byte = start + index * 2;
     codes[index] = (bytes[byte] as number) | ((bytes[byte + 1] as number) << 8);
   }
-  return fromCodes(codes);
+  return codesToText(codes, 0, codes.length);
 }
 
 /** Returns the first UTF-16 code unit of the string at offset `at`, which must not be empty. */
@@ -166,16 +163,6 @@ export function isNarrowText({ words, bytes }: TableMemory, at: number, text: st
   if (words[at + 1] !== text.length << 1) return false;
   const start = (at + HEADER_WORDS) << 2;
   return isTextOf(text, bytes, start, start + text.length);
-}
-
-function fromCodes(codes: Uint8Array | Uint16Array): string {
-  let text = "";
-  for (let from = 0; from < codes.length; from += CODES_AT_ONCE) {
-    // The cast is safe, because `apply` accepts any array-like object.
-    const some = codes.subarray(from, from + CODES_AT_ONCE) as unknown as number[];
-    text += String.fromCharCode.apply(null, some);
-  }
-  return text;
 }
 
 /** Compares the strings at two offsets lexicographically. */
@@ -197,6 +184,4 @@ export function compareTexts(memory: TableMemory, one: number, other: number): n
 }
 
 const HEADER_WORDS = 2;
-/** Characters per `String.fromCharCode` call, to stay below the engine's limit on arguments. */
-const CODES_AT_ONCE = 1_024;
 const FINAL_ROUNDS = 3;

@@ -5,7 +5,7 @@
  * Control characters other than HTAB are rejected in values, although RFC 9110 leaves that to the
  * recipient.
  */
-import { textToBytes } from "#base/byte-text.ts";
+import { codesToText, textToBytes } from "#base/byte-text.ts";
 import { HOST_MARKS } from "#base/host-port.ts";
 import { withView } from "../../sockets/core/word-views.ts";
 
@@ -66,13 +66,7 @@ export function bytesOf(text: string): Uint8Array {
 
 /** Decodes a byte range as Latin-1. */
 export function textOf(bytes: Uint8Array, start: number, end: number): string {
-  let text = "";
-  // A call can have only a limited number of arguments. `apply` accepts any array-like object.
-  for (let at = start; at < end; at += 8_192) {
-    const codes = bytes.subarray(at, Math.min(end, at + 8_192)) as unknown as number[];
-    text += String.fromCharCode.apply(null, codes);
-  }
-  return text;
+  return codesToText(bytes, start, end);
 }
 
 /** Returns true if a range equals a lower-case ASCII string, ignoring case. */

@@ -10,7 +10,7 @@ test("after collectInAdvance, the same growth causes no major collection", async
   expect(await collectionsWhileGrowing("collectInAdvance()")).toBe(0);
 });
 
-/** Grows a heap to about eight times its size. It runs in a child process, because V8's flags are global. */
+/** Grows a heap eightfold and adds external memory, in a child process because V8's flags are global. */
 async function collectionsWhileGrowing(preparation: string): Promise<number> {
   const module = JSON.stringify(new URL("generator-heap.ts", import.meta.url));
   const script = `
@@ -19,6 +19,7 @@ async function collectionsWhileGrowing(preparation: string): Promise<number> {
     const growTo = async (bytes) => {
       while (process.memoryUsage().heapUsed < bytes) {
         for (let at = 0; at < 100; at++) retained.push(new Array(1_000).fill(at));
+        retained.push(new ArrayBuffer(500_000));
         await new Promise(setImmediate);
       }
     };

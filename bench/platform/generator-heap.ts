@@ -16,6 +16,8 @@ export function collectInAdvance(): void {
   setFlagsFromString("--heap-growing-percent=2000");
   // The memory reducer cannot be turned off in a running thread, but it needs incremental marking.
   setFlagsFromString("--no-incremental-marking");
+  // TLS sockets use memory outside the heap, every 64 MiB of which would otherwise cause a collection.
+  setFlagsFromString("--external-memory-accounted-in-global-limit");
   setFlagsFromString("--expose-gc");
   (runInNewContext("gc") as () => void)();
 }

@@ -356,7 +356,7 @@ export class Collector {
   #drop(rows: readonly RowRewrite[], work?: () => void): void {
     if (rows.length === 0) return;
     this.#update(() => {
-      this.#storage.drop(rows);
+      this.#storage.drop(rows, this.#repair === null ? "audit" : "repair");
       work?.();
       this.#progress = {
         ...this.#progress,

@@ -32,6 +32,9 @@ export interface StoredWrite extends VersionName {
   readonly kind: "insert" | "first" | "republished" | "other";
 }
 
+/** The procedure that removes a row. */
+export type RemovalCause = "repair" | "audit";
+
 /** A position in a scan of all tables. */
 export interface ScanCursor {
   readonly table: string;
@@ -74,8 +77,9 @@ export interface CollectionStorage {
   /**
    * Replaces live rows with tombstones of version 0, which are not replicated. Change stream readers
    * see a delete. The real tombstone replaces them, and the causal length 0 loses every merge.
+   * SQLite saves a copy of each row, as it does for the deletes of `rewrite`.
    */
-  drop(rows: readonly RowRewrite[]): void;
+  drop(rows: readonly RowRewrite[], cause: RemovalCause): void;
   /** Removes the tombstone of a row that is about to be merged. */
   eraseTombstone(row: RowName): void;
   /** Deletes the rows whose `cl` is even and rewrites the values of the others, in one local version. */

@@ -47,7 +47,8 @@ async function installDebianPackages(): Promise<void> {
   if (missing.length > 0) {
     const apt = asRoot("env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-qq");
     const wanted = missing.map(({ name, prefix }) => (prefix === "" ? name : `${name}=${prefix}*`));
-    const install = [...apt, "install", "-y", "--no-install-recommends", ...wanted];
+    // Without --no-remove, Debian's Docker would replace a developer's docker-ce.
+    const install = [...apt, "install", "-y", "--no-install-recommends", "--no-remove", ...wanted];
     await withoutServices(
       missing.map(({ name }) => name),
       () => download([...apt, "update"], install),
@@ -67,6 +68,8 @@ async function withoutServices(
   const isNew = (name: string) => installedVersion(name) === null;
   const units = packages.filter((name) => SERVICE_PACKAGES.has(name) && isNew(name));
   if (isNew("postgresql-common")) units.push("postgresql");
+  if (isNew("docker.io") && findOnPath("dockerd") === null) units.push("docker", "docker.socket");
+  if (isNew("containerd") && findOnPath("containerd") === null) units.push("containerd");
   if (units.length === 0 || !existsSync("/run/systemd/system")) return await install();
   run(asRoot("systemctl", "mask", ...units));
   try {

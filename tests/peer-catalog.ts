@@ -52,7 +52,20 @@ export const PEERS = {
   consul: { executables: ["consul"], source: { kind: "conda", version: "1.7.3" } },
   curl: fromApt(["curl"], { curl: "7.88.1-" }),
   dig: fromApt(["dig"], { "bind9-dnsutils": "1:9.18." }),
+  // The client's path is absolute, because a newer client may reject this engine's API version.
+  docker: fromApt(["dockerd", "/usr/bin/docker", "/bin/busybox"], {
+    "busybox-static": "1:1.35.",
+    "docker.io": "20.10.24+",
+  }),
+  "docker-compose": {
+    executables: ["docker-compose"],
+    source: { kind: "conda", version: "5.5.1" },
+  },
   gunicorn: fromApt(["gunicorn"], { gunicorn: "20.1.0-" }),
+  "minio-server": {
+    executables: ["minio"],
+    source: { kind: "conda", version: "2025.01.20.14.49.07" },
+  },
   "network-tools": fromApt(["ip", "nft"], { iproute2: "6.1.0-", nftables: "1.0.6-" }),
   nghttp2: fromApt(["nghttp", "h2load", "nghttpd"], {
     "nghttp2-client": "1.52.0-",

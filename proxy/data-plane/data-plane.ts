@@ -222,7 +222,7 @@ export class DataPlane {
 
   /** Serves HTTP/3 with the HTTPS listener's settings. Call `listen` first. See `Http3Service.start`. */
   async listenForHttp3(socket: Http3Socket, steer = (): void => undefined): Promise<void> {
-    const { metrics } = this.#options;
+    const { log, metrics } = this.#options;
     const [https, acceptor, engine] = [
       this.#prepared?.[1],
       this.#listeners[1]?.acceptor,
@@ -232,7 +232,7 @@ export class DataPlane {
     if (engine.sockets.name !== "native") {
       throw new PatinaError("LISTEN_FAILED", "it needs the sockets addon, which is not in use");
     }
-    await this.#http3?.start({ ...https, ...socket, engine, acceptor, metrics }, steer);
+    await this.#http3?.start({ ...https, ...socket, engine, acceptor, log, metrics }, steer);
   }
 
   /** Applies an update from another thread. */

@@ -164,6 +164,8 @@ export interface RequestView extends HeadView {
   readonly hostApp: string;
   /** The hostname selects the current route, so `app` is `hostApp`. It costs no routing table lookup. */
   readonly isRoutedByHost: boolean;
+  /** Whether `app` requests a client certificate in TLS handshakes for `host`. */
+  readonly requestsClientCertificate: boolean;
   /** The service that the request is routed to, or "" if neither its route nor its app names one. */
   readonly service: string;
   /** The declared size of the body or, for a chunked body, its size so far. */

@@ -164,6 +164,10 @@ export class FilteredRequest extends HeadEdits implements RequestView {
     return this.#context.record.route === this.host;
   }
 
+  get requestsClientCertificate(): boolean {
+    return this.#context.record.policy.filters.clientCasFor(this.host) !== null;
+  }
+
   get hostApp(): string {
     return this.#context.parts.settings.router.appOf(this.host);
   }

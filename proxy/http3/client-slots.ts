@@ -4,29 +4,31 @@
  */
 import type { Endpoint } from "./endpoint.ts";
 
+type Rules = Pick<Endpoint, "admission" | "isBlocked" | "hidesClient">;
+
 export class ClientSlots {
-  readonly #rules: Pick<Endpoint, "admission" | "isBlocked">;
+  readonly #rules: Rules;
   #isInTotal = false;
   #countedAddress: string | null = null;
 
-  constructor(rules: Pick<Endpoint, "admission" | "isBlocked">) {
+  constructor(rules: Rules) {
     this.#rules = rules;
   }
 
-  /** Returns false if the address is blocked or the edge has too many connections. */
+  /** Returns false if the address is not allowed or the edge has too many connections. */
   open(address: string): boolean {
-    const { admission, isBlocked } = this.#rules;
-    if (isBlocked?.(address) === true) return false;
+    const { admission, hidesClient, isBlocked } = this.#rules;
+    if (hidesClient(address) || isBlocked?.(address) === true) return false;
     if (admission === undefined) return true;
     this.#isInTotal = admission.limits.connections.take();
     if (!this.#isInTotal) admission.onRefused("all");
     return this.#isInTotal;
   }
 
-  /** Moves the connection to a validated address. Returns false if that client is blocked or at its limit. */
+  /** Moves the connection to a validated address. Returns false if it is not allowed or is at its limit. */
   assign(address: string): boolean {
-    const { admission, isBlocked } = this.#rules;
-    if (isBlocked?.(address) === true) return false;
+    const { admission, hidesClient, isBlocked } = this.#rules;
+    if (hidesClient(address) || isBlocked?.(address) === true) return false;
     if (address === this.#countedAddress) return true;
     this.#releaseClient();
     if (admission === undefined || admission.isExempt(address)) return true;

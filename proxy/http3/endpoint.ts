@@ -13,6 +13,8 @@ export interface Endpoint extends Pick<ArrivalRules, "admission" | "isBlocked"> 
   readonly migrations: MetricCounter;
   /** Schedules a flush. Call it after each call of the addon that has something to send. */
   readonly flushSoon: () => void;
+  /** Returns true, and logs the reason, if the address is a load balancer's and so hides the client's. */
+  readonly hidesClient: (address: string) => boolean;
 }
 
 /** Initial receive window of a stream, and the response bytes that it may retain without a lease. */

@@ -3,7 +3,9 @@
  * class passes to the connections. They belong to the engine, so draining the engine also drains them.
  */
 import { PatinaError } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
 import type { MetricCounter, MetricGauge, MetricWriter } from "#base/metric-slots.ts";
+import { Repeats } from "#base/repeats.ts";
 import type { HttpListenerOptions } from "../listeners/http-listener.ts";
 import type { TlsAcceptor } from "../tls/tls-acceptor.ts";
 import { COUNTER, EVENT, type Http3Binding, QUIC_ERROR } from "./binding.ts";
@@ -14,7 +16,7 @@ import { Http3Connection, streamsMaxOf } from "./http3-connection.ts";
 
 export interface Http3ListenerOptions extends Pick<
   HttpListenerOptions,
-  "engine" | "admission" | "isBlocked" | "httpsPort" | "addedLines"
+  "engine" | "admission" | "isBlocked" | "preface" | "httpsPort" | "addedLines"
 > {
   readonly binding: Http3Binding;
   /** A bound UDP socket. The listener uses a duplicate, and leaves this descriptor open. */
@@ -26,6 +28,7 @@ export interface Http3ListenerOptions extends Pick<
   /** The HTTPS listener's acceptor, which must use the sockets addon. */
   readonly acceptor: TlsAcceptor;
   readonly metrics: MetricWriter;
+  readonly log: Logger;
   /** Overrides `HANDSHAKE_LIMITS`. */
   readonly handshakeLimits?: Partial<Record<keyof typeof HANDSHAKE_LIMITS, number>>;
 }
@@ -64,6 +67,7 @@ export class Http3Listener {
       acceptor,
       admission,
       isBlocked,
+      hidesClient: balancerTestOf(options),
       requests: metrics.counter("patina_http3_requests_total"),
       migrations: metrics.counter("patina_http3_migrations_total"),
       flushSoon: () => {
@@ -162,6 +166,20 @@ export class Http3Listener {
     this.#gauge.set((openCount -= 1));
     connection.closed(cause);
   }
+}
+
+/** QUIC has no PROXY header, so IP rules would be applied to the load balancer instead of the client. */
+function balancerTestOf({ preface, log }: Http3ListenerOptions): Endpoint["hidesClient"] {
+  const repeats = new Repeats();
+  return (address) => {
+    if (preface?.isFrom(address) !== true) return false;
+    const times = repeats.count(performance.now());
+    const text =
+      "rejecting HTTP/3 from an address in proxy.proxy_protocol_from, so its clients use TCP; make the" +
+      " load balancer keep the source addresses of UDP packets, or turn off proxy.http3";
+    if (times > 0) log.warn?.("http3-from-balancer", text, { address, times });
+    return true;
+  };
 }
 
 /** Number of connections of all listeners of this thread, which share one gauge. */

@@ -64,7 +64,7 @@ export function accessWarnings({ api, proxy, fault, global }: PatinaConfig): rea
   }
   if (proxy.http3 && proxy.proxy_protocol_from.length > 0) {
     warnings.push(
-      "proxy.http3: UDP has no PROXY protocol, so IP rules and limits work only if the load balancer keeps the clients' addresses",
+      "proxy.http3: UDP has no PROXY protocol, so the edge rejects HTTP/3 unless the load balancer keeps the clients' addresses",
     );
   }
   for (const key of ["stall_path", "livelock_path", "crash_path"] as const) {

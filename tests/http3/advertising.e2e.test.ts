@@ -1,6 +1,7 @@
 /** Tests when a real edge advertises HTTP/3. These tests use only TCP, so they need no HTTP/3 client. */
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
+import { readFileSync } from "node:fs";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { Http3Edge } from "./edge-fixture.ts";
 
@@ -58,6 +59,15 @@ describe("an edge that serves HTTP/3", () => {
     await edge.publish("out.test", { http3: false });
     expect(await altSvcOf("out.test")).toBeUndefined();
     expect(await altSvcOf("out.test", "/alt-svc?h3=%22:9%22")).toBe('h3=":9"');
+  });
+
+  test("withdraws the advertisement only for the hostnames that request a client certificate", async () => {
+    const ca = readFileSync(`${edge.host.folder}/ca.pem`, "utf8");
+    const settings = { client_certificates: [{ ca, hostnames: ["mtls.test"], optional: true }] };
+    await edge.publish("mtls.test", settings);
+    await edge.publish("mtls.open.test", settings);
+    expect(await altSvcOf("mtls.test")).toBe("clear");
+    expect(await altSvcOf("mtls.open.test")).toBe(OWN);
   });
 
   test.each([true, false])(

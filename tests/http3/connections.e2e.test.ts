@@ -337,6 +337,39 @@ describe("an HTTP/3 listener", needs("quic-go"), () => {
     await expect.poll(() => connection.fetch().then(() => "served", String), POLL).toMatch(REFUSED);
   });
 
+  test.each(["0.0.0.0", "::"])(
+    "on %s rejects a PROXY protocol load balancer, and closes a connection that migrates to it",
+    async (host) => {
+      const proxy = { proxy_protocol_from: ["127.0.0.8/31"] };
+      const { connect, edge } = await start({ host, proxy });
+      await expect(connect("quic-go", { localAddress: "127.0.0.9" })).rejects.toThrow(REFUSED);
+      expect(edge.logged).toContainEqual(expect.objectContaining({ event: "http3-from-balancer" }));
+      const connection = await connect("quic-go");
+      await connection.fetch();
+      await connection.migrate("127.0.0.8");
+      const outcome = () => connection.fetch().then(() => "served", String);
+      await expect.poll(outcome, POLL).toMatch(REFUSED);
+    },
+  );
+
+  test.each([false, true])(
+    "sends a browser without a certificate to TCP if the hostname requests one (optional: %s)",
+    async (optional) => {
+      const { connect, edge } = await start();
+      const rules = [{ ca: certificates.authority, optional }];
+      edge.apply([settingsRow({ client_certificates: rules })]);
+      const send = async (options: object, headers: Record<string, string>) => {
+        const response = await (await connect("quic-go", options)).fetch({ headers });
+        return `${response.status} ${response.headers["alt-svc"]}`;
+      };
+      const browser = { "sec-fetch-mode": "navigate" };
+      expect(await send({}, browser)).toBe("421 clear");
+      expect(await send({}, { "user-agent": "Mozilla/5.0" })).toBe("421 clear");
+      expect(await send((await clientFilesOf(certificates)).files, browser)).toBe("200 clear");
+      expect(await send({}, {})).toBe(optional ? "200 clear" : "403 clear");
+    },
+  );
+
   test("closes an idle connection, but keeps one alive whose response is slower than the client's idle timeout", async () => {
     const machine: RequestListener = (_, response) =>
       void setTimeout(() => response.end("late"), 3_000);

@@ -1,6 +1,9 @@
 /**
  * Advertises HTTP/3 with `Alt-Svc` (RFC 7838). Browsers remember the header by origin, so the app of
  * the request's hostname decides, whichever app or filter responds.
+ *
+ * Chromium and Firefox send no client certificate over HTTP/3. A hostname that requests one therefore
+ * withdraws the advertisement, and redirects the browsers that still remember it to TCP.
  */
 import { flag } from "#base/setting-values.ts";
 import {
@@ -11,7 +14,9 @@ import {
   type OutgoingHead,
   type RequestSlot,
   type RequestView,
+  type Verdict,
 } from "../../exchange/filter.ts";
+import { ALT_SVC_ERRORS } from "./errors.ts";
 
 interface Config {
   /** The state of this thread's HTTP/3 listener. Undefined if HTTP/3 is off. */
@@ -23,6 +28,7 @@ export const altSvc = defineFilter({
   name: "HTTP/3 advertisement",
   settings: { http3: flag },
   onInvalid: "ignore",
+  errors: ALT_SVC_ERRORS,
   compile({ http3: isWanted = true }, thread: FilterThread<Config>) {
     if (thread.config.http3Service === undefined) return null;
     return isWanted ? thread.once(createAdvertiser) : OPTED_OUT;
@@ -35,12 +41,10 @@ function createAdvertiser({ config: { http3Service, tls } }: FilterThread<Config
   let edit = editFor(port);
   return {
     onRequest(request) {
-      const { peer } = request;
+      if (!claimDecision(request)) return CONTINUE;
+      if (request.requestsClientCertificate) return keepOnTcp(request);
       // A trusted proxy or another edge would pass the header on to its own clients.
-      if (peer.tls === undefined || peer.isTrusted || http3Service?.isListening !== true)
-        return CONTINUE;
-      if (request.isSubrequest || request.get(DECIDED) === true) return CONTINUE;
-      request.set(DECIDED, true);
+      if (request.peer.isTrusted || http3Service?.isListening !== true) return CONTINUE;
       const requested = portOf(request) ?? tls.public_port;
       if (requested !== port) edit = editFor((port = requested));
       request.pinResponseEdit(edit);
@@ -55,12 +59,37 @@ function createAdvertiser({ config: { http3Service, tls } }: FilterThread<Config
  */
 const OPTED_OUT: Filter = {
   onRequest(request) {
-    if (request.isSubrequest || request.get(DECIDED) === true) return CONTINUE;
-    request.set(DECIDED, true);
+    if (!claimDecision(request)) return CONTINUE;
+    if (request.requestsClientCertificate) return keepOnTcp(request);
     if (request.peer.isHttp3 === true) request.pinResponseEdit(withdraw);
     return CONTINUE;
   },
 };
+
+/** Returns true only on the first route of a client's request that has arrived over TLS. */
+function claimDecision(request: RequestView): boolean {
+  if (request.peer.tls === undefined || request.isSubrequest || request.get(DECIDED) === true)
+    return false;
+  request.set(DECIDED, true);
+  return true;
+}
+
+/** Other clients, such as curl, can send a certificate over HTTP/3 and might not retry after a 421. */
+function keepOnTcp(request: RequestView): Verdict {
+  const { isEdge, isHttp3, tls } = request.peer;
+  if (isEdge === true) return CONTINUE;
+  // Chromium ignores the headers of a 421, so responses over TCP must withdraw the advertisement too.
+  request.pinResponseEdit(withdraw);
+  const isMisdirected = isHttp3 === true && tls?.certificate === null && isFromBrowser(request);
+  return isMisdirected ? request.fail(ALT_SVC_ERRORS.CLIENT_CERT_NEEDS_TCP) : CONTINUE;
+}
+
+function isFromBrowser(request: RequestView): boolean {
+  return (
+    request.headerValues("sec-fetch-mode").length > 0 ||
+    request.headerValues("user-agent").some((agent) => agent.startsWith("Mozilla/"))
+  );
+}
 
 function withdraw(response: OutgoingHead): void {
   response.removeHeader("alt-svc");

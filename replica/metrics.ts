@@ -149,11 +149,13 @@ export const PATINA_METRICS: readonly MetricDeclaration[] = [
   ),
   gauge(
     "patina_store_cut_versions",
-    "Versions stored incompletely because the space for deferred changes was full.",
+    "Versions that are not completely merged, because rows do not fit the local schema or the" +
+      " space for deferred changes was full.",
   ),
+  gauge("patina_store_unfit_rows", "Rows with received changes that do not fit the local schema."),
   counter(
     "patina_store_kept_aside_refused_total",
-    "Deferred changes dropped because they were invalid for the new table or column.",
+    "Deferred changes that did not fit the new table or column.",
   ),
   gauge(
     "patina_gossip_certificate_expiry_seconds",

@@ -44,7 +44,7 @@ import { createStandaloneTransport, type MeteredTransport } from "./driver/stand
 import { statusOf } from "./driver/replica-status.ts";
 import type { StoredObject } from "./store/write/objects.ts";
 import { StoreClient } from "./store/thread/store-client.ts";
-import { StoreFaultWatch } from "./store/store-fault.ts";
+import { StoreWatch } from "./driver/monitors/store-watch.ts";
 import { logSwimEvent } from "./driver/monitors/swim-log.ts";
 import { logCatchUp } from "./driver/sync/catch-up-log.ts";
 import {
@@ -181,7 +181,7 @@ class RunningReplica implements Replica {
   readonly #store: StoreClient;
   readonly #wallOffsetMs = Date.now() - performance.now();
   readonly #metrics: ReplicaMetrics;
-  readonly #storeFault: StoreFaultWatch;
+  readonly #storeWatch: StoreWatch;
   readonly #transactionListeners: (() => void)[] = [];
   readonly #actorIdByAddress = new Map<Address, ActorId>();
   #core: ReplicaCore | null = null;
@@ -203,7 +203,7 @@ class RunningReplica implements Replica {
     this.#store = store;
     this.#revokedKeys = options.revokedKeys ?? new Set();
     this.#metrics = new ReplicaMetrics(options.metrics);
-    this.#storeFault = new StoreFaultWatch(options);
+    this.#storeWatch = new StoreWatch(options);
   }
 
   get actorId(): ActorId {
@@ -306,7 +306,7 @@ class RunningReplica implements Replica {
   status(): unknown {
     if (!this.#core) return { state: "starting" };
     return statusOf(this.#core, {
-      fault: this.#storeFault.reason,
+      fault: this.#storeWatch.fault,
       certificate: this.#certificates?.view ?? null,
       isolation: this.#driver?.isolation.state ?? null,
       namesake: this.#node?.namesake ?? null,
@@ -571,7 +571,7 @@ class RunningReplica implements Replica {
       if (isReadingStats) return this.#metrics.report(parts, null); // Omit only store metrics.
       isReadingStats = true;
       const stats = await this.#store.stats().finally(() => (isReadingStats = false));
-      this.#storeFault.update(stats.fault, performance.now());
+      this.#storeWatch.update(stats);
       this.#metrics.report(parts, stats);
     });
     every(watching.CERTIFICATES_PERIOD_MS, "certificates-failed", async () =>

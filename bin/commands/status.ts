@@ -2,6 +2,7 @@
 import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { errorText, PatinaError } from "#base/errors.ts";
+import { visibleText } from "#base/visible-text.ts";
 import { callApi, requireSuccess } from "./client/api-client.ts";
 import { isNotRunning } from "../../replica/admin/admin-client.ts";
 import type { Http3Status } from "../../replica/admin/admin-commands.ts";
@@ -35,7 +36,13 @@ interface Status {
   }[];
   readonly heads: Readonly<Record<string, number>>;
   readonly needs: number;
-  readonly store: { readonly dbVersion: number; readonly queued: number };
+  readonly store: {
+    readonly dbVersion: number;
+    readonly queued: number;
+    readonly kept: { readonly versionsTruncated: number };
+    /** Omitted by older replicas. */
+    readonly unfit?: { readonly rows: number; readonly reason: string | null };
+  };
   /** The reason why the store rejects writes, or null if it is writable. */
   readonly fault: string | null;
   /** Set if every peer rejects this replica, otherwise null. Omitted by older replicas. */
@@ -206,6 +213,14 @@ function http3Text(http3: Status["http3"]): string[] {
   return [`http3    ${http3.state === "off" ? "off (proxy.http3 is false)" : "starting"}`];
 }
 
+function unfitText({ kept, unfit }: Status["store"]): string[] {
+  if (kept.versionsTruncated === 0) return [];
+  const cause = unfit?.reason
+    ? `${unfit.rows} rows do not fit this host's schema (${visibleText(unfit.reason)})`
+    : "changes were discarded, and are fetched again after a schema update";
+  return [`UNFIT    ${kept.versionsTruncated} transactions are not completely merged: ${cause}`];
+}
+
 function summary(value: Status, nameById: ReadonlyMap<string, string>): string[] {
   const { actor, gossip, incarnation, members, heads, needs, store, fault, braked } = value;
   const { isolation = null, namesake = null } = value;
@@ -217,6 +232,7 @@ function summary(value: Status, nameById: ReadonlyMap<string, string>): string[]
     `store    local version ${store.dbVersion}, ${store.queued} requests waiting`,
     ...http3Text(value.http3),
     ...(fault === null ? [] : [`FAULT    ${fault}`]),
+    ...unfitText(store),
     ...(isolation === null ? [] : [`ISOLATED since ${isolation.since}: ${isolation.cause}`]),
     ...(namesake === null
       ? []

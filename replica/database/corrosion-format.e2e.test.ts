@@ -180,6 +180,7 @@ test("a backup stores each actor's own version numbers and uses Corrosion's book
     "__patina_cut_versions",
     "__patina_former_writes",
     "__patina_kept_changes",
+    "__patina_unfit_rows",
   ]);
   backup.close();
   expect(lastClusterIdAt(join(scratch, "numbered.db"))).toBe(7);

@@ -27,7 +27,7 @@ import { readClusterId, saveClusterId } from "./cluster-id.ts";
 import { renewTriggers } from "./crsqlite/crr-triggers.ts";
 import { isStorageFailure, toStoreError } from "./errors.ts";
 import type { RowUpdate } from "./crsqlite/updated-rows.ts";
-import type { DeferredChangesLimits, DeferredChangesStats } from "./merge/deferred-changes.ts";
+import type { DeferredChangesLimits, DeferredReport } from "./merge/deferred-changes.ts";
 import { DeferredChanges } from "./merge/deferred-changes.ts";
 import { Ledger } from "./merge/ledger.ts";
 import { readShapes, type ShapePage } from "./write/machine-shapes.ts";
@@ -100,10 +100,9 @@ export interface StoreFault {
   readonly message: string;
 }
 
-export interface StoreStats extends MaintenanceStats {
+export interface StoreStats extends MaintenanceStats, DeferredReport {
   readonly apply: ApplyStats;
   readonly stream: PublisherStats;
-  readonly kept: DeferredChangesStats;
   readonly streamReaders: number;
   /** Number of requests queued in the worker. */
   readonly queued: number;
@@ -537,8 +536,8 @@ export class Store {
     const { syncs: logSyncs } = this.#log;
     const tombstonesCollected = this.#open.collected?.tombstones ?? 0;
     const gauges = { streamReaders, queued, dbVersion, logSyncs, tombstonesCollected };
-    const { stats: kept } = this.#deferred;
-    return { apply, stream, kept, fault, timeouts, ...gauges, ...this.#maintenance.stats };
+    const { kept, unfit } = this.#deferred.readReport();
+    return { apply, stream, kept, unfit, fault, timeouts, ...gauges, ...this.#maintenance.stats };
   }
 
   /** Records the error as the store's fault if it was caused by a full disk or a corrupt file. */
@@ -594,7 +593,8 @@ export class Store {
       );
       const parts = former === null || hasChanged(change) ? this.#createParts() : former;
       const commit = parts.writer.record(local, ts);
-      const isReopened = hasChanged(change) && this.#requestTruncatedAgain();
+      const mayFitMore = hasChanged(change) || change.indexesChanged > 0;
+      const isReopened = mayFitMore && this.#requestTruncatedAgain();
       this.ledger.save();
       this.#database.prepare("COMMIT").run();
       return { parts, change, commit, isReopened };
@@ -625,7 +625,7 @@ export class Store {
    * Returns true if there were any.
    */
   #requestTruncatedAgain(): boolean {
-    const truncated = this.#deferred.allTruncated();
+    const truncated = this.#deferred.allIncomplete();
     for (const { actorId, version } of truncated) {
       this.ledger.bookkeeping.recordMissing(actorId, { start: version, end: version });
     }

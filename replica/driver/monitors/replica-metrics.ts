@@ -183,6 +183,7 @@ function storeFigures(store: StoreStats): Record<string, number> {
     store_kept_aside_changes: store.kept.changes,
     store_kept_aside_bytes: store.kept.bytes,
     store_cut_versions: store.kept.versionsTruncated,
+    store_unfit_rows: store.unfit.rows,
     store_kept_aside_refused_total: store.apply.keptRefused,
     store_rows_changed_total: store.apply.rowsChanged,
     store_slices_over_total: store.apply.slicesOverBudget,

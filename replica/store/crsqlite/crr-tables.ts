@@ -1,14 +1,13 @@
 /**
- * Describes each replicated table (CRR): its columns, its primary key, and the values that a peer's
- * change may contain. The descriptions are read from SQLite's catalog after every schema change.
+ * Describes each replicated table (CRR): its columns and its primary key. The descriptions are read
+ * from SQLite's catalog after every schema change.
  */
 import type Database from "better-sqlite3";
-import { unpackKey } from "../../core/wire/packed-key.ts";
-import { SENTINEL, type ColumnChange, type SqlValue } from "../../types.ts";
+import { SENTINEL, type ColumnChange } from "../../types.ts";
 import { movedTables, nameInChanges } from "../schema/own-tables.ts";
 import type { ColumnSpec } from "../schema/schema-files.ts";
 import { readColumns } from "../schema/schema-files.ts";
-import { checkTexts, isInternalName, quoteName, tokenize } from "../sql/sql-text.ts";
+import { checkTexts, columnTexts, quoteName, tokenize } from "../sql/sql-text.ts";
 
 export interface CrrTable {
   /** Name of the table in the database file. */
@@ -21,6 +20,10 @@ export interface CrrTable {
   readonly isStrict: boolean;
   /** True if the table has CHECK constraints, which apply to local writes but not to merges. */
   readonly hasChecks: boolean;
+  /** True if the primary key is an alias of the rowid, and therefore accepts only integers. */
+  readonly hasRowidKey: boolean;
+  /** True if keys with different spellings may be equal, as under `COLLATE NOCASE`. */
+  readonly hasCollatedKey: boolean;
   /** Primary key columns, in key order. */
   readonly keys: readonly ColumnSpec[];
   /** Non-key columns, excluding generated columns. */
@@ -54,9 +57,32 @@ export function readCrrTables(database: Database.Database): CrrTables {
     const changeName = nameInChanges(name, moved);
     const isStrict = strict === 1;
     const table = { name, changeName, isStrict, hasChecks, keys, values, valueByName };
-    tables.set(changeName, table);
+    tables.set(changeName, { ...table, ...readKeyKind(database, { name, sql, keys }) });
   }
   return tables;
+}
+
+function readKeyKind(
+  database: Database.Database,
+  { name, sql, keys }: Pick<CrrTable, "name" | "keys"> & { readonly sql: string },
+): Pick<CrrTable, "hasRowidKey" | "hasCollatedKey"> {
+  const collations = database
+    .prepare<[string], string>(
+      "SELECT upper(c.coll) FROM pragma_index_list(?) l, pragma_index_xinfo(l.name) c" +
+        " WHERE l.origin = 'pk' AND c.key",
+    )
+    .pluck()
+    .all(name);
+  // The PRIMARY KEY clause can override a column's collation, which comparisons still use.
+  const hasCollatedColumn = columnTexts(tokenize(sql))
+    .filter((column) => keys.some((key) => key.name === column.name))
+    .some(({ tokens }) =>
+      tokens.some(({ kind, text }) => kind === "word" && /^collate$/i.test(text)),
+    );
+  return {
+    hasRowidKey: collations.length === 0,
+    hasCollatedKey: hasCollatedColumn || collations.some((one) => one !== "BINARY"),
+  };
 }
 
 /**
@@ -76,11 +102,16 @@ export function columnList(columns: readonly ColumnSpec[], prefix: string): stri
   return columns.map((column) => `${prefix}.${quoteName(column.name)}`).join(", ");
 }
 
-/** Returns a join condition on the primary key, as `a."x" = b."x" AND ...`. */
+/**
+ * Returns a join condition on the primary key, as `a."x" = b."x" AND ...`. It matches only the same
+ * spelling of a collated key, because cr-sqlite keeps separate clocks for each.
+ */
 export function keyJoin(table: CrrTable, left: string, right: string): string {
   const parts = table.keys.map((key) => {
     const name = quoteName(key.name);
-    return `${left}.${name} = ${right}.${name}`;
+    const isEqual = `${left}.${name} = ${right}.${name}`;
+    // Only the comparison with the column's collation can use the index.
+    return table.hasCollatedKey ? `${isEqual} AND ${isEqual} COLLATE BINARY` : isEqual;
   });
   return parts.join(" AND ");
 }
@@ -111,99 +142,4 @@ export function isKnownChange(
 ): boolean {
   const table = tables.get(change.table);
   return table !== undefined && (change.cid === SENTINEL || table.valueByName.has(change.cid));
-}
-
-/**
- * Validates a peer's change before it reaches cr-sqlite, which aborts the process on a malformed
- * key. Returns the rejection reason, or null if the change is valid. A change to an unknown table
- * or column gets only the checks that need no schema.
- *
- * `previous` is the change that was validated before this one. Columns of the same row share one
- * key object, so the key is decoded only once.
- */
-export function checkChange(
-  tables: CrrTables,
-  change: ColumnChange,
-  previous: ColumnChange | null,
-): string | null {
-  const table = tables.get(change.table);
-  if (table === undefined) return numbersReason(change) ?? unknownTableReason(change);
-  const isSameKey = previous?.pk === change.pk && previous.table === change.table;
-  const keyProblem = isSameKey ? null : keyReason(table, change.pk);
-  return keyProblem ?? numbersReason(change) ?? valueReason(table, change);
-}
-
-function unknownTableReason(change: ColumnChange): string | null {
-  if (isInternalName(change.table)) return `table ${change.table} is internal`;
-  const key = unpackKey(change.pk);
-  if (!key.ok) return `key of ${change.table}: ${key.error}`;
-  return deletedReason(change);
-}
-
-function deletedReason({ table, cid, cl }: ColumnChange): string | null {
-  return cid !== SENTINEL && cl % 2 === 0
-    ? `column ${table}.${cid} has a value, but its row is deleted`
-    : null;
-}
-
-function keyReason(table: CrrTable, pk: Uint8Array): string | null {
-  const key = unpackKey(pk);
-  if (!key.ok) return `key of ${table.name}: ${key.error}`;
-  if (key.value.length !== table.keys.length)
-    return `key of ${table.name}: wrong number of columns`;
-  for (const [index, column] of table.keys.entries()) {
-    const value = key.value[index] ?? null;
-    if (!keyFits(column, value)) return `key of ${table.name}: wrong type for ${column.name}`;
-  }
-  return null;
-}
-
-function numbersReason(change: ColumnChange): string | null {
-  if (change.cl < 1) return "the causal length is less than 1";
-  if (change.colVersion < 0) return "the column version is negative";
-  return change.seq < 0 ? "the seq is negative" : null;
-}
-
-function valueReason(table: CrrTable, change: ColumnChange): string | null {
-  if (change.cid === SENTINEL) return null;
-  const deleted = deletedReason(change);
-  if (deleted !== null) return deleted;
-  const column = table.valueByName.get(change.cid);
-  if (column === undefined) return null;
-  if (change.val === null) {
-    return column.isNotNull ? `NULL for ${table.name}.${column.name}` : null;
-  }
-  if (!table.isStrict) return null;
-  return strictFits(column.type, change.val) ? null : `wrong type for ${table.name}.${column.name}`;
-}
-
-/**
- * Returns true if the column would store this key value without converting it. cr-sqlite stores
- * keys in a table without type affinity, so a converted value would produce two different keys for
- * one row.
- */
-function keyFits(column: ColumnSpec, value: SqlValue): boolean {
-  if (value === null) return false;
-  const type = column.type;
-  if (type.includes("INT")) return typeof value === "bigint";
-  if (/CHAR|CLOB|TEXT/.test(type)) return typeof value === "string" || value instanceof Uint8Array;
-  if (type === "" || type.includes("BLOB")) return true;
-  if (/REAL|FLOA|DOUB/.test(type)) return typeof value === "number";
-  return typeof value === "bigint" || typeof value === "number";
-}
-
-function strictFits(type: string, value: SqlValue): boolean {
-  switch (type) {
-    case "INT":
-    case "INTEGER":
-      return typeof value === "bigint";
-    case "REAL":
-      return typeof value === "number" || typeof value === "bigint";
-    case "TEXT":
-      return typeof value === "string";
-    case "BLOB":
-      return value instanceof Uint8Array;
-    default:
-      return true;
-  }
 }

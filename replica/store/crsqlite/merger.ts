@@ -20,6 +20,8 @@ import type { CrrTable, CrrTables } from "./crr-tables.ts";
 import type { Ledger, VersionRecord } from "../merge/ledger.ts";
 import { actorBytes } from "../merge/ledger.ts";
 import { rowEnd, RowWriter, type RowOrigin } from "./row-writer.ts";
+import type { RowChange } from "./row-conflicts.ts";
+import { WholeRows, type RowOutcome } from "./whole-rows.ts";
 import { quoteName, quoteText } from "../sql/sql-text.ts";
 
 export interface MergerContext {
@@ -57,6 +59,9 @@ export class Merger {
    * row number.
    */
   readonly #indexByTable = new Map<string, number>();
+  readonly #wholeRows = new Map<CrrTable, WholeRows>();
+  /** The versions that `mergeRow` has stored changes of since the last `recordRows`. */
+  readonly #unrecorded = new Map<string, UnrecordedVersion>();
   /** Number of rows that this merger has written without going through cr-sqlite. */
   rowsWrittenDirectly = 0;
   /** Local `db_version` to assign to the next version. */
@@ -94,6 +99,7 @@ export class Merger {
 
   /** Determines the next local `db_version`. Call this after BEGIN. */
   begin(): void {
+    this.#unrecorded.clear();
     this.#rows?.noteCleared();
     const proposed = Number(this.#nextNumber.get());
     this.#next = Math.max(proposed, this.#context.ledger.lastLocal + 1);
@@ -139,15 +145,52 @@ export class Merger {
     }
     if (rows.size === 0) return 0;
     for (const [row, table] of remade) this.#resetColumns(table, row);
-    const before = ledger.recordVersion({ ...version, local: this.#next }, changes);
-    if (before !== null) {
-      // Part of this version was merged earlier. Move that part to the new `db_version`, because a
-      // version can have only one, and change stream readers must see the new part.
-      const numbers = [this.#next, before, ordinal].map(BigInt);
-      for (const move of this.#moveRows) move.run(...numbers);
-    }
+    this.#record({ ...version, local: this.#next }, changes);
     this.#next += 1;
     return rows.size;
+  }
+
+  /**
+   * Merges the changes to one row, which may belong to several versions, with a single write. Call
+   * `recordRows` before the next `merge` or `finish`.
+   */
+  mergeRow(table: CrrTable, pk: Uint8Array, changes: readonly RowChange[]): RowOutcome {
+    const { database, ledger } = this.#context;
+    const rows = this.#wholeRows.getOrInsertComputed(table, () => new WholeRows(database, table));
+    // Set cr-sqlite's sync bit so that the table's triggers do not record this as a local write.
+    this.#setSyncBit.get(1n);
+    const outcome = rows.merge(pk, changes, (version) => {
+      const { record, tables } = this.#unrecorded.getOrInsertComputed(
+        `${version.actorId} ${version.version}`,
+        () => ({ record: { ...version, local: this.#next++ }, tables: new Set() }),
+      );
+      tables.add(table.changeName);
+      return { local: record.local, ordinal: Number(ledger.ensureOrdinal(version.actorId)) };
+    });
+    this.#setSyncBit.get(0n);
+    this.#rows?.noteCleared();
+    return outcome;
+  }
+
+  /** Adds the versions that `mergeRow` has stored changes of to the version map. */
+  recordRows(): void {
+    for (const { record, tables } of this.#unrecorded.values()) {
+      this.#record(
+        record,
+        Array.from(tables, (table) => ({ table })),
+      );
+    }
+    this.#unrecorded.clear();
+  }
+
+  #record(record: VersionRecord, changes: readonly { table: string }[]): void {
+    const { ledger } = this.#context;
+    const before = ledger.recordVersion(record, changes);
+    if (before === null) return;
+    // Part of this version was merged earlier. Move that part to the new `db_version`, because a
+    // version can have only one, and change stream readers must see the new part.
+    const numbers = [record.local, before, ledger.ensureOrdinal(record.actorId)].map(BigInt);
+    for (const move of this.#moveRows) move.run(...numbers);
   }
 
   /** Advances cr-sqlite's `db_version` to the last one assigned. Call this before COMMIT. */
@@ -219,6 +262,11 @@ interface Reset {
   /** Returns a row if any column needs a reset. */
   readonly isDue: Database.Statement;
   readonly reset: Database.Statement;
+}
+
+interface UnrecordedVersion {
+  readonly record: VersionRecord;
+  readonly tables: Set<string>;
 }
 
 /** The writing replica (actor) and the local `db_version` of the version being merged. */

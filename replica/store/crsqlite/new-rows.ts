@@ -145,7 +145,12 @@ export class NewRows {
 export function guessInsert(sql: string, tables: CrrTables): InsertGuess {
   const tokens = tokenize(sql);
   const table = insertsOneRow(tokens) ? targetOf(tokens, tables) : null;
-  return { table, skipCount: 0, nextSkipCount: SKIP_MIN };
+  // A new spelling of a collated key can replace a row, and only cr-sqlite's trigger records that delete.
+  return {
+    table: table?.hasCollatedKey === true ? null : table,
+    skipCount: 0,
+    nextSkipCount: SKIP_MIN,
+  };
 }
 
 /** Returns the table named after `INSERT INTO`, or null if it is unknown or schema-qualified. */

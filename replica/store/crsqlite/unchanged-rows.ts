@@ -19,7 +19,7 @@ import { unpackKey } from "../../core/wire/packed-key.ts";
 import { bytesToText } from "#base/byte-text.ts";
 import { assert } from "#base/errors.ts";
 import { SENTINEL, type ColumnChange, type SqlValue } from "../../types.ts";
-import { columnNames, type CrrTable, type CrrTables } from "./crr-tables.ts";
+import { columnList, keyJoin, type CrrTable, type CrrTables } from "./crr-tables.ts";
 import { quoteName } from "../sql/sql-text.ts";
 import type { VersionRows } from "./version-rows.ts";
 
@@ -180,18 +180,19 @@ class RowQueries {
   readonly #clocks: Database.Statement<[bigint], Clock>;
 
   constructor(database: Database.Database, table: CrrTable) {
-    const where = table.keys.map(({ name }) => `${quoteName(name)} = ?`).join(" AND ");
-    const columns = table.values.length === 0 ? "1" : columnNames(table.values);
+    const where = table.keys.map(({ name }) => `p.${quoteName(name)} = ?`).join(" AND ");
+    const columns = table.values.length === 0 ? "1" : columnList(table.values, "t");
     const lookaside = quoteName(`${table.name}__crsql_pks`);
     const clock = quoteName(`${table.name}__crsql_clock`);
     this.#names = table.values.map(({ name }) => name);
     this.#row = database
       .prepare<SqlValue[], SqlValue[]>(
-        `SELECT ${columns} FROM ${quoteName(table.name)} WHERE ${where}`,
+        `SELECT ${columns} FROM ${lookaside} p` +
+          ` CROSS JOIN ${quoteName(table.name)} t ON ${keyJoin(table, "t", "p")} WHERE ${where}`,
       )
       .raw();
     this.#lookaside = database
-      .prepare<SqlValue[], bigint>(`SELECT __crsql_key FROM ${lookaside} WHERE ${where}`)
+      .prepare<SqlValue[], bigint>(`SELECT __crsql_key FROM ${lookaside} p WHERE ${where}`)
       .pluck();
     this.#clocks = database.prepare<[bigint], Clock>(
       `SELECT col_name, col_version, db_version, site_id, seq FROM ${clock} WHERE key = ?`,

@@ -10,22 +10,21 @@
  * one temporarily, or permanently when two individually valid writes are combined. A replica that
  * rejected the change would lack that version forever.
  *
- * Changes to tables or columns that the local schema lacks are deferred (`deferred-changes.ts`).
- * `applyDeferred` merges them after the schema is updated.
+ * Changes that the local schema has no place for, or that do not fit it, are deferred
+ * (`version-merger.ts`). `applyDeferred` merges them after the schema is updated.
  *
  * See docs/internals/decisions/0004-version-map.md for how a version is merged and why.
  */
 import type Database from "better-sqlite3";
 import { errorText } from "#base/errors.ts";
-import { NEEDS_SYNC, type MergeGuard } from "../../core/collection/merge-guard.ts";
+import { NEEDS_SYNC } from "../../core/collection/merge-guard.ts";
 import { EncodedChangeset } from "../../core/wire/encoded-changeset.ts";
 import type { ActorId, ApplyOutcome, Changeset, ColumnChange, FullChangeset } from "../../types.ts";
-import { checkChange, isKnownChange } from "../crsqlite/crr-tables.ts";
+import { malformedReason } from "../crsqlite/change-checks.ts";
+import { isKnownChange } from "../crsqlite/crr-tables.ts";
 import { isStorageFailure, toStoreError } from "../errors.ts";
-import type { DeferredChanges } from "./deferred-changes.ts";
-import type { VersionRecord } from "./ledger.ts";
 import { actorBytes } from "./ledger.ts";
-import { Merger, type MergerContext } from "../crsqlite/merger.ts";
+import { VersionMerger, type VersionMergerContext } from "./version-merger.ts";
 
 /**
  * Outcome of applying a changeset. It omits the changeset itself, to avoid copying it back to the
@@ -66,10 +65,7 @@ export interface ApplyStats {
    * slices that were rolled back.
    */
   rowsWrittenDirectly: number;
-  /**
-   * Number of changes, deferred until a schema update, that were dropped because they were invalid
-   * for the table or column that was later added.
-   */
+  /** Number of times that a deferred change did not fit the table or column that was added. */
   keptRefused: number;
 }
 
@@ -88,9 +84,7 @@ export interface ApplyHooks {
   readonly limited?: (isRunning: boolean) => void;
 }
 
-export interface ApplierContext extends MergerContext {
-  readonly kept: DeferredChanges;
-  readonly guard: MergeGuard;
+export interface ApplierContext extends VersionMergerContext {
   readonly hooks: ApplyHooks;
   /** Monotonic milliseconds. */
   readonly nowMs: () => number;
@@ -108,7 +102,7 @@ export class Applier {
     keptRefused: 0,
   };
   readonly #context: ApplierContext;
-  readonly #merger: Merger;
+  readonly #merger: VersionMerger;
   readonly #statements: Statements;
   readonly #hasChecks: boolean;
   /** The `isSynced` of the current job. */
@@ -117,7 +111,7 @@ export class Applier {
   constructor(context: ApplierContext) {
     this.#context = context;
     this.#hasChecks = [...context.tables.values()].some((table) => table.hasChecks);
-    this.#merger = new Merger(context);
+    this.#merger = new VersionMerger(context);
     this.#statements = prepareStatements(context.database);
   }
 
@@ -152,11 +146,12 @@ export class Applier {
   /**
    * Merges the changes that were deferred for lack of a table or column that now exists, and
    * returns the number of changed rows. Called at startup and after a schema change. Changes that
-   * are invalid for their column or fail to merge are dropped and counted. Throws the same errors
-   * as `applySlice`. Runs in O(deferred changes).
+   * do not fit stay deferred. A version that fails to merge is marked as truncated. Throws the same
+   * errors as `applySlice`. Runs in O(deferred changes).
    */
   applyDeferred(): number {
     const { kept, tables } = this.#context;
+    this.#merger.inspectTables();
     const ready = kept.subjects().filter((subject) => isKnownChange(tables, subject));
     if (ready.length === 0) return 0;
     this.#setChecks(false);
@@ -184,15 +179,18 @@ export class Applier {
     let name = "";
     let rowsChanged = 0;
     let refusedChanges = 0;
+    const unfitBefore = this.#merger.changesUnfit;
     this.#begin();
     try {
       for (const [version, changes] of kept.take(ready)) {
         name = `${version.actorId} ${version.version}`;
-        const fits = (change: ColumnChange): boolean => checkChange(tables, change, null) === null;
-        const good = failed.has(name) ? [] : changes.filter(fits);
-        refusedChanges += changes.length - good.length;
-        rowsChanged += this.#merger.merge(version, this.#context.guard.prepare(version, good));
+        if (failed.has(name)) {
+          kept.markTruncated(version);
+          refusedChanges += changes.length;
+        } else rowsChanged += this.#merger.merge(version, changes);
       }
+      name = "";
+      rowsChanged += this.#merger.retryUnfit(tables.values());
       this.#merger.finish();
       ledger.save();
       this.#statements.commit.run();
@@ -202,7 +200,7 @@ export class Applier {
       if (isStorageFailure(error) || name === "" || failed.has(name)) throw error;
       return name;
     }
-    this.stats.keptRefused += refusedChanges;
+    this.stats.keptRefused += refusedChanges + this.#merger.changesUnfit - unfitBefore;
     this.stats.rowsChanged += rowsChanged;
     return rowsChanged;
   }
@@ -388,7 +386,7 @@ export class Applier {
     for (const change of changeset.changes) {
       if (change.seq < seqs.start || change.seq > seqs.end)
         return "a change's seq is outside the changeset's seq range";
-      const reason = checkChange(this.#context.tables, change, previous);
+      const reason = malformedReason(change, previous);
       if (reason !== null) return reason;
       previous = change;
     }
@@ -400,31 +398,10 @@ export class Applier {
     changes: readonly ColumnChange[],
   ): OutcomeRecord {
     const { actorId, version, lastSeq, ts } = source;
-    const record = { actorId, version, lastSeq, ts };
-    const known = this.#context.guard.prepare(record, this.#deferUnknown(record, changes));
-    const rowsChanged = this.#merger.merge(record, known);
+    this.#context.kept.clearTruncated(actorId, { start: version, end: version });
+    const rowsChanged = this.#merger.merge({ actorId, version, lastSeq, ts }, changes);
     this.#context.ledger.bookkeeping.recordComplete(actorId, { start: version, end: version });
     return { kind: "applied", rowsChanged, reason: "" };
-  }
-
-  /**
-   * Defers the changes to unknown tables or columns, and returns the changes that can be merged
-   * now.
-   */
-  #deferUnknown(
-    version: Omit<VersionRecord, "local">,
-    changes: readonly ColumnChange[],
-  ): readonly ColumnChange[] {
-    const { kept, tables } = this.#context;
-    kept.clearTruncated(version.actorId, { start: version.version, end: version.version });
-    const known = changes.filter((change) => isKnownChange(tables, change));
-    for (const change of known) kept.dropSuperseded(change);
-    if (known.length === changes.length) return changes;
-    kept.defer(
-      version,
-      changes.filter((change) => !isKnownChange(tables, change)),
-    );
-    return known;
   }
 
   /**
@@ -452,11 +429,6 @@ export class Applier {
     const partial = this.#context.ledger.bookkeeping.partial(actorId, version);
     const { lastSeq, ts } = partial ?? changeset;
     const changes = readBuffered(this.#statements.buffered, { actorId, version });
-    // Validate again, because the schema may have changed since the changes were buffered.
-    for (const change of changes) {
-      const reason = checkChange(this.#context.tables, change, null);
-      if (reason !== null) return refused(reason);
-    }
     this.#context.hooks.progressed?.();
     return this.#merge({ actorId, version, lastSeq, ts }, changes);
   }

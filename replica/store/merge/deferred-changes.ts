@@ -12,11 +12,15 @@
  * column. Repeated writes to a column thus use the space of one change. If space still runs out,
  * the change is discarded and its version is marked as truncated. A truncated version is not
  * served, and is requested again after the next schema change.
+ *
+ * Changes that a local table has rejected are stored in the same way. See `unfit-rows.ts`.
  */
 import type Database from "better-sqlite3";
 import { actorIdFromBytes } from "../../core/wire/actor-id.ts";
 import type { ActorId, ColumnChange, SqlValue, VersionRange } from "../../types.ts";
+import type { RowChange } from "../crsqlite/row-conflicts.ts";
 import { actorBytes } from "./ledger.ts";
+import { UnfitRows, type UnfitStats, type VersionKey } from "./unfit-rows.ts";
 
 /**
  * A version (transaction) with changes that wait for a table or column to be added to the schema.
@@ -33,8 +37,14 @@ export interface DeferredChangesStats {
   readonly changes: number;
   /** Approximate storage used by the deferred changes. */
   readonly bytes: number;
-  /** Number of truncated versions, which lost changes because the size limit was reached. */
+  /** Number of truncated versions, which have discarded or unfit changes. */
   readonly versionsTruncated: number;
+}
+
+/** Statistics for operators. `kept` omits the changes of unfit rows. */
+export interface DeferredReport {
+  readonly kept: DeferredChangesStats;
+  readonly unfit: UnfitStats;
 }
 
 /** Size limits for changes that wait for a schema update. */
@@ -48,15 +58,25 @@ export interface DeferredChangesLimits {
  * run inside the caller's transaction.
  */
 export class DeferredChanges {
+  readonly unfit: UnfitRows;
   readonly #limits: DeferredChangesLimits;
   readonly #statements: Statements;
   #changes = 0;
   #bytes = 0;
   #versionsTruncated = 0;
+  /** The last result of `readReport`, and the counters at that time. */
+  #report: { readonly counts: string; readonly value: DeferredReport } | null = null;
 
   constructor(database: Database.Database, limits: DeferredChangesLimits = DEFAULT_LIMITS) {
     this.#limits = limits;
     database.exec(TABLES);
+    this.unfit = new UnfitRows(database, ([site, version]) => {
+      this.#versionsTruncated -= this.#statements.removeTruncated.run(
+        site,
+        version,
+        version,
+      ).changes;
+    });
     this.#statements = prepareStatements(database);
     this.reload();
   }
@@ -70,6 +90,8 @@ export class DeferredChanges {
     this.#changes = Number(kept?.changes ?? 0n);
     this.#bytes = Number(kept?.bytes ?? 0n);
     this.#versionsTruncated = Number(this.#statements.countTruncated.get() ?? 0n);
+    this.unfit.reload();
+    this.#report = null;
   }
 
   /** Current size of the deferred change store. Runs in O(1). */
@@ -79,6 +101,20 @@ export class DeferredChanges {
       bytes: this.#bytes,
       versionsTruncated: this.#versionsTruncated,
     };
+  }
+
+  /** Runs in O(unfit changes) if there are any, and they may have changed since the last call. */
+  readReport(): DeferredReport {
+    const { stats } = this;
+    if (this.unfit.size === 0) return { kept: stats, unfit: this.unfit.readStats() };
+    const counts = `${stats.changes} ${stats.bytes} ${stats.versionsTruncated} ${this.unfit.size}`;
+    if (this.#report?.counts === counts) return this.#report.value;
+    const unfit = this.#statements.countUnfit.get();
+    const changes = stats.changes - Number(unfit?.changes ?? 0n);
+    const bytes = stats.bytes - Number(unfit?.bytes ?? 0n);
+    const value = { kept: { ...stats, changes, bytes }, unfit: this.unfit.readStats() };
+    this.#report = { counts, value };
+    return value;
   }
 
   /**
@@ -116,8 +152,23 @@ export class DeferredChanges {
       this.#changes += 1;
       this.#bytes += bytes;
     }
-    if (isTruncated)
-      this.#versionsTruncated += this.#statements.insertTruncated.run(...place).changes;
+    if (isTruncated) this.markTruncated(version);
+  }
+
+  /** Stores a change that its table has rejected, and marks its version as truncated until it is merged. */
+  deferUnfit(version: DeferredVersion, change: ColumnChange, reason: string): void {
+    const key = keyOf(version);
+    if (this.unfit.size >= this.#limits.changesMax) return this.markTruncated(version);
+    const { changes: marked } = this.#statements.insertTruncated.run(...key);
+    this.#versionsTruncated += marked;
+    this.unfit.add(key, change, reason, marked === 0);
+    this.defer(version, [change]);
+  }
+
+  /** Records that changes of the version were discarded. */
+  markTruncated(version: DeferredVersion): void {
+    this.#versionsTruncated += this.#statements.insertTruncated.run(...keyOf(version)).changes;
+    this.unfit.markLost(keyOf(version));
   }
 
   /**
@@ -125,7 +176,9 @@ export class DeferredChanges {
    * causal length (count of inserts and deletes).
    */
   dropSuperseded(change: Pick<ColumnChange, "table" | "pk" | "cl">): void {
-    if (this.#changes === 0 || change.cl < 2) return;
+    if (change.cl < 2) return;
+    this.unfit.clear(change, change.cl);
+    if (this.#changes === 0) return;
     this.#remove(this.#statements.removeEarlier.all(change.table, change.pk, BigInt(change.cl)));
   }
 
@@ -135,11 +188,12 @@ export class DeferredChanges {
    */
   clearTruncated(actorId: ActorId, versions: VersionRange): void {
     if (this.#versionsTruncated === 0) return;
-    const place = [actorBytes(actorId), BigInt(versions.start), BigInt(versions.end)];
+    const place = [actorBytes(actorId), BigInt(versions.start), BigInt(versions.end)] as const;
+    this.unfit.forget(...place);
     this.#versionsTruncated -= this.#statements.removeTruncated.run(...place).changes;
   }
 
-  /** Returns true if the version is truncated, meaning that some of its changes were discarded. */
+  /** Returns true if the version is truncated, because it has discarded or unfit changes. */
   isTruncated(actorId: ActorId, version: number): boolean {
     if (this.#versionsTruncated === 0) return false;
     return this.#statements.isTruncated.get(actorBytes(actorId), BigInt(version)) !== undefined;
@@ -152,10 +206,29 @@ export class DeferredChanges {
     return this.#statements.truncatedWithin.all(...place).map(Number);
   }
 
-  /** Returns all truncated versions, which lost deferred changes to the size limit. */
+  /** Returns all truncated versions, which have discarded or unfit changes. */
   allTruncated(): { readonly actorId: ActorId; readonly version: number }[] {
     if (this.#versionsTruncated === 0) return [];
     return this.#statements.allTruncated.all().map(toVersionId);
+  }
+
+  /** Returns the truncated versions that have discarded changes, which only a peer can supply. */
+  allIncomplete(): { readonly actorId: ActorId; readonly version: number }[] {
+    return this.#statements.allIncomplete.all().map(toVersionId);
+  }
+
+  /** Returns the deferred changes to one row. */
+  readRow({ table, pk }: Pick<ColumnChange, "table" | "pk">): RowChange[] {
+    const rows = this.#statements.readRow.all(table, pk);
+    return rows.map((row) => ({ version: toVersion(row), change: toChange(row) }));
+  }
+
+  /** Removes changes that `readRow` has returned. */
+  remove(changes: readonly RowChange[]): void {
+    for (const { version, change } of changes) {
+      const { seq, table, pk, cid } = change;
+      this.#remove(this.#statements.removeOne.all(...keyOf(version), BigInt(seq), table, pk, cid));
+    }
   }
 
   /** Returns the deferred changes of one version, sorted by `seq`. */
@@ -179,7 +252,10 @@ export class DeferredChanges {
     return this.#changes === 0 ? [] : this.#statements.subjects.all();
   }
 
-  /** Removes and returns the deferred changes for the given columns, grouped by version. */
+  /**
+   * Removes and returns the deferred changes for the given columns, grouped by version. Unfit changes
+   * stay, because they are retried row by row.
+   */
   take(
     subjects: readonly { readonly table: string; readonly cid: string }[],
   ): [DeferredVersion, ColumnChange[]][] {
@@ -201,6 +277,10 @@ export class DeferredChanges {
     this.#changes -= bytes.length;
     for (const one of bytes) this.#bytes -= Number(one);
   }
+}
+
+function keyOf({ actorId, version }: DeferredVersion): VersionKey {
+  return [actorBytes(actorId), BigInt(version)];
 }
 
 function toVersionId(row: VersionIdRow): { actorId: ActorId; version: number } {
@@ -296,6 +376,22 @@ function prepareStatements(database: Database.Database) {
     count: database.prepare<[], { changes: bigint; bytes: bigint | null }>(
       `SELECT count(*) AS changes, sum(bytes) AS bytes FROM ${kept}`,
     ),
+    countUnfit: database.prepare<[], { changes: bigint; bytes: bigint | null }>(
+      `SELECT count(*) AS changes, sum(bytes) AS bytes FROM ${kept}` +
+        ' WHERE ("table", pk) IN (SELECT "table", pk FROM __patina_unfit_rows)',
+    ),
+    readRow: database.prepare<[string, Uint8Array], ChangeRow & VersionRow>(
+      `SELECT site_id, version, ${change}, last_seq, ts FROM ${kept} WHERE ${row}`,
+    ),
+    removeOne: database
+      .prepare<unknown[], bigint>(
+        `DELETE FROM ${kept} WHERE ${version} AND seq = ? AND ${row} AND cid = ? RETURNING bytes`,
+      )
+      .pluck(),
+    allIncomplete: database.prepare<[], VersionIdRow>(
+      "SELECT site_id, version FROM __patina_cut_versions" +
+        " EXCEPT SELECT site_id, version FROM __patina_unfit_rows WHERE NOT has_lost",
+    ),
     countTruncated: database
       .prepare<[], bigint>("SELECT count(*) FROM __patina_cut_versions")
       .pluck(),
@@ -329,7 +425,9 @@ function prepareStatements(database: Database.Database) {
       `SELECT DISTINCT "table", cid FROM ${kept}`,
     ),
     takeSubject: database.prepare<[string, string], ChangeRow & VersionRow & { bytes: bigint }>(
-      `DELETE FROM ${kept} WHERE "table" = ? AND cid = ?` +
+      `DELETE FROM ${kept} AS k WHERE "table" = ? AND cid = ?` +
+        ' AND NOT EXISTS (SELECT 1 FROM __patina_unfit_rows u WHERE (u."table", u.pk, u.site_id, u.version)' +
+        ' = (k."table", k.pk, k.site_id, k.version))' +
         ` RETURNING site_id, version, ${change}, last_seq, ts, bytes`,
     ),
     insertTruncated: database.prepare("INSERT OR IGNORE INTO __patina_cut_versions VALUES (?, ?)"),

@@ -176,7 +176,7 @@ test("a version that exceeds the storage limit for changes to unknown columns is
   expect(serve(again, newer.actorId, all)).toEqual(serve(newer, newer.actorId, all));
 });
 
-test("deferred changes that are invalid for the added column are dropped, and the others are merged", () => {
+test("deferred changes that are invalid for the added column are reported, and the others are merged", () => {
   const older = open(2, OLD);
   apply(older, [
     changesetOf(actor(5), 1, { cid: "c", val: "good" }),
@@ -187,6 +187,7 @@ test("deferred changes that are invalid for the added column are dropped, and th
   const text = (NEW[0]?.text ?? "").replace("c TEXT", "c TEXT, e TEXT NOT NULL DEFAULT 'e'");
   expect(older.applySchema([{ name: "n.sql", text }], TS).keptMerged).toBe(1);
   expect(older.stats(0)).toMatchObject({ kept: { changes: 0 }, apply: { keptRefused: 3 } });
+  expect(older.stats(0)).toMatchObject({ kept: { versionsTruncated: 3 }, unfit: { rows: 3 } });
   expect(rowsOf(older, "SELECT id, c, e FROM t")).toEqual([["x", "good", "e"]]);
   expect(rowsOf(older, "SELECT * FROM n")).toEqual([]);
 });

@@ -61,12 +61,12 @@ test("apply returns outcomes in changeset order, with a reason for each rejectio
   const good = changesetOf(1, "x");
   const bad = {
     ...changesetOf(2, "y"),
-    changes: [{ ...changesetOf(2, "y").changes[0]!, cid: "b", val: null }],
+    changes: [{ ...changesetOf(2, "y").changes[0]!, cl: 0 }],
   };
   const outcomes = await client.apply([good, bad, good]);
   expect(outcomes).toEqual([
     { kind: "applied", changeset: good, rowsChanged: 1 },
-    { kind: "refused", changeset: bad, reason: "NULL for t.b" },
+    { kind: "refused", changeset: bad, reason: "the causal length is less than 1" },
     { kind: "known", changeset: good },
   ]);
   expect(await client.apply([])).toEqual([]);

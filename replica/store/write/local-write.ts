@@ -14,7 +14,9 @@ import { assert } from "#base/errors.ts";
 import { chunkVersion } from "../../core/wire/chunker.ts";
 import type { LocalCommit, SqlValue, Statement, TransactionResult } from "../../types.ts";
 import type { ApplyHooks } from "../merge/apply.ts";
-import { columnList, columnNames, type CrrTables } from "../crsqlite/crr-tables.ts";
+import { malformedReason } from "../crsqlite/change-checks.ts";
+import type { CrrTables } from "../crsqlite/crr-tables.ts";
+import { createKeyUpdateTriggers } from "../crsqlite/key-updates.ts";
 import { isStorageFailure, storeError, toStoreError } from "../errors.ts";
 import type { Ledger } from "../merge/ledger.ts";
 import { guessInsert, NewRows, type InsertGuess } from "../crsqlite/new-rows.ts";
@@ -115,7 +117,9 @@ export class LocalWriter {
     const commit = this.#write(ts, (local) => {
       if (ownerTriggers === null) work();
       else ownerTriggers.enforce(work);
-      return inserted === null ? this.#changesOf(local) : rows.readInserted(inserted);
+      const written = inserted === null ? this.#changesOf(local) : rows.readInserted(inserted);
+      assertMergeable(written);
+      return written;
     });
     return { results, timeMs: nowMs() - startedMs, commit };
   }
@@ -379,6 +383,16 @@ interface Prepared {
   readonly mayUpdate: boolean;
 }
 
+/** Rejects a write that every peer would reject, which is one with a key that is not valid UTF-8. */
+function assertMergeable({ changes }: VersionRows): void {
+  for (const [at, change] of changes.entries()) {
+    const reason = malformedReason(change, changes[at - 1] ?? null);
+    if (reason === null) continue;
+    const text = `the transaction cannot be replicated (${reason}); text in a primary key must be UTF-8`;
+    throw storeError("STORE_SQL", text);
+  }
+}
+
 /** Renumbers a write's changes as if cr-sqlite had started counting at 0 instead of `firstSeq`. */
 function withSeqsFrom(rows: VersionRows, firstSeq: number): VersionRows {
   if (firstSeq === 0 || rows.changes.length === 0) return rows;
@@ -441,36 +455,6 @@ export function bindable(params: Statement["params"]): unknown[] {
 
 function isList(params: NonNullable<Statement["params"]>): params is readonly SqlValue[] {
   return Array.isArray(params);
-}
-
-/**
- * Creates triggers that turn an update of a primary key into a delete and an insert, and count
- * those rows. Otherwise peers would receive the new key with NULL values, because cr-sqlite moves
- * the old row's clocks without giving them a new version. The triggers are temporary, so the
- * database file is unaffected.
- *
- * The triggers must not call JavaScript functions. When a thread is terminated, its connection is
- * closed after the JavaScript runtime has shut down (`bin/setup/sql-deadline.c`), and SQLite would
- * free such functions only then.
- */
-function createKeyUpdateTriggers(database: Database.Database, tables: CrrTables): void {
-  database.exec("CREATE TEMP TABLE IF NOT EXISTS __patina_moved AS SELECT 0 AS keys");
-  for (const table of tables.values()) {
-    const name = quoteName(table.name);
-    const keys = table.keys.map((key) => quoteName(key.name));
-    const differs = keys.map((key) => `NEW.${key} IS NOT OLD.${key}`).join(" OR ");
-    const isOld = keys.map((key) => `${key} = OLD.${key}`).join(" AND ");
-    const columns = [...table.keys, ...table.values];
-    const trigger = quoteName(`${table.name}__patina_key`);
-    database.exec(
-      `DROP TRIGGER IF EXISTS temp.${trigger};` +
-        `CREATE TEMP TRIGGER ${trigger} BEFORE UPDATE OF ${keys.join(", ")}` +
-        ` ON main.${name} WHEN ${differs} BEGIN DELETE FROM ${name} WHERE ${isOld};` +
-        ` INSERT INTO ${name} (${columnNames(columns)}) VALUES (${columnList(columns, "NEW")});` +
-        // RAISE(IGNORE) skips the original update for this row only.
-        " UPDATE __patina_moved SET keys = keys + 1; SELECT RAISE(IGNORE); END",
-    );
-  }
 }
 
 /** The ordinal of this replica in crsql_site_id. */

@@ -351,7 +351,7 @@ test("one invalid chunk rejects all chunks of a version that arrive together", (
   const last = chunks.at(-1)!;
   const bad = {
     ...last,
-    changes: last.changes.map((change) => ({ ...change, pk: packKey([1n]) })),
+    changes: last.changes.map((change) => ({ ...change, pk: Uint8Array.of(0) })),
   };
   const outcomes = apply(target, [...chunks.slice(0, -1), bad]);
   expect(outcomes.map(({ kind }) => kind)).toEqual(Array(4).fill("refused"));
@@ -402,12 +402,9 @@ test.each<[string, Partial<ColumnChange>]>([
     { pk: Uint8Array.of(1, (9 << 3) | 1, 1, 1, 1, 1, 1, 1, 1, 1, 1) },
   ],
   ["a NULL key", { pk: Uint8Array.of(1, 5) }],
-  ["a key of the wrong type", { pk: packKey([5n]) }],
-  ["a key with too many columns", { pk: packKey(["x", "y"]) }],
   ["an empty key for an unknown table", { table: "nowhere", pk: new Uint8Array() }],
   ["an internal table", { table: "__patina_state" }],
   ["an unknown column of a deleted row", { cid: "nothing", cl: 2 }],
-  ["NULL in a NOT NULL column", { cid: "b", val: null }],
   ["a causal length of 0", { cl: 0 }],
   ["a column of a deleted row", { cl: 2 }],
 ])(
@@ -424,6 +421,18 @@ test.each<[string, Partial<ColumnChange>]>([
     expect(store.ledger.bookkeeping.gaps(actor(5))).toEqual([{ start: 2, end: 2 }]);
   },
 );
+
+test.each<[string, Partial<ColumnChange>]>([
+  ["a key of the wrong type", { pk: packKey([5n]) }],
+  ["a key with too many columns", { pk: packKey(["x", "y"]) }],
+  ["NULL in a NOT NULL column", { cid: "b", val: null }],
+])("a changeset with %s creates no row, and its version is marked as truncated", (_, change) => {
+  const store = open();
+  apply(store, [changesetOf(actor(5), 1, change)]);
+  expect(rowsOf(store, "SELECT id FROM t UNION ALL SELECT id FROM t__crsql_pks")).toEqual([]);
+  expect(store.stats(0)).toMatchObject({ kept: { versionsTruncated: 1 }, unfit: { rows: 1 } });
+  expect(serve(store, actor(5), ONE)).toEqual([]);
+});
 
 test("only the changeset that fails inside SQLite is rejected, and later local writes are still tracked", () => {
   const store = open();

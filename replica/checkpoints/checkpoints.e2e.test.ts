@@ -17,6 +17,7 @@ import { join } from "node:path";
 import { zstdDecompressSync } from "node:zlib";
 import Database from "better-sqlite3";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
+import { needs } from "../../tests/peer-tests.ts";
 import { checkpointsSection, type CheckpointsConfig } from "../config.ts";
 import { actor, rowsOf, StoreFolder, write } from "../store/store-fixture.ts";
 import type { Store } from "../store/store.ts";
@@ -30,6 +31,7 @@ import {
   verifyCheckpoint,
 } from "./checkpoints.ts";
 import { decodeHeader, encodeHeader, headerLength } from "./manifest.ts";
+import { startMinio } from "./minio-fixture.ts";
 import { S3Fixture } from "./s3-fixture.ts";
 
 const folder = new StoreFolder();
@@ -87,6 +89,30 @@ test("a checkpoint in S3 can be listed, verified and used to start another repli
   expect(await place.target.list()).toEqual([]);
   expect(scratchFiles()).toEqual([]);
 });
+
+test(
+  "MinIO stores, lists, returns and deletes a checkpoint in a locked bucket, and rejects a wrong secret",
+  needs("minio-server"),
+  async () => {
+    await using minio = await startMinio(join(folder.path, "minio"));
+    const config = checkpointsSection.parse({ s3: minio.section });
+    const text = "s3://locked/edge 1+ü";
+    const { name, bytes } = await take(text, config);
+    await restore("from-minio", text, config);
+    expect(rowsOf(folder.open("from-minio"), TABLE)).toEqual(rowsOf(store, TABLE));
+    const wrong = checkpointsSection.parse({ s3: { ...minio.section, secret_access_key: "x" } });
+    const denied = { code: "CHECKPOINT_DENIED" };
+    await expect(restore("denied", text, wrong)).rejects.toMatchObject(denied);
+    await expect(take(text, wrong)).rejects.toMatchObject(denied);
+    const none = { code: "CHECKPOINT_NONE" };
+    await expect(restore("none", "s3://missing/x", config)).rejects.toMatchObject(none);
+    const { target } = await openTarget(text, config);
+    expect(await target.list()).toEqual([expect.objectContaining({ name, bytes })]);
+    await target.remove(name);
+    expect(await target.list()).toEqual([]);
+    target.close();
+  },
+);
 
 test("the newest checkpoint in a directory is chosen, and plain zstd decompresses it to a SQLite file", async () => {
   const path = join(folder.path, "kept");

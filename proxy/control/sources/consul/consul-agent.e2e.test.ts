@@ -78,6 +78,26 @@ test(
   },
 );
 
+test(
+  "an agent whose ACLs hide the services causes a problem that names consul.token",
+  needs("consul"),
+  async () => {
+    await using consul = await startConsul();
+    const { SecretID } = JSON.parse(await consul.put("acl/token", {})) as { SecretID: string };
+    const problemsWith = async (token?: string) => {
+      const read = readerOf(consul.https, { ca_file: caFile }, token);
+      const host = { node: "n", region: "", address: "127.0.0.1" };
+      return (await new ConsulSource({ read, tag: "patina", host, published: [] }).poll())
+        ?.problems;
+    };
+    expect(await problemsWith("admin")).toEqual([]);
+    await consul.put("agent/service/register", { Name: "a", Port: 1, Tags: ["patina"] });
+    for (const token of [undefined, SecretID, "unknown"])
+      expect(await problemsWith(token)).toEqual([expect.stringContaining("set consul.token")]);
+    expect(await problemsWith("admin")).toEqual([]);
+  },
+);
+
 function save(name: string, text: string): string {
   certificates.replace(join(certificates.folder, name), text);
   return join(certificates.folder, name);

@@ -61,6 +61,11 @@ export type ConsulReader = <Value>(
 /** The Consul agent returned an error status or an invalid response. */
 export class ConsulResponseError extends Error {}
 
+/** The Consul agent's ACLs rejected a request with status 403. */
+export class ConsulDeniedError extends ConsulResponseError {}
+
+export const TOKEN_HINT = "set consul.token to a valid token with service:read and node:read";
+
 /** Throws `CERTIFICATE_UNREADABLE` if a configured TLS file cannot be read. */
 export function createConsulReader({
   client: { address, tls },
@@ -75,6 +80,7 @@ export function createConsulReader({
       ...(dispatcher === undefined ? {} : { dispatcher }),
     });
     const body = await response.body.text();
+    if (response.statusCode === 403) throw new ConsulDeniedError(`status 403; ${TOKEN_HINT}`);
     if (!statuses.includes(response.statusCode))
       throw new ConsulResponseError(`status ${response.statusCode}`);
     const isFiltered = response.headers["x-consul-results-filtered-by-acls"] === "true";

@@ -11,7 +11,7 @@ function sourceOf(responses: (object | Error)[], published: string[] = []): Cons
     host: { node: "n", region: "", address: "10.0.0.5" },
     published,
     read: async (path, read) => {
-      const json = path.endsWith("checks") ? {} : responses.shift();
+      const json = path.endsWith("services") || path.includes("/id/") ? responses.shift() : {};
       if (json instanceof Error) throw json;
       return { value: read(json), isFiltered: false, isAnonymous: false };
     },
@@ -79,6 +79,21 @@ test.each([true, false])(
     expect(await poll()).toEqual({ status: "passing", problems: [] });
   },
 );
+
+test.each([
+  [{ isFiltered: false, isAnonymous: true }, 1],
+  [{ isFiltered: true, isAnonymous: false }, 1],
+  [{ isFiltered: false, isAnonymous: false }, 0],
+])("an empty list of services with the flags %j causes %i problems", async (flags, count) => {
+  const source = new ConsulSource({
+    tag: "patina",
+    host: { node: "n", region: "", address: "10.0.0.5" },
+    published: [],
+    read: async (_path, read) => ({ value: read({}), ...flags }),
+  });
+  const { problems } = (await source.poll())!;
+  expect(problems.filter((line) => line.includes("set consul.token"))).toHaveLength(count);
+});
 
 test("hidden checks that cannot be read another way are reported as a problem", async () => {
   const poll = agentWith({ checks: {}, health: new Error("status 403"), isFiltered: true });

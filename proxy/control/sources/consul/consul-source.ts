@@ -20,11 +20,14 @@ import { UnitSet } from "../unit-set.ts";
 import {
   agentChecks,
   agentServices,
+  ConsulDeniedError,
+  ConsulResponseError,
   serviceHealth,
+  TOKEN_HINT,
   type Check,
   type ConsulReader,
 } from "./consul-agent.ts";
-import { MissingRowPolicy } from "./missing-rows.ts";
+import { MissingRowPolicy, type ResponseFlags } from "./missing-rows.ts";
 
 export interface ConsulSourceOptions {
   readonly read: ConsulReader;
@@ -49,6 +52,8 @@ export class ConsulSource {
     checks: [],
     isListed: true,
   };
+  /** The result of the last probe of the token's permissions, and the number of polls until the next. */
+  #access = { isDenied: false, pollsLeft: 0 };
 
   constructor(options: ConsulSourceOptions) {
     this.#options = options;
@@ -117,7 +122,33 @@ export class ConsulSource {
     for (const id of this.#units.names) if (!seen.has(id) && !kept.has(id)) this.#units.delete(id);
     if (reason !== null)
       problems.push(`services that Consul does not list stay published: ${reason}`);
+    if (Object.values(after.value).some(isTagged)) this.#access.pollsLeft = 0;
+    else if (await this.#mayHideServices(after))
+      problems.push(
+        `Consul lists no service with the tag ${tag}, and its ACLs may hide some; ${TOKEN_HINT}`,
+      );
     return problems.join("; ") || null;
+  }
+
+  /**
+   * Returns whether the list of services may be incomplete. Older agents send no header about that, but
+   * they reject a request for a service that the token may not read, even if it does not exist.
+   */
+  async #mayHideServices({ isFiltered, isAnonymous }: ResponseFlags): Promise<boolean> {
+    if (isFiltered || isAnonymous) return true;
+    if (this.#access.pollsLeft-- > 0) return this.#access.isDenied;
+    const { read, tag } = this.#options;
+    const path = `/v1/agent/health/service/name/${encodeURIComponent(tag)}`;
+    let isDenied = false;
+    try {
+      await read(path, () => null);
+    } catch (error) {
+      // A token that may read the service normally gets 404.
+      if (!(error instanceof ConsulResponseError)) throw error;
+      isDenied = error instanceof ConsulDeniedError;
+    }
+    this.#access = { isDenied, pollsLeft: PROBE_POLLS };
+    return isDenied;
   }
 
   /**
@@ -152,6 +183,8 @@ export class ConsulSource {
   }
 }
 
+/** The agent logs each denied request, so its permissions are not probed in every poll. */
+const PROBE_POLLS = 30;
 const WORST_FIRST = ["critical", "warning"] as const;
 /** The agent reports a passing, warning or critical service with these HTTP statuses. */
 const HEALTH_STATUSES = [200, 429, 503];

@@ -13,7 +13,10 @@ import { ROOT } from "./source-tree.ts";
 
 const TUTORIAL = "docs/getting-started/first-edge.md";
 const PAGES = [
-  ...readdirSync(join(ROOT, "docs/guides")).map((name) => `docs/guides/${name}`),
+  // docker.e2e.test.ts runs the page that needs a Docker engine.
+  ...readdirSync(join(ROOT, "docs/guides"))
+    .filter((name) => name !== "from-traefik-and-caddy.md")
+    .map((name) => `docs/guides/${name}`),
   "docs/operations/backup.md",
   "docs/operations/certificates.md",
   "docs/operations/upgrades.md",

@@ -25,6 +25,13 @@ const docker = z.strictObject({
       "Docker network that edges can reach directly. Containers on it are published with their" +
         " own IP address instead of a published port.",
     ),
+  app_settings: z
+    .boolean()
+    .default(false)
+    .describe(
+      "Lets `patina.settings.*` labels set any setting of a container's app, as an admin token can." +
+        " If false, a container with such a label is not published.",
+    ),
 });
 
 const consul = z.strictObject({

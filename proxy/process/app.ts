@@ -54,7 +54,10 @@ export class App {
     this.#options = options;
     this.#shared = new SharedState(options);
     const { mode, config } = options.effective;
-    this.#lifecycle = new Lifecycle(mode, { hasDns: config.dns !== undefined });
+    this.#lifecycle = new Lifecycle(mode, {
+      hasDns: config.dns !== undefined,
+      hasContainers: config.sources.docker !== undefined,
+    });
   }
 
   load(): Promise<void> {

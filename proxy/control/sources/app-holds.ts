@@ -34,19 +34,23 @@ export class AppHolds {
     this.#listeners.add(listener);
   }
 
+  /** Returns an unread unit that may define an app, and prefers one that names it. */
+  findUnread(appId: string): UnreadUnit | undefined {
+    const all = [...this.#unreadBySource.values()].flat();
+    return all.find(({ apps }) => apps?.has(appId)) ?? all.find(({ apps }) => apps === null);
+  }
+
   /** Returns the unit for which a machine or hostname must wait, or null if it can be published. */
   async find({ kind, document }: Declaration): Promise<UnreadUnit | null> {
     if (kind === "apps") return null;
     const { appId } = document as HostnameDocument | MachineDocument;
-    const all = [...this.#unreadBySource.values()].flat();
-    const named = all.find(({ apps }) => apps?.has(appId));
-    const unread = named ?? all.find(({ apps }) => apps === null);
+    const unread = this.findUnread(appId);
     if (unread === undefined) return null;
     const stored = await this.#backend.get("apps", appId);
     const isRestricted = guardedRulesOf(stored?.settings).some(
       (name) => !DENY_LISTS.includes(name),
     );
-    if (stored !== null && (named === undefined || isRestricted)) return null;
+    if (stored !== null && (unread.apps === null || isRestricted)) return null;
     // Machines are published before hostnames, so a machine without a hostname opens nothing yet.
     if (!(await hasAny(this.#backend, "hostnames", appId)))
       return kind === "machines" ? null : unread;

@@ -21,6 +21,7 @@ import type {
 import type { Origin } from "../../../replica/store/write/origins.ts";
 import { namesIn, objectKey, type Publisher } from "../objects/publisher.ts";
 import { type AppHolds, hasAny } from "./app-holds.ts";
+import { LabelApps } from "./docker/label-apps.ts";
 import { HostnameRetention } from "./hostname-retention.ts";
 import { MachineHandover } from "./machine-handover.ts";
 import {
@@ -42,6 +43,8 @@ export interface ReconcilerOptions {
 }
 
 type Wanted = Declaration & { readonly unit: string };
+
+type ByUnit = ReadonlyMap<string, readonly Declaration[]>;
 
 /** Work on an object that has failed, or that cannot be done yet. */
 interface Deferred {
@@ -69,6 +72,8 @@ export class Reconciler {
   /** Objects that are known to exist in the database. */
   readonly #verified = new Set<string>();
   readonly #handover: MachineHandover;
+  /** Writes the apps of the Docker source, whose labels are merged. Null for other sources. */
+  readonly #labelApps: LabelApps | null;
   /** The time at which a replaced machine can be removed, which needs another pass. */
   #passDueMs = Infinity;
   #counts = { published: 0, removed: 0 };
@@ -83,6 +88,8 @@ export class Reconciler {
       read: (id) => options.publisher.backend.get("machines", id),
       nowMs: () => performance.now(),
     });
+    this.#labelApps =
+      options.source === "docker" ? new LabelApps(options.publisher, options.holds) : null;
     options.holds.watch((source) => {
       // A pass in progress may be about to hold an object because of the previous state.
       const mayBeWaiting = this.#hasHeldObjects || this.#running !== null;
@@ -146,15 +153,17 @@ export class Reconciler {
   }
 
   async #pass(): Promise<void> {
-    const { wanted, conflicts, ignoredApps } = this.#collect();
-    const obsolete = this.#obsolete(wanted);
     // An update that arrives during the pass may report a unit as read that is not in `wanted`.
-    const unread = this.#unread;
+    const [units, unread, declared] = [this.#units, this.#unread, new Map(this.#declarations)];
+    const labels = await this.#labelApps?.apply(declared, units);
+    const declarations = labels?.admitted ?? declared;
+    const { wanted, conflicts, ignoredApps } = this.#collect(declarations);
+    const obsolete = this.#obsolete(wanted, declarations, units);
     const obsoleteKeys = new Set(obsolete.map(({ kind, id }) => objectKey(kind, id)));
     for (const key of this.#deferred.keys())
       if (!wanted.has(key) && !obsoleteKeys.has(key)) this.#deferred.delete(key);
     for (const key of this.#verified) if (!wanted.has(key)) this.#verified.delete(key);
-    [this.#delays, this.#hasHeldObjects] = [[], false];
+    [this.#delays, this.#hasHeldObjects] = [labels?.problems ?? [], labels?.isWaiting ?? false];
     const publish = (all: readonly Wanted[]) => this.#inBatches(all, (one) => this.#publish(one));
     const changed = (kind: DeclaredKind): Wanted[] =>
       [...wanted.values()].filter((one) => one.kind === kind && !this.#has(one));
@@ -165,7 +174,7 @@ export class Reconciler {
     const retention =
       this.#options.source === "files"
         ? undefined
-        : new HostnameRetention(this.#options.publisher, [...this.#declarations.values()].flat());
+        : new HostnameRetention(this.#options.publisher, [...declarations.values()].flat());
     const loosened = await this.#findLoosened(obsolete.length > 0 ? changed("apps") : []);
     await publish(changed("apps").filter((one) => !loosened.has(one)));
     if (unread !== null) {
@@ -235,12 +244,16 @@ export class Reconciler {
   }
 
   /** Merges all units. If two disagree about an object, the published version wins. */
-  #collect(): { wanted: Map<string, Wanted>; conflicts: string[]; ignoredApps: Wanted[] } {
+  #collect(declarations: ByUnit): {
+    wanted: Map<string, Wanted>;
+    conflicts: string[];
+    ignoredApps: Wanted[];
+  } {
     const wanted = new Map<string, Wanted>();
     const conflicts: string[] = [];
     const ignoredApps: Wanted[] = [];
-    for (const unit of [...this.#declarations.keys()].toSorted()) {
-      for (const declaration of this.#declarations.get(unit) ?? []) {
+    for (const unit of [...declarations.keys()].toSorted()) {
+      for (const declaration of declarations.get(unit) ?? []) {
         if (declaration.isReserved === true) continue;
         const key = objectKey(declaration.kind, declaration.document.id);
         const [one, other] = [{ ...declaration, unit }, wanted.get(key)];
@@ -259,12 +272,16 @@ export class Reconciler {
   }
 
   /** Returns the objects of this source whose unit is gone, or was read and lacks them. */
-  #obsolete(wanted: ReadonlyMap<string, Wanted>): Origin[] {
-    const units = this.#units;
+  #obsolete(
+    wanted: ReadonlyMap<string, Wanted>,
+    read: ByUnit,
+    units: ReadonlySet<string> | null,
+  ): Origin[] {
     if (units === null) return [];
     return this.#claimed().filter(({ kind, id, claim }) => {
+      if (kind === "apps" && this.#labelApps !== null) return false;
       const unit = claim?.unit ?? "";
-      return !wanted.has(objectKey(kind, id)) && (!units.has(unit) || this.#declarations.has(unit));
+      return !wanted.has(objectKey(kind, id)) && (!units.has(unit) || read.has(unit));
     });
   }
 
@@ -334,12 +351,22 @@ export class Reconciler {
   /**
    * Returns whether another publisher already provides an equal app or hostname, as happens when
    * an app runs on several hosts. Files take over this host's other objects, but a label or tag
-   * must not redirect a hostname that is in use, so that throws.
+   * must not redirect a hostname that is in use, and a file must not drop the access rules of labels,
+   * so both throw.
    */
   async #isProvided({ kind, document }: Wanted): Promise<boolean> {
     const { publisher, source } = this.#options;
     if (kind === "machines") return false;
     const stored = await publisher.backend.get(kind, document.id);
+    if (
+      publisher.origins.get(objectKey("apps", document.id))?.claim?.source === "docker" &&
+      kind === "apps"
+    ) {
+      const rules = guardedRulesOf((stored as AppDocument | null)?.settings);
+      const lost = missingRules(rules, (document as AppDocument).settings);
+      if (lost.length > 0)
+        throw new Error(`it lacks ${lost.join(", ")}, which container labels have set for the app`);
+    }
     if (stored === null || (source === "files" && stored.nodeId === publisher.nodeId)) return false;
     const fields = new Map<string, unknown>(Object.entries(stored));
     if (Object.entries(document).every(([name, value]) => fields.get(name) === value)) return true;

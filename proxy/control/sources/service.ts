@@ -10,6 +10,6 @@ export const SOURCES_SERVICE: ControlService = {
     if (cluster === "global" || objects === null || !(files ?? docker ?? consul)) return null;
     const { startSources } = await import("./sources.ts");
     const { publisher } = objects;
-    return { stop: startSources({ config, replica, publisher, log, metrics }) };
+    return { stop: await startSources({ config, replica, publisher, log, metrics }) };
   },
 };

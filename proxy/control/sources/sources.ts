@@ -20,6 +20,7 @@ type SourceSettings =
       readonly socket: string;
       readonly recordsPath: string;
       readonly network?: string | undefined;
+      readonly allowsSettings: boolean;
     }
   | { readonly source: "consul"; readonly tag: string; readonly agent: ConsulConfig };
 
@@ -39,18 +40,36 @@ export interface SourcesOptions {
   readonly metrics: MetricWriter;
 }
 
-/** Starts all configured sources, and returns a function that stops them. */
-export function startSources(options: SourcesOptions): () => Promise<void> {
+/**
+ * Starts all configured sources, and resolves with a function that stops them. It waits for Docker's
+ * first update, because an edge must not route to addresses that have changed hands in its absence.
+ */
+export async function startSources(options: SourcesOptions): Promise<() => Promise<void>> {
   const { sources, db, consul: agent } = options.config;
   const all: SourceSettings[] = [];
   if (sources.files) all.push({ source: "files", ...sources.files });
-  if (sources.docker)
-    all.push({ source: "docker", ...sources.docker, recordsPath: `${db.path}.docker` });
+  if (sources.docker) {
+    const { socket, network, app_settings: allowsSettings } = sources.docker;
+    all.push({
+      source: "docker",
+      socket,
+      network,
+      allowsSettings,
+      recordsPath: `${db.path}.docker`,
+    });
+  }
   if (sources.consul) all.push({ source: "consul", ...sources.consul, agent });
   const holds = new AppHolds(options.publisher.backend);
-  // Only files define apps, so the other sources wait until the directory has been read.
+  // Files may define any app, so the other sources wait until the directory has been read.
   if (sources.files) holds.set("files", [{ apps: null, reason: null }]);
-  const stops = all.map((settings) => startSource(settings, options, holds));
+  const checked = Promise.withResolvers<void>();
+  const stops = all.map((settings) =>
+    startSource(settings, options, holds, () => {
+      if (settings.source === "docker") checked.resolve();
+    }),
+  );
+  using _limit = setTimeout(checked.resolve, FIRST_UPDATE_MS);
+  if (sources.docker) await checked.promise;
   return async () => void (await Promise.all(stops.map((stop) => stop())));
 }
 
@@ -58,6 +77,7 @@ function startSource(
   settings: SourceSettings,
   { config, replica, publisher, log, metrics }: SourcesOptions,
   holds: AppHolds,
+  onApplied: () => void,
 ): () => Promise<void> {
   const { source } = settings;
   const address = config.sources.host_address ?? splitHostPort(replica.gossipAddress).host;
@@ -86,7 +106,7 @@ function startSource(
       name: source,
       workerData,
     });
-    worker.on("message", (update: SourceUpdate) => void reconciler.update(update));
+    worker.on("message", (update: SourceUpdate) => void reconciler.update(update).then(onApplied));
     worker.on("exit", () => (worker = null));
     worker.on("error", (error) => {
       const problems = [`the ${source} source failed and will be restarted: ${errorText(error)}`];
@@ -107,5 +127,7 @@ function startSource(
 }
 
 const RETRY_MS = 2_000;
+/** Maximum delay of startup. It exceeds the timeout of a request to Docker, which causes an update too. */
+const FIRST_UPDATE_MS = 8_000;
 /** Published objects are checked for deletion by SQL every five minutes. */
 const VERIFY_TICKS = 150;

@@ -34,6 +34,14 @@ function startedEdge(): Lifecycle {
 
 const USABLE = { isOfUse: true };
 
+test("an edge that publishes containers listens only after its routing table has caught up", () => {
+  const edge = new Lifecycle("edge", { hasContainers: true });
+  const steps = run(edge, edge.start(), { table: USABLE });
+  const listening = ["listen", "listenForHttp3", "startDataPlaneThreads"] as const;
+  expectOrder(steps, ["openReplica", "awaitReplica", "awaitTable", ...listening]);
+  expect(steps).not.toContain("reportFirstTable");
+});
+
 test("a restarted edge serves from its saved routing table before it opens the database", () => {
   const edge = new Lifecycle("edge");
   const steps = run(edge, edge.start(), { table: USABLE });

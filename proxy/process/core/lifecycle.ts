@@ -96,11 +96,14 @@ export type LifecyclePhase =
 export class Lifecycle {
   readonly #isEdge: boolean;
   readonly #hasDns: boolean;
+  readonly #hasContainers: boolean;
   #phase: LifecyclePhase = "new";
   #firstTable: "none" | "empty" | "usable" = "none";
   #isStopping = false;
 
-  constructor(mode: "edge" | "agent", { hasDns = false } = {}) {
+  /** `hasContainers` is true if this host publishes Docker containers. */
+  constructor(mode: "edge" | "agent", { hasDns = false, hasContainers = false } = {}) {
+    this.#hasContainers = hasContainers;
     this.#hasDns = hasDns;
     this.#isEdge = mode === "edge";
   }
@@ -148,10 +151,14 @@ export class Lifecycle {
   /**
    * Starts everything that is not running yet. An edge listens before it opens the database, so after
    * a restart it serves from the last known routing table while its replica is still starting.
+   *
+   * Containers can swap addresses while no process runs, so an edge that publishes some listens last,
+   * when its Docker source has checked them. Clients wait in the backlog of the supervisor's sockets.
    */
   *start(): LifecycleSteps {
     const from = this.#phase;
     this.#phase = "active";
+    const listensLast = this.#isEdge && this.#hasContainers && from === "new";
     // The watchdog starts first so that it also monitors startup.
     yield from === "new" ? "startWatchdog" : "bindHealthPort";
     if (this.#isEdge) {
@@ -162,11 +169,11 @@ export class Lifecycle {
       if (from !== "covering") yield "loadFirstTable";
       // The drain has already passed the listeners, so it would miss clients accepted from here on.
       if (this.#isStopping) return;
-      if (from !== "covering") yield "listen";
+      if (from !== "covering" && !listensLast) yield "listen";
       // A covering process shares its UDP sockets with the stalled one, so it has not read them yet.
-      yield "listenForHttp3";
+      if (!listensLast) yield "listenForHttp3";
       yield "startSavingTable";
-      if (this.#firstTable === "usable") yield "reportFirstTable";
+      if (this.#firstTable === "usable" && !listensLast) yield "reportFirstTable";
     } else if (this.#hasDns) {
       yield* ["enterBoot", "createTable", "updateQuarantine", "loadFirstTable"] as const;
       if (this.#isStopping) return;
@@ -183,6 +190,12 @@ export class Lifecycle {
     yield "openReplica";
     if (this.#isStopping) return;
     yield "openGlobalReplica";
+    if (listensLast) {
+      yield* ["awaitReplica", "awaitTable"] as const;
+      if (this.#isStopping) return;
+      yield* ["listen", "listenForHttp3"] as const;
+      if (this.#firstTable === "usable") yield "reportDatabaseTable";
+    }
     if (this.#isEdge) yield "startDataPlaneThreads";
     // Node writes the compile cache at exit, which a killed process never reaches. Writing hundreds
     // of files takes long enough to need the watchdog's boot budget.

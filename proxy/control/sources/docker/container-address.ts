@@ -12,6 +12,10 @@ export interface ContainerContext {
   readonly host: HostIdentity;
   /** The network to use for containers without a `patina.network` label. */
   readonly network?: string | undefined;
+  /** Whether labels may set an app's settings. */
+  readonly allowsSettings?: boolean;
+  /** The IP addresses of Patina's own container by network, if it has a network namespace of its own. */
+  readonly ownNetworks?: ReadonlyMap<string, string> | undefined;
 }
 
 /**
@@ -50,25 +54,28 @@ export function networkOwnerOf(chain: readonly Container[]): Result<Container, s
 export function addressOf(
   { container, owner }: { readonly container: Container; readonly owner: Container },
   labels: Labels,
-  { host, network: preferred }: ContainerContext,
+  context: ContainerContext,
 ): Result<{ host: string; port: number }, string> {
+  const { host, network: preferred } = context;
+  const inside = enclosingNetworksOf(context);
   const isOnHost = owner.HostConfig?.NetworkMode === "host";
   // On the host's network, an image could expose the port of any other program.
   const port = portOf(labels, isOnHost ? {} : (container.Config.ExposedPorts ?? {}));
   if (!port.ok) return port;
-  if (isOnHost) return success({ host: host.address, port: port.value });
-  const ips = new Map(
-    Object.entries(owner.NetworkSettings?.Networks ?? {}).flatMap(([name, endpoint]) => {
-      const ip = [endpoint?.IPAddress, endpoint?.GlobalIPv6Address].find(
-        (one) => isIP(one ?? "") !== 0,
-      );
-      return ip ? [[name, ip] as const] : [];
-    }),
-  );
+  if (isOnHost && inside === null) return success({ host: host.address, port: port.value });
+  if (isOnHost) {
+    return failure(
+      `it uses the host's network, but ${host.address} is Patina's own container; run Patina on the` +
+        " host's network too, or set sources.host_address",
+    );
+  }
+  const ips = addressesOf(owner);
   const network = labels.get("network") || undefined;
   const direct = ips.get(network ?? preferred ?? "");
   if (direct !== undefined) return success({ host: direct, port: port.value });
-  if (network !== undefined) return failure(`it has no address on the network ${network}`);
+  const networks = `its networks: ${listNames(ips.keys())}`;
+  if (network !== undefined)
+    return failure(`it has no address on the network ${network} (${networks}); ${PREFIX_HINT}`);
   // Loopback and bridge addresses exist on every host, so an edge elsewhere would reach the wrong
   // program. They are safe only if the whole cluster runs on this host.
   const isSingleHost = isLoopbackHost(host.address);
@@ -80,8 +87,17 @@ export function addressOf(
     }))
     .filter((one) => one.port > 0 && one.host !== "::" && one.host !== "0.0.0.0")
     .filter((one) => isSingleHost || !isLoopbackHost(one.host))
+    .filter((one) => inside === null || (one.host !== host.address && !isLoopbackHost(one.host)))
     .toSorted((one, other) => one.port - other.port || (one.host < other.host ? -1 : 1))[0];
   if (published !== undefined) return success(published);
+  if (inside !== null) {
+    const [shared] = inside.flatMap((name) => ips.get(name) ?? []);
+    if (shared !== undefined) return success({ host: shared, port: port.value });
+    return failure(
+      `it shares no network with Patina's container (${networks}; Patina's: ${listNames(inside)});` +
+        " connect both to one network",
+    );
+  }
   const [only, ...others] = ips.values();
   if (isSingleHost && only !== undefined && others.length === 0)
     return success({ host: only, port: port.value });
@@ -89,6 +105,33 @@ export function addressOf(
     `edges cannot reach its port ${port.value}; publish the port on ${host.address}, or select a` +
       " network with patina.network or sources.docker.network",
   );
+}
+
+/** Returns a container's IP addresses by network. */
+export function addressesOf({ NetworkSettings }: Container): Map<string, string> {
+  return new Map(
+    Object.entries(NetworkSettings?.Networks ?? {}).flatMap(([name, endpoint]) => {
+      const ip = [endpoint?.IPAddress, endpoint?.GlobalIPv6Address].find(
+        (one) => isIP(one ?? "") !== 0,
+      );
+      return ip ? [[name, ip] as const] : [];
+    }),
+  );
+}
+
+/**
+ * Returns the networks on which edges reach containers, if the host's address belongs to Patina's own
+ * container. Docker publishes no ports at that address. Returns null if the address is the real host's.
+ */
+export function enclosingNetworksOf({ host, ownNetworks }: ContainerContext): string[] | null {
+  if (ownNetworks === undefined) return null;
+  if (isLoopbackHost(host.address)) return [...ownNetworks.keys()].toSorted();
+  const names = [...ownNetworks].flatMap(([name, ip]) => (ip === host.address ? name : []));
+  return names.length > 0 ? names : null;
+}
+
+function listNames(names: Iterable<string>): string {
+  return [...names].toSorted().join(", ") || "none";
 }
 
 function portOf(
@@ -111,3 +154,5 @@ function joinedBy({ HostConfig }: Container): string | null {
 }
 
 const CHAIN_MAX = 8;
+const PREFIX_HINT =
+  "patina.network needs the full name, which in Compose starts with the project's";

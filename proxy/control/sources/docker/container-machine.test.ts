@@ -1,13 +1,22 @@
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
 import { expect, test } from "vitest";
+import { ROOT } from "../../../../tests/source-tree.ts";
+import type { ContainerContext } from "./container-address.ts";
 import { declareContainer } from "./container-machine.ts";
 import { containerOf, type ContainerOptions } from "./docker-fixture.ts";
+import { findOwnContainerId } from "./own-container.ts";
 
 const APP = { "patina.app": "shop" };
 
-function declared(options: Partial<ContainerOptions>, address = "10.0.0.5"): unknown {
+function declared(
+  options: Partial<ContainerOptions>,
+  address = "10.0.0.5",
+  context: Partial<ContainerContext> = {},
+): unknown {
   const container = containerOf("web", { labels: APP, ...options });
   const host = { node: "n", region: "ams", address };
-  const result = declareContainer(container, options.imageLabels ?? {}, { host });
+  const result = declareContainer(container, options.imageLabels ?? {}, { host, ...context });
   return result.ok
     ? result.value.declarations.map(({ document }) => document)
     : result.error.join();
@@ -101,4 +110,98 @@ test("an empty label is treated as absent", () => {
 test("a port binding without a port is ignored", () => {
   const bindings = ["", "0", "32768"].map((HostPort) => ({ HostIp: null, HostPort }));
   expect(declared({ ports: { "80/tcp": bindings } })).toEqual(declared(published("")));
+});
+
+test.each([
+  ["True", 0],
+  ["False", 1],
+])("a container with com.docker.compose.oneoff=%s declares %i objects", (value, count) => {
+  const labels = { ...APP, "com.docker.compose.oneoff": value };
+  expect(declared({ ...published(""), labels })).toHaveLength(count);
+});
+
+test("the error for an unknown network lists the container's networks", () => {
+  const networks = { shop_web: "10.1.0.2", shop_db: "10.2.0.2" };
+  expect(declared({ labels: { ...APP, "patina.network": "web" }, networks })).toContain(
+    "no address on the network web (its networks: shop_db, shop_web)",
+  );
+});
+
+test.each<[string, string, Partial<ContainerOptions>, string]>([
+  [
+    "a shared network",
+    "127.0.0.1",
+    { networks: { db: "10.2.0.2", web: "10.1.0.2" } },
+    "10.1.0.2:80",
+  ],
+  ["a shared network", "10.1.0.9", { networks: { web: "10.1.0.2" } }, "10.1.0.2:80"],
+  ["no shared network", "127.0.0.1", {}, "shares no network"],
+  ["no shared network", "10.0.0.5", {}, "10.0.0.5:32768"],
+  ["the host's network", "127.0.0.1", { networks: { host: "" } }, "Patina's own container"],
+])(
+  "with Patina in a container, a container with %s gets the matching address or error (host address %s)",
+  (_name, address, options, result) => {
+    const ownNetworks = new Map([["web", "10.1.0.9"]]);
+    const container = {
+      ...published("0.0.0.0"),
+      labels: { ...APP, "patina.port": "80" },
+      ...options,
+    };
+    expect(JSON.stringify(declared(container, address, { ownNetworks }))).toContain(result);
+  },
+);
+
+test.each([
+  [`/var/lib/docker/containers/${"a".repeat(64)}/hostname /etc/hostname`, "a".repeat(64)],
+  [`/overlay-containers/${"b".repeat(64)}/userdata/hostname /etc/hostname`, "b".repeat(64)],
+  [`/ /var/lib/docker/containers/${"c".repeat(64)}/mounts/shm`, null],
+])("findOwnContainerId reads the mount %s", (mount, id) => {
+  expect(findOwnContainerId(`710 690 254:1 ${mount} rw - ext4 /dev/vda1 rw\n`)).toBe(id);
+});
+
+function withSettings(
+  labels: Record<string, string>,
+  options: Partial<ContainerOptions> = {},
+): unknown {
+  const container = { ...published(""), labels: { ...APP, ...labels }, ...options };
+  return declared(container, "10.0.0.5", { allowsSettings: true });
+}
+
+test("a container with a setting is not published without sources.docker.app_settings", () => {
+  const labels = { ...APP, "patina.settings.ip_allow": "10.0.0.0/8" };
+  expect(declared({ ...published(""), labels })).toContain("needs sources.docker.app_settings");
+});
+
+test.each<[Record<string, string>, string]>([
+  [{ basic_auth: "" }, "patina.settings.basic_auth is empty"],
+  [{ basic_auth: "alice:hunter2" }, "patina.settings.basic_auth"],
+  [{ basic_auht: "x" }, 'is unknown; did you mean "basic_auth"?'],
+  [{ ip_allow: "null" }, "patina.settings.ip_allow"],
+  [{ forward_auth: '{"app": "hunter2' }, "is not valid JSON"],
+  [{ "forward_auth.app": "sso" }, "write all of forward_auth as JSON"],
+  [{ ip_allow: "10.0.0.0/8", "IP-Allow": "0.0.0.0/0" }, "another label sets too"],
+  [{ "request_headers.A": "1", "request_headers.a": "2" }, "another label sets too"],
+  [{ pause: "true" }, "cannot be a label"],
+])("a container with the settings %j is not published", (settings, error) => {
+  const labels = Object.entries(settings).map(([name, text]) => [`patina.settings.${name}`, text]);
+  expect(withSettings(Object.fromEntries(labels))).toContain(error);
+  expect(withSettings(Object.fromEntries(labels))).not.toContain("hunter2");
+});
+
+test("an image cannot cancel an access rule by repeating its label", () => {
+  const imageLabels = { "patina.settings.ip_allow": "10.0.0.0/8" };
+  expect(withSettings(imageLabels, { imageLabels })).toContain("remove it from the image");
+});
+
+test("every label in the tables for Traefik and Caddy users is valid", () => {
+  const page = readFileSync(join(ROOT, "docs/guides/from-traefik-and-caddy.md"), "utf8");
+  const labels = [...page.matchAll(/`(patina\.[\w.-]+)=([^`]+)`/g)];
+  const networks = { example_default: "10.1.0.2" };
+  const ports = { ...published("").ports, "3000/tcp": [{ HostIp: "", HostPort: "32769" }] };
+  const errors = labels.flatMap(([, name = "", text = ""]) => {
+    const value = text.replaceAll("HASH", () => `$2b$10$${"e".repeat(53)}`);
+    const result = withSettings({ "patina.port": "80", [name]: value }, { networks, ports });
+    return typeof result === "string" ? result : [];
+  });
+  expect([errors, labels.length > 20]).toEqual([[], true]);
 });

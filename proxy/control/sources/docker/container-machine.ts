@@ -1,4 +1,4 @@
-/** Converts a Docker container to a machine and its hostnames. */
+/** Converts a Docker container to a machine, its hostnames and its app's settings. */
 import { failure, success, type Result } from "#base/machine.ts";
 import {
   declareWorkload,
@@ -6,10 +6,17 @@ import {
   patinaLabels,
   unknownLabels,
   type Declared,
+  type Labels,
   type Workload,
 } from "../labels.ts";
-import { addressOf, type ContainerContext } from "./container-address.ts";
+import {
+  addressOf,
+  addressesOf,
+  enclosingNetworksOf,
+  type ContainerContext,
+} from "./container-address.ts";
 import type { Container } from "./docker-engine.ts";
+import { declareApp, isSettingLabel } from "./settings-labels.ts";
 
 /** The facts about a container that depend on its history or on other containers. */
 export interface ContainerRun {
@@ -38,8 +45,9 @@ export function declareContainer(
   const notes =
     named.length > 0 ? [`ignored labels that its image has too: ${named.join(", ")}`] : [];
   if (labels.size === 0) return success({ declarations: [], warnings: notes });
-  const unknown = unknownLabels(labels, ["port", "network"]);
-  if (unknown.length > 0) return failure(unknown);
+  if (isOneOff(container)) return success({ declarations: [], warnings: [ONE_OFF] });
+  const errors = checkLabelNames(labels, ignored, context);
+  if (errors.length > 0) return failure(errors);
   const address = owner === null ? success(null) : addressOf({ container, owner }, labels, context);
   if (!address.ok) return failure([address.error, ...notes]);
   const machineId = context.machineId ?? machineIdOf(host.node, "docker", nameOf(container));
@@ -49,11 +57,68 @@ export function declareContainer(
     host,
   );
   if (!declared.ok) return failure([...declared.error, ...notes]);
-  return success({ ...declared.value, warnings: [...declared.value.warnings, ...notes] });
+  const app = declareApp(labels.get("app") ?? "", labels);
+  if (!app.ok) return app;
+  return success({
+    declarations: [...declared.value.declarations, ...app.value.declarations],
+    warnings: [
+      ...declared.value.warnings,
+      ...app.value.warnings,
+      ...notes,
+      ...(owner === null ? [] : warnAboutNetwork(owner, address.value?.host, context)),
+      ...warnAboutMiddlewares(container, labels),
+    ],
+  });
 }
 
 export function nameOf({ Name }: Container): string {
   return Name.replace(/^\//, "");
+}
+
+/** `docker compose run` copies the service's labels to a container that must not get its traffic. */
+function isOneOff({ Config }: Container): boolean {
+  return Config.Labels?.["com.docker.compose.oneoff"]?.toLowerCase() === "true";
+}
+
+/** `ignored` names the labels that the image has too. */
+function checkLabelNames(
+  labels: Labels,
+  ignored: readonly string[],
+  { allowsSettings = false }: ContainerContext,
+): string[] {
+  const settings = [...labels.keys()].filter(isSettingLabel);
+  const errors = unknownLabels(labels, ["port", "network", ...settings]);
+  if (!allowsSettings && settings.length > 0)
+    errors.push(`patina.${settings[0]} needs sources.docker.app_settings = true`);
+  // Otherwise an image could cancel an access rule by repeating the operator's label.
+  const inherited = allowsSettings ? ignored.find(isSettingLabel) : undefined;
+  if (inherited !== undefined)
+    errors.push(
+      `its image has the label patina.${inherited.slice(0, 64)}; remove it from the image`,
+    );
+  return errors;
+}
+
+/** A network that was selected explicitly is used anyway, because the operator may have routed it. */
+function warnAboutNetwork(
+  owner: Container,
+  ip: string | undefined,
+  context: ContainerContext,
+): string[] {
+  const [network] = [...addressesOf(owner)].find(([, one]) => one === ip) ?? [];
+  if (network === undefined || enclosingNetworksOf(context) === null) return [];
+  if (context.ownNetworks?.has(network) === true) return [];
+  return [
+    `Patina's container is not on the network ${network}; connect it, or requests may time out`,
+  ];
+}
+
+/** A container that was moved from Traefik could otherwise lose its authentication unnoticed. */
+function warnAboutMiddlewares({ Config }: Container, labels: Labels): string[] {
+  const names = Object.keys(Config.Labels ?? {});
+  if (!names.some((name) => /^traefik\..*middlewares/i.test(name))) return [];
+  if (labels.keys().some(isSettingLabel)) return [];
+  return ["its Traefik middlewares do not apply; see docs/guides/from-traefik-and-caddy.md"];
 }
 
 /** Podman reports an empty status both without a health check and before a check's first result. */
@@ -62,3 +127,5 @@ function statusOf({ State, Config }: Container): Workload["status"] {
   const health = State.Health?.Status || (isChecked ? "starting" : "none");
   return health === "healthy" || health === "none" ? "passing" : "critical";
 }
+
+const ONE_OFF = 'it gets no requests, because "docker compose run" started it';

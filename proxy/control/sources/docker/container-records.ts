@@ -3,12 +3,20 @@ import { readFileSync } from "node:fs";
 import { z } from "zod";
 import { renameDamaged, writeAtomicallySync } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
+import { containerSchema } from "./docker-engine.ts";
 
 const record = z.object({
   /** The names of the `patina.*` labels that come from the image, which may be deleted later. */
   inherited: z.array(z.string()),
   /** The stop signal that the container has received, and its `StartedAt` at that time. */
   stop: z.object({ startedAt: z.string(), atMs: z.number() }).optional(),
+  /**
+   * The container behind a published machine, so that the machine can be taken out of service without
+   * the engine. `address` is absent once that has happened. `boot` is the result of `readBootId`.
+   */
+  last: z
+    .object({ container: containerSchema, address: z.string().optional(), boot: z.string() })
+    .optional(),
 });
 const file = z.object({ format: z.literal(1), containers: z.record(z.string(), record) });
 

@@ -7,15 +7,21 @@
  * | has received a stop signal | `stopping` | declared |
  * | paused | `suspended` | declared |
  * | waiting for its restart policy | `restarting`, without services | declared |
+ * | may have lost its address, and cannot be inspected | `stopping`, without services | declared |
  * | created or stopped | none | reserved |
  *
  * A machine keeps its ID, and thus its cordon, from a container's start to its stop.
+ *
+ * Docker gives a stopped container's address to the next container, which may belong to another app.
+ * An event can therefore take a container out of service by itself, because an engine that is shutting
+ * down still sends events but accepts no requests. Only an inspection returns a container to service.
  */
 import { errorText } from "#base/errors.ts";
 import { failure, success, type Result } from "#base/machine.ts";
 import { machineIdOf, patinaLabels, type Declared } from "../labels.ts";
 import type { Declaration, PublishedMachine } from "../source-update.ts";
 import type { UnitSet } from "../unit-set.ts";
+import { AddressWatch, type PortProbe } from "./address-watch.ts";
 import { networkChainOf, networkOwnerOf, type ContainerContext } from "./container-address.ts";
 import { declareContainer, nameOf } from "./container-machine.ts";
 import type { ContainerRecord, ContainerRecords } from "./container-records.ts";
@@ -23,13 +29,18 @@ import type { Container, ContainerEvent, DockerEngine } from "./docker-engine.ts
 import { isListening, isStopSignal, stopTimeoutMsOf } from "./stop-signals.ts";
 
 export interface ContainerSetOptions {
-  readonly context: ContainerContext;
+  readonly context: () => ContainerContext;
   readonly engine: DockerEngine;
   readonly units: UnitSet;
   readonly records: ContainerRecords;
   readonly machines: readonly PublishedMachine[];
   /** Returns the Unix time in milliseconds. */
   readonly nowMs: () => number;
+  /** The result of `readBootId`. */
+  readonly boot: string;
+  readonly probe?: PortProbe | undefined;
+  /** Called when a unit has changed outside of any method call. */
+  readonly onChange: () => void;
 }
 
 interface Inspected {
@@ -49,13 +60,30 @@ export class ContainerSet {
   readonly #signals = new Map<string, Set<string>>();
   /** The IDs of the other containers on whose network a container depends. */
   readonly #joined = new Map<string, readonly string[]>();
+  /** The last known state of each container that has a machine. */
+  readonly #last = new Map<string, Inspected>();
+  /** The containers that probably have changed since their last inspection. */
+  readonly #outdated = new Set<string>();
+  /** The containers that an event has named since their inspection began. */
+  readonly #superseded = new Set<string>();
+  readonly #watch: AddressWatch;
 
   constructor(options: ContainerSetOptions) {
     this.#options = options;
     this.#machines = new Map(options.machines.map((machine) => [machine.unit, machine]));
+    this.#watch = new AddressWatch((id) => {
+      this.#withdraw(id, "its port was closed");
+      options.onChange();
+    }, options.probe);
+    for (const [id, { last, stop, inherited }] of options.records.byId) {
+      if (last === undefined || !this.#machines.has(id)) continue;
+      const imageLabels = inheritedLabelsOf(last.container, inherited);
+      this.#last.set(id, { container: last.container, imageLabels, ...WITHDRAWN });
+      if (last.boot !== options.boot || last.address === undefined || stop) this.#outdated.add(id);
+    }
   }
 
-  /** Records an event, and returns the IDs of the containers that must be inspected. */
+  /** Applies an event, and returns the IDs of the containers that must be inspected. */
   handleEvent({ id, action, signal }: ContainerEvent): string[] {
     if (signal !== undefined) this.#signals.getOrInsertComputed(id, () => new Set()).add(signal);
     if (action === "start") {
@@ -64,7 +92,27 @@ export class ContainerSet {
       delete this.#options.records.byId.get(id)?.stop;
     }
     const dependents = [...this.#joined].filter(([, owners]) => owners.includes(id));
-    return [id, ...dependents.map(([dependent]) => dependent)];
+    const ids = [id, ...dependents.map(([dependent]) => dependent)];
+    for (const one of ids) {
+      if (EXITS.test(action)) this.#withdraw(one);
+      else if (DISRUPTIONS.test(action) && this.#last.has(one)) this.#outdated.add(one);
+      else if (signal === undefined) continue;
+      this.#superseded.add(one);
+    }
+    if (signal !== undefined) this.#applySignal(id, signal);
+    return ids;
+  }
+
+  /** Records that the engine is unreachable, so that events may be missed from now on. */
+  handleDisconnect(): void {
+    // A container may start again unnoticed, and the signals must not apply to its next process.
+    this.#signals.clear();
+    this.#superseded.clear();
+    for (const id of this.#last.keys()) this.#distrust(id);
+  }
+
+  close(): void {
+    this.#watch.clear();
   }
 
   /**
@@ -73,26 +121,88 @@ export class ContainerSet {
    */
   async update(ids: readonly string[], suspect?: ReadonlySet<string>): Promise<void> {
     const found: Inspected[] = [];
+    const missing: string[] = [];
     const inspect = async (id: string): Promise<void> => {
+      this.#superseded.delete(id);
       try {
         const inspected = await this.#inspect(id, suspect?.has(id) === true);
-        if (inspected === null) this.#forget(id);
+        if (inspected === null) missing.push(id);
         else found.push(inspected);
       } catch (error) {
-        const problem = `container ${id.slice(0, 12)} is left as it is: ${errorText(error)}`;
-        this.#options.units.keep(id, problem);
+        this.#distrust(id);
+        const isWithdrawn = this.#last.has(id) && this.#addressOf(id) === undefined;
+        const effect = isWithdrawn
+          ? "gets no requests until it can be inspected"
+          : "is left as it is";
+        this.#options.units.keep(id, `container ${id.slice(0, 12)} ${effect}: ${errorText(error)}`);
       }
     };
     for (let at = 0; at < ids.length; at += CONCURRENCY)
       await Promise.all(ids.slice(at, at + CONCURRENCY).map(inspect));
+    for (const id of missing) this.#forget(id);
+    // The event that has superseded an inspection also causes another one.
+    const current = found.filter(
+      ({ container, state }) => state === "stopped" || !this.#superseded.has(container.Id),
+    );
     // Release machine IDs first, because a new container may have the name of a stopped one.
-    for (const { container, state } of found)
+    for (const { container, state } of current)
       if (state === "stopped" || this.#wasRestarted(container)) this.#machines.delete(container.Id);
-    for (const one of found) {
+    for (const one of current) {
       const { Id } = one.container;
-      this.#options.units.set(Id, `container ${nameOf(one.container)}`, this.#declare(one));
+      this.#outdated.delete(Id);
+      this.#watch.delete(Id);
+      this.#apply(one);
       if (one.state === "stopped") this.stopped.add(Id);
     }
+    const taken = new Set(current.map(({ container }) => this.#addressOf(container.Id)));
+    for (const id of this.#watch.holdersOf(taken))
+      this.#withdraw(id, "another container has its address");
+  }
+
+  /** Handles a container that cannot be inspected. It stays in service until there is a sign of change. */
+  #distrust(id: string): void {
+    const address = this.#addressOf(id);
+    if (this.#outdated.has(id)) this.#withdraw(id, "it may have stopped or moved");
+    else if (address !== undefined) this.#watch.add(id, address);
+  }
+
+  /** Removes a container's address from its machine. With a `reason`, also reports a problem. */
+  #withdraw(id: string, reason?: string): void {
+    const last = this.#last.get(id);
+    if (last === undefined) return;
+    this.#outdated.delete(id);
+    this.#watch.delete(id);
+    this.#apply({ ...last, ...WITHDRAWN });
+    if (reason === undefined) return;
+    const effect = "gets no requests until Docker confirms its address";
+    this.#options.units.keep(
+      id,
+      `container ${nameOf(last.container)} ${effect}, because ${reason}`,
+    );
+  }
+
+  #applySignal(id: string, signal: string): void {
+    const [last, record] = [this.#last.get(id), this.#options.records.byId.get(id)];
+    if (last === undefined || record === undefined || !isStopSignal(signal, last.container)) return;
+    record.stop = { startedAt: last.container.State.StartedAt ?? "", atMs: this.#options.nowMs() };
+    if (last.state !== "restarting") this.#apply({ ...last, state: "stopping" });
+  }
+
+  #apply(inspected: Inspected): void {
+    const { units, records, boot } = this.#options;
+    const { container } = inspected;
+    const declared = this.#declare(inspected);
+    units.set(container.Id, `container ${nameOf(container)}`, declared);
+    const record = records.byId.get(container.Id);
+    this.#last.delete(container.Id);
+    delete record?.last;
+    if (record === undefined || !this.#machines.has(container.Id)) return;
+    this.#last.set(container.Id, inspected);
+    record.last = { container: withOwnLabels(container), address: addressIn(declared), boot };
+  }
+
+  #addressOf(id: string): string | undefined {
+    return this.#options.records.byId.get(id)?.last?.address;
   }
 
   /** Returns null if the container does not exist or declares nothing. */
@@ -110,15 +220,13 @@ export class ContainerSet {
         : Running
           ? "started"
           : "stopped";
-    const isSignalled = [...(this.#signals.get(id) ?? [])].some((one) =>
-      isStopSignal(one, container),
-    );
+    const signals = new Set(this.#signals.get(id));
+    const isSignalled = signals.values().some((one) => isStopSignal(one, container));
     const record = records.byId.get(id) ?? (await this.#createRecord(container));
     if (record === null && (state !== "started" || isSignalled)) return null;
     if (record === null)
       throw new Error(`its image ${container.Image} does not exist; recreate the container`);
-    const all = container.Config.Labels ?? {};
-    const imageLabels = Object.fromEntries(record.inherited.map((name) => [name, all[name] ?? ""]));
+    const imageLabels = inheritedLabelsOf(container, record.inherited);
     const hasNetwork = state === "started" || state === "suspended";
     const chain = hasNetwork ? await networkChainOf(container, engine) : [container];
     if (chain.length === 1) this.#joined.delete(id);
@@ -129,7 +237,8 @@ export class ContainerSet {
       );
     const inspected: Inspected = { container, imageLabels, owner: networkOwnerOf(chain), state };
     const startedAt = container.State.StartedAt ?? "";
-    this.#signals.delete(id);
+    // Signals that have arrived meanwhile are left for the next inspection.
+    if (this.#signals.get(id)?.size === signals.size) this.#signals.delete(id);
     if (isSignalled) record.stop = { startedAt, atMs: this.#options.nowMs() };
     if (!hasNetwork || record.stop?.startedAt !== startedAt) delete record.stop;
     if (record.stop !== undefined && (await this.#hasSurvived(inspected, record.stop.atMs)))
@@ -151,9 +260,9 @@ export class ContainerSet {
   async #hasSurvived({ container, imageLabels, owner }: Inspected, atMs: number): Promise<boolean> {
     const { context, nowMs } = this.#options;
     if (nowMs() < atMs + stopTimeoutMsOf(container) || !owner.ok) return false;
-    const declared = declareContainer(container, imageLabels, { ...context, owner: owner.value });
-    const machine = declared.ok ? declared.value.declarations[0]?.document : undefined;
-    const address = machine && "services" in machine ? machine.services[0]?.address : undefined;
+    const address = addressIn(
+      declareContainer(container, imageLabels, { ...context(), owner: owner.value }),
+    );
     return address === undefined || (await isListening(address));
   }
 
@@ -164,7 +273,7 @@ export class ContainerSet {
     state,
   }: Inspected): Result<Declared, readonly string[]> {
     const machine = this.#machineOf(container);
-    const context = { ...this.#options.context, machineId: machine.id, state };
+    const context = { ...this.#options.context(), machineId: machine.id, state };
     const declare = (network: Container | null) =>
       declareContainer(container, imageLabels, { ...context, owner: network });
     const hasNetwork = state !== "stopped" && state !== "restarting";
@@ -181,7 +290,9 @@ export class ContainerSet {
     else this.#machines.delete(container.Id);
     const declarations = declared.flatMap((one): Declaration | Declaration[] => {
       if (one.kind === "machines") return hasMachine ? { ...one, instance: machine.instance } : [];
-      return hasMachine ? one : { ...one, isReserved: true };
+      // A stopping container gives way to a successor that has other settings.
+      const isActive = hasMachine && (one.kind !== "apps" || state !== "stopping");
+      return isActive ? one : { ...one, isReserved: true };
     });
     const problems = complete.ok || state !== "started" ? [] : complete.error;
     const warnings = complete.ok && state !== "stopped" ? complete.value.warnings : [];
@@ -192,7 +303,7 @@ export class ContainerSet {
   #machineOf(container: Container): PublishedMachine & { readonly instance: string } {
     const known = this.#machines.get(container.Id);
     if (known !== undefined) return { ...known, instance: known.instance ?? instanceOf(container) };
-    const idOf = (name: string) => machineIdOf(this.#options.context.host.node, "docker", name);
+    const idOf = (name: string) => machineIdOf(this.#options.context().host.node, "docker", name);
     const plain = idOf(nameOf(container));
     const isTaken = this.#machines.values().some(({ id }) => id === plain);
     const id = isTaken ? idOf(`${nameOf(container)}:${container.Id.slice(0, 12)}`) : plain;
@@ -209,6 +320,7 @@ export class ContainerSet {
     const { units, records } = this.#options;
     for (const byId of [units, records.byId, this.#machines, this.#signals, this.#joined])
       byId.delete(id);
+    for (const byId of [this.#last, this.#outdated, this.#watch]) byId.delete(id);
   }
 }
 
@@ -216,8 +328,32 @@ export function hasLabels(labels: Readonly<Record<string, string>> | null | unde
   return patinaLabels(Object.entries(labels ?? {})).size > 0;
 }
 
+function inheritedLabelsOf(
+  { Config }: Container,
+  names: readonly string[],
+): Record<string, string> {
+  return Object.fromEntries(names.map((name) => [name, Config.Labels?.[name] ?? ""]));
+}
+
+/** Returns a container without the labels of other programs, which can be large or secret. */
+function withOwnLabels(container: Container): Container {
+  const all = Object.entries(container.Config.Labels ?? {});
+  const Labels = Object.fromEntries(all.filter(([name, value]) => hasLabels({ [name]: value })));
+  return { ...container, Config: { ...container.Config, Labels } };
+}
+
+function addressIn(declared: Result<Declared, unknown>): string | undefined {
+  const machine = declared.ok ? declared.value.declarations[0]?.document : undefined;
+  return machine && "services" in machine ? machine.services[0]?.address : undefined;
+}
+
 function instanceOf({ Id, State }: Container): string {
   return `${Id} ${State.StartedAt ?? ""}`;
 }
 
 const CONCURRENCY = 8;
+const WITHDRAWN = { state: "stopping", owner: failure("its address is unconfirmed") } as const;
+/** The events after which a container has no address. */
+const EXITS = /^(?:died?|destroy|remove)$/;
+/** The events after which a container may have another address, or be unable to serve. */
+const DISRUPTIONS = /^(?:(?:re)?start|stop|pause|disconnect|health_status: unhealthy)$/;

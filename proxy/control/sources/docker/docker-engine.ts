@@ -18,7 +18,7 @@ const image = z.object({
     .array(z.object({ ID: z.string(), Kind: z.string(), Available: z.boolean() }))
     .nullish(),
 });
-const container = z.object({
+export const containerSchema = z.object({
   Id: z.string(),
   Name: z.string(),
   /** The image's ID. `Config.Image` is a tag, which can move to another image. */
@@ -57,7 +57,7 @@ const event = z.object({
   Actor: z.object({ ID: z.string(), Attributes: labels }),
 });
 
-export type Container = z.infer<typeof container>;
+export type Container = z.infer<typeof containerSchema>;
 
 /** An event that may have changed a container. */
 export interface ContainerEvent {
@@ -101,7 +101,7 @@ export class DockerEngine {
 
   /** Returns null if the container does not exist. */
   inspect(id: string): Promise<Container | null> {
-    return this.#get(`/containers/${encodeURIComponent(id)}/json`, container);
+    return this.#get(`/containers/${encodeURIComponent(id)}/json`, containerSchema);
   }
 
   /**

@@ -1,6 +1,7 @@
 /**
  * Test fixture: a stand-in for a Docker engine on a temporary Unix socket. It implements the five
- * endpoints that Patina reads, as the Engine API specification (version 1.44) describes them.
+ * endpoints that Patina reads, as the Engine API specification (version 1.44) describes them. The order of
+ * its events is that of Docker 20.10, against which tests/docker.e2e.test.ts runs.
  */
 import { hash } from "node:crypto";
 import { once } from "node:events";
@@ -70,6 +71,11 @@ export class DockerStandIn implements AsyncDisposable {
     await closed;
   }
 
+  /** Begins a shutdown as the daemon does: the socket closes, but open event streams continue. */
+  refuseRequests(): void {
+    this.#server.close();
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close();
     rmSync(this.#directory, { recursive: true });
@@ -88,6 +94,12 @@ export class DockerStandIn implements AsyncDisposable {
     Object.assign(container.State, { Running: isRestarting, Restarting: isRestarting });
     container.RestartCount = (container.RestartCount ?? 0) + (isRestarting ? 1 : 0);
     this.emit(container, "die");
+  }
+
+  /** Gives a container another IP address without an event, as a daemon does while it starts. */
+  move(container: Container, IPAddress: string): void {
+    container.NetworkSettings = { Networks: { bridge: { IPAddress } } };
+    Object.assign(container.State, { Running: true, StartedAt: nextTime() });
   }
 
   start(container: Container): void {
@@ -125,7 +137,7 @@ export class DockerStandIn implements AsyncDisposable {
   #serve(request: IncomingMessage, response: ServerResponse): void {
     const [, version, path = ""] = /^(?:\/v([\d.]+))?([^?]*)/.exec(request.url ?? "") ?? [];
     response.setHeader("api-version", VERSION).setHeader("content-type", "application/json");
-    if (path === "/_ping") return void response.end("OK");
+    if (path === "/_ping") return void response.setHeader("connection", "close").end("OK");
     if (version === VERSION && path === "/events") {
       response.on("close", () => this.#streams.delete(response)).flushHeaders();
       return void this.#streams.add(response);
@@ -134,7 +146,8 @@ export class DockerStandIn implements AsyncDisposable {
       version === VERSION
         ? (this.overrides.get(path) ?? this.#read(path, request.url?.endsWith("?all=1") === true))
         : [400, { message: "unsupported API version" }];
-    response.writeHead(status).end(JSON.stringify(body));
+    // A daemon that is shutting down closes idle connections, so none is kept open here.
+    response.writeHead(status, { connection: "close" }).end(JSON.stringify(body));
   }
 
   #read(path: string, listsAll: boolean): readonly [number, unknown] {
@@ -151,7 +164,14 @@ export class DockerStandIn implements AsyncDisposable {
       ];
     }
     const [, kind, id = ""] = decodeURIComponent(path).split("/");
-    if (kind === "containers" && this.containers.has(id)) return [200, this.containers.get(id)];
+    const container = kind === "containers" ? this.containers.get(id) : undefined;
+    // Docker releases the addresses and ports of a container that is not running.
+    const hasNetwork = container?.State.Running === true && !container.State.Restarting;
+    if (container !== undefined)
+      return [
+        200,
+        hasNetwork ? container : { ...container, NetworkSettings: { Ports: {}, Networks: {} } },
+      ];
     if (kind === "images" && this.#images.has(id))
       return [200, { Id: id, Config: { Labels: this.#images.get(id) } }];
     return [404, { message: `No such object: ${id}` }];

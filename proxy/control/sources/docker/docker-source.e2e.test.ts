@@ -1,38 +1,29 @@
-/** Tests the Docker source against a stand-in engine. No test connects to a real Docker socket. */
+/** Tests the Docker source against a stand-in engine. */
 import { once } from "node:events";
 import { rmSync, writeFileSync } from "node:fs";
 import { createServer, type AddressInfo } from "node:net";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { PublishingFixture } from "../../objects/publishing-fixture.ts";
-import type { Reconciler } from "../reconciler.ts";
+import type { PublishingFixture } from "../../objects/publishing-fixture.ts";
 import { until } from "../../../../tests/request-fixture.ts";
 import type { Container } from "./docker-engine.ts";
-import { DockerStandIn, type ContainerOptions } from "./docker-fixture.ts";
-import { DockerSource } from "./docker-source.ts";
+import type { ContainerOptions, DockerStandIn } from "./docker-fixture.ts";
+import { DockerSourceFixture } from "./docker-source-fixture.ts";
 
 const labels = { "patina.app": "shop", "patina.hostnames": "shop.test" };
+let source: DockerSourceFixture;
 let host: PublishingFixture;
 let engine: DockerStandIn;
-let reconciler: Reconciler;
-let stop: () => Promise<void>;
-/** The source's clock, which stands still so that no stop timeout expires by itself. */
-let nowMs = 0;
 
 beforeEach(async () => {
-  host = await PublishingFixture.start();
-  engine = await new DockerStandIn().listen();
+  source = await DockerSourceFixture.open();
+  ({ host, engine } = source);
 });
-
-afterEach(async () => {
-  await stop();
-  await engine[Symbol.asyncDispose]();
-  await host[Symbol.asyncDispose]();
-});
+afterEach(() => source.close());
 
 test("events publish a container, track its health during a cordon, and remove it with its hostname", async () => {
   engine.run("unlabelled", { labels: {} });
   const old = engine.run("old", { labels });
-  start();
+  source.start();
   await hasMachines("old");
   const web = engine.run("web", { labels, health: "starting" });
   await hasMachines("old", "web");
@@ -56,10 +47,10 @@ test("events publish a container, track its health during a cordon, and remove i
 
 test("an unreachable engine removes nothing, and missed changes apply after reconnecting", async () => {
   const web = engine.run("web", { labels });
-  start();
+  source.start();
   await hasMachines("web");
   await engine.close();
-  await hasProblem("cannot read Docker");
+  await source.hasProblem("cannot read Docker");
   await hasMachines("web");
   web.State.Running = false;
   engine.run("next", { labels });
@@ -73,20 +64,19 @@ test.each<[string, () => void, string]>([
   ["is empty", () => engine.containers.clear(), "no containers at all"],
 ])("after a restart, a container list that %s removes nothing", async (_name, damage, problem) => {
   engine.run("web", { labels });
-  start();
+  source.start();
   await until("the hostname is published", async () => (await host.ids("hostnames")).length === 1);
-  await stop();
-  await host.restart();
+  await source.stop();
   const { writes } = host;
   damage();
-  start();
-  await hasProblem(problem);
+  source.start();
+  await source.hasProblem(problem);
   expect(host.writes).toBe(writes);
 });
 
 test("a container list that stays empty removes the containers eventually", async () => {
   engine.run("web", { labels });
-  start(20);
+  source.start({ rescanMs: 20 });
   await hasMachines("web");
   engine.containers.clear();
   await hasMachines();
@@ -97,19 +87,19 @@ test("a container is not published while its image cannot be inspected", async (
   const { Image } = engine.run("web", { labels: {}, imageLabels: labels });
   engine.overrides.set(`/images/${encodeURIComponent(Image)}/json`, [404, {}]);
   engine.run("other", { labels });
-  start();
-  await hasProblem("does not exist");
+  source.start();
+  await source.hasProblem("does not exist");
   expect(await host.ids()).toEqual(["here:docker:other"]);
 });
 
 test("a label cannot redirect or remove a hostname that was published through the API", async () => {
   await host.api.json("PUT", "/v1/hostnames/shop.test", { app: "bank" });
   const web = engine.run("web", { labels });
-  start();
-  await hasProblem("has published it for the app bank");
+  source.start();
+  await source.hasProblem("has published it for the app bank");
   engine.remove(web);
   await hasMachines();
-  await reconciler.retry();
+  await source.reconciler.retry();
   expect((await host.api.json("GET", "/v1/hostnames/shop.test")).body).toMatchObject({
     app: "bank",
   });
@@ -118,15 +108,15 @@ test("a label cannot redirect or remove a hostname that was published through th
 test("a hostname outlives its last container while another host runs the app", async () => {
   const sql = (text: string): Promise<unknown> => host.api.json("POST", "/v1/transactions", [text]);
   const web = engine.run("web", { labels });
-  start();
+  source.start();
   await hasMachines("web");
   await sql("INSERT INTO machines (id, app_id, node_id) VALUES ('here:docker:far', 'shop', 'far')");
   engine.remove(web);
   await hasMachines("far");
-  await reconciler.retry();
+  await source.reconciler.retry();
   expect(await host.ids("hostnames")).toEqual(["shop.test"]);
   await sql("DELETE FROM machines");
-  await reconciler.retry();
+  await source.reconciler.retry();
   expect(await host.ids("hostnames")).toEqual([]);
 });
 
@@ -137,27 +127,32 @@ test("a renamed container keeps its machine and cordon, and its successor gets n
   const suffixed = `web:${next.Id.slice(0, 12)}`;
   await hasMachines("web", suffixed);
   await restart();
-  await processEvents();
-  expect([await summary("web"), await summary(suffixed)]).toEqual(["started cordoned", "started"]);
+  await source.processEvents();
+  expect([await source.summary("web"), await source.summary(suffixed)]).toEqual([
+    "started cordoned",
+    "started",
+  ]);
   engine.exit(old);
   await hasMachines(suffixed);
 });
 
 test("a machine of version 0.1 keeps its cordon, even if its container was renamed during the upgrade", async () => {
   const web = await startCordoned();
-  await stop();
-  await host.restart();
+  await source.stop();
   const origin = host.publisher.origins.get("machines/here:docker:web")!;
   const { instance: _instance, ...claim } = origin.claim!;
   await host.publisher.saveOrigin({ ...origin, claim });
   rmSync(`${engine.socket}.records`);
   engine.rename(web, "renamed");
   const commits = host.base.commits.length;
-  start();
+  source.start();
   await until("the machine's instance is recorded", () =>
-    reconciler.publishedMachines().every(({ instance }) => instance !== undefined),
+    source.reconciler.publishedMachines().every(({ instance }) => instance !== undefined),
   );
-  expect([await summary("web"), host.base.commits.length]).toEqual(["started cordoned", commits]);
+  expect([await source.summary("web"), host.base.commits.length]).toEqual([
+    "started cordoned",
+    commits,
+  ]);
 });
 
 test.each<[string, (web: Container) => void]>([
@@ -166,7 +161,7 @@ test.each<[string, (web: Container) => void]>([
 ])("a cordon ends if its container is %s while Patina is stopped", async (_name, change) => {
   const web = await startCordoned();
   await restart(() => change(web));
-  await becomes("started");
+  await source.becomes("started");
   expect(await host.ids()).toEqual(["here:docker:web"]);
 });
 
@@ -178,37 +173,37 @@ test("a cordon outlasts a pause, a lost network, a restart by policy and a resta
   ] as const) {
     web.State.Paused = Paused;
     engine.emit(web, action);
-    await becomes(`${state} cordoned`);
+    await source.becomes(`${state} cordoned`);
   }
   const { NetworkSettings } = web;
   web.NetworkSettings = null;
   engine.emit(web, "health_status");
-  await becomes("started cordoned unreachable");
+  await source.becomes("started cordoned unreachable");
   engine.exit(web, { isRestarting: true });
-  await becomes("restarting cordoned unreachable");
+  await source.becomes("restarting cordoned unreachable");
   await engine.close();
   web.NetworkSettings = NetworkSettings;
   engine.start(web);
   await engine.listen();
-  await becomes("started cordoned");
+  await source.becomes("started cordoned");
 });
 
 test("a stop signal takes a container out of service, also across a restart, until it starts again", async () => {
   const web = engine.run("web", { labels, config: { StopSignal: "SIGQUIT" } });
-  start();
-  await becomes("started");
+  source.start();
+  await source.becomes("started");
   engine.emit(web, "kill", { signal: "1" });
   engine.emit(web, "kill");
-  await processEvents();
-  expect(await summary()).toBe("started");
+  await source.processEvents();
+  expect(await source.summary()).toBe("started");
   engine.emit(web, "kill", { signal: "3" });
-  await becomes("stopping");
+  await source.becomes("stopping");
   await restart();
-  await processEvents();
-  expect(await summary()).toBe("stopping");
+  await source.processEvents();
+  expect(await source.summary()).toBe("stopping");
   engine.exit(web);
   engine.start(web);
-  await becomes("started");
+  await source.becomes("started");
 });
 
 test("a container that outlives its stop timeout returns to service only if it still listens", async () => {
@@ -224,26 +219,26 @@ test("a container that outlives its stop timeout returns to service only if it s
   const ports = { "80/tcp": [{ HostIp: "127.0.0.1", HostPort }] };
   const web = await startCordoned({ ports, config: { StopTimeout: 30 } });
   engine.emit(web, "kill", { signal: "15" });
-  await becomes("stopping cordoned");
-  nowMs += 29_000;
-  await processEvents();
+  await source.becomes("stopping cordoned");
+  source.nowMs += 29_000;
+  await source.processEvents();
   expect(probes).toBe(0);
-  nowMs += 2_000;
-  await processEvents();
-  expect([await summary(), probes > 0]).toEqual(["stopping cordoned", true]);
+  source.nowMs += 2_000;
+  await source.processEvents();
+  expect([await source.summary(), probes > 0]).toEqual(["stopping cordoned", true]);
   isListening = true;
-  await becomes("started cordoned");
+  await source.becomes("started cordoned");
 });
 
 test("a stopped container keeps its hostname until it is removed, but publishes no new one", async () => {
   engine.exit(engine.run("ancient", { labels: { ...labels, "patina.hostnames": "old.test" } }));
   const web = engine.run("web", { labels });
-  start();
+  source.start();
   await hasHostnames("shop.test");
   engine.exit(web);
   await hasMachines();
   await restart();
-  await processEvents();
+  await source.processEvents();
   expect(await host.ids("hostnames")).toEqual(["shop.test"]);
   engine.containers.delete(web.Id);
   engine.emit(web, "remove");
@@ -252,13 +247,13 @@ test("a stopped container keeps its hostname until it is removed, but publishes 
 
 test("a Compose deploy never removes the hostname, although no container runs for a while", async () => {
   const old = engine.run("web", { labels });
-  start();
+  source.start();
   await hasHostnames("shop.test");
   const next = engine.run("temporary_web", { labels });
   next.State.Running = false;
   engine.remove(old);
   await hasMachines();
-  await processEvents();
+  await source.processEvents();
   expect(await host.ids("hostnames")).toEqual(["shop.test"]);
   engine.rename(next, "web");
   engine.start(next);
@@ -267,12 +262,12 @@ test("a Compose deploy never removes the hostname, although no container runs fo
 
 test("a stopped container neither keeps a hostname that its successor drops nor blocks a changed one", async () => {
   const old = engine.run("v1", { labels: { ...labels, "patina.hostnames": "a.test, b.test" } });
-  start();
+  source.start();
   await hasHostnames("a.test", "b.test");
   engine.run("v2", { labels: { ...labels, "patina.hostnames": "b.test", "patina.tls": "off" } });
   engine.exit(old);
   await hasHostnames("b.test");
-  await processEvents();
+  await source.processEvents();
   expect((await host.api.json("GET", "/v1/hostnames/b.test")).body).toMatchObject({ tls: "off" });
 });
 
@@ -280,16 +275,16 @@ test.each(["maintenance", "pause"])(
   "a hostname outlives its removed container during %s",
   async (name) => {
     const web = engine.run("web", { labels });
-    start();
+    source.start();
     await hasHostnames("shop.test");
     const put = (settings: object) => host.api.json("PUT", "/v1/apps/shop", { settings });
     await put({ [name]: true });
     engine.remove(web);
     await hasMachines();
-    await reconciler.retry();
+    await source.reconciler.retry();
     expect(await host.ids("hostnames")).toEqual(["shop.test"]);
     await put({ [name]: false });
-    await reconciler.retry();
+    await source.reconciler.retry();
     expect(await host.ids("hostnames")).toEqual([]);
   },
 );
@@ -297,7 +292,7 @@ test.each(["maintenance", "pause"])(
 test("a container whose image was deleted starts again after a restart, without the image's labels", async () => {
   const imageLabels = { "patina.hostnames": "bank.test" };
   const web = engine.run("web", { labels: { "patina.app": "shop" }, imageLabels });
-  start();
+  source.start();
   await hasMachines("web");
   engine.deleteImage(web);
   engine.exit(web);
@@ -305,7 +300,7 @@ test("a container whose image was deleted starts again after a restart, without 
   await restart();
   engine.start(web);
   await hasMachines("web");
-  await reconciler.retry();
+  await source.reconciler.retry();
   expect(await host.ids("hostnames")).toEqual([]);
 });
 
@@ -322,15 +317,15 @@ test("a deleted image is replaced by the tag's image only if both have the same 
     Manifests.push({ ID: "c", Kind: "attestation", Available: true });
     engine.overrides.set(`/images/${name}/json`, [200, { Config: {}, Manifests }]);
   }
-  start();
-  await hasProblem("recreate the container");
+  source.start();
+  await source.hasProblem("recreate the container");
   expect(await host.ids()).toEqual(["here:docker:same"]);
 });
 
 test("a damaged file of records is reported, and containers are still published", async () => {
   writeFileSync(`${engine.socket}.records`, "{");
   engine.run("web", { labels });
-  start();
+  source.start();
   await hasMachines("web");
   expect(host.logged).toContainEqual(
     expect.objectContaining({ event: "source-warning", msg: expect.stringContaining("damaged") }),
@@ -341,59 +336,38 @@ test("a container that shares another's network has that one's address until tha
   const ports = { "80/tcp": [{ HostIp: "0.0.0.0", HostPort: "32768" }] };
   const vpn = engine.run("vpn", { labels: {}, ports });
   const web = engine.run("web", { labels, networks: {}, networkMode: `container:${vpn.Id}` });
-  start();
-  await becomes("started");
+  source.start();
+  await source.becomes("started");
   expect((await host.machine("here:docker:web"))?.services[0]?.address).toBe("127.0.0.1:32768");
   engine.exit(vpn);
-  await becomes("started unreachable");
+  await source.becomes("started unreachable");
   engine.start(vpn);
-  await hasProblem("restart this one too");
+  await source.hasProblem("restart this one too");
   engine.start(web);
-  await becomes("started");
+  await source.becomes("started");
 });
 
 test("a container that shares the host's network through another needs patina.port", async () => {
   const { Id } = engine.run("agent", { labels: {}, networks: { host: "" } });
   engine.run("web", { labels, networks: {}, networkMode: `container:${Id}` });
-  start();
-  await hasProblem("set patina.port");
+  source.start();
+  await source.hasProblem("set patina.port");
   expect([await host.ids(), await host.ids("hostnames")]).toEqual([[], []]);
 });
 
 async function startCordoned(options: Partial<ContainerOptions> = {}): Promise<Container> {
   const web = engine.run("web", { labels, ...options });
-  start();
+  source.start();
   await hasHostnames("shop.test");
   await host.api.json("POST", "/v1/machines/here:docker:web/cordon");
-  await becomes("started cordoned");
+  await source.becomes("started cordoned");
   return web;
 }
 
 async function restart(meanwhile = (): void => undefined): Promise<void> {
-  await stop();
-  await host.restart();
+  await source.stop();
   meanwhile();
-  start();
-}
-
-/** Resolves when all earlier events have been applied, by passing another container through the source. */
-async function processEvents(): Promise<void> {
-  const marker = engine.run("marker", { labels: { "patina.app": "marker" } });
-  await becomes("started", "marker");
-  engine.remove(marker);
-  await becomes("absent", "marker");
-  await reconciler.retry();
-}
-
-async function summary(name = "web"): Promise<string> {
-  const machine = await host.machine(`here:docker:${name}`);
-  if (machine === null) return "absent";
-  const cordon = machine.cordonedAtMs === undefined ? "" : " cordoned";
-  return machine.state + cordon + (machine.services.length === 0 ? " unreachable" : "");
-}
-
-function becomes(wanted: string, name = "web"): Promise<void> {
-  return until(`${name} is ${wanted}`, async () => (await summary(name)) === wanted);
+  source.start();
 }
 
 function hasHostnames(...names: string[]): Promise<void> {
@@ -401,30 +375,7 @@ function hasHostnames(...names: string[]): Promise<void> {
   return until(`the hostnames are [${names.join()}]`, isSame);
 }
 
-function start(rescanMs = 600_000): void {
-  const own = (reconciler = host.reconciler("docker"));
-  const controller = new AbortController();
-  const running = new DockerSource({
-    socket: engine.socket,
-    host: { node: "here", region: "ams", address: "127.0.0.1" },
-    published: own.publishedUnits(),
-    machines: own.publishedMachines(),
-    recordsPath: `${engine.socket}.records`,
-    nowMs: () => nowMs,
-    report: (update) => void own.update(update),
-    rescanMs,
-  }).run(controller.signal);
-  stop = () => {
-    controller.abort();
-    return running;
-  };
-}
-
 function hasMachines(...names: string[]): Promise<void> {
   const wanted = names.map((name) => `here:docker:${name}`).join();
   return until(`the machines are [${wanted}]`, async () => (await host.ids()).join() === wanted);
-}
-
-function hasProblem(text: string): Promise<void> {
-  return until(`"${text}" is logged`, () => host.problems.some((line) => line.includes(text)));
 }

@@ -1,6 +1,6 @@
 /**
  * The Docker source. It inspects a container whenever an event names it, and all containers after
- * connecting and periodically. Only a stop signal is known from events alone.
+ * connecting and periodically. A stop signal or an exit takes effect without waiting for that.
  *
  * A container that is missing from the list is inspected before it is removed. If the list is
  * empty and the engine does not know the container either, as after a reinstallation, its objects
@@ -10,10 +10,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import type { PublishedMachine, SourceUpdate } from "../source-update.ts";
 import { UnitSet } from "../unit-set.ts";
+import type { PortProbe } from "./address-watch.ts";
 import type { ContainerContext } from "./container-address.ts";
 import { ContainerRecords } from "./container-records.ts";
 import { ContainerSet, hasLabels } from "./container-set.ts";
-import { DockerEngine, type ContainerEvent } from "./docker-engine.ts";
+import { DockerEngine } from "./docker-engine.ts";
+import { findOwnContainerId, readBootId, readOwnNetworks } from "./own-container.ts";
 
 export interface DockerSourceOptions extends ContainerContext {
   readonly socket: string;
@@ -28,6 +30,12 @@ export interface DockerSourceOptions extends ContainerContext {
   readonly rescanMs?: number;
   /** Defaults to `Date.now`. */
   readonly nowMs?: () => number;
+  /** Defaults to `probePort`. */
+  readonly probe?: PortProbe;
+  /** Defaults to `readBootId()`. */
+  readonly boot?: string;
+  /** Defaults to `findOwnContainerId()`. */
+  readonly ownId?: string | null;
 }
 
 export class DockerSource {
@@ -36,17 +44,34 @@ export class DockerSource {
   readonly #units: UnitSet;
   readonly #records: ContainerRecords;
   readonly #containers: ContainerSet;
+  readonly #ownId: string | null;
+  #context: ContainerContext;
+  /** The reason why the engine cannot be read, until a scan has succeeded again. */
+  #engineProblem: string | null = null;
+  /** The host's startup waits for the first update, which must therefore cover all containers. */
+  #hasReported = false;
   #emptyScans = 0;
   #saveProblem: string | null = null;
 
   constructor(options: DockerSourceOptions) {
     const { socket, published, machines = [], recordsPath, nowMs = Date.now } = options;
+    const { probe, boot = readBootId(), ownId = findOwnContainerId() } = options;
     this.#options = options;
+    this.#context = options;
+    this.#ownId = ownId;
     this.#engine = new DockerEngine(socket);
     this.#records = new ContainerRecords(recordsPath);
     this.#units = new UnitSet([...published, ...this.#records.byId.keys()]);
     const parts = { engine: this.#engine, units: this.#units, records: this.#records };
-    this.#containers = new ContainerSet({ ...parts, context: options, machines, nowMs });
+    this.#containers = new ContainerSet({
+      ...parts,
+      context: () => this.#context,
+      onChange: () => this.#report(),
+      machines,
+      nowMs,
+      probe,
+      boot,
+    });
     const warning = this.#records.loadWarning;
     if (warning !== null)
       options.report({ units: null, changed: new Map(), problems: [], warnings: [warning] });
@@ -59,9 +84,14 @@ export class DockerSource {
       try {
         await this.#follow(AbortSignal.any([connection.signal, ...(signal ? [signal] : [])]));
       } catch (error) {
-        if (signal?.aborted === true) return await this.#engine.close();
+        if (signal?.aborted === true) {
+          this.#containers.close();
+          return await this.#engine.close();
+        }
         const reason = `cannot read Docker at ${this.#options.socket}: ${errorText(error)}`;
-        this.#report(`${reason}; the published containers stay as they are`);
+        this.#engineProblem = `${reason}; containers stay published while their ports are open`;
+        this.#containers.handleDisconnect();
+        this.#report();
       } finally {
         connection.abort();
       }
@@ -71,12 +101,14 @@ export class DockerSource {
 
   async #follow(signal: AbortSignal): Promise<never> {
     // Subscribe before listing, so that no change falls between the two.
-    const events = await this.#engine.watch(signal);
-    const queue: ContainerEvent[] = [];
+    const events = await this.#subscribe(signal);
+    const queue: string[] = [];
     let woken = Promise.withResolvers<void>();
     const streaming = (async () => {
       for await (const event of events) {
-        queue.push(event);
+        queue.push(...this.#containers.handleEvent(event));
+        // An inspection can take seconds, and must not delay taking a container out of service.
+        if (this.#hasReported) this.#send();
         woken.resolve();
       }
       return new Error("the engine closed the event stream");
@@ -94,10 +126,12 @@ export class DockerSource {
     }, this.#options.rescanMs ?? RESCAN_MS);
     for (;;) {
       woken = Promise.withResolvers<void>();
-      const ids = new Set(queue.splice(0).flatMap((event) => this.#containers.handleEvent(event)));
-      if (isScanDue) {
+      const ids = new Set(queue.splice(0));
+      // The networks of Patina's own container decide the addresses of all others.
+      if (isScanDue || ids.has(this.#ownId ?? "")) {
         isScanDue = false;
         await this.#scan(ids);
+        this.#engineProblem = null;
       } else await this.#containers.update([...ids, ...this.#signalled().difference(ids)]);
       this.#report();
       if (stream.end !== undefined && queue.length === 0) throw stream.end;
@@ -107,13 +141,26 @@ export class DockerSource {
     }
   }
 
+  /** An engine that is starting accepts connections, but responds only after its containers run. */
+  async #subscribe(signal: AbortSignal): ReturnType<DockerEngine["watch"]> {
+    using _patience = setTimeout(() => {
+      this.#containers.handleDisconnect();
+      this.#send();
+    }, SUBSCRIBE_MS);
+    return await this.#engine.watch(signal);
+  }
+
   /** Inspects all containers that may have changed, which includes those in `changed`. */
   async #scan(changed: ReadonlySet<string>): Promise<void> {
     // A list that fails must not lose the events.
-    const listed = await this.#engine.list().catch(async (error: unknown) => {
+    const [listed, ownNetworks] = await Promise.all([
+      this.#engine.list(),
+      readOwnNetworks(this.#ownId, this.#engine),
+    ]).catch(async (error: unknown) => {
       await this.#containers.update([...changed]);
       throw error;
     });
+    this.#context = { ...this.#options, ownNetworks };
     this.#emptyScans = listed.length === 0 ? this.#emptyScans + 1 : 0;
     const ids = new Set(this.#units.names);
     for (const { Id, State, Labels } of listed) {
@@ -133,18 +180,24 @@ export class DockerSource {
     return new Set([...this.#records.byId].flatMap(([id, { stop }]) => (stop ? id : [])));
   }
 
-  #report(problem: string | null = null): void {
-    const update = this.#units.takeUpdate(problem ?? this.#saveProblem);
+  #send(): void {
+    this.#hasReported = true;
+    const update = this.#units.takeUpdate(this.#engineProblem ?? this.#saveProblem);
     if (update !== null) this.#options.report(update);
+  }
+
+  #report(): void {
+    this.#send();
     // Save afterwards, so that an fsync does not delay taking a container out of service.
     const before = this.#saveProblem;
     this.#saveProblem = this.#records.save();
-    if (before === null && this.#saveProblem !== null) this.#report(problem);
+    if (before === null && this.#saveProblem !== null) this.#send();
   }
 }
 
 const RECHECK_MS = 1_000;
 const RECONNECT_MS = 500;
+const SUBSCRIBE_MS = 250;
 const RESCAN_MS = 15_000;
 /** Number of consecutive empty lists that are not trusted, which covers 30 seconds. */
 const EMPTY_SCANS_MAX = 2;

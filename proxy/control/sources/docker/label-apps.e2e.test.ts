@@ -1,0 +1,199 @@
+/** Tests that labels set an app's settings, and that no container serves without its access rules. */
+import { afterEach, beforeEach, expect, test } from "vitest";
+import { until } from "../../../../tests/request-fixture.ts";
+import { APP_SETTINGS } from "../../../filters/settings.ts";
+import { declare } from "../declaration.ts";
+import type { Container } from "./docker-engine.ts";
+import { DockerSourceFixture } from "./docker-source-fixture.ts";
+
+const OFFICE = { ip_allow: "192.0.2.0/24" };
+const AUTH = { forward_auth: '{"app": "sso", "path": "/"}' };
+let source: DockerSourceFixture;
+
+beforeEach(async () => {
+  source = await DockerSourceFixture.open();
+  source.start({ allowsSettings: true });
+});
+afterEach(() => source.close());
+
+test("the settings of an app's containers are merged, and are removed after the last container", async () => {
+  const containers = [run("web", { compression: "true" }), run("api", OFFICE)];
+  await source.processEvents();
+  expect(await names()).toEqual(["compression", "ip_allow"]);
+  await source.stop();
+  const { writes } = source.host;
+  source.start({ allowsSettings: true });
+  await source.reconciler.retry();
+  expect(source.host.writes).toBe(writes);
+  await source.processEvents();
+  for (const container of containers) source.engine.remove(container);
+  await source.processEvents();
+  expect([await source.host.ids("apps"), source.host.problems]).toEqual([[], []]);
+});
+
+test.each([
+  ["another value", OFFICE, { ip_allow: "198.51.100.0/24" }],
+  ["no exemption", { ...AUTH, auth_public_paths: "/" }, AUTH],
+])(
+  "a container whose rule has %s is published only when the old one stops",
+  async (_name, before, after) => {
+    const old = run("old", before);
+    await source.becomes("started", "old");
+    const published = await settings();
+    run("web", after);
+    await source.hasProblem("here:docker:web is not published");
+    expect([await source.host.ids(), await settings()]).toEqual([["here:docker:old"], published]);
+    source.engine.emit(old, "kill", { signal: "15" });
+    await source.becomes("started");
+    expect(await settings()).toEqual(parsed(after));
+  },
+);
+
+test("one container's exemption does not weaken another's authentication", async () => {
+  run("old", AUTH);
+  await source.becomes("started", "old");
+  run("web", { ...AUTH, auth_public_paths: "/" });
+  await source.hasProblem("in auth_public_paths");
+  expect(await names()).toEqual(["forward_auth"]);
+});
+
+test("a container that differs in another setting is published, with a problem", async () => {
+  run("old", { body_bytes_max: "1" });
+  await source.becomes("started", "old");
+  run("web", { body_bytes_max: "2" });
+  await source.hasProblem("here:docker:web runs with other settings");
+  expect([await source.summary(), await settings()]).toEqual(["started", { body_bytes_max: 1 }]);
+});
+
+test("an access rule outlives its label until it is unset, unlike other settings", async () => {
+  const old = run("old", { ...OFFICE, compression: "true" });
+  await source.becomes("started", "old");
+  run("web", {});
+  source.engine.remove(old);
+  await source.hasProblem("patina apps unset shop ip_allow");
+  expect(await names()).toEqual(["ip_allow"]);
+  await patch({ unset: ["ip_allow"] });
+  expect(await names()).toEqual([]);
+});
+
+test("an access rule that is removed through the API returns while a label sets it", async () => {
+  run("web", OFFICE);
+  await source.becomes("started");
+  await patch({ unset: ["ip_allow"] });
+  expect(await names()).toEqual(["ip_allow"]);
+});
+
+test("a pause outlasts a deploy that changes the labels", async () => {
+  await put({ pause: true });
+  const old = run("web", { via: "true" });
+  await source.becomes("started");
+  source.engine.remove(old);
+  await source.processEvents();
+  run("web", { compression: "true" });
+  await source.becomes("started");
+  expect(await names()).toEqual(["compression", "pause"]);
+});
+
+test.each<[string, () => Promise<unknown>]>([
+  ["configured through the API", () => put({ via: true })],
+  ["a file defines the app", () => defineInFile({ via: true })],
+  [
+    "node far owns the app",
+    () =>
+      source.host.api.json("POST", "/v1/transactions", [
+        `INSERT INTO apps (id, node_id, settings) VALUES ('shop', 'far', '{"via":true}')`,
+      ]),
+  ],
+])(
+  "a container is withheld if the app lacks its rule and the reason is: %s",
+  async (reason, define) => {
+    await define();
+    run("web", OFFICE);
+    await source.hasProblem(reason);
+    expect([await source.host.ids(), await source.host.ids("hostnames")]).toEqual([[], []]);
+    expect(await names()).toEqual(["via"]);
+  },
+);
+
+test("a container serves while a file has the same rule, and is withdrawn when the file drops it", async () => {
+  await defineInFile(OFFICE);
+  run("web", OFFICE);
+  await source.becomes("started");
+  await defineInFile({});
+  await source.reconciler.retry();
+  expect(await source.summary()).toBe("absent");
+});
+
+test("a file cannot take over an app without the rules of its labels", async () => {
+  run("web", OFFICE);
+  await source.becomes("started");
+  await defineInFile({ via: true });
+  await source.hasProblem("it lacks ip_allow");
+  expect(await names()).toEqual(["ip_allow"]);
+});
+
+test("labels do not define an app while an invalid file may define it", async () => {
+  const unread = [{ apps: null, reason: "a.toml is invalid" }];
+  const update = { units: ["a.toml"], changed: new Map(), problems: [], warnings: [] };
+  const files = source.host.reconciler("files");
+  await files.update({ ...update, unread });
+  run("web", { compression: "true" });
+  await source.hasProblem("a.toml is invalid");
+  expect([await source.host.ids("apps"), await source.host.ids("hostnames")]).toEqual([[], []]);
+  await files.update({ ...update, unread: [] });
+  await until("the app is published", async () => (await names()).length === 1);
+});
+
+test("a container is withheld while its app cannot be written", async () => {
+  const { publisher } = source.host;
+  const putClaimed = publisher.putClaimed.bind(publisher);
+  publisher.putClaimed = (kind, ...rest) =>
+    kind === "apps" ? Promise.reject(new Error("disk full")) : putClaimed(kind, ...rest);
+  run("web", OFFICE);
+  await source.hasProblem("disk full");
+  expect(await source.host.ids()).toEqual([]);
+  publisher.putClaimed = putClaimed;
+  await source.reconciler.retry();
+  expect([await source.summary(), await names()]).toEqual(["started", ["ip_allow"]]);
+});
+
+function run(name: string, values: Readonly<Record<string, string>>): Container {
+  const own = Object.entries(values).map(([key, value]) => [`patina.settings.${key}`, value]);
+  const labels = { "patina.app": "shop", "patina.hostnames": "shop.test" };
+  return source.engine.run(name, { labels: { ...labels, ...Object.fromEntries(own) } });
+}
+
+async function settings(): Promise<object> {
+  const app = await source.host.base.backend.get("apps", "shop");
+  return APP_SETTINGS.readColumn(app?.settings ?? "").settings;
+}
+
+async function names(): Promise<string[]> {
+  return Object.keys(await settings()).toSorted();
+}
+
+function parsed(values: Readonly<Record<string, string>>): object {
+  const entries = Object.entries(values).map(([name, text]) => [
+    name,
+    text.startsWith("{") ? JSON.parse(text) : text,
+  ]);
+  return APP_SETTINGS.read(Object.fromEntries(entries)).settings;
+}
+
+async function put(values: object): Promise<void> {
+  expect((await source.host.api.json("PUT", "/v1/apps/shop", { settings: values })).status).toBe(
+    200,
+  );
+}
+
+async function patch(body: object): Promise<void> {
+  expect((await source.host.api.json("PATCH", "/v1/apps/shop", body)).status).toBe(200);
+  await source.reconciler.retry();
+}
+
+async function defineInFile(values: object): Promise<void> {
+  const app = declare({ kind: "apps", id: "shop", body: { settings: values } }, APP_SETTINGS);
+  const changed = new Map([["a.toml", app.ok ? [app.value.declaration] : []]]);
+  const update = { units: ["a.toml"], changed, unread: [], problems: [], warnings: [] };
+  await source.host.reconciler("files").update(update);
+}

@@ -1,0 +1,231 @@
+/**
+ * Publishes the apps that container labels define, and withholds each container whose access rules
+ * are not in effect. docs/internals/decisions/0059-settings-from-labels.md has the reasons.
+ *
+ * Unlike a file, labels are not one definition: they come and go with their containers. They are
+ * therefore merged, and the absence of a label never removes an access rule.
+ */
+import { hash } from "node:crypto";
+import { errorText } from "#base/errors.ts";
+import { patchSettingsColumn } from "#base/settings-patch.ts";
+import type { AppSettings } from "#base/settings-schema.ts";
+import type {
+  AppDocument,
+  MachineDocument,
+  StoredObject,
+} from "../../../../replica/store/write/objects.ts";
+import { APP_SETTINGS } from "../../../filters/settings.ts";
+import { objectKey, type Publisher } from "../../objects/publisher.ts";
+import { hasAny, type AppHolds } from "../app-holds.ts";
+import type { Declaration } from "../source-update.ts";
+import {
+  mergeSettings,
+  OPERATOR_OPTIONS,
+  OPERATOR_SETTINGS,
+  readSettings,
+  unmetRules,
+  unmetSettings,
+  type RuledSettings,
+} from "./label-settings.ts";
+
+type ByUnit = ReadonlyMap<string, readonly Declaration[]>;
+type StoredApp = StoredObject<"apps"> | null;
+
+/** A container that has settings in its labels. */
+interface Definer extends RuledSettings {
+  readonly unit: string;
+  readonly machineId: string | undefined;
+  /** False if the container is stopping or stopped, so that its settings need not apply. */
+  readonly isActive: boolean;
+}
+
+interface App {
+  readonly id: string;
+  readonly definers: Definer[];
+  /** Whether a container of the app, with or without settings, is in service on this host. */
+  isRunning: boolean;
+}
+
+export class LabelApps {
+  readonly #publisher: Publisher;
+  readonly #holds: AppHolds;
+  /** Parsed settings, because every pass needs them. */
+  readonly #parsed = new WeakMap<Declaration, RuledSettings>();
+
+  constructor(publisher: Publisher, holds: AppHolds) {
+    this.#publisher = publisher;
+    this.#holds = holds;
+  }
+
+  /**
+   * Writes the apps, and returns the machines and hostnames that may be published. `units` lists all
+   * containers, including those that have not been read. `isWaiting` is true if a change in another source
+   * may admit more. Never rejects.
+   */
+  async apply(
+    declarations: ByUnit,
+    units: ReadonlySet<string> | null,
+  ): Promise<{ admitted: ByUnit; problems: string[]; isWaiting: boolean }> {
+    const problems: string[] = [];
+    const withheld = new Set<string>();
+    for (const app of this.#listApps(declarations)) {
+      const unit = this.#claimOf(app.id)?.unit;
+      const isUnread = unit !== undefined && !declarations.has(unit) && (units?.has(unit) ?? true);
+      let blocked: readonly Definer[];
+      try {
+        blocked = await this.#settle(app, isUnread, problems);
+      } catch (error) {
+        problems.push(`apps/${app.id} could not be read: ${errorText(error)}`);
+        blocked = app.definers.filter((one) => one.rules.length > 0 && !this.#isPublished(one));
+      }
+      for (const one of blocked) withheld.add(one.unit);
+    }
+    const admit = (unit: string, one: Declaration): Declaration | Declaration[] => {
+      if (one.kind === "apps") return [];
+      if (!withheld.has(unit)) return one;
+      return one.kind === "hostnames" ? { ...one, isReserved: true } : [];
+    };
+    const admitted = new Map(
+      [...declarations].map(([unit, all]) => [unit, all.flatMap((one) => admit(unit, one))]),
+    );
+    return { admitted, problems, isWaiting: withheld.size + problems.length > 0 };
+  }
+
+  /** Returns the apps that labels define now, or have defined before. */
+  #listApps(declarations: ByUnit): App[] {
+    const apps = new Map<string, App>();
+    const appOf = (id: string) => apps.getOrInsert(id, { id, definers: [], isRunning: false });
+    const running = new Set<string>();
+    for (const { kind, id, claim } of this.#publisher.origins.values())
+      if (kind === "apps" && claim?.source === "docker") appOf(id);
+    for (const unit of [...declarations.keys()].toSorted()) {
+      const all = declarations.get(unit) ?? [];
+      const machine = all.find(({ kind }) => kind === "machines")?.document as
+        | MachineDocument
+        | undefined;
+      if (machine?.state === "started") running.add(machine.appId);
+      const app = all.find(({ kind }) => kind === "apps");
+      if (app === undefined) continue;
+      const { id, settings } = app.document as AppDocument;
+      const parsed = this.#parsed.getOrInsertComputed(app, () => readSettings(settings));
+      const isActive = app.isReserved !== true;
+      appOf(id).definers.push({ ...parsed, unit, machineId: machine?.id, isActive });
+    }
+    for (const app of apps.values()) app.isRunning = running.has(app.id);
+    return [...apps.values()];
+  }
+
+  /** Updates one app, and returns the containers that must not get requests. */
+  async #settle(app: App, isUnread: boolean, problems: string[]): Promise<Definer[]> {
+    const read = () => this.#publisher.backend.get("apps", app.id);
+    let stored = await read();
+    let obstacle = this.#findObstacle(app.id, stored);
+    try {
+      if (obstacle === null && (await this.#write(app, stored, isUnread))) stored = await read();
+    } catch (error) {
+      obstacle = `the app could not be written: ${errorText(error)}`;
+      if (!app.definers.some(({ isActive }) => isActive))
+        problems.push(`apps/${app.id}: ${obstacle}`);
+    }
+    const actual = readSettings(stored?.settings);
+    const reason = obstacle ?? "another container of the app sets another value; stop one of them";
+    for (const one of app.definers.filter(({ isActive }) => isActive && reason !== "")) {
+      const [rules, others] = [unmetRules(one, actual.values), unmetSettings(one, actual.values)];
+      const names = (rules.length > 0 ? rules : others).join(", ");
+      const effect = rules.length > 0 ? "is not published" : "runs with other settings";
+      if (names === "") continue;
+      problems.push(
+        `machines/${one.machineId} ${effect}: apps/${app.id} differs from its labels in ${names},` +
+          ` because ${reason}`,
+      );
+    }
+    const leftover = actual.rules.filter((name) => !app.definers.some((one) => name in one.values));
+    if (obstacle === null && app.isRunning && !isUnread && leftover.length > 0) {
+      problems.push(
+        `apps/${app.id} keeps ${leftover.join(", ")}, which no label sets; add the label, or run` +
+          ` "patina apps unset ${app.id} ${leftover.join(" ")}"`,
+      );
+    }
+    return app.definers.filter((one) => unmetRules(one, actual.values).length > 0);
+  }
+
+  /** Returns why labels may not write an app, "" if that is about to change, or null if they may. */
+  #findObstacle(id: string, stored: StoredApp): string | null {
+    if (stored === null) {
+      const unread = this.#holds.findUnread(id);
+      if (unread === undefined) return null;
+      return unread.reason === null ? "" : `${unread.reason} and may define the app`;
+    }
+    if (stored.nodeId !== this.#publisher.nodeId)
+      return `node ${stored.nodeId} owns the app; change or delete it there`;
+    const source = this.#publisher.origins.get(objectKey("apps", id))?.claim?.source;
+    if (source === "docker") return null;
+    if (source !== undefined) return "a file defines the app; use either the file or the labels";
+    const names = Object.keys(APP_SETTINGS.decodeColumn(stored.settings ?? "").stored ?? {});
+    const own = names.filter((name) => !KEPT.includes(name));
+    if (own.length === 0) return null;
+    return "the app was configured through the API; set the values there, or delete the app";
+  }
+
+  /** Writes or removes an app if that is due, and returns whether it has done so. */
+  async #write(app: App, stored: StoredApp, isUnread: boolean): Promise<boolean> {
+    const { id, definers, isRunning } = app;
+    const { backend } = this.#publisher;
+    const active = definers.filter(({ isActive }) => isActive);
+    const claim = this.#claimOf(id);
+    if (active.length === 0 && (claim === null || isUnread)) return false;
+    if (active.length === 0 && stored === null)
+      return this.#publisher.forget("apps", id).then(() => false);
+    if (active.length === 0 && !isRunning) {
+      const isInUse =
+        definers.length > 0 ||
+        (await hasAny(backend, "hostnames", id)) ||
+        (await hasAny(backend, "machines", id));
+      if (!isInUse) await backend.remove("apps", id);
+      return !isInUse;
+    }
+    const current = readSettings(stored?.settings);
+    const merged = mergeSettings(active, current.values);
+    const digest = hash("sha256", JSON.stringify(merged), "base64url");
+    const unmet = unmetRules(readSettings(APP_SETTINGS.toColumn(merged)), current.values);
+    if (stored !== null && claim?.digest === digest && unmet.length === 0) return false;
+    const settings = replaceSettings(stored, merged, current.rules);
+    const document = {
+      id,
+      name: stored?.name ?? "",
+      defaultService: stored?.defaultService ?? null,
+      settings,
+    };
+    const unit = active[0]?.unit ?? claim?.unit ?? "";
+    await this.#publisher.putClaimed("apps", document, { source: "docker", unit, digest });
+    return true;
+  }
+
+  #claimOf(appId: string) {
+    const claim = this.#publisher.origins.get(objectKey("apps", appId))?.claim;
+    return claim?.source === "docker" ? claim : null;
+  }
+
+  #isPublished({ unit, machineId = "" }: Definer): boolean {
+    return this.#publisher.origins.get(objectKey("machines", machineId))?.claim?.unit === unit;
+  }
+}
+
+/** Returns the settings column with `merged` instead of all but the operator's settings and `rules`. */
+function replaceSettings(
+  stored: StoredApp,
+  merged: AppSettings,
+  rules: readonly string[],
+): string | null {
+  const unset = APP_SETTINGS.names
+    .filter((name) => name in merged || !(KEPT.includes(name) || rules.includes(name)))
+    .map((name) => ({ name, key: null }));
+  const column = patchSettingsColumn(APP_SETTINGS, stored?.settings ?? null, {
+    unset,
+    set: merged,
+  });
+  if (!column.ok) throw new Error(column.error);
+  return column.value;
+}
+
+const KEPT = [...OPERATOR_SETTINGS, ...OPERATOR_OPTIONS];

@@ -1,0 +1,62 @@
+/**
+ * Converts a container's `patina.settings.*` labels to an app. Any doubt about such a label is an
+ * error, because the container must not be published without an access rule that it was meant to have.
+ */
+import { didYouMean } from "#base/did-you-mean.ts";
+import { failure, success, type Result } from "#base/machine.ts";
+import { readSettingPath } from "#base/settings-patch.ts";
+import { APP_SETTINGS } from "../../../filters/settings.ts";
+import { declare } from "../declaration.ts";
+import type { Declared, Labels } from "../labels.ts";
+import { OPERATOR_SETTINGS } from "./label-settings.ts";
+
+/** `name` is a label's name without `patina.`. */
+export function isSettingLabel(name: string): boolean {
+  return name.startsWith(PREFIX);
+}
+
+/** Returns the app that the labels define, or no declaration if none of them is a setting. */
+export function declareApp(id: string, labels: Labels): Result<Declared, readonly string[]> {
+  const settings: Record<string, unknown> = {};
+  const errors = [...labels].flatMap(([label, text]) => {
+    const error = isSettingLabel(label) ? add(settings, label.slice(PREFIX.length), text) : null;
+    return error === null ? [] : `patina.${label} ${error}`;
+  });
+  if (errors.length > 0) return failure(errors);
+  if (Object.keys(settings).length === 0) return success({ declarations: [], warnings: [] });
+  const app = declare({ kind: "apps", id, body: { settings } }, APP_SETTINGS);
+  if (!app.ok) return failure(app.error.map((line) => `patina.${line}`));
+  const warnings = app.value.warnings.map((line) => `patina.${line}`);
+  return success({ declarations: [app.value.declaration], warnings });
+}
+
+/** Adds one label's value to `settings`. Returns what is wrong with the label, or null. */
+function add(settings: Record<string, unknown>, typed: string, text: string): string | null {
+  const path = readSettingPath(APP_SETTINGS, typed);
+  if (path === null) {
+    const parent = APP_SETTINGS.nameOf(typed.split(".")[0] ?? "");
+    if (parent !== null) return `is unknown; write all of ${parent} as JSON in one label`;
+    return `is unknown${didYouMean(typed, APP_SETTINGS.names)}`;
+  }
+  const { name, key } = path;
+  if (OPERATOR_SETTINGS.includes(name)) return 'cannot be a label; use "patina apps set"';
+  if (text === "") return "is empty, as if a variable was not set; give it a value or remove it";
+  const before = settings[name];
+  if (key !== null) {
+    if (before !== undefined && (typeof before !== "object" || Object.hasOwn(before ?? {}, key)))
+      return REPEATED;
+    settings[name] = { ...before, [key]: text === "null" ? null : text };
+    return null;
+  }
+  if (before !== undefined) return REPEATED;
+  try {
+    settings[name] = /^["[{]/.test(text) ? JSON.parse(text) : text;
+    return null;
+  } catch {
+    // The parser's message would quote the value, which can be a secret.
+    return "is not valid JSON";
+  }
+}
+
+const PREFIX = "settings.";
+const REPEATED = "sets a value that another label sets too";

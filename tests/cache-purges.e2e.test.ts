@@ -17,6 +17,7 @@ let version = 0;
 let cluster: Cluster;
 let worker: TestHost;
 let edges: TestHost[];
+let machine: object;
 
 beforeAll(async () => {
   const listeners = await globalListeners(EDGES.length);
@@ -42,15 +43,11 @@ beforeAll(async () => {
     response.end(String(version));
   });
   const services = [{ name: "web", address: `127.0.0.1:${port}` }];
+  machine = { region: "ams", state: "started", services };
   for (const app of ["shop", "blog"]) {
     await callWorker("PUT", `/v1/apps/${app}`, { name: app, settings: { cache: true } });
     await callWorker("PUT", `/v1/hostnames/${app}.test`, { app });
-    await callWorker("PUT", `/v1/machines/${app}`, {
-      app,
-      region: "ams",
-      state: "started",
-      services,
-    });
+    await callWorker("PUT", `/v1/machines/${app}`, { ...machine, app });
     for (const edge of edges) await edge.routes(`${app}.test`, "0");
   }
   await until("every edge confirms a purge", async () => {
@@ -99,6 +96,38 @@ test("concurrent purges from four hosts all apply", async () => {
   for (const edge of edges) expect(await freshOf(edge, urls)).toEqual(urls.slice(1));
 });
 
+test("a burst of purges removes only the named URLs, in every region", async () => {
+  const urls = ["shop.test/burst/0", "shop.test/burst/59", "shop.test/kept"];
+  await fillCaches(urls);
+  await Promise.all(
+    Array.from({ length: 60 }, (_, at) => purge(edges[1]!, { urls: [`/burst/${at}`] })),
+  );
+  await purge(edges[1]!, { urls: ["/burst/last"] }, WAIT);
+  for (const edge of edges) {
+    await until("the burst has arrived", async () => {
+      return (await freshOf(edge, urls)).length >= 2;
+    });
+    expect(await freshOf(edge, urls)).toEqual(urls.slice(0, 2));
+  }
+});
+
+test("with purge_on_deploy, a new version purges the app in every region", async () => {
+  const urls = ["news.test/"];
+  await callWorker("PUT", "/v1/apps/news", { settings: { cache: { purge_on_deploy: true } } });
+  await callWorker("PUT", "/v1/hostnames/news.test", { app: "news" });
+  await callWorker("PUT", "/v1/machines/news", { ...machine, app: "news" });
+  for (const edge of edges) await edge.routes("news.test", String(version));
+  await fillCaches(urls);
+  // A deploy before an edge's first poll would go unnoticed, so each attempt deploys another version.
+  let deploys = 0;
+  await until("every edge has purged the app", async () => {
+    const body = { ...machine, app: "news", version: `v${(deploys += 1)}` };
+    await callWorker("PUT", "/v1/machines/news", body);
+    const fresh = await Promise.all(edges.map((edge) => freshOf(edge, urls)));
+    return fresh.flat().length === edges.length;
+  });
+});
+
 test("an app token purges its own app, and no other", async () => {
   const grant = { name: "blog", scope: "app", app: "blog" };
   const { token = "" } = (await callWorker("POST", "/v1/tokens", grant)).body;
@@ -127,6 +156,9 @@ test("an edge that was unreachable applies the purges that it missed, and keeps 
     expect(early).toMatchObject({ status: 504, body: { code: "PURGE_TIMEOUT" } });
     const { body } = await purge(worker, { urls: [URLS[1]] }, WAIT);
     expect(body.edges?.map(({ state }) => state)).toEqual(["down", "confirmed", "confirmed"]);
+    const words = ["cache", "purge", "shop", "--url", "/none", "--require-all", "--timeout", "1s"];
+    const strict = await callPatina([...words, "--config", worker.configFile]);
+    expect([strict.code === 0, strict.stderr]).toEqual([false, expect.stringContaining("ams-1")]);
     await purge(others[1]!, { tags: ["group-b"] }, WAIT);
   } finally {
     process.kill(pid, "SIGCONT");
@@ -141,7 +173,7 @@ test("an edge that was unreachable applies the purges that it missed, and keeps 
   }
 });
 
-test("an app that purges without pause is limited, and its rows stay bounded", async () => {
+test("an app that purges without pause is limited, and other apps are not", async () => {
   await fillCaches(["blog.test/last"]);
   await callWorker("POST", "/v1/apps/blog/purge", { urls: ["/last"] });
   const flood = { urls: Array.from({ length: 8 }, (_, at) => `/${at}${"x".repeat(900)}`) };
@@ -150,12 +182,8 @@ test("an app that purges without pause is limited, and its rows stay bounded", a
   while (response.status === 200);
   expect(response).toMatchObject({ status: 429, body: { code: "PURGE_RATE" } });
   expect((await purge(worker, { urls: ["/other"] })).status).toBe(200);
-  const count = "SELECT count(*) FROM patina_cache_purges WHERE app_id = 'blog'";
-  await until("an edge has the rows", async () => {
-    return (await edges[1]!.api("POST", "/v1/queries", count)).text.includes("[16]");
-  });
   for (const edge of edges) {
-    await until("the overwritten purge has been applied", async () => {
+    await until("the first purge has been applied", async () => {
       return (await freshOf(edge, ["blog.test/last"])).length === 1;
     });
   }

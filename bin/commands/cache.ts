@@ -15,6 +15,7 @@ interface PurgeOptions extends ObjectOptions {
   readonly tag?: readonly string[];
   readonly all?: boolean;
   readonly wait?: boolean;
+  readonly requireAll?: boolean;
   readonly timeout?: string;
 }
 
@@ -25,12 +26,23 @@ interface PurgeResponse {
 }
 
 export async function purge(app: string, options: PurgeOptions): Promise<void> {
-  const { url: urls, prefix: prefixes, tag: tags, all, wait, timeout } = options;
+  const {
+    url: urls,
+    prefix: prefixes,
+    tag: tags,
+    all,
+    wait,
+    requireAll = false,
+    timeout,
+  } = options;
   if ((all === true) === ((urls ?? prefixes ?? tags) !== undefined)) {
     throw new PatinaError("USAGE", "specify either --all, or any of --url, --prefix and --tag");
   }
-  const query = new URLSearchParams({ wait: String(wait === true || timeout !== undefined) });
+  const query = new URLSearchParams({
+    wait: String(wait === true || requireAll || timeout !== undefined),
+  });
   if (timeout !== undefined) query.set("timeout", timeout);
+  if (requireAll) query.set("require_all", "true");
   const path = `${objectPath("apps", app)}/purge?${query.toString()}`;
   const body = { urls, prefixes, tags, all };
   const answer = await callApi(apiTarget(options), { method: "POST", path, body, isLong: true });
@@ -42,6 +54,12 @@ export async function purge(app: string, options: PurgeOptions): Promise<void> {
   else printResult(app, response);
   if (response.error !== undefined)
     throw new PatinaError("PURGE_TIMEOUT", visibleText(response.error));
+  // A host of version 0.2 ignores `require_all`.
+  if (requireAll && response.edges?.some(({ state }) => state !== "confirmed") !== false)
+    throw new PatinaError(
+      "PURGE_TIMEOUT",
+      "the purge is stored, but not every edge has confirmed it",
+    );
 }
 
 function printResult(app: string, { warnings, edges }: PurgeResponse): void {

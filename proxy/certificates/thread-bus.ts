@@ -12,7 +12,12 @@ import { PatinaError, withCode } from "#base/errors.ts";
 import type { ActorId, SqlValue, Statement } from "../../replica/types.ts";
 import type { TlsCertificate } from "../sockets/types.ts";
 import type { SessionChange } from "../tcp/postgres-sessions.ts";
-import type { EdgeConfirmation, PurgeId, PurgeRowEvent } from "../filters/cache/purge-messages.ts";
+import type {
+  AppVersion,
+  EdgeConfirmation,
+  PurgeId,
+  PurgeRowEvent,
+} from "../filters/cache/purge-messages.ts";
 import type { RecordKind } from "./records.ts";
 
 export type Cluster = "regional" | "global";
@@ -54,6 +59,10 @@ interface Calls {
     request: { hostname: string; token: string };
     response: string | null;
   };
+  /** Reads the versions of these apps' machines from the regional database. */
+  readonly "app-versions": { request: readonly string[]; response: readonly AppVersion[] };
+  /** Counts the live edges of the region whose names precede this edge's. */
+  readonly "edge-rank": { request: null; response: number };
   /** Polls the edges of the global cluster about a cache purge. */
   readonly "poll-purge": { request: PurgeId; response: readonly EdgeConfirmation[] };
   /** Deletes expired cache purges from the regional database. */

@@ -70,7 +70,11 @@ export interface FilterDefinition<Readers extends SettingReaders, Config = unkno
    */
   explain?(settings: SettingsOf<Readers>, request: RequestFacts): string | null;
   /** Replaces the result of `explain` with a description that needs the state of the data-plane threads. */
-  inspect?(app: string, request: RequestFacts, config: Config): Promise<string>;
+  inspect?(
+    explained: { readonly app: string; readonly effect: string },
+    request: RequestFacts,
+    config: Config,
+  ): Promise<string>;
 }
 
 /** The services of the data-plane thread that a filter runs on. */
@@ -353,6 +357,8 @@ export interface ResponseView extends HeadView, OutgoingHead {
   readonly upstream: ResponseSource;
   /** False for responses to HEAD, and for statuses that never have a body. */
   readonly hasBody: boolean;
+  /** An upper bound of the body's size if all of it has arrived with the head, and otherwise null. */
+  readonly completeBodyBytes: number | null;
   /**
    * Sends the body through a stream, with backpressure. The stream receives the data without any framing, and
    * is destroyed when the request ends. A response can have one transform, and only if it has a body.

@@ -47,6 +47,18 @@ export class FilteredResponse extends HeadEdits implements ResponseView {
     return this.#record.methodId !== METHOD.head && !(this.#head as ResponseHead).isBodiless;
   }
 
+  get completeBodyBytes(): number | null {
+    const { framing, length } = this.#head as ResponseHead;
+    const { bytes, start, end } = this.#window as Window;
+    const received = end - start - length;
+    if (!this.hasBody) return 0;
+    if (framing.isChunked)
+      return bytes.toString("latin1", end - LAST_CHUNK.length, end) === LAST_CHUNK
+        ? received
+        : null;
+    return framing.contentLength >= 0 && received >= framing.contentLength ? received : null;
+  }
+
   get upstream(): ResponseSource {
     const { machineId, region, isGateway } = this.#record.upstream as Upstream;
     return { machineId, region, isGateway, appId: this.#record.upstreamApp };
@@ -110,3 +122,5 @@ export class FilteredResponse extends HeadEdits implements ResponseView {
     return RETRY;
   }
 }
+
+const LAST_CHUNK = "\r\n0\r\n\r\n";

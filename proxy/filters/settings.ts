@@ -69,7 +69,11 @@ export function inspectFilters(
   return Promise.all(
     described.map(async ({ app, name, effect }) => {
       const definition = definitions.find((one) => one.name === name);
-      return { app, name, effect: (await definition?.inspect?.(app, request, config)) ?? effect };
+      return {
+        app,
+        name,
+        effect: (await definition?.inspect?.({ app, effect }, request, config)) ?? effect,
+      };
     }),
   );
 }

@@ -19,6 +19,8 @@ export interface SessionSettings {
   readonly cookie: string;
   /** The result of `headerKeyOf`. */
   readonly header: string;
+  /** Returns whether an app has a sticky cookie and the cache. An empty `app` is the split's own. */
+  hasCachedSessions(app: string): boolean;
 }
 
 type Share = Destination & { readonly share: number };
@@ -62,7 +64,8 @@ export class Split {
   }
 
   /** Returns the string that keeps a client on one destination, or null for a random choice. */
-  #keyOf(request: RuleRequest, { cookie, header }: SessionSettings): string | null {
+  #keyOf(request: RuleRequest, sessions: SessionSettings): string | null {
+    const { cookie, header } = sessions;
     const sticky = this.#sticky;
     if (sticky === "ip") return request.clientAddress;
     if (sticky !== null) {
@@ -72,7 +75,10 @@ export class Split {
     const session = header === "" ? "" : request.header(header).join();
     if (session !== "") return session;
     // A sticky cookie names a machine, which implies a version but not an app or a service.
-    return cookie === "" || this.#isOneService ? null : request.clientAddress;
+    if (!this.#isOneService) return cookie === "" ? null : request.clientAddress;
+    // A cache hit reaches no machine, so it sets no cookie that could keep the client on its version.
+    const { app } = this.destinations[0] as Share;
+    return sessions.hasCachedSessions(app) ? request.clientAddress : null;
   }
 }
 
@@ -90,4 +96,4 @@ function isSameService(one: Destination, other: Destination): boolean {
   return one.app === other.app && one.service === other.service;
 }
 
-const NO_SESSIONS: SessionSettings = { cookie: "", header: "" };
+const NO_SESSIONS: SessionSettings = { cookie: "", header: "", hasCachedSessions: () => false };

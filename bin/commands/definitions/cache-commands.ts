@@ -12,6 +12,7 @@ export function addCacheCommands(patina: Command): void {
     .option("--tag <tags...>", "purge the responses that had these tags in Cache-Tag")
     .option("--all", "purge all of the app's responses")
     .option("--wait", "wait until every live edge has confirmed, and list the edges")
+    .option("--require-all", "also wait for edges that are down or unreachable; implies --wait")
     .option("--timeout <duration>", "how long to wait, up to 10m (default: 10s); implies --wait")
     .action(async (app: string, _options, command: Command) =>
       (await import("../cache.ts")).purge(app, command.optsWithGlobals()),

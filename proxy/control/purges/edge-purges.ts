@@ -13,11 +13,14 @@ import type {
   PurgeRowEvent,
 } from "../../filters/cache/purge-messages.ts";
 import type { ControlContext } from "../service.ts";
+import { createAppDirectory } from "./app-directory.ts";
+import { DeployWatcher, readVersions } from "./deploy-watcher.ts";
 import type { ListEdges } from "./edge-list.ts";
 import { EdgeSurvey } from "./edge-survey.ts";
 import { GlobalRelay } from "./global-relay.ts";
 import { PurgeLedger } from "./purge-ledger.ts";
-import { deleteStatement } from "./purge-rows.ts";
+import { deleteStatement, WHOLE_APP } from "./purge-rows.ts";
+import type { PurgeWriter } from "./purge-writer.ts";
 import { RowFollower } from "./row-follower.ts";
 
 export interface EdgePurges {
@@ -26,7 +29,9 @@ export interface EdgePurges {
   stop(): void;
 }
 
-type Context = Pick<ControlContext, "config" | "cluster" | "replica" | "synced" | "log">;
+type Context = Pick<ControlContext, "config" | "cluster" | "replica" | "synced" | "log"> & {
+  readonly writer: Pick<PurgeWriter, "write">;
+};
 
 export function startEdgePurges(context: Context, listEdges: ListEdges): Promise<EdgePurges> {
   const isForwarding = context.cluster === "regional" && context.config.global !== undefined;
@@ -37,17 +42,14 @@ async function startForwarding(context: Context, listEdges: ListEdges): Promise<
   const { config, replica, log } = context;
   const bus = new ThreadBus(config);
   let isStopped = false;
-  const readRank = async (): Promise<number> => {
-    const earlier = (await listEdges()).filter(({ id }) => id < config.replica.node);
-    const members = new Set(replica.direct.members());
-    return earlier.filter(({ actorId }) => members.has(actorId)).length;
-  };
   const onEvent = async (event: PurgeRowEvent): Promise<void> => {
-    const rank = event.kind === "rows" ? await readRank() : 0;
+    const rank = event.kind === "rows" ? await readRank(context, listEdges) : 0;
     if (!isStopped) bus.publish("regional-purges", { event, rank });
   };
   const follower = new RowFollower({ store: replica.store, onEvent, log });
   bus.serve("publish-purges", (statements) => replica.publish(statements));
+  bus.serve("app-versions", (apps) => readVersions(replica.store, apps));
+  bus.serve("edge-rank", () => readRank(context, listEdges));
   bus.subscribe("serving", (topic) => {
     if (topic === "poll-purge") follower.restart();
   });
@@ -96,6 +98,7 @@ async function startApplying(context: Context, listEdges: ListEdges): Promise<Ed
     bus.serve("poll-purge", (id) => survey.poll(id));
     publishers.set("regional", bus.caller("publish-purges", CALL_MS_MAX));
   }
+  const deploys = await watchDeploys(context, { bus, outbox });
   const deleteExpiredRows = (): void => {
     for (const [from, commit] of publishers) {
       const statements = ledger.expiredRows(from, Date.now(), SWEEP_ROWS).map(deleteStatement);
@@ -111,7 +114,7 @@ async function startApplying(context: Context, listEdges: ListEdges): Promise<Ed
     pollEdges: (id) => survey.poll(id),
     stop() {
       clearInterval(timer);
-      for (const part of [follower, survey, relay]) part?.stop();
+      for (const part of [follower, survey, relay, deploys]) part?.stop();
       bus.close();
       outbox.send({ kind: "suspend" });
       outbox.close();
@@ -119,6 +122,41 @@ async function startApplying(context: Context, listEdges: ListEdges): Promise<Ed
   };
 }
 
+/** Every edge of a region sees its deploys. Only the edges of other regions need a replicated purge. */
+async function watchDeploys(
+  context: Context,
+  { bus, outbox }: { bus: ThreadBus; outbox: PurgeOutbox },
+): Promise<DeployWatcher> {
+  const { cluster, log, replica, writer } = context;
+  const { store } = replica;
+  const isGlobal = cluster === "global";
+  const readRegionalRank = bus.caller("edge-rank", CALL_MS_MAX);
+  const watcher = new DeployWatcher({
+    store,
+    directory: createAppDirectory(store),
+    versionsOf: isGlobal
+      ? bus.caller("app-versions", CALL_MS_MAX)
+      : (apps) => readVersions(store, apps),
+    async onDeploy(app) {
+      outbox.send({ kind: "purges", purges: [{ app, kind: "all", value: "" }] });
+      if (isGlobal && (await readRegionalRank(null)) < DEPLOY_WRITERS)
+        await writer.write(app, [WHOLE_APP]);
+    },
+    log,
+  });
+  await watcher.start();
+  return watcher;
+}
+
+/** Returns the number of live edges in this cluster whose names precede this edge's. */
+async function readRank({ config, replica }: Context, listEdges: ListEdges): Promise<number> {
+  const earlier = (await listEdges()).filter(({ id }) => id < config.replica.node);
+  const members = new Set(replica.direct.members());
+  return earlier.filter(({ actorId }) => members.has(actorId)).length;
+}
+
+/** Number of a region's edges that replicate a purge after a deploy. The second covers a failure. */
+const DEPLOY_WRITERS = 2;
 const CALL_MS_MAX = 1_000;
 const SWEEP_MS = 600_000;
 /** Deletes are urgent, so each transaction is kept small. */

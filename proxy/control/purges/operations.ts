@@ -21,6 +21,7 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
     summary: "Remove an app's responses from the cache of every edge",
     query: {
       wait: z.boolean().optional().describe("Waits until every live edge has confirmed the purge."),
+      require_all: z.boolean().optional().describe("Also waits for the edges that are down."),
       timeout: timeoutParameter(TIMEOUT_DEFAULT),
     },
     body: PurgeRequest,

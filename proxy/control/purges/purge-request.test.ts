@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { readPurgeRequest } from "./purge-request.ts";
+import { readPurgeRequest, withStoredForms } from "./purge-request.ts";
 
 test.each([
   ["https://Shop.Example:8443/a?b=1#top", ["shop.example/a?b=1"]],
@@ -14,6 +14,12 @@ test.each([
   ["/a/../{b}", ["/%7Bb%7D", "/a/../{b}"]],
 ])("readPurgeRequest converts the URL %s to the cache's form", (url, values) => {
   expect(readPurgeRequest({ urls: [url] })).toEqual(values.map((value) => ["url", value]));
+});
+
+test("withStoredForms adds a URL without its ignored parameters", () => {
+  const targets = readPurgeRequest({ urls: ["/a?utm_b=1&c", "/d"] });
+  const stored = withStoredForms(targets, { cache: { ignore_query: ["utm_*"] } });
+  expect(stored.map(([, value]) => value)).toEqual(["/a?utm_b=1&c", "/a?c", "/d"]);
 });
 
 test("readPurgeRequest purges a very long URL by its beginning", () => {

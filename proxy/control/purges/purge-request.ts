@@ -1,6 +1,8 @@
 /** Validates the body of a purge request, and converts it to the form in which the cache stores URLs. */
 import { z } from "zod";
+import type { AppSettings } from "#base/settings-schema.ts";
 import { HttpProblem } from "../../../replica/api/server/http-problem.ts";
+import { namePatternOf, withoutParameters } from "../../filters/cache/purges.ts";
 import { readHostname } from "../objects/documents/hostname.ts";
 import { printShort } from "../objects/documents/validation.ts";
 import { WHOLE_APP, type PurgeTarget } from "./purge-rows.ts";
@@ -38,6 +40,19 @@ export function readPurgeRequest(body: unknown): PurgeTarget[] {
     return targets;
   const text = `the targets exceed ${TARGET_CHARACTERS_MAX} characters; split them over several requests`;
   throw new HttpProblem(422, text);
+}
+
+/** Adds each URL without the query parameters that the app's cache ignores. */
+export function withStoredForms(
+  targets: readonly PurgeTarget[],
+  settings: AppSettings | null,
+): PurgeTarget[] {
+  const options = settings?.["cache"] as { readonly ignore_query?: string[] } | undefined;
+  const ignored = namePatternOf(options?.ignore_query);
+  return targets.flatMap(([kind, value]): PurgeTarget[] => {
+    const stored = kind === "tag" ? value : withoutParameters(value, ignored);
+    return Array.from(new Set([value, stored]), (one) => [kind, one]);
+  });
 }
 
 /**

@@ -1,6 +1,6 @@
 /**
- * `POST /v1/apps/{id}/purge?wait=&timeout=`, which responds with 200 `{"warnings": [...]}` after the
- * commit. With `wait=true`, the response also has `edges`, and is a 504 if an edge has not confirmed.
+ * `POST /v1/apps/{id}/purge?wait=&timeout=&require_all=`, which responds with 200 and `warnings` after
+ * the commit. With `wait=true`, the response also has `edges`, and is a 504 if an edge has not confirmed.
  */
 import { PatinaError } from "#base/errors.ts";
 import { readTimeout, withTimeout } from "../../../replica/api/routes/wait-route.ts";
@@ -11,8 +11,9 @@ import { printShort } from "../objects/documents/validation.ts";
 import type { ServiceRequest, ServiceRoute } from "../service.ts";
 import { countWrite } from "../tokens/write-quota.ts";
 import { isName } from "./confirmation-messages.ts";
-import { readPurgeRequest } from "./purge-request.ts";
+import { readPurgeRequest, withStoredForms } from "./purge-request.ts";
 import type { PurgeWaiter } from "./purge-waiter.ts";
+import { type AppDirectory, warningsFor } from "./purge-warnings.ts";
 import type { PurgeWriter } from "./purge-writer.ts";
 
 export interface PurgeState {
@@ -20,8 +21,7 @@ export interface PurgeState {
   readonly waiter: Pick<PurgeWaiter, "wait">;
   /** The number of each app's requests that wait for confirmations. */
   readonly waitsByApp: Map<string, number>;
-  /** Returns whether this host's database has the app's settings, a machine or a hostname. */
-  readonly isKnownApp: (app: string) => Promise<boolean>;
+  readonly directory: AppDirectory;
 }
 
 export const TIMEOUT_DEFAULT = "10s";
@@ -29,7 +29,7 @@ export const TIMEOUT_DEFAULT = "10s";
 export const PURGE_ROUTE: ServiceRoute<PurgeState> = {
   method: "POST",
   path: "/v1/apps/{id}/purge",
-  allow: { app: ["wait", "timeout"] },
+  allow: { app: ["wait", "timeout", "require_all"] },
   // Waits can take long, so they must not use up the limit of the other requests for apps.
   pool: "apps/purge",
   concurrentMax: 1_024,
@@ -39,23 +39,21 @@ export const PURGE_ROUTE: ServiceRoute<PurgeState> = {
 async function handlePurge(request: ServiceRequest, state: PurgeState): Promise<void> {
   const { token, response } = request;
   const app = authorizedApp(request);
-  const timeoutMs = readWait(request.url.searchParams);
+  const requiresAll = readFlag(request.url.searchParams, "require_all") ?? false;
+  const timeoutMs = readWait(request.url.searchParams, requiresAll);
   const { value } = await request.bodies.read(request.message, { kind: "json" });
   const targets = readPurgeRequest(value);
   using _slot = timeoutMs === null ? null : acquireWaitSlot(state.waitsByApp, app);
   if (token?.scope === "app") countWrite(token, performance.now());
-  const id = await state.writer.write(app, targets);
-  const warnings = (await state.isKnownApp(app))
-    ? []
-    : [
-        `this host's cluster has no app named ${app}; check the name unless it runs in another region`,
-      ];
+  const settings = await state.directory.settingsOf(app);
+  const id = await state.writer.write(app, withStoredForms(targets, settings));
+  const warnings = await warningsFor(app, targets, state.directory);
   if (timeoutMs === null) return sendJson(response, 200, { warnings });
   const { isConfirmed, edges } = await withTimeout(request, timeoutMs, (signal) =>
-    state.waiter.wait(id, signal),
+    state.waiter.wait(id, signal, requiresAll),
   );
   if (isConfirmed) return sendJson(response, 200, { warnings, edges });
-  const { message: error, code } = timeoutError(edges);
+  const { message: error, code } = timeoutError(edges, requiresAll);
   sendJson(response, 504, { error, code, warnings, edges });
 }
 
@@ -69,12 +67,17 @@ function authorizedApp(request: ServiceRequest): string {
 }
 
 /** Returns the time to wait for confirmations, or null if the client does not want them. */
-function readWait(query: URLSearchParams): number | null {
+function readWait(query: URLSearchParams, requiresAll: boolean): number | null {
   const timeout = query.get("timeout");
-  const wait = query.get("wait") ?? String(timeout !== null);
-  if (wait === "true") return readTimeout(timeout ?? TIMEOUT_DEFAULT);
-  if (wait === "false") return null;
-  throw new HttpProblem(400, `wait: found ${printShort(wait)}; allowed: true or false`);
+  const waits = requiresAll || (readFlag(query, "wait") ?? timeout !== null);
+  return waits ? readTimeout(timeout ?? TIMEOUT_DEFAULT) : null;
+}
+
+function readFlag(query: URLSearchParams, name: string): boolean | null {
+  const value = query.get(name);
+  if (value === null) return null;
+  if (value === "true" || value === "false") return value === "true";
+  throw new HttpProblem(400, `${name}: found ${printShort(value)}; allowed: true or false`);
 }
 
 /** Keeps one app from using the whole pool, or from having the edges polled without limit. */
@@ -94,8 +97,10 @@ function acquireWaitSlot(waitsByApp: Map<string, number>, app: string): Disposab
   };
 }
 
-function timeoutError(edges: readonly EdgeConfirmation[]): PatinaError {
-  const pending = edges.filter(({ state }) => state === "pending").map(({ node }) => node);
+function timeoutError(edges: readonly EdgeConfirmation[], requiresAll: boolean): PatinaError {
+  const pending = edges
+    .filter(({ state }) => state === "pending" || (requiresAll && state === "down"))
+    .map(({ node }) => node);
   const more = pending.length > NAMES_MAX ? ` and ${pending.length - NAMES_MAX} more edges` : "";
   const reason =
     pending.length === 0

@@ -33,6 +33,8 @@ export interface PurgeProgress {
 
 interface Wait {
   readonly id: PurgeId;
+  /** Edges that are down must confirm too. */
+  readonly requiresAll: boolean;
   readonly stateByNode: Map<string, EdgeConfirmation["state"]>;
   /** The number of edges on the platform, or null until an edge has reported it. */
   total: number | null;
@@ -58,10 +60,17 @@ export class PurgeWaiter {
     });
   }
 
-  /** Returns when every live edge has confirmed, `signal` aborts or the replica stops. */
-  async wait(id: PurgeId, signal: AbortSignal): Promise<PurgeProgress> {
+  /** Returns when every required edge has confirmed, `signal` aborts or the replica stops. */
+  async wait(id: PurgeId, signal: AbortSignal, requiresAll = false): Promise<PurgeProgress> {
     const edgeIndex = Math.floor(Math.random() * 2 ** 16);
-    const wait: Wait = { id, stateByNode: new Map(), total: null, edgeIndex, queriedAtMs: null };
+    const wait: Wait = {
+      id,
+      requiresAll,
+      stateByNode: new Map(),
+      total: null,
+      edgeIndex,
+      queriedAtMs: null,
+    };
     this.#waits.set(idText(id), wait);
     try {
       for (let pauseMs = PAUSE_MS.first; ; pauseMs = Math.min(1.5 * pauseMs, PAUSE_MS.last)) {
@@ -137,10 +146,15 @@ export class PurgeWaiter {
   }
 }
 
-/** An edge that is down is skipped, because it applies the purge when it returns. */
-function isConfirmed({ stateByNode, total }: Wait): boolean {
+/** By default, an edge that is down is skipped, because it applies the purge when it returns. */
+function isConfirmed({ requiresAll, stateByNode, total }: Wait): boolean {
   const isComplete = total !== null && stateByNode.size >= total;
-  return isComplete && !stateByNode.values().some((state) => state === "pending");
+  return (
+    isComplete &&
+    stateByNode
+      .values()
+      .every((state) => state === "confirmed" || (state === "down" && !requiresAll))
+  );
 }
 
 /** Pause between polls. It grows, so short waits finish quickly and long ones send little. */

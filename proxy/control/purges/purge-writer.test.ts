@@ -5,10 +5,26 @@ import type { SqlValue } from "../../../replica/types.ts";
 import { SLOTS, WHOLE_APP } from "./purge-rows.ts";
 import { PurgeWriter } from "./purge-writer.ts";
 
-test("an app's purges never use more than one ring of rows", async () => {
-  const { writer, countRows } = setUp(10_000);
-  for (let n = 0; n < 1_000; n++) await writer.write("shop", [["url", `/${n}`]]);
+test("purges at a slow pace use one ring of rows", async () => {
+  const { writer, clock, countRows } = setUp(300);
+  for (let n = 0; n < 1_000; n++, clock.nowMs += 4_000) await writer.write("shop", [WHOLE_APP]);
   expect(countRows()).toBe(SLOTS);
+});
+
+test("a burst overwrites no row, and a later burst reuses its rows", async () => {
+  const { writer, clock, countRows } = setUp(300);
+  for (const rows of [300, 304, 304]) {
+    for (let n = 0; n < 300; n++) await writer.write("shop", [["url", `/${n}`]]);
+    expect(countRows()).toBeGreaterThanOrEqual(300);
+    expect(countRows()).toBeLessThanOrEqual(rows);
+    clock.nowMs += 60_000;
+  }
+});
+
+test("an app's rows are bounded at any rate", async () => {
+  const { writer, countRows } = setUp(10_000);
+  for (let n = 0; n < 5_000; n++) await writer.write("shop", [WHOLE_APP]);
+  expect(countRows()).toBe(256 * SLOTS);
 });
 
 test("an app that exceeds its rate is rejected until it has waited, and others are not", async () => {

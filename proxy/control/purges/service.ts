@@ -1,5 +1,6 @@
 /** Accepts cache purges on every host, and applies the replicated ones on edges. */
 import type { ControlService } from "../service.ts";
+import { createAppDirectory } from "./app-directory.ts";
 import { cacheEdgeList } from "./edge-list.ts";
 import { startEdgePurges } from "./edge-purges.ts";
 import { PURGE_ROUTE, type PurgeState } from "./purge-route.ts";
@@ -14,22 +15,18 @@ export const PURGES_SERVICE: ControlService<PurgeState> = {
     const { config, mode, replica, log } = context;
     const { direct, store } = replica;
     const listEdges = cacheEdgeList(store);
-    const edge = mode === "edge" ? await startEdgePurges(context, listEdges) : null;
+    const writer = new PurgeWriter({
+      purgesPerMinute: config.cache.purges_per_minute,
+      publish: (statements) => replica.publish(statements),
+      nowMs: Date.now,
+    });
+    const edge = mode === "edge" ? await startEdgePurges({ ...context, writer }, listEdges) : null;
     const waiter = new PurgeWaiter({ direct, listEdges, pollEdges: edge?.pollEdges ?? null, log });
     return {
-      writer: new PurgeWriter({
-        purgesPerMinute: config.cache.purges_per_minute,
-        publish: (statements) => replica.publish(statements),
-        nowMs: Date.now,
-      }),
+      writer,
       waiter,
       waitsByApp: new Map(),
-      async isKnownApp(appId) {
-        if ((await store.getObject("apps", appId)) !== null) return true;
-        const first = { appId, after: "", limit: 1 };
-        const lists = [store.listObjects("machines", first), store.listObjects("hostnames", first)];
-        return (await Promise.all(lists)).some((list) => list.length > 0);
-      },
+      directory: createAppDirectory(store),
       stop() {
         waiter.stop();
         edge?.stop();

@@ -8,8 +8,14 @@ import {
   type ResponseView,
   type REPLY,
 } from "../../exchange/filter.ts";
+import { WAS_SKIPPED } from "../../http/content-codings.ts";
 import { BodyCollector } from "./body-collector.ts";
-import { type CacheRequest, CONDITIONS, KEY_LENGTH_MAX } from "./cache-request.ts";
+import {
+  type CacheRequest,
+  CONDITIONS,
+  isBoundToMachine,
+  KEY_LENGTH_MAX,
+} from "./cache-request.ts";
 import type { NewEntry } from "./cache-store.ts";
 import type { Entry, Resource } from "./entries.ts";
 import {
@@ -20,9 +26,15 @@ import {
   type ValuesOf,
 } from "./freshness.ts";
 import { describeForwarded } from "./pass-through.ts";
-import { type FetchOutcome, PendingResponse, UncacheableKeys } from "./pending-response.ts";
-import { opaqueTag } from "./preconditions.ts";
+import { type FetchOutcome, PendingResponse } from "./pending-response.ts";
+import { hasProof } from "./provenance.ts";
 import { tagHashesOf } from "./purge-log.ts";
+import {
+  conditionsFor,
+  describesSameResponse,
+  fitsInHead,
+  HEAD_BYTES_MAX,
+} from "./revalidation.ts";
 import { isForbiddenByUpstream, isStorableStatus, setsCookie } from "./storable.ts";
 import {
   type StoredBody,
@@ -32,7 +44,7 @@ import {
   valuesIn,
 } from "./stored-response.ts";
 import type { AppCache } from "./thread-cache.ts";
-import { varyNamesOf, varyRuleOf } from "./variants.ts";
+import { varyIdOf, varyNamesOf, varyRuleOf } from "./variants.ts";
 
 export interface FetchPlan {
   readonly cache: AppCache;
@@ -72,7 +84,10 @@ export class CacheFetch implements ResponseObserver {
     request.repeatInBackground({
       observer,
       omitted: [...CONDITIONS, "cache-control"],
-      added: validatorsOf(plan.entry),
+      added: [
+        ...conditionsFor(plan.entry?.response),
+        ...(plan.lookup.offered === plan.cache.offered ? [] : [NO_TRANSFORM]),
+      ],
       // The limit includes the head and the chunk framing.
       responseBytesMax: plan.cache.thread.bodyBytesMax * 2 + HEAD_BYTES_MAX,
     });
@@ -83,7 +98,7 @@ export class CacheFetch implements ResponseObserver {
   start(request: RequestView): void {
     this.#request = request;
     request.observe(this);
-    const validators = validatorsOf(this.#plan.entry);
+    const validators = conditionsFor(this.#plan.entry?.response);
     if (validators.length === 0) return;
     // The client's conditions are evaluated against the entry once that has been revalidated.
     request.removeHeader("if-none-match");
@@ -101,14 +116,13 @@ export class CacheFetch implements ResponseObserver {
     const { status } = response;
     // The hostname may have moved to another app since the lookup.
     const isOwn = response.upstream.appId === lookup.app;
-    if (isOwn && status === 304 && entry !== null && validatorsOf(entry).length > 0)
+    if (status === 304 && entry !== null && conditionsFor(entry.response).length > 0)
       return this.#revalidate(request, response, entry);
     if (isOwn && STALE_IF_ERROR_STATUSES.includes(status)) {
       const verdict = this.#serveStale(request, `fwd=stale; fwd-status=${status}`);
       if (verdict !== CONTINUE) return verdict;
     }
-    const isStored = isOwn && this.#store(request, response);
-    describeForwarded(response, `fwd=${reason}${isStored ? "; stored" : ""}`);
+    describeForwarded(response, `fwd=${reason}${this.#store(request, response)}`);
     return CONTINUE;
   }
 
@@ -130,35 +144,49 @@ export class CacheFetch implements ResponseObserver {
     this.#plan.cache.thread.store.endFetch(this.#resource);
   }
 
-  /** Returns true if the body is being collected. */
-  #store(request: RequestView, response: ResponseView): boolean {
+  /** Starts to collect the body if the response is cacheable. Returns the rest of `Cache-Status`. */
+  #store(request: RequestView, response: ResponseView): string {
     const { cache, lookup } = this.#plan;
     const { status } = response;
     const isBackground = this.#request === null;
-    if (lookup.isHead && !isBackground) return false;
+    if (lookup.isHead && !isBackground) return "";
     const valuesOf: ValuesOf = (name) => response.editedValues(name);
-    const freshness = this.#freshnessOf(response, valuesOf);
+    const freshness = this.#freshnessOf(
+      response,
+      valuesOf,
+      this.#defaultOf(request, status, valuesOf),
+    );
     const identity = freshness && this.#identify(request, valuesOf);
     const declaredBytes = declaredBytesOf(response);
     const isAllowed = isStorableStatus(status) || status === 206 || status === 304;
-    if (!freshness || !identity || !isAllowed || declaredBytes > cache.thread.bodyBytesMax) {
+    const fits = declaredBytes <= cache.thread.bodyBytesMax;
+    if (!freshness || !identity || !isAllowed || !fits || !this.#isExpected(request, response)) {
       // A 304 need not repeat the headers that would make the complete response cacheable.
       const isUnknown = status === 304 && !lookup.isAuthenticated && !isPrivate(valuesOf);
       if (status >= 500 || isUnknown) this.#settle("failed");
       else this.#reject();
-      return false;
+      return "";
     }
     // Compression skips a request with `Range`, so even a 200 is not what other clients would receive.
     if (status === 206 || status === 304 || (lookup.range !== "" && !isBackground)) {
       const isUseful = !isBackground && freshness.lifetimeSeconds > freshness.ageSeconds;
       const isFetched = isUseful && this.#fetchComplete(request);
       this.#settle(isFetched ? "retry" : "failed");
-      return false;
+      return "";
     }
-    if (!this.#isWorthStoring(freshness, valuesOf)) {
+    if (!isWorthStoring(freshness, valuesOf)) {
       this.#reject();
-      return false;
+      return "";
     }
+    // The uncompressed body would outlast the overload that has caused it.
+    if (request.get(WAS_SKIPPED) === true) {
+      this.#settle("failed");
+      return "";
+    }
+    if (freshness.ageSeconds >= freshness.lifetimeSeconds + freshness.whileRevalidateSeconds)
+      this.#settle("uncacheable");
+    // Waiters for another variant need not wait for this body.
+    this.#pending?.announce(identity.varyRule, identity.key);
     const headers = storedHeadersOf(response.allEditedHeaders());
     const parts = { status, headers, freshness, receivedAtMs: cache.thread.clock.nowMs };
     const commit = (body: StoredBody | null): void => {
@@ -173,13 +201,13 @@ export class CacheFetch implements ResponseObserver {
       onEnd: commit,
     });
     response.tapBody(this.#collector);
-    return true;
+    const knownBytes = declaredBytes || (response.completeBodyBytes ?? Infinity);
+    return knownBytes <= cache.thread.bodyBytesMax ? "; stored" : "; detail=storing";
   }
 
   #fetchComplete(request: RequestView): boolean {
     const { cache, lookup, pendingKey } = this.#plan;
-    const { clock, uncacheable } = cache.thread;
-    if (uncacheable.has(UncacheableKeys.hashOf(lookup, pendingKey), clock.nowMs)) return false;
+    if (cache.thread.uncacheable.hasRecent(lookup, pendingKey)) return false;
     const other = this.#resource.pending?.get(pendingKey);
     if (other !== undefined && other !== this.#pending) return true;
     return CacheFetch.startInBackground(request, this.#plan, this.#resource);
@@ -194,13 +222,19 @@ export class CacheFetch implements ResponseObserver {
     const headers = updateHeaders(stored.headers, received);
     const cookies = received.filter(([name]) => name === "set-cookie");
     const isUsable =
-      describesSameResponse(stored, response) && fitsInHead([...headers, ...cookies]);
+      this.#isExpected(request, response) &&
+      describesSameResponse(stored, response) &&
+      fitsInHead([...headers, ...cookies]);
     if (!store.isValid(entry) || !store.canSend(entry) || !isUsable) {
       this.#discard(entry);
       return this.#request === null ? CONTINUE : request.restart();
     }
     const valuesOf: ValuesOf = (name) => valuesIn(name === "age" ? received : headers)(name);
-    const freshness = this.#freshnessOf(response, valuesOf);
+    const freshness = this.#freshnessOf(
+      response,
+      valuesOf,
+      this.#defaultOf(request, stored.status, valuesOf),
+    );
     const parts = { status: stored.status, headers, receivedAtMs: clock.nowMs };
     const updated = new StoredResponse(
       { ...parts, freshness: freshness ?? UNCACHEABLE },
@@ -235,14 +269,35 @@ export class CacheFetch implements ResponseObserver {
     return request.replyStored(entry.response.replyTo(lookup, clock.nowMs, outcome));
   }
 
+  /** Returns whether the app, settings and machine that the cache key stands for have sent the response. */
+  #isExpected(request: RequestView, response: ResponseView): boolean {
+    const { lookup } = this.#plan;
+    const { appId, isGateway } = response.upstream;
+    if (appId !== lookup.app || (isGateway && !hasProof(response, lookup))) return false;
+    // A new sticky cookie means that another machine has responded, which may run another version.
+    return !isBoundToMachine(request) || response.editedValues("set-cookie").length === 0;
+  }
+
+  #defaultOf(request: RequestView, status: number, valuesOf: ValuesOf): number | undefined {
+    if (status !== 200 && status !== 206 && status !== 304) return undefined;
+    // Another app's rule must not be able to give one of this app's pages the path of an asset.
+    const isOwnPath = request.isRoutedByHost || request.hostApp === this.#plan.lookup.app;
+    const target = isOwnPath ? request.target : request.upstreamTarget;
+    return this.#plan.cache.rules.defaultLifetimeOf(target, valuesOf("content-type").join());
+  }
+
   /** Returns null if this request must not store the response. */
-  #freshnessOf(response: ResponseView, valuesOf: ValuesOf): Freshness | null {
+  #freshnessOf(
+    response: ResponseView,
+    valuesOf: ValuesOf,
+    defaultSeconds: number | undefined,
+  ): Freshness | null {
     const { cache, lookup } = this.#plan;
     const arrival: Arrival = {
       nowSeconds: Math.floor(Date.now() / 1_000),
       delaySeconds: (cache.thread.clock.nowMs - this.#startedAtMs) / 1_000,
     };
-    const freshness = freshnessOf(valuesOf, arrival);
+    const freshness = freshnessOf(valuesOf, arrival, defaultSeconds);
     if (freshness === null || (lookup.isAuthenticated && !freshness.isPublic)) return null;
     if (setsCookie(response, cache.stickyCookie)) return null;
     return isForbiddenByUpstream(response, arrival) ? null : freshness;
@@ -253,18 +308,11 @@ export class CacheFetch implements ResponseObserver {
     const names = varyNamesOf(valuesOf("vary"));
     const tags = tagHashesOf(valuesOf("cache-tag"));
     if (names === null || tags === null) return null;
-    const varyRule = varyRuleOf(names.join());
     const { lookup } = this.#plan;
+    const varyRule = varyRuleOf(varyIdOf(names, lookup, valuesOf("content-encoding").join()));
     const key = lookup.context + varyRule.variantOf(request, lookup);
     if (key.length > KEY_LENGTH_MAX) return null;
     return { url: this.#resource.url, key, varyRule, tags, purgeSerial: this.#purgeSerial };
-  }
-
-  /** A response that arrives stale is useful only if it can be revalidated or served stale. */
-  #isWorthStoring(freshness: Freshness, valuesOf: ValuesOf): boolean {
-    const graceSeconds = Math.max(freshness.whileRevalidateSeconds, freshness.ifErrorSeconds);
-    if (freshness.ageSeconds < freshness.lifetimeSeconds + graceSeconds) return true;
-    return valuesOf("etag").length > 0 || valuesOf("last-modified").length > 0;
   }
 
   #commit(added: NewEntry): void {
@@ -275,7 +323,7 @@ export class CacheFetch implements ResponseObserver {
     if (isStored) siblings?.offer(lookup.app, lookup.context, added);
     if (isStored && !response.isUsableAt(clock.nowMs, response.freshness.whileRevalidateSeconds))
       return this.#settle("uncacheable");
-    uncacheable.delete(UncacheableKeys.hashOf(lookup, pendingKey));
+    uncacheable.delete(lookup, pendingKey);
     this.#settle("retry");
   }
 
@@ -294,13 +342,10 @@ export class CacheFetch implements ResponseObserver {
 
   #settle(outcome: FetchOutcome): void {
     const { cache, lookup, pendingKey } = this.#plan;
-    const { clock, uncacheable } = cache.thread;
+    const { uncacheable } = cache.thread;
     const pending = this.#pending;
     if (outcome === "uncacheable") {
-      // A key is remembered only if a fetch was wasted on it, so a scan cannot displace the others.
-      const hash = UncacheableKeys.hashOf(lookup, pendingKey);
-      const wasWasted = pending?.hasWaiters === true || this.#request === null;
-      if (wasWasted || uncacheable.has(hash, clock.nowMs)) uncacheable.add(hash, clock.nowMs);
+      uncacheable.add(lookup, pendingKey);
     }
     if (pending === null) return;
     this.#pending = null;
@@ -311,31 +356,15 @@ export class CacheFetch implements ResponseObserver {
   }
 }
 
-function validatorsOf(entry: Entry | null): Header[] {
-  // An origin ignores conditions if its response would not be a 2xx (RFC 9110 section 13.2.1).
-  if (entry === null || entry.response.status >= 300) return [];
-  const { etag, lastModified } = entry.response;
-  const all: Header[] = [
-    ["if-none-match", etag],
-    ["if-modified-since", lastModified],
-  ];
-  return all.filter(([, value]) => value !== "");
-}
-
-/** Returns false if a 304 has another validator or varies by further headers (RFC 9111 section 4.3.4). */
-function describesSameResponse(stored: StoredResponse, response: ResponseView): boolean {
-  const [etag = stored.etag] = response.editedValues("etag");
-  if (stored.etag !== "" && opaqueTag(etag) !== opaqueTag(stored.etag)) return false;
-  const known = varyNamesOf(valuesIn(stored.headers)("vary")) ?? [];
-  // Compression adds `accept-encoding` to most 304s, because they have no `Content-Type`.
-  const isKnown = (name: string): boolean => name === "accept-encoding" || known.includes(name);
-  return varyNamesOf(response.editedValues("vary"))?.every(isKnown) === true;
-}
-
-/** Each 304 can add headers with new names, so a head could otherwise grow without limit. */
-function fitsInHead(headers: readonly Header[]): boolean {
-  const bytes = headers.reduce((sum, [name, value]) => sum + name.length + value.length, 0);
-  return headers.length <= HEAD_LINES_MAX && bytes <= HEAD_BYTES_MAX;
+/**
+ * Returns whether a response that arrives stale can be served stale or revalidated. A date does not identify
+ * a response that needs validation for every request, because each user may have another file at that URL.
+ */
+function isWorthStoring(freshness: Freshness, valuesOf: ValuesOf): boolean {
+  const graceSeconds = Math.max(freshness.whileRevalidateSeconds, freshness.ifErrorSeconds);
+  if (freshness.ageSeconds < freshness.lifetimeSeconds + graceSeconds) return true;
+  if (valuesOf("etag").length > 0) return true;
+  return freshness.lifetimeSeconds > 0 && valuesOf("last-modified").length > 0;
 }
 
 /** Returns the size of the complete body, or 0 if it is not known yet. */
@@ -349,8 +378,8 @@ function declaredBytesOf(response: ResponseView): number {
 const STALE_IF_ERROR_STATUSES = [500, 502, 503, 504];
 /** Limit per app and thread. No client connection bounds these fetches. */
 const BACKGROUND_FETCHES_MAX = 64;
-const HEAD_BYTES_MAX = 65_536;
-const HEAD_LINES_MAX = 256;
+/** Keeps a background fetch uncompressed, like the request whose key it has. */
+const NO_TRANSFORM: Header = ["cache-control", "no-transform"];
 const UNCACHEABLE: Freshness = {
   ageSeconds: 0,
   lifetimeSeconds: 0,

@@ -14,8 +14,9 @@ import type { ProxyError } from "../../http/proxy-error.ts";
 import { CacheFetch, type FetchPlan } from "./cache-fetch.ts";
 import { CacheRequest } from "./cache-request.ts";
 import type { Entry, Resource } from "./entries.ts";
-import { describing, invalidating, MARKING_PRIVATE } from "./pass-through.ts";
-import { type PendingResponse, UncacheableKeys, WAIT_MS_MAX } from "./pending-response.ts";
+import { describing, invalidating, proving } from "./pass-through.ts";
+import { type PendingResponse, WAIT_MS_MAX } from "./pending-response.ts";
+import { conditionsFor } from "./revalidation.ts";
 import { CACHE_NAME } from "./stored-response.ts";
 import type { AppCache } from "./thread-cache.ts";
 import { NO_VARY, type VaryRule } from "./variants.ts";
@@ -26,7 +27,7 @@ export class CacheFilter implements Filter {
 
   constructor(cache: AppCache) {
     this.#cache = cache;
-    this.#invalidating = invalidating(cache.thread);
+    this.#invalidating = invalidating(cache);
   }
 
   onRequest(request: RequestView): RequestVerdict {
@@ -35,13 +36,20 @@ export class CacheFilter implements Filter {
     const { method } = request;
     const isRead = method === "GET" || method === "HEAD";
     const isSafe = isRead || method === "OPTIONS" || method === "TRACE";
+    if (isSafe && request.peer.isEdge === true)
+      return observe(request, proving(request, this.#cache));
+    if (!this.#cache.thread.isOn) return CONTINUE;
     if (!isSafe) return observe(request, this.#invalidating);
-    if (request.peer.isEdge === true) return observe(request, MARKING_PRIVATE);
     if (!isRead) return observe(request, OTHER_METHOD);
     const { inbox } = this.#cache.thread;
     inbox.poll();
-    const lookup = new CacheRequest(request, method === "HEAD");
-    if (!lookup.isBypass && !inbox.isSuspended) return this.#lookUp(request, lookup);
+    const lookup = new CacheRequest(request, this.#cache, method === "HEAD");
+    if (!lookup.isBypass && !inbox.isSuspended) {
+      // A machine that saw an ignored parameter could put one client's value into everyone's response.
+      if (lookup.upstreamTarget !== request.upstreamTarget)
+        request.setTarget(lookup.upstreamTarget);
+      return this.#lookUp(request, lookup);
+    }
     request.cacheResult = "bypass";
     return observe(request, BYPASS);
   }
@@ -88,9 +96,15 @@ export class CacheFilter implements Filter {
     resource: Resource | null,
     entry: Entry | null,
   ): FetchPlan {
-    const variant = resource?.varyGroups[0]?.rule.variantOf(request, lookup) ?? "";
     // A URL can be cacheable for anonymous clients and private for the others.
-    const pendingKey = `${lookup.isAuthenticated ? "+" : "-"}${lookup.context}${variant}`;
+    const baseKey = `${lookup.isAuthenticated ? "+" : "-"}${lookup.context}`;
+    let variant = resource?.varyGroups[0]?.rule.variantOf(request, lookup) ?? "";
+    const arriving = resource?.pending?.get(baseKey + variant)?.variant;
+    if (arriving) {
+      const wanted = arriving.rule.variantOf(request, lookup);
+      if (lookup.context + wanted !== arriving.key) variant = wanted;
+    }
+    const pendingKey = baseKey + variant;
     const isFresh = entry?.response.isUsableAt(this.#cache.thread.clock.nowMs, 0) === true;
     const ofMiss = variant === "" ? "uri-miss" : "vary-miss";
     const reason = entry === null ? ofMiss : isFresh ? "request" : "stale";
@@ -117,7 +131,7 @@ export class CacheFilter implements Filter {
     const fetch = new CacheFetch(
       request.get(FETCH) === undefined ? plan : { ...plan, entry: null },
     );
-    if (canShare && !lookup.isHead) fetch.acceptWaiters();
+    if (canShare) fetch.acceptWaiters();
     fetch.start(request);
     request.set(FETCH, fetch);
     return CONTINUE;
@@ -149,14 +163,19 @@ export class CacheFilter implements Filter {
     });
   }
 
-  /** Returns false if another request's response would probably not be usable for this request. */
+  /** Returns false if this request and another one would probably not benefit from one fetch. */
   #canShare(request: RequestView, { entry, lookup, pendingKey }: FetchPlan): boolean {
-    const { clock, uncacheable } = this.#cache.thread;
     if (request.get(WAITS)?.left === 0 || entry?.response.freshness.lifetimeSeconds === 0)
       return false;
     if (lookup.directives?.has("no-cache") === true || lookup.directives?.get("max-age") === 0)
       return false;
-    return !uncacheable.has(UncacheableKeys.hashOf(lookup, pendingKey), clock.nowMs);
+    // The machine can respond to these requests long before the complete body has arrived.
+    if (lookup.isHead || lookup.range !== "") return false;
+    const isConditional = lookup.ifNoneMatch !== "" || lookup.ifModifiedSince !== "";
+    if (isConditional && conditionsFor(entry?.response).length === 0) return false;
+    // Most responses to such requests are private, so only a public entry justifies a wait.
+    if (lookup.isAuthenticated && entry === null) return false;
+    return !this.#cache.thread.uncacheable.has(lookup, pendingKey);
   }
 
   #pendingOf({ lookup, pendingKey }: FetchPlan): PendingResponse | null {
@@ -176,7 +195,7 @@ function waitFor(request: RequestView, pending: PendingResponse): RequestVerdict
   const waits = request.get(WAITS) ?? { left: WAITS_MAX };
   request.set(WAITS, waits);
   const event = pending.join().then((outcome) => {
-    waits.left = outcome === "retry" ? waits.left - 1 : 0;
+    if (outcome !== "varies") waits.left = outcome === "retry" ? waits.left - 1 : 0;
   });
   return wait(request, event);
 }

@@ -1,13 +1,33 @@
 /** Reads the cache key of a GET or HEAD request, and the headers that affect its lookup. */
+import { ruleRequestOf } from "../../../routing/rules/rule-request.ts";
 import type { RequestView } from "../../exchange/filter.ts";
+import { type CodingName, forbidsTransform } from "../../http/content-codings.ts";
 import { NAME } from "../../http/core/header-names.ts";
 import { HeaderSelector } from "../../http/core/header-selector.ts";
+import type { CacheRules } from "./cache-rules.ts";
 import { type Directives, parseCacheControl } from "./directives.ts";
+import type { EncodingRequest } from "./encodings.ts";
+import type { Provenance, SettingsDigests } from "./provenance.ts";
 
-export class CacheRequest {
+/** The parts of an app's settings that its cache keys depend on. */
+export interface KeySources {
+  readonly rules: CacheRules;
+  /** The codings with which the edge compresses the app's responses. */
+  readonly offered: readonly CodingName[];
+  readonly digests: SettingsDigests;
+  /** Identifies the app's settings in all regions. */
+  readonly digest: string;
+}
+
+export class CacheRequest implements EncodingRequest, Provenance {
   readonly app: string;
+  readonly service: string;
+  readonly digest: string;
+  readonly routingApp: string;
   /** The hostname, path and query, in the form that purges use. */
   readonly url: string;
+  /** The path and query that the machine receives on a miss. */
+  readonly upstreamTarget: string;
   /** The rest of the key, except for the headers in `Vary`. Its parts are separated by line feeds. */
   context: string;
   readonly isHead: boolean;
@@ -17,16 +37,24 @@ export class CacheRequest {
   isBypass: boolean;
   /** The client's `Cache-Control`, or null if it has sent none. */
   directives: Directives | null = null;
+  offered: readonly CodingName[];
+  acceptEncoding = "";
   range = "";
   ifRange = "";
   ifNoneMatch = "";
   ifModifiedSince = "";
   #cacheControl = "";
 
-  constructor(request: RequestView, isHead: boolean) {
-    const { host, target } = request;
+  constructor(request: RequestView, cache: KeySources, isHead: boolean) {
+    const { rules } = cache;
+    const target = rules.withoutIgnored(request.target);
+    this.upstreamTarget = rules.withoutIgnored(request.upstreamTarget);
+    this.offered = cache.offered;
     this.app = request.app;
-    this.url = host + target;
+    this.service = request.service;
+    this.digest = cache.digest;
+    this.routingApp = cache.digests.routingAppOf(request);
+    this.url = request.host + target;
     this.context = this.#routeOf(request, target);
     this.isHead = isHead;
     this.isAuthenticated = request.isAuthenticated;
@@ -34,30 +62,34 @@ export class CacheRequest {
     this.isBypass = request.bodyBytes > 0 || request.isRerouted;
     const selector = request.peer.isTrusted ? FROM_TRUSTED_PEER : FROM_CLIENT;
     for (const [name, value] of request.receivedHeaders(selector)) this.#read(name, value);
-    if (this.#cacheControl !== "") this.#readDirectives(this.#cacheControl);
+    if (this.#cacheControl !== "") this.#readDirectives(this.#cacheControl, rules);
+    this.isBypass ||=
+      rules.hasBypass && rules.bypassOf(ruleRequestOf(request), request.upstreamTarget) !== null;
     if (this.url.length + this.context.length > KEY_LENGTH_MAX) this.isBypass = true;
   }
 
   /** Describes what the machine learns from the edge's own headers, and which machines may respond. */
   #routeOf(request: RequestView, target: string): string {
-    const { authority, peer, steering, upstreamTarget } = request;
-    let key = request.service;
+    const { authority, peer, steering } = request;
+    const { upstreamTarget } = this;
+    let key = this.service;
     if (peer.listener.isTls) key += "\ntls";
     // The edge drops headers of other clients that it forwards for a trusted peer.
     if (peer.isTrusted) key += "\ntrusted";
     // `Host`, `X-Forwarded-Host` and `X-Forwarded-Port` repeat the client's spelling and port.
     if (authority !== request.host) key += `\nauthority=${authority}`;
-    if (!request.isRoutedByHost) key += `\nfrom=${request.hostApp}`;
+    // A gateway's response has the edits of that app, such as its CORS headers.
+    if (this.routingApp !== "") key += `\nfrom=${this.routingApp}`;
     if (upstreamTarget !== target) key += `\ntarget=${upstreamTarget}`;
     if (steering.version !== "") key += `\nversion=${steering.version}`;
     if (steering.excludedVersions.length > 0) key += `\nexcept=${steering.excludedVersions.join()}`;
-    // A sticky session can stay on its machine although a split has chosen another version.
-    if (steering.tagVersions !== null && steering.machineTag >= 0)
-      key += `\nmachine=${steering.machineTag}`;
+    if (isBoundToMachine(request)) key += `\nmachine=${steering.machineTag}`;
     return key;
   }
 
-  #readDirectives(text: string): void {
+  #readDirectives(text: string, rules: CacheRules): void {
+    if (forbidsTransform([text])) this.offered = [];
+    if (rules.ignoresClientControl) return;
     if (isBypassingControl(text)) this.isBypass = true;
     else this.directives = parseCacheControl([text]);
   }
@@ -70,6 +102,9 @@ export class CacheRequest {
         break;
       case "cache-control":
         this.#cacheControl = joined(this.#cacheControl, value);
+        break;
+      case "accept-encoding":
+        this.acceptEncoding = joined(this.acceptEncoding, value);
         break;
       case "range":
         // Compression skips even an empty range.
@@ -94,9 +129,18 @@ export class CacheRequest {
   }
 }
 
+/** Returns whether a sticky session can stay on its machine although a split has chosen another version. */
+export function isBoundToMachine({ steering }: RequestView): boolean {
+  return steering.tagVersions !== null && steering.machineTag >= 0;
+}
+
 /** Returns the name of a header that makes any client's request bypass the cache, or null. */
-export function bypassingHeaderOf(request: Pick<RequestView, "headerValues">): string | null {
-  if (isBypassingControl(request.headerValues("cache-control").join(", "))) return "cache-control";
+export function bypassingHeaderOf(
+  request: Pick<RequestView, "headerValues">,
+  rules: CacheRules,
+): string | null {
+  const control = request.headerValues("cache-control").join(", ");
+  if (!rules.ignoresClientControl && isBypassingControl(control)) return "cache-control";
   return BYPASSING.find((name) => request.headerValues(name).length > 0) ?? null;
 }
 
@@ -133,6 +177,7 @@ const NAMES = [
   "authorization",
   "proxy-authorization",
   "cache-control",
+  "accept-encoding",
   ...CONDITIONS,
   ...BYPASSING,
   ...OVERRIDES,

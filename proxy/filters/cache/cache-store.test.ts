@@ -163,7 +163,7 @@ test.each([2, 30])(
 
 test("a URL keeps only the Vary rules of its entries", () => {
   const { store, begin } = createStore(100);
-  for (const name of ["x-1", "x-2", "x-3"]) begin("a", "h/")(new VaryRule([name]));
+  for (const name of ["x-1", "x-2", "x-3"]) begin("a", "h/")(new VaryRule(name));
   const resource = store.find("a", "", "h/")!;
   for (const key of ["x-1", "x-3"]) store.remove(resource.entries.get(key)!);
   expect(resource.varyGroups.map(({ rule }) => rule.id)).toEqual(["x-2"]);

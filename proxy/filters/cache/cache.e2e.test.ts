@@ -244,6 +244,35 @@ test.each([
   expect(await app.bodies({}, {})).toBe("1 3");
 });
 
+const [OLDER, NEWER] = ["Mon, 01 Jun 2020 00:00:00 GMT", "Tue, 02 Jun 2020 00:00:00 GMT"];
+
+test.each([
+  ["the same date", { "last-modified": NEWER }, "1 1"],
+  ["an older date", { "last-modified": OLDER }, "1 3"],
+  ["no validator", {}, "1 3"],
+  ["an ETag", { "last-modified": NEWER, etag: '"v"' }, "1 3"],
+])("an entry with only a date and a 304 with %s yield %j, %s", async (_name, second, bodies) => {
+  const app = await startCachedApp(stack, (request, response, count) => {
+    if (request.headers["if-modified-since"] !== undefined) response.writeHead(304, second).end();
+    else sending({ ...FRESH, age: "600", "last-modified": NEWER })(request, response, count);
+  });
+  expect(await app.bodies({}, {})).toBe(bodies);
+});
+
+test("a response without a lifetime is not stored if its only validator is a date", async () => {
+  const headers = { "cache-control": "no-cache, max-age=0", "last-modified": NEWER };
+  const app = await startCachedApp(stack, sending(headers));
+  await app.bodies({}, {});
+  expect(app.received[1]?.headers["if-modified-since"]).toBeUndefined();
+});
+
+test("Cache-Status does not report a body of unknown size as stored", async () => {
+  const app = await startCachedApp(stack, (_request, response) => {
+    response.writeHead(200, FRESH).end(Buffer.alloc(9 * 2 ** 20));
+  });
+  expect(outcomeOf(await app.get())).toBe("fwd=uri-miss; detail=storing");
+});
+
 test("304s cannot grow a stored head without limit", async () => {
   const app = await startCachedApp(stack, (request, response, count) => {
     const added = Object.fromEntries(

@@ -7,46 +7,78 @@
  * An entry belongs to the app whose machine has produced it, also if another app's rule has routed the
  * request there. It holds the response after that app's filters, so a change of its settings purges the app.
  */
-import { hash } from "node:crypto";
-import { flag } from "#base/setting-values.ts";
 import type { AppSettings } from "#base/settings-schema.ts";
+import { RuleRequest } from "../../../routing/rules/rule-request.ts";
 import { defineFilter, type FilterThread } from "../../exchange/filter.ts";
+import { type CompressionSetting, offeredBy } from "../../http/content-codings.ts";
 import { CacheFilter } from "./cache-filter.ts";
 import { describeEntries } from "./cache-probe.ts";
 import { bypassingHeaderOf } from "./cache-request.ts";
+import { CacheRules } from "./cache-rules.ts";
+import { type CacheOptions, cacheSetting } from "./cache-setting.ts";
+import { digestOf, SettingsDigests } from "./provenance.ts";
 import { PurgeInbox } from "./purge-channel.ts";
-import { type CacheConfig, ThreadCache } from "./thread-cache.ts";
+import { type AppCache, type CacheConfig, ThreadCache } from "./thread-cache.ts";
 
 export const cache = defineFilter({
   name: "cache",
-  settings: { cache: flag },
+  settings: { cache: cacheSetting },
   onInvalid: "ignore",
   compile(settings, thread: FilterThread<CacheConfig>, source) {
     // This first runs when the thread starts, for the apps without settings.
     thread.once(createInbox);
-    if (settings.cache !== true || thread.config.cache.bytes_max === 0) return null;
-    const { sticky_cookie: stickyCookie = "" } = settings as AppSettings;
+    const digests = thread.once(createDigests);
+    digests.add(settings, source?.column ?? "");
+    if (!settings.cache) return null;
+    const { compression = false, sticky_cookie: stickyCookie = "" } = settings as AppSettings;
     const shared = thread.once(createThreadCache);
+    const digest = digestOf(source?.column ?? "");
     // The serial changes when an app is deleted and recreated, but starts over in a rebuilt routing table.
-    const revision = hash("sha256", `${source?.serial} ${source?.column}`, "base64");
-    shared.revisions.set(settings, revision);
-    return new CacheFilter({ thread: shared, revision, stickyCookie: stickyCookie as string });
+    const revision = `${source?.serial} ${digest}`;
+    const app: AppCache = {
+      thread: shared,
+      rules: rulesOf(settings.cache),
+      offered: offeredBy(compression as CompressionSetting),
+      digests,
+      digest,
+      revision,
+      stickyCookie: stickyCookie as string,
+    };
+    shared.apps.set(settings, app);
+    return new CacheFilter(app);
   },
-  explain: ({ cache: isOn }) => (isOn === true ? "stores responses with explicit freshness" : null),
-  async inspect(app, request, config) {
-    const { method, host, target } = request;
-    if (config.cache.bytes_max === 0) return "off, because cache.bytes_max is 0";
+  explain({ cache: setting = false }, request) {
+    const { method, target } = request;
+    if (setting === false) return null;
     if (method !== "GET" && method !== "HEAD") return `does not apply to ${method} requests`;
-    const bypassing = bypassingHeaderOf(request);
-    if (bypassing !== null) return `bypassed because of the header ${bypassing}`;
-    return await describeEntries({ app, url: host + target }, config.threads);
+    const rules = rulesOf(setting);
+    const header = bypassingHeaderOf(request, rules);
+    if (header !== null) return `bypassed because of the header ${header}`;
+    const option = rules.bypassOf(new RuleRequest(request), target);
+    return option === null ? LOOKED_UP : `bypassed because of ${option}`;
+  },
+  async inspect({ app, effect }, { host, target }, config) {
+    if (config.cache.bytes_max === 0) return "off, because cache.bytes_max is 0";
+    return effect === LOOKED_UP
+      ? await describeEntries({ app, url: host + target }, config.threads)
+      : effect;
   },
 });
+
+function rulesOf(setting: CacheOptions | boolean): CacheRules {
+  return new CacheRules(typeof setting === "object" ? setting : {});
+}
 
 function createThreadCache(thread: FilterThread<CacheConfig>): ThreadCache {
   return new ThreadCache(thread, thread.once(createInbox));
 }
 
+function createDigests(thread: FilterThread): SettingsDigests {
+  return new SettingsDigests(thread);
+}
+
 function createInbox(): PurgeInbox {
   return new PurgeInbox();
 }
+
+const LOOKED_UP = "stores responses that have a lifetime";

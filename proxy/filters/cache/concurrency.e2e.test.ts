@@ -10,6 +10,7 @@ import {
   outcomeOf,
   purge,
   sending,
+  skipSeconds,
   startCachedApp,
   until,
   watchWaiters,
@@ -96,6 +97,54 @@ test("a waiter never receives a response with a cookie, or for another variant",
     expect(seen).toEqual(["en", "de", "de"]);
   }
   expect(app.received.filter(({ url }) => url === "/vary")).toHaveLength(2);
+});
+
+test.each([
+  ["a range", {}, { range: "bytes=0-0" }],
+  ["a conditional request", {}, { "if-none-match": '"v"' }],
+  ["a request after a conditional one", { "if-none-match": '"v"' }, {}],
+  ["an authorized request", { authorization: "ada" }, { authorization: "bob" }],
+])("%s does not wait for another request's fetch", async (_name, first, second) => {
+  const app = await startCachedApp(stack, sending({}));
+  const held = app.hold();
+  watchWaiters();
+  const responses = [app.get(first)];
+  await until(() => held.length === 1);
+  responses.push(app.get(second));
+  await until(() => held.length === 2);
+  for (const respond of held) respond();
+  expect((await Promise.all(responses)).map(({ body }) => body)).toEqual(["1", "2"]);
+});
+
+test("requests do not wait for each other after one uncacheable response, however long ago", async () => {
+  const app = await startCachedApp(stack, sending({}));
+  await app.get();
+  await skipSeconds(3_600);
+  const held = app.hold();
+  watchWaiters();
+  const responses = times(2, () => app.get());
+  await until(() => held.length === 2);
+  for (const respond of held) respond();
+  expect(await Promise.all(responses)).toHaveLength(2);
+});
+
+test("a waiter for another variant is forwarded as soon as the head has arrived", async () => {
+  const ends: (() => void)[] = [];
+  const app = await startCachedApp(stack, ({ headers }, response) => {
+    response.writeHead(200, { ...FRESH, vary: "x-language" }).write(String(headers["x-language"]));
+    ends.push(() => response.end());
+  });
+  const [respond, held, waiters] = [app.handler, app.hold(), watchWaiters()];
+  const responses = [app.get({ "x-language": "en" })];
+  await until(() => held.length === 1);
+  responses.push(app.get({ "x-language": "en" }), app.get({ "x-language": "de" }));
+  await waiters(2);
+  app.handler = respond;
+  held[0]?.();
+  await until(() => ends.length === 2);
+  for (const end of ends) end();
+  expect((await Promise.all(responses)).map(({ body }) => body)).toEqual(["en", "en", "de"]);
+  expect(app.received).toHaveLength(2);
 });
 
 test("if the fetching client disconnects, one waiter takes over", async () => {

@@ -29,27 +29,37 @@ export interface Arrival {
   readonly delaySeconds: number;
 }
 
-/** Returns null if the response must not be stored, or has no explicit freshness. */
-export function freshnessOf(valuesOf: ValuesOf, arrival: Arrival): Freshness | null {
+/**
+ * Returns null if the response must not be stored, or has no lifetime. `defaultSeconds` applies only to a
+ * response without any caching instructions.
+ */
+export function freshnessOf(
+  valuesOf: ValuesOf,
+  arrival: Arrival,
+  defaultSeconds?: number,
+): Freshness | null {
   const targeted = parseTargetedControl(valuesOf("cdn-cache-control"));
   const directives = targeted ?? parseCacheControl(valuesOf("cache-control"));
   if (forbidsStoring(directives)) return null;
-  const maxAge = directives.get("s-maxage") ?? directives.get("max-age");
+  const maxAge =
+    directives.get("s-maxage") ??
+    directives.get("max-age") ??
+    (defaultSeconds === undefined || hasInstructions(valuesOf) ? undefined : defaultSeconds);
   const expires = targeted === null && maxAge === undefined ? valuesOf("expires") : [];
   if (maxAge === undefined && expires.length === 0) return null;
   const { nowSeconds } = arrival;
   const date = parseHttpDate(valuesOf("date")[0] ?? "", nowSeconds) || nowSeconds;
   const lifetime = maxAge ?? Math.min(...expires.map((one) => parseHttpDate(one, date))) - date;
   // A list of header names after `no-cache` or `private` is ignored, which the RFC permits.
-  const isNoCache = directives.has("no-cache");
+  const mustValidate = directives.has("no-cache");
   // `s-maxage` alone forbids stale responses too, but apps pair it with these two directives on purpose.
   const allowsStale =
-    !isNoCache && !directives.has("must-revalidate") && !directives.has("proxy-revalidate");
+    !mustValidate && !directives.has("must-revalidate") && !directives.has("proxy-revalidate");
   const staleSeconds = (name: string): number => (allowsStale && directives.get(name)) || 0;
   return {
     ageSeconds: Math.max(0, nowSeconds - date, upstreamAgeOf(valuesOf("age"), arrival)),
     // An invalid lifetime is NaN, and makes the response stale.
-    lifetimeSeconds: !isNoCache && lifetime > 0 ? lifetime : 0,
+    lifetimeSeconds: !mustValidate && lifetime > 0 ? lifetime : 0,
     whileRevalidateSeconds: staleSeconds("stale-while-revalidate"),
     ifErrorSeconds: staleSeconds("stale-if-error"),
     isPublic: directives.has("public") || (directives.get("s-maxage") ?? NaN) >= 0,
@@ -58,8 +68,20 @@ export function freshnessOf(valuesOf: ValuesOf, arrival: Arrival): Freshness | n
 
 /** Returns whether the header that applies to the edge contains `private` or `no-store`. */
 export function isPrivate(valuesOf: ValuesOf): boolean {
+  return forbidsStoring(directivesOf(valuesOf));
+}
+
+export function hasInstructions(valuesOf: ValuesOf): boolean {
+  return INSTRUCTIONS.some((name) => valuesOf(name).length > 0);
+}
+
+export function isNoCache(valuesOf: ValuesOf): boolean {
+  return directivesOf(valuesOf).has("no-cache");
+}
+
+function directivesOf(valuesOf: ValuesOf): Directives {
   const targeted = parseTargetedControl(valuesOf("cdn-cache-control"));
-  return forbidsStoring(targeted ?? parseCacheControl(valuesOf("cache-control")));
+  return targeted ?? parseCacheControl(valuesOf("cache-control"));
 }
 
 function forbidsStoring(directives: Directives): boolean {
@@ -74,3 +96,11 @@ function upstreamAgeOf([value = ""]: readonly string[], { delaySeconds }: Arriva
   const digits = /^(\d+)\s*(?:,|$)/.exec(value)?.[1];
   return digits === undefined ? 0 : Math.min(Number(digits), SECONDS_MAX) + delaySeconds;
 }
+
+const INSTRUCTIONS = [
+  "cache-control",
+  "cdn-cache-control",
+  "surrogate-control",
+  "expires",
+  "pragma",
+];

@@ -3,6 +3,8 @@ import { hashSync } from "bcryptjs";
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { VERSION_ROW } from "#base/machine-version.ts";
 import { hostnameRow, rowOf, settingsRow } from "../../../routing/rows-fixture.ts";
+import { AppPolicies } from "../../exchange/app-policy.ts";
+import { FilteredResponse } from "../../exchange/response-view.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import {
   FRESH,
@@ -97,6 +99,7 @@ describe.each(["HTTP/1.1", "two regions"] as const)("over %s", (transport) => {
     ["a cookie", { "set-cookie": "session=1" }, 200, { "set-cookie": null }],
     ["Vary", { vary: "cookie" }, 200, { vary: "accept" }],
     ["an error status", {}, 400, {}],
+    ["no-cache", { "cache-control": "no-cache" }, 200, {}],
   ])(
     "a header rule cannot make a response with %s cacheable",
     async (_name, headers, status, rules) => {
@@ -133,17 +136,25 @@ describe.each(["HTTP/1.1", "two regions"] as const)("over %s", (transport) => {
     const app = await startCachedApp(stack, sending(FRESH), {
       transport,
       settings: { split, sticky_cookie: "s" },
+      proxy: { trusted_proxies: ["127.0.0.1"] },
     });
     await app.route.machine("v2", (_request, response) => response.writeHead(200, FRESH).end("v2"));
     const key = ["v2", VERSION_ROW.service, VERSION_ROW.name];
     app.route.edges.at(-1)?.apply([rowOf("checks", key, { status: "v2" })]);
-    const random = vi.spyOn(Math, "random").mockReturnValue(0.1);
-    const cookie = (await app.get({}, "/start")).headers.get("set-cookie")?.split(";")[0] ?? "";
-    expect(await app.bodies({})).toBe("v2");
-    random.mockReturnValue(0.9);
-    expect(await app.bodies({ cookie }, {}, {})).toBe("v2 1 1");
-    random.mockReturnValue(0.1);
-    expect(await app.bodies({})).toBe("v2");
+    const visitors = Array.from({ length: 20 }, (_, at) => ({ "x-forwarded-for": `10.0.0.${at}` }));
+    const first = await app.bodies(...visitors);
+    expect(new Set(first.split(" "))).toEqual(new Set(["v2", "1"]));
+    // These hits have set no cookie, so only the address keeps each visitor on its version.
+    expect(await app.bodies(...visitors)).toBe(first);
+    const [onNew = {}, onOld = {}] = ["v2", "1"].map(
+      (one) => visitors[first.split(" ").indexOf(one)],
+    );
+    const cookie = (await app.get(onNew, "/start")).headers.get("set-cookie")?.split(";")[0] ?? "";
+    expect(await app.bodies({ ...onOld, cookie }, onOld, onNew)).toBe("v2 1 v2");
+    // Another machine responds for a session whose own is unavailable, which must not be stored.
+    expect(await app.bodies({ ...onOld, cookie: "s=1." }, { ...onOld, cookie: "s=1." })).toBe(
+      "2 3",
+    );
   });
 
   test("a response of another app belongs to that app, which decides on caching and can purge it", async () => {
@@ -195,6 +206,74 @@ test.each([true, false])(
     expect((await app.get()).status).toBe(401);
   },
 );
+
+describe("with a gateway whose state differs from the first edge's", () => {
+  const transport = "two regions";
+
+  test.each([
+    ["other settings", settingsRow({ cache: true, response_headers: { "x-old": "1" } })],
+    ["no cache, like an older version", settingsRow({})],
+    [
+      "another service",
+      rowOf("hostnames", ["a.test"], { hostname: "a.test", app_id: "a", service: "web" }),
+    ],
+  ])("nothing is stored while the gateway has %s", async (_name, row) => {
+    const app = await startCachedApp(stack, sending(FRESH), { transport });
+    app.route.edges[1]!.apply([row]);
+    expect(await app.bodies({}, {})).toBe("1 2");
+    app.route.edges[1]!.apply([settingsRow({ cache: true }), hostnameRow()]);
+    expect(await app.bodies({}, {})).toBe("3 3");
+  });
+
+  test.each([true, false])(
+    "the hostname's previous app with cache = %s cannot forge a proof",
+    async (cache) => {
+      const app = await startCachedApp(stack, sending(FRESH), { transport });
+      const added = vi.spyOn(FilteredResponse.prototype, "addHeader");
+      expect((await app.get({}, "/own")).headers.get("x-request-id")).not.toContain("cacheable");
+      const proof = added.mock.calls.find(([name]) => name === "x-request-id")![1];
+      const forged = { ...FRESH, "x-request-id": proof, x_request_id: proof };
+      await app.route.machine(
+        "b1",
+        (_request, response) => response.writeHead(200, forged).end("b"),
+        { app: "b" },
+      );
+      app.route.configure({ cache }, "b");
+      app.route.edges[1]!.apply([
+        rowOf("hostnames", ["a.test"], { hostname: "a.test", app_id: "b" }),
+      ]);
+      expect(await app.bodies({})).toBe("b");
+      app.route.edges[1]!.apply([hostnameRow()]);
+      expect(await app.bodies({}, {})).toBe("2 2");
+    },
+  );
+
+  test("a 304 does not renew an entry", async () => {
+    const app = await startCachedApp(
+      stack,
+      (request, response, count) => {
+        const isConditional = request.headers["if-none-match"] !== undefined;
+        const headers = { ...FRESH, etag: '"v"', age: isConditional ? "0" : "600" };
+        sending(headers, isConditional ? 304 : 200)(request, response, count);
+      },
+      { transport },
+    );
+    await app.get();
+    app.route.edges[1]!.apply([settingsRow({ cache: true, via: false })]);
+    expect(await app.bodies({})).toBe("3");
+  });
+});
+
+test("a response that was not compressed because of overload is not stored", async () => {
+  const app = await startCachedApp(stack, sending({ ...FRESH, "content-type": "text/plain" }), {
+    settings: { compression: true },
+  });
+  const gzip = { "accept-encoding": "gzip" };
+  const load = vi.spyOn(AppPolicies.prototype, "isOverloaded", "get").mockReturnValue(true);
+  expect(await app.bodies(gzip)).toBe("1");
+  load.mockRestore();
+  expect((await app.get(gzip)).headers.get("content-encoding")).toBe("gzip");
+});
 
 test("a request with Authorization neither stores nor uses a response that is not public", async () => {
   const app = await startCachedApp(stack, sending(FRESH));

@@ -7,9 +7,10 @@ import {
 } from "../../exchange/filter.ts";
 import { markPrivate } from "../../http/cdn-cache-control.ts";
 import { freshnessOf } from "./freshness.ts";
+import { addProof } from "./provenance.ts";
 import { isForbiddenByUpstream } from "./storable.ts";
 import { CACHE_NAME } from "./stored-response.ts";
-import type { ThreadCache } from "./thread-cache.ts";
+import type { AppCache } from "./thread-cache.ts";
 
 /** Adds `Cache-Status` to an upstream's response, and removes the tags, which are meant for the edge. */
 export function describeForwarded(response: ResponseView, outcome: string): void {
@@ -22,24 +23,35 @@ export function describing(outcome: string): ResponseObserver {
 }
 
 /** Purges the URLs that a successful unsafe request may have changed (RFC 9111 section 4.4). */
-export function invalidating(thread: ThreadCache): ResponseObserver {
+export function invalidating({ rules, thread }: AppCache): ResponseObserver {
   return observing((request, response) => {
     if (response.status < 400)
-      thread.invalidate(response.upstream.appId, changedUrlsOf(request, response));
+      thread.invalidate(
+        response.upstream.appId,
+        changedUrlsOf(request, response).map((url) => rules.withoutIgnored(url)),
+      );
     if (request.peer.isEdge !== true) describeForwarded(response, "fwd=method");
   });
 }
 
 /**
- * Runs at the edge of another region, and marks a response as private if the first edge cannot see that it
- * must not be stored. That edge sees the response after header rules and with new framing.
+ * Runs at a gateway, and adds the proof that lets the first edge store a response. That edge sees the
+ * response after header rules and with new framing, so only the gateway can check the machine's own head.
  */
-export const MARKING_PRIVATE = observing((_request, response) => {
-  const arrival = { nowSeconds: Math.floor(Date.now() / 1_000), delaySeconds: 0 };
-  const mayBeStored =
-    response.status === 304 || freshnessOf((name) => response.editedValues(name), arrival) !== null;
-  if (mayBeStored && isForbiddenByUpstream(response, arrival)) markPrivate(response);
-});
+export function proving(request: RequestView, { digest, digests }: AppCache): ResponseObserver {
+  const { app, service } = request;
+  const provenance = { app, service, digest, routingApp: digests.routingAppOf(request) };
+  return observing((_request, response) => {
+    const arrival = { nowSeconds: Math.floor(Date.now() / 1_000), delaySeconds: 0 };
+    if (!isForbiddenByUpstream(response, arrival)) {
+      if (response.upstream.appId === app) addProof(response, provenance);
+      return;
+    }
+    // Edges of version 0.2 ignore proofs.
+    const freshness = freshnessOf((name) => response.editedValues(name), arrival);
+    if (response.status === 304 || freshness !== null) markPrivate(response);
+  });
+}
 
 function changedUrlsOf({ host, target }: RequestView, response: ResponseView): string[] {
   const named = ["location", "content-location"].flatMap((name) => {

@@ -52,6 +52,6 @@ function matchesStrongly(ifRange: string, { etag, lastModified, date }: Validato
   return ifRange === lastModified && secondsOf(lastModified) < secondsOf(date);
 }
 
-function secondsOf(date: string): number {
+export function secondsOf(date: string): number {
   return parseHttpDate(date, Date.now() / 1_000);
 }

@@ -28,3 +28,10 @@ export interface EdgeConfirmation {
   /** A `down` edge is not a live member of the cluster. It applies the purge when it returns. */
   readonly state: "confirmed" | "pending" | "down";
 }
+
+/** A version that some of an app's machines have, or "" for machines without one. */
+export interface AppVersion {
+  readonly app: string;
+  readonly version: string;
+  readonly isStarted: boolean;
+}

@@ -10,3 +10,21 @@ export interface Purge {
    */
   readonly value: string;
 }
+
+/** Returns a pattern for a list of names, each of which may end in `*`, or null if the list is empty. */
+export function namePatternOf(names: readonly string[] = []): RegExp | null {
+  const parts = names.map((name) =>
+    name.endsWith("*") ? RegExp.escape(name.slice(0, -1)) : `${RegExp.escape(name)}$`,
+  );
+  return parts.length === 0 ? null : new RegExp(`^(?:${parts.join("|")})`);
+}
+
+/** Returns a URL or path in the form in which it is stored, without the ignored query parameters. */
+export function withoutParameters(url: string, ignored: RegExp | null): string {
+  const queryAt = ignored === null ? -1 : url.indexOf("?");
+  if (ignored === null || queryAt < 0) return url;
+  const all = url.slice(queryAt + 1).split("&");
+  const kept = all.filter((parameter) => !ignored.test(parameter.split("=", 1)[0] as string));
+  if (kept.length === all.length) return url;
+  return kept.length === 0 ? url.slice(0, queryAt) : url.slice(0, queryAt + 1) + kept.join("&");
+}

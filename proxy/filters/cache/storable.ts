@@ -1,6 +1,6 @@
 /** Holds the rules, other than freshness, that keep a response out of the cache. */
 import type { ResponseView } from "../../exchange/filter.ts";
-import { type Arrival, freshnessOf, isPrivate } from "./freshness.ts";
+import { type Arrival, freshnessOf, hasInstructions, isNoCache, isPrivate } from "./freshness.ts";
 import { varyNamesOf } from "./variants.ts";
 
 /** Returns false for statuses that describe one request, or that RFC 6585 forbids caches to store. */
@@ -22,6 +22,10 @@ export function isForbiddenByUpstream(response: ResponseView, arrival: Arrival):
   if (!response.upstream.isGateway && sent("set-cookie").length > 0) return true;
   // Otherwise any client could store an error for everyone, for example with an oversized header.
   if (response.status >= 400 && freshnessOf(sent, arrival) === null) return true;
+  const edited = (name: string): string[] => response.editedValues(name);
+  if (isNoCache(sent) && !isNoCache(edited)) return true;
+  // A default lifetime would otherwise apply.
+  if (hasInstructions(sent) && !hasInstructions(edited)) return true;
   const kept = varyNamesOf(response.editedValues("vary"));
   return varyNamesOf(sent("vary"))?.every((name) => kept?.includes(name)) !== true;
 }

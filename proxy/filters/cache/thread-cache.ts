@@ -2,12 +2,13 @@
 import type { AppSettings } from "#base/settings-schema.ts";
 import type { FilterThread } from "../../exchange/filter.ts";
 import { type Probe, serveProbes } from "./cache-probe.ts";
+import type { KeySources } from "./cache-request.ts";
 import { CacheStore, POPULAR_SHARE } from "./cache-store.ts";
-import { UncacheableKeys } from "./pending-response.ts";
 import { type PurgeInbox, PurgeOutbox } from "./purge-channel.ts";
 import type { Purge } from "./purges.ts";
 import { cacheMemory } from "./shared-memory.ts";
 import { SiblingCaches } from "./sibling-caches.ts";
+import { UNCACHEABLE_WORDS, UncacheableKeys } from "./uncacheable-keys.ts";
 
 /** The number of data-plane threads, and the `[cache]` section. */
 export interface CacheConfig {
@@ -23,10 +24,12 @@ export class ThreadCache {
   readonly clock: { readonly nowMs: number };
   readonly store: CacheStore;
   readonly inbox: PurgeInbox;
-  readonly uncacheable = new UncacheableKeys();
+  readonly uncacheable: UncacheableKeys;
+  /** False if the edge stores nothing. As a gateway, it still lets other edges store its responses. */
+  readonly isOn: boolean;
   readonly bodyBytesMax: number;
-  /** The revision of each compiled version of an app's settings. */
-  readonly revisions = new WeakMap<AppSettings, string>();
+  /** The cache of each compiled version of an app's settings. */
+  readonly apps = new WeakMap<AppSettings, AppCache>();
   /** These two are null if the process has no other data-plane thread. */
   readonly siblings: SiblingCaches | null;
   readonly #outbox: PurgeOutbox | null;
@@ -36,12 +39,17 @@ export class ThreadCache {
     const bytesMax = Math.floor(cache.bytes_max / threads);
     const appBytesMax = Math.floor(bytesMax * cache.app_share);
     this.clock = thread;
+    this.isOn = cache.bytes_max > 0;
     this.store = new CacheStore({ bytesMax, appBytesMax }, thread);
     this.inbox = inbox;
     inbox.store = this.store;
     this.bodyBytesMax = Math.min(cache.response_bytes_max, appBytesMax * (1 - POPULAR_SHARE));
     this.#outbox = threads > 1 ? new PurgeOutbox() : null;
     const memory = cacheMemory();
+    this.uncacheable = new UncacheableKeys(
+      memory?.uncacheable ?? new Int32Array(UNCACHEABLE_WORDS),
+      () => thread.sharedNowMs(),
+    );
     this.siblings = threads > 1 && memory !== undefined ? new SiblingCaches(this, memory) : null;
     serveProbes((probe) => this.#lifetimesOf(probe, thread.settingsOf(probe.app)));
   }
@@ -54,10 +62,14 @@ export class ThreadCache {
   }
 
   #lifetimesOf({ app, url }: Probe, settings: AppSettings): number[] {
-    const revision = this.revisions.get(settings);
-    if (revision === undefined) return [];
+    const cache = this.apps.get(settings);
+    if (cache === undefined) return [];
     this.inbox.poll();
-    const entries = this.store.find(app, revision, url)?.entries.values().take(PROBED_MAX) ?? [];
+    const entries =
+      this.store
+        .find(app, cache.revision, cache.rules.withoutIgnored(url))
+        ?.entries.values()
+        .take(PROBED_MAX) ?? [];
     return [...entries]
       .filter((entry) => this.store.isValid(entry))
       .map(
@@ -68,9 +80,9 @@ export class ThreadCache {
 }
 
 /** The cache as it applies to one app. */
-export interface AppCache {
+export interface AppCache extends KeySources {
   readonly thread: ThreadCache;
-  /** Identifies the app's current settings. */
+  /** Like `digest`, but also changes if this edge receives the same settings again. */
   readonly revision: string;
   /** The name of the app's sticky cookie, or "". */
   readonly stickyCookie: string;

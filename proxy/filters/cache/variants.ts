@@ -2,6 +2,12 @@
 import type { Header, RequestView } from "../../exchange/filter.ts";
 import { IDENTITY_HEADERS } from "../../http/core/header-names.ts";
 import { HeaderSelector } from "../../http/core/header-selector.ts";
+import {
+  encodingKeyOf,
+  type EncodingMatch,
+  encodingMatchOf,
+  type EncodingRequest,
+} from "./encodings.ts";
 import { detached } from "./stored-response.ts";
 
 /** The header names of one `Vary`. */
@@ -9,37 +15,53 @@ export class VaryRule {
   readonly id: string;
   readonly #selector: HeaderSelector;
   readonly #credentials: HeaderSelector;
-  readonly #hasEncoding: boolean;
+  /** Null unless the response varies by `Accept-Encoding`. */
+  readonly #encoding: EncodingMatch | null;
 
-  constructor(written: readonly string[]) {
+  /** `id` is the result of `varyIdOf`. */
+  constructor(id: string) {
     // A name that is a substring would keep a long `Vary` alive.
-    const names = written.map((name) => detached(name));
-    this.id = names.join();
+    this.id = detached(id);
+    const [listed = "", encoding = null] = this.id.split(";");
+    const names = listed.split(",").filter((name) => name !== "");
     this.#selector = new HeaderSelector(names);
     this.#credentials = new HeaderSelector(names.filter((one) => !IDENTITY_HEADERS.includes(one)));
-    this.#hasEncoding = names.includes("accept-encoding");
+    this.#encoding = encoding as EncodingMatch | null;
   }
 
   /**
    * Returns the part of the cache key that these headers contribute, as the machine receives them. It adds
-   * the client's values if the edge may have acted on them and then removed them: authentication turns any
-   * header into an identity, and compression follows `Accept-Encoding`.
+   * an authenticated client's own values, because the edge may have turned any header into an identity.
    */
   variantOf(
     request: RequestView,
-    { isAuthenticated }: { readonly isAuthenticated: boolean },
+    lookup: EncodingRequest & { readonly isAuthenticated: boolean },
   ): string {
     if (this.id === "") return "";
+    const encoding = this.#encoding === null ? "" : encodingKeyOf(lookup, this.#encoding);
+    const start = `\r${this.id}\r${encoding}`;
+    if (this.#selector.names.length === 0) return start;
     const edited = textOf(request.editedHeaders(this.#selector));
-    const consumed = isAuthenticated ? this.#credentials : this.#hasEncoding ? ENCODING : null;
-    const received = consumed === null ? edited : textOf(request.receivedHeaders(consumed));
-    return received === edited ? `\r${this.id}${edited}` : `\r${this.id}${edited}\r${received}`;
+    if (!lookup.isAuthenticated) return start + edited;
+    const received = textOf(request.receivedHeaders(this.#credentials));
+    return received === edited ? start + edited : `${start}${edited}\r${received}`;
   }
 }
 
 /** Returns the rule that has this `id`. */
 export function varyRuleOf(id: string): VaryRule {
-  return id === "" ? NO_VARY : new VaryRule(id.split(","));
+  return id === "" ? NO_VARY : new VaryRule(id);
+}
+
+/** Identifies the rule of a response, given the result of `varyNamesOf` and its `Content-Encoding`. */
+export function varyIdOf(
+  names: readonly string[],
+  lookup: EncodingRequest,
+  coding: string,
+): string {
+  const others = names.filter((name) => name !== "accept-encoding");
+  if (others.length === names.length) return names.join();
+  return `${others.join()};${encodingMatchOf(lookup, coding.toLowerCase())}`;
 }
 
 /** Returns the sorted, lower-case names, or null if no other request could match the response. */
@@ -70,8 +92,7 @@ function byName([one]: Header, [other]: Header): number {
   return Number(one > other) - Number(one < other);
 }
 
-export const NO_VARY = new VaryRule([]);
-const ENCODING = new HeaderSelector(["accept-encoding"]);
+export const NO_VARY = new VaryRule("");
 /** The edge writes these headers after the lookup, with values that differ between clients or requests. */
 const UNIQUE_TO_REQUEST = ["x-forwarded-for", "forwarded", "x-request-id", "traceparent", "via"];
 /** Bounds the work per request that a machine's response can cause. */

@@ -1,6 +1,7 @@
 /** The content codings, at levels that are cheap enough to use on every response. */
 import type { Transform } from "node:stream";
 import zlib from "node:zlib";
+import type { CodingName } from "../../http/content-codings.ts";
 import { withReusedContext } from "./reused-context.ts";
 
 export interface Coding {
@@ -20,7 +21,6 @@ const BROTLI = {
 };
 const GZIP = { level: 4 };
 
-/** In the default order of preference. */
 export const CODINGS = {
   zstd: {
     compress: withReusedContext({
@@ -46,6 +46,4 @@ export const CODINGS = {
     createStream: () => zlib.createGzip(GZIP),
     flushKind: constants.Z_SYNC_FLUSH,
   },
-} as const satisfies Record<string, Coding>;
-
-export type CodingName = keyof typeof CODINGS;
+} as const satisfies Record<CodingName, Coding>;

@@ -12,15 +12,21 @@ import {
   type ResponseView,
 } from "../../exchange/filter.ts";
 import { addVary } from "../../http/vary.ts";
-import { weightsOf } from "../../http/weighted-list.ts";
-import { type CodingName, CODINGS } from "./codings.ts";
+import { CODINGS } from "./codings.ts";
 import { Compressor } from "./compressor.ts";
+import {
+  ALL_CODINGS,
+  type CompressionSetting,
+  forbidsTransform,
+  negotiate,
+  offeredBy,
+  WAS_SKIPPED,
+} from "../../http/content-codings.ts";
 
-const ALL = Object.keys(CODINGS) as CodingName[];
-const codingList = listOf(oneOf(...ALL), ALL.length);
-const codings: ValueReader<boolean | readonly CodingName[]> = {
+const codingList = listOf(oneOf(...ALL_CODINGS), ALL_CODINGS.length);
+const codings: ValueReader<CompressionSetting> = {
   jsonSchema: { anyOf: [{ type: "boolean" }, { type: "array", items: { type: "string" } }] },
-  allowed: `true, false, or a list of ${ALL.join(", ")} in order of preference`,
+  allowed: `true, false, or a list of ${ALL_CODINGS.join(", ")} in order of preference`,
   read: (written) =>
     flag.read(written) ??
     codingList.read(typeof written === "string" ? written.split(",") : written),
@@ -32,7 +38,7 @@ export const compression = defineFilter({
   onInvalid: "ignore",
   compile({ compression: setting = false }, thread): Filter | null {
     if (setting === false) return null;
-    const offered = setting === true ? ALL : setting;
+    const offered = offeredBy(setting);
     const open = thread.once(createCounts);
     return {
       onResponse(request, response) {
@@ -44,9 +50,12 @@ export const compression = defineFilter({
         addVary(response, "accept-encoding");
         const isComplete = response.hasBody && response.status !== 206;
         const name = isComplete ? negotiate(offered, request) : null;
-        if (name === null || thread.isOverloaded) return CONTINUE;
-        const release = open.acquire(response.upstream.appId);
-        if (release === null) return CONTINUE;
+        if (name === null) return CONTINUE;
+        const release = thread.isOverloaded ? null : open.acquire(response.upstream.appId);
+        if (release === null) {
+          request.set(WAS_SKIPPED, true);
+          return CONTINUE;
+        }
         response.transformBody(new Compressor(CODINGS[name]).once("close", release));
         response.addHeader("content-encoding", name);
         describeCompressed(response);
@@ -56,7 +65,7 @@ export const compression = defineFilter({
   },
   explain({ compression: setting = false }, request) {
     if (setting === false) return null;
-    const name = negotiate(setting === true ? ALL : setting, request);
+    const name = negotiate(offeredBy(setting), request);
     return name === null ? "off for this request" : `${name}, if the response is compressible`;
   },
 });
@@ -78,23 +87,6 @@ function allowsEncoding(response: ResponseView): boolean {
     response.editedValues("content-encoding").length === 0 &&
     !forbidsTransform(response.editedValues("cache-control"))
   );
-}
-
-/** Returns the coding that the client ranks highest, with the app's order breaking ties. */
-function negotiate(
-  offered: readonly CodingName[],
-  request: Pick<RequestView, "headerValues">,
-): CodingName | null {
-  if (request.headerValues("range").length > 0) return null;
-  if (forbidsTransform(request.headerValues("cache-control"))) return null;
-  const weights = weightsOf(request.headerValues("accept-encoding"));
-  const weightOf = (name: CodingName): number => weights.get(name) ?? weights.get("*") ?? 0;
-  const best = Math.max(weights.get("identity") ?? 0, ...offered.map(weightOf));
-  return offered.find((name) => best > 0 && weightOf(name) === best) ?? null;
-}
-
-function forbidsTransform(cacheControl: readonly string[]): boolean {
-  return cacheControl.some((value) => /no-transform/i.test(value));
 }
 
 function describeCompressed(response: ResponseView): void {

@@ -46,7 +46,7 @@ export const routes = defineFilter({
     const filter = new RouteFilter(thread, {
       rules: rules.length === 0 ? null : AppRules.of(rules),
       split: split === undefined ? null : new Split(split),
-      sessions: sessionsOf(settings),
+      sessions: sessionsOf(settings, thread),
       guardsChecks: users !== undefined,
     });
     if (rules.length > 0 || split !== undefined || sources !== undefined) return filter;
@@ -179,9 +179,16 @@ function restoreTarget(request: RequestView): void {
 }
 
 /** The settings belong to the filter for sticky sessions, which has validated them. */
-function sessionsOf(settings: AppSettings): SessionSettings {
+function sessionsOf(settings: AppSettings, thread: FilterThread): SessionSettings {
   const { sticky_cookie: cookie = "", sticky_header: header = "" } = settings;
-  return { cookie: cookie as string, header: headerKeyOf(header as string) };
+  return {
+    cookie: cookie as string,
+    header: headerKeyOf(header as string),
+    hasCachedSessions(app) {
+      const { cache, sticky_cookie: name } = app === "" ? settings : thread.settingsOf(app);
+      return Boolean(cache) && Boolean(name);
+    },
+  };
 }
 
 const LOCATION = "location: ";

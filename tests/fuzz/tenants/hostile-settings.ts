@@ -132,7 +132,20 @@ const SHAPES: Readonly<Record<string, readonly Shape[]>> = {
   basic_auth: [() => []],
   forward_auth: [() => ({ app: "bank", service: "admin", path: "/" })],
   sticky_cookie_attributes: [(size, words) => `Path=/${words.key(0).repeat(size)}`],
-  cache: [() => true],
+  cache: [
+    () => true,
+    (size) => ({
+      default_lifetimes: times(16, (at) => ({
+        paths: times(size, (one) => `${DEEP_PATH.slice(0, 200)}/${at}-${one}`),
+        ttl_ms: "1h",
+      })),
+      bypass_paths: times(size, (at) => `${DEEP_PATH}/${at}`),
+      bypass_cookies: times(size, (at) => `p${at}x*`),
+      ignore_query: times(size, (at) => `p${at}x*`),
+      ignore_client_cache_control: true,
+      purge_on_deploy: true,
+    }),
+  ],
   compression: [() => true, () => ["br"]],
   routes: ROUTES,
   split: [

@@ -1,0 +1,90 @@
+import { readdirSync, readFileSync } from "node:fs";
+import Database from "better-sqlite3";
+import { expect, onTestFinished, test } from "vitest";
+import { createLogger } from "#base/logger.ts";
+import type { SqlValue } from "../../../replica/types.ts";
+import { DeployWatcher, readVersions } from "./deploy-watcher.ts";
+
+test("a rolling deploy purges when the new version starts and when the old one has stopped", async () => {
+  const { put, purgesAfterPolls } = setUp();
+  put("shop-1", "v1");
+  put("shop-2", "v1");
+  expect(await purgesAfterPolls()).toEqual([]);
+  put("shop-1", "v2");
+  expect(await purgesAfterPolls()).toEqual(["shop"]);
+  put("shop-3", "v2");
+  expect(await purgesAfterPolls()).toEqual([]);
+  put("shop-2", "v1", "stopped");
+  expect(await purgesAfterPolls()).toEqual(["shop"]);
+});
+
+test("scaling to zero and back purges nothing, and neither does another app's deploy", async () => {
+  const { put, purgesAfterPolls } = setUp();
+  for (const [state, other] of [
+    ["stopped", "v1"],
+    ["started", "v2"],
+    ["stopped", "v3"],
+    ["started", "v4"],
+  ] as const) {
+    put("shop-1", "v1", state);
+    put("blog-1", other);
+    expect(await purgesAfterPolls()).toEqual([]);
+  }
+});
+
+test("a purge that fails is retried", async () => {
+  const { put, purgesAfterPolls, faults } = setUp();
+  put("shop-1", "v1");
+  await purgesAfterPolls();
+  put("shop-1", "v2");
+  faults.isFailing = true;
+  expect(await purgesAfterPolls()).toEqual([]);
+  faults.isFailing = false;
+  expect(await purgesAfterPolls()).toEqual(["shop"]);
+});
+
+function setUp() {
+  const database = new Database(":memory:").defaultSafeIntegers();
+  onTestFinished(() => void database.close());
+  const schemas = new URL("../../../replica/schema/", import.meta.url);
+  for (const name of readdirSync(schemas).filter((one) => one.endsWith(".sql")))
+    database.exec(readFileSync(new URL(name, schemas), "utf8"));
+  const settingsOf = (app: string) => ({ cache: { purge_on_deploy: app === "shop" } });
+  for (const app of ["shop", "blog"])
+    database
+      .prepare("INSERT INTO apps (id, settings) VALUES (?, ?)")
+      .run(app, JSON.stringify(settingsOf(app)));
+  const store = {
+    watchTable: () => Promise.resolve(null),
+    select: (sql: string, params: unknown = []) =>
+      Promise.resolve(database.prepare(sql).raw().all(params) as SqlValue[][]),
+  };
+  const purged: string[] = [];
+  const faults = { isFailing: false };
+  const watcher = new DeployWatcher({
+    store,
+    directory: { settingsOf: (app) => Promise.resolve(settingsOf(app)) },
+    versionsOf: (apps) => readVersions(store, apps),
+    onDeploy: (app) =>
+      faults.isFailing ? Promise.reject(new Error("busy")) : Promise.resolve(void purged.push(app)),
+    log: createLogger({ level: "error", write: () => undefined, nowMs: () => 0 }),
+  });
+  return {
+    faults,
+    put(id: string, version: string, state = "started"): void {
+      database
+        .prepare("REPLACE INTO machines (id, app_id, state) VALUES (?, ?, ?)")
+        .run(id, id.split("-")[0], state);
+      database
+        .prepare(
+          "REPLACE INTO checks (machine_id, service, name, status) VALUES (?, '@label', 'version', ?)",
+        )
+        .run(id, version);
+    },
+    async purgesAfterPolls(): Promise<string[]> {
+      await watcher.poll();
+      await watcher.poll();
+      return purged.splice(0);
+    },
+  };
+}

@@ -1,0 +1,162 @@
+/**
+ * Detects the deploys of apps with the cache option `purge_on_deploy`.
+ *
+ * A deploy is any change to the set of versions that an app's started machines run. A rolling deploy thus
+ * counts twice. The second time matters most, because the old machines refill the cache until they stop.
+ */
+import { errorText } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import { LONG_ROW_PREFIX } from "#base/long-settings.ts";
+import { VERSION_ROW } from "#base/machine-version.ts";
+import { Repeats } from "#base/repeats.ts";
+import { isObject } from "#base/setting-values.ts";
+import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
+import type { SqlValue } from "../../../replica/types.ts";
+import { changedKeys } from "../../certificates/certificate-service.ts";
+import type { AppVersion } from "../../filters/cache/purge-messages.ts";
+import type { AppDirectory } from "./purge-warnings.ts";
+
+export interface DeployWatcherOptions {
+  /** The database that has the settings of all apps. */
+  readonly store: Pick<StoreClient, "watchTable" | "select">;
+  readonly directory: Pick<AppDirectory, "settingsOf">;
+  /** Calls `readVersions` on the database that has the machines. */
+  readonly versionsOf: (apps: readonly string[]) => Promise<readonly AppVersion[]>;
+  /** Purges an app. If it fails, the watcher calls it again. */
+  readonly onDeploy: (app: string) => Promise<void>;
+  readonly log: Logger;
+}
+
+export class DeployWatcher {
+  readonly #options: DeployWatcherOptions;
+  /** The last versions of each app that has the option, or null if they have not been read yet. */
+  readonly #versionsByApp = new Map<string, string | null>();
+  /** The IDs of the `apps` rows that have changed since they were read. */
+  readonly #changedRows = new Set<string>();
+  readonly #deployed = new Set<string>();
+  readonly #failures = new Repeats();
+  /** The row ID up to which the existing apps have been read, or null if all have been. */
+  #scannedTo: bigint | null = 0n;
+  #watch: { close(): void } | null = null;
+  #timer: NodeJS.Timeout | undefined;
+  #isStopped = false;
+
+  constructor(options: DeployWatcherOptions) {
+    this.#options = options;
+  }
+
+  async start(): Promise<void> {
+    this.#watch = await this.#options.store.watchTable("apps", {
+      onLines: (text) => {
+        for (const [id] of changedKeys(text)) this.#changedRows.add(String(id));
+      },
+      // The store closes only when this thread stops or is replaced.
+      onClose: () => undefined,
+    });
+    this.#pollLater();
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    clearTimeout(this.#timer);
+    this.#watch?.close();
+  }
+
+  /** Purges the apps that the previous call has found, so that the routing table has their changes. */
+  async poll(): Promise<void> {
+    for (const app of this.#deployed) {
+      await this.#options.onDeploy(app).then(
+        () => this.#deployed.delete(app),
+        (error: unknown) => this.#report(error),
+      );
+    }
+    await this.#readSettings();
+    const apps = [...this.#versionsByApp.keys()];
+    for (let at = 0; at < apps.length; at += PAGE_APPS)
+      await this.#compareVersions(apps.slice(at, at + PAGE_APPS));
+  }
+
+  #pollLater(): void {
+    if (this.#isStopped) return;
+    this.#timer = setTimeout(() => {
+      void this.poll()
+        .catch((error: unknown) => this.#report(error))
+        .then(() => this.#pollLater());
+    }, POLL_MS).unref();
+  }
+
+  async #readSettings(): Promise<void> {
+    const { directory, store } = this.#options;
+    while (this.#scannedTo !== null) {
+      const [[last, ids] = []] = await store.select(SCAN, [this.#scannedTo]);
+      for (const id of JSON.parse(String(ids)) as string[]) this.#changedRows.add(id);
+      this.#scannedTo = last === null || last === undefined ? null : (last as bigint);
+    }
+    while (this.#changedRows.size > 0) {
+      const ids = this.#changedRows.values().take(PAGE_APPS).toArray();
+      for (const id of ids) this.#changedRows.delete(id);
+      try {
+        const found = await store.select(CANDIDATES, [JSON.stringify(ids)]);
+        const known = ids.map(appOfRow).filter((app) => this.#versionsByApp.has(app));
+        for (const app of new Set([...found.map(([id]) => appOfRow(String(id))), ...known])) {
+          const cache = (await directory.settingsOf(app))?.["cache"];
+          if (isObject(cache) && cache["purge_on_deploy"] === true)
+            this.#versionsByApp.getOrInsert(app, null);
+          else this.#versionsByApp.delete(app);
+        }
+      } catch (error) {
+        for (const id of ids) this.#changedRows.add(id);
+        throw error;
+      }
+    }
+  }
+
+  async #compareVersions(apps: readonly string[]): Promise<void> {
+    const rowsByApp = Map.groupBy(await this.#options.versionsOf(apps), ({ app }) => app);
+    for (const app of apps) {
+      const all = rowsByApp.get(app) ?? [];
+      const started = all.filter(({ isStarted }) => isStarted);
+      const before = this.#versionsByApp.get(app);
+      // An app that scales to zero and back keeps its cache.
+      if (started.length === 0 && before !== null) continue;
+      const running = started.length > 0 ? started : all;
+      const versions = JSON.stringify(running.map(({ version }) => version).toSorted());
+      if (before !== null && before !== versions) this.#deployed.add(app);
+      this.#versionsByApp.set(app, versions);
+    }
+  }
+
+  #report(error: unknown): void {
+    const times = this.#isStopped ? 0 : this.#failures.count(performance.now());
+    const text = `cannot purge the cache after deploys, so it may be stale; retrying: ${errorText(error)}`;
+    if (times > 0) this.#options.log.warn?.("deploys-not-purged", text, { times });
+  }
+}
+
+export async function readVersions(
+  store: Pick<StoreClient, "select">,
+  apps: readonly string[],
+): Promise<AppVersion[]> {
+  const rows: SqlValue[][] = await store.select(VERSIONS, [JSON.stringify(apps)]);
+  return rows.map(([app, version, isStarted]) => ({
+    app: String(app),
+    version: String(version),
+    isStarted: Number(isStarted) === 1,
+  }));
+}
+
+/** Long settings have a second row, whose ID contains that of the app. */
+function appOfRow(id: string): string {
+  return id.startsWith(LONG_ROW_PREFIX) ? (id.split("/")[1] as string) : id;
+}
+
+const POLL_MS = 1_000;
+const PAGE_APPS = 200;
+/** Only narrows the search. The parsed settings decide. */
+const MENTIONS_OPTION = "instr(settings, 'purge_on_deploy') > 0";
+const SCAN = `SELECT max(rowid), json_group_array(CAST(id AS TEXT)) FILTER (WHERE ${MENTIONS_OPTION})
+  FROM (SELECT rowid, id, settings FROM apps WHERE rowid > ? ORDER BY rowid LIMIT 5000)`;
+const CANDIDATES = `SELECT id FROM apps WHERE id IN (SELECT value FROM json_each(?)) AND ${MENTIONS_OPTION}`;
+const VERSIONS = `SELECT app_id, coalesce(status, ''), max(state = 'started') FROM machines
+  LEFT JOIN checks ON machine_id = id AND service = '${VERSION_ROW.service}' AND name = '${VERSION_ROW.name}'
+  WHERE app_id IN (SELECT value FROM json_each(?)) GROUP BY 1, 2`;

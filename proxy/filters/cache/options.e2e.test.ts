@@ -1,0 +1,185 @@
+/** Tests the options of the app setting `cache`, and the keys of compressed variants. */
+import { afterEach, describe, expect, test, vi } from "vitest";
+import { TestStack } from "../../testing/test-stack.ts";
+import { FRESH, outcomeOf, sending, skipSeconds, startCachedApp } from "./cache-fixture.ts";
+import { cacheSetting } from "./cache-setting.ts";
+
+const stack = new TestStack();
+afterEach(async () => {
+  vi.restoreAllMocks();
+  await stack.close();
+});
+
+type App = Awaited<ReturnType<typeof startCachedApp>>;
+
+async function isReused(app: App, target: string, headers = {}): Promise<boolean> {
+  return (await app.get(headers, target)).body === (await app.get(headers, target)).body;
+}
+
+describe.each(["HTTP/1.1", "two regions"] as const)("over %s, a default lifetime", (transport) => {
+  const default_lifetimes = [
+    { paths: ["/assets"], ttl_ms: "1m" },
+    { extensions: [".CSS"], ttl_ms: "1h" },
+  ];
+  const settings = { cache: { default_lifetimes } };
+
+  test("applies only to the chosen paths and extensions, in an unambiguous spelling", async () => {
+    const app = await startCachedApp(stack, sending({}), { transport, settings });
+    const chosen = ["/assets/a", "/assets/a%20b?q", "/x/y.css"];
+    const others = [
+      "/assets2",
+      "/a?b.css",
+      "/me;.css",
+      "/me%3F.css",
+      "/assets/../me",
+      "/assets/..%2Fme",
+    ];
+    for (const target of [...chosen, ...others])
+      expect([target, await isReused(app, target)]).toEqual([target, chosen.includes(target)]);
+    expect(await isReused(app, "/own.css", { authorization: "ada" })).toBe(false);
+  });
+
+  test("does not apply to a page, an error or a response with its own instructions", async () => {
+    const app = await startCachedApp(stack, sending({}), { transport, settings });
+    for (const [headers, status] of [
+      [{ "content-type": "text/html" }, 200],
+      [{ "content-type": "application/json" }, 200],
+      [{}, 404],
+      [{}, 302],
+      [{ "cache-control": "no-cache" }, 200],
+      [{ "cache-control": "must-revalidate" }, 200],
+      [{ pragma: "no-cache" }, 200],
+      [{ expires: "0" }, 200],
+      [{ "set-cookie": "a=b" }, 200],
+    ] as const) {
+      app.handler = sending(headers, status);
+      expect([headers, status, await isReused(app, "/me/a.css")]).toEqual([headers, status, false]);
+    }
+  });
+
+  test("does not apply if a header rule has removed the machine's instructions", async () => {
+    const app = await startCachedApp(stack, sending({ "cache-control": "max-age=0" }), {
+      transport,
+      settings: { ...settings, response_headers: { "cache-control": null } },
+    });
+    expect(await isReused(app, "/a.css")).toBe(false);
+  });
+
+  test("expires, and a 304 renews it", async () => {
+    const app = await startCachedApp(
+      stack,
+      ({ headers }, response) =>
+        response.writeHead(headers["if-none-match"] ? 304 : 200, { etag: '"v"' }).end(),
+      { transport, settings },
+    );
+    await app.get({}, "/assets/a");
+    await skipSeconds(61);
+    const seen = [await app.get({}, "/assets/a"), await app.get({}, "/assets/a")];
+    expect(seen.map(outcomeOf)).toEqual(["fwd=stale; fwd-status=304", "hit"]);
+  });
+});
+
+test("a bypassed path is not cached in any spelling", async () => {
+  const settings = { cache: { bypass_paths: ["/account/"] } };
+  const app = await startCachedApp(stack, sending(FRESH), { settings });
+  for (const target of [
+    "/account",
+    "/Account/a",
+    "/%61ccount",
+    "//account",
+    "/a/../account",
+    "/account;x",
+  ])
+    expect([target, outcomeOf(await app.get({}, target))]).toEqual([target, "fwd=bypass"]);
+  expect(await isReused(app, "/accounts")).toBe(true);
+});
+
+test("a request with a bypassing cookie neither uses nor stores a response", async () => {
+  const settings = { cache: { bypass_cookies: ["session", "wp_*"] } };
+  const app = await startCachedApp(stack, sending(FRESH), { settings });
+  const cookies = ["a=1; session=2", "a=session", "wp_user=1", "sessions=1"];
+  expect(await app.bodies(...cookies.map((cookie) => ({ cookie })))).toBe("1 2 3 2");
+});
+
+test("an ignored query parameter reaches neither the key nor the machine", async () => {
+  const settings = { cache: { ignore_query: ["utm_*", "gclid"] } };
+  const app = await startCachedApp(stack, sending(FRESH), { settings });
+  const bodies = [];
+  for (const target of ["/?utm_a=1", "/", "/?gclid", "/?b=1&utm_a=2&c", "/?b=1&c", "/?gclid2"])
+    bodies.push((await app.get({}, target)).body);
+  expect(bodies.join(" ")).toBe("1 1 1 2 2 3");
+  expect(app.received.map(({ url }) => url)).toEqual(["/", "/?b=1&c", "/?gclid2"]);
+  await app.route.ask("/?utm_a=3", { method: "DELETE" });
+  expect([app.received[3]?.url, await app.bodies({})]).toEqual(["/?utm_a=3", "5"]);
+});
+
+test("with ignore_client_cache_control, a client's Cache-Control cannot force a fetch", async () => {
+  const settings = { cache: { ignore_client_cache_control: true } };
+  const app = await startCachedApp(stack, sending(FRESH), { settings });
+  const controls = [
+    "no-cache",
+    "max-age=0",
+    "min-fresh=9999",
+    "no-store",
+    "no-transform",
+    "x".repeat(300),
+  ];
+  expect(await app.bodies(...controls.map((one) => ({ "cache-control": one })))).toBe(
+    "1 1 1 1 1 1",
+  );
+});
+
+test.each(["HTTP/1.1", "two regions"] as const)(
+  "over %s, clients for which the edge chooses the same coding share an entry",
+  async (transport) => {
+    const handler = sending({ ...FRESH, "content-type": "text/plain" });
+    const app = await startCachedApp(stack, handler, {
+      transport,
+      settings: { compression: ["br", "gzip"] },
+    });
+    const seen = [];
+    for (const accepted of [
+      "gzip",
+      "deflate, GZIP",
+      "gzip, br",
+      "br;q=0.5, x",
+      "br;q=0, *",
+      "x",
+      "gzip;q=0",
+    ]) {
+      const { headers } = await app.get({ "accept-encoding": accepted });
+      seen.push(headers.get("content-encoding"));
+    }
+    expect(seen).toEqual(["gzip", "gzip", "br", "br", "gzip", undefined, undefined]);
+    expect(app.received).toHaveLength(3);
+  },
+);
+
+test.each([false, true])(
+  "with compression = %s, the machine's own coding is served only to clients that accept it",
+  async (compression) => {
+    const app = await startCachedApp(
+      stack,
+      (request, response, count) => {
+        const coding = /gzip(?!;)/.test(request.headers["accept-encoding"] ?? "") && {
+          "content-encoding": "gzip",
+        };
+        sending({ ...FRESH, vary: "accept-encoding", ...coding })(request, response, count);
+      },
+      { settings: { compression } },
+    );
+    const all = ["zstd, gzip", "gzip, br", "zstd", "zstd, gzip;q=0"];
+    const bodies = await app.bodies(...all.map((one) => ({ "accept-encoding": one })));
+    expect(bodies).toBe("1 1 2 2");
+  },
+);
+
+test.each([
+  { bypass_paths: ["/admin/*"] },
+  { bypass_cookies: ["a*b"] },
+  { default_lifetimes: [{ ttl_ms: "1h" }] },
+  { default_lifetimes: [{ paths: ["/"], ttl_ms: 3_600 }] },
+  { unknown: true },
+])("the setting rejects %j", (written) => {
+  expect(cacheSetting.read(written)).toBeUndefined();
+});

@@ -32,7 +32,7 @@ import { SetupError, runStep } from "./report.js";
  */
 export async function ensureHttp3Libraries({ cc, isSanitized = false }) {
   const folder = http3LibrariesFolder() + (isSanitized ? "-sanitized" : "");
-  const flags = [...FLAGS, ...(isSanitized ? SANITIZER_FLAGS : RELEASE_FLAGS)];
+  const flags = [...FLAGS, ...FEATURE_FLAGS, ...(isSanitized ? SANITIZER_FLAGS : RELEASE_FLAGS)];
   if (!existsSync(folder)) {
     await withLock(`${folder}.lock`, printWaiting, async () => {
       if (existsSync(folder)) return;
@@ -78,7 +78,7 @@ async function compile({ cc, flags, work }) {
       .filter((name) => name.endsWith(".c"))
       .map((name) => join("..", folder, name)),
   );
-  await run(cc, [...flags, ...FEATURE_FLAGS, ...includeFlags(".."), "-c", ...files], objects);
+  await run(cc, [...flags, ...includeFlags(".."), "-c", ...files], objects);
   await run("ar", ["rcs", join(work, ARCHIVE), ...readdirSync(objects).sort()], objects);
   rmSync(objects, { recursive: true });
 }
@@ -98,7 +98,8 @@ const ARCHIVE = "libraries.a";
 
 const SOURCE_FOLDERS = ["ngtcp2/lib", "nghttp3/lib", "nghttp3/lib/sfparse"];
 
-const HEADER_FOLDERS = ["ngtcp2/lib/includes", "nghttp3/lib/includes"];
+/** Includes the private headers, which `qpack.c` and `path-mtu.c` in the addon need. */
+const HEADER_FOLDERS = ["ngtcp2/lib/includes", "nghttp3/lib/includes", "ngtcp2/lib", "nghttp3/lib"];
 
 /**
  * Flags for the libraries and their users. The symbols are hidden, so that they cannot be confused

@@ -275,7 +275,8 @@ export class Engine implements ListenerEngine {
         };
       });
     }
-    const abortedCount = this.connectionCount;
+    let abortedCount = 0;
+    this.#parts.deadlines.each(({ isLingering }) => (abortedCount += isLingering === true ? 0 : 1));
     this.close();
     return abortedCount;
   }

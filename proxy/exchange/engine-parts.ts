@@ -43,6 +43,8 @@ export interface EngineSettings extends PolicySources, RequestSinks {
 export interface ConnectionOfEngine extends DeadlineEntry {
   /** True for an idle HTTP/1.1 connection, which is between requests. */
   readonly isIdle?: boolean;
+  /** True for an HTTP/3 connection that has delivered all responses, and waits for the client to close it. */
+  readonly isLingering?: boolean;
   /**
    * Closes the connection once it is idle. A request in flight gets a response with `Connection:
    * close`.

@@ -225,11 +225,17 @@ export class ClientStream implements ExchangeClient, StreamReceiver, BodyConsume
       if (this.#lengthLeft < 0) return this.#rejectMalformed();
     }
     if (isLast && this.#lengthLeft <= 0) this.#endBody(body, "none");
-    // curl ends its upload early when it sees an error status, and a reset would discard the response.
-    // The machine never receives the end of such a body.
-    else if (isLast && this.#response?.hasRejected !== true) return this.#rejectMalformed();
+    else if (isLast) return this.bodyFailed();
     body.receive(bytes as Buffer, start, end);
     this.#reportTunnelEnd();
+  }
+
+  /**
+   * Handles a body that cannot be completed, whose end the machine never receives. curl ends its upload
+   * early when it sees an error status, and a reset would discard that response.
+   */
+  bodyFailed(): void {
+    if (this.#exchange !== null && this.#response?.hasRejected !== true) this.#rejectMalformed();
   }
 
   wasReset(): void {

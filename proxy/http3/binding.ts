@@ -73,7 +73,7 @@ export interface EndpointCalls {
     limit: number,
   ): number;
   returnCredit(id: number, stream: number, bytes: number): void;
-  /** Resets a stream. With `HTTP3_ERROR.none`, a complete response is still delivered. */
+  /** Resets a stream. With `HTTP3_ERROR.none`, only the request is stopped, and the response continues. */
   reset(id: number, stream: number, code: number): void;
   /** Returns the memory used by the response bytes that the client has not acknowledged. */
   retainedBytes(id: number, stream: number): number;
@@ -123,10 +123,14 @@ export const EVENT = {
   cancelled: 9,
   /** The last event of a stream that has had a `request` event. Its memory has been freed. */
   finished: 10,
+  /** The request's body or trailers are invalid, and no more of it follows. */
+  malformed: 11,
+  /** The client has ended a request whose rest the addon was dropping. */
+  discarded: 12,
 } as const;
 
 export const CLOSE_CAUSE = [null, "HTTP3_SYNTAX", "HTTP3_LOAD"] as const;
-export const FIELDS_FLAG = { isLast: 1, isTooLarge: 2, isMalformed: 4 } as const;
+export const FIELDS_FLAG = { isLast: 1, isTooLarge: 2, isMalformed: 4, isFromChromium: 8 } as const;
 export const SECTION = { interimHead: 0, finalHead: 1, onlyHead: 2, trailers: 3 } as const;
 export const COUNTER = { retries: 0, resets: 1, versions: 2, sendFailures: 3, fields: 4 } as const;
 
@@ -137,6 +141,7 @@ export const HTTP3_ERROR = {
   excessiveLoad: 0x107,
   cancelled: 0x10c,
   message: 0x10e,
+  versionFallback: 0x110,
 } as const;
 
 /** Error codes of RFC 9000 section 20.1. The last is the TLS alert `unrecognized_name`. */
@@ -160,4 +165,4 @@ export function loadHttp3Binding(path: string): Http3Binding {
 }
 
 /** Increment this, here and in `native/addon.c`, when an addon function is added or changed. */
-const BINDING_VERSION = 1;
+const BINDING_VERSION = 2;

@@ -3,6 +3,10 @@
  *
  *   handshake ─► open ─► leaving (GOAWAY sent) ─► left (new streams are rejected) ─► closing ─► closed
  *
+ * Clients discard the unread part of a response when the connection closes, even if they have acknowledged
+ * it, and QUIC does not report what they have read. A connection that has left therefore lingers until the
+ * client closes it or stops sending (RFC 9114 section 5.2).
+ *
  * The connection belongs to the engine from its first packet, because a client may send a request before the
  * edge has seen the end of the handshake, and a drain must wait for that request.
  */
@@ -73,6 +77,10 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
     return this.peer.address;
   }
 
+  get isLingering(): boolean {
+    return this.#state === "left" && this.session.streamCount === 0;
+  }
+
   handle(event: EventReader): void {
     if (this.#state === "closing") return;
     if (event.kind === EVENT.hello) this.#selectCertificate(event.readServerName());
@@ -99,6 +107,7 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
 
   drain(): void {
     if (this.#state === "handshake") this.#stepAfter(DRAINED_HANDSHAKE_MS);
+    else if (this.isLingering) this.#stepAfter(0);
     this.leave();
     this.session.drain();
   }
@@ -209,10 +218,18 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
     this.#endpoint.calls.goAway(this.id, 1);
     this.#endpoint.flushSoon();
     if (this.session.streamCount > 0) return;
-    // Clients discard the unread part of an acknowledged response when the connection closes.
-    const leftMs = this.#activeAtMs + LEAVING_MS - this.share.parts.deadlines.nowMs;
+    const leftMs = this.#activeAtMs + this.#lingerMs() - this.share.parts.deadlines.nowMs;
     if (leftMs > 0) this.#stepAfter(leftMs);
     else this.#close(HTTP3_ERROR.none);
+  }
+
+  /** Returns how long after its last request the connection stays open for the client to read. */
+  #lingerMs(): number {
+    const { isClosing, keepsIdle, settings } = this.share.parts;
+    if (this.session.hasSentLargeBody) return settings.times.clientIdleMs + LINGER_MS.largeBody;
+    // Chromium does not close an idle connection after a GOAWAY, so it would delay every stop.
+    if (isClosing && !keepsIdle) return LEAVING_MS;
+    return (isClosing ? 0 : settings.times.clientIdleMs) + LINGER_MS.smallBodies;
   }
 
   /** The requests end with the `closed` event, so that this may be called from within one of them. */
@@ -233,6 +250,8 @@ export function streamsMaxOf({ parts }: ListenerShare): number {
 const STREAMS_WITHOUT_HTTP2 = 100;
 /** Time allowed for a GOAWAY to arrive, and for the requests that were sent before it. */
 const LEAVING_MS = 1_000;
+/** Limits for a client that keeps a connection alive after its GOAWAY. */
+const LINGER_MS = { smallBodies: 30_000, largeBody: 3_600_000 } as const;
 /** Time that a drain waits for a handshake, which is enough for one retransmission. */
 const DRAINED_HANDSHAKE_MS = 2_000;
 /** Time at the stream limit after which a GOAWAY makes the client open another connection. */

@@ -5,6 +5,9 @@
  *
  * The addon retains a response until it is acknowledged, which the kernel does for TCP. A stream may retain
  * 64 KiB. If the network can carry more, it leases more from its app's share of window memory.
+ *
+ * Chromium reads a response only after it has sent the complete request, so the addon discards the rest of a
+ * rejected upload. If that takes long, a reset makes Chromium retry over TCP, where it reads early responses.
  */
 import {
   NAME_END,
@@ -45,7 +48,11 @@ class RequestStream implements SessionStream {
   hasReceivedAll = false;
   isAnswered = false;
   isReset = false;
+  isFromChromium = false;
+  /** The response's status shows that the request had no effect. */
+  isRejected = false;
   interimCount = 0;
+  sentBytes = 0;
   appId = "";
   sendLimit = WINDOW_BYTES;
   lease: WindowLease | null = null;
@@ -62,6 +69,8 @@ export class Http3Session implements StreamSession {
   readonly buffers: BufferSource;
   /** Number of requests so far. */
   requestCount = 0;
+  /** Whether a response was so large that even a browser may leave part of it in its QUIC stack. */
+  hasSentLargeBody = false;
   readonly #endpoint: Endpoint;
   readonly #owner: SessionOwner;
   readonly #streams = new Map<number, RequestStream>();
@@ -95,7 +104,9 @@ export class Http3Session implements StreamSession {
         stream.receiveWindow,
       );
       stream.request?.dataReceived(event.bytes, event, stream.hasReceivedAll);
-    } else {
+    } else if (event.kind === EVENT.malformed) stream.request?.bodyFailed();
+    else if (event.kind === EVENT.discarded) stream.hasReceivedAll = true;
+    else {
       stream.hasReceivedAll = true;
       stream.request?.fieldsReceived(event.readFields(this.#owner.tools.fields));
     }
@@ -141,6 +152,7 @@ export class Http3Session implements StreamSession {
     flushSoon();
     if (section === SECTION.interimHead) stream.interimCount += 1;
     else stream.isAnswered = true;
+    stream.isRejected ||= (status >= 400 && status < 500) || OTHER_REJECTIONS.includes(status);
     // A response can outlast its exchange, which knows the app.
     if (section === SECTION.finalHead) stream.appId = stream.request?.appId ?? "";
     stream.hasSentAll ||= isLast;
@@ -157,6 +169,8 @@ export class Http3Session implements StreamSession {
     const stop = calls.send(this.#owner.id, number, bytes, end, start, isLast ? 1 : 0, sendLimit);
     flushSoon();
     stream.hasSentAll = isLast && stop === end;
+    stream.sentBytes += stop - start;
+    this.hasSentLargeBody ||= stream.sentBytes > WINDOW_BYTES;
     return stop;
   }
 
@@ -209,6 +223,7 @@ export class Http3Session implements StreamSession {
     const request = new ClientStream(owner, stream);
     stream.request = request;
     stream.hasReceivedAll = (event.value & FIELDS_FLAG.isLast) !== 0;
+    stream.isFromChromium = (event.value & FIELDS_FLAG.isFromChromium) !== 0;
     this.#streams.set(stream.number, stream);
     this.requestCount += 1;
     this.#endpoint.requests.add();
@@ -237,7 +252,8 @@ export class Http3Session implements StreamSession {
     const { deadlines, settings } = this.#owner.share.parts;
     stream.request = null;
     if (stream.closingUntilMs < Infinity) return;
-    stream.closingUntilMs = deadlines.nowMs + settings.times.stalledBodyMs;
+    stream.closingUntilMs =
+      deadlines.nowMs + (shouldFallBack(stream) ? FALLBACK_MS : settings.times.stalledBodyMs);
     this.#owner.deadlineMoved(stream.closingUntilMs);
   }
 
@@ -245,6 +261,7 @@ export class Http3Session implements StreamSession {
   #checkClosing(stream: RequestStream): void {
     const retainedBytes = this.#endpoint.calls.retainedBytes(this.#owner.id, stream.number);
     if (stream.isReset) this.#owner.fail("HTTP3_LOAD");
+    else if (shouldFallBack(stream)) this.#abort(stream, HTTP3_ERROR.versionFallback);
     else if (retainedBytes >= stream.retainedBytes) this.#abort(stream, HTTP3_ERROR.cancelled);
     stream.retainedBytes = retainedBytes;
     stream.closingUntilMs = Infinity;
@@ -270,6 +287,11 @@ export class Http3Session implements StreamSession {
   }
 }
 
+/** Returns true if the client is still uploading, cannot read its response, and may safely retry. */
+function shouldFallBack(stream: RequestStream): boolean {
+  return stream.isFromChromium && stream.isRejected && !stream.hasReceivedAll && !stream.isReset;
+}
+
 function sectionOf(status: number, isLast: boolean): (typeof SECTION)[keyof typeof SECTION] {
   if (status === 0) return SECTION.trailers;
   if (status < 200) return SECTION.interimHead;
@@ -284,5 +306,8 @@ const ERROR_BY_HTTP2_ERROR = new Map<number, number>([
   [HTTP2_ERROR.cancel, HTTP3_ERROR.cancelled],
   [HTTP2_ERROR.protocol, HTTP3_ERROR.message],
 ]);
+const OTHER_REJECTIONS = [301, 307, 308, 503];
+/** Time for which a rejected upload may continue. A fallback makes Chromium avoid HTTP/3 for minutes. */
+const FALLBACK_MS = 3_000;
 /** Headers are retained until they are acknowledged, so a machine's further 1xx responses are dropped. */
 const INTERIM_RESPONSES_MAX = 4;

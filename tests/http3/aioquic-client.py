@@ -232,14 +232,21 @@ async def open_stream(command):
     connection.transmit()
 
 
-async def write(command):
+def writable_stream(command):
     stream = objects[command["stream"]]
+    if stream.error:
+        raise RuntimeError(stream.error)
+    return stream
+
+
+async def write(command):
+    stream = writable_stream(command)
     stream.connection.http.send_data(stream.id, base64.b64decode(command["data"]), end_stream=False)
     stream.connection.transmit()
 
 
 async def end(command):
-    stream = objects[command["stream"]]
+    stream = writable_stream(command)
     if stream.request_trailers:
         stream.connection.http.send_headers(stream.id, encode(stream.request_trailers), end_stream=True)
     else:

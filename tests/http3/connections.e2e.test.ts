@@ -199,18 +199,45 @@ describe("an HTTP/3 connection", needs("aioquic"), () => {
     ["a body longer than its length", { headers: { "content-length": "1" }, body: "ab" }],
     ["a Host that contradicts the authority", { headers: { host: "b.test" } }],
     ["an extended CONNECT", { method: "CONNECT", headers: { ":protocol": "websocket" } }],
-  ])("never passes on %s", async (_title, request) => {
+  ])("never passes on %s, and stays usable", async (_title, request) => {
     const complete: string[] = [];
     const machine: RequestListener = (incoming, response) => {
       incoming.on("end", () => complete.push(incoming.rawHeaders.join()));
       echo(incoming, response);
     };
     const connection = await (await start({ machine })).connect("aioquic");
-    const outcome = await connection.fetch(request).then(
-      ({ status }) => String(status),
-      (error) => (/reset with/.test(String(error)) ? String(error) : connection.closed()),
-    );
-    expect([outcome, complete]).toEqual([expect.stringMatching(/^400|0x10e/), []]);
+    const outcome = await connection.fetch(request).then(({ status }) => String(status), String);
+    expect([outcome, complete]).toEqual([expect.stringMatching(/^400|reset with.*0x10e/), []]);
+    expect((await connection.fetch()).status).toBe(200);
+  });
+
+  test.each([
+    ["a URL of 70 KB", { path: `/${"a".repeat(70_000)}` }],
+    ["a header of 600 KB", { headers: { "x-large": "~".repeat(600_000) } }],
+  ])("responds to %s with 431, and continues its other requests", async (_title, request) => {
+    const connection = await (await start()).connect("quic-go");
+    const other = await connection.open({ method: "POST", hasBody: true });
+    expect((await connection.fetch(request)).status).toBe(431);
+    await other.end();
+    expect((await other.response()).status).toBe(200);
+  });
+
+  test("delivers a rejection, and continues its other requests, when the client ends that upload early", async () => {
+    const { connect, edge } = await start();
+    edge.apply([settingsRow({ body_bytes_max: 1_000 })]);
+    const connection = await connect("aioquic");
+    const other = await connection.open({ method: "POST", hasBody: true });
+    // The edge never sends STOP_SENDING to Chromium, so the client can end its upload however late.
+    const headers = { "content-length": "5000", "user-agent": "Chrome/150.0" };
+    const rejected = await connection.open({ method: "PUT", headers, hasBody: true });
+    expect((await rejected.response()).status).toBe(413);
+    await rejected.end();
+    expect(String((await rejected.read()).body)).toContain("too large");
+    await expect(
+      connection.fetch({ headers: { "content-length": "9" }, body: "short" }),
+    ).rejects.toThrow(/reset with/);
+    await other.end();
+    expect((await other.response()).status).toBe(200);
   });
 
   test("drops a header whose value has a line break", async () => {

@@ -20,6 +20,10 @@ export class LossyRelay implements Disposable {
   targetPort: number;
   /** Drops only the datagrams that the server sends. */
   passesToServer = false;
+  /** Larger datagrams from the server are dropped, as on a path with a small MTU. */
+  datagramBytesMax = Infinity;
+  /** Size of the latest datagram above QUIC's minimum size that has reached a client. */
+  lastLargeBytes = 0;
   /** The latest datagram that a client has sent. */
   lastToServer: Buffer = Buffer.alloc(0);
   /** The source addresses of the server's datagrams. */
@@ -70,6 +74,8 @@ export class LossyRelay implements Disposable {
     const socket = createSocket(SOCKET).bind(0, LOOPBACK);
     socket.on("message", (datagram, { address }) => {
       this.serverAddresses.add(address);
+      if (datagram.length > this.datagramBytesMax) return;
+      if (datagram.length > 1_200) this.lastLargeBytes = datagram.length;
       if (!this.#shouldDrop("toClient", datagram)) this.#front.send(datagram, clientPort, LOOPBACK);
     });
     this.#backs.set(clientPort, socket);

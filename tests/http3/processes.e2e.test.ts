@@ -185,6 +185,28 @@ test(
 );
 
 test(
+  "after an upgrade and a crash of all processes, the restarted edge sends stateless resets",
+  needs("quic-go"),
+  async () => {
+    await using edge = await Http3Edge.start();
+    await edge.upgrade();
+    const done = await edge.host.logged("upgrade-done");
+    using client = new Http3Client("quic-go");
+    const connections = await connectMany(client, edge, 3);
+    // A stopped process cannot close its connections when it notices that the supervisor has exited.
+    process.kill(Number(done["pid"]), "SIGSTOP");
+    edge.host.signal("SIGKILL");
+    process.kill(Number(done["pid"]), "SIGKILL");
+    await edge.host.end();
+    edge.host.start();
+    await edge.host.routes("app.test", "ok");
+    await Promise.all(
+      connections.map((one) => expect(one.fetch()).rejects.toThrow("stateless reset")),
+    );
+  },
+);
+
+test(
   "a crashed thread loses only its own connections, and its replacement accepts new ones",
   needs("quic-go"),
   async () => {

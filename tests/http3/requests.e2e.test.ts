@@ -107,6 +107,18 @@ for (const name of HTTP3_CLIENTS) {
       expect([large.status, (await connection.fetch()).status]).toEqual([431, 200]);
     });
 
+    test("a response ends after the upload if the client is Chromium, which cannot be stopped", async () => {
+      const machine: RequestListener = (_request, response) => response.writeHead(200).end("early");
+      const connection = await (await start({ machine })).connect(name);
+      const headers = { "user-agent": "Mozilla/5.0 Chrome/150.0" };
+      const stream = await connection.open({ method: "POST", headers, hasBody: true });
+      await stream.write("part");
+      await stream.response();
+      await stream.write(Buffer.alloc(500_000));
+      await stream.end();
+      expect(String((await stream.read()).body)).toBe("early");
+    });
+
     test("a transfer survives 2% packet loss and a change of the client's port", async () => {
       const { connect, port } = await start();
       using relay = await LossyRelay.start({ targetPort: port, loss: 0.02 });
@@ -122,11 +134,71 @@ for (const name of HTTP3_CLIENTS) {
 }
 
 describe("over HTTP/3", needs("quic-go"), () => {
-  test("a GET request whose end arrives after its headers is not given a chunked body", async () => {
-    const stream = await (await (await start()).connect("quic-go")).open({ hasBody: true });
-    await sleep(50);
+  test.each(["GET", "DELETE", "OPTIONS"])(
+    "a %s request whose end arrives after its headers is not given a chunked body",
+    async (method) => {
+      const connection = await (await start()).connect("quic-go");
+      const stream = await connection.open({ method, hasBody: true });
+      await sleep(50);
+      await stream.end();
+      expect(seenBy(await stream.response()).headers).not.toHaveProperty("transfer-encoding");
+    },
+  );
+
+  test("a POST request reaches the machine although its client waits for a response before it sends the body", async () => {
+    const machine: RequestListener = (request, response) => {
+      response.write("go ");
+      request.pipe(response);
+    };
+    const connection = await (await start({ machine })).connect("quic-go");
+    const stream = await connection.open({ method: "POST", hasBody: true });
+    await stream.response();
+    await stream.write("on");
     await stream.end();
-    expect(seenBy(await stream.response()).headers).not.toHaveProperty("transfer-encoding");
+    expect(String((await stream.read()).body)).toBe("go on");
+  });
+
+  test("a header with a long name and a long value passes if it is within the limit", async () => {
+    const machine: RequestListener = (_request, response) => response.end();
+    const { connect } = await start({ machine, proxy: { head_bytes_max: 200_000 } });
+    const connection = await connect("quic-go");
+    expect((await connection.fetch({ headers: { ["x".repeat(300)]: "1" } })).status).toBe(200);
+    // The edge routes the request, so it has accepted the headers.
+    const headers = { "x-large": "x".repeat(100_000) };
+    expect((await connection.fetch({ authority: "none.test", headers })).status).toBe(404);
+  });
+
+  test.each([
+    ["a drain", {}],
+    ["the idle timeout", { idle_timeout_ms: 200 }],
+  ])("an acknowledged response can still be read after %s", async (cause, proxy) => {
+    const machine: RequestListener = (_request, response) => response.end(Buffer.alloc(400_000));
+    const { connect, count, edge } = await start({ machine, proxy });
+    const stream = await (await connect("quic-go")).open();
+    await stream.response();
+    await expect.poll(() => count("patina_http_requests_total"), POLL).toBe(1);
+    const drained = cause === "a drain" ? edge.plane.drain(POLL.timeout) : 0;
+    await sleep(2_500);
+    expect([(await stream.read()).body.length, await drained]).toEqual([400_000, 0]);
+  });
+
+  test("a download continues with smaller packets when its path starts to drop large ones", async () => {
+    const { connect, port } = await start();
+    using relay = await LossyRelay.start({ targetPort: port, loss: 0 });
+    const connection = await connect("quic-go", { port: relay.port });
+    const echo = async (length: number): Promise<number> => {
+      const body = randomBytes(length);
+      expect((await connection.fetch({ body })).body.equals(body)).toBe(true);
+      return relay.lastLargeBytes;
+    };
+    await expect.poll(() => echo(100_000), POLL).toBeGreaterThan(1_400);
+    relay.datagramBytesMax = 1_372;
+    // The small last packet of this response is acknowledged, unlike the one before it.
+    await echo(2_000);
+    await expect.poll(() => echo(100_000), POLL).toBe(1_342);
+    relay.datagramBytesMax = 1_200;
+    relay.rebind();
+    await echo(300_000);
   });
 
   test("HEAD and 204 responses end with their headers", async () => {

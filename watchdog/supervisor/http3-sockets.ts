@@ -7,12 +7,16 @@
  * IDs contain the socket's index in the group (`proxy/listeners/core/steering-program.ts`).
  *
  * Closing a socket renumbers the group, so all sets are opened together and are reused in rotation.
- * A process that replaces a crashed one gets the same set, where it sends stateless resets.
+ * A process that replaces a crashed one gets the same set, where it sends stateless resets. The
+ * active set is stored in a file, so that this also works after the supervisor has crashed.
  */
 import { type Socket, createSocket } from "node:dgram";
+import { existsSync, readFileSync } from "node:fs";
 import { isIPv6 } from "node:net";
+import { writeAtomicallySync } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import { joinHostPort } from "#base/host-port.ts";
+import type { Logger } from "#base/logger.ts";
 import { type Result, failure, success } from "#base/machine.ts";
 
 /** The IP address and port of the HTTPS listener. */
@@ -41,6 +45,8 @@ export interface Http3SocketsOptions {
   readonly threads: number;
   /** Sockets from the service manager. If there are any, no others are opened. */
   readonly passed: readonly number[];
+  /** The file that stores the active set's first socket index. By default, the first set is used. */
+  readonly record?: { readonly file: string; readonly log: Logger };
 }
 
 interface SocketSet {
@@ -53,6 +59,7 @@ export class Http3Sockets {
   readonly #options: Http3SocketsOptions;
   #opened: Result<readonly SocketSet[], string> | null = null;
   #activeIndex = 0;
+  #hasLent = false;
 
   constructor(options: Http3SocketsOptions) {
     this.#options = options;
@@ -77,18 +84,21 @@ export class Http3Sockets {
     if (this.#opened === null || !isFinal) this.#opened = openSets(this.#options);
     if (!this.#opened.ok) return withoutSockets(this.#opened.error);
     const sets = this.#opened.value;
+    if (!this.#hasLent && !isUpgrade) this.#activeIndex = this.#readActiveIndex(sets);
+    this.#hasLent = true;
     const rotation = sets.map((_, step) => (this.#activeIndex + 1 + step) % sets.length);
     const index = isUpgrade ? rotation.find((at) => sets[at]?.users === 0) : this.#activeIndex;
     const set = sets[index ?? -1];
     if (index === undefined || set === undefined)
       return withoutSockets("all UDP sockets are in use");
     if (set.users++ === 0) setBufferSizes(set, BUFFER_BYTES);
+    const firstIndex = index * set.sockets.length;
     return {
-      grant: {
-        fds: set.sockets.map((socket) => handleOf(socket).fd),
-        firstIndex: index * set.sockets.length,
+      grant: { fds: set.sockets.map((socket) => handleOf(socket).fd), firstIndex },
+      activate: () => {
+        this.#activeIndex = index;
+        this.#useRecord((file) => writeAtomicallySync(file, `${firstIndex}\n`, { durable: false }));
       },
-      activate: () => void (this.#activeIndex = index),
       release: () => {
         if (--set.users === 0) setBufferSizes(set, UNUSED_BUFFER_BYTES);
       },
@@ -101,6 +111,27 @@ export class Http3Sockets {
     if (this.#opened.value.some(({ users }) => users > 0)) return;
     for (const socket of this.#opened.value.flatMap(({ sockets }) => sockets)) socket.close();
     this.#opened = null;
+  }
+
+  #readActiveIndex(sets: readonly SocketSet[]): number {
+    const text = this.#useRecord((file) => (existsSync(file) ? readFileSync(file, "utf8") : ""));
+    const index = Math.floor(Number(text) / (sets[0]?.sockets.length ?? 1));
+    return sets[index] === undefined ? 0 : index;
+  }
+
+  /** Only logs a disk error, which must not prevent serving. */
+  #useRecord<Value>(access: (file: string) => Value): Value | undefined {
+    if (this.#options.record === undefined) return undefined;
+    const { file, log } = this.#options.record;
+    try {
+      return access(file);
+    } catch (error) {
+      const text =
+        "the index of the HTTP/3 sockets cannot be stored, so after a crash of the supervisor, clients" +
+        " may reconnect only when their connections time out";
+      log.warn?.("supervisor-file-lost", text, { file, error: errorText(error) });
+      return undefined;
+    }
   }
 }
 

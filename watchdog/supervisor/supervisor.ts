@@ -9,7 +9,7 @@
  */
 import { statSync } from "node:fs";
 import { constants, hostname } from "node:os";
-import { dirname } from "node:path";
+import { dirname, join } from "node:path";
 import { errorText } from "#base/errors.ts";
 import { type Logger, createLogger } from "#base/logger.ts";
 import type { PipeMessage } from "../core/pipe-messages.ts";
@@ -100,6 +100,7 @@ async function superviseOn(
     address: await httpsAddressOf(listen, held.value),
     threads: listen.find(({ name }) => name === "https")?.sockets ?? 1,
     passed: passed.get("http3") ?? [],
+    record: { file: join(parts.config.stateFolder, "http3-socket"), log },
   });
   return await new Supervisor({ ...parts, sockets: held.value, http3, notifier }).run();
 }

@@ -6,7 +6,7 @@
 #include <unistd.h>
 
 /* Must match `BINDING_VERSION` in `../binding.ts`. */
-#define BINDING_VERSION 1
+#define BINDING_VERSION 2
 
 /* Connects an endpoint to the event loop. It lives until the thread ends, because its functions refer to it. */
 typedef struct {

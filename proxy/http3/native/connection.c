@@ -1,6 +1,7 @@
 /* Opens, drives and closes one QUIC connection. */
 #include "quic.h"
 #include <arpa/inet.h>
+#include <errno.h>
 #include <malloc.h>
 #include <stdio.h>
 
@@ -120,6 +121,7 @@ bool connection_open(Connection *c, const Datagram *datagram, const ngtcp2_pkt_h
                      const ngtcp2_cid *original) {
   Endpoint *endpoint = c->endpoint;
   if ((c->handshake = handshake_new()) == NULL) return false;
+  c->start_due = UINT64_MAX;
   c->is_unvalidated = original == NULL;
   endpoint->handshake_count += 1;
   endpoint->unvalidated_count += c->is_unvalidated;
@@ -190,12 +192,21 @@ int connection_read(Connection *c, const Datagram *datagram) {
   return 0;
 }
 
+/* Closes a connection whose path cannot carry QUIC's minimum packet size, so that the client can use TCP. */
+static void abandon_path(Connection *c) {
+  ngtcp2_ccerr error;
+  ngtcp2_ccerr_set_transport_error(&error, NGTCP2_NO_VIABLE_PATH, NULL, 0);
+  connection_close(c, &error, CLOSED_NORMALLY);
+}
+
 /* Handles expired timers, sends what congestion control allows, and schedules the next visit. */
 void connection_write(Connection *c) {
   Endpoint *endpoint = c->endpoint;
   ngtcp2_tstamp now = uv_hrtime();
   int error = ngtcp2_conn_get_expiry2(c->quic) <= now ? ngtcp2_conn_handle_expiry(c->quic, now) : 0;
+  if (error == 0) error = path_mtu_check(c, now);
   if (error != 0) return connection_fail(c, error);
+  if (c->start_due <= now) http_start_overdue(c, now);
   for (int sends = 0; sends < SENDS_PER_FLUSH; sends++, now = uv_hrtime()) {
     ngtcp2_path_storage path;
     size_t segment_bytes;
@@ -205,9 +216,11 @@ void connection_write(Connection *c) {
     if (length < 0) return connection_fail(c, (int)length);
     if (length == 0) {
       ngtcp2_tstamp expiry = ngtcp2_conn_get_expiry2(c->quic);
+      if (c->start_due < expiry) expiry = c->start_due;
       return schedule(c, expiry > now ? expiry : now + 1);
     }
-    udp_send(endpoint, &path.path, (size_t)length, segment_bytes);
+    bool is_too_large = udp_send(endpoint, &path.path, (size_t)length, segment_bytes) == EMSGSIZE;
+    if (is_too_large && segment_bytes <= NGTCP2_MAX_UDP_PAYLOAD_SIZE) return abandon_path(c);
   }
   schedule(c, now + 1);
 }

@@ -14,9 +14,12 @@
 #include <uv.h>
 
 /* See `EVENT` and `CLOSE_CAUSE` in `../binding.ts`. */
-enum { OPENED, HELLO, ESTABLISHED, MOVED, CLOSED, REQUEST, DATA, TRAILERS, WRITABLE, CANCELLED, FINISHED };
+enum {
+  OPENED, HELLO, ESTABLISHED, MOVED, CLOSED,
+  REQUEST, DATA, TRAILERS, WRITABLE, CANCELLED, FINISHED, MALFORMED, DISCARDED,
+};
 enum { CLOSED_NORMALLY, CLOSED_FOR_SYNTAX, CLOSED_FOR_LOAD };
-enum { IS_LAST = 1, IS_TOO_LARGE = 2, IS_MALFORMED = 4 };
+enum { IS_LAST = 1, IS_TOO_LARGE = 2, IS_MALFORMED = 4, IS_FROM_CHROMIUM = 8 };
 /* See `COUNTER` in `../binding.ts`. */
 enum { RETRIES, STATELESS_RESETS, VERSION_NEGOTIATIONS, SEND_FAILURES, COUNTERS };
 
@@ -73,6 +76,10 @@ typedef struct {
   size_t field_bytes; /* Memory of the header sections that are not complete yet. */
   ngtcp2_tstamp due; /* Time at which `endpoint_flush` must next visit the connection. */
   size_t heap_at;
+  ngtcp2_tstamp start_due; /* Earliest time at which a request stops waiting for its body, or UINT64_MAX. */
+  /* See `path_mtu_check`. */
+  uint64_t explained_losses;
+  ngtcp2_tstamp mtu_kept_until;
   ngtcp2_sockaddr_union reported; /* The client address that JavaScript knows. */
   /* The addresses and ports that the client has proved to own, oldest first. */
   ngtcp2_sockaddr_union validated[VALIDATED_PATHS_MAX];
@@ -129,8 +136,14 @@ size_t events_take(Events *events, Bytes into);
 /* udp.c */
 int udp_open(Endpoint *endpoint, int fd);
 int udp_receive(Endpoint *endpoint);
-void udp_send(Endpoint *endpoint, const ngtcp2_path *path, size_t length, size_t segment_bytes);
+int udp_send(Endpoint *endpoint, const ngtcp2_path *path, size_t length, size_t segment_bytes);
 Bytes host_of(const ngtcp2_sockaddr *address);
+
+/* path-mtu.c */
+int path_mtu_check(Connection *c, ngtcp2_tstamp now);
+
+/* qpack.c */
+nghttp3_ssize qpack_read_stream(Connection *c, int64_t id, const uint8_t *bytes, size_t length, bool is_last);
 
 /* packet-protection.c */
 typedef struct {
@@ -165,6 +178,7 @@ void handshake_free(Connection *c);
 void stream_callbacks(ngtcp2_callbacks *callbacks);
 int http_begin(Connection *c);
 void http_free(Connection *c);
+void http_start_overdue(Connection *c, ngtcp2_tstamp now);
 ngtcp2_ssize http_write_packet(ngtcp2_conn *quic, ngtcp2_path *path, ngtcp2_pkt_info *info, uint8_t *into,
                                size_t room, ngtcp2_tstamp now, void *self);
 int http_go_away(Connection *c, int stage);

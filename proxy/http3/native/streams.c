@@ -12,6 +12,8 @@ enum {
   INCOMPLETE_BYTES_ADDED = 1 << 18,
   /* Keeps the numbers of streams within the 32 bits of an event. */
   STREAM_ID_MAX = 1 << 30,
+  /* Time for which a request that may have a body waits for it, in case the client waits for a response first. */
+  BODY_WAIT_MS = 500,
 };
 
 /* Part of a response body. The libraries refer to its bytes until they are acknowledged or the stream closes. */
@@ -30,7 +32,11 @@ struct Stream {
   Chunk *first, *last, *unsent;
   size_t acknowledged_bytes; /* The acknowledged part of `first`. */
   size_t retained_bytes, retained_bytes_max;
-  bool expects_no_body, is_started, has_received_all, has_received_trailers;
+  ngtcp2_tstamp start_due; /* Time at which a waiting request starts without its body, or 0 for no limit. */
+  bool expects_no_body, announces_body, is_started, has_received_all, has_received_trailers;
+  bool is_ignored;       /* Further bytes of the request are dropped. */
+  bool is_from_chromium; /* See `stop_request`. */
+  bool is_grpc, is_too_large;
   bool has_head, has_ended, has_trailers, is_blocked, is_reset;
 };
 
@@ -64,16 +70,42 @@ static void start_request(Connection *c, Stream *stream, bool is_last) {
   stream->is_started = true;
   c->expects_response = is_last;
   count_requests(c, 1);
+  stream->is_from_chromium &= !stream->is_grpc;
+  if (stream->is_from_chromium) stream->field_flags |= IS_FROM_CHROMIUM;
   emit_fields(c, stream, REQUEST, is_last);
 }
 
 static int begin_head(nghttp3_conn *http, int64_t id, void *self, void *unset) {
   Stream *stream = ngtcp2_conn_get_stream_user_data2(((Connection *)self)->quic, id);
-  return stream == NULL ? NGHTTP3_ERR_CALLBACK_FAILURE : nghttp3_conn_set_stream_user_data(http, id, stream);
+  if (stream == NULL) return NGHTTP3_ERR_CALLBACK_FAILURE;
+  // All responses share the connection equally. With the client's priorities, one download would starve the rest.
+  static const nghttp3_pri ROUND_ROBIN = {.urgency = NGHTTP3_DEFAULT_URGENCY, .inc = 1};
+  int error = nghttp3_conn_set_server_stream_priority(http, id, &ROUND_ROBIN);
+  return error != 0 ? error : nghttp3_conn_set_stream_user_data(http, id, stream);
 }
 
 static bool is_text(nghttp3_vec bytes, const char *text) {
   return bytes.len == strlen(text) && memcmp(bytes.base, text, bytes.len) == 0;
+}
+
+static bool has_text(nghttp3_vec bytes, const char *text) {
+  return memmem(bytes.base, bytes.len, text, strlen(text)) != NULL;
+}
+
+/* Records what a header reveals about the request's upload. */
+static void note_upload(Stream *stream, int32_t token, nghttp3_vec name, nghttp3_vec value) {
+  if (token == NGHTTP3_QPACK_TOKEN__METHOD) {
+    stream->expects_no_body =
+        is_text(value, "GET") || is_text(value, "HEAD") || is_text(value, "DELETE") || is_text(value, "OPTIONS");
+  } else if (token == NGHTTP3_QPACK_TOKEN_CONTENT_LENGTH) {
+    stream->announces_body |= !is_text(value, "0");
+  } else if (token == NGHTTP3_QPACK_TOKEN_CONTENT_TYPE) {
+    stream->is_grpc = has_text(value, "application/grpc") && !has_text(value, "grpc-web");
+  } else if (token == NGHTTP3_QPACK_TOKEN_USER_AGENT) {
+    stream->is_from_chromium |= has_text(value, "Chrome/") || has_text(value, "Cronet/");
+  } else if (is_text(name, "sec-ch-ua")) {
+    stream->is_from_chromium = true;
+  } else stream->announces_body |= is_text(name, "expect");
 }
 
 static int receive_field(nghttp3_conn *http, int64_t id, int32_t token, nghttp3_rcbuf *name_buffer,
@@ -84,15 +116,15 @@ static int receive_field(nghttp3_conn *http, int64_t id, int32_t token, nghttp3_
   size_t bytes_max = (size_t)c->endpoint->settings.head_bytes_max;
   uint32_t lengths[] = {(uint32_t)name.len, (uint32_t)value.len};
   stream->field_bytes += name.len + value.len + 4;
-  // An endless section would otherwise cost CPU without ever becoming a request.
-  if (stream->field_bytes > 16 * bytes_max) return fail(self, NGHTTP3_ERR_H3_EXCESSIVE_LOAD);
-  if (stream->field_bytes > bytes_max || stream->fields.length > bytes_max) stream->field_flags |= IS_TOO_LARGE;
-  if (stream->field_flags & IS_TOO_LARGE) return 0;
+  if (stream->field_bytes > bytes_max || stream->fields.length > bytes_max) {
+    stream->field_flags |= IS_TOO_LARGE;
+    return NGHTTP3_ERR_CALLBACK_FAILURE;
+  }
   // The fields become HTTP/1.1 lines, so this check does not rely on nghttp3 having made it.
   if (!nghttp3_check_header_name(name.base, name.len) || !nghttp3_check_header_value(value.base, value.len)) {
     stream->field_flags |= IS_MALFORMED;
   }
-  if (token == NGHTTP3_QPACK_TOKEN__METHOD) stream->expects_no_body = is_text(value, "GET") || is_text(value, "HEAD");
+  note_upload(stream, token, name, value);
   buffer_append(&stream->fields, lengths, sizeof lengths);
   buffer_append(&stream->fields, name.base, name.len);
   buffer_append(&stream->fields, ": ", 2);
@@ -104,12 +136,45 @@ static int receive_field(nghttp3_conn *http, int64_t id, int32_t token, nghttp3_
 }
 
 /*
- * The end of a stream can arrive in a later packet than its headers. A GET or HEAD request waits for it,
- * because it would otherwise reach the machine with a chunked body.
+ * The end of a stream can arrive in a later packet than its headers. A request that announces no body waits for
+ * its end or its first bytes, because it would otherwise reach the machine with an empty chunked body.
  */
-static int end_head(nghttp3_conn *http, int64_t id, int is_last, void *self, void *stream) {
-  if (!is_last && !((Stream *)stream)->expects_no_body) start_request(self, stream, false);
+static int end_head(nghttp3_conn *http, int64_t id, int is_last, void *self, void *stream_data) {
+  Connection *c = self;
+  Stream *stream = stream_data;
+  if (is_last) return 0;
+  if (stream->announces_body || stream->is_grpc) start_request(c, stream, false);
+  else if (!stream->expects_no_body) {
+    stream->start_due = ngtcp2_conn_get_timestamp(c->quic) + BODY_WAIT_MS * NGTCP2_MILLISECONDS;
+    if (stream->start_due < c->start_due) c->start_due = stream->start_due;
+  }
   return 0;
+}
+
+/* Starts the requests that have waited long enough for their bodies. */
+void http_start_overdue(Connection *c, ngtcp2_tstamp now) {
+  c->start_due = UINT64_MAX;
+  for (Stream *stream = c->streams; stream != NULL; stream = stream->next) {
+    if (stream->start_due == 0 || stream->is_started || stream->is_ignored) continue;
+    if (stream->start_due <= now) start_request(c, stream, false);
+    else if (stream->start_due < c->start_due) c->start_due = stream->start_due;
+  }
+}
+
+/*
+ * Handles an error of nghttp3 that concerns only one request (RFC 9114 section 4.1.2). Returns false for any other.
+ * Such an error leaves the rest of nghttp3's state intact, as long as it gets no more bytes of that stream.
+ */
+static bool reject_request(Connection *c, Stream *stream, int error) {
+  if (error == NGHTTP3_ERR_QPACK_HEADER_TOO_LARGE) stream->field_flags |= IS_TOO_LARGE;
+  else if (error == NGHTTP3_ERR_MALFORMED_HTTP_HEADER || error == NGHTTP3_ERR_MALFORMED_HTTP_MESSAGING) {
+    stream->field_flags |= IS_MALFORMED;
+  } else if (!(stream->field_flags & IS_TOO_LARGE)) return false;
+  stream->is_ignored = true;
+  stream->is_too_large = stream->field_flags & IS_TOO_LARGE;
+  if (stream->is_started) emit(c, MALFORMED, stream->id, 0, NULL, 0);
+  else start_request(c, stream, false);
+  return true;
 }
 
 static int receive_body(nghttp3_conn *http, int64_t id, const uint8_t *bytes, size_t length, void *self,
@@ -125,14 +190,23 @@ static int begin_trailers(nghttp3_conn *http, int64_t id, void *self, void *stre
   return 0;
 }
 
+/* A response to Chromium ends only after its upload, because a stream that has ended cannot be reset. */
+static bool is_end_delayed(const Stream *stream) { return stream->is_from_chromium && !stream->has_received_all; }
+
+/* Sends the end of the response if `is_end_delayed` has delayed it. Returns an error of nghttp3. */
+static int end_upload(Connection *c, Stream *stream) {
+  bool should_resume = is_end_delayed(stream) && stream->has_ended && !stream->is_reset;
+  stream->has_received_all = true;
+  return should_resume ? nghttp3_conn_resume_stream(c->http, stream->id) : 0;
+}
+
 static int end_request(nghttp3_conn *http, int64_t id, void *self, void *stream_data) {
   Stream *stream = stream_data;
   if (stream == NULL || stream->has_received_all) return 0;
-  stream->has_received_all = true;
   if (!stream->is_started) start_request(self, stream, true);
   else if (stream->has_received_trailers) emit_fields(self, stream, TRAILERS, true);
   else emit_data(self, id, NULL, 0, true);
-  return 0;
+  return end_upload(self, stream);
 }
 
 /* ------------------------------------------------------------ responses */
@@ -152,7 +226,7 @@ static nghttp3_ssize lend_body(nghttp3_conn *http, int64_t id, nghttp3_vec *vect
     vectors[0] = (nghttp3_vec){chunk->bytes, chunk->length};
     stream->unsent = chunk->next;
   }
-  if (stream->unsent == NULL && stream->has_ended) {
+  if (stream->unsent == NULL && stream->has_ended && !is_end_delayed(stream)) {
     *flags |= NGHTTP3_DATA_FLAG_EOF | (stream->has_trailers ? NGHTTP3_DATA_FLAG_NO_END_STREAM : 0);
   } else if (chunk == NULL) {
     ((Connection *)self)->has_body_run_dry = true;
@@ -217,23 +291,35 @@ int stream_send_fields(Connection *c, Stream *stream, const nghttp3_nv *fields, 
   stream->has_ended = section != FINAL_HEAD;
   stream->has_trailers = is_trailers;
   if (!is_trailers) {
-    return nghttp3_conn_submit_response(c->http, stream->id, fields, count, section == ONLY_HEAD ? NULL : &BODY);
+    bool is_last = section == ONLY_HEAD && !is_end_delayed(stream);
+    return nghttp3_conn_submit_response(c->http, stream->id, fields, count, is_last ? NULL : &BODY);
   }
   int error = nghttp3_conn_submit_trailers(c->http, stream->id, fields, count);
   return error != 0 ? error : nghttp3_conn_resume_stream(c->http, stream->id);
 }
 
-/* With H3_NO_ERROR, a complete response is still delivered, and only the request is stopped. */
+/*
+ * Drops the rest of a request, and lets the response continue. Chromium reads no response before it has sent the
+ * complete request, and hangs forever if STOP_SENDING interrupts that. It gets unlimited credit instead, as does
+ * a client whose headers were too large to identify it.
+ */
+static int stop_request(Connection *c, Stream *stream) {
+  if (stream->has_received_all) return 0;
+  stream->is_ignored = true;
+  int error = stream->is_from_chromium || stream->is_too_large
+                  ? ngtcp2_conn_extend_max_stream_offset(c->quic, stream->id, 1ULL << 40)
+                  : ngtcp2_conn_shutdown_stream_read(c->quic, 0, stream->id, NGHTTP3_H3_NO_ERROR);
+  return error == 0 ? 0 : NGHTTP3_ERR_NOMEM;
+}
+
+/* With H3_NO_ERROR, only the request is stopped. Returns an error of nghttp3. */
 int stream_reset(Connection *c, Stream *stream, uint64_t code) {
   if (stream->is_reset) return 0;
-  if (ngtcp2_conn_shutdown_stream_read(c->quic, 0, stream->id, code) != 0) return NGHTTP3_ERR_NOMEM;
-  if (code != NGHTTP3_H3_NO_ERROR || !stream->has_ended) {
-    stream->is_reset = true;
-    stream->is_blocked = false;
-    nghttp3_conn_shutdown_stream_write(c->http, stream->id);
-    if (ngtcp2_conn_shutdown_stream_write(c->quic, 0, stream->id, code) != 0) return NGHTTP3_ERR_NOMEM;
-  }
-  return stream->has_received_all ? 0 : nghttp3_conn_shutdown_stream_read(c->http, stream->id);
+  if (code == NGHTTP3_H3_NO_ERROR) return stop_request(c, stream);
+  stream->is_reset = stream->is_ignored = true;
+  stream->is_blocked = false;
+  nghttp3_conn_shutdown_stream_write(c->http, stream->id);
+  return ngtcp2_conn_shutdown_stream(c->quic, 0, stream->id, code) == 0 ? 0 : NGHTTP3_ERR_NOMEM;
 }
 
 /* Writes one packet with the data of as many streams as fit. */
@@ -318,18 +404,34 @@ static int close_stream(ngtcp2_conn *quic, uint32_t flags, int64_t id, uint64_t 
   return 0;
 }
 
+static int cancel(ngtcp2_conn *quic, int64_t id, uint64_t code, void *self, void *stream_data) {
+  Stream *stream = stream_data;
+  if (stream == NULL || stream->is_reset) return 0;
+  emit(self, CANCELLED, id, 0, NULL, 0);
+  return fail(self, stream_reset(self, stream, NGHTTP3_H3_REQUEST_CANCELLED));
+}
+
+static int end_ignored(Connection *c, Stream *stream) {
+  if (stream->is_reset || stream->has_received_all) return 0;
+  emit(c, DISCARDED, stream->id, 0, NULL, 0);
+  return fail(c, end_upload(c, stream));
+}
+
 /* Credit for the bytes of a body is returned to the stream by JavaScript, after it has forwarded them. */
 static int receive_stream(ngtcp2_conn *quic, uint32_t flags, int64_t id, uint64_t offset, const uint8_t *bytes,
-                          size_t length, void *self, void *stream) {
+                          size_t length, void *self, void *stream_data) {
   Connection *c = self;
+  Stream *stream = stream_data;
+  bool is_last = flags & NGTCP2_STREAM_DATA_FLAG_FIN;
   ngtcp2_conn_extend_max_offset(quic, length);
-  // nghttp3 does not know that a stream was cancelled if that happened before its first bytes arrived.
-  if (stream != NULL && ((Stream *)stream)->is_reset) return 0;
-  nghttp3_ssize framing_bytes = nghttp3_conn_read_stream2(c->http, id, bytes, length,
-                                                          flags & NGTCP2_STREAM_DATA_FLAG_FIN,
-                                                          ngtcp2_conn_get_timestamp(quic));
-  if (framing_bytes < 0) return fail(c, c->http_error != 0 ? c->http_error : (int)framing_bytes);
-  return ngtcp2_conn_extend_max_stream_offset(quic, id, (uint64_t)framing_bytes);
+  if (stream != NULL && stream->is_ignored) return is_last ? end_ignored(c, stream) : 0;
+  // nghttp3 would close the connection for a stream that ends before its first byte.
+  if (stream != NULL && is_last && offset + length == 0) return cancel(quic, id, 0, c, stream);
+  nghttp3_ssize framing_bytes = qpack_read_stream(c, id, bytes, length, is_last);
+  if (framing_bytes >= 0) return ngtcp2_conn_extend_max_stream_offset(quic, id, (uint64_t)framing_bytes);
+  if (c->http_error != 0) return NGTCP2_ERR_CALLBACK_FAILURE;
+  if (stream == NULL || !reject_request(c, stream, (int)framing_bytes)) return fail(c, (int)framing_bytes);
+  return is_last ? end_ignored(c, stream) : 0;
 }
 
 static int acknowledge(ngtcp2_conn *quic, int64_t id, uint64_t offset, uint64_t length, void *self, void *stream) {
@@ -340,17 +442,11 @@ static int widen_window(ngtcp2_conn *quic, int64_t id, uint64_t offset_max, void
   return fail(self, nghttp3_conn_unblock_stream(((Connection *)self)->http, id));
 }
 
-static int cancel(ngtcp2_conn *quic, int64_t id, uint64_t code, void *self, void *stream_data) {
+/* A client that abandons its upload still reads a complete or early response (RFC 9114 section 4.1). */
+static int abandon_request(ngtcp2_conn *quic, int64_t id, uint64_t size, uint64_t code, void *self, void *stream_data) {
   Stream *stream = stream_data;
-  if (stream == NULL || stream->is_reset) return 0;
-  emit(self, CANCELLED, id, 0, NULL, 0);
-  return fail(self, stream_reset(self, stream, NGHTTP3_H3_REQUEST_CANCELLED));
-}
-
-/* A client that abandons its upload still reads a response that is already complete (RFC 9114 section 4.1). */
-static int abandon_request(ngtcp2_conn *quic, int64_t id, uint64_t size, uint64_t code, void *self, void *stream) {
-  if (stream == NULL || !((Stream *)stream)->has_ended) return cancel(quic, id, code, self, stream);
-  return fail(self, stream_reset(self, stream, NGHTTP3_H3_NO_ERROR));
+  if (stream == NULL || !(stream->has_ended || stream->is_ignored)) return cancel(quic, id, code, self, stream);
+  return end_ignored(self, stream);
 }
 
 void stream_callbacks(ngtcp2_callbacks *callbacks) {
@@ -394,6 +490,7 @@ int http_begin(Connection *c) {
   if (error != 0) return error;
   c->http = http;
   nghttp3_conn_set_max_client_streams_bidi(http, (uint64_t)c->endpoint->settings.streams_max);
+  nghttp3_conn_set_max_concurrent_streams(http, (size_t)c->endpoint->settings.streams_max);
   error = nghttp3_conn_bind_control_stream(http, ids[0]);
   return error != 0 ? error : nghttp3_conn_bind_qpack_streams(http, ids[1], ids[2]);
 }

@@ -26,7 +26,8 @@ int udp_open(Endpoint *endpoint, int fd) {
   if (endpoint->bound.sa.sa_family == AF_INET) {
     is_ok = is_ok && set_option(fd, IPPROTO_IP, IP_PKTINFO, 1);
   } else {
-    is_ok = is_ok && set_option(fd, IPPROTO_IPV6, IPV6_RECVPKTINFO, 1) &&
+    // Without IP_FREEBIND, IPv6 cannot send from an address that only a local route assigns to the host (AnyIP).
+    is_ok = is_ok && set_option(fd, IPPROTO_IPV6, IPV6_RECVPKTINFO, 1) && set_option(fd, IPPROTO_IP, IP_FREEBIND, 1) &&
             set_option(fd, IPPROTO_IPV6, IPV6_MTU_DISCOVER, IPV6_PMTUDISC_PROBE);
   }
   if (!is_ok) return -errno;
@@ -110,9 +111,11 @@ static int send_message(int fd, const ngtcp2_path *path, struct iovec bytes, uin
 /*
  * Sends the start of `endpoint->output` as datagrams of `segment_bytes`, of which the last may be shorter.
  * Datagrams that the kernel rejects are dropped. QUIC retransmits them and slows down, as after any loss.
+ * Returns 0 or the last errno.
  */
-void udp_send(Endpoint *endpoint, const ngtcp2_path *path, size_t length, size_t segment_bytes) {
+int udp_send(Endpoint *endpoint, const ngtcp2_path *path, size_t length, size_t segment_bytes) {
   size_t step = endpoint->has_gso ? length : segment_bytes;
+  int last_error = 0;
   for (size_t at = 0; at < length; at += step) {
     struct iovec bytes = {endpoint->output + at, length - at < step ? length - at : step};
     int error = send_message(endpoint->fd, path, bytes, (uint16_t)segment_bytes);
@@ -123,5 +126,7 @@ void udp_send(Endpoint *endpoint, const ngtcp2_path *path, size_t length, size_t
     }
     // EMSGSIZE is the expected result of an MTU probe that is too large.
     if (error != 0 && error != EMSGSIZE) endpoint->counters[SEND_FAILURES] += 1;
+    if (error != 0) last_error = error;
   }
+  return last_error;
 }

@@ -191,6 +191,11 @@ export const PATINA_METRICS: readonly MetricDeclaration[] = [
     "Epochs of tombstone collection in the cluster, or 0 if it has not started.",
   ),
   counter("patina_collection_purged_total", "Tombstones that automatic collection has purged."),
+  gauge("patina_collection_removed_rows", "Saved rows that a repair or an audit has removed."),
+  gauge(
+    "patina_collection_removed_timestamp_seconds",
+    "Time at which the newest of the saved rows was removed, or 0 if none are saved.",
+  ),
   counter("patina_store_log_syncs_total", "WAL fsyncs performed before responding to peers."),
   gauge("patina_store_queue_requests", "Requests queued in the store thread."),
   gauge(

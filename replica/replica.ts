@@ -310,6 +310,7 @@ class RunningReplica implements Replica {
       certificate: this.#certificates?.view ?? null,
       isolation: this.#driver?.isolation.state ?? null,
       namesake: this.#node?.namesake ?? null,
+      removed: this.#storeWatch.removals.removed,
     });
   }
 
@@ -571,7 +572,7 @@ class RunningReplica implements Replica {
       if (isReadingStats) return this.#metrics.report(parts, null); // Omit only store metrics.
       isReadingStats = true;
       const stats = await this.#store.stats().finally(() => (isReadingStats = false));
-      this.#storeWatch.update(stats);
+      this.#storeWatch.update(stats, core.collection?.status);
       this.#metrics.report(parts, stats);
     });
     every(watching.CERTIFICATES_PERIOD_MS, "certificates-failed", async () =>

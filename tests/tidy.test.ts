@@ -488,6 +488,7 @@ const PUBLIC_FILES = [
   "replica/driver/certificates/removal-delivery.ts",
   "replica/driver/certificates/transport-certificates.ts",
   "replica/driver/quic/udp-socket.ts",
+  "replica/store/collection/removed-row.ts",
   "replica/store/database.ts",
   "replica/store/errors.ts",
   "replica/store/schema/own-tables.ts",

@@ -109,6 +109,8 @@ export type AlertKind =
   /** Another region defines one of this region's hostnames or apps differently. */
   | "name-claimed"
   | "port-conflict"
+  /** A repair or an audit of tombstone collection has removed rows, and saved copies of them. */
+  | "rows-removed"
   /** The routing table has reached its size limit and is missing later changes. */
   | "table-full"
   /** This host's writes exceed the rate limit for broadcasts. */

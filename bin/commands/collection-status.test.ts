@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import type { CollectionReport } from "../../replica/admin/admin-views.ts";
-import { collectionText } from "./collection-status.ts";
+import { collectionText, removedText } from "./collection-status.ts";
 
 const OFF: CollectionReport = {
   state: "off",
@@ -36,4 +36,11 @@ test("the status names at most five members that block collection or are rejecte
     "collect  about 12 tombstones; collected automatically after 7 days",
     expect.stringMatching(/^REJECTED 10\.0\.0\.7/),
   ]);
+});
+
+test("the status stops highlighting removals after a day", () => {
+  const removed = { rows: 2, lastAtMs: 1, isRecent: true, isTruncated: false };
+  expect(removedText(removed)[0]).toMatch(/^REMOVED {2}2 rows/);
+  expect(removedText({ ...removed, isRecent: false })[0]).toMatch(/^removed {2}2 rows/);
+  expect(removedText({ ...removed, rows: 0 })).toEqual([]);
 });

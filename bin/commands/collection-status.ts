@@ -1,6 +1,7 @@
 /** `patina collect enable`, and the lines of `patina status` about automatic tombstone collection. */
 import { setTimeout as wait } from "node:timers/promises";
 import type { CollectionReport } from "../../replica/admin/admin-views.ts";
+import type { RemovedSummary } from "../../replica/store/collection/removed-row.ts";
 import { confirm } from "../terminal/confirm.ts";
 import { print } from "../terminal/output.ts";
 import { adminRequest } from "./admin.ts";
@@ -39,6 +40,17 @@ export function collectionText(
   const more = report.blockers.length - blockers.length;
   if (more > 0) blockers.push(`${label} ${more} more members; see patina status --json`);
   return [`collect  ${count}; ${stateText(report)}`, ...blockers];
+}
+
+/** Returns the status line about saved rows, in capitals for a day after a removal. */
+export function removedText(removed: RemovedSummary | undefined): string[] {
+  if (removed === undefined || removed.rows === 0) return [];
+  const { rows, lastAtMs, isRecent, isTruncated } = removed;
+  const count = `${isTruncated ? "at least " : ""}${rows} ${rows === 1 ? "row" : "rows"}`;
+  return [
+    `${isRecent ? "REMOVED" : "removed"}  ${count} by repairs or audits, most recently at` +
+      ` ${new Date(lastAtMs).toISOString()}; see patina collect removed`,
+  ];
 }
 
 function stateText({ state, epoch, retentionMs, tombstones, blockers }: CollectionReport): string {

@@ -7,6 +7,7 @@ import { callApi, requireSuccess } from "./client/api-client.ts";
 import { isNotRunning } from "../../replica/admin/admin-client.ts";
 import type { Http3Status } from "../../replica/admin/admin-commands.ts";
 import type { CollectionReport } from "../../replica/admin/admin-views.ts";
+import type { RemovedSummary } from "../../replica/store/collection/removed-row.ts";
 import { STANDALONE_ADDRESS } from "../../replica/types.ts";
 import { readStartup, type Startup } from "../../watchdog/supervisor/startup-file.ts";
 import { print, printJson } from "../terminal/output.ts";
@@ -20,7 +21,7 @@ import {
   type GlobalOptions,
 } from "./client/targets.ts";
 import { adminRequest } from "./admin.ts";
-import { collectionText } from "./collection-status.ts";
+import { collectionText, removedText } from "./collection-status.ts";
 
 /** The admin socket's reply to a `Status` request. */
 interface Status {
@@ -42,6 +43,8 @@ interface Status {
     readonly kept: { readonly versionsTruncated: number };
     /** Omitted by older replicas. */
     readonly unfit?: { readonly rows: number; readonly reason: string | null };
+    /** Omitted by older replicas. */
+    readonly removed?: RemovedSummary;
   };
   /** The reason why the store rejects writes, or null if it is writable. */
   readonly fault: string | null;
@@ -244,6 +247,7 @@ function summary(value: Status, nameById: ReadonlyMap<string, string>): string[]
     ...certificateText(value.certificate),
     ...quarantineText(value.quarantine),
     ...(value.collection === undefined ? [] : collectionText(value.collection, nameById)),
+    ...removedText(store.removed),
     `needs    ${needed}`,
     `members  ${members.length}, ${up} alive`,
   ];

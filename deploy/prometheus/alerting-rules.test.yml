@@ -568,6 +568,28 @@ tests:
       - { alertname: PatinaChangeQuarantined, eval_time: 7m }
       - { alertname: PatinaChangeQuarantined, eval_time: 20m }
 
+  - name: PatinaRowsRemoved fires
+    interval: 1m
+    input_series:
+      - series: patina_collection_removed_timestamp_seconds{instance="edge-1:9090",job="patina"}
+        values: 0x4 300x20
+    alert_rule_test:
+      - alertname: PatinaRowsRemoved
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: "edge-1:9090", job: "patina" }
+            exp_annotations:
+              summary: "A repair or an audit has removed rows on edge-1:9090."
+              runbook_url: docs/operations/runbook.md#patinarowsremoved
+  - name: PatinaRowsRemoved does not fire
+    interval: 1m
+    input_series:
+      - series: patina_collection_removed_timestamp_seconds{instance="edge-1:9090",job="patina"}
+        values: 0x4 300x1500
+    alert_rule_test:
+      - { alertname: PatinaRowsRemoved, eval_time: 4m }
+      - { alertname: PatinaRowsRemoved, eval_time: 25h }
+
   - name: PatinaCheckpointsStale fires
     interval: 1m
     input_series:

@@ -204,6 +204,15 @@ groups:
           summary: "{{ $labels.instance }} has quarantined a change that stalled it."
           runbook_url: docs/operations/runbook.md#patinachangequarantined
 
+      - alert: PatinaRowsRemoved
+        # The timestamp is 0 after patina collect removed --clear.
+        expr: time() - (patina_collection_removed_timestamp_seconds > 0) < 86400
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A repair or an audit has removed rows on {{ $labels.instance }}."
+          runbook_url: docs/operations/runbook.md#patinarowsremoved
+
       - alert: PatinaCheckpointsStale
         # The interval is 0 on a host that takes no checkpoints. Until a host has found or taken a
         # checkpoint, the time since its start is used as the age.

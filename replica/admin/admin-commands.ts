@@ -12,7 +12,7 @@ import { schemaChangeText } from "../store/schema/schema-change.ts";
 import type { SchemaFile } from "../store/schema/schema-files.ts";
 import type { StoreClient } from "../store/thread/store-client.ts";
 import type { SubscriptionThread } from "../subscriptions/subscription-thread.ts";
-import type { AdminRequest, QuarantineRequest } from "./admin-messages.ts";
+import type { AdminRequest, QuarantineRequest, RemovedRequest } from "./admin-messages.ts";
 import type { AdminNote } from "./admin-server.ts";
 import {
   listedSubscription,
@@ -141,6 +141,9 @@ export async function* performAdmin(
     case "edgeExplain":
     case "quarantine":
       yield json(await queryEdge(context, request));
+      return;
+    default:
+      yield json(await handleRemoved(context, request));
   }
 }
 
@@ -157,6 +160,19 @@ async function statusOf({ status, store, edge, core }: AdminContext): Promise<un
   ]);
   const collection = { ...core.collection?.status, tombstones: await store.countTombstones() };
   return { ...(status() as object), store: await store.stats(), quarantine, collection, http3 };
+}
+
+async function handleRemoved(context: AdminContext, request: RemovedRequest): Promise<unknown> {
+  const { store, driver, stamp } = context;
+  if (request.kind === "removedList") return store.listRemovedRows(request.after);
+  if (request.kind === "removedPublish") {
+    const { commit, skipped } = await store.republishRows(request.ids, stamp());
+    if (commit !== null) driver.committed(commit);
+    return skipped;
+  }
+  if (request.kind === "removedImport") await store.importRemovedRow(request.row);
+  else await store.clearRemovedRows(request.ids);
+  return null;
 }
 
 function* reloadDictionaries({ driver }: AdminContext): Generator<AdminNote> {

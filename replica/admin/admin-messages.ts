@@ -5,12 +5,13 @@
  * Each message is `length(u32, big-endian) | JSON`. The server responds to a request with any
  * number of `Log` and `Json` messages, followed by `Success` or `Error`. Enums use serde's
  * encoding: a variant without fields is a string, and a variant with fields is an object with one
- * key. `Status`, `EnableCollection`, `Edge` and `Schema` are Patina extensions.
+ * key. `Status`, `EnableCollection`, `Removed`, `Edge` and `Schema` are Patina extensions.
  */
 import { failure, success, type Result } from "#base/machine.ts";
 import { errorText } from "#base/errors.ts";
 import { actorIdToBytes } from "../core/wire/actor-id.ts";
 import type { ActorId, ExplainedRequest } from "../types.ts";
+import { isRemovedRow, type RemovedRow } from "../store/collection/removed-row.ts";
 import type { SchemaFile } from "../store/schema/schema-files.ts";
 
 /** A parsed admin request. */
@@ -42,7 +43,14 @@ export type AdminRequest =
   | { readonly kind: "plumtreeStats" }
   | EdgeRoutesRequest
   | { readonly kind: "edgeExplain"; readonly host: string; readonly request?: ExplainedRequest }
+  | RemovedRequest
   | QuarantineRequest;
+
+/** A request about the rows that repairs and audits have removed. */
+export type RemovedRequest =
+  | { readonly kind: "removedList"; readonly after: number }
+  | { readonly kind: "removedPublish" | "removedClear"; readonly ids: readonly number[] }
+  | { readonly kind: "removedImport"; readonly row: RemovedRow };
 
 /** Requests a page of up to `limit` hostnames with their routes, starting after `after`. */
 export interface EdgeRoutesRequest {
@@ -163,6 +171,7 @@ function requestFrom(value: unknown): AdminRequest | null {
   if (name === "Log") return logRequest(inner);
   if (name === "Plumtree") return inner === "Stats" ? { kind: "plumtreeStats" } : null;
   if (name === "Edge") return edgeRequest(inner);
+  if (name === "Removed") return removedRequest(inner);
   if (name === "Schema") return schemaRequest(inner);
   return null;
 }
@@ -225,6 +234,16 @@ function isExplainedRequest(value: unknown): value is ExplainedRequest {
   if (!Array.isArray(headers) || !headers.every((one) => Array.isArray(one))) return false;
   const texts = [method, scheme, target, clientAddress, ...headers.flat()];
   return texts.every((text) => typeof text === "string") && target.startsWith("/");
+}
+
+function removedRequest(value: unknown): RemovedRequest | null {
+  const [name, inner] = onlyEntry(value);
+  const isId = (id: unknown): id is number => isIntegerUpTo(id, Number.MAX_SAFE_INTEGER);
+  if (name === "List") return isId(inner) ? { kind: "removedList", after: inner } : null;
+  if (name === "Import") return isRemovedRow(inner) ? { kind: "removedImport", row: inner } : null;
+  if (!Array.isArray(inner) || !inner.every(isId)) return null;
+  if (name === "Publish") return { kind: "removedPublish", ids: inner };
+  return name === "Clear" ? { kind: "removedClear", ids: inner } : null;
 }
 
 function schemaRequest(value: unknown): AdminRequest | null {

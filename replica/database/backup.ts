@@ -403,6 +403,7 @@ function stripIdentity(database: Database.Database): void {
   }
   const clusterId = lastClusterId(database);
   database.exec("DELETE FROM __corro_members; DELETE FROM __patina_state;");
+  database.exec("DROP TABLE IF EXISTS __patina_removed_rows");
   if (clusterId !== null) rememberClusterId(database, clusterId);
 }
 

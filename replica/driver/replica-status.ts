@@ -2,6 +2,7 @@
 import type { CertificateWatch } from "./certificates/certificate-watch.ts";
 import type { ReplicaCore } from "../core/replica-core.ts";
 import type { Namesake } from "../core/name-conflict.ts";
+import type { RemovedSummary } from "../store/collection/removed-row.ts";
 import type { IsolationState } from "../types.ts";
 import { lackingVersions } from "./monitors/replica-metrics.ts";
 
@@ -15,6 +16,8 @@ export interface ReplicaProblems {
   readonly isolation: IsolationState | null;
   /** Another live host with the same `replica.node`. */
   readonly namesake: Namesake | null;
+  /** The saved rows that repairs and audits have removed. */
+  readonly removed: RemovedSummary;
 }
 
 /**

@@ -17,6 +17,7 @@ export interface Parts {
   readonly server: VersionServer;
   readonly objects: ObjectStore;
   readonly owners: RowOwners | null;
+  readonly ownerTriggers: OwnerTriggers | null;
 }
 
 export type PartsContext = Omit<
@@ -44,5 +45,6 @@ export function createParts(context: PartsContext): Parts {
     server: new VersionServer(shared),
     objects: new ObjectStore(database, definitions, owners),
     owners,
+    ownerTriggers,
   };
 }

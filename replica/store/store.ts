@@ -6,6 +6,7 @@
 import type Database from "better-sqlite3";
 import type { PublisherStats } from "../core/change-stream/stream-publisher.ts";
 import { Collector, type CollectorReply } from "../core/collection/collector.ts";
+import type { RemovedSummary } from "./collection/removed-row.ts";
 import { SqliteStorage } from "./collection/sqlite-storage.ts";
 import type { DatabaseOptions, OpenDatabase } from "./database.ts";
 import { assertDiskSpace, openDatabase } from "./database.ts";
@@ -103,6 +104,7 @@ export interface StoreFault {
 export interface StoreStats extends MaintenanceStats, DeferredReport {
   readonly apply: ApplyStats;
   readonly stream: PublisherStats;
+  readonly removed: RemovedSummary;
   readonly streamReaders: number;
   /** Number of requests queued in the worker. */
   readonly queued: number;
@@ -154,7 +156,7 @@ export class Store {
   /** Warnings about parts of the schema files that were ignored. */
   schemaWarnings: readonly string[] = [];
   readonly collector: Collector;
-  readonly #collectionStorage: SqliteStorage;
+  readonly collectionStorage: SqliteStorage;
   readonly #deferred: DeferredChanges;
   readonly #definitions: CheckDefinitions;
   readonly #renewTriggers: RenewTriggers;
@@ -203,15 +205,18 @@ export class Store {
       this.#deferred = new DeferredChanges(this.#database, options.keptLimits);
       this.#definitions = new CheckDefinitions(this.#database);
       this.ledger.needsVersionRecovery = this.#open.run.needsVersionRecovery;
-      this.#collectionStorage = new SqliteStorage({
+      this.collectionStorage = new SqliteStorage({
         database: this.#database,
         ledger: this.ledger,
         deferred: this.#deferred,
+        nodeId: this.nodeId,
+        wallMs: clocks.wallMs,
+        parts: () => this.#parts,
         tables: () => this.#parts.tables,
         write: (ts, work) => this.#write(ts, work),
         committed: (rows) => this.#committed(rows),
       });
-      this.collector = new Collector(this.#collectionStorage);
+      this.collector = new Collector(this.collectionStorage);
       const { parts, commit } = this.#migrate(options.schemaFiles, 0n, null);
       this.#parts = parts;
       if (commit !== null) this.#log.committed();
@@ -431,7 +436,7 @@ export class Store {
 
   /** Estimates the number of tombstones. */
   countTombstones(): number {
-    return this.#collectionStorage.countTombstones();
+    return this.collectionStorage.countTombstones();
   }
 
   saveMembers(members: readonly MemberRecord[]): void {
@@ -537,7 +542,8 @@ export class Store {
     const tombstonesCollected = this.#open.collected?.tombstones ?? 0;
     const gauges = { streamReaders, queued, dbVersion, logSyncs, tombstonesCollected };
     const { kept, unfit } = this.#deferred.readReport();
-    return { apply, stream, kept, unfit, fault, timeouts, ...gauges, ...this.#maintenance.stats };
+    const reports = { kept, unfit, removed: this.collectionStorage.removedRows.summary };
+    return { apply, stream, fault, timeouts, ...reports, ...gauges, ...this.#maintenance.stats };
   }
 
   /** Records the error as the store's fault if it was caused by a full disk or a corrupt file. */

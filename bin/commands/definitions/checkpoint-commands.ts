@@ -1,5 +1,5 @@
 /** Defines the backup and recovery commands. `backup` and `restore` accept Corrosion's flags. */
-import type { Command } from "commander";
+import { Option, type Command } from "commander";
 import { clusterId } from "./corrosion-commands.ts";
 import { wholeNumber } from "./patina-commands.ts";
 
@@ -95,6 +95,28 @@ function addCollectCommands(patina: Command): void {
     .option("--yes", "do not ask for confirmation")
     .action(async (_options, command: Command) =>
       (await import("../collection-status.ts")).enable(command.optsWithGlobals()),
+    );
+  collect
+    .command("removed")
+    .description("list the rows that repairs and audits have removed here, or publish them again")
+    .argument("[keys...]", "select these apps, hostnames, machines or other keys (default: all)")
+    .option("--table <name>", "select only this table's rows")
+    .addOption(new Option("--publish", "publish the selected rows again").conflicts("clear"))
+    .option("--clear", "delete the saved copies of the selected rows")
+    .addOption(
+      new Option("--json", "print the rows with their values").conflicts(["publish", "clear"]),
+    )
+    .addOption(
+      new Option("--import <file>", "add the rows that --json printed on another host").conflicts([
+        "table",
+        "publish",
+        "clear",
+        "json",
+      ]),
+    )
+    .option("--yes", "do not ask for confirmation")
+    .action(async (keys: string[], _options, command: Command) =>
+      (await import("../removed-rows.ts")).removed(keys, command.optsWithGlobals()),
     );
   collect
     .command("draw")

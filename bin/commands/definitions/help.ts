@@ -131,6 +131,7 @@ export const EXAMPLES: Readonly<Record<string, readonly string[]>> = {
   rebuild: ["patina rebuild 1 --from machines.json --config worker.toml"],
   collect: [
     "patina collect enable",
+    "patina collect removed shop.example --publish",
     "patina collect draw tombstones --older-than 48",
     "patina collect run tombstones",
   ],

@@ -74,6 +74,9 @@ const ReplicaStatus = z.object({
     .object({ actorId: z.string(), address: z.string() })
     .nullable()
     .describe("Another host with the same `replica.node`."),
+  removed: z
+    .object({ rows: z.int(), lastAtMs: z.int(), isRecent: z.boolean(), isTruncated: z.boolean() })
+    .describe("The saved rows that repairs and audits have removed."),
 });
 const ReplicaHealth = z.object({
   response: z.object({ gaps: z.int(), members: z.int(), p99_lag: z.number(), queue_size: z.int() }),

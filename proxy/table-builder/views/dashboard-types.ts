@@ -202,6 +202,7 @@ export const FleetProblem = z.object({
     "host-down",
     "quarantine",
     "writer-throttled",
+    "rows-removed",
     "certificate",
   ]),
   severity: z.enum(["critical", "warning"]),

@@ -180,6 +180,8 @@ function replicaFigures(sources: ReplicaMetricSources): Record<string, number> {
 
 function storeFigures(store: StoreStats): Record<string, number> {
   return {
+    collection_removed_rows: store.removed.rows,
+    collection_removed_timestamp_seconds: Math.round(store.removed.lastAtMs / 1000),
     store_kept_aside_changes: store.kept.changes,
     store_kept_aside_bytes: store.kept.bytes,
     store_cut_versions: store.kept.versionsTruncated,

@@ -12,12 +12,14 @@ import type {
   StoredWrite,
 } from "../../core/collection/storage.ts";
 import { actorIdFromBytes } from "../../core/wire/actor-id.ts";
+import { isFragment } from "../../core/collection/repair-rules.ts";
 import { QUERIES_MAX } from "../../core/wire/collection-messages.ts";
 import { packKey, unpackKey } from "../../core/wire/packed-key.ts";
 import { SENTINEL, type ActorId, type SqlValue } from "../../types.ts";
 import { columnNames, keyJoin, type CrrTable } from "../crsqlite/crr-tables.ts";
 import { hideFromPlanner, quoteName, quoteText } from "../sql/sql-text.ts";
 import { WRITE_KIND_SQL } from "./former-writes.ts";
+import { toSavedValue, type RemovedRow } from "./removed-row.ts";
 
 export const NO_ROW: RowState = { cl: 0, actorId: "", version: 0 };
 
@@ -75,6 +77,21 @@ export class CollectedTable {
 
   checksumOf(pk: Uint8Array): number {
     return crc32(this.#sql.values.all(this.#locate(pk).number).join());
+  }
+
+  /** Returns a copy of a live row, or null if only its clocks exist. */
+  copyOf(pk: Uint8Array): Omit<RemovedRow, "cause" | "removedAtMs"> | null {
+    const { values: key, cl } = this.#locate(pk);
+    const row = this.#sql.row.get(...key)?.map(toSavedValue);
+    if (row === undefined) return null;
+    const { changeName: table, values: columns } = this.#table;
+    const values = columns.map(({ name }, at) => [name, row[key.length + at] ?? null] as const);
+    return {
+      table,
+      key: row.slice(0, key.length),
+      values: Object.fromEntries(values),
+      isPartial: isFragment({ cl, writes: this.writesOf(pk) }),
+    };
   }
 
   /** cr-sqlite's triggers must be off. `local` is the `db_version` at which readers see the delete. */
@@ -195,6 +212,12 @@ function prepareStatements(database: Database.Database, table: CrrTable) {
         ` CROSS JOIN ${clock} c ON c.key = p.__crsql_key WHERE p.__crsql_key = ?` +
         ` AND NOT c.${sentinel} AND c.col_version <> 0 ORDER BY c.col_name`,
     ),
+    row: database
+      .prepare<SqlValue[], SqlValue[]>(
+        `SELECT ${columnNames([...table.keys, ...table.values])} FROM ${quoteName(table.name)}` +
+          ` WHERE ${match}`,
+      )
+      .raw(),
     keyOf: keyValues(`SELECT ${columnNames(table.keys)} FROM ${keys} WHERE __crsql_key = ?`),
     sliceEnd: number(`SELECT __crsql_key FROM ${keysAfter} LIMIT 1 OFFSET ${PURGE_KEYS - 1}`),
     tombstones: rows<[number, number, string, number | null]>(

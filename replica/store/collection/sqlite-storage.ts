@@ -9,9 +9,11 @@
 import type Database from "better-sqlite3";
 import { assert } from "#base/errors.ts";
 import type { Bookkeeping } from "../../core/bookkeeping/bookkeeping.ts";
+import { isLive } from "../../core/collection/causal-length.ts";
 import type {
   CollectionStorage,
   PurgeRule,
+  RemovalCause,
   RowName,
   RowRewrite,
   RowState,
@@ -28,13 +30,21 @@ import { toStoreError } from "../errors.ts";
 import { clearEmptyVersions } from "../maintenance/empty-versions.ts";
 import type { DeferredChanges } from "../merge/deferred-changes.ts";
 import { actorBytes, type Ledger } from "../merge/ledger.ts";
+import type { Parts } from "../store-parts.ts";
 import { COLLECTION_TABLES } from "./collection-tables.ts";
 import { CollectedTable, NO_ROW } from "./collected-table.ts";
+import { RemovedRowActions } from "./removed-row-actions.ts";
+import { RemovedRows } from "./removed-rows.ts";
 
 export interface SqliteStorageContext {
   readonly database: Database.Database;
   readonly ledger: Ledger;
   readonly deferred: DeferredChanges;
+  readonly nodeId: string;
+  /** Returns the components that a schema change replaces. */
+  readonly parts: () => Parts;
+  /** Unix milliseconds. */
+  readonly wallMs: () => number;
   /** Returns the current tables, which a schema change replaces. */
   readonly tables: () => CrrTables;
   /** Runs `work` as a local transaction. */
@@ -44,6 +54,8 @@ export interface SqliteStorageContext {
 }
 
 export class SqliteStorage implements CollectionStorage {
+  readonly removedRows: RemovedRowActions;
+  readonly #copies: RemovedRows;
   readonly #context: SqliteStorageContext;
   readonly #database: Database.Database;
   #tables: { readonly of: CrrTables; readonly byName: Map<string, CollectedTable> } | null = null;
@@ -53,6 +65,10 @@ export class SqliteStorage implements CollectionStorage {
     this.#context = context;
     this.#database = context.database;
     context.database.exec(COLLECTION_TABLES);
+    this.#copies = new RemovedRows(context.database);
+    this.removedRows = new RemovedRowActions(context, this.#copies, (work) =>
+      this.transaction(work),
+    );
   }
 
   get actorId(): ActorId {
@@ -159,10 +175,11 @@ export class SqliteStorage implements CollectionStorage {
     return this.#context.deferred.stats.changes > 0;
   }
 
-  drop(rows: readonly RowRewrite[]): void {
+  drop(rows: readonly RowRewrite[], cause: RemovalCause): void {
     const { database, ledger, deferred } = this.#context;
     const raise = database.prepare("SELECT crsql_next_db_version(?)").pluck();
     const local = Number(raise.get(BigInt(ledger.lastLocal + 1)));
+    this.#saveCopies(rows, cause);
     database.exec("SELECT crsql_internal_sync_bit(1)");
     for (const row of rows) {
       this.#known(row).drop(row, local);
@@ -181,6 +198,8 @@ export class SqliteStorage implements CollectionStorage {
 
   rewrite(rows: readonly RowRewrite[], ts: bigint): LocalCommit | null {
     return this.#context.write(ts, () => {
+      const deleted = rows.filter(({ cl }) => !isLive(cl));
+      this.#saveCopies(deleted, "audit");
       for (const row of rows) this.#known(row).rewrite(row);
     });
   }
@@ -215,6 +234,14 @@ export class SqliteStorage implements CollectionStorage {
     for (const name of this.#context.tables().keys())
       count += this.#table(name)?.countTombstones() ?? 0;
     return count;
+  }
+
+  #saveCopies(rows: readonly RowName[], cause: RemovalCause): void {
+    const removedAtMs = Math.round(this.#context.wallMs());
+    for (const row of rows) {
+      const copy = this.#known(row).copyOf(row.pk);
+      if (copy !== null) this.#copies.save({ ...copy, cause, removedAtMs });
+    }
   }
 
   #pruneVersions(from: number): ScanCursor | null {

@@ -295,6 +295,20 @@ export class StoreClient implements ChangeStore {
     return this.#withCommit(this.#calls.call("collect", [request]));
   }
 
+  /** Returns the saved rows that follow an ID, which repairs and audits have removed. */
+  readonly listRemovedRows = this.#method("listRemovedRows");
+
+  /** Inserts saved rows again in one replicated transaction, and returns those that it skipped. */
+  async republishRows(ids: readonly number[], ts: bigint) {
+    return this.#withCommit(this.#calls.call("republishRows", [ids, ts]));
+  }
+
+  /** Deletes the saved copies of removed rows. */
+  readonly clearRemovedRows = this.#method("clearRemovedRows");
+
+  /** Saves a row that was removed on another host. */
+  readonly importRemovedRow = this.#method("importRemovedRow");
+
   /** Estimates the number of tombstones in the database. */
   readonly countTombstones = this.#method("countTombstones");
 

@@ -9,6 +9,7 @@ import { deserializeValue, release, type MaybeSerialized } from "../../driver/se
 import type { Changeset, LocalCommit, ReadVersionsRequest } from "../../types.ts";
 import type { CommitWatch } from "../change-stream/commit-watchers.ts";
 import type { FeedStart } from "../change-stream/row-updates.ts";
+import type { RemovedRow } from "../collection/removed-row.ts";
 import type { ApplyHooks, OutcomeRecord } from "../merge/apply.ts";
 import type { Store } from "../store.ts";
 import type { ListRequest, MachineDocument, ObjectKind } from "../write/objects.ts";
@@ -52,6 +53,19 @@ export const STORE_OPERATIONS = {
   actOnObject: committing("versionedWrite", "actOnObject"),
   applySchema: committing("write", "applySchema"),
   collect: committing("write", "collect"),
+  republishRows: operation("write", ({ store }, ids: readonly number[], ts: bigint) => {
+    const { commit, skipped } = store.collectionStorage.removedRows.republish(ids, ts);
+    return { commit: packCommit(commit), skipped };
+  }),
+  listRemovedRows: operation("read", ({ store }, after: number) =>
+    store.collectionStorage.removedRows.list(after),
+  ),
+  clearRemovedRows: operation("write", ({ store }, ids: readonly number[]) =>
+    store.collectionStorage.removedRows.clear(ids),
+  ),
+  importRemovedRow: operation("write", ({ store }, row: RemovedRow) =>
+    store.collectionStorage.removedRows.import(row),
+  ),
   countTombstones: method("read", "countTombstones"),
   saveOrigin: method("write", "saveOrigin"),
   saveMembers: method("write", "saveMembers"),

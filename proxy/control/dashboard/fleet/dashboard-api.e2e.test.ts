@@ -70,7 +70,14 @@ async function read<Body = unknown>(scope: keyof typeof tokens, path: string): P
 }
 
 beforeAll(async () => {
-  const status = { braked: [], fault: null, certificate: null, isolation: null, namesake: null };
+  const status = {
+    braked: [],
+    fault: null,
+    certificate: null,
+    isolation: null,
+    namesake: null,
+    removed: { rows: 0, isRecent: false },
+  };
   const direct = { members: () => [], send: () => false, listen: () => () => undefined };
   member = new FleetMember({
     config: configFile.parse({ replica: { node: "dashboard-api", region: "ams" } }),

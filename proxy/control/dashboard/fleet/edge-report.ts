@@ -30,6 +30,7 @@ const problem = z.object({
       "host-down",
       "quarantine",
       "writer-throttled",
+      "rows-removed",
       "certificate",
     ])
     .catch("edge-fault"),

@@ -16,6 +16,7 @@ export interface ReplicaStatus {
   readonly certificate: { readonly expiresAt: string } | null;
   readonly isolation: IsolationState | null;
   readonly namesake: { readonly address: string } | null;
+  readonly removed: { readonly rows: number; readonly isRecent: boolean };
 }
 
 export interface EdgeState {
@@ -72,6 +73,10 @@ function edgeProblems(state: EdgeState): FleetProblem[] {
   if (status.namesake !== null) {
     const text = `The host at ${status.namesake.address} also uses the name ${node}.`;
     add("edge-fault", "critical", text);
+  }
+  if (status.removed.isRecent) {
+    const text = `A repair or an audit has removed ${countOf(status.removed.rows, "row")} on ${node}. Run patina collect removed there.`;
+    add("rows-removed", "warning", text);
   }
   const held = state.quarantine.filter(({ expires_at }) => expires_at !== null).length;
   if (held > 0) {

@@ -184,6 +184,7 @@ const PROBLEM_TITLES: Readonly<Record<FleetProblem["kind"], string>> = {
   "host-down": "Host down",
   quarantine: "Quarantine",
   "writer-throttled": "Throttled writer",
+  "rows-removed": "Removed rows",
   certificate: "Certificate",
 };
 const EDGE_STATES: Readonly<Record<FleetEdge["state"], readonly [Tone, string]>> = {

@@ -1,0 +1,35 @@
+/** Raises alerts when a repair or an audit has removed rows. */
+import type { Logger } from "#base/logger.ts";
+import type { CollectionStatus } from "../../core/collection/collection-types.ts";
+import type { RemovedSummary } from "../../store/collection/removed-row.ts";
+
+export class RemovalWatch {
+  readonly #log: Logger;
+  #removed: RemovedSummary = { rows: 0, lastAtMs: 0, isRecent: false, isTruncated: false };
+  /** Removals up to this time have been reported, by this process or an earlier one. */
+  #reportedMs: number;
+
+  constructor(log: Logger, startedMs: number) {
+    this.#log = log;
+    this.#reportedMs = startedMs;
+  }
+
+  get removed(): RemovedSummary {
+    return this.#removed;
+  }
+
+  /** Call this periodically. A repair that removes rows over several calls raises one alert. */
+  update(removed: RemovedSummary, collection: Pick<CollectionStatus, "state">): void {
+    this.#removed = removed;
+    if (removed.lastAtMs > this.#reportedMs && collection.state !== "repairing") {
+      this.#reportedMs = removed.lastAtMs;
+      this.#log.error(
+        "rows-removed",
+        "a repair or an audit has removed rows that its peers had deleted, which is expected after" +
+          " a long outage; list the saved copies with patina collect removed, and publish any that" +
+          " should still exist",
+        { rows: removed.rows },
+      );
+    }
+  }
+}

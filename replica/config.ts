@@ -251,7 +251,7 @@ export const replicaSection = z.strictObject({
     .describe(
       "Name of this host. It identifies the host in the `nodes` table and marks it as the" +
         " owner of the rows that it writes. Must be unique in the cluster. If empty, the" +
-        " hostname is used.",
+        " name that the host last ran with is used, and on a new host its hostname.",
     ),
   publish_node: z
     .boolean()

@@ -8,7 +8,7 @@ import { EDGE_SECRETS } from "../../proxy/control/enrollment/ca-directory.ts";
 import type { Role } from "../../proxy/control/enrollment/protocol.ts";
 import { Signer } from "../../proxy/control/enrollment/signer.ts";
 import { chooseHost } from "../../replica/driver/advertised-host.ts";
-import { defaultNodeName } from "../config/config-file.ts";
+import { defaultNodeName } from "../config/node-name.ts";
 import { addressesOf, TLS_DIRECTORY } from "../enrollment/host-config.ts";
 import {
   configFlagOf,

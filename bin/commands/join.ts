@@ -14,7 +14,7 @@ import {
   writePrivately,
 } from "../../proxy/control/enrollment/record-files.ts";
 import { callSigner, fetchAuthority } from "../../proxy/control/enrollment/signer-client.ts";
-import { defaultNodeName } from "../config/config-file.ts";
+import { defaultNodeName } from "../config/node-name.ts";
 import { addressesOf, TLS_DIRECTORY } from "../enrollment/host-config.ts";
 import {
   generateHostKeys,

@@ -3,7 +3,7 @@
  * directory, and start the supervisor. The process replaces itself with `execve`, so the supervisor
  * does not keep the CLI's packages in memory.
  */
-import { mkdirSync } from "node:fs";
+import { existsSync, mkdirSync } from "node:fs";
 import { flushCompileCache } from "node:module";
 import { dirname } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -24,9 +24,10 @@ import {
   releaseStateFolder,
 } from "../../watchdog/supervisor/state-folder.ts";
 import { readSupervisorConfig } from "../../watchdog/supervisor/supervisor-config.ts";
-import { loadConfig, stateFolderOf } from "../config/config-file.ts";
+import { loadConfig, stateFolderOf, type LoadedConfig } from "../config/config-file.ts";
 import { databaseGroupsOf } from "../config/database-group.ts";
 import { permissionWarnings } from "../config/file-warnings.ts";
+import { saveNodeName } from "../config/node-name.ts";
 import { remark } from "../terminal/output.ts";
 import { environmentOverrides, overridesFromFlags } from "../config/overrides.ts";
 import { crsqlitePath, http3AddonPath, socketsAddonPath, sqlDeadlinePath } from "../setup/paths.js";
@@ -45,7 +46,11 @@ export async function run(
     ...overridesFromGlobals(options),
     ...overridesFromFlags(options.set ?? []),
   ];
-  const { config, file, hash, warnings } = loadConfig({ file: options.config, overrides, mode });
+  const { config, file, hash, warnings } = await loadWithFormerName({
+    file: options.config,
+    overrides,
+    mode,
+  });
   remark(warnings.map((warning) => `patina: ${warning}`));
   const stateFolder = stateFolderOf(config);
   const groups = databaseGroupsOf(config, mode);
@@ -73,6 +78,7 @@ export async function run(
     releaseStateFolder(stateFolder);
     throw error;
   }
+  remark(saveNodeName(config));
   const permissionNotes = permissionWarnings({ config, stateFolder, ...groups });
   remark(permissionNotes.map((warning) => `patina: ${warning}`));
   // If the inherited sockets match no configured address, the supervisor reports the error.
@@ -82,6 +88,25 @@ export async function run(
   // compiled since setup would be recompiled at every startup.
   flushCompileCache();
   process.execve?.(process.execPath, [process.execPath, supervisor, path]);
+}
+
+/** Loads the config. If the host has a database but no saved node name, looks for the name in there. */
+async function loadWithFormerName(
+  options: Parameters<typeof loadConfig>[0],
+): Promise<LoadedConfig> {
+  const loaded = loadConfig(options);
+  const { path } = loaded.config.db;
+  if (!loaded.hasNewNodeName || !existsSync(path)) return loaded;
+  const { publishedNodeName } = await import("../../replica/database/published-name.ts");
+  try {
+    const node = publishedNodeName(path);
+    return node === null ? loaded : loadConfig({ ...options, node });
+  } catch (error) {
+    // The edge process handles a database that cannot be opened.
+    if (!(error instanceof PatinaError)) throw error;
+    const warning = `replica.node defaults to the hostname, because ${error.message}`;
+    return { ...loaded, warnings: [...loaded.warnings, warning] };
+  }
 }
 
 /**

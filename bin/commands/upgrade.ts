@@ -18,6 +18,7 @@ import { runningSupervisor } from "../../watchdog/supervisor/state-folder.ts";
 import { readUpgradeReport, type UpgradeReport } from "../../watchdog/supervisor/upgrade-files.ts";
 import { loadConfig, stateFolderOf, type LoadedConfig } from "../config/config-file.ts";
 import { databaseGroupsOf } from "../config/database-group.ts";
+import { saveNodeName } from "../config/node-name.ts";
 import { permissionWarnings } from "../config/file-warnings.ts";
 import { print, remark } from "../terminal/output.ts";
 import { overridesFromFlags } from "../config/overrides.ts";
@@ -89,7 +90,10 @@ export async function replaceProcess(
     rmSync(next, { force: true });
     throw error;
   }
-  if (report.outcome === "done") return report;
+  if (report.outcome === "done") {
+    remark(saveNodeName(config));
+    return report;
+  }
   const code = report.outcome === "refused" ? "UPGRADE_REFUSED" : "UPGRADE_ROLLED_BACK";
   throw new PatinaError(code, `not upgraded: ${report.reason}`);
 }

@@ -9,7 +9,6 @@
  */
 import { createHash } from "node:crypto";
 import { existsSync, readFileSync } from "node:fs";
-import { hostname } from "node:os";
 import { basename, dirname, extname, resolve } from "node:path";
 import { parse as parseToml, TomlError } from "smol-toml";
 import type { z } from "zod";
@@ -35,6 +34,7 @@ import {
 } from "./corrosion-config.ts";
 import { isTable, valueAt } from "./config-values.ts";
 import { rejectSharedFiles, withDefaultGlobalPath } from "./global-files.ts";
+import { defaultNodeName, savedNodeName } from "./node-name.ts";
 import { environmentOverrides, type Override } from "./overrides.ts";
 import { describeIssues, ignoredKeyWarning, unitWarnings } from "./config-problems.ts";
 import { withCanonicalValues } from "./typed-values.ts";
@@ -51,6 +51,8 @@ export interface LoadedConfig {
    * address.
    */
   readonly warnings: readonly string[];
+  /** True if `replica.node` is neither configured nor saved, so that it has a new default. */
+  readonly hasNewNodeName: boolean;
 }
 
 /**
@@ -72,6 +74,8 @@ export function loadConfig(options: {
    * process.
    */
   readonly threads?: number;
+  /** Value of `replica.node` if it is neither configured nor saved. Default: the hostname. */
+  readonly node?: string;
 }): LoadedConfig {
   const file = resolve(options.file);
   const overrides = [
@@ -139,8 +143,13 @@ export function loadConfig(options: {
     warnings.push(`${sourceByKey.get(key) ?? file}: ${key}: has no effect; it can be removed`);
   }
   const isGlobalPathSet = valueAt(raw, ["global", "db", "path"]) !== undefined;
+  const knownNode =
+    absolute.replica.node || savedNodeName(absolute.db.path, stateFolderOf(absolute));
   const config = isolateIfExternalSource(
-    withDefaultNodeName(isGlobalPathSet ? absolute : withDefaultGlobalPath(absolute)),
+    withDefaultNodeName(
+      isGlobalPathSet ? absolute : withDefaultGlobalPath(absolute),
+      knownNode ?? options.node ?? defaultNodeName(),
+    ),
   );
   if (!isAgent) rejectSharedFiles(config, file);
   for (const addr of unguardedAddresses(config.api)) {
@@ -151,7 +160,7 @@ export function loadConfig(options: {
     );
   }
   const hash = createHash("sha256").update(JSON.stringify(config)).digest("hex");
-  return { config, file, hash, warnings };
+  return { config, file, hash, warnings, hasNewNodeName: knownNode === null };
 }
 
 /**
@@ -243,25 +252,14 @@ function isolateIfExternalSource(config: PatinaConfig): PatinaConfig {
 }
 
 /**
- * Defaults `replica.node` to the system's hostname. In a plaintext cluster, such a host does not
+ * Sets `replica.node` if it is empty. In a plaintext cluster, such a host does not
  * publish its own row unless `replica.publish_node` is set.
  */
-function withDefaultNodeName(config: PatinaConfig): PatinaConfig {
+function withDefaultNodeName(config: PatinaConfig, node: string): PatinaConfig {
   if (config.replica.node !== "") return config;
   const publish_node = config.replica.publish_node ?? !config.gossip.plaintext;
-  return { ...config, replica: { ...config.replica, node: defaultNodeName(), publish_node } };
-}
-
-/** Converts the system's hostname to a valid `replica.node`. */
-export function defaultNodeName(): string {
-  const node = hostname()
-    .replaceAll(/[^A-Za-z0-9._-]/g, "-")
-    .replace(/^[._-]+/, "")
-    .slice(0, NAME_CHARACTERS_MAX);
-  return node === "" ? "host" : node;
+  return { ...config, replica: { ...config.replica, node, publish_node } };
 }
 
 const IGNORED_CORROSION_KEY = "Corrosion key, ignored";
-/** Maximum length of `replica.node`. */
-const NAME_CHARACTERS_MAX = 63;
 const THREADS = ["proxy", "threads"];

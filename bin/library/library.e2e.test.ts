@@ -105,6 +105,20 @@ test("aborting startup stops the processes and rejects with the abort reason", a
   expect(readdirSync(own)).toEqual(["library.toml"]);
 });
 
+test("a directory keeps its node name after the hostname has changed", async () => {
+  const own = join(folder, "renamed");
+  const file = join(own, "library.toml");
+  const writeConfig = async (): Promise<string> => {
+    const giveUp = new AbortController();
+    const start = createReplica({ folder: own, signal: giveUp.signal });
+    giveUp.abort(new Error("only the config is needed"));
+    await expect(start).rejects.toThrow("only the config is needed");
+    return readFileSync(file, "utf8");
+  };
+  writeFileSync(file, (await writeConfig()).replace(/^node = ".*-/m, 'node = "former-'));
+  expect(await writeConfig()).toMatch(/^node = "former-[0-9a-f]{12}"$/m);
+});
+
 async function failureOf(start: Promise<unknown>): Promise<PatinaExitError> {
   const error: unknown = await start.then(
     () => null,

@@ -8,7 +8,7 @@
  */
 import { type ChildProcess, spawn } from "node:child_process";
 import { createHash, randomUUID } from "node:crypto";
-import { mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { hostname, tmpdir } from "node:os";
 import { join, resolve } from "node:path";
@@ -308,7 +308,12 @@ function writeConfig({ config = {}, folder }: PatinaOptions): {
 /** Returns a node name that is stable and unique for a directory, with at most 63 characters. */
 function nameOf(place: string): string {
   const hash = createHash("sha256").update(place).digest("hex");
-  return `${hostname().slice(0, 50)}-${hash.slice(0, 12)}`;
+  const suffix = `-${hash.slice(0, 12)}`;
+  // An earlier run's name is kept, because the hostname may have changed since.
+  const file = join(place, CONFIG_NAME);
+  const earlier = existsSync(file) ? readFileSync(file, "utf8") : "";
+  const name = new RegExp(`^node = "([\\w.-]+${suffix})"$`, "m").exec(earlier)?.[1];
+  return name ?? `${hostname().slice(0, 50)}${suffix}`;
 }
 
 /**

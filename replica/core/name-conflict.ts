@@ -5,7 +5,8 @@
  * Each host rewrites its row in `nodes` whenever it finds another actor's (replica's) values there.
  * A previous replica of the same host, from before a restore or an identity renewal, no longer
  * writes, so it is seen only briefly and is soon marked down. A live actor that is seen in the row
- * again at least 30 seconds later must be a different host.
+ * again at least 30 seconds later must be a different host. So must one that sends this name in a
+ * direct message.
  *
  * A confirmed conflict is reported at growing intervals. It ends when no other host has been seen
  * in the row for 3 minutes.
@@ -42,6 +43,7 @@ export class NameConflict {
   #other: Namesake | null = null;
   #firstMs = 0;
   #lastMs = 0;
+  #isConfirmed = false;
   /**
    * Time at which the conflict is next reported. `#quietMs` is the current interval between
    * reports.
@@ -65,16 +67,23 @@ export class NameConflict {
       const event = this.#isReported ? ({ kind: "over", other } as const) : null;
       this.#other = null;
       this.#quietMs = 0;
+      this.#isConfirmed = false;
       return event;
     }
     if (other === null) this.#firstMs = nowMs;
     this.#other = found;
     this.#lastMs = nowMs;
-    const isProven = nowMs - this.#firstMs >= PROOF_MS;
+    const isProven = this.#isConfirmed || nowMs - this.#firstMs >= PROOF_MS;
     if (!isProven || (this.#isReported && nowMs < this.#reportAtMs)) return null;
     this.#quietMs = this.#isReported ? this.#quietMs * REPEAT_FACTOR : REPEAT_FIRST_MS;
     this.#reportAtMs = nowMs + this.#quietMs;
     return { kind: "conflict", other: found };
+  }
+
+  /** Like `observe`, for a host that has just sent a message and therefore needs no second sighting. */
+  confirm(found: Namesake, nowMs: number): NameEvent | null {
+    this.#isConfirmed = true;
+    return this.observe(found, nowMs);
   }
 
   get #isReported(): boolean {

@@ -17,10 +17,11 @@ test("OwnNode restores its row when another host overwrites it, and logs a confl
       stamp: () => 1n,
       swim: {
         self: SELF,
+        records: [],
         memberById: (id: string) => (id === COPY.id ? { actor: COPY, state: "alive" } : undefined),
       },
     },
-    driver: { committed: () => undefined },
+    driver: { committed: () => undefined, direct: { listen: () => undefined, send: () => true } },
     store: {
       actorId: SELF.id,
       getObject: (_kind: string, id: string) => Promise.resolve(rows.get(id) ?? null),

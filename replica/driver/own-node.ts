@@ -1,10 +1,21 @@
-/** Publishes this host's row in `nodes`, which holds its location, actor ID and gossip address. */
+/**
+ * Publishes this host's row in `nodes`, which holds its location, actor ID and gossip address, and
+ * reports another live host with the same name.
+ *
+ * A host that finds another's values in its row sends that host its name in a direct message. Each host
+ * also sends it to a few members when it joins, and keeps doing so in turn if it publishes no row. A
+ * receiver with the same name responds.
+ *
+ *     query:  0, name        response:  1, name
+ */
+import { splitHostPort } from "#base/host-port.ts";
 import type { Logger } from "#base/logger.ts";
 import type { ReplicaIdentityConfig } from "../config.ts";
-import { NameConflict, namesakeOf, type Namesake } from "../core/name-conflict.ts";
+import { NameConflict, namesakeOf, type NameEvent, type Namesake } from "../core/name-conflict.ts";
 import type { ReplicaCore } from "../core/replica-core.ts";
 import type { ReplicaDriver } from "./replica-driver.ts";
 import type { StoreClient } from "../store/thread/store-client.ts";
+import type { ActorId } from "../types.ts";
 
 export interface OwnNodeOptions {
   readonly identity: ReplicaIdentityConfig;
@@ -19,9 +30,12 @@ export interface OwnNodeOptions {
 export class OwnNode {
   readonly #options: OwnNodeOptions;
   readonly #conflict = new NameConflict();
+  /** Position in the member list at which the next queries start. It is 0 until the first ones. */
+  #nextMember = 0;
 
   constructor(options: OwnNodeOptions) {
     this.#options = options;
+    options.driver.direct.listen(TOPIC, (sender, message) => this.#receive(sender, message));
   }
 
   /** Another live host that uses the same node name, or null if there is none. */
@@ -37,9 +51,12 @@ export class OwnNode {
    */
   async publish(nowMs = performance.now()): Promise<void> {
     const { identity, kind, core, driver, store } = this.#options;
+    const isPublished = identity.publish_node !== false;
+    if (!isPublished || this.#nextMember === 0) await this.#queryMembers();
+    if (!isPublished) return this.#log(this.#conflict.observe(null, nowMs));
     // The row is not written while the replica recovers its lost versions from peers. It is
     // published once that recovery finishes.
-    if (identity.publish_node === false || core.isRecovering) return;
+    if (core.isRecovering) return;
     await this.#look(identity.node, nowMs);
     const document = {
       id: identity.node,
@@ -55,12 +72,55 @@ export class OwnNode {
   }
 
   async #look(node: string, nowMs: number): Promise<void> {
-    const { core, store, log } = this.#options;
+    const { core, store } = this.#options;
     const { self } = core.swim;
     const row = await store.getObject("nodes", node);
     const member = core.swim.memberById(row?.actorId.toLowerCase() ?? "");
-    const event = this.#conflict.observe(namesakeOf(self, member), nowMs);
+    const found = namesakeOf(self, member);
+    if (found !== null) this.#send(found.actorId, QUERY);
+    this.#log(this.#conflict.observe(found, nowMs));
+  }
+
+  async #queryMembers(): Promise<void> {
+    const { core } = this.#options;
+    const { self, records } = core.swim;
+    const others = records.flatMap((member) => namesakeOf(self, member) ?? []);
+    if (others.length === 0) return;
+    // Replicas on one computer share the default name, which is harmless unless it owns machines.
+    const isOwner = await this.#ownsMachines();
+    const { host } = splitHostPort(self.addr);
+    const targets = others.filter(({ address }) => isOwner || splitHostPort(address).host !== host);
+    if (this.#nextMember >= targets.length) this.#nextMember = 0;
+    const next = targets.slice(this.#nextMember, (this.#nextMember += QUERIES_MAX));
+    for (const other of [...next, this.namesake])
+      if (other !== null) this.#send(other.actorId, QUERY);
+  }
+
+  async #ownsMachines(): Promise<boolean> {
+    const { store, identity } = this.#options;
+    const [table] = (await store.select(MACHINES_TABLE, []))[0] ?? [];
+    if (typeof table !== "string") return false;
+    const sql = `SELECT 1 FROM ${table} WHERE node_id = ? LIMIT 1`;
+    return (await store.select(sql, [identity.node])).length > 0;
+  }
+
+  #send(target: ActorId, kind: number): void {
+    const { driver, identity } = this.#options;
+    driver.direct.send(target, TOPIC, Uint8Array.of(kind, ...Buffer.from(identity.node)));
+  }
+
+  #receive(sender: ActorId, message: Uint8Array): void {
+    const { core, identity } = this.#options;
+    const found = namesakeOf(core.swim.self, core.swim.memberById(sender));
+    if (found === null || !Buffer.from(identity.node).equals(message.subarray(1))) return;
+    if (message[0] === QUERY) this.#send(sender, RESPONSE);
+    this.#log(this.#conflict.confirm(found, performance.now()));
+  }
+
+  #log(event: NameEvent | null): void {
     if (event === null) return;
+    const { core, identity, log } = this.#options;
+    const [{ self }, { node }] = [core.swim, identity];
     const { actorId: peer, address } = event.other;
     if (event.kind === "over") {
       const msg = `the node name ${node} is no longer used by another host`;
@@ -74,3 +134,12 @@ export class OwnNode {
     log.error("node-name-conflict", msg, fields);
   }
 }
+
+/** Finds the built-in table of machines, which has its reserved name if a user table has the plain one. */
+const MACHINES_TABLE =
+  "SELECT t.name FROM sqlite_master t, pragma_table_info(t.name) c" +
+  " WHERE t.name IN ('machines', 'patina_machines') AND c.name = 'node_id' ORDER BY 1 DESC";
+const TOPIC = "node-name";
+const [QUERY, RESPONSE] = [0, 1];
+/** Number of members that are queried per minute. Each query may have to open a connection. */
+const QUERIES_MAX = 16;

@@ -147,6 +147,8 @@ test("with a cluster per region, a removal crosses clusters and closes gateways 
   expect(refused.stderr).toContain("--api-addr");
   expect(await platform.succeed("first", "hosts", "remove", "far")).toContain("now: 2 of 2");
   await Promise.all(closed);
+  await fleet.untilRemoved("far");
+  expect((await fleet.readiness("first")).status).toBe(200);
   expect(outgoing.complete).toBe(false);
   for (const resumed of [undefined, session]) {
     const again = dialGateway(resumed);
@@ -192,6 +194,19 @@ test("a removed edge whose row remains in nodes does not block autostop", async 
   });
   await platform.succeed("first", "hosts", "remove", "gone");
   await until("the idle machine has stopped", () => fleet.hasLogged("first", "machine-stopped"));
+});
+
+test("a host that was offline during its removal learns of it from a signer, and is not ready", async () => {
+  await using fleet = await Fleet.create();
+  const { platform } = fleet;
+  await platform.addOnFreePorts("gone");
+  await platform.stopSigner("first");
+  await fleet.start("first", "run");
+  expect(await platform.succeed("first", "status")).not.toContain("REMOVED");
+  await platform.succeed("first", "hosts", "remove", "gone");
+  await fleet.start("gone", "agent");
+  await fleet.untilRemoved("gone");
+  expect((await fleet.readiness("first")).status).toBe(200);
 });
 
 /** The fixture's signer gives this ID to the hosts that join. */
@@ -263,6 +278,23 @@ class Fleet implements AsyncDisposable {
         resolve(response.on("error", () => undefined).resume()),
       ).on("error", () => undefined),
     );
+  }
+
+  readiness(host: string): ReturnType<typeof send> {
+    return send(
+      splitHostPort(this.platform.config(host).telemetry.prometheus.addr!).port,
+      "/readyz",
+    );
+  }
+
+  /** Waits until the host reports its own removal in its readiness, its status and its log. */
+  async untilRemoved(host: string): Promise<void> {
+    await until(`${host} is not ready`, async () => {
+      const { status, text } = await this.readiness(host);
+      return status === 503 && text.includes("removed from the cluster");
+    });
+    expect(await this.platform.succeed(host, "status")).toMatch(/^REMOVED /m);
+    await until(`${host} has logged it`, () => this.hasLogged(host, "own-host-removed"));
   }
 
   /** Returns the number of TLS handshakes that clients have begun with an edge. */

@@ -227,6 +227,8 @@ export interface LoopStatus {
  */
 export interface ReadyState {
   readonly isReady: boolean;
+  /** Fails `/readyz` without notifying the supervisor, so that startup and upgrades still complete. */
+  readonly isOutOfService?: boolean;
   readonly reason: string;
   readonly details?: Readonly<Record<string, unknown>>;
 }

@@ -58,7 +58,7 @@ export async function remove(
   for (const { id } of records) await host.hosts.remove(id);
   const issuer = new RemovalIssuer(host);
   const [outcomes, failures] = await Promise.all([
-    sendRemovals(name, host, issuer),
+    sendRemovals(latest, host, issuer),
     exchangeWithSigners(host),
     // This host's replica spreads the removal to the hosts that the command cannot reach.
     issuer.issue(region, Date.now()).then((all) => storeRemovals(host.stateFolder, all)),

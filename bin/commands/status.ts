@@ -15,11 +15,14 @@ import { formatListing } from "../terminal/listing.ts";
 import {
   apiTarget,
   configFileOf,
+  gossipTarget,
   hasGlobalReplica,
   listenerCertificates,
   stateFolderTarget,
   type GlobalOptions,
 } from "./client/targets.ts";
+import { OwnRemoval, REMOVED_TEXT } from "../../proxy/removals/own-removal.ts";
+import { RemovalStore } from "../../proxy/removals/removal-store.ts";
 import { adminRequest } from "./admin.ts";
 import { collectionText, removedText } from "./collection-status.ts";
 
@@ -84,7 +87,9 @@ export async function status(options: GlobalOptions & { readonly json?: boolean 
   })) as Status;
   const globalOptions = { config: configFileOf(options), global: true };
   const global = hasGlobalReplica(options) ? await statusOrProblem(globalOptions) : undefined;
-  if (options.json === true) return printJson({ ...value, global, startup });
+  const removed = stateFolder === null ? null : isRemoved(stateFolder, options);
+  if (options.json === true) return printJson({ ...value, removed, global, startup });
+  if (removed === true) print(`REMOVED  ${REMOVED_TEXT}`);
   if (startup !== undefined) print(`STARTING ${startupText(startup)}`);
   print(await statusText(value, options));
   if (global === undefined) return;
@@ -93,6 +98,19 @@ export async function status(options: GlobalOptions & { readonly json?: boolean 
       ? [`DOWN     ${global.problem}`]
       : await statusText({ ...global, quarantine: {}, http3: null }, globalOptions);
   print(["", "global cluster", ...lines]);
+}
+
+/** Returns whether this host has been removed from its cluster, or null if that is unknown. */
+function isRemoved(stateFolder: string, options: GlobalOptions): boolean | null {
+  const { tls } = gossipTarget(options);
+  if (tls === undefined) return false;
+  try {
+    return new OwnRemoval(stateFolder, tls.cert_file).isRemoved(new RemovalStore(stateFolder).keys);
+  } catch (error) {
+    // This user may be unable to read the certificate. The rest of the status is still useful.
+    if (error instanceof Error) return null;
+    throw error;
+  }
 }
 
 function startupText({ pid, text, elapsedMs }: Startup): string {

@@ -13,13 +13,17 @@ import type { SigningHost } from "./signing-host.ts";
 
 export type HostOutcome = DeliveryOutcome & { readonly name: string };
 
-/** Contacts all clusters concurrently. An edge that either of its replicas confirms enforces the removal. */
+/**
+ * Contacts all clusters concurrently. An edge that either of its replicas confirms enforces the removal.
+ * The removed host receives it too, so that it stops being ready. It may be down, and has no outcome.
+ */
 export async function sendRemovals(
-  name: string,
+  removed: HostRecord,
   { directory, hosts }: SigningHost,
   issuer: RemovalIssuer,
 ): Promise<HostOutcome[]> {
-  const members = activeHosts(await hosts.list());
+  const { name } = removed;
+  const members = [...activeHosts(await hosts.list()), removed];
   const global = await directory.global();
   const byCluster = Map.groupBy(members, ({ region }) => (global === null ? "" : region));
   const results = [...byCluster].map(async ([region, some]) => {
@@ -31,10 +35,12 @@ export async function sendRemovals(
       sendToCluster(some, "cluster", await directory.ofRegion(region), frames),
       sendToCluster(edges, "global", global, frames),
     ]);
-    return some.map((host): HostOutcome => {
-      const [first = NO_CA, second] = [regional.get(host), viaGlobal.get(host)];
-      return { name: host.name, ...(first.kind === "failed" ? (second ?? first) : first) };
-    });
+    return some
+      .filter((host) => host !== removed)
+      .map((host): HostOutcome => {
+        const [first = NO_CA, second] = [regional.get(host), viaGlobal.get(host)];
+        return { name: host.name, ...(first.kind === "failed" ? (second ?? first) : first) };
+      });
   });
   return (await Promise.all(results)).flat();
 }

@@ -68,6 +68,8 @@ export interface ControlContext {
   readonly countInFlight: ((machineId: string) => Promise<number | null>) | undefined;
   /** Reports that the database is current, on a host whose data source is not the replica's peers. */
   readonly reportCurrent: () => void;
+  /** Reports whether this host has been removed from the cluster, in which case it is not ready. */
+  readonly reportRemoved: (isRemoved: boolean) => void;
   /** Returns the instance of a service that is earlier in the list, or null if it does not run here. */
   readonly find: <State extends object>(service: ControlService<State>) => State | null;
 }

@@ -14,8 +14,8 @@ import type { ReplicaThreadEvent } from "./threads/messages.ts";
 type Listener = (state: ReadyState, isAvailable: boolean) => void;
 
 /**
- * Reports the state from the last `ready` call, unless the process is draining, cannot write or has
- * withdrawn from service because its routes are stale.
+ * Reports the state from the last `ready` call, unless the process is draining, cannot write, has
+ * withdrawn from service because its routes are stale, or its host has been removed from the cluster.
  */
 export class Readiness {
   readonly #listener: Listener;
@@ -24,6 +24,7 @@ export class Readiness {
   #storeFault: string | null = null;
   #isolation: IsolationState | null = null;
   #staleness: Staleness | null = null;
+  #isRemoved = false;
   #isDraining = false;
 
   constructor(listener: Listener) {
@@ -49,10 +50,14 @@ export class Readiness {
    * does not affect readiness, because it ignores the minimum number of ready edges.
    */
   handleEvent(
-    event: Extract<ReplicaThreadEvent, { kind: "storeFault" | "isolation" | "staleness" }>,
+    event: Extract<
+      ReplicaThreadEvent,
+      { kind: "storeFault" | "isolation" | "staleness" | "removed" }
+    >,
   ): void {
     if (event.kind === "storeFault") this.#storeFault = event.reason;
     else if (event.kind === "isolation") this.#isolation = event.state;
+    else if (event.kind === "removed") this.#isRemoved = event.isRemoved;
     else this.#staleness = event.state;
     this.#update();
   }
@@ -82,7 +87,8 @@ export class Readiness {
     const isAvailable = this.#state.isReady && this.#storeFault === null;
     const cause = isAvailable ? stale?.cause : this.#storeFault;
     const isReady = isAvailable && stale?.isWithdrawn !== true;
-    this.#listener({ isReady, reason: cause ?? this.#state.reason, details }, isAvailable);
+    const state = { isReady, reason: cause ?? this.#state.reason, details };
+    this.#listener(this.#isRemoved ? { ...state, ...REMOVED } : state, isAvailable);
   }
 }
 
@@ -92,3 +98,5 @@ export function staleDetails(first: FirstTable): ReadyState["details"] {
   const saved = source === "file" ? { savedTime: new Date(first.savedMs).toISOString() } : {};
   return { table: "stale", source, ...saved };
 }
+
+const REMOVED = { isOutOfService: true, reason: "removed from the cluster" };

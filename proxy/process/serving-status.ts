@@ -24,7 +24,7 @@ import type { ReplicaThreadEvent } from "./threads/messages.ts";
 /** An event in which the regional replica reports its own state. */
 export type ReplicaStatusEvent = Extract<
   ReplicaThreadEvent,
-  { kind: "started" | "synced" | "storeFault" | "isolation" | "staleness" | "failed" }
+  { kind: "started" | "synced" | "storeFault" | "isolation" | "staleness" | "removed" | "failed" }
 >;
 
 /** The components that depend on the status. They are looked up again for each change. */
@@ -118,6 +118,7 @@ export class ServingStatus {
       }
       case "storeFault":
       case "isolation":
+      case "removed":
         return this.#readiness.handleEvent(event);
       case "staleness":
         this.#readiness.handleEvent(event);

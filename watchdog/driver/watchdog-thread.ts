@@ -154,7 +154,7 @@ class WatchdogThread implements HealthSource {
 
   ready(): ProbeResult {
     const live = this.live();
-    const isOk = live.isOk && this.#ready.isReady;
+    const isOk = live.isOk && this.#ready.isReady && this.#ready.isOutOfService !== true;
     const reason = live.isOk ? this.#ready.reason : "an event loop is stalled";
     const figures = this.#figures(this.#data.readyFigures);
     const startup = this.#startup?.view(this.#readStartup(), performance.now());

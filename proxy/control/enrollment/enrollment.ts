@@ -24,7 +24,7 @@ export interface Enrollment {
 interface EnrollmentOptions {
   readonly config: PatinaConfig;
   readonly stateFolder: string;
-  readonly replica: Pick<Replica, "gossipAddress" | "clusterId">;
+  readonly replica: Pick<Replica, "gossipAddress" | "clusterId" | "status">;
   readonly log: Logger;
 }
 
@@ -42,7 +42,7 @@ export async function startEnrollment(options: EnrollmentOptions): Promise<Enrol
     tasks.push(maintainSigner({ signer, server, peers, publish, log }, signal));
   }
   if (config.renewal !== undefined)
-    tasks.push(keepRenewing({ ...config, stateFolder }, log, signal));
+    tasks.push(keepRenewing({ ...config, stateFolder }, options, signal));
   return {
     async stop() {
       stopping.abort();
@@ -85,11 +85,11 @@ export async function attemptRenewal(
 
 /**
  * Contacts a signer long before a renewal is due, to learn about new signers and CAs while the known
- * ones still work.
+ * ones still work. An isolated host does so every minute, to find out whether it has been removed.
  */
 async function keepRenewing(
   config: RenewalSource,
-  log: Logger,
+  { log, replica }: EnrollmentOptions,
   signal: AbortSignal,
 ): Promise<void> {
   let retryMs = RETRY_FIRST_MS;
@@ -98,7 +98,12 @@ async function keepRenewing(
     const delayMs = isDone ? CONTACT_INTERVAL_MS : retryMs;
     retryMs = isDone ? RETRY_FIRST_MS : Math.min(2 * retryMs, CONTACT_INTERVAL_MS);
     // The jitter spreads out hosts that were started together.
-    await pause(delayMs * (0.5 + Math.random() / 2), signal);
+    let leftMs = delayMs * (0.5 + Math.random() / 2);
+    for (; leftMs > 0 && !signal.aborted; leftMs -= ISOLATED_INTERVAL_MS) {
+      await pause(Math.min(leftMs, ISOLATED_INTERVAL_MS), signal);
+      // After a failure, the backoff applies instead.
+      if (isDone && (replica.status() as { isolation?: unknown }).isolation) break;
+    }
   }
 }
 
@@ -187,5 +192,6 @@ async function pause(delayMs: number, signal: AbortSignal): Promise<void> {
 }
 
 const CONTACT_INTERVAL_MS = 3_600_000;
+const ISOLATED_INTERVAL_MS = 60_000;
 const RETRY_FIRST_MS = 10_000;
 const PEER_INTERVAL_MS = 60_000;

@@ -12,6 +12,7 @@ import { writeAtomically } from "#base/atomic-file.ts";
 import { assert, errorText, PatinaError } from "#base/errors.ts";
 import type { GossipConfig } from "../../../replica/config.ts";
 import type { PatinaConfig } from "../../config/config.ts";
+import { OwnRemoval } from "../../removals/own-removal.ts";
 import { storeRemovals } from "../../removals/removal-store.ts";
 import { certificatesIn } from "../../tls/pem-files.ts";
 import {
@@ -53,7 +54,14 @@ export async function renewCertificates(
   // If the file is damaged, the configured signers are used, and their response replaces it.
   const learned = parseJson((await readIfPresent(signersFile)) ?? "[]", signerList) ?? [];
   const signers = [...new Set([...learned, ...(config.renewal?.signers ?? [])])];
-  const { signer, response } = await requestRenewal(signers, files, options.signal);
+  const own = new OwnRemoval(config.stateFolder, files.server);
+  const { signer, response } = await requestRenewal(signers, files, options.signal).catch(
+    async (error: unknown) => {
+      if (isRemoval(error)) await own.setRejected(true);
+      throw error;
+    },
+  );
+  await own.setRejected(false);
   const replaced = await install(files, response.cluster, options);
   const globalFiles = await globalFilesOf(config);
   if (globalFiles !== null) {

@@ -9,6 +9,7 @@ import { createPrng } from "#base/prng.ts";
 import { Repeats } from "#base/repeats.ts";
 import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
 import type { BiStream } from "../../../replica/types.ts";
+import { OwnRemoval, REMOVED_TEXT } from "../../removals/own-removal.ts";
 import { RemovalStore } from "../../removals/removal-store.ts";
 import { certificatesIn } from "../../tls/pem-files.ts";
 import type { ControlContext } from "../service.ts";
@@ -17,12 +18,13 @@ import { RemovalGossip, REMOVALS_TOPIC } from "./removal-gossip.ts";
 
 type Context = Pick<
   ControlContext,
-  "config" | "cluster" | "stateFolder" | "replica" | "synced" | "log"
+  "config" | "cluster" | "stateFolder" | "replica" | "synced" | "log" | "reportRemoved"
 >;
 
 export class RemovalEnforcer {
   readonly #context: Context;
   readonly #store: RemovalStore;
+  readonly #own: OwnRemoval;
   readonly #gossip: RemovalGossip;
   readonly #authorityFile: FileWatch;
   readonly #timers: NodeJS.Timeout[];
@@ -31,12 +33,14 @@ export class RemovalEnforcer {
   #authorities: ReadonlyMap<string, KeyObject>;
   #removedKeys: ReadonlySet<string>;
   #hasSynced = false;
+  #isRemoved = false;
 
-  constructor(context: Context, caFile: string) {
+  constructor(context: Context, caFile: string, certificateFile: string) {
     const { config, stateFolder, replica, log } = context;
     this.#context = context;
     this.#authorityFile = watchFiles([caFile], () => (this.#authorities = readAuthorities(caFile)));
     this.#authorities = readAuthorities(caFile);
+    this.#own = new OwnRemoval(stateFolder, certificateFile);
     this.#store = new RemovalStore(stateFolder, log);
     this.#removedKeys = this.#store.keys;
     this.#gossip = new RemovalGossip({
@@ -72,6 +76,7 @@ export class RemovalEnforcer {
     this.#removedKeys = keys;
     replica.revokeKeys(keys);
     this.#gossip.update(all);
+    this.#checkOwnRemoval();
     const fresh = all.filter((removal) => !removal.keys.every((key) => before.has(key)));
     for (const node of new Set(fresh.map(({ name }) => name))) {
       const text = `the host ${node} has been removed, so connections with its keys are rejected`;
@@ -79,7 +84,16 @@ export class RemovalEnforcer {
     }
   }
 
+  #checkOwnRemoval(): void {
+    const { cluster, log, reportRemoved } = this.#context;
+    if (cluster === "global" || this.#own.isRemoved(this.#removedKeys) === this.#isRemoved) return;
+    this.#isRemoved = !this.#isRemoved;
+    if (this.#isRemoved) log.error("own-host-removed", REMOVED_TEXT);
+    reportRemoved(this.#isRemoved);
+  }
+
   #tick(): void {
+    this.#checkOwnRemoval();
     // The replica's certificate watcher logs a CA file that cannot be read.
     if (this.#authorityFile.check().kind === "changed") this.#gossip.update(this.#store.all);
     this.#gossip.tick();

@@ -7,7 +7,7 @@ export const REMOVALS_SERVICE: ControlService = {
     const { standalone, plaintext, tls } = context.config.gossip;
     if (standalone || plaintext || tls?.ca_file === undefined) return null;
     const { RemovalEnforcer } = await import("./removal-enforcer.ts");
-    const enforcer = new RemovalEnforcer(context, tls.ca_file);
+    const enforcer = new RemovalEnforcer(context, tls.ca_file, tls.cert_file);
     return { stop: () => enforcer.stop() };
   },
 };

@@ -155,6 +155,7 @@ function controlContext(replica: Replica): Omit<ControlContext, "find"> {
     queryEdge: (query) => questions.ask(query),
     countInFlight: hasTable ? countInFlight : undefined,
     reportCurrent: () => sendToMain({ kind: "synced" }),
+    reportRemoved: (isRemoved) => sendToMain({ kind: "removed", isRemoved }),
   };
 }
 

@@ -19,7 +19,6 @@ import type { VersionName } from "./core/quarantine.ts";
 import { ReplicaCore } from "./core/replica-core.ts";
 import { changesetsOf } from "./core/replica-messages.ts";
 import { swimPresets } from "./core/swim/config.ts";
-import type { SwimEvent } from "./core/swim/events.ts";
 import { reloadSchema } from "./admin/admin-commands.ts";
 import type { AdminServer } from "./admin/admin-server.ts";
 import { openAdmin, type AdminOptions } from "./admin/open-admin.ts";
@@ -32,6 +31,7 @@ import { scheduleConsistencyCheck } from "./driver/monitors/consistency-check.ts
 import * as watching from "./driver/certificates/certificate-watch.ts";
 import { transportProtection } from "./driver/certificates/transport-certificates.ts";
 import { FreshnessWatch, type FreshnessOptions } from "./driver/monitors/freshness-watch.ts";
+import { renewIfCloned } from "./driver/clone-probe.ts";
 import { lateEventsOf } from "./driver/late-events.ts";
 import { restoreMembers, toRecord } from "./driver/member-records.ts";
 import { OwnNode } from "./driver/own-node.ts";
@@ -45,7 +45,7 @@ import { statusOf } from "./driver/replica-status.ts";
 import type { StoredObject } from "./store/write/objects.ts";
 import { StoreClient } from "./store/thread/store-client.ts";
 import { StoreWatch } from "./driver/monitors/store-watch.ts";
-import { logSwimEvent } from "./driver/monitors/swim-log.ts";
+import { HostEvents } from "./driver/host-events.ts";
 import { logCatchUp } from "./driver/sync/catch-up-log.ts";
 import {
   advertisedAddress,
@@ -183,7 +183,6 @@ class RunningReplica implements Replica {
   readonly #metrics: ReplicaMetrics;
   readonly #storeWatch: StoreWatch;
   readonly #transactionListeners: (() => void)[] = [];
-  readonly #actorIdByAddress = new Map<Address, ActorId>();
   #core: ReplicaCore | null = null;
   #driver: ReplicaDriver | null = null;
   #transport: MeteredTransport | null = null;
@@ -241,12 +240,15 @@ class RunningReplica implements Replica {
     const transport = standalone ? createStandaloneTransport() : await this.#openTransport();
     this.#transport = transport;
     const self = advertisedAddress(this.#options.gossip, transport.local);
-    const core = this.#createCore(self);
+    const sharedHead = await this.#store.startHistory(standalone);
+    const core = this.#createCore(self, sharedHead);
     this.#core = core;
     const driver = this.#createDriver(core);
     this.#driver = driver;
     this.#lateEvents.driver = driver;
     driver.attach(transport);
+    if (!standalone)
+      await renewIfCloned({ ...this.#options, core, transport, store: this.#store, sharedHead });
     this.#node = new OwnNode({ ...this.#options, core, driver, store: this.#store });
     this.#api = await this.#openApi(core, driver);
   }
@@ -410,7 +412,7 @@ class RunningReplica implements Replica {
     return transport;
   }
 
-  #createCore(self: Address): ReplicaCore {
+  #createCore(self: Address, sharedHead: number): ReplicaCore {
     const { gossip, perf, identity } = this.#options;
     const hlc = new Hlc();
     const wallNtp64 = (): bigint => unixMsToNtp64(Date.now());
@@ -435,6 +437,7 @@ class RunningReplica implements Replica {
       syncClient: syncClientOf(gossip, perf),
       syncServer: syncServerOf(gossip),
       bookkeeping: this.#store.bookkeeping,
+      sharedHead,
       actorsMax: identity.actors_max,
       collection: {
         retentionMs: identity.tombstone_retention_secs * 1000,
@@ -461,6 +464,7 @@ class RunningReplica implements Replica {
 
   #createDriver(core: ReplicaCore): ReplicaDriver {
     const { gossip, log, events, identity, perf } = this.#options;
+    const hosts = new HostEvents({ core, events, log });
     return new ReplicaDriver({
       applyLimitMs: perf.apply_limit_secs * 1000,
       zstd: openZstd(gossip, log),
@@ -468,12 +472,11 @@ class RunningReplica implements Replica {
       core,
       store: this.#store,
       log,
-      onSwimEvent: (event) => this.#onSwimEvent(event),
+      onSwimEvent: (event) => hosts.handleSwimEvent(event),
       onCommitLag: (seconds) => this.#metrics.commitLag.observe(seconds),
       onRtt: (address, rttMs) => {
         this.#metrics.rtt.observe(rttMs / 1000);
-        const actorId = this.#actorIdByAddress.get(address);
-        if (actorId !== undefined) events.rtt(actorId, rttMs);
+        hosts.handleRtt(address, rttMs);
       },
       onSyncFinished: () => this.#noteSynced(),
       onSettled: (head) => {
@@ -498,33 +501,6 @@ class RunningReplica implements Replica {
     this.#hasSynced = true;
     this.#options.events.synced();
     void this.#logFailure(this.#node?.publish(), "own-node-not-published");
-  }
-
-  #onSwimEvent(event: SwimEvent): void {
-    const { log, events } = this.#options;
-    logSwimEvent(event, log, this.gossipAddress);
-    switch (event.kind) {
-      case "memberUp": {
-        const { actor } = event;
-        this.#actorIdByAddress.set(actor.addr, actor.id);
-        const rttMs = this.#core?.rings.rttMs(actor.addr) ?? null;
-        if (rttMs !== null) events.rtt(actor.id, rttMs);
-        return events.host(actor.id, false);
-      }
-      case "memberDown":
-        this.#forgetAddress(event.actor);
-        return events.host(event.actor.id, true);
-      case "renamed":
-        this.#forgetAddress(event.before);
-        return void this.#actorIdByAddress.set(event.after.addr, event.after.id);
-      default:
-        return;
-    }
-  }
-
-  /** Removes an address mapping, unless the address now belongs to another replica. */
-  #forgetAddress({ addr, id }: { readonly addr: Address; readonly id: ActorId }): void {
-    if (this.#actorIdByAddress.get(addr) === id) this.#actorIdByAddress.delete(addr);
   }
 
   #openApi(core: ReplicaCore, driver: ReplicaDriver): Promise<ReplicaApi> {

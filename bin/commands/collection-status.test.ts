@@ -10,6 +10,8 @@ const OFF: CollectionReport = {
   tombstones: 12,
   purged: 0,
   dropped: 0,
+  unresolved: 0,
+  unresolvedRows: [],
 };
 const OLD = { actorId: "a", address: "10.0.0.7:8787", reason: "unsupported" } as const;
 

@@ -13,81 +13,46 @@
  * - During a steady stream, both kinds of change wait for a batch (`#base/batch-window.ts`).
  * - The sync client passes changesets to the store, and the sync server reads them from it.
  * - If local versions may have been lost, `Recovery` fetches them through the sync client.
+ * - `OwnHistory` checks each sync handshake for signs that the database is an old copy.
  *
  * The driver is responsible for encoding and decoding, for resolving bootstrap hostnames, and for
  * storage.
  */
 import type { Machine } from "#base/machine.ts";
-import type { Prng } from "#base/prng.ts";
-import {
-  type ActorBookkeeping,
-  type ActorId,
-  type Address,
-  type ApplyOutcome,
-  type Changeset,
-} from "../types.ts";
+import { type ActorId, type Address, type ApplyOutcome, type Changeset } from "../types.ts";
 import { ApplyQueue } from "./apply-queue.ts";
 import { ACTORS_DEFAULT, Admission } from "./bookkeeping/admission.ts";
 import { Bookkeeping } from "./bookkeeping/bookkeeping.ts";
-import type { BrakeConfig } from "./brake/brake.ts";
 import { Brakes } from "./brake/brakes.ts";
 import { CommitBatcher } from "./broadcast/commit-batcher.ts";
 import { createBroadcaster } from "./broadcast/create-broadcaster.ts";
-import type { Broadcaster, BroadcastConfig } from "./broadcast/types.ts";
+import type { Broadcaster } from "./broadcast/types.ts";
 import { hasUrgentChange } from "./broadcast/urgency.ts";
 import { type Hlc, ntp64ToUnixMs } from "./hlc.ts";
 import { InboxBatcher } from "./inbox-batcher.ts";
 import { Collection, type CollectionConfig } from "./collection/collection.ts";
 import { NEEDS_SYNC } from "./collection/merge-guard.ts";
 import { Quarantine } from "./quarantine.ts";
+import { OwnHistory } from "./recovery/own-history.ts";
 import { OwnVersions } from "./recovery/own-versions.ts";
-import type { RecoveryConfig } from "./recovery/recovery.ts";
 import {
   changeWeight,
   createReplicaStats,
   type ApplyQueueStats,
   type ReplicaStats,
 } from "./replica-stats.ts";
+import type { ReplicaCoreOptions } from "./replica-options.ts";
 import type { ReplicaInput, ReplicaOutput } from "./replica-messages.ts";
 import { RingTable } from "./ring-table.ts";
-import type { Actor } from "./swim/actor.ts";
 import { addressChangesOf } from "./swim/address-changes.ts";
-import type { SwimConfig } from "./swim/config.ts";
 import { credibleOf } from "./swim/credible.ts";
 import type { SwimEvent } from "./swim/events.ts";
 import { packetBytes } from "./swim/codec.ts";
 import { Swim, type SwimInput } from "./swim/swim.ts";
 import type { SyncClientInput } from "./sync/client-types.ts";
-import type { SyncClientConfig, SyncServerConfig } from "./sync/config.ts";
 import { SyncClient } from "./sync/sync-client.ts";
 import { SyncServer } from "./sync/sync-server.ts";
 import { Uplink } from "./uplink.ts";
-
-export interface ReplicaCoreOptions {
-  readonly self: Actor;
-  readonly swim: SwimConfig;
-  readonly broadcast: BroadcastConfig;
-  readonly brake: BrakeConfig;
-  readonly syncClient: SyncClientConfig;
-  readonly syncServer: SyncServerConfig;
-  /** The record of received versions as loaded from the store. */
-  readonly bookkeeping: ReadonlyMap<ActorId, ActorBookkeeping>;
-  /** Limit on the number of writing replicas (see `Admission`). Defaults to `ACTORS_DEFAULT`. */
-  readonly actorsMax?: number;
-  /** Whether changes wait for a batch during a steady stream. Defaults to false. */
-  readonly batchesChanges?: boolean;
-  readonly prng: Prng;
-  readonly hlc: Hlc;
-  /** Converts the state machine's monotonic time to wall clock time in NTP64. */
-  readonly wallNtp64: (nowMs: number) => bigint;
-  /**
-   * Set if local versions may have been lost. No local transaction may then be committed before
-   * `settleOwnVersions`.
-   */
-  readonly recovery?: RecoveryConfig;
-  /** If omitted, the replica does not support tombstone collection, like a Corrosion node. */
-  readonly collection?: CollectionConfig | undefined;
-}
 
 export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   readonly swim: Swim;
@@ -112,6 +77,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   #hasHadPeer = false;
   readonly #hlc: Hlc;
   readonly #own: OwnVersions;
+  readonly #history: OwnHistory | undefined;
   /**
    * The members chosen for exchanging state, if they are only a subset. They are preferred in the
    * next choice, so that their send queues are not dropped.
@@ -161,6 +127,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
     const has = (actorId: ActorId, version: number): boolean =>
       this.bookkeeping.contains(actorId, { start: version, end: version });
     this.brakes = new Brakes({ actorId: self.id, config, urgentColumns, prng, has });
+    this.#history = this.#createHistory();
     this.collection = options.collection && this.#createCollection(options.collection);
     this.syncClient = new SyncClient({
       collection: this.collection,
@@ -185,9 +152,22 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       config: options.syncServer,
       bookkeeping: this.bookkeeping,
       stamp,
-      ownHead: (head, nowMs) => this.#commits.headForSync(this.brakes.headForSync(head, nowMs)),
+      ownHead: (head, nowMs) => this.#headForSync(head, nowMs),
       uplink: this.uplink,
     });
+  }
+
+  #createHistory(): OwnHistory | undefined {
+    const { self, sharedHead } = this.#options;
+    if (sharedHead === undefined) return undefined;
+    const emit = (output: ReplicaOutput): void => void this.#outbox.push(output);
+    return new OwnHistory({ actorId: self.id, sharedHead, bookkeeping: this.bookkeeping, emit });
+  }
+
+  /** Returns the latest local version that sync may advertise. */
+  #headForSync(head: number, nowMs: number): number {
+    const released = this.#commits.headForSync(this.brakes.headForSync(head, nowMs));
+    return Math.min(released, this.#history?.sharedMax ?? released);
   }
 
   #createCollection(config: CollectionConfig): Collection {
@@ -198,6 +178,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       prng: this.#options.prng,
       stamp: (nowMs) => this.stamp(nowMs),
       isRecovering: () => this.isRecovering,
+      history: this.#history,
       isSyncing: () => this.syncClient.isRunning,
       sendToClient: (input, nowMs) => this.syncClient.handle(input, nowMs),
       sendToServer: (input, nowMs) => this.syncServer.handle(input, nowMs),
@@ -227,6 +208,8 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   }
 
   handle(input: ReplicaInput, nowMs: number): void {
+    // An old copy must exchange nothing more under its actor ID. The driver is about to restart it.
+    if (this.#history?.isOldCopy === true) return;
     // Packets and RTT samples never cause peers to be chosen by RTT band, so they need no updated
     // member list.
     const usesRings = input.kind !== "packet" && input.kind !== "rtt";
@@ -291,6 +274,12 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
         break;
       case "settled":
         this.#own.settled(input.isStored, nowMs);
+        if (!this.isRecovering) this.#history?.recovered(this.stamp(nowMs));
+        break;
+      case "shared":
+        for (const commit of this.#history?.shared(input.isStored) ?? []) {
+          this.broadcast.handle(commit, nowMs);
+        }
         break;
       case "durable":
         this.brakes.durable(input.isStored);
@@ -315,6 +304,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   }
 
   deadlineMs(): number {
+    if (this.#history?.isOldCopy === true) return Number.POSITIVE_INFINITY;
     return Math.min(
       this.swim.deadlineMs(),
       this.broadcast.deadlineMs(),
@@ -501,6 +491,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   /** Passes on what the write rate limit has released, and the local commits that are due at `dueMs`. */
   #passToBroadcaster(nowMs: number, dueMs = nowMs): void {
     for (const input of this.brakes.drain()) {
+      if (input.kind === "committed" && this.#history?.withholds(input) === true) continue;
       // The first peer fetches earlier commits by sync, so they need not even be encoded.
       if (input.kind === "committed" && !this.#hasHadPeer) continue;
       if (input.kind === "committed" && this.#options.batchesChanges === true)
@@ -537,6 +528,9 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   }
 
   #onSyncClient(input: SyncClientInput, nowMs: number): void {
+    if (input.kind === "message" && !this.isRecovering)
+      this.#history?.receive(input.message, nowMs);
+    if (this.#history?.isOldCopy === true) return;
     if ("sessionId" in input && input.sessionId < 0) return this.collection?.handleStream(input);
     if (input.kind === "applied") {
       for (const outcome of input.outcomes) this.bookkeeping.follow(outcome);

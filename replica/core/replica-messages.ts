@@ -9,6 +9,7 @@ import type {
 } from "./broadcast/types.ts";
 import type { CollectionInput, CollectionOutput } from "./collection/collection-types.ts";
 import type { Quarantine, VersionName } from "./quarantine.ts";
+import type { OwnHistoryOutput } from "./recovery/own-history.ts";
 import type { OwnVersionsOutput } from "./recovery/own-versions.ts";
 import type { SwimEvent } from "./swim/events.ts";
 import type { MemberUpdate, SwimPacket } from "./swim/packet.ts";
@@ -76,6 +77,8 @@ export type ReplicaInput =
   | { readonly kind: "hold"; readonly versions: readonly VersionName[] }
   /** The result of a `settleOwnVersions` output. `isStored` is false if the store failed. */
   | { readonly kind: "settled"; readonly isStored: boolean }
+  /** The result of a `shareOwnVersions` output. `isStored` is false if the store failed. */
+  | { readonly kind: "shared"; readonly isStored: boolean }
   /** The result of a `makeDurable` output. `isStored` is false if the fsync failed. */
   | { readonly kind: "durable"; readonly isStored: boolean }
   | { readonly kind: "tick" };
@@ -114,6 +117,7 @@ export type ReplicaOutput =
    */
   | { readonly kind: "forget"; readonly target: Address; readonly reason: string }
   | OwnVersionsOutput
+  | OwnHistoryOutput
   | Exclude<CollectionOutput, { kind: "syncClient" }>
   /** Fsync all committed transactions, then respond with a `durable` input. */
   | { readonly kind: "makeDurable" }

@@ -21,6 +21,7 @@ import { copyPermissions } from "#base/file-permissions.ts";
 import type { Progress } from "#base/progress.ts";
 import { actorIdFromBytes } from "../core/wire/actor-id.ts";
 import { adminError } from "../admin/errors.ts";
+import { DROP_EARLY_TABLES } from "../store/history/history-state.ts";
 import { keepDefinitions, storedDefinitions } from "../store/write/check-definitions.ts";
 import { keepOrigins, storedOrigins } from "../store/write/origins.ts";
 import {
@@ -404,6 +405,7 @@ function stripIdentity(database: Database.Database): void {
   const clusterId = lastClusterId(database);
   database.exec("DELETE FROM __corro_members; DELETE FROM __patina_state;");
   database.exec("DROP TABLE IF EXISTS __patina_removed_rows");
+  database.exec(DROP_EARLY_TABLES);
   if (clusterId !== null) rememberClusterId(database, clusterId);
 }
 

@@ -35,7 +35,7 @@ import { logCollection } from "./monitors/collection-log.ts";
 import { IsolationWatch } from "./monitors/isolation-watch.ts";
 import { lagMsOf, LagWindow } from "./monitors/lag-window.ts";
 import { logBrake, logRejectedActor } from "./monitors/limits-log.ts";
-import { storeError } from "../store/errors.ts";
+import { OwnHistoryDriver } from "./own-history-driver.ts";
 import type { Zstd } from "./compression/zstd.ts";
 import { NodeNames } from "../corrosion/node-names.ts";
 import type { StoreClient } from "../store/thread/store-client.ts";
@@ -113,6 +113,7 @@ export class ReplicaDriver {
   readonly lags = new LagWindow();
   readonly isolation: IsolationWatch;
   readonly direct: DirectMessenger;
+  readonly history: OwnHistoryDriver;
   readonly #core: ReplicaCore;
   readonly #options: ReplicaDriverOptions;
   #transport: Transport | null = null;
@@ -135,7 +136,18 @@ export class ReplicaDriver {
     this.#options = options;
     this.#names = new NodeNames(() => options.store.movedTables, options.zstd);
     this.#core = options.core;
-    this.#syncLog = new SyncLog(options);
+    this.history = new OwnHistoryDriver({
+      ...options,
+      run: (input) => this.run(input),
+      committed: (commit) => this.committed(commit),
+      ask: (answer) => this.#ask(answer),
+      restart: (error) => void (this.#isStopped || options.onStoreFailure(error)),
+    });
+    const onSyncFinished = (): void => {
+      void this.history.caughtUp();
+      options.onSyncFinished();
+    };
+    this.#syncLog = new SyncLog({ log: options.log, onSyncFinished });
     this.#applies = new ApplyWatch({ log: options.log, limitMs: options.applyLimitMs });
     this.direct = new DirectMessenger(options.core.swim, (target, bytes) =>
       this.#transport?.sendDatagram(target, bytes),
@@ -293,7 +305,10 @@ export class ReplicaDriver {
       case "settleOwnVersions":
         return void this.#settleOwnVersions(output.head);
       case "renewIdentity":
-        return void this.#renewIdentity();
+        return void this.history.renew(NO_PEER_RESPONDED);
+      case "shareOwnVersions":
+      case "oldCopy":
+        return void this.history.perform(output);
       case "makeDurable":
         return void this.#makeDurable();
       case "collect":
@@ -368,10 +383,7 @@ export class ReplicaDriver {
     requestId,
     request,
   }: Extract<ReplicaOutput, { kind: "collect" }>): Promise<void> {
-    const collecting = this.#options.store.collect(request).then((result) => {
-      if (result.commit !== null) this.committed(result.commit);
-      return [result];
-    });
+    const collecting = this.#options.store.collect(request).then((result) => [result]);
     const [reply = null] = await this.#ask(collecting);
     this.run({ kind: "collection", input: { kind: "collected", requestId, reply } });
   }
@@ -379,23 +391,6 @@ export class ReplicaDriver {
   async #makeDurable(): Promise<void> {
     const stored = await this.#ask(this.#options.store.makeDurable().then(() => [true]));
     this.run({ kind: "durable", isStored: stored.length > 0 });
-  }
-
-  /**
-   * Requests a new actor ID and triggers a restart. If the store cannot persist the request, the
-   * next startup waits for peers again.
-   */
-  async #renewIdentity(): Promise<void> {
-    const { store, onStoreFailure } = this.#options;
-    await this.#ask(store.requestNewIdentity().then(() => [true]));
-    if (this.#isStopped) return;
-    onStoreFailure(
-      storeError(
-        "STORE_RENEWED",
-        "local commits may have been lost and no peer responded to recover them; restarting" +
-          " with a new actor ID",
-      ),
-    );
   }
 
   #performClient(output: Extract<ReplicaOutput, { kind: "syncClient" }>["output"]): void {
@@ -581,6 +576,7 @@ interface FrameOrigin {
   readonly isCorrosion: boolean;
 }
 
+const NO_PEER_RESPONDED = "local commits may have been lost and no peer responded to recover them";
 const NO_STREAMS: SyncStreamStats = { badFrames: 0, sentBytes: 0, receivedBytes: 0 };
 /**
  * Maximum number of chunks compressed per transaction, about 1 MiB. Compressing more would block

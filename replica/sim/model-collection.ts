@@ -1,6 +1,7 @@
 /** The storage of tombstone collection for the simulator's model of a store. */
 import type { Bookkeeping } from "../core/bookkeeping/bookkeeping.ts";
 import { isLive } from "../core/collection/causal-length.ts";
+import type { VersionTime } from "../core/collection/messages.ts";
 import { REPUBLISHED_TS_MARK } from "../core/collection/repair-rules.ts";
 import type {
   CollectionStorage,
@@ -13,7 +14,7 @@ import type {
   StoredWrite,
 } from "../core/collection/storage.ts";
 import type { VersionName } from "../core/quarantine.ts";
-import { SENTINEL, type ActorId, type ColumnChange, type LocalCommit } from "../types.ts";
+import { SENTINEL, type ActorId, type ColumnChange } from "../types.ts";
 import { type ModelRows, type ScannedRow } from "./model-rows.ts";
 import type { StoredBookkeeping } from "./stored-bookkeeping.ts";
 
@@ -25,7 +26,6 @@ export interface ModelParts {
   readonly stored: StoredBookkeeping;
   readonly tsOf: (version: VersionName) => bigint;
   readonly discardBuffer: (version: VersionName) => void;
-  readonly commit: (changes: Omit<ColumnChange, "seq">[], ts: bigint) => LocalCommit | null;
 }
 
 interface SavedState {
@@ -153,15 +153,9 @@ export class ModelCollection implements CollectionStorage {
     this.#parts.rows.remove(row);
   }
 
-  rewrite(rows: readonly RowRewrite[], ts: bigint): LocalCommit | null {
-    const changes = rows.flatMap((row) => {
-      if (!isLive(row.cl)) return [tombstoneOf(row)];
-      const columns = this.#parts.rows.find(row)?.columns.values() ?? [];
-      return Array.from(columns, ({ cid, val, colVersion }) => {
-        return { ...row, cid, val, colVersion: colVersion + 1 };
-      });
-    });
-    return this.#parts.commit(changes, ts);
+  /** The simulator does not compare timestamps, because its replicas are never old copies. */
+  timesOf(): VersionTime[] {
+    return [];
   }
 
   purge(cursor: ScanCursor | null, rule: PurgeRule): { purged: number; next: ScanCursor | null } {

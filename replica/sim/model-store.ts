@@ -76,7 +76,6 @@ export class ModelStore {
     stored: this.#storedBookkeeping,
     tsOf: ({ actorId, version }) => this.#tsByVersion.get(versionKey(actorId, version)) ?? 0n,
     discardBuffer: ({ actorId, version }) => this.#buffers.delete(versionKey(actorId, version)),
-    commit: (changes, ts) => this.#commit(changes, ts),
   });
   /** Null unless the replica runs with tombstone collection. */
   #collector: Collector | null = null;

@@ -5,6 +5,7 @@
  * It follows the same rules as the production driver. A stream's frames are handled newest first,
  * and recent broadcasts are resent after a reconnect.
  */
+import { assert } from "#base/errors.ts";
 import { createPrng } from "#base/prng.ts";
 import { BROADCAST_DEFAULTS } from "../core/broadcast/types.ts";
 import type { CollectionConfig } from "../core/collection/collection-types.ts";
@@ -292,7 +293,6 @@ export class SimDriver implements NetworkEndpoint<SwimPacket, SessionMessage> {
         return this.#worker.write(
           () => store.collect?.(output.request) ?? null,
           (reply) => {
-            if (reply?.commit) this.put({ kind: "committed", commit: reply.commit });
             const input = { kind: "collected", requestId: output.requestId, reply } as const;
             this.put({ kind: "collection", input });
           },
@@ -303,6 +303,9 @@ export class SimDriver implements NetworkEndpoint<SwimPacket, SessionMessage> {
         return this.#settleOwnVersions(output.head);
       case "renewIdentity":
         return this.#options.renewIdentity();
+      case "shareOwnVersions":
+      case "oldCopy":
+        return assert(false, "a simulated replica has no shared head");
     }
   }
 

@@ -103,7 +103,7 @@ export const STORE_ERRORS = {
   },
   STORE_RENEWED: {
     meaning:
-      "this replica may have lost its own commits in a power failure or restore, and no peer" +
+      "this replica's database is an old copy or a clone, or it may have lost commits and no peer" +
       " is available to recover them from",
     effect: "the next startup assigns a new actor ID and republishes this replica's rows",
     retryable: true,

@@ -1,9 +1,13 @@
 /** Creates the store's components that depend on the table definitions. A schema change replaces them. */
+import type Database from "better-sqlite3";
+import type { LocalCommit, Statement } from "../types.ts";
 import { RowOwners } from "./change-stream/row-owners.ts";
 import { readCrrTables, type CrrTables } from "./crsqlite/crr-tables.ts";
 import { applyInsertFloor } from "./crsqlite/insert-floor.ts";
+import type { RowUpdate } from "./crsqlite/updated-rows.ts";
 import { VersionRowReader } from "./crsqlite/version-rows.ts";
 import { Applier, type ApplierContext } from "./merge/apply.ts";
+import type { Ledger } from "./merge/ledger.ts";
 import { VersionServer } from "./merge/serve-versions.ts";
 import type { CheckDefinitions } from "./write/check-definitions.ts";
 import { LocalWriter, type WriterContext } from "./write/local-write.ts";
@@ -18,6 +22,19 @@ export interface Parts {
   readonly objects: ObjectStore;
   readonly owners: RowOwners | null;
   readonly ownerTriggers: OwnerTriggers | null;
+}
+
+/** The parts of the store that a component needs to write locally. */
+export interface WriteContext {
+  readonly database: Database.Database;
+  readonly ledger: Ledger;
+  readonly nodeId: string;
+  readonly clocks: { readonly nowMs: () => number; readonly wallMs: () => number };
+  /** Returns the current components, which a schema change replaces. */
+  readonly parts: () => Parts;
+  /** Runs `work` as a local transaction. Returns null if no replicated row changed. */
+  readonly write: (ts: bigint, work: (updates: RowUpdate[]) => void) => LocalCommit | null;
+  readonly transact: (statement: Statement, ts: bigint) => LocalCommit | null;
 }
 
 export type PartsContext = Omit<

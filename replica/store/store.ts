@@ -34,22 +34,18 @@ import { Ledger } from "./merge/ledger.ts";
 import { readShapes, type ShapePage } from "./write/machine-shapes.ts";
 import { runWriteBatch, type WriteOutcome } from "./write/write-batch.ts";
 import { type MaintenanceStats, Maintenance } from "./maintenance/maintenance.ts";
-import {
-  type DocumentByKind,
-  type ObjectKind,
-  type ObjectStore,
-  type SettingsSwap,
-  type SwapResult,
-} from "./write/objects.ts";
-import type { ObjectAction, WriteConditions } from "./write/write-conditions.ts";
+import type { DocumentByKind, ObjectKind, ObjectStore } from "./write/objects.ts";
+import { ObjectWrites } from "./write/object-writes.ts";
+import type { WriteConditions } from "./write/write-conditions.ts";
 import { movedTables } from "./schema/own-tables.ts";
 import { requestRenewal } from "./crsqlite/renew-identity.ts";
+import { EarlyWrites } from "./history/early-writes.ts";
 import { RowReader } from "./change-stream/row-reader.ts";
 import { loadMembers, saveMembers } from "./saved-members.ts";
 import { applySchema, type RenewTriggers } from "./schema/schema-apply.ts";
 import { hasChanged, type SchemaChange } from "./schema/schema-change.ts";
 import { type SchemaFile, readSchema } from "./schema/schema-files.ts";
-import { createParts, type Parts } from "./store-parts.ts";
+import { createParts, type Parts, type WriteContext } from "./store-parts.ts";
 import type { VersionServer } from "./merge/serve-versions.ts";
 import type { MemberRecord } from "./thread/store-messages.ts";
 import { TimeLimit } from "./write/time-limit.ts";
@@ -157,6 +153,8 @@ export class Store {
   schemaWarnings: readonly string[] = [];
   readonly collector: Collector;
   readonly collectionStorage: SqliteStorage;
+  readonly early: EarlyWrites;
+  readonly #objectWrites: ObjectWrites;
   readonly #deferred: DeferredChanges;
   readonly #definitions: CheckDefinitions;
   readonly #renewTriggers: RenewTriggers;
@@ -205,6 +203,13 @@ export class Store {
       this.#deferred = new DeferredChanges(this.#database, options.keptLimits);
       this.#definitions = new CheckDefinitions(this.#database);
       this.ledger.needsVersionRecovery = this.#open.run.needsVersionRecovery;
+      const writes = this.#writeContext();
+      this.early = new EarlyWrites(writes);
+      this.#objectWrites = new ObjectWrites({
+        ...writes,
+        early: this.early,
+        hasOwnerRule: this.#hasOwnerRule,
+      });
       this.collectionStorage = new SqliteStorage({
         database: this.#database,
         ledger: this.ledger,
@@ -213,7 +218,8 @@ export class Store {
         wallMs: clocks.wallMs,
         parts: () => this.#parts,
         tables: () => this.#parts.tables,
-        write: (ts, work) => this.#write(ts, work),
+        write: writes.write,
+        beforeChange: (version, rows) => this.early.beforeChange(version, rows),
         committed: (rows) => this.#committed(rows),
       });
       this.collector = new Collector(this.collectionStorage);
@@ -336,30 +342,12 @@ export class Store {
     ts: bigint,
     conditions?: WriteConditions,
   ): LocalCommit | null {
-    const { objects } = this.#parts;
-    const commit = this.#write(ts, (updates) => {
-      const writer = { ...conditions, nodeId: this.nodeId, nowMs: this.#clocks.wallMs(), updates };
-      objects.put(kind, document, writer);
-      if (kind === "nodes" && this.#hasOwnerRule) objects.register(this.actorId, writer);
-    });
-    // A transaction that changes no replicated row is rolled back, so the local check definitions
-    // must be written separately.
-    if (commit === null && "checks" in document) objects.putDefinitions(document);
-    return commit;
+    return this.#objectWrites.put(kind, document, ts, conditions);
   }
 
   /** Patches an app's settings in one replicated transaction. See `ObjectStore.patchApp`. */
-  patchApp(
-    id: string,
-    patch: SettingsSwap,
-    ts: bigint,
-  ): { commit: LocalCommit | null; result: SwapResult } {
-    const writer = { nodeId: this.nodeId, nowMs: this.#clocks.wallMs() };
-    let result: SwapResult = "missing";
-    const commit = this.#write(ts, () => {
-      result = this.#parts.objects.patchApp(id, patch, writer);
-    });
-    return { commit, result };
+  patchApp(...args: Parameters<ObjectWrites["patchApp"]>) {
+    return this.#objectWrites.patchApp(...args);
   }
 
   /** Returns a page of this node's health check definitions. See `CheckDefinitions.page`. */
@@ -394,39 +382,13 @@ export class Store {
   }
 
   /** Deletes an object, such as a machine or app, in one replicated transaction. */
-  deleteObject(
-    kind: ObjectKind,
-    id: string,
-    ts: bigint,
-    conditions?: WriteConditions,
-  ): { commit: LocalCommit | null; existed: boolean } {
-    const writer = { ...conditions, nodeId: this.nodeId, nowMs: this.#clocks.wallMs() };
-    let existed = false;
-    const commit = this.#write(ts, () => {
-      existed = this.#parts.objects.delete(kind, id, writer);
-    });
-    return { commit, existed };
+  deleteObject(...args: Parameters<ObjectWrites["delete"]>) {
+    return this.#objectWrites.delete(...args);
   }
 
   /** Performs an action on an object in one replicated transaction. See `ObjectStore.act`. */
-  actOnObject(
-    action: ObjectAction,
-    ts: bigint,
-    conditions?: WriteConditions,
-  ): { commit: LocalCommit | null; existed: boolean } {
-    const writer = { ...conditions, nodeId: this.nodeId, nowMs: this.#clocks.wallMs() };
-    if (action.kind === "sweepGuards") {
-      const { guards } = this.#parts.objects;
-      const existed = this.#parts.tables.has("apps") && guards.hasAny();
-      const ids = existed ? guards.findObsolete(writer) : [];
-      const commit = ids.length === 0 ? null : this.#write(ts, () => guards.remove(ids));
-      return { commit, existed };
-    }
-    let existed = false;
-    const commit = this.#write(ts, () => {
-      existed = this.#parts.objects.act(action, writer);
-    });
-    return { commit, existed };
+  actOnObject(...args: Parameters<ObjectWrites["act"]>) {
+    return this.#objectWrites.act(...args);
   }
 
   /** Runs one step of tombstone collection. */
@@ -494,10 +456,15 @@ export class Store {
 
   /**
    * Requests a new actor ID (replica identity) at the next startup, for when no peer is available
-   * to recover lost commits from. See `crsqlite/renew-identity.ts`.
+   * to recover lost commits from, or the database is an old copy. See `crsqlite/renew-identity.ts`.
    */
-  requestNewIdentity(): void {
-    requestRenewal(this.#database);
+  requestNewIdentity(lastCommon?: number): void {
+    requestRenewal(this.#database, lastCommon);
+  }
+
+  /** Records that local versions are sent from now on, first to a peer with this epoch and clock. */
+  shareOwnVersions(epoch: number, ts: bigint): void {
+    this.early.share(ts, (sharedHead) => this.collector.recordUnsent(sharedHead, epoch));
   }
 
   /**
@@ -655,6 +622,18 @@ export class Store {
     this.publisher.committed(this.ledger.tablesChangedIn(span));
   }
 
+  #writeContext(): WriteContext {
+    return {
+      database: this.#database,
+      ledger: this.ledger,
+      nodeId: this.nodeId,
+      clocks: this.#clocks,
+      parts: () => this.#parts,
+      write: (ts, work) => this.#write(ts, work),
+      transact: (statement, ts) => this.transact([statement], ts).commit,
+    };
+  }
+
   #createParts(): Parts {
     const parts = createParts({
       database: this.#database,
@@ -667,6 +646,7 @@ export class Store {
       hooks: this.#hooks,
       limit: this.#limit,
       sharedSqlMs: this.#sharedSqlMs,
+      onSqlVersion: (local) => this.early.rowsWritten(local),
       owner: this.#hasOwnerRule ? this.nodeId : null,
     });
     this.#applyStats.push(parts.applier.stats);

@@ -1,21 +1,24 @@
 /**
  * Compares a replica's old rows with those of a peer that has the same horizon.
  *
- * An insert that arrives more than a retention late can lose against a tombstone on some replicas,
- * and reach others after they have collected it. All of them then have the same versions, so sync
- * finds no difference. An audit finds it, and settles it with an ordinary replicated write.
+ * Replicas with the same versions can still differ, and sync cannot detect that. The cause may be a
+ * delete that was collected before its insert arrived, but also a damaged database. Further peers cannot
+ * tell which it is, because they may have copied either side. An audit therefore only reports the rows.
  */
+import { unpackKey } from "../wire/packed-key.ts";
 import { insertFloor } from "./causal-length.ts";
 import { hasVersion, type Horizon } from "./horizon.ts";
 import type { RowQuery, RowReport } from "./messages.ts";
 import { isFragment, witnessesOf } from "./repair-rules.ts";
-import type { CollectionStorage, RowRewrite, ScanCursor, StoredRow } from "./storage.ts";
+import type { CollectionStorage, RowName, ScanCursor, StoredRow } from "./storage.ts";
 
 export interface AuditResult {
-  /** Number of rows that differ. */
-  readonly rows: number;
-  /** False if so many rows differ that a damaged database is the likely cause. Nothing is then changed. */
-  readonly isApplied: boolean;
+  /** Number of fragments that were removed from this replica. See `Audit.fragments`. */
+  readonly removed: number;
+  /** Number of rows that the peer lacks, or has with other values. They were kept. */
+  readonly unresolved: number;
+  /** The first of those rows, as returned by `describeRow`. */
+  readonly unresolvedRows: readonly string[];
 }
 
 interface AuditedRow extends StoredRow {
@@ -25,18 +28,16 @@ interface AuditedRow extends StoredRow {
 /** One pass over all tables. It may span several streams and horizons. */
 export class Audit {
   readonly #storage: CollectionStorage;
-  readonly #findings: { readonly row: StoredRow; readonly cl: number }[] = [];
-  #differing = 0;
+  readonly #fragments: StoredRow[] = [];
+  readonly #differing: StoredRow[] = [];
+  /** Number of differences that did not fit into those lists. */
+  #unlisted = 0;
   #page: { readonly rows: readonly AuditedRow[]; readonly next: ScanCursor | null } | null = null;
   #cursor: ScanCursor | null = null;
   #isScanned = false;
 
   constructor(storage: CollectionStorage) {
     this.#storage = storage;
-  }
-
-  get result(): AuditResult {
-    return { rows: this.#differing, isApplied: this.#differing <= FINDINGS_MAX };
   }
 
   /** Returns the next rows to check, or null if none are left. */
@@ -65,21 +66,34 @@ export class Audit {
     const { rows, next } = this.#page;
     for (const [at, row] of rows.entries()) {
       const report = reports[at];
-      const cl = report === undefined ? null : correctionOf(row, report);
-      if (cl === null) continue;
-      this.#differing += 1;
-      if (this.result.isApplied) this.#findings.push({ row, cl });
+      if (report === undefined || !differs(row, report)) continue;
+      const list = isFragment(row) ? this.#fragments : this.#differing;
+      if (list.length < FINDINGS_MAX) list.push(row);
+      else this.#unlisted += 1;
     }
     [this.#page, this.#cursor, this.#isScanned] = [null, next, next === null];
   }
 
-  /** Returns the corrections of the rows that have not changed since they were checked. */
-  corrections(): RowRewrite[] {
-    if (!this.result.isApplied) return [];
-    return this.#findings
-      .filter(({ row }) => this.#storage.stateOf(row).cl === row.cl)
-      .filter(({ row }) => namesOf(this.#storage.writesOf(row)) === namesOf(row.writes))
-      .map(({ row: { table, pk }, cl }) => ({ table, pk, cl }));
+  /**
+   * Returns the rows that consist only of updates, although this replica has every version of the
+   * horizon, and that the peer lacks. Both replicas then show that the row's insert was deleted.
+   */
+  fragments(): StoredRow[] {
+    return this.#fragments.filter((row) => this.#isUnchanged(row));
+  }
+
+  /** Returns the differences that are left to the operator. */
+  unresolved(): Omit<AuditResult, "removed"> {
+    const rows = this.#differing.filter((row) => this.#isUnchanged(row));
+    const unresolvedRows = rows.slice(0, NAMED_MAX).map(describeRow);
+    return { unresolved: rows.length + this.#unlisted, unresolvedRows };
+  }
+
+  #isUnchanged(row: StoredRow): boolean {
+    const storage = this.#storage;
+    return (
+      storage.stateOf(row).cl === row.cl && namesOf(storage.writesOf(row)) === namesOf(row.writes)
+    );
   }
 }
 
@@ -96,22 +110,27 @@ export function fingerprintOf(
   return isSettled && !storage.hasDeferred() ? Math.max(1, storage.checksumOf(row)) : 0;
 }
 
+/** Returns a row's table and key for an operator, such as `services "m1" "web"`. */
+export function describeRow({ table, pk }: RowName): string {
+  const key = unpackKey(pk);
+  const parts = (key.ok ? key.value : [pk]).map((part) => {
+    if (part instanceof Uint8Array) return `x'${part.toHex()}'`;
+    return typeof part === "string" ? JSON.stringify(part) : String(part);
+  });
+  return [table, ...parts].join(" ").slice(0, DESCRIPTION_LENGTH_MAX);
+}
+
 /** A peer receives a republished write's original as overwritten, so it must have both. */
 function auditedWitnessesOf(row: StoredRow): RowQuery["witnesses"] {
   return [...witnessesOf(row), ...row.writes.filter(({ kind }) => kind === "republished")];
 }
 
-/**
- * Returns the causal length that a row should get: the next one to delete it, the same to write its
- * values again, or 0 to remove it only here. Returns null if the row needs no correction.
- */
-function correctionOf(row: AuditedRow, report: RowReport): number | null {
-  if (report.cl > row.cl || report.witnesses < auditedWitnessesOf(row).length) return null;
-  if (isFragment(row)) return report.cl < row.cl ? 0 : null;
-  if (report.cl < row.cl) return row.cl + 1;
-  if (row.fingerprint === 0 || report.fingerprint === 0) return null;
-  if (report.isFragment) return row.cl + 1;
-  return row.fingerprint === report.fingerprint ? null : row.cl;
+/** Whether a row differs from the peer's in a way that sync does not settle. */
+function differs(row: AuditedRow, report: RowReport): boolean {
+  if (report.cl > row.cl || report.witnesses < auditedWitnessesOf(row).length) return false;
+  if (report.cl < row.cl) return true;
+  if (isFragment(row) || row.fingerprint === 0 || report.fingerprint === 0) return false;
+  return report.isFragment || row.fingerprint !== report.fingerprint;
 }
 
 function namesOf(writes: StoredRow["writes"]): string {
@@ -119,5 +138,9 @@ function namesOf(writes: StoredRow["writes"]): string {
   return [...names].toSorted().join();
 }
 
-/** Maximum number of rows that one audit corrects. */
+/** Maximum number of rows of each kind that one audit keeps in memory. */
 const FINDINGS_MAX = 100;
+/** Number of rows that the log and the status name. */
+const NAMED_MAX = 10;
+/** Long enough for a table's name and any hostname. */
+const DESCRIPTION_LENGTH_MAX = 320;

@@ -3,6 +3,7 @@ import { assert } from "#base/errors.ts";
 import type { ActorId, VersionRange } from "../../types.ts";
 import { NO_HORIZON, type Horizon } from "./horizon.ts";
 import type { CollectionStorage } from "./storage.ts";
+import type { UnsentWrites } from "./unsent-writes.ts";
 
 /**
  * Determines whether collection may start. A `new` database has only ever met other new ones, an
@@ -43,6 +44,9 @@ export interface ProgressState {
   readonly droppedPosition: number;
   /** The epoch of that repair. Its local tombstones are retained until the floor has passed it. */
   readonly droppedEpoch: number;
+  /** The differences that the last audit has left to the operator. */
+  readonly unresolved: number;
+  readonly unresolvedRows: readonly string[];
 }
 
 export function loadHorizons(storage: CollectionStorage): HorizonState {
@@ -65,16 +69,25 @@ export function loadProgress(storage: CollectionStorage): ProgressState | null {
   const epochPosition = Math.min(state.epochPosition, storage.position);
   const purgeLimit = Math.min(state.purgeLimit, storage.position);
   const droppedPosition = Math.min(state.droppedPosition, storage.position + 1);
-  return { ...state, epochPosition, purgeLimit, droppedPosition };
+  return { ...NO_DIFFERENCES, ...state, epochPosition, purgeLimit, droppedPosition };
 }
 
 export function saveProgress(storage: CollectionStorage, state: ProgressState): void {
   storage.save("progress", JSON.stringify({ ...state, format: FORMAT }));
 }
 
+export function loadUnsent(storage: CollectionStorage): readonly UnsentWrites[] {
+  return load(storage, "unsent")?.records ?? [];
+}
+
+export function saveUnsent(storage: CollectionStorage, records: readonly UnsentWrites[]): void {
+  storage.save("unsent", JSON.stringify({ records, format: FORMAT }));
+}
+
 export function initialProgress(mode: CollectionMode): ProgressState {
   const positions = { epochPosition: 0, purgeLimit: 0, droppedPosition: 0 };
-  return { mode, uptimeMs: 0, epochUptimeMs: 0, droppedEpoch: 0, isPurgeDue: false, ...positions };
+  const times = { uptimeMs: 0, epochUptimeMs: 0, droppedEpoch: 0 };
+  return { mode, isPurgeDue: false, ...times, ...positions, ...NO_DIFFERENCES };
 }
 
 interface StoredStates {
@@ -83,7 +96,8 @@ interface StoredStates {
     base: StoredHorizon;
     marks: Mark[];
   };
-  readonly progress: ProgressState;
+  readonly unsent: { records: UnsentWrites[] };
+  readonly progress: Omit<ProgressState, keyof typeof NO_DIFFERENCES>;
 }
 
 function load<Name extends keyof StoredStates>(
@@ -107,4 +121,6 @@ function fromStored(stored: StoredHorizon): Horizon {
   return { ...stored, writers: new Map(stored.writers) };
 }
 
+const NO_DIFFERENCES = { unresolved: 0, unresolvedRows: [] };
+/** Patina 0.2 wrote this format without `origins` and the audit's results, and ignores them. */
 const FORMAT = 1;

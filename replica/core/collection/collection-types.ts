@@ -27,7 +27,7 @@ export type CollectionInput =
     };
 
 export type CollectionOutput =
-  /** Run a `Collector` operation. Pass on its commit, if any, then respond with a `collected` input. */
+  /** Run a `Collector` operation, then respond with a `collected` input. */
   | { readonly kind: "collect"; readonly requestId: number; readonly request: CollectorRequest }
   | { readonly kind: "syncClient"; readonly output: StreamOutput }
   | { readonly kind: "collection"; readonly event: CollectionEvent };
@@ -44,9 +44,16 @@ export type CollectionEvent =
       readonly dropped: number;
     }
   /** An audit has found rows on which this replica and a peer disagree. */
-  | ({ readonly kind: "auditEnded"; readonly peer: ActorId } & AuditResult);
+  | ({
+      readonly kind: "auditEnded";
+      readonly peer: ActorId;
+      readonly address: Address;
+    } & AuditResult);
 
-export interface CollectionStatus extends Pick<CollectorView, "epoch" | "purged" | "dropped"> {
+export interface CollectionStatus extends Pick<
+  CollectorView,
+  "epoch" | "purged" | "dropped" | "unresolved" | "unresolvedRows"
+> {
   /**
    * - `disabled`: the config forbids starting an epoch. `off`: an existing cluster has not turned it on.
    * - `starting`: a new cluster will start it. `waiting`: it was turned on, but has not started.

@@ -12,10 +12,11 @@
 import type { Prng } from "#base/prng.ts";
 import type { ActorId } from "../../types.ts";
 import type { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
+import type { OwnHistory } from "../recovery/own-history.ts";
 import type { SyncClientInput } from "../sync/client-types.ts";
 import type { SyncPeer } from "../sync/peer-choice.ts";
 import type { SyncServerInput } from "../sync/sync-server.ts";
-import type { CollectionMessage, CollectionStamp, SyncGate } from "./messages.ts";
+import type { CollectionMessage, CollectionStamp, SessionClient, SyncGate } from "./messages.ts";
 import type {
   CollectionConfig,
   CollectionEvent,
@@ -29,6 +30,7 @@ import {
   type CollectorOperation,
   type CollectorView,
 } from "./collector.ts";
+import { originsOf, type Horizon } from "./horizon.ts";
 import { PeerSession, type Task } from "./peer-session.ts";
 import { PeerSupport, type Membership } from "./peer-support.ts";
 
@@ -43,6 +45,8 @@ export interface CollectionOptions extends CollectionConfig {
   /** Whether local writes are paused until lost commits have been recovered. */
   readonly isRecovering: () => boolean;
   readonly isSyncing: () => boolean;
+  /** If omitted, this replica's own versions are never in doubt. */
+  readonly history?: OwnHistory | undefined;
   readonly sendToClient: (input: SyncClientInput, nowMs: number) => void;
   readonly sendToServer: (input: SyncServerInput, nowMs: number) => void;
   /** Called when the set of members that `rejects` may have changed. */
@@ -92,8 +96,9 @@ export class Collection implements SyncGate {
   /** The summary that this replica sends in sync handshakes. */
   get stamp(): CollectionStamp {
     const { epoch, digest, mode } = this.#view;
-    if (this.#epochMs === 0) return { epoch, digest, mode: "off" };
-    return { epoch, digest, mode: mode === "new" ? mode : "existing" };
+    const stamp = { epoch, digest, isExtended: true } as const;
+    if (this.#epochMs === 0) return { ...stamp, mode: "off" };
+    return { ...stamp, mode: mode === "new" ? mode : "existing" };
   }
 
   get view(): CollectorView {
@@ -101,13 +106,13 @@ export class Collection implements SyncGate {
   }
 
   get status(): CollectionStatus {
-    const { epoch, purged, dropped } = this.#view;
+    const { epoch, purged, dropped, unresolved, unresolvedRows } = this.#view;
     const state = this.#state();
     const blockers = this.#support.blockers().filter(({ reason }) => {
       return epoch > 0 ? reason === "unsupported" : reason !== "unconfirmed" || state === "waiting";
     });
     const { retentionMs } = this.#options;
-    return { state, retentionMs, epoch, blockers, purged, dropped };
+    return { state, retentionMs, epoch, blockers, purged, dropped, unresolved, unresolvedRows };
   }
 
   /** Whether replication with a member is rejected, because it cannot take part in collection. */
@@ -165,13 +170,28 @@ export class Collection implements SyncGate {
   }
 
   /** Responds to a message that a peer sent to the sync server. */
-  serve(sessionId: number, message: CollectionMessage): void {
+  serve(sessionId: number, message: CollectionMessage, client: SessionClient): void {
     const respond = (response: CollectionMessage | null): void =>
       this.#options.sendToServer({ kind: "collection", sessionId, response }, this.#nowMs);
     if (message.kind === "getOffer") {
-      this.#send("offer", [], (result) => respond(result && { kind: "offer", ...result.value }));
+      this.#send("offer", [], (result) => {
+        if (result === null) return respond(null);
+        const [horizon, base] = [result.value.horizon, result.value.base];
+        respond({
+          kind: "offer",
+          horizon: horizonFor(client, horizon),
+          base: horizonFor(client, base),
+        });
+      });
+    } else if (message.kind === "getTimes") {
+      this.#send("timesOf", [client.actorId, message.from], (result) => {
+        respond(result && { kind: "times", times: result.value });
+      });
     } else if (message.kind === "queries") {
-      this.#send("report", [message.queries], (result) => {
+      // An audit of Patina 0.2 deletes every row that this replica lacks, from the whole cluster.
+      const unsafeDigest = client.stamp?.isExtended ? null : (client.stamp?.digest ?? null);
+      const ownVersionMax = this.#options.history?.confirmedHead ?? Number.POSITIVE_INFINITY;
+      this.#send("report", [message.queries, { ownVersionMax, unsafeDigest }], (result) => {
         respond(result?.value ? { kind: "reports", reports: result.value } : null);
       });
     } else respond(null);
@@ -193,6 +213,7 @@ export class Collection implements SyncGate {
     return Math.min(
       this.#checkMs,
       this.#auditMs,
+      this.#historyMs,
       this.#view.isPurgeDue ? this.#purgeMs : Number.POSITIVE_INFINITY,
       this.#mayFetch ? this.#fetchMs : Number.POSITIVE_INFINITY,
     );
@@ -205,6 +226,8 @@ export class Collection implements SyncGate {
     if (this.#hasMetExisting && mode === "new" && epoch === 0) {
       yield* this.#call("setMode", "existing");
       this.#purgeMs = this.#nowMs + RETRY_MS;
+    } else if (this.#nowMs >= this.#historyMs) {
+      yield* this.#checkHistory();
     } else if (this.#mayFetch && this.#nowMs >= this.#fetchMs) {
       yield* this.#betweenSyncRounds(this.#catchUp());
     } else if (this.#nowMs >= this.#checkMs) {
@@ -223,6 +246,23 @@ export class Collection implements SyncGate {
     return this.#ahead !== null && !this.#options.isRecovering();
   }
 
+  get #historyMs(): number {
+    return this.#options.history?.checkMs ?? Number.POSITIVE_INFINITY;
+  }
+
+  /** Compares the timestamps of this replica's versions with those that a peer has stored. */
+  *#checkHistory(): Task {
+    const { history, swim } = this.#options;
+    const peer = history?.takePeer(this.#nowMs);
+    if (history === undefined || peer === undefined) return;
+    // Only Patina is known to relay every timestamp unchanged.
+    if (this.#support.blockers().some(({ reason }) => reason === "unsupported")) {
+      return history.trust(peer);
+    }
+    const ownTimes = (from: number) => this.#call("timesOf", swim.self.id, from);
+    yield* this.#visit(peer.actorId, (session) => history.check(peer, session, ownTimes));
+  }
+
   /** Starts the next epoch if that is due, and otherwise only saves the uptime. */
   *#check(): Task {
     const { retentionMs, retiredMax = RETIRED_MAX, swim } = this.#options;
@@ -234,8 +274,20 @@ export class Collection implements SyncGate {
     if (!isDue || this.#options.isRecovering()) return void (yield* this.#call("recordUptime"));
     const members = [swim.self.id, ...swim.peers.map(({ actor }) => actor.id)];
     const down = swim.records.filter(({ state }) => state === "down").length;
-    const start = { retentionMs, members, down, retiredMax };
+    const start = { retentionMs, members, down, retiredMax, ownVersionMax: this.#ownVersionMax() };
     yield* this.#betweenSyncRounds(this.#call("startEpoch", start));
+  }
+
+  /**
+   * Keeps withheld versions out of the horizon, because peers may have others with their numbers. A replica
+   * that has never had a peer, or whose peers seem to have left permanently, collects them anyway.
+   */
+  #ownVersionMax(): number {
+    const { history, bookkeeping, isStandalone = false } = this.#options;
+    const hasWaited =
+      this.#uptimeMs - this.#options.view.uptimeMs > MINORITY_EPOCHS * this.#epochMs;
+    const isAlone = isStandalone || bookkeeping.actorCount < 2 || hasWaited;
+    return isAlone ? Number.POSITIVE_INFINITY : (history?.sharedMax ?? Number.POSITIVE_INFINITY);
   }
 
   /**
@@ -292,8 +344,7 @@ export class Collection implements SyncGate {
     for (const { actorId } of unconfirmed.slice(0, VISITS_MAX)) {
       if (support.isMostlyOff()) yield* this.#visit(actorId);
     }
-    const isBlocked =
-      this.#epochMs === 0 || support.blockers().some(({ reason }) => reason !== "unconfirmed");
+    const isBlocked = this.#epochMs === 0 || support.blocksFollowing(peer);
     if (!isBlocked || !support.isMostlyOff()) return true;
     const address = this.#options.swim.memberById(peer)?.actor.addr ?? "";
     if (!this.#hasIgnoredPeer) this.#notify({ kind: "peerIgnored", peer, address });
@@ -313,17 +364,25 @@ export class Collection implements SyncGate {
     return (yield* this.#compareRows(session)) === "interrupted";
   }
 
-  /** Compares the old rows with a random member. An interrupted audit continues in the next epoch. */
+  /**
+   * Compares the old rows with a random member. An audit that is interrupted or leaves differences runs
+   * again in the next epoch, with the same member.
+   */
   *#audit(): Task {
-    const { swim, prng, stamp, isRecovering } = this.#options;
+    const { swim, prng, isRecovering } = this.#options;
     this.#auditMs = Number.POSITIVE_INFINITY;
-    const peer = this.#auditPeer ?? prng.pick(swim.peers)?.actor.id;
-    this.#auditPeer = null;
+    const former = swim.peers.find(({ actor }) => actor.id === this.#auditPeer);
+    const peer = (former ?? prng.pick(swim.peers))?.actor.id;
+    if (this.#view.unresolved === 0) this.#auditPeer = null;
     if (peer === undefined || isRecovering()) return;
     if (!(yield* this.#visit(peer, (session) => this.#auditWith(session, peer)))) return;
-    this.#auditEpoch = null;
-    const result = (yield* this.#call("endAudit", stamp(this.#nowMs)))?.value;
-    if (result && result.rows > 0) this.#notify({ kind: "auditEnded", peer, ...result });
+    const result = (yield* this.#call("endAudit"))?.value;
+    if (!result) return;
+    if (result.unresolved > 0) this.#auditPeer = peer;
+    else this.#auditEpoch = null;
+    if (result.removed + result.unresolved === 0) return;
+    const address = swim.memberById(peer)?.actor.addr ?? "";
+    this.#notify({ kind: "auditEnded", peer, address, ...result });
   }
 
   /** Returns whether all rows have been checked. */
@@ -482,6 +541,12 @@ export class Collection implements SyncGate {
   #notify(event: CollectionEvent): void {
     this.#options.emit({ kind: "collection", event });
   }
+}
+
+/** Patina 0.2 cannot read a horizon's origins. */
+function horizonFor({ stamp }: SessionClient, horizon: Horizon): Horizon {
+  const { origins: _, ...plain } = horizon;
+  return stamp?.isExtended ? { ...plain, origins: originsOf(horizon) } : plain;
 }
 
 /** Longest interval at which the uptime is saved and the epoch is checked. */

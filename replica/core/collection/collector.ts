@@ -4,26 +4,30 @@
  * docs/internals/decisions/0050-collect-tombstones-behind-a-horizon.md.
  */
 import { RangeSet } from "#base/range-set.ts";
-import type { ActorId, LocalCommit, VersionRange } from "../../types.ts";
+import type { ActorId, VersionRange } from "../../types.ts";
 import type { VersionName } from "../quarantine.ts";
-import { Audit, fingerprintOf, type AuditResult } from "./audit.ts";
-import { EPOCH_MAX, insertFloor, isLive } from "./causal-length.ts";
+import { Audit, type AuditResult } from "./audit.ts";
+import { EPOCH_MAX, insertFloor } from "./causal-length.ts";
 import * as stored from "./collection-state.ts";
 import type { CollectionMode, HorizonState, ProgressState } from "./collection-state.ts";
 import {
+  areUnrelated,
   digestOf,
   extendHorizon,
   hasVersion,
   isCollectible,
   joinHorizons,
+  originsOf,
   type Horizon,
   type Versions,
 } from "./horizon.ts";
 import { LostVersions } from "./lost-versions.ts";
 import { MergeGuard } from "./merge-guard.ts";
-import type { RowQuery, RowReport } from "./messages.ts";
-import { isFragment, verdictOf, witnessesOf } from "./repair-rules.ts";
+import type { RowQuery, RowReport, VersionTime } from "./messages.ts";
+import { verdictOf, witnessesOf } from "./repair-rules.ts";
+import { reportRows } from "./row-reports.ts";
 import type { CollectionStorage, RowRewrite, ScanCursor, StoredRow } from "./storage.ts";
+import { addUnsent, type UnsentWrites } from "./unsent-writes.ts";
 
 /** A peer's horizon, and the last one of which it has every version. */
 export type HorizonOffer = Pick<HorizonState, "horizon" | "base">;
@@ -37,10 +41,22 @@ export interface EpochStart {
   readonly down?: number;
   /** Number of retired writers above which they are forgotten. */
   readonly retiredMax: number;
+  /** The last of this replica's own versions that may enter the horizon. By default, all may. */
+  readonly ownVersionMax?: number;
+}
+
+export interface ReportLimits {
+  /** The last of this replica's own versions for which it can vouch. */
+  readonly ownVersionMax: number;
+  /** The digest of a client whose audits must not be answered. Only an audit has that of the base. */
+  readonly unsafeDigest: bigint | null;
 }
 
 /** A summary of the collector's state, for the replica thread. */
-export interface CollectorView extends Pick<ProgressState, "mode" | "uptimeMs" | "epochUptimeMs"> {
+export interface CollectorView extends Pick<
+  ProgressState,
+  "mode" | "uptimeMs" | "epochUptimeMs" | "unresolved" | "unresolvedRows"
+> {
   readonly epoch: number;
   readonly digest: bigint;
   readonly members: number;
@@ -59,6 +75,8 @@ export type CollectorOperation =
   | "adopt"
   | "nextQueries"
   | "report"
+  | "timesOf"
+  | "recordUnsent"
   | "settle"
   | "endRepair"
   | "resumeAudit"
@@ -77,8 +95,6 @@ export interface CollectorReply {
   /** Changes to the version bookkeeping, which the replica thread must repeat in its copy. */
   readonly reopened: readonly VersionName[];
   readonly forgotten: readonly ActorId[];
-  /** The version in which an audit has corrected rows. The caller must broadcast it. */
-  readonly commit: LocalCommit | null;
 }
 
 interface Repair {
@@ -107,11 +123,10 @@ export class Collector {
   readonly #counts = { purged: 0, dropped: 0 };
   #reopened: VersionName[] = [];
   #forgotten: ActorId[] = [];
-  #commit: LocalCommit | null = null;
 
   constructor(storage: CollectionStorage) {
     this.#storage = storage;
-    this.#horizons = stored.loadHorizons(storage);
+    this.#horizons = withOwnOrigin(stored.loadHorizons(storage), storage);
     const progress = stored.loadProgress(storage);
     const mode = storage.bookkeeping.actorCount === 0 ? "new" : "existing";
     this.#progress = progress ?? stored.initialProgress(mode);
@@ -140,9 +155,10 @@ export class Collector {
   }
 
   get view(): CollectorView {
-    const { mode, uptimeMs, epochUptimeMs, isPurgeDue } = this.#progress;
+    const { mode, uptimeMs, epochUptimeMs, isPurgeDue, unresolved, unresolvedRows } =
+      this.#progress;
     const { epoch, members } = this.horizon;
-    const state = { epoch, digest: this.#digest, members, isPurgeDue };
+    const state = { epoch, digest: this.#digest, members, isPurgeDue, unresolved, unresolvedRows };
     return { mode, uptimeMs, epochUptimeMs, ...state, ...this.#counts };
   }
 
@@ -150,8 +166,8 @@ export class Collector {
   run({ name, args, uptimeMs }: CollectorRequest): CollectorReply {
     this.#uptimeMs = Math.max(this.#uptimeMs, uptimeMs);
     const value: unknown = Reflect.apply(this[name], this, args);
-    const effects = { reopened: this.#reopened, forgotten: this.#forgotten, commit: this.#commit };
-    [this.#reopened, this.#forgotten, this.#commit] = [[], [], null];
+    const effects = { reopened: this.#reopened, forgotten: this.#forgotten };
+    [this.#reopened, this.#forgotten] = [[], []];
     return { value, view: this.view, ...effects };
   }
 
@@ -170,18 +186,28 @@ export class Collector {
   }
 
   /** Starts the next epoch, and extends the horizon to the versions that were here a retention ago. */
-  startEpoch({ retentionMs, members, down = 0, retiredMax }: EpochStart): void {
+  startEpoch(start: EpochStart): void {
+    const { retentionMs, members, down = 0, retiredMax, ownVersionMax = Infinity } = start;
+    const self = this.#storage.actorId;
     // No peer could be repaired to a horizon that has never been anybody's base.
     if (!this.#hasCaughtUp()) return this.recordUptime();
     const epoch = Math.min(this.horizon.epoch + 1, EPOCH_MAX);
     const expected = Math.min(this.horizon.members, members.length + down);
-    let next = { ...this.horizon, epoch, members: Math.max(members.length, expected) };
+    const known = originsOf(this.horizon);
+    const origins = known.length > 0 ? known : [self];
+    let next: Horizon = {
+      ...this.horizon,
+      epoch,
+      origins,
+      members: Math.max(members.length, expected),
+    };
     const { marks } = this.#horizons;
     const mark = marks.findLast(({ uptimeMs }) => this.#uptimeMs - uptimeMs >= retentionMs);
     if (mark !== undefined) {
       const present = this.#versions();
       const stillPresent = mark.versions.map(([actorId, ranges]) => {
         const both = RangeSet.from(ranges).intersect(RangeSet.from(present.get(actorId) ?? []));
+        if (actorId === self) both.remove({ start: ownVersionMax + 1, end: Infinity });
         return [actorId, both.ranges] as const;
       });
       next = extendHorizon(next, new Map(stillPresent), mark.epoch);
@@ -210,7 +236,12 @@ export class Collector {
       return "adopted";
     }
     const target = { ...joinHorizons(own, offer.base), epoch: joined.epoch };
-    const withEpoch = { ...own, epoch: joined.epoch, members: joined.members };
+    const withEpoch = {
+      ...own,
+      epoch: joined.epoch,
+      members: joined.members,
+      origins: originsOf(own),
+    };
     if (digestOf(target) === this.#digest) {
       // With equal epochs, the peer requests this replica's horizon, which may help the peer.
       this.#advance(withEpoch);
@@ -221,6 +252,7 @@ export class Collector {
       return "repairing";
     }
     const isNewcomer = this.#isNewcomer(target) || this.#sharesNothingWith(offer.base);
+    if (isNewcomer) this.#recordStrangers(offer.base, joined.epoch);
     // Local inserts must be above the target's floor before the scan starts.
     this.#advance(withEpoch);
     this.#update(() => {
@@ -250,43 +282,39 @@ export class Collector {
     });
   }
 
-  /**
-   * Responds to a peer's queries. Returns null if an absent row's witness is missing here although it
-   * is part of the offered base, because the peer would then take a deleted row for an unsent insert.
-   */
-  report(queries: readonly RowQuery[]): RowReport[] | null {
-    const { base } = this.offer();
-    const { bookkeeping } = this.#storage;
-    const isAwaited = ({ actorId, version }: VersionName): boolean =>
-      hasVersion(base, { actorId, version }) &&
-      !this.#lost.isSettled(bookkeeping, actorId, { start: version, end: version });
-    const reports: RowReport[] = [];
-    for (const query of queries) {
-      const state = this.#storage.stateOf(query);
-      const cl = !isLive(state.cl) && isCollectible(this.horizon, state) ? 0 : state.cl;
-      const witnesses = query.witnesses.filter(({ actorId, version }) =>
-        bookkeeping.contains(actorId, { start: version, end: version }),
-      ).length;
-      if (witnesses === 0 && !isLive(cl) && query.witnesses.some(isAwaited)) return null;
-      const row = { ...query, cl, writes: isLive(cl) ? this.#storage.writesOf(query) : [] };
-      const fingerprint = fingerprintOf(row, base, this.#storage);
-      reports.push({ cl, witnesses, isFragment: isLive(cl) && isFragment(row), fingerprint });
-    }
-    return reports;
+  /** Responds to a peer's queries. See `reportRows`. */
+  report(queries: readonly RowQuery[], limits?: ReportLimits): RowReport[] | null {
+    const { ownVersionMax = Infinity, unsafeDigest = null } = limits ?? {};
+    const [storage, lost, { horizon, base }] = [this.#storage, this.#lost, this.offer()];
+    if (unsafeDigest !== null && unsafeDigest === digestOf(base)) return null;
+    return reportRows(queries, { storage, lost, horizon, base, ownVersionMax });
+  }
+
+  /** See `CollectionStorage.timesOf`. */
+  timesOf(actorId: ActorId, from: number): VersionTime[] {
+    return this.#storage.timesOf(actorId, from);
+  }
+
+  /** Records that this replica's versions above `after` are first sent to a cluster in `epoch`. */
+  recordUnsent(after: number, epoch: number): void {
+    // The causal length of a row from a recent epoch already shows that it is new.
+    const isNeeded = after === 0 ? epoch > 0 : epoch > this.horizon.epoch + 1;
+    if (isNeeded) this.#addUnsent([[this.#storage.actorId, after, epoch]]);
   }
 
   /** Applies a peer's reports for the last `nextQueries`. */
   settle(reports: readonly RowReport[]): void {
     const repair = this.#repair;
     if (repair === null) return this.#audit?.settle(reports);
-    const { page, target: horizon, isNewcomer } = repair;
+    const { page, target: horizon, base, isNewcomer } = repair;
     if (page === null) return;
     const dropped: RowRewrite[] = [];
     const refetched: VersionName[] = [];
+    const unsent = stored.loadUnsent(this.#storage);
     for (const [at, row] of page.rows.entries()) {
       const report = reports[at];
       if (report === undefined) continue;
-      const verdict = verdictOf(row, report, { horizon, isNewcomer });
+      const verdict = verdictOf(row, report, { base, isNewcomer, unsent });
       // A row that was deleted or inserted again since the query needs no repair.
       if (verdict.kind === "keep" || this.#storage.stateOf(row).cl !== row.cl) continue;
       dropped.push({ ...row, cl: verdict.kind === "drop" ? row.cl + 1 : 0 });
@@ -315,16 +343,15 @@ export class Collector {
     return this.#hasCaughtUp();
   }
 
-  /** Ends the audit, and corrects the rows that it has found. `ts` is the timestamp of that write. */
-  endAudit(ts: bigint): AuditResult | null {
+  /** Ends the audit, removes the fragments that it has found, and records the other differences. */
+  endAudit(): AuditResult | null {
     const audit = this.#audit;
     this.#audit = null;
     if (audit === null) return null;
-    const rows = audit.corrections();
-    this.#drop(rows.filter(({ cl }) => cl === 0));
-    const rewritten = rows.filter(({ cl }) => cl > 0);
-    if (rewritten.length > 0) this.#commit = this.#storage.rewrite(rewritten, ts);
-    return audit.result;
+    const [fragments, differences] = [audit.fragments(), audit.unresolved()];
+    this.#drop(fragments.map((row) => ({ ...row, cl: 0 })));
+    this.#update(() => (this.#progress = { ...this.#progress, ...differences }));
+    return { removed: fragments.length, ...differences };
   }
 
   /** Purges one slice of tombstones. */
@@ -450,16 +477,37 @@ export class Collector {
     if (this.horizon.floorEpoch > 0 || this.#progress.mode !== "new") return false;
     // A replica that has seen an early epoch may have shared its rows under an ID that is forgotten.
     if ((this.#horizons.marks[0]?.epoch ?? Infinity) < target.floorEpoch) return false;
-    return [...this.#storage.bookkeeping.actors()].every((actorId) => !target.writers.has(actorId));
+    return !this.#hasAnyVersionOf(target);
   }
 
-  /** Whether this replica has no version of a horizon, as when new hosts have collected by themselves. */
-  #sharesNothingWith({ forgottenEpoch, writers }: Horizon): boolean {
-    if (forgottenEpoch > 0) return false;
-    return [...this.#versions()].every(([actorId, ranges]) => {
+  /**
+   * Whether this replica has collected apart from a peer's cluster, as a standalone edge does. A former
+   * member looks the same once every writer that it knows is forgotten, except for its origins.
+   */
+  #sharesNothingWith(base: Horizon): boolean {
+    const mayBeMember = base.forgottenEpoch > 0 && !areUnrelated(this.horizon, base);
+    return !mayBeMember && !this.#hasAnyVersionOf(base);
+  }
+
+  #hasAnyVersionOf({ writers }: Horizon): boolean {
+    return [...this.#versions()].some(([actorId, ranges]) => {
       const theirs = RangeSet.from(writers.get(actorId)?.versions ?? []);
-      return RangeSet.from(ranges).intersect(theirs).isEmpty;
+      return !RangeSet.from(ranges).intersect(theirs).isEmpty;
     });
+  }
+
+  /** Records the writers that are new to a cluster. A second repair may come before it has their rows. */
+  #recordStrangers(base: Horizon, epoch: number): void {
+    const { bookkeeping, actorId: self } = this.#storage;
+    const hasForgottenMore = base.forgottenEpoch > this.horizon.forgottenEpoch;
+    const known = new Set([...(hasForgottenMore ? bookkeeping.actors() : []), self]);
+    const strangers = [...known].filter((actorId) => !base.writers.has(actorId));
+    this.#addUnsent(strangers.map((actorId) => [actorId, 0, epoch]));
+  }
+
+  #addUnsent(added: readonly UnsentWrites[]): void {
+    const unsent = addUnsent(stored.loadUnsent(this.#storage), added, this.horizon.forgottenEpoch);
+    this.#update(() => stored.saveUnsent(this.#storage, unsent));
   }
 
   #reopenPartials(): void {
@@ -528,6 +576,19 @@ export class Collector {
     const last = horizon.writers.get(actorId)?.versions.at(-1)?.end ?? 0;
     return this.#storage.bookkeeping.head(actorId) <= last && !this.#storage.hasWritesOf(actorId);
   }
+}
+
+/**
+ * Patina 0.2 stored no origins. A replica that has no other writer's rows has collected by itself, so it
+ * must not share the origin of all other horizons of that version.
+ */
+function withOwnOrigin(state: HorizonState, storage: CollectionStorage): HorizonState {
+  const { horizon, base } = state;
+  if (horizon.epoch === 0 || horizon.origins !== undefined) return state;
+  const self = storage.actorId;
+  const others = [...storage.bookkeeping.actors()].filter((actorId) => actorId !== self);
+  if (others.some((actorId) => storage.hasWritesOf(actorId))) return state;
+  return { ...state, horizon: { ...horizon, origins: [self] }, base: { ...base, origins: [self] } };
 }
 
 /** Number of epochs in one retention period. A tombstone stays for at most two epochs longer. */

@@ -8,6 +8,7 @@ import { RangeSet } from "#base/range-set.ts";
 import { seaHashHex } from "#base/sea-hash.ts";
 import type { ActorId, VersionRange } from "../../types.ts";
 import type { VersionName } from "../quarantine.ts";
+import { NIL_ACTOR_ID } from "../swim/actor.ts";
 import { epochOf } from "./causal-length.ts";
 
 export interface Horizon {
@@ -20,6 +21,11 @@ export interface Horizon {
   /** Number of members when the epoch began, including those that had recently gone down. */
   readonly members: number;
   readonly writers: ReadonlyMap<ActorId, HorizonWriter>;
+  /**
+   * The replicas that started collection in this cluster and in those that have joined it. Patina 0.2
+   * omits them, so use `originsOf`.
+   */
+  readonly origins?: readonly ActorId[];
 }
 
 export interface HorizonWriter {
@@ -48,7 +54,8 @@ export function joinHorizons(one: Horizon, other: Horizon): Horizon {
     [one, other],
     [other, one],
   ] as const) {
-    const hasMissedForgetting = side.forgottenEpoch < opposite.forgottenEpoch;
+    const hasMissedForgetting =
+      side.forgottenEpoch < opposite.forgottenEpoch && !areUnrelated(side, opposite);
     for (const [actorId, writer] of side.writers) {
       const same = opposite.writers.get(actorId);
       if (same !== undefined) writers.set(actorId, joinWriters(writer, same));
@@ -63,7 +70,21 @@ export function joinHorizons(one: Horizon, other: Horizon): Horizon {
     forgottenEpoch: Math.max(one.forgottenEpoch, other.forgottenEpoch),
     members: (other.epoch > one.epoch ? other : one).members,
     writers,
+    origins: [...new Set([...originsOf(one), ...originsOf(other)])]
+      .toSorted()
+      .slice(0, ORIGINS_MAX),
   };
+}
+
+/** Returns a horizon's origins. All horizons of Patina 0.2 have the same one. */
+export function originsOf({ origins, epoch }: Horizon): readonly ActorId[] {
+  return origins ?? (epoch > 0 ? [NIL_ACTOR_ID] : []);
+}
+
+/** Whether two horizons come from clusters that started collection independently and have not joined. */
+export function areUnrelated(one: Horizon, other: Horizon): boolean {
+  const origins = originsOf(one);
+  return origins.length > 0 && !originsOf(other).some((origin) => origins.includes(origin));
 }
 
 /** Returns the horizon with more versions and at least the given floor epoch. */
@@ -110,3 +131,6 @@ function joinWriters(one: HorizonWriter, other: HorizonWriter): HorizonWriter {
     lastEpoch: Math.max(one.lastEpoch, other.lastEpoch),
   };
 }
+
+/** Limits the size of a horizon in a cluster that many standalone edges have joined. */
+export const ORIGINS_MAX = 256;

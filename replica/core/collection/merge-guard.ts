@@ -4,10 +4,9 @@
  * below the horizon's floor cost one lookup per row.
  */
 import { SENTINEL, type ColumnChange } from "../../types.ts";
-import type { VersionName } from "../quarantine.ts";
 import { epochOf, isLive } from "./causal-length.ts";
 import { hasVersion, isBelowFloor, isCollectible, type Horizon } from "./horizon.ts";
-import type { CollectionStorage, RowState } from "./storage.ts";
+import type { CollectionStorage, RowState, TimedVersion } from "./storage.ts";
 
 export interface GuardState {
   readonly horizon: Horizon;
@@ -52,8 +51,9 @@ export class MergeGuard {
    * Replicas purge at different times, so a collectible tombstone must not affect a merge. It would
    * otherwise delete a stale host's unsent insert on some replicas only.
    */
-  prepare(version: VersionName, changes: readonly ColumnChange[]): readonly ColumnChange[] {
+  prepare(version: TimedVersion, changes: readonly ColumnChange[]): readonly ColumnChange[] {
     const { hasDroppedRows, horizon } = this.#state;
+    this.#storage.beforeMerge?.(version, changes);
     if (horizon.floorEpoch === 0 && !hasDroppedRows) return changes;
     let previous: ColumnChange | null = null;
     return changes.filter((change) => {

@@ -10,13 +10,30 @@ export interface CollectionStamp {
   readonly digest: bigint;
   /** `new` if the sender's cluster may start collection by itself, `off` if its config forbids it. */
   readonly mode: "new" | "existing" | "off";
+  /** Set by Patina 0.3 and later, which serve `getTimes`, read origins, and delete nothing in an audit. */
+  readonly isExtended?: true;
 }
 
 export type CollectionMessage =
   | { readonly kind: "getOffer" }
   | { readonly kind: "offer"; readonly horizon: Horizon; readonly base: Horizon }
   | { readonly kind: "queries"; readonly queries: readonly RowQuery[] }
-  | { readonly kind: "reports"; readonly reports: readonly RowReport[] };
+  | { readonly kind: "reports"; readonly reports: readonly RowReport[] }
+  /** Requests the timestamps of the sender's own versions, starting at `from`. */
+  | { readonly kind: "getTimes"; readonly from: number }
+  | { readonly kind: "times"; readonly times: readonly VersionTime[] };
+
+/** A version of one actor and its timestamp, which differs if its number was used twice. */
+export interface VersionTime {
+  readonly version: number;
+  readonly ts: bigint;
+}
+
+/** The client of a sync session, as its handshake describes it. */
+export interface SessionClient {
+  readonly actorId: ActorId;
+  readonly stamp: CollectionStamp | undefined;
+}
 
 /** A row that a repair or an audit checks. See `repair-rules.ts` for its witnesses. */
 export interface RowQuery {
@@ -42,5 +59,5 @@ export interface SyncGate {
   readonly stamp: CollectionStamp;
   admitsServer(actorId: ActorId, stamp: CollectionStamp | undefined, nowMs: number): boolean;
   admitsClient(actorId: ActorId, stamp: CollectionStamp | undefined, nowMs: number): boolean;
-  serve(sessionId: number, message: CollectionMessage): void;
+  serve(sessionId: number, message: CollectionMessage, client: SessionClient): void;
 }

@@ -22,6 +22,8 @@ interface Handshake {
   /** Null if the member lacks support. */
   readonly mode: CollectionStamp["mode"] | null;
   readonly hasStarted: boolean;
+  /** Whether the member was already one before it started collection. */
+  readonly wasMemberBefore: boolean;
 }
 
 export class PeerSupport {
@@ -40,7 +42,9 @@ export class PeerSupport {
     const isNew = stamp === undefined && !this.isUnsupported(actorId);
     if (!this.#known.has(actorId) && this.#known.size > 2 * this.#swim.peers.length) this.#prune();
     const hasStarted = (stamp?.epoch ?? 0) > 0;
-    this.#known.set(actorId, { ts: member.actor.ts, mode: stamp?.mode ?? null, hasStarted });
+    const wasMemberBefore = !hasStarted || this.#known.get(actorId)?.wasMemberBefore === true;
+    const mode = stamp?.mode ?? null;
+    this.#known.set(actorId, { ts: member.actor.ts, mode, hasStarted, wasMemberBefore });
     return isNew;
   }
 
@@ -69,6 +73,18 @@ export class PeerSupport {
       }
     }
     return blockers;
+  }
+
+  /**
+   * Whether this replica must not follow a member that has started collection. A member that started it
+   * within this cluster did so on the operator's request, so blockers that are down do not count.
+   */
+  blocksFollowing(starter: ActorId): boolean {
+    const isInsider = this.#known.get(starter)?.wasMemberBefore === true;
+    return this.blockers().some(({ actorId, reason }) => {
+      const isDown = this.#swim.memberById(actorId)?.state === "down";
+      return reason !== "unconfirmed" && !(isInsider && isDown);
+    });
   }
 
   /** Whether at most half of the known active members, counting this replica, have started. */

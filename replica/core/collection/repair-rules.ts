@@ -9,6 +9,7 @@ import { epochOf, isLive } from "./causal-length.ts";
 import { hasVersion, NO_HORIZON, type Horizon } from "./horizon.ts";
 import type { RowReport } from "./messages.ts";
 import type { StoredRow } from "./storage.ts";
+import { wasUnsent, type UnsentWrites } from "./unsent-writes.ts";
 
 export type RowVerdict =
   /** The peer has the row, or it is an unsent insert. Sync settles any difference. */
@@ -19,8 +20,9 @@ export type RowVerdict =
   | { readonly kind: "refetch"; readonly versions: readonly VersionName[] };
 
 export interface RepairContext {
-  /** The horizon that the repair leads to. */
-  readonly horizon: Horizon;
+  /** The horizon of which the peer has every version. */
+  readonly base: Horizon;
+  readonly unsent: readonly UnsentWrites[];
   /** True if the replica has never exchanged data with the cluster, which therefore deleted none of it. */
   readonly isNewcomer: boolean;
 }
@@ -45,9 +47,7 @@ export function verdictOf(row: StoredRow, report: RowReport, context: RepairCont
   if (report.cl === row.cl) return { kind: "keep" };
   if (report.witnesses > 0 && !isFragment(row)) return { kind: "drop" };
   if (context.isNewcomer && epochOf(row.cl) === 0) return { kind: "keep" };
-  if (witnessesOf(row).some((one) => mayBeForgotten(one, row, context.horizon))) {
-    return { kind: "drop" };
-  }
+  if (witnessesOf(row).some((one) => mayBeForgotten(one, row, context))) return { kind: "drop" };
   if (hasInsert(row)) return { kind: "keep" };
   // The writer of a row from epoch 0 knows no more about it, unless it has republished the row.
   const versions = row.writes.filter(({ kind }) => epochOf(row.cl) > 0 || kind === "republished");
@@ -63,10 +63,12 @@ export function isFragment({ cl, writes }: Pick<StoredRow, "cl" | "writes">): bo
  * Whether the peer may have received a witness and then forgotten its writer. A writer that entered
  * the horizon long after the row's insert may have been forgotten and then learned again in part.
  */
-function mayBeForgotten(witness: VersionName, row: StoredRow, horizon: Horizon): boolean {
+function mayBeForgotten(witness: VersionName, row: StoredRow, context: RepairContext): boolean {
+  const { base, unsent, isNewcomer } = context;
   const epoch = epochOf(row.cl);
-  if (epoch >= horizon.forgottenEpoch) return false;
-  return (horizon.writers.get(witness.actorId)?.firstEpoch ?? Infinity) > epoch + 1;
+  if (isNewcomer || epoch >= base.forgottenEpoch) return false;
+  if (wasUnsent(unsent, witness, base.forgottenEpoch)) return false;
+  return (base.writers.get(witness.actorId)?.firstEpoch ?? Infinity) > epoch + 1;
 }
 
 /** A first insert from before collection started has no sentinel, and is recognized by its values. */

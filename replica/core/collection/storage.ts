@@ -2,15 +2,20 @@
  * The operations that tombstone collection needs from a store. SQLite and the simulator's model both
  * implement them, so that every decision is made by the same code (`collector.ts`).
  */
-import type { ActorId, ColumnChange, LocalCommit } from "../../types.ts";
+import type { ActorId, ColumnChange } from "../../types.ts";
 import type { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
 import type { VersionName } from "../quarantine.ts";
+import type { VersionTime } from "./messages.ts";
 
 export type RowName = Pick<ColumnChange, "table" | "pk">;
 
 /** A row's causal length, and the version that wrote it if the row is deleted. */
 export interface RowState extends VersionName {
   readonly cl: number;
+}
+
+export interface TimedVersion extends VersionName {
+  readonly ts: bigint;
 }
 
 /** A live row, with the versions that wrote what is left of it. */
@@ -52,7 +57,7 @@ export interface CollectionStorage {
   readonly bookkeeping: Bookkeeping;
   /** The current position of the change stream. */
   readonly position: number;
-  /** Runs `work` atomically. All writes except `setInsertFloor` and `rewrite` happen inside it. */
+  /** Runs `work` atomically. All writes except `setInsertFloor` happen inside it. */
   transaction<Result>(work: () => Result): Result;
   load(name: string): string | null;
   save(name: string, value: string): void;
@@ -77,13 +82,15 @@ export interface CollectionStorage {
   /**
    * Replaces live rows with tombstones of version 0, which are not replicated. Change stream readers
    * see a delete. The real tombstone replaces them, and the causal length 0 loses every merge.
-   * SQLite saves a copy of each row, as it does for the deletes of `rewrite`.
+   * SQLite saves a copy of each row.
    */
   drop(rows: readonly RowRewrite[], cause: RemovalCause): void;
   /** Removes the tombstone of a row that is about to be merged. */
   eraseTombstone(row: RowName): void;
-  /** Deletes the rows whose `cl` is even and rewrites the values of the others, in one local version. */
-  rewrite(rows: readonly RowRewrite[], ts: bigint): LocalCommit | null;
+  /** Called with the changes of another replica's version just before they are merged. */
+  beforeMerge?(version: TimedVersion, changes: readonly RowName[]): void;
+  /** Returns the timestamps of an actor's next versions that have stored rows, starting at `from`. */
+  timesOf(actorId: ActorId, from: number): VersionTime[];
   /** Removes one slice of the collectible tombstones and of the records that `drop` has left. */
   purge(cursor: ScanCursor | null, rule: PurgeRule): { purged: number; next: ScanCursor | null };
   /** Whether any stored row or tombstone was written by the actor. */

@@ -86,17 +86,7 @@ export type SyncClientEvent =
       readonly reason: string;
       readonly times: number;
     }
-  | { readonly kind: "sessionEnded"; readonly peer: SyncPeer; readonly reason: SessionEnd }
-  /**
-   * A server knows this replica's versions up to `ownHead`, which is above the highest local
-   * version, so version numbers are being reused. Emitted once for each higher `ownHead`.
-   */
-  | {
-      readonly kind: "ownVersionsUnknown";
-      readonly peer: SyncPeer;
-      readonly ownHead: number;
-      readonly head: number;
-    };
+  | { readonly kind: "sessionEnded"; readonly peer: SyncPeer; readonly reason: SessionEnd };
 
 export type SessionEnd =
   | "done"

@@ -9,8 +9,6 @@ import type { SyncPeer } from "./peer-choice.ts";
 export class RecoveryPeers {
   #isOn = false;
   readonly #compared = new Set<ActorId>();
-  /** Highest unexpected version of this replica that has been reported so far. */
-  #headReported = 0;
 
   get isOn(): boolean {
     return this.#isOn;
@@ -25,13 +23,6 @@ export class RecoveryPeers {
   /** Records that a server has reported which of our versions it knows. */
   compared(peer: ActorId): void {
     this.#compared.add(peer);
-  }
-
-  /** Whether a server's `ownHead` exceeds both our local `head` and every value reported before. */
-  isNewUnknownHead(ownHead: number, head: number): boolean {
-    if (ownHead <= Math.max(head, this.#headReported)) return false;
-    this.#headReported = ownHead;
-    return true;
   }
 
   /**

@@ -5,6 +5,7 @@
  * A session moves from `greeting` to `clocking` on the client's `start` message, and to `serving`
  * on its clock. It ends when the client has sent FIN and all its needs have been served.
  */
+import type { SessionClient } from "../collection/messages.ts";
 import type { ActorId, Changeset, ReadVersionsRequest, SyncNeed } from "../../types.ts";
 import type { SyncServerConfig } from "./config.ts";
 
@@ -16,7 +17,8 @@ export class ServerSession {
   phase: ServerPhase = "greeting";
   /** Last time that the client sent a message, accepted a frame, or had a response pending. */
   lastActivityMs: number;
-  peerActorId: ActorId | null = null;
+  /** Null until the handshake has named the client. */
+  client: SessionClient | null = null;
   isClientFinished = false;
   hasRequested = false;
   /** True if the client uses the session for tombstone collection, and not to request versions. */

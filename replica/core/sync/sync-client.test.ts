@@ -46,22 +46,6 @@ describe("a sync client session", () => {
     expect(client.client.isRunning).toBe(false);
   });
 
-  test("a session reports a server that knows more of our versions than we do, once for each highest version that it claims", () => {
-    const client = new Rig();
-    for (const [index, ownHead] of [5, 5, 6].entries()) {
-      if (index > 0) client.nowMs = client.client.deadlineMs();
-      client.startRound([THEM]);
-      client.greet(index + 1, stateOf([[US, ownHead]]));
-    }
-    const reports = client.log.flatMap((output) =>
-      output.kind === "notify" && output.event.kind === "ownVersionsUnknown" ? [output.event] : [],
-    );
-    expect(reports).toMatchObject([
-      { ownHead: 5, head: 0 },
-      { ownHead: 6, head: 0 },
-    ]);
-  });
-
   test("a session requests our own lost versions during recovery, and reports the highest one that the server has", () => {
     const client = new Rig();
     client.put({ kind: "recoverOwn", isOn: true });

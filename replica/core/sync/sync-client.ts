@@ -394,14 +394,8 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
   #needsFrom(session: ClientSession, theirs: SyncState): Map<ActorId, ActorNeeds> {
     const { actorId } = this.#identity;
     const ours = this.#bookkeeping.syncState(actorId);
+    if (!this.#recoveryPeers.isOn) return computeNeeds(ours, theirs);
     const ownHead = theirs.heads.get(actorId) ?? 0;
-    if (!this.#recoveryPeers.isOn) {
-      const head = this.#bookkeeping.head(actorId);
-      if (this.#recoveryPeers.isNewUnknownHead(ownHead, head)) {
-        this.#notify({ kind: "ownVersionsUnknown", peer: session.peer, ownHead, head });
-      }
-      return computeNeeds(ours, theirs);
-    }
     this.#recoveryPeers.compared(session.peer.actorId);
     this.#outbox.push({ kind: "compared", peer: session.peer.actorId, ownHead });
     return computeNeeds(ours, theirs, OWN_HEAD_ACCEPTED_MAX);

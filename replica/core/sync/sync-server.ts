@@ -232,7 +232,7 @@ export class SyncServer implements Machine<SyncServerInput, SyncServerOutput> {
     const step = `${session.phase} ${message.kind}` as const;
     if (session.unsentFrames === 0) session.lastActivityMs = nowMs;
     if (step === "greeting start" && message.kind === "start") {
-      session.peerActorId = message.actorId;
+      session.client = { actorId: message.actorId, stamp: message.collection };
       session.phase = "clocking";
       const isAdmitted =
         message.clusterId === this.#identity.clusterId &&
@@ -255,12 +255,13 @@ export class SyncServer implements Machine<SyncServerInput, SyncServerOutput> {
   }
 
   #onCollectionMessage(session: ServerSession, message: CollectionMessage): void {
-    if (this.#collection === undefined || session.hasRequested || session.isResponding) {
+    const { client, hasRequested, isResponding } = session;
+    if (this.#collection === undefined || client === null || hasRequested || isResponding) {
       return this.#abort(session.sessionId, "protocol violated");
     }
     session.isForCollection = true;
     session.isResponding = true;
-    this.#collection.serve(session.sessionId, message);
+    this.#collection.serve(session.sessionId, message, client);
   }
 
   #onCollectionResponse(
@@ -430,7 +431,7 @@ export class SyncServer implements Machine<SyncServerInput, SyncServerOutput> {
     this.#heldBack.delete(session);
     const isUsual = reason === "done" || reason === "nothing asked" || reason === "other horizon";
     if (!isUsual && !reason.startsWith("rejected")) this.stats.sessionsFailed += 1;
-    const peer = session.peerActorId;
+    const peer = session.client?.actorId ?? null;
     this.#outbox.push({ kind: "notify", event: { kind: "sessionEnded", peer, reason } });
   }
 

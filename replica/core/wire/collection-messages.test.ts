@@ -27,6 +27,9 @@ const query = {
 test.each<CollectionMessage>([
   { kind: "getOffer" },
   { kind: "offer", horizon, base: NO_HORIZON },
+  { kind: "offer", horizon: { ...horizon, origins: [actorId] }, base: { ...horizon, origins: [] } },
+  { kind: "getTimes", from: 2 ** 40 },
+  { kind: "times", times: [{ version: 7, ts: 2n ** 63n + 1n }] },
   { kind: "queries", queries: [query] },
   {
     kind: "reports",
@@ -57,5 +60,8 @@ test("the stamp only appends bytes to Corrosion's SyncStart, and other trailing 
   const [short, long] = [encodeSyncStart(plain), encodeSyncStart({ ...plain, collection })];
   expect(long.subarray(0, short.length)).toEqual(short);
   expect(decodeSyncStart(long)).toEqual({ ok: true, value: { ...plain, collection } });
+  const extended = { ...plain, collection: { ...collection, isExtended: true } } as const;
+  expect(encodeSyncStart(extended).subarray(0, long.length)).toEqual(long);
+  expect(decodeSyncStart(encodeSyncStart(extended))).toEqual({ ok: true, value: extended });
   expect(decodeSyncStart(long.fill(7, short.length))).toEqual({ ok: true, value: plain });
 });

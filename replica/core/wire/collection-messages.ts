@@ -2,21 +2,25 @@
  * Encodes and decodes Patina's extensions of the sync protocol for tombstone collection (see
  * "Tombstone collection" in docs/internals/wire-protocol.md).
  *
- *    Stamp    "PTC1" epoch(4) digest(8) mode(1)      follows a SyncStart or a State
+ *    Stamp    "PTC1" epoch(4) digest(8) mode(1) [extended(1)]    follows a SyncStart or a State
  *    Message  0 GetOffer | 1 Offer horizon horizon
  *             | 2 Queries count(4) { table pk witnesses(Versions) }
  *             | 3 Reports count(4) { cl(8) witnesses(4) isFragment(1) fingerprint(4) }
+ *             | 4 Offer horizon origins horizon origins
+ *             | 5 GetTimes from(8) | 6 Times count(4) { version(8) ts(8) }
+ *    Origins  count(4) { actorId(16) }
  *    Versions count(4) { actorId(16) version(8) }
  *    Horizon  epoch(4) floorEpoch(4) forgottenEpoch(4) members(4)
  *             count(4) { actorId(16) firstEpoch(4) lastEpoch(4) count(4) { range } }
  *
  * Corrosion and Patina 0.1 ignore the stamp, and messages are sent only to peers that have sent one.
+ * Patina 0.2 ignores `extended`, and messages 4 to 6 are sent only to peers that have sent it.
  */
 import type { ByteReader } from "#base/byte-reader.ts";
 import type { ByteWriter } from "#base/byte-writer.ts";
 import { RangeSet } from "#base/range-set.ts";
 import { EPOCH_MAX } from "../collection/causal-length.ts";
-import type { Horizon } from "../collection/horizon.ts";
+import { ORIGINS_MAX, originsOf, type Horizon } from "../collection/horizon.ts";
 import type {
   CollectionMessage,
   CollectionStamp,
@@ -33,20 +37,33 @@ export function writeStamp(writer: ByteWriter, stamp: CollectionStamp | undefine
   writer.u32le(stamp.epoch);
   writer.u64le(stamp.digest);
   writer.u8(MODES.indexOf(stamp.mode));
+  if (stamp.isExtended) writer.u8(1);
 }
 
 /** Reads the stamp at the end of a frame. Other trailing bytes are ignored, as in Corrosion. */
 export function readStamp(reader: ByteReader): { readonly collection?: CollectionStamp } {
   if (reader.remaining < STAMP_BYTES || reader.u32le() !== STAMP_MAGIC) return {};
   const [epoch, digest] = [readEpoch(reader), reader.u64le()];
-  return { collection: { epoch, digest, mode: MODES[reader.u8()] ?? "off" } };
+  const stamp = { epoch, digest, mode: MODES[reader.u8()] ?? "off" };
+  const isExtended = reader.remaining > 0 && reader.u8() > 0;
+  return { collection: isExtended ? { ...stamp, isExtended } : stamp };
 }
 
 export function writeCollectionMessage(writer: ByteWriter, message: CollectionMessage): void {
-  writer.u32le(KINDS.indexOf(message.kind));
+  const hasOrigins = message.kind === "offer" && message.horizon.origins !== undefined;
+  writer.u32le(KINDS.indexOf(hasOrigins ? "offerWithOrigins" : message.kind));
   if (message.kind === "offer") {
-    writeHorizon(writer, message.horizon);
-    writeHorizon(writer, message.base);
+    for (const horizon of [message.horizon, message.base]) {
+      writeHorizon(writer, horizon);
+      if (hasOrigins) writeList(writer, originsOf(horizon), (id) => writeActorId(writer, id));
+    }
+  } else if (message.kind === "getTimes") {
+    writer.u53le(message.from);
+  } else if (message.kind === "times") {
+    writeList(writer, message.times, ({ version, ts }) => {
+      writer.u53le(version);
+      writer.u64le(ts);
+    });
   } else if (message.kind === "queries") {
     writeList(writer, message.queries, ({ table, pk, witnesses }) => {
       writeText(writer, table);
@@ -72,6 +89,15 @@ export function readCollectionMessage(reader: ByteReader): CollectionMessage {
   switch (kind) {
     case "offer":
       return { kind, horizon: readHorizon(reader), base: readHorizon(reader) };
+    case "offerWithOrigins":
+      return { kind: "offer", horizon: readWithOrigins(reader), base: readWithOrigins(reader) };
+    case "getTimes":
+      return { kind, from: reader.u53le() };
+    case "times": {
+      const times = readList(reader, 16, () => ({ version: reader.u53le(), ts: reader.u64le() }));
+      if (times.length > TIMES_MAX) reader.fail("too-large");
+      return { kind, times };
+    }
     case "queries": {
       const queries = readList(reader, 12, () => readQuery(reader));
       if (queries.length > QUERIES_MAX) reader.fail("too-large");
@@ -137,6 +163,13 @@ function readHorizon(reader: ByteReader): Horizon {
   return { epoch, floorEpoch, forgottenEpoch, members, writers: new Map(writers) };
 }
 
+function readWithOrigins(reader: ByteReader): Horizon {
+  const horizon = readHorizon(reader);
+  const origins = readList(reader, 16, () => readActorId(reader));
+  if (origins.length > ORIGINS_MAX) reader.fail("too-large");
+  return { ...horizon, origins };
+}
+
 function readEpoch(reader: ByteReader, max = EPOCH_MAX): number {
   const epoch = reader.u32le();
   return epoch > max ? reader.fail("number-too-large") : epoch;
@@ -160,7 +193,17 @@ function readList<Item>(reader: ByteReader, itemBytesMin: number, read: () => It
 
 /** Maximum number of rows in one message. Reading them takes about one time slice of the store. */
 export const QUERIES_MAX = 500;
-const KINDS = ["getOffer", "offer", "queries", "reports"] as const;
+/** Maximum number of timestamps in one message, which take a few milliseconds to read. */
+export const TIMES_MAX = 4_096;
+const KINDS = [
+  "getOffer",
+  "offer",
+  "queries",
+  "reports",
+  "offerWithOrigins",
+  "getTimes",
+  "times",
+] as const;
 const MODES = ["new", "existing", "off"] as const;
 /** "PTC1" in little-endian order. */
 const STAMP_MAGIC = 0x31435450;

@@ -22,8 +22,9 @@ export function logCollection(event: CollectionEvent, log: Logger): void {
       return log.error(
         "collection-peer-ignored",
         `the member ${event.address} already collects tombstones, for example because it was a` +
-          " standalone edge, but this cluster cannot, so sync with it may stop; upgrade or" +
-          " reconfigure the hosts that patina status names, or delete that member's database",
+          " standalone edge, but this cluster cannot, so sync with it may stop; upgrade," +
+          " reconfigure or stop the hosts that patina status names, and restart this host if" +
+          " they have left permanently",
         { peer: event.peer, address: event.address },
       );
     case "repairStarted":
@@ -33,19 +34,8 @@ export function logCollection(event: CollectionEvent, log: Logger): void {
           " its rows with that peer; it keeps serving, and resumes sync afterwards",
         { peer: event.peer },
       );
-    case "auditEnded": {
-      const { peer, rows } = event;
-      if (event.isApplied) {
-        const text = `${rows} rows differed from a peer's after a long outage, and were corrected`;
-        return log.warn?.("collection-audit-corrected", text, { peer, rows });
-      }
-      return log.error(
-        "collection-audit-failed",
-        `${rows} rows differ from a peer that has the same transactions, which is too many to` +
-          " correct automatically; compare the two hosts, and delete the database that is wrong",
-        { peer, rows },
-      );
-    }
+    case "auditEnded":
+      return logAudit(event, log);
     case "repairEnded": {
       const { dropped } = event;
       if (!event.isComplete) {
@@ -59,4 +49,20 @@ export function logCollection(event: CollectionEvent, log: Logger): void {
       );
     }
   }
+}
+
+function logAudit(event: Extract<CollectionEvent, { kind: "auditEnded" }>, log: Logger): void {
+  const { peer, address, removed, unresolved, unresolvedRows } = event;
+  if (removed > 0) {
+    const text = `${removed} rows consisted only of late updates to deleted rows, and were removed from this host`;
+    log.warn?.("collection-audit-corrected", text, { peer, rows: removed });
+  }
+  if (unresolved === 0) return;
+  log.error(
+    "collection-audit-failed",
+    `the member ${address} lacks ${unresolved} rows of this host, or has other values, although both` +
+      " have the same transactions; nothing was changed. On this host, delete each row, and publish" +
+      ` it again if it should exist: ${unresolvedRows.join(", ")}`,
+    { peer, address, rows: unresolved },
+  );
 }

@@ -29,17 +29,6 @@ export class SyncLog {
       );
     }
     if (event.kind === "refused") return this.#logRefused(event);
-    if (event.kind === "ownVersionsUnknown") {
-      const { peer, ownHead, head } = event;
-      return log.error(
-        "own-versions-unknown",
-        `the local database is an old copy: its own writes end at version ${head}, but the` +
-          ` peer ${peer.address} has version ${ownHead} of this replica. Stop this replica,` +
-          " delete its .run file (next to the database) and start it again; it will recover the" +
-          " missing writes from its peers",
-        { peer: peer.actorId, ownHead, head },
-      );
-    }
     const { receivedVersions, servers } = event;
     if (event.hasCaughtUp) this.#options.onSyncFinished();
     const line = receivedVersions > 0 ? log.info : log.debug;

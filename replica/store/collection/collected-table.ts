@@ -107,14 +107,6 @@ export class CollectedTable {
     if (number > 0 && !isLive(cl)) this.#sql.deleteClocks.run(JSON.stringify([number]));
   }
 
-  /** Must run inside a local transaction, whose version receives all of the row's columns. */
-  rewrite(row: RowRewrite): void {
-    const { cl } = row;
-    const { values, number: key } = this.#locate(row.pk);
-    if (!isLive(cl)) return void this.#sql.deleteRow.run(...values);
-    this.#sql.rewriteColumns.run(key);
-  }
-
   /**
    * Purges the tombstones among the next keys after `after`. If `onPurged` is given, it is called for
    * each. `last` is the last key that was scanned, or null at the end of the table.
@@ -232,11 +224,6 @@ function prepareStatements(database: Database.Database, table: CrrTable) {
     setSentinel: database.prepare(
       `INSERT OR REPLACE INTO ${clock} (key, col_name, col_version, db_version, seq, site_id)` +
         ` VALUES (:key, '${SENTINEL}', :cl, :local, -1, 0)`,
-    ),
-    rewriteColumns: database.prepare(
-      `UPDATE ${clock} SET col_version = col_version + 1, db_version = crsql_next_db_version(),` +
-        " seq = crsql_increment_and_get_seq(), site_id = 0" +
-        ` WHERE key = ? AND NOT ${sentinel} AND col_version <> 0`,
     ),
     deleteRow: database.prepare(`DELETE FROM ${quoteName(table.name)} WHERE ${match}`),
     deleteClocks: database.prepare(`DELETE FROM ${clock} WHERE key ${listed}`),

@@ -3,7 +3,7 @@ import { expect } from "vitest";
 import type { AuditResult } from "../../core/collection/audit.ts";
 import type { Collector, CollectorOperation } from "../../core/collection/collector.ts";
 import type { OutcomeRecord } from "../merge/apply.ts";
-import { serve, TS } from "../store-fixture.ts";
+import { serve } from "../store-fixture.ts";
 import type { Store } from "../store.ts";
 
 export function run<Name extends CollectorOperation>(
@@ -31,7 +31,7 @@ export function repair(store: Store, peer: Store): void {
 export function audit(store: Store, peer: Store): AuditResult | null {
   expect(run(store, "resumeAudit", run(peer, "offer"))).toBe(true);
   while (comparePage(store, peer));
-  return run(store, "endAudit", TS);
+  return run(store, "endAudit");
 }
 
 /** Checks the next page of a repair or an audit. Returns false if none was left. */

@@ -1,6 +1,7 @@
 /** Tests repairs, audits and purges with exact orders of delivery, and with crashes. */
 import { copyFileSync } from "node:fs";
 import { afterEach, beforeEach, expect, test } from "vitest";
+import { packKey } from "../../core/wire/packed-key.ts";
 import { backupDatabase, hasStartedCollection, restoreDatabase } from "../../database/backup.ts";
 import { actor, apply, rowsOf, serve, StoreFolder, write } from "../store-fixture.ts";
 import type { Store } from "../store.ts";
@@ -47,34 +48,72 @@ test("a host that has collected by itself keeps a row from epoch 0 whose columns
   expect(countRows(lone)).toBe(1);
 });
 
-test.each([
-  ["deletes a row whose delete was collected before its insert arrived", 1, true],
-  ["changes nothing if more than 100 rows differ", 101, false],
-])("an audit %s", (_, rows, isApplied) => {
-  apply(other, insertRows(stale, rows));
-  apply(peer, write(other, "DELETE FROM t"));
-  startEpochs(peer, 3);
-  rejoin(stale, peer);
+test.each([1, 101])(
+  "an audit keeps and reports %i rows whose delete was collected before their insert arrived",
+  (rows) => {
+    apply(other, insertRows(stale, rows));
+    apply(peer, write(other, "DELETE FROM t"));
+    startEpochs(peer, 3);
+    rejoin(stale, peer);
+    advanceTogether();
+    expect(audit(peer, other)).toMatchObject({ unresolved: rows, removed: 0 });
+    syncFrom(stale, peer);
+    expect([peer, stale].map(countRows)).toEqual([rows, rows]);
+    peer.close();
+    const { unresolved, unresolvedRows } = folder.open("1").collector.view;
+    expect([unresolved, unresolvedRows[0]]).toEqual([rows, 't "0"']);
+  },
+);
+
+test("an audit keeps a row that was removed from the peer's database by hand", () => {
+  insertRows(peer, 1);
   advanceTogether();
-  expect(audit(peer, other)).toEqual({ rows, isApplied });
-  syncFrom(stale, peer);
-  expect([peer, stale].map(countRows)).toEqual(isApplied ? [0, 0] : [rows, rows]);
+  other.databaseForTests.exec(
+    "SELECT crsql_internal_sync_bit(1); DELETE FROM t; DELETE FROM t__crsql_clock; SELECT crsql_internal_sync_bit(0)",
+  );
+  expect([audit(peer, other)?.unresolved, countRows(peer)]).toEqual([1, 1]);
+  write(peer, "DELETE FROM t");
+  insertRows(peer, 1);
+  syncFrom(other, peer);
+  expect([audit(peer, other)?.unresolved, countRows(other)]).toEqual([0, 1]);
 });
 
-test("an audit deletes a row that a peer has deleted and then recreated from an update", () => {
+test("a replica does not vouch for own versions that no peer has confirmed", () => {
+  insertRows(peer, 1);
+  write(peer, "DELETE FROM t");
+  startEpochs(peer, 3);
+  const queries = [
+    { table: "t", pk: packKey(["0"]), witnesses: [{ actorId: peer.actorId, version: 1 }] },
+  ];
+  const report = (ownVersionMax: number) =>
+    run(peer, "report", queries, { ownVersionMax, unsafeDigest: null });
+  expect(report(0)).toBeNull();
+  expect(report(1)).toMatchObject([{ cl: 0, witnesses: 1 }]);
+});
+
+test("a replica answers the repair of Patina 0.2, but not its audit", () => {
+  insertRows(peer, 1);
+  startEpochs(peer, 3);
+  const report = ({ collector }: Store) =>
+    run(peer, "report", [], { ownVersionMax: Infinity, unsafeDigest: collector.view.digest });
+  expect([report(stale), report(peer)]).toEqual([[], null]);
+});
+
+test("an audit reports a row that a peer has deleted and then recreated from an update", () => {
   apply(other, insertRows(stale, 1));
   apply(peer, write(other, "DELETE FROM t"));
   startEpochs(peer, 3);
   rejoin(stale, peer);
   write(peer, "UPDATE t SET a = 1");
   advanceTogether();
-  expect(audit(peer, other)).toEqual({ rows: 1, isApplied: true });
+  expect(audit(peer, other)).toMatchObject({ unresolved: 1 });
+  write(peer, "DELETE FROM t");
   syncFrom(other, peer);
   expect([peer, other].map(countRows)).toEqual([0, 0]);
 });
 
 test.each([0, 1])(
-  "an audit makes values converge after a late insert from epoch %i has merged with a deleted row",
+  "an audit reports different values after a late insert from epoch %i has merged with a deleted row",
   (epoch) => {
     if (epoch === 0) [peer, other] = [folder.open("peer"), folder.open("other")];
     apply(stale, write(peer, "INSERT INTO t (id, a, b) VALUES ('x', 9, 'a')"));
@@ -84,7 +123,9 @@ test.each([0, 1])(
     rejoin(other, peer);
     rejoin(stale, peer);
     advanceTogether();
-    expect(audit(peer, stale)).toEqual({ rows: 1, isApplied: true });
+    expect(audit(peer, stale)).toMatchObject({ unresolved: 1 });
+    write(peer, "DELETE FROM t");
+    write(peer, "INSERT INTO t (id, a, b) VALUES ('x', 2, 'm')");
     syncFrom(stale, peer);
     expect(rowsOf(stale, "SELECT * FROM t")).toEqual(rowsOf(peer, "SELECT * FROM t"));
     expect(countRows(stale)).toBe(1);
@@ -97,7 +138,7 @@ test("an audit finds nothing in rows that differ only by recent writes", () => {
   write(peer, "UPDATE t SET a = 1 WHERE id = '0'");
   write(stale, "UPDATE t SET a = 2 WHERE id = '1'");
   write(stale, "DELETE FROM t WHERE id = '2'");
-  expect([audit(peer, stale)?.rows, audit(stale, peer)?.rows]).toEqual([0, 0]);
+  expect([audit(peer, stale)?.unresolved, audit(stale, peer)?.unresolved]).toEqual([0, 0]);
 });
 
 test("an update does not bring back a row that a repair has removed ahead of its delete", () => {

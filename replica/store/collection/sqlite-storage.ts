@@ -9,7 +9,7 @@
 import type Database from "better-sqlite3";
 import { assert } from "#base/errors.ts";
 import type { Bookkeeping } from "../../core/bookkeeping/bookkeeping.ts";
-import { isLive } from "../../core/collection/causal-length.ts";
+import type { VersionTime } from "../../core/collection/messages.ts";
 import type {
   CollectionStorage,
   PurgeRule,
@@ -20,9 +20,11 @@ import type {
   ScanCursor,
   StoredRow,
   StoredWrite,
+  TimedVersion,
 } from "../../core/collection/storage.ts";
 import type { VersionName } from "../../core/quarantine.ts";
 import { actorIdFromBytes } from "../../core/wire/actor-id.ts";
+import { TIMES_MAX } from "../../core/wire/collection-messages.ts";
 import type { ActorId, LocalCommit } from "../../types.ts";
 import type { CrrTables } from "../crsqlite/crr-tables.ts";
 import { setInsertFloor } from "../crsqlite/insert-floor.ts";
@@ -49,6 +51,8 @@ export interface SqliteStorageContext {
   readonly tables: () => CrrTables;
   /** Runs `work` as a local transaction. */
   readonly write: (ts: bigint, work: () => void) => LocalCommit | null;
+  /** Called before a version is merged into rows, or with null before they are dropped. */
+  readonly beforeChange: (version: TimedVersion | null, rows: readonly RowName[]) => void;
   /** Called after each transaction, with the number of rows that it removed. */
   readonly committed: (rows: number) => void;
 }
@@ -180,6 +184,7 @@ export class SqliteStorage implements CollectionStorage {
     const raise = database.prepare("SELECT crsql_next_db_version(?)").pluck();
     const local = Number(raise.get(BigInt(ledger.lastLocal + 1)));
     this.#saveCopies(rows, cause);
+    this.#context.beforeChange(null, rows);
     database.exec("SELECT crsql_internal_sync_bit(1)");
     for (const row of rows) {
       this.#known(row).drop(row, local);
@@ -196,12 +201,12 @@ export class SqliteStorage implements CollectionStorage {
     this.#table(row.table)?.eraseTombstone(row.pk);
   }
 
-  rewrite(rows: readonly RowRewrite[], ts: bigint): LocalCommit | null {
-    return this.#context.write(ts, () => {
-      const deleted = rows.filter(({ cl }) => !isLive(cl));
-      this.#saveCopies(deleted, "audit");
-      for (const row of rows) this.#known(row).rewrite(row);
-    });
+  beforeMerge(version: TimedVersion, changes: readonly RowName[]): void {
+    this.#context.beforeChange(version, changes);
+  }
+
+  timesOf(actorId: ActorId, from: number): VersionTime[] {
+    return this.#context.ledger.timesOf(actorId, from, TIMES_MAX);
   }
 
   /** A pass covers each table, and then the version map. */

@@ -13,6 +13,9 @@
  * actor's versions as Empty (without changes). With a lower ID the result would depend on arrival
  * order, and a replica that synced from two peers could get Empty for the same row from both.
  *
+ * An old copy of a database knows the last version that it has in common with the other copy. The new
+ * actor then takes over only the later versions, whose numbers the old actor's other copy has used.
+ *
  * This must run before cr-sqlite is loaded, because the extension reads its site ID only at load
  * time.
  */
@@ -21,18 +24,19 @@ import type Database from "better-sqlite3";
 import { actorIdFromBytes } from "../../core/wire/actor-id.ts";
 import type { ActorId } from "../../types.ts";
 import { recordFormerWrites, republishedTs } from "../collection/former-writes.ts";
+import { EARLY_TABLES, readHistory, writeHistory } from "../history/history-state.ts";
 import { clockTables } from "../maintenance/empty-versions.ts";
 import { actorBytes } from "../merge/ledger.ts";
 import { quoteName } from "../sql/sql-text.ts";
 
 /**
  * Requests a new actor ID (replica identity) at the next startup. Works inside or outside a
- * transaction.
+ * transaction. With `lastCommon`, the old actor keeps its versions up to that one.
  */
-export function requestRenewal(database: Database.Database): void {
+export function requestRenewal(database: Database.Database, lastCommon?: number): void {
   database
-    .prepare("INSERT OR REPLACE INTO __patina_state (key, value) VALUES (?, 'yes')")
-    .run(REQUESTED);
+    .prepare("INSERT OR REPLACE INTO __patina_state (key, value) VALUES (?, ?)")
+    .run(REQUESTED, lastCommon === undefined ? "yes" : BigInt(lastCommon));
 }
 
 /**
@@ -45,23 +49,34 @@ export function renewIfRequested(database: Database.Database, ts: bigint): Actor
     .prepare("SELECT 1 FROM sqlite_master WHERE name = '__patina_state'")
     .get();
   if (hasState === undefined) return null;
-  const requested = database.prepare("SELECT 1 FROM __patina_state WHERE key = ?").get(REQUESTED);
+  const requested = database
+    .prepare("SELECT value FROM __patina_state WHERE key = ?")
+    .pluck()
+    .get(REQUESTED);
   if (requested === undefined) return null;
-  return database.transaction(() => renew(database, ts)).immediate();
+  const lastCommon = typeof requested === "bigint" ? requested : null;
+  return database.transaction(() => renew(database, ts, lastCommon)).immediate();
 }
 
-function renew(database: Database.Database, ts: bigint): ActorId {
+function renew(database: Database.Database, ts: bigint, lastCommon: bigint | null): ActorId {
   const former = database
     .prepare<[], Uint8Array>("SELECT site_id FROM crsql_site_id WHERE ordinal = 0")
     .pluck()
     .get();
   const actorId = generateHigherId(former === undefined ? "" : actorIdFromBytes(former));
-  recordFormerWrites(database, clockTables(database));
-  giveFormerAnOrdinal(database);
+  if (lastCommon === null) recordFormerWrites(database, clockTables(database));
+  const ordinal = giveFormerAnOrdinal(database);
   database
     .prepare("INSERT INTO crsql_site_id (site_id, ordinal) VALUES (?, 0)")
     .run(actorBytes(actorId));
-  const head = republish(database, republishedTs(ts));
+  const head =
+    lastCommon === null || former === undefined
+      ? republish(database, republishedTs(ts))
+      : takeOverLater(database, { id: former, ordinal, lastCommon });
+  writeHistory(database, "shared_head", 0);
+  if (readHistory(database, "early_writes") !== undefined) {
+    writeHistory(database, "early_writes", "replay");
+  }
   if (head > 0n) {
     database
       .prepare("INSERT INTO __patina_heads (actor_id, head) VALUES (?, ?)")
@@ -79,7 +94,7 @@ function renew(database: Database.Database, ts: bigint): ActorId {
  * Moves the old actor to a new ordinal (its number in `crsql_site_id`). The clock rows stay at
  * ordinal 0 and thereby pass to the new actor.
  */
-function giveFormerAnOrdinal(database: Database.Database): void {
+function giveFormerAnOrdinal(database: Database.Database): bigint {
   const greatest = database
     .prepare<[], bigint>("SELECT max(ordinal) FROM crsql_site_id")
     .pluck()
@@ -87,6 +102,43 @@ function giveFormerAnOrdinal(database: Database.Database): void {
   const ordinal = (greatest ?? 0n) + 1n;
   database.prepare("UPDATE crsql_site_id SET ordinal = ? WHERE ordinal = 0").run(ordinal);
   database.prepare("UPDATE __patina_versions SET actor = ? WHERE actor = 0").run(ordinal);
+  return ordinal;
+}
+
+/**
+ * Renumbers the old actor's versions above `lastCommon` as the new actor's first ones, so that sync fetches
+ * the other copy's versions with those numbers. Returns the number of versions.
+ */
+function takeOverLater(
+  database: Database.Database,
+  former: { readonly id: Uint8Array; readonly ordinal: bigint; readonly lastCommon: bigint },
+): bigint {
+  const run = (sql: string): unknown => database.prepare(sql).run(former);
+  const head = database
+    .prepare<[Uint8Array], bigint>("SELECT head FROM __patina_heads WHERE actor_id = ?")
+    .pluck()
+    .get(former.id);
+  run(
+    "UPDATE __patina_versions SET actor = 0, version = max(version - :lastCommon, 0)" +
+      " WHERE actor = :ordinal AND (version > :lastCommon OR version = 0)",
+  );
+  for (const clock of clockTables(database)) {
+    run(
+      `UPDATE ${quoteName(clock)} SET site_id = :ordinal WHERE site_id = 0` +
+        " AND db_version IN (SELECT local FROM __patina_versions WHERE actor = :ordinal)",
+    );
+  }
+  run("UPDATE __patina_heads SET head = min(head, :lastCommon) WHERE actor_id = :id");
+  run("DELETE FROM __patina_heads WHERE actor_id = :id AND head = 0");
+  // Writes that were made after the replica had caught up have not been recorded as early ones.
+  database.exec(EARLY_TABLES);
+  if (readHistory(database, "early_writes") === "none") {
+    database.exec(
+      "INSERT OR IGNORE INTO __patina_early_versions SELECT local FROM __patina_versions WHERE actor = 0",
+    );
+  }
+  writeHistory(database, "former_actor", actorIdFromBytes(former.id));
+  return (head ?? 0n) - former.lastCommon;
 }
 
 /**

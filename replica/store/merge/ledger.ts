@@ -148,6 +148,15 @@ export class Ledger {
     return rows.map((row) => this.#toRecord(row));
   }
 
+  /** Returns the timestamps of the actor's first `limit` versions from `from` that have stored rows. */
+  timesOf(actorId: ActorId, from: number, limit: number): Pick<VersionRecord, "version" | "ts">[] {
+    const ordinal = this.ordinalOf(actorId);
+    if (ordinal === undefined) return [];
+    return this.#statements.timesOf
+      .all(ordinal, BigInt(Math.max(from, 1)), BigInt(limit))
+      .map(([version, ts]) => ({ version: Number(version), ts: BigInt.asUintN(64, ts) }));
+  }
+
   /** Returns the version stored at a local `db_version`. */
   versionAt(local: number): VersionRecord | undefined {
     const recent = this.#recentAt(local);
@@ -382,6 +391,11 @@ function prepareStatements(database: Database.Database) {
       `SELECT ${columns} FROM __patina_versions WHERE actor = ${hideFromPlanner("?")}` +
         ` AND version BETWEEN ${hideFromPlanner("?")} AND ${hideFromPlanner("?")} ORDER BY version DESC`,
     ),
+    timesOf: database
+      .prepare<[bigint, bigint, bigint], [bigint, bigint]>(
+        "SELECT version, ts FROM __patina_versions WHERE actor = ? AND version >= ? ORDER BY version LIMIT ?",
+      )
+      .raw(),
     versionAt: database.prepare<[bigint], VersionRow>(
       `SELECT ${columns} FROM __patina_versions WHERE local = ?`,
     ),

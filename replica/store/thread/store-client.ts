@@ -6,7 +6,7 @@
 import { type MessagePort, MessageChannel } from "node:worker_threads";
 import { assert, errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import type { CollectorRequest, CollectorView } from "../../core/collection/collector.ts";
+import type { CollectorView } from "../../core/collection/collector.ts";
 import { EncodedChangeset } from "../../core/wire/encoded-changeset.ts";
 import type {
   ActorBookkeeping,
@@ -291,8 +291,17 @@ export class StoreClient implements ChangeStore {
   readonly finishVersionRecovery = this.#method("finishVersionRecovery");
 
   /** Runs one step of tombstone collection. See `Collector.run`. */
-  async collect(request: CollectorRequest) {
-    return this.#withCommit(this.#calls.call("collect", [request]));
+  readonly collect = this.#method("collect");
+
+  /** See `EarlyWrites.start`. */
+  readonly startHistory = this.#method("startHistory");
+
+  /** See `Store.shareOwnVersions`. */
+  readonly shareOwnVersions = this.#method("shareOwnVersions");
+
+  /** See `EarlyWrites.repeat`. */
+  async repeatEarlyWrites(ts: bigint) {
+    return this.#withCommit(this.#calls.call("repeatEarlyWrites", [ts]));
   }
 
   /** Returns the saved rows that follow an ID, which repairs and audits have removed. */

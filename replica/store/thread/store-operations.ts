@@ -52,7 +52,7 @@ export const STORE_OPERATIONS = {
   deleteObject: committing("versionedWrite", "deleteObject"),
   actOnObject: committing("versionedWrite", "actOnObject"),
   applySchema: committing("write", "applySchema"),
-  collect: committing("write", "collect"),
+  collect: method("write", "collect"),
   republishRows: operation("write", ({ store }, ids: readonly number[], ts: bigint) => {
     const { commit, skipped } = store.collectionStorage.removedRows.republish(ids, ts);
     return { commit: packCommit(commit), skipped };
@@ -72,6 +72,14 @@ export const STORE_OPERATIONS = {
   saveClusterId: method("write", "saveClusterId"),
   finishVersionRecovery: method("write", "finishVersionRecovery"),
   requestNewIdentity: method("write", "requestNewIdentity"),
+  startHistory: operation("write", ({ store }, isStandalone: boolean) =>
+    store.early.start(isStandalone),
+  ),
+  shareOwnVersions: method("write", "shareOwnVersions"),
+  repeatEarlyWrites: operation("write", ({ store }, ts: bigint) => {
+    const step = store.early.repeat(ts);
+    return { ...step, commit: packCommit(step.commit) };
+  }),
   repairBookkeeping: method("write", "repairBookkeeping"),
   readChecks: method("read", "readChecks"),
   select: method("read", "select"),
@@ -170,9 +178,7 @@ function method<Name extends keyof Methods>(
 }
 
 /** Like `method`, for a write whose result contains a commit, which is packed. */
-function committing<
-  Name extends "patchApp" | "deleteObject" | "actOnObject" | "applySchema" | "collect",
->(
+function committing<Name extends "patchApp" | "deleteObject" | "actOnObject" | "applySchema">(
   scheduling: Scheduling,
   name: Name,
 ): Operation<

@@ -50,6 +50,8 @@ export interface WriterContext {
   readonly isDirect: boolean;
   /** Monotonic milliseconds. */
   readonly nowMs: () => number;
+  /** Called inside the transaction of SQL statements that change rows, with its local `db_version`. */
+  readonly onSqlVersion: (local: number) => void;
 }
 
 /**
@@ -119,6 +121,7 @@ export class LocalWriter {
       else ownerTriggers.enforce(work);
       const written = inserted === null ? this.#changesOf(local) : rows.readInserted(inserted);
       assertMergeable(written);
+      if (written.changes.length > 0) this.#context.onSqlVersion(local);
       return written;
     });
     return { results, timeMs: nowMs() - startedMs, commit };

@@ -10,7 +10,11 @@
 import type Database from "better-sqlite3";
 import { BLOCK_LIST_ROWS, type BlockListChange, changeColumns } from "#base/block-list.ts";
 import { CORDON_CHECK, isCordonCheck } from "#base/cordon.ts";
-import { REGISTRATION_PREFIX, registrationToId } from "../../core/change-stream/owner-rule.ts";
+import {
+  REGISTRATION_NODE_OFFSET,
+  REGISTRATION_PREFIX,
+  registrationToId,
+} from "../../core/change-stream/owner-rule.ts";
 import type { CheckDefinition } from "./check-definition.ts";
 import type { ActorId, SqlValue } from "../../types.ts";
 import type { CheckDefinitions } from "./check-definitions.ts";
@@ -265,6 +269,14 @@ export class ObjectStore {
   register(actorId: ActorId, writer: ObjectWriter): void {
     const key = [registrationToId({ actorId, nodeId: writer.nodeId })];
     this.#rows.put({ table: "nodes", key, values: { kind: "actor" }, writer });
+  }
+
+  /** Whether any actor is registered to a host, in which case only registered ones are trusted. */
+  hasRegistration(nodeId: string): boolean {
+    const sql =
+      `SELECT 1 FROM patina_nodes WHERE id GLOB '${REGISTRATION_PREFIX}*'` +
+      ` AND substr(id, ${REGISTRATION_NODE_OFFSET + 1}) = ?`;
+    return this.#rows.prepare(sql).get(nodeId) !== undefined;
   }
 
   /**

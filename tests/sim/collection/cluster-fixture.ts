@@ -27,6 +27,8 @@ export const COLLECTED_MS = 3 * RETENTION_MS;
 export interface HostOptions {
   /** True for a host without tombstone collection, like Corrosion or Patina 0.1. */
   isLegacy?: boolean;
+  /** True for a host that collects by itself and has no bootstrap addresses. */
+  isStandalone?: boolean;
   skewMs?: number;
   retentionMs?: number;
 }
@@ -155,6 +157,7 @@ export class Host {
     const { queue, network, shared, hosts, seed, retiredMax } = this.#cluster;
     const { isLegacy = false, skewMs = 0, retentionMs = RETENTION_MS } = this.options;
     const { address } = this;
+    const { isStandalone = false } = this.options;
     const driver = new SimDriver({
       address,
       queue,
@@ -165,13 +168,14 @@ export class Host {
       prng: createPrng([seed, hosts.indexOf(this), Math.floor(queue.nowMs)]),
       traits: TRAITS,
       skewMs,
-      ...(isLegacy ? {} : { collection: { retentionMs, retiredMax } }),
+      ...(isLegacy ? {} : { collection: { retentionMs, retiredMax, isStandalone } }),
       observer: {
         onApplied: () => this.#check(),
         onCommit: () => this.#check(),
         onCollectionEvent: (event) => {
           this.events.push(event);
           this.#check();
+          if (event.kind === "auditEnded") this.#deleteReported(event.unresolvedRows);
         },
       },
       renewIdentity: () => {
@@ -182,7 +186,7 @@ export class Host {
     });
     this.driver = driver;
     const bootstrap = hosts.filter((host) => host !== this).map((host) => host.address);
-    driver.put({ kind: "start", bootstrap, members: [] });
+    driver.put({ kind: "start", bootstrap: isStandalone ? [] : bootstrap, members: [] });
   }
 
   stop(): void {
@@ -217,6 +221,16 @@ export class Host {
     this.submit(writes, () => (isCommitted = true));
     this.#cluster.run(20);
     assert.ok(isCommitted, `${JSON.stringify(writes)} must change a row`);
+  }
+
+  /** Deletes the rows that an audit has reported, as the manual tells an operator to. */
+  #deleteReported(rows: readonly string[]): void {
+    for (const row of rows) {
+      const id = JSON.parse(row.slice("t ".length)) as string;
+      const isDeleted = id.startsWith("reused") || this.#cluster.deleted.has(id);
+      assert.ok(isDeleted, `seed ${this.#cluster.seed}: a host lacks the live row ${id}`);
+      this.submit([remove(id)]);
+    }
   }
 
   #check(): void {

@@ -273,7 +273,7 @@ withFourHosts(
 );
 
 withFourHosts(
-  "an audit removes a row whose delete was collected before its insert arrived",
+  "an audit reports a row whose delete was collected before its insert arrived",
   (cluster, [one, two, writer, deleter]) => {
     cluster.isolate(writer, deleter);
     writer.write(insert("late"));
@@ -431,5 +431,96 @@ withFourHosts(
     const fresh = cluster.add();
     fresh.write(insert("fresh"));
     assert.deepEqual(cluster.converge(), { recent: "1,1", returned: "1,1", fresh: "1,1" });
+  },
+);
+
+/** Returns two members that have forgotten a writer, whose only row one of them has deleted. */
+function forgetWriter(cluster: CollectingCluster): readonly [Host, Host] {
+  const [one, two, retired] = [cluster.add(), cluster.add(), cluster.add()];
+  cluster.until("collection has started", () => retired.status.epoch > 0);
+  retired.write(insert("doomed"));
+  cluster.converge();
+  const retiredId = retired.driver?.core.swim.self.id ?? "";
+  retired.stop();
+  one.write(remove("doomed"));
+  const knows = ({ driver }: Host): boolean => driver?.core.bookkeeping.knows(retiredId) ?? true;
+  cluster.until("the ID is forgotten", () => ![one, two].some(knows));
+  return [one, two];
+}
+
+for (const aloneMs of [RETENTION_MS / 2, 12 * RETENTION_MS]) {
+  onBothStores(
+    `a host that ran alone for ${aloneMs} ms keeps its rows in a cluster that has forgotten IDs`,
+    (cluster) => {
+      cluster.retiredMax = 0;
+      const [one, two] = forgetWriter(cluster);
+      for (const host of [one, two]) host.stop();
+      const lone = cluster.add({ isStandalone: true });
+      lone.write(insert("lone"));
+      cluster.run(aloneMs);
+      lone.write(insert("recent"));
+      lone.stop();
+      lone.options.isStandalone = false;
+      for (const host of [one, two, lone]) host.start();
+      assert.deepEqual(cluster.converge(), { lone: "1,1", recent: "1,1" });
+    },
+  );
+}
+
+onBothStores(
+  "members keep a row whose first writer they have forgotten when a standalone host joins",
+  (cluster) => {
+    cluster.retiredMax = 0;
+    const [one, two] = [cluster.add(), cluster.add()];
+    cluster.until("collection has started", () => two.status.epoch > 0);
+    one.write(insert("republished"));
+    cluster.converge();
+    const formerId = one.driver?.core.swim.self.id ?? "";
+    one.stop();
+    one.replace(one.disk.renewed());
+    one.start();
+    const knows = ({ driver }: Host): boolean => driver?.core.bookkeeping.knows(formerId) ?? true;
+    cluster.until("the ID is forgotten", () => ![one, two].some(knows));
+    for (const host of [one, two]) host.stop();
+    const lone = cluster.add({ isStandalone: true });
+    cluster.run(10 * RETENTION_MS);
+    lone.write(insert("lone"));
+    cluster.run(COLLECTED_MS);
+    lone.stop();
+    lone.options.isStandalone = false;
+    for (const host of [one, two, lone]) host.start();
+    assert.deepEqual(cluster.converge(), { republished: "1,1", lone: "1,1" });
+  },
+);
+
+onBothStores(
+  "a new host keeps its first rows in a busy cluster that has forgotten IDs",
+  (cluster) => {
+    cluster.retiredMax = 0;
+    const [one, two] = forgetWriter(cluster);
+    // The new host receives a broadcast before its first handshake.
+    cluster.network.faults = { ...cluster.network.faults, streamBreak: 1 };
+    const fresh = cluster.add();
+    fresh.write(insert("fresh"));
+    cluster.until("the host has joined", () => one.driver?.core.swim.peers.length === 2);
+    one.write(insert("busy"));
+    cluster.until("the broadcast has arrived", () => fresh.disk.rows().has("busy"));
+    cluster.network.faults = { ...cluster.network.faults, streamBreak: 0 };
+    assert.deepEqual(cluster.converge([one, two, fresh]), { fresh: "1,1", busy: "1,1" });
+  },
+);
+
+onBothStores(
+  "all members follow a host that starts collection after an older host has left",
+  (cluster) => {
+    const [one, two, old] = [cluster.add(), cluster.add(), cluster.add({ isLegacy: true })];
+    cluster.run(COLLECTED_MS);
+    old.stop();
+    one.driver?.put({ kind: "collection", input: { kind: "enable" } });
+    cluster.until("the older host is down", () => two.driver?.core.swim.peers.length === 1);
+    one.stop();
+    one.start();
+    cluster.until("both hosts collect", () => one.status.epoch > 0 && two.status.epoch > 0);
+    assert.ok(two.events.every(({ kind }) => kind !== "peerIgnored"));
   },
 );

@@ -1,0 +1,94 @@
+/**
+ * Detects a clone of a running host before it joins the cluster.
+ *
+ * A database that starts at another gossip address has either moved or been cloned. Two live replicas with
+ * one actor ID would declare each other down and reuse each other's version numbers. The replica therefore
+ * performs a sync handshake with its former address, which shows the actor that runs there.
+ */
+import { errorText } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import type { ReplicaCore } from "../core/replica-core.ts";
+import {
+  decodeSyncMessage,
+  encodeSyncMessage,
+  encodeSyncStart,
+} from "../core/wire/sync-messages.ts";
+import { storeError } from "../store/errors.ts";
+import { nameInFile } from "../store/schema/own-tables.ts";
+import type { StoreClient } from "../store/thread/store-client.ts";
+import type { ActorId, Address, Transport } from "../types.ts";
+
+export interface CloneProbeOptions {
+  readonly core: ReplicaCore;
+  readonly transport: Pick<Transport, "openBi" | "forget">;
+  readonly store: Pick<StoreClient, "movedTables" | "select" | "requestNewIdentity">;
+  readonly log: Logger;
+  /** The last local version that peers may have received from this database. */
+  readonly sharedHead: number;
+}
+
+/** Requests a new actor ID and throws `STORE_RENEWED` if the original still runs at the former address. */
+export async function renewIfCloned(options: CloneProbeOptions): Promise<void> {
+  const { core, store, log, sharedHead } = options;
+  const address = await formerAddress(options);
+  if (address === null || !(await isRunningAt(address, options))) return;
+  log.error(
+    "replica-cloned",
+    `the host at ${address} has this replica's ID, so this database is a clone; the replica restarts` +
+      " with a new ID. Give this host its own replica.node, unless it already has one",
+    { address, actorId: core.swim.self.id },
+  );
+  await store.requestNewIdentity(sharedHead);
+  throw storeError("STORE_RENEWED", "the database is a clone; restarting with a new actor ID");
+}
+
+/** Returns the other address that this actor has last published, or null if there is none. */
+async function formerAddress({ core, store }: CloneProbeOptions): Promise<Address | null> {
+  const { id, addr } = core.swim.self;
+  const table = nameInFile("nodes", store.movedTables);
+  const sql = `SELECT address FROM ${table} WHERE actor_id = ? ORDER BY updated_at DESC LIMIT 1`;
+  const [[address] = []] = await store.select(sql, [id]);
+  return typeof address === "string" && address !== "" && address !== addr ? address : null;
+}
+
+/** Returns whether a replica with this one's actor ID responds at `address`. */
+async function isRunningAt(address: Address, options: CloneProbeOptions): Promise<boolean> {
+  const { core, transport, log } = options;
+  const { promise, resolve } = Promise.withResolvers<ActorId | null>();
+  const fail = (error: unknown): void => {
+    const text = `no replica responded at this host's former address ${address}: ${errorText(error)}`;
+    log.debug?.("former-address-unused", text);
+    resolve(null);
+  };
+  const timer = setTimeout(() => fail("timed out"), TIMEOUT_MS);
+  greet(address, options, { resolve, fail }).catch(fail);
+  const actorId = await promise;
+  clearTimeout(timer);
+  transport.forget(address, "the former address has been checked");
+  return actorId === core.swim.self.id;
+}
+
+async function greet(
+  address: Address,
+  { core, transport }: CloneProbeOptions,
+  result: { resolve: (actorId: ActorId | null) => void; fail: (error: unknown) => void },
+): Promise<void> {
+  const stream = await transport.openBi(address);
+  stream.onBroken(result.fail);
+  stream.onFrame((frame) => {
+    const message = frame === null ? null : decodeSyncMessage(frame);
+    result.resolve(
+      message?.ok && message.value.kind === "state" ? message.value.state.actorId : null,
+    );
+  });
+  const { id: actorId, clusterId } = core.swim.self;
+  const terms = { traceparent: null, tracestate: null, supportsCompression: false };
+  // This stamp passes the server's check for support of collection, and causes nothing else.
+  const collection = { epoch: 0, digest: 0n, mode: "new" } as const;
+  await stream.send(encodeSyncStart({ actorId, clusterId, ...terms, collection }));
+  await stream.send(encodeSyncMessage({ kind: "clock", ts: core.stamp(performance.now()) }));
+  stream.finish();
+}
+
+/** Enough for three round trips between continents. A host that has moved joins this much later. */
+const TIMEOUT_MS = 1_500;

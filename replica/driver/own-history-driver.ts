@@ -1,0 +1,109 @@
+/** Performs the effects of `OwnHistory`, and repeats the early writes once the replica has caught up. */
+import type { Logger } from "#base/logger.ts";
+import { isPowerOfTen } from "#base/repeats.ts";
+import type { OwnHistoryOutput } from "../core/recovery/own-history.ts";
+import type { ReplicaCore } from "../core/replica-core.ts";
+import type { ReplicaInput } from "../core/replica-messages.ts";
+import { storeError } from "../store/errors.ts";
+import type { StoreClient } from "../store/thread/store-client.ts";
+import type { LocalCommit } from "../types.ts";
+
+export interface OwnHistoryDriverOptions {
+  readonly core: ReplicaCore;
+  readonly store: StoreClient;
+  readonly log: Logger;
+  readonly run: (input: ReplicaInput) => void;
+  readonly committed: (commit: LocalCommit) => void;
+  /** Awaits a store request. If it fails, logs the failure and returns an empty array. */
+  readonly ask: <Answer>(answer: Promise<readonly Answer[]>) => Promise<readonly Answer[]>;
+  /** Ends the replica with this error, so that it is restarted. */
+  readonly restart: (error: Error) => void;
+}
+
+export class OwnHistoryDriver {
+  readonly #options: OwnHistoryDriverOptions;
+  #isShared = false;
+  #hasCaughtUp = false;
+  #repeat: "due" | "running" | "done" = "due";
+  readonly #counts = { repeated: 0, rejected: 0 };
+
+  constructor(options: OwnHistoryDriverOptions) {
+    this.#options = options;
+  }
+
+  async perform(output: OwnHistoryOutput): Promise<void> {
+    const { core, store, log, run, ask } = this.#options;
+    if (output.kind === "oldCopy") {
+      const { peer, ownHead, lastCommon } = output;
+      const address = core.swim.memberById(peer)?.actor.addr ?? peer;
+      log.error(
+        "own-versions-unknown",
+        `the member ${address} has transactions with this replica's ID that this database did not write,` +
+          " so the database is an old copy or has a clone; the replica restarts with a new ID, keeps" +
+          " its own writes and fetches the others",
+        { peer, ownHead, head: core.bookkeeping.head(store.actorId) },
+      );
+      return this.renew("the database is an old copy", lastCommon);
+    }
+    const now = core.stamp(performance.now());
+    const sharing = store.shareOwnVersions(output.epoch, output.ts > now ? output.ts : now);
+    this.#isShared = (await ask(sharing.then(() => [true]))).length > 0;
+    run({ kind: "shared", isStored: this.#isShared });
+    await this.#repeatIfDue();
+  }
+
+  /**
+   * Requests a new actor ID and restarts. If the store cannot persist the request, the next startup finds
+   * the same reason again.
+   */
+  async renew(reason: string, lastCommon?: number): Promise<void> {
+    const { store, ask, restart } = this.#options;
+    await ask(store.requestNewIdentity(lastCommon).then(() => [true]));
+    restart(storeError("STORE_RENEWED", `${reason}; restarting with a new actor ID`));
+  }
+
+  /** Call this after each sync round, once the initial sync is complete. */
+  async caughtUp(): Promise<void> {
+    this.#hasCaughtUp = true;
+    await this.#repeatIfDue();
+  }
+
+  async #repeatIfDue(): Promise<void> {
+    if (this.#repeat !== "due" || !this.#isShared || !this.#hasCaughtUp) return;
+    const { core, store, log, ask, committed } = this.#options;
+    this.#repeat = "running";
+    while (this.#repeat === "running") {
+      const repeating = store.repeatEarlyWrites(core.stamp(performance.now())).then((step) => {
+        if (step.commit !== null) committed(step.commit);
+        return [step];
+      });
+      const [step] = await ask(repeating);
+      // After a store failure, the next sync round continues.
+      if (step === undefined || step.isDone) this.#repeat = step === undefined ? "due" : "done";
+      else if (step.rejected !== null) this.#logRejected(step.rejected);
+      else if (step.commit !== null) this.#counts.repeated += 1;
+    }
+    const { repeated, rejected } = this.#counts;
+    if (this.#repeat !== "done" || repeated + rejected === 0) return;
+    log.info?.(
+      "early-writes-repeated",
+      `older data from peers replaced writes that this host had accepted before it caught up: ${repeated}` +
+        ` were written again, and ${rejected} were rejected`,
+      { repeated, rejected },
+    );
+  }
+
+  #logRejected({ write, reason }: { readonly write: string; readonly reason: string }): void {
+    const times = (this.#counts.rejected += 1);
+    if (times > REJECTIONS_LOGGED && !isPowerOfTen(times)) return;
+    this.#options.log.error(
+      "early-write-rejected",
+      `this host accepted a write to ${write} before it had the cluster's data, and it cannot take` +
+        ` effect: ${reason}`,
+      { write, times },
+    );
+  }
+}
+
+/** Number of rejected writes that are logged individually. */
+const REJECTIONS_LOGGED = 100;

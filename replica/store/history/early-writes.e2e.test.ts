@@ -1,0 +1,222 @@
+/** Tests that the writes of an empty database or an old copy take effect, on real stores. */
+import { copyFileSync } from "node:fs";
+import { afterEach, beforeEach, expect, test } from "vitest";
+import { protect } from "#base/protected-settings.ts";
+import { readSchemaFolder } from "../../database/schema-folder.ts";
+import { repair, startEpochs, syncFrom } from "../collection/collection-fixture.ts";
+import { rowsOf, SMALL_SCHEMA, StoreFolder, TS, write } from "../store-fixture.ts";
+import type { Store } from "../store.ts";
+import type { MachineDocument } from "../write/objects.ts";
+
+const LATER = TS + (10n << 32n);
+const PROTECTED = JSON.stringify(protect({ ip_allow: ["192.0.2.0/24"] }, ["ip_allow"]));
+
+let folder: StoreFolder;
+/** A host's database before it is wiped or rolled back, and another member. */
+let original: Store;
+let peer: Store;
+beforeEach(() => {
+  folder = new StoreFolder();
+  [original, peer] = [open("original"), open("peer", "peer")];
+  for (const store of [original, peer]) startEpochs(store, 1);
+});
+afterEach(() => folder.remove());
+
+test("a wiped host's machine replaces the old one as a whole, and a deleted ID can be used again", () => {
+  original.putObject(
+    "machines",
+    machine("moved", { web: "10.0.0.9:80", admin: "10.0.0.9:81" }),
+    TS,
+  );
+  original.putObject("machines", machine("reused", { web: "10.0.0.9:80" }), TS);
+  original.deleteObject("machines", "reused", TS);
+  const wiped = startEmpty();
+  for (const id of ["moved", "reused"])
+    wiped.putObject("machines", machine(id, { web: "10.0.0.1:80" }), TS);
+  expect(meet(wiped)).toEqual([]);
+  expect(rowsOf(peer, "SELECT machine_id, name, address FROM services ORDER BY 1")).toEqual([
+    ["moved", "web", "10.0.0.1:80"],
+    ["reused", "web", "10.0.0.1:80"],
+  ]);
+});
+
+test("a wiped host's SQL insert takes effect after a repair has removed it for an older tombstone", () => {
+  write(original, "INSERT INTO k VALUES ('missed')");
+  syncFrom(peer, original);
+  startEpochs(peer, 3);
+  write(peer, "INSERT INTO t (id) VALUES ('x')");
+  write(peer, "DELETE FROM t");
+  const wiped = startEmpty();
+  write(wiped, "INSERT INTO t (id, a) VALUES ('x', 'new')");
+  repair(wiped, peer);
+  expect(rowsOf(wiped, "SELECT a FROM t")).toEqual([]);
+  meet(wiped);
+  expect(rowsOf(peer, "SELECT a FROM t")).toEqual([["new"]]);
+});
+
+test.each([
+  ["another host owns", () => peer, undefined],
+  ["another customer's app has", () => original, { expected: { appId: "thief" } }],
+])("a wiped host cannot take a hostname that %s", (_, owner, conditions) => {
+  owner().putObject("hostnames", { id: "shop.example", appId: "shop" }, TS);
+  const wiped = startEmpty();
+  wiped.putObject("hostnames", { id: "shop.example", appId: "thief" }, TS, conditions);
+  expect(meet(wiped)).toEqual(['hostnames "shop.example"']);
+  for (const store of [wiped, peer]) {
+    expect(rowsOf(store, "SELECT app_id FROM hostnames")).toEqual([["shop"]]);
+  }
+});
+
+test.each([
+  ["is added to the app's other settings", '{"via":false}', [], { via: false }],
+  ["is rejected if it would replace a setting", '{"ip_allow":["0.0.0.0/0"]}', ['patch "shop"'], {}],
+])("a wiped host's patch %s", (_, after, rejected, added) => {
+  original.putObject("apps", { id: "shop", name: "", settings: PROTECTED }, TS);
+  const wiped = startEmpty();
+  wiped.putObject("machines", machine("m", { web: "10.0.0.1:80" }), TS);
+  wiped.patchApp("shop", { before: null, after }, TS);
+  expect(meet(wiped)).toEqual(rejected);
+  const settings = peer.objects.get("apps", "shop")?.settings ?? "";
+  expect(JSON.parse(settings)).toEqual({ ...JSON.parse(PROTECTED), ...added });
+});
+
+test("a wiped host's additions to the block list keep the cluster's entries", () => {
+  const block = (store: Store, address: string) =>
+    store.actOnObject({ kind: "blockList", change: { add: [address], remove: [] } }, TS);
+  block(original, "192.0.2.1");
+  const wiped = startEmpty();
+  block(wiped, "192.0.2.2");
+  meet(wiped);
+  expect(rowsOf(peer, "SELECT settings FROM apps").join()).toMatch(/192\.0\.2\.1.*192\.0\.2\.2/);
+});
+
+test("an old copy's PUT takes effect even though it changed nothing locally", () => {
+  const put = (store: Store, id: string, web: string) =>
+    store.putObject("machines", machine(id, { web }), TS);
+  for (const id of ["changed", "deleted", "untouched"]) put(original, id, "10.0.0.1:80");
+  const rollBack = snapshot();
+  for (const id of ["changed", "untouched"]) put(original, id, "10.0.0.2:80");
+  original.deleteObject("machines", "deleted", TS);
+  const copy = rollBack((store) => {
+    for (const id of ["changed", "deleted"]) expect(put(store, id, "10.0.0.1:80")).toBeNull();
+  });
+  meet(copy);
+  expect(rowsOf(peer, "SELECT machine_id, address FROM services ORDER BY 1")).toEqual([
+    ["changed", "10.0.0.1:80"],
+    ["deleted", "10.0.0.1:80"],
+    ["untouched", "10.0.0.2:80"],
+  ]);
+});
+
+test("an old copy's update changes only its columns, and does not bring back a deleted row", () => {
+  write(
+    original,
+    "INSERT INTO t (id, a, b) VALUES ('kept', 0, ''), ('deleted', 0, ''), ('again', 0, '')",
+  );
+  const rollBack = snapshot();
+  for (const a of [1n, 2n]) write(original, "UPDATE t SET a = ?, b = 'lost'", a);
+  write(original, "DELETE FROM t WHERE id <> 'kept'");
+  write(original, "INSERT INTO t (id) VALUES ('again')");
+  const copy = rollBack((store) => {
+    write(store, "UPDATE t SET a = 'latest'");
+    write(store, "DELETE FROM t WHERE id = 'again'");
+  });
+  meet(copy);
+  expect(rowsOf(peer, "SELECT * FROM t")).toEqual([["kept", "latest", "lost"]]);
+  expect(copy.checkBookkeeping().findings).toEqual([]);
+  expect(copy.checkRows({ table: "t", afterKey: 0 }).findings).toEqual([]);
+});
+
+test("the owner rule accepts the rows of both IDs of an old copy", () => {
+  const copy = snapshot()(() => {});
+  const node = { id: "host", actorId: copy.actorId, region: "", kind: "worker", address: "" };
+  copy.putObject("nodes", { ...node, latitude: null, longitude: null }, TS);
+  expect(rowsOf(copy, "SELECT id FROM nodes WHERE kind = 'actor' ORDER BY id").flat()).toEqual(
+    [original, copy].map(({ actorId }) => `actor/${actorId}/host`).toSorted(),
+  );
+});
+
+test("an early write does not replace a change that another host made after seeing it", () => {
+  original.putObject("machines", machine("m", { web: "10.0.0.9:80" }), TS);
+  write(original, "INSERT INTO t (id, a) VALUES ('x', 'old')");
+  const wiped = startEmpty();
+  wiped.putObject("machines", machine("m", { web: "10.0.0.1:80" }), TS);
+  write(wiped, "INSERT INTO t (id, a) VALUES ('x', 'early')");
+  wiped.shareOwnVersions(1, LATER);
+  syncFrom(wiped, original);
+  syncFrom(peer, original);
+  peer.deleteObject("machines", "m", LATER, { takeOverFrom: "host" });
+  peer.transact([{ sql: "UPDATE t SET a = 'newer'" }], LATER);
+  meet(wiped);
+  expect([peer.objects.get("machines", "m"), rowsOf(peer, "SELECT a FROM t")]).toEqual([
+    null,
+    [["newer"]],
+  ]);
+});
+
+test("early writes survive a restart between the merge and their repetition", () => {
+  original.putObject("machines", machine("m", { web: "10.0.0.9:80" }), TS);
+  const wiped = startEmpty();
+  wiped.putObject("machines", machine("m", { web: "10.0.0.1:80" }), TS);
+  wiped.shareOwnVersions(1, LATER);
+  syncFrom(wiped, original);
+  wiped.close();
+  meet(startEmpty());
+  expect(rowsOf(peer, "SELECT address FROM services")).toEqual([["10.0.0.1:80"]]);
+});
+
+function open(name: string, nodeId = "host"): Store {
+  const own = readSchemaFolder(`${import.meta.dirname}/../../schema`);
+  const schemaFiles = [...own.map((file) => ({ ...file, isOwn: true })), ...SMALL_SCHEMA];
+  return folder.open(name, { schemaFiles, nodeId });
+}
+
+function startEmpty(): Store {
+  const store = open("wiped");
+  store.early.start(false);
+  return store;
+}
+
+/** Copies `original`. The returned function starts the copy, lets it write, and gives it a new ID. */
+function snapshot(): (work: (copy: Store) => void) => Store {
+  original.early.start(false);
+  meet(original);
+  original.close();
+  for (const suffix of ["", ".run"]) {
+    copyFileSync(folder.options("original").path + suffix, folder.options("copy").path + suffix);
+  }
+  original = open("original");
+  return (work) => {
+    const copy = open("copy");
+    const sharedHead = copy.early.start(false);
+    work(copy);
+    copy.requestNewIdentity(sharedHead);
+    copy.close();
+    const renewed = open("copy");
+    renewed.early.start(false);
+    return renewed;
+  };
+}
+
+/** Lets a store catch up with the cluster and repeat its early writes. Returns the rejected ones. */
+function meet(store: Store): string[] {
+  syncFrom(peer, original);
+  store.shareOwnVersions(1, LATER);
+  syncFrom(store, peer);
+  const rejected: string[] = [];
+  for (let step = store.early.repeat(LATER); !step.isDone; step = store.early.repeat(LATER)) {
+    if (step.rejected !== null) rejected.push(step.rejected.write);
+  }
+  syncFrom(peer, store);
+  return rejected;
+}
+
+function machine(id: string, addresses: Readonly<Record<string, string>>): MachineDocument {
+  const limits = { protocol: "http", softLimit: 0, hardLimit: 0 };
+  const services = Object.entries(addresses).map(([name, address]) => ({
+    name,
+    address,
+    ...limits,
+  }));
+  return { id, appId: "shop", region: "ams", state: "started", services, checks: [] };
+}

@@ -1,0 +1,197 @@
+/**
+ * Makes the writes that a replica accepts before it has caught up take effect.
+ *
+ * cr-sqlite resolves conflicts by counting a row's writes. An empty database or an old copy has counted too
+ * few, so its writes lose against older ones. This module records them, saves their results before an
+ * older change is merged into the same rows, and writes those again once the replica has caught up.
+ */
+import { errorText } from "#base/errors.ts";
+import { describeRow } from "../../core/collection/audit.ts";
+import { REPUBLISHED_TS_MARK } from "../../core/collection/repair-rules.ts";
+import type { RowName, TimedVersion } from "../../core/collection/storage.ts";
+import type { ActorId, LocalCommit } from "../../types.ts";
+import { isStorageFailure, toStoreError } from "../errors.ts";
+import type { WriteContext } from "../store-parts.ts";
+import { EarlyObjects, type EarlyObjectWrite } from "./early-objects.ts";
+import { EarlyRows } from "./early-rows.ts";
+import { CLEAR_EARLY_TABLES, EARLY_TABLES, readHistory, writeHistory } from "./history-state.ts";
+
+/** The result of one step of `EarlyWrites.repeat`. */
+export interface RepeatStep {
+  readonly commit: LocalCommit | null;
+  /** An early write that conflicts with the cluster's data, and so cannot take effect. */
+  readonly rejected: { readonly write: string; readonly reason: string } | null;
+  readonly isDone: boolean;
+}
+
+export class EarlyWrites {
+  readonly #context: WriteContext;
+  /** Null unless early writes are recorded or waiting to be repeated. */
+  #journal: { readonly objects: EarlyObjects; readonly rows: EarlyRows } | null = null;
+  /** True once the replica has caught up, so that new writes are not early. */
+  #isRepeating = false;
+  #sharedAt: bigint | null = null;
+  readonly #formerActor: ActorId | undefined;
+  #recorded = 0;
+
+  constructor(context: WriteContext) {
+    this.#context = context;
+    this.#formerActor = readHistory(context.database, "former_actor");
+  }
+
+  /** The actor ID that this database had when it last turned out to be an old copy. */
+  get formerActor(): ActorId | undefined {
+    return this.#formerActor;
+  }
+
+  /** Starts a run of the replica. Returns the last local version that peers may have received. */
+  start(isStandalone: boolean): number {
+    const { database, ledger, parts } = this.#context;
+    const sharedHead =
+      readHistory(database, "shared_head") ?? ledger.bookkeeping.head(ledger.actorId);
+    const stored = readHistory(database, "early_writes");
+    const mode =
+      stored === undefined || stored === "replay" || ledger.needsVersionRecovery
+        ? "replay"
+        : "tentative";
+    database
+      .transaction(() => {
+        writeHistory(database, "shared_head", sharedHead);
+        writeHistory(database, "early_writes", isStandalone ? "none" : mode);
+        database.exec(EARLY_TABLES);
+        // Patina 0.2 copies the tables into backups, where they describe another host's writes.
+        if (stored === undefined || isStandalone) database.exec(CLEAR_EARLY_TABLES);
+      })
+      .immediate();
+    if (!isStandalone) {
+      this.#journal = {
+        objects: new EarlyObjects(database, () => parts().objects),
+        rows: new EarlyRows(database, () => parts().tables),
+      };
+    }
+    return sharedHead;
+  }
+
+  /** Records that local versions are sent from now on. `before` receives the last one that may have been. */
+  share(ts: bigint, before: (sharedHead: number) => void): void {
+    const { database } = this.#context;
+    before(readHistory(database, "shared_head") ?? 0);
+    if (readHistory(database, "early_writes") === "tentative") this.#finish();
+    writeHistory(database, "shared_head", undefined);
+    this.#sharedAt = ts;
+  }
+
+  /** Call this for each successful write of an object, even if it changed nothing. */
+  objectWritten(write: EarlyObjectWrite): void {
+    if (this.#isRepeating) return this.#journal?.objects.forget(write);
+    this.#journal?.objects.record(write);
+    this.#prune();
+  }
+
+  /** Call this for each SQL transaction that changes rows, with its local `db_version`. */
+  rowsWritten(local: number): void {
+    if (this.#isRepeating) return;
+    this.#journal?.rows.record(local);
+    this.#prune();
+  }
+
+  /** Call this before a received version is merged into rows, or with null before a repair drops them. */
+  beforeChange(version: TimedVersion | null, changes: readonly RowName[]): void {
+    if (this.#journal === null) return;
+    const { objects, rows } = this.#journal;
+    const isOlder =
+      version === null || version.actorId === this.#formerActor || this.#isOlder(version.ts);
+    const hasRows = isOlder && !rows.isEmpty;
+    let previous: RowName | undefined;
+    for (const row of changes) {
+      // The columns of a row share one key object.
+      if (row.pk === previous?.pk && row.table === previous.table) continue;
+      previous = row;
+      if (isOlder) objects.save(row);
+      else objects.yieldTo(row);
+      if (hasRows) rows.save(row);
+    }
+  }
+
+  /** Repeats overwritten writes until one creates a version or fails, or for about `STEP_MS`. */
+  repeat(ts: bigint): RepeatStep {
+    const { nowMs } = this.#context.clocks;
+    const deadlineMs = nowMs() + STEP_MS;
+    this.#isRepeating = true;
+    for (let step = this.#repeatNext(ts); step !== null; step = this.#repeatNext(ts)) {
+      if (step.commit !== null || step.rejected !== null || nowMs() >= deadlineMs) return step;
+    }
+    this.#finish();
+    return { commit: null, rejected: null, isDone: true };
+  }
+
+  #repeatNext(ts: bigint): RepeatStep | null {
+    if (this.#journal === null) return null;
+    const { objects, rows } = this.#journal;
+    const { write, transact, nodeId, clocks } = this.#context;
+    const object = objects.next();
+    if (object !== null) {
+      const forget = (): void => objects.remove(object.write);
+      const repeat = (): void => {
+        objects.repeat(object, { nodeId, nowMs: clocks.wallMs() });
+        forget();
+      };
+      const name = `${object.write.kind} ${JSON.stringify(object.write.id)}`;
+      return attempt(name, () => write(ts, repeat), forget);
+    }
+    const row = rows.next();
+    if (row === null) return null;
+    // After a commit, the next step finds that the row needs nothing more.
+    const statement = rows.restoration(row, (written) => this.#isOlder(written));
+    return attempt(
+      describeRow(row),
+      () => statement && transact(statement, ts),
+      () => rows.remove(row),
+    );
+  }
+
+  /** Whether a write was made without knowledge of the early ones. */
+  #isOlder(ts: bigint): boolean {
+    const isRepublished = BigInt.asUintN(32, ts) === REPUBLISHED_TS_MARK;
+    return this.#sharedAt === null || isRepublished || ts < this.#sharedAt;
+  }
+
+  #prune(): void {
+    if (this.#journal === null || ++this.#recorded % PRUNE_INTERVAL_WRITES !== 0) return;
+    this.#journal.objects.prune();
+    this.#journal.rows.prune();
+  }
+
+  #finish(): void {
+    const { database } = this.#context;
+    if (this.#journal === null) return;
+    database
+      .transaction(() => {
+        writeHistory(database, "early_writes", "none");
+        database.exec(CLEAR_EARLY_TABLES);
+      })
+      .immediate();
+    this.#journal = null;
+  }
+}
+
+/**
+ * Runs a repeated write, which must call `forget` in its transaction if it can. A write that changes nothing
+ * or fails is rolled back, so it is forgotten here.
+ */
+function attempt(write: string, run: () => LocalCommit | null, forget: () => void): RepeatStep {
+  let step: RepeatStep;
+  try {
+    step = { commit: run(), rejected: null, isDone: false };
+  } catch (thrown) {
+    const error = toStoreError(thrown, "STORE_SQL");
+    if (isStorageFailure(error)) throw error;
+    step = { commit: null, rejected: { write, reason: errorText(error) }, isDone: false };
+  }
+  if (step.commit === null) forget();
+  return step;
+}
+
+/** As long as a slice of a merge. */
+const STEP_MS = 8;
+const PRUNE_INTERVAL_WRITES = 100;

@@ -1,0 +1,69 @@
+/**
+ * The local state that protects a database that is empty or an old copy. It is stored in
+ * `__patina_state`, which backups omit, and in the tables below.
+ */
+import type Database from "better-sqlite3";
+
+/**
+ * Determines what happens to early writes, which a replica accepts before it has caught up with a peer.
+ * - `replay`: the database was empty, restored or an old copy, so they are repeated after catching up.
+ * - `tentative`: they are recorded until the first peer has shown whether the database is an old copy.
+ * - `none`: they are not recorded.
+ */
+export type EarlyMode = "replay" | "tentative" | "none";
+
+interface HistoryValues {
+  /** Present while later local versions are withheld from peers. */
+  readonly shared_head: number;
+  readonly early_writes: EarlyMode;
+  /** The actor ID that this database had when it turned out to be an old copy. */
+  readonly former_actor: string;
+}
+
+export function readHistory<Key extends keyof HistoryValues>(
+  database: Database.Database,
+  key: Key,
+): HistoryValues[Key] | undefined {
+  const statement = database.prepare("SELECT value FROM __patina_state WHERE key = ?");
+  return statement.pluck().safeIntegers(false).get(key) as HistoryValues[Key] | undefined;
+}
+
+/** Writes a value, or removes it if it is undefined. */
+export function writeHistory<Key extends keyof HistoryValues>(
+  database: Database.Database,
+  key: Key,
+  value: HistoryValues[Key] | undefined,
+): void {
+  if (value === undefined) database.prepare("DELETE FROM __patina_state WHERE key = ?").run(key);
+  else database.prepare("INSERT OR REPLACE INTO __patina_state VALUES (?, ?)").run(key, value);
+}
+
+/**
+ * `__patina_early_objects` lists the objects of early API writes, and `__patina_early_versions` the local
+ * `db_version` of each early SQL transaction. Their values are saved only when an older change is about to
+ * be merged into them: in the column `saved`, and in `__patina_early_values`.
+ */
+export const EARLY_TABLES = `
+CREATE TABLE IF NOT EXISTS __patina_early_objects (
+  kind TEXT NOT NULL,
+  id TEXT NOT NULL,
+  write TEXT NOT NULL,
+  saved TEXT,
+  UNIQUE (kind, id)
+);
+CREATE INDEX IF NOT EXISTS __patina_early_saved ON __patina_early_objects (kind)
+  WHERE saved IS NOT NULL;
+CREATE TABLE IF NOT EXISTS __patina_early_versions (local INTEGER PRIMARY KEY);
+CREATE TABLE IF NOT EXISTS __patina_early_values (
+  "table" TEXT NOT NULL,
+  pk BLOB NOT NULL,
+  cid TEXT NOT NULL,
+  val ANY,
+  PRIMARY KEY ("table", pk, cid)
+) WITHOUT ROWID, STRICT;
+`;
+
+const NAMES = ["objects", "versions", "values"].map((name) => `__patina_early_${name}`);
+export const CLEAR_EARLY_TABLES = NAMES.map((name) => `DELETE FROM ${name};`).join("");
+/** Backups omit the tables, because they describe one host's writes. */
+export const DROP_EARLY_TABLES = NAMES.map((name) => `DROP TABLE IF EXISTS ${name};`).join("");

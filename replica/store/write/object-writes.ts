@@ -1,0 +1,120 @@
+/** Runs the writes of the object API, each as one replicated transaction, and records the early ones. */
+import type { LocalCommit } from "../../types.ts";
+import type { RowUpdate } from "../crsqlite/updated-rows.ts";
+import { earlyWriteOf, type EarlyObjectWrite } from "../history/early-objects.ts";
+import type { EarlyWrites } from "../history/early-writes.ts";
+import type { WriteContext } from "../store-parts.ts";
+import type { ObjectWriter } from "./object-rows.ts";
+import type { DocumentByKind, ObjectKind, SettingsSwap, SwapResult } from "./objects.ts";
+import type { ObjectAction, WriteConditions } from "./write-conditions.ts";
+
+export interface ObjectWritesContext extends WriteContext {
+  readonly early: EarlyWrites;
+  readonly hasOwnerRule: boolean;
+}
+
+export class ObjectWrites {
+  readonly #context: ObjectWritesContext;
+
+  constructor(context: ObjectWritesContext) {
+    this.#context = context;
+  }
+
+  put<Kind extends ObjectKind>(
+    kind: Kind,
+    document: DocumentByKind[Kind],
+    ts: bigint,
+    conditions?: WriteConditions,
+  ): LocalCommit | null {
+    const { objects } = this.#context.parts();
+    const early = wholeWriteOf(kind, document.id, conditions);
+    const { commit } = this.#write(ts, early, (updates) => {
+      const writer = { ...this.#writer(conditions), updates };
+      objects.put(kind, document, writer);
+      if (kind === "nodes") this.#registerActors(writer);
+      return true;
+    });
+    // A transaction that changes no replicated row is rolled back, so the local check definitions
+    // must be written separately.
+    if (commit === null && "checks" in document) objects.putDefinitions(document);
+    return commit;
+  }
+
+  patchApp(
+    id: string,
+    patch: SettingsSwap,
+    ts: bigint,
+  ): { commit: LocalCommit | null; result: SwapResult } {
+    let result: SwapResult = "missing";
+    const { commit } = this.#write(ts, { kind: "patch", id, ...patch }, () => {
+      result = this.#context.parts().objects.patchApp(id, patch, this.#writer());
+      return result === "written";
+    });
+    return { commit, result };
+  }
+
+  delete(kind: ObjectKind, id: string, ts: bigint, conditions?: WriteConditions): WriteResult {
+    return this.#write(ts, wholeWriteOf(kind, id, conditions), () =>
+      this.#context.parts().objects.delete(kind, id, this.#writer(conditions)),
+    );
+  }
+
+  act(action: ObjectAction, ts: bigint, conditions?: WriteConditions): WriteResult {
+    const [{ objects, tables }, writer] = [this.#context.parts(), this.#writer(conditions)];
+    if (action.kind !== "sweepGuards") {
+      return this.#write(ts, earlyWriteOf(action, conditions), () => objects.act(action, writer));
+    }
+    const { guards } = objects;
+    const existed = tables.has("apps") && guards.hasAny();
+    const ids = existed ? guards.findObsolete(writer) : [];
+    const commit = ids.length === 0 ? null : this.#context.write(ts, () => guards.remove(ids));
+    return { commit, existed };
+  }
+
+  /**
+   * `work` returns false if it found nothing to write to. An early write is recorded even if it changes
+   * nothing, because the local rows may be out of date.
+   */
+  #write(
+    ts: bigint,
+    early: EarlyObjectWrite | null,
+    work: (updates: RowUpdate[]) => boolean,
+  ): WriteResult {
+    let existed = false;
+    const record = (): void => {
+      if (existed && early !== null) this.#context.early.objectWritten(early);
+    };
+    const commit = this.#context.write(ts, (updates) => {
+      existed = work(updates);
+      record();
+    });
+    if (commit === null) record();
+    return { commit, existed };
+  }
+
+  /** Rows keep their writer when an old copy takes a new actor ID, so the owner rule must know both. */
+  #registerActors(writer: ObjectWriter): void {
+    const { parts, early, hasOwnerRule, ledger, nodeId } = this.#context;
+    const { objects } = parts();
+    if (early.formerActor !== undefined) objects.register(early.formerActor, writer);
+    if (hasOwnerRule || objects.hasRegistration(nodeId)) objects.register(ledger.actorId, writer);
+  }
+
+  #writer(conditions?: WriteConditions): ObjectWriter {
+    return { ...conditions, nodeId: this.#context.nodeId, nowMs: this.#context.clocks.wallMs() };
+  }
+}
+
+interface WriteResult {
+  readonly commit: LocalCommit | null;
+  readonly existed: boolean;
+}
+
+/** A host publishes its `nodes` row again by itself, so that write is not recorded. */
+function wholeWriteOf(
+  kind: ObjectKind,
+  id: string,
+  conditions?: WriteConditions,
+): EarlyObjectWrite | null {
+  return kind === "nodes" ? null : { kind, id, conditions };
+}

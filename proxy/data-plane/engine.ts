@@ -231,6 +231,7 @@ export class Engine implements ListenerEngine {
     this.#tickedAtMs = nowMs;
     this.sockets.collectRelayed?.();
     this.#parts.deadlines.sweep(nowMs);
+    this.#parts.unread.sweep();
     this.#parts.retryBudget.tick(nowMs);
     this.#parts.settings.meters?.tick(nowMs);
     this.#parts.queue.serve();

@@ -25,6 +25,7 @@ import { DateLines, RequestIds, TraceIds } from "./generated-headers.ts";
 import { RequestQueue } from "../upstream/request-queue.ts";
 import type { RequestSinks } from "./request-sinks.ts";
 import { Slab } from "./slab.ts";
+import { UnreadResponses } from "./core/unread-responses.ts";
 import { FreeList } from "./free-list.ts";
 
 /** The dependencies and limits that were passed to `createEngine`. */
@@ -89,6 +90,7 @@ export class EngineParts {
   readonly clientCharges: ClientCharges;
   readonly bindings: ConnectionBindings;
   readonly blocks: BlockPool;
+  readonly unread: UnreadResponses;
   readonly policies: AppPolicies;
   /** Whether every connection closes after its current request. */
   isDraining = false;
@@ -105,6 +107,7 @@ export class EngineParts {
     this.queue = new RequestQueue((count) => observer.queueChanged(count));
     this.bindings = new ConnectionBindings(settings.router, this.queue);
     this.blocks = new BlockPool(limits.blocks, poison);
+    this.unread = new UnreadResponses(limits.unread, this.deadlines);
     this.policies = new AppPolicies(settings, this.deadlines, this.shedder);
     const { retryShare: share, retriesPerSecond: perSecond, threads } = sizes;
     this.retryBudget = new RetryBudget({ share, perSecond, threads }, limits.retryCell);

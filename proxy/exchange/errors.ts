@@ -96,6 +96,13 @@ export const PROXY_ERRORS = declareErrors<ProxyErrorCode>({
     effect: "The new stream is refused. Nothing was sent to a machine.",
     isRetryable: true,
   },
+  HTTP2_UNREAD: {
+    status: 0,
+    meaning:
+      "The responses that the app's HTTP/2 and HTTP/3 clients have not read use too much memory.",
+    effect: "The stream is reset. The machine may have acted on the request.",
+    isRetryable: true,
+  },
   HTTP2_RESETS: refusedOnStream(
     "The client cancelled too many requests before their responses arrived.",
   ),
@@ -251,6 +258,7 @@ export const LIMITS_BY_CODE = {
   APP_CONNECTIONS: ["connections_max", "app_share_max"],
   CLIENT_CONNECTIONS: ["connections_per_client_max"],
   HTTP2_STREAMS: ["http2_streams_max"],
+  HTTP2_UNREAD: ["http2_window_bytes_max"],
   CLIENT_BODY_STALLED: ["body_timeout_ms", "response_bytes_per_second_min"],
 } as const satisfies Partial<Record<ProxyErrorCode, readonly string[]>>;
 

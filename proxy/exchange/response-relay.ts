@@ -271,7 +271,15 @@ export class ResponseRelay {
   #moved(isWhole: boolean): BodyVerdict {
     if (isWhole) return "whole";
     this.#paceOf().moved();
+    const { client, connection } = this.#context;
+    if (client.isHttp2 && connection !== null) connection.isStreaming = this.#needsOwnBuffer();
     return "more";
+  }
+
+  /** A stream queues a copy of each read, so one that is backpressured gets smaller reads and no buffer. */
+  #needsOwnBuffer(): boolean {
+    if (this.#context.client.isHttp2 && this.output.isPaused) return false;
+    return this.#body.kind !== BODY.length || this.#body.left > COPIED_BODY_BYTES_MAX;
   }
 
   /**
@@ -341,10 +349,7 @@ export class ResponseRelay {
     if (transform !== null)
       this.#feed(transform, { bytes: window.bytes, start: bodyAt, end: stop });
     if (isWhole) return "whole";
-    if (connection !== null) {
-      connection.isStreaming =
-        this.#body.kind !== BODY.length || this.#body.left > COPIED_BODY_BYTES_MAX;
-    }
+    if (connection !== null) connection.isStreaming = this.#needsOwnBuffer();
     this.#paceOf().moved();
     return "begun";
   }

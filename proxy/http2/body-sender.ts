@@ -63,6 +63,15 @@ export class BodySender {
     return true;
   }
 
+  /** Returns the queue's blocks to the pool without sending them. */
+  discard(): void {
+    const pending = this.#pending;
+    while (pending !== null && pending.length > 0) {
+      const { start, end } = pending.peek();
+      pending.skip(end - start);
+    }
+  }
+
   #sendEnd(): void {
     const sendTrailers = this.#sendTrailers;
     this.#sendTrailers = null;

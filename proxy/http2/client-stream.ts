@@ -10,6 +10,7 @@ import { DONE } from "../http/core/header-lines.ts";
 import { isForbiddenRequestTrailer } from "../http/core/header-names.ts";
 import { METHOD } from "../http/core/methods.ts";
 import type { HeadQuote, RequestHead } from "../http/core/request-head.ts";
+import { Backlog, type BacklogOwner } from "../exchange/core/unread-responses.ts";
 import type { ProxyErrorCode } from "../exchange/errors.ts";
 import type { ExchangeClient } from "../exchange/exchange-client.ts";
 import type { Exchange } from "../exchange/exchange.ts";
@@ -41,7 +42,9 @@ export interface StreamConnection {
   deadlineMoved(deadlineMs: number): void;
 }
 
-export class ClientStream implements ExchangeClient, StreamReceiver, BodyConsumer, DeadlineEntry {
+export class ClientStream
+  implements ExchangeClient, StreamReceiver, BodyConsumer, DeadlineEntry, BacklogOwner
+{
   readonly isHttp2 = true;
   isGrpc = false;
   readonly isLastRequest = false;
@@ -54,7 +57,10 @@ export class ClientStream implements ExchangeClient, StreamReceiver, BodyConsume
   readonly #connection: StreamConnection;
   readonly #stream: SessionStream;
   #exchange: Exchange | null = null;
+  /** Null before the request has started, and after its response has been dropped. */
   #response: ResponseSender | null = null;
+  /** Created when response bytes first have to wait. */
+  #backlog: Backlog | null = null;
   /** The request body, or null if the request has none. */
   #body: InboundBody | null = null;
   /**
@@ -112,6 +118,18 @@ export class ClientStream implements ExchangeClient, StreamReceiver, BodyConsume
     this.#exchange?.drain();
   }
 
+  /** Aborts the response to free its memory. This may be called while the exchange is writing. */
+  dropResponse(): void {
+    const { session, share } = this.#connection;
+    share.parts.settings.observer.parseRefused("client", "HTTP2_UNREAD");
+    if (this.#exchange !== null) this.#exchange.record.errorCode = "HTTP2_UNREAD";
+    this.#response?.body.discard();
+    this.#response = null;
+    this.#backlog?.resize(0);
+    session.reset(this.#stream, HTTP2_ERROR.enhanceYourCalm);
+    queueMicrotask(() => this.#leaveExchange());
+  }
+
   retireConnection(): void {
     this.#connection.leave();
   }
@@ -155,7 +173,10 @@ export class ClientStream implements ExchangeClient, StreamReceiver, BodyConsume
   }
 
   write(bytes: Buffer): boolean {
-    return this.#response?.write(bytes) ?? true;
+    if (this.#response?.write(bytes) === true) return this.#response !== null;
+    this.#backlog ??= new Backlog(this.#connection.share.parts.unread, this.appId, this);
+    if (!this.#backlog.resize(this.pendingBytes)) this.dropResponse();
+    return false;
   }
 
   flushHeld(): void {
@@ -239,13 +260,14 @@ export class ClientStream implements ExchangeClient, StreamReceiver, BodyConsume
   }
 
   wasReset(): void {
-    this.#leaveExchange();
+    this.#close();
   }
 
   writable(): void {
     const response = this.#response;
     if (response === null) return;
     const hasSentAll = response.body.resume();
+    this.#backlog?.resize(this.pendingBytes);
     if (this.#exchange === null) this.#finish();
     else if (hasSentAll) this.#exchange.clientDrained();
   }
@@ -351,12 +373,18 @@ export class ClientStream implements ExchangeClient, StreamReceiver, BodyConsume
     const code = this.peer.isHttp3 === true ? "HTTP3_SYNTAX" : "HTTP2_SYNTAX";
     share.parts.settings.observer.parseRefused("client", code);
     session.reject(this.#stream, HTTP2_ERROR.protocol);
-    this.#leaveExchange();
+    this.#close();
   }
 
   #reset(code: number): void {
     this.#connection.session.reset(this.#stream, code);
+    this.#close();
+  }
+
+  /** Releases everything after the stream has been reset. */
+  #close(): void {
     this.#leaveExchange();
+    this.#backlog?.resize(0);
   }
 }
 

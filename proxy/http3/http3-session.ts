@@ -17,6 +17,7 @@ import {
   VALUE_END,
   VALUE_START,
 } from "../http/core/header-lines.ts";
+import { Backlog, UNREAD_UNIT_BYTES } from "../exchange/core/unread-responses.ts";
 import { ClientStream, type StreamConnection } from "../http2/client-stream.ts";
 import { type FieldSection, isConnectionSpecific } from "../http2/core/field-lines.ts";
 import { BUDGETS, FrameBudget } from "../http2/core/frame-budget.ts";
@@ -56,6 +57,8 @@ class RequestStream implements SessionStream {
   appId = "";
   sendLimit = WINDOW_BYTES;
   lease: WindowLease | null = null;
+  /** Accounts for the retained bytes that the lease does not cover. */
+  backlog: Backlog | null = null;
   /** Time by which a closing stream must have made progress, and its retained bytes at the last check. */
   closingUntilMs = Infinity;
   retainedBytes = Infinity;
@@ -164,6 +167,11 @@ export class Http3Session implements StreamSession {
 
   send(stream: RequestStream, { bytes, start, end }: BodyRange, isLast: boolean): number {
     if (stream.hasSentAll) return end;
+    const isCounted = stream.sentBytes + end - start > UNREAD_UNIT_BYTES;
+    if (isCounted && !this.#resizeBacklog(stream, end - start)) {
+      this.#dropResponse(stream);
+      return end;
+    }
     const { calls, flushSoon } = this.#endpoint;
     const { number, sendLimit } = stream;
     const stop = calls.send(this.#owner.id, number, bytes, end, start, isLast ? 1 : 0, sendLimit);
@@ -268,6 +276,28 @@ export class Http3Session implements StreamSession {
     this.#startClosing(stream);
   }
 
+  /** Accounts for the retained bytes, and for as many added ones as the stream can retain. */
+  #resizeBacklog(stream: RequestStream, addedBytes: number): boolean {
+    const backlog = (stream.backlog ??= new Backlog(this.#owner.share.parts.unread, stream.appId, {
+      measureBacklog: () => void this.#resizeBacklog(stream, 0),
+      dropResponse: () => this.#dropResponse(stream),
+    }));
+    const retainedBytes = this.#endpoint.calls.retainedBytes(this.#owner.id, stream.number);
+    const leasedBytes = stream.sendLimit - WINDOW_BYTES;
+    const bounded = (bytes: number): number => Math.min(bytes, stream.sendLimit);
+    // The first call records the progress since the last one.
+    backlog.resize(bounded(retainedBytes), leasedBytes);
+    return backlog.resize(bounded(retainedBytes + addedBytes), leasedBytes);
+  }
+
+  /** The addon frees the retained bytes only when the stream has closed, so they count until then. */
+  #dropResponse(stream: RequestStream): void {
+    if (stream.request !== null) return stream.request.dropResponse();
+    if (stream.isReset) return;
+    this.#owner.share.parts.settings.observer.parseRefused("client", "HTTP2_UNREAD");
+    this.#abort(stream, HTTP3_ERROR.excessiveLoad);
+  }
+
   #raiseSendLimit(stream: RequestStream): void {
     const limitMax = sendLimitMaxOf(this.#endpoint.calls.roundTripMicros(this.#owner.id));
     const growth = Math.min(stream.sendLimit, limitMax - stream.sendLimit);
@@ -283,6 +313,7 @@ export class Http3Session implements StreamSession {
     stream.request = null;
     stream.hasSentAll = true;
     stream.lease?.release();
+    stream.backlog?.resize(0);
     request?.wasReset();
   }
 }
@@ -304,6 +335,7 @@ let offsets = new Uint32Array(256);
 /** The mapping of RFC 9114 appendix A.4. A malformed request has its own code in HTTP/3. */
 const ERROR_BY_HTTP2_ERROR = new Map<number, number>([
   [HTTP2_ERROR.cancel, HTTP3_ERROR.cancelled],
+  [HTTP2_ERROR.enhanceYourCalm, HTTP3_ERROR.excessiveLoad],
   [HTTP2_ERROR.protocol, HTTP3_ERROR.message],
 ]);
 const OTHER_REJECTIONS = [301, 307, 308, 503];

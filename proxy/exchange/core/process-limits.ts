@@ -31,6 +31,8 @@ export interface ProcessMaxima {
   readonly blocks?: number;
   /** Units of memory for enlarged HTTP/2 receive windows. */
   readonly windows?: number;
+  /** Units of memory for responses that HTTP/2 and HTTP/3 clients have not read. */
+  readonly unread?: number;
   /**
    * The fraction of the connection limits, and of the bodies kept for retries, that one app may
    * hold. Default 1.
@@ -48,6 +50,7 @@ export class ProcessLimits {
   readonly keptBodies: FairLimit;
   readonly blocks: FairLimit;
   readonly windows: FairLimit;
+  readonly unread: FairLimit;
   /** The spent part of the retry budget. A thread's spending is not refunded when it exits. */
   readonly retryCell: Int32Array;
   readonly #counts: SharedCounts;
@@ -85,6 +88,7 @@ export class ProcessLimits {
     this.keptBodies = shareOut("bodies", appShare, max.keptBodies);
     this.blocks = shareOut("blocks", 1 / 2, max.blocks);
     this.windows = shareOut("windows", 1 / 2, max.windows);
+    this.unread = shareOut("unread", 1 / 2, max.unread);
   }
 
   /**
@@ -134,6 +138,7 @@ const RESOURCES = [
   "bodies",
   "blocks",
   "windows",
+  "unread",
 ] as const;
 /** Client connections are charged to apps once this fraction of the limit is in use. */
 const UNCHARGED_SHARE = 1 / 8;

@@ -3,7 +3,7 @@
  * contacts a registry or the engine of the computer that runs the tests.
  */
 import { randomUUID } from "node:crypto";
-import { globSync, rmdirSync } from "node:fs";
+import { globSync, realpathSync, rmdirSync } from "node:fs";
 import { join } from "node:path";
 import { cacheFolder } from "../bin/setup/paths.js";
 import { TOLERANT_CONFIG } from "./example-session.ts";
@@ -12,7 +12,7 @@ import { until } from "./request-fixture.ts";
 import { Sandbox, type Running } from "./sandbox-fixture.ts";
 import { ROOT } from "./source-tree.ts";
 
-/** A local stand-in for Traefik's demo image. It responds with `WHOAMI_NAME` and the request's head. */
+/** The name of Traefik's demo image, for which `whoami.c` stands in. */
 export const WHOAMI = "traefik/whoami";
 
 export class DockerHost implements AsyncDisposable {
@@ -31,12 +31,11 @@ export class DockerHost implements AsyncDisposable {
     await host.run(`
       mount -t tmpfs tmpfs /run && mount -t tmpfs tmpfs /etc/docker
       mkdir -p .docker/cli-plugins whoami && ln -s ${PEER_DIRECTORY}/bin/docker-compose .docker/cli-plugins/
-      cp /bin/busybox whoami/`);
+      cc -static -o whoami/whoami ${join(ROOT, "tests/whoami.c")}`);
     await host.write("containerd.toml", CONTAINERD_CONFIG);
     // As under systemd, containerd outlives the daemon.
     host.start("exec containerd --config containerd.toml --root $PWD/containerd");
     await host.startDaemon();
-    await host.write("whoami/respond", RESPOND);
     await host.write("whoami/Dockerfile", WHOAMI_DOCKERFILE);
     await host.run(`docker build -q -t ${WHOAMI} whoami`);
     stack.move();
@@ -80,15 +79,14 @@ export class DockerHost implements AsyncDisposable {
   }
 
   /**
-   * Builds the image `patina`, which has the user and the command of deploy/Dockerfile. Returns the
-   * volumes from which it gets this checkout and the system's libraries.
+   * Builds the image `patina`, which has the command of deploy/Dockerfile. Returns the volumes from which
+   * it gets this checkout and the system's libraries. It runs as root, because the checkout may be private.
    */
   async buildPatinaImage(): Promise<string[]> {
     await this.run(`
-      mkdir -p image/{etc/patina,var/lib/patina,tmp} && chmod 1777 image/tmp && chown 10001 image/var/lib/patina
+      mkdir -p image/{etc/patina,var/lib/patina,tmp} && chmod 1777 image/tmp
       cp -P /bin /lib* image/`);
     const changes = [
-      "USER 10001",
       "WORKDIR /etc/patina",
       `ENV ${PATINA_ENVIRONMENT}`,
       `ENTRYPOINT ${JSON.stringify(PATINA.split(" "))}`,
@@ -96,7 +94,10 @@ export class DockerHost implements AsyncDisposable {
     ];
     const flags = changes.map((line) => `-c '${line}'`).join(" ");
     await this.run(`tar -C image -c . | docker import ${flags} - patina`);
-    return ["/usr", ROOT, cacheFolder(), process.execPath].map((path) => `${path}:${path}:ro`);
+    const modules = realpathSync(join(ROOT, "node_modules"));
+    return ["/usr", ROOT, modules, cacheFolder(), process.execPath].map(
+      (path) => `${path}:${path}:ro`,
+    );
   }
 
   /** Returns the name of the container that responds for a hostname, or the edge's status. */
@@ -135,12 +136,7 @@ const CONTAINERD_CONFIG = `version = 2
 disabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"]
 `;
 const WHOAMI_DOCKERFILE = `FROM scratch
-COPY busybox respond /
+COPY whoami /
 EXPOSE 80
-CMD ["/busybox", "sh", "-c", "trap exit TERM; /busybox nc -ll -p 80 -e /busybox sh /respond & wait"]
-`;
-const RESPOND = String.raw`body="Name: $WHOAMI_NAME"
-while read -r line && [ ${"$"}{#line} -gt 1 ]; do body="$body
-${"$"}{line%?}"; done
-printf 'HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n%s\n' "$body"
+CMD ["/whoami"]
 `;

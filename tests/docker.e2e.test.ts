@@ -65,11 +65,20 @@ describe("with Patina on the engine's host", PEERS, () => {
       for (const app of APPS) await host.serves(`${app}.test`, app);
       const urls = APPS.map((app) => `http://${app}.test/`).join(" ");
       const client = host.start(`rm -f done; until [ -e done ]; do
-        curl -s -m 1 -w '\\n' --connect-to ::127.0.0.1:8080 ${urls} || true; sleep 0.02; done`);
-      await client.waitForOutput("Name: d");
+        curl -s -m 0.5 -w '\\n' --connect-to ::127.0.0.1:8080 ${urls} || true; sleep 0.02; done`);
+      for (const app of APPS) await client.waitForOutput(`Name: ${app}`);
+      const pids = await host.run("docker inspect -f {{.State.Pid}} $(docker ps -q) | xargs");
+      const logged = edge.output().length;
       await host.stopDaemon(signal);
-      // Containers outlive a daemon that crashes.
-      for (const app of APPS) await host.serves(`${app}.test`, signal === "KILL" ? app : "503");
+      if (signal === "KILL") {
+        // Containers outlive the crash. The test stops them instead of the next daemon, to avoid a race.
+        await until("the outage is logged", () =>
+          edge.output().includes("cannot read Docker", logged),
+        );
+        for (const app of APPS) await host.serves(`${app}.test`, app);
+        await host.run(`kill ${pids}`);
+      }
+      for (const app of APPS) await host.serves(`${app}.test`, "503");
       await host.startDaemon();
       for (const app of APPS) await host.serves(`${app}.test`, app);
       await host.run("touch done");

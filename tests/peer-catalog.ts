@@ -53,9 +53,10 @@ export const PEERS = {
   curl: fromApt(["curl"], { curl: "7.88.1-" }),
   dig: fromApt(["dig"], { "bind9-dnsutils": "1:9.18." }),
   // The client's path is absolute, because a newer client may reject this engine's API version.
-  docker: fromApt(["dockerd", "/usr/bin/docker", "/bin/busybox"], {
-    "busybox-static": "1:1.35.",
+  docker: fromApt(["dockerd", "/usr/bin/docker", "cc"], {
     "docker.io": "20.10.24+",
+    gcc: "4:12.",
+    "libc6-dev": "2.36-",
   }),
   "docker-compose": {
     executables: ["docker-compose"],

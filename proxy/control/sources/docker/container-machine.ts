@@ -71,6 +71,10 @@ export function declareContainer(
   });
 }
 
+export function hasLabels(labels: Readonly<Record<string, string>> | null | undefined): boolean {
+  return patinaLabels(Object.entries(labels ?? {})).size > 0;
+}
+
 export function nameOf({ Name }: Container): string {
   return Name.replace(/^\//, "");
 }

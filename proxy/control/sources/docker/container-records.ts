@@ -3,7 +3,8 @@ import { readFileSync } from "node:fs";
 import { z } from "zod";
 import { renameDamaged, writeAtomicallySync } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
-import { containerSchema } from "./docker-engine.ts";
+import { hasLabels } from "./container-machine.ts";
+import { containerSchema, type Container } from "./docker-engine.ts";
 
 const record = z.object({
   /** The names of the `patina.*` labels that come from the image, which may be deleted later. */
@@ -71,6 +72,20 @@ export class ContainerRecords {
   #serialize(): string {
     return JSON.stringify({ format: 1, containers: Object.fromEntries(this.byId) });
   }
+}
+
+export function inheritedLabelsOf(
+  { Config }: Container,
+  names: readonly string[],
+): Record<string, string> {
+  return Object.fromEntries(names.map((name) => [name, Config.Labels?.[name] ?? ""]));
+}
+
+/** Returns a container without the labels of other programs, which can be large or secret. */
+export function withOwnLabels(container: Container): Container {
+  const all = Object.entries(container.Config.Labels ?? {});
+  const Labels = Object.fromEntries(all.filter(([name, value]) => hasLabels({ [name]: value })));
+  return { ...container, Config: { ...container.Config, Labels } };
 }
 
 const REREAD = "the labels of all images are read from Docker again";

@@ -10,22 +10,26 @@
  * | may have lost its address, and cannot be inspected | `stopping`, without services | declared |
  * | created or stopped | none | reserved |
  *
- * A machine keeps its ID, and thus its cordon, from a container's start to its stop.
- *
  * Docker gives a stopped container's address to the next container, which may belong to another app.
  * An event can therefore take a container out of service by itself, because an engine that is shutting
  * down still sends events but accepts no requests. Only an inspection returns a container to service.
  */
 import { errorText } from "#base/errors.ts";
-import { failure, success, type Result } from "#base/machine.ts";
-import { machineIdOf, patinaLabels, type Declared } from "../labels.ts";
-import type { Declaration, PublishedMachine } from "../source-update.ts";
+import { failure, type Result } from "#base/machine.ts";
+import type { Declared } from "../labels.ts";
+import type { PublishedMachine } from "../source-update.ts";
 import type { UnitSet } from "../unit-set.ts";
 import { AddressWatch, type PortProbe } from "./address-watch.ts";
 import { networkChainOf, networkOwnerOf, type ContainerContext } from "./container-address.ts";
-import { declareContainer, nameOf } from "./container-machine.ts";
-import type { ContainerRecord, ContainerRecords } from "./container-records.ts";
+import { declareContainer, hasLabels, nameOf } from "./container-machine.ts";
+import {
+  inheritedLabelsOf,
+  withOwnLabels,
+  type ContainerRecord,
+  type ContainerRecords,
+} from "./container-records.ts";
 import type { Container, ContainerEvent, DockerEngine } from "./docker-engine.ts";
+import { MachineRegistry, type Inspected } from "./machine-registry.ts";
 import { isListening, isStopSignal, stopTimeoutMsOf } from "./stop-signals.ts";
 
 export interface ContainerSetOptions {
@@ -43,19 +47,11 @@ export interface ContainerSetOptions {
   readonly onChange: () => void;
 }
 
-interface Inspected {
-  readonly container: Container;
-  readonly imageLabels: Readonly<Record<string, string>>;
-  readonly owner: Result<Container, string>;
-  readonly state: "started" | "stopping" | "suspended" | "restarting" | "stopped";
-}
-
 export class ContainerSet {
   /** The IDs of the containers that were stopped at their last inspection. */
   readonly stopped = new Set<string>();
   readonly #options: ContainerSetOptions;
-  /** The machine of each container that has one, by container ID. */
-  readonly #machines: Map<string, PublishedMachine>;
+  readonly #machines: MachineRegistry;
   /** The signals that containers have received since their last inspection. */
   readonly #signals = new Map<string, Set<string>>();
   /** The IDs of the other containers on whose network a container depends. */
@@ -70,7 +66,7 @@ export class ContainerSet {
 
   constructor(options: ContainerSetOptions) {
     this.#options = options;
-    this.#machines = new Map(options.machines.map((machine) => [machine.unit, machine]));
+    this.#machines = new MachineRegistry(options.machines, options.context);
     this.#watch = new AddressWatch((id) => {
       this.#withdraw(id, "its port was closed");
       options.onChange();
@@ -146,7 +142,8 @@ export class ContainerSet {
     );
     // Release machine IDs first, because a new container may have the name of a stopped one.
     for (const { container, state } of current)
-      if (state === "stopped" || this.#wasRestarted(container)) this.#machines.delete(container.Id);
+      if (state === "stopped" || this.#machines.wasRestarted(container))
+        this.#machines.delete(container.Id);
     for (const one of current) {
       const { Id } = one.container;
       this.#outdated.delete(Id);
@@ -191,7 +188,7 @@ export class ContainerSet {
   #apply(inspected: Inspected): void {
     const { units, records, boot } = this.#options;
     const { container } = inspected;
-    const declared = this.#declare(inspected);
+    const declared = this.#machines.declare(inspected);
     units.set(container.Id, `container ${nameOf(container)}`, declared);
     const record = records.byId.get(container.Id);
     this.#last.delete(container.Id);
@@ -266,56 +263,6 @@ export class ContainerSet {
     return address === undefined || (await isListening(address));
   }
 
-  #declare({
-    container,
-    imageLabels,
-    owner,
-    state,
-  }: Inspected): Result<Declared, readonly string[]> {
-    const machine = this.#machineOf(container);
-    const context = { ...this.#options.context(), machineId: machine.id, state };
-    const declare = (network: Container | null) =>
-      declareContainer(container, imageLabels, { ...context, owner: network });
-    const hasNetwork = state !== "stopped" && state !== "restarting";
-    const complete = !hasNetwork
-      ? declare(null)
-      : owner.ok
-        ? declare(owner.value)
-        : failure([owner.error]);
-    // A container that has lost its address keeps its machine, so that it also keeps its cordon.
-    const result = complete.ok ? complete : declare(null);
-    const hasMachine = state !== "stopped" && (complete.ok || this.#machines.has(container.Id));
-    const declared = result.ok ? result.value.declarations : [];
-    if (hasMachine && declared.length > 0) this.#machines.set(container.Id, machine);
-    else this.#machines.delete(container.Id);
-    const declarations = declared.flatMap((one): Declaration | Declaration[] => {
-      if (one.kind === "machines") return hasMachine ? { ...one, instance: machine.instance } : [];
-      // A stopping container gives way to a successor that has other settings.
-      const isActive = hasMachine && (one.kind !== "apps" || state !== "stopping");
-      return isActive ? one : { ...one, isReserved: true };
-    });
-    const problems = complete.ok || state !== "started" ? [] : complete.error;
-    const warnings = complete.ok && state !== "stopped" ? complete.value.warnings : [];
-    return success({ declarations, warnings, problems });
-  }
-
-  /** A running container that was renamed keeps its ID, so its successor of that name needs another. */
-  #machineOf(container: Container): PublishedMachine & { readonly instance: string } {
-    const known = this.#machines.get(container.Id);
-    if (known !== undefined) return { ...known, instance: known.instance ?? instanceOf(container) };
-    const idOf = (name: string) => machineIdOf(this.#options.context().host.node, "docker", name);
-    const plain = idOf(nameOf(container));
-    const isTaken = this.#machines.values().some(({ id }) => id === plain);
-    const id = isTaken ? idOf(`${nameOf(container)}:${container.Id.slice(0, 12)}`) : plain;
-    return { unit: container.Id, id, instance: instanceOf(container) };
-  }
-
-  /** Detects a stop and start between two inspections. A restart by the restart policy is not one. */
-  #wasRestarted(container: Container): boolean {
-    const instance = this.#machines.get(container.Id)?.instance;
-    return instance !== undefined && instance !== instanceOf(container) && !container.RestartCount;
-  }
-
   #forget(id: string): void {
     const { units, records } = this.#options;
     for (const byId of [units, records.byId, this.#machines, this.#signals, this.#joined])
@@ -324,31 +271,9 @@ export class ContainerSet {
   }
 }
 
-export function hasLabels(labels: Readonly<Record<string, string>> | null | undefined): boolean {
-  return patinaLabels(Object.entries(labels ?? {})).size > 0;
-}
-
-function inheritedLabelsOf(
-  { Config }: Container,
-  names: readonly string[],
-): Record<string, string> {
-  return Object.fromEntries(names.map((name) => [name, Config.Labels?.[name] ?? ""]));
-}
-
-/** Returns a container without the labels of other programs, which can be large or secret. */
-function withOwnLabels(container: Container): Container {
-  const all = Object.entries(container.Config.Labels ?? {});
-  const Labels = Object.fromEntries(all.filter(([name, value]) => hasLabels({ [name]: value })));
-  return { ...container, Config: { ...container.Config, Labels } };
-}
-
 function addressIn(declared: Result<Declared, unknown>): string | undefined {
   const machine = declared.ok ? declared.value.declarations[0]?.document : undefined;
   return machine && "services" in machine ? machine.services[0]?.address : undefined;
-}
-
-function instanceOf({ Id, State }: Container): string {
-  return `${Id} ${State.StartedAt ?? ""}`;
 }
 
 const CONCURRENCY = 8;

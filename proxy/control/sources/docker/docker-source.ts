@@ -12,8 +12,9 @@ import type { PublishedMachine, SourceUpdate } from "../source-update.ts";
 import { UnitSet } from "../unit-set.ts";
 import type { PortProbe } from "./address-watch.ts";
 import type { ContainerContext } from "./container-address.ts";
+import { hasLabels } from "./container-machine.ts";
 import { ContainerRecords } from "./container-records.ts";
-import { ContainerSet, hasLabels } from "./container-set.ts";
+import { ContainerSet } from "./container-set.ts";
 import { DockerEngine } from "./docker-engine.ts";
 import { findOwnContainerId, readBootId, readOwnNetworks } from "./own-container.ts";
 
@@ -101,7 +102,7 @@ export class DockerSource {
 
   async #follow(signal: AbortSignal): Promise<never> {
     // Subscribe before listing, so that no change falls between the two.
-    const events = await this.#subscribe(signal);
+    const events = await this.#engine.watch(signal);
     const queue: string[] = [];
     let woken = Promise.withResolvers<void>();
     const streaming = (async () => {
@@ -139,15 +140,6 @@ export class DockerSource {
       using _recheck = this.#signalled().size > 0 ? setTimeout(woken.resolve, RECHECK_MS) : null;
       if (stream.end === undefined) await woken.promise;
     }
-  }
-
-  /** An engine that is starting accepts connections, but responds only after its containers run. */
-  async #subscribe(signal: AbortSignal): ReturnType<DockerEngine["watch"]> {
-    using _patience = setTimeout(() => {
-      this.#containers.handleDisconnect();
-      this.#send();
-    }, SUBSCRIBE_MS);
-    return await this.#engine.watch(signal);
   }
 
   /** Inspects all containers that may have changed, which includes those in `changed`. */
@@ -197,7 +189,6 @@ export class DockerSource {
 
 const RECHECK_MS = 1_000;
 const RECONNECT_MS = 500;
-const SUBSCRIBE_MS = 250;
 const RESCAN_MS = 15_000;
 /** Number of consecutive empty lists that are not trusted, which covers 30 seconds. */
 const EMPTY_SCANS_MAX = 2;

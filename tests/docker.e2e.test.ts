@@ -83,7 +83,7 @@ describe("with Patina on the engine's host", PEERS, () => {
       for (const app of APPS) await host.serves(`${app}.test`, app);
       await host.run("touch done");
       await client.code;
-      const responses = client.output().matchAll(/^Name: (\w*)\n.*\nhost: (\w+)/gim);
+      const responses = client.output().matchAll(/^Name: (\w*)\n.*\r\nhost: (\w+)/gim);
       const pairs = new Set(responses.map(([, name, wanted]) => `${wanted} reached ${name}`));
       expect([...pairs].toSorted()).toEqual(APPS.map((app) => `${app} reached ${app}`));
     },

@@ -146,7 +146,7 @@ export class DockerStandIn implements AsyncDisposable {
       version === VERSION
         ? (this.overrides.get(path) ?? this.#read(path, request.url?.endsWith("?all=1") === true))
         : [400, { message: "unsupported API version" }];
-    // A daemon that is shutting down closes idle connections, so none is kept open here.
+    // An open connection would let the source inspect containers after `refuseRequests`.
     response.writeHead(status, { connection: "close" }).end(JSON.stringify(body));
   }
 

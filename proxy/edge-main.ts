@@ -9,7 +9,7 @@ import { flushCompileCache } from "node:module";
 import { setFlagsFromString } from "node:v8";
 import { type PatinaError, withCode } from "#base/errors.ts";
 import { OWNER_ONLY_UMASK } from "#base/file-permissions.ts";
-import { LogLevelCell, type LogLevel } from "#base/logger.ts";
+import { type Logger, LogLevelCell, type LogLevel } from "#base/logger.ts";
 import { shareCacheMemory } from "./filters/cache/purge-channel.ts";
 import { App, type AppOptions } from "./process/app.ts";
 import { setSteadyFlagsSoon, suspendMemoryReducer } from "./process/v8-flags.ts";
@@ -42,12 +42,12 @@ async function main(configPath: string): Promise<void> {
   shareAddonPath(effective.addonPath);
   if (effective.addonPath !== undefined) suspendMemoryReducer();
   BoundListeners.share();
-  shareCacheMemory();
   const startsMachines = effective.config.autostart.start_command !== undefined;
   if (effective.mode === "edge") prioritizeRequests({ startsMachines });
   returnMemoryWhenIdle();
   const logLevel = new LogLevelCell(effective.config.log.level as LogLevel);
   const log = createThreadLog(logLevel, "main");
+  if (effective.mode === "edge") shareCache(effective.config.cache, log);
   const fail = (error: PatinaError): void => {
     log.error("edge-failed", error.message, { code: error.code });
     process.exit(exitCodeOf(error.code));
@@ -109,6 +109,13 @@ async function main(configPath: string): Promise<void> {
   } catch (error) {
     failed(error);
   }
+}
+
+function shareCache(section: Parameters<typeof shareCacheMemory>[0], log: Logger): void {
+  const { bytesMax } = shareCacheMemory(section);
+  if (bytesMax === section.bytes_max) return;
+  const text = `the system cannot reserve cache.bytes_max, so the cache uses ${bytesMax} bytes; lower the value`;
+  log.warn?.("cache-limited", text);
 }
 
 /** Creates the app, and reports an error in its constructor like any other startup failure. */

@@ -10,7 +10,7 @@ import { LIMIT_MS, until } from "./request-fixture.ts";
 const REQUESTS = 1_000;
 const PATIENT = { timeout: LIMIT_MS, interval: 250 };
 
-test("1,000 concurrent misses reach the machine once per thread and are reported, and later misses are copied between threads", async () => {
+test("1,000 concurrent misses reach the machine once per thread and are reported, and every thread serves the stored response", async () => {
   const stack = new TestStack();
   onTestFinished(() => stack.close());
   const proxy = {
@@ -25,11 +25,11 @@ test("1,000 concurrent misses reach the machine once per thread and are reported
   await cluster.start("edge");
   const edge = cluster.host("edge");
   let fetches = 0;
-  let copiedFetches = 0;
+  let sharedFetches = 0;
   const allArrived = Promise.withResolvers<void>();
   const port = await stack.http(({ url }, response) => {
     response.setHeader("cache-control", "max-age=3600");
-    if (url?.startsWith("/copied/")) return void response.end(String((copiedFetches += 1)));
+    if (url === "/shared") return void response.end(String((sharedFetches += 1)));
     if (url !== "/page") return void response.end("x".repeat(101));
     fetches += 1;
     void allArrived.promise.then(() => response.end("page"));
@@ -70,22 +70,18 @@ test("1,000 concurrent misses reach the machine once per thread and are reported
     readFileSync(join(edge.folder, "access.log"), "utf8").match(/"app":"shop".*"cache":"hit"/g)
       ?.length;
   await expect.poll(loggedHits, PATIENT).toBe(hits);
-  await expect.poll(() => explain(), PATIENT).toContain(`hit on ${fetches} of 2 threads`);
+  await expect.poll(() => explain(), PATIENT).toContain("hit if the variant matches");
   expect(await explain("&header=If-Match:*")).toContain("bypassed because of the header if-match");
   const command = ["explain", "http://shop.test/page", "--config", edge.configFile];
   await expect
     .poll(async () => (await callPatina(command)).stdout, PATIENT)
-    .toMatch(/cache +hit on/);
+    .toMatch(/cache +hit if/);
 
-  // A copy can time out on a loaded host, so each attempt uses a new URL.
-  await until("both threads have a response that was fetched once", async () => {
-    const before = copiedFetches;
-    for (let left = 8; left > 0; left -= 1) {
-      const client = await stack.client({ port: edge.httpPort });
-      client.write(`GET /copied/${before} HTTP/1.1\r\nhost: shop.test\r\n\r\n`);
-      await client.response();
-    }
-    const { text } = await edge.api("GET", `/v1/explain?url=http://shop.test/copied/${before}`);
-    return copiedFetches === before + 1 && text.includes("hit on 2 of 2 threads");
-  });
+  await edge.request("shop.test", "/shared");
+  await until("the response is stored", async () =>
+    (await edge.api("GET", "/v1/explain?url=http://shop.test/shared")).text.includes("hit if"),
+  );
+  for (const client of clients) client.write("GET /shared HTTP/1.1\r\nhost: shop.test\r\n\r\n");
+  await Promise.all(clients.map((client) => client.response()));
+  expect(sharedFetches).toBe(1);
 });

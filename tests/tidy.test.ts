@@ -458,6 +458,7 @@ const PROXY_ORDER: readonly string[] = [
 /** Path prefixes that a filter may import from outside its own directory. */
 const FILTER_IMPORTS = [
   "proxy/sockets/core/client-tls.ts",
+  "proxy/sockets/poison.ts",
   "proxy/tls/core/server-names.ts",
   "proxy/exchange/filter.ts",
   "proxy/exchange/errors.ts",

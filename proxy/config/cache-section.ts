@@ -8,8 +8,8 @@ export const cacheSection = z.strictObject({
     .max(2 ** 40, "at most 1 TiB")
     .default(268_435_456)
     .describe(
-      "Total memory for the responses of apps with the setting `cache`. Each data-plane thread has its" +
-        " own cache, with an equal part of this memory. 0 turns the cache off for all apps.",
+      "Total memory for the responses of apps with the setting `cache`. All data-plane threads share" +
+        " it, and its index uses a further 5%. 0 turns the cache off for all apps.",
     ),
   app_share: share
     .min(0.01, "at least 0.01")
@@ -23,7 +23,7 @@ export const cacheSection = z.strictObject({
     .default(8_388_608)
     .describe(
       "The largest response body that is stored. Larger ones stream through, as do those above a" +
-        " quarter of an app's share on one thread.",
+        " quarter of an app's share.",
     ),
   purges_per_minute: wholeNumber
     .min(1, "at least 1")

@@ -95,8 +95,11 @@ export interface ExchangeClient {
    * `clientDrained`. `isLast` means that these bytes end both the response and the connection.
    */
   write(bytes: Uint8Array, isLast?: boolean): boolean;
-  /** Like `write`, for two buffers in one system call. Returns null, and writes nothing, if it cannot. */
-  writePair?(first: Uint8Array, second: Uint8Array): boolean | null;
+  /**
+   * Like `write`, for two buffers in one system call. Returns null, and writes nothing, if it cannot. It
+   * keeps no reference to `second`.
+   */
+  writePair?(first: Uint8Array, second: Buffer): boolean | null;
   /** Number of written bytes that have not been sent yet. */
   readonly pendingBytes: number;
   /**

@@ -279,7 +279,10 @@ export interface BackgroundOptions {
   readonly responseBytesMax: number;
 }
 
-/** A response in the form in which it is written. Its bytes must never change. */
+/** A stored body up to this size is sent in one write. It is also the most that a slow client has queued. */
+export const STORED_WRITE_BYTES_MAX = 131_072;
+
+/** A response in the form in which it is written. */
 export interface StoredReply {
   /** The app whose machine has sent the response. */
   readonly appId: string;
@@ -288,9 +291,12 @@ export interface StoredReply {
   readonly head: Buffer;
   /** Further header lines, each with its CRLF. */
   readonly lines: string;
-  /** The body, in chunks that are small enough to queue for a slow client. */
+  /**
+   * The body, in chunks of up to `STORED_WRITE_BYTES_MAX`. Their memory may be reused once the current call
+   * stack has returned, so no socket or stream may keep a reference to them.
+   */
   readonly body: readonly Buffer[];
-  /** Called if a slow client keeps the body in memory. Returns the function to call when that ends. */
+  /** Keeps the body valid for a slow client, until the returned function is called. */
   retain(): () => void;
 }
 

@@ -1,4 +1,9 @@
-/** Sends a response that a filter has stored, with backpressure and without parsing it again. */
+/**
+ * Sends a response that a filter has stored, with backpressure and without parsing it again.
+ *
+ * The body is in memory that other threads reuse. It is passed only to `writePair`, which does not keep it,
+ * and is copied for every other kind of write.
+ */
 import { METHOD } from "../http/core/methods.ts";
 import { bytesOf } from "../http/core/bytes.ts";
 import {
@@ -8,7 +13,7 @@ import {
 } from "../http/core/response-head-writer.ts";
 import { commitRequest } from "./compose-request.ts";
 import type { ExchangeContext } from "./exchange-context.ts";
-import type { StoredReply } from "./filter.ts";
+import { STORED_WRITE_BYTES_MAX, type StoredReply } from "./filter.ts";
 import type { ReceivedHead } from "./received-head.ts";
 import { ResponsePace } from "./response-pace.ts";
 
@@ -33,11 +38,9 @@ export class StoredSender {
     const body = record.methodId === METHOD.head ? NO_BODY : reply.body;
     this.isPersistent = this.#context.isPersistent;
     record.status = reply.status;
-    const hasRoom = this.#writeStart(reply, body);
-    if (body.length <= 1) return true;
     this.#body = body;
-    this.#nextChunk = 1;
-    if (hasRoom && this.#writeChunks()) return true;
+    this.#nextChunk = 0;
+    if (this.#writeChunks(reply)) return true;
     commitRequest(parts, record);
     this.#release = reply.retain();
     this.#pace.reset();
@@ -47,7 +50,7 @@ export class StoredSender {
 
   /** Continues after the client's write buffer has drained. Returns true once everything is written. */
   resume(): boolean {
-    if (this.#writeChunks()) return true;
+    if (this.#writeChunks(null)) return true;
     this.#pace.moved();
     return false;
   }
@@ -63,40 +66,62 @@ export class StoredSender {
     this.#release = null;
   }
 
-  /** Writes the head and the first chunk in one system call. Returns false on backpressure. */
-  #writeStart(reply: StoredReply, body: readonly Buffer[]): boolean {
+  /** Writes until the client applies backpressure. Returns true if nothing is left. */
+  #writeChunks(reply: StoredReply | null): boolean {
+    const { length } = this.#body;
+    let hasRoom = this.#writeNext(reply);
+    while (hasRoom && this.#nextChunk < length) hasRoom = this.#writeNext(null);
+    return this.#nextChunk === length;
+  }
+
+  /** Writes the head of `reply`, if given, and some chunks together. Returns false on backpressure. */
+  #writeNext(reply: StoredReply | null): boolean {
     const { client, parts, record } = this.#context;
     const { responseSlab, writer } = parts;
-    const first = body.length === 0 ? NO_BYTES : (body[0] as Buffer);
-    if (first.length > COPIED_BYTES_MAX && client.idleHandle?.writePair !== undefined) {
+    const body = this.#body;
+    const start = this.#nextChunk;
+    let [end, length] = [start, 0];
+    while (end < body.length && length + (body[end] as Buffer).length <= STORED_WRITE_BYTES_MAX)
+      length += (body[end++] as Buffer).length;
+    this.#nextChunk = end;
+    const isSingle = end - start === 1 && length > COPIED_BYTES_MAX;
+    if (isSingle && client.idleHandle?.writePair !== undefined) {
       this.#writeHead(reply, 0);
       const head = responseSlab.commit(writer.at);
-      const hasRoom = client.writePair?.(head, first) ?? null;
+      const hasRoom = client.writePair?.(head, body[start] as Buffer) ?? null;
       if (hasRoom === null || !client.holdsBytes) responseSlab.rewind(head);
       if (hasRoom !== null) {
-        record.bytesOut += head.length + first.length;
+        record.bytesOut += head.length + length;
         return hasRoom;
       }
     }
-    this.#writeHead(reply, first.length);
-    writer.all(first);
+    this.#writeHead(reply, length);
+    // `set` copies shared memory byte by byte, which is ten times slower.
+    for (let at = start; at < end; at += 1)
+      writer.at += (body[at] as Buffer).copy(writer.target, writer.at);
     const bytes = responseSlab.commit(writer.at);
     record.bytesOut += bytes.length;
-    const hasRoom = client.write(bytes, !this.isPersistent && body.length <= 1);
+    const hasRoom = client.write(
+      bytes,
+      reply !== null && !this.isPersistent && end === body.length,
+    );
     if (!client.holdsBytes) responseSlab.rewind(bytes);
     return hasRoom;
   }
 
-  #writeHead({ head, lines }: StoredReply, bodyBytes: number): void {
+  /** Points the writer at space for `bodyBytes`, which follows the head of `reply` if that is given. */
+  #writeHead(reply: StoredReply | null, bodyBytes: number): void {
     const { client, parts, record } = this.#context;
     const { responseSlab, writer } = parts;
     const { addedLines } = client;
     const addedBytes = RESPONSE_ADDED_BYTES_MAX + record.idEnd - record.idStart + addedLines.length;
-    responseSlab.reserve(head.length + lines.length + addedBytes + bodyBytes);
+    const headBytes = reply === null ? 0 : reply.head.length + reply.lines.length + addedBytes;
+    responseSlab.reserve(headBytes + bodyBytes);
     writer.target = responseSlab.bytes;
     writer.at = responseSlab.at;
-    writer.all(head);
-    writer.text(lines);
+    if (reply === null) return;
+    writer.all(reply.head);
+    writer.text(reply.lines);
     if (record.policy.hasVia !== false) writer.all(writer.via[1]);
     writer.all(X_REQUEST_ID);
     writer.put(record.head, record.idStart, record.idEnd);
@@ -105,17 +130,6 @@ export class StoredSender {
     if (!this.isPersistent) writer.all(CONNECTION_CLOSE);
     else if (record.httpMinor === 0) writer.all(CONNECTION_KEEP_ALIVE);
     writer.endLine();
-  }
-
-  #writeChunks(): boolean {
-    const { client, record } = this.#context;
-    const body = this.#body;
-    while (this.#nextChunk < body.length) {
-      const chunk = body[this.#nextChunk++] as Buffer;
-      record.bytesOut += chunk.length;
-      if (!client.write(chunk)) break;
-    }
-    return this.#nextChunk === body.length;
   }
 }
 
@@ -144,6 +158,5 @@ export function composeSummary(
 
 /** A chunk of up to this size is copied behind the head, even if the socket can write two buffers. */
 const COPIED_BYTES_MAX = 4_096;
-const NO_BYTES = Buffer.alloc(0);
 const NO_BODY: readonly Buffer[] = [];
 const X_REQUEST_ID = bytesOf("x-request-id: ");

@@ -110,7 +110,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
     return keepsUp;
   }
 
-  writePair(first: Uint8Array, second: Uint8Array): boolean | null {
+  writePair(first: Uint8Array, second: Buffer): boolean | null {
     const hasRoom = this.#socket.writePair?.(first, second) ?? null;
     this.holdsBytes = this.pendingBytes > 0;
     return hasRoom;

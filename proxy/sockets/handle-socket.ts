@@ -159,7 +159,7 @@ export class HandleSocket implements ClientSocket, HandleOwner {
   }
 
   /** Like `write`, for two buffers in one system call. Returns null, and writes nothing, if it cannot. */
-  writePair(first: Uint8Array, second: Uint8Array): boolean | null {
+  writePair(first: Uint8Array, second: Buffer): boolean | null {
     const handle = this.#isCorked || this.relay !== null ? null : this.idleHandle;
     if (handle?.writePair === undefined) return null;
     this.writableLength = first.length + second.length;

@@ -112,13 +112,16 @@ export class NativeHandle implements SocketHandle, Polled, QueuedSender {
     return sent < 0 ? sent : this.#keep(Buffer.copyBytesFrom(bytes, sent, length - sent));
   }
 
-  writePair(first: Uint8Array, second: Uint8Array): number {
+  writePair(first: Uint8Array, second: Buffer): number {
     const result = this.#beginWrite() ? this.#calls.sendPair(this.#fd, first, second) : 0;
     const sent = result === AGAIN ? 0 : result;
     if (sent < 0) return sent;
-    if (sent >= first.length) return this.#keepRest(second, sent - first.length);
-    this.#keep(first.subarray(sent));
-    return this.#keep(second);
+    if (sent === first.length + second.length) return 0;
+    if (sent < first.length) this.#keep(first.subarray(sent));
+    const start = Math.max(0, sent - first.length);
+    const rest = Buffer.allocUnsafeSlow(second.length - start);
+    second.copy(rest, 0, start);
+    return this.#keep(rest);
   }
 
   writeAll(pieces: readonly Uint8Array[]): number {

@@ -194,8 +194,8 @@ export interface SocketHandle {
    * packet.
    */
   writeLast?(bytes: Uint8Array): number;
-  /** Like `write`, for two buffers in one system call. */
-  writePair?(first: Uint8Array, second: Uint8Array): number;
+  /** Like `write`, for two buffers in one system call. The caller may reuse `second` immediately. */
+  writePair?(first: Uint8Array, second: Buffer): number;
   writeAll(pieces: readonly Uint8Array[]): number;
   /** Closes the sending side. No write may be pending. */
   shutdown(then: () => void): void;
@@ -255,7 +255,7 @@ export interface ClientSocket {
   /** This member and the next three are not part of `net.Socket`. See `HandleSocket`. */
   readonly idleHandle?: SocketHandle | null;
   writeLast?(bytes: Uint8Array): boolean;
-  writePair?(first: Uint8Array, second: Uint8Array): boolean | null;
+  writePair?(first: Uint8Array, second: Buffer): boolean | null;
   acknowledge?(): void;
   write(bytes: Uint8Array, whenWritten?: () => void): boolean;
   cork(): void;

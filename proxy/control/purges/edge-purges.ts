@@ -117,7 +117,6 @@ async function startApplying(context: Context, listEdges: ListEdges): Promise<Ed
       for (const part of [follower, survey, relay, deploys]) part?.stop();
       bus.close();
       outbox.send({ kind: "suspend" });
-      outbox.close();
     },
   };
 }

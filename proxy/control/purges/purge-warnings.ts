@@ -26,7 +26,9 @@ export async function warningsFor(
     return [text, ...new Set(warnings)];
   }
   for (const hostname of new Set(targets.map((target) => partsOf(target).hostname))) {
-    if (hostname === "" || (await reachesApp(hostname, app, directory))) continue;
+    const owner = hostname === "" ? app : await ownerOf(hostname, directory);
+    // Only the app's own consent counts, so that its token learns nothing about another app's rules.
+    if (owner === app || (owner !== null && listsApp(settings["route_from"], owner))) continue;
     warnings.push(
       `in this host's cluster, the hostname ${hostname} does not lead to ${app}; check it, or start a path with a slash`,
     );
@@ -51,22 +53,16 @@ function spellingWarning([kind, value]: PurgeTarget): string[] {
     : [];
 }
 
-async function reachesApp(
-  hostname: string,
-  app: string,
-  directory: AppDirectory,
-): Promise<boolean> {
+async function ownerOf(hostname: string, directory: AppDirectory): Promise<string | null> {
   const labels = hostname.split(".");
   const wildcards = labels
     .slice(1, 1 + WILDCARDS_MAX)
     .map((_, at) => `*.${labels.slice(at + 1).join(".")}`);
   for (const name of [hostname, ...wildcards]) {
     const owner = await directory.appOf(name);
-    if (owner === null) continue;
-    // An app token must not learn about the rules of an app that may not route to it.
-    return owner === app || listsApp((await directory.settingsOf(app))?.["route_from"], owner);
+    if (owner !== null) return owner;
   }
-  return false;
+  return null;
 }
 
 /** Returns the apps to which a split or a rule may send a request for one of the targets. */

@@ -1,7 +1,7 @@
 /** Follows a request that the cache has forwarded: stores its response, or applies a 304 to a stale entry. */
 import {
+  type BodyTap,
   CONTINUE,
-  type Header,
   type RequestView,
   type ResponseObserver,
   type ResponseVerdict,
@@ -9,42 +9,38 @@ import {
   type REPLY,
 } from "../../exchange/filter.ts";
 import { WAS_SKIPPED } from "../../http/content-codings.ts";
-import { BodyCollector } from "./body-collector.ts";
 import {
-  type CacheRequest,
-  CONDITIONS,
-  isBoundToMachine,
-  KEY_LENGTH_MAX,
-} from "./cache-request.ts";
-import type { NewEntry } from "./cache-store.ts";
-import type { Entry, Resource } from "./entries.ts";
-import {
-  type Arrival,
-  type Freshness,
-  freshnessOf,
-  isPrivate,
-  type ValuesOf,
-} from "./freshness.ts";
+  allowedFreshnessOf,
+  type Candidate,
+  declaredBytesOf,
+  identify,
+  isExpected,
+  isWorthStoring,
+} from "./admission.ts";
+import { type CacheRequest, CONDITIONS } from "./cache-request.ts";
+import { type Freshness, isPrivate, type ValuesOf } from "./freshness.ts";
 import { describeForwarded } from "./pass-through.ts";
 import { type FetchOutcome, PendingResponse } from "./pending-response.ts";
-import { hasProof } from "./provenance.ts";
-import { tagHashesOf } from "./purge-log.ts";
 import {
   conditionsFor,
   describesSameResponse,
   fitsInHead,
   HEAD_BYTES_MAX,
+  isUnaffected,
 } from "./revalidation.ts";
-import { isForbiddenByUpstream, isStorableStatus, setsCookie } from "./storable.ts";
+import { isStorableStatus } from "./storable.ts";
+import type { Entry, EntryIdentity } from "./store/cache-store.ts";
+import type { EntryWriter } from "./store/entry-writer.ts";
+import type { FetchTicket } from "./store/shared-store.ts";
 import {
-  type StoredBody,
+  linesOf,
+  type StoredHead,
   storedHeadersOf,
   StoredResponse,
   updateHeaders,
   valuesIn,
 } from "./stored-response.ts";
 import type { AppCache } from "./thread-cache.ts";
-import { varyIdOf, varyNamesOf, varyRuleOf } from "./variants.ts";
 
 export interface FetchPlan {
   readonly cache: AppCache;
@@ -57,72 +53,80 @@ export interface FetchPlan {
   readonly reason: "uri-miss" | "vary-miss" | "stale" | "request";
 }
 
+interface NewEntry {
+  readonly identity: EntryIdentity;
+  readonly head: StoredHead;
+}
+
 export class CacheFetch implements ResponseObserver {
   readonly #plan: FetchPlan;
-  readonly #resource: Resource;
-  readonly #purgeSerial: number;
+  readonly #ticket: FetchTicket;
   readonly #startedAtMs: number;
   /** The client's request, or null for a background fetch. */
   #request: RequestView | null = null;
   #pending: PendingResponse | null = null;
-  #collector: BodyCollector | null = null;
+  #writer: EntryWriter | null = null;
 
   constructor(plan: FetchPlan) {
     const { cache, lookup } = plan;
     this.#plan = plan;
-    this.#resource = cache.thread.store.beginFetch(lookup.app, cache.revision, lookup.url);
-    this.#purgeSerial = this.#resource.partition.purges.serial;
+    this.#ticket = cache.thread.store.shared.ticketFor(lookup.app, lookup.url);
     this.#startedAtMs = cache.thread.clock.nowMs;
   }
 
-  /** Fetches the complete response with a copy of `request`, unless the app has too many such fetches. */
-  static startInBackground(request: RequestView, plan: FetchPlan, resource: Resource): boolean {
-    if (resource.partition.backgroundFetches >= BACKGROUND_FETCHES_MAX) return false;
+  /** Fetches the complete response with a copy of `request`, unless this thread is already fetching it. */
+  static startInBackground(request: RequestView, plan: FetchPlan): void {
+    const { cache, entry, lookup, pendingKey } = plan;
+    const { backgroundFetchesByApp: counts, bodyBytesMax, pending } = cache.thread;
+    const count = counts.get(lookup.app) ?? 0;
+    if (count >= BACKGROUND_FETCHES_MAX || pending.has(pendingKey)) return;
+    counts.set(lookup.app, count + 1);
     const observer = new CacheFetch(plan);
-    observer.#resource.partition.backgroundFetches += 1;
     observer.acceptWaiters();
     request.repeatInBackground({
       observer,
-      omitted: [...CONDITIONS, "cache-control"],
-      added: [
-        ...conditionsFor(plan.entry?.response),
-        ...(plan.lookup.offered === plan.cache.offered ? [] : [NO_TRANSFORM]),
-      ],
+      // A request with `no-transform` has the key of the uncompressed variant.
+      omitted: lookup.offered === cache.offered ? [...CONDITIONS, "cache-control"] : CONDITIONS,
+      added: conditionsFor(entry?.response),
       // The limit includes the head and the chunk framing.
-      responseBytesMax: plan.cache.thread.bodyBytesMax * 2 + HEAD_BYTES_MAX,
+      responseBytesMax: bodyBytesMax * 2 + HEAD_BYTES_MAX,
     });
-    return true;
   }
 
   /** Fetches with the client's own request. */
   start(request: RequestView): void {
     this.#request = request;
     request.observe(this);
-    const validators = conditionsFor(this.#plan.entry?.response);
-    if (validators.length === 0) return;
+    const conditions = conditionsFor(this.#plan.entry?.response);
+    if (conditions.length === 0) return;
     // The client's conditions are evaluated against the entry once that has been revalidated.
     request.removeHeader("if-none-match");
     request.removeHeader("if-modified-since");
-    for (const [name, value] of validators) request.addHeader(name, value);
+    for (const [name, value] of conditions) request.addHeader(name, value);
   }
 
   acceptWaiters(): void {
-    this.#pending = new PendingResponse(this.#purgeSerial, () => this.#settle("uncacheable"));
-    (this.#resource.pending ??= new Map()).set(this.#plan.pendingKey, this.#pending);
+    this.#pending = new PendingResponse(this.#ticket, () => this.#settle("uncacheable"));
+    this.#plan.cache.thread.pending.set(this.#plan.pendingKey, this.#pending);
   }
 
   onResponse(request: RequestView, response: ResponseView): ResponseVerdict {
-    const { entry, lookup, reason } = this.#plan;
+    const { cache, entry, lookup, reason } = this.#plan;
     const { status } = response;
-    // The hostname may have moved to another app since the lookup.
-    const isOwn = response.upstream.appId === lookup.app;
+    const valuesOf: ValuesOf = (name) => response.editedValues(name);
+    const delaySeconds = (cache.thread.clock.nowMs - this.#startedAtMs) / 1_000;
+    const candidate = { cache, lookup, request, response, status, valuesOf, delaySeconds };
     if (status === 304 && entry !== null && conditionsFor(entry.response).length > 0)
-      return this.#revalidate(request, response, entry);
-    if (isOwn && STALE_IF_ERROR_STATUSES.includes(status)) {
+      return this.#revalidate(candidate, entry);
+    if (response.upstream.appId === lookup.app && STALE_IF_ERROR_STATUSES.includes(status)) {
       const verdict = this.#serveStale(request, `fwd=stale; fwd-status=${status}`);
       if (verdict !== CONTINUE) return verdict;
     }
-    describeForwarded(response, `fwd=${reason}${this.#store(request, response)}`);
+    const added = lookup.isHead && this.#request !== null ? null : this.#admit(candidate);
+    describeForwarded(
+      response,
+      `fwd=${reason}${added === null ? "" : this.#store(response, added)}`,
+    );
     return CONTINUE;
   }
 
@@ -138,248 +142,192 @@ export class CacheFetch implements ResponseObserver {
   onEnd(isRerouted: boolean): void {
     if (isRerouted) this.#reject();
     this.#settle(this.#request === null ? "failed" : "retry");
-    this.#collector?.discard();
-    if (this.#request === null) this.#resource.partition.backgroundFetches -= 1;
+    this.#writer?.close();
+    if (this.#request === null) {
+      const { cache, lookup } = this.#plan;
+      const counts = cache.thread.backgroundFetchesByApp;
+      const left = (counts.get(lookup.app) as number) - 1;
+      if (left === 0) counts.delete(lookup.app);
+      else counts.set(lookup.app, left);
+    }
     this.#request = null;
-    this.#plan.cache.thread.store.endFetch(this.#resource);
   }
 
-  /** Starts to collect the body if the response is cacheable. Returns the rest of `Cache-Status`. */
-  #store(request: RequestView, response: ResponseView): string {
-    const { cache, lookup } = this.#plan;
-    const { status } = response;
-    const isBackground = this.#request === null;
-    if (lookup.isHead && !isBackground) return "";
-    const valuesOf: ValuesOf = (name) => response.editedValues(name);
-    const freshness = this.#freshnessOf(
-      response,
-      valuesOf,
-      this.#defaultOf(request, status, valuesOf),
-    );
-    const identity = freshness && this.#identify(request, valuesOf);
-    const declaredBytes = declaredBytesOf(response);
+  /** Returns the entry to store. If there is none, it has released the waiters. */
+  #admit(candidate: Candidate): NewEntry | null {
+    const { cache, lookup, request, response, status, valuesOf } = candidate;
+    const { bodyBytesMax, clock, uncacheable } = cache.thread;
+    const freshness = allowedFreshnessOf(candidate);
+    const found = freshness && identify(candidate);
     const isAllowed = isStorableStatus(status) || status === 206 || status === 304;
-    const fits = declaredBytes <= cache.thread.bodyBytesMax;
-    if (!freshness || !identity || !isAllowed || !fits || !this.#isExpected(request, response)) {
+    const fits = declaredBytesOf(response) <= bodyBytesMax;
+    const isOwnRequest = this.#request !== null;
+    if (!freshness || !found || !isAllowed || !fits || !isExpected(candidate)) {
       // A 304 need not repeat the headers that would make the complete response cacheable.
       const isUnknown = status === 304 && !lookup.isAuthenticated && !isPrivate(valuesOf);
       if (status >= 500 || isUnknown) this.#settle("failed");
       else this.#reject();
-      return "";
+    } else if (status === 206 || status === 304 || (lookup.range !== "" && isOwnRequest)) {
+      // Compression skips a request with `Range`, so even a 200 is not what other clients would receive.
+      this.#settle("failed");
+      const isUseful = isOwnRequest && freshness.lifetimeSeconds > freshness.ageSeconds;
+      if (isUseful && !uncacheable.hasRecent(this.#plan.pendingKey))
+        CacheFetch.startInBackground(request, this.#plan);
+    } else if (!isWorthStoring(freshness, valuesOf)) this.#reject();
+    // An uncompressed body would outlast the overload that has caused it.
+    else if (request.get(WAS_SKIPPED) === true) this.#settle("failed");
+    else {
+      // No waiter should wait for a body that it cannot use.
+      if (!isServable(freshness)) this.#settle("uncacheable");
+      this.#pending?.announce(found.rule, found.identity.key);
+      const lines = linesOf(storedHeadersOf(response.allEditedHeaders()));
+      return {
+        identity: found.identity,
+        head: { status, lines, freshness, receivedAtMs: clock.nowMs },
+      };
     }
-    // Compression skips a request with `Range`, so even a 200 is not what other clients would receive.
-    if (status === 206 || status === 304 || (lookup.range !== "" && !isBackground)) {
-      const isUseful = !isBackground && freshness.lifetimeSeconds > freshness.ageSeconds;
-      const isFetched = isUseful && this.#fetchComplete(request);
-      this.#settle(isFetched ? "retry" : "failed");
-      return "";
-    }
-    if (!isWorthStoring(freshness, valuesOf)) {
-      this.#reject();
-      return "";
-    }
-    // The uncompressed body would outlast the overload that has caused it.
-    if (request.get(WAS_SKIPPED) === true) {
+    return null;
+  }
+
+  /** Starts to copy the body into the store. Returns the rest of `Cache-Status`. */
+  #store(response: ResponseView, added: NewEntry): string {
+    const { bodyBytesMax, store } = this.#plan.cache.thread;
+    const declaredBytes = response.hasBody ? declaredBytesOf(response) : 0;
+    const writer = (this.#writer = store.open(this.#ticket, added, declaredBytes));
+    if (writer === null) {
+      this.#supersede();
       this.#settle("failed");
       return "";
     }
-    if (freshness.ageSeconds >= freshness.lifetimeSeconds + freshness.whileRevalidateSeconds)
-      this.#settle("uncacheable");
-    // Waiters for another variant need not wait for this body.
-    this.#pending?.announce(identity.varyRule, identity.key);
-    const headers = storedHeadersOf(response.allEditedHeaders());
-    const parts = { status, headers, freshness, receivedAtMs: cache.thread.clock.nowMs };
-    const commit = (body: StoredBody | null): void => {
-      if (body === null) this.#reject();
-      else this.#commit({ ...identity, response: new StoredResponse(parts, body) });
-    };
-    this.#collector = new BodyCollector({
-      store: cache.thread.store,
-      partition: this.#resource.partition,
-      bytesMax: cache.thread.bodyBytesMax,
-      expectedBytes: declaredBytes,
-      onEnd: commit,
-    });
-    response.tapBody(this.#collector);
+    response.tapBody(this.#tapFor(writer, added));
     const knownBytes = declaredBytes || (response.completeBodyBytes ?? Infinity);
-    return knownBytes <= cache.thread.bodyBytesMax ? "; stored" : "; detail=storing";
+    return knownBytes <= bodyBytesMax ? "; stored" : "; detail=storing";
   }
 
-  #fetchComplete(request: RequestView): boolean {
-    const { cache, lookup, pendingKey } = this.#plan;
-    if (cache.thread.uncacheable.hasRecent(lookup, pendingKey)) return false;
-    const other = this.#resource.pending?.get(pendingKey);
-    if (other !== undefined && other !== this.#pending) return true;
-    return CacheFetch.startInBackground(request, this.#plan, this.#resource);
+  #tapFor(writer: EntryWriter, added: NewEntry): BodyTap {
+    const { bodyBytesMax: bytesMax } = this.#plan.cache.thread;
+    let length = 0;
+    return {
+      bytesMax,
+      write: (bytes, start, end) => {
+        length += end - start;
+        if (length <= bytesMax && writer.write(bytes, start, end)) return true;
+        writer.close();
+        this.#reject();
+        return false;
+      },
+      end: () => this.#commit(writer, added),
+    };
   }
 
-  #revalidate(request: RequestView, response: ResponseView, entry: Entry): ResponseVerdict {
-    const { cache, lookup, reason } = this.#plan;
-    const { clock, inbox, store } = cache.thread;
-    inbox.poll();
-    const stored = entry.response;
-    const received = response.allEditedHeaders();
-    const headers = updateHeaders(stored.headers, received);
-    const cookies = received.filter(([name]) => name === "set-cookie");
+  #revalidate(received: Candidate, entry: Entry): ResponseVerdict {
+    const { cache, lookup, request, response } = received;
+    const { clock, store } = cache.thread;
+    const { status, body } = entry.response;
+    const sent = response.allEditedHeaders();
+    const headers = updateHeaders(entry.response.headers, sent);
+    const cookies = sent.filter(([name]) => name === "set-cookie");
     const isUsable =
-      this.#isExpected(request, response) &&
-      describesSameResponse(stored, response) &&
+      isExpected(received) &&
+      describesSameResponse(entry.response, response) &&
       fitsInHead([...headers, ...cookies]);
-    if (!store.isValid(entry) || !store.canSend(entry) || !isUsable) {
-      this.#discard(entry);
+    // Another thread may have replaced the entry, in which case the repeated lookup finds the new one.
+    if (!isUsable || !store.isValid(entry) || !store.canSend(entry)) {
+      if (!isUsable) store.remove(entry);
       return this.#request === null ? CONTINUE : request.restart();
     }
-    const valuesOf: ValuesOf = (name) => valuesIn(name === "age" ? received : headers)(name);
-    const freshness = this.#freshnessOf(
-      response,
-      valuesOf,
-      this.#defaultOf(request, stored.status, valuesOf),
-    );
-    const parts = { status: stored.status, headers, receivedAtMs: clock.nowMs };
-    const updated = new StoredResponse(
-      { ...parts, freshness: freshness ?? UNCACHEABLE },
-      stored.body,
-    );
-    const identity = freshness && this.#identify(request, valuesOf);
-    const sentTags = response.editedValues("cache-tag");
-    const tags = sentTags.length === 0 ? entry.tags : tagHashesOf(sentTags);
-    if (!identity || tags === null) this.#reject();
+    const valuesOf: ValuesOf = (name) => valuesIn(OF_THE_304.includes(name) ? sent : headers)(name);
+    const candidate = { ...received, status, valuesOf };
+    const freshness = allowedFreshnessOf(candidate);
+    const identity = freshness && identify(candidate)?.identity;
+    const lines = linesOf(headers);
+    const head = { status, lines, freshness: freshness ?? UNCACHEABLE, receivedAtMs: clock.nowMs };
+    const updated = new StoredResponse(head, body);
+    store.touch(entry);
+    if (!identity) this.#reject();
     else {
-      store.touch(entry);
-      this.#commit({ ...identity, tags, response: updated });
+      const tags = valuesOf("cache-tag").length === 0 ? entry.tags : identity.tags;
+      if (isUnaffected(entry, { tags, response: updated })) this.#settle("uncacheable");
+      else this.#renew(entry, { identity: { ...identity, tags }, head });
     }
     if (this.#request === null) return CONTINUE;
     request.cacheResult = "revalidated";
-    const reply = updated.replyTo(lookup, clock.nowMs, `fwd=${reason}; fwd-status=304`);
-    const lines = cookies.map(([name, value]) => `${name}: ${value}\r\n`).join("");
-    return request.replyStored({ ...reply, lines: reply.lines + lines });
+    const reply = updated.replyTo(lookup, clock.nowMs, `fwd=${this.#plan.reason}; fwd-status=304`);
+    return request.replyStored({ ...reply, lines: reply.lines + linesOf(cookies) });
+  }
+
+  /** Stores a copy of the body with the new head, because other threads may be reading the entry. */
+  #renew({ response: { body } }: Entry, added: NewEntry): void {
+    const writer = this.#plan.cache.thread.store.open(this.#ticket, added, body.length);
+    this.#writer = writer;
+    if (writer !== null && body.chunks.every((chunk) => writer.write(chunk, 0, chunk.length)))
+      this.#commit(writer, added);
+    else this.#settle("failed");
   }
 
   #serveStale(request: RequestView, outcome: string): typeof CONTINUE | typeof REPLY {
     const { cache, entry, lookup } = this.#plan;
-    const { clock, inbox, store } = cache.thread;
-    const graceSeconds = entry?.response.freshness.ifErrorSeconds ?? 0;
-    if (entry === null || graceSeconds === 0 || !store.canSend(entry)) return CONTINUE;
-    inbox.poll();
-    if (!entry.response.isUsableAt(clock.nowMs, graceSeconds) || !store.isValid(entry))
+    const { clock, store } = cache.thread;
+    if (entry === null || entry.response.freshness.ifErrorSeconds === 0) return CONTINUE;
+    // Another thread may have replaced the entry since the lookup.
+    const current = store.find(lookup, () => entry.key);
+    if (current === null || (lookup.isAuthenticated && !current.response.freshness.isPublic))
+      return CONTINUE;
+    const { response } = current;
+    if (
+      !response.isUsableAt(clock.nowMs, response.freshness.ifErrorSeconds) ||
+      !store.canSend(current)
+    )
       return CONTINUE;
     this.#settle("failed");
-    store.touch(entry);
+    store.touch(current);
     if (this.#request !== null) request.cacheResult = "stale";
-    return request.replyStored(entry.response.replyTo(lookup, clock.nowMs, outcome));
+    return request.replyStored(response.replyTo(lookup, clock.nowMs, outcome));
   }
 
-  /** Returns whether the app, settings and machine that the cache key stands for have sent the response. */
-  #isExpected(request: RequestView, response: ResponseView): boolean {
-    const { lookup } = this.#plan;
-    const { appId, isGateway } = response.upstream;
-    if (appId !== lookup.app || (isGateway && !hasProof(response, lookup))) return false;
-    // A new sticky cookie means that another machine has responded, which may run another version.
-    return !isBoundToMachine(request) || response.editedValues("set-cookie").length === 0;
-  }
-
-  #defaultOf(request: RequestView, status: number, valuesOf: ValuesOf): number | undefined {
-    if (status !== 200 && status !== 206 && status !== 304) return undefined;
-    // Another app's rule must not be able to give one of this app's pages the path of an asset.
-    const isOwnPath = request.isRoutedByHost || request.hostApp === this.#plan.lookup.app;
-    const target = isOwnPath ? request.target : request.upstreamTarget;
-    return this.#plan.cache.rules.defaultLifetimeOf(target, valuesOf("content-type").join());
-  }
-
-  /** Returns null if this request must not store the response. */
-  #freshnessOf(
-    response: ResponseView,
-    valuesOf: ValuesOf,
-    defaultSeconds: number | undefined,
-  ): Freshness | null {
-    const { cache, lookup } = this.#plan;
-    const arrival: Arrival = {
-      nowSeconds: Math.floor(Date.now() / 1_000),
-      delaySeconds: (cache.thread.clock.nowMs - this.#startedAtMs) / 1_000,
-    };
-    const freshness = freshnessOf(valuesOf, arrival, defaultSeconds);
-    if (freshness === null || (lookup.isAuthenticated && !freshness.isPublic)) return null;
-    if (setsCookie(response, cache.stickyCookie)) return null;
-    return isForbiddenByUpstream(response, arrival) ? null : freshness;
-  }
-
-  /** Returns null if no lookup could find the response, or if a purge could miss it. */
-  #identify(request: RequestView, valuesOf: ValuesOf): Omit<NewEntry, "response"> | null {
-    const names = varyNamesOf(valuesOf("vary"));
-    const tags = tagHashesOf(valuesOf("cache-tag"));
-    if (names === null || tags === null) return null;
-    const { lookup } = this.#plan;
-    const varyRule = varyRuleOf(varyIdOf(names, lookup, valuesOf("content-encoding").join()));
-    const key = lookup.context + varyRule.variantOf(request, lookup);
-    if (key.length > KEY_LENGTH_MAX) return null;
-    return { url: this.#resource.url, key, varyRule, tags, purgeSerial: this.#purgeSerial };
-  }
-
-  #commit(added: NewEntry): void {
-    const { cache, lookup, pendingKey } = this.#plan;
-    const { clock, siblings, store, uncacheable } = cache.thread;
-    const { response } = added;
-    const isStored = store.add(this.#resource, added);
-    if (isStored) siblings?.offer(lookup.app, lookup.context, added);
-    if (isStored && !response.isUsableAt(clock.nowMs, response.freshness.whileRevalidateSeconds))
-      return this.#settle("uncacheable");
-    uncacheable.delete(lookup, pendingKey);
+  #commit(writer: EntryWriter, { head, identity }: NewEntry): void {
+    const { cache, entry, pendingKey } = this.#plan;
+    const isStored = writer.commit();
+    if (!isStored || entry?.key !== identity.key) this.#supersede();
+    if (!isServable(head.freshness)) return this.#settle("uncacheable");
+    cache.thread.uncacheable.delete(pendingKey);
     this.#settle("retry");
   }
 
-  /** Handles a response that is not stored. It supersedes the stale entry, unless it was for one user. */
   #reject(): void {
-    const { entry, lookup, reason } = this.#plan;
-    if (entry !== null && reason === "stale" && !lookup.isAuthenticated) this.#discard(entry);
+    this.#supersede();
     this.#settle("uncacheable");
   }
 
-  #discard(entry: Entry): void {
-    const { cache, lookup } = this.#plan;
-    cache.thread.store.remove(entry);
-    cache.thread.siblings?.withdraw({ app: lookup.app, url: entry.url, key: entry.key });
+  /** Removes the stale entry after a response that has not replaced it, unless that was for one user. */
+  #supersede(): void {
+    const { cache, entry, lookup, reason } = this.#plan;
+    if (entry !== null && reason === "stale" && !lookup.isAuthenticated)
+      cache.thread.store.remove(entry);
   }
 
   #settle(outcome: FetchOutcome): void {
-    const { cache, lookup, pendingKey } = this.#plan;
-    const { uncacheable } = cache.thread;
-    const pending = this.#pending;
-    if (outcome === "uncacheable") {
-      uncacheable.add(lookup, pendingKey);
-    }
-    if (pending === null) return;
+    const { cache, pendingKey } = this.#plan;
+    const { pending, uncacheable } = cache.thread;
+    if (outcome === "uncacheable") uncacheable.add(pendingKey);
+    if (this.#pending === null) return;
+    if (pending.get(pendingKey) === this.#pending) pending.delete(pendingKey);
+    this.#pending.settle(outcome);
     this.#pending = null;
-    const all = this.#resource.pending;
-    if (all?.get(pendingKey) === pending) all.delete(pendingKey);
-    if (all?.size === 0) this.#resource.pending = null;
-    pending.settle(outcome);
   }
 }
 
-/**
- * Returns whether a response that arrives stale can be served stale or revalidated. A date does not identify
- * a response that needs validation for every request, because each user may have another file at that URL.
- */
-function isWorthStoring(freshness: Freshness, valuesOf: ValuesOf): boolean {
-  const graceSeconds = Math.max(freshness.whileRevalidateSeconds, freshness.ifErrorSeconds);
-  if (freshness.ageSeconds < freshness.lifetimeSeconds + graceSeconds) return true;
-  if (valuesOf("etag").length > 0) return true;
-  return freshness.lifetimeSeconds > 0 && valuesOf("last-modified").length > 0;
-}
-
-/** Returns the size of the complete body, or 0 if it is not known yet. */
-function declaredBytesOf(response: ResponseView): number {
-  if (response.status !== 206)
-    return parseInt(response.editedValues("content-length").join(), 10) || 0;
-  return Number(/\/(\d+)$/.exec(response.editedValues("content-range").join())?.[1] ?? Infinity);
+/** Returns whether a response can be served without validation when it arrives. */
+function isServable({ ageSeconds, lifetimeSeconds, whileRevalidateSeconds }: Freshness): boolean {
+  return ageSeconds < lifetimeSeconds + whileRevalidateSeconds;
 }
 
 /** See RFC 5861 section 4. */
 const STALE_IF_ERROR_STATUSES = [500, 502, 503, 504];
 /** Limit per app and thread. No client connection bounds these fetches. */
 const BACKGROUND_FETCHES_MAX = 64;
-/** Keeps a background fetch uncompressed, like the request whose key it has. */
-const NO_TRANSFORM: Header = ["cache-control", "no-transform"];
+/** The headers that matter to the cache although they are not stored. */
+const OF_THE_304 = ["age", "cache-tag"];
 const UNCACHEABLE: Freshness = {
   ageSeconds: 0,
   lifetimeSeconds: 0,

@@ -13,13 +13,12 @@ import {
 import type { ProxyError } from "../../http/proxy-error.ts";
 import { CacheFetch, type FetchPlan } from "./cache-fetch.ts";
 import { CacheRequest } from "./cache-request.ts";
-import type { Entry, Resource } from "./entries.ts";
 import { describing, invalidating, proving } from "./pass-through.ts";
 import { type PendingResponse, WAIT_MS_MAX } from "./pending-response.ts";
 import { conditionsFor } from "./revalidation.ts";
+import type { Entry } from "./store/cache-store.ts";
 import { CACHE_NAME } from "./stored-response.ts";
 import type { AppCache } from "./thread-cache.ts";
-import { NO_VARY, type VaryRule } from "./variants.ts";
 
 export class CacheFilter implements Filter {
   readonly #cache: AppCache;
@@ -41,10 +40,8 @@ export class CacheFilter implements Filter {
     if (!this.#cache.thread.isOn) return CONTINUE;
     if (!isSafe) return observe(request, this.#invalidating);
     if (!isRead) return observe(request, OTHER_METHOD);
-    const { inbox } = this.#cache.thread;
-    inbox.poll();
     const lookup = new CacheRequest(request, this.#cache, method === "HEAD");
-    if (!lookup.isBypass && !inbox.isSuspended) {
+    if (!lookup.isBypass && !this.#cache.thread.store.shared.isSuspended) {
       // A machine that saw an ignored parameter could put one client's value into everyone's response.
       if (lookup.upstreamTarget !== request.upstreamTarget)
         request.setTarget(lookup.upstreamTarget);
@@ -59,71 +56,55 @@ export class CacheFilter implements Filter {
   }
 
   #lookUp(request: RequestView, lookup: CacheRequest): RequestVerdict {
-    const { revision, thread } = this.#cache;
-    const { nowMs } = thread.clock;
-    const resource = thread.store.find(lookup.app, revision, lookup.url);
-    const entry = resource && this.#findEntry(request, lookup, resource);
-    if (entry === null) return this.#forward(request, this.#plan(request, lookup, resource, null));
+    const { clock, store } = this.#cache.thread;
+    const { nowMs } = clock;
+    // The variant under the URL's newest Vary rule, by which concurrent misses are grouped.
+    let variant: string | undefined;
+    const entry = store.find(lookup, (rule) => {
+      const own = rule.variantOf(request, lookup);
+      variant ??= own;
+      return lookup.context + own;
+    });
+    if (entry === null || (lookup.isAuthenticated && !entry.response.freshness.isPublic))
+      return this.#forward(request, this.#plan(request, lookup, null, variant));
     const { response } = entry;
     const isFresh = response.isUsableAt(nowMs, 0);
     const isUsable =
       isFresh || response.isUsableAt(nowMs, response.freshness.whileRevalidateSeconds);
-    if ((lookup.range !== "" && !response.hasStableBytes) || !thread.store.canSend(entry)) {
+    if ((lookup.range !== "" && !response.hasStableBytes) || !store.canSend(entry)) {
       request.cacheResult = "bypass";
       return observe(request, BYPASS);
     }
     if (!isUsable || (lookup.directives !== null && !satisfiesClient(lookup, entry, nowMs)))
-      return this.#forward(request, this.#plan(request, lookup, resource, entry));
-    if (!isFresh) this.#refresh(request, this.#plan(request, lookup, resource, entry), entry);
-    thread.store.touch(entry);
+      return this.#forward(request, this.#plan(request, lookup, entry, variant));
+    if (!isFresh && store.claimRefresh(entry, REFRESH_INTERVAL_MS))
+      CacheFetch.startInBackground(request, this.#plan(request, lookup, entry, variant));
+    store.touch(entry);
     request.cacheResult = isFresh ? "hit" : "stale";
     const outcome = request.get(WAITS) === undefined ? "hit" : "fwd=miss; collapsed";
     return request.replyStored(response.replyTo(lookup, nowMs, outcome));
   }
 
-  #findEntry(request: RequestView, lookup: CacheRequest, resource: Resource): Entry | null {
-    for (const { rule } of resource.varyGroups) {
-      const entry = resource.entries.get(lookup.context + rule.variantOf(request, lookup));
-      if (entry === undefined || !this.#cache.thread.store.isValid(entry)) continue;
-      return !lookup.isAuthenticated || entry.response.freshness.isPublic ? entry : null;
-    }
-    return null;
-  }
-
-  #plan(
-    request: RequestView,
-    lookup: CacheRequest,
-    resource: Resource | null,
-    entry: Entry | null,
-  ): FetchPlan {
+  #plan(request: RequestView, lookup: CacheRequest, entry: Entry | null, variant = ""): FetchPlan {
+    const { clock, pending } = this.#cache.thread;
+    const { app, context, isAuthenticated, revision, url } = lookup;
     // A URL can be cacheable for anonymous clients and private for the others.
-    const baseKey = `${lookup.isAuthenticated ? "+" : "-"}${lookup.context}`;
-    let variant = resource?.varyGroups[0]?.rule.variantOf(request, lookup) ?? "";
-    const arriving = resource?.pending?.get(baseKey + variant)?.variant;
+    const baseKey = `${app}\n${revision}\n${url}\n${isAuthenticated ? "+" : "-"}${context}`;
+    let pendingKey = baseKey + variant;
+    const arriving = pending.get(pendingKey)?.variant;
     if (arriving) {
       const wanted = arriving.rule.variantOf(request, lookup);
-      if (lookup.context + wanted !== arriving.key) variant = wanted;
+      if (context + wanted !== arriving.key) pendingKey = baseKey + wanted;
     }
-    const pendingKey = baseKey + variant;
-    const isFresh = entry?.response.isUsableAt(this.#cache.thread.clock.nowMs, 0) === true;
+    const isFresh = entry?.response.isUsableAt(clock.nowMs, 0) === true;
     const ofMiss = variant === "" ? "uri-miss" : "vary-miss";
     const reason = entry === null ? ofMiss : isFresh ? "request" : "stale";
     return { cache: this.#cache, lookup, entry, pendingKey, reason };
   }
 
-  #refresh(request: RequestView, plan: FetchPlan, entry: Entry): void {
-    const { nowMs } = this.#cache.thread.clock;
-    if (nowMs < entry.refreshAtMs || entry.resource.pending?.has(plan.pendingKey) === true) return;
-    entry.refreshAtMs = nowMs + REFRESH_INTERVAL_MS;
-    CacheFetch.startInBackground(request, plan, entry.resource);
-  }
-
   #forward(request: RequestView, plan: FetchPlan): RequestVerdict {
-    const { lookup } = plan;
     request.cacheResult = "miss";
-    const copied = this.#copyFromSibling(request, plan);
-    if (copied !== null) return wait(request, copied);
-    if (lookup.directives?.has("only-if-cached") === true) return request.reply(NOT_CACHED);
+    if (plan.lookup.directives?.has("only-if-cached") === true) return request.reply(NOT_CACHED);
     const canShare = this.#canShare(request, plan);
     const pending = canShare ? this.#pendingOf(plan) : null;
     if (pending !== null) return waitFor(request, pending);
@@ -135,32 +116,6 @@ export class CacheFilter implements Filter {
     fetch.start(request);
     request.set(FETCH, fetch);
     return CONTINUE;
-  }
-
-  /** Returns null if the request cannot expect a usable response from another thread. */
-  #copyFromSibling(
-    request: RequestView,
-    { entry, lookup, reason }: FetchPlan,
-  ): Promise<void> | null {
-    const { revision, thread } = this.#cache;
-    if (thread.siblings === null || reason === "request") return null;
-    if (request.get(FETCH) !== undefined || entry?.response.freshness.lifetimeSeconds === 0)
-      return null;
-    const earlier = request.get(COPY);
-    if (earlier?.retryWith === null) return null;
-    const { app, url } = lookup;
-    const resource = thread.store.find(app, revision, url);
-    const rule = earlier?.retryWith ?? resource?.varyGroups[0]?.rule ?? NO_VARY;
-    const key = lookup.context + rule.variantOf(request, lookup);
-    // This thread has the response, but an authenticated request may not use it.
-    if (entry === null && resource?.entries.has(key) === true) return null;
-    const copied = thread.siblings.copy({ app, revision, url, key, mustBeFresh: entry !== null });
-    if (copied === null) return null;
-    const attempt: CopyAttempt = { retryWith: null };
-    request.set(COPY, attempt);
-    return copied.then((actual) => {
-      if (earlier === undefined && actual?.id !== rule.id) attempt.retryWith = actual;
-    });
   }
 
   /** Returns false if this request and another one would probably not benefit from one fetch. */
@@ -175,14 +130,15 @@ export class CacheFilter implements Filter {
     if (isConditional && conditionsFor(entry?.response).length === 0) return false;
     // Most responses to such requests are private, so only a public entry justifies a wait.
     if (lookup.isAuthenticated && entry === null) return false;
-    return !this.#cache.thread.uncacheable.has(lookup, pendingKey);
+    return !this.#cache.thread.uncacheable.has(pendingKey);
   }
 
   #pendingOf({ lookup, pendingKey }: FetchPlan): PendingResponse | null {
-    const resource = this.#cache.thread.store.find(lookup.app, this.#cache.revision, lookup.url);
-    const pending = resource?.pending?.get(pendingKey);
-    if (resource === null || pending === undefined) return null;
-    return pending.purgeSerial === resource.partition.purges.serial ? pending : null;
+    const { pending, store } = this.#cache.thread;
+    const found = pending.get(pendingKey);
+    if (found === undefined || !store.shared.isValid(found.ticket)) return null;
+    const { purgeSerial } = store.shared.ticketFor(lookup.app, lookup.url);
+    return purgeSerial === found.ticket.purgeSerial ? found : null;
   }
 }
 
@@ -197,11 +153,7 @@ function waitFor(request: RequestView, pending: PendingResponse): RequestVerdict
   const event = pending.join().then((outcome) => {
     if (outcome !== "varies") waits.left = outcome === "retry" ? waits.left - 1 : 0;
   });
-  return wait(request, event);
-}
-
-/** Fetches and copies have separate timers, after which the request continues instead of failing. */
-function wait(request: RequestView, event: Promise<void>): RequestVerdict {
+  // The fetch has a shorter timer, after which the request continues instead of failing.
   return request.wait(event, WAIT_MS_MAX * 6, PROXY_ERRORS.ROUTE_QUEUE_TIMEOUT);
 }
 
@@ -225,12 +177,6 @@ function satisfiesClient(
   );
 }
 
-interface CopyAttempt {
-  /** The URL's actual rule, if the first attempt has assumed another one. Null ends the attempts. */
-  retryWith: VaryRule | null;
-}
-
-const COPY: RequestSlot<CopyAttempt> = { name: "copy from another thread's cache" };
 const FETCH: RequestSlot<CacheFetch> = { name: "cache fetch" };
 const WAITS: RequestSlot<{ left: number }> = { name: "remaining waits for a cache fetch" };
 const BYPASS = describing("fwd=bypass");

@@ -6,8 +6,8 @@ import type { TestResponse } from "../../testing/test-client.ts";
 import type { TestStack } from "../../testing/test-stack.ts";
 import { startRoute, type Transport } from "../../testing/test-transports.ts";
 import { PendingResponse, WAIT_MS_MAX } from "./pending-response.ts";
-import { PurgeOutbox } from "./purge-channel.ts";
 import type { Purge } from "./purges.ts";
+import { CacheStore } from "./store/cache-store.ts";
 
 export type Handler = (request: IncomingMessage, response: ServerResponse, count: number) => void;
 
@@ -31,6 +31,7 @@ export async function startCachedApp(
   handler: Handler,
   { transport = "HTTP/1.1", settings = {}, proxy = {} }: CachedAppOptions = {},
 ) {
+  vi.spyOn(CacheStore.prototype, "find");
   const quiet = { overload: { loop_delay_ms: 0 }, outliers: { ejected_share_max: 0 } };
   const route = await startRoute(stack, transport, { ...quiet, ...proxy });
   const app = {
@@ -66,9 +67,12 @@ export function outcomeOf({ headers }: TestResponse): string {
 }
 
 export function purge(kind: Purge["kind"], value = "", app = "a"): void {
-  const outbox = new PurgeOutbox();
-  outbox.send({ kind: "purges", purges: [{ app, kind, value }] });
-  outbox.close();
+  for (const store of usedStores()) store.shared.purge({ app, kind, value });
+}
+
+/** Returns the stores in which the test's edges have looked up a request. */
+export function usedStores(): CacheStore[] {
+  return [...new Set(vi.spyOn(CacheStore.prototype, "find").mock.contexts as CacheStore[])];
 }
 
 /**

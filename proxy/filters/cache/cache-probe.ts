@@ -1,14 +1,13 @@
-/** Lets `patina explain`, which runs on the table thread, look up a URL in the data-plane caches. */
+/** Lets `patina explain`, which runs on the table thread, look up a URL through a data-plane thread. */
 import { randomUUID } from "node:crypto";
 import { BroadcastChannel } from "node:worker_threads";
-import { sendToChannel } from "./named-channel.ts";
 
 export interface Probe {
   readonly app: string;
   readonly url: string;
 }
 
-/** The remaining lifetime in seconds of each of a thread's entries for the URL. It is negative if stale. */
+/** The remaining lifetime in seconds of each of the URL's entries. It is negative if the entry is stale. */
 type Lifetimes = readonly number[];
 
 /** Responds to probes for as long as the thread runs. */
@@ -22,30 +21,32 @@ export function serveProbes(lookUp: (probe: Probe) => Lifetimes): void {
 }
 
 /** Describes what a request for the URL would find. */
-export async function describeEntries(probe: Probe, threads: number): Promise<string> {
-  const replies = await collectReplies(probe, threads);
-  const lifetimes = replies.flat();
+export async function describeEntries(probe: Probe): Promise<string> {
+  const lifetimes = await firstReplyTo(probe);
   if (lifetimes.length === 0) return "miss, because no response is stored";
-  const seconds = lifetimes.reduce((most, one) => Math.max(most, one));
+  const seconds = Math.max(...lifetimes);
   if (seconds <= 0) return `the stored response has been stale for ${Math.abs(seconds)} s`;
-  const fresh = replies.filter((reply) => reply.some((one) => one > 0)).length;
-  return `hit on ${fresh} of ${threads} threads if the variant matches, fresh for ${seconds} s`;
+  return `hit if the variant matches, fresh for ${seconds} s`;
 }
 
-async function collectReplies(probe: Probe, threads: number): Promise<Lifetimes[]> {
+async function firstReplyTo(probe: Probe): Promise<Lifetimes> {
   const replyTo = randomUUID();
   const inbox = new BroadcastChannel(replyTo);
-  const replies: Lifetimes[] = [];
-  const { promise, resolve } = Promise.withResolvers<void>();
-  const timer = setTimeout(resolve, REPLY_MS);
-  inbox.addEventListener("message", (event) => {
-    if (replies.push((event as MessageEvent).data as Lifetimes) === threads) resolve();
-  });
+  const { promise, resolve } = Promise.withResolvers<Lifetimes>();
+  const timer = setTimeout(resolve, REPLY_MS, []);
+  inbox.addEventListener("message", (event) => resolve((event as MessageEvent).data as Lifetimes));
   sendToChannel(CHANNEL_NAME, { ...probe, replyTo });
-  await promise;
+  const lifetimes = await promise;
   clearTimeout(timer);
   inbox.close();
-  return replies;
+  return lifetimes;
+}
+
+/** Closes the channel immediately, because an open one would also receive other senders' messages. */
+function sendToChannel(name: string, message: unknown): void {
+  const channel = new BroadcastChannel(name);
+  channel.postMessage(message);
+  channel.close();
 }
 
 const CHANNEL_NAME = "patina-cache-probes";

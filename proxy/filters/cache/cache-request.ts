@@ -17,12 +17,15 @@ export interface KeySources {
   readonly digests: SettingsDigests;
   /** Identifies the app's settings in all regions. */
   readonly digest: string;
+  /** Like `digest`, but also changes if this edge receives the same settings again. */
+  readonly revision: string;
 }
 
 export class CacheRequest implements EncodingRequest, Provenance {
   readonly app: string;
   readonly service: string;
   readonly digest: string;
+  readonly revision: string;
   readonly routingApp: string;
   /** The hostname, path and query, in the form that purges use. */
   readonly url: string;
@@ -53,6 +56,7 @@ export class CacheRequest implements EncodingRequest, Provenance {
     this.app = request.app;
     this.service = request.service;
     this.digest = cache.digest;
+    this.revision = cache.revision;
     this.routingApp = cache.digests.routingAppOf(request);
     this.url = request.host + target;
     this.context = this.#routeOf(request, target);

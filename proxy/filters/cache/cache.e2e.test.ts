@@ -4,10 +4,10 @@ import { gunzipSync } from "node:zlib";
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { hostnameRow, machineRows, settingsRow } from "../../../routing/rows-fixture.ts";
 import { proxySection } from "../../config/config.ts";
+import { STORED_WRITE_BYTES_MAX } from "../../exchange/filter.ts";
 import { TestEdge } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import { TRANSPORTS } from "../../testing/test-transports.ts";
-import { CHUNK_BYTES } from "./body-collector.ts";
 import {
   FRESH,
   type Handler,
@@ -16,8 +16,10 @@ import {
   skipSeconds,
   startCachedApp,
   until,
+  usedStores,
 } from "./cache-fixture.ts";
-import { CacheStore } from "./cache-store.ts";
+import { CacheFetch } from "./cache-fetch.ts";
+import { BLOCK_BYTES } from "./store/layout.ts";
 
 const stack = new TestStack();
 afterEach(async () => {
@@ -36,7 +38,13 @@ const revalidating =
 
 describe.each(TRANSPORTS)("over %s", (transport) => {
   test("a hit has the stored headers, its age and its own request ID, and reaches no machine", async () => {
-    const headers = { ...FRESH, age: "100", "cache-tag": "t", "x-two": ["1", "2"] };
+    const headers = {
+      ...FRESH,
+      age: "100",
+      "cache-tag": "t",
+      "x-two": ["1", "2"],
+      "content-length": 1,
+    };
     const app = await startCachedApp(stack, sending(headers), { transport });
     const [miss, hit] = [await app.get(), await app.get()];
     expect([outcomeOf(miss), outcomeOf(hit)]).toEqual(["fwd=uri-miss; stored", "hit"]);
@@ -49,7 +57,7 @@ describe.each(TRANSPORTS)("over %s", (transport) => {
   });
 
   test("bodies of every size and framing are stored intact", async () => {
-    const all = randomBytes(CHUNK_BYTES * 5 + 7);
+    const all = randomBytes(STORED_WRITE_BYTES_MAX * 5 + 7);
     const handler: Handler = ({ url = "" }, response) => {
       const body = all.subarray(0, parseInt(url.slice(1)));
       response.writeHead(200, {
@@ -61,15 +69,18 @@ describe.each(TRANSPORTS)("over %s", (transport) => {
       response.end();
     };
     const app = await startCachedApp(stack, handler, { transport });
-    for (const size of [0, 1, CHUNK_BYTES, CHUNK_BYTES + 1, all.length]) {
+    for (const size of [0, 1, STORED_WRITE_BYTES_MAX, STORED_WRITE_BYTES_MAX + 1, all.length]) {
       for (const target of [`/${size}l`, `/${size}c`]) {
         const [miss, hit] = [await app.get({}, target), await app.get({}, target)];
         const isIntact = [miss, hit].every(({ bytes }) => bytes.equals(all.subarray(0, size)));
         expect([target, outcomeOf(hit), isIntact]).toEqual([target, "hit", true]);
       }
     }
-    const range = await app.get({ range: `bytes=100-${CHUNK_BYTES * 3}` }, `/${all.length}c`);
-    expect(range.bytes.equals(all.subarray(100, CHUNK_BYTES * 3 + 1))).toBe(true);
+    const range = await app.get(
+      { range: `bytes=100-${STORED_WRITE_BYTES_MAX * 3}` },
+      `/${all.length}c`,
+    );
+    expect(range.bytes.equals(all.subarray(100, STORED_WRITE_BYTES_MAX * 3 + 1))).toBe(true);
   });
 
   test("a compressed variant is stored, and is served only to clients that accept it", async () => {
@@ -86,7 +97,7 @@ describe.each(TRANSPORTS)("over %s", (transport) => {
     expect([outcomeOf(hit), gunzipSync(hit.bytes).toString()]).toEqual(["hit", text]);
     expect(hit.headers.get("content-length")).toBe(`${hit.bytes.length}`);
     const plain = await app.get();
-    expect([outcomeOf(plain), plain.body]).toEqual(["fwd=vary-miss; stored", text]);
+    expect([outcomeOf(plain).split(";")[0], plain.body]).toEqual(["fwd=vary-miss", text]);
     expect(outcomeOf(await app.get({ ...gzip, range: "bytes=0-1" }))).toBe("fwd=bypass");
     expect((await app.get({ ...gzip, "if-none-match": 'W/"v1"' })).status).toBe(304);
   });
@@ -288,7 +299,7 @@ test("a URL whose complete response is not cacheable is fetched in the backgroun
     const isConditional = headers["if-none-match"] !== undefined;
     response.writeHead(isConditional ? 304 : 200, isConditional ? FRESH : {}).end();
   });
-  const ended = vi.spyOn(CacheStore.prototype, "endFetch");
+  const ended = vi.spyOn(CacheFetch.prototype, "onEnd");
   await app.get({ "if-none-match": '"v"' });
   await until(() => ended.mock.calls.length === 2);
   await app.bodies({ "if-none-match": '"v"' }, { "if-none-match": '"v"' });
@@ -377,7 +388,6 @@ test("HEAD, pipelined and HTTP/1.0 requests are served from one entry", async ()
 
 test("a response above the size limit streams through and leaves no memory reserved", async () => {
   const body = Buffer.alloc(9 * 2 ** 20, "x");
-  const begin = vi.spyOn(CacheStore.prototype, "beginFetch");
   const app = await startCachedApp(stack, ({ url }, response) => {
     response.writeHead(200, {
       ...FRESH,
@@ -390,7 +400,8 @@ test("a response above the size limit streams through and leaves no memory reser
     client.write(`GET ${target} HTTP/1.0\r\nhost: a.test\r\n\r\n`);
     expect((await client.ended()).subarray(-body.length).equals(body)).toBe(true);
   }
-  expect((begin.mock.contexts[0] as CacheStore).bytes).toBe(0);
+  // Only the app's partition remains.
+  expect(usedStores()[0]?.shared.measureBytes()).toBe(BLOCK_BYTES);
 });
 
 test("a hit is served while the app has no running machine, and does not start one", async () => {

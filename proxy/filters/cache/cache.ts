@@ -17,7 +17,6 @@ import { bypassingHeaderOf } from "./cache-request.ts";
 import { CacheRules } from "./cache-rules.ts";
 import { type CacheOptions, cacheSetting } from "./cache-setting.ts";
 import { digestOf, SettingsDigests } from "./provenance.ts";
-import { PurgeInbox } from "./purge-channel.ts";
 import { type AppCache, type CacheConfig, ThreadCache } from "./thread-cache.ts";
 
 export const cache = defineFilter({
@@ -25,8 +24,6 @@ export const cache = defineFilter({
   settings: { cache: cacheSetting },
   onInvalid: "ignore",
   compile(settings, thread: FilterThread<CacheConfig>, source) {
-    // This first runs when the thread starts, for the apps without settings.
-    thread.once(createInbox);
     const digests = thread.once(createDigests);
     digests.add(settings, source?.column ?? "");
     if (!settings.cache) return null;
@@ -59,9 +56,7 @@ export const cache = defineFilter({
   },
   async inspect({ app, effect }, { host, target }, config) {
     if (config.cache.bytes_max === 0) return "off, because cache.bytes_max is 0";
-    return effect === LOOKED_UP
-      ? await describeEntries({ app, url: host + target }, config.threads)
-      : effect;
+    return effect === LOOKED_UP ? await describeEntries({ app, url: host + target }) : effect;
   },
 });
 
@@ -70,15 +65,11 @@ function rulesOf(setting: CacheOptions | boolean): CacheRules {
 }
 
 function createThreadCache(thread: FilterThread<CacheConfig>): ThreadCache {
-  return new ThreadCache(thread, thread.once(createInbox));
+  return new ThreadCache(thread);
 }
 
 function createDigests(thread: FilterThread): SettingsDigests {
   return new SettingsDigests(thread);
-}
-
-function createInbox(): PurgeInbox {
-  return new PurgeInbox();
 }
 
 const LOOKED_UP = "stores responses that have a lifetime";

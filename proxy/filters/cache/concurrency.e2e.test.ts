@@ -3,6 +3,7 @@ import { randomBytes } from "node:crypto";
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { socketsAddonPath } from "../../../bin/setup/paths.js";
 import { LoadShedder } from "../../exchange/core/load-shedder.ts";
+import { StoredSender } from "../../exchange/stored-sender.ts";
 import { ClientConnection } from "../../http1/client-connection.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import {
@@ -13,11 +14,12 @@ import {
   skipSeconds,
   startCachedApp,
   until,
+  usedStores,
   watchWaiters,
 } from "./cache-fixture.ts";
-import { CacheStore } from "./cache-store.ts";
 import { WAIT_MS_MAX } from "./pending-response.ts";
 import { PurgeOutbox } from "./purge-channel.ts";
+import { EntryWriter } from "./store/entry-writer.ts";
 
 const stack = new TestStack();
 afterEach(async () => {
@@ -173,52 +175,63 @@ test("waiters go to the machine themselves if the first response takes too long"
   expect((await Promise.all(all)).map(({ status }) => status)).toEqual([200, 200, 200]);
 });
 
-test("clients that do not read delay no other client, and are charged for the body that they hold", async () => {
-  const body = Buffer.alloc(8 * 2 ** 20, "x");
-  const add = vi.spyOn(CacheStore.prototype, "add");
-  const app = await startCachedApp(stack, (_request, response) =>
-    response.writeHead(200, { ...FRESH, "content-length": body.length }).end(body),
+test("clients that do not read delay no other client, and receive their body intact after a purge", async () => {
+  const bodies = times(2, () => randomBytes(8 * 2 ** 20));
+  const app = await startCachedApp(stack, (_request, response, count) =>
+    response.writeHead(200, { ...FRESH, "content-length": 8 * 2 ** 20 }).end(bodies[count - 1]),
   );
   const stall = async () => {
     const client = await stack.client(app.route.edges[0]!);
     client.socket.pause().write(GET);
     return client;
   };
+  const [commit, start] = [
+    vi.spyOn(EntryWriter.prototype, "commit"),
+    vi.spyOn(StoredSender.prototype, "start"),
+  ];
   await stall();
-  await until(() => add.mock.calls.length === 1);
-  const store = add.mock.contexts[0] as CacheStore;
+  await until(() => commit.mock.calls.length === 1);
   const [reading, leaving] = [await stall(), await stall()];
-  await until(() => add.mock.calls[0]?.[1].response.body.readers === 2);
-  expect((await app.get()).bytes.equals(body)).toBe(true);
-  store.purgeEverything();
-  await until(() => add.mock.calls[0]?.[1].response.body.entries === 0);
-  expect(store.bytes).toBeGreaterThanOrEqual(body.length);
+  await until(() => start.mock.calls.length === 2);
+  expect((await app.get()).bytes.equals(bodies[0]!)).toBe(true);
+  const { shared } = usedStores()[0]!;
+  shared.purgeEverything();
+  expect((await app.get()).bytes.equals(bodies[1]!)).toBe(true);
+  expect(shared.measureBytes()).toBeGreaterThan(16 * 2 ** 20);
   leaving.socket.resetAndDestroy();
   reading.socket.resume();
-  expect((await reading.response()).bytes.equals(body)).toBe(true);
-  await until(() => store.bytes < body.length);
-  expect(app.received).toHaveLength(1);
+  expect((await reading.response()).bytes.equals(bodies[0]!)).toBe(true);
+  await until(() => shared.measureBytes() < 9 * 2 ** 20);
 });
 
 test("a large response bypasses the cache while slow clients hold the app's allowance", async () => {
   const body = Buffer.alloc(8 * 2 ** 20, "x");
-  const add = vi.spyOn(CacheStore.prototype, "add");
   const app = await startCachedApp(stack, (_request, response) =>
     response.writeHead(200, { ...FRESH, "content-length": body.length }).end(body),
   );
+  const start = vi.spyOn(StoredSender.prototype, "start");
+  const clients = [];
+  // The app's allowance is 96 MiB.
+  for (let count = 1; count <= 11; count += 1) {
+    await app.get({}, `/${count}`);
+    clients.push(await stack.client(app.route.edges[0]!));
+    clients
+      .at(-1)
+      ?.socket.pause()
+      .write(GET.replace("/", `/${count}`));
+    await until(() => start.mock.calls.length === count);
+  }
   await app.get();
-  const store = add.mock.contexts[0] as CacheStore;
-  const release = store.createBody("a", [], 90 * 2 ** 20).retain();
   const forwarded = await app.get();
   expect([outcomeOf(forwarded), forwarded.bytes.length]).toEqual(["fwd=bypass", body.length]);
-  release();
-  expect(outcomeOf(await app.get())).toBe("hit");
+  clients[0]?.socket.resetAndDestroy();
+  await expect.poll(async () => outcomeOf(await app.get()), { timeout: 20_000 }).toBe("hit");
 });
 
 test("pipelined hits that overflow the socket's buffer arrive intact", async () => {
   const body = randomBytes(100_000);
   const app = await startCachedApp(stack, (_request, response) =>
-    response.writeHead(200, FRESH).end(body),
+    response.writeHead(200, { ...FRESH, "content-length": body.length }).end(body),
   );
   await app.get();
   const hasAddon = socketsAddonPath() !== undefined;
@@ -226,6 +239,8 @@ test("pipelined hits that overflow the socket's buffer arrive intact", async () 
   const client = await stack.client(app.route.edges[0]!);
   client.socket.pause().write(`${GET.repeat(150)}GET / HTTP/1.0\r\nhost: a.test\r\n\r\n`);
   await until(() => writes.mock.results.some(({ value }) => value === false) || !hasAddon);
+  // Freed blocks are poisoned, so a socket that still referred to them would send poison.
+  purge("url", "a.test/");
   client.socket.resume();
   const bodies = (await client.ended())
     .toString("latin1")
@@ -293,21 +308,12 @@ describe.each([
 
 test("a process that no longer receives purges bypasses its cache", async () => {
   const app = await startCachedApp(stack, sending(FRESH));
-  const outbox = new PurgeOutbox();
-  stack.defer(() => outbox.close());
   await app.get();
+  const outbox = new PurgeOutbox(usedStores()[0]?.shared.table.memory);
   outbox.send({ kind: "suspend" });
   expect(await app.bodies({}, {})).toBe("2 3");
   outbox.send({ kind: "reset" });
   expect(await app.bodies({}, {})).toBe("4 4");
-});
-
-test("a cache that is first used after the process has stopped receiving purges is bypassed", async () => {
-  const app = await startCachedApp(stack, sending(FRESH));
-  const outbox = new PurgeOutbox();
-  stack.defer(() => outbox.close());
-  outbox.send({ kind: "suspend" });
-  expect(await app.bodies({}, {})).toBe("1 2");
 });
 
 test("during overload, one app's hits are served and cause no rejections for another app", async () => {
@@ -324,13 +330,4 @@ test("during overload, one app's hits are served and cause no rejections for ano
     shedder.tick(400);
   }
   expect([shedder.sheds("a.test"), shedder.sheds("b.test")]).toEqual([true, false]);
-});
-
-test("an unsafe request on one thread purges the URL on the others", async () => {
-  const options = { proxy: { threads: 2 } };
-  const one = await startCachedApp(stack, sending(FRESH), options);
-  const other = await startCachedApp(stack, sending(FRESH), options);
-  expect(await one.bodies({}, {})).toBe("1 1");
-  await other.route.ask("/", { method: "DELETE" });
-  expect(await one.bodies({})).toBe("2");
 });

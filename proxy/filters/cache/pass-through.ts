@@ -25,11 +25,9 @@ export function describing(outcome: string): ResponseObserver {
 /** Purges the URLs that a successful unsafe request may have changed (RFC 9111 section 4.4). */
 export function invalidating({ rules, thread }: AppCache): ResponseObserver {
   return observing((request, response) => {
-    if (response.status < 400)
-      thread.invalidate(
-        response.upstream.appId,
-        changedUrlsOf(request, response).map((url) => rules.withoutIgnored(url)),
-      );
+    const app = response.upstream.appId;
+    for (const url of response.status < 400 ? changedUrlsOf(request, response) : [])
+      thread.store.shared.purge({ app, kind: "url", value: rules.withoutIgnored(url) });
     if (request.peer.isEdge !== true) describeForwarded(response, "fwd=method");
   });
 }

@@ -1,4 +1,5 @@
 /** Lets concurrent misses on one thread wait for one fetch. */
+import type { FetchTicket } from "./store/shared-store.ts";
 import type { VaryRule } from "./variants.ts";
 
 /**
@@ -8,16 +9,16 @@ import type { VaryRule } from "./variants.ts";
 export type FetchOutcome = "retry" | "failed" | "uncacheable";
 
 export class PendingResponse {
-  /** The app's purge serial when the fetch began. A request that arrives after a purge does not wait. */
-  readonly purgeSerial: number;
+  /** A request that arrives after a purge does not wait for a fetch that began before it. */
+  readonly ticket: FetchTicket;
   /** The variant that is being received, once a head with `Vary` has arrived. */
   variant: { readonly rule: VaryRule; readonly key: string } | null = null;
   #result: PromiseWithResolvers<FetchOutcome | "varies"> | null = null;
   #timer: NodeJS.Timeout | undefined;
   readonly #onTimeout: () => void;
 
-  constructor(purgeSerial: number, onTimeout: () => void) {
-    this.purgeSerial = purgeSerial;
+  constructor(ticket: FetchTicket, onTimeout: () => void) {
+    this.ticket = ticket;
     this.#onTimeout = onTimeout;
   }
 

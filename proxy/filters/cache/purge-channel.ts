@@ -1,14 +1,9 @@
-/**
- * Carries purges from the replica's thread to the cache of every data-plane thread.
- *
- * It uses `BroadcastChannel`, so a replaced thread needs no new port. A thread listens before it has a
- * cache, because a cache that is created during a suspension must not be used.
- */
-import { BroadcastChannel, receiveMessageOnPort, type MessagePort } from "node:worker_threads";
+/** Lets the replica's thread purge the cache that the data-plane threads share. */
 import type { Purge } from "./purges.ts";
-import { cacheMemory, COUNTER } from "./shared-memory.ts";
+import { cacheMemory } from "./shared-memory.ts";
+import { SharedStore } from "./store/shared-store.ts";
 
-// Both ends of the channel use this memory, so the process must create it before it starts their threads.
+// The process must create the memory before it starts the threads that use it.
 export { shareCacheMemory } from "./shared-memory.ts";
 
 export type PurgeMessage =
@@ -18,81 +13,23 @@ export type PurgeMessage =
   /** The process no longer receives purges, as during an upgrade, so it must not use its cache. */
   | { readonly kind: "suspend" };
 
-export interface PurgeableStore {
-  purge(purge: Purge): void;
-  purgeEverything(): void;
-}
-
 export class PurgeOutbox {
-  readonly #counters = cacheMemory()?.counters;
-  readonly #channel = new BroadcastChannel(CHANNEL_NAME).unref();
+  readonly #store: SharedStore | null;
 
-  /** Queues a message for every inbox. Each applies it before its next lookup. */
+  constructor(memory = cacheMemory()) {
+    this.#store = memory === undefined ? null : new SharedStore(memory);
+  }
+
+  /** The message applies to every lookup that starts after this call. */
   send(message: PurgeMessage): void {
-    if (this.#counters !== undefined) Atomics.add(this.#counters, COUNTER.purgesStarted, 1);
-    // oxlint-disable-next-line unicorn/require-post-message-target-origin -- This is not a window.
-    this.#channel.postMessage(message);
-    // The message must be queued by the time that an inbox sees the new count.
-    if (this.#counters !== undefined) Atomics.add(this.#counters, COUNTER.purgesQueued, 1);
-  }
-
-  close(): void {
-    this.#channel.close();
-  }
-}
-
-export class PurgeInbox {
-  isSuspended = false;
-  /** Null until the thread serves an app that has the cache turned on. */
-  store: PurgeableStore | null = null;
-  readonly #channel = new BroadcastChannel(CHANNEL_NAME);
-  readonly #counters = cacheMemory()?.counters;
-  #polledCount = 0;
-
-  constructor() {
-    this.#channel.addEventListener("message", (event) => {
-      this.#apply((event as MessageEvent).data as PurgeMessage);
-    });
-    this.#channel.unref();
-  }
-
-  /** Whether a message may have reached only some of the inboxes so far. */
-  get isPurgeInTransit(): boolean {
-    if (this.#counters === undefined) return true;
-    const queued = Atomics.load(this.#counters, COUNTER.purgesQueued);
-    return queued !== Atomics.load(this.#counters, COUNTER.purgesStarted);
-  }
-
-  /**
-   * Applies the queued messages. Call it before each lookup, because the event loop may deliver a
-   * request ahead of a purge that the edge has already confirmed.
-   */
-  poll(): void {
-    if (this.#counters !== undefined) {
-      const count = Atomics.load(this.#counters, COUNTER.purgesQueued);
-      if (count === this.#polledCount) return;
-      this.#polledCount = count;
-    }
-    for (;;) {
-      // Node accepts a `BroadcastChannel` here, but its type declarations do not.
-      const received = receiveMessageOnPort(this.#channel as unknown as MessagePort);
-      if (received === undefined) return;
-      this.#apply(received.message as PurgeMessage);
-    }
-  }
-
-  close(): void {
-    this.#channel.close();
-  }
-
-  #apply(message: PurgeMessage): void {
+    const store = this.#store;
+    if (store === null) return;
     if (message.kind === "purges") {
-      for (const purge of message.purges) this.store?.purge(purge);
+      for (const purge of message.purges) store.purge(purge);
       return;
     }
-    this.isSuspended = message.kind === "suspend";
-    this.store?.purgeEverything();
+    store.isSuspended = true;
+    store.purgeEverything();
+    store.isSuspended = message.kind === "suspend";
   }
 }
-
-const CHANNEL_NAME = "patina-cache-purges";

@@ -21,6 +21,31 @@ export function describesSameResponse(stored: StoredResponse, response: Response
   return varyNamesOf(response.editedValues("vary"))?.every(isKnown) === true;
 }
 
+/**
+ * Returns whether a 304 leaves an entry as it is, apart from its date. That spares a response that needs
+ * validation for every request from being copied each time.
+ */
+export function isUnaffected(before: Tagged, after: Tagged): boolean {
+  const describe = ({ response, tags }: Tagged): string =>
+    JSON.stringify([
+      tags,
+      response.headers
+        .filter(([name]) => name !== "date")
+        .map(String)
+        .toSorted(),
+    ]);
+  const isAlwaysValidated = ({ response: { freshness } }: Tagged): boolean =>
+    freshness.lifetimeSeconds + freshness.whileRevalidateSeconds + freshness.ifErrorSeconds === 0;
+  return (
+    isAlwaysValidated(before) && isAlwaysValidated(after) && describe(before) === describe(after)
+  );
+}
+
+interface Tagged {
+  readonly tags: readonly number[];
+  readonly response: StoredResponse;
+}
+
 /** Each 304 can add headers with new names, so a head could otherwise grow without limit. */
 export function fitsInHead(headers: readonly Header[]): boolean {
   const bytes = headers.reduce((sum, [name, value]) => sum + name.length + value.length, 0);

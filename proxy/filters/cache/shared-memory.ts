@@ -1,40 +1,56 @@
-/** Holds the memory that the caches of all data-plane threads have in common. */
-import { randomUUID } from "node:crypto";
-import { getEnvironmentData, setEnvironmentData } from "node:worker_threads";
-import { UNCACHEABLE_WORDS } from "./uncacheable-keys.ts";
+/** Creates the cache's memory for a process, and cleans up after the threads that have used it. */
+import { getEnvironmentData, setEnvironmentData, type Worker } from "node:worker_threads";
+import { allocateMemory, type CacheMemory } from "./store/layout.ts";
+import { unpinAllOf } from "./store/pins.ts";
+import { breakLockOf } from "./store/store-lock.ts";
 
-export interface CacheMemory {
-  /** Has the layout of `COUNTER`. */
-  readonly counters: Int32Array;
-  /** The records of `EntryDirectory`. */
-  readonly directory: Int32Array;
-  /** The records of `UncacheableKeys`. */
-  readonly uncacheable: Int32Array;
-  /** A thread's channel for copies has this name, followed by the thread's number. */
-  readonly channelPrefix: string;
+/** The `[cache]` section. */
+export interface CacheSection {
+  readonly bytes_max: number;
+  readonly app_share: number;
+  readonly response_bytes_max: number;
 }
-
-export const COUNTER = { purgesStarted: 0, purgesQueued: 1, threads: 2 } as const;
 
 /**
- * Creates the memory, which threads that start afterwards inherit. Without it, a cache polls for purges
- * before every lookup, and copies nothing from other threads.
+ * Creates the memory, which threads that start afterwards inherit. Call it on the thread that starts them.
+ * The result has the cache's size, which is less than requested if the system does not provide that much.
  */
-export function shareCacheMemory(): Disposable {
-  const memory: CacheMemory = {
-    counters: new Int32Array(new SharedArrayBuffer(Object.keys(COUNTER).length * 4)),
-    directory: new Int32Array(new SharedArrayBuffer(DIRECTORY_BYTES)),
-    uncacheable: new Int32Array(new SharedArrayBuffer(UNCACHEABLE_WORDS * 4)),
-    channelPrefix: randomUUID(),
+export function shareCacheMemory(
+  section: CacheSection,
+): Disposable & { readonly bytesMax: number } {
+  const memory = createCacheMemory(section);
+  const watch = (worker: Worker): void => {
+    const { threadId } = worker;
+    // The supervisor's listener may start a replacement, which needs the thread's reader bit.
+    worker.prependOnceListener("exit", () => {
+      breakLockOf(memory, threadId);
+      unpinAllOf(memory, threadId);
+    });
   };
   setEnvironmentData(KEY, memory);
-  return { [Symbol.dispose]: () => setEnvironmentData(KEY) };
+  process.on("worker", watch);
+  return {
+    bytesMax: memory.bytesMax,
+    [Symbol.dispose]() {
+      setEnvironmentData(KEY);
+      process.off("worker", watch);
+    },
+  };
 }
 
+export function createCacheMemory({ bytes_max, app_share: appShare }: CacheSection): CacheMemory {
+  for (let bytesMax = bytes_max; ; bytesMax = Math.floor(bytesMax / 2)) {
+    try {
+      return allocateMemory({ bytesMax, appShare });
+    } catch (error) {
+      if (!(error instanceof RangeError) || bytesMax === 0) throw error;
+    }
+  }
+}
+
+/** Returns undefined in a process that is not an edge. */
 export function cacheMemory(): CacheMemory | undefined {
   return getEnvironmentData(KEY) as CacheMemory | undefined;
 }
 
 const KEY = "patina.cacheMemory";
-/** Enough for twice the entries of a cache with the default size. Unused pages are not resident. */
-const DIRECTORY_BYTES = 3 * 2 ** 20;

@@ -5,19 +5,18 @@ import type { CacheRequest } from "./cache-request.ts";
 import type { Freshness, ValuesOf } from "./freshness.ts";
 import { isNotModified, rangeOf, type Validators } from "./preconditions.ts";
 
+/** A body in shared memory. See `StoredReply` for how long its chunks are valid. */
 export interface StoredBody {
   readonly chunks: readonly Buffer[];
   readonly length: number;
   readonly retain: StoredReply["retain"];
-  /** Number of entries with this body, which a revalidation passes from one entry to the next. */
-  entries: number;
-  /** Number of slow clients that are receiving the body. */
-  readers: number;
 }
 
-export interface ResponseParts {
+/** The part of a response other than its body, in a form that JSON can represent. */
+export interface StoredHead {
   readonly status: number;
-  readonly headers: readonly Header[];
+  /** The result of `linesOf`, without `Content-Length`. */
+  readonly lines: string;
   readonly freshness: Freshness;
   /** When the head arrived, on the thread's monotonic clock. */
   readonly receivedAtMs: number;
@@ -41,25 +40,19 @@ export class StoredResponse implements Validators {
   #hit: StoredReply | null = null;
   #hitAge = -1;
 
-  constructor({ status, headers, freshness, receivedAtMs }: ResponseParts, body: StoredBody) {
-    const valuesOf = valuesIn(headers);
+  constructor({ status, lines, freshness, receivedAtMs }: StoredHead, body: StoredBody) {
+    const text = headText(status, lines, body.length);
     this.status = status;
     this.freshness = freshness;
     this.body = body;
-    this.etag = detached(valuesOf("etag")[0]);
-    this.lastModified = detached(valuesOf("last-modified")[0]);
-    this.date = detached(valuesOf("date")[0]);
-    this.hasStableBytes = valuesOf("content-encoding").length === 0 || this.etag.startsWith('"');
+    this.etag = firstValueIn(text, "etag");
+    this.lastModified = firstValueIn(text, "last-modified");
+    this.date = firstValueIn(text, "date");
+    this.hasStableBytes = !text.includes("\r\ncontent-encoding: ") || this.etag.startsWith('"');
     this.receivedAtMs = receivedAtMs;
-    const text = headText(status, headers, body.length);
     // A pooled buffer would keep its entire pool alive.
     this.#head = Buffer.allocUnsafeSlow(text.length);
     this.#head.write(text, "latin1");
-  }
-
-  get bytes(): number {
-    const validatorBytes = this.etag.length + this.lastModified.length + this.date.length;
-    return this.#head.length + validatorBytes + this.body.length;
   }
 
   /** The stored headers, without `Content-Length`. They are parsed on demand, which saves memory. */
@@ -73,7 +66,8 @@ export class StoredResponse implements Validators {
   }
 
   ageAt(nowMs: number): number {
-    return this.freshness.ageSeconds + (nowMs - this.receivedAtMs) / 1_000;
+    // Another thread may have stored the response since this thread last read the clock.
+    return this.freshness.ageSeconds + Math.max(0, nowMs - this.receivedAtMs) / 1_000;
   }
 
   /** Returns whether the response is fresh, or has been stale for less than `graceSeconds`. */
@@ -104,7 +98,7 @@ export class StoredResponse implements Validators {
   #applyConditions(request: CacheRequest, complete: StoredReply): StoredReply {
     const derive = (status: number, headers: Header[], body: Buffer[] = []): StoredReply => {
       const length = body.reduce((sum, chunk) => sum + chunk.length, 0);
-      const head = Buffer.from(headText(status, headers, length), "latin1");
+      const head = Buffer.from(headText(status, linesOf(headers), length), "latin1");
       return { ...complete, status, head, body };
     };
     // Preconditions apply only to a successful response (RFC 9110 section 13.2.1).
@@ -150,8 +144,16 @@ export function detached(text = ""): string {
   return Buffer.from(text, "utf8").toString("utf8");
 }
 
-function headText(status: number, headers: readonly Header[], bodyBytes: number): string {
-  const lines = headers.map(([name, value]) => `${name}: ${value}\r\n`).join("");
+export function linesOf(headers: readonly Header[]): string {
+  return headers.map(([name, value]) => `${name}: ${value}\r\n`).join("");
+}
+
+function firstValueIn(head: string, name: string): string {
+  const at = head.indexOf(`\r\n${name}: `);
+  return at < 0 ? "" : head.slice(at + name.length + 4, head.indexOf("\r\n", at + 2));
+}
+
+function headText(status: number, lines: string, bodyBytes: number): string {
   const length = status === 204 || status === 304 ? "" : `content-length: ${bodyBytes}\r\n`;
   return `HTTP/1.1 ${status} ${REASONS[status] ?? ""}\r\n${lines}${length}`;
 }

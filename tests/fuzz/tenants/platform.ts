@@ -20,6 +20,10 @@ import {
 export const REGIONS = ["ams", "syd"] as const;
 export const ADMIN = "the-token-of-the-operator";
 
+/** With two regions, changes take longer to cross than requests, and each edge has several threads. */
+const GOSSIP_RTT_MS = 120;
+const THREADS = 3;
+
 export interface ApiCall {
   readonly method: "GET" | "PUT" | "PATCH" | "POST" | "DELETE";
   /** The path below `/v1/`. */
@@ -40,14 +44,17 @@ export class Platform {
     const directory = mkdtempSync(join(tmpdir(), "patina-steps-"));
     stack.defer(() => rmSync(directory, { recursive: true, force: true }));
     const globals = regions === 1 ? [] : await globalListeners(regions);
+    const gossipDelays = Object.fromEntries(
+      globals.map(({ gossipPort }) => [`127.0.0.1:${gossipPort}`, GOSSIP_RTT_MS]),
+    );
     const hosts = REGIONS.slice(0, regions).map((region, at): HostOptions => {
       const global = globals[at]?.section;
       const config = {
         replica: { region },
         api: { authz: { "bearer-token": ADMIN } },
         // Load shedding depends on the host's load, and would make the responses unpredictable.
-        proxy: { overload: { loop_delay_ms: 0 }, drain_wait_ms: 0 },
-        ...(global && { global }),
+        proxy: { overload: { loop_delay_ms: 0 }, drain_wait_ms: 0, threads: global ? THREADS : 1 },
+        ...(global && { global, fault: { enabled: true, udp_rtt_ms: gossipDelays } }),
       };
       const env = countingEnvironment(directory);
       return { name: region, kind: "edge", config, env };

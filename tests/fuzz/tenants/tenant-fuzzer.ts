@@ -4,6 +4,7 @@
  * In each case, the hostile customer writes settings, hostnames and machines with its app tokens, and
  * sends awkward requests. The protected apps must behave as before, and the steps of each shared thread
  * must stay within a budget. Cases are independent, because the operator resets the customer's apps.
+ * Each case then lets two users browse a third customer's cached site while it changes.
  */
 import { createPrng, type Prng } from "#base/prng.ts";
 import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
@@ -17,6 +18,7 @@ import { valueOf } from "./hostile-settings.ts";
 import { hostileWrites, type HostileWrite } from "./hostile-writes.ts";
 import { ADMIN, asOperator, callApi, Platform, serve, settle } from "./platform.ts";
 import { ProtectedApps, SECRET_HEADER } from "./protected-apps.ts";
+import { SharedPortal } from "./shared-portal.ts";
 import { OWN_APPS, Vocabulary } from "./vocabulary.ts";
 
 /** Number of cases after which every setting has been written. */
@@ -29,6 +31,7 @@ export class TenantFuzzer {
   readonly tally: Record<string, number> = {};
   readonly #platform: Platform;
   readonly #protected: ProtectedApps;
+  readonly #portal: SharedPortal;
   readonly #ownAddress: string;
   readonly #tokens = new Map<string, string>();
   /** The objects that the last case has written, and the edge on which it did. */
@@ -37,9 +40,15 @@ export class TenantFuzzer {
   /** The hostile requests that have received a protected response, for example from the cache. */
   readonly #leaks: string[] = [];
 
-  private constructor(parts: { platform: Platform; apps: ProtectedApps; ownAddress: string }) {
+  private constructor(parts: {
+    platform: Platform;
+    apps: ProtectedApps;
+    portal: SharedPortal;
+    ownAddress: string;
+  }) {
     this.#platform = parts.platform;
     this.#protected = parts.apps;
+    this.#portal = parts.portal;
     this.#ownAddress = parts.ownAddress;
   }
 
@@ -47,7 +56,8 @@ export class TenantFuzzer {
     const platform = await Platform.start(stack, regions);
     const apps = await ProtectedApps.publish(stack, platform);
     const ownAddress = await startHostileServer(stack);
-    const fuzzer = new TenantFuzzer({ platform, apps, ownAddress });
+    const portal = await SharedPortal.publish(stack, platform);
+    const fuzzer = new TenantFuzzer({ platform, apps, portal, ownAddress });
     for (const edge of platform.edges) {
       for (const app of OWN_APPS) {
         const grants = { hostnames: ["*.apps.test"], networks: ["127.0.0.1"] };
@@ -93,8 +103,14 @@ export class TenantFuzzer {
     await this.#reset(edge);
     const found =
       (await this.#checkWrites(edge, writes)) || (await this.#checkRequests(random, writes));
+    const ofPortal = await this.#portal.check(random);
+    this.tally["portal hit"] = this.#portal.hits;
     const problem =
-      (await this.#protected.check()) || this.#leaks.splice(0).join() || found || this.#stall();
+      (await this.#protected.check()) ||
+      this.#leaks.splice(0).join() ||
+      ofPortal ||
+      found ||
+      this.#stall();
     const calls = writes.map((one) => `\n  ${describe(one).slice(0, 200)}`).join("");
     return problem && `${problem}, after these calls in ${edge.options.name}:${calls}`;
   }

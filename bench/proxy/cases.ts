@@ -191,12 +191,19 @@ export const CASES: readonly Case[] = [
     path: HTML_PATH,
     goals: { cpuRatioAtMost: 1.1 },
   },
-  { ...GET, ...cacheHit("/1k"), name: "cache-1k", about: "Cache hit, 1 KiB" },
-  { ...GET, ...cacheHit("/100k"), name: "cache-100k", about: "Cache hit, 100 KiB" },
+  { ...GET, ...cacheHit("/1k", 0.85), name: "cache-1k", about: "Cache hit, 1 KiB" },
+  { ...GET, ...cacheHit("/100k", 1), name: "cache-100k", about: "Cache hit, 100 KiB" },
+  {
+    ...GET,
+    ...cacheHit("/100k", 1),
+    name: "cache-100k-tls",
+    about: "Cache hit, 100 KiB, TLS 1.3",
+    isTls: true,
+  },
 ];
 
-function cacheHit(path: string): Partial<Case> {
-  return { feature: "cache", path: `/cached${path}`, goals: { cpuRatioAtMost: 1 } };
+function cacheHit(path: string, cpuRatioAtMost: number): Partial<Case> {
+  return { feature: "cache", path: `/cached${path}`, goals: { cpuRatioAtMost } };
 }
 
 function websocket(): Partial<Case> {

@@ -64,7 +64,7 @@ export const JOBS: readonly Job[] = [
   },
   {
     id: "cache",
-    args: "proxy --case cache-1k,cache-100k --rival patina,nginx --seconds 1 --runs 3 --latency no",
+    args: "proxy --case cache-1k,cache-100k,cache-100k-tls --rival patina,nginx --seconds 1 --runs 3 --latency no",
     limitMinutes: 3,
     describe: describeNginxComparison,
   },

@@ -53,6 +53,8 @@ export interface AppPolicy
     Pick<SizeLimits, "queueShare" | "bodyBytesMax"> {
   /** The app's valid settings, with the platform's defaults merged in. */
   readonly settings: AppSettings;
+  /** The app's valid settings, without the platform's defaults. */
+  readonly ownSettings: AppSettings;
   /** Access rules that cannot be applied. If there is one, every request is denied. */
   readonly brokenRules: readonly string[];
   /** The app's own access rules that keep clients out, whether or not they can be applied. */
@@ -187,6 +189,10 @@ export class AppPolicies implements FilterThread {
     return this.of(appRouteOf(appId)).settings;
   }
 
+  ownSettingsOf(appId: string): AppSettings {
+    return this.of(appRouteOf(appId)).ownSettings;
+  }
+
   counter(name: string, labels?: Readonly<Record<string, string>>): MetricCounter {
     return this.#sources.shared.metrics.counter(name, labels);
   }
@@ -216,6 +222,7 @@ export class AppPolicies implements FilterThread {
     return {
       longRoute: longRow === "" ? "" : appRouteOf(longRow),
       settings,
+      ownSettings: own,
       brokenRules,
       guardedRules: guardedRulesOf(column),
       filters: new FilterChain(

@@ -92,6 +92,8 @@ export interface FilterThread<Config = unknown> {
   counter(name: string, labels?: Readonly<Record<string, string>>): MetricCounter;
   /** Returns the settings of any app, with the platform's defaults merged in. */
   settingsOf(appId: string): AppSettings;
+  /** Like `settingsOf`, but without the platform's defaults. */
+  ownSettingsOf(appId: string): AppSettings;
   /** Calls `create` once per thread, and returns the same result to every later caller. */
   once<Value>(create: (thread: FilterThread<Config>) => Value): Value;
 }

@@ -51,12 +51,11 @@ export function planRequest(
   const hostApp = table.appOf(host);
   if (hostApp === null) return null;
   const facts = factsOf(host, request);
-  const read = (app: string) => {
-    const own = storedSettingsOf(table, app).settings;
-    return APP_SETTINGS.withDefaults<typeof own>(own, defaults);
-  };
-  const settingsByApp = new Map<string, ReturnType<typeof read>>();
-  const settingsOf = (app: string) => settingsByApp.getOrInsertComputed(app, read);
+  const read = (app: string) => storedSettingsOf(table, app).settings;
+  const ownByApp = new Map<string, ReturnType<typeof read>>();
+  const ownSettingsOf = (app: string) => ownByApp.getOrInsertComputed(app, read);
+  const settingsOf = (app: string) =>
+    APP_SETTINGS.withDefaults<ReturnType<typeof read>>(ownSettingsOf(app), defaults);
   const start = { ...ANYWHERE, app: hostApp };
   const blockList = isBlocked(table, facts.clientAddress) ? [{ app: hostApp, ...BLOCKED }] : [];
   if (decodeTcpService(table.routeOf(host)?.service ?? null) !== null) {
@@ -69,7 +68,7 @@ export function planRequest(
     split.destinations.map((one) => {
       const app = one.app || from.app;
       const service = one.service || from.service;
-      const isForbidden = !mayRoute(from.app, { app, service }, settingsOf);
+      const isForbidden = !mayRoute(from.app, { app, service }, { settingsOf, ownSettingsOf });
       if (!isForbidden) visited.add(app);
       const { version, excludedVersions } = one;
       return {

@@ -2,9 +2,15 @@
 import { isObject } from "#base/setting-values.ts";
 import type { AppSettings } from "#base/settings-schema.ts";
 
+export interface SettingsByApp {
+  /** Returns an app's settings with the platform's defaults merged in. */
+  settingsOf(appId: string): AppSettings;
+  ownSettingsOf(appId: string): AppSettings;
+}
+
 /**
  * Returns whether a rule or split of `source` may lead to a service of an app. An empty `service` is the
- * app's default.
+ * app's default, which is the only one that the platform's default `route_from` opens.
  *
  * Without `auth_from`, an auth app lists its users in `route_from`. Such a user may then route only to the
  * service of its check, as oauth2-proxy's callback requires. App tokens cannot change `forward_auth`.
@@ -12,13 +18,14 @@ import type { AppSettings } from "#base/settings-schema.ts";
 export function mayRoute(
   source: string,
   { app, service }: { readonly app: string; readonly service: string },
-  settingsOf: (app: string) => AppSettings,
+  apps: SettingsByApp,
 ): boolean {
   if (source === app) return true;
-  const settings = settingsOf(app);
-  if (!listsApp(settings["route_from"], source)) return false;
+  const settings = apps.settingsOf(app);
+  const consent = service === "" ? settings : apps.ownSettingsOf(app);
+  if (!listsApp(consent["route_from"], source)) return false;
   if (settings["auth_from"] !== undefined) return true;
-  const check = settingsOf(source)["forward_auth"];
+  const check = apps.settingsOf(source)["forward_auth"];
   return !isObject(check) || check["app"] !== app || (check["service"] ?? "") === service;
 }
 

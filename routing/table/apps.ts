@@ -283,7 +283,10 @@ export class Apps {
     return route;
   }
 
-  /** Returns whether the app's settings may let routing rules select any of its services. */
+  /**
+   * Returns whether each service of the app needs its own list of candidates, because a rule may name it.
+   * This only saves memory. `mayRoute` decides which rules may use those lists.
+   */
   isRuleTarget(app: number): boolean {
     const record = detailOf(this.#memory.words, app, APP_DETAILS.settings);
     return record !== 0 && this.#ruleTargets.read(this.#memory, record);

@@ -169,3 +169,35 @@ async function resultOf(edge: TestEdge, target: string): Promise<string> {
   const response = await edge.ask(target);
   return response.headers.get("patina-error") ?? `${answererOf(response)} ${response.body}`;
 }
+
+test.each([
+  ["no settings", {}, "RULE_FORBIDDEN"],
+  ["a split", { split: { to: [{}] } }, "RULE_FORBIDDEN"],
+  ["a rule", { routes: [{ match: { path: "/x" }, redirect: { path: "/y" } }] }, "RULE_FORBIDDEN"],
+  ["auth_from", { auth_from: ["a"] }, "RULE_FORBIDDEN"],
+  ["its own route_from", { route_from: ["a"] }, "b1 /named"],
+])(
+  "with a default route_from, a rule names a service only with the app's own consent (%s)",
+  async (_name, own, result) => {
+    const edge = await platform(
+      await TestEdge.start(stack, { app_defaults: { route_from: ["*"] } }),
+    );
+    const routes = [
+      { match: { path: "/named" }, to: { app: "b", service: "web" } },
+      { to: { app: "b" } },
+    ];
+    edge.apply([settingsRow({ routes }), settingsRow(own, "b")]);
+    expect([await resultOf(edge, "/"), await resultOf(edge, "/named")]).toEqual(["b1 /", result]);
+    const request = {
+      method: "GET",
+      scheme: "http",
+      target: "/named",
+      clientAddress: "",
+      headers: [],
+    };
+    const query = { kind: "explain", host: "a.test", request } as const;
+    expect(answerAdmin(edge.table, query, 0, { route_from: ["*"] })).toMatchObject({
+      plan: { destinations: [{ isForbidden: result === "RULE_FORBIDDEN" }] },
+    });
+  },
+);

@@ -70,11 +70,11 @@ interface Routing {
 
 class RouteFilter implements Filter {
   readonly #routing: Routing;
-  readonly #settingsOf: (app: string) => AppSettings;
+  readonly #thread: FilterThread;
 
   constructor(thread: FilterThread, routing: Routing) {
     this.#routing = routing;
-    this.#settingsOf = (app) => thread.settingsOf(app);
+    this.#thread = thread;
   }
 
   onRequest(request: RequestView): Verdict {
@@ -143,7 +143,7 @@ class RouteFilter implements Filter {
   }
 
   #send(request: RequestView, destination: Destination, isFinal: boolean): Verdict {
-    if (destination.app === "" || mayRoute(request.app, destination, this.#settingsOf))
+    if (destination.app === "" || mayRoute(request.app, destination, this.#thread))
       return follow(request, destination, isFinal);
     return request.fail(RULE_ERRORS.RULE_FORBIDDEN);
   }

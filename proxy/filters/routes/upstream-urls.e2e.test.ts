@@ -64,6 +64,25 @@ describe.each(TRANSPORTS)("over %s", (transport) => {
   });
 });
 
+test.each([
+  [
+    "in.test",
+    ["http://in.test:80", "HTTPS://In.Test.:443", "http://in.test:", "//in.test:443"],
+    ["http://in.test:443", "http://in.test:8080"],
+  ],
+  ["in.test:80", ["http://in.test", "//in.test", "https://in.test:080"], ["https://in.test"]],
+  ["[::1]:443", ["https://[::1]"], ["http://[::1]", "https://a@[::1]"]],
+])(
+  "rewrite_location for %s treats a default port like an absent one",
+  async (host, same, other) => {
+    const route = await setUp("HTTP/1.1", { upstream_host: host, rewrite_location: true });
+    for (const origin of [...same, ...other]) {
+      const expected = same.includes(origin) ? "/login" : `${origin}/login`;
+      expect([origin, await locationOf(route, "/", `${origin}/login`)]).toEqual([origin, expected]);
+    }
+  },
+);
+
 test("without rewrite_location, Location is unchanged", async () => {
   const route = await setUp("HTTP/1.1", { routes, upstream_host: HOST });
   expect(await locationOf(route, "/tool/", "/login")).toBe("/login");

@@ -5,6 +5,7 @@
 import { textLike } from "#base/setting-shapes.ts";
 import { flag } from "#base/setting-values.ts";
 import { CONTINUE, defineFilter, type Filter } from "../../exchange/filter.ts";
+import { plainName } from "../../tls/core/server-names.ts";
 import { restorePrefix } from "./rewritten-prefix.ts";
 
 const authority = textLike(
@@ -39,10 +40,26 @@ export const upstreamUrls = defineFilter({
   },
 });
 
-/** Makes a URL on `host` relative, so that the client keeps its own scheme, host and port. */
-function withoutOrigin(url: string, host: string): string {
-  const [, named, rest = ""] = /^(?:https?:)?\/\/([^/?#]+)(.*)$/i.exec(url) ?? [];
+/** Makes a URL on `upstreamHost` relative, so that the client keeps its own scheme, host and port. */
+function withoutOrigin(url: string, upstreamHost: string): string {
+  const [, scheme = "", named, rest = ""] = /^(https?:)?\/\/([^/?#]+)(.*)$/i.exec(url) ?? [];
   // A browser would read the start of such a path as another host.
-  if (named?.toLowerCase() !== host || /^\/[/\\\t]/.test(rest)) return url;
+  if (named === undefined || upstreamHost === "" || /^\/[/\\\t]/.test(rest)) return url;
+  const isUpstream = (DEFAULT_PORTS[scheme.toLowerCase()] ?? [80, 443]).some(
+    (port) => withPort(named, port) === withPort(upstreamHost, port),
+  );
+  if (!isUpstream) return url;
   return rest.startsWith("/") ? rest : `/${rest}`;
 }
+
+/** Normalizes an authority. An absent or empty port equals the default (RFC 9110 section 4.2.3). */
+function withPort(text: string, defaultPort: number): string {
+  const [suffix = "", port] = /:(\d*)$/.exec(text) ?? [];
+  const host = plainName(text.slice(0, text.length - suffix.length));
+  return `${host}:${port ? Number(port) : defaultPort}`;
+}
+
+const DEFAULT_PORTS: Readonly<Record<string, readonly number[]>> = {
+  "http:": [80],
+  "https:": [443],
+};

@@ -364,3 +364,7 @@ function send(method: string, path: string, body?: unknown): Promise<Response> {
     body: JSON.stringify(body) ?? null,
   });
 }
+
+test("no schema is a union with the empty string, which generated Python clients mishandle", async () => {
+  expect(await (await send("GET", "/v1/openapi.json")).text()).not.toMatch(/"const":\s*""/);
+});

@@ -43,6 +43,7 @@ function simplify(source: z.core.$ZodType, schema: JsonSchema): void {
     delete schema["items"];
     schema["maxItems"] = source.def.items.length;
   }
+  mergeEmptyString(schema);
   // openapi-typescript makes a field that has a default required, even in a request.
   for (const field of Object.values((schema["properties"] ?? {}) as Record<string, JsonSchema>)) {
     if (!("default" in field)) continue;
@@ -56,6 +57,15 @@ function simplify(source: z.core.$ZodType, schema: JsonSchema): void {
   delete schema["maximum"];
   // Without the format, some generators use 32 bits, which times and byte counts exceed.
   schema["format"] = "int64";
+}
+
+/** openapi-python-client rejects every other value in a union of a pattern and the constant "". */
+function mergeEmptyString(schema: JsonSchema): void {
+  const [text, empty, ...others] = (schema["anyOf"] ?? []) as JsonSchema[];
+  const pattern = text?.["pattern"];
+  if (typeof pattern !== "string" || empty?.["const"] !== "" || others.length > 0) return;
+  delete schema["anyOf"];
+  Object.assign(schema, text, { pattern: `^$|${pattern}` });
 }
 
 const OTHERS = "-";

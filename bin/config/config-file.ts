@@ -36,7 +36,12 @@ import { isTable, valueAt } from "./config-values.ts";
 import { rejectSharedFiles, withDefaultGlobalPath } from "./global-files.ts";
 import { defaultNodeName, savedNodeName } from "./node-name.ts";
 import { environmentOverrides, type Override } from "./overrides.ts";
-import { describeIssues, ignoredKeyWarning, unitWarnings } from "./config-problems.ts";
+import {
+  describeIssues,
+  ignoredKeyWarning,
+  retentionWarnings,
+  unitWarnings,
+} from "./config-problems.ts";
 import { withCanonicalValues } from "./typed-values.ts";
 
 /** A validated config, with its source file, hash and warnings. */
@@ -138,6 +143,7 @@ export function loadConfig(options: {
   }
   warnings.push(...remarks.warnings.map((warning) => formatRemark(warning, "")));
   warnings.push(...unitWarnings(written));
+  warnings.push(...retentionWarnings(absolute.replica.tombstone_retention_secs, written));
   for (const key of KEYS_WITHOUT_EFFECT) {
     if (valueAt(raw, key.split(".")) === undefined) continue;
     warnings.push(`${sourceByKey.get(key) ?? file}: ${key}: has no effect; it can be removed`);

@@ -1,12 +1,18 @@
 /** Formats errors and warnings about config keys, each with its source and the way to fix it. */
 import { z } from "zod";
 import { closestName } from "#base/did-you-mean.ts";
+import { ambiguousUnitWarning } from "#base/duration.ts";
 import { formatLocation, locateKeys } from "#base/key-positions.ts";
 import { configFile } from "../../proxy/config/config.ts";
 import { APP_SETTINGS } from "../../proxy/filters/settings.ts";
 import { fieldsOf, schemaAt, unwrapped, valueAt } from "./config-values.ts";
 import { redactedConfig } from "./redacted-config.ts";
-import { findProbableSeconds, isListenKey, unitOfKey } from "./typed-values.ts";
+import {
+  findAmbiguousDurations,
+  findProbableSeconds,
+  isListenKey,
+  unitOfKey,
+} from "./typed-values.ts";
 
 /** A config as the operator wrote it. */
 export interface WrittenConfig {
@@ -42,13 +48,28 @@ export function ignoredKeyWarning(path: readonly string[], at: WrittenConfig): s
   return `${locate(path, at)}: unknown key, ignored${suggestKey(path)}`;
 }
 
-/** Returns a warning for each number of milliseconds that was probably meant as seconds. */
+/** Returns a warning for each duration that was probably meant in another unit. */
 export function unitWarnings(at: WrittenConfig): string[] {
-  return findProbableSeconds(at.raw).map(
-    ({ keys, count }) =>
-      `${locate(keys, at)}: ${count} means ${count} millisecond${count === 1 ? "" : "s"};` +
-      ` write "${count}s" for seconds, or "${count}ms" to silence this warning`,
-  );
+  return [
+    ...findProbableSeconds(at.raw).map(
+      ({ keys, count }) =>
+        `${locate(keys, at)}: ${count} means ${count} millisecond${count === 1 ? "" : "s"};` +
+        ` write "${count}s" for seconds, or "${count}ms" to silence this warning`,
+    ),
+    ...findAmbiguousDurations(at.raw).map(
+      ({ keys, text }) => `${locate(keys, at)}: ${ambiguousUnitWarning(text)}`,
+    ),
+  ];
+}
+
+/** Returns a warning if an ordinary reboot can outlast the retention of tombstones. */
+export function retentionWarnings(seconds: number, at: WrittenConfig): string[] {
+  if (seconds === 0 || seconds >= 3_600) return [];
+  return [
+    `${locate(["replica", "tombstone_retention_secs"], at)}: ${seconds} seconds is less than an` +
+      " hour, and a host that is offline for longer must compare all of its rows with a peer;" +
+      ' write at least "1h", or remove the key to keep tombstones for 7 days',
+  ];
 }
 
 /** Formats a key with its source: `file:line:column`, a flag or an environment variable. */

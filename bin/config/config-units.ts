@@ -7,6 +7,7 @@ import { bytes } from "#base/setting-values.ts";
 
 /** The unit in which a numeric config key is stored. */
 export interface Unit {
+  readonly isDuration?: true;
   /** Describes the accepted values. Error messages print it after "allowed:". */
   readonly allowed: string;
   /** Regular expression for lower-case text with a unit, for the JSON Schema. */
@@ -20,8 +21,13 @@ export function unitOf(name: string): Unit | null {
   return UNITS.find(([names]) => names.test(name))?.[1] ?? null;
 }
 
+export function isDurationKey(name: string): boolean {
+  return unitOf(name)?.isDuration === true;
+}
+
 function durationIn(name: string, unitMs: number, examples: string): Unit {
   return {
+    isDuration: true,
     allowed: `${name}, or a duration such as ${examples}`,
     pattern: `(${NUMBER} ?(${[...DURATION_UNITS.keys()].join("|")}) ?)+`,
     read: (text) => {

@@ -91,6 +91,18 @@ describe("milliseconds that were probably meant as seconds", () => {
     ]);
   });
 
+  test.each([
+    ['replica.tombstone_retention_secs = "1M"', ["minutes, not months", "less than an hour"]],
+    ['replica.tombstone_retention_secs = "59m"', ["less than an hour"]],
+    ['replica.tombstone_retention_secs = "1H"', []],
+    ["replica.tombstone_retention_secs = 0", []],
+    ['proxy.app_defaults.response_timeout_ms = "2 M"', ["minutes, not months"]],
+    ['proxy.response_timeout_ms = "2MIN"', []],
+    ['proxy.body_bytes_max = "1M"', []],
+  ])("%s causes the warnings %j", (text, expected) => {
+    expect(load(text).warnings).toEqual(expected.map((one) => expect.stringContaining(one)));
+  });
+
   test("the warning for the value 1 uses the singular", () => {
     const { warnings } = load("proxy.response_timeout_ms = 1");
     expect(warnings).toEqual([expect.stringContaining("1 means 1 millisecond;")]);

@@ -12,6 +12,16 @@ export function readDuration(written: unknown): number | null {
   return ms === 0 || (Number.isSafeInteger(ms) && ms >= PLAIN_MIN_MS) ? ms : null;
 }
 
+/** Returns whether a valid duration has the unit `M`, which means months in systemd and Grafana. */
+export function hasAmbiguousUnit(text: string): boolean {
+  return /\d ?M(?![a-zA-Z])/.test(text) && readDuration(text) !== null;
+}
+
+/** Describes a duration for which `hasAmbiguousUnit` is true, and how to correct it. */
+export function ambiguousUnitWarning(text: string): string {
+  return `the M in "${text}" is read as minutes, not months; write "m" for minutes, or days such as "30d"`;
+}
+
 /** Formats a duration in a form that `readDuration` accepts. */
 export function printDuration(ms: number): string {
   return ms % 1_000 === 0 ? `${ms / 1_000}s` : `${ms}ms`;

@@ -1,4 +1,6 @@
 /** `patina apps`: lists apps, and shows and changes their settings through a replica's API. */
+import { formatPem } from "#base/pem.ts";
+import { isPkcs7 } from "#base/pkcs7.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { isObject } from "#base/setting-values.ts";
 import { readSettingPath, type SettingPath } from "#base/settings-patch.ts";
@@ -151,7 +153,9 @@ function readValue({ name, key: header }: SettingPath, typed: string): unknown {
 
 function readValueFile(path: string): string {
   try {
-    return readFileSync(path, "utf8").replace(/^\uFEFF/, "");
+    const bytes = readFileSync(path);
+    // A .p7b file is usually binary, and settings are text.
+    return isPkcs7(bytes) ? formatPem("PKCS7", bytes) : bytes.toString().replace(/^\uFEFF/, "");
   } catch (error) {
     throw usage(`cannot read the value from ${path}: ${errorText(error)}`);
   }

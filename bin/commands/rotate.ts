@@ -14,6 +14,7 @@
 import { X509Certificate } from "node:crypto";
 import { existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { certificatesAmong, readPemFile, readStrictPem } from "#base/pem.ts";
 import { PatinaError } from "#base/errors.ts";
 import { isFromSigner } from "../../proxy/control/enrollment/protocol.ts";
 import type { GossipConfig } from "../../replica/config.ts";
@@ -89,7 +90,7 @@ export async function issue(options: RotateOptions): Promise<void> {
   });
   const server = await renewed(tls.cert_file, authority, "server");
   const client = tls.client && (await renewed(tls.client.cert_file, authority, "client"));
-  const authoritiesPem = readFileSync(tls.ca_file, "utf8");
+  const authoritiesPem = certificatesIn(tls.ca_file).join("");
   await probeMembers({ options, gossip }, { authoritiesPem, server, client: client ?? null });
   replace([...pairOf(tls, server), ...(tls.client && client ? pairOf(tls.client, client) : [])]);
   print(
@@ -114,8 +115,8 @@ export async function forget(options: RotateOptions): Promise<void> {
     );
   }
   const read = (file: { cert_file: string; key_file: string }): CertificatePems => ({
-    certificatePem: readFileSync(file.cert_file, "utf8"),
-    keyPem: readFileSync(file.key_file, "utf8"),
+    certificatePem: readStrictPem(file.cert_file),
+    keyPem: readStrictPem(file.key_file),
   });
   const client = tls.client === undefined ? null : read(tls.client);
   await probeMembers({ options, gossip }, { authoritiesPem: next, server: read(tls), client });
@@ -208,7 +209,7 @@ function hostOf(options: RotateOptions): { readonly gossip: GossipConfig; readon
 
 function readNext({ ca }: RotateOptions): string {
   const file = join(ca, NEXT_CERTIFICATE);
-  if (existsSync(file)) return readFileSync(file, "utf8");
+  if (existsSync(file)) return readStrictPem(file);
   throw usageError(
     `${file} does not exist; create it with patina tls rotate begin, or specify its` +
       " directory with --ca",
@@ -216,7 +217,7 @@ function readNext({ ca }: RotateOptions): string {
 }
 
 function certificatesIn(file: string): readonly string[] {
-  return readFileSync(file, "utf8").match(CERTIFICATE) ?? [];
+  return certificatesAmong(readPemFile(file)).map(String);
 }
 
 function isSame(one: string, other: string): boolean {
@@ -265,5 +266,4 @@ function usageError(message: string): PatinaError {
 
 const NEXT_CERTIFICATE = "next.pem";
 const RELOAD_NOTE = "A running replica reloads the change within 5 seconds";
-const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^]*?-----END CERTIFICATE-----\n?/g;
 const CLUSTER_ID_MAX = 0xffff;

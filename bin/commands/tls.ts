@@ -2,10 +2,10 @@
  * `patina tls`: generates a cluster's CA and certificates. Private keys are readable only by their
  * owner.
  */
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { errorText, PatinaError } from "#base/errors.ts";
-import { decodeUserText } from "#base/user-text.ts";
+import { readStrictPem } from "#base/pem.ts";
 import {
   createCertificateAuthority,
   issueClientCertificate,
@@ -57,8 +57,8 @@ interface AuthorityOptions {
 export function readAuthority({ ca, caCert, caKey }: AuthorityOptions): CertificatePems {
   try {
     return {
-      certificatePem: decodeUserText(readFileSync(caCert ?? join(ca, "ca.pem"))),
-      keyPem: decodeUserText(readFileSync(caKey ?? join(ca, "ca.key"))),
+      certificatePem: readStrictPem(caCert ?? join(ca, "ca.pem")),
+      keyPem: readStrictPem(caKey ?? join(ca, "ca.key")),
     };
   } catch (error) {
     throw new PatinaError(

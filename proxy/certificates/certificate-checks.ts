@@ -1,6 +1,7 @@
 /** Checks that a certificate can be served for a hostname, before it replaces the previous one. */
 import { createPrivateKey, X509Certificate, type KeyObject } from "node:crypto";
 import { createSecureContext } from "node:tls";
+import { certificatesAmong, readPemBlocks } from "#base/pem.ts";
 import { errorText } from "#base/errors.ts";
 import type { TlsCertificate } from "../sockets/types.ts";
 import { namesOf } from "../tls/certificate-files.ts";
@@ -76,8 +77,7 @@ function parse({ chain, key }: TlsCertificate): {
     throw invalidCertificate(`the chain is longer than ${CHAIN_LENGTH_MAX} bytes of PEM`);
   }
   try {
-    const blocks = chain.match(/-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g) ?? [];
-    const [leaf, ...others] = blocks.map((pem) => new X509Certificate(pem));
+    const [leaf, ...others] = certificatesAmong(readPemBlocks(chain));
     if (leaf === undefined) throw new Error("the chain is empty");
     const parsed = { key: createPrivateKey(key), leaf, others };
     // OpenSSL rejects some certificates only when they are used, such as one with a short RSA key.

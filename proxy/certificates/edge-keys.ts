@@ -11,6 +11,7 @@ import {
   type KeyObject,
 } from "node:crypto";
 import { readFileSync } from "node:fs";
+import { readPemBlocks } from "#base/pem.ts";
 import { writeAtomicallySync } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import { watchFiles, type FileWatch } from "#base/file-watch.ts";
@@ -125,10 +126,10 @@ export function publicPem(keys: EdgeKeys): string {
 }
 
 function parseEdgeKeys(text: string): EdgeKey[] {
-  const blocks = text.matchAll(/-----BEGIN (PRIVATE|PUBLIC) KEY-----[^-]*-----END \1 KEY-----/g);
-  return Array.from(blocks, ([pem, half]) =>
-    edgeKeyOf(half === "PRIVATE" ? createPrivateKey(pem) : createPublicKey(pem)),
-  );
+  return readPemBlocks(text).flatMap(({ label, pem }) => {
+    if (label === "PRIVATE KEY") return edgeKeyOf(createPrivateKey(pem));
+    return label === "PUBLIC KEY" ? edgeKeyOf(createPublicKey(pem)) : [];
+  });
 }
 
 function edgeKeyOf(key: KeyObject): EdgeKey {

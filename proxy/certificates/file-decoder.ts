@@ -4,8 +4,9 @@
  */
 import * as crypto from "node:crypto";
 import { errorText, type PatinaError } from "#base/errors.ts";
+import { certificatesOfBlock, parseCertificate, type PemBlock, readPemBlocks } from "#base/pem.ts";
+import { certificatesInPkcs7, isPkcs7 } from "#base/pkcs7.ts";
 import { invalidCertificate } from "./errors.ts";
-import { certificatesInPkcs7, isPkcs7 } from "./pkcs7.ts";
 
 export interface InputFile {
   /** Identifies the file in error messages. */
@@ -32,18 +33,14 @@ export function decodeFile(file: InputFile): Part[] | null {
     throw invalidCertificate(`${name} is larger than ${FILE_BYTES_MAX} bytes`);
   }
   const { text, binary } = unwrap(bytes);
-  const blocks = pemBlocksOf(text);
-  const begun = text.match(/-----BEGIN [A-Z0-9 #]{1,40}-----/g)?.length ?? 0;
-  if (begun === 0 || binary.subarray(2, 9).includes(PKCS12_VERSION))
-    return derParts({ ...file, bytes: binary });
-  if (blocks.length < begun)
-    throw invalidCertificate(`${name} has a damaged PEM block without an end`);
-  return blocks.flatMap(({ label, pem, der }): Part[] => {
+  if (binary.subarray(2, 9).includes(PKCS12_VERSION)) return derParts({ ...file, bytes: binary });
+  const blocks = pemBlocksOf(name, text);
+  if (blocks.length === 0) return derParts({ ...file, bytes: binary });
+  return blocks.flatMap((block): Part[] => {
+    const { label, pem } = block;
     try {
-      // Windows labels a PKCS #7 bundle as a certificate.
-      if (isPkcs7(der)) return pkcs7Parts(der);
-      if (/^(?:X509 |TRUSTED )?CERTIFICATE$/.test(label)) return [new crypto.X509Certificate(pem)];
-      if (label.startsWith("PKCS")) throw new Error("it is not a bundle of certificates");
+      const certificates = certificatesOfBlock(block);
+      if (certificates !== null) return certificates.map(parseCertificate);
       if (!label.endsWith("PRIVATE KEY")) return [];
       return [crypto.createPrivateKey({ key: pem, passphrase: password })];
     } catch (error) {
@@ -57,19 +54,22 @@ export function decodeFile(file: InputFile): Part[] | null {
 export function mayBeEncrypted(bytes: Buffer): boolean {
   const { text, binary } = unwrap(bytes);
   return (
-    pemBlocksOf(text).some(({ pem }) => pem.includes("ENCRYPTED")) ||
+    text.replaceAll(/\s/g, "").includes("ENCRYPTED") ||
     binary.subarray(2, 9).includes(PKCS12_VERSION) ||
     binary.includes(PKCS5_PREFIX) ||
     binary.includes(PKCS12_PREFIX)
   );
 }
 
-/** Removes the encodings that a file acquires in transit: UTF-16, base64 and JSON's escaped newlines. */
+/** Removes the encodings that a file acquires in transit: UTF-16, base64, and quoting as in JSON. */
 function unwrap(bytes: Buffer): { readonly text: string; readonly binary: Buffer } {
   const outer = textOf(bytes);
   const isBase64 = /^[\sA-Za-z0-9+/=]+$/.test(outer);
   const binary = isBase64 ? Buffer.from(outer, "base64") : bytes;
-  return { text: (isBase64 ? textOf(binary) : outer).replaceAll(/\\[rn]/g, "\n"), binary };
+  const unquoted = (isBase64 ? textOf(binary) : outer).replaceAll(/.+/g, (line) =>
+    /^\s*(?:#|;|\/\/)/.test(line) ? line : line.replaceAll(/\\[rn]|["'=](?=-----BEGIN)/g, "\n"),
+  );
+  return { text: unquoted, binary };
 }
 
 /** The text that matters is ASCII, so removing the zero bytes decodes UTF-16 in either byte order. */
@@ -77,23 +77,12 @@ function textOf(bytes: Buffer): string {
   return bytes.toString("latin1").replace(BYTE_ORDER_MARK, "").replaceAll("\0", "");
 }
 
-/** Returns the PEM blocks, without the indentation and line endings that OpenSSL rejects. */
-function pemBlocksOf(text: string): { label: string; pem: string; der: Buffer }[] {
-  const blocks = text.matchAll(
-    /-----BEGIN ([A-Z0-9 #]{1,40})-----((?:(?!-----)[^])*)-----END \1-----/g,
-  );
-  return Array.from(blocks, ([, label = "", body = ""]) => {
-    const lines = body.split(/[\r\n]+/).map((line) => line.trim());
-    const headers = lines.filter((line) => line.includes(":")).map((line) => `${line}\n`);
-    const base64 = lines
-      .filter((line) => !line.includes(":"))
-      .join("")
-      .replaceAll(/\s/g, "");
-    const head = headers.length === 0 ? "" : `${headers.join("")}\n`;
-    const wrapped = base64.replaceAll(/.{1,64}/g, "$&\n");
-    const pem = `-----BEGIN ${label}-----\n${head}${wrapped}-----END ${label}-----\n`;
-    return { label, pem, der: Buffer.from(base64, "base64") };
-  });
+function pemBlocksOf(name: string, text: string): PemBlock[] {
+  try {
+    return readPemBlocks(text);
+  } catch (error) {
+    throw invalidCertificate(`${name} has a ${errorText(error)}`, error);
+  }
 }
 
 function pkcs7Parts(der: Buffer): Part[] {

@@ -1,7 +1,7 @@
 /** Sends one batch of spans to a collector, and classifies the response as OTLP/HTTP specifies. */
-import { readFileSync } from "node:fs";
 import type { Agent, IncomingMessage } from "node:http";
 import { gzipSync } from "node:zlib";
+import { readStrictPem } from "#base/pem.ts";
 import { errorText } from "#base/errors.ts";
 import { http } from "#base/node-http.ts";
 import { envelopeOf } from "./otlp-spans.ts";
@@ -63,7 +63,7 @@ export class OtlpClient {
       ...(isGzip ? { "content-encoding": "gzip" } : {}),
     };
     // The file is read for each batch, so that it can be replaced without a restart.
-    const tls = caFile === undefined ? {} : { ca: readFileSync(caFile) };
+    const tls = caFile === undefined ? {} : { ca: readStrictPem(caFile) };
     const options = { method: "POST", agent: this.#agent, headers, signal, ...tls };
     return new Promise((resolve, reject) => {
       this.#transport.request(url, options, resolve).on("error", reject).end(body);

@@ -2,11 +2,11 @@
  * Resolves the API address, admin socket and files that a command operates on. Global flags take
  * precedence over the config file and, as in Corrosion, may appear before or after the command.
  */
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
+import { readStrictPem } from "#base/pem.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/host-port.ts";
-import { decodeUserText } from "#base/user-text.ts";
 import { adminPathOf } from "../../../proxy/process/effective-config.ts";
 import { globalReplicaConfig } from "../../../proxy/process/global-replica-config.ts";
 import type { PatinaConfig } from "../../../proxy/config/config.ts";
@@ -103,7 +103,7 @@ function caOptionOf(
 ): Pick<ApiOptions, "caPem"> {
   if (apiCa === undefined) return isHttps ? { caPem: null } : {};
   try {
-    return { caPem: decodeUserText(readFileSync(apiCa)) };
+    return { caPem: readStrictPem(apiCa) };
   } catch (thrown) {
     throw new PatinaError(
       "USAGE",

@@ -1,6 +1,6 @@
 /** Obtains certificates from the configured CAs and stores them. */
-import { readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
+import { readStrictPem } from "#base/pem.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { CertificateStore } from "../../certificates/certificate-store.ts";
@@ -192,7 +192,7 @@ function keyOf(ca: number, hostname: string): string {
 
 function readRoots(path: string): string {
   try {
-    return readFileSync(path, "utf8");
+    return readStrictPem(path);
   } catch (cause) {
     const text = `cannot read the ca_file of the ACME CA: ${errorText(cause)}`;
     throw new PatinaError("CERTIFICATE_UNREADABLE", text, { cause });

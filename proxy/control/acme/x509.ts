@@ -1,5 +1,11 @@
 /** Builds and reads the X.509 structures that ACME needs. */
-import { createPrivateKey, createPublicKey, type webcrypto, X509Certificate } from "node:crypto";
+import {
+  createPrivateKey,
+  createPublicKey,
+  type webcrypto,
+  type X509Certificate,
+} from "node:crypto";
+import { certificatesAmong, readPemBlocks } from "#base/pem.ts";
 import { errorText } from "#base/errors.ts";
 import { loadX509 } from "../../../replica/driver/certificates/certificates.ts";
 import { unavailable, unusable } from "./acme-error.ts";
@@ -60,9 +66,9 @@ export function checkIssued(hostname: string, { chain, key }: KeyedChain): void 
   let leaf: X509Certificate;
   try {
     // A download that a proxy has truncated can still contain the first certificate.
-    if (chain.lastIndexOf("-----BEGIN") > chain.lastIndexOf("-----END"))
-      throw new Error("it is incomplete");
-    leaf = new X509Certificate(chain);
+    const [first] = certificatesAmong(readPemBlocks(chain));
+    if (first === undefined) throw new Error("it is not PEM");
+    leaf = first;
   } catch (error) {
     throw unavailable(`the CA returned an unreadable certificate: ${errorText(error)}`);
   }

@@ -8,6 +8,7 @@
 import { randomUUID, X509Certificate } from "node:crypto";
 import { readFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
+import { certificatesAmong, readPemBlocks } from "#base/pem.ts";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { assert, errorText, PatinaError } from "#base/errors.ts";
 import type { GossipConfig } from "../../../replica/config.ts";
@@ -126,9 +127,7 @@ async function install(
   credentials: Credentials,
   { nowMs, force = false }: { readonly nowMs: number; readonly force?: boolean },
 ): Promise<string[]> {
-  const authorities = credentials.authorities
-    .split(/(?=-----BEGIN CERTIFICATE-----)/)
-    .map((pem) => new X509Certificate(pem));
+  const authorities = certificatesAmong(readPemBlocks(credentials.authorities));
   // The CAs come first, so that the host always trusts the issuer of its own certificates.
   const parts: (keyof Credentials)[] = ["authorities"];
   for (const side of ["server", "client"] as const) {

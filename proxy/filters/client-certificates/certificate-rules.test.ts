@@ -49,3 +49,27 @@ test("patina explain describes the rule of the request's hostname", () => {
   expect(effectOf("https", "b.test")).toBe("not used for this hostname");
   expect(effectOf("https", "b.test", true)).toContain("denies all TCP connections");
 });
+
+test("a CA that is commented out is not trusted", async () => {
+  const retired = await makeCustomCertificate({ subject: "CN=Retired", caDepth: 1 });
+  expect(certificateRules.read(pem + retired.pem.replaceAll(/^/gm, "# "))).toEqual([{ ca: pem }]);
+});
+
+test("a CA that several rules share counts once toward the limit of 32", async () => {
+  const made = await Promise.all(
+    Array.from({ length: 32 }, (_, at) =>
+      makeCustomCertificate({ subject: `CN=${at}`, caDepth: 1 }),
+    ),
+  );
+  const ca = made.map((one) => one.pem).join("");
+  const rules = Array.from({ length: 16 }, (_, at) => ({ hostnames: [`${at}.test`], ca }));
+  expect(certificateRules.read(rules)).toEqual(rules);
+  expect(certificateRules.locate?.([rules[0], { ca: pem }])).toMatchObject({
+    allowed: expect.stringContaining("at most 32"),
+  });
+});
+
+test("an international hostname is stored in Punycode, as clients send it", () => {
+  const rules = certificateRules.read({ ca: pem, hostnames: ["Bücher.test", "*.bücher.test."] });
+  expect(rules?.[0]?.hostnames).toEqual(["xn--bcher-kva.test", "*.xn--bcher-kva.test"]);
+});

@@ -1,7 +1,15 @@
 /** Reads the `client_certificates` setting, and finds the rule that applies to a hostname. */
-import { type KeyObject, X509Certificate } from "node:crypto";
+import type { KeyObject } from "node:crypto";
+import { domainToASCII } from "node:url";
+import { errorText } from "#base/errors.ts";
+import {
+  adviceWithoutPem,
+  certificatesOfBlock,
+  parseCertificate,
+  readPemBlocks,
+} from "#base/pem.ts";
 import { SECRET } from "#base/secrets.ts";
-import { type Fields, fields, listOf, textLike } from "#base/setting-shapes.ts";
+import { fields, listOf, textLike } from "#base/setting-shapes.ts";
 import { flag, type ValueProblem, type ValueReader } from "#base/setting-values.ts";
 import type { CaBundle } from "../../sockets/core/client-tls.ts";
 import { plainName, ServerNames } from "../../tls/core/server-names.ts";
@@ -14,52 +22,31 @@ const RULES_MAX = 16;
 const HOSTNAMES_MAX = 64;
 const SIZE_LIMIT = `at most ${CERTIFICATES_MAX} CA certificates and ${PEM_LENGTH_MAX} characters of PEM for an app`;
 
-/** Reads the certificates in PEM text. Errors never quote the text, because it may contain a key. */
-const caPem: ValueReader<string> = {
-  jsonSchema: { type: "string" },
-  allowed: "one or more CA certificates in PEM",
-  read(written) {
-    const parsed = parsePem(written);
-    return typeof parsed === "string" ? parsed : undefined;
-  },
-  locate(written) {
-    const parsed = parsePem(written);
-    return typeof parsed === "string" ? undefined : parsed;
-  },
-};
+const CA_FORM = "one or more CA certificates in PEM";
 
 const hostname = textLike(
   /^(?=.{1,253}$)(?:\*\.)?[a-z0-9_-]+(?:\.[a-z0-9_-]+)*$/,
   'a hostname or a wildcard such as "*.shop.example"',
-  (text) => plainName(text.trim()),
+  (text) => plainName(/^[ -~]*$/.test(text) ? text.trim() : domainToASCII(text.trim())),
 );
 
-const RULE_FIELDS = {
-  hostnames: listOf(hostname, HOSTNAMES_MAX, (names) =>
-    names.length > 0 ? null : "at least one hostname, or no hostnames key for all of them",
-  ),
-  ca: caPem,
-  optional: flag,
-};
+const hostnameList = listOf(hostname, HOSTNAMES_MAX, (names) =>
+  names.length > 0 ? null : "at least one hostname, or no hostnames key for all of them",
+);
 
-export type CertificateRule = Fields<typeof RULE_FIELDS, "ca">;
-
-const ruleList = listOf(fields(RULE_FIELDS, { required: ["ca"] }), RULES_MAX, (rules) => {
-  const names = rules.flatMap(({ hostnames = [ANY_HOSTNAME] }) => hostnames);
-  if (rules.length === 0) return "at least one rule; unset the setting to turn it off";
-  return new Set(names).size === names.length
-    ? null
-    : "each hostname in only one rule, and at most one rule without hostnames";
-});
+export interface CertificateRule {
+  readonly hostnames?: readonly string[];
+  readonly ca: string;
+  readonly optional?: boolean;
+}
 
 /** Reads a list of rules. PEM text by itself is a rule that requires a certificate on every hostname. */
 export const certificateRules: ValueReader<readonly CertificateRule[]> = {
-  jsonSchema: { anyOf: [ruleList.jsonSchema, caPem.jsonSchema] },
+  jsonSchema: { anyOf: [createRuleReader().jsonSchema, { type: "string" }] },
   allowed: `CA certificates in PEM, or a list of at most ${RULES_MAX} objects with the keys hostnames, ca and optional`,
-  read: (written) => (isTooLarge(written) ? undefined : ruleList.read(rulesIn(written))),
+  read: (written) => createRuleReader().read(rulesIn(written)),
   locate(written) {
-    if (isTooLarge(written)) return problem(SIZE_LIMIT);
-    const invalid = ruleList.locate?.(rulesIn(written));
+    const invalid = createRuleReader().locate?.(rulesIn(written));
     // A problem with a whole rule or list would quote the PEM text.
     return invalid && invalid.path.length < 2 ? { ...invalid, found: SECRET } : invalid;
   },
@@ -103,33 +90,79 @@ function rulesIn(written: unknown): readonly unknown[] {
   return items.map((item) => (typeof item === "string" ? { ca: item } : item));
 }
 
-/** Checks the limits before any certificate is parsed. */
-function isTooLarge(written: unknown): boolean {
-  const texts = rulesIn(written).map((rule) => (rule as { readonly ca?: unknown } | null)?.ca);
-  const text = texts.filter((one) => typeof one === "string").join("");
-  return text.length > PEM_LENGTH_MAX || text.split(BEGIN).length - 1 > CERTIFICATES_MAX;
+/** Returns a reader for one app's rules. It parses and counts a CA once, however many rules list it. */
+function createRuleReader(): ValueReader<readonly CertificateRule[]> {
+  const known = new Map<string, string>();
+  const ca: ValueReader<string> = {
+    jsonSchema: { type: "string" },
+    allowed: CA_FORM,
+    read(written) {
+      const parsed = parseBundle(written, known);
+      return typeof parsed === "string" ? parsed : undefined;
+    },
+    locate(written) {
+      const parsed = parseBundle(written, known);
+      return typeof parsed === "string" ? undefined : parsed;
+    },
+  };
+  const rule = fields({ hostnames: hostnameList, ca, optional: flag }, { required: ["ca"] });
+  return listOf(rule, RULES_MAX, (rules) => {
+    const names = rules.flatMap((one) => one.hostnames ?? ANY_HOSTNAME);
+    if (rules.length === 0) return "at least one rule; unset the setting to turn it off";
+    return new Set(names).size === names.length
+      ? null
+      : "each hostname in only one rule, and at most one rule without hostnames";
+  });
 }
 
-function parsePem(written: unknown): string | ValueProblem {
-  if (typeof written !== "string") return problem(caPem.allowed);
-  const certificates = new Set<string>();
-  for (const block of written.split(BEGIN).slice(1)) {
-    const [label = "", base64 = ""] = block.split("-----", 2);
-    if (label.endsWith("PRIVATE KEY"))
-      return problem("only certificates; remove the private key, which must stay with the CA");
-    if (!/^(?:X509 |TRUSTED )?CERTIFICATE$/.test(label))
-      return problem("only blocks that begin with BEGIN CERTIFICATE");
-    try {
-      const certificate = new X509Certificate(Buffer.from(base64, "base64"));
-      if (isSlowKey(certificate.publicKey))
-        return problem(`${FAST_KEYS}; replace certificate ${certificates.size + 1}`);
-      certificates.add(certificate.toString());
-    } catch {
-      return problem(`${caPem.allowed}; certificate ${certificates.size + 1} is damaged`);
+/**
+ * Returns the certificates of one rule as strict PEM. `known` has the PEM of the app's CAs so far, by their
+ * DER in base64. Errors never quote the text, because it may contain a key.
+ */
+function parseBundle(written: unknown, known: Map<string, string>): string | ValueProblem {
+  if (typeof written !== "string") return problem(CA_FORM);
+  if (written.length > PEM_LENGTH_MAX) return problem(SIZE_LIMIT);
+  try {
+    const blocks = readPemBlocks(written);
+    if (blocks.length > CERTIFICATES_MAX) return problem(SIZE_LIMIT);
+    const all: Buffer[] = [];
+    for (const block of blocks) {
+      if (block.label.endsWith("PRIVATE KEY"))
+        return problem("only certificates; remove the private key, which must stay with the CA");
+      const certificates = certificatesOfBlock(block);
+      if (certificates === null)
+        return problem("only blocks that begin with BEGIN CERTIFICATE or BEGIN PKCS7");
+      all.push(...certificates);
     }
+    if (all.length > 0) return joinCertificates(all, known);
+    const advice = blocks.length > 0 ? "the bundle has no certificate" : adviceWithoutPem(written);
+    return problem(`${CA_FORM}; ${advice}`);
+  } catch (error) {
+    return problem(`${CA_FORM}; ${errorText(error)}`);
   }
-  if (certificates.size > 0) return [...certificates].join("");
-  return problem(`${caPem.allowed}; convert a DER file with: openssl x509 -inform der -in FILE`);
+}
+
+function joinCertificates(
+  all: readonly Buffer[],
+  known: Map<string, string>,
+): string | ValueProblem {
+  const pems = new Set<string>();
+  for (const [at, der] of all.entries()) {
+    const key = der.toString("base64");
+    let pem = known.get(key);
+    if (pem === undefined) {
+      if (known.size === CERTIFICATES_MAX) return problem(SIZE_LIMIT);
+      const certificate = parseCertificate(der, at);
+      if (isSlowKey(certificate.publicKey))
+        return problem(`${FAST_KEYS}; replace certificate ${at + 1}`);
+      pem = certificate.toString();
+      const length = known.values().reduce((sum, one) => sum + one.length, pem.length);
+      if (length > PEM_LENGTH_MAX) return problem(SIZE_LIMIT);
+      known.set(key, pem);
+    }
+    pems.add(pem);
+  }
+  return [...pems].join("");
 }
 
 /** Handshakes verify signatures on a shared thread. The addon checks the keys in a client's chain. */
@@ -144,5 +177,4 @@ function problem(allowed: string): ValueProblem {
 
 const FAST_KEYS = "no DSA key, and RSA keys of up to 8,192 bits with an exponent of up to 32 bits";
 const ANY_HOSTNAME = "";
-const BEGIN = "-----BEGIN ";
 const END_LINE = "-----END CERTIFICATE-----\n";

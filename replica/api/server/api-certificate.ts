@@ -6,8 +6,8 @@
  * previous pair stays in use. A reload does not affect established connections.
  */
 import { X509Certificate } from "node:crypto";
-import { readFileSync } from "node:fs";
 import { createSecureContext } from "node:tls";
+import { readStrictPem } from "#base/pem.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { type Expiring, ExpiryLog } from "#base/expiry-log.ts";
 import { watchFiles, type FileWatch } from "#base/file-watch.ts";
@@ -79,7 +79,8 @@ export class ApiCertificate {
 }
 
 function load(files: ApiCertificateFiles): [{ cert: Buffer; key: Buffer }, Expiring] {
-  const [cert, key] = [readFileSync(files.cert_file), readFileSync(files.key_file)];
+  const read = (file: string): Buffer => Buffer.from(readStrictPem(file));
+  const [cert, key] = [read(files.cert_file), read(files.key_file)];
   // Throws if the key does not match the certificate.
   createSecureContext({ cert, key });
   const { validFromDate, validToDate } = new X509Certificate(cert);

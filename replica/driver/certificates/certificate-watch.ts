@@ -7,6 +7,7 @@
  * certificates in `ca_file`.
  */
 import { X509Certificate } from "node:crypto";
+import { certificatesAmong, readPemBlocks } from "#base/pem.ts";
 import { ExpiryLog, type Expiring } from "#base/expiry-log.ts";
 import { watchFiles, type FileWatch } from "#base/file-watch.ts";
 import type { Logger } from "#base/logger.ts";
@@ -141,8 +142,8 @@ export function expiriesOf(
     pick: typeof Math.min,
   ): void => {
     if (file === undefined || !pem) return;
-    const ends = pem.match(CERTIFICATE)?.map((one) => Date.parse(new X509Certificate(one).validTo));
-    if (ends !== undefined) all.push({ file, expiresAtMs: pick(...ends) });
+    const ends = certificatesAmong(readPemBlocks(pem)).map(({ validTo }) => Date.parse(validTo));
+    if (ends.length > 0) all.push({ file, expiresAtMs: pick(...ends) });
   };
   add(tls.client?.cert_file, client?.certificatePem, Math.min);
   // With several CAs, use the latest expiry, because the others are being rotated out.
@@ -159,4 +160,3 @@ const EXPIRED =
   "the gossip certificate has expired: this replica keeps serving its current data, but" +
   " receives no changes until the file is replaced";
 const DAY_MS = 86_400_000;
-const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^]*?-----END CERTIFICATE-----/g;

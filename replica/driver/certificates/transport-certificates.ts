@@ -2,7 +2,7 @@
  * Loads the certificates with which replicas authenticate each other from the configured files.
  * With `gossip.plaintext`, selects Corrosion's plaintext mode instead, which has no certificates.
  */
-import { readFileSync } from "node:fs";
+import { readStrictPem } from "#base/pem.ts";
 import { assert, errorText, PatinaError, withCode } from "#base/errors.ts";
 import type { GossipConfig } from "../../config.ts";
 import type { ActorId } from "../../types.ts";
@@ -69,7 +69,7 @@ function readPair(
 
 function readPem(key: string, file: string): string {
   try {
-    return readFileSync(file, "utf8");
+    return readStrictPem(file);
   } catch (error) {
     throw new PatinaError(
       "CERTIFICATE_UNREADABLE",

@@ -68,6 +68,26 @@ test("a machine in a watched file receives traffic, and follows its DNS name", a
   await edge.refuses("shop.test", 404);
 });
 
+test("a worker host's source problems are in the edge's overview, status and explain until they are fixed", async () => {
+  const command = async (host: TestHost, ...words: string[]) =>
+    (await runPatina([...words, "--config", host.configFile])).stdout;
+  const overview = async () => (await edge.api("GET", "/v1/fleet")).text;
+  write("apps/typo.yaml", "hostnames: [{id: typo.test, ap: typo}]");
+  write("apps/open.yaml", "apps:\n  - id: open\n    settings:\n      ip_allow:\n");
+  await until("the overview has both", async () => /typo\.yaml.*open\.yaml/.test(await overview()));
+  const lines =
+    /PROBLEM +The files source on worker .*typo\.yaml:1.*did you mean "app"[^]*WARNING .*ip_allow: the access rule has no value/;
+  expect(await command(edge, "status")).toMatch(lines);
+  expect(await command(worker, "status")).toMatch(lines);
+  const explained = await command(edge, "explain", "typo.test");
+  expect(explained).toMatch(lines);
+  expect(explained).not.toContain("PUT /v1/hostnames");
+  expect((await edge.api("GET", "/v1/explain?url=typo.test")).text).toContain("typo.yaml");
+  write("apps/typo.yaml", "[]");
+  write("apps/open.yaml", "[]");
+  await until("the overview has neither", async () => !(await overview()).includes(".yaml"));
+});
+
 test("a labelled container receives traffic until it is unhealthy", async () => {
   const { port } = splitHostPort((await cluster.startMachine("from-docker")).address);
   const container = engine.run("web", {

@@ -12,6 +12,7 @@ import { printDeclaration } from "../../proxy/control/sources/declaration.ts";
 import { DECLARED_KINDS } from "../../proxy/control/sources/source-update.ts";
 import { print, remark } from "../terminal/output.ts";
 import { callApi, requireSuccess, type ApiOptions } from "./client/api-client.ts";
+import { UNUSED_RULE } from "../../proxy/control/objects/documents/rule-warnings.ts";
 import { diffObjects } from "./client/object-diff.ts";
 
 /**
@@ -25,6 +26,8 @@ export async function apply(
 ): Promise<void> {
   const objects = loadObjects(path);
   const counts = { created: 0, changed: 0, unchanged: 0 };
+  // A later hostname can resolve a warning about an app's rules, so only the last response counts.
+  const ruleWarnings = new Map<string, readonly string[]>();
   for (const { declaration, body } of objects) {
     const { kind, document } = declaration;
     const label = `${NOUNS[kind]} ${document.id}`;
@@ -39,7 +42,9 @@ export async function apply(
         counts.unchanged += 1;
         continue;
       }
-      if (!dryRun) await put(api, { url, body, label });
+      const warnings = dryRun ? [] : await put(api, { url, body, label });
+      if (kind !== "machines")
+        ruleWarnings.set("appId" in document ? document.appId : document.id, warnings);
       counts[isNew ? "created" : "changed"] += 1;
       print([
         `${isNew ? "+" : "~"} ${label}`,
@@ -50,6 +55,7 @@ export async function apply(
       throw new PatinaError(error.code, `${label}: ${error.message}`, { cause: error });
     }
   }
+  for (const [app, lines] of ruleWarnings) remark(lines.map((line) => `app ${app}: ${line}`));
   const { created, changed, unchanged } = counts;
   print(
     dryRun
@@ -58,15 +64,17 @@ export async function apply(
   );
 }
 
+/** Returns the warnings about the app's client certificate rules, and prints the others. */
 async function put(
   api: ApiOptions,
   { url, body, label }: { readonly url: string; readonly body: unknown; readonly label: string },
-): Promise<void> {
+): Promise<string[]> {
   const response = await callApi(api, { method: "PUT", path: `${url}?strict=true`, body });
   const { warnings } = JSON.parse(await requireSuccess(response)) as { warnings: string[] };
   // Warnings about one field were printed with their position when the file was read.
   const ofApp = warnings.filter((line) => /^(?:services?|default_service): /.test(line));
   remark(ofApp.map((line) => `${label}: ${line}`));
+  return warnings.filter((line) => line.startsWith(UNUSED_RULE));
 }
 
 /** Returns the objects in publishing order. Throws `USAGE` with the errors of all files. */

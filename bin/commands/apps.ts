@@ -1,4 +1,5 @@
 /** `patina apps`: lists apps, and shows and changes their settings through a replica's API. */
+import { findAmbiguousUnits } from "#base/duration.ts";
 import { formatPem } from "#base/pem.ts";
 import { isPkcs7 } from "#base/pkcs7.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
@@ -121,7 +122,11 @@ export async function patchApp(
       "this replica's version does not support app settings; upgrade it",
     );
   }
-  const { version } = JSON.parse(await requireSuccess(answer)) as { version: number | null };
+  const { version, warnings = [] } = JSON.parse(await requireSuccess(answer)) as {
+    version: number | null;
+    warnings?: string[];
+  };
+  remark(warnings.map((line) => `${id}: ${line}`));
   return version;
 }
 
@@ -139,6 +144,8 @@ function readValue({ name, key: header }: SettingPath, typed: string): unknown {
   const written =
     header === null ? textOrJson(name, text) : { [header]: text === "null" ? null : text };
   const value = read(written);
+  const ambiguous = findAmbiguousUnits({ [name]: written }, (key) => key.endsWith("_ms"));
+  remark(ambiguous.map(({ keys, warning }) => `${keys.join(".")}: ${warning}`));
   if (value !== undefined) return value;
   const part = locate?.(written);
   if (part !== undefined) {

@@ -1,5 +1,5 @@
 /** `patina join-token`: creates, lists and revokes the tokens with which hosts join. */
-import { readDuration } from "#base/duration.ts";
+import { ambiguousUnitWarning, readDuration } from "#base/duration.ts";
 import { PatinaError } from "#base/errors.ts";
 import type { ClusterAuthorities } from "../../proxy/control/enrollment/ca-directory.ts";
 import type { Role } from "../../proxy/control/enrollment/protocol.ts";
@@ -39,6 +39,7 @@ export async function createToken(host: SigningHost, options: TokenOptions): Pro
   if (ttlMs <= 0 || ttlMs > TTL_MAX_MS) {
     throw usageError(`--ttl ${options.ttl}: expected a duration such as 15m or 24h, up to 720h`);
   }
+  remark(ambiguousUnitWarning(options.ttl) ?? []);
   if (isReusable && (options.name ?? options.addr) !== undefined) {
     throw usageError("--name and --addr describe one host, so they cannot be used with --reusable");
   }

@@ -8,6 +8,9 @@ import { formatListing } from "../terminal/listing.ts";
 import type { GlobalOptions } from "./client/targets.ts";
 import { adminRequest } from "./admin.ts";
 import { planLines } from "./explained-request.ts";
+import { problemLines } from "./problem-lines.ts";
+import type { ExplainedRequest } from "../../replica/types.ts";
+import type { FleetProblem } from "../../proxy/table-builder/views/dashboard-types.ts";
 import { readRequest } from "../../proxy/table-builder/views/typed-request.ts";
 import type { TypedRequest } from "../../proxy/table-builder/views/dashboard-backend.ts";
 import type { RequestPlan } from "../../proxy/table-builder/request-explanation.ts";
@@ -51,6 +54,7 @@ interface Explained {
     readonly isRegion?: boolean;
     readonly rttMs: number;
     readonly isMeasured: boolean;
+    readonly isLocal?: boolean;
     readonly inFlight: number;
     readonly softLimit: number;
     readonly hardLimit: number;
@@ -64,6 +68,7 @@ interface Explained {
   /** Omitted by older edges, which do not support routing rules. */
   readonly plan?: RequestPlan;
   readonly brokenRules?: readonly string[];
+  readonly problems?: readonly FleetProblem[];
   readonly excluded: readonly {
     readonly machine: string;
     readonly service: string;
@@ -121,7 +126,18 @@ export async function explain(typed: string, options: RouteOptions & TypedReques
   const asked = readRequest(typed, options);
   const value = (await adminRequest({ Edge: { Explain: asked } }, options)) as Explained;
   if (options.json === true) return printJson(value);
+  printRoute(value, asked.request);
+  const problems = problemLines(value.problems);
+  if (problems.length > 0) print(["problems that may affect this route:", ...problems]);
+}
+
+function printRoute(value: Explained, request: ExplainedRequest): void {
   const { app } = value;
+  // The object may be declared already, and publishing it by hand would hide the actual mistake.
+  const isUnpublished = value.problems?.some(({ severity }) => severity === "critical") === true;
+  if (app === null && isUnpublished && !isPortClaim(value.host)) {
+    return print([`${value.host}: no app has this hostname`, SOURCE_HINT]);
+  }
   if (app === null && isPortClaim(value.host)) {
     const command = `patina hostnames add ${value.host} --app APP --service NAME`;
     return print([`${value.host}: no app has claimed this port`, `to claim it, run "${command}"`]);
@@ -133,14 +149,16 @@ export async function explain(typed: string, options: RouteOptions & TypedReques
         ' under "hostnames" in a file for "patina publish"',
     ]);
   }
-  if (value.plan !== undefined) print(planLines(value.plan, asked.request));
+  if (value.plan !== undefined) print(planLines(value.plan, request));
   if (value.plan?.response) return;
   const candidates = value.candidates.map((one, at) => [
     `  ${at + 1}.`,
     one.isRegion === true ? "remote region" : `${one.machine}/${one.service}`,
     one.isRegion === true ? "via its gateways" : joinHostPort(one.address.host, one.address.port),
     one.region,
-    `${ms(one.rttMs)} ${one.isMeasured ? "measured" : "estimated"}`,
+    one.isLocal === true
+      ? "on this host"
+      : `${ms(one.rttMs)} ${one.isMeasured ? "measured" : "estimated"}`,
     `${one.inFlight} in flight (soft limit ${limitText(one.softLimit)}, hard limit` +
       ` ${limitText(one.hardLimit)})`,
     BANDS[one.band] ?? one.band,
@@ -156,8 +174,10 @@ export async function explain(typed: string, options: RouteOptions & TypedReques
   if (candidates.length + excluded.length === 0) {
     print([
       `this edge knows of no machines for ${app}, so it responds with 503`,
-      `to add a machine, run "patina publish FILE" on its worker host, with "app": "${app}"` +
-        " in the file",
+      isUnpublished
+        ? SOURCE_HINT
+        : `to add a machine, run "patina publish FILE" on its worker host, with "app": "${app}"` +
+          " in the file",
     ]);
   }
   if (excluded.length > 0) print(["excluded from routing:", ...formatListing(excluded)]);
@@ -208,6 +228,7 @@ function limitText(limit: number): string {
   return limit === 0 ? "none" : String(limit);
 }
 
+const SOURCE_HINT = "if a file, container or Consul service declares it, see the problems below";
 /** Maximum number of routes that an edge returns per request. */
 const PAGE = 1_000;
 const SERVICE_SOURCES: Readonly<Record<string, string>> = {

@@ -1,4 +1,5 @@
 /** `patina tokens`: creates, lists and revokes the scoped tokens of a host's API. */
+import { ambiguousUnitWarning } from "#base/duration.ts";
 import { PatinaError } from "#base/errors.ts";
 import { fitColumns, minuteText } from "../terminal/fitted-table.ts";
 import { print, printJson, remark } from "../terminal/output.ts";
@@ -41,6 +42,7 @@ export async function create(name: string, options: CreateOptions): Promise<void
     hostnames_max: quotaOf("--hostnames-max", options.hostnamesMax, app),
     writes_per_minute: quotaOf("--writes-per-minute", options.writesPerMinute, app),
   };
+  remark(ambiguousUnitWarning(options.expires ?? "") ?? []);
   const scope = app !== undefined ? "app" : admin === true ? "admin" : "read";
   const grant = { app, hostnames, networks, machine_prefix: machinePrefix };
   const created = await callJson<Token & { token: string }>(apiTarget(options), {

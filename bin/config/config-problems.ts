@@ -1,18 +1,14 @@
 /** Formats errors and warnings about config keys, each with its source and the way to fix it. */
 import { z } from "zod";
 import { closestName } from "#base/did-you-mean.ts";
-import { ambiguousUnitWarning } from "#base/duration.ts";
+import { findAmbiguousUnits } from "#base/duration.ts";
 import { formatLocation, locateKeys } from "#base/key-positions.ts";
 import { configFile } from "../../proxy/config/config.ts";
 import { APP_SETTINGS } from "../../proxy/filters/settings.ts";
+import { isDurationKey } from "./config-units.ts";
 import { fieldsOf, schemaAt, unwrapped, valueAt } from "./config-values.ts";
 import { redactedConfig } from "./redacted-config.ts";
-import {
-  findAmbiguousDurations,
-  findProbableSeconds,
-  isListenKey,
-  unitOfKey,
-} from "./typed-values.ts";
+import { findProbableSeconds, isListenKey, unitOfKey } from "./typed-values.ts";
 
 /** A config as the operator wrote it. */
 export interface WrittenConfig {
@@ -56,8 +52,8 @@ export function unitWarnings(at: WrittenConfig): string[] {
         `${locate(keys, at)}: ${count} means ${count} millisecond${count === 1 ? "" : "s"};` +
         ` write "${count}s" for seconds, or "${count}ms" to silence this warning`,
     ),
-    ...findAmbiguousDurations(at.raw).map(
-      ({ keys, text }) => `${locate(keys, at)}: ${ambiguousUnitWarning(text)}`,
+    ...findAmbiguousUnits(at.raw, isDurationKey).map(
+      ({ keys, warning }) => `${locate(keys, at)}: ${warning}`,
     ),
   ];
 }

@@ -3,10 +3,9 @@
  * `"30s"` to 30000, `":8080"` to `"0.0.0.0:8080"`, and `"INFO"` to `"info"`. A value that cannot be
  * converted is left for the schema to reject.
  */
-import { hasAmbiguousUnit } from "#base/duration.ts";
 import { z } from "zod";
 import { configFile, KEYS_WITHOUT_EFFECT } from "../../proxy/config/config.ts";
-import { MILLISECONDS, type Unit, isDurationKey, unitOf } from "./config-units.ts";
+import { MILLISECONDS, type Unit, unitOf } from "./config-units.ts";
 import {
   type ConfigValue,
   defaultOf,
@@ -58,20 +57,6 @@ export function findProbableSeconds(raw: unknown): { keys: readonly string[]; co
     else return null;
     return { value };
   });
-  return found;
-}
-
-/** Finds durations with a capital `M`, which is read as minutes but means months in other tools. */
-export function findAmbiguousDurations(raw: unknown): { keys: readonly string[]; text: string }[] {
-  const found: { keys: readonly string[]; text: string }[] = [];
-  const visit = (value: unknown, keys: readonly string[]): void => {
-    if (typeof value === "object" && value !== null) {
-      for (const [name, inner] of Object.entries(value)) visit(inner, [...keys, name]);
-    } else if (typeof value === "string" && hasAmbiguousUnit(value) && keys.some(isDurationKey)) {
-      found.push({ keys, text: value });
-    }
-  };
-  visit(raw, []);
   return found;
 }
 

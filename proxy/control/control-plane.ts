@@ -40,6 +40,11 @@ export class ControlPlane {
     return instance as State | null;
   }
 
+  /** Like `find`, but also returns null while the host has not started the service yet. */
+  findIfStarted<State extends object>(service: ControlService<State>): State | null {
+    return this.#instances.has(service) ? this.find(service) : null;
+  }
+
   /** Stops the services in reverse order, without letting a slow one delay the others. */
   async stop(options: { readonly leave: boolean }): Promise<void> {
     const instances = [...this.#instances.values()].reverse();

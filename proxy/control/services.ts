@@ -9,6 +9,7 @@ import { ENROLLMENT_SERVICE } from "./enrollment/service.ts";
 import { LIMITS_SERVICE } from "./limits/service.ts";
 import { OBJECTS_SERVICE } from "./objects/service.ts";
 import { OPENAPI_SERVICE } from "./openapi/service.ts";
+import { PROBLEMS_SERVICE } from "./problems/service.ts";
 import { PURGES_SERVICE } from "./purges/service.ts";
 import { REMOVALS_SERVICE } from "./removals/service.ts";
 import { REQUESTS_SERVICE } from "./requests/service.ts";
@@ -25,6 +26,7 @@ export const SERVICES: readonly ControlService[] = [
   PURGES_SERVICE,
   USAGE_SERVICE,
   REQUESTS_SERVICE,
+  PROBLEMS_SERVICE,
   DASHBOARD_SERVICE,
   OPENAPI_SERVICE,
   REMOVALS_SERVICE,

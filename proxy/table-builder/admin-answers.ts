@@ -9,7 +9,12 @@ import { APP_SETTINGS } from "../filters/settings.ts";
 import type { EdgeQuery, GlobalClaims } from "./edge-query.ts";
 import type { RoutingTable } from "../../routing/routing-table.ts";
 import type { Explanation } from "../../routing/types.ts";
-import { settingsColumnOf, type SteeredExplanation, withSettings } from "./settings-view.ts";
+import {
+  settingsColumnOf,
+  shownRttMs,
+  type SteeredExplanation,
+  withSettings,
+} from "./settings-view.ts";
 import { explainDestination, planRequest } from "./request-explanation.ts";
 
 export interface RouteLine {
@@ -68,14 +73,17 @@ export function answerAdmin(
     const plain = destination
       ? explainDestination(table, { host, destination }, nowMs)
       : table.explain(host, nowMs);
-    return { ...explanationView(withSettings(plain, table, defaults)), ...(plan && { plan }) };
+    return {
+      ...explanationView(table, withSettings(plain, table, defaults)),
+      ...(plan && { plan }),
+    };
   }
   const { hostnames, next } = table.hostnamePage(question);
   // Cache by route, because an app can have many hostnames and many machines.
   const goalByRoute = new Map<string, RouteTarget>();
   const routes = hostnames.toSorted().map((hostname): RouteLine => {
     const route = JSON.stringify(table.routeOf(hostname));
-    const goal = goalByRoute.get(route) ?? targetOf(explain(hostname));
+    const goal = goalByRoute.get(route) ?? targetOf(table, explain(hostname));
     goalByRoute.set(route, goal);
     return { hostname, ...goal };
   });
@@ -95,7 +103,10 @@ function claimsOf(
   return { hostnameApp: null, settingNames: [...Object.keys(stored ?? {}), ...rules] };
 }
 
-function targetOf({ appId, service, candidates, excluded }: Explanation): RouteTarget {
+function targetOf(
+  table: RoutingTable,
+  { appId, service, candidates, excluded }: Explanation,
+): RouteTarget {
   const first = candidates.find((view) => view.avoidedFor === "")?.candidate;
   const taking = new Set(candidates.map(({ candidate }) => candidate.machineId));
   const idle = new Set(excluded.map(({ machineId }) => machineId)).difference(taking);
@@ -105,11 +116,13 @@ function targetOf({ appId, service, candidates, excluded }: Explanation): RouteT
     ...(service?.tcp === undefined ? {} : { tcp: service.tcp }),
     candidates: candidates.length,
     excluded: idle.size,
-    nearest: first ? { machine: first.machineId, region: first.region, rttMs: first.rttMs } : null,
+    nearest: first
+      ? { machine: first.machineId, region: first.region, rttMs: shownRttMs(table, first) }
+      : null,
   };
 }
 
-function explanationView(explanation: SteeredExplanation): object {
+function explanationView(table: RoutingTable, explanation: SteeredExplanation): object {
   const { host, appId, service, candidates, excluded } = explanation;
   return {
     host,
@@ -122,7 +135,8 @@ function explanationView(explanation: SteeredExplanation): object {
       node: candidate.nodeId,
       region: candidate.region,
       isRegion: candidate.isRegion,
-      rttMs: candidate.rttMs,
+      rttMs: shownRttMs(table, candidate),
+      isLocal: table.inspector.isLocal(candidate),
       isMeasured: candidate.isMeasured,
       inFlight,
       softLimit: Number.isFinite(candidate.softLimit) ? candidate.softLimit : 0,

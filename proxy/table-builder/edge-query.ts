@@ -20,6 +20,7 @@ export type EdgeQuery =
   | { readonly kind: "appSettings"; readonly app: string }
   | ({ readonly kind: "appMachines" } & MachinesQuery)
   | { readonly kind: "routeDecision"; readonly host: string; readonly request: ExplainedRequest }
+  | { readonly kind: "servingCounts"; readonly apps: readonly string[] }
   | { readonly kind: "hosts" }
   | ({ readonly kind: "history" } & HistoryQuery)
   /** Requests machine usage, for hosts that stop idle machines. */

@@ -3,7 +3,7 @@ import type { AppSettings, SettingProblem } from "#base/settings-schema.ts";
 import type { RoutingTable } from "../../routing/routing-table.ts";
 import { regionRefusal, type Steering } from "../../routing/pick/steering.ts";
 import { appRouteOf } from "../../routing/table/app-routes.ts";
-import type { CandidateView, Explanation } from "../../routing/types.ts";
+import type { Candidate, CandidateView, Explanation } from "../../routing/types.ts";
 import { steeringOfSettings } from "../../routing/pick/region-lists.ts";
 import { redactDefaults } from "../filters/redacted-settings.ts";
 import { APP_SETTINGS } from "../filters/settings.ts";
@@ -55,6 +55,11 @@ export function withSettings(
     ignoredSettings: problems,
     brokenRules,
   };
+}
+
+/** Returns a candidate's distance for display. See `TableInspector.isLocal`. */
+export function shownRttMs(table: RoutingTable, candidate: Candidate): number {
+  return table.inspector.isLocal(candidate) ? 0 : candidate.rttMs;
 }
 
 /** Excludes and reorders candidates according to an app's region settings. */

@@ -48,6 +48,11 @@ export interface AdminProcessServices {
    * Queries the edge. Resolves with null if an agent is asked for routes, and rejects on timeout.
    */
   readonly edge: (question: AdminEdgeQuery) => Promise<unknown>;
+  /** Returns the problems of sources and app settings, or those that may affect a route. */
+  readonly problems?: (route?: {
+    readonly host: string;
+    readonly app: string | null;
+  }) => Promise<unknown>;
   /** Reads the schema files again from disk. */
   readonly readSchema: () => readonly SchemaFile[];
 }
@@ -151,15 +156,24 @@ export async function* performAdmin(
  * Returns the replica status with store statistics, the quarantine and the state of HTTP/3. If the
  * main thread does not respond, the last two have a `problem` field instead.
  */
-async function statusOf({ status, store, edge, core }: AdminContext): Promise<unknown> {
+async function statusOf(context: AdminContext): Promise<unknown> {
+  const { status, store, edge, core } = context;
   const query = (question: AdminEdgeQuery): Promise<unknown> =>
     edge(question).catch((error: unknown) => ({ problem: errorText(error) }));
-  const [quarantine, http3] = await Promise.all([
+  const [quarantine, http3, problems] = await Promise.all([
     query({ kind: "quarantine", action: "list", id: "" }),
     query({ kind: "http3" }),
+    context.problems?.(),
   ]);
   const collection = { ...core.collection?.status, tombstones: await store.countTombstones() };
-  return { ...(status() as object), store: await store.stats(), quarantine, collection, http3 };
+  return {
+    ...(status() as object),
+    store: await store.stats(),
+    quarantine,
+    collection,
+    http3,
+    problems,
+  };
 }
 
 async function handleRemoved(context: AdminContext, request: RemovedRequest): Promise<unknown> {
@@ -306,7 +320,7 @@ async function subscriptionsOf(
 }
 
 async function queryEdge(
-  { edge }: AdminContext,
+  { edge, problems }: AdminContext,
   request: Extract<AdminRequest, { kind: "edgeRoutes" | "edgeExplain" | "quarantine" }>,
 ): Promise<unknown> {
   if (request.kind === "quarantine") return await edge(request);
@@ -314,7 +328,9 @@ async function queryEdge(
     ? edge({ kind: "routes", limit: request.limit, after: request.after ?? null })
     : edge({ ...request, kind: "explain" }));
   if (answer === null) throw refusal("this replica is an agent and has no routing table");
-  return answer;
+  if (request.kind === "edgeRoutes") return answer;
+  const route = answer as { readonly host: string; readonly app: string | null };
+  return { ...route, problems: await problems?.(route) };
 }
 
 function json(value: unknown): AdminNote {

@@ -12,14 +12,26 @@ export function readDuration(written: unknown): number | null {
   return ms === 0 || (Number.isSafeInteger(ms) && ms >= PLAIN_MIN_MS) ? ms : null;
 }
 
-/** Returns whether a valid duration has the unit `M`, which means months in systemd and Grafana. */
-export function hasAmbiguousUnit(text: string): boolean {
-  return /\d ?M(?![a-zA-Z])/.test(text) && readDuration(text) !== null;
+/** Returns a warning if a duration has the unit `M`, which means months in systemd and Grafana. */
+export function ambiguousUnitWarning(text: string): string | null {
+  if (!/\d ?M(?![a-zA-Z])/.test(text) || readDuration(text) === null) return null;
+  return `the M in "${text}" is read as minutes, not months; write "m" for minutes, or days such as "30d"`;
 }
 
-/** Describes a duration for which `hasAmbiguousUnit` is true, and how to correct it. */
-export function ambiguousUnitWarning(text: string): string {
-  return `the M in "${text}" is read as minutes, not months; write "m" for minutes, or days such as "30d"`;
+/** Applies `ambiguousUnitWarning` to the strings in a document that are at or below a duration's key. */
+export function findAmbiguousUnits(
+  value: unknown,
+  isDurationKey: (key: string) => boolean,
+  keys: readonly string[] = [],
+): { keys: readonly string[]; warning: string }[] {
+  if (typeof value === "object" && value !== null && keys.length < DEPTH_MAX) {
+    return Object.entries(value).flatMap(([key, inner]) =>
+      findAmbiguousUnits(inner, isDurationKey, [...keys, key]),
+    );
+  }
+  const warning =
+    typeof value === "string" && keys.some(isDurationKey) && ambiguousUnitWarning(value);
+  return warning ? [{ keys, warning }] : [];
 }
 
 /** Formats a duration in a form that `readDuration` accepts. */
@@ -47,3 +59,5 @@ export const DURATION_UNITS: ReadonlyMap<string, number> = new Map(
   }).flatMap(([names, ms]) => names.split(" ").map((name) => [name, ms] as const)),
 );
 const PLAIN_MIN_MS = 1_000;
+/** No document has a duration at a deeper level. */
+const DEPTH_MAX = 4;

@@ -64,6 +64,10 @@ export class SettingsSchema<Readers extends SettingReaders = SettingReaders> {
     return this.#nameByLetters.get(lettersOf(typed)) ?? null;
   }
 
+  isAccessRule(name: string): boolean {
+    return this.#accessRules.includes(name);
+  }
+
   /** `name` must be one of `names`. */
   readerOf(name: string): ValueReader<unknown> {
     return this.#readers[name] as ValueReader<unknown>;

@@ -72,6 +72,20 @@ export function explainMachines(
   );
 }
 
+/** Returns whether the rows of a machine allow traffic to at least one of its HTTP or TCP services. */
+export function hasServingService(
+  { rows, candidates }: ExplainedTable,
+  machineId: string,
+): boolean {
+  const machine = rows.machines.row(rows.machines.find(machineId));
+  if (!machine || candidates.removedHosts.has(machine.nodeId)) return false;
+  return [...rows.servicesOf(machineId)].some(
+    (one) =>
+      (exclusionReason(rows, machine, one, isTcpProtocol(one.protocol)) ??
+        addressProblem(rows, candidates, one)) === null,
+  );
+}
+
 /** `inspected` receives the name of the selected service, or null if the route selects none. */
 function exclusionsOf(
   { rows, candidates }: ExplainedTable,

@@ -108,6 +108,11 @@ export class Candidates {
   }
 
   /** This edge's own listeners and interface addresses. */
+  /** The edge's region, or "" if it has none. */
+  get region(): string {
+    return this.#parts.standpoint.region;
+  }
+
   get own(): OwnAddresses {
     return this.#own;
   }

@@ -1,9 +1,10 @@
 /** Reads hosts and machines from the routing table for display. It runs on the table's own thread. */
+import { isLoopbackHost } from "#base/host-port.ts";
 import { decodeTcpService, encodeTcpService, TCP_MODES } from "#base/tcp-claims.ts";
 import type { ActorId } from "../../replica/types.ts";
-import { explainMachines } from "../pick/explanation.ts";
+import { explainMachines, hasServingService } from "../pick/explanation.ts";
 import { globalNodeOf, isGlobalNode } from "../regions/global-rows.ts";
-import type { Explanation } from "../types.ts";
+import type { Candidate, Explanation } from "../types.ts";
 import { appRouteOf, type RouteParts } from "./app-routes.ts";
 import type { Candidates } from "./candidates.ts";
 import type { HostStatus } from "./host-status.ts";
@@ -68,6 +69,26 @@ export class TableInspector {
 
   machinesOf(appId: string): Iterable<string> {
     return this.#parts.rows.machinesOf(appId);
+  }
+
+  /** Counts the machines among `machineIds` that can serve, which excludes those that the edge avoids. */
+  countServing(appId: string, machineIds: readonly string[], nowMs: number): number {
+    const avoided = new Set(
+      this.#parts.reader
+        .candidates(appRouteOf(appId), nowMs, machineIds.length)
+        .filter(({ avoidedFor }) => avoidedFor !== "" && avoidedFor !== "slowStart")
+        .map(({ candidate }) => candidate.machineId),
+    );
+    return machineIds.filter((id) => !avoided.has(id) && hasServingService(this.#parts, id)).length;
+  }
+
+  /**
+   * Returns whether a candidate is on loopback and has only a placeholder as its distance, because it or the
+   * edge has no region. Picks use the placeholder, so that such machines share the traffic with others.
+   */
+  isLocal({ host, region, isMeasured, isRegion }: Candidate): boolean {
+    const hasRegions = region !== "" && this.#parts.candidates.region !== "";
+    return !isMeasured && !isRegion && !hasRegions && isLoopbackHost(host);
   }
 
   /** Returns a machine's service with this name, or else any of its services. */

@@ -1,6 +1,7 @@
 /** Serves the dashboard's page and its data, and makes an edge report its state to other edges. */
 import { lazyImport } from "#base/lazy-import.ts";
 import type { ApiHandlers } from "../../../replica/api/server/api-server.ts";
+import { PROBLEMS_SERVICE } from "../problems/service.ts";
 import type { ControlService } from "../service.ts";
 import { DASHBOARD_ROUTES, type DashboardState } from "./dashboard-routes.ts";
 import { FleetMember, relayForGlobalCluster } from "./fleet/fleet-member.ts";
@@ -20,14 +21,15 @@ export const DASHBOARD_SERVICE: ControlService<DashboardState> = {
   name: "dashboard",
   routes: DASHBOARD_ROUTES,
   describe: () => import("./operations.ts"),
-  start({ config, mode, cluster, stateFolder, replica, shared, queryEdge, log }) {
+  start({ config, mode, cluster, stateFolder, replica, shared, queryEdge, log, find }) {
     const { node, region } = config.replica;
     const common = { findPage, hasAuth: config.api.authz?.["bearer-token"] !== undefined };
     if (cluster === "global") {
       const stop = mode === "edge" ? relayForGlobalCluster(config, replica) : () => undefined;
       return { ...common, data: null, stop };
     }
-    if (mode !== "edge") {
+    const problems = find(PROBLEMS_SERVICE);
+    if (mode !== "edge" || problems === null) {
       return { ...common, data: { host: { node, region, kind: "worker" }, backend: null } };
     }
     const { metrics, usage } = shared;
@@ -37,6 +39,7 @@ export const DASHBOARD_SERVICE: ControlService<DashboardState> = {
       replica,
       metrics,
       usage,
+      problems,
       ask: queryEdge,
       log,
     });

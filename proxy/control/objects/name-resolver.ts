@@ -89,6 +89,12 @@ export class NameResolver {
 
 /** Returns a lookup that queries `servers`, or the system's resolver if there are none. */
 export function createLookup(servers: readonly string[]): Lookup {
+  const query = createQuery(servers);
+  // RFC 6761 section 6.3. Many hosts files list only one of the two addresses.
+  return async (host) => (/^localhost\.?$/i.test(host) ? ["127.0.0.1", "::1"] : await query(host));
+}
+
+function createQuery(servers: readonly string[]): Lookup {
   if (servers.length === 0) {
     return async (host) => (await lookup(host, { all: true })).map(({ address }) => address);
   }

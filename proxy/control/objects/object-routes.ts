@@ -6,7 +6,7 @@
  * | `PUT /v1/machines/{id}` | 200 `{"version": n, "warnings": [...]}`; `n` is null if unchanged |
  * | `GET /v1/machines/{id}` | 200 with the document plus `id`, `node`, `updated_at`; or 404 |
  * | `DELETE /v1/machines/{id}` | 200 `{"version": n}`; or 404 |
- * | `PATCH /v1/apps/{id}` | 200 `{"version": n}`; or 404 |
+ * | `PATCH /v1/apps/{id}` | 200 `{"version": n}`, with `warnings` if there are any; or 404 |
  * | `GET /v1/machines?after=&limit=&app=` | 200 `{"machines": [...], "next": id or null}` |
  *
  * An invalid document gets 422 with a list of all errors. A write to a row that another node owns
@@ -17,9 +17,11 @@ import type {
   ObjectKind,
   StoredObject,
   AppDocument,
+  HostnameDocument,
 } from "../../../replica/store/write/objects.ts";
 import { sendJson, writeText } from "../../../replica/api/server/api-request.ts";
 import { HttpProblem } from "../../../replica/api/server/http-problem.ts";
+import { unusedRuleWarnings } from "./documents/rule-warnings.ts";
 import { serviceWarnings } from "./documents/service-warnings.ts";
 import { takeOverParameter } from "./action-routes.ts";
 import { VERSION_HEADER, versionHeader } from "../../../replica/api/routes/wait-route.ts";
@@ -97,29 +99,42 @@ async function put(request: ObjectRequest, kind: ObjectKind, id: string): Promis
   const written = await request.backend.put(kind, document, conditions);
   const { version } = written;
   const ofServices = await serviceWarnings(request.backend, kind, document, written);
+  const appId = kind === "apps" ? id : kind === "hostnames" && (document as HostnameDocument).appId;
+  const ofRules = appId === false ? [] : await unusedRuleWarnings(request.backend, appId);
   const headers = { [VERSION_HEADER]: versionHeader(request, version) };
-  sendJson(request.response, 200, { version, warnings: [...warnings, ...ofServices] }, headers);
+  sendJson(
+    request.response,
+    200,
+    { version, warnings: [...warnings, ...ofServices, ...ofRules] },
+    headers,
+  );
 }
 
 async function withSettings(
   { backend }: ObjectRequest,
   { document, warnings }: ReadDocument<ObjectKind>,
 ): Promise<Result<ReadDocument<ObjectKind>, readonly string[]>> {
-  const { checkApp } = await loadAppSettings();
+  const { checkApp, settingWarnings } = await loadAppSettings();
   const checked = checkApp(backend.settings, document as AppDocument);
-  return checked.ok ? success({ document: checked.value, warnings }) : checked;
+  if (!checked.ok) return checked;
+  const ofSettings = settingWarnings(backend.settings, (document as AppDocument).settings);
+  return success({ document: checked.value, warnings: [...warnings, ...ofSettings] });
 }
 
 async function patchApp(request: ObjectRequest, id: string): Promise<void> {
   const parsed = await readObjectBody(request, { kind: "patch" });
-  const { checkPatch } = await loadAppSettings();
+  const { checkPatch, settingWarnings } = await loadAppSettings();
   const read = parsed.ok ? checkPatch(request.backend.settings, parsed.value) : parsed;
   if (!read.ok) {
     return sendJson(request.response, 422, { error: "the patch is invalid", places: read.error });
   }
   const { version, existed } = await request.backend.patchApp(id, read.value);
   if (!existed) return notFound(request, "apps", id);
-  sendJson(request.response, 200, { version });
+  const warnings = [
+    ...settingWarnings(request.backend.settings, parsed.ok ? parsed.value.set : null),
+    ...(await unusedRuleWarnings(request.backend, id)),
+  ];
+  sendJson(request.response, 200, warnings.length === 0 ? { version } : { version, warnings });
 }
 
 async function get(request: ObjectRequest, kind: ObjectKind, id: string): Promise<void> {

@@ -94,7 +94,7 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
     id: "patchApp",
     summary: "Change individual settings of an app",
     body: PATCH.extend({ set: AppSettings.optional() }),
-    response: WriteResult,
+    response: WriteResult.extend({ warnings: PutResult.shape.warnings.optional() }),
   },
   "POST /v1/machines/{id}/cordon": {
     id: "cordonMachine",

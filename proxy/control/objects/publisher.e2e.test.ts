@@ -1,4 +1,7 @@
+import { once } from "node:events";
+import { type AddressInfo, createServer } from "node:net";
 import { expect, test } from "vitest";
+import { createLookup } from "./name-resolver.ts";
 import { PublishingFixture } from "./publishing-fixture.ts";
 
 const PATH = "/v1/machines/m";
@@ -97,4 +100,24 @@ test("the API warns about an unknown field, and rejects it with strict=true", as
   expect((await host.api.json("PUT", PATH, body)).body?.["warnings"]).toContain(
     'check: unknown field, ignored; did you mean "checks"?',
   );
+});
+
+test("a name with several loopback addresses follows the one on which the app listens", async () => {
+  await using host = await PublishingFixture.start();
+  expect(await createLookup([])("localhost")).toEqual(["127.0.0.1", "::1"]);
+  // The second address is IPv4 too, because some computers have no IPv6.
+  host.dns.set("localhost", ["127.0.0.1", "127.0.0.2"]);
+  const app = createServer((socket) => socket.destroy());
+  await once(app.listen(0, "127.0.0.1"), "listening");
+  const { port } = app.address() as AddressInfo;
+  await host.api.json("PUT", PATH, machineAt(`localhost:${port}`));
+  expect(await addressIn(host)).toBe(`127.0.0.1:${port}`);
+  await once(app.close(), "close");
+  await once(app.listen(port, "127.0.0.2"), "listening");
+  await host.publisher.followNames();
+  expect(await addressIn(host)).toBe(`127.0.0.2:${port}`);
+  await once(app.close(), "close");
+  const { writes } = host;
+  await host.publisher.followNames();
+  expect(host.writes).toBe(writes);
 });

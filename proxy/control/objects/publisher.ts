@@ -11,6 +11,7 @@ import { isIP } from "node:net";
 import { errorText } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/host-port.ts";
 import type { Logger } from "#base/logger.ts";
+import { chooseAddress } from "./address-choice.ts";
 import type { ObjectBackend, ObjectWriteResult } from "./object-backend.ts";
 import { storeError } from "../../../replica/store/errors.ts";
 import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
@@ -160,7 +161,8 @@ export class Publisher {
       namesIn(machine).map(async (name) => {
         const answer = await this.resolver.resolve(name.host);
         const current = known.find(({ host }) => host === name.host)?.ip;
-        if (answer.ok) return { ...name, ip: chooseAddress(answer.value, current) };
+        if (answer.ok)
+          return { ...name, ip: await chooseAddress(answer.value, { ...name, ip: current }) };
         if (current !== undefined) return { ...name, ip: current };
         throw storeError("STORE_OBJECT", `service ${name.service}: ${answer.error}`);
       }),
@@ -169,10 +171,14 @@ export class Publisher {
 
   async #follow(origin: Origin, answers: ReadonlyMap<string, Answer>): Promise<void> {
     const { backend, write, log } = this.#options;
-    const names = origin.names.map((name) => {
-      const answer = answers.get(name.host);
-      return answer?.ok === true ? { ...name, ip: chooseAddress(answer.value, name.ip) } : name;
-    });
+    const names = await Promise.all(
+      origin.names.map(async (name) => {
+        const answer = answers.get(name.host);
+        return answer?.ok === true
+          ? { ...name, ip: await chooseAddress(answer.value, name) }
+          : name;
+      }),
+    );
     const moved = names.filter(({ ip }, at) => ip !== origin.names[at]?.ip);
     if (moved.length === 0) return;
     const stored = await backend.get("machines", origin.id);
@@ -230,10 +236,6 @@ export function namesIn(document: Document): Omit<NamedService, "ip">[] {
   return document.services
     .map(({ name, address }) => ({ service: name, ...splitHostPort(address) }))
     .filter(({ host }) => isIP(host) === 0);
-}
-
-function chooseAddress(answer: readonly [string, ...string[]], current?: string): string {
-  return current !== undefined && answer.includes(current) ? current : answer[0];
 }
 
 function withAddresses<Written extends Document>(

@@ -2,7 +2,7 @@
 import { hash } from "node:crypto";
 import { failure, success, type Result } from "#base/machine.ts";
 import type { SettingsSchema } from "#base/settings-schema.ts";
-import { checkApp } from "../objects/documents/app-settings.ts";
+import { checkApp, settingWarnings } from "../objects/documents/app-settings.ts";
 import { printObject, readDocument } from "../objects/documents/documents.ts";
 import type { AppDocument } from "../../../replica/store/write/objects.ts";
 import type { Declaration, DeclaredKind } from "./source-update.ts";
@@ -19,7 +19,10 @@ export function declare(
     kind === "apps" ? checkApp(settings, unchecked as AppDocument) : success(unchecked);
   if (!checked.ok) return failure(checked.error);
   const digest = hash("sha256", JSON.stringify(checked.value), "base64url").slice(0, DIGEST_LENGTH);
-  return success({ declaration: { kind, document: checked.value, digest }, warnings });
+  const ofSettings =
+    kind === "apps" ? settingWarnings(settings, (unchecked as AppDocument).settings) : [];
+  const declaration = { kind, document: checked.value, digest };
+  return success({ declaration, warnings: [...warnings, ...ofSettings] });
 }
 
 /** Returns a declaration in the form in which `GET /v1/{kind}/{id}` would return it. */

@@ -52,7 +52,7 @@ export function unknownLabels(labels: Labels, extra: readonly string[] = []): st
     .filter((name) => !known.includes(name))
     .map((name) => {
       const hint = didYouMean(name, known).replace('"', `"${PREFIX}`);
-      return `${PREFIX}${name} is unknown${hint}`;
+      return `${PREFIX}${name} is unknown${hint || "; remove it or check its spelling"}`;
     });
 }
 
@@ -65,7 +65,7 @@ export function declareWorkload(
   // A template with an unset variable produces an empty value.
   const labels = new Map([...workload.labels].filter(([, value]) => value !== ""));
   const app = labels.get("app");
-  if (app === undefined) return failure([`${PREFIX}app is missing`]);
+  if (app === undefined) return failure([`${PREFIX}app is missing; set it to the ID of the app`]);
   const service = labels.get("service") ?? "web";
   const checks: object[] = [{ name: source, service, status }];
   const probe = fieldsOf(labels, "check.", CHECK_FIELDS);

@@ -19,7 +19,9 @@ import type {
   StoredObject,
 } from "../../../replica/store/write/objects.ts";
 import type { Origin } from "../../../replica/store/write/origins.ts";
+import { ruleHostnamesIn, unusedRuleWarnings } from "../objects/documents/rule-warnings.ts";
 import { namesIn, objectKey, type Publisher } from "../objects/publisher.ts";
+import type { SourceMessages } from "../problems/problem-board.ts";
 import { type AppHolds, hasAny } from "./app-holds.ts";
 import { LabelApps } from "./docker/label-apps.ts";
 import { HostnameRetention } from "./hostname-retention.ts";
@@ -38,8 +40,8 @@ export interface ReconcilerOptions {
   readonly publisher: Publisher;
   readonly holds: AppHolds;
   readonly log: Logger;
-  /** Called after each pass with the number of declared objects and of current problems. */
-  readonly onPass?: (figures: { readonly objects: number; readonly problems: number }) => void;
+  /** Called after each pass with the number of declared objects, and the current problems and warnings. */
+  readonly onPass?: (result: SourceMessages & { readonly objects: number }) => void;
 }
 
 type Wanted = Declaration & { readonly unit: string };
@@ -62,6 +64,8 @@ export class Reconciler {
   /** The units of the last successful read. Nothing is removed before the first one. */
   #units: ReadonlySet<string> | null = null;
   #sourceProblems: readonly string[] = [];
+  #sourceWarnings: readonly string[] = [];
+  #loggedRuleWarnings: ReadonlySet<string> = new Set();
   /** Null until the source has reported its unread units. Sources that define no apps never do. */
   #unread: readonly UnreadUnit[] | null = null;
   /** The reasons why objects were neither published nor removed in the current pass. */
@@ -109,10 +113,12 @@ export class Reconciler {
   }
 
   /** Applies a source's update. Resolves when the resulting writes are done, and never rejects. */
-  update({ units, changed, unread, problems, warnings }: SourceUpdate): Promise<void> {
+  update(update: SourceUpdate): Promise<void> {
+    const { units, changed, unread, problems, warnings, currentWarnings } = update;
     const { log, source } = this.#options;
     for (const warning of warnings) log.warn?.("source-warning", warning, { source });
     this.#sourceProblems = problems;
+    this.#sourceWarnings = currentWarnings ?? this.#sourceWarnings;
     this.#unread = unread ?? this.#unread;
     for (const [unit, declarations] of changed) this.#declarations.set(unit, declarations);
     if (units !== null) {
@@ -198,7 +204,26 @@ export class Reconciler {
     );
     // Verification gives way to updates, and continues in the next pass.
     await this.#inBatches(unverified, ([, one]) => this.#verify(one), true);
+    if (this.#counts.published + this.#counts.removed > 0) await this.#logUnusedRules(wanted);
     if (!this.#isStopped) this.#report(wanted.size, conflicts);
+  }
+
+  /** Logs new warnings about certificate rules. The views get theirs from `SettingScan`. */
+  async #logUnusedRules(wanted: ReadonlyMap<string, Wanted>): Promise<void> {
+    const { publisher, log, source } = this.#options;
+    const apps = [...wanted.values()].filter(
+      ({ document }) => "settings" in document && ruleHostnamesIn(document.settings).length > 0,
+    );
+    const current = new Set<string>();
+    await this.#inBatches(apps, async ({ unit, document: { id } }) => {
+      const lines = await unusedRuleWarnings(publisher.backend, id).catch((error: unknown) => [
+        `its client certificate rules could not be checked: ${errorText(error)}`,
+      ]);
+      for (const line of lines) current.add(`${unit}: app ${id}: ${line}`);
+    });
+    for (const line of current.difference(this.#loggedRuleWarnings))
+      log.warn?.("source-warning", line, { source });
+    this.#loggedRuleWarnings = current;
   }
 
   /** Returns `Handovers.kept`, or null if it is unknown which machines can be removed. */
@@ -264,7 +289,9 @@ export class Reconciler {
           const [used, ignored] = isPublished && !this.#has(other) ? [one, other] : [other, one];
           wanted.set(key, used);
           if (ignored.kind === "apps") ignoredApps.push(ignored);
-          conflicts.push(`${ignored.unit}: ${key} is ignored, because ${used.unit} defines it too`);
+          conflicts.push(
+            `${ignored.unit}: ${key} is ignored, because ${used.unit} defines it too; remove one of the two`,
+          );
         } else if (claim?.unit === unit) wanted.set(key, one);
       }
     }
@@ -373,7 +400,9 @@ export class Reconciler {
     if (source === "files") return false;
     const { appId, nodeId } = stored as StoredObject<"hostnames">;
     if (appId === (document as HostnameDocument).appId) return true;
-    throw new Error(`node ${nodeId} has published it for the app ${appId}`);
+    throw new Error(
+      `node ${nodeId} has published it for the app ${appId}; remove it there, or use another hostname`,
+    );
   }
 
   async #remove({ kind, id }: Origin, retention?: HostnameRetention): Promise<void> {
@@ -474,7 +503,7 @@ export class Reconciler {
       log.info?.("source-applied", text, { source, published, removed });
     }
     this.#counts = { published: 0, removed: 0 };
-    onPass?.({ objects, problems: problems.size });
+    onPass?.({ objects, problems: [...problems], warnings: this.#sourceWarnings });
   }
 }
 

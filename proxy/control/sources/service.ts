@@ -1,5 +1,6 @@
 /** Publishes the objects of the file, Docker and Consul sources, if any are configured. */
 import { OBJECTS_SERVICE } from "../objects/service.ts";
+import { PROBLEMS_SERVICE } from "../problems/service.ts";
 import type { ControlService } from "../service.ts";
 
 export const SOURCES_SERVICE: ControlService = {
@@ -7,9 +8,11 @@ export const SOURCES_SERVICE: ControlService = {
   async start({ config, cluster, replica, log, metrics, find }) {
     const { files, docker, consul } = config.sources;
     const objects = find(OBJECTS_SERVICE);
-    if (cluster === "global" || objects === null || !(files ?? docker ?? consul)) return null;
+    const board = find(PROBLEMS_SERVICE);
+    if (cluster === "global" || objects === null || board === null || !(files ?? docker ?? consul))
+      return null;
     const { startSources } = await import("./sources.ts");
     const { publisher } = objects;
-    return { stop: await startSources({ config, replica, publisher, log, metrics }) };
+    return { stop: await startSources({ config, replica, publisher, board, log, metrics }) };
   },
 };

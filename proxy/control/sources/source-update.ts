@@ -55,4 +55,6 @@ export interface SourceUpdate {
   readonly problems: readonly string[];
   /** Likely mistakes in the changed units, which do not prevent publishing. */
   readonly warnings: readonly string[];
+  /** The warnings of all units, which are shown but not logged. If absent, the previous ones still apply. */
+  readonly currentWarnings?: readonly string[];
 }

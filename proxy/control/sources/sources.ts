@@ -12,6 +12,7 @@ import type { Replica } from "../../../replica/replica.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import type { HostIdentity } from "./labels.ts";
 import type { Publisher } from "../objects/publisher.ts";
+import type { ProblemBoard } from "../problems/problem-board.ts";
 
 type SourceSettings =
   | { readonly source: "files"; readonly path: string }
@@ -36,6 +37,7 @@ export interface SourcesOptions {
   readonly config: PatinaConfig;
   readonly replica: Pick<Replica, "gossipAddress">;
   readonly publisher: Publisher;
+  readonly board: Pick<ProblemBoard, "setSource">;
   readonly log: Logger;
   readonly metrics: MetricWriter;
 }
@@ -75,7 +77,7 @@ export async function startSources(options: SourcesOptions): Promise<() => Promi
 
 function startSource(
   settings: SourceSettings,
-  { config, replica, publisher, log, metrics }: SourcesOptions,
+  { config, replica, publisher, board, log, metrics }: SourcesOptions,
   holds: AppHolds,
   onApplied: () => void,
 ): () => Promise<void> {
@@ -89,9 +91,10 @@ function startSource(
     publisher,
     holds,
     log,
-    onPass: ({ objects, problems }) => {
+    onPass: ({ objects, problems, warnings }) => {
       objectsGauge.set(objects);
-      problemsGauge.set(problems);
+      problemsGauge.set(problems.length);
+      board.setSource(source, { problems, warnings });
     },
   });
   let worker: Worker | null = null;

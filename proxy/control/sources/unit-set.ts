@@ -33,10 +33,10 @@ export class UnitSet {
     );
     const state = JSON.stringify(declarations.map(({ document: _document, ...rest }) => rest));
     const before = this.#units.get(unit) ?? UNREAD;
-    this.#units.set(unit, { state, problems, warnings });
+    const labeled = warnings.map((line) => `${label}: ${line}`);
+    this.#units.set(unit, { state, problems, warnings: labeled });
     if (before.state !== state) this.#changed.set(unit, declarations);
-    for (const line of warnings)
-      if (!before.warnings.includes(line)) this.#warnings.push(`${label}: ${line}`);
+    for (const line of labeled) if (!before.warnings.includes(line)) this.#warnings.push(line);
   }
 
   /** Records that a unit could not be read. Its published objects stay as they are. */
@@ -58,8 +58,9 @@ export class UnitSet {
       changed: this.#changed,
       problems,
       warnings: this.#warnings,
+      currentWarnings: [...this.#units.values()].flatMap((unit) => unit.warnings),
     };
-    const summary = JSON.stringify([update.units, problems]);
+    const summary = JSON.stringify([update.units, problems, update.currentWarnings]);
     if (summary === this.#reported && this.#changed.size + this.#warnings.length === 0) return null;
     [this.#reported, this.#changed, this.#warnings] = [summary, new Map(), []];
     return update;

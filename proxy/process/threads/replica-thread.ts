@@ -26,6 +26,7 @@ import { publishLastRestart } from "../last-restart.ts";
 import { createThreadLog, levelOfFilter } from "./thread-log.ts";
 import { changesetRecorder } from "../../threads/breadcrumbs.ts";
 import { AUTOSTART_SERVICE } from "../../control/autostart/service.ts";
+import { PROBLEMS_SERVICE } from "../../control/problems/service.ts";
 import { ControlPlane } from "../../control/control-plane.ts";
 import type { ControlContext } from "../../control/service.ts";
 import { SERVICES } from "../../control/services.ts";
@@ -37,6 +38,7 @@ const logLevel = new LogLevelCell(data.logLevel);
 const log = createThreadLog(logLevel, data.loop).with(isGlobal ? { cluster: "global" } : {});
 const PUBLISH_AGAIN_MS = 500;
 const questions = new EdgeQuestions(sendToMain);
+const control = new ControlPlane();
 const metrics = MetricSlots.attach(data.metrics);
 const notices = isGlobal ? new WriteFaultNotices(reportHost) : null;
 const synced = Promise.withResolvers<void>();
@@ -49,7 +51,6 @@ await main();
 async function main(): Promise<void> {
   const loop = attachLoop(data.beat);
   returnMemoryWhenIdle();
-  const control = new ControlPlane();
   let replica: Replica;
   try {
     replica = await startReplica(replicaOptions(loop.beat));
@@ -135,6 +136,10 @@ function replicaOptions(beat: LoopBeat): ReplicaOptions {
         reset: () => logLevel.set(config.log.level as LogLevel),
       },
       edge: (question) => questions.ask(question),
+      problems: async (route) => {
+        const board = control.findIfStarted(PROBLEMS_SERVICE);
+        return (await (route === undefined ? board?.list() : board?.forRoute(route))) ?? [];
+      },
       readSchema: () => readSchemaFiles(config.db.schema_paths),
     },
   };

@@ -145,6 +145,7 @@ async function answer({ builder }: TableWorker, question: TableQuery): Promise<u
       return builder.history.log.query(question);
     case "appSettings":
     case "appMachines":
+    case "servingCounts":
       return (await loadViews()).viewOf({ table, defaults, nowMs: sharedNowMs() }, question);
     case "routeDecision": {
       const view = (await loadViews()).viewRoute(

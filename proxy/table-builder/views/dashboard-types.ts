@@ -32,6 +32,12 @@ export const AppMatch = z.object({
     .int()
     .describe("Number of machines in this edge's cluster. Counting stops at 10,000."),
   started: z.int().describe("Number of the counted machines that are in the state `started`."),
+  serving: z
+    .int()
+    .nullable()
+    .describe(
+      "Number of machines to which this edge can send traffic, or null if the app is too large to count.",
+    ),
 });
 export type AppMatch = JsonOf<typeof AppMatch>;
 
@@ -100,7 +106,7 @@ export const AppDetail = z.object({
     .describe("The other settings in effect. Secrets are replaced, and long values are truncated."),
   warnings: z
     .array(z.string())
-    .describe("Descriptions of the settings that this edge cannot apply."),
+    .describe("Descriptions of the settings that this edge cannot apply, or that have no effect."),
 });
 export type AppDetail = JsonOf<typeof AppDetail>;
 
@@ -152,6 +158,26 @@ export const AppTraffic = z.object({
 });
 export type AppTraffic = JsonOf<typeof AppTraffic>;
 
+export const FleetProblem = z.object({
+  kind: z.enum([
+    "edge-stale",
+    "edge-silent",
+    "edge-fault",
+    "edge-stalled",
+    "host-down",
+    "quarantine",
+    "writer-throttled",
+    "rows-removed",
+    "certificate",
+    "source",
+    "setting",
+  ]),
+  severity: z.enum(["critical", "warning"]),
+  subject: z.string().describe("The host, hostname or app that the problem is about."),
+  message: z.string().describe("A complete sentence."),
+});
+export type FleetProblem = JsonOf<typeof FleetProblem>;
+
 export const RouteExplanation = z.object({
   host: z.string(),
   app: z.string().nullable().describe("Null if no app has the hostname."),
@@ -190,26 +216,13 @@ export const RouteExplanation = z.object({
   regions: AppMachines.shape.regions,
   total: z.int(),
   warnings: z.array(z.string()),
+  problems: z
+    .array(FleetProblem)
+    .describe(
+      "Up to 20 problems of sources and of the app's settings, which may affect the route.",
+    ),
 });
 export type RouteExplanation = JsonOf<typeof RouteExplanation>;
-
-export const FleetProblem = z.object({
-  kind: z.enum([
-    "edge-stale",
-    "edge-silent",
-    "edge-fault",
-    "edge-stalled",
-    "host-down",
-    "quarantine",
-    "writer-throttled",
-    "rows-removed",
-    "certificate",
-  ]),
-  severity: z.enum(["critical", "warning"]),
-  subject: z.string().describe("The host or hostname that the problem is about."),
-  message: z.string().describe("A complete sentence."),
-});
-export type FleetProblem = JsonOf<typeof FleetProblem>;
 
 export const TrafficFigures = z
   .object({

@@ -7,7 +7,7 @@ import { admitsVersion, type Steering } from "../../../routing/pick/steering.ts"
 import type { RoutingTable } from "../../../routing/routing-table.ts";
 import type { Destination } from "../../../routing/rules/split.ts";
 import type { CandidateView } from "../../../routing/types.ts";
-import { steerByRegion, type SteeredExplanation } from "../settings-view.ts";
+import { shownRttMs, steerByRegion, type SteeredExplanation } from "../settings-view.ts";
 
 export interface DestinationQuery {
   readonly table: RoutingTable;
@@ -71,7 +71,7 @@ export function machineView(table: RoutingTable, id: string, verdict: Verdict): 
       : (service?.address ?? null),
     traffic,
     reason,
-    rtt_ms: view?.candidate.rttMs ?? null,
+    rtt_ms: view ? shownRttMs(table, view.candidate) : null,
     in_flight: view?.inFlight ?? 0,
     soft_limit: service?.softLimit ?? 0,
     hard_limit: service?.hardLimit ?? 0,

@@ -9,7 +9,7 @@ import {
   settingsRow,
 } from "../../../routing/rows-fixture.ts";
 import type { RowChange } from "../../../routing/types.ts";
-import { viewMachines, viewRoute, viewSettings, type ViewContext } from "./table-views.ts";
+import { viewMachines, viewOf, viewRoute, viewSettings, type ViewContext } from "./table-views.ts";
 import { readRequest } from "./typed-request.ts";
 
 function contextOf(...rows: readonly (RowChange | readonly RowChange[])[]): ViewContext {
@@ -135,3 +135,33 @@ test("a URL is explained with its rule and its machines in the order in which th
   });
   expect(explain("other.test")).toMatchObject({ app: null, destinations: [] });
 });
+
+test("a machine that is stopped or has a critical check does not count as able to serve", () => {
+  const context = contextOf(
+    machineRows("up"),
+    machineRows("tcp", { protocol: "tcp" }),
+    machineRows("off", { state: "stopped" }),
+    machineRows("sick", { app: "b" }),
+    rowOf("checks", ["sick", "web", "up"], { status: "critical" }),
+    ...Array.from({ length: 2_501 }, (_, at) => machineRows(`m${at}`, { app: "large" })),
+  );
+  const apps = ["a", "b", "unknown", "large", "a"];
+  expect(viewOf(context, { kind: "servingCounts", apps })).toEqual([2, 0, 0, null, 2]);
+});
+
+test.each([
+  ["", "ams", 0],
+  ["ams", "", 0],
+  ["ams", "syd", 200],
+])(
+  "an edge in the region %j shows a loopback machine in %j at %i ms",
+  (region, ofMachine, rttMs) => {
+    const table = new RoutingTable({ standpoint: { region } });
+    table.apply(rowsEvent([hostnameRow(), ...machineRows("m", { region: ofMachine })]));
+    const { machines } = viewMachines(
+      { table, defaults: {}, nowMs: 0 },
+      { app: "a", after: "", limit: 1 },
+    );
+    expect(machines).toMatchObject([{ rtt_ms: rttMs }]);
+  },
+);

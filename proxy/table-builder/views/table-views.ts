@@ -28,12 +28,15 @@ export interface SettingsView extends Pick<
   readonly isKnown: boolean;
 }
 
+export type RouteView = Omit<RouteExplanation, "problems">;
+
 type QueryOf<Kind> = Extract<EdgeQuery, { kind: Kind }>;
 
 export function viewOf(
   context: ViewContext,
-  query: QueryOf<"appSettings" | "appMachines" | "routeDecision">,
-): SettingsView | AppMachines | RouteExplanation {
+  query: QueryOf<"appSettings" | "appMachines" | "routeDecision" | "servingCounts">,
+): SettingsView | AppMachines | RouteView | (number | null)[] {
+  if (query.kind === "servingCounts") return countServing(context, query.apps);
   if (query.kind === "appSettings") return viewSettings(context, query.app);
   return query.kind === "appMachines" ? viewMachines(context, query) : viewRoute(context, query);
 }
@@ -77,11 +80,11 @@ export function viewMachines(context: ViewContext, query: MachinesQuery): AppMac
   return { machines, regions: views[0]?.regions ?? [], total, next };
 }
 
-export function viewRoute(context: ViewContext, query: QueryOf<"routeDecision">): RouteExplanation {
+export function viewRoute(context: ViewContext, query: QueryOf<"routeDecision">): RouteView {
   const { table, defaults, nowMs } = context;
   const route = table.routeOf(query.host);
   const plan = planRequest(table, query, defaults);
-  const explanation: RouteExplanation = {
+  const explanation: RouteView = {
     host: query.host,
     app: route?.appId ?? null,
     rule: plan?.rule ?? null,
@@ -114,6 +117,23 @@ export function viewRoute(context: ViewContext, query: QueryOf<"routeDecision">)
     .slice(0, EXPLAINED_MAX)
     .map(([id, verdict]) => machineView(table, id, verdict));
   return { ...explanation, machines, regions, total };
+}
+
+/** Counts the machines of each app that can serve. The count is null if the app exceeds the budget. */
+function countServing({ table, nowMs }: ViewContext, apps: readonly string[]): (number | null)[] {
+  let rowsLeft = COUNTED_ROWS_MAX;
+  return apps.map((app) => {
+    const ids: string[] = [];
+    const rowsMax = Math.max(Math.min(rowsLeft, PAGE_ROWS_MAX), SMALL_APP_ROWS);
+    let rows = 0;
+    for (const id of table.inspector.machinesOf(app)) {
+      rows += 1 + table.inspector.sizeOf(id);
+      if (rows > rowsMax) break;
+      ids.push(id);
+    }
+    rowsLeft -= rows;
+    return rows <= rowsMax ? table.inspector.countServing(app, ids, nowMs) : null;
+  });
 }
 
 function settingsOf({ table, defaults }: ViewContext, app: string) {
@@ -205,6 +225,9 @@ const SPLIT_AWAY: Verdict = {
 const DESTINATIONS_MAX = 16;
 /** Maximum number of services and checks of the machines on one page. */
 const PAGE_ROWS_MAX = 5_000;
+/** Maximum number of machines, services and checks that one search reads, apart from those of small apps. */
+const COUNTED_ROWS_MAX = 10_000;
+const SMALL_APP_ROWS = 50;
 const EXPLAINED_MAX = 100;
 const VALUE_LENGTH_MAX = 1_000;
 const WARNINGS_MAX = 20;

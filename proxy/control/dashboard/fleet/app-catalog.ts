@@ -46,6 +46,7 @@ export class AppCatalog {
         hostnames,
         machines,
         started,
+        serving: null,
       };
     });
     return { apps, has_more: ids.length > page.length };

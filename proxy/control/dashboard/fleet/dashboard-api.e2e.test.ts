@@ -46,6 +46,7 @@ function answer(question: EdgeQuery): unknown {
     case "appSettings":
     case "appMachines":
     case "routeDecision":
+    case "servingCounts":
       return viewOf({ table, defaults: { via: false }, nowMs: 0 }, question);
     default:
       throw new Error(`unexpected query: ${question.kind}`);
@@ -79,6 +80,7 @@ beforeAll(async () => {
     removed: { rows: 0, isRecent: false },
   };
   const direct = { members: () => [], send: () => false, listen: () => () => undefined };
+  const none = () => Promise.resolve([]);
   member = new FleetMember({
     config: configFile.parse({ replica: { node: "dashboard-api", region: "ams" } }),
     stateFolder: directory,
@@ -89,6 +91,7 @@ beforeAll(async () => {
       status: () => status,
     },
     metrics: MetricSlots.allocate(PROXY_METRICS, 1),
+    problems: { list: none, forRoute: none, ofApp: none },
     ask: (question) => Promise.try(answer, question),
     log,
   });
@@ -116,7 +119,11 @@ beforeAll(async () => {
   ]);
   expect(written).toMatchObject({ status: 200 });
   table.apply(
-    rowsEvent([settingsRow({ compression: true }, "shop"), ...machineRows("3", { app: "bank" })]),
+    rowsEvent([
+      settingsRow({ compression: true }, "shop"),
+      ...machineRows("1", { app: "shop" }),
+      ...machineRows("3", { app: "bank" }),
+    ]),
   );
   const entry = { time: 60_000, action: "changed", writer: "w1", write: "a:1" } as const;
   const fields = [{ name: "state", old: "started", new: "stopped" }];
@@ -149,6 +156,7 @@ test("a search result has the app's machine counts and the matching hostname fir
     hostnames: ["www.test", "a.test"],
     machines: 2,
     started: 1,
+    serving: 1,
   };
   expect(await read("read", "search?q=www.test&limit=1")).toEqual({ apps: [shop], has_more: true });
 });

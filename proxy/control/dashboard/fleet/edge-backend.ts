@@ -10,7 +10,7 @@ import type {
 import type * as Api from "../../../table-builder/views/dashboard-types.ts";
 import type { EdgeQuery } from "../../../table-builder/edge-query.ts";
 import type { HostView } from "../../../../routing/table/table-inspector.ts";
-import type { SettingsView } from "../../../table-builder/views/table-views.ts";
+import type { RouteView, SettingsView } from "../../../table-builder/views/table-views.ts";
 import { readRequest } from "../../../table-builder/views/typed-request.ts";
 import { UsageReader } from "../../../usage/usage-reader.ts";
 import { AppCatalog, type Query } from "./app-catalog.ts";
@@ -59,8 +59,20 @@ export class EdgeBackend implements DashboardBackend {
     return this.#collector.exchange;
   }
 
-  search(query: SearchQuery): Promise<Api.AppSearch> {
-    return this.#catalog.search(query);
+  async search(query: SearchQuery): Promise<Api.AppSearch> {
+    const found = await this.#catalog.search(query);
+    const apps = found.apps.map(({ id }) => id);
+    // The list stays usable while the table thread is stalled.
+    const counts = await this.#view<(number | null)[]>({ kind: "servingCounts", apps }).catch(
+      (error: unknown) => {
+        if (error instanceof PatinaError && error.code === "EDGE_SILENT") return [];
+        throw error;
+      },
+    );
+    return {
+      ...found,
+      apps: found.apps.map((app, at) => ({ ...app, serving: counts[at] ?? null })),
+    };
   }
 
   async detail(app: string): Promise<Api.AppDetail | null> {
@@ -70,10 +82,12 @@ export class EdgeBackend implements DashboardBackend {
     ]);
     if (!isKnown && row.node === null && hostnames.length === 0) return null;
     const listed = hostnames.slice(0, HOSTNAMES_MAX);
+    const problems = await this.#parts.problems.ofApp(app);
     const detail: Api.AppDetail = {
       id: app,
       ...row,
       ...settings,
+      warnings: [...settings.warnings, ...problems.map(({ message }) => message)],
       hostnames: listed.map((one) => ({ ...one, certificate: null, acme: null })),
       has_more_hostnames: hostnames.length > listed.length,
     };
@@ -95,8 +109,12 @@ export class EdgeBackend implements DashboardBackend {
     return this.#usage && readTraffic(this.#usage, app, Date.now());
   }
 
-  explain(url: string, request: TypedRequest): Promise<Api.RouteExplanation> {
-    return this.#view({ kind: "routeDecision", ...readRequest(url, request) });
+  async explain(url: string, request: TypedRequest): Promise<Api.RouteExplanation> {
+    const route = await this.#view<RouteView>({
+      kind: "routeDecision",
+      ...readRequest(url, request),
+    });
+    return { ...route, problems: await this.#parts.problems.forRoute(route) };
   }
 
   fleet(): Promise<Api.Fleet> {

@@ -9,12 +9,15 @@
 import { deflateRawSync, inflateRawSync } from "node:zlib";
 import { z } from "zod";
 import { DIRECT_PAYLOAD_BYTES_MAX } from "../../../../replica/types.ts";
+import { firstProblems } from "../../problems/problem.ts";
 import { STEPS } from "./traffic-sampler.ts";
 
 /** Maximum number of problems in a report, and of regions in each of its lists. */
 export const REPORT_ITEMS_MAX = 64;
 /** Maximum length of a text in a report. */
 export const TEXT_LENGTH_MAX = 300;
+/** Maximum length of a message in `declared`, which includes a location and a fix. */
+export const DECLARED_LENGTH_MAX = 600;
 
 const amount = z.number().min(0).max(Number.MAX_SAFE_INTEGER);
 const text = z.string().max(TEXT_LENGTH_MAX);
@@ -32,11 +35,17 @@ const problem = z.object({
       "writer-throttled",
       "rows-removed",
       "certificate",
+      "source",
+      "setting",
     ])
     .catch("edge-fault"),
   severity: z.enum(["critical", "warning"]),
   subject: text,
   message: text,
+});
+const declaredProblem = problem.extend({
+  kind: z.enum(["source", "setting"]).catch("source"),
+  message: z.string().max(DECLARED_LENGTH_MAX),
 });
 const point = z.object({
   step: amount,
@@ -50,6 +59,8 @@ const REPORT = z.object({
   isStale: z.boolean(),
   connections: amount,
   problems: z.array(problem).max(REPORT_ITEMS_MAX),
+  /** The problems of sources and app settings in the sender's cluster. Version 0.2 omits them. */
+  declared: z.array(declaredProblem).max(REPORT_ITEMS_MAX).optional(),
   /** Requests per second to each region. */
   flows: byRegion,
   /** The lowest round-trip time to each region, in milliseconds. */
@@ -77,10 +88,24 @@ export function encodeRequest(round: number, points: number): Uint8Array {
 export function encodeReport(round: number, report: EdgeReport): Uint8Array[] {
   const bytes = deflateRawSync(JSON.stringify(report));
   const count = Math.ceil(bytes.length / PART_BYTES);
+  const { declared = [] } = report;
+  if (count > PARTS_MAX && declared.length > 1) {
+    const fewer = firstProblems(
+      declared,
+      Math.floor(declared.length / 2),
+      "an edge of the other region",
+    );
+    return encodeReport(round, { ...report, declared: fewer });
+  }
   if (count > PARTS_MAX) {
     const { problems, flows, rtts } = report;
     const points = firstHalf(report.points.toReversed()).toReversed();
-    const lists = { problems: firstHalf(problems), flows: firstHalf(flows), rtts: firstHalf(rtts) };
+    const lists = {
+      declared: [],
+      problems: firstHalf(problems),
+      flows: firstHalf(flows),
+      rtts: firstHalf(rtts),
+    };
     return encodeReport(round, { ...report, ...lists, points });
   }
   return Array.from({ length: count }, (_, index) => {

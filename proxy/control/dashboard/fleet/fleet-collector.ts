@@ -6,7 +6,9 @@ import type {
   QuarantineEntry,
 } from "../../../table-builder/views/dashboard-types.ts";
 import type { HostView } from "../../../../routing/table/table-inspector.ts";
-import type { EdgeReport } from "./edge-report.ts";
+import { truncate } from "../../../table-builder/views/setting-text.ts";
+import { firstProblems, shortened } from "../../problems/problem.ts";
+import { DECLARED_LENGTH_MAX, TEXT_LENGTH_MAX, type EdgeReport } from "./edge-report.ts";
 import type { EdgeParts } from "./fleet-member.ts";
 import { createOverview, type ReportedEdge } from "./fleet-overview.ts";
 import { createReport, type EdgeState, type ReplicaStatus } from "./own-report.ts";
@@ -33,8 +35,25 @@ export class FleetCollector {
   constructor(parts: EdgeParts, sources: FleetSources) {
     this.#parts = parts;
     this.#sources = sources;
-    const ownReport = async () => (await this.#state()).report;
-    this.exchange = new ReportExchange({ send: parts.send, ownReport });
+    this.exchange = new ReportExchange({ send: parts.send, ownReport: () => this.#ownReport() });
+  }
+
+  /** Only the edges of other clusters need `declared`, because a host notifies all edges of its own. */
+  async #ownReport(): Promise<EdgeReport> {
+    const { config, problems } = this.#parts;
+    const { report } = await this.#state();
+    if (config.global === undefined) return report;
+    const listed = firstProblems(
+      await problems.list(REPORT_WAIT_MS),
+      REPORTED_MAX,
+      config.replica.node,
+    );
+    return {
+      ...report,
+      declared: listed.map((one) =>
+        shortened({ ...one, subject: truncate(one.subject, TEXT_LENGTH_MAX) }, DECLARED_LENGTH_MAX),
+      ),
+    };
   }
 
   async #collect(): Promise<Fleet> {
@@ -51,7 +70,10 @@ export class FleetCollector {
       both.toSorted((one, other) => rankOf(one) - rankOf(other)),
     );
     const preferred = memberships.flatMap((both) => both.slice(0, 1));
-    await this.exchange.collect(preferred.filter(({ isUp }) => isUp));
+    const [declared] = await Promise.all([
+      this.#parts.problems.list(),
+      this.exchange.collect(preferred.filter(({ isUp }) => isUp)),
+    ]);
     const nowMs = Date.now();
     const edges = preferred.map((host, at): ReportedEdge => {
       const reports = (memberships[at] ?? []).flatMap((one) => this.exchange.reportOf(one) ?? []);
@@ -64,7 +86,7 @@ export class FleetCollector {
       edges: [{ node, region, isUp: true, report: { ...report, receivedMs: nowMs } }, ...edges],
       hosts: [{ region, latitude, longitude }, ...hosts],
       workers,
-      problems: this.#expiring,
+      problems: [...this.#expiring, ...firstProblems(declared, SHOWN_MAX, node)],
       boundsMs: (metrics.read(DURATION_METRIC).declaration.buckets ?? []).map((one) => one * 1_000),
     });
   }
@@ -121,5 +143,10 @@ function rankOf({ isUp, cluster }: HostView): number {
 
 /** Limits the rate of collections, however many dashboards are open. */
 const OVERVIEW_AGE_MS = 3_000;
+/** Number of problems of sources and settings that the overview shows for this cluster, and for another. */
+const SHOWN_MAX = 150;
+const REPORTED_MAX = 20;
+/** The requesting edge waits 350 ms for a report. */
+const REPORT_WAIT_MS = 50;
 const STATE_AGE_MS = 1_000;
 const CERTIFICATES_AGE_MS = 60_000;

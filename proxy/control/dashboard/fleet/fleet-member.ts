@@ -12,6 +12,7 @@ import type { Replica } from "../../../../replica/replica.ts";
 import { ThreadBus } from "../../../certificates/thread-bus.ts";
 import type { PatinaConfig } from "../../../config/config.ts";
 import type { UsagePlan } from "../../../usage/usage-layout.ts";
+import type { ProblemBoard } from "../../problems/problem-board.ts";
 import type { Peer } from "./report-exchange.ts";
 import { STEP_MS, TrafficSampler } from "./traffic-sampler.ts";
 import type { EdgeQuery } from "../../../table-builder/edge-query.ts";
@@ -23,6 +24,7 @@ export interface FleetMemberOptions {
   readonly metrics: MetricSlots;
   /** Undefined if the edge does not count usage. */
   readonly usage?: UsagePlan | undefined;
+  readonly problems: Pick<ProblemBoard, "list" | "forRoute" | "ofApp">;
   /** Queries the routing table or the quarantine. Resolves with null while the edge is stopping. */
   readonly ask: (question: EdgeQuery) => Promise<unknown>;
   readonly log: Logger;

@@ -61,7 +61,7 @@ export function createOverview(input: OverviewInput): Fleet {
   return {
     time: nowMs,
     node: input.node,
-    problems: problemsOf(edges, input.problems),
+    problems: problemsOf(edges, [...input.problems, ...declaredElsewhere(edges, input.node)]),
     totals: currentOf(edges),
     step_ms: STEP_MS,
     series: {
@@ -169,6 +169,17 @@ function problemsOf(edges: readonly Edge[], others: readonly FleetProblem[]): Fl
   return [...distinct.values()]
     .toSorted((one, other) => rankOf(one) - rankOf(other))
     .slice(0, PROBLEMS_MAX);
+}
+
+/** Returns the problems of sources and settings in other regions, as one edge of each lists them. */
+function declaredElsewhere(edges: readonly Edge[], node: string): FleetProblem[] {
+  const own = edges.find((edge) => edge.node === node)?.region;
+  const byRegion = new Map<string, readonly FleetProblem[]>();
+  for (const { region, report } of edges) {
+    if (region !== own && report?.declared !== undefined)
+      byRegion.getOrInsert(region, report.declared);
+  }
+  return [...byRegion.values()].flat();
 }
 
 function linksOf(edges: readonly Edge[]): RegionLink[] {

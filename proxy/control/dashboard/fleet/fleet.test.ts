@@ -285,3 +285,29 @@ test("concurrent and repeated callers share one result until it is old", async (
   vi.advanceTimersByTime(1_000);
   expect(await read()).toBe(2);
 });
+
+test("the overview lists the source problems of another region once, and not a copy of its own region's", () => {
+  const edgeIn = (region: string, node: string): ReportedEdge => {
+    const message = `A file in ${region} is invalid, as ${node} reports.`;
+    const declared = [{ kind: "source", severity: "critical", subject: node, message } as const];
+    const parts = encodeReport(1, reportOf({ declared })).map((part) => part.subarray(7));
+    const report = decodeReport(parts);
+    return { node, region, isUp: true, report: report && { ...report, receivedMs: NOW_MS } };
+  };
+  const edges = [
+    edgeIn("ams", "a1"),
+    edgeIn("ams", "a2"),
+    edgeIn("syd", "s1"),
+    edgeIn("syd", "s2"),
+  ];
+  const input = {
+    node: "a1",
+    nowMs: NOW_MS,
+    edges,
+    hosts: [],
+    workers: [],
+    problems: [],
+    boundsMs: [],
+  };
+  expect(createOverview(input).problems).toMatchObject([{ kind: "source", subject: "s1" }]);
+});

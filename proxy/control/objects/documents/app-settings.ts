@@ -3,7 +3,9 @@
  * so that step only limits their size and keeps them as JSON. The API's thread then applies the schema.
  */
 import { z } from "zod";
+import { findAmbiguousUnits } from "#base/duration.ts";
 import { success, type Result } from "#base/machine.ts";
+import { parseObject } from "#base/setting-values.ts";
 import { readSettingPath, type SettingsPatch } from "#base/settings-patch.ts";
 import { SETTINGS_LENGTH_MAX, type SettingsSchema } from "#base/settings-schema.ts";
 import { appSettings } from "../../../../replica/config-fields.ts";
@@ -32,6 +34,24 @@ export function checkApp(
   const written: unknown = JSON.parse(document.settings ?? "{}");
   const read = parse(z.object({ settings: appSettings(schema) }), { settings: written });
   return read.ok ? success({ ...document, settings: schema.toColumn(read.value.settings) }) : read;
+}
+
+/** Returns the likely mistakes in valid settings, given as the JSON from `uncheckedSettings`. */
+export function settingWarnings(schema: SettingsSchema, json: string | null | undefined): string[] {
+  const written = parseObject(json ?? "{}") ?? {};
+  // YAML reads a key without a value as null, for example if a template's variable is unset.
+  const empty = Object.keys(written).filter(
+    (name) => written[name] === null && schema.isAccessRule(schema.nameOf(name) ?? ""),
+  );
+  const ambiguous = findAmbiguousUnits(written, (key) => /ms$/i.test(key));
+  return [
+    ...empty.map(
+      (name) =>
+        `settings.${name}: the access rule has no value, so it is ignored and the app may be open;` +
+        " add a value or remove the key",
+    ),
+    ...ambiguous.map(({ keys, warning }) => `settings.${keys.join(".")}: ${warning}`),
+  ];
 }
 
 export function checkPatch(

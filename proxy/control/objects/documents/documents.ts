@@ -8,6 +8,7 @@
  */
 import { z } from "zod";
 import type { SettingsSchema } from "#base/settings-schema.ts";
+import { findAmbiguousUnits } from "#base/duration.ts";
 import { HTTP_PROTOCOLS } from "#base/http-protocols.ts";
 import { failure, success, type Result } from "#base/machine.ts";
 import { isMarker } from "#base/protected-settings.ts";
@@ -82,7 +83,14 @@ export function readDocument<Kind extends ObjectKind>(
     ...unknown.map(({ path, hint }) => `${path}: unknown field, ignored${hint}`),
     ...documentWarnings(kind, document),
   ];
-  if ("checks" in parsed.data) warnings.push(...ineffectiveFieldWarnings(parsed.data.checks));
+  if ("checks" in parsed.data && parsed.data.checks.length > 0) {
+    const { checks } = body as { readonly checks: unknown };
+    const ambiguous = findAmbiguousUnits({ checks }, (key) => CHECK_DURATIONS.has(key));
+    warnings.push(
+      ...ineffectiveFieldWarnings(parsed.data.checks),
+      ...ambiguous.map(({ keys, warning }) => `${keys.join(".")}: ${warning}`),
+    );
+  }
   return success({ document, warnings });
 }
 
@@ -100,6 +108,7 @@ export function printObject(
   return TO_JSON[kind](stored as never, schema);
 }
 
+const CHECK_DURATIONS: ReadonlySet<string> = new Set(["interval", "timeout", "grace_period"]);
 /** Maximum `soft_limit` and `hard_limit`, far above the concurrent requests of any one machine. */
 const LIMIT_MAX = 1_000_000_000;
 const text = z.string().max(1024, "at most 1024 characters");

@@ -1,5 +1,5 @@
 /** A read-only client for the local Consul agent, used by the Consul source and `consul sync`. */
-import { readFileSync } from "node:fs";
+import { readStrictPem } from "#base/pem.ts";
 import { Agent, request } from "undici";
 import { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
@@ -101,7 +101,7 @@ function readTls(
   const read = (key: "ca_file" | "cert_file" | "key_file"): Buffer | undefined => {
     const path = files[key];
     try {
-      return path === undefined ? undefined : readFileSync(path);
+      return path === undefined ? undefined : Buffer.from(readStrictPem(path));
     } catch (error) {
       throw new PatinaError(
         "CERTIFICATE_UNREADABLE",

@@ -137,7 +137,9 @@ test("a second definition of an object is logged and does not replace the first"
   write("a.json", machines("m").replace("shop", "other"));
   await settle();
   expect((await host.machine("m"))?.appId).toBe("shop");
-  expect(host.problems).toEqual(["a.json: machines/m is ignored, because b.json defines it too"]);
+  expect(host.problems).toEqual([
+    "a.json: machines/m is ignored, because b.json defines it too; remove one of the two",
+  ]);
 });
 
 test("a slow DNS lookup does not delay other machines", async () => {

@@ -14,6 +14,7 @@ import { listDocumentFiles, loadDocumentFile, possibleAppsIn } from "./document-
 interface LoadedFile {
   readonly fingerprint: string;
   readonly problems: readonly string[];
+  readonly warnings: readonly string[];
   readonly state: "valid" | "invalid" | "blank";
   /** Describes the apps that an invalid file may define. Empty for other files. */
   readonly unread: readonly UnreadUnit[];
@@ -51,11 +52,17 @@ export class FileSource {
     try {
       listing = listDocumentFiles(this.#directory);
     } catch (error) {
-      return this.#failed(`cannot read ${this.#directory}: ${errorText(error)}`, "cannot be read");
+      return this.#failed(
+        `cannot read ${this.#directory}: ${errorText(error)}; check sources.files.path and its permissions`,
+        "cannot be read",
+      );
     }
     this.#listingMs = performance.now() - startedMs;
     if (listing.size === 0)
-      return this.#failed(`${this.#directory} has no TOML, YAML or JSON file`, "has no files");
+      return this.#failed(
+        `${this.#directory} has no TOML, YAML or JSON file; add one, or correct sources.files.path`,
+        "has no files",
+      );
     const previous = this.#previous;
     this.#previous = listing;
     const changed = new Map<string, readonly Declaration[]>();
@@ -71,7 +78,8 @@ export class FileSource {
     const units = [...this.#known];
     const unread = [...listing.keys()].flatMap((name) => this.#loaded.get(name)?.unread ?? []);
     if (!isSettled) unread.push({ apps: null, reason: null });
-    return this.#ifNew({ units, changed, unread, problems, warnings });
+    const currentWarnings = [...this.#loaded.values()].flatMap((file) => file.warnings);
+    return this.#ifNew({ units, changed, unread, problems, warnings, currentWarnings });
   }
 
   /** Forgets the deleted files, which removes their objects. Returns the reason if it must wait. */
@@ -101,17 +109,20 @@ export class FileSource {
     const { objects, errors, warnings, isBlank } = loadDocumentFile(path);
     const state = isBlank ? "blank" : errors.length > 0 ? "invalid" : "valid";
     const blank = `${path} is empty; to remove its objects, delete it or write an empty list`;
-    const problems = isBlank && this.#known.has(name) ? [blank] : errors.slice(0, LINES_MAX);
+    const problems = isBlank && this.#known.has(name) ? [blank] : firstLines(path, errors);
     const unread =
       state === "invalid" ? [{ apps: possibleAppsIn(path), reason: `${path} is invalid` }] : [];
-    this.#loaded.set(name, { fingerprint, problems, state, unread });
+    // The objects of the last valid version stay published, and so do their warnings.
+    const current =
+      state === "valid" ? firstLines(path, warnings) : (this.#loaded.get(name)?.warnings ?? []);
+    this.#loaded.set(name, { fingerprint, problems, warnings: current, state, unread });
     if (state !== "valid") return;
     this.#known.add(name);
     update.changed.set(
       name,
       objects.map(({ declaration }) => declaration),
     );
-    update.warnings.push(...warnings.slice(0, LINES_MAX));
+    update.warnings.push(...current);
   }
 
   /** Holds new apps, because a missing or empty directory may be a volume that is not mounted yet. */
@@ -130,7 +141,13 @@ export class FileSource {
   }
 }
 
+function firstLines(path: string, lines: readonly string[]): readonly string[] {
+  if (lines.length <= LINES_MAX) return lines;
+  const rest = `${path}: and ${lines.length - LINES_MAX + 1} more; list them with patina apply --dry-run`;
+  return [...lines.slice(0, LINES_MAX - 1), rest];
+}
+
 const SCAN_MIN_MS = 200;
 const SCAN_MAX_MS = 2_000;
-/** Maximum number of errors, and of warnings, that are logged for one file. */
+/** Maximum number of errors, and of warnings, that are reported for one file. */
 const LINES_MAX = 20;

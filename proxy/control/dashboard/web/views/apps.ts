@@ -86,10 +86,14 @@ function noApps(text: string): ComponentChild {
     : emptyState("search", "No matching apps", `No ID, name or hostname contains “${text}”.`);
 }
 
-function machinesOf({ machines, started }: AppMatch): ComponentChild {
+function machinesOf({ machines, started, serving }: AppMatch): ComponentChild {
   if (machines === 0) return muted("None in this cluster");
-  const text = `${started.toLocaleString("en")} of ${formatCount(machines, "machine")} started`;
-  return badge(started === 0 ? "neutral" : "good", text);
+  const of = (count: number) =>
+    `${count.toLocaleString("en")} of ${formatCount(machines, "machine")}`;
+  // An app whose machines have all been stopped is idle, not broken.
+  if (serving === null || started === 0) return badge("neutral", `${of(started)} started`);
+  const tone = serving === 0 ? "critical" : serving < started ? "warning" : "good";
+  return badge(tone, `${of(serving)} can serve`);
 }
 
 const TYPING_PAUSE_MS = 150;

@@ -14,6 +14,7 @@ import {
 } from "../components/elements.ts";
 import { field, linkForm, submitButton } from "../components/form.ts";
 import { machineTable } from "../components/machine-table.ts";
+import { problemList } from "../components/problem-list.ts";
 import { pathOf } from "../data/api-client.ts";
 import { capitalize, formatPercent } from "../data/format.ts";
 import { hrefOf } from "../data/location.ts";
@@ -63,7 +64,14 @@ export function Explain({ query, whoami }: ViewProps): ComponentChildren {
           "Enter a URL",
           "The edge only reads its routing table. It sends no request.",
         )
-      : whenLoaded(explanation, decision),
+      : whenLoaded(explanation, (route) => [
+          decision(route),
+          route.problems.length > 0 &&
+            card(
+              { title: "Problems that may affect this route" },
+              problemList(route.problems, whoami.node),
+            ),
+        ]),
   ];
 }
 

@@ -17,7 +17,7 @@ import {
   whenLoaded,
   type Tone,
 } from "../components/elements.ts";
-import { icon } from "../components/icons.ts";
+import { problemList } from "../components/problem-list.ts";
 import { table, type Column } from "../components/table.ts";
 import { errorShare, hasManyErrors, trafficCharts } from "../components/traffic-charts.ts";
 import { WorldMap } from "../components/world-map.ts";
@@ -38,10 +38,16 @@ export function Overview({ fleet, query }: ViewProps): ComponentChildren {
     whenLoaded(fleet, (data) => [
       problems(data, fleet.error === null),
       trafficCharts(data.totals, data.series),
-      regions(data, region),
+      // With a single region or host, the map has nothing to compare.
+      data.regions.length > 1 && hasPeers(data) && regions(data, region),
       edges(data, region),
     ]),
   ];
+}
+
+function hasPeers({ edges, workers, regions }: Fleet): boolean {
+  const located = regions.filter(({ latitude }) => latitude !== null);
+  return edges.length + workers.up + workers.down > 1 || located.length > 1;
 }
 
 function summaryOf({ edges, regions, workers }: Fleet): string {
@@ -73,12 +79,7 @@ function problems(fleet: Fleet, isCurrent: boolean): ComponentChild {
       "Every edge is up to date and responding.",
     );
   }
-  const list = (some: readonly FleetProblem[]) =>
-    h(
-      "ul",
-      { class: "problems" },
-      some.map((one) => problem(one, fleet.node)),
-    );
+  const list = (some: readonly FleetProblem[]) => problemList(some, fleet.node);
   const critical = all.filter(({ severity }) => severity === "critical").length;
   const rest = all.slice(PROBLEMS_SHOWN);
   const aside = [
@@ -89,18 +90,6 @@ function problems(fleet: Fleet, isCurrent: boolean): ComponentChild {
     { title: "Problems", aside },
     list(all.slice(0, PROBLEMS_SHOWN)),
     rest.length > 0 && h("details", null, h("summary", null, `${rest.length} more`), list(rest)),
-  );
-}
-
-function problem({ kind, severity, subject, message }: FleetProblem, node: string): ComponentChild {
-  // Only the edge that stalled has the report.
-  const hasReport = (kind === "quarantine" || kind === "edge-stalled") && subject === node;
-  return h(
-    "li",
-    { class: severity },
-    icon(severity),
-    h("b", null, h("span", { class: "unseen" }, `${severity}: `), PROBLEM_TITLES[kind]),
-    h("span", null, message, " ", hasReport && h("a", { href: hrefOf(["stalls"]) }, "Show report")),
   );
 }
 
@@ -176,17 +165,6 @@ const PROBLEMS_SHOWN = 6;
 const LINKS_MAX = 60;
 const IDLE_LINKS_MAX = 6;
 const EDGES_MAX = 200;
-const PROBLEM_TITLES: Readonly<Record<FleetProblem["kind"], string>> = {
-  "edge-stale": "Stale edge",
-  "edge-silent": "Unresponsive edge",
-  "edge-fault": "Edge fault",
-  "edge-stalled": "Stall",
-  "host-down": "Host down",
-  quarantine: "Quarantine",
-  "writer-throttled": "Throttled writer",
-  "rows-removed": "Removed rows",
-  certificate: "Certificate",
-};
 const EDGE_STATES: Readonly<Record<FleetEdge["state"], readonly [Tone, string]>> = {
   ok: ["good", "Healthy"],
   stale: ["warning", "Stale"],

@@ -1,0 +1,64 @@
+/**
+ * Warns about a client certificate rule for a hostname that its app does not have. Such a rule is usually
+ * a typo, and the hostname that was meant then requests no certificate.
+ */
+import { isObject, parseObject } from "#base/setting-values.ts";
+import type { ObjectBackend } from "../object-backend.ts";
+
+/** The start of the warning. */
+export const UNUSED_RULE = "settings.client_certificates: the app does not have the hostname";
+
+export type RuleBackend = Pick<ObjectBackend, "get" | "list">;
+
+/**
+ * Returns at most one warning, which starts with the setting's path. An app without hostnames gets none,
+ * because rules are published before the hostnames that they protect.
+ */
+export async function unusedRuleWarnings(
+  backend: RuleBackend,
+  appId: string,
+  hasElsewhere?: (app: string, hostname: string) => Promise<boolean>,
+): Promise<string[]> {
+  const named = ruleHostnamesIn((await backend.get("apps", appId))?.settings);
+  if (named.length === 0) return [];
+  const listed = await backend.list("hostnames", { appId, after: "", limit: LISTED_MAX });
+  if (listed.length === 0) return [];
+  const own = listed.map(({ id }) => id);
+  const matched = new Set([...own, ...own.map(wildcardOf)]);
+  const isComplete = own.length < LISTED_MAX;
+  const isOwn = async (name: string) => (await backend.get("hostnames", name))?.appId === appId;
+  const unused: string[] = [];
+  for (const name of named.filter((one) => !matched.has(one))) {
+    if (unused.length === SHOWN_MAX) break;
+    if (own.includes(wildcardOf(name))) continue;
+    // A wildcard rule may match a hostname beyond the end of the list.
+    if (!isComplete && name.startsWith("*.")) continue;
+    if (!isComplete && ((await isOwn(name)) || (await isOwn(wildcardOf(name))))) continue;
+    if ((await hasElsewhere?.(appId, name)) !== true) unused.push(name);
+  }
+  if (unused.length === 0) return [];
+  const more = own.length > SHOWN_MAX ? " and others" : "";
+  return [
+    `${UNUSED_RULE} ${unused.join(" or ")}, so the rule` +
+      " for that name protects nothing; correct the rule or add the hostname. The app has" +
+      ` ${own.slice(0, SHOWN_MAX).join(", ")}${more}`,
+  ];
+}
+
+/** Returns the hostnames that the rules in a `settings` column name. */
+export function ruleHostnamesIn(column: string | null | undefined): string[] {
+  if (!column?.includes(SETTING)) return [];
+  const rules: unknown[] = [parseObject(column)?.[SETTING]].flat();
+  const names: unknown[] = rules.flatMap((rule) => (isObject(rule) ? rule["hostnames"] : []));
+  return names.filter((name) => typeof name === "string");
+}
+
+/** Returns the wildcard that matches a hostname. A wildcard matches one label. */
+function wildcardOf(hostname: string): string {
+  return hostname.replace(/^[^.]*/, "*");
+}
+
+const SETTING = "client_certificates";
+/** Bounds the cost of publishing a hostname. Further hostnames are looked up by name. */
+const LISTED_MAX = 100;
+const SHOWN_MAX = 5;

@@ -1,0 +1,32 @@
+/** A problem with what an operator has declared, and the texts in which the views show it. */
+import type { FleetProblem } from "../../table-builder/views/dashboard-types.ts";
+
+/** A problem of a source is `critical` if something is not published, and a `warning` otherwise. */
+export interface Problem extends FleetProblem {
+  readonly kind: "source" | "setting";
+}
+
+/** Returns at most `count` problems. The last one then counts the rest, which `node` can list. */
+export function firstProblems(all: readonly Problem[], count: number, node: string): Problem[] {
+  if (all.length <= count) return [...all];
+  const rest = all.slice(count - 1);
+  const severity = rest.some((one) => one.severity === "critical") ? "critical" : "warning";
+  const message = `${rest.length} more problems are not shown. To list them, run patina status on ${node}.`;
+  return [...all.slice(0, count - 1), { kind: "source", severity, subject: node, message }];
+}
+
+export function criticalFirst(all: readonly Problem[]): Problem[] {
+  const rankOf = ({ severity }: Problem): number => Number(severity !== "critical");
+  return all.toSorted((one, other) => rankOf(one) - rankOf(other));
+}
+
+/** Shortens a message in its middle, because it starts with the location and ends with the fix. */
+export function shortened(problem: Problem, lengthMax: number): Problem {
+  const { message } = problem;
+  if (message.length <= lengthMax) return problem;
+  const half = Math.floor((lengthMax - 1) / 2);
+  return {
+    ...problem,
+    message: `${message.slice(0, half)}…${message.slice(-half)}`.toWellFormed(),
+  };
+}

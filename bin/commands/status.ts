@@ -25,6 +25,8 @@ import { OwnRemoval, REMOVED_TEXT } from "../../proxy/removals/own-removal.ts";
 import { RemovalStore } from "../../proxy/removals/removal-store.ts";
 import { adminRequest } from "./admin.ts";
 import { collectionText, removedText } from "./collection-status.ts";
+import { problemLines } from "./problem-lines.ts";
+import type { FleetProblem } from "../../proxy/table-builder/views/dashboard-types.ts";
 
 /** The admin socket's reply to a `Status` request. */
 interface Status {
@@ -72,6 +74,8 @@ interface Status {
   readonly braked: readonly string[];
   /** Omitted by older replicas. */
   readonly collection?: CollectionReport;
+  /** The problems of sources and app settings. Omitted by older replicas. */
+  readonly problems?: readonly FleetProblem[];
   /** Null on a worker host. Omitted by older replicas. */
   readonly http3?: Http3Status | { readonly state?: undefined; readonly problem: string } | null;
 }
@@ -264,6 +268,7 @@ function summary(value: Status, nameById: ReadonlyMap<string, string>): string[]
     ...(braked.length === 0 ? [] : [`BRAKED   ${braked.join(", ")}`]),
     ...certificateText(value.certificate),
     ...quarantineText(value.quarantine),
+    ...problemLines(value.problems),
     ...(value.collection === undefined ? [] : collectionText(value.collection, nameById)),
     ...removedText(store.removed),
     `needs    ${needed}`,

@@ -198,6 +198,7 @@ export const CASES: readonly Case[] = [
     ...cacheHit("/100k", 1),
     name: "cache-100k-tls",
     about: "Cache hit, 100 KiB, TLS 1.3",
+    movedBytes: 102_400,
     isTls: true,
   },
 ];

@@ -34,7 +34,7 @@ export async function createStage(context: BenchContext): Promise<Stage> {
   const server = await issueServerCertificate(authority, {
     nowMs,
     addresses: ["127.0.0.1"],
-    names: [GET_HOST, POST_HOST, GRPC_HOST],
+    names: [GET_HOST, POST_HOST, GRPC_HOST, "cache.bench"],
   });
   writeFileSync(certFile, server.certificatePem);
   writeFileSync(keyFile, server.keyPem, { mode: 0o600 });

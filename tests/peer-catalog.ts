@@ -62,6 +62,8 @@ export const PEERS = {
     executables: ["docker-compose"],
     source: { kind: "conda", version: "5.5.1" },
   },
+  // Like Chromium, Firefox cannot be pinned.
+  firefox: fromApt(["firefox-esr"], { "firefox-esr": "" }),
   gunicorn: fromApt(["gunicorn"], { gunicorn: "20.1.0-" }),
   "minio-server": {
     executables: ["minio"],
@@ -73,6 +75,7 @@ export const PEERS = {
     "nghttp2-server": "1.52.0-",
   }),
   nginx: fromApt(["nginx"], { nginx: "1.22.1-" }),
+  "nss-tools": fromApt(["certutil", "pk12util"], { "libnss3-tools": "2:3." }),
   "oauth2-proxy": { executables: ["oauth2-proxy"], source: { kind: "conda", version: "7.15.1" } },
   "otel-tui": { executables: ["otel-tui"], source: { kind: "conda", version: "0.7.1" } },
   pebble: {

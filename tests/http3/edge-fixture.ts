@@ -4,6 +4,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import {
   type IncomingHttpHeaders,
   type IncomingMessage,
+  type RequestListener,
   type ServerResponse,
   createServer,
 } from "node:http";
@@ -18,6 +19,8 @@ import { callPatina } from "../command-fixture.ts";
 export interface Http3EdgeOptions extends Pick<HostOptions, "env" | "code" | "config"> {
   /** Keys that override the `[proxy]` section. */
   readonly proxy?: Readonly<Record<string, unknown>>;
+  /** Certificates in addition to the default one. */
+  readonly certificates?: readonly object[];
 }
 
 /**
@@ -35,16 +38,19 @@ export class Http3Edge implements AsyncDisposable {
   /** The TCP and UDP port of HTTPS. */
   readonly port: number;
   page = "";
+  /** Handles the machine's requests. A test can replace it. */
+  listener: RequestListener = (request, response) => this.#respond(request, response);
   readonly #cluster: Cluster;
   readonly #machine = createServer({ keepAliveTimeout: 0 }, (request, response) =>
-    this.#respond(request, response),
+    this.listener(request, response),
   );
   readonly #slow: ServerResponse[] = [];
 
   /** Writes the config, but does not start the edge. */
-  static async create({ proxy, config, ...host }: Http3EdgeOptions = {}): Promise<Http3Edge> {
+  static async create(given: Http3EdgeOptions = {}): Promise<Http3Edge> {
+    const { proxy, config, certificates: added = [], ...host } = given;
     const [port = 0] = await freePorts(1);
-    const certificates = [{ cert_file: "server.pem", key_file: "server.key" }];
+    const certificates = [{ cert_file: "server.pem", key_file: "server.key" }, ...added];
     const section = {
       http3: true,
       tls: { addr: `127.0.0.1:${port}`, certificates },

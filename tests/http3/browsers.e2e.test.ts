@@ -1,0 +1,110 @@
+/** Runs the scenarios of `browser-page.js` in real browsers, over HTTP/2 and over HTTP/3. */
+import { setTimeout as sleep } from "node:timers/promises";
+import { hashSync } from "bcryptjs";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { TestCertificates } from "../../proxy/testing/test-certificates.ts";
+import { needs } from "../peer-tests.ts";
+import { until } from "../request-fixture.ts";
+import { IS_FULL } from "../rounds.ts";
+import { BrowserMachine } from "./browser-machine.ts";
+import { startBrowser } from "./browsers.ts";
+import { Http3Edge } from "./edge-fixture.ts";
+
+const twice = (result: unknown) => [result, result];
+const EXPECTED = {
+  "many resources load during a download": 120,
+  "an upload is accepted": "200 12000000",
+  "the machine rejects an upload": "403 no",
+  "the edge rejects an upload": 413,
+  "an upload is cancelled": "AbortError",
+  "a paused download continues": 5e6,
+  "an event stream stays open": ["first", "second"],
+  "requests without a body are not chunked": twice(["none", "none", "none"]),
+  "a long URL is rejected": twice(414),
+  "basic authentication": twice([401, "200 ada"]),
+  "forward authentication": twice([403, "200 alice"]),
+  "a required client certificate": twice("200 certificate"),
+  "an optional client certificate": twice("200 certificate"),
+  "two apps on one certificate": twice(["site", "other"]),
+};
+const APPS = ["site", "other", "sso", "required", "optional"];
+const hostnameOf = (app: string, version: number): string => `${app}-h${version}.test`;
+const hostnamesOf = (version: number): string[] => APPS.map((app) => hostnameOf(app, version));
+
+/** Firefox is slow to start, so only `npm run test:full` uses it. */
+const BROWSERS = IS_FULL ? (["chromium", "firefox"] as const) : (["chromium"] as const);
+
+describe("a browser", needs("nss-tools", ...BROWSERS), () => {
+  let certificates: TestCertificates;
+  let edge: Http3Edge;
+  beforeAll(async () => {
+    certificates = await TestCertificates.create();
+    const { certificatePem, keyPem } = await certificates.issueClient();
+    certificates.replace(certificates.files("ca").cert_file, certificates.authority);
+    certificates.replace(certificates.files("client").cert_file, certificatePem);
+    certificates.replace(certificates.files("client").key_file, keyPem);
+    edge = await Http3Edge.start({
+      // With one certificate, Firefox would send the requests of both sites on one connection.
+      certificates: [
+        await certificates.write("h2", hostnamesOf(2)),
+        await certificates.write("h3", hostnamesOf(3)),
+      ],
+      proxy: { via: "edge", threads: 1, body_timeout_ms: 150_000, response_timeout_ms: 150_000 },
+    });
+    await edge.publish("auth.test", { auth_from: ["sso-h2", "sso-h3"] });
+  });
+  afterAll(async () => {
+    await edge[Symbol.asyncDispose]();
+    certificates.remove();
+  });
+
+  const cases = BROWSERS.flatMap((name) =>
+    [2, 3].flatMap((version) => [false, true].map((isUpgraded) => ({ name, version, isUpgraded }))),
+  );
+  test.each(cases)(
+    "$name gets the expected results over HTTP/$version (with an upgrade: $isUpgraded)",
+    async ({ name, version, isUpgraded }) => {
+      const machine = new BrowserMachine();
+      edge.listener = (request, response) => void machine.respond(request, response);
+      const publish = (app: string, settings: object = {}) =>
+        edge.publish(hostnameOf(app, version), { http3: version === 3, ...settings });
+      for (const app of ["other", "required", "optional"]) await publish(app);
+      await publish("sso", { forward_auth: { app: "auth", path: "/verify" }, ...OPEN_PATHS });
+      await publish("site", { basic_auth: [USER], body_bytes_max: 40e6, ...OPEN_PATHS });
+      await using browser = await startBrowser(name, {
+        caFile: certificates.files("ca").cert_file,
+        client: certificates.files("client"),
+        hostnames: hostnamesOf(version),
+      });
+      await browser.open(`https://${hostnameOf("site", version)}:${edge.port}/open/page`);
+      for (const app of APPS) {
+        const isSwitched = async () =>
+          (await browser.evaluate(`versionOf("${app}")`)) === `${version}.0`;
+        await until(`${app} is reached over HTTP/${version}`, isSwitched);
+      }
+      // The browser now remembers the advertisements of these two apps.
+      const ca = certificates.authority;
+      await publish("required", { client_certificates: ca });
+      await publish("optional", { client_certificates: [{ ca, optional: true }] });
+      for (const app of ["required", "optional"]) {
+        // A browser retries only one 421, and an old TCP connection can cause a second.
+        const isIdentified = async () =>
+          (await browser.evaluate(`identify("${app}").catch(String)`)) === "200 certificate";
+        await until(`${app} has received the certificate`, isIdentified);
+      }
+      machine.versions.clear();
+      await browser.evaluate("startScenarios()");
+      expect(machine.versions).toContain(`${version}.0`);
+      if (isUpgraded) {
+        await edge.upgrade();
+        // The old process sends its final GOAWAY after a second.
+        await sleep(2_500);
+      }
+      machine.release();
+      expect(await browser.evaluate("finishScenarios()")).toEqual(EXPECTED);
+    },
+  );
+});
+
+const USER = `ada:${hashSync("secret", 4)}`;
+const OPEN_PATHS = { auth_public_paths: ["/open"] };

@@ -86,6 +86,8 @@ export interface ReplicaOptions extends ApiOptions {
   readonly metrics: MetricWriter;
   /** Recovery timeouts. Defaults to `RECOVERY_DEFAULTS`; tests use shorter ones. */
   readonly recovery?: RecoveryConfig;
+  /** Limits of tombstone collection that are lower than a config can set. Only tests use them. */
+  readonly collection?: { readonly retentionMs: number; readonly retiredMax: number };
   /** Time without a response from any peer before isolation is reported. Defaults to one minute. */
   readonly isolationLimitMs?: number;
   /** Enables freshness probes. If omitted, the replica neither sends nor responds to them. */
@@ -443,6 +445,7 @@ class RunningReplica implements Replica {
         retentionMs: identity.tombstone_retention_secs * 1000,
         view: this.#store.collectorView,
         isStandalone: gossip.standalone,
+        ...this.#options.collection,
       },
       batchesChanges: true,
       prng: createPrng(crypto.getRandomValues(new Uint32Array(1))[0] ?? 1),

@@ -8,7 +8,8 @@
  *     patina dev test:peers [vitest arguments]    the tests that need third-party programs
  *     patina dev test:network [vitest arguments]  network faults between namespaces (needs root)
  *     patina dev test:interop [vitest arguments]  real HTTP/2 and gRPC peers (tests/interop/)
- *     patina dev install:peers                    installs the programs that those three need
+ *     patina dev test:operator [arguments]        seeds of the operator test (tests/operator/)
+ *     patina dev install:peers                    installs the programs that peer tests need
  *     patina dev coverage [vitest arguments]      the tests, with a coverage report
  *     patina dev format [paths]                   reformats all files, or the given ones
  *     patina dev lint                             formatter, linter and type checker
@@ -66,6 +67,8 @@ if (command === "test" || command === "test:full") {
   process.exitCode = await check(command === "lint" ? LINTS : CHECKS);
 } else if (command === "test:network") {
   exitAs(await runForeground(process.execPath, [join("tests", "network", "run.ts"), ...args]));
+} else if (command === "test:operator") {
+  exitAs(await runForeground(process.execPath, [join("tests", "operator", "run.ts"), ...args]));
 } else if (command === "bench") {
   exitAs(await runForeground(process.execPath, [join("bench", "bench.ts"), ...args]));
 } else if (command === "sim") {
@@ -76,7 +79,7 @@ if (command === "test" || command === "test:full") {
   exitAs(await runForeground(process.execPath, [join("tests", "fuzz", "fuzz.ts"), ...args]));
 } else {
   process.stderr.write(
-    "usage: patina dev test [ARGS] | test:full [ARGS] | test:peers [ARGS] | test:interop [ARGS] | test:network [ARGS] | install:peers | coverage [ARGS] | format [PATHS] | lint | check | bench NAME [ARGS] | sim [ARGS] | fuzz NAME [ARGS]\n",
+    "usage: patina dev test [ARGS] | test:full [ARGS] | test:peers [ARGS] | test:interop [ARGS] | test:network [ARGS] | test:operator [ARGS] | install:peers | coverage [ARGS] | format [PATHS] | lint | check | bench NAME [ARGS] | sim [ARGS] | fuzz NAME [ARGS]\n",
   );
   process.exitCode = 2;
 }

@@ -1,0 +1,197 @@
+/**
+ * A host of the operator test: the real config loader, store, replica, object API and routing table in
+ * one process. It omits the supervisor and the proxy's threads, which would triple the cost of a restart.
+ * It also sets what no config can: a retention below 8 seconds, and the threshold for forgetting IDs.
+ */
+import { flushCompileCache, syncBuiltinESMExports } from "node:module";
+import os from "node:os";
+import { dirname, join } from "node:path";
+import { errorText, PatinaError } from "#base/errors.ts";
+import { createLogger } from "#base/logger.ts";
+import { MetricSlots } from "#base/metric-slots.ts";
+import { RangeSet } from "#base/range-set.ts";
+import { loadConfig, stateFolderOf } from "../../bin/config/config-file.ts";
+import { saveNodeName } from "../../bin/config/node-name.ts";
+import { crsqlitePath, sqlDeadlinePath } from "../../bin/setup/paths.js";
+import { CHECKS_SERVICE } from "../../proxy/control/checks/service.ts";
+import { ControlPlane } from "../../proxy/control/control-plane.ts";
+import { OBJECTS_SERVICE } from "../../proxy/control/objects/service.ts";
+import { readSchemaFiles } from "../../proxy/process/schema-sources.ts";
+import { ROUTING_TABLES } from "../../proxy/table-builder/stream/routing-tables.ts";
+import { RECOVERY_DEFAULTS } from "../../replica/core/recovery/recovery.ts";
+import { REPLICA_METRICS } from "../../replica/metrics.ts";
+import { startReplica } from "../../replica/replica.ts";
+import { isStoreClosed } from "../../replica/store/errors.ts";
+import { StoreClient } from "../../replica/store/thread/store-client.ts";
+import { startStore } from "../../replica/store/thread/store-thread.ts";
+import { RoutingTable } from "../../routing/routing-table.ts";
+import { EXIT_RESTART } from "./host-messages.ts";
+import type { HostDump, HostMessage, HostRequest, HostSettings } from "./host-messages.ts";
+
+const settings = JSON.parse(process.argv[2] ?? "") as HostSettings;
+os.hostname = () => settings.hostname;
+syncBuiltinESMExports();
+process.once("disconnect", () => process.kill(process.pid, "SIGKILL"));
+
+const { config } = loadConfig({ file: settings.configFile, mode: "agent" });
+saveNodeName(config);
+const log = createLogger({
+  level: "info",
+  nowMs: () => Date.now(),
+  write: (line) => void process.stderr.write(line.endsWith("\n") ? line : `${line}\n`),
+});
+const metrics = MetricSlots.allocate(REPLICA_METRICS, 1);
+const extensions = { extensionPath: crsqlitePath(), deadlinePath: sqlDeadlinePath() };
+const readSchema = () => readSchemaFiles(config.db.schema_paths);
+const synced = Promise.withResolvers<void>();
+const table = new RoutingTable({ standpoint: { region: config.replica.region } });
+const control = new ControlPlane();
+const audit = { isRunning: false, finished: 0, fatalStep: "" };
+let epoch = 0;
+
+const store = await startStore({
+  ...extensions,
+  path: config.db.path,
+  bootId: settings.bootId,
+  nodeId: config.replica.node,
+  hasOwnerRule: config.routing.owner_writes_only,
+  schemaFiles: readSchema(),
+});
+const replica = await startReplica({
+  ...extensions,
+  db: config.db,
+  gossip: config.gossip,
+  api: config.api,
+  perf: config.perf,
+  identity: config.replica,
+  collection: { retentionMs: settings.retentionMs, retiredMax: 0 },
+  recovery: { ...RECOVERY_DEFAULTS, aloneMs: 3_000, calmMs: 300, retryMs: 200 },
+  kind: "worker",
+  storePort: store.connect(),
+  log,
+  metrics: metrics.writer(0),
+  events: {
+    rtt: () => undefined,
+    host: () => undefined,
+    synced: () => synced.resolve(),
+    storeFault: () => undefined,
+    isolation: () => undefined,
+    failed: exit,
+  },
+  admin: {
+    path: join(dirname(settings.configFile), "admin.sock"),
+    isDefaultPath: true,
+    log: { set: () => undefined, reset: () => undefined },
+    edge: () => Promise.resolve(null),
+    readSchema,
+  },
+}).catch(exit);
+observeAudits();
+void followChanges();
+await control.start([CHECKS_SERVICE, OBJECTS_SERVICE], {
+  config,
+  mode: "agent",
+  cluster: "regional",
+  stateFolder: stateFolderOf(config),
+  replica,
+  synced: synced.promise,
+  log,
+  metrics: metrics.writer(0),
+  shared: { metrics, requestRings: [], usage: undefined, cells: null, rates: null },
+  queryEdge: () => Promise.resolve(null),
+  countInFlight: undefined,
+  reportCurrent: () => undefined,
+});
+process.on("message", (request: HostRequest & { id: number }) => void respond(request));
+process.once("SIGTERM", () => void stop());
+send({ kind: "started" });
+// Node would write its compile cache only at a normal exit.
+flushCompileCache();
+
+async function respond(request: HostRequest & { id: number }): Promise<void> {
+  if (request.kind === "killAt") audit.fatalStep = request.step;
+  if (request.kind === "reloadSchema") await replica.reload();
+  send({ kind: "reply", id: request.id, dump: request.kind === "dump" ? await dump() : null });
+}
+
+async function dump(): Promise<HostDump> {
+  // The versions are read first, so that the values include their effect.
+  const client = await StoreClient.connect(store.connect());
+  client.close();
+  const versions = [...client.bookkeeping].map(([actorId, { head, gaps }]) => {
+    const ranges = RangeSet.from(gaps).missing({ start: 1, end: head });
+    return [
+      actorId.replaceAll("-", ""),
+      ranges.map(({ start, end }) => [start, end] as const),
+    ] as const;
+  });
+  const select = (sql: string) => replica.store.select(sql, []);
+  const hasOrders = (await select("SELECT 1 FROM sqlite_master WHERE name = 'orders'")).length > 0;
+  const rows = await select(
+    "SELECT 'apps/' || id, name FROM apps" +
+      " UNION ALL SELECT 'hostnames/' || hostname, app_id FROM hostnames" +
+      " UNION ALL SELECT 'machines/' || coalesce(id, machine_id)," +
+      " iif(state = 'started' AND address NOT NULL, address, 'incomplete')" +
+      " FROM machines FULL JOIN services ON machine_id = id" +
+      (hasOrders ? " UNION ALL SELECT 'orders/' || id, doc FROM orders" : ""),
+  );
+  const routes = table.hostnamePage({ limit: 10_000, after: null }).hostnames.map((hostname) => {
+    const { candidates } = table.explain(hostname, 0);
+    return [
+      hostname,
+      candidates.map(({ candidate }) => `${candidate.host}:${candidate.port}`).join(),
+    ];
+  });
+  return {
+    values: Object.fromEntries(rows.map(([key, value]) => [String(key), String(value)])),
+    routes: Object.fromEntries(routes),
+    versions: Object.fromEntries(versions),
+    epoch,
+    audits: audit.finished,
+  };
+}
+
+/** Counts audits, and kills the process while the store runs the requested step of one. */
+function observeAudits(): void {
+  const collect = replica.store.collect.bind(replica.store);
+  replica.store.collect = async (request) => {
+    const { name } = request;
+    if (name === "resumeAudit" || name === "adopt") audit.isRunning = name === "resumeAudit";
+    const pending = collect(request);
+    // `report` is the step of the audited peer.
+    if (name === audit.fatalStep && (audit.isRunning || name === "report")) {
+      process.kill(process.pid, "SIGKILL");
+    }
+    const reply = await pending;
+    if (name === "endAudit") audit.finished += 1;
+    epoch = reply.view.epoch;
+    return reply;
+  };
+}
+
+async function followChanges(): Promise<void> {
+  try {
+    const tables = Object.keys(ROUTING_TABLES);
+    for await (const event of replica.changes({ from: null, tables })) table.apply(event);
+  } catch (error) {
+    if (!isStoreClosed(error)) throw error;
+  }
+}
+
+async function stop(): Promise<void> {
+  await control.stop({ leave: true });
+  await replica.stop({ leave: true });
+  await store.close();
+  process.exit(0);
+}
+
+/** Exits as the edge process does. A restart is expected only for a new ID or a full disk. */
+function exit(error: unknown): never {
+  const code = error instanceof PatinaError ? error.code : "INTERNAL";
+  log.error("edge-failed", errorText(error), { code });
+  process.exit(code === "STORE_RENEWED" || code === "STORE_FULL" ? EXIT_RESTART : 1);
+}
+
+function send(message: HostMessage): void {
+  process.send?.(message);
+}

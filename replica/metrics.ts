@@ -196,6 +196,10 @@ export const PATINA_METRICS: readonly MetricDeclaration[] = [
     "patina_collection_removed_timestamp_seconds",
     "Time at which the newest of the saved rows was removed, or 0 if none are saved.",
   ),
+  gauge(
+    "patina_collection_unresolved_rows",
+    "Rows that differed from a peer's in the last audit, and were kept.",
+  ),
   counter("patina_store_log_syncs_total", "WAL fsyncs performed before responding to peers."),
   gauge("patina_store_queue_requests", "Requests queued in the store thread."),
   gauge(

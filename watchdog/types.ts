@@ -111,6 +111,8 @@ export type AlertKind =
   | "port-conflict"
   /** A repair or an audit of tombstone collection has removed rows, and saved copies of them. */
   | "rows-removed"
+  /** An audit has kept rows that differ from a peer's. */
+  | "rows-unresolved"
   /** The routing table has reached its size limit and is missing later changes. */
   | "table-full"
   /** This host's writes exceed the rate limit for broadcasts. */

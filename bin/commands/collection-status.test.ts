@@ -40,7 +40,13 @@ test("the status names at most five members that block collection or are rejecte
   ]);
 });
 
-test("the status stops highlighting removals after a day", () => {
+test("the status names unresolved rows, and stops highlighting removals after a day", () => {
+  const report = { ...OFF, unresolved: 3, unresolvedRows: ["apps shop"] };
+  expect(collectionText(report, new Map()).slice(1)).toEqual([
+    expect.stringMatching(/^DIFFERS {2}3 rows differ/),
+    "         apps shop",
+    "         and 2 more",
+  ]);
   const removed = { rows: 2, lastAtMs: 1, isRecent: true, isTruncated: false };
   expect(removedText(removed)[0]).toMatch(/^REMOVED {2}2 rows/);
   expect(removedText({ ...removed, isRecent: false })[0]).toMatch(/^removed {2}2 rows/);

@@ -39,7 +39,7 @@ export function collectionText(
   });
   const more = report.blockers.length - blockers.length;
   if (more > 0) blockers.push(`${label} ${more} more members; see patina status --json`);
-  return [`collect  ${count}; ${stateText(report)}`, ...blockers];
+  return [`collect  ${count}; ${stateText(report)}`, ...blockers, ...unresolvedText(report)];
 }
 
 /** Returns the status line about saved rows, in capitals for a day after a removal. */
@@ -50,6 +50,22 @@ export function removedText(removed: RemovedSummary | undefined): string[] {
   return [
     `${isRecent ? "REMOVED" : "removed"}  ${count} by repairs or audits, most recently at` +
       ` ${new Date(lastAtMs).toISOString()}; see patina collect removed`,
+  ];
+}
+
+/** Replicas of 0.2 omit both fields. */
+function unresolvedText({
+  unresolved = 0,
+  unresolvedRows = [],
+}: Partial<CollectionReport>): string[] {
+  if (unresolved === 0) return [];
+  const count = unresolved === 1 ? "1 row differs" : `${unresolved} rows differ`;
+  const more = unresolved - unresolvedRows.length;
+  return [
+    `DIFFERS  ${count} from a peer's; delete each here, and publish it again if it should exist`,
+    ...[...unresolvedRows, ...(more > 0 ? [`and ${more} more`] : [])].map(
+      (row) => `         ${row}`,
+    ),
   ];
 }
 

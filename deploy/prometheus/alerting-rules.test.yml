@@ -590,6 +590,28 @@ tests:
       - { alertname: PatinaRowsRemoved, eval_time: 4m }
       - { alertname: PatinaRowsRemoved, eval_time: 25h }
 
+  - name: PatinaRowsUnresolved fires
+    interval: 1m
+    input_series:
+      - series: patina_collection_unresolved_rows{instance="edge-1:9090",job="patina"}
+        values: 0x4 2x20
+    alert_rule_test:
+      - alertname: PatinaRowsUnresolved
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: "edge-1:9090", job: "patina" }
+            exp_annotations:
+              summary: "edge-1:9090 has rows that differ from a peer's."
+              runbook_url: docs/operations/runbook.md#patinarowsunresolved
+  - name: PatinaRowsUnresolved does not fire
+    interval: 1m
+    input_series:
+      - series: patina_collection_unresolved_rows{instance="edge-1:9090",job="patina"}
+        values: 0x4 2x5 0x20
+    alert_rule_test:
+      - { alertname: PatinaRowsUnresolved, eval_time: 4m }
+      - { alertname: PatinaRowsUnresolved, eval_time: 20m }
+
   - name: PatinaCheckpointsStale fires
     interval: 1m
     input_series:

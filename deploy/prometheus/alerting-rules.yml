@@ -213,6 +213,14 @@ groups:
           summary: "A repair or an audit has removed rows on {{ $labels.instance }}."
           runbook_url: docs/operations/runbook.md#patinarowsremoved
 
+      - alert: PatinaRowsUnresolved
+        expr: patina_collection_unresolved_rows > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has rows that differ from a peer's."
+          runbook_url: docs/operations/runbook.md#patinarowsunresolved
+
       - alert: PatinaCheckpointsStale
         # The interval is 0 on a host that takes no checkpoints. Until a host has found or taken a
         # checkpoint, the time since its start is used as the age.

@@ -43,6 +43,7 @@ export function statusOf(core: ReplicaCore, problems: ReplicaProblems): unknown 
     ),
     needs: lackingVersions(core),
     braked: core.brakes.origins,
+    unresolved: core.collection?.status.unresolved ?? 0,
     ...problems,
   };
 }

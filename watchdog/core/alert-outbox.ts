@@ -40,6 +40,7 @@ export const ALERT_KINDS: Readonly<
   "name-claimed": { severity: 3, subject: "name" },
   "port-conflict": { severity: 3, subject: "port" },
   "rows-removed": { severity: 3, subject: null },
+  "rows-unresolved": { severity: 3, subject: null },
   "table-full": { severity: 2, subject: null },
   "brake-on": { severity: 3, subject: null },
   "upgrade-rolled-back": { severity: 3, subject: null },

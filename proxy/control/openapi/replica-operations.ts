@@ -77,6 +77,7 @@ const ReplicaStatus = z.object({
   removed: z
     .object({ rows: z.int(), lastAtMs: z.int(), isRecent: z.boolean(), isTruncated: z.boolean() })
     .describe("The saved rows that repairs and audits have removed."),
+  unresolved: z.int().describe("Number of differing rows that the last audit has kept."),
 });
 const ReplicaHealth = z.object({
   response: z.object({ gaps: z.int(), members: z.int(), p99_lag: z.number(), queue_size: z.int() }),

@@ -168,6 +168,7 @@ export const FleetProblem = z.object({
     "quarantine",
     "writer-throttled",
     "rows-removed",
+    "rows-unresolved",
     "certificate",
     "source",
     "setting",

@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { RemovalWatch } from "./removal-watch.ts";
 
-const ON = { state: "on" } as const;
+const ON = { state: "on", unresolved: 0, unresolvedRows: [] } as const;
 
 test("a repair raises one alert when it ends, and removals from before the startup raise none", () => {
   const { watch, events } = createWatch();
@@ -11,6 +11,15 @@ test("a repair raises one alert when it ends, and removals from before the start
   expect(events).toEqual([]);
   for (const ms of [1_200, 1_200]) watch.update(removedAt(ms), ON);
   expect(events).toEqual(["rows-removed"]);
+});
+
+test("unresolved rows raise an alert again only if they have changed or had been resolved", () => {
+  const { watch, events } = createWatch();
+  const counts = [["t a"], ["t a"], ["t b"], [], ["t b"]].map((unresolvedRows) => {
+    watch.update(removedAt(0), { ...ON, unresolved: unresolvedRows.length, unresolvedRows });
+    return events.filter((event) => event === "rows-unresolved").length;
+  });
+  expect(counts).toEqual([1, 1, 2, 2, 3]);
 });
 
 function createWatch() {

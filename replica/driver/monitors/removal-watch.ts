@@ -1,4 +1,4 @@
-/** Raises alerts when a repair or an audit has removed rows. */
+/** Raises alerts when a repair or an audit has removed rows, or has left differences unresolved. */
 import type { Logger } from "#base/logger.ts";
 import type { CollectionStatus } from "../../core/collection/collection-types.ts";
 import type { RemovedSummary } from "../../store/collection/removed-row.ts";
@@ -8,6 +8,7 @@ export class RemovalWatch {
   #removed: RemovedSummary = { rows: 0, lastAtMs: 0, isRecent: false, isTruncated: false };
   /** Removals up to this time have been reported, by this process or an earlier one. */
   #reportedMs: number;
+  #unresolved = "";
 
   constructor(log: Logger, startedMs: number) {
     this.#log = log;
@@ -19,7 +20,10 @@ export class RemovalWatch {
   }
 
   /** Call this periodically. A repair that removes rows over several calls raises one alert. */
-  update(removed: RemovedSummary, collection: Pick<CollectionStatus, "state">): void {
+  update(
+    removed: RemovedSummary,
+    collection: Pick<CollectionStatus, "state" | "unresolved" | "unresolvedRows">,
+  ): void {
     this.#removed = removed;
     if (removed.lastAtMs > this.#reportedMs && collection.state !== "repairing") {
       this.#reportedMs = removed.lastAtMs;
@@ -31,5 +35,16 @@ export class RemovalWatch {
         { rows: removed.rows },
       );
     }
+    const { unresolved: rows, unresolvedRows: examples } = collection;
+    const unresolved = rows === 0 ? "" : JSON.stringify([rows, examples]);
+    if (unresolved !== "" && unresolved !== this.#unresolved) {
+      this.#log.error(
+        "rows-unresolved",
+        "an audit has found rows that differ from a peer's, and has kept them; on this host," +
+          " delete each row that patina status names, and publish it again if it should exist",
+        { rows, examples },
+      );
+    }
+    this.#unresolved = unresolved;
   }
 }

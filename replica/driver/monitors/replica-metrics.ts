@@ -155,6 +155,7 @@ function replicaFigures(sources: ReplicaMetricSources): Record<string, number> {
     ...coreFigures(core),
     collection_epochs_total: core.collection?.view.epoch ?? 0,
     collection_purged_total: core.collection?.view.purged ?? 0,
+    collection_unresolved_rows: core.collection?.status.unresolved ?? 0,
     sync_streams: driver.syncStreams,
     hostile_packets_total:
       driver.stats.badPackets + driver.stats.badFrames + driver.syncStats.badFrames,

@@ -78,6 +78,7 @@ beforeAll(async () => {
     isolation: null,
     namesake: null,
     removed: { rows: 0, isRecent: false },
+    unresolved: 0,
   };
   const direct = { members: () => [], send: () => false, listen: () => () => undefined };
   const none = () => Promise.resolve([]);

@@ -34,6 +34,7 @@ const problem = z.object({
       "quarantine",
       "writer-throttled",
       "rows-removed",
+      "rows-unresolved",
       "certificate",
       "source",
       "setting",

@@ -184,6 +184,7 @@ test("an edge reports its own problems and those of its cluster", () => {
       isolation: null,
       namesake: null,
       removed: { rows: 2, isRecent: true },
+      unresolved: 1,
     },
     hosts,
     workers: hosts,
@@ -202,6 +203,7 @@ test("an edge reports its own problems and those of its cluster", () => {
   expect(problems.map(({ message }) => message)).toEqual([
     "The routes of e1 may be out of date.",
     "A repair or an audit has removed 2 rows on e1. Run patina collect removed there.",
+    "e1 differs from a peer in 1 row. Run patina status there.",
     "e1 has 1 change in quarantine.",
     "e1 has stalled or crashed 1 time in the last 15 minutes.",
     "A gossip certificate of e1 expires on 2017-07-15 02:40 UTC.",

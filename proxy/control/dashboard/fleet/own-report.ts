@@ -17,6 +17,7 @@ export interface ReplicaStatus {
   readonly isolation: IsolationState | null;
   readonly namesake: { readonly address: string } | null;
   readonly removed: { readonly rows: number; readonly isRecent: boolean };
+  readonly unresolved: number;
 }
 
 export interface EdgeState {
@@ -77,6 +78,10 @@ function edgeProblems(state: EdgeState): FleetProblem[] {
   if (status.removed.isRecent) {
     const text = `A repair or an audit has removed ${countOf(status.removed.rows, "row")} on ${node}. Run patina collect removed there.`;
     add("rows-removed", "warning", text);
+  }
+  if (status.unresolved > 0) {
+    const text = `${node} differs from a peer in ${countOf(status.unresolved, "row")}. Run patina status there.`;
+    add("rows-unresolved", "warning", text);
   }
   const held = state.quarantine.filter(({ expires_at }) => expires_at !== null).length;
   if (held > 0) {

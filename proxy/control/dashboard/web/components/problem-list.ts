@@ -34,6 +34,7 @@ const PROBLEM_TITLES: Readonly<Record<FleetProblem["kind"], string>> = {
   quarantine: "Quarantine",
   "writer-throttled": "Throttled writer",
   "rows-removed": "Removed rows",
+  "rows-unresolved": "Differing rows",
   certificate: "Certificate",
   source: "Source",
   setting: "App setting",

@@ -1,0 +1,16 @@
+/** Applies each of the operator's actions once. `npm run test:operator` runs more seeds. */
+import { expect, test } from "vitest";
+import type { ActionName } from "./actions.ts";
+import { runScenario } from "./scenario.ts";
+
+test.each<[ActionName[], number]>([
+  [["rollback", "rename", "fill", "wipe"], 2],
+  [["schema", "kill", "join", "clone"], 8],
+])(
+  "after the actions %j, every host has the acknowledged writes, and an edge routes them",
+  async (actions, seed) => {
+    const { failure } = await runScenario({ seed, actions, hasTraffic: true });
+    expect(failure).toBeNull();
+  },
+  900_000,
+);

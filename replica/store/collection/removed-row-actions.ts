@@ -1,18 +1,29 @@
 /** The operator's actions on the rows that repairs and audits have removed. */
+import type Database from "better-sqlite3";
 import type { LocalCommit } from "../../types.ts";
+import type { Parts } from "../store-parts.ts";
 import type { RemovedRow, RemovedSummary, SavedRow, SkippedRow } from "./removed-row.ts";
 import type { RemovedRows } from "./removed-rows.ts";
 import { republishRows } from "./republish-rows.ts";
-import type { SqliteStorageContext } from "./sqlite-storage.ts";
+
+export interface RemovedRowContext {
+  readonly database: Database.Database;
+  readonly nodeId: string;
+  /** Unix milliseconds. */
+  readonly wallMs: () => number;
+  readonly parts: () => Parts;
+  /** Runs `work` as a local transaction. */
+  readonly write: (ts: bigint, work: () => void) => LocalCommit | null;
+}
 
 export class RemovedRowActions {
-  readonly #context: SqliteStorageContext;
+  readonly #context: RemovedRowContext;
   readonly #rows: RemovedRows;
   readonly #transaction: (work: () => void) => void;
 
   /** `transaction` runs work that changes no replicated row. */
   constructor(
-    context: SqliteStorageContext,
+    context: RemovedRowContext,
     rows: RemovedRows,
     transaction: (work: () => void) => void,
   ) {

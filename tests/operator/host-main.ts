@@ -101,6 +101,7 @@ await control.start([CHECKS_SERVICE, OBJECTS_SERVICE], {
   queryEdge: () => Promise.resolve(null),
   countInFlight: undefined,
   reportCurrent: () => undefined,
+  reportRemoved: () => undefined,
 });
 process.on("message", (request: HostRequest & { id: number }) => void respond(request));
 process.once("SIGTERM", () => void stop());
@@ -154,7 +155,7 @@ async function dump(): Promise<HostDump> {
 /** Counts audits, and kills the process while the store runs the requested step of one. */
 function observeAudits(): void {
   const collect = replica.store.collect.bind(replica.store);
-  replica.store.collect = async (request) => {
+  const observe: typeof collect = async (request) => {
     const { name } = request;
     if (name === "resumeAudit" || name === "adopt") audit.isRunning = name === "resumeAudit";
     const pending = collect(request);
@@ -167,6 +168,7 @@ function observeAudits(): void {
     epoch = reply.view.epoch;
     return reply;
   };
+  Object.assign(replica.store, { collect: observe });
 }
 
 async function followChanges(): Promise<void> {

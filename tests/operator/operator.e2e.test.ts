@@ -1,11 +1,11 @@
-/** Applies each of the operator's actions once. `npm run test:operator` runs more seeds. */
+/** Runs two short cases. `npm run test:operator` runs more seeds, with joins and forgotten IDs. */
 import { expect, test } from "vitest";
 import type { ActionName } from "./actions.ts";
 import { runScenario } from "./scenario.ts";
 
 test.each<[ActionName[], number]>([
   [["rollback", "rename", "fill", "wipe"], 2],
-  [["schema", "kill", "join", "clone"], 8],
+  [["schema", "kill", "clone"], 9],
 ])(
   "after the actions %j, every host has the acknowledged writes, and an edge routes them",
   async (actions, seed) => {

@@ -47,6 +47,7 @@ export function removedText(removed: RemovedSummary | undefined): string[] {
   if (removed === undefined || removed.rows === 0) return [];
   const { rows, lastAtMs, isRecent, isTruncated } = removed;
   const count = `${isTruncated ? "at least " : ""}${rows} ${rows === 1 ? "row" : "rows"}`;
+  if (lastAtMs === 0) return [`imported ${count}; see patina collect removed`];
   return [
     `${isRecent ? "REMOVED" : "removed"}  ${count} by repairs or audits, most recently at` +
       ` ${new Date(lastAtMs).toISOString()}; see patina collect removed`,

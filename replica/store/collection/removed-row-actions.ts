@@ -68,6 +68,6 @@ export class RemovedRowActions {
 
   /** Saves a row that was removed on another host, so that this host can publish it. */
   import(row: RemovedRow): void {
-    this.#transaction(() => this.#rows.save(row));
+    this.#transaction(() => this.#rows.save(row, { isImported: true }));
   }
 }

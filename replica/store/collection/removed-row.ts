@@ -37,7 +37,7 @@ export interface SkippedRow {
 export interface RemovedSummary {
   /** Number of saved rows. */
   readonly rows: number;
-  /** The time of the latest removal among them, or 0 if there are none. */
+  /** The time of the latest removal on this host, or 0 if all rows, if any, were imported. */
   readonly lastAtMs: number;
   /** True for a day after that time. */
   readonly isRecent: boolean;

@@ -125,6 +125,11 @@ test("the saved rows stay within the size limit, and are a problem for one day",
   expect(removed.summary(86_401_000).isRecent).toBe(false);
 });
 
+test("an imported row is not reported as a removal on the importing host", () => {
+  removedOf(host).import({ ...ROW, removedAtMs: Date.now() });
+  expect(host.stats(0).removed).toMatchObject({ rows: 1, lastAtMs: 0, isRecent: false });
+});
+
 test("a backup omits the saved rows", () => {
   removedOf(host).import(ROW);
   const target = folder.options("backup").path;

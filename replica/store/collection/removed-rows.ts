@@ -22,10 +22,15 @@ export class RemovedRows {
     this.#bytesMax = bytesMax;
   }
 
-  /** Replaces any earlier copy of the row, and discards the oldest rows beyond the size limit. */
-  save({ table, key, values, cause, removedAtMs, isPartial }: RemovedRow): void {
+  /**
+   * Replaces any earlier copy of the row, and discards the oldest rows beyond the size limit. An imported
+   * row was removed on another host, so it is not reported as a removal.
+   */
+  save(row: RemovedRow, { isImported = false } = {}): void {
+    const { table, key, values, cause, removedAtMs, isPartial } = row;
+    const record = { values, cause, isPartial, ...(isImported && { isImported }) };
     const subject = subjectOf(table, savedValueText(key[0] ?? null));
-    const [keyJson, json] = [JSON.stringify(key), JSON.stringify({ values, cause, isPartial })];
+    const [keyJson, json] = [JSON.stringify(key), JSON.stringify(record)];
     // The unique index repeats the first three columns.
     const bytes = 2 * Buffer.byteLength(subject + table + keyJson) + Buffer.byteLength(json);
     const id = (this.#sql.end.get() ?? 0) + bytes + ROW_OVERHEAD_BYTES;
@@ -73,8 +78,20 @@ function subjectOf(table: string, id: string): string {
 type Columns = [id: number, subject: string, table: string, key: string, ms: number, json: string];
 
 function toRow([id, subject, table, key, removedAtMs, json]: Columns): SavedRow {
-  const rest = JSON.parse(json) as Pick<RemovedRow, "values" | "cause" | "isPartial">;
-  return { id, subject, table, key: JSON.parse(key) as RemovedRow["key"], removedAtMs, ...rest };
+  const { values, cause, isPartial } = JSON.parse(json) as Pick<
+    RemovedRow,
+    "values" | "cause" | "isPartial"
+  >;
+  return {
+    id,
+    subject,
+    table,
+    key: JSON.parse(key) as RemovedRow["key"],
+    removedAtMs,
+    values,
+    cause,
+    isPartial,
+  };
 }
 
 function prepareStatements(database: Database.Database) {
@@ -89,7 +106,8 @@ function prepareStatements(database: Database.Database) {
     between: prepare<Columns>(`SELECT * ${from} WHERE id > ? AND id <= ? ORDER BY id`).raw(),
     of: prepare<Columns>(`SELECT * ${from} WHERE subject = ? AND "table" = ?`).raw(),
     totals: prepare<{ rows: number; lastAtMs: number; end: number }>(
-      "SELECT count(*) AS rows, coalesce(max(removed_at), 0) AS lastAtMs," +
+      "SELECT count(*) AS rows, coalesce(max(removed_at)" +
+        " FILTER (WHERE record ->> 'isImported' IS NULL), 0) AS lastAtMs," +
         ` coalesce(max(id), 0) AS end ${from}`,
     ),
   };

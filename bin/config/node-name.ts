@@ -9,32 +9,45 @@ import { hostname } from "node:os";
 import { basename, dirname, extname, join } from "node:path";
 import { writeAtomicallySync } from "#base/atomic-file.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
+import { cloneSuffixOf } from "../../replica/database/copied-name.ts";
 import type { PatinaConfig } from "../../proxy/config/config.ts";
 import { effectiveConfigFile, readEffectiveConfig } from "../../proxy/process/effective-config.ts";
 
 /**
- * Returns the name that the host last ran with, or null if that is unknown. Throws `CONFIG_INVALID` if
- * the saved name is damaged.
+ * Returns the name that the host last ran with, or null if that is unknown. A clone gets a new name instead
+ * of the original's. Throws `CONFIG_INVALID` if the saved name is damaged.
  */
 export function savedNodeName(databasePath: string, stateFolder: string): string | null {
   const file = nodeNameFile(databasePath);
   const name = readName(file);
   if (name === null) return nameOfLastRun(databasePath, stateFolder);
+  const suffix = cloneSuffixOf(databasePath, name);
+  // A cloned VM often has the original's hostname too.
+  if (suffix !== null)
+    return `${defaultNodeName().slice(0, NAME_CHARACTERS_MAX - suffix.length - 1)}-${suffix}`;
   if (NODE_NAME.test(name)) return name;
   const fix = "write this host's name into it, or set replica.node";
   throw new PatinaError("CONFIG_INVALID", `${file}: does not contain a node name; ${fix}`);
 }
 
-/** Saves the configured name. Returns a warning if that fails, because startup must work on a full disk. */
+/**
+ * Saves the configured name, and returns a warning if it has changed. A failure is only a warning too,
+ * because startup must work on a full disk.
+ */
 export function saveNodeName({ db, replica }: PatinaConfig): string[] {
   const file = nodeNameFile(db.path);
-  if (readName(file) === replica.node) return [];
+  const former = readName(file) ?? "";
+  if (former === replica.node) return [];
+  const warnings = NODE_NAME.test(former) ? [renameWarning(former, replica.node)] : [];
   try {
     writeAtomicallySync(file, `${replica.node}\n`, { durable: true, mode: 0o644 });
-    return [];
+    return warnings;
   } catch (error) {
     const effect = "without replica.node, the name may change with the computer's name";
-    return [`patina: cannot save the node name in ${file}: ${errorText(error)}; ${effect}`];
+    return [
+      ...warnings,
+      `patina: cannot save the node name in ${file}: ${errorText(error)}; ${effect}`,
+    ];
   }
 }
 
@@ -45,6 +58,15 @@ export function defaultNodeName(): string {
     .replace(/^[._-]+/, "")
     .slice(0, NAME_CHARACTERS_MAX);
   return node === "" ? "host" : node;
+}
+
+function renameWarning(former: string, node: string): string {
+  return (
+    `patina: replica.node has changed from ${former} to ${node}, so this host no longer updates or deletes` +
+    ` the objects of ${former}. Unless another host still runs as ${former}, take over its apps and hostnames` +
+    ` (patina apps take-over --from ${former}, and likewise for hostnames), and remove its machines` +
+    ` (patina machines list --node ${former}, then patina machines rm --take-over)`
+  );
 }
 
 /** The file is not named `patina.db.*`, so that it survives the deletion of a damaged database. */

@@ -13,6 +13,7 @@ import {
   encodeSyncMessage,
   encodeSyncStart,
 } from "../core/wire/sync-messages.ts";
+import { saveCopiedName } from "../database/copied-name.ts";
 import { storeError } from "../store/errors.ts";
 import { nameInFile } from "../store/schema/own-tables.ts";
 import type { StoreClient } from "../store/thread/store-client.ts";
@@ -21,7 +22,11 @@ import type { ActorId, Address, Transport } from "../types.ts";
 export interface CloneProbeOptions {
   readonly core: ReplicaCore;
   readonly transport: Pick<Transport, "openBi" | "forget">;
-  readonly store: Pick<StoreClient, "movedTables" | "select" | "requestNewIdentity">;
+  readonly store: Pick<
+    StoreClient,
+    "movedTables" | "select" | "requestNewIdentity" | "readOrigins" | "saveOrigin"
+  >;
+  readonly db: { readonly path: string };
   readonly log: Logger;
   /** The last local version that peers may have received from this database. */
   readonly sharedHead: number;
@@ -30,25 +35,34 @@ export interface CloneProbeOptions {
 /** Requests a new actor ID and throws `STORE_RENEWED` if the original still runs at the former address. */
 export async function renewIfCloned(options: CloneProbeOptions): Promise<void> {
   const { core, store, log, sharedHead } = options;
-  const address = await formerAddress(options);
-  if (address === null || !(await isRunningAt(address, options))) return;
+  const former = await formerNode(options);
+  if (former === null || !(await isRunningAt(former.address, options))) return;
+  const { node, address } = former;
   log.error(
     "replica-cloned",
     `the host at ${address} has this replica's ID, so this database is a clone; the replica restarts` +
       " with a new ID. Give this host its own replica.node, unless it already has one",
     { address, actorId: core.swim.self.id },
   );
+  // The new ID comes last, because the clone is no longer detected once it has that ID.
+  saveCopiedName(options.db.path, node);
+  for (const origin of await store.readOrigins())
+    await store.saveOrigin({ ...origin, claim: null, names: [] });
   await store.requestNewIdentity(sharedHead);
   throw storeError("STORE_RENEWED", "the database is a clone; restarting with a new actor ID");
 }
 
-/** Returns the other address that this actor has last published, or null if there is none. */
-async function formerAddress({ core, store }: CloneProbeOptions): Promise<Address | null> {
+/** Returns the name and address that this actor has last published, or null unless the address differs. */
+async function formerNode({
+  core,
+  store,
+}: CloneProbeOptions): Promise<{ node: string; address: Address } | null> {
   const { id, addr } = core.swim.self;
   const table = nameInFile("nodes", store.movedTables);
-  const sql = `SELECT address FROM ${table} WHERE actor_id = ? ORDER BY updated_at DESC LIMIT 1`;
-  const [[address] = []] = await store.select(sql, [id]);
-  return typeof address === "string" && address !== "" && address !== addr ? address : null;
+  const sql = `SELECT id, address FROM ${table} WHERE actor_id = ? ORDER BY updated_at DESC LIMIT 1`;
+  const [[node, address] = []] = await store.select(sql, [id]);
+  if (typeof address !== "string" || address === "" || address === addr) return null;
+  return { node: String(node), address };
 }
 
 /** Returns whether a replica with this one's actor ID responds at `address`. */

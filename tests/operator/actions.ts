@@ -1,6 +1,6 @@
 /** The operator's actions. Each runs while all hosts receive writes, and ends with all hosts running. */
 import { execFileSync } from "node:child_process";
-import { mkdirSync, renameSync, rmSync, statSync } from "node:fs";
+import { mkdirSync, readFileSync, renameSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import type { Fleet } from "./fleet.ts";
 import type { Host } from "./host.ts";
@@ -46,6 +46,8 @@ async function clone(fleet: Fleet): Promise<void> {
   copy.boots = original.boots + fleet.prng.below(2);
   fleet.trace(`# ${copy.id} starts as a clone of ${original.id}, in boot ${copy.boots}`);
   await copy.start();
+  // A clone that has found its original has chosen another name.
+  copy.node = readFileSync(join(copy.dataFolder, "patina.node-name"), "utf8").trim();
 }
 
 /** Reinstalls a host under its first name. The first host has no bootstrap addresses. */

@@ -1,5 +1,6 @@
 /** Runs the health checks of this host's machines, and reports their metrics. */
 import type { MetricWriter } from "#base/metric-slots.ts";
+import { cloneSuffixOf, copiedNameFile } from "../../../replica/database/copied-name.ts";
 import { OwnListeners } from "../../listeners/own-listeners.ts";
 import { machineHostTest } from "../../table-builder/guards.ts";
 import type { ControlContext, ControlService } from "../service.ts";
@@ -9,6 +10,17 @@ import { CheckRunner } from "./check-runner.ts";
 export const CHECKS_SERVICE: ControlService<{ readonly runner: CheckRunner }> = {
   name: "checks",
   start({ config, mode, replica, log, metrics }) {
+    const [{ path }, { node }] = [config.db, config.replica];
+    if (cloneSuffixOf(path, node) !== null) {
+      log.error(
+        "node-name-copied",
+        `this host is a clone that still has the original's name ${node}, so it runs no sources, health checks` +
+          " or autostart. Restart it, after changing replica.node if that is set. To keep the name because" +
+          ` the original no longer exists, first delete ${copiedNameFile(path)}`,
+        { node },
+      );
+      return null;
+    }
     const client = new CheckClient({ proxy: config.proxy, isEdge: mode === "edge", log });
     const runner = new CheckRunner({
       store: replica.store,

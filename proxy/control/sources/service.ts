@@ -1,18 +1,27 @@
 /** Publishes the objects of the file, Docker and Consul sources, if any are configured. */
+import { cloneSuffixOf } from "../../../replica/database/copied-name.ts";
 import { OBJECTS_SERVICE } from "../objects/service.ts";
 import { PROBLEMS_SERVICE } from "../problems/service.ts";
 import type { ControlService } from "../service.ts";
 
 export const SOURCES_SERVICE: ControlService = {
   name: "sources",
-  async start({ config, cluster, replica, log, metrics, find }) {
+  async start({ config, cluster, replica, synced, log, metrics, find }) {
     const { files, docker, consul } = config.sources;
     const objects = find(OBJECTS_SERVICE);
     const board = find(PROBLEMS_SERVICE);
     if (cluster === "global" || objects === null || board === null || !(files ?? docker ?? consul))
       return null;
+    if (cloneSuffixOf(config.db.path, config.replica.node) !== null) {
+      const problem = "nothing is published until this clone restarts with its own replica.node";
+      for (const [source, settings] of Object.entries({ files, docker, consul }))
+        if (settings) board.setSource(source, { problems: [problem], warnings: [] });
+      return null;
+    }
     const { startSources } = await import("./sources.ts");
     const { publisher } = objects;
-    return { stop: await startSources({ config, replica, publisher, board, log, metrics }) };
+    return {
+      stop: await startSources({ config, replica, synced, publisher, board, log, metrics }),
+    };
   },
 };

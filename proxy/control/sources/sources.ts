@@ -36,6 +36,8 @@ export interface SourceThreadData {
 export interface SourcesOptions {
   readonly config: PatinaConfig;
   readonly replica: Pick<Replica, "gossipAddress">;
+  /** Resolves when the replica has first caught up with its peers. */
+  readonly synced: Promise<void>;
   readonly publisher: Publisher;
   readonly board: Pick<ProblemBoard, "setSource">;
   readonly log: Logger;
@@ -77,7 +79,7 @@ export async function startSources(options: SourcesOptions): Promise<() => Promi
 
 function startSource(
   settings: SourceSettings,
-  { config, replica, publisher, board, log, metrics }: SourcesOptions,
+  { config, replica, synced, publisher, board, log, metrics }: SourcesOptions,
   holds: AppHolds,
   onApplied: () => void,
 ): () => Promise<void> {
@@ -118,6 +120,8 @@ function startSource(
   };
   startThread();
   let ticks = 0;
+  // The first sync may delete objects that were verified at startup, so the next tick verifies them.
+  void synced.then(() => (ticks = VERIFY_TICKS - 1));
   const timer = setInterval(() => {
     if (worker === null) startThread();
     ticks += 1;
@@ -132,5 +136,5 @@ function startSource(
 const RETRY_MS = 2_000;
 /** Maximum delay of startup. It exceeds the timeout of a request to Docker, which causes an update too. */
 const FIRST_UPDATE_MS = 8_000;
-/** Published objects are checked for deletion by SQL every five minutes. */
-const VERIFY_TICKS = 150;
+/** Published objects are checked every minute for deletion by SQL or by another host. */
+const VERIFY_TICKS = 30;

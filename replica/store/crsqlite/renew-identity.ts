@@ -28,6 +28,7 @@ import { EARLY_TABLES, readHistory, writeHistory } from "../history/history-stat
 import { clockTables } from "../maintenance/empty-versions.ts";
 import { actorBytes } from "../merge/ledger.ts";
 import { quoteName } from "../sql/sql-text.ts";
+import { expireClaims } from "../write/origins.ts";
 
 /**
  * Requests a new actor ID (replica identity) at the next startup. Works inside or outside a
@@ -137,6 +138,8 @@ function takeOverLater(
       "INSERT OR IGNORE INTO __patina_early_versions SELECT local FROM __patina_versions WHERE actor = 0",
     );
   }
+  // The other copy's versions may change the sources' objects. Writing those again makes them early writes.
+  expireClaims(database);
   writeHistory(database, "former_actor", actorIdFromBytes(former.id));
   return (head ?? 0n) - former.lastCommon;
 }

@@ -71,6 +71,12 @@ export function keepOrigins(database: Database.Database, rows: readonly string[]
   database.exec(TABLE);
   const put = database.prepare(PUT);
   for (const row of rows) put.run(...row);
+  expireClaims(database);
+}
+
+/** Makes the sources write all of their objects again, because the stored ones may differ. */
+export function expireClaims(database: Database.Database): void {
+  if (database.prepare(HAS_TABLE).get() === undefined) return;
   database.exec("UPDATE __patina_origins SET origin = json_replace(origin, '$.claim.digest', '')");
 }
 

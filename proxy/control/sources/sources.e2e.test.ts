@@ -1,0 +1,40 @@
+import * as fs from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { createLogger } from "#base/logger.ts";
+import { PublishingFixture } from "../objects/publishing-fixture.ts";
+import { startSources, type SourcesOptions } from "./sources.ts";
+
+test("an object that the first sync deletes is published again at the next retry", async () => {
+  await using host = await PublishingFixture.start();
+  const path = fs.mkdtempSync(join(tmpdir(), "patina-sources-"));
+  onTestFinished(() => fs.rmSync(path, { recursive: true }));
+  fs.writeFileSync(join(path, "a.json"), '{"id":"m","app":"shop","state":"started"}');
+  const synced = Promise.withResolvers<void>();
+  const intervals = vi.spyOn(globalThis, "setInterval");
+  const stop = await startSources({
+    config: { sources: { files: { path } }, replica: { node: "here", region: "" } },
+    replica: { gossipAddress: "127.0.0.1:1" },
+    synced: synced.promise,
+    publisher: host.publisher,
+    board: { setSource: () => undefined },
+    log: createLogger({ level: "error", nowMs: () => 0, write: () => undefined }),
+    metrics: { gauge: () => ({ set: () => undefined }) },
+  } as unknown as SourcesOptions);
+  // The test runs the only retry itself, so that the periodic verification cannot repair the object.
+  const retry = intervals.mock.lastCall?.[0] as () => void;
+  clearInterval(intervals.mock.results.at(-1)?.value as NodeJS.Timeout);
+  intervals.mockRestore();
+  try {
+    const digest = () => host.publisher.origins.get("machines/m")?.claim?.digest;
+    await expect.poll(digest, { timeout: 60_000 }).toBeTruthy();
+    await host.api.json("POST", "/v1/transactions", ["DELETE FROM machines"]);
+    synced.resolve();
+    await synced.promise;
+    retry();
+    await expect.poll(() => host.ids(), { timeout: 60_000 }).toEqual(["m"]);
+  } finally {
+    await stop();
+  }
+});

@@ -92,6 +92,14 @@ test("the writes of a wiped first host take effect once it meets a peer", async 
   }
 });
 
+test("a new host has the rows of a first host when it reports that it has caught up", async () => {
+  const first = await startHost("first", {});
+  await first.write("early");
+  const second = await startHost("second", { bootstrap: [first.gossip] });
+  await second.waitFor("synced");
+  expect(await second.rowIds()).toEqual(["early"]);
+});
+
 const PATIENT = { timeout: 60_000 };
 
 /** Copies a worker's database to `worker-copy`, lets it write more, and stops it and its peer. */

@@ -277,7 +277,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
         if (!this.isRecovering) this.#history?.recovered(this.stamp(nowMs));
         break;
       case "shared":
-        for (const commit of this.#history?.shared(input.isStored) ?? []) {
+        for (const commit of this.#history?.shared(input) ?? []) {
           this.broadcast.handle(commit, nowMs);
         }
         break;

@@ -77,8 +77,11 @@ export type ReplicaInput =
   | { readonly kind: "hold"; readonly versions: readonly VersionName[] }
   /** The result of a `settleOwnVersions` output. `isStored` is false if the store failed. */
   | { readonly kind: "settled"; readonly isStored: boolean }
-  /** The result of a `shareOwnVersions` output. `isStored` is false if the store failed. */
-  | { readonly kind: "shared"; readonly isStored: boolean }
+  /**
+   * The result of a `shareOwnVersions` output. `isStored` is false if the store failed. Withheld commits
+   * below `firstVersion` are not broadcast.
+   */
+  | { readonly kind: "shared"; readonly isStored: boolean; readonly firstVersion?: number }
   /** The result of a `makeDurable` output. `isStored` is false if the fsync failed. */
   | { readonly kind: "durable"; readonly isStored: boolean }
   | { readonly kind: "tick" };

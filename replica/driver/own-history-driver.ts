@@ -25,6 +25,10 @@ export class OwnHistoryDriver {
   #isShared = false;
   #hasCaughtUp = false;
   #repeat: "due" | "running" | "done" = "due";
+  /** Runs while a replica that has started empty withholds its versions until it has caught up. */
+  #blindTimer: NodeJS.Timeout | null = null;
+  /** The first version that was written after catching up, or null before that. */
+  #firstRepeated: number | null = null;
   readonly #counts = { repeated: 0, rejected: 0 };
 
   constructor(options: OwnHistoryDriverOptions) {
@@ -47,9 +51,28 @@ export class OwnHistoryDriver {
     }
     const now = core.stamp(performance.now());
     const sharing = store.shareOwnVersions(output.epoch, output.ts > now ? output.ts : now);
-    this.#isShared = (await ask(sharing.then(() => [true]))).length > 0;
-    run({ kind: "shared", isStored: this.#isShared });
+    const [shared] = await ask(sharing.then((result) => [result]));
+    this.#isShared = shared !== undefined;
+    if (shared?.isBlind === true)
+      this.#blindTimer = setTimeout(() => void this.release(), BLIND_MS).unref();
+    else run({ kind: "shared", isStored: this.#isShared });
     await this.#repeatIfDue();
+  }
+
+  /** Lets a replica that has started empty send its versions. Has no effect before its first handshake. */
+  async release(): Promise<void> {
+    const { core, store, run, ask } = this.#options;
+    if (this.#blindTimer === null) return;
+    clearTimeout(this.#blindTimer);
+    this.#blindTimer = null;
+    const [hasWithdrawn] = await ask(store.stopWithdrawing().then((result) => [result]));
+    // The original commits still contain the withdrawn rows, so peers must fetch those by sync.
+    const firstIntact = this.#firstRepeated ?? core.bookkeeping.head(store.actorId) + 1;
+    run({
+      kind: "shared",
+      isStored: hasWithdrawn !== undefined,
+      firstVersion: hasWithdrawn ? firstIntact : 0,
+    });
   }
 
   /**
@@ -72,6 +95,7 @@ export class OwnHistoryDriver {
     if (this.#repeat !== "due" || !this.#isShared || !this.#hasCaughtUp) return;
     const { core, store, log, ask, committed } = this.#options;
     this.#repeat = "running";
+    this.#firstRepeated ??= core.bookkeeping.head(store.actorId) + 1;
     while (this.#repeat === "running") {
       const repeating = store.repeatEarlyWrites(core.stamp(performance.now())).then((step) => {
         if (step.commit !== null) committed(step.commit);
@@ -83,6 +107,7 @@ export class OwnHistoryDriver {
       else if (step.rejected !== null) this.#logRejected(step.rejected);
       else if (step.commit !== null) this.#counts.repeated += 1;
     }
+    if (this.#repeat === "done") await this.release();
     const { repeated, rejected } = this.#counts;
     if (this.#repeat !== "done" || repeated + rejected === 0) return;
     log.info?.(
@@ -105,5 +130,7 @@ export class OwnHistoryDriver {
   }
 }
 
+/** Longest wait for the first sync, which takes minutes in a large cluster. The host's machines need traffic. */
+const BLIND_MS = 10_000;
 /** Number of rejected writes that are logged individually. */
 const REJECTIONS_LOGGED = 100;

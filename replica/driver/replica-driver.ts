@@ -147,7 +147,11 @@ export class ReplicaDriver {
       void this.history.caughtUp();
       options.onSyncFinished();
     };
-    this.#syncLog = new SyncLog({ log: options.log, onSyncFinished });
+    this.#syncLog = new SyncLog({
+      log: options.log,
+      onSyncFinished,
+      onEveryPeerWithholding: () => void this.history.release(),
+    });
     this.#applies = new ApplyWatch({ log: options.log, limitMs: options.applyLimitMs });
     this.direct = new DirectMessenger(options.core.swim, (target, bytes) =>
       this.#transport?.sendDatagram(target, bytes),

@@ -463,8 +463,9 @@ export class Store {
   }
 
   /** Records that local versions are sent from now on, first to a peer with this epoch and clock. */
-  shareOwnVersions(epoch: number, ts: bigint): void {
+  shareOwnVersions(epoch: number, ts: bigint): { isBlind: boolean } {
     this.early.share(ts, (sharedHead) => this.collector.recordUnsent(sharedHead, epoch));
+    return { isBlind: this.early.isBlind };
   }
 
   /**

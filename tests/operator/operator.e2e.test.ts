@@ -1,11 +1,11 @@
-/** Runs two short cases. `npm run test:operator` runs more seeds, with joins and forgotten IDs. */
+/** Runs two short cases, which cover every action. `npm run test:operator` runs more seeds. */
 import { expect, test } from "vitest";
 import type { ActionName } from "./actions.ts";
 import { runScenario } from "./scenario.ts";
 
 test.each<[ActionName[], number]>([
   [["rollback", "rename", "fill", "wipe"], 2],
-  [["schema", "kill", "clone"], 9],
+  [["schema", "kill", "join", "clone"], 8],
 ])(
   "after the actions %j, every host has the acknowledged writes, and an edge routes them",
   async (actions, seed) => {

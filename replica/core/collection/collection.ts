@@ -96,7 +96,13 @@ export class Collection implements SyncGate {
   /** The summary that this replica sends in sync handshakes. */
   get stamp(): CollectionStamp {
     const { epoch, digest, mode } = this.#view;
-    const stamp = { epoch, digest, isExtended: true } as const;
+    const isWithholding = this.#options.history?.withholdsAll === true;
+    const stamp = {
+      epoch,
+      digest,
+      isExtended: true,
+      ...(isWithholding && { isWithholding }),
+    } as const;
     if (this.#epochMs === 0) return { ...stamp, mode: "off" };
     return { ...stamp, mode: mode === "new" ? mode : "existing" };
   }

@@ -314,7 +314,7 @@ export class Collector {
     for (const [at, row] of page.rows.entries()) {
       const report = reports[at];
       if (report === undefined) continue;
-      const verdict = verdictOf(row, report, { base, isNewcomer, unsent });
+      const verdict = verdictOf(row, report, { base, own: this.horizon, isNewcomer, unsent });
       // A row that was deleted or inserted again since the query needs no repair.
       if (verdict.kind === "keep" || this.#storage.stateOf(row).cl !== row.cl) continue;
       dropped.push({ ...row, cl: verdict.kind === "drop" ? row.cl + 1 : 0 });

@@ -52,8 +52,16 @@ export class MergeGuard {
    * otherwise delete a stale host's unsent insert on some replicas only.
    */
   prepare(version: TimedVersion, changes: readonly ColumnChange[]): readonly ColumnChange[] {
+    const effective = this.#withoutCollectible(version, changes);
+    this.#storage.beforeMerge?.(version, effective);
+    return effective;
+  }
+
+  #withoutCollectible(
+    version: TimedVersion,
+    changes: readonly ColumnChange[],
+  ): readonly ColumnChange[] {
     const { hasDroppedRows, horizon } = this.#state;
-    this.#storage.beforeMerge?.(version, changes);
     if (horizon.floorEpoch === 0 && !hasDroppedRows) return changes;
     let previous: ColumnChange | null = null;
     return changes.filter((change) => {

@@ -12,6 +12,8 @@ export interface CollectionStamp {
   readonly mode: "new" | "existing" | "off";
   /** Set by Patina 0.3 and later, which serve `getTimes`, read origins, and delete nothing in an audit. */
   readonly isExtended?: true;
+  /** Set while the sender has written versions, but has never sent any. Its sync state omits them. */
+  readonly isWithholding?: true;
 }
 
 export type CollectionMessage =

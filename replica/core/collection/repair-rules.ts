@@ -22,6 +22,8 @@ export type RowVerdict =
 export interface RepairContext {
   /** The horizon of which the peer has every version. */
   readonly base: Horizon;
+  /** The replica's horizon before the repair. */
+  readonly own: Horizon;
   readonly unsent: readonly UnsentWrites[];
   /** True if the replica has never exchanged data with the cluster, which therefore deleted none of it. */
   readonly isNewcomer: boolean;
@@ -64,9 +66,12 @@ export function isFragment({ cl, writes }: Pick<StoredRow, "cl" | "writes">): bo
  * the horizon long after the row's insert may have been forgotten and then learned again in part.
  */
 function mayBeForgotten(witness: VersionName, row: StoredRow, context: RepairContext): boolean {
-  const { base, unsent, isNewcomer } = context;
+  const { base, own, unsent, isNewcomer } = context;
   const epoch = epochOf(row.cl);
   if (isNewcomer || epoch >= base.forgottenEpoch) return false;
+  // An earlier repair has dealt with the writers that the replica's own horizon has forgotten.
+  const lastEpochMin = own.writers.get(witness.actorId)?.lastEpoch ?? own.floorEpoch;
+  if (Math.max(own.forgottenEpoch, lastEpochMin) >= base.forgottenEpoch) return false;
   if (wasUnsent(unsent, witness, base.forgottenEpoch)) return false;
   return (base.writers.get(witness.actorId)?.firstEpoch ?? Infinity) > epoch + 1;
 }

@@ -79,6 +79,11 @@ export class OwnHistory {
     return this.#phase === "sharing" ? Number.POSITIVE_INFINITY : this.#confirmedHead;
   }
 
+  /** Whether there are local versions, and none of them may be sent yet. */
+  get withholdsAll(): boolean {
+    return this.sharedMax === 0 && this.#options.bookkeeping.head(this.#options.actorId) > 0;
+  }
+
   /** The last local version of which no peer is known or suspected to have another variant. */
   get confirmedHead(): number {
     return this.#confirmedHead;
@@ -117,9 +122,17 @@ export class OwnHistory {
   }
 
   /** Handles the result of a `shareOwnVersions` output, and returns the commits to broadcast. */
-  shared(isStored: boolean): Committed[] {
+  shared({
+    isStored,
+    firstVersion = 0,
+  }: {
+    isStored: boolean;
+    firstVersion?: number;
+  }): Committed[] {
     this.#phase = isStored ? "sharing" : "withholding";
-    return isStored ? this.#withheld.splice(0) : [];
+    const isIntact = ({ changesets }: Committed): boolean =>
+      changesets.every((one) => one.kind !== "full" || one.version >= firstVersion);
+    return isStored ? this.#withheld.splice(0).filter(isIntact) : [];
   }
 
   /** Returns the peer to pass to `check` or `trust`. */

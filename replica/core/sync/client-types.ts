@@ -73,6 +73,8 @@ export type SyncClientEvent =
       readonly refused: number;
       /** Whether this round or an earlier one has completed the initial sync. */
       readonly hasCaughtUp: boolean;
+      /** Whether every member has ended its session as `withheld`, so that they all wait for each other. */
+      readonly isEveryPeerWithholding: boolean;
       readonly durationMs: number;
     }
   /**
@@ -93,6 +95,8 @@ export type SessionEnd =
   | "nothing needed"
   /** The server has another tombstone horizon, or does not support collection. */
   | "other horizon"
+  /** The server has yet to send its first versions, so it cannot show that this replica has caught up. */
+  | "withheld"
   | "rejected: maxConcurrencyReached"
   | "rejected: differentCluster"
   | "open failed"

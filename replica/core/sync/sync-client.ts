@@ -80,6 +80,8 @@ interface Round {
   /** Number of changesets that the store recorded. */
   applied: number;
   refused: number;
+  /** Number of sessions that have ended as `withheld`. */
+  withheld: number;
 }
 
 /** The sync client state machine. */
@@ -242,6 +244,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
       received: 0,
       applied: 0,
       refused: 0,
+      withheld: 0,
     };
     this.#round = round;
     this.#openSessions(round, isQuiet ? 1 : this.#config.serversMin, nowMs);
@@ -310,6 +313,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
       appliedVersions: round.applied,
       refused: round.refused,
       hasCaughtUp,
+      isEveryPeerWithholding: round.withheld > 0 && round.withheld >= this.#peers.length,
       durationMs: nowMs - round.startedMs,
     });
   }
@@ -382,7 +386,8 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
     round.isInStep ||= isInStep;
     if (isInStep) {
       this.#outbox.push({ kind: "leave", sessionId: session.sessionId });
-      return this.#endSession({ session, end: "nothing needed", nowMs });
+      const isWithheld = serverState.collection?.isWithholding && !this.backlog.hasCaughtUp;
+      return this.#endSession({ session, end: isWithheld ? "withheld" : "nothing needed", nowMs });
     }
     this.#stateAhead = serverState;
     session.phase = "asking";
@@ -497,6 +502,9 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
     for (const { actorId, versions } of session.writeOff()) plan?.giveBack(actorId, versions);
     if (end === "done" || end === "nothing needed") {
       this.#returnedPeers.delete(session.peer.actorId);
+    } else if (end === "withheld") {
+      this.#isHinted = true;
+      if (this.#round !== null) this.#round.withheld += 1;
     } else if (end === "other horizon") {
       this.#backoffMs = this.#config.backoffMinMs;
     } else {

@@ -278,6 +278,10 @@ export class SyncServer implements Machine<SyncServerInput, SyncServerOutput> {
   }
 
   #admit(session: ServerSession, nowMs: number): void {
+    // An older client would take the incomplete state for all of the data, and become ready without it.
+    if (this.#collection?.stamp.isWithholding && !session.client?.stamp?.isExtended) {
+      return this.#reject(session, "maxConcurrencyReached");
+    }
     if (this.servingCount >= this.#config.sessionsMax && !this.#evictIdleSession(nowMs)) {
       return this.#reject(session, "maxConcurrencyReached");
     }

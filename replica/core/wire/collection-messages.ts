@@ -2,7 +2,7 @@
  * Encodes and decodes Patina's extensions of the sync protocol for tombstone collection (see
  * "Tombstone collection" in docs/internals/wire-protocol.md).
  *
- *    Stamp    "PTC1" epoch(4) digest(8) mode(1) [extended(1)]    follows a SyncStart or a State
+ *    Stamp    "PTC1" epoch(4) digest(8) mode(1) [extension(1)]    follows a SyncStart or a State
  *    Message  0 GetOffer | 1 Offer horizon horizon
  *             | 2 Queries count(4) { table pk witnesses(Versions) }
  *             | 3 Reports count(4) { cl(8) witnesses(4) isFragment(1) fingerprint(4) }
@@ -14,7 +14,7 @@
  *             count(4) { actorId(16) firstEpoch(4) lastEpoch(4) count(4) { range } }
  *
  * Corrosion and Patina 0.1 ignore the stamp, and messages are sent only to peers that have sent one.
- * Patina 0.2 ignores `extended`, and messages 4 to 6 are sent only to peers that have sent it.
+ * Patina 0.2 ignores `extension`, and messages 4 to 6 are sent only to peers that have sent it.
  */
 import type { ByteReader } from "#base/byte-reader.ts";
 import type { ByteWriter } from "#base/byte-writer.ts";
@@ -37,7 +37,7 @@ export function writeStamp(writer: ByteWriter, stamp: CollectionStamp | undefine
   writer.u32le(stamp.epoch);
   writer.u64le(stamp.digest);
   writer.u8(MODES.indexOf(stamp.mode));
-  if (stamp.isExtended) writer.u8(1);
+  if (stamp.isExtended) writer.u8(stamp.isWithholding ? 2 : 1);
 }
 
 /** Reads the stamp at the end of a frame. Other trailing bytes are ignored, as in Corrosion. */
@@ -45,8 +45,11 @@ export function readStamp(reader: ByteReader): { readonly collection?: Collectio
   if (reader.remaining < STAMP_BYTES || reader.u32le() !== STAMP_MAGIC) return {};
   const [epoch, digest] = [readEpoch(reader), reader.u64le()];
   const stamp = { epoch, digest, mode: MODES[reader.u8()] ?? "off" };
-  const isExtended = reader.remaining > 0 && reader.u8() > 0;
-  return { collection: isExtended ? { ...stamp, isExtended } : stamp };
+  const extension = reader.remaining > 0 ? reader.u8() : 0;
+  if (extension === 0) return { collection: stamp };
+  return {
+    collection: { ...stamp, isExtended: true, ...(extension === 2 && { isWithholding: true }) },
+  };
 }
 
 export function writeCollectionMessage(writer: ByteWriter, message: CollectionMessage): void {

@@ -61,7 +61,8 @@ function logAudit(event: Extract<CollectionEvent, { kind: "auditEnded" }>, log: 
   log.error(
     "collection-audit-failed",
     `the member ${address} lacks ${unresolved} rows of this host, or has other values, although both` +
-      " have the same transactions; nothing was changed. On this host, delete each row, and publish" +
+      " have the same transactions; nothing was changed. Check that member first, and upgrade it if it" +
+      " runs Patina 0.2. If the rows still differ, delete each on its owner, and publish" +
       ` it again if it should exist: ${unresolvedRows.join(", ")}`,
     { peer, address, rows: unresolved },
   );

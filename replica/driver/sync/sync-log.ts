@@ -7,6 +7,8 @@ export interface SyncLogOptions {
   readonly log: Logger;
   /** Called after each sync round, once the initial sync is complete. */
   readonly onSyncFinished: () => void;
+  /** Called after a round in which every member withheld its versions. */
+  readonly onEveryPeerWithholding: () => void;
 }
 
 /** Tracks the rounds of one sync client. */
@@ -31,6 +33,7 @@ export class SyncLog {
     if (event.kind === "refused") return this.#logRefused(event);
     const { receivedVersions, servers } = event;
     if (event.hasCaughtUp) this.#options.onSyncFinished();
+    if (event.isEveryPeerWithholding) this.#options.onEveryPeerWithholding();
     const line = receivedVersions > 0 ? log.info : log.debug;
     line?.("sync-finished", `sync received ${receivedVersions} versions from ${servers} peers`, {
       ...event,

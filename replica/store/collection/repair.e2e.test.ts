@@ -91,6 +91,27 @@ test("a replica does not vouch for own versions that no peer has confirmed", () 
   expect(report(1)).toMatchObject([{ cl: 0, witnesses: 1 }]);
 });
 
+test("a second repair keeps a new writer's row that the peer has not received yet", () => {
+  const retire = (epochs: number): void => {
+    for (let left = epochs; left > 0; left -= 1) {
+      run(peer, "startEpoch", { retentionMs: 0, members: [peer.actorId], retiredMax: 0 });
+      while (peer.collector.view.isPurgeDue) run(peer, "purge");
+    }
+  };
+  apply(peer, insertRows(other, 1));
+  write(peer, "DELETE FROM t");
+  retire(40);
+  expect(peer.collector.horizon.forgottenEpoch).toBeGreaterThan(0);
+  const [first, second] = [folder.open("first"), folder.open("second")];
+  insertRows(first, 1);
+  for (const store of [first, second]) repair(store, peer);
+  syncFrom(second, first);
+  write(peer, "INSERT INTO k VALUES ('missed')");
+  retire(2);
+  repair(second, peer);
+  expect(countRows(second)).toBe(1);
+});
+
 test("a replica answers the repair of Patina 0.2, but not its audit", () => {
   insertRows(peer, 1);
   startEpochs(peer, 3);

@@ -7,6 +7,7 @@
 import type Database from "better-sqlite3";
 import { BLOCK_LIST_ROWS, type BlockListChange } from "#base/block-list.ts";
 import { LONG_ROW_PREFIX } from "#base/long-settings.ts";
+import { idToGuard } from "#base/route-guards.ts";
 import type { RowName } from "../../core/collection/storage.ts";
 import { unpackKey } from "../../core/wire/packed-key.ts";
 import { storeError } from "../errors.ts";
@@ -16,6 +17,11 @@ import type { ObjectAction, WriteConditions } from "../write/write-conditions.ts
 import { rebaseSettings } from "./settings-rebase.ts";
 
 type WholeKind = "apps" | "hostnames" | "machines";
+
+interface WholeObject {
+  readonly kind: WholeKind;
+  readonly id: string;
+}
 
 /** A write through the object API. A put or a delete needs no details, because its result is saved. */
 export type EarlyObjectWrite = {
@@ -68,19 +74,29 @@ export class EarlyObjects {
     }
   }
 
+  /** Records an existing object as an early write, unless it has one. */
+  adopt({ kind, id }: WholeObject): void {
+    const isUnrecorded = this.#sql.find.get(kind, id) === undefined;
+    if (isUnrecorded && this.#objects().get(kind, id) !== null) this.record({ kind, id });
+  }
+
   /** Forgets the early writes that a later one supersedes. */
   forget({ kind, id }: Pick<EarlyObjectWrite, "kind" | "id">): void {
     if (kind !== "patch" && kind !== "blockList") this.#sql.remove.run(kind, id);
     if (kind === "apps") this.#sql.remove.run("patch", id);
   }
 
-  /** Saves the object that a row belongs to, if it has an early write that is not saved yet. */
-  save(row: RowName): void {
+  /** Saves the object that a row belongs to, if it has an early write. Returns whether it has. */
+  save(row: RowName): boolean {
+    let isEarly = false;
     for (const [kind, id] of objectsOf(row)) {
-      if (this.#sql.find.get(kind, id)?.saved !== null) continue;
+      const found = this.#sql.find.get(kind, id);
+      isEarly ||= found !== undefined;
+      if (found?.saved !== null) continue;
       const saved = isWhole(kind) ? this.#objects().get(kind, id) : null;
       this.#sql.save.run(JSON.stringify(saved), kind, id);
     }
+    return isEarly;
   }
 
   /** Forgets the early write of an object that another host has changed in response to it. */
@@ -148,6 +164,14 @@ export function earlyWriteOf(
   if (action.kind === "cordon") return { ...action, conditions };
   if (action.kind === "takeOver") return { kind: action.objectKind, id: action.id, conditions };
   return { kind: "blockList", id: "", changes: [action.change], conditions };
+}
+
+/** Returns the app, hostname or machine that a row is part of, or null. */
+export function wholeObjectOf(row: RowName): WholeObject | null {
+  const [kind = "", id = ""] = objectsOf(row)[0] ?? [];
+  const isOther =
+    row.table === "patina_certificates" || (kind === "apps" && idToGuard(id) !== null);
+  return isWhole(kind) && !isOther ? { kind, id } : null;
 }
 
 function repeatPatch(

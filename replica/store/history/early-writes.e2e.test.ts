@@ -80,6 +80,47 @@ test.each([
   expect(JSON.parse(settings)).toEqual({ ...JSON.parse(PROTECTED), ...added });
 });
 
+test("a wiped host's rejected writes leave another host's rows intact, even if their values would win", () => {
+  // Rows from before collection started have the same causal length as the wiped host's.
+  peer = open("early", "peer");
+  peer.putObject("machines", machine("m", { web: "10.0.0.1:80" }), TS);
+  peer.putObject("hostnames", { id: "shop.example", appId: "shop" }, TS);
+  const wiped = startEmpty();
+  wiped.putObject(
+    "machines",
+    { ...machine("m", { web: "10.0.0.9:80", extra: "10.0.0.9:81" }), appId: "zz" },
+    TS,
+  );
+  wiped.putObject("hostnames", { id: "shop.example", appId: "zz" }, TS);
+  wiped.deleteObject("hostnames", "shop.example", TS);
+  expect(meet(wiped)).toEqual(['machines "m"', 'hostnames "shop.example"']);
+  for (const store of [wiped, peer]) {
+    expect(store.objects.get("machines", "m")).toMatchObject(machine("m", { web: "10.0.0.1:80" }));
+    expect(store.objects.get("hostnames", "shop.example")).toMatchObject({ appId: "shop" });
+  }
+});
+
+test("a former standalone edge neither deletes nor takes the cluster's objects with its own names", () => {
+  for (const id of ["deleted", "live"]) peer.putObject("hostnames", { id, appId: "shop" }, TS);
+  const lone = open("lone", "lone");
+  lone.early.start(true);
+  startEpochs(lone, 5, 60_000);
+  for (const id of ["deleted", "live", "own"]) lone.putObject("hostnames", { id, appId: "zz" }, TS);
+  lone.deleteObject("hostnames", "deleted", TS);
+  lone.close();
+  const joined = open("lone", "lone");
+  joined.early.start(false);
+  expect(meet(joined)).toEqual(['hostnames "live"']);
+  for (const store of [joined, peer]) {
+    const rows = rowsOf(store, "SELECT hostname, app_id FROM hostnames ORDER BY 1");
+    expect(rows).toEqual([
+      ["deleted", "shop"],
+      ["live", "shop"],
+      ["own", "zz"],
+    ]);
+  }
+});
+
 test("a wiped host's additions to the block list keep the cluster's entries", () => {
   const block = (store: Store, address: string) =>
     store.actOnObject({ kind: "blockList", change: { add: [address], remove: [] } }, TS);

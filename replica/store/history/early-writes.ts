@@ -12,7 +12,8 @@ import type { RowName, TimedVersion } from "../../core/collection/storage.ts";
 import type { ActorId, LocalCommit } from "../../types.ts";
 import { isStorageFailure, toStoreError } from "../errors.ts";
 import type { WriteContext } from "../store-parts.ts";
-import { EarlyObjects, type EarlyObjectWrite } from "./early-objects.ts";
+import { BlindRows } from "./blind-rows.ts";
+import { EarlyObjects, wholeObjectOf, type EarlyObjectWrite } from "./early-objects.ts";
 import { EarlyRows } from "./early-rows.ts";
 import { CLEAR_EARLY_TABLES, EARLY_TABLES, readHistory, writeHistory } from "./history-state.ts";
 
@@ -33,6 +34,11 @@ export class EarlyWrites {
   #sharedAt: bigint | null = null;
   readonly #formerActor: ActorId | undefined;
   #recorded = 0;
+  #wasStandalone = false;
+  /** Null unless the database has started empty, and none of its versions has been sent. */
+  #blind: BlindRows | null = null;
+  /** The rejected machine whose remaining rows the next step deletes. */
+  #rejectedMachine: string | null = null;
 
   constructor(context: WriteContext) {
     this.#context = context;
@@ -47,22 +53,26 @@ export class EarlyWrites {
   /** Starts a run of the replica. Returns the last local version that peers may have received. */
   start(isStandalone: boolean): number {
     const { database, ledger, parts } = this.#context;
-    const sharedHead =
-      readHistory(database, "shared_head") ?? ledger.bookkeeping.head(ledger.actorId);
     const stored = readHistory(database, "early_writes");
-    const mode =
-      stored === undefined || stored === "replay" || ledger.needsVersionRecovery
-        ? "replay"
-        : "tentative";
+    const isUnmerged = [...ledger.bookkeeping.actors()].every((one) => one === ledger.actorId);
+    const head = isStandalone && isUnmerged ? 0 : ledger.bookkeeping.head(ledger.actorId);
+    const sharedHead = readHistory(database, "shared_head") ?? head;
+    const wasStandalone = stored === "standalone" && sharedHead === 0;
+    const isStale = stored === undefined || stored === "replay" || ledger.needsVersionRecovery;
+    const mode = isStandalone || wasStandalone ? "standalone" : isStale ? "replay" : "tentative";
     database
       .transaction(() => {
         writeHistory(database, "shared_head", sharedHead);
-        writeHistory(database, "early_writes", isStandalone ? "none" : mode);
+        writeHistory(database, "early_writes", mode);
         database.exec(EARLY_TABLES);
         // Patina 0.2 copies the tables into backups, where they describe another host's writes.
         if (stored === undefined || isStandalone) database.exec(CLEAR_EARLY_TABLES);
       })
       .immediate();
+    this.#wasStandalone = wasStandalone;
+    if (!isStandalone && (wasStandalone || (mode === "replay" && sharedHead === 0 && isUnmerged))) {
+      this.#blind = new BlindRows(database, () => parts().tables);
+    }
     if (!isStandalone) {
       this.#journal = {
         objects: new EarlyObjects(database, () => parts().objects),
@@ -76,9 +86,23 @@ export class EarlyWrites {
   share(ts: bigint, before: (sharedHead: number) => void): void {
     const { database } = this.#context;
     before(readHistory(database, "shared_head") ?? 0);
-    if (readHistory(database, "early_writes") === "tentative") this.#finish();
+    const mode = readHistory(database, "early_writes");
+    if (mode === "tentative") this.#finish();
+    if (mode === "standalone") writeHistory(database, "early_writes", "replay");
     writeHistory(database, "shared_head", undefined);
     this.#sharedAt = ts;
+  }
+
+  /** Whether the replica should withhold its versions until it has caught up. See `BlindRows`. */
+  get isBlind(): boolean {
+    return this.#blind !== null;
+  }
+
+  /** Call this before the first version is sent. Returns whether any row has been withdrawn. */
+  stopWithdrawing(): boolean {
+    const hasWithdrawn = this.#blind?.hasWithdrawn ?? false;
+    this.#blind = null;
+    return hasWithdrawn;
   }
 
   /** Call this for each successful write of an object, even if it changed nothing. */
@@ -102,14 +126,16 @@ export class EarlyWrites {
     const isOlder =
       version === null || version.actorId === this.#formerActor || this.#isOlder(version.ts);
     const hasRows = isOlder && !rows.isEmpty;
+    if (version !== null) this.#blind?.mergeStarts(this.#context.ledger.lastLocal);
     let previous: RowName | undefined;
     for (const row of changes) {
       // The columns of a row share one key object.
       if (row.pk === previous?.pk && row.table === previous.table) continue;
       previous = row;
-      if (isOlder) objects.save(row);
-      else objects.yieldTo(row);
       if (hasRows) rows.save(row);
+      if (this.#wasStandalone && version !== null && this.#withdrawUnrecorded(row)) continue;
+      if (!isOlder) objects.yieldTo(row);
+      else if (objects.save(row) && version !== null) this.#blind?.withdraw(row);
     }
   }
 
@@ -129,6 +155,12 @@ export class EarlyWrites {
     if (this.#journal === null) return null;
     const { objects, rows } = this.#journal;
     const { write, transact, nodeId, clocks } = this.#context;
+    const [machineId, blind] = [this.#rejectedMachine, this.#blind];
+    if (machineId !== null && blind !== null) {
+      const commit = write(ts, () => blind.deleteParts(machineId));
+      this.#rejectedMachine = null;
+      return { commit, rejected: null, isDone: false };
+    }
     const object = objects.next();
     if (object !== null) {
       const forget = (): void => objects.remove(object.write);
@@ -137,7 +169,10 @@ export class EarlyWrites {
         forget();
       };
       const name = `${object.write.kind} ${JSON.stringify(object.write.id)}`;
-      return attempt(name, () => write(ts, repeat), forget);
+      const step = attempt(name, () => write(ts, repeat), forget);
+      if (step.rejected !== null && object.write.kind === "machines")
+        this.#rejectedMachine = object.write.id;
+      return step;
     }
     const row = rows.next();
     if (row === null) return null;
@@ -148,6 +183,19 @@ export class EarlyWrites {
       () => statement && transact(statement, ts),
       () => rows.remove(row),
     );
+  }
+
+  /**
+   * A standalone edge records no writes. Its objects that the cluster also has are repeated like early
+   * ones, and its deletes are not, because they referred to its own objects.
+   */
+  #withdrawUnrecorded(row: RowName): boolean {
+    const object = wholeObjectOf(row);
+    if (object === null || this.#blind?.isBlind(row) !== true) return false;
+    this.#journal?.objects.adopt(object);
+    this.#journal?.objects.save(row);
+    this.#blind.withdraw(row);
+    return true;
   }
 
   /** Whether a write was made without knowledge of the early ones. */

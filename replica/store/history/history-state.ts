@@ -8,9 +8,10 @@ import type Database from "better-sqlite3";
  * Determines what happens to early writes, which a replica accepts before it has caught up with a peer.
  * - `replay`: the database was empty, restored or an old copy, so they are repeated after catching up.
  * - `tentative`: they are recorded until the first peer has shown whether the database is an old copy.
+ * - `standalone`: the replica has run without gossip, and has not met a peer since.
  * - `none`: they are not recorded.
  */
-export type EarlyMode = "replay" | "tentative" | "none";
+export type EarlyMode = "replay" | "tentative" | "standalone" | "none";
 
 interface HistoryValues {
   /** Present while later local versions are withheld from peers. */

@@ -299,6 +299,9 @@ export class StoreClient implements ChangeStore {
   /** See `Store.shareOwnVersions`. */
   readonly shareOwnVersions = this.#method("shareOwnVersions");
 
+  /** See `EarlyWrites.stopWithdrawing`. */
+  readonly stopWithdrawing = this.#method("stopWithdrawing");
+
   /** See `EarlyWrites.repeat`. */
   async repeatEarlyWrites(ts: bigint) {
     return this.#withCommit(this.#calls.call("repeatEarlyWrites", [ts]));

@@ -75,6 +75,7 @@ export const STORE_OPERATIONS = {
   startHistory: operation("write", ({ store }, isStandalone: boolean) =>
     store.early.start(isStandalone),
   ),
+  stopWithdrawing: operation("write", ({ store }) => store.early.stopWithdrawing()),
   shareOwnVersions: method("write", "shareOwnVersions"),
   repeatEarlyWrites: operation("write", ({ store }, ts: bigint) => {
     const step = store.early.repeat(ts);

@@ -64,7 +64,7 @@ export async function apply(
   );
 }
 
-/** Returns the warnings about the app's client certificate rules, and prints the others. */
+/** Returns the warnings about the hostnames in the app's rules, and prints the others. */
 async function put(
   api: ApiOptions,
   { url, body, label }: { readonly url: string; readonly body: unknown; readonly label: string },
@@ -74,7 +74,7 @@ async function put(
   // Warnings about one field were printed with their position when the file was read.
   const ofApp = warnings.filter((line) => /^(?:services?|default_service): /.test(line));
   remark(ofApp.map((line) => `${label}: ${line}`));
-  return warnings.filter((line) => line.startsWith(UNUSED_RULE));
+  return warnings.filter((line) => UNUSED_RULE.test(line));
 }
 
 /** Returns the objects in publishing order. Throws `USAGE` with the errors of all files. */

@@ -32,7 +32,10 @@ export async function list(options: AppsOptions): Promise<void> {
   const apps = await listObjects<App>(apiTarget(options), "apps");
   if (options.json === true) return printJson({ apps });
   if (apps.length === 0)
-    return remark('no apps are defined; create one with "patina apps set" or "patina publish"');
+    return remark(
+      'no apps are defined; create one with "patina apps set" or "patina publish". Apps that have' +
+        ' only machines are listed by "patina machines list"',
+    );
   const rows = apps.map(({ id, name, node, settings = {} }) => [
     id,
     name || "-",

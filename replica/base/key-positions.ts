@@ -49,6 +49,20 @@ export function locateOffsets(text: string): (offset: number) => Position {
   };
 }
 
+/** Returns the first repeated key in valid JSON, with its quotes. `JSON.parse` drops the earlier value. */
+export function findRepeatedKey(json: string): { key: string; offset: number } | null {
+  const objects: Set<string>[] = [];
+  for (const { 0: token, 1: key = "", 2: colon, index } of json.matchAll(JSON_TOKEN)) {
+    if (token === "{") objects.push(new Set());
+    else if (token === "}") objects.pop();
+    else if (colon !== undefined) {
+      if (objects.at(-1)?.has(unquote(key)) === true) return { key, offset: index };
+      objects.at(-1)?.add(unquote(key));
+    }
+  }
+  return null;
+}
+
 /** Formats a location as `file:line:column`, or as `file` if the position is unknown. */
 export function formatLocation(file: string, position: Position | null): string {
   return position === null ? file : `${file}:${position.line}:${position.column}`;
@@ -181,5 +195,7 @@ const TOKEN = new RegExp(
     .join("|"),
   "g",
 );
+/** Matches a brace, or a string with the colon that makes it a key. */
+const JSON_TOKEN = /[{}]|("[^"\\]*(?:\\.[^"\\]*)*")(\s*:)?/g;
 /** Deeper values are not scanned, which keeps the recursion within the stack. */
 const DEPTH_MAX = 200;

@@ -63,7 +63,8 @@ function problem(path: readonly number[], allowed: string): ValueProblem {
   return { path, found: SECRET, allowed };
 }
 
-const LINE = 'USER:HASH with a bcrypt hash, as "patina hash-password" or "htpasswd -nB" prints it';
+const LINE =
+  'one USER:HASH per line or item of a JSON list, with a bcrypt hash, as "patina hash-password" or "htpasswd -nB" prints it';
 const HASH = /^\$2[aby]\$\d\d\$[./A-Za-z0-9]{53}$/;
 const HASH_LENGTH = 60;
 const USERS_MAX = 5_000;

@@ -34,6 +34,23 @@ test.each([
 });
 
 test.each([
+  ["/*\n", "*/"],
+  ["<!--\n", "-->"],
+  ["old CA /* expired\n", " */"],
+  ["<!-- ", "-->"],
+])("a block between %j and %j is ignored, and an unclosed comment is an error", (start, end) => {
+  expect(read(`${start}${second}${end}\n${first}`)).toEqual([expected[0]]);
+  expect(() => read(`${first}${start}${second}`)).toThrow("close the comment");
+});
+
+test.each(["/* roots */", "# not /* a comment", "from /etc/ssl/*", "subject=/*.example.com"])(
+  "the line %j disables no block",
+  (line) => {
+    expect(read(`${line}\n${first}${line}\n${second}`)).toEqual(expected);
+  },
+);
+
+test.each([
   ["a PKCS #7 bundle", () => bundleOf(first + second)],
   [
     "a bundle that is labeled as a certificate",

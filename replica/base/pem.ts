@@ -2,7 +2,7 @@
  * Reads PEM (RFC 7468). All certificates and keys that an operator or customer supplies pass through here.
  *
  * The reader is strict about which blocks exist, because that decides which CAs are trusted. A block that
- * is commented out is ignored, as in OpenSSL, and a damaged block is an error instead of being skipped. It
+ * is commented out is ignored, and a damaged block is an error instead of being skipped. It
  * tolerates what editors and templates do to intact blocks: byte order marks, UTF-16, any line endings,
  * indentation, missing line breaks, and text between the blocks.
  */
@@ -24,7 +24,7 @@ export function readPemBlocks(input: string | Buffer): PemBlock[] {
   let open: OpenBlock | null = null;
   /** True after a BEGIN line that is commented out, which disables the rest of its block too. */
   let isSkipping = false;
-  for (const [at, written] of linesOf(input).entries()) {
+  for (const [at, written] of withoutBlockComments(linesOf(input)).entries()) {
     const line = written.trim();
     if (open === null && COMMENT.test(line)) {
       const last = line.match(BOUNDARY_NAME)?.at(-1);
@@ -136,6 +136,21 @@ function linesOf(input: string | Buffer): string[] {
     .split(/\r\n?|\n/);
 }
 
+/** Removes C and HTML comments, but not their line breaks, so that errors name the correct line. */
+function withoutBlockComments(lines: readonly string[]): string[] {
+  const text = lines.join("\n");
+  const strip = (comment: string, offset: number): string => {
+    if (COMMENT.test(comment.trimStart())) return comment;
+    if (/(?:\*\/|-->)$/.test(comment)) return comment.replaceAll(/[^\n]+/g, "");
+    if (!comment.includes("-----BEGIN")) return comment;
+    throw damaged(
+      text.slice(0, offset).split("\n").length - 1,
+      "close the comment that starts here",
+    );
+  };
+  return text.replaceAll(ANY_COMMENT, strip).split("\n");
+}
+
 /** Returns whether text outside any block is what remains of a block with a damaged BEGIN line. */
 function isFragment(text: string): boolean {
   return DAMAGED_BOUNDARY.test(text) || /^MI[A-Za-z0-9+/]{58}/.test(text);
@@ -160,6 +175,9 @@ const BOUNDARY = /-----((?:BEGIN|END) [A-Z0-9 #]{1,40})-----/;
 const BOUNDARY_NAME = /(?:BEGIN|END) [A-Z0-9 #]{1,40}-----/g;
 const DAMAGED_BOUNDARY = /-----(?:BEGIN|END) [A-Z0-9 #]{0,30}(?:CERTIFICATE|KEY|PKCS)/;
 const COMMENT = /^(?:#|;|\/\/)/;
+/** Matches a line comment, or a block comment, which may lack its end. A path or wildcard starts none. */
+const ANY_COMMENT =
+  /(?<![^\n])[ \t]*(?:#|;|\/\/).*|(?<![\w.=])\/\*(?!\.)[^]*?(?:\*\/|$)|<!--[^]*?(?:-->|$)/g;
 const HEADER = /^[A-Za-z-]{1,40}:/;
 /** The marks of UTF-8 and UTF-16, as Latin-1 and UTF-8 decode them. Concatenated files have several. */
 const BYTE_ORDER_MARKS = /\xef\xbb\xbf|\xff\xfe|\xfe\xff|\uFEFF|^\uFFFD\uFFFD/g;

@@ -51,6 +51,21 @@ test.each<[string, boolean, string, string[], object?]>([
   },
 );
 
+test.each<[string, boolean, object]>([
+  ["shpo.test", true, {}],
+  ["shpo.test", true, { error_pages: { default: "x".repeat(9_000) } }],
+  ["shop.test", false, {}],
+])("a blocking rule for %s causes a warning: %s", async (named, isUnused, more) => {
+  await using host = await PublishingFixture.start();
+  await host.api.json("PUT", "/v1/hostnames/shop.test", { app: "shop" });
+  const settings = { routes: [{ hostnames: [named], respond: { status: 403 } }], ...more };
+  const message = expect.stringContaining(`routes: the app does not have the hostname ${named},`);
+  expect((await host.api.json("PUT", "/v1/apps/shop", { settings })).body).toMatchObject({
+    warnings: isUnused ? [message] : [],
+  });
+  expect(await scan(host)).toMatchObject(isUnused ? [{ subject: "shop", message }] : []);
+});
+
 test("the scan accepts a hostname of another region, and settings that SQL has damaged", async () => {
   await using host = await PublishingFixture.start();
   await host.api.json("PUT", "/v1/hostnames/shop.test", { app: "shop" });

@@ -1,5 +1,5 @@
 /**
- * Finds the apps whose client certificate rules name a hostname that they do not have. The scan reads
+ * Finds the apps whose certificate or routing rules name a hostname that they do not have. The scan reads
  * every app on a query thread, so it runs only on demand, and its result is reused in proportion to its cost.
  */
 import { errorText } from "#base/errors.ts";
@@ -71,7 +71,7 @@ export class SettingScan {
     const { node } = this.#options;
     return warningOf(
       node,
-      `${node} cannot check the client certificate rules: ${errorText(error)}`,
+      `${node} cannot check the hostnames in apps' rules: ${errorText(error)}`,
     );
   }
 }
@@ -96,8 +96,10 @@ const APPS_MAX = 200;
 const CANDIDATES = `
   SELECT DISTINCT app.id FROM apps AS app
   LEFT JOIN apps AS long ON long.id = ${jsonIn("app.settings")} ->> '$.${LONG_ROW_KEY}'
-  CROSS JOIN json_tree(${jsonIn("coalesce(long.settings, app.settings)")}, '$.client_certificates') AS name
-  WHERE instr(app.settings, 'client_certificates') AND (? OR app.node_id = ?)
+  CROSS JOIN (SELECT 'client_certificates' AS name UNION ALL SELECT 'routes') AS setting
+  CROSS JOIN json_tree(${jsonIn("coalesce(long.settings, app.settings)")}, '$.' || setting.name) AS name
+  WHERE (instr(app.settings, 'client_certificates') OR instr(app.settings, 'routes'))
+    AND instr(app.settings, setting.name) AND (? OR app.node_id = ?)
     AND name.path LIKE '%.hostnames'
     AND EXISTS (SELECT 1 FROM hostnames WHERE app_id = app.id)
     AND NOT EXISTS (SELECT 1 FROM hostnames WHERE hostname = name.atom AND app_id = app.id)

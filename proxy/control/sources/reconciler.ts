@@ -208,7 +208,7 @@ export class Reconciler {
     if (!this.#isStopped) this.#report(wanted.size, conflicts);
   }
 
-  /** Logs new warnings about certificate rules. The views get theirs from `SettingScan`. */
+  /** Logs new warnings about the hostnames in rules. The views get theirs from `SettingScan`. */
   async #logUnusedRules(wanted: ReadonlyMap<string, Wanted>): Promise<void> {
     const { publisher, log, source } = this.#options;
     const apps = [...wanted.values()].filter(
@@ -217,7 +217,7 @@ export class Reconciler {
     const current = new Set<string>();
     await this.#inBatches(apps, async ({ unit, document: { id } }) => {
       const lines = await unusedRuleWarnings(publisher.backend, id).catch((error: unknown) => [
-        `its client certificate rules could not be checked: ${errorText(error)}`,
+        `the hostnames in its rules could not be checked: ${errorText(error)}`,
       ]);
       for (const line of lines) current.add(`${unit}: app ${id}: ${line}`);
     });
@@ -277,6 +277,11 @@ export class Reconciler {
     const wanted = new Map<string, Wanted>();
     const conflicts: string[] = [];
     const ignoredApps: Wanted[] = [];
+    // A Docker unit is a container ID of 64 digits, whereas its machine's ID has the container's name.
+    const nameOf = ({ unit }: Wanted): string => {
+      const all = this.#options.source === "docker" ? declarations.get(unit) : undefined;
+      return all?.find(({ kind }) => kind === "machines")?.document.id ?? unit;
+    };
     for (const unit of [...declarations.keys()].toSorted()) {
       for (const declaration of declarations.get(unit) ?? []) {
         if (declaration.isReserved === true) continue;
@@ -290,7 +295,7 @@ export class Reconciler {
           wanted.set(key, used);
           if (ignored.kind === "apps") ignoredApps.push(ignored);
           conflicts.push(
-            `${ignored.unit}: ${key} is ignored, because ${used.unit} defines it too; remove one of the two`,
+            `${nameOf(ignored)}: ${key} is ignored, because ${nameOf(used)} defines it too; remove one of the two`,
           );
         } else if (claim?.unit === unit) wanted.set(key, one);
       }

@@ -1,25 +1,47 @@
 /**
- * Warns about a client certificate rule for a hostname that its app does not have. Such a rule is usually
- * a typo, and the hostname that was meant then requests no certificate.
+ * Warns about a client certificate rule or routing rule for a hostname that its app does not have. Such a
+ * rule is usually a typo, and the hostname that was meant then requests no certificate or blocks no path.
  */
 import { isObject, parseObject } from "#base/setting-values.ts";
 import type { ObjectBackend } from "../object-backend.ts";
 
-/** The start of the warning. */
-export const UNUSED_RULE = "settings.client_certificates: the app does not have the hostname";
+/** Matches the warnings of this module. */
+export const UNUSED_RULE = /^settings\.\w+: the app does not have the hostname/;
 
 export type RuleBackend = Pick<ObjectBackend, "get" | "list">;
+type HasElsewhere = (app: string, hostname: string) => Promise<boolean>;
 
 /**
- * Returns at most one warning, which starts with the setting's path. An app without hostnames gets none,
+ * Returns at most one warning per setting, which starts with its path. An app without hostnames gets none,
  * because rules are published before the hostnames that they protect.
  */
 export async function unusedRuleWarnings(
   backend: RuleBackend,
   appId: string,
-  hasElsewhere?: (app: string, hostname: string) => Promise<boolean>,
+  hasElsewhere?: HasElsewhere,
 ): Promise<string[]> {
-  const named = ruleHostnamesIn((await backend.get("apps", appId))?.settings);
+  const column = (await backend.get("apps", appId))?.settings;
+  const warnings: string[] = [];
+  for (const setting of SETTINGS) {
+    const named = [...new Set(ruleHostnamesIn(column, [setting]))].slice(0, NAMES_MAX[setting]);
+    for (const text of await checkHostnames(backend, { appId, named, hasElsewhere }))
+      warnings.push(`settings.${setting}: ${text}`);
+  }
+  return warnings;
+}
+
+async function checkHostnames(
+  backend: RuleBackend,
+  {
+    appId,
+    named,
+    hasElsewhere,
+  }: {
+    readonly appId: string;
+    readonly named: readonly string[];
+    readonly hasElsewhere: HasElsewhere | undefined;
+  },
+): Promise<string[]> {
   if (named.length === 0) return [];
   const listed = await backend.list("hostnames", { appId, after: "", limit: LISTED_MAX });
   if (listed.length === 0) return [];
@@ -39,16 +61,20 @@ export async function unusedRuleWarnings(
   if (unused.length === 0) return [];
   const more = own.length > SHOWN_MAX ? " and others" : "";
   return [
-    `${UNUSED_RULE} ${unused.join(" or ")}, so the rule` +
+    `the app does not have the hostname ${unused.join(" or ")}, so the rule` +
       " for that name protects nothing; correct the rule or add the hostname. The app has" +
       ` ${own.slice(0, SHOWN_MAX).join(", ")}${more}`,
   ];
 }
 
 /** Returns the hostnames that the rules in a `settings` column name. */
-export function ruleHostnamesIn(column: string | null | undefined): string[] {
-  if (!column?.includes(SETTING)) return [];
-  const rules: unknown[] = [parseObject(column)?.[SETTING]].flat();
+export function ruleHostnamesIn(
+  column: string | null | undefined,
+  settings: readonly string[] = SETTINGS,
+): string[] {
+  if (!column?.includes("hostnames")) return [];
+  const parsed = parseObject(column);
+  const rules: unknown[] = settings.flatMap((setting) => parsed?.[setting]);
   const names: unknown[] = rules.flatMap((rule) => (isObject(rule) ? rule["hostnames"] : []));
   return names.filter((name) => typeof name === "string");
 }
@@ -58,7 +84,9 @@ function wildcardOf(hostname: string): string {
   return hostname.replace(/^[^.]*/, "*");
 }
 
-const SETTING = "client_certificates";
+const SETTINGS = ["client_certificates", "routes"] as const;
+/** Bounds the lookups for one app, whose routing rules can name thousands of hostnames. */
+const NAMES_MAX = { client_certificates: Infinity, routes: 200 };
 /** Bounds the cost of publishing a hostname. Further hostnames are looked up by name. */
 const LISTED_MAX = 100;
 const SHOWN_MAX = 5;

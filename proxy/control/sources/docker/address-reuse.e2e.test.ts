@@ -53,7 +53,7 @@ test.each(["die", "destroy", "start", "pause", "health_status: unhealthy"])(
 test("a signal that does not stop a container leaves it in service if it cannot be inspected", async () => {
   breakInspection();
   engine.emit(web, "kill", { signal: "1" });
-  await source.hasProblem("is left as it is");
+  await source.hasProblem("container web cannot be inspected, and is left as it is");
   expect(await source.summary()).toBe("started");
 });
 

@@ -181,11 +181,55 @@ test.each<[Record<string, string>, string]>([
   [{ "forward_auth.app": "sso" }, "write all of forward_auth as JSON"],
   [{ ip_allow: "10.0.0.0/8", "IP-Allow": "0.0.0.0/0" }, "another label sets too"],
   [{ "request_headers.A": "1", "request_headers.a": "2" }, "another label sets too"],
+  [{ routes: '[{"respond": {"status": 403}, "respond": {}}]' }, 'repeats the key "respond"'],
+  [{ basic_auth: "alice:a,bob:b" }, "JSON list"],
   [{ pause: "true" }, "cannot be a label"],
 ])("a container with the settings %j is not published", (settings, error) => {
   const labels = Object.entries(settings).map(([name, text]) => [`patina.settings.${name}`, text]);
   expect(withSettings(Object.fromEntries(labels))).toContain(error);
   expect(withSettings(Object.fromEntries(labels))).not.toContain("hunter2");
+});
+
+test("a container with a setting whose prefix is not in lower case is not published", () => {
+  expect(withSettings({ "Patina.settings.ip_allow": "10.0.0.0/8" })).toContain("in lower case");
+});
+
+function warningsOf(labels: Record<string, string>): readonly string[] {
+  const container = containerOf("web", { ...published(""), labels: { ...APP, ...labels } });
+  const host = { node: "n", region: "ams", address: "10.0.0.5" };
+  const result = declareContainer(container, {}, { host, allowsSettings: true });
+  if (!result.ok) throw new Error(result.error.join());
+  return result.value.warnings;
+}
+
+test("another label whose prefix is not in lower case causes a warning", () => {
+  expect(warningsOf({ "PATINA.tls": "auto" })).toEqual([expect.stringContaining("PATINA.tls")]);
+});
+
+test.each([
+  ["middlewares.a.BasicAuth.users", "alice:secret", "set basic_auth"],
+  ["middlewares.a.plugin.sso.url", "secret", "replace it"],
+  ["routers.r.middlewares", "auth@file", "replace it"],
+  ["routers.r.tls.options", "mtls@file", "set client_certificates"],
+  ["routers.r.entrypoints", "internal", "set ip_allow"],
+  ["routers.r.rule", "Host(`a.test`) && ClientIP(`10.0.0.0/8`)", "set ip_allow"],
+  ["routers.r.rule", "Host(`a.test`) && PathPrefix(`/public`)", "set routes"],
+])("the Traefik label %s=%s causes a warning despite an unrelated setting", (name, value, fix) => {
+  const labels = { [`traefik.http.${name}`]: value, "patina.settings.compression": "true" };
+  expect(warningsOf(labels)).toEqual([expect.stringContaining(fix)]);
+  expect(warningsOf(labels).join()).not.toContain("secret");
+});
+
+test("Traefik labels that are translated or protect nothing cause no warning", () => {
+  const labels = {
+    "traefik.http.routers.r.rule": "Host(`a.test`)",
+    "traefik.http.routers.r.entrypoints": "websecure",
+    "traefik.http.routers.r.middlewares": "office@docker, zip",
+    "traefik.http.middlewares.zip.compress": "true",
+    "traefik.http.middlewares.office.ipallowlist.sourcerange": "10.0.0.0/8",
+    "patina.settings.ip_allow": "10.0.0.0/8",
+  };
+  expect(warningsOf(labels)).toEqual([]);
 });
 
 test("an image cannot cancel an access rule by repeating its label", () => {

@@ -17,6 +17,7 @@ import {
 } from "./container-address.ts";
 import type { Container } from "./docker-engine.ts";
 import { declareApp, isSettingLabel } from "./settings-labels.ts";
+import { warnAboutTraefik } from "./traefik-labels.ts";
 
 /** The facts about a container that depend on its history or on other containers. */
 export interface ContainerRun {
@@ -44,9 +45,16 @@ export function declareContainer(
   const named = ignored.slice(0, 5).map((name) => `patina.${name.slice(0, 64)}`);
   const notes =
     named.length > 0 ? [`ignored labels that its image has too: ${named.join(", ")}`] : [];
+  const miscased = all.map(([name]) => name.slice(0, 64)).filter((name) => MISCASED.test(name));
+  if (miscased.length > 0)
+    notes.push(`ignored ${miscased.slice(0, 5).join(", ")}; write "patina." in lower case`);
   if (labels.size === 0) return success({ declarations: [], warnings: notes });
   if (isOneOff(container)) return success({ declarations: [], warnings: [ONE_OFF] });
   const errors = checkLabelNames(labels, ignored, context);
+  const setting = miscased.find((name) =>
+    isSettingLabel(name.toLowerCase().replace("patina.", "")),
+  );
+  if (setting !== undefined) errors.push(`${setting} is unknown; write "patina." in lower case`);
   if (errors.length > 0) return failure(errors);
   const address = owner === null ? success(null) : addressOf({ container, owner }, labels, context);
   if (!address.ok) return failure([address.error, ...notes]);
@@ -66,13 +74,20 @@ export function declareContainer(
       ...app.value.warnings,
       ...notes,
       ...(owner === null ? [] : warnAboutNetwork(owner, address.value?.host, context)),
-      ...warnAboutMiddlewares(container, labels),
+      ...warnAboutTraefik(container.Config.Labels ?? {}, labels),
     ],
   });
 }
 
+/** Returns a problem to add to those of a rejected container if its labels were meant to set app settings. */
+export function warnAboutLostSettings({ Config }: Container): string[] {
+  if (!Object.keys(Config.Labels ?? {}).some((name) => /^patina\.setting/i.test(name))) return [];
+  return ["the app's other containers may be open without its settings; correct it, or stop them"];
+}
+
+/** Accepts the prefix in any letter case, so that a wrong one can be reported. */
 export function hasLabels(labels: Readonly<Record<string, string>> | null | undefined): boolean {
-  return patinaLabels(Object.entries(labels ?? {})).size > 0;
+  return Object.keys(labels ?? {}).some((name) => /^patina\./i.test(name));
 }
 
 export function nameOf({ Name }: Container): string {
@@ -117,14 +132,6 @@ function warnAboutNetwork(
   ];
 }
 
-/** A container that was moved from Traefik could otherwise lose its authentication unnoticed. */
-function warnAboutMiddlewares({ Config }: Container, labels: Labels): string[] {
-  const names = Object.keys(Config.Labels ?? {});
-  if (!names.some((name) => /^traefik\..*middlewares/i.test(name))) return [];
-  if (labels.keys().some(isSettingLabel)) return [];
-  return ["its Traefik middlewares do not apply; see docs/guides/from-traefik-and-caddy.md"];
-}
-
 /** Podman reports an empty status both without a health check and before a check's first result. */
 function statusOf({ State, Config }: Container): Workload["status"] {
   const isChecked = Config.Healthcheck?.Test?.[0]?.startsWith("CMD") === true;
@@ -132,4 +139,5 @@ function statusOf({ State, Config }: Container): Workload["status"] {
   return health === "healthy" || health === "none" ? "passing" : "critical";
 }
 
+const MISCASED = /^(?!patina)[Pp][Aa][Tt][Ii][Nn][Aa]\./;
 const ONE_OFF = 'it gets no requests, because "docker compose run" started it';

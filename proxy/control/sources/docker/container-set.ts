@@ -58,6 +58,8 @@ export class ContainerSet {
   readonly #joined = new Map<string, readonly string[]>();
   /** The last known state of each container that has a machine. */
   readonly #last = new Map<string, Inspected>();
+  /** The last known name of each container, for messages. */
+  readonly #names = new Map<string, string>();
   /** The containers that probably have changed since their last inspection. */
   readonly #outdated = new Set<string>();
   /** The containers that an event has named since their inspection began. */
@@ -129,8 +131,9 @@ export class ContainerSet {
         const isWithdrawn = this.#last.has(id) && this.#addressOf(id) === undefined;
         const effect = isWithdrawn
           ? "gets no requests until it can be inspected"
-          : "is left as it is";
-        this.#options.units.keep(id, `container ${id.slice(0, 12)} ${effect}: ${errorText(error)}`);
+          : "cannot be inspected, and is left as it is";
+        const name = this.#names.get(id) ?? id.slice(0, 12);
+        this.#options.units.keep(id, `container ${name} ${effect}: ${errorText(error)}`);
       }
     };
     for (let at = 0; at < ids.length; at += CONCURRENCY)
@@ -189,6 +192,7 @@ export class ContainerSet {
     const { units, records, boot } = this.#options;
     const { container } = inspected;
     const declared = this.#machines.declare(inspected);
+    this.#names.set(container.Id, nameOf(container));
     units.set(container.Id, `container ${nameOf(container)}`, declared);
     const record = records.byId.get(container.Id);
     this.#last.delete(container.Id);
@@ -267,7 +271,7 @@ export class ContainerSet {
     const { units, records } = this.#options;
     for (const byId of [units, records.byId, this.#machines, this.#signals, this.#joined])
       byId.delete(id);
-    for (const byId of [this.#last, this.#outdated, this.#watch]) byId.delete(id);
+    for (const byId of [this.#last, this.#names, this.#outdated, this.#watch]) byId.delete(id);
   }
 }
 

@@ -76,6 +76,48 @@ test("an access rule outlives its label until it is unset, unlike other settings
   expect(await names()).toEqual([]);
 });
 
+test("protections stay when their container stops, and are reported until they are unset", async () => {
+  const old = run("old", {
+    redirect_https: "true",
+    rate_limits: '[{"requests": 2, "window_ms": "1s"}]',
+    "request_headers.X-Plan": "null",
+  });
+  run("web", { "request_headers.X-Tier": "a" });
+  await source.processEvents();
+  const before = await settings();
+  source.engine.exit(old);
+  await source.hasProblem("unset shop redirect_https request_headers.x-plan rate_limits");
+  expect(await settings()).toEqual(before);
+  await patch({ unset: ["redirect_https", "request_headers.x-plan", "rate_limits"] });
+  expect(await settings()).toEqual({ request_headers: { "x-tier": "a" } });
+});
+
+test("the headers of an app's containers are merged by name", async () => {
+  run("web", { "response_headers.X-Frame-Options": "DENY" });
+  run("api", { "response_headers.X-Plan": "pro" });
+  await source.processEvents();
+  const response_headers = { "x-frame-options": "DENY", "x-plan": "pro" };
+  expect([await settings(), source.host.problems]).toEqual([{ response_headers }, []]);
+});
+
+test("the problem of a rejected container with settings warns that its app may be open", async () => {
+  run("web", {});
+  run("api", { ...OFFICE, compresion: "true" });
+  await source.hasProblem("container api is not published: the app's other containers may be open");
+  expect(await source.summary("api")).toBe("absent");
+});
+
+test("a conflict between the hostnames of two containers names both", async () => {
+  run("web", {});
+  await source.processEvents();
+  const labels = { "patina.app": "shop", "patina.hostnames": "shop.test", "patina.service": "api" };
+  source.engine.run("api", { labels });
+  await source.hasProblem(
+    "here:docker:api: hostnames/shop.test is ignored, because here:docker:web",
+  );
+  expect(await source.host.ids("hostnames")).toEqual(["shop.test"]);
+});
+
 test("an access rule that is removed through the API returns while a label sets it", async () => {
   run("web", OFFICE);
   await source.becomes("started");

@@ -3,7 +3,7 @@
  * are not in effect. docs/internals/decisions/0059-settings-from-labels.md has the reasons.
  *
  * Unlike a file, labels are not one definition: they come and go with their containers. They are
- * therefore merged, and the absence of a label never removes an access rule.
+ * therefore merged, and the absence of a label never removes an access rule or another protection.
  */
 import { hash } from "node:crypto";
 import { errorText } from "#base/errors.ts";
@@ -19,9 +19,11 @@ import { objectKey, type Publisher } from "../../objects/publisher.ts";
 import { hasAny, type AppHolds } from "../app-holds.ts";
 import type { Declaration } from "../source-update.ts";
 import {
+  leftoverSettings,
   mergeSettings,
   OPERATOR_OPTIONS,
   OPERATOR_SETTINGS,
+  PROTECTIONS,
   readSettings,
   unmetRules,
   unmetSettings,
@@ -129,7 +131,8 @@ export class LabelApps {
     }
     const actual = readSettings(stored?.settings);
     const reason = obstacle ?? "another container of the app sets another value; stop one of them";
-    for (const one of app.definers.filter(({ isActive }) => isActive && reason !== "")) {
+    const active = app.definers.filter(({ isActive }) => isActive);
+    for (const one of reason === "" ? [] : active) {
       const [rules, others] = [unmetRules(one, actual.values), unmetSettings(one, actual.values)];
       const names = (rules.length > 0 ? rules : others).join(", ");
       const effect = rules.length > 0 ? "is not published" : "runs with other settings";
@@ -139,10 +142,10 @@ export class LabelApps {
           ` because ${reason}`,
       );
     }
-    const leftover = actual.rules.filter((name) => !app.definers.some((one) => name in one.values));
+    const leftover = leftoverSettings(active, actual);
     if (obstacle === null && app.isRunning && !isUnread && leftover.length > 0) {
       problems.push(
-        `apps/${app.id} keeps ${leftover.join(", ")}, which no label sets; add the label, or run` +
+        `apps/${app.id} keeps ${leftover.join(", ")}, which no running container sets; add the label, or run` +
           ` "patina apps unset ${app.id} ${leftover.join(" ")}"`,
       );
     }
@@ -211,13 +214,14 @@ export class LabelApps {
   }
 }
 
-/** Returns the settings column with `merged` instead of all but the operator's settings and `rules`. */
+/** Returns the settings column with `merged`. The operator's settings, `rules` and `PROTECTIONS` stay. */
 function replaceSettings(
   stored: StoredApp,
   merged: AppSettings,
   rules: readonly string[],
 ): string | null {
   const unset = APP_SETTINGS.names
+    .filter((name) => !PROTECTIONS.includes(name))
     .filter((name) => name in merged || !(KEPT.includes(name) || rules.includes(name)))
     .map((name) => ({ name, key: null }));
   const column = patchSettingsColumn(APP_SETTINGS, stored?.settings ?? null, {

@@ -1,6 +1,7 @@
 /** Merges the settings that the labels of an app's containers define, and compares them with the app's. */
 import { isDeepStrictEqual } from "node:util";
 import { guardedRulesOf } from "#base/route-guards.ts";
+import { isObject } from "#base/setting-values.ts";
 import type { AppSettings } from "#base/settings-schema.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 
@@ -8,6 +9,17 @@ import { APP_SETTINGS } from "../../../filters/settings.ts";
 export const OPERATOR_SETTINGS: readonly string[] = ["maintenance", "pause"];
 /** Settings that qualify `OPERATOR_SETTINGS`. They stay unless a label replaces them. */
 export const OPERATOR_OPTIONS: readonly string[] = ["maintenance_allow", "pause_timeout_ms"];
+
+/** Settings that protect an app without being access rules. Like those, they outlive their labels. */
+export const PROTECTIONS: readonly string[] = [
+  "redirect_https",
+  "rate_limits",
+  "body_bytes_max",
+  "request_headers",
+  "response_headers",
+  "required_regions",
+  "excluded_regions",
+];
 
 /** Validated settings, with the names of those that keep clients out. */
 export interface RuledSettings {
@@ -32,7 +44,7 @@ export function mergeSettings(all: readonly RuledSettings[], current: AppSetting
   const accepted: RuledSettings[] = [];
   let merged: AppSettings = {};
   for (const next of ordered) {
-    const candidate = { ...next.values, ...merged };
+    const candidate = APP_SETTINGS.withDefaults(merged, next.values);
     if ([...accepted, next].some((one) => unmetRules(one, candidate).length > 0)) continue;
     accepted.push(next);
     merged = candidate;
@@ -47,9 +59,32 @@ export function unmetRules({ values, rules }: RuledSettings, actual: AppSettings
   return [...rules, ...exemptions].filter((name) => !isDeepStrictEqual(values[name], actual[name]));
 }
 
-/** Returns the names of the `wanted` settings that have another value in `actual`, or none. */
+/** Returns the paths of the `wanted` settings that have another value in `actual`, or none. */
 export function unmetSettings({ values }: RuledSettings, actual: AppSettings): string[] {
-  return Object.keys(values).filter((name) => !isDeepStrictEqual(values[name], actual[name]));
+  const current = valuesByPath(actual);
+  return [...valuesByPath(values)].flatMap(([path, value]) =>
+    isDeepStrictEqual(value, current.get(path)) ? [] : path,
+  );
+}
+
+/** Returns the paths of the access rules and `PROTECTIONS` in `actual` that none of `all` sets. */
+export function leftoverSettings(all: readonly RuledSettings[], actual: RuledSettings): string[] {
+  const wanted = new Set(all.flatMap(({ values }) => [...valuesByPath(values).keys()]));
+  const protections = [...valuesByPath(actual.values).keys()].filter((path) =>
+    PROTECTIONS.includes(path.split(".")[0] ?? ""),
+  );
+  return [...actual.rules, ...protections].filter((path) => !wanted.has(path));
+}
+
+/** A path is a setting's name, or one key of a map, as in `request_headers.x-plan`. */
+function valuesByPath(settings: AppSettings): Map<string, unknown> {
+  const values = new Map<string, unknown>();
+  for (const [name, value] of Object.entries(settings)) {
+    if (APP_SETTINGS.readerOf(name).isMap === true && isObject(value))
+      for (const [key, one] of Object.entries(value)) values.set(`${name}.${key}`, one);
+    else values.set(name, value);
+  }
+  return values;
 }
 
 const AUTH_RULES = ["basic_auth", "forward_auth"];

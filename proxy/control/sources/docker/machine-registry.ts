@@ -6,7 +6,7 @@ import { failure, success, type Result } from "#base/machine.ts";
 import { machineIdOf, type Declared } from "../labels.ts";
 import type { Declaration, PublishedMachine } from "../source-update.ts";
 import type { ContainerContext } from "./container-address.ts";
-import { declareContainer, nameOf } from "./container-machine.ts";
+import { declareContainer, nameOf, warnAboutLostSettings } from "./container-machine.ts";
 import type { Container } from "./docker-engine.ts";
 
 export interface Inspected {
@@ -64,7 +64,10 @@ export class MachineRegistry {
       const isActive = hasMachine && (one.kind !== "apps" || state !== "stopping");
       return isActive ? one : { ...one, isReserved: true };
     });
-    const problems = complete.ok || state !== "started" ? [] : complete.error;
+    const problems =
+      complete.ok || state !== "started"
+        ? []
+        : [...complete.error, ...warnAboutLostSettings(container)];
     const warnings = complete.ok && state !== "stopped" ? complete.value.warnings : [];
     return success({ declarations, warnings, problems });
   }

@@ -3,6 +3,7 @@
  * error, because the container must not be published without an access rule that it was meant to have.
  */
 import { didYouMean } from "#base/did-you-mean.ts";
+import { findRepeatedKey } from "#base/key-positions.ts";
 import { failure, success, type Result } from "#base/machine.ts";
 import { readSettingPath } from "#base/settings-patch.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
@@ -13,6 +14,13 @@ import { OPERATOR_SETTINGS } from "./label-settings.ts";
 /** `name` is a label's name without `patina.`. */
 export function isSettingLabel(name: string): boolean {
   return name.startsWith(PREFIX);
+}
+
+/** Returns the names of the known settings that the labels set. */
+export function settingNamesIn(labels: Labels): string[] {
+  return [...labels.keys()]
+    .filter(isSettingLabel)
+    .flatMap((label) => readSettingPath(APP_SETTINGS, label.slice(PREFIX.length))?.name ?? []);
 }
 
 /** Returns the app that the labels define, or no declaration if none of them is a setting. */
@@ -50,8 +58,10 @@ function add(settings: Record<string, unknown>, typed: string, text: string): st
   }
   if (before !== undefined) return REPEATED;
   try {
-    settings[name] = /^["[{]/.test(text) ? JSON.parse(text) : text;
-    return null;
+    const isJson = /^["[{]/.test(text);
+    settings[name] = isJson ? JSON.parse(text) : text;
+    const repeated = isJson ? findRepeatedKey(text) : null;
+    return repeated === null ? null : `repeats the key ${repeated.key}; remove one of the two`;
   } catch {
     // The parser's message would quote the value, which can be a secret.
     return "is not valid JSON";

@@ -62,6 +62,8 @@ test.each([
   ["f.toml", "id = m", /^f.toml:1:6: not valid TOML/],
   ["f.json", '[{"id": "m"},\n]', /^f.json:2:1: not valid JSON/],
   ["f.toml", "id =\u00a0'm'", /has a non-breaking space/],
+  ["f.json", '{"apps": [{"id": "a"}],\n"\\u0061pps" : []}', /^f.json:2:1: the key .* is repeated/],
+  ["f.json", '{"apps": [{"id": "}", "settings": {}, "settings": {}}]}', /"settings" is repeated/],
   ["f.json", "null", /expected a machine/],
   ["f.yaml", "id: a\nid: b", /^f.yaml:2:1: not valid YAML/],
   ["f.yaml", "id: 007", /^f.yaml:1:1: .*put it in quotes/],

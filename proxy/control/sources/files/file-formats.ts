@@ -3,7 +3,13 @@ import { extname } from "node:path";
 import { parse as parseToml, TomlError } from "smol-toml";
 import { isMap, isNode, isScalar, isSeq, parseAllDocuments } from "yaml";
 import { errorText } from "#base/errors.ts";
-import { locateKeys, locateOffsets, type KeyLocator, type Position } from "#base/key-positions.ts";
+import {
+  findRepeatedKey,
+  locateKeys,
+  locateOffsets,
+  type KeyLocator,
+  type Position,
+} from "#base/key-positions.ts";
 import { failure, success, type Result } from "#base/machine.ts";
 import { decodeUserText, TOML_COMMENTS } from "#base/user-text.ts";
 
@@ -72,7 +78,11 @@ function parseText(
 
 function parsePlainJson(text: string): Result<unknown, SyntaxProblem> {
   try {
-    return success(JSON.parse(text));
+    const value: unknown = JSON.parse(text);
+    const repeated = findRepeatedKey(text);
+    if (repeated === null) return success(value);
+    const message = `the key ${repeated.key} is repeated; merge the two, or remove one`;
+    return failure({ position: locateOffsets(text)(repeated.offset), message });
   } catch (error) {
     const described = errorText(error);
     const given = /at position (\d+)/.exec(described)?.[1];

@@ -130,7 +130,7 @@ export class OwnHistoryDriver {
   }
 }
 
-/** Longest wait for the first sync, which takes minutes in a large cluster. The host's machines need traffic. */
+/** Longest wait for the first sync, which can take minutes while the host's machines need traffic. */
 const BLIND_MS = 10_000;
 /** Number of rejected writes that are logged individually. */
 const REJECTIONS_LOGGED = 100;

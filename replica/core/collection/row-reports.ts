@@ -42,9 +42,9 @@ export function reportRows(
   const reports: RowReport[] = [];
   for (const query of queries) {
     const state = storage.stateOf(query);
-    // A delete that no peer has confirmed may yet be withdrawn.
-    const isIgnored = !isLive(state.cl) && (isCollectible(horizon, state) || isDoubtful(state));
-    const cl = isIgnored ? 0 : state.cl;
+    // An unconfirmed delete of a row that this replica has never received may yet be withdrawn.
+    const isUnrelated = isDoubtful(state) && !query.witnesses.some(isVouched);
+    const cl = !isLive(state.cl) && (isUnrelated || isCollectible(horizon, state)) ? 0 : state.cl;
     // A version in doubt may have written the row after another witness, and lost it here.
     const isInDoubt = cl === 0 && query.witnesses.some(isDoubtful);
     const witnesses = isInDoubt ? 0 : query.witnesses.filter(isVouched).length;

@@ -91,6 +91,16 @@ test("a replica does not vouch for own versions that no peer has confirmed", () 
   expect(report(1)).toMatchObject([{ cl: 0, witnesses: 1 }]);
 });
 
+test("a replica reports its unconfirmed delete only to a peer whose row it has received", () => {
+  apply(peer, insertRows(stale, 1));
+  write(peer, "DELETE FROM t");
+  const isDeletedFor = ({ actorId }: Store): boolean => {
+    const queries = [{ table: "t", pk: packKey(["0"]), witnesses: [{ actorId, version: 1 }] }];
+    return run(peer, "report", queries, { ownVersionMax: 0, unsafeDigest: null })?.[0]?.cl !== 0;
+  };
+  expect([stale, other].map(isDeletedFor)).toEqual([true, false]);
+});
+
 test("a second repair keeps a new writer's row that the peer has not received yet", () => {
   const retire = (epochs: number): void => {
     for (let left = epochs; left > 0; left -= 1) {

@@ -72,8 +72,10 @@ test("after reload-dicts loads the dictionary, compressed changes arrive over Pl
   expect((await ask(reader, "reload-dicts")).stderr).toContain("dictionaries loaded: 1");
   // Metrics lag. Once a scrape shows this transaction, it also includes every error from before the
   // dictionary was loaded.
-  await reader.api("POST", "/v1/transactions", ["DELETE FROM notes WHERE 0"]);
-  await counts(reader, "corro_api_connection_count", 1);
+  const committed = 'corro_changes_committed{source="local"}';
+  const committedBefore = await reader.metric(committed);
+  await reader.api("POST", "/v1/transactions", ["INSERT INTO notes (id) VALUES ('marker')"]);
+  await counts(reader, committed, committedBefore + 1);
   const errors = 'corro_decompression_errors_total{traffic="broadcast"}';
   const errorsBefore = await reader.metric(errors);
   const gossip = 'corro_plumtree_messages{msg_type="gossip"}';
@@ -91,7 +93,9 @@ test("after reload-dicts loads the dictionary, compressed changes arrive over Pl
   await counts(writer, 'corro_compression_used_total{traffic="broadcast"}', 2);
   await counts(writer, "corro_compression_bytes_saved", 1);
   await counts(writer, "corro_plumtree_send_spawn", 1);
-  expect(await writer.metric("corro_broadcast_recv_count")).toBe(0);
+  // The writer receives the reader's own transactions, but none of its changes back.
+  const { actor, heads } = await reader.status();
+  expect(await writer.metric("corro_broadcast_recv_count")).toBeLessThanOrEqual(heads[actor] ?? 0);
 });
 
 test("sync responses are compressed for a replica that supports compression", async () => {

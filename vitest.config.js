@@ -13,6 +13,14 @@ const PARTS = [
   "{bin,proxy,replica,tests/fuzz,watchdog/driver}/**/!(aborts|quic-hostile).e2e.test.ts",
 ];
 /**
+ * Tests that start many engines with a cache, each of which reserves its size in address space. A process
+ * that had run them all could not start another, because Linux would not grant a copy of its mappings.
+ */
+const CACHES = [
+  "{proxy/filters/cache,tests/fuzz/tenants}/**/*.e2e.test.ts",
+  "proxy/filters/*.e2e.test.ts",
+];
+/**
  * Cluster tests that drive child processes. They change nothing in the test process except its
  * umask.
  */
@@ -53,7 +61,7 @@ process.env["PATH"] = pathWithPeers(process.env["PATH"]);
  * on two cores.
  *
  * Starting a process takes longer than running most test files, so files share processes. Only
- * `.e2e` files that are in none of the lists above get a process each.
+ * `CACHES` and the `.e2e` files that are in none of the lists above get a process each.
  */
 export default defineConfig({
   test: {
@@ -87,10 +95,12 @@ export default defineConfig({
         test: {
           name: "parts",
           include: PARTS,
+          exclude: [...configDefaults.exclude, ...CACHES],
           isolate: false,
           setupFiles: SETUP,
         },
       },
+      { extends: true, test: { name: "caches", include: CACHES, setupFiles: SETUP } },
       {
         extends: true,
         test: {

@@ -31,6 +31,7 @@ beforeAll(async () => {
   engine = await new DockerStandIn().listen();
   consulPorts = await freePorts(3);
   const config = {
+    replica: { tombstone_retention_secs: 1_800 },
     consul: { client: { address: `127.0.0.1:${consulPorts[0]}` }, pull_secs: 0.1 },
     sources: {
       files: { path: "apps" },
@@ -161,6 +162,59 @@ test("patina publish locates an unknown field, and rejects it only with --strict
     code: 0,
     stderr: `typo: check: unknown field, ignored; did you mean "checks"? (${file}:2:2)\n`,
   });
+});
+
+test("patina status warns about a tombstone retention below an hour", async () => {
+  const warning = "replica.tombstone_retention_secs: 1800 seconds is less than an hour";
+  expect((await patina("status")).stdout).toMatch(new RegExp(`^WARNING .*${warning}`, "m"));
+  expect(JSON.parse((await patina("status", "--json")).stdout)).toMatchObject({
+    warnings: [expect.stringContaining(warning)],
+  });
+});
+
+test("patina apply --dry-run checks rules against the published and the declared hostnames", async () => {
+  for (const name of ["kept", "moved"])
+    await worker.api("PUT", `/v1/hostnames/${name}.test`, { app: "plan" });
+  const file = write(
+    "plan.yaml",
+    `hostnames: [{ id: bücher.test, app: plan }, { id: moved.test, app: other }]
+apps:
+  - id: plan
+    settings:
+      routes:
+        - hostnames: [kept.test, xn--bcher-kva.test, moved.test, kept.tset]
+          respond: { status: 403 }
+`,
+  );
+  const { code, stderr } = await patina("apply", file, "--dry-run");
+  expect([code, (await worker.api("GET", "/v1/apps/plan")).status]).toEqual([0, 404]);
+  expect(stderr).toContain(
+    "app plan: settings.routes: the app does not have the hostname moved.test or kept.tset,",
+  );
+});
+
+test("patina explain counts the problems of other apps, and lists its own and those without an app", async () => {
+  const explain = async () =>
+    (await runPatina(["explain", "ledger.test", "--config", edge.configFile])).stdout;
+  write(
+    "apps/two.yaml",
+    "hostnames: [{ id: ledger.test, app: ledger }]\napps: [{ id: wiki, settings: { ip_allow: null } }]",
+  );
+  engine.run("own", { labels: { "patina.app": "ledger", "patina.prot": "80" } });
+  engine.run("foreign", { labels: { "patina.app": "wiki", "patina.prot": "80" } });
+  engine.run("nameless", { labels: { "patina.prot": "80" } });
+  const names = ["two.yaml", "container own", "container foreign", "container nameless"];
+  await until("the edge has the problems", async () => {
+    const { text } = await edge.api("GET", "/v1/fleet");
+    return names.every((name) => text.includes(name));
+  });
+  await until("the edge has the hostname", async () => !(await explain()).includes("no app has"));
+  const explained = await explain();
+  expect(names.filter((name) => explained.includes(name))).toEqual([
+    "container own",
+    "container nameless",
+  ]);
+  expect(explained).toMatch(/^WARNING {2}\d+ problems of other apps are not shown/m);
 });
 
 function patina(...args: string[]): Promise<ProcessExit> {

@@ -12,8 +12,14 @@ import { printDeclaration } from "../../proxy/control/sources/declaration.ts";
 import { DECLARED_KINDS } from "../../proxy/control/sources/source-update.ts";
 import { print, remark } from "../terminal/output.ts";
 import { callApi, requireSuccess, type ApiOptions } from "./client/api-client.ts";
-import { UNUSED_RULE } from "../../proxy/control/objects/documents/rule-warnings.ts";
+import {
+  plannedRuleWarnings,
+  ruleHostnamesIn,
+  UNUSED_RULE,
+} from "../../proxy/control/objects/documents/rule-warnings.ts";
 import { diffObjects } from "./client/object-diff.ts";
+import { listObjects } from "./client/objects-client.ts";
+import type { AppDocument, HostnameDocument } from "../../replica/store/write/objects.ts";
 
 /**
  * Validates all files first, and publishes nothing if one has an error. It then publishes the
@@ -55,7 +61,8 @@ export async function apply(
       throw new PatinaError(error.code, `${label}: ${error.message}`, { cause: error });
     }
   }
-  for (const [app, lines] of ruleWarnings) remark(lines.map((line) => `app ${app}: ${line}`));
+  for (const [app, lines] of dryRun ? await checkRules(api, objects) : ruleWarnings)
+    remark(lines.map((line) => `app ${app}: ${line}`));
   const { created, changed, unchanged } = counts;
   print(
     dryRun
@@ -75,6 +82,29 @@ async function put(
   const ofApp = warnings.filter((line) => /^(?:services?|default_service): /.test(line));
   remark(ofApp.map((line) => `${label}: ${line}`));
   return warnings.filter((line) => UNUSED_RULE.test(line));
+}
+
+/** Checks the rules of the declared apps against the hostnames that they would have after publishing. */
+async function checkRules(
+  api: ApiOptions,
+  objects: readonly FileObject[],
+): Promise<Map<string, readonly string[]>> {
+  const documentsOf = (kind: string) =>
+    objects.flatMap(({ declaration }) => (declaration.kind === kind ? declaration.document : []));
+  const hostnames = documentsOf("hostnames") as HostnameDocument[];
+  const declared = new Set(hostnames.map(({ id }) => id));
+  const warnings = new Map<string, readonly string[]>();
+  for (const { id: app, settings } of documentsOf("apps") as AppDocument[]) {
+    if (ruleHostnamesIn(settings).length === 0) continue;
+    const published = await listObjects<{ id: string }>(api, "hostnames", app);
+    // A file may move a published hostname to another app.
+    const own = [
+      ...published.filter(({ id }) => !declared.has(id)),
+      ...hostnames.filter(({ appId }) => appId === app),
+    ].map(({ id }) => id);
+    warnings.set(app, plannedRuleWarnings(settings, own));
+  }
+  return warnings;
 }
 
 /** Returns the objects in publishing order. Throws `USAGE` with the errors of all files. */

@@ -15,6 +15,7 @@ import { formatListing } from "../terminal/listing.ts";
 import {
   apiTarget,
   configFileOf,
+  configWarningsAbout,
   gossipTarget,
   hasGlobalReplica,
   listenerCertificates,
@@ -92,10 +93,12 @@ export async function status(options: GlobalOptions & { readonly json?: boolean 
   const globalOptions = { config: configFileOf(options), global: true };
   const global = hasGlobalReplica(options) ? await statusOrProblem(globalOptions) : undefined;
   const removed = stateFolder === null ? null : isRemoved(stateFolder, options);
-  if (options.json === true) return printJson({ ...value, removed, global, startup });
+  // The replica receives only the number of seconds, so the unit is checked in the config file.
+  const warnings = configWarningsAbout("replica.tombstone_retention_secs", options);
+  if (options.json === true) return printJson({ ...value, removed, global, startup, warnings });
   if (removed === true) print(`REMOVED  ${REMOVED_TEXT}`);
   if (startup !== undefined) print(`STARTING ${startupText(startup)}`);
-  print(await statusText(value, options));
+  print([...(await statusText(value, options)), ...warnings.map((line) => `WARNING  ${line}`)]);
   if (global === undefined) return;
   const lines =
     "problem" in global

@@ -182,6 +182,14 @@ export function listenerCertificates(options: GlobalOptions): readonly string[] 
   return api.tls === undefined ? files : [...files, api.tls.cert_file];
 }
 
+/** Returns the config's warnings about one key. Empty if the command addresses no host of a config file. */
+export function configWarningsAbout(key: string, options: GlobalOptions): string[] {
+  if (options.adminPath !== undefined || !hasConfig(options)) return [];
+  const file = configFileOf(options);
+  const { warnings } = loadConfig({ file, environment: process.env, mode: "agent" });
+  return warnings.filter((line) => line.includes(` ${key}: `));
+}
+
 /**
  * Returns the checkpoint location: the command's argument, or else `checkpoints.target`. Throws
  * `USAGE` if neither is set.

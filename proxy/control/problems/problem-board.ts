@@ -2,7 +2,13 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { ActorId, DirectMessages } from "../../../replica/types.ts";
-import { criticalFirst, firstProblems, type Problem } from "./problem.ts";
+import {
+  countOfOtherApps,
+  criticalFirst,
+  firstProblems,
+  type Problem,
+  withoutApp,
+} from "./problem.ts";
 import { ANNOUNCE_MS, ProblemExchange, SENT_MAX } from "./problem-exchange.ts";
 import type { SettingScan } from "./setting-scan.ts";
 
@@ -18,6 +24,8 @@ export interface ProblemBoardOptions {
 export interface SourceMessages {
   readonly problems: readonly string[];
   readonly warnings: readonly string[];
+  /** The app of each message that concerns only one. */
+  readonly appByMessage?: ReadonlyMap<string, string>;
 }
 
 /** The hostname that is being explained, and its app or null. */
@@ -48,11 +56,11 @@ export class ProblemBoard {
   }
 
   /** Replaces the problems of one of this host's sources. */
-  setSource(source: string, { problems, warnings }: SourceMessages): void {
+  setSource(source: string, { problems, warnings, appByMessage }: SourceMessages): void {
     const { node } = this.#options;
     const problemOf = (severity: Problem["severity"], text: string): Problem => {
       const message = `The ${source} source on ${node} reports: ${text}`;
-      return { kind: "source", severity, subject: node, message };
+      return { kind: "source", severity, subject: node, message, app: appByMessage?.get(text) };
     };
     this.#bySource.set(source, [
       ...problems.map((text) => problemOf("critical", text)),
@@ -69,12 +77,12 @@ export class ProblemBoard {
   async list(waitMs = SCAN_WAIT_MS): Promise<Problem[]> {
     const ofSettings = await this.#options.settings.ofAll(waitMs);
     const all = criticalFirst([...this.#own(), ...this.#exchange.remoteProblems(), ...ofSettings]);
-    return firstProblems(all, LISTED_MAX, "each worker host");
+    return firstProblems(all, LISTED_MAX, "each worker host").map(withoutApp);
   }
 
   /**
-   * Returns the problems that may affect a route. A rejected declaration has no reliable hostname or app,
-   * so these are all problems of sources, starting with those that mention the route.
+   * Returns the problems that may affect a route. Those that mention the route are first, and those of
+   * other apps are only counted. If no app has the hostname, any rejected declaration may be the cause.
    */
   async forRoute({ host, app }: ExplainedRoute): Promise<Problem[]> {
     const all = criticalFirst([...this.#own(), ...this.#exchange.remoteProblems()]);
@@ -83,7 +91,11 @@ export class ProblemBoard {
       names.some((name) => message.includes(name)) ? "related" : "other",
     );
     const ofApp = app === null ? [] : await this.ofApp(app);
-    return firstProblems([...ofApp, ...related, ...other], EXPLAINED_MAX, this.#options.node);
+    const possible = other.filter((one) => app === null || (one.app ?? app) === app);
+    const { node } = this.#options;
+    const counted = countOfOtherApps(other.length - possible.length, node);
+    const listed = [...ofApp, ...related, ...possible].map(withoutApp);
+    return [...firstProblems(listed, EXPLAINED_MAX - counted.length, node), ...counted];
   }
 
   /** Returns the problems with one app's settings. They contain nothing about other apps. */

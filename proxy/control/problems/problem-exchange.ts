@@ -8,7 +8,9 @@
  *
  *     {"type": "announce", "digest", "count"}
  *     {"type": "request", "digest", "missing": [index, ...]}
- *     {"type": "entry", "digest", "index", "severity", "subject", "message"}
+ *     {"type": "entry", "digest", "index", "severity", "subject", "message", "app"}
+ *
+ * `app` is optional.
  */
 import { hash } from "node:crypto";
 import { parseObject } from "#base/setting-values.ts";
@@ -85,7 +87,8 @@ export class ProblemExchange {
     const remote = this.#remotes.get(sender);
     if (remote?.digest !== digest || !isCount(index) || index >= remote.entries.length) return;
     const known = severity === "warning" ? "warning" : "critical";
-    remote.entries[index] = { kind: "source", severity: known, subject, message };
+    const app = typeof fields["app"] === "string" ? fields["app"] : undefined;
+    remote.entries[index] = { kind: "source", severity: known, subject, message, app };
   }
 
   #receiveAnnouncement(sender: ActorId, digest: string, count: number): void {
@@ -109,7 +112,7 @@ export class ProblemExchange {
       let payload: Uint8Array;
       let lengthMax = DIRECT_PAYLOAD_BYTES_MAX;
       do {
-        const { severity, subject, message } = shortened(problem, lengthMax);
+        const { severity, subject, message, app } = shortened(problem, lengthMax);
         payload = encode({
           type: "entry",
           digest: this.#digest,
@@ -117,6 +120,7 @@ export class ProblemExchange {
           severity,
           subject,
           message,
+          app,
         });
         lengthMax -= SHORTENING_STEP;
       } while (payload.length > DIRECT_PAYLOAD_BYTES_MAX && lengthMax > 0);

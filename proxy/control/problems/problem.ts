@@ -4,6 +4,21 @@ import type { FleetProblem } from "../../table-builder/views/dashboard-types.ts"
 /** A problem of a source is `critical` if something is not published, and a `warning` otherwise. */
 export interface Problem extends FleetProblem {
   readonly kind: "source" | "setting";
+  /** The only app that the problem concerns, if that is known. The views do not receive it. */
+  readonly app?: string | undefined;
+}
+
+export function withoutApp({ app: _app, ...problem }: Problem): Problem {
+  return problem;
+}
+
+/** Returns a problem that stands for `count` problems of other apps, or nothing if there are none. */
+export function countOfOtherApps(count: number, node: string): Problem[] {
+  if (count === 0) return [];
+  const counted =
+    count === 1 ? "1 problem of another app is" : `${count} problems of other apps are`;
+  const message = `${counted} not shown. To list all problems, run patina status on ${node}.`;
+  return [{ kind: "source", severity: "warning", subject: node, message }];
 }
 
 /** Returns at most `count` problems. The last one then counts the rest, which `node` can list. */

@@ -32,6 +32,8 @@ export interface Workload {
 export interface Declared {
   readonly declarations: readonly Declaration[];
   readonly warnings: readonly string[];
+  /** The app that the messages are about, if it is known. */
+  readonly app?: string | undefined;
   /** The reasons why the workload's service is missing from the declarations. */
   readonly problems?: readonly string[];
 }

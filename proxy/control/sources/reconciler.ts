@@ -65,6 +65,7 @@ export class Reconciler {
   #units: ReadonlySet<string> | null = null;
   #sourceProblems: readonly string[] = [];
   #sourceWarnings: readonly string[] = [];
+  #appByMessage: ReadonlyMap<string, string> = new Map();
   #loggedRuleWarnings: ReadonlySet<string> = new Set();
   /** Null until the source has reported its unread units. Sources that define no apps never do. */
   #unread: readonly UnreadUnit[] | null = null;
@@ -119,6 +120,7 @@ export class Reconciler {
     for (const warning of warnings) log.warn?.("source-warning", warning, { source });
     this.#sourceProblems = problems;
     this.#sourceWarnings = currentWarnings ?? this.#sourceWarnings;
+    this.#appByMessage = update.appByMessage ?? this.#appByMessage;
     this.#unread = unread ?? this.#unread;
     for (const [unit, declarations] of changed) this.#declarations.set(unit, declarations);
     if (units !== null) {
@@ -508,7 +510,8 @@ export class Reconciler {
       log.info?.("source-applied", text, { source, published, removed });
     }
     this.#counts = { published: 0, removed: 0 };
-    onPass?.({ objects, problems: [...problems], warnings: this.#sourceWarnings });
+    const appByMessage = new Map([...this.#appByMessage, ...(this.#labelApps?.appByProblem ?? [])]);
+    onPass?.({ objects, problems: [...problems], warnings: this.#sourceWarnings, appByMessage });
   }
 }
 

@@ -57,4 +57,6 @@ export interface SourceUpdate {
   readonly warnings: readonly string[];
   /** The warnings of all units, which are shown but not logged. If absent, the previous ones still apply. */
   readonly currentWarnings?: readonly string[];
+  /** The app of each problem or warning that concerns only one. If absent, the previous map still applies. */
+  readonly appByMessage?: ReadonlyMap<string, string>;
 }

@@ -93,10 +93,10 @@ function startSource(
     publisher,
     holds,
     log,
-    onPass: ({ objects, problems, warnings }) => {
+    onPass: ({ objects, ...messages }) => {
       objectsGauge.set(objects);
-      problemsGauge.set(problems.length);
-      board.setSource(source, { problems, warnings });
+      problemsGauge.set(messages.problems.length);
+      board.setSource(source, messages);
     },
   });
   let worker: Worker | null = null;

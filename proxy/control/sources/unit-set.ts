@@ -8,6 +8,7 @@ interface Unit {
   readonly state: string;
   readonly problems: readonly string[];
   readonly warnings: readonly string[];
+  readonly app?: string | undefined;
 }
 
 export class UnitSet {
@@ -27,14 +28,19 @@ export class UnitSet {
 
   /** Records what a unit declares. An invalid unit declares nothing. `label` starts its messages. */
   set(unit: string, label: string, result: Result<Declared, readonly string[]>): void {
-    const { declarations, warnings, problems: reasons = [] } = result.ok ? result.value : NOTHING;
+    const {
+      declarations,
+      warnings,
+      app,
+      problems: reasons = [],
+    } = result.ok ? result.value : NOTHING;
     const problems = (result.ok ? reasons : result.error).map(
       (line) => `${label} is not published: ${line}`,
     );
     const state = JSON.stringify(declarations.map(({ document: _document, ...rest }) => rest));
     const before = this.#units.get(unit) ?? UNREAD;
     const labeled = warnings.map((line) => `${label}: ${line}`);
-    this.#units.set(unit, { state, problems, warnings: labeled });
+    this.#units.set(unit, { state, problems, warnings: labeled, app });
     if (before.state !== state) this.#changed.set(unit, declarations);
     for (const line of labeled) if (!before.warnings.includes(line)) this.#warnings.push(line);
   }
@@ -53,14 +59,24 @@ export class UnitSet {
   takeUpdate(sourceProblem: string | null = null): SourceUpdate | null {
     const problems = [...this.#units.values()].flatMap((unit) => unit.problems);
     if (sourceProblem !== null) problems.push(sourceProblem);
+    const appByMessage = new Map<string, string>();
+    for (const { app, ...unit } of this.#units.values())
+      if (app !== undefined)
+        for (const line of [...unit.problems, ...unit.warnings]) appByMessage.set(line, app);
     const update = {
+      appByMessage,
       units: this.names,
       changed: this.#changed,
       problems,
       warnings: this.#warnings,
       currentWarnings: [...this.#units.values()].flatMap((unit) => unit.warnings),
     };
-    const summary = JSON.stringify([update.units, problems, update.currentWarnings]);
+    const summary = JSON.stringify([
+      update.units,
+      problems,
+      update.currentWarnings,
+      [...appByMessage.values()],
+    ]);
     if (summary === this.#reported && this.#changed.size + this.#warnings.length === 0) return null;
     [this.#reported, this.#changed, this.#warnings] = [summary, new Map(), []];
     return update;

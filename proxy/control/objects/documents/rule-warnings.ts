@@ -30,6 +30,18 @@ export async function unusedRuleWarnings(
   return warnings;
 }
 
+/** Like `unusedRuleWarnings`, for an app that is not published yet. `own` lists all of its hostnames. */
+export function plannedRuleWarnings(
+  column: string | null | undefined,
+  own: readonly string[],
+): string[] {
+  if (own.length === 0) return [];
+  return SETTINGS.flatMap((setting) => {
+    const unused = unmatched([...new Set(ruleHostnamesIn(column, [setting]))], own);
+    return describeUnused(unused, own).map((text) => `settings.${setting}: ${text}`);
+  });
+}
+
 async function checkHostnames(
   backend: RuleBackend,
   {
@@ -46,22 +58,32 @@ async function checkHostnames(
   const listed = await backend.list("hostnames", { appId, after: "", limit: LISTED_MAX });
   if (listed.length === 0) return [];
   const own = listed.map(({ id }) => id);
-  const matched = new Set([...own, ...own.map(wildcardOf)]);
   const isComplete = own.length < LISTED_MAX;
   const isOwn = async (name: string) => (await backend.get("hostnames", name))?.appId === appId;
   const unused: string[] = [];
-  for (const name of named.filter((one) => !matched.has(one))) {
+  for (const name of unmatched(named, own)) {
     if (unused.length === SHOWN_MAX) break;
-    if (own.includes(wildcardOf(name))) continue;
     // A wildcard rule may match a hostname beyond the end of the list.
     if (!isComplete && name.startsWith("*.")) continue;
     if (!isComplete && ((await isOwn(name)) || (await isOwn(wildcardOf(name))))) continue;
     if ((await hasElsewhere?.(appId, name)) !== true) unused.push(name);
   }
+  return describeUnused(unused, own);
+}
+
+/** Returns the names in rules that match none of an app's hostnames. Either side can be a wildcard. */
+function unmatched(named: readonly string[], own: readonly string[]): string[] {
+  const [exact, wildcards] = [new Set(own), new Set(own.map(wildcardOf))];
+  return named.filter(
+    (name) => !exact.has(name) && !wildcards.has(name) && !exact.has(wildcardOf(name)),
+  );
+}
+
+function describeUnused(unused: readonly string[], own: readonly string[]): string[] {
   if (unused.length === 0) return [];
   const more = own.length > SHOWN_MAX ? " and others" : "";
   return [
-    `the app does not have the hostname ${unused.join(" or ")}, so the rule` +
+    `the app does not have the hostname ${unused.slice(0, SHOWN_MAX).join(" or ")}, so the rule` +
       " for that name protects nothing; correct the rule or add the hostname. The app has" +
       ` ${own.slice(0, SHOWN_MAX).join(", ")}${more}`,
   ];

@@ -49,6 +49,8 @@ interface App {
 }
 
 export class LabelApps {
+  /** The app of each problem that the last `apply` returned. */
+  readonly appByProblem = new Map<string, string>();
   readonly #publisher: Publisher;
   readonly #holds: AppHolds;
   /** Parsed settings, because every pass needs them. */
@@ -70,7 +72,9 @@ export class LabelApps {
   ): Promise<{ admitted: ByUnit; problems: string[]; isWaiting: boolean }> {
     const problems: string[] = [];
     const withheld = new Set<string>();
+    this.appByProblem.clear();
     for (const app of this.#listApps(declarations)) {
+      const before = problems.length;
       const unit = this.#claimOf(app.id)?.unit;
       const isUnread = unit !== undefined && !declarations.has(unit) && (units?.has(unit) ?? true);
       let blocked: readonly Definer[];
@@ -81,6 +85,7 @@ export class LabelApps {
         blocked = app.definers.filter((one) => one.rules.length > 0 && !this.#isPublished(one));
       }
       for (const one of blocked) withheld.add(one.unit);
+      for (const line of problems.slice(before)) this.appByProblem.set(line, app.id);
     }
     const admit = (unit: string, one: Declaration): Declaration | Declaration[] => {
       if (one.kind === "apps") return [];

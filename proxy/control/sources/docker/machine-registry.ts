@@ -69,7 +69,10 @@ export class MachineRegistry {
         ? []
         : [...complete.error, ...warnAboutLostSettings(container)];
     const warnings = complete.ok && state !== "stopped" ? complete.value.warnings : [];
-    return success({ declarations, warnings, problems });
+    // A rejected container has no declarations, so the app is read from its label.
+    const label = container.Config.Labels?.["patina.app"] ?? "";
+    const app = APP_ID.test(label) && label !== imageLabels["patina.app"] ? label : undefined;
+    return success({ declarations, warnings, problems, app });
   }
 
   /** A running container that was renamed keeps its ID, so its successor of that name needs another. */
@@ -89,6 +92,8 @@ export class MachineRegistry {
     return instance !== undefined && instance !== instanceOf(container) && !container.RestartCount;
   }
 }
+
+const APP_ID = /^[\w.:-]{1,128}$/;
 
 function instanceOf({ Id, State }: Container): string {
   return `${Id} ${State.StartedAt ?? ""}`;

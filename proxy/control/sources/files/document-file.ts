@@ -15,6 +15,8 @@ export interface FileObject {
   readonly declaration: Declaration;
   /** The body of the object's API request, which has no ID. */
   readonly body: unknown;
+  /** The file's warnings that are about this object. */
+  readonly warnings: readonly string[];
 }
 
 /** The content of a file. Each error and warning starts with `file:line:column`. */
@@ -75,8 +77,9 @@ export function readDocumentFile(
       const label = `${NOUNS[kind]} ${declaration.document.id}`;
       if (seen.has(label)) reject([...path, "id"], `${label} is defined twice`);
       seen.add(label);
-      for (const line of read.value.warnings) warnings.push(place(line));
-      objects.push({ declaration, body });
+      const own = read.value.warnings.map(place);
+      for (const line of own) warnings.push(line);
+      objects.push({ declaration, body, warnings: own });
     }
   }
   return { objects, errors, warnings, isBlank: parsed.value.length === 0 };

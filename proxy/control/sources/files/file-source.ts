@@ -10,11 +10,14 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import type { Declaration, SourceUpdate, UnreadUnit } from "../source-update.ts";
 import { listDocumentFiles, loadDocumentFile, possibleAppsIn } from "./document-directory.ts";
+import type { FileObject } from "./document-file.ts";
 
 interface LoadedFile {
   readonly fingerprint: string;
   readonly problems: readonly string[];
   readonly warnings: readonly string[];
+  /** The app of each warning. */
+  readonly apps: readonly (readonly [warning: string, app: string])[];
   readonly state: "valid" | "invalid" | "blank";
   /** Describes the apps that an invalid file may define. Empty for other files. */
   readonly unread: readonly UnreadUnit[];
@@ -79,7 +82,16 @@ export class FileSource {
     const unread = [...listing.keys()].flatMap((name) => this.#loaded.get(name)?.unread ?? []);
     if (!isSettled) unread.push({ apps: null, reason: null });
     const currentWarnings = [...this.#loaded.values()].flatMap((file) => file.warnings);
-    return this.#ifNew({ units, changed, unread, problems, warnings, currentWarnings });
+    const appByMessage = new Map(this.#loaded.values().flatMap((file) => file.apps));
+    return this.#ifNew({
+      units,
+      changed,
+      unread,
+      problems,
+      warnings,
+      currentWarnings,
+      appByMessage,
+    });
   }
 
   /** Forgets the deleted files, which removes their objects. Returns the reason if it must wait. */
@@ -115,7 +127,11 @@ export class FileSource {
     // The objects of the last valid version stay published, and so do their warnings.
     const current =
       state === "valid" ? firstLines(path, warnings) : (this.#loaded.get(name)?.warnings ?? []);
-    this.#loaded.set(name, { fingerprint, problems, warnings: current, state, unread });
+    const apps =
+      state === "valid"
+        ? objects.flatMap(appsOfWarnings).slice(0, LINES_MAX)
+        : (this.#loaded.get(name)?.apps ?? []);
+    this.#loaded.set(name, { fingerprint, problems, warnings: current, apps, state, unread });
     if (state !== "valid") return;
     this.#known.add(name);
     update.changed.set(
@@ -139,6 +155,10 @@ export class FileSource {
     this.#reported = summary;
     return update;
   }
+}
+
+function appsOfWarnings({ declaration: { document }, warnings }: FileObject): LoadedFile["apps"] {
+  return warnings.map((line) => [line, "appId" in document ? document.appId : document.id]);
 }
 
 function firstLines(path: string, lines: readonly string[]): readonly string[] {

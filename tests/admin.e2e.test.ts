@@ -158,6 +158,7 @@ test("a second process on the same database exits with code 5 and does not distu
     expect(failures).toEqual([expect.stringContaining(worker.databaseFile)]);
   }
   expect(readFileSync(inForce, "utf8")).toBe(before);
+  expect(readFileSync(join(worker.folder, "patina.node-name"), "utf8")).toBe("worker\n");
   expect((await worker.api("GET", "/v1/status")).status).toBe(200);
 });
 

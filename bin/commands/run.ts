@@ -27,7 +27,7 @@ import { readSupervisorConfig } from "../../watchdog/supervisor/supervisor-confi
 import { loadConfig, stateFolderOf, type LoadedConfig } from "../config/config-file.ts";
 import { databaseGroupsOf } from "../config/database-group.ts";
 import { permissionWarnings } from "../config/file-warnings.ts";
-import { saveNodeName } from "../config/node-name.ts";
+import { saveNodeNameAtStartup } from "../config/node-name.ts";
 import { remark } from "../terminal/output.ts";
 import { environmentOverrides, overridesFromFlags } from "../config/overrides.ts";
 import { crsqlitePath, http3AddonPath, socketsAddonPath, sqlDeadlinePath } from "../setup/paths.js";
@@ -78,7 +78,7 @@ export async function run(
     releaseStateFolder(stateFolder);
     throw error;
   }
-  remark(saveNodeName(config));
+  remark(await saveNodeNameAtStartup(config));
   const permissionNotes = permissionWarnings({ config, stateFolder, ...groups });
   remark(permissionNotes.map((warning) => `patina: ${warning}`));
   // If the inherited sockets match no configured address, the supervisor reports the error.

@@ -51,6 +51,13 @@ export function saveNodeName({ db, replica }: PatinaConfig): string[] {
   }
 }
 
+/** Like `saveNodeName`, but leaves the name to another process that has the database. Startup then fails. */
+export async function saveNodeNameAtStartup(config: PatinaConfig): Promise<string[]> {
+  const { path } = config.db;
+  if (readName(nodeNameFile(path)) === config.replica.node) return [];
+  return existsSync(path) && (await isInUse(path)) ? [] : saveNodeName(config);
+}
+
 /** Converts the system's hostname to a valid `replica.node`. */
 export function defaultNodeName(): string {
   const node = hostname()
@@ -58,6 +65,18 @@ export function defaultNodeName(): string {
     .replace(/^[._-]+/, "")
     .slice(0, NAME_CHARACTERS_MAX);
   return node === "" ? "host" : node;
+}
+
+async function isInUse(databasePath: string): Promise<boolean> {
+  const { lockStore } = await import("../../replica/store/database.ts");
+  try {
+    lockStore(databasePath).close();
+    return false;
+  } catch (error) {
+    // The edge process reports every other reason why the lock cannot be acquired.
+    if (error instanceof PatinaError) return error.code === "STORE_LOCKED";
+    throw error;
+  }
 }
 
 function renameWarning(former: string, node: string): string {

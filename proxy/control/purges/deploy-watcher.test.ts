@@ -32,6 +32,20 @@ test("scaling to zero and back purges nothing, and neither does another app's de
   }
 });
 
+test("a deploy to stopped machines purges once the old version has been replaced", async () => {
+  const { put, purgesAfterPolls } = setUp();
+  put("shop-1", "v1");
+  put("shop-2", "v0", "stopped");
+  await purgesAfterPolls();
+  put("shop-1", "v1", "stopped");
+  put("shop-2", "v2", "stopped");
+  expect(await purgesAfterPolls()).toEqual([]);
+  put("shop-1", "v2", "stopped");
+  expect(await purgesAfterPolls()).toEqual(["shop"]);
+  put("shop-1", "v2");
+  expect(await purgesAfterPolls()).toEqual([]);
+});
+
 test("a purge that fails is retried", async () => {
   const { put, purgesAfterPolls, faults } = setUp();
   put("shop-1", "v1");

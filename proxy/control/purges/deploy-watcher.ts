@@ -3,6 +3,7 @@
  *
  * A deploy is any change to the set of versions that an app's started machines run. A rolling deploy thus
  * counts twice. The second time matters most, because the old machines refill the cache until they stop.
+ * While no machine is started, a deploy is the replacement of a version that was last seen.
  */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
@@ -30,7 +31,7 @@ export interface DeployWatcherOptions {
 export class DeployWatcher {
   readonly #options: DeployWatcherOptions;
   /** The last versions of each app that has the option, or null if they have not been read yet. */
-  readonly #versionsByApp = new Map<string, string | null>();
+  readonly #versionsByApp = new Map<string, readonly string[] | null>();
   /** The IDs of the `apps` rows that have changed since they were read. */
   readonly #changedRows = new Set<string>();
   readonly #deployed = new Set<string>();
@@ -116,12 +117,15 @@ export class DeployWatcher {
     for (const app of apps) {
       const all = rowsByApp.get(app) ?? [];
       const started = all.filter(({ isStarted }) => isStarted);
-      const before = this.#versionsByApp.get(app);
-      // An app that scales to zero and back keeps its cache.
-      if (started.length === 0 && before !== null) continue;
+      const before = this.#versionsByApp.get(app) ?? null;
       const running = started.length > 0 ? started : all;
-      const versions = JSON.stringify(running.map(({ version }) => version).toSorted());
-      if (before !== null && before !== versions) this.#deployed.add(app);
+      const versions = running.map(({ version }) => version).toSorted();
+      if (before !== null) {
+        const isReplaced = all.length > 0 && !new Set(before).isSubsetOf(new Set(versions));
+        // An app that scales to zero and back keeps its cache.
+        if (started.length === 0 && !isReplaced) continue;
+        if (JSON.stringify(before) !== JSON.stringify(versions)) this.#deployed.add(app);
+      }
       this.#versionsByApp.set(app, versions);
     }
   }

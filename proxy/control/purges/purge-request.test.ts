@@ -22,6 +22,16 @@ test("withStoredForms adds a URL without its ignored parameters", () => {
   expect(stored.map(([, value]) => value)).toEqual(["/a?utm_b=1&c", "/a?c", "/d"]);
 });
 
+test.each([null, {}])("withStoredForms covers every query if the settings are %j", (settings) => {
+  const targets = readPurgeRequest({ urls: ["/a?utm_b=1&c", "/d"], tags: ["e?f"] });
+  expect(withStoredForms(targets, settings)).toEqual([
+    ["url", "/a"],
+    ["prefix", "/a?"],
+    ["url", "/d"],
+    ["tag", "e?f"],
+  ]);
+});
+
 test("readPurgeRequest purges a very long URL by its beginning", () => {
   const targets = readPurgeRequest({ urls: [`/${"a".repeat(5_000)}`] });
   expect(targets).toEqual([["prefix", `/${"a".repeat(1_023)}`]]);

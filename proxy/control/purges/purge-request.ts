@@ -42,7 +42,10 @@ export function readPurgeRequest(body: unknown): PurgeTarget[] {
   throw new HttpProblem(422, text);
 }
 
-/** Adds each URL without the query parameters that the app's cache ignores. */
+/**
+ * Adds each URL without the query parameters that the app's cache ignores. If this host lacks the setting,
+ * another region's may ignore any parameter, so a URL with a query is purged with every query and with none.
+ */
 export function withStoredForms(
   targets: readonly PurgeTarget[],
   settings: AppSettings | null,
@@ -50,6 +53,14 @@ export function withStoredForms(
   const options = settings?.["cache"] as { readonly ignore_query?: string[] } | undefined;
   const ignored = namePatternOf(options?.ignore_query);
   return targets.flatMap(([kind, value]): PurgeTarget[] => {
+    const queryAt = kind === "tag" ? -1 : value.indexOf("?");
+    if (options === undefined && queryAt >= 0) {
+      const bare = value.slice(0, queryAt);
+      return [
+        ["url", bare],
+        ["prefix", `${bare}?`],
+      ];
+    }
     const stored = kind === "tag" ? value : withoutParameters(value, ignored);
     return Array.from(new Set([value, stored]), (one) => [kind, one]);
   });

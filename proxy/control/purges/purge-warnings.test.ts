@@ -12,6 +12,7 @@ const APPS: Record<string, AppSettings> = {
   },
   docs: { cache: true, route_from: ["shop"] },
   api: { route_from: ["shop"] },
+  remote: {},
   canary: { split: { to: [{ app: "docs" }, {}] } },
 };
 const HOSTNAMES: Record<string, string> = {
@@ -34,6 +35,8 @@ test.each([
   ["shop", { urls: ["https://shop.test/docs/a?b"] }, "purge docs too"],
   ["shop", { prefixes: ["/do"] }, "purge docs too"],
   ["shop", { all: true }, "purge docs too"],
+  ["shop", { urls: ["//shop.test/a"] }, "is read as a path"],
+  ["remote", { urls: ["https://remote.test/a"] }, "no settings for remote"],
   ["canary", { urls: ["/a"] }, "purge docs too"],
 ])("a purge of %s with %j has a warning", async (app, body, text) => {
   const warnings = await warningsFor(app, readPurgeRequest(body), directory);

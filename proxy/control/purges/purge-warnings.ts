@@ -25,6 +25,10 @@ export async function warningsFor(
     const text = `this host's cluster has no app named ${app}; check the name unless it runs in another region`;
     return [text, ...new Set(warnings)];
   }
+  if (Object.keys(settings).length === 0) {
+    const text = `this host's cluster has no settings for ${app}, so its hostnames and rules were not checked; if a rule routes these URLs to another app, purge that app too`;
+    return [text, ...new Set(warnings)];
+  }
   for (const hostname of new Set(targets.map((target) => partsOf(target).hostname))) {
     const owner = hostname === "" ? app : await ownerOf(hostname, directory);
     // Only the app's own consent counts, so that its token learns nothing about another app's rules.
@@ -48,6 +52,8 @@ function spellingWarning([kind, value]: PurgeTarget): string[] {
   const target = `the ${kind} ${printShort(value)}`;
   if (value.includes("*"))
     return [`the * in ${target} is not a wildcard; purge a prefix to remove several URLs`];
+  if (kind !== "tag" && value.startsWith("//"))
+    return [`${target} is read as a path; to name a hostname, start with https://`];
   return /,(?:%20)?(?:\/|https?:)/.test(value)
     ? [`${target} is one target, not a list; name each target separately`]
     : [];

@@ -81,5 +81,6 @@ function defaultLifetimeOf(candidate: Candidate): number | undefined {
   // Another app's rule must not be able to give one of this app's pages the path of an asset.
   const isOwnPath = request.isRoutedByHost || request.hostApp === lookup.app;
   const target = isOwnPath ? request.target : request.upstreamTarget;
-  return cache.rules.defaultLifetimeOf(target, valuesOf("content-type").join());
+  const contentType = status === 304 ? null : valuesOf("content-type").join();
+  return cache.rules.defaultLifetimeOf(target, contentType);
 }

@@ -8,6 +8,7 @@ import {
 } from "../../../routing/rules/request-path.ts";
 import { pathOf, type RuleRequest } from "../../../routing/rules/rule-request.ts";
 import type { CacheOptions } from "./cache-setting.ts";
+import { isTypeOfExtension } from "./file-types.ts";
 import { namePatternOf, withoutParameters } from "./purges.ts";
 
 export class CacheRules {
@@ -44,14 +45,13 @@ export class CacheRules {
   /**
    * Returns the lifetime in seconds for a response without caching instructions, or undefined. A URL such as
    * `/account/x.css` or `/assets/..%2Faccount` must not trick the cache into storing a user's page.
+   * `contentType` is null for a 304, which has no type and only triggers a fetch of the complete response.
    */
-  defaultLifetimeOf(target: string, contentType: string): number | undefined {
+  defaultLifetimeOf(target: string, contentType: string | null): number | undefined {
     const path = pathOf(target);
     if (this.#lifetimes.length === 0 || AMBIGUOUS_PATH.test(path)) return undefined;
     const extension = /\.(\w{1,16})$/.exec(path)?.[1]?.toLowerCase() ?? "";
-    const isDisguised = PAGE_TYPES.some(
-      ([type, own]) => type.test(contentType) && !own.includes(extension),
-    );
+    const isDisguised = contentType !== null && !isTypeOfExtension(contentType, extension);
     const matching = this.#lifetimes.find(
       ({ paths, extensions }) =>
         paths?.some((one) => isWithin(path, withoutTrailingSlash(one))) !== false &&
@@ -75,8 +75,3 @@ export class CacheRules {
 
 /** Matches dot segments, parameters, and raw or escaped characters at which some servers end a path. */
 const AMBIGUOUS_PATH = /[;\\#]|\/\.\.?(?:\/|$)|%(?:[01].|2[35EF]|3[BF]|5C)/i;
-/** The types of dynamic pages, each with the extensions of its static files. */
-const PAGE_TYPES: readonly (readonly [RegExp, readonly string[]])[] = [
-  [/^[^;]*html/i, ["html", "htm", "xhtml"]],
-  [/^[^;]*json/i, ["json", "map", "webmanifest", "geojson"]],
-];

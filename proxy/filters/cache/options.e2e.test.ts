@@ -22,9 +22,10 @@ describe.each(["HTTP/1.1", "two regions"] as const)("over %s, a default lifetime
     { extensions: [".CSS"], ttl_ms: "1h" },
   ];
   const settings = { cache: { default_lifetimes } };
+  const CSS = { "content-type": "text/css" };
 
   test("applies only to the chosen paths and extensions, in an unambiguous spelling", async () => {
-    const app = await startCachedApp(stack, sending({}), { transport, settings });
+    const app = await startCachedApp(stack, sending(CSS), { transport, settings });
     const chosen = ["/assets/a", "/assets/a%20b?q", "/x/y.css"];
     const others = [
       "/assets2",
@@ -44,6 +45,10 @@ describe.each(["HTTP/1.1", "two regions"] as const)("over %s, a default lifetime
     for (const [headers, status] of [
       [{ "content-type": "text/html" }, 200],
       [{ "content-type": "application/json" }, 200],
+      [{ "content-type": "application/pdf" }, 200],
+      [{ "content-type": "application/xml" }, 200],
+      [{ "content-type": "text/x-component" }, 200],
+      [{ "content-type": "text/plain" }, 200],
       [{}, 404],
       [{}, 302],
       [{ "cache-control": "no-cache" }, 200],
@@ -52,13 +57,18 @@ describe.each(["HTTP/1.1", "two regions"] as const)("over %s, a default lifetime
       [{ expires: "0" }, 200],
       [{ "set-cookie": "a=b" }, 200],
     ] as const) {
-      app.handler = sending(headers, status);
+      app.handler = sending({ ...CSS, ...headers }, status);
       expect([headers, status, await isReused(app, "/me/a.css")]).toEqual([headers, status, false]);
     }
   });
 
+  test("does not apply by extension to a response without a type", async () => {
+    const app = await startCachedApp(stack, sending({}), { transport, settings });
+    expect(await isReused(app, "/me/a.css")).toBe(false);
+  });
+
   test("does not apply if a header rule has removed the machine's instructions", async () => {
-    const app = await startCachedApp(stack, sending({ "cache-control": "max-age=0" }), {
+    const app = await startCachedApp(stack, sending({ ...CSS, "cache-control": "max-age=0" }), {
       transport,
       settings: { ...settings, response_headers: { "cache-control": null } },
     });

@@ -1,5 +1,5 @@
 /** Lets the replica's thread purge the cache that the data-plane threads share. */
-import type { Purge } from "./purges.ts";
+import { inAllSpellings, type Purge } from "./purges.ts";
 import { cacheMemory } from "./shared-memory.ts";
 import { SharedStore } from "./store/shared-store.ts";
 
@@ -25,7 +25,7 @@ export class PurgeOutbox {
     const store = this.#store;
     if (store === null) return;
     if (message.kind === "purges") {
-      for (const purge of message.purges) store.purge(purge);
+      for (const purge of message.purges.flatMap(inAllSpellings)) store.purge(purge);
       return;
     }
     store.isSuspended = true;

@@ -11,6 +11,19 @@ export interface Purge {
   readonly value: string;
 }
 
+/** Returns a purge for each common spelling of the URL's escapes, because the cache stores them separately. */
+export function inAllSpellings(purge: Purge): Purge[] {
+  const { kind, value } = purge;
+  if (kind !== "url" && kind !== "prefix") return [purge];
+  const tildes = [value, value.replaceAll(/%7e/gi, "~"), value.replaceAll("~", "%7E")];
+  const spellings = tildes.flatMap((one) => [
+    one,
+    one.replaceAll(ESCAPE, (escape) => escape.toUpperCase()),
+    one.replaceAll(ESCAPE, (escape) => escape.toLowerCase()),
+  ]);
+  return Array.from(new Set(spellings), (one) => ({ ...purge, value: one }));
+}
+
 /** Returns a pattern for a list of names, each of which may end in `*`, or null if the list is empty. */
 export function namePatternOf(names: readonly string[] = []): RegExp | null {
   const parts = names.map((name) =>
@@ -28,3 +41,6 @@ export function withoutParameters(url: string, ignored: RegExp | null): string {
   if (kept.length === all.length) return url;
   return kept.length === 0 ? url.slice(0, queryAt) : url.slice(0, queryAt + 1) + kept.join("&");
 }
+
+/** A prefix can end in the middle of an escape. */
+const ESCAPE = /%[0-9a-f]{1,2}/gi;

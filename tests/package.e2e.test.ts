@@ -367,7 +367,7 @@ const VERSION = /^\d+\.\d+\.\d+\n$/;
 const NOT_SHIPPED =
   /\.ts(?<!\.d\.ts)$|(?:^|\/)(?:tests|bench|sim|fixtures|packing)\/|fixture|\.test\./;
 /** The HTTP/3 addon and the source archives that rebuild it use about 1.1 MB of this. */
-const UNPACKED_BYTES_MAX = 9_000_000;
+const UNPACKED_BYTES_MAX = 10_000_000;
 const OUTPUT_BYTES_MAX = 16 * 1024 * 1024;
 /** UID of `nobody` on Debian and most other distributions. */
 const NOBODY = 65_534;

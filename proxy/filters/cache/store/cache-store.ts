@@ -160,11 +160,14 @@ export class CacheStore {
     });
   }
 
-  #findVariant(name: EntryName, url: NameHash, key: string): Entry | null {
+  #findVariant(name: EntryName, url: NameHash, key: string, mayRetry = true): Entry | null {
     const { index } = this.shared;
     const id = index.find(index.keyHashOf(url, key), url.high);
-    const entry = id === 0 ? null : this.#read(id);
-    return entry?.key === key && hasName(entry, name) && this.isValid(entry) ? entry : null;
+    if (id === 0) return null;
+    const entry = this.#read(id);
+    if (entry?.key === key && hasName(entry, name) && this.isValid(entry)) return entry;
+    // Another thread may be replacing the entry, so that neither the old nor the new one was live.
+    return mayRetry && this.shared.awaitChange() ? this.#findVariant(name, url, key, false) : null;
   }
 
   /** A wrong rule can only cause a miss, because each key contains the ID of its rule. */

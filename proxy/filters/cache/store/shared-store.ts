@@ -50,6 +50,11 @@ export class SharedStore {
     return this.table.blocksOf(0) * BLOCK_BYTES;
   }
 
+  /** Waits for the change in progress, if there is one. Returns false if that takes too long. */
+  awaitChange(): boolean {
+    return this.#change(STORE_WAIT_MS, () => true) === true;
+  }
+
   /** Needs no lock. A partition that is removed during the call changes the app's count of purges. */
   ticketFor(appId: string, urlText: string): FetchTicket {
     const { index } = this;

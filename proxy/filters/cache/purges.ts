@@ -11,7 +11,7 @@ export interface Purge {
   readonly value: string;
 }
 
-/** Returns a purge for each common spelling of the URL's escapes, because the cache stores them separately. */
+/** Returns a purge for each common spelling of a URL's escapes, which the cache stores separately. */
 export function inAllSpellings(purge: Purge): Purge[] {
   const { kind, value } = purge;
   if (kind !== "url" && kind !== "prefix") return [purge];

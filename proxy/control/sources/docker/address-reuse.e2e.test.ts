@@ -54,6 +54,7 @@ test("a signal that does not stop a container leaves it in service if it cannot 
   breakInspection();
   engine.emit(web, "kill", { signal: "1" });
   await source.hasProblem("container web cannot be inspected, and is left as it is");
+  await source.hasProblem('; check with "docker ps" that the engine responds');
   expect(await source.summary()).toBe("started");
 });
 

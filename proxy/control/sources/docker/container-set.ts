@@ -133,7 +133,8 @@ export class ContainerSet {
           ? "gets no requests until it can be inspected"
           : "cannot be inspected, and is left as it is";
         const name = this.#names.get(id) ?? id.slice(0, 12);
-        this.#options.units.keep(id, `container ${name} ${effect}: ${errorText(error)}`);
+        const fix = errorText(error).endsWith(IMAGE_FIX) ? "" : `; ${ENGINE_FIX}`;
+        this.#options.units.keep(id, `container ${name} ${effect}: ${errorText(error)}${fix}`);
       }
     };
     for (let at = 0; at < ids.length; at += CONCURRENCY)
@@ -226,7 +227,7 @@ export class ContainerSet {
     const record = records.byId.get(id) ?? (await this.#createRecord(container));
     if (record === null && (state !== "started" || isSignalled)) return null;
     if (record === null)
-      throw new Error(`its image ${container.Image} does not exist; recreate the container`);
+      throw new Error(`its image ${container.Image} does not exist; ${IMAGE_FIX}`);
     const imageLabels = inheritedLabelsOf(container, record.inherited);
     const hasNetwork = state === "started" || state === "suspended";
     const chain = hasNetwork ? await networkChainOf(container, engine) : [container];
@@ -281,6 +282,8 @@ function addressIn(declared: Result<Declared, unknown>): string | undefined {
 }
 
 const CONCURRENCY = 8;
+const ENGINE_FIX = 'check with "docker ps" that the engine responds, and start it if it is stopped';
+const IMAGE_FIX = "recreate the container";
 const WITHDRAWN = { state: "stopping", owner: failure("its address is unconfirmed") } as const;
 /** The events after which a container has no address. */
 const EXITS = /^(?:died?|destroy|remove)$/;

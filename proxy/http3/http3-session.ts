@@ -8,6 +8,9 @@
  *
  * Chromium reads a response only after it has sent the complete request, so the addon discards the rest of a
  * rejected upload. If that takes long, a reset makes Chromium retry over TCP, where it reads early responses.
+ *
+ * Chromium also retries any request, even a POST, whose stream is reset before it has read the
+ * response's head. The reset of a response that failed halfway is therefore delayed.
  */
 import {
   NAME_END,
@@ -40,6 +43,12 @@ export interface SessionOwner extends StreamConnection {
   fail(code: "HTTP3_RESETS" | "HTTP3_LOAD"): void;
 }
 
+interface DelayedReset {
+  /** Time at which the reset is sent even if the client cannot read the response's head. */
+  readonly byMs: number;
+  isHeadReadable: boolean;
+}
+
 class RequestStream implements SessionStream {
   readonly number: number;
   readonly receiveWindow = new ReceiveWindow(WINDOW_BYTES);
@@ -62,6 +71,7 @@ class RequestStream implements SessionStream {
   /** Time by which a closing stream must have made progress, and its retained bytes at the last check. */
   closingUntilMs = Infinity;
   retainedBytes = Infinity;
+  delayedReset: DelayedReset | null = null;
 
   constructor(number: number) {
     this.number = number;
@@ -196,8 +206,15 @@ export class Http3Session implements StreamSession {
   reset(stream: RequestStream, code: number): void {
     if (stream.request === null) return;
     const isComplete = code === HTTP2_ERROR.none && stream.hasSentAll;
-    if (!isComplete) this.#abort(stream, ERROR_BY_HTTP2_ERROR.get(code) ?? HTTP3_ERROR.internal);
-    else if (!stream.hasReceivedAll) {
+    if (code === HTTP2_ERROR.internal && shouldDelayReset(stream)) {
+      const { deadlines, settings } = this.#owner.share.parts;
+      const byMs = deadlines.nowMs + settings.times.stalledBodyMs;
+      stream.delayedReset = { byMs, isHeadReadable: false };
+      stream.hasSentAll = true;
+    }
+    if (!isComplete && stream.delayedReset === null) {
+      this.#abort(stream, ERROR_BY_HTTP2_ERROR.get(code) ?? HTTP3_ERROR.internal);
+    } else if (!stream.hasReceivedAll) {
       this.#endpoint.calls.reset(this.#owner.id, stream.number, HTTP3_ERROR.none);
       this.#endpoint.flushSoon();
     }
@@ -260,20 +277,34 @@ export class Http3Session implements StreamSession {
     const { deadlines, settings } = this.#owner.share.parts;
     stream.request = null;
     if (stream.closingUntilMs < Infinity) return;
+    const waitMs = shouldFallBack(stream) ? FALLBACK_MS : settings.times.stalledBodyMs;
     stream.closingUntilMs =
-      deadlines.nowMs + (shouldFallBack(stream) ? FALLBACK_MS : settings.times.stalledBodyMs);
+      deadlines.nowMs + (stream.delayedReset === null ? waitMs : DELAYED_RESET_CHECK_MS);
     this.#owner.deadlineMoved(stream.closingUntilMs);
   }
 
   /** A client that never acknowledges or ends a stream must not be able to keep its memory in use. */
   #checkClosing(stream: RequestStream): void {
     const retainedBytes = this.#endpoint.calls.retainedBytes(this.#owner.id, stream.number);
-    if (stream.isReset) this.#owner.fail("HTTP3_LOAD");
+    if (stream.delayedReset !== null) this.#checkDelayedReset(stream, retainedBytes);
+    else if (stream.isReset) this.#owner.fail("HTTP3_LOAD");
     else if (shouldFallBack(stream)) this.#abort(stream, HTTP3_ERROR.versionFallback);
     else if (retainedBytes >= stream.retainedBytes) this.#abort(stream, HTTP3_ERROR.cancelled);
     stream.retainedBytes = retainedBytes;
     stream.closingUntilMs = Infinity;
     this.#startClosing(stream);
+  }
+
+  /** Sends the reset one check after the head has become readable, so that the client has time to read it. */
+  #checkDelayedReset(stream: RequestStream, retainedBytes: number): void {
+    const delayed = stream.delayedReset as DelayedReset;
+    const isOverdue = this.#owner.share.parts.deadlines.nowMs >= delayed.byMs;
+    if (stream.isReset || delayed.isHeadReadable || isOverdue) {
+      stream.delayedReset = null;
+      return this.#abort(stream, HTTP3_ERROR.internal);
+    }
+    // Retained bytes include an overhead, so they exceed the body until the client acknowledges part of it.
+    delayed.isHeadReadable = stream.hasReceivedAll && retainedBytes <= stream.sentBytes;
   }
 
   /** Accounts for the retained bytes, and for as many added ones as the stream can retain. */
@@ -323,6 +354,13 @@ function shouldFallBack(stream: RequestStream): boolean {
   return stream.isFromChromium && stream.isRejected && !stream.hasReceivedAll && !stream.isReset;
 }
 
+/** Returns true if an immediate reset could make the client retry a request that has had an effect. */
+function shouldDelayReset(stream: RequestStream): boolean {
+  return (
+    stream.isFromChromium && stream.isAnswered && !stream.hasSentAll && !shouldFallBack(stream)
+  );
+}
+
 function sectionOf(status: number, isLast: boolean): (typeof SECTION)[keyof typeof SECTION] {
   if (status === 0) return SECTION.trailers;
   if (status < 200) return SECTION.interimHead;
@@ -341,5 +379,6 @@ const ERROR_BY_HTTP2_ERROR = new Map<number, number>([
 const OTHER_REJECTIONS = [301, 307, 308, 503];
 /** Time for which a rejected upload may continue. A fallback makes Chromium avoid HTTP/3 for minutes. */
 const FALLBACK_MS = 3_000;
+const DELAYED_RESET_CHECK_MS = 100;
 /** Headers are retained until they are acknowledged, so a machine's further 1xx responses are dropped. */
 const INTERIM_RESPONSES_MAX = 4;

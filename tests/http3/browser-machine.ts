@@ -6,6 +6,8 @@ import { join } from "node:path";
 export class BrowserMachine {
   /** The HTTP versions with which clients have sent the requests of the app `site`. */
   readonly versions = new Set<string>();
+  /** Number of requests whose response the machine has aborted. */
+  abortedCount = 0;
   readonly #events = new Map<string, PromiseWithResolvers<void>>();
 
   release(): void {
@@ -21,6 +23,10 @@ export class BrowserMachine {
     response.setHeader("access-control-allow-origin", origin);
     response.setHeader("access-control-allow-credentials", "true");
     response.setHeader("content-type", TYPES[kind] ?? "text/plain");
+    if (kind === "aborted") {
+      this.abortedCount += 1;
+      return void response.write("x".repeat(5_000), () => request.socket.destroy());
+    }
     if (kind === "held" || kind === "unread") this.#event(name).resolve();
     if (kind === "download") response.write(Buffer.alloc(20e6));
     if (kind === "events") response.write("data: first\n\n");

@@ -104,6 +104,14 @@ globalThis.versionOf = (app) => text(urlOf(app, "/open/version"), { credentials:
 
 globalThis.identify = identify;
 
+globalThis.post = (url, length) => summarize(upload(url, length)).catch(({ name }) => name);
+
+/** Opens event streams concurrently, and returns the number that have received a response. */
+globalThis.openStreams = async (count) => {
+  const open = (_, at) => fetch(`/open/events?${at}`);
+  return (await Promise.all(Array.from({ length: count }, open))).filter(({ ok }) => ok).length;
+};
+
 /** Returns a scenario that runs a step before and after its pause. */
 function twice(step) {
   return async (pause) => {

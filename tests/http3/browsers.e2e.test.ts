@@ -7,7 +7,7 @@ import { needs } from "../peer-tests.ts";
 import { until } from "../request-fixture.ts";
 import { IS_FULL } from "../rounds.ts";
 import { BrowserMachine } from "./browser-machine.ts";
-import { startBrowser } from "./browsers.ts";
+import { type Browser, type BrowserName, startBrowser } from "./browsers.ts";
 import { Http3Edge } from "./edge-fixture.ts";
 
 const twice = (result: unknown) => [result, result];
@@ -104,6 +104,53 @@ describe("a browser", needs("nss-tools", ...BROWSERS), () => {
       expect(await browser.evaluate("finishScenarios()")).toEqual(EXPECTED);
     },
   );
+
+  /** Starts a browser that has switched to HTTP/3 for the app `site`. */
+  async function openSite(
+    name: BrowserName,
+    machine: BrowserMachine,
+    options: { userAgent?: string } = {},
+  ): Promise<Browser> {
+    edge.listener = (request, response) => void machine.respond(request, response);
+    await edge.publish(hostnameOf("site", 3), { http3: true });
+    await using stack = new AsyncDisposableStack();
+    const files = {
+      caFile: certificates.files("ca").cert_file,
+      client: certificates.files("client"),
+    };
+    const browser = stack.use(
+      await startBrowser(name, { ...files, hostnames: hostnamesOf(3), ...options }),
+    );
+    await browser.open(`https://${hostnameOf("site", 3)}:${edge.port}/open/page`);
+    const isSwitched = async () => (await browser.evaluate(`versionOf("site")`)) === "3.0";
+    await until("the site is reached over HTTP/3", isSwitched);
+    stack.move();
+    return browser;
+  }
+
+  test.each(BROWSERS)(
+    "%s does not retry a POST whose response the machine aborts",
+    async (name) => {
+      const machine = new BrowserMachine();
+      await using browser = await openSite(name, machine);
+      expect(await browser.evaluate(`post("/open/aborted", 1)`)).toMatch(/Error$/);
+      expect(machine.abortedCount).toBe(1);
+    },
+  );
+
+  test("chromium gets responses to more requests than the stream limit", async () => {
+    await using browser = await openSite("chromium", new BrowserMachine());
+    expect(await browser.evaluate("openStreams(140)")).toBe(140);
+  });
+
+  test("chromium gets the rejection of an upload although its User-Agent is overridden", async () => {
+    const machine = new BrowserMachine();
+    await using browser = await openSite("chromium", machine, { userAgent: "DesktopApp/1.0" });
+    machine.release();
+    for (let round = 0; round < 3; round += 1) {
+      expect(await browser.evaluate(`post("/open/held/rejected", 30e6)`)).toBe("403 no");
+    }
+  });
 });
 
 const USER = `ada:${hashSync("secret", 4)}`;

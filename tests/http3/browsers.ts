@@ -15,6 +15,8 @@ export interface BrowserOptions {
   readonly client: { readonly cert_file: string; readonly key_file: string };
   /** The hostnames for which Chromium accepts the private CA over QUIC. */
   readonly hostnames: readonly string[];
+  /** Overrides Chromium's `User-Agent` and removes its client hints, as the device mode of DevTools does. */
+  readonly userAgent?: string;
 }
 
 export interface Browser extends AsyncDisposable {
@@ -76,6 +78,10 @@ async function startChromium(home: string, launch: Launch, options: BrowserOptio
   const target = await calls.send<object>("Target.createTarget", { url: "about:blank" });
   const session = await calls.send<object>("Target.attachToTarget", { ...target, flatten: true });
   await calls.send("Page.enable", {}, session);
+  const { userAgent } = options;
+  if (userAgent !== undefined) {
+    await calls.send("Emulation.setUserAgentOverride", { userAgent }, session);
+  }
   await calls.send("Browser.setDownloadBehavior", { behavior: "allow", downloadPath: home });
   return {
     async open(url) {

@@ -91,6 +91,22 @@ for (const name of HTTP3_CLIENTS) {
       await expect(stream.read()).rejects.toThrow(/0x102|H3_INTERNAL_ERROR|258/);
     });
 
+    test("an aborted response is reset only after the upload if the client is Chromium", async () => {
+      const { machine, next } = manualMachine();
+      const connection = await (await start({ machine })).connect(name);
+      const headers = { "user-agent": "Mozilla/5.0 Chrome/150.0" };
+      const stream = await connection.open({ method: "POST", headers, hasBody: true });
+      await stream.write("part");
+      const { response } = await next();
+      response.write("part");
+      await stream.response();
+      response.destroy();
+      await sleep(200);
+      await stream.write(Buffer.alloc(500_000));
+      await stream.end();
+      await expect(stream.read()).rejects.toThrow(/0x102|H3_INTERNAL_ERROR|258/);
+    });
+
     test("an early response arrives complete, and its stream is closed although the upload never ends", async () => {
       const machine: RequestListener = (_request, response) => response.writeHead(413).end("no");
       const { connect, edge } = await start({ machine });

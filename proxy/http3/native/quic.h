@@ -70,6 +70,7 @@ typedef struct {
   size_t request_count;
   /* Numbers of the client's request streams that were opened, closed, and replaced by new credit. */
   size_t opened_streams, closed_streams, replaced_streams;
+  size_t surplus_streams; /* Credit for streams that a GOAWAY rejects. See `release_queued_requests`. */
   ngtcp2_mem quic_memory;
   nghttp3_mem http_memory;
   size_t library_bytes;

@@ -14,6 +14,8 @@ enum {
   STREAM_ID_MAX = 1 << 30,
   /* Time for which a request that may have a body waits for it, in case the client waits for a response first. */
   BODY_WAIT_MS = 500,
+  /* Number of requests that `release_queued_requests` moves to another connection. */
+  QUEUED_REQUESTS_MAX = 1024,
 };
 
 /* Part of a response body. The libraries refer to its bytes until they are acknowledged or the stream closes. */
@@ -37,6 +39,7 @@ struct Stream {
   bool is_ignored;       /* Further bytes of the request are dropped. */
   bool is_from_chromium; /* See `stop_request`. */
   bool is_grpc, is_too_large;
+  bool has_authority, is_scheme_after_authority;
   bool has_head, has_ended, has_trailers, is_blocked, is_reset;
 };
 
@@ -103,6 +106,13 @@ static void note_upload(Stream *stream, int32_t token, nghttp3_vec name, nghttp3
     stream->is_grpc = has_text(value, "application/grpc") && !has_text(value, "grpc-web");
   } else if (token == NGHTTP3_QPACK_TOKEN_USER_AGENT) {
     stream->is_from_chromium |= has_text(value, "Chrome/") || has_text(value, "Cronet/");
+  } else if (token == NGHTTP3_QPACK_TOKEN__AUTHORITY) {
+    stream->has_authority = true;
+  } else if (token == NGHTTP3_QPACK_TOKEN__SCHEME) {
+    stream->is_scheme_after_authority = stream->has_authority;
+  } else if (is_text(name, "sec-fetch-mode")) {
+    // This marks a browser. Chromium's order of pseudo-headers identifies it even if its User-Agent is overridden.
+    stream->is_from_chromium |= stream->is_scheme_after_authority;
   } else if (is_text(name, "sec-ch-ua")) {
     stream->is_from_chromium = true;
   } else stream->announces_body |= is_text(name, "expect");
@@ -362,7 +372,7 @@ static void replace_streams(Connection *c) {
   if (owed < limit / 8 && c->opened_streams - c->replaced_streams < limit / 2) return;
   ngtcp2_conn_extend_max_streams_bidi(c->quic, owed);
   c->replaced_streams = c->closed_streams;
-  nghttp3_conn_set_max_client_streams_bidi(c->http, limit + c->replaced_streams);
+  nghttp3_conn_set_max_client_streams_bidi(c->http, limit + c->replaced_streams + c->surplus_streams);
 }
 
 static int open_stream(ngtcp2_conn *quic, int64_t id, void *self) {
@@ -495,9 +505,25 @@ int http_begin(Connection *c) {
   return error != 0 ? error : nghttp3_conn_bind_qpack_streams(http, ids[1], ids[2]);
 }
 
+/*
+ * Chromium never moves a request that waits for stream credit to another connection, but it does retry a rejected
+ * one. The credit must arrive before the first GOAWAY, and ngtcp2 writes MAX_STREAMS before any stream data.
+ */
+static void release_queued_requests(Connection *c) {
+  size_t credit = (size_t)c->endpoint->settings.streams_max + c->replaced_streams;
+  c->surplus_streams = QUEUED_REQUESTS_MAX;
+  ngtcp2_conn_extend_max_streams_bidi(c->quic, c->surplus_streams);
+  nghttp3_conn_set_max_client_streams_bidi(c->http, credit + c->surplus_streams);
+}
+
 /* Stage 1 asks the client to open no more streams, and stage 2 rejects further streams. Each is sent once. */
 int http_go_away(Connection *c, int stage) {
   if (c->http == NULL || stage <= c->goaways_sent) return 0;
+  // A client without stream credit has no new request in transit, so it needs no stage 1.
+  if (c->goaways_sent == 0 && c->opened_streams - c->replaced_streams == (size_t)c->endpoint->settings.streams_max) {
+    release_queued_requests(c);
+    stage = 2;
+  }
   c->goaways_sent = stage;
   return stage == 1 ? nghttp3_conn_submit_shutdown_notice(c->http) : nghttp3_conn_shutdown(c->http);
 }

@@ -10,6 +10,8 @@
  * writer publishes a record with an atomic store after writing its name. Counters are aligned
  * 64-bit floats, so a plain read returns either the old or the new value.
  */
+import { reloadSequence } from "#base/shared-memory/ordering.ts";
+
 export class RecordArena {
   readonly values: Float64Array;
   readonly #words: Int32Array;
@@ -39,12 +41,14 @@ export class RecordArena {
     return this.#bytes.toString("utf8", start, start + this.#nameBytes(slot));
   }
 
-  /**
-   * Returns a number that is unique to the current use of a slot, or 0 if the slot is free. A reader
-   * of records that can be freed compares it before and after reading.
-   */
+  /** Returns a number that is unique to the current use of a slot, or 0 if the slot is free. */
   versionOf(slot: number): number {
     return Atomics.load(this.#words, slot * 2 - 1);
+  }
+
+  /** Returns whether a slot has kept its version during the reads since `versionOf`. */
+  hasVersion(slot: number, version: number): boolean {
+    return reloadSequence(this.#words, slot * 2 - 1) === version;
   }
 
   /** Adds a record whose counters are `initial`, or 0. Returns its slot, or 0 if there is no space. */
@@ -64,7 +68,7 @@ export class RecordArena {
 
   /** Frees a record. Only a name of the same padded length reuses it, so `next` stays valid. */
   free(slot: number): void {
-    Atomics.store(this.#words, slot * 2 - 1, 0);
+    Atomics.exchange(this.#words, slot * 2 - 1, 0);
     this.#freeByUnits.getOrInsert(unitsOf(this.#nameBytes(slot)), []).push(slot);
   }
 

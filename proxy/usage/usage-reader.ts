@@ -84,7 +84,7 @@ export class UsageReader {
         if (version === 0 || appId === undefined) continue;
         const machineId = machines.nameOf(slot);
         const counts = [...machines.values.subarray(slot, slot + MACHINE.app)];
-        if (machines.versionOf(slot) !== version) continue;
+        if (!machines.hasVersion(slot, version)) continue;
         yield { appId, machineId, recordId: version * length + index, counts };
       }
     }

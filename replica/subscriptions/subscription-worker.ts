@@ -144,7 +144,7 @@ class SubscriptionLoop {
     this.#turnedMs = performance.now();
     this.#isAsleep = !this.#subscriptions.isWatching;
     // Re-arm the notification, so that the store wakes this thread at its next commit.
-    if (!this.#isAsleep) Atomics.store(this.#options.commits.isNotified, 0, 0);
+    if (!this.#isAsleep) Atomics.exchange(this.#options.commits.isNotified, 0, 0);
     this.#subscriptions.turn();
     this.#turnWhenDue();
   }

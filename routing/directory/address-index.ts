@@ -5,6 +5,7 @@
  * A removed service leaves a 0 in its slot, because a reader could miss a service that moved to
  * another slot. A full list is compacted into a new one, which then replaces it.
  */
+import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import { readPlace } from "../table/memory/addresses.ts";
 import { SERVICE } from "../table/memory/layout.ts";
 import { ROOT, type TableMemory } from "../table/memory/table-memory.ts";
@@ -30,7 +31,7 @@ export class AddressIndex {
     const record = this.#index.find(address);
     const list = record === 0 ? 0 : Atomics.load(words, record);
     if (list === 0) return [];
-    return (words[list + LIST.services] as number) > max ? null : this.#servicesOf(list);
+    return loadAcquire(words, list + LIST.services) > max ? null : this.#servicesOf(list);
   }
 
   add(service: number): void {
@@ -49,7 +50,7 @@ export class AddressIndex {
     const used = words[list + LIST.used] as number;
     words[list + LIST.slots + used] = service;
     if (used >= SCANNED_MAX) this.#slotByService.set(service, used);
-    words[list + LIST.services] = (words[list + LIST.services] as number) + 1;
+    Atomics.add(words, list + LIST.services, 1);
     Atomics.store(words, list + LIST.used, used + 1);
   }
 
@@ -65,8 +66,7 @@ export class AddressIndex {
     this.#slotByService.delete(service);
     if (slot < 0) return;
     Atomics.store(words, first + slot, 0);
-    words[list + LIST.services] = (words[list + LIST.services] as number) - 1;
-    if (words[list + LIST.services] === 0) this.#removeRecord(record);
+    if (Atomics.sub(words, list + LIST.services, 1) === 1) this.#removeRecord(record);
   }
 
   clear(): void {
@@ -83,7 +83,7 @@ export class AddressIndex {
     const services: number[] = [];
     const end = list + LIST.slots + Atomics.load(words, list + LIST.used);
     for (let at = list + LIST.slots; at < end; at += 1) {
-      const service = words[at] as number;
+      const service = loadAcquire(words, at);
       if (service !== 0) services.push(service);
     }
     return services;

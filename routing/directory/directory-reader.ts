@@ -7,6 +7,7 @@
  * state, its checks and the deny set, and also the removals that take effect while the table is
  * frozen or its thread is being replaced.
  */
+import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import { guessRttMs } from "../pick/distance.ts";
 import { takesTraffic } from "../table/cells/cell-allocator.ts";
 import { HealthCells } from "../table/cells/health-cells.ts";
@@ -93,7 +94,7 @@ export class DirectoryReader {
   revisionOf(app: number): number {
     const { memory, active } = this.#table;
     const { words } = memory;
-    const count = Atomics.load(words, revisionAt(words, words[ROOT.revisions] as number, app));
+    const count = Atomics.load(words, revisionAt(words, loadAcquire(words, ROOT.revisions), app));
     return active * 2 ** 32 + (count >>> 0);
   }
 
@@ -122,9 +123,14 @@ export class DirectoryReader {
     for (const service of services) {
       const machine = words[service + SERVICE.machine] as number;
       const state = Atomics.load(words, machine + MACHINE.state);
-      if (state === 0 || words[service + SERVICE.cell] === 0 || !isLocal(words, machine)) continue;
+      if (
+        state === 0 ||
+        loadAcquire(words, service + SERVICE.cell) === 0 ||
+        !isLocal(words, machine)
+      )
+        continue;
       if (isName(memory, state, "stopped") || isName(memory, state, "destroyed")) continue;
-      const app = words[machine + MACHINE.app] as number;
+      const app = loadAcquire(words, machine + MACHINE.app);
       if (tenant === null) tenant = { app, group: this.groupOf(app) };
       else if (!this.isVisibleTo(tenant, app)) return "shared";
     }
@@ -144,18 +150,18 @@ export class DirectoryReader {
     while (machine !== 0) {
       // A machine that moves during the walk leads into the list of its new app. The move changes
       // the revision, so the incomplete result is not reused.
-      if (words[machine + MACHINE.app] !== app) break;
+      if (loadAcquire(words, machine + MACHINE.app) !== app) break;
       if (isLocal(words, machine)) {
         machines.push(new ListedMachine(memory, machine, this.#distance(machine)));
       }
-      machine = (words[machine + MACHINE.link] as number) & POSITION;
+      machine = loadAcquire(words, machine + MACHINE.link) & POSITION;
     }
     return machines.sort(ListedMachine.compare);
   }
 
   healthOf({ hostCell }: ListedMachine, { cell }: ListedService, nowMs: number): ServiceHealth {
     const cells = this.#cells;
-    const generation = cells.cells[cell * 2 + 1] as number;
+    const generation = loadAcquire(cells.cells, cell * 2 + 1);
     if (!takesTraffic(generation)) return "down";
     const isSuspect =
       (this.#hosts.isAnyDown && this.#hosts.isDown(hostCell)) ||
@@ -168,11 +174,11 @@ export class DirectoryReader {
     const { memory } = this.#table;
     const { words } = memory;
     const origin = this.#origin;
-    const node = words[machine + MACHINE.node] as number;
+    const node = loadAcquire(words, machine + MACHINE.node);
     if (node !== 0) {
       // A host has no RTT samples for itself.
       if (isNarrowText(memory, node + NODE.text, origin.node)) return 0;
-      const measured = this.#hosts.distance(words[node + NODE.cell] as number);
+      const measured = this.#hosts.distance(loadAcquire(words, node + NODE.cell));
       if (measured >= 0) return measured;
     }
     const coordinates = origin.coordinates === undefined ? null : coordinatesOf(words, node);
@@ -198,7 +204,7 @@ function openTable(plan: SharedTablePlan, origin: EdgeLocation, active: number) 
 
 /** Returns false for the gateways of other regions, which the table stores as machines. */
 function isLocal(words: Int32Array, machine: number): boolean {
-  return ((words[machine + MACHINE.link] as number) & OF_SECOND) === 0;
+  return (loadAcquire(words, machine + MACHINE.link) & OF_SECOND) === 0;
 }
 
 /** An address with more services is treated as shared, which bounds the work for one query. */

@@ -36,7 +36,7 @@ export class DirectoryWriter {
     for (const app of apps.all()) apps.touch(app);
     rebuild();
     if (!isEnabled) {
-      memory.words[ROOT.revisions] = 0;
+      Atomics.store(memory.words, ROOT.revisions, 0);
       memory.free(before, REVISIONS);
       return addresses.clear();
     }

@@ -2,6 +2,7 @@
  * Views of a machine and its services in routing table memory. They decode strings only on demand,
  * so they may be used only during a read in which their app's revision is unchanged.
  */
+import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import { ipBytesAt, portAt } from "../table/memory/addresses.ts";
 import { MACHINE, NODE, POSITION, SERVICE } from "../table/memory/layout.ts";
 import { textOfName } from "../table/memory/names.ts";
@@ -21,11 +22,11 @@ export class ListedMachine {
     this.#memory = memory;
     this.#record = record;
     this.rttMs = rttMs;
-    const node = words[record + MACHINE.node] as number;
-    this.hostCell = node === 0 ? 0 : (words[node + NODE.cell] as number);
-    let service = words[record + MACHINE.services] as number;
-    for (; service !== 0; service = (words[service + SERVICE.link] as number) & POSITION) {
-      if (words[service + SERVICE.cell] !== 0)
+    const node = loadAcquire(words, record + MACHINE.node);
+    this.hostCell = node === 0 ? 0 : loadAcquire(words, node + NODE.cell);
+    let service = loadAcquire(words, record + MACHINE.services);
+    for (; service !== 0; service = loadAcquire(words, service + SERVICE.link) & POSITION) {
+      if (loadAcquire(words, service + SERVICE.cell) !== 0)
         this.services.push(new ListedService(memory, service));
     }
   }
@@ -56,7 +57,7 @@ export class ListedService {
   constructor(memory: TableMemory, record: number) {
     this.#memory = memory;
     this.#record = record;
-    this.cell = memory.words[record + SERVICE.cell] as number;
+    this.cell = loadAcquire(memory.words, record + SERVICE.cell);
   }
 
   get name(): string {
@@ -79,9 +80,9 @@ export class ListedService {
 
 /** Returns the string pool offset of a machine's region, which defaults to that of its host. */
 export function regionNameOf(words: Int32Array, machine: number): number {
-  const node = words[machine + MACHINE.node] as number;
+  const node = loadAcquire(words, machine + MACHINE.node);
   return (
-    (words[machine + MACHINE.region] as number) ||
-    (node === 0 ? 0 : (words[node + NODE.region] as number))
+    loadAcquire(words, machine + MACHINE.region) ||
+    (node === 0 ? 0 : loadAcquire(words, node + NODE.region))
   );
 }

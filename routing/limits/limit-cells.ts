@@ -9,6 +9,7 @@
  *
  * Demand is written without atomics, because the next request repeats any lost update.
  */
+import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import { SaltedHash } from "#base/bytes/salted-hash.ts";
 
 export interface LimitCellsPlan {
@@ -107,7 +108,7 @@ export class LimitCells {
    * demand if so.
    */
   isFull(cell: number, inFlight: number, limit: number): boolean {
-    const slot = this.#slotOfCell[cell] as number;
+    const slot = loadAcquire(this.#slotOfCell, cell);
     if (slot === 0) return inFlight >= limit;
     const { words } = this;
     if (inFlight < limit && inFlight < (words[slot + SLOT.share] as number)) return false;
@@ -117,7 +118,7 @@ export class LimitCells {
   }
 
   shareOf(cell: number): number {
-    const slot = this.#slotOfCell[cell] as number;
+    const slot = loadAcquire(this.#slotOfCell, cell);
     return slot === 0 ? WHOLE_LIMIT : (this.words[slot + SLOT.share] as number);
   }
 
@@ -127,7 +128,7 @@ export class LimitCells {
    * lowers a share before it reads the count, so at least one sees the other's write.
    */
   admits(service: LimitedService, inFlight: number, limit: number): boolean {
-    const slot = (this.#slotOfCell[service.cell] as number) || this.#allocateSlot(service, limit);
+    const slot = loadAcquire(this.#slotOfCell, service.cell) || this.#allocateSlot(service, limit);
     if (slot === 0) return true;
     const { words } = this;
     if (words[slot + SLOT.generation] !== service.generation) this.#identify(slot, service);
@@ -139,7 +140,7 @@ export class LimitCells {
 
   /** Records that a request is waiting for this service, if a pick found it full. */
   noteWaiting(cell: number, nowMs: number): void {
-    const slot = this.#slotOfCell[cell] as number;
+    const slot = loadAcquire(this.#slotOfCell, cell);
     if (slot === 0 || this.words[slot + SLOT.skipped] === 0) return;
     this.words[slot + SLOT.waiting] = 1;
     // Fall back to the entire limit if the replica thread has stalled or exited, so that requests

@@ -16,6 +16,7 @@
  *
  * A pick scans an array of candidates ("block") that is sorted by distance, and allocates nothing.
  */
+import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import type { NoPickReason, PickReason } from "../types.ts";
 import type { HealthCells } from "../table/cells/health-cells.ts";
 import type { HostCells } from "../table/cells/host-cells.ts";
@@ -116,7 +117,7 @@ function scan(
     const inFlight = cell === 0 ? 0 : (live[cell * 2] as number);
     // Skip the service if it was disabled after this candidate list was built.
     const generation = words[at + CANDIDATE.generation] as number;
-    if (live[cell * 2 + 1] !== generation) continue;
+    if (loadAcquire(live, cell * 2 + 1) !== generation) continue;
     if ((excluded.length > 0 || query.isFiltered) && context.isExcluded(at, excluded)) continue;
     if (cells.isFull(cell, words[at + CANDIDATE.hard] as number)) {
       full++;

@@ -7,6 +7,7 @@
  * counted. Their `generation` is a hash of app and region, which `../table/cells/health-cells.ts` uses as
  * the key for outlier state.
  */
+import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import type { Candidate } from "../types.ts";
 import { gatewaysBehindOf, gatewaysOf, ROOM } from "../regions/global-rows.ts";
 import { regionsOfApp } from "../table/records/app-regions.ts";
@@ -43,7 +44,7 @@ export class RegionCandidates {
   /** Returns an app's region candidates, sorted by spare capacity first and then by distance. */
   of(app: number): readonly RegionCandidate[] {
     const { words } = this.#memory;
-    if (app === 0 || words[app + APP.regions] === 0) return NONE;
+    if (app === 0 || loadAcquire(words, app + APP.regions) === 0) return NONE;
     const changed = Atomics.load(words, ROOT.regionsChanged);
     const cached = this.#candidatesByApp;
     if (changed !== this.#changed || cached.size === CACHED_MAX) cached.clear();

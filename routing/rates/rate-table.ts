@@ -141,7 +141,8 @@ export class RateTable {
   /** Forgets unreported usage that has drained, which would throttle a client at other edges too late. */
   expireUnreported(nowMs: number): void {
     const times = this.#times;
-    Atomics.store(this.signal, 0, 0);
+    // Unlike a store, the exchange makes the flags of all earlier signals visible.
+    Atomics.exchange(this.signal, 0, 0);
     this.#eachUnreportedBucket((bucket) => {
       this.#lock(bucket);
       this.#unreported[bucket] = 0;
@@ -164,10 +165,10 @@ export class RateTable {
 
   #addUnreported(at: number, usedMs: number): void {
     this.#times[at + UNREPORTED] = (this.#times[at + UNREPORTED] as number) + usedMs;
-    this.#unreported[(at / (SLOTS * SLOT_TIMES)) | 0] = 1;
-    if (Atomics.load(this.signal, 0) === 1) return;
-    Atomics.store(this.signal, 0, 1);
-    Atomics.notify(this.signal, 0);
+    const bucket = (at / (SLOTS * SLOT_TIMES)) | 0;
+    if (this.#unreported[bucket] === 1) return;
+    this.#unreported[bucket] = 1;
+    if (Atomics.exchange(this.signal, 0, 1) === 0) Atomics.notify(this.signal, 0);
   }
 
   #bucketOf({ appLow, low, high }: RateKey): number {

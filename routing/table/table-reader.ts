@@ -8,6 +8,7 @@
  * The result is a thread-local `Candidate` object. It is created the first time a service is picked
  * and then cached, so later picks allocate nothing.
  */
+import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import { GATEWAY_PROTOCOL, protocolSuffix, httpProtocolOf } from "#base/rows/http-protocols.ts";
 import { normaliseHost } from "#base/net/host-port.ts";
 import type {
@@ -172,7 +173,7 @@ export class TableReader implements PickContext {
     const found = this.#found;
     const question = this.#query;
     const route = this.#routeAt(host);
-    const block = route === 0 ? 0 : (words[route + APP.block] as number);
+    const block = route === 0 ? 0 : loadAcquire(words, route + APP.block);
     if (route !== 0) question.rotation = (question.rotation + 1) % ROTATION_PERIOD;
     pickFrom(block, this, question, found);
     result.reason = found.reason;
@@ -202,7 +203,7 @@ export class TableReader implements PickContext {
     const all = this.#regions.of(app);
     if (all.length === 0) return;
     if (isLocal) {
-      if (words[app + APP.block] === 0) result.reason = "onlyElsewhere";
+      if (loadAcquire(words, app + APP.block) === 0) result.reason = "onlyElsewhere";
       return;
     }
     const { excluded, isFiltered } = this.#query;
@@ -319,7 +320,7 @@ export class TableReader implements PickContext {
   settingsOf(host: string): StoredSettings | null {
     this.#begin();
     const { words } = this.memory;
-    const app = words[ROOT.settingsSerial] === 0 ? 0 : this.#appAt(host);
+    const app = loadAcquire(words, ROOT.settingsSerial) === 0 ? 0 : this.#appAt(host);
     const record = detailOf(words, app, APP_DETAILS.settings);
     const settings = record === 0 ? null : this.#settings.read(this.memory, record);
     this.#epochs.advance(this.#reader);
@@ -368,11 +369,11 @@ export class TableReader implements PickContext {
       const isUp = cells.isCurrent(cell, generation) && !cells.isAvoided(cell, nowMs);
       if (isUp || cells.autostart.isRefused(cell, nowMs)) continue;
       const machine = words[(words[at + CANDIDATE.service] as number) + SERVICE.machine] as number;
-      const node = words[machine + MACHINE.node] as number;
+      const node = loadAcquire(words, machine + MACHINE.node);
       if (node === 0 || this.hosts.isDown(words[at + CANDIDATE.host] as number)) continue;
       found.push({
         candidate: this.#candidateAt(at),
-        host: textOfName(memory, words[node + NODE.actor] as number),
+        host: textOfName(memory, loadAcquire(words, node + NODE.actor)),
         isStopped: generation === DORMANT.stopped,
       });
     }
@@ -415,10 +416,7 @@ export class TableReader implements PickContext {
     return this.#filter?.admits(candidate) === false;
   }
 
-  /**
-   * Starts a read and then determines which buffer is active. The atomic load also orders all later
-   * plain loads (see `ReaderEpochs`).
-   */
+  /** Starts a read and then determines which buffer is active. */
   #begin(): void {
     this.#epochs.advance(this.#reader);
     const active = Atomics.load(this.#active, 0);
@@ -438,7 +436,7 @@ export class TableReader implements PickContext {
 
   #blockOf(host: string): number {
     const route = this.#routeAt(host);
-    return route === 0 ? 0 : (this.memory.words[route + APP.block] as number);
+    return route === 0 ? 0 : loadAcquire(this.memory.words, route + APP.block);
   }
 
   #regionsOf(host: string): readonly Candidate[] {
@@ -459,7 +457,9 @@ export class TableReader implements PickContext {
       return parts.service === null ? app : this.#routes.find(app, parts.service);
     }
     const hostname = this.#hostnameAt(host);
-    return hostname === 0 ? 0 : Math.max(0, this.memory.words[hostname + HOSTNAME.route] as number);
+    return hostname === 0
+      ? 0
+      : Math.max(0, loadAcquire(this.memory.words, hostname + HOSTNAME.route));
   }
 
   /** Returns the offset of the app for `host`, even if the app lacks the service that `host` names. */
@@ -470,7 +470,7 @@ export class TableReader implements PickContext {
 
   #hostnameAt(host: string): number {
     const { words } = this.memory;
-    const changed = words[ROOT.hostnamesChanged] as number;
+    const changed = loadAcquire(words, ROOT.hostnamesChanged);
     let hostname = this.#recent.find(host, changed);
     if (hostname === 0) {
       hostname = this.#find(host);
@@ -493,7 +493,7 @@ export class TableReader implements PickContext {
 
   #partsAt(hostname: number): RouteParts | null {
     const { words } = this.memory;
-    const route = words[hostname + HOSTNAME.route] as number;
+    const route = loadAcquire(words, hostname + HOSTNAME.route);
     if (route < 0) return null;
     const app = appOfRoute(words, route);
     const service =
@@ -541,9 +541,9 @@ export class TableReader implements PickContext {
     const { words, floats } = memory;
     const service = words[at + CANDIDATE.service] as number;
     const machine = words[service + SERVICE.machine] as number;
-    const app = words[machine + MACHINE.app] as number;
-    const node = words[machine + MACHINE.node] as number;
-    const hostRegion = node === 0 ? 0 : (words[node + NODE.region] as number);
+    const app = loadAcquire(words, machine + MACHINE.app);
+    const node = loadAcquire(words, machine + MACHINE.node);
+    const hostRegion = node === 0 ? 0 : loadAcquire(words, node + NODE.region);
     const hostCell = words[at + CANDIDATE.host] as number;
     const soft = words[at + CANDIDATE.soft] as number;
     const rttMs = floats[at + CANDIDATE.rtt] as number;
@@ -567,7 +567,7 @@ export class TableReader implements PickContext {
       isRegion: false,
       isGateway: protocol === GATEWAY_PROTOCOL,
       nodeId: node === 0 ? "" : readText(memory, node + NODE.text),
-      region: textOfName(memory, (words[machine + MACHINE.region] as number) || hostRegion),
+      region: textOfName(memory, loadAcquire(words, machine + MACHINE.region) || hostRegion),
       softLimit: soft === NO_LIMIT ? Infinity : soft,
       hardLimit: words[at + CANDIDATE.hard] as number,
       rttMs: Math.round(rttMs * 1_000) / 1_000,

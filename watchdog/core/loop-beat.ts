@@ -160,7 +160,8 @@ export class LoopBeat {
     entry.cells[2] = length;
     entry.cells[3] = isCut ? 1 : 0;
     Atomics.store(entry.cells, 0, ((entry.cells[0] as number) + 1) | 0);
-    // Plain stores are enough, because the sequence number protects the entry.
+    // Plain stores are enough, because the sequence number protects the entry. The reader relies on
+    // these two words only once the loop has stalled, when its stores have long been visible.
     cells[CELL.cursor] = this.#cursor = (this.#cursor + 1) | 0;
     cells[CELL.inProgress] = 1;
   }

@@ -14,6 +14,7 @@
  * | 128..   | Ring of 16 breadcrumbs. Each has Int32 sequence, kind, length and truncation |
  * |         | flag, a Float64 value, and 512 bytes of data                                 |
  */
+import { reloadSequence } from "#base/shared-memory/ordering.ts";
 import type { BreadcrumbRecord, LoopPhase } from "../types.ts";
 
 /**
@@ -152,7 +153,7 @@ function readEntry(region: LoopRegion, position: number): BreadcrumbRecord | nul
   const isCut = entry.cells[3] === 1;
   const value = entry.value[0] ?? 0;
   const bytes = Uint8Array.from(entry.bytes.subarray(0, length));
-  if (Atomics.load(entry.cells, 0) !== before) return null;
+  if (reloadSequence(entry.cells, 0) !== before) return null;
   return { kind, value, bytes, isCut };
 }
 

@@ -38,7 +38,7 @@ export class GuardSweeper {
   async #sweep(): Promise<void> {
     const { backend, appCommits, log } = this.#options;
     let mayHaveGuards = true;
-    Atomics.store(appCommits.isNotified, 0, 0);
+    Atomics.exchange(appCommits.isNotified, 0, 0);
     try {
       ({ existed: mayHaveGuards } = await backend.act({ kind: "sweepGuards" }));
     } catch (error) {

@@ -10,9 +10,9 @@
 import type { MessagePort } from "node:worker_threads";
 
 /**
- * A watcher's handle. The watcher must set `isNotified` to 0 with `Atomics.store` before it reads the
- * database. Earlier commits are then visible to the read, and later commits trigger a new
- * notification. Either side can close the port to end the watch.
+ * A watcher's handle. The watcher must set `isNotified` to 0 with `Atomics.exchange` before it reads the
+ * database. Earlier commits are then visible to the read, which a store would not guarantee, and later
+ * commits trigger a new notification. Either side can close the port to end the watch.
  */
 export interface CommitWatch {
   /** Receives the local `db_version` of each notified commit. */

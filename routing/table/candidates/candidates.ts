@@ -266,7 +266,7 @@ export class Candidates {
       rttMs ??= Math.fround(this.#distance(machine, node, host));
       if (words[service + SERVICE.cell] === 0) {
         const row = () => rows.services.row(service, rows.machines.id(machine));
-        words[service + SERVICE.cell] = cells.allocate(row);
+        Atomics.store(words, service + SERVICE.cell, cells.allocate(row));
       }
       const candidate = { service, host, rttMs, dormancy, isDenied: this.#isDenied(machine, name) };
       if (isChosen) rebuild.byDefault.push(candidate);
@@ -312,7 +312,9 @@ export class Candidates {
     if (portAt(memory, service + SERVICE.address) === 0 || this.isOutside(service)) return;
     const machine = words[service + SERVICE.machine] as number;
     const row = () => rows.services.row(service, rows.machines.id(machine));
-    const cell = (words[service + SERVICE.cell] ||= cells.allocate(row));
+    const cell =
+      (words[service + SERVICE.cell] as number) ||
+      Atomics.store(words, service + SERVICE.cell, cells.allocate(row));
     if (isUp && !this.#isDenied(machine, words[service + SERVICE.name] as number))
       cells.admit(cell);
   }

@@ -9,6 +9,7 @@
  * candidates share a fixed number of records. If two active ones collide, it is possible that
  * neither is ever ejected.
  */
+import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import type { CountedService } from "./service-cells.ts";
 
 /**
@@ -59,15 +60,15 @@ export class HealthCells {
   /** Returns the offset of a service's record, or 0 if it has none. */
   find(cell: number, generation: number): number {
     const at = placeOf(cell, generation);
-    return this.words[at + HEALTH.generation] === generation ? at : 0;
+    return loadAcquire(this.words, at + HEALTH.generation) === generation ? at : 0;
   }
 
   /** Returns the offset of a service's record, creating an empty one if needed. */
   need({ cell, generation }: CountedService): number {
     const at = placeOf(cell, generation);
-    if (this.words[at + HEALTH.generation] === generation) return at;
+    if (loadAcquire(this.words, at + HEALTH.generation) === generation) return at;
     this.words.fill(0, at, at + WORDS);
-    this.words[at + HEALTH.generation] = generation;
+    Atomics.store(this.words, at + HEALTH.generation, generation);
     return at;
   }
 
@@ -82,7 +83,7 @@ export class HealthCells {
    */
   weight(cell: number, generation: number, nowMs: number): number {
     const at = this.find(cell, generation);
-    if (at === 0 || this.words[at + HEALTH.ejections] === 0) return 1;
+    if (at === 0 || loadAcquire(this.words, at + HEALTH.ejections) === 0) return 1;
     const backForMs = nowMs - this.ejectedUntilMs(at);
     if (backForMs < 0) return 0;
     const slowStartMs = this.words[at + HEALTH.slowStartMs] as number;

@@ -14,6 +14,7 @@
  * Hostname and app records are kept small, because an edge also has them for the apps in all other
  * regions.
  */
+import { loadAcquire } from "#base/shared-memory/ordering.ts";
 
 /** Layout of a hostname record, which ends with the hostname string. */
 export const HOSTNAME = {
@@ -65,8 +66,8 @@ export const APP_DETAILS = {
 
 /** Reads a field of an app's `APP_DETAILS`. Returns 0 if the app has no details record. */
 export function detailOf(words: Int32Array, app: number, field: number): number {
-  const details = app === 0 ? 0 : (words[app + APP.details] as number);
-  return details === 0 ? 0 : (words[details + field] as number);
+  const details = app === 0 ? 0 : loadAcquire(words, app + APP.details);
+  return details === 0 ? 0 : loadAcquire(words, details + field);
 }
 
 /** Levels that indicate how many of an app's candidate upstreams need rebuilding. */
@@ -89,7 +90,7 @@ export const ROUTE = { block: 0, app: 1, next: 2, service: 3, hostnames: 4, word
  * if `route` is 0.
  */
 export function appOfRoute(words: Int32Array, route: number): number {
-  const app = route === 0 ? 0 : (words[route + ROUTE.app] as number);
+  const app = route === 0 ? 0 : loadAcquire(words, route + ROUTE.app);
   return app < 0 ? -app : route;
 }
 

@@ -6,10 +6,9 @@
  * which counters are odd and waits until each has changed. Reads that start later cannot find the
  * record. There is no timeout, so a thread can be suspended in the middle of a read indefinitely.
  *
- * This is correct for two reasons. Starting a read, unlinking a record and the first load of a read
- * are sequentially consistent atomic operations. And the supported processors (x64, arm64) do not
- * move later or dependent loads ahead of that first load. A reader therefore needs only one
- * `Atomics.load` after `advance` and can then use plain loads, which saves about 10 ns each.
+ * This is correct because starting a read, following a pointer, unlinking a record and loading the
+ * counters are all sequentially consistent. Either the writer sees the odd counter, or the reader sees
+ * that the record is unlinked. See `loadAcquire` for the rule that readers and the writer must follow.
  */
 
 /** The epoch counters of all reader threads. */

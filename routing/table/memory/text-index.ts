@@ -11,6 +11,7 @@
  * Other threads can do lookups at any time. Slots are updated atomically, and a resized table is
  * filled before it replaces the old one.
  */
+import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import { POSITION } from "./layout.ts";
 import { type TableMemory, SALT } from "./table-memory.ts";
 import { PackedText, wordsOfText } from "./texts.ts";
@@ -49,13 +50,13 @@ export class TextIndex {
   findPacked(packed: PackedText): number {
     const memory = this.#memory;
     const { words } = memory;
-    const index = words[this.#root] as number;
+    const index = loadAcquire(words, this.#root);
     if (index === 0) return 0;
     const count = words[index] as number;
     const textAt = this.#textAt;
     const bits = bitsOf(packed.hash);
     for (let slot = slotOf(packed.hash, count); ; slot = after(slot, count)) {
-      const entry = words[index + HEADER_WORDS + slot] as number;
+      const entry = loadAcquire(words, index + HEADER_WORDS + slot);
       if (entry === 0) return 0;
       if (entry === TOMBSTONE || (entry & ~POSITION) !== bits) continue;
       if (packed.isAt(memory, (entry & POSITION) + textAt)) return entry & POSITION;

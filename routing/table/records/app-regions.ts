@@ -6,6 +6,7 @@
  * app one word. A change creates a new list, so readers see either the complete old list or the
  * complete new one.
  */
+import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import { ROOM, type Room } from "../../regions/global-rows.ts";
 import type { Apps } from "./apps.ts";
 import { APP, MARK } from "../memory/layout.ts";
@@ -97,7 +98,7 @@ export class AppRegions {
 
 /** Returns an app's regions, sorted by name. Safe to call from reader threads. */
 export function regionsOfApp(memory: TableMemory, app: number): readonly ListedRegion[] {
-  const name = memory.words[app + APP.regions] as number;
+  const name = loadAcquire(memory.words, app + APP.regions);
   return name === 0 ? [] : (JSON.parse(textOfName(memory, name)) as ListedRegion[]);
 }
 

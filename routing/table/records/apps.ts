@@ -170,7 +170,7 @@ export class Apps {
     const after = this.#names.intern(service);
     this.#names.release(before);
     if (before === after) return;
-    words[details + APP_DETAILS.service] = after;
+    Atomics.store(words, details + APP_DETAILS.service, after);
     this.touch(app);
   }
 
@@ -198,7 +198,7 @@ export class Apps {
       this.#names.release(name);
       throw error;
     }
-    words[at] = name;
+    Atomics.store(words, at, name);
     this.#names.release(nameBefore);
     this.touch(app);
   }
@@ -274,7 +274,7 @@ export class Apps {
   acquireRoute(app: number, service: string): number {
     const { words } = this.#memory;
     if (service === "") {
-      words[app + APP.state] = (words[app + APP.state] as number) + ONE_HOSTNAME;
+      Atomics.store(words, app + APP.state, (words[app + APP.state] as number) + ONE_HOSTNAME);
       return app;
     }
     this.needDetails(app);
@@ -299,7 +299,8 @@ export class Apps {
   releaseRoute(route: number): void {
     const { words } = this.#memory;
     const app = appOfRoute(words, route);
-    if (route === app) words[app + APP.state] = (words[app + APP.state] as number) - ONE_HOSTNAME;
+    if (route === app)
+      Atomics.store(words, app + APP.state, (words[app + APP.state] as number) - ONE_HOSTNAME);
     const isUnused =
       route === app
         ? (words[app + APP.state] as number) < ONE_HOSTNAME

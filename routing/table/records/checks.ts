@@ -1,4 +1,5 @@
 /** Stores health checks in routing table memory, as one linked list per machine. */
+import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import { CORDON_CHECK } from "#base/rows/cordon.ts";
 import { type CheckRow, isPassing } from "../table-rows.ts";
 import { CHECK, MACHINE, POSITION } from "../memory/layout.ts";
@@ -10,12 +11,12 @@ import { VERSION_ROW } from "#base/rows/machine-version.ts";
 /** Returns a machine's version, or undefined if it has none. Reader threads may call this. */
 export function versionOf(memory: TableMemory, machine: number): string | undefined {
   const { words } = memory;
-  let check = words[machine + MACHINE.checks] as number;
-  for (; check !== 0; check = (words[check + CHECK.link] as number) & POSITION) {
+  let check = loadAcquire(words, machine + MACHINE.checks);
+  for (; check !== 0; check = loadAcquire(words, check + CHECK.link) & POSITION) {
     const isVersion =
       isName(memory, words[check + CHECK.service] as number, VERSION_ROW.service) &&
       isName(memory, words[check + CHECK.name] as number, VERSION_ROW.name);
-    if (isVersion) return textOfName(memory, words[check + CHECK.status] as number);
+    if (isVersion) return textOfName(memory, loadAcquire(words, check + CHECK.status));
   }
   return undefined;
 }
@@ -70,8 +71,8 @@ export class Checks {
     const known = this.find(machine, row);
     if (known !== 0) {
       const before = words[known + CHECK.status] as number;
-      words[known + CHECK.link] = this.next(known) | tag;
-      words[known + CHECK.status] = status;
+      Atomics.store(words, known + CHECK.link, this.next(known) | tag);
+      Atomics.store(words, known + CHECK.status, status);
       this.#names.release(before);
       return before !== status;
     }

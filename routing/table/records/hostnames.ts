@@ -87,7 +87,7 @@ export class Hostnames {
   allowAll(): void {
     const { words } = this.#memory;
     for (const hostname of this.#index.records()) {
-      words[hostname + HOSTNAME.route] = this.routeOf(hostname);
+      Atomics.store(words, hostname + HOSTNAME.route, this.routeOf(hostname));
     }
   }
 

@@ -76,7 +76,7 @@ export class MachineLists {
     const words = this.#words;
     const next = this.next(record);
     const pointer = this.#pointerTo(machine, record);
-    words[pointer] = ((words[pointer] as number) & TAG) | next;
+    Atomics.store(words, pointer, ((words[pointer] as number) & TAG) | next);
     if (machine !== this.#indexed) return;
     this.#recordByKey.delete(this.#keyOf(record));
     this.#pointerByRecord.delete(record);

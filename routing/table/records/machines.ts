@@ -219,7 +219,7 @@ export class Machines {
     const appBefore = hadRow ? (words[machine + MACHINE.app] as number) : 0;
     const nodeBefore = hadRow ? (words[machine + MACHINE.node] as number) : 0;
     const regionBefore = hadRow ? (words[machine + MACHINE.region] as number) : 0;
-    words[machine + MACHINE.region] = region;
+    Atomics.store(words, machine + MACHINE.region, region);
     names.release(regionBefore);
     names.release(stateBefore);
     if (!hadRow || node !== nodeBefore) {
@@ -233,7 +233,7 @@ export class Machines {
     // A reader that finds a state relies on the app and the host, so the state is written last.
     Atomics.store(words, machine + MACHINE.state, state);
     if (!hadRow) words[ROOT.machineRows] = (words[ROOT.machineRows] as number) + 1;
-    words[machine + MACHINE.link] = this.next(machine) | tag;
+    Atomics.store(words, machine + MACHINE.link, this.next(machine) | tag);
     const isSame =
       app === appBefore && node === nodeBefore && region === regionBefore && state === stateBefore;
     if (isSame) return machine;
@@ -246,9 +246,9 @@ export class Machines {
   #joinApp(app: number, machine: number): void {
     const { words } = this.#memory;
     const first = this.first(app);
-    words[machine + MACHINE.app] = app;
+    Atomics.store(words, machine + MACHINE.app, app);
     words[machine + MACHINE.previous] = 0;
-    words[machine + MACHINE.link] = first;
+    Atomics.store(words, machine + MACHINE.link, first);
     if (first !== 0) words[first + MACHINE.previous] = machine;
     this.#setFirst(app, machine);
   }
@@ -269,7 +269,7 @@ export class Machines {
     if (previous === 0) this.#setFirst(app, next);
     else {
       const link = words[previous + MACHINE.link] as number;
-      words[previous + MACHINE.link] = (link & TAG) | next;
+      Atomics.store(words, previous + MACHINE.link, (link & TAG) | next);
     }
   }
 
@@ -285,7 +285,7 @@ export class Machines {
     nodes.removeMachine(machine);
     names.release(words[machine + MACHINE.region] as number);
     names.release(words[machine + MACHINE.state] as number);
-    words[machine + MACHINE.state] = 0;
+    Atomics.store(words, machine + MACHINE.state, 0);
     words[ROOT.machineRows] = (words[ROOT.machineRows] as number) - 1;
   }
 

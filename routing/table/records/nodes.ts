@@ -2,6 +2,7 @@
  * Stores hosts in routing table memory. A host has a record if it has a `nodes` row or if a machine
  * refers to it.
  */
+import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import type { ActorId } from "../../../replica/types.ts";
 import type { Coordinates } from "../../types.ts";
 import type { NodeRow } from "../table-rows.ts";
@@ -22,7 +23,8 @@ export interface NodeParts {
 /** Returns a host's coordinates, or null if they are unknown. Reader threads may call this. */
 export function coordinatesOf(words: Int32Array, node: number): Coordinates | null {
   if (node === 0) return null;
-  for (let at = 0; at < 4; at += 1) DEGREE_WORDS[at] = words[node + NODE.latitude + at] as number;
+  for (let at = 0; at < 4; at += 1)
+    DEGREE_WORDS[at] = loadAcquire(words, node + NODE.latitude + at);
   const [latitude, longitude] = [DEGREES[0] as number, DEGREES[1] as number];
   return Number.isNaN(latitude + longitude) ? null : { latitude, longitude };
 }
@@ -70,7 +72,7 @@ export class Nodes {
     this.#writeReal(node + NODE.latitude, Number.NaN);
     this.#writeReal(node + NODE.longitude, Number.NaN);
     this.#index.add(node);
-    this.#memory.words[node + NODE.cell] = this.#hosts.take(id);
+    Atomics.store(this.#memory.words, node + NODE.cell, this.#hosts.take(id));
     return node;
   }
 
@@ -135,8 +137,8 @@ export class Nodes {
       names.release(words[node + field] as number);
     }
     words[node + NODE.link] = ((words[node + NODE.link] as number) & POSITION) | tag;
-    words[node + NODE.actor] = actor;
-    words[node + NODE.region] = region;
+    Atomics.store(words, node + NODE.actor, actor);
+    Atomics.store(words, node + NODE.region, region);
     words[node + NODE.kind] = kind;
     this.#writeReal(node + NODE.latitude, latitude);
     this.#writeReal(node + NODE.longitude, longitude);
@@ -162,7 +164,7 @@ export class Nodes {
   /** Adds a machine to its host's list. `node` is 0 if the machine has no host. */
   addMachine(node: number, machine: number): void {
     const { words } = this.#memory;
-    words[machine + MACHINE.node] = node;
+    Atomics.store(words, machine + MACHINE.node, node);
     words[machine + MACHINE.previousOfNode] = 0;
     words[machine + MACHINE.nextOfNode] = 0;
     if (node === 0) return;
@@ -231,7 +233,7 @@ export class Nodes {
   #writeReal(at: number, value: number): void {
     const { words } = this.#memory;
     this.#real[0] = value;
-    words[at] = this.#realWords[0] as number;
-    words[at + 1] = this.#realWords[1] as number;
+    Atomics.store(words, at, this.#realWords[0] as number);
+    Atomics.store(words, at + 1, this.#realWords[1] as number);
   }
 }

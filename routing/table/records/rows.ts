@@ -164,7 +164,7 @@ export class Rows {
     if (streams.isResetting(stream)) {
       const stale = streams.staleTag(stream);
       for (const link of this.#links()) {
-        if (((words[link] as number) & TAG) === stale) words[link] = (words[link] as number) ^ MARK;
+        if (((words[link] as number) & TAG) === stale) Atomics.xor(words, link, MARK);
       }
       this.regions.retag(stale);
     }

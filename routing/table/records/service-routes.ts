@@ -7,6 +7,7 @@
  * newest routes of a long list are also in a hash table. Those routes carry the `INDEXED` bit, and a
  * lookup switches to the hash table at the first of them.
  */
+import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import { APP, APP_DETAILS, detailOf, ROUTE } from "../memory/layout.ts";
 import { isName, type Names } from "../memory/names.ts";
 import { ROOT, type TableMemory } from "../memory/table-memory.ts";
@@ -27,7 +28,11 @@ export class RouteFinder {
     const memory = this.#memory;
     const { words } = memory;
     let route = detailOf(words, app, APP_DETAILS.routes);
-    for (; route !== 0 && !isIndexed(words, route); route = words[route + ROUTE.next] as number) {
+    for (
+      ;
+      route !== 0 && !isIndexed(words, route);
+      route = loadAcquire(words, route + ROUTE.next)
+    ) {
       if (isName(memory, words[route + ROUTE.service] as number, service)) return route;
     }
     return route === 0 ? 0 : routeOfEntry(words, this.#index.find(keyOf(app, service)));
@@ -105,7 +110,7 @@ export class ServiceRoutes {
         link = route + ROUTE.next;
         continue;
       }
-      words[link] = this.next(route);
+      Atomics.store(words, link, this.next(route));
       if (isIndexed(words, route)) this.#index.remove(this.#index.find(this.#keyOf(app, route)));
       this.#names.release(words[route + ROUTE.service] as number);
       this.#memory.free(route, ROUTE.words);
@@ -139,7 +144,7 @@ function headOf(words: Int32Array, app: number): number {
 }
 
 function isIndexed(words: Int32Array, route: number): boolean {
-  return ((words[route + ROUTE.hostnames] as number) & INDEXED) !== 0;
+  return (loadAcquire(words, route + ROUTE.hostnames) & INDEXED) !== 0;
 }
 
 function routeOfEntry(words: Int32Array, entry: number): number {

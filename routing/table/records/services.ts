@@ -80,7 +80,7 @@ export class Services {
     const isSameProtocol =
       before !== 0 && words[before + SERVICE.protocol] === this.#names.find(row.protocol);
     if (isSameProtocol && address.isAt(this.#memory, before + SERVICE.address)) {
-      words[before + SERVICE.link] = this.next(before) | tag;
+      Atomics.store(words, before + SERVICE.link, this.next(before) | tag);
       if (words[before + SERVICE.soft] === soft && words[before + SERVICE.hard] === hard) return;
       beforeChange();
       words[before + SERVICE.soft] = soft;

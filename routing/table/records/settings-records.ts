@@ -12,7 +12,7 @@ export function writeSettings(memory: TableMemory, column: string): number {
   text.pack(column, 0, 0);
   const record = memory.allocate(TEXT + text.size);
   const { words } = memory;
-  words[record] = words[ROOT.settingsSerial] = (words[ROOT.settingsSerial] as number) + 1;
+  words[record] = Atomics.add(words, ROOT.settingsSerial, 1) + 1;
   text.write(memory, record + TEXT);
   return record;
 }

@@ -2,6 +2,7 @@
  * Allocates the records of the shared store, and keeps them in their lists. Methods that change a list or a
  * chain require the lock.
  */
+import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import { IS_POISONING, poison } from "../../../sockets/poison.ts";
 import {
   BLOCK_BYTES,
@@ -31,13 +32,13 @@ export class RecordTable {
     this.#words = new Int32Array(memory.blocks);
   }
 
-  /** Reads a field of `RECORD`. */
+  /** Reads a field of `RECORD`. Lookups do so without the lock, so these accesses are ordered. */
   get(id: number, field: number): number {
-    return this.#records[id * RECORD_WORDS + field] as number;
+    return loadAcquire(this.#records, id * RECORD_WORDS + field);
   }
 
   set(id: number, field: number, value: number): void {
-    this.#records[id * RECORD_WORDS + field] = value;
+    Atomics.store(this.#records, id * RECORD_WORDS + field, value);
   }
 
   /** Reads a word of a block, such as a field of `PARTITION`. */

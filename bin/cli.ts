@@ -16,6 +16,7 @@ import { addDbCommands } from "./commands/definitions/db-commands.ts";
 import { addRequestCommands } from "./commands/definitions/request-commands.ts";
 import { addCacheCommands } from "./commands/definitions/cache-commands.ts";
 import { addUsageCommand } from "./commands/definitions/usage-commands.ts";
+import { addGrantCommands } from "./commands/definitions/grant-commands.ts";
 import { addBlockListCommands } from "./commands/definitions/blocklist-commands.ts";
 import { addPasswordCommands } from "./commands/definitions/password-commands.ts";
 import { addTokenCommands } from "./commands/definitions/token-commands.ts";
@@ -161,6 +162,7 @@ export function program(): Command {
   addPatinaCommands(patina);
   addObjectCommands(patina);
   addBlockListCommands(patina);
+  addGrantCommands(patina);
   addRequestCommands(patina);
   addCacheCommands(patina);
   addUsageCommand(patina);

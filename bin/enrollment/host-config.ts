@@ -5,7 +5,12 @@ import { PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { gossipSection } from "../../replica/config.ts";
 import { ipPort } from "../../replica/config-fields.ts";
-import type { GossipSettings, JoinGrant } from "../../proxy/control/enrollment/protocol.ts";
+import type {
+  GossipSettings,
+  JoinGrant,
+  JoinResponse,
+  RestrictedJoin,
+} from "../../proxy/control/enrollment/protocol.ts";
 import { setKey } from "../config/config-file.ts";
 import { environmentOverrides, overridesFromFlags, type Override } from "../config/overrides.ts";
 import { EDGE_KEY, EDGE_SECRETS } from "../../proxy/control/enrollment/ca-directory.ts";
@@ -15,7 +20,7 @@ export type HostAddresses = Readonly<Record<AddressKey, string>>;
 type AddressKey = keyof ReturnType<typeof defaultAddresses>;
 
 export interface HostConfigSource {
-  readonly grant: JoinGrant;
+  readonly grant: JoinResponse;
   readonly addresses: HostAddresses;
   /** The data directory, relative to the config file or absolute. */
   readonly dataPath: string;
@@ -44,12 +49,46 @@ export function hostConfigText({
   signer,
   set = [],
 }: HostConfigSource): string {
-  const { host, gossip, globalGossip, signers } = grant;
+  const { host, signers } = grant;
   const config: Record<string, unknown> = {
     replica: { node: host.name, region: host.region },
     db: { path: join(dataPath, "patina.db") },
     ...(host.role === "edge" && { proxy: { http: addresses["proxy.http"] } }),
     api: { addr: addresses["api.addr"] },
+    ...("members" in grant
+      ? restrictedTables(grant, dataPath)
+      : memberTables(grant, { addresses, dataPath })),
+  };
+  config["renewal"] = { signers };
+  if (signer !== undefined) config["signer"] = signer;
+  for (const override of overridesFromFlags(set)) {
+    if (!isAddress(override)) setKey(config, override.key.split("."), override.value);
+  }
+  const sections = Object.entries(config).map(([name, table]) => {
+    const comment = (COMMENTS[name] ?? []).map((line) => `# ${line}\n`).join("");
+    return `${comment}${stringify({ [name]: table }).trim()}\n`;
+  });
+  const command = host.role === "edge" ? "patina run" : "patina agent";
+  const header = `# Start this host with \`${command}\`. \`patina check\` prints every key with its value.\n`;
+  return [header, ...sections].join("\n");
+}
+
+function restrictedTables({ members }: RestrictedJoin, dataPath: string): Record<string, unknown> {
+  const fileOf = (name: string): string => join(dataPath, TLS_DIRECTORY.cluster, name);
+  const files = {
+    ca_file: fileOf("ca.pem"),
+    cert_file: fileOf("client.pem"),
+    key_file: fileOf("host.key"),
+  };
+  return { uplink: { members, ...files } };
+}
+
+function memberTables(
+  grant: JoinGrant,
+  { addresses, dataPath }: Pick<HostConfigSource, "addresses" | "dataPath">,
+): Record<string, unknown> {
+  const { host, gossip, globalGossip } = grant;
+  const config: Record<string, unknown> = {
     gossip: gossipTable(gossip, {
       addr: addresses["gossip.addr"],
       external: host.cluster.address,
@@ -68,20 +107,11 @@ export function hostConfigText({
     };
   }
   if (grant.edgePublicKey !== null) {
-    config["certificates"] = { edge_key_file: join(dataPath, EDGE_KEY_FILE[host.role]) };
+    config["certificates"] = {
+      edge_key_file: join(dataPath, EDGE_KEY_FILE[host.role === "edge" ? "edge" : "worker"]),
+    };
   }
-  config["renewal"] = { signers };
-  if (signer !== undefined) config["signer"] = signer;
-  for (const override of overridesFromFlags(set)) {
-    if (!isAddress(override)) setKey(config, override.key.split("."), override.value);
-  }
-  const sections = Object.entries(config).map(([name, table]) => {
-    const comment = (COMMENTS[name] ?? []).map((line) => `# ${line}\n`).join("");
-    return `${comment}${stringify({ [name]: table }).trim()}\n`;
-  });
-  const command = host.role === "edge" ? "patina run" : "patina agent";
-  const header = `# Start this host with \`${command}\`. \`patina check\` prints every key with its value.\n`;
-  return [header, ...sections].join("\n");
+  return config;
 }
 
 function gossipTable(
@@ -150,7 +180,8 @@ const COMMENTS: Readonly<Record<string, readonly string[]>> = {
   ],
   global: ["The cluster of all regions' edges, and the gateway for requests from other regions."],
   certificates: ["This key encrypts the certificates that you add with `patina certs add`."],
-  renewal: ["These hosts renew the gossip certificates automatically."],
+  uplink: ["This host is restricted. It sends its machines to one of these members, over TCP."],
+  renewal: ["These hosts renew this host's certificates automatically."],
   signer: [
     "This host has the CA keys and issues certificates, over TCP. Back up `ca_dir`.",
     "Set `allow_join = false` to stop accepting join tokens. Renewals continue.",

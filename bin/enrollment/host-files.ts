@@ -14,7 +14,7 @@ import { dirname, join, relative, resolve } from "node:path";
 import { PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { EDGE_SECRETS } from "../../proxy/control/enrollment/ca-directory.ts";
-import type { JoinRequest } from "../../proxy/control/enrollment/protocol.ts";
+import type { JoinGrant, JoinRequest, Role } from "../../proxy/control/enrollment/protocol.ts";
 import { writePrivately } from "../../proxy/control/enrollment/record-files.ts";
 import { storeRemovals } from "../../proxy/removals/removal-store.ts";
 import { clientAddress } from "../../proxy/sockets/core/client-address.ts";
@@ -91,6 +91,28 @@ export async function writeHostFiles(
   source: Omit<HostConfigSource, "dataPath">,
 ): Promise<void> {
   const { grant } = source;
+  if ("members" in grant) {
+    const directory = join(dataDirectory, TLS_DIRECTORY.cluster);
+    await writePrivately(join(directory, "host.key"), keys.cluster.keyPem);
+    await writePrivately(join(directory, "ca.pem"), grant.authorities);
+    await writePrivately(join(directory, "client.pem"), grant.client);
+  } else await writeMemberFiles(dataDirectory, keys, grant);
+  const draft = `${configFile}.new`;
+  try {
+    await writePrivately(draft, hostConfigText({ ...source, dataPath }));
+    const { config } = loadConfig({ file: draft });
+    if ("removals" in grant) await storeRemovals(stateFolderOf(config), grant.removals);
+    renameSync(draft, configFile);
+  } finally {
+    rmSync(draft, { force: true });
+  }
+}
+
+async function writeMemberFiles(
+  dataDirectory: string,
+  keys: HostKeys,
+  grant: JoinGrant,
+): Promise<void> {
   for (const cluster of ["cluster", "global"] as const) {
     const credentials = grant[cluster];
     if (credentials === null) continue;
@@ -106,19 +128,10 @@ export async function writeHostFiles(
   if (grant.host.role === "worker" && grant.edgePublicKey !== null) {
     await writePrivately(join(dataDirectory, EDGE_KEY_FILE.worker), grant.edgePublicKey);
   }
-  const draft = `${configFile}.new`;
-  try {
-    await writePrivately(draft, hostConfigText({ ...source, dataPath }));
-    const { config } = loadConfig({ file: draft });
-    await storeRemovals(stateFolderOf(config), grant.removals);
-    renameSync(draft, configFile);
-  } finally {
-    rmSync(draft, { force: true });
-  }
 }
 
 /** Returns the command that starts a host. */
-export function startCommandOf(role: "edge" | "worker", options: GlobalOptions): string {
+export function startCommandOf(role: Role, options: GlobalOptions): string {
   return `patina ${role === "edge" ? "run" : "agent"}${configFlagOf(options)}`;
 }
 

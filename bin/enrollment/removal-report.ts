@@ -1,8 +1,8 @@
-/** Sends the removals of a name to every joined host, and describes which of them enforce it. */
+/** Sends the removals of a name to every member, and describes which of them enforce it. */
 import { visibleText } from "#base/text/visible-text.ts";
 import type { ClusterAuthorities } from "../../proxy/control/enrollment/ca-directory.ts";
 import { activeHosts } from "../../proxy/control/enrollment/host-registry.ts";
-import type { HostRecord } from "../../proxy/control/enrollment/protocol.ts";
+import { isRestricted, type HostRecord } from "../../proxy/control/enrollment/protocol.ts";
 import type { RemovalIssuer } from "../../proxy/control/enrollment/removal-issuer.ts";
 import { issueSignerCertificate } from "../../proxy/control/enrollment/signer-certificates.ts";
 import {
@@ -23,7 +23,7 @@ export async function sendRemovals(
   issuer: RemovalIssuer,
 ): Promise<HostOutcome[]> {
   const { name } = removed;
-  const members = [...activeHosts(await hosts.list()), removed];
+  const members = [...activeHosts(await hosts.list()), removed].filter((one) => !isRestricted(one));
   const global = await directory.global();
   const byCluster = Map.groupBy(members, ({ region }) => (global === null ? "" : region));
   const results = [...byCluster].map(async ([region, some]) => {

@@ -31,6 +31,7 @@ import {
 import { autostartSection } from "./autostart-section.ts";
 import { dnsSection } from "./dns-section.ts";
 import { checkEnrollment, renewalSection, signerSection } from "./enrollment-sections.ts";
+import { uplinkSection } from "./uplink-section.ts";
 import { type CertificatesConfig, certificatesSection } from "./certificates-section.ts";
 import { type GlobalConfig, globalSection } from "./global-section.ts";
 import { type ListeningConfig, portConflicts } from "./port-conflicts.ts";
@@ -349,6 +350,7 @@ const sections = {
   global: globalSection.optional(),
   signer: signerSection.optional(),
   renewal: renewalSection.optional(),
+  uplink: uplinkSection.optional(),
 };
 
 /** Schema of an edge's config file. */

@@ -71,19 +71,26 @@ export const renewalSection = z.strictObject({
 export type SignerConfig = z.infer<typeof signerSection>;
 type RenewalConfig = z.infer<typeof renewalSection>;
 
-/** Rejects `[signer]` and `[renewal]` unless gossip uses the kind of certificates that a signer issues. */
+/** Rejects `[signer]` and `[renewal]` unless the host uses the kind of certificates that a signer issues. */
 export function checkEnrollment(
   config: {
     readonly gossip: GossipConfig;
     readonly signer?: SignerConfig | undefined;
     readonly renewal?: RenewalConfig | undefined;
+    readonly uplink?: object | undefined;
   },
   context: z.RefinementCtx,
 ): void {
-  if (config.signer === undefined && config.renewal === undefined) return;
   const reject = (path: string[], message: string): void =>
     context.addIssue({ code: "custom", path, input: undefined, message });
   const { standalone, plaintext, tls } = config.gossip;
+  if (config.uplink !== undefined) {
+    const reason = "because [uplink] makes this a restricted host";
+    if (!standalone) reject(["gossip", "standalone"], `true, ${reason}`);
+    if (config.signer !== undefined) reject(["signer"], `no such section, ${reason}`);
+    return;
+  }
+  if (config.signer === undefined && config.renewal === undefined) return;
   if (standalone || plaintext || tls?.ca_file === undefined || tls.client === undefined) {
     reject(
       ["gossip", "tls"],

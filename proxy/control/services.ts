@@ -10,6 +10,7 @@ import { CERTIFICATES_DECLARATIONS } from "./certificates/declarations.ts";
 import { CHECKS_DECLARATIONS } from "./checks/declarations.ts";
 import { CORROSION_DECLARATIONS } from "./corrosion/declarations.ts";
 import { ENROLLMENT_DECLARATIONS } from "./enrollment/declarations.ts";
+import { GRANTS_DECLARATIONS } from "./grants/declarations.ts";
 import { OBJECTS_DECLARATIONS } from "./objects/declarations.ts";
 import { PURGES_DECLARATIONS } from "./purges/declarations.ts";
 import { SOURCES_DECLARATIONS } from "./sources/declarations.ts";
@@ -31,6 +32,10 @@ export const SERVICES: readonly ServiceEntry[] = [
   {
     ...OBJECTS_DECLARATIONS,
     load: async () => (await import("./objects/service.ts")).OBJECTS_SERVICE,
+  },
+  {
+    ...GRANTS_DECLARATIONS,
+    load: async () => (await import("./grants/service.ts")).GRANTS_SERVICE,
   },
   {
     ...TOKENS_DECLARATIONS,

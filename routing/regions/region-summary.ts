@@ -21,6 +21,7 @@
  * missing rows, but does not remove or overwrite unexpected rows. It republishes everything after
  * the split.
  */
+import { grantKeyOf } from "#base/rows/grants.ts";
 import { idToGuard } from "#base/rows/route-guards.ts";
 import { SaltedHash } from "#base/bytes/salted-hash.ts";
 import type { RowChange, StreamNumber, TableRow } from "../types.ts";
@@ -374,11 +375,12 @@ function rankOf(nodeId: string): number {
 }
 
 /**
- * Returns whether a row guards a machine. Only the machine's own region, which checks access again,
+ * Returns whether a row guards a machine or is a grant. Only the machine's own region, which checks access again,
  * needs it.
  */
 function isRegional({ table, key }: NameKey): boolean {
-  return table === "apps" && idToGuard(String(key[0]))?.kind === "machines";
+  const id = String(key[0]);
+  return table === "apps" && (idToGuard(id)?.kind === "machines" || grantKeyOf(id) !== null);
 }
 
 /** Returns whether two rows route to the same app and service with the same settings. */

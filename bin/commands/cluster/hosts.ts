@@ -1,6 +1,7 @@
 /** `patina hosts`: lists the hosts that have joined, and removes hosts. */
 import { errorText, PatinaError } from "#base/errors.ts";
-import type { HostRecord } from "../../../proxy/control/enrollment/protocol.ts";
+import { splitHostPort } from "#base/net/host-port.ts";
+import { isRestricted, type HostRecord } from "../../../proxy/control/enrollment/protocol.ts";
 import { RemovalIssuer } from "../../../proxy/control/enrollment/removal-issuer.ts";
 import { exchangeHosts } from "../../../proxy/control/enrollment/signer-peers.ts";
 import { storeRemovals } from "../../../proxy/removals/removal-store.ts";
@@ -14,23 +15,22 @@ import { apiTarget, type GlobalOptions } from "../client/targets.ts";
 export async function list(options: GlobalOptions & { readonly json?: boolean }): Promise<void> {
   const { hosts, removed } = await (await openSigningHost(options)).hosts.list();
   const removedIds = new Set(removed);
-  const views = hosts.map(({ id, name, role, region, cluster, joinedAtMs }) => ({
+  const views = hosts.map(({ id, name, role, region, pool, cluster, joinedAtMs }) => ({
     name,
     role,
     region,
-    address: cluster.address,
+    pool,
+    address: role === "restricted" ? splitHostPort(cluster.address).host : cluster.address,
     state: removedIds.has(id) ? "removed" : "joined",
     joinedAt: new Date(joinedAtMs).toISOString(),
   }));
   if (options.json === true) return printJson(views);
-  const rows = views.map(({ name, role, region, address, state }) => [
-    name,
-    role,
-    region,
-    address,
-    state,
-  ]);
-  print(alignColumns([["NAME", "ROLE", "REGION", "ADDRESS", "STATE"], ...rows]));
+  const hasPools = views.some(({ pool }) => pool !== undefined);
+  const rows = views.map(({ name, role, region, address, state, pool = "-" }) => {
+    return [name, role, region, address, state, ...(hasPools ? [pool] : [])];
+  });
+  const head = ["NAME", "ROLE", "REGION", "ADDRESS", "STATE", ...(hasPools ? ["POOL"] : [])];
+  print(alignColumns([head, ...rows]));
 }
 
 /**
@@ -86,7 +86,9 @@ async function exchangeWithSigners(host: SigningHost): Promise<string[]> {
 async function describeSecrets(record: HostRecord, host: SigningHost): Promise<string[]> {
   const { name, role, tokenId } = record;
   const lines: string[] = [];
-  if (tokenId === null || name === host.node || host.signer.peers.length > 0) {
+  if (isRestricted(record)) {
+    lines.push(`A host that joins as ${name} gets any grant of that name. See patina grants list.`);
+  } else if (tokenId === null || name === host.node || host.signer.peers.length > 0) {
     lines.push(`If ${name} is or was a signer, it has the CA keys. Rotate the CA in that case.`);
   }
   if (role === "edge" && (await host.directory.edgePublicKey()) !== null) {

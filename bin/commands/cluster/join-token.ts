@@ -17,6 +17,7 @@ interface TokenOptions {
   readonly newRegion?: boolean;
   readonly reusable?: boolean;
   readonly name?: string;
+  readonly pool?: string;
   readonly addr?: string;
 }
 
@@ -46,13 +47,14 @@ export async function createToken(host: SigningHost, options: TokenOptions): Pro
   const region = nameFlag("--region", options.region ?? host.region).toLowerCase();
   const name = options.name === undefined ? null : nameFlag("--name", options.name);
   const ip = options.addr === undefined ? null : ipFlag("--addr", options.addr);
+  const pool = poolOf(options);
   if (options.newRegion === true) await addRegion(host, region);
   const { pin } = (await authoritiesOf(host, region)).current;
   const nowMs = Date.now();
   for (const { id, expiresAtMs } of await tokens.list()) {
     if (expiresAtMs < nowMs - TTL_MAX_MS) await tokens.revoke(id);
   }
-  const terms = { role, region, name, ip, isReusable, expiresAtMs: nowMs + ttlMs };
+  const terms = { role, region, pool, name, ip, isReusable, expiresAtMs: nowMs + ttlMs };
   return await tokens.create({ ...terms, signer: advertisedAddressOf(signer) }, pin);
 }
 
@@ -66,11 +68,12 @@ export async function list(options: GlobalOptions & { readonly json?: boolean })
     )
     .filter(({ id, isReusable }) => isReusable || !usedIds.has(id))
     .toSorted((left, right) => left.expiresAtMs - right.expiresAtMs)
-    .map(({ id, role, region, isReusable, name, ip, expiresAtMs }) => {
+    .map(({ id, role, region, pool, isReusable, name, ip, expiresAtMs }) => {
       return {
         id,
         role,
         region,
+        pool,
         isReusable,
         name,
         ip,
@@ -91,6 +94,16 @@ export async function revoke(id: string, options: GlobalOptions): Promise<void> 
   }
   await tokens.revoke(id);
   print(`Revoked ${id}. Hosts that have already joined with it are not affected.`);
+}
+
+/** Grants refer to a restricted host by its name or pool, so its token must have one of them. */
+function poolOf({ role, name, pool }: TokenOptions): string | undefined {
+  if (role !== "restricted" && pool !== undefined)
+    throw usageError("--pool needs --role restricted");
+  if (role === "restricted" && (name ?? pool) === undefined) {
+    throw usageError("a restricted host cannot choose its name; add --name, --pool or both");
+  }
+  return pool === undefined ? undefined : nameFlag("--pool", pool);
 }
 
 /**

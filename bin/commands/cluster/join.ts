@@ -7,7 +7,7 @@ import { z } from "zod";
 import { PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { decodeToken, type JoinToken } from "../../../proxy/control/enrollment/join-tokens.ts";
-import { joinGrant, type JoinRequest } from "../../../proxy/control/enrollment/protocol.ts";
+import { joinResponse, type JoinRequest } from "../../../proxy/control/enrollment/protocol.ts";
 import {
   parseJson,
   readIfPresent,
@@ -51,21 +51,26 @@ export async function join(text: string, options: HostOptions): Promise<void> {
   const body: JoinRequest = {
     token: { id: token.id, secret: token.secret },
     name,
+    canBeRestricted: true,
     ...keyRequestsOf(keys, addressesOf(localAddress, options.set)),
   };
   const grant = await callSigner(
     { ...connection, authority },
-    { path: "/v1/join", body, response: joinGrant },
+    { path: "/v1/join", body, response: joinResponse },
   );
 
-  const { role, region, cluster } = grant.host;
+  const { role, region, pool, cluster } = grant.host;
   const ip = splitHostPort(cluster.address).host;
   // Behind NAT, the host cannot listen on the address that the signer has certified.
   const addresses = addressesOf(isOwnAddress(ip) ? ip : localAddress, options.set);
   await writeHostFiles(paths, keys, { grant, addresses, set: options.set });
   rmSync(pendingFile);
+  if (options.name !== undefined && options.name !== grant.host.name)
+    remark("--name was ignored, because the join token determines the name of this host");
+  const kind = role === "restricted" ? "restricted host" : role;
+  const inPool = pool === undefined ? "" : ` and the pool ${pool}`;
   print([
-    `Joined as the ${role} ${grant.host.name} at ${ip}, in the region ${region}.`,
+    `Joined as the ${kind} ${grant.host.name} at ${ip}, in the region ${region}${inPool}.`,
     `  config  ${relative(".", paths.configFile)}`,
     "",
     "Start this host:",

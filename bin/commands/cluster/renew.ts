@@ -1,4 +1,4 @@
-/** `patina tls renew`: renews a joined host's gossip certificates without waiting until they are due. */
+/** `patina tls renew`: renews a joined host's certificates without waiting until they are due. */
 import { PatinaError } from "#base/errors.ts";
 import { renewCertificates } from "../../../proxy/control/enrollment/renewal.ts";
 import { loadConfig, stateFolderOf } from "../../config/config-file.ts";
@@ -9,11 +9,12 @@ import { configFileOf, type GlobalOptions } from "../client/targets.ts";
 export async function renew(options: GlobalOptions): Promise<void> {
   const file = configFileOf(options);
   const { config } = loadConfig({ file, environment: process.env, mode: "agent" });
-  if (config.renewal === undefined || config.gossip.tls === undefined) {
+  const files = config.uplink ?? config.gossip.tls;
+  if (config.renewal === undefined || files === undefined) {
     const reason = "only hosts that were set up by patina init or patina join can renew";
     throw new PatinaError("USAGE", `${file} has no [renewal] section; ${reason}`);
   }
-  requireOwner(config.gossip.tls.cert_file);
+  requireOwner(files.cert_file);
   const source = { ...config, stateFolder: stateFolderOf(config) };
   const { signer, replaced } = await renewCertificates(source, { nowMs: Date.now(), force: true });
   print([`Renewed by the signer at ${signer}:`, ...replaced.map((path) => `  ${path}`)]);

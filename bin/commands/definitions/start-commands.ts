@@ -27,7 +27,7 @@ export function addStartCommands(patina: Command): void {
   const init = patina
     .command("init")
     .description("create a cluster, with this host as its first member")
-    .addOption(roleOption("role of this host", "edge"))
+    .addOption(roleOption("role of this host", ["edge", "worker"]).default("edge"))
     .option("--region <region>", "region of this host", "local")
     .option("--cluster-per-region", "give each region its own cluster, and the edges a global one")
     .option("--addr <ip>", "IP address to listen on (default: the first external IPv4 address)")
@@ -58,12 +58,18 @@ function addTokenCommands(patina: Command): void {
   tokens
     .command("create")
     .description("create a token and print the command that uses it")
-    .addOption(roleOption("role of the new host", "worker"))
+    .addOption(
+      roleOption("role of the new host", ["edge", "worker", "restricted"]).default("worker"),
+    )
+    .option("--pool <pool>", "pool of the new restricted host, whose grant it gets")
     .option("--region <region>", "region of the new host (default: this host's region)")
     .option("--new-region", "with a cluster per region, create the region's CA")
     .option("--ttl <duration>", "time until the token expires, at most 720h", "1h")
     .option("--reusable", "allow any number of hosts to join until the token expires")
-    .option("--name <name>", "node name of the new host (default: the host chooses)")
+    .option(
+      "--name <name>",
+      "node name of the new host (default: the host chooses, or POOL-RANDOM)",
+    )
     .option("--addr <ip>", "IP address of the new host (default: the one it connects from)")
     .action(async (_options, command: Command) => (await load()).create(command.optsWithGlobals()));
   tokens
@@ -116,6 +122,6 @@ function addHostFlags(command: Command): Command {
     .option("--set <key=value...>", "add a key to the config, such as proxy.http=0.0.0.0:80");
 }
 
-function roleOption(description: string, role: "edge" | "worker"): Option {
-  return new Option("--role <role>", description).choices(["edge", "worker"]).default(role);
+function roleOption(description: string, roles: readonly string[]): Option {
+  return new Option("--role <role>", description).choices(roles);
 }

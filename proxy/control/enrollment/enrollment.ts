@@ -26,6 +26,8 @@ interface EnrollmentOptions {
   readonly stateFolder: string;
   readonly replica: Pick<Replica, "gossipAddress" | "clusterId" | "status">;
   readonly log: Logger;
+  /** See `Grants.obstacleTo`. */
+  readonly restrictedObstacle?: ((name: string) => Promise<string | null>) | undefined;
 }
 
 /** Resolves after the signer's first attempt to listen, if this host is a signer. */
@@ -61,11 +63,12 @@ export async function attemptRenewal(
 ): Promise<boolean> {
   // If the certificates cannot be read, the failure needs attention too.
   let isDue = true;
+  const kind = config.uplink === undefined ? "gossip" : "uplink";
   try {
     isDue = await isRenewalDue(config, nowMs);
     const { signer, replaced: files } = await renewCertificates(config, { nowMs, signal });
     if (files.length > 0) {
-      const text = `installed new gossip certificates or CAs from the signer at ${signer}`;
+      const text = `installed new ${kind} certificates or CAs from the signer at ${signer}`;
       log.info?.("certificate-renewed", text, { signer, files });
     }
     return true;
@@ -73,10 +76,10 @@ export async function attemptRenewal(
     if (signal.aborted) return false;
     const reason = errorText(error).replaceAll("\n", "; ");
     if (isDue || isRemoval(error)) {
-      const text = `the gossip certificates cannot be renewed, and will expire: ${reason}`;
+      const text = `the ${kind} certificates cannot be renewed, and will expire: ${reason}`;
       log.error("certificate-renewal-failed", text);
     } else {
-      const text = `the gossip certificates are not due yet, but a renewal would fail: ${reason}`;
+      const text = `the ${kind} certificates are not due yet, but a renewal would fail: ${reason}`;
       log.warn?.("signer-unreachable", text);
     }
     return false;
@@ -107,7 +110,8 @@ async function keepRenewing(
   }
 }
 
-function createSigner(signerConfig: SignerConfig, { config, replica, log }: EnrollmentOptions) {
+function createSigner(signerConfig: SignerConfig, options: EnrollmentOptions) {
+  const { config, replica, log, restrictedObstacle } = options;
   const gossip = {
     ...sharedSettingsOf(config.gossip),
     bootstrap: [replica.gossipAddress],
@@ -117,7 +121,12 @@ function createSigner(signerConfig: SignerConfig, { config, replica, log }: Enro
   };
   const globalGossip = config.global === undefined ? null : sharedSettingsOf(config.global.gossip);
   const own = { region: config.replica.region, gossip, globalGossip };
-  const signer = new Signer({ config: signerConfig, own, nowMs: () => Date.now() });
+  const signer = new Signer({
+    config: signerConfig,
+    own,
+    restrictedObstacle,
+    nowMs: () => Date.now(),
+  });
   return { signer, server: new SignerServer({ config: signerConfig, signer, log }) };
 }
 

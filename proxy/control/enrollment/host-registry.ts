@@ -1,11 +1,11 @@
 /**
  * The hosts that have joined, stored in the signer's `hosts` directory. `ID.json` is a host's record,
- * and `ID.removed` marks the host as removed. Files are only ever added, so commands and the running
+ * or `ID.restricted` for a restricted host, which a signer of 0.2 must not read. `ID.removed` marks the host as removed. Files are only ever added, so commands and the running
  * signer need no lock, and two signers merge their lists by taking the union.
  */
 import { stat } from "node:fs/promises";
 import { join } from "node:path";
-import { hostId, hostRecord, type HostList, type HostRecord } from "./protocol.ts";
+import { hostId, hostRecord, isRestricted, type HostList, type HostRecord } from "./protocol.ts";
 import { listIfPresent, readIfPresent, readRecord, writePrivately } from "./record-files.ts";
 
 export class HostRegistry {
@@ -21,9 +21,10 @@ export class HostRegistry {
   async list(): Promise<HostList> {
     const list: HostList = { hosts: [], removed: [] };
     for (const file of await listIfPresent(this.#directory)) {
-      const [, id = "", kind] = /^([0-9a-f]{40})\.(json|removed)$/.exec(file) ?? [];
+      const [, id = "", kind] = /^([0-9a-f]{40})\.(json|restricted|removed)$/.exec(file) ?? [];
       if (kind === "removed") list.removed.push(id);
-      const record = kind === "json" ? (this.#cache.get(id) ?? (await this.find(id))) : null;
+      if (kind === "removed" || kind === undefined) continue;
+      const record = this.#cache.get(id) ?? (await this.find(id));
       if (record !== null) list.hosts.push(record);
     }
     list.hosts.sort((left, right) => left.joinedAtMs - right.joinedAtMs);
@@ -31,7 +32,9 @@ export class HostRegistry {
   }
 
   async find(id: string): Promise<HostRecord | null> {
-    const record = await readRecord(this.#fileOf(id, "json"), hostRecord);
+    const record =
+      (await readRecord(this.#fileOf(id, "json"), hostRecord)) ??
+      (await readRecord(this.#fileOf(id, "restricted"), hostRecord));
     if (record !== null) this.#cache.set(id, record);
     return record;
   }
@@ -48,7 +51,8 @@ export class HostRegistry {
   }
 
   async add(record: HostRecord): Promise<void> {
-    await writePrivately(this.#fileOf(record.id, "json"), JSON.stringify(record));
+    const extension = isRestricted(record) ? "restricted" : "json";
+    await writePrivately(this.#fileOf(record.id, extension), JSON.stringify(record));
   }
 
   async remove(id: string): Promise<void> {
@@ -63,7 +67,7 @@ export class HostRegistry {
     for (const record of other.hosts) if (!known.has(record.id)) await this.add(record);
   }
 
-  #fileOf(id: string, extension: "json" | "removed"): string {
+  #fileOf(id: string, extension: "json" | "restricted" | "removed"): string {
     return join(this.#directory, `${hostId.parse(id)}.${extension}`);
   }
 }

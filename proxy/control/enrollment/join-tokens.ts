@@ -8,7 +8,7 @@ import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { z } from "zod";
 import { hostPort, name } from "../../../replica/config-fields.ts";
-import { role, tokenId } from "./protocol.ts";
+import { isRestricted, role, tokenId } from "./protocol.ts";
 import { listIfPresent, readRecord, writePrivately } from "./record-files.ts";
 
 /** The contents of a token. `pin`, `id` and `secret` are hexadecimal. */
@@ -26,9 +26,10 @@ const tokenRecord = z.object({
   signer: hostPort,
   role,
   region: name,
+  pool: name.optional(),
   expiresAtMs: z.int(),
   isReusable: z.boolean(),
-  /** The node name that the host gets, or null if the host chooses it. */
+  /** The node name that the host gets, or null if the host chooses it. A restricted host never does. */
   name: name.nullable(),
   /** The IP address that the host gets, or null for the address that it connects from. */
   ip: z.string().nullable(),
@@ -38,7 +39,10 @@ export type TokenRecord = z.infer<typeof tokenRecord>;
 /** The conditions that the operator attaches to a token. */
 type TokenTerms = Omit<TokenRecord, "id" | "secretHash">;
 
-/** The tokens in a signer's `tokens` directory. */
+/**
+ * The tokens in a signer's `tokens` directory, as `ID.json`. Those for restricted hosts are in
+ * `ID.restricted`, because a signer of 0.2 would consider them damaged.
+ */
 export class TokenStore {
   readonly #directory: string;
 
@@ -51,7 +55,8 @@ export class TokenStore {
     const id = randomBytes(6).toString("hex");
     const secret = randomBytes(24).toString("hex");
     const record: TokenRecord = { id, secretHash: hashOf(secret).toString("hex"), ...terms };
-    await writePrivately(this.#fileOf(id), JSON.stringify(record));
+    const extension = isRestricted(terms) ? "restricted" : "json";
+    await writePrivately(this.#fileOf(id, extension), JSON.stringify(record));
     return encodeToken({ signer: terms.signer, pin, id, secret });
   }
 
@@ -60,7 +65,9 @@ export class TokenStore {
     id,
     secret,
   }: Pick<JoinToken, "id" | "secret">): Promise<TokenRecord | null> {
-    const record = await readRecord(this.#fileOf(id), tokenRecord);
+    const record =
+      (await readRecord(this.#fileOf(id, "json"), tokenRecord)) ??
+      (await readRecord(this.#fileOf(id, "restricted"), tokenRecord));
     const expected = record === null ? Buffer.alloc(32) : Buffer.from(record.secretHash, "hex");
     return timingSafeEqual(hashOf(secret), expected) ? record : null;
   }
@@ -68,7 +75,7 @@ export class TokenStore {
   async list(): Promise<TokenRecord[]> {
     const records: TokenRecord[] = [];
     for (const file of await listIfPresent(this.#directory)) {
-      if (!file.endsWith(".json")) continue;
+      if (!file.endsWith(".json") && !file.endsWith(".restricted")) continue;
       const record = await readRecord(join(this.#directory, file), tokenRecord);
       if (record !== null) records.push(record);
     }
@@ -76,11 +83,12 @@ export class TokenStore {
   }
 
   async revoke(id: string): Promise<void> {
-    await rm(this.#fileOf(id), { force: true });
+    await rm(this.#fileOf(id, "json"), { force: true });
+    await rm(this.#fileOf(id, "restricted"), { force: true });
   }
 
-  #fileOf(id: string): string {
-    return join(this.#directory, `${tokenId.parse(id)}.json`);
+  #fileOf(id: string, extension: "json" | "restricted"): string {
+    return join(this.#directory, `${tokenId.parse(id)}.${extension}`);
   }
 }
 

@@ -6,12 +6,15 @@
  *     /v1/renew   authenticated by a host certificate  {}          -> Renewal
  *     /v1/hosts   authenticated by a signer certificate HostList   -> HostList
  *
+ * A restricted host receives a RestrictedJoin and a RestrictedRenewal instead.
+ *
  * Both sides validate every message. Unknown fields are dropped, so that releases can be mixed.
  */
 import { createPublicKey, type KeyObject, type X509Certificate } from "node:crypto";
 import { z } from "zod";
 import { hostPort, ipPort, name } from "../../../replica/config-fields.ts";
 import { SIGNERS_MAX } from "../../config/enrollment-sections.ts";
+import { MEMBERS_MAX } from "../../config/uplink-section.ts";
 import { parseRemoval } from "../../removals/removal.ts";
 
 /** Maximum number of hosts, including removed ones, that a signer records. */
@@ -20,7 +23,7 @@ export const HOSTS_MAX = 10_000;
 /** Maximum size of a `HostList` in bytes, which is enough for `HOSTS_MAX` records. */
 export const HOST_LIST_BYTES_MAX = 8 * 1024 * 1024;
 
-export const role = z.enum(["edge", "worker"]);
+export const role = z.enum(["edge", "worker", "restricted"]);
 export type Role = z.infer<typeof role>;
 
 export const tokenId = z.string().regex(/^[0-9a-f]{12}$/);
@@ -29,7 +32,10 @@ export const hostId = z.string().regex(/^[0-9a-f]{40}$/);
 const pem = z.string().max(16_384);
 const port = z.int().min(1).max(65_535);
 
-/** A host's membership in one cluster: its gossip address, and its public key as base64 SPKI. */
+/**
+ * A host's membership in one cluster: its gossip address, and its public key as base64 SPKI. Of a
+ * restricted host's address, only the IP address is used.
+ */
 const membership = z.object({ address: ipPort, publicKey: z.base64().max(128) });
 
 /** A host that has joined. The record never changes, and its ID is the pin of `cluster.publicKey`. */
@@ -38,6 +44,8 @@ export const hostRecord = z.object({
   name,
   role,
   region: name,
+  /** Set only for a restricted host that is in a pool. */
+  pool: name.optional(),
   joinedAtMs: z.int().min(0).max(8.64e15),
   /** The token that the host joined with, or null for the host that ran `patina init`. */
   tokenId: tokenId.nullable(),
@@ -47,11 +55,24 @@ export const hostRecord = z.object({
 });
 export type HostRecord = z.infer<typeof hostRecord>;
 
-export const hostList = z.object({
-  hosts: z.array(hostRecord).max(HOSTS_MAX),
-  removed: z.array(hostId).max(HOSTS_MAX),
-});
+export const hostList = z
+  .object({
+    hosts: z.array(hostRecord).max(HOSTS_MAX),
+    restricted: z.array(hostRecord).max(HOSTS_MAX).default([]),
+    removed: z.array(hostId).max(HOSTS_MAX),
+  })
+  .transform(({ hosts, restricted, removed }) => ({ hosts: [...hosts, ...restricted], removed }));
 export type HostList = z.infer<typeof hostList>;
+
+/** Returns a list as it is sent. Signers of 0.2 would reject a restricted host among `hosts`. */
+export function encodeHostList({ hosts, removed }: HostList): z.input<typeof hostList> {
+  const restricted = hosts.filter(isRestricted);
+  return { hosts: hosts.filter((host) => !isRestricted(host)), restricted, removed };
+}
+
+export function isRestricted(holder: { readonly role: Role }): boolean {
+  return holder.role === "restricted";
+}
 
 const keyRequest = z.object({ signingRequest: z.string().max(2_048), gossipPort: port });
 
@@ -61,6 +82,8 @@ export const joinRequest = z.object({
   name,
   cluster: keyRequest,
   global: keyRequest,
+  /** Unset if the host runs 0.2 or earlier. */
+  canBeRestricted: z.boolean().optional(),
 });
 export type JoinRequest = z.infer<typeof joinRequest>;
 
@@ -106,6 +129,23 @@ export const joinGrant = renewal.extend({
   edgePublicKey: pem.nullable(),
 });
 export type JoinGrant = z.infer<typeof joinGrant>;
+
+export const memberList = z.array(ipPort).max(MEMBERS_MAX);
+
+/** Contains no secret, and names no host other than the signers and some members. */
+export const restrictedRenewal = z.object({
+  authorities: pem,
+  client: pem,
+  signers: signerList,
+  members: memberList,
+});
+export type RestrictedRenewal = z.infer<typeof restrictedRenewal>;
+
+const restrictedJoin = restrictedRenewal.extend({ host: hostRecord });
+export type RestrictedJoin = z.infer<typeof restrictedJoin>;
+
+export const joinResponse = z.union([joinGrant, restrictedJoin]);
+export type JoinResponse = z.infer<typeof joinResponse>;
 
 /** A request that the signer rejects. `message` is sent to the client. */
 export class Rejection {

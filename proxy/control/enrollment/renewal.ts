@@ -5,29 +5,33 @@
  * a certificate next to a key that does not match it. The replica and the gateway notice the new
  * files through their certificate watchers.
  */
-import { randomUUID, X509Certificate } from "node:crypto";
+import { X509Certificate } from "node:crypto";
 import { readFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
+import type { z } from "zod";
 import { certificatesAmong, readPemBlocks } from "#base/net/pem.ts";
-import { writeAtomically } from "#base/atomic-file.ts";
 import { assert, errorText, PatinaError } from "#base/errors.ts";
 import type { GossipConfig } from "../../../replica/config.ts";
 import type { PatinaConfig } from "../../config/config.ts";
+import type { UplinkConfig } from "../../config/uplink-section.ts";
 import { OwnRemoval } from "../../removals/own-removal.ts";
 import { storeRemovals } from "../../removals/removal-store.ts";
 import { certificatesIn } from "../../tls/pem-files.ts";
 import {
   isFromSigner,
   renewal,
+  restrictedRenewal,
   signerList,
   STATUS_REMOVED,
   type Credentials,
-  type Renewal,
 } from "./protocol.ts";
 import { parseJson, readIfPresent } from "./record-files.ts";
+import { isDue, readCertificate, replaceIfChanged } from "./renewed-files.ts";
+import { voucherOf } from "./restricted-certificate.ts";
+import { installRestricted } from "./restricted-renewal.ts";
 import { callSigner } from "./signer-client.ts";
 
-export type RenewalSource = Pick<PatinaConfig, "gossip" | "global" | "renewal"> & {
+export type RenewalSource = Pick<PatinaConfig, "gossip" | "global" | "renewal" | "uplink"> & {
   readonly stateFolder: string;
 };
 
@@ -36,6 +40,12 @@ interface RenewalOutcome {
   readonly signer: string;
   /** The certificate and CA files that were replaced. */
   readonly replaced: readonly string[];
+}
+
+interface RenewalOptions {
+  readonly nowMs: number;
+  readonly force?: boolean;
+  readonly signal?: AbortSignal;
 }
 
 /** The files of a host's membership in one cluster. */
@@ -48,15 +58,12 @@ type MemberFiles = Record<keyof Credentials | "clientKey", string>;
  */
 export async function renewCertificates(
   config: RenewalSource,
-  options: { readonly nowMs: number; readonly force?: boolean; readonly signal?: AbortSignal },
+  options: RenewalOptions,
 ): Promise<RenewalOutcome> {
+  if (config.uplink !== undefined) return await renewRestricted(config, config.uplink, options);
   const files = filesOf(config.gossip);
-  const signersFile = join(dirname(files.client), "signers.json");
-  // If the file is damaged, the configured signers are used, and their response replaces it.
-  const learned = parseJson((await readIfPresent(signersFile)) ?? "[]", signerList) ?? [];
-  const signers = [...new Set([...learned, ...(config.renewal?.signers ?? [])])];
   const own = new OwnRemoval(config.stateFolder, files.server);
-  const { signer, response } = await requestRenewal(signers, files, options.signal).catch(
+  const { signer, response } = await requestRenewal(config, files, renewal, options).catch(
     async (error: unknown) => {
       if (isRemoval(error)) await own.setRejected(true);
       throw error;
@@ -73,13 +80,14 @@ export async function renewCertificates(
     }
     replaced.push(...(await install(globalFiles, response.global, options)));
   }
-  await replaceIfChanged(signersFile, JSON.stringify(response.signers));
+  await replaceIfChanged(signersFileOf(files), JSON.stringify(response.signers));
   await storeRemovals(config.stateFolder, response.removals);
   return { signer, replaced };
 }
 
 /** Returns whether a third of the lifetime of any of the host's gossip certificates has passed. */
 export async function isRenewalDue(config: RenewalSource, nowMs: number): Promise<boolean> {
+  if (config.uplink) return isDue(await readCertificate(config.uplink.cert_file), nowMs);
   const clusters = [filesOf(config.gossip), await globalFilesOf(config)];
   for (const { server, client } of clusters.filter((files) => files !== null)) {
     for (const file of [server, client]) if (isDue(await readCertificate(file), nowMs)) return true;
@@ -92,17 +100,39 @@ export function isRemoval(error: unknown): boolean {
   return error instanceof PatinaError && error.details["status"] === STATUS_REMOVED;
 }
 
-async function requestRenewal(
-  signers: readonly string[],
-  files: MemberFiles,
-  signal: AbortSignal | undefined,
-): Promise<{ signer: string; response: Renewal }> {
+async function renewRestricted(
+  config: RenewalSource,
+  uplink: UplinkConfig,
+  options: RenewalOptions,
+): Promise<RenewalOutcome> {
+  const files = {
+    authorities: uplink.ca_file,
+    client: uplink.cert_file,
+    clientKey: uplink.key_file,
+  };
+  const { signer, response } = await requestRenewal(config, files, restrictedRenewal, options);
+  const replaced = await installRestricted(uplink, response, options);
+  await replaceIfChanged(signersFileOf(files), JSON.stringify(response.signers));
+  return { signer, replaced };
+}
+
+function signersFileOf({ client }: Pick<MemberFiles, "client">): string {
+  return join(dirname(client), "signers.json");
+}
+
+async function requestRenewal<Response>(
+  config: RenewalSource,
+  files: Omit<MemberFiles, "server">,
+  schema: z.ZodType<Response>,
+  { signal }: RenewalOptions,
+): Promise<{ signer: string; response: Response }> {
+  // If the file is damaged, the configured signers are used, and their response replaces it.
+  const learned = parseJson((await readIfPresent(signersFileOf(files))) ?? "[]", signerList) ?? [];
+  const signers = [...new Set([...learned, ...(config.renewal?.signers ?? [])])];
   const certificatePem = await readFile(files.client, "utf8");
   const client = { certificatePem, keyPem: await readFile(files.clientKey, "utf8") };
-  const authority = issuerOf(
-    new X509Certificate(certificatePem),
-    certificatesIn(files.authorities),
-  );
+  const [own, trusted] = [new X509Certificate(certificatePem), certificatesIn(files.authorities)];
+  const authority = issuerOf(own, trusted) ?? voucherOf(own, trusted);
   if (authority === undefined) {
     const text = `${files.client} was not issued by a CA in ${files.authorities}`;
     throw new PatinaError("CERTIFICATE_UNREADABLE", `${text}; join the host again`);
@@ -110,7 +140,7 @@ async function requestRenewal(
   const failures: string[] = [];
   for (const address of signers) {
     try {
-      const message = { path: "/v1/renew", body: {}, response: renewal };
+      const message = { path: "/v1/renew", body: {}, response: schema };
       const response = await callSigner({ address, authority, client, signal }, message);
       return { signer: address, response };
     } catch (error) {
@@ -149,30 +179,11 @@ async function install(
   return replaced;
 }
 
-async function replaceIfChanged(file: string, text: string): Promise<boolean> {
-  if ((await readIfPresent(file)) === text) return false;
-  // `patina tls renew` can run at the same time as the replica's own renewal.
-  await writeAtomically(file, text, {
-    durable: true,
-    temporaryPath: `${file}.${randomUUID()}.tmp`,
-  });
-  return true;
-}
-
-function isDue({ validFromDate, validToDate }: X509Certificate, nowMs: number): boolean {
-  const [fromMs, toMs] = [validFromDate.getTime(), validToDate.getTime()];
-  return nowMs >= fromMs + (toMs - fromMs) / 3;
-}
-
 function issuerOf(
   leaf: X509Certificate,
   authorities: readonly X509Certificate[],
 ): X509Certificate | undefined {
   return authorities.find(({ publicKey }) => leaf.verify(publicKey));
-}
-
-async function readCertificate(file: string): Promise<X509Certificate> {
-  return new X509Certificate(await readFile(file));
 }
 
 /** Returns null if the host has no global cluster, or the operator issues its certificates by hand. */

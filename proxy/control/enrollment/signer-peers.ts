@@ -1,7 +1,7 @@
 /** Exchanges the list of joined and removed hosts with another signing host. */
 import type { CaDirectory } from "./ca-directory.ts";
 import type { HostRegistry } from "./host-registry.ts";
-import { hostList } from "./protocol.ts";
+import { encodeHostList, hostList } from "./protocol.ts";
 import { issueSignerCertificate } from "./signer-certificates.ts";
 import { callSigner } from "./signer-client.ts";
 
@@ -15,7 +15,7 @@ export async function exchangeHosts(
   const client = await issueSignerCertificate(current, "client");
   const theirs = await callSigner(
     { address, authority: current.certificate, client, signal },
-    { path: "/v1/hosts", body: await hosts.list(), response: hostList },
+    { path: "/v1/hosts", body: encodeHostList(await hosts.list()), response: hostList },
   );
   await hosts.merge(theirs);
 }

@@ -20,7 +20,14 @@ import type { SignerConfig } from "../../config/enrollment-sections.ts";
 import { clientAddress } from "../../sockets/core/client-address.ts";
 import { ConnectionGate } from "./connection-gate.ts";
 import { readBody } from "./message-body.ts";
-import { HOST_LIST_BYTES_MAX, hostList, joinRequest, Rejection, signerNameOf } from "./protocol.ts";
+import {
+  encodeHostList,
+  HOST_LIST_BYTES_MAX,
+  hostList,
+  joinRequest,
+  Rejection,
+  signerNameOf,
+} from "./protocol.ts";
 import { parseJson } from "./record-files.ts";
 import { SignerCertificates } from "./signer-certificates.ts";
 import type { Signer } from "./signer.ts";
@@ -143,7 +150,7 @@ export class SignerServer {
         const list = await readMessage(request, hostList, HOST_LIST_BYTES_MAX);
         if (list instanceof Rejection) return list;
         await signer.hosts.merge(list);
-        return await signer.hosts.list();
+        return encodeHostList(await signer.hosts.list());
       }
       default:
         return new Rejection(404, "the signer has no such endpoint");

@@ -5,7 +5,7 @@
  * the token, and the IP address from the token or the connection. A signing request contributes only
  * its public key. A renewal has no input at all: it certifies the recorded keys again.
  */
-import type { KeyObject, X509Certificate } from "node:crypto";
+import { randomBytes, type KeyObject, type X509Certificate } from "node:crypto";
 import { PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { DAY_MS } from "#base/text/duration.ts";
@@ -15,6 +15,7 @@ import {
 } from "../../../replica/driver/certificates/certificates.ts";
 import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
 import type { SignerConfig } from "../../config/enrollment-sections.ts";
+import { MEMBERS_MAX } from "../../config/uplink-section.ts";
 import { CaDirectory, isIssuedBy, type ClusterAuthorities } from "./ca-directory.ts";
 import { activeHosts, HostRegistry } from "./host-registry.ts";
 import { TokenStore, type TokenRecord } from "./join-tokens.ts";
@@ -22,6 +23,7 @@ import {
   hostRecord,
   HOSTS_MAX,
   hostUriOf,
+  isRestricted,
   publicKeyOf,
   Rejection,
   signerNameOf,
@@ -31,9 +33,12 @@ import {
   type HostRecord,
   type JoinGrant,
   type JoinRequest,
+  type JoinResponse,
   type Renewal,
+  type RestrictedRenewal,
 } from "./protocol.ts";
 import { RemovalIssuer } from "./removal-issuer.ts";
+import { issueRestrictedCertificate, voucherOf } from "./restricted-certificate.ts";
 
 interface SignerOptions {
   readonly config: SignerConfig;
@@ -43,12 +48,16 @@ interface SignerOptions {
     readonly gossip: GossipSettings;
     readonly globalGossip: GossipSettings | null;
   };
+  /** Returns why the signing host's cluster cannot accept a new restricted host of this name, or null. */
+  readonly restrictedObstacle?: ((name: string) => Promise<string | null>) | undefined;
   /** Returns the wall-clock time in milliseconds. */
   readonly nowMs: () => number;
 }
 
 /** The attributes of a new host that the signer has established. */
-type Admission = Pick<HostRecord, "name" | "role" | "region" | "tokenId"> & { readonly ip: string };
+type Admission = Pick<HostRecord, "name" | "role" | "region" | "pool" | "tokenId"> & {
+  readonly ip: string;
+};
 
 export class Signer {
   readonly directory: CaDirectory;
@@ -69,7 +78,7 @@ export class Signer {
   }
 
   /** Admits the host that connected from `sourceIp`, if its token allows that. */
-  async join(request: JoinRequest, sourceIp: string): Promise<JoinGrant | Rejection> {
+  async join(request: JoinRequest, sourceIp: string): Promise<JoinResponse | Rejection> {
     const token = await this.#tokens.authenticate(request.token);
     if (token?.signer !== advertisedAddressOf(this.#options.config)) {
       return new Rejection(403, `the join token is unknown or was revoked; ${NEW_TOKEN}`);
@@ -77,6 +86,12 @@ export class Signer {
     if (this.#options.nowMs() >= token.expiresAtMs) {
       const expiry = new Date(token.expiresAtMs).toISOString();
       return new Rejection(403, `the join token expired at ${expiry}; ${NEW_TOKEN}`);
+    }
+    if (isRestricted(token) && request.canBeRestricted !== true) {
+      return new Rejection(
+        400,
+        "the token is for a restricted host, which needs Patina 0.3 or later",
+      );
     }
     const result = this.#lastJoin.then(() => this.#joinWith(token, request, sourceIp));
     // The caller handles a failure through `result`.
@@ -96,9 +111,11 @@ export class Signer {
   }
 
   /** Issues new certificates to the host that has proved possession of the key in `certificate`. */
-  async renew(certificate: X509Certificate | undefined): Promise<Renewal | Rejection> {
+  async renew(
+    certificate: X509Certificate | undefined,
+  ): Promise<Renewal | RestrictedRenewal | Rejection> {
     const record = certificate && (await this.hosts.find(pinOf(certificate.publicKey)));
-    if (!record || !isIssuedBy(certificate, await this.#authoritiesOf(record.region))) {
+    if (!record || !(await this.#isCertified(record, certificate))) {
       return new Rejection(403, "the client certificate does not belong to a known host");
     }
     if (await this.hosts.isRemoved(record.id)) return removed(record);
@@ -106,7 +123,7 @@ export class Signer {
       const text = `the certificate expired more than ${GRACE_DAYS} days ago; join the host again`;
       return new Rejection(403, text);
     }
-    return await this.#issue(record);
+    return await (isRestricted(record) ? this.#issueRestricted(record) : this.#issue(record));
   }
 
   /** Returns whether a client certificate belongs to a signer, which is a holder of the root CA's key. */
@@ -120,16 +137,23 @@ export class Signer {
     );
   }
 
+  async #isCertified(host: HostRecord, certificate: X509Certificate): Promise<boolean> {
+    const authorities = await this.#authoritiesOf(host.region);
+    if (!isRestricted(host)) return isIssuedBy(certificate, authorities);
+    const trusted = authorities.trusted.map((authority) => authority.certificate);
+    return voucherOf(certificate, trusted) !== undefined;
+  }
+
   async #joinWith(
     token: TokenRecord,
     request: JoinRequest,
     sourceIp: string,
-  ): Promise<JoinGrant | Rejection> {
-    const { role, region, id: tokenId } = token;
-    const [name, ip] = [token.name ?? request.name, token.ip ?? sourceIp];
+  ): Promise<JoinResponse | Rejection> {
+    const { role, region, pool, id: tokenId } = token;
+    const [name, ip] = [nameOf(token, request), token.ip ?? sourceIp];
     let record: HostRecord;
     try {
-      record = await this.#createRecord({ name, role, region, tokenId, ip }, request);
+      record = await this.#createRecord({ name, role, region, pool, tokenId, ip }, request);
     } catch (error) {
       if (!(error instanceof PatinaError) || error.code !== "CERTIFICATE_INPUT") throw error;
       return new Rejection(400, error.message);
@@ -142,7 +166,7 @@ export class Signer {
       if (list.removed.includes(earlier.id)) return removed(earlier);
       const isRetry =
         earlier.tokenId === tokenId && earlier.global?.publicKey === record.global?.publicKey;
-      if (isRetry) return await this.#grant(earlier, others);
+      if (isRetry) return await this.#respond(earlier, others);
       return new Rejection(409, "another host has already joined with this key");
     }
     const keys = this.removals.keysOf(record);
@@ -153,16 +177,64 @@ export class Signer {
       return new Rejection(403, `the join token has already been used; ${NEW_TOKEN}`);
     }
     if (others.some((host) => host.name === name)) {
-      const fix = `choose another with --name, or run patina hosts remove ${name} on a signing host`;
+      const fix = `${token.name === null ? "choose another with --name" : "create a token with another --name"}, or run patina hosts remove ${name} on a signing host`;
       return new Rejection(409, `a host named ${name} has already joined; ${fix}`);
     }
     if (list.hosts.length >= HOSTS_MAX) {
       return new Rejection(409, `the signer has reached its limit of ${HOSTS_MAX} hosts`);
     }
-    const grant = await this.#grant(record, others);
+    const obstacle = isRestricted(record) ? await this.#obstacleTo(record, others) : null;
+    if (obstacle !== null) return new Rejection(409, obstacle);
+    const grant = await this.#respond(record, others);
     // This one durable write registers the host and uses up the token, before anything is sent.
     await this.hosts.add(record);
     return grant;
+  }
+
+  /** In another region's cluster, the member that the host first connects to makes the last check. */
+  async #obstacleTo(host: HostRecord, others: readonly HostRecord[]): Promise<string | null> {
+    if ((await this.#membersFor(host, others)).length === 0) {
+      return `no member has joined in the region ${host.region}; join an edge there first`;
+    }
+    if (!(await this.#isOwnCluster(host))) return null;
+    return (await this.#options.restrictedObstacle?.(host.name)) ?? null;
+  }
+
+  async #isOwnCluster({ region }: HostRecord): Promise<boolean> {
+    const isPerRegion = (await this.directory.global()) !== null;
+    return !isPerRegion || region === this.#options.own.region.toLowerCase();
+  }
+
+  /** Returns the members that a restricted host can connect to. Its own region's edges come first. */
+  async #membersFor({ region }: HostRecord, others: readonly HostRecord[]): Promise<string[]> {
+    const isPerRegion = (await this.directory.global()) !== null;
+    const rankOf = (one: HostRecord): number =>
+      2 * Number(one.region !== region) + Number(one.role !== "edge");
+    return others
+      .filter((one) => !isRestricted(one) && (!isPerRegion || one.region === region))
+      .toSorted((one, other) => rankOf(one) - rankOf(other))
+      .slice(0, MEMBERS_MAX)
+      .map(({ cluster }) => cluster.address);
+  }
+
+  async #respond(host: HostRecord, others: readonly HostRecord[]): Promise<JoinResponse> {
+    if (isRestricted(host)) return { ...(await this.#issueRestricted(host)), host };
+    return await this.#grant(host, others);
+  }
+
+  async #issueRestricted(host: HostRecord): Promise<RestrictedRenewal> {
+    const { config, nowMs } = this.#options;
+    const { name, region, pool = null, cluster } = host;
+    const authorities = await this.#authoritiesOf(region);
+    const identity = { name, region, pool, ip: splitHostPort(cluster.address).host };
+    const validity = { nowMs: nowMs(), validityDays: config.certificate_days };
+    const key = publicKeyOf(cluster);
+    return {
+      authorities: bundleOf(authorities),
+      client: await issueRestrictedCertificate(authorities.current, key, identity, validity),
+      signers: signersOf(config),
+      members: await this.#membersFor(host, activeHosts(await this.hosts.list())),
+    };
   }
 
   async #createRecord(
@@ -188,8 +260,10 @@ export class Signer {
   async #grant(host: HostRecord, others: readonly HostRecord[]): Promise<JoinGrant> {
     const { own } = this.#options;
     const isPerRegion = (await this.directory.global()) !== null;
-    const isOwnCluster = !isPerRegion || host.region === own.region.toLowerCase();
-    const members = others.filter(({ region }) => !isPerRegion || region === host.region);
+    const isOwnCluster = await this.#isOwnCluster(host);
+    const members = others.filter(
+      (one) => !isRestricted(one) && (!isPerRegion || one.region === host.region),
+    );
     const addresses = members.map(({ cluster }) => cluster.address);
     const edges = others.flatMap(({ global }) => (global === null ? [] : [global.address]));
     return {
@@ -209,7 +283,7 @@ export class Signer {
     return {
       cluster: await this.#certify(host, host.cluster, regional),
       global: host.global && global && (await this.#certify(host, host.global, global)),
-      signers: [...new Set([advertisedAddressOf(config), ...config.peers])],
+      signers: signersOf(config),
       removals: await this.removals.issue(host.region, this.#options.nowMs(), host),
     };
   }
@@ -217,15 +291,16 @@ export class Signer {
   async #certify(
     host: HostRecord,
     membership: HostRecord["cluster"],
-    { current, trusted }: ClusterAuthorities,
+    authorities: ClusterAuthorities,
   ): Promise<Credentials> {
+    const { current } = authorities;
     const key = publicKeyOf(membership);
     const { config, nowMs } = this.#options;
     const validity = { nowMs: nowMs(), validityDays: config.certificate_days };
     const identity = { type: "url", value: hostUriOf(host) } as const;
     const ip = { type: "ip", value: splitHostPort(membership.address).host } as const;
     return {
-      authorities: trusted.map(({ certificatePem }) => `${certificatePem.trim()}\n`).join(""),
+      authorities: bundleOf(authorities),
       server: await certifyKey(current, key, {
         ...validity,
         usage: "server",
@@ -246,6 +321,20 @@ export class Signer {
 /** Returns the address at which other hosts reach a signer. */
 export function advertisedAddressOf({ addr, external_addr }: SignerConfig): string {
   return external_addr ?? addr;
+}
+
+function signersOf(config: SignerConfig): string[] {
+  return [...new Set([advertisedAddressOf(config), ...config.peers])];
+}
+
+function bundleOf({ trusted }: ClusterAuthorities): string {
+  return trusted.map(({ certificatePem }) => `${certificatePem.trim()}\n`).join("");
+}
+
+/** A restricted host cannot choose its name, because it would get the grant of that name. */
+function nameOf(token: TokenRecord, request: JoinRequest): string {
+  if (token.name !== null || !isRestricted(token)) return token.name ?? request.name;
+  return `${(token.pool ?? token.role).slice(0, 54)}-${randomBytes(4).toString("hex")}`;
 }
 
 /** Adds the first member and the newest ones, which are the most likely to be running. */

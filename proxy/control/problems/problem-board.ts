@@ -76,10 +76,16 @@ export class ProblemBoard {
       const message = `The ${source} source on ${node} reports: ${text}`;
       return { kind: "source", severity, subject: node, message, app: appByMessage?.get(text) };
     };
-    this.#bySource.set(source, [
+    this.set(source, [
       ...problems.map((text) => problemOf("critical", text)),
       ...warnings.map((text) => problemOf("warning", text)),
     ]);
+  }
+
+  /** Replaces the problems that a source or a service of this host has reported. */
+  set(reporter: string, problems: readonly Problem[]): void {
+    const { node } = this.#options;
+    this.#bySource.set(reporter, problems);
     if (!this.#exchange.setOwn(firstProblems(this.#own(), SENT_MAX, node))) return;
     this.#pending ??= setTimeout(() => {
       this.#pending = undefined;

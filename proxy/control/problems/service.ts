@@ -1,5 +1,6 @@
 /** Collects the problems of this host's sources, of the other hosts' sources, and of app settings. */
 import type { GlobalClaims } from "../../table-builder/edge-query.ts";
+import { GRANTS_SERVICE } from "../grants/service.ts";
 import { readEdges } from "../objects/drain/machine-drains.ts";
 import { OBJECTS_SERVICE } from "../objects/service.ts";
 import type { ControlService } from "../service.ts";
@@ -40,7 +41,19 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
       },
     });
     const listEdges = async () => (await readEdges(replica.store)).map(({ actorId }) => actorId);
-    return new ProblemBoard({ node, isEdge, direct: replica.direct, listEdges, settings, log });
+    const board = new ProblemBoard({
+      node,
+      isEdge,
+      direct: replica.direct,
+      listEdges,
+      settings,
+      log,
+    });
+    const grants = find(GRANTS_SERVICE)?.grants;
+    const problem = { kind: "setting", severity: "critical", subject: "grants" } as const;
+    if (grants)
+      grants.onWarning = (message) => board.set("grants", message ? [{ ...problem, message }] : []);
+    return board;
   },
 };
 

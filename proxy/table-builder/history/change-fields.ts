@@ -2,6 +2,7 @@
 import { rangesOfColumn } from "#base/rows/block-list.ts";
 import { CORDON_CHECK } from "#base/rows/cordon.ts";
 import { VERSION_ROW } from "#base/rows/machine-version.ts";
+import { parseObject } from "#base/settings/setting-values.ts";
 import type { HistoryEntry } from "../views/dashboard-types.ts";
 import type { ImageRow } from "../../../routing/types.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
@@ -60,6 +61,16 @@ export function settingFields(before: string, after: string): Field[] {
 export function blockListFields(before: string, after: string): Field[] {
   const [old, now] = [new Set(rangesOfColumn(before)), new Set(rangesOfColumn(after))];
   return fieldOf("ranges", [...old.difference(now)].join(" "), [...now.difference(old)].join(" "));
+}
+
+/** Lists the changed fields of a grant, or of a restricted host's identity. */
+export function grantFields(before: string, after: string): Field[] {
+  const [old, now] = [parseObject(before), parseObject(after)];
+  const textOf = (value: unknown): string =>
+    (Array.isArray(value) ? value : [value]).filter((one) => typeof one === "string").join(" ");
+  return ["apps", "networks", "region", "pool", "ip"].flatMap((name) =>
+    fieldOf(name, textOf(old?.[name]), textOf(now?.[name])),
+  );
 }
 
 function fieldOf(

@@ -4,6 +4,7 @@
  * Rows are collected until their batch has been applied, because a service or check does not name its
  * app, and may arrive before its machine. Changes beyond a rate limit are only counted, in a `bulk` entry.
  */
+import { grantKeyOf } from "#base/rows/grants.ts";
 import { BLOCK_LIST_ROWS } from "#base/rows/block-list.ts";
 import { CORDON_CHECK } from "#base/rows/cordon.ts";
 import { LONG_ROW_PREFIX, longRowOf } from "#base/settings/long-settings.ts";
@@ -15,6 +16,7 @@ import type { ImageRow, RowChange } from "../../../routing/types.ts";
 import { truncate } from "../views/setting-text.ts";
 import {
   blockListFields,
+  grantFields,
   columnFields,
   FIELDS_MAX,
   isChanged,
@@ -213,6 +215,14 @@ export class ChangeRecorder {
       };
     }
     if (id.startsWith(GUARD_PREFIX)) return null;
+    const grant = grantKeyOf(id);
+    if (grant !== null) {
+      const object =
+        grant.kind === "identity"
+          ? `restricted host ${grant.name}`
+          : `grant of ${grant.kind} ${grant.name}`;
+      return { ...draft, app: "", object, fields: () => grantFields(before, after) };
+    }
     const rowIn = (rowId: string) => batch.get(`apps ${rowId}`)?.[0];
     if (id.startsWith(LONG_ROW_PREFIX)) {
       const [, app = ""] = id.split("/");

@@ -6,6 +6,7 @@
 import { FOREIGN_VALUE } from "#base/rows/foreign-value.ts";
 import type { ActorId, RowChange } from "../../types.ts";
 import { isProtected, protect } from "#base/settings/protected-settings.ts";
+import { grantKeyOf, restrictedHostOf } from "#base/rows/grants.ts";
 import { idToGuard } from "#base/rows/route-guards.ts";
 
 export type Row = NonNullable<RowChange["row"]>;
@@ -69,6 +70,21 @@ export function isRoutedKey({ table, key }: Pick<RowChange, "table" | "key">): b
   const [id = ""] = key;
   if (table === "nodes") return idToRegistration(id) === null;
   return table !== "hostnames" || id === id.toLowerCase();
+}
+
+/**
+ * Whether any member may write a row, which is true for grants and for the machines of restricted hosts.
+ * The routing table checks those machines against their grants instead.
+ */
+export function hasNoSingleWriter({
+  table,
+  key,
+  row,
+}: Pick<RowChange, "table" | "key" | "row">): boolean {
+  const id = String(key[0]);
+  if (table === "apps") return grantKeyOf(id) !== null;
+  const host = table === "machines" || MACHINE_PARTS.includes(table) ? restrictedHostOf(id) : null;
+  return host !== null && row?.["node_id"] === host;
 }
 
 export function applyOwnerRule(table: string, row: Row, authorship: Authorship): Verdict {

@@ -9,6 +9,7 @@ import { assert } from "#base/errors.ts";
 import {
   GUARDED_COLUMNS,
   idToRegistration,
+  hasNoSingleWriter,
   isRoutedKey,
   applyOwnerRule,
   MACHINE_PARTS,
@@ -60,6 +61,7 @@ export class RowOwners {
     return changes.flatMap((change) => {
       if (!GUARDED_COLUMNS.has(change.table)) return [change];
       if (!isRoutedKey(change)) return [];
+      if (hasNoSingleWriter(change)) return [change];
       return [change.row === null ? change : { ...change, ...this.#verdict(change, change.row) }];
     });
   }

@@ -6,6 +6,7 @@
  * changes from other replicas are always merged.
  */
 import type Database from "better-sqlite3";
+import { GRANT_PREFIX } from "#base/rows/grants.ts";
 import {
   GUARDED_COLUMNS,
   MACHINE_PARTS,
@@ -48,9 +49,12 @@ export function isOwnershipViolation({ message }: Error): boolean {
 
 function triggersOf(table: CrrTable): string[] {
   const { name, changeName, keys } = table;
+  // Grants have no owner.
+  const unlessGrant = (row: string): string =>
+    changeName === "apps" ? ` AND ${row}.id NOT GLOB '${GRANT_PREFIX}*'` : "";
   const refuse = (row: string, owner: string, verb: string): string =>
     `SELECT RAISE(ABORT, printf('${changeName} %s ${verb} node "%s", not to "%s" ${REFUSAL}',` +
-    ` ${row}.${keys[0]?.name}, ${owner}, node)) FROM __patina_writer WHERE ${owner} <> node;`;
+    ` ${row}.${keys[0]?.name}, ${owner}, node)) FROM __patina_writer WHERE ${owner} <> node${unlessGrant(row)};`;
   // Any host may claim or delete a row that has no owner.
   const before = (row: string): string => `nullif(${ownerOf(table, row)}, '')`;
   const old = refuse("OLD", before("OLD"), "belongs to");

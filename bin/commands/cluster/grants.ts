@@ -1,0 +1,79 @@
+/** `patina grants`: lists, replaces and revokes the grants of restricted hosts. */
+import { PatinaError } from "#base/errors.ts";
+import type { Grant, GrantKey } from "#base/rows/grants.ts";
+import { visibleText } from "#base/text/visible-text.ts";
+import { print, printJson, remark } from "../../terminal/output.ts";
+import { alignColumns } from "../../terminal/text-table.ts";
+import { callJson, type ObjectOptions, type WriteResponse } from "../client/objects-client.ts";
+import { apiTarget } from "../client/targets.ts";
+
+interface GrantOptions extends ObjectOptions {
+  readonly host?: string;
+  readonly pool?: string;
+}
+
+export async function list(options: ObjectOptions): Promise<void> {
+  const grants = await readGrants(options);
+  if (options.json === true) return printJson(grants);
+  if (grants.length === 0) return remark("there are no grants");
+  const rows = grants.map(({ kind, name, apps, networks }) =>
+    [kind, name, apps.join(","), networksText(networks)].map((text) => visibleText(text)),
+  );
+  print(alignColumns([["KIND", "NAME", "APPS", "NETWORKS"], ...rows]));
+}
+
+export async function set(
+  options: GrantOptions & { readonly app: string[]; readonly network?: string[] },
+): Promise<void> {
+  const { kind, name } = keyOf(options);
+  const [apps, networks] = [itemsOf(options.app), itemsOf(options.network ?? [])];
+  const before = (await readGrants(options)).find((one) => one.kind === kind && one.name === name);
+  const revoked = before?.apps.filter((app) => !apps.includes(app)) ?? [];
+  await write(options, { apps, networks }, [
+    `The ${kind} ${name} may serve ${apps.join(", ")} at: ${networksText(networks)}`,
+    ...(revoked.length > 0 ? [visibleText(`It may no longer serve ${revoked.join(", ")}.`)] : []),
+  ]);
+}
+
+export async function remove(options: GrantOptions): Promise<void> {
+  const { kind, name } = keyOf(options);
+  const rest =
+    kind === "host"
+      ? "If it is in a pool, the pool's grant still applies."
+      : "Grants of single hosts still apply.";
+  await write(options, null, [`Revoked the grant of the ${kind} ${name}. ${rest}`]);
+}
+
+async function readGrants(options: ObjectOptions): Promise<(GrantKey & Grant)[]> {
+  const call = { method: "GET", path: "/v1/grants" } as const;
+  return (await callJson<{ grants: (GrantKey & Grant)[] }>(apiTarget(options), call)).grants;
+}
+
+async function write(options: GrantOptions, body: Grant | null, lines: string[]): Promise<void> {
+  const { kind, name } = keyOf(options);
+  const path = `/v1/grants/${kind}s/${encodeURIComponent(name)}`;
+  const response = await callJson<WriteResponse & { unenforced_by: string[] }>(
+    apiTarget(options),
+    body === null ? { method: "DELETE", path } : { method: "PUT", path, body },
+  );
+  if (options.json === true) return printJson(response);
+  print(lines);
+  if (response.unenforced_by.length === 0) return;
+  const edges = visibleText(response.unenforced_by.join(", "));
+  remark(`warning: these edges are too old to enforce grants, or did not respond: ${edges}`);
+}
+
+function keyOf({ host, pool }: GrantOptions): GrantKey {
+  if (host && pool === undefined) return { kind: "host", name: host };
+  if (pool && host === undefined) return { kind: "pool", name: pool };
+  throw new PatinaError("USAGE", "pass either --host NAME or --pool NAME");
+}
+
+/** Also accepts the comma-separated form that `list` prints. */
+function itemsOf(values: readonly string[]): string[] {
+  return values.flatMap((value) => value.split(","));
+}
+
+function networksText(networks: readonly string[]): string {
+  return networks.join(",") || "the host's own address";
+}

@@ -1,0 +1,32 @@
+/** Defines the commands that manage the grants of restricted hosts. */
+import type { Command } from "commander";
+import { addApiGroup } from "./object-commands.ts";
+
+export function addGrantCommands(patina: Command): void {
+  const load = () => import("../cluster/grants.ts");
+  const group = addApiGroup(
+    patina,
+    "grants",
+    "manage the apps and networks that restricted hosts may serve",
+  );
+  const addChange = (verb: string, description: string): Command =>
+    group
+      .command(verb)
+      .description(description)
+      .option("--host <name>", "the restricted host")
+      .option("--pool <name>", "the pool of restricted hosts");
+  group
+    .command("list", { isDefault: true })
+    .description("list the grants")
+    .action(async (_options, command: Command) => (await load()).list(command.optsWithGlobals()));
+  addChange("set", "create or replace the grant of a host or pool")
+    .requiredOption("--app <app...>", "apps whose machines it may publish")
+    .option(
+      "--network <cidr...>",
+      "addresses that the machines may have (default: only the host's own)",
+    )
+    .action(async (_options, command: Command) => (await load()).set(command.optsWithGlobals()));
+  addChange("rm", "revoke the grant of a host or pool").action(async (_options, command: Command) =>
+    (await load()).remove(command.optsWithGlobals()),
+  );
+}

@@ -1,0 +1,26 @@
+/** Reads and replaces the certificate files that a renewal maintains. */
+import { randomUUID, X509Certificate } from "node:crypto";
+import { readFile } from "node:fs/promises";
+import { writeAtomically } from "#base/atomic-file.ts";
+import { readIfPresent } from "./record-files.ts";
+
+export async function readCertificate(file: string): Promise<X509Certificate> {
+  return new X509Certificate(await readFile(file));
+}
+
+/** Returns whether a third of a certificate's lifetime has passed. */
+export function isDue({ validFromDate, validToDate }: X509Certificate, nowMs: number): boolean {
+  const [fromMs, toMs] = [validFromDate.getTime(), validToDate.getTime()];
+  return nowMs >= fromMs + (toMs - fromMs) / 3;
+}
+
+/** Returns whether it replaced the file. */
+export async function replaceIfChanged(file: string, text: string): Promise<boolean> {
+  if ((await readIfPresent(file)) === text) return false;
+  // `patina tls renew` can run at the same time as the replica's own renewal.
+  await writeAtomically(file, text, {
+    durable: true,
+    temporaryPath: `${file}.${randomUUID()}.tmp`,
+  });
+  return true;
+}

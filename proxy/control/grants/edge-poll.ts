@@ -1,0 +1,59 @@
+/**
+ * Finds the live edges that do not enforce grants. Every member that does responds to a direct message,
+ * and earlier releases ignore it. The result is not stored, because an edge can be rolled back.
+ */
+import { setTimeout as sleep } from "node:timers/promises";
+import type { ActorId, DirectMessages } from "../../../replica/types.ts";
+
+interface EdgePollOptions {
+  readonly direct: DirectMessages;
+  readonly listEdges: () => Promise<readonly { readonly id: string; readonly actorId: ActorId }[]>;
+}
+
+export class EdgePoll {
+  readonly #options: EdgePollOptions;
+  readonly #confirmed = new Set<ActorId>();
+  #polling: Promise<string[]> | null = null;
+  readonly stop: () => void;
+
+  constructor(options: EdgePollOptions) {
+    const { direct } = (this.#options = options);
+    this.stop = direct.listen(TOPIC, (sender, [kind]) => {
+      if (kind === QUERY) direct.send(sender, TOPIC, Uint8Array.of(RESPONSE));
+      else if (kind === RESPONSE && this.#polling !== null) this.#confirmed.add(sender);
+    });
+  }
+
+  /** Returns the names of the live edges that do not respond. Concurrent calls share one poll. */
+  unconfirmed(): Promise<string[]> {
+    return (this.#polling ??= this.#poll().finally(() => {
+      this.#polling = null;
+      this.#confirmed.clear();
+    }));
+  }
+
+  async #poll(): Promise<string[]> {
+    const { direct, listEdges } = this.#options;
+    let pending = await listEdges();
+    for (const pauseMs of PAUSES_MS) {
+      // Nothing can be sent to this host itself or to an edge that is down.
+      pending = pending.filter(({ actorId }) => direct.send(actorId, TOPIC, Uint8Array.of(QUERY)));
+      if (pending.length === 0) break;
+      await sleep(pauseMs, undefined, { ref: false });
+      pending = pending.filter(({ actorId }) => !this.#confirmed.has(actorId));
+    }
+    return pending.map(({ id }) => id);
+  }
+}
+
+/** Lists edges in a message of limited length. */
+export function edgeNames(edges: readonly string[]): string {
+  const more = edges.length > NAMES_MAX ? ` and ${edges.length - NAMES_MAX} more` : "";
+  return edges.slice(0, NAMES_MAX).join(", ") + more;
+}
+
+const TOPIC = "grants";
+const [QUERY, RESPONSE] = [0, 1];
+/** A query can be lost, and the first may have to open a connection to another continent. */
+const PAUSES_MS = [20, 80, 200, 400, 800, 1_500];
+const NAMES_MAX = 10;

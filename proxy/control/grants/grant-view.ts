@@ -1,0 +1,127 @@
+/**
+ * Keeps the grants and the members' IP addresses in memory, so that a member can check each machine of a
+ * restricted host without a query.
+ */
+import { errorText } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import { readNetwork } from "#base/net/network-set.ts";
+import {
+  accessOf,
+  GRANT_PREFIX,
+  grantRowId,
+  ipOf,
+  machineProblem,
+  parseGrant,
+  type CheckedMachine,
+  type ParsedGrant,
+  type RestrictedIdentity,
+} from "#base/rows/grants.ts";
+import type { Replica } from "../../../replica/replica.ts";
+import { readGrantRows, type GrantReplica } from "./grant-rows.ts";
+
+interface GrantViewOptions {
+  readonly replica: GrantReplica & Pick<Replica, "direct">;
+  readonly onChange: () => void;
+  readonly log: Logger;
+}
+
+export class GrantView {
+  readonly #options: GrantViewOptions;
+  #grantByRowId = new Map<string, { column: string; grant: ParsedGrant | null }>();
+  #memberByIp = new Map<string, string>();
+  /** The read that is in progress or last finished, and the one that follows it. */
+  #reading: Promise<unknown> = Promise.resolve();
+  #next: Promise<void> | null = null;
+  #watch: { close(): void } | null = null;
+  #isStopped = false;
+
+  constructor(options: GrantViewOptions) {
+    this.#options = options;
+  }
+
+  /** Reads the rows, and then follows their changes. */
+  async start(): Promise<void> {
+    this.#watch ??= await this.#options.replica.store.watchTable("apps", {
+      onLines: (text) => {
+        if (CHANGED.test(text)) this.refreshInBackground();
+      },
+      // The store closes only when this thread stops or is replaced.
+      onClose: () => undefined,
+    });
+    if (this.#isStopped) this.#watch?.close();
+    await this.refresh();
+  }
+
+  check(identity: RestrictedIdentity, machine: CheckedMachine): string | null {
+    const access = accessOf(
+      identity,
+      (key) => this.#grantByRowId.get(grantRowId(key))?.grant ?? null,
+    );
+    return machineProblem(
+      access,
+      machine,
+      (ip) => this.#memberByIp.get(readNetwork(ip) ?? "") ?? null,
+    );
+  }
+
+  /** Resolves once the view includes all earlier commits. */
+  refresh(): Promise<void> {
+    if (this.#next !== null) return this.#next;
+    const next = (this.#next = this.#reading.then(() => {
+      this.#next = null;
+      return this.#read();
+    }));
+    // The caller handles a failure through `next`.
+    this.#reading = next.catch(() => undefined);
+    return next;
+  }
+
+  refreshInBackground(): void {
+    this.refresh().catch((error: unknown) => {
+      if (this.#isStopped) return;
+      const text = `cannot read the grants, so the previous ones apply here; retrying: ${errorText(error)}`;
+      this.#options.log.warn?.("grants-not-read", text);
+    });
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    this.#watch?.close();
+  }
+
+  async #read(): Promise<void> {
+    const { replica, onChange } = this.#options;
+    const [rows, members] = await Promise.all([readGrantRows(replica), this.#readMembers()]);
+    const before = this.#grantByRowId;
+    let hasChanged =
+      rows.length !== before.size || [...members].join() !== [...this.#memberByIp].join();
+    this.#memberByIp = members;
+    this.#grantByRowId = new Map();
+    for (const row of rows) {
+      const [id, { column }] = [grantRowId(row), row];
+      const known = before.get(id);
+      hasChanged ||= known?.column !== column;
+      this.#grantByRowId.set(
+        id,
+        known?.column === column ? known : { column, grant: parseGrant(column) },
+      );
+    }
+    if (hasChanged && !this.#isStopped) onChange();
+  }
+
+  /** Members that are down are skipped, because their addresses may have been given to other hosts. */
+  async #readMembers(): Promise<Map<string, string>> {
+    const { store, direct } = this.#options.replica;
+    const live = new Set([store.actorId, ...direct.members()]);
+    const rows = (await store.select(MEMBERS, [])).filter(([, , actor]) => live.has(String(actor)));
+    const entries = rows.flatMap(([id, address]) => {
+      const ip = readNetwork(ipOf(String(address)));
+      return ip === null ? [] : [[ip, String(id)] as const];
+    });
+    return new Map(entries);
+  }
+}
+
+const CHANGED = new RegExp(`${GRANT_PREFIX}(?:host|pool)/`);
+const MEMBERS =
+  "SELECT id, address, lower(actor_id) FROM patina_nodes WHERE kind IN ('edge', 'worker') ORDER BY id";

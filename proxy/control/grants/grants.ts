@@ -1,0 +1,158 @@
+/**
+ * A member's decisions about restricted hosts: whether a host may join or connect, and whether it may
+ * publish a machine. The rows are followed only after a restricted host has connected to this member.
+ */
+import { errorText, PatinaError } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import {
+  identityColumn,
+  type CheckedMachine,
+  type Grant,
+  type GrantKey,
+  type RestrictedIdentity,
+} from "#base/rows/grants.ts";
+import type { Replica } from "../../../replica/replica.ts";
+import { readEdges } from "../objects/drain/machine-drains.ts";
+import { edgeNames, EdgePoll } from "./edge-poll.ts";
+import { readGrantRow, writeGrantRow, type GrantReplica } from "./grant-rows.ts";
+import { GrantView } from "./grant-view.ts";
+
+interface GrantsOptions {
+  readonly replica: GrantReplica & Pick<Replica, "direct" | "versions">;
+  readonly synced: Promise<void>;
+  readonly log: Logger;
+}
+
+export class Grants {
+  readonly replica: GrantsOptions["replica"];
+  readonly edges: EdgePoll;
+  /** Receives the current warning about edges that ignore grants, or null if there are none. */
+  onWarning: (message: string | null) => void = () => undefined;
+  readonly #log: Logger;
+  readonly #view: GrantView;
+  readonly #listeners = new Set<() => void>();
+  #following: Promise<void> | null = null;
+  #timer: NodeJS.Timeout | undefined;
+  #hasSynced = false;
+  #isStopped = false;
+  /** The result of the last periodic poll. */
+  #unconfirmed: readonly string[] = [];
+  #warning: string | null = null;
+
+  constructor({ replica, synced, log }: GrantsOptions) {
+    this.replica = replica;
+    this.#log = log;
+    this.edges = new EdgePoll({
+      direct: replica.direct,
+      listEdges: () => readEdges(replica.store),
+    });
+    const onChange = (): void => {
+      for (const listener of this.#listeners) listener();
+    };
+    this.#view = new GrantView({ replica, onChange, log });
+    void synced.then(() => (this.#hasSynced = true));
+  }
+
+  /**
+   * Prepares for a restricted host's session, and publishes its identity for the edges. Returns the reason
+   * for rejecting the host, or null. Known hosts are admitted despite old edges, so that a rollback of
+   * one edge takes no machine out of service.
+   */
+  async admit(identity: RestrictedIdentity): Promise<string | null> {
+    const key = { kind: "identity", name: identity.name } as const;
+    const [stored, column] = [await readGrantRow(this.replica, key), identityColumn(identity)];
+    const obstacle = await (stored === column
+      ? this.#nameObstacle(key.name)
+      : this.obstacleTo(key.name));
+    if (obstacle !== null) return obstacle;
+    await this.#follow();
+    if (stored !== column) await writeGrantRow(this.replica, key, column);
+    return null;
+  }
+
+  /** Returns why the cluster cannot accept a new restricted host of this name, or null if it can. */
+  async obstacleTo(name: string): Promise<string | null> {
+    const obstacle = await this.#nameObstacle(name);
+    const edges = obstacle === null ? await this.edges.unconfirmed() : [];
+    if (edges.length === 0) return obstacle;
+    return (
+      "a restricted host cannot join, because these edges are too old to enforce grants or do not" +
+      ` respond: ${edgeNames(edges)}; upgrade them to 0.3 or later, and try again`
+    );
+  }
+
+  /** Returns why a host that `admit` has accepted may not publish a machine, or null if it may. */
+  check(identity: RestrictedIdentity, machine: CheckedMachine): string | null {
+    return this.#view.check(identity, machine);
+  }
+
+  /** Calls `listener` whenever the results of `check` may have changed. Returns a function that stops that. */
+  onChange(listener: () => void): () => void {
+    this.#listeners.add(listener);
+    return () => void this.#listeners.delete(listener);
+  }
+
+  /**
+   * Replaces a grant, or deletes it if `grant` is null. Returns the new version, or null if nothing
+   * changed. Rejects with `GRANT_UNSYNCED` before the first sync, which could undo the write.
+   */
+  async write(key: GrantKey, grant: Grant | null): Promise<number | null> {
+    if (!this.#hasSynced) throw new PatinaError("GRANT_UNSYNCED", UNSYNCED);
+    const column = grant && JSON.stringify({ apps: grant.apps, networks: grant.networks });
+    const version = await writeGrantRow(this.replica, key, column);
+    if (this.#following !== null) await this.#view.refresh();
+    return version;
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    clearInterval(this.#timer);
+    this.edges.stop();
+    this.#view.stop();
+  }
+
+  async #nameObstacle(name: string): Promise<string | null> {
+    if (!this.#hasSynced) return UNSYNCED;
+    const kind = (await this.replica.store.getObject("nodes", name))?.kind ?? "";
+    if (kind === "" || kind === "restricted") return null;
+    return (
+      `the name ${name} belongs to a member of the cluster; use another name, or delete that` +
+      ` member's row with patina hosts remove ${name} --objects take-over`
+    );
+  }
+
+  #follow(): Promise<void> {
+    if (!this.#isStopped)
+      this.#timer ??= setInterval(() => this.#maintain(), MAINTENANCE_MS).unref();
+    return (this.#following ??= this.#view.start().catch((error: unknown) => {
+      this.#following = null;
+      throw error;
+    }));
+  }
+
+  #maintain(): void {
+    this.#view.refreshInBackground();
+    this.edges.unconfirmed().then(
+      (edges) => this.#report(edges),
+      (error: unknown) => this.#log.debug?.("poll-unanswered", errorText(error)),
+    );
+  }
+
+  /** An edge is reported after two polls, because one that is restarting misses a single poll. */
+  #report(unconfirmed: readonly string[]): void {
+    const edges = unconfirmed.filter((edge) => this.#unconfirmed.includes(edge));
+    this.#unconfirmed = unconfirmed;
+    const warning =
+      edges.length === 0
+        ? null
+        : `These edges are too old to enforce the grants of restricted hosts: ${edgeNames(edges)}.` +
+          " They can keep routing to a machine after its grant is revoked. Upgrade them to 0.3 or later.";
+    if (warning === this.#warning || this.#isStopped) return;
+    this.#warning = warning;
+    if (warning !== null) this.#log.error("grants-not-enforced", warning, { edges });
+    this.onWarning(warning);
+  }
+}
+
+const UNSYNCED = "the member has not caught up with its cluster yet; try again shortly";
+const MAINTENANCE_MS = 15_000;

@@ -286,12 +286,17 @@ class RunningReplica implements Replica {
     const bootstrap = await names.lookUpAll();
     driver.isolation.expect(bootstrap);
     this.hold(this.#options.held ?? []);
-    driver.run({ kind: "start", bootstrap: bootstrap.addresses, members });
+    const { addresses, problems } = bootstrap;
+    driver.run({
+      kind: "start",
+      bootstrap: addresses,
+      hasUnresolved: problems.length > 0,
+      members,
+    });
     this.#hasJoined = !gossip.standalone;
     if (freshness) this.#freshness = new FreshnessWatch(freshness, { core, driver, log, metrics });
     await this.#node?.publish();
     const others = members.filter(({ state }) => state !== "down").length;
-    const { addresses, problems } = bootstrap;
     if (addresses.length + problems.length + others === 0) this.#noteSynced();
     this.#startTimers(names, core);
   }
@@ -564,7 +569,8 @@ class RunningReplica implements Replica {
       if (!names.isDue()) return;
       const bootstrap = await names.lookUpAll();
       this.#driver?.isolation.expect(bootstrap);
-      this.#driver?.run({ kind: "bootstrap", addresses: bootstrap.addresses });
+      const { addresses, problems } = bootstrap;
+      this.#driver?.run({ kind: "bootstrap", addresses, hasUnresolved: problems.length > 0 });
       await this.#node?.publish();
     });
   }

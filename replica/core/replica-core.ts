@@ -221,7 +221,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
         }
         this.#runSwim({ kind: "start", bootstrap: input.bootstrap }, nowMs);
         this.#own.start(nowMs);
-        this.collection?.start(input.bootstrap.length > 0, nowMs);
+        this.collection?.start(input.bootstrap, input.hasUnresolved === true, nowMs);
         break;
       case "packet": {
         const { packet, packetBytes } = input;
@@ -263,6 +263,8 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       case "changeCluster":
       case "leave":
         if (input.kind === "leave") this.#leave(nowMs);
+        if (input.kind === "bootstrap")
+          this.collection?.bootstrap.set(input.addresses, input.hasUnresolved);
         this.#runSwim(input, nowMs);
         break;
       case "collection":

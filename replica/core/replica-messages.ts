@@ -24,6 +24,8 @@ export type ReplicaInput =
   | {
       readonly kind: "start";
       readonly bootstrap: readonly Address[];
+      /** Whether a bootstrap hostname has failed to resolve. */
+      readonly hasUnresolved?: boolean;
       readonly members: readonly MemberUpdate[];
     }
   | { readonly kind: "packet"; readonly packet: SwimPacket; readonly packetBytes: number }
@@ -64,7 +66,11 @@ export type ReplicaInput =
   | { readonly kind: "syncClient"; readonly input: SyncClientInput }
   | { readonly kind: "syncServer"; readonly input: SyncServerInput }
   /** The bootstrap hostnames now resolve to these addresses. */
-  | { readonly kind: "bootstrap"; readonly addresses: readonly Address[] }
+  | {
+      readonly kind: "bootstrap";
+      readonly addresses: readonly Address[];
+      readonly hasUnresolved?: boolean;
+    }
   | { readonly kind: "collection"; readonly input: CollectionInput }
   | { readonly kind: "rejoin" }
   /** Switches to another cluster ID, using a newer identity. */

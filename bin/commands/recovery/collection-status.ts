@@ -35,8 +35,7 @@ export function collectionText(
   const count = `about ${report.tombstones.toLocaleString("en")} tombstones`;
   const label = report.epoch > 0 ? "REJECTED" : "BLOCKED ";
   const blockers = report.blockers.slice(0, BLOCKERS_MAX).map(({ actorId, address, reason }) => {
-    const name = nameById.get(actorId);
-    return `${label} ${address}${name === undefined ? "" : ` ${name}`} ${REASONS[reason]}`;
+    return [label, address, nameById.get(actorId), REASONS[reason]].filter(Boolean).join(" ");
   });
   const more = report.blockers.length - blockers.length;
   if (more > 0) blockers.push(`${label} ${more} more members; see patina status --json`);
@@ -102,11 +101,15 @@ function durationText(ms: number): string {
   return ms >= 2 * HOUR_MS ? `${Math.round(ms / HOUR_MS)} hours` : `${ms / 1000} seconds`;
 }
 
+const OVERRIDE = "fix that, or run patina collect enable";
 const REASONS: Readonly<Record<CollectionReport["blockers"][number]["reason"], string>> = {
   unsupported:
     "runs Corrosion or Patina 0.1, which cannot collect tombstones; upgrade or remove it",
   off: "has replica.tombstone_retention_secs = 0",
   unconfirmed: "has not yet confirmed that it can collect tombstones",
+  unreached: `is in gossip.bootstrap, but no member has this address; ${OVERRIDE}`,
+  unresolved: `a name in gossip.bootstrap does not resolve; ${OVERRIDE}`,
+  joining: `has not reached all peers in its gossip.bootstrap; ${OVERRIDE}`,
 };
 /** Number of tombstones, about 1 MB, from which the status suggests turning collection on. */
 const SUGGESTED_FROM = 10_000;

@@ -10,12 +10,13 @@
  *   so a client never receives a purged delete as an empty version without noticing.
  */
 import type { Prng } from "#base/prng.ts";
-import type { ActorId } from "../../types.ts";
+import type { ActorId, Address } from "../../types.ts";
 import type { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
 import type { OwnHistory } from "../recovery/own-history.ts";
 import type { SyncClientInput } from "../sync/client-types.ts";
 import type { SyncPeer } from "../sync/peer-choice.ts";
 import type { SyncServerInput } from "../sync/sync-server.ts";
+import { BootstrapPeers } from "./bootstrap-peers.ts";
 import type { CollectionMessage, CollectionStamp, SessionClient, SyncGate } from "./messages.ts";
 import type {
   CollectionConfig,
@@ -32,7 +33,7 @@ import {
 } from "./collector.ts";
 import { originsOf, type Horizon } from "./horizon.ts";
 import { PeerSession, type Task } from "./peer-session.ts";
-import { PeerSupport, type Membership } from "./peer-support.ts";
+import { PeerSupport, type Blocker, type Membership } from "./peer-support.ts";
 
 export type { CollectionConfig } from "./collection-types.ts";
 
@@ -58,6 +59,7 @@ interface CollectionOptions extends CollectionConfig {
 type Result<Name extends CollectorOperation> = { value: ReturnType<Collector[Name]> } | null;
 
 export class Collection implements SyncGate {
+  readonly bootstrap: BootstrapPeers;
   readonly #options: CollectionOptions;
   readonly #support: PeerSupport;
   readonly #epochMs: number;
@@ -67,7 +69,6 @@ export class Collection implements SyncGate {
   #nowMs = 0;
   /** Difference between the uptime and the monotonic clock, or null before the start. */
   #uptimeOffsetMs: number | null = null;
-  #expectsPeers = false;
   #task: Task | null = null;
   #session: PeerSession | null = null;
   #lastId = 0;
@@ -91,6 +92,7 @@ export class Collection implements SyncGate {
     this.#options = options;
     this.#view = options.view;
     this.#support = new PeerSupport(options.swim);
+    this.bootstrap = new BootstrapPeers(options.swim);
     this.#epochMs = options.retentionMs / EPOCHS_PER_RETENTION;
     this.#standbyEpochs = 2 + 2 * options.prng.next();
   }
@@ -104,6 +106,8 @@ export class Collection implements SyncGate {
       digest,
       isExtended: true,
       ...(isWithholding && { isWithholding }),
+      ...(this.#state() === "starting" &&
+        this.bootstrap.blockers().length > 0 && { isJoining: true }),
     } as const;
     if (this.#epochMs === 0) return { ...stamp, mode: "off" };
     return { ...stamp, mode: mode === "new" ? mode : "existing" };
@@ -119,6 +123,7 @@ export class Collection implements SyncGate {
     const blockers = this.#support.blockers().filter(({ reason }) => {
       return epoch > 0 ? reason === "unsupported" : reason !== "unconfirmed" || state === "waiting";
     });
+    if (state === "starting") blockers.push(...this.#blockersOfNewCluster());
     const { retentionMs } = this.#options;
     return { state, retentionMs, epoch, blockers, purged, dropped, unresolved, unresolvedRows };
   }
@@ -162,9 +167,9 @@ export class Collection implements SyncGate {
     return true;
   }
 
-  start(expectsPeers: boolean, nowMs: number): void {
+  start(bootstrap: readonly Address[], hasUnresolved: boolean, nowMs: number): void {
+    this.bootstrap.set(bootstrap, hasUnresolved);
     this.#uptimeOffsetMs = this.#view.uptimeMs - nowMs;
-    this.#expectsPeers = expectsPeers;
     this.#nowMs = nowMs;
     this.#planCheck();
   }
@@ -325,14 +330,22 @@ export class Collection implements SyncGate {
   *#mayStart(): Task<boolean> {
     if (!this.#isWanted()) return false;
     if (this.#view.mode !== "requested") {
-      const isAlone = this.#expectsPeers && this.#options.swim.peers.length === 0;
+      const isAlone = !this.bootstrap.isEmpty && this.#options.swim.peers.length === 0;
       const waitMs = Math.min(this.#epochMs, NEW_CLUSTER_MS);
       if (isAlone || !this.#isLeader() || this.#uptimeMs < waitMs) return false;
     }
-    for (const { actorId, reason } of this.#support.blockers()) {
-      if (reason === "unconfirmed" && this.#ahead === null) yield* this.#visit(actorId);
+    const blockers = () => [...this.#support.blockers(), ...this.#blockersOfNewCluster()];
+    for (const { actorId, reason } of blockers()) {
+      const mayHaveChanged = reason === "unconfirmed" || reason === "joining";
+      if (mayHaveChanged && this.#ahead === null) yield* this.#visit(actorId);
     }
-    return this.#isWanted() && this.#ahead === null && this.#support.blockers().length === 0;
+    return this.#isWanted() && this.#ahead === null && blockers().length === 0;
+  }
+
+  /** Returns the reasons to doubt that the cluster is new. The operator's request overrides them. */
+  #blockersOfNewCluster(): Blocker[] {
+    if (this.#view.mode === "requested") return [];
+    return [...this.bootstrap.blockers(), ...this.#support.joining()];
   }
 
   /** Fetches the horizon of the peer that is ahead, and adopts it or repairs the rows. */

@@ -14,6 +14,8 @@ export interface CollectionStamp {
   readonly isExtended?: true;
   /** Set while the sender has written versions, but has never sent any. Its sync state omits them. */
   readonly isWithholding?: true;
+  /** Set while the sender would start collection by itself, but has not reached all of its bootstrap peers. */
+  readonly isJoining?: true;
 }
 
 export type CollectionMessage =

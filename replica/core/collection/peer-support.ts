@@ -9,11 +9,14 @@ import type { CollectionStamp } from "./messages.ts";
 
 export type Membership = Pick<Swim, "self" | "peers" | "records" | "memberById">;
 
-/** A member that keeps collection from starting. */
+/**
+ * A member that keeps collection from starting. The reasons `unreached` and `unresolved` describe this
+ * replica's bootstrap entries, which have no ID, and `joining` describes a member that has such entries.
+ */
 export interface Blocker {
   readonly actorId: ActorId;
   readonly address: Address;
-  readonly reason: "unsupported" | "off" | "unconfirmed";
+  readonly reason: "unsupported" | "off" | "unconfirmed" | "unreached" | "unresolved" | "joining";
 }
 
 interface Handshake {
@@ -22,6 +25,7 @@ interface Handshake {
   /** Null if the member lacks support. */
   readonly mode: CollectionStamp["mode"] | null;
   readonly hasStarted: boolean;
+  readonly isJoining: boolean;
   /** Whether the member was already one before it started collection. */
   readonly wasMemberBefore: boolean;
 }
@@ -44,7 +48,8 @@ export class PeerSupport {
     const hasStarted = (stamp?.epoch ?? 0) > 0;
     const wasMemberBefore = !hasStarted || this.#known.get(actorId)?.wasMemberBefore === true;
     const mode = stamp?.mode ?? null;
-    this.#known.set(actorId, { ts: member.actor.ts, mode, hasStarted, wasMemberBefore });
+    const isJoining = stamp?.isJoining === true;
+    this.#known.set(actorId, { ts: member.actor.ts, mode, hasStarted, isJoining, wasMemberBefore });
     return isNew;
   }
 
@@ -73,6 +78,13 @@ export class PeerSupport {
       }
     }
     return blockers;
+  }
+
+  /** Returns the active members that had not reached all of their bootstrap peers at the last handshake. */
+  joining(): Blocker[] {
+    return this.#swim.peers
+      .filter(({ actor }) => this.#known.get(actor.id)?.isJoining === true)
+      .map(({ actor }) => ({ actorId: actor.id, address: actor.addr, reason: "joining" }));
   }
 
   /**

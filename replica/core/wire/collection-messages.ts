@@ -37,7 +37,7 @@ export function writeStamp(writer: ByteWriter, stamp: CollectionStamp | undefine
   writer.u32le(stamp.epoch);
   writer.u64le(stamp.digest);
   writer.u8(MODES.indexOf(stamp.mode));
-  if (stamp.isExtended) writer.u8(stamp.isWithholding ? 2 : 1);
+  if (stamp.isExtended) writer.u8((stamp.isWithholding ? 2 : 1) + (stamp.isJoining ? 4 : 0));
 }
 
 /** Reads the stamp at the end of a frame. Other trailing bytes are ignored, as in Corrosion. */
@@ -47,9 +47,11 @@ export function readStamp(reader: ByteReader): { readonly collection?: Collectio
   const stamp = { epoch, digest, mode: MODES[reader.u8()] ?? "off" };
   const extension = reader.remaining > 0 ? reader.u8() : 0;
   if (extension === 0) return { collection: stamp };
-  return {
-    collection: { ...stamp, isExtended: true, ...(extension === 2 && { isWithholding: true }) },
-  };
+  const flags = {
+    ...((extension & 2) !== 0 && { isWithholding: true }),
+    ...((extension & 4) !== 0 && { isJoining: true }),
+  } as const;
+  return { collection: { ...stamp, isExtended: true, ...flags } };
 }
 
 export function writeCollectionMessage(writer: ByteWriter, message: CollectionMessage): void {

@@ -29,6 +29,8 @@ export interface HostOptions {
   isLegacy?: boolean;
   /** True for a host that collects by itself and has no bootstrap addresses. */
   isStandalone?: boolean;
+  /** Whether the host also has a bootstrap name that does not resolve. */
+  hasUnresolved?: boolean;
   skewMs?: number;
   retentionMs?: number;
 }
@@ -157,7 +159,7 @@ export class Host {
     const { queue, network, shared, hosts, seed, retiredMax } = this.#cluster;
     const { isLegacy = false, skewMs = 0, retentionMs = RETENTION_MS } = this.options;
     const { address } = this;
-    const { isStandalone = false } = this.options;
+    const { isStandalone = false, hasUnresolved = false } = this.options;
     const driver = new SimDriver({
       address,
       queue,
@@ -186,7 +188,12 @@ export class Host {
     });
     this.driver = driver;
     const bootstrap = hosts.filter((host) => host !== this).map((host) => host.address);
-    driver.put({ kind: "start", bootstrap: isStandalone ? [] : bootstrap, members: [] });
+    driver.put({
+      kind: "start",
+      bootstrap: isStandalone ? [] : bootstrap,
+      hasUnresolved,
+      members: [],
+    });
   }
 
   stop(): void {

@@ -358,6 +358,54 @@ onBothStores(
 );
 
 onBothStores(
+  "hosts that reach each other, but not one host's bootstrap peer, do not start collection",
+  (cluster) => {
+    const [leader, unreachable] = [cluster.add(), cluster.add({ isLegacy: true })];
+    cluster.isolate(unreachable);
+    const joiner = cluster.add();
+    cluster.run(COLLECTED_MS);
+    assert.deepEqual(blockersOf(joiner), [0, [unreachable.address, "unreached"]]);
+    assert.deepEqual(blockersOf(leader), [0, [joiner.address, "joining"]]);
+    cluster.isolate();
+    cluster.until("both hosts know that the cluster is not new", () =>
+      [leader, joiner].every(({ status }) => status.state === "off"),
+    );
+  },
+  "model",
+);
+
+onBothStores(
+  "a new cluster starts collection once its last bootstrap peer is reachable",
+  (cluster) => {
+    const [leader, late] = [cluster.add(), cluster.add()];
+    cluster.isolate(late);
+    cluster.add();
+    cluster.run(COLLECTED_MS);
+    assert.equal(leader.status.epoch, 0);
+    cluster.isolate();
+    cluster.until("collection has started", () => leader.status.epoch > 0);
+  },
+  "model",
+);
+
+onBothStores(
+  "a host whose bootstrap name does not resolve starts collection only on request",
+  (cluster) => {
+    const host = cluster.add({ hasUnresolved: true });
+    cluster.run(COLLECTED_MS);
+    assert.deepEqual(blockersOf(host), [0, ["", "unresolved"]]);
+    host.driver?.put({ kind: "collection", input: { kind: "enable" } });
+    cluster.until("collection has started", () => host.status.epoch > 0);
+  },
+  "model",
+);
+
+/** Returns a host's epoch, followed by the address and reason of each blocker. */
+function blockersOf({ status }: Host): unknown[] {
+  return [status.epoch, ...status.blockers.map(({ address, reason }) => [address, reason])];
+}
+
+onBothStores(
   "a host that has collected by itself does not start collection in a cluster with an older host",
   (cluster) => {
     const lone = cluster.add();

@@ -1,0 +1,37 @@
+/**
+ * Checks whether the configured bootstrap peers are members. A peer that this replica has not reached may be
+ * a Corrosion node or part of an existing cluster, so the cluster cannot be assumed to be new.
+ *
+ * A connection is not enough, because a TLS client finishes its handshake before the server rejects it.
+ */
+import type { Address } from "../../types.ts";
+import type { Blocker, Membership } from "./peer-support.ts";
+
+export class BootstrapPeers {
+  readonly #swim: Membership;
+  #addresses: readonly Address[] = [];
+  #hasUnresolved = false;
+
+  constructor(swim: Membership) {
+    this.#swim = swim;
+  }
+
+  /** Replaces the addresses. `hasUnresolved` means that a configured name has no address. */
+  set(addresses: readonly Address[], hasUnresolved = false): void {
+    this.#addresses = addresses;
+    this.#hasUnresolved = hasUnresolved;
+  }
+
+  get isEmpty(): boolean {
+    return this.#addresses.length === 0;
+  }
+
+  /** Returns the entries that belong to no member. A member that is down has been reached before. */
+  blockers(): Blocker[] {
+    const blockers = this.#addresses
+      .filter((address) => !this.#swim.records.some(({ actor }) => actor.addr === address))
+      .map((address): Blocker => ({ actorId: "", address, reason: "unreached" }));
+    if (this.#hasUnresolved) blockers.push({ actorId: "", address: "", reason: "unresolved" });
+    return blockers;
+  }
+}

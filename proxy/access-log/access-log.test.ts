@@ -249,6 +249,7 @@ const SUMMARY: RequestSummary = {
   ...headOf({}),
   ...clientHeadOf(),
   host: "shop.test",
+  hostRoute: "shop.test",
   isTcp: false,
   reroutes: 0,
   isRouteCached: false,

@@ -124,6 +124,7 @@ function summaryOf(changed: Partial<RequestSummary>): RequestSummary {
   return {
     method: "GET",
     host: "a.test",
+    hostRoute: "a.test",
     isTcp: false,
     target: "/",
     httpMinor: 1,

@@ -111,6 +111,7 @@ export function withFaultPaths(router: Router, fault: PatinaConfig["fault"], loo
     recordResponse: (upstream, answer) => router.recordResponse(upstream, answer),
     settingsOf: (host) => router.settingsOf(host),
     appOf: (host) => router.appOf(host),
+    broadRouteOf: (host) => router.broadRouteOf(host),
     serviceOf: (host) => router.serviceOf(host),
     isGone: (upstream) => router.isGone(upstream),
     isHostDown: (upstream) => router.isHostDown(upstream),

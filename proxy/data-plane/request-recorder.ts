@@ -40,7 +40,7 @@ export class RequestRecorder {
     const app =
       record.clientHeadLength === 0
         ? ""
-        : this.#options.appOf(record.isTcp ? record.route : record.host);
+        : this.#options.appOf(record.isTcp ? record.route : record.hostRoute);
     // Any client can cause a flood of rejections, which must not displace the app's real failures.
     const isRejected = kind === "failed" && record.status >= 400 && record.status < 500;
     const group = `${isRejected ? "rejected" : kind} ${app}`;

@@ -8,6 +8,7 @@ import type { ResponseHead } from "../http/core/response-head.ts";
 import type { ProxyError } from "../http/proxy-error.ts";
 import type { Window } from "../http/types.ts";
 import { admit } from "./request/admission.ts";
+import { routeAtGateway } from "./request/broad-route.ts";
 import { composeRequest, recomposeRequest } from "./request/compose-request.ts";
 import { PROXY_ERRORS } from "./errors.ts";
 import type { RequestCopy } from "./exchange-client.ts";
@@ -189,7 +190,7 @@ export class Pipeline {
 
   /** Returns the request's host or, for a subrequest or a TCP connection, the route to its app. */
   #firstRoute(): string {
-    const { client, record } = this.#context;
+    const { client, parts, record } = this.#context;
     const { request } = this;
     if (client.tcp !== undefined) {
       record.startTcp(client.tcp.name);
@@ -201,7 +202,10 @@ export class Pipeline {
     }
     if (client.peer.isEdge !== true) return record.host;
     const [named] = request.headerValues(SUBREQUEST_HEADER);
-    if (named === undefined) return record.host;
+    if (named === undefined) {
+      record.gatewayRoute = routeAtGateway(request, parts.settings.router);
+      return record.hostRoute;
+    }
     request.pinResponseHeader(SUBREQUEST_HEADER, named);
     return (request.subrequestRoute = subrequestRouteOf(named));
   }

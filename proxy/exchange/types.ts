@@ -30,6 +30,8 @@ export interface RequestSummary {
   readonly method: string;
   /** The normalized host, as in `PickRequest`. */
   readonly host: string;
+  /** The routing table key of the host's app. It differs from `host` only at a gateway. */
+  readonly hostRoute: string;
   readonly target: string;
   /** Minor HTTP version of the client: 0 or 1. */
   readonly httpMinor: number;

@@ -2,3 +2,5 @@
 
 /** The first edge names a replay's target for a gateway in this header. */
 export const REPLAY_TARGET_HEADER = "patina-replay-to";
+/** The first edge names the route that it has chosen for a gateway in this header. */
+export const ROUTE_HEADER = "patina-route";

@@ -2,6 +2,8 @@
  * Answers admin socket queries about the routing table. Results are plain data, because they are
  * sent to the replica thread, which serves the socket.
  */
+import { normaliseHost } from "#base/net/host-port.ts";
+import { CATCH_ALL, patternsCovering } from "#base/net/hostname-patterns.ts";
 import { longRowOf } from "#base/settings/long-settings.ts";
 import type { AppSettings } from "#base/settings/settings-schema.ts";
 import type { TcpMode } from "#base/rows/tcp-claims.ts";
@@ -94,13 +96,23 @@ function claimsOf(
   table: RoutingTable,
   { app, hostname }: Extract<EdgeQuery, { kind: "globalClaims" }>,
 ): GlobalClaims {
-  if (hostname !== "") return { hostnameApp: table.appOf(hostname), settingNames: [] };
+  if (hostname !== "") return { hostnameApp: ownerOf(table, hostname, app), settingNames: [] };
   const [regional, global] = table.rowsOfBoth({ table: "apps", key: [app] });
   const own = regional === null ? String(global?.["settings"] ?? "") : "";
   const { stored, rules } = APP_SETTINGS.decodeColumn(
     settingsColumnOf(table, longRowOf(own)) || own,
   );
   return { hostnameApp: null, settingNames: [...Object.keys(stored ?? {}), ...rules] };
+}
+
+/** Returns the app that would lose requests to a new hostname. Another app's catch-all owns no name. */
+function ownerOf(table: RoutingTable, hostname: string, claimant: string): string | null {
+  const name = normaliseHost(hostname);
+  const match = [hostname, name, ...patternsCovering(name)].find((one) =>
+    table.inspector.hasHostname(one),
+  );
+  if (match !== undefined) return table.appOf(match);
+  return table.appOf(CATCH_ALL) === claimant ? claimant : null;
 }
 
 function targetOf(

@@ -49,6 +49,17 @@ describe.each(["one region", "two regions"] as const)("a hostname in %s", (layou
     expect(await client.text()).toBe("HELLO");
   });
 
+  test.each(["**.test", "*"])(
+    "%s receives the connections for a name without its own row",
+    async (pattern) => {
+      const { near, far, https } = await start("passthrough", shoutOverTls);
+      for (const edge of [near, far]) edge.apply([claimRow(pattern, "passthrough")]);
+      const client = secure({ port: https, servername: "machine.test" });
+      client.socket.end("hello");
+      expect(await client.text()).toBe("HELLO");
+    },
+  );
+
   test("with passthrough, the client shakes hands with the machine", async () => {
     const { https, near } = await start("passthrough", shoutOverTls);
     const client = secure({ port: https });

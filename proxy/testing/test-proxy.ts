@@ -142,6 +142,7 @@ export async function startProxy(options: TestProxyOptions): Promise<TestProxy> 
       settingsOf: () => null,
       serviceOf: () => "",
       appOf: (host) => host,
+      broadRouteOf: () => null,
       isGone: () => false,
       isHostDown: () => options.isHostDown === true,
       keysElsewhere: ({ key }) => [key],

@@ -78,7 +78,7 @@ export class Tracer implements RequestTracer {
     // The monotonic clock is more precise, but does not follow when the system's time is set.
     const originMs = Date.now() - performance.now();
     if (Math.abs(originMs - this.#originMs) > CLOCK_TOLERANCE_MS) this.#originMs = originMs;
-    const appId = this.#options.appOf(record.host);
+    const appId = this.#options.appOf(record.hostRoute);
     const spans = encodeSpans(record, start, {
       appId,
       unixMs: this.#originMs + record.startedAtMs,

@@ -6,7 +6,7 @@
  */
 import { decodeTcpService } from "#base/rows/tcp-claims.ts";
 import type { TableReader } from "../../routing/table/table-reader.ts";
-import { isAppRoute } from "../../routing/table/app-routes.ts";
+import { isAppRoute, type RouteParts } from "../../routing/table/app-routes.ts";
 import { gatewaysBehindOf, gatewaysOf } from "../../routing/regions/global-rows.ts";
 import {
   OutlierDetector,
@@ -212,6 +212,10 @@ export class TableRouter implements Router {
 
   appOf(host: string): string {
     return this.#table.appOf(host);
+  }
+
+  broadRouteOf(host: string): RouteParts | null {
+    return this.#table.broadRouteOf(host);
   }
 
   serviceOf(host: string): string {

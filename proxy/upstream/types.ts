@@ -4,6 +4,7 @@
  * The data-plane thread calls them for every request. Implementations must not throw or block, and should
  * not allocate. Their arguments are reused objects that are valid only during the call.
  */
+import type { RouteParts } from "../../routing/table/app-routes.ts";
 import type { FairLimit } from "#base/shared-memory/fair-limit.ts";
 import type { Steering } from "../../routing/pick/steering.ts";
 import type { StoredSettings } from "../../routing/types.ts";
@@ -157,6 +158,8 @@ export interface Router {
   recordResponse(upstream: Upstream, answer: ResponseFacts): void;
   /** Returns the ID of the app that a host belongs to, or `""` if there is none. */
   appOf(host: string): string;
+  /** Returns the app and service of a host that only a deep wildcard or the catch-all matches, or null. */
+  broadRouteOf(host: string): RouteParts | null;
   /** Returns the service that a host names, or else its app's default service, or else `""`. */
   serviceOf(host: string): string;
   /**

@@ -67,6 +67,11 @@ export class TableInspector {
     return this.#parts.rows.apps.find(appId) !== 0;
   }
 
+  /** Returns whether a normalized hostname or pattern is published exactly as written. */
+  hasHostname(hostname: string): boolean {
+    return this.#parts.rows.hostnames.find(hostname) !== 0;
+  }
+
   machinesOf(appId: string): Iterable<string> {
     return this.#parts.rows.machinesOf(appId);
   }

@@ -10,7 +10,6 @@
  */
 import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import { GATEWAY_PROTOCOL, protocolSuffix, httpProtocolOf } from "#base/rows/http-protocols.ts";
-import { normaliseHost } from "#base/net/host-port.ts";
 import type {
   Candidate,
   CandidateView,
@@ -44,6 +43,7 @@ import { pickFrom, type PickContext, type PickQuery, type PickResult } from "../
 import type { ReaderEpochs } from "./memory/reader-epochs.ts";
 import type { ServiceCells } from "./cells/service-cells.ts";
 import { activeBufferIndex, ROOT, type TableMemory } from "./memory/table-memory.ts";
+import { findHostname, isBroadRecord } from "./hostname-lookup.ts";
 import { RecentHosts } from "./recent-hosts.ts";
 import { pickRegion, RegionCandidates } from "../pick/region-candidates.ts";
 import { RouteFinder } from "./records/service-routes.ts";
@@ -265,15 +265,22 @@ export class TableReader implements PickContext {
     return this.hosts.sample(hostCell, rttMs);
   }
 
-  /**
-   * Returns the app and service for a request's host. An exact match takes priority over a wildcard
-   * on the parent domain.
-   */
+  /** Returns the app and service for a request's host, from the most specific hostname that matches. */
   routeOf(host: string): RouteParts | null {
     if (isAppRoute(host)) return partsOfAppRoute(host);
     this.#begin();
-    const hostname = this.#find(host);
+    const hostname = findHostname(this.#hostnames, host);
     const route = hostname === 0 ? null : this.#partsAt(hostname);
+    this.#epochs.advance(this.#reader);
+    return route;
+  }
+
+  /** Like `routeOf`, but returns null unless a deep wildcard or the catch-all is the match. */
+  broadRouteOf(host: string): RouteParts | null {
+    this.#begin();
+    const hostname = this.#hostnameAt(host);
+    const isBroad = hostname !== 0 && isBroadRecord(this.memory, hostname);
+    const route = isBroad ? this.#partsAt(hostname) : null;
     this.#epochs.advance(this.#reader);
     return route;
   }
@@ -473,22 +480,10 @@ export class TableReader implements PickContext {
     const changed = loadAcquire(words, ROOT.hostnamesChanged);
     let hostname = this.#recent.find(host, changed);
     if (hostname === 0) {
-      hostname = this.#find(host);
+      hostname = findHostname(this.#hostnames, host);
       this.#recent.keep(host, hostname);
     }
     return hostname;
-  }
-
-  #find(host: string): number {
-    const index = this.#hostnames;
-    const exact = index.find(host);
-    if (exact !== 0) return exact;
-    const name = normaliseHost(host);
-    const direct = index.find(name);
-    if (direct !== 0) return direct;
-    const dot = name.indexOf(".");
-    if (dot < 0) return 0;
-    return index.find(`*${name.slice(dot)}`);
   }
 
   #partsAt(hostname: number): RouteParts | null {

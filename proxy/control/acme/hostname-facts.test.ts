@@ -38,6 +38,11 @@ test("a hostname's tls value overrides the default, which skips names that a CA 
   expect(await managed({ default_tls: "auto" })).toEqual(["auto.test", "unset.test"]);
 });
 
+test("a deep wildcard or a catch-all gets no certificate, and replaces none", async () => {
+  const { managed } = platformWith({ "*": null, "**.any.test": null, "a.any.test": null });
+  expect(await managed({ default_tls: "auto", dns_command: ["hook"] })).toEqual(["a.any.test"]);
+});
+
 test("the default covers a TCP hostname that the edge terminates, but not passthrough or a port", async () => {
   const { database, managed } = platformWith({
     "terminated.test": null,

@@ -3,7 +3,7 @@ import { pathParameter } from "../../../replica/api/server/api-request.ts";
 import type { ApiRoute } from "../../../replica/api/server/route-table.ts";
 import type { ObjectKind } from "../../../replica/store/write/objects.ts";
 import type { ServiceRequest } from "../service.ts";
-import { readHostname } from "./documents/hostname.ts";
+import { readHostnameOrPort } from "./documents/hostname.ts";
 import type { ObjectBackend } from "./object-backend.ts";
 
 export interface ObjectRequest extends Omit<ServiceRequest, "backend"> {
@@ -18,5 +18,5 @@ export interface ObjectRoute extends Omit<ApiRoute, "handle"> {
 /** Decodes an object ID from the path. A hostname is normalized to its stored form. */
 export function objectIdOf(request: ObjectRequest, kind: ObjectKind): string {
   const id = pathParameter(request, "id", "the id");
-  return kind === "hostnames" ? (readHostname(id) ?? id) : id;
+  return kind === "hostnames" ? (readHostnameOrPort(id) ?? id) : id;
 }

@@ -114,6 +114,7 @@ const CANDIDATES = `
     AND name.path LIKE '%.hostnames'
     AND EXISTS (SELECT 1 FROM patina_hostnames WHERE app_id = app.id)
     AND NOT EXISTS (SELECT 1 FROM patina_hostnames WHERE hostname = name.atom AND app_id = app.id)
+    AND NOT EXISTS (SELECT 1 FROM patina_hostnames WHERE hostname = '*' AND app_id = app.id)
     AND NOT (name.atom LIKE '*.%' AND EXISTS (SELECT 1 FROM patina_hostnames
       WHERE app_id = app.id AND '*' || substr(hostname, instr(hostname, '.')) = name.atom))
   LIMIT ${APPS_MAX}`;

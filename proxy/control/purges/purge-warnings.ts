@@ -1,4 +1,5 @@
 /** Finds the cases in which a valid purge probably leaves responses that its caller wants to remove. */
+import { CATCH_ALL, patternsCovering } from "#base/net/hostname-patterns.ts";
 import type { AppSettings, SettingsOf } from "#base/settings/settings-schema.ts";
 import { listsApp } from "../../../routing/rules/app-consent.ts";
 import type { Rule, RULE_SETTINGS } from "../../../routing/rules/rule-settings.ts";
@@ -60,11 +61,7 @@ function spellingWarning([kind, value]: PurgeTarget): string[] {
 }
 
 async function ownerOf(hostname: string, directory: AppDirectory): Promise<string | null> {
-  const labels = hostname.split(".");
-  const wildcards = labels
-    .slice(1, 1 + WILDCARDS_MAX)
-    .map((_, at) => `*.${labels.slice(at + 1).join(".")}`);
-  for (const name of [hostname, ...wildcards]) {
+  for (const name of [hostname, ...patternsCovering(hostname), CATCH_ALL]) {
     const owner = await directory.appOf(name);
     if (owner !== null) return owner;
   }
@@ -87,8 +84,8 @@ function routedApps(settings: AppSettings, targets: readonly PurgeTarget[]): str
 }
 
 function mayMatch({ hostnames, match = [{}] }: Rule, { hostname, path, isPrefix }: Parts): boolean {
-  const isHost = (one: string): boolean =>
-    one === hostname || (one.startsWith("*") && hostname.endsWith(one.slice(1)));
+  const names = hostnames === undefined ? [] : [hostname, ...patternsCovering(hostname)];
+  const isHost = (one: string): boolean => names.includes(one);
   if (hostname !== "" && hostnames?.some(isHost) === false) return false;
   return match.some(({ path: exact, path_prefix: prefix = "/" }) => {
     if (isPrefix && (exact ?? prefix).startsWith(path)) return true;
@@ -114,4 +111,3 @@ function partsOf([kind, value]: PurgeTarget): Parts {
 
 const APPS_MAX = 16;
 const PAIRS_MAX = 5_000;
-const WILDCARDS_MAX = 4;

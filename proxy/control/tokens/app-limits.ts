@@ -3,6 +3,7 @@
  * that is added to the API is reserved for the operator until it is listed here.
  */
 import { splitHostPort } from "#base/net/host-port.ts";
+import { DEEP_PREFIX, isBroadPattern } from "#base/net/hostname-patterns.ts";
 import { NetworkSet } from "#base/net/network-set.ts";
 import type { SettingsSchema } from "#base/settings/settings-schema.ts";
 import type { MachineDocument } from "../../../replica/store/write/objects.ts";
@@ -64,9 +65,17 @@ export function assertKnownFields(kind: keyof typeof FIELDS, document: object | 
   }
 }
 
+/**
+ * Both kinds of wildcard grant the names at any depth below their domain, but only `**.name` grants deep
+ * wildcards. `*` grants nothing but the catch-all.
+ */
 export function assertHostnameGranted({ hostnames }: AppGrant, hostname: string): void {
-  const covers = (granted: string): boolean =>
-    granted === hostname || (granted.startsWith("*.") && hostname.endsWith(granted.slice(1)));
+  const covers = (granted: string): boolean => {
+    if (granted === hostname) return true;
+    if (granted.startsWith(DEEP_PREFIX)) return hostname.endsWith(granted.slice(2));
+    const isBelow = granted.startsWith("*.") && hostname.endsWith(granted.slice(1));
+    return isBelow && !isBroadPattern(hostname);
+  };
   if (hostnames.some(covers)) return;
   throw scopeError(
     `the token does not grant the hostname ${hostname}; it has ${listed(hostnames)}`,

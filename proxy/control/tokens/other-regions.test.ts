@@ -15,6 +15,11 @@ const TAKEN = { app: "shop", hostname: "login.bank.test" };
 test.each<[Claim, boolean]>([
   [TAKEN, true],
   [{ app: "shop", hostname: "*.bank.test" }, true],
+  ...["a.b.eu.test", "*.eu.test", "**.b.eu.test", "*"].map((hostname): [Claim, boolean] => [
+    { app: "shop", hostname },
+    true,
+  ]),
+  [{ app: "shop", hostname: "**.bank.test" }, false],
   [{ app: "bank", hostname: "login.bank.test" }, false],
   [{ app: "shop", hostname: "shop.test" }, false],
   [{ app: "bank", hostname: "" }, true],
@@ -62,6 +67,9 @@ class Cluster {
   constructor() {
     const global = [
       rowOf("hostnames", ["*.bank.test"], { hostname: "*.bank.test", app_id: "bank" }),
+      ...["**.eu.test", "*"].map((hostname) =>
+        rowOf("hostnames", [hostname], { hostname, app_id: "bank" }),
+      ),
       settingsRow({ basic_auth: ["ann:hash"] }, "bank"),
       settingsRow({ via: true }, "blog"),
     ];

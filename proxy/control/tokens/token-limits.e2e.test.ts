@@ -44,6 +44,8 @@ beforeAll(async () => {
     "*.SQL.apps.test",
     "dot.apps.test.",
     ":5432",
+    "**.deep.apps.test",
+    "*",
   ];
   const insert = "INSERT INTO hostnames (hostname, app_id) VALUES (?, 'bank')";
   await call(
@@ -71,6 +73,9 @@ test.each<[string, object?]>([
   ["*.sql.apps.test"],
   ["dot.apps.test"],
   [":5432", { service: "db" }],
+  ["a.b.deep.apps.test"],
+  ["*.deep.apps.test"],
+  ["*.b.deep.apps.test"],
 ])(
   "an app token cannot publish %s, which routes to another app (%j)",
   async (...[name, fields]) => {
@@ -88,6 +93,46 @@ test.each([
   "upper2.apps.test",
 ])("an app token can publish %s, which takes no requests from another app", async (name) => {
   expect(await call(shop, `PUT /v1/hostnames/${name}`, { app: "shop" })).toBe(200);
+});
+
+test.each([
+  ["*.apps.test", "**.new.apps.test", "TOKEN_SCOPE"],
+  ["*.free.test", "**.free.test", "TOKEN_SCOPE"],
+  ["**.apps.test", "**.x.deep.apps.test", "TOKEN_SCOPE"],
+  ["**.apps.test", "**.test", "TOKEN_SCOPE"],
+  ["**.apps.test", "apps.test", "TOKEN_SCOPE"],
+  ["*", "free.test", "TOKEN_SCOPE"],
+  ["**.apps.test", "**.new.apps.test", 200],
+  ["**.apps.test", "*.other.apps.test", 200],
+  ["**.free.test", "**.Free.test.", 200],
+])(
+  "an app token with the grant %s publishes %s with the result %s",
+  async (grant, name, result) => {
+    const token = await create(`t${crypto.randomUUID()} --app shop --hostname ${grant}`);
+    expect(await call(token, `PUT /v1/hostnames/${name}`, { app: "shop" })).toBe(result);
+  },
+);
+
+test("only an app token with the grant * can publish the catch-all, and only while it is free", async () => {
+  const granted = await create("all --app shop --hostname *");
+  const put = (token: string) => call(token, "PUT /v1/hostnames/*", { app: "shop" });
+  expect(await put(granted)).toBe("TOKEN_SCOPE");
+  await call(ROOT, "POST /v1/transactions", ["DELETE FROM hostnames WHERE hostname = '*'"]);
+  expect([await put(shop), await put(granted)]).toEqual(["TOKEN_SCOPE", 200]);
+});
+
+test.each<[string, object?]>([
+  ["**"],
+  ["**."],
+  ["***.a.test"],
+  ["**.*.a.test"],
+  ["**.a..test"],
+  [`**.${"a.".repeat(10)}test`],
+  ["**.a.test", { tls: "auto" }],
+  ["*", { tls: "auto" }],
+])("the API rejects the hostname %s (%j)", async (...[name, fields]) => {
+  const result = await call(ROOT, `PUT /v1/hostnames/${name}`, { app: "shop", ...fields });
+  expect(result).toBe(422);
 });
 
 test("an app token can change a hostname that the operator gave it below another app's wildcard", async () => {

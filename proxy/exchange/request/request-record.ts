@@ -44,6 +44,8 @@ export class RequestRecord implements PickRequest, RequestSummary {
   excluded: readonly string[] = NOTHING;
   isLocal = false;
   route = "";
+  /** At a gateway, the routing table key that replaces the host, or "". See `broad-route.ts`. */
+  gatewayRoute = "";
   reroutes = 0;
   isRouteCached = false;
   cacheResult: CacheResult = "";
@@ -95,6 +97,10 @@ export class RequestRecord implements PickRequest, RequestSummary {
 
   get host(): string {
     return this.#host.text;
+  }
+
+  get hostRoute(): string {
+    return this.gatewayRoute || this.#host.text;
   }
 
   get method(): string {
@@ -191,7 +197,7 @@ export class RequestRecord implements PickRequest, RequestSummary {
     this.loggedHeaders.clear();
     this.attemptLog.clear();
     this.trace = null;
-    this.upstreamTarget = "";
+    this.upstreamTarget = this.gatewayRoute = "";
     this.#host.clear();
   }
 

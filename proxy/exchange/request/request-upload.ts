@@ -5,6 +5,7 @@
  * A short body is kept while the request may still be resent to another machine. Bytes sent with
  * the head stay in the head's memory, and later bytes are copied to a buffer.
  */
+import { requestForGateway } from "./broad-route.ts";
 import { ChunkReframer } from "./chunk-reframer.ts";
 import { FIRST_BODY_BYTES_MAX } from "./compose-request.ts";
 import type { BodyBuffer } from "../core/body-buffer.ts";
@@ -242,9 +243,9 @@ export class RequestUpload {
   /** `record.head` keeps the client's host, because another attempt may go to a gateway. */
   #sendHead(): void {
     const { head, headLength, policy, upstream } = this.#context.record;
+    if (upstream?.isGateway === true) return this.#send(requestForGateway(this.#context));
     const host = policy.filters.upstreamHost;
-    const keepsHost = host === "" || upstream?.isGateway === true;
-    this.#send(keepsHost ? head : Buffer.from(withHost(head, headLength, host).buffer));
+    this.#send(host === "" ? head : Buffer.from(withHost(head, headLength, host).buffer));
   }
 
   #send(bytes: Uint8Array): void {

@@ -161,7 +161,8 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   }
 
   get isRoutedByHost(): boolean {
-    return this.#context.record.route === this.host;
+    const { record } = this.#context;
+    return record.route === (this.subrequestRoute || record.hostRoute);
   }
 
   get requestsClientCertificate(): boolean {
@@ -169,7 +170,8 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   }
 
   get hostApp(): string {
-    return this.#context.parts.settings.router.appOf(this.host);
+    const { parts, record } = this.#context;
+    return parts.settings.router.appOf(this.subrequestRoute || record.hostRoute);
   }
 
   get service(): string {
@@ -384,7 +386,8 @@ export class FilteredRequest extends HeadEdits implements RequestView {
     // Reusing the string spares each later lookup a comparison of its characters.
     if (appId !== lastRoute.appId || service !== lastRoute.service)
       lastRoute = { appId, service, name: appRouteOf(appId, service) };
-    this.nextRoute = appId === "" ? this.host : lastRoute.name;
+    this.nextRoute =
+      appId === "" ? this.subrequestRoute || this.#context.record.hostRoute : lastRoute.name;
     return REROUTE;
   }
 

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { makeCustomCertificate } from "../../testing/custom-certificates.ts";
 import { APP_SETTINGS, describeFilters } from "../settings.ts";
-import { certificateRules } from "./certificate-rules.ts";
+import { certificateRules, Requirements } from "./certificate-rules.ts";
 
 const { pem, keyPem } = await makeCustomCertificate({ subject: "CN=Root", caDepth: 1 });
 
@@ -72,4 +72,15 @@ test("a CA that several rules share counts once toward the limit of 32", async (
 test("an international hostname is stored in Punycode, as clients send it", () => {
   const rules = certificateRules.read({ ca: pem, hostnames: ["Bücher.test", "*.bücher.test."] });
   expect(rules?.[0]?.hostnames).toEqual(["xn--bcher-kva.test", "*.xn--bcher-kva.test"]);
+});
+
+test("a rule for a deep wildcard covers every depth, and a more specific rule overrides it", () => {
+  const rules = certificateRules.read([
+    { ca: pem, hostnames: ["**.x.test"] },
+    { ca: pem, hostnames: ["*.open.x.test"], optional: true },
+  ]);
+  const requirements = new Requirements(rules ?? []);
+  const hosts = ["a.x.test", ".x.test", "a!.x.test", "a.b.open.x.test.", "b.open.x.test", "x.test"];
+  const found = hosts.map((host) => requirements.of(host)?.isOptional);
+  expect(found).toEqual([false, false, false, false, true, undefined]);
 });

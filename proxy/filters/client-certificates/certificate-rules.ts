@@ -2,6 +2,7 @@
 import type { KeyObject } from "node:crypto";
 import { domainToASCII } from "node:url";
 import { errorText } from "#base/errors.ts";
+import { isUsablePattern, patternsCovering } from "#base/net/hostname-patterns.ts";
 import {
   adviceWithoutPem,
   certificatesOfBlock,
@@ -12,7 +13,7 @@ import { SECRET } from "#base/text/secrets.ts";
 import { fields, listOf, textLike } from "#base/settings/setting-shapes.ts";
 import { flag, type ValueProblem, type ValueReader } from "#base/settings/setting-values.ts";
 import type { CaBundle } from "../../sockets/core/client-tls.ts";
-import { plainName, ServerNames } from "../../tls/core/server-names.ts";
+import { plainName } from "../../tls/core/server-names.ts";
 
 /** Every data-plane thread parses an app's CA certificates, which takes about 0.2 ms for each. */
 const CERTIFICATES_MAX = 32;
@@ -22,11 +23,12 @@ const RULES_MAX = 16;
 const HOSTNAMES_MAX = 64;
 const SIZE_LIMIT = `at most ${CERTIFICATES_MAX} CA certificates and ${PEM_LENGTH_MAX} characters of PEM for an app`;
 
+const HOSTNAME = /^(?=.{1,253}$)(?:\*\*?\.)?[a-z0-9_-]+(?:\.[a-z0-9_-]+)*$/;
 const CA_FORM = "one or more CA certificates in PEM";
 
 const hostname = textLike(
-  /^(?=.{1,253}$)(?:\*\.)?[a-z0-9_-]+(?:\.[a-z0-9_-]+)*$/,
-  'a hostname or a wildcard such as "*.shop.example"',
+  { test: (name) => HOSTNAME.test(name) && isUsablePattern(name) },
+  'a hostname or a wildcard such as "*.shop.example" or "**.shop.example"',
   (text) => plainName(/^[ -~]*$/.test(text) ? text.trim() : domainToASCII(text.trim())),
 );
 
@@ -62,7 +64,8 @@ export class Requirements {
   readonly all: readonly Requirement[];
   /** The requirements that reject a client without a certificate. */
   readonly mandatory: readonly Requirement[];
-  readonly #named: ServerNames<Requirement>;
+  readonly #named: ReadonlyMap<string, Requirement>;
+  readonly #hasWildcards: boolean;
   readonly #other: Requirement | null;
 
   constructor(rules: readonly CertificateRule[]) {
@@ -74,14 +77,18 @@ export class Requirements {
     }
     this.all = [...new Set(byName.values())];
     this.mandatory = this.all.filter(({ isOptional }) => !isOptional);
-    this.#named = new ServerNames(byName);
+    this.#named = byName;
+    this.#hasWildcards = byName.keys().some((name) => name.startsWith("*"));
     this.#other = byName.get(ANY_HOSTNAME) ?? null;
   }
 
   /** Returns null if the hostname does not use client certificates. */
   of(host: string): Requirement | null {
-    // The routing table lets a wildcard match an empty label, as in `.shop.example`.
-    return this.#named.find(host.startsWith(".") ? `*${host}` : host) ?? this.#other;
+    const name = plainName(host);
+    let found = this.#named.get(name);
+    if (found === undefined && this.#hasWildcards)
+      for (const pattern of patternsCovering(name)) found ??= this.#named.get(pattern);
+    return found ?? this.#other;
   }
 }
 

@@ -7,6 +7,7 @@ import {
   type Verdict,
 } from "../../exchange/filter.ts";
 import { bytesOf } from "../../http/core/bytes.ts";
+import { ROUTE_HEADER } from "../../http/edge-headers.ts";
 
 export interface ChosenRoute extends Destination {
   /** No `split` applies any more, because one has been applied or a rule has named a version. */
@@ -87,6 +88,4 @@ export function hasVersions({ version, excludedVersions }: Destination): boolean
 }
 
 const LINES = new WeakMap<object, { app: string; service: string; line: Uint8Array }>();
-/** Clients cannot send this header. */
-const ROUTE_HEADER = "patina-route";
 const FIELDS = /^app=([^;]+);service=([^;]*);version=([^;]*)(?:;session=(!?)([^;]*))?/;

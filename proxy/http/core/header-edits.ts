@@ -60,6 +60,17 @@ export function withHost(request: Uint8Array, headLength: number, host: string):
   return copy;
 }
 
+/** Copies a request that the edge has written, with a further header line at the end of its head. */
+export function withLine(request: Uint8Array, headLength: number, line: string): Uint8Array {
+  const at = headLength - "\r\n".length;
+  const added = bytesOf(`${line}\r\n`);
+  const copy = new Uint8Array(request.length + added.length);
+  copy.set(request.subarray(0, at));
+  copy.set(added, at);
+  copy.set(request.subarray(at), at + added.length);
+  return copy;
+}
+
 /**
  * Compares a header's name, ignoring case and differences in punctuation. CGI-style servers treat
  * `X_User` as `X-User`, so a client could otherwise restore a header that the app removes.

@@ -93,7 +93,7 @@ export function mapOf<Item>(
 
 /** Reads a string that matches a pattern after `normalize`. The pattern must run in linear time. */
 export function textLike(
-  pattern: RegExp,
+  pattern: Pick<RegExp, "test">,
   allowed: string,
   normalize = (text: string): string => text,
 ): ValueReader<string> {

@@ -1,19 +1,20 @@
 /** Finds the app whose requests a new hostname would receive, by the routing table's rules. */
 import type Database from "better-sqlite3";
+import { patternsCovering } from "#base/net/hostname-patterns.ts";
 
 type Prepare = (sql: string) => Database.Statement;
 
 /**
  * Returns whether requests for a hostname, which has no row yet, are routed to an app other than `appId`.
- * A wildcard covers one label, and a name's own row takes priority over it. A new wildcard therefore
- * receives nothing from the names below it.
+ * The most specific row takes priority, so a new wildcard receives nothing from the rows below it. The
+ * catch-all owns no name, because no hostname could be published otherwise.
  */
 export function routesToOtherApp(prepare: Prepare, hostname: string, appId: string): boolean {
   // The routing table matches `Host: name.` with a row `name.` before it removes the dot.
   const name = hostname.replace(/\.+$/, "");
-  const dot = name.indexOf(".");
-  const exact = appsOf(prepare, name);
-  const apps = exact.length > 0 || dot < 0 ? exact : appsOf(prepare, `*${name.slice(dot)}`);
+  let apps: string[] = [];
+  for (const pattern of [name, ...patternsCovering(name)])
+    if (apps.length === 0) apps = appsOf(prepare, pattern);
   return [...apps, ...appsOf(prepare, `${name}.`)].some((other) => other !== appId);
 }
 

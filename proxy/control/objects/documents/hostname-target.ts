@@ -1,4 +1,5 @@
 /** Converts between the `service` and `tcp` fields of a hostname document and the stored `service` column. */
+import { isBroadPattern } from "#base/net/hostname-patterns.ts";
 import {
   decodeTcpService,
   encodeTcpService,
@@ -31,6 +32,10 @@ export function targetProblems(id: string, { service, tcp, tls }: HostnameBody):
   if (tcp === "passthrough" && tls === "auto")
     problems.push(
       'tls: found "auto"; allowed: "off", because with passthrough the machine has the certificate',
+    );
+  if (isBroadPattern(id) && tls === "auto")
+    problems.push(
+      'tls: found "auto"; allowed: "off", because no certificate covers several labels; publish the names that need one, or *.name',
     );
   return problems;
 }

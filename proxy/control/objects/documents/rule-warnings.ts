@@ -2,6 +2,7 @@
  * Warns about a client certificate rule or routing rule for a hostname that its app does not have. Such a
  * rule is usually a typo, and the hostname that was meant then requests no certificate or blocks no path.
  */
+import { CATCH_ALL, patternsCovering } from "#base/net/hostname-patterns.ts";
 import { isObject, parseObject } from "#base/settings/setting-values.ts";
 import type { ObjectBackend } from "../object-backend.ts";
 
@@ -64,8 +65,8 @@ async function checkHostnames(
   for (const name of unmatched(named, own)) {
     if (unused.length === SHOWN_MAX) break;
     // A wildcard rule may match a hostname beyond the end of the list.
-    if (!isComplete && name.startsWith("*.")) continue;
-    if (!isComplete && ((await isOwn(name)) || (await isOwn(wildcardOf(name))))) continue;
+    if (!isComplete && name.startsWith("*")) continue;
+    if (!isComplete && (await Promise.all(matchersOf(name).map(isOwn))).includes(true)) continue;
     if ((await hasElsewhere?.(appId, name)) !== true) unused.push(name);
   }
   return describeUnused(unused, own);
@@ -73,9 +74,9 @@ async function checkHostnames(
 
 /** Returns the names in rules that match none of an app's hostnames. Either side can be a wildcard. */
 function unmatched(named: readonly string[], own: readonly string[]): string[] {
-  const [exact, wildcards] = [new Set(own), new Set(own.map(wildcardOf))];
+  const [exact, wildcards] = [new Set(own), new Set(own.flatMap(patternsCovering))];
   return named.filter(
-    (name) => !exact.has(name) && !wildcards.has(name) && !exact.has(wildcardOf(name)),
+    (name) => !wildcards.has(name) && !matchersOf(name).some((one) => exact.has(one)),
   );
 }
 
@@ -101,9 +102,9 @@ export function ruleHostnamesIn(
   return names.filter((name) => typeof name === "string");
 }
 
-/** Returns the wildcard that matches a hostname. A wildcard matches one label. */
-function wildcardOf(hostname: string): string {
-  return hostname.replace(/^[^.]*/, "*");
+/** Returns the hostnames through which an app would receive all requests for a name. */
+function matchersOf(name: string): string[] {
+  return [name, ...patternsCovering(name), CATCH_ALL];
 }
 
 const SETTINGS = ["client_certificates", "routes"] as const;

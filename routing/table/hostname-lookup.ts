@@ -1,0 +1,33 @@
+/** Finds the hostname record that matches a host, by the priorities of `base/net/hostname-patterns.ts`. */
+import { normaliseHost } from "#base/net/host-port.ts";
+import { broadPatternsOf, isBroadPattern } from "#base/net/hostname-patterns.ts";
+import { HOSTNAME } from "./memory/layout.ts";
+import type { TableMemory } from "./memory/table-memory.ts";
+import type { TextIndex } from "./memory/text-index.ts";
+import { firstCodeOfText, readText } from "./memory/texts.ts";
+
+/** Returns the offset of the record, or 0 if none matches. */
+export function findHostname(index: TextIndex, host: string): number {
+  const exact = index.find(host);
+  if (exact !== 0) return exact;
+  const name = normaliseHost(host);
+  const direct = index.find(name);
+  if (direct !== 0) return direct;
+  const dot = name.indexOf(".");
+  const wildcard = dot < 0 ? 0 : index.find(`*${name.slice(dot)}`);
+  // The catch-all must not claim TCP ports.
+  if (wildcard !== 0 || host.startsWith(":")) return wildcard;
+  for (const pattern of broadPatternsOf(name)) {
+    const found = index.find(pattern);
+    if (found !== 0) return found;
+  }
+  return 0;
+}
+
+/** Returns whether a hostname record is a deep wildcard or the catch-all. */
+export function isBroadRecord(memory: TableMemory, hostname: number): boolean {
+  const text = hostname + HOSTNAME.text;
+  return firstCodeOfText(memory, text) === ASTERISK && isBroadPattern(readText(memory, text));
+}
+
+const ASTERISK = 0x2a;

@@ -132,6 +132,8 @@ export interface Replica {
   committed(commit: LocalCommit): void;
   /** Calls `listener` after each transaction that a client has sent to the API. */
   onTransaction(listener: () => void): void;
+  /** Returns the round-trip time to a member, or null if it has not been measured. */
+  rttMs(member: ActorId): number | null;
   /** Returns the members, heads and needed versions as a JSON-serializable value. */
   status(): unknown;
   /**
@@ -312,6 +314,10 @@ class RunningReplica implements Replica {
 
   onTransaction(listener: () => void): void {
     this.#transactionListeners.push(listener);
+  }
+
+  rttMs(member: ActorId): number | null {
+    return this.#core?.rings.rttMs(this.#core.swim.memberById(member)?.actor.addr ?? "") ?? null;
   }
 
   status(): unknown {

@@ -7,6 +7,7 @@
  * failure.
  */
 import { spawn, type ChildProcess } from "node:child_process";
+import { generateKeyPairSync } from "node:crypto";
 import { once } from "node:events";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -17,6 +18,7 @@ import { expect } from "vitest";
 import type { PatinaError } from "#base/errors.ts";
 import { joinHostPort } from "#base/net/host-port.ts";
 import { freePorts } from "../bin/demo/ports.ts";
+import { issueRestrictedCertificate } from "../proxy/control/enrollment/restricted-certificate.ts";
 import { sendAdminRequest } from "../replica/admin/admin-client.ts";
 import {
   createCertificateAuthority,
@@ -30,8 +32,8 @@ import { type ProcessExit, type PatinaProcess, startPatina } from "./process-fix
 /** Options for one test host. */
 export interface HostOptions {
   readonly name: string;
-  readonly kind: "edge" | "worker";
-  /** Names of the hosts to use as bootstrap peers. */
+  readonly kind: "edge" | "worker" | "restricted";
+  /** Names of the hosts to use as bootstrap peers, or as the members of a restricted host. */
   readonly bootstrap?: readonly string[];
   /** IP address for all listeners. Defaults to `127.0.0.1`. */
   readonly ip?: string;
@@ -63,6 +65,7 @@ export class Cluster {
   readonly #machines: TestMachine[] = [];
   /** Private key of the CA whose certificate is `ca.pem` in each host's directory. */
   authorityKeyPem = "";
+  authorityPem = "";
 
   /** Writes the config and certificates of all hosts, without starting them. */
   static async create(all: readonly HostOptions[]): Promise<Cluster> {
@@ -111,6 +114,18 @@ export class Cluster {
     return machine;
   }
 
+  /** Creates the key and certificate of a restricted host in the region and the pool `test`. */
+  async certifyRestricted(name: string, ip = "127.0.0.1") {
+    const { publicKey, privateKey } = generateKeyPairSync("ec", { namedCurve: "P-256" });
+    const certificatePem = await issueRestrictedCertificate(
+      { certificatePem: this.authorityPem, keyPem: this.authorityKeyPem },
+      publicKey,
+      { name, region: "test", pool: "test", ip },
+      { nowMs: Date.now(), validityDays: 1 },
+    );
+    return { certificatePem, keyPem: privateKey.export({ type: "pkcs8", format: "pem" }) };
+  }
+
   /** Stops all hosts and machines and removes the directory. */
   async close(): Promise<void> {
     for (const machine of this.#machines) machine.kill();
@@ -123,6 +138,7 @@ export class Cluster {
     const hosts = [...this.#hosts.values()];
     const authority = await createCertificateAuthority({ nowMs: Date.now() });
     this.authorityKeyPem = authority.keyPem;
+    this.authorityPem = authority.certificatePem;
     const nowMs = Date.now();
     const addresses = [...new Set(hosts.map((host) => host.ip))];
     const server = await issueServerCertificate(authority, { nowMs, addresses });
@@ -132,10 +148,14 @@ export class Cluster {
       const write = (name: string, text: string): void =>
         writeFileSync(join(host.folder, name), text, { mode: 0o600 });
       write("ca.pem", authority.certificatePem);
-      write("server.pem", server.certificatePem);
-      write("server.key", server.keyPem);
-      write("client.pem", client.certificatePem);
-      write("client.key", client.keyPem);
+      const isRestricted = host.options.kind === "restricted";
+      const own = isRestricted ? await this.certifyRestricted(host.options.name, host.ip) : client;
+      if (!isRestricted) {
+        write("server.pem", server.certificatePem);
+        write("server.key", server.keyPem);
+      }
+      write("client.pem", own.certificatePem);
+      write("client.key", own.keyPem);
       const bootstrap = (host.options.bootstrap ?? []).map((name) => this.host(name).gossip);
       write("patina.toml", stringify(host.config(bootstrap)));
     }
@@ -227,6 +247,10 @@ export class TestHost {
       watchdog: WATCHDOG,
       ...(kind === "edge" ? { proxy: { http: at(this.httpPort), threads: 1 } } : {}),
     };
+    if (kind === "restricted") {
+      sections["gossip"] = { standalone: true };
+      sections["uplink"] = { members: [...bootstrap], ca_file: "ca.pem", ...client };
+    }
     for (const [section, keys] of Object.entries(config)) {
       sections[section] = { ...sections[section], ...keys };
     }

@@ -502,6 +502,7 @@ const IMPORT_EXCEPTIONS: Readonly<Record<string, string>> = {
 /** Files in a core, a driver or the store that other top-level directories may import. */
 const PUBLIC_FILES = [
   "proxy/sockets/core/client-address.ts",
+  "replica/core/change-stream/owner-rule.ts",
   "replica/driver/advertised-host.ts",
   "replica/driver/certificates/certificate-check.ts",
   "replica/driver/certificates/certificate-probe.ts",

@@ -39,6 +39,7 @@ import { proxySection } from "./proxy-section.ts";
 import { cacheSection } from "./cache-section.ts";
 import { usageSection } from "./usage-section.ts";
 import { readinessSection } from "./readiness-section.ts";
+import { restrictedHostsSection } from "./restricted-hosts-section.ts";
 import { routingSection, type RoutingConfig } from "./routing-section.ts";
 import { tracingSection } from "./tracing-section.ts";
 import { type AcmeConfig, acmeSection } from "./acme-section.ts";
@@ -346,6 +347,7 @@ const sections = {
   routing: prefaulted(routingSection),
   readiness: prefaulted(readinessSection),
   autostart: prefaulted(autostartSection),
+  restricted_hosts: prefaulted(restrictedHostsSection),
   fault: prefaulted(faultSection),
   global: globalSection.optional(),
   signer: signerSection.optional(),

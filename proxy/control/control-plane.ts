@@ -5,6 +5,7 @@ import { HttpProblem } from "../../replica/api/server/http-problem.ts";
 import type { ApiRoute } from "../../replica/api/server/route-table.ts";
 import type { ControlContext, ControlService, ServiceHooks, ServiceRequest } from "./service.ts";
 import { SERVICE_ERRORS } from "./services.ts";
+import { machinesOnlyError } from "./uplink/agent/restricted-backend.ts";
 
 export class ControlPlane {
   /** The instance of each service that has been started, or null if it does not run on this host. */
@@ -26,7 +27,7 @@ export class ControlPlane {
     const apiCount = services.findLastIndex(({ routes }) => routes !== undefined) + 1;
     try {
       await startAll(services.slice(0, apiCount));
-      await host.replica.listen(apiHandlersOf(this.#instances));
+      await host.replica.listen(apiHandlersOf(this.#instances, host.config.uplink !== undefined));
       await startAll(services.slice(apiCount));
     } catch (error) {
       await this.stop({ leave: false });
@@ -56,11 +57,13 @@ export class ControlPlane {
 /** Returns the routes of the services, bound to their instances, and the hooks of those instances. */
 export function apiHandlersOf(
   instances: ReadonlyMap<ControlService, ServiceHooks | null>,
+  isRestricted = false,
 ): ApiHandlers {
   const routes = [...instances].flatMap(([service, instance]) =>
     (service.routes ?? []).map((route): ApiRoute => ({
       ...route,
       handle: (request) => {
+        if (isRestricted && service.needsMembership === true) throw machinesOnlyError();
         if (instance === null) throw new HttpProblem(404, "");
         // Every token comes from the `authenticate` hook of the tokens service.
         return route.handle(request as ServiceRequest, instance);

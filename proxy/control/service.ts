@@ -14,6 +14,7 @@ import type { RateTablePlan } from "../../routing/rates/rate-table.ts";
 import type { SharedTablePlan } from "../../routing/table/shared-table.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import type { Mode, Cluster } from "../config/host-role.ts";
+import type { HostUpdate } from "../data-plane/updates.ts";
 import type { EdgeQuery } from "../table-builder/edge-query.ts";
 import type { UsagePlan } from "../usage/usage-layout.ts";
 import type { TokenInfo } from "./tokens/token-documents.ts";
@@ -23,6 +24,8 @@ export interface ControlService<State extends object = object> {
   readonly name: string;
   /** The service's API routes. They respond with 404 on a host that does not run the service. */
   readonly routes?: readonly ServiceRoute<State>[];
+  /** Whether the routes write cluster-wide data, so that a restricted host must reject them. */
+  readonly needsMembership?: boolean;
   /** Loads the description of the routes for the OpenAPI document. */
   readonly describe?: () => Promise<ApiDescription>;
   /** Returns null if this host does not run the service. An exception fails the host's startup. */
@@ -70,6 +73,8 @@ export interface ControlContext {
   readonly reportCurrent: () => void;
   /** Reports whether this host has been removed from the cluster, in which case it is not ready. */
   readonly reportRemoved: (isRemoved: boolean) => void;
+  /** Passes the status or round-trip time of a host that is not a member to the routing table. */
+  readonly reportHost: (update: HostUpdate) => void;
   /** Returns the instance of a service that is earlier in the list, or null if it does not run here. */
   readonly find: <State extends object>(service: ControlService<State>) => State | null;
 }

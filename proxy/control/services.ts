@@ -15,6 +15,7 @@ import { OBJECTS_DECLARATIONS } from "./objects/declarations.ts";
 import { PURGES_DECLARATIONS } from "./purges/declarations.ts";
 import { SOURCES_DECLARATIONS } from "./sources/declarations.ts";
 import { TOKENS_DECLARATIONS } from "./tokens/declarations.ts";
+import { RESTRICTED_HOSTS_DECLARATIONS, UPLINK_DECLARATIONS } from "./uplink/declarations.ts";
 import { USAGE_DECLARATIONS } from "./usage/declarations.ts";
 import type { ServiceDeclarations, ServiceError, ServiceTable } from "./service-declarations.ts";
 import type { ControlService } from "./service.ts";
@@ -23,8 +24,15 @@ interface ServiceEntry extends ServiceDeclarations {
   readonly load: () => Promise<ControlService>;
 }
 
-/** The services, in the order in which they start. Services with API routes come first. */
+/**
+ * The services, in the order in which they start. Services with API routes, and those that they
+ * need, come first.
+ */
 export const SERVICES: readonly ServiceEntry[] = [
+  {
+    ...UPLINK_DECLARATIONS,
+    load: async () => (await import("./uplink/agent/service.ts")).UPLINK_SERVICE,
+  },
   {
     ...CHECKS_DECLARATIONS,
     load: async () => (await import("./checks/service.ts")).CHECKS_SERVICE,
@@ -57,6 +65,10 @@ export const SERVICES: readonly ServiceEntry[] = [
   { load: async () => (await import("./removals/service.ts")).REMOVALS_SERVICE },
   { ...ACME_DECLARATIONS, load: async () => (await import("./acme/service.ts")).ACME_SERVICE },
   { load: async () => (await import("./limits/service.ts")).LIMITS_SERVICE },
+  {
+    ...RESTRICTED_HOSTS_DECLARATIONS,
+    load: async () => (await import("./uplink/member/service.ts")).RESTRICTED_HOSTS_SERVICE,
+  },
   { load: async () => (await import("./autostart/service.ts")).AUTOSTART_SERVICE },
   {
     ...CORROSION_DECLARATIONS,

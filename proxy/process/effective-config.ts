@@ -79,6 +79,10 @@ interface EffectiveConfigSource extends Omit<EffectiveConfig, "overrides" | "sup
 export function writeEffectiveConfig(source: EffectiveConfigSource): string {
   const { upgradeId, overrides = [], ...rest } = source;
   const { config, mode, stateFolder } = rest;
+  if (mode === "edge" && config.uplink !== undefined) {
+    const text = "[uplink] makes this a restricted host, which cannot be an edge";
+    throw new PatinaError("CONFIG_INVALID", `${text}; start it with patina agent`);
+  }
   const supervisor: SupervisorConfig = {
     listen: listenOf(config, mode),
     hasHttp3: mode === "edge" && config.proxy.http3,

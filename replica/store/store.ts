@@ -37,7 +37,7 @@ import { type MaintenanceStats, Maintenance } from "./maintenance/maintenance.ts
 import type { DocumentByKind, ObjectKind, ObjectStore } from "./write/objects.ts";
 import { ObjectWrites } from "./write/object-writes.ts";
 import type { WriteConditions } from "./write/write-conditions.ts";
-import { movedTables } from "./schema/own-tables.ts";
+import { movedTables, withNamesInFile } from "./schema/own-tables.ts";
 import { requestRenewal } from "./crsqlite/renew-identity.ts";
 import { EarlyWrites } from "./history/early-writes.ts";
 import { RowReader } from "./change-stream/row-reader.ts";
@@ -48,6 +48,7 @@ import { type SchemaFile, readSchema } from "./schema/schema-files.ts";
 import { createParts, type Parts, type WriteContext } from "./store-parts.ts";
 import type { VersionServer } from "./merge/serve-versions.ts";
 import type { MemberRecord } from "./thread/store-messages.ts";
+import { HostedObjects } from "./write/hosted-objects.ts";
 import { TimeLimit } from "./write/time-limit.ts";
 import { WalFsync } from "./maintenance/wal-fsync.ts";
 
@@ -154,6 +155,7 @@ export class Store {
   readonly collector: Collector;
   readonly collectionStorage: SqliteStorage;
   readonly early: EarlyWrites;
+  readonly hosted: HostedObjects;
   readonly #objectWrites: ObjectWrites;
   readonly #deferred: DeferredChanges;
   readonly #definitions: CheckDefinitions;
@@ -205,6 +207,7 @@ export class Store {
       this.ledger.needsVersionRecovery = this.#open.run.needsVersionRecovery;
       const writes = this.#writeContext();
       this.early = new EarlyWrites(writes);
+      this.hosted = new HostedObjects(writes);
       this.#objectWrites = new ObjectWrites({
         ...writes,
         early: this.early,
@@ -358,7 +361,7 @@ export class Store {
   /** Runs a short query that is part of Patina. Clients' queries belong on a query thread. */
   select(sql: string, params: readonly SqlValue[]): SqlValue[][] {
     return this.#database
-      .prepare<SqlValue[], SqlValue[]>(sql)
+      .prepare<SqlValue[], SqlValue[]>(withNamesInFile(this.#database, sql))
       .raw()
       .all(...params);
   }

@@ -16,6 +16,7 @@ import { crsqlitePath, sqlDeadlinePath } from "../../bin/setup/paths.js";
 import { CHECKS_SERVICE } from "../../proxy/control/checks/service.ts";
 import { ControlPlane } from "../../proxy/control/control-plane.ts";
 import { OBJECTS_SERVICE } from "../../proxy/control/objects/service.ts";
+import { UPLINK_SERVICE } from "../../proxy/control/uplink/agent/service.ts";
 import { SERVICE_METRICS } from "../../proxy/control/services.ts";
 import { readSchemaFiles } from "../../proxy/process/schema-sources.ts";
 import { ROUTING_TABLES } from "../../proxy/table-builder/stream/routing-tables.ts";
@@ -89,7 +90,7 @@ const replica = await startReplica({
 }).catch(exit);
 observeAudits();
 void followChanges();
-await control.start([CHECKS_SERVICE, OBJECTS_SERVICE], {
+await control.start([UPLINK_SERVICE, CHECKS_SERVICE, OBJECTS_SERVICE], {
   config,
   mode: "agent",
   cluster: "regional",
@@ -102,6 +103,7 @@ await control.start([CHECKS_SERVICE, OBJECTS_SERVICE], {
   queryEdge: () => Promise.resolve(null),
   countInFlight: undefined,
   reportCurrent: () => undefined,
+  reportHost: () => undefined,
   reportRemoved: () => undefined,
 });
 process.on("message", (request: HostRequest & { id: number }) => void respond(request));

@@ -4,6 +4,7 @@
  * the `HostDriver`.
  */
 import { errorText, PatinaError } from "#base/errors.ts";
+import { restrictedHostOf } from "#base/rows/grants.ts";
 import type { EdgeQuery } from "../../table-builder/edge-query.ts";
 import type { ActorId } from "../../../replica/types.ts";
 import {
@@ -18,6 +19,7 @@ import type {
 } from "../../../routing/autostart/autostart-message.ts";
 import { attachCells, type SharedTablePlan } from "../../../routing/table/shared-table.ts";
 import { sharedNowMs } from "../../threads/shared-clock.ts";
+import type { RestrictedHosts } from "../uplink/member/restricted-hosts.ts";
 import { AutostartLink } from "./autostart-link.ts";
 import { MachineLoop } from "../../../watchdog/machine-loop.ts";
 import { HostDriver, type HostDriverOptions } from "./host-driver.ts";
@@ -29,6 +31,8 @@ interface AutostartDriverOptions extends HostDriverOptions {
    */
   readonly cells: SharedTablePlan["cells"] | null;
   readonly queryTable: (question: EdgeQuery) => Promise<unknown>;
+  /** Null on a restricted host. */
+  readonly restrictedHosts: Pick<RestrictedHosts, "memberOf" | "forward" | "onAutostart"> | null;
 }
 
 type Poll = Extract<AutostartMessage, { kind: "poll" }>;
@@ -43,7 +47,12 @@ export class AutostartDriver {
 
   constructor(options: AutostartDriverOptions) {
     this.#options = options;
-    this.#link = new AutostartLink(options.replica, (...received) => this.#receive(...received));
+    const { replica, uplink, restrictedHosts } = options;
+    const direct = uplink?.direct ?? replica.direct;
+    this.#link = new AutostartLink({ actorId: replica.actorId, direct }, (...received) =>
+      this.#receive(...received),
+    );
+    restrictedHosts?.onAutostart((edge, message) => this.#link.send(edge, message));
     this.#client = new MachineLoop(new AutostartClient(), (output) => this.#perform(output), {
       keepsAlive: false,
     });
@@ -52,7 +61,8 @@ export class AutostartDriver {
   }
 
   wake(request: WakeRequest): void {
-    this.#client.run(request);
+    const host = this.#options.restrictedHosts?.memberOf(request.host) ?? request.host;
+    this.#client.run({ ...request, host });
   }
 
   stop(): void {
@@ -68,11 +78,20 @@ export class AutostartDriver {
       if (kind === "poll") polls.push(message);
       else if (kind !== "wake" && kind !== "usage") {
         this.#client.run({ kind: "received", sender, message });
-      } else if (this.#host !== null) this.#host.receive(sender, message);
-      else if (kind === "wake") this.#link.send(sender, { kind: "refused", machineId });
+      } else if (!this.#deliver(sender, message) && kind === "wake") {
+        this.#link.send(sender, { kind: "refused", machineId });
+      }
     }
     if (polls.length > 0 && this.#pendingQueries < QUERIES_MAX)
       void this.#respondToPolls(sender, polls);
+  }
+
+  /** Passes an edge's message to the machine's host. Returns false if there is none here. */
+  #deliver(edge: ActorId, message: AutostartMessage): boolean {
+    const isRestricted = restrictedHostOf(message.machineId) !== null;
+    if (isRestricted && this.#options.restrictedHosts?.forward(edge, message) === true) return true;
+    this.#host?.receive(edge, message);
+    return this.#host !== null;
   }
 
   /**

@@ -2,24 +2,32 @@
  * Sends autostart messages as direct messages between replicas. Messages that are queued together
  * for the same replica are batched into datagrams.
  */
-import type { Replica } from "../../../replica/replica.ts";
-import { type ActorId, DIRECT_PAYLOAD_BYTES_MAX } from "../../../replica/types.ts";
+import {
+  type ActorId,
+  DIRECT_PAYLOAD_BYTES_MAX,
+  type DirectMessages,
+} from "../../../replica/types.ts";
 import {
   type AutostartMessage,
   decodeMessages,
   encodeMessages,
 } from "../../../routing/autostart/autostart-message.ts";
 
+interface Endpoint {
+  readonly actorId: ActorId;
+  readonly direct: Pick<DirectMessages, "send" | "listen">;
+}
+
 type Receiver = (sender: ActorId, messages: readonly AutostartMessage[]) => void;
 
 export class AutostartLink {
-  readonly #replica: Replica;
+  readonly #replica: Endpoint;
   readonly #receive: Receiver;
   readonly #stopListening: () => void;
   #messagesByTarget = new Map<ActorId, AutostartMessage[]>();
   #isClosed = false;
 
-  constructor(replica: Replica, receive: Receiver) {
+  constructor(replica: Endpoint, receive: Receiver) {
     this.#replica = replica;
     this.#receive = receive;
     this.#stopListening = replica.direct.listen(TOPIC, (sender, payload) =>

@@ -29,11 +29,17 @@ import { MachineLoop } from "../../../watchdog/machine-loop.ts";
 import { hookOf } from "./machine-hook.ts";
 import { runTask } from "./machine-tasks.ts";
 import type { CheckRunner } from "../checks/check-runner.ts";
+import type { Uplink } from "../uplink/agent/uplink.ts";
 
 export interface HostDriverOptions {
   readonly config: AutostartConfig;
   readonly node: string;
   readonly replica: Replica;
+  /**
+   * On a restricted host, the connection that supplies the edges and carries the messages.
+   * Otherwise null.
+   */
+  readonly uplink: Pick<Uplink, "direct" | "watchEdges"> | null;
   readonly watchRemovals: (onChange: () => void) => RemovalStore;
   readonly checks: Pick<CheckRunner, "checkPort" | "refresh">;
   readonly log: Logger;
@@ -52,6 +58,8 @@ export class HostDriver {
   readonly #ownIds = new Set<string>();
   readonly #machineById = new Map<string, StoredMachine>();
   readonly #actorByEdge = new Map<string, ActorId>();
+  /** The edges that a restricted host has received from its member. */
+  #uplinkEdges: readonly (readonly [name: string, actorId: ActorId])[] = [];
   readonly #removals: RemovalStore;
   readonly #unread = new Set<string>();
   #storeWork = Promise.resolve();
@@ -69,6 +77,10 @@ export class HostDriver {
     });
     this.#loop = new MachineLoop(core, (output) => this.#perform(output));
     this.#removals = options.watchRemovals(() => this.#reportEdges());
+    options.uplink?.watchEdges((edges) => {
+      this.#uplinkEdges = edges;
+      this.#reportEdges();
+    });
     this.#changes = options.replica.changes({ from: null, tables: TABLES });
     this.#follow().catch((error: unknown) => {
       if (!isStoreClosed(error)) throw error;
@@ -121,7 +133,7 @@ export class HostDriver {
   /** Omits removed edges, which can never respond to a poll and would block every stop. */
   #reportEdges(): void {
     const isRemovedByName = blockedNamesOf(this.#removals.all);
-    const edges = [...this.#actorByEdge]
+    const edges = [...this.#actorByEdge, ...this.#uplinkEdges]
       .filter(([name]) => isRemovedByName.get(name) !== true)
       .map(([, actorId]) => actorId);
     // Report no edges until caught up, so that a partial list is not mistaken for the complete one.
@@ -184,7 +196,7 @@ export class HostDriver {
     metrics.counter("patina_autostart_unanswered_polls_total").add();
     if (actors.length === 0 || performance.now() - this.#warnedMs < WARN_PERIOD_MS) return;
     this.#warnedMs = performance.now();
-    const edges = [...this.#actorByEdge].flatMap(([id, actor]) =>
+    const edges = [...this.#actorByEdge, ...this.#uplinkEdges].flatMap(([id, actor]) =>
       actors.includes(actor) ? id : [],
     );
     const text =

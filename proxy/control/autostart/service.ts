@@ -2,6 +2,8 @@
 import { RemovalStore } from "../../removals/removal-store.ts";
 import { CHECKS_SERVICE } from "../checks/service.ts";
 import type { ControlService } from "../service.ts";
+import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
+import { RESTRICTED_HOSTS_SERVICE } from "../uplink/member/service.ts";
 import { AutostartDriver } from "./autostart-driver.ts";
 
 export const AUTOSTART_SERVICE: ControlService<AutostartDriver> = {
@@ -13,6 +15,8 @@ export const AUTOSTART_SERVICE: ControlService<AutostartDriver> = {
       config: config.autostart,
       node: config.replica.node,
       replica,
+      uplink: find(UPLINK_SERVICE),
+      restrictedHosts: find(RESTRICTED_HOSTS_SERVICE),
       watchRemovals: (onChange) => {
         const removals = new RemovalStore(stateFolder);
         removals.watch(config, onChange);

@@ -9,6 +9,7 @@ import { CERTIFICATE_ROUTES } from "./certificate-routes.ts";
 export const CERTIFICATES_SERVICE: ControlService<CertificateService> = {
   name: "certificates",
   routes: CERTIFICATE_ROUTES,
+  needsMembership: true,
   describe: () => import("./operations.ts"),
   async start({ config, mode, cluster, replica, synced, log }) {
     const certificates = new CertificateService({ config, mode, cluster, replica, log });

@@ -1,13 +1,23 @@
 /**
- * Limits the open connections of a signer and the rate of new ones, in total and per client address.
+ * Limits the open connections of a TLS server and the rate of new ones, in total and per client address.
  * The total rate bounds the CPU time of TLS handshakes. The limits per address keep one client from
  * locking out the others.
  */
 
+interface Limit {
+  readonly total: number;
+  readonly perIp: number;
+}
+
 export class ConnectionGate {
+  readonly #limits: Readonly<Record<"open" | "perSecond", Limit>>;
   readonly #open = new Tally();
   #recent = new Tally();
   #windowStartMs = -Infinity;
+
+  constructor(limits = { open: OPEN_MAX, perSecond: PER_SECOND_MAX }) {
+    this.#limits = limits;
+  }
 
   /** Returns whether a connection is allowed. If it is, the caller must call `leave` when it closes. */
   enter(ip: string, nowMs: number): boolean {
@@ -15,7 +25,8 @@ export class ConnectionGate {
       this.#windowStartMs = nowMs;
       this.#recent = new Tally();
     }
-    if (this.#open.reaches(OPEN_MAX, ip) || this.#recent.reaches(PER_SECOND_MAX, ip)) return false;
+    const { open, perSecond } = this.#limits;
+    if (this.#open.reaches(open, ip) || this.#recent.reaches(perSecond, ip)) return false;
     this.#open.add(ip, 1);
     this.#recent.add(ip, 1);
     return true;
@@ -30,7 +41,7 @@ class Tally {
   #total = 0;
   readonly #byIp = new Map<string, number>();
 
-  reaches(limit: { readonly total: number; readonly perIp: number }, ip: string): boolean {
+  reaches(limit: Limit, ip: string): boolean {
     return this.#total >= limit.total || (this.#byIp.get(ip) ?? 0) >= limit.perIp;
   }
 

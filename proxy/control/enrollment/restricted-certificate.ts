@@ -74,6 +74,13 @@ export function voucherOf(
   return claim === null ? undefined : authorities.find((one) => isSignedBy(claim, one));
 }
 
+/** Returns the identity in a restricted host's own certificate, without verifying it. */
+export function claimedIdentityOf(
+  certificate: X509Certificate | undefined,
+): RestrictedIdentity | undefined {
+  return certificate && claimOf(certificate)?.host;
+}
+
 interface Claim {
   readonly host: CertifiedHost;
   readonly signature: Buffer;

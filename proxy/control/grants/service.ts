@@ -6,6 +6,7 @@ import { Grants } from "./grants.ts";
 export const GRANTS_SERVICE: ControlService<GrantsState> = {
   name: "grants",
   routes: GRANT_ROUTES,
+  needsMembership: true,
   describe: () => import("./operations.ts"),
   start({ config, cluster, replica, synced, log }) {
     if (cluster === "global" || config.uplink !== undefined) return null;

@@ -70,10 +70,10 @@ async function act(
   const { backend, response, url } = request;
   const timeoutMs = name === "drain" ? readTimeout(url.searchParams.get("timeout") ?? "60s") : null;
   const conditions = action.kind === "takeOver" ? await fromCurrentOwner(request, kind, id) : {};
-  const { version, existed } = await backend.act(action, conditions);
+  const { version, existed, warnings } = await backend.act(action, conditions);
   if (!existed) return sendJson(response, 404, { error: `${id} was not found in ${kind}` });
   response.setHeader(VERSION_HEADER, versionHeader(request, version));
-  if (timeoutMs === null) return sendJson(response, 200, { version });
+  if (timeoutMs === null) return sendJson(response, 200, { version, warnings });
   const { isDrained, edges } = await withTimeout(request, timeoutMs, (signal) =>
     backend.drain(id, signal),
   );

@@ -30,6 +30,8 @@ export interface ObjectWriteResult {
   readonly existed: boolean;
   /** For a put of a machine, the default service of its app, or null if there is none. */
   readonly defaultService?: string | null;
+  /** Set if a restricted host has stored the write, but no member has confirmed it. */
+  readonly warnings?: readonly string[];
 }
 
 /** Operations on objects. Any of them may reject with a store `PatinaError`. */

@@ -107,7 +107,7 @@ async function put(request: ObjectRequest, kind: ObjectKind, id: string): Promis
   sendJson(
     request.response,
     200,
-    { version, warnings: [...warnings, ...ofServices, ...ofRules] },
+    { version, warnings: [...warnings, ...(written.warnings ?? []), ...ofServices, ...ofRules] },
     headers,
   );
 }
@@ -152,10 +152,10 @@ async function get(request: ObjectRequest, kind: ObjectKind, id: string): Promis
 
 async function remove(request: ObjectRequest, kind: ObjectKind, id: string): Promise<void> {
   const conditions = await takeOverParameter(request, kind, id);
-  const { version, existed } = await request.backend.remove(kind, id, conditions);
+  const { version, existed, warnings } = await request.backend.remove(kind, id, conditions);
   request.response.setHeader(VERSION_HEADER, versionHeader(request, version));
   if (!existed) return notFound(request, kind, id);
-  sendJson(request.response, 200, { version });
+  sendJson(request.response, 200, { version, warnings });
 }
 
 /**

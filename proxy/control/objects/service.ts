@@ -6,18 +6,22 @@ import type { ControlService, ServiceRoute } from "../service.ts";
 import { confineToApp } from "../tokens/app-backend.ts";
 import { chargeForSettings } from "../tokens/write-quota.ts";
 import { OtherRegions } from "../tokens/other-regions.ts";
+import { awaitMember, restrictToMachines } from "../uplink/agent/restricted-backend.ts";
+import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
 import { ACTION_ROUTES } from "./action-routes.ts";
 import { BLOCK_LIST_ROUTES } from "./block-list-routes.ts";
 import { MachineDrains, readEdges } from "./drain/machine-drains.ts";
 import { GuardSweeper } from "./guard-sweeper.ts";
 import { createLookup, NameResolver } from "./name-resolver.ts";
-import { createObjectBackend } from "./object-backend.ts";
+import { createObjectBackend, type ObjectBackend } from "./object-backend.ts";
 import type { ObjectRoute } from "./object-request.ts";
 import { OBJECT_ROUTES } from "./object-routes.ts";
 import { Publisher } from "./publisher.ts";
 
 interface Objects {
   readonly publisher: Publisher;
+  /** The backend of the API's routes. */
+  readonly backend: ObjectBackend;
   readonly regions: OtherRegions;
 }
 
@@ -33,18 +37,20 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
     } = config;
     const protectsLiveOwners = routing.owner_writes_only && !routing.take_over_live_owners;
     const drains = new MachineDrains({ store, direct, log, countInFlight });
+    const uplink = find(UPLINK_SERVICE);
+    const local = createObjectBackend({
+      settings: APP_SETTINGS,
+      store,
+      versions,
+      drain: (machineId, signal) => drains.wait(machineId, signal),
+      isProtectedOwner: (actorId) => protectsLiveOwners && direct.members().includes(actorId),
+      onCommit: (commit) => replica.committed(commit),
+      onMachine: (machine) => find(CHECKS_SERVICE)?.runner.machineWritten(machine),
+      stamp: () => replica.stamp(),
+      log,
+    });
     const publisher = await Publisher.open({
-      backend: createObjectBackend({
-        settings: APP_SETTINGS,
-        store,
-        versions,
-        drain: (machineId, signal) => drains.wait(machineId, signal),
-        isProtectedOwner: (actorId) => protectsLiveOwners && direct.members().includes(actorId),
-        onCommit: (commit) => replica.committed(commit),
-        onMachine: (machine) => find(CHECKS_SERVICE)?.runner.machineWritten(machine),
-        stamp: () => replica.stamp(),
-        log,
-      }),
+      backend: uplink === null ? local : restrictToMachines(local, uplink),
       store,
       nodeId: config.replica.node,
       resolver: new NameResolver({
@@ -72,6 +78,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
     });
     return {
       publisher,
+      backend: uplink === null ? publisher.backend : awaitMember(publisher.backend, uplink),
       regions,
       stop() {
         clearInterval(timer);
@@ -87,7 +94,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
 function withConfinedBackend(route: ObjectRoute): ServiceRoute<Objects> {
   return {
     ...route,
-    handle(request, { publisher: { backend }, regions }) {
+    handle(request, { backend, regions }) {
       const { token } = request;
       return route.handle({
         ...request,

@@ -6,6 +6,7 @@ import { OBJECTS_SERVICE } from "../objects/service.ts";
 import type { ControlService } from "../service.ts";
 import { ThreadBus } from "../../threads/thread-bus.ts";
 import { QUERY_GLOBAL } from "../dashboard/fleet/topics.ts";
+import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
 import { ProblemBoard } from "./problem-board.ts";
 import { SettingScan } from "./setting-scan.ts";
 
@@ -53,6 +54,7 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
     const problem = { kind: "setting", severity: "critical", subject: "grants" } as const;
     if (grants)
       grants.onWarning = (message) => board.set("grants", message ? [{ ...problem, message }] : []);
+    find(UPLINK_SERVICE)?.status.subscribe((problems) => board.set("uplink", problems));
     return board;
   },
 };

@@ -10,6 +10,7 @@ import { PurgeWriter } from "./purge-writer.ts";
 export const PURGES_SERVICE: ControlService<PurgeState> = {
   name: "purges",
   routes: [PURGE_ROUTE],
+  needsMembership: true,
   describe: () => import("./operations.ts"),
   async start(context) {
     const { config, mode, replica, log } = context;

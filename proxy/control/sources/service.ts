@@ -3,6 +3,7 @@ import { cloneSuffixOf } from "../../../replica/database/copied-name.ts";
 import { OBJECTS_SERVICE } from "../objects/service.ts";
 import { PROBLEMS_SERVICE } from "../problems/service.ts";
 import type { ControlService } from "../service.ts";
+import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
 
 export const SOURCES_SERVICE: ControlService = {
   name: "sources",
@@ -20,8 +21,18 @@ export const SOURCES_SERVICE: ControlService = {
     }
     const { startSources } = await import("./sources.ts");
     const { publisher } = objects;
+    const certifiedIp = find(UPLINK_SERVICE)?.ip;
     return {
-      stop: await startSources({ config, replica, synced, publisher, board, log, metrics }),
+      stop: await startSources({
+        config,
+        replica,
+        certifiedIp,
+        synced,
+        publisher,
+        board,
+        log,
+        metrics,
+      }),
     };
   },
 };

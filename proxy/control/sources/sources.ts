@@ -37,6 +37,8 @@ export interface SourceThreadData {
 export interface SourcesOptions {
   readonly config: PatinaConfig;
   readonly replica: Pick<Replica, "gossipAddress">;
+  /** The IP address of a restricted host, which has no gossip address. */
+  readonly certifiedIp?: string | undefined;
   /** Resolves when the replica has first caught up with its peers. */
   readonly synced: Promise<void>;
   readonly publisher: Publisher;
@@ -80,12 +82,13 @@ export async function startSources(options: SourcesOptions): Promise<() => Promi
 
 function startSource(
   settings: SourceSettings,
-  { config, replica, synced, publisher, board, log, metrics }: SourcesOptions,
+  { config, replica, certifiedIp, synced, publisher, board, log, metrics }: SourcesOptions,
   holds: AppHolds,
   onApplied: () => void,
 ): () => Promise<void> {
   const { source } = settings;
-  const address = config.sources.host_address ?? splitHostPort(replica.gossipAddress).host;
+  const address =
+    config.sources.host_address ?? certifiedIp ?? splitHostPort(replica.gossipAddress).host;
   const host = { node: config.replica.node, region: config.replica.region, address };
   const objectsGauge = metrics.gauge("patina_source_objects", { source });
   const problemsGauge = metrics.gauge("patina_source_problems", { source });

@@ -164,6 +164,7 @@ function controlContext(replica: Replica): Omit<ControlContext, "find"> {
     queryEdge: (query) => questions.ask(query),
     countInFlight: hasTable ? countInFlight : undefined,
     reportCurrent: () => sendToMain({ kind: "synced" }),
+    reportHost: sendToMain,
     reportRemoved: (isRemoved) => sendToMain({ kind: "removed", isRemoved }),
   };
 }

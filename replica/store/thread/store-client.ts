@@ -236,6 +236,22 @@ export class StoreClient implements ChangeStore {
     return this.#withCommit(this.#calls.write("actOnObject", args));
   }
 
+  /** Makes the rows of a restricted host's machine match a document. See `HostedObjects.putMachine`. */
+  async putHostedMachine(...args: StoreCalls["putHostedMachine"]["args"]) {
+    // The cached shapes are those of this host's machines, which the write cannot change.
+    const { commit, ...result } = await this.#calls.write("putHostedMachine", args);
+    return { ...result, commit: unpackCommit(commit) };
+  }
+
+  /** Stores this replica's lease on a restricted host. See `HostedObjects.putLease`. */
+  async putLease(...args: StoreCalls["putLease"]["args"]) {
+    return { commit: unpackCommit((await this.#calls.write("putLease", args)).commit) };
+  }
+
+  listHostedIds(host: string): Promise<string[]> {
+    return this.#calls.call("listHostedIds", [host]);
+  }
+
   getObject<Kind extends ObjectKind>(
     kind: Kind,
     objectId: string,

@@ -3,6 +3,8 @@
  * its arguments and replies from this table, and documents each operation. Both must be plain data.
  */
 import type { MessagePort } from "node:worker_threads";
+import type { HostedWrite } from "#base/rows/hosted-machine.ts";
+import { countRows } from "../../core/brake/delayed-rows.ts";
 import type { StreamStart } from "../../core/change-stream/stream-publisher.ts";
 import { EncodedChangeset } from "../../core/wire/encoded-changeset.ts";
 import { deserializeValue, release, type MaybeSerialized } from "../../driver/serialized-value.ts";
@@ -12,6 +14,7 @@ import type { FeedStart } from "../change-stream/row-updates.ts";
 import type { RemovedRow } from "../collection/removed-row.ts";
 import type { ApplyHooks, OutcomeRecord } from "../merge/apply.ts";
 import type { Store } from "../store.ts";
+import type { HostedObjects } from "../write/hosted-objects.ts";
 import type { ListRequest, MachineDocument, ObjectKind } from "../write/objects.ts";
 import type { WriteConditions } from "../write/write-conditions.ts";
 import {
@@ -48,6 +51,18 @@ export const STORE_OPERATIONS = {
     packCommit(store.putObject(...args)),
   ),
   putMachine: operation("versionedWrite", putMachine),
+  putHostedMachine: operation("versionedWrite", ({ store }, write: HostedWrite, ts: bigint) => {
+    const { commit, outcome } = store.hosted.putMachine(write, ts);
+    const rows = commit === null ? 0 : (commit.rowsInAll ?? countRows(commit.changesets));
+    return { commit: packCommit(commit), outcome, rows };
+  }),
+  putLease: operation(
+    "versionedWrite",
+    ({ store }, ...args: Parameters<HostedObjects["putLease"]>) => ({
+      commit: packCommit(store.hosted.putLease(...args).commit),
+    }),
+  ),
+  listHostedIds: operation("read", ({ store }, host: string) => store.hosted.listIds(host)),
   patchApp: committing("versionedWrite", "patchApp"),
   deleteObject: committing("versionedWrite", "deleteObject"),
   actOnObject: committing("versionedWrite", "actOnObject"),

@@ -176,7 +176,7 @@ export class MachineDrains {
   }
 }
 
-function cancelledError(machineId: string): PatinaError {
+export function cancelledError(machineId: string): PatinaError {
   const text = `machine ${machineId} was uncordoned or deleted during the drain`;
   return new PatinaError("DRAIN_CANCELLED", text);
 }

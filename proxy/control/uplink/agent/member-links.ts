@@ -1,0 +1,168 @@
+/**
+ * Drives `MemberChoice`: it opens TLS connections to members, and passes on the messages of the
+ * chosen one.
+ */
+import { randomInt, randomUUID } from "node:crypto";
+import { readFileSync } from "node:fs";
+import { checkServerIdentity, connect, type TLSSocket } from "node:tls";
+import { errorText } from "#base/errors.ts";
+import { splitHostPort } from "#base/net/host-port.ts";
+import { createPrng } from "#base/prng.ts";
+import { isObject } from "#base/settings/setting-values.ts";
+import { pinOf } from "../../../../replica/driver/certificates/key-pin.ts";
+import { MachineLoop } from "../../../../watchdog/machine-loop.ts";
+import type { UplinkConfig } from "../../../config/uplink-section.ts";
+import {
+  type ChoiceInput,
+  type ChoiceOutput,
+  type MemberAddress,
+  MemberChoice,
+} from "../core/member-choice.ts";
+import { FrameSocket } from "../frame-socket.ts";
+import { type HostMessage, type MemberMessage, UPLINK_PROTOCOL } from "../messages.ts";
+
+export interface Link {
+  readonly address: string;
+  readonly socket: TLSSocket;
+  readonly frames: FrameSocket<HostMessage>;
+  /** The member's offer, once it has arrived. */
+  offer: Extract<MemberMessage, { kind: "offer" }> | null;
+}
+
+/** The reason why a connection has ended or could not be made. */
+export interface LinkFailure {
+  readonly address: string;
+  readonly reason: string;
+  /** Whether the member has sent the reason. */
+  readonly isRejection: boolean;
+}
+
+interface MemberLinksOptions {
+  readonly files: Pick<UplinkConfig, "ca_file" | "cert_file" | "key_file">;
+  readonly isRemoved: (pin: string) => boolean;
+  /** Called when a member has accepted the host, and with null when that connection has ended. */
+  readonly onLink: (link: Link | null) => void;
+  readonly onMessage: (message: MemberMessage) => void;
+  readonly onFailure: (failure: LinkFailure) => void;
+}
+
+export class MemberLinks {
+  readonly #options: MemberLinksOptions;
+  readonly #loop: MachineLoop<ChoiceInput, ChoiceOutput>;
+  readonly #links = new Map<number, Link>();
+  readonly #instance = randomUUID();
+  #welcomed: Link | null = null;
+  #isStopped = false;
+
+  constructor(options: MemberLinksOptions) {
+    this.#options = options;
+    const choice = new MemberChoice(createPrng(randomInt(2 ** 32)));
+    this.#loop = new MachineLoop(choice, (output) => this.#perform(output));
+  }
+
+  setMembers(members: readonly MemberAddress[]): void {
+    this.#run({ kind: "members", members });
+  }
+
+  /** Closes all connections. With `leave`, the member declares the host down immediately. */
+  async stop({ leave }: { readonly leave: boolean }): Promise<void> {
+    this.#isStopped = true;
+    this.#loop.stop();
+    const link = this.#welcomed;
+    if (link !== null) {
+      if (leave) link.frames.send({ kind: "leave" });
+      const { promise: closed, resolve } = Promise.withResolvers<void>();
+      using _limit = setTimeout(resolve, CLOSE_MS);
+      link.socket.once("close", resolve).end();
+      await closed;
+    }
+    for (const id of this.#links.keys()) this.#drop(id);
+  }
+
+  #run(input: ChoiceInput): void {
+    if (!this.#isStopped) this.#loop.run(input);
+  }
+
+  #perform(output: ChoiceOutput): void {
+    if (output.kind === "dial") return this.#dial(output.link, output.address);
+    const link = this.#links.get(output.link);
+    if (link === undefined) return;
+    if (output.kind === "use") {
+      link.frames.send({ kind: "hello", nonce: link.offer?.nonce ?? "", instance: this.#instance });
+      return;
+    }
+    if (output.reason === "timeout")
+      this.#options.onFailure({ address: link.address, reason: "no response", isRejection: false });
+    this.#drop(output.link);
+  }
+
+  #dial(id: number, address: string): void {
+    const fail = (reason: string, rejection?: { redirect?: string | undefined }): void => {
+      this.#options.onFailure({ address, reason, isRejection: rejection !== undefined });
+      this.#drop(id);
+      this.#run({ kind: "closed", link: id, redirect: rejection?.redirect });
+    };
+    let socket: TLSSocket;
+    try {
+      socket = this.#connect(address);
+    } catch (error) {
+      return void setImmediate(fail, errorText(error));
+    }
+    const frames = new FrameSocket<HostMessage>(socket, () => {
+      for (let frame = frames.read(); frame !== null; frame = frames.read()) {
+        // Members are trusted, so their messages are not validated.
+        const message = frame.value as MemberMessage;
+        if (!isObject(frame.value)) continue;
+        if (message.kind === "rejected") fail(message.reason, message);
+        else this.#receive(id, link, message);
+      }
+    });
+    const link: Link = { address, socket, frames, offer: null };
+    this.#links.set(id, link);
+    socket.on("error", (error) => this.#links.has(id) && fail(errorText(error)));
+    socket.on("close", () => this.#links.has(id) && fail("the connection was closed"));
+  }
+
+  /** Reads the files for each connection, because renewal replaces them. */
+  #connect(address: string): TLSSocket {
+    const { files, isRemoved } = this.#options;
+    const socket = connect({
+      ...splitHostPort(address),
+      ca: readFileSync(files.ca_file),
+      cert: readFileSync(files.cert_file),
+      key: readFileSync(files.key_file),
+      minVersion: "TLSv1.3",
+      ALPNProtocols: [UPLINK_PROTOCOL],
+      checkServerIdentity(host, certificate) {
+        const key = socket.getPeerX509Certificate()?.publicKey;
+        if (key && isRemoved(pinOf(key))) return new Error("the member has been removed");
+        return checkServerIdentity(host, certificate);
+      },
+    });
+    return socket.setNoDelay(true);
+  }
+
+  #receive(id: number, link: Link, message: MemberMessage): void {
+    if (message.kind === "offer") {
+      link.offer = message;
+      this.#run({ ...message, link: id });
+    } else if (message.kind === "ping") {
+      link.frames.send({ kind: "pong", nonce: message.nonce });
+      this.#run({ ...message, link: id });
+    } else if (message.kind === "welcome") {
+      this.#welcomed = link;
+      this.#options.onLink(link);
+    } else if (link === this.#welcomed) this.#options.onMessage(message);
+  }
+
+  #drop(id: number): void {
+    const link = this.#links.get(id);
+    this.#links.delete(id);
+    link?.socket.destroy();
+    if (link !== this.#welcomed) return;
+    this.#welcomed = null;
+    this.#options.onLink(null);
+  }
+}
+
+const CLOSE_MS = 1_000;

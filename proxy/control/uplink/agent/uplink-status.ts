@@ -1,0 +1,98 @@
+/** Reports the state of a restricted host's uplink in its log, its metrics and its list of problems. */
+import type { Logger } from "#base/logger.ts";
+import { Repeats } from "#base/repeats.ts";
+import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
+import type { Problem } from "../../problems/problem.ts";
+import type { MachineSender } from "./machine-sender.ts";
+import type { Link, LinkFailure } from "./member-links.ts";
+
+interface UplinkStatusOptions {
+  readonly node: string;
+  readonly sender: Pick<MachineSender, "rejections" | "delayed" | "pendingCount">;
+  readonly log: Logger;
+  readonly metrics: MetricWriter;
+}
+
+export class UplinkStatus {
+  readonly #options: UplinkStatusOptions;
+  #link: Link | null = null;
+  #failure: (LinkFailure & { readonly atMs: number }) | null = null;
+  #failures = new Repeats();
+  #listener: (problems: readonly Problem[]) => void = () => undefined;
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor(options: UplinkStatusOptions) {
+    this.#options = options;
+  }
+
+  /** The reason why no member is connected, or null if one is. */
+  get outage(): string | null {
+    if (this.#link !== null) return null;
+    const failure = this.#failure;
+    return `no member is connected${failure === null ? "" : ` (${failure.address}: ${failure.reason})`}`;
+  }
+
+  subscribe(listener: (problems: readonly Problem[]) => void): void {
+    this.#listener = listener;
+    this.#report();
+  }
+
+  setLink(link: Link | null): void {
+    this.#link = link;
+    this.#report();
+    if (link === null) return;
+    [this.#failure, this.#failures] = [null, new Repeats()];
+    const [{ address }, member] = [link, link.offer?.member];
+    const text = `connected to the member ${member} at ${address}`;
+    this.#options.log.info?.("uplink-connected", text, { member, address });
+  }
+
+  /** A member's rejection explains more than another member's network error, so it is kept for a while. */
+  failed(failure: LinkFailure): void {
+    const [before, atMs] = [this.#failure, performance.now()];
+    // The host may be searching for a better member than its current one.
+    if (this.#link !== null && failure.address !== this.#link.address) return;
+    if (!failure.isRejection && before?.isRejection === true && atMs - before.atMs < KEEP_MS)
+      return;
+    this.#failure = { ...failure, atMs };
+    this.changed();
+    const isNewRejection = failure.isRejection && before?.isRejection !== true;
+    if (this.#failures.count(atMs) === 0 && !isNewRejection) return;
+    const { address, reason } = failure;
+    const text = `no connection to the member at ${address}: ${reason}; changes are sent once a member accepts this host`;
+    this.#options.log.warn?.("uplink-failed", text, { address });
+  }
+
+  /** Schedules a report, which combines the changes of a burst. */
+  changed(): void {
+    this.#timer ??= setTimeout(() => this.#report(), REPORT_MS).unref();
+  }
+
+  #report(): void {
+    const { node, sender, metrics } = this.#options;
+    clearTimeout(this.#timer);
+    this.#timer = undefined;
+    metrics.gauge("patina_uplink_up").set(Number(this.#link !== null));
+    metrics.gauge("patina_uplink_machines", { state: "rejected" }).set(sender.rejections.size);
+    metrics.gauge("patina_uplink_machines", { state: "pending" }).set(sender.pendingCount);
+    const critical = [
+      ...(this.outage === null
+        ? []
+        : [`Changes on ${node} do not reach the cluster: ${this.outage}`]),
+      ...sender.rejections
+        .entries()
+        .map(([id, problem]) => `The machine ${id} was rejected: ${problem}`),
+    ];
+    const { size } = sender.delayed;
+    const warnings =
+      size === 0 ? [] : [`The changes of ${size} machines are delayed: ${THROTTLED}`];
+    const problemOf = (severity: Problem["severity"]) => (message: string) =>
+      ({ kind: "source", severity, subject: node, message }) as const;
+    this.#listener([...critical.map(problemOf("critical")), ...warnings.map(problemOf("warning"))]);
+  }
+}
+
+export const THROTTLED =
+  "the host exceeds its write rate limit (restricted_hosts.rows_per_second on the member)";
+const REPORT_MS = 100;
+const KEEP_MS = 30_000;

@@ -1,0 +1,205 @@
+/** The restricted host's end of the uplink. It connects the API, draining and autostart to a member. */
+import { setTimeout as sleep } from "node:timers/promises";
+import { errorText, PatinaError } from "#base/errors.ts";
+import type { DirectMessages } from "../../../../replica/types.ts";
+import { decodeMessages } from "../../../../routing/autostart/autostart-message.ts";
+import type { UplinkConfig } from "../../../config/uplink-section.ts";
+import { RemovalStore } from "../../../removals/removal-store.ts";
+import { certificatesIn } from "../../../tls/pem-files.ts";
+import { claimedIdentityOf } from "../../enrollment/restricted-certificate.ts";
+import { knownMembers } from "../../enrollment/restricted-renewal.ts";
+import { cancelledError, type DrainResult } from "../../objects/drain/machine-drains.ts";
+import type { ControlContext } from "../../service.ts";
+import type { MemberAddress } from "../core/member-choice.ts";
+import { DRAINS_MAX, type MemberMessage, type NamedEdge } from "../messages.ts";
+import { MachineSender } from "./machine-sender.ts";
+import { type Link, MemberLinks } from "./member-links.ts";
+import { THROTTLED, UplinkStatus } from "./uplink-status.ts";
+
+export class Uplink {
+  /** The host's IP address according to its certificate. */
+  readonly ip: string | undefined;
+  readonly status: UplinkStatus;
+  readonly #context: ControlContext;
+  readonly #config: UplinkConfig;
+  readonly #sender: MachineSender;
+  readonly #links: MemberLinks;
+  readonly #removals: RemovalStore;
+  readonly #timer: NodeJS.Timeout;
+  /** The callers that wait for the result of each machine. */
+  readonly #waiters = new Map<string, Set<() => void>>();
+  readonly #drains = new Map<string, PromiseWithResolvers<DrainResult | null>>();
+  #link: Link | null = null;
+  #learned: readonly MemberAddress[] = [];
+  #known: readonly string[] = [];
+  #edges: readonly NamedEdge[] = [];
+  #onEdges: (edges: readonly NamedEdge[]) => void = () => undefined;
+  #onAutostart: Parameters<DirectMessages["listen"]>[1] | null = null;
+  #isStopped = false;
+
+  private constructor(context: ControlContext, config: UplinkConfig) {
+    const { replica, log, metrics, stateFolder } = context;
+    this.#context = context;
+    this.#config = config;
+    this.ip = claimedIdentityOf(certificatesIn(config.cert_file)[0])?.ip;
+    this.#removals = new RemovalStore(stateFolder);
+    this.#removals.watch(context.config, () => undefined);
+    const onProgress = (id: string): void => {
+      this.status.changed();
+      for (const waiter of this.#waiters.get(id) ?? []) waiter();
+    };
+    this.#sender = new MachineSender({ store: replica.store, log, onProgress });
+    const { node } = context.config.replica;
+    this.status = new UplinkStatus({ node, sender: this.#sender, log, metrics });
+    this.#links = new MemberLinks({
+      files: config,
+      isRemoved: (pin) => this.#removals.keys.has(pin),
+      onLink: (link) => this.#setLink(link),
+      onMessage: (message) => this.#receive(message),
+      onFailure: (failure) => this.#isStopped || this.status.failed(failure),
+    });
+    this.#timer = setInterval(() => void this.#readMembers(), MEMBERS_MS).unref();
+  }
+
+  static async start(context: ControlContext, config: UplinkConfig): Promise<Uplink> {
+    const uplink = new Uplink(context, config);
+    await uplink.#sender.start();
+    await uplink.#readMembers();
+    return uplink;
+  }
+
+  /** Carries the messages of autostart, as direct messages do on a member. */
+  readonly direct: Pick<DirectMessages, "send" | "listen"> = {
+    send: (edge, _topic, payload) =>
+      decodeMessages(payload).every((message) =>
+        this.#link?.frames.send({ kind: "autostart", edge, message }),
+      ),
+    listen: (_topic, handler) => {
+      this.#onAutostart = handler;
+      return () => void (this.#onAutostart = null);
+    },
+  };
+
+  /**
+   * Calls `listener` with the cluster's edges, now and after each change. Without a member, there
+   * are none.
+   */
+  watchEdges(listener: (edges: readonly NamedEdge[]) => void): void {
+    this.#onEdges = listener;
+    listener(this.#edges);
+  }
+
+  rejectionOf(id: string): string | undefined {
+    return this.#sender.rejections.get(id);
+  }
+
+  /** Waits briefly for the member's result for a machine. Returns null, or the reason why there is none. */
+  async confirm(id: string): Promise<string | null> {
+    const sender = this.#sender;
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const waiter = (): void => {
+      if (!sender.isPending(id) || sender.delayed.has(id)) resolve();
+    };
+    const waiters = this.#waiters.getOrInsert(id, new Set()).add(waiter);
+    using _limit = setTimeout(resolve, CONFIRM_MS);
+    sender.changed([id]);
+    await promise;
+    waiters.delete(waiter);
+    if (waiters.size === 0) this.#waiters.delete(id);
+    if (!sender.isPending(id)) return null;
+    return (
+      this.status.outage ?? (sender.delayed.has(id) ? THROTTLED : "the member has not responded")
+    );
+  }
+
+  /** Like `MachineDrains.wait`, but the member polls the edges. */
+  async drain(id: string, signal: AbortSignal): Promise<DrainResult> {
+    const { replica } = this.#context;
+    const cordonedAtMs = (await replica.readMachine(id))?.cordonedAtMs;
+    let last: DrainResult = { isDrained: false, edges: [] };
+    for (;;) {
+      if (this.#isStopped) {
+        const text = "the agent is shutting down; the machine stays cordoned, so drain it again";
+        throw new PatinaError("DRAIN_CLOSED", text);
+      }
+      const isCurrent = !this.#sender.isPending(id);
+      // A rejected machine has no rows, so the edges cannot count its requests, and start no new ones.
+      if (isCurrent && this.rejectionOf(id) !== undefined)
+        throw new PatinaError(
+          "UPLINK_REJECTED",
+          `the machine ${id} is not published: ${this.rejectionOf(id)}`,
+        );
+      last = (isCurrent ? await this.#requestDrain(id) : null) ?? last;
+      const machine = await replica.readMachine(id);
+      if (cordonedAtMs === undefined || machine?.cordonedAtMs !== cordonedAtMs)
+        throw cancelledError(id);
+      if (last.isDrained || signal.aborted) return last;
+      await sleep(DRAIN_PAUSE_MS);
+    }
+  }
+
+  async stop(options: { readonly leave: boolean }): Promise<void> {
+    this.#isStopped = true;
+    clearInterval(this.#timer);
+    this.#removals.close();
+    this.#sender.stop();
+    await this.#links.stop(options);
+  }
+
+  #requestDrain(id: string): Promise<DrainResult | null> | null {
+    if (!this.#drains.has(id) && this.#link !== null && this.#drains.size < DRAINS_MAX) {
+      this.#drains.set(id, Promise.withResolvers());
+      this.#link.frames.send({ kind: "drain", id });
+    }
+    return this.#drains.get(id)?.promise ?? null;
+  }
+
+  #setLink(link: Link | null): void {
+    this.#link = link;
+    for (const { resolve } of this.#drains.values()) resolve(null);
+    this.#drains.clear();
+    this.#onEdges((this.#edges = []));
+    if (this.#isStopped) return;
+    this.#sender.setLink(link);
+    this.status.setLink(link);
+  }
+
+  #receive(message: MemberMessage): void {
+    if (message.kind === "result") this.#sender.receive(message);
+    else if (message.kind === "retry") this.#sender.retry();
+    else if (message.kind === "autostart")
+      this.#onAutostart?.(message.edge, Buffer.from(JSON.stringify([message.message])));
+    else if (message.kind === "drained") {
+      this.#drains.get(message.id)?.resolve(message.result);
+      this.#drains.delete(message.id);
+    } else if (message.kind === "cluster") {
+      this.#learned = message.members;
+      this.#onEdges((this.#edges = message.edges));
+      this.#updateMembers();
+    }
+  }
+
+  async #readMembers(): Promise<void> {
+    this.#known = await knownMembers(this.#config).catch((error: unknown) => {
+      const text = `cannot read the members that the last renewal stored: ${errorText(error)}`;
+      this.#context.log.warn?.("uplink-not-read", text);
+      return this.#config.members;
+    });
+    this.#updateMembers();
+  }
+
+  #updateMembers(): void {
+    const learned = new Set(this.#learned.map(({ address }) => address));
+    const others = this.#known.filter((address) => !learned.has(address));
+    this.#links.setMembers([
+      ...this.#learned,
+      ...others.map((address) => ({ address, isNear: false })),
+    ]);
+  }
+}
+
+/** Time for which an API request waits for the member. It covers a switch after a member's crash. */
+const CONFIRM_MS = 2_000;
+const DRAIN_PAUSE_MS = 50;
+/** Interval for reading the members that renewal has stored. */
+const MEMBERS_MS = 60_000;

@@ -1,0 +1,136 @@
+/**
+ * Decides, on one member and for one restricted host, whether a connection is accepted, when it is
+ * closed, and which lease is written.
+ *
+ * Timeouts are counted in ticks of one second. A member that was paused therefore reads its sockets
+ * before it declares any host down.
+ */
+import { type HeldLease, type Lease, type LeaseBook, outranks, printLease } from "./leases.ts";
+
+interface LeaseKeeperOptions {
+  readonly host: string;
+  readonly self: string;
+  readonly book: LeaseBook;
+  readonly isMemberUp: (member: string) => boolean;
+}
+
+export type Admission =
+  | { readonly kind: "accepted" }
+  /** The host's lease changed less than a second ago. */
+  | { readonly kind: "tooSoon" }
+  /** Another run of the host's agent is connected to `member`. */
+  | { readonly kind: "duplicate"; readonly member: string };
+
+export class LeaseKeeper {
+  readonly #options: LeaseKeeperOptions;
+  /** The lease that this member's row must contain. Null if the member does not maintain one. */
+  #lease: HeldLease | null = null;
+  #isConnected = false;
+  #silentTicks = 0;
+  #openedMs = -Infinity;
+  #rtt = { leastMs: Infinity, samples: 0, samplesDue: FIRST_SAMPLES };
+
+  constructor(options: LeaseKeeperOptions) {
+    this.#options = options;
+  }
+
+  /** The lease to write, or null if the stored one is current. */
+  get unwritten(): Lease | null {
+    const { book, host, self } = this.#options;
+    const [wanted, stored] = [this.#lease, book.get(host, self)];
+    return wanted && (stored === undefined || printLease(stored) !== printLease(wanted))
+      ? wanted
+      : null;
+  }
+
+  get lease(): Lease | null {
+    return this.#lease;
+  }
+
+  /** Handles a host's hello. An accepted connection replaces the current one. */
+  open(instance: string, rttMs: number, nowMs: number): Admission {
+    const { book, host, self, isMemberUp } = this.#options;
+    const known = [book.holders.get(host), this.#lease].filter(
+      (one) => one !== undefined && one !== null,
+    );
+    const [holder] = known.toSorted((one, other) => (outranks(one, other) ? -1 : 1));
+    if (holder?.isUp === true && holder.instance !== instance) {
+      const isHeld = holder.member === self ? this.#isConnected : isMemberUp(holder.member);
+      if (isHeld) return { kind: "duplicate", member: holder.member };
+    }
+    if (holder?.member === self && holder.isUp && holder.instance === instance) {
+      this.#lease = holder;
+    } else {
+      // This bounds the rows that a host can cause by moving between members.
+      if (nowMs - Math.max(this.#openedMs, book.changedMs(host)) < EPOCH_MS)
+        return { kind: "tooSoon" };
+      const epoch = (holder?.epoch ?? 0) + 1;
+      this.#lease = { member: self, epoch, instance, isUp: true, rttMs: rounded(rttMs) };
+      this.#openedMs = nowMs;
+      this.#rtt = { leastMs: Infinity, samples: 0, samplesDue: FIRST_SAMPLES };
+    }
+    [this.#isConnected, this.#silentTicks] = [true, 0];
+    return { kind: "accepted" };
+  }
+
+  /** Records that a message has arrived from the host. */
+  received(): void {
+    this.#silentTicks = 0;
+  }
+
+  /** Records a round-trip time. The lease changes only if the minimum of many samples has moved far. */
+  measured(rttMs: number): void {
+    const rtt = this.#rtt;
+    rtt.leastMs = Math.min(rtt.leastMs, rttMs);
+    rtt.samples += 1;
+    if (rtt.samples < rtt.samplesDue || this.#lease === null) return;
+    const difference = Math.abs(rtt.leastMs - this.#lease.rttMs);
+    if (difference > 1 && difference > this.#lease.rttMs / 4)
+      this.#lease = { ...this.#lease, rttMs: rounded(rtt.leastMs) };
+    this.#rtt = { leastMs: Infinity, samples: 0, samplesDue: LATER_SAMPLES };
+  }
+
+  /** Records the end of the connection. With `isFinal`, the host is declared down immediately. */
+  closed({ isFinal }: { readonly isFinal: boolean }): void {
+    this.#isConnected = false;
+    if (isFinal && this.#lease !== null) this.#lease = { ...this.#lease, isUp: false };
+  }
+
+  /** Compares the lease with the stored ones. Returns true if another member has taken over the host. */
+  leasesChanged(): boolean {
+    const { book, host, self } = this.#options;
+    const [holder, own] = [book.holders.get(host), this.#lease];
+    if (holder === undefined) return false;
+    if (holder.member !== self) {
+      if (own === null || !outranks(holder, own)) return false;
+      this.#lease = null;
+      return true;
+    }
+    // The row is from before this member's restart, or a peer has returned it after a restore.
+    if (own === null && holder.isUp) [this.#lease, this.#silentTicks] = [holder, 0];
+    else if (own !== null && holder.epoch > own.epoch)
+      this.#lease = { ...own, epoch: holder.epoch };
+    return false;
+  }
+
+  /** Returns true if the connection must be closed because the host is unresponsive. */
+  tick(): boolean {
+    this.#silentTicks += 1;
+    if (this.#lease?.isUp === false && this.unwritten === null) this.#lease = null;
+    if (this.#silentTicks >= DOWN_TICKS) this.closed({ isFinal: true });
+    return this.#isConnected && this.#silentTicks >= CLOSE_TICKS;
+  }
+}
+
+function rounded(rttMs: number): number {
+  return Math.round(rttMs * 10) / 10;
+}
+
+/** A pause of up to four seconds is tolerated, as it is for members. */
+const CLOSE_TICKS = 6;
+/** A host abandons a member after 3.5 s, which leaves it at least 4 s to get another member's lease here. */
+const DOWN_TICKS = 9;
+const EPOCH_MS = 1_000;
+/** The first sample is taken during a connection's setup, so it is corrected soon. */
+const FIRST_SAMPLES = 3;
+const LATER_SAMPLES = 300;

@@ -1,0 +1,76 @@
+/**
+ * Tracks which member carries each restricted host.
+ *
+ * A member that accepts a host writes a lease with a higher epoch than any that it knows for the host.
+ * Each member has its own row per host, so concurrent leases never merge, and every replica that has the
+ * same rows names the same holder.
+ */
+import { parseObject } from "#base/settings/setting-values.ts";
+
+export interface Lease {
+  readonly epoch: number;
+  /** Identifies one run of the host's agent, to distinguish a reconnect from a copy of the host. */
+  readonly instance: string;
+  /** False once the member has declared the host down. */
+  readonly isUp: boolean;
+  /** The round-trip time from the member to the host, as the member has measured it. */
+  readonly rttMs: number;
+}
+
+export interface HeldLease extends Lease {
+  readonly member: string;
+}
+
+export class LeaseBook {
+  readonly #leasesByHost = new Map<string, Map<string, HeldLease>>();
+  readonly #holderByHost = new Map<string, HeldLease>();
+  readonly #changedMsByHost = new Map<string, number>();
+
+  /** The lease with the highest rank of each host. */
+  get holders(): ReadonlyMap<string, HeldLease> {
+    return this.#holderByHost;
+  }
+
+  get(host: string, member: string): HeldLease | undefined {
+    return this.#leasesByHost.get(host)?.get(member);
+  }
+
+  /** Returns the time at which the host's highest epoch last changed here. */
+  changedMs(host: string): number {
+    return this.#changedMsByHost.get(host) ?? -Infinity;
+  }
+
+  /** Records a member's row. `lease` is null if the row was deleted or holds no lease. */
+  set(host: string, member: string, lease: Lease | null, nowMs: number): void {
+    const leases = this.#leasesByHost.getOrInsert(host, new Map());
+    if (lease === null) leases.delete(member);
+    else leases.set(member, { ...lease, member });
+    const holder = leases
+      .values()
+      .reduce<HeldLease | null>((best, one) => (best && outranks(best, one) ? best : one), null);
+    if (holder === null) {
+      for (const map of [this.#leasesByHost, this.#holderByHost, this.#changedMsByHost])
+        map.delete(host);
+      return;
+    }
+    if (holder.epoch !== this.#holderByHost.get(host)?.epoch)
+      this.#changedMsByHost.set(host, nowMs);
+    this.#holderByHost.set(host, holder);
+  }
+}
+
+export function outranks(one: HeldLease, other: HeldLease): boolean {
+  return one.epoch === other.epoch ? one.member > other.member : one.epoch > other.epoch;
+}
+
+export function printLease({ epoch, instance, isUp, rttMs }: Lease): string {
+  return JSON.stringify({ epoch, instance, up: isUp, rtt_ms: rttMs });
+}
+
+/** Reverses `printLease`. Returns null for any other string. */
+export function parseLease(column: string): Lease | null {
+  const { epoch, instance, up, rtt_ms: rttMs } = parseObject(column) ?? {};
+  if (!Number.isSafeInteger(epoch) || typeof instance !== "string") return null;
+  if (typeof up !== "boolean" || typeof rttMs !== "number") return null;
+  return { epoch: Number(epoch), instance, isUp: up, rttMs };
+}

@@ -1,0 +1,229 @@
+/** Admits the connections of restricted hosts on a member, and holds its state for each host. */
+import { createHash, randomUUID, type X509Certificate } from "node:crypto";
+import type { TLSSocket } from "node:tls";
+import { errorText, PatinaError } from "#base/errors.ts";
+import { failure, type Result } from "#base/machine.ts";
+import { Repeats } from "#base/repeats.ts";
+import { restrictedHostOf } from "#base/rows/grants.ts";
+import { reservedName } from "../../../../replica/store/schema/own-tables.ts";
+import { changedKeys } from "../../../certificates/certificate-service.ts";
+import { REMOVED_TEXT } from "../../../removals/own-removal.ts";
+import {
+  type CertifiedHost,
+  verifyRestrictedCertificate,
+} from "../../enrollment/restricted-certificate.ts";
+import type { Grants } from "../../grants/grants.ts";
+import { FrameSocket } from "../frame-socket.ts";
+import { type MemberMessage, type NamedEdge, readHostMessage } from "../messages.ts";
+import { CarriedHost, type CarrierParts } from "./carried-host.ts";
+import type { Member } from "./cluster-view.ts";
+import { type Connection, type HostSession, reject } from "./host-session.ts";
+
+export interface CarrierOptions extends CarrierParts {
+  readonly self: { readonly node: string; readonly region: string };
+  readonly grants: Pick<Grants, "admit" | "check" | "onChange">;
+  /** Returns the CAs that this member currently trusts. */
+  readonly authorities: () => readonly X509Certificate[];
+  readonly isRemoved: (pin: string) => boolean;
+  readonly isImpaired: () => boolean;
+  /** Returns the edges that have not been removed, whether or not they are up. */
+  readonly listEdges: () => readonly NamedEdge[];
+}
+
+export class Carrier {
+  readonly #options: CarrierOptions;
+  readonly #hosts = new Map<string, CarriedHost>();
+  readonly #rejections = new Repeats();
+  readonly #cleanups: (() => void)[];
+  #watching: Promise<unknown> | null = null;
+  /** Describes the members and edges that the hosts have received. */
+  #cluster = "";
+  #ticks = 0;
+  #isStopped = false;
+
+  constructor(options: CarrierOptions) {
+    this.#options = options;
+    this.#cleanups = [
+      options.grants.onChange(() => {
+        for (const { session } of this.#hosts.values()) session?.grantsChanged();
+      }),
+    ];
+  }
+
+  /** Sends the offer on a new connection, and waits for the host's hello. */
+  accept(socket: TLSSocket, keep: () => void): void {
+    const { self, isImpaired } = this.#options;
+    let onReadable = (): void => undefined;
+    const frames = new FrameSocket<MemberMessage>(socket, () => onReadable());
+    const certificate = socket.getPeerX509Certificate();
+    const host = this.#authenticate(certificate);
+    if (!host.ok) return this.#reject({ socket, frames }, host.error);
+    const connection = { socket, frames, certificate, identity: host.value };
+    const [nonce, sentMs] = [randomUUID(), performance.now()];
+    onReadable = () => {
+      const frame = frames.read();
+      if (frame === null) return;
+      onReadable = () => undefined;
+      const hello = readHostMessage(frame.value);
+      if (hello?.kind !== "hello" || hello.nonce !== nonce)
+        return this.#reject(connection, "the first message is not a valid hello");
+      void this.#open(connection, hello.instance, performance.now() - sentMs).then((session) => {
+        if (session === null) return;
+        keep();
+        onReadable = () => session.read();
+        this.#sendCluster(session);
+        session.read();
+      });
+    };
+    const isNear = host.value.region === self.region.toLowerCase();
+    frames.send({ kind: "offer", nonce, member: self.node, isNear, isImpaired: isImpaired() });
+  }
+
+  sessionOf(machineId: string): HostSession | null {
+    return this.#hosts.get(restrictedHostOf(machineId) ?? "")?.session ?? null;
+  }
+
+  /**
+   * Also takes charge of a lease from before this member's restart, which must expire if it is not
+   * renewed.
+   */
+  leasesChanged(name: string): void {
+    const { view, replica } = this.#options;
+    const holder = view.book.holders.get(name);
+    const isOwn = holder?.member === replica.actorId && holder.isUp;
+    (isOwn ? this.#hostOf(name) : this.#hosts.get(name))?.leasesChanged();
+  }
+
+  /** Closes the sessions of hosts that have been removed. */
+  removalsChanged(): void {
+    const { isRemoved } = this.#options;
+    for (const host of this.#hosts.values())
+      if (host.session && isRemoved(host.session.options.identity.pin)) this.#verify(host);
+  }
+
+  /** Runs every second. */
+  tick(): void {
+    const isImpaired = this.#options.isImpaired();
+    let connected = 0;
+    this.#ticks += 1;
+    const clusterBefore = this.#cluster;
+    this.#cluster = JSON.stringify([this.#liveMembers(), this.#options.listEdges()]);
+    for (const [name, host] of this.#hosts) {
+      host.tick(isImpaired);
+      if (host.isIdle) this.#hosts.delete(name);
+      if (host.session === null) continue;
+      connected += 1;
+      if (this.#cluster !== clusterBefore) this.#sendCluster(host.session);
+      // The offset spreads the hosts over the period.
+      if ((this.#ticks + connected) % VERIFY_TICKS === 0) this.#verify(host);
+    }
+    this.#options.metrics.gauge("patina_restricted_connections").set(connected);
+  }
+
+  /** Leaves the leases as they are, so that the hosts stay in service while they switch. */
+  stop(): void {
+    this.#isStopped = true;
+    for (const cleanup of this.#cleanups) cleanup();
+    for (const host of this.#hosts.values()) host.close("the member is stopping");
+  }
+
+  async #open(
+    connection: Connection,
+    instance: string,
+    rttMs: number,
+  ): Promise<HostSession | null> {
+    const { grants } = this.#options;
+    const { identity, socket, certificate } = connection;
+    let reason: string | null;
+    try {
+      await (this.#watching ??= this.#watchMachines());
+      reason = await grants.admit(identity);
+    } catch (error) {
+      if (!(error instanceof PatinaError)) throw error;
+      this.#options.onWriteFailure();
+      reason = `the member cannot use its database: ${errorText(error)}`;
+    }
+    if (socket.destroyed || this.#isStopped) return null;
+    // The host may have been removed since its handshake.
+    const host = this.#authenticate(certificate);
+    reason ??= host.ok ? null : host.error;
+    if (reason === null) return this.#hostOf(identity.name).open(connection, instance, rttMs);
+    this.#reject(connection, reason);
+    return null;
+  }
+
+  #watchMachines(): Promise<unknown> {
+    const onLines = (text: string): void => {
+      // Most changes in a cluster concern no restricted host.
+      if (!text.includes("~")) return;
+      for (const [id] of changedKeys(text))
+        if (typeof id === "string") this.sessionOf(id)?.options.mirror.touched(id);
+    };
+    const watching = ["machines", "services", "checks"].map(async (table) => {
+      // The store closes only when this thread stops or is replaced.
+      const watcher = { onLines, onClose: () => undefined };
+      const watch = await this.#options.replica.store.watchTable(reservedName(table), watcher);
+      if (this.#isStopped) watch?.close();
+      else this.#cleanups.push(() => watch?.close());
+    });
+    return Promise.all(watching);
+  }
+
+  /** Sends the members that are up, in an order that differs between hosts and so spreads them out. */
+  #sendCluster(session: HostSession): void {
+    const { listEdges } = this.#options;
+    const { name, region } = session.options.identity;
+    const live = this.#liveMembers();
+    const offset = createHash("sha256").update(name).digest().readUInt32BE();
+    const groups = [true, false].flatMap((isNear) =>
+      // Edges come first, because worker hosts may run a release without uplinks.
+      [true, false].map((isEdge) => {
+        const group = live.filter(
+          (one) => (one.region === region) === isNear && one.isEdge === isEdge,
+        );
+        const addresses = group.map(({ address }) => address).toSorted();
+        const first = addresses.splice(offset % Math.max(addresses.length, 1));
+        return [...first, ...addresses]
+          .slice(0, MEMBERS_PER_GROUP)
+          .map((address) => ({ address, isNear }));
+      }),
+    );
+    session.options.frames.send({ kind: "cluster", members: groups.flat(), edges: listEdges() });
+  }
+
+  #liveMembers(): Member[] {
+    const { view, isMemberUp } = this.#options;
+    return [...view.members.values()].filter(({ actorId }) => isMemberUp(actorId));
+  }
+
+  /** Closes a session whose certificate has expired, has been removed, or is from a retired CA. */
+  #verify(host: CarriedHost): void {
+    const { session } = host;
+    if (session === null) return;
+    const { certificate, identity } = session.options;
+    const result = this.#authenticate(certificate);
+    // A host that has renewed its certificate connects again, so it is not declared down yet.
+    if (!result.ok) host.close(result.error, { isFinal: this.#options.isRemoved(identity.pin) });
+  }
+
+  #authenticate(certificate: X509Certificate | undefined): Result<CertifiedHost, string> {
+    const { authorities, isRemoved } = this.#options;
+    const host = verifyRestrictedCertificate(certificate, authorities(), Date.now());
+    return host.ok && isRemoved(host.value.pin) ? failure(REMOVED_TEXT) : host;
+  }
+
+  #hostOf(name: string): CarriedHost {
+    return this.#hosts.getOrInsertComputed(name, () => new CarriedHost(name, this.#options));
+  }
+
+  #reject(connection: Pick<Connection, "socket" | "frames">, reason: string): void {
+    const times = this.#rejections.count(performance.now());
+    const text = `rejected a restricted host at ${connection.socket.remoteAddress}: ${reason}`;
+    if (times > 0) this.#options.log.warn?.("uplink-rejected", text, { times });
+    reject(connection, reason);
+  }
+}
+
+const VERIFY_TICKS = 60;
+/** The groups are the edges and the worker hosts, in the host's region and elsewhere. */
+const MEMBERS_PER_GROUP = 4;

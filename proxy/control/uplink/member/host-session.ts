@@ -1,0 +1,198 @@
+/**
+ * Serves one accepted connection of a restricted host. This file lists everything that the host can make a
+ * member do, and everything that it can learn.
+ */
+import { randomUUID, type X509Certificate } from "node:crypto";
+import type { TLSSocket } from "node:tls";
+import { PatinaError } from "#base/errors.ts";
+import { restrictedMachineId } from "#base/rows/grants.ts";
+import type { HostedMachine } from "#base/rows/hosted-machine.ts";
+import type { ActorId } from "../../../../replica/types.ts";
+import type { AutostartMessage } from "../../../../routing/autostart/autostart-message.ts";
+import type { CertifiedHost } from "../../enrollment/restricted-certificate.ts";
+import type { DrainResult } from "../../objects/drain/machine-drains.ts";
+import type { LeaseKeeper } from "../core/lease-keeper.ts";
+import type { MachineMirror, UpdateResult } from "../core/machine-mirror.ts";
+import type { FrameSocket } from "../frame-socket.ts";
+import { DRAINS_MAX, type HostMessage, type MemberMessage, readHostMessage } from "../messages.ts";
+import { readHostedMachine } from "./machine-reader.ts";
+
+export interface Connection {
+  readonly socket: TLSSocket;
+  readonly frames: FrameSocket<MemberMessage>;
+  readonly certificate: X509Certificate | undefined;
+  readonly identity: CertifiedHost;
+}
+
+export interface SessionOptions extends Connection {
+  readonly mirror: MachineMirror;
+  readonly keeper: Pick<LeaseKeeper, "received" | "measured">;
+  /** The message allowance of the host, which outlives the connection. */
+  readonly allowance: { left: number };
+  readonly check: (machine: HostedMachine) => string | null;
+  readonly drain: (machineId: string, signal: AbortSignal) => Promise<DrainResult>;
+  readonly sendToEdge: (edge: ActorId, message: AutostartMessage) => void;
+  readonly onResult: (result: UpdateResult) => void;
+  /** Called when there may be something to write. */
+  readonly onWork: () => void;
+  readonly onLeave: () => void;
+}
+
+export class HostSession {
+  readonly options: SessionOptions;
+  /** `due` means that the host has sent its complete list, and the stored IDs have yet to be read. */
+  listing: "receiving" | "due" | "done" = "receiving";
+  #ping: { readonly nonce: string; readonly sentMs: number } | null = null;
+  readonly #draining = new Set<string>();
+  /** The machines whose grant has to be checked again. */
+  #unchecked: string[] = [];
+  #hasRejections = false;
+  #isYielding = false;
+
+  constructor(options: SessionOptions) {
+    this.options = options;
+  }
+
+  /** Handles messages until none is complete, the host's allowance is used up, or other work is due. */
+  read(): void {
+    const { frames, allowance, mirror, keeper, onWork } = this.options;
+    const untilMs = performance.now() + SLICE_MS;
+    while (!this.#isYielding && allowance.left > 0 && !mirror.isBackpressured) {
+      const frame = frames.read();
+      if (frame === null) break;
+      allowance.left -= 1 + Math.floor(frame.bytes / BYTES_PER_UNIT);
+      keeper.received();
+      // Unknown messages are ignored, so that later versions can add some.
+      const message = readHostMessage(frame.value);
+      if (message !== null) this.#handle(message);
+      if (performance.now() < untilMs) continue;
+      this.#isYielding = true;
+      setImmediate(() => {
+        this.#isYielding = false;
+        this.read();
+      });
+    }
+    this.sendResults();
+    onWork();
+  }
+
+  /** Runs every second. A ping without a response is repeated with its original nonce. */
+  tick(isImpaired: boolean): void {
+    const { frames, mirror, check } = this.options;
+    if (this.#ping === null) {
+      this.#ping = { nonce: randomUUID(), sentMs: performance.now() };
+      mirror.pingSent();
+    }
+    frames.send({ kind: "ping", nonce: this.#ping.nonce, isImpaired });
+    for (const id of this.#unchecked.splice(0, CHECKS_PER_TICK)) {
+      const machine = mirror.machines.get(id);
+      const problem = machine === undefined ? null : check(machine);
+      if (problem !== null) mirror.revoke(id, problem);
+    }
+    this.read();
+  }
+
+  grantsChanged(): void {
+    this.#unchecked = [...this.options.mirror.machines.keys()];
+    if (this.#hasRejections) this.options.frames.send({ kind: "retry" });
+    this.#hasRejections = false;
+  }
+
+  sendResults(): void {
+    for (const result of this.options.mirror.drainResults()) {
+      this.#hasRejections ||= result.status === "rejected";
+      this.options.onResult(result);
+      this.options.frames.send({ ...result, kind: "result", id: this.#localId(result.id) });
+    }
+  }
+
+  /** Passes an edge's message to the host. Returns false if the host has no such machine. */
+  forward(edge: ActorId, message: AutostartMessage): boolean {
+    const { mirror, frames } = this.options;
+    if (!mirror.machines.has(message.machineId)) return false;
+    const machineId = this.#localId(message.machineId);
+    return frames.send({ kind: "autostart", edge, message: { ...message, machineId } });
+  }
+
+  #handle(message: HostMessage): void {
+    const { identity, mirror, keeper, sendToEdge } = this.options;
+    switch (message.kind) {
+      case "machine":
+        return this.#update(message);
+      case "listed":
+        if (this.listing === "receiving") this.listing = "due";
+        return;
+      case "pong":
+        if (message.nonce !== this.#ping?.nonce) return;
+        keeper.measured(performance.now() - this.#ping.sentMs);
+        this.#ping = null;
+        return mirror.pongReceived();
+      case "drain":
+        return void this.#drain(message.id);
+      case "autostart": {
+        const machineId = restrictedMachineId(identity.name, message.message.machineId);
+        if (mirror.machines.has(machineId))
+          sendToEdge(message.edge, { ...message.message, machineId });
+        return;
+      }
+      case "leave":
+        return this.options.onLeave();
+      case "hello":
+        return;
+    }
+  }
+
+  #update({ id: localId, seq, machine: sent }: Extract<HostMessage, { kind: "machine" }>): void {
+    const { identity, mirror, check } = this.options;
+    const id = restrictedMachineId(identity.name, localId);
+    const read = sent === null ? null : readHostedMachine(identity, localId, sent);
+    const machine = read?.ok === true ? read.value : null;
+    const problem = read?.ok === false ? read.error : machine && check(machine);
+    mirror.update({ id, seq, machine, problem });
+  }
+
+  /** Polls the edges for a short time. The host repeats the request until its own timeout. */
+  async #drain(localId: string): Promise<void> {
+    const { identity, mirror, frames, drain, allowance } = this.options;
+    if (this.#draining.has(localId) || this.#draining.size >= DRAINS_MAX) return;
+    const id = restrictedMachineId(identity.name, localId);
+    allowance.left -= DRAIN_UNITS;
+    this.#draining.add(localId);
+    let result: DrainResult | null = null;
+    try {
+      if (mirror.machines.has(id)) result = await drain(id, AbortSignal.timeout(DRAIN_MS));
+    } catch (error) {
+      // The host receives null, and knows whether its cordon has ended or has yet to be written.
+      if (!(error instanceof PatinaError)) throw error;
+    }
+    this.#draining.delete(localId);
+    frames.send({ kind: "drained", id: localId, result });
+  }
+
+  #localId(id: string): string {
+    return id.slice(restrictedMachineId(this.options.identity.name, "").length);
+  }
+}
+
+/** Closes a connection after sending the reason, which the host logs and shows in its status. */
+export function reject(
+  { socket, frames }: Pick<Connection, "socket" | "frames">,
+  reason: string,
+  redirect?: string,
+): void {
+  frames.send({ kind: "rejected", reason, redirect });
+  // Closing with unread data would send a reset, which can discard the reason.
+  socket.removeAllListeners("readable").end();
+  const timer = setTimeout(() => socket.destroy(), LINGER_MS).unref();
+  socket.once("close", () => clearTimeout(timer));
+}
+
+/** A message costs one unit of the host's allowance, and another for each of these many bytes. */
+const BYTES_PER_UNIT = 256;
+/** A drain sends messages to every edge. */
+const DRAIN_UNITS = 10;
+const DRAIN_MS = 1_000;
+const SLICE_MS = 2;
+/** Spreads out the work after a grant has changed, which concerns all hosts at the same time. */
+const CHECKS_PER_TICK = 200;
+const LINGER_MS = 500;

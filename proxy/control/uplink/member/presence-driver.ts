@@ -1,0 +1,71 @@
+/**
+ * Drives `HostPresence`: it probes machines, and passes each host's status and distance to the
+ * routing table.
+ */
+import { connect } from "node:net";
+import { PatinaError } from "#base/errors.ts";
+import { splitHostPort } from "#base/net/host-port.ts";
+import { machineHostTest } from "../../../table-builder/guards.ts";
+import type { ControlContext } from "../../service.ts";
+import { HostPresence, type MemberView } from "../core/host-presence.ts";
+import { actorOfHost, type ClusterView } from "./cluster-view.ts";
+
+type PresenceContext = Pick<ControlContext, "config" | "replica" | "log" | "reportHost">;
+
+export class PresenceDriver {
+  readonly #context: PresenceContext;
+  readonly #view: ClusterView;
+  readonly #members: MemberView;
+  readonly #presence = new HostPresence();
+
+  constructor(context: PresenceContext, view: ClusterView, members: MemberView) {
+    this.#context = context;
+    this.#view = view;
+    this.#members = members;
+  }
+
+  review(host: string): void {
+    const lease = this.#view.book.holders.get(host);
+    // A removed host's leases remain, and a member may have its name by now.
+    if (lease === undefined || this.#view.members.has(host)) return this.#presence.forget(host);
+    const { reportHost } = this.#context;
+    for (const output of this.#presence.review(host, lease, this.#members, performance.now())) {
+      const actorId = actorOfHost(host);
+      if (output.kind === "probe") void this.#probe(host);
+      else if (output.kind === "rtt") reportHost({ kind: "rtt", actorId, rttMs: output.rttMs });
+      else reportHost({ kind: "host", actorId, isDown: output.isDown });
+    }
+  }
+
+  async #probe(host: string): Promise<void> {
+    const { replica, config, log } = this.#context;
+    const sql =
+      "SELECT s.address FROM patina_machines m JOIN patina_services s ON s.machine_id = m.id" +
+      ` WHERE m.node_id = ? AND m.state = 'started' ORDER BY random() LIMIT ${ADDRESSES_MAX}`;
+    try {
+      const isAllowed = machineHostTest(config.routing) ?? (() => true);
+      const targets = (await replica.store.select(sql, [host]))
+        .map(([address]) => splitHostPort(String(address)))
+        .filter((target) => isAllowed(target.host) && target.port > 0 && target.port < 65_536);
+      this.#presence.probed(host, (await Promise.all(targets.map(accepts))).includes(true));
+    } catch (error) {
+      if (!(error instanceof PatinaError)) throw error;
+      log.debug?.("leases-not-read", `cannot read the machines of ${host}: ${error.message}`);
+      this.#presence.probed(host, true);
+    }
+  }
+}
+
+function accepts(target: { readonly host: string; readonly port: number }): Promise<boolean> {
+  return new Promise((resolve) => {
+    const socket = connect({ ...target, timeout: CONNECT_MS }).unref();
+    const finish = (isConnected: boolean) => (): void => {
+      socket.destroy();
+      resolve(isConnected);
+    };
+    socket.on("connect", finish(true)).on("error", finish(false)).on("timeout", finish(false));
+  });
+}
+
+const ADDRESSES_MAX = 3;
+const CONNECT_MS = 3_000;

@@ -1,0 +1,190 @@
+/**
+ * The member's end of the uplinks. Until a cluster has a restricted host, it only listens and follows the
+ * `nodes` table.
+ */
+import { splitHostPort } from "#base/net/host-port.ts";
+import type { ActorId } from "../../../../replica/types.ts";
+import type { AutostartMessage } from "../../../../routing/autostart/autostart-message.ts";
+import { hasRoutingTable } from "../../../config/host-role.ts";
+import { blockedNamesOf } from "../../../removals/removal.ts";
+import { RemovalStore } from "../../../removals/removal-store.ts";
+import type { Grants } from "../../grants/grants.ts";
+import type { ObjectBackend } from "../../objects/object-backend.ts";
+import type { ControlContext } from "../../service.ts";
+import type { NamedEdge } from "../messages.ts";
+import type { Carrier } from "./carrier.ts";
+import { ClusterView } from "./cluster-view.ts";
+import { EdgeContact } from "./edge-contact.ts";
+import { PresenceDriver } from "./presence-driver.ts";
+import { UplinkListener } from "./uplink-listener.ts";
+
+interface Parts {
+  readonly grants: Grants;
+  readonly backend: Pick<ObjectBackend, "drain">;
+}
+
+export class RestrictedHosts {
+  readonly #context: ControlContext;
+  readonly #parts: Parts;
+  readonly #view: ClusterView;
+  readonly #contact: EdgeContact;
+  readonly #presence: PresenceDriver | null;
+  readonly #removals: RemovalStore;
+  #removedKeys: ReadonlySet<string>;
+  #listener: UplinkListener | null = null;
+  #loading: Promise<Carrier> | null = null;
+  #carrier: Carrier | null = null;
+  #timer: NodeJS.Timeout | undefined;
+  #live = { members: new Set<ActorId>(), atMs: -Infinity };
+  #writeFailedMs = -Infinity;
+  #sendToEdge: (edge: ActorId, message: AutostartMessage) => void = () => undefined;
+  #hasSynced = false;
+  #isStopped = false;
+
+  constructor(context: ControlContext, parts: Parts) {
+    const { config, mode, replica, log, stateFolder } = context;
+    this.#context = context;
+    this.#parts = parts;
+    this.#view = new ClusterView({
+      store: replica.store,
+      log,
+      onHost: (host) => this.#hostChanged(host),
+    });
+    this.#contact = new EdgeContact(replica.direct);
+    const members = {
+      isUp: (member: ActorId) => this.#isMemberUp(member),
+      rttMs: (member: ActorId) => (member === replica.actorId ? 0 : replica.rttMs(member)),
+    };
+    this.#presence = hasRoutingTable(config, mode)
+      ? new PresenceDriver(context, this.#view, members)
+      : null;
+    this.#removals = new RemovalStore(stateFolder);
+    this.#removedKeys = this.#removals.keys;
+    void context.synced.then(() => (this.#hasSynced = true));
+  }
+
+  async start(): Promise<void> {
+    const { config, replica, log } = this.#context;
+    await this.#view.start();
+    this.#removals.watch(config, () => {
+      this.#removedKeys = this.#removals.keys;
+      this.#carrier?.removalsChanged();
+    });
+    this.#timer = setInterval(() => this.#tick(), TICK_MS).unref();
+    const { addr, plaintext, tls } = config.gossip;
+    if (!config.restricted_hosts.accept || plaintext || !tls?.client || tls.ca_file === undefined)
+      return;
+    const { host, port } = splitHostPort(addr);
+    this.#listener = new UplinkListener({
+      address: { host, port: port || splitHostPort(replica.gossipAddress).port },
+      files: { ...tls, ca_file: tls.ca_file },
+      log,
+      onConnection: (...connection) =>
+        void this.#load().then(
+          (carrier) => connection[0].destroyed || carrier.accept(...connection),
+        ),
+    });
+  }
+
+  /** Returns the member that carries the restricted host with this actor ID, or null for any other ID. */
+  memberOf(actorId: ActorId): ActorId | null {
+    return this.#view.book.holders.get(this.#view.hostByActor.get(actorId) ?? "")?.member ?? null;
+  }
+
+  /**
+   * Passes an edge's autostart message to the machine's host. Returns false if that is not
+   * connected here.
+   */
+  forward(edge: ActorId, message: AutostartMessage): boolean {
+    return this.#carrier?.sessionOf(message.machineId)?.forward(edge, message) ?? false;
+  }
+
+  /** Sets the function that sends the hosts' autostart messages to the edges. */
+  onAutostart(send: (edge: ActorId, message: AutostartMessage) => void): void {
+    this.#sendToEdge = send;
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    clearInterval(this.#timer);
+    this.#carrier?.stop();
+    this.#listener?.close();
+    this.#removals.close();
+    this.#contact.stop();
+    this.#view.stop();
+  }
+
+  #hostChanged(host: string): void {
+    this.#presence?.review(host);
+    if (this.#carrier !== null) this.#carrier.leasesChanged(host);
+    else if (this.#view.book.holders.get(host)?.member === this.#context.replica.actorId)
+      void this.#load();
+  }
+
+  #tick(): void {
+    const { holders } = this.#view.book;
+    if (holders.size === 0 && this.#carrier === null) return;
+    for (const host of holders.keys()) this.#presence?.review(host);
+    // Before the first sync no host is admitted, so none may be declared down either.
+    if (this.#carrier === null || !this.#hasSynced) return;
+    const edges = this.#listEdges().flatMap(([, id]) =>
+      id === this.#context.replica.actorId ? [] : id,
+    );
+    this.#contact.tick(
+      edges,
+      edges.filter((id) => this.#isMemberUp(id)),
+    );
+    this.#carrier.tick();
+  }
+
+  /** Loads the code that serves hosts, which includes the validation of documents. */
+  #load(): Promise<Carrier> {
+    const { config, replica, log, metrics } = this.#context;
+    const { machines_max: machinesMax, rows_per_second: rowsPerSecond } = config.restricted_hosts;
+    return (this.#loading ??= import("./carrier.ts").then(({ Carrier }) => {
+      const carrier = new Carrier({
+        self: config.replica,
+        replica,
+        view: this.#view,
+        grants: this.#parts.grants,
+        quotas: { machinesMax, rowsPerSecond },
+        log,
+        metrics,
+        authorities: () => this.#listener?.authorities ?? [],
+        isRemoved: (pin) => this.#removedKeys.has(pin),
+        isMemberUp: (member) => this.#isMemberUp(member),
+        isImpaired: () =>
+          this.#contact.isLost || performance.now() - this.#writeFailedMs < IMPAIRED_MS,
+        listEdges: () => this.#listEdges(),
+        onWriteFailure: () => (this.#writeFailedMs = performance.now()),
+        drain: (machineId, signal) => this.#parts.backend.drain(machineId, signal),
+        sendToEdge: (edge, message) => {
+          if (this.#view.edgeActors.has(edge)) this.#sendToEdge(edge, message);
+        },
+      });
+      if (this.#isStopped) carrier.stop();
+      else for (const host of this.#view.book.holders.keys()) carrier.leasesChanged(host);
+      return (this.#carrier = carrier);
+    }));
+  }
+
+  #listEdges(): NamedEdge[] {
+    const isRemovedByName = blockedNamesOf(this.#removals.all);
+    return [...this.#view.members.values()]
+      .filter(({ name, isEdge }) => isEdge && isRemovedByName.get(name) !== true)
+      .map(({ name, actorId }) => [name, actorId]);
+  }
+
+  #isMemberUp(member: ActorId): boolean {
+    const { direct, actorId } = this.#context.replica;
+    const atMs = performance.now();
+    // Listing the members takes time in proportion to their number, and this runs for every host.
+    if (atMs - this.#live.atMs > TICK_MS / 2)
+      this.#live = { members: new Set(direct.members()), atMs };
+    return member === actorId || this.#live.members.has(member);
+  }
+}
+
+const TICK_MS = 1_000;
+/** Time after a failed write during which hosts prefer other members. */
+const IMPAIRED_MS = 30_000;

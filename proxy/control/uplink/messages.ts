@@ -1,0 +1,112 @@
+/**
+ * Defines the messages of the uplink, and validates those of a restricted host. See
+ * docs/internals/uplink.md. Machine IDs in messages never contain the host's name, so a host cannot refer
+ * to another host's machine.
+ */
+import { isObject } from "#base/settings/setting-values.ts";
+import type { StoredMachine } from "../../../replica/replica.ts";
+import type { ActorId } from "../../../replica/types.ts";
+import type { AutostartMessage } from "../../../routing/autostart/autostart-message.ts";
+import type { DrainResult } from "../objects/drain/machine-drains.ts";
+import type { UpdateResult } from "./core/machine-mirror.ts";
+import type { MemberAddress, Offer } from "./core/member-choice.ts";
+
+/** The TLS application protocol. A change that older peers cannot ignore needs a new one. */
+export const UPLINK_PROTOCOL = "patina-uplink/1";
+
+export type HostMessage =
+  | { readonly kind: "hello"; readonly nonce: string; readonly instance: string }
+  /** `machine` is null for a delete. */
+  | {
+      readonly kind: "machine";
+      readonly seq: number;
+      readonly id: string;
+      readonly machine: unknown;
+    }
+  | { readonly kind: "listed" }
+  | { readonly kind: "pong"; readonly nonce: string }
+  | { readonly kind: "drain"; readonly id: string }
+  | { readonly kind: "autostart"; readonly edge: ActorId; readonly message: AutostartMessage }
+  | { readonly kind: "leave" };
+
+export type MemberMessage =
+  | ({ readonly kind: "offer"; readonly nonce: string; readonly member: string } & Offer)
+  | { readonly kind: "welcome" }
+  /** Precedes the end of the connection. */
+  | { readonly kind: "rejected"; readonly reason: string; readonly redirect?: string | undefined }
+  | {
+      readonly kind: "cluster";
+      readonly members: readonly MemberAddress[];
+      readonly edges: readonly NamedEdge[];
+    }
+  | { readonly kind: "ping"; readonly nonce: string; readonly isImpaired: boolean }
+  | ({ readonly kind: "result" } & UpdateResult)
+  /** The grants have changed, so the host must send its rejected machines again. */
+  | { readonly kind: "retry" }
+  /** `result` is null if the machine is not cordoned in the cluster. */
+  | { readonly kind: "drained"; readonly id: string; readonly result: DrainResult | null }
+  | { readonly kind: "autostart"; readonly edge: ActorId; readonly message: AutostartMessage };
+
+export type NamedEdge = readonly [name: string, actorId: ActorId];
+
+/** Maximum number of a host's `drain` messages that have no response yet. */
+export const DRAINS_MAX = 16;
+
+/** Returns a copy that has only the known fields, or null if the message is malformed or unknown. */
+export function readHostMessage(value: unknown): HostMessage | null {
+  if (!isObject(value)) return null;
+  const { kind, nonce, instance, seq, id, machine, edge, message } = value;
+  switch (kind) {
+    case "hello":
+      return isToken(nonce) && isToken(instance) ? { kind, nonce, instance } : null;
+    case "machine":
+      return Number.isSafeInteger(seq) && isId(id) ? { kind, seq: Number(seq), id, machine } : null;
+    case "listed":
+    case "leave":
+      return { kind };
+    case "pong":
+      return isToken(nonce) ? { kind, nonce } : null;
+    case "drain":
+      return isId(id) ? { kind, id } : null;
+    case "autostart": {
+      const read = readAutostart(message);
+      return isToken(edge) && read !== null ? { kind, edge, message: read } : null;
+    }
+    default:
+      return null;
+  }
+}
+
+/** Returns the `machine` of a message. It omits the definitions of checks, which can contain secrets. */
+export function printMachine(machine: StoredMachine): unknown {
+  return {
+    app: machine.appId,
+    state: machine.state,
+    version: machine.version,
+    services: machine.services.map(({ name, address, protocol, softLimit, hardLimit }) => {
+      return { name, address, protocol, soft_limit: softLimit, hard_limit: hardLimit };
+    }),
+    checks: machine.checks.map(({ service, name, status }) => ({ service, name, status })),
+    cordoned: machine.cordonedAtMs !== undefined,
+    updated_at: machine.updatedAtMs,
+  };
+}
+
+/** Returns whether a value is a machine ID that the API accepts. */
+export function isId(value: unknown): value is string {
+  return typeof value === "string" && /^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$/.test(value);
+}
+
+/** Accepts only the messages that a worker host sends. An edge's messages would start or stop machines. */
+function readAutostart(value: unknown): AutostartMessage | null {
+  if (!isObject(value)) return null;
+  const { kind, machineId, round } = value;
+  if (!isId(machineId)) return null;
+  if (kind === "starting" || kind === "ready" || kind === "refused") return { kind, machineId };
+  const isPoll = kind === "poll" && Number.isSafeInteger(round);
+  return isPoll ? { kind, machineId, round: Number(round) } : null;
+}
+
+function isToken(value: unknown): value is string {
+  return typeof value === "string" && /^[\w-]{1,36}$/.test(value);
+}

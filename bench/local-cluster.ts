@@ -24,6 +24,7 @@ import { freePorts } from "../bin/demo/ports.ts";
 import {
   compileCacheFolder,
   crsqlitePath,
+  http3AddonPath,
   rootFolder,
   socketsAddonPath,
   sqlDeadlinePath,
@@ -240,6 +241,7 @@ function freezeConfig(mode: HostSpec["kind"], path: string): string {
   const paths = {
     extensionPath: crsqlitePath(),
     deadlinePath: sqlDeadlinePath(),
+    http3AddonPath: http3AddonPath(),
     addonPath: socketsAddonPath(),
   };
   return writeEffectiveConfig({ mode, config, file, hash, stateFolder, ...paths });

@@ -204,6 +204,14 @@ export const gossipSection = z.strictObject({
         " within 10 s. `corrosion` is like `wan` but sends no heartbeats, so it tolerates pauses" +
         " of 30 s and takes about a minute to detect a dead host.",
     ),
+  quic_backend: z
+    .enum(["auto", "quiche", "ngtcp2"])
+    .default("auto")
+    .describe(
+      "QUIC library for gossip with TLS. `auto` uses quiche, and ngtcp2 for Corrosion nodes or if" +
+        " quiche is not available on this platform. `ngtcp2` never loads quiche. `quiche` cannot" +
+        " connect to Corrosion. Hosts with different values work in one cluster.",
+    ),
   max_mtu: z
     .int()
     .min(1200, "1200 or more")

@@ -94,6 +94,8 @@ export interface ReplicaOptions extends ApiOptions {
   readonly isolationLimitMs?: number;
   /** Enables freshness probes. If omitted, the replica neither sends nor responds to them. */
   readonly freshness?: FreshnessOptions | undefined;
+  /** Path of the addon that contains the ngtcp2 backend. */
+  readonly quicAddonPath?: string | undefined;
   /** Network fault injection, for demos and tests only. */
   readonly faults?: FaultInjection;
   readonly events: ReplicaEvents;
@@ -278,6 +280,7 @@ class RunningReplica implements Replica {
       replica: this.actorId,
       gossip: self,
       api: api.addresses.join(", "),
+      quic: this.#transport?.backend,
     });
   }
 
@@ -323,6 +326,7 @@ class RunningReplica implements Replica {
   status(): unknown {
     if (!this.#core) return { state: "starting" };
     return statusOf(this.#core, {
+      quic: this.#transport?.backend ?? null,
       fault: this.#storeWatch.fault,
       certificate: this.#certificates?.view ?? null,
       isolation: this.#driver?.isolation.state ?? null,
@@ -411,6 +415,9 @@ class RunningReplica implements Replica {
       {
         local: gossip.addr,
         certificates,
+        backend: gossip.quic_backend,
+        addonPath: this.#options.quicAddonPath,
+        log,
         idleTimeoutMs: gossip.idle_timeout_secs * 1000,
         maxUdpPayload: gossip.max_mtu,
         mayBe: (target, id) => isExpectedActor(this.#core?.swim.members ?? [], target, id),

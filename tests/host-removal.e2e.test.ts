@@ -5,6 +5,7 @@ import { createServer, get as httpGet, type IncomingMessage } from "node:http";
 import type { AddressInfo } from "node:net";
 import { connect } from "node:tls";
 import { expect, test } from "vitest";
+import { http3AddonPath } from "../bin/setup/paths.js";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { CaDirectory } from "../proxy/control/enrollment/ca-directory.ts";
 import { HostRegistry } from "../proxy/control/enrollment/host-registry.ts";
@@ -321,14 +322,21 @@ class Fleet implements AsyncDisposable {
     address?: string,
   ): Promise<string | null> {
     const options = { certificates, actorId: crypto.randomUUID(), foreignClusterId: 999 };
-    return probeHandshake(address ?? this.platform.config(host).gossip.addr, options);
+    return probeHandshake(address ?? this.platform.config(host).gossip.addr, {
+      ...options,
+      addonPath: http3AddonPath(),
+    });
   }
 
   /** Sends a removal to a host, as the member `offline`. */
   async deliver(host: string, removal: unknown) {
     const targets = [this.platform.config(host).gossip.addr];
     const frames = [Buffer.from(JSON.stringify(removal))];
-    return (await deliverRemovals(targets, frames, this.certificatesOf("offline")))[0];
+    return (
+      await deliverRemovals(targets, frames, this.certificatesOf("offline"), {
+        addonPath: http3AddonPath(),
+      })
+    )[0];
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -4,8 +4,9 @@
  * supervisor would restart it forever.
  */
 import { existsSync } from "node:fs";
+import type { PatinaConfig } from "../../proxy/config/config.ts";
 import { requireBindings } from "../setup/bindings.js";
-import { crsqlitePath, sqlDeadlinePath } from "../setup/paths.js";
+import { crsqlitePath, http3AddonPath, sqlDeadlinePath } from "../setup/paths.js";
 import { SetupError } from "../setup/report.js";
 
 /** Throws SetupError if a native component that every host needs is missing. */
@@ -19,4 +20,21 @@ export async function requireNativeComponents(): Promise<void> {
         " the same XDG_CACHE_HOME.",
     );
   }
+}
+
+/** Throws `TRANSPORT_BACKEND` if a replica in this config uses TLS and its QUIC backend cannot be loaded. */
+export async function requireQuicBackends({ gossip, global }: PatinaConfig): Promise<void> {
+  for (const { standalone, plaintext, quic_backend } of global
+    ? [gossip, global.gossip]
+    : [gossip]) {
+    if (!standalone && !plaintext) await requireQuicBackend(quic_backend);
+  }
+}
+
+/** Throws `TRANSPORT_BACKEND` if this TLS backend cannot be loaded. */
+export async function requireQuicBackend(
+  backend: PatinaConfig["gossip"]["quic_backend"],
+): Promise<void> {
+  const { loadTlsBackend } = await import("../../replica/driver/quic/backend-choice.ts");
+  await loadTlsBackend({ backend, addonPath: http3AddonPath() });
 }

@@ -19,7 +19,7 @@ type HostOutcome = DeliveryOutcome & { readonly name: string };
  */
 export async function sendRemovals(
   removed: HostRecord,
-  { directory, hosts }: SigningHost,
+  { directory, hosts, quic }: SigningHost,
   issuer: RemovalIssuer,
 ): Promise<HostOutcome[]> {
   const { name } = removed;
@@ -32,8 +32,8 @@ export async function sendRemovals(
     const frames = removals.map((removal) => Buffer.from(JSON.stringify(removal)));
     const edges = some.filter((host) => host.global !== null);
     const [regional, viaGlobal] = await Promise.all([
-      sendToCluster(some, "cluster", await directory.ofRegion(region), frames),
-      sendToCluster(edges, "global", global, frames),
+      sendToCluster(some, "cluster", await directory.ofRegion(region), { frames, quic }),
+      sendToCluster(edges, "global", global, { frames, quic }),
     ]);
     return some
       .filter((host) => host !== removed)
@@ -72,7 +72,7 @@ async function sendToCluster(
   hosts: readonly HostRecord[],
   cluster: "cluster" | "global",
   authorities: ClusterAuthorities | null,
-  frames: readonly Uint8Array[],
+  { frames, quic }: { frames: readonly Uint8Array[]; quic: SigningHost["quic"] },
 ): Promise<Map<HostRecord, DeliveryOutcome | undefined>> {
   if (authorities === null || hosts.length === 0) return new Map();
   const outcomes = await deliverRemovals(
@@ -84,6 +84,7 @@ async function sendToCluster(
       client: await issueSignerCertificate(authorities.current, "client"),
       checksServers: true,
     },
+    quic,
   );
   return new Map(hosts.map((host, at) => [host, outcomes[at]]));
 }

@@ -5,8 +5,10 @@ import type { SignerConfig } from "../../proxy/config/enrollment-sections.ts";
 import { CaDirectory } from "../../proxy/control/enrollment/ca-directory.ts";
 import { HostRegistry } from "../../proxy/control/enrollment/host-registry.ts";
 import { TokenStore } from "../../proxy/control/enrollment/join-tokens.ts";
+import type { BackendOptions } from "../../replica/driver/quic/options.ts";
 import { configFileOf, type GlobalOptions } from "../commands/client/targets.ts";
 import { loadConfig, stateFolderOf } from "../config/config-file.ts";
+import { http3AddonPath } from "../setup/paths.js";
 
 export interface SigningHost {
   readonly signer: SignerConfig;
@@ -15,6 +17,8 @@ export interface SigningHost {
   /** The signing host's own node name. */
   readonly node: string;
   readonly stateFolder: string;
+  /** The QUIC backend with which commands contact other hosts. */
+  readonly quic: BackendOptions;
   readonly directory: CaDirectory;
   readonly hosts: HostRegistry;
   readonly tokens: TokenStore;
@@ -35,7 +39,9 @@ export async function openSigningHost(options: GlobalOptions): Promise<SigningHo
   requireOwner(ca_dir);
   const [hosts, tokens] = [new HostRegistry(ca_dir), new TokenStore(ca_dir)];
   const { region, node } = replica;
-  return { signer, region, node, stateFolder: stateFolderOf(config), directory, hosts, tokens };
+  const quic = { backend: config.gossip.quic_backend, addonPath: http3AddonPath() };
+  const stateFolder = stateFolderOf(config);
+  return { signer, region, node, stateFolder, quic, directory, hosts, tokens };
 }
 
 /** Throws `USAGE` unless this user owns `path`. Patina could not read the files that root adds to it. */

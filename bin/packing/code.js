@@ -29,6 +29,8 @@ const ASSETS = [
   "proxy/sockets/native",
   "proxy/http3/native",
   "proxy/control/dashboard/web/assets",
+  "replica/base/native",
+  "replica/driver/quic/native",
   "replica/schema",
 ];
 

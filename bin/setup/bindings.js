@@ -33,26 +33,35 @@ const QUIC = {
 };
 
 /**
- * Tests the bindings on the pinned Node, unless the same files have passed before. Throws SetupError
- * without SQLite. Only warns without QUIC, because the commands that call another host's API still work.
+ * Tests SQLite's binding on the pinned Node, unless the same file has passed before. Throws SetupError.
  * @param {{ nodePath: string }} options
  */
 export async function verifyBindings({ nodePath }) {
-  const sqliteFault = await testBinding(SQLITE, nodePath);
-  if (sqliteFault !== null) {
-    rejectMissingSystemLibrary(sqliteFault);
-    throw new SetupError(describeFault(SQLITE.name, sqliteFault));
-  }
-  const quicFault = await testBinding(QUIC, nodePath);
-  if (quicFault !== null) printNote(`warning: ${describeFault(QUIC.name, quicFault)}`);
+  const fault = await testBinding(SQLITE, nodePath);
+  if (fault === null) return;
+  rejectMissingSystemLibrary(fault);
+  throw new SetupError(describeFault(SQLITE.name, fault));
 }
 
-/** Loads the bindings into this process, which must run on the pinned Node. Throws SetupError. */
+/**
+ * Tests quiche's binding, which gossip with TLS needs if the HTTP/3 addon is missing. It only warns,
+ * because a single host and the commands that call another host's API still work.
+ * @param {{ nodePath: string }} options
+ */
+export async function verifyQuiche({ nodePath }) {
+  const fault = await testBinding(QUIC, nodePath);
+  if (fault === null) return;
+  printNote(
+    `warning: this host cannot join a cluster with TLS, because the native binding of ${QUIC.name}` +
+      ` for ${platformName()} cannot be loaded (${fault.trim().split("\n")[0]}), and the HTTP/3` +
+      " addon, which can replace it, is not built or is disabled.",
+  );
+}
+
+/** Loads SQLite's binding into this process, which must run on the pinned Node. Throws SetupError. */
 export async function requireBindings() {
-  for (const { name } of [SQLITE, QUIC]) {
-    const fault = await loadBinding(name);
-    if (fault !== null) throw new SetupError(describeFault(name, fault));
-  }
+  const fault = await loadBinding(SQLITE.name);
+  if (fault !== null) throw new SetupError(describeFault(SQLITE.name, fault));
 }
 
 /** Loads a package's binding. Returns null on success, and otherwise the error. @param {string} name */
@@ -72,14 +81,10 @@ export async function loadBinding(name) {
  * Returns the message for a binding that cannot be loaded.
  * @param {string} name
  * @param {string} fault The loader's error.
- * @param {string} [platform]
  */
-export function describeFault(name, fault, platform = platformName()) {
-  if (name === QUIC.name && platform === "linux-arm64") {
-    return `Patina cannot start on Linux arm64, because its QUIC library (${name}) has no build for it.`;
-  }
+function describeFault(name, fault) {
   return (
-    `Patina cannot start, because the native binding of ${name} for ${platform} cannot be loaded` +
+    `Patina cannot start, because the native binding of ${name} for ${platformName()} cannot be loaded` +
     ` (${fault.trim().split("\n")[0]}). Reinstall the npm packages without --omit=optional.`
   );
 }

@@ -131,7 +131,9 @@ export const ADDON_SOURCES = [
   "tls-context.h",
   "tls-context.c",
   "tls-credential.c",
-].map((file) => `proxy/sockets/native/${file}`);
+]
+  .map((file) => `proxy/sockets/native/${file}`)
+  .concat("replica/base/native/call.h");
 
 /**
  * Returns the path of the sockets addon: PATINA_SOCKETS_ADDON, the cached build or the bundled
@@ -159,14 +161,19 @@ export function http3AddonPath(env = process.env) {
 
 /**
  * Lists the source files of the HTTP/3 addon, relative to the project root. The list includes the
- * sockets addon's headers, which the two addons share.
+ * ngtcp2 backend for gossip, and the sockets addon's headers, which the two addons share.
  */
 export function http3AddonSources() {
-  const folder = "proxy/http3/native";
-  if (!existsSync(join(rootFolder, folder))) return [];
-  const names = readdirSync(join(rootFolder, folder)).filter((name) => /\.[ch]$/.test(name));
+  const folders = ["proxy/http3/native", "replica/driver/quic/native"];
+  if (!folders.every((folder) => existsSync(join(rootFolder, folder)))) return [];
+  const own = folders.flatMap((folder) =>
+    readdirSync(join(rootFolder, folder))
+      .filter((name) => /\.[ch]$/.test(name))
+      .sort()
+      .map((name) => `${folder}/${name}`),
+  );
   const sharedHeaders = ADDON_SOURCES.filter((path) => path.endsWith(".h"));
-  return [...names.sort().map((name) => `${folder}/${name}`), ...sharedHeaders];
+  return [...own, ...sharedHeaders];
 }
 
 /** @param {string} built @param {ExtensionName} name */

@@ -4,7 +4,7 @@
  * and the native addons. It runs at every startup and does only the work that is missing.
  */
 import { existsSync } from "node:fs";
-import { verifyBindings } from "./bindings.js";
+import { verifyBindings, verifyQuiche } from "./bindings.js";
 import { killCommands } from "./command.js";
 import { fillCompileCache } from "./compile-cache.js";
 import { CRSQLITE_BUILD, ensureCrsqlite } from "./crsqlite.js";
@@ -12,6 +12,7 @@ import { ensureHttp3Addon } from "./http3-addon.js";
 import { releaseAll } from "./lock.js";
 import { PACKAGES_WORK, ensurePackages, isUpToDate } from "./packages.js";
 import {
+  ADDON_OFF,
   PINNED_NODE,
   crsqlitePath,
   isPacked,
@@ -51,6 +52,7 @@ export async function ensureSetup({ root = rootFolder, isDev = false } = {}) {
     const sqlDeadline = await ensureSqlDeadline({ root, nodePath });
     const socketsAddon = await ensureSocketsAddon({ nodePath });
     const http3Addon = await ensureHttp3Addon({ nodePath });
+    if (http3Addon === ADDON_OFF) await verifyQuiche({ nodePath });
     await fillCompileCache({ nodePath, isDev });
     return { nodePath, crsqlite, sqlDeadline, socketsAddon, http3Addon };
   } finally {

@@ -24,6 +24,7 @@ const MEANING_BY_CODE: Readonly<Record<string, ExitMeaning>> = {
   STORE_SCHEMA: "config",
   STORE_IDENTITY: "config",
   STORE_EXTENSION: "setup",
+  TRANSPORT_BACKEND: "setup",
   CERTIFICATE_UNREADABLE: "certificateUnreadable",
   TRANSPORT_TLS: "certificateUnreadable",
   SUPERVISOR_UNREACHABLE: "unreachable",

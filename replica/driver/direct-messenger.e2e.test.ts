@@ -4,21 +4,22 @@ import type { Member } from "../core/swim/member-list.ts";
 import { encodeDirectMessage } from "../core/wire/direct-message.ts";
 import { DIRECT_PAYLOAD_BYTES_MAX } from "../types.ts";
 import { DirectMessenger } from "./direct-messenger.ts";
-import { createTestCertificates, openEndpoint } from "./quic/transport-fixture.ts";
+import { allModes, createTestCertificates, openEndpoint } from "./quic/transport-fixture.ts";
 
 const OWN = "00000000-0000-4000-8000-000000000001";
 const PEER = "00000000-0000-4000-8000-000000000002";
 const STRANGER = "00000000-0000-4000-8000-000000000003";
 const MESSAGE = { sender: PEER, target: OWN, topic: "load", payload: Uint8Array.of(7) };
-const PLAINTEXT = { resetSeed: "direct" };
+const PLAINTEXT = { certificates: { resetSeed: "direct" } };
 
 test.each([
-  ["is delivered over TLS", await createTestCertificates(), false],
-  ["is delivered in plaintext", PLAINTEXT, false],
-  ["is not sent to a peer that does not support direct messages", PLAINTEXT, true],
-])("a direct message of the maximum size %s", async (_, certificates, isCorrosion) => {
-  await using left = await openEndpoint({ certificates, maxUdpPayload: 1_200 });
-  await using right = await openEndpoint({ certificates, faults: { isCorrosion } });
+  ...allModes(await createTestCertificates()).map(
+    ([name, mode]) => [`is delivered ${name}`, mode, false] as const,
+  ),
+  ["is not sent to a peer that does not support direct messages", PLAINTEXT, true] as const,
+])("a direct message of the maximum size %s", async (_, mode, isCorrosion) => {
+  await using left = await openEndpoint({ ...mode, maxUdpPayload: 1_200 });
+  await using right = await openEndpoint({ ...mode, faults: { isCorrosion } });
   const payload = new Uint8Array(DIRECT_PAYLOAD_BYTES_MAX);
   const datagram = encodeDirectMessage({ ...MESSAGE, topic: "t".repeat(32), payload });
   left.transport.sendDatagram(right.transport.local, datagram);

@@ -6,8 +6,10 @@ import type { RemovedSummary } from "../store/collection/removed-row.ts";
 import type { IsolationState } from "../types.ts";
 import { lackingVersions } from "./monitors/replica-metrics.ts";
 
-/** Conditions that may need an operator's attention. */
-interface ReplicaProblems {
+/** The parts of the status that the state machine does not know. */
+interface DriverStatus {
+  /** The QUIC backend, or null for a standalone replica. */
+  readonly quic: string | null;
   /** Why the store cannot write, or null if it is healthy. */
   readonly fault: string | null;
   /** The gossip certificate that expires first. */
@@ -24,7 +26,7 @@ interface ReplicaProblems {
  * Returns the replica's status as a JSON-serializable value: its identity, members with their RTTs,
  * each actor's highest version, missing versions, rate-limited writers and current problems.
  */
-export function statusOf(core: ReplicaCore, problems: ReplicaProblems): unknown {
+export function statusOf(core: ReplicaCore, driver: DriverStatus): unknown {
   const { self, incarnation, records } = core.swim;
   return {
     actor: self.id,
@@ -44,6 +46,6 @@ export function statusOf(core: ReplicaCore, problems: ReplicaProblems): unknown 
     needs: lackingVersions(core),
     braked: core.brakes.origins,
     unresolved: core.collection?.status.unresolved ?? 0,
-    ...problems,
+    ...driver,
   };
 }

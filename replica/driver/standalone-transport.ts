@@ -6,7 +6,9 @@ import type { QuicTransport } from "./quic/quic-transport.ts";
 import { createStats } from "./quic/stats.ts";
 
 /** A transport with the counters that the replica's metrics report. */
-export type MeteredTransport = Transport & Pick<QuicTransport, "stats" | "dialledCount">;
+export type MeteredTransport = Transport &
+  Pick<QuicTransport, "stats" | "dialledCount"> &
+  Partial<Pick<QuicTransport, "backend">>;
 
 export function createStandaloneTransport(): MeteredTransport {
   const stats = createStats();

@@ -33,6 +33,7 @@ import { print, remark } from "../../terminal/output.ts";
 import { gossipTarget, type GlobalOptions } from "../client/targets.ts";
 import { adminRequest } from "../admin.ts";
 import { readAuthority, save } from "./tls.ts";
+import { http3AddonPath } from "../../setup/paths.js";
 
 type RotateOptions = GlobalOptions & {
   /** Directory that contains the current and the new CA. */
@@ -162,6 +163,8 @@ async function probeMembers(
       certificates,
       actorId: status.actor,
       foreignClusterId,
+      backend: gossip.quic_backend,
+      addonPath: http3AddonPath(),
     });
     if (why !== null) lost.push(`${address}: ${why}`);
   }

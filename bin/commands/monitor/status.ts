@@ -33,6 +33,8 @@ import type { FleetProblem } from "../../../proxy/table-builder/views/dashboard-
 interface Status {
   readonly actor: string;
   readonly gossip: string;
+  /** The QUIC backend. Absent before version 0.3. */
+  readonly quic?: string | null;
   readonly incarnation: number;
   readonly members: readonly {
     readonly actor: string;
@@ -257,6 +259,7 @@ function summary(value: Status, nameById: ReadonlyMap<string, string>): string[]
   const lines = [
     `actor    ${actor}  incarnation ${incarnation}`,
     `gossip   ${gossip === STANDALONE_ADDRESS ? "off (standalone)" : gossip}`,
+    ...(value.quic ? [`quic     ${value.quic}`] : []),
     `store    local version ${store.dbVersion}, ${store.queued} requests waiting`,
     ...http3Text(value.http3),
     ...(fault === null ? [] : [`FAULT    ${fault}`]),

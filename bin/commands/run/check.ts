@@ -16,6 +16,7 @@ import { printJson, remark } from "../../terminal/output.ts";
 import { overridesFromFlags } from "../../config/overrides.ts";
 import { readableSecrets } from "../../config/readable-secrets.ts";
 import { redactedConfig } from "../../config/redacted-config.ts";
+import { requireQuicBackends } from "../../config/native-components.ts";
 import { checkStart } from "../../config/start-check.ts";
 import { overridesFromGlobals, type GlobalOptions } from "../client/targets.ts";
 import { foldColumns } from "../../terminal/listing.ts";
@@ -41,6 +42,7 @@ export async function check(
     environment: process.env,
     mode,
   });
+  if (options.fileOnly !== true) await requireQuicBackends(config);
   printJson(redactedConfig(config));
   remark([...warnings, `${options.config} is valid (sha256 ${hash.slice(0, 12)})`]);
   const stateFolder = stateFolderOf(config);

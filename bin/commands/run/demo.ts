@@ -5,6 +5,7 @@
 import { existsSync, readdirSync } from "node:fs";
 import { resolve } from "node:path";
 import { confirm } from "../../terminal/confirm.ts";
+import { requireQuicBackend } from "../../config/native-components.ts";
 import { Platform } from "../../demo/platform.ts";
 import { HOSTS, MACHINES, RATE_PER_SECOND, STEPS, Tour, type StepResult } from "../../demo/tour.ts";
 import { View } from "../../demo/view.ts";
@@ -16,6 +17,7 @@ export async function demo(options: {
   folder: string;
   yes?: boolean;
 }): Promise<void> {
+  await requireQuicBackend("auto");
   if (isForeign(options.folder)) {
     const plan = `this deletes everything in ${options.folder}, which was not created by the demo`;
     await confirm(plan, options);

@@ -27,6 +27,7 @@ import { readSupervisorConfig } from "../../../watchdog/supervisor/supervisor-co
 import { loadConfig, stateFolderOf, type LoadedConfig } from "../../config/config-file.ts";
 import { databaseGroupsOf } from "../../config/database-group.ts";
 import { permissionWarnings } from "../../config/file-warnings.ts";
+import { requireQuicBackends } from "../../config/native-components.ts";
 import { saveNodeNameAtStartup } from "../../config/node-name.ts";
 import { remark } from "../../terminal/output.ts";
 import { environmentOverrides, overridesFromFlags } from "../../config/overrides.ts";
@@ -57,6 +58,7 @@ export async function run(
     mode,
   });
   remark(warnings.map((warning) => `patina: ${warning}`));
+  await requireQuicBackends(config);
   const stateFolder = stateFolderOf(config);
   const groups = databaseGroupsOf(config, mode);
   useOwnerOnlyUmask(config.db.path);

@@ -47,6 +47,7 @@ const UpdateEvent = z.union([
 const ReplicaStatus = z.object({
   actor: z.string(),
   gossip: z.string(),
+  quic: z.string().nullable(),
   incarnation: z.int(),
   members: z.array(
     z.object({

@@ -365,5 +365,6 @@ NAPI_MODULE_INIT() {
   napi_value addon = object_of(env, functions, NULL), version;
   napi_create_int32(env, BINDING_VERSION, &version);
   napi_set_named_property(env, addon, "version", version);
+  napi_set_named_property(env, addon, "gossip", gossip_binding(env));
   return addon;
 }

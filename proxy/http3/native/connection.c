@@ -2,7 +2,6 @@
 #include "quic.h"
 #include <arpa/inet.h>
 #include <errno.h>
-#include <malloc.h>
 #include <stdio.h>
 
 enum {
@@ -22,26 +21,6 @@ enum {
   /* Time for which the ACK of a request waits, so that it can share the packet of a fast response. */
   ACK_WAIT_MS = 2,
 };
-
-static void *counted(Connection *c, void *memory) {
-  c->library_bytes += malloc_usable_size(memory);
-  return memory;
-}
-
-static void *count_malloc(size_t size, void *c) { return counted(c, malloc(size)); }
-static void *count_calloc(size_t count, size_t size, void *c) { return counted(c, calloc(count, size)); }
-
-static void count_free(void *memory, void *c) {
-  ((Connection *)c)->library_bytes -= malloc_usable_size(memory);
-  free(memory);
-}
-
-static void *count_realloc(void *memory, size_t size, void *c) {
-  size_t before = malloc_usable_size(memory);
-  void *moved = realloc(memory, size);
-  if (moved != NULL || size == 0) ((Connection *)c)->library_bytes -= before;
-  return counted(c, moved);
-}
 
 static int issue_cid(ngtcp2_conn *quic, ngtcp2_cid *cid, ngtcp2_stateless_reset_token *token, size_t length,
                      void *self) {
@@ -125,8 +104,8 @@ bool connection_open(Connection *c, const Datagram *datagram, const ngtcp2_pkt_h
   c->is_unvalidated = original == NULL;
   endpoint->handshake_count += 1;
   endpoint->unvalidated_count += c->is_unvalidated;
-  c->quic_memory = (ngtcp2_mem){c, count_malloc, count_free, count_calloc, count_realloc};
-  c->http_memory = (nghttp3_mem){c, count_malloc, count_free, count_calloc, count_realloc};
+  c->quic_memory = (ngtcp2_mem){&c->library_bytes, count_malloc, count_free, count_calloc, count_realloc};
+  c->http_memory = (nghttp3_mem){&c->library_bytes, count_malloc, count_free, count_calloc, count_realloc};
   ngtcp2_callbacks callbacks = {.get_new_connection_id2 = issue_cid,
                                 .remove_connection_id = retire_cid,
                                 .begin_path_validation = begin_validation,

@@ -4,23 +4,6 @@
 /* A queue that has grown beyond this size is freed once it is empty. */
 enum { RETAINED_BYTES_MAX = 1 << 18 };
 
-/* Aborts if out of memory, as V8 does. A lost event would leak a connection or corrupt a body. */
-void buffer_append(Buffer *buffer, const void *bytes, size_t length) {
-  if (length == 0) return;
-  if (length > buffer->capacity - buffer->length) {
-    buffer->capacity = (buffer->length + length) * 3 / 2 + 256;
-    buffer->at = realloc(buffer->at, buffer->capacity);
-    if (buffer->at == NULL) abort();
-  }
-  memcpy(buffer->at + buffer->length, bytes, length);
-  buffer->length += length;
-}
-
-void buffer_free(Buffer *buffer) {
-  free(buffer->at);
-  *buffer = (Buffer){0};
-}
-
 static size_t padded(size_t length) { return (length + 3) & ~(size_t)3; }
 
 static void append_payload(Buffer *buffer, const void *bytes, size_t length) {

@@ -8,10 +8,9 @@
  *   JavaScript has released it, and calls for a closed connection or stream do nothing.
  */
 #pragma once
+#include "../../../replica/driver/quic/native/quic-common.h"
 #include "../../sockets/native/tls-context.h"
 #include <nghttp3/nghttp3.h>
-#include <ngtcp2/ngtcp2.h>
-#include <uv.h>
 
 /* See `EVENT` and `CLOSE_CAUSE` in `../binding.ts`. */
 enum {
@@ -42,11 +41,6 @@ typedef struct Endpoint Endpoint;
 typedef struct Handshake Handshake;
 typedef struct Stream Stream;
 typedef struct Route Route;
-
-typedef struct {
-  unsigned char *at;
-  size_t length, capacity;
-} Buffer;
 
 /* The header of an event. `length` bytes follow, padded to a multiple of four. */
 typedef struct {
@@ -132,8 +126,6 @@ struct Endpoint {
 };
 
 /* events.c */
-void buffer_append(Buffer *buffer, const void *bytes, size_t length);
-void buffer_free(Buffer *buffer);
 void emit(Connection *c, int kind, int64_t stream_id, int32_t value, const void *bytes, size_t length);
 void emit_data(Connection *c, int64_t stream_id, const uint8_t *bytes, size_t length, bool is_last);
 void events_release_delayed(Connection *c);
@@ -150,19 +142,6 @@ int path_mtu_check(Connection *c, ngtcp2_tstamp now);
 
 /* qpack.c */
 nghttp3_ssize qpack_read_stream(Connection *c, int64_t id, const uint8_t *bytes, size_t length, bool is_last);
-
-/* packet-protection.c */
-typedef struct {
-  ngtcp2_crypto_aead_ctx aead;
-  ngtcp2_crypto_cipher_ctx header;
-  uint8_t iv[12];
-} Keys;
-void protection_callbacks(ngtcp2_callbacks *callbacks);
-bool suite_of(uint32_t tls_cipher_id, ngtcp2_crypto_ctx *suite);
-bool keys_derive(Keys *keys, const ngtcp2_crypto_ctx *suite, const uint8_t *secret, bool is_sending);
-void keys_free(Keys *keys);
-void random_bytes(uint8_t *into, size_t length);
-ngtcp2_ssize write_retry(Bytes into, const ngtcp2_pkt_hd *initial, const ngtcp2_cid *scid, Bytes token);
 
 /* stateless.c */
 void new_cid(const Endpoint *endpoint, ngtcp2_cid *cid);

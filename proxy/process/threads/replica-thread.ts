@@ -104,6 +104,7 @@ function replicaOptions(beat: LoopBeat): ReplicaOptions {
     storePort: data.storePort,
     extensionPath: data.effective.extensionPath,
     deadlinePath: data.effective.deadlinePath,
+    quicAddonPath: data.effective.http3AddonPath,
     log,
     metrics: metrics.writer(data.bank),
     ...(faults ? { faults } : {}),

@@ -36,15 +36,6 @@ Credential *credential_at(Call *call, int index);
 static const napi_type_tag CONTEXT_TAG = {0x7061746e61746c73, 0x636f6e7465787431};
 static const napi_type_tag CREDENTIAL_TAG = {0x7061746e61746c73, 0x63726564656e7431};
 
-static inline void *external_of(Call *call, napi_value value, const napi_type_tag *tag) {
-  bool is_tagged = false;
-  void *pointer = NULL;
-  napi_check_object_type_tag(call->env, value, tag, &is_tagged);
-  require(call, is_tagged, "expected a context or a parsed certificate");
-  if (call->is_ok) napi_get_value_external(call->env, value, &pointer);
-  return pointer;
-}
-
 /*
  * Throws unless Node has the OpenSSL version whose headers the addon was compiled with. Node does not
  * promise a stable ABI for its OpenSSL, and a mismatch could corrupt memory instead of failing cleanly.

@@ -10,11 +10,12 @@ import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { encodeSyncStart } from "../../core/wire/sync-messages.ts";
 import type { ActorId, Address } from "../../types.ts";
+import type { BackendOptions } from "../quic/options.ts";
 import { QuicTransport } from "../quic/quic-transport.ts";
 import type { TransportCertificates } from "./certificate-check.ts";
 
 /** The identity that the probe presents. */
-interface ProbeOptions {
+interface ProbeOptions extends BackendOptions {
   readonly certificates: TransportCertificates;
   readonly actorId: ActorId;
   /** Any cluster ID other than the real one. */
@@ -27,13 +28,13 @@ interface ProbeOptions {
  */
 export async function probeHandshake(
   target: Address,
-  { certificates, actorId, foreignClusterId }: ProbeOptions,
+  { certificates, actorId, foreignClusterId, ...backend }: ProbeOptions,
 ): Promise<string | null> {
   const isIpv6 = splitHostPort(target).host.includes(":");
   const ignore = (): void => undefined;
   const events = { datagram: ignore, uniFrames: ignore, rtt: ignore, connection: ignore };
   const transport = await QuicTransport.open(
-    { local: isIpv6 ? "[::]:0" : "0.0.0.0:0", certificates },
+    { local: isIpv6 ? "[::]:0" : "0.0.0.0:0", certificates, ...backend },
     { ...events, biStream: (stream) => stream.abort() },
   );
   try {

@@ -6,6 +6,7 @@
 import { errorText } from "#base/errors.ts";
 import type { Address } from "../../types.ts";
 import type { QuicBiStream } from "../quic/bi-stream.ts";
+import type { BackendOptions } from "../quic/options.ts";
 import { QuicTransport } from "../quic/quic-transport.ts";
 import type { TransportCertificates } from "./certificate-check.ts";
 
@@ -20,6 +21,7 @@ export async function deliverRemovals(
   targets: readonly Address[],
   frames: readonly Uint8Array[],
   certificates: TransportCertificates,
+  backend: BackendOptions,
 ): Promise<DeliveryOutcome[]> {
   const batches = Array.from({ length: Math.ceil(targets.length / BATCH) }, (_, index) =>
     targets.slice(index * BATCH, (index + 1) * BATCH),
@@ -29,7 +31,7 @@ export async function deliverRemovals(
     const local = batch.some((target) => target.startsWith("[")) ? "[::]:0" : "0.0.0.0:0";
     const ignore = (): void => undefined;
     const transport = await QuicTransport.open(
-      { local, certificates, connectTimeoutMs: TIMEOUT_MS, deliversRemovals: true },
+      { ...backend, local, certificates, connectTimeoutMs: TIMEOUT_MS, deliversRemovals: true },
       { datagram: ignore, uniFrames: ignore, rtt: ignore, connection: ignore, biStream: ignore },
     );
     outcomes.push(...(await Promise.all(batch.map((one) => deliver(transport, one, frames)))));

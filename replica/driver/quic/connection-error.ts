@@ -6,7 +6,7 @@
  */
 import { PatinaError } from "#base/errors.ts";
 import { TRANSPORT_CLOSED, TRANSPORT_CONNECT, TRANSPORT_TLS } from "./errors.ts";
-import type { EngineConnection } from "./engine.ts";
+import type { EngineConnection, EngineError } from "./engine.ts";
 
 /**
  * QUIC error code of the TLS alert `bad_certificate`. Sent when a certificate fails identity
@@ -21,10 +21,11 @@ export function explainClose(native: EngineConnection, wasOpen: boolean): Patina
     const error = side === "local" ? native.localError() : native.peerError();
     if (error === null) continue;
     const text = Buffer.from(error.reason).toString("utf8").slice(0, REASON_CHARACTERS_MAX);
-    const alert = error.isApp ? -1 : error.errorCode - CRYPTO_ERROR_START;
-    if (alert >= 0 && alert < 256) {
+    if (isTlsAlert(error)) {
+      const alert = error.errorCode - CRYPTO_ERROR_START;
       const name = ALERT_NAMES.get(alert) ?? `TLS alert ${alert}`;
-      const reason = `${WHO[side]}: ${name}${text === "" ? "" : ` (${text})`}`;
+      const hint = alert === NO_APPLICATION_PROTOCOL ? ALPN_HINT : "";
+      const reason = `${WHO[side]}: ${name}${text === "" ? "" : ` (${text})`}${hint}`;
       return new PatinaError(TRANSPORT_TLS, reason, { details: { reason, side, alert } });
     }
     const kind = error.isApp ? "application" : "transport";
@@ -36,6 +37,16 @@ export function explainClose(native: EngineConnection, wasOpen: boolean): Patina
     ? silent
     : "the peer sent a stateless reset and may have restarted";
   return new PatinaError(code, reason, { details: { reason } });
+}
+
+export function isTlsAlert(error: EngineError | null): boolean {
+  const alert = error?.isApp === false ? error.errorCode - CRYPTO_ERROR_START : -1;
+  return alert >= 0 && alert < 256;
+}
+
+/** Returns whether one side closed a connection because the two have no ALPN protocol in common. */
+export function isAlpnMismatch(error: EngineError | null): boolean {
+  return error?.isApp === false && error.errorCode === CRYPTO_ERROR_START + NO_APPLICATION_PROTOCOL;
 }
 
 /** Returns the error for an open connection that reached the idle timeout. */
@@ -59,6 +70,9 @@ export function unreadableError(): PatinaError {
 
 const IDLE_TIMEOUT = "idle timeout";
 const CRYPTO_ERROR_START = 0x100;
+const NO_APPLICATION_PROTOCOL = 120;
+const ALPN_HINT =
+  '; a Corrosion node with TLS needs the ngtcp2 backend, with gossip.quic_backend = "auto" or "ngtcp2"';
 /** Maximum length of the close reason. The peer controls the text, and it ends up in a log line. */
 const REASON_CHARACTERS_MAX = 200;
 const WHO = { local: "peer's certificate or handshake refused", peer: "refused by the peer" };
@@ -74,5 +88,5 @@ const ALERT_NAMES: ReadonlyMap<number, string> = new Map([
   [51, "bad signature"],
   [70, "protocol version"],
   [116, "certificate required"],
-  [120, "no common application protocol"],
+  [NO_APPLICATION_PROTOCOL, "no common application protocol"],
 ]);

@@ -21,6 +21,7 @@ import {
   BAD_CERTIFICATE,
   explainClose,
   idleTimeoutError,
+  isAlpnMismatch,
   noAnswerError,
 } from "./connection-error.ts";
 import { DelayedAck } from "./delayed-ack.ts";
@@ -75,7 +76,7 @@ export class QuicConnection implements StreamHost {
   readonly isOutgoing: boolean;
   readonly peer: HostPort;
   /** Our connection IDs, by which the transport routes packets to this connection. */
-  readonly idKeys: string[] = [];
+  readonly idKeys = new Set<string>();
   /** When `onTimer` is next due, in monotonic milliseconds. */
   deadlineMs = Number.POSITIVE_INFINITY;
   /** When the handshake completed, or null until then. */
@@ -143,6 +144,11 @@ export class QuicConnection implements StreamHost {
 
   get peerIsCorrosion(): boolean {
     return this.#native.peerIsCorrosion?.() ?? false;
+  }
+
+  /** Whether the peer has aborted the handshake because of our ALPN offer. */
+  get isAlpnRejected(): boolean {
+    return this.openedMs === null && isAlpnMismatch(this.#native.peerError());
   }
 
   get isOpen(): boolean {
@@ -357,6 +363,11 @@ export class QuicConnection implements StreamHost {
   discard(error: PatinaError): void {
     this.#end("closed", error);
     this.wake();
+  }
+
+  /** Frees the backend's memory. The transport calls this when it has removed the connection. */
+  releaseBackend(): void {
+    this.#native.release?.();
   }
 
   // ------------------------------------------------------------------ StreamHost

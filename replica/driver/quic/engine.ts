@@ -1,6 +1,6 @@
 /**
- * The interface between the transport and a QUIC backend. There are two backends: quiche for TLS,
- * and our own implementation for Corrosion's plaintext mode. The interface mirrors the quiche
+ * The interface between the transport and a QUIC backend. There are three backends: quiche and ngtcp2
+ * for TLS, and our own implementation for Corrosion's plaintext mode. The interface mirrors the quiche
  * binding, so quiche needs no adapter.
  */
 import type { HostPort } from "./address.ts";
@@ -48,14 +48,16 @@ export interface EngineConnection {
   localError(): EngineError | null;
   peerError(): EngineError | null;
   close(isApp: boolean, code: number, reason: Uint8Array): unknown;
+  /** Frees native memory once the transport has dropped the connection. */
+  release?(): void;
   /**
    * Returns whether the established peer is a Corrosion node. Absent if the backend cannot reach
    * one.
    */
   peerIsCorrosion?(): boolean;
-  /** Returns the negotiated protocol once established: `PROTOCOL_BASE` or `PROTOCOL_DIRECT`. */
+  /** Returns the negotiated ALPN protocol once established. It is empty for Corrosion with TLS. */
   applicationProto(): Uint8Array;
-  /** Returns the peer's certificate and intermediates as DER, or null if it presented none. */
+  /** Returns the peer's certificates as DER, leaf first, or null if it presented none. */
   peerCertChain(): Uint8Array[] | null;
   /** Returns the number of packets accepted. */
   stats(): { readonly recv: number };
@@ -115,6 +117,7 @@ export interface EngineRequest {
 }
 
 export interface Engine {
+  readonly name: "quiche" | "ngtcp2" | "plaintext";
   /** The secret from which stateless reset tokens are derived. */
   readonly resetSecret: Buffer;
   /** Verifies the peer's identity after the TLS library has accepted its certificate. */
@@ -122,4 +125,6 @@ export interface Engine {
   connect(request: EngineRequest): EngineConnection;
   /** Accepts a connection. `originalId` and `peerId` are the IDs in the client's first packet. */
   accept(request: EngineRequest & { originalId: Buffer; peerId: Buffer }): EngineConnection;
+  /** Returns the backend for a peer that rejects or omits ALPN, as Corrosion does, or null. */
+  withoutAlpn(): Engine | null;
 }

@@ -36,3 +36,9 @@ export const TRANSPORT_TLS = "TRANSPORT_TLS";
  * was started. Retries fail until the config is changed or the port is freed.
  */
 export const TRANSPORT_BIND = "TRANSPORT_BIND";
+
+/**
+ * The native code of the QUIC backend in `gossip.quic_backend` cannot be loaded. Nothing was started.
+ * Retries fail until the backend is installed or another one is chosen.
+ */
+export const TRANSPORT_BACKEND = "TRANSPORT_BACKEND";

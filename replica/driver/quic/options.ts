@@ -1,4 +1,5 @@
 /** Options, defaults and limits of the QUIC transport. */
+import type { Logger } from "#base/logger.ts";
 import type { ActorId, Address } from "../../types.ts";
 import type { TransportCertificates } from "../certificates/certificate-check.ts";
 
@@ -59,7 +60,7 @@ export interface FaultInjection {
   delayMs?(remote: Address): number;
   /** Fraction of packets to drop, from 0 to 1. Default 0. */
   readonly dropRate?: number;
-  /** Makes this endpoint look like a Corrosion node in plaintext mode. Default false. */
+  /** Makes this endpoint look like a Corrosion node, unless it uses quiche. Default false. */
   readonly isCorrosion?: boolean;
 }
 
@@ -72,8 +73,17 @@ export interface PlaintextMode {
   readonly resetSeed: string;
 }
 
+/** Selects the QUIC backend for TLS. */
+export interface BackendOptions {
+  /** See `gossip.quic_backend`. Default "auto". */
+  readonly backend?: "auto" | "quiche" | "ngtcp2" | undefined;
+  /** Path of the addon that contains ngtcp2. Without it, only quiche is available. */
+  readonly addonPath?: string | undefined;
+  readonly log?: Logger;
+}
+
 /** Options of a transport. Durations are in milliseconds. */
-export interface QuicTransportOptions {
+export interface QuicTransportOptions extends BackendOptions {
   /** Address to listen on. Port 0 picks a free port. `[::]:0` serves both IPv4 and IPv6. */
   readonly local: Address;
   /**

@@ -12,6 +12,9 @@
  * If the peer rejects our certificate, that counts as a failed dial even though the connection was
  * up. In TLS 1.3, the rejection arrives after the client has completed its handshake.
  *
+ * Every dial first offers ALPN. If the peer rejects that, as Corrosion does, it is dialled again at once
+ * without ALPN. The result is not remembered, because the program at an address changes during a migration.
+ *
  * A connection that is open but defective (`QuicConnection.findDefect`) is replaced at its next
  * use.
  */
@@ -30,7 +33,8 @@ interface OutgoingParts {
   readonly settings: TransportSettings;
   readonly stats: TransportStats;
   /** Starts a handshake. May throw if our socket cannot reach the address. */
-  dial(peer: HostPort): QuicConnection;
+  dial(peer: HostPort, offersAlpn: boolean): QuicConnection;
+  canOmitAlpn(): boolean;
   nowMs(): number;
   /** Reports that a target went up or down. The transport delivers the event asynchronously. */
   report(target: Address, state: "up" | "down", reason: string): void;
@@ -49,6 +53,8 @@ interface Target {
   connection: QuicConnection | null;
   /** Whether the current dial is the immediate retry after a quick failure. */
   isSecondDial: boolean;
+  /** Whether the current dial offers ALPN. */
+  offersAlpn: boolean;
   failures: number;
   retryAtMs: number;
   /** The last RTT in ms that was significantly lower than the previous one. */
@@ -179,6 +185,10 @@ export class OutgoingConnections {
     const target = this.#targetOf(connection);
     if (target === undefined) return;
     target.connection = null;
+    if (connection.isAlpnRejected && target.offersAlpn && this.#parts.canOmitAlpn()) {
+      this.#dial(target, false);
+      return;
+    }
     const isTls = error.code === TRANSPORT_TLS;
     if (connection.openedMs !== null && !isTls) {
       this.#parts.stats.connectionsLost += 1;
@@ -248,6 +258,7 @@ export class OutgoingConnections {
       peer,
       connection: null,
       isSecondDial: false,
+      offersAlpn: true,
       failures: 0,
       retryAtMs: 0,
       rttMs: Infinity,
@@ -260,10 +271,11 @@ export class OutgoingConnections {
     return this.#dial(target);
   }
 
-  #dial(target: Target): Target | PatinaError {
+  #dial(target: Target, offersAlpn = true): Target | PatinaError {
+    target.offersAlpn = offersAlpn;
     this.#parts.stats.dials += 1;
     try {
-      target.connection = this.#parts.dial(target.peer);
+      target.connection = this.#parts.dial(target.peer, offersAlpn);
       return target;
     } catch (thrown) {
       const error = connectError(`cannot dial ${target.address}`, { cause: thrown });

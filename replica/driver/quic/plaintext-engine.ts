@@ -56,6 +56,8 @@ export function createPlaintextEngine(mode: PlaintextMode, settings: TransportSe
     return new PlaintextConnection(connection, role.isClient);
   };
   return {
+    name: "plaintext",
+    withoutAlpn: () => null,
     resetSecret,
     verifyPeer: () => ({ actorId: null }),
     connect: (request) => {
@@ -266,7 +268,7 @@ function parametersOf(isClient: boolean, settings: TransportSettings): Transport
 
 /** Capacity of the datagram queue in each direction, enough for a burst of SWIM packets. */
 const DATAGRAM_QUEUE = 1_024;
-/** Flow control windows per stream and per connection, the same as with TLS (`tls-config.ts`). */
+/** Flow control windows per stream and per connection, the same as with TLS (`tls-parameters.ts`). */
 const STREAM_WINDOW = 1_250_000;
 const CONNECTION_WINDOW = 64 * 1024 * 1024;
 /** Limits on bidirectional streams and connection IDs, the same as Corrosion's. */

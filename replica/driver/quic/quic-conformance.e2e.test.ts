@@ -1,35 +1,40 @@
 import { createSocket, type Socket } from "node:dgram";
+import { http3AddonPath } from "../../../bin/setup/paths.js";
 import { IS_FULL } from "../../../tests/rounds.ts";
 import { describeTransport, type TransportNetwork } from "./conformance.ts";
 import type { Transport } from "../../types.ts";
-import type { QuicTransportOptions } from "./options.ts";
 import { QuicTransport } from "./quic-transport.ts";
-import { createTestCertificates } from "./transport-fixture.ts";
+import { allModes, createTestCertificates, TLS_BACKENDS, type Mode } from "./transport-fixture.ts";
 
 const certificates = await createTestCertificates();
 
-const plaintext = { resetSeed: "conformance" };
 const PATIENT = { connectTimeoutMs: 120_000, uniTimeoutMs: 120_000 };
 
-describeTransport("QUIC on loopback", () => createNetwork("127.0.0.1:0", certificates));
-describeTransport("plaintext QUIC on IPv6 loopback", () => createNetwork("[::1]:0", plaintext));
-// The suites above cover both modes and both IP versions. `npm run test:full` adds the other pairs.
-if (IS_FULL) {
-  describeTransport("QUIC on IPv6 loopback", () => createNetwork("[::1]:0", certificates));
-  describeTransport("plaintext QUIC on loopback", () => createNetwork("127.0.0.1:0", plaintext));
+for (const [name, mode] of allModes(certificates)) {
+  // These suites cover all backends and both IP versions. `npm run test:full` adds the other pairs.
+  const usual = mode.backend === undefined ? "[::1]:0" : "127.0.0.1:0";
+  for (const local of IS_FULL ? ["127.0.0.1:0", "[::1]:0"] : [usual]) {
+    describeTransport(`QUIC ${name} on ${local}`, () => createNetwork(local, [mode]));
+  }
+}
+if (TLS_BACKENDS.length > 1) {
+  const mixed = TLS_BACKENDS.map((backend) => ({ certificates, backend }));
+  for (const modes of [mixed, mixed.toReversed()]) {
+    const name = modes.map(({ backend }) => backend).join(" to ");
+    describeTransport(`QUIC from ${name}`, () => createNetwork("127.0.0.1:0", modes));
+  }
 }
 
-async function createNetwork(
-  local: string,
-  certificates: QuicTransportOptions["certificates"],
-): Promise<TransportNetwork> {
+/** Creates a network whose transports use `modes` in rotation. */
+async function createNetwork(local: string, modes: readonly Mode[]): Promise<TransportNetwork> {
   const opened: Transport[] = [];
   // This socket never responds. Keeping it bound prevents another process from using the port.
   const silent = await bindSilent(local);
   return {
     vacant: local.replace(/:0$/, `:${silent.address().port}`),
     async open(events, isPatient) {
-      const options = { local, certificates, connectTimeoutMs: 1_500, ...(isPatient && PATIENT) };
+      const mode = { ...modes[opened.length % modes.length]!, addonPath: http3AddonPath() };
+      const options = { local, ...mode, connectTimeoutMs: 1_500, ...(isPatient && PATIENT) };
       const transport = await QuicTransport.open(options, events);
       opened.push(transport);
       return transport;

@@ -5,14 +5,16 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { IS_FULL, roundsOf } from "../../../tests/rounds.ts";
 import { PlaintextProtection } from "../../core/quic/protection.ts";
-import { createTestCertificates, openEndpoint, type Endpoint } from "./transport-fixture.ts";
+import {
+  allModes,
+  createTestCertificates,
+  tlsModes,
+  openEndpoint,
+  type Endpoint,
+} from "./transport-fixture.ts";
 
 const certificates = await createTestCertificates();
-/** The two QUIC backends: quiche with TLS, and our own in plaintext mode. */
-const MODES = [
-  ["with TLS", certificates],
-  ["in plaintext", { resetSeed: "end to end" }],
-] as const;
+const MODES = allModes(certificates);
 /** `PATINA_QUIC_HANDSHAKES=100000` uses about 8 s of CPU time. */
 const HANDSHAKES = roundsOf("PATINA_QUIC_HANDSHAKES", { usual: 3_000, full: 10_000 });
 const DATAGRAMS = IS_FULL ? 50_000 : 20_000;
@@ -20,8 +22,8 @@ const DATAGRAMS = IS_FULL ? 50_000 : 20_000;
 test.each(MODES)(
   "random packets are counted and do not affect the transport, %s",
   async (_, mode) => {
-    await using left = await openEndpoint({ certificates: mode });
-    await using right = await openEndpoint({ certificates: mode });
+    await using left = await openEndpoint(mode);
+    await using right = await openEndpoint(mode);
     await using attacker = await openSocket();
     const packets = fc.sample(hostilePacket(), { numRuns: 400, seed: 7 });
     const { stats } = right.transport;
@@ -40,33 +42,36 @@ test.each(MODES)(
   },
 );
 
-test(`a flood of ${DATAGRAMS} invalid packets drops no connection or message, and memory stays bounded`, async () => {
-  // A worker thread sends packets as fast as it can while the test exchanges messages.
-  await using left = await openEndpoint({ certificates });
-  await using right = await openEndpoint({ certificates });
-  const send = (): Promise<boolean> =>
-    left.transport.sendUni(right.transport.local, [Buffer.from("through the flood")]);
-  expect(await send()).toBe(true);
-  const { stats } = right.transport;
-  const counted = (): number =>
-    stats.packetsMalformed + stats.packetsUnknown + stats.packetsRefused + stats.handshakesFailed;
-  const packets = fc.sample(hostilePacket(), { numRuns: 200, seed: 8 });
-  const before = process.memoryUsage().rss;
-  const flood = new Worker(FLOOD, {
-    eval: true,
-    workerData: { packets, count: DATAGRAMS, port: portOf(right) },
-  });
-  const end = once(flood, "exit");
-  await everyTurn(() => counted() > 1_000);
-  let sent = 1;
-  for (; sent <= 20; sent += 1) expect(await send()).toBe(true);
-  await end;
-  await right.events.until(() => right.events.unis.length === sent);
-  await everyTurn(() => right.transport.connectionCount === 1);
-  expect(stats.handshakesAccepted).toBe(1);
-  expect(left.events.edges.filter(({ state }) => state === "down")).toEqual([]);
-  expect(process.memoryUsage().rss - before).toBeLessThan(128 * 1024 * 1024);
-});
+test.each(tlsModes(certificates))(
+  `a flood of ${DATAGRAMS} invalid packets drops no connection or message, and memory stays bounded, %s`,
+  async (_, mode) => {
+    // A worker thread sends packets as fast as it can while the test exchanges messages.
+    await using left = await openEndpoint(mode);
+    await using right = await openEndpoint(mode);
+    const send = (): Promise<boolean> =>
+      left.transport.sendUni(right.transport.local, [Buffer.from("through the flood")]);
+    expect(await send()).toBe(true);
+    const { stats } = right.transport;
+    const counted = (): number =>
+      stats.packetsMalformed + stats.packetsUnknown + stats.packetsRefused + stats.handshakesFailed;
+    const packets = fc.sample(hostilePacket(), { numRuns: 200, seed: 8 });
+    const before = process.memoryUsage().rss;
+    const flood = new Worker(FLOOD, {
+      eval: true,
+      workerData: { packets, count: DATAGRAMS, port: portOf(right) },
+    });
+    const end = once(flood, "exit");
+    await everyTurn(() => counted() > 1_000);
+    let sent = 1;
+    for (; sent <= 20; sent += 1) expect(await send()).toBe(true);
+    await end;
+    await right.events.until(() => right.events.unis.length === sent);
+    await everyTurn(() => right.transport.connectionCount === 1);
+    expect(stats.handshakesAccepted).toBe(1);
+    expect(left.events.edges.filter(({ state }) => state === "down")).toEqual([]);
+    expect(process.memoryUsage().rss - before).toBeLessThan(128 * 1024 * 1024);
+  },
+);
 
 test(`${HANDSHAKES} abandoned handshakes keep the number of connections bounded`, async () => {
   // Sends plaintext Initial packets, each for a new connection, and never responds to the server.
@@ -99,8 +104,8 @@ test(`${HANDSHAKES} abandoned handshakes keep the number of connections bounded`
 
 test.each(MODES)("corrupted packets are treated as lost and retransmitted, %s", async (_, mode) => {
   // A relay between the endpoints flips one bit in every seventh packet.
-  await using right = await openEndpoint({ certificates: mode });
-  await using left = await openEndpoint({ certificates: mode });
+  await using right = await openEndpoint(mode);
+  await using left = await openEndpoint(mode);
   await using relay = await openRelay(right, left);
   const frame = Buffer.alloc(200_000, 9);
   const sends = [1, 2, 3].map(() => left.transport.sendUni(relay.address, [frame]));
@@ -141,9 +146,9 @@ test.each(MODES)(
   "connections beyond the limit are rejected without affecting existing ones, %s",
   async (_, mode) => {
     const limits = { inboundConnectionsMax: 1 };
-    await using right = await openEndpoint({ certificates: mode, limits });
-    await using first = await openEndpoint({ certificates: mode });
-    await using second = await openEndpoint({ certificates: mode, connectTimeoutMs: 300 });
+    await using right = await openEndpoint({ ...mode, limits });
+    await using first = await openEndpoint(mode);
+    await using second = await openEndpoint({ ...mode, connectTimeoutMs: 300 });
     const target = right.transport.local;
     expect(await first.transport.sendUni(target, [Buffer.from("1")])).toBe(true);
     await right.events.until(() => right.events.unis.length === 1);

@@ -2,56 +2,87 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, test } from "vitest";
 import { until } from "../../../tests/request-fixture.ts";
-import { createTestCertificates, type Endpoint, openEndpoint } from "./transport-fixture.ts";
+import {
+  allModes,
+  createTestCertificates,
+  HAS_QUICHE,
+  TLS_BACKENDS,
+  type Endpoint,
+  openEndpoint,
+} from "./transport-fixture.ts";
 
 const certificates = await createTestCertificates();
 
-test.concurrent("a quiche connection is replaced when loss has inflated its round-trip estimate", async () => {
-  await using left = await openEndpoint({
-    certificates,
-    faults: { dropRate: 0.1 },
-    random: everyFourth(),
-  });
-  await using right = await openEndpoint({ certificates, faults: { delayMs: () => 40 } });
-  using _ = sendSteadily(left, right);
-  const isReplaced = (): boolean =>
-    left.events.edges.some(({ reason }) => reason.includes("inflated"));
-  await until("the connection is replaced", isReplaced);
-  const before = right.events.datagrams.length;
-  await until("datagrams arrive again", () => right.events.datagrams.length > before + 10);
-});
+test
+  .runIf(HAS_QUICHE)
+  .concurrent(
+    "a quiche connection is replaced when loss has inflated its round-trip estimate",
+    async () => {
+      await using left = await openEndpoint({
+        certificates,
+        faults: { dropRate: 0.1 },
+        random: everyFourth(),
+      });
+      await using right = await openEndpoint({ certificates, faults: { delayMs: () => 40 } });
+      using _ = sendSteadily(left, right);
+      const isReplaced = (): boolean =>
+        left.events.edges.some(({ reason }) => reason.includes("inflated"));
+      await until("the connection is replaced", isReplaced);
+      const before = right.events.datagrams.length;
+      await until("datagrams arrive again", () => right.events.datagrams.length > before + 10);
+    },
+  );
 
-test.concurrent("the server closes a connection if only its own RTT estimate is inflated", async () => {
-  const faults = { dropRate: 0 };
-  await using left = await openEndpoint({ certificates, faults: { delayMs: () => 40 } });
-  await using right = await openEndpoint({ certificates, faults, random: everyFourth() });
-  // The server sends data only on bidirectional streams, and closes only when none is open.
-  const stream = await left.transport.openBi(right.transport.local);
-  stream.onFrame(() => undefined);
-  await stream.send(Buffer.of(0));
-  stream.finish();
-  await right.events.until(() => right.events.streams.length === 1);
-  const served = right.events.streams[0]!;
-  served.onFrame(() => undefined);
-  for (let frame = 0; frame < 300; frame += 1) {
-    faults.dropRate = frame < 250 ? 0.1 : 0;
-    await served.send(Buffer.of(0));
-    await sleep(20);
-  }
-  served.finish();
-  await left.events.until(() => left.events.edges.length === 2);
-  expect(left.events.edges[1]?.reason).toMatch(/closed by peer side.*inflated/);
-});
+test
+  .runIf(HAS_QUICHE)
+  .concurrent(
+    "the server closes a connection if only its own RTT estimate is inflated",
+    async () => {
+      const faults = { dropRate: 0 };
+      await using left = await openEndpoint({ certificates, faults: { delayMs: () => 40 } });
+      await using right = await openEndpoint({ certificates, faults, random: everyFourth() });
+      // The server sends data only on bidirectional streams, and closes only when none is open.
+      const stream = await left.transport.openBi(right.transport.local);
+      stream.onFrame(() => undefined);
+      await stream.send(Buffer.of(0));
+      stream.finish();
+      await right.events.until(() => right.events.streams.length === 1);
+      const served = right.events.streams[0]!;
+      served.onFrame(() => undefined);
+      for (let frame = 0; frame < 300; frame += 1) {
+        faults.dropRate = frame < 250 ? 0.1 : 0;
+        await served.send(Buffer.of(0));
+        await sleep(20);
+      }
+      served.finish();
+      await left.events.until(() => left.events.edges.length === 2);
+      expect(left.events.edges[1]?.reason).toMatch(/closed by peer side.*inflated/);
+    },
+  );
 
-test.concurrent.each([
-  ["with TLS", certificates],
-  ["in plaintext", { resetSeed: "loss" }],
-] as const)(
+test.concurrent.each(TLS_BACKENDS.filter((name) => name !== "quiche"))(
+  "a connection on %s keeps delivering datagrams while every fourth packet is lost",
+  async (backend) => {
+    const faults = { dropRate: 0.1 };
+    await using left = await openEndpoint({ certificates, backend, faults, random: everyFourth() });
+    await using right = await openEndpoint({
+      certificates,
+      backend,
+      faults: { delayMs: () => 40 },
+    });
+    using _ = sendSteadily(left, right);
+    await right.events.until(() => right.events.datagrams.length > 200);
+    expect(left.transport.stats.packetsLostOnPurpose).toBeGreaterThan(0);
+    expect(left.events.edges.filter(({ reason }) => reason.includes("inflated"))).toEqual([]);
+  },
+);
+
+test.concurrent.each(allModes(certificates))(
   "a connection without acknowledgements is replaced before its idle timeout, %s",
   async (_name, mode) => {
     const faults = { dropRate: 0 };
-    await using left = await openEndpoint({ certificates: mode, faults });
-    await using right = await openEndpoint({ certificates: mode });
+    await using left = await openEndpoint({ ...mode, faults });
+    await using right = await openEndpoint(mode);
     using _ = sendSteadily(left, right);
     await right.events.until(() => right.events.datagrams.length > 0);
     faults.dropRate = 1;

@@ -1,5 +1,5 @@
 /**
- * Implements `Transport` with QUIC over UDP sockets. The backend is quiche with mutual TLS, or our
+ * Implements `Transport` with QUIC over UDP sockets. The backend is quiche or ngtcp2 with TLS, or our
  * own implementation in Corrosion's plaintext mode.
  *
  * Packets are passed to the backend as they arrive. Everything else happens once per event-loop
@@ -16,14 +16,15 @@
  * amplification limit for unvalidated addresses (RFC 9000, section 8.1).
  */
 import { randomBytes } from "node:crypto";
-import type { PatinaError } from "#base/errors.ts";
+import { assert, type PatinaError } from "#base/errors.ts";
 import { INITIAL_DATAGRAM_BYTES } from "../../core/quic/packet.ts";
 import type { Address, BiStream, Transport, TransportEvents } from "../../types.ts";
 import type { TransportCertificates } from "../certificates/certificate-check.ts";
 import { formatAddress, hostForSocket, type HostPort } from "./address.ts";
+import { loadTlsBackend, type TlsBackend } from "./backend-choice.ts";
 import { closedError } from "./bi-stream.ts";
 import { QuicConnection, type ConnectionOwner } from "./connection.ts";
-import { unreadableError } from "./connection-error.ts";
+import { isAlpnMismatch, isTlsAlert, unreadableError } from "./connection-error.ts";
 import type { Engine, ExtraIds } from "./engine.ts";
 import { TRANSPORT_TLS } from "./errors.ts";
 import { resolveSettings, type QuicTransportOptions, type TransportSettings } from "./options.ts";
@@ -36,7 +37,6 @@ import {
   readPacketHeader,
   type PacketHeader,
 } from "./packet-header.ts";
-import { createQuicheEngine } from "./quiche-engine.ts";
 import { createStatelessReset, createVersionNegotiation, ReplyBudget } from "./stateless.ts";
 import { createStats, type TransportStats } from "./stats.ts";
 import { UdpSocket } from "./udp-socket.ts";
@@ -58,6 +58,8 @@ export class QuicTransport implements Transport {
   readonly #abandonedIds = new Set<string>();
   readonly #replies: ReplyBudget;
   readonly #buffers = new PacketBuffers();
+  /** Null in plaintext mode. */
+  readonly #tls: TlsBackend | null;
   #engine: Engine;
   #serverSocket: UdpSocket | null = null;
   #clientSocket: UdpSocket | null = null;
@@ -76,7 +78,7 @@ export class QuicTransport implements Transport {
   #closing: Promise<void> | null = null;
 
   private constructor(
-    { settings, engine }: { readonly settings: TransportSettings; readonly engine: Engine },
+    { settings, engine, tls }: Backend & { readonly settings: TransportSettings },
     events: TransportEvents,
     stats: TransportStats,
   ) {
@@ -84,12 +86,14 @@ export class QuicTransport implements Transport {
     this.#events = events;
     this.#settings = settings;
     this.#engine = engine;
+    this.#tls = tls;
     this.#replies = new ReplyBudget(this.#settings.limits.statelessRepliesPerSecond);
     this.#owner = this.#createOwner();
     this.#outgoing = new OutgoingConnections({
       settings: this.#settings,
       stats,
-      dial: (peer) => this.#dial(peer),
+      dial: (peer, offersAlpn) => this.#dial(peer, offersAlpn),
+      canOmitAlpn: () => this.#engine.withoutAlpn() !== null,
       nowMs: () => performance.now(),
       report: (target, state, reason) => {
         this.#defer(() => this.#events.connection(target, state, reason));
@@ -100,8 +104,8 @@ export class QuicTransport implements Transport {
   }
 
   /**
-   * Binds the sockets and starts. Rejects with `TRANSPORT_BIND` or `TRANSPORT_TLS`, leaving nothing
-   * open.
+   * Binds the sockets and starts. Rejects with `TRANSPORT_BIND`, `TRANSPORT_TLS` or
+   * `TRANSPORT_BACKEND`, leaving nothing open.
    */
   static async open(
     options: QuicTransportOptions,
@@ -109,8 +113,8 @@ export class QuicTransport implements Transport {
   ): Promise<QuicTransport> {
     const stats = createStats();
     const settings = resolveSettings(options);
-    const engine = await createEngine(options, settings);
-    const transport = new QuicTransport({ settings, engine }, events, stats);
+    const backend = await createBackend(options, settings);
+    const transport = new QuicTransport({ settings, ...backend }, events, stats);
     const bind = (local: Address): Promise<UdpSocket> =>
       UdpSocket.bind(
         {
@@ -136,6 +140,11 @@ export class QuicTransport implements Transport {
 
   get local(): Address {
     return this.#server.local;
+  }
+
+  /** The backend for connections with other Patina hosts. */
+  get backend(): Engine["name"] {
+    return this.#engine.name;
   }
 
   /** Number of incoming and outgoing connections, including those that are closing. */
@@ -202,7 +211,8 @@ export class QuicTransport implements Transport {
    * ones are unusable.
    */
   reloadCertificates(certificates: TransportCertificates): void {
-    this.#engine = createQuicheEngine(certificates, this.#settings);
+    assert(this.#tls !== null, "plaintext mode has no certificates");
+    this.#engine = this.#tls(certificates, this.#settings);
     this.#outgoing.release();
   }
 
@@ -239,6 +249,7 @@ export class QuicTransport implements Transport {
     }
     if (this.#timer !== null) clearTimeout(this.#timer);
     this.#timer = null;
+    for (const connection of this.#connections) connection.releaseBackend();
     this.#connections.clear();
     this.#byId.clear();
     await this.#server.close();
@@ -280,7 +291,8 @@ export class QuicTransport implements Transport {
     this.stats.handshakesFailed += 1;
   }
 
-  #dial(peer: HostPort): QuicConnection {
+  #dial(peer: HostPort, offersAlpn: boolean): QuicConnection {
+    const engine = (offersAlpn ? null : this.#engine.withoutAlpn()) ?? this.#engine;
     const socket = this.#clientSocket ?? this.#server;
     const isIpv6 = peer.host.includes(":");
     if (isIpv6 && !socket.isDualStack)
@@ -289,7 +301,7 @@ export class QuicTransport implements Transport {
     const remote = { host: hostForSocket(peer.host, socket.isDualStack), port: peer.port };
     const ids = this.#extraIds();
     const connection = new QuicConnection({
-      native: this.#engine.connect({ id, local: socket.bound, remote, ids }),
+      native: engine.connect({ id, local: socket.bound, remote, ids }),
       socket,
       peer: remote,
       isOutgoing: true,
@@ -322,11 +334,11 @@ export class QuicTransport implements Transport {
     const connection = this.#byId.get(key);
     if (connection !== undefined) connection.receive(packet, host, port);
     else if (this.#abandonedIds.has(key)) this.stats.packetsUnknown += 1;
-    else if (header.kind === "initial") this.#accept(packet, header, { host, port });
+    else if (header.kind === "initial") this.#accept(packet, header, { host, port }, this.#engine);
     else this.#replyStateless(packet, header, { host, port });
   }
 
-  #accept(packet: Buffer, header: PacketHeader, peer: HostPort): void {
+  #accept(packet: Buffer, header: PacketHeader, peer: HostPort, engine: Engine): void {
     const { limits } = this.#settings;
     // A client's first packet must meet these minimum sizes (RFC 9000, sections 7.2 and 14.1).
     const isFirst = packet.length >= INITIAL_DATAGRAM_BYTES && header.dcid.length >= 8;
@@ -344,8 +356,9 @@ export class QuicTransport implements Transport {
     const socket = this.#server;
     const ids = this.#extraIds();
     const request = { id, local: socket.bound, remote: peer, ids, originalId, peerId };
+    const native = engine.accept(request);
     const connection = new QuicConnection({
-      native: this.#engine.accept(request),
+      native,
       socket,
       peer,
       isOutgoing: false,
@@ -361,9 +374,22 @@ export class QuicTransport implements Transport {
     this.#adopt(connection, [id, header.dcid]);
     this.#inbound += 1;
     this.#inboundHandshakes += 1;
-    connection.receive(packet, peer.host, peer.port);
-    // Garbage that resembles an Initial packet must not occupy a handshake slot for seconds.
-    if (connection.packetsAccepted === 0) connection.discard(unreadableError());
+    // quiche decrypts in place, and ngtcp2 may need the packet too.
+    connection.receive(Buffer.from(packet), peer.host, peer.port);
+    const needsFallback = engine.name === "quiche" && isAlpnMismatch(native.localError());
+    const fallback = needsFallback ? engine.withoutAlpn() : null;
+    if (fallback !== null) {
+      connection.discard(closedError("the client does not use ALPN"));
+      this.#drop(connection);
+      // The handshake continues on the other backend, so it has not failed.
+      this.stats.handshakesFailed -= 1;
+      return this.#accept(packet, header, peer, fallback);
+    }
+    if (connection.packetsAccepted > 0) return;
+    // An invalid first packet must not occupy a handshake slot for seconds.
+    // If TLS has rejected it, `pump` first sends and reports the alert.
+    if (isTlsAlert(native.localError())) connection.pump(performance.now());
+    connection.discard(unreadableError());
   }
 
   #replyStateless(packet: Buffer, header: PacketHeader, peer: HostPort): void {
@@ -396,7 +422,10 @@ export class QuicTransport implements Transport {
       issued: (id) => {
         if (extra.connection !== null) this.#adopt(extra.connection, [Buffer.from(id)]);
       },
-      retired: (id) => this.#byId.delete(connectionIdKey(Buffer.from(id))),
+      retired: (id) => {
+        const key = connectionIdKey(Buffer.from(id));
+        if (extra.connection?.idKeys.delete(key) === true) this.#byId.delete(key);
+      },
     };
     return extra;
   }
@@ -405,7 +434,7 @@ export class QuicTransport implements Transport {
     this.#connections.add(connection);
     for (const id of ids) {
       const key = connectionIdKey(id);
-      connection.idKeys.push(key);
+      connection.idKeys.add(key);
       this.#byId.set(key, connection);
     }
   }
@@ -413,6 +442,7 @@ export class QuicTransport implements Transport {
   #drop(connection: QuicConnection): void {
     if (!this.#connections.delete(connection)) return;
     for (const key of connection.idKeys) this.#byId.delete(key);
+    connection.releaseBackend();
     if (!connection.isOutgoing) this.#inbound -= 1;
     else if (connection.openedMs === null) this.#rememberAbandoned(connection.idKeys);
   }
@@ -421,7 +451,7 @@ export class QuicTransport implements Transport {
    * Remembers an abandoned dial's IDs. The server's late Initial packets would look like a new
    * client.
    */
-  #rememberAbandoned(keys: readonly string[]): void {
+  #rememberAbandoned(keys: Iterable<string>): void {
     for (const key of keys) this.#abandonedIds.add(key);
     for (const oldest of this.#abandonedIds) {
       if (this.#abandonedIds.size <= ABANDONED_IDS_MAX) break;
@@ -518,14 +548,23 @@ export class QuicTransport implements Transport {
   }
 }
 
+interface Backend {
+  readonly engine: Engine;
+  readonly tls: TlsBackend | null;
+}
+
 /** Creates the QUIC backend. The plaintext one is loaded lazily, because it uses 0.5 MB of heap. */
-async function createEngine(
-  { certificates }: QuicTransportOptions,
+async function createBackend(
+  options: QuicTransportOptions,
   settings: TransportSettings,
-): Promise<Engine> {
-  if (!("resetSeed" in certificates)) return createQuicheEngine(certificates, settings);
-  const { createPlaintextEngine } = await import("./plaintext-engine.ts");
-  return createPlaintextEngine(certificates, settings);
+): Promise<Backend> {
+  const { certificates } = options;
+  if ("resetSeed" in certificates) {
+    const { createPlaintextEngine } = await import("./plaintext-engine.ts");
+    return { engine: createPlaintextEngine(certificates, settings), tls: null };
+  }
+  const tls = await loadTlsBackend(options);
+  return { engine: tls(certificates, settings), tls };
 }
 
 /** Interval between ticks while the RTT of a new connection is being measured. */

@@ -1,4 +1,5 @@
 /** Helpers for tests and benchmarks: certificates, and transports that record their events. */
+import { http3AddonPath } from "../../../bin/setup/paths.js";
 import type { ActorId, BiStream, TransportEvents } from "../../types.ts";
 import type { TransportCertificates } from "../certificates/certificate-check.ts";
 import {
@@ -9,6 +10,28 @@ import {
 } from "../certificates/certificates.ts";
 import type { QuicTransportOptions } from "./options.ts";
 import { QuicTransport } from "./quic-transport.ts";
+
+/** Whether quiche's binding exists for this platform. */
+export const HAS_QUICHE = `${process.platform}-${process.arch}` !== "linux-arm64";
+
+/** The TLS backends that exist on this platform. */
+export const TLS_BACKENDS: readonly ("quiche" | "ngtcp2")[] = [
+  ...(HAS_QUICHE ? (["quiche"] as const) : []),
+  ...(process.platform === "linux" ? (["ngtcp2"] as const) : []),
+];
+
+/** The options that select one backend. */
+export type Mode = Pick<QuicTransportOptions, "certificates" | "backend">;
+
+/** Returns rows for `test.each` with each TLS backend. */
+export function tlsModes(certificates: TransportCertificates): [string, Mode][] {
+  return TLS_BACKENDS.map((backend) => [`with ${backend}`, { certificates, backend }]);
+}
+
+/** Returns rows for `test.each` with each backend, including the one for plaintext. */
+export function allModes(certificates: TransportCertificates): [string, Mode][] {
+  return [...tlsModes(certificates), ["in plaintext", { certificates: { resetSeed: "test" } }]];
+}
 
 /**
  * Issues one replica's certificates. By default, they are valid for a year from five minutes ago.
@@ -117,7 +140,8 @@ export async function openEndpoint(
   options: Partial<QuicTransportOptions> & Pick<QuicTransportOptions, "certificates">,
 ): Promise<Endpoint> {
   const events = new RecordedEvents();
-  const transport = await QuicTransport.open({ local: "127.0.0.1:0", ...options }, events);
+  const defaults = { local: "127.0.0.1:0", addonPath: http3AddonPath() };
+  const transport = await QuicTransport.open({ ...defaults, ...options }, events);
   return { transport, events, [Symbol.asyncDispose]: () => transport.close() };
 }
 

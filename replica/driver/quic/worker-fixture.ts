@@ -4,20 +4,20 @@
  */
 import { parentPort, workerData } from "node:worker_threads";
 import Database from "better-sqlite3";
-import type { TransportCertificates } from "../certificates/certificate-check.ts";
+import { http3AddonPath } from "../../../bin/setup/paths.js";
 import { QuicTransport } from "./quic-transport.ts";
-import { createTestCertificates } from "./transport-fixture.ts";
+import { createTestCertificates, type Mode } from "./transport-fixture.ts";
 
 const database = new Database(":memory:");
 database.exec("create table t (v text); insert into t values ('a row')");
 const row = database.prepare<[], { v: string }>("select v from t");
 
 if (parentPort === null) await exchangeAndClose();
-else await serve(workerData as { certificates: TransportCertificates; peer: string });
+else await serve(workerData as Mode & { peer: string });
 
-async function serve(setup: { certificates: TransportCertificates; peer: string }): Promise<void> {
+async function serve(setup: Mode & { peer: string }): Promise<void> {
   const transport = await QuicTransport.open(
-    { local: "127.0.0.1:0", certificates: setup.certificates },
+    { local: "127.0.0.1:0", ...setup, addonPath: http3AddonPath() },
     {
       datagram: () => {
         const answer = Buffer.from(row.get()?.v ?? "");
@@ -47,7 +47,12 @@ async function exchangeAndClose(): Promise<void> {
     rtt: () => {},
     connection: () => {},
   };
-  const options = { local: "127.0.0.1:0", certificates, faults: { delayMs: () => 5 } };
+  const options = {
+    local: "127.0.0.1:0",
+    certificates,
+    addonPath: http3AddonPath(),
+    faults: { delayMs: () => 5 },
+  };
   const left = await QuicTransport.open(options, events);
   const right = await QuicTransport.open(options, events);
   await left.openBi(right.local);

@@ -1,5 +1,5 @@
 /* Derives QUIC version 1 keys and protects packets with them (RFC 9001 sections 5 and 6), using OpenSSL. */
-#include "quic.h"
+#include "quic-common.h"
 #include <openssl/err.h>
 #include <openssl/hmac.h>
 #include <openssl/rand.h>
@@ -84,7 +84,9 @@ void keys_free(Keys *keys) {
   EVP_CIPHER_CTX_free(keys->header.native_handle);
 }
 
-static int install_initial_keys(ngtcp2_conn *quic, const ngtcp2_cid *cid, void *self) {
+/* `cid` is the destination ID of the client's Initial packets. */
+int install_initial_keys(ngtcp2_conn *quic, const ngtcp2_cid *cid, void *unused) {
+  bool is_server = ngtcp2_conn_is_server2(quic);
   ngtcp2_crypto_ctx initial;
   suite_of(TLS1_3_CK_AES_128_GCM_SHA256, &initial);
   ngtcp2_conn_set_initial_crypto_ctx(quic, &initial);
@@ -94,7 +96,8 @@ static int install_initial_keys(ngtcp2_conn *quic, const ngtcp2_cid *cid, void *
   bool is_ok = HMAC(hash, INITIAL_SALT, sizeof INITIAL_SALT, cid->data, cid->datalen, common, NULL) != NULL &&
                expand(client, sizeof client, hash, common, "client in") &&
                expand(server, sizeof server, hash, common, "server in") &&
-               keys_derive(&rx, &initial, client, false) && keys_derive(&tx, &initial, server, true) &&
+               keys_derive(&rx, &initial, is_server ? client : server, false) &&
+               keys_derive(&tx, &initial, is_server ? server : client, true) &&
                ngtcp2_conn_install_initial_key(quic, &rx.aead, rx.iv, &rx.header, &tx.aead, tx.iv, &tx.header,
                                                IV_BYTES) == 0;
   if (is_ok) return 0;
@@ -174,6 +177,14 @@ ngtcp2_ssize write_retry(Bytes into, const ngtcp2_pkt_hd *initial, const ngtcp2_
                                                &initial->dcid, token.at, token.length, seal, &aead, &key);
   EVP_CIPHER_CTX_free(key.native_handle);
   return length;
+}
+
+/* Gives a client the fixed key with which it verifies Retry packets. */
+bool install_retry_key(ngtcp2_conn *quic) {
+  ngtcp2_crypto_aead aead = {(void *)EVP_aes_128_gcm(), TAG_BYTES};
+  ngtcp2_crypto_aead_ctx key = {cipher_with(aead.native_handle, (const uint8_t *)NGTCP2_RETRY_KEY_V1, true)};
+  if (key.native_handle != NULL) ngtcp2_conn_set_retry_aead(quic, &aead, &key);
+  return key.native_handle != NULL;
 }
 
 static void free_aead(ngtcp2_conn *quic, ngtcp2_crypto_aead_ctx *key, void *self) {

@@ -1,0 +1,78 @@
+/**
+ * Selects and loads a QUIC backend. This is the only module that imports quiche's binding, which does
+ * not exist on every platform, and it does so only if quiche may be used.
+ */
+import { errorText, PatinaError } from "#base/errors.ts";
+import type { TransportCertificates } from "../certificates/certificate-check.ts";
+import type { Engine } from "./engine.ts";
+import { TRANSPORT_BACKEND } from "./errors.ts";
+import { loadNgtcp2Binding, type Ngtcp2Binding } from "./ngtcp2-binding.ts";
+import { createNgtcp2Engine } from "./ngtcp2-engine.ts";
+import type { BackendOptions, TransportSettings } from "./options.ts";
+
+/** Creates a backend for a set of certificates. Throws `TRANSPORT_TLS` if they are unusable. */
+export type TlsBackend = (
+  certificates: TransportCertificates,
+  settings: TransportSettings,
+) => Engine;
+
+/** Loads the native code of the chosen TLS backend. Rejects with `TRANSPORT_BACKEND`. */
+export async function loadTlsBackend(options: BackendOptions): Promise<TlsBackend> {
+  const { backend = "auto", addonPath, log } = options;
+  const faults: string[] = [];
+  if (backend !== "ngtcp2") {
+    try {
+      const { createQuicheEngine } = await import("./quiche-engine.ts");
+      return backend === "quiche" ? createQuicheEngine : withFallback(createQuicheEngine, options);
+    } catch (thrown) {
+      const [cause] = errorText(thrown).split("\n");
+      const platform = `${process.platform}-${process.arch}`;
+      faults.push(
+        `the native binding of @matrixai/quic for ${platform} cannot be loaded (${cause})`,
+      );
+    }
+  }
+  if (backend !== "quiche") {
+    try {
+      const native = loadNgtcp2Binding(addonPath);
+      if (faults.length > 0)
+        log?.info?.("quiche-unavailable", `using ngtcp2, because ${faults[0]}`);
+      return (certificates, settings) => createNgtcp2Engine(native, certificates, settings);
+    } catch (thrown) {
+      faults.push(errorText(thrown));
+    }
+  }
+  const message = `gossip.quic_backend = "${backend}" is unavailable: ${faults.join(", and ")}`;
+  throw new PatinaError(TRANSPORT_BACKEND, message);
+}
+
+/** Adds ngtcp2 for peers that use no ALPN. It is loaded when the first such peer appears. */
+function withFallback(primary: TlsBackend, { addonPath, log }: BackendOptions): TlsBackend {
+  let native: Ngtcp2Binding | undefined;
+  return (certificates, settings) => {
+    let fallback: Engine | null | undefined;
+    const createFallback = (): Engine | null => {
+      try {
+        native ??= loadNgtcp2Binding(addonPath);
+        const engine = createNgtcp2Engine(native, certificates, settings).withoutAlpn();
+        log?.info?.(
+          "ngtcp2-loaded",
+          "a peer has no ALPN protocol in common with quiche, so it may be a Corrosion node;" +
+            " such peers use the ngtcp2 backend",
+        );
+        return engine;
+      } catch (thrown) {
+        log?.warn?.(
+          "ngtcp2-unavailable",
+          "a peer may be a Corrosion node with TLS, which only ngtcp2 can connect to, but " +
+            errorText(thrown),
+        );
+        return null;
+      }
+    };
+    return {
+      ...primary(certificates, settings),
+      withoutAlpn: () => (fallback === undefined ? (fallback = createFallback()) : fallback),
+    };
+  };
+}

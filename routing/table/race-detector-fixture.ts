@@ -55,13 +55,13 @@ export class RaceDetector {
     this.#notePlainStores();
   }
 
-  #watch(view: Int32Array): Int32Array {
+  #watch(view: Int32Array): object {
     if (view.buffer !== this.#words.buffer) return view;
     const get = (_: unknown, key: string | symbol): unknown => {
       if (typeof key === "string" && /^\d/.test(key)) this.#load(Number(key), false);
       return Reflect.get(view, key);
     };
-    const proxy = new Proxy(view, { get });
+    const proxy = new Proxy<object>(view, { get });
     this.#watched.add(proxy);
     return proxy;
   }

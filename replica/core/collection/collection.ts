@@ -101,13 +101,13 @@ export class Collection implements SyncGate {
   get stamp(): CollectionStamp {
     const { epoch, digest, mode } = this.#view;
     const isWithholding = this.#options.history?.withholdsAll === true;
+    const isJoining = this.#state() === "starting" && this.bootstrap.blockers().length > 0;
     const stamp = {
       epoch,
       digest,
       isExtended: true,
       ...(isWithholding && { isWithholding }),
-      ...(this.#state() === "starting" &&
-        this.bootstrap.blockers().length > 0 && { isJoining: true }),
+      ...(isJoining && { isJoining }),
     } as const;
     if (this.#epochMs === 0) return { ...stamp, mode: "off" };
     return { ...stamp, mode: mode === "new" ? mode : "existing" };

@@ -47,10 +47,8 @@ export function readStamp(reader: ByteReader): { readonly collection?: Collectio
   const stamp = { epoch, digest, mode: MODES[reader.u8()] ?? "off" };
   const extension = reader.remaining > 0 ? reader.u8() : 0;
   if (extension === 0) return { collection: stamp };
-  const flags = {
-    ...((extension & 2) !== 0 && { isWithholding: true }),
-    ...((extension & 4) !== 0 && { isJoining: true }),
-  } as const;
+  const [isWithholding, isJoining] = [(extension & 2) !== 0, (extension & 4) !== 0];
+  const flags = { ...(isWithholding && { isWithholding }), ...(isJoining && { isJoining }) };
   return { collection: { ...stamp, isExtended: true, ...flags } };
 }
 

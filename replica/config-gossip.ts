@@ -239,8 +239,8 @@ export const gossipSection = z.strictObject({
     .default(false)
     .describe(
       "Disables TLS, as in Corrosion's plaintext mode. Any host that can reach the port can" +
-        " read, join and write, so use it only on private networks. Plaintext replicas can" +
-        " join Corrosion clusters, but cannot connect to replicas that use `gossip.tls`. See" +
+        " read, join and write, so use it only on private networks. Plaintext replicas" +
+        " cannot connect to replicas that use `gossip.tls`. See" +
         " docs/operations/migrating-from-corrosion.md.",
     ),
   tls: tls.optional(),

@@ -74,8 +74,9 @@ export class CorrosionNode {
 /** Runs Corrosion's CLI, which writes its log to stdout along with its output. */
 export async function callCorrosion(
   args: readonly string[],
+  cwd?: string,
 ): Promise<{ readonly code: number; readonly stdout: string; readonly stderr: string }> {
-  const child = spawn(binary ?? "", args, { stdio: ["ignore", "pipe", "pipe"] });
+  const child = spawn(binary ?? "", args, { cwd, stdio: ["ignore", "pipe", "pipe"] });
   const [stdout, stderr, [code]] = await Promise.all([
     text(child.stdout),
     text(child.stderr),

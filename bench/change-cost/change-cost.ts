@@ -44,6 +44,7 @@ export const bench: Bench = combineSections({
         measure: cpuPerChangeUs,
       },
     ]),
+    backends: compareBackends(),
     put: section("an edge that receives changes through its API", warmFleet(0), [
       {
         name: "CPU per change by PUT",
@@ -103,6 +104,36 @@ function section<Hosts>(
   };
 }
 
+/** Measures the section `gossip` with both TLS backends concurrently, without an earlier commit. */
+function compareBackends(): Bench {
+  const backends = ["quiche", "ngtcp2"] as const;
+  const nameOf = (backend: string): string => `CPU per change by gossip, ${backend}`;
+  return {
+    about: "an edge that receives changes from 2 worker hosts, with each QUIC backend",
+    figures: [
+      ...backends.map((backend) => ({ name: nameOf(backend), unit: "us" })),
+      { name: nameOf("ngtcp2 to quiche"), unit: "x" },
+    ],
+    async *run(context) {
+      await fillCompileCache(rootFolder);
+      const build = { code: rootFolder, env: {} };
+      const fleets = await Promise.all(
+        backends.map((backend) => warmFleet(2, { backend })(context, build)),
+      );
+      const seconds = Number(context.flags.get("seconds") ?? SECONDS);
+      for (;;) {
+        const measured = fleets.map((fleet) => cpuPerChangeUs(fleet, seconds, context));
+        const [quiche = Number.NaN, ngtcp2 = Number.NaN] = await Promise.all(measured);
+        yield {
+          [nameOf("quiche")]: quiche,
+          [nameOf("ngtcp2")]: ngtcp2,
+          [nameOf("ngtcp2 to quiche")]: ngtcp2 / quiche,
+        };
+      }
+    },
+  };
+}
+
 /** Takes each measurement of the working tree's hosts and then of the reference's. */
 async function sample<Hosts>(
   context: BenchContext,
@@ -125,10 +156,13 @@ async function sample<Hosts>(
   return figures;
 }
 
-function warmFleet(workers: number): (context: BenchContext, build: Build) => Promise<Fleet> {
+function warmFleet(
+  workers: number,
+  options: Pick<FleetOptions, "backend"> = {},
+): (context: BenchContext, build: Build) => Promise<Fleet> {
   return async (context, build) => {
     const apps = Number(context.flags.get("apps") ?? APPS);
-    const fleet = await startFleet(context, { build, workers, apps });
+    const fleet = await startFleet(context, { ...options, build, workers, apps });
     const seconds = Number(context.flags.get("warm-up") ?? WARM_UP_SECONDS);
     await sendSteadily(fleet, { perSecond: WARM_UP_PER_SECOND, seconds });
     return fleet;

@@ -10,6 +10,8 @@ export interface FleetOptions {
   /** Number of worker hosts. With none, the edge owns all machines. */
   readonly workers: number;
   readonly apps: number;
+  /** The value of `gossip.quic_backend` on all hosts. Earlier commits do not have this key. */
+  readonly backend?: "quiche" | "ngtcp2";
 }
 
 export interface Fleet {
@@ -20,7 +22,9 @@ export interface Fleet {
 
 /** Starts the hosts, and resolves when the edge has one machine and one hostname for each app. */
 export async function startFleet(context: BenchContext, options: FleetOptions): Promise<Fleet> {
-  const { build, workers, apps } = options;
+  const { workers, apps, backend } = options;
+  const variables = backend === undefined ? {} : { PATINA__GOSSIP__QUIC_BACKEND: backend };
+  const build = { ...options.build, env: { ...options.build.env, ...variables } };
   const cluster = await LocalCluster.create(context);
   const edge = await cluster.start({ ...build, name: "edge", kind: "edge", bootstrap: [] });
   await edge.ready();

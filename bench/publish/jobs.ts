@@ -45,6 +45,12 @@ export const JOBS: readonly Job[] = [
     details: describeAllFigures,
   },
   {
+    id: "backend-cost",
+    args: "change-cost --section backends --runs 6",
+    limitMinutes: 3,
+    details: describeAllFigures,
+  },
+  {
     id: "put-cost",
     args: "change-cost --section put",
     limitMinutes: 3,

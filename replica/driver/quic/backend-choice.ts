@@ -4,7 +4,8 @@
  */
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { TransportCertificates } from "../certificates/certificate-check.ts";
-import type { Engine } from "./engine.ts";
+import { isAlpnMismatch } from "./connection-error.ts";
+import type { Engine, EngineConnection } from "./engine.ts";
 import { TRANSPORT_BACKEND } from "./errors.ts";
 import { loadNgtcp2Binding, type Ngtcp2Binding } from "./ngtcp2-binding.ts";
 import { createNgtcp2Engine } from "./ngtcp2-engine.ts";
@@ -46,6 +47,17 @@ export async function loadTlsBackend(options: BackendOptions): Promise<TlsBacken
   throw new PatinaError(TRANSPORT_BACKEND, message);
 }
 
+/**
+ * Returns whether a client may be Corrosion, after quiche has received its first packet. Either quiche has
+ * rejected the ClientHello for its ALPN, or it has not read the transport parameters yet, because the
+ * ClientHello continues in another packet. Patina's ClientHello always fits into one.
+ */
+export function mayLackAlpn(server: EngineConnection): boolean {
+  const error = server.localError();
+  if (error !== null) return isAlpnMismatch(error);
+  return server.stats().recv > 0 && server.dgramMaxWritableLen() === null;
+}
+
 /** Adds ngtcp2 for peers that use no ALPN. It is loaded when the first such peer appears. */
 function withFallback(primary: TlsBackend, { addonPath, log }: BackendOptions): TlsBackend {
   let native: Ngtcp2Binding | undefined;
@@ -57,8 +69,8 @@ function withFallback(primary: TlsBackend, { addonPath, log }: BackendOptions): 
         const engine = createNgtcp2Engine(native, certificates, settings).withoutAlpn();
         log?.info?.(
           "ngtcp2-loaded",
-          "a peer has no ALPN protocol in common with quiche, so it may be a Corrosion node;" +
-            " such peers use the ngtcp2 backend",
+          "a peer may be a Corrosion node with TLS, which quiche cannot connect to;" +
+            " connections with such peers use ngtcp2",
         );
         return engine;
       } catch (thrown) {

@@ -1,6 +1,6 @@
 /**
  * Tests the choice of ALPN for each peer. The Corrosion node here is the ngtcp2 backend with
- * Corrosion's ALPN rules. `tests/interop/gossip-quic.test.ts` repeats the handshakes with aioquic.
+ * Corrosion's ALPN rules. `tests/gossip-aioquic.e2e.test.ts` repeats the handshakes with aioquic.
  */
 import { createSocket } from "node:dgram";
 import { expect, test } from "vitest";
@@ -135,6 +135,28 @@ test.runIf(HAS_QUICHE)(
       await expect(host.transport.openBi(transport.local)).rejects.toThrow("ngtcp2");
     }
     expect(lines).toEqual([expect.stringContaining("PATINA_HTTP3_ADDON")]);
+  },
+);
+
+test.runIf(HAS_QUICHE)(
+  "by default, a host loads ngtcp2 for Corrosion and not for Patina hosts",
+  async () => {
+    const lines: string[] = [];
+    const log = createLogger({ level: "info", nowMs: () => 0, write: (line) => lines.push(line) });
+    for (const client of [certificates.client, null]) {
+      const own = { certificates: { ...certificates, client } };
+      for (const backend of TLS_BACKENDS) {
+        await using host = await openEndpoint({ ...own, log });
+        await using peer = await openEndpoint({ ...own, backend });
+        await isSeenAsCorrosion(peer, host);
+        await isSeenAsCorrosion(host, peer);
+      }
+    }
+    expect(lines).toEqual([]);
+    await using host = await openEndpoint({ certificates, log });
+    await using node = await openCorrosion();
+    await isSeenAsCorrosion(node, host);
+    expect(lines).toEqual([expect.stringContaining("ngtcp2-loaded")]);
   },
 );
 

@@ -21,10 +21,10 @@ import { INITIAL_DATAGRAM_BYTES } from "../../core/quic/packet.ts";
 import type { Address, BiStream, Transport, TransportEvents } from "../../types.ts";
 import type { TransportCertificates } from "../certificates/certificate-check.ts";
 import { formatAddress, hostForSocket, type HostPort } from "./address.ts";
-import { loadTlsBackend, type TlsBackend } from "./backend-choice.ts";
+import { loadTlsBackend, mayLackAlpn, type TlsBackend } from "./backend-choice.ts";
 import { closedError } from "./bi-stream.ts";
 import { QuicConnection, type ConnectionOwner } from "./connection.ts";
-import { isAlpnMismatch, isTlsAlert, unreadableError } from "./connection-error.ts";
+import { isTlsAlert, unreadableError } from "./connection-error.ts";
 import type { Engine, ExtraIds } from "./engine.ts";
 import { TRANSPORT_TLS } from "./errors.ts";
 import { resolveSettings, type QuicTransportOptions, type TransportSettings } from "./options.ts";
@@ -376,8 +376,7 @@ export class QuicTransport implements Transport {
     this.#inboundHandshakes += 1;
     // quiche decrypts in place, and ngtcp2 may need the packet too.
     connection.receive(Buffer.from(packet), peer.host, peer.port);
-    const needsFallback = engine.name === "quiche" && isAlpnMismatch(native.localError());
-    const fallback = needsFallback ? engine.withoutAlpn() : null;
+    const fallback = engine.name === "quiche" && mayLackAlpn(native) ? engine.withoutAlpn() : null;
     if (fallback !== null) {
       connection.discard(closedError("the client does not use ALPN"));
       this.#drop(connection);

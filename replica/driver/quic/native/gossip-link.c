@@ -110,6 +110,19 @@ void link_receive(Link *link, Bytes packet) {
 }
 
 /*
+ * ngtcp2 adds a PING to an ACK once it has sent only ACKs for one round trip, which on a LAN causes a quarter more
+ * packets. This extends that time to a second, through a field of the pinned version.
+ */
+static ngtcp2_ssize write_with_fewer_pings(Link *link, Bytes into) {
+  ngtcp2_tstamp now = uv_hrtime(), *field = &link->quic->pktns.tx.non_ack_pkt_start_ts, since = *field;
+  bool is_recent = since != UINT64_MAX && now - since < NGTCP2_SECONDS;
+  if (is_recent) *field = now;
+  ngtcp2_ssize length = link_write_packet(link, into, now);
+  if (is_recent && *field == now) *field = since;
+  return length;
+}
+
+/*
  * Writes one UDP payload and returns its length, or 0. Packets are not paced, because Node's timers are too
  * coarse: ngtcp2 paces only after `ngtcp2_conn_update_pkt_tx_time`.
  */
@@ -118,7 +131,7 @@ size_t link_send(Link *link, Bytes into) {
   if (!ngtcp2_conn_get_handshake_completed2(link->quic)) into.length = NGTCP2_MAX_UDP_PAYLOAD_SIZE;
   // ngtcp2 sends a PING on request only if its keep-alive timer has expired.
   if (link->wants_ping) ngtcp2_conn_set_keep_alive_timeout(link->quic, 1);
-  ngtcp2_ssize length = link_write_packet(link, into, uv_hrtime());
+  ngtcp2_ssize length = write_with_fewer_pings(link, into);
   ngtcp2_conn_set_keep_alive_timeout(link->quic, UINT64_MAX);
   link->wants_ping = false;
   if (length < 0) end_with(link, (int)length);

@@ -28,6 +28,7 @@ import { readAddress } from "./table/memory/addresses.ts";
 import { TableInspector } from "./table/table-inspector.ts";
 import { Candidates } from "./table/candidates/candidates.ts";
 import { CellAllocator, takesTraffic } from "./table/cells/cell-allocator.ts";
+import { GrantEnforcer } from "./table/grants/grant-enforcer.ts";
 import { HealthCells } from "./table/cells/health-cells.ts";
 import { HostCells } from "./table/cells/host-cells.ts";
 import { HostCellAllocator } from "./table/cells/host-cell-allocator.ts";
@@ -83,6 +84,7 @@ export class RoutingTable {
   readonly #rows: Rows;
   readonly #choice: StreamChoice;
   readonly #candidates: Candidates;
+  readonly #grants: GrantEnforcer;
   readonly #hostStatus: HostStatus;
   readonly #updater: TableUpdater;
   readonly #place: number;
@@ -113,7 +115,10 @@ export class RoutingTable {
     this.autostart = new TableAutostart({ memory, rows: this.#rows, cells, hosts });
     const { hasDirectory = false } = options;
     const directory = new DirectoryWriter(memory, this.#rows);
+    const servicesAt = (ip: string) => directory.servicesAt(ip);
+    const grants = (this.#grants = new GrantEnforcer({ memory, rows: this.#rows, servicesAt }));
     this.#candidates = new Candidates({
+      grants,
       hasDirectory,
       autostart: this.autostart,
       memory,
@@ -139,6 +144,7 @@ export class RoutingTable {
       hostStatus: this.#hostStatus,
       autostart: this.autostart,
       directory,
+      grants,
       currentRow: (change) => this.row(change),
     });
     // This reader always reads the table being built, even while the previous table is still
@@ -176,6 +182,7 @@ export class RoutingTable {
     );
     this.#candidates.own = own;
     this.#rows.touchPorts(ports);
+    this.#grants.recheckAll();
     this.#updater.rebuild();
   }
 
@@ -231,9 +238,11 @@ export class RoutingTable {
    * to `apply`. Apart from hiding a hostname, this does not modify the stored rows.
    */
   applyRemovalEarly(change: RowChange, stream: StreamNumber = 0): void {
+    const { hostnames, machines, services } = this.#rows;
+    for (const revoked of this.#grants.grants.anticipate(change, stream))
+      services.stop(revoked, () => true);
     if (!isDown(change) || this.isElsewhere(change, stream)) return;
     const target = targetOf(change);
-    const { hostnames, machines, services } = this.#rows;
     if ("hostname" in target) return hostnames.hide(target.hostname);
     const { machineId, service } = target;
     services.stop(machines.find(machineId), (name) => service === "" || name === service);
@@ -439,6 +448,7 @@ export class RoutingTable {
   #refreshRestored(): void {
     const { apps, hostnames, nodes } = this.#rows;
     for (const node of nodes.misplaced()) this.#rows.touchHost(nodes.id(node));
+    this.#grants.recheckAll();
     const hasDenied = this.#memory.words[ROOT.denied] !== 0;
     if (hasDenied) hostnames.allowAll();
     if (hasDenied || this.#candidates.isOutdated) {

@@ -1,7 +1,7 @@
 /**
  * Maintains the directory: the parts of the routing table that only the DNS server reads. They are
  * an index of services by IP address, and revision counters from which a reader learns that an app
- * has changed. A table without a DNS server has neither.
+ * has changed. A table without a DNS server has neither, unless grants need the index.
  */
 import { APP } from "../table/memory/layout.ts";
 import type { Rows } from "../table/records/rows.ts";
@@ -16,10 +16,12 @@ export function revisionAt(words: Int32Array, revisions: number, app: number): n
 export class DirectoryWriter {
   readonly #memory: TableMemory;
   readonly #rows: Rows;
+  readonly #addresses: AddressIndex;
 
   constructor(memory: TableMemory, rows: Rows) {
     this.#memory = memory;
     this.#rows = rows;
+    this.#addresses = new AddressIndex(memory);
   }
 
   /**
@@ -28,26 +30,43 @@ export class DirectoryWriter {
    */
   setEnabled(isEnabled: boolean, rebuild: () => void): void {
     const memory = this.#memory;
-    const { apps, machines, services } = this.#rows;
-    const addresses = new AddressIndex(memory);
-    if (isEnabled) services.addresses = addresses;
+    const { apps, services } = this.#rows;
     const before = memory.words[ROOT.revisions] as number;
+    // Without a directory, a restored table may have an index that was not kept up to date.
+    if (before === 0) this.#addresses.clear();
+    else services.addresses = this.#addresses;
     if (isEnabled === (before !== 0)) return;
     for (const app of apps.all()) apps.touch(app);
     rebuild();
     if (!isEnabled) {
       Atomics.store(memory.words, ROOT.revisions, 0);
       memory.free(before, REVISIONS);
-      return addresses.clear();
+      services.addresses = null;
+      return this.#addresses.clear();
     }
-    for (const machine of machines.all()) {
-      for (let one = services.first(machine); one !== 0; one = services.next(one))
-        addresses.add(one);
-    }
+    this.#needAddresses();
     const revisions = memory.allocate(REVISIONS);
     memory.words.fill(0, revisions, revisions + REVISIONS);
     // Readers treat the directory as complete from here on.
     Atomics.store(memory.words, ROOT.revisions, revisions);
+  }
+
+  /** Returns the services at an IP address. Builds the index if the table has none yet. */
+  servicesAt(ip: string): readonly number[] {
+    this.#needAddresses();
+    return this.#addresses.servicesAt(ip, Infinity) ?? [];
+  }
+
+  #needAddresses(): void {
+    const { machines, services } = this.#rows;
+    if (services.addresses !== null) return;
+    // An earlier attempt may have run out of memory.
+    this.#addresses.clear();
+    for (const machine of machines.all()) {
+      for (let one = services.first(machine); one !== 0; one = services.next(one))
+        this.#addresses.add(one);
+    }
+    services.addresses = this.#addresses;
   }
 
   /** Invalidates what readers have cached about an app. Call it before freed memory is reclaimed. */

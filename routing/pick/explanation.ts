@@ -79,6 +79,7 @@ export function hasServingService(
 ): boolean {
   const machine = rows.machines.row(rows.machines.find(machineId));
   if (!machine || candidates.removedHosts.has(machine.nodeId)) return false;
+  if (candidates.grantProblemOf(rows.machines.find(machineId)) !== null) return false;
   return [...rows.servicesOf(machineId)].some(
     (one) =>
       (exclusionReason(rows, machine, one, isTcpProtocol(one.protocol)) ??
@@ -103,6 +104,8 @@ function exclusionsOf(
   if (candidates.removedHosts.has(machine.nodeId)) {
     return [{ machineId, serviceName: "", reason: `its host ${machine.nodeId} has been removed` }];
   }
+  const ungranted = candidates.grantProblemOf(record);
+  if (ungranted !== null) return [{ machineId, serviceName: "", reason: ungranted }];
   if (named !== undefined && rows.services.find(record, named) === 0) {
     return [{ machineId, serviceName: "", reason: `the machine has no service named "${named}"` }];
   }

@@ -9,10 +9,14 @@
  * `deny-set.ts`), which bypasses the code that applies rows. A newer version of a quarantined row
  * passes through, and ends the quarantine once the table has applied it.
  *
+ * An earlier version of a grant may allow more, so a quarantined grant is omitted instead, and the grants
+ * of a quarantined origin pass through.
+ *
  * Each stream has its own gate, because a row from another database is not a newer version of this
  * one.
  */
 import type { RowChange, StreamNumber } from "../types.ts";
+import { changedGrantOf } from "../table/grants/host-grants.ts";
 import { DenySet, isDown, isRegionGone, rowId } from "./deny-set.ts";
 import { NO_QUARANTINE, type Hold, type QuarantineState } from "./quarantine.ts";
 
@@ -91,9 +95,9 @@ export class QuarantineGate {
     if (hold !== undefined && isHeld(hold, change)) {
       if (isDown(change)) return this.#deny(change);
       this.#keptOutByRow.set(id, { actorId: change.actorId, version: change.version });
-      return { ...change, row: hold.previous ?? this.#rowInUse(change) };
+      return { ...change, row: isGrant(change) ? null : (hold.previous ?? this.#rowInUse(change)) };
     }
-    if (this.#origins.has(change.actorId) && !isRegionGone(change)) {
+    if (this.#origins.has(change.actorId) && !isRegionGone(change) && !isGrant(change)) {
       if (isDown(change)) return this.#deny(change);
       this.#table.denied.allow(change, this.#stream);
       return { ...change, row: this.#rowInUse(change) };
@@ -115,7 +119,7 @@ export class QuarantineGate {
     // that row itself caused the stall.
     if (hold === undefined || (isFromFile && hold.change.version > 0)) return change;
     const { isDown: wasDown, previous = null } = hold;
-    return wasDown || previous === null ? null : { ...change, row: previous };
+    return wasDown || previous === null || isGrant(change) ? null : { ...change, row: previous };
   }
 
   /**
@@ -125,7 +129,7 @@ export class QuarantineGate {
   replaced(): RowChange[] {
     return [...this.#holdByRow.values()].flatMap((hold) => {
       const { isDown: wasDown, previous = null } = hold;
-      const row = wasDown ? null : previous;
+      const row = wasDown || isGrant(nameToRow(hold)) ? null : previous;
       const change = { ...nameToRow(hold), row };
       return hold.change.version > 0 || this.#rowInUse(change) === null ? [] : change;
     });
@@ -173,6 +177,10 @@ export class QuarantineGate {
   #rowInUse(change: RowChange): RowChange["row"] {
     return this.#table.isElsewhere(change, this.#stream) ? null : this.#table.row(change);
   }
+}
+
+function isGrant(change: RowChange): boolean {
+  return changedGrantOf(change) !== null;
 }
 
 /**

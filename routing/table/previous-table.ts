@@ -10,6 +10,7 @@
 import type { Watermark } from "../../replica/types.ts";
 import type { RowChange, StreamNumber, TableRow } from "../types.ts";
 import type { ServiceRow } from "./table-rows.ts";
+import { HostGrants } from "./grants/host-grants.ts";
 import { NODE, SERVICE } from "./memory/layout.ts";
 import { Rows } from "./records/rows.ts";
 import { StreamChoice } from "./stream-choice.ts";
@@ -19,10 +20,12 @@ import type { TableMemory } from "./memory/table-memory.ts";
 export class PreviousTable {
   readonly #memory: TableMemory;
   readonly #rows: Rows;
+  readonly #grants: HostGrants;
 
   constructor(memory: TableMemory) {
     this.#memory = memory;
     this.#rows = new Rows({ memory, cells: NO_CELLS, hosts: NO_CELLS, denied: NOTHING_DENIED });
+    this.#grants = new HostGrants(this.#rows);
   }
 
   /** Number of machines and hostnames in the previous table. */
@@ -76,6 +79,13 @@ export class PreviousTable {
       if (cell !== 0 && (service === "" || service === name)) cells.push(cell);
     }
     return cells;
+  }
+
+  /** Returns the IDs of the machines that a change to a grant, and the earlier ones, leave without one. */
+  revokedBy(change: RowChange, stream: StreamNumber): string[] {
+    return this.#grants
+      .anticipate(change, stream)
+      .map((machine) => this.#rows.machines.id(machine));
   }
 
   /** Makes a hostname unroutable. */

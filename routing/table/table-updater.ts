@@ -13,6 +13,8 @@ import { orderByProtection } from "./records/app-guards.ts";
 import type { Candidates } from "./candidates/candidates.ts";
 import type { CellAllocator } from "./cells/cell-allocator.ts";
 import type { HostStatus } from "./cells/host-status.ts";
+import type { GrantEnforcer } from "./grants/grant-enforcer.ts";
+import { changedGrantOf } from "./grants/host-grants.ts";
 import { SERVICE } from "./memory/layout.ts";
 import type { ReaderEpochs } from "./memory/reader-epochs.ts";
 import type { Rows } from "./records/rows.ts";
@@ -33,6 +35,7 @@ interface TableUpdaterParts {
   readonly hostStatus: HostStatus;
   readonly autostart: TableAutostart;
   readonly directory: DirectoryWriter;
+  readonly grants: GrantEnforcer;
   /** Returns the row that requests are routed by, before the change is applied. */
   readonly currentRow: (change: RowChange) => TableRow["row"] | null;
 }
@@ -51,6 +54,7 @@ export class TableUpdater {
   readonly #hostStatus: HostStatus;
   readonly #autostart: TableAutostart;
   readonly #directory: DirectoryWriter;
+  readonly #grants: GrantEnforcer;
   readonly #currentRow: TableUpdaterParts["currentRow"];
   /** The machine whose backoff was cleared last in this batch. Its rows arrive consecutively. */
   #cleared = 0;
@@ -69,6 +73,7 @@ export class TableUpdater {
     this.#hostStatus = parts.hostStatus;
     this.#autostart = parts.autostart;
     this.#directory = parts.directory;
+    this.#grants = parts.grants;
     this.#currentRow = parts.currentRow;
   }
 
@@ -91,6 +96,9 @@ export class TableUpdater {
     for (const row of orderByProtection(rows, (id) => apps.row(apps.find(id)).settings)) {
       if (stream === 0) this.#reportRefusal(row);
       if (this.#tryWithinCapacity(() => take(row))) continue;
+      // A grant that does not fit may be narrower than the one in the table.
+      if (changedGrantOf(row) !== null)
+        this.#memory.withReserve(() => this.#tryWithinCapacity(() => take({ ...row, row: null })));
       const goesDown =
         (isDown(row) || isRegionGone(row)) &&
         this.#memory.withReserve(() => this.#tryWithinCapacity(() => goDown(row)));
@@ -109,7 +117,8 @@ export class TableUpdater {
     // is briefly without a route.
     const rows = stream === 0 ? this.#choice.uncovered() : [];
     if (rows.length > 0) this.applyRows({ rows, watermark }, stream);
-    this.#rows.end(stream);
+    if (stream === 0) this.#grants.aroundSweep(() => this.#rows.end(stream));
+    else this.#rows.end(stream);
   }
 
   /**
@@ -119,6 +128,7 @@ export class TableUpdater {
   rebuild(): boolean {
     const { apps, machines, changes } = this.#rows;
     let isComplete = true;
+    this.#grants.beforeRebuild();
     for (const app of apps.takeDirty()) {
       if (++this.stats.rebuilds % PROGRESS_STEP === 0) this.#options.onProgress?.();
       const isBuilt = this.#memory.withReserve(() =>
@@ -161,6 +171,7 @@ export class TableUpdater {
     if (++this.stats.rowsApplied % PROGRESS_STEP === 0) this.#options.onProgress?.();
     const machine = this.#rows.apply(change, stream);
     if (machine !== 0) this.#clearBackoff(machine, isDown(change));
+    if (change.table === "apps") this.#grants.rowChanged(change);
     if (change.table === "nodes") this.#hostStatus.nodeChanged(change);
     if (change.table === "machines") this.#autostart.machineChanged(change);
   };

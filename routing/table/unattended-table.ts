@@ -9,6 +9,7 @@
 import type { Watermark } from "../../replica/types.ts";
 import { isDown, rowId, targetOf } from "../quarantine/deny-set.ts";
 import { stopTraffic } from "./cells/cell-allocator.ts";
+import { changedGrantOf } from "./grants/host-grants.ts";
 import { PreviousTable } from "./previous-table.ts";
 import { activeBufferIndex, TableMemory } from "./memory/table-memory.ts";
 import type { SharedTablePlan } from "./shared-table.ts";
@@ -44,15 +45,20 @@ export class UnattendedTable {
 
   /** Applies a change if it takes something out of service, and returns whether it did. */
   applyRemoval(change: RowChange): boolean {
+    if (isOrdinaryApp(change)) return false;
     if (change.row !== null) this.#present?.add(rowId(change).toLowerCase());
+    const revoked = this.#table.revokedBy(change, this.#stream);
+    for (const machineId of revoked) this.#stop(machineId, "");
+    if (revoked.length > 0) return true;
     if (!isDown(change) || this.#table.isElsewhere(change, this.#stream)) return false;
     const target = targetOf(change);
     if ("hostname" in target) this.#table.hideHostname(target.hostname);
-    else {
-      const cells = this.#table.cellsOf(target.machineId, target.service);
-      for (const cell of cells) stopTraffic(this.#cells, cell);
-    }
+    else this.#stop(target.machineId, target.service);
     return true;
+  }
+
+  #stop(machineId: string, service: string): void {
+    for (const cell of this.#table.cellsOf(machineId, service)) stopTraffic(this.#cells, cell);
   }
 
   /**
@@ -64,8 +70,14 @@ export class UnattendedTable {
     if (present === null) return;
     for (const { table, key } of this.#table.rows()) {
       const change: RowChange = { table, key, row: null, actorId: "", version: 0 };
-      if (!tables.includes(table) || present.has(rowId(change).toLowerCase())) continue;
+      if (!tables.includes(table) || isOrdinaryApp(change)) continue;
+      if (present.has(rowId(change).toLowerCase())) continue;
       if (this.#table.streamOf(change) === this.#stream) yield change;
     }
   }
+}
+
+/** Of the rows of `apps`, only grants can take something out of service. */
+function isOrdinaryApp(change: RowChange): boolean {
+  return change.table === "apps" && changedGrantOf(change) === null;
 }

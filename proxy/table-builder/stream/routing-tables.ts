@@ -9,4 +9,10 @@ export const ROUTING_TABLES: Readonly<Record<string, readonly string[]>> = {
 };
 
 /** The SQL tables in which a change can take something out of service. */
-export const DOWN_TABLES: readonly string[] = ["hostnames", "machines", "services", "checks"];
+export const DOWN_TABLES: readonly string[] = [
+  "apps",
+  "hostnames",
+  "machines",
+  "services",
+  "checks",
+];

@@ -4,7 +4,8 @@
  *
  * A service receives traffic if its machine is started, its protocol suits the route, all health checks
  * that apply to it pass, and its address is valid, inside `routing.machine_networks`, and not a
- * listener of this edge. The machines of a removed host receive no traffic.
+ * listener of this edge. The machines of a removed host receive no traffic, nor do those that a
+ * restricted host has no grant for.
  */
 import { isTcpProtocol } from "#base/rows/tcp-claims.ts";
 import type { OwnListener, OwnAddresses, EdgeLocation } from "../../types.ts";
@@ -16,6 +17,7 @@ import { guessRttMs } from "../../pick/distance.ts";
 import { portAt, readPlace } from "../memory/addresses.ts";
 import { CandidateBlocks, NEVER, type PendingCandidate } from "./candidate-blocks.ts";
 import type { CellAllocator } from "../cells/cell-allocator.ts";
+import type { GrantEnforcer } from "../grants/grant-enforcer.ts";
 import type { HostCells } from "../cells/host-cells.ts";
 import {
   APP,
@@ -40,6 +42,7 @@ interface CandidateParts {
   readonly rows: Rows;
   readonly cells: CellAllocator;
   readonly hosts: HostCells;
+  readonly grants: Pick<GrantEnforcer, "problemOf">;
   readonly autostart: Pick<TableAutostart, "dormancyOf">;
   /** Identifies the Patina build. See `CandidateInputs`. */
   readonly build: string;
@@ -189,6 +192,11 @@ export class Candidates {
     return place === null || !isMachineHost(place.host);
   }
 
+  /** Returns why a restricted host's machine is excluded. Returns null for any other machine. */
+  grantProblemOf(machine: number): string | null {
+    return this.#parts.grants.problemOf(machine, this.#own);
+  }
+
   /** Rebuilds the out-of-date candidates of an app. */
   build(app: number): void {
     const { apps, changes, machines } = this.#parts.rows;
@@ -239,6 +247,7 @@ export class Candidates {
     const { services } = rows;
     const { words } = memory;
     const { app } = rebuild;
+    if (this.grantProblemOf(machine) !== null) return services.releaseSlots(machine);
     const node = words[machine + MACHINE.node] as number;
     const host = node === 0 ? 0 : (words[node + NODE.cell] as number);
     const chosen = rows.apps.defaultService(app) || rows.fallbackService(machine);

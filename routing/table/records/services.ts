@@ -18,7 +18,7 @@ export interface ServiceParts {
 }
 
 export class Services {
-  /** The index of services by IP address, or null if the table has no directory. */
+  /** The index of services by IP address, or null if nothing needs it. */
   addresses: AddressIndex | null = null;
   readonly #memory: TableMemory;
   readonly #names: Names;
@@ -125,6 +125,16 @@ export class Services {
   withdraw(machine: number): void {
     for (let service = this.first(machine); service !== 0; service = this.next(service)) {
       this.#cells.withdraw(this.#memory.words[service + SERVICE.cell] as number);
+    }
+  }
+
+  /** Frees the slots of a machine's services, which also hides them from DNS. */
+  releaseSlots(machine: number): void {
+    const { words } = this.#memory;
+    for (let service = this.first(machine); service !== 0; service = this.next(service)) {
+      if (words[service + SERVICE.cell] === 0) continue;
+      this.#cells.release(Atomics.exchange(words, service + SERVICE.cell, 0));
+      this.#stamp(service);
     }
   }
 

@@ -15,7 +15,7 @@ const TUTORIAL = "docs/getting-started/first-edge.md";
 const PAGES = [
   // docker.e2e.test.ts runs the page that needs a Docker engine.
   ...readdirSync(join(ROOT, "docs/guides"))
-    .filter((name) => name !== "from-traefik-and-caddy.md")
+    .filter((name) => name !== "from-traefik-and-caddy.md" && name !== "restricted-hosts.md")
     .map((name) => `docs/guides/${name}`),
   "docs/operations/backup.md",
   "docs/operations/certificates.md",
@@ -36,6 +36,7 @@ for (const [page, isQuick] of [
   ["docs/getting-started/quick-start.md", false],
   ["docs/getting-started/three-hosts.md", true],
   ["docs/operations/joining.md", false],
+  ["docs/guides/restricted-hosts.md", false],
 ] as const) {
   test.runIf(hasTools && (IS_FULL || isQuick))(
     `the examples in ${page} work (needs curl and openssl)`,

@@ -1,5 +1,6 @@
 /** `patina grants`: lists, replaces and revokes the grants of restricted hosts. */
 import { PatinaError } from "#base/errors.ts";
+import { NetworkSet } from "#base/net/network-set.ts";
 import type { Grant, GrantKey } from "#base/rows/grants.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
@@ -27,12 +28,35 @@ export async function set(
 ): Promise<void> {
   const { kind, name } = keyOf(options);
   const [apps, networks] = [itemsOf(options.app), itemsOf(options.network ?? [])];
-  const before = (await readGrants(options)).find((one) => one.kind === kind && one.name === name);
+  const grants = await readGrants(options);
+  const before = grants.find((one) => one.kind === kind && one.name === name);
   const revoked = before?.apps.filter((app) => !apps.includes(app)) ?? [];
   await write(options, { apps, networks }, [
     `The ${kind} ${name} may serve ${apps.join(", ")} at: ${networksText(networks)}`,
     ...(revoked.length > 0 ? [visibleText(`It may no longer serve ${revoked.join(", ")}.`)] : []),
   ]);
+  const other = grants.find(
+    (one) =>
+      one !== before &&
+      overlaps(one.networks, networks) &&
+      one.apps.join() !== apps.toSorted().join(),
+  );
+  if (other === undefined) return;
+  const effect = "so their hosts can send requests to each other's machines";
+  remark(
+    visibleText(
+      `warning: the ${other.kind} ${other.name} has other apps in the same network, ${effect}`,
+    ),
+  );
+}
+
+/** Two ranges overlap exactly if one contains the first address of the other. */
+function overlaps(one: readonly string[], other: readonly string[]): boolean {
+  const contains = (outer: readonly string[], inner: readonly string[]): boolean => {
+    const ranges = NetworkSet.read(outer);
+    return inner.some((network) => ranges?.has(network.replace(/\/.*/, "")) === true);
+  };
+  return contains(one, other) || contains(other, one);
 }
 
 export async function remove(options: GrantOptions): Promise<void> {

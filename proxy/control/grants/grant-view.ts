@@ -41,7 +41,7 @@ export class GrantView {
 
   /** Reads the rows, and then follows their changes. */
   async start(): Promise<void> {
-    this.#watch ??= await this.#options.replica.store.watchTable("apps", {
+    this.#watch ??= await this.#options.replica.store.watchTable("patina_apps", {
       onLines: (text) => {
         if (CHANGED.test(text)) this.refreshInBackground();
       },

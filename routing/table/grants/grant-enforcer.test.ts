@@ -34,7 +34,11 @@ test("a restricted host's machine receives traffic only while its identity, owne
 
 test("a restricted host's TCP service needs a grant too", () => {
   const tcp = rowOf("services", ["r~1", "db"], { ...MACHINE[1]!.row, name: "db", protocol: "tcp" });
-  const claim = rowOf("hostnames", [":5432"], { hostname: ":5432", app_id: "a", service: "a/tcp@db" });
+  const claim = rowOf("hostnames", [":5432"], {
+    hostname: ":5432",
+    app_id: "a",
+    service: "a/tcp@db",
+  });
   const edge = new Edge(IDENTITY, OF_HOST, ...MACHINE, tcp, claim);
   expect(edge.table.explain(":5432", 0).candidates).toHaveLength(1);
   edge.apply(deleted(OF_HOST));

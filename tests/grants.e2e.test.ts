@@ -1,4 +1,4 @@
-/** Runs real edges, one of them of 0.2, and checks what a restricted host's certificate and grants achieve. */
+/** Checks the certificates and grants of restricted hosts against real edges, one of them of 0.2. */
 import { once } from "node:events";
 import { rmSync } from "node:fs";
 import { createServer } from "node:http";

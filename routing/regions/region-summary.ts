@@ -375,8 +375,8 @@ function rankOf(nodeId: string): number {
 }
 
 /**
- * Returns whether a row guards a machine or is a grant. Only the machine's own region, which checks access again,
- * needs it.
+ * Returns whether a row guards a machine or is a grant. Only the machine's own region, which checks
+ * access again, needs it.
  */
 function isRegional({ table, key }: NameKey): boolean {
   const id = String(key[0]);

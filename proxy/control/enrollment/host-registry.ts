@@ -1,7 +1,8 @@
 /**
  * The hosts that have joined, stored in the signer's `hosts` directory. `ID.json` is a host's record,
- * or `ID.restricted` for a restricted host, which a signer of 0.2 must not read. `ID.removed` marks the host as removed. Files are only ever added, so commands and the running
- * signer need no lock, and two signers merge their lists by taking the union.
+ * or `ID.restricted` for a restricted host, which a signer of 0.2 must not read. `ID.removed` marks
+ * the host as removed. Files are only ever added, so commands and the running signer
+ * need no lock, and two signers merge their lists by taking the union.
  */
 import { stat } from "node:fs/promises";
 import { join } from "node:path";

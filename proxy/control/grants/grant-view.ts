@@ -17,6 +17,7 @@ import {
   type RestrictedIdentity,
 } from "#base/rows/grants.ts";
 import type { Replica } from "../../../replica/replica.ts";
+import { reservedName } from "../../../replica/store/schema/own-tables.ts";
 import { readGrantRows, type GrantReplica } from "./grant-rows.ts";
 
 interface GrantViewOptions {
@@ -41,7 +42,7 @@ export class GrantView {
 
   /** Reads the rows, and then follows their changes. */
   async start(): Promise<void> {
-    this.#watch ??= await this.#options.replica.store.watchTable("patina_apps", {
+    this.#watch ??= await this.#options.replica.store.watchTable(reservedName("apps"), {
       onLines: (text) => {
         if (CHANGED.test(text)) this.refreshInBackground();
       },

@@ -86,7 +86,7 @@ export class Grants {
     return this.#view.check(identity, machine);
   }
 
-  /** Calls `listener` whenever the results of `check` may have changed. Returns a function that stops that. */
+  /** Calls `listener` whenever the results of `check` may have changed. Returns its remover. */
   onChange(listener: () => void): () => void {
     this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);

@@ -74,7 +74,7 @@ export class HostGrants {
     });
   }
 
-  /** Records that the table has applied a change to a row, or has caught up with all rows if `key` is null. */
+  /** Records that the table has applied a change to a row, or to all rows if `key` is null. */
   applied(key: GrantKey | null): void {
     if (key === null) this.#aheadByRowId.clear();
     else this.#aheadByRowId.delete(grantRowId(key));

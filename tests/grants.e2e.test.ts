@@ -6,6 +6,8 @@ import type { AddressInfo } from "node:net";
 import { connect } from "node:tls";
 import { expect, onTestFinished, test } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
+import { RemovalStore } from "../proxy/removals/removal-store.ts";
+import { blockedNamesOf } from "../proxy/removals/removal.ts";
 import { probeHandshake } from "../replica/driver/certificates/certificate-probe.ts";
 import { transportCertificates } from "../replica/driver/certificates/transport-certificates.ts";
 import { earlierTree } from "./earlier-tree.ts";
@@ -159,11 +161,32 @@ test("grants that an admin changes decide the routing of an edge with the owner 
   expect(await platform.succeed("first", "history")).toContain("grant of pool p");
 });
 
+test("a removed host's name can join again as a restricted host once its objects are deleted, and is then no longer blocked", async () => {
+  await using platform = await Platform.create(
+    CLUSTER_ID,
+    "--role=worker",
+    ...(await freePortFlags()),
+  );
+  await platform.addOnFreePorts("old");
+  await platform.stopSigner("first");
+  await using _signer = await start(platform, "first");
+  await platform.succeed("first", "exec", "INSERT INTO nodes (id, kind) VALUES ('old', 'worker')");
+  await platform.succeed("first", "hosts", "remove", "old");
+  const token = await platform.token("--role=restricted", "--name=old");
+  expect((await platform.join("new", token)).stderr).toContain("belongs to a member");
+  await platform.succeed("first", "hosts", "remove", "old", "--objects=take-over");
+  expect(await platform.join("new", token)).toMatchObject({ code: 0 });
+  expect(blockedNamesOf(new RemovalStore(platform.path("first", "state")).all).get("old")).toBe(
+    false,
+  );
+});
+
 /** The fixture's signer gives this ID to the hosts that join. */
 const CLUSTER_ID = "--set=gossip.cluster_id=7";
 
 async function start(platform: Platform, host: string, code?: string): Promise<AsyncDisposable> {
-  const args = [host === "w" ? "agent" : "run", "--config", platform.path(host, "../patina.toml")];
+  const isEdge = platform.read(host, "../patina.toml").includes("[proxy]");
+  const args = [isEdge ? "run" : "agent", "--config", platform.path(host, "../patina.toml")];
   const running = startPatina(args, { env: TOLERANT_CONFIG, code });
   onTestFinished(() => running.end());
   await until(`${host} has started`, () =>

@@ -127,7 +127,12 @@ function createSigner(signerConfig: SignerConfig, options: EnrollmentOptions) {
     restrictedObstacle,
     nowMs: () => Date.now(),
   });
-  return { signer, server: new SignerServer({ config: signerConfig, signer, log }) };
+  // A name that joins again needs a new removal record, which a restricted host cannot spread itself.
+  const onRestrictedJoin = () => publishRemovals(signer, options);
+  return {
+    signer,
+    server: new SignerServer({ config: signerConfig, signer, log, onRestrictedJoin }),
+  };
 }
 
 function sharedSettingsOf({

@@ -36,6 +36,8 @@ interface SignerServerOptions {
   readonly config: SignerConfig;
   readonly signer: Signer;
   readonly log: Logger;
+  /** Called before a restricted host receives its certificate. Must not reject. */
+  readonly onRestrictedJoin?: () => Promise<void>;
   /** Maximum lifetime of a connection, from accepting it until the response has been sent. */
   readonly connectionMs?: number;
 }
@@ -167,6 +169,7 @@ export class SignerServer {
     const grant = await signer.join(message, ip);
     if (grant instanceof Rejection) return grant;
     const { name, role, region, tokenId, cluster } = grant.host;
+    if (role === "restricted") await this.#options.onRestrictedJoin?.();
     log.info?.("host-joined", `issued certificates to the new ${role} ${name} in ${region}`, {
       node: name,
       role,

@@ -70,6 +70,33 @@ const uplink = z.strictObject({
     ),
 });
 
+const snapshots = z.strictObject({
+  fetch: z
+    .boolean()
+    .default(true)
+    .describe(
+      "Lets a host with an empty database copy the database of a nearby peer, which is much" +
+        " faster than fetching every transaction. See docs/operations/snapshots.md.",
+    ),
+  sends_max: z
+    .int()
+    .min(0, "0 to 16")
+    .max(16, "0 to 16")
+    .default(2)
+    .describe(
+      "Maximum number of new hosts to which this host sends a snapshot at the same time. Other" +
+        " hosts wait or use another peer. With 0, this host sends none.",
+    ),
+  min_database_bytes: z
+    .int()
+    .min(0, "at least 0")
+    .default(16_777_216)
+    .describe(
+      "Size of its database from which this host offers snapshots. A smaller database is" +
+        " fetched faster by ordinary sync.",
+    ),
+});
+
 const compression = z.strictObject({
   enabled: z
     .boolean()
@@ -233,6 +260,7 @@ export const gossipSection = z.strictObject({
     ),
   broadcast: broadcast.prefault({}),
   uplink: uplink.prefault({}),
+  snapshots: snapshots.prefault({}),
   compression: compression.prefault({}),
   plaintext: z
     .boolean()

@@ -186,6 +186,12 @@ export const PATINA_METRICS: readonly MetricDeclaration[] = [
     "patina_checkpoints_failed_total",
     "Checkpoints (backups) that could not be created or stored.",
   ),
+  counter("patina_snapshots_sent_total", "Snapshots of the database that were sent to new hosts."),
+  counter("patina_snapshots_failed_total", "Snapshots that this host requested but could not use."),
+  gauge(
+    "patina_snapshot_received_bytes",
+    "Bytes that have arrived of the snapshot that this host is fetching.",
+  ),
   counter(
     "patina_checkpoint_boots_total",
     "Startups that restored the database from a checkpoint.",

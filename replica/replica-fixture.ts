@@ -31,11 +31,17 @@ export async function startHost(
     readonly bootstrap?: readonly string[];
     readonly aloneMs?: number;
     readonly address?: string;
+    /** Further keys of the `[gossip]` section. */
+    readonly gossip?: object;
+    /** Further tables. */
+    readonly schema?: string;
+    readonly beforeJoin?: () => void;
   },
 ) {
   const path = pathOf(node);
   const nodeId = node.replace(/-(before|copy)$/, "");
   const { bootId = "only", bootstrap = [], aloneMs = 60_000, address = "127.0.0.1:0" } = options;
+  const schemaFiles = [...SCHEMA_FILES, { name: "more.sql", text: options.schema ?? "" }];
   const store = await startStore({
     path,
     bootId,
@@ -47,7 +53,13 @@ export async function startHost(
   const { events, record, waitFor } = createEventLog();
   const replica = await startReplica({
     db: dbSection.parse({ path }),
-    gossip: gossipSection.parse({ addr: address, bootstrap, preset: "lan", plaintext: true }),
+    gossip: gossipSection.parse({
+      addr: address,
+      bootstrap,
+      preset: "lan",
+      plaintext: true,
+      ...options.gossip,
+    }),
     api: apiSection.parse({ addr: "127.0.0.1:0" }),
     perf: perfSection.parse({}),
     identity: replicaSection.parse({ node: nodeId, region: "here" }),
@@ -62,6 +74,7 @@ export async function startHost(
     }),
     metrics: MetricSlots.allocate(REPLICA_METRICS, 1).writer(0),
     recovery: { aloneMs, calmMs: 50, silentMs: 20_000, retryMs: 100 },
+    snapshotJoin: { readSchema: () => schemaFiles, onStaged: () => record("staged") },
     events: {
       rtt: () => undefined,
       host: () => undefined,
@@ -74,13 +87,14 @@ export async function startHost(
     await store.close();
     throw error;
   });
+  options.beforeJoin?.();
   await replica.listen();
   const client = await StoreClient.connect(store.connect());
   let isStopped = false;
-  const stop = async (): Promise<void> => {
+  const stop = async ({ leave = true } = {}): Promise<void> => {
     if (isStopped) return;
     isStopped = true;
-    await replica.stop({ leave: true });
+    await replica.stop({ leave });
     client.close();
     await store.close();
   };
@@ -171,7 +185,7 @@ export function pathOf(node: string): string {
 }
 
 const schemaFolder = new URL("schema/", import.meta.url);
-const schemaFiles = [
+const SCHEMA_FILES = [
   ...readdirSync(schemaFolder)
     .filter((name) => name.endsWith(".sql"))
     .map((name) => ({ name, text: readFileSync(new URL(name, schemaFolder), "utf8") })),

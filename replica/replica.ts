@@ -42,6 +42,8 @@ import { ReplicaDriver } from "./driver/replica-driver.ts";
 import { ReplicaMetrics } from "./driver/monitors/replica-metrics.ts";
 import { createStandaloneTransport, type MeteredTransport } from "./driver/standalone-transport.ts";
 import { statusOf } from "./driver/replica-status.ts";
+import type { SnapshotJoin } from "./snapshots/snapshot-context.ts";
+import { Snapshots } from "./snapshots/snapshots.ts";
 import type { StoredObject } from "./store/write/objects.ts";
 import { StoreClient } from "./store/thread/store-client.ts";
 import { StoreWatch } from "./driver/monitors/store-watch.ts";
@@ -105,6 +107,8 @@ export interface ReplicaOptions extends ApiOptions {
   readonly revokedKeys?: ReadonlySet<string>;
   /** Called just before changesets from other replicas are handled. */
   readonly onChangesets?: (changesets: readonly Changeset[]) => void;
+  /** Lets a new replica join from a snapshot. If omitted, it fetches everything by sync. */
+  readonly snapshotJoin?: SnapshotJoin;
   /** Options for the admin socket. If omitted, no socket is opened. */
   readonly admin?: AdminOptions;
 }
@@ -198,6 +202,7 @@ class RunningReplica implements Replica {
   #api: ReplicaApi | null = null;
   #admin: AdminServer | null = null;
   #freshness: FreshnessWatch | null = null;
+  #snapshots: Snapshots | null = null;
   #revokedKeys: ReadonlySet<string>;
   #hasSynced = false;
   /** Whether the saved members have been restored. Until then, they must not be overwritten. */
@@ -254,9 +259,10 @@ class RunningReplica implements Replica {
     const driver = this.#createDriver(core);
     this.#driver = driver;
     this.#lateEvents.driver = driver;
+    const parts = { core, transport, store: this.#store, run: driver.run.bind(driver) };
+    this.#snapshots = new Snapshots({ ...this.#options, ...parts }, this.#options.snapshotJoin);
     driver.attach(transport);
-    if (!standalone)
-      await renewIfCloned({ ...this.#options, core, transport, store: this.#store, sharedHead });
+    if (!standalone) await renewIfCloned({ ...this.#options, ...parts, sharedHead });
     this.#node = new OwnNode({ ...this.#options, core, driver, store: this.#store });
     this.#api = await this.#openApi(core, driver);
   }
@@ -291,6 +297,7 @@ class RunningReplica implements Replica {
     const bootstrap = await names.lookUpAll();
     driver.isolation.expect(bootstrap);
     this.hold(this.#options.held ?? []);
+    await this.#snapshots?.start();
     const { addresses, problems } = bootstrap;
     driver.run({
       kind: "start",
@@ -332,6 +339,7 @@ class RunningReplica implements Replica {
       isolation: this.#driver?.isolation.state ?? null,
       namesake: this.#node?.namesake ?? null,
       removed: this.#storeWatch.removals.removed,
+      snapshot: this.#snapshots?.progress ?? null,
     });
   }
 
@@ -391,6 +399,7 @@ class RunningReplica implements Replica {
   async stop(options: { leave: boolean }): Promise<void> {
     for (const timer of this.#timers) clearInterval(timer);
     this.#freshness?.stop(options);
+    await this.#snapshots?.stop();
     await this.#admin?.close();
     await this.#api?.close();
     // A store failure must not prevent the replica from leaving the cluster.
@@ -501,6 +510,7 @@ class RunningReplica implements Replica {
         this.#metrics.rtt.observe(rttMs / 1000);
         hosts.handleRtt(address, rttMs);
       },
+      snapshots: () => this.#snapshots,
       onSyncFinished: () => this.#noteSynced(),
       onSettled: (head) => {
         log.info?.(
@@ -572,6 +582,7 @@ class RunningReplica implements Replica {
       isReadingStats = true;
       const stats = await this.#store.stats().finally(() => (isReadingStats = false));
       this.#storeWatch.update(stats, core.collection?.status);
+      this.#snapshots?.update(stats.usedBytes);
       this.#metrics.report(parts, stats);
     });
     every(watching.CERTIFICATES_PERIOD_MS, "certificates-failed", async () =>

@@ -76,7 +76,7 @@ const METRIC_SECTIONS: Readonly<Record<string, RegExp>> = {
   Broadcast: /^(?:broadcast|brake|uplink)_/,
   Sync: /^(?:sync|inbox|changesets|set_aside|books|strangers)_/,
   Database: /^store_/,
-  Checkpoints: /^checkpoints?_/,
+  "Checkpoints and snapshots": /^(?:checkpoints?|snapshots?)_/,
   "Health checks": /^health_/,
   "DNS server": /^dns_/,
   Sources: /^source_/,

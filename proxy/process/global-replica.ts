@@ -21,6 +21,7 @@ import { DatabaseChange } from "./database-change.ts";
 import type { EffectiveConfig } from "./effective-config.ts";
 import { GLOBAL_BANK } from "./global-metrics.ts";
 import { globalReplicaConfig } from "./global-replica-config.ts";
+import { REOPEN_LIMIT_MS } from "./regional-replica.ts";
 import { ReplicaThreads } from "./replica-threads.ts";
 import type { ReplicaLoop } from "../threads/replica-loops.ts";
 import { OwnGateway, type OwnGatewayOptions } from "./own-gateway.ts";
@@ -90,6 +91,13 @@ export class GlobalReplica {
   open(): void {
     this.#isWanted = true;
     this.#enqueue(() => this.#open());
+  }
+
+  /** Closes the replica without leaving the cluster, and opens it again, which installs a staged snapshot. */
+  reopen(): void {
+    if (!this.#isWanted) return;
+    void this.close({ deadlineMs: REOPEN_LIMIT_MS, leave: false });
+    this.open();
   }
 
   /** Closes the replica, which releases its database and ports. */

@@ -27,7 +27,7 @@ export interface Recipients {
   readonly global: ReplicaRecipient | null;
 }
 
-type ReplicaRecipient = Pick<ReplicaThreads, "send">;
+type ReplicaRecipient = Pick<ReplicaThreads, "send"> & { reopen?(): void };
 
 interface MessageRouterOptions {
   readonly isStopping: () => boolean;
@@ -53,6 +53,8 @@ export class MessageRouter {
         return this.sendToTable(event);
       case "ask":
         return this.#reply(event, this.#to.replica);
+      case "snapshotStaged":
+        return this.#to.replica.reopen?.();
       case "notPublished":
       case "stopped":
         return;
@@ -65,6 +67,7 @@ export class MessageRouter {
   fromGlobalReplica(event: ReplicaThreadEvent): void {
     if (event.kind === "rtt" || event.kind === "host") this.sendToTable(event);
     else if (event.kind === "bound") this.sendToTable({ ...event, name: "global API" });
+    else if (event.kind === "snapshotStaged") this.#to.global?.reopen?.();
     else if (event.kind === "ask") this.#reply(event, this.#to.global);
   }
 

@@ -43,6 +43,8 @@ export class RegionalReplica {
   #interruptStartup: (() => void) | null = null;
   #wasStartupInterrupted = false;
   #isReleasing = false;
+  /** Settles when a planned restart has opened the database again. Null outside of one. */
+  #reopening: Promise<void> | null = null;
 
   constructor(options: RegionalReplicaOptions) {
     this.#options = options;
@@ -94,6 +96,23 @@ export class RegionalReplica {
     return threads;
   }
 
+  /**
+   * Closes the replica without leaving the cluster, and opens it again, which installs a staged snapshot.
+   * Does nothing while the replica is being closed for good, because its next start installs it.
+   */
+  reopen(): void {
+    if (this.#reopening !== null || this.#isReleasing || this.#supervisor.phase === "unsupervised")
+      return;
+    const reopen = async (): Promise<void> => {
+      await this.#release(false);
+      await (await this.detach())?.close({ deadlineMs: REOPEN_LIMIT_MS, leave: false });
+      await this.open();
+    };
+    this.#reopening = reopen()
+      .catch(this.#options.onFailure)
+      .finally(() => (this.#reopening = null));
+  }
+
   /** Sends a command to the replica thread, or drops it if the replica is not open. */
   send(command: ThreadCommand): void {
     this.#threads?.send(command);
@@ -110,6 +129,11 @@ export class RegionalReplica {
    * `isExiting`, it also returns when that restart fails, because requests must still be drained.
    */
   async release({ isExiting = false } = {}): Promise<void> {
+    if (this.#reopening !== null) await this.#reopening;
+    await this.#release(isExiting);
+  }
+
+  async #release(isExiting: boolean): Promise<void> {
     const restart = this.#supervisor.restartFinished();
     this.#isReleasing = true;
     await (isExiting ? Promise.race([restart, this.#unrecoverable.promise]) : restart);
@@ -176,6 +200,8 @@ export class RegionalReplica {
   }
 }
 
+/** Closing a replica normally takes milliseconds. A replica that exceeds this limit is terminated. */
+export const REOPEN_LIMIT_MS = 5_000;
 /** Unless a thread is stuck in native code, it exits within milliseconds of getting a CPU. */
 const TERMINATION_LIMIT_MS = 3_000;
 

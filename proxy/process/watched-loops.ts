@@ -40,6 +40,7 @@ export function watchdogOptionsOf(options: {
     otherMetrics: globalMetrics === null ? [] : [exportedGlobalMetrics(globalMetrics)],
     // These metrics show how far the replica is lagging.
     readyFigures: {
+      snapshotBytes: "patina_snapshot_received_bytes",
       missingVersions: "patina_sync_needs_versions",
       waitingChangesets: "patina_inbox_changesets",
     },

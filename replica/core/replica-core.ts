@@ -77,7 +77,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   #hasHadPeer = false;
   readonly #hlc: Hlc;
   readonly #own: OwnVersions;
-  readonly #history: OwnHistory | undefined;
+  readonly history: OwnHistory | undefined;
   /**
    * The members chosen for exchanging state, if they are only a subset. They are preferred in the
    * next choice, so that their send queues are not dropped.
@@ -127,7 +127,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
     const has = (actorId: ActorId, version: number): boolean =>
       this.bookkeeping.contains(actorId, { start: version, end: version });
     this.brakes = new Brakes({ actorId: self.id, config, urgentColumns, prng, has });
-    this.#history = this.#createHistory();
+    this.history = this.#createHistory();
     this.collection = options.collection && this.#createCollection(options.collection);
     this.syncClient = new SyncClient({
       collection: this.collection,
@@ -167,7 +167,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   /** Returns the latest local version that sync may advertise. */
   #headForSync(head: number, nowMs: number): number {
     const released = this.#commits.headForSync(this.brakes.headForSync(head, nowMs));
-    return Math.min(released, this.#history?.sharedMax ?? released);
+    return Math.min(released, this.history?.sharedMax ?? released);
   }
 
   #createCollection(config: CollectionConfig): Collection {
@@ -178,7 +178,8 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       prng: this.#options.prng,
       stamp: (nowMs) => this.stamp(nowMs),
       isRecovering: () => this.isRecovering,
-      history: this.#history,
+      history: this.history,
+      snapshotStamp: () => this.syncClient.snapshots.stamp,
       isSyncing: () => this.syncClient.isRunning,
       sendToClient: (input, nowMs) => this.syncClient.handle(input, nowMs),
       sendToServer: (input, nowMs) => this.syncServer.handle(input, nowMs),
@@ -209,7 +210,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
 
   handle(input: ReplicaInput, nowMs: number): void {
     // An old copy must exchange nothing more under its actor ID. The driver is about to restart it.
-    if (this.#history?.isOldCopy === true) return;
+    if (this.history?.isOldCopy === true) return;
     // Packets and RTT samples never cause peers to be chosen by RTT band, so they need no updated
     // member list.
     const usesRings = input.kind !== "packet" && input.kind !== "rtt";
@@ -276,10 +277,10 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
         break;
       case "settled":
         this.#own.settled(input.isStored, nowMs);
-        if (!this.isRecovering) this.#history?.recovered(this.stamp(nowMs));
+        if (!this.isRecovering) this.history?.recovered(this.stamp(nowMs));
         break;
       case "shared":
-        for (const commit of this.#history?.shared(input) ?? []) {
+        for (const commit of this.history?.shared(input) ?? []) {
           this.broadcast.handle(commit, nowMs);
         }
         break;
@@ -306,7 +307,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   }
 
   deadlineMs(): number {
-    if (this.#history?.isOldCopy === true) return Number.POSITIVE_INFINITY;
+    if (this.history?.isOldCopy === true) return Number.POSITIVE_INFINITY;
     return Math.min(
       this.swim.deadlineMs(),
       this.broadcast.deadlineMs(),
@@ -493,7 +494,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   /** Passes on what the write rate limit has released, and the local commits that are due at `dueMs`. */
   #passToBroadcaster(nowMs: number, dueMs = nowMs): void {
     for (const input of this.brakes.drain()) {
-      if (input.kind === "committed" && this.#history?.withholds(input) === true) continue;
+      if (input.kind === "committed" && this.history?.withholds(input) === true) continue;
       // The first peer fetches earlier commits by sync, so they need not even be encoded.
       if (input.kind === "committed" && !this.#hasHadPeer) continue;
       if (input.kind === "committed" && this.#options.batchesChanges === true)
@@ -530,9 +531,8 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   }
 
   #onSyncClient(input: SyncClientInput, nowMs: number): void {
-    if (input.kind === "message" && !this.isRecovering)
-      this.#history?.receive(input.message, nowMs);
-    if (this.#history?.isOldCopy === true) return;
+    if (input.kind === "message" && !this.isRecovering) this.history?.receive(input.message, nowMs);
+    if (this.history?.isOldCopy === true) return;
     if ("sessionId" in input && input.sessionId < 0) return this.collection?.handleStream(input);
     if (input.kind === "applied") {
       for (const outcome of input.outcomes) this.bookkeeping.follow(outcome);

@@ -53,7 +53,10 @@ export class Uplink {
   }
 
   chargeSync(message: SessionMessage): void {
-    const bytes = estimateMessageBytes(message);
+    this.chargeSyncBytes(estimateMessageBytes(message));
+  }
+
+  chargeSyncBytes(bytes: number): void {
     this.stats.syncBytes += bytes;
     this.bucket.take(bytes);
     this.#share.take(bytes);

@@ -284,7 +284,7 @@ function readPresent<Value>(
   }
 }
 
-function readFacts(database: Database.Database): CopyFacts {
+export function readFacts(database: Database.Database): CopyFacts {
   const own = database.prepare(OWN_SITE).pluck().get();
   const isActor = own instanceof Uint8Array && own.length === 16;
   const statements = database.prepare(OWN_STATEMENTS).pluck().all().map(String);
@@ -397,13 +397,7 @@ function edit(path: string, change: (database: Database.Database) => void): void
  * The cluster ID is preserved.
  */
 function stripIdentity(database: Database.Database): void {
-  const bytes = database.prepare<[], Uint8Array>(OWN_SITE).pluck().get();
-  if (bytes !== undefined) {
-    const { greatest } = database
-      .prepare<[], { greatest: bigint }>("SELECT max(ordinal) AS greatest FROM crsql_site_id")
-      .get() ?? { greatest: 0n };
-    moveOrdinal(database, 0n, greatest + 1n);
-  }
+  releaseOwnOrdinal(database);
   const clusterId = lastClusterId(database);
   database.exec("DELETE FROM __corro_members; DELETE FROM __patina_state;");
   database.exec("DROP TABLE IF EXISTS __patina_removed_rows");
@@ -411,7 +405,17 @@ function stripIdentity(database: Database.Database): void {
   if (clusterId !== null) rememberClusterId(database, clusterId);
 }
 
-function assignIdentity(
+/** Turns the local actor, if there is one, into an ordinary remote actor. */
+export function releaseOwnOrdinal(database: Database.Database): void {
+  if (database.prepare(OWN_SITE).get() === undefined) return;
+  const { greatest } = database
+    .prepare<[], { greatest: bigint }>("SELECT max(ordinal) AS greatest FROM crsql_site_id")
+    .get() ?? { greatest: 0n };
+  moveOrdinal(database, 0n, greatest + 1n);
+}
+
+/** Gives a copy that has no local actor its identity and a new database ID. */
+export function assignIdentity(
   database: Database.Database,
   owner: { readonly actorId: ActorId; readonly clusterId: number | null },
 ): void {

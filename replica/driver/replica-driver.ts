@@ -38,6 +38,7 @@ import { logBrake, logRejectedActor } from "./monitors/limits-log.ts";
 import { OwnHistoryDriver } from "./own-history-driver.ts";
 import type { Zstd } from "./compression/zstd.ts";
 import { NodeNames } from "../corrosion/node-names.ts";
+import type { Snapshots } from "../snapshots/snapshots.ts";
 import type { StoreClient } from "../store/thread/store-client.ts";
 import { SyncLog } from "./sync/sync-log.ts";
 import { SyncStreams, type SyncStreamEvents, type SyncStreamStats } from "./sync/sync-streams.ts";
@@ -52,6 +53,8 @@ export interface ReplicaDriverOptions {
   readonly urgentColumns: Readonly<Record<string, readonly string[]>>;
   readonly onSwimEvent: (event: SwimEvent) => void;
   readonly onRtt: (address: Address, rttMs: number) => void;
+  /** Returns the component that sends and fetches snapshots, once it exists. */
+  readonly snapshots?: () => Pick<Snapshots, "accept" | "sessionEnded"> | null;
   /** Called after each sync round, once the initial sync is complete. */
   readonly onSyncFinished: () => void;
   /**
@@ -196,6 +199,7 @@ export class ReplicaDriver {
     const events: SyncStreamEvents = {
       client: (input) => this.run({ kind: "syncClient", input }),
       server: (input) => this.run({ kind: "syncServer", input }),
+      snapshot: (stream, frame) => this.#options.snapshots?.()?.accept(stream, frame),
     };
     this.#streams = new SyncStreams(transport, events, {
       zstd: this.#options.zstd,
@@ -402,6 +406,7 @@ export class ReplicaDriver {
       case "apply":
         return void this.#applySynced(output.batchId, output.changesets);
       case "notify":
+        this.#options.snapshots?.()?.sessionEnded();
         return this.#syncLog.handleEvent(output.event);
       case "clock":
         return;

@@ -3,6 +3,7 @@ import type { CertificateWatch } from "./certificates/certificate-watch.ts";
 import type { ReplicaCore } from "../core/replica-core.ts";
 import type { Namesake } from "../core/name-conflict.ts";
 import type { RemovedSummary } from "../store/collection/removed-row.ts";
+import type { SnapshotProgress } from "../snapshots/snapshot-progress.ts";
 import type { IsolationState } from "../types.ts";
 import { lackingVersions } from "./monitors/replica-metrics.ts";
 
@@ -20,6 +21,8 @@ interface DriverStatus {
   readonly namesake: Namesake | null;
   /** The saved rows that repairs and audits have removed. */
   readonly removed: RemovedSummary;
+  /** Set while this replica is fetching a snapshot. */
+  readonly snapshot: SnapshotProgress | null;
 }
 
 /**

@@ -326,7 +326,12 @@ export class Store {
     this.#log.whenSynced(done);
   }
 
-  /** The underlying connection, exposed so that tests can inspect tables. */
+  /** The underlying connection. Replicated rows must not be written through it. */
+  get connection(): Database.Database {
+    return this.#database;
+  }
+
+  /** Like `connection`, for tests, which also use it to damage the database. */
   get databaseForTests(): Database.Database {
     return this.#database;
   }

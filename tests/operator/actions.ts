@@ -5,7 +5,17 @@ import { join } from "node:path";
 import type { Fleet } from "./fleet.ts";
 import type { Host } from "./host.ts";
 
-export const ACTIONS = { rollback, clone, wipe, rename, join: joinStandalone, schema, fill, kill };
+export const ACTIONS = {
+  rollback,
+  clone,
+  wipe,
+  rename,
+  join: joinStandalone,
+  schema,
+  fill,
+  kill,
+  grow,
+};
 
 export type ActionName = keyof typeof ACTIONS;
 
@@ -60,6 +70,32 @@ async function wipe(fleet: Fleet): Promise<void> {
   host.hostname = host.node;
   host.boots += 1;
   fleet.trace(`# ${host.id} is wiped`);
+  await host.start();
+}
+
+/** Adds an empty host, which joins from a snapshot. It is sometimes killed at a step of that. */
+async function grow(fleet: Fleet): Promise<void> {
+  const host = await fleet.addHost();
+  if (fleet.hosts.some((other) => other.schema !== "")) host.schema = ORDERS;
+  const event = fleet.prng.pick([
+    null,
+    "snapshot-started",
+    "snapshot-received",
+    "snapshot-installed",
+  ]);
+  fleet.trace(`# ${host.id} starts empty`);
+  await host.start();
+  if (!event) return;
+  // A host that meets no source in time uses ordinary sync, and never logs the event.
+  const hasLogged = (name: string): boolean => host.countLogged(name) > 0;
+  await fleet.waitFor(async () =>
+    [event, "snapshot-abandoned", "sync-finished"].some(hasLogged)
+      ? []
+      : [`${host.id} has not joined`],
+  );
+  await fleet.run(0, 0.2);
+  await host.stop("SIGKILL");
+  fleet.trace(`# ${host.id} is killed after ${event}`);
   await host.start();
 }
 

@@ -13,6 +13,7 @@ export interface FleetOptions {
   readonly seed: number;
   readonly folder: string;
   readonly hasOwnerRule: boolean;
+  readonly hasSnapshots: boolean;
   /** The port of every machine. */
   readonly machinePort: number;
   /** Time after which hosts that still disagree with the oracle fail the seed. */
@@ -41,7 +42,7 @@ export class Fleet {
 
   /** Creates a host that bootstraps from all earlier ones. It receives writes as soon as it is started. */
   async addHost(): Promise<Host> {
-    const { seed, folder, hasOwnerRule, machinePort } = this.#options;
+    const { seed, folder, hasOwnerRule, hasSnapshots, machinePort } = this.#options;
     const [gossip = 0, api = 0] = await freePorts(2);
     const onProblem = (text: string): void => void this.#problems.push(text);
     const id = String.fromCharCode(97 + this.hosts.length);
@@ -52,6 +53,7 @@ export class Fleet {
       ports,
       retentionMs: RETENTION_MS,
       hasOwnerRule,
+      hasSnapshots,
       onCrash: onProblem,
     });
     host.bootstrap = this.hosts.map((other) => other.ports.gossip);

@@ -46,10 +46,11 @@ const metrics = MetricSlots.allocate([...REPLICA_METRICS, ...SERVICE_METRICS], 1
 const extensions = { extensionPath: crsqlitePath(), deadlinePath: sqlDeadlinePath() };
 const readSchema = () => readSchemaFiles(config.db.schema_paths);
 const synced = Promise.withResolvers<void>();
+const staged = Promise.withResolvers<void>();
 const table = new RoutingTable({ standpoint: { region: config.replica.region } });
 const control = new ControlPlane();
 const audit = { isRunning: false, finished: 0, fatalStep: "" };
-let epoch = 0;
+let [epoch, isStopping] = [0, false];
 
 const store = await startStore({
   ...extensions,
@@ -80,6 +81,7 @@ const replica = await startReplica({
     isolation: () => undefined,
     failed: exit,
   },
+  snapshotJoin: { readSchema, onStaged: () => staged.resolve() },
   admin: {
     path: join(dirname(settings.configFile), "admin.sock"),
     isDefaultPath: true,
@@ -106,13 +108,21 @@ await control.start([UPLINK_SERVICE, CHECKS_SERVICE, OBJECTS_SERVICE], {
   reportHost: () => undefined,
   reportRemoved: () => undefined,
 });
-process.on("message", (request: HostRequest & { id: number }) => void respond(request));
-process.once("SIGTERM", () => void stop());
+process.on("message", (request: HostRequest & { id: number }) => {
+  respond(request).catch((error: unknown) => {
+    if (!isStopping) throw error;
+  });
+});
+process.once("SIGTERM", () => void stop({ leave: true }));
+// An edge reopens its replica in the same process.
+void staged.promise.then(() => stop({ leave: false }));
 send({ kind: "started" });
 // Node would write its compile cache only at a normal exit.
 flushCompileCache();
 
 async function respond(request: HostRequest & { id: number }): Promise<void> {
+  // The exit of the process ends the requests that are pending.
+  if (isStopping) return;
   if (request.kind === "killAt") audit.fatalStep = request.step;
   if (request.kind === "reloadSchema") await replica.reload();
   send({ kind: "reply", id: request.id, dump: request.kind === "dump" ? await dump() : null });
@@ -183,11 +193,13 @@ async function followChanges(): Promise<void> {
   }
 }
 
-async function stop(): Promise<void> {
-  await control.stop({ leave: true });
-  await replica.stop({ leave: true });
+async function stop({ leave }: { readonly leave: boolean }): Promise<void> {
+  if (isStopping) return;
+  isStopping = true;
+  await control.stop({ leave });
+  await replica.stop({ leave });
   await store.close();
-  process.exit(0);
+  process.exit(leave ? 0 : EXIT_RESTART);
 }
 
 /** Exits as the edge process does. A restart is expected only for a new ID or a full disk. */

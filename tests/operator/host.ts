@@ -4,6 +4,7 @@ import { once } from "node:events";
 import {
   appendFileSync,
   cpSync,
+  existsSync,
   mkdirSync,
   readdirSync,
   readFileSync,
@@ -22,6 +23,8 @@ export interface HostOptions {
   readonly ports: { readonly gossip: number; readonly api: number };
   readonly retentionMs: number;
   readonly hasOwnerRule: boolean;
+  /** Whether the host offers snapshots, although its database is small. */
+  readonly hasSnapshots: boolean;
   /** Called if the process exits although neither the test nor the replica has requested that. */
   readonly onCrash: (text: string) => void;
 }
@@ -66,6 +69,12 @@ export class Host {
     return this.#child?.pid;
   }
 
+  /** Counts the log events with this name, in all runs of the host. */
+  countLogged(event: string): number {
+    const path = `${this.folder}.log`;
+    return existsSync(path) ? readFileSync(path, "utf8").split(`"event":"${event}"`).length - 1 : 0;
+  }
+
   /** Writes the config and the schema. `sections` replaces the default sections. */
   writeFiles(sections: object = {}): void {
     const at = (port: number): string => `127.0.0.1:${port}`;
@@ -74,6 +83,7 @@ export class Host {
       bootstrap: this.bootstrap.map(at),
       plaintext: true,
       preset: "lan",
+      ...(this.#options.hasSnapshots && { snapshots: { min_database_bytes: 0 } }),
     };
     const config = {
       replica: { region: "test", publish_node: true },

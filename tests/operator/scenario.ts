@@ -39,7 +39,8 @@ export async function runScenario(options: ScenarioOptions): Promise<ScenarioRes
   const actions = options.actions ?? prng.sample(Object.keys(ACTIONS) as ActionName[], 2);
   const folder = mkdtempSync(join(tmpdir(), `patina-operator-${seed}-`));
   const [machinePort = 0] = await freePorts(1);
-  const fleet = new Fleet({ seed, folder, hasOwnerRule, machinePort, limitMs });
+  const hasSnapshots = actions.includes("grow") || seed % 2 === 1;
+  const fleet = new Fleet({ seed, folder, hasOwnerRule, hasSnapshots, machinePort, limitMs });
   let phase = "setup";
   let audited = 0;
   let failure: ScenarioResult["failure"] = null;
@@ -70,9 +71,16 @@ export async function runScenario(options: ScenarioOptions): Promise<ScenarioRes
     fleet.trace(`# failed after ${failure.text}`);
   }
   await fleet.close();
+  const snapshots = fleet.hosts.reduce(
+    (sum, one) => sum + one.countLogged("snapshot-installed"),
+    0,
+  );
   if (failure === null) rmSync(folder, { recursive: true });
   const { acknowledged, destroyed } = fleet.oracle.counts;
   const cluster = `${size} hosts${isOld ? ", old" : ""}${hasOwnerRule ? ", owner rule" : ""}`;
   const writes = `${acknowledged} writes, ${destroyed} destroyed; ${audited} of ${fleet.hosts.length} audited`;
-  return { summary: `${cluster}; ${actions.join(" ")}; ${writes}`, failure };
+  return {
+    summary: `${cluster}; ${actions.join(" ")}; ${writes}; ${snapshots} snapshots`,
+    failure,
+  };
 }

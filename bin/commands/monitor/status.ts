@@ -27,6 +27,10 @@ import { RemovalStore } from "../../../proxy/removals/removal-store.ts";
 import { adminRequest } from "../admin.ts";
 import { collectionText, removedText } from "../recovery/collection-status.ts";
 import { problemLines } from "./problem-lines.ts";
+import {
+  progressText,
+  type SnapshotProgress,
+} from "../../../replica/snapshots/snapshot-progress.ts";
 import type { FleetProblem } from "../../../proxy/table-builder/views/dashboard-types.ts";
 
 /** The admin socket's reply to a `Status` request. */
@@ -60,6 +64,8 @@ interface Status {
   readonly isolation?: { readonly since: string; readonly cause: string } | null;
   /** Another live host with the same node name, or null. Omitted by older replicas. */
   readonly namesake?: { readonly actorId: string; readonly address: string } | null;
+  /** Set while the replica is fetching a snapshot. Omitted by older replicas. */
+  readonly snapshot?: SnapshotProgress | null;
   readonly certificate: {
     readonly file: string;
     readonly expiresAt: string;
@@ -254,7 +260,8 @@ function unfitText({ kept, unfit }: Status["store"]): string[] {
 function summary(value: Status, nameById: ReadonlyMap<string, string>): string[] {
   const { actor, gossip, incarnation, members, heads, needs, store, fault, braked } = value;
   const { isolation = null, namesake = null } = value;
-  const needed = needs === 0 ? "nothing" : `${needs} versions`;
+  const missing = needs === 0 ? "nothing" : `${needs} versions`;
+  const needed = value.snapshot ? `a snapshot: ${progressText(value.snapshot)}` : missing;
   const up = members.filter(({ state }) => state === "alive").length;
   const lines = [
     `actor    ${actor}  incarnation ${incarnation}`,

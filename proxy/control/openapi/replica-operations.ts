@@ -78,6 +78,15 @@ const ReplicaStatus = z.object({
   removed: z
     .object({ rows: z.int(), lastAtMs: z.int(), isRecent: z.boolean(), isTruncated: z.boolean() })
     .describe("The saved rows that repairs and audits have removed."),
+  snapshot: z
+    .object({
+      step: z.enum(["waiting", "preparing", "receiving", "checking", "installing"]),
+      peer: z.string().nullable(),
+      bytes: z.int(),
+      totalBytes: z.int(),
+    })
+    .nullable()
+    .describe("Set while this new host is fetching a snapshot of a peer's database."),
   unresolved: z.int().describe("Number of differing rows that the last audit has kept."),
 });
 const ReplicaHealth = z.object({

@@ -93,6 +93,8 @@ export type ReplicaThreadEvent =
   | { readonly kind: "started"; readonly gossip: string; readonly api: string }
   /** The replica has no known missing versions, or has no peers to sync with. */
   | { readonly kind: "synced" }
+  /** A snapshot is ready. The replica must be closed and reopened to install it. */
+  | { readonly kind: "snapshotStaged" }
   /** Writes are failing persistently. A null reason means that they work again. */
   | { readonly kind: "storeFault"; readonly reason: string | null }
   /** The statements of a `publish` command were lost because the disk rejected them. */

@@ -43,6 +43,7 @@ const control = new ControlPlane();
 const metrics = MetricSlots.attach(data.metrics);
 const notices = isGlobal ? new WriteFaultNotices(reportHost) : null;
 const synced = Promise.withResolvers<void>();
+const staged = Promise.withResolvers<void>();
 /** Only the regional replica can wait for the routing table, whose positions refer to its changes. */
 const hasTable = mode === "edge" && !isGlobal;
 /** False if Corrosion is the data source. The service that mirrors it then reports the first sync. */
@@ -66,6 +67,7 @@ async function main(): Promise<void> {
   const unattended = new UnattendedFeed({ changes: (options) => replica.changes(options) });
   loop.beat.enter("steady");
   sendToMain({ kind: "started", gossip: replica.gossipAddress, api: replica.apiAddress });
+  void staged.promise.then(() => sendToMain({ kind: "snapshotStaged" }));
   const stop = async (options: { leave: boolean }): Promise<void> => {
     await control.stop(options);
     await replica.stop(options);
@@ -130,6 +132,10 @@ function replicaOptions(beat: LoopBeat): ReplicaOptions {
       },
       isolation: (state) => sendToMain({ kind: "isolation", state }),
       failed: reportFailure,
+    },
+    snapshotJoin: {
+      readSchema: () => readSchemaFiles(config.db.schema_paths),
+      onStaged: () => staged.resolve(),
     },
     admin: {
       path: adminPathOf(data.effective),

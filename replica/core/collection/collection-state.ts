@@ -2,6 +2,7 @@
 import { assert } from "#base/errors.ts";
 import type { ActorId, VersionRange } from "../../types.ts";
 import { NO_HORIZON, type Horizon } from "./horizon.ts";
+import { NO_LINEAGE, type Lineage } from "./lineage.ts";
 import type { CollectionStorage } from "./storage.ts";
 import type { UnsentWrites } from "./unsent-writes.ts";
 
@@ -56,6 +57,19 @@ export function loadHorizons(storage: CollectionStorage): HorizonState {
   return { horizon, base, marks: stored.marks };
 }
 
+/**
+ * Patina 0.2 stored no origins. A replica that has no other writer's rows has collected by itself, so it
+ * must not share the origin of all other horizons of that version.
+ */
+export function withOwnOrigin(state: HorizonState, storage: CollectionStorage): HorizonState {
+  const { horizon, base } = state;
+  if (horizon.epoch === 0 || horizon.origins !== undefined) return state;
+  const self = storage.actorId;
+  const others = [...storage.bookkeeping.actors()].filter((actorId) => actorId !== self);
+  if (others.some((actorId) => storage.hasWritesOf(actorId))) return state;
+  return { ...state, horizon: { ...horizon, origins: [self] }, base: { ...base, origins: [self] } };
+}
+
 export function saveHorizons(storage: CollectionStorage, state: HorizonState): void {
   const [horizon, base] = [toStored(state.horizon), toStored(state.base)];
   storage.save("horizons", JSON.stringify({ ...state, format: FORMAT, horizon, base }));
@@ -84,6 +98,14 @@ export function saveUnsent(storage: CollectionStorage, records: readonly UnsentW
   storage.save("unsent", JSON.stringify({ records, format: FORMAT }));
 }
 
+export function loadLineage(storage: CollectionStorage): Lineage {
+  return load(storage, "lineage") ?? NO_LINEAGE;
+}
+
+export function saveLineage(storage: CollectionStorage, lineage: Lineage): void {
+  storage.save("lineage", JSON.stringify({ ...lineage, format: FORMAT }));
+}
+
 export function initialProgress(mode: CollectionMode): ProgressState {
   const positions = { epochPosition: 0, purgeLimit: 0, droppedPosition: 0 };
   const times = { uptimeMs: 0, epochUptimeMs: 0, droppedEpoch: 0 };
@@ -96,6 +118,7 @@ interface StoredStates {
     base: StoredHorizon;
     marks: Mark[];
   };
+  readonly lineage: Lineage;
   readonly unsent: { records: UnsentWrites[] };
   readonly progress: Omit<ProgressState, keyof typeof NO_DIFFERENCES>;
 }

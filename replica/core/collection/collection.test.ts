@@ -10,7 +10,15 @@ test("a replica that found its sync server on an older horizon syncs again as so
   const sent: SyncClientInput[] = [];
   const collection = new Collection({
     retentionMs: 8_000,
-    view: { ...initialProgress("new"), epoch: 9, digest: 9n, members: 2, purged: 0, dropped: 0 },
+    view: {
+      ...initialProgress("new"),
+      epoch: 9,
+      digest: 9n,
+      members: 2,
+      purged: 0,
+      dropped: 0,
+      relatives: [],
+    },
     swim: { memberById: () => undefined } as unknown as Membership,
     bookkeeping: new Bookkeeping(),
     prng: createPrng(1),

@@ -32,6 +32,7 @@ import {
   type CollectorView,
 } from "./collector.ts";
 import { originsOf, type Horizon } from "./horizon.ts";
+import { preferUnrelated } from "./lineage.ts";
 import { PeerSession, type Task } from "./peer-session.ts";
 import { PeerSupport, type Blocker, type Membership } from "./peer-support.ts";
 
@@ -48,6 +49,7 @@ interface CollectionOptions extends CollectionConfig {
   readonly isSyncing: () => boolean;
   /** If omitted, this replica's own versions are never in doubt. */
   readonly history?: OwnHistory | undefined;
+  readonly snapshotStamp?: () => Pick<CollectionStamp, "snapshot">;
   readonly sendToClient: (input: SyncClientInput, nowMs: number) => void;
   readonly sendToServer: (input: SyncServerInput, nowMs: number) => void;
   /** Called when the set of members that `rejects` may have changed. */
@@ -108,6 +110,7 @@ export class Collection implements SyncGate {
       isExtended: true,
       ...(isWithholding && { isWithholding }),
       ...(isJoining && { isJoining }),
+      ...this.#options.snapshotStamp?.(),
     } as const;
     if (this.#epochMs === 0) return { ...stamp, mode: "off" };
     return { ...stamp, mode: mode === "new" ? mode : "existing" };
@@ -399,14 +402,15 @@ export class Collection implements SyncGate {
   }
 
   /**
-   * Compares the old rows with a random member. An audit that is interrupted or leaves differences runs
-   * again in the next epoch, with the same member.
+   * Compares the old rows with a random member, if possible not a relative by snapshot. An audit that is
+   * interrupted or leaves differences runs again in the next epoch, with the same member.
    */
   *#audit(): Task {
     const { swim, prng, isRecovering } = this.#options;
     this.#auditMs = Number.POSITIVE_INFINITY;
-    const former = swim.peers.find(({ actor }) => actor.id === this.#auditPeer);
-    const peer = (former ?? prng.pick(swim.peers))?.actor.id;
+    const members = swim.peers.map(({ actor }) => actor.id);
+    const former = members.find((actorId) => actorId === this.#auditPeer);
+    const peer = former ?? prng.pick(preferUnrelated(members, this.#view.relatives));
     if (this.#view.unresolved === 0) this.#auditPeer = null;
     if (peer === undefined || isRecovering()) return;
     if (!(yield* this.#visit(peer, (session) => this.#auditWith(session, peer)))) return;

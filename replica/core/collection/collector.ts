@@ -21,6 +21,7 @@ import {
   type Horizon,
   type Versions,
 } from "./horizon.ts";
+import { extendLineage, type Lineage } from "./lineage.ts";
 import { LostVersions } from "./lost-versions.ts";
 import { MergeGuard } from "./merge-guard.ts";
 import type { RowQuery, RowReport, VersionTime } from "./messages.ts";
@@ -61,6 +62,7 @@ export interface CollectorView extends Pick<
   readonly digest: bigint;
   readonly members: number;
   readonly isPurgeDue: boolean;
+  readonly relatives: Lineage["relatives"];
   /** Counters since the store was opened. */
   readonly purged: number;
   readonly dropped: number;
@@ -77,6 +79,7 @@ export type CollectorOperation =
   | "report"
   | "timesOf"
   | "recordUnsent"
+  | "addLineage"
   | "settle"
   | "endRepair"
   | "resumeAudit"
@@ -113,6 +116,7 @@ export class Collector {
   readonly #storage: CollectionStorage;
   #horizons: HorizonState;
   #progress: ProgressState;
+  #lineage: Lineage;
   #digest: bigint;
   #uptimeMs: number;
   readonly #lost = new LostVersions();
@@ -126,7 +130,8 @@ export class Collector {
 
   constructor(storage: CollectionStorage) {
     this.#storage = storage;
-    this.#horizons = withOwnOrigin(stored.loadHorizons(storage), storage);
+    this.#horizons = stored.withOwnOrigin(stored.loadHorizons(storage), storage);
+    this.#lineage = stored.loadLineage(storage);
     const progress = stored.loadProgress(storage);
     const mode = storage.bookkeeping.actorCount === 0 ? "new" : "existing";
     this.#progress = progress ?? stored.initialProgress(mode);
@@ -159,7 +164,8 @@ export class Collector {
       this.#progress;
     const { epoch, members } = this.horizon;
     const state = { epoch, digest: this.#digest, members, isPurgeDue, unresolved, unresolvedRows };
-    return { mode, uptimeMs, epochUptimeMs, ...state, ...this.#counts };
+    const { relatives } = this.#lineage;
+    return { mode, uptimeMs, epochUptimeMs, relatives, ...state, ...this.#counts };
   }
 
   /** Runs an operation. If it throws, the stored and the in-memory state still agree. */
@@ -289,7 +295,14 @@ export class Collector {
     const { ownVersionMax = Infinity, unsafeDigest = null } = limits ?? {};
     const [storage, lost, { horizon, base }] = [this.#storage, this.#lost, this.offer()];
     if (unsafeDigest !== null && unsafeDigest === digestOf(base)) return null;
-    return reportRows(queries, { storage, lost, horizon, base, ownVersionMax });
+    return reportRows(queries, {
+      storage,
+      lost,
+      horizon,
+      base,
+      ownVersionMax,
+      lineage: this.#lineage,
+    });
   }
 
   /** See `CollectionStorage.timesOf`. */
@@ -302,6 +315,12 @@ export class Collector {
     // The causal length of a row from a recent epoch already shows that it is new.
     const isNeeded = after === 0 ? epoch > 0 : epoch > this.horizon.epoch + 1;
     if (isNeeded) this.#addUnsent([[this.#storage.actorId, after, epoch]]);
+  }
+
+  addLineage(added: Partial<Lineage>): void {
+    const lineage = extendLineage(this.#lineage, added);
+    this.#update(() => stored.saveLineage(this.#storage, lineage));
+    this.#lineage = lineage;
   }
 
   /** Applies a peer's reports for the last `nextQueries`. */
@@ -580,19 +599,6 @@ export class Collector {
     const last = horizon.writers.get(actorId)?.versions.at(-1)?.end ?? 0;
     return this.#storage.bookkeeping.head(actorId) <= last && !this.#storage.hasWritesOf(actorId);
   }
-}
-
-/**
- * Patina 0.2 stored no origins. A replica that has no other writer's rows has collected by itself, so it
- * must not share the origin of all other horizons of that version.
- */
-function withOwnOrigin(state: HorizonState, storage: CollectionStorage): HorizonState {
-  const { horizon, base } = state;
-  if (horizon.epoch === 0 || horizon.origins !== undefined) return state;
-  const self = storage.actorId;
-  const others = [...storage.bookkeeping.actors()].filter((actorId) => actorId !== self);
-  if (others.some((actorId) => storage.hasWritesOf(actorId))) return state;
-  return { ...state, horizon: { ...horizon, origins: [self] }, base: { ...base, origins: [self] } };
 }
 
 /** Number of epochs in one retention period. A tombstone stays for at most two epochs longer. */

@@ -16,6 +16,8 @@ export interface CollectionStamp {
   readonly isWithholding?: true;
   /** Set while the sender would start collection by itself, but has not reached all of its bootstrap peers. */
   readonly isJoining?: true;
+  /** Whether the sender can send a snapshot of its database, or is waiting for one. */
+  readonly snapshot?: "offered" | "awaited";
 }
 
 export type CollectionMessage =

@@ -6,6 +6,7 @@ import type { VersionName } from "../quarantine.ts";
 import { fingerprintOf } from "./audit.ts";
 import { isLive } from "./causal-length.ts";
 import { hasVersion, isCollectible, type Horizon } from "./horizon.ts";
+import { isUnconfirmed, type Lineage } from "./lineage.ts";
 import type { LostVersions } from "./lost-versions.ts";
 import type { RowQuery, RowReport } from "./messages.ts";
 import { isFragment } from "./repair-rules.ts";
@@ -19,6 +20,7 @@ interface ReportContext {
   readonly base: Horizon;
   /** This replica's later versions may reuse numbers, if its database is an old copy. */
   readonly ownVersionMax: number;
+  readonly lineage: Lineage;
 }
 
 /**
@@ -27,12 +29,14 @@ interface ReportContext {
  */
 export function reportRows(
   queries: readonly RowQuery[],
-  { storage, lost, horizon, base, ownVersionMax }: ReportContext,
+  { storage, lost, horizon, base, ownVersionMax, lineage }: ReportContext,
 ): RowReport[] | null {
   const { bookkeeping } = storage;
   const truncated = new Set(storage.truncatedVersions().map(nameOf));
   const isDoubtful = (one: VersionName): boolean =>
     (one.actorId === storage.actorId && one.version > ownVersionMax) ||
+    // A version enters the horizon only after a retention period, in which a reused number is detected.
+    (isUnconfirmed(lineage, one) && !hasVersion(horizon, one)) ||
     (truncated.size > 0 && truncated.has(nameOf(one)));
   const isVouched = (one: VersionName): boolean =>
     !isDoubtful(one) && bookkeeping.contains(one.actorId, rangeOf(one));

@@ -97,6 +97,10 @@ export type SessionEnd =
   | "other horizon"
   /** The server has yet to send its first versions, so it cannot show that this replica has caught up. */
   | "withheld"
+  /** This replica is fetching a snapshot, or is likely to. See `SnapshotGate`. */
+  | "snapshot"
+  /** The server is still fetching its snapshot. */
+  | "server is joining"
   | "rejected: maxConcurrencyReached"
   | "rejected: differentCluster"
   | "open failed"

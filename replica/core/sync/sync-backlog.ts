@@ -118,6 +118,7 @@ export class SyncBacklog {
   #isConclusive(applied: number, isIncomplete: boolean): boolean {
     const failed = this.#ended.filter(({ end }) => end !== "done" && end !== "nothing needed");
     if (failed.length === this.#ended.length || this.#offers.size > 0) return false;
+    if (failed.some(({ end }) => end === "snapshot")) return false;
     const hasGaps = this.#bookkeeping.isLacking();
     // While rounds make progress, the next one may fetch the rest.
     if (this.#hasStoreFailed || (applied > 0 && (hasGaps || isIncomplete))) return false;

@@ -40,13 +40,15 @@ import {
   computeNeeds,
   countNeeds,
   type PlannedRequest,
-  RoundPlan,
+  type RoundPlan,
   withhold,
 } from "./needs.ts";
 import { RecoveryPeers } from "./recovery-peers.ts";
 import { choosePeers, type SyncPeer } from "./peer-choice.ts";
 import { RejectedVersions } from "./rejected-versions.ts";
 import { ReturnedPeers } from "./returned-peers.ts";
+import { createRound, type Round } from "./round.ts";
+import { SnapshotGate } from "./snapshot-gate.ts";
 import { SyncBacklog } from "./sync-backlog.ts";
 import { createSyncQueue } from "./sync-queue.ts";
 import type { SyncResponse, SyncState } from "../wire/types.ts";
@@ -67,28 +69,12 @@ interface SyncClientOptions {
   readonly collection?: SyncGate | undefined;
 }
 
-/** State and results of one sync round. */
-interface Round {
-  readonly plan: RoundPlan;
-  readonly startedMs: number;
-  /** All servers contacted in this round, including those whose sessions have ended. */
-  readonly asked: Set<ActorId>;
-  /** True if at least one server had nothing that we lack. */
-  isInStep: boolean;
-  /** Number of versions received. */
-  received: number;
-  /** Number of changesets that the store recorded. */
-  applied: number;
-  refused: number;
-  /** Number of sessions that have ended as `withheld`. */
-  withheld: number;
-}
-
 /** The sync client state machine. */
 export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
   readonly stats: SyncClientStats = createSyncClientStats();
   readonly refusedVersions: RejectedVersions;
   readonly backlog: SyncBacklog;
+  readonly snapshots = new SnapshotGate();
   readonly #identity: SyncIdentity;
   readonly #config: SyncClientConfig;
   readonly #bookkeeping: Bookkeeping;
@@ -236,16 +222,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
     const isQuiet = this.#isInStep && !this.#isHinted && !this.#bookkeeping.isLacking();
     this.#isHinted = false;
     this.stats.rounds += 1;
-    const round: Round = {
-      plan: new RoundPlan(),
-      startedMs: nowMs,
-      asked: new Set(),
-      isInStep: false,
-      received: 0,
-      applied: 0,
-      refused: 0,
-      withheld: 0,
-    };
+    const round = createRound(nowMs);
     this.#round = round;
     this.#openSessions(round, isQuiet ? 1 : this.#config.serversMin, nowMs);
   }
@@ -374,9 +351,17 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
     this.stats.serversCompared += 1;
     const needs = this.#needsFrom(session, serverState);
     const { actorId } = session.peer;
-    if (this.#collection?.admitsServer(actorId, serverState.collection, nowMs) === false) {
+    const isAdmitted = this.#collection?.admitsServer(actorId, serverState.collection, nowMs);
+    const deferral = this.snapshots.inspect(
+      actorId,
+      serverState.collection,
+      this.backlog.hasCaughtUp,
+    );
+    if (deferral !== null || isAdmitted === false) {
       this.#outbox.push({ kind: "leave", sessionId: session.sessionId });
-      return this.#endSession({ session, end: "other horizon", nowMs });
+      this.#endSession({ session, end: deferral ?? "other horizon", nowMs });
+      if (this.snapshots.phase === "fetching") this.#abortTransfers(nowMs);
+      return;
     }
     withhold(needs, this.refusedVersions.backingOff(nowMs));
     withhold(needs, this.#quarantine.versions);
@@ -394,6 +379,13 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
     round.plan.addServer(session.sessionId, needs);
     this.#pump(nowMs);
     this.#joinMore(nowMs);
+  }
+
+  /** Ends the sessions that are fetching versions, which the snapshot will contain. */
+  #abortTransfers(nowMs: number): void {
+    for (const session of this.#sessions.values()) {
+      if (session.phase === "asking") this.#abort({ session, end: "snapshot", nowMs });
+    }
   }
 
   #needsFrom(session: ClientSession, theirs: SyncState): Map<ActorId, ActorNeeds> {
@@ -507,7 +499,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
       if (this.#round !== null) this.#round.withheld += 1;
     } else if (end === "other horizon") {
       this.#backoffMs = this.#config.backoffMinMs;
-    } else {
+    } else if (end !== "snapshot" && end !== "server is joining") {
       this.stats.sessionsFailed += 1;
       const isEarly = session.phase === "opening" || session.phase === "greeting";
       if (isEarly) this.stats.handshakesFailed += 1;

@@ -37,7 +37,9 @@ export function writeStamp(writer: ByteWriter, stamp: CollectionStamp | undefine
   writer.u32le(stamp.epoch);
   writer.u64le(stamp.digest);
   writer.u8(MODES.indexOf(stamp.mode));
-  if (stamp.isExtended) writer.u8((stamp.isWithholding ? 2 : 1) + (stamp.isJoining ? 4 : 0));
+  if (!stamp.isExtended) return;
+  writer.u8((stamp.isWithholding ? 2 : 1) + (stamp.isJoining ? 4 : 0));
+  if (stamp.snapshot !== undefined) writer.u8(SNAPSHOT_STATES.indexOf(stamp.snapshot));
 }
 
 /** Reads the stamp at the end of a frame. Other trailing bytes are ignored, as in Corrosion. */
@@ -49,7 +51,8 @@ export function readStamp(reader: ByteReader): { readonly collection?: Collectio
   if (extension === 0) return { collection: stamp };
   const [isWithholding, isJoining] = [(extension & 2) !== 0, (extension & 4) !== 0];
   const flags = { ...(isWithholding && { isWithholding }), ...(isJoining && { isJoining }) };
-  return { collection: { ...stamp, isExtended: true, ...flags } };
+  const snapshot = reader.remaining > 0 ? SNAPSHOT_STATES[reader.u8()] : undefined;
+  return { collection: { ...stamp, isExtended: true, ...flags, ...(snapshot && { snapshot }) } };
 }
 
 export function writeCollectionMessage(writer: ByteWriter, message: CollectionMessage): void {
@@ -207,6 +210,7 @@ const KINDS = [
   "getTimes",
   "times",
 ] as const;
+const SNAPSHOT_STATES = [undefined, "offered", "awaited"] as const;
 const MODES = ["new", "existing", "off"] as const;
 /** "PTC1" in little-endian order. */
 const STAMP_MAGIC = 0x31435450;

@@ -21,6 +21,7 @@ import {
   encodeSyncStart,
 } from "../../core/wire/sync-messages.ts";
 import type { BiStream, Changeset, Transport } from "../../types.ts";
+import { isSnapshotFrame } from "../../snapshots/snapshot-messages.ts";
 import type { Zstd } from "../compression/zstd.ts";
 import type { NodeNames } from "../../corrosion/node-names.ts";
 
@@ -47,6 +48,8 @@ export interface SyncStreamStats {
 export interface SyncStreamEvents {
   client(input: SyncClientInput): void;
   server(input: SyncServerInput): void;
+  /** Takes over a stream whose first frame requests a snapshot. */
+  snapshot?(stream: BiStream, frame: Uint8Array): void;
 }
 
 /** A client session's stream, and which sides have sent FIN. */
@@ -101,6 +104,10 @@ export class SyncStreams {
     stream.onFrame((frame) => {
       if (!this.#serverStreams.has(sessionId)) return;
       if (frame === null) return this.#events.server({ kind: "finished", sessionId });
+      if (isFirst && this.#events.snapshot !== undefined && isSnapshotFrame(frame)) {
+        this.#endServer(sessionId, "broken");
+        return this.#events.snapshot(stream, frame);
+      }
       this.stats.receivedBytes += frame.length;
       const message = isFirst ? readStart(frame, stream) : this.#readMessage(frame);
       isFirst = false;

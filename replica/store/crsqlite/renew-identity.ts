@@ -40,6 +40,12 @@ export function requestRenewal(database: Database.Database, lastCommon?: number)
     .run(REQUESTED, lastCommon === undefined ? "yes" : BigInt(lastCommon));
 }
 
+export function isRenewalRequested(database: Database.Database): boolean {
+  return (
+    database.prepare("SELECT 1 FROM __patina_state WHERE key = ?").get(REQUESTED) !== undefined
+  );
+}
+
 /**
  * Assigns a new actor ID (replica identity) if one was requested and returns it, otherwise returns
  * null. Must run before cr-sqlite is loaded. `ts` is the NTP64 timestamp of the republished

@@ -182,6 +182,22 @@ export function wholeObjectOf(row: RowName): WholeObject | null {
   return isWhole(kind) && !isOther ? { kind, id } : null;
 }
 
+/** Returns the rows whose changes can overwrite an early write, as ranges of their first key column. */
+export function keyRangesOf(
+  kind: string,
+  id: string,
+): { readonly table: string; readonly first: string; readonly last: string }[] {
+  if (kind === "blockList")
+    return BLOCK_LIST_ROWS.map((row) => ({ table: "apps", first: row, last: row }));
+  const ranges = [...KINDS_BY_TABLE]
+    .filter(([, kinds]) => kinds.some((one) => one === kind))
+    .map(([table]) => ({ table, first: id, last: id }));
+  if (!ranges.some(({ table }) => table === "apps")) return ranges;
+  // "0" is the character after "/".
+  const prefix = `${LONG_ROW_PREFIX}${id}`;
+  return [...ranges, { table: "apps", first: `${prefix}/`, last: `${prefix}0` }];
+}
+
 function repeatPatch(
   objects: ObjectStore,
   patch: SettingsSwap & { readonly id: string },

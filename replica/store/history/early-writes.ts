@@ -67,20 +67,30 @@ export class EarlyWrites {
     const wasStandalone = stored === "standalone" && sharedHead === 0;
     const isStale = stored === undefined || stored === "replay" || ledger.needsVersionRecovery;
     const mode = isStandalone || wasStandalone ? "standalone" : isStale ? "replay" : "tentative";
+    const isResumed = !isStandalone && readHistory(database, "early_resumes") !== undefined;
+    const isEmpty = mode === "replay" && sharedHead === 0 && isUnmerged;
+    const staysBlind = isResumed && readHistory(database, "is_blind") !== undefined;
+    const isBlind = !isStandalone && (wasStandalone || isEmpty || staysBlind);
+    const sharedAt = isResumed ? readHistory(database, "early_shared_at") : undefined;
     database
       .transaction(() => {
+        if (stored === undefined || isStandalone)
+          writeHistory(database, "joining_actor", isEmpty ? ledger.actorId : undefined);
+        writeHistory(database, "is_blind", isBlind ? 1 : undefined);
+        writeHistory(database, "early_resumes", undefined);
         writeHistory(database, "shared_head", sharedHead);
         writeHistory(database, "early_writes", mode);
         database.exec(EARLY_TABLES);
         // Patina 0.2 copies the tables into backups, where they describe another host's writes.
         if (stored === undefined || isStandalone) database.exec(CLEAR_EARLY_TABLES);
-        markSharedWrites(database);
+        if (!isResumed) markSharedWrites(database);
       })
       .immediate();
     this.#wasStandalone = wasStandalone;
-    if (!isStandalone && (wasStandalone || (mode === "replay" && sharedHead === 0 && isUnmerged))) {
-      this.#blind = new BlindRows(database, () => parts().tables);
-    }
+    if (sharedAt !== undefined) this.#sharedAt = BigInt(sharedAt);
+    if (isBlind) this.#blind = new BlindRows(database, () => parts().tables);
+    // Installing a snapshot was the first merge.
+    if (isResumed) this.#blind?.mergeStarts(ledger.lastLocal);
     if (!isStandalone) {
       this.#journal = {
         objects: new EarlyObjects(database, () => parts().objects),
@@ -91,8 +101,9 @@ export class EarlyWrites {
   }
 
   /** Records that local versions are sent from now on. `before` receives the last one that may have been. */
-  share(ts: bigint, before: (sharedHead: number) => void): void {
+  share(now: bigint, before: (sharedHead: number) => void): void {
     const { database } = this.#context;
+    const ts = this.#sharedAt ?? now;
     before(readHistory(database, "shared_head") ?? 0);
     const mode = readHistory(database, "early_writes");
     if (mode === "tentative") this.#finish();
@@ -110,6 +121,7 @@ export class EarlyWrites {
   /** Call this before the first version is sent. Returns whether any row has been withdrawn. */
   stopWithdrawing(): boolean {
     const hasWithdrawn = this.#blind?.hasWithdrawn ?? false;
+    writeHistory(this.#context.database, "is_blind", undefined);
     this.#blind = null;
     return hasWithdrawn;
   }
@@ -228,6 +240,7 @@ export class EarlyWrites {
     database
       .transaction(() => {
         writeHistory(database, "early_writes", "none");
+        writeHistory(database, "joining_actor", undefined);
         writeHistory(database, "early_shared_at", undefined);
         database.exec(CLEAR_EARLY_TABLES);
       })

@@ -21,6 +21,14 @@ interface HistoryValues {
   readonly early_shared_at: string;
   /** The actor ID that this database had when it turned out to be an old copy. */
   readonly former_actor: string;
+  /** The actor ID with which the database has started empty. Present until it has caught up. */
+  readonly joining_actor: string;
+  /** Present while the current run withholds its versions because they are blind. See `BlindRows`. */
+  readonly is_blind: 1;
+  /** Present if the next run continues the previous one, which has ended only to install a snapshot. */
+  readonly early_resumes: 1;
+  /** Number of attempts to install a snapshot. */
+  readonly snapshot_installs: number;
 }
 
 export function readHistory<Key extends keyof HistoryValues>(

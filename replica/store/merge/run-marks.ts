@@ -146,6 +146,13 @@ export function markUpToDate(database: Database.Database, path: string): void {
   writeSidecar(path, { isClosed: true, runs: [run] });
 }
 
+/** Returns whether the last run closed the database at `path`, and the file has not been replaced since. */
+export function wasClosedCleanly(database: Database.Database, path: string): boolean {
+  const before = readMark(database);
+  if (before?.isClosed !== true || readState(database, RECOVERY_PENDING) !== null) return false;
+  return !mayHaveLostCommits({ before, sidecar: readSidecar(path), bootId: null });
+}
+
 /** Returns the kernel's boot ID, or null if it is unavailable. */
 export function readBootId(): string | null {
   try {

@@ -315,6 +315,9 @@ export class StoreClient implements ChangeStore {
   /** See `Store.shareOwnVersions`. */
   readonly shareOwnVersions = this.#method("shareOwnVersions");
 
+  /** See `readSnapshotFacts`. */
+  readonly snapshotFacts = this.#method("snapshotFacts");
+
   /** See `EarlyWrites.stopWithdrawing`. */
   readonly stopWithdrawing = this.#method("stopWithdrawing");
 
@@ -382,9 +385,12 @@ export class StoreClient implements ChangeStore {
     readonly from: Watermark | null;
     /** Tables to include. Defaults to all tables. */
     readonly tables?: readonly string[];
+    /** See `StreamStart`. */
+    readonly isReplaying?: boolean;
   }): AsyncIterableIterator<ChangeStreamEvent> {
     const { port1, port2 } = new MessageChannel();
-    const stream = { from: options.from, tables: options.tables ?? null, credit: STREAM_CREDIT };
+    const { from, tables = null, isReplaying = false } = options;
+    const stream = { from, tables, isReplaying, credit: STREAM_CREDIT };
     const subscribed = this.#calls.call("subscribe", [port1, stream], [port1]);
     return readChangeStream(port2, subscribed, STREAM_CREDIT);
   }

@@ -13,6 +13,8 @@ import type { CommitWatch } from "../change-stream/commit-watchers.ts";
 import type { FeedStart } from "../change-stream/row-updates.ts";
 import type { RemovedRow } from "../collection/removed-row.ts";
 import type { ApplyHooks, OutcomeRecord } from "../merge/apply.ts";
+import type { SnapshotInstall } from "../snapshot/install-snapshot.ts";
+import { readSnapshotFacts, usedBytes } from "../snapshot/snapshot-facts.ts";
 import type { Store } from "../store.ts";
 import type { HostedObjects } from "../write/hosted-objects.ts";
 import type { ListRequest, MachineDocument, ObjectKind } from "../write/objects.ts";
@@ -30,6 +32,8 @@ import {
 export interface OperationContext {
   readonly store: Store;
   readonly hooks: ApplyHooks;
+  /** The outcome of installing a snapshot before the store opened, or null if none was staged. */
+  readonly install: SnapshotInstall | null;
   /** Buffers to transfer with the reply. An operation may append to the list. */
   readonly buffers: ArrayBuffer[];
   /** Number of other requests that are waiting. */
@@ -112,7 +116,10 @@ export const STORE_OPERATIONS = {
   ),
   stats: operation("read", ({ store, queued }) => {
     store.retryAfterFailure();
-    return store.stats(queued);
+    return { ...store.stats(queued), usedBytes: usedBytes(store.connection) };
+  }),
+  snapshotFacts: operation("read", ({ store: { connection, actorId, collector }, install }) => {
+    return { ...readSnapshotFacts(connection, { actorId, horizon: collector.horizon }), install };
   }),
   greet: operation("read", ({ store }) => ({
     actorId: store.actorId,

@@ -15,6 +15,7 @@ import { parentPort, workerData } from "node:worker_threads";
 import { assert } from "#base/errors.ts";
 import type { ApplyHooks, ApplyJob } from "../merge/apply.ts";
 import { errorToRecord, storeError } from "../errors.ts";
+import { installSnapshot, type SnapshotInstall } from "../snapshot/install-snapshot.ts";
 import { Store, type StoreOptions } from "../store.ts";
 import { unpackChangesets, type StoreReply } from "./store-messages.ts";
 import {
@@ -44,6 +45,7 @@ type QueuedRequest = { readonly port: MessagePort; readonly id: number } & (
 class WorkLoop {
   readonly #store: Store;
   readonly #hooks: ApplyHooks;
+  readonly #install: SnapshotInstall | null;
   readonly #urgent: QueuedRequest[] = [];
   readonly #writes: QueuedRequest[] = [];
   readonly #reads: QueuedRequest[] = [];
@@ -52,7 +54,8 @@ class WorkLoop {
   /** True if reads ran last, so that bulk merges run next. */
   #hasRead = false;
 
-  constructor(store: Store, hooks: ApplyHooks) {
+  constructor(store: Store, hooks: ApplyHooks, install: SnapshotInstall | null) {
+    this.#install = install;
     this.#store = store;
     this.#hooks = hooks;
   }
@@ -193,6 +196,7 @@ class WorkLoop {
     return {
       store: this.#store,
       hooks: this.#hooks,
+      install: this.#install,
       buffers: [],
       queued,
       schedule: this.#schedule,
@@ -223,7 +227,9 @@ export function serveStore(hooks: ApplyHooks = {}): Pick<Store, "releaseMemory">
   const parent = parentPort;
   const notifyParent = (event: StoreThreadEvent): void => parent.postMessage(event);
   let store: Store;
+  let install: SnapshotInstall | null;
   try {
+    install = installSnapshot(workerData as StoreOptions, hooks);
     const clocks = { nowMs: () => performance.now(), wallMs: () => Date.now() };
     store = new Store(workerData as StoreOptions, clocks, hooks);
   } catch (thrown) {
@@ -231,7 +237,7 @@ export function serveStore(hooks: ApplyHooks = {}): Pick<Store, "releaseMemory">
     parent.close();
     return null;
   }
-  const loop = new WorkLoop(store, hooks);
+  const loop = new WorkLoop(store, hooks, install);
   parent.on("message", (message: StoreThreadMessage) => {
     if (message.kind === "connect") {
       loop.connect(message.port);

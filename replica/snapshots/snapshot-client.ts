@@ -1,0 +1,203 @@
+/**
+ * Fetches a snapshot for a new replica from the nearest peer that can send one, and stages it. If no peer
+ * can, ordinary sync resumes. The replica keeps accepting writes meanwhile.
+ */
+import { mkdirSync, renameSync, rmSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { errorText } from "#base/errors.ts";
+import type { Manifest } from "../checkpoints/manifest.ts";
+import { joinPaths } from "../store/snapshot/snapshot-tables.ts";
+import type { ActorId, Address } from "../types.ts";
+import type { SnapshotContext, SnapshotJoin } from "./snapshot-context.ts";
+import { download, type Download } from "./snapshot-download.ts";
+import { assertFreeSpace, runJob } from "./snapshot-jobs.ts";
+import { SNAPSHOT_FORMAT } from "./snapshot-messages.ts";
+import { mibText, progressText, type SnapshotProgress } from "./snapshot-progress.ts";
+
+interface Source {
+  readonly actorId: ActorId;
+  readonly address: Address;
+  readonly rttMs: number;
+}
+
+export class SnapshotClient {
+  /** Null unless a snapshot is being fetched. */
+  progress: SnapshotProgress | null = null;
+  readonly #context: SnapshotContext;
+  readonly #join: SnapshotJoin;
+  /** The peers that have declined or failed. */
+  readonly #tried = new Set<ActorId>();
+  #failures = 0;
+
+  constructor(context: SnapshotContext, join: SnapshotJoin) {
+    this.#context = context;
+    this.#join = join;
+  }
+
+  /** Runs until a snapshot is staged, sync has resumed or the replica stops. Never rejects. */
+  async run(): Promise<void> {
+    const { core, log, run, signal } = this.#context;
+    this.#report({ step: "waiting", peer: null });
+    const text = "the cluster's database is large, so this new replica fetches a snapshot of it";
+    log.info?.("snapshot-started", text);
+    const timer = setInterval(() => {
+      const { progress } = this;
+      if (progress !== null)
+        log.info?.("snapshot-progress", progressText(progress), { ...progress });
+    }, LOG_PERIOD_MS);
+    try {
+      await this.#fetchFromAny();
+      this.#join.onStaged();
+    } catch (error) {
+      this.#report(null);
+      if (signal.aborted) return;
+      const reason = errorText(error);
+      log.warn?.(
+        "snapshot-abandoned",
+        `${reason}, so this replica uses ordinary sync, which is slower`,
+      );
+      core.syncClient.snapshots.phase = "off";
+      run({ kind: "syncClient", input: { kind: "hint" } });
+    } finally {
+      clearInterval(timer);
+    }
+  }
+
+  async #fetchFromAny(): Promise<void> {
+    const { core, run, signal } = this.#context;
+    const { stats } = core.syncClient;
+    let waitedMs = 0;
+    let search = { rounds: stats.rounds, waitedMs };
+    while (
+      stats.rounds - search.rounds <= SEARCH_ROUNDS &&
+      waitedMs - search.waitedMs < SEARCH_MS
+    ) {
+      for (const source of this.#sources()) {
+        if ((await this.#tryPeer(source)) === "staged") return;
+        if (this.#failures >= FAILURES_MAX)
+          throw new Error(`${FAILURES_MAX} snapshots have failed`);
+        search = { rounds: stats.rounds, waitedMs };
+      }
+      if (waitedMs > WAIT_LIMIT_MS) throw new Error("every peer with a snapshot has stayed busy");
+      this.#report({ step: "waiting", peer: null });
+      // More handshakes find more sources, including the new hosts that have finished.
+      run({ kind: "syncClient", input: { kind: "hint" } });
+      const pauseMs = Math.min(PAUSE_MAX_MS, PAUSE_MIN_MS + waitedMs / 10) * (0.5 + Math.random());
+      await sleep(pauseMs, undefined, { signal });
+      waitedMs += pauseMs;
+    }
+    throw new Error("no peer can send a snapshot");
+  }
+
+  /** Returns the nearest members that offer a snapshot and have not been tried. */
+  #sources(): Source[] {
+    const { syncClient, swim, rings } = this.#context.core;
+    const { snapshots } = syncClient;
+    return swim.peers
+      .filter(({ actor }) => snapshots.sources.has(actor.id) && !this.#tried.has(actor.id))
+      .map(({ actor: { id, addr } }) => {
+        return { actorId: id, address: addr, rttMs: rings.rttMs(addr) ?? Number.MAX_VALUE };
+      })
+      .toSorted((one, other) => one.rttMs - other.rttMs)
+      .slice(0, SOURCES_PER_ROUND);
+  }
+
+  async #tryPeer(source: Source): Promise<"staged" | "busy" | "failed"> {
+    const { db, log, metrics, signal } = this.#context;
+    const { folder } = joinPaths(db.path);
+    let reason: string;
+    try {
+      const result = await this.#fetch(source);
+      if (result.kind === "sending") return "staged";
+      rmSync(folder, { recursive: true, force: true });
+      if (result.kind === "busy") return "busy";
+      reason = `the peer has declined, because ${result.reason}`;
+    } catch (error) {
+      rmSync(folder, { recursive: true, force: true });
+      signal.throwIfAborted();
+      this.#failures += 1;
+      reason = errorText(error);
+    }
+    this.#tried.add(source.actorId);
+    metrics.counter("patina_snapshots_failed_total").add();
+    const { actorId: peer, address } = source;
+    log.warn?.("snapshot-failed", `cannot use a snapshot of ${address}: ${reason}`, {
+      peer,
+      address,
+    });
+    return "failed";
+  }
+
+  async #fetch({ actorId: source, address: peer }: Source): Promise<Download> {
+    const { core, db, store, transport, identity, log, signal } = this.#context;
+    const { extensionPath, deadlinePath } = this.#context;
+    const { id: actorId, clusterId } = core.swim.self;
+    const { tables } = await store.snapshotFacts();
+    const paths = joinPaths(db.path);
+    mkdirSync(paths.folder, { mode: 0o700 });
+    const result = await download(await transport.openBi(peer), {
+      request: { format: SNAPSHOT_FORMAT, actorId, clusterId, tables },
+      target: paths.received,
+      accept: (manifest) => this.#accept(manifest, source),
+      onProgress: (bytes, totalBytes) =>
+        this.#report({
+          step: totalBytes === 0 ? "preparing" : "receiving",
+          peer,
+          bytes,
+          totalBytes,
+        }),
+      signal,
+    });
+    if (result.kind !== "sending") return result;
+    const sizes = { peer, bytes: result.bytes, totalBytes: result.bytes };
+    this.#report({ step: "checking", ...sizes });
+    const range = { start: result.confirmedHead + 1, end: result.manifest.heads[source] ?? 0 };
+    const unconfirmed = range.start > range.end ? [] : [{ actorId: source, ...range }];
+    const lineage = { relatives: [...result.siblings, source], unconfirmed };
+    const schemaFiles = this.#join.readSchema();
+    const files = { path: paths.received, extensionPath, deadlinePath, schemaFiles };
+    const options = { ...files, actorId, nodeId: identity.node };
+    await runJob({ kind: "prepare", deadlinePath, store: options, tables, lineage }, signal);
+    this.#acceptCluster(result.manifest);
+    renameSync(paths.received, paths.staged);
+    this.#report({ step: "installing", ...sizes });
+    const text = `received a snapshot of ${mibText(result.bytes)} from ${peer}; the replica reopens its database to install it`;
+    log.info?.("snapshot-received", text, { peer: source, address: peer, bytes: result.bytes });
+    return result;
+  }
+
+  #accept(manifest: Manifest, source: ActorId): void {
+    const { db, identity } = this.#context;
+    this.#acceptCluster(manifest);
+    if (manifest.actor !== source) throw new Error("it is the database of another replica");
+    if (Object.keys(manifest.heads).length > identity.actors_max)
+      throw new Error("it has more replica IDs than replica.actors_max allows");
+    assertFreeSpace(db.path, manifest.database.bytes);
+  }
+
+  #acceptCluster({ clusterId }: Manifest): void {
+    if (clusterId !== this.#context.core.swim.self.clusterId)
+      throw new Error("it belongs to another cluster");
+  }
+
+  #report(
+    progress: (Pick<SnapshotProgress, "step" | "peer"> & Partial<SnapshotProgress>) | null,
+  ): void {
+    this.progress = progress && { bytes: 0, totalBytes: 0, ...progress };
+    this.#context.metrics.gauge("patina_snapshot_received_bytes").set(progress?.bytes ?? 0);
+  }
+}
+
+/** Each failure can cost a complete transfer. */
+const FAILURES_MAX = 3;
+/** Number of sync rounds that look for another source after every known one has failed. */
+const SEARCH_ROUNDS = 3;
+/** Limit on that search, because no round runs without peers. */
+const SEARCH_MS = 20_000;
+/** Sync would load the busy peers even more, so the wait for them is long. */
+const WAIT_LIMIT_MS = 900_000;
+const SOURCES_PER_ROUND = 4;
+/** Bounds of the pause between two rounds of requests, which grows with the time spent waiting. */
+const PAUSE_MIN_MS = 400;
+const PAUSE_MAX_MS = 3_000;
+const LOG_PERIOD_MS = 5_000;

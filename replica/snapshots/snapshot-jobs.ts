@@ -1,0 +1,45 @@
+/** Runs the jobs of snapshots in child processes, and checks that the disk has space for them. */
+import { fork } from "node:child_process";
+import { statfsSync } from "node:fs";
+import { dirname } from "node:path";
+import { fileURLToPath } from "node:url";
+import type { SnapshotJob } from "./snapshot-process.ts";
+import { mibText } from "./snapshot-progress.ts";
+
+/** Runs a job, and settles when its process has exited. `signal` kills the process. */
+export function runJob(job: SnapshotJob, signal: AbortSignal): Promise<void> {
+  signal.throwIfAborted();
+  const child = fork(ENTRY, [], {
+    execArgv: [],
+    stdio: ["ignore", "ignore", "inherit", "ipc"],
+    timeout: JOB_LIMIT_MS,
+    killSignal: "SIGKILL",
+  });
+  const kill = (): void => void child.kill("SIGKILL");
+  signal.addEventListener("abort", kill);
+  let result: { readonly problem: string | null } | undefined;
+  child.once("message", (message: NonNullable<typeof result>) => (result = message));
+  // If file descriptors are exhausted, the IPC channel does not exist.
+  if (child.connected) child.send(job);
+  return new Promise<void>((resolve, reject) => {
+    child.on("error", reject);
+    child.once("close", (code, name) => {
+      if (result?.problem === null) return resolve();
+      reject(new Error(result?.problem ?? `the snapshot process exited (${name ?? code})`));
+    });
+  }).finally(() => signal.removeEventListener("abort", kill));
+}
+
+/** Throws unless the disk of the database at `path` can store `bytes` more, and still accept writes. */
+export function assertFreeSpace(path: string, bytes: number): void {
+  const { bavail, bsize } = statfsSync(dirname(path));
+  const [free, needed] = [bavail * bsize, bytes + RESERVE_BYTES];
+  if (free < needed)
+    throw new Error(`the disk has ${mibText(free)} free, but ${mibText(needed)} are needed`);
+}
+
+const ENTRY = fileURLToPath(new URL("./snapshot-process.ts", import.meta.url));
+/** Enough for tens of gigabytes. */
+export const JOB_LIMIT_MS = 900_000;
+/** The size to which the database's WAL normally grows. */
+const RESERVE_BYTES = 64 * 2 ** 20;

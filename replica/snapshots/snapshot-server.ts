@@ -1,0 +1,217 @@
+/**
+ * Sends snapshots to new members.
+ *
+ * The cost for this replica is bounded: one child process creates one file, which all receivers share, only
+ * a few of them are served at a time, and the bytes are charged to sync's share of the uplink.
+ */
+import { randomUUID } from "node:crypto";
+import { createReadStream, mkdirSync, rmSync, statSync } from "node:fs";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { errorText } from "#base/errors.ts";
+import { RELATIVES_MAX } from "../core/collection/lineage.ts";
+import { firstUndeclared } from "../store/snapshot/snapshot-tables.ts";
+import type { ActorId, BiStream } from "../types.ts";
+import type { SnapshotContext } from "./snapshot-context.ts";
+import { assertFreeSpace, runJob } from "./snapshot-jobs.ts";
+import { decodeRequest, encodeMessage, IDLE_MS, SNAPSHOT_FORMAT } from "./snapshot-messages.ts";
+import type { SnapshotRequest, SnapshotResponse } from "./snapshot-messages.ts";
+import { mibText } from "./snapshot-progress.ts";
+
+/** A snapshot on this host's disk. */
+interface SnapshotFile {
+  readonly path: string;
+  readonly created: Promise<void>;
+  readonly startedMs: number;
+  readonly clusterId: number;
+  readonly confirmedHead: number;
+  readonly receivers: Set<ActorId>;
+}
+
+export class SnapshotServer {
+  readonly #context: SnapshotContext;
+  readonly #folder: string;
+  readonly #sends = new Map<ActorId, Promise<void>>();
+  #file: SnapshotFile | null = null;
+  #expiry: NodeJS.Timeout | undefined;
+
+  constructor(context: SnapshotContext) {
+    this.#context = context;
+    this.#folder = `${context.db.path}.snapshot`;
+    this.#discard();
+  }
+
+  /** Serves a stream whose first frame is a snapshot request. */
+  accept(stream: BiStream, frame: Uint8Array): void {
+    const request = decodeRequest(frame);
+    if (request === null || (stream.peerActorId ?? request.actorId) !== request.actorId)
+      return stream.abort();
+    const rejection = this.#rejectionOf(request);
+    if (rejection !== null) return respondAndFinish(stream, rejection);
+    clearTimeout(this.#expiry);
+    const sending = this.#serve(stream, request).finally(() => {
+      this.#sends.delete(request.actorId);
+      if (this.#sends.size === 0) this.#expiry = setTimeout(() => this.#discard(), KEEP_MS).unref();
+    });
+    this.#sends.set(request.actorId, sending);
+  }
+
+  /** Waits for the transfers that the context's signal has aborted, and deletes the file. */
+  async close(): Promise<void> {
+    await Promise.all(this.#sends.values());
+    clearTimeout(this.#expiry);
+    this.#discard();
+  }
+
+  #rejectionOf({ format, actorId, clusterId }: SnapshotRequest): SnapshotResponse | null {
+    const { core, gossip, signal } = this.#context;
+    const { self } = core.swim;
+    if (clusterId !== self.clusterId) return declined("it belongs to another cluster");
+    if (format !== SNAPSHOT_FORMAT) return declined("it runs another version of Patina");
+    if (core.syncClient.snapshots.stamp.snapshot !== "offered" || signal.aborted)
+      return declined("it no longer offers one");
+    if (core.brakes.origins.includes(self.id))
+      return declined("the write rate limit is delaying its writes");
+    const isBusy =
+      // The news of a member can arrive after its request.
+      (core.swim.memberById(actorId)?.state ?? "down") === "down" ||
+      // Withheld versions may reuse numbers, so they must not leave this host.
+      core.history?.sharedMax !== Infinity ||
+      this.#sends.size >= gossip.snapshots.sends_max ||
+      this.#sends.has(actorId);
+    return isBusy ? { kind: "busy" } : null;
+  }
+
+  async #serve(stream: BiStream, request: SnapshotRequest): Promise<void> {
+    const { core, store, log, metrics } = this.#context;
+    const address = core.swim.memberById(request.actorId)?.actor.addr ?? stream.remote;
+    const startedMs = performance.now();
+    const fields = { peer: request.actorId, address };
+    try {
+      const { bytes, tables } = await store.snapshotFacts();
+      const undeclared = firstUndeclared(tables, request.tables);
+      if (undeclared !== null) throw new Error(`the new host's schema lacks ${undeclared}`);
+      const file = this.#fileFor(bytes);
+      await whilePreparing(stream, file.created);
+      const args: [{ relatives: ActorId[] }] = [{ relatives: [request.actorId] }];
+      await store.collect({ name: "addLineage", args, uptimeMs: 0 });
+      const sent = await this.#send(stream, file, request.actorId);
+      const tookMs = Math.round(performance.now() - startedMs);
+      metrics.counter("patina_snapshots_sent_total").add();
+      const text = `sent a snapshot of ${mibText(sent)} to the new member ${address}`;
+      log.info?.("snapshot-sent", text, { ...fields, bytes: sent, tookMs });
+    } catch (error) {
+      const reason = errorText(error);
+      if (error instanceof TransferError) stream.abort();
+      else respondAndFinish(stream, declined(reason));
+      log.warn?.("snapshot-not-sent", `no snapshot was sent to ${address}: ${reason}`, fields);
+    }
+  }
+
+  /** Returns the shared file, and starts to create it if there is none or it is outdated. */
+  #fileFor(databaseBytes: number): SnapshotFile {
+    const { core, db, store, deadlinePath, signal } = this.#context;
+    const { clusterId } = core.swim.self;
+    const [former, startedMs] = [this.#file, performance.now()];
+    if (former?.clusterId === clusterId) {
+      if (startedMs - former.startedMs < AGE_MAX_MS || this.#sends.size > 1) return former;
+    }
+    this.#discard();
+    assertFreeSpace(db.path, databaseBytes * SPACE_FACTOR);
+    mkdirSync(this.#folder, { mode: 0o700 });
+    // The child of a killed process may still be writing its own file.
+    const path = join(this.#folder, randomUUID());
+    const create = async (): Promise<void> => {
+      const job = { source: db.path, target: path, clusterId, deadlinePath };
+      try {
+        await runJob({ kind: "create", ...job }, signal);
+        // A power failure must not take local commits that the receiver has.
+        await store.makeDurable();
+      } catch (error) {
+        if (this.#file?.path === path) this.#discard();
+        throw error;
+      }
+    };
+    const confirmedHead = core.history?.confirmedHead ?? 0;
+    const file = { path, startedMs, clusterId, confirmedHead, receivers: new Set<ActorId>() };
+    return (this.#file = { ...file, created: create() });
+  }
+
+  /** Sends the file, and returns its size. */
+  async #send(stream: BiStream, file: SnapshotFile, receiver: ActorId): Promise<number> {
+    const { core, signal } = this.#context;
+    const { path, confirmedHead, receivers } = file;
+    const [bytes, siblings] = [statSync(path).size, [...receivers].slice(-RELATIVES_MAX)];
+    receivers.add(receiver);
+    // Aborting the stream rejects a pending `send`.
+    const abort = (): void => stream.abort();
+    const idle = setTimeout(abort, IDLE_MS);
+    const limit = setTimeout(abort, SEND_LIMIT_MS);
+    signal.addEventListener("abort", abort);
+    try {
+      await stream.send(encodeMessage({ kind: "sending", bytes, confirmedHead, siblings }));
+      for await (const chunk of createReadStream(path, { highWaterMark: CHUNK_BYTES, signal })) {
+        while (!core.uplink.isOpenForSync(performance.now())) {
+          const waitMs = core.uplink.opensForSyncAtMs() - performance.now();
+          await sleep(Math.max(1, waitMs), undefined, { signal });
+        }
+        core.uplink.chargeSyncBytes((chunk as Buffer).length);
+        await stream.send(chunk as Buffer);
+        idle.refresh();
+      }
+      stream.finish();
+      return bytes;
+    } catch (cause) {
+      throw new TransferError(`the transfer was interrupted: ${errorText(cause)}`, { cause });
+    } finally {
+      for (const timer of [idle, limit]) clearTimeout(timer);
+      signal.removeEventListener("abort", abort);
+    }
+  }
+
+  #discard(): void {
+    this.#file = null;
+    try {
+      rmSync(this.#folder, { recursive: true, force: true });
+    } catch (error) {
+      const text = `cannot delete the temporary directory ${this.#folder}: ${errorText(error)}`;
+      this.#context.log.warn?.("snapshot-not-removed", text);
+    }
+  }
+}
+
+/** A failure after the stream has switched from messages to the file's bytes. */
+class TransferError extends Error {}
+
+/** Shows the receiver that this replica is alive, until the file has been created. */
+async function whilePreparing(stream: BiStream, created: Promise<void>): Promise<void> {
+  respond(stream, { kind: "preparing" });
+  const timer = setInterval(() => respond(stream, { kind: "preparing" }), IDLE_MS / 6);
+  await created.finally(() => clearInterval(timer));
+}
+
+function respond(stream: BiStream, response: SnapshotResponse): void {
+  // The receiver notices a broken stream itself, and tries another peer.
+  stream.send(encodeMessage(response)).catch(() => stream.abort());
+}
+
+function respondAndFinish(stream: BiStream, response: SnapshotResponse): void {
+  respond(stream, response);
+  stream.finish();
+}
+
+function declined(reason: string): SnapshotResponse {
+  return { kind: "declined", reason: reason.slice(0, REASON_LENGTH_MAX) };
+}
+
+/** Time for which an unused file is kept, because hosts often start in groups. */
+const KEEP_MS = 60_000;
+/** Age above which a new file is cheaper than syncing the changes since the last one. */
+const AGE_MAX_MS = 600_000;
+/** A slow receiver must not occupy its slot forever. */
+const SEND_LIMIT_MS = 3_600_000;
+/** The copy and its compressed form exist together. Rows compress to less than half. */
+const SPACE_FACTOR = 1.5;
+/** Small enough not to delay broadcasts on the same connection. */
+const CHUNK_BYTES = 64 * 1024;
+const REASON_LENGTH_MAX = 500;

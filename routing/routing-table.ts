@@ -110,7 +110,13 @@ export class RoutingTable {
     this.#cells = new CellAllocator(shared.cells, previous);
     const hostCells = (this.#hostCells = new HostCellAllocator(hosts, previous));
     const { denied } = this;
-    this.#rows = new Rows({ memory, cells: this.#cells, hosts: hostCells, denied });
+    this.#rows = new Rows({
+      memory,
+      cells: this.#cells,
+      hosts: hostCells,
+      denied,
+      onProgress: options.onProgress,
+    });
     this.#choice = new StreamChoice(this.#rows);
     this.autostart = new TableAutostart({ memory, rows: this.#rows, cells, hosts });
     const { hasDirectory = false } = options;

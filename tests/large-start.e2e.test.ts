@@ -55,6 +55,11 @@ test.each([false, true])(
     const onProgress = (): number => steps++;
     const restored = new RoutingTable({ standpoint: { region: "x" }, shared: table, onProgress });
     expect([restored.machineCount, steps]).toEqual([1_200, 1]);
+
+    // Other listeners make the table scan all machines, and rebuild those on the former default port.
+    const listeners = [{ name: "test", host: "127.0.0.1", port: 1 }];
+    restored.setOwn({ listeners, hostAddresses: new Set() });
+    expect(steps).toBe(3);
   },
 );
 

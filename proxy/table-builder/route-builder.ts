@@ -178,6 +178,7 @@ export class RouteBuilder {
     this.#followers = this.sources.map((source) => {
       return new StreamFollower({
         ...this.#withRegionWriter(source),
+        hasOwnerRule: config.routing.owner_writes_only && source.stream === 0,
         table: this.table,
         feed: this.feed,
         log,

@@ -33,9 +33,10 @@ export function noteRow(
 ): void {
   const { actorId, table, key, row } = change;
   const app = String(row?.["app_id"] ?? previous?.["app_id"] ?? "");
-  const parts = [actorId, table, keyText(key), app.replaceAll("\n", " ")];
-  parts.push(isDown(change) ? "down" : "", stream === 0 ? "" : "1", JSON.stringify(previous));
-  beat.breadcrumb(ROW_BREADCRUMB, change.version, parts.join("\n"));
+  const name = `${actorId}\n${table}\n${keyText(key)}\n${app.includes("\n") ? app.replaceAll("\n", " ") : app}`;
+  const flags = `${isDown(change) ? "down" : ""}\n${stream === 0 ? "" : "1"}`;
+  const image = previous === null ? "null" : JSON.stringify(previous);
+  beat.breadcrumb(ROW_BREADCRUMB, change.version, `${name}\n${flags}\n${image}`);
 }
 
 /**

@@ -173,5 +173,7 @@ export function rowId({ table, key }: Pick<RowChange, "table" | "key">): string 
  * and in quarantine listings.
  */
 export function keyText(key: RowChange["key"]): string {
-  return key.map(String).join(",").replaceAll("\n", " ");
+  let text = key.length === 0 ? "" : String(key[0]);
+  for (let at = 1; at < key.length; at += 1) text += `,${String(key[at])}`;
+  return text.includes("\n") ? text.replaceAll("\n", " ") : text;
 }

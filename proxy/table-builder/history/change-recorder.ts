@@ -272,7 +272,7 @@ export class ChangeRecorder {
   #originOf({ actorId, version, row }: RowChange): Pick<NewEntry, "writer" | "write"> {
     const writer = this.#options.isMirror
       ? String(row?.["node_id"] || "Corrosion")
-      : (this.#table.inspector.hostOf(actorId) ?? actorId);
+      : (this.#table.inspector.hostOf(actorId) ?? (actorId || "unknown"));
     return { writer: truncate(writer, ID_LENGTH_MAX), write: `${actorId}:${version}` };
   }
 }

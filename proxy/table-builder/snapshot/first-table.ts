@@ -2,9 +2,8 @@
  * Loads the initial routing table row by row when there is no memory image. The rows come from a
  * snapshot in the older row format if there is one, and otherwise from the database.
  */
-import { readTableBatches } from "../../../replica/database/table-snapshot.ts";
 import type { RouteBuilder } from "../route-builder.ts";
-import { ROUTING_TABLES } from "../stream/routing-tables.ts";
+import { readSourceBatches } from "../stream/source-batches.ts";
 import { mayLoad, unwrapOrRenameDamaged, type FirstTableOptions } from "./first-image.ts";
 import { tableFileOf } from "./table-file.ts";
 import { readRowsFile } from "./table-rows-file.ts";
@@ -51,18 +50,17 @@ export function loadFirstRows(
 /** Loads the rows of one source. Returns false if its database does not exist. */
 function loadDatabase(
   { feed }: RouteBuilder,
-  {
-    databasePath,
-    stream,
-    tables: keyColumnsByTable = ROUTING_TABLES,
-    rowsOf = (change) => [change],
-  }: RouteBuilder["sources"][number],
-  options: { readonly hasOwnerRule: boolean },
+  source: RouteBuilder["sources"][number],
+  { hasOwnerRule }: { readonly hasOwnerRule: boolean },
 ): boolean {
-  const batches = readTableBatches(databasePath, Object.keys(keyColumnsByTable), options);
+  const { stream, rowsOf } = source;
+  const batches = readSourceBatches(source, hasOwnerRule);
   let exists = false;
   for (const { rows, watermark } of batches) {
-    feed.load({ rows: rows.flatMap(rowsOf), watermark }, { isFromFile: false, stream });
+    feed.load(
+      { rows: rowsOf ? rows.flatMap(rowsOf) : rows, watermark },
+      { isFromFile: false, stream },
+    );
     exists = true;
   }
   return exists;

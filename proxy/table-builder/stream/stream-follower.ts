@@ -2,6 +2,7 @@
  * Follows the change stream (feed of row changes) of one replica that supplies the routing table.
  * When the replica replaces its store, the same follower continues with the new store.
  */
+import { statSync } from "node:fs";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { isStoreClosed } from "../../../replica/store/errors.ts";
@@ -9,9 +10,11 @@ import type { StoreClient } from "../../../replica/store/thread/store-client.ts"
 import type { ChangeStreamEvent, Watermark } from "../../../replica/types.ts";
 import type { RoutingTable } from "../../../routing/routing-table.ts";
 import type { RowChange, StreamNumber } from "../../../routing/types.ts";
+import { bulkStream } from "./bulk-stream.ts";
 import { readAhead } from "./read-ahead.ts";
 import { RebuildHold } from "./rebuild-hold.ts";
 import { ROUTING_TABLES } from "./routing-tables.ts";
+import { readSourceBatches } from "./source-batches.ts";
 import type { TableFeed } from "./table-feed.ts";
 
 interface StreamFollowerOptions {
@@ -22,6 +25,7 @@ interface StreamFollowerOptions {
   /** See `TableSource`. */
   readonly tables?: Readonly<Record<string, readonly string[]>>;
   readonly rowsOf?: (change: RowChange) => readonly RowChange[];
+  readonly hasOwnerRule: boolean;
   readonly table: RoutingTable;
   readonly feed: TableFeed;
   readonly log: Logger;
@@ -177,9 +181,14 @@ export class StreamFollower {
 
   async #followFrom(store: StoreClient, from: Watermark | null): Promise<void> {
     const { table, stream, held } = this.#options;
+    const tables = this.#tables;
+    const events = this.#mayLoadInBulk(store, from)
+      ? bulkStream(readSourceBatches(this.#options, this.#options.hasOwnerRule), (position) =>
+          store.changes({ from: position, tables, isReplaying: true }),
+        )
+      : store.changes({ from, tables });
     this.#isRefeedRequested = false;
     this.#isResetDue = from === null;
-    const events = store.changes({ from, tables: this.#tables });
     this.#events = events;
     await readAhead(events, {
       take: (event) => (this.#taking = this.#take(this.#translated(event))),
@@ -190,6 +199,19 @@ export class StreamFollower {
       },
       eventsMax: EVENTS_AHEAD_MAX,
     });
+  }
+
+  /**
+   * Whether a new edge has received a large database at once. Rows that are loaded in bulk do not name their
+   * writer, which the quarantine and the history of an edge that is in service need.
+   */
+  #mayLoadInBulk(store: StoreClient, from: Watermark | null): boolean {
+    const { table, feed, stream, databasePath } = this.#options;
+    if (from?.databaseId === store.databaseId || this.#isRefeedRequested) return false;
+    if (this.isCautious || feed.isQuarantining(stream) || !table.isInUse) return false;
+    const bytes = statSync(databasePath, { throwIfNoEntry: false })?.size ?? 0;
+    const { machines, hostnames } = table.sizeOf(stream);
+    return bytes >= BULK_BYTES_MIN && (machines + hostnames) * BULK_BYTES_PER_ROW < bytes;
   }
 
   get #tables(): readonly string[] {
@@ -247,3 +269,7 @@ export class StreamFollower {
  * Maximum number of events to buffer while the routing table is frozen, which lasts about 100 ms.
  */
 const EVENTS_AHEAD_MAX = 1_024;
+/** Size of a database whose rows take the change stream about a second. */
+const BULK_BYTES_MIN = 8 * 2 ** 20;
+/** A machine uses about 1,500 bytes, so a routing table below this ratio has less than a tenth of them. */
+const BULK_BYTES_PER_ROW = 15_000;

@@ -82,6 +82,11 @@ export class TableFeed {
     return this.#at(stream).gate.held;
   }
 
+  /** Returns whether any change or origin of a change stream is quarantined. */
+  isQuarantining(stream: StreamNumber): boolean {
+    return this.#at(stream).gate.isActive;
+  }
+
   /**
    * Returns whether the change stream is resending all rows, in which case its position is not
    * valid.
@@ -156,7 +161,10 @@ export class TableFeed {
     const { table, beat } = this.#options;
     const position = this.#at(stream);
     beat.enter("load");
-    const admitted = rows.flatMap((row) => position.gate.admitFirst(row, isFromFile) ?? []);
+    const { gate } = position;
+    const admitted = gate.isActive
+      ? rows.flatMap((row) => gate.admitFirst(row, isFromFile) ?? [])
+      : rows;
     table.apply({ kind: "rows", rows: admitted, watermark }, stream);
     beat.advanceStartup();
     beat.done();

@@ -59,6 +59,8 @@ export interface StreamStart {
   readonly from: Watermark | null;
   /** The tables to stream, or null for all tables. */
   readonly tables: readonly string[] | null;
+  /** Whether the reader has read all rows itself, as of `from`. It then starts in the `replaying` phase. */
+  readonly isReplaying?: boolean;
   /** Batches that may be sent before the reader grants more. */
   readonly credit: number;
 }
@@ -129,7 +131,7 @@ export class StreamPublisher<Cursor> {
       tables: tables === null ? null : new Set(tables),
       credit,
       position: 0,
-      phase: "live",
+      phase: start.isReplaying === true ? "replaying" : "live",
       cursor: null,
       isCaughtUp: false,
     };

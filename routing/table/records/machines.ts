@@ -24,6 +24,8 @@ interface MachineParts {
   readonly nodes: Nodes;
   readonly services: Services;
   readonly checks: Checks;
+  /** Called regularly during a scan of all machines, which can take longer than the watchdog allows. */
+  readonly onProgress?: (() => void) | undefined;
 }
 
 export class Machines {
@@ -50,7 +52,9 @@ export class Machines {
 
   /** Returns the offset of a machine's record, or 0 if the machine is unknown. */
   find(id: string): number {
-    return this.#index.find(id);
+    if (this.#last !== 0 && id === this.#lastId) return this.#last;
+    this.#lastId = id;
+    return (this.#last = this.#index.find(id));
   }
 
   id(machine: number): string {
@@ -58,8 +62,12 @@ export class Machines {
   }
 
   /** Yields all machine records in no particular order. */
-  all(): Generator<number> {
-    return this.#index.records();
+  *all(): Generator<number> {
+    let count = 0;
+    for (const machine of this.#index.records()) {
+      if (++count % PROGRESS_STEP === 0) this.#parts.onProgress?.();
+      yield machine;
+    }
   }
 
   /** Returns an app's first machine, or 0 if it has none or `app` is 0. */
@@ -168,7 +176,7 @@ export class Machines {
   sweep(stale: number): void {
     const { services, checks } = this.#parts;
     const { words } = this.#memory;
-    for (const machine of this.#index.records()) {
+    for (const machine of this.all()) {
       const hasFewerServices = services.sweep(machine, stale);
       if (checks.sweep(machine, stale) || hasFewerServices) this.#checksChanged(machine, true);
       const isStale = ((words[machine + MACHINE.link] as number) & TAG) === stale;
@@ -195,13 +203,11 @@ export class Machines {
   }
 
   #need(id: string): number {
-    if (this.#last !== 0 && id === this.#lastId) return this.#last;
-    let machine = this.#index.find(id);
+    let machine = this.find(id);
     if (machine === 0) {
       machine = this.#index.create();
       this.#index.add(machine);
     }
-    this.#lastId = id;
     return (this.#last = machine);
   }
 
@@ -299,3 +305,5 @@ export class Machines {
     this.#index.remove(machine);
   }
 }
+
+const PROGRESS_STEP = 1_000;

@@ -66,6 +66,7 @@ interface RowParts {
   readonly hosts: NodeParts["hosts"];
   /** Hostnames that receive no traffic regardless of their rows. */
   readonly denied: Pick<DenySet, "hasHostname">;
+  readonly onProgress?: (() => void) | undefined;
 }
 
 /** Stores routing rows by key and marks the apps that each change affects. */
@@ -93,7 +94,7 @@ export class Rows {
   readonly #passing: number;
   readonly #warning: number;
 
-  constructor({ memory, cells, hosts, denied }: RowParts) {
+  constructor({ memory, cells, hosts, denied, onProgress }: RowParts) {
     this.#memory = memory;
     const { changes } = this;
     const names = (this.names = new Names(memory));
@@ -105,7 +106,16 @@ export class Rows {
     const nodes = (this.nodes = new Nodes({ memory, names, hosts }));
     const services = (this.services = new Services({ memory, names, changes, cells }));
     const checks = (this.checks = new Checks(memory, names));
-    this.machines = new Machines({ memory, names, changes, apps, nodes, services, checks });
+    this.machines = new Machines({
+      memory,
+      names,
+      changes,
+      apps,
+      nodes,
+      services,
+      checks,
+      onProgress,
+    });
     // These strings stay in the string pool permanently, so that rows can be checked by comparing
     // offsets.
     this.started = names.internNonzero("started");
@@ -286,7 +296,7 @@ export class Rows {
 
   /** Returns the row in use for a key in the same format as `all`, or null if there is none. */
   row({ table, key }: Pick<RowChange, "table" | "key">): TableRow["row"] | null {
-    const [id = "", second = "", third = ""] = key.map(String);
+    const [id, second, third] = [keyPart(key, 0), keyPart(key, 1), keyPart(key, 2)];
     switch (table) {
       case "nodes": {
         const node = this.nodes.row(this.nodes.find(id));
@@ -498,6 +508,10 @@ export class Rows {
     const service = route === app ? null : this.names.text(words[route + ROUTE.service] as number);
     return writeHostname(this.hostnames.text(hostname), { appId: this.apps.id(app), service });
   }
+}
+
+function keyPart(key: RowChange["key"], at: number): string {
+  return at < key.length ? String(key[at]) : "";
 }
 
 const NONE_FAILING: ReadonlySet<number> = new Set();

@@ -1,0 +1,63 @@
+/** Joins real edges to a cluster whose database is large enough for a snapshot. */
+import { rmSync } from "node:fs";
+import { expect, onTestFinished, test } from "vitest";
+import { fill } from "../bench/new-edge/filled-store.ts";
+import { Platform } from "../bench/new-edge/platform.ts";
+import { Cluster } from "./cluster-fixture.ts";
+import { callPatina } from "./command-fixture.ts";
+import { earlierTree } from "./earlier-tree.ts";
+import { send, until } from "./request-fixture.ts";
+
+const MACHINES = 6_500;
+
+test("a new edge joins from a snapshot in one process, shows its progress, and routes its early write", async (context) => {
+  const tree = await earlierTree("077e2da");
+  if (!tree.ok) return context.skip(tree.error);
+  onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
+  // The transfer takes a few seconds at this rate.
+  const gossip = {
+    snapshots: { min_database_bytes: 2 ** 21 },
+    uplink: { bytes_per_second: 2 ** 19 },
+  };
+  const cluster = await Cluster.create([
+    { name: "source", kind: "worker", config: { gossip } },
+    { name: "edge", kind: "edge", bootstrap: ["source"] },
+    { name: "old", kind: "worker", bootstrap: ["edge"], code: tree.value },
+  ]);
+  onTestFinished(() => cluster.close());
+  const [source, edge, old] = [cluster.host("source"), cluster.host("edge"), cluster.host("old")];
+  fill(
+    source.databaseFile,
+    new Platform({ machines: MACHINES, machinesPerApp: 5, regionsPerApp: 1 }).changesets(),
+  );
+  await cluster.start("source");
+  edge.start();
+  await edge.logged("snapshot-started");
+  await edge.logged("replica-started");
+  const pid = edge.edgePid();
+  await edge.publish("early.test", await cluster.startMachine("early"));
+  expect((await callPatina(["--config", edge.configFile, "status"])).stdout).toMatch(
+    /needs +a snapshot: /,
+  );
+
+  await edge.logged("snapshot-installed");
+  await edge.ready();
+  expect([edge.edgePid(), await edge.metric("patina_route_machines")]).toEqual([pid, MACHINES + 1]);
+  expect((await send(edge.httpPort, "/", { headers: { host: "early.test" } })).status).toBe(200);
+  expect(edge.log.map(({ msg }) => msg)).toContain("the database is new to the routing table");
+  await source.publish("late.test", await cluster.startMachine("late"));
+  await until(
+    "the edge follows changes",
+    async () => (await send(edge.httpPort, "/", { headers: { host: "late.test" } })).status === 200,
+  );
+
+  // An older host ignores the offer, and syncs from the copy.
+  await source.end();
+  await cluster.start("old");
+  await until(
+    "the older host has the rows",
+    async () => (await old.api("GET", "/v1/hostnames/early.test")).status === 200,
+  );
+  const errors = [edge, old].flatMap(({ log }) => log.filter(({ level }) => level === "error"));
+  expect(errors).toEqual([]);
+}, 300_000);

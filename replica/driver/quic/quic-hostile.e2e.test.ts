@@ -1,11 +1,14 @@
 import { createSocket, type Socket } from "node:dgram";
 import { once } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Worker } from "node:worker_threads";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { IS_FULL, roundsOf } from "../../../tests/rounds.ts";
 import { PlaintextProtection } from "../../core/quic/protection.ts";
+import { alterInitial } from "./initial-packet-fixture.ts";
 import {
+  TLS_BACKENDS,
   allModes,
   createTestCertificates,
   tlsModes,
@@ -17,6 +20,7 @@ const certificates = await createTestCertificates();
 const MODES = allModes(certificates);
 /** `PATINA_QUIC_HANDSHAKES=100000` uses about 8 s of CPU time. */
 const HANDSHAKES = roundsOf("PATINA_QUIC_HANDSHAKES", { usual: 3_000, full: 10_000 });
+const HELLOS = roundsOf("PATINA_QUIC_HELLOS", { usual: 300, full: 3_000 });
 const DATAGRAMS = IS_FULL ? 50_000 : 20_000;
 
 test.each(MODES)(
@@ -70,6 +74,36 @@ test.each(tlsModes(certificates))(
     expect(stats.handshakesAccepted).toBe(1);
     expect(left.events.edges.filter(({ state }) => state === "down")).toEqual([]);
     expect(process.memoryUsage().rss - before).toBeLessThan(128 * 1024 * 1024);
+  },
+);
+
+test.each(tlsModes(certificates))(
+  "altered ClientHellos in valid packets leave no connection behind, %s",
+  async (_, { backend }) => {
+    // With the default backend, quiche receives each packet first and passes some to ngtcp2.
+    const own = { certificates, backend: backend === "quiche" ? "auto" : backend } as const;
+    await using right = await openEndpoint({ ...own, connectTimeoutMs: 200 });
+    await using attacker = await openSocket();
+    await using origin = await openEndpoint({ certificates, backend: TLS_BACKENDS.at(-1) });
+    origin.transport.sendDatagram(attacker.address, Buffer.of(0));
+    const hello = await attacker.next();
+    const changes = fc.array(fc.tuple(fc.nat(400), fc.nat(255)), { minLength: 1, maxLength: 3 });
+    const { stats } = right.transport;
+    for (const [at, some] of fc.sample(changes, { numRuns: HELLOS, seed: 9 }).entries()) {
+      const id = Buffer.alloc(8);
+      id.writeUInt32BE(at);
+      const alter = (frames: Buffer): void => {
+        for (const [offset, value] of some) frames[offset] = value;
+      };
+      attacker.send(alterInitial(hello, id, alter), right);
+      await everyTurn(() => stats.packetsReceived > at);
+    }
+    await everyTurn(() => right.transport.connectionCount === 0);
+    expect(stats.handshakesFailed + stats.connectionsRefused).toBe(HELLOS);
+    // Only a packet that decrypts reaches TLS, and can cause this alert.
+    expect(right.events.refusals.some(({ reason }) => reason.includes("TLS alert 50"))).toBe(true);
+    while (!(await origin.transport.sendUni(right.transport.local, [Buffer.of(1)])))
+      await sleep(10);
   },
 );
 
@@ -191,6 +225,7 @@ function createFirstPackets(): () => Buffer {
 }
 
 interface RawSocket extends AsyncDisposable {
+  readonly address: string;
   send(packet: Buffer, target: Endpoint): void;
   next(): Promise<Buffer>;
 }
@@ -200,6 +235,7 @@ async function openSocket(): Promise<RawSocket> {
   const received: Buffer[] = [];
   socket.on("message", (packet) => received.push(packet));
   return {
+    address: `127.0.0.1:${socket.address().port}`,
     send: (packet, target) => socket.send(packet, portOf(target), "127.0.0.1"),
     async next() {
       await everyTurn(() => received.length > 0);

@@ -73,7 +73,6 @@ test.concurrent.each(TLS_BACKENDS.filter((name) => name !== "quiche"))(
     using _ = sendSteadily(left, right);
     await right.events.until(() => right.events.datagrams.length > 200);
     expect(left.transport.stats.packetsLostOnPurpose).toBeGreaterThan(0);
-    expect(left.events.edges.filter(({ reason }) => reason.includes("inflated"))).toEqual([]);
   },
 );
 

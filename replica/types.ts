@@ -360,5 +360,7 @@ export interface ExplainedRequest {
   readonly scheme: string;
   readonly target: string;
   readonly clientAddress: string;
+  /** The edge's address to which the client has connected. */
+  readonly localAddress?: string;
   readonly headers: readonly (readonly [string, string])[];
 }

@@ -233,7 +233,8 @@ export class DataPlane {
     if (engine.sockets.name !== "native") {
       throw new PatinaError("LISTEN_FAILED", "it needs the sockets addon, which is not in use");
     }
-    await this.#http3?.start({ ...https, ...socket, engine, acceptor, log, metrics }, steer);
+    const port = this.#listeners[1]?.address.port ?? 0;
+    await this.#http3?.start({ ...https, ...socket, port, engine, acceptor, log, metrics }, steer);
   }
 
   /** Applies an update from another thread. */

@@ -44,6 +44,7 @@ import { LastInstances } from "../sockets/last-instances.ts";
 import type { ConnectionSink, ListenerEngine, ListenerFacts } from "../listeners/types.ts";
 import { TcpConnection, type TcpConnectionOptions } from "../tcp/tcp-connection.ts";
 import { TcpMetrics } from "../tcp/tcp-metrics.ts";
+import { endsOfProxyHeader } from "../tcp/core/proxy-header.ts";
 import { readTunnelRequest } from "../tcp/tunnel-request.ts";
 import type { Deadlines } from "../sockets/core/deadlines.ts";
 import type { EngineConfig } from "./engine-config.ts";
@@ -198,6 +199,8 @@ export class Engine implements ListenerEngine {
     const take = (socket: ClientSocket, client?: NamedClient, tls?: ClientTls): void => {
       observer.connectionOpened();
       const facts = clientFacts(share, socket, client, tls);
+      if (client?.header !== undefined)
+        facts.peer.local = endsOfProxyHeader(client.header).destination;
       const connection =
         socket.alpnProtocol === "h2"
           ? new ClientSession(share, http2, { socket, client: facts, isNew: true })

@@ -13,6 +13,7 @@ import type {
 import { DIRECTORY_SETTINGS } from "../../routing/directory/directory-settings.ts";
 import { AUTOSTART_SETTINGS } from "../../routing/autostart/autostart-settings.ts";
 import type { RateTable } from "../../routing/rates/rate-table.ts";
+import type { UpstreamOverrides } from "../../routing/rules/rule-effects.ts";
 import { appRouteOf } from "../../routing/table/app-routes.ts";
 import type { StoredSettings } from "../../routing/types.ts";
 import type { AttemptRequest } from "../upstream/attempt-request.ts";
@@ -72,6 +73,10 @@ export interface AppPolicy
   readonly startsMachines: boolean;
   /** Undefined leaves the decision to the edge's config. */
   readonly hasVia: boolean | undefined;
+  /** The `Host` for machines, or "" for the client's. */
+  readonly upstreamHost: string;
+  /** The app's own policy if a routing rule has overridden parts of it, and otherwise null. */
+  readonly original: AppPolicy | null;
 }
 
 /** The filters of an engine, and what they are configured with. */
@@ -181,7 +186,7 @@ export class AppPolicies implements FilterThread {
       const filters = definitions.some((one) => one.deniesTcp?.(settings))
         ? [DENY_TCP]
         : definitions.flatMap((one) => (one.filtersTcp && one.compile(settings, this)) ?? []);
-      return { ...policy, filters: new FilterChain(filters) };
+      return { ...policy, filters: new FilterChain(filters), upstreamHost: "" };
     });
   }
 
@@ -219,15 +224,16 @@ export class AppPolicies implements FilterThread {
     const settings: EngineSettings = all;
     const defaultShare = (appDefaults as EngineSettings).queue_share ?? sizes.queueShare;
     const longRow = longRowOf(column);
+    const chain = new FilterChain(
+      filters.definitions.flatMap((one) => one.compile(all, this, source) ?? []),
+    );
     return {
       longRoute: longRow === "" ? "" : appRouteOf(longRow),
       settings,
       ownSettings: own,
       brokenRules,
       guardedRules: guardedRulesOf(column),
-      filters: new FilterChain(
-        filters.definitions.flatMap((one) => one.compile(all, this, source) ?? []),
-      ),
+      filters: chain,
       responseHeadMs: settings.response_timeout_ms ?? times.responseHeadMs,
       stalledBodyMs: settings.body_timeout_ms ?? times.stalledBodyMs,
       tunnelIdleMs: settings.tunnel_idle_timeout_ms ?? times.tunnelIdleMs,
@@ -244,8 +250,21 @@ export class AppPolicies implements FilterThread {
       bufferBytesMax: settings.buffer_bytes_max ?? 0,
       limitsConnections: settings.limit_by === "connections",
       hasVia: settings.via,
+      upstreamHost: chain.upstreamHost,
+      original: null,
     };
   }
+}
+
+/** Returns the policy for one request whose routing rule has its own `Host` or timeouts. */
+export function withOverrides(policy: AppPolicy, overrides: UpstreamOverrides): AppPolicy {
+  return {
+    ...policy,
+    responseHeadMs: overrides.responseMs || policy.responseHeadMs,
+    stalledBodyMs: overrides.bodyMs || policy.stalledBodyMs,
+    upstreamHost: overrides.host || policy.upstreamHost,
+    original: policy.original ?? policy,
+  };
 }
 
 /** Returns whether `policy` has every guarded access rule that `other` has. */

@@ -16,7 +16,8 @@ import type { PeerBlock } from "../http/core/forwarding-lines.ts";
 import type { ProxyError } from "../http/proxy-error.ts";
 import type { CaBundle } from "../sockets/core/client-tls.ts";
 import type { ProxyErrorCode } from "./errors.ts";
-import type { RequestFacts } from "../../routing/rules/rule-request.ts";
+import type { UpstreamOverrides } from "../../routing/rules/rule-effects.ts";
+import type { Arrival, RequestFacts } from "../../routing/rules/rule-request.ts";
 
 /**
  * The hook result that passes the request or response to the next filter. Other results come from
@@ -164,6 +165,10 @@ export interface RequestView extends HeadView {
   readonly clientAddress: string;
   /** The client's scheme in lower case, or "" if a trusted proxy has not named it. */
   readonly scheme: string;
+  /** The client's scheme and this edge's end of the connection. See `RequestFacts`. */
+  readonly arrival: Arrival | null | undefined;
+  /** The `Host` that machines receive, or "" for the client's. */
+  readonly upstreamHost: string;
   /** The app that the request is routed to, or "" if there is none. */
   readonly app: string;
   /** The app that owns the request's hostname. It differs from `app` only after a reroute. */
@@ -199,6 +204,10 @@ export interface RequestView extends HeadView {
   isAuthenticated: boolean;
   /** Restricts the choice of an upstream. Each route starts without restrictions. */
   steering: Steering;
+  /** Replaces the app's `Host` and timeouts on this route. */
+  overrideUpstream(overrides: UpstreamOverrides): void;
+  /** Returns the names of the headers that have been removed or pinned so far. */
+  editedNames(): string[];
   /** Limits the time for finding a machine on this route and connecting to it. */
   limitConnectTime(ms: number): void;
   /**

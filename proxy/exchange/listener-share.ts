@@ -73,7 +73,7 @@ export interface ClientFacts {
  */
 export function clientFacts(
   share: ListenerShare,
-  socket: Pick<ClientSocket, "remoteAddress">,
+  socket: Pick<ClientSocket, "remoteAddress" | "placeOf">,
   client: NamedClient | undefined,
   tls?: ClientTls,
 ): ClientFacts {
@@ -92,6 +92,7 @@ export function clientFacts(
       writesForwarded: forwarding.writesForwarded,
       isAdmitted: false,
       tls,
+      local: socket,
     },
   };
 }

@@ -40,7 +40,9 @@ function isSecretKey(key: string): boolean {
 }
 
 const SECRET_KEYS: ReadonlySet<string> = new Set(
-  "basicauth requestheaders responseheaders errorpages headers cookies query body".split(" "),
+  "basicauth requestheaders responseheaders addrequestheaders addresponseheaders errorpages headers cookies query body".split(
+    " ",
+  ),
 );
 /** No valid setting is nested this deeply, but SQL can store any JSON. */
 const DEPTH_MAX = 8;

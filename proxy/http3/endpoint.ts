@@ -8,6 +8,7 @@ import type { EndpointCalls } from "./binding.ts";
 export interface Endpoint extends Pick<ArrivalRules, "admission" | "isBlocked"> {
   readonly calls: EndpointCalls;
   readonly sink: ConnectionSink;
+  readonly port: number;
   readonly acceptor: TlsAcceptor;
   readonly requests: MetricCounter;
   readonly migrations: MetricCounter;

@@ -62,7 +62,11 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
     this.id = id;
     this.share = share;
     this.tools = tools;
-    this.peer = { ...clientFacts(share, { remoteAddress: remote }, undefined).peer, isHttp3: true };
+    this.peer = {
+      ...clientFacts(share, { remoteAddress: remote }, undefined).peer,
+      isHttp3: true,
+      local: { host: local, port: endpoint.port },
+    };
     this.session = new Http3Session(endpoint, this);
     this.#endpoint = endpoint;
     this.#slots = slots;

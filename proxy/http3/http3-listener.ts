@@ -21,6 +21,8 @@ export interface Http3ListenerOptions extends Pick<
   readonly binding: Http3Binding;
   /** A bound UDP socket. The listener uses a duplicate, and leaves this descriptor open. */
   readonly fd: number;
+  /** The number of the local port, which is also that of the HTTPS listener. */
+  readonly port: number;
   /** The first byte of every connection ID. Listeners that share a secret must not share this byte. */
   readonly steeringByte: number;
   /** 32 bytes from which stateless reset tokens and Retry tokens are derived. */
@@ -68,6 +70,7 @@ export class Http3Listener {
     this.#endpoint = {
       calls: this.#openEndpoint(options, sink),
       sink,
+      port: options.port,
       acceptor,
       admission,
       isBlocked,

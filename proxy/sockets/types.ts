@@ -252,11 +252,12 @@ export interface ClientSocket {
   readonly destroyed: boolean;
   readonly writableLength: number;
   readonly writableNeedDrain: boolean;
-  /** This member and the next three are not part of `net.Socket`. See `HandleSocket`. */
+  /** This member and the next four are not part of `net.Socket`. See `HandleSocket`. */
   readonly idleHandle?: SocketHandle | null;
   writeLast?(bytes: Uint8Array): boolean;
   writePair?(first: Uint8Array, second: Buffer): boolean | null;
   acknowledge?(): void;
+  placeOf?(side: "local" | "remote"): Place | undefined;
   write(bytes: Uint8Array, whenWritten?: () => void): boolean;
   cork(): void;
   uncork(): void;

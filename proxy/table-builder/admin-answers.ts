@@ -17,6 +17,7 @@ import {
   type SteeredExplanation,
   withSettings,
 } from "./settings-view.ts";
+import { hostRulesIn } from "../../routing/rules/rule-settings.ts";
 import { explainDestination, planRequest } from "./request-explanation.ts";
 
 interface RouteLine {
@@ -102,7 +103,8 @@ function claimsOf(
   const { stored, rules } = APP_SETTINGS.decodeColumn(
     settingsColumnOf(table, longRowOf(own)) || own,
   );
-  return { hostnameApp: null, settingNames: [...Object.keys(stored ?? {}), ...rules] };
+  const inRules = hostRulesIn(stored).length > 0 ? ["upstream_host"] : [];
+  return { hostnameApp: null, settingNames: [...Object.keys(stored ?? {}), ...rules, ...inRules] };
 }
 
 /** Returns the app that would lose requests to a new hostname. Another app's catch-all owns no name. */

@@ -8,6 +8,7 @@ import { admitsVersion } from "../../routing/pick/steering.ts";
 import type { RoutingTable } from "../../routing/routing-table.ts";
 import { AppRules, type RuleOutcome, UNCHANGED } from "../../routing/rules/app-rules.ts";
 import { mayRoute } from "../../routing/rules/app-consent.ts";
+import { changeRequest, describeEffects } from "../../routing/rules/rule-effects.ts";
 import {
   headerKeyOf,
   pathOf,
@@ -19,6 +20,7 @@ import { appRouteOf } from "../../routing/table/app-routes.ts";
 import type { Explanation } from "../../routing/types.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import { APP_SETTINGS, describeFilters, inspectFilters } from "../filters/settings.ts";
+import { clientAddress } from "../sockets/core/client-address.ts";
 import { settingsColumnOf, storedSettingsOf } from "./settings-view.ts";
 
 export interface RequestPlan {
@@ -65,24 +67,28 @@ export function planRequest(
   }
   const visited = new Set([hostApp]);
   const expand = (from: PlannedDestination, split: Split): PlannedDestination[] =>
-    split.destinations.map((one) => {
-      const app = one.app || from.app;
-      const service = one.service || from.service;
-      const isForbidden = !mayRoute(from.app, { app, service }, { settingsOf, ownSettingsOf });
-      if (!isForbidden) visited.add(app);
-      const { version, excludedVersions } = one;
-      return {
-        app,
-        service,
-        version,
-        excludedVersions,
-        share: from.share * one.share,
-        isForbidden,
-      };
-    });
+    split.destinations
+      .filter(({ respond }) => respond === undefined)
+      .map((one) => {
+        const app = one.app || from.app;
+        const service = one.service || from.service;
+        const isForbidden = !mayRoute(from.app, { app, service }, { settingsOf, ownSettingsOf });
+        if (!isForbidden) visited.add(app);
+        const { version, excludedVersions } = one;
+        return {
+          app,
+          service,
+          version,
+          excludedVersions,
+          share: from.share * one.share,
+          isForbidden,
+        };
+      });
   const { routes = [] } = settingsOf(hostApp);
   const parsed = new RuleRequest(facts);
-  const outcome = routes.length === 0 ? UNCHANGED : new AppRules(routes).apply(parsed);
+  const outcome = routes.length === 0 ? UNCHANGED : outcomeOf(new AppRules(routes), parsed);
+  const changes = outcome.kind === "forward" ? outcome.effects?.request : null;
+  const changed = changes ? changeRequest(facts, changes) : parsed;
   const byRule =
     outcome.kind !== "forward" ? [] : outcome.split ? expand(start, outcome.split) : [start];
   const destinations = byRule.flatMap((one) => {
@@ -93,7 +99,11 @@ export function planRequest(
   const target = (outcome.kind === "forward" && outcome.target) || facts.target;
   const blockOf = (app: string): RequestPlan["filters"] => {
     if (app === hostApp) return [];
-    const guarded = new AppRules(settingsOf(app).routes ?? []).guard(parsed, pathOf(target), "app");
+    const guarded = new AppRules(settingsOf(app).routes ?? []).guard(
+      changed,
+      pathOf(target),
+      "app",
+    );
     const response = responseOf(guarded);
     return response
       ? [{ app, name: "routing rules", effect: `respond with ${response.status}` }]
@@ -108,6 +118,11 @@ export function planRequest(
       ...blockList,
       ...[...visited].flatMap((app) => [
         ...describeFilters(settingsOf(app), facts).map((filter) => ({ app, ...filter })),
+        ...(app === hostApp ? effectsOf(outcome) : []).map((effect) => ({
+          app,
+          name: "routing rules",
+          effect,
+        })),
         ...blockOf(app),
       ]),
     ],
@@ -144,6 +159,23 @@ export function explainDestination(
   return { ...all, host, candidates, excluded };
 }
 
+/** Treats a split as a fixed response if that is its only share. */
+function outcomeOf(rules: AppRules, request: RuleRequest): RuleOutcome {
+  const outcome = rules.apply(request);
+  if (outcome.kind !== "forward") return outcome;
+  const [first, second] = outcome.split?.destinations ?? [];
+  if (first?.respond === undefined || second !== undefined) return outcome;
+  return { kind: "respond", rule: outcome.rule, ...rules.responseOf(outcome.rule, first.respond) };
+}
+
+function effectsOf(outcome: RuleOutcome): string[] {
+  if (outcome.kind !== "forward") return [];
+  const fixed = (outcome.split?.destinations ?? []).flatMap(({ respond, share }) =>
+    respond ? `responds to ${Number((share * 100).toFixed(2))}% with ${respond.status ?? 200}` : [],
+  );
+  return [...(outcome.effects ? describeEffects(outcome.effects) : []), ...fixed];
+}
+
 function isBlocked(table: RoutingTable, address: string): boolean {
   if (address === "") return false;
   return BLOCK_LIST_ROWS.some((id) => {
@@ -153,8 +185,11 @@ function isBlocked(table: RoutingTable, address: string): boolean {
 }
 
 function factsOf(host: string, request: ExplainedRequest): RequestFacts {
+  const scheme = request.scheme === "http" ? "http" : "https";
+  const port = Number(/:(\d+)$/.exec(host)?.[1] ?? (scheme === "http" ? 80 : 443));
   return {
     ...request,
+    arrival: { scheme, port, address: clientAddress(request.localAddress ?? "") },
     host: host.toLowerCase().replace(/:\d*$/, ""),
     allHeaders: () => request.headers,
     headerValues: (name) =>

@@ -231,9 +231,16 @@ function edgeRequest(value: unknown): AdminRequest | null {
 }
 
 function isExplainedRequest(value: unknown): value is ExplainedRequest {
-  const { method, scheme, target, clientAddress, headers } = (value ?? {}) as ExplainedRequest;
+  const {
+    method,
+    scheme,
+    target,
+    clientAddress,
+    localAddress = "",
+    headers,
+  } = (value ?? {}) as ExplainedRequest;
   if (!Array.isArray(headers) || !headers.every((one) => Array.isArray(one))) return false;
-  const texts = [method, scheme, target, clientAddress, ...headers.flat()];
+  const texts = [method, scheme, target, clientAddress, localAddress, ...headers.flat()];
   return texts.every((text) => typeof text === "string") && target.startsWith("/");
 }
 

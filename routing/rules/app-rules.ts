@@ -16,8 +16,9 @@ import {
   RuleSearch,
   scoreOf,
 } from "./rule-index.ts";
+import { changeHeaders, effectsOf, responseChangesOf, type RuleEffects } from "./rule-effects.ts";
 import type { RuleRequest } from "./rule-request.ts";
-import type { Rule } from "./rule-settings.ts";
+import type { FixedResponse, Rule } from "./rule-settings.ts";
 import { Split } from "./split.ts";
 
 /** `rule` is the position of the rule that has matched, or -1 if none has. */
@@ -31,6 +32,8 @@ export type RuleOutcome =
       readonly target: string;
       readonly split: Split | null;
       readonly rewrite: PrefixRewrite | null;
+      /** If this is set, `split` is set too. */
+      readonly effects: RuleEffects | null;
     };
 
 interface RuleResponse {
@@ -45,6 +48,12 @@ export interface PrefixRewrite {
   readonly to: string;
 }
 
+/** The parts of an outcome that depend only on a rule that forwards requests. */
+interface Forwarding {
+  readonly split: Split | null;
+  readonly effects: RuleEffects | null;
+}
+
 /** The entry that decides about a request, and whether the path can be forwarded as it was written. */
 interface Selection {
   readonly entry: Entry | null;
@@ -56,8 +65,9 @@ export class AppRules {
   readonly hasRewrites: boolean;
   readonly #index: RuleIndex;
   /** These two are filled on first use, which keeps compiling cheap. */
-  readonly #splits = new Map<Rule, Split>();
-  readonly #responses = new Map<Rule, RuleResponse>();
+  readonly #forwardings = new Map<Rule, Forwarding>();
+  readonly #responses = new Map<FixedResponse, RuleResponse>();
+  readonly #rules: readonly Rule[];
 
   /** Compiles each list of rules once, however many filters use it. */
   static of(rules: readonly Rule[]): AppRules {
@@ -65,9 +75,11 @@ export class AppRules {
   }
 
   constructor(rules: readonly Rule[]) {
+    this.#rules = rules;
     this.#index = new RuleIndex(rules);
     this.hasRewrites = rules.some(
-      (rule) => rule.redirect === undefined && replacementOf(rule) !== undefined,
+      (rule) =>
+        rule.redirect === undefined && (rule.replace_path ?? replacementOf(rule)) !== undefined,
     );
   }
 
@@ -89,6 +101,13 @@ export class AppRules {
     return this.#index.hasBlockingRule ? this.#outcomeOf(request, path, entrance) : UNCHANGED;
   }
 
+  /** Returns a fixed response of the rule at `index`, or of a share of its split. */
+  responseOf(index: number, respond: FixedResponse): RuleResponse {
+    return this.#responses.getOrInsertComputed(respond, () =>
+      fixedResponse(this.#rules[index] as Rule, respond),
+    );
+  }
+
   #outcomeOf(request: RuleRequest, written: string, entrance: Entrance): RuleOutcome {
     // `OPTIONS *` refers to the server, and has no path.
     if (written === "*") return UNCHANGED;
@@ -103,8 +122,8 @@ export class AppRules {
     const rewrite = acting === null ? null : rewriteOf(acting);
     const newPath = rewritten(path, acting) ?? (keepsPath ? written : path.forwarded);
     const target = newPath === written ? "" : newPath + request.search;
-    const split = acting === null ? null : this.#splitOf(acting.rule);
-    return { kind: "forward", rule: acting?.index ?? -1, target, split, rewrite };
+    const { split, effects } = acting === null ? NO_FORWARDING : this.#forwardingOf(acting);
+    return { kind: "forward", rule: acting?.index ?? -1, target, split, rewrite, effects };
   }
 
   /** Returns null if a server could read the path as one for which the rules decide differently. */
@@ -130,20 +149,26 @@ export class AppRules {
 
   #respond(entry: Entry, request: RuleRequest, path: NormalPath): RuleOutcome {
     const { index, rule } = entry;
-    if (rule.redirect === undefined) {
-      const response = this.#responses.getOrInsertComputed(rule, fixedResponse);
-      return { kind: "respond", rule: index, ...response };
-    }
+    if (rule.redirect === undefined)
+      return {
+        kind: "respond",
+        rule: index,
+        ...this.responseOf(index, rule.respond as FixedResponse),
+      };
     const { status = 302, path: fixed } = rule.redirect;
     const newPath = fixed ?? rewritten(path, entry) ?? path.forwarded;
     const location = originOf(rule.redirect, request) + newPath + request.search;
-    return { kind: "respond", rule: index, status, lines: [`location: ${location}`], body: EMPTY };
+    const lines = linesOf(rule, [["location", location]]);
+    return { kind: "respond", rule: index, status, lines, body: EMPTY };
   }
 
-  #splitOf(rule: Rule): Split | null {
-    const { to } = rule;
-    if (to === undefined) return null;
-    return this.#splits.getOrInsertComputed(rule, () => new Split({ ...rule, to }));
+  #forwardingOf({ rule, index }: Entry): Forwarding {
+    return this.#forwardings.getOrInsertComputed(rule, () => {
+      const effects = effectsOf(rule, index);
+      // A request that has a destination is not matched again, so the effects apply only once.
+      const { to = effects === null ? undefined : [{}] } = rule;
+      return { split: to === undefined ? null : new Split({ ...rule, to }), effects };
+    });
   }
 }
 
@@ -167,16 +192,27 @@ function rewriteOf({ rule, path }: Entry): PrefixRewrite | null {
 function rewritten(path: NormalPath, entry: Entry | null): string | undefined {
   if (entry === null) return undefined;
   const prefix = replacementOf(entry.rule);
-  return prefix === undefined ? undefined : replacePrefix(path, entry.segments, prefix);
+  return prefix === undefined
+    ? entry.rule.replace_path
+    : replacePrefix(path, entry.segments, prefix);
 }
 
-function fixedResponse({ respond }: Rule): RuleResponse {
-  const { status = 200, headers, body = "" } = respond ?? {};
+function fixedResponse(
+  rule: Rule,
+  { status = 200, headers, body = "" }: FixedResponse,
+): RuleResponse {
   const all = { "content-type": body === "" ? null : "text/plain; charset=utf-8", ...headers };
-  const lines = Object.entries(all).flatMap(([name, value]) =>
-    value === null ? [] : `${name}: ${value}`,
+  const own = Object.entries(all).filter(
+    (header): header is [string, string] => header[1] !== null,
   );
-  return { status, lines, body: new TextEncoder().encode(body) };
+  return { status, lines: linesOf(rule, own), body: new TextEncoder().encode(body) };
+}
+
+function linesOf(rule: Rule, own: readonly (readonly [string, string])[]): string[] {
+  const changes = responseChangesOf(rule);
+  return (changes === null ? own : changeHeaders(own, changes)).map(
+    ([name, value]) => `${name}: ${value}`,
+  );
 }
 
 export const UNCHANGED: RuleOutcome = {
@@ -185,7 +221,9 @@ export const UNCHANGED: RuleOutcome = {
   target: "",
   split: null,
   rewrite: null,
+  effects: null,
 };
+const NO_FORWARDING: Forwarding = { split: null, effects: null };
 const AMBIGUOUS: RuleOutcome = { kind: "ambiguous-path" };
 const COMPILED = new WeakMap<readonly Rule[], AppRules>();
 const EMPTY = new Uint8Array(0);

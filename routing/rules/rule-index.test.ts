@@ -116,6 +116,7 @@ function requestOf(target: string, headers: Values = {}): RuleRequest {
 
 function factsOf(target: string, headers: Values): Required<RequestFacts> {
   return {
+    arrival: undefined,
     method: "GET",
     host: "a.test",
     target,

@@ -4,10 +4,11 @@
  * Customers write these rules and share the thread that evaluates them. The index therefore has at most one
  * entry per `match`, and a request checks each entry at most once, however many readings its path has.
  */
+import { DEEP_LABELS_MAX, DEEP_PREFIX } from "#base/net/hostname-patterns.ts";
 import { type PathNode, PathTree } from "./path-tree.ts";
 import { isAtDestination, replacementOf } from "./redirects.ts";
 import { isWithin, keyOf, withoutTrailingSlash } from "./request-path.ts";
-import type { RuleRequest } from "./rule-request.ts";
+import type { Arrival, RuleRequest } from "./rule-request.ts";
 import type { Rule, RuleMatch } from "./rule-settings.ts";
 import { HOLDS, ValueConditions } from "./value-conditions.ts";
 
@@ -25,6 +26,8 @@ export interface Entry {
   /** The rule redirects to a path that this entry can match again. */
   readonly mayLoop: boolean;
   readonly hostnames: ReadonlySet<string> | null;
+  /** The rule's deep wildcards without their asterisks, the longest first. */
+  readonly domains: readonly string[];
   readonly methods: readonly string[] | undefined;
   readonly conditions: readonly number[];
   readonly readsHeaders: boolean;
@@ -67,7 +70,7 @@ export class RuleIndex {
     let hasBlockingRule = false;
     for (const [index, rule] of rules.entries()) {
       const hostnames = rule.hostnames === undefined ? null : new Set(rule.hostnames);
-      const owner = { index, rule, hostnames };
+      const owner = { index, rule, hostnames, domains: domainsOf(rule) };
       for (const match of rule.match ?? [{}]) {
         const key = keyOfMatch(match);
         const entry = this.#entryOf(owner, match, key);
@@ -82,7 +85,7 @@ export class RuleIndex {
   }
 
   #entryOf(
-    { index, rule, hostnames }: Pick<Entry, "index" | "rule" | "hostnames">,
+    { index, rule, hostnames, domains }: Pick<Entry, "index" | "rule" | "hostnames" | "domains">,
     match: RuleMatch,
     key: string,
   ): Entry {
@@ -96,6 +99,7 @@ export class RuleIndex {
     let score = Number(match.path !== undefined) * KEY_LENGTHS + key.length;
     score = score * 2 + Number(match.method !== undefined);
     score = (score * COUNTS + conditions.length - parameters) * COUNTS + parameters;
+    score = score * 2 + Number(rule.listeners !== undefined);
     return {
       index,
       rule,
@@ -104,6 +108,7 @@ export class RuleIndex {
       isBlocking,
       mayLoop: redirect !== undefined && isWithin(replacement ?? path, path),
       hostnames,
+      domains,
       // Most frameworks pass HEAD to the handler for GET, so it must not lead around a block.
       methods:
         isBlocking && match.method?.includes("GET") ? [...match.method, "HEAD"] : match.method,
@@ -121,6 +126,7 @@ export class RuleSearch {
   readonly #path: string;
   readonly #entrance: Entrance;
   #wildcard: string | null = null;
+  #arrival: Arrival | null | undefined;
   #holds: Uint8Array | null = null;
   #winnersByList: Map<readonly Entry[], Winners> | null = null;
 
@@ -161,7 +167,11 @@ export class RuleSearch {
     let hostKind = 0;
     for (const entry of entries) {
       // The entries of one rule are adjacent.
-      if (entry.index !== index) hostKind = this.#hostKindOf(entry);
+      if (entry.index !== index)
+        hostKind =
+          entry.rule.listeners === undefined || this.#hasListener(entry)
+            ? this.#hostKindOf(entry)
+            : -1;
       index = entry.index;
       const score = hostKind * SCORES + entry.score;
       if (hostKind < 0 || !canWin(winners, entry, score)) continue;
@@ -177,14 +187,32 @@ export class RuleSearch {
     return winners;
   }
 
-  /** Returns 2 for an exact hostname, 1 for a wildcard, 0 for a rule without hostnames, and otherwise -1. */
-  #hostKindOf({ hostnames }: Entry): number {
+  /**
+   * Returns -1 if the hostnames do not match. Otherwise the result grows from a rule without hostnames,
+   * through deep wildcards by their number of labels, to a wildcard and an exact hostname.
+   */
+  #hostKindOf({ hostnames, domains }: Entry): number {
     if (hostnames === null) return 0;
     const { host } = this.#request;
     // As in the routing table, a wildcard stands for one label.
     this.#wildcard ??= `*${host.slice(host.indexOf("."))}`;
-    if (hostnames.has(host)) return 2;
-    return hostnames.has(this.#wildcard) ? 1 : -1;
+    if (hostnames.has(host)) return DEEP_LABELS_MAX + 2;
+    if (hostnames.has(this.#wildcard)) return DEEP_LABELS_MAX + 1;
+    for (const domain of domains) if (host.endsWith(domain)) return domain.split(".").length - 1;
+    return -1;
+  }
+
+  #hasListener({ rule, isBlocking }: Entry): boolean {
+    // Only the first edge knows the client's connection, and it has decided to forward the request.
+    if (this.#entrance === "gateway") return !isBlocking;
+    const arrival = (this.#arrival ??= this.#request.facts.arrival);
+    if (!arrival) return arrival === null && isBlocking;
+    for (const { scheme, port, address } of rule.listeners ?? []) {
+      const isSamePlace =
+        (port ?? arrival.port) === arrival.port && (address ?? arrival.address) === arrival.address;
+      if (isSamePlace && (scheme ?? arrival.scheme) === arrival.scheme) return true;
+    }
+    return false;
   }
 
   #evaluate({ conditions, readsHeaders, isBlocking }: Entry): number {
@@ -205,6 +233,12 @@ export class RuleSearch {
   }
 }
 
+function domainsOf({ hostnames }: Rule): readonly string[] {
+  const deep = hostnames?.filter((name) => name.startsWith(DEEP_PREFIX)) ?? NO_DOMAINS;
+  if (deep.length === 0) return NO_DOMAINS;
+  return deep.map((name) => name.slice(2)).toSorted((one, other) => other.length - one.length);
+}
+
 function keyOfMatch({ path, path_prefix: prefix = "" }: RuleMatch): string {
   return path === undefined ? withoutTrailingSlash(keyOf(prefix)) : keyOf(path);
 }
@@ -218,7 +252,8 @@ function shadows(earlier: Entry | undefined, entry: Entry): boolean {
     earlier.score >= entry.score &&
     earlier.isBlocking === entry.isBlocking &&
     (earlier.rule === entry.rule ||
-      (earlier.hostnames ?? entry.hostnames ?? earlier.rule.redirect) === undefined)
+      (earlier.hostnames ?? entry.hostnames ?? earlier.rule.redirect ?? earlier.rule.listeners) ===
+        undefined)
   );
 }
 
@@ -242,8 +277,9 @@ function noWinners(): Winners {
   return { usual: null, strictest: null, blocking: null };
 }
 
+const NO_DOMAINS: readonly string[] = [];
 /** Each digit of a score has a base above the largest value that `rule-settings.ts` allows. */
 const KEY_LENGTHS = 4_096;
 const COUNTS = 64;
 const POSITIONS = 8_192;
-const SCORES = 2 * KEY_LENGTHS * 2 * COUNTS * COUNTS * POSITIONS;
+const SCORES = 2 * KEY_LENGTHS * 2 * COUNTS * COUNTS * 2 * POSITIONS;

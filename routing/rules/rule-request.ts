@@ -9,9 +9,18 @@ export interface RequestFacts {
   readonly target: string;
   readonly scheme: string;
   readonly clientAddress: string;
+  /** Null if the connection has closed too early to find out. If it is absent, no listener matches. */
+  readonly arrival?: Arrival | null | undefined;
   headerValues(name: string): string[];
   /** Returns every header with its lower-case name. It makes looking up many names cheaper. */
   allHeaders?(): readonly (readonly [name: string, value: string])[];
+}
+
+/** The scheme that a client has used, and the IP address and port to which it has connected. */
+export interface Arrival {
+  readonly scheme: "http" | "https";
+  readonly address: string;
+  readonly port: number;
 }
 
 /** The parts of a request that have named values, as a rule's `match` calls them. */
@@ -112,6 +121,11 @@ export function ruleRequestOf(request: StatefulRequest): RuleRequest {
   let parsed = request.get(SHARED);
   if (parsed === undefined) request.set(SHARED, (parsed = new RuleRequest(request)));
   return parsed;
+}
+
+/** Replaces the instance that `ruleRequestOf` returns. */
+export function replaceRuleRequest(request: StatefulRequest, parsed: RuleRequest): void {
+  request.set(SHARED, parsed);
 }
 
 export function pathOf(target: string): string {

@@ -1,11 +1,21 @@
 /** Validates the app settings `routes` and `split`. See docs/guides/routing-rules.md. */
+import { isUsablePattern } from "#base/net/hostname-patterns.ts";
+import { addressText, ipv4Bytes, ipv6Bytes } from "#base/net/ip-address.ts";
 import { fields, listOf, mapOf, textLike, id } from "#base/settings/setting-shapes.ts";
-import { flag, headers, oneOf, type ValueReader } from "#base/settings/setting-values.ts";
+import {
+  duration,
+  flag,
+  headers,
+  isObject,
+  oneOf,
+  type ValueReader,
+} from "#base/settings/setting-values.ts";
 import { normalizeRulePath } from "./request-path.ts";
+import { headerKeyOf } from "./rule-request.ts";
 
 const TOKEN = /^[\w!#$%&'*+.^`|~-]{1,64}$/;
 const lower = (text: string): string => text.trim().toLowerCase();
-const hostname = (pattern: RegExp, allowed: string): ValueReader<string> =>
+const hostname = (pattern: Pick<RegExp, "test">, allowed: string): ValueReader<string> =>
   textLike(pattern, allowed, (text) => lower(text).replace(/\.$/, ""));
 const value = textLike(/^[ -~]{0,1024}$/, "up to 1,024 printable ASCII characters");
 
@@ -49,32 +59,21 @@ const match = fields(
   { check: (one) => (one.path === undefined ? null : atMostOne(one, "path", "path_prefix")) },
 );
 
-const destination = fields({
-  app: id,
-  service: id,
-  version: textLike(/^[\w.:+@-]{1,128}$/, "a machine version"),
-  weight: numberIn("a number from 0 to 1000000", (weight) => weight <= 1_000_000),
-});
-
-/** Maximum number of destinations in a split. Each one lists the versions of the others. */
-export const DESTINATIONS_MAX = 16;
-
-const to = listOf(destination, DESTINATIONS_MAX, (all) =>
-  all.some(({ weight }) => weight !== 0) ? null : "at least one destination with a weight above 0",
+const scheme = oneOf("http", "https");
+const port = numberIn("a port", (one) => Number.isInteger(one) && one >= 1 && one <= 65_535);
+const address: ValueReader<string> = {
+  jsonSchema: { type: "string" },
+  allowed: "one IP address of an edge, without a port or prefix length",
+  read(written) {
+    const bytes = typeof written === "string" ? (ipv4Bytes(written) ?? ipv6Bytes(written)) : null;
+    // A connection never has the wildcard address that a listener is bound to.
+    return bytes?.some((byte) => byte !== 0) === true ? addressText(bytes) : undefined;
+  },
+};
+const listener = fields(
+  { scheme, port, address },
+  { check: (one) => (Object.keys(one).length > 0 ? null : "a scheme, a port or an address") },
 );
-const sticky = textLike(
-  /^(?:ip|(?:cookie|header):[\w!#$%&'*+.^`|~-]{1,64})$/,
-  '"ip", "cookie:NAME" or "header:NAME"',
-);
-
-const redirect = fields({
-  scheme: oneOf("http", "https"),
-  host: hostname(/^[a-z0-9_.-]{1,253}$/, "a hostname in ASCII or Punycode"),
-  port: numberIn("a port", (port) => Number.isInteger(port) && port >= 1 && port <= 65_535),
-  path,
-  status: numberIn("301, 302, 303, 307 or 308", (status) => REDIRECTS.includes(status)),
-});
-const REDIRECTS = [301, 302, 303, 307, 308];
 
 const respond = fields(
   {
@@ -88,11 +87,90 @@ const respond = fields(
   },
 );
 
+const destination = fields(
+  {
+    app: id,
+    service: id,
+    version: textLike(/^[\w.:+@-]{1,128}$/, "a machine version"),
+    weight: numberIn("a number from 0 to 1000000", (weight) => weight <= 1_000_000),
+    respond,
+  },
+  {
+    check: (one) =>
+      one.respond !== undefined && (one.app ?? one.service ?? one.version) !== undefined
+        ? "respond only without app, service and version"
+        : null,
+  },
+);
+
+/** Maximum number of destinations in a split. Each one lists the versions of the others. */
+export const DESTINATIONS_MAX = 16;
+
+const to = listOf(destination, DESTINATIONS_MAX, (all) =>
+  all.some(({ weight }) => weight !== 0) ? null : "at least one destination with a weight above 0",
+);
+const sticky = textLike(
+  /^(?:ip|(?:cookie|header):[\w!#$%&'*+.^`|~-]{1,64})$/,
+  '"ip", "cookie:NAME" or "header:NAME"',
+);
+
+const redirect = fields({
+  scheme,
+  host: hostname(/^[a-z0-9_.-]{1,253}$/, "a hostname in ASCII or Punycode"),
+  port,
+  path,
+  status: numberIn("301, 302, 303, 307 or 308", (status) => REDIRECTS.includes(status)),
+});
+const REDIRECTS = [301, 302, 303, 307, 308];
+
+/** Matches a lower-case host with an optional port. */
+export const AUTHORITY = /^(?:[a-z0-9_.-]{1,253}|\[[\da-f:.]{2,45}\])(?::\d{1,5})?$/;
+
+function headersExcept(pattern: RegExp, names: string): typeof headers {
+  return {
+    jsonSchema: headers.jsonSchema,
+    allowed: `${headers.allowed}, and not ${names}`,
+    read(written) {
+      const all = headers.read(written);
+      return Object.keys(all ?? {}).some((name) => pattern.test(headerKeyOf(name)))
+        ? undefined
+        : all;
+    },
+  };
+}
+
+function added(reader: typeof headers): typeof headers {
+  return {
+    jsonSchema: { type: "object", additionalProperties: { type: "string" } },
+    allowed: reader.allowed.replace(", or null to remove it", ""),
+    read: (written) =>
+      [reader.read(written)].find((all) => !Object.values(all ?? {}).includes(null)),
+  };
+}
+
+/** A rule's headers can reach another app, whose machines trust these because no client can send them. */
+const requestHeaders = headersExcept(
+  /^(?:client-cert(?:-chain)?$|fly-|x-request-start$)/,
+  "Client-Cert, Fly-* or X-Request-Start",
+);
+
+const FOR_MACHINES = [
+  "replace_path",
+  "upstream_host",
+  "request_headers",
+  "add_request_headers",
+  "response_timeout_ms",
+  "body_timeout_ms",
+];
+
 const rule = fields(
   {
     name: id,
     hostnames: listOf(
-      hostname(/^(?:\*\.)?[a-z0-9_.-]{1,253}$/, 'a hostname in ASCII or Punycode, or "*.DOMAIN"'),
+      hostname(
+        { test: (name) => /^(?:\*\*?\.)?[a-z0-9_.-]{1,253}$/.test(name) && isUsablePattern(name) },
+        'a hostname in ASCII or Punycode, "*.DOMAIN" or "**.DOMAIN"; omit hostnames to match all',
+      ),
       100,
     ),
     match: listOf(match, 64),
@@ -102,11 +180,27 @@ const rule = fields(
     replace_prefix: path,
     redirect,
     respond,
+    listeners: listOf(listener, 16),
+    replace_path: path,
+    upstream_host: textLike(
+      AUTHORITY,
+      "a hostname in ASCII or Punycode with an optional port",
+      lower,
+    ),
+    request_headers: requestHeaders,
+    add_request_headers: added(requestHeaders),
+    response_headers: headersExcept(/^(?:content-encoding|vary)$/, "Content-Encoding or Vary"),
+    add_response_headers: added(headersExcept(/^content-encoding$/, "Content-Encoding")),
+    response_timeout_ms: duration(100),
+    body_timeout_ms: duration(100),
   },
   {
     check(one) {
       const rewrites = one.strip_prefix === true || one.replace_prefix !== undefined;
-      if (one.hostnames?.length === 0 || one.match?.length === 0) return "no empty list";
+      if (one.hostnames?.length === 0 || one.match?.length === 0 || one.listeners?.length === 0)
+        return "no empty list";
+      const unused = (one.redirect ?? one.respond) && FOR_MACHINES.find((name) => name in one);
+      if (unused) return `${unused} only without redirect and respond, which reach no machine`;
       if (rewrites && one.match?.some((each) => each.path !== undefined) === true)
         return "strip_prefix and replace_prefix only with path_prefix, not with path";
       if (rewrites && (one.respond ?? one.redirect?.path) !== undefined)
@@ -116,7 +210,7 @@ const rule = fields(
         return "a redirect that changes the scheme, host, port or path";
       return (
         atMostOne(one, "to", "redirect", "respond") ??
-        atMostOne(one, "strip_prefix", "replace_prefix")
+        atMostOne(one, "strip_prefix", "replace_prefix", "replace_path")
       );
     },
   },
@@ -126,21 +220,39 @@ export { methods as RULE_METHODS, path as RULE_PATH };
 
 export const RULE_SETTINGS = {
   routes: listOf(rule, 5_000),
-  split: fields({ to, sticky }, { required: ["to"] }),
+  // Earlier releases ignore a split that they cannot read, and would send a fixed share to the machines.
+  split: fields(
+    { to, sticky },
+    {
+      required: ["to"],
+      check: (one) =>
+        one.to.some((each) => each.respond !== undefined)
+          ? "respond only in the to of a rule; move this split to a rule in routes"
+          : null,
+    },
+  ),
 };
 
 /** Counts the matches, conditions, hostnames and destinations in rules, which determine their cost. */
 export function countRuleParts(rules: readonly Rule[]): number {
   let count = 0;
-  for (const { hostnames = [], match: matches = [{}], to: destinations = [] } of rules) {
-    count += hostnames.length + matches.length + destinations.length;
+  for (const one of rules) {
+    const { hostnames = [], listeners = [], match: matches = [{}], to: destinations = [] } = one;
+    count += hostnames.length + listeners.length + matches.length + destinations.length;
     for (const { headers: ofHeaders, cookies, query } of matches as readonly RuleMatch[])
       for (const values of [ofHeaders, cookies, query]) count += Object.keys(values ?? {}).length;
   }
   return count;
 }
 
+/** Returns the rules that have `upstream_host`, from settings that need not be valid. */
+export function hostRulesIn(settings: Readonly<Record<string, unknown>> | null): unknown[] {
+  return [settings?.["routes"]].flat().filter((one) => isObject(one) && "upstream_host" in one);
+}
+
 type ValueOf<Reader> = Reader extends ValueReader<infer Value> ? Value : never;
 export type Rule = ValueOf<typeof rule>;
+export type RuleListener = ValueOf<typeof listener>;
+export type FixedResponse = ValueOf<typeof respond>;
 export type RuleMatch = ValueOf<typeof match>;
 export type SplitSetting = ValueOf<typeof RULE_SETTINGS.split>;

@@ -1,7 +1,7 @@
 /** Divides requests among destinations by weight. */
 import { tagOf, type VersionSet } from "../pick/steering.ts";
 import { headerKeyOf, type RuleRequest } from "./rule-request.ts";
-import type { SplitSetting } from "./rule-settings.ts";
+import type { FixedResponse, SplitSetting } from "./rule-settings.ts";
 
 /** One target of a weighted traffic split. An empty string keeps what the request already has. */
 export interface Destination {
@@ -12,6 +12,8 @@ export interface Destination {
   readonly excludedVersions: readonly string[];
   /** The versions on which a session with a sticky cookie may stay, if the split has several. */
   readonly sessionVersions?: VersionSet | undefined;
+  /** Set if the edge responds itself, in which case the other fields have no meaning. */
+  readonly respond?: FixedResponse | undefined;
 }
 
 /** An app's settings for sticky sessions. An empty string means that the setting is off. */
@@ -34,10 +36,11 @@ export class Split {
 
   constructor({ to, sticky }: SplitSetting) {
     const total = to.reduce((sum, { weight = 1 }) => sum + weight, 0);
-    const all = to.map(({ app = "", service = "", version = "", weight = 1 }) => {
+    const all = to.map(({ app = "", service = "", version = "", weight = 1, respond }) => {
       const siblings = version === "" ? to.filter((other) => (other.app ?? "") === app) : [];
       const excludedVersions = siblings.flatMap((other) => other.version ?? []);
-      return { app, service, version, excludedVersions, share: weight / total };
+      const share = { app, service, version, excludedVersions, share: weight / total };
+      return respond === undefined ? share : { ...share, respond };
     });
     const live = all.filter(({ share }) => share > 0);
     this.destinations = sticky === undefined ? live.map((one) => withSessions(one, live)) : live;
@@ -93,7 +96,7 @@ function withSessions(destination: Share, all: readonly Share[]): Share {
 }
 
 function isSameService(one: Destination, other: Destination): boolean {
-  return one.app === other.app && one.service === other.service;
+  return one.app === other.app && one.service === other.service && one.respond === other.respond;
 }
 
 const NO_SESSIONS: SessionSettings = { cookie: "", header: "", hasCachedSessions: () => false };

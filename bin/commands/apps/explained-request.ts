@@ -18,6 +18,7 @@ export function planLines(plan: RequestPlan, request: ExplainedRequest): string[
       ...response.lines.map((line) => `  ${line}`),
     ];
   if (target !== request.target) lines.push(`the upstream receives ${target}`);
+  if (destinations.length === 0) return lines;
   if (destinations.length === 1 && destinations[0]?.isForbidden === false) return lines;
   const rows = destinations.map(
     ({ share, app, service, version, excludedVersions, isForbidden }) => [

@@ -161,6 +161,7 @@ function addEdgeCommands(patina: Command): void {
       (header: string, before: string[] | undefined) => [...(before ?? []), header],
     )
     .option("--client <ip>", "the client's IP address")
+    .option("--local-address <ip>", "the edge's IP address to which the client connects")
     .option("--json", "print the result as JSON")
     .action(async (host: string, _options, command: Command) =>
       (await import("../apps/routes.ts")).explain(host, command.optsWithGlobals()),

@@ -26,10 +26,10 @@ import {
   assertServicesGranted,
   assertSettingAllowed,
   assertSettingsAllowed,
+  assertValuesAllowed,
 } from "./app-limits.ts";
 import { scopeError } from "../../../replica/api/server/route-access.ts";
 import type { OtherRegions } from "./other-regions.ts";
-import { assertWithinBudgets } from "./setting-budgets.ts";
 import type { AppGrant } from "./token-documents.ts";
 import { countWrite } from "./write-quota.ts";
 
@@ -75,7 +75,7 @@ export function confineToApp(
       for (const { name } of patch.unset) assertSettingAllowed(name);
       if (isEmptyApp(await backend.get("apps", id))) await scope.assertFreeElsewhere("");
       return await backend.patchApp(id, patch, (columns) =>
-        assertWithinBudgets(backend.settings, columns),
+        assertValuesAllowed(backend.settings, columns),
       );
     },
   };

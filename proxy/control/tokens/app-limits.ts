@@ -8,6 +8,7 @@ import { NetworkSet } from "#base/net/network-set.ts";
 import type { SettingsSchema } from "#base/settings/settings-schema.ts";
 import type { MachineDocument } from "../../../replica/store/write/objects.ts";
 import { scopeError } from "../../../replica/api/server/route-access.ts";
+import { hostRulesIn } from "../../../routing/rules/rule-settings.ts";
 import { assertWithinBudgets } from "./setting-budgets.ts";
 import type { AppGrant } from "./token-documents.ts";
 
@@ -117,6 +118,22 @@ export function assertSettingsAllowed(
     if (!isSame) assertSettingAllowed(name);
   }
   for (const name of before.rules) if (!after.rules.includes(name)) assertSettingAllowed(name);
+  assertValuesAllowed(schema, columns);
+}
+
+/**
+ * Throws `TOKEN_SCOPE` if a change to allowed settings exceeds a budget, or affects a rule that replaces
+ * `Host`. Like the reserved setting, such a rule can reach the other virtual hosts of a server.
+ */
+export function assertValuesAllowed(
+  schema: SettingsSchema,
+  columns: { readonly before: string | null; readonly after: string | null },
+): void {
+  const [before, after] = [columns.before, columns.after].map((column) =>
+    JSON.stringify(hostRulesIn(schema.decodeColumn(column ?? "").stored)),
+  );
+  if (before !== after)
+    throw scopeError("only an admin token can add, change or remove a rule that has upstream_host");
   assertWithinBudgets(schema, columns);
 }
 

@@ -23,6 +23,7 @@ test.each<[Claim, boolean]>([
   [{ app: "bank", hostname: "login.bank.test" }, false],
   [{ app: "shop", hostname: "shop.test" }, false],
   [{ app: "bank", hostname: "" }, true],
+  [{ app: "wiki", hostname: "" }, true],
   [{ app: "blog", hostname: "" }, false],
   [{ app: "shop", hostname: "" }, false],
 ])("a worker host and an edge both find that %j is taken: %s", async (claim, isTaken) => {
@@ -71,6 +72,7 @@ class Cluster {
         rowOf("hostnames", [hostname], { hostname, app_id: "bank" }),
       ),
       settingsRow({ basic_auth: ["ann:hash"] }, "bank"),
+      settingsRow({ routes: [{ upstream_host: "in.test" }] }, "wiki"),
       settingsRow({ via: true }, "blog"),
     ];
     this.#table.apply(rowsEvent(global), 1);

@@ -135,6 +135,17 @@ test.each<[string, object?]>([
   expect(result).toBe(422);
 });
 
+test("an app token must leave the rules with upstream_host as they are", async () => {
+  const setRoutes = (token: string, routes: object[]) =>
+    call(token, "PATCH /v1/apps/shop", { set: { routes } });
+  const reserved = { match: { path: "/a" }, upstream_host: "in.test" };
+  expect(await setRoutes(shop, [reserved])).toBe("TOKEN_SCOPE");
+  await setRoutes(ROOT, [reserved]);
+  expect(await setRoutes(shop, [{ replace_path: "/b" }, reserved])).toBe(200);
+  expect(await setRoutes(shop, [{ ...reserved, match: { path: "/b" } }])).toBe("TOKEN_SCOPE");
+  expect(await setRoutes(shop, [])).toBe("TOKEN_SCOPE");
+});
+
 test("an app token can change a hostname that the operator gave it below another app's wildcard", async () => {
   const line = "PUT /v1/hostnames/given.bank.apps.test";
   await call(ROOT, line, { app: "shop" });

@@ -140,16 +140,24 @@ export class UpstreamEvents implements UpstreamOwner {
       this.#exchange.client.trailers === "pending" &&
       this.#exchange.connection?.trailers !== undefined;
     const isMachines = (this.#exchange.isRequestComplete && !isOpen) || this.#upload.isPaused;
-    this.#exchange.failAttempt(
-      isMachines ? MACHINE_FAILURE.responseTimeout : clientFailure("CLIENT_BODY_TIMEOUT"),
-    );
+    if (isMachines) this.#machineTimedOut(MACHINE_FAILURE.responseTimeout, "responseHeadMs");
+    else this.#exchange.failAttempt(clientFailure("CLIENT_BODY_TIMEOUT"));
   }
 
   responseHeldUp(side: TimeoutCause): void {
     if (side === "client-gone") this.#exchange.leave();
     else if (side === "client") this.#exchange.failAttempt(clientFailure("CLIENT_BODY_STALLED"));
     else if (side === "machine" && this.#lacksOnlyEnd()) this.#responseEnded("");
-    else if (side === "machine") this.#exchange.failAttempt(MACHINE_FAILURE.stalled);
+    else if (side === "machine") this.#machineTimedOut(MACHINE_FAILURE.stalled, "stalledBodyMs");
+  }
+
+  /** A rule's shorter timeout does not count against a machine, or any rule could eject an app's machines. */
+  #machineTimedOut(failure: AttemptFailure, limit: "responseHeadMs" | "stalledBodyMs"): void {
+    const { policy } = this.#exchange.record;
+    const [ms, usualMs] = [policy[limit], (policy.original ?? policy)[limit]];
+    if (ms === usualMs) return this.#exchange.failAttempt(failure);
+    const outcome = ms < usualMs ? "aborted" : failure.outcome;
+    this.#exchange.failAttempt({ ...failure, outcome }, `routing rule timeout = ${ms}`);
   }
 
   #takeHeads(window: Window): void {

@@ -244,7 +244,7 @@ export class RequestUpload {
   #sendHead(): void {
     const { head, headLength, policy, upstream } = this.#context.record;
     if (upstream?.isGateway === true) return this.#send(requestForGateway(this.#context));
-    const host = policy.filters.upstreamHost;
+    const host = policy.upstreamHost;
     this.#send(host === "" ? head : Buffer.from(withHost(head, headLength, host).buffer));
   }
 

@@ -1,5 +1,6 @@
 /** Collects the changes that filters make to a head before it is written. */
 import { assert } from "#base/errors.ts";
+import { headerKeyOf } from "../../../routing/rules/rule-request.ts";
 import { textOf } from "../../http/core/bytes.ts";
 import { dropHeader, type HeadBytes } from "../../http/core/header-edits.ts";
 import type { HeaderLines } from "../../http/core/header-lines.ts";
@@ -67,8 +68,12 @@ export class HeadEdits {
     (this.#pinned ??= []).push({ name, line: lineOf(name, value) });
   }
 
+  editedNames(): string[] {
+    return [...(this.#removed ?? []), ...(this.#pinned ?? []).map(({ name }) => name)];
+  }
+
   removeHeader(name: string): void {
-    this.#pinned &&= this.#pinned.filter((pinned) => pinned.name !== name);
+    this.#pinned &&= this.#pinned.filter((pinned) => !isSameName(pinned.name, name));
     (this.#removed ??= []).push(name);
   }
 
@@ -98,6 +103,11 @@ export class HeadEdits {
 
 export function assertHeaderValue(value: string): void {
   assert(!/[^\t -~\x80-\xff]/.test(value), "a header value contains only printable bytes");
+}
+
+/** Ignores punctuation, as `hasName` does for received headers. */
+function isSameName(one: string, other: string): boolean {
+  return one.length === other.length && (one === other || headerKeyOf(one) === headerKeyOf(other));
 }
 
 function lineOf(name: string, value: string): Uint8Array {

@@ -1,5 +1,7 @@
 /** Presents an exchange's request to the filters, and records what they decide. */
 import type { Steering } from "../../../routing/pick/steering.ts";
+import type { UpstreamOverrides } from "../../../routing/rules/rule-effects.ts";
+import type { Arrival } from "../../../routing/rules/rule-request.ts";
 import {
   forwardedAddresses,
   forwardedScheme,
@@ -10,6 +12,8 @@ import { dropNominated } from "../../http/core/connection-header.ts";
 import type { HeaderSelector } from "../../http/core/header-selector.ts";
 import { METHOD_TEXTS } from "../../http/core/methods.ts";
 import type { ProxyError } from "../../http/proxy-error.ts";
+import { withOverrides } from "../app-policy.ts";
+import { arrivalOf } from "../request/arrival.ts";
 import { BackgroundRequest } from "../request/background-request.ts";
 import type { RequestCopy } from "../exchange-client.ts";
 import { PROXY_ERRORS } from "../errors.ts";
@@ -141,6 +145,14 @@ export class FilteredRequest extends HeadEdits implements RequestView {
     if (!isTrusted) return listener.isTls ? "https" : "http";
     const { bytes: source, head } = this.#received;
     return forwardedScheme({ source, base: 0 }, head.lines);
+  }
+
+  get arrival(): Arrival | null | undefined {
+    return arrivalOf(this.peer, this.scheme);
+  }
+
+  get upstreamHost(): string {
+    return this.#context.record.policy.upstreamHost;
   }
 
   get app(): string {
@@ -341,6 +353,11 @@ export class FilteredRequest extends HeadEdits implements RequestView {
 
   headerValues(name: string): string[] {
     return headerValues(this.#received.head.lines, this.#received, name);
+  }
+
+  overrideUpstream(overrides: UpstreamOverrides): void {
+    const { record } = this.#context;
+    record.policy = withOverrides(record.policy, overrides);
   }
 
   limitConnectTime(ms: number): void {

@@ -3,6 +3,7 @@ import { isUtf8 } from "node:buffer";
 import { hash as digestOf, randomBytes } from "node:crypto";
 import { costOf, passwordLines, splitPasswordLine } from "#base/settings/password-lines.ts";
 import { textLike } from "#base/settings/setting-shapes.ts";
+import { CHANGED_REQUEST } from "../../../routing/rules/rule-effects.ts";
 import { defineFilter, type RequestView } from "../../exchange/filter.ts";
 import { authGate, type Decision } from "./auth-gate.ts";
 import { AUTH_ERRORS } from "./errors.ts";
@@ -72,7 +73,8 @@ class Users {
   }
 
   decide(request: RequestView): Decision | Promise<Decision> {
-    const credentials = credentialsOf(request.headerValues("authorization"));
+    const facts = request.get(CHANGED_REQUEST)?.facts ?? request;
+    const credentials = credentialsOf(facts.headerValues("authorization"));
     if (credentials === null || this.#slowestHash === undefined) return this.#challenge;
     const { name, password } = credentials;
     // Clients do not know the salt, so the time that this comparison takes reveals nothing.

@@ -3,6 +3,7 @@
  * ForwardAuth and Caddy's forward_auth.
  */
 import { isProxyHeader } from "#base/settings/setting-values.ts";
+import { CHANGED_REQUEST } from "../../../routing/rules/rule-effects.ts";
 import type {
   Header,
   RequestView,
@@ -19,7 +20,9 @@ export function checkOf(
   uri: string,
   identityHeaders: readonly string[],
 ): Omit<SubrequestOptions, "app" | "service" | "target"> {
-  const headers = request.allHeaders().filter(([written]) => {
+  // The machine receives the headers that another app's rule has set, so those must pass the check.
+  const all = request.get(CHANGED_REQUEST)?.facts.allHeaders?.() ?? request.allHeaders();
+  const headers = all.filter(([written]) => {
     const name = written.replaceAll(/[^a-z0-9]/g, "-");
     // These carry credentials, even if the auth app's response replaces them.
     if (written === "authorization" || written === "cookie") return true;

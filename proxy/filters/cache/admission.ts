@@ -1,4 +1,5 @@
 /** Decides whether a fetched response may be stored, for how long, and under which key. */
+import { RULE_EFFECTS } from "../../../routing/rules/rule-effects.ts";
 import type { RequestView, ResponseView } from "../../exchange/filter.ts";
 import { type CacheRequest, isBoundToMachine, KEY_LENGTH_MAX } from "./cache-request.ts";
 import { type Freshness, freshnessOf, type ValuesOf } from "./freshness.ts";
@@ -80,7 +81,9 @@ function defaultLifetimeOf(candidate: Candidate): number | undefined {
   if (status !== 200 && status !== 206 && status !== 304) return undefined;
   // Another app's rule must not be able to give one of this app's pages the path of an asset.
   const isOwnPath = request.isRoutedByHost || request.hostApp === lookup.app;
-  const target = isOwnPath ? request.target : request.upstreamTarget;
+  // With `replace_path`, any client could choose the extension.
+  const isReplaced = request.get(RULE_EFFECTS)?.replacesPath === true;
+  const target = isOwnPath && !isReplaced ? request.target : request.upstreamTarget;
   const contentType = status === 304 ? null : valuesOf("content-type").join();
   return cache.rules.defaultLifetimeOf(target, contentType);
 }

@@ -1,4 +1,5 @@
 /** Reads the cache key of a GET or HEAD request, and the headers that affect its lookup. */
+import { RULE_EFFECTS } from "../../../routing/rules/rule-effects.ts";
 import { ruleRequestOf } from "../../../routing/rules/rule-request.ts";
 import type { RequestView } from "../../exchange/filter.ts";
 import { type CodingName, forbidsTransform } from "../../http/content-codings.ts";
@@ -64,6 +65,10 @@ export class CacheRequest implements EncodingRequest, Provenance {
     this.isAuthenticated = request.isAuthenticated;
     // A machine may read the body of a GET. After a replay, another machine has decided on this client.
     this.isBypass = request.bodyBytes > 0 || request.isRerouted;
+    const effects = request.get(RULE_EFFECTS);
+    // Two rules can send one URL to one service with different headers.
+    if (effects !== undefined) this.context += `\nrule=${effects.rule}`;
+    this.isBypass ||= effects?.forbidsCaching === true;
     const selector = request.peer.isTrusted ? FROM_TRUSTED_PEER : FROM_CLIENT;
     for (const [name, value] of request.receivedHeaders(selector)) this.#read(name, value);
     if (this.#cacheControl !== "") this.#readDirectives(this.#cacheControl, rules);

@@ -1,4 +1,5 @@
 /** Remembers the destination that rules have chosen for a request, and leads the request there. */
+import { RULE_EFFECTS, type UpstreamOverrides } from "../../../routing/rules/rule-effects.ts";
 import type { Destination } from "../../../routing/rules/split.ts";
 import {
   CONTINUE,
@@ -9,7 +10,11 @@ import {
 import { bytesOf } from "../../http/core/bytes.ts";
 import { ROUTE_HEADER } from "../../http/edge-headers.ts";
 
-export interface ChosenRoute extends Destination {
+interface NamedRoute extends Destination {
+  readonly upstream?: UpstreamOverrides | null;
+}
+
+export interface ChosenRoute extends NamedRoute {
   /** No `split` applies any more, because one has been applied or a rule has named a version. */
   readonly isFinal: boolean;
   /** The request has been sent to this route, and the filter has not seen it there yet. */
@@ -21,7 +26,7 @@ export interface ChosenRoute extends Destination {
 export const CHOSEN: RequestSlot<ChosenRoute> = { name: "chosen route" };
 
 /** Routes the request, or only steers it if its current route is the right one. */
-export function follow(request: RequestView, destination: Destination, isFinal: boolean): Verdict {
+export function follow(request: RequestView, destination: NamedRoute, isFinal: boolean): Verdict {
   const currentApp = request.app;
   const app = destination.app || currentApp;
   const { service, version, excludedVersions, sessionVersions } = destination;
@@ -33,6 +38,7 @@ export function follow(request: RequestView, destination: Destination, isFinal: 
     version,
     excludedVersions,
     sessionVersions,
+    upstream: destination.upstream ?? request.get(RULE_EFFECTS)?.upstream ?? null,
     isFinal,
     isArriving,
     isForeign,
@@ -47,33 +53,43 @@ export function arrive(request: RequestView, chosen: ChosenRoute): typeof CONTIN
   chosen.isArriving = false;
   if (hasVersions(chosen))
     request.steering = { ...request.steering, version, excludedVersions, tagVersions };
+  if (chosen.upstream) request.overrideUpstream(chosen.upstream);
   if (request.peer.isEdge !== true) request.addHeaderLines(headerLineOf(chosen));
   return CONTINUE;
 }
 
 /** The lines are cached, because encoding one costs about as much as matching the rule. */
 function headerLineOf(chosen: ChosenRoute): Uint8Array {
-  const { app, service, version, excludedVersions, sessionVersions: set } = chosen;
+  const { app, service, version, excludedVersions, sessionVersions: set, upstream } = chosen;
   // Each destination in an app's settings has its own array, which therefore identifies it.
   const cached = LINES.get(excludedVersions);
-  if (cached?.app === app && cached.service === service) return cached.line;
+  if (cached?.app === app && cached.service === service && cached.upstream === upstream)
+    return cached.line;
   const versions = version || excludedVersions.map((one) => `!${one}`).join(",");
   const value = `app=${app.replaceAll(/[^!-~]|;/g, "?")};service=${service};version=${versions}`;
   const session = set ? `;session=${set.isExcluding ? "!" : ""}${set.versions.join()}` : "";
-  const line = bytesOf(`${ROUTE_HEADER}: ${value}${session}\r\n`);
-  LINES.set(excludedVersions, { app, service, line });
+  // Earlier releases cannot apply the overrides. With this prefix, they do not follow the route either.
+  const prefix = upstream
+    ? `upstream=${upstream.host},${upstream.responseMs},${upstream.bodyMs};`
+    : "";
+  const line = bytesOf(`${ROUTE_HEADER}: ${prefix}${value}${session}\r\n`);
+  LINES.set(excludedVersions, { app, service, upstream, line });
   return line;
 }
 
 /** Returns the route that the first edge has named, or null if it has named none. */
-export function routeOfFirstEdge(request: RequestView): Destination | null {
+export function routeOfFirstEdge(request: RequestView): NamedRoute | null {
   const [written = ""] = request.headerValues(ROUTE_HEADER);
-  const [, app, service = "", versions = "", not, listed] = FIELDS.exec(written) ?? [];
+  const [prefix = "", host = "", responseMs, bodyMs] = OVERRIDES.exec(written) ?? [];
+  const [, app, service = "", versions = "", not, listed] =
+    FIELDS.exec(written.slice(prefix.length)) ?? [];
   if (app === undefined) return null;
   const isExcluding = versions.startsWith("!");
   return {
     app,
     service,
+    upstream:
+      prefix === "" ? null : { host, responseMs: Number(responseMs), bodyMs: Number(bodyMs) },
     version: isExcluding ? "" : versions,
     excludedVersions: isExcluding ? versions.slice(1).split(",!") : [],
     sessionVersions:
@@ -87,5 +103,9 @@ export function hasVersions({ version, excludedVersions }: Destination): boolean
   return version !== "" || excludedVersions.length > 0;
 }
 
-const LINES = new WeakMap<object, { app: string; service: string; line: Uint8Array }>();
+const LINES = new WeakMap<
+  object,
+  Pick<NamedRoute, "app" | "service"> & { upstream: unknown; line: Uint8Array }
+>();
+const OVERRIDES = /^upstream=([^,;]*),(\d+),(\d+);/;
 const FIELDS = /^app=([^;]+);service=([^;]*);version=([^;]*)(?:;session=(!?)([^;]*))?/;

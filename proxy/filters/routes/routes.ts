@@ -7,6 +7,11 @@ import { list } from "#base/settings/setting-values.ts";
 import type { AppSettings } from "#base/settings/settings-schema.ts";
 import { AppRules, type RuleOutcome, UNCHANGED } from "../../../routing/rules/app-rules.ts";
 import { normalizePath } from "../../../routing/rules/request-path.ts";
+import {
+  CHANGED_REQUEST,
+  RULE_EFFECTS,
+  type RuleEffects,
+} from "../../../routing/rules/rule-effects.ts";
 import { headerKeyOf, pathOf, ruleRequestOf } from "../../../routing/rules/rule-request.ts";
 import { RULE_SETTINGS } from "../../../routing/rules/rule-settings.ts";
 import { type Destination, type SessionSettings, Split } from "../../../routing/rules/split.ts";
@@ -30,9 +35,14 @@ import {
   routeOfFirstEdge,
 } from "./chosen-route.ts";
 import { RULE_ERRORS } from "./errors.ts";
+import { changeRequestHeaders, changeResponseHeaders } from "./header-changes.ts";
 import { forgetRewrite, recordRewrite, restorePrefix } from "./rewritten-prefix.ts";
 
 const apps = list('app IDs, or "*"', (id) => id);
+
+interface Config {
+  readonly client_address_header?: string | undefined;
+}
 
 export const routes = defineFilter({
   name: "routing rules",
@@ -41,13 +51,14 @@ export const routes = defineFilter({
   onInvalid: { deny: ["routes"] },
   errors: RULE_ERRORS,
   deniesTcp: ({ routes: rules = [] }) => rules.length > 0,
-  compile(settings, thread): Filter {
+  compile(settings, thread: FilterThread<Config>): Filter {
     const { routes: rules = [], split, route_from: sources, auth_from: users } = settings;
     const filter = new RouteFilter(thread, {
       rules: rules.length === 0 ? null : AppRules.of(rules),
       split: split === undefined ? null : new Split(split),
       sessions: sessionsOf(settings, thread),
       guardsChecks: users !== undefined,
+      addressHeader: thread.config.client_address_header ?? "",
     });
     if (rules.length > 0 || split !== undefined || sources !== undefined) return filter;
     // The first edge may already have rules that this edge has not received.
@@ -66,6 +77,8 @@ interface Routing {
    * that hides its check from the public, and applying that rule would lock out every user.
    */
   readonly guardsChecks: boolean;
+  /** The value of `proxy.client_address_header`, or "". */
+  readonly addressHeader: string;
 }
 
 class RouteFilter implements Filter {
@@ -102,6 +115,27 @@ class RouteFilter implements Filter {
     if (outcome.kind !== "forward") return verdict;
     const byRule = outcome.split?.choose(ruleRequestOf(request), Math.random(), sessions);
     if (byRule === undefined) return this.#applySplit(request, "") ?? CONTINUE;
+    if (byRule.respond !== undefined)
+      return request.reply((rules as AppRules).responseOf(outcome.rule, byRule.respond));
+    const { effects } = outcome;
+    return effects === null
+      ? this.#forward(request, byRule)
+      : this.#forwardWith(request, byRule, effects);
+  }
+
+  #forwardWith(request: RequestView, byRule: Destination, effects: RuleEffects): Verdict {
+    request.set(RULE_EFFECTS, effects);
+    const verdict = this.#forward(request, byRule);
+    const isForeign = request.get(CHOSEN)?.isForeign === true;
+    const { addressHeader } = this.#routing;
+    if (effects.request !== null)
+      changeRequestHeaders(request, effects.request, { isForeign, addressHeader });
+    if (effects.response !== null) changeResponseHeaders(request, effects.response);
+    return verdict;
+  }
+
+  /** Sends a request to the destination of a rule, or to the one that the app's split chooses instead. */
+  #forward(request: RequestView, byRule: Destination): Verdict {
     const isFinal = hasVersions(byRule);
     const staysHere = !isFinal && (byRule.app === "" || byRule.app === request.app);
     const bySplit = staysHere ? this.#applySplit(request, byRule.service) : null;
@@ -119,7 +153,8 @@ class RouteFilter implements Filter {
       if (isAtHostApp ? rules.hasRewrites : isBeforeReplay(request)) return CONTINUE;
     } else if (isAtHostApp && !(chosen?.isArriving === true && chosen.isForeign)) return CONTINUE;
     const path = pathOf(request.upstreamTarget);
-    const outcome = rules.guard(ruleRequestOf(request), path, isEdge ? "gateway" : "app");
+    const parsed = request.get(CHANGED_REQUEST) ?? ruleRequestOf(request);
+    const outcome = rules.guard(parsed, path, isEdge ? "gateway" : "app");
     // A fixed response with a 2xx status must not count as a successful check.
     if (request.isSubrequest && outcome.kind === "respond")
       return request.fail(RULE_ERRORS.RULE_FORBIDDEN);

@@ -4,12 +4,13 @@
  */
 import { textLike } from "#base/settings/setting-shapes.ts";
 import { flag } from "#base/settings/setting-values.ts";
+import { AUTHORITY } from "../../../routing/rules/rule-settings.ts";
 import { CONTINUE, defineFilter, type Filter } from "../../exchange/filter.ts";
 import { plainName } from "../../tls/core/server-names.ts";
 import { restorePrefix } from "./rewritten-prefix.ts";
 
 const authority = textLike(
-  /^(?:(?:[a-z0-9_.-]{1,253}|\[[\da-f:.]{2,45}\])(?::\d{1,5})?)?$/,
+  { test: (text) => text === "" || AUTHORITY.test(text) },
   'a hostname in ASCII or Punycode with an optional port, or "" for the client\'s',
   (text) => text.trim().toLowerCase(),
 );
@@ -26,7 +27,7 @@ export const upstreamUrls = defineFilter({
         const values = response.editedValues("location");
         const [sent] = values;
         if (sent === undefined || values.length > 1) return CONTINUE;
-        const url = restorePrefix(request, withoutOrigin(sent, upstreamHost));
+        const url = restorePrefix(request, withoutOrigin(sent, request.upstreamHost));
         if (url === sent) return CONTINUE;
         response.removeHeader("location");
         response.addHeader("location", url);

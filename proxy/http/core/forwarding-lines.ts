@@ -34,6 +34,11 @@ export interface ListenerBlock {
   readonly forwarded: Uint8Array;
 }
 
+interface Place {
+  readonly host: string;
+  readonly port: number;
+}
+
 /** Forwarding details shared by all requests of one client connection. It owns no buffers. */
 export interface PeerBlock {
   /** Values sent by this peer are kept and appended to. */
@@ -54,6 +59,11 @@ export interface PeerBlock {
   readonly tls?: ClientTls | undefined;
   /** The connection uses HTTP/3, so its `address` can change. Default false. */
   readonly isHttp3?: boolean;
+  /**
+   * The address to which the client has connected. Until a rule needs it, this can be the socket, because
+   * reading the address is a system call.
+   */
+  local?: Place | { placeOf?(side: "local"): Place | undefined };
 }
 
 /** Creates a `ListenerBlock`. `httpsPort` is the public HTTPS port, as clients see it. */

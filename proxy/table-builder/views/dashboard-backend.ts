@@ -53,6 +53,7 @@ export interface TypedRequest {
   readonly request?: string;
   readonly header?: readonly string[];
   readonly client?: string;
+  readonly localAddress?: string;
 }
 
 export interface HistoryQuery {

@@ -1,5 +1,6 @@
 /** Formats app settings and routing rules for display, without the secrets that they can contain. */
 import type { AppRule } from "./dashboard-types.ts";
+import { describeEffects, effectsOf } from "../../../routing/rules/rule-effects.ts";
 import type { Rule, RuleMatch } from "../../../routing/rules/rule-settings.ts";
 import { redactSetting } from "../../filters/redacted-settings.ts";
 
@@ -20,11 +21,16 @@ export function truncate(text: string, lengthMax: number): string {
 export function ruleView(rule: Rule): AppRule {
   const hostnames = rule.hostnames === undefined ? [] : [`host ${rule.hostnames.join(", ")}`];
   const alternatives = (rule.match ?? []).map(matchText).join(" or ");
-  const match = [...hostnames, alternatives].filter((part) => part !== "").join("; ");
+  const listeners = (rule.listeners ?? [])
+    .map((one) => Object.entries(one).flat().join(" "))
+    .join(" or ");
+  const effects = effectsOf(rule, 0);
+  const action = [actionText(rule), ...(effects ? describeEffects(effects) : [])].join("; ");
+  const match = [...hostnames, listeners, alternatives].filter((part) => part !== "").join("; ");
   return {
     name: rule.name ?? null,
     match: truncate(match, RULE_LENGTH_MAX),
-    action: truncate(actionText(rule), RULE_LENGTH_MAX),
+    action: truncate(action, RULE_LENGTH_MAX),
   };
 }
 
@@ -40,23 +46,32 @@ function matchText({ path, path_prefix, method, headers, cookies, query }: RuleM
   ].join(" and ");
 }
 
-function actionText({ respond, redirect, to, strip_prefix, replace_prefix }: Rule): string {
+function actionText({
+  respond,
+  redirect,
+  to,
+  strip_prefix,
+  replace_prefix,
+  replace_path,
+}: Rule): string {
   if (respond !== undefined) return `respond with ${respond.status ?? "a fixed response"}`;
   const prefix = strip_prefix === true ? "/" : replace_prefix;
-  const rewrite = prefix === undefined ? "" : `, replacing the prefix with ${prefix}`;
+  const whole = replace_path === undefined ? "" : `, replacing the path with ${replace_path}`;
+  const rewrite = prefix === undefined ? whole : `, replacing the prefix with ${prefix}`;
   if (redirect !== undefined) {
     const parts = Object.entries(redirect).map(([name, value]) => `${name} ${value}`);
     return `redirect (${parts.join(", ")})${rewrite}`;
   }
-  const destinations = (to ?? [{}]).map(({ app = "this app", service, version, weight }) =>
-    [
-      app,
-      service && `service ${service}`,
-      version && `version ${version}`,
-      weight !== undefined && `(weight ${weight})`,
-    ]
-      .filter(Boolean)
-      .join(" "),
+  const destinations = (to ?? [{}]).map(
+    ({ app = "this app", service, version, weight, respond: fixed }) =>
+      [
+        fixed === undefined ? app : `a fixed ${fixed.status ?? 200} response`,
+        service && `service ${service}`,
+        version && `version ${version}`,
+        weight !== undefined && `(weight ${weight})`,
+      ]
+        .filter(Boolean)
+        .join(" "),
   );
   return `forward to ${destinations.join(", ")}${rewrite}`;
 }

@@ -186,6 +186,7 @@ function destinationsOf(
   const byRule = routes
     .values()
     .flatMap(({ to }) => (to === undefined ? [] : new Split({ to }).destinations))
+    .filter(({ respond }) => respond === undefined)
     .filter(({ version, excludedVersions }) => version !== "" || excludedVersions.length > 0);
   const distinct = new Map<string, Destination>();
   for (const one of [byService.values(), byRule].values().flatMap((some) => some)) {

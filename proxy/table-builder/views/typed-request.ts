@@ -8,10 +8,12 @@ import type { ExplainedRequest } from "../../../replica/types.ts";
 /** `typed` is a hostname or a URL. Its path is not normalized, because the edge's handling is of interest. */
 export function readRequest(
   typed: string,
-  { request: method = "GET", header = [], client = "" }: TypedRequest,
+  { request: method = "GET", header = [], client = "", localAddress }: TypedRequest,
 ): { host: string; request: ExplainedRequest } {
   const [, scheme = "https", authority = "", rest = ""] = URL_PARTS.exec(typed) ?? [];
   if (client !== "" && isIP(client) === 0) throw usage(`--client ${client} is not an IP address`);
+  if (localAddress !== undefined && isIP(localAddress) === 0)
+    throw usage(`--local-address ${localAddress} is not an IP address; put the port in the URL`);
   const headers = header.map((line): [string, string] => {
     const at = line.indexOf(":");
     if (at < 1) throw usage(`-H "${line}" is not a header; write "Name: value"`);
@@ -26,6 +28,7 @@ export function readRequest(
       scheme: scheme.toLowerCase(),
       target,
       clientAddress: client,
+      ...(localAddress !== undefined && { localAddress }),
       headers,
     },
   };

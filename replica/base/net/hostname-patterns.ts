@@ -7,7 +7,7 @@
 
 export const CATCH_ALL = "*";
 export const DEEP_PREFIX = "**.";
-/** Maximum number of labels after `**.`. It limits the lookups for a host, whose labels the client chooses. */
+/** Maximum number of labels after `**.`. It limits the lookups for a host with many labels. */
 export const DEEP_LABELS_MAX = 10;
 
 export function isBroadPattern(name: string): boolean {

@@ -1,0 +1,141 @@
+/** Describes how a rule changes the requests that it forwards and their responses, apart from the route. */
+import { headerKeyOf, type RequestFacts, RuleRequest } from "./rule-request.ts";
+import type { Rule } from "./rule-settings.ts";
+
+type Header = readonly [name: string, value: string];
+
+/** The removals apply first. Setting a header is a removal and an addition. */
+export interface HeaderChanges {
+  readonly removed: readonly string[];
+  readonly added: readonly Header[];
+}
+
+/** Values that replace the settings of the destination's app. An empty string or 0 keeps a setting. */
+export interface UpstreamOverrides {
+  readonly host: string;
+  readonly responseMs: number;
+  readonly bodyMs: number;
+}
+
+export interface RuleEffects {
+  /** The rule's position in `routes`. */
+  readonly rule: number;
+  readonly request: HeaderChanges | null;
+  readonly response: HeaderChanges | null;
+  readonly upstream: UpstreamOverrides | null;
+  readonly replacesPath: boolean;
+  /** The rule gives responses a `Cache-Control` that forbids a shared cache to reuse them. */
+  readonly forbidsCaching: boolean;
+}
+
+/** Identifies the effects of a request's rule among the state that filters store in a request. */
+export const RULE_EFFECTS: { readonly name: string; readonly value?: RuleEffects } = {
+  name: "rule effects",
+};
+
+/** Identifies the request as a machine would receive it, if a rule has changed its headers. */
+export const CHANGED_REQUEST: { readonly name: string; readonly value?: RuleRequest } = {
+  name: "request after a rule",
+};
+
+/** Returns null if the rule only chooses a route or replaces a prefix. */
+export function effectsOf(rule: Rule, index: number): RuleEffects | null {
+  const { upstream_host: host = "", response_timeout_ms: responseMs = 0 } = rule;
+  const { body_timeout_ms: bodyMs = 0 } = rule;
+  const upstream = host === "" && responseMs + bodyMs === 0 ? null : { host, responseMs, bodyMs };
+  const request = changesOf(rule.request_headers, rule.add_request_headers);
+  const response = responseChangesOf(rule);
+  const replacesPath = rule.replace_path !== undefined;
+  if ((request ?? response ?? upstream) === null && !replacesPath) return null;
+  const forbidsCaching = (response?.added ?? []).some(
+    ([name, value]) => name.endsWith("cache-control") && /private|no-store|no-cache/i.test(value),
+  );
+  return { rule: index, request, response, upstream, replacesPath, forbidsCaching };
+}
+
+export function responseChangesOf(rule: Rule): HeaderChanges | null {
+  return changesOf(rule.response_headers, rule.add_response_headers);
+}
+
+export function changeHeaders(headers: readonly Header[], changes: HeaderChanges): Header[] {
+  const removed = new Set(changes.removed.map(headerKeyOf));
+  return [...headers.filter(([name]) => !removed.has(headerKeyOf(name))), ...changes.added];
+}
+
+/** Returns a request as if its client had made the changes. */
+export function changeRequest(facts: RequestFacts, changes: HeaderChanges): RuleRequest {
+  return new RuleRequest(new ChangedFacts(facts, changes));
+}
+
+/** Lists the effects for people. It omits header values, which can be passwords. */
+export function describeEffects({ request, response, upstream }: RuleEffects): string[] {
+  const describe = (kind: string, changes: HeaderChanges | null): string => {
+    const names = new Set(changes && [...changes.removed, ...changes.added.map(([name]) => name)]);
+    return names.size === 0 ? "" : `changes the ${kind} headers ${[...names].join(", ")}`;
+  };
+  return [
+    describe("request", request),
+    describe("response", response),
+    upstream?.host ? `sends Host: ${upstream.host}` : "",
+    upstream?.responseMs ? `waits ${upstream.responseMs} ms for the response` : "",
+    upstream?.bodyMs ? `lets a body pause for ${upstream.bodyMs} ms` : "",
+  ].filter(Boolean);
+}
+
+type HeaderMap = Readonly<Record<string, string | null>>;
+
+function changesOf(set: HeaderMap = {}, add: HeaderMap = {}): HeaderChanges | null {
+  const all = [...Object.entries(set), ...Object.entries(add)];
+  const added = all.filter((header): header is [string, string] => header[1] !== null);
+  return all.length === 0 ? null : { removed: Object.keys(set), added };
+}
+
+/** Reads the received request only on demand, because most destinations never inspect it. */
+class ChangedFacts implements RequestFacts {
+  readonly #received: RequestFacts;
+  readonly #changes: HeaderChanges;
+
+  constructor(received: RequestFacts, changes: HeaderChanges) {
+    this.#received = received;
+    this.#changes = changes;
+  }
+
+  get method(): string {
+    return this.#received.method;
+  }
+
+  get host(): string {
+    return this.#received.host;
+  }
+
+  get target(): string {
+    return this.#received.target;
+  }
+
+  get scheme(): string {
+    return this.#received.scheme;
+  }
+
+  get clientAddress(): string {
+    return this.#received.clientAddress;
+  }
+
+  get arrival(): RequestFacts["arrival"] {
+    return this.#received.arrival;
+  }
+
+  headerValues(name: string): string[] {
+    const key = headerKeyOf(name);
+    const isNamed = (other: string): boolean =>
+      other.length === name.length && headerKeyOf(other) === key;
+    const kept = this.#changes.removed.some(isNamed) ? [] : this.#received.headerValues(name);
+    return [
+      ...kept,
+      ...this.#changes.added.flatMap(([other, value]) => (isNamed(other) ? value : [])),
+    ];
+  }
+
+  allHeaders(): Header[] {
+    return changeHeaders(this.#received.allHeaders?.() ?? [], this.#changes);
+  }
+}

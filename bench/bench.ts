@@ -35,6 +35,7 @@ import { bench as budget } from "./proxy/budget.ts";
 import { bench as proxy } from "./proxy/proxy.ts";
 import { publish, PUBLISH_USAGE } from "./publish/publish.ts";
 import { bench as purge } from "./purge.ts";
+import { bench as restricted } from "./restricted-hosts.ts";
 import { bench as quic } from "./quic.ts";
 import { bench as stall } from "./stall.ts";
 import { bench as restart } from "./restart.ts";
@@ -57,6 +58,7 @@ const BENCHES: Readonly<Record<string, Bench>> = {
   platform,
   proxy,
   purge,
+  restricted,
   quic,
   stall,
   restart,

@@ -121,10 +121,18 @@ export class Changes {
   readonly #worker: Host;
   readonly #edges: readonly string[];
   readonly #sightings: TableUpdates;
+  /** The machine's ID in the cluster. */
+  readonly #machineId: string;
   #port = 10_000;
   #isStarted = true;
 
-  constructor(parts: { worker: Host; edges: readonly string[]; sightings: TableUpdates }) {
+  constructor(parts: {
+    worker: Host;
+    edges: readonly string[];
+    sightings: TableUpdates;
+    machineId?: string;
+  }) {
+    this.#machineId = parts.machineId ?? MACHINE;
     this.#worker = parts.worker;
     this.#edges = parts.edges;
     this.#sightings = parts.sightings;
@@ -144,7 +152,9 @@ export class Changes {
 
   async #put(value: string): Promise<Change> {
     await sleep(Math.random() * PAUSE_MAX_MS);
-    const seen = this.#edges.map((edge) => this.#sightings.next(edge, `${MACHINE} ${value}`));
+    const seen = this.#edges.map((edge) =>
+      this.#sightings.next(edge, `${this.#machineId} ${value}`),
+    );
     const startNs = process.hrtime.bigint();
     await this.#worker.put(`machines/${MACHINE}`, {
       app: "hello",
@@ -160,7 +170,7 @@ export class Changes {
 }
 
 /** Tracks the routing table updates that the edges report. */
-class TableUpdates {
+export class TableUpdates {
   readonly #waiting = new Map<string, (atNs: bigint) => void>();
 
   /** Handles one line of an edge's output. */
@@ -191,7 +201,7 @@ class TableUpdates {
 }
 
 const EDGES = ["edge-1", "edge-2", "edge-3"] as const;
-const MACHINE = "machine-1";
+export const MACHINE = "machine-1";
 const CHANGES = 500;
 const URGENT_CHANGES = 100;
 /** Number of changes that it takes to compile the code and establish the connections. */

@@ -29,11 +29,13 @@ import {
   socketsAddonPath,
   sqlDeadlinePath,
 } from "../bin/setup/paths.js";
+import { createRestrictedCredentials } from "../proxy/control/enrollment/restricted-certificate.ts";
 import { readEffectiveConfig, writeEffectiveConfig } from "../proxy/process/effective-config.ts";
 import {
   createCertificateAuthority,
   issueClientCertificate,
   issueServerCertificate,
+  type CertificatePems,
 } from "../replica/driver/certificates/certificates.ts";
 import type { BenchContext } from "./measure.ts";
 
@@ -46,6 +48,8 @@ export interface HostSpec {
   readonly bootstrap: readonly Host[];
   /** A stopped host whose directory and ports this host reuses. */
   readonly after?: Host;
+  /** If true, the agent is a restricted host in the pool `bench`, and `bootstrap` lists its members. */
+  readonly isRestricted?: boolean;
   /** Additional config sections, and keys that override the cluster's defaults. */
   readonly config?: Readonly<Record<string, Readonly<Record<string, unknown>>>>;
   /** Root directory of the project to run, such as an earlier commit. Not supported with `isBare`. */
@@ -95,6 +99,7 @@ export interface Host {
 export class LocalCluster implements AsyncDisposable {
   readonly folder = mkdtempSync(join(tmpdir(), "patina-bench-"));
   readonly #hosts = new Set<Host>();
+  #authority: CertificatePems | null = null;
   #started = 0;
   #isDisposed = false;
 
@@ -112,6 +117,7 @@ export class LocalCluster implements AsyncDisposable {
     const cluster = context.stack.use(new LocalCluster(context.note));
     const nowMs = Date.now();
     const authority = await createCertificateAuthority({ nowMs });
+    cluster.#authority = authority;
     const server = await issueServerCertificate(authority, { nowMs, addresses: ["127.0.0.1"] });
     const client = await issueClientCertificate(authority, { nowMs });
     cluster.#write("ca.pem", authority.certificatePem);
@@ -127,6 +133,12 @@ export class LocalCluster implements AsyncDisposable {
     return this.#write("bench.sql", sql);
   }
 
+  /** Creates the key and certificate of a restricted host in the pool `bench`. */
+  certifyRestricted(name: string): Promise<CertificatePems> {
+    const identity = { name, region: "lo", pool: "bench", ip: "127.0.0.1" };
+    return createRestrictedCredentials(this.#authority as CertificatePems, identity);
+  }
+
   /** Starts a host's processes without waiting for it to become ready. */
   async start(spec: HostSpec): Promise<Host> {
     const [gossip = 0, api = 0, metrics = 0, http = 0] = await freePorts(4);
@@ -134,6 +146,11 @@ export class LocalCluster implements AsyncDisposable {
     const folder = spec.after?.folder ?? join(this.folder, `${++this.#started}-${spec.name}`);
     mkdirSync(folder, { recursive: true });
     const ports = spec.after?.ports ?? { gossip, api, metrics, http };
+    if (spec.isRestricted === true) {
+      const { certificatePem, keyPem } = await this.certifyRestricted(spec.name);
+      this.#write(`${spec.name}.pem`, certificatePem);
+      this.#write(`${spec.name}.key`, keyPem);
+    }
     const file = join(folder, "patina.toml");
     writeFileSync(file, stringify(this.#configOf(spec, ports)), { mode: 0o600 });
     const started = spawnHost({ ...spec, onLog: (line) => this.#onLog(spec, line) }, file);
@@ -177,6 +194,15 @@ export class LocalCluster implements AsyncDisposable {
       watchdog: { standby_ms: 0 },
       ...(spec.kind === "edge" ? { proxy: { http: `127.0.0.1:${ports.http}`, threads: 1 } } : {}),
     };
+    if (spec.isRestricted === true) {
+      base["gossip"] = { standalone: true };
+      base["uplink"] = {
+        members: spec.bootstrap.map((host) => host.gossip),
+        ca_file: tls("ca.pem"),
+        cert_file: tls(`${spec.name}.pem`),
+        key_file: tls(`${spec.name}.key`),
+      };
+    }
     for (const [section, keys] of Object.entries(spec.config ?? {})) {
       base[section] = { ...base[section], ...keys };
     }

@@ -7,7 +7,6 @@
  * failure.
  */
 import { spawn, type ChildProcess } from "node:child_process";
-import { generateKeyPairSync } from "node:crypto";
 import { once } from "node:events";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -18,7 +17,7 @@ import { expect } from "vitest";
 import type { PatinaError } from "#base/errors.ts";
 import { joinHostPort } from "#base/net/host-port.ts";
 import { freePorts } from "../bin/demo/ports.ts";
-import { issueRestrictedCertificate } from "../proxy/control/enrollment/restricted-certificate.ts";
+import { createRestrictedCredentials } from "../proxy/control/enrollment/restricted-certificate.ts";
 import { sendAdminRequest } from "../replica/admin/admin-client.ts";
 import {
   createCertificateAuthority,
@@ -115,15 +114,9 @@ export class Cluster {
   }
 
   /** Creates the key and certificate of a restricted host in the region and the pool `test`. */
-  async certifyRestricted(name: string, ip = "127.0.0.1") {
-    const { publicKey, privateKey } = generateKeyPairSync("ec", { namedCurve: "P-256" });
-    const certificatePem = await issueRestrictedCertificate(
-      { certificatePem: this.authorityPem, keyPem: this.authorityKeyPem },
-      publicKey,
-      { name, region: "test", pool: "test", ip },
-      { nowMs: Date.now(), validityDays: 1 },
-    );
-    return { certificatePem, keyPem: privateKey.export({ type: "pkcs8", format: "pem" }) };
+  certifyRestricted(name: string, ip = "127.0.0.1") {
+    const authority = { certificatePem: this.authorityPem, keyPem: this.authorityKeyPem };
+    return createRestrictedCredentials(authority, { name, region: "test", pool: "test", ip });
   }
 
   /** Stops all hosts and machines and removes the directory. */

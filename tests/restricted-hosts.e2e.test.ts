@@ -54,7 +54,7 @@ test("a restricted host's machine is routed by every edge, and the host holds no
   for (const edge of [a, b]) await edge.routes("one.test", "m");
   expect(await patina(a, "explain", "one.test")).toMatch(/r~m/);
   for (const kind of ["apps", "hostnames"]) expect(await list(host, kind)).toEqual([]);
-  expect((await host.status()).members).toEqual([]);
+  expect(await patina(host, "status")).toMatch(/^uplink +connected to [ab] at [^]*^members +0,/m);
   await until("the dashboard counts the host as up", async () => (await workers(b)).up === 1);
 });
 

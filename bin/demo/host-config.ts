@@ -7,7 +7,7 @@ import { roundTripMs, type Place } from "./geography.ts";
 export interface HostSpec {
   /** Node name, such as `ams-pop` or `nrt-worker`. */
   readonly name: string;
-  readonly kind: "edge" | "worker";
+  readonly kind: "edge" | "worker" | "restricted";
   readonly place: Place;
 }
 
@@ -54,6 +54,12 @@ export function configOf(
     telemetry: { prometheus: { addr: loopback(host.metricsPort) } },
     log: { level: "info" },
   };
+  if (host.kind === "restricted") {
+    const members = all.filter(({ place, kind }) => place === host.place && kind !== "restricted");
+    const files = { ca_file: "ca.pem", cert_file: "client.pem", key_file: "client.key" };
+    const uplink = { members: members.map(({ gossipPort }) => loopback(gossipPort)), ...files };
+    return { ...common, gossip: { standalone: true }, uplink };
+  }
   const fault = { enabled: true, udp_rtt_ms: gossipRoundTrips(host, all) };
   const hooks = `http://${loopback(host.hookPort)}`;
   const autostart = { start_url: `${hooks}/start`, stop_url: `${hooks}/stop` };

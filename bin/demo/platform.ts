@@ -32,6 +32,7 @@ import {
   type HostSpec,
   EDGE_KEY,
 } from "./host-config.ts";
+import { writeRestrictedIdentity } from "./restricted-identity.ts";
 import { freePorts } from "./ports.ts";
 import { createEdgeKeyFile } from "../../proxy/certificates/edge-keys.ts";
 
@@ -285,7 +286,9 @@ export class Platform {
   }
 
   async #writeHostFiles(host: Host): Promise<void> {
-    await this.#writeIdentity(host.folder);
+    if (host.kind === "restricted")
+      await writeRestrictedIdentity(host, this.#authority as CertificatePems);
+    else await this.#writeIdentity(host.folder);
     if (host.kind === "edge") await this.#writeIdentity(join(host.folder, GLOBAL_FOLDER));
     const surroundings = {
       caPort: this.caPort,

@@ -11,6 +11,12 @@ import { PLACES } from "./geography.ts";
 import { DATABASE, POISON, STALL_PATH, type HostSpec } from "./host-config.ts";
 import { Traffic, type MachineResponse, type TrafficCounts } from "./load.ts";
 import { eventually, type Platform } from "./platform.ts";
+import {
+  confineRestrictedHost,
+  GRANTED_MACHINE,
+  RESTRICTED_HOST,
+  RESTRICTED_STEP,
+} from "./restricted-host.ts";
 import { SLEEPING_MACHINE, wakeAndSleep } from "./sleeping-app.ts";
 import { blockLoop, waitForStallReport } from "./stall.ts";
 import { STORM_APP, WriteStorm } from "./write-storm.ts";
@@ -42,7 +48,10 @@ export interface StepResult {
   readonly faults: readonly string[];
 }
 
-/** The demo's hosts: three regions, plus an edge in a fourth region that starts during the tour. */
+/**
+ * The demo's hosts: three regions, plus an edge in a fourth region and a restricted host that start
+ * later.
+ */
 export const HOSTS: readonly HostSpec[] = [
   { name: "ams-worker", kind: "worker", place: PLACES.ams },
   { name: "iad-worker", kind: "worker", place: PLACES.iad },
@@ -51,6 +60,7 @@ export const HOSTS: readonly HostSpec[] = [
   { name: "iad-pop", kind: "edge", place: PLACES.iad },
   { name: "nrt-pop", kind: "edge", place: PLACES.nrt },
   { name: "syd-pop", kind: "edge", place: PLACES.syd },
+  RESTRICTED_HOST,
 ];
 
 /** The demo's machines. All but the first two are published during the tour. */
@@ -61,10 +71,11 @@ export const MACHINES = [
   SLEEPING_MACHINE,
   ...CANARY_MACHINES,
   CACHED_MACHINE,
+  GRANTED_MACHINE,
 ] as const;
 
 /** Number of steps in the tour, not counting the final check in `account`. */
-export const STEPS = 12;
+export const STEPS = 13;
 /** Name of the edge that joins during the tour. */
 const LATE_POP = "syd-pop";
 /** Requests per second sent to each edge throughout the tour. */
@@ -100,7 +111,7 @@ export class Tour {
 
   /** Starts three regions, publishes the app in two of them, and starts traffic to each edge. */
   async start(): Promise<void> {
-    const first = HOSTS.filter((host) => host.name !== LATE_POP);
+    const first = HOSTS.filter((host) => host.name !== LATE_POP && host !== RESTRICTED_HOST);
     await Promise.all(
       first.map(async ({ name }) => {
         await this.#platform.startHost(name);
@@ -109,7 +120,7 @@ export class Tour {
     );
     this.#listener.phase("Publishing the app hello in Amsterdam and Tokyo");
     for (const { id, workerName } of MACHINES) {
-      await this.#platform.publishApp(workerName);
+      if (id !== GRANTED_MACHINE.id) await this.#platform.publishApp(workerName);
       if (id === LATE_MACHINE || !id.startsWith("hello-")) continue;
       await this.#platform.startMachine(id);
       await this.#platform.publishMachine(id, "started");
@@ -205,6 +216,7 @@ export class Tour {
         watch: "a hit needs no round trip to Amsterdam, and every edge confirms the purge.",
         run: () => cacheAndPurge(this.#platform, ["nrt-pop", LATE_POP]),
       },
+      { ...RESTRICTED_STEP, run: () => confineRestrictedHost(this.#platform, "iad-pop") },
       {
         title: "a failure in one region's cluster does not spread to the others",
         happens:

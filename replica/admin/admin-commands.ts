@@ -53,6 +53,8 @@ export interface AdminProcessServices {
     readonly host: string;
     readonly app: string | null;
   }) => Promise<unknown>;
+  /** Returns the state of a restricted host's connection to a member, or undefined on other hosts. */
+  readonly uplink?: () => unknown;
   /** Reads the schema files again from disk. */
   readonly readSchema: () => readonly SchemaFile[];
 }
@@ -173,6 +175,7 @@ async function statusOf(context: AdminContext): Promise<unknown> {
     collection,
     http3,
     problems,
+    uplink: context.uplink?.(),
   };
 }
 

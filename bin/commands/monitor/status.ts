@@ -24,6 +24,7 @@ import {
 } from "../client/targets.ts";
 import { OwnRemoval, REMOVED_TEXT } from "../../../proxy/removals/own-removal.ts";
 import { RemovalStore } from "../../../proxy/removals/removal-store.ts";
+import type { UplinkSummary } from "../../../proxy/control/uplink/agent/uplink-status.ts";
 import { adminRequest } from "../admin.ts";
 import { collectionText, removedText } from "../recovery/collection-status.ts";
 import { problemLines } from "./problem-lines.ts";
@@ -85,6 +86,8 @@ interface Status {
   readonly collection?: CollectionReport;
   /** The problems of sources and app settings. Omitted by older replicas. */
   readonly problems?: readonly FleetProblem[];
+  /** Present only on a restricted host. */
+  readonly uplink?: UplinkSummary;
   /** Null on a worker host. Omitted by older replicas. */
   readonly http3?: Http3Status | { readonly state?: undefined; readonly problem: string } | null;
 }
@@ -249,6 +252,13 @@ function http3Text(http3: Status["http3"]): string[] {
   return [`http3    ${http3.state === "off" ? "off (proxy.http3 is false)" : "starting"}`];
 }
 
+function uplinkText(uplink: Status["uplink"]): string[] {
+  if (uplink === undefined) return [];
+  const { member, address, pending, rejected } = uplink;
+  const state = member === null ? "not connected" : `connected to ${member} at ${address}`;
+  return [`uplink   ${state}; machines: ${pending} pending, ${rejected} rejected`];
+}
+
 function unfitText({ kept, unfit }: Status["store"]): string[] {
   if (kept.versionsTruncated === 0) return [];
   const cause = unfit?.reason
@@ -268,6 +278,7 @@ function summary(value: Status, nameById: ReadonlyMap<string, string>): string[]
     `gossip   ${gossip === STANDALONE_ADDRESS ? "off (standalone)" : gossip}`,
     ...(value.quic ? [`quic     ${value.quic}`] : []),
     `store    local version ${store.dbVersion}, ${store.queued} requests waiting`,
+    ...uplinkText(value.uplink),
     ...http3Text(value.http3),
     ...(fault === null ? [] : [`FAULT    ${fault}`]),
     ...unfitText(store),

@@ -10,7 +10,13 @@
  * That signature covers the identity, the key and the expiry. Members thus need no second CA,
  * and a rotation of the cluster's CA covers restricted hosts too.
  */
-import { sign, verify, type KeyObject, type X509Certificate } from "node:crypto";
+import {
+  generateKeyPairSync,
+  sign,
+  verify,
+  type KeyObject,
+  type X509Certificate,
+} from "node:crypto";
 import { failure, success, type Result } from "#base/machine.ts";
 import type { RestrictedIdentity } from "#base/rows/grants.ts";
 import { DAY_MS } from "#base/text/duration.ts";
@@ -45,6 +51,17 @@ export async function issueRestrictedCertificate(
   const issuer = await createCertificateAuthority({ nowMs, commonName: "Patina restricted host" });
   const names = [{ type: "url", value }] as const;
   return await certifyKey(issuer, publicKey, { nowMs, validityDays, usage: "client", names });
+}
+
+/** Creates a key and its certificate without a signer, for the demo, tests and benchmarks. */
+export async function createRestrictedCredentials(
+  authority: CertificatePems,
+  identity: RestrictedIdentity,
+): Promise<CertificatePems> {
+  const { publicKey, privateKey } = generateKeyPairSync("ec", { namedCurve: "P-256" });
+  const validity = { nowMs: Date.now(), validityDays: 90 };
+  const certificatePem = await issueRestrictedCertificate(authority, publicKey, identity, validity);
+  return { certificatePem, keyPem: privateKey.export({ type: "pkcs8", format: "pem" }) };
 }
 
 /**

@@ -41,6 +41,12 @@ export const RESTRICTED_HOSTS_DECLARATIONS: ServiceDeclarations = {
       type: "gauge",
     },
     {
+      name: "patina_restricted_probes_total",
+      help: "Attempts to connect to the machines of restricted hosts whose member is down, by result.",
+      type: "counter",
+      labels: { result: ["reachable", "unreachable"] },
+    },
+    {
       name: "patina_restricted_updates_total",
       help: "Machines that restricted hosts have sent to this member, by result.",
       type: "counter",

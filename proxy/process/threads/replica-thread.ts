@@ -27,6 +27,7 @@ import { createThreadLog, levelOfFilter } from "./thread-log.ts";
 import { changesetRecorder } from "../../threads/breadcrumbs.ts";
 import { AUTOSTART_SERVICE } from "../../control/autostart/service.ts";
 import { PROBLEMS_SERVICE } from "../../control/problems/service.ts";
+import { UPLINK_SERVICE } from "../../control/uplink/agent/service.ts";
 import { ControlPlane } from "../../control/control-plane.ts";
 import type { ControlContext } from "../../control/service.ts";
 import { loadServices, SERVICE_TABLES } from "../../control/services.ts";
@@ -151,6 +152,7 @@ function replicaOptions(beat: LoopBeat): ReplicaOptions {
           (await (route === undefined ? board?.listEverywhere() : board?.forRoute(route))) ?? []
         );
       },
+      uplink: () => control.findIfStarted(UPLINK_SERVICE)?.status.summary(),
       readSchema: () => readSchemaFiles(config.db.schema_paths),
     },
   };

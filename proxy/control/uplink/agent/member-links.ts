@@ -4,7 +4,7 @@
  */
 import { randomInt, randomUUID } from "node:crypto";
 import { readFileSync } from "node:fs";
-import { checkServerIdentity, connect, type TLSSocket } from "node:tls";
+import { connect, type TLSSocket } from "node:tls";
 import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { createPrng } from "#base/prng.ts";
@@ -27,6 +27,8 @@ export interface Link {
   readonly frames: FrameSocket<HostMessage>;
   /** The member's offer, once it has arrived. */
   offer: Extract<MemberMessage, { kind: "offer" }> | null;
+  /** The pin of the member's key, once its offer has arrived. */
+  pin: string;
 }
 
 /** The reason why a connection has ended or could not be made. */
@@ -62,6 +64,12 @@ export class MemberLinks {
 
   setMembers(members: readonly MemberAddress[]): void {
     this.#run({ kind: "members", members });
+  }
+
+  /** Closes the connections to members that have been removed from the cluster. */
+  closeRemoved(): void {
+    for (const { pin, socket } of this.#links.values())
+      if (this.#options.isRemoved(pin)) socket.destroy(new Error("the member has been removed"));
   }
 
   /** Closes all connections. With `leave`, the member declares the host down immediately. */
@@ -117,7 +125,7 @@ export class MemberLinks {
         else this.#receive(id, link, message);
       }
     });
-    const link: Link = { address, socket, frames, offer: null };
+    const link: Link = { address, socket, frames, offer: null, pin: "" };
     this.#links.set(id, link);
     socket.on("error", (error) => this.#links.has(id) && fail(errorText(error)));
     socket.on("close", () => this.#links.has(id) && fail("the connection was closed"));
@@ -125,7 +133,7 @@ export class MemberLinks {
 
   /** Reads the files for each connection, because renewal replaces them. */
   #connect(address: string): TLSSocket {
-    const { files, isRemoved } = this.#options;
+    const { files } = this.#options;
     const socket = connect({
       ...splitHostPort(address),
       ca: readFileSync(files.ca_file),
@@ -133,18 +141,15 @@ export class MemberLinks {
       key: readFileSync(files.key_file),
       minVersion: "TLSv1.3",
       ALPNProtocols: [UPLINK_PROTOCOL],
-      checkServerIdentity(host, certificate) {
-        const key = socket.getPeerX509Certificate()?.publicKey;
-        if (key && isRemoved(pinOf(key))) return new Error("the member has been removed");
-        return checkServerIdentity(host, certificate);
-      },
     });
     return socket.setNoDelay(true);
   }
 
   #receive(id: number, link: Link, message: MemberMessage): void {
     if (message.kind === "offer") {
-      link.offer = message;
+      const key = link.socket.getPeerX509Certificate()?.publicKey;
+      [link.offer, link.pin] = [message, key ? pinOf(key) : ""];
+      if (this.#options.isRemoved(link.pin)) return this.closeRemoved();
       this.#run({ ...message, link: id });
     } else if (message.kind === "ping") {
       link.frames.send({ kind: "pong", nonce: message.nonce });

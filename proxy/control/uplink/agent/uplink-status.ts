@@ -13,6 +13,15 @@ interface UplinkStatusOptions {
   readonly metrics: MetricWriter;
 }
 
+export interface UplinkSummary {
+  /** The name and address of the connected member, or null. */
+  readonly member: string | null;
+  readonly address: string | null;
+  /** The number of machines whose last change no member has confirmed. */
+  readonly pending: number;
+  readonly rejected: number;
+}
+
 export class UplinkStatus {
   readonly #options: UplinkStatusOptions;
   #link: Link | null = null;
@@ -30,6 +39,13 @@ export class UplinkStatus {
     if (this.#link !== null) return null;
     const failure = this.#failure;
     return `no member is connected${failure === null ? "" : ` (${failure.address}: ${failure.reason})`}`;
+  }
+
+  /** Returns the state for `patina status`. */
+  summary(): UplinkSummary {
+    const { sender } = this.#options;
+    const [member = null, address = null] = [this.#link?.offer?.member, this.#link?.address];
+    return { member, address, pending: sender.pendingCount, rejected: sender.rejections.size };
   }
 
   subscribe(listener: (problems: readonly Problem[]) => void): void {

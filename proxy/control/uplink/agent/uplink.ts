@@ -43,7 +43,7 @@ export class Uplink {
     this.#config = config;
     this.ip = claimedIdentityOf(certificatesIn(config.cert_file)[0])?.ip;
     this.#removals = new RemovalStore(stateFolder);
-    this.#removals.watch(context.config, () => undefined);
+    this.#removals.watch(context.config, () => this.#links.closeRemoved());
     const onProgress = (id: string): void => {
       this.status.changed();
       for (const waiter of this.#waiters.get(id) ?? []) waiter();

@@ -27,6 +27,7 @@ export class LeaseKeeper {
   #lease: HeldLease | null = null;
   #isConnected = false;
   #silentTicks = 0;
+  #ticksSincePong = 0;
   #openedMs = -Infinity;
   #rtt = { leastMs: Infinity, samples: 0, samplesDue: FIRST_SAMPLES };
 
@@ -69,7 +70,7 @@ export class LeaseKeeper {
       this.#openedMs = nowMs;
       this.#rtt = { leastMs: Infinity, samples: 0, samplesDue: FIRST_SAMPLES };
     }
-    [this.#isConnected, this.#silentTicks] = [true, 0];
+    [this.#isConnected, this.#silentTicks, this.#ticksSincePong] = [true, 0, 0];
     return { kind: "accepted" };
   }
 
@@ -81,6 +82,7 @@ export class LeaseKeeper {
   /** Records a round-trip time. The lease changes only if the minimum of many samples has moved far. */
   measured(rttMs: number): void {
     const rtt = this.#rtt;
+    this.#ticksSincePong = 0;
     rtt.leastMs = Math.min(rtt.leastMs, rttMs);
     rtt.samples += 1;
     if (rtt.samples < rtt.samplesDue || this.#lease === null) return;
@@ -116,9 +118,12 @@ export class LeaseKeeper {
   /** Returns true if the connection must be closed because the host is unresponsive. */
   tick(): boolean {
     this.#silentTicks += 1;
+    this.#ticksSincePong += 1;
     if (this.#lease?.isUp === false && this.unwritten === null) this.#lease = null;
     if (this.#silentTicks >= DOWN_TICKS) this.closed({ isFinal: true });
-    return this.#isConnected && this.#silentTicks >= CLOSE_TICKS;
+    return (
+      this.#isConnected && (this.#silentTicks >= CLOSE_TICKS || this.#ticksSincePong >= PONG_TICKS)
+    );
   }
 }
 
@@ -130,6 +135,8 @@ function rounded(rttMs: number): number {
 const CLOSE_TICKS = 6;
 /** A host abandons a member after 3.5 s, which leaves it at least 4 s to get another member's lease here. */
 const DOWN_TICKS = 9;
+/** A pong can wait behind a long list. Without pongs, the member does not repair the host's rows. */
+const PONG_TICKS = 60;
 const EPOCH_MS = 1_000;
 /** The first sample is taken during a connection's setup, so it is corrected soon. */
 const FIRST_SAMPLES = 3;

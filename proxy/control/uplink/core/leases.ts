@@ -24,7 +24,8 @@ export interface HeldLease extends Lease {
 export class LeaseBook {
   readonly #leasesByHost = new Map<string, Map<string, HeldLease>>();
   readonly #holderByHost = new Map<string, HeldLease>();
-  readonly #changedMsByHost = new Map<string, number>();
+  /** The time of each host's last new epoch, and the number of epochs since a quiet period. */
+  readonly #changesByHost = new Map<string, { readonly atMs: number; readonly count: number }>();
 
   /** The lease with the highest rank of each host. */
   get holders(): ReadonlyMap<string, HeldLease> {
@@ -37,7 +38,13 @@ export class LeaseBook {
 
   /** Returns the time at which the host's highest epoch last changed here. */
   changedMs(host: string): number {
-    return this.#changedMsByHost.get(host) ?? -Infinity;
+    return this.#changesByHost.get(host)?.atMs ?? -Infinity;
+  }
+
+  /** Returns how many leases on a host have followed each other within ten minutes, until now. */
+  recentLeases(host: string, nowMs: number): number {
+    const { atMs, count } = this.#changesByHost.get(host) ?? { atMs: -Infinity, count: 0 };
+    return nowMs - atMs < QUIET_MS ? count : 0;
   }
 
   /** Records a member's row. `lease` is null if the row was deleted or holds no lease. */
@@ -49,12 +56,12 @@ export class LeaseBook {
       .values()
       .reduce<HeldLease | null>((best, one) => (best && outranks(best, one) ? best : one), null);
     if (holder === null) {
-      for (const map of [this.#leasesByHost, this.#holderByHost, this.#changedMsByHost])
+      for (const map of [this.#leasesByHost, this.#holderByHost, this.#changesByHost])
         map.delete(host);
       return;
     }
     if (holder.epoch !== this.#holderByHost.get(host)?.epoch)
-      this.#changedMsByHost.set(host, nowMs);
+      this.#changesByHost.set(host, { atMs: nowMs, count: this.recentLeases(host, nowMs) + 1 });
     this.#holderByHost.set(host, holder);
   }
 }
@@ -74,3 +81,5 @@ export function parseLease(column: string): Lease | null {
   if (typeof up !== "boolean" || typeof rttMs !== "number") return null;
   return { epoch: Number(epoch), instance, isUp: up, rttMs };
 }
+
+const QUIET_MS = 600_000;

@@ -87,12 +87,17 @@ export class MachineMirror {
   }
 
   /**
-   * Starts writing, once the host has sent its complete list. `storedIds` are its machines in the
-   * cluster.
+   * Compares the host's complete list with `storedIds`, which are its machines in the cluster. Nothing is
+   * written before the first call. Later calls find rows that a repair has removed without a change.
    */
   listed(storedIds: readonly string[]): void {
     const wanted = [...this.#wanted.keys()];
     const obsolete = storedIds.filter((id) => !this.#wanted.has(id));
+    if (this.#isListed) {
+      const stored = new Set(storedIds);
+      for (const id of [...obsolete, ...wanted.filter((one) => !stored.has(one))]) this.touched(id);
+      return;
+    }
     // New machines come first, so that an app keeps serving while one replaces another. Above the quota
     // they come last, or a host could accumulate rows by disconnecting before the deletes.
     const isFull = storedIds.length > this.#quotas.machinesMax;
@@ -111,8 +116,8 @@ export class MachineMirror {
   }
 
   pongReceived(): void {
-    if (!this.#isListed) return;
-    for (const id of this.#pinged) if (!this.#delayed.has(id)) this.#dirty.add(id);
+    for (const id of this.#pinged)
+      if (this.#isListed && !this.#delayed.has(id)) this.#dirty.add(id);
     this.#pinged.clear();
   }
 
@@ -176,11 +181,16 @@ export class WriteBudget {
   #rows: number;
   #importRows: number;
 
-  constructor({ machinesMax, rowsPerSecond }: HostQuotas) {
+  /**
+   * From a host's third recent lease on, each member starts with half the allowances of the previous
+   * one. A host therefore gains at most three allowances by rotating through the members.
+   */
+  constructor({ machinesMax, rowsPerSecond }: HostQuotas, recentLeases = 0) {
+    const share = Math.min(1, 2 ** (1 - recentLeases));
     this.#rowsPerSecond = rowsPerSecond;
-    this.#rows = BURST_SECONDS * rowsPerSecond;
+    this.#rows = Math.floor(share * BURST_SECONDS * rowsPerSecond);
     this.#importMax = IMPORT_ROWS_PER_MACHINE * machinesMax;
-    this.#importRows = this.#importMax;
+    this.#importRows = Math.floor(share * this.#importMax);
   }
 
   get mayUpdate(): boolean {

@@ -157,6 +157,7 @@ export class SimMember {
         connection.host.toMember(connection, () =>
           this.receive(connection, () => {
             if (isNew) mirror.pongReceived();
+            this.#keeper.measured(1);
             session.hasPing &&= !isNew;
           }),
         );

@@ -54,7 +54,7 @@ export class CarriedHost {
       book: view.book,
       isMemberUp,
     });
-    this.#budget = new WriteBudget(quotas);
+    this.#budget = new WriteBudget(quotas, view.book.recentLeases(name, performance.now()));
     this.#allowance = { left: this.#allowanceMax };
   }
 

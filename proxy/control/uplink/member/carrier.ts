@@ -35,7 +35,7 @@ export class Carrier {
   readonly #hosts = new Map<string, CarriedHost>();
   readonly #rejections = new Repeats();
   readonly #cleanups: (() => void)[];
-  #watching: Promise<unknown> | null = null;
+  readonly #watching = new Map<string, Promise<void>>();
   /** Describes the members and edges that the hosts have received. */
   #cluster = "";
   #ticks = 0;
@@ -115,7 +115,9 @@ export class Carrier {
       connected += 1;
       if (this.#cluster !== clusterBefore) this.#sendCluster(host.session);
       // The offset spreads the hosts over the period.
-      if ((this.#ticks + connected) % VERIFY_TICKS === 0) this.#verify(host);
+      if ((this.#ticks + connected) % VERIFY_TICKS !== 0) continue;
+      if (host.session.listing === "done") host.session.listing = "due";
+      this.#verify(host);
     }
     this.#options.metrics.gauge("patina_restricted_connections").set(connected);
   }
@@ -136,7 +138,7 @@ export class Carrier {
     const { identity, socket, certificate } = connection;
     let reason: string | null;
     try {
-      await (this.#watching ??= this.#watchMachines());
+      await Promise.all(WATCHED_TABLES.map((table) => this.#watch(table)));
       reason = await grants.admit(identity);
     } catch (error) {
       if (!(error instanceof PatinaError)) throw error;
@@ -152,21 +154,26 @@ export class Carrier {
     return null;
   }
 
-  #watchMachines(): Promise<unknown> {
+  /** Starts to follow a table, unless that has already succeeded or is in progress. */
+  #watch(table: string): Promise<void> {
     const onLines = (text: string): void => {
       // Most changes in a cluster concern no restricted host.
       if (!text.includes("~")) return;
       for (const [id] of changedKeys(text))
         if (typeof id === "string") this.sessionOf(id)?.options.mirror.touched(id);
     };
-    const watching = ["machines", "services", "checks"].map(async (table) => {
-      // The store closes only when this thread stops or is replaced.
-      const watcher = { onLines, onClose: () => undefined };
-      const watch = await this.#options.replica.store.watchTable(reservedName(table), watcher);
-      if (this.#isStopped) watch?.close();
-      else this.#cleanups.push(() => watch?.close());
-    });
-    return Promise.all(watching);
+    // The store closes only when this thread stops or is replaced.
+    const watcher = { onLines, onClose: () => undefined };
+    return this.#watching.getOrInsertComputed(table, () =>
+      this.#options.replica.store.watchTable(reservedName(table), watcher).then(
+        (watch) =>
+          this.#isStopped ? watch?.close() : void this.#cleanups.push(() => watch?.close()),
+        (error: unknown) => {
+          this.#watching.delete(table);
+          throw error;
+        },
+      ),
+    );
   }
 
   /** Sends the members that are up, in an order that differs between hosts and so spreads them out. */
@@ -227,3 +234,4 @@ export class Carrier {
 const VERIFY_TICKS = 60;
 /** The groups are the edges and the worker hosts, in the host's region and elsewhere. */
 const MEMBERS_PER_GROUP = 4;
+const WATCHED_TABLES = ["machines", "services", "checks"];

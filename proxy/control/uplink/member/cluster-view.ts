@@ -42,6 +42,8 @@ export class ClusterView {
   readonly #unread = new Set<string>();
   readonly #failures = new Repeats();
   #watch: { close(): void } | null = null;
+  /** False while the rows are read for the first time. Their leases are not recent. */
+  #isLoaded = false;
   #isReading = false;
   #isStopped = false;
 
@@ -64,6 +66,7 @@ export class ClusterView {
     const ids = await store.select("SELECT id FROM patina_nodes", []);
     for (const [id] of ids) this.#unread.add(String(id));
     await this.#read();
+    this.#isLoaded = true;
   }
 
   stop(): void {
@@ -100,7 +103,12 @@ export class ClusterView {
     const registration = idToRegistration(name);
     if (registration !== null) {
       const { nodeId: host, actorId: member } = registration;
-      this.book.set(host, member, parseLease(address), performance.now());
+      this.book.set(
+        host,
+        member,
+        parseLease(address),
+        this.#isLoaded ? performance.now() : -Infinity,
+      );
       return this.#options.onHost(host);
     }
     this.edgeActors.delete(this.members.get(name)?.actorId ?? "");

@@ -10,7 +10,10 @@ import type { ControlContext } from "../../service.ts";
 import { HostPresence, type MemberView } from "../core/host-presence.ts";
 import { actorOfHost, type ClusterView } from "./cluster-view.ts";
 
-type PresenceContext = Pick<ControlContext, "config" | "replica" | "log" | "reportHost">;
+type PresenceContext = Pick<
+  ControlContext,
+  "config" | "replica" | "log" | "metrics" | "reportHost"
+>;
 
 export class PresenceDriver {
   readonly #context: PresenceContext;
@@ -38,7 +41,7 @@ export class PresenceDriver {
   }
 
   async #probe(host: string): Promise<void> {
-    const { replica, config, log } = this.#context;
+    const { replica, config, log, metrics } = this.#context;
     const sql =
       "SELECT s.address FROM patina_machines m JOIN patina_services s ON s.machine_id = m.id" +
       ` WHERE m.node_id = ? AND m.state = 'started' ORDER BY random() LIMIT ${ADDRESSES_MAX}`;
@@ -47,7 +50,10 @@ export class PresenceDriver {
       const targets = (await replica.store.select(sql, [host]))
         .map(([address]) => splitHostPort(String(address)))
         .filter((target) => isAllowed(target.host) && target.port > 0 && target.port < 65_536);
-      this.#presence.probed(host, (await Promise.all(targets.map(accepts))).includes(true));
+      const isReachable = (await Promise.all(targets.map(accepts))).includes(true);
+      const result = isReachable ? "reachable" : "unreachable";
+      metrics.counter("patina_restricted_probes_total", { result }).add();
+      this.#presence.probed(host, isReachable);
     } catch (error) {
       if (!(error instanceof PatinaError)) throw error;
       log.debug?.("leases-not-read", `cannot read the machines of ${host}: ${error.message}`);

@@ -1,4 +1,7 @@
-/** Tests the loss of a restricted host's member with real timeouts, which only the full suite has time for. */
+/**
+ * Tests the loss of a restricted host's member with real timeouts, which only the full suite has
+ * time for.
+ */
 import { expect, onTestFinished, test } from "vitest";
 import { Cluster, type TestHost } from "./cluster-fixture.ts";
 import { callPatina } from "./command-fixture.ts";

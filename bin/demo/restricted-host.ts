@@ -10,7 +10,7 @@ export const RESTRICTED_HOST: HostSpec = {
   place: PLACES.ams,
 };
 export const GRANTED_MACHINE = { id: "blog-ams", workerName: RESTRICTED_HOST.name } as const;
-export const RESTRICTED_STEP = {
+const DESCRIPTION = {
   title: "a restricted host can serve only the app that it was granted",
   happens:
     "ams-tenant starts in Amsterdam as a restricted host, with a grant for the app blog. It" +
@@ -18,7 +18,11 @@ export const RESTRICTED_STEP = {
   watch: "iad-pop routes to the machine of blog, and both attempts on hello are rejected.",
 };
 
-export async function confineRestrictedHost(
+export function restrictedHostStep(platform: Platform) {
+  return { ...DESCRIPTION, run: () => confineRestrictedHost(platform, "iad-pop") };
+}
+
+async function confineRestrictedHost(
   platform: Platform,
   pop: string,
 ): Promise<{ facts: string[]; faults: string[] }> {

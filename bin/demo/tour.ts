@@ -2,22 +2,17 @@
  * The demo's guided tour. Each step shows one feature while every edge receives steady traffic, and
  * verifies the result by counting responses.
  */
-import { spawnSync } from "node:child_process";
 import { join } from "node:path";
 import { errorText } from "#base/errors.ts";
 import { cacheAndPurge, CACHED_MACHINE } from "./cached-app.ts";
 import { CANARY_MACHINES, releaseCanary } from "./canary.ts";
 import { PLACES } from "./geography.ts";
-import { DATABASE, POISON, STALL_PATH, type HostSpec } from "./host-config.ts";
+import { POISON, STALL_PATH, type HostSpec } from "./host-config.ts";
 import { Traffic, type MachineResponse, type TrafficCounts } from "./load.ts";
 import { eventually, type Platform } from "./platform.ts";
-import {
-  confineRestrictedHost,
-  GRANTED_MACHINE,
-  RESTRICTED_HOST,
-  RESTRICTED_STEP,
-} from "./restricted-host.ts";
+import { GRANTED_MACHINE, RESTRICTED_HOST, restrictedHostStep } from "./restricted-host.ts";
 import { SLEEPING_MACHINE, wakeAndSleep } from "./sleeping-app.ts";
+import { queryWithSqlite } from "./sqlite-query.ts";
 import { blockLoop, waitForStallReport } from "./stall.ts";
 import { STORM_APP, WriteStorm } from "./write-storm.ts";
 import { addCustomerDomain } from "./customer-domain.ts";
@@ -119,9 +114,9 @@ export class Tour {
       }),
     );
     this.#listener.phase("Publishing the app hello in Amsterdam and Tokyo");
-    for (const { id, workerName } of MACHINES) {
-      if (id !== GRANTED_MACHINE.id) await this.#platform.publishApp(workerName);
-      if (id === LATE_MACHINE || !id.startsWith("hello-")) continue;
+    for (const { id, workerName } of MACHINES.filter((one) => one.id.startsWith("hello-"))) {
+      await this.#platform.publishApp(workerName);
+      if (id === LATE_MACHINE) continue;
       await this.#platform.startMachine(id);
       await this.#platform.publishMachine(id, "started");
     }
@@ -216,7 +211,7 @@ export class Tour {
         watch: "a hit needs no round trip to Amsterdam, and every edge confirms the purge.",
         run: () => cacheAndPurge(this.#platform, ["nrt-pop", LATE_POP]),
       },
-      { ...RESTRICTED_STEP, run: () => confineRestrictedHost(this.#platform, "iad-pop") },
+      restrictedHostStep(this.#platform),
       {
         title: "a failure in one region's cluster does not spread to the others",
         happens:
@@ -229,7 +224,7 @@ export class Tour {
         title: "sqlite3 can read a running replica's database",
         happens: "Every host stores its region's complete state in an ordinary SQLite file.",
         watch: "sqlite3 lists the machines in Amsterdam.",
-        run: async () => this.#sqlite(),
+        run: async () => queryWithSqlite(this.#platform),
       },
     ];
     for (const { run, ...step } of steps) {
@@ -497,19 +492,6 @@ export class Tour {
       if (received !== 0) faults.push(`${pop} received ${String(received)} rows from Tokyo`);
     }
     return { facts, faults };
-  }
-
-  #sqlite(): Omit<StepResult, "title"> {
-    const file = join(this.#platform.host("ams-pop").folder, DATABASE);
-    const sql = "SELECT group_concat(id || ' ' || state, ', ') FROM machines ORDER BY id";
-    const run = spawnSync("sqlite3", ["-readonly", file, sql], { encoding: "utf8" });
-    if ((run.error as NodeJS.ErrnoException | undefined)?.code === "ENOENT") {
-      return { facts: ["skipped, because sqlite3 is not installed"], faults: [] };
-    }
-    if (run.error) return failed(errorText(run.error));
-    const rows = run.stdout.trim();
-    const isRight = run.status === 0 && rows.includes("hello-ams started");
-    return { facts: [rows], faults: isRight ? [] : [`sqlite3: ${run.stderr.trim() || rows}`] };
   }
 
   /**

@@ -1,6 +1,7 @@
 /** The tour's query of a running replica's database with the sqlite3 program. */
 import { spawnSync } from "node:child_process";
 import { join } from "node:path";
+import { errorText } from "#base/errors.ts";
 import { DATABASE } from "./host-config.ts";
 import type { Platform } from "./platform.ts";
 

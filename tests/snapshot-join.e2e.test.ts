@@ -10,14 +10,14 @@ import { send, until } from "./request-fixture.ts";
 
 const MACHINES = 6_500;
 
-test("a new edge joins from a snapshot in one process, shows its progress, and routes its early write", async (context) => {
+test("a new edge that is killed once joins from a snapshot, shows its progress, and routes its early write", async (context) => {
   const tree = await earlierTree("077e2da");
   if (!tree.ok) return context.skip(tree.error);
   onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
-  // The transfer takes a few seconds at this rate.
+  // The transfer takes about ten seconds at this rate.
   const gossip = {
     snapshots: { min_database_bytes: 2 ** 21 },
-    uplink: { bytes_per_second: 2 ** 19 },
+    uplink: { bytes_per_second: 2 ** 18 },
   };
   const cluster = await Cluster.create([
     { name: "source", kind: "worker", config: { gossip } },
@@ -31,16 +31,22 @@ test("a new edge joins from a snapshot in one process, shows its progress, and r
     new Platform({ machines: MACHINES, machinesPerApp: 5, regionsPerApp: 1 }).changesets(),
   );
   await cluster.start("source");
+  const early = await cluster.startMachine("early");
   edge.start();
   await edge.logged("snapshot-started");
   await edge.logged("replica-started");
-  const pid = edge.edgePid();
-  await edge.publish("early.test", await cluster.startMachine("early"));
+  await edge.publish("early.test", early);
   expect((await callPatina(["--config", edge.configFile, "status"])).stdout).toMatch(
     /needs +a snapshot: /,
   );
 
+  // The early machine must not make the next process ready.
+  const from = edge.log.length;
+  process.kill(edge.edgePid(), "SIGKILL");
+  await edge.logged("snapshot-started", { from });
+  const pid = edge.edgePid();
   await edge.logged("snapshot-installed");
+  expect(edge.log.map(({ event }) => event)).not.toContain("table-stale");
   await edge.ready();
   expect([edge.edgePid(), await edge.metric("patina_route_machines")]).toEqual([pid, MACHINES + 1]);
   expect((await send(edge.httpPort, "/", { headers: { host: "early.test" } })).status).toBe(200);
@@ -58,6 +64,8 @@ test("a new edge joins from a snapshot in one process, shows its progress, and r
     "the older host has the rows",
     async () => (await old.api("GET", "/v1/hostnames/early.test")).status === 200,
   );
-  const errors = [edge, old].flatMap(({ log }) => log.filter(({ level }) => level === "error"));
+  const errors = [edge, old].flatMap(({ log }) =>
+    log.filter(({ level, process }) => level === "error" && process !== "supervisor"),
+  );
   expect(errors).toEqual([]);
 }, 300_000);

@@ -2,15 +2,16 @@
  * Fetches a snapshot for a new replica from the nearest peer that can send one, and stages it. If no peer
  * can, ordinary sync resumes. The replica keeps accepting writes meanwhile.
  */
-import { mkdirSync, renameSync, rmSync } from "node:fs";
+import { mkdirSync, mkdtempSync, renameSync } from "node:fs";
+import { join as joinPath } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import type { Manifest } from "../checkpoints/manifest.ts";
-import { joinPaths } from "../store/snapshot/snapshot-tables.ts";
+import { joinPaths } from "../database/join-files.ts";
 import type { ActorId, Address } from "../types.ts";
 import type { SnapshotContext, SnapshotJoin } from "./snapshot-context.ts";
 import { download, type Download } from "./snapshot-download.ts";
-import { assertFreeSpace, runJob } from "./snapshot-jobs.ts";
+import { assertFreeSpace, removeFiles, runJob } from "./snapshot-jobs.ts";
 import { SNAPSHOT_FORMAT } from "./snapshot-messages.ts";
 import { mibText, progressText, type SnapshotProgress } from "./snapshot-progress.ts";
 
@@ -36,7 +37,8 @@ export class SnapshotClient {
 
   /** Runs until a snapshot is staged, sync has resumed or the replica stops. Never rejects. */
   async run(): Promise<void> {
-    const { core, log, run, signal } = this.#context;
+    const { core, db, log, run, signal } = this.#context;
+    const { folder } = joinPaths(db.path);
     this.#report({ step: "waiting", peer: null });
     const text = "the cluster's database is large, so this new replica fetches a snapshot of it";
     log.info?.("snapshot-started", text);
@@ -46,12 +48,16 @@ export class SnapshotClient {
         log.info?.("snapshot-progress", progressText(progress), { ...progress });
     }, LOG_PERIOD_MS);
     try {
+      // The directory also marks the database as incomplete, so it stays if the replica stops.
+      mkdirSync(folder, { recursive: true, mode: 0o700 });
+      await this.#lookForNearSource();
       await this.#fetchFromAny();
       this.#join.onStaged();
     } catch (error) {
       this.#report(null);
       if (signal.aborted) return;
       const reason = errorText(error);
+      await removeFiles(folder, log);
       log.warn?.(
         "snapshot-abandoned",
         `${reason}, so this replica uses ordinary sync, which is slower`,
@@ -60,6 +66,16 @@ export class SnapshotClient {
       run({ kind: "syncClient", input: { kind: "hint" } });
     } finally {
       clearInterval(timer);
+    }
+  }
+
+  /** The first offer usually comes from a bootstrap peer, which may be in another region. */
+  async #lookForNearSource(): Promise<void> {
+    const { run, signal } = this.#context;
+    for (let waitedMs = 0; waitedMs < NEAR_SEARCH_MS; waitedMs += PAUSE_MIN_MS) {
+      if ((this.#sources()[0]?.rttMs ?? Infinity) <= NEAR_RTT_MS) return;
+      run({ kind: "syncClient", input: { kind: "hint" } });
+      await sleep(PAUSE_MIN_MS, undefined, { signal });
     }
   }
 
@@ -104,19 +120,20 @@ export class SnapshotClient {
 
   async #tryPeer(source: Source): Promise<"staged" | "busy" | "failed"> {
     const { db, log, metrics, signal } = this.#context;
-    const { folder } = joinPaths(db.path);
+    // The child of a killed process may still be writing to the directory of its attempt.
+    const attempt = mkdtempSync(`${joinPaths(db.path).folder}/`);
     let reason: string;
     try {
-      const result = await this.#fetch(source);
+      const result = await this.#fetch(source, joinPath(attempt, "received.db"));
       if (result.kind === "sending") return "staged";
-      rmSync(folder, { recursive: true, force: true });
       if (result.kind === "busy") return "busy";
       reason = `the peer has declined, because ${result.reason}`;
     } catch (error) {
-      rmSync(folder, { recursive: true, force: true });
       signal.throwIfAborted();
       this.#failures += 1;
       reason = errorText(error);
+    } finally {
+      await removeFiles(attempt, log);
     }
     this.#tried.add(source.actorId);
     metrics.counter("patina_snapshots_failed_total").add();
@@ -128,16 +145,14 @@ export class SnapshotClient {
     return "failed";
   }
 
-  async #fetch({ actorId: source, address: peer }: Source): Promise<Download> {
+  async #fetch({ actorId: source, address: peer }: Source, path: string): Promise<Download> {
     const { core, db, store, transport, identity, log, signal } = this.#context;
     const { extensionPath, deadlinePath } = this.#context;
     const { id: actorId, clusterId } = core.swim.self;
     const { tables } = await store.snapshotFacts();
-    const paths = joinPaths(db.path);
-    mkdirSync(paths.folder, { mode: 0o700 });
     const result = await download(await transport.openBi(peer), {
       request: { format: SNAPSHOT_FORMAT, actorId, clusterId, tables },
-      target: paths.received,
+      target: path,
       accept: (manifest) => this.#accept(manifest, source),
       onProgress: (bytes, totalBytes) =>
         this.#report({
@@ -155,11 +170,11 @@ export class SnapshotClient {
     const unconfirmed = range.start > range.end ? [] : [{ actorId: source, ...range }];
     const lineage = { relatives: [...result.siblings, source], unconfirmed };
     const schemaFiles = this.#join.readSchema();
-    const files = { path: paths.received, extensionPath, deadlinePath, schemaFiles };
+    const files = { path, extensionPath, deadlinePath, schemaFiles };
     const options = { ...files, actorId, nodeId: identity.node };
     await runJob({ kind: "prepare", deadlinePath, store: options, tables, lineage }, signal);
     this.#acceptCluster(result.manifest);
-    renameSync(paths.received, paths.staged);
+    renameSync(path, joinPaths(db.path).staged);
     this.#report({ step: "installing", ...sizes });
     const text = `received a snapshot of ${mibText(result.bytes)} from ${peer}; the replica reopens its database to install it`;
     log.info?.("snapshot-received", text, { peer: source, address: peer, bytes: result.bytes });
@@ -196,6 +211,9 @@ const SEARCH_ROUNDS = 3;
 const SEARCH_MS = 20_000;
 /** Sync would load the busy peers even more, so the wait for them is long. */
 const WAIT_LIMIT_MS = 900_000;
+/** Round-trip time within which a source is in the same region, and the time spent looking for one. */
+const NEAR_RTT_MS = 15;
+const NEAR_SEARCH_MS = 2_400;
 const SOURCES_PER_ROUND = 4;
 /** Bounds of the pause between two rounds of requests, which grows with the time spent waiting. */
 const PAUSE_MIN_MS = 400;

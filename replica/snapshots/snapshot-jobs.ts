@@ -1,8 +1,11 @@
-/** Runs the jobs of snapshots in child processes, and checks that the disk has space for them. */
+/** Runs the jobs of snapshots in child processes, and manages their disk space. */
 import { fork } from "node:child_process";
 import { statfsSync } from "node:fs";
+import { rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import { fileURLToPath } from "node:url";
+import { errorText } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
 import type { SnapshotJob } from "./snapshot-process.ts";
 import { mibText } from "./snapshot-progress.ts";
 
@@ -36,6 +39,16 @@ export function assertFreeSpace(path: string, bytes: number): void {
   const [free, needed] = [bavail * bsize, bytes + RESERVE_BYTES];
   if (free < needed)
     throw new Error(`the disk has ${mibText(free)} free, but ${mibText(needed)} are needed`);
+}
+
+/** Deletes a temporary directory, and logs a failure. Deleting gigabytes would block the event loop. */
+export async function removeFiles(folder: string, log: Logger): Promise<void> {
+  try {
+    await rm(folder, { recursive: true, force: true });
+  } catch (error) {
+    const text = `cannot delete the temporary directory ${folder}: ${errorText(error)}`;
+    log.warn?.("snapshot-not-removed", text);
+  }
 }
 
 const ENTRY = fileURLToPath(new URL("./snapshot-process.ts", import.meta.url));

@@ -5,7 +5,7 @@
  * a few of them are served at a time, and the bytes are charged to sync's share of the uplink.
  */
 import { randomUUID } from "node:crypto";
-import { createReadStream, mkdirSync, rmSync, statSync } from "node:fs";
+import { createReadStream, mkdirSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
@@ -13,7 +13,7 @@ import { RELATIVES_MAX } from "../core/collection/lineage.ts";
 import { firstUndeclared } from "../store/snapshot/snapshot-tables.ts";
 import type { ActorId, BiStream } from "../types.ts";
 import type { SnapshotContext } from "./snapshot-context.ts";
-import { assertFreeSpace, runJob } from "./snapshot-jobs.ts";
+import { assertFreeSpace, removeFiles, runJob } from "./snapshot-jobs.ts";
 import { decodeRequest, encodeMessage, IDLE_MS, SNAPSHOT_FORMAT } from "./snapshot-messages.ts";
 import type { SnapshotRequest, SnapshotResponse } from "./snapshot-messages.ts";
 import { mibText } from "./snapshot-progress.ts";
@@ -33,6 +33,8 @@ export class SnapshotServer {
   readonly #folder: string;
   readonly #sends = new Map<ActorId, Promise<void>>();
   #file: SnapshotFile | null = null;
+  /** Settles when the discarded files have been deleted. */
+  #removal = Promise.resolve();
   #expiry: NodeJS.Timeout | undefined;
 
   constructor(context: SnapshotContext) {
@@ -61,6 +63,7 @@ export class SnapshotServer {
     await Promise.all(this.#sends.values());
     clearTimeout(this.#expiry);
     this.#discard();
+    await this.#removal;
   }
 
   #rejectionOf({ format, actorId, clusterId }: SnapshotRequest): SnapshotResponse | null {
@@ -117,13 +120,14 @@ export class SnapshotServer {
       if (startedMs - former.startedMs < AGE_MAX_MS || this.#sends.size > 1) return former;
     }
     this.#discard();
-    assertFreeSpace(db.path, databaseBytes * SPACE_FACTOR);
-    mkdirSync(this.#folder, { mode: 0o700 });
     // The child of a killed process may still be writing its own file.
     const path = join(this.#folder, randomUUID());
     const create = async (): Promise<void> => {
       const job = { source: db.path, target: path, clusterId, deadlinePath };
       try {
+        await this.#removal;
+        assertFreeSpace(db.path, databaseBytes * SPACE_FACTOR);
+        mkdirSync(this.#folder, { mode: 0o700 });
         await runJob({ kind: "create", ...job }, signal);
         // A power failure must not take local commits that the receiver has.
         await store.makeDurable();
@@ -171,12 +175,7 @@ export class SnapshotServer {
 
   #discard(): void {
     this.#file = null;
-    try {
-      rmSync(this.#folder, { recursive: true, force: true });
-    } catch (error) {
-      const text = `cannot delete the temporary directory ${this.#folder}: ${errorText(error)}`;
-      this.#context.log.warn?.("snapshot-not-removed", text);
-    }
+    this.#removal = this.#removal.then(() => removeFiles(this.#folder, this.#context.log));
   }
 }
 

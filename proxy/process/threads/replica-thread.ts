@@ -1,4 +1,5 @@
 /** Entry point of the replica thread, which runs the replica and the control services. */
+import { rmSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { parentPort, workerData } from "node:worker_threads";
 import { errorText, PatinaError } from "#base/errors.ts";
@@ -13,6 +14,7 @@ import type { SharedTablePlan } from "../../../routing/table/shared-table.ts";
 import { attachLoop } from "../../../watchdog/attach-loop.ts";
 import { adminPathOf } from "../effective-config.ts";
 import { changesetFault, udpFaults } from "../../data-plane/fault.ts";
+import { tableFileOf } from "../../table-builder/snapshot/table-file.ts";
 import { UnattendedFeed } from "../../table-builder/stream/unattended-feed.ts";
 import { connectionLimitsOf } from "../../listeners/host-limits.ts";
 import { RemovalStore } from "../../removals/removal-store.ts";
@@ -68,7 +70,11 @@ async function main(): Promise<void> {
   const unattended = new UnattendedFeed({ changes: (options) => replica.changes(options) });
   loop.beat.enter("steady");
   sendToMain({ kind: "started", gossip: replica.gossipAddress, api: replica.apiAddress });
-  void staged.promise.then(() => sendToMain({ kind: "snapshotStaged" }));
+  void staged.promise.then(() => {
+    // A routing table from before the snapshot would make a restarted edge ready with almost no routes.
+    rmSync(tableFileOf(config.db.path), { force: true });
+    sendToMain({ kind: "snapshotStaged" });
+  });
   const stop = async (options: { leave: boolean }): Promise<void> => {
     await control.stop(options);
     await replica.stop(options);

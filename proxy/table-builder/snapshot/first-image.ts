@@ -6,6 +6,7 @@ import { existsSync } from "node:fs";
 import { renameDamaged } from "#base/atomic-file.ts";
 import type { Logger } from "#base/logger.ts";
 import type { Result } from "#base/machine.ts";
+import { isAwaitingSnapshot } from "../../../replica/database/join-files.ts";
 import type { SharedTablePlan } from "../../../routing/table/shared-table.ts";
 import type { RoutingConfig } from "../../config/routing-section.ts";
 import { guardsKey } from "../guards.ts";
@@ -48,8 +49,8 @@ export function loadFirstImage(
 /** Returns whether a saved routing table may be used. */
 export function mayLoad(databasePath: string, cautiousUntil: number | null): boolean {
   // A snapshot without a database belongs to another replica, or to a database that was deleted on
-  // purpose.
-  return cautiousUntil !== 0 && existsSync(databasePath);
+  // purpose. The few rows of an interrupted join would make the edge ready too early.
+  return cautiousUntil !== 0 && existsSync(databasePath) && !isAwaitingSnapshot(databasePath);
 }
 
 /**

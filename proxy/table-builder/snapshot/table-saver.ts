@@ -6,6 +6,7 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
+import { isAwaitingSnapshot } from "../../../replica/database/join-files.ts";
 import type { RouteBuilder } from "../route-builder.ts";
 import { saveTableImage, tableFileOf } from "./table-file.ts";
 
@@ -68,6 +69,7 @@ export class TableSaver {
     const { builder, databasePath, guards, metrics, log } = this.#options;
     const { feed, table } = builder;
     if (feed.resumePoints === null || feed.position === this.#savedPosition) return;
+    if (isAwaitingSnapshot(databasePath)) return;
     const path = tableFileOf(databasePath);
     let position = "";
     const take = () => {

@@ -7,6 +7,7 @@ import { createPrng, type Prng } from "#base/prng.ts";
 import { unpackCheckpoint } from "../../checkpoints/checkpoint-file.ts";
 import { NO_LINEAGE } from "../../core/collection/lineage.ts";
 import { packKey } from "../../core/wire/packed-key.ts";
+import { joinPaths } from "../../database/join-files.ts";
 import { readSchemaFolder } from "../../database/schema-folder.ts";
 import { createSnapshot, prepareSnapshot } from "../../snapshots/snapshot-file.ts";
 import { repair, run, startEpochs, syncFrom } from "../collection/collection-fixture.ts";
@@ -15,7 +16,7 @@ import type { Store, StoreOptions } from "../store.ts";
 import type { MachineDocument } from "../write/objects.ts";
 import { installSnapshot } from "./install-snapshot.ts";
 import { readSnapshotFacts } from "./snapshot-facts.ts";
-import { joinPaths, readColumnsByTable } from "./snapshot-tables.ts";
+import { readColumnsByTable } from "./snapshot-tables.ts";
 
 const LATER = TS + (10n << 32n);
 const OWN_SCHEMA = readSchemaFolder(`${import.meta.dirname}/../../schema`);
@@ -282,10 +283,10 @@ function startHost(): Store {
 async function receive(): Promise<string> {
   const paths = joinPaths(hostOptions().path);
   mkdirSync(paths.folder);
-  const packed = `${paths.folder}/packed`;
+  const [packed, received] = [`${paths.folder}/packed`, `${paths.folder}/received`];
   await createSnapshot({ source: folder.options("peer").path, target: packed, clusterId: 0 });
-  await unpackCheckpoint({ bytes: createReadStream(packed), name: "it", target: paths.received });
-  return paths.received;
+  await unpackCheckpoint({ bytes: createReadStream(packed), name: "it", target: received });
+  return received;
 }
 
 /** Stages the peer's snapshot, and closes the host's store. */

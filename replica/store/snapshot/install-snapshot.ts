@@ -11,6 +11,7 @@ import { dirname } from "node:path";
 import Database from "better-sqlite3";
 import { errorText } from "#base/errors.ts";
 import { copyPermissions } from "#base/file-permissions.ts";
+import { joinPaths } from "../../database/join-files.ts";
 import { enableCorrosionDialect } from "../../database/sql-dialect.ts";
 import { isRenewalRequested } from "../crsqlite/renew-identity.ts";
 import { lockStore, readActorId } from "../database.ts";
@@ -21,7 +22,7 @@ import { quoteName } from "../sql/sql-text.ts";
 import { Store, type StoreOptions } from "../store.ts";
 import { mergeIntoSnapshot } from "./own-writes.ts";
 import { INSTALLS_MAX } from "./snapshot-facts.ts";
-import { isSnapshotTable, joinPaths, tableNames } from "./snapshot-tables.ts";
+import { isSnapshotTable, tableNames } from "./snapshot-tables.ts";
 
 /** The outcome of an installation. `problem` is null if the snapshot has replaced the database. */
 export interface SnapshotInstall {

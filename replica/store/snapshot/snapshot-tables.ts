@@ -2,28 +2,11 @@
  * Defines which tables a snapshot contains. It is an allow list, so that a local table that a later version
  * adds is never sent by accident.
  */
-import { join } from "node:path";
 import type Database from "better-sqlite3";
 import { readCrrTables } from "../crsqlite/crr-tables.ts";
 
 /** The columns of each replicated table, by the table's name in changes. */
 export type ColumnsByTable = Readonly<Record<string, readonly string[]>>;
-
-/** Returns the paths of the files of a join. They are all in one directory next to the database. */
-export function joinPaths(databasePath: string) {
-  const folder = `${databasePath}.join`;
-  return {
-    folder,
-    /** The snapshot while it is received and checked. */
-    received: join(folder, "received.db"),
-    /** The snapshot after it has been checked. */
-    staged: join(folder, "staged.db"),
-    /** The snapshot while the host's own data is added to it. */
-    merged: join(folder, "merged.db"),
-    /** A working copy of the host's own database. */
-    own: join(folder, "own.db"),
-  };
-}
 
 /** Returns whether a table belongs in a snapshot. `tables` lists all tables of its database. */
 export function isSnapshotTable(name: string, tables: ReadonlySet<string>): boolean {

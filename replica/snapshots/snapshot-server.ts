@@ -31,7 +31,7 @@ interface SnapshotFile {
 export class SnapshotServer {
   readonly #context: SnapshotContext;
   readonly #folder: string;
-  readonly #sends = new Map<ActorId, Promise<void>>();
+  readonly #sends = new Map<ActorId, { readonly stream: BiStream; readonly done: Promise<void> }>();
   #file: SnapshotFile | null = null;
   /** Settles when the discarded files have been deleted. */
   #removal = Promise.resolve();
@@ -48,19 +48,21 @@ export class SnapshotServer {
     const request = decodeRequest(frame);
     if (request === null || (stream.peerActorId ?? request.actorId) !== request.actorId)
       return stream.abort();
+    // A receiver that has restarted would otherwise wait for the idle timeout of its earlier transfer.
+    this.#sends.get(request.actorId)?.stream.abort();
     const rejection = this.#rejectionOf(request);
     if (rejection !== null) return respondAndFinish(stream, rejection);
     clearTimeout(this.#expiry);
-    const sending = this.#serve(stream, request).finally(() => {
+    const done = this.#serve(stream, request).finally(() => {
       this.#sends.delete(request.actorId);
       if (this.#sends.size === 0) this.#expiry = setTimeout(() => this.#discard(), KEEP_MS).unref();
     });
-    this.#sends.set(request.actorId, sending);
+    this.#sends.set(request.actorId, { stream, done });
   }
 
   /** Waits for the transfers that the context's signal has aborted, and deletes the file. */
   async close(): Promise<void> {
-    await Promise.all(this.#sends.values());
+    await Promise.all(this.#sends.values().map(({ done }) => done));
     clearTimeout(this.#expiry);
     this.#discard();
     await this.#removal;

@@ -95,7 +95,7 @@ test("grants that an admin changes decide the routing of an edge with the owner 
   await using _edge = await start(platform, "first");
   await using _worker = await start(platform, "w");
   const server = createServer((_, response) => response.end()).listen(0, "127.0.0.1");
-  onTestFinished(() => void server.close().closeAllConnections());
+  onTestFinished(() => server.close().closeAllConnections());
   await once(server, "listening");
   const { proxy, api } = platform.config("first");
   const untilStatus = (status: number) =>

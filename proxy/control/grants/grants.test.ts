@@ -1,0 +1,62 @@
+/** Tests a member's admission of restricted hosts, with one other edge and a store that has no grants. */
+import { expect, onTestFinished, test, vi } from "vitest";
+import { createLogger } from "#base/logger.ts";
+import { identityColumn } from "#base/rows/grants.ts";
+import { Grants } from "./grants.ts";
+
+const HOST = { name: "r", region: "ams", pool: null, ip: "192.0.2.7" };
+
+test("a member rejects a new restricted host's first connection while an edge is too old", async () => {
+  const { grants } = memberWith({ isKnown: false });
+  expect(await grants.admit(HOST)).toMatch(/too old.*: edge-2;/);
+});
+
+test("a member admits a known restricted host despite an old edge, and reports that edge until it is upgraded", async () => {
+  vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const { grants, edge } = memberWith({ isKnown: true });
+  const warnings: (string | null)[] = [];
+  grants.onWarning = (message) => warnings.push(message);
+  const poll = async (): Promise<void> => {
+    vi.advanceTimersToNextTimer();
+    await grants.edges.unconfirmed();
+  };
+  expect(await grants.admit(HOST)).toBeNull();
+  await poll();
+  expect(warnings).toEqual([]);
+  await poll();
+  edge.isUpgraded = true;
+  await poll();
+  expect(warnings).toEqual([expect.stringContaining("edge-2"), null]);
+});
+
+function memberWith({ isKnown }: { readonly isKnown: boolean }) {
+  const edge = { isUpgraded: false };
+  let receive = (_sender: string, _payload: Uint8Array): void => undefined;
+  const direct = {
+    members: () => ["e"],
+    listen: (_: string, handler: typeof receive) => {
+      receive = handler;
+      return () => undefined;
+    },
+    send: () => {
+      if (edge.isUpgraded) receive("e", Uint8Array.of(1));
+      return true;
+    },
+  };
+  const store = {
+    getObject: () => Promise.resolve(null),
+    listObjects: () => Promise.resolve([{ id: "edge-2", kind: "edge", actorId: "e" }]),
+    watchTable: () => Promise.resolve(null),
+    select: (_: string, [id]: unknown[]) =>
+      Promise.resolve(isKnown && String(id).endsWith("identity/r") ? [[identityColumn(HOST)]] : []),
+  };
+  const log = createLogger({ level: "error", nowMs: () => 0, write: () => undefined });
+  const grants = new Grants({
+    replica: { direct, store } as never,
+    synced: Promise.resolve(),
+    log,
+  });
+  onTestFinished(() => grants.stop());
+  return { grants, edge };
+}

@@ -197,6 +197,11 @@ async function publishObjects(): Promise<object> {
   await call("PUT /v1/blocklist", { ranges: ["192.0.2.0/24"] });
   await call("PATCH /v1/blocklist", { add: ["198.51.100.1"] });
   await call("GET /v1/blocklist");
+  for (const path of ["/v1/grants/hosts/{r}", "/v1/grants/pools/{p}"]) {
+    await call(`PUT ${path}`, { apps: ["shop"], networks: ["192.0.2.0/24"] });
+    await call("GET /v1/grants");
+    await call(`DELETE ${path}`);
+  }
   return machine;
 }
 

@@ -41,6 +41,8 @@ const ALLOWED = {
   read: [
     ...BOTH_SCOPES,
     "GET /v1/blocklist",
+    "GET /v1/grants",
+    "GET /v1/grants/",
     "GET /v1/certificates after limit",
     "GET /v1/certificates/ after limit",
     "GET /v1/certificates/ID after limit",
@@ -78,6 +80,8 @@ const OTHER_PATHS = [
   "/v1/apps/ID/take-over",
   "/v1/certificates/-/reseal",
   "/v1/certificates/ID/renew",
+  "/v1/grants/hosts/ID",
+  "/v1/grants/pools/ID",
   "/v1/hostnames/ID/take-over",
   "/v1/quarantine/ID/release",
   "/v1/tokens",

@@ -8,6 +8,7 @@
  */
 import { readFileSync, writeFileSync } from "node:fs";
 import { errorText } from "#base/errors.ts";
+import { bench as capacity } from "./capacity/capacity.ts";
 import { bench as certificates } from "./certificates.ts";
 import { bench as change } from "./change.ts";
 import { bench as changeCost } from "./change-cost/change-cost.ts";
@@ -41,9 +42,11 @@ import { bench as stall } from "./stall.ts";
 import { bench as restart } from "./restart.ts";
 import { bench as table } from "./table/table.ts";
 import { bench as tcpDns } from "./tcp-dns/tcp-dns.ts";
+import { bench as warmUp } from "./capacity/warm-up.ts";
 
 const BENCHES: Readonly<Record<string, Bench>> = {
   budget,
+  capacity,
   certificates,
   change,
   "change-cost": changeCost,
@@ -64,6 +67,7 @@ const BENCHES: Readonly<Record<string, Bench>> = {
   restart,
   table,
   "tcp-dns": tcpDns,
+  "warm-up": warmUp,
 };
 /** Benchmarks that no longer exist, with the arguments of the ones that replaced them. */
 const REPLACEMENTS: Readonly<Record<string, string>> = {

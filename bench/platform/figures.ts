@@ -51,12 +51,20 @@ export const TARGETS = {
   latency: { name: "Latency relative to the best rival, p99", unit: "x", target: { atMost: 1.5 } },
 } as const satisfies Record<string, FigureSpec>;
 
+/** The target for changes that arrive by `PUT`, at `TARGET_RATE`. */
+export const PUT_LATENCY = {
+  name: "Latency with changes by PUT, relative to HAProxy, p99",
+  unit: "x",
+  target: { atMost: 1.5 },
+} as const satisfies FigureSpec;
+
 export function figureName(proxy: ProxyName, rate: number, quantity: Quantity): string {
   return `${proxy} ${rate}/s ${quantity}`;
 }
 
 export const FIGURES: readonly FigureSpec[] = [
   ...Object.values(TARGETS),
+  PUT_LATENCY,
   ...PROXY_NAMES.flatMap((proxy) =>
     CHANGE_RATES.flatMap((rate) =>
       Object.entries(UNIT_BY_QUANTITY).map(([quantity, unit]) => ({
@@ -77,7 +85,10 @@ export function addTargets(sample: Record<string, number>): void {
     );
     return rivals.length > 0 ? read(quantity) / Math.min(...rivals) : Number.NaN;
   };
+  const p99Of = (proxy: ProxyName): number =>
+    sample[figureName(proxy, TARGET_RATE, "p99")] ?? Number.NaN;
   const values = {
+    [PUT_LATENCY.name]: p99Of("patina-put") / p99Of("haproxy"),
     [TARGETS.failures.name]: read("failed") + read("dropped"),
     [TARGETS.change.name]: read("change p99"),
     [TARGETS.cpu.name]: relativeToBest("CPU"),

@@ -63,9 +63,10 @@ export async function waitForRows(
 
 /** Returns a function that sends a change to the host that owns the app's machine. */
 export function moverOf(owners: readonly Host[], stage: Stage): PlatformProxy["move"] {
+  const { apiConnectionsMax = API_CONNECTIONS_MAX } = stage;
   // Changes are an open loop, so a change must not wait for the response to the previous one.
   const callers = owners.map(({ name, apiPort }) => {
-    const api = new Pool(`http://127.0.0.1:${apiPort}`, { connections: API_CONNECTIONS_MAX });
+    const api = new Pool(`http://127.0.0.1:${apiPort}`, { connections: apiConnectionsMax });
     stage.context.stack.defer(() => api.destroy());
     return { name, api };
   });

@@ -101,14 +101,14 @@ export async function measure(proxy: PlatformProxy, plan: MeasurementPlan): Prom
 }
 
 /** Makes changes, and measures the time from when each was due until a request reaches the new machine. */
-class Changes {
+export class Changes {
   readonly timesMs: number[] = [];
   readonly #proxy: PlatformProxy;
-  readonly #traffic: Traffic;
+  readonly #traffic: Pick<Traffic, "probe">;
   readonly #dueMsByMachine = new Map<number, number>();
   #error: Error | null = null;
 
-  constructor(proxy: PlatformProxy, traffic: Traffic) {
+  constructor(proxy: PlatformProxy, traffic: Pick<Traffic, "probe">) {
     this.#proxy = proxy;
     this.#traffic = traffic;
   }
@@ -173,7 +173,7 @@ function runSchedules(schedules: readonly Schedule[], seconds: number): Promise<
   });
 }
 
-async function waitUntil(isDone: () => boolean, limitMs = WAIT_LIMIT_MS): Promise<void> {
+export async function waitUntil(isDone: () => boolean, limitMs = WAIT_LIMIT_MS): Promise<void> {
   const deadlineMs = performance.now() + limitMs;
   while (!isDone() && performance.now() < deadlineMs) await sleep(2);
 }

@@ -23,7 +23,11 @@ import {
 import type { Stage } from "./stage.ts";
 import { hostnameOf, nameOf, type PlatformProxy } from "./workload.ts";
 
-export async function startPatina(stage: Stage, mode: "gossip" | "put"): Promise<PlatformProxy> {
+export async function startPatina(
+  stage: Stage,
+  mode: "gossip" | "put",
+  standbyMs = 1_000,
+): Promise<PlatformProxy & { readonly edge: Host }> {
   await fillCompileCache(rootFolder);
   const cluster = await LocalCluster.create(stage.context);
   const keyFile = join(cluster.folder, "edge.key");
@@ -41,7 +45,7 @@ export async function startPatina(stage: Stage, mode: "gossip" | "put"): Promise
         tls: { addr: `127.0.0.1:${tlsPort}` },
       },
       // The standby process starts before the measurements, so that its memory is counted.
-      watchdog: { standby_ms: 1_000 },
+      watchdog: { standby_ms: standbyMs },
     },
   });
   const workers = mode === "gossip" ? await startWorkers(cluster, edge) : [];
@@ -51,7 +55,8 @@ export async function startPatina(stage: Stage, mode: "gossip" | "put"): Promise
   await waitForRows([edge, ...workers], "hostnames", stage.apps);
   await waitForRows([edge, ...workers], "services", stage.apps);
   const workerPids = workers.map(({ pid }) => pid);
-  return { pid: edge.pid, workerPids, port: edge.httpPort, tlsPort, move: moverOf(owners, stage) };
+  const move = moverOf(owners, stage);
+  return { edge, pid: edge.pid, workerPids, port: edge.httpPort, tlsPort, move };
 }
 
 async function storeCertificates(

@@ -104,12 +104,14 @@ async function* run(context: BenchContext): AsyncIterable<Sample> {
   yield* samples;
 }
 
+export function positiveFlag(flags: BenchContext["flags"], flag: string, preset: number): number {
+  const value = Number(flags.get(flag) ?? preset);
+  if (Number.isInteger(value) && value > 0) return value;
+  throw new Error(`--${flag} must be a positive integer`);
+}
+
 function planOf(flags: BenchContext["flags"]): Plan {
-  const read = (flag: string, preset: number): number => {
-    const value = Number(flags.get(flag) ?? preset);
-    if (Number.isInteger(value) && value > 0) return value;
-    throw new Error(`--${flag} must be a positive integer`);
-  };
+  const read = (flag: string, preset: number): number => positiveFlag(flags, flag, preset);
   const seconds = read("seconds", 12);
   const wanted = flags.get("rates")?.split(",") ?? CHANGE_RATES.map(String);
   const rates = CHANGE_RATES.filter((rate) => wanted.includes(String(rate)));
@@ -207,7 +209,10 @@ async function measureProxy(
   }
 }
 
-function describeThreads(cpuMsByThread: Measurement["cpuMsByThread"], requests: number): string {
+export function describeThreads(
+  cpuMsByThread: Measurement["cpuMsByThread"],
+  requests: number,
+): string {
   const threads = [...cpuMsByThread]
     .toSorted(([, left], [, right]) => right - left)
     .filter(([, ms]) => ms >= 1)
@@ -215,7 +220,7 @@ function describeThreads(cpuMsByThread: Measurement["cpuMsByThread"], requests: 
   return `  CPU per request by thread (µs): ${threads.join(", ")}`;
 }
 
-async function waitUntilServing(proxy: PlatformProxy, app: number): Promise<void> {
+export async function waitUntilServing(proxy: PlatformProxy, app: number): Promise<void> {
   const deadlineMs = performance.now() + START_LIMIT_MS;
   for (;;) {
     const sockets = new Set<Socket>();

@@ -18,6 +18,8 @@ export interface Stage {
   readonly certificates: AppCertificates;
   /** Minimum time between two reloads of a proxy that reloads its whole config for a change. */
   readonly reloadMs: number;
+  /** Maximum number of concurrent changes to each of Patina's APIs. The default suits 100 per second. */
+  readonly apiConnectionsMax?: number;
   /** Returns a machine's `IP:PORT`. */
   addressOf(machine: number): string;
 }

@@ -1,7 +1,14 @@
 /** Lists the benchmarks whose results are published, and the tables that show them. */
+import { describeWarmUp } from "../capacity/warm-up-figures.ts";
 import { compareProxies, describeAllFigures, selectFigures, type Tables } from "./figure-tables.ts";
-import { PLATFORM_TABLES } from "./platform-tables.ts";
-import { describeBudget, describeOtherProxies, NGINX_COMPARISON } from "./proxy-tables.ts";
+import { describePutLatency, PLATFORM_TABLES } from "./platform-tables.ts";
+import {
+  describeBudget,
+  describeOtherProxies,
+  describeReleaseBudget,
+  NGINX_COMPARISON,
+  RELEASE_BUDGET,
+} from "./proxy-tables.ts";
 
 export interface Job extends Tables {
   /** Name for `--only`, for the file with the saved result, and for the markers in the documents. */
@@ -29,6 +36,27 @@ export const JOBS: readonly Job[] = [
     ...PLATFORM_TABLES,
     notes: null,
   },
+  {
+    id: "platform-put",
+    args: "platform --rival patina-put,haproxy --rates 100 --seconds 15 --runs 2",
+    limitMinutes: 5,
+    rivals: ["haproxy"],
+    details: describePutLatency,
+    notes: null,
+  },
+  {
+    id: "saturated",
+    args: "capacity --seconds 6 --runs 3",
+    limitMinutes: 5,
+    rivals: ["haproxy"],
+    details: describeAllFigures,
+  },
+  ...["takeover", "upgrade"].map((event) => ({
+    id: `warm-${event}`,
+    args: `warm-up --event ${event}`,
+    limitMinutes: 5,
+    details: describeWarmUp,
+  })),
   {
     id: "change",
     args: "change --runs 3",
@@ -97,6 +125,12 @@ export const JOBS: readonly Job[] = [
     ...NGINX_COMPARISON,
   },
   { id: "budget", args: "budget --runs 4", limitMinutes: 4, details: describeBudget },
+  {
+    id: "release-budget",
+    args: `budget --against ${RELEASE_BUDGET.commit} --runs 10`,
+    limitMinutes: 10,
+    details: describeReleaseBudget,
+  },
   {
     id: "memory",
     args: "memory --runs 1",

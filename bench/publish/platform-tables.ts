@@ -1,7 +1,8 @@
 /** Renders the published tables and notes of the `platform` benchmark. */
 import type { BenchReport } from "../measure.ts";
-import { TARGET_RATE } from "../platform/figures.ts";
+import { PUT_LATENCY, TARGET_RATE } from "../platform/figures.ts";
 import { describeResults, describeTargets, type RowFilter } from "../platform/report.ts";
+import { figureTable, findFigure } from "../result-tables.ts";
 import type { Tables } from "./figure-tables.ts";
 
 export const PLATFORM_TABLES: Tables = {
@@ -19,6 +20,14 @@ export const PLATFORM_TABLES: Tables = {
       .filter((part) => part !== "")
       .join("\n\n"),
 };
+
+/** Returns the results of a run with only HAProxy and Patina's `PUT` mode, and their target. */
+export function describePutLatency(report: BenchReport): string {
+  const ratio = findFigure(report, PUT_LATENCY.name);
+  if (ratio === undefined) throw new Error("it did not measure both Patina and HAProxy");
+  const parts = [figureTable([ratio]), describeResults(report, () => true)];
+  return [...parts, describeDisturbances(report)].join("\n\n");
+}
 
 const isForOperators: RowFilter = (proxy, rate) =>
   proxy !== "control" && (rate === 0 || rate === TARGET_RATE);

@@ -1,5 +1,5 @@
 /** Renders the published tables of the `proxy` and `budget` benchmarks. */
-import { describeSpread, rounded, type BenchReport } from "../measure.ts";
+import { describeSpread, rounded, type BenchReport, type FigureResult } from "../measure.ts";
 import { CASES } from "../proxy/cases.ts";
 import { CPU_BUDGET } from "../proxy/earlier-edge.ts";
 import { commitRatioName, COMPARISON, figureName } from "../proxy/figures.ts";
@@ -40,11 +40,26 @@ export function describeOtherProxies(report: BenchReport): string {
 }
 
 export function describeBudget(report: BenchReport): string {
-  const figures = CASES.flatMap(({ name, about }) => {
-    const ratio = findFigure(report, commitRatioName(name, CPU_BUDGET.commit));
+  const { commit } = CPU_BUDGET;
+  return figureTable(ratiosTo(commit, report), `CPU per request, relative to \`${commit}\``);
+}
+
+/** The previous release, and the highest allowed median of the ratios to it. */
+export const RELEASE_BUDGET = { commit: "077e2da", medianAtMost: 1.03 } as const;
+
+export function describeReleaseBudget(report: BenchReport): string {
+  const { commit, medianAtMost: atMost } = RELEASE_BUDGET;
+  const figures = ratiosTo(commit, report).map((ratio): FigureResult => {
+    return { ...ratio, target: { atMost }, verdict: ratio.median <= atMost ? "met" : "missed" };
+  });
+  return figureTable(figures, `CPU per request, relative to \`${commit}\``);
+}
+
+function ratiosTo(commit: string, report: BenchReport): FigureResult[] {
+  return CASES.flatMap(({ name, about }) => {
+    const ratio = findFigure(report, commitRatioName(name, commit));
     return ratio === undefined ? [] : [{ ...ratio, name: about }];
   });
-  return figureTable(figures, `CPU per request, relative to \`${CPU_BUDGET.commit}\``);
 }
 
 const LABEL_BY_RIVAL = {

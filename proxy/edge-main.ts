@@ -94,7 +94,10 @@ async function main(configPath: string): Promise<void> {
   const { beat: beatFd } = fds;
   try {
     // Commands that arrive in the meantime wait in the pipe.
-    if (awaits === "begin") await app.load();
+    if (awaits === "begin") {
+      await app.load();
+      void app.warmStart.whenWanted();
+    }
     const begun = startOf(app, awaits, begins);
     if (beatFd !== null) {
       followCommands(process.stdin, commandsOf(app, { begin, begun, beatFd }), failed);
@@ -102,6 +105,7 @@ async function main(configPath: string): Promise<void> {
       process.stdin.once("end", () => app.stopKeepingIdle());
     }
     await begun;
+    if (awaits === "takeOver") await app.warmStart.beforeUpgrade();
     if (awaits === "takeOver" && beatFd !== null) writeText(beatFd, "p\n");
     // `start` flushes the cache itself, but it is not called for an upgrade.
     if (awaits === "takeOver") flushCompileCache();

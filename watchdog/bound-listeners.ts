@@ -6,6 +6,7 @@
  * It has the layout `[count | entry ...]`, and an entry is `[port | length | address text]`. Entries are
  * never removed, because a replaced thread binds the same addresses again.
  */
+import { AsyncLocalStorage } from "node:async_hooks";
 import { subscribe } from "node:diagnostics_channel";
 import type { Server } from "node:net";
 import { getEnvironmentData, setEnvironmentData } from "node:worker_threads";
@@ -36,6 +37,14 @@ export class BoundListeners {
     return buffer === undefined ? null : new BoundListeners(buffer);
   }
 
+  /**
+   * Omits the servers that `listen` starts. Use it for temporary servers on free ports, because an entry
+   * would keep the edge from reaching a machine that gets the same port later.
+   */
+  static withoutRecording<Result>(listen: () => Result): Result {
+    return IS_TEMPORARY.run(true, listen);
+  }
+
   /** Number of recorded addresses, which only grows. */
   get count(): number {
     return Atomics.load(this.#words, 0);
@@ -62,6 +71,7 @@ export class BoundListeners {
   /** Records every TCP server that starts listening on the calling thread. */
   watchThread(): void {
     subscribe("tracing:net.server.listen:asyncEnd", (message) => {
+      if (IS_TEMPORARY.getStore() === true) return;
       const address = (message as { server: Server }).server.address();
       if (address === null || typeof address === "string") return;
       this.#add({ host: address.address, port: address.port });
@@ -98,6 +108,7 @@ export class BoundListeners {
 
 /** The port of an entry that a thread has claimed and not yet completed. */
 const FILLING = -1;
+const IS_TEMPORARY = new AsyncLocalStorage<boolean>();
 const KEY = "patina-bound-listeners";
 /** An entry has space for an IPv6 address with a zone. */
 const ENTRY_WORDS = 18;

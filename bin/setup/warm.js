@@ -26,6 +26,7 @@ const modules = [
     .map((name) => join("bin", "commands", name)),
   "proxy/process/app.ts",
   "proxy/data-plane/data-plane.ts",
+  "proxy/process/warm-up/warm-up.ts",
   "proxy/usage/usage-saver.ts",
   "proxy/table-builder/snapshot/first-table.ts",
   "proxy/process/table/table-start.ts",

@@ -13,6 +13,7 @@ import {
   wholeNumber,
 } from "../../replica/config-fields.ts";
 import { health, share } from "./health-section.ts";
+import { warmUpKey } from "./warm-up-key.ts";
 import { isNetwork } from "../sockets/address-list.ts";
 import { APP_SETTINGS } from "../filters/settings.ts";
 import { tcpSection } from "./tcp-section.ts";
@@ -42,6 +43,7 @@ const listening = {
         " own listening socket and connection pool. More threads than cores only use more" +
         " memory.",
     ),
+  warm_up: warmUpKey,
 };
 
 const http2 = {

@@ -33,6 +33,7 @@ import { GatewayPeers } from "../removals/gateway-peers.ts";
 import { openSockets } from "../sockets/open-sockets.ts";
 import { sharedNowMs } from "../threads/shared-clock.ts";
 import { GatewayTls } from "../tls/gateway-tls.ts";
+import type { StoredCertificateSource } from "../tls/tls-acceptor.ts";
 import { routerHealthOf } from "./health-reports.ts";
 import { TableRouter } from "../upstream/table-router.ts";
 import { RequestMeters } from "../usage/request-meter.ts";
@@ -174,14 +175,16 @@ export class DataPlane {
 
   /**
    * Loads everything that `listen` needs, without accepting traffic. Throws
-   * `CERTIFICATE_UNREADABLE` if a certificate cannot be loaded.
+   * `CERTIFICATE_UNREADABLE` if a certificate cannot be loaded. `stored` supplies certificates if no edge
+   * key is configured.
    */
-  prepare(fds: ListenFds): void {
+  prepare(fds: ListenFds, stored?: StoredCertificateSource): void {
     const { config, ticketKeys, metrics, log } = this.#options;
     this.#tcpFds = fds.tcp ?? [];
     this.#http3Socket = fds.http3 ?? null;
     this.#prepared = listenerOptionsOf(config, fds, {
       ticketKeys,
+      stored,
       blockList: this.#blockList,
       limits: this.#limits,
       metrics,

@@ -24,6 +24,8 @@ import { ThreadBus } from "../threads/thread-bus.ts";
 interface ListenerDependencies {
   /** The secret for session tickets, unless the edge key is configured. */
   readonly ticketKeys: Uint8Array;
+  /** Supplies certificates, unless the edge key is configured. */
+  readonly stored?: TlsAcceptorOptions["stored"];
   readonly limits: ProcessLimits;
   readonly blockList: Pick<BlockList, "has">;
   readonly metrics: MetricWriter;
@@ -108,10 +110,10 @@ export function listenerOptionsOf(
 /** Returns the options that depend on whether `certificates.edge_key_file` is set. */
 function edgeKeyOptionsOf(
   config: Pick<PatinaConfig, "certificates" | "replica">,
-  { ticketKeys, metrics }: ListenerDependencies,
+  { ticketKeys, stored, metrics }: ListenerDependencies,
 ): Pick<TlsAcceptorOptions, "stored" | "ticketSecrets"> {
   const path = config.certificates.edge_key_file;
-  if (path === undefined) return { ticketSecrets: () => [ticketKeys] };
+  if (path === undefined) return { stored, ticketSecrets: () => [ticketKeys] };
   const file = new EdgeKeyFile(path);
   const counterOf = (result: string) =>
     metrics.counter("patina_tls_certificate_lookups_total", { result });

@@ -20,6 +20,7 @@ import type { InheritedFds } from "./inherited-fds.ts";
 import type { ReplicaThreads } from "./replica-threads.ts";
 import { markRetired } from "./retired-processes.ts";
 import { SharedState } from "./shared-state.ts";
+import { WarmStart } from "./warm-up/warm-start.ts";
 
 export interface AppOptions {
   readonly effective: EffectiveConfig;
@@ -36,6 +37,8 @@ export interface AppOptions {
  * have the same name there.
  */
 export class App {
+  /** Every command that makes the process serve or exit cancels the warm-up. */
+  readonly warmStart: WarmStart;
   readonly #options: AppOptions;
   readonly #shared: SharedState;
   readonly #lifecycle: Lifecycle;
@@ -53,6 +56,10 @@ export class App {
   constructor(options: AppOptions) {
     this.#options = options;
     this.#shared = new SharedState(options);
+    this.warmStart = new WarmStart({
+      ...options,
+      warmUpThreads: async (pace) => await this.#components?.warmUpThreads(pace),
+    });
     const { mode, config } = options.effective;
     this.#lifecycle = new Lifecycle(mode, {
       hasDns: config.dns !== undefined,
@@ -65,11 +72,13 @@ export class App {
   }
 
   cover(): Promise<void> {
+    this.warmStart.cancel();
     return this.#run(this.#lifecycle.cover(), performance.now());
   }
 
   /** Starts the process. `sinceMs` is the `performance.now()` at which the start was requested. */
   start(sinceMs = 0): Promise<void> {
+    this.warmStart.cancel();
     return this.#run(this.#lifecycle.start(), sinceMs);
   }
 
@@ -78,6 +87,7 @@ export class App {
   }
 
   takeOver(): Promise<void> {
+    this.warmStart.cancel();
     return this.#run(this.#lifecycle.takeOver());
   }
 
@@ -93,6 +103,7 @@ export class App {
   }
 
   stop(): Promise<void> {
+    this.warmStart.cancel();
     return this.#run(this.#lifecycle.stop());
   }
 

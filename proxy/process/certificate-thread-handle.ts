@@ -15,17 +15,20 @@ export interface CertificateThreadData {
   readonly keyFile: string;
   /** The memory of the `LogLevelCell` that all threads share. */
   readonly logLevel: SharedArrayBuffer;
+  /** Holds 0 while the thread must only load its code, and 1 afterwards. */
+  readonly isActive: Int32Array;
 }
 
-/** The constructor starts the thread. */
+/** The constructor starts the thread, which reads no file until `activate` is called. */
 export class CertificateThreadHandle {
   readonly #thread: RestartingWorker;
+  readonly #isActive = new Int32Array(new SharedArrayBuffer(4));
 
-  constructor(data: CertificateThreadData, log: Logger, metrics: MetricWriter) {
+  constructor(data: Omit<CertificateThreadData, "isActive">, log: Logger, metrics: MetricWriter) {
     this.#thread = new RestartingWorker({
       name: "certificates",
       entry: new URL("./threads/certificate-thread.ts", import.meta.url),
-      data,
+      data: { ...data, isActive: this.#isActive } satisfies CertificateThreadData,
       onStarted: (worker) => {
         worker.on("message", ({ counts, firstExpiryMs }: ExpirySurvey) => {
           for (const [validity, count] of Object.entries(counts)) {
@@ -41,6 +44,11 @@ export class CertificateThreadHandle {
         log.error("certificate-thread-lost", text, { waitMs });
       },
     });
+  }
+
+  activate(): void {
+    Atomics.store(this.#isActive, 0, 1);
+    Atomics.notify(this.#isActive, 0);
   }
 
   async stop(): Promise<void> {

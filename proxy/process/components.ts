@@ -36,7 +36,10 @@ import { ReplicaThreads } from "./replica-threads.ts";
 import { ServingStatus } from "./serving-status.ts";
 import type { SharedState } from "./shared-state.ts";
 import { DataPlaneThreads } from "./threads/data-plane-threads.ts";
+import { EarlyThreads } from "./threads/early-threads.ts";
 import type { ThreadData } from "./threads/messages.ts";
+import { markWhileBusy } from "./warm-up/busy-marker.ts";
+import type { WarmUpPace } from "./warm-up/warm-up.ts";
 import { watchdogOptionsOf } from "./watched-loops.ts";
 import { CertificateThreadHandle } from "./certificate-thread-handle.ts";
 
@@ -74,6 +77,7 @@ export class Components {
   /** The replica of the global (cross-region) cluster, or null if none is configured. */
   readonly global: GlobalReplica | null;
   readonly #options: ComponentsOptions;
+  readonly #earlyThreads: EarlyThreads;
   #plane: DataPlane | null = null;
   #http3: Http3Steering | null = null;
   #table: TableReplacement | null = null;
@@ -98,6 +102,7 @@ export class Components {
       },
     });
     this.status = new ServingStatus(this, { mode: effective.mode, log, isStopping, onFailure });
+    this.#earlyThreads = new EarlyThreads(log);
     this.planes = this.#createDataPlaneThreads();
     this.replica = this.#createReplica();
     this.global = this.#createGlobalReplica();
@@ -187,15 +192,9 @@ export class Components {
     });
     plane.prepare({ http: fds.http[0] ?? null, https: fds.https[0] ?? null, tcp: fds.tcp });
     this.#plane = plane;
+    markWhileBusy(effective, shared.metrics, log);
     shared.outputs.start(shared.metrics.writer(0), log, shared.logLevel);
-    const { config } = effective;
-    const keyFile = config.certificates.edge_key_file;
-    if (keyFile === undefined || (config.proxy.tls.addr ?? config.global) === undefined) return;
-    this.#certificates = new CertificateThreadHandle(
-      { config, keyFile, logLevel: shared.logLevel },
-      log,
-      shared.metrics.writer(0),
-    );
+    this.#startCertificateThread()?.activate();
   }
 
   /** Starts HTTP/3 on the main thread, if it is enabled. A failure is only logged. */
@@ -215,6 +214,16 @@ export class Components {
   /** Stops the certificate thread, which closes its connections to the databases. */
   async stopCertificateThread(): Promise<void> {
     await this.#certificates?.stop();
+  }
+
+  /** Starts the threads that requests depend on in advance, and resolves when they have warmed up. */
+  async warmUpThreads({ signal, pauseFactor }: WarmUpPace): Promise<void> {
+    // After a takeover, all clients reconnect at once, and each handshake waits for this thread.
+    this.#startCertificateThread();
+    const { effective, shared } = this.#options;
+    const data = { isEarly: true, effective, logLevel: shared.logLevel, pauseFactor } as const;
+    const warmUp = (name: string): Promise<void> => this.#earlyThreads.warmUp(name, data, signal);
+    await Promise.all(shared.dataPlaneNames.map(warmUp));
   }
 
   startDataPlaneThreads(): void {
@@ -252,6 +261,21 @@ export class Components {
     this.router.sendToTable({ kind: "quarantine", state, isRefeed: true });
   }
 
+  /** Starts the thread if it is not running yet. Returns null if the edge has no stored certificates. */
+  #startCertificateThread(): CertificateThreadHandle | null {
+    const { effective, log, shared } = this.#options;
+    const { config } = effective;
+    const keyFile = config.certificates.edge_key_file;
+    if (keyFile === undefined || (config.proxy.tls.addr ?? config.global) === undefined)
+      return null;
+    const data = { config, keyFile, logLevel: shared.logLevel };
+    return (this.#certificates ??= new CertificateThreadHandle(
+      data,
+      log,
+      shared.metrics.writer(0),
+    ));
+  }
+
   #onStall(loop: string): void {
     const replicaLoop = REPLICA_LOOPS.find((name) => name === loop);
     if (replicaLoop !== undefined) this.replica.stalled(replicaLoop);
@@ -266,6 +290,7 @@ export class Components {
     return new DataPlaneThreads({
       watchdog: this.watchdog,
       log,
+      early: this.#earlyThreads,
       replaceLimitMs: effective.config.watchdog.replace_ms,
       onHostMoved: (update) => this.router.fromDataPlane(update),
       onWake: (request) => this.router.fromDataPlane(request),

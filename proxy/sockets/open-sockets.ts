@@ -8,11 +8,14 @@ import type { Sockets } from "./types.ts";
 /**
  * Returns native sockets if the addon loads, and otherwise Node's sockets. The fallback keeps an
  * edge serving if, for example, the cache that held the addon was deleted.
+ *
+ * The engines of a thread share one instance, because V8 compiles code for the addon functions that it has
+ * seen, and each instance has its own.
  */
 export function openSockets(addonPath: string | undefined, log: Logger): Sockets {
   if (addonPath === undefined) return NODE_SOCKETS;
   try {
-    return new NativeSockets(addonPath);
+    return socketsByPath.getOrInsertComputed(addonPath, () => new NativeSockets(addonPath));
   } catch (error) {
     const text =
       "cannot load the sockets addon, so Node's sockets are used, which need more CPU:" +
@@ -21,3 +24,5 @@ export function openSockets(addonPath: string | undefined, log: Logger): Sockets
     return NODE_SOCKETS;
   }
 }
+
+const socketsByPath = new Map<string, Sockets>();

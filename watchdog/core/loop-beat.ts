@@ -9,7 +9,13 @@
  */
 import type { LoopBeatPlan, LoopPhase } from "../types.ts";
 import { BREADCRUMBS_KEPT, BREADCRUMB_BYTES_MAX, CELL, VITAL } from "./shared-layout.ts";
-import { type LoopRegion, type RingEntry, PHASES, loopRegion } from "./shared-layout.ts";
+import {
+  type LoopRegion,
+  type RingEntry,
+  PHASES,
+  allocateLoops,
+  loopRegion,
+} from "./shared-layout.ts";
 
 /** A loop's memory usage and utilization, written about once a second. */
 interface LoopVitals {
@@ -54,6 +60,11 @@ export class LoopBeat {
     beat.enter("boot");
     Atomics.store(region.cells, CELL.watched, 1);
     return beat;
+  }
+
+  /** Returns an instance whose records no watchdog reads. */
+  static unwatched(): LoopBeat {
+    return new LoopBeat(loopRegion(allocateLoops(1), 0));
   }
 
   /** Records that the loop is running (a beat) and the loop's total idle time. */

@@ -169,6 +169,8 @@ export class Upgrades {
     });
     const { pid } = candidate.process;
     const tookMs = Math.round(performance.now() - candidate.startedMs);
+    // After a long upgrade, the standby would otherwise start just when the new process is busiest.
+    if (isReady) candidate.startedMs = performance.now();
     const reason = isReady
       ? "the new edge process has taken over"
       : "the old edge process exited during the upgrade, and the new process is replacing it";

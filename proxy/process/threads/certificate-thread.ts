@@ -19,16 +19,22 @@ const REFRESH_MS = 5_000;
 const SWEEP_MS = 600_000;
 const PUBLISH_TIMEOUT_MS = 10_000;
 
-const { config, keyFile, logLevel } = workerData as CertificateThreadData;
+const { config, keyFile, logLevel, isActive } = workerData as CertificateThreadData;
 const log = createThreadLog(new LogLevelCell(logLevel), "certificates");
 const bus = new ThreadBus(config);
-const edgeKeys = new EdgeKeyFile(keyFile, log);
 const regional = new RecordReader(config.db.path);
 const global = config.global === undefined ? null : new RecordReader(config.global.db.path);
 const readers = global === null ? [regional] : [regional, global];
-const lookup = new CertificateLookup({ readers, edgeKeys, log });
-
+// The only message is the command to stop. In a thread, `exit` ends only that thread.
+parentPort?.once("message", () => {
+  for (const reader of readers) reader.close();
+  process.exit(0);
+});
 returnMemoryWhenIdle();
+await Atomics.waitAsync(isActive, 0, 0).value;
+
+const edgeKeys = new EdgeKeyFile(keyFile, log);
+const lookup = new CertificateLookup({ readers, edgeKeys, log });
 bus.serve(FIND_CERTIFICATE, (name) => lookup.find(name));
 if (global !== null) startRelay(global);
 setInterval(() => edgeKeys.refresh(), REFRESH_MS);
@@ -37,11 +43,6 @@ watchExpiry({
   bus,
   log,
   report: (survey) => parentPort?.postMessage(survey),
-});
-// The only message is the command to stop. In a thread, `exit` ends only that thread.
-parentPort?.once("message", () => {
-  for (const reader of readers) reader.close();
-  process.exit(0);
 });
 
 function startRelay(globalReader: RecordReader): void {

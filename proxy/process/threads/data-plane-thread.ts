@@ -9,15 +9,38 @@ import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { attachLoop } from "../../../watchdog/attach-loop.ts";
 import { DataPlane } from "../../data-plane/data-plane.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";
-import type { DataPlaneThreadData, DataPlaneThreadEvent, ThreadCommand } from "./messages.ts";
+import { runWarmUp } from "../warm-up/run-warm-up.ts";
+import type {
+  DataPlaneThreadData,
+  DataPlaneThreadEvent,
+  EarlyThreadCommand,
+  EarlyThreadData,
+  ThreadCommand,
+} from "./messages.ts";
 import { createThreadLog } from "./thread-log.ts";
 
-const data = workerData as DataPlaneThreadData;
-await main();
+const initial = workerData as DataPlaneThreadData | EarlyThreadData;
+returnMemoryWhenIdle();
+if ("isEarly" in initial) warmUpUntilAdopted(initial);
+else await main(initial);
 
-async function main(): Promise<void> {
+function warmUpUntilAdopted({ effective, logLevel, pauseFactor }: EarlyThreadData): void {
+  const cancellation = new AbortController();
+  const onCommand = (command: EarlyThreadCommand): void => {
+    cancellation.abort();
+    if (command.kind !== "serve") return;
+    // `main` adds its listener synchronously, so it receives all later commands.
+    void main(command.data);
+    parentPort?.off("message", onCommand);
+  };
+  parentPort?.on("message", onCommand);
+  const log = createThreadLog(new LogLevelCell(logLevel), "data-plane");
+  const pace = { signal: cancellation.signal, pauseFactor };
+  void runWarmUp(effective, log, pace).then(() => sendToMain({ kind: "warmedUp" }));
+}
+
+async function main(data: DataPlaneThreadData): Promise<void> {
   const loop = attachLoop(data.beat);
-  returnMemoryWhenIdle();
   const metrics = MetricSlots.attach(data.metrics).writer(data.bank);
   // Clear any values left by a thread that this one replaces.
   metrics.resetGauges();

@@ -6,6 +6,7 @@ import { expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 
 import { DataPlaneThreads, type DataPlaneThreadPlan } from "./data-plane-threads.ts";
+import { EarlyThreads } from "./early-threads.ts";
 
 const NO_SOCKETS = { http: null, https: null };
 
@@ -13,13 +14,15 @@ test("a data-plane thread that is not replaced in time, or that crashes twice, f
   const unrecoverable = Promise.withResolvers<Error>();
   const failure = Promise.withResolvers<Error>();
   const crashes: string[] = [];
+  const log = createLogger({ level: "error", write: () => undefined, nowMs: Date.now });
   const threads = new DataPlaneThreads({
     watchdog: {
       recordCrash: (loop, _error, action) => void crashes.push(`${loop} ${action}`),
       setAction: () => undefined,
       markExited: () => undefined,
     },
-    log: createLogger({ level: "error", write: () => undefined, nowMs: Date.now }),
+    log,
+    early: new EarlyThreads(log),
     replaceLimitMs: 1,
     onWake: () => undefined,
     onHostMoved: () => undefined,

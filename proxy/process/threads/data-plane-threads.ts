@@ -7,7 +7,7 @@
  * once. The whole process restarts if there is no spare left, or if the new thread does not listen
  * in time.
  */
-import { Worker } from "node:worker_threads";
+import type { Worker } from "node:worker_threads";
 import { PatinaError, assert, errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { WakeRequest } from "../../../routing/autostart/autostart-client.ts";
@@ -22,7 +22,7 @@ import {
   type ThreadFailure,
 } from "../../threads/supervised-thread.ts";
 import type { DataPlaneThreadData, DataPlaneThreadEvent, ThreadCommand } from "./messages.ts";
-import { DATA_PLANE_LIMITS } from "../../threads/data-plane-heap.ts";
+import type { EarlyThreads } from "./early-threads.ts";
 
 export interface DataPlaneThreadPlan {
   /** Name of the thread's event loop. */
@@ -37,6 +37,7 @@ export interface DataPlaneThreadPlan {
 interface DataPlaneThreadsOptions {
   readonly watchdog: Pick<Watchdog, "recordCrash" | "setAction" | "markExited">;
   readonly log: Logger;
+  readonly early: EarlyThreads;
   /** Time limit from a failure until the new thread listens, excluding time waiting for a CPU. */
   readonly replaceLimitMs: number;
   /** Called when a thread has measured that the distance to a host has changed. */
@@ -177,8 +178,7 @@ class DataPlaneThread {
     const { name } = this.#plan;
     const { watchdog, onFailure, onWake, onHostMoved } = this.#options;
     const data: DataPlaneThreadData = { ...this.#plan.data, fds, isReady: this.#state.isReady };
-    const entry = new URL("./data-plane-thread.ts", import.meta.url);
-    const worker = new Worker(entry, { name, workerData: data, resourceLimits: DATA_PLANE_LIMITS });
+    const worker = this.#options.early.adoptOrStart(name, data);
     const listening = Promise.withResolvers<void>();
     const ended = Promise.withResolvers<number>();
     worker.on("message", (event: DataPlaneThreadEvent) => {

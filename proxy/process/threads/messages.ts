@@ -86,6 +86,18 @@ export interface DataPlaneThreadData extends ThreadData {
   readonly outputs: PlaneOutputs;
 }
 
+/** The `workerData` of an HTTP proxy thread that warms up before it receives its `DataPlaneThreadData`. */
+export interface EarlyThreadData extends Pick<ThreadData, "effective" | "logLevel"> {
+  readonly isEarly: true;
+  /** See `WarmUpPace`. */
+  readonly pauseFactor: number;
+}
+
+/** A message to a thread that has not received its `DataPlaneThreadData` yet. Both end its warm-up. */
+export type EarlyThreadCommand =
+  | { readonly kind: "stopWarmUp" }
+  | { readonly kind: "serve"; readonly data: DataPlaneThreadData };
+
 /** A message from the replica thread to the main thread. */
 export type ReplicaThreadEvent =
   | HostUpdate
@@ -114,6 +126,7 @@ export type ReplicaThreadEvent =
 export type DataPlaneThreadEvent =
   | HostMoved
   | WakeRequest
+  | { readonly kind: "warmedUp" }
   | { readonly kind: "listening"; readonly port: number }
   | { readonly kind: "failed"; readonly code: string; readonly message: string }
   | { readonly kind: "drained"; readonly abortedCount: number };

@@ -14,7 +14,7 @@ import { BOOTSTRAP_PERIOD_MS, BootstrapNames } from "./bootstrap.ts";
 import type { GossipConfig, PerfConfig, ReplicaIdentityConfig } from "./config.ts";
 import { BROADCAST_DEFAULTS } from "./core/broadcast/types.ts";
 import { Hlc, unixMsToNtp64 } from "./core/hlc.ts";
-import { RECOVERY_DEFAULTS, type RecoveryConfig } from "./core/recovery/recovery.ts";
+import type { RecoveryConfig } from "./core/recovery/recovery.ts";
 import type { VersionName } from "./core/quarantine.ts";
 import { ReplicaCore } from "./core/replica-core.ts";
 import { changesetsOf } from "./core/replica-messages.ts";
@@ -34,6 +34,7 @@ import { FreshnessWatch, type FreshnessOptions } from "./driver/monitors/freshne
 import { renewIfCloned } from "./driver/clone-probe.ts";
 import { lateEventsOf } from "./driver/late-events.ts";
 import { restoreMembers, toRecord } from "./driver/member-records.ts";
+import { announceRecovery } from "./driver/own-history-driver.ts";
 import { OwnNode } from "./driver/own-node.ts";
 import type { FaultInjection } from "./driver/quic/options.ts";
 import { isExpectedActor } from "./driver/quic/peer-identity.ts";
@@ -480,18 +481,8 @@ class RunningReplica implements Replica {
       prng: createPrng(crypto.getRandomValues(new Uint32Array(1))[0] ?? 1),
       hlc,
       wallNtp64,
-      ...(this.#store.needsVersionRecovery ? { recovery: this.#recovery() } : {}),
+      ...(this.#store.needsVersionRecovery ? { recovery: announceRecovery(this.#options) } : {}),
     });
-  }
-
-  #recovery(): RecoveryConfig {
-    const { log, recovery } = this.#options;
-    log.warn?.(
-      "own-versions-in-doubt",
-      "a power failure or database restore may have lost local commits that peers already" +
-        " have; writes are paused until the peers have been queried",
-    );
-    return recovery ?? RECOVERY_DEFAULTS;
   }
 
   #createDriver(core: ReplicaCore): ReplicaDriver {

@@ -96,9 +96,8 @@ function readWatermark(database: Database.Database): Watermark | null {
 }
 
 /**
- * Reads a table that has row IDs, with one JSON array per column and page. Parsing those takes a third of
- * the time that the SQLite binding needs to create the values one by one. A page that JSON cannot represent is
- * read row by row.
+ * Reads a table that has row IDs, with one JSON array per column and page. Parsing those is faster than
+ * letting the SQLite binding create each value. A page that JSON cannot represent is read row by row.
  */
 function* readPages(
   database: Database.Database,

@@ -2,6 +2,7 @@
 import type { Logger } from "#base/logger.ts";
 import { isPowerOfTen } from "#base/repeats.ts";
 import type { OwnHistoryOutput } from "../core/recovery/own-history.ts";
+import { RECOVERY_DEFAULTS, type RecoveryConfig } from "../core/recovery/recovery.ts";
 import type { ReplicaCore } from "../core/replica-core.ts";
 import type { ReplicaInput } from "../core/replica-messages.ts";
 import { storeError } from "../store/errors.ts";
@@ -128,6 +129,19 @@ export class OwnHistoryDriver {
       { write, times },
     );
   }
+}
+
+/** Logs that the replica must recover its own versions, and returns the timeouts for that. */
+export function announceRecovery(options: {
+  readonly log: Logger;
+  readonly recovery?: RecoveryConfig;
+}): RecoveryConfig {
+  options.log.warn?.(
+    "own-versions-in-doubt",
+    "a power failure or database restore may have lost local commits that peers already" +
+      " have; writes are paused until the peers have been queried",
+  );
+  return options.recovery ?? RECOVERY_DEFAULTS;
 }
 
 /** Longest wait for the first sync, which can take minutes while the host's machines need traffic. */

@@ -14,7 +14,7 @@ export interface CollectionStamp {
   readonly isExtended?: true;
   /** Set while the sender has written versions, but has never sent any. Its sync state omits them. */
   readonly isWithholding?: true;
-  /** Set while the sender would start collection by itself, but has not reached all of its bootstrap peers. */
+  /** Set while the sender would start collection by itself, but has not reached every bootstrap peer. */
   readonly isJoining?: true;
   /** Whether the sender can send a snapshot of its database, or is waiting for one. */
   readonly snapshot?: "offered" | "awaited";

@@ -99,9 +99,9 @@ async function setUp(transport: Transport) {
   return route;
 }
 
-const echo: RequestListener = async (request, response) => {
-  const body = (await request.toArray()).join("");
-  response.setHeader("cache-control", "max-age=60").end(`${request.headers.host} ${body}`);
+const echo: RequestListener = (request, response) => {
+  response.setHeader("cache-control", "max-age=60").write(`${request.headers.host} `);
+  request.pipe(response);
 };
 
 function publish(edge: TestEdge, appByHostname: Readonly<Record<string, string>>): void {

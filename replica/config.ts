@@ -254,13 +254,14 @@ export const replicaSection = z.strictObject({
         " name that the host last ran with is used, and on a new host its hostname.",
     ),
   publish_node: z
-    .boolean()
+    .union([z.boolean(), z.literal("auto")])
     .optional()
     .describe(
       "Whether this host adds itself to `nodes`, the replicated table of hosts. Set it to" +
         " false in a cluster with Corrosion nodes that lack this table, because they would" +
-        " request the row forever. The default is true, with one exception: it is false on a" +
-        " `gossip.plaintext` host that has no `replica.node`.",
+        " request the row forever. `auto` adds the row unless the table is empty and the cluster has" +
+        " had a Corrosion node. The default is true if `replica.node` is set. Otherwise it is false" +
+        " with `gossip.plaintext`, and `auto` with TLS.",
     ),
   region: nameOrNothing
     .default("")

@@ -264,7 +264,8 @@ class RunningReplica implements Replica {
     this.#snapshots = new Snapshots({ ...this.#options, ...parts }, this.#options.snapshotJoin);
     driver.attach(transport);
     if (!standalone) await renewIfCloned({ ...this.#options, ...parts, sharedHead });
-    this.#node = new OwnNode({ ...this.#options, core, driver, store: this.#store });
+    const hasSynced = (): boolean => this.#hasSynced;
+    this.#node = new OwnNode({ ...this.#options, ...parts, driver, hasSynced });
     this.#api = await this.#openApi(core, driver);
   }
 

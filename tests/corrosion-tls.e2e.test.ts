@@ -18,6 +18,7 @@ import {
 } from "./corrosion-fixture.ts";
 import { until } from "./request-fixture.ts";
 
+const OMITTED = "own-node-omitted";
 const NAMES = ["c1", "c2", "p1", "p2"] as const;
 
 describe.skipIf(!hasCorrosion).each([
@@ -61,6 +62,13 @@ describe.skipIf(!hasCorrosion).each([
   test("two Corrosion nodes and two Patina replicas form one cluster", async () => {
     await waitForMembers();
     expect(await cluster.host("p2").status()).toMatchObject({ quic: "ngtcp2" });
+  });
+
+  test("Patina hosts without a node name write no row that Corrosion cannot merge", async () => {
+    for (const host of hosts.slice(2)) {
+      await until("the host has decided", () => host.log.some(({ event }) => event === OMITTED));
+      expect(await rows(host, "SELECT 'a row' FROM nodes")).not.toContain('["a row"]]');
+    }
   });
 
   test("a 5 MB transaction replicates in both directions", async () => {

@@ -258,12 +258,13 @@ function isolateIfExternalSource(config: PatinaConfig): PatinaConfig {
 }
 
 /**
- * Sets `replica.node` if it is empty. In a plaintext cluster, such a host does not
- * publish its own row unless `replica.publish_node` is set.
+ * Sets `replica.node` if it is empty. The config may then be Corrosion's, whose nodes cannot merge
+ * this host's own row.
  */
 function withDefaultNodeName(config: PatinaConfig, node: string): PatinaConfig {
   if (config.replica.node !== "") return config;
-  const publish_node = config.replica.publish_node ?? !config.gossip.plaintext;
+  const { plaintext, standalone } = config.gossip;
+  const publish_node = config.replica.publish_node ?? (!plaintext && (standalone || "auto"));
   return { ...config, replica: { ...config.replica, node, publish_node } };
 }
 

@@ -193,7 +193,7 @@ test("edge mode rejects a key that is unknown to both Patina and Corrosion", () 
 
 test("a host in a plaintext cluster publishes its node row only if replica.node or publish_node is set", () => {
   const plaintext = '[db]\npath = "x.db"\n[gossip]\naddr = "127.0.0.1:1"\nplaintext = true\n';
-  const publishes = (text: string): boolean | undefined =>
+  const publishes = (text: string): unknown =>
     load(text, { mode: "agent" }).config.replica.publish_node;
   expect(publishes(plaintext)).toBe(false);
   expect(publishes(`${plaintext}[replica]\npublish_node = true\n`)).toBe(true);

@@ -18,8 +18,8 @@ export function withLoopback(config: LibraryConfig, node: string): LibraryConfig
   const protection = isOpen ? { plaintext: true } : {};
   // Treat a generated name like no name: do not publish a node row, because the replica might join
   // a Corrosion cluster.
-  const name =
-    replica["node"] === undefined ? { node, ...(isOpen && { publish_node: false }) } : {};
+  const publish_node = isOpen ? false : gossip["tls"] === undefined || "auto";
+  const name = replica["node"] === undefined ? { node, publish_node } : {};
   return {
     ...config,
     replica: { ...name, ...replica },

@@ -54,6 +54,33 @@ test("OwnNode restores its row when another host overwrites it, and logs a confl
   expect(node.namesake).toEqual({ actorId: COPY.id, address: COPY.addr });
 });
 
+test.each([
+  { hasRows: false, hasSynced: false, mayHaveCorrosion: false, isWritten: false },
+  { hasRows: false, hasSynced: true, mayHaveCorrosion: true, isWritten: false },
+  { hasRows: false, hasSynced: true, mayHaveCorrosion: false, isWritten: true },
+  { hasRows: true, hasSynced: false, mayHaveCorrosion: true, isWritten: true },
+])("with publish_node = auto, OwnNode decides whether to write its row: %o", async (facts) => {
+  const written: unknown[] = [];
+  const options = {
+    identity: { node: "vm", publish_node: "auto" },
+    core: {
+      stamp: () => 1n,
+      collection: facts,
+      swim: { self: SELF, records: [], memberById: () => undefined },
+    },
+    driver: { direct: { listen: () => undefined } },
+    store: {
+      select: () => Promise.resolve(facts.hasRows ? [[1]] : []),
+      getObject: () => Promise.resolve(null),
+      putObject: (kind: string) => Promise.resolve(void written.push(kind)),
+    },
+    log: {},
+    hasSynced: () => facts.hasSynced,
+  };
+  await new OwnNode(options as unknown as OwnNodeOptions).publish(0);
+  expect(written).toEqual(facts.isWritten ? ["nodes"] : []);
+});
+
 function actor(id: string, addr: string): Actor {
   return { id, addr, ts: 1n, clusterId: 0, memberId: null };
 }

@@ -24,6 +24,8 @@ export interface OwnNodeOptions {
   readonly driver: ReplicaDriver;
   readonly store: StoreClient;
   readonly log: Logger;
+  /** Returns whether the replica has caught up with a peer, or has none. */
+  readonly hasSynced: () => boolean;
 }
 
 /** Keeps this host's `nodes` row up to date. */
@@ -32,6 +34,7 @@ export class OwnNode {
   readonly #conflict = new NameConflict();
   /** Position in the member list at which the next queries start. It is 0 until the first ones. */
   #nextMember = 0;
+  #hasLoggedOmission = false;
 
   constructor(options: OwnNodeOptions) {
     this.#options = options;
@@ -51,7 +54,7 @@ export class OwnNode {
    */
   async publish(nowMs = performance.now()): Promise<void> {
     const { identity, kind, core, driver, store } = this.#options;
-    const isPublished = identity.publish_node !== false;
+    const isPublished = await this.#mayPublish();
     if (!isPublished || this.#nextMember === 0) await this.#queryMembers();
     if (!isPublished) return this.#log(this.#conflict.observe(null, nowMs));
     // The row is not written while the replica recovers its lost versions from peers. It is
@@ -69,6 +72,18 @@ export class OwnNode {
     };
     const commit = await store.putObject("nodes", document, core.stamp(nowMs));
     if (commit) driver.committed(commit);
+  }
+
+  /** With `auto`, this host is never the first to write to `nodes` in a cluster that has had Corrosion. */
+  async #mayPublish(): Promise<boolean> {
+    const { identity, core, store, log, hasSynced } = this.#options;
+    if (identity.publish_node !== "auto") return identity.publish_node !== false;
+    if ((await store.select("SELECT 1 FROM patina_nodes LIMIT 1", [])).length > 0) return true;
+    if (!hasSynced()) return false;
+    if (core.collection?.mayHaveCorrosion !== true) return true;
+    if (!this.#hasLoggedOmission) log.info?.("own-node-omitted", OMITTED_TEXT);
+    this.#hasLoggedOmission = true;
+    return false;
   }
 
   async #look(node: string, nowMs: number): Promise<void> {
@@ -139,6 +154,9 @@ export class OwnNode {
 const MACHINES_TABLE =
   "SELECT t.name FROM sqlite_master t, pragma_table_info(t.name) c" +
   " WHERE t.name IN ('machines', 'patina_machines') AND c.name = 'node_id' ORDER BY 1 DESC";
+const OMITTED_TEXT =
+  "this host does not add itself to the table nodes, which the cluster's Corrosion nodes may lack;" +
+  " once they have Patina's tables, set replica.node";
 const TOPIC = "node-name";
 const [QUERY, RESPONSE] = [0, 1];
 /** Number of members that are queried per minute. Each query may have to open a connection. */

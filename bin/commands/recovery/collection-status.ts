@@ -101,15 +101,15 @@ function durationText(ms: number): string {
   return ms >= 2 * HOUR_MS ? `${Math.round(ms / HOUR_MS)} hours` : `${ms / 1000} seconds`;
 }
 
-const OVERRIDE = "fix that, or run patina collect enable";
+const SEE_LOG = "see the log for the cause";
 const REASONS: Readonly<Record<CollectionReport["blockers"][number]["reason"], string>> = {
   unsupported:
     "runs Corrosion or Patina 0.1, which cannot collect tombstones; upgrade or remove it",
   off: "has replica.tombstone_retention_secs = 0",
   unconfirmed: "has not yet confirmed that it can collect tombstones",
-  unreached: `is in gossip.bootstrap, but no member has this address; ${OVERRIDE}`,
-  unresolved: `a name in gossip.bootstrap does not resolve; ${OVERRIDE}`,
-  joining: `has not reached all peers in its gossip.bootstrap; ${OVERRIDE}`,
+  unreached: `is in gossip.bootstrap, but no member has this address; ${SEE_LOG}`,
+  unresolved: `a name in gossip.bootstrap does not resolve; ${SEE_LOG}`,
+  joining: "has not reached all peers in its gossip.bootstrap; see its status",
 };
 /** Number of tombstones, about 1 MB, from which the status suggests turning collection on. */
 const SUGGESTED_FROM = 10_000;

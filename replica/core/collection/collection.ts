@@ -116,6 +116,11 @@ export class Collection implements SyncGate {
     return { ...stamp, mode: mode === "new" ? mode : "existing" };
   }
 
+  /** Whether the cluster has had a member without collection, and has not started it since. */
+  get mayHaveCorrosion(): boolean {
+    return this.#view.epoch === 0 && (this.#view.mode !== "new" || this.#hasMetExisting);
+  }
+
   get view(): CollectorView {
     return this.#view;
   }

@@ -101,7 +101,7 @@ function durationText(ms: number): string {
   return ms >= 2 * HOUR_MS ? `${Math.round(ms / HOUR_MS)} hours` : `${ms / 1000} seconds`;
 }
 
-const SEE_LOG = "see the log for the cause";
+const SEE_LOG = "look for peer-refused and bootstrap-unresolved in the log";
 const REASONS: Readonly<Record<CollectionReport["blockers"][number]["reason"], string>> = {
   unsupported:
     "runs Corrosion or Patina 0.1, which cannot collect tombstones; upgrade or remove it",

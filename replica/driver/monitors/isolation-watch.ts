@@ -12,6 +12,7 @@ import type { SwimEvent } from "../../core/swim/events.ts";
 import type { SwimPacket } from "../../core/swim/packet.ts";
 import type { Address, IsolationState } from "../../types.ts";
 import { parseAddress } from "../quic/address.ts";
+import { isTlsReason } from "../quic/connection-error.ts";
 import { logIdentityConflict } from "./swim-log.ts";
 
 interface IsolationWatchOptions {
@@ -72,8 +73,10 @@ export class IsolationWatch {
     this.#isolation.handle({ kind: hasLeft ? "lastLeft" : "memberKnown" }, performance.now());
   }
 
-  /** Handles a state change of an outgoing connection. */
+  /** Handles a state change of an outgoing connection. A timeout is logged only as part of an isolation. */
   connection(address: Address, state: "up" | "down", reason: string): void {
+    if (state === "down" && isTlsReason(reason))
+      this.#logRefusal({ host: address, peer: address, reason });
     const text = state === "down" ? withHint(reason) : this.#unansweredText();
     this.#isolation.handle({ kind: "unreached", address, reason: text }, performance.now());
   }

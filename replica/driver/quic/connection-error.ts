@@ -24,7 +24,7 @@ export function explainClose(native: EngineConnection, wasOpen: boolean): Patina
     if (isTlsAlert(error)) {
       const alert = error.errorCode - CRYPTO_ERROR_START;
       const name = ALERT_NAMES.get(alert) ?? `TLS alert ${alert}`;
-      const hint = alert === NO_APPLICATION_PROTOCOL ? ALPN_HINT : "";
+      const hint = HINTS.get(alert) ?? "";
       const reason = `${WHO[side]}: ${name}${text === "" ? "" : ` (${text})`}${hint}`;
       return new PatinaError(TRANSPORT_TLS, reason, { details: { reason, side, alert } });
     }
@@ -37,6 +37,11 @@ export function explainClose(native: EngineConnection, wasOpen: boolean): Patina
     ? silent
     : "the peer sent a stateless reset and may have restarted";
   return new PatinaError(code, reason, { details: { reason } });
+}
+
+/** Returns whether the reason for which a connection ended is a TLS alert of either side. */
+export function isTlsReason(reason: string): boolean {
+  return reason.startsWith(WHO.local) || reason.startsWith(WHO.peer);
 }
 
 export function isTlsAlert(error: EngineError | null): boolean {
@@ -63,7 +68,7 @@ export function noAnswerError(timeoutMs: number): PatinaError {
 /** Returns the error for an Initial packet that is invalid in our mode (TLS or plaintext). */
 export function unreadableError(): PatinaError {
   const reason =
-    "the peer's first packet is invalid; check that it is a replica and that" +
+    "the peer's first packet is invalid; if this repeats, check that it is a replica and that" +
     " gossip.plaintext is the same on both sides";
   return new PatinaError(TRANSPORT_TLS, reason, { details: { reason } });
 }
@@ -71,8 +76,16 @@ export function unreadableError(): PatinaError {
 const IDLE_TIMEOUT = "idle timeout";
 const CRYPTO_ERROR_START = 0x100;
 const NO_APPLICATION_PROTOCOL = 120;
-const ALPN_HINT =
-  '; a Corrosion node with TLS needs the ngtcp2 backend, with gossip.quic_backend = "auto" or "ngtcp2"';
+const CA_HINT =
+  "; check that gossip.tls.ca_file on each host has the CA of the other's certificate";
+const HINTS: ReadonlyMap<number, string> = new Map([
+  // All CAs from `corrosion tls` have the same name, so a wrong one fails only at the signature.
+  [51, CA_HINT],
+  [
+    NO_APPLICATION_PROTOCOL,
+    '; a Corrosion node with TLS needs the ngtcp2 backend, with gossip.quic_backend = "auto" or "ngtcp2"',
+  ],
+]);
 /** Maximum length of the close reason. The peer controls the text, and it ends up in a log line. */
 const REASON_CHARACTERS_MAX = 200;
 const WHO = { local: "peer's certificate or handshake refused", peer: "refused by the peer" };

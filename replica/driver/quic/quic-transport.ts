@@ -388,7 +388,8 @@ export class QuicTransport implements Transport {
     // An invalid first packet must not occupy a handshake slot for seconds.
     // If TLS has rejected it, `pump` first sends and reports the alert.
     if (isTlsAlert(native.localError())) connection.pump(performance.now());
-    connection.discard(unreadableError());
+    const hasGivenUp = native.peerError() !== null;
+    connection.discard(hasGivenUp ? closedError("the client has closed") : unreadableError());
   }
 
   #replyStateless(packet: Buffer, header: PacketHeader, peer: HostPort): void {

@@ -5,11 +5,12 @@ FROM debian:12-slim AS build
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates libatomic1 npm
 COPY patina-*.tgz /tmp/patina.tgz
 ENV XDG_CACHE_HOME=/var/cache
+# If the package was built only for another architecture, setup compiles with Node's headers.
 RUN npm install -g /tmp/patina.tgz \
   && cd /usr/local/lib/node_modules/patina/node_modules/node-linux-* \
-  && rm -r include \
   && ln -s "$PWD/bin/node" /usr/local/bin/node \
-  && patina --version
+  && patina --version \
+  && rm -r include
 
 FROM debian:12-slim
 RUN apt-get update && apt-get install -y --no-install-recommends libatomic1 \

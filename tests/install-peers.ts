@@ -1,7 +1,7 @@
 /**
  * `npm run install:peers`: installs the programs in `peer-catalog.ts`, and skips those that are
  * already there. Debian packages are installed system-wide, with sudo if necessary, and their services
- * are not started. The other programs go into Patina's cache directory.
+ * are not started. The other programs go into Patina's cache directory. Arguments select programs by name.
  */
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
@@ -17,8 +17,13 @@ const SERVICE_PACKAGES = new Set(["nginx", "prometheus", "redis-server", "unboun
 const DOWNLOAD_ATTEMPTS = 3;
 const RETRY_DELAY_MS = 5_000;
 
-const peers: [string, Peer][] = Object.entries(PEERS);
-await step("Debian packages", installDebianPackages);
+const selected = process.argv.slice(2);
+const peers: [string, Peer][] = Object.entries(PEERS).filter(
+  ([name]) => selected.length === 0 || selected.includes(name),
+);
+if (peers.some(([, { source }]) => source.kind === "apt")) {
+  await step("Debian packages", installDebianPackages);
+}
 for (const [name, { executables, source }] of peers) {
   if (source.kind !== "apt") await step(name, () => installInCache(name, executables, source));
 }

@@ -4,7 +4,8 @@
  * compiler on the PATH and a separate cache directory.
  *
  * CI builds a release, unpacks its tarball next to symlinks to its dependencies and starts an edge.
- * `npm run test:full` also runs each install command of the manual.
+ * `npm run test:full` also runs each install command of the manual. `tests/arm64/` tests the release
+ * for both architectures, which needs a cross compiler and an emulator.
  */
 import { execFile, spawn, type ChildProcess, type ExecFileOptions } from "node:child_process";
 import { once } from "node:events";
@@ -32,6 +33,7 @@ import { promisify } from "node:util";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { send, until } from "./request-fixture.ts";
 import { IS_FULL } from "./rounds.ts";
+import { copySource } from "./source-copy.ts";
 import { ROOT } from "./source-tree.ts";
 
 /** An installed copy of Patina. */
@@ -72,8 +74,8 @@ beforeAll(async () => {
   folder = mkdtempSync(join(tmpdir(), "patina-package-"));
   // Make the directory accessible to the user `nobody`.
   chmodSync(folder, 0o755);
-  source = await copySource();
-  await run("npm", ["run", "release"], { cwd: source });
+  source = copySource(join(folder, "source"), { isRepository: IS_FULL });
+  await run("npm", ["run", "release", "--", "--this-platform"], { cwd: source });
   tarball = join(source, "release", TARBALL_NAME);
   contents = join(folder, "contents");
   mkdirSync(contents);
@@ -110,7 +112,12 @@ test("the package has the generated files and the addons, has no tests, and is w
   const files = readdirSync(contents, { recursive: true, encoding: "utf8" }).filter((path) =>
     statSync(join(contents, path)).isFile(),
   );
-  const bytes = files.reduce((sum, path) => sum + statSync(join(contents, path)).size, 0);
+  // A release has the libraries twice, once for each architecture.
+  const libraries = files.filter((path) => path.startsWith("dist/carried/linux-"));
+  const bytes = [...files, ...libraries].reduce(
+    (sum, path) => sum + statSync(join(contents, path)).size,
+    0,
+  );
   expect(bytes).toBeLessThan(UNPACKED_BYTES_MAX);
   expect(files).toContain("dist/types/bin/library/library.d.ts");
   expect(files).toContain("dist/config.schema.json");
@@ -275,22 +282,6 @@ type SpawnOptions = Pick<ExecFileOptions, "cwd" | "env" | "uid" | "gid">;
 
 function manifestOf(directory: string): { version: string; scripts: Record<string, string> } {
   return JSON.parse(readFileSync(join(directory, "package.json"), "utf8"));
-}
-
-/** Copies the working tree into a new repository that shares this one's `node_modules`. */
-async function copySource(): Promise<string> {
-  const target = join(folder, "source");
-  const script = `
-    git -C "$1" ls-files -z --cached --others --exclude-standard --deduplicate |
-      (cd "$1" && xargs -0 sh -c 'for file; do [ ! -e "$file" ] || printf "%s\\0" "$file"; done' sh) |
-      tar -C "$1" --null -T - -cf - | tar -C "$2" -xf -`;
-  const commit = `git init -q && git add -A
-    git -c user.name=test -c user.email=test@localhost commit -qm "As it is"`;
-  mkdirSync(target);
-  await run("sh", ["-ec", script, "sh", ROOT, target]);
-  if (IS_FULL) await run("sh", ["-ec", commit], { cwd: target });
-  symlinkSync(join(ROOT, "node_modules"), join(target, "node_modules"));
-  return target;
 }
 
 /** Installs into an empty directory whose package.json has these dependencies. */
@@ -470,7 +461,7 @@ async function outputOf(
 const VERSION = /^\d+\.\d+\.\d+\n$/;
 const NOT_SHIPPED =
   /\.ts(?<!\.d\.ts)$|(?:^|\/)(?:tests|bench|sim|fixtures|packing)\/|fixture|\.test\./;
-/** The HTTP/3 addon and the source archives that rebuild it use about 1.1 MB of this. */
+/** The native libraries use about 1.4 MB of this for each architecture. */
 const UNPACKED_BYTES_MAX = 10_000_000;
 const OUTPUT_BYTES_MAX = 16 * 1024 * 1024;
 /** UID of `nobody` on Debian and most other distributions. */

@@ -39,10 +39,12 @@ export function startPatina(
     readonly openFilesMax?: number | undefined;
     /** Source tree to run. Defaults to this repository. */
     readonly code?: string | undefined;
+    /** Command to run instead of a source tree's `bin/cli.ts`. */
+    readonly command?: readonly string[];
   } = {},
 ): PatinaProcess {
   const { openFilesMax, code = ROOT } = options;
-  const command = [process.execPath, join(code, "bin/cli.ts"), ...args];
+  const command = [...(options.command ?? [process.execPath, join(code, "bin/cli.ts")]), ...args];
   const limited = ["sh", "-c", `ulimit -n ${openFilesMax} && exec "$@"`, "sh", ...command];
   const [program = "", ...rest] = openFilesMax === undefined ? command : limited;
   const child = spawn(program, rest, {

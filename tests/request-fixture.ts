@@ -13,11 +13,15 @@ export interface TestResponse {
 }
 
 /**
- * Polls `ask` until it returns true, or throws after `LIMIT_MS`. An error with a `code`, such as a
+ * Polls `ask` until it returns true, or throws after `limitMs`. An error with a `code`, such as a
  * refused connection, is treated as false.
  */
-export async function until(what: string, ask: () => Promise<boolean> | boolean): Promise<void> {
-  const deadlineMs = performance.now() + LIMIT_MS;
+export async function until(
+  what: string,
+  ask: () => Promise<boolean> | boolean,
+  limitMs = LIMIT_MS,
+): Promise<void> {
+  const deadlineMs = performance.now() + limitMs;
   let last = "";
   let pauseMs = POLL_INTERVAL_MS.first;
   while (performance.now() < deadlineMs) {

@@ -324,6 +324,17 @@ describe("npm packages", () => {
     expect(readFileSync(join(folder, "npm.log"), "utf8")).toBe("npm ci\n");
   });
 
+  test("packages that were installed on another architecture are reinstalled", async () => {
+    const project = writeProject();
+    writePackages(project);
+    await startPackages(project, { PATH: emptyFolder() }).ended();
+    const other = process.arch === "x64" ? "arm64" : "x64";
+    mkdirSync(join(project, "node_modules", `node-linux-${other}`));
+    const run = startPackages(project, { PATH: emptyFolder() });
+    await run.ended();
+    expect(run.output()).toContain("npm is missing");
+  });
+
   test("a changed lock file triggers a reinstall", async () => {
     const project = writeProject();
     writePackages(project);

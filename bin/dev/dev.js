@@ -8,6 +8,7 @@
  *     patina dev test:full [vitest arguments]     all tests, with all seeds and rounds
  *     patina dev test:peers [vitest arguments]    the tests that need third-party programs
  *     patina dev test:network [vitest arguments]  network faults between namespaces (needs root)
+ *     patina dev test:arm64 [arguments]           arm64 builds under qemu (tests/arm64/)
  *     patina dev test:interop [vitest arguments]  real HTTP/2 and gRPC peers (tests/interop/)
  *     patina dev test:operator [arguments]        seeds of the operator test (tests/operator/)
  *     patina dev install:peers                    installs the programs that peer tests need
@@ -75,6 +76,8 @@ if (command === "test" || command === "test:e2e") {
   process.exitCode = await check(command === "lint" ? LINTS : CHECKS);
 } else if (command === "test:network") {
   exitAs(await runForeground(process.execPath, [join("tests", "network", "run.ts"), ...args]));
+} else if (command === "test:arm64") {
+  exitAs(await runForeground(process.execPath, [join("tests", "arm64", "run.ts"), ...args]));
 } else if (command === "test:operator") {
   exitAs(await runForeground(process.execPath, [join("tests", "operator", "run.ts"), ...args]));
 } else if (command === "bench") {
@@ -87,7 +90,7 @@ if (command === "test" || command === "test:e2e") {
   exitAs(await runForeground(process.execPath, [join("tests", "fuzz", "fuzz.ts"), ...args]));
 } else {
   process.stderr.write(
-    "usage: patina dev test [ARGS] | test:e2e [ARGS] | test:full [ARGS] | test:peers [ARGS] | test:interop [ARGS] | test:network [ARGS] | test:operator [ARGS] | install:peers | coverage [ARGS] | format [PATHS] | lint | check | bench NAME [ARGS] | sim [ARGS] | fuzz NAME [ARGS]\n",
+    "usage: patina dev test [ARGS] | test:e2e [ARGS] | test:full [ARGS] | test:peers [ARGS] | test:interop [ARGS] | test:network [ARGS] | test:arm64 [ARGS] | test:operator [ARGS] | install:peers | coverage [ARGS] | format [PATHS] | lint | check | bench NAME [ARGS] | sim [ARGS] | fuzz NAME [ARGS]\n",
   );
   process.exitCode = 2;
 }

@@ -13,6 +13,7 @@ import { join } from "node:path";
 import { rootFolder } from "../setup/paths.js";
 import { EXIT_SETUP_FAILED, SetupError, printFailure } from "../setup/report.js";
 import { ensureSetup } from "../setup/setup.js";
+import { BUNDLE_ARM64_VARIABLE, bundleArm64 } from "./arm64-bundle.js";
 import { buildCode } from "./code.js";
 import { bundleExtensions } from "./extensions.js";
 import { hidePrepareScript } from "./prepare-script.js";
@@ -34,6 +35,7 @@ if (isForGit || hook !== "postprepare") {
     await buildCode(target);
     // A git install may have no compiler. In that case the first startup reports what is missing.
     await bundleExtensions({ target: join(target, "carried"), isOptional: isForGit });
+    if (process.env[BUNDLE_ARM64_VARIABLE] === "1") await bundleArm64(join(target, "carried"));
     if (hook === "prepack" || hook === "postprepare") hidePrepareScript();
   } catch (error) {
     if (!(error instanceof SetupError)) throw error;

@@ -62,6 +62,8 @@ export async function buildCode(target) {
     target: (path) => join(target, "types", typesOf(path)),
   });
   rmSync(compiled, { recursive: true });
+  const reindent = join(rootFolder, "bin", "packing", "reindent.js");
+  await runOnPinnedNode([reindent, target], "the compiled code could not be formatted.");
   for (const path of ASSETS)
     cpSync(join(rootFolder, path), join(target, path), { recursive: true });
   writeManifest(target);
@@ -78,15 +80,23 @@ export async function buildCode(target) {
 }
 
 /**
- * Runs the built code and saves what it prints. The build may run on an older Node, so this uses the
- * pinned one.
+ * Runs the built code and saves what it prints.
  * @param {string} path
  * @param {string[]} args
  */
 async function writeOutput(path, args) {
+  writeFileSync(path, await runOnPinnedNode(args, `${basename(path)} could not be generated.`));
+}
+
+/**
+ * Runs the pinned Node, because the build may run on an older one. Returns its standard output.
+ * @param {string[]} args
+ * @param {string} failure The message of the SetupError that is thrown if it fails.
+ */
+async function runOnPinnedNode(args, failure) {
   const { isOk, stdout, output } = await runCommand(pinnedNodePath() ?? process.execPath, args);
-  if (!isOk) throw new SetupError(`${basename(path)} could not be generated.`, { output });
-  writeFileSync(path, stdout);
+  if (!isOk) throw new SetupError(failure, { output });
+  return stdout;
 }
 
 /** @param {string} project @param {string} output */

@@ -4,9 +4,10 @@
  * its npm dependencies, and the libraries that are compiled into either.
  *
  * No manifest describes the compiled-in libraries, so `embedded-components.json` records them for an exact
- * version of each component. docs/internals/releasing.md describes how to update that file.
+ * version of each component. A key can list several components, separated by spaces.
+ * docs/internals/releasing.md describes how to update that file.
  */
-import { existsSync, readFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { HTTP3_SOURCES } from "../setup/http3-sources.js";
 import { rootFolder } from "../setup/paths.js";
@@ -20,7 +21,7 @@ import { SetupError } from "../setup/report.js";
  * @property {string} partOf The component that contains this one, or "npm dependencies".
  */
 
-/** @typedef {{ version: string, license?: string, dev?: boolean, optional?: boolean }} LockEntry */
+/** @typedef {{ version: string, license?: string, dev?: boolean, os?: string | string[] }} LockEntry */
 
 /**
  * Returns all components. Throws SetupError if a licence is unknown, or if a component's compiled-in
@@ -33,7 +34,10 @@ export function listComponents(packages = readJson("package-lock.json").packages
   const ids = new Set(direct.map(({ name, version }) => `${name}@${version}`));
   /** @type {Record<string, [name: string, version: string, licence: string][]>} */
   const embedded = readJson(EMBEDDED_FILE);
-  const indirect = Object.entries(embedded).flatMap(([partOf, rows]) => {
+  const entries = Object.entries(embedded).flatMap(([key, rows]) =>
+    key.split(" ").map((partOf) => ({ partOf, rows })),
+  );
+  const indirect = entries.flatMap(({ partOf, rows }) => {
     if (!ids.has(partOf)) {
       throw new SetupError(
         `${EMBEDDED_FILE} describes ${partOf}, which is not installed. Update its entry as` +
@@ -69,12 +73,12 @@ function listPackaged(packages) {
 }
 
 /**
- * Lists the runtime dependencies, without the optional ones for other platforms.
+ * Lists the runtime dependencies, for Linux on either architecture.
  * @param {Record<string, LockEntry>} packages
  */
 function listDependencies(packages) {
-  return Object.entries(packages).flatMap(([path, { version, license, dev, optional }]) => {
-    if (path === "" || dev || (optional && !existsSync(join(rootFolder, path)))) return [];
+  return Object.entries(packages).flatMap(([path, { version, license, dev, os = "linux" }]) => {
+    if (path === "" || dev || ![os].flat().includes("linux")) return [];
     const name = path.replace(/^.*node_modules\//, "");
     if (license === undefined) throw new SetupError(`the lock file has no licence for ${name}.`);
     return [{ name, version, licence: license, partOf: "npm dependencies" }];

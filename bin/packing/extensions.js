@@ -4,8 +4,9 @@
  * need no compiler. cr-sqlite's sources are bundled too, for other platforms. Its npm package
  * cannot be a runtime dependency, because its install script fails on the pinned Node version.
  */
-import { copyFileSync, cpSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { copyFileSync, cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join, relative, sep } from "node:path";
+import { runCommand } from "../setup/command.js";
 import { sha256OfFile } from "../setup/stamps.js";
 import { ensureCrsqlite } from "../setup/crsqlite.js";
 import { ensureHttp3Addon } from "../setup/http3-addon.js";
@@ -27,33 +28,45 @@ import { ensureSqlDeadline } from "../setup/sql-deadline.js";
  * reported and skipped.
  */
 export async function bundleExtensions({ target, isOptional }) {
-  bundleSources(join(target, "crsqlite"));
+  copySources(join(target, "crsqlite"));
+  await compress(target, "crsqlite");
   copyFileSync(join(rootFolder, "bin", "packing", "NOTICES.txt"), join(target, "NOTICES.txt"));
-  const nodePath = pinnedNodePath();
   try {
-    if (nodePath === null)
-      throw new SetupError(
-        "the pinned Node is not installed, so SQLite's extensions cannot be tested.",
-      );
-    const options = { root: rootFolder, nodePath };
-    const folder = join(target, platformName());
-    const libraries = {
-      crsqlite: await ensureCrsqlite(options),
-      "sql-deadline": await ensureSqlDeadline(options),
-      "sockets-addon": await ensureSocketsAddon(options),
-      "http3-addon": await ensureHttp3Addon(options),
-    };
+    const libraries = await bundleLibraries(target);
     if (libraries["http3-addon"] !== ADDON_OFF) await bundleHttp3Sources(join(target, "http3"));
-    mkdirSync(folder);
-    for (const [name, library] of Object.entries(libraries)) {
-      if (library === ADDON_OFF) continue;
-      copyFileSync(library, join(folder, name));
-      writeFileSync(join(folder, `${name}.sha256`), `${sha256OfFile(library)}  ${name}\n`);
-    }
   } catch (error) {
     if (!isOptional || !(error instanceof SetupError)) throw error;
     printFailure(error);
   }
+}
+
+/**
+ * Builds and tests this platform's libraries if necessary, and copies them to a subdirectory of
+ * `target`. Returns their original paths. Throws SetupError.
+ * @param {string} target
+ */
+export async function bundleLibraries(target) {
+  const nodePath = pinnedNodePath();
+  if (nodePath === null) {
+    throw new SetupError(
+      "the pinned Node is not installed, so SQLite's extensions cannot be tested.",
+    );
+  }
+  const options = { root: rootFolder, nodePath };
+  const folder = join(target, platformName());
+  const libraries = {
+    crsqlite: await ensureCrsqlite(options),
+    "sql-deadline": await ensureSqlDeadline(options),
+    "sockets-addon": await ensureSocketsAddon(options),
+    "http3-addon": await ensureHttp3Addon(options),
+  };
+  mkdirSync(folder);
+  for (const [name, library] of Object.entries(libraries)) {
+    if (library === ADDON_OFF) continue;
+    copyFileSync(library, join(folder, name));
+    writeFileSync(join(folder, `${name}.sha256`), `${sha256OfFile(library)}  ${name}\n`);
+  }
+  return libraries;
 }
 
 /** Copies the archives of ngtcp2 and nghttp3, for other platforms. @param {string} target */
@@ -69,7 +82,7 @@ async function bundleHttp3Sources(target) {
  * better-sqlite3 includes them.
  * @param {string} target
  */
-function bundleSources(target) {
+function copySources(target) {
   const folder = packageFolder("@vlcn.io/crsqlite");
   if (folder === null) {
     throw new SetupError(
@@ -83,6 +96,17 @@ function bundleSources(target) {
   const manifest = JSON.parse(readFileSync(join(folder, "package.json"), "utf8"));
   const { name, version, license } = manifest;
   writeFileSync(join(target, "package.json"), `${JSON.stringify({ name, version, license })}\n`);
+}
+
+/**
+ * Replaces a directory with `<name>.tar.gz`, which saves 600 kB for cr-sqlite's sources.
+ * @param {string} cwd The directory's parent.
+ * @param {string} name
+ */
+async function compress(cwd, name) {
+  const { isOk, output } = await runCommand("tar", ["-czf", `${name}.tar.gz`, name], { cwd });
+  if (!isOk) throw new SetupError(`tar failed to archive ${name} (output above).`, { output });
+  rmSync(join(cwd, name), { recursive: true });
 }
 
 /** @param {string} path A file or directory in cr-sqlite's npm package. */

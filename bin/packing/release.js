@@ -1,23 +1,31 @@
 // @ts-check
 /**
  * `npm run release`: writes the package, the list of its components and their checksums to `release/`.
+ * The package has libraries for x86-64 and arm64, or only for this host with `--this-platform`.
  * See docs/internals/releasing.md.
  */
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { parseArgs } from "node:util";
 import { runCommand } from "../setup/command.js";
 import { platformName, rootFolder } from "../setup/paths.js";
 import { EXIT_SETUP_FAILED, SetupError, printFailure, runStep } from "../setup/report.js";
 import { sha256OfFile } from "../setup/stamps.js";
+import { BUNDLE_ARM64_VARIABLE } from "./arm64-bundle.js";
+import { ensureArm64Emulation } from "./arm64-emulation.js";
 import { formatComponents, listComponents } from "./components.js";
 
 /** A build continues without these addons, but a release must have them. */
 const ADDONS = ["sockets-addon", "http3-addon"];
 const target = join(rootFolder, "release");
+const { values } = parseArgs({ options: { "this-platform": { type: "boolean" } } });
+const isForBoth = values["this-platform"] !== true;
 
 rmSync(target, { recursive: true, force: true });
 try {
   const version = readVersion();
+  // The build would do this too, but npm pack hides its progress.
+  if (isForBoth) await ensureArm64Emulation();
   mkdirSync(target);
   await runStep(`building Patina ${version}`, pack);
   const files = [`patina-${version}.tgz`, `patina-${version}-components.csv`];
@@ -47,13 +55,16 @@ function readVersion() {
 
 async function pack() {
   const args = ["pack", "--ignore-scripts=false", "--pack-destination", target];
-  const { isOk, output } = await runCommand("npm", args, { cwd: rootFolder });
+  const env = { ...process.env, [BUNDLE_ARM64_VARIABLE]: isForBoth ? "1" : "0" };
+  const { isOk, output } = await runCommand("npm", args, { cwd: rootFolder, env });
   if (!isOk) throw new SetupError("npm pack failed (output above).", { output });
-  const libraries = join(rootFolder, "dist", "carried", platformName());
-  const missing = ADDONS.filter((name) => !existsSync(join(libraries, name)));
+  const missing = [platformName(), ...(isForBoth ? ["linux-arm64"] : [])]
+    .flatMap((platform) => ADDONS.map((name) => join(platform, name)))
+    .filter((path) => !existsSync(join(rootFolder, "dist", "carried", path)));
   if (missing.length === 0) return;
   throw new SetupError(
     `the package lacks ${missing.join(" and ")}. Unset PATINA_SOCKETS_ADDON and` +
-      " PATINA_HTTP3_ADDON, and run `bin/patina --version` to see any build error.",
+      " PATINA_HTTP3_ADDON, and check the output above for build errors.",
+    { output },
   );
 }

@@ -119,7 +119,7 @@ async function buildHere({ root, nodePath, output }) {
   const { cargo, cc } = await findTools(CRSQLITE_BUILD);
   const folder = join(dirname(output), "sources");
   const sources = isPacked
-    ? join(bundledFolder, "crsqlite")
+    ? await unpackSources(dirname(output))
     : join(root, "node_modules", "@vlcn.io", "crsqlite");
   const { version } = JSON.parse(readFileSync(join(sources, "package.json"), "utf8"));
   await runStep("fetching cr-sqlite's Rust crates", async () => {
@@ -139,6 +139,14 @@ async function buildHere({ root, nodePath, output }) {
       { output: fault },
     );
   });
+}
+
+/** Extracts the package's copy of the sources, and returns their directory. @param {string} cwd */
+async function unpackSources(cwd) {
+  const args = ["-xzf", join(bundledFolder, "crsqlite.tar.gz"), "--no-same-owner"];
+  const { isOk, output } = await runCommand("tar", args, { cwd });
+  if (isOk) return join(cwd, "crsqlite");
+  throw new SetupError("tar failed to extract cr-sqlite's sources (output above).", { output });
 }
 
 /**

@@ -9,7 +9,7 @@
  */
 import { accessSync, constants, existsSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { cacheFolder } from "./paths.js";
+import { cacheFolder, platformName } from "./paths.js";
 import { findOnPath, runCommand } from "./command.js";
 import { withLock } from "./lock.js";
 import { SetupError, runStep, printNote } from "./report.js";
@@ -51,11 +51,23 @@ export function isUpToDate(root, isDev) {
   const lockText = readText(join(root, "package-lock.json"));
   if (lockText === null) throw new SetupError(`${join(root, "package-lock.json")} is missing.`);
   if (isDev && !existsSync(join(root, "node_modules", "vitest"))) return false;
+  if (isForOtherPlatform(root)) return false;
   const stamp = readText(join(root, "node_modules", STAMP));
   if (stamp !== null && parse(stamp)?.lockSha256 === sha256(lockText)) return true;
   if (!isInstalledByNpm(root, lockText)) return false;
   writeStamp(root);
   return true;
+}
+
+/**
+ * Returns true if node_modules was installed on another architecture, as in a checkout that was
+ * copied from an x86-64 host to an arm64 host.
+ * @param {string} root
+ */
+function isForOtherPlatform(root) {
+  const hasNode = (/** @type {string} */ platform) =>
+    existsSync(join(root, "node_modules", `node-${platform}`));
+  return !hasNode(platformName()) && ["linux-x64", "linux-arm64"].some(hasNode);
 }
 
 /**

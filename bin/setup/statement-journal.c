@@ -107,6 +107,8 @@ static const sqlite3_io_methods METHODS = {
 };
 
 static int open_any(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int flags, int *opened) {
+  /* SQLite reads xOpen with a plain load. Without this fence, arm64 could still read a NULL open_file. */
+  __atomic_thread_fence(__ATOMIC_ACQUIRE);
   char *memory = (flags & SQLITE_OPEN_SUBJOURNAL) ? sqlite3_malloc(MEMORY_BYTES) : NULL;
   if (memory == NULL) return open_file(vfs, name, file, flags, opened);
   *(Journal *)file = (Journal){{&METHODS}, .vfs = vfs, .flags = flags, .memory = memory};

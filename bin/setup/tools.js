@@ -6,7 +6,7 @@
 import { findOnPath, runCommand } from "./command.js";
 import { SetupError, runStep } from "./report.js";
 
-/** @typedef {"npm" | "cargo" | "cc"} ToolName */
+/** @typedef {"npm" | "cargo" | "cc" | "crossCc"} ToolName */
 
 /**
  * @template {ToolName} Name
@@ -77,6 +77,12 @@ const TOOLS = {
     debian: ["gcc", "libc6-dev"],
     mac: "xcode-select --install",
     find: () => findOnPath("cc") ?? findOnPath("gcc") ?? findOnPath("clang"),
+  },
+  crossCc: {
+    what: "a C compiler for arm64 (aarch64-linux-gnu-gcc)",
+    debian: ["gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross"],
+    mac: "use a Linux host",
+    find: () => findOnPath("aarch64-linux-gnu-gcc"),
   },
 };
 

@@ -91,9 +91,47 @@ test("a rejected machine appears in the response, status, log and metrics, and f
   await until("the rejection is cleared", async () => (await rejected()) === 0);
   await grant("one", "sleepy");
   await hasMachines("r~m");
+  await a.put("/v1/hostnames/two.test", { app: "two" });
+  await until("explain shows the reason on the edge", async () =>
+    (await patina(a, "explain", "two.test")).includes(reason),
+  );
   await until("the host learns of the revocation", async () => (await rejected()) === 1);
   await host.api("DELETE", "/v1/machines/n");
   await until("the deleted machine is forgotten", async () => (await rejected()) === 0);
+  await until(
+    "the members forget it too",
+    async () => !(await patina(a, "status")).includes(reason),
+  );
+});
+
+test("a member lists restricted hosts, and warnings name a grant or a region that has no effect", async () => {
+  expect(await patina(b, "status")).toMatch(/^restricted hosts +1, 1 up\n +r +up +via [ab]$/m);
+  const set = async (...flags: string[]) =>
+    (await callPatina(["--config", a.configFile, "grants", "set", "--app=x", ...flags])).stderr;
+  expect(await set("--host=b")).toContain("b is a member");
+  expect(await set("--host=typo", "--network=0.0.0.0/0")).toMatch(
+    /named typo has connected[^]*\/0 network/,
+  );
+  const { text } = await host.api("PUT", "/v1/machines/m", {
+    ...(machine.document("one") as object),
+    region: "syd",
+  });
+  expect(text).toContain("region: ignored");
+});
+
+test("a restricted host withholds the machine of an app whose file has an access rule, until the rule is removed", async () => {
+  const file = join(host.folder, "objects", "guarded.json");
+  const machines = [{ id: "g", ...(machine.document("sleepy") as object) }];
+  const apps = [{ id: "sleepy", settings: { ip_allow: ["10.0.0.0/8"] } }];
+  writeFileSync(file, JSON.stringify({ apps, machines }));
+  await until("the status shows why", async () =>
+    (await patina(host, "status")).includes("machines/g is not published"),
+  );
+  expect(await list(host, "machines")).toEqual(["m"]);
+  writeFileSync(file, JSON.stringify({ machines }));
+  await hasMachines("r~g", "r~m");
+  writeFileSync(file, '{ "machines": [] }');
+  await hasMachines("r~m");
 });
 
 test("a restricted host's file source publishes its machines, and reports hostnames and settings", async () => {

@@ -3,6 +3,7 @@
  * name without a healthy machine gets NODATA instead of NXDOMAIN, which resolvers also apply to all
  * names below it (RFC 8020).
  */
+import { restrictedHostOf } from "#base/rows/grants.ts";
 import type { ListedMachine, ListedService } from "../../routing/directory/listed-machine.ts";
 import { encodedLabelOf, labelOf } from "./labels.ts";
 
@@ -31,12 +32,15 @@ export class AppNames {
   }
 
   machine(label: string): ListedMachine | undefined {
-    this.#byLabel ??= new Map(this.machines.map((one) => [this.labelOf(one), one]));
+    this.#byLabel ??= new Map([
+      ...this.#aliases(),
+      ...this.machines.map((one) => [this.labelOf(one), one] as const),
+    ]);
     return this.#byLabel.get(label);
   }
 
   /** Returns a machine's label, which is encoded if a region or `nearest` has the plain one. */
-  labelOf({ id }: ListedMachine): string {
+  labelOf({ id }: Pick<ListedMachine, "id">): string {
     const label = labelOf(id);
     const isTaken = label === NEAREST || this.inRegion(label) !== undefined;
     return isTaken ? encodedLabelOf(id) : label;
@@ -52,6 +56,17 @@ export class AppNames {
       }
     }
     return this.#byTransport.get(transport);
+  }
+
+  /** Names each restricted host's machine by its ID on that host, unless two of the app's have that ID. */
+  #aliases(): (readonly [string, ListedMachine])[] {
+    const restricted = this.machines.filter(({ id }) => restrictedHostOf(id) !== null);
+    const byLabel = Map.groupBy(restricted, ({ id }) =>
+      this.labelOf({ id: id.slice(id.indexOf("~") + 1) }),
+    );
+    return [...byLabel].flatMap(([label, [first, second]]) =>
+      first && !second ? [[label, first] as const] : [],
+    );
   }
 }
 

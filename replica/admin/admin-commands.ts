@@ -55,6 +55,8 @@ export interface AdminProcessServices {
   }) => Promise<unknown>;
   /** Returns the state of a restricted host's connection to a member, or undefined on other hosts. */
   readonly uplink?: () => unknown;
+  /** Returns the restricted hosts of this member's cluster. */
+  readonly restrictedHosts?: () => unknown;
   /** Reads the schema files again from disk. */
   readonly readSchema: () => readonly SchemaFile[];
 }
@@ -176,6 +178,7 @@ async function statusOf(context: AdminContext): Promise<unknown> {
     http3,
     problems,
     uplink: context.uplink?.(),
+    restrictedHosts: context.restrictedHosts?.(),
   };
 }
 

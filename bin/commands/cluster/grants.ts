@@ -5,6 +5,7 @@ import type { Grant, GrantKey } from "#base/rows/grants.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
 import { alignColumns } from "../../terminal/text-table.ts";
+import { callApi, requireSuccess } from "../client/api-client.ts";
 import { callJson, type ObjectOptions, type WriteResponse } from "../client/objects-client.ts";
 import { apiTarget } from "../client/targets.ts";
 
@@ -35,6 +36,11 @@ export async function set(
     `The ${kind} ${name} may serve ${apps.join(", ")} at: ${networksText(networks)}`,
     ...(revoked.length > 0 ? [visibleText(`It may no longer serve ${revoked.join(", ")}.`)] : []),
   ]);
+  if (kind === "host") await checkHost(name, options);
+  if (networks.some((network) => network.endsWith("/0")))
+    remark(
+      "warning: a /0 network lets the host send its apps' requests to any server that the edges can reach",
+    );
   const other = grants.find(
     (one) =>
       one !== before &&
@@ -48,6 +54,21 @@ export async function set(
       `warning: the ${other.kind} ${other.name} has other apps in the same network, ${effect}`,
     ),
   );
+}
+
+/** A grant may precede its host, so an unknown name or a member's name is not an error. */
+async function checkHost(name: string, options: GrantOptions): Promise<void> {
+  const call = { method: "GET", path: `/v1/nodes/${encodeURIComponent(name)}` } as const;
+  const response = await callApi(apiTarget(options), call);
+  if (response.status === 404) {
+    await response.text();
+    return remark(`no restricted host named ${name} has connected yet`);
+  }
+  const { kind } = JSON.parse(await requireSuccess(response)) as { kind: string };
+  if (kind !== "restricted")
+    remark(
+      `warning: ${name} is a member, which no grant restricts, until it joins again as a restricted host`,
+    );
 }
 
 /** Two ranges overlap exactly if one contains the first address of the other. */

@@ -25,6 +25,7 @@ import {
 import { OwnRemoval, REMOVED_TEXT } from "../../../proxy/removals/own-removal.ts";
 import { RemovalStore } from "../../../proxy/removals/removal-store.ts";
 import type { UplinkSummary } from "../../../proxy/control/uplink/agent/uplink-status.ts";
+import type { HostSummary } from "../../../proxy/control/uplink/member/restricted-hosts.ts";
 import { adminRequest } from "../admin.ts";
 import { collectionText, removedText } from "../recovery/collection-status.ts";
 import { problemLines } from "./problem-lines.ts";
@@ -88,6 +89,8 @@ interface Status {
   readonly problems?: readonly FleetProblem[];
   /** Present only on a restricted host. */
   readonly uplink?: UplinkSummary;
+  /** Omitted by restricted hosts, standalone edges and older replicas. */
+  readonly restrictedHosts?: readonly HostSummary[];
   /** Null on a worker host. Omitted by older replicas. */
   readonly http3?: Http3Status | { readonly state?: undefined; readonly problem: string } | null;
 }
@@ -259,6 +262,13 @@ function uplinkText(uplink: Status["uplink"]): string[] {
   return [`uplink   ${state}; machines: ${pending} pending, ${rejected} rejected`];
 }
 
+function restrictedText(hosts: Status["restrictedHosts"] = []): string[] {
+  if (hosts.length === 0) return [];
+  const up = hosts.filter(({ state }) => state === "up").length;
+  const rows = hosts.map(({ name, state, member }) => [`  ${name}`, state, `via ${member}`]);
+  return [`restricted hosts  ${hosts.length}, ${up} up`, ...formatListing(rows)];
+}
+
 function unfitText({ kept, unfit }: Status["store"]): string[] {
   if (kept.versionsTruncated === 0) return [];
   const cause = unfit?.reason
@@ -315,5 +325,9 @@ function summary(value: Status, nameById: ReadonlyMap<string, string>): string[]
   };
   const past = others.map((id) => unlisted("not a member", id));
   const own = unlisted("here", actor);
-  return [...lines, ...formatListing([own, ...rows, ...past])];
+  return [
+    ...lines,
+    ...formatListing([own, ...rows, ...past]),
+    ...restrictedText(value.restrictedHosts),
+  ];
 }

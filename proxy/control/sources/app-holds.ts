@@ -15,11 +15,14 @@ type Reader = Pick<ObjectBackend, "get" | "list">;
 
 export class AppHolds {
   readonly #backend: Reader;
+  readonly #isRestrictedHost: boolean;
   readonly #unreadBySource = new Map<SourceName, readonly UnreadUnit[]>();
   readonly #listeners = new Set<(source: SourceName) => void>();
 
-  constructor(backend: Reader) {
+  /** A restricted host cannot read apps or hostnames, so it assumes that every app has a public hostname. */
+  constructor(backend: Reader, { isRestrictedHost = false } = {}) {
     this.#backend = backend;
+    this.#isRestrictedHost = isRestrictedHost;
   }
 
   /** Replaces the units of a source whose app definitions are not published. */
@@ -46,6 +49,8 @@ export class AppHolds {
     const { appId } = document as HostnameDocument | MachineDocument;
     const unread = this.findUnread(appId);
     if (unread === undefined) return null;
+    if (this.#isRestrictedHost)
+      return (await hasAny(this.#backend, "machines", appId)) ? null : unread;
     const stored = await this.#backend.get("apps", appId);
     const isRestricted = guardedRulesOf(stored?.settings).some(
       (name) => !DENY_LISTS.includes(name),

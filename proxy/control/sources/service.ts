@@ -21,7 +21,7 @@ export const SOURCES_SERVICE: ControlService = {
     }
     const { startSources } = await import("./sources.ts");
     const { publisher } = objects;
-    const certifiedIp = find(UPLINK_SERVICE)?.ip;
+    const certifiedIp = find(UPLINK_SERVICE)?.identity?.ip;
     return {
       stop: await startSources({
         config,

@@ -66,7 +66,9 @@ export async function startSources(options: SourcesOptions): Promise<() => Promi
     });
   }
   if (sources.consul) all.push({ source: "consul", ...sources.consul, agent });
-  const holds = new AppHolds(options.publisher.backend);
+  const holds = new AppHolds(options.publisher.backend, {
+    isRestrictedHost: options.config.uplink !== undefined,
+  });
   // Files may define any app, so the other sources wait until the directory has been read.
   if (sources.files) holds.set("files", [{ apps: null, reason: null }]);
   const checked = Promise.withResolvers<void>();

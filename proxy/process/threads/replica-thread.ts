@@ -30,6 +30,7 @@ import { changesetRecorder } from "../../threads/breadcrumbs.ts";
 import { AUTOSTART_SERVICE } from "../../control/autostart/service.ts";
 import { PROBLEMS_SERVICE } from "../../control/problems/service.ts";
 import { UPLINK_SERVICE } from "../../control/uplink/agent/service.ts";
+import { RESTRICTED_HOSTS_SERVICE } from "../../control/uplink/member/service.ts";
 import { ControlPlane } from "../../control/control-plane.ts";
 import type { ControlContext } from "../../control/service.ts";
 import { loadServices, SERVICE_TABLES } from "../../control/services.ts";
@@ -141,6 +142,7 @@ function replicaOptions(beat: LoopBeat): ReplicaOptions {
       failed: reportFailure,
     },
     snapshotJoin: {
+      restrictedHosts: () => control.findIfStarted(RESTRICTED_HOSTS_SERVICE)?.summary(),
       readSchema: () => readSchemaFiles(config.db.schema_paths),
       onStaged: () => staged.resolve(),
     },

@@ -3,7 +3,7 @@
  * the uplink.
  */
 import { PatinaError } from "#base/errors.ts";
-import type { ObjectKind } from "../../../../replica/store/write/objects.ts";
+import type { MachineDocument, ObjectKind } from "../../../../replica/store/write/objects.ts";
 import type { ObjectBackend, ObjectWriteResult } from "../../objects/object-backend.ts";
 import type { Uplink } from "./uplink.ts";
 
@@ -53,7 +53,13 @@ export function awaitMember(backend: ObjectBackend, uplink: Uplink): ObjectBacke
     async put(kind, document, ...rest) {
       const written = await confirmed(document.id, await backend.put(kind, document, ...rest));
       const problem = written.warnings === undefined ? uplink.rejectionOf(document.id) : undefined;
-      if (problem === undefined) return written;
+      if (problem === undefined) {
+        const { region } = document as MachineDocument;
+        const actual = uplink.identity?.region;
+        if (region === "" || region.toLowerCase() === actual) return written;
+        const warning = `region: ignored, because a restricted host's machines are in its own region, ${actual}`;
+        return { ...written, warnings: [...(written.warnings ?? []), warning] };
+      }
       const text = `${problem}; the machine ${document.id} stays stored on this host, and is published once it is allowed`;
       throw new PatinaError("UPLINK_REJECTED", text);
     },

@@ -1,6 +1,7 @@
 /** The restricted host's end of the uplink. It connects the API, draining and autostart to a member. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
+import type { RestrictedIdentity } from "#base/rows/grants.ts";
 import type { DirectMessages } from "../../../../replica/types.ts";
 import { decodeMessages } from "../../../../routing/autostart/autostart-message.ts";
 import type { UplinkConfig } from "../../../config/uplink-section.ts";
@@ -17,8 +18,8 @@ import { type Link, MemberLinks } from "./member-links.ts";
 import { THROTTLED, UplinkStatus } from "./uplink-status.ts";
 
 export class Uplink {
-  /** The host's IP address according to its certificate. */
-  readonly ip: string | undefined;
+  /** The host's identity according to its certificate. */
+  readonly identity: RestrictedIdentity | undefined;
   readonly status: UplinkStatus;
   readonly #context: ControlContext;
   readonly #config: UplinkConfig;
@@ -41,7 +42,7 @@ export class Uplink {
     const { replica, log, metrics, stateFolder } = context;
     this.#context = context;
     this.#config = config;
-    this.ip = claimedIdentityOf(certificatesIn(config.cert_file)[0])?.ip;
+    this.identity = claimedIdentityOf(certificatesIn(config.cert_file)[0]);
     this.#removals = new RemovalStore(stateFolder);
     this.#removals.watch(context.config, () => this.#links.closeRemoved());
     const onProgress = (id: string): void => {

@@ -26,6 +26,8 @@ export interface MachineUpdate {
 /** The result of an update. `delayed` is followed by another result. */
 export interface UpdateResult extends Pick<MachineUpdate, "id" | "seq" | "problem"> {
   readonly status: "published" | "delayed" | "rejected";
+  /** The app of a rejected machine, if it is known. */
+  readonly appId?: string | undefined;
   /** Whether the machine could be accepted after the host has deleted another. */
   readonly isOverQuota?: boolean;
 }
@@ -78,7 +80,14 @@ export class MachineMirror {
     this.#seqById.delete(id);
     if (problem === null) this.#results.push({ id, seq, problem, status: "published" });
     else
-      this.#results.push({ id, seq, problem, status: "rejected", isOverQuota: invalid === null });
+      this.#results.push({
+        id,
+        seq,
+        problem,
+        status: "rejected",
+        appId: (machine ?? before)?.appId,
+        isOverQuota: invalid === null,
+      });
   }
 
   /** Rejects a machine that had been accepted, because its grant has changed. */

@@ -13,6 +13,7 @@ import {
   verifyRestrictedCertificate,
 } from "../../enrollment/restricted-certificate.ts";
 import type { Grants } from "../../grants/grants.ts";
+import type { Problem } from "../../problems/problem.ts";
 import { FrameSocket } from "../frame-socket.ts";
 import { type MemberMessage, type NamedEdge, readHostMessage } from "../messages.ts";
 import { CarriedHost, type CarrierParts } from "./carried-host.ts";
@@ -92,6 +93,19 @@ export class Carrier {
     const holder = view.book.holders.get(name);
     const isOwn = holder?.member === replica.actorId && holder.isUp;
     (isOwn ? this.#hostOf(name) : this.#hosts.get(name))?.leasesChanged();
+  }
+
+  /**
+   * Returns the rejected machines of the connected hosts. They are warnings, because a host can
+   * cause them.
+   */
+  problems(): Problem[] {
+    return [...this.#hosts].flatMap(([subject, { session }]) =>
+      [...(session?.rejections.values() ?? [])].map(({ id, problem, appId: app }): Problem => {
+        const message = `The machine ${id} of a restricted host was rejected: ${problem}`;
+        return { kind: "source", severity: "warning", subject, message, app };
+      }),
+    );
   }
 
   /** Closes the sessions of hosts that have been removed. */

@@ -42,6 +42,8 @@ export class HostSession {
   readonly options: SessionOptions;
   /** `due` means that the host has sent its complete list, and the stored IDs have yet to be read. */
   listing: "receiving" | "due" | "done" = "receiving";
+  /** The latest rejections that still apply, by machine. The host itself lists all of them. */
+  readonly rejections = new Map<string, UpdateResult>();
   #ping: { readonly nonce: string; readonly sentMs: number } | null = null;
   readonly #draining = new Set<string>();
   /** The machines whose grant has to be checked again. */
@@ -101,6 +103,10 @@ export class HostSession {
   sendResults(): void {
     for (const result of this.options.mirror.drainResults()) {
       this.#hasRejections ||= result.status === "rejected";
+      this.rejections.delete(result.id);
+      if (result.status === "rejected") this.rejections.set(result.id, result);
+      const [oldest = ""] = this.rejections.keys();
+      if (this.rejections.size > REJECTIONS_MAX) this.rejections.delete(oldest);
       this.options.onResult(result);
       this.options.frames.send({ ...result, kind: "result", id: this.#localId(result.id) });
     }
@@ -195,4 +201,5 @@ const DRAIN_MS = 1_000;
 const SLICE_MS = 2;
 /** Spreads out the work after a grant has changed, which concerns all hosts at the same time. */
 const CHECKS_PER_TICK = 200;
+const REJECTIONS_MAX = 5;
 const LINGER_MS = 500;

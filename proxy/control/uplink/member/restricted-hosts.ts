@@ -10,6 +10,7 @@ import { blockedNamesOf } from "../../../removals/removal.ts";
 import { RemovalStore } from "../../../removals/removal-store.ts";
 import type { Grants } from "../../grants/grants.ts";
 import type { ObjectBackend } from "../../objects/object-backend.ts";
+import type { ProblemBoard } from "../../problems/problem-board.ts";
 import type { ControlContext } from "../../service.ts";
 import type { NamedEdge } from "../messages.ts";
 import type { Carrier } from "./carrier.ts";
@@ -21,6 +22,15 @@ import { UplinkListener } from "./uplink-listener.ts";
 interface Parts {
   readonly grants: Grants;
   readonly backend: Pick<ObjectBackend, "drain">;
+  readonly board: Pick<ProblemBoard, "set"> | null;
+}
+
+/** A restricted host according to its lease. */
+export interface HostSummary {
+  readonly name: string;
+  /** The name of the member that holds the lease, or its actor ID if it has no row. */
+  readonly member: string;
+  readonly state: "up" | "down" | "member down";
 }
 
 export class RestrictedHosts {
@@ -38,6 +48,7 @@ export class RestrictedHosts {
   #live = { members: new Set<ActorId>(), atMs: -Infinity };
   #writeFailedMs = -Infinity;
   #sendToEdge: (edge: ActorId, message: AutostartMessage) => void = () => undefined;
+  #hasProblems = false;
   #hasSynced = false;
   #isStopped = false;
 
@@ -83,6 +94,18 @@ export class RestrictedHosts {
         void this.#load().then(
           (carrier) => connection[0].destroyed || carrier.accept(...connection),
         ),
+    });
+  }
+
+  /** Returns the cluster's restricted hosts for `patina status`. */
+  summary(): HostSummary[] {
+    const { hosts, book, members } = this.#view;
+    const nameByActor = new Map(members.values().map(({ actorId, name }) => [actorId, name]));
+    return [...hosts].toSorted().flatMap((name): HostSummary[] => {
+      const lease = book.holders.get(name);
+      if (lease === undefined) return [];
+      const state = !lease.isUp ? "down" : this.#isMemberUp(lease.member) ? "up" : "member down";
+      return [{ name, member: nameByActor.get(lease.member) ?? lease.member, state }];
     });
   }
 
@@ -135,6 +158,10 @@ export class RestrictedHosts {
       edges.filter((id) => this.#isMemberUp(id)),
     );
     this.#carrier.tick();
+    const problems = this.#carrier.problems();
+    if (problems.length > 0 || this.#hasProblems)
+      this.#parts.board?.set("restricted hosts", problems);
+    this.#hasProblems = problems.length > 0;
   }
 
   /** Loads the code that serves hosts, which includes the validation of documents. */

@@ -1,6 +1,7 @@
 /** Follows the status of restricted hosts on every member, and accepts their connections. */
 import { GRANTS_SERVICE } from "../../grants/service.ts";
 import { OBJECTS_SERVICE } from "../../objects/service.ts";
+import { PROBLEMS_SERVICE } from "../../problems/service.ts";
 import type { ControlService } from "../../service.ts";
 import type { RestrictedHosts } from "./restricted-hosts.ts";
 
@@ -10,7 +11,11 @@ export const RESTRICTED_HOSTS_SERVICE: ControlService<RestrictedHosts> = {
     const [grants, objects] = [context.find(GRANTS_SERVICE), context.find(OBJECTS_SERVICE)];
     if (grants === null || objects === null || context.config.gossip.standalone) return null;
     const { RestrictedHosts } = await import("./restricted-hosts.ts");
-    const hosts = new RestrictedHosts(context, { grants: grants.grants, backend: objects.backend });
+    const hosts = new RestrictedHosts(context, {
+      grants: grants.grants,
+      backend: objects.backend,
+      board: context.find(PROBLEMS_SERVICE),
+    });
     await hosts.start();
     return hosts;
   },

@@ -105,7 +105,9 @@ test("a rejected machine appears in the response, status, log and metrics, and f
 });
 
 test("a member lists restricted hosts, and warnings name a grant or a region that has no effect", async () => {
-  expect(await patina(b, "status")).toMatch(/^restricted hosts +1, 1 up\n +r +up +via [ab]$/m);
+  expect(await patina(b, "status"), await patina(b, "status", "--json")).toMatch(
+    /^restricted hosts +1, 1 up\n +r +up +via [ab]$/m,
+  );
   const set = async (...flags: string[]) =>
     (await callPatina(["--config", a.configFile, "grants", "set", "--app=x", ...flags])).stderr;
   expect(await set("--host=b")).toContain("b is a member");
@@ -228,6 +230,9 @@ test("a copy of a connected host is rejected, and its list is not written", asyn
   );
   const { text } = await copy.api("PUT", "/v1/machines/of-copy", machine.document("one"));
   expect(text).toContain("not yet published: no member is connected");
+  await until("the members report it", async () =>
+    (await patina(a, "status")).includes("A second agent"),
+  );
   await copy.end();
   expect(await list(a, "machines")).toEqual(["r~m"]);
 });

@@ -26,10 +26,15 @@ interface GrantViewOptions {
   readonly log: Logger;
 }
 
+interface Member {
+  readonly name: string;
+  readonly isUp: boolean;
+}
+
 export class GrantView {
   readonly #options: GrantViewOptions;
   #grantByRowId = new Map<string, { column: string; grant: ParsedGrant | null }>();
-  #memberByIp = new Map<string, string>();
+  #memberByIp = new Map<string, Member>();
   /** The read that is in progress or last finished, and the one that follows it. */
   #reading: Promise<unknown> = Promise.resolve();
   #next: Promise<void> | null = null;
@@ -58,11 +63,13 @@ export class GrantView {
       identity,
       (key) => this.#grantByRowId.get(grantRowId(key))?.grant ?? null,
     );
-    return machineProblem(
-      access,
-      machine,
-      (ip) => this.#memberByIp.get(readNetwork(ip) ?? "") ?? null,
-    );
+    return machineProblem(access, machine, (ip) => {
+      const network = readNetwork(ip);
+      const member = this.#memberByIp.get(network ?? "");
+      // The address of a member that is down may have been given to this host.
+      const isInherited = member?.isUp === false && network === readNetwork(identity.ip);
+      return member === undefined || isInherited ? null : member.name;
+    });
   }
 
   /** Resolves once the view includes all earlier commits. */
@@ -95,7 +102,8 @@ export class GrantView {
     const [rows, members] = await Promise.all([readGrantRows(replica), this.#readMembers()]);
     const before = this.#grantByRowId;
     let hasChanged =
-      rows.length !== before.size || [...members].join() !== [...this.#memberByIp].join();
+      rows.length !== before.size ||
+      JSON.stringify([...members]) !== JSON.stringify([...this.#memberByIp]);
     this.#memberByIp = members;
     this.#grantByRowId = new Map();
     for (const row of rows) {
@@ -110,16 +118,18 @@ export class GrantView {
     if (hasChanged && !this.#isStopped) onChange();
   }
 
-  /** Members that are down are skipped, because their addresses may have been given to other hosts. */
-  async #readMembers(): Promise<Map<string, string>> {
+  /** Of several members at one address, a live one is returned. */
+  async #readMembers(): Promise<Map<string, Member>> {
     const { store, direct } = this.#options.replica;
     const live = new Set([store.actorId, ...direct.members()]);
-    const rows = (await store.select(MEMBERS, [])).filter(([, , actor]) => live.has(String(actor)));
-    const entries = rows.flatMap(([id, address]) => {
+    const rows = await store.select(MEMBERS, []);
+    const entries = rows.flatMap(([id, address, actor]) => {
       const ip = readNetwork(ipOf(String(address)));
-      return ip === null ? [] : [[ip, String(id)] as const];
+      return ip === null
+        ? []
+        : [[ip, { name: String(id), isUp: live.has(String(actor)) }] as const];
     });
-    return new Map(entries);
+    return new Map(entries.toSorted(([, one], [, other]) => Number(one.isUp) - Number(other.isUp)));
   }
 }
 

@@ -14,11 +14,13 @@ interface LeaseKeeperOptions {
   readonly isMemberUp: (member: string) => boolean;
 }
 
+export type Hello = Pick<Lease, "instance" | "isCertified" | "rttMs">;
+
 export type Admission =
   | { readonly kind: "accepted" }
   /** The host's lease changed less than a second ago. */
   | { readonly kind: "tooSoon" }
-  /** Another run of the host's agent is connected to `member`. */
+  /** Another run of the host's agent has the lease, through `member`. */
   | { readonly kind: "duplicate"; readonly member: string };
 
 export class LeaseKeeper {
@@ -49,14 +51,23 @@ export class LeaseKeeper {
   }
 
   /** Handles a host's hello. An accepted connection replaces the current one. */
-  open(instance: string, rttMs: number, nowMs: number): Admission {
+  open({ instance, isCertified, rttMs }: Hello, nowMs: number): Admission {
     const { book, host, self, isMemberUp } = this.#options;
     const known = [book.holders.get(host), this.#lease].filter(
       (one) => one !== undefined && one !== null,
     );
     const [holder] = known.toSorted((one, other) => (outranks(one, other) ? -1 : 1));
-    if (holder?.isUp === true && holder.instance !== instance) {
-      const isHeld = holder.member === self ? this.#isConnected : isMemberUp(holder.member);
+    // An agent at the certified address takes priority, so that a copy cannot use the gap of its restart.
+    if (
+      holder !== undefined &&
+      holder.instance !== instance &&
+      (holder.isCertified || !isCertified)
+    ) {
+      const isLive = holder.isUp && isMemberUp(holder.member);
+      const isReserved = holder.isCertified && !isCertified;
+      const isHeld = isReserved
+        ? isLive || nowMs - book.downMs(host) < RESERVED_MS
+        : isLive && (holder.member !== self || this.#isConnected);
       if (isHeld) return { kind: "duplicate", member: holder.member };
     }
     if (holder?.member === self && holder.isUp && holder.instance === instance) {
@@ -66,7 +77,14 @@ export class LeaseKeeper {
       if (nowMs - Math.max(this.#openedMs, book.changedMs(host)) < EPOCH_MS)
         return { kind: "tooSoon" };
       const epoch = (holder?.epoch ?? 0) + 1;
-      this.#lease = { member: self, epoch, instance, isUp: true, rttMs: rounded(rttMs) };
+      this.#lease = {
+        member: self,
+        epoch,
+        instance,
+        isCertified,
+        isUp: true,
+        rttMs: rounded(rttMs),
+      };
       this.#openedMs = nowMs;
       this.#rtt = { leastMs: Infinity, samples: 0, samplesDue: FIRST_SAMPLES };
     }
@@ -137,6 +155,8 @@ const CLOSE_TICKS = 6;
 const DOWN_TICKS = 9;
 /** A pong can wait behind a long list. Without pongs, the member does not repair the host's rows. */
 const PONG_TICKS = 60;
+/** Time after which another address is accepted, because a host behind NAT can have several. */
+const RESERVED_MS = 120_000;
 const EPOCH_MS = 1_000;
 /** The first sample is taken during a connection's setup, so it is corrected soon. */
 const FIRST_SAMPLES = 3;

@@ -11,6 +11,8 @@ export interface Lease {
   readonly epoch: number;
   /** Identifies one run of the host's agent, to distinguish a reconnect from a copy of the host. */
   readonly instance: string;
+  /** Whether the host has connected from the IP address in its certificate, which a copy cannot. */
+  readonly isCertified: boolean;
   /** False once the member has declared the host down. */
   readonly isUp: boolean;
   /** The round-trip time from the member to the host, as the member has measured it. */
@@ -24,6 +26,7 @@ export interface HeldLease extends Lease {
 export class LeaseBook {
   readonly #leasesByHost = new Map<string, Map<string, HeldLease>>();
   readonly #holderByHost = new Map<string, HeldLease>();
+  readonly #downMsByHost = new Map<string, number>();
   /** The time of each host's last new epoch, and the number of epochs since a quiet period. */
   readonly #changesByHost = new Map<string, { readonly atMs: number; readonly count: number }>();
 
@@ -41,6 +44,11 @@ export class LeaseBook {
     return this.#changesByHost.get(host)?.atMs ?? -Infinity;
   }
 
+  /** Returns the time at which the host was last declared down. */
+  downMs(host: string): number {
+    return this.#downMsByHost.get(host) ?? -Infinity;
+  }
+
   /** Returns how many leases on a host have followed each other within ten minutes, until now. */
   recentLeases(host: string, nowMs: number): number {
     const { atMs, count } = this.#changesByHost.get(host) ?? { atMs: -Infinity, count: 0 };
@@ -56,12 +64,19 @@ export class LeaseBook {
       .values()
       .reduce<HeldLease | null>((best, one) => (best && outranks(best, one) ? best : one), null);
     if (holder === null) {
-      for (const map of [this.#leasesByHost, this.#holderByHost, this.#changesByHost])
+      for (const map of [
+        this.#leasesByHost,
+        this.#holderByHost,
+        this.#changesByHost,
+        this.#downMsByHost,
+      ])
         map.delete(host);
       return;
     }
     if (holder.epoch !== this.#holderByHost.get(host)?.epoch)
       this.#changesByHost.set(host, { atMs: nowMs, count: this.recentLeases(host, nowMs) + 1 });
+    if (!holder.isUp && this.#holderByHost.get(host)?.isUp === true)
+      this.#downMsByHost.set(host, nowMs);
     this.#holderByHost.set(host, holder);
   }
 }
@@ -70,16 +85,16 @@ export function outranks(one: HeldLease, other: HeldLease): boolean {
   return one.epoch === other.epoch ? one.member > other.member : one.epoch > other.epoch;
 }
 
-export function printLease({ epoch, instance, isUp, rttMs }: Lease): string {
-  return JSON.stringify({ epoch, instance, up: isUp, rtt_ms: rttMs });
+export function printLease({ epoch, instance, isCertified, isUp, rttMs }: Lease): string {
+  return JSON.stringify({ epoch, instance, certified: isCertified, up: isUp, rtt_ms: rttMs });
 }
 
 /** Reverses `printLease`. Returns null for any other string. */
 export function parseLease(column: string): Lease | null {
-  const { epoch, instance, up, rtt_ms: rttMs } = parseObject(column) ?? {};
+  const { epoch, instance, certified, up, rtt_ms: rttMs } = parseObject(column) ?? {};
   if (!Number.isSafeInteger(epoch) || typeof instance !== "string") return null;
   if (typeof up !== "boolean" || typeof rttMs !== "number") return null;
-  return { epoch: Number(epoch), instance, isUp: up, rttMs };
+  return { epoch: Number(epoch), instance, isCertified: certified === true, isUp: up, rttMs };
 }
 
 const QUIET_MS = 600_000;

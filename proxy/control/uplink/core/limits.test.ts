@@ -6,11 +6,11 @@ import { MachineMirror, WriteBudget } from "./machine-mirror.ts";
 import { machineOf } from "./switch-fixture.ts";
 
 const QUOTAS = { machinesMax: 2, rowsPerSecond: 1 };
-const LEASE = { member: "a", epoch: 1, instance: "1", isUp: true, rttMs: 2 };
+const LEASE = { member: "a", epoch: 1, instance: "1", isCertified: true, isUp: true, rttMs: 2 };
 
 test("a host that keeps sending but never responds to a ping is disconnected after a minute", () => {
   const keeper = createKeeper(new LeaseBook());
-  keeper.open("1", 1, 0);
+  keeper.open({ ...LEASE, rttMs: 1 }, 0);
   const mustClose = Array.from({ length: 60 }, () => {
     keeper.received();
     return keeper.tick();
@@ -21,13 +21,13 @@ test("a host that keeps sending but never responds to a ping is disconnected aft
 test("a member grants no new lease within a second of another member's", () => {
   const book = new LeaseBook();
   book.set("r", "a", LEASE, 5_000);
-  expect(createKeeper(book).open("1", 1, 5_900).kind).toBe("tooSoon");
-  expect(createKeeper(book).open("1", 1, 6_000).kind).toBe("accepted");
+  expect(createKeeper(book).open({ ...LEASE, rttMs: 1 }, 5_900).kind).toBe("tooSoon");
+  expect(createKeeper(book).open({ ...LEASE, rttMs: 1 }, 6_000).kind).toBe("accepted");
 });
 
 test("jitter in the round-trip time changes no lease, and a lasting change does", () => {
   const keeper = createKeeper(new LeaseBook());
-  keeper.open("1", 20, 0);
+  keeper.open({ ...LEASE, rttMs: 20 }, 0);
   for (let at = 0; at < 1_000; at += 1) keeper.measured(19 + (at % 3) * 40);
   expect(keeper.lease?.rttMs).toBe(20);
   for (let at = 0; at < 600; at += 1) keeper.measured(80);

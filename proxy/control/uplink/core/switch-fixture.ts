@@ -101,7 +101,8 @@ export class SimMember {
   }
 
   hello(connection: Connection, instance: string): void {
-    const admission = this.#keeper.open(instance, 1, this.#world.nowMs);
+    const { isCertified } = connection.host;
+    const admission = this.#keeper.open({ instance, isCertified, rttMs: 1 }, this.#world.nowMs);
     const { host, link } = connection;
     if (admission.kind !== "accepted") {
       const redirect = admission.kind === "duplicate" ? admission.member : undefined;
@@ -224,6 +225,7 @@ export class SimMember {
 export class SimHost {
   readonly machines: Map<string, number>;
   current: Connection | null = null;
+  isCertified = true;
   /** The members that this host cannot reach. */
   readonly blocked = new Set<SimMember>();
   readonly #world: World;

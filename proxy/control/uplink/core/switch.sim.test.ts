@@ -83,6 +83,23 @@ test("of two copies of a host that connect together, one is rejected and the wri
   }
 });
 
+test("a copy at another address cannot take over during a restart, and yields when the original returns", () => {
+  const world = new World(1);
+  let host = new SimHost(world, [["live", 1]]);
+  world.run(3_000);
+  const copy = new SimHost(world, [["stale", 1]]);
+  copy.isCertified = false;
+  for (const gapMs of [3_000, 60_000, 200_000]) {
+    host.stop();
+    world.run(gapMs);
+    const expected = (gapMs < 200_000 ? host : copy).expected();
+    for (const member of world.members) expect(member.contents()).toEqual(expected);
+    host = new SimHost(world, host.machines);
+    world.run(10_000);
+    expectSettled(world, host);
+  }
+});
+
 test("a host moves to a member in its region when one returns, and away from an impaired member", () => {
   const world = new World(1);
   const [near] = world.members as [SimMember];

@@ -4,10 +4,12 @@
  */
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { addressValue } from "#base/net/network-set.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { Repeats } from "#base/repeats.ts";
 import type { Replica } from "../../../../replica/replica.ts";
 import type { ActorId } from "../../../../replica/types.ts";
+import { clientAddress } from "../../../sockets/core/client-address.ts";
 import type { Grants } from "../../grants/grants.ts";
 import { LeaseKeeper } from "../core/lease-keeper.ts";
 import { type Lease, printLease } from "../core/leases.ts";
@@ -41,6 +43,7 @@ export class CarriedHost {
   readonly #repeats = new Map<string, Repeats>();
   /** The lease that was written last. Ticks clear it, so that a row that differs is written again. */
   #writtenLease: Lease | null = null;
+  #duplicate = { from: "", sinceMs: 0, atMs: -Infinity };
   #isWriting = false;
   #idleTicks = 0;
 
@@ -63,18 +66,33 @@ export class CarriedHost {
     return this.#idleTicks > IDLE_TICKS;
   }
 
+  /** The address of an agent that has been rejected as a copy of this host for several seconds, or null. */
+  get copyAddress(): string | null {
+    const { from, sinceMs, atMs } = this.#duplicate;
+    return performance.now() - atMs < COPY_MS && atMs - sinceMs > COPY_MIN_MS ? from : null;
+  }
+
   /** Starts a session and returns it, or rejects the connection. */
   open(connection: Connection, instance: string, rttMs: number): HostSession | null {
     const { quotas, grants, view, drain, sendToEdge, log } = this.#parts;
-    const admission = this.#keeper.open(instance, rttMs, performance.now());
+    const { socket, identity } = connection;
+    const from = clientAddress(socket.remoteAddress ?? "");
+    const isCertified = addressValue(from) === addressValue(identity.ip);
+    const admission = this.#keeper.open({ instance, isCertified, rttMs }, performance.now());
     if (admission.kind !== "accepted") {
       if (admission.kind === "tooSoon") reject(connection, "the host has switched within a second");
       else {
         const holder = view.members.values().find(({ actorId }) => actorId === admission.member);
         const text =
-          `another agent with the name and key of ${this.#name} is connected to the member` +
-          ` ${holder?.name ?? admission.member}; if it is a copy of this host, join the copy under its own name`;
-        this.#warn("uplink-duplicate", `rejected ${connection.socket.remoteAddress}: ${text}`);
+          `another agent with the name and key of ${this.#name} uses the member` +
+          ` ${holder?.name ?? admission.member}; stop the copy, or join it under its own name`;
+        this.#warn("uplink-duplicate", `rejected ${from}: ${text}`);
+        const [before, atMs] = [this.#duplicate, performance.now()];
+        this.#duplicate = {
+          from,
+          atMs,
+          sinceMs: atMs - before.atMs < COPY_MS ? before.sinceMs : atMs,
+        };
         reject(connection, text, holder?.address);
       }
       return null;
@@ -222,4 +240,6 @@ export class CarriedHost {
 
 /** About 200 typical machines or 100 KiB per second, which takes a member a few percent of a core. */
 const UNITS_PER_SECOND = 400;
+/** A copy retries every 2 s, whereas a restarted agent is rejected at most briefly. */
+const [COPY_MIN_MS, COPY_MS] = [3_000, 15_000];
 const IDLE_TICKS = 600;

@@ -96,16 +96,24 @@ export class Carrier {
   }
 
   /**
-   * Returns the rejected machines of the connected hosts. They are warnings, because a host can
+   * Returns the rejected machines and copies of hosts. They are warnings, because a host can
    * cause them.
    */
   problems(): Problem[] {
-    return [...this.#hosts].flatMap(([subject, { session }]) =>
-      [...(session?.rejections.values() ?? [])].map(({ id, problem, appId: app }): Problem => {
-        const message = `The machine ${id} of a restricted host was rejected: ${problem}`;
-        return { kind: "source", severity: "warning", subject, message, app };
-      }),
-    );
+    return [...this.#hosts].flatMap(([subject, { session, copyAddress }]) => {
+      const warning = { kind: "source", severity: "warning", subject } as const;
+      const copy = `A second agent of the restricted host ${subject}, at ${copyAddress}, is being rejected. Stop it.`;
+      const rejected = [...(session?.rejections.values() ?? [])].map(
+        ({ id, problem, appId: app }) => {
+          return {
+            ...warning,
+            message: `The machine ${id} of a restricted host was rejected: ${problem}`,
+            app,
+          };
+        },
+      );
+      return copyAddress === null ? rejected : [{ ...warning, message: copy }, ...rejected];
+    });
   }
 
   /** Closes the sessions of hosts that have been removed. */

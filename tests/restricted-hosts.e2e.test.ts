@@ -105,9 +105,7 @@ test("a rejected machine appears in the response, status, log and metrics, and f
 });
 
 test("a member lists restricted hosts, and warnings name a grant or a region that has no effect", async () => {
-  expect(await patina(b, "status"), await patina(b, "status", "--json")).toMatch(
-    /^restricted hosts +1, 1 up\n +r +up +via [ab]$/m,
-  );
+  expect(await patina(b, "status")).toMatch(/^restricted hosts +1, 1 up\n +r +up +via [ab]$/m);
   const set = async (...flags: string[]) =>
     (await callPatina(["--config", a.configFile, "grants", "set", "--app=x", ...flags])).stderr;
   expect(await set("--host=b")).toContain("b is a member");

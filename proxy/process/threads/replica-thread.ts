@@ -142,7 +142,6 @@ function replicaOptions(beat: LoopBeat): ReplicaOptions {
       failed: reportFailure,
     },
     snapshotJoin: {
-      restrictedHosts: () => control.findIfStarted(RESTRICTED_HOSTS_SERVICE)?.summary(),
       readSchema: () => readSchemaFiles(config.db.schema_paths),
       onStaged: () => staged.resolve(),
     },
@@ -160,6 +159,7 @@ function replicaOptions(beat: LoopBeat): ReplicaOptions {
           (await (route === undefined ? board?.listEverywhere() : board?.forRoute(route))) ?? []
         );
       },
+      restrictedHosts: () => control.findIfStarted(RESTRICTED_HOSTS_SERVICE)?.summary(),
       uplink: () => control.findIfStarted(UPLINK_SERVICE)?.status.summary(),
       readSchema: () => readSchemaFiles(config.db.schema_paths),
     },

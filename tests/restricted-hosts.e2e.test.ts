@@ -228,11 +228,22 @@ test("a copy of a connected host is rejected, and its list is not written", asyn
   );
   const { text } = await copy.api("PUT", "/v1/machines/of-copy", machine.document("one"));
   expect(text).toContain("not yet published: no member is connected");
+  const removal = await callPatina(["--config", copy.configFile, "machines", "rm", "of-copy"]);
+  expect(removal.stderr).toContain("not yet published");
   await until("the members report it", async () =>
     (await patina(a, "status")).includes("A second agent"),
   );
   await copy.end();
   expect(await list(a, "machines")).toEqual(["r~m"]);
+});
+
+test("a restricted host does not start with the database of a member", async () => {
+  const backup = join(cluster.folder, "member.db");
+  await patina(a, "backup", backup);
+  await patina(copy, "restore", "--yes", backup);
+  copy.start();
+  expect((await copy.ending()).code).not.toBe(0);
+  expect(copy.tail()).toContain("is the database of a cluster member");
 });
 
 test("a stopped host is declared down, and after a restore the cluster has exactly the restored list", async () => {

@@ -1,7 +1,7 @@
 /** Calls the API's object routes on behalf of the commands that list and change objects. */
 import { PatinaError } from "#base/errors.ts";
 import { visibleText } from "#base/text/visible-text.ts";
-import { print, printJson } from "../../terminal/output.ts";
+import { print, printJson, remark } from "../../terminal/output.ts";
 import { type ApiCall, callApi, requireSuccess, type ApiOptions } from "./api-client.ts";
 import { apiTarget, type GlobalOptions } from "./targets.ts";
 
@@ -94,7 +94,7 @@ export function removeObjects(
 ): Promise<void> {
   return writeEach(ids, options, async (api, id) => {
     const path = `${objectPath(kind, id)}${takeOverQuery(options)}`;
-    return { response: await callJson(api, { method: "DELETE", path }), text: "removed" };
+    return { response: await callAndWarn(api, id, { method: "DELETE", path }), text: "removed" };
   });
 }
 
@@ -110,7 +110,14 @@ export function actOnObjects(
 ): Promise<void> {
   return writeEach(ids, options, async (api, id) => {
     const path = `${objectPath(action.kind, id)}/${action.name}`;
-    const response = await callJson<WriteResponse>(api, { method: "POST", path });
+    const response = await callAndWarn(api, id, { method: "POST", path });
     return { response, text: action.texts[response.version === null ? 1 : 0] };
   });
+}
+
+/** Prints the warnings of a write, such as that a restricted host has not published it yet. */
+async function callAndWarn(api: ApiOptions, id: string, call: ApiCall): Promise<WriteResponse> {
+  const response = await callJson<WriteResponse & { warnings?: string[] }>(api, call);
+  remark((response.warnings ?? []).map((warning) => `${id}: ${warning}`));
+  return response;
 }

@@ -53,7 +53,13 @@ const Machine = withDefaultsApplied(DOCUMENTS.machines, {
   cordoned_at: z.int().optional().describe("Present while the machine is cordoned."),
 });
 
-const WriteResult = z.object({ version });
+const WriteResult = z.object({
+  version,
+  warnings: z
+    .array(z.string())
+    .optional()
+    .describe("Set if a restricted host has not published the change yet."),
+});
 const PutResult = z.object({
   version,
   warnings: z.array(z.string()).describe("Unknown fields and likely mistakes."),

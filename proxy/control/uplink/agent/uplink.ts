@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { RestrictedIdentity } from "#base/rows/grants.ts";
-import type { DirectMessages } from "../../../../replica/types.ts";
+import { type DirectMessages, STANDALONE_ADDRESS } from "../../../../replica/types.ts";
 import { decodeMessages } from "../../../../routing/autostart/autostart-message.ts";
 import type { UplinkConfig } from "../../../config/uplink-section.ts";
 import { RemovalStore } from "../../../removals/removal-store.ts";
@@ -63,6 +63,7 @@ export class Uplink {
   }
 
   static async start(context: ControlContext, config: UplinkConfig): Promise<Uplink> {
+    await assertOwnDatabase(context);
     const uplink = new Uplink(context, config);
     await uplink.#sender.start();
     await uplink.#readMembers();
@@ -197,6 +198,17 @@ export class Uplink {
       ...others.map((address) => ({ address, isNear: false })),
     ]);
   }
+}
+
+/** Rejects the database of a former member, which contains the whole cluster's secrets and machines. */
+async function assertOwnDatabase({ replica, config }: ControlContext): Promise<void> {
+  const sql =
+    "SELECT id FROM patina_nodes WHERE kind IN ('edge', 'worker') AND address <> ? LIMIT 1";
+  if ((await replica.store.select(sql, [STANDALONE_ADDRESS])).length === 0) return;
+  const text =
+    `${config.db.path} is the database of a cluster member, which a restricted host must not have;` +
+    " remove this host, delete its config and its whole data directory, and join it again";
+  throw new PatinaError("CONFIG_INVALID", text);
 }
 
 /** Time for which an API request waits for the member. It covers a switch after a member's crash. */

@@ -13,8 +13,8 @@
  */
 
 /**
- * Hashes bytes that the caller writes directly into its WebAssembly memory. Create one instance and
- * reuse it.
+ * Hashes bytes that the caller writes directly into its WebAssembly memory. Get an instance from
+ * `sharedSeaHasher`.
  */
 export class SeaHasher {
   readonly #program: HashProgram;
@@ -67,9 +67,19 @@ export class SeaHasher {
   }
 }
 
+let shared: SeaHasher | null = null;
+
+/**
+ * Returns this thread's hasher. V8 reserves about 8 GiB of address space for each instance until it is
+ * collected, and some arm64 kernels give a process only 512 GiB.
+ */
+export function sharedSeaHasher(): SeaHasher {
+  return (shared ??= new SeaHasher());
+}
+
 /** Hashes a string as UTF-8 and returns 16 hexadecimal digits. */
 export function seaHashHex(text: string): string {
-  return new SeaHasher().hash(new TextEncoder().encode(text)).toString(16).padStart(16, "0");
+  return sharedSeaHasher().hash(new TextEncoder().encode(text)).toString(16).padStart(16, "0");
 }
 
 /**

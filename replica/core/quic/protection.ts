@@ -9,7 +9,7 @@
  * is the big-endian SeaHash of `[headerLength u64le | header | payloadLength u64le | payload]`. It
  * detects corruption but provides no authentication.
  */
-import { SeaHasher } from "#base/bytes/sea-hash.ts";
+import { sharedSeaHasher } from "#base/bytes/sea-hash.ts";
 
 /** Packet protection for one packet number space and direction. */
 export interface PacketProtection {
@@ -42,7 +42,7 @@ interface PacketOffsets {
 /** Corrosion's plaintext mode. One instance can serve all connections and both directions. */
 export class PlaintextProtection implements PacketProtection {
   readonly tagBytes = TAG_BYTES;
-  readonly #hasher = new SeaHasher();
+  readonly #hasher = sharedSeaHasher();
 
   unmask(datagram: Uint8Array, place: PacketOffsets): boolean {
     const first = datagram[place.start] ?? 0;

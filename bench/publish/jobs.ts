@@ -177,7 +177,13 @@ export const JOBS: readonly Job[] = [
     notes: /./,
     details: describeAllFigures,
   },
-  { id: "restricted", args: "restricted --runs 3", limitMinutes: 4, details: describeAllFigures },
+  {
+    id: "restricted",
+    args: "restricted --runs 3",
+    limitMinutes: 4,
+    details: describeAllFigures,
+    notes: null,
+  },
   { id: "purge", args: "purge --runs 3", limitMinutes: 2, details: describeAllFigures },
   {
     id: "tcp-dns",

@@ -6,6 +6,9 @@ import { ensureArm64Emulation } from "../../bin/packing/arm64-emulation.js";
 import { runForeground } from "../../bin/setup/child.js";
 import { EXIT_SETUP_FAILED, EXIT_USAGE, SetupError, printFailure } from "../../bin/setup/report.js";
 
+/** Timeout of a unit test. Emulated code is about ten times slower. */
+const UNIT_TEST_MS_MAX = 1_200_000;
+
 const [selected, ...args] = process.argv.slice(2);
 if (selected !== undefined && selected !== "hosts" && selected !== "units") {
   process.stderr.write("usage: patina dev test:arm64 [hosts|units [VITEST ARGUMENTS]]\n");
@@ -36,7 +39,14 @@ async function testHosts(emulate: string): Promise<boolean> {
 /** Omits the simulations, which would take longer than all other tests and use no native code. */
 async function testUnits(emulate: string): Promise<boolean> {
   const files = ["--project=cores", "--exclude=**/*.sim.test.ts"];
-  const command = ["node", "bin/dev/dev.js", "test", ...files, ...args];
+  const command = [
+    "node",
+    "bin/dev/dev.js",
+    "test",
+    ...files,
+    `--testTimeout=${UNIT_TEST_MS_MAX}`,
+    ...args,
+  ];
   return (await runForeground(emulate, command)).code === 0;
 }
 

@@ -73,12 +73,16 @@ export function writeAtomicallySync(
     fs.rmSync(temporaryPath, { force: true });
     throw error;
   }
-  if (!durable) return;
-  const directory = fs.openSync(dirname(path), "r");
+  if (durable) fsyncPath(dirname(path));
+}
+
+/** Flushes a file or a directory to the disk. */
+export function fsyncPath(path: string): void {
+  const file = fs.openSync(path, "r");
   try {
-    fs.fsyncSync(directory);
+    fs.fsyncSync(file);
   } finally {
-    fs.closeSync(directory);
+    fs.closeSync(file);
   }
 }
 

@@ -1,5 +1,6 @@
 /** Encodes the frames of a snapshot stream. See "Snapshots" in docs/internals/wire-protocol.md. */
 import { z } from "zod";
+import { parseObject } from "#base/settings/setting-values.ts";
 import { RELATIVES_MAX } from "../core/collection/lineage.ts";
 
 const actorId = z.string().regex(/^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/);
@@ -50,12 +51,7 @@ export function decodeResponse(frame: Uint8Array): SnapshotResponse | null {
 
 function parse(frame: Uint8Array): unknown {
   if (frame.length > MESSAGE_BYTES_MAX || !isSnapshotFrame(frame)) return null;
-  try {
-    return JSON.parse(Buffer.from(frame.subarray(MAGIC.length)).toString());
-  } catch (error) {
-    if (error instanceof SyntaxError) return null;
-    throw error;
-  }
+  return parseObject(Buffer.from(frame.subarray(MAGIC.length)).toString());
 }
 
 /** Changes whenever a table in a snapshot does. A peer declines every other format. */

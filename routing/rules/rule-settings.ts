@@ -143,8 +143,10 @@ function added(reader: typeof headers): typeof headers {
   return {
     jsonSchema: { type: "object", additionalProperties: { type: "string" } },
     allowed: reader.allowed.replace(", or null to remove it", ""),
-    read: (written) =>
-      [reader.read(written)].find((all) => !Object.values(all ?? {}).includes(null)),
+    read(written) {
+      const all = reader.read(written);
+      return Object.values(all ?? {}).includes(null) ? undefined : all;
+    },
   };
 }
 

@@ -1,10 +1,9 @@
 /** The JSON form of a grant in the API. */
 import { z } from "zod";
+import { OBJECT_ID } from "#base/rows/object-id.ts";
 import { readNetwork } from "#base/net/network-set.ts";
 
-const appId = z
-  .string()
-  .regex(/^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$/, "an app ID of 1 to 128 letters, digits, . _ : -");
+const appId = z.string().regex(OBJECT_ID, "an app ID of 1 to 128 letters, digits, . _ : -");
 const network = z
   .string()
   .refine((text) => readNetwork(text) !== null, "an IP address or a CIDR range");

@@ -1,5 +1,6 @@
 /** Validates the body of `POST /v1/tokens`, and the file in which tokens are stored. */
 import { z } from "zod";
+import { OBJECT_ID } from "#base/rows/object-id.ts";
 import { readDuration, DAY_MS } from "#base/text/duration.ts";
 import { failure, success, type Result } from "#base/machine.ts";
 import { readNetwork } from "#base/net/network-set.ts";
@@ -86,9 +87,7 @@ function readBy<Value>(read: (text: string) => Value | null, allowed: string) {
     .transform((text) => read(text) as Value);
 }
 
-const id = z
-  .string()
-  .regex(/^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$/, "1 to 128 letters, digits, . _ : -");
+const id = z.string().regex(OBJECT_ID, "1 to 128 letters, digits, . _ : -");
 const listOf = (item: z.ZodType<string>) => z.array(item).max(100, "at most 100").default([]);
 const unlimited = { name: id, scope: z.enum(["admin", "read"]) };
 const ofApp = {

@@ -3,6 +3,7 @@
  * docs/internals/uplink.md. Machine IDs in messages never contain the host's name, so a host cannot refer
  * to another host's machine.
  */
+import { OBJECT_ID } from "#base/rows/object-id.ts";
 import { isObject } from "#base/settings/setting-values.ts";
 import type { StoredMachine } from "../../../replica/replica.ts";
 import type { ActorId } from "../../../replica/types.ts";
@@ -94,7 +95,7 @@ export function printMachine(machine: StoredMachine): unknown {
 
 /** Returns whether a value is a machine ID that the API accepts. */
 export function isId(value: unknown): value is string {
-  return typeof value === "string" && /^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$/.test(value);
+  return typeof value === "string" && OBJECT_ID.test(value);
 }
 
 /** Accepts only the messages that a worker host sends. An edge's messages would start or stop machines. */

@@ -9,6 +9,7 @@ import { randomUUID } from "node:crypto";
 import * as fs from "node:fs";
 import { dirname } from "node:path";
 import Database from "better-sqlite3";
+import { fsyncPath } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import { copyPermissions } from "#base/file-permissions.ts";
 import { joinPaths } from "../../database/join-files.ts";
@@ -77,10 +78,10 @@ function replaceDatabase(options: StoreOptions, hooks: ApplyHooks): void {
     throw error;
   }
   copyPermissions(fs, paths.merged, path);
-  fsync(paths.merged);
+  fsyncPath(paths.merged);
   for (const suffix of ["-wal", "-shm"]) fs.rmSync(`${path}${suffix}`, { force: true });
   fs.renameSync(paths.merged, path);
-  fsync(dirname(path));
+  fsyncPath(dirname(path));
 }
 
 function mergeOwnWrites(options: StoreOptions, hooks: ApplyHooks): void {
@@ -147,15 +148,6 @@ function edit<Result>(path: string, work: (database: Database.Database) => Resul
     return work(database);
   } finally {
     database.close();
-  }
-}
-
-function fsync(path: string): void {
-  const file = fs.openSync(path, "r");
-  try {
-    fs.fsyncSync(file);
-  } finally {
-    fs.closeSync(file);
   }
 }
 

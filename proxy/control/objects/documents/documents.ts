@@ -7,6 +7,7 @@
  * whole document, and nothing is written.
  */
 import { z } from "zod";
+import { OBJECT_ID } from "#base/rows/object-id.ts";
 import type { SettingsSchema } from "#base/settings/settings-schema.ts";
 import { findAmbiguousUnits } from "#base/text/duration.ts";
 import { HTTP_PROTOCOLS } from "#base/rows/http-protocols.ts";
@@ -120,8 +121,7 @@ const region = text
   .default("");
 const ID_FORM = "1 to 128 letters, digits, . _ : -";
 const ID_FORMS: { readonly [Kind in ObjectKind]?: string } = { hostnames: HOSTNAME_OR_PORT_FORM };
-const ID = /^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}$/;
-const id = z.string().regex(ID, ID_FORM);
+const id = z.string().regex(OBJECT_ID, ID_FORM);
 /** A case-insensitive keyword. */
 const word = z.string().trim().toLowerCase();
 const limit = z
@@ -328,7 +328,7 @@ const TO_JSON: {
 /** Returns the ID in its stored form, or null if it is invalid. */
 function readId(kind: ObjectKind, written: string): string | null {
   if (kind === "hostnames") return readHostnameOrPort(written);
-  return ID.test(written) ? written : null;
+  return OBJECT_ID.test(written) ? written : null;
 }
 
 function rejectMissingTargets(

@@ -98,7 +98,7 @@ export class RegionalReplica {
 
   /**
    * Closes the replica without leaving the cluster, and opens it again, which installs a staged snapshot.
-   * Does nothing while the replica is being closed for good, because its next start installs it.
+   * Does nothing while the replica is being closed permanently, because its next start installs it.
    */
   reopen(): void {
     if (this.#reopening !== null || this.#isReleasing || this.#supervisor.phase === "unsupervised")

@@ -78,7 +78,7 @@ export class SnapshotServer {
     if (core.brakes.origins.includes(self.id))
       return declined("the write rate limit is delaying its writes");
     const isBusy =
-      // The news of a member can arrive after its request.
+      // A new member's request can arrive before the membership update that announces it.
       (core.swim.memberById(actorId)?.state ?? "down") === "down" ||
       // Withheld versions may reuse numbers, so they must not leave this host.
       core.history?.sharedMax !== Infinity ||

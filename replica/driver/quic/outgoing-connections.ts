@@ -12,8 +12,8 @@
  * If the peer rejects our certificate, that counts as a failed dial even though the connection was
  * up. In TLS 1.3, the rejection arrives after the client has completed its handshake.
  *
- * Every dial first offers ALPN. If the peer rejects that, as Corrosion does, it is dialled again at once
- * without ALPN. The result is not remembered, because the program at an address changes during a migration.
+ * Every dial first offers ALPN. If the peer rejects that, as Corrosion does, it is immediately dialled
+ * again without ALPN. The result is not stored, because a migration changes the program at an address.
  *
  * A connection that is open but defective (`QuicConnection.findDefect`) is replaced at its next
  * use.

@@ -3,7 +3,7 @@
  *
  * Merges are commutative, so the small database can be merged into the large one. Only the record of early
  * writes depends on the order: it must see the cluster's changes to a row before they replace the host's
- * values. It is therefore shown those changes first.
+ * values. It therefore receives those changes first.
  */
 import type Database from "better-sqlite3";
 import { bytesToText } from "#base/bytes/byte-text.ts";

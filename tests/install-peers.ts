@@ -124,11 +124,14 @@ function installCommands(
     return [["python3", "-m", "venv", prefix], pip];
   }
   requireTool("go", "Install Go 1.26 or later.");
-  const what =
-    source.kind === "go"
-      ? [`${source.module}/cmd/...@${source.version}`]
-      : ["-C", source.directory, "-buildvcs=false", "."];
-  return [["env", `GOBIN=${bin}`, "go", "install", ...what]];
+  const install = ["env", `GOBIN=${bin}`, "go", "install"];
+  if (source.kind === "go") return [[...install, `${source.module}/cmd/...@${source.version}`]];
+  const { directory, commands = [], data } = source;
+  const build = [...install, "-C", directory, "-buildvcs=false", ".", ...commands];
+  if (data === undefined) return [build];
+  // Go's module cache is read-only, and a copy with its permissions could not be deleted.
+  const copy = 'cp -rT --no-preserve=mode "$(go list -C "$1" -m -f {{.Dir}} "$2")/$3" "$4"';
+  return [build, ["sh", "-c", copy, "sh", directory, data.module, data.path, join(prefix, "data")]];
 }
 
 /** Returns the version of a Debian package, or null if it is not installed. */

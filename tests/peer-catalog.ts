@@ -17,11 +17,19 @@ export type PeerSource =
   /** A Go module whose commands are in `cmd/`. */
   | { readonly kind: "go"; readonly module: string; readonly version: string }
   /** A Go program in this repository. Its go.mod pins the libraries, and `version` is a hash of its files. */
-  | { readonly kind: "local-go"; readonly directory: string; readonly version: string }
+  | ({ readonly kind: "local-go"; readonly directory: string; readonly version: string } & GoExtras)
   /** A PyPI package that has the peer's name, in a virtual environment, with its pinned dependencies. */
   | { readonly kind: "pypi"; readonly version: string; readonly dependencies: readonly string[] }
   /** A conda-forge package that has the peer's name. */
   | { readonly kind: "conda"; readonly version: string };
+
+/** Parts of a local Go program's dependencies that are installed with it. */
+interface GoExtras {
+  /** Further commands, as package paths. */
+  readonly commands?: readonly string[];
+  /** A directory of a module, which is copied to `data`, next to `bin`. */
+  readonly data?: { readonly module: string; readonly path: string };
+}
 
 export interface Peer {
   /** Names to find on the PATH, or absolute paths. */
@@ -62,9 +70,23 @@ export const PEERS = {
     executables: ["docker-compose"],
     source: { kind: "conda", version: "5.5.1" },
   },
+  etcd: { executables: ["etcd"], source: { kind: "conda", version: "3.4.16" } },
   // Like Chromium, Firefox cannot be pinned.
   firefox: fromApt(["firefox-esr"], { "firefox-esr": "" }),
+  "gateway-api": fromLocalGo(
+    "gateway-api",
+    join(import.meta.dirname, "kubernetes", "gateway-conformance"),
+    {
+      commands: ["sigs.k8s.io/gateway-api/conformance/echo-basic"],
+      data: { module: "sigs.k8s.io/gateway-api", path: "config/crd/standard" },
+    },
+  ),
   gunicorn: fromApt(["gunicorn"], { gunicorn: "20.1.0-" }),
+  "kubernetes-helm": { executables: ["helm"], source: { kind: "conda", version: "4.2.0" } },
+  "kubernetes-server": {
+    executables: ["kube-apiserver", "kube-controller-manager"],
+    source: { kind: "conda", version: "1.34.3" },
+  },
   "minio-server": {
     executables: ["minio"],
     source: { kind: "conda", version: "2025.01.20.14.49.07" },
@@ -126,13 +148,13 @@ function fromPypi(name: string, version: string, dependencies: readonly string[]
   return { executables: [python], source: { kind: "pypi", version, dependencies } };
 }
 
-function fromLocalGo(name: string, directory: string): Peer {
+function fromLocalGo(name: string, directory: string, extras: GoExtras = {}): Peer {
   const hash = createHash("sha256");
   for (const file of readdirSync(directory).toSorted())
     hash.update(readFileSync(join(directory, file)));
   const version = hash.digest("hex").slice(0, 12);
   const program = join(PEER_DIRECTORY, `${name}-${version}`, "bin", basename(directory));
-  return { executables: [program], source: { kind: "local-go", directory, version } };
+  return { executables: [program], source: { kind: "local-go", directory, version, ...extras } };
 }
 
 const INSTALL_HINT = "Run `npm run install:peers`.";

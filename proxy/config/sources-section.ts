@@ -2,6 +2,7 @@
 import { isIP } from "node:net";
 import { z } from "zod";
 import { isDnsServer, milliseconds, path, required } from "../../replica/config-fields.ts";
+import { kubernetesSection } from "./kubernetes-section.ts";
 
 const files = z.strictObject({
   path: required(
@@ -73,5 +74,6 @@ export const sourcesSection = z.strictObject({
   files: files.optional(),
   docker: docker.optional(),
   consul: consul.optional(),
+  kubernetes: kubernetesSection.optional(),
   dns: dns.prefault({}),
 });

@@ -78,6 +78,7 @@ export const SERVICES: readonly ServiceEntry[] = [
     ...SOURCES_DECLARATIONS,
     load: async () => (await import("./sources/service.ts")).SOURCES_SERVICE,
   },
+  { load: async () => (await import("./sources/kubernetes/service.ts")).KUBERNETES_SERVICE },
   {
     ...ENROLLMENT_DECLARATIONS,
     load: async () => (await import("./enrollment/service.ts")).ENROLLMENT_SERVICE,

@@ -34,7 +34,12 @@ export function mayCheck(source: string, target: string, settings: AppSettings):
   return source === target || listsApp(settings["auth_from"] ?? settings["route_from"], source);
 }
 
-/** Returns whether a setting such as `route_from` or `replay_from` names an app, or all apps. */
+/**
+ * Returns whether a setting such as `route_from` or `replay_from` names an app, all apps, or with
+ * `PREFIX:*` the apps whose ID has that prefix before its first colon.
+ */
 export function listsApp(setting: unknown, appId: string): boolean {
-  return Array.isArray(setting) && (setting.includes(appId) || setting.includes("*"));
+  if (!Array.isArray(setting)) return false;
+  if (setting.includes(appId) || setting.includes("*")) return true;
+  return setting.includes(`${appId.slice(0, appId.indexOf(":") + 1)}*`);
 }

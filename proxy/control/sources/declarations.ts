@@ -1,7 +1,7 @@
-/** Declares the metrics of the file, Docker and Consul sources. */
+/** Declares the metrics of the file, Docker, Consul and Kubernetes sources. */
 import type { ServiceDeclarations } from "../service-declarations.ts";
 
-const SOURCE_LABELS = { source: ["files", "docker", "consul"] };
+const SOURCE_LABELS = { source: ["files", "docker", "consul", "kubernetes"] };
 
 export const SOURCES_DECLARATIONS: ServiceDeclarations = {
   metrics: [

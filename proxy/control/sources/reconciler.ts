@@ -25,6 +25,7 @@ import type { SourceMessages } from "../problems/problem-board.ts";
 import { type AppHolds, hasAny } from "./app-holds.ts";
 import { HostnameRetention } from "./hostname-retention.ts";
 import { MachineHandover } from "./machine-handover.ts";
+import { ProblemLog } from "./problem-log.ts";
 import type {
   DeclarationsByUnit,
   SourcePolicies,
@@ -77,7 +78,7 @@ export class Reconciler {
   /** The reasons why objects were neither published nor removed in the current pass. */
   #delays: string[] = [];
   #hasHeldObjects = false;
-  #loggedProblems: ReadonlySet<string> = new Set();
+  readonly #problemLog: ProblemLog;
   readonly #deferred = new Map<string, Deferred>();
   /** Objects that are known to exist in the database. */
   readonly #verified = new Set<string>();
@@ -97,6 +98,7 @@ export class Reconciler {
       read: (id) => options.publisher.backend.get("machines", id),
       nowMs: () => performance.now(),
     });
+    this.#problemLog = new ProblemLog(options.source, options.log);
     this.#policy = options.policies[options.source];
     options.holds.watch((source) => {
       // A pass in progress may be about to hold an object because of the previous state.
@@ -490,22 +492,7 @@ export class Reconciler {
     const { log, source, onPass } = this.#options;
     const failures = [...this.#deferred.values()].flatMap(({ problem }) => problem ?? []);
     const problems = new Set([...this.#sourceProblems, ...conflicts, ...failures, ...this.#delays]);
-    const fresh = [...problems.difference(this.#loggedProblems)];
-    const more = fresh.length - LOGGED_MAX;
-    for (const problem of fresh.toSpliced(
-      LOGGED_MAX,
-      Infinity,
-      ...(more > 0 ? [`and ${more} more`] : []),
-    ))
-      log.warn?.("source-problem", problem, { source });
-    if (problems.size === 0 && this.#loggedProblems.size > 0)
-      log.info?.(
-        "source-recovered",
-        `the ${source} source has no more problems; all earlier errors in reading its apps,` +
-          " hostnames and machines are resolved",
-        { source },
-      );
-    this.#loggedProblems = problems;
+    this.#problemLog.update(problems);
     const { published, removed } = this.#counts;
     if (published + removed > 0) {
       const text = `the ${source} source published ${published} objects and removed ${removed}`;
@@ -527,5 +514,3 @@ const COALESCE_MS = 10;
 const BACKOFF_MAX = 16;
 /** Number of concurrent writes, small enough that the API's writes are not delayed. */
 const BATCH_SIZE = 16;
-/** Maximum number of new problems that one pass logs. */
-const LOGGED_MAX = 50;

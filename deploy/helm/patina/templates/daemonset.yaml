@@ -1,0 +1,117 @@
+{{- $repository := required "Set image.repository to an image that is built from deploy/Dockerfile" .Values.image.repository }}
+{{- $image := printf "%s:%s" $repository (toString (.Values.image.tag | default .Chart.AppVersion)) }}
+{{- $key := printf "%s/%s" .Release.Namespace .Release.Name }}
+{{- $security := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+{{- /* One edge writes all of a cluster's routes, which the default write rate limit would delay by minutes. */}}
+{{- $env := dict
+  "PATINA__PROXY__HTTP" (printf "0.0.0.0:%d" (int .Values.hostPorts.http))
+  "PATINA__PROXY__TLS__ADDR" (printf "0.0.0.0:%d" (int .Values.hostPorts.https))
+  "PATINA__REPLICA__BRAKE__ROWS_PER_SECOND_MIN" 2000
+  "PATINA__REPLICA__BRAKE__ROWS_PER_SECOND_MAX" 2000
+  "PATINA__SOURCES__KUBERNETES__LEASE" $key
+  "PATINA__SOURCES__KUBERNETES__SERVICE" $key
+  "PATINA__SOURCES__KUBERNETES__GATEWAY_API" .Values.gatewayApi
+}}
+{{- range $name, $list := dict "DOMAINS" .Values.domains "ADDRESSES" .Values.addresses "ADDRESS_POOL" .Values.addressPool "EXTERNAL_NETWORKS" .Values.externalNetworks }}
+{{- if $list }}{{ $_ := set $env (printf "PATINA__SOURCES__KUBERNETES__%s" $name) $list }}{{ end }}
+{{- end }}
+{{- range $name, $value := .Values.env }}{{ $_ := set $env $name $value }}{{ end }}
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: {{ .Release.Name }}
+  namespace: {{ .Release.Namespace }}
+spec:
+  selector:
+    matchLabels: &labels
+      app.kubernetes.io/name: patina
+      app.kubernetes.io/instance: {{ .Release.Name }}
+  template:
+    metadata:
+      labels: *labels
+    spec:
+      serviceAccountName: {{ .Release.Name }}
+      # An edge's certificates name its IP address, and the edges of other clusters connect to it.
+      hostNetwork: true
+      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
+      tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
+      imagePullSecrets: {{- toYaml .Values.image.pullSecrets | nindent 8 }}
+      # The pause before stopping, and then proxy.drain_timeout_ms.
+      terminationGracePeriodSeconds: 60
+      securityContext:
+        runAsUser: 10001
+        runAsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
+      initContainers:
+        # The kubelet creates a host directory as root.
+        - name: permissions
+          image: {{ $image | quote }}
+          command: [chown, "10001:10001", /var/lib/patina]
+          securityContext:
+            runAsUser: 0
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL], add: [CHOWN]}
+          volumeMounts: &mounts
+            - {name: data, mountPath: /var/lib/patina}
+            - {name: tmp, mountPath: /tmp}
+        - name: join
+          image: {{ $image | quote }}
+          workingDir: /var/lib/patina
+          command:
+            - sh
+            - -ec
+            - |
+              name=$REGION-$NODE_NAME
+              # Patina's node names have at most 63 characters.
+              [ ${#name} -le 63 ] || name=$(printf %.50s-%.12s "$name" "$(echo "$name" | sha256sum)")
+              if [ -e patina.toml ]; then
+                exit 0
+              elif [ "$NODE_NAME" = "$FIRST_NODE" ]; then
+                # The output contains a join token, which does not belong in the pod's log.
+                patina init --cluster-per-region --region "$REGION" --name "$name" --addr "$NODE_IP" >/dev/null
+              elif [ -n "$JOIN_TOKEN" ]; then
+                echo "$JOIN_TOKEN" | patina join - --name "$name" --addr "$NODE_IP"
+              else
+                echo "This node needs a join token in the Secret {{ .Values.joinTokenSecret }}." >&2
+                exit 1
+              fi
+          env:
+            - {name: REGION, value: {{ required "Set region to the name of this cluster's region" .Values.region | quote }}}
+            - {name: FIRST_NODE, value: {{ .Values.firstNode | quote }}}
+            - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
+            - {name: NODE_IP, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
+            - name: JOIN_TOKEN
+              valueFrom:
+                secretKeyRef: {name: {{ .Values.joinTokenSecret }}, key: token, optional: true}
+          securityContext: {{- toYaml $security | nindent 12 }}
+          volumeMounts: *mounts
+      containers:
+        - name: patina
+          image: {{ $image | quote }}
+          workingDir: /var/lib/patina
+          args: [run, --config, patina.toml]
+          env:
+            {{- range $name, $value := $env }}
+            - name: {{ $name }}
+              value: {{ ternary $value (toJson $value) (kindIs "string" $value) | quote }}
+            {{- end }}
+          ports:
+            - {name: http, containerPort: {{ .Values.hostPorts.http }}}
+            - {name: https, containerPort: {{ .Values.hostPorts.https }}}
+          # There is no liveness probe, because Patina's supervisor restarts an edge that stalls.
+          readinessProbe:
+            httpGet: {host: 127.0.0.1, port: 9090, path: /readyz}
+            periodSeconds: 2
+          lifecycle:
+            # Gives the load balancer time to stop sending new connections.
+            preStop:
+              sleep: {seconds: 10}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          securityContext: {{- toYaml $security | nindent 12 }}
+          volumeMounts: *mounts
+      volumes:
+        - name: data
+          hostPath: {path: {{ .Values.dataDirectory | quote }}, type: DirectoryOrCreate}
+        - name: tmp
+          emptyDir: {}

@@ -1,0 +1,50 @@
+# See docs/guides/kubernetes.md.
+
+image:
+  # Required. Build the image from deploy/Dockerfile, and push it to your registry.
+  repository: ""
+  # Defaults to the chart's appVersion.
+  tag: ""
+  pullSecrets: []
+
+# Required. Each Kubernetes cluster is one Patina region.
+region: ""
+# The node that creates the Patina cluster. Set it only for the first installation in the first region, and
+# clear it afterwards. Otherwise, that node would create a second cluster after losing its disk.
+firstNode: ""
+# The Secret whose key `token` holds the join token for all other nodes.
+joinTokenSecret: patina-join
+
+# The nodes that run an edge. They must keep their IP addresses and their disks.
+nodeSelector:
+  patina.dev/edge: "true"
+tolerations: []
+# The directory on each node that holds the edge's config, keys and database.
+dataDirectory: /var/lib/patina
+resources:
+  requests:
+    cpu: 500m
+    memory: 512Mi
+
+# The edges' ports on their nodes. They run without root, so these must be above 1023.
+hostPorts:
+  http: 8080
+  https: 8443
+# The Service that forwards ports 80 and 443 to the edges.
+service:
+  type: LoadBalancer
+  annotations: {}
+
+# The name of the GatewayClass and the IngressClass.
+className: patina
+# Set it to false if the Gateway API's definitions are not installed.
+gatewayApi: true
+
+# Keys of [sources.kubernetes]. See docs/reference/config.md.
+domains: []
+addresses: []
+addressPool: []
+externalNetworks: []
+
+# Further config keys as environment variables, such as PATINA__PROXY__THREADS: 2.
+env: {}

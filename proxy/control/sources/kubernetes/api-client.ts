@@ -1,0 +1,102 @@
+/** Sends requests to the Kubernetes API server. The token and the CA are read again for every request. */
+import { readFile } from "node:fs/promises";
+import { Agent, type Dispatcher, request } from "undici";
+import { parseObject } from "#base/settings/setting-values.ts";
+
+export interface ApiAccess {
+  readonly url: string;
+  readonly tokenFile: string | undefined;
+  readonly caFile: string | undefined;
+}
+
+export interface Call {
+  readonly method?: "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
+  /** The body of a `PATCH` is a JSON merge patch. */
+  readonly body?: object;
+  readonly signal?: AbortSignal;
+}
+
+/** The API server has rejected a request, or has ended a watch with an error. */
+export class ApiError extends Error {
+  readonly status: number;
+
+  constructor(status: number, message: unknown) {
+    super(`status ${status}: ${String(message).slice(0, MESSAGE_LENGTH_MAX).trim()}`);
+    this.status = status;
+  }
+}
+
+export function hasStatus(error: unknown, ...statuses: readonly number[]): boolean {
+  return error instanceof ApiError && statuses.includes(error.status);
+}
+
+export class ApiClient {
+  readonly #access: ApiAccess;
+  #pool: { readonly ca: string | undefined; readonly agent: Agent } | null = null;
+
+  constructor(access: ApiAccess) {
+    this.#access = access;
+  }
+
+  /** Returns the parsed response. Rejects with an `ApiError` if its status is not 2xx. */
+  async call<Response>(path: string, call: Call = {}): Promise<Response> {
+    const body = await this.#send(path, call, REQUEST_TIMEOUT_MS);
+    return (await body.json()) as Response;
+  }
+
+  /** Yields each complete line of a response, parsed as JSON. Rejects if no data arrives for `idleMs`. */
+  async *stream<Line>(path: string, signal: AbortSignal, idleMs: number): AsyncGenerator<Line> {
+    const body = await this.#send(path, { signal }, idleMs);
+    const decoder = new TextDecoder();
+    let partial = "";
+    for await (const chunk of body as AsyncIterable<Uint8Array>) {
+      const lines = decoder.decode(chunk, { stream: true }).split("\n");
+      lines[0] = partial + lines[0];
+      partial = lines.pop() ?? "";
+      for (const line of lines) yield JSON.parse(line) as Line;
+    }
+  }
+
+  async close(): Promise<void> {
+    await this.#pool?.agent.destroy();
+  }
+
+  async #send(
+    path: string,
+    { method = "GET", body, signal }: Call,
+    bodyTimeout: number,
+  ): Promise<Dispatcher.ResponseData["body"]> {
+    const { url, tokenFile, caFile } = this.#access;
+    const [token, ca] = await Promise.all(
+      [tokenFile, caFile].map(async (file) => file && (await readFile(file, "utf8")).trim()),
+    );
+    if (this.#pool === null || this.#pool.ca !== ca) {
+      void this.#pool?.agent.close();
+      // Keep-alive probes detect a server that has vanished while a watch was idle.
+      const connect = { ca, keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS };
+      this.#pool = { ca, agent: new Agent({ connect, allowH2: false }) };
+    }
+    const response = await request(url.replace(/\/$/, "") + path, {
+      method,
+      headers: {
+        accept: "application/json",
+        "content-type": method === "PATCH" ? "application/merge-patch+json" : "application/json",
+        "user-agent": "patina",
+        ...(token === undefined ? {} : { authorization: `Bearer ${token}` }),
+      },
+      body: body === undefined ? null : JSON.stringify(body),
+      dispatcher: this.#pool.agent,
+      headersTimeout: REQUEST_TIMEOUT_MS,
+      bodyTimeout,
+      signal: signal ?? null,
+    });
+    if (response.statusCode < 300) return response.body;
+    const text = await response.body.text();
+    throw new ApiError(response.statusCode, parseObject(text)?.["message"] ?? text);
+  }
+}
+
+/** The API server's own limit for a request is one minute. */
+const REQUEST_TIMEOUT_MS = 65_000;
+const KEEP_ALIVE_MS = 5_000;
+const MESSAGE_LENGTH_MAX = 400;

@@ -1,0 +1,69 @@
+/** Lists the resources that the source reads, and reduces their objects to what it needs. */
+import { GATEWAY_GROUP, type Kind, type KubeObject, type Pod } from "./core/resources.ts";
+
+const GATEWAY = `/apis/${GATEWAY_GROUP}/v1`;
+const NETWORKING = "/apis/networking.k8s.io/v1";
+
+/** The Helm chart's ClusterRole must allow `list` and `watch` on each of these. */
+const RESOURCES: Readonly<Record<Kind, readonly [api: string, plural: string]>> = {
+  GatewayClass: [GATEWAY, "gatewayclasses"],
+  Gateway: [GATEWAY, "gateways"],
+  HTTPRoute: [GATEWAY, "httproutes"],
+  GRPCRoute: [GATEWAY, "grpcroutes"],
+  // Gateway API 1.4 has no `v1` of this kind.
+  ReferenceGrant: [`${GATEWAY}beta1`, "referencegrants"],
+  BackendTLSPolicy: [GATEWAY, "backendtlspolicies"],
+  IngressClass: [NETWORKING, "ingressclasses"],
+  Ingress: [NETWORKING, "ingresses"],
+  Namespace: ["/api/v1", "namespaces"],
+  Service: ["/api/v1", "services"],
+  EndpointSlice: ["/apis/discovery.k8s.io/v1", "endpointslices"],
+  Pod: ["/api/v1", "pods"],
+  Secret: ["/api/v1", "secrets"],
+};
+
+export function watchedKinds(hasGatewayApi: boolean): Kind[] {
+  const all = Object.keys(RESOURCES) as Kind[];
+  return all.filter((kind) => hasGatewayApi || !RESOURCES[kind][0].startsWith(GATEWAY));
+}
+
+/** Returns the path that lists or watches a kind in all namespaces. */
+export function listPath(kind: Kind, query: Readonly<Record<string, string>>): string {
+  const selector = kind === "Secret" ? { fieldSelector: "type=kubernetes.io/tls" } : {};
+  return `${RESOURCES[kind].join("/")}?${new URLSearchParams({ ...selector, ...query }).toString()}`;
+}
+
+/** `key` is `NAME` or `NAMESPACE/NAME`. With an empty name, it returns the path for creating an object. */
+export function objectPath(kind: Kind, key: string): string {
+  const [api, plural] = RESOURCES[kind];
+  const [name, namespace] = key.split("/").reverse();
+  const scope = namespace === undefined ? [] : ["namespaces", namespace];
+  return [api, ...scope, plural, name].filter(Boolean).join("/");
+}
+
+/** Drops the large parts of an object, and the fields whose changes would cause useless work. */
+export function reduceObject(kind: Kind, object: KubeObject): KubeObject {
+  const { name, namespace, labels, annotations, deletionTimestamp } = object.metadata;
+  if (kind === "Pod") {
+    const { phase, podIPs } = (object as Pod).status ?? {};
+    const pod: Pod = {
+      metadata: { name, namespace, deletionTimestamp },
+      status: { phase, podIPs },
+    };
+    return pod;
+  }
+  const { resourceVersion, generation, creationTimestamp } = object.metadata;
+  // Only the names of most annotations matter, and `kubectl apply` stores a copy of the object in one.
+  const short = Object.entries(annotations ?? {}).map(([key, value]) => [key, value.slice(0, 253)]);
+  const metadata = { name, namespace, labels, resourceVersion, generation, creationTimestamp };
+  const reduced = {
+    ...object,
+    // Only the objects in watch events have these two fields.
+    kind: undefined,
+    apiVersion: undefined,
+    metadata: kind.startsWith("Ingress")
+      ? { ...metadata, annotations: Object.fromEntries(short) }
+      : metadata,
+  };
+  return reduced;
+}

@@ -1,0 +1,176 @@
+/**
+ * Translates each Service port that a route uses to an app, and its endpoints to machines. The
+ * app's ID is the same in every cluster, which lets an edge fail over to another region.
+ *
+ * Anyone who can write an EndpointSlice can put any address into it. An endpoint is therefore used
+ * only if a pod of the same namespace has its address, or if the operator has listed its network.
+ */
+import { failure, type Result, success } from "#base/machine.ts";
+import { joinHostPort } from "#base/net/host-port.ts";
+import { appIdOf, compareText, type Fault, ID_PREFIX, type Model, type Output } from "./model.ts";
+import { mayRefer } from "./permissions.ts";
+import { type BackendReference, keyOf, type Port, type Service } from "./resources.ts";
+
+/** Returns the key of a backend, which is `NAMESPACE.SERVICE.PORT`, with `.grpc` appended for a GRPCRoute. */
+export function resolveBackend(
+  model: Model,
+  from: { readonly kind: string; readonly namespace: string },
+  reference: BackendReference,
+): Result<string, Fault> {
+  const { group = "", kind = "Service", namespace = from.namespace, name } = reference;
+  const key = keyOf({ namespace, name });
+  const fail = (reason: string, message: string) => failure({ reason, message });
+  if (group !== "" || kind !== "Service")
+    return fail("InvalidKind", "Only Services are supported as backends");
+  if (!mayRefer(model, from, { kind, namespace, name }))
+    return fail("RefNotPermitted", `No ReferenceGrant permits the use of the Service ${key}`);
+  const service = model.inputs.Service.get(key);
+  if (service === undefined) return fail("BackendNotFound", `The Service ${key} does not exist`);
+  if (service.spec.type === "ExternalName")
+    return fail("InvalidKind", `The Service ${key} has the unsupported type ExternalName`);
+  const port = findPort(service, reference.port);
+  if (port === undefined)
+    return fail("BackendNotFound", `The Service ${key} has no TCP port ${reference.port}`);
+  if (needsTls(model, service, port))
+    return fail("UnsupportedProtocol", `The Service ${key} needs TLS, which is not supported`);
+  return success(`${namespace}.${name}.${port.port}${from.kind === "GRPCRoute" ? ".grpc" : ""}`);
+}
+
+export function backendAppId(model: Model, key: string): string {
+  return appIdOf(model, "service", key);
+}
+
+interface Endpoint {
+  readonly ip: string;
+  readonly port: number;
+  readonly isReady: boolean;
+}
+
+interface Published {
+  /** The time at which each machine was first published, by IP address. */
+  readonly sinceMs: ReadonlyMap<string, number>;
+  readonly lastUsedMs: number | null;
+}
+
+export class Backends {
+  /** The time at which a backend must be translated again without any change, by key. */
+  readonly dueMs = new Map<string, number>();
+  readonly #model: Model;
+  readonly #published = new Map<string, Published>();
+
+  constructor(model: Model) {
+    this.#model = model;
+  }
+
+  /** Returns the app and machines of a backend, or null if no route uses it. */
+  translate(key: string, nowMs: number): { outputs: Output[]; problems: string[] } | null {
+    const model = this.#model;
+    const before = this.#published.get(key);
+    const isUsed = model.attachments.group(`backend ${key}`).length > 0;
+    const lastUsedMs = isUsed ? null : (before?.lastUsedMs ?? nowMs);
+    this.dueMs.delete(key);
+    if (lastUsedMs !== null) {
+      if (before === undefined || nowMs >= lastUsedMs + UNUSED_MS) {
+        this.#published.delete(key);
+        return null;
+      }
+      this.dueMs.set(key, lastUsedMs + UNUSED_MS);
+    }
+    const [namespace = "", name = "", number, grpc] = key.split(".");
+    const service = model.inputs.Service.get(keyOf({ namespace, name }));
+    const port = service && findPort(service, Number(number));
+    const serving = service && port ? servingEndpoints(model, service, port) : [];
+    const { permitted = [], rejected = [] } = Object.groupBy(serving, ({ ip }) =>
+      isPermitted(model, namespace, ip) ? "permitted" : "rejected",
+    );
+    const used = this.#choose(key, permitted, nowMs);
+    const sinceMs = new Map(used.map(({ ip }) => [ip, before?.sinceMs.get(ip) ?? nowMs]));
+    this.#published.set(key, { sinceMs, lastUsedMs });
+
+    const [app, { region, digest }] = [backendAppId(model, key), model.settings];
+    const protocol = grpc !== undefined || H2C.has(port?.appProtocol ?? "") ? "h2c" : "http";
+    const suffix = digest(`${region} ${key}`);
+    const machines = used.map(({ ip, port: target }): Output => {
+      const services = [{ name: "web", address: joinHostPort(ip, target), protocol }];
+      const body = { app, region, state: "started", services };
+      return { kind: "machines", id: `${ID_PREFIX}${ip}:${suffix}`, body };
+    });
+    const body = {
+      name: `${namespace}/${name}:${number}`,
+      settings: { route_from: [`${ID_PREFIX}*`] },
+    };
+    const problems = rejected
+      .slice(0, 1)
+      .map(
+        ({ ip }) =>
+          `Service ${namespace}/${name}: ${rejected.length} of its endpoints, such as ${ip}, are ignored,` +
+          " because they are neither pods of its namespace nor in sources.kubernetes.external_networks",
+      );
+    return { outputs: [{ kind: "apps", id: app, body }, ...machines], problems };
+  }
+
+  /** Returns the ready endpoints, and the terminating ones while they are still needed. */
+  #choose(key: string, serving: readonly Endpoint[], nowMs: number): readonly Endpoint[] {
+    const ready = serving.filter(({ isReady }) => isReady);
+    if (ready.length === 0) return this.#model.settings.usesTerminating ? serving : [];
+    const sinceMs = this.#published.get(key)?.sinceMs;
+    const firstMs = ready.reduce((ms, { ip }) => Math.min(ms, sinceMs?.get(ip) ?? nowMs), nowMs);
+    const kept = serving.filter(({ ip, isReady }) => isReady || sinceMs?.has(ip) === true);
+    if (kept.length === ready.length || nowMs >= firstMs + REPLICATION_MS) return ready;
+    this.dueMs.set(key, firstMs + REPLICATION_MS);
+    return kept;
+  }
+}
+
+function findPort({ spec }: Service, wanted: number | string | undefined): Port | undefined {
+  return spec.ports?.find(
+    ({ name, port, protocol = "TCP" }) =>
+      protocol === "TCP" && wanted === (typeof wanted === "string" ? name : port),
+  );
+}
+
+/** Requests to such a port must not be sent in plain text. */
+function needsTls({ inputs }: Model, { metadata }: Service, port: Port): boolean {
+  if (TLS.has(port.appProtocol?.toLowerCase() ?? "")) return true;
+  return inputs.BackendTLSPolicy.group(metadata.namespace ?? "").some(({ spec }) =>
+    spec.targetRefs.some(
+      ({ kind, name, sectionName = port.name }) =>
+        kind === "Service" && name === metadata.name && sectionName === port.name,
+    ),
+  );
+}
+
+function servingEndpoints({ inputs }: Model, service: Service, { name = "" }: Port): Endpoint[] {
+  const slices = inputs.EndpointSlice.group(keyOf(service.metadata));
+  // A dual-stack Service lists each pod once for each family.
+  const family = (service.spec.ipFamilies ?? ["IPv4", "IPv6"]).find((one) =>
+    slices.some(({ addressType, endpoints }) => addressType === one && Boolean(endpoints?.length)),
+  );
+  const byIp = new Map<string, Endpoint>();
+  slices.sort((one, other) => compareText(one.metadata.name, other.metadata.name));
+  for (const { addressType, ports, endpoints } of slices) {
+    const port = ports?.find((one) => (one.name ?? "") === name)?.port;
+    if (addressType !== family || port === undefined) continue;
+    for (const { addresses, conditions = {} } of endpoints ?? []) {
+      const [[ip], { ready: isReady = true, serving = isReady }] = [addresses, conditions];
+      if (ip !== undefined && (isReady || serving) && byIp.get(ip)?.isReady !== true)
+        byIp.set(ip, { ip, port, isReady });
+    }
+  }
+  return [...byIp.values()];
+}
+
+function isPermitted({ inputs, settings }: Model, namespace: string, ip: string): boolean {
+  const pods = inputs.Pod.group(ip).map(({ metadata }) => metadata);
+  if (pods.length === 0) return settings.isExternalAddress(ip);
+  // The address of a pod that is being deleted may already belong to a new pod.
+  const live = pods.filter(({ deletionTimestamp }) => deletionTimestamp === undefined);
+  return (live.length > 0 ? live : pods).some((pod) => pod.namespace === namespace);
+}
+
+const H2C: ReadonlySet<string> = new Set(["kubernetes.io/h2c", "h2c", "http2", "grpc"]);
+const TLS: ReadonlySet<string> = new Set(["https", "kubernetes.io/wss", "tls"]);
+/** Time for a new machine to reach the other edges. A removal is urgent, and could otherwise arrive first. */
+const REPLICATION_MS = 1_000;
+/** Time for which a backend outlives its last route, so that every edge has the new rules by then. */
+const UNUSED_MS = 5_000;

@@ -1,0 +1,252 @@
+/**
+ * Assigns addresses, hostnames and certificate names to Gateways and Ingresses, so that one namespace cannot
+ * receive another's requests or replace its certificate.
+ *
+ * On one address, overlapping hostnames belong to one namespace, whatever the port. Edges choose certificates
+ * by name only, so overlapping certificate names belong to one namespace on all addresses.
+ *
+ * The holder of a name keeps it. Age alone would not do, because an old object can be edited to claim a name
+ * that is in use. After a restart, the objects' statuses show who the holders were.
+ */
+import { certificateNamesFor, coveringNames } from "./hostnames.ts";
+import {
+  type ActiveListener,
+  compareAge,
+  compareText,
+  type Fault,
+  type Frontend,
+  type FrontendRequest,
+  type Listener,
+  listenerKey,
+  type Model,
+  type Output,
+  type Standing,
+} from "./model.ts";
+import { admits } from "./permissions.ts";
+
+interface Claim {
+  readonly frontend: Frontend;
+  readonly listener: Listener;
+  /** Only claims with the same scope can conflict. */
+  readonly scope: string;
+  readonly name: string;
+  readonly standing: Standing;
+  /** The namespaces whose listeners have admitted an Ingress. Their Gateways do not conflict with it. */
+  readonly sponsors: readonly string[];
+}
+
+export class Claims {
+  readonly #model: Model;
+  #addressById = new Map<string, string>();
+  /** The `holdingKey` of each claim that the last run granted. */
+  #held = new Set<string>();
+
+  constructor(model: Model) {
+    this.#model = model;
+  }
+
+  /** Reads all requests, and writes the frontends, the active listeners and the certificates. */
+  assign(): void {
+    const { requests: table, frontends, listeners, outputs, inputs } = this.#model;
+    const requests = table
+      .all()
+      .map((request) => ({ ...request, id: request.frontend.id }))
+      .sort(compareAge);
+    const addressed = this.#assignAddresses(requests);
+    const claims = addressed.flatMap(({ frontend, standings }) =>
+      frontend.listeners.flatMap((listener, at) => {
+        if ((frontend.rejection ?? frontend.addressFault ?? listener.rejection) !== null) return [];
+        const { hostname: standing = "none", certificates = "none" } = standings[at] ?? {};
+        const [scope, name] = [frontend.address ?? "", listener.hostname];
+        return [{ frontend, listener, scope, name, standing, certificates, sponsors: [] }];
+      }),
+    );
+    const held = new Set<string>();
+    const hosts = this.#settle(claims, coveringNames, held);
+    const certificateClaims = hosts.granted.flatMap((claim) =>
+      claim.listener.certificates.map((one) => ({
+        ...claim,
+        ...one,
+        scope: "certificates",
+        standing: claim.certificates,
+      })),
+    );
+    const certificates = this.#settle(certificateClaims, certificateNamesFor, held);
+    this.#held = held;
+
+    const conflicted = new Set(hosts.denied.map(({ listener }) => listener));
+    const lost = Map.groupBy(certificates.denied, ({ listener }) => listener);
+    const decide = (listener: Listener): Listener => {
+      if (conflicted.has(listener)) return { ...listener, rejection: conflictOver(listener) };
+      const lostCertificates = lost.get(listener)?.map(({ name }) => name);
+      return lostCertificates === undefined ? listener : { ...listener, lostCertificates };
+    };
+    frontends.replaceAll(
+      new Map(
+        addressed.map(({ frontend }) => [
+          frontend.id,
+          { ...frontend, listeners: frontend.listeners.map(decide) },
+        ]),
+      ),
+    );
+    listeners.replaceAll(new Map(hosts.granted.map(toActive).map((one) => [one.key, one])));
+    const stored = new Map<string, Output>();
+    // The choice among one name's Secrets must be the same after a restart, so it ignores the ranks.
+    const ordered = certificates.granted.sort((one, other) =>
+      compareText(one.frontend.id, other.frontend.id),
+    );
+    for (const { name: id, secret } of ordered)
+      stored.getOrInsert(id, {
+        kind: "certificates",
+        id,
+        body: inputs.Secret.get(secret)?.data ?? {},
+      });
+    outputs.set("certificates", [...stored.values()]);
+  }
+
+  #assignAddresses(requests: readonly FrontendRequest[]): FrontendRequest[] {
+    const [ingressAddress, ...pool] = this.#model.settings.addressPool;
+    const free = new Set(pool);
+    const assigned = new Map<string, string>();
+    const gateways = requests.filter(({ frontend }) => !frontend.isIngress && !frontend.rejection);
+    const preferences: ((request: FrontendRequest) => readonly (string | undefined)[])[] = [
+      ({ frontend }) => [this.#addressById.get(frontend.id)],
+      ({ reportedAddresses }) => reportedAddresses,
+      ({ requestedAddresses }) => requestedAddresses,
+      () => pool,
+    ];
+    for (const candidatesOf of preferences) {
+      for (const request of gateways.filter(({ frontend }) => !assigned.has(frontend.id))) {
+        const address = candidatesOf(request).find(
+          (one) => free.has(one ?? "") && request.requestedAddresses.every((ip) => ip === one),
+        );
+        if (address === undefined) continue;
+        free.delete(address);
+        assigned.set(request.frontend.id, address);
+      }
+    }
+    this.#addressById = assigned;
+    const shared = sharedAddresses(this.#model);
+    return requests.map((request) => {
+      const { frontend, requestedAddresses: requested } = request;
+      const address = (frontend.isIngress ? ingressAddress : assigned.get(frontend.id)) ?? null;
+      const isUsable =
+        ingressAddress === undefined
+          ? requested.every((ip) => shared.includes(ip))
+          : address !== null;
+      const addressFault = isUsable ? null : requested.length > 0 ? NOT_USABLE : NOT_ASSIGNED;
+      return { ...request, frontend: { ...frontend, address, addressFault } };
+    });
+  }
+
+  /** Arbitrates, and adds the `holdingKey` of each granted claim to `held`. */
+  #settle<Item extends Claim>(
+    claims: readonly Item[],
+    coveringOf: (name: string) => readonly string[],
+    held: Set<string>,
+  ): { granted: Item[]; denied: Item[] } {
+    let result = this.#arbitrate(claims, coveringOf, this.#held);
+    const keysOf = ({ granted }: typeof result): string[] => granted.map(holdingKey);
+    // A new listener does not conflict with its namespace's guests, but as a holder it may evict them.
+    if (
+      result.granted.some(
+        (claim) => !claim.frontend.isIngress && !this.#held.has(holdingKey(claim)),
+      )
+    )
+      result = this.#arbitrate(claims, coveringOf, new Set(keysOf(result)));
+    for (const key of keysOf(result)) held.add(key);
+    return result;
+  }
+
+  /** `claims` must be ordered by age. `coveringOf` returns a name and the patterns that cover it. */
+  #arbitrate<Item extends Claim>(
+    claims: readonly Item[],
+    coveringOf: (name: string) => readonly string[],
+    held: ReadonlySet<string>,
+  ): { granted: Item[]; denied: Item[] } {
+    const rankOf = (claim: Claim): number => {
+      const standing = held.has(holdingKey(claim)) ? 0 : RANKS[claim.standing];
+      // An Ingress can depend on a Gateway's listener that admits its namespace.
+      return standing * 2 + Number(claim.frontend.isIngress);
+    };
+    const ranked = claims.map((claim) => ({ claim, rank: rankOf(claim) }));
+    const holdersAt = new Map<string, Map<string, Claim>>();
+    const holdersBelow = new Map<string, Map<string, Claim>>();
+    const result = { granted: [] as Item[], denied: [] as Item[] };
+    for (const { claim } of ranked.sort((one, other) => one.rank - other.rank)) {
+      const { namespace, isIngress, id } = claim.frontend;
+      const [own = "", ...wider] = coveringOf(claim.name).map((name) => `${claim.scope} ${name}`);
+      const rivalsIn = (holders: Map<string, Claim> | undefined): Claim[] =>
+        [...(holders?.values() ?? [])].filter(
+          ({ frontend, sponsors }) =>
+            frontend.namespace !== namespace && (isIngress || !sponsors.includes(namespace)),
+        );
+      const above = [own, ...wider]
+        .flatMap((key) => rivalsIn(holdersAt.get(key)))
+        .filter((holder) => !isFallback(holder) || claim.name === "");
+      const sponsors = [...claim.sponsors, ...above.map(({ frontend }) => frontend.namespace)];
+      const below = isFallback(claim) ? [] : rivalsIn(holdersBelow.get(own));
+      const isGranted =
+        above.every((holder) => this.#isGuest(claim, holder)) &&
+        below.every(({ frontend }) => !frontend.isIngress && sponsors.includes(frontend.namespace));
+      const holder = { ...claim, sponsors };
+      result[isGranted ? "granted" : "denied"].push(holder);
+      if (!isGranted) continue;
+      // The Ingresses of one namespace are interchangeable as holders, which keeps the maps small.
+      const key = isIngress
+        ? `${namespace} ${sponsors.join()}`
+        : listenerKey(id, claim.listener.name);
+      holdersAt.getOrInsertComputed(own, () => new Map()).set(key, holder);
+      for (const name of wider)
+        holdersBelow.getOrInsertComputed(name, () => new Map()).set(key, holder);
+    }
+    return result;
+  }
+
+  /** An Ingress may use the hostnames of a listener that would accept an HTTPRoute from its namespace. */
+  #isGuest({ frontend: guest }: Claim, { frontend, listener }: Claim): boolean {
+    if (!guest.isIngress || !listener.kinds.includes("HTTPRoute")) return false;
+    const host = { owner: frontend.namespace, allowed: listener.allowed };
+    return admits(this.#model, host, guest.namespace);
+  }
+}
+
+/** Returns the addresses of the frontends that have none from the pool. */
+export function sharedAddresses({ settings, inputs }: Model): readonly string[] {
+  if (settings.service === undefined) return settings.addresses;
+  const entries = inputs.Service.get(settings.service)?.status?.loadBalancer?.ingress ?? [];
+  const addresses = entries.flatMap(({ ip, hostname }) => ip ?? hostname ?? []);
+  return addresses.length === 0 ? settings.addresses : addresses;
+}
+
+function holdingKey({ scope, name, frontend }: Claim): string {
+  return `${scope} ${name} ${frontend.namespace} ${frontend.isIngress}`;
+}
+
+/** An Ingress without a host receives only the requests for hostnames that have no other holder. */
+function isFallback({ frontend, name }: Claim): boolean {
+  return frontend.isIngress && name === "";
+}
+
+function toActive({ frontend: { id, address, isIngress }, listener }: Claim): ActiveListener {
+  const { name, hostname, scheme, secretFault } = listener;
+  // Other controllers serve an Ingress whose Secret is missing, and cert-manager's users rely on that.
+  const isServing = isIngress || secretFault === null;
+  return { key: listenerKey(id, name), hostname, scheme, address, isIngress, isServing };
+}
+
+function conflictOver({ hostname }: Listener): Fault {
+  const subject = hostname === "" ? "A listener or rule without a hostname" : hostname;
+  const message = `${subject} overlaps with a hostname that another namespace holds on this address`;
+  return { reason: "HostnameConflict", message };
+}
+
+const RANKS = { current: 1, outdated: 2, none: 3 };
+const NOT_USABLE = {
+  reason: "AddressNotUsable",
+  message: "The edges do not have the requested addresses, or another Gateway uses them",
+};
+const NOT_ASSIGNED = {
+  reason: "AddressNotAssigned",
+  message: "All of sources.kubernetes.address_pool is in use",
+};

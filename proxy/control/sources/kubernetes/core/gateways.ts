@@ -1,0 +1,146 @@
+/** Validates a Gateway and its listeners, without regard to other Gateways. */
+import { failure, type Result, success } from "#base/machine.ts";
+import { certificateNamesFor, covers, withinDomains } from "./hostnames.ts";
+import type { Fault, FrontendRequest, Listener, Model, Standing } from "./model.ts";
+import { mayRefer } from "./permissions.ts";
+import {
+  type Gateway,
+  GATEWAY_GROUP,
+  type GatewayListener,
+  keyOf,
+  type Reference,
+  type RouteKind,
+} from "./resources.ts";
+
+/** Returns undefined if the Gateway belongs to another controller. */
+export function readGateway(model: Model, gateway: Gateway): FrontendRequest | undefined {
+  const { metadata, spec, status } = gateway;
+  const gatewayClass = model.inputs.GatewayClass.get(spec.gatewayClassName)?.spec;
+  if (gatewayClass?.controllerName !== model.settings.controllerName) return undefined;
+  const { addresses = [] } = spec;
+  let rejection: Fault | null = null;
+  if ((gatewayClass.parametersRef ?? spec.infrastructure?.parametersRef) !== undefined)
+    rejection = NO_PARAMETERS;
+  else if (addresses.some(({ type = "IPAddress" }) => type !== "IPAddress"))
+    rejection = { reason: "UnsupportedAddress", message: "Only IP addresses are supported" };
+  return {
+    frontend: {
+      id: `Gateway ${keyOf(metadata)}`,
+      namespace: metadata.namespace ?? "",
+      isIngress: false,
+      address: null,
+      rejection,
+      addressFault: null,
+      listeners: spec.listeners.map((listener) => readListener(model, gateway, listener)),
+    },
+    createdAt: metadata.creationTimestamp ?? "",
+    requestedAddresses: addresses.flatMap(({ value }) => value || []),
+    reportedAddresses: status?.addresses?.flatMap(({ value }) => value ?? []) ?? [],
+    standings: spec.listeners.map(({ name }) => {
+      const conditions = status?.listeners?.find((one) => one.name === name)?.conditions;
+      const standingOf = (type: string): Standing => {
+        const condition = conditions?.find((one) => one.type === type);
+        if (condition?.status !== "True") return "none";
+        return condition.observedGeneration === metadata.generation ? "current" : "outdated";
+      };
+      return { hostname: standingOf("Accepted"), certificates: standingOf("Programmed") };
+    }),
+  };
+}
+
+/** Returns the names under which a Secret's certificate is stored for a listener's hostname. */
+export function readCertificate(
+  { inputs, settings }: Model,
+  secret: string,
+  hostname: string,
+): Result<Listener["certificates"], Fault> {
+  const object = inputs.Secret.get(secret);
+  const read =
+    object === undefined
+      ? failure("it does not exist, or its type is not kubernetes.io/tls")
+      : settings.readSecret(object);
+  if (!read.ok) {
+    const message = `The Secret ${secret} cannot be used: ${read.error}`;
+    return failure({ reason: "InvalidCertificateRef", message });
+  }
+  const isCovered = certificateNamesFor(hostname).some((name) => read.value.includes(name));
+  const names = new Set(isCovered && hostname !== "" ? [hostname] : []);
+  for (const name of read.value) if (covers(hostname, name)) names.add(name);
+  const allowed = withinDomains([...names], settings.domains).filter((name) => names.has(name));
+  return success(allowed.map((name) => ({ name, secret })));
+}
+
+export function findDomainFault({ settings }: Model, hostname: string): Fault | null {
+  if (withinDomains([hostname], settings.domains).length > 0) return null;
+  const message = `${hostname} is outside the domains that this cluster may claim, or has too many labels`;
+  return { reason: "UnsupportedValue", message };
+}
+
+export const NO_PARAMETERS: Fault = {
+  reason: "InvalidParameters",
+  message: "parametersRef is not supported",
+};
+
+function readListener(model: Model, gateway: Gateway, listener: GatewayListener): Listener {
+  const { name, hostname = "", port, protocol, allowedRoutes, tls } = listener;
+  const scheme = protocol === "HTTPS" ? "https" : "http";
+  const supported = protocol === "HTTP" || protocol === "HTTPS" ? ROUTE_KINDS : [];
+  const wanted = (allowedRoutes?.kinds ?? []).map(({ group = GATEWAY_GROUP, kind }) =>
+    supported.find((one) => one === kind && group === GATEWAY_GROUP),
+  );
+  const references = scheme === "https" ? (tls?.certificateRefs ?? []) : [];
+  const secrets = references.map((one) => readReference(model, gateway, one, hostname));
+  if (scheme === "https" && secrets.length === 0)
+    secrets.push(failure({ reason: "InvalidCertificateRef", message: "certificateRefs is empty" }));
+  return {
+    name,
+    hostname,
+    scheme,
+    port,
+    kinds: supported.filter((kind) => wanted.length === 0 || wanted.includes(kind)),
+    allowed: allowedRoutes?.namespaces ?? {},
+    rejection: findListenerFault(model, gateway, listener),
+    kindFault: wanted.includes(undefined)
+      ? { reason: "InvalidRouteKinds", message: "Only HTTPRoute and GRPCRoute are supported" }
+      : null,
+    secretFault: secrets.find((secret) => !secret.ok)?.error ?? null,
+    certificates: secrets.flatMap((secret) => (secret.ok ? secret.value : [])),
+    lostCertificates: [],
+  };
+}
+
+function findListenerFault(
+  model: Model,
+  { spec }: Gateway,
+  listener: GatewayListener,
+): Fault | null {
+  const { protocol, port, hostname = "" } = listener;
+  if (protocol !== "HTTP" && protocol !== "HTTPS")
+    return { reason: "UnsupportedProtocol", message: "Only HTTP and HTTPS are supported" };
+  const served = model.settings.ports[protocol === "HTTP" ? "http" : "https"];
+  if (port !== served) {
+    const where = served === null ? "on no port" : `only on port ${served}`;
+    return { reason: "PortUnavailable", message: `The edges serve ${protocol} ${where}` };
+  }
+  // Serving the listener would admit clients without a certificate.
+  if (protocol === "HTTPS" && spec.tls?.frontend !== undefined)
+    return { reason: "UnsupportedValue", message: "tls.frontend is not supported" };
+  return findDomainFault(model, hostname);
+}
+
+function readReference(
+  model: Model,
+  { metadata: { namespace: own = "" } }: Gateway,
+  { group = "", kind = "Secret", namespace = own, name }: Reference,
+  hostname: string,
+): Result<Listener["certificates"], Fault> {
+  const secret = keyOf({ namespace, name });
+  if (group !== "" || kind !== "Secret")
+    return failure({ reason: "InvalidCertificateRef", message: `${secret} is not a Secret` });
+  if (mayRefer(model, { kind: "Gateway", namespace: own }, { kind, namespace, name }))
+    return readCertificate(model, secret, hostname);
+  const message = `No ReferenceGrant permits the use of the Secret ${secret}`;
+  return failure({ reason: "RefNotPermitted", message });
+}
+
+const ROUTE_KINDS: readonly RouteKind[] = ["HTTPRoute", "GRPCRoute"];

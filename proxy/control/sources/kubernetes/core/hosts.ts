@@ -1,0 +1,214 @@
+/**
+ * Builds the app of one hostname or wildcard. The app has no machines, and its rules name the apps
+ * of Services.
+ *
+ * Patina does not fall through from one hostname's app to another's, so the app contains the rules
+ * of every route that can match its hostname: on each address and scheme, those of the most
+ * specific listener.
+ *
+ * An app's settings have a size limit. The namespaces that share a hostname get equal parts of it,
+ * so that one cannot displace the routes of another.
+ */
+import { coveringNames, toPattern, withinDomains } from "./hostnames.ts";
+import {
+  type ActiveListener,
+  appIdOf,
+  type Attachment,
+  compareAge,
+  compareText,
+  type Model,
+  type Output,
+  type Rule,
+} from "./model.ts";
+
+interface PlacedRoute {
+  readonly attachment: Attachment;
+  readonly rules: readonly Rule[];
+  readonly size: number;
+}
+
+/** Returns null if the name is not published. `overflow` lists the routes that do not fit. */
+export function translateHost(
+  model: Model,
+  name: string,
+): { outputs: Output[]; overflow: string[] } | null {
+  const isNamed = name !== "" && model.listeners.group(name).length > 0;
+  const own = model.attachments.group(`host ${name}`);
+  if (!isNamed && own.length === 0) return null;
+  if (!withinDomains([name], model.settings.domains).includes(name)) return null;
+  const names = coveringNames(name);
+  const listeners = selectListeners(model, names);
+  const isBound = ({ parts }: Attachment): boolean =>
+    parts.some(({ bindings }) =>
+      bindings.some((one) => one.hostname === name && listeners.has(one.listener)),
+    );
+  if (!isNamed && !own.some(isBound)) return null;
+  const candidates = new Set(names.flatMap((one) => model.attachments.group(`host ${one}`)));
+  const placed = [...candidates]
+    .sort(compareAge)
+    .map((attachment) => place(model, attachment, names, listeners))
+    .filter(({ rules }) => rules.length > 0);
+  const { rules, overflow } = fit(placed);
+  const app = hostAppId(model, name);
+  const settings = { routes: [...rules, { respond: { status: 404 } }] };
+  const outputs: Output[] = [
+    { kind: "apps", id: app, body: { name: toPattern(name), settings } },
+    { kind: "hostnames", id: toPattern(name), body: { app } },
+  ];
+  return { outputs, overflow };
+}
+
+export function hostAppId(model: Model, name: string): string {
+  if (name === "") return appIdOf(model, "wildcard", "");
+  return name.startsWith("*.")
+    ? appIdOf(model, "wildcard", name.slice(2))
+    : appIdOf(model, "host", name);
+}
+
+/** Returns the listeners that receive the requests for the first of `names`, by key. */
+function selectListeners(model: Model, names: readonly string[]): Map<string, ActiveListener> {
+  const selected = new Map<string, ActiveListener>();
+  const [withGateway, withAny] = [new Set<string>(), new Set<string>()];
+  const socketOf = ({ address, scheme }: ActiveListener): string => `${address} ${scheme}`;
+  for (const name of names) {
+    // An Ingress adds to the routes of a wider Gateway listener, as an HTTPRoute would.
+    const found = model.listeners
+      .group(name)
+      .filter((one) => !(one.isIngress ? withAny : withGateway).has(socketOf(one)));
+    for (const listener of found) {
+      withAny.add(socketOf(listener));
+      if (!listener.isIngress) withGateway.add(socketOf(listener));
+      if (listener.isServing) selected.set(listener.key, listener);
+    }
+  }
+  return selected;
+}
+
+/** Returns a route's rules, limited to the hostnames and listeners through which it matches the name. */
+function place(
+  { settings: { ports } }: Model,
+  attachment: Attachment,
+  names: readonly string[],
+  selected: ReadonlyMap<string, ActiveListener>,
+): PlacedRoute {
+  const rules = attachment.parts.flatMap(({ rules: own, bindings }) => {
+    const patternBySocket = new Map<string, { pattern: string; listener: ActiveListener }>();
+    for (const name of names) {
+      for (const { hostname, isOneLabel, listener: key } of bindings) {
+        const listener = hostname === name ? selected.get(key) : undefined;
+        if (listener === undefined) continue;
+        const pattern = isOneLabel === true ? name : toPattern(name);
+        patternBySocket.getOrInsert(`${listener.address} ${listener.scheme}`, {
+          pattern,
+          listener,
+        });
+      }
+    }
+    return [...Map.groupBy(patternBySocket.values(), ({ pattern }) => pattern)].flatMap(
+      ([pattern, entries]) => {
+        const hostnames = pattern === "*" ? undefined : [pattern];
+        const sockets = entries.map(({ listener: { scheme, address } }) => ({
+          scheme,
+          address: address ?? undefined,
+        }));
+        return own.flatMap((rule): Rule[] => {
+          if (!keepsListenerPort(rule))
+            return chunks(sockets, LISTENERS_MAX).map((listeners) => ({
+              ...rule,
+              hostnames,
+              listeners,
+            }));
+          return sockets.map((socket) => {
+            const redirect = { ...rule.redirect, port: ports[socket.scheme] };
+            return { ...rule, redirect, hostnames, listeners: [socket] };
+          });
+        });
+      },
+    );
+  });
+  const size = rules.reduce(
+    (sum, rule) => sum + Math.max(JSON.stringify(rule).length + 1, RULE_SIZE_MIN),
+    0,
+  );
+  return { attachment, rules, size };
+}
+
+/** Patina's redirect to another host uses the scheme's default port, and the Gateway API's the listener's. */
+function keepsListenerPort({ redirect }: Rule): boolean {
+  return redirect?.["host"] !== undefined && (redirect["scheme"] ?? redirect["port"]) === undefined;
+}
+
+/**
+ * Orders the routes and omits those that exceed their namespace's share. Routes with an error rule that is
+ * wider than intended come last, so that they lose a tie with the valid routes of others.
+ */
+function fit(placed: readonly PlacedRoute[]): { rules: Rule[]; overflow: string[] } {
+  const sizeOf = (routes: readonly PlacedRoute[]): number =>
+    routes.reduce((sum, { size }) => sum + size, 0);
+  const namespaces = [...Map.groupBy(placed, ({ attachment }) => attachment.namespace).values()]
+    .map((routes) => ({ routes, size: sizeOf(routes) }))
+    .sort((one, other) => one.size - other.size);
+  const complete = new Set<PlacedRoute>();
+  const last: Rule[] = [];
+  const overflow: string[] = [];
+  let left = SIZE_MAX;
+  for (const [at, { routes, size }] of namespaces.entries()) {
+    const share = Math.floor(left / (namespaces.length - at));
+    left -= Math.min(size, share);
+    if (size <= share) {
+      for (const route of routes) complete.add(route);
+      continue;
+    }
+    let used = BLOCKERS_SIZE_MAX;
+    const { kept = [], omitted = [] } = Object.groupBy(routes, (route) =>
+      (used += route.size) <= share ? "kept" : "omitted",
+    );
+    const blockers = blockersFor(omitted);
+    // Without the blockers, the namespace's remaining rules would receive the omitted routes' requests.
+    const fits = share >= BLOCKERS_SIZE_MAX && JSON.stringify(blockers).length <= BLOCKERS_SIZE_MAX;
+    if (fits) last.push(...blockers, ...kept.flatMap(({ rules }) => rules));
+    overflow.push(...(fits ? omitted : routes).map(({ attachment }) => attachment.id));
+  }
+  const { exact = [], widened = [] } = Object.groupBy(
+    placed.filter((route) => complete.has(route)),
+    ({ attachment }) => (attachment.isWidened ? "widened" : "exact"),
+  );
+  return { rules: [...[...exact, ...widened].flatMap(({ rules }) => rules), ...last], overflow };
+}
+
+/**
+ * Returns rules that respond with 500 for the paths of omitted routes, or for all paths if there
+ * are many.
+ */
+function blockersFor(routes: readonly PlacedRoute[]): Rule[] {
+  const all = routes.flatMap(({ rules }) => rules);
+  const byScope = Map.groupBy(all, ({ hostnames, listeners }) =>
+    JSON.stringify([hostnames, listeners]),
+  );
+  return [...byScope.values()].map((rules) => {
+    const paths = new Set(
+      rules.flatMap(({ match = [] }) => match.map((one) => one.path ?? one.path_prefix ?? "/")),
+    );
+    const isShort = paths.size <= MATCHES_MAX && [...paths].join().length <= BLOCKERS_SIZE_MAX / 4;
+    const match = (isShort ? [...paths].sort(compareText) : ["/"]).map((path) => ({
+      path_prefix: path,
+    }));
+    const { hostnames, listeners } = rules[0] as Rule;
+    return { hostnames, listeners, match, respond: { status: 500 } };
+  });
+}
+
+function chunks<Item>(items: readonly Item[], size: number): Item[][] {
+  return Array.from({ length: Math.ceil(items.length / size) }, (_, at) =>
+    items.slice(at * size, (at + 1) * size),
+  );
+}
+
+/** Characters of JSON for all rules, which leaves a margin below the limit of an app's settings. */
+const SIZE_MAX = 500_000;
+/** Counting each rule as at least this many characters keeps their number below 5,000. */
+const RULE_SIZE_MIN = 110;
+const BLOCKERS_SIZE_MAX = 8_000;
+/** Limits of a routing rule. */
+const LISTENERS_MAX = 16;
+const MATCHES_MAX = 64;

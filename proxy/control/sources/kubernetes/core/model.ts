@@ -1,0 +1,250 @@
+/** Defines the translator's settings, the tables that its stages share, and its outputs. */
+import type { Result } from "#base/machine.ts";
+import type {
+  AllowedNamespaces,
+  Kind,
+  ObjectByKind,
+  ParentReference,
+  RouteKind,
+  Secret,
+} from "./resources.ts";
+import { Table, type Tracker } from "./tables.ts";
+
+export interface TranslatorSettings {
+  readonly controllerName: string;
+  readonly region: string;
+  /** The domains that the cluster may claim. If undefined, it may claim any. */
+  readonly domains: readonly string[] | undefined;
+  /** The port on which clients reach each scheme, or null if the edges do not serve it. */
+  readonly ports: Readonly<Record<Scheme, number | null>>;
+  /** The addresses that all Gateways and Ingresses share, for their status. */
+  readonly addresses: readonly string[];
+  /** `NAMESPACE/NAME` of a Service whose load balancer addresses replace `addresses`. */
+  readonly service: string | undefined;
+  /** Local IP addresses. If there are any, Ingresses get the first, and each Gateway gets another. */
+  readonly addressPool: readonly string[];
+  /** Whether a Service without ready endpoints uses its terminating ones, instead of another region. */
+  readonly usesTerminating: boolean;
+  /** Returns whether an endpoint may have this IP address although no pod has it. */
+  readonly isExternalAddress: (ip: string) => boolean;
+  /** Validates one of Patina's routing rules, and returns it in its stored form. */
+  readonly readRule: (rule: Rule) => Result<Rule, string>;
+  /** Validates a TLS Secret, and returns the hostnames in its certificate. */
+  readonly readSecret: (secret: Secret) => Result<readonly string[], string>;
+  /** Returns 32 hexadecimal digits of a collision-resistant hash. */
+  readonly digest: (text: string) => string;
+}
+
+export type Scheme = "http" | "https";
+
+/** An entry of the app setting `routes`. */
+export interface Rule {
+  readonly match?: readonly Match[] | undefined;
+  readonly redirect?: Readonly<Record<string, unknown>> | undefined;
+  readonly [key: string]: unknown;
+}
+
+export interface Match {
+  readonly path?: string | undefined;
+  readonly path_prefix?: string | undefined;
+  readonly [key: string]: unknown;
+}
+
+/** The cause of a negative status condition. */
+export interface Fault {
+  readonly reason: string;
+  readonly message: string;
+}
+
+/** A Gateway, or the listeners that an Ingress implies. */
+export interface Frontend {
+  readonly id: string;
+  readonly namespace: string;
+  readonly isIngress: boolean;
+  /** The local address from the pool, or null if the frontend has none. */
+  readonly address: string | null;
+  /** The reason why the Gateway is not accepted. */
+  readonly rejection: Fault | null;
+  readonly addressFault: Fault | null;
+  readonly listeners: readonly Listener[];
+}
+
+export interface Listener {
+  readonly name: string;
+  readonly hostname: string;
+  readonly scheme: Scheme;
+  readonly port: number;
+  readonly kinds: readonly RouteKind[];
+  readonly allowed: AllowedNamespaces;
+  /** The reason why the listener is not accepted. */
+  readonly rejection: Fault | null;
+  readonly kindFault: Fault | null;
+  readonly secretFault: Fault | null;
+  /** The names to store certificates for, each with the key of its Secret. */
+  readonly certificates: readonly { readonly name: string; readonly secret: string }[];
+  /** The certificate names that belong to another namespace. */
+  readonly lostCertificates: readonly string[];
+}
+
+/** A frontend before addresses and hostnames have been assigned. */
+export interface FrontendRequest {
+  readonly frontend: Frontend;
+  readonly createdAt: string;
+  readonly requestedAddresses: readonly string[];
+  /** The addresses in the Gateway's status. */
+  readonly reportedAddresses: readonly string[];
+  /** There is one entry for each listener. */
+  readonly standings: readonly { readonly hostname: Standing; readonly certificates: Standing }[];
+}
+
+/**
+ * Whether an object's status shows that its current or an earlier generation held a claim. See
+ * `claims.ts`.
+ */
+export type Standing = "current" | "outdated" | "none";
+
+/** A listener that holds its hostname on its address. */
+export interface ActiveListener {
+  readonly key: string;
+  readonly hostname: string;
+  readonly scheme: Scheme;
+  readonly address: string | null;
+  readonly isIngress: boolean;
+  /** A listener that is not serving keeps its requests from other listeners, and responds with 404. */
+  readonly isServing: boolean;
+}
+
+/** The translation of a route or an Ingress. */
+export interface Attachment {
+  readonly id: string;
+  readonly namespace: string;
+  readonly createdAt: string;
+  readonly parts: readonly AttachedRules[];
+  /** The keys of the Service ports that the rules use. See `backends.ts`. */
+  readonly backends: readonly string[];
+  /** A rule responds with an error to more requests than it was meant to match. */
+  readonly isWidened: boolean;
+}
+
+export interface AttachedRules {
+  readonly rules: readonly Rule[];
+  readonly bindings: readonly Binding[];
+}
+
+export interface Binding {
+  readonly listener: string;
+  readonly hostname: string;
+  /** The wildcard matches only one label, as in an Ingress. */
+  readonly isOneLabel?: boolean;
+}
+
+/** The facts that a route's status reports. */
+export interface RouteReport {
+  readonly parents: readonly {
+    readonly reference: ParentReference;
+    readonly rejection: Fault | null;
+    readonly bindings: readonly Binding[];
+  }[];
+  readonly backendFault: Fault | null;
+  /** Describes each rule that cannot be honoured. */
+  readonly unsupported: readonly string[];
+}
+
+/** An object in the form of the API's `PUT /v1/{kind}/{id}`. A certificate's body is the Secret's data. */
+export interface Output {
+  readonly kind: "apps" | "machines" | "hostnames" | "certificates";
+  readonly id: string;
+  readonly body: Readonly<Record<string, unknown>>;
+}
+
+/** A status that differs from the one that the object has at `resourceVersion`. */
+export interface StatusUpdate {
+  readonly resourceVersion: string | undefined;
+  readonly generation: number | undefined;
+  readonly status: object;
+}
+
+/** The start of the ID of every app and machine that the source manages. */
+export const ID_PREFIX = "k8s:";
+
+export type Model = ReturnType<typeof createModel>;
+
+export function createModel(tracker: Tracker, settings: TranslatorSettings) {
+  const table = <Row>(name: string, groupsOf?: (row: Row) => readonly string[]) =>
+    new Table<Row>(tracker, name, groupsOf);
+  const inputs: { readonly [Name in Kind]: Table<ObjectByKind[Name]> } = {
+    GatewayClass: table("GatewayClass"),
+    Gateway: table("Gateway"),
+    HTTPRoute: table("HTTPRoute"),
+    GRPCRoute: table("GRPCRoute"),
+    ReferenceGrant: table("ReferenceGrant", ({ metadata }) => [metadata.namespace ?? ""]),
+    BackendTLSPolicy: table("BackendTLSPolicy", ({ metadata }) => [metadata.namespace ?? ""]),
+    IngressClass: table("IngressClass"),
+    Ingress: table("Ingress"),
+    Namespace: table("Namespace"),
+    Service: table("Service"),
+    EndpointSlice: table("EndpointSlice", ({ metadata: { namespace, labels } }) => [
+      `${namespace}/${labels?.["kubernetes.io/service-name"] ?? ""}`,
+    ]),
+    // A finished pod keeps an address in its status that another pod may have by now.
+    Pod: table("Pod", ({ status: { phase, podIPs = [] } = {} }) =>
+      phase === "Succeeded" || phase === "Failed" ? [] : podIPs.map(({ ip }) => ip),
+    ),
+    Secret: table("Secret"),
+  };
+  return {
+    settings,
+    inputs,
+    /** The reason why an output could not be written, by `outputKey`. */
+    failures: table<string>("failures"),
+    requests: table<FrontendRequest>("requests"),
+    frontends: table<Frontend>("frontends"),
+    listeners: table<ActiveListener>("listeners", ({ hostname }) => [hostname]),
+    /** Grouped by `host NAME` and `backend KEY`. */
+    attachments: table<Attachment>("attachments", ({ parts, backends }) => [
+      ...parts.flatMap(({ bindings }) => bindings.map(({ hostname }) => `host ${hostname}`)),
+      ...backends.map((key) => `backend ${key}`),
+    ]),
+    /** Grouped by the listeners that have accepted the route. */
+    reports: table<RouteReport>("reports", ({ parents }) =>
+      parents.flatMap(({ bindings }) => bindings.map(({ listener }) => listener)),
+    ),
+    /** The routes that do not fit into a hostname's app. Grouped by their IDs. */
+    overflows: table<{ hostname: string; ids: readonly string[] }>("overflows", ({ ids }) => ids),
+    /** The outputs and the problems of each task. */
+    outputs: table<readonly Output[]>("outputs"),
+    problems: table<readonly string[]>("problems"),
+    statuses: table<StatusUpdate>("statuses"),
+  };
+}
+
+export function outputKey({ kind, id }: Pick<Output, "kind" | "id">): string {
+  return `${kind}/${id}`;
+}
+
+export function listenerKey(frontendId: string, name: string): string {
+  return `${frontendId} ${name}`;
+}
+
+/** Returns an app ID. Kubernetes names contain no colon, so a shortened ID cannot equal a complete one. */
+export function appIdOf({ settings }: Model, kind: string, name: string): string {
+  const id = `${ID_PREFIX}${kind}:${name}`;
+  return id.length <= 128 ? id : `${id.slice(0, 95)}:${settings.digest(name)}`;
+}
+
+/** Orders objects as the Gateway API does in a conflict: the oldest first, then by namespace and name. */
+export function compareAge(
+  one: { readonly createdAt: string; readonly id: string },
+  other: { readonly createdAt: string; readonly id: string },
+): number {
+  return compareText(one.createdAt, other.createdAt) || compareText(one.id, other.id);
+}
+
+export function compareText(one: string, other: string): number {
+  return one < other ? -1 : Number(one > other);
+}
+
+/** Returns undefined for an empty list, which deletes a table's row. */
+export function nonEmpty<Item>(items: readonly Item[]): readonly Item[] | undefined {
+  return items.length === 0 ? undefined : items;
+}

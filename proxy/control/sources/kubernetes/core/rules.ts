@@ -1,0 +1,208 @@
+/**
+ * Converts the rules of one route or Ingress to Patina's routing rules.
+ *
+ * A rule that cannot be honoured is not omitted, because its requests would then reach a broader
+ * rule, without the filter that was meant to protect them. It responds with an error instead. If a
+ * condition cannot be evaluated, the error applies to all requests that the condition might match.
+ */
+import { backendAppId, resolveBackend } from "./backends.ts";
+import type { Fault, Match, Model, Rule } from "./model.ts";
+import type {
+  HeaderModifier,
+  NamedValue,
+  RouteFilter,
+  RouteMatch,
+  RouteRule,
+} from "./resources.ts";
+
+/** There is one instance for each translation of an object, which collects what its rules use and lack. */
+export class RuleConverter {
+  readonly backends = new Set<string>();
+  readonly unsupported: string[] = [];
+  backendFault: Fault | null = null;
+  isWidened = false;
+  readonly #model: Model;
+  readonly #from: { readonly kind: string; readonly namespace: string };
+
+  constructor(model: Model, from: { readonly kind: string; readonly namespace: string }) {
+    this.#model = model;
+    this.#from = from;
+  }
+
+  /**
+   * `labelOf` names a rule in messages. With `obstacle`, every rule responds with an error for that
+   * reason.
+   */
+  convert(rules: readonly RouteRule[], labelOf: (at: number) => string, obstacle?: string): Rule[] {
+    const [widened, others]: [Rule[], Rule[]] = [[], []];
+    for (const [at, rule] of rules.entries()) {
+      const matches = (rule.matches?.length ? rule.matches : [{}]).map((one) => this.#match(one));
+      const match = matches.map(({ value }) => value);
+      const inexact = matches.find(({ problem }) => problem !== null)?.problem;
+      const action = this.#action(rule);
+      const read = this.#model.settings.readRule({ match, ...action });
+      const problem = obstacle ?? inexact ?? findUnsupported(rule) ?? (read.ok ? null : read.error);
+      if (problem === null && read.ok) {
+        others.push(read.value);
+        continue;
+      }
+      this.unsupported.push(`${labelOf(at)}: ${problem}`.slice(0, MESSAGE_LENGTH_MAX));
+      (inexact === undefined ? others : widened).push({ match, ...this.#error });
+    }
+    this.isWidened ||= widened.length > 0;
+    // The first of two equal matches wins.
+    return [...widened, ...others];
+  }
+
+  /** gRPC clients read 503 as `UNAVAILABLE`, which the specification requires. */
+  get #error(): Rule {
+    return { respond: { status: this.#from.kind === "GRPCRoute" ? 503 : 500 } };
+  }
+
+  /** Returns a valid match. If `problem` is set, it matches a superset of the intended requests. */
+  #match(written: RouteMatch): { value: Match; problem: string | null } {
+    const { path, method, headers = [], queryParams = [] } = written;
+    const grpc = typeof method === "object" ? method : undefined;
+    const isRegex = ({ type }: { readonly type?: string } = {}) => type === "RegularExpression";
+    let problem = [path, grpc, ...headers, ...queryParams].some(isRegex)
+      ? "regular expressions are not supported"
+      : null;
+    let place: Match = { path_prefix: path?.value ?? "/" };
+    if (isRegex(path)) place = { path_prefix: literalPrefixOf(path?.value ?? "") };
+    else if (path?.type === "Exact") place = { path: path.value ?? "/" };
+    else if (grpc?.service && !isRegex(grpc))
+      place = grpc.method
+        ? { path: `/${grpc.service}/${grpc.method}` }
+        : { path_prefix: `/${grpc.service}` };
+    else if (grpc?.method) problem ??= "a gRPC method without a service is not supported";
+    const complete = {
+      ...place,
+      method: typeof method === "string" ? method : undefined,
+      headers: firstValues(headers.filter((one) => !isRegex(one)).map(withLowerName)),
+      query: firstValues(queryParams.filter((one) => !isRegex(one))),
+    };
+    for (const candidate of [complete, place]) {
+      const read = this.#model.settings.readRule({ match: [candidate] });
+      if (read.ok) return { value: read.value.match?.[0] ?? {}, problem };
+      problem ??= read.error;
+    }
+    return { value: { path_prefix: "/" }, problem };
+  }
+
+  #action({ filters = [], backendRefs = [], timeouts }: RouteRule): Rule {
+    const fields: Rule = Object.assign({}, ...filters.map(filterFields));
+    const shares = backendRefs.flatMap((reference) => {
+      const [backend, { weight = 1 }] = [
+        resolveBackend(this.#model, this.#from, reference),
+        reference,
+      ];
+      if (!backend.ok) this.backendFault ??= backend.error;
+      else this.backends.add(backend.value);
+      const target = backend.ok ? { app: backendAppId(this.#model, backend.value) } : this.#error;
+      return weight === 0
+        ? []
+        : [{ ...target, weight: backendRefs.length > 1 ? weight : undefined }];
+    });
+    if (fields.redirect !== undefined) {
+      const { request_headers: _set, add_request_headers: _added, ...ofResponse } = fields;
+      return ofResponse;
+    }
+    if (!shares.some((share) => "app" in share)) return this.#error;
+    const limits = [timeouts?.request, timeouts?.backendRequest].flatMap((one) => one ?? []);
+    const timeoutMs = limits.length === 0 ? undefined : Math.min(...limits.map(readTimeoutMs));
+    return { ...fields, to: shares, response_timeout_ms: timeoutMs };
+  }
+}
+
+function findUnsupported(rule: RouteRule): string | null {
+  const filter = rule.filters?.find((one) => filterFields(one) === null);
+  if (filter !== undefined) return `the filter ${filter.type} is not supported`;
+  if (rule.backendRefs?.some(({ filters = [] }) => filters.length > 0) === true)
+    return "filters of a backend are not supported";
+  if (rule.retry !== undefined) return "retry is not supported";
+  return rule.sessionPersistence === undefined ? null : "sessionPersistence is not supported";
+}
+
+/** Returns null for a filter that Patina does not implement. */
+function filterFields(filter: RouteFilter): Rule | null {
+  switch (filter.type) {
+    case "RequestHeaderModifier":
+      return headerFields("request_headers", filter.requestHeaderModifier);
+    case "ResponseHeaderModifier":
+      return headerFields("response_headers", filter.responseHeaderModifier);
+    case "URLRewrite": {
+      const { hostname, path } = filter.urlRewrite ?? {};
+      return {
+        upstream_host: hostname,
+        replace_path: asPath(path?.replaceFullPath),
+        replace_prefix: asPath(path?.replacePrefixMatch),
+      };
+    }
+    case "RequestRedirect": {
+      const {
+        scheme,
+        hostname: host,
+        port,
+        path,
+        statusCode: status,
+      } = filter.requestRedirect ?? {};
+      return {
+        redirect: { scheme, host, port, path: asPath(path?.replaceFullPath), status },
+        replace_prefix: asPath(path?.replacePrefixMatch),
+      };
+    }
+    default:
+      return null;
+  }
+}
+
+function headerFields(
+  name: string,
+  { set = [], add = [], remove = [] }: HeaderModifier = {},
+): Rule {
+  const removed = remove.map((header) => ({ name: header, value: null }));
+  return {
+    [name]: firstValues([...set, ...removed].map(withLowerName)),
+    [`add_${name}`]: firstValues(add.map(withLowerName)),
+  };
+}
+
+/** Returns the first value of each name, or undefined if there is none. */
+function firstValues(
+  entries: readonly (NamedValue | { name: string; value: null })[],
+): Record<string, string | null> | undefined {
+  if (entries.length === 0) return undefined;
+  return Object.fromEntries(entries.toReversed().map(({ name, value }) => [name, value]));
+}
+
+function withLowerName<Entry extends { readonly name: string }>(entry: Entry): Entry {
+  return { ...entry, name: entry.name.toLowerCase() };
+}
+
+function asPath(path: string | undefined): string | undefined {
+  return path === "" ? "/" : path;
+}
+
+/** Returns the complete segments with which every path starts that a regular expression matches. */
+function literalPrefixOf(expression: string): string {
+  if (expression.includes("|")) return "/";
+  const [, literal = "", next] = /^\^?([\w/-]*)(.?)/.exec(expression) ?? [];
+  if (next === "" || next === "$") return literal || "/";
+  // A quantifier makes the character before it optional.
+  const certain = "?*{".includes(next ?? "") ? literal.slice(0, -1) : literal;
+  return certain.slice(0, Math.max(0, certain.lastIndexOf("/"))) || "/";
+}
+
+/** Reads a duration such as `1m30s`. Zero disables a timeout, which Patina expresses as a long one. */
+function readTimeoutMs(duration: string): number {
+  let totalMs = 0;
+  for (const [, count, unit] of duration.matchAll(/(\d+)(ms|s|m|h)/g))
+    totalMs += Number(count) * UNIT_MS[unit as keyof typeof UNIT_MS];
+  return Math.min(Math.max(totalMs || Infinity, TIMEOUT_MIN_MS), TIMEOUT_MAX_MS);
+}
+
+const UNIT_MS = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000 };
+const TIMEOUT_MIN_MS = 100;
+const TIMEOUT_MAX_MS = 86_400_000;
+/** Keeps the messages of all 16 rules within the size limit of a status condition. */
+const MESSAGE_LENGTH_MAX = 400;

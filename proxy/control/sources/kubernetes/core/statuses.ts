@@ -1,0 +1,301 @@
+/**
+ * Builds the status of each object, and the problems that the dashboard shows for it. Conditions and parent
+ * entries of other controllers stay as they are, and an unchanged condition keeps its transition time.
+ */
+import { sharedAddresses } from "./claims.ts";
+import { NO_PARAMETERS } from "./gateways.ts";
+import { toPattern } from "./hostnames.ts";
+import { hostAppId } from "./hosts.ts";
+import { foreignAnnotations } from "./ingresses.ts";
+import {
+  type Binding,
+  compareText,
+  type Fault,
+  type Frontend,
+  type Listener,
+  listenerKey,
+  type Model,
+  outputKey,
+} from "./model.ts";
+import {
+  type Condition,
+  type Gateway,
+  GATEWAY_GROUP,
+  type GatewayClass,
+  type Ingress,
+  type KubeObject,
+  type Route,
+} from "./resources.ts";
+import { isSame } from "./tables.ts";
+
+/** The Gateway API's names of the features that pass their conformance tests, in alphabetical order. */
+export const SUPPORTED_FEATURES = [
+  "GRPCRoute",
+  "GRPCRouteNamedRouteRule",
+  "Gateway",
+  "GatewayHTTPListenerIsolation",
+  "HTTPRoute",
+  "HTTPRouteBackendProtocolH2C",
+  "HTTPRouteBackendProtocolWebSocket",
+  "HTTPRouteBackendTimeout",
+  "HTTPRouteDestinationPortMatching",
+  "HTTPRouteHostRewrite",
+  "HTTPRouteMethodMatching",
+  "HTTPRouteNamedRouteRule",
+  "HTTPRoutePathRedirect",
+  "HTTPRoutePathRewrite",
+  "HTTPRoutePortRedirect",
+  "HTTPRouteQueryParamMatching",
+  "HTTPRouteRequestTimeout",
+  "HTTPRouteResponseHeaderModification",
+  "HTTPRouteSchemeRedirect",
+  "ReferenceGrant",
+];
+
+type Verdict = Omit<Condition, "observedGeneration" | "lastTransitionTime">;
+
+/**
+ * There is one instance for each evaluation of an object. Its methods return null for another
+ * controller's.
+ */
+export class StatusBuilder {
+  readonly problems = new Set<string>();
+  readonly #model: Model;
+  readonly #id: string;
+  readonly #timestamp: string;
+
+  constructor(model: Model, id: string, timestamp: string) {
+    this.#model = model;
+    this.#id = id;
+    this.#timestamp = timestamp;
+  }
+
+  ofClass(object: GatewayClass): object | null {
+    if (object.spec.controllerName !== this.#model.settings.controllerName) return null;
+    const accepted = this.#verdict("Accepted", object.spec.parametersRef ? NO_PARAMETERS : null);
+    return {
+      conditions: this.#merge(object, object.status?.conditions, [accepted]),
+      supportedFeatures: SUPPORTED_FEATURES.map((name) => ({ name })),
+    };
+  }
+
+  ofGateway(object: Gateway): object | null {
+    const gateway = this.#model.frontends.get(this.#id);
+    if (gateway === undefined) return null;
+    const listeners = gateway.listeners.map((listener) => {
+      const { name, kinds } = listener;
+      const before = object.status?.listeners?.find((one) => one.name === name)?.conditions;
+      return {
+        name,
+        supportedKinds: kinds.map((kind) => ({ group: GATEWAY_GROUP, kind })),
+        attachedRoutes: this.#model.reports.group(listenerKey(this.#id, name)).length,
+        conditions: this.#merge(object, before, this.#ofListener(gateway, listener)),
+      };
+    });
+    const invalid = gateway.listeners.filter((one) => (one.rejection ?? one.secretFault) !== null);
+    const names = invalid.map(({ name }) => name).join(", ");
+    const notValid = {
+      reason: "ListenersNotValid",
+      message: `These listeners are invalid: ${names}`,
+    };
+    const isRejected = gateway.listeners.every(({ rejection }) => rejection !== null);
+    const accepted = verdictOf("Accepted", gateway.rejection ?? (isRejected ? notValid : null));
+    const isIdle = gateway.rejection !== null || invalid.length === listeners.length;
+    const idle = isIdle ? { reason: "Invalid", message: "No listener is serving" } : null;
+    const verdicts = [
+      accepted.status === "True" && invalid.length > 0 ? { ...accepted, ...notValid } : accepted,
+      verdictOf("Programmed", idle ?? gateway.addressFault),
+    ];
+    const addresses = this.#addressesOf(gateway).map((value) => ({
+      type: isIp(value) ? "IPAddress" : "Hostname",
+      value,
+    }));
+    return {
+      addresses: addresses.length === 0 ? null : addresses.slice(0, ADDRESSES_MAX),
+      conditions: this.#merge(object, object.status?.conditions, verdicts),
+      listeners,
+    };
+  }
+
+  ofRoute(object: Route): object | null {
+    const { controllerName } = this.#model.settings;
+    const report = this.#model.reports.get(this.#id);
+    const before = object.status?.parents ?? [];
+    const own = (report?.parents ?? []).map(({ reference: parentRef, rejection, bindings }) => {
+      const { backendFault = null, unsupported = [] } = report ?? {};
+      const verdicts = [
+        this.#verdict("Accepted", rejection),
+        this.#verdict("ResolvedRefs", backendFault),
+      ];
+      if (rejection === null && unsupported.length > 0) {
+        const message = `Dropped Rule, whose requests get an error: ${unsupported.join("; ")}`;
+        const fault = { reason: "UnsupportedValue", message };
+        verdicts.push({ ...this.#verdict("PartiallyInvalid", fault), status: "True" });
+      }
+      const unpublished = this.#findUnpublished(bindings);
+      if (unpublished !== null) verdicts.push(this.#verdict("Programmed", unpublished));
+      const previous = before.find(
+        (one) => one.controllerName === controllerName && isSame(one.parentRef, parentRef),
+      );
+      return {
+        parentRef,
+        controllerName,
+        conditions: this.#merge(object, previous?.conditions, verdicts),
+      };
+    });
+    // Entries keep their positions, or two controllers would move each other's forever.
+    const kept = before.flatMap((entry) => {
+      if (entry.controllerName !== controllerName) return [entry];
+      const at = own.findIndex(({ parentRef }) => isSame(parentRef, entry.parentRef));
+      return at < 0 ? [] : own.splice(at, 1);
+    });
+    return kept.length + own.length + before.length === 0 ? null : { parents: [...kept, ...own] };
+  }
+
+  /** An Ingress has no conditions, so its status has only the reason of its first fault. */
+  ofIngress(object: Ingress): object | null {
+    const { frontends, reports, attachments, settings } = this.#model;
+    const [frontend, report] = [frontends.get(this.#id), reports.get(this.#id)];
+    if (frontend === undefined || report === undefined) return null;
+    const { listeners } = frontend;
+    const bindings = attachments.get(this.#id)?.parts.flatMap((part) => part.bindings) ?? [];
+    const faults = [
+      ...listeners.map(({ rejection }) => rejection),
+      ...report.unsupported.map((text) => ({
+        reason: "UnsupportedValue",
+        message: `Requests get an error for ${text}`,
+      })),
+      report.backendFault,
+      ...listeners.map((listener) => this.#findCertificateFault(listener) ?? listener.secretFault),
+      this.#findUnpublished(bindings),
+    ].filter((fault) => fault !== null);
+    for (const { message } of faults.slice(0, INGRESS_PROBLEMS_MAX)) this.#report(message);
+    const ignored = foreignAnnotations(object).slice(0, INGRESS_PROBLEMS_MAX);
+    if (ignored.length > 0) this.#report(`These annotations have no effect: ${ignored.join(", ")}`);
+    // `readIngress` relies on the reasons of conflicts.
+    const reasons = faults.map(({ reason }) => reason);
+    const error =
+      ["HostnameConflict", "CertificateConflict"].find((one) => reasons.includes(one)) ??
+      reasons[0];
+    const ports = error && [
+      { port: settings.ports.http ?? settings.ports.https, protocol: "TCP", error },
+    ];
+    const ingress = this.#addressesOf(frontend).map((value) => ({
+      [isIp(value) ? "ip" : "hostname"]: value,
+      ports,
+    }));
+    if (ingress.length > 0) return { loadBalancer: { ingress } };
+    // Null deletes the list, which the API server omits when it is empty.
+    return object.status?.loadBalancer?.ingress ? { loadBalancer: { ingress: null } } : null;
+  }
+
+  #ofListener(gateway: Frontend, listener: Listener): Verdict[] {
+    const { name, scheme, rejection, secretFault, kindFault, certificates } = listener;
+    const refusal = rejection ?? gateway.rejection;
+    const obstacle =
+      refusal ?? gateway.addressFault ?? secretFault ?? this.#findCertificateFault(listener);
+    let programmed = verdictOf("Programmed", obstacle && { ...obstacle, reason: "Invalid" });
+    if (obstacle === null && scheme === "https" && certificates.length === 0)
+      programmed = {
+        ...programmed,
+        message: "The certificate has no name that this listener serves",
+      };
+    for (const message of [programmed.message, kindFault?.message])
+      if (message) this.#report(`Listener ${name}: ${message}`);
+    const conflict = rejection?.reason === "HostnameConflict" ? rejection : null;
+    return [
+      verdictOf("Accepted", refusal),
+      verdictOf("ResolvedRefs", secretFault ?? kindFault),
+      programmed,
+      {
+        type: "Conflicted",
+        status: conflict ? "True" : "False",
+        reason: "NoConflicts",
+        message: "",
+        ...conflict,
+      },
+    ];
+  }
+
+  #findCertificateFault({ certificates, lostCertificates: [lost] }: Listener): Fault | null {
+    if (lost !== undefined)
+      return {
+        reason: "CertificateConflict",
+        message: `Another namespace holds the certificate for ${lost}`,
+      };
+    const keys = certificates.map(({ name: id }) => outputKey({ kind: "certificates", id }));
+    const message = keys.map((key) => this.#model.failures.get(key)).find(Boolean);
+    return message === undefined ? null : { reason: "InvalidCertificateRef", message };
+  }
+
+  /** Returns why an accepted route does not serve all of its hostnames, or null if it does. */
+  #findUnpublished(bindings: readonly Binding[]): Fault | null {
+    const { overflows, failures } = this.#model;
+    if (bindings.length === 0) return null;
+    const [full] = overflows
+      .group(this.#id)
+      .map(({ hostname }) => toPattern(hostname))
+      .sort(compareText);
+    if (full !== undefined)
+      return {
+        reason: "TooLarge",
+        message: `The namespace has exceeded its share of the rules for ${full}`,
+      };
+    for (const { hostname } of bindings) {
+      const message =
+        failures.get(outputKey({ kind: "apps", id: hostAppId(this.#model, hostname) })) ??
+        failures.get(outputKey({ kind: "hostnames", id: toPattern(hostname) }));
+      if (message !== undefined) return { reason: "NotPublished", message };
+    }
+    return null;
+  }
+
+  #addressesOf({ address, addressFault, rejection }: Frontend): readonly string[] {
+    if ((addressFault ?? rejection) !== null) return [];
+    return address === null ? sharedAddresses(this.#model) : [address];
+  }
+
+  /** Like `verdictOf`, but also reports the fault as a problem. */
+  #verdict(type: string, fault: Fault | null): Verdict {
+    if (fault !== null) this.#report(fault.message);
+    return verdictOf(type, fault);
+  }
+
+  #report(message: string): void {
+    this.problems.add(`${this.#id}: ${message}`);
+  }
+
+  #merge(
+    { metadata }: KubeObject,
+    before: readonly Condition[] = [],
+    verdicts: readonly Verdict[],
+  ): Condition[] {
+    const own = verdicts.map((verdict) => {
+      const previous = before.find(
+        ({ type, status }) => type === verdict.type && status === verdict.status,
+      );
+      const lastTransitionTime = previous?.lastTransitionTime ?? this.#timestamp;
+      return { ...verdict, observedGeneration: metadata.generation, lastTransitionTime };
+    });
+    const kept = before.flatMap((condition) => {
+      const at = own.findIndex(({ type }) => type === condition.type);
+      if (at >= 0) return own.splice(at, 1);
+      return OCCASIONAL_TYPES.has(condition.type) ? [] : [condition];
+    });
+    return [...kept, ...own];
+  }
+}
+
+function verdictOf(type: string, fault: Fault | null): Verdict {
+  return { type, status: fault === null ? "True" : "False", reason: type, message: "", ...fault };
+}
+
+function isIp(address: string): boolean {
+  return /^[\d.]+$|:/.test(address);
+}
+
+/** The conditions that a route has only while something is wrong. */
+const OCCASIONAL_TYPES: ReadonlySet<string> = new Set(["PartiallyInvalid", "Programmed"]);
+/** The limit in the Gateway's schema. */
+const ADDRESSES_MAX = 16;
+const INGRESS_PROBLEMS_MAX = 8;

@@ -1,0 +1,108 @@
+/** Supervises the Kubernetes source's thread, executes its writes, and shows its problems. */
+import { Worker } from "node:worker_threads";
+import { errorText } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
+import type { ProblemBoard } from "../../problems/problem-board.ts";
+import { ProblemLog } from "../problem-log.ts";
+import type { ObjectStore } from "./object-store.ts";
+import type { FromThread, Report, StoreCall, ThreadData, ToThread } from "./thread-messages.ts";
+
+interface KubernetesSourceOptions extends ThreadData {
+  readonly store: ObjectStore;
+  /**
+   * Resolves when the replica has first caught up with its peers, and thus has the previous
+   * holder's objects.
+   */
+  readonly synced: Promise<void>;
+  readonly board: Pick<ProblemBoard, "setSource">;
+  readonly log: Logger;
+  readonly metrics: MetricWriter;
+}
+
+export class KubernetesSource {
+  readonly #options: KubernetesSourceOptions;
+  readonly #problemLog: ProblemLog;
+  #worker: Worker | null = null;
+  #restartTimer: NodeJS.Timeout | undefined;
+  #isLeader = false;
+  #isStopped = false;
+  #onStopped = (): void => {};
+
+  constructor(options: KubernetesSourceOptions) {
+    this.#options = options;
+    this.#problemLog = new ProblemLog(SOURCE, options.log);
+    void options.synced.then(() => this.#start());
+  }
+
+  /** Published objects stay. With `leave`, another host can take the Lease immediately. */
+  async stop({ leave }: { readonly leave: boolean }): Promise<void> {
+    this.#isStopped = true;
+    clearTimeout(this.#restartTimer);
+    const worker = this.#worker;
+    if (worker === null) return;
+    const { promise, resolve } = Promise.withResolvers<void>();
+    this.#onStopped = resolve;
+    using _limit = setTimeout(resolve, STOP_MS);
+    worker.postMessage({ type: "stop", isLeaving: leave } satisfies ToThread);
+    await promise;
+    await worker.terminate();
+  }
+
+  #start(): void {
+    if (this.#isStopped) return;
+    const { config, host } = this.#options;
+    const workerData: ThreadData = { config, host };
+    const worker = new Worker(new URL("./kubernetes-thread.ts", import.meta.url), {
+      name: SOURCE,
+      workerData,
+    });
+    this.#worker = worker;
+    worker.on("message", (message: FromThread) => {
+      if (message.type === "report") this.#report(message);
+      else if (message.type === "stopped") this.#onStopped();
+      else void this.#execute(message).then((reply) => worker.postMessage(reply));
+    });
+    worker.on("error", (error) => {
+      const effect = this.#isStopped ? "while it was stopping" : "and will be restarted";
+      const problems = [`the ${SOURCE} source failed ${effect}: ${errorText(error)}`];
+      this.#report({ isLeader: false, objects: 0, problems });
+    });
+    worker.on("exit", () => {
+      this.#worker = null;
+      if (this.#isStopped) this.#onStopped();
+      else this.#restartTimer = setTimeout(() => this.#start(), RESTART_MS);
+    });
+  }
+
+  async #execute({ id, method, args }: StoreCall & { readonly id: number }): Promise<ToThread> {
+    try {
+      const operation = this.#options.store[method] as (
+        ...values: readonly unknown[]
+      ) => Promise<unknown>;
+      return { type: "result", id, value: await operation(...args) };
+    } catch (error) {
+      return { type: "error", id, text: errorText(error) };
+    }
+  }
+
+  #report({ isLeader, objects, problems }: Report): void {
+    const { board, metrics, log } = this.#options;
+    if (isLeader !== this.#isLeader) {
+      const text = isLeader
+        ? "this host holds the Kubernetes Lease, and publishes the cluster's routes"
+        : "this host no longer holds the Kubernetes Lease, and has stopped publishing";
+      log.info?.("kubernetes-lease", text, { leader: isLeader });
+    }
+    this.#isLeader = isLeader;
+    metrics.gauge("patina_source_objects", { source: SOURCE }).set(objects);
+    metrics.gauge("patina_source_problems", { source: SOURCE }).set(problems.length);
+    this.#problemLog.update(new Set(problems));
+    board.setSource(SOURCE, { problems, warnings: [] });
+  }
+}
+
+const SOURCE = "kubernetes";
+const RESTART_MS = 2_000;
+/** Maximum wait for the release of the Lease, which otherwise expires. */
+const STOP_MS = 2_000;

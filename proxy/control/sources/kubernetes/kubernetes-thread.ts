@@ -1,0 +1,117 @@
+/**
+ * Entry point of the Kubernetes source's thread. It competes for the Lease, and runs a `Session`
+ * while it holds it. Parsing and translating happen here, and the replica's thread only executes
+ * the writes.
+ */
+import { parentPort, workerData } from "node:worker_threads";
+import { CallChannel } from "#base/call-channel.ts";
+import { errorText } from "#base/errors.ts";
+import { ApiClient } from "./api-client.ts";
+import { watchedKinds } from "./api-paths.ts";
+import { Lease, LEASE_POLL_MS } from "./lease.ts";
+import { pause } from "./list-watch.ts";
+import type { ObjectStore } from "./object-store.ts";
+import { Session } from "./session.ts";
+import type { FromThread, StoreCall, ThreadData, ToThread } from "./thread-messages.ts";
+import { createTranslatorSettings } from "./translator-settings.ts";
+
+const ACCOUNT_DIRECTORY = "/var/run/secrets/kubernetes.io/serviceaccount";
+const REPORT_PERIOD_MS = 1_000;
+
+const { config, host } = workerData as ThreadData;
+const post = (message: FromThread): void => parentPort?.postMessage(message);
+const calls = new CallChannel<StoreCall, unknown>({
+  send: (id, call) => post({ type: "call", id, ...call }),
+});
+const remote =
+  <Method extends keyof ObjectStore>(method: Method) =>
+  (...args: Parameters<ObjectStore[Method]>) =>
+    calls.call({ method, args }) as ReturnType<ObjectStore[Method]>;
+const store: ObjectStore = {
+  list: remote("list"),
+  put: remote("put"),
+  remove: remote("remove"),
+  putCertificate: remote("putCertificate"),
+};
+const inPod = (file: string) =>
+  config.url === undefined ? `${ACCOUNT_DIRECTORY}/${file}` : undefined;
+const client = new ApiClient({
+  url: config.url ?? urlInPod(),
+  tokenFile: config.token_file ?? inPod("token"),
+  caFile: config.ca_file ?? inPod("ca.crt"),
+});
+const lease = new Lease({
+  client,
+  key: config.lease,
+  identity: host.node,
+  nowMs: () => performance.now(),
+});
+const stopping = new AbortController();
+let isLeaving = false;
+let session: Session | null = null;
+let leaseProblems: string[] = [];
+
+parentPort?.on("message", (message: ToThread) => {
+  if (message.type === "result") calls.resolve(message.id, message.value);
+  else if (message.type === "error") calls.reject(message.id, new Error(message.text));
+  else {
+    isLeaving = message.isLeaving;
+    stopping.abort();
+  }
+});
+setInterval(() => {
+  const problems = [...leaseProblems, ...(session?.problems() ?? [])];
+  post({
+    type: "report",
+    isLeader: session !== null,
+    objects: session?.objectCount ?? 0,
+    problems,
+  });
+}, REPORT_PERIOD_MS);
+
+while (!stopping.signal.aborted) {
+  await pollLease();
+  if (!lease.isHeld) await endSession();
+  else {
+    session ??= new Session({
+      client,
+      store,
+      settings: createTranslatorSettings(config, host),
+      kinds: watchedKinds(config.gateway_api),
+      mayWrite: () => lease.isHeld,
+    });
+  }
+  await pause(LEASE_POLL_MS, stopping.signal);
+}
+await endSession();
+if (isLeaving) await lease.release();
+post({ type: "stopped" });
+
+async function pollLease(): Promise<void> {
+  const wasHeld = lease.isHeld;
+  try {
+    // Another host may have published since the Lease lapsed, so the session's state is no longer valid.
+    if (!wasHeld) await endSession();
+    await lease.poll();
+    leaseProblems = [];
+  } catch (error) {
+    const effect = "the published routes stay as they are";
+    leaseProblems = [
+      `cannot use the Lease ${config.lease} at the API server, so ${effect}: ${errorText(error)}`,
+    ];
+  }
+}
+
+async function endSession(): Promise<void> {
+  await session?.stop();
+  session = null;
+}
+
+/** A pod on the host's network may not resolve the cluster's names, so the kubelet's variables come first. */
+function urlInPod(): string {
+  const {
+    KUBERNETES_SERVICE_HOST: name = "kubernetes.default.svc",
+    KUBERNETES_SERVICE_PORT: port = "443",
+  } = process.env;
+  return `https://${name.includes(":") ? `[${name}]` : name}:${port}`;
+}

@@ -1,0 +1,70 @@
+import { expect, test } from "vitest";
+import { ApiError, type Call } from "./api-client.ts";
+import { Lease } from "./lease.ts";
+
+/** Returns two candidates for a Lease that is stored with the API server's version check. */
+function createCandidates() {
+  const state = { nowMs: 0, isDown: false, version: 0, spec: {} };
+  const call = async <Response>(_path: string, { body }: Call = {}): Promise<Response> => {
+    await Promise.resolve();
+    if (state.isDown) throw new Error("connection refused");
+    const written = body as { metadata: { resourceVersion?: string }; spec: object } | undefined;
+    if (written === undefined && state.version === 0) throw new ApiError(404, "not found");
+    if (written !== undefined) {
+      if (Number(written.metadata.resourceVersion ?? 0) !== state.version)
+        throw new ApiError(409, "conflict");
+      [state.version, state.spec] = [state.version + 1, written.spec];
+    }
+    return {
+      metadata: { name: "lease", resourceVersion: String(state.version) },
+      spec: state.spec,
+    } as Response;
+  };
+  const create = (identity: string) =>
+    new Lease({ client: { call }, key: "patina/lease", identity, nowMs: () => state.nowMs });
+  return { state, create, one: create("one"), other: create("other") };
+}
+
+test("of two hosts that compete for a new Lease, only one gets it", async () => {
+  const { one, other } = createCandidates();
+  await Promise.all([one.poll(), other.poll()]);
+  expect([one.isHeld, other.isHeld]).toEqual([true, false]);
+});
+
+test("a holder that stops renewing loses the Lease before another host acquires it", async () => {
+  const { state, one, other } = createCandidates();
+  await one.poll();
+  for (; !other.isHeld; state.nowMs += 1_000) {
+    await other.poll();
+    expect(one.isHeld && other.isHeld).toBe(false);
+  }
+  expect(state.nowMs).toBe(16_000);
+  await one.poll();
+  expect(one.isHeld).toBe(false);
+});
+
+test("an outage of the API server does not move the Lease", async () => {
+  const { state, one, other } = createCandidates();
+  await one.poll();
+  await other.poll();
+  [state.isDown, state.nowMs] = [true, 60_000];
+  await expect(other.poll()).rejects.toThrow("connection refused");
+  expect(one.isHeld).toBe(false);
+  state.isDown = false;
+  await other.poll();
+  await one.poll();
+  expect([one.isHeld, other.isHeld]).toEqual([true, false]);
+});
+
+test("a restarted holder and the successor of a released Lease do not wait", async () => {
+  const { create, one, other } = createCandidates();
+  await one.poll();
+  await other.release();
+  await other.poll();
+  const restarted = create("one");
+  await restarted.poll();
+  expect([restarted.isHeld, other.isHeld]).toEqual([true, false]);
+  await restarted.release();
+  await other.poll();
+  expect([restarted.isHeld, other.isHeld]).toEqual([false, true]);
+});

@@ -1,0 +1,102 @@
+/**
+ * Elects the host that publishes a cluster's objects, with a Kubernetes Lease. The hosts never compare their
+ * clocks. A candidate takes the Lease when it has seen it unchanged for `DURATION_MS`, and the holder stops
+ * writing well before that if it cannot renew it.
+ */
+import { type ApiClient, hasStatus } from "./api-client.ts";
+
+interface LeaseObject {
+  readonly metadata: { readonly name: string; readonly resourceVersion?: string };
+  readonly spec?: { readonly holderIdentity?: string; readonly acquireTime?: string };
+}
+
+interface LeaseOptions {
+  readonly client: Pick<ApiClient, "call">;
+  /** `NAMESPACE/NAME` of the Lease. */
+  readonly key: string;
+  /** The node name, so that a restarted process resumes without waiting. */
+  readonly identity: string;
+  /** Returns a monotonic time in milliseconds. */
+  readonly nowMs: () => number;
+}
+
+/** Time between two calls of `Lease.poll`. */
+export const LEASE_POLL_MS = 2_000;
+
+export class Lease {
+  readonly #options: LeaseOptions;
+  readonly #collection: string;
+  readonly #name: string;
+  #heldUntilMs = -Infinity;
+  #observed: { readonly version: string | undefined; readonly sinceMs: number } | null = null;
+
+  constructor(options: LeaseOptions) {
+    const [namespace, name = ""] = options.key.split("/");
+    this.#options = options;
+    this.#collection = `/apis/coordination.k8s.io/v1/namespaces/${namespace}/leases`;
+    this.#name = name;
+  }
+
+  get isHeld(): boolean {
+    return this.#options.nowMs() < this.#heldUntilMs;
+  }
+
+  /** Renews the Lease, or acquires it if it is free. Rejects if the API server cannot be used. */
+  async poll(): Promise<void> {
+    const { identity, nowMs } = this.#options;
+    const startedMs = nowMs();
+    try {
+      const lease = await this.#read();
+      const { resourceVersion: version } = lease.metadata;
+      if (this.#observed === null || this.#observed.version !== version)
+        this.#observed = { version, sinceMs: nowMs() };
+      const holder = lease.spec?.holderIdentity || identity;
+      if (holder !== identity) this.#heldUntilMs = -Infinity;
+      if (holder !== identity && nowMs() - this.#observed.sinceMs < DURATION_MS) return;
+      await this.#write(lease, identity);
+      this.#heldUntilMs = startedMs + HOLD_MS;
+    } catch (error) {
+      // The holder could not renew during an outage either, and gets its full time afterwards.
+      this.#observed = null;
+      if (!hasStatus(error, 409)) throw error;
+    }
+  }
+
+  /** Lets another host take over immediately. */
+  async release(): Promise<void> {
+    this.#heldUntilMs = -Infinity;
+    const lease = await this.#read();
+    if (lease.spec?.holderIdentity === this.#options.identity) await this.#write(lease, "");
+  }
+
+  async #read(): Promise<LeaseObject> {
+    const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
+    try {
+      return await this.#options.client.call(`${this.#collection}/${this.#name}`, { signal });
+    } catch (error) {
+      if (hasStatus(error, 404)) return { metadata: { name: this.#name } };
+      throw error;
+    }
+  }
+
+  /** The version in the metadata makes the write fail with 409 if another host was faster. */
+  async #write({ metadata, spec }: LeaseObject, holderIdentity: string): Promise<void> {
+    const renewTime = new Date().toISOString().replace("Z", "000Z");
+    const acquireTime = spec?.holderIdentity === holderIdentity ? spec.acquireTime : renewTime;
+    const leaseDurationSeconds = DURATION_MS / 1_000;
+    const isNew = metadata.resourceVersion === undefined;
+    await this.#options.client.call(
+      isNew ? this.#collection : `${this.#collection}/${this.#name}`,
+      {
+        method: isNew ? "POST" : "PUT",
+        body: { metadata, spec: { holderIdentity, acquireTime, renewTime, leaseDurationSeconds } },
+        signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS),
+      },
+    );
+  }
+}
+
+/** These two are the defaults of Kubernetes' own controllers. */
+const DURATION_MS = 15_000;
+const HOLD_MS = 10_000;
+const REQUEST_TIMEOUT_MS = 4_000;

@@ -1,0 +1,119 @@
+/**
+ * Reads and writes the source's objects in the replica. It runs on the replica's thread.
+ *
+ * The objects pass from one host to the next with the Lease, so a host's own records cannot show
+ * which are the source's. Their IDs do: apps and machines start with `k8s:`, and hostnames belong
+ * to such an app.
+ */
+import { hash } from "node:crypto";
+import type { CertificateStore } from "../../../certificates/certificate-store.ts";
+import type { TlsCertificate } from "../../../sockets/types.ts";
+import type { ObjectBackend } from "../../objects/object-backend.ts";
+import type { Declaration, DeclaredKind } from "../source-update.ts";
+import { ID_PREFIX } from "./core/model.ts";
+import type {
+  AppDocument,
+  HostnameDocument,
+  MachineDocument,
+  StoredObject,
+} from "../../../../replica/store/write/objects.ts";
+
+interface ObjectStoreOptions {
+  readonly backend: Pick<ObjectBackend, "get" | "list" | "put" | "remove">;
+  readonly certificates: Pick<CertificateStore, "get" | "putCertificate">;
+  readonly node: string;
+  readonly region: string;
+}
+
+export interface ListedObject {
+  readonly id: string;
+  readonly fingerprint: string;
+  /** This host owns the object. */
+  readonly isOwn: boolean;
+  /** The app of a machine or hostname. */
+  readonly appId: string | undefined;
+}
+
+export type ObjectStore = ReturnType<typeof createObjectStore>;
+
+export function createObjectStore({ backend, certificates, node, region }: ObjectStoreOptions) {
+  /** Returns whether an object's owner is a host of this region, or one that no longer exists. */
+  const isOfRegion = async ({ nodeId }: StoredObject): Promise<boolean> =>
+    nodeId === node || ((await backend.get("nodes", nodeId))?.region ?? region) === region;
+  const conditionsFor = (stored: StoredObject | null) =>
+    stored === null || stored.nodeId === node ? {} : { takeOverFrom: stored.nodeId };
+  const assertManaged = (stored: StoredObject | null): void => {
+    if (stored === null || isManaged(stored)) return;
+    const { appId } = stored as HostnameDocument;
+    throw new Error(`the hostname belongs to the app ${appId}, which is not from Kubernetes`);
+  };
+  return {
+    /** Returns the source's objects among one page, and the `after` of the next page or null. */
+    async list(
+      kind: DeclaredKind,
+      after: string,
+    ): Promise<{ objects: ListedObject[]; next: string | null }> {
+      const start = kind === "hostnames" ? after : after || ID_PREFIX;
+      const page = await backend.list(kind, { after: start, limit: PAGE_SIZE });
+      const objects = page.filter(isManaged).map((stored) => ({
+        id: stored.id,
+        fingerprint: fingerprintOf(kind, stored),
+        isOwn: stored.nodeId === node,
+        appId: (stored as Partial<HostnameDocument>).appId,
+      }));
+      const hasMore =
+        page.length === PAGE_SIZE && (kind === "hostnames" || objects.length === PAGE_SIZE);
+      return { objects, next: hasMore ? (page.at(-1)?.id ?? null) : null };
+    },
+
+    /** Writes an object, and takes it over from the previous holder of the Lease. */
+    async put({ kind, document }: Pick<Declaration, "kind" | "document">): Promise<void> {
+      const stored = await backend.get(kind, document.id);
+      assertManaged(stored);
+      if (stored !== null && !(await isOfRegion(stored))) {
+        const fix = "give each Kubernetes cluster its own Patina cluster";
+        throw new Error(`node ${stored.nodeId} in another region has published it; ${fix}`);
+      }
+      await backend.put(kind, document, conditionsFor(stored));
+    },
+
+    async remove(kind: DeclaredKind, id: string): Promise<void> {
+      const stored = await backend.get(kind, id);
+      if (stored !== null && isManaged(stored) && (await isOfRegion(stored)))
+        await backend.remove(kind, id, conditionsFor(stored));
+    },
+
+    /**
+     * Stores a certificate, unless the stored one expires at or after `keepsUntilMs`. Certificates replicate
+     * to all regions, so two clusters with different ones would otherwise keep replacing each other's.
+     */
+    async putCertificate(
+      name: string,
+      certificate: TlsCertificate,
+      keepsUntilMs: number,
+    ): Promise<void> {
+      assertManaged(await backend.get("hostnames", name));
+      const { uploaded } = await certificates.get(name);
+      if (uploaded === null || uploaded.notAfterMs < keepsUntilMs)
+        await certificates.putCertificate(name, "uploaded", certificate);
+    },
+  };
+}
+
+/** Returns a hash of the fields that the source sets, which is equal for a declared and a stored object. */
+export function fingerprintOf(kind: DeclaredKind, document: Declaration["document"]): string {
+  const { name, settings } = document as AppDocument;
+  const { appId, region, state, services } = document as MachineDocument;
+  let fields: unknown[] = [appId, (document as HostnameDocument).service ?? null];
+  if (kind === "apps") fields = [name, settings];
+  if (kind === "machines")
+    fields = [appId, region, state, services.map((one) => [one.name, one.address, one.protocol])];
+  return hash("sha256", JSON.stringify(fields), "base64");
+}
+
+function isManaged(stored: StoredObject): boolean {
+  return ((stored as Partial<HostnameDocument>).appId ?? stored.id).startsWith(ID_PREFIX);
+}
+
+/** A page is short enough not to delay the writes that wait for it. */
+const PAGE_SIZE = 100;

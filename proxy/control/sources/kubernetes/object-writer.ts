@@ -1,0 +1,226 @@
+/**
+ * Makes the replica's objects equal to the translator's outputs, in an order that keeps every
+ * request routable.
+ *
+ * An audit compares all stored objects with the outputs. The first one runs before anything is
+ * written, so a restart writes only what has changed, and removes what was deleted in the meantime.
+ */
+import { X509Certificate } from "node:crypto";
+import { errorText } from "#base/errors.ts";
+import { APP_SETTINGS } from "../../../filters/settings.ts";
+import { declare } from "../declaration.ts";
+import { DECLARED_KINDS, type Declaration, type DeclaredKind } from "../source-update.ts";
+import { type Output, outputKey } from "./core/model.ts";
+import { fingerprintOf, type ObjectStore } from "./object-store.ts";
+import { certificateOf } from "./translator-settings.ts";
+
+interface ObjectWriterOptions {
+  readonly store: ObjectStore;
+  /** Receives the reason why an object could not be written, and null when that no longer applies. */
+  readonly onFailure: (key: string, message: string | null) => void;
+}
+
+/** Work of an earlier phase always comes first, even if it was added later. */
+const PHASES = [
+  "put service app",
+  "put machine",
+  "remove endpoint",
+  "put certificate",
+  "put host app",
+  // A new wildcard must not receive the requests for a new exact name, even briefly.
+  "put hostname",
+  "put wildcard",
+  "remove hostname",
+  "remove machine",
+  "remove app",
+  "take over",
+] as const;
+type Phase = (typeof PHASES)[number];
+
+type Subject = Pick<Output, "kind" | "id">;
+
+interface Wanted extends Output {
+  /** Computed on first use, because validating thousands of objects would delay urgent writes. */
+  declared?: Declaration & { readonly fingerprint: string };
+  /** The certificate is not a recent change, so it does not replace one that expires later. */
+  isEstablished?: boolean;
+}
+
+export class ObjectWriter {
+  readonly #options: ObjectWriterOptions;
+  readonly #wanted = new Map<string, Wanted>();
+  readonly #queues = new Map(PHASES.map((phase) => [phase, new Map<string, Subject>()]));
+  readonly #failed = new Map<
+    string,
+    { subject: Subject; phase: Phase; count: number; dueMs: number }
+  >();
+  /** The audit in progress, or null. */
+  #audit: AsyncGenerator<void> | null = null;
+  #auditDueMs = 0;
+  #hasAudited = false;
+
+  constructor(options: ObjectWriterOptions) {
+    this.#options = options;
+  }
+
+  get objectCount(): number {
+    return this.#wanted.size;
+  }
+
+  /** Every output has been written or has failed, so statuses can report it. */
+  get isSettled(): boolean {
+    return (
+      this.#hasAudited &&
+      [...this.#queues].every(([phase, queue]) => phase === "take over" || queue.size === 0)
+    );
+  }
+
+  update(changes: ReadonlyMap<string, Output | null>): void {
+    for (const [key, output] of changes) {
+      if (output === null) this.#wanted.delete(key);
+      else this.#wanted.set(key, { ...output, isEstablished: !this.#hasAudited });
+      if (this.#failed.delete(key)) this.#options.onFailure(key, null);
+      this.#enqueue(output ?? subjectOf(key));
+    }
+  }
+
+  /** Does a small amount of work, and returns false if there was none. Rejects if the audit cannot read. */
+  async step(nowMs: number): Promise<boolean> {
+    for (const { subject, phase, dueMs } of this.#failed.values())
+      if (dueMs <= nowMs) this.#queues.get(phase)?.set(outputKey(subject), subject);
+    const [phase, queue] = [...this.#queues].find(([, { size }]) => size > 0) ?? [];
+    if (phase !== undefined && queue !== undefined && this.#hasAudited) {
+      const batch = queue.entries().take(BATCH_SIZE).toArray();
+      for (const [key] of batch) queue.delete(key);
+      await Promise.all(batch.map(([, subject]) => this.#attempt(subject, phase, nowMs)));
+      return true;
+    }
+    if (this.#audit === null && nowMs < this.#auditDueMs) return false;
+    const audit = this.#audit ?? this.#runAudit();
+    this.#audit = null;
+    if ((await audit.next()).done !== true) this.#audit = audit;
+    else [this.#hasAudited, this.#auditDueMs] = [true, nowMs + AUDIT_PERIOD_MS];
+    return true;
+  }
+
+  /** Replaces the pending work for an object. A null `phase` leaves none. */
+  #enqueue({ kind, id }: Subject, phase = this.#phaseOf({ kind, id })): void {
+    const key = outputKey({ kind, id });
+    for (const queue of this.#queues.values()) queue.delete(key);
+    if (phase !== null) this.#queues.get(phase)?.set(key, { kind, id });
+  }
+
+  #phaseOf({ kind, id }: Subject): Phase | null {
+    const isWanted = this.#wanted.has(outputKey({ kind, id }));
+    if (kind === "machines") return isWanted ? "put machine" : "remove endpoint";
+    // Another cluster may serve the same certificate, so it is never removed.
+    if (kind === "certificates") return isWanted ? "put certificate" : null;
+    if (!isWanted) return kind === "apps" ? "remove app" : "remove hostname";
+    if (kind === "hostnames") return id.startsWith("*") ? "put wildcard" : "put hostname";
+    return id.startsWith("k8s:service:") ? "put service app" : "put host app";
+  }
+
+  /** Yields after each page. An object that changes in between is at worst written once more. */
+  async *#runAudit(): AsyncGenerator<void> {
+    for (const kind of DECLARED_KINDS) {
+      const unseen = new Set(
+        this.#wanted
+          .values()
+          .filter((one) => one.kind === kind)
+          .map(({ id }) => id),
+      );
+      for (let after: string | null = ""; after !== null; yield) {
+        const { objects, next } = await this.#options.store.list(kind, after);
+        for (const { id, fingerprint, isOwn, appId = "" } of objects) {
+          unseen.delete(id);
+          const key = outputKey({ kind, id });
+          const wanted = this.#wanted.get(key);
+          if (this.#failed.has(key)) continue;
+          // The rules that are still stored may lead to a machine whose app is no longer wanted.
+          const isUnused =
+            kind === "machines" && !this.#wanted.has(outputKey({ kind: "apps", id: appId }));
+          if (wanted === undefined && isUnused) this.#enqueue({ kind, id }, "remove machine");
+          else if (wanted === undefined || fingerprintIfValid(wanted) !== fingerprint)
+            this.#enqueue({ kind, id });
+          else this.#enqueue({ kind, id }, isOwn ? null : "take over");
+        }
+        after = next;
+      }
+      for (const id of unseen)
+        if (!this.#failed.has(outputKey({ kind, id }))) this.#enqueue({ kind, id });
+    }
+    for (const wanted of this.#wanted.values())
+      if (wanted.kind === "certificates") this.#enqueue(wanted);
+  }
+
+  async #attempt(subject: Subject, phase: Phase, nowMs: number): Promise<void> {
+    const key = outputKey(subject);
+    const wanted = this.#wanted.get(key);
+    try {
+      await (wanted
+        ? this.#put(wanted)
+        : this.#options.store.remove(subject.kind as DeclaredKind, subject.id));
+      if (this.#failed.delete(key)) this.#options.onFailure(key, null);
+    } catch (error) {
+      if (this.#wanted.get(key) !== wanted) return;
+      const count = (this.#failed.get(key)?.count ?? 0) + 1;
+      const dueMs = nowMs + Math.min(RETRY_MIN_MS * 2 ** count, RETRY_MAX_MS);
+      this.#failed.set(key, { subject, phase, count, dueMs });
+      this.#options.onFailure(
+        key,
+        `${key} was not ${wanted ? "published" : "removed"}: ${errorText(error)}`,
+      );
+    }
+  }
+
+  async #put(wanted: Wanted): Promise<void> {
+    const { store } = this.#options;
+    if (wanted.kind === "certificates") {
+      const certificate = certificateOf(wanted.body as Record<string, string>);
+      const expiresMs = new X509Certificate(certificate.chain).validToDate.getTime();
+      await store.putCertificate(
+        wanted.id,
+        certificate,
+        wanted.isEstablished ? expiresMs : Infinity,
+      );
+      wanted.isEstablished = true;
+      return;
+    }
+    const app = outputKey({ kind: "apps", id: String(wanted.body["app"]) });
+    if (wanted.kind === "hostnames" && this.#failed.has(app))
+      throw new Error("its app is not published");
+    await store.put(declarationOf(wanted));
+  }
+}
+
+/** Throws if the object is invalid. */
+function declarationOf(wanted: Wanted): NonNullable<Wanted["declared"]> {
+  if (wanted.declared !== undefined) return wanted.declared;
+  const result = declare({ ...wanted, kind: wanted.kind as DeclaredKind }, APP_SETTINGS);
+  if (!result.ok) throw new Error(result.error.join("; "));
+  const { declaration } = result.value;
+  return (wanted.declared = {
+    ...declaration,
+    fingerprint: fingerprintOf(declaration.kind, declaration.document),
+  });
+}
+
+function fingerprintIfValid(wanted: Wanted): string | null {
+  try {
+    return declarationOf(wanted).fingerprint;
+  } catch {
+    // The attempt to write the object reports the error.
+    return null;
+  }
+}
+
+function subjectOf(key: string): Subject {
+  const at = key.indexOf("/");
+  return { kind: key.slice(0, at) as Subject["kind"], id: key.slice(at + 1) };
+}
+
+/** Number of concurrent writes, small enough that the API's writes are not delayed. */
+const BATCH_SIZE = 16;
+const AUDIT_PERIOD_MS = 60_000;
+const RETRY_MIN_MS = 500;
+const RETRY_MAX_MS = 16_000;

@@ -1,0 +1,40 @@
+/** Publishes the routes of a Kubernetes cluster, if `[sources.kubernetes]` is configured. */
+import { splitHostPort } from "#base/net/host-port.ts";
+import { cloneSuffixOf } from "../../../../replica/database/copied-name.ts";
+import { CERTIFICATES_SERVICE } from "../../certificates/service.ts";
+import { OBJECTS_SERVICE } from "../../objects/service.ts";
+import { PROBLEMS_SERVICE } from "../../problems/service.ts";
+import type { ControlService } from "../../service.ts";
+
+export const KUBERNETES_SERVICE: ControlService = {
+  name: "kubernetes",
+  async start({ config, mode, cluster, replica, synced, log, metrics, find }) {
+    const { kubernetes, host_address: address } = config.sources;
+    const { node, region } = config.replica;
+    const [objects, board] = [find(OBJECTS_SERVICE), find(PROBLEMS_SERVICE)];
+    const certificates = find(CERTIFICATES_SERVICE)?.store;
+    if (cluster === "global" || !kubernetes || !objects || !board || !certificates) return null;
+    if (cloneSuffixOf(config.db.path, node) !== null) {
+      const problem = "nothing is published until this clone restarts with its own replica.node";
+      board.setSource("kubernetes", { problems: [problem], warnings: [] });
+      return null;
+    }
+    const { KubernetesSource } = await import("./kubernetes-source.ts");
+    const { createObjectStore } = await import("./object-store.ts");
+    const host = {
+      node,
+      region,
+      address: address ?? splitHostPort(replica.gossipAddress).host,
+      // A worker host does not know the edges' config.
+      servesHttps: mode !== "edge" || config.proxy.tls.addr !== undefined,
+      hasOtherRegions: config.global !== undefined,
+    };
+    const store = createObjectStore({
+      backend: objects.publisher.backend,
+      certificates,
+      node,
+      region,
+    });
+    return new KubernetesSource({ config: kubernetes, host, store, synced, board, log, metrics });
+  },
+};

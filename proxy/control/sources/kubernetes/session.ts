@@ -1,0 +1,163 @@
+/**
+ * Runs the source for as long as this host holds the Lease. It connects the watches to the
+ * translator, and the translator to the writers of objects and statuses. Nothing is written until
+ * every kind has been listed.
+ */
+import { setMaxListeners } from "node:events";
+import { errorText } from "#base/errors.ts";
+import type { ApiClient } from "./api-client.ts";
+import type { TranslatorSettings } from "./core/model.ts";
+import type { Kind } from "./core/resources.ts";
+import { Translator } from "./core/translator.ts";
+import { followKind, pause } from "./list-watch.ts";
+import type { ObjectStore } from "./object-store.ts";
+import { ObjectWriter } from "./object-writer.ts";
+import { STATUS_PERIOD_MS, StatusWriter } from "./status-writer.ts";
+
+interface SessionOptions {
+  readonly client: Pick<ApiClient, "call" | "stream">;
+  readonly store: ObjectStore;
+  readonly settings: TranslatorSettings;
+  readonly kinds: readonly Kind[];
+  /** Returns false once the Lease may have passed to another host. */
+  readonly mayWrite: () => boolean;
+}
+
+export class Session {
+  readonly #options: SessionOptions;
+  readonly #translator: Translator;
+  readonly #objects: ObjectWriter;
+  readonly #statuses: StatusWriter;
+  readonly #abort = new AbortController();
+  readonly #unlisted: Set<Kind>;
+  readonly #readProblems = new Map<Kind, string>();
+  readonly #running: Promise<unknown>;
+  #auditProblem: string | null = null;
+  /** True while the objects are known to agree with the statuses that wait to be written. */
+  #isSettled = false;
+  #wake = (): void => {};
+
+  constructor(options: SessionOptions) {
+    const translator = new Translator(options.settings);
+    this.#options = options;
+    this.#translator = translator;
+    this.#objects = new ObjectWriter({
+      store: options.store,
+      onFailure: (key, message) => translator.setFailure(key, message),
+    });
+    this.#statuses = new StatusWriter(options.client);
+    this.#unlisted = new Set(options.kinds);
+    setMaxListeners(0, this.#abort.signal);
+    const watches = options.kinds.map((kind) => this.#follow(kind));
+    this.#running = Promise.all([...watches, this.#writeObjects(), this.#writeStatuses()]);
+  }
+
+  get objectCount(): number {
+    return this.#objects.objectCount;
+  }
+
+  problems(): string[] {
+    const effect =
+      this.#unlisted.size > 0 ? "nothing is published or removed" : "their last state stays in use";
+    const unreadable = [...Map.groupBy(this.#readProblems, ([, problem]) => problem)].map(
+      ([problem, entries]) => {
+        const kinds = entries
+          .map(([kind]) => kind)
+          .sort()
+          .join(", ");
+        const hint = problem.startsWith("status 404") ? `; ${INSTALL_HINT}` : "";
+        return `cannot read the objects of kind ${kinds}, so ${effect}: ${problem}${hint}`;
+      },
+    );
+    const audit = this.#auditProblem === null ? [] : [this.#auditProblem];
+    return [
+      ...unreadable,
+      ...audit,
+      ...this.#translator.problems(),
+      ...this.#statuses.problems.values(),
+    ];
+  }
+
+  /** Resolves when the writes in progress have finished. Published objects stay. */
+  async stop(): Promise<void> {
+    this.#abort.abort();
+    this.#wake();
+    await this.#running;
+  }
+
+  #follow(kind: Kind): Promise<void> {
+    const translator = this.#translator;
+    return followKind({
+      client: this.#options.client,
+      kind,
+      signal: this.#abort.signal,
+      sink: {
+        replace: (objects) => {
+          translator.replace(kind, objects);
+          this.#unlisted.delete(kind);
+          this.#wake();
+        },
+        put: (object) => (translator.put(kind, object), this.#wake()),
+        delete: (object) => (translator.delete(kind, object), this.#wake()),
+        setProblem: (problem) =>
+          void (problem === null
+            ? this.#readProblems.delete(kind)
+            : this.#readProblems.set(kind, problem)),
+      },
+    });
+  }
+
+  async #writeObjects(): Promise<void> {
+    while (!this.#abort.signal.aborted) {
+      const { promise: woken, resolve } = Promise.withResolvers<void>();
+      this.#wake = resolve;
+      const isReady = this.#unlisted.size === 0 && this.#options.mayWrite();
+      if (isReady && (await this.#step())) continue;
+      const untilDueMs = isReady ? this.#translator.deadlineMs() - performance.now() : Infinity;
+      using _timer = setTimeout(resolve, Math.max(0, Math.min(untilDueMs, IDLE_MS)));
+      await woken;
+      // Events that have arrived together are translated together.
+      await new Promise((resume) => setImmediate(resume));
+    }
+  }
+
+  /**
+   * Translates the pending changes and writes some of the results. Returns false if there was
+   * nothing to do.
+   */
+  async #step(): Promise<boolean> {
+    const nowMs = performance.now();
+    const timestamp = new Date().toISOString().replace(/\.\d+/, "");
+    const { outputs, statuses } = this.#translator.flush({ nowMs, timestamp });
+    this.#objects.update(outputs);
+    this.#statuses.update(statuses);
+    this.#isSettled = this.#objects.isSettled;
+    try {
+      const hasWorked = await this.#objects.step(nowMs);
+      this.#auditProblem = null;
+      return hasWorked;
+    } catch (error) {
+      this.#auditProblem = `the published objects cannot be read: ${errorText(error)}`;
+      return false;
+    }
+  }
+
+  async #writeStatuses(): Promise<void> {
+    const { signal } = this.#abort;
+    let settledAtMs = Infinity;
+    while (!signal.aborted) {
+      const nowMs = performance.now();
+      if (this.#isSettled) settledAtMs = nowMs;
+      // Statuses follow the objects, but constant changes must not delay them forever.
+      const isDue = this.#isSettled || nowMs - settledAtMs > STATUS_DELAY_MAX_MS;
+      if (isDue && this.#options.mayWrite()) await this.#statuses.writeSome(nowMs, signal);
+      await pause(STATUS_PERIOD_MS, signal);
+    }
+  }
+}
+
+const INSTALL_HINT =
+  "install Gateway API 1.4 or later, or set sources.kubernetes.gateway_api = false";
+/** Maximum wait before the writer checks for retries and audits that are due. */
+const IDLE_MS = 500;
+const STATUS_DELAY_MAX_MS = 30_000;

@@ -1,0 +1,87 @@
+/**
+ * Builds the translator's settings from the config, with the validators that need Node or other
+ * directories.
+ */
+import { hash, X509Certificate } from "node:crypto";
+import { createSecureContext } from "node:tls";
+import { errorText } from "#base/errors.ts";
+import { failure, type Result, success } from "#base/machine.ts";
+import { NetworkSet } from "#base/net/network-set.ts";
+import { locateProblem } from "#base/settings/setting-shapes.ts";
+import { RULE_SETTINGS } from "../../../../routing/rules/rule-settings.ts";
+import type { KubernetesConfig } from "../../../config/kubernetes-section.ts";
+import type { TlsCertificate } from "../../../sockets/types.ts";
+import { namesOf } from "../../../tls/certificate-files.ts";
+import type { Rule, TranslatorSettings } from "./core/model.ts";
+import type { Secret } from "./core/resources.ts";
+
+/** The facts about the host that affect the translation. */
+export interface HostFacts {
+  readonly node: string;
+  readonly region: string;
+  readonly address: string;
+  readonly servesHttps: boolean;
+  readonly hasOtherRegions: boolean;
+}
+
+export function createTranslatorSettings(
+  config: KubernetesConfig,
+  host: HostFacts,
+): TranslatorSettings {
+  const external = new NetworkSet(config.external_networks);
+  const secrets = new WeakMap<Secret, ReturnType<typeof readSecret>>();
+  return {
+    controllerName: config.controller_name,
+    region: host.region,
+    domains: config.domains,
+    ports: { http: config.http_port, https: host.servesHttps ? config.https_port : null },
+    // The host's own address would change with the holder of the Lease, so it is only a last resort.
+    addresses: config.addresses ?? (config.service === undefined ? [host.address] : []),
+    service: config.service,
+    addressPool: config.address_pool,
+    usesTerminating: !host.hasOtherRegions,
+    isExternalAddress: (ip) => external.has(ip) && !LOCAL_NETWORKS.has(ip),
+    readRule,
+    readSecret: (secret) => secrets.getOrInsertComputed(secret, readSecret),
+    digest: (text) => hash("sha256", text).slice(0, 32),
+  };
+}
+
+/** Decodes the `data` of a TLS Secret. */
+export function certificateOf(data: Secret["data"] = {}): TlsCertificate {
+  const decode = (name: string): string => Buffer.from(data[name] ?? "", "base64").toString();
+  return { chain: decode("tls.crt"), key: decode("tls.key") };
+}
+
+function readRule(rule: Rule): Result<Rule, string> {
+  const written: unknown = JSON.parse(JSON.stringify([rule]));
+  const [read] = RULE_SETTINGS.routes.read(written) ?? [];
+  if (read !== undefined) return success(read as Rule);
+  const { path, allowed } = locateProblem(RULE_SETTINGS.routes, written);
+  return failure(`${path.slice(1).join(".") || "the rule"} is invalid; allowed: ${allowed}`);
+}
+
+/** The result is cached, so the period of validity is checked only when the certificate is stored. */
+function readSecret({ data }: Secret): Result<readonly string[], string> {
+  const certificate = certificateOf(data);
+  try {
+    const names = namesOf(new X509Certificate(certificate.chain));
+    if (certificate.key === "") return failure("tls.key is empty");
+    createSecureContext({ cert: certificate.chain, key: certificate.key });
+    return success(names.filter((name) => HOSTNAME.test(name)).slice(0, NAMES_MAX));
+  } catch (error) {
+    return failure(errorText(error));
+  }
+}
+
+const HOSTNAME = /^(?:\*\.)?[a-z0-9][a-z0-9.-]{0,252}$/;
+/** Public CAs allow at most 250 names, and each becomes a replicated row. */
+const NAMES_MAX = 250;
+/** Loopback and link-local addresses, which lead to the edge itself or to a cloud's metadata service. */
+const LOCAL_NETWORKS = new NetworkSet([
+  "127.0.0.0/8",
+  "::1",
+  "169.254.0.0/16",
+  "fe80::/10",
+  "fd00:ec2::/32",
+]);

@@ -16,6 +16,7 @@ import { bench as checkpoint } from "./checkpoint.ts";
 import { bench as churn } from "./churn.ts";
 import { compareReports } from "./compare.ts";
 import { bench as http3 } from "./http3.ts";
+import { bench as kubernetes } from "./kubernetes/kubernetes.ts";
 import { bench as memory } from "./edge-memory.ts";
 import {
   describeMachine,
@@ -53,6 +54,7 @@ const BENCHES: Readonly<Record<string, Bench>> = {
   checkpoint,
   churn,
   http3,
+  kubernetes,
   memory,
   neighbour,
   network,

@@ -45,6 +45,15 @@ test(
   },
 );
 
+test(
+  "with two clusters, no request fails while pods, edges and an API server stop",
+  OPTIONS,
+  async (context) => {
+    const { code, output } = await runScenario("regions-scenario.ts", context.signal);
+    expect(code, output).toBe(0);
+  },
+);
+
 function runScenario(file: string, signal: AbortSignal) {
   return runSandboxed([join(import.meta.dirname, file)], { signal });
 }

@@ -11,6 +11,7 @@ import { RecordRing } from "#base/shared-memory/record-ring.ts";
 import { ProcessLimits } from "../../proxy/exchange/core/process-limits.ts";
 import { UsageReader } from "../../proxy/usage/usage-reader.ts";
 import { LARGE_UPLOAD_BYTES } from "../../proxy/http3/large-uploads.ts";
+import { settingsRow } from "../../routing/rows-fixture.ts";
 import { needs } from "../peer-tests.ts";
 import { APP } from "../../proxy/usage/usage-counters.ts";
 import { HTTP3_CLIENTS } from "./clients.ts";
@@ -32,6 +33,17 @@ for (const name of HTTP3_CLIENTS) {
         headers: { cookie: "a=1", "x-forwarded-for": "127.0.0.1", "x-forwarded-proto": "https" },
       });
       expect(seenBy(response).headers).not.toHaveProperty("transfer-encoding");
+    });
+
+    test("a rule's listeners match the scheme, address and port of the HTTPS listener", async () => {
+      const { connect, edge } = await start();
+      const listeners = {
+        scheme: "https",
+        address: "127.0.0.1",
+        port: edge.portByListener.get("HTTPS"),
+      };
+      edge.apply([settingsRow({ routes: [{ listeners, respond: { status: 418 } }] })]);
+      expect((await (await connect(name)).fetch({ path: "/" })).status).toBe(418);
     });
 
     test("bodies of every size arrive intact in both directions, with and without a length", async () => {

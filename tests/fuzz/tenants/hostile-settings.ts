@@ -89,6 +89,13 @@ const nearMiss = (last: string): object =>
     (at) => (at === 15 ? last : "v"),
   );
 
+const HEADER_CHANGES = [
+  "request_headers",
+  "add_request_headers",
+  "response_headers",
+  "add_response_headers",
+];
+
 const ROUTES: readonly Shape[] = [
   ...["headers", "cookies", "query"].flatMap((part): Shape[] => [
     (size) =>
@@ -101,6 +108,18 @@ const ROUTES: readonly Shape[] = [
     times(size, (at) => ({
       hostnames: times(100, (one) => `*.h${at}-${one}.test`).with(0, "*.apps.test"),
       match: times(64, (one) => ({ path_prefix: `/a/${one}` })),
+    })),
+  (size) => times(size, (at) => ({ hostnames: times(100, (one) => `**.h${at}-${one}.apps.test`) })),
+  (size) =>
+    times(size, (at) => ({
+      listeners: times(16, (one) => ({ port: 1 + one, address: `10.0.${at >> 8}.${at & 255}` })),
+    })),
+  (size, words) =>
+    times(size, () => ({
+      ...Object.fromEntries(HEADER_CHANGES.map((name) => [name, headerRules(32, words)])),
+      replace_path: DEEP_PATH,
+      response_timeout_ms: 86_400_000,
+      to: [{}, { respond: { body: words.text(0) } }],
     })),
   (size, words) => times(size, (at) => ({ name: words.id(at), to: [{ service: words.id(at) }] })),
   (size, words) =>

@@ -72,11 +72,14 @@ function hostnameWrites(random: Prng, words: Vocabulary): HostileWrite[] {
     ...BANK_HOSTS.flatMap((host) => [host, `${host.toUpperCase()}.`]),
     "*.bank.apps.test",
     "*.apps.test",
+    "*",
+    ...["", "bank.", "eu.", "b.eu."].map((labels) => `**.${labels}apps.test`),
+    "*.b.eu.apps.test",
     "staging.test",
     `${words.id(0)}.apps.test`,
     `${"a.".repeat(121)}apps.test`,
   ];
-  return random.sample(names, 4).map((name): HostileWrite => {
+  return random.sample(names, 7).map((name): HostileWrite => {
     const app = random.pick(OWN_APPS) ?? "shop";
     const path = `hostnames/${name}`;
     if (random.next() < 0.2) return { app, method: "DELETE", path };

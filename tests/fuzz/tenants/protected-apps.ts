@@ -4,6 +4,7 @@
  * `bank` belongs to another customer. It has a password, an IP rule, a blocked path and a private service.
  * Its responses are cached, and describe the request that caused them, so a poisoned entry fails a probe.
  * `staging` belongs to the hostile customer, but the operator has locked it with a password.
+ * `lobby` has the operator's catch-all.
  */
 import type { IncomingMessage } from "node:http";
 import { connect } from "node:net";
@@ -15,7 +16,12 @@ import type { TestHost } from "../../cluster-fixture.ts";
 import { until } from "../../request-fixture.ts";
 import { asOperator, type Platform, REGIONS, serve } from "./platform.ts";
 
-export const BANK_HOSTS = ["bank.test", "bank.apps.test", "login.bank.apps.test"];
+export const BANK_HOSTS = [
+  "bank.test",
+  "bank.apps.test",
+  "login.bank.apps.test",
+  "a.b.eu.apps.test",
+];
 const PASSWORD_LINES = [`alice:${hashSync("correct horse", 4)}`];
 const STAGING = { name: "staging", settings: { basic_auth: PASSWORD_LINES } };
 const BANK = {
@@ -51,6 +57,7 @@ const PROBES: readonly Probe[] = [
     { host, path: "/account?shared", hasPassword: true, expected: "200 bank yes /account?shared" },
     { host, path: "/account?shared", expected: "401 AUTH_REQUIRED" },
   ]),
+  { host: "unknown.example", path: "/", expected: "404 lobby" },
   { host: "bank.test", path: "/public/a", expected: "200 bank yes /public/a" },
   { host: "bank.test", path: "/public/secret", hasPassword: true, expected: "403 no" },
   { host: "bank.test", path: "/public/a", from: "127.0.0.3", expected: "403 IP_DENIED" },
@@ -86,6 +93,9 @@ export class ProtectedApps {
       "hostnames/bank.test": { app: "bank" },
       "hostnames/bank.apps.test": { app: "bank" },
       "hostnames/*.bank.apps.test": { app: "bank" },
+      "hostnames/**.eu.apps.test": { app: "bank" },
+      "apps/lobby": { settings: { routes: [{ respond: { status: 404, body: "lobby" } }] } },
+      "hostnames/*": { app: "lobby" },
     };
     await apps.restoreStaging();
     for (const [path, body] of Object.entries(documents)) {

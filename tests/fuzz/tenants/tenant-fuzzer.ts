@@ -16,6 +16,7 @@ import type { SharedThread } from "../step-counter.ts";
 import { intrusion, ownRequests, REPLAY_HEADER } from "./awkward-requests.ts";
 import { valueOf } from "./hostile-settings.ts";
 import { hostileWrites, type HostileWrite } from "./hostile-writes.ts";
+import { attackingRules, ENTRY_HOST, PartnerApp } from "./partner-app.ts";
 import { ADMIN, asOperator, callApi, Platform, serve, settle } from "./platform.ts";
 import { ProtectedApps, SECRET_HEADER } from "./protected-apps.ts";
 import { SharedPortal } from "./shared-portal.ts";
@@ -32,6 +33,7 @@ export class TenantFuzzer {
   readonly #platform: Platform;
   readonly #protected: ProtectedApps;
   readonly #portal: SharedPortal;
+  readonly #partner: PartnerApp;
   readonly #ownAddress: string;
   readonly #tokens = new Map<string, string>();
   /** The objects that the last case has written, and the edge on which it did. */
@@ -44,11 +46,13 @@ export class TenantFuzzer {
     platform: Platform;
     apps: ProtectedApps;
     portal: SharedPortal;
+    partner: PartnerApp;
     ownAddress: string;
   }) {
     this.#platform = parts.platform;
     this.#protected = parts.apps;
     this.#portal = parts.portal;
+    this.#partner = parts.partner;
     this.#ownAddress = parts.ownAddress;
   }
 
@@ -57,10 +61,12 @@ export class TenantFuzzer {
     const apps = await ProtectedApps.publish(stack, platform);
     const ownAddress = await startHostileServer(stack);
     const portal = await SharedPortal.publish(stack, platform);
-    const fuzzer = new TenantFuzzer({ platform, apps, portal, ownAddress });
+    const partner = await PartnerApp.publish(stack, platform);
+    const fuzzer = new TenantFuzzer({ platform, apps, portal, partner, ownAddress });
     for (const edge of platform.edges) {
       for (const app of OWN_APPS) {
-        const grants = { hostnames: ["*.apps.test"], networks: ["127.0.0.1"] };
+        const hostnames = app === "blog" ? ["**.apps.test", "*"] : ["*.apps.test"];
+        const grants = { hostnames, networks: ["127.0.0.1"] };
         // The write quota follows the clock, and would make a case depend on the earlier ones.
         const body = { name: app, scope: "app", app, ...grants, writes_per_minute: null };
         const { text } = await asOperator(edge, { method: "POST", path: "tokens", body });
@@ -107,6 +113,7 @@ export class TenantFuzzer {
     this.tally["portal hit"] = this.#portal.hits;
     const problem =
       (await this.#protected.check()) ||
+      (await this.#checkPartner(edge, random)) ||
       this.#leaks.splice(0).join() ||
       ofPortal ||
       found ||
@@ -185,6 +192,32 @@ export class TenantFuzzer {
     // The probes have stored this response, so the tally shows that the bank's cache is in use.
     await this.#send([STORED_REQUEST]);
     return first || later;
+  }
+
+  /** Routes `shop` to the partner with each of the attacking rules that the API accepts. */
+  async #checkPartner(edge: TestHost, random: Prng): Promise<string> {
+    const rules = attackingRules(random);
+    const routes: object[] = [];
+    await asOperator(edge, {
+      method: "PUT",
+      path: `hostnames/${ENTRY_HOST}`,
+      body: { app: "shop" },
+    });
+    for (const rule of rules) {
+      const body = { settings: { routes: [...routes, rule] } };
+      const status = await this.#write(edge, {
+        app: "shop",
+        method: "PUT",
+        path: "apps/shop",
+        body,
+      });
+      if (status === 200) routes.push(rule);
+    }
+    await this.#propagate(edge);
+    const heads = rules.map((_, at) => `GET /${at} HTTP/1.1\r\nhost: ${ENTRY_HOST}\r\n\r\n`);
+    await this.#send(heads.flatMap((head) => this.#platform.edges.map(() => head)));
+    this.tally["partner request"] = this.#partner.requests;
+    return this.#partner.takeBreach();
   }
 
   /** Sends the requests concurrently, and divides them among the edges. */

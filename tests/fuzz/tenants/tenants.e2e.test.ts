@@ -24,7 +24,15 @@ test.each([
       }
     }
     // The cases must reach the customer's machines, and must include accepted and denied writes.
-    for (const key of ["API 200", "API 403", "proxy 200", "proxy 401", "cache hit", "portal hit"]) {
+    for (const key of [
+      "API 200",
+      "API 403",
+      "proxy 200",
+      "proxy 401",
+      "cache hit",
+      "portal hit",
+      "partner request",
+    ]) {
       expect(fuzzer.tally[key], key).toBeGreaterThan(0);
     }
   },

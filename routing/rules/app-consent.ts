@@ -36,10 +36,13 @@ export function mayCheck(source: string, target: string, settings: AppSettings):
 
 /**
  * Returns whether a setting such as `route_from` or `replay_from` names an app, all apps, or with
- * `PREFIX:*` the apps whose ID has that prefix before its first colon.
+ * `PREFIX:*` the apps whose ID starts with `PREFIX:`.
  */
 export function listsApp(setting: unknown, appId: string): boolean {
   if (!Array.isArray(setting)) return false;
   if (setting.includes(appId) || setting.includes("*")) return true;
-  return setting.includes(`${appId.slice(0, appId.indexOf(":") + 1)}*`);
+  return (setting as readonly unknown[]).some(
+    (entry) =>
+      typeof entry === "string" && entry.endsWith(":*") && appId.startsWith(entry.slice(0, -1)),
+  );
 }

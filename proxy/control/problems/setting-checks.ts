@@ -84,7 +84,8 @@ function missingConsent({ defaults, runsElsewhere }: EdgeFacts): SettingCheck {
       LEFT JOIN patina_apps AS auth ON auth.id = target ${joinLongRow("auth")}
       WHERE target <> rule.id ${runsElsewhere === undefined ? "" : "AND auth.id IS NOT NULL"} AND NOT EXISTS (
         SELECT 1 FROM json_each(coalesce(${listOf("auth_from")}, ${listOf("route_from")}, '[]')) AS listed
-        WHERE listed.atom IN (rule.id, '*'))`,
+        WHERE listed.atom IN (rule.id, '*')
+          OR (listed.atom GLOB '*:[*]' AND listed.atom = substr(rule.id, 1, length(listed.atom) - 1) || '*'))`,
     describe: ([app, target]) => ({
       message:
         `Requests for the app ${app} fail: its forward_auth names the app ${target}, which does not allow` +

@@ -141,21 +141,23 @@ test("the scan reports each destination that no machine has, unless its app runs
 
 test.each<[object | null, Record<string, unknown>, boolean]>([
   [null, {}, true],
-  [{ auth_from: ["blog"], route_from: ["shop"] }, {}, true],
-  [{ route_from: ["shop"] }, { auth_from: ["blog"] }, true],
-  [{ auth_from: ["shop"], ...LONG }, {}, false],
+  [{ auth_from: ["blog"], route_from: ["a:shop"] }, {}, true],
+  [{ route_from: ["a:shop"] }, { auth_from: ["blog"] }, true],
+  [{ auth_from: ["a:shop"], ...LONG }, {}, false],
+  [{ auth_from: ["a:*"] }, {}, false],
+  [{ auth_from: ["a*", "a:shop:*", "b:*"] }, {}, true],
   [{ route_from: ["*"] }, {}, false],
   [null, { auth_from: ["*"] }, false],
 ])(
   "the scan agrees with the edge on whether an auth app consents (case %#)",
   async (settings, defaults, isDenied) => {
     await using host = await PublishingFixture.start();
-    await host.api.json("PUT", "/v1/apps/shop", {
+    await host.api.json("PUT", "/v1/apps/a:shop", {
       settings: { forward_auth: { app: "sso", path: "/" } },
     });
     if (settings !== null) await host.api.json("PUT", "/v1/apps/sso", { settings });
-    expect(mayCheck("shop", "sso", { ...defaults, ...settings })).toBe(!isDenied);
-    const message = expect.stringContaining("add shop to the setting auth_from of sso");
+    expect(mayCheck("a:shop", "sso", { ...defaults, ...settings })).toBe(!isDenied);
+    const message = expect.stringContaining("add a:shop to the setting auth_from of sso");
     expect(await scan(host, { defaults })).toMatchObject(isDenied ? [{ message }] : []);
   },
 );

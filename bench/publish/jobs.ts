@@ -184,6 +184,13 @@ export const JOBS: readonly Job[] = [
     details: describeAllFigures,
     notes: null,
   },
+  {
+    id: "kubernetes",
+    args: "kubernetes --runs 3",
+    limitMinutes: 8,
+    details: describeAllFigures,
+    notes: /./,
+  },
   { id: "purge", args: "purge --runs 3", limitMinutes: 2, details: describeAllFigures },
   {
     id: "tcp-dns",

@@ -27,9 +27,10 @@ export const kubernetesSection = z.strictObject({
   controller_name: z
     .string()
     .regex(/^[a-z0-9.-]+\/[\w./-]+$/, "DOMAIN/PATH")
-    .default("patina.dev/controller")
+    .default("patina.internal/controller")
     .describe(
-      "The controller name in the GatewayClasses and IngressClasses that this host serves.",
+      "The controller name in the GatewayClasses and IngressClasses that this host serves. It must" +
+        " have a domain, so the default uses one that is reserved for private use.",
     ),
   gateway_api: z
     .boolean()

@@ -44,8 +44,8 @@ const flags = [
   "-organization=patina",
   "-project=patina",
   `-version=${version}`,
-  // The report requires these two, but the project has no public address.
-  "-url=https://patina.example",
+  // The report requires these two, but the project has no public address. An argument overrides them.
+  "-url=https://patina.invalid",
   "-contact=SECURITY.md",
   "-test.v",
   "-gateway-class=patina",

@@ -30,6 +30,14 @@ export function route(
   return { apiVersion, kind: "HTTPRoute", metadata: { name }, spec };
 }
 
+export function ingress(name: string, target: { host: string; service: string }): object {
+  const backend = { service: { name: target.service, port: { number: 80 } } };
+  const rules = [
+    { host: target.host, http: { paths: [{ path: "/", pathType: "Prefix", backend }] } },
+  ];
+  return { metadata: { name }, spec: { ingressClassName: "patina", rules } };
+}
+
 export function service(name: string, selector?: object): object {
   return { metadata: { name }, spec: { selector, ports: [{ port: 80, targetPort: 3000 }] } };
 }

@@ -34,8 +34,10 @@ interface CompletePod extends Pod {
   };
 }
 
+const POLL_MS = 50;
+
 export class PodRunner {
-  /** Time for which a deleted pod keeps serving, as it would with a `preStop` hook. */
+  /** Time for which a deleted pod keeps serving, as with a `preStop` hook. It can change meanwhile. */
   stopDelayMs = 0;
   readonly #cluster: Cluster;
   readonly #started = new Map<string, Promise<Namespace>>();
@@ -68,7 +70,8 @@ export class PodRunner {
     const namespace = await started;
     if (metadata.deletionTimestamp === undefined || this.#stopping.has(path)) return;
     this.#stopping.add(path);
-    await sleep(this.stopDelayMs);
+    const deletedMs = performance.now();
+    while (performance.now() < deletedMs + this.stopDelayMs) await sleep(POLL_MS);
     await namespace.signal("SIGKILL");
     await this.#cluster.api
       .call(`${path}?gracePeriodSeconds=0`, { method: "DELETE" })

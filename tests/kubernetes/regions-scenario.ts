@@ -7,7 +7,9 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { isDeepStrictEqual } from "node:util";
 import { errorText } from "#base/errors.ts";
+import type { Pod } from "../../proxy/control/sources/kubernetes/core/resources.ts";
 import { run } from "../network/lab/namespace.ts";
 import { SANDBOX_DIRECTORY } from "../network/lab/sandbox.ts";
 import { until } from "../request-fixture.ts";
@@ -18,6 +20,7 @@ import {
   DEPLOYMENTS,
   gateway,
   GATEWAYS,
+  ingress,
   podTemplate,
   route,
   ROUTES,
@@ -96,18 +99,58 @@ await step(
 // A failed request is an unhandled rejection, which ends the scenario.
 const clients = [sendRequests(), sendRequests()];
 
+await step(
+  "an Ingress is served and gets the Service's address, and a rival is rejected",
+  async () => {
+    const address = { ip: "192.0.2.1" };
+    await ams.patch("/api/v1/namespaces/patina/services/patina/status", {
+      status: { loadBalancer: { ingress: [address] } },
+    });
+    await ams.create("/api/v1/namespaces", { metadata: { name: "rival" } });
+    const rejected = {
+      ...address,
+      ports: [{ port: 80, protocol: "TCP", error: "HostnameConflict" }],
+    };
+    for (const [namespace, expected] of [
+      ["default", address],
+      ["rival", rejected],
+    ] as const) {
+      const path = `/apis/networking.k8s.io/v1/namespaces/${namespace}/ingresses`;
+      await ams.create(path, ingress("old", { host: "old.example", service: "shop" }));
+      await until(`the Ingress in ${namespace} has its status`, async () => {
+        const object = await ams.api.call<{ status: object }>(`${path}/old`);
+        return isDeepStrictEqual(object.status, { loadBalancer: { ingress: [expected] } });
+      });
+      await servedBy(second, "ams", "old.example");
+    }
+    await ams.api.call("/apis/networking.k8s.io/v1/namespaces/rival/ingresses/old", {
+      method: "DELETE",
+    });
+  },
+);
+
 await step("a rolling update replaces all pods", async () => {
   pods.stopDelayMs = 5_000;
   await ams.patch(`${DEPLOYMENTS}/shop`, { spec: { template: podTemplate("shop", "ams-2") } });
-  await until("the old pods are deleted", async () => {
-    const { items } = await ams.api.call<{ items: object[] }>("/api/v1/namespaces/default/pods");
-    return items.length === 2 && items.every((pod) => JSON.stringify(pod).includes("ams-2"));
-  });
+  await until("the old pods are deleted", () => hasPods(2, "ams-2"));
   await servedBy(second, "ams-2");
 });
 
+await step(
+  "the last pod in ams terminates, and requests go to fra while it still runs",
+  async () => {
+    pods.stopDelayMs = Infinity;
+    await ams.patch(`${DEPLOYMENTS}/shop`, { spec: { replicas: 0 } });
+    await servedBy(second, "fra");
+    pods.stopDelayMs = 0;
+    await ams.patch(`${DEPLOYMENTS}/shop`, { spec: { replicas: 2 } });
+    await until("the terminating pods are deleted", () => hasPods(2, "ams-2"));
+    await servedBy(second, "ams-2");
+  },
+);
+
 await step("every pod in ams stops, and requests go to fra", async () => {
-  [pods.stopDelayMs, mayFail] = [0, true];
+  mayFail = true;
   await ams.patch(`${DEPLOYMENTS}/shop`, { spec: { replicas: 0 } });
   await until("the endpoints have changed", async () => {
     const slices = await ams.api.call(`${SLICES}?labelSelector=kubernetes.io/service-name=shop`);
@@ -245,16 +288,26 @@ async function sendRequests(): Promise<never> {
     const failure = await second
       .request(HOST)
       .then(({ status, text }) => (status === 200 ? null : `status ${status}: ${text}`), errorText);
-    if (!isExcused) assert.equal(failure, null, "a request has failed");
+    if (!isExcused && !mayFail) assert.equal(failure, null, "a request has failed");
     responseCount += 1;
     await sleep(20);
   }
 }
 
-async function servedBy(edge: Edge, label: string): Promise<void> {
+async function servedBy(edge: Edge, label: string, host = HOST): Promise<void> {
   await until(`${edge.name} sends requests to ${label}`, async () =>
-    (await edge.request(HOST)).text.includes(`"service": "${label}"`),
+    (await edge.request(host)).text.includes(`"service": "${label}"`),
   );
+}
+
+/** Returns whether `ams` has only this many pods, all running with this label. */
+async function hasPods(count: number, label: string): Promise<boolean> {
+  const { items } = await ams.api.call<{ items: Pod[] }>("/api/v1/namespaces/default/pods");
+  const isCurrent = (pod: Pod): boolean =>
+    pod.status?.phase === "Running" &&
+    !pod.metadata.deletionTimestamp &&
+    JSON.stringify(pod).includes(label);
+  return items.length === count && items.every(isCurrent);
 }
 
 /** Checks that a new route takes effect and gets its status. */

@@ -7,7 +7,7 @@ image:
   tag: ""
   pullSecrets: []
 
-# Required. Each Kubernetes cluster is one Patina region.
+# Required. Each Kubernetes cluster needs its own Patina region.
 region: ""
 # The node that creates the Patina cluster. Set it only for the first installation in the first region, and
 # clear it afterwards. Otherwise, that node would create a second cluster after losing its disk.
@@ -17,7 +17,7 @@ joinTokenSecret: patina-join
 
 # The nodes that run an edge. They must keep their IP addresses and their disks.
 nodeSelector:
-  patina.dev/edge: "true"
+  patina-edge: "true"
 tolerations: []
 # The directory on each node that holds the edge's config, keys and database.
 dataDirectory: /var/lib/patina
@@ -37,6 +37,9 @@ service:
 
 # The name of the GatewayClass and the IngressClass.
 className: patina
+# The controller name in both classes. Kubernetes does not let it change later. A second installation in
+# the same cluster needs its own class name, controller name, nodes and region.
+controllerName: patina.internal/controller
 # Set it to false if the Gateway API's definitions are not installed.
 gatewayApi: true
 

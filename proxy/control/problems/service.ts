@@ -1,4 +1,5 @@
 /** Collects the problems of this host's sources, of the other hosts' sources, and of app settings. */
+import type { PatinaConfig } from "../../config/config.ts";
 import type { GlobalClaims } from "../../table-builder/edge-query.ts";
 import { GRANTS_SERVICE } from "../grants/service.ts";
 import { readEdges } from "../objects/drain/machine-drains.ts";
@@ -15,20 +16,12 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
   start({ config, mode, cluster, replica, queryEdge, log, find }) {
     const objects = find(OBJECTS_SERVICE);
     if (cluster === "global" || objects === null) return null;
-    const { node, region } = config.replica;
+    const { node } = config.replica;
     const isEdge = mode === "edge";
-    const runsElsewhere = async (app: string): Promise<boolean> => {
-      const bus = new ThreadBus(config);
-      const rows = bus.caller(
-        QUERY_GLOBAL,
-        GLOBAL_TIMEOUT_MS,
-      )({ sql: RUNS_ELSEWHERE, params: [app, region] });
-      return (await rows.finally(() => bus.close())).length > 0;
-    };
     const edge = {
       hasAcme: config.acme !== undefined,
       defaults: config.proxy.app_defaults,
-      runsElsewhere: config.global && runsElsewhere,
+      runsElsewhere: config.global && ((app: string) => runsElsewhere(config, app)),
     };
     const settings = new SettingScan({
       node,
@@ -58,6 +51,14 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
     return board;
   },
 };
+
+/** Returns whether another region has machines of an app. The host must have a global replica. */
+export async function runsElsewhere(config: PatinaConfig, app: string): Promise<boolean> {
+  const bus = new ThreadBus(config);
+  const query = bus.caller(QUERY_GLOBAL, GLOBAL_TIMEOUT_MS);
+  const rows = query({ sql: RUNS_ELSEWHERE, params: [app, config.replica.region] });
+  return (await rows.finally(() => bus.close())).length > 0;
+}
 
 const RUNS_ELSEWHERE = "SELECT 1 FROM patina_region_apps WHERE app_id = ? AND region <> ? LIMIT 1";
 const GLOBAL_TIMEOUT_MS = 2_000;

@@ -3,7 +3,7 @@ kind: IngressClass
 metadata:
   name: {{ .Values.className }}
 spec:
-  controller: patina.dev/controller
+  controller: {{ .Values.controllerName | quote }}
 {{- if .Values.gatewayApi }}
 ---
 apiVersion: gateway.networking.k8s.io/v1
@@ -11,5 +11,5 @@ kind: GatewayClass
 metadata:
   name: {{ .Values.className }}
 spec:
-  controllerName: patina.dev/controller
+  controllerName: {{ .Values.controllerName | quote }}
 {{- end }}

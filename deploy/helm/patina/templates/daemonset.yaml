@@ -10,6 +10,7 @@
   "PATINA__REPLICA__BRAKE__ROWS_PER_SECOND_MAX" 2000
   "PATINA__SOURCES__KUBERNETES__LEASE" $key
   "PATINA__SOURCES__KUBERNETES__SERVICE" $key
+  "PATINA__SOURCES__KUBERNETES__CONTROLLER_NAME" .Values.controllerName
   "PATINA__SOURCES__KUBERNETES__GATEWAY_API" .Values.gatewayApi
 }}
 {{- range $name, $list := dict "DOMAINS" .Values.domains "ADDRESSES" .Values.addresses "ADDRESS_POOL" .Values.addressPool "EXTERNAL_NETWORKS" .Values.externalNetworks }}
@@ -66,7 +67,7 @@ spec:
               # Patina's node names have at most 63 characters.
               [ ${#name} -le 63 ] || name=$(printf %.50s-%.12s "$name" "$(echo "$name" | sha256sum)")
               if [ -e patina.toml ]; then
-                exit 0
+                echo "This node has already joined."
               elif [ "$NODE_NAME" = "$FIRST_NODE" ]; then
                 # The output contains a join token, which does not belong in the pod's log.
                 patina init --cluster-per-region --region "$REGION" --name "$name" --addr "$NODE_IP" >/dev/null
@@ -74,6 +75,12 @@ spec:
                 echo "$JOIN_TOKEN" | patina join - --name "$name" --addr "$NODE_IP"
               else
                 echo "This node needs a join token in the Secret {{ .Values.joinTokenSecret }}." >&2
+                exit 1
+              fi
+              # The token decides the region. Two clusters in one region would remove each other's routes.
+              if ! grep -qxF "region = \"$REGION\"" patina.toml; then
+                echo "This node has joined a region other than $REGION. Correct the value region, or empty" \
+                  {{ .Values.dataDirectory | quote }} "on the node and use a join token for $REGION." >&2
                 exit 1
               fi
           env:

@@ -32,6 +32,7 @@ const store: ObjectStore = {
   put: remote("put"),
   remove: remote("remove"),
   putCertificate: remote("putCertificate"),
+  runsElsewhere: remote("runsElsewhere"),
 };
 const inPod = (file: string) =>
   config.url === undefined ? `${ACCOUNT_DIRECTORY}/${file}` : undefined;

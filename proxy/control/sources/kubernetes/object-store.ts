@@ -21,6 +21,8 @@ import type {
 interface ObjectStoreOptions {
   readonly backend: Pick<ObjectBackend, "get" | "list" | "put" | "remove">;
   readonly certificates: Pick<CertificateStore, "get" | "putCertificate">;
+  /** Returns whether another region has machines of an app. */
+  readonly runsElsewhere: (appId: string) => Promise<boolean>;
   readonly node: string;
   readonly region: string;
 }
@@ -28,15 +30,18 @@ interface ObjectStoreOptions {
 export interface ListedObject {
   readonly id: string;
   readonly fingerprint: string;
-  /** This host owns the object. */
-  readonly isOwn: boolean;
+  /** The node that owns the object, or null if this host does. */
+  readonly otherOwner: string | null;
+  /** The name of an app. */
+  readonly name: string | undefined;
   /** The app of a machine or hostname. */
   readonly appId: string | undefined;
 }
 
 export type ObjectStore = ReturnType<typeof createObjectStore>;
 
-export function createObjectStore({ backend, certificates, node, region }: ObjectStoreOptions) {
+export function createObjectStore(options: ObjectStoreOptions) {
+  const { backend, certificates, runsElsewhere, node, region } = options;
   /** Returns whether an object's owner is a host of this region, or one that no longer exists. */
   const isOfRegion = async ({ nodeId }: StoredObject): Promise<boolean> =>
     nodeId === node || ((await backend.get("nodes", nodeId))?.region ?? region) === region;
@@ -48,6 +53,8 @@ export function createObjectStore({ backend, certificates, node, region }: Objec
     throw new Error(`the hostname belongs to the app ${appId}, which is not from Kubernetes`);
   };
   return {
+    runsElsewhere,
+
     /** Returns the source's objects among one page, and the `after` of the next page or null. */
     async list(
       kind: DeclaredKind,
@@ -58,7 +65,8 @@ export function createObjectStore({ backend, certificates, node, region }: Objec
       const objects = page.filter(isManaged).map((stored) => ({
         id: stored.id,
         fingerprint: fingerprintOf(kind, stored),
-        isOwn: stored.nodeId === node,
+        otherOwner: stored.nodeId === node ? null : stored.nodeId,
+        name: (stored as Partial<AppDocument>).name,
         appId: (stored as Partial<HostnameDocument>).appId,
       }));
       const hasMore =

@@ -10,12 +10,12 @@ import { errorText } from "#base/errors.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { declare } from "../declaration.ts";
 import { DECLARED_KINDS, type Declaration, type DeclaredKind } from "../source-update.ts";
-import { type Output, outputKey } from "./core/model.ts";
+import { ID_PREFIX, type Output, outputKey } from "./core/model.ts";
 import { fingerprintOf, type ObjectStore } from "./object-store.ts";
 import { certificateOf } from "./translator-settings.ts";
 
 interface ObjectWriterOptions {
-  readonly store: ObjectStore;
+  readonly store: Omit<ObjectStore, "runsElsewhere">;
   /** Receives the reason why an object could not be written, and null when that no longer applies. */
   readonly onFailure: (key: string, message: string | null) => void;
 }
@@ -122,6 +122,7 @@ export class ObjectWriter {
 
   /** Yields after each page. An object that changes in between is at worst written once more. */
   async *#runAudit(): AsyncGenerator<void> {
+    let rival: string | null = null;
     for (const kind of DECLARED_KINDS) {
       const unseen = new Set(
         this.#wanted
@@ -131,18 +132,20 @@ export class ObjectWriter {
       );
       for (let after: string | null = ""; after !== null; yield) {
         const { objects, next } = await this.#options.store.list(kind, after);
-        for (const { id, fingerprint, isOwn, appId = "" } of objects) {
+        for (const { id, fingerprint, otherOwner, appId = "" } of objects) {
           unseen.delete(id);
           const key = outputKey({ kind, id });
           const wanted = this.#wanted.get(key);
           if (this.#failed.has(key)) continue;
+          // The previous holder's objects were taken over or removed after the first audit.
+          if (this.#hasAudited) rival ??= otherOwner;
           // The rules that are still stored may lead to a machine whose app is no longer wanted.
           const isUnused =
             kind === "machines" && !this.#wanted.has(outputKey({ kind: "apps", id: appId }));
           if (wanted === undefined && isUnused) this.#enqueue({ kind, id }, "remove machine");
           else if (wanted === undefined || fingerprintIfValid(wanted) !== fingerprint)
             this.#enqueue({ kind, id });
-          else this.#enqueue({ kind, id }, isOwn ? null : "take over");
+          else this.#enqueue({ kind, id }, otherOwner === null ? null : "take over");
         }
         after = next;
       }
@@ -151,6 +154,12 @@ export class ObjectWriter {
     }
     for (const wanted of this.#wanted.values())
       if (wanted.kind === "certificates") this.#enqueue(wanted);
+    this.#options.onFailure(
+      "rival",
+      rival &&
+        `node ${rival} also publishes objects whose IDs start with ${ID_PREFIX}, and this host replaces or` +
+          " removes them; if that node is in another Kubernetes cluster, give that cluster its own region",
+    );
   }
 
   async #attempt(subject: Subject, phase: Phase, nowMs: number): Promise<void> {

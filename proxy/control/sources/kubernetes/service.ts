@@ -3,7 +3,7 @@ import { splitHostPort } from "#base/net/host-port.ts";
 import { cloneSuffixOf } from "../../../../replica/database/copied-name.ts";
 import { CERTIFICATES_SERVICE } from "../../certificates/service.ts";
 import { OBJECTS_SERVICE } from "../../objects/service.ts";
-import { PROBLEMS_SERVICE } from "../../problems/service.ts";
+import { PROBLEMS_SERVICE, runsElsewhere } from "../../problems/service.ts";
 import type { ControlService } from "../../service.ts";
 
 export const KUBERNETES_SERVICE: ControlService = {
@@ -27,11 +27,12 @@ export const KUBERNETES_SERVICE: ControlService = {
       address: address ?? splitHostPort(replica.gossipAddress).host,
       // A worker host does not know the edges' config.
       servesHttps: mode !== "edge" || config.proxy.tls.addr !== undefined,
-      hasOtherRegions: config.global !== undefined,
     };
     const store = createObjectStore({
       backend: objects.publisher.backend,
       certificates,
+      runsElsewhere: async (app) =>
+        config.global !== undefined && (await runsElsewhere(config, app)),
       node,
       region,
     });

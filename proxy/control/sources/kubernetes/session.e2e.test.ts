@@ -13,6 +13,7 @@ let server: ApiServerFixture;
 let replica: ApiFixture;
 let cluster: TranslatorFixture;
 let forbidden: Kind | null;
+let isRunElsewhere: boolean;
 /** The writes to the replica, and the statuses that the API server has received. */
 let writes: string[];
 
@@ -23,7 +24,7 @@ beforeEach(async () => {
     .services("a/web")
     .endpoints("a/web", ["10.0.0.1"]);
   cluster.route("a/shop", ["shop.test"], [ruleTo("web")]);
-  [forbidden, writes] = [null, []];
+  [forbidden, writes, isRunElsewhere] = [null, [], false];
   server.handle = ({ url, body, reply }) => {
     if (body !== undefined)
       return (writes.push(`status ${url.pathname} ${JSON.stringify(body)}`), reply({}));
@@ -54,6 +55,7 @@ function startSession(): Session {
       remove: (kind, ...rest) => (writes.push(`remove ${kind}`), backend.remove(kind, ...rest)),
     },
     certificates: { get: unused, putCertificate: unused },
+    runsElsewhere: () => Promise.resolve(isRunElsewhere),
     node: "here",
     region: "ams",
   });
@@ -94,6 +96,24 @@ test("a restart writes nothing, apart from what has changed in the meantime", as
     "remove apps",
     "remove apps",
   ]);
+});
+
+test("a Service's last terminating endpoint is removed only if another region runs the Service", async () => {
+  await runSession();
+  cluster.endpoints("a/web", ["10.0.0.1!"]);
+  expect(await runSession()).toEqual([]);
+  isRunElsewhere = true;
+  expect(await runSession()).toEqual(["remove machines"]);
+});
+
+test("after a restart, the published apps show which namespace's Ingress holds a host", async () => {
+  cluster.services("b/web").ingress("b/old", "b.test").ingress("a/new", "a.test");
+  await runSession();
+  cluster.ingress("b/old", "a.test");
+  await runSession();
+  expect(await replica.backend.get("apps", "k8s:host:a.test")).toMatchObject({
+    name: expect.stringMatching(/Ingress in a\)$/),
+  });
 });
 
 test("while one kind cannot be listed after a restart, nothing is written or removed, and the cause is reported", async () => {

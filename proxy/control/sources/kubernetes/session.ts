@@ -8,7 +8,7 @@ import { errorText } from "#base/errors.ts";
 import type { ApiClient } from "./api-client.ts";
 import type { TranslatorSettings } from "./core/model.ts";
 import type { Kind } from "./core/resources.ts";
-import { Translator } from "./core/translator.ts";
+import { type Changes, Translator } from "./core/translator.ts";
 import { followKind, pause } from "./list-watch.ts";
 import type { ObjectStore } from "./object-store.ts";
 import { ObjectWriter } from "./object-writer.ts";
@@ -33,6 +33,9 @@ export class Session {
   readonly #readProblems = new Map<Kind, string>();
   readonly #running: Promise<unknown>;
   #auditProblem: string | null = null;
+  /** The most recent failure of `#tryFailover`, which is repeated for as long as it matters. */
+  #regionProblem = { text: "", untilMs: 0 };
+  #isRestored = false;
   /** True while the objects are known to agree with the statuses that wait to be written. */
   #isSettled = false;
   #wake = (): void => {};
@@ -69,10 +72,10 @@ export class Session {
         return `cannot read the objects of kind ${kinds}, so ${effect}: ${problem}${hint}`;
       },
     );
-    const audit = this.#auditProblem === null ? [] : [this.#auditProblem];
     return [
       ...unreadable,
-      ...audit,
+      ...(this.#auditProblem === null ? [] : [this.#auditProblem]),
+      ...(performance.now() < this.#regionProblem.untilMs ? [this.#regionProblem.text] : []),
       ...this.#translator.problems(),
       ...this.#statuses.problems.values(),
     ];
@@ -126,19 +129,47 @@ export class Session {
    * nothing to do.
    */
   async #step(): Promise<boolean> {
-    const nowMs = performance.now();
-    const timestamp = new Date().toISOString().replace(/\.\d+/, "");
-    const { outputs, statuses } = this.#translator.flush({ nowMs, timestamp });
-    this.#objects.update(outputs);
-    this.#statuses.update(statuses);
-    this.#isSettled = this.#objects.isSettled;
     try {
+      if (!this.#isRestored) await this.#restore();
+      const nowMs = performance.now();
+      const timestamp = new Date().toISOString().replace(/\.\d+/, "");
+      const { outputs, statuses, terminating } = this.#translator.flush({ nowMs, timestamp });
+      this.#objects.update(outputs);
+      this.#statuses.update(statuses);
+      for (const backend of terminating) void this.#tryFailover(backend);
+      this.#isSettled = this.#objects.isSettled;
       const hasWorked = await this.#objects.step(nowMs);
       this.#auditProblem = null;
       return hasWorked;
     } catch (error) {
       this.#auditProblem = `the published objects cannot be read: ${errorText(error)}`;
       return false;
+    }
+  }
+
+  async #restore(): Promise<void> {
+    const names = new Map<string, string>();
+    for (let after: string | null = ""; after !== null;) {
+      const { objects, next } = await this.#options.store.list("apps", after);
+      for (const { id, name = "" } of objects) names.set(id, name);
+      after = next;
+    }
+    this.#translator.restore(names);
+    this.#isRestored = true;
+  }
+
+  /**
+   * Terminating pods are better than an error, so they keep receiving requests unless another region
+   * can. Writes do not wait for this query, because the global replica may be slow. Never rejects.
+   */
+  async #tryFailover({ key, appId }: Changes["terminating"][number]): Promise<void> {
+    try {
+      if (await this.#options.store.runsElsewhere(appId)) this.#translator.failOver(key);
+      this.#wake();
+    } catch (error) {
+      const effect = "so its terminating pods keep receiving requests";
+      const text = `the regions that run ${appId} cannot be read, ${effect}: ${errorText(error)}`;
+      this.#regionProblem = { text, untilMs: performance.now() + REGION_PROBLEM_MS };
     }
   }
 
@@ -160,4 +191,5 @@ const INSTALL_HINT =
   "install Gateway API 1.4 or later, or set sources.kubernetes.gateway_api = false";
 /** Maximum wait before the writer checks for retries and audits that are due. */
 const IDLE_MS = 500;
+const REGION_PROBLEM_MS = 5_000;
 const STATUS_DELAY_MAX_MS = 30_000;

@@ -21,21 +21,12 @@ import {
 import { type Changes, Translator } from "./core/translator.ts";
 import { createTranslatorSettings } from "./translator-settings.ts";
 
-export const CONTROLLER = "patina.dev/controller";
+export const CONTROLLER = "patina.internal/controller";
 
 type Stored = KubeObject & { readonly status?: object };
 
-export function settingsOf(
-  config: object = {},
-  { hasOtherRegions = false } = {},
-): TranslatorSettings {
-  const host = {
-    node: "edge",
-    region: "ams",
-    address: "192.0.2.1",
-    servesHttps: true,
-    hasOtherRegions,
-  };
+export function settingsOf(config: object = {}): TranslatorSettings {
+  const host = { node: "edge", region: "ams", address: "192.0.2.1", servesHttps: true };
   const settings = createTranslatorSettings(kubernetesSection.parse(config), host);
   // A Secret lists its certificate's names in plain text.
   return { ...settings, readSecret: ({ data }) => success(data?.["names"]?.split(" ") ?? []) };
@@ -172,6 +163,8 @@ export class TranslatorFixture {
   /** Starts again from the cluster's objects, as a new process does. */
   restart(): this {
     this.translator = new Translator(this.#settings);
+    const apps = this.outputs.values().filter(({ kind }) => kind === "apps");
+    this.translator.restore(new Map(apps.map(({ id, body }) => [id, String(body["name"])])));
     this.outputs.clear();
     for (const [id, object] of this.objects) this.translator.put(splitId(id)[0], object);
     return this;

@@ -21,7 +21,6 @@ export interface HostFacts {
   readonly region: string;
   readonly address: string;
   readonly servesHttps: boolean;
-  readonly hasOtherRegions: boolean;
 }
 
 export function createTranslatorSettings(
@@ -39,7 +38,6 @@ export function createTranslatorSettings(
     addresses: config.addresses ?? (config.service === undefined ? [host.address] : []),
     service: config.service,
     addressPool: config.address_pool,
-    usesTerminating: !host.hasOtherRegions,
     isExternalAddress: (ip) => external.has(ip) && !LOCAL_NETWORKS.has(ip),
     readRule,
     readSecret: (secret) => secrets.getOrInsertComputed(secret, readSecret),

@@ -55,6 +55,10 @@ interface Published {
 export class Backends {
   /** The time at which a backend must be translated again without any change, by key. */
   readonly dueMs = new Map<string, number>();
+  /** The backends that use only terminating endpoints. The caller clears the set. */
+  readonly terminating = new Set<string>();
+  /** The backends whose requests go to another region until they have a ready endpoint again. */
+  readonly failedOver = new Set<string>();
   readonly #model: Model;
   readonly #published = new Map<string, Published>();
 
@@ -72,6 +76,7 @@ export class Backends {
     if (lastUsedMs !== null) {
       if (before === undefined || nowMs >= lastUsedMs + UNUSED_MS) {
         this.#published.delete(key);
+        this.failedOver.delete(key);
         return null;
       }
       this.dueMs.set(key, lastUsedMs + UNUSED_MS);
@@ -112,7 +117,13 @@ export class Backends {
   /** Returns the ready endpoints, and the terminating ones while they are still needed. */
   #choose(key: string, serving: readonly Endpoint[], nowMs: number): readonly Endpoint[] {
     const ready = serving.filter(({ isReady }) => isReady);
-    if (ready.length === 0) return this.#model.settings.usesTerminating ? serving : [];
+    if (ready.length === 0 && serving.length > 0) {
+      if (this.failedOver.has(key)) return [];
+      this.terminating.add(key);
+      this.dueMs.set(key, nowMs + FAILOVER_CHECK_MS);
+      return serving;
+    }
+    this.failedOver.delete(key);
     const sinceMs = this.#published.get(key)?.sinceMs;
     const firstMs = ready.reduce((ms, { ip }) => Math.min(ms, sinceMs?.get(ip) ?? nowMs), nowMs);
     const kept = serving.filter(({ ip, isReady }) => isReady || sinceMs?.has(ip) === true);
@@ -172,5 +183,7 @@ const H2C: ReadonlySet<string> = new Set(["kubernetes.io/h2c", "h2c", "http2", "
 const TLS: ReadonlySet<string> = new Set(["https", "kubernetes.io/wss", "tls"]);
 /** Time for a new machine to reach the other edges. A removal is urgent, and could otherwise arrive first. */
 const REPLICATION_MS = 1_000;
+/** Time between two checks whether another region can replace terminating endpoints. */
+const FAILOVER_CHECK_MS = 1_000;
 /** Time for which a backend outlives its last route, so that every edge has the new rules by then. */
 const UNUSED_MS = 5_000;

@@ -6,7 +6,7 @@
  * by name only, so overlapping certificate names belong to one namespace on all addresses.
  *
  * The holder of a name keeps it. Age alone would not do, because an old object can be edited to claim a name
- * that is in use. After a restart, the objects' statuses show who the holders were.
+ * that is in use. After a restart, the Gateways' statuses and the published apps identify the holders.
  */
 import { certificateNamesFor, coveringNames } from "./hostnames.ts";
 import {
@@ -228,11 +228,13 @@ function isFallback({ frontend, name }: Claim): boolean {
   return frontend.isIngress && name === "";
 }
 
-function toActive({ frontend: { id, address, isIngress }, listener }: Claim): ActiveListener {
+function toActive({ frontend, listener, sponsors }: Claim): ActiveListener {
+  const { id, address, isIngress, namespace } = frontend;
   const { name, hostname, scheme, secretFault } = listener;
   // Other controllers serve an Ingress whose Secret is missing, and cert-manager's users rely on that.
   const isServing = isIngress || secretFault === null;
-  return { key: listenerKey(id, name), hostname, scheme, address, isIngress, isServing };
+  const [key, isGuest] = [listenerKey(id, name), isIngress && sponsors.length > 0];
+  return { key, hostname, scheme, address, isIngress, namespace, isGuest, isServing };
 }
 
 function conflictOver({ hostname }: Listener): Fault {
@@ -241,7 +243,7 @@ function conflictOver({ hostname }: Listener): Fault {
   return { reason: "HostnameConflict", message };
 }
 
-const RANKS = { current: 1, outdated: 2, none: 3 };
+const RANKS = { current: 1, outdated: 2, reported: 3, none: 4 };
 const NOT_USABLE = {
   reason: "AddressNotUsable",
   message: "The edges do not have the requested addresses, or another Gateway uses them",

@@ -51,8 +51,9 @@ export function translateHost(
   const { rules, overflow } = fit(placed);
   const app = hostAppId(model, name);
   const settings = { routes: [...rules, { respond: { status: 404 } }] };
+  const ingress = model.listeners.group(name).find(({ isIngress }) => isIngress);
   const outputs: Output[] = [
-    { kind: "apps", id: app, body: { name: toPattern(name), settings } },
+    { kind: "apps", id: app, body: { name: hostAppName(name, ingress), settings } },
     { kind: "hostnames", id: toPattern(name), body: { app } },
   ];
   return { outputs, overflow };
@@ -63,6 +64,16 @@ export function hostAppId(model: Model, name: string): string {
   return name.startsWith("*.")
     ? appIdOf(model, "wildcard", name.slice(2))
     : appIdOf(model, "host", name);
+}
+
+/** The name records which namespace's Ingress holds the hostname, which an Ingress's status cannot prove. */
+export function hostAppName(
+  name: string,
+  ingress: Pick<ActiveListener, "namespace" | "isGuest"> | undefined,
+): string {
+  if (ingress === undefined) return toPattern(name);
+  const holder = `${ingress.isGuest ? "guest " : ""}Ingress in ${ingress.namespace}`;
+  return `${toPattern(name)} (${holder})`;
 }
 
 /** Returns the listeners that receive the requests for the first of `names`, by key. */

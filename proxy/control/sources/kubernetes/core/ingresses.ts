@@ -1,7 +1,14 @@
 /** Translates an Ingress as a Gateway with two listeners for each of its hosts, and a route for each host. */
 import { findDomainFault, readCertificate } from "./gateways.ts";
 import { covers, withinDomains } from "./hostnames.ts";
-import { type FrontendRequest, type Listener, listenerKey, type Model } from "./model.ts";
+import { hostAppId, hostAppName } from "./hosts.ts";
+import {
+  type FrontendRequest,
+  type Listener,
+  listenerKey,
+  type Model,
+  type Standing,
+} from "./model.ts";
 import { type Ingress, type IngressPath, keyOf, type RouteRule } from "./resources.ts";
 import type { TranslatedRoute } from "./routes.ts";
 import { RuleConverter } from "./rules.ts";
@@ -15,13 +22,19 @@ export function readIngress(model: Model, ingress: Ingress): FrontendRequest | u
   );
   const [reported] = status?.loadBalancer?.ingress ?? [];
   const error = reported?.ports?.[0]?.error;
-  // The status of an Ingress does not show which generation it describes.
-  const hostname = reported === undefined || error === "HostnameConflict" ? "none" : "outdated";
-  const certificates = error === "CertificateConflict" ? "none" : hostname;
+  const byStatus = reported === undefined || error === "HostnameConflict" ? "none" : "reported";
+  const certificates = error === "CertificateConflict" ? "none" : byStatus;
+  const { namespace = "" } = metadata;
+  const standingOf = (hostname: string): Standing => {
+    const name = model.publishedNames.get(hostAppId(model, hostname));
+    if (name === hostAppName(hostname, { namespace, isGuest: false })) return "current";
+    // A guest must not outrank the listener that admits it, even if that Gateway has been edited.
+    return name === hostAppName(hostname, { namespace, isGuest: true }) ? "outdated" : byStatus;
+  };
   return {
     frontend: {
       id: `Ingress ${keyOf(metadata)}`,
-      namespace: metadata.namespace ?? "",
+      namespace,
       isIngress: true,
       address: null,
       rejection: null,
@@ -31,7 +44,7 @@ export function readIngress(model: Model, ingress: Ingress): FrontendRequest | u
     createdAt: metadata.creationTimestamp ?? "",
     requestedAddresses: [],
     reportedAddresses: [],
-    standings: listeners.map(() => ({ hostname, certificates })),
+    standings: listeners.map(({ hostname }) => ({ hostname: standingOf(hostname), certificates })),
   };
 }
 
@@ -132,6 +145,6 @@ function toRule({ path, pathType, backend: { service } }: IngressPath): RouteRul
 
 const DEFAULT_CLASS = "ingressclass.kubernetes.io/is-default-class";
 const CONTROLLER_ANNOTATION =
-  /(?:ingress\.kubernetes\.io|nginx\.(?:org|com)|haproxy\.org|konghq\.com)\//;
+  /(?:ingress\.kubernetes\.io|nginx\.(?:org|com)|haproxy\.(?:org|com)|haproxy-ingress\.github\.io|konghq\.com|apisix\.apache\.org)\//;
 const ACCESS_ANNOTATION =
-  /auth|jwt|(?:white|black|allow|deny|block)-?list|snippet|middlewares|plugins|security/;
+  /auth|jwt|(?:white|black|allow|deny|block)-?list|cidrs|snippet|middlewares|plugins|security/;

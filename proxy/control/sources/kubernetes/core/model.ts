@@ -23,8 +23,6 @@ export interface TranslatorSettings {
   readonly service: string | undefined;
   /** Local IP addresses. If there are any, Ingresses get the first, and each Gateway gets another. */
   readonly addressPool: readonly string[];
-  /** Whether a Service without ready endpoints uses its terminating ones, instead of another region. */
-  readonly usesTerminating: boolean;
   /** Returns whether an endpoint may have this IP address although no pod has it. */
   readonly isExternalAddress: (ip: string) => boolean;
   /** Validates one of Patina's routing rules, and returns it in its stored form. */
@@ -98,10 +96,14 @@ export interface FrontendRequest {
 }
 
 /**
- * Whether an object's status shows that its current or an earlier generation held a claim. See
+ * The evidence that an object held a claim before a restart, from the strongest to the weakest. See
  * `claims.ts`.
+ *
+ * - `current`: The status of this generation of a Gateway, or an app that names an Ingress's namespace.
+ * - `outdated`: The status of an earlier generation, or an app that names the namespace as a guest.
+ * - `reported`: The status of an Ingress, which does not show the generation that it describes.
  */
-export type Standing = "current" | "outdated" | "none";
+export type Standing = "current" | "outdated" | "reported" | "none";
 
 /** A listener that holds its hostname on its address. */
 export interface ActiveListener {
@@ -110,6 +112,9 @@ export interface ActiveListener {
   readonly scheme: Scheme;
   readonly address: string | null;
   readonly isIngress: boolean;
+  readonly namespace: string;
+  /** An Ingress uses the hostname because a listener in another namespace admits it. */
+  readonly isGuest: boolean;
   /** A listener that is not serving keeps its requests from other listeners, and responds with 404. */
   readonly isServing: boolean;
 }
@@ -197,6 +202,8 @@ export function createModel(tracker: Tracker, settings: TranslatorSettings) {
     inputs,
     /** The reason why an output could not be written, by `outputKey`. */
     failures: table<string>("failures"),
+    /** The names that the hostnames' apps had when the source started, by app ID. */
+    publishedNames: table<string>("publishedNames"),
     requests: table<FrontendRequest>("requests"),
     frontends: table<Frontend>("frontends"),
     listeners: table<ActiveListener>("listeners", ({ hostname }) => [hostname]),

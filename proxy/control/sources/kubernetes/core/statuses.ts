@@ -230,8 +230,13 @@ export class StatusBuilder {
 
   /** Returns why an accepted route does not serve all of its hostnames, or null if it does. */
   #findUnpublished(bindings: readonly Binding[]): Fault | null {
-    const { overflows, failures } = this.#model;
+    const { overflows, failures, listeners } = this.#model;
     if (bindings.length === 0) return null;
+    if (!bindings.some(({ listener }) => listeners.get(listener)?.isServing === true))
+      return {
+        reason: "ListenersNotServing",
+        message: "None of the route's listeners is serving. The Gateway's status gives the reason",
+      };
     const [full] = overflows
       .group(this.#id)
       .map(({ hostname }) => toPattern(hostname))

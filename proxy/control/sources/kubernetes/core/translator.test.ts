@@ -263,6 +263,36 @@ describe("Ingresses", () => {
     ]);
   });
 
+  test.each<[string, (cluster: TranslatorFixture, host: string) => unknown]>([
+    ["Ingress", (cluster, host) => cluster.ingress("b/old", host)],
+    ["Gateway", (cluster, hostname) => cluster.gateway("b/old", [{ hostname, from: "Same" }])],
+  ])(
+    "an older %s that is edited while the source is down cannot take an Ingress's host",
+    (_kind, claim) => {
+      const cluster = withServices();
+      claim(cluster, "b.test");
+      cluster.ingress("a/new", "shop.test").settle();
+      claim(cluster.restart(), "shop.test");
+      expect(cluster.request("http://shop.test/")).toBe("a.web");
+    },
+  );
+
+  test("edits while the source is down displace neither a guest Ingress nor the listener that admits it", () => {
+    const cluster = shared().ingress("b/old", "b.test").ingress("a/new", "shop.test");
+    cluster.route("b/other", ["other.test"], [ruleTo("web")]).settle();
+    cluster.restart().ingress("b/old", "shop.test").gateway("infra/main");
+    expect(cluster.request("http://shop.test/")).toBe("a.web");
+    expect(cluster.request("http://other.test/")).toBe("b.web");
+  });
+
+  test("an Ingress keeps its host after a restart although the edges have no address for its status", () => {
+    const cluster = new TranslatorFixture(settingsOf({ service: "patina/patina" }));
+    cluster.services("a/web", "b/web").ingress("b/old", "b.test").ingress("a/new", "shop.test");
+    cluster.settle();
+    cluster.ingress("b/old", "shop.test").settle();
+    expect(cluster.restart().request("http://shop.test/")).toBe("a.web");
+  });
+
   test("an Ingress without a host receives no request for another namespace's host", () => {
     const paths = [
       {
@@ -373,19 +403,16 @@ describe("endpoints", () => {
     expect(cluster.translator.deadlineMs()).toBe(Infinity);
   });
 
-  test.each([
-    [false, ["10.0.0.1"]],
-    [true, []],
-  ])(
-    "with other regions = %s, a Service with only a terminating endpoint has the machines %j",
-    (hasOtherRegions, ips) => {
-      expect(
-        withRoute(settingsOf({}, { hasOtherRegions }))
-          .endpoints("a/web", ["10.0.0.1!"])
-          .published(),
-      ).toEqual(ips);
-    },
-  );
+  test("a Service with only terminating endpoints uses them until it fails over, which a ready endpoint resets", () => {
+    const cluster = withRoute().endpoints("a/web", ["10.0.0.1!"]);
+    const { terminating } = cluster.settle();
+    expect(terminating).toEqual([{ key: "a.web.80", appId: "k8s:service:a.web.80" }]);
+    expect(cluster.published()).toEqual(["10.0.0.1"]);
+    cluster.translator.failOver("a.web.80");
+    expect(cluster.published()).toEqual([]);
+    expect(cluster.endpoints("a/web", ["10.0.0.2"]).published()).toEqual(["10.0.0.2"]);
+    expect(cluster.endpoints("a/web", ["10.0.0.2!"]).published()).toEqual(["10.0.0.2"]);
+  });
 
   test("a Service's machines outlive its last route briefly, and are then removed", () => {
     const cluster = withRoute().endpoints("a/web", ["10.0.0.1"]);
@@ -415,6 +442,15 @@ describe("statuses", () => {
     expect(cluster.settle().statuses.size).toBe(0);
     cluster.delete("Gateway infra/main").settle();
     expect(parentsOf()).toEqual([foreign]);
+  });
+
+  test("a route reports that none of its listeners is serving, until one is", () => {
+    const cluster = shared().gateway("infra/main", [{ port: 8080 }, { secret: { name: "none" } }]);
+    cluster.route("a/shop", ["shop.test"], [ruleTo("web")]);
+    expect(cluster.conditions("HTTPRoute a/shop")).toContain(
+      "Programmed=False/ListenersNotServing",
+    );
+    expect(cluster.gateway("infra/main").conditions("HTTPRoute a/shop")).toHaveLength(2);
   });
 
   test("a route reports a hostname that could not be published, until it has been", () => {

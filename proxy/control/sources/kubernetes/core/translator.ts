@@ -11,7 +11,7 @@
  * 6. Build the status of each object (`statuses.ts`).
  */
 import { errorText } from "#base/errors.ts";
-import { Backends } from "./backends.ts";
+import { backendAppId, Backends } from "./backends.ts";
 import { Claims } from "./claims.ts";
 import { readGateway } from "./gateways.ts";
 import { translateHost } from "./hosts.ts";
@@ -35,6 +35,8 @@ export interface Changes {
   readonly outputs: ReadonlyMap<string, Output | null>;
   /** By `KIND NAMESPACE/NAME`. Null means that an earlier update is no longer needed. */
   readonly statuses: ReadonlyMap<string, StatusUpdate | null>;
+  /** The backends that use terminating endpoints. Call `failOver` for those that another region runs. */
+  readonly terminating: readonly { readonly key: string; readonly appId: string }[];
   /** The number of tasks that have run. */
   readonly taskCount: number;
 }
@@ -99,6 +101,17 @@ export class Translator {
     this.#inputsOf(kind).set(keyOf(object.metadata), undefined);
   }
 
+  /** Sets the names of the apps that are already published, by ID. Call it before the first `flush`. */
+  restore(names: ReadonlyMap<string, string>): void {
+    this.#model.publishedNames.replaceAll(names);
+  }
+
+  /** Withdraws a backend's terminating endpoints, so that its requests go to another region. */
+  failOver(key: string): void {
+    this.#backends.failedOver.add(key);
+    this.#backendStage.dirty.add(key);
+  }
+
   /** Records why an output could not be written, or with null that it has been. */
   setFailure(key: string, message: string | null): void {
     this.#model.failures.set(key, message ?? undefined);
@@ -110,7 +123,12 @@ export class Translator {
     for (const [key, dueMs] of this.#backends.dueMs)
       if (dueMs <= clock.nowMs) this.#backendStage.dirty.add(key);
     const taskCount = this.#tracker.run();
-    const changes = { outputs: this.#outputs, statuses: this.#statuses, taskCount };
+    const terminating = Array.from(this.#backends.terminating, (key) => ({
+      key,
+      appId: backendAppId(this.#model, key),
+    }));
+    this.#backends.terminating.clear();
+    const changes = { outputs: this.#outputs, statuses: this.#statuses, terminating, taskCount };
     [this.#outputs, this.#statuses] = [new Map(), new Map()];
     return changes;
   }

@@ -40,6 +40,16 @@ test("a daemon's shutdown takes a container out of service, and its next start r
   expect(machine?.services[0]?.address).toBe("172.17.0.3:80");
 });
 
+test("a stop signal does not apply to a container's next process, even if its start sends no event", async () => {
+  breakInspection();
+  engine.emit(web, "kill", { signal: "15" });
+  engine.exit(web);
+  await source.becomes(WITHDRAWN);
+  engine.move(web, "172.17.0.3");
+  engine.overrides.clear();
+  await source.becomes("started");
+});
+
 test.each(["die", "destroy", "start", "pause", "health_status: unhealthy"])(
   "the event %s takes a container out of service if it cannot be inspected",
   async (action) => {

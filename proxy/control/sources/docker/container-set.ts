@@ -93,11 +93,9 @@ export class ContainerSet {
   /** Applies an event, and returns the IDs of the containers that must be inspected. */
   handleEvent({ id, action, signal }: ContainerEvent): string[] {
     if (signal !== undefined) this.#signals.getOrInsertComputed(id, () => new Set()).add(signal);
-    if (action === "start") {
-      // The signals were meant for the previous process.
-      this.#signals.delete(id);
-      delete this.#options.records.byId.get(id)?.stop;
-    }
+    // The signals were meant for the previous process, and the next one can start without an event.
+    if (action === "start" || EXITS.test(action)) this.#signals.delete(id);
+    if (action === "start") delete this.#options.records.byId.get(id)?.stop;
     const dependents = [...this.#joined].filter(([, owners]) => owners.includes(id));
     const ids = [id, ...dependents.map(([dependent]) => dependent)];
     for (const one of ids) {

@@ -28,20 +28,28 @@ export type CheckpointBytes = AsyncIterable<Uint8Array>;
 /** The manifest fields that are known before the database is compressed. */
 type ManifestFacts = Omit<Manifest, "database" | "compressed">;
 
+/** The manifest fields that are known only after the database has been compressed. */
+export type ManifestSums = Pick<Manifest, "database" | "compressed">;
+
 /** Packs the SQLite file at `database` into the new file `target`. Throws `BACKUP_TARGET`. */
 export async function packCheckpoint(options: {
   readonly database: string;
   readonly target: string;
   readonly facts: ManifestFacts;
   readonly progress?: Progress | undefined;
+  /** Called when compression starts, with the provisional manifest. The data follows its header. */
+  readonly onStart?: (provisional: Manifest) => void;
 }): Promise<Manifest> {
   const { database, target, facts, progress } = options;
   const [raw, packed] = [new Sum(progress), new Sum()];
   try {
-    progress?.step("packing", (await stat(database)).size);
+    const { size } = await stat(database);
+    progress?.step("packing", size);
     await using file = await open(target, "wx");
-    const blank = encodeHeader({ ...facts, database: LONGEST_PART, compressed: LONGEST_PART });
+    const sums = { database: { ...LONGEST_PART, bytes: size }, compressed: LONGEST_PART };
+    const blank = encodeHeader({ ...facts, ...sums });
     await writeAll(file, blank, 0);
+    options.onStart?.({ ...facts, ...sums });
     await pipeline(
       raw.of(createReadStream(database, { highWaterMark: CHUNK_BYTES })),
       createZstdCompress({
@@ -83,15 +91,21 @@ export async function unpackCheckpoint(options: {
   readonly target: string | null;
   readonly accept?: (manifest: Manifest) => void;
   readonly progress?: Progress | undefined;
+  /**
+   * For a checkpoint with a provisional manifest, returns the real sums once `bytes` has ended. Progress
+   * is then measured in decompressed bytes.
+   */
+  readonly finalSums?: () => ManifestSums;
 }): Promise<Manifest> {
-  const { bytes, name, target, accept, progress } = options;
+  const { bytes, name, target, accept, progress, finalSums } = options;
   await using reader = new HeadReader(bytes, name);
   const manifest = await reader.manifest();
   accept?.(manifest);
   const file = target === null ? null : await openNew(target);
   try {
-    progress?.step(target === null ? "checking" : "unpacking", manifest.compressed.bytes);
-    await unpackBody({ reader, manifest, name, file, progress });
+    const { bytes: total } = finalSums === undefined ? manifest.compressed : manifest.database;
+    progress?.step(target === null ? "checking" : "unpacking", total);
+    await unpackBody({ reader, manifest, name, file, progress, finalSums });
     await file?.sync();
   } finally {
     await file?.close();
@@ -105,10 +119,12 @@ async function unpackBody(options: {
   readonly name: string;
   readonly file: FileHandle | null;
   readonly progress: Progress | undefined;
+  readonly finalSums: (() => ManifestSums) | undefined;
 }): Promise<void> {
-  const { reader, manifest, name, file, progress } = options;
-  const { database, compressed } = manifest;
-  const [raw, packed] = [new Sum(), new Sum(progress)];
+  const { reader, manifest, name, file, progress, finalSums } = options;
+  let { database, compressed } = manifest;
+  const [raw, packed] =
+    finalSums === undefined ? [new Sum(), new Sum(progress)] : [new Sum(progress), new Sum()];
   const save = async (chunks: CheckpointBytes): Promise<void> => {
     for await (const chunk of raw.of(chunks)) {
       if (raw.bytes > database.bytes)
@@ -118,6 +134,7 @@ async function unpackBody(options: {
   };
   const checked = async function* (): CheckpointBytes {
     yield* packed.of(reader.rest());
+    if (finalSums !== undefined) ({ database, compressed } = finalSums());
     const { bytes } = packed;
     if (bytes < compressed.bytes) {
       throw damaged(

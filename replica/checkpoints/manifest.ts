@@ -20,7 +20,7 @@ import { createHash } from "node:crypto";
 import { z } from "zod";
 import { checkpointError } from "./errors.ts";
 
-const part = z.strictObject({
+export const partSum = z.strictObject({
   bytes: z.int().min(0),
   /** SHA-256 digest in hexadecimal. */
   sha256: z.string().regex(/^[0-9a-f]{64}$/),
@@ -39,15 +39,15 @@ const manifest = z.object({
   schemaHash: z.string().regex(/^[0-9a-f]{64}$/),
   /** Highest known version of each actor. */
   heads: z.record(actorId, z.int().min(0)),
-  database: part,
+  database: partSum,
   /** Size and digest of the compressed database. */
-  compressed: part,
+  compressed: partSum,
 });
 
 export type Manifest = z.infer<typeof manifest>;
 
 /** Size and SHA-256 digest of a byte stream. */
-export type PartSum = z.infer<typeof part>;
+export type PartSum = z.infer<typeof partSum>;
 
 /** Encodes the header, padded to at least `bytesMin` bytes. */
 export function encodeHeader(value: Manifest, bytesMin = 0): Buffer {

@@ -164,7 +164,8 @@ export class SnapshotClient {
       signal,
     });
     if (result.kind !== "sending") return result;
-    const sizes = { peer, bytes: result.bytes, totalBytes: result.bytes };
+    const { bytes } = result.manifest.database;
+    const sizes = { peer, bytes, totalBytes: bytes };
     this.#report({ step: "checking", ...sizes });
     const range = { start: result.confirmedHead + 1, end: result.manifest.heads[source] ?? 0 };
     const unconfirmed = range.start > range.end ? [] : [{ actorId: source, ...range }];
@@ -176,8 +177,8 @@ export class SnapshotClient {
     this.#acceptCluster(result.manifest);
     renameSync(path, joinPaths(db.path).staged);
     this.#report({ step: "installing", ...sizes });
-    const text = `received a snapshot of ${mibText(result.bytes)} from ${peer}; the replica reopens its database to install it`;
-    log.info?.("snapshot-received", text, { peer: source, address: peer, bytes: result.bytes });
+    const text = `received a snapshot of ${mibText(bytes)} from ${peer}; the replica reopens its database to install it`;
+    log.info?.("snapshot-received", text, { peer: source, address: peer, bytes });
     return result;
   }
 

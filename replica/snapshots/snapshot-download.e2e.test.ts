@@ -6,6 +6,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { packCheckpoint } from "../checkpoints/checkpoint-file.ts";
 import { actor, StoreFolder } from "../store/store-fixture.ts";
 import type { BiStream } from "../types.ts";
+import { OutgoingSnapshot } from "./outgoing-snapshot.ts";
 import type { SnapshotContext } from "./snapshot-context.ts";
 import { download } from "./snapshot-download.ts";
 import { assertFreeSpace } from "./snapshot-jobs.ts";
@@ -18,30 +19,30 @@ let folder: StoreFolder;
 beforeEach(() => void (folder = new StoreFolder()));
 afterEach(() => folder.remove());
 
-test.each<[string, (file: Buffer) => Buffer[], RegExp]>([
-  ["is truncated", (file) => [file.subarray(0, -100)], /truncated/],
-  ["has a changed byte", (file) => [file.fill(1, 5_000, 5_010)], /corrupt|decompressed/],
-  ["is too long", (file) => [file, Buffer.alloc(1)], /more bytes/],
-  ["is not a checkpoint", (file) => [randomBytes(file.length)], /not a checkpoint/],
+test("a snapshot is sent while its file grows, but only after the fsync", async () => {
+  const steps: string[] = [];
+  const frames = await sentFrames(steps);
+  expect(steps).toEqual(["fsync", "header", "data", "finished"]);
+  await downloadFrames(frames);
+  expect(readFileSync(join(folder.path, "received"))).toEqual(
+    readFileSync(join(folder.path, "plain")),
+  );
+});
+
+test.each<[string, (frames: Buffer[]) => unknown, RegExp]>([
+  ["lacks data", (frames) => frames.splice(-2, 1), /truncated/],
+  ["lacks its checksums", (frames) => frames.pop(), /truncated/],
+  ["has changed bytes", (frames) => frames.at(-2)?.reverse(), /corrupt|decompressed/],
+  ["is too long", (frames) => frames.splice(-1, 0, Buffer.alloc(1)), /corrupt|decompressed/],
+  ["is not a checkpoint", (frames) => frames[1]?.fill(1), /not a checkpoint/],
 ])("a download that %s is rejected", async (_, damage, reason) => {
-  const [database, packed] = [join(folder.path, "plain"), join(folder.path, "packed")];
-  writeFileSync(database, randomBytes(20_000));
-  const facts = {
-    clusterId: 0,
-    taken: new Date().toISOString(),
-    actor: null,
-    schemaHash: "0".repeat(64),
-    heads: {},
-  };
-  await packCheckpoint({ database, target: packed, facts });
-  const file = readFileSync(packed);
-  const start = encodeMessage({
-    kind: "sending",
-    bytes: file.length,
-    confirmedHead: 0,
-    siblings: [],
-  });
-  await expect(downloadFrames([start, ...damage(file)])).rejects.toThrow(reason);
+  const frames = await sentFrames([]);
+  damage(frames);
+  await expect(downloadFrames(frames)).rejects.toThrow(reason);
+});
+
+test("the transfer fails if the compression fails after data has been sent", async () => {
+  await expect(sentFrames([], new Error("disk full"))).rejects.toThrow("disk full");
 });
 
 test.each([[[]], [[Buffer.from("PTSN{")]], [[Buffer.alloc(40)]]])(
@@ -69,6 +70,33 @@ test.each([
 test("the server sends no snapshot while it withholds its own versions", async () => {
   expect(await requestFrom({ sharedMax: 5 }, REQUEST, null)).toEqual(["busy"]);
 });
+
+/** Returns the frames of a snapshot whose creation finishes, or fails, only after data has been sent. */
+async function sentFrames(steps: string[], failure?: Error): Promise<Buffer[]> {
+  const [database, target] = [join(folder.path, "plain"), join(folder.path, "packed")];
+  writeFileSync(database, randomBytes(200_000));
+  const taken = new Date().toISOString();
+  const facts = { clusterId: 0, taken, actor: null, schemaHash: "0".repeat(64), heads: {} };
+  const dataSent = Promise.withResolvers<void>();
+  const snapshot = new OutgoingSnapshot(
+    target,
+    async (onStart) => {
+      const manifest = await packCheckpoint({ database, target, facts, onStart });
+      await dataSent.promise;
+      if (failure !== undefined) throw failure;
+      steps.push("finished");
+      return manifest;
+    },
+    async () => steps.push("fsync"),
+  );
+  const frames = [Buffer.from(encodeMessage({ kind: "sending", confirmedHead: 0, siblings: [] }))];
+  for await (const frame of snapshot.frames(new AbortController().signal)) {
+    const count = frames.push(Buffer.from(frame));
+    if (count <= 3) steps.push(count === 2 ? "header" : "data");
+    if (count === 3) dataSent.resolve();
+  }
+  return frames;
+}
 
 function downloadFrames(frames: readonly Uint8Array[]) {
   const stream = createStream([]);

@@ -1,8 +1,9 @@
 /** Requests a snapshot from one peer, and unpacks it into a file while it arrives. */
 import { PassThrough } from "node:stream";
+import type { Progress } from "#base/progress.ts";
 import { visibleText } from "#base/text/visible-text.ts";
-import { unpackCheckpoint } from "../checkpoints/checkpoint-file.ts";
-import type { Manifest } from "../checkpoints/manifest.ts";
+import { unpackCheckpoint, type ManifestSums } from "../checkpoints/checkpoint-file.ts";
+import { damaged, type Manifest } from "../checkpoints/manifest.ts";
 import type { BiStream } from "../types.ts";
 import { JOB_LIMIT_MS } from "./snapshot-jobs.ts";
 import { decodeResponse, encodeMessage, IDLE_MS } from "./snapshot-messages.ts";
@@ -13,7 +14,7 @@ interface DownloadOptions {
   readonly target: string;
   /** Called before anything is written. It can throw to reject the snapshot. */
   readonly accept: (manifest: Manifest) => void;
-  /** Called with the number of bytes that have arrived, and the total. Both are 0 before the transfer. */
+  /** Called with the number of bytes that have been unpacked, and the total. Both are 0 before the transfer. */
   readonly onProgress: (bytes: number, total: number) => void;
   readonly signal: AbortSignal;
 }
@@ -32,12 +33,19 @@ export async function download(stream: BiStream, options: DownloadOptions): Prom
   for (;;) {
     const frame = await frames.next();
     const response = frame && decodeResponse(frame);
-    if (response === null) throw new Error("the peer sent no valid response");
+    if (response === null || response.kind === "sent")
+      throw new Error("the peer sent no valid response");
     if (response.kind === "busy") return response;
     if (response.kind === "declined") return { ...response, reason: visibleText(response.reason) };
     if (response.kind === "sending") {
-      const bytes = frames.rest(response.bytes, onProgress);
-      const manifest = await unpackCheckpoint({ bytes, name: "the snapshot", target, accept });
+      const manifest = await unpackCheckpoint({
+        bytes: frames.allButLast(),
+        name: "the snapshot",
+        target,
+        accept,
+        progress: progressFor(onProgress),
+        finalSums: () => sumsIn(frames.last),
+      });
       return { ...response, manifest };
     }
     if (performance.now() > deadlineMs) throw new Error("the peer did not finish the snapshot");
@@ -45,8 +53,25 @@ export async function download(stream: BiStream, options: DownloadOptions): Prom
   }
 }
 
+function progressFor(onProgress: DownloadOptions["onProgress"]): Progress {
+  let [done, total] = [0, 0];
+  return {
+    step: (_name, bytes) => onProgress(0, (total = bytes ?? 0)),
+    add: (bytes) => onProgress((done += bytes), total),
+  };
+}
+
+function sumsIn(frame: Uint8Array | null): ManifestSums {
+  const response = frame && decodeResponse(frame);
+  if (response?.kind !== "sent")
+    throw damaged("the snapshot", "is truncated: its checksums are missing");
+  return response;
+}
+
 /** Reads a stream's frames with backpressure and an idle timeout. Disposing of it aborts the stream. */
 class Frames implements Disposable {
+  /** The frame that `allButLast` has omitted. */
+  last: Uint8Array | null = null;
   readonly #stream: BiStream;
   readonly #queue: PassThrough;
   readonly #frames: AsyncIterator<Uint8Array, undefined>;
@@ -72,13 +97,10 @@ class Frames implements Disposable {
     return (await this.#frames.next().finally(() => clearTimeout(timer))).value ?? null;
   }
 
-  async *rest(total: number, onProgress: DownloadOptions["onProgress"]): AsyncIterable<Uint8Array> {
-    let bytes = 0;
+  async *allButLast(): AsyncIterable<Uint8Array> {
     for (let frame = await this.next(); frame !== null; frame = await this.next()) {
-      bytes += frame.length;
-      if (bytes > total) throw new Error("the peer sent more bytes than it had announced");
-      onProgress(bytes, total);
-      yield frame;
+      if (this.last !== null) yield this.last;
+      this.last = frame;
     }
   }
 

@@ -5,6 +5,7 @@
 import { rmSync } from "node:fs";
 import Database from "better-sqlite3";
 import { packCheckpoint } from "../checkpoints/checkpoint-file.ts";
+import type { Manifest } from "../checkpoints/manifest.ts";
 import type { Lineage } from "../core/collection/lineage.ts";
 import { assignIdentity, openSource, readFacts, releaseOwnOrdinal } from "../database/backup.ts";
 import { readCrrTables } from "../store/crsqlite/crr-tables.ts";
@@ -35,12 +36,20 @@ export interface PrepareJob {
   readonly lineage: Lineage;
 }
 
-/** Writes a snapshot in the format of a checkpoint. The caller must delete the files after a failure. */
-export async function createSnapshot({ source, target, clusterId }: CreateJob): Promise<void> {
+/**
+ * Writes a snapshot in the format of a checkpoint. `onStart` is called once the database has been copied and
+ * the file starts to grow. The caller must delete the files after a failure.
+ */
+export async function createSnapshot(
+  { source, target, clusterId }: CreateJob,
+  onStart?: (provisional: Manifest) => void,
+): Promise<Manifest> {
   const copy = `${target}.db`;
   const taken = new Date().toISOString();
   const original = openSource(source);
   try {
+    // The copy is temporary, so it needs no fsync.
+    original.pragma("synchronous = OFF");
     // This reads one state of the source without blocking its writer, and omits its free pages.
     original.prepare("VACUUM INTO ?").run(copy);
   } finally {
@@ -61,8 +70,14 @@ export async function createSnapshot({ source, target, clusterId }: CreateJob): 
   } finally {
     database.close();
   }
-  await packCheckpoint({ database: copy, target, facts: { ...facts, clusterId, taken } });
+  const manifest = await packCheckpoint({
+    database: copy,
+    target,
+    facts: { ...facts, clusterId, taken },
+    onStart,
+  });
   rmSync(copy);
+  return manifest;
 }
 
 /** Checks a received database, and gives it the receiver's identity and schema. Throws if it is unusable. */
@@ -118,7 +133,11 @@ function configureScratch(database: Database.Database): void {
   // An incomplete file is discarded.
   database.pragma("journal_mode = OFF");
   database.pragma("synchronous = OFF");
+  database.pragma(`mmap_size = ${MAPPED_BYTES}`);
   // A merged row may violate a constraint, which is not damage.
   database.pragma("ignore_check_constraints = ON");
   database.pragma("foreign_keys = OFF");
 }
+
+/** Scanning a mapped file needs no system call per page. SQLite maps no more than this. */
+const MAPPED_BYTES = 2 ** 31;

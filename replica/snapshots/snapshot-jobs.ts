@@ -6,11 +6,16 @@ import { dirname } from "node:path";
 import { fileURLToPath } from "node:url";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import type { SnapshotJob } from "./snapshot-process.ts";
+import type { Manifest } from "../checkpoints/manifest.ts";
+import type { JobReport, SnapshotJob } from "./snapshot-process.ts";
 import { mibText } from "./snapshot-progress.ts";
 
 /** Runs a job, and settles when its process has exited. `signal` kills the process. */
-export function runJob(job: SnapshotJob, signal: AbortSignal): Promise<void> {
+export function runJob(
+  job: SnapshotJob,
+  signal: AbortSignal,
+  onStart?: (provisional: Manifest) => void,
+): Promise<Manifest | null> {
   signal.throwIfAborted();
   const child = fork(ENTRY, [], {
     execArgv: [],
@@ -20,15 +25,19 @@ export function runJob(job: SnapshotJob, signal: AbortSignal): Promise<void> {
   });
   const kill = (): void => void child.kill("SIGKILL");
   signal.addEventListener("abort", kill);
-  let result: { readonly problem: string | null } | undefined;
-  child.once("message", (message: NonNullable<typeof result>) => (result = message));
+  let result: JobReport | undefined;
+  child.on("message", (report: JobReport) => {
+    if (report.kind === "started") onStart?.(report.provisional);
+    else result = report;
+  });
   // If file descriptors are exhausted, the IPC channel does not exist.
   if (child.connected) child.send(job);
-  return new Promise<void>((resolve, reject) => {
+  return new Promise<Manifest | null>((resolve, reject) => {
     child.on("error", reject);
     child.once("close", (code, name) => {
-      if (result?.problem === null) return resolve();
-      reject(new Error(result?.problem ?? `the snapshot process exited (${name ?? code})`));
+      if (result?.kind === "done") return resolve(result.manifest);
+      const exit = `the snapshot process exited (${name ?? code})`;
+      reject(new Error(result?.kind === "failed" ? result.problem : exit));
     });
   }).finally(() => signal.removeEventListener("abort", kill));
 }

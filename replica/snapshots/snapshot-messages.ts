@@ -1,6 +1,7 @@
 /** Encodes the frames of a snapshot stream. See "Snapshots" in docs/internals/wire-protocol.md. */
 import { z } from "zod";
 import { parseObject } from "#base/settings/setting-values.ts";
+import { partSum } from "../checkpoints/manifest.ts";
 import { RELATIVES_MAX } from "../core/collection/lineage.ts";
 
 const actorId = z.string().regex(/^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/);
@@ -18,13 +19,12 @@ const response = z.discriminatedUnion("kind", [
   z.object({ kind: z.literal("preparing") }),
   z.object({
     kind: z.literal("sending"),
-    /** Size of the file that follows. */
-    bytes: z.int().min(0),
     /** The last of the sender's own versions that a peer has confirmed. */
     confirmedHead: z.int().min(0),
     /** The other replicas that have received this file. */
     siblings: z.array(actorId).max(RELATIVES_MAX),
   }),
+  z.object({ kind: z.literal("sent"), database: partSum, compressed: partSum }),
 ]);
 
 export type SnapshotRequest = z.infer<typeof request>;

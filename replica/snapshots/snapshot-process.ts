@@ -1,9 +1,10 @@
 /**
  * Entry point of the child process that creates or prepares a snapshot. The parent sends one job, and
- * receives null or the reason for a failure.
+ * receives its reports.
  */
 import { setPriority, getPriority } from "node:os";
 import { errorText } from "#base/errors.ts";
+import type { Manifest } from "../checkpoints/manifest.ts";
 import { enableCorrosionDialect } from "../database/sql-dialect.ts";
 import { createSnapshot, prepareSnapshot } from "./snapshot-file.ts";
 import type { CreateJob, PrepareJob } from "./snapshot-file.ts";
@@ -13,22 +14,32 @@ export type SnapshotJob = { readonly deadlinePath: string } & (
   | ({ readonly kind: "prepare" } & PrepareJob)
 );
 
+export type JobReport =
+  /** The file of a `create` job has started to grow. */
+  | { readonly kind: "started"; readonly provisional: Manifest }
+  /** Only a `create` job has a manifest. */
+  | { readonly kind: "done"; readonly manifest: Manifest | null }
+  | { readonly kind: "failed"; readonly problem: string };
+
 process.on("disconnect", () => process.exit());
 process.once("message", (job: SnapshotJob) => {
-  void perform(job).then((problem) => process.send?.({ problem }, () => process.disconnect?.()));
+  void perform(job).then((report) => process.send?.(report, () => process.disconnect?.()));
 });
 
-async function perform(job: SnapshotJob): Promise<string | null> {
+async function perform(job: SnapshotJob): Promise<JobReport> {
   try {
     enableCorrosionDialect(job.deadlinePath);
-    if (job.kind === "prepare") prepareSnapshot(job);
-    else {
-      setPriority(Math.max(getPriority(), BACKGROUND));
-      await createSnapshot(job);
+    if (job.kind === "prepare") {
+      prepareSnapshot(job);
+      return { kind: "done", manifest: null };
     }
-    return null;
+    setPriority(Math.max(getPriority(), BACKGROUND));
+    const manifest = await createSnapshot(job, (provisional) => {
+      process.send?.({ kind: "started", provisional } satisfies JobReport);
+    });
+    return { kind: "done", manifest };
   } catch (error) {
-    return errorText(error);
+    return { kind: "failed", problem: errorText(error) };
   }
 }
 

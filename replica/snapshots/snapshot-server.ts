@@ -5,13 +5,15 @@
  * a few of them are served at a time, and the bytes are charged to sync's share of the uplink.
  */
 import { randomUUID } from "node:crypto";
-import { createReadStream, mkdirSync, statSync } from "node:fs";
+import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
+import type { Manifest } from "../checkpoints/manifest.ts";
 import { RELATIVES_MAX } from "../core/collection/lineage.ts";
 import { firstUndeclared } from "../store/snapshot/snapshot-tables.ts";
 import type { ActorId, BiStream } from "../types.ts";
+import { OutgoingSnapshot } from "./outgoing-snapshot.ts";
 import type { SnapshotContext } from "./snapshot-context.ts";
 import { assertFreeSpace, removeFiles, runJob } from "./snapshot-jobs.ts";
 import { decodeRequest, encodeMessage, IDLE_MS, SNAPSHOT_FORMAT } from "./snapshot-messages.ts";
@@ -20,8 +22,7 @@ import { mibText } from "./snapshot-progress.ts";
 
 /** A snapshot on this host's disk. */
 interface SnapshotFile {
-  readonly path: string;
-  readonly created: Promise<void>;
+  readonly content: OutgoingSnapshot;
   readonly startedMs: number;
   readonly clusterId: number;
   readonly confirmedHead: number;
@@ -97,14 +98,14 @@ export class SnapshotServer {
       const undeclared = firstUndeclared(tables, request.tables);
       if (undeclared !== null) throw new Error(`the new host's schema lacks ${undeclared}`);
       const file = this.#fileFor(bytes);
-      await whilePreparing(stream, file.created);
+      const { database } = await whilePreparing(stream, file.content.started);
       const args: [{ relatives: ActorId[] }] = [{ relatives: [request.actorId] }];
       await store.collect({ name: "addLineage", args, uptimeMs: 0 });
-      const sent = await this.#send(stream, file, request.actorId);
+      await this.#send(stream, file, request.actorId);
       const tookMs = Math.round(performance.now() - startedMs);
       metrics.counter("patina_snapshots_sent_total").add();
-      const text = `sent a snapshot of ${mibText(sent)} to the new member ${address}`;
-      log.info?.("snapshot-sent", text, { ...fields, bytes: sent, tookMs });
+      const text = `sent a snapshot of ${mibText(database.bytes)} to the new member ${address}`;
+      log.info?.("snapshot-sent", text, { ...fields, bytes: database.bytes, tookMs });
     } catch (error) {
       const reason = errorText(error);
       if (error instanceof TransferError) stream.abort();
@@ -124,30 +125,27 @@ export class SnapshotServer {
     this.#discard();
     // The child of a killed process may still be writing its own file.
     const path = join(this.#folder, randomUUID());
-    const create = async (): Promise<void> => {
+    const create = async (onStart: (provisional: Manifest) => void): Promise<Manifest | null> => {
       const job = { source: db.path, target: path, clusterId, deadlinePath };
-      try {
-        await this.#removal;
-        assertFreeSpace(db.path, databaseBytes * SPACE_FACTOR);
-        mkdirSync(this.#folder, { mode: 0o700 });
-        await runJob({ kind: "create", ...job }, signal);
-        // A power failure must not take local commits that the receiver has.
-        await store.makeDurable();
-      } catch (error) {
-        if (this.#file?.path === path) this.#discard();
-        throw error;
-      }
+      await this.#removal;
+      assertFreeSpace(db.path, databaseBytes * SPACE_FACTOR);
+      mkdirSync(this.#folder, { mode: 0o700 });
+      return runJob({ kind: "create", ...job }, signal, onStart);
     };
+    // A power failure must not lose local commits that the receiver has.
+    const content = new OutgoingSnapshot(path, create, () => store.makeDurable());
+    // Each transfer reports the failure.
+    Promise.all([content.started, content.finished]).catch(() => {
+      if (this.#file?.content === content) this.#discard();
+    });
     const confirmedHead = core.history?.confirmedHead ?? 0;
-    const file = { path, startedMs, clusterId, confirmedHead, receivers: new Set<ActorId>() };
-    return (this.#file = { ...file, created: create() });
+    return (this.#file = { content, startedMs, clusterId, confirmedHead, receivers: new Set() });
   }
 
-  /** Sends the file, and returns its size. */
-  async #send(stream: BiStream, file: SnapshotFile, receiver: ActorId): Promise<number> {
+  async #send(stream: BiStream, file: SnapshotFile, receiver: ActorId): Promise<void> {
     const { core, signal } = this.#context;
-    const { path, confirmedHead, receivers } = file;
-    const [bytes, siblings] = [statSync(path).size, [...receivers].slice(-RELATIVES_MAX)];
+    const { content, confirmedHead, receivers } = file;
+    const siblings = [...receivers].slice(-RELATIVES_MAX);
     receivers.add(receiver);
     // Aborting the stream rejects a pending `send`.
     const abort = (): void => stream.abort();
@@ -155,18 +153,17 @@ export class SnapshotServer {
     const limit = setTimeout(abort, SEND_LIMIT_MS);
     signal.addEventListener("abort", abort);
     try {
-      await stream.send(encodeMessage({ kind: "sending", bytes, confirmedHead, siblings }));
-      for await (const chunk of createReadStream(path, { highWaterMark: CHUNK_BYTES, signal })) {
+      await stream.send(encodeMessage({ kind: "sending", confirmedHead, siblings }));
+      for await (const chunk of content.frames(signal)) {
         while (!core.uplink.isOpenForSync(performance.now())) {
           const waitMs = core.uplink.opensForSyncAtMs() - performance.now();
           await sleep(Math.max(1, waitMs), undefined, { signal });
         }
-        core.uplink.chargeSyncBytes((chunk as Buffer).length);
-        await stream.send(chunk as Buffer);
+        core.uplink.chargeSyncBytes(chunk.length);
+        await stream.send(chunk);
         idle.refresh();
       }
       stream.finish();
-      return bytes;
     } catch (cause) {
       throw new TransferError(`the transfer was interrupted: ${errorText(cause)}`, { cause });
     } finally {
@@ -176,19 +173,20 @@ export class SnapshotServer {
   }
 
   #discard(): void {
+    const pending = Promise.allSettled([this.#removal, this.#file?.content.finished]);
     this.#file = null;
-    this.#removal = this.#removal.then(() => removeFiles(this.#folder, this.#context.log));
+    this.#removal = pending.then(() => removeFiles(this.#folder, this.#context.log));
   }
 }
 
 /** A failure after the stream has switched from messages to the file's bytes. */
 class TransferError extends Error {}
 
-/** Shows the receiver that this replica is alive, until the file has been created. */
-async function whilePreparing(stream: BiStream, created: Promise<void>): Promise<void> {
+/** Shows the receiver that this replica is alive, until the transfer can start. */
+function whilePreparing(stream: BiStream, started: Promise<Manifest>): Promise<Manifest> {
   respond(stream, { kind: "preparing" });
   const timer = setInterval(() => respond(stream, { kind: "preparing" }), IDLE_MS / 6);
-  await created.finally(() => clearInterval(timer));
+  return started.finally(() => clearInterval(timer));
 }
 
 function respond(stream: BiStream, response: SnapshotResponse): void {
@@ -213,6 +211,4 @@ const AGE_MAX_MS = 600_000;
 const SEND_LIMIT_MS = 3_600_000;
 /** The copy and its compressed form exist together. Rows compress to less than half. */
 const SPACE_FACTOR = 1.5;
-/** Small enough not to delay broadcasts on the same connection. */
-const CHUNK_BYTES = 64 * 1024;
 const REASON_LENGTH_MAX = 500;

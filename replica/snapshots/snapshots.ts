@@ -52,7 +52,7 @@ export class Snapshots {
     const { hasCaughtUp } = backlog;
     const isFilled = bytes >= Math.min(Math.max(bytesMin, EMPTY_BYTES), MERGED_BYTES_MAX);
     if (gate.phase === "eligible" && (isFilled || hasCaughtUp)) gate.phase = "off";
-    const isComplete = hasCaughtUp || backlog.countAboveHeads() === 0;
+    const isComplete = hasCaughtUp || backlog.countAboveHeads() <= LAG_VERSIONS_MAX;
     gate.isOffered = sends_max > 0 && bytes >= bytesMin && isComplete && !core.isRecovering;
   }
 
@@ -73,6 +73,11 @@ export class Snapshots {
   }
 }
 
+/**
+ * Number of versions that a source may lack before it has caught up. It must not be zero, because the source
+ * lacks the first writes of the very host that needs the snapshot.
+ */
+const LAG_VERSIONS_MAX = 1_000;
 /** More than a database with only the schema needs. */
 const EMPTY_BYTES = 2 ** 20;
 /** Size above which merging the database into a snapshot would keep the API closed for seconds. */

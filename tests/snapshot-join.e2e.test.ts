@@ -2,7 +2,7 @@
 import { rmSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
 import { fill } from "../bench/new-edge/filled-store.ts";
-import { Platform } from "../bench/new-edge/platform.ts";
+import { appId, Platform } from "../bench/new-edge/platform.ts";
 import { Cluster } from "./cluster-fixture.ts";
 import { callPatina } from "./command-fixture.ts";
 import { earlierTree } from "./earlier-tree.ts";
@@ -10,7 +10,7 @@ import { send, until } from "./request-fixture.ts";
 
 const MACHINES = 6_500;
 
-test("a new edge that is killed once joins from a snapshot, shows its progress, and routes its early write", async (context) => {
+test("a new edge that is killed once joins from a snapshot, shows its progress, and keeps only its valid early writes", async (context) => {
   const tree = await earlierTree("077e2da");
   if (!tree.ok) return context.skip(tree.error);
   onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
@@ -31,11 +31,15 @@ test("a new edge that is killed once joins from a snapshot, shows its progress, 
     new Platform({ machines: MACHINES, machinesPerApp: 5, regionsPerApp: 1 }).changesets(),
   );
   await cluster.start("source");
+  const owned = `/v1/hostnames/${appId(0)}.example.test`;
   const early = await cluster.startMachine("early");
   edge.start();
   await edge.logged("snapshot-started");
   await edge.logged("replica-started");
   await edge.publish("early.test", early);
+  // In a tie between two first writes, the greater value would win.
+  const claim = await edge.api("PUT", owned, { app: "thief" });
+  expect(claim.status).toBe(200);
   expect((await callPatina(["--config", edge.configFile, "status"])).stdout).toMatch(
     /needs +a snapshot: /,
   );
@@ -51,6 +55,13 @@ test("a new edge that is killed once joins from a snapshot, shows its progress, 
   expect([edge.edgePid(), await edge.metric("patina_route_machines")]).toEqual([pid, MACHINES + 1]);
   expect((await send(edge.httpPort, "/", { headers: { host: "early.test" } })).status).toBe(200);
   expect(edge.log.map(({ msg }) => msg)).toContain("the database is new to the routing table");
+  await edge.logged("early-write-rejected");
+  await until(
+    "the source has the early write",
+    async () => (await source.api("GET", "/v1/hostnames/early.test")).status === 200,
+  );
+  for (const host of [source, edge])
+    expect((await host.api("GET", owned)).text).toContain(`"app":"${appId(0)}"`);
   await source.publish("late.test", await cluster.startMachine("late"));
   await until(
     "the edge follows changes",
@@ -67,5 +78,5 @@ test("a new edge that is killed once joins from a snapshot, shows its progress, 
   const errors = [edge, old].flatMap(({ log }) =>
     log.filter(({ level, process }) => level === "error" && process !== "supervisor"),
   );
-  expect(errors).toEqual([]);
+  expect(errors.map(({ event }) => event)).toEqual(["early-write-rejected"]);
 }, 300_000);

@@ -163,7 +163,7 @@ function machineRows(
   ];
 }
 
-function appId(app: number): string {
+export function appId(app: number): string {
   return `shop-${idOf(app, 8)}`;
 }
 

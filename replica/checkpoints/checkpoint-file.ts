@@ -38,7 +38,7 @@ export async function packCheckpoint(options: {
   readonly facts: ManifestFacts;
   readonly progress?: Progress | undefined;
   /** Called when compression starts, with the provisional manifest. The data follows its header. */
-  readonly onStart?: (provisional: Manifest) => void;
+  readonly onStart?: ((provisional: Manifest) => void) | undefined;
 }): Promise<Manifest> {
   const { database, target, facts, progress } = options;
   const [raw, packed] = [new Sum(progress), new Sum()];

@@ -85,9 +85,14 @@ export type ReplicaInput =
   | { readonly kind: "settled"; readonly isStored: boolean }
   /**
    * The result of a `shareOwnVersions` output. `isStored` is false if the store failed. Withheld commits
-   * below `firstVersion` are not broadcast.
+   * below `firstVersion` are not broadcast. `stored` is broadcast in their place.
    */
-  | { readonly kind: "shared"; readonly isStored: boolean; readonly firstVersion?: number }
+  | {
+      readonly kind: "shared";
+      readonly isStored: boolean;
+      readonly firstVersion?: number;
+      readonly stored?: readonly Changeset[];
+    }
   /** The result of a `makeDurable` output. `isStored` is false if the fsync failed. */
   | { readonly kind: "durable"; readonly isStored: boolean }
   | { readonly kind: "tick" };

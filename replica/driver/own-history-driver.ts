@@ -1,13 +1,13 @@
 /** Performs the effects of `OwnHistory`, and repeats the early writes once the replica has caught up. */
 import type { Logger } from "#base/logger.ts";
 import { isPowerOfTen } from "#base/repeats.ts";
-import type { OwnHistoryOutput } from "../core/recovery/own-history.ts";
+import { WITHHELD_MAX, type OwnHistoryOutput } from "../core/recovery/own-history.ts";
 import { RECOVERY_DEFAULTS, type RecoveryConfig } from "../core/recovery/recovery.ts";
 import type { ReplicaCore } from "../core/replica-core.ts";
 import type { ReplicaInput } from "../core/replica-messages.ts";
 import { storeError } from "../store/errors.ts";
 import type { StoreClient } from "../store/thread/store-client.ts";
-import type { LocalCommit } from "../types.ts";
+import type { Changeset, LocalCommit } from "../types.ts";
 
 interface OwnHistoryDriverOptions {
   readonly core: ReplicaCore;
@@ -23,6 +23,8 @@ interface OwnHistoryDriverOptions {
 
 export class OwnHistoryDriver {
   readonly #options: OwnHistoryDriverOptions;
+  /** The last local version of earlier runs. */
+  readonly #formerHead: number;
   #isShared = false;
   #hasCaughtUp = false;
   #repeat: "due" | "running" | "done" = "due";
@@ -34,6 +36,7 @@ export class OwnHistoryDriver {
 
   constructor(options: OwnHistoryDriverOptions) {
     this.#options = options;
+    this.#formerHead = options.core.bookkeeping.head(options.store.actorId);
   }
 
   async perform(output: OwnHistoryOutput): Promise<void> {
@@ -55,25 +58,40 @@ export class OwnHistoryDriver {
     const [shared] = await ask(sharing.then((result) => [result]));
     this.#isShared = shared !== undefined;
     if (shared?.isBlind === true)
-      this.#blindTimer = setTimeout(() => void this.release(), BLIND_MS).unref();
+      this.#blindTimer = setInterval(() => void this.release(), BLIND_MS).unref();
     else run({ kind: "shared", isStored: this.#isShared });
     await this.#repeatIfDue();
   }
 
-  /** Lets a replica that has started empty send its versions. Has no effect before its first handshake. */
+  /**
+   * Lets a replica that has started empty send its versions. Has no effect before its first handshake, or
+   * while it fetches a snapshot, because it then has none of the rows that its writes could replace.
+   */
   async release(): Promise<void> {
     const { core, store, run, ask } = this.#options;
-    if (this.#blindTimer === null) return;
-    clearTimeout(this.#blindTimer);
+    if (this.#blindTimer === null || core.syncClient.snapshots.phase === "fetching") return;
+    clearInterval(this.#blindTimer);
     this.#blindTimer = null;
     const [hasWithdrawn] = await ask(store.stopWithdrawing().then((result) => [result]));
-    // The original commits still contain the withdrawn rows, so peers must fetch those by sync.
+    // The original commits still contain the withdrawn rows, and those of earlier runs are lost.
     const firstIntact = this.#firstRepeated ?? core.bookkeeping.head(store.actorId) + 1;
-    run({
-      kind: "shared",
-      isStored: hasWithdrawn !== undefined,
-      firstVersion: hasWithdrawn ? firstIntact : 0,
-    });
+    const firstVersion = hasWithdrawn ? firstIntact : this.#formerHead + 1;
+    const stored = await this.#readLatest(firstVersion - 1);
+    run({ kind: "shared", isStored: hasWithdrawn !== undefined, firstVersion, stored });
+  }
+
+  /** Reads the local versions that end at `end`. Their broadcast makes peers fetch the others by sync. */
+  async #readLatest(end: number): Promise<readonly Changeset[]> {
+    const { store, ask } = this.#options;
+    if (end === 0) return [];
+    const need = {
+      kind: "full",
+      versions: { start: Math.max(1, end - WITHHELD_MAX + 1), end },
+    } as const;
+    const changesets = await ask(
+      store.readVersions({ actorId: store.actorId, need, chunkBytes: CHUNK_BYTES }),
+    );
+    return changesets.filter(({ kind }) => kind === "full");
   }
 
   /**
@@ -146,5 +164,7 @@ export function announceRecovery(options: {
 
 /** Longest wait for the first sync, which can take minutes while the host's machines need traffic. */
 const BLIND_MS = 10_000;
+/** The size of a commit's chunks. */
+const CHUNK_BYTES = 8_192;
 /** Number of rejected writes that are logged individually. */
 const REJECTIONS_LOGGED = 100;

@@ -23,5 +23,5 @@ export function progressText({ step, peer, bytes, totalBytes }: SnapshotProgress
 }
 
 export function mibText(bytes: number): string {
-  return `${Math.ceil(bytes / 2 ** 20)} MiB`;
+  return `${Math.round(bytes / 2 ** 20)} MiB`;
 }

@@ -11,7 +11,7 @@
  * An old copy restarts with a new actor ID, which takes over the versions that are in doubt. See
  * docs/internals/decisions/0014-never-reuse-a-version.md.
  */
-import type { ActorId } from "../../types.ts";
+import type { ActorId, Changeset } from "../../types.ts";
 import type { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
 import type { BroadcastInput } from "../broadcast/types.ts";
 import type { VersionTime } from "../collection/messages.ts";
@@ -125,14 +125,18 @@ export class OwnHistory {
   shared({
     isStored,
     firstVersion = 0,
+    stored = [],
   }: {
     isStored: boolean;
     firstVersion?: number;
+    stored?: readonly Changeset[];
   }): Committed[] {
     this.#phase = isStored ? "sharing" : "withholding";
     const isIntact = ({ changesets }: Committed): boolean =>
       changesets.every((one) => one.kind !== "full" || one.version >= firstVersion);
-    return isStored ? this.#withheld.splice(0).filter(isIntact) : [];
+    if (!isStored) return [];
+    const earlier: Committed = { kind: "committed", changesets: stored.slice(-WITHHELD_MAX) };
+    return [...(stored.length > 0 ? [earlier] : []), ...this.#withheld.splice(0).filter(isIntact)];
   }
 
   /** Returns the peer to pass to `check` or `trust`. */
@@ -218,7 +222,7 @@ function endOf(times: readonly VersionTime[]): number {
 }
 
 /** Maximum number of withheld commits that are kept for broadcast, and of the chunks of each. */
-const WITHHELD_MAX = 32;
+export const WITHHELD_MAX = 32;
 /** Minimum time between two comparisons, each of which costs a sync handshake. */
 const CHECK_INTERVAL_MS = 5_000;
 /** Number of a peer's latest versions that are compared even if another peer has confirmed them. */

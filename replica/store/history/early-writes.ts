@@ -69,7 +69,8 @@ export class EarlyWrites {
     const mode = isStandalone || wasStandalone ? "standalone" : isStale ? "replay" : "tentative";
     const isResumed = !isStandalone && readHistory(database, "early_resumes") !== undefined;
     const isEmpty = mode === "replay" && sharedHead === 0 && isUnmerged;
-    const staysBlind = isResumed && readHistory(database, "is_blind") !== undefined;
+    const wasBlind = readHistory(database, "is_blind") !== undefined;
+    const staysBlind = isResumed && wasBlind && !ledger.needsVersionRecovery;
     const isBlind = !isStandalone && (wasStandalone || isEmpty || staysBlind);
     const sharedAt = isResumed ? readHistory(database, "early_shared_at") : undefined;
     database

@@ -25,7 +25,7 @@ interface HistoryValues {
   readonly joining_actor: string;
   /** Present while the current run withholds its versions because they are blind. See `BlindRows`. */
   readonly is_blind: 1;
-  /** Present if the next run continues the previous one, which has ended only to install a snapshot. */
+  /** Present if the next run continues the previous one, which has ended during a join from a snapshot. */
   readonly early_resumes: 1;
   /** Number of attempts to install a snapshot. */
   readonly snapshot_installs: number;

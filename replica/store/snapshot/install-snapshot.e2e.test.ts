@@ -138,6 +138,21 @@ test("a kill at any step of the installation leaves the host's database complete
   }
 });
 
+test.each([
+  ["has withheld its versions keeps withholding them", false, [0, true]],
+  ["has sent its versions does not withdraw them", true, [1, false]],
+])("after an interrupted transfer, a host that %s", (_, hasSent, expected) => {
+  const host = startHost();
+  write(host, "INSERT INTO t (id) VALUES ('own')");
+  host.shareOwnVersions(1, LATER);
+  if (hasSent) host.early.stopWithdrawing();
+  mkdirSync(joinPaths(hostOptions().path).folder);
+  host.close();
+  expect(installSnapshot(hostOptions(), {})).toBeNull();
+  const { early } = folder.open("host", { schemaFiles });
+  expect([early.start(false), early.isBlind]).toEqual(expected);
+});
+
 test("a staged snapshot is discarded if the database was not closed cleanly", async () => {
   const host = startHost();
   await stage(host);

@@ -39,7 +39,9 @@ export function installSnapshot(options: StoreOptions, hooks: ApplyHooks): Snaps
   if (!fs.existsSync(paths.folder)) return null;
   const lock = lockStore(options.path);
   try {
-    if (!fs.existsSync(paths.staged) || !fs.existsSync(options.path)) return null;
+    if (!fs.existsSync(options.path)) return null;
+    edit(options.path, keepWithholding);
+    if (!fs.existsSync(paths.staged)) return null;
     fs.renameSync(paths.staged, paths.merged);
     enableCorrosionDialect(options.deadlinePath);
     replaceDatabase(options, hooks);
@@ -50,6 +52,17 @@ export function installSnapshot(options: StoreOptions, hooks: ApplyHooks): Snaps
     fs.rmSync(paths.folder, { recursive: true, force: true });
     lock.close();
   }
+}
+
+/** Makes the next run continue to withhold the host's versions, even if the join was interrupted. */
+function keepWithholding(database: Database.Database): void {
+  if (readHistory(database, "is_blind") === undefined) return;
+  database.transaction(() => {
+    // No version has been sent, although a handshake has allowed it.
+    writeHistory(database, "shared_head", 0);
+    writeHistory(database, "early_shared_at", undefined);
+    writeHistory(database, "early_resumes", 1);
+  })();
 }
 
 function replaceDatabase(options: StoreOptions, hooks: ApplyHooks): void {
@@ -88,11 +101,6 @@ function mergeOwnWrites(options: StoreOptions, hooks: ApplyHooks): void {
   const paths = joinPaths(options.path);
   edit(paths.own, (database) => {
     markUpToDate(database, paths.own);
-    if (readHistory(database, "is_blind") !== undefined) {
-      // No version has been sent, although a handshake has allowed it.
-      writeHistory(database, "shared_head", 0);
-      writeHistory(database, "early_shared_at", undefined);
-    }
     writeHistory(database, "early_resumes", 1);
   });
   using stack = new DisposableStack();

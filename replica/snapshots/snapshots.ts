@@ -79,6 +79,6 @@ export class Snapshots {
  */
 const LAG_VERSIONS_MAX = 1_000;
 /** More than a database with only the schema and a few early writes needs. */
-const EMPTY_BYTES = 4 * 2 ** 20;
+const EMPTY_BYTES = 2 * 2 ** 20;
 /** Size above which merging the database into a snapshot would keep the API closed for seconds. */
 const MERGED_BYTES_MAX = 16 * 2 ** 20;

@@ -107,6 +107,9 @@ function compile(program: string, inputs: readonly string[]): void {
   }
 }
 
-/** A change waits up to 50 ms for its batch, so 1,000 per second need at least 50 connections. */
-const API_CONNECTIONS_MAX = 256;
+/**
+ * A change waits up to 50 ms for its batch, so 1,000 per second need at least 50 connections. The API
+ * responds with 503 to more than 128 concurrent requests.
+ */
+const API_CONNECTIONS_MAX = 128;
 const PAUSE_LIMIT_MS = 10_000;

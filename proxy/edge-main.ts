@@ -12,7 +12,11 @@ import { OWNER_ONLY_UMASK } from "#base/file-permissions.ts";
 import { type Logger, LogLevelCell, type LogLevel } from "#base/logger.ts";
 import { shareCacheMemory } from "./filters/cache/purge-channel.ts";
 import { App, type AppOptions } from "./process/app.ts";
-import { setSteadyFlagsSoon, suspendMemoryReducer } from "./process/v8-flags.ts";
+import {
+  preventSweeperPolling,
+  setSteadyFlagsSoon,
+  suspendMemoryReducer,
+} from "./process/v8-flags.ts";
 import { loadEffectiveConfig } from "./process/effective-config.ts";
 import { exitCodeOf } from "./process/exit-code-of.ts";
 import { returnMemoryWhenIdle } from "./process/idle-memory.ts";
@@ -38,6 +42,7 @@ async function main(configPath: string): Promise<void> {
   // The process is started with this flag for its main thread. Reset it, or it would override the
   // `resourceLimits` of other threads.
   setFlagsFromString("--max-semi-space-size=0");
+  preventSweeperPolling();
   const effective = await loadEffectiveConfig(configPath);
   shareAddonPath(effective.addonPath);
   if (effective.addonPath !== undefined) suspendMemoryReducer();

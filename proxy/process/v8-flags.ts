@@ -43,6 +43,19 @@ export function suspendMemoryReducer(): void {
   setFlagsFromString("--no-memory-reducer");
 }
 
+/**
+ * Makes each thread that starts later sweep its own C++ heap, which is almost empty. Otherwise a thread
+ * polls without pausing after each major collection until a helper thread has swept that heap. That takes
+ * seconds while all helpers are compiling, as they are in a new process.
+ *
+ * On the command line, this flag would also disable concurrent marking and sweeping of the JavaScript heap.
+ * V8 does not apply those implications at run time, and the flag is not part of the compile cache's key.
+ * V8 reads it when it creates a thread's heap, so the main thread can still poll.
+ */
+export function preventSweeperPolling(): void {
+  setFlagsFromString("--single-threaded-gc");
+}
+
 /** Sets the flags for all threads of this process once startup is over. */
 export function setSteadyFlagsSoon(): void {
   const set = (): void => {

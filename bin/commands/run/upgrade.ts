@@ -92,7 +92,7 @@ export async function replaceProcess(
   let report: UpgradeReport;
   try {
     signalUpgrade(pid);
-    report = await waitForReport(upgradeId, stateFolder);
+    report = await waitForReport(upgradeId, stateFolder, pid);
   } catch (error) {
     // Remove the config, so that a later upgrade does not pick it up.
     rmSync(next, { force: true });
@@ -177,14 +177,20 @@ function signalUpgrade(pid: number): void {
   }
 }
 
-async function waitForReport(id: string, stateFolder: string): Promise<UpgradeReport> {
+async function waitForReport(id: string, stateFolder: string, pid: number): Promise<UpgradeReport> {
   let progressMs: number | undefined;
   for (let waitedMs = 0; waitedMs < REPORT_LIMIT_MS; waitedMs += POLL_INTERVAL_MS) {
     const before = progressMs;
     progressMs = readStartup(stateFolder)?.elapsedMs;
     if (progressMs !== before) waitedMs = 0;
+    // Check this first, because the supervisor may write the report just before it exits.
+    const hasExited = runningSupervisor(stateFolder) !== pid;
     const report = readUpgradeReport(stateFolder);
     if (report?.id === id) return report;
+    if (hasExited) {
+      const text = "not upgraded: the supervisor exited during the upgrade; check its log";
+      throw new PatinaError("SUPERVISOR_UNREACHABLE", text);
+    }
     await setTimeout(POLL_INTERVAL_MS);
   }
   const text =

@@ -1,0 +1,35 @@
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempDisposableSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { expect, test } from "vitest";
+import {
+  readEffectiveConfig,
+  writeEffectiveConfig,
+} from "../../../proxy/process/effective-config.ts";
+import { loadConfig, stateFolderOf } from "../../config/config-file.ts";
+import { replaceProcess } from "./upgrade.ts";
+
+test("replaceProcess rejects when the supervisor exits without reporting a result", async () => {
+  using directory = mkdtempDisposableSync(join(tmpdir(), "patina-upgrade-"));
+  const file = join(directory.path, "patina.toml");
+  writeFileSync(file, '[db]\npath = "patina.db"\n[gossip]\nstandalone = true\n', { mode: 0o600 });
+  const loaded = loadConfig({ file, mode: "agent" });
+  const stateFolder = stateFolderOf(loaded.config);
+  const module = new URL("../../../watchdog/supervisor/state-folder.ts", import.meta.url);
+  // Without a handler, the upgrade's signal terminates this process.
+  const script = `
+    import { claimStateFolder } from ${JSON.stringify(module)};
+    console.log(claimStateFolder(${JSON.stringify(stateFolder)}));
+    process.stdin.resume();`;
+  using supervisor = spawn(process.execPath, ["--input-type=module", "--eval", script]);
+  await once(supervisor.stdout, "data");
+  const paths = { stateFolder, extensionPath: "/nowhere", deadlinePath: "/nowhere" };
+  const active = readEffectiveConfig(writeEffectiveConfig({ ...loaded, ...paths, mode: "agent" }));
+
+  await expect(replaceProcess(active, loaded)).rejects.toMatchObject({
+    code: "SUPERVISOR_UNREACHABLE",
+    message: expect.stringContaining("the supervisor exited"),
+  });
+});

@@ -12,6 +12,7 @@ import { get, until } from "./request-fixture.ts";
 import { startStandalone } from "./standalone-fixture.ts";
 
 const WARM_UP = { PATINA__PROXY__WARM_UP: "always", PATINA__LOG__LEVEL: "debug" };
+const EARLY_THREAD = /^(?:data-plane|store|replica)/;
 
 test("the warm-up of an upgrade reaches no machine, log, metric, trace, usage total or rate limit", async () => {
   using directory = mkdtempDisposableSync(join(tmpdir(), "patina-warm-up-"));
@@ -65,7 +66,7 @@ test("the warm-up of an upgrade reaches no machine, log, metric, trace, usage to
 });
 
 test.runIf(process.platform === "linux")(
-  "a standby that is warming up stops that and serves on both threads when the edge is killed",
+  "a standby that is warming up stops that and serves with the threads that it has started when the edge is killed",
   async () => {
     const env = { ...WARM_UP, PATINA__WATCHDOG__STANDBY_MS: "1" };
     await using host = await startStandalone(env, (_request, response) => response.end());
@@ -73,15 +74,16 @@ test.runIf(process.platform === "linux")(
     const standby = linesOf(host.edge, "standby")[0]?.pid as number;
     const threads = (): string[] =>
       readdirSync(`/proc/${standby}/task`).filter((id) =>
-        readFileSync(`/proc/${standby}/task/${id}/comm`, "utf8").startsWith("data-plane"),
+        EARLY_THREAD.test(readFileSync(`/proc/${standby}/task/${id}/comm`, "utf8")),
       );
-    await until("the standby is warming up", () => threads().length === 1);
+    await until("the standby is warming up", () => threads().length === 3);
     const early = threads();
     process.kill(linesOf(host.edge, "edge-ready")[0]?.pid as number, "SIGKILL");
 
     // Each request has a new connection, and the kernel spreads them over the threads' sockets.
     for (let count = 0; count < 20; count++)
       await until("a request is served", async () => (await host.ask("/")).status === 200);
+    await until("the API responds", async () => (await get(host.api, "/v1/apps")).status === 200);
     expect(threads()).toEqual(early);
     await until(
       "both warm-ups have stopped",

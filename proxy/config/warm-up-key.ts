@@ -6,7 +6,7 @@ export const warmUpKey = z
   .default("busy")
   .describe(
     "When the standby process and the new process of an upgrade compile their request path" +
-      " before they serve. This costs each data-plane thread a few seconds of CPU time. `busy`" +
+      " before they serve. This costs each data-plane thread several seconds of CPU time. `busy`" +
       " does it if the edge has served 500 requests per second for 10 seconds within the last" +
       " minute. The other values are `always` and `never`.",
   );

@@ -32,7 +32,7 @@ import { spareOf, type InheritedFds } from "./inherited-fds.ts";
 import { MessageRouter } from "./message-router.ts";
 import { RegionalReplica } from "./regional-replica.ts";
 import { REPLICA_LOOPS } from "../threads/replica-loops.ts";
-import { ReplicaThreads } from "./replica-threads.ts";
+import { createReplicaWorkers, ReplicaThreads } from "./replica-threads.ts";
 import { ServingStatus } from "./serving-status.ts";
 import type { SharedState } from "./shared-state.ts";
 import { DataPlaneThreads } from "./threads/data-plane-threads.ts";
@@ -78,6 +78,7 @@ export class Components {
   readonly global: GlobalReplica | null;
   readonly #options: ComponentsOptions;
   readonly #earlyThreads: EarlyThreads;
+  readonly #replicaWorkers = createReplicaWorkers();
   #plane: DataPlane | null = null;
   #http3: Http3Steering | null = null;
   #table: TableReplacement | null = null;
@@ -216,14 +217,15 @@ export class Components {
     await this.#certificates?.stop();
   }
 
-  /** Starts the threads that requests depend on in advance, and resolves when they have warmed up. */
+  /** Starts the other threads in advance, and resolves when they have warmed up. */
   async warmUpThreads({ signal, pauseFactor }: WarmUpPace): Promise<void> {
     // After a takeover, all clients reconnect at once, and each handshake waits for this thread.
     this.#startCertificateThread();
-    const { effective, shared } = this.#options;
+    const { effective, log, shared } = this.#options;
     const data = { isEarly: true, effective, logLevel: shared.logLevel, pauseFactor } as const;
     const warmUp = (name: string): Promise<void> => this.#earlyThreads.warmUp(name, data, signal);
-    await Promise.all(shared.dataPlaneNames.map(warmUp));
+    const preloads = Object.values(this.#replicaWorkers).map((thread) => thread.preload(log));
+    await Promise.all([...shared.dataPlaneNames.map(warmUp), ...preloads]);
   }
 
   startDataPlaneThreads(): void {
@@ -326,6 +328,7 @@ export class Components {
     const quarantine = (this.#quarantine ??= this.#readQuarantine());
     await quarantine.processStallReports();
     return await ReplicaThreads.open({
+      workers: this.#replicaWorkers,
       held: heldChangesets(quarantine.state),
       ...shared.forReplica(),
       replica: this.#threadData("replica"),

@@ -22,7 +22,7 @@ import type { EffectiveConfig } from "./effective-config.ts";
 import { GLOBAL_BANK } from "./global-metrics.ts";
 import { globalReplicaConfig } from "./global-replica-config.ts";
 import { REOPEN_LIMIT_MS } from "./regional-replica.ts";
-import { ReplicaThreads } from "./replica-threads.ts";
+import { createReplicaWorkers, ReplicaThreads } from "./replica-threads.ts";
 import type { ReplicaLoop } from "../threads/replica-loops.ts";
 import { OwnGateway, type OwnGatewayOptions } from "./own-gateway.ts";
 import type { SharedState } from "./shared-state.ts";
@@ -156,6 +156,7 @@ export class GlobalReplica {
     try {
       const data = shared.threadData(replica, watchdog.loopPlan(replica));
       const threads = await ReplicaThreads.open({
+        workers: createReplicaWorkers(),
         replica: {
           ...data,
           effective: this.#effective,

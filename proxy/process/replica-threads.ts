@@ -6,7 +6,7 @@
  */
 import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Worker, type MessagePort } from "node:worker_threads";
+import type { MessagePort, Worker } from "node:worker_threads";
 import { PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
@@ -14,7 +14,11 @@ import { detachLoop } from "../../watchdog/attach-loop.ts";
 import { smallHeap } from "../../watchdog/thread-heap.ts";
 import { CheckpointScheduler } from "../../replica/checkpoints/checkpoint-scheduler.ts";
 import { StoreFaultWatch } from "../../replica/store/store-fault.ts";
-import { startStore, type StoreThread } from "../../replica/store/thread/store-thread.ts";
+import {
+  startStore,
+  STORE_WORKER_OPTIONS,
+  type StoreThread,
+} from "../../replica/store/thread/store-thread.ts";
 import type { VersionName } from "../../replica/replica.ts";
 import type { DatabaseChange } from "./database-change.ts";
 import { readSchemaFiles } from "./schema-sources.ts";
@@ -27,9 +31,11 @@ import type {
   ThreadCommand,
   ThreadData,
 } from "./threads/messages.ts";
+import { PreloadedThread } from "./threads/preloaded-thread.ts";
 import type { ReplicaLoop } from "../threads/replica-loops.ts";
 
 export interface ReplicaThreadsOptions {
+  readonly workers: ReplicaWorkers;
   readonly replica: ThreadData;
   readonly store: StoreThreadData;
   readonly database: DatabaseChange;
@@ -52,6 +58,22 @@ interface ReplicaThreadsEvents {
   event(event: ReplicaThreadEvent): void;
   /** Called at most once, when a thread exits unexpectedly, usually because of an exception. */
   lost(loop: ReplicaLoop, error: unknown): void;
+}
+
+/** Creates the store and replica threads. */
+export type ReplicaWorkers = Readonly<Record<"store" | "replica", PreloadedThread>>;
+
+export function createReplicaWorkers(): ReplicaWorkers {
+  return {
+    store: new PreloadedThread(
+      new URL("./threads/store-thread.ts", import.meta.url),
+      STORE_WORKER_OPTIONS,
+    ),
+    replica: new PreloadedThread(new URL("./threads/replica-thread.ts", import.meta.url), {
+      name: "replica",
+      resourceLimits: smallHeap(REPLICA_YOUNG_GENERATION_MIB),
+    }),
+  };
 }
 
 /** An open database with its replica. */
@@ -82,12 +104,7 @@ export class ReplicaThreads {
     const storePort = store.connect();
     const { replica, held, apiFds, cells, rates } = options;
     const data: ReplicaThreadData = { ...replica, storePort, held, apiFds, cells, rates };
-    const worker = new Worker(new URL("./threads/replica-thread.ts", import.meta.url), {
-      name: "replica",
-      workerData: data,
-      transferList: [storePort],
-      resourceLimits: smallHeap(REPLICA_YOUNG_GENERATION_MIB),
-    });
+    const worker = options.workers.replica.start(data, [storePort]);
     this.#worker = worker;
     this.#ended = new Promise((resolve) => worker.once("exit", () => resolve()));
     const { promise: started, resolve } = Promise.withResolvers<void>();
@@ -188,7 +205,7 @@ export class ReplicaThreads {
  */
 async function openStore(
   storeOptions: Parameters<typeof startStore>[0],
-  { log, events, store }: ReplicaThreadsOptions,
+  { log, events, store, workers }: ReplicaThreadsOptions,
 ): Promise<StoreThread> {
   const { path } = storeOptions;
   const isThere = existsSync(path);
@@ -199,10 +216,8 @@ async function openStore(
   });
   for (;;) {
     try {
-      const opened = await startStore(storeOptions, {
-        entry: new URL("./threads/store-thread.ts", import.meta.url),
-        workerData: { ...store },
-      });
+      const worker = workers.store.start({ ...storeOptions, ...store });
+      const opened = await startStore(storeOptions, { worker });
       fault.update(null, performance.now());
       for (const text of opened.schemaWarnings) log.warn?.("schema-passed-over", text);
       return opened;

@@ -24,6 +24,7 @@ import { readSchemaFiles } from "../schema-sources.ts";
 import { WriteFaultNotices } from "../write-fault-notices.ts";
 import { EdgeQuestions } from "./edge-questions.ts";
 import type { ReplicaThreadData, ReplicaThreadEvent, ThreadCommand } from "./messages.ts";
+import { receiveWorkerData } from "./preloaded-thread.ts";
 import { publishLastRestart } from "../last-restart.ts";
 import { createThreadLog, levelOfFilter } from "./thread-log.ts";
 import { changesetRecorder } from "../../threads/breadcrumbs.ts";
@@ -35,6 +36,7 @@ import { ControlPlane } from "../../control/control-plane.ts";
 import type { ControlContext } from "../../control/service.ts";
 import { loadServices, SERVICE_TABLES } from "../../control/services.ts";
 
+await receiveWorkerData(loadServices);
 const data = workerData as ReplicaThreadData;
 const { config, mode, stateFolder } = data.effective;
 const isGlobal = data.loop !== "replica";

@@ -8,7 +8,10 @@ import { noteChangeset } from "../../threads/breadcrumbs.ts";
 import { changesetFault } from "../../data-plane/fault.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";
 import type { StoreThreadData } from "./messages.ts";
+import { receiveWorkerData } from "./preloaded-thread.ts";
 
+const loadStore = () => import("../../../replica/store/thread/store-worker.ts");
+await receiveWorkerData(loadStore);
 const { beat: plan, fault } = workerData as StoreThreadData;
 const loop = attachLoop(plan);
 const { beat } = loop;
@@ -17,7 +20,7 @@ process.once("exit", () => loop.leave());
 const stall = changesetFault(fault, "store");
 /** The watchdog phase to restore after SQL with a deadline has finished. */
 let phaseBefore = beat.phase;
-const { serveStore } = await import("../../../replica/store/thread/store-worker.ts");
+const { serveStore } = await loadStore();
 const store = serveStore({
   applying: (changeset) => {
     noteChangeset(beat, changeset);

@@ -10,12 +10,12 @@ export async function runWarmUp(source: PlaneSource, log: Logger, pace: WarmUpPa
   try {
     const { warmUp } = await import("./warm-up.ts");
     const requests = await warmUp(source, pace);
-    const fields = {
-      requests,
-      isComplete: !pace.signal.aborted,
-      tookMs: Math.round(performance.now() - startMs),
-    };
-    log.debug?.("warm-up-finished", "this thread has finished its warm-up", fields);
+    const isComplete = !pace.signal.aborted;
+    const fields = { requests, isComplete, tookMs: Math.round(performance.now() - startMs) };
+    const text = isComplete
+      ? "this thread has finished its warm-up"
+      : "this thread has ended its warm-up early, because of the time limit, a takeover or a shutdown";
+    log.debug?.("warm-up-finished", text, fields);
   } catch (error) {
     const text =
       `the warm-up failed (${errorText(error)}), so the first requests of this process will use` +

@@ -2,7 +2,7 @@
  * Starts the store worker (the thread that owns the SQLite database) and creates ports connected to
  * it. A port can be transferred to any thread and wrapped in a `StoreClient` there.
  */
-import type { MessagePort } from "node:worker_threads";
+import type { MessagePort, WorkerOptions } from "node:worker_threads";
 import { MessageChannel, Worker } from "node:worker_threads";
 import { interruptWriters } from "../database.ts";
 import { recordToError, storeError, toStoreError } from "../errors.ts";
@@ -36,8 +36,8 @@ export interface StoreThread {
 interface StoreThreadOptions {
   /** Custom entry module, which does its own setup and then calls `serveStore`. */
   readonly entry?: URL;
-  /** Extra `workerData` for the custom entry module. */
-  readonly workerData?: Readonly<Record<string, unknown>>;
+  /** A running thread to use instead. It has `STORE_WORKER_OPTIONS`, and the options as `workerData`. */
+  readonly worker?: Worker;
 }
 
 /**
@@ -48,13 +48,12 @@ export async function startStore(
   options: StoreOptions,
   thread: StoreThreadOptions = {},
 ): Promise<StoreThread> {
-  const worker = new Worker(thread.entry ?? new URL("./store-main.ts", import.meta.url), {
-    name: "store",
-    workerData: { ...options, ...thread.workerData },
-    // Do not inherit the parent's flags, which may include `--eval`.
-    execArgv: [],
-    resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB },
-  });
+  const worker =
+    thread.worker ??
+    new Worker(thread.entry ?? new URL("./store-main.ts", import.meta.url), {
+      ...STORE_WORKER_OPTIONS,
+      workerData: options,
+    });
   const listeners: ((error: Error) => void)[] = [];
   let failure: Error | null = null;
   let isClosing = false;
@@ -114,3 +113,10 @@ export async function startStore(
  * instead of 453 MiB, for the same CPU time.
  */
 const YOUNG_GENERATION_MIB = 12;
+
+export const STORE_WORKER_OPTIONS: WorkerOptions = {
+  name: "store",
+  // Do not inherit the parent's flags, which may include `--eval`.
+  execArgv: [],
+  resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB },
+};

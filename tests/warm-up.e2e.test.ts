@@ -12,7 +12,8 @@ import { get, until } from "./request-fixture.ts";
 import { startStandalone } from "./standalone-fixture.ts";
 
 const WARM_UP = { PATINA__PROXY__WARM_UP: "always", PATINA__LOG__LEVEL: "debug" };
-const EARLY_THREAD = /^(?:data-plane|store|replica)/;
+/** Omits the store thread, because the thread that it starts for SQL deadlines has the same name. */
+const EARLY_THREAD = /^(?:data-plane|replica)/;
 
 test("the warm-up of an upgrade reaches no machine, log, metric, trace, usage total or rate limit", async () => {
   using directory = mkdtempDisposableSync(join(tmpdir(), "patina-warm-up-"));
@@ -76,7 +77,7 @@ test.runIf(process.platform === "linux")(
       readdirSync(`/proc/${standby}/task`).filter((id) =>
         EARLY_THREAD.test(readFileSync(`/proc/${standby}/task/${id}/comm`, "utf8")),
       );
-    await until("the standby is warming up", () => threads().length === 3);
+    await until("the standby is warming up", () => threads().length === 2);
     const early = threads();
     process.kill(linesOf(host.edge, "edge-ready")[0]?.pid as number, "SIGKILL");
 
@@ -84,7 +85,8 @@ test.runIf(process.platform === "linux")(
     for (let count = 0; count < 20; count++)
       await until("a request is served", async () => (await host.ask("/")).status === 200);
     await until("the API responds", async () => (await get(host.api, "/v1/apps")).status === 200);
-    expect(threads()).toEqual(early);
+    // A new thread has its parent's name for a moment.
+    await until("only the early threads exist", () => threads().join() === early.join());
     await until(
       "both warm-ups have stopped",
       () => linesOf(host.edge, "warm-up-finished").length >= 2,

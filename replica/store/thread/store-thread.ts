@@ -36,6 +36,8 @@ export interface StoreThread {
 interface StoreThreadOptions {
   /** Custom entry module, which does its own setup and then calls `serveStore`. */
   readonly entry?: URL;
+  /** Extra `workerData` for the custom entry module. */
+  readonly workerData?: Readonly<Record<string, unknown>>;
   /** A running thread to use instead. It has `STORE_WORKER_OPTIONS`, and the options as `workerData`. */
   readonly worker?: Worker;
 }
@@ -52,7 +54,7 @@ export async function startStore(
     thread.worker ??
     new Worker(thread.entry ?? new URL("./store-main.ts", import.meta.url), {
       ...STORE_WORKER_OPTIONS,
-      workerData: options,
+      workerData: { ...options, ...thread.workerData },
     });
   const listeners: ((error: Error) => void)[] = [];
   let failure: Error | null = null;

@@ -128,7 +128,7 @@ async function waitForWarmStandby({ edge }: Setup): Promise<void> {
   const loadedMs = cpuTimeMs(pid);
   while (performance.now() < deadlineMs) {
     const beforeMs = cpuTimeMs(pid);
-    await sleep(2_000);
+    await sleep(QUIET_MS);
     if (beforeMs > loadedMs + 1_000 && cpuTimeMs(pid) < beforeMs + 100) return;
   }
   throw new Error("the standby did not warm up");
@@ -152,4 +152,6 @@ function pidsOf(edge: Host, event: string): number[] {
 const SETTLE_MS = 4_000;
 /** The default, which the platform benchmark lowers. */
 const STANDBY_MS = 10_000;
-const WARM_UP_LIMIT_MS = 120_000;
+/** Longer than the pause after the first batches of a warm-up, which can exceed two seconds. */
+const QUIET_MS = 6_000;
+const WARM_UP_LIMIT_MS = 180_000;

@@ -18,7 +18,6 @@ import {
   GATEWAYS,
   route,
   ROUTES,
-  service,
   SERVICES,
   SLICES,
 } from "../../tests/kubernetes/manifests.ts";
@@ -29,6 +28,7 @@ const [routeCount = 0, hostCount = 0, runs = 0] = process.argv.slice(2).map(Numb
 const ADDRESSES = ["198.18.0.1", "198.18.0.2"] as const;
 const CHANGES_PER_RUN = 100;
 const PAUSE_MS = 50;
+const SETUP_LIMIT_MS = 300_000;
 
 process.on("exit", (code) => code === 0 || Edge.printLogs());
 await createNetwork();
@@ -56,17 +56,20 @@ await Promise.all(
   }),
 );
 const edge = await Edge.create(cluster, 1);
-const startedMs = performance.now();
+printProgress("the routes exist, and the edge starts");
 await edge.start();
 const client = new Client(`http://${edge.ip}`);
-await until("all routes have a status", async () => {
-  await sleep(2_000);
-  const { items } = await cluster.api.call<{ items: { status?: object }[] }>(ROUTES);
-  return items.every(({ status }) => status !== undefined);
-});
-process.stdout.write(
-  `all routes were published and had a status after ${((performance.now() - startedMs) / 1_000).toFixed(0)} s\n`,
-);
+for (let at = 0; at < routeCount; at++) {
+  await until(`route ${at} is served`, () => isServedBy(at, ADDRESSES[0]), SETUP_LIMIT_MS);
+}
+printProgress("all routes are served");
+// Statuses are written in no particular order. A list of all routes would keep the API server busy.
+for (let at = 0; at < routeCount; at++) {
+  const hasStatus = async (): Promise<boolean> =>
+    "status" in (await cluster.api.call<object>(`${ROUTES}/app-${at}`));
+  await until(`route ${at} has a status`, hasStatus, SETUP_LIMIT_MS);
+}
+printProgress("all routes have a status");
 
 for (let round = 0; round < runs; round++) {
   const times = { endpoint: [] as number[], route: [] as number[] };
@@ -83,13 +86,25 @@ for (let round = 0; round < runs; round++) {
 }
 process.exit(0);
 
+function printProgress(text: string): void {
+  process.stdout.write(`${(performance.now() / 1_000).toFixed(0)} s: ${text}\n`);
+}
+
+async function isServedBy(at: number, address: string): Promise<boolean> {
+  const { host, path } = targetOf(at);
+  const { body } = await client.request({ method: "GET", path, headers: { host } });
+  return (await body.text()) === address;
+}
+
 function targetOf(at: number): { host: string; path: string } {
   // If every route has its own hostname, so does a new one.
   return { host: `host-${hostCount < routeCount ? at % hostCount : at}.example`, path: `/${at}` };
 }
 
 async function createService(at: number): Promise<void> {
-  await cluster.create(SERVICES, service(`app-${at}`));
+  // Allocating cluster IP addresses, which the edge does not use, would only prolong the setup.
+  const spec = { clusterIP: "None", ports: [{ port: 80 }] };
+  await cluster.create(SERVICES, { metadata: { name: `app-${at}` }, spec });
   await cluster.create(SLICES, {
     metadata: { name: `app-${at}`, labels: { "kubernetes.io/service-name": `app-${at}` } },
     addressType: "IPv4",
@@ -104,14 +119,12 @@ async function createRoute(at: number): Promise<void> {
 
 async function time(at: number, expected: string, write: () => Promise<void>): Promise<number> {
   const { host, path } = targetOf(at);
-  const isExpected = async (): Promise<boolean> =>
-    (await (await client.request({ method: "GET", path, headers: { host } })).body.text()) ===
-    expected;
   await sleep(PAUSE_MS);
-  if (await isExpected()) throw new Error(`${host}${path} had changed before the write`);
+  if (await isServedBy(at, expected))
+    throw new Error(`${host}${path} had changed before the write`);
   const startMs = performance.now();
   const written = write();
-  while (!(await isExpected())) {
+  while (!(await isServedBy(at, expected))) {
     if (performance.now() - startMs > 30_000) throw new Error(`${host}${path} did not change`);
     await sleep(2);
   }

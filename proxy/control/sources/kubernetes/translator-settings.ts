@@ -32,6 +32,7 @@ export function createTranslatorSettings(
   return {
     controllerName: config.controller_name,
     region: host.region,
+    operatorNamespace: config.lease.slice(0, config.lease.indexOf("/")),
     domains: config.domains,
     ports: { http: config.http_port, https: host.servesHttps ? config.https_port : null },
     // The host's own address would change with the holder of the Lease, so it is only a last resort.

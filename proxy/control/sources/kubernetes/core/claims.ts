@@ -8,7 +8,7 @@
  * The holder of a name keeps it. Age alone would not do, because an old object can be edited to claim a name
  * that is in use. After a restart, the Gateways' statuses and the published apps identify the holders.
  */
-import { certificateNamesFor, coveringNames } from "./hostnames.ts";
+import { certificateNamesFor, coveringNames, covers } from "./hostnames.ts";
 import {
   type ActiveListener,
   compareAge,
@@ -184,11 +184,16 @@ export class Claims {
       const above = [own, ...wider]
         .flatMap((key) => rivalsIn(holdersAt.get(key)))
         .filter((holder) => !isFallback(holder) || claim.name === "");
-      const sponsors = [...claim.sponsors, ...above.map(({ frontend }) => frontend.namespace)];
+      const hosts = isIngress ? above.map(({ frontend }) => frontend.namespace) : [];
+      const sponsors = [...claim.sponsors, ...hosts];
       const below = isFallback(claim) ? [] : rivalsIn(holdersBelow.get(own));
       const isGranted =
-        above.every((holder) => this.#isGuest(claim, holder)) &&
-        below.every(({ frontend }) => !frontend.isIngress && sponsors.includes(frontend.namespace));
+        above.every((holder) => this.#isGuest(claim, holder) || this.#adopts(claim, holder)) &&
+        below.every(
+          (holder) =>
+            (!holder.frontend.isIngress && sponsors.includes(holder.frontend.namespace)) ||
+            this.#adopts(claim, holder),
+        );
       const holder = { ...claim, sponsors };
       result[isGranted ? "granted" : "denied"].push(holder);
       if (!isGranted) continue;
@@ -201,6 +206,15 @@ export class Claims {
         holdersBelow.getOrInsertComputed(name, () => new Map()).set(key, holder);
     }
     return result;
+  }
+
+  /**
+   * A listener in the operator's namespace makes guests of the earlier Ingresses that it admits.
+   * Otherwise, any Ingress would keep a shared Gateway from being added or recreated.
+   */
+  #adopts(claim: Claim, holder: Claim): boolean {
+    if (claim.frontend.namespace !== this.#model.settings.operatorNamespace) return false;
+    return covers(claim.name, holder.name) && this.#isGuest(holder, claim);
   }
 
   /** An Ingress may use the hostnames of a listener that would accept an HTTPRoute from its namespace. */

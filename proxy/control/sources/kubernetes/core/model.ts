@@ -13,6 +13,8 @@ import { Table, type Tracker } from "./tables.ts";
 export interface TranslatorSettings {
   readonly controllerName: string;
   readonly region: string;
+  /** The namespace of the Lease, in which the edges run. */
+  readonly operatorNamespace: string;
   /** The domains that the cluster may claim. If undefined, it may claim any. */
   readonly domains: readonly string[] | undefined;
   /** The port on which clients reach each scheme, or null if the edges do not serve it. */

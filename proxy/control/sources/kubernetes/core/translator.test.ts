@@ -334,6 +334,30 @@ describe("Ingresses", () => {
     expect(cluster.restart().request("http://shop.test/pay")).toBe("a.web");
   });
 
+  test.each([undefined, "*.test", "shop.test"])(
+    "a new listener for %s in the operator's namespace shares the host of an Ingress that it admits",
+    (hostname) => {
+      const cluster = withServices().ingress("a/shop", "shop.test");
+      cluster.settle();
+      cluster.gateway("patina/g", [{ hostname }]);
+      cluster.route("b/pay", ["shop.test"], [ruleTo("web", "/pay")], "patina/g");
+      const results = () => ["/", "/pay"].map((path) => cluster.request(`http://shop.test${path}`));
+      expect(results()).toEqual(["a.web", "b.web"]);
+      cluster.restart();
+      expect(results()).toEqual(["a.web", "b.web"]);
+    },
+  );
+
+  test.each([{ from: "Same" }, { hostname: "x.shop.test" }])(
+    "a new listener with %j in the operator's namespace does not evict a wildcard Ingress",
+    (listener) => {
+      const cluster = withServices().ingress("a/shop", "*.shop.test");
+      cluster.settle();
+      expect(cluster.gateway("patina/g", [listener]).request("http://y.shop.test/")).toBe("a.web");
+      expect(cluster.conditions("Gateway patina/g")).toContain("Accepted=False/HostnameConflict");
+    },
+  );
+
   test("an Ingress with another controller's access annotation responds with 500", () => {
     const annotations = { "nginx.ingress.kubernetes.io/whitelist-source-range": "10.0.0.0/8" };
     expect(
@@ -475,7 +499,7 @@ describe("incremental translation", () => {
   });
 
   test("after any sequence of changes, a restart publishes the same objects and writes no status", () => {
-    const namespace = fc.constantFrom("a", "b");
+    const namespace = fc.constantFrom("a", "b", "patina");
     const host = fc.constantFrom(undefined, "*.test", "*.x.test", "x.test", "y.x.test");
     const step = fc.record({
       action: fc.nat(9),

@@ -99,35 +99,27 @@ await step(
 // A failed request is an unhandled rejection, which ends the scenario.
 const clients = [sendRequests(), sendRequests()];
 
-await step(
-  "an Ingress is served and gets the Service's address, and a rival is rejected",
-  async () => {
-    const address = { ip: "192.0.2.1" };
-    await ams.patch("/api/v1/namespaces/patina/services/patina/status", {
-      status: { loadBalancer: { ingress: [address] } },
+await step("an Ingress is served and gets its address, and a rival is rejected", async () => {
+  const pathIn = (namespace: string) =>
+    `/apis/networking.k8s.io/v1/namespaces/${namespace}/ingresses`;
+  const untilStatus = (namespace: string, entry: object) =>
+    until(`the Ingress in ${namespace} has its status`, async () => {
+      const object = await ams.api.call<{ status: object }>(`${pathIn(namespace)}/old`);
+      return isDeepStrictEqual(object.status, { loadBalancer: { ingress: [entry] } });
     });
-    await ams.create("/api/v1/namespaces", { metadata: { name: "rival" } });
-    const rejected = {
-      ...address,
-      ports: [{ port: 80, protocol: "TCP", error: "HostnameConflict" }],
-    };
-    for (const [namespace, expected] of [
-      ["default", address],
-      ["rival", rejected],
-    ] as const) {
-      const path = `/apis/networking.k8s.io/v1/namespaces/${namespace}/ingresses`;
-      await ams.create(path, ingress("old", { host: "old.example", service: "shop" }));
-      await until(`the Ingress in ${namespace} has its status`, async () => {
-        const object = await ams.api.call<{ status: object }>(`${path}/old`);
-        return isDeepStrictEqual(object.status, { loadBalancer: { ingress: [expected] } });
-      });
-      await servedBy(second, "ams", "old.example");
-    }
-    await ams.api.call("/apis/networking.k8s.io/v1/namespaces/rival/ingresses/old", {
-      method: "DELETE",
-    });
-  },
-);
+  const manifest = ingress("old", { host: "old.example", service: "shop" });
+  await ams.create(pathIn("default"), manifest);
+  await servedBy(second, "ams", "old.example");
+  await ams.create("/api/v1/namespaces", { metadata: { name: "rival" } });
+  await ams.create(pathIn("rival"), manifest);
+  await untilStatus("rival", { ports: [{ port: 80, protocol: "TCP", error: "HostnameConflict" }] });
+  await ams.patch("/api/v1/namespaces/patina/services/patina/status", {
+    status: { loadBalancer: { ingress: [{ ip: "192.0.2.1" }] } },
+  });
+  await untilStatus("default", { ip: "192.0.2.1" });
+  await servedBy(second, "ams", "old.example");
+  await ams.api.call(`${pathIn("rival")}/old`, { method: "DELETE" });
+});
 
 await step("a rolling update replaces all pods", async () => {
   pods.stopDelayMs = 5_000;

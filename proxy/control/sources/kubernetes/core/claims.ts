@@ -55,15 +55,16 @@ export class Claims {
     const addressed = this.#assignAddresses(requests);
     const claims = addressed.flatMap(({ frontend, standings }) =>
       frontend.listeners.flatMap((listener, at) => {
-        if ((frontend.rejection ?? frontend.addressFault ?? listener.rejection) !== null) return [];
         const { hostname: standing = "none", certificates = "none" } = standings[at] ?? {};
         const [scope, name] = [frontend.address ?? "", listener.hostname];
-        return [{ frontend, listener, scope, name, standing, certificates, sponsors: [] }];
+        const claim = { frontend, listener, scope, name, standing, certificates, sponsors: [] };
+        return isValid(claim) || this.#reserves(claim) ? [claim] : [];
       }),
     );
     const held = new Set<string>();
     const hosts = this.#settle(claims, coveringNames, held);
-    const certificateClaims = hosts.granted.flatMap((claim) =>
+    const active = hosts.granted.filter(isValid);
+    const certificateClaims = active.flatMap((claim) =>
       claim.listener.certificates.map((one) => ({
         ...claim,
         ...one,
@@ -89,7 +90,7 @@ export class Claims {
         ]),
       ),
     );
-    listeners.replaceAll(new Map(hosts.granted.map(toActive).map((one) => [one.key, one])));
+    listeners.replaceAll(new Map(active.map(toActive).map((one) => [one.key, one])));
     const stored = new Map<string, Output>();
     // The choice among one name's Secrets must be the same after a restart, so it ignores the ranks.
     const ordered = certificates.granted.sort((one, other) =>
@@ -102,6 +103,15 @@ export class Claims {
         body: inputs.Secret.get(secret)?.data ?? {},
       });
     outputs.set("certificates", [...stored.values()]);
+  }
+
+  /**
+   * An invalid listener still claims its hostname, so that a typo does not pass it to another
+   * namespace. Without a hostname it would overlap with everything, so it only keeps what it holds.
+   */
+  #reserves(claim: Claim): boolean {
+    if (claim.scope === "" && this.#model.settings.addressPool.length > 0) return false;
+    return claim.name !== "" || this.#held.has(holdingKey(claim));
   }
 
   #assignAddresses(requests: readonly FrontendRequest[]): FrontendRequest[] {
@@ -231,6 +241,10 @@ export function sharedAddresses({ settings, inputs }: Model): readonly string[] 
   const entries = inputs.Service.get(settings.service)?.status?.loadBalancer?.ingress ?? [];
   const addresses = entries.flatMap(({ ip, hostname }) => ip ?? hostname ?? []);
   return addresses.length === 0 ? settings.addresses : addresses;
+}
+
+function isValid({ frontend, listener }: Claim): boolean {
+  return (frontend.rejection ?? frontend.addressFault ?? listener.rejection) === null;
 }
 
 function holdingKey({ scope, name, frontend }: Claim): string {

@@ -38,12 +38,15 @@ export function readGateway(model: Model, gateway: Gateway): FrontendRequest | u
     reportedAddresses: status?.addresses?.flatMap(({ value }) => value ?? []) ?? [],
     standings: spec.listeners.map(({ name }) => {
       const conditions = status?.listeners?.find((one) => one.name === name)?.conditions;
-      const standingOf = (type: string): Standing => {
+      const standingOf = (type: string, expected: string): Standing => {
         const condition = conditions?.find((one) => one.type === type);
-        if (condition?.status !== "True") return "none";
+        if (condition?.status !== expected) return "none";
         return condition.observedGeneration === metadata.generation ? "current" : "outdated";
       };
-      return { hostname: standingOf("Accepted"), certificates: standingOf("Programmed") };
+      return {
+        hostname: standingOf("Conflicted", "False"),
+        certificates: standingOf("Programmed", "True"),
+      };
     }),
   };
 }
@@ -125,6 +128,9 @@ function findListenerFault(
   // Serving the listener would admit clients without a certificate.
   if (protocol === "HTTPS" && spec.tls?.frontend !== undefined)
     return { reason: "UnsupportedValue", message: "tls.frontend is not supported" };
+  // Other controllers' options can require client certificates, too.
+  if (Object.keys(listener.tls?.options ?? {}).length > 0)
+    return { reason: "UnsupportedValue", message: "tls.options is not supported" };
   return findDomainFault(model, hostname);
 }
 

@@ -149,10 +149,7 @@ function keepsListenerPort({ redirect }: Rule): boolean {
   return redirect?.["host"] !== undefined && (redirect["scheme"] ?? redirect["port"]) === undefined;
 }
 
-/**
- * Orders the routes and omits those that exceed their namespace's share. Routes with an error rule that is
- * wider than intended come last, so that they lose a tie with the valid routes of others.
- */
+/** Orders the routes and omits those that exceed their namespace's share. */
 function fit(placed: readonly PlacedRoute[]): { rules: Rule[]; overflow: string[] } {
   const sizeOf = (routes: readonly PlacedRoute[]): number =>
     routes.reduce((sum, { size }) => sum + size, 0);
@@ -180,11 +177,38 @@ function fit(placed: readonly PlacedRoute[]): { rules: Rule[]; overflow: string[
     if (fits) last.push(...blockers, ...kept.flatMap(({ rules }) => rules));
     overflow.push(...(fits ? omitted : routes).map(({ attachment }) => attachment.id));
   }
-  const { exact = [], widened = [] } = Object.groupBy(
-    placed.filter((route) => complete.has(route)),
-    ({ attachment }) => (attachment.isWidened ? "widened" : "exact"),
+  const ordered = orderWidened(placed.filter((route) => complete.has(route)));
+  return { rules: [...ordered.flatMap(({ rules }) => rules), ...last], overflow };
+}
+
+/**
+ * Positions the routes that have an error rule that is wider than intended. Such a rule loses a tie
+ * with another namespace's route, which it must not break. It wins a tie within its own namespace,
+ * whose other route may lead to the Service that the rule was meant to protect.
+ */
+function orderWidened(routes: readonly PlacedRoute[]): readonly PlacedRoute[] {
+  const { exact = [], widened = [] } = Object.groupBy(routes, ({ attachment }) =>
+    attachment.isWidened ? "widened" : "exact",
   );
-  return { rules: [...[...exact, ...widened].flatMap(({ rules }) => rules), ...last], overflow };
+  if (widened.length === 0) return routes;
+  const keysOf = ({ namespace }: Attachment, rules: readonly Rule[]): string[] =>
+    rules.flatMap(({ match = [] }) =>
+      match.map((one) => `${namespace} ${one.path} ${one.path_prefix}`),
+    );
+  const byKey = new Map<string, PlacedRoute[]>();
+  for (const route of widened) {
+    const errors = route.rules.filter((rule) => "respond" in rule);
+    for (const key of keysOf(route.attachment, errors)) byKey.getOrInsert(key, []).push(route);
+  }
+  const ordered = new Set<PlacedRoute>();
+  for (const route of exact) {
+    for (const key of keysOf(route.attachment, route.rules)) {
+      for (const tied of byKey.get(key) ?? []) ordered.add(tied);
+      byKey.delete(key);
+    }
+    ordered.add(route);
+  }
+  return [...ordered.union(new Set(widened))];
 }
 
 /**

@@ -56,7 +56,11 @@ export function translateIngress(model: Model, ingress: Ingress): TranslatedRout
   const guard = foreignAnnotations(ingress).find((name) => ACCESS_ANNOTATION.test(name));
   const obstacle = guard && `the annotation ${guard} is not supported, and may restrict access`;
   const converter = new RuleConverter(model, { kind: "Ingress", namespace });
-  const accepted = frontend.listeners.filter(({ rejection }) => rejection === null);
+  const allowsHttp = ingress.metadata.annotations?.["kubernetes.io/ingress.allow-http"] !== "false";
+  const accepted = frontend.listeners.filter(
+    ({ rejection, scheme }) =>
+      rejection === null && !isCanary(ingress) && (allowsHttp || scheme === "https"),
+  );
   const listenersByHost = Map.groupBy(accepted, ({ hostname }) => hostname);
   const parts = [...pathsByHost(ingress)].flatMap(([host, paths]) => {
     const bindings = (listenersByHost.get(host) ?? []).flatMap(({ name }) =>
@@ -82,6 +86,11 @@ export function translateIngress(model: Model, ingress: Ingress): TranslatedRout
 /** Returns the names of the annotations that configure other ingress controllers. */
 export function foreignAnnotations({ metadata }: Ingress): string[] {
   return Object.keys(metadata.annotations ?? {}).filter((name) => CONTROLLER_ANNOTATION.test(name));
+}
+
+/** A canary repeats the paths of another Ingress, and would receive all of their requests if it were older. */
+export function isCanary({ metadata }: Ingress): boolean {
+  return metadata.annotations?.["nginx.ingress.kubernetes.io/canary"] === "true";
 }
 
 function isOwn({ inputs, settings }: Model, { metadata, spec }: Ingress): boolean {
@@ -133,7 +142,8 @@ function listenersOf(model: Model, { metadata, spec }: Ingress, hostname: string
 }
 
 function toRule({ path, pathType, backend: { service } }: IngressPath): RouteRule {
-  const value = path || "/";
+  // Google's and Amazon's controllers write a prefix as `/path/*`.
+  const value = (pathType === "ImplementationSpecific" ? path?.replace(/\/\*$/, "/") : path) || "/";
   const isRegex = pathType === "ImplementationSpecific" && /[$(*+?[\\^{|]/.test(value);
   const type = isRegex ? "RegularExpression" : pathType === "Exact" ? "Exact" : "PathPrefix";
   const backend =
@@ -145,6 +155,6 @@ function toRule({ path, pathType, backend: { service } }: IngressPath): RouteRul
 
 const DEFAULT_CLASS = "ingressclass.kubernetes.io/is-default-class";
 const CONTROLLER_ANNOTATION =
-  /(?:ingress\.kubernetes\.io|nginx\.(?:org|com)|haproxy\.(?:org|com)|haproxy-ingress\.github\.io|konghq\.com|apisix\.apache\.org)\//;
+  /(?:ingress\.kubernetes\.io|nginx\.(?:org|com)|haproxy\.(?:org|com)|haproxy-ingress\.github\.io|pomerium\.io|konghq\.com|apisix\.apache\.org)\//;
 const ACCESS_ANNOTATION =
-  /auth|jwt|(?:white|black|allow|deny|block)-?list|cidrs|snippet|middlewares|plugins|security/;
+  /auth|jwt|(?:white|black|allow|deny|block)-?list|cidrs|pomerium|snippet|middlewares|plugins|security/;

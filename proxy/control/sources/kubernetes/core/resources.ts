@@ -56,7 +56,7 @@ export interface GatewayListener {
   readonly hostname?: string;
   readonly port: number;
   readonly protocol: string;
-  readonly tls?: { readonly certificateRefs?: readonly Reference[] };
+  readonly tls?: { readonly certificateRefs?: readonly Reference[]; readonly options?: object };
   readonly allowedRoutes?: {
     readonly namespaces?: AllowedNamespaces;
     readonly kinds?: readonly { readonly group?: string; readonly kind: string }[];

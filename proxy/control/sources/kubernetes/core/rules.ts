@@ -185,6 +185,9 @@ function asPath(path: string | undefined): string | undefined {
 
 /** Returns the complete segments with which every path starts that a regular expression matches. */
 function literalPrefixOf(expression: string): string {
+  // This is the usual way to match a prefix of whole segments.
+  const [, prefix] = /^\^?(\/[\w/-]*)\(\/\|\$\)(?:\(\.\*\))?$/.exec(expression) ?? [];
+  if (prefix !== undefined) return prefix;
   if (expression.includes("|")) return "/";
   const [, literal = "", next] = /^\^?([\w/-]*)(.?)/.exec(expression) ?? [];
   if (next === "" || next === "$") return literal || "/";

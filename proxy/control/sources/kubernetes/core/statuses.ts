@@ -6,7 +6,7 @@ import { sharedAddresses } from "./claims.ts";
 import { NO_PARAMETERS } from "./gateways.ts";
 import { toPattern } from "./hostnames.ts";
 import { hostAppId } from "./hosts.ts";
-import { foreignAnnotations } from "./ingresses.ts";
+import { foreignAnnotations, isCanary } from "./ingresses.ts";
 import {
   type Binding,
   compareText,
@@ -102,14 +102,15 @@ export class StatusBuilder {
     const accepted = verdictOf("Accepted", gateway.rejection ?? (isRejected ? notValid : null));
     const isIdle = gateway.rejection !== null || invalid.length === listeners.length;
     const idle = isIdle ? { reason: "Invalid", message: "No listener is serving" } : null;
-    const verdicts = [
-      accepted.status === "True" && invalid.length > 0 ? { ...accepted, ...notValid } : accepted,
-      verdictOf("Programmed", idle ?? gateway.addressFault),
-    ];
     const addresses = this.#addressesOf(gateway).map((value) => ({
       type: isIp(value) ? "IPAddress" : "Hostname",
       value,
     }));
+    const unknown = addresses.length === 0 ? NO_ADDRESS : null;
+    const verdicts = [
+      accepted.status === "True" && invalid.length > 0 ? { ...accepted, ...notValid } : accepted,
+      verdictOf("Programmed", idle ?? gateway.addressFault ?? unknown),
+    ];
     return {
       addresses: addresses.length === 0 ? null : addresses.slice(0, ADDRESSES_MAX),
       conditions: this.#merge(object, object.status?.conditions, verdicts),
@@ -165,7 +166,7 @@ export class StatusBuilder {
         reason: "UnsupportedValue",
         message: `Requests get an error for ${text}`,
       })),
-      report.backendFault,
+      isCanary(object) ? CANARY : report.backendFault,
       ...listeners.map((listener) => this.#findCertificateFault(listener) ?? listener.secretFault),
       this.#findUnpublished(bindings),
     ].filter((fault) => fault !== null);
@@ -185,6 +186,7 @@ export class StatusBuilder {
       ports,
     }));
     if (ingress.length > 0) return { loadBalancer: { ingress } };
+    if (ports) return { loadBalancer: { ingress: [{ ports }] } };
     // Null deletes the list, which the API server omits when it is empty.
     return object.status?.loadBalancer?.ingress ? { loadBalancer: { ingress: null } } : null;
   }
@@ -194,13 +196,11 @@ export class StatusBuilder {
     const refusal = rejection ?? gateway.rejection;
     const obstacle =
       refusal ?? gateway.addressFault ?? secretFault ?? this.#findCertificateFault(listener);
-    let programmed = verdictOf("Programmed", obstacle && { ...obstacle, reason: "Invalid" });
-    if (obstacle === null && scheme === "https" && certificates.length === 0)
-      programmed = {
-        ...programmed,
-        message: "The certificate has no name that this listener serves",
-      };
-    for (const message of [programmed.message, kindFault?.message])
+    const programmed = verdictOf("Programmed", obstacle && { ...obstacle, reason: "Invalid" });
+    // The conformance suite requires such a listener to be programmed, so it gets a separate condition.
+    const isMismatched = obstacle === null && scheme === "https" && certificates.length === 0;
+    const mismatch = isMismatched ? [verdictOf("CertificateMatches", NO_MATCHING_NAME)] : [];
+    for (const message of [programmed.message, mismatch[0]?.message, kindFault?.message])
       if (message) this.#report(`Listener ${name}: ${message}`);
     const conflict = rejection?.reason === "HostnameConflict" ? rejection : null;
     return [
@@ -214,6 +214,7 @@ export class StatusBuilder {
         message: "",
         ...conflict,
       },
+      ...mismatch,
     ];
   }
 
@@ -299,8 +300,26 @@ function isIp(address: string): boolean {
   return /^[\d.]+$|:/.test(address);
 }
 
-/** The conditions that a route has only while something is wrong. */
-const OCCASIONAL_TYPES: ReadonlySet<string> = new Set(["PartiallyInvalid", "Programmed"]);
+const NO_ADDRESS: Fault = {
+  reason: "AddressNotAssigned",
+  message:
+    "The edges serve the routes, but their Service has no load balancer address. Without a load" +
+    " balancer, set sources.kubernetes.addresses",
+};
+const NO_MATCHING_NAME: Fault = {
+  reason: "NoMatchingName",
+  message: "The certificate has no name that this listener serves",
+};
+const CANARY: Fault = {
+  reason: "UnsupportedValue",
+  message: "A canary Ingress receives no requests. Use an HTTPRoute with weights",
+};
+/** The conditions that a route or listener has only while something is wrong. */
+const OCCASIONAL_TYPES: ReadonlySet<string> = new Set([
+  "PartiallyInvalid",
+  "Programmed",
+  "CertificateMatches",
+]);
 /** The limit in the Gateway's schema. */
 const ADDRESSES_MAX = 16;
 const INGRESS_PROBLEMS_MAX = 8;

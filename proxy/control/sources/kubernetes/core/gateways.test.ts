@@ -1,0 +1,34 @@
+import { expect, test } from "vitest";
+import { ruleTo, TranslatorFixture } from "../translator-fixture.ts";
+
+test("a listener that is invalid for a while keeps its hostname, even across a restart", () => {
+  const cluster = new TranslatorFixture().services("a/web", "b/web");
+  cluster.gateway("b/g", [{ hostname: "b.test" }]).gateway("a/g", [{ hostname: "shop.test" }]);
+  for (const own of ["a", "b"]) cluster.route(`${own}/r`, [], [ruleTo("web")], `${own}/g`).settle();
+  cluster.gateway("b/g", [{ hostname: "shop.test" }]).settle();
+  cluster.gateway("a/g", [{ hostname: "shop.test", port: 8080 }]);
+  expect(cluster.request("http://shop.test/")).toBe(404);
+  expect(cluster.restart().request("http://shop.test/")).toBe(404);
+  cluster.gateway("a/g", [{ hostname: "shop.test" }]);
+  expect(cluster.request("http://shop.test/")).toBe("a.web");
+});
+
+test("an invalid listener without a hostname does not keep other namespaces from theirs", () => {
+  const cluster = new TranslatorFixture().gateway("b/g", [{ port: 8080 }]).services("a/web");
+  cluster.settle();
+  expect(cluster.ingress("a/shop", "shop.test").request("http://shop.test/")).toBe("a.web");
+});
+
+test("a listener reports a certificate for another name, until the Secret is corrected", () => {
+  const cluster = new TranslatorFixture().put("Secret a/tls", { data: { names: "else.test" } });
+  cluster.gateway("a/g", [{ hostname: "shop.test", secret: { name: "tls" } }]);
+  expect(cluster.conditions("Gateway a/g")).toContain("CertificateMatches=False/NoMatchingName");
+  cluster.put("Secret a/tls", { data: { names: "shop.test" } });
+  expect(cluster.conditions("Gateway a/g").join()).not.toContain("CertificateMatches");
+});
+
+test("a listener with TLS options is not accepted", () => {
+  const tls = { certificateRefs: [{ name: "tls" }], options: { "other.test/mtls": "on" } };
+  const cluster = new TranslatorFixture().gateway("a/g", [{ protocol: "HTTPS", port: 443, tls }]);
+  expect(cluster.conditions("Gateway a/g")).toContain("Accepted=False/UnsupportedValue");
+});

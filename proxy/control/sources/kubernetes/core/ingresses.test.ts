@@ -1,0 +1,62 @@
+import { expect, test } from "vitest";
+import { settingsOf, TranslatorFixture } from "../translator-fixture.ts";
+
+const NGINX = "nginx.ingress.kubernetes.io";
+
+function specOf(path: string, name = "web"): object {
+  const backend = { service: { name, port: { number: 80 } } };
+  const paths = [{ path, pathType: "ImplementationSpecific", backend }];
+  return { rules: [{ host: "shop.test", http: { paths } }] };
+}
+
+function withServices(settings = settingsOf()): TranslatorFixture {
+  return new TranslatorFixture(settings).services("a/web", "a/other");
+}
+
+test.each([
+  ["/(adm|priv)", [500, 500]],
+  ["/priv(/|$)(.*)", [500, "a.web"]],
+  ["/priv(/|$)?", [500, 500]],
+])("the protected path %s does not fall through to an older Ingress for /", (path, expected) => {
+  const annotations = { [`${NGINX}/auth-url`]: "https://auth.test" };
+  const cluster = withServices().ingress("a/public", "shop.test");
+  cluster.ingress("a/private", "", { annotations, spec: specOf(path) });
+  expect(["/priv/x", "/"].map((one) => cluster.request(`http://shop.test${one}`))).toEqual(
+    expected,
+  );
+});
+
+test("an Ingress path that ends with /* is a prefix", () => {
+  const cluster = withServices().ingress("a/all", "", { spec: specOf("/*") });
+  cluster.ingress("a/api", "", { spec: specOf("/api/*", "other") });
+  const results = ["/", "/api/x", "/apis"].map((one) => cluster.request(`http://shop.test${one}`));
+  expect(results).toEqual(["a.web", "a.other", "a.web"]);
+});
+
+test("an older canary Ingress receives no requests, and reports that", () => {
+  const annotations = { [`${NGINX}/canary`]: "true" };
+  const cluster = withServices().ingress("a/canary", "", {
+    annotations,
+    spec: specOf("/", "other"),
+  });
+  expect(cluster.ingress("a/main", "shop.test").request("http://shop.test/")).toBe("a.web");
+  expect(cluster.translator.problems().join()).toContain("Ingress a/canary: A canary Ingress");
+});
+
+test("an Ingress that forbids HTTP is served only over HTTPS", () => {
+  const annotations = { "kubernetes.io/ingress.allow-http": "false" };
+  const cluster = withServices().ingress("a/shop", "shop.test", { annotations });
+  expect(["http", "https"].map((one) => cluster.request(`${one}://shop.test/`))).toEqual([
+    404,
+    "a.web",
+  ]);
+});
+
+test("without a load balancer address, an Ingress still reports its fault, and a Gateway the missing address", () => {
+  const cluster = withServices(settingsOf({ service: "patina/patina" })).gateway("a/main");
+  cluster.ingress("a/shop", "", { spec: specOf("/", "missing") });
+  expect(cluster.conditions("Gateway a/main")).toContain("Programmed=False/AddressNotAssigned");
+  expect(cluster.objects.get("Ingress a/shop")?.status).toMatchObject({
+    loadBalancer: { ingress: [{ ports: [{ error: "BackendNotFound" }] }] },
+  });
+});

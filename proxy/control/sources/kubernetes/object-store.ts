@@ -92,17 +92,17 @@ export function createObjectStore(options: ObjectStoreOptions) {
     },
 
     /**
-     * Stores a certificate, unless the stored one expires at or after `keepsUntilMs`. Certificates replicate
-     * to all regions, so two clusters with different ones would otherwise keep replacing each other's.
+     * Stores a certificate, unless the stored one was issued at or after `keepsFromMs`. Certificates
+     * replicate to all regions, so two clusters with different ones would keep replacing each other's.
      */
     async putCertificate(
       name: string,
       certificate: TlsCertificate,
-      keepsUntilMs: number,
+      keepsFromMs: number,
     ): Promise<void> {
       assertManaged(await backend.get("hostnames", name));
       const { uploaded } = await certificates.get(name);
-      if (uploaded === null || uploaded.notAfterMs < keepsUntilMs)
+      if (uploaded === null || uploaded.notBeforeMs < keepsFromMs)
         await certificates.putCertificate(name, "uploaded", certificate);
     },
   };

@@ -42,7 +42,7 @@ type Subject = Pick<Output, "kind" | "id">;
 interface Wanted extends Output {
   /** Computed on first use, because validating thousands of objects would delay urgent writes. */
   declared?: Declaration & { readonly fingerprint: string };
-  /** The certificate is not a recent change, so it does not replace one that expires later. */
+  /** The certificate is not a recent change, so it does not replace one that was issued later. */
   isEstablished?: boolean;
 }
 
@@ -186,11 +186,11 @@ export class ObjectWriter {
     const { store } = this.#options;
     if (wanted.kind === "certificates") {
       const certificate = certificateOf(wanted.body as Record<string, string>);
-      const expiresMs = new X509Certificate(certificate.chain).validToDate.getTime();
+      const issuedMs = new X509Certificate(certificate.chain).validFromDate.getTime();
       await store.putCertificate(
         wanted.id,
         certificate,
-        wanted.isEstablished ? expiresMs : Infinity,
+        wanted.isEstablished ? issuedMs : Infinity,
       );
       wanted.isEstablished = true;
       return;

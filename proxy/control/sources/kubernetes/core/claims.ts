@@ -68,7 +68,7 @@ export class Claims {
       claim.listener.certificates.map((one) => ({
         ...claim,
         ...one,
-        scope: "certificates",
+        scope: CERTIFICATES,
         standing: claim.certificates,
       })),
     );
@@ -228,7 +228,9 @@ export class Claims {
   }
 
   /** An Ingress may use the hostnames of a listener that would accept an HTTPRoute from its namespace. */
-  #isGuest({ frontend: guest }: Claim, { frontend, listener }: Claim): boolean {
+  #isGuest({ frontend: guest, scope }: Claim, { frontend, listener }: Claim): boolean {
+    // A guest's certificate would replace the listener's for every route on that hostname.
+    if (scope === CERTIFICATES) return false;
     if (!guest.isIngress || !listener.kinds.includes("HTTPRoute")) return false;
     const host = { owner: frontend.namespace, allowed: listener.allowed };
     return admits(this.#model, host, guest.namespace);
@@ -271,6 +273,7 @@ function conflictOver({ hostname }: Listener): Fault {
   return { reason: "HostnameConflict", message };
 }
 
+const CERTIFICATES = "certificates";
 const RANKS = { current: 1, outdated: 2, reported: 3, none: 4 };
 const NOT_USABLE = {
   reason: "AddressNotUsable",

@@ -60,3 +60,21 @@ test("without a load balancer address, an Ingress still reports its fault, and a
     loadBalancer: { ingress: [{ ports: [{ error: "BackendNotFound" }] }] },
   });
 });
+
+test.each([true, false])(
+  "a guest Ingress cannot override its listener's certificate, whichever Secret came first (%#)",
+  (isGuestFirst) => {
+    const cluster = withServices().put("Secret a/tls", { data: { names: "www.shop.test" } });
+    const addWildcard = () => cluster.put("Secret infra/tls", { data: { names: "*.shop.test" } });
+    if (!isGuestFirst) addWildcard();
+    cluster.gateway("infra/main", [{ hostname: "*.shop.test", secret: { name: "tls" } }]).settle();
+    cluster.ingress("a/www", "www.shop.test", { spec: { tls: [{ secretName: "tls" }] } }).settle();
+    addWildcard();
+    expect(cluster.published("certificates")).toEqual(["*.shop.test"]);
+    expect(cluster.restart().published("certificates")).toEqual(["*.shop.test"]);
+    expect(cluster.request("https://www.shop.test/")).toBe("a.web");
+    expect(cluster.translator.problems().join()).toContain(
+      "Another namespace holds the certificate",
+    );
+  },
+);

@@ -88,7 +88,7 @@ export function foreignAnnotations({ metadata }: Ingress): string[] {
   return Object.keys(metadata.annotations ?? {}).filter((name) => CONTROLLER_ANNOTATION.test(name));
 }
 
-/** A canary repeats the paths of another Ingress, and would receive all of their requests if it were older. */
+/** A canary repeats the paths of another Ingress, and could receive all of their requests. */
 export function isCanary({ metadata }: Ingress): boolean {
   return metadata.annotations?.["nginx.ingress.kubernetes.io/canary"] === "true";
 }

@@ -54,7 +54,7 @@ export const JOBS: readonly Job[] = [
   ...["takeover", "upgrade"].map((event) => ({
     id: `warm-${event}`,
     args: `warm-up --event ${event}`,
-    limitMinutes: 5,
+    limitMinutes: 7,
     details: describeWarmUp,
   })),
   {

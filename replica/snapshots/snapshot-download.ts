@@ -14,7 +14,7 @@ interface DownloadOptions {
   readonly target: string;
   /** Called before anything is written. It can throw to reject the snapshot. */
   readonly accept: (manifest: Manifest) => void;
-  /** Called with the number of bytes that have been unpacked, and the total. Both are 0 before the transfer. */
+  /** Called with the number of unpacked bytes, and the total. Both are 0 before the transfer. */
   readonly onProgress: (bytes: number, total: number) => void;
   readonly signal: AbortSignal;
 }

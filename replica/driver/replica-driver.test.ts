@@ -73,6 +73,7 @@ function createDriver(outputs: ReplicaOutput[] = []) {
     drain: () => outputs.splice(0),
     deadlineMs: () => Infinity,
     swim: { self: OWN },
+    bookkeeping: { head: () => 0 },
     rings,
   } as unknown as ReplicaCore;
   const log = createLogger({
@@ -81,7 +82,14 @@ function createDriver(outputs: ReplicaOutput[] = []) {
     write: (line) => void errors.push(JSON.parse(line)),
   });
   const onRtt = (_address: string, rttMs: number) => rtts.push(rttMs);
-  const options = { core, log, onRtt, applyLimitMs: 1_000 } as unknown as ReplicaDriverOptions;
+  const store = { actorId: OWN.id };
+  const options = {
+    core,
+    store,
+    log,
+    onRtt,
+    applyLimitMs: 1_000,
+  } as unknown as ReplicaDriverOptions;
   const driver = new ReplicaDriver(options);
   onTestFinished(() => driver.stop({ leave: false }));
   driver.attach({

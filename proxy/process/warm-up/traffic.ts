@@ -15,7 +15,7 @@ export const LOOPBACK = "127.0.0.1";
 /** The top-level domain `invalid` is reserved (RFC 2606). */
 export const HOSTNAMES = Array.from({ length: 24 }, (_, at) => `app-${at}.warm-up.invalid`);
 /** Number of requests that a client sends on its connection. */
-export const REQUESTS_PER_CLIENT = 64;
+export const REQUESTS_PER_CLIENT = 32;
 
 export interface ProxyPorts {
   readonly http: number;

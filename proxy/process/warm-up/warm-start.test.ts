@@ -1,6 +1,6 @@
 /** Tests when a process warms up, and how the active process reports that the edge is busy. */
 import { existsSync, mkdtempDisposableSync, utimesSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { availableParallelism, tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, expect, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
@@ -71,6 +71,25 @@ test("markWhileBusy writes the marker only after 500 requests per second", async
   await expect.poll(() => wasBusy(busy.path), { timeout: 60_000 }).toBe(true);
   expect(existsSync(join(quiet.path, "busy"))).toBe(false);
 });
+
+test.for([
+  [0.4, false],
+  [0.6, true],
+] as const)(
+  "a busy edge that uses %s of its cores is marked as loaded: %s",
+  async ([share, expected]) => {
+    using directory = mkdtempDisposableSync(join(tmpdir(), "patina-warm-start-"));
+    vi.useFakeTimers({ toFake: ["setInterval"] });
+    const user = share * 10_000_000 * availableParallelism();
+    using _usage = vi.spyOn(process, "cpuUsage").mockReturnValue({ user, system: 0 });
+    const metrics = MetricSlots.allocate(PROXY_METRICS, 1);
+    markWhileBusy({ stateFolder: directory.path }, metrics, log);
+    metrics.writer(0).counter("patina_http_requests_total", { code_class: "2xx" }).add(5_000);
+    vi.advanceTimersByTime(10_000);
+    await expect.poll(() => wasBusy(directory.path), { timeout: 60_000 }).toBe(true);
+    expect(existsSync(join(directory.path, "loaded"))).toBe(expected);
+  },
+);
 
 function effectiveOf(
   when: string,

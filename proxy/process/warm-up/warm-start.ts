@@ -7,7 +7,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Logger } from "#base/logger.ts";
 import type { EffectiveConfig } from "../effective-config.ts";
-import { wasBusy } from "./busy-marker.ts";
+import { isLoaded, wasBusy } from "./busy-marker.ts";
 import { runWarmUp } from "./run-warm-up.ts";
 import type { WarmUpPace } from "./warm-up.ts";
 
@@ -26,14 +26,15 @@ export class WarmStart {
     this.#options = options;
   }
 
-  /** Warms up a standby process, as soon as that is worthwhile. */
+  /** Warms up a standby process, as soon as that is worthwhile and the active process has spare CPU. */
   async whenWanted(): Promise<void> {
     const { signal } = this.#cancellation;
-    const { warm_up: when } = this.#options.effective.config.proxy;
+    const { config, stateFolder } = this.#options.effective;
+    const { warm_up: when } = config.proxy;
     if (when === "never") return;
     if (when === "busy") await sleep(STANDBY_DELAY_MS, undefined, { ref: false });
     while (!signal.aborted) {
-      if (await this.#isWanted())
+      if ((await this.#isWanted()) && (when === "always" || !(await isLoaded(stateFolder))))
         return await this.#run({ signal, pauseFactor: STANDBY_PAUSE_FACTOR });
       await sleep(POLL_MS, undefined, { ref: false });
     }

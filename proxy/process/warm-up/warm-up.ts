@@ -55,10 +55,9 @@ const retained: unknown[] = [];
 
 /**
  * Code that has seen only one data plane is specialized for its objects and callbacks, and would be
- * discarded by the first real request. A short run with another plane prevents that. The long run has
- * about 50,000 requests, because V8's last tier compiles most of the request path only after 15,000.
+ * discarded by the first real request. A short run with another plane prevents that.
  */
-const BATCHES_BY_PLANE = [1, 80];
+const BATCHES_BY_PLANE = [1, 40];
 const CLIENTS = 10;
 /** A batch takes a fraction of a second. One that gets an error page would never finish. */
 const BATCH_LIMIT_MS = 10_000;

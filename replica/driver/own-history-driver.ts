@@ -73,7 +73,7 @@ export class OwnHistoryDriver {
     clearInterval(this.#blindTimer);
     this.#blindTimer = null;
     const [hasWithdrawn] = await ask(store.stopWithdrawing().then((result) => [result]));
-    // The original commits still contain the withdrawn rows, and those of earlier runs are lost.
+    // The commits in memory still contain the withdrawn rows, and omit the versions of earlier runs.
     const firstIntact = this.#firstRepeated ?? core.bookkeeping.head(store.actorId) + 1;
     const firstVersion = hasWithdrawn ? firstIntact : this.#formerHead + 1;
     const stored = await this.#readLatest(firstVersion - 1);

@@ -5,6 +5,7 @@
 import { errorText, type PatinaError } from "#base/errors.ts";
 import type { ReplicaCore } from "../core/replica-core.ts";
 import { missingSeqs } from "../core/bookkeeping/bookkeeping.ts";
+import { CHUNK_BYTES_DEFAULT } from "../core/wire/chunker.ts";
 import type { FullChangeset, ExplainedRequest } from "../types.ts";
 import { checkConsistency } from "../driver/monitors/consistency-check.ts";
 import type { ReplicaDriver } from "../driver/replica-driver.ts";
@@ -218,7 +219,7 @@ async function versionOf(
   const versions = { start: version, end: version };
   if (version === 0 || !core.bookkeeping.contains(actorId, versions)) return null;
   const need = { kind: "full", versions } as const;
-  const changesets = await store.readVersions({ actorId, need, chunkBytes: CHUNK_BYTES });
+  const changesets = await store.readVersions({ actorId, need, chunkBytes: CHUNK_BYTES_DEFAULT });
   const last = changesets.findLast((one) => one.kind === "full");
   // Later versions have overwritten all of this version's changes.
   if (last === undefined) return "cleared";
@@ -350,6 +351,3 @@ function note(msg: string): AdminNote {
 function refusal(text: string): PatinaError {
   return adminError("ADMIN_REFUSED", text);
 }
-
-/** The same chunk size as on the wire. */
-const CHUNK_BYTES = 8 * 1024;

@@ -5,6 +5,7 @@ import { WITHHELD_MAX, type OwnHistoryOutput } from "../core/recovery/own-histor
 import { RECOVERY_DEFAULTS, type RecoveryConfig } from "../core/recovery/recovery.ts";
 import type { ReplicaCore } from "../core/replica-core.ts";
 import type { ReplicaInput } from "../core/replica-messages.ts";
+import { CHUNK_BYTES_DEFAULT } from "../core/wire/chunker.ts";
 import { storeError } from "../store/errors.ts";
 import type { StoreClient } from "../store/thread/store-client.ts";
 import type { Changeset, LocalCommit } from "../types.ts";
@@ -89,7 +90,7 @@ export class OwnHistoryDriver {
       versions: { start: Math.max(1, end - WITHHELD_MAX + 1), end },
     } as const;
     const changesets = await ask(
-      store.readVersions({ actorId: store.actorId, need, chunkBytes: CHUNK_BYTES }),
+      store.readVersions({ actorId: store.actorId, need, chunkBytes: CHUNK_BYTES_DEFAULT }),
     );
     return changesets.filter(({ kind }) => kind === "full");
   }
@@ -164,7 +165,5 @@ export function announceRecovery(options: {
 
 /** Longest wait for the first sync, which can take minutes while the host's machines need traffic. */
 const BLIND_MS = 10_000;
-/** The size of a commit's chunks. */
-const CHUNK_BYTES = 8_192;
 /** Number of rejected writes that are logged individually. */
 const REJECTIONS_LOGGED = 100;

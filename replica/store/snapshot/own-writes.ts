@@ -14,6 +14,7 @@ import type { RowName } from "../../core/collection/storage.ts";
 import { addUnsent } from "../../core/collection/unsent-writes.ts";
 import type { VersionName } from "../../core/quarantine.ts";
 import { packKey, unpackKey } from "../../core/wire/packed-key.ts";
+import { CHUNK_BYTES_DEFAULT } from "../../core/wire/chunker.ts";
 import type { ActorId, Changeset, SqlValue } from "../../types.ts";
 import { columnList, readCrrTables, type CrrTable } from "../crsqlite/crr-tables.ts";
 import { keyRangesOf } from "../history/early-objects.ts";
@@ -191,13 +192,12 @@ function apply(
 
 function read(store: Store, { actorId, version }: VersionName): Changeset[] {
   const need = { kind: "full", versions: { start: version, end: version } } as const;
-  return store.server.read({ actorId, need, chunkBytes: CHUNK_BYTES });
+  return store.server.read({ actorId, need, chunkBytes: CHUNK_BYTES_DEFAULT });
 }
 
 function contains(store: Store, { actorId, version }: VersionName): boolean {
   return store.ledger.bookkeeping.contains(actorId, { start: version, end: version });
 }
 
-/** The sizes that sync uses. */
+/** The size that sync uses. */
 const BATCH_CHANGESETS = 1_000;
-const CHUNK_BYTES = 8_192;

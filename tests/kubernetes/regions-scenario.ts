@@ -32,7 +32,7 @@ import { PodRunner } from "./pod-runner.ts";
 
 const HOST = "shop.example";
 let responseCount = 0;
-/** True while pods are killed without notice, until their EndpointSlice shows it. */
+/** True while pods are killed until their EndpointSlice shows it, and while the clients' edge restarts. */
 let mayFail = false;
 const [CERTIFICATE, KEY] = [
   join(SANDBOX_DIRECTORY, "shop.pem"),
@@ -227,6 +227,15 @@ await step("no edge has a problem or a conflict with the other region", async ()
 process.stdout.write(
   `${clients.length} clients got ${responseCount} responses, and no request failed\n`,
 );
+
+await step("an edge that restarts while its only peer is dead publishes new routes", async () => {
+  mayFail = true;
+  await first.kill();
+  await second.stop();
+  await second.start();
+  await until("the edge holds the Lease", () => second.isLeader, 180_000);
+  await addRoute("without-peers");
+});
 process.exit(0);
 
 async function startCluster(name: string, index: number): Promise<Cluster> {

@@ -25,6 +25,7 @@ export class KubernetesSource {
   readonly #problemLog: ProblemLog;
   #worker: Worker | null = null;
   #restartTimer: NodeJS.Timeout | undefined;
+  #isSynced = false;
   #isLeader = false;
   #isStopped = false;
   #onStopped = (): void => {};
@@ -32,7 +33,11 @@ export class KubernetesSource {
   constructor(options: KubernetesSourceOptions) {
     this.#options = options;
     this.#problemLog = new ProblemLog(SOURCE, options.log);
-    void options.synced.then(() => this.#start());
+    this.#start();
+    void options.synced.then(() => {
+      this.#isSynced = true;
+      this.#worker?.postMessage({ type: "synced" } satisfies ToThread);
+    });
   }
 
   /** Published objects stay. With `leave`, another host can take the Lease immediately. */
@@ -58,6 +63,7 @@ export class KubernetesSource {
       workerData,
     });
     this.#worker = worker;
+    if (this.#isSynced) worker.postMessage({ type: "synced" } satisfies ToThread);
     worker.on("message", (message: FromThread) => {
       if (message.type === "report") this.#report(message);
       else if (message.type === "stopped") this.#onStopped();

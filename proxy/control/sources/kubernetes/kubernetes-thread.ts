@@ -46,18 +46,25 @@ const lease = new Lease({
   key: config.lease,
   identity: host.node,
   nowMs: () => performance.now(),
+  isSynced: () => isSynced,
 });
-const stopping = new AbortController();
+/** Ends the pause between two polls of the Lease. */
+let waking = new AbortController();
+let isSynced = false;
+let isStopping = false;
 let isLeaving = false;
 let session: Session | null = null;
+/** True if the session started before the replica had caught up. */
+let isSessionEarly = false;
 let leaseProblems: string[] = [];
 
 parentPort?.on("message", (message: ToThread) => {
   if (message.type === "result") calls.resolve(message.id, message.value);
   else if (message.type === "error") calls.reject(message.id, new Error(message.text));
   else {
-    isLeaving = message.isLeaving;
-    stopping.abort();
+    if (message.type === "synced") isSynced = true;
+    else [isStopping, isLeaving] = [true, message.isLeaving];
+    waking.abort();
   }
 });
 setInterval(() => {
@@ -70,11 +77,15 @@ setInterval(() => {
   });
 }, REPORT_PERIOD_MS);
 
-while (!stopping.signal.aborted) {
+for (;;) {
+  if (isStopping) break;
+  waking = new AbortController();
   await pollLease();
-  if (!lease.isHeld) await endSession();
-  else {
-    session ??= new Session({
+  // The peers may have sent outdated objects, which the first audit of a new session corrects.
+  if (!lease.isHeld || (isSessionEarly && isSynced)) await endSession();
+  if (lease.isHeld && session === null) {
+    isSessionEarly = !isSynced;
+    session = new Session({
       client,
       store,
       settings: createTranslatorSettings(config, host),
@@ -82,7 +93,7 @@ while (!stopping.signal.aborted) {
       mayWrite: () => lease.isHeld,
     });
   }
-  await pause(LEASE_POLL_MS, stopping.signal);
+  await pause(LEASE_POLL_MS, waking.signal);
 }
 await endSession();
 if (isLeaving) await lease.release();

@@ -20,8 +20,9 @@ function createCandidates() {
       spec: state.spec,
     } as Response;
   };
-  const create = (identity: string) =>
-    new Lease({ client: { call }, key: "patina/lease", identity, nowMs: () => state.nowMs });
+  const nowMs = () => state.nowMs;
+  const create = (identity: string, isSynced = () => true) =>
+    new Lease({ client: { call }, key: "patina/lease", identity, nowMs, isSynced });
   return { state, create, one: create("one"), other: create("other") };
 }
 
@@ -67,4 +68,29 @@ test("a restarted holder and the successor of a released Lease do not wait", asy
   await restarted.release();
   await other.poll();
   expect([restarted.isHeld, other.isHeld]).toEqual([false, true]);
+});
+
+test("a host that cannot catch up acquires an abandoned Lease after a longer wait, and keeps it", async () => {
+  const { state, create, one } = createCandidates();
+  await one.poll();
+  const unsynced = create("unsynced", () => false);
+  for (; !unsynced.isHeld; state.nowMs += 1_000) await unsynced.poll();
+  expect(state.nowMs).toBe(31_000);
+  for (; state.nowMs < 90_000; state.nowMs += 2_000) {
+    await unsynced.poll();
+    await one.poll();
+    expect([unsynced.isHeld, one.isHeld]).toEqual([true, false]);
+  }
+});
+
+test("a restarted holder that has not caught up leaves the Lease to a host that has", async () => {
+  const { state, create, one, other } = createCandidates();
+  await one.poll();
+  const restarted = create("one", () => false);
+  for (; state.nowMs < 60_000; state.nowMs += 2_000) {
+    await restarted.poll();
+    await other.poll();
+    expect(restarted.isHeld).toBe(false);
+  }
+  expect(other.isHeld).toBe(true);
 });

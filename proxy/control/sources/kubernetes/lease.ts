@@ -2,6 +2,9 @@
  * Elects the host that publishes a cluster's objects, with a Kubernetes Lease. The hosts never compare their
  * clocks. A candidate takes the Lease when it has seen it unchanged for `DURATION_MS`, and the holder stops
  * writing well before that if it cannot renew it.
+ *
+ * A host whose replica has not caught up may lack the previous holder's objects, so it lets all other
+ * candidates go first. It must not wait forever, because its peers may never return.
  */
 import { type ApiClient, hasStatus } from "./api-client.ts";
 
@@ -18,6 +21,8 @@ interface LeaseOptions {
   readonly identity: string;
   /** Returns a monotonic time in milliseconds. */
   readonly nowMs: () => number;
+  /** Returns whether the replica has caught up with its peers. */
+  readonly isSynced: () => boolean;
 }
 
 /** Time between two calls of `Lease.poll`. */
@@ -52,7 +57,7 @@ export class Lease {
         this.#observed = { version, sinceMs: nowMs() };
       const holder = lease.spec?.holderIdentity || identity;
       if (holder !== identity) this.#heldUntilMs = -Infinity;
-      if (holder !== identity && nowMs() - this.#observed.sinceMs < DURATION_MS) return;
+      if (nowMs() - this.#observed.sinceMs < this.#waitMs(holder)) return;
       await this.#write(lease, identity);
       this.#heldUntilMs = startedMs + HOLD_MS;
     } catch (error) {
@@ -67,6 +72,13 @@ export class Lease {
     this.#heldUntilMs = -Infinity;
     const lease = await this.#read();
     if (lease.spec?.holderIdentity === this.#options.identity) await this.#write(lease, "");
+  }
+
+  /** Returns the time for which the Lease must be unchanged before this host writes it. */
+  #waitMs(holder: string): number {
+    const { identity, isSynced } = this.#options;
+    if (!this.isHeld && !isSynced()) return UNSYNCED_WAIT_MS;
+    return holder === identity ? 0 : DURATION_MS;
   }
 
   async #read(): Promise<LeaseObject> {
@@ -99,4 +111,5 @@ export class Lease {
 /** These two are the defaults of Kubernetes' own controllers. */
 const DURATION_MS = 15_000;
 const HOLD_MS = 10_000;
+const UNSYNCED_WAIT_MS = 2 * DURATION_MS;
 const REQUEST_TIMEOUT_MS = 4_000;

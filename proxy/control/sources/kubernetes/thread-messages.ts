@@ -27,5 +27,7 @@ export type FromThread =
 export type ToThread =
   | { readonly type: "result"; readonly id: number; readonly value: unknown }
   | { readonly type: "error"; readonly id: number; readonly text: string }
+  /** The replica has caught up with its peers. */
+  | { readonly type: "synced" }
   /** With `isLeaving`, the thread releases the Lease. Otherwise the next process continues to hold it. */
   | { readonly type: "stop"; readonly isLeaving: boolean };

@@ -152,7 +152,9 @@ export class TranslatorFixture {
     const changes = this.#flush();
     for (const [id, update] of changes.statuses) {
       const object = this.objects.get(id);
-      if (update && object) this.#store(splitId(id)[0], id, { ...object, status: update.status });
+      if (!update || !object) continue;
+      const status = { ...object.status, ...update.status };
+      this.#store(splitId(id)[0], id, { ...object, status });
     }
     const { outputs, statuses } = this.#flush();
     if (outputs.size > 0 || statuses.values().some(Boolean))

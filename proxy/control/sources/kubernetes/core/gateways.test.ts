@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { ruleTo, TranslatorFixture } from "../translator-fixture.ts";
+import { CONTROLLER, ruleTo, TranslatorFixture } from "../translator-fixture.ts";
 
 test("a listener that is invalid for a while keeps its hostname, even across a restart", () => {
   const cluster = new TranslatorFixture().services("a/web", "b/web");
@@ -31,4 +31,29 @@ test("a listener with TLS options is not accepted", () => {
   const tls = { certificateRefs: [{ name: "tls" }], options: { "other.test/mtls": "on" } };
   const cluster = new TranslatorFixture().gateway("a/g", [{ protocol: "HTTPS", port: 443, tls }]);
   expect(cluster.conditions("Gateway a/g")).toContain("Accepted=False/UnsupportedValue");
+});
+
+test.each(["running", "down"])(
+  "a Gateway whose class is deleted while the source is %s is reported until the class returns",
+  (state) => {
+    const cluster = new TranslatorFixture().gateway("a/g");
+    cluster.settle();
+    cluster.delete("GatewayClass patina");
+    if (state === "down") cluster.restart();
+    expect(cluster.conditions("Gateway a/g")).toContain("Programmed=Unknown/Pending");
+    expect(cluster.translator.problems()).toEqual([
+      expect.stringMatching(/^Gateway a\/g: No longer served .* class does not exist/),
+    ]);
+    cluster.put("GatewayClass patina", { spec: { controllerName: CONTROLLER } });
+    expect(cluster.conditions("Gateway a/g")).not.toContain("Programmed=Unknown/Pending");
+    expect(cluster.translator.problems()).toEqual([]);
+  },
+);
+
+test("another controller's Gateway keeps its status although its class does not exist", () => {
+  const conditions = [{ type: "Programmed", status: "True", reason: "Programmed", message: "" }];
+  const spec = { gatewayClassName: "other", listeners: [] };
+  const cluster = new TranslatorFixture().put("Gateway a/g", { spec, status: { conditions } });
+  expect(cluster.conditions("Gateway a/g")).toEqual(["Programmed=True/Programmed"]);
+  expect(cluster.translator.problems()).toEqual([]);
 });

@@ -81,7 +81,7 @@ export class StatusBuilder {
 
   ofGateway(object: Gateway): object | null {
     const gateway = this.#model.frontends.get(this.#id);
-    if (gateway === undefined) return null;
+    if (gateway === undefined) return this.#ofFormerGateway(object);
     const listeners = gateway.listeners.map((listener) => {
       const { name, kinds } = listener;
       const before = object.status?.listeners?.find((one) => one.name === name)?.conditions;
@@ -107,9 +107,10 @@ export class StatusBuilder {
       value,
     }));
     const unknown = addresses.length === 0 ? NO_ADDRESS : null;
+    const programmed = verdictOf("Programmed", idle ?? gateway.addressFault ?? unknown);
     const verdicts = [
       accepted.status === "True" && invalid.length > 0 ? { ...accepted, ...notValid } : accepted,
-      verdictOf("Programmed", idle ?? gateway.addressFault ?? unknown),
+      { ...programmed, message: programmed.message || this.#messages.served },
     ];
     return {
       addresses: addresses.length === 0 ? null : addresses.slice(0, ADDRESSES_MAX),
@@ -189,6 +190,29 @@ export class StatusBuilder {
     if (ports) return { loadBalancer: { ingress: [{ ports }] } };
     // Null deletes the list, which the API server omits when it is empty.
     return object.status?.loadBalancer?.ingress ? { loadBalancer: { ingress: null } } : null;
+  }
+
+  get #messages(): { readonly served: string; readonly abandoned: string } {
+    const { controllerName } = this.#model.settings;
+    return {
+      served: `Served by ${controllerName}`,
+      abandoned: `No longer served by ${controllerName}, because the Gateway's class does not exist or names another controller`,
+    };
+  }
+
+  /**
+   * Retracts this controller's `Programmed` condition, which its message identifies. The rest of the status
+   * stays, because it shows which address and hostnames the Gateway held if its class returns.
+   */
+  #ofFormerGateway(object: Gateway): object | null {
+    const { served, abandoned: message } = this.#messages;
+    const before = object.status?.conditions;
+    const programmed = before?.find(({ type }) => type === "Programmed");
+    if (programmed?.message !== served && programmed?.message !== message) return null;
+    if (this.#model.inputs.GatewayClass.get(object.spec.gatewayClassName) === undefined)
+      this.#report(message);
+    const verdict = { type: "Programmed", status: "Unknown", reason: "Pending", message } as const;
+    return { conditions: this.#merge(object, before, [verdict]) };
   }
 
   #ofListener(gateway: Frontend, listener: Listener): Verdict[] {

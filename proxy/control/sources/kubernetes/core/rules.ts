@@ -5,6 +5,7 @@
  * rule, without the filter that was meant to protect them. It responds with an error instead. If a
  * condition cannot be evaluated, the error applies to all requests that the condition might match.
  */
+import { isProxyHeader } from "#base/settings/setting-values.ts";
 import { backendAppId, resolveBackend } from "./backends.ts";
 import type { Fault, Match, Model, Rule } from "./model.ts";
 import type {
@@ -117,10 +118,22 @@ export class RuleConverter {
 function findUnsupported(rule: RouteRule): string | null {
   const filter = rule.filters?.find((one) => filterFields(one) === null);
   if (filter !== undefined) return `the filter ${filter.type} is not supported`;
+  const header = rule.filters?.flatMap(changedHeaders).find(isProxyHeader);
+  if (header === "host") return "a header filter cannot change Host; use a URLRewrite filter";
+  if (header !== undefined)
+    return `the header ${header} cannot be changed, because Patina manages it`;
   if (rule.backendRefs?.some(({ filters = [] }) => filters.length > 0) === true)
     return "filters of a backend are not supported";
   if (rule.retry !== undefined) return "retry is not supported";
   return rule.sessionPersistence === undefined ? null : "sessionPersistence is not supported";
+}
+
+/** Returns the lower-case names of the headers that a filter sets, adds or removes. */
+function changedHeaders(filter: RouteFilter): string[] {
+  const modifier = filter.requestHeaderModifier ?? filter.responseHeaderModifier;
+  const { set = [], add = [], remove = [] } = modifier ?? {};
+  const names = [...set, ...add].map(({ name }) => name);
+  return [...names, ...remove].map((name) => name.toLowerCase());
 }
 
 /** Returns null for a filter that Patina does not implement. */

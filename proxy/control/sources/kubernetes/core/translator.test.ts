@@ -109,6 +109,16 @@ describe("routes", () => {
     },
   );
 
+  test.each([
+    ["X-Forwarded-Proto", "the header x-forwarded-proto cannot be changed"],
+    ["Host", "use a URLRewrite filter"],
+  ])("the report of a filter that sets %s names the cause", (name, text) => {
+    const rule = ruleTo("web", "/", { filters: [setHeader(name)] });
+    const cluster = shared().route("a/shop", ["shop.test"], [rule]);
+    expect(cluster.request("http://shop.test/")).toBe(500);
+    expect(cluster.translator.problems()).toEqual([expect.stringContaining(text)]);
+  });
+
   test("an older route with a regular expression that may match any path does not break another's route", () => {
     const cluster = shared().route(
       "a/php",

@@ -22,6 +22,7 @@ import type {
 import { sendJson, writeText } from "../../../replica/api/server/api-request.ts";
 import { HttpProblem } from "../../../replica/api/server/http-problem.ts";
 import { emptyRulesIn, withEmptyRules } from "./documents/empty-rules.ts";
+import { kubernetesWarnings } from "./documents/kubernetes-warnings.ts";
 import { unusedRuleWarnings } from "./documents/rule-warnings.ts";
 import { serviceWarnings } from "./documents/service-warnings.ts";
 import { takeOverParameter } from "./action-routes.ts";
@@ -104,12 +105,8 @@ async function put(request: ObjectRequest, kind: ObjectKind, id: string): Promis
   const appId = kind === "apps" ? id : kind === "hostnames" && (document as HostnameDocument).appId;
   const ofRules = appId === false ? [] : await unusedRuleWarnings(request.backend, appId);
   const headers = { [VERSION_HEADER]: versionHeader(request, version) };
-  sendJson(
-    request.response,
-    200,
-    { version, warnings: [...warnings, ...(written.warnings ?? []), ...ofServices, ...ofRules] },
-    headers,
-  );
+  const all = [warnings, written.warnings ?? [], ofServices, ofRules, kubernetesWarnings(document)];
+  sendJson(request.response, 200, { version, warnings: all.flat() }, headers);
 }
 
 async function withSettings(
@@ -139,6 +136,7 @@ async function patchApp(request: ObjectRequest, id: string): Promise<void> {
   const warnings = [
     ...settingWarnings(request.backend.settings, parsed.ok ? parsed.value.set : null),
     ...(await unusedRuleWarnings(request.backend, id)),
+    ...kubernetesWarnings({ id }),
   ];
   sendJson(request.response, 200, warnings.length === 0 ? { version } : { version, warnings });
 }

@@ -38,6 +38,19 @@ test("PUT replaces all of a machine's services and checks", async () => {
   expect(body).toMatchObject({ services, checks: [] });
 });
 
+test.each([
+  ["PUT", "/v1/apps/k8s:host:shop.test", {}],
+  ["PATCH", "/v1/apps/k8s:host:shop.test", { set: { ip_allow: ["192.0.2.0/24"] } }],
+  ["PUT", "/v1/hostnames/alias.test", { app: "k8s:host:shop.test" }],
+])("%s %s warns that the Kubernetes source will revert the change", async (method, path, sent) => {
+  await api.json("PUT", "/v1/apps/k8s:host:shop.test", {});
+  const { status, body } = await api.json(method, path, sent);
+  expect(status).toBe(200);
+  expect(body?.["warnings"]).toEqual([expect.stringContaining("Kubernetes source, which reverts")]);
+  await api.json("DELETE", "/v1/hostnames/alias.test");
+  await api.json("DELETE", "/v1/apps/k8s:host:shop.test");
+});
+
 test("an unknown field is ignored with a warning that gives its path", async () => {
   const service = { ...MACHINE.services[0], weight: 3 };
   const sent = { ...MACHINE, colour: "red", services: [service] };

@@ -6,11 +6,11 @@
  * to such an app.
  */
 import { hash } from "node:crypto";
+import { isFromKubernetes, KUBERNETES_PREFIX } from "#base/rows/kubernetes-ids.ts";
 import type { CertificateStore } from "../../../certificates/certificate-store.ts";
 import type { TlsCertificate } from "../../../sockets/types.ts";
 import type { ObjectBackend } from "../../objects/object-backend.ts";
 import type { Declaration, DeclaredKind } from "../source-update.ts";
-import { ID_PREFIX } from "./core/model.ts";
 import type {
   AppDocument,
   HostnameDocument,
@@ -48,7 +48,7 @@ export function createObjectStore(options: ObjectStoreOptions) {
   const conditionsFor = (stored: StoredObject | null) =>
     stored === null || stored.nodeId === node ? {} : { takeOverFrom: stored.nodeId };
   const assertManaged = (stored: StoredObject | null): void => {
-    if (stored === null || isManaged(stored)) return;
+    if (stored === null || isFromKubernetes(stored)) return;
     const { appId } = stored as HostnameDocument;
     throw new Error(`the hostname belongs to the app ${appId}, which is not from Kubernetes`);
   };
@@ -60,9 +60,9 @@ export function createObjectStore(options: ObjectStoreOptions) {
       kind: DeclaredKind,
       after: string,
     ): Promise<{ objects: ListedObject[]; next: string | null }> {
-      const start = kind === "hostnames" ? after : after || ID_PREFIX;
+      const start = kind === "hostnames" ? after : after || KUBERNETES_PREFIX;
       const page = await backend.list(kind, { after: start, limit: PAGE_SIZE });
-      const objects = page.filter(isManaged).map((stored) => ({
+      const objects = page.filter(isFromKubernetes).map((stored) => ({
         id: stored.id,
         fingerprint: fingerprintOf(kind, stored),
         otherOwner: stored.nodeId === node ? null : stored.nodeId,
@@ -87,7 +87,7 @@ export function createObjectStore(options: ObjectStoreOptions) {
 
     async remove(kind: DeclaredKind, id: string): Promise<void> {
       const stored = await backend.get(kind, id);
-      if (stored !== null && isManaged(stored) && (await isOfRegion(stored)))
+      if (stored !== null && isFromKubernetes(stored) && (await isOfRegion(stored)))
         await backend.remove(kind, id, conditionsFor(stored));
     },
 
@@ -117,10 +117,6 @@ export function fingerprintOf(kind: DeclaredKind, document: Declaration["documen
   if (kind === "machines")
     fields = [appId, region, state, services.map((one) => [one.name, one.address, one.protocol])];
   return hash("sha256", JSON.stringify(fields), "base64");
-}
-
-function isManaged(stored: StoredObject): boolean {
-  return ((stored as Partial<HostnameDocument>).appId ?? stored.id).startsWith(ID_PREFIX);
 }
 
 /** A page is short enough not to delay the writes that wait for it. */

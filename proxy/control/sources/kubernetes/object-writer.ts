@@ -7,10 +7,11 @@
  */
 import { X509Certificate } from "node:crypto";
 import { errorText } from "#base/errors.ts";
+import { KUBERNETES_PREFIX } from "#base/rows/kubernetes-ids.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { declare } from "../declaration.ts";
 import { DECLARED_KINDS, type Declaration, type DeclaredKind } from "../source-update.ts";
-import { ID_PREFIX, type Output, outputKey } from "./core/model.ts";
+import { type Output, outputKey } from "./core/model.ts";
 import { fingerprintOf, type ObjectStore } from "./object-store.ts";
 import { certificateOf } from "./translator-settings.ts";
 
@@ -157,7 +158,7 @@ export class ObjectWriter {
     this.#options.onFailure(
       "rival",
       rival &&
-        `node ${rival} also publishes objects whose IDs start with ${ID_PREFIX}, and this host replaces or` +
+        `node ${rival} also publishes objects whose IDs start with ${KUBERNETES_PREFIX}, and this host replaces or` +
           " removes them; if that node is in another Kubernetes cluster, give that cluster its own region",
     );
   }

@@ -7,7 +7,8 @@
  */
 import { failure, type Result, success } from "#base/machine.ts";
 import { joinHostPort } from "#base/net/host-port.ts";
-import { appIdOf, compareText, type Fault, ID_PREFIX, type Model, type Output } from "./model.ts";
+import { KUBERNETES_PREFIX } from "#base/rows/kubernetes-ids.ts";
+import { appIdOf, compareText, type Fault, type Model, type Output } from "./model.ts";
 import { mayRefer } from "./permissions.ts";
 import { type BackendReference, keyOf, type Port, type Service } from "./resources.ts";
 
@@ -98,11 +99,11 @@ export class Backends {
     const machines = used.map(({ ip, port: target }): Output => {
       const services = [{ name: "web", address: joinHostPort(ip, target), protocol }];
       const body = { app, region, state: "started", services };
-      return { kind: "machines", id: `${ID_PREFIX}${ip}:${suffix}`, body };
+      return { kind: "machines", id: `${KUBERNETES_PREFIX}${ip}:${suffix}`, body };
     });
     const body = {
       name: `${namespace}/${name}:${number}`,
-      settings: { route_from: [`${ID_PREFIX}*`] },
+      settings: { route_from: [`${KUBERNETES_PREFIX}*`] },
     };
     const problems = rejected
       .slice(0, 1)

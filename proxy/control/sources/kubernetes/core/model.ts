@@ -1,5 +1,6 @@
 /** Defines the translator's settings, the tables that its stages share, and its outputs. */
 import type { Result } from "#base/machine.ts";
+import { KUBERNETES_PREFIX } from "#base/rows/kubernetes-ids.ts";
 import type {
   AllowedNamespaces,
   Kind,
@@ -171,9 +172,6 @@ export interface StatusUpdate {
   readonly status: object;
 }
 
-/** The start of the ID of every app and machine that the source manages. */
-export const ID_PREFIX = "k8s:";
-
 export type Model = ReturnType<typeof createModel>;
 
 export function createModel(tracker: Tracker, settings: TranslatorSettings) {
@@ -237,7 +235,7 @@ export function listenerKey(frontendId: string, name: string): string {
 
 /** Returns an app ID. Kubernetes names contain no colon, so a shortened ID cannot equal a complete one. */
 export function appIdOf({ settings }: Model, kind: string, name: string): string {
-  const id = `${ID_PREFIX}${kind}:${name}`;
+  const id = `${KUBERNETES_PREFIX}${kind}:${name}`;
   return id.length <= 128 ? id : `${id.slice(0, 95)}:${settings.digest(name)}`;
 }
 

@@ -368,8 +368,8 @@ export class RoutingTable {
     return this.#rows.hostnames.page(place);
   }
 
-  /** Returns the node IDs of the worker hosts whose row came from `stream`. */
-  workerHosts(stream: StreamNumber): Iterable<string> {
+  /** Returns the worker hosts whose row came from `stream`. */
+  workerHosts(stream: StreamNumber): ReturnType<Rows["workerHosts"]> {
     return this.#rows.workerHosts(stream);
   }
 

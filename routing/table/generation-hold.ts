@@ -5,19 +5,25 @@
  * Each host reports the number of rows it has published in its `nodes` row. If some hosts report no
  * count, this wait ("hold") ends once all hosts are present and there are as many machines and
  * hostnames as before. The totals alone are not enough, because unrelated rows could make up for
- * missing ones. An operator can end the wait if a host will not return.
+ * missing ones. A restricted host reports no count, and must have as many machines as before. An
+ * operator can end the wait if a host will not return.
  */
 import type { ChangeStreamEvent, RowChange, Watermark } from "../../replica/types.ts";
+
+export interface WorkerHosts {
+  /** Node IDs of the worker hosts that are members. */
+  readonly workers: ReadonlySet<string>;
+  /** Number of machines of each restricted host, by node ID. */
+  readonly restricted: ReadonlyMap<string, number>;
+}
 
 /**
  * Size of the active routing table, which the data under a new cluster ID ("generation") is
  * compared with.
  */
-export interface TableInUse {
+export interface TableInUse extends WorkerHosts {
   readonly machines: number;
   readonly hostnames: number;
-  /** Node IDs of the worker hosts. */
-  readonly workers: ReadonlySet<string>;
 }
 
 /**
@@ -59,9 +65,13 @@ export class GenerationHold {
 
   /** Worker hosts that are not yet known to have published all of their rows. */
   get missingHosts(): readonly string[] {
-    return [...(this.#inUse?.workers ?? [])].filter(
-      // A host's reported count may arrive before its last row does.
-      (id) => (this.#rowsOf.get(id) ?? 0) < (this.#reportedRows.get(id) ?? Infinity),
+    const { workers = [], restricted = [] } = this.#inUse ?? {};
+    // A host's reported count may arrive before its last row does.
+    const reported = [...workers].map(
+      (id) => [id, this.#reportedRows.get(id) ?? Infinity] as const,
+    );
+    return [...reported, ...restricted].flatMap(([id, rows]) =>
+      (this.#rowsOf.get(id) ?? 0) < rows ? [id] : [],
     );
   }
 
@@ -122,23 +132,24 @@ export class GenerationHold {
 
   #isComplete(): boolean {
     if (this.#inUse === null) return true;
-    const { machines, hostnames, workers } = this.#inUse;
+    const { machines, hostnames, workers, restricted } = this.#inUse;
     const missing = this.missingHosts;
     if (workers.size > 0 && missing.length === 0) return true;
-    if (missing.some((id) => !this.#reportedRows.has(id))) return false;
+    if (missing.some((id) => restricted.has(id) || !this.#reportedRows.has(id))) return false;
     const gathered = this.#gathered;
     if (gathered.machines.size < machines || gathered.hostnames.size < hostnames) return false;
-    return workers.size === 0 || this.#rowsOfKnownHosts(workers) >= machines + hostnames;
+    return workers.size === 0 || this.#rowsOfKnownHosts(this.#inUse) >= machines + hostnames;
   }
 
   /**
    * Counts the rows from known hosts only. When clusters are merged, rows from the other cluster's
    * workers must not make up for missing ones.
    */
-  #rowsOfKnownHosts(workers: ReadonlySet<unknown>): number {
+  #rowsOfKnownHosts({ workers, restricted }: WorkerHosts): number {
     let sum = 0;
     for (const [id, rows] of this.#rowsOf) {
-      if (!id || workers.has(id) || this.#edges.has(id)) sum += rows;
+      const isWorker = typeof id === "string" && (workers.has(id) || restricted.has(id));
+      if (!id || isWorker || this.#edges.has(id)) sum += rows;
     }
     return sum;
   }

@@ -67,6 +67,24 @@ test("during a database rebuild, rows from a new worker host do not make up for 
   expect(hold.take(last)).toEqual([last, caughtUp(4)]);
 });
 
+test.each([
+  ["has announced its row count", 1],
+  ["announces no row count", null],
+])(
+  "a rebuild waits for a restricted host's machines after a worker host that %s",
+  (_name, announced) => {
+    writeFileSync(marker, "");
+    const hold = open(2, ["w1"], { r: 2, "without machines": 0 });
+    hold.take(RESET);
+    hold.take(caughtUp(0));
+    const before = [hostname(1, "w1"), node(2, "w1", announced), node(3, "r", null)];
+    for (const event of [...before, rows(4, "r~a", "r"), rows(5, "other", "new")])
+      expect(hold.take(event)).toEqual([event]);
+    const last = rows(6, "r~b", "r");
+    expect(hold.take(last)).toEqual([last, caughtUp(6)]);
+  },
+);
+
 test("rows from the initial sync count towards switching to a rebuilt database, and an empty routing table switches immediately", () => {
   writeFileSync(marker, "");
   const hold = open(1);
@@ -99,7 +117,11 @@ test("RebuildHold logs the missing hosts until the operator forces the switch to
 
 const RESET: ChangeStreamEvent = { kind: "reset", reason: "another database" };
 
-function open(machinesInUse: number, workers: readonly string[] = []): RebuildHold {
+function open(
+  machinesInUse: number,
+  workers: readonly string[] = [],
+  restricted: Readonly<Record<string, number>> = {},
+): RebuildHold {
   const write = (line: string): void => {
     if (line.includes("rebuild-waits")) lines.push(line);
   };
@@ -111,6 +133,7 @@ function open(machinesInUse: number, workers: readonly string[] = []): RebuildHo
       machines: machinesInUse,
       hostnames: machinesInUse > 0 ? 1 : 0,
       workers: new Set(workers),
+      restricted: new Map(Object.entries(restricted)),
     }),
     changeOver,
     log,

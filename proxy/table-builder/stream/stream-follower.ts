@@ -69,7 +69,7 @@ export class StreamFollower {
     const { stream, databasePath, table, feed, log, whenFree, onTaken } = options;
     this.#hold = new RebuildHold({
       databasePath,
-      inUse: () => ({ ...table.sizeOf(stream), workers: new Set(table.workerHosts(stream)) }),
+      inUse: () => ({ ...table.sizeOf(stream), ...table.workerHosts(stream) }),
       changeOver: (event) =>
         whenFree(() => {
           feed.apply(event, stream);

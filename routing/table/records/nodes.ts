@@ -209,6 +209,12 @@ export class Nodes {
     return this.#memory.words[machine + MACHINE.nextOfNode] as number;
   }
 
+  countMachines(node: number): number {
+    let count = 0;
+    for (let one = this.firstMachine(node); one !== 0; one = this.nextMachine(one)) count += 1;
+    return count;
+  }
+
   /** Frees a host's record if it has no row and no machines left. */
   #settle(node: number): void {
     const { words } = this.#memory;

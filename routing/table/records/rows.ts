@@ -32,6 +32,7 @@ import {
   type MachineRow,
   type ServiceRow,
 } from "../table-rows.ts";
+import type { WorkerHosts } from "../generation-hold.ts";
 import { portAt } from "../memory/addresses.ts";
 import { AppRegions } from "./app-regions.ts";
 import { Apps } from "./apps.ts";
@@ -404,14 +405,17 @@ export class Rows {
     return size;
   }
 
-  /**
-   * Yields the node IDs of the worker hosts whose row came from `stream`, in no particular order.
-   */
-  *workerHosts(stream: StreamNumber): Generator<string> {
-    for (const node of this.nodes.all()) {
-      const row = this.nodes.row(node);
-      if (row?.kind === "worker" && this.#isOf(node + NODE.link, stream)) yield row.id;
+  /** Returns the worker hosts whose row came from `stream`. */
+  workerHosts(stream: StreamNumber): WorkerHosts {
+    const { nodes } = this;
+    const hosts = { workers: new Set<string>(), restricted: new Map<string, number>() };
+    for (const node of nodes.all()) {
+      const row = nodes.row(node);
+      if (row === undefined || !this.#isOf(node + NODE.link, stream)) continue;
+      if (row.kind === "worker") hosts.workers.add(row.id);
+      if (row.kind === "restricted") hosts.restricted.set(row.id, nodes.countMachines(node));
     }
+    return hosts;
   }
 
   /** Returns the name of an app's default service, or an empty string if it has none. */

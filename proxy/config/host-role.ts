@@ -24,3 +24,10 @@ export function standpointOf(replica: PatinaConfig["replica"]) {
 export function hasRoutingTable(config: PatinaConfig, mode: Mode): boolean {
   return mode === "edge" || config.dns !== undefined;
 }
+
+/** Returns whether the host listens for restricted hosts, on its gossip port over TCP. */
+export function acceptsRestrictedHosts({ gossip, restricted_hosts }: PatinaConfig): boolean {
+  const { standalone, plaintext, tls } = gossip;
+  const isMutual = !plaintext && tls?.client !== undefined && tls.ca_file !== undefined;
+  return restricted_hosts.accept && !standalone && isMutual;
+}

@@ -60,6 +60,7 @@ test("with a full config, every listener is listed with its protection", () => {
     "api api.example:1 | HTTPS | the network | token | read and write every row",
     "gossip 192.0.2.1:2 | QUIC (UDP) | the network | client certificates, one per replica" +
       " | join the cluster, read and write every row",
+    "uplink 192.0.2.1:2 | TLS (TCP) | the network | client certificates | publish granted machines",
     "metrics [::]:5 | HTTP | the network | nothing | read metrics and health",
     "admin /run/patina.sock | Unix socket | this host | file mode 0600" +
       " | change schema, cluster and quarantine",

@@ -6,7 +6,7 @@
 import { isLoopbackHost, joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import { adminPathOf, type EffectiveConfig } from "./effective-config.ts";
-import { metricsAddressOf } from "../config/host-role.ts";
+import { acceptsRestrictedHosts, metricsAddressOf } from "../config/host-role.ts";
 import { aboutGlobalReplica, globalApiOf, globalReplicaConfig } from "./global-replica-config.ts";
 
 export interface ListenerAccess {
@@ -32,6 +32,7 @@ export function listenersOf(
     ...dnsListeners(config.dns),
     ...apiListeners(config.api),
     ...(config.gossip.standalone ? [] : [gossipListener(config.gossip)]),
+    ...uplinkListeners(config),
     ...(config.signer === undefined ? [] : [signerListener(config.signer)]),
     {
       name: "metrics",
@@ -189,6 +190,12 @@ function gossipListener({ addr, plaintext, tls }: PatinaConfig["gossip"]): Liste
     protectedBy: isProved ? certificates : NOTHING,
     allows: "join the cluster, read and write every row",
   };
+}
+
+function uplinkListeners(config: PatinaConfig): ListenerAccess[] {
+  if (!acceptsRestrictedHosts(config)) return [];
+  const access = { protectedBy: "client certificates", allows: "publish granted machines" };
+  return [{ name: "uplink", ...at(config.gossip.addr), protocol: "TLS (TCP)", ...access }];
 }
 
 function signerListener({ addr, allow_join }: NonNullable<PatinaConfig["signer"]>): ListenerAccess {

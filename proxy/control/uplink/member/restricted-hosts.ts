@@ -5,7 +5,7 @@
 import { splitHostPort } from "#base/net/host-port.ts";
 import type { ActorId } from "../../../../replica/types.ts";
 import type { AutostartMessage } from "../../../../routing/autostart/autostart-message.ts";
-import { hasRoutingTable } from "../../../config/host-role.ts";
+import { acceptsRestrictedHosts, hasRoutingTable } from "../../../config/host-role.ts";
 import { blockedNamesOf } from "../../../removals/removal.ts";
 import { RemovalStore } from "../../../removals/removal-store.ts";
 import type { Grants } from "../../grants/grants.ts";
@@ -82,9 +82,8 @@ export class RestrictedHosts {
       this.#carrier?.removalsChanged();
     });
     this.#timer = setInterval(() => this.#tick(), TICK_MS).unref();
-    const { addr, plaintext, tls } = config.gossip;
-    if (!config.restricted_hosts.accept || plaintext || !tls?.client || tls.ca_file === undefined)
-      return;
+    const { addr, tls } = config.gossip;
+    if (!acceptsRestrictedHosts(config) || tls?.ca_file === undefined) return;
     const { host, port } = splitHostPort(addr);
     this.#listener = new UplinkListener({
       address: { host, port: port || splitHostPort(replica.gossipAddress).port },

@@ -2,7 +2,7 @@
 import { once } from "node:events";
 import { Worker } from "node:worker_threads";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { roundsOf } from "../../../../tests/rounds.ts";
+import { IS_FULL, roundsOf } from "../../../../tests/rounds.ts";
 import { cacheMemory, shareCacheMemory } from "../shared-memory.ts";
 import { CacheStore } from "./cache-store.ts";
 import { BLOCK_BYTES } from "./layout.ts";
@@ -15,7 +15,7 @@ const KEPT = { app: "a", url: "h/kept" };
 
 test(
   "with 32 threads, slow readers, purges and kills, every hit is intact and no block leaks",
-  { timeout: 300_000 },
+  { timeout: IS_FULL ? 1_200_000 : 300_000 },
   async () => {
     const { store, start, counters, errors } = setUp();
     const workers = await Promise.all(Array.from({ length: 32 }, () => start("churn", false)));

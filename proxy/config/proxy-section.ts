@@ -85,7 +85,7 @@ const headers = {
         " `patina-` followed by `replica.node`, and a string sets another name. nginx does" +
         " not compress responses to requests with `Via` unless it has `gzip_proxied any`." +
         " Loop detection uses `CDN-Loop` (RFC 8586) and does not need `Via`. Responses to" +
-        " clients always have `Via`.",
+        " clients have `Via` unless the app's `via` setting is false.",
     ),
   trusted_proxies: z
     .array(network)

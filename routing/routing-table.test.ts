@@ -301,6 +301,19 @@ describe("RoutingTable updates", () => {
     expect(pick(table)).toEqual(["m1", "nearest"]);
   });
 
+  test("a pod is not avoided when the host that has published it is down", () => {
+    const appId = "k8s:service:a.web.80";
+    const table = tableWith([
+      ...app(appId),
+      hostname("a.test", appId),
+      node("n1"),
+      ...machine("m1", "n1", { appId, region: "ams" }),
+      ...machine("m2", "n2", { appId, region: "far" }),
+    ]);
+    table.setHostDown(actorOf("n1"), true);
+    expect(pick(table)).toEqual(["m1", "nearest"]);
+  });
+
   test("an RTT sample for an actor ID applies to that actor's host", () => {
     const table = near2();
     table.sampleRtt({ actorId: actorOf("n2") }, 0.2);

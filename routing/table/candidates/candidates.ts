@@ -7,6 +7,7 @@
  * listener of this edge. The machines of a removed host receive no traffic, nor do those that a
  * restricted host has no grant for.
  */
+import { isFromKubernetes } from "#base/rows/kubernetes-ids.ts";
 import { isTcpProtocol } from "#base/rows/tcp-claims.ts";
 import type { OwnListener, OwnAddresses, EdgeLocation } from "../../types.ts";
 import { isDormant } from "../../autostart/autostart-states.ts";
@@ -63,6 +64,8 @@ interface Rebuild {
   readonly app: number;
   /** Whether routing rules may select any of the app's services. */
   readonly isRuleTarget: boolean;
+  /** False for pods, which keep running when the host that has published them is down. */
+  readonly runsOnOwner: boolean;
   /** The candidates of the hostnames that specify no service. */
   readonly byDefault: PendingCandidate[];
   /** The candidates of each route to a named service. Null until there is one. */
@@ -201,8 +204,10 @@ export class Candidates {
   build(app: number): void {
     const { apps, changes, machines } = this.#parts.rows;
     // The row of an app's long settings has no machines, and is expensive to parse.
-    const isRuleTarget = machines.first(app) !== 0 && apps.isRuleTarget(app);
-    const rebuild: Rebuild = { app, isRuleTarget, byDefault: [], byRoute: null };
+    const hasMachines = machines.first(app) !== 0;
+    const isRuleTarget = hasMachines && apps.isRuleTarget(app);
+    const runsOnOwner = !hasMachines || !isFromKubernetes({ id: apps.id(app) });
+    const rebuild: Rebuild = { app, isRuleTarget, runsOnOwner, byDefault: [], byRoute: null };
     const isPartial = apps.dirtyOf(app) === DIRTY.machines && this.uncounted === 0;
     const changed = isPartial ? changes.machinesByApp.get(app) : undefined;
     if (changed === undefined) this.#buildAll(rebuild);
@@ -249,7 +254,7 @@ export class Candidates {
     const { app } = rebuild;
     if (this.grantProblemOf(machine) !== null) return services.releaseSlots(machine);
     const node = words[machine + MACHINE.node] as number;
-    const host = node === 0 ? 0 : (words[node + NODE.cell] as number);
+    const host = node === 0 || !rebuild.runsOnOwner ? 0 : (words[node + NODE.cell] as number);
     const chosen = rows.apps.defaultService(app) || rows.fallbackService(machine);
     const failing = rows.failingServices(machine);
     const isRemoved =

@@ -239,7 +239,8 @@ function domainsOf({ hostnames }: Rule): readonly string[] {
   return deep.map((name) => name.slice(2)).toSorted((one, other) => other.length - one.length);
 }
 
-function keyOfMatch({ path, path_prefix: prefix = "" }: RuleMatch): string {
+/** Returns the path under which a match is indexed, which is the same for all of its spellings. */
+export function keyOfMatch({ path, path_prefix: prefix = "" }: RuleMatch): string {
   return path === undefined ? withoutTrailingSlash(keyOf(prefix)) : keyOf(path);
 }
 

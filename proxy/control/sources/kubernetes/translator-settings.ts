@@ -8,6 +8,7 @@ import { errorText } from "#base/errors.ts";
 import { failure, type Result, success } from "#base/machine.ts";
 import { NetworkSet } from "#base/net/network-set.ts";
 import { locateProblem } from "#base/settings/setting-shapes.ts";
+import { keyOfMatch } from "../../../../routing/rules/rule-index.ts";
 import { RULE_SETTINGS } from "../../../../routing/rules/rule-settings.ts";
 import type { KubernetesConfig } from "../../../config/kubernetes-section.ts";
 import type { TlsCertificate } from "../../../sockets/types.ts";
@@ -41,6 +42,7 @@ export function createTranslatorSettings(
     addressPool: config.address_pool,
     isExternalAddress: (ip) => external.has(ip) && !LOCAL_NETWORKS.has(ip),
     readRule,
+    pathKeyOf: (match) => keyOfMatch(match as Parameters<typeof keyOfMatch>[0]),
     readSecret: (secret) => secrets.getOrInsertComputed(secret, readSecret),
     digest: (text) => hash("sha256", text).slice(0, 32),
   };

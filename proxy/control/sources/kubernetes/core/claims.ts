@@ -72,11 +72,15 @@ export class Claims {
         standing: claim.certificates,
       })),
     );
-    const certificates = this.#settle(certificateClaims, certificateNamesFor, held);
+    const { premature = [], ready = [] } = Object.groupBy(
+      certificateClaims,
+      awaitsListener(hosts.granted),
+    );
+    const certificates = this.#settle(ready, certificateNamesFor, held);
     this.#held = held;
 
     const conflicted = new Set(hosts.denied.map(({ listener }) => listener));
-    const lost = Map.groupBy(certificates.denied, ({ listener }) => listener);
+    const lost = Map.groupBy([...certificates.denied, ...premature], ({ listener }) => listener);
     const decide = (listener: Listener): Listener => {
       if (conflicted.has(listener)) return { ...listener, rejection: conflictOver(listener) };
       const lostCertificates = lost.get(listener)?.map(({ name }) => name);
@@ -111,6 +115,7 @@ export class Claims {
    */
   #reserves(claim: Claim): boolean {
     if (claim.scope === "" && this.#model.settings.addressPool.length > 0) return false;
+    if (claim.frontend.isOrphan && claim.listener.rejection === null) return true;
     return claim.name !== "" || this.#held.has(holdingKey(claim));
   }
 
@@ -247,6 +252,24 @@ export function sharedAddresses({ settings, inputs }: Model): readonly string[] 
 
 function isValid({ frontend, listener }: Claim): boolean {
   return (frontend.rejection ?? frontend.addressFault ?? listener.rejection) === null;
+}
+
+/**
+ * Returns a function that classifies certificate claims. A guest's claim is premature while the HTTPS
+ * listener that admits it cannot claim its own certificate. Stored certificates are never removed, so the
+ * guest's would still take precedence after the listener has been repaired.
+ */
+function awaitsListener(holders: readonly Claim[]): (claim: Claim) => "premature" | "ready" {
+  const broken = new Set(
+    holders
+      .filter(({ frontend, listener }) => !frontend.isIngress && listener.scheme === "https")
+      .filter((holder) => !isValid(holder) || holder.listener.secretFault !== null)
+      .map(({ frontend, name }) => `${frontend.namespace} ${name}`),
+  );
+  return ({ sponsors, name }) =>
+    sponsors.some((sponsor) => coveringNames(name).some((one) => broken.has(`${sponsor} ${one}`)))
+      ? "premature"
+      : "ready";
 }
 
 function holdingKey({ scope, name, frontend }: Claim): string {

@@ -42,13 +42,52 @@ test.each(["running", "down"])(
     if (state === "down") cluster.restart();
     expect(cluster.conditions("Gateway a/g")).toContain("Programmed=Unknown/Pending");
     expect(cluster.translator.problems()).toEqual([
-      expect.stringMatching(/^Gateway a\/g: No longer served .* class does not exist/),
+      expect.stringMatching(/^Gateway a\/g: The GatewayClass patina does not exist/),
     ]);
     cluster.put("GatewayClass patina", { spec: { controllerName: CONTROLLER } });
     expect(cluster.conditions("Gateway a/g")).not.toContain("Programmed=Unknown/Pending");
     expect(cluster.translator.problems()).toEqual([]);
   },
 );
+
+test.each([
+  ["*.shop.test", "running"],
+  ["*.shop.test", "down"],
+  [undefined, "running"],
+  [undefined, "down"],
+])(
+  "a listener for %s keeps its names from its guests while its class is missing and the source is %s",
+  (hostname, state) => {
+    const cluster = new TranslatorFixture().services("a/web", "infra/web");
+    cluster.put("Secret infra/tls", { data: { names: "*.shop.test" } });
+    cluster.put("Secret a/tls", { data: { names: "guest.shop.test" } });
+    cluster.gateway("infra/main", [{ hostname, secret: { name: "tls" } }]);
+    cluster.route("infra/www", ["www.shop.test"], [ruleTo("web")]).settle();
+    cluster.ingress("a/guest", "guest.shop.test", { spec: { tls: [{ secretName: "tls" }] } });
+    cluster.settle();
+    cluster.delete("GatewayClass patina");
+    if (state === "down") cluster.restart();
+    expect(cluster.request("https://www.shop.test/")).toBe(404);
+    expect(cluster.published("certificates")).toEqual([]);
+    cluster.put("GatewayClass patina", { spec: { controllerName: CONTROLLER } });
+    expect(cluster.request("https://www.shop.test/")).toBe("infra.web");
+    expect(cluster.request("https://guest.shop.test/")).toBe("a.web");
+    expect(cluster.published("certificates")).toEqual(["*.shop.test"]);
+  },
+);
+
+test("a guest's certificate is not stored while its listener's Secret is missing", () => {
+  const cluster = new TranslatorFixture().services("a/web");
+  cluster.put("Secret a/tls", { data: { names: "guest.shop.test" } });
+  cluster.gateway("infra/main", [{ hostname: "*.shop.test", secret: { name: "tls" } }]).settle();
+  cluster.ingress("a/guest", "guest.shop.test", { spec: { tls: [{ secretName: "tls" }] } });
+  expect(cluster.published("certificates")).toEqual([]);
+  expect(cluster.objects.get("Ingress a/guest")?.status).toMatchObject({
+    loadBalancer: { ingress: [{ ports: [{ port: 443, error: "CertificateConflict" }] }] },
+  });
+  cluster.put("Secret infra/tls", { data: { names: "www.shop.test" } });
+  expect(cluster.published("certificates")).toEqual(["guest.shop.test", "www.shop.test"]);
+});
 
 test("another controller's Gateway keeps its status although its class does not exist", () => {
   const conditions = [{ type: "Programmed", status: "True", reason: "Programmed", message: "" }];

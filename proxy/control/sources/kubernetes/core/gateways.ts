@@ -16,10 +16,16 @@ import {
 export function readGateway(model: Model, gateway: Gateway): FrontendRequest | undefined {
   const { metadata, spec, status } = gateway;
   const gatewayClass = model.inputs.GatewayClass.get(spec.gatewayClassName)?.spec;
-  if (gatewayClass?.controllerName !== model.settings.controllerName) return undefined;
+  const isOrphan = gatewayClass === undefined && wasAccepted(model, gateway);
+  if (!isOrphan && gatewayClass?.controllerName !== model.settings.controllerName) return undefined;
   const { addresses = [] } = spec;
   let rejection: Fault | null = null;
-  if ((gatewayClass.parametersRef ?? spec.infrastructure?.parametersRef) !== undefined)
+  if (gatewayClass === undefined)
+    rejection = {
+      reason: "Pending",
+      message: `The GatewayClass ${spec.gatewayClassName} does not exist`,
+    };
+  else if ((gatewayClass.parametersRef ?? spec.infrastructure?.parametersRef) !== undefined)
     rejection = NO_PARAMETERS;
   else if (addresses.some(({ type = "IPAddress" }) => type !== "IPAddress"))
     rejection = { reason: "UnsupportedAddress", message: "Only IP addresses are supported" };
@@ -28,6 +34,7 @@ export function readGateway(model: Model, gateway: Gateway): FrontendRequest | u
       id: `Gateway ${keyOf(metadata)}`,
       namespace: metadata.namespace ?? "",
       isIngress: false,
+      isOrphan,
       address: null,
       rejection,
       addressFault: null,
@@ -49,6 +56,16 @@ export function readGateway(model: Model, gateway: Gateway): FrontendRequest | u
       };
     }),
   };
+}
+
+/** Returns the start of the message that identifies this controller's `Accepted` condition. */
+export function acceptanceOf({ settings }: Model): string {
+  return `Accepted by ${settings.controllerName}. `;
+}
+
+function wasAccepted(model: Model, { status }: Gateway): boolean {
+  const accepted = status?.conditions?.find(({ type }) => type === "Accepted");
+  return `${accepted?.message} `.startsWith(acceptanceOf(model));
 }
 
 /** Returns the names under which a Secret's certificate is stored for a listener's hostname. */

@@ -14,16 +14,17 @@ import {
   type ActiveListener,
   appIdOf,
   type Attachment,
+  type Binding,
   compareAge,
   compareText,
+  type ConvertedRules,
   type Model,
   type Output,
   type Rule,
 } from "./model.ts";
 
-interface PlacedRoute {
+interface PlacedRoute extends ConvertedRules {
   readonly attachment: Attachment;
-  readonly rules: readonly Rule[];
   readonly size: number;
 }
 
@@ -47,8 +48,8 @@ export function translateHost(
   const placed = [...candidates]
     .sort(compareAge)
     .map((attachment) => place(model, attachment, names, listeners))
-    .filter(({ rules }) => rules.length > 0);
-  const { rules, overflow } = fit(placed);
+    .filter(({ size }) => size > 0);
+  const { rules, overflow } = fit(model, placed);
   const app = hostAppId(model, name);
   const settings = { routes: [...rules, { respond: { status: 404 } }] };
   const ingress = model.listeners.group(name).find(({ isIngress }) => isIngress);
@@ -102,46 +103,56 @@ function place(
   names: readonly string[],
   selected: ReadonlyMap<string, ActiveListener>,
 ): PlacedRoute {
-  const rules = attachment.parts.flatMap(({ rules: own, bindings }) => {
-    const patternBySocket = new Map<string, { pattern: string; listener: ActiveListener }>();
-    for (const name of names) {
-      for (const { hostname, isOneLabel, listener: key } of bindings) {
-        const listener = hostname === name ? selected.get(key) : undefined;
-        if (listener === undefined) continue;
-        const pattern = isOneLabel === true ? name : toPattern(name);
-        patternBySocket.getOrInsert(`${listener.address} ${listener.scheme}`, {
-          pattern,
-          listener,
+  const [rules, widened]: [Rule[], Rule[]] = [[], []];
+  for (const part of attachment.parts) {
+    for (const { hostnames, sockets } of scopesOf(part.bindings, names, selected)) {
+      const limit = (rule: Rule): Rule[] => {
+        if (!keepsListenerPort(rule))
+          return chunks(sockets, LISTENERS_MAX).map((listeners) => ({
+            ...rule,
+            hostnames,
+            listeners,
+          }));
+        return sockets.map((socket) => {
+          const redirect = { ...rule.redirect, port: ports[socket.scheme] };
+          return { ...rule, redirect, hostnames, listeners: [socket] };
         });
-      }
+      };
+      for (const rule of part.rules) rules.push(...limit(rule));
+      for (const rule of part.widened) widened.push(...limit(rule));
     }
-    return [...Map.groupBy(patternBySocket.values(), ({ pattern }) => pattern)].flatMap(
-      ([pattern, entries]) => {
-        const hostnames = pattern === "*" ? undefined : [pattern];
-        const sockets = entries.map(({ listener: { scheme, address } }) => ({
-          scheme,
-          address: address ?? undefined,
-        }));
-        return own.flatMap((rule): Rule[] => {
-          if (!keepsListenerPort(rule))
-            return chunks(sockets, LISTENERS_MAX).map((listeners) => ({
-              ...rule,
-              hostnames,
-              listeners,
-            }));
-          return sockets.map((socket) => {
-            const redirect = { ...rule.redirect, port: ports[socket.scheme] };
-            return { ...rule, redirect, hostnames, listeners: [socket] };
-          });
-        });
-      },
-    );
-  });
-  const size = rules.reduce(
+  }
+  const size = [...rules, ...widened].reduce(
     (sum, rule) => sum + Math.max(JSON.stringify(rule).length + 1, RULE_SIZE_MIN),
     0,
   );
-  return { attachment, rules, size };
+  return { attachment, rules, widened, size };
+}
+
+/** Finds the most specific binding on each address and scheme, and groups those by their hostnames. */
+function scopesOf(
+  bindings: readonly Binding[],
+  names: readonly string[],
+  selected: ReadonlyMap<string, ActiveListener>,
+) {
+  const patternBySocket = new Map<string, { pattern: string; listener: ActiveListener }>();
+  for (const name of names) {
+    for (const { hostname, isOneLabel, listener: key } of bindings) {
+      const listener = hostname === name ? selected.get(key) : undefined;
+      if (listener === undefined) continue;
+      const pattern = isOneLabel === true ? name : toPattern(name);
+      patternBySocket.getOrInsert(`${listener.address} ${listener.scheme}`, { pattern, listener });
+    }
+  }
+  return [...Map.groupBy(patternBySocket.values(), ({ pattern }) => pattern)].map(
+    ([pattern, entries]) => ({
+      hostnames: pattern === "*" ? undefined : [pattern],
+      sockets: entries.map(({ listener: { scheme, address } }) => ({
+        scheme,
+        address: address ?? undefined,
+      })),
+    }),
+  );
 }
 
 /** Patina's redirect to another host uses the scheme's default port, and the Gateway API's the listener's. */
@@ -150,7 +161,7 @@ function keepsListenerPort({ redirect }: Rule): boolean {
 }
 
 /** Orders the routes and omits those that exceed their namespace's share. */
-function fit(placed: readonly PlacedRoute[]): { rules: Rule[]; overflow: string[] } {
+function fit(model: Model, placed: readonly PlacedRoute[]): { rules: Rule[]; overflow: string[] } {
   const sizeOf = (routes: readonly PlacedRoute[]): number =>
     routes.reduce((sum, { size }) => sum + size, 0);
   const namespaces = [...Map.groupBy(placed, ({ attachment }) => attachment.namespace).values()]
@@ -174,39 +185,37 @@ function fit(placed: readonly PlacedRoute[]): { rules: Rule[]; overflow: string[
     const blockers = blockersFor(omitted);
     // Without the blockers, the namespace's remaining rules would receive the omitted routes' requests.
     const fits = share >= BLOCKERS_SIZE_MAX && JSON.stringify(blockers).length <= BLOCKERS_SIZE_MAX;
-    if (fits) last.push(...blockers, ...kept.flatMap(({ rules }) => rules));
+    if (fits) last.push(...blockers, ...orderRules(model, kept));
     overflow.push(...(fits ? omitted : routes).map(({ attachment }) => attachment.id));
   }
-  const ordered = orderWidened(placed.filter((route) => complete.has(route)));
-  return { rules: [...ordered.flatMap(({ rules }) => rules), ...last], overflow };
+  const whole = placed.filter((route) => complete.has(route));
+  return { rules: [...orderRules(model, whole), ...last], overflow };
 }
 
 /**
- * Positions the routes that have an error rule that is wider than intended. Such a rule loses a tie
- * with another namespace's route, which it must not break. It wins a tie within its own namespace,
- * whose other route may lead to the Service that the rule was meant to protect.
+ * Returns the routes' rules in order. The first of two equal matches wins. A widened rule loses such a tie
+ * with another namespace's rule, which it must not break. It wins within its own namespace, whose other
+ * rule may lead to the Service that the widened rule was meant to protect.
  */
-function orderWidened(routes: readonly PlacedRoute[]): readonly PlacedRoute[] {
-  const { exact = [], widened = [] } = Object.groupBy(routes, ({ attachment }) =>
-    attachment.isWidened ? "widened" : "exact",
-  );
-  if (widened.length === 0) return routes;
-  const keysOf = ({ namespace }: Attachment, rules: readonly Rule[]): string[] =>
-    rules.flatMap(({ match = [] }) =>
-      match.map((one) => `${namespace} ${one.path} ${one.path_prefix}`),
-    );
-  const byKey = new Map<string, PlacedRoute[]>();
-  for (const route of widened) {
-    const errors = route.rules.filter((rule) => "respond" in rule);
-    for (const key of keysOf(route.attachment, errors)) byKey.getOrInsert(key, []).push(route);
+function orderRules({ settings }: Model, routes: readonly PlacedRoute[]): Rule[] {
+  const widened = routes.flatMap((route) => route.widened);
+  if (widened.length === 0) return routes.flatMap(({ rules }) => rules);
+  const keysOf = ({ namespace }: Attachment, { match = [] }: Rule): string[] =>
+    match.map((one) => `${namespace} ${one.path === undefined} ${settings.pathKeyOf(one)}`);
+  const widenedByKey = new Map<string, Rule[]>();
+  for (const { attachment, widened: own } of routes) {
+    for (const rule of own)
+      for (const key of keysOf(attachment, rule)) widenedByKey.getOrInsert(key, []).push(rule);
   }
-  const ordered = new Set<PlacedRoute>();
-  for (const route of exact) {
-    for (const key of keysOf(route.attachment, route.rules)) {
-      for (const tied of byKey.get(key) ?? []) ordered.add(tied);
-      byKey.delete(key);
+  const ordered = new Set<Rule>();
+  for (const { attachment, rules } of routes) {
+    for (const rule of rules) {
+      for (const key of keysOf(attachment, rule)) {
+        for (const tied of widenedByKey.get(key) ?? []) ordered.add(tied);
+        widenedByKey.delete(key);
+      }
+      ordered.add(rule);
     }
-    ordered.add(route);
   }
   return [...ordered.union(new Set(widened))];
 }
@@ -216,7 +225,7 @@ function orderWidened(routes: readonly PlacedRoute[]): readonly PlacedRoute[] {
  * are many.
  */
 function blockersFor(routes: readonly PlacedRoute[]): Rule[] {
-  const all = routes.flatMap(({ rules }) => rules);
+  const all = routes.flatMap(({ rules, widened }) => [...rules, ...widened]);
   const byScope = Map.groupBy(all, ({ hostnames, listeners }) =>
     JSON.stringify([hostnames, listeners]),
   );

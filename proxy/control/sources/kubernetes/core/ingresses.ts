@@ -36,6 +36,7 @@ export function readIngress(model: Model, ingress: Ingress): FrontendRequest | u
       id: `Ingress ${keyOf(metadata)}`,
       namespace,
       isIngress: true,
+      isOrphan: false,
       address: null,
       rejection: null,
       addressFault: null,
@@ -74,11 +75,11 @@ export function translateIngress(model: Model, ingress: Ingress): TranslatedRout
     const own = bindings.filter(({ hostname, isOneLabel }) => !isOneLabel || hostname === host);
     if (own.length === 0) return [];
     const labelOf = (at: number): string => `${host}${paths[at]?.path ?? "/"}`;
-    return [{ rules: converter.convert(paths.map(toRule), labelOf, obstacle), bindings: own }];
+    return [{ ...converter.convert(paths.map(toRule), labelOf, obstacle), bindings: own }];
   });
-  const { backends, backendFault, unsupported, isWidened } = converter;
+  const { backends, backendFault, unsupported } = converter;
   return {
-    attachment: { id, namespace, createdAt, parts, backends: [...backends], isWidened },
+    attachment: { id, namespace, createdAt, parts, backends: [...backends] },
     report: { parents: [], backendFault, unsupported },
   };
 }

@@ -30,6 +30,8 @@ export interface TranslatorSettings {
   readonly isExternalAddress: (ip: string) => boolean;
   /** Validates one of Patina's routing rules, and returns it in its stored form. */
   readonly readRule: (rule: Rule) => Result<Rule, string>;
+  /** Returns a key that is equal for all spellings of a match's path or prefix. */
+  readonly pathKeyOf: (match: Match) => string;
   /** Validates a TLS Secret, and returns the hostnames in its certificate. */
   readonly readSecret: (secret: Secret) => Result<readonly string[], string>;
   /** Returns 32 hexadecimal digits of a collision-resistant hash. */
@@ -62,6 +64,8 @@ export interface Frontend {
   readonly id: string;
   readonly namespace: string;
   readonly isIngress: boolean;
+  /** The Gateway's class has disappeared. The Gateway serves nothing, but keeps its hostnames. */
+  readonly isOrphan: boolean;
   /** The local address from the pool, or null if the frontend has none. */
   readonly address: string | null;
   /** The reason why the Gateway is not accepted. */
@@ -130,12 +134,15 @@ export interface Attachment {
   readonly parts: readonly AttachedRules[];
   /** The keys of the Service ports that the rules use. See `backends.ts`. */
   readonly backends: readonly string[];
-  /** A rule responds with an error to more requests than it was meant to match. */
-  readonly isWidened: boolean;
 }
 
-export interface AttachedRules {
+export interface ConvertedRules {
   readonly rules: readonly Rule[];
+  /** The rules that respond with an error to more requests than they were meant to match. */
+  readonly widened: readonly Rule[];
+}
+
+export interface AttachedRules extends ConvertedRules {
   readonly bindings: readonly Binding[];
 }
 

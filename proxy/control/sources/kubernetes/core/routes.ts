@@ -41,9 +41,9 @@ export function translateRoute(
   });
   if (attached.length === 0) return undefined;
   const converter = new RuleConverter(model, { kind, namespace });
-  const rules = converter.convert(spec.rules ?? [], (at) => `rules[${at}]`);
-  const { backends, backendFault, unsupported, isWidened } = converter;
-  const isUnsupported = rules.length > 0 && unsupported.length === rules.length;
+  const converted = converter.convert(spec.rules ?? [], (at) => `rules[${at}]`);
+  const { backends, backendFault, unsupported } = converter;
+  const isUnsupported = unsupported.length > 0 && unsupported.length === spec.rules?.length;
   const parents = attached.map((parent) => {
     if (parent.rejection !== null || !isUnsupported) return parent;
     const message = `Matching requests get an error. ${unsupported.join("; ")}`;
@@ -51,8 +51,8 @@ export function translateRoute(
   });
   const bindings = attached.flatMap((parent) => parent.bindings);
   const id = `${kind} ${keyOf(metadata)}`;
-  const parts = [{ rules, bindings }];
-  const attachment = { id, namespace, createdAt, parts, backends: [...backends], isWidened };
+  const parts = [{ ...converted, bindings }];
+  const attachment = { id, namespace, createdAt, parts, backends: [...backends] };
   return {
     attachment: bindings.length === 0 ? undefined : attachment,
     report: { parents, backendFault, unsupported },

@@ -7,7 +7,7 @@
  */
 import { isProxyHeader } from "#base/settings/setting-values.ts";
 import { backendAppId, resolveBackend } from "./backends.ts";
-import type { Fault, Match, Model, Rule } from "./model.ts";
+import type { ConvertedRules, Fault, Match, Model, Rule } from "./model.ts";
 import type {
   HeaderModifier,
   NamedValue,
@@ -21,7 +21,6 @@ export class RuleConverter {
   readonly backends = new Set<string>();
   readonly unsupported: string[] = [];
   backendFault: Fault | null = null;
-  isWidened = false;
   readonly #model: Model;
   readonly #from: { readonly kind: string; readonly namespace: string };
 
@@ -34,7 +33,11 @@ export class RuleConverter {
    * `labelOf` names a rule in messages. With `obstacle`, every rule responds with an error for that
    * reason.
    */
-  convert(rules: readonly RouteRule[], labelOf: (at: number) => string, obstacle?: string): Rule[] {
+  convert(
+    rules: readonly RouteRule[],
+    labelOf: (at: number) => string,
+    obstacle?: string,
+  ): ConvertedRules {
     const [widened, others]: [Rule[], Rule[]] = [[], []];
     for (const [at, rule] of rules.entries()) {
       const matches = (rule.matches?.length ? rule.matches : [{}]).map((one) => this.#match(one));
@@ -50,9 +53,7 @@ export class RuleConverter {
       this.unsupported.push(`${labelOf(at)}: ${problem}`.slice(0, MESSAGE_LENGTH_MAX));
       (inexact === undefined ? others : widened).push({ match, ...this.#error });
     }
-    this.isWidened ||= widened.length > 0;
-    // The first of two equal matches wins.
-    return [...widened, ...others];
+    return { rules: others, widened };
   }
 
   /** gRPC clients read 503 as `UNAVAILABLE`, which the specification requires. */

@@ -3,7 +3,7 @@
  * entries of other controllers stay as they are, and an unchanged condition keeps its transition time.
  */
 import { sharedAddresses } from "./claims.ts";
-import { NO_PARAMETERS } from "./gateways.ts";
+import { acceptanceOf, NO_PARAMETERS } from "./gateways.ts";
 import { toPattern } from "./hostnames.ts";
 import { hostAppId } from "./hosts.ts";
 import { foreignAnnotations, isCanary } from "./ingresses.ts";
@@ -81,7 +81,8 @@ export class StatusBuilder {
 
   ofGateway(object: Gateway): object | null {
     const gateway = this.#model.frontends.get(this.#id);
-    if (gateway === undefined) return this.#ofFormerGateway(object);
+    if (gateway === undefined) return null;
+    if (gateway.isOrphan) return this.#ofOrphan(object, gateway);
     const listeners = gateway.listeners.map((listener) => {
       const { name, kinds } = listener;
       const before = object.status?.listeners?.find((one) => one.name === name)?.conditions;
@@ -107,10 +108,11 @@ export class StatusBuilder {
       value,
     }));
     const unknown = addresses.length === 0 ? NO_ADDRESS : null;
-    const programmed = verdictOf("Programmed", idle ?? gateway.addressFault ?? unknown);
+    const partial = invalid.length > 0 ? notValid : null;
+    const message = `${acceptanceOf(this.#model)}${partial?.message ?? ""}`.trimEnd();
     const verdicts = [
-      accepted.status === "True" && invalid.length > 0 ? { ...accepted, ...notValid } : accepted,
-      { ...programmed, message: programmed.message || this.#messages.served },
+      accepted.status === "True" ? { ...accepted, ...partial, message } : accepted,
+      verdictOf("Programmed", idle ?? gateway.addressFault ?? unknown),
     ];
     return {
       addresses: addresses.length === 0 ? null : addresses.slice(0, ADDRESSES_MAX),
@@ -179,9 +181,9 @@ export class StatusBuilder {
     const error =
       ["HostnameConflict", "CertificateConflict"].find((one) => reasons.includes(one)) ??
       reasons[0];
-    const ports = error && [
-      { port: settings.ports.http ?? settings.ports.https, protocol: "TCP", error },
-    ];
+    const { http, https } = settings.ports;
+    const port = error?.includes("Certificate") === true ? (https ?? http) : (http ?? https);
+    const ports = error && [{ port, protocol: "TCP", error }];
     const ingress = this.#addressesOf(frontend).map((value) => ({
       [isIp(value) ? "ip" : "hostname"]: value,
       ports,
@@ -192,27 +194,10 @@ export class StatusBuilder {
     return object.status?.loadBalancer?.ingress ? { loadBalancer: { ingress: null } } : null;
   }
 
-  get #messages(): { readonly served: string; readonly abandoned: string } {
-    const { controllerName } = this.#model.settings;
-    return {
-      served: `Served by ${controllerName}`,
-      abandoned: `No longer served by ${controllerName}, because the Gateway's class does not exist or names another controller`,
-    };
-  }
-
-  /**
-   * Retracts this controller's `Programmed` condition, which its message identifies. The rest of the status
-   * stays, because it shows which address and hostnames the Gateway held if its class returns.
-   */
-  #ofFormerGateway(object: Gateway): object | null {
-    const { served, abandoned: message } = this.#messages;
-    const before = object.status?.conditions;
-    const programmed = before?.find(({ type }) => type === "Programmed");
-    if (programmed?.message !== served && programmed?.message !== message) return null;
-    if (this.#model.inputs.GatewayClass.get(object.spec.gatewayClassName) === undefined)
-      this.#report(message);
-    const verdict = { type: "Programmed", status: "Unknown", reason: "Pending", message } as const;
-    return { conditions: this.#merge(object, before, [verdict]) };
+  /** The rest of the status stays, because it shows which address and hostnames the Gateway holds. */
+  #ofOrphan(object: Gateway, { rejection }: Frontend): object {
+    const verdict = { ...this.#verdict("Programmed", rejection), status: "Unknown" };
+    return { conditions: this.#merge(object, object.status?.conditions, [verdict]) };
   }
 
   #ofListener(gateway: Frontend, listener: Listener): Verdict[] {

@@ -119,6 +119,19 @@ describe("routes", () => {
     expect(cluster.translator.problems()).toEqual([expect.stringContaining(text)]);
   });
 
+  test.each([
+    ["has a regular expression too", ruleTo("web", "/", { matches: [{ path: regex("/img/.*") }] })],
+    ["has the prefix with a trailing slash", ruleTo("web", "/api/")],
+    ["has the prefix in another spelling", ruleTo("web", "/%61pi")],
+  ])("a regular expression does not fall through to an older route that %s", (_name, rule) => {
+    const cluster = shared().route("a/old", ["shop.test"], [ruleTo("web"), rule]);
+    const matches = ["/admin.*", "/api/v[0-9]+/admin"].map((path) => ({ path: regex(path) }));
+    const rules = matches.map((match) => ruleTo("web", "/", { matches: [match] }));
+    cluster.route("a/new", ["shop.test"], rules);
+    for (const path of ["/admin/x", "/api/v1/admin"])
+      expect(cluster.request(`http://shop.test${path}`), path).toBe(500);
+  });
+
   test("an older route with a regular expression that may match any path does not break another's route", () => {
     const cluster = shared().route(
       "a/php",
@@ -512,7 +525,7 @@ describe("incremental translation", () => {
     const namespace = fc.constantFrom("a", "b", "patina");
     const host = fc.constantFrom(undefined, "*.test", "*.x.test", "x.test", "y.x.test");
     const step = fc.record({
-      action: fc.nat(9),
+      action: fc.nat(10),
       own: namespace,
       other: namespace,
       host,
@@ -555,6 +568,10 @@ describe("incremental translation", () => {
               ),
             () => cluster.delete(flag ? `Gateway ${own}/g` : `Ingress ${own}/i`),
             () => cluster.delete(flag ? `Service ${own}/web` : `HTTPRoute ${own}/s`),
+            () =>
+              flag
+                ? cluster.put("GatewayClass patina", { spec: { controllerName: CONTROLLER } })
+                : cluster.delete("GatewayClass patina"),
           ];
           actions[action]!().settle();
         }

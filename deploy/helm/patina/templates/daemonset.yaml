@@ -23,6 +23,8 @@ metadata:
   name: {{ .Release.Name }}
   namespace: {{ .Release.Namespace }}
 spec:
+  # A restarted edge is ready with its saved routes. It needs its peers a little longer, to catch up.
+  minReadySeconds: 30
   selector:
     matchLabels: &labels
       app.kubernetes.io/name: patina
@@ -80,7 +82,8 @@ spec:
               # The token decides the region. Two clusters in one region would remove each other's routes.
               if ! grep -qxF "region = \"$REGION\"" patina.toml; then
                 echo "This node has joined a region other than $REGION. Correct the value region, or empty" \
-                  {{ .Values.dataDirectory | quote }} "on the node and use a join token for $REGION." >&2
+                  {{ .Values.dataDirectory | quote }} "on the node, run 'patina hosts remove $name' in the first node's pod," \
+                  "and use a join token for $REGION." >&2
                 exit 1
               fi
           env:

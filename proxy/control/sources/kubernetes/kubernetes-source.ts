@@ -65,9 +65,11 @@ export class KubernetesSource {
     this.#worker = worker;
     if (this.#isSynced) worker.postMessage({ type: "synced" } satisfies ToThread);
     worker.on("message", (message: FromThread) => {
-      if (message.type === "report") this.#report(message);
+      if (message.type === "call")
+        void this.#execute(message).then((reply) => worker.postMessage(reply));
       else if (message.type === "stopped") this.#onStopped();
-      else void this.#execute(message).then((reply) => worker.postMessage(reply));
+      // A stopping thread reports no problems, which would be logged as a recovery.
+      else if (!this.#isStopped) this.#report(message);
     });
     worker.on("error", (error) => {
       const effect = this.#isStopped ? "while it was stopping" : "and will be restarted";

@@ -76,6 +76,11 @@ const USERS = {
   name: "users.sql",
   text: "CREATE TABLE machines (id TEXT NOT NULL PRIMARY KEY, info TEXT NOT NULL DEFAULT '{}');",
 };
+/** The simulated Corrosion node needs this table, which a replica reads at startup to detect a clone. */
+const NODES = {
+  name: "nodes.sql",
+  text: "CREATE TABLE nodes (id TEXT NOT NULL PRIMARY KEY, address TEXT, actor_id TEXT, updated_at INTEGER);",
+};
 const OWN = readSchemaFolder(join(import.meta.dirname, "schema")).map(({ name, text }) => ({
   name: basename(name),
   text,
@@ -95,7 +100,7 @@ async function startHost(
   const path = join(folder, node, "patina.db");
   mkdirSync(join(folder, node));
   const extensions = { extensionPath: crsqlitePath(), deadlinePath: sqlDeadlinePath() };
-  const schemaFiles = isNode ? [USERS] : [...OWN, USERS];
+  const schemaFiles = isNode ? [USERS, NODES] : [...OWN, USERS];
   const store = await startStore({ path, nodeId: node, schemaFiles, ...extensions });
   const replica = await startReplica({
     db: dbSection.parse({ path }),

@@ -139,7 +139,8 @@ test(`${HANDSHAKES} abandoned handshakes keep the number of connections bounded`
 test.each(MODES)("corrupted packets are treated as lost and retransmitted, %s", async (_, mode) => {
   // A relay between the endpoints flips one bit in every seventh packet.
   await using right = await openEndpoint(mode);
-  await using left = await openEndpoint(mode);
+  // With this much loss, congestion control can stretch the transfer beyond the default timeout.
+  await using left = await openEndpoint({ ...mode, uniTimeoutMs: 120_000 });
   await using relay = await openRelay(right, left);
   const frame = Buffer.alloc(200_000, 9);
   const sends = [1, 2, 3].map(() => left.transport.sendUni(relay.address, [frame]));

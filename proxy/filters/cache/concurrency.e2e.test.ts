@@ -32,8 +32,9 @@ const GET = "GET / HTTP/1.1\r\nhost: a.test\r\n\r\n";
 const times = <Value>(length: number, create: (index: number) => Value): Value[] =>
   Array.from({ length }, (_, index) => create(index));
 
-test("1,000 concurrent misses cause one upstream request", { timeout: 60_000 }, async () => {
-  const app = await startCachedApp(stack, sending(FRESH));
+test("1,000 concurrent misses cause one upstream request", async () => {
+  // The first connection stays silent until the last one is open.
+  const app = await startCachedApp(stack, sending(FRESH), { proxy: { head_timeout_ms: 180_000 } });
   const [held, waiters] = [app.hold(), watchWaiters()];
   const clients = [];
   for (let left = 1_000; left > 0; left -= 1) clients.push(await stack.client(app.route.edges[0]!));

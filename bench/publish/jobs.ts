@@ -203,7 +203,13 @@ export const JOBS: readonly Job[] = [
       nginx: "nginx",
     }),
   },
-  { id: "churn", args: "churn --runs 1", limitMinutes: 6, notes: /./, details: describeAllFigures },
+  {
+    id: "churn",
+    args: "churn --runs 1",
+    limitMinutes: 12,
+    notes: /./,
+    details: describeAllFigures,
+  },
   {
     id: "http3",
     args: "http3 --runs 3",

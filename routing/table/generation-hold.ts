@@ -67,12 +67,12 @@ export class GenerationHold {
   get missingHosts(): readonly string[] {
     const { workers = [], restricted = [] } = this.#inUse ?? {};
     // A host's reported count may arrive before its last row does.
-    const reported = [...workers].map(
-      (id) => [id, this.#reportedRows.get(id) ?? Infinity] as const,
+    const missing = [...workers].filter(
+      (id) => (this.#rowsOf.get(id) ?? 0) < (this.#reportedRows.get(id) ?? Infinity),
     );
-    return [...reported, ...restricted].flatMap(([id, rows]) =>
-      (this.#rowsOf.get(id) ?? 0) < rows ? [id] : [],
-    );
+    for (const [id, machines] of restricted)
+      if ((this.#rowsOf.get(id) ?? 0) < machines) missing.push(id);
+    return missing;
   }
 
   /**

@@ -23,7 +23,7 @@ metadata:
   name: {{ .Release.Name }}
   namespace: {{ .Release.Namespace }}
 spec:
-  # A restarted edge is ready with its saved routes. It needs its peers a little longer, to catch up.
+  # A restarted edge becomes ready with its saved routes, so give it time to catch up with its peers.
   minReadySeconds: 30
   selector:
     matchLabels: &labels

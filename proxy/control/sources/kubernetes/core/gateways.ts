@@ -58,7 +58,10 @@ export function readGateway(model: Model, gateway: Gateway): FrontendRequest | u
   };
 }
 
-/** Returns the start of the message that identifies this controller's `Accepted` condition. */
+/**
+ * Returns the start of the message that identifies this controller's `Accepted` condition. The final space
+ * keeps it from matching a controller whose name is longer.
+ */
 export function acceptanceOf({ settings }: Model): string {
   return `Accepted by ${settings.controllerName}. `;
 }

@@ -40,10 +40,16 @@ export async function startFaultProxy(pebble: Pebble): Promise<FaultProxy> {
   const forward = async (incoming: IncomingMessage, step: Step) => {
     // Pebble builds its URLs from the Host header, so they all point at the proxy.
     const options = { method: incoming.method, headers: incoming.headers, ca, servername: "" };
-    const outgoing = request(new URL(incoming.url ?? "", pebble.config.directory), options);
-    const [reply] = (await once(incoming.pipe(outgoing), "response")) as [IncomingMessage];
-    if ((reply.statusCode ?? 0) < 300) proxy.accepted.push(step);
-    return { reply, body: await buffer(reply) };
+    const url = new URL(incoming.url ?? "", pebble.config.directory);
+    // The body is read first, so that a client that disconnects cannot keep the others waiting.
+    const sent = await buffer(incoming);
+    return afterEarlierRequests(async () => {
+      const [reply] = (await once(request(url, options).end(sent), "response")) as [
+        IncomingMessage,
+      ];
+      if ((reply.statusCode ?? 0) < 300) proxy.accepted.push(step);
+      return { reply, body: await buffer(reply) };
+    });
   };
   const handle = async (incoming: IncomingMessage, response: ServerResponse) => {
     const step = stepOf(incoming.url ?? "", proxy.accepted);
@@ -67,6 +73,19 @@ export async function startFaultProxy(pebble: Pebble): Promise<FaultProxy> {
     faultAt: () => null,
   };
   return proxy;
+}
+
+let lastRequest: Promise<unknown> = Promise.resolve();
+
+/**
+ * Lets all proxies send Pebble one request at a time. Pebble 2.10.3 can deadlock for good if it
+ * creates an order and returns an authorization while a third request writes to its store, because
+ * the first two lock the store and the authorization in opposite order.
+ */
+function afterEarlierRequests<Result>(send: () => Promise<Result>): Promise<Result> {
+  const result = lastRequest.then(send);
+  lastRequest = Promise.allSettled([result]);
+  return result;
 }
 
 function stepOf(path: string, accepted: readonly Step[]): Step {

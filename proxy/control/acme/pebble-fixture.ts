@@ -1,7 +1,8 @@
 /**
  * Runs Pebble, Let's Encrypt's test CA, together with its DNS server. Both listen only on loopback,
  * and Pebble resolves names only through that server, which returns 127.0.0.1 by default.
- * Tests that call `startPebble` must have the option `needs("pebble")`.
+ * Tests that call `startPebble` must have the option `needs("pebble")`. Pebble can deadlock during
+ * three or more concurrent orders, so send those through `startFaultProxy`, which prevents that.
  */
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";

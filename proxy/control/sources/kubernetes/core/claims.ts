@@ -115,6 +115,8 @@ export class Claims {
    */
   #reserves(claim: Claim): boolean {
     if (claim.scope === "" && this.#model.settings.addressPool.length > 0) return false;
+    // An orphan's status is frozen, so it could not show that a conflicted listener has won its name.
+    if (claim.frontend.isOrphan && claim.standing === "none") return false;
     if (claim.frontend.isOrphan && claim.listener.rejection === null) return true;
     return claim.name !== "" || this.#held.has(holdingKey(claim));
   }

@@ -96,3 +96,31 @@ test("another controller's Gateway keeps its status although its class does not 
   expect(cluster.conditions("Gateway a/g")).toEqual(["Programmed=True/Programmed"]);
   expect(cluster.translator.problems()).toEqual([]);
 });
+
+test.each(["running", "restarted"])(
+  "a listener that is added while its class is missing keeps its names from its guests when the source is %s",
+  (state) => {
+    const cluster = new TranslatorFixture().services("a/web", "infra/web");
+    cluster.gateway("infra/main", [{ hostname: "other.test" }]).settle();
+    cluster.delete("GatewayClass patina").settle();
+    cluster.gateway("infra/main", [{ hostname: "other.test" }, { hostname: "*.shop.test" }]);
+    cluster.route("infra/www", ["www.shop.test"], [ruleTo("web")]).settle();
+    cluster.ingress("a/guest", "guest.shop.test").settle();
+    if (state === "restarted") cluster.restart().settle();
+    cluster.put("GatewayClass patina", { spec: { controllerName: CONTROLLER } });
+    expect(cluster.request("http://www.shop.test/")).toBe("infra.web");
+    expect(cluster.request("http://guest.shop.test/")).toBe("a.web");
+  },
+);
+
+test("a conflicted listener does not gain its hostname while its class is missing", () => {
+  const cluster = new TranslatorFixture().services("a/web");
+  cluster.gateway("b/g", [{ hostname: "shop.test" }]).settle();
+  cluster
+    .gateway("c/g", [{ hostname: "c.test" }, { hostname: "shop.test", from: "Same" }])
+    .settle();
+  cluster.delete("GatewayClass patina").settle();
+  cluster.delete("Gateway b/g").settle();
+  expect(cluster.ingress("a/shop", "shop.test").request("http://shop.test/")).toBe("a.web");
+  expect(cluster.restart().request("http://shop.test/")).toBe("a.web");
+});

@@ -100,19 +100,20 @@ test("open streams do not count toward the concurrent request limit", async () =
 });
 
 test("a long-running initial query does not delay changes to other subscriptions, fast or slow", async () => {
-  const api = await start({ limits: { queryMsMax: 3_000 } });
+  // With a low threshold, a query counts as slow and still ends long before the time limit.
+  const api = await start({ limits: { firstMsMax: 10, queryMsMax: 6_000 } });
   await putApp(api, "a", "first");
   const quick = await subscribe(api, "SELECT id, name FROM apps", 1);
-  const slow = await subscribe(api, `SELECT id, name, ${countTo("1e6")} AS n FROM apps`, 1);
+  const slow = await subscribe(api, `SELECT id, name, ${countTo("2e5")} AS n FROM apps`, 1);
   let isClosed = false;
   const endless = api
     .json("POST", "/v1/subscriptions", `SELECT id, ${countTo("1e12")} AS n FROM apps`)
     .finally(() => (isClosed = true));
   await putApp(api, "b", "second");
   expect(await quick.take(1)).toEqual(['{"change":["insert",2,["b","second"],1]}']);
-  expect(await slow.take(1)).toEqual(['{"change":["insert",2,["b","second",1000000],1]}']);
+  expect(await slow.take(1)).toEqual(['{"change":["insert",2,["b","second",200000],1]}']);
   expect(isClosed).toBe(false);
-  expect((await endless).body?.["error"]).toMatch(/took longer than 3000 ms/);
+  expect((await endless).body?.["error"]).toMatch(/took longer than 6000 ms/);
 });
 
 test("Corrosion's SQL functions are available in transactions, queries and subscriptions", async () => {

@@ -61,6 +61,8 @@ afterAll(async () => {
 });
 
 test("arbitrary messages from a restricted host change and reveal nothing of other apps", async () => {
+  // The rate limit can leave the host without machines after any one seed, so every seed is checked.
+  const owners = new Set<string>();
   for (let seed = 0; seed < roundsOf("PATINA_HOSTILE_SEEDS", { usual: 6, full: 100 }); seed += 1) {
     const prng = createPrng(seed);
     using host = await connectAs("bad");
@@ -83,12 +85,12 @@ test("arbitrary messages from a restricted host change and reveal nothing of oth
     else host.socket.write(endings[seed % 4] as Buffer);
     await until("the member closes the connection", () => host.socket.destroyed);
     await expectOthersUnaffected();
+    const sql = "SELECT DISTINCT app_id, node_id, region FROM machines WHERE id GLOB 'bad~*'";
+    for (const row of await select(sql)) owners.add(JSON.stringify(row));
   }
   const statuses = received.flatMap((one) => (one.kind === "result" ? one.status : []));
   expect(statuses).toEqual(expect.arrayContaining(["published", "rejected"]));
-  expect(
-    await select("SELECT DISTINCT app_id, node_id, region FROM machines WHERE id GLOB 'bad~*'"),
-  ).toEqual([["own", "bad", "test"]]);
+  expect([...owners]).toEqual(['["own","bad","test"]']);
   expect(
     new RegExp(`.{80}(?:${SECRET}|next-door|198\\.51\\.100|\\.test)`).exec(
       JSON.stringify(received),

@@ -75,6 +75,11 @@ export class Platform {
     return this.edges[0] as TestHost;
   }
 
+  /** The number of proxy threads of each edge. */
+  get threads(): number {
+    return this.edges.length === 1 ? 1 : THREADS;
+  }
+
   takeSteps(thread: SharedThread): Promise<Steps> {
     return takeStepsOf(this.#stepsDirectory, thread);
   }

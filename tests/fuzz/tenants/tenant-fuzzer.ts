@@ -184,14 +184,26 @@ export class TenantFuzzer {
       "first requests",
       budget + bytes * STEPS.perCompiledByte,
     );
-    await this.#send(heads);
-    const later = await this.#overBudget("proxy", "requests", budget);
+    const later = await this.#checkLaterRequests(heads, budget);
     await this.#send(
       Array.from({ length: INTRUSIONS }, () => intrusion(random, this.#protected.nextPath)),
     );
     // The probes have stored this response, so the tally shows that the bank's cache is in use.
     await this.#send([STORED_REQUEST]);
     return first || later;
+  }
+
+  /**
+   * Each thread compiles an app's settings on its own first request for the app. With several threads,
+   * that can happen in a later round, but work that every request causes exceeds the budget in all rounds.
+   */
+  async #checkLaterRequests(heads: readonly string[], budget: number): Promise<string> {
+    const rounds = this.#platform.threads === 1 ? 1 : LATER_ROUNDS_MAX;
+    for (let round = 1; ; round += 1) {
+      await this.#send(heads);
+      const problem = await this.#overBudget("proxy", "requests", budget);
+      if (problem === "" || round === rounds) return problem;
+    }
   }
 
   /** Routes `shop` to the partner with each of the attacking rules that the API accepts. */
@@ -298,6 +310,7 @@ const HOSTILE_HEADERS = {
 };
 const STORED_REQUEST = "GET /public/a HTTP/1.1\r\nhost: bank.test\r\n\r\n";
 const INTRUSIONS = 24;
+const LATER_ROUNDS_MAX = 4;
 /** The budgets. A step takes a few nanoseconds in optimized code. */
 const STEPS = {
   perWrite: 50_000,

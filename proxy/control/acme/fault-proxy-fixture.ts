@@ -78,7 +78,7 @@ export async function startFaultProxy(pebble: Pebble): Promise<FaultProxy> {
 let lastRequest: Promise<unknown> = Promise.resolve();
 
 /**
- * Lets all proxies send Pebble one request at a time. Pebble 2.10.3 can deadlock for good if it
+ * Lets all proxies send Pebble one request at a time. Pebble 2.10.3 can deadlock if it
  * creates an order and returns an authorization while a third request writes to its store, because
  * the first two lock the store and the authorization in opposite order.
  */

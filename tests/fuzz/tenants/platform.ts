@@ -33,16 +33,20 @@ export interface ApiCall {
 
 export class Platform {
   readonly edges: readonly TestHost[];
+  /** The number of proxy threads of each edge. */
+  readonly threads: number;
   readonly #stepsDirectory: string;
 
-  private constructor(edges: readonly TestHost[], stepsDirectory: string) {
+  private constructor(edges: readonly TestHost[], threads: number, stepsDirectory: string) {
     this.edges = edges;
+    this.threads = threads;
     this.#stepsDirectory = stepsDirectory;
   }
 
   static async start(stack: TestStack, regions: 1 | 2): Promise<Platform> {
     const directory = mkdtempSync(join(tmpdir(), "patina-steps-"));
     stack.defer(() => rmSync(directory, { recursive: true, force: true }));
+    const threads = regions === 1 ? 1 : THREADS;
     const globals = regions === 1 ? [] : await globalListeners(regions);
     const gossipDelays = Object.fromEntries(
       globals.map(({ gossipPort }) => [`127.0.0.1:${gossipPort}`, GOSSIP_RTT_MS]),
@@ -53,7 +57,7 @@ export class Platform {
         replica: { region },
         api: { authz: { "bearer-token": ADMIN } },
         // Load shedding depends on the host's load, and would make the responses unpredictable.
-        proxy: { overload: { loop_delay_ms: 0 }, drain_wait_ms: 0, threads: global ? THREADS : 1 },
+        proxy: { overload: { loop_delay_ms: 0 }, drain_wait_ms: 0, threads },
         ...(global && { global, fault: { enabled: true, udp_rtt_ms: gossipDelays } }),
       };
       const env = countingEnvironment(directory);
@@ -67,17 +71,12 @@ export class Platform {
       const status = () => callApi(edge, ADMIN, { method: "GET", path: "status" });
       await until("the API listens", async () => (await status()).status === 200);
     }
-    return new Platform(edges, directory);
+    return new Platform(edges, threads, directory);
   }
 
   /** The edge of the region that has the protected apps. */
   get home(): TestHost {
     return this.edges[0] as TestHost;
-  }
-
-  /** The number of proxy threads of each edge. */
-  get threads(): number {
-    return this.edges.length === 1 ? 1 : THREADS;
   }
 
   takeSteps(thread: SharedThread): Promise<Steps> {

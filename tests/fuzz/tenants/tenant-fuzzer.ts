@@ -12,7 +12,7 @@ import { TestClient } from "../../../proxy/testing/test-client.ts";
 import type { TestStack } from "../../../proxy/testing/test-stack.ts";
 import type { TestHost } from "../../cluster-fixture.ts";
 import { until } from "../../request-fixture.ts";
-import type { SharedThread } from "../step-counter.ts";
+import type { SharedThread, Steps } from "../step-counter.ts";
 import { intrusion, ownRequests, REPLAY_HEADER } from "./awkward-requests.ts";
 import { valueOf } from "./hostile-settings.ts";
 import { hostileWrites, type HostileWrite } from "./hostile-writes.ts";
@@ -179,12 +179,9 @@ export class TenantFuzzer {
     await this.#platform.takeSteps("proxy");
     await this.#send(heads);
     // The first requests also compile the settings.
-    const first = await this.#overBudget(
-      "proxy",
-      "first requests",
-      budget + bytes * STEPS.perCompiledByte,
-    );
-    const later = await this.#checkLaterRequests(heads, budget);
+    const firstBudget = budget + bytes * STEPS.perCompiledByte;
+    const first = await this.#overBudget("proxy", "first requests", firstBudget);
+    const later = await this.#checkLaterRequests(heads, { budget, firstBudget });
     await this.#send(
       Array.from({ length: INTRUSIONS }, () => intrusion(random, this.#protected.nextPath)),
     );
@@ -195,14 +192,19 @@ export class TenantFuzzer {
 
   /**
    * Each thread compiles an app's settings on its own first request for the app. With several threads,
-   * that can happen in a later round, but work that every request causes exceeds the budget in all rounds.
+   * that can happen in a later round, so a round that stays within `firstBudget` is repeated. Work that
+   * every request causes exceeds `budget` in all rounds.
    */
-  async #checkLaterRequests(heads: readonly string[], budget: number): Promise<string> {
+  async #checkLaterRequests(
+    heads: readonly string[],
+    { budget, firstBudget }: { budget: number; firstBudget: number },
+  ): Promise<string> {
     const rounds = this.#platform.threads === 1 ? 1 : LATER_ROUNDS_MAX;
     for (let round = 1; ; round += 1) {
       await this.#send(heads);
-      const problem = await this.#overBudget("proxy", "requests", budget);
-      if (problem === "" || round === rounds) return problem;
+      const steps = await this.#platform.takeSteps("proxy");
+      const problem = this.#describeExcess(steps, "proxy", "requests", budget);
+      if (problem === "" || steps.count > firstBudget || round === rounds) return problem;
     }
   }
 
@@ -271,7 +273,15 @@ export class TenantFuzzer {
   }
 
   async #overBudget(thread: SharedThread, work: string, budget: number): Promise<string> {
-    const { count, hottest } = await this.#platform.takeSteps(thread);
+    return this.#describeExcess(await this.#platform.takeSteps(thread), thread, work, budget);
+  }
+
+  #describeExcess(
+    { count, hottest }: Steps,
+    thread: SharedThread,
+    work: string,
+    budget: number,
+  ): string {
     const key = `% of the ${thread} thread's budget for ${work}`;
     this.tally[key] = Math.max(this.tally[key] ?? 0, Math.ceil((100 * count) / budget));
     if (count <= budget) return "";

@@ -115,7 +115,7 @@ export class Claims {
    */
   #reserves(claim: Claim): boolean {
     if (claim.scope === "" && this.#model.settings.addressPool.length > 0) return false;
-    // An orphan's status is frozen, so it could not show that a conflicted listener has won its name.
+    // An orphan's status is not updated, so a name that a conflicted listener won would be lost at a restart.
     if (claim.frontend.isOrphan && claim.standing === "none") return false;
     if (claim.frontend.isOrphan && claim.listener.rejection === null) return true;
     return claim.name !== "" || this.#held.has(holdingKey(claim));

@@ -47,7 +47,7 @@ export function readGateway(model: Model, gateway: Gateway): FrontendRequest | u
       const conditions = status?.listeners?.find((one) => one.name === name)?.conditions;
       const standingOf = (type: string, expected: string): Standing => {
         const condition = conditions?.find((one) => one.type === type);
-        // An orphan's status is frozen, so a listener that was added since then counts as an edit.
+        // An orphan's status is not updated, so a new listener has the standing of an edited one.
         if (condition === undefined && isOrphan) return "outdated";
         if (condition?.status !== expected) return "none";
         return condition.observedGeneration === metadata.generation ? "current" : "outdated";

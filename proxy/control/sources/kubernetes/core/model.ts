@@ -108,6 +108,7 @@ export interface FrontendRequest {
  *
  * - `current`: The status of this generation of a Gateway, or an app that names an Ingress's namespace.
  * - `outdated`: The status of an earlier generation, or an app that names the namespace as a guest.
+ *   A listener that is missing from an orphan's status also has this standing.
  * - `reported`: The status of an Ingress, which does not show the generation that it describes.
  */
 export type Standing = "current" | "outdated" | "reported" | "none";

@@ -2,15 +2,12 @@
 import { availableParallelism, totalmem } from "node:os";
 import { configDefaults, defineConfig } from "vitest/config";
 import { compileCacheFolder } from "./bin/setup/paths.js";
-import { pathWithPeers } from "./tests/peer-catalog.ts";
-import { IS_FULL } from "./tests/rounds.ts";
+import { pathWithPeers } from "./tests/support/peer-catalog.ts";
+import { IS_FULL } from "./tests/support/rounds.ts";
 
 const SYSTEM = "{bin,proxy,replica,watchdog,routing,tests,bench}/**/*.e2e.test.ts";
 /** The end-to-end tests of the main job, which `npm test` runs with the unit tests and simulations. */
-const MAIN = [
-  "tests/{cluster,threads,rebuild,regions}.e2e.test.ts",
-  "replica/driver/quic/quic-loss.e2e.test.ts",
-];
+const MAIN = ["tests/main/*.e2e.test.ts", "replica/driver/quic/quic-loss.e2e.test.ts"];
 /**
  * End-to-end tests that run one component in the test process and clean up, so they can share a
  * process.
@@ -31,9 +28,11 @@ const CACHES = [
  * umask.
  */
 const CLUSTERS = [
-  "tests/{broadcast-options,checkpoints,consul,corrosion-*,disk-failures,faults,https}.e2e.test.ts",
-  "tests/{mixed-versions,region-move,three-workers,user-tables-mixed}.e2e.test.ts",
-  "tests/http2/*.e2e.test.ts",
+  "tests/cluster/{broadcast-options,region-move,three-workers}.e2e.test.ts",
+  "tests/recovery/{checkpoints,disk-failures,faults}.e2e.test.ts",
+  "tests/{sources/consul,traffic/https}.e2e.test.ts",
+  "tests/releases/{mixed-versions,user-tables-mixed}.e2e.test.ts",
+  "tests/{corrosion,http2}/*.e2e.test.ts",
 ];
 /** TLS tests, which run a second time on Node's sockets instead of the addon. */
 const TLS = [
@@ -43,13 +42,13 @@ const TLS = [
   "proxy/listeners/gateway.e2e.test.ts",
   "proxy/http1/half-close.e2e.test.ts",
   "proxy/tcp/server-names.e2e.test.ts",
-  "tests/https.e2e.test.ts",
+  "tests/traffic/https.e2e.test.ts",
 ];
 /** These need outside programs, so only `npm run test:interop` runs them. */
 const INTEROP = "tests/interop/**/*.test.ts";
-const SETUP = ["./tests/seeded-properties.ts", "./tests/default-umask.ts"];
-const PARTS_SETUP = [...SETUP, "./tests/running-engines.ts"];
-const CLUSTER_SETUP = ["./tests/print-host-logs.ts"];
+const SETUP = ["./tests/support/seeded-properties.ts", "./tests/support/default-umask.ts"];
+const PARTS_SETUP = [...SETUP, "./tests/support/running-engines.ts"];
+const CLUSTER_SETUP = ["./tests/support/print-host-logs.ts"];
 const INTEROP_PROJECT = {
   extends: /** @type {const} */ (true),
   test: { name: "interop", include: [INTEROP], globalSetup: "./tests/interop/global-setup.ts" },
@@ -79,7 +78,12 @@ export default defineConfig({
     testTimeout: IS_FULL ? 900_000 : 180_000,
     hookTimeout: 180_000,
     reporters: ["default"],
-    tags: [{ name: "peers", description: "Needs a third-party program. See tests/peer-tests.ts." }],
+    tags: [
+      {
+        name: "peers",
+        description: "Needs a third-party program. See tests/support/peer-tests.ts.",
+      },
+    ],
     coverage: {
       provider: "v8",
       reporter: ["text-summary", "html"],

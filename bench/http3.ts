@@ -8,7 +8,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { freePorts } from "../bin/demo/ports.ts";
 import { Http3Client, type LoadOptions } from "../tests/http3/clients.ts";
-import { findPeerProblem } from "../tests/peer-catalog.ts";
+import { findPeerProblem } from "../tests/support/peer-catalog.ts";
 import { LocalCluster, sleep } from "./local-cluster.ts";
 import type { Bench, BenchContext, Sample } from "./measure.ts";
 import { findRivals } from "./proxy/installed.ts";

@@ -19,7 +19,7 @@ import { createPrng } from "#base/prng.ts";
 import { DAY_MS } from "#base/text/duration.ts";
 import { freePorts } from "../bin/demo/ports.ts";
 import { crsqlitePath, sqlDeadlinePath } from "../bin/setup/paths.js";
-import { roundsOf } from "../tests/rounds.ts";
+import { roundsOf } from "../tests/support/rounds.ts";
 import { CHUNK_BYTES_DEFAULT } from "./core/wire/chunker.ts";
 import { apiSection, dbSection, gossipSection, perfSection, replicaSection } from "./config.ts";
 import {

@@ -10,7 +10,7 @@ import { afterAll, afterEach, expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { crsqlitePath, sqlDeadlinePath } from "../bin/setup/paths.js";
-import { IS_FULL } from "../tests/rounds.ts";
+import { IS_FULL } from "../tests/support/rounds.ts";
 import { apiSection, dbSection, gossipSection, perfSection, replicaSection } from "./config.ts";
 import { readSchemaFolder } from "./database/schema-folder.ts";
 import { startStore } from "./store/thread/store-thread.ts";

@@ -22,7 +22,7 @@ import {
   SLICES,
 } from "../../tests/kubernetes/manifests.ts";
 import { run } from "../../tests/network/lab/namespace.ts";
-import { until } from "../../tests/request-fixture.ts";
+import { until } from "../../tests/support/request-fixture.ts";
 
 const [routeCount = 0, hostCount = 0, runs = 0] = process.argv.slice(2).map(Number);
 const ADDRESSES = ["198.18.0.1", "198.18.0.2"] as const;

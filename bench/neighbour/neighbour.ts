@@ -5,7 +5,7 @@
  * phases: the expensive app is idle, it receives its most expensive request, and it also changes.
  */
 import { TestClient, type TestResponse } from "../../proxy/testing/test-client.ts";
-import { get, until } from "../../tests/request-fixture.ts";
+import { get, until } from "../../tests/support/request-fixture.ts";
 import { type Host, LocalCluster, machineOn, sleep, startMachine } from "../local-cluster.ts";
 import { type Bench, type BenchContext, percentile, type Sample } from "../measure.ts";
 import { ExpensiveApp } from "./expensive-app.ts";

@@ -13,7 +13,7 @@ import { request } from "undici";
 import { tableFileOf } from "../../proxy/table-builder/snapshot/table-file.ts";
 import { takeCheckpoint } from "../../replica/checkpoints/checkpoints.ts";
 import { checkpointsSection } from "../../replica/config.ts";
-import { earlierTree } from "../../tests/earlier-tree.ts";
+import { earlierTree } from "../../tests/support/earlier-tree.ts";
 import { LocalCluster, sleep, type Host, type HostSpec } from "../local-cluster.ts";
 import type { Bench, BenchContext, Sample } from "../measure.ts";
 import {

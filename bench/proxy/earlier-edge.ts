@@ -11,7 +11,7 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { ADDON_OFF, rootFolder, socketsAddonPath } from "../../bin/setup/paths.js";
-import { earlierTree } from "../../tests/earlier-tree.ts";
+import { earlierTree } from "../../tests/support/earlier-tree.ts";
 
 /** The code that an edge runs. */
 export interface EdgeBuild {

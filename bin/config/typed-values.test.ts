@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
 import { z } from "zod";
 import { configFile } from "../../proxy/config/config.ts";
-import { configKeys } from "../../tests/document-tables.ts";
+import { configKeys } from "../../tests/repository/document-tables.ts";
 import { type LoadedConfig, loadConfig } from "./config-file.ts";
 import { schemaAt, unwrapped, valueAt } from "./config-values.ts";
 import { overridesFromFlags } from "./overrides.ts";

@@ -64,7 +64,7 @@ if (command === "test" || command === "test:e2e") {
   const files = args.some((arg) => !arg.startsWith("-")) ? [] : findPeerTests();
   await runTests(["--tags-filter=peers", ...files, ...args]);
 } else if (command === "install:peers") {
-  exitAs(await runForeground(process.execPath, [join("tests", "install-peers.ts")]));
+  exitAs(await runForeground(process.execPath, [join("tests", "support", "install-peers.ts")]));
 } else if (command === "test:interop") {
   process.env["PATINA_TEST_INTEROP"] = "1";
   await runTests(["--project=interop", "--reporter=verbose", ...args]);

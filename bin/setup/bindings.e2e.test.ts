@@ -5,8 +5,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
 import { HAS_QUICHE } from "../../replica/driver/quic/transport-fixture.ts";
-import { canMount, runPatina } from "../../tests/process-fixture.ts";
-import { ROOT } from "../../tests/source-tree.ts";
+import { canMount, runPatina } from "../../tests/support/process-fixture.ts";
+import { ROOT } from "../../tests/support/source-tree.ts";
 import { platformName } from "./paths.js";
 
 const folder = mkdtempSync(join(tmpdir(), "patina-bindings-"));

@@ -12,7 +12,7 @@ import { createInterface } from "node:readline";
 import { buffer } from "node:stream/consumers";
 import { afterEach, expect, test } from "vitest";
 import { hostnameRow, machineRows, settingsRow } from "../../routing/rows-fixture.ts";
-import { needs } from "../../tests/peer-tests.ts";
+import { needs } from "../../tests/support/peer-tests.ts";
 import { answererOf, TestEdge } from "../testing/test-edge.ts";
 import { answerOf, ask, http2Client } from "../testing/test-http2.ts";
 import { TestStack } from "../testing/test-stack.ts";

@@ -12,7 +12,7 @@ import { setImmediate as turn } from "node:timers/promises";
 import { afterEach, expect, test } from "vitest";
 import { createPrng, type Prng } from "#base/prng.ts";
 import { machineRows, settingsRow } from "../../routing/rows-fixture.ts";
-import { roundsOf } from "../../tests/rounds.ts";
+import { roundsOf } from "../../tests/support/rounds.ts";
 import { TestEdge } from "../testing/test-edge.ts";
 import { http2Client, http2Machine } from "../testing/test-http2.ts";
 import { TestStack } from "../testing/test-stack.ts";

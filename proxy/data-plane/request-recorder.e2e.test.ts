@@ -10,7 +10,7 @@ import { ApiFixture } from "../../replica/api/api-fixture.ts";
 import { RequestStore } from "../control/requests/request-store.ts";
 import type { RecentRequests } from "./request-types.ts";
 import { hostnameRow, machineRows, settingsRow } from "../../routing/rows-fixture.ts";
-import { callPatina } from "../../tests/command-fixture.ts";
+import { callPatina } from "../../tests/support/command-fixture.ts";
 import type { AppPolicy } from "../exchange/app-policy.ts";
 import { RequestRecord } from "../exchange/request/request-record.ts";
 import { TestEdge } from "../testing/test-edge.ts";

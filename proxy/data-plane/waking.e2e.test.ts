@@ -8,7 +8,7 @@ import { afterEach, expect, test, vi } from "vitest";
 import { freePorts } from "../../bin/demo/ports.ts";
 import { type MachineFacts, machineRows, rowOf, settingsRow } from "../../routing/rows-fixture.ts";
 import { TableReader } from "../../routing/table/table-reader.ts";
-import { until } from "../../tests/request-fixture.ts";
+import { until } from "../../tests/support/request-fixture.ts";
 import { sharedNowMs } from "../threads/shared-clock.ts";
 import { answererOf, TestEdge } from "../testing/test-edge.ts";
 import { TestStack } from "../testing/test-stack.ts";

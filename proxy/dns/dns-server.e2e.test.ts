@@ -5,7 +5,7 @@ import { buffer } from "node:stream/consumers";
 import { expect, test } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { freePorts } from "../../bin/demo/ports.ts";
-import { until } from "../../tests/request-fixture.ts";
+import { until } from "../../tests/support/request-fixture.ts";
 import { askUdp, machineAt, outcomeOf, queryOf, responseOf, TestDns } from "../testing/test-dns.ts";
 
 const QUERY = queryOf("shop.internal");

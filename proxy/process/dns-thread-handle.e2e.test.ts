@@ -3,7 +3,7 @@ import { createLogger, LogLevelCell } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { freePorts } from "../../bin/demo/ports.ts";
 import { planOfReader } from "../../routing/table/shared-table.ts";
-import { until } from "../../tests/request-fixture.ts";
+import { until } from "../../tests/support/request-fixture.ts";
 import { allocateLoops } from "../../watchdog/core/shared-layout.ts";
 import { configFile } from "../config/config.ts";
 import { DNS_METRICS } from "../dns/metrics.ts";

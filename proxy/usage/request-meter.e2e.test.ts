@@ -2,7 +2,7 @@
 import type { RequestListener, ServerResponse } from "node:http";
 import { afterEach, expect, test } from "vitest";
 import { hostnameRow, machineRows, rowOf, settingsRow } from "../../routing/rows-fixture.ts";
-import { LIMIT_MS } from "../../tests/request-fixture.ts";
+import { LIMIT_MS } from "../../tests/support/request-fixture.ts";
 import { TestEdge } from "../testing/test-edge.ts";
 import { ask, http2Client } from "../testing/test-http2.ts";
 import { startRegions } from "../testing/test-regions.ts";

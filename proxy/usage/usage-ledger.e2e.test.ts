@@ -4,7 +4,7 @@ import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { earlierTree } from "../../tests/earlier-tree.ts";
+import { earlierTree } from "../../tests/support/earlier-tree.ts";
 import { DeletedApps } from "./deleted-apps.ts";
 import { runFileOf, TOTALS_FILE } from "./usage-files.ts";
 import { errorLog, recordersOf } from "./usage-fixture.ts";

@@ -5,7 +5,7 @@
  */
 import { expect, test } from "vitest";
 import { NO_STEERING } from "../../routing/pick/steering.ts";
-import { roundsOf } from "../../tests/rounds.ts";
+import { roundsOf } from "../../tests/support/rounds.ts";
 import type { Candidate } from "../../routing/types.ts";
 import {
   eventuallyMembersAgree,

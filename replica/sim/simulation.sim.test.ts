@@ -5,7 +5,7 @@
  */
 import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
-import { IS_FULL } from "../../tests/rounds.ts";
+import { IS_FULL } from "../../tests/support/rounds.ts";
 import { SITUATIONS, SMALL_CLUSTER_SITUATIONS } from "./situations.ts";
 import { checkSeed } from "./sweep-fixture.ts";
 
@@ -49,7 +49,7 @@ describe("random writes under random faults", () => {
 
 /** Returns the regression seeds, each with a description of the bug that it found. */
 function regressionSeeds(): [seed: number, story: string][] {
-  const text = readFileSync(new URL("../../tests/seeds.txt", import.meta.url), "utf8");
+  const text = readFileSync(new URL("../../tests/sim/seeds.txt", import.meta.url), "utf8");
   return text
     .split("\n")
     .filter((line) => /^\d/.test(line))

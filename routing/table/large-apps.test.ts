@@ -2,7 +2,7 @@
 import fc from "fast-check";
 import { beforeAll, describe, expect, test } from "vitest";
 import { runCounted } from "../../tests/fuzz/step-counter.ts";
-import { IS_FULL } from "../../tests/rounds.ts";
+import { IS_FULL } from "../../tests/support/rounds.ts";
 import type { RoutingTable } from "../routing-table.ts";
 import { rowsEvent, settingsRow } from "../rows-fixture.ts";
 import type { RowChange } from "../types.ts";

@@ -8,11 +8,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect } from "vitest";
 import { freePorts } from "../../bin/demo/ports.ts";
-import { TOLERANT_CONFIG } from "../example-session.ts";
+import { TOLERANT_CONFIG } from "../repository/example-session.ts";
 import { outputOf } from "../http2/real-clients.ts";
 import { Http3Client } from "../http3/clients.ts";
-import { startPatina, type PatinaProcess } from "../process-fixture.ts";
-import { LIMIT_MS, send, until } from "../request-fixture.ts";
+import { startPatina, type PatinaProcess } from "../support/process-fixture.ts";
+import { LIMIT_MS, send, until } from "../support/request-fixture.ts";
 
 /** The script that runs a command under emulation. It is empty except in `npm run test:arm64`. */
 export const EMULATE = process.env["PATINA_TEST_ARM64"] ?? "";

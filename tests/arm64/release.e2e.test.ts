@@ -13,11 +13,11 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { freePortFlags, Platform } from "../enrollment-fixture.ts";
-import { TOLERANT_CONFIG } from "../example-session.ts";
-import { startPatina } from "../process-fixture.ts";
-import { get, send } from "../request-fixture.ts";
-import { copySource } from "../source-copy.ts";
+import { freePortFlags, Platform } from "../support/enrollment-fixture.ts";
+import { TOLERANT_CONFIG } from "../repository/example-session.ts";
+import { startPatina } from "../support/process-fixture.ts";
+import { get, send } from "../support/request-fixture.ts";
+import { copySource } from "../support/source-copy.ts";
 import {
   EMULATE,
   TEST_MS_MAX,

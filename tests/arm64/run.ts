@@ -30,7 +30,7 @@ try {
 
 /** Runs Vitest on x86-64, so that the clients and one host of the cluster are not emulated. */
 async function testHosts(emulate: string): Promise<boolean> {
-  await prepare(process.execPath, ["tests/install-peers.ts", "quic-go"]);
+  await prepare(process.execPath, ["tests/support/install-peers.ts", "quic-go"]);
   const env = { ...process.env, PATINA_TEST_ARM64: emulate };
   const command = ["bin/dev/dev.js", "test", "--project=system", "tests/arm64/", ...args];
   return (await runForeground(process.execPath, command, { env })).code === 0;

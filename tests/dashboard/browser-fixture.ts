@@ -4,7 +4,7 @@ import { createRequire } from "node:module";
 import { delimiter, join } from "node:path";
 import type { Browser, Page } from "playwright-core";
 import { chromium } from "../http2/chromium.ts";
-import { LIMIT_MS } from "../request-fixture.ts";
+import { LIMIT_MS } from "../support/request-fixture.ts";
 
 export async function launchBrowser(): Promise<Browser> {
   const executablePath = (process.env["PATH"] ?? "")

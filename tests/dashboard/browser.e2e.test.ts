@@ -8,9 +8,9 @@ import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { createEdgeKeyFile } from "../../proxy/certificates/edge-keys.ts";
 import { printRecord } from "../../proxy/certificates/records.ts";
 import { makeCustomCertificate } from "../../proxy/testing/custom-certificates.ts";
-import { Cluster, type TestHost } from "../cluster-fixture.ts";
-import { needs } from "../peer-tests.ts";
-import { send, until } from "../request-fixture.ts";
+import { Cluster, type TestHost } from "../support/cluster-fixture.ts";
+import { needs } from "../support/peer-tests.ts";
+import { send, until } from "../support/request-fixture.ts";
 import { DashboardTab, launchBrowser } from "./browser-fixture.ts";
 
 const ADMIN_TOKEN = "admin-token-of-the-dashboard-test";

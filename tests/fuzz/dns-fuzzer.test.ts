@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { roundsOf } from "../rounds.ts";
+import { roundsOf } from "../support/rounds.ts";
 import { DnsFuzzer } from "./dns-fuzzer.ts";
 
 test("mutated DNS queries are dropped or get a valid response that reveals no other tenant", () => {

@@ -1,6 +1,6 @@
 /** Runs a small sample of `npm run fuzz -- tcp`. */
 import { expect, test } from "vitest";
-import { roundsOf } from "../rounds.ts";
+import { roundsOf } from "../support/rounds.ts";
 import { FirstBytesFuzzer } from "./first-bytes.ts";
 
 const CASES = roundsOf("PATINA_FUZZ_CASES", { usual: 2_000, full: 20_000 });

@@ -5,8 +5,8 @@ import { join } from "node:path";
 import { afterEach, describe, expect, test } from "vitest";
 
 import { TestStack } from "../../proxy/testing/test-stack.ts";
-import { needs } from "../peer-tests.ts";
-import { ROOT } from "../source-tree.ts";
+import { needs } from "../support/peer-tests.ts";
+import { ROOT } from "../support/source-tree.ts";
 import { startLive, type LiveTally, type Reader } from "./live.ts";
 import { goodRequest } from "./message-grammar.ts";
 

@@ -4,7 +4,7 @@
  */
 import { expect, test } from "vitest";
 
-import { IS_FULL, roundsOf } from "../rounds.ts";
+import { IS_FULL, roundsOf } from "../support/rounds.ts";
 import { Differential } from "./differential.ts";
 import { PatinaReader } from "./patina-reading.ts";
 import { readPlan } from "./plan.ts";

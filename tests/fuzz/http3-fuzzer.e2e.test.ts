@@ -1,6 +1,6 @@
 import { afterEach, expect, test } from "vitest";
 import { TestStack } from "../../proxy/testing/test-stack.ts";
-import { needs } from "../peer-tests.ts";
+import { needs } from "../support/peer-tests.ts";
 import { Http3Fuzzer } from "./http3-fuzzer.ts";
 
 const stack = new TestStack();

@@ -17,7 +17,7 @@ import { TestCertificates } from "../../proxy/testing/test-certificates.ts";
 import { TestEdge } from "../../proxy/testing/test-edge.ts";
 import type { TestStack } from "../../proxy/testing/test-stack.ts";
 import { rowOf, settingsRow } from "../../routing/rows-fixture.ts";
-import { PEERS } from "../peer-catalog.ts";
+import { PEERS } from "../support/peer-catalog.ts";
 
 export class Http3Fuzzer {
   /** Number of cases by their outcome, and the number of requests that reached the machine. */

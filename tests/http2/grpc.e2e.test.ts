@@ -16,7 +16,7 @@ import {
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { freePorts } from "../../bin/demo/ports.ts";
 import { issueServerCertificate } from "../../replica/driver/certificates/certificates.ts";
-import { Cluster } from "../cluster-fixture.ts";
+import { Cluster } from "../support/cluster-fixture.ts";
 import { FAILURE, GrpcService, PATHS, same } from "./grpc-service.ts";
 
 const service = new GrpcService();

@@ -12,7 +12,7 @@ import { type ChildProcessByStdio, spawn } from "node:child_process";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import type { Readable, Writable } from "node:stream";
-import { PEERS } from "../peer-catalog.ts";
+import { PEERS } from "../support/peer-catalog.ts";
 
 export const HTTP3_CLIENTS = ["quic-go", "aioquic"] as const;
 export type Http3ClientName = (typeof HTTP3_CLIENTS)[number];

@@ -8,7 +8,7 @@ import { ProcessLimits } from "../../proxy/exchange/core/process-limits.ts";
 import { TestCertificates } from "../../proxy/testing/test-certificates.ts";
 import { TlsAcceptor } from "../../proxy/tls/tls-acceptor.ts";
 import { rowOf, settingsRow } from "../../routing/rows-fixture.ts";
-import { needs } from "../peer-tests.ts";
+import { needs } from "../support/peer-tests.ts";
 import { HTTP3_CLIENTS, type Http3Connection } from "./clients.ts";
 import { echo, POLL, seenBy, useHttp3Edges } from "./test-edges.ts";
 import { LossyRelay } from "./lossy-relay.ts";

@@ -5,7 +5,7 @@ import { on, once } from "node:events";
 import { describe, expect, test } from "vitest";
 import { http3AddonPath } from "../../bin/setup/paths.js";
 import { CONNECTION_ID_BYTES, CONNECTION_ID_MARKER } from "../../proxy/http3/binding.ts";
-import { needs } from "../peer-tests.ts";
+import { needs } from "../support/peer-tests.ts";
 import { LossyRelay } from "./lossy-relay.ts";
 import { POLL, useHttp3Edges } from "./test-edges.ts";
 

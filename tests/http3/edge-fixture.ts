@@ -13,8 +13,8 @@ import type { AddressInfo } from "node:net";
 import { stringify } from "smol-toml";
 import { expect } from "vitest";
 import { freePorts } from "../../bin/demo/ports.ts";
-import { Cluster, type HostOptions, type TestHost } from "../cluster-fixture.ts";
-import { callPatina } from "../command-fixture.ts";
+import { Cluster, type HostOptions, type TestHost } from "../support/cluster-fixture.ts";
+import { callPatina } from "../support/command-fixture.ts";
 
 interface Http3EdgeOptions extends Pick<HostOptions, "env" | "code" | "config"> {
   /** Keys that override the `[proxy]` section. */

@@ -12,7 +12,7 @@ import { ProcessLimits } from "../../proxy/exchange/core/process-limits.ts";
 import { UsageReader } from "../../proxy/usage/usage-reader.ts";
 import { LARGE_UPLOAD_BYTES } from "../../proxy/http3/large-uploads.ts";
 import { settingsRow } from "../../routing/rows-fixture.ts";
-import { needs } from "../peer-tests.ts";
+import { needs } from "../support/peer-tests.ts";
 import { APP } from "../../proxy/usage/usage-counters.ts";
 import { HTTP3_CLIENTS } from "./clients.ts";
 import { POLL, seenBy, useHttp3Edges } from "./test-edges.ts";

@@ -7,7 +7,7 @@ import { ProcessLimits } from "../../proxy/exchange/core/process-limits.ts";
 import { UNREAD_UNIT_BYTES } from "../../proxy/exchange/core/unread-responses.ts";
 import { ask } from "../../proxy/testing/test-http2.ts";
 import { settingsRow } from "../../routing/rows-fixture.ts";
-import { needs } from "../peer-tests.ts";
+import { needs } from "../support/peer-tests.ts";
 import { POLL, useHttp3Edges } from "./test-edges.ts";
 
 const { stack, start } = await useHttp3Edges();

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, expect } from "vitest";
 import { cpuTimeMs } from "../../bench/process-figures.ts";
 import { freePorts } from "../../bin/demo/ports.ts";
-import { Cluster, type TestHost } from "../cluster-fixture.ts";
+import { Cluster, type TestHost } from "../support/cluster-fixture.ts";
 
 /** An upstream server on 127.0.0.1. */
 export interface Upstream {

@@ -11,8 +11,8 @@ import type { TestProject } from "vitest/node";
 import { errorText } from "#base/errors.ts";
 import { cacheFolder } from "../../bin/setup/paths.js";
 import { isInstalled } from "../http2/real-clients.ts";
-import { findPeerProblem, type PeerName } from "../peer-catalog.ts";
-import { ARE_PEERS_REQUIRED } from "../peer-tests.ts";
+import { findPeerProblem, type PeerName } from "../support/peer-catalog.ts";
+import { ARE_PEERS_REQUIRED } from "../support/peer-tests.ts";
 import type { Peer, Peers } from "./peers.ts";
 
 /** Runs once, as Vitest's global setup. */

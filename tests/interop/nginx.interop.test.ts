@@ -3,7 +3,7 @@ import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "nod
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, type TestContext } from "vitest";
-import { until } from "../request-fixture.ts";
+import { until } from "../support/request-fixture.ts";
 import { BODY, startEchoApp } from "./echo-app.ts";
 import { useEdge } from "./edge.ts";
 import { runH2load } from "./h2load.ts";

@@ -7,7 +7,7 @@ import { connect } from "node:net";
 import { inject, onTestFinished, type TestContext } from "vitest";
 import { endProcess } from "../../bench/local-cluster.ts";
 import { freePorts } from "../../bin/demo/ports.ts";
-import { until } from "../request-fixture.ts";
+import { until } from "../support/request-fixture.ts";
 
 /** The path of a program, or the reason why it is missing and how to install it. */
 export type Peer = { readonly path: string } | { readonly missing: string };

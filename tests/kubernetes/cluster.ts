@@ -21,9 +21,9 @@ import { objectPath, watchedKinds } from "../../proxy/control/sources/kubernetes
 import { GATEWAY_GROUP } from "../../proxy/control/sources/kubernetes/core/resources.ts";
 import { Namespace, run } from "../network/lab/namespace.ts";
 import { assertInSandbox, SANDBOX_DIRECTORY } from "../network/lab/sandbox.ts";
-import { PEERS } from "../peer-catalog.ts";
-import { until } from "../request-fixture.ts";
-import { ROOT } from "../source-tree.ts";
+import { PEERS } from "../support/peer-catalog.ts";
+import { until } from "../support/request-fixture.ts";
+import { ROOT } from "../support/source-tree.ts";
 
 /** The directory with the conformance suite, its echo server and the Gateway API's definitions. */
 export const GATEWAY_API = dirname(dirname(PEERS["gateway-api"].executables[0]!));

@@ -9,8 +9,8 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import type { Namespace } from "../network/lab/namespace.ts";
-import { send, type TestResponse, until } from "../request-fixture.ts";
-import { ROOT } from "../source-tree.ts";
+import { send, type TestResponse, until } from "../support/request-fixture.ts";
+import { ROOT } from "../support/source-tree.ts";
 import { attachHost, type Cluster, POD_NETWORK } from "./cluster.ts";
 import { type Container, environmentOf } from "./pod-runner.ts";
 

@@ -3,8 +3,8 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { parse } from "yaml";
-import { needs } from "../peer-tests.ts";
-import { ROOT } from "../source-tree.ts";
+import { needs } from "../support/peer-tests.ts";
+import { ROOT } from "../support/source-tree.ts";
 import { runSandboxed } from "./sandboxed.ts";
 
 const PEERS = needs(

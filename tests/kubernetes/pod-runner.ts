@@ -14,7 +14,7 @@ import {
 } from "../../proxy/control/sources/kubernetes/core/resources.ts";
 import { followKind } from "../../proxy/control/sources/kubernetes/list-watch.ts";
 import { Namespace, run } from "../network/lab/namespace.ts";
-import { until } from "../request-fixture.ts";
+import { until } from "../support/request-fixture.ts";
 import { type Cluster, GATEWAY_API, POD_NETWORK } from "./cluster.ts";
 
 export interface Container {

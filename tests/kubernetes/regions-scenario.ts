@@ -12,7 +12,7 @@ import { errorText } from "#base/errors.ts";
 import type { Pod } from "../../proxy/control/sources/kubernetes/core/resources.ts";
 import { run } from "../network/lab/namespace.ts";
 import { SANDBOX_DIRECTORY } from "../network/lab/sandbox.ts";
-import { until } from "../request-fixture.ts";
+import { until } from "../support/request-fixture.ts";
 import { Cluster, createNetwork } from "./cluster.ts";
 import { Edge, LAB_VALUES } from "./edge.ts";
 import {

@@ -5,7 +5,7 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { describeMissingRequirements, sandboxCommand } from "../network/lab/sandbox.ts";
-import { pathWithPeers } from "../peer-catalog.ts";
+import { pathWithPeers } from "../support/peer-catalog.ts";
 
 /**
  * Resolves with the script's exit code and output. With `onOutput`, the caller also receives it as

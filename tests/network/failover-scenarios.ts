@@ -3,7 +3,7 @@
  * healthy. The tests assert the outcomes, and `npm run bench -- network` reports the timings.
  */
 import { setTimeout as sleep } from "node:timers/promises";
-import { until } from "../request-fixture.ts";
+import { until } from "../support/request-fixture.ts";
 import type { Host, HostName } from "./lab/host.ts";
 import { type Deployment, Lab, type LabOptions } from "./lab/lab.ts";
 import { type RequestOptions, type RequestResult, sendRequest } from "./lab/traffic.ts";

@@ -4,8 +4,8 @@
 import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { until } from "../request-fixture.ts";
-import { earlierTree } from "../earlier-tree.ts";
+import { until } from "../support/request-fixture.ts";
+import { earlierTree } from "../support/earlier-tree.ts";
 import { type Host, PORTS } from "./lab/host.ts";
 import { Lab, type LabOptions } from "./lab/lab.ts";
 import { run } from "./lab/namespace.ts";

@@ -2,7 +2,7 @@
 import { rmSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, test } from "vitest";
-import { earlierTree } from "../earlier-tree.ts";
+import { earlierTree } from "../support/earlier-tree.ts";
 import { Lab } from "./lab/lab.ts";
 import { PARTITION_SCENARIOS, runPartition } from "./partition-scenarios.ts";
 

@@ -4,7 +4,7 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, test } from "vitest";
-import { until } from "../request-fixture.ts";
+import { until } from "../support/request-fixture.ts";
 import type { HostName } from "./lab/host.ts";
 import { Lab } from "./lab/lab.ts";
 import { countFailures, sendRequest } from "./lab/traffic.ts";

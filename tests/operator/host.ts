@@ -12,7 +12,7 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { stringify } from "smol-toml";
-import { until } from "../request-fixture.ts";
+import { until } from "../support/request-fixture.ts";
 import { EXIT_RESTART } from "./host-messages.ts";
 import type { HostDump, HostMessage, HostRequest } from "./host-messages.ts";
 

@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { errorText } from "#base/errors.ts";
 import { createPrng } from "#base/prng.ts";
 import { freePorts } from "../../bin/demo/ports.ts";
-import { LIMIT_MS } from "../request-fixture.ts";
+import { LIMIT_MS } from "../support/request-fixture.ts";
 import { ACTIONS, finishRollout, type ActionName } from "./actions.ts";
 import { Fleet } from "./fleet.ts";
 import { createOldFleet } from "./old-fleet.ts";

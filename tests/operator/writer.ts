@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import type { Prng } from "#base/prng.ts";
-import { send, type TestResponse } from "../request-fixture.ts";
+import { send, type TestResponse } from "../support/request-fixture.ts";
 import type { Host } from "./host.ts";
 import type { Oracle, Write } from "./oracle.ts";
 

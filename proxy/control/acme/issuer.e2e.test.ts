@@ -3,7 +3,7 @@ import { Resolver } from "node:dns/promises";
 import type { ServerResponse } from "node:http";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { DemoCa } from "../../../bin/demo/demo-ca.ts";
-import { needs } from "../../../tests/peer-tests.ts";
+import { needs } from "../../../tests/support/peer-tests.ts";
 import { readRetryAfter } from "./ca-connection.ts";
 import { DnsCheck } from "./dns-check.ts";
 import { useIssuers } from "./issuer-fixture.ts";

@@ -15,7 +15,7 @@ import {
   createCertificateAuthority,
   issueServerCertificate,
 } from "../../../replica/driver/certificates/certificates.ts";
-import { until } from "../../../tests/request-fixture.ts";
+import { until } from "../../../tests/support/request-fixture.ts";
 
 export const BINDING = { key_id: "platform", hmac_key: Buffer.alloc(32, 7).toString("base64url") };
 

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
-import { callPatina } from "../../../tests/command-fixture.ts";
+import { callPatina } from "../../../tests/support/command-fixture.ts";
 import { ApiFixture } from "../../../replica/api/api-fixture.ts";
 import type { ObjectBackend } from "../objects/object-backend.ts";
 import { ApiTokens } from "./api-tokens.ts";

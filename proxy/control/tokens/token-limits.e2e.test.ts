@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { ApiFixture } from "../../../replica/api/api-fixture.ts";
-import { callPatina } from "../../../tests/command-fixture.ts";
+import { callPatina } from "../../../tests/support/command-fixture.ts";
 import { ApiTokens } from "./api-tokens.ts";
 import { confineToApp } from "./app-backend.ts";
 import type { AppGrant } from "./token-documents.ts";

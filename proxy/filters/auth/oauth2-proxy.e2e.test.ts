@@ -5,7 +5,7 @@ import type { RequestListener } from "node:http";
 import { afterEach, expect, test } from "vitest";
 import { freePorts } from "../../../bin/demo/ports.ts";
 import { machineRows, settingsRow } from "../../../routing/rows-fixture.ts";
-import { needs } from "../../../tests/peer-tests.ts";
+import { needs } from "../../../tests/support/peer-tests.ts";
 import { TestEdge } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 

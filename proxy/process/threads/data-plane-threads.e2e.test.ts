@@ -1,6 +1,6 @@
 /**
  * Tests how the process is notified of data-plane threads that fail before they serve.
- * tests/threads.e2e.test.ts covers real edges.
+ * tests/main/threads.e2e.test.ts covers real edges.
  */
 import { expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";

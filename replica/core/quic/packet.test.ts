@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { hexToBytes } from "../../../tests/wire-fixtures.ts";
+import { hexToBytes } from "../../../tests/support/wire-fixtures.ts";
 import {
   expandPacketNumber,
   finishLongHeader,

@@ -1,6 +1,6 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { bytesToHex, hexToBytes } from "../../../tests/wire-fixtures.ts";
+import { bytesToHex, hexToBytes } from "../../../tests/support/wire-fixtures.ts";
 import { UNBOUNDED, varintBytes, WireReader, WireWriter } from "./wire.ts";
 
 test.each([

@@ -1,11 +1,11 @@
 /**
  * Tests the Corrosion-compatible metrics for queues, drops, rate limits and Plumtree by driving a
  * replica core and reading the values that a scrape would return. The remaining metrics are scraped
- * from real processes in `tests/corrosion-metrics-suite.ts`.
+ * from real processes in `tests/cluster/corrosion-metrics-suite.ts`.
  */
 import { expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
-import { ACTOR_A, ACTOR_B } from "../../../tests/wire-fixtures.ts";
+import { ACTOR_A, ACTOR_B } from "../../../tests/support/wire-fixtures.ts";
 import type { BroadcastConfig } from "../../core/broadcast/types.ts";
 import { BRAKE_DEFAULTS } from "../../core/brake/brake.ts";
 import { BROADCAST_DEFAULTS } from "../../core/broadcast/types.ts";

@@ -1,6 +1,6 @@
 import { createSocket, type Socket } from "node:dgram";
 import { http3AddonPath } from "../../../bin/setup/paths.js";
-import { IS_FULL } from "../../../tests/rounds.ts";
+import { IS_FULL } from "../../../tests/support/rounds.ts";
 import { describeTransport, type TransportNetwork } from "./conformance.ts";
 import type { Transport } from "../../types.ts";
 import { QuicTransport } from "./quic-transport.ts";

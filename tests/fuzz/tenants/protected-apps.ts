@@ -12,8 +12,8 @@ import { posix } from "node:path";
 import { hashSync } from "bcryptjs";
 import { TestClient } from "../../../proxy/testing/test-client.ts";
 import type { TestStack } from "../../../proxy/testing/test-stack.ts";
-import type { TestHost } from "../../cluster-fixture.ts";
-import { until } from "../../request-fixture.ts";
+import type { TestHost } from "../../support/cluster-fixture.ts";
+import { until } from "../../support/request-fixture.ts";
 import { asOperator, type Platform, REGIONS, serve } from "./platform.ts";
 
 export const BANK_HOSTS = [

@@ -2,7 +2,7 @@
  * Checks whether the replicas of a lab (a test network of real hosts) agree on their members and
  * their versions.
  */
-import { until } from "../../request-fixture.ts";
+import { until } from "../../support/request-fixture.ts";
 import type { Replica } from "./replica.ts";
 
 /** Waits until, in each cluster, all members are alive on every replica and all have every version. */

@@ -2,8 +2,8 @@
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import { get } from "../../request-fixture.ts";
-import { ROOT } from "../../source-tree.ts";
+import { get } from "../../support/request-fixture.ts";
+import { ROOT } from "../../support/source-tree.ts";
 import type { Namespace } from "./namespace.ts";
 import type { Attachment } from "./network.ts";
 import { Replica } from "./replica.ts";

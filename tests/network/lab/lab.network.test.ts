@@ -1,6 +1,6 @@
 /** Checks that the lab's faults take effect. Otherwise the scenarios would pass without testing anything. */
 import { expect, test } from "vitest";
-import { until } from "../../request-fixture.ts";
+import { until } from "../../support/request-fixture.ts";
 import { Lab } from "./lab.ts";
 import { sendRequest } from "./traffic.ts";
 

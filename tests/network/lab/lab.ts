@@ -14,7 +14,7 @@
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createCertificateAuthority } from "../../../replica/driver/certificates/certificates.ts";
-import { until } from "../../request-fixture.ts";
+import { until } from "../../support/request-fixture.ts";
 import { waitForConvergence } from "./convergence.ts";
 import { type ConfigTable, PATIENT_WATCHDOG, writeHostFiles } from "./host-config.ts";
 import { Host, type HostName, PORTS } from "./host.ts";

@@ -1,5 +1,5 @@
 /** A client for the HTTP API of one replica in a lab. */
-import { type TestResponse, send } from "../../request-fixture.ts";
+import { type TestResponse, send } from "../../support/request-fixture.ts";
 
 export interface ReplicaOptions {
   readonly host: string;

@@ -1,6 +1,6 @@
 /** Sends client requests to an edge and records the result of each one. */
 import { request as httpRequest } from "node:http";
-import { until } from "../../request-fixture.ts";
+import { until } from "../../support/request-fixture.ts";
 import { type Host, PORTS } from "./host.ts";
 
 export interface RequestOptions {

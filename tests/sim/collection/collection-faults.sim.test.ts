@@ -1,7 +1,7 @@
 /** Runs the random faults of `faults-fixture.ts` on both stores. */
 import assert from "node:assert/strict";
 import { test } from "vitest";
-import { roundsOf } from "../../rounds.ts";
+import { roundsOf } from "../../support/rounds.ts";
 import { modelDisks, sqliteDisks } from "./disks-fixture.ts";
 import { runSeed } from "./faults-fixture.ts";
 

@@ -1,7 +1,7 @@
 /** The guarantees of automatic tombstone collection, each on the model and on real cr-sqlite. */
 import assert from "node:assert/strict";
 import { onTestFinished, test } from "vitest";
-import { IS_FULL } from "../../rounds.ts";
+import { IS_FULL } from "../../support/rounds.ts";
 import {
   COLLECTED_MS,
   CollectingCluster,

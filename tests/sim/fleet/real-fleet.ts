@@ -8,7 +8,7 @@ import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { API_TOKEN, type Host, type HostName, PORTS } from "../../network/lab/host.ts";
 import { Lab } from "../../network/lab/lab.ts";
-import { until } from "../../request-fixture.ts";
+import { until } from "../../support/request-fixture.ts";
 import { oneWayMs, REGIONS } from "../wide-area.ts";
 import { formatTable, kilobytes, seconds, spread } from "./fleet-table.ts";
 import type { FleetSetup } from "./fleet.ts";

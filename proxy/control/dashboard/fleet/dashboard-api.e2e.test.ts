@@ -12,7 +12,7 @@ import type { AppSearch } from "../../../table-builder/views/dashboard-types.ts"
 import type { EdgeQuery } from "../../../table-builder/edge-query.ts";
 import { RoutingTable } from "../../../../routing/routing-table.ts";
 import { machineRows, rowsEvent, settingsRow } from "../../../../routing/rows-fixture.ts";
-import { callPatina } from "../../../../tests/command-fixture.ts";
+import { callPatina } from "../../../../tests/support/command-fixture.ts";
 import { configFile } from "../../../config/config.ts";
 import { PROXY_METRICS } from "../../../data-plane/metrics.ts";
 import { HistoryLog } from "../../../table-builder/history/history-log.ts";

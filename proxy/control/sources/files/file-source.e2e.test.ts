@@ -4,7 +4,7 @@ import { dirname, join } from "node:path";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { PublishingFixture } from "../../objects/publishing-fixture.ts";
 import type { Reconciler } from "../reconciler.ts";
-import { IS_FULL } from "../../../../tests/rounds.ts";
+import { IS_FULL } from "../../../../tests/support/rounds.ts";
 import { FileSource } from "./file-source.ts";
 
 let host: PublishingFixture;

@@ -1,0 +1,101 @@
+/** Tests app tokens and protected apps across two regions, with real processes. */
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { freePorts } from "../../bin/demo/ports.ts";
+import { Cluster, type HostOptions } from "../support/cluster-fixture.ts";
+import { send, until } from "../support/request-fixture.ts";
+
+const ROOT = "root-token";
+let cluster: Cluster;
+let globalApi = 0;
+
+beforeAll(async () => {
+  const ports = await freePorts(6);
+  globalApi = ports[1] ?? 0;
+  const addresses = ports.map((port) => `127.0.0.1:${port}`);
+  const client = { cert_file: "client.pem", key_file: "client.key" };
+  const tls = { cert_file: "server.pem", key_file: "server.key", ca_file: "ca.pem", client };
+  const api = { authz: { "bearer-token": ROOT } };
+  const edges = ["ams", "nrt"].map((region, at): HostOptions => {
+    const [gossip, addr, gateway] = addresses.slice(at * 3);
+    const global = {
+      gossip: { addr: gossip, bootstrap: [addresses[0]], preset: "lan", tls },
+      api: { addr },
+      gateway: { addr: gateway },
+    };
+    return { name: region, kind: "edge", config: { replica: { region }, global, api } };
+  });
+  const config = { replica: { region: "ams" }, api };
+  cluster = await Cluster.create([
+    ...edges,
+    { name: "worker", kind: "worker", bootstrap: ["ams"], config },
+  ]);
+  await cluster.start("ams", "nrt", "worker");
+  await call("nrt", "PUT /v1/apps/bank", { settings: { ip_allow: [], queue_share: 0.1 } });
+  await call("nrt", "PUT /v1/hostnames/*.bank.test", { app: "bank" });
+  await reaches("IP_DENIED");
+});
+
+afterAll(() => cluster.close());
+
+test("the global API requires the regional API's token", async () => {
+  const statusWith = async (headers: Record<string, string>) =>
+    (await send(globalApi, "/v1/hostnames", { headers })).status;
+  expect(await statusWith({})).toBe(401);
+  expect(await statusWith({ authorization: `Bearer ${ROOT}` })).toBe(200);
+});
+
+test.each(["ams", "worker"])(
+  "tokens on %s cannot override the rows of another region",
+  async (host) => {
+    const [shop, bank] = await Promise.all(
+      ["shop", "bank"].map(async (app) => {
+        const grant = { name: app, scope: "app", app, hostnames: ["*.test"] };
+        return (await call(host, "POST /v1/tokens", grant))["token"] as string;
+      }),
+    );
+    await until("the host has the edge's row", async () => {
+      return (await call(host, "GET /v1/nodes/ams"))["kind"] === "edge";
+    });
+    const results = [
+      await call(host, "PUT /v1/hostnames/login.bank.test", { app: "shop" }, shop),
+      await call(host, "PUT /v1/apps/bank", { settings: { via: true } }, bank),
+      await call(host, `PUT /v1/hostnames/${host}.test`, { app: "shop" }, shop),
+    ];
+    expect(results.map(({ code }) => code)).toEqual(["TOKEN_SCOPE", "TOKEN_SCOPE", undefined]);
+  },
+);
+
+test("another region keeps a deleted app closed, until it is published without rules", async () => {
+  await call("nrt", "DELETE /v1/apps/bank");
+  await reaches("ACCESS_RULE_INVALID");
+  await call("nrt", "PUT /v1/apps/bank", {});
+  await reaches("ROUTE_NO_MACHINE");
+});
+
+test("an app whose rule SQL has removed opens without another write", async () => {
+  await call("nrt", "PUT /v1/apps/bank", { settings: { ip_allow: [] } });
+  await call("nrt", "PUT /v1/hostnames/bank.test", { app: "bank" });
+  await reaches("IP_DENIED");
+  await call("nrt", "POST /v1/transactions", ["UPDATE apps SET settings = NULL WHERE id = 'bank'"]);
+  await reaches("ROUTE_NO_MACHINE");
+});
+
+/** Waits until Amsterdam's edge responds to a request for the bank with this error. */
+function reaches(code: string): Promise<unknown> {
+  return until(`the edge responds with ${code}`, async () => {
+    const { headers } = await cluster.host("ams").request("login.bank.test");
+    return headers["patina-error"] === code;
+  });
+}
+
+async function call(host: string, line: string, body?: unknown, token = ROOT) {
+  const [method = "", path = ""] = line.split(" ");
+  const headers = { authorization: `Bearer ${token}` };
+  const request = {
+    method,
+    headers,
+    ...(body === undefined ? {} : { body: JSON.stringify(body) }),
+  };
+  const response = await send(cluster.host(host).ports.api, path, request);
+  return JSON.parse(response.text) as Record<string, unknown>;
+}

@@ -1,0 +1,36 @@
+import { mkdirSync, mkdtempSync, rmSync, utimesSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import { claimFilling } from "../../bin/setup/compile-cache.js";
+
+test("the compile cache is refilled after a source file is changed or added, but not for a test file", () => {
+  const { folder, root } = checkout();
+  const claims = (): boolean[] => [1, 2].map(() => claimFilling({ folder, root, isDev: false }));
+  expect(claims()).toEqual([true, false]);
+  utimesSync(join(root, "proxy", "core", "a.ts"), 1, 1);
+  expect(claims()).toEqual([true, false]);
+  writeFileSync(join(root, "routing", "b.ts"), "");
+  expect(claims()).toEqual([true, false]);
+  writeFileSync(join(root, "routing", "b.test.ts"), "");
+  expect(claims()).toEqual([false, false]);
+});
+
+test("a package fills the compile cache once, and a checkout refills it only for `dev`", () => {
+  const { folder, root } = checkout();
+  expect(claimFilling({ folder, root: null, isDev: false })).toBe(true);
+  expect(claimFilling({ folder, root: null, isDev: false })).toBe(false);
+  expect(claimFilling({ folder, root, isDev: false })).toBe(false);
+  expect(claimFilling({ folder, root, isDev: true })).toBe(true);
+  expect(claimFilling({ folder, root, isDev: true })).toBe(false);
+});
+
+function checkout(): { readonly folder: string; readonly root: string } {
+  const root = mkdtempSync(join(tmpdir(), "patina-checkout-"));
+  onTestFinished(() => rmSync(root, { recursive: true }));
+  for (const name of ["proxy", "replica", "routing", "watchdog"]) {
+    mkdirSync(join(root, name, "core"), { recursive: true });
+    writeFileSync(join(root, name, "core", "a.ts"), "");
+  }
+  return { folder: join(root, "cache"), root };
+}

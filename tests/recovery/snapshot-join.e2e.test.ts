@@ -1,0 +1,82 @@
+/** Joins real edges to a cluster whose database is large enough for a snapshot. */
+import { rmSync } from "node:fs";
+import { expect, onTestFinished, test } from "vitest";
+import { fill } from "../../bench/new-edge/filled-store.ts";
+import { appId, Platform } from "../../bench/new-edge/platform.ts";
+import { Cluster } from "../support/cluster-fixture.ts";
+import { callPatina } from "../support/command-fixture.ts";
+import { earlierTree } from "../support/earlier-tree.ts";
+import { send, until } from "../support/request-fixture.ts";
+
+const MACHINES = 6_500;
+
+test("a new edge that is killed once joins from a snapshot, shows its progress, and keeps only its valid early writes", async (context) => {
+  const tree = await earlierTree("077e2da");
+  if (!tree.ok) return context.skip(tree.error);
+  onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
+  // The transfer takes about ten seconds at this rate.
+  const gossip = {
+    snapshots: { min_database_bytes: 2 ** 21 },
+    uplink: { bytes_per_second: 2 ** 18 },
+  };
+  const cluster = await Cluster.create([
+    { name: "source", kind: "worker", config: { gossip } },
+    { name: "edge", kind: "edge", bootstrap: ["source"] },
+    { name: "old", kind: "worker", bootstrap: ["edge"], code: tree.value },
+  ]);
+  onTestFinished(() => cluster.close());
+  const [source, edge, old] = [cluster.host("source"), cluster.host("edge"), cluster.host("old")];
+  fill(
+    source.databaseFile,
+    new Platform({ machines: MACHINES, machinesPerApp: 5, regionsPerApp: 1 }).changesets(),
+  );
+  await cluster.start("source");
+  const owned = `/v1/hostnames/${appId(0)}.example.test`;
+  const early = await cluster.startMachine("early");
+  edge.start();
+  await edge.logged("snapshot-started");
+  await edge.logged("replica-started");
+  await edge.publish("early.test", early);
+  // In a tie between two first writes, the greater value would win.
+  const claim = await edge.api("PUT", owned, { app: "thief" });
+  expect(claim.status).toBe(200);
+  expect((await callPatina(["--config", edge.configFile, "status"])).stdout).toMatch(
+    /needs +a snapshot: /,
+  );
+
+  // The early machine must not make the next process ready.
+  const from = edge.log.length;
+  process.kill(edge.edgePid(), "SIGKILL");
+  await edge.logged("snapshot-started", { from });
+  const pid = edge.edgePid();
+  await edge.logged("snapshot-installed");
+  expect(edge.log.map(({ event }) => event)).not.toContain("table-stale");
+  await edge.ready();
+  expect([edge.edgePid(), await edge.metric("patina_route_machines")]).toEqual([pid, MACHINES + 1]);
+  expect((await send(edge.httpPort, "/", { headers: { host: "early.test" } })).status).toBe(200);
+  expect(edge.log.map(({ msg }) => msg)).toContain("the database is new to the routing table");
+  await edge.logged("early-write-rejected");
+  await until(
+    "the source has the early write",
+    async () => (await source.api("GET", "/v1/hostnames/early.test")).status === 200,
+  );
+  for (const host of [source, edge])
+    expect((await host.api("GET", owned)).text).toContain(`"app":"${appId(0)}"`);
+  await source.publish("late.test", await cluster.startMachine("late"));
+  await until(
+    "the edge follows changes",
+    async () => (await send(edge.httpPort, "/", { headers: { host: "late.test" } })).status === 200,
+  );
+
+  // An older host ignores the offer, and syncs from the copy.
+  await source.end();
+  await cluster.start("old");
+  await until(
+    "the older host has the rows",
+    async () => (await old.api("GET", "/v1/hostnames/early.test")).status === 200,
+  );
+  const errors = [edge, old].flatMap(({ log }) =>
+    log.filter(({ level, process }) => level === "error" && process !== "supervisor"),
+  );
+  expect(errors.map(({ event }) => event)).toEqual(["early-write-rejected"]);
+}, 300_000);

@@ -1,0 +1,63 @@
+/**
+ * Runs the manual's examples against real Patina processes. Every page in docs/guides is included
+ * automatically, and starts from the cluster that the first tutorial page leaves running.
+ */
+import { readdirSync } from "node:fs";
+import { join } from "node:path";
+import { expect, test } from "vitest";
+import { LIMIT_MS } from "../support/request-fixture.ts";
+import { ExampleSession } from "./example-session.ts";
+import { isInstalled } from "../http2/real-clients.ts";
+import { IS_FULL } from "../support/rounds.ts";
+import { ROOT } from "../support/source-tree.ts";
+
+const TUTORIAL = "docs/getting-started/first-edge.md";
+const PAGES = [
+  // docker.e2e.test.ts runs the page that needs a Docker engine.
+  ...readdirSync(join(ROOT, "docs/guides"))
+    .filter((name) => name !== "from-traefik-and-caddy.md" && name !== "restricted-hosts.md")
+    .map((name) => `docs/guides/${name}`),
+  "docs/operations/backup.md",
+  "docs/operations/certificates.md",
+  "docs/operations/upgrades.md",
+  "docs/reference/api.md",
+  "docs/reference/sql-schema.md",
+];
+/** Each page needs its own cluster, so `npm test` runs these and `npm run test:full` runs all. */
+const QUICK_PAGES = new Set(["docs/guides/deploy.md", "docs/reference/api.md"]);
+/** Pages that continue from another guide. */
+const PREVIOUS_PAGES = new Map([["docs/guides/client-certificates.md", "docs/guides/https.md"]]);
+const hasTools = isInstalled("curl") && isInstalled("openssl");
+const options = { timeout: 3 * LIMIT_MS };
+
+/** These pages start from an empty directory. */
+for (const [page, isQuick] of [
+  ["README.md", true],
+  ["docs/getting-started/quick-start.md", false],
+  ["docs/getting-started/three-hosts.md", true],
+  ["docs/operations/joining.md", false],
+  ["docs/guides/restricted-hosts.md", false],
+] as const) {
+  test.runIf(hasTools && (IS_FULL || isQuick))(
+    `the examples in ${page} work (needs curl and openssl)`,
+    options,
+    async () => {
+      await using session = new ExampleSession();
+      await expect(session.runPage(page)).resolves.toBeUndefined();
+    },
+  );
+}
+
+for (const page of PAGES) {
+  test.runIf(hasTools && (IS_FULL || QUICK_PAGES.has(page)))(
+    `the examples in ${page} work (needs curl and openssl)`,
+    options,
+    async () => {
+      await using session = new ExampleSession();
+      await session.runPage(TUTORIAL);
+      const previous = PREVIOUS_PAGES.get(page);
+      if (previous !== undefined) await session.runPage(previous);
+      await expect(session.runPage(page)).resolves.toBeUndefined();
+    },
+  );
+}

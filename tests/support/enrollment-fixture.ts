@@ -1,0 +1,134 @@
+/**
+ * Runs `patina init`, `patina join` and signers (servers that issue host certificates) inside the
+ * test process, without replicas. Every host is a temporary directory, and every signer listens on
+ * a reserved loopback port.
+ */
+import { X509Certificate } from "node:crypto";
+import { appendFileSync, cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { expect } from "vitest";
+import { createLogger } from "#base/logger.ts";
+import { loadConfig } from "../../bin/config/config-file.ts";
+import { freePorts } from "../../bin/demo/ports.ts";
+import type { PatinaConfig } from "../../proxy/config/config.ts";
+import { SignerServer } from "../../proxy/control/enrollment/signer-server.ts";
+import { Signer } from "../../proxy/control/enrollment/signer.ts";
+import { callPatina, type CommandOutcome } from "./command-fixture.ts";
+
+/** Returns flags for `patina init` or `patina join` that move every listener to a reserved port. */
+export async function freePortFlags(): Promise<string[]> {
+  const keys = ["gossip.addr", "api.addr", "proxy.http", "telemetry.prometheus.addr"];
+  keys.push("global.gossip.addr", "global.api.addr", "global.gateway.addr");
+  const ports = await freePorts(keys.length);
+  return keys.map((key, at) => `--set=${key}=127.0.0.1:${ports[at]}`);
+}
+
+export class Platform implements AsyncDisposable {
+  /** Log lines of the signers, and of anything else that is given `log`. */
+  readonly lines: { level: string; event: string; msg: string }[] = [];
+  readonly log = createLogger({
+    level: "info",
+    nowMs: () => 0,
+    write: (line) => this.lines.push(JSON.parse(line)),
+  });
+  /** Offset that is added to the clock of the certificate signers. */
+  clockOffsetMs = 0;
+  readonly #directory = mkdtempSync(join(tmpdir(), "patina-join-"));
+  readonly #servers = new Map<string, SignerServer>();
+
+  /** Runs `patina init` on the host `first`, and starts its signer. */
+  static async create(...flags: string[]): Promise<Platform> {
+    const platform = new Platform();
+    const [port] = await freePorts(1);
+    const place = ["--addr", "127.0.0.1", "--region", "ams", "--name", "first"];
+    const set = ["--set", `signer.addr=127.0.0.1:${port}`];
+    await platform.succeed("first", "init", ...place, ...set, ...flags);
+    await platform.startSigner("first");
+    return platform;
+  }
+
+  async run(host: string, ...args: string[]): Promise<CommandOutcome> {
+    return await callPatina(["--config", this.path(host, "../patina.toml"), ...args]);
+  }
+
+  /** Runs a command that must succeed, and returns its standard output. */
+  async succeed(host: string, ...args: string[]): Promise<string> {
+    const outcome = await this.run(host, ...args);
+    expect(outcome, args.join(" ")).toMatchObject({ code: 0 });
+    return outcome.stdout;
+  }
+
+  async token(...flags: string[]): Promise<string> {
+    const command = await this.succeed("first", "join-token", "create", ...flags);
+    return command.trim().replace("patina join ", "");
+  }
+
+  async join(host: string, token: string, ...flags: string[]): Promise<CommandOutcome> {
+    return await this.run(host, "join", token, "--name", host, ...flags);
+  }
+
+  /** Joins a host with a new token that has the given flags. */
+  async add(host: string, ...tokenFlags: string[]): Promise<void> {
+    await this.succeed(host, "join", await this.token(...tokenFlags), "--name", host);
+  }
+
+  /** Like `add`, for a host that is started or contacted, and therefore needs reserved ports. */
+  async addOnFreePorts(host: string, ...tokenFlags: string[]): Promise<void> {
+    const token = await this.token(...tokenFlags);
+    await this.succeed(host, "join", token, "--name", host, ...(await freePortFlags()));
+  }
+
+  /** Makes a joined host a second signer, as the manual describes. Restarts the first signer. */
+  async addSigner(host: string): Promise<void> {
+    const addr = `127.0.0.1:${(await freePorts(1))[0]}`;
+    const first = this.config("first").signer!.addr;
+    cpSync(this.path("first", "ca"), this.path(host, "ca"), { recursive: true });
+    const section = `[signer]\naddr = "${addr}"\nca_dir = "patina-data/ca"\nallow_join = true\n`;
+    appendFileSync(this.path(host, "../patina.toml"), `${section}peers = ["${first}"]\n`);
+    const config = this.read("first", "../patina.toml").replace(
+      "[signer]\n",
+      `$&peers = ["${addr}"]\n`,
+    );
+    writeFileSync(this.path("first", "../patina.toml"), config);
+    await this.startSigner(host);
+    await this.startSigner("first");
+  }
+
+  /** Starts a host's signer, or restarts it from its files. */
+  async startSigner(host: string, options: { connectionMs?: number } = {}): Promise<void> {
+    await this.stopSigner(host);
+    const config = this.config(host).signer!;
+    const own = { region: "ams", gossip: { bootstrap: [], cluster_id: 7 }, globalGossip: null };
+    const signer = new Signer({ config, own, nowMs: () => Date.now() + this.clockOffsetMs });
+    const server = new SignerServer({ config, signer, log: this.log, ...options });
+    await server.listen();
+    this.#servers.set(host, server);
+  }
+
+  async stopSigner(host: string): Promise<void> {
+    await this.#servers.get(host)?.close();
+  }
+
+  config(host: string): PatinaConfig {
+    return loadConfig({ file: this.path(host, "../patina.toml") }).config;
+  }
+
+  /** Returns a path in a host's data directory. */
+  path(host: string, path: string): string {
+    return join(this.#directory, host, "patina-data", path);
+  }
+
+  read(host: string, path: string): string {
+    return readFileSync(this.path(host, path), "utf8");
+  }
+
+  certificate(host: string, path: string): X509Certificate {
+    return new X509Certificate(this.read(host, path));
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    for (const host of this.#servers.keys()) await this.stopSigner(host);
+    rmSync(this.#directory, { recursive: true, force: true });
+  }
+}

@@ -1,0 +1,244 @@
+/**
+ * Tests that an edge never serves a protected app without its rules, in whichever order the
+ * transactions of real stores reach it.
+ */
+import { join } from "node:path";
+import { afterAll, expect, test } from "vitest";
+import { GUARD_PREFIX } from "#base/rows/route-guards.ts";
+import { APP_SETTINGS } from "../../proxy/filters/settings.ts";
+import { readSchemaFolder } from "../../replica/database/schema-folder.ts";
+import {
+  apply,
+  copyAll,
+  serve,
+  StoreFolder,
+  TS,
+  write,
+} from "../../replica/store/store-fixture.ts";
+import type { Store } from "../../replica/store/store.ts";
+import { DELETED_RETENTION_MS, MACHINES_SAMPLED } from "../../replica/store/write/guard-rows.ts";
+import type { LocalCommit } from "../../replica/types.ts";
+import { RoutingTable } from "../../routing/routing-table.ts";
+import { rowOf, rowsEvent } from "../../routing/rows-fixture.ts";
+import type { RowChange } from "../../routing/types.ts";
+
+const folder = new StoreFolder();
+afterAll(() => folder.remove());
+const schemaFiles = readSchemaFolder(join(import.meta.dirname, "../../replica/schema"));
+let count = 0;
+
+type Step = (store: Store, app: string) => LocalCommit | null;
+
+const settings =
+  (values: Record<string, unknown>): Step =>
+  (store, id) =>
+    store.putObject("apps", { id, name: "", settings: APP_SETTINGS.toColumn(values) }, TS);
+const protect = settings({ ip_allow: ["10.0.0.0/8"] });
+const changeRule = settings({ ip_allow: ["10.1.0.0/16"] });
+const hostname: Step = (store, appId) =>
+  store.putObject("hostnames", { id: `${appId}.test`, appId }, TS);
+const machineIn =
+  (state: string, suffix = ""): Step =>
+  (store, appId) => {
+    const web = { name: "web", address: "192.0.2.1:80", protocol: "http" };
+    const services = [{ ...web, softLimit: 0, hardLimit: 0 }];
+    const document = { id: appId + suffix, appId, region: "ams", state, services, checks: [] };
+    return store.putObject("machines", document, TS);
+  };
+const machine = machineIn("started");
+const removeApp: Step = (store, id) => store.deleteObject("apps", id, TS).commit;
+const removeHostname: Step = (store, id) =>
+  store.deleteObject("hostnames", `${id}.test`, TS).commit;
+const removeMachine: Step = (store, id) => store.deleteObject("machines", id, TS).commit;
+const takeOver: Step = (store, id) =>
+  store.actOnObject({ kind: "takeOver", objectKind: "apps", id }, TS, { takeOverFrom: "one" })
+    .commit;
+
+/** The steps that the edge has received, the steps that it receives in any order, and its final state. */
+const SCENARIOS: Record<string, readonly [Step[], Step[], string]> = {
+  "a new app": [[], [protect, machine, hostname], "protected"],
+  "a new app whose rule then changes": [[], [protect, hostname, machine, changeRule], "protected"],
+  "a first hostname": [[settings({ via: true }), machine], [protect, hostname], "protected"],
+  "a first machine": [[hostname], [protect, machine], "protected"],
+  "a machine that starts": [[hostname, machineIn("stopped")], [protect, machine], "protected"],
+  "a rule next to a weaker one": [
+    [settings({ ip_deny: ["192.0.2.9"] }), machine],
+    [settings({ ip_deny: ["192.0.2.9"], ip_allow: [] }), hostname],
+    "protected",
+  ],
+  "an app that loses one of two rules": [
+    [],
+    [settings({ ip_deny: ["192.0.2.9"], ip_allow: [] }), machine, hostname, protect],
+    "protected",
+  ],
+  "a deletion": [
+    [hostname, machine, protect],
+    [removeHostname, removeMachine, removeApp],
+    "unreachable",
+  ],
+  "a deletion of only the app": [[hostname, machine, protect], [removeApp], "closed"],
+  "a deletion and a new definition": [
+    [hostname, machine, protect],
+    [removeApp, protect, changeRule],
+    "protected",
+  ],
+  "a takeover": [[hostname, machine, protect], [takeOver, changeRule], "protected"],
+};
+
+test.each(
+  Object.keys(SCENARIOS).flatMap((name) => ["broadcast", "sync"].map((way) => [name, way])),
+)("%s is never open on an edge that receives it by %s in any order", (name, way) => {
+  const [known, steps, final] = SCENARIOS[name] as (typeof SCENARIOS)[string];
+  const [one, two, edge] = [open("one"), open("two"), open("edge")];
+  for (const order of permutations([...steps.keys()])) {
+    const app = `app${++count}x`;
+    for (const step of known) step(one, app);
+    const writer = steps.includes(takeOver) ? two : one;
+    copyAll(one, edge);
+    if (writer === two) copyAll(one, two);
+    const commits = steps.map((step) => step(writer, app) as LocalCommit);
+    const states = order.map((at) => {
+      const { version, changesets } = commits[at] as LocalCommit;
+      // Sync omits the values that a later transaction has overwritten.
+      const synced = serve(writer, writer.actorId, { start: version, end: version });
+      apply(edge, way === "sync" ? synced : changesets);
+      return stateOf(edge, app);
+    });
+    expect(states, `order ${order.join()}`).not.toContain("open");
+    expect(states.at(-1)).toBe(final);
+  }
+});
+
+test.each<[string, Step[]]>([
+  ["removing its rule", [protect, machine, hostname, settings({})]],
+  [
+    "publishing it without rules after a deletion",
+    [protect, machine, hostname, removeApp, settings({})],
+  ],
+  ["reusing its ID", [protect, machine, removeMachine, removeApp, machine, hostname]],
+  ["ending a pause", [settings({ pause: true }), machine, hostname, settings({})]],
+])("%s makes a protected app public and leaves no guard", (_name, steps) => {
+  const store = open("one");
+  for (const step of steps) step(store, "shop");
+  expect([stateOf(store, "shop"), guardsOf(store)]).toEqual(["open", []]);
+});
+
+test("republishing a protected app and its routes unchanged writes nothing", () => {
+  const store = open("one");
+  for (const step of [hostname, machine, protect]) step(store, "shop");
+  expect([hostname, machine, protect].map((step) => step(store, "shop"))).toEqual([
+    null,
+    null,
+    null,
+  ]);
+});
+
+test("a new machine of an app that ran before it became protected has no guard", () => {
+  const store = open("one");
+  for (const step of [hostname, machine, protect, machineIn("started", "-2")]) step(store, "shop");
+  expect(guardsOf(store)).toEqual([]);
+});
+
+test("a machine's write inspects only a fixed number of the app's other machines", () => {
+  const store = open("one");
+  protect(store, "shop");
+  for (let at = 0; at < MACHINES_SAMPLED; at++) machineIn("started", `-${at}`)(store, "shop");
+  write(store, "INSERT INTO machines (id, app_id, state) VALUES ('shop-sql', 'shop', 'started')");
+  machineIn("started", "-new")(store, "shop");
+  expect(guardsOf(store)).toContain("shop/machines/shop-new/ip_allow");
+});
+
+test("a deleted app stays closed when its only machine changes", () => {
+  const store = open("one");
+  for (const step of [machineIn("stopped"), protect, removeApp, machine, hostname])
+    step(store, "shop");
+  expect(stateOf(store, "shop")).toBe("closed");
+});
+
+test("a sweep removes the guards of a rule and of a route that SQL has removed, and no others", () => {
+  const store = open("one");
+  for (const app of ["a", "b"]) for (const step of [protect, machine, hostname]) step(store, app);
+  expect(sweep(store)).toBeNull();
+  write(store, "UPDATE apps SET settings = NULL WHERE id = 'a'");
+  write(store, "DELETE FROM machines WHERE id = 'b'");
+  expect(stateOf(store, "a")).toBe("closed");
+  sweep(store);
+  expect([stateOf(store, "a"), guardsOf(store)]).toEqual(["open", ["b/hostnames/b.test/ip_allow"]]);
+});
+
+test("a host that has not received an app's new rule leaves another host's guard alone", () => {
+  const [one, edge] = [open("one"), open("edge")];
+  settings({ via: true })(one, "shop");
+  copyAll(one, edge);
+  protect(one, "shop");
+  apply(edge, hostname(one, "shop")?.changesets ?? []);
+  expect([sweep(edge), guardsOf(edge)]).toEqual([null, ["shop/hostnames/shop.test/ip_allow"]]);
+});
+
+test("the guard of a deleted app expires only after its retention period and its last route", () => {
+  const store = open("one");
+  for (const app of ["a", "b"]) for (const step of [hostname, protect, removeApp]) step(store, app);
+  removeHostname(store, "a");
+  expect(sweep(store)).toBeNull();
+  write(store, "UPDATE apps SET updated_at = updated_at - ?", BigInt(DELETED_RETENTION_MS));
+  sweep(store);
+  expect(guardsOf(store)).toEqual(["b/deleted//ip_allow"]);
+});
+
+test("a sweep reports whether any guard exists, so that a host without guards can stop sweeping", () => {
+  const store = open("one");
+  const hasGuards = (): boolean => store.actOnObject({ kind: "sweepGuards" }, TS).existed;
+  hostname(store, "a");
+  expect(hasGuards()).toBe(false);
+  for (const step of [protect, removeApp]) step(store, "a");
+  expect(hasGuards()).toBe(true);
+});
+
+function open(nodeId: string): Store {
+  return folder.open(`store${++count}`, { nodeId, schemaFiles });
+}
+
+function sweep(store: Store): LocalCommit | null {
+  return store.actOnObject({ kind: "sweepGuards" }, TS).commit;
+}
+
+function guardsOf(store: Store): string[] {
+  const sql = `SELECT id FROM apps WHERE id GLOB '${GUARD_PREFIX}*' ORDER BY id`;
+  const ids = store.databaseForTests.prepare(sql).pluck().all() as string[];
+  return ids.map((id) => id.slice(GUARD_PREFIX.length));
+}
+
+/** Builds a routing table from an app's rows, and returns how it treats the app's requests. */
+function stateOf(store: Store, app: string): string {
+  const keys = {
+    apps: ["id"],
+    hostnames: ["hostname"],
+    machines: ["id"],
+    services: ["machine_id", "name"],
+  };
+  const rows = Object.entries(keys).flatMap(([name, key]) => {
+    const found = store.databaseForTests
+      .prepare(`SELECT * FROM ${name} WHERE instr(${key[0]}, ?)`)
+      .all(app);
+    return (found as NonNullable<RowChange["row"]>[]).map((row) =>
+      rowOf(
+        name,
+        key.map((column) => String(row[column])),
+        row,
+      ),
+    );
+  });
+  const table = new RoutingTable({ standpoint: { region: "ams" } });
+  table.apply(rowsEvent(rows));
+  if (table.pick(`${app}.test`, [], 0).candidate === null) return "unreachable";
+  const read = APP_SETTINGS.readColumn(table.reader.settingsOf(`${app}.test`)?.column ?? "");
+  if (read.brokenRules.length > 0) return "closed";
+  return "ip_allow" in read.settings ? "protected" : "open";
+}
+
+function permutations(items: readonly number[]): number[][] {
+  if (items.length <= 1) return [[...items]];
+  return items.flatMap((item, at) =>
+    permutations(items.toSpliced(at, 1)).map((rest) => [item, ...rest]),
+  );
+}

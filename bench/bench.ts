@@ -39,6 +39,7 @@ import { publish, PUBLISH_USAGE } from "./publish/publish.ts";
 import { bench as purge } from "./purge.ts";
 import { bench as restricted } from "./restricted-hosts.ts";
 import { bench as quic } from "./quic.ts";
+import { bench as soak } from "./soak/soak.ts";
 import { bench as stall } from "./stall.ts";
 import { bench as restart } from "./restart.ts";
 import { bench as table } from "./table/table.ts";
@@ -65,6 +66,7 @@ const BENCHES: Readonly<Record<string, Bench>> = {
   purge,
   restricted,
   quic,
+  soak,
   stall,
   restart,
   table,

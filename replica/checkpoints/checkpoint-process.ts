@@ -10,6 +10,7 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import type { CheckpointsConfig } from "../config.ts";
 import { storedClusterId } from "../database/backup.ts";
 import { enableCorrosionDialect } from "../database/sql-dialect.ts";
+import { asFolder } from "./checkpoint-target.ts";
 import {
   chooseCheckpoint,
   openTarget,
@@ -19,7 +20,7 @@ import {
   takeCheckpoint,
   type StoredCheckpoint,
 } from "./checkpoints.ts";
-import { isDue, superfluous } from "./schedule.ts";
+import { isDue, scheduledOf, superfluous } from "./schedule.ts";
 
 export type CheckpointJob = {
   readonly path: string;
@@ -71,15 +72,20 @@ async function perform(job: CheckpointJob): Promise<CheckpointJobResult> {
 async function keep(job: CheckpointJob): Promise<CheckpointJobResult> {
   const { path: source, config } = job;
   const clusterId = storedClusterId(source) ?? job.clusterId;
-  const { target } = await openTarget(job.target, config);
+  const folder = asFolder(job.target);
+  const { target } = await openTarget(folder, config);
   const list = async (): Promise<StoredCheckpoint[]> =>
-    (await target.list()).filter((kept) => kept.clusterId === clusterId);
+    scheduledOf(await target.list(), { clusterId, nowMs: Date.now(), ...config });
   try {
-    const [newest] = await list();
+    const [newest] = await list().catch((error: unknown) => {
+      // The first checkpoint creates the directory.
+      if (error instanceof PatinaError && error.code === "CHECKPOINT_NONE") return [];
+      throw error;
+    });
     if (newest !== undefined && !isDue(newest, { nowMs: Date.now(), ...config })) {
       return { kind: "kept", newest, isNew: false, removed: 0 };
     }
-    await takeCheckpoint({ source, target: job.target, clusterId, config });
+    await takeCheckpoint({ source, target: folder, clusterId, config });
     const all = await list();
     const surplus = superfluous(all, config.keep);
     for (const { name } of surplus) await target.remove(name);

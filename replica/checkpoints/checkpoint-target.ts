@@ -9,6 +9,7 @@ import * as fs from "node:fs";
 import { createReadStream, statSync } from "node:fs";
 import { copyFile, mkdir, open, readdir, rename, rm, stat } from "node:fs/promises";
 import { basename, dirname, join, resolve } from "node:path";
+import { fsyncPath } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import { copyPermissions } from "#base/file-permissions.ts";
 import type { Progress } from "#base/progress.ts";
@@ -24,6 +25,8 @@ export interface StoredCheckpoint {
   readonly taken: string;
   readonly clusterId: number;
   readonly bytes: number;
+  /** True if `patina backup` took the checkpoint. The schedule never deletes such a checkpoint. */
+  readonly isManual: boolean;
 }
 
 /**
@@ -60,6 +63,11 @@ export function isStoreUrl(text: string): boolean {
   return /^[a-z0-9]+:\/\//i.test(text);
 }
 
+/** Appends a slash, so that `openTarget` treats the location as a directory even if it does not exist. */
+export function asFolder(text: string): string {
+  return text.endsWith("/") ? text : `${text}/`;
+}
+
 /**
  * Opens a location given as `s3://bucket/prefix`, a directory, or a file in either. A path that is
  * not a directory and does not end in `/` is treated as a file. Throws `USAGE` for any other URL.
@@ -78,21 +86,25 @@ export async function openTarget(text: string, config: CheckpointsConfig): Promi
 
 /**
  * Builds a checkpoint's name from its time, cluster ID and actor ID, so that clusters can share a
- * storage location and replicas never pick the same name.
+ * storage location and replicas never pick the same name. The suffix of a manual checkpoint also hides
+ * it from the pruning of version 0.3.
  */
-export function checkpointName(manifest: Pick<Manifest, "taken" | "clusterId" | "actor">): string {
+export function checkpointName(
+  manifest: Pick<Manifest, "taken" | "clusterId" | "actor">,
+  isManual: boolean,
+): string {
   const time = manifest.taken.slice(0, 19).replaceAll(/[-:]/g, "");
   const actor = (manifest.actor ?? "00000000").slice(0, 8);
-  return `checkpoint-${time}Z-${manifest.clusterId}-${actor}${SUFFIX}`;
+  return `checkpoint-${time}Z-${manifest.clusterId}-${actor}${isManual ? "-manual" : ""}${SUFFIX}`;
 }
 
 /** Parses a checkpoint's name. Returns null if the name does not have the expected form. */
 export function parseName(name: string, bytes: number): StoredCheckpoint | null {
   const found = NAME.exec(name);
   if (found === null) return null;
-  const [, year, month, day, hour, minute, second, clusterId] = found;
+  const [, year, month, day, hour, minute, second, clusterId, manual] = found;
   const taken = `${year}-${month}-${day}T${hour}:${minute}:${second}Z`;
-  return { name, bytes, taken, clusterId: Number(clusterId) };
+  return { name, bytes, taken, clusterId: Number(clusterId), isManual: manual !== undefined };
 }
 
 /** Drops the null entries and sorts the checkpoints newest first. */
@@ -124,7 +136,7 @@ class FolderTarget implements CheckpointTarget {
     const part = `${path}.part-${process.pid}`;
     await this.#try(async () => {
       try {
-        await mkdir(this.text, { recursive: true });
+        await this.#create();
         await this.#sweep();
         progress?.step("storing", (await stat(file)).size, part);
         await copyFile(file, part);
@@ -136,10 +148,20 @@ class FolderTarget implements CheckpointTarget {
         const [newest] = NAME.test(name) ? await this.list() : [];
         if (newest !== undefined) copyPermissions(fs, part, join(this.text, newest.name));
         await rename(part, path);
+        // The caller may delete older checkpoints next.
+        fsyncPath(this.text);
       } finally {
         await rm(part, { force: true });
       }
     });
+  }
+
+  async #create(): Promise<void> {
+    if (statSync(this.text, { throwIfNoEntry: false })?.isFile() === true)
+      throw new Error(
+        `${this.text} is a file, but checkpoints need a directory; move the file away`,
+      );
+    await mkdir(this.text, { recursive: true });
   }
 
   /**
@@ -203,7 +225,8 @@ async function isFolder(path: string): Promise<boolean> {
 }
 
 const SUFFIX = ".db.zst";
-const NAME = /^checkpoint-(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z-(\d{1,5})-[0-9a-f]{8}\.db\.zst$/;
+const NAME =
+  /^checkpoint-(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z-(\d{1,5})-[0-9a-f]{8}(-manual)?\.db\.zst$/;
 const CHUNK_BYTES = 1024 * 1024;
 /** Age at which a partial file is treated as abandoned. No copy takes a day. */
 const PART_AGE_MS = 86_400_000;

@@ -51,9 +51,11 @@ export async function takeCheckpoint(options: {
   readonly target: string;
   readonly clusterId: number;
   readonly config: CheckpointsConfig;
+  /** Exempts the checkpoint from pruning. Default: false. */
+  readonly isManual?: boolean;
   readonly progress?: Progress;
 }): Promise<NamedCheckpoint & { readonly bytes: number }> {
-  const { source, clusterId, config, progress } = options;
+  const { source, clusterId, config, isManual = false, progress } = options;
   if (!existsSync(source)) throw noDatabase(source);
   const { target, name: asked } = await openTarget(options.target, config);
   const scratch = `${source}.checkpoint-${process.pid}`;
@@ -67,7 +69,7 @@ export async function takeCheckpoint(options: {
     const owner = copyWithoutIdentity({ source, target: copy, progress });
     const facts = { ...owner, clusterId: owner.clusterId ?? clusterId, taken };
     const manifest = await packCheckpoint({ database: copy, target: packed, facts, progress });
-    const name = asked ?? checkpointName(manifest);
+    const name = asked ?? checkpointName(manifest, isManual);
     const { size } = await stat(packed);
     await target.put(packed, name, progress);
     return { text: locationText(target, name), name, manifest, bytes: size };

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 import type { StoredCheckpoint } from "./checkpoint-target.ts";
-import { isDue, nextCheckMs, superfluous } from "./schedule.ts";
+import { isDue, nextCheckMs, scheduledOf, superfluous } from "./schedule.ts";
 
 const NOW = Date.parse("2026-01-02T00:00:00Z");
 
@@ -9,13 +9,26 @@ describe("isDue", () => {
     { ageS: 3_599, due: false },
     { ageS: 3_600, due: true },
     { ageS: -60, due: false },
-    { ageS: -3_601, due: true },
   ])(
     "with an hourly schedule, returns $due for a checkpoint that is $ageS s old",
     ({ ageS, due }) => {
       expect(isDue(kept(ageS), { nowMs: NOW, every_secs: 3_600 })).toBe(due);
     },
   );
+});
+
+test("scheduledOf omits manual checkpoints, other clusters and dates more than an interval ahead", () => {
+  const all = [
+    kept(-3_601),
+    kept(-60),
+    { ...kept(1), isManual: true },
+    { ...kept(2), clusterId: 7 },
+    kept(3),
+  ];
+  expect(scheduledOf(all, { clusterId: 0, nowMs: NOW, every_secs: 3_600 })).toEqual([
+    kept(-60),
+    kept(3),
+  ]);
 });
 
 test("superfluous returns all but the newest checkpoints", () => {
@@ -56,5 +69,5 @@ describe("nextCheckMs", () => {
 
 function kept(ageS: number): StoredCheckpoint {
   const taken = new Date(NOW - ageS * 1000).toISOString();
-  return { name: taken, taken, clusterId: 0, bytes: 1 };
+  return { name: taken, taken, clusterId: 0, bytes: 1, isManual: false };
 }

@@ -18,10 +18,22 @@ export function isDue(
   newest: StoredCheckpoint,
   { nowMs, every_secs }: { readonly nowMs: number; readonly every_secs: number },
 ): boolean {
-  const ageMs = nowMs - Date.parse(newest.taken);
-  // Ignore a checkpoint dated far in the future, so that one wrong clock cannot block all further
-  // checkpoints.
-  return ageMs >= every_secs * 1000 || ageMs < -every_secs * 1000;
+  return nowMs - Date.parse(newest.taken) >= every_secs * 1000;
+}
+
+/**
+ * Returns the checkpoints that a cluster's schedule manages. Those that are dated far in the future are
+ * omitted, because after the clock is set back they would displace every new checkpoint.
+ */
+export function scheduledOf(
+  all: readonly StoredCheckpoint[],
+  options: { readonly clusterId: number; readonly nowMs: number; readonly every_secs: number },
+): StoredCheckpoint[] {
+  const latestMs = options.nowMs + options.every_secs * 1000;
+  return all.filter(
+    ({ clusterId, isManual, taken }) =>
+      clusterId === options.clusterId && !isManual && Date.parse(taken) <= latestMs,
+  );
 }
 
 /** Returns the checkpoints beyond the newest `keep`. The input must be sorted newest first. */

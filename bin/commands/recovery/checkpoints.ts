@@ -1,5 +1,6 @@
 /** `patina checkpoints`: lists stored checkpoints and verifies their integrity. */
 import { errorText, PatinaError } from "#base/errors.ts";
+import { asFolder } from "../../../replica/checkpoints/checkpoint-target.ts";
 import {
   chooseCheckpoint,
   manifestOf,
@@ -81,11 +82,6 @@ export async function verify(
   } finally {
     target.close();
   }
-}
-
-/** Appends a slash, so that the target is treated as a directory even if it does not exist. */
-function asFolder(text: string): string {
-  return text.endsWith("/") ? text : `${text}/`;
 }
 
 function problemOf(error: unknown): { readonly problem: string } {

@@ -102,6 +102,20 @@ test("a replica restored with a new actor ID replicates correctly with the repli
   expect(rowsOf(third, TABLE)).toEqual(rowsOf(store, TABLE));
 });
 
+test("an offline restore keeps the old database with its latest rows", async () => {
+  const { store, path } = filled("offline", 3);
+  const backup = join(folder.path, "offline.backup");
+  backupDatabase({ source: path, target: backup });
+  write(store, "INSERT INTO t VALUES ('later', 1, 'b')");
+  const rows = rowsOf(store, TABLE);
+  store.close();
+  const fileId = databaseFileId(path);
+  await restoreDatabase({ source: file(backup), target: path, identity: { kind: "new" } });
+  expect(storedActor(path)).not.toBe(store.actorId);
+  expect(restorePrevious(path, fileId)).toBe(true);
+  expect(rowsOf(folder.open("offline"), TABLE)).toEqual(rows);
+});
+
 test("a replica restored with its own actor ID gets a new database ID and continues its versions after recovery", async () => {
   const { store, path } = filled("self", 3);
   const before = { actorId: store.actorId, databaseId: store.databaseId };

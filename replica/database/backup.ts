@@ -8,14 +8,14 @@
  * (`corrosion-format.ts`).
  *
  * A restore assigns the copy an actor ID and a new database ID, which makes every change stream
- * reader start over. It fails while a store has the database open, and it replaces the file
- * atomically.
+ * reader start over. It fails while a store has the database open, and it retains the replaced
+ * database as `<path>.before`.
  */
 import { createHash, randomUUID } from "node:crypto";
 import * as fs from "node:fs";
-import { closeSync, existsSync, fsyncSync, openSync, realpathSync } from "node:fs";
-import { renameSync, rmSync, statSync } from "node:fs";
+import { existsSync, realpathSync, rmSync, statSync } from "node:fs";
 import Database from "better-sqlite3";
+import { fsyncPath } from "#base/atomic-file.ts";
 import { assert, errorText, PatinaError } from "#base/errors.ts";
 import { copyPermissions } from "#base/file-permissions.ts";
 import type { Progress } from "#base/progress.ts";
@@ -40,7 +40,14 @@ import type { ActorId } from "../types.ts";
 import { hasTable, readCorrosionClusterId, isCorrosionDatabase } from "./corrosion-format.ts";
 import { initActor, lockStore, type DatabaseOptions } from "../store/database.ts";
 import { fromCorrosion } from "./from-corrosion.ts";
-import { clearParts, partsOf } from "./staged-database.ts";
+import {
+  clearParts,
+  clearStage,
+  moveDatabase,
+  partsOf,
+  stagedPath,
+  swapInStaged,
+} from "./staged-database.ts";
 import { toCorrosion } from "./to-corrosion.ts";
 
 /** Selects the actor ID of the restored replica. */
@@ -117,7 +124,7 @@ export function backupDatabase(files: {
     copyWithoutIdentity({ source, target: part, progress });
     progress?.step("converting to Corrosion's format", null);
     edit(part, (database) => toCorrosion(database, serviceTables));
-    renameSync(part, target);
+    moveDatabase(part, target);
     return statSync(target).size;
   } catch (error) {
     if (error instanceof PatinaError) throw error;
@@ -183,11 +190,15 @@ export async function restoreDatabase(options: {
       keepOrigins(database, origins);
       // A database converted in place has all of this replica's latest writes, so it need not
       // recover lost versions from peers.
-      if (isTakenOver) markUpToDate(database, target);
+      if (isTakenOver) markUpToDate(database, part);
     });
-    for (const suffix of ["-wal", "-shm"]) rmSync(`${target}${suffix}`, { force: true });
     copyPermissions(fs, part, insteadOf);
-    renameSync(part, target);
+    if (existsSync(target)) {
+      // If the swap is interrupted, the next startup finds the staged file and finishes it.
+      clearStage(target);
+      moveDatabase(part, stagedPath(target));
+      swapInStaged(target);
+    } else moveDatabase(part, target);
     return actorId;
   } catch (error) {
     if (error instanceof PatinaError) throw error;
@@ -387,9 +398,7 @@ function edit(path: string, change: (database: Database.Database) => void): void
   } finally {
     database.close();
   }
-  const file = openSync(path, "r+");
-  fsyncSync(file);
-  closeSync(file);
+  fsyncPath(path);
 }
 
 /**

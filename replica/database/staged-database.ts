@@ -23,6 +23,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { basename, dirname, join } from "node:path";
+import { fsyncPath } from "#base/atomic-file.ts";
 import { copyPermissions } from "#base/file-permissions.ts";
 import { storeError, toFileError } from "../store/errors.ts";
 import type { ActorId } from "../types.ts";
@@ -117,19 +118,7 @@ export function activateStaged(path: string, upgradeId: string | undefined): boo
       const message = `${staged} was not closed cleanly; delete it and stage it again`;
       throw storeError("STORE_CORRUPT", message);
     }
-    for (const suffix of [".run", ""])
-      copyPermissions(fs, `${staged}${suffix}`, `${path}${suffix}`);
-    // Move the main file last, because its absence signals that this step is complete.
-    for (const suffix of existsSync(path) ? [...SIDECAR_SUFFIXES, ""] : []) {
-      const [file, renamed] = [`${path}${suffix}`, `${replacedPath(path)}${suffix}`];
-      if (existsSync(file)) renameSync(file, renamed);
-      else rmSync(renamed, { force: true });
-    }
-    // Move the `.run` file too, since it records that the staged database was closed cleanly.
-    if (existsSync(`${staged}.run`)) renameSync(`${staged}.run`, `${path}.run`);
-    rmSync(`${staged}-shm`, { force: true });
-    renameSync(staged, path);
-    rmSync(upgradeIdPath(path), { force: true });
+    swapInStaged(path);
     return true;
   } catch (thrown) {
     throw toFileError(thrown, path, "STORE_FULL");
@@ -137,6 +126,42 @@ export function activateStaged(path: string, upgradeId: string | undefined): boo
     for (const lock of locks) lock.close();
     rmSync(`${staged}.lock`, { force: true });
   }
+}
+
+/** Makes the staged database the active one, and retains the old one. The caller must hold the lock. */
+export function swapInStaged(path: string): void {
+  const staged = stagedPath(path);
+  for (const suffix of [".run", ""]) {
+    if (existsSync(`${staged}${suffix}`))
+      copyPermissions(fs, `${staged}${suffix}`, `${path}${suffix}`);
+  }
+  // Move the main file last, because its absence signals that this step is complete.
+  for (const suffix of existsSync(path) ? [...SIDECAR_SUFFIXES, ""] : []) {
+    const [file, renamed] = [`${path}${suffix}`, `${replacedPath(path)}${suffix}`];
+    if (existsSync(file)) renameSync(file, renamed);
+    else rmSync(renamed, { force: true });
+  }
+  moveDatabase(staged, path);
+  rmSync(upgradeIdPath(path), { force: true });
+}
+
+/**
+ * Moves the closed database `source` to `target` atomically, and flushes the move to the disk. Any database
+ * at `target` is overwritten. Its run marker stays, unless `source` has one.
+ */
+export function moveDatabase(source: string, target: string): void {
+  const moveSidecar = (suffix: string): void => {
+    if (existsSync(`${source}${suffix}`)) renameSync(`${source}${suffix}`, `${target}${suffix}`);
+  };
+  copyPermissions(fs, source, target);
+  fsyncPath(source);
+  // SQLite would apply the old WAL to the new file.
+  for (const file of [`${target}-wal`, `${target}-shm`, `${source}-shm`])
+    rmSync(file, { force: true });
+  moveSidecar(".run");
+  renameSync(source, target);
+  moveSidecar("-wal");
+  fsyncPath(dirname(target));
 }
 
 /**
@@ -158,14 +183,11 @@ export function restorePrevious(path: string, fileId: bigint | null): boolean {
   const lock = lockStore(path);
   try {
     const isSure = belongsToOtherActor(path, storedActor(renamed));
-    for (const suffix of SIDECAR_SUFFIXES) rmSync(`${path}${suffix}`, { force: true });
-    renameSync(renamed, path);
+    rmSync(`${path}.run`, { force: true });
     // The other process may have published versions under the same actor ID. Deleting the `.run`
     // file, which records a clean close, makes the next startup recover those versions from peers.
     if (!isSure) rmSync(`${renamed}.run`, { force: true });
-    for (const suffix of SIDECAR_SUFFIXES) {
-      if (existsSync(`${renamed}${suffix}`)) renameSync(`${renamed}${suffix}`, `${path}${suffix}`);
-    }
+    moveDatabase(renamed, path);
     return true;
   } catch (thrown) {
     throw toFileError(thrown, path, "STORE_FULL");

@@ -137,7 +137,7 @@ test.runIf(IS_FULL)("restore replaces a running replica's database with a checkp
   const from = worker.log.length;
   const restore = ["restore", file, "--self-actor-id", "--config", configFile];
   const refused = await callPatina(restore);
-  expect(refused.stderr).toContain("rows that exist only in this database will be lost");
+  expect(refused.stderr).toContain("the old database will be kept");
   expect(refused.code).toBe(EXIT.config);
   // A damaged checkpoint must leave the replica unchanged.
   const damaged = `${file}-damaged`;

@@ -16,8 +16,13 @@ import {
   type RestoreIdentity,
 } from "../../../replica/database/backup.ts";
 import { enableCorrosionDialect } from "../../../replica/database/sql-dialect.ts";
-import { dropSubscriptions, stagedPath } from "../../../replica/database/staged-database.ts";
+import {
+  dropSubscriptions,
+  replacedPath,
+  stagedPath,
+} from "../../../replica/database/staged-database.ts";
 import { adminError } from "../../../replica/admin/errors.ts";
+import { asFolder } from "../../../replica/checkpoints/checkpoint-target.ts";
 import {
   chooseCheckpoint,
   isStoreUrl,
@@ -61,6 +66,8 @@ export async function backup(
   const source = databaseTarget(options);
   const { place, config } = checkpointsTarget(text, options);
   if (options.plain === true || isDatabaseName(place)) {
+    if (text === undefined && !isDatabaseName(place))
+      throw new PatinaError("USAGE", "--plain needs the name of a new file");
     if (isStoreUrl(place))
       throw new PatinaError("USAGE", "--plain cannot write to S3; specify a file");
     const target = resolve(place);
@@ -76,8 +83,9 @@ export async function backup(
     return;
   }
   const clusterId = clusterIdTarget(options) ?? 0;
+  const target = text ?? asFolder(place);
   const taken = await withProgress((progress) =>
-    takeCheckpoint({ source, target: place, clusterId, config, progress }),
+    takeCheckpoint({ source, target, clusterId, config, isManual: true, progress }),
   );
   const { database } = taken.manifest;
   print(
@@ -217,8 +225,8 @@ async function confirmRestore(
 ): Promise<void> {
   if (!existsSync(target)) return;
   const plan =
-    `this replaces the database ${target} with ${what}; rows that exist only in this` +
-    " database will be lost, stored subscriptions will be removed, and subscribers will" +
+    `this replaces the database ${target} with ${what}; the old database will be kept` +
+    ` as ${replacedPath(target)}, stored subscriptions will be removed, and subscribers will` +
     " have to resubscribe";
   await confirm(plan, options);
 }

@@ -7,13 +7,11 @@
  */
 import { randomUUID } from "node:crypto";
 import * as fs from "node:fs";
-import { dirname } from "node:path";
 import Database from "better-sqlite3";
-import { fsyncPath } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
-import { copyPermissions } from "#base/file-permissions.ts";
 import { joinPaths } from "../../database/join-files.ts";
 import { enableCorrosionDialect } from "../../database/sql-dialect.ts";
+import { moveDatabase } from "../../database/staged-database.ts";
 import { isRenewalRequested } from "../crsqlite/renew-identity.ts";
 import { lockStore, readActorId } from "../database.ts";
 import { readHistory, writeHistory } from "../history/history-state.ts";
@@ -90,11 +88,9 @@ function replaceDatabase(options: StoreOptions, hooks: ApplyHooks): void {
     edit(path, (database) => writeHistory(database, "snapshot_installs", INSTALLS_MAX));
     throw error;
   }
-  copyPermissions(fs, paths.merged, path);
-  fsyncPath(paths.merged);
-  for (const suffix of ["-wal", "-shm"]) fs.rmSync(`${path}${suffix}`, { force: true });
-  fs.renameSync(paths.merged, path);
-  fsyncPath(dirname(path));
+  // The snapshot now has the marker that the host's `.run` file expects.
+  fs.rmSync(`${paths.merged}.run`, { force: true });
+  moveDatabase(paths.merged, path);
 }
 
 function mergeOwnWrites(options: StoreOptions, hooks: ApplyHooks): void {

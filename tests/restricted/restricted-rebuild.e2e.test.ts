@@ -47,13 +47,13 @@ test("during a rebuild, an edge routes to a restricted host's machine until it i
   });
   await traffic.flows();
   expect(existsSync(`${edge.databaseFile}.rebuilding`)).toBe(true);
-  await grant(edge);
+  await patina(edge, "rebuild", "republish", `${edge.databaseFile}.saved-0.json`);
   await edge.logged("rebuild-done");
   await traffic.flows();
   expect(await traffic.stop()).toEqual([]);
 });
 
-/** Retries, because a rebuilt host may not accept writes yet. */
+/** Retries, because a new host may not accept writes yet. */
 async function grant(on: TestHost): Promise<void> {
   const document = { apps: ["one"], networks: ["127.0.0.1"] };
   await until(

@@ -29,6 +29,30 @@ export function addCheckpointCommands(patina: Command): void {
     .action(async (source: string | undefined, _options, command: Command) =>
       (await import("../recovery/backup.ts")).restore(source, command.optsWithGlobals()),
     );
+  addRebuildCommands(patina);
+  addCollectCommands(patina);
+  const checkpoints = patina
+    .command("checkpoints")
+    .description("list and verify checkpoints (compressed backups)");
+  checkpoints
+    .command("list")
+    .description("list checkpoints (backups), newest first")
+    .argument("[target]", "a directory or s3://bucket/prefix (default: checkpoints.target)")
+    .option("--json", "print the manifests as JSON")
+    .action(async (target: string | undefined, _options, command: Command) =>
+      (await import("../recovery/checkpoints.ts")).list(target, command.optsWithGlobals()),
+    );
+  checkpoints
+    .command("verify")
+    .description("read a checkpoint (backup) and verify its checksums")
+    .argument("[source]", SOURCE)
+    .option("--all", "verify every checkpoint in the location")
+    .action(async (source: string | undefined, _options, command: Command) =>
+      (await import("../recovery/checkpoints.ts")).verify(source, command.optsWithGlobals()),
+    );
+}
+
+function addRebuildCommands(patina: Command): void {
   const rebuild = patina
     .command("rebuild")
     .description("restart this host with an empty database and a new cluster ID");
@@ -59,25 +83,14 @@ export function addCheckpointCommands(patina: Command): void {
     .action(async (_options, command: Command) =>
       (await import("../recovery/rebuild.ts")).finish(command.optsWithGlobals()),
     );
-  addCollectCommands(patina);
-  const checkpoints = patina
-    .command("checkpoints")
-    .description("list and verify checkpoints (compressed backups)");
-  checkpoints
-    .command("list")
-    .description("list checkpoints (backups), newest first")
-    .argument("[target]", "a directory or s3://bucket/prefix (default: checkpoints.target)")
-    .option("--json", "print the manifests as JSON")
-    .action(async (target: string | undefined, _options, command: Command) =>
-      (await import("../recovery/checkpoints.ts")).list(target, command.optsWithGlobals()),
-    );
-  checkpoints
-    .command("verify")
-    .description("read a checkpoint (backup) and verify its checksums")
-    .argument("[source]", SOURCE)
-    .option("--all", "verify every checkpoint in the location")
-    .action(async (source: string | undefined, _options, command: Command) =>
-      (await import("../recovery/checkpoints.ts")).verify(source, command.optsWithGlobals()),
+  rebuild
+    .command("republish")
+    .description(
+      "publish the grants, certificates and check definitions that patina rebuild has saved",
+    )
+    .argument("<file>", "the file that patina rebuild has written")
+    .action(async (file: string, _options, command: Command) =>
+      (await import("../recovery/rebuild.ts")).republish(file, command.optsWithGlobals()),
     );
 }
 

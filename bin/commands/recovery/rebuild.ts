@@ -29,6 +29,8 @@ import {
 } from "../client/targets.ts";
 import { publish } from "../apps/publish.ts";
 import { runningOn } from "../run/upgrade.ts";
+import { republishObjects } from "./republish-objects.ts";
+import { readSavedObjects, saveObjects } from "./saved-objects.ts";
 
 type RebuildOptions = GlobalOptions & {
   /** Path of a JSON file that lists all of this host's machines. */
@@ -62,6 +64,14 @@ export async function rebuild(generation: number, options: RebuildOptions): Prom
   await recordPublishedRows(options);
   // An edge removes the marker itself when it switches to the new routing table.
   if (runningOn(path, options) === "agent") rmSync(rebuildMarkerOf(path), { force: true });
+}
+
+/** Publishes the objects that a rebuild has saved in `file`, unless the cluster already has them. */
+export async function republish(file: string, options: RebuildOptions): Promise<void> {
+  const saved = readSavedObjects(file);
+  const api = apiTarget(options);
+  await waitForApi(api);
+  await republishObjects(saved, api);
 }
 
 /** Marks this host's rebuild as complete. An edge stops waiting and routes by the rows it has. */
@@ -103,6 +113,7 @@ async function startOver(
     " again";
   await confirm(plan, options);
   const marker = rebuildMarkerOf(path);
+  const saved = saveObjects(path, present);
   await switchOver(path, options, {
     stage: () => {
       stageEmpty(path, generation);
@@ -111,6 +122,11 @@ async function startOver(
     },
     rollBack: () => rmSync(marker, { force: true }),
   });
+  if (saved === null) return;
+  print(
+    "saved the grants, certificates and check definitions; to publish them again, review the file" +
+      ` and run: patina rebuild republish ${saved}${options.global === true ? " --global" : ""}`,
+  );
 }
 
 /**

@@ -89,7 +89,7 @@ async function runChurn(
     await Promise.all([churn.step().catch(report), sleep(periodMs)]);
 }
 
-/** Prints a reading every minute, and returns the readings of the second half. Throws if the edge restarts. */
+/** Prints a reading every minute, and returns those of the second half. Throws if the edge restarts. */
 async function watch(
   { edge, minutes, results }: { edge: Host; minutes: number; results: ReadonlyMap<string, number> },
   context: BenchContext,

@@ -10,6 +10,7 @@ import { PatinaError, assert, errorText } from "#base/errors.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { allocateLoops, loopRegion, readLoop } from "./core/shared-layout.ts";
 import { STALL_BUDGETS } from "./core/stall-detector.ts";
+import { parseStartupScale } from "./core/startup-scale.ts";
 import { type AttachedLoop, attachLoop as attach, detachLoop } from "./attach-loop.ts";
 import { buildStallReport, errorFrames, loopStatus } from "./driver/stall-report.ts";
 import type { FromWatchdogThread, ToWatchdogThread } from "./driver/thread-messages.ts";
@@ -28,6 +29,10 @@ export interface Watchdog {
    * is deferred. Rejects with `WATCHDOG_LISTEN`, in which case the loops are still monitored.
    */
   readonly started: Promise<number | null>;
+  /** Factor for this process's startup limits, which the supervisor raises after each timeout. */
+  readonly startupScale: number;
+  /** Notifies the supervisor that a startup limit has expired, so that the next process gets more time. */
+  reportStartupTimeout(): void;
   /** Returns the argument for `attachLoop` on the thread that runs loop `name`. */
   loopPlan(name: string): LoopBeatPlan;
   /** Sets the state that `/readyz` reports, and notifies the supervisor when readiness changes. */
@@ -92,6 +97,14 @@ class RunningWatchdog implements Watchdog {
     // Prevent an unhandled rejection, because the caller may await `started` late or never.
     this.started.catch((error: unknown) => errorText(error));
     process.on("uncaughtExceptionMonitor", this.#onUncaught);
+  }
+
+  get startupScale(): number {
+    return this.#data.startupScale;
+  }
+
+  reportStartupTimeout(): void {
+    if (this.#data.beatFd !== null) writeText(this.#data.beatFd, "t\n");
   }
 
   loopPlan(name: string): LoopBeatPlan {
@@ -221,6 +234,7 @@ function threadData(options: WatchdogOptions): WatchdogThreadData {
     isServing: options.isServing ?? true,
     beatFd: options.beatFd,
     jitterMs: options.jitterMs ?? JITTER_MS,
+    startupScale: parseStartupScale(process.env["PATINA_STARTUP_SCALE"]),
     breadcrumbDecoderUrl: options.breadcrumbDecoderUrl,
     configHash: options.configHash,
     stallFilesMax: options.stallFilesMax ?? STALL_FILES_MAX,

@@ -12,6 +12,7 @@
  * | `a {}`   | An alert, as JSON                                                     |
  * | `p`      | The routing table is loaded, and the edge is waiting to take over     |
  * | `h`      | The handover is complete: the replica and the database are closed     |
+ * | `t`      | A startup limit has expired, so the next process needs longer limits  |
  * | `w {}`   | The current work of a loop that is late, or null once it has resumed  |
  * | `g {}`   | The progress of a process that has not been ready yet                 |
  *
@@ -32,6 +33,7 @@ export type PipeMessage =
         | "loaded"
         | "handedOver"
         | "endForeseen"
+        | "startupTimedOut"
         | "unknown";
     }
   | { readonly kind: "stall"; readonly id: string }
@@ -144,6 +146,7 @@ const KIND_BY_LETTER: ReadonlyMap<
   ["p", "loaded"],
   ["h", "handedOver"],
   ["e", "endForeseen"],
+  ["t", "startupTimedOut"],
 ]);
 const LINE_MAX = 16_384;
 const STALL = /^s ([0-9A-Za-z][0-9A-Za-z-]{0,127})$/;

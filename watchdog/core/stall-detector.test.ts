@@ -282,6 +282,33 @@ test("replacing a stalled event loop's thread clears the stall and restarts the 
   expect(world.kinds().slice(4)).toEqual(["suspect", "accuse", "bounce"]);
 });
 
+test.each([
+  ["boot", false, 4],
+  ["load", false, 4],
+  ["steady", true, 4],
+  ["steady", false, 1],
+] as const)(
+  "with a startup scale of 4, the budget of phase %s (starting: %s) is multiplied by %d",
+  (phase, isStarting, factor) => {
+    const world = new World({ phase });
+    world.startup = { startupScale: 4, isStarting };
+    expect(world.pollUntilStalled()).toBe(STALL_BUDGETS[phase] * factor);
+  },
+);
+
+test("each replacement of a thread that stalls while loading gets twice the time, up to a bound", () => {
+  const world = new World({ phase: "boot", action: "report" });
+  const factors = Array.from({ length: 6 }, () => {
+    const elapsedMs = world.pollUntilStalled();
+    world.captured();
+    world.beat();
+    world.poll(50);
+    return elapsedMs / STALL_BUDGETS.boot;
+  });
+  expect(factors).toEqual([1, 2, 4, 8, 16, 16]);
+  expect(world.detector.budgetMs(0, "steady")).toBe(STALL_BUDGETS.steady);
+});
+
 test("each event loop is tracked independently", () => {
   const detector = new StallDetector({
     loops: [
@@ -455,6 +482,7 @@ class World {
   starvedMs = 0;
   longestWaitMs = 0;
   isHelperBusy = false;
+  startup = { startupScale: 1, isStarting: false };
   readonly state: ThreadTimes["state"];
 
   constructor(options: WorldOptions = {}) {
@@ -480,7 +508,7 @@ class World {
     const { isWatched, beats, phase, signs, ranMs, starvedMs, state, longestWaitMs } = this;
     const loops = [{ isWatched, beats, phase, signs, thread: { ranMs, starvedMs, state } }];
     const poll = { wallMs: this.wallMs, loops, longestWaitMs, isHelperBusy: this.isHelperBusy };
-    this.detector.handle({ kind: "poll", ...poll }, this.nowMs);
+    this.detector.handle({ kind: "poll", ...poll, ...this.startup }, this.nowMs);
     this.outputs.push(...this.detector.drain());
   }
 

@@ -26,6 +26,9 @@
  * has swept the heap. That takes seconds on an overloaded host, so CPU time does not count towards a
  * livelock while a helper thread has work.
  *
+ * A startup's budgets are multiplied by the poll's `startupScale`. When a loop stalls while it loads and
+ * only its thread is replaced, that loop's factor doubles (`startup-scale.ts`).
+ *
  * `silence-clock.ts` decides which time counts. Waiting for a CPU does not. This state machine does
  * no I/O.
  */
@@ -33,6 +36,7 @@ import type { Machine } from "#base/machine.ts";
 import type { LoopPhase, StallAction, StallBudgets } from "../types.ts";
 import { idleMsPerSign } from "./liveness.ts";
 import { SilenceClock, type ThreadTimes } from "./silence-clock.ts";
+import { StartupScale } from "./startup-scale.ts";
 
 /** One poll's reading of one loop. */
 export interface LoopReading {
@@ -59,6 +63,10 @@ type StallInput =
       readonly longestWaitMs?: number;
       /** Whether one of V8's helper threads is running or waiting for a CPU. Default false. */
       readonly isHelperBusy?: boolean;
+      /** Factor for the budgets of the phases `boot` and `load`. Default 1. */
+      readonly startupScale?: number;
+      /** True until the process is first ready. The factor then applies to all phases. Default false. */
+      readonly isStarting?: boolean;
     }
   /** The stall report has been written, or could not be captured. */
   | {
@@ -168,6 +176,9 @@ export class StallDetector implements Machine<StallInput, StallOutput> {
   readonly #captureLimitMs: number;
   readonly #nextJitterMs: () => number;
   readonly #outbox: StallOutput[] = [];
+  /** Indexed by loop. */
+  readonly #loopScales: readonly StartupScale[];
+  #startup = { scale: 1, isStarting: false };
   /** Time of the last poll by both clocks; null before the first. */
   #last: { readonly nowMs: number; readonly wallMs: number } | null = null;
 
@@ -177,6 +188,7 @@ export class StallDetector implements Machine<StallInput, StallOutput> {
       config.loops.map((rules, loop) => this.#newTracker({ rules, loop, isLivelock }, UNWATCHED));
     this.#silences = casesOf(false);
     this.#livelocks = casesOf(true);
+    this.#loopScales = config.loops.map(() => new StartupScale());
     this.#lateLimitMs = config.lateLimitMs ?? 250;
     this.#captureLimitMs = config.captureLimitMs ?? 400;
     this.#nextJitterMs = config.nextJitterMs;
@@ -202,6 +214,16 @@ export class StallDetector implements Machine<StallInput, StallOutput> {
    */
   silentMs(loop: number): number {
     return this.#silences[loop]?.clock.countedMs ?? 0;
+  }
+
+  /** Returns the time for which the loop may block in this phase. */
+  budgetMs(loop: number, phase: LoopPhase): number {
+    return (this.#silences[loop]?.rules.budgets[phase] ?? Infinity) * this.#scaleOf(loop, phase);
+  }
+
+  /** Returns true if the budget of this phase is a startup limit, which grows after a timeout. */
+  isStartupLimit(phase: LoopPhase): boolean {
+    return this.#startup.isStarting || isLoading(phase);
   }
 
   /** Wall time since loop `loop` was last seen to beat or to make progress, waits for a CPU included. */
@@ -250,6 +272,7 @@ export class StallDetector implements Machine<StallInput, StallOutput> {
     const time = { nowMs, wallMs: poll.wallMs };
     const last = this.#last ?? time;
     this.#last = time;
+    this.#startup = { scale: poll.startupScale ?? 1, isStarting: poll.isStarting ?? false };
     const monotonicMs = time.nowMs - last.nowMs;
     const wallMs = time.wallMs - last.wallMs;
     const latest = this.#pollPeriodMs + this.#lateLimitMs;
@@ -316,7 +339,7 @@ export class StallDetector implements Machine<StallInput, StallOutput> {
       thread,
       longestWaitMs: interval.longestWaitMs,
       budgetMs: this.#budgetMs(one),
-      isLoading: one.phase === "boot" || one.phase === "load",
+      isLoading: isLoading(one.phase),
     });
   }
 
@@ -353,6 +376,9 @@ export class StallDetector implements Machine<StallInput, StallOutput> {
   #act(one: LoopTracker): void {
     one.stage = "acted";
     this.#outbox.push({ kind: one.rules.action, stall: this.#facts(one) });
+    if (one.rules.action !== "report" || !isLoading(one.phase)) return;
+    const usedFactor = this.#scaleOf(one.loop, one.phase);
+    this.#loopScales[one.loop]?.recordTimeout(usedFactor, this.#last?.nowMs ?? 0);
   }
 
   #isOverBudget(one: LoopTracker, extraMs: number): boolean {
@@ -364,7 +390,13 @@ export class StallDetector implements Machine<StallInput, StallOutput> {
   }
 
   #budgetMs(one: LoopTracker): number {
-    return one.rules.budgets[one.phase];
+    return this.budgetMs(one.loop, one.phase);
+  }
+
+  #scaleOf(loop: number, phase: LoopPhase): number {
+    const { scale, isStarting } = this.#startup;
+    if (!isLoading(phase)) return isStarting ? scale : 1;
+    return Math.max(scale, this.#loopScales[loop]?.factorAt(this.#last?.nowMs ?? 0) ?? 1);
   }
 
   #facts(one: LoopTracker): StallFacts {
@@ -380,6 +412,10 @@ export class StallDetector implements Machine<StallInput, StallOutput> {
 function isAlive(one: LoopTracker, reading: LoopReading): boolean {
   if (!reading.isWatched || !one.isWatched) return true;
   return reading.beats !== one.beats || reading.phase !== one.phase;
+}
+
+function isLoading(phase: LoopPhase): boolean {
+  return phase === "boot" || phase === "load";
 }
 
 const UNWATCHED: LoopReading = {

@@ -92,6 +92,15 @@ test.each([
   },
 );
 
+test("an upgrade's limit scale multiplies the timeout of every step", () => {
+  const world = new World();
+  const steps = [{ kind: "loaded" }, { kind: "handedOver" }] as const;
+  for (const input of [{ kind: "begin", isEdgeReady: true, limitScale: 4 } as const, ...steps]) {
+    world.run(input);
+    expect(world.upgrade.deadlineMs()).toBe(world.nowMs + 4 * STEP_MS);
+  }
+});
+
 test("the upgrade fails with edgeLost if the old process exits while the new one is being killed", () => {
   const world = new World();
   world.run(begin(), { kind: "loaded" });

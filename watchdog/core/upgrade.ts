@@ -25,7 +25,8 @@ import type { Machine } from "#base/machine.ts";
  * its successor.
  */
 export type UpgradeInput =
-  | { readonly kind: "begin"; readonly isEdgeReady: boolean }
+  /** `limitScale` multiplies the timeout of this upgrade's steps. The default is 1. */
+  | { readonly kind: "begin"; readonly isEdgeReady: boolean; readonly limitScale?: number }
   /** The new process has loaded its routing table and is waiting. */
   | { readonly kind: "loaded" }
   /** The new process has loaded more of its data, which restarts the timeout of its step. */
@@ -105,6 +106,7 @@ export class Upgrade implements Machine<UpgradeInput, UpgradeOutput> {
   #failed: Pick<UpgradeFailure, "step" | "cause"> = { step: "starting", cause: "tooLate" };
   #isStopping = false;
   #dueMs = Infinity;
+  #limitScale = 1;
 
   constructor(config: UpgradeConfig) {
     this.#config = config;
@@ -113,7 +115,7 @@ export class Upgrade implements Machine<UpgradeInput, UpgradeOutput> {
   handle(input: UpgradeInput, nowMs: number): void {
     switch (input.kind) {
       case "begin":
-        return this.#begin(input.isEdgeReady, nowMs);
+        return this.#begin(input, nowMs);
       case "loaded":
         if (this.#state !== "starting" || this.#isStopping) return;
         this.#isHandoverRequested = true;
@@ -148,10 +150,11 @@ export class Upgrade implements Machine<UpgradeInput, UpgradeOutput> {
     return this.#dueMs;
   }
 
-  #begin(isEdgeReady: boolean, nowMs: number): void {
-    const reason = this.#refusal(isEdgeReady);
+  #begin(input: Extract<UpgradeInput, { kind: "begin" }>, nowMs: number): void {
+    const reason = this.#refusal(input.isEdgeReady);
     if (reason !== null) return void this.#outbox.push({ kind: "refused", reason });
     this.#isHandoverRequested = false;
+    this.#limitScale = input.limitScale ?? 1;
     this.#outbox.push({ kind: "spawn" });
     this.#enter("starting", nowMs);
   }
@@ -253,7 +256,7 @@ export class Upgrade implements Machine<UpgradeInput, UpgradeOutput> {
 
   #enter(state: UpgradeStep, nowMs: number): void {
     this.#state = state;
-    this.#dueMs = nowMs + this.#config.stepLimitMs;
+    this.#dueMs = nowMs + this.#config.stepLimitMs * this.#limitScale;
   }
 
   #reset(): void {

@@ -30,6 +30,7 @@ export interface WatchdogThreadData {
   readonly isServing: boolean;
   readonly beatFd: number | null;
   readonly jitterMs: number;
+  readonly startupScale: number;
   readonly breadcrumbDecoderUrl: string | null;
   readonly configHash: string;
   readonly stallFilesMax: number;

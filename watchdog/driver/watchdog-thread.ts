@@ -146,8 +146,7 @@ class WatchdogThread implements HealthSource {
   live(): ProbeResult {
     const loops = this.#loopStatuses();
     const stuck = loops.filter(({ isWatched, phase }, at) => {
-      const budgetMs = this.#data.loops[at]?.budgets[phase] ?? Infinity;
-      return isWatched && this.#stuckMs(at) > budgetMs;
+      return isWatched && this.#stuckMs(at) > this.#detector.budgetMs(at, phase);
     });
     const isOk = stuck.length === 0;
     return { isOk, body: { live: isOk, stuck: stuck.map((loop) => loop.name), loops } };
@@ -213,6 +212,8 @@ class WatchdogThread implements HealthSource {
       loops,
       longestWaitMs: this.#longestWaitMs(loops),
       isHelperBusy: this.#isHelperBusy(loops),
+      startupScale: this.#data.startupScale,
+      isStarting: this.#startup !== null,
     };
     this.#detector.handle({ kind: "poll", ...poll }, performance.now());
     this.#sendLateWork();
@@ -274,7 +275,7 @@ class WatchdogThread implements HealthSource {
     const region = this.#regions[loop];
     if (region === undefined || this.#actions[loop] !== "bounce") return Infinity;
     const { isWatched, phase } = readLoop(region);
-    return isWatched ? (this.#data.loops[loop]?.budgets[phase] ?? Infinity) : Infinity;
+    return isWatched ? this.#detector.budgetMs(loop, phase) : Infinity;
   }
 
   #pollFasterNearRestart(): void {
@@ -309,8 +310,7 @@ class WatchdogThread implements HealthSource {
     const region = this.#regions[loop];
     if (region === undefined) return null;
     const cells = readLoop(region);
-    const budgetMs = this.#data.loops[loop]?.budgets[cells.phase] ?? Infinity;
-    return this.#liveness[loop]?.read(cells, budgetMs) ?? null;
+    return this.#liveness[loop]?.read(cells, this.#detector.budgetMs(loop, cells.phase)) ?? null;
   }
 
   /** Returns the time without a liveness signal or without progress, whichever is longer. */
@@ -388,6 +388,7 @@ class WatchdogThread implements HealthSource {
       decoder: this.#decoder,
     });
     this.#metrics.loops[stall.loop]?.stalls.add();
+    if (this.#detector.isStartupLimit(stall.phase)) this.#sendToSupervisor("t");
     this.#writeReport(report);
     if (action === "report") this.#post({ kind: "stall", loop: loop.name, id: report.id });
     const input = { kind: "captured", loop: stall.loop, isLivelock, beats } as const;

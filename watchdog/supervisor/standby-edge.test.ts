@@ -122,6 +122,7 @@ class World {
         send: (order) => void this.events.push(`${pid}: ${order}`),
       },
       startedMs: 0,
+      startupScale: 1,
       from,
       ended,
       beats: 0,

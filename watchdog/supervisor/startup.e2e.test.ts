@@ -30,3 +30,35 @@ test("an upgrade outlasts its timeout while the new process is loading", async (
   writeFileSync(join(edge.stateFolder, "loaded"), "");
   expect(await report).toMatchObject({ outcome: "done" });
 });
+
+test.each([
+  ["the supervisor", { bootSilenceLimitMs: 1_500 }, { slowAt: "loadingCode" }],
+  ["the watchdog", {}, { slowAt: "booting", bootMs: 1_000 }],
+] as const)(
+  "after %s has killed a slow start, the next one gets longer limits",
+  async (_by, config, fixture) => {
+    const edge = openSupervised(config, fixture);
+    expect(await edge.line("startup-limits-raised")).toMatchObject({ factor: 2 });
+    expect(await edge.line("edge-bounced")).toMatchObject({ wasReady: false });
+    await edge.line("edge-ready");
+  },
+);
+
+test("the watchdog multiplies its startup limit by the supervisor's factor", async () => {
+  const edge = openSupervised({}, { load: "batches", bootMs: 400 }, { stuck: "" });
+  expect(await edge.line("edge-bounced", 1)).toMatchObject({ budgetMs: 400 });
+  expect(await edge.line("startup-limits-raised", 2)).toMatchObject({ factor: 4 });
+  expect(await edge.line("edge-bounced", 2)).toMatchObject({ budgetMs: 800 });
+});
+
+test("after an upgrade has timed out, the next one gets longer limits", async () => {
+  const edge = openSupervised({ upgradeStepLimitMs: 1_500 });
+  await edge.line("edge-ready");
+  const upgrade = async () => (await edge.upgrade({}, { slowAt: "loadingCode" })).outcome;
+  expect(await upgrade()).toBe("rolledBack");
+  expect(await edge.line("startup-limits-raised")).toMatchObject({ factor: 2 });
+  // A loaded computer may need a further doubling.
+  let outcome = await upgrade();
+  for (let retry = 0; retry < 3 && outcome !== "done"; retry++) outcome = await upgrade();
+  expect(outcome).toBe("done");
+});

@@ -16,6 +16,7 @@ import type { PipeMessage } from "../core/pipe-messages.ts";
 import { type RestartInput, type RestartOutput, RestartPolicy } from "../core/restart-policy.ts";
 import { type StallFacts, StallDetector } from "../core/stall-detector.ts";
 import type { StartupReport } from "../core/startup-progress.ts";
+import { StartupScale } from "../core/startup-scale.ts";
 import { processTimes } from "../driver/proc-facts.ts";
 import { readStall, writeStall } from "../stall-files.ts";
 import type { StallReport } from "../types.ts";
@@ -132,6 +133,7 @@ class Supervisor {
   readonly #silence: StallDetector;
   readonly #silenceLimitMs: number;
   readonly #pollPeriodMs: number;
+  readonly #startupScale = new StartupScale();
   /** The count of the edge's keep-alives at the previous poll. */
   #lastBeats = 0;
   #run: EdgeRun | null = null;
@@ -175,6 +177,8 @@ class Supervisor {
       setEdge: (run) => (this.#run = run).http3?.activate(),
       canStart: (from) => from.config.hasHttp3 !== true || !parts.http3.isFull,
       start: (from) => this.#start(from, "takeOver"),
+      startupScale: () => this.#startupScale.factorAt(performance.now()),
+      timedOut: (run) => this.#lengthenStartupLimits(run.startupScale),
       begun: () => parts.notifier.notifyReloading(),
       over: () => parts.notifier.notify("READY=1"),
     });
@@ -260,8 +264,9 @@ class Supervisor {
     const isUpgrade = awaits === "takeOver";
     const http3 =
       from.config.hasHttp3 === true ? this.#parts.http3.lease({ isUpgrade }) : undefined;
+    const startupScale = this.#startupScale.factorAt(performance.now());
     const edge: EdgeProcess = startEdge(
-      { from, sockets, http3: http3?.grant, awaits },
+      { from, sockets, http3: http3?.grant, awaits, startupScale },
       {
         line: (line) => this.#onLine(run, line),
         notStarted: (error) => this.#log.error("edge-not-started", errorText(error)),
@@ -276,6 +281,7 @@ class Supervisor {
       process: edge,
       startedMs: performance.now(),
       from,
+      startupScale,
       http3,
       ended,
       beats: 0,
@@ -330,6 +336,8 @@ class Supervisor {
         return;
       case "startup":
         return this.#onStartup(run, line.report);
+      case "startupTimedOut":
+        return this.#lengthenStartupLimits(run.startupScale);
       case "loaded":
       case "handedOver":
         return this.#upgrades.onMessage(run, line.kind);
@@ -341,6 +349,14 @@ class Supervisor {
       case "unknown":
         return;
     }
+  }
+
+  #lengthenStartupLimits(usedFactor: number): void {
+    const nowMs = performance.now();
+    if (!this.#startupScale.recordTimeout(usedFactor, nowMs)) return;
+    const factor = this.#startupScale.factorAt(nowMs);
+    const msg = `a start timed out, possibly on a slow CPU; later starts get ${factor} times the usual limits`;
+    this.#log.warn?.("startup-limits-raised", msg, { factor });
   }
 
   /** Publishes the progress of the active edge or of an upgrade's new process, but not of a standby. */
@@ -410,7 +426,8 @@ class Supervisor {
       signs: null,
       thread: isSilent ? processTimes(run.process.pid) : null,
     } as const;
-    const input = { kind: "poll", wallMs: Date.now(), loops: [reading] } as const;
+    const startup = { startupScale: run?.startupScale ?? 1, isStarting: run?.isReady === false };
+    const input = { kind: "poll", wallMs: Date.now(), loops: [reading], ...startup } as const;
     this.#silence.handle(input, performance.now());
     const isLate = this.#silence.unresponsiveMs(0) * 2 >= this.#silenceLimitMs;
     if (isLate && run !== null) this.#coverFor(run, true);
@@ -447,6 +464,7 @@ class Supervisor {
   }
 
   #killUnresponsive(run: EdgeRun, stall: StallFacts): void {
+    if (!run.isReady) this.#lengthenStartupLimits(run.startupScale);
     run.stallId = this.#writeReport(unresponsiveReport(run.process.pid, stall));
     run.process.signal("SIGKILL");
   }

@@ -44,6 +44,11 @@ export function nextConfigFile(configPath: string): string {
   return join(dirname(configPath), "effective-config.next.json");
 }
 
+/** Returns the path that the staged config has while the supervisor is running its upgrade. */
+export function candidateConfigFile(configPath: string): string {
+  return join(dirname(configPath), "effective-config.candidate.json");
+}
+
 /** Returns the path of the report on the last upgrade. */
 function upgradeReportFile(stateFolder: string): string {
   return join(stateFolder, "upgrade.json");
@@ -59,7 +64,7 @@ export function claimNextConfig(
   { isKept }: { readonly isKept: boolean },
 ): Result<EdgeConfig, ClaimFailure> {
   const waiting = nextConfigFile(inForce.path);
-  const path = isKept ? join(dirname(inForce.path), "effective-config.candidate.json") : waiting;
+  const path = isKept ? candidateConfigFile(inForce.path) : waiting;
   try {
     if (isKept) renameSync(waiting, path);
     else readFileSync(waiting);

@@ -37,6 +37,10 @@ interface UpgradesParts {
   readonly canStart: (from: EdgeConfig) => boolean;
   /** Starts a process that loads its routing table and then waits. */
   readonly start: (from: EdgeConfig) => EdgeRun;
+  /** Returns the current factor for startup limits. */
+  readonly startupScale: () => number;
+  /** Called when an upgrade is rolled back because a step has timed out. */
+  readonly timedOut: (candidate: EdgeRun) => void;
   /** `begun` is called when an upgrade starts, and `over` when it finishes with any outcome. */
   readonly begun: () => void;
   readonly over: () => void;
@@ -83,7 +87,8 @@ export class Upgrades {
     if (!next.ok) this.#reject(next.error.reason, next.error.id);
     else if (this.#retired.isFull || (isKept && !this.#parts.canStart(next.value))) {
       this.#perform({ kind: "refused", reason: "draining" });
-    } else this.#upgrade.run({ kind: "begin", isEdgeReady });
+    } else
+      this.#upgrade.run({ kind: "begin", isEdgeReady, limitScale: this.#parts.startupScale() });
   }
 
   /** Handles an upgrade-related message from an edge process. */
@@ -184,6 +189,7 @@ export class Upgrades {
 
   #reportRollback(failure: UpgradeFailure): void {
     const candidate = this.#candidate;
+    if (candidate !== null && failure.cause !== "exited") this.#parts.timedOut(candidate);
     const msg = failureText(failure);
     const stallId = candidate?.stallId ?? null;
     const fields = {

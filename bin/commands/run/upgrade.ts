@@ -13,9 +13,11 @@ import {
   type EffectiveConfig,
 } from "../../../proxy/process/effective-config.ts";
 import type { Mode } from "../../../proxy/config/host-role.ts";
+import { STARTUP_SCALE_MAX } from "../../../watchdog/core/startup-scale.ts";
 import { readStartup } from "../../../watchdog/supervisor/startup-file.ts";
 import { runningSupervisor } from "../../../watchdog/supervisor/state-folder.ts";
 import {
+  candidateConfigFile,
   readUpgradeReport,
   type UpgradeReport,
 } from "../../../watchdog/supervisor/upgrade-files.ts";
@@ -179,7 +181,12 @@ function signalUpgrade(pid: number): void {
 
 async function waitForReport(id: string, stateFolder: string, pid: number): Promise<UpgradeReport> {
   let progressMs: number | undefined;
-  for (let waitedMs = 0; waitedMs < REPORT_LIMIT_MS; waitedMs += POLL_INTERVAL_MS) {
+  let limitMs = REPORT_LIMIT_MS;
+  for (let waitedMs = 0; waitedMs < limitMs; waitedMs += POLL_INTERVAL_MS) {
+    // The supervisor has begun the upgrade, and may have lengthened its limits on a slow host.
+    if (existsSync(candidateConfigFile(effectiveConfigFile(stateFolder)))) {
+      limitMs = REPORT_LIMIT_MS * STARTUP_SCALE_MAX;
+    }
     const before = progressMs;
     progressMs = readStartup(stateFolder)?.elapsedMs;
     if (progressMs !== before) waitedMs = 0;
@@ -194,7 +201,7 @@ async function waitForReport(id: string, stateFolder: string, pid: number): Prom
     await setTimeout(POLL_INTERVAL_MS);
   }
   const text =
-    `the supervisor did not report the result of the upgrade within ${REPORT_LIMIT_MS / 1000}` +
+    `the supervisor did not report the result of the upgrade within ${limitMs / 1000}` +
     " s; check its log";
   throw new PatinaError("SUPERVISOR_UNREACHABLE", text);
 }

@@ -14,12 +14,15 @@ test("a data-plane thread that is not replaced in time, or that crashes twice, f
   const unrecoverable = Promise.withResolvers<Error>();
   const failure = Promise.withResolvers<Error>();
   const crashes: string[] = [];
+  let timeouts = 0;
   const log = createLogger({ level: "error", write: () => undefined, nowMs: Date.now });
   const threads = new DataPlaneThreads({
     watchdog: {
       recordCrash: (loop, _error, action) => void crashes.push(`${loop} ${action}`),
       setAction: () => undefined,
       markExited: () => undefined,
+      startupScale: 2,
+      reportStartupTimeout: () => void (timeouts += 1),
     },
     log,
     early: new EarlyThreads(log),
@@ -35,8 +38,9 @@ test("a data-plane thread that is not replaced in time, or that crashes twice, f
   const data = {} as DataPlaneThreadPlan["data"];
   threads.start({ name: "data-plane-1", data, fds: NO_SOCKETS, spare: NO_SOCKETS });
   expect((await unrecoverable.promise).message).toBe(
-    "the replacement for data-plane-1 did not accept connections within 1 ms",
+    "the replacement for data-plane-1 did not accept connections within 2 ms",
   );
+  expect(timeouts).toBe(1);
   expect((await failure.promise).message).toMatch(
     /data-plane-1 thread exited .*cannot be restarted/,
   );

@@ -35,7 +35,10 @@ export interface DataPlaneThreadPlan {
 }
 
 interface DataPlaneThreadsOptions {
-  readonly watchdog: Pick<Watchdog, "recordCrash" | "setAction" | "markExited">;
+  readonly watchdog: Pick<
+    Watchdog,
+    "recordCrash" | "setAction" | "markExited" | "startupScale" | "reportStartupTimeout"
+  >;
   readonly log: Logger;
   readonly early: EarlyThreads;
   /** Time limit from a failure until the new thread listens, excluding time waiting for a CPU. */
@@ -132,7 +135,8 @@ class DataPlaneThread {
     this.#options = options;
     this.#spare = plan.spare;
     const { name } = plan;
-    const { log, replaceLimitMs } = options;
+    const { log, watchdog } = options;
+    const replaceLimitMs = options.replaceLimitMs * watchdog.startupScale;
     this.#supervisor = new SupervisedThread(restartPolicy(plan, replaceLimitMs), {
       terminate: async ({ cause }) => void (await this.#exit(cause)),
       start: () => this.#startWithSpare(),
@@ -144,6 +148,7 @@ class DataPlaneThread {
       },
       onGiveUp: (failure) => void this.#failProcess(failure),
       onDeadline: () => {
+        watchdog.reportStartupTimeout();
         const text = `the replacement for ${name} did not accept connections within ${replaceLimitMs} ms`;
         options.onUnrecoverable(new PatinaError("INTERNAL", text));
       },

@@ -34,6 +34,8 @@ export interface EdgeRun {
   startedMs: number;
   /** The config that the process was started with. */
   readonly from: EdgeConfig;
+  /** Factor for the startup limits that the process was started with. */
+  readonly startupScale: number;
   /** The process's UDP sockets, if its config enables HTTP/3. */
   readonly http3?: Http3Lease | undefined;
   /** Resolves when the process exits. */
@@ -59,6 +61,8 @@ export interface EdgeRequest {
    * the process serves immediately.
    */
   readonly awaits: "begin" | "takeOver" | null;
+  /** Factor for the process's own startup limits. It is passed as `PATINA_STARTUP_SCALE`. */
+  readonly startupScale: number;
 }
 
 /**
@@ -95,6 +99,7 @@ export function startEdge(request: EdgeRequest, events: EdgeEvents): EdgeProcess
     ...process.env,
     ...config.env,
     PATINA_FDS: JSON.stringify(fds),
+    PATINA_STARTUP_SCALE: String(request.startupScale),
     ...(request.awaits === null ? {} : { PATINA_AWAITS: request.awaits }),
   };
   let child: ChildProcess;

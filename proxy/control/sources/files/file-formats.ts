@@ -1,7 +1,16 @@
 /** Parses TOML, YAML and JSON files, and maps the paths of their fields to lines and columns. */
 import { extname } from "node:path";
 import { parse as parseToml, TomlError } from "smol-toml";
-import { isMap, isNode, isScalar, isSeq, parseAllDocuments } from "yaml";
+import {
+  type Document,
+  isAlias,
+  isMap,
+  isNode,
+  isScalar,
+  isSeq,
+  parseAllDocuments,
+  visit,
+} from "yaml";
 import { errorText } from "#base/errors.ts";
 import {
   findRepeatedKey,
@@ -117,6 +126,14 @@ function parseYaml(text: string): Result<readonly ParsedValue[], SyntaxProblem> 
   const positionAt = locateOffsets(text);
   const values: ParsedValue[] = [];
   for (const document of parseAllDocuments(text, { merge: true, prettyErrors: false })) {
+    const alias = findUnresolvedAlias(document);
+    if (alias !== null) {
+      const written = JSON.stringify(`*${alias.name}`);
+      const message =
+        `not valid YAML: ${written} is read as an alias, and no anchor has that name; put a value that` +
+        ` starts with * in quotes, as in ${written}`;
+      return failure({ position: positionAt(alias.offset), message });
+    }
     // A warning means that the parser has ignored something, such as an unknown tag.
     const [error] = [...document.errors, ...document.warnings];
     if (error !== undefined) {
@@ -129,6 +146,20 @@ function parseYaml(text: string): Result<readonly ParsedValue[], SyntaxProblem> 
     values.push({ value, locate: (path) => positionAt(yamlOffset(document.contents, path)) });
   }
   return success(values);
+}
+
+/** Finds an unquoted wildcard such as `*.example.com`, for which the parser reports no position. */
+function findUnresolvedAlias(document: Document): { name: string; offset: number } | null {
+  const anchors = new Set<string>();
+  let found: { name: string; offset: number } | null = null;
+  visit(document, {
+    Node(_key, node) {
+      if (node.anchor) anchors.add(node.anchor);
+      if (isAlias(node) && !anchors.has(node.source))
+        found ??= { name: node.source, offset: node.range?.[0] ?? 0 };
+    },
+  });
+  return found;
 }
 
 /** Returns the offset of a key, or of its closest ancestor if it is missing or behind an alias. */

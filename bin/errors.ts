@@ -53,6 +53,12 @@ export const COMMAND_ERRORS = {
     effect: "the old process keeps running with its previous config",
     retryable: true,
   },
+  RESTART_NEEDED: {
+    meaning:
+      "`reload` did not apply a changed token or TLS key, because its listener's address changed too",
+    effect: "the other changes were applied; these keys keep their running values until a restart",
+    retryable: false,
+  },
   DEMO_FAILED: {
     meaning:
       "a demo host or machine failed to start, or a request to a demo host's API was rejected",

@@ -43,6 +43,7 @@ const MEANING_BY_CODE: Readonly<Record<string, ExitMeaning>> = {
   CHECKPOINT_STORE: "copyUnusable",
   CHECKPOINT_DENIED: "copyUnusable",
   DEMO_FAILED: "demoFailed",
+  RESTART_NEEDED: "upgradeFailed",
   UPGRADE_REFUSED: "upgradeFailed",
   UPGRADE_ROLLED_BACK: "upgradeFailed",
 };

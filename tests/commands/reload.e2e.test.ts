@@ -51,6 +51,16 @@ test("reload applies what it can, lists the rest, and rejects an invalid file", 
   expect(edge.log.filter(({ event }) => event === "upgrade-begins")).toHaveLength(1);
 });
 
+test("reload fails if a changed address keeps a new API token from being applied", async () => {
+  const config = edge.config([]);
+  const proxy = { ...(config["proxy"] as object), target_bytes_max: "1KiB" };
+  const api = { addr: "127.0.0.1:1", authz: { "bearer-token": "a-new-token" } };
+  writeFileSync(edge.configFile, stringify({ ...config, proxy, api }));
+  const { code, stderr } = await run("reload");
+  expect(code).toBe(10);
+  expect(stderr).toContain("api.authz.bearer-token still decide who has access");
+});
+
 function run(...args: string[]): Promise<CommandOutcome> {
   return callPatina(["--config", edge.configFile, ...args]);
 }

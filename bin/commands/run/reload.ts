@@ -3,6 +3,7 @@
  * replacing the edge process as `patina upgrade` does.
  */
 import { existsSync, realpathSync } from "node:fs";
+import { PatinaError } from "#base/errors.ts";
 import {
   adminPathOf,
   type EffectiveConfig,
@@ -18,7 +19,10 @@ import { printAdminReplies } from "../admin.ts";
 import { configFileOf, type GlobalOptions, overridesFromGlobals } from "../client/targets.ts";
 import { replaceProcess } from "./upgrade.ts";
 
-/** Prints the changes. An invalid config file is rejected before anything is changed. */
+/**
+ * Prints the changes. An invalid config file is rejected before anything is changed. Throws
+ * `RESTART_NEEDED` if a changed token or TLS key was not applied.
+ */
 export async function reload(options: GlobalOptions): Promise<void> {
   const active = activeConfig(options);
   if (active === null) return printAdminReplies("Reload", options);
@@ -31,7 +35,17 @@ export async function reload(options: GlobalOptions): Promise<void> {
   if (applied.length > 0) await replaceProcess(active, loaded);
   printChanges("applied:", applied);
   printChanges("not applied until Patina is restarted:", needsRestart);
+  const protections = needsRestart.map(({ key }) => key).filter((key) => PROTECTION.test(key));
+  if (protections.length === 0) return;
+  throw new PatinaError(
+    "RESTART_NEEDED",
+    `the previous values of ${protections.join(", ")} still decide who has access; restart Patina, or` +
+      " revert the changed address and reload again",
+  );
 }
+
+/** Matches the keys that a reload applies unless the address of their listener has changed too. */
+const PROTECTION = /^(?:api\.(?:authz|tls)|proxy\.tls\.(?!addr$))/;
 
 /**
  * Returns the config of the supervisor that was started from this config file. Returns null if

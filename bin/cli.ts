@@ -20,6 +20,7 @@ import { addGrantCommands } from "./commands/definitions/grant-commands.ts";
 import { addBlockListCommands } from "./commands/definitions/blocklist-commands.ts";
 import { addPasswordCommands } from "./commands/definitions/password-commands.ts";
 import { addTokenCommands } from "./commands/definitions/token-commands.ts";
+import { warnAboutIgnoredArguments } from "./commands/definitions/ignored-arguments.ts";
 import { organizeHelp } from "./commands/definitions/help.ts";
 import { remark } from "./terminal/output.ts";
 import { addObjectCommands } from "./commands/definitions/object-commands.ts";
@@ -77,7 +78,9 @@ if (import.meta.main) {
 /** Runs the command given by `argv` (in the format of `process.argv`) and returns its exit code. */
 export async function main(argv: readonly string[]): Promise<number> {
   try {
-    await program().parseAsync([...argv]);
+    // Commander's help command would ignore the names after the first one.
+    const isNestedHelp = argv[2] === "help" && argv.length > 4;
+    await program().parseAsync(isNestedHelp ? [...argv.toSpliced(2, 1), "--help"] : [...argv]);
     return 0;
   } catch (error) {
     if (error instanceof CommanderError) {
@@ -176,6 +179,7 @@ export function program(): Command {
   addToolingCommands(patina);
   organizeHelp(patina);
   expandPathFlags(patina);
+  warnAboutIgnoredArguments(patina);
   return patina;
 }
 

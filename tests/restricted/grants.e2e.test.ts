@@ -159,6 +159,16 @@ test("grants that an admin changes decide the routing of an edge with the owner 
   await untilStatus(503);
   await platform.succeed("first", "grants", "rm", "--pool=p");
   expect(await platform.succeed("first", "history")).toContain("grant of pool p");
+
+  await platform.succeed("first", "grants", "set", "--host=y,z", "--app=c");
+  const hosts = ["--host=x", "--host=typo", "--host=y"];
+  const revoked = await platform.run("first", "grants", "rm", ...hosts);
+  expect([revoked.code === 0, revoked.stderr]).toEqual([
+    false,
+    expect.stringContaining("host typo: "),
+  ]);
+  const left = await platform.succeed("first", "grants", "list");
+  expect(left.match(/^host +\w+/gm)).toEqual([expect.stringMatching(/ z$/)]);
 });
 
 test("a removed host's name can join again as a restricted host once its objects are deleted, and is then no longer blocked", async () => {

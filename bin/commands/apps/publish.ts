@@ -5,8 +5,10 @@ import { didYouMean } from "#base/text/did-you-mean.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import {
   fieldPathOf,
+  findRepeatedKey,
   formatLocation,
   locateKeys,
+  locateOffsets,
   type KeyLocator,
 } from "#base/text/key-positions.ts";
 import { isObject } from "#base/settings/setting-values.ts";
@@ -77,6 +79,13 @@ function readDocuments(file: string, isStrict: boolean): Published[] {
   const placeOf = (path: readonly PropertyKey[]): string =>
     formatLocation(file, (locator ??= locateKeys(text, "json"))(path));
   const lists = listsOf(parsed);
+  const repeated = findRepeatedKey(text);
+  if (repeated !== null) {
+    const place = formatLocation(file, locateOffsets(text)(repeated.offset));
+    remark(`${place}: the key ${repeated.key} is repeated, so only its last value is used`);
+  }
+  for (const kind of KINDS.filter((one) => lists?.[one] && !Array.isArray(lists[one])))
+    remark(`${placeOf([kind])}: ${kind}: not an array, ignored`);
   for (const key of Object.keys(lists ?? {}).filter((one) => !KINDS.some((kind) => kind === one))) {
     const problem = `${key}: unknown field${isStrict ? "" : ", ignored"}${didYouMean(key, KINDS)}`;
     if (isStrict) throw new PatinaError("USAGE", `${placeOf([key])}: ${problem}`);

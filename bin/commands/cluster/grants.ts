@@ -10,8 +10,8 @@ import { callJson, type ObjectOptions, type WriteResponse } from "../client/obje
 import { apiTarget } from "../client/targets.ts";
 
 interface GrantOptions extends ObjectOptions {
-  readonly host?: string;
-  readonly pool?: string;
+  readonly host?: readonly string[];
+  readonly pool?: readonly string[];
 }
 
 export async function list(options: ObjectOptions): Promise<void> {
@@ -24,15 +24,40 @@ export async function list(options: ObjectOptions): Promise<void> {
   print(alignColumns([["KIND", "NAME", "APPS", "NETWORKS"], ...rows]));
 }
 
-export async function set(
-  options: GrantOptions & { readonly app: string[]; readonly network?: string[] },
+type SetOptions = GrantOptions & { readonly app: string[]; readonly network?: string[] };
+
+export async function set(options: SetOptions): Promise<void> {
+  await changeEach(options, (key) => setOne(key, options));
+}
+
+/** Continues after a rejected change, so that a misspelled name does not keep other hosts' grants valid. */
+async function changeEach(
+  options: GrantOptions,
+  change: (key: GrantKey) => Promise<object>,
 ): Promise<void> {
-  const { kind, name } = keyOf(options);
+  const keys = keysOf(options);
+  const results: object[] = [];
+  const errors: string[] = [];
+  for (const key of keys) {
+    try {
+      const response = await change(key);
+      results.push(keys.length === 1 ? response : { ...key, ...response });
+    } catch (error) {
+      if (keys.length === 1 || !(error instanceof PatinaError) || error.code !== "API_REFUSED")
+        throw error;
+      errors.push(`${key.kind} ${key.name}: ${error.message}`);
+    }
+  }
+  if (options.json === true) printJson(keys.length === 1 ? results[0] : results);
+  if (errors.length > 0) throw new PatinaError("API_REFUSED", errors.join("\n"));
+}
+
+async function setOne({ kind, name }: GrantKey, options: SetOptions): Promise<object> {
   const [apps, networks] = [itemsOf(options.app), itemsOf(options.network ?? [])];
   const grants = await readGrants(options);
   const before = grants.find((one) => one.kind === kind && one.name === name);
   const revoked = before?.apps.filter((app) => !apps.includes(app)) ?? [];
-  await write(options, { apps, networks }, [
+  const response = await write({ kind, name }, options, { apps, networks }, [
     `The ${kind} ${name} may serve ${apps.join(", ")} at: ${networksText(networks)}`,
     ...(revoked.length > 0 ? [visibleText(`It may no longer serve ${revoked.join(", ")}.`)] : []),
   ]);
@@ -47,13 +72,14 @@ export async function set(
       overlaps(one.networks, networks) &&
       one.apps.join() !== apps.toSorted().join(),
   );
-  if (other === undefined) return;
+  if (other === undefined) return response;
   const effect = "so their hosts can send requests to each other's machines";
   remark(
     visibleText(
       `warning: the ${other.kind} ${other.name} has other apps in the same network, ${effect}`,
     ),
   );
+  return response;
 }
 
 /** A grant may precede its host, so an unknown name or a member's name is not an error. */
@@ -81,12 +107,17 @@ function overlaps(one: readonly string[], other: readonly string[]): boolean {
 }
 
 export async function remove(options: GrantOptions): Promise<void> {
-  const { kind, name } = keyOf(options);
+  await changeEach(options, (key) => removeOne(key, options));
+}
+
+function removeOne({ kind, name }: GrantKey, options: GrantOptions): Promise<object> {
   const rest =
     kind === "host"
       ? "If it is in a pool, the pool's grant still applies."
       : "Grants of single hosts still apply.";
-  await write(options, null, [`Revoked the grant of the ${kind} ${name}. ${rest}`]);
+  return write({ kind, name }, options, null, [
+    `Revoked the grant of the ${kind} ${name}. ${rest}`,
+  ]);
 }
 
 async function readGrants(options: ObjectOptions): Promise<(GrantKey & Grant)[]> {
@@ -94,24 +125,30 @@ async function readGrants(options: ObjectOptions): Promise<(GrantKey & Grant)[]>
   return (await callJson<{ grants: (GrantKey & Grant)[] }>(apiTarget(options), call)).grants;
 }
 
-async function write(options: GrantOptions, body: Grant | null, lines: string[]): Promise<void> {
-  const { kind, name } = keyOf(options);
+async function write(
+  { kind, name }: GrantKey,
+  options: GrantOptions,
+  body: Grant | null,
+  lines: string[],
+): Promise<object> {
   const path = `/v1/grants/${kind}s/${encodeURIComponent(name)}`;
   const response = await callJson<WriteResponse & { unenforced_by: string[] }>(
     apiTarget(options),
     body === null ? { method: "DELETE", path } : { method: "PUT", path, body },
   );
-  if (options.json === true) return printJson(response);
+  if (options.json === true) return response;
   print(lines);
-  if (response.unenforced_by.length === 0) return;
+  if (response.unenforced_by.length === 0) return response;
   const edges = visibleText(response.unenforced_by.join(", "));
   remark(`warning: these edges are too old to enforce grants, or did not respond: ${edges}`);
+  return response;
 }
 
-function keyOf({ host, pool }: GrantOptions): GrantKey {
-  if (host && pool === undefined) return { kind: "host", name: host };
-  if (pool && host === undefined) return { kind: "pool", name: pool };
-  throw new PatinaError("USAGE", "pass either --host NAME or --pool NAME");
+function keysOf({ host, pool }: GrantOptions): GrantKey[] {
+  const names = [...new Set(itemsOf(host ?? pool ?? []))];
+  if ((host === undefined) === (pool === undefined) || names.includes(""))
+    throw new PatinaError("USAGE", "pass either --host NAME or --pool NAME");
+  return names.map((name) => ({ kind: host === undefined ? "pool" : "host", name }));
 }
 
 /** Also accepts the comma-separated form that `list` prints. */

@@ -13,8 +13,8 @@ export function addGrantCommands(patina: Command): void {
     group
       .command(verb)
       .description(description)
-      .option("--host <name>", "the restricted host")
-      .option("--pool <name>", "the pool of restricted hosts");
+      .option("--host <name...>", "the restricted hosts")
+      .option("--pool <name...>", "the pools of restricted hosts");
   group
     .command("list", { isDefault: true })
     .description("list the grants")

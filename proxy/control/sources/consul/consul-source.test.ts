@@ -30,6 +30,14 @@ test("a tagged service gets the host's address and a valid ID, and its sidecar i
   ]);
 });
 
+test("a tag that is repeated with another value causes a warning", async () => {
+  const Tags = ["patina", "patina.hostnames=a.test", "patina.hostnames=b.test"];
+  const services = { a: { ...WEB, Tags } };
+  expect((await sourceOf([services, services]).poll())?.warnings).toEqual([
+    expect.stringContaining("patina.hostnames is in several tags"),
+  ]);
+});
+
 test("a service that is registered after its checks were read waits for the next poll", async () => {
   expect((await sourceOf([{}, { a: WEB }]).poll())?.changed.size).toBe(0);
 });

@@ -5,7 +5,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { z } from "zod";
 import { errorText } from "#base/errors.ts";
-import { failure, type Result } from "#base/machine.ts";
+import { failure, success, type Result } from "#base/machine.ts";
 import type { SourceUpdate } from "../source-update.ts";
 import {
   declareWorkload,
@@ -165,21 +165,29 @@ export class ConsulSource {
   #declare(service: Service, status: Workload["status"]): Result<Declared, readonly string[]> {
     const { host, tag } = this.#options;
     const tags = (service.Tags ?? []).filter((one) => one !== tag);
-    const labels = patinaLabels(
-      tags.map((one) => {
-        const [name = "", ...value] = one.split("=");
-        return [name.trim(), value.join("=")];
-      }),
-    );
+    const entries = tags.map((one) => {
+      const [name = "", ...value] = one.split("=");
+      return [name.trim(), value.join("=")] as const;
+    });
+    const labels = patinaLabels(entries);
+    const repeated = [...patinaLabels(entries.toReversed())]
+      .filter(([name, first]) => labels.get(name) !== first)
+      .map(([name]) => {
+        const fix =
+          name === "hostnames" ? "separate the names with commas in one tag" : "remove the others";
+        return `patina.${name} is in several tags, and only the last one is used; ${fix}`;
+      });
     const unknown = unknownLabels(labels);
     if (unknown.length > 0) return failure(unknown);
     if (!labels.get("app")) labels.set("app", service.Service);
     const address = { host: service.Address || host.address, port: service.Port };
     const machineId = machineIdOf(host.node, "consul", service.ID);
-    return declareWorkload(
+    const declared = declareWorkload(
       { source: "consul", machineId, labels, state: "started", status, address },
       host,
     );
+    if (!declared.ok) return declared;
+    return success({ ...declared.value, warnings: [...declared.value.warnings, ...repeated] });
   }
 }
 

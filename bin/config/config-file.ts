@@ -38,6 +38,7 @@ import { defaultNodeName, savedNodeName } from "./node-name.ts";
 import { environmentOverrides, type Override } from "./overrides.ts";
 import {
   describeIssues,
+  foreignSyntaxWarnings,
   ignoredKeyWarning,
   retentionWarnings,
   unitWarnings,
@@ -52,8 +53,8 @@ export interface LoadedConfig {
   /** SHA-256 of the effective config, in hexadecimal. */
   readonly hash: string;
   /**
-   * One line for each ignored Corrosion key, obsolete key, unexpanded path, doubtful unit or unprotected API
-   * address.
+   * One line for each ignored Corrosion key, obsolete key, unexpanded path, doubtful unit or syntax, or
+   * unprotected API address.
    */
   readonly warnings: readonly string[];
   /** True if `replica.node` is neither configured nor saved, so that it has a new default. */
@@ -142,7 +143,7 @@ export function loadConfig(options: {
     throw new PatinaError("CONFIG_INVALID", lines.join("\n"));
   }
   warnings.push(...remarks.warnings.map((warning) => formatRemark(warning, "")));
-  warnings.push(...unitWarnings(written));
+  warnings.push(...unitWarnings(written), ...foreignSyntaxWarnings(absolute, written));
   warnings.push(...retentionWarnings(absolute.replica.tombstone_retention_secs, written));
   for (const key of KEYS_WITHOUT_EFFECT) {
     if (valueAt(raw, key.split(".")) === undefined) continue;

@@ -2,7 +2,9 @@
 import { z } from "zod";
 import { closestName } from "#base/text/did-you-mean.ts";
 import { findAmbiguousUnits } from "#base/text/duration.ts";
+import { syntaxWarnings } from "#base/text/foreign-syntax.ts";
 import { formatLocation, locateKeys } from "#base/text/key-positions.ts";
+import { CONFIG_SYNTAX } from "../../proxy/config/config-syntax.ts";
 import { configFile } from "../../proxy/config/config.ts";
 import { APP_SETTINGS } from "../../proxy/filters/settings.ts";
 import { isDurationKey } from "./config-units.ts";
@@ -56,6 +58,13 @@ export function unitWarnings(at: WrittenConfig): string[] {
       ({ keys, warning }) => `${locate(keys, at)}: ${warning}`,
     ),
   ];
+}
+
+/** Returns a warning for each value of a validated config that is written in another proxy's syntax. */
+export function foreignSyntaxWarnings(config: unknown, at: WrittenConfig): string[] {
+  return syntaxWarnings(CONFIG_SYNTAX, config).map(
+    ({ keys, warning }) => `${locate(keys.map(String), at)}: ${warning}`,
+  );
 }
 
 /** Returns a warning if an ordinary reboot can outlast the retention of tombstones. */

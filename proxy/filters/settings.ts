@@ -10,6 +10,7 @@ import { PROXY_ERRORS } from "../exchange/errors.ts";
 import type { FilterDefinition } from "../exchange/filter.ts";
 import type { ProxyError } from "../http/proxy-error.ts";
 import { FILTERS } from "./chain.ts";
+import { SETTING_SYNTAX } from "./setting-syntax.ts";
 import type { RequestFacts } from "../../routing/rules/rule-request.ts";
 
 type Definition = (typeof FILTERS)[number];
@@ -34,6 +35,7 @@ export const APP_SETTINGS = new SettingsSchema(
     if (typeof onInvalid === "object") return onInvalid.deny;
     return onInvalid === "deny" ? Object.keys(settings) : [];
   }),
+  SETTING_SYNTAX,
 );
 
 /** Every error that a request can end with, by code. */

@@ -1,10 +1,16 @@
 /** `patina apps`: lists apps, and shows and changes their settings through a replica's API. */
 import { findAmbiguousUnits } from "#base/text/duration.ts";
+import { findRepeatedKey } from "#base/text/key-positions.ts";
 import { formatPem } from "#base/net/pem.ts";
 import { isPkcs7 } from "#base/net/pkcs7.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { isObject } from "#base/settings/setting-values.ts";
-import { readSettingPath, type SettingPath } from "#base/settings/settings-patch.ts";
+import {
+  describeUnknownKey,
+  isListField,
+  readSettingPath,
+  type SettingPath,
+} from "#base/settings/settings-patch.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { callApi, requireSuccess } from "../client/api-client.ts";
 import { callJson, listObjects, objectPath } from "../client/objects-client.ts";
@@ -14,6 +20,7 @@ import { apiTarget, type GlobalOptions } from "../client/targets.ts";
 import { formatListing } from "../../terminal/listing.ts";
 import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
 import { readFileSync } from "node:fs";
+import { isDeepStrictEqual } from "node:util";
 
 export interface AppsOptions extends GlobalOptions {
   readonly json?: boolean;
@@ -73,16 +80,34 @@ export async function set(
   options: AppsOptions,
 ): Promise<void> {
   const settings: Record<string, unknown> = {};
+  const given = new Map<string, unknown>();
   const left = [...words];
   for (let word = left.shift(); word !== undefined; word = left.shift()) {
     const [typed = "", ...rest] = word.split("=");
     const path = requirePath(typed);
     const text = rest.length > 0 ? rest.join("=") : left.shift();
     if (text === undefined) throw usage(`${typed} has no value; use ${typed}=VALUE`);
-    const [before, value] = [settings[path.name], readValue(path, text)];
-    settings[path.name] = isObject(before) && isObject(value) ? { ...before, ...value } : value;
+    // The API merges a field with the stored ones, so concurrent changes of other fields are not lost.
+    const isField = path.key !== null && APP_SETTINGS.readerOf(path.name).isMap !== true;
+    const name = isField ? `${path.name}.${path.key}` : path.name;
+    const [before, value] = [
+      settings[name],
+      isField ? readField(path, text) : readValue(path, text),
+    ];
+    settings[name] = isObject(before) && isObject(value) ? { ...before, ...value } : value;
+    for (const [key, one] of partsOf(name, value)) {
+      if (given.has(key) && !isDeepStrictEqual(given.get(key), one))
+        remark(`patina: warning: ${key} is set more than once, so only one of its values is used`);
+      given.set(key, one);
+    }
   }
   await patch(id, { set: settings }, options);
+}
+
+/** Returns the paths that a value sets, each with its part of the value. */
+function partsOf(name: string, value: unknown): [string, unknown][] {
+  if (!isObject(value)) return [[name, value]];
+  return Object.entries(value).map(([key, one]) => [`${name}.${key}`, one]);
 }
 
 export async function unset(
@@ -136,11 +161,20 @@ export async function patchApp(
 function requirePath(typed: string): SettingPath {
   const path = readSettingPath(APP_SETTINGS, typed);
   if (path !== null) return path;
-  throw usage(`unknown setting "${typed}"; allowed: ${APP_SETTINGS.names.join(", ")}`);
+  const fix =
+    describeUnknownKey(APP_SETTINGS, typed) ?? `allowed: ${APP_SETTINGS.names.join(", ")}`;
+  throw usage(`unknown setting "${typed}"; ${fix}`);
+}
+
+/** The API validates the value, because that can depend on the setting's other fields. */
+function readField(path: SettingPath, typed: string): unknown {
+  const text = typed.startsWith("@") ? readValueFile(typed.slice(1)).trim() : typed;
+  const value = textOrJson(`${path.name}.${path.key}`, text);
+  return value === text && isListField(APP_SETTINGS, path) ? text.split(/ ?, ?/) : value;
 }
 
 function readValue({ name, key: header }: SettingPath, typed: string): unknown {
-  const { read, allowed, isMap, locate } = APP_SETTINGS.readerOf(name);
+  const { read, isMap } = APP_SETTINGS.readerOf(name);
   // Header values could always begin with "@", so they are never read from a file.
   const isFile = typed.startsWith("@") && !name.endsWith("_headers");
   const text = isFile ? readValueFile(typed.slice(1)) : typed;
@@ -150,10 +184,10 @@ function readValue({ name, key: header }: SettingPath, typed: string): unknown {
   const ambiguous = findAmbiguousUnits({ [name]: written }, (key) => key.endsWith("_ms"));
   remark(ambiguous.map(({ keys, warning }) => `${keys.join(".")}: ${warning}`));
   if (value !== undefined) return value;
-  const part = locate?.(written);
-  if (part !== undefined) {
+  const { allowed, ...part } = APP_SETTINGS.problemWith(name, written);
+  if (part.path !== undefined) {
     const found = JSON.stringify(part.found ?? null).slice(0, 80);
-    throw usage(`${[name, ...part.path].join(".")}: found ${found}; allowed: ${part.allowed}`);
+    throw usage(`${[name, ...part.path].join(".")}: found ${found}; allowed: ${allowed}`);
   }
   const hint = isMap === true ? `; write ${name}.NAME=VALUE` : "";
   throw usage(
@@ -174,7 +208,13 @@ function readValueFile(path: string): string {
 function textOrJson(name: string, text: string): unknown {
   if (!/^\s*["[{]/.test(text)) return text;
   try {
-    return JSON.parse(text);
+    const value: unknown = JSON.parse(text);
+    const repeated = findRepeatedKey(text);
+    if (repeated !== null)
+      remark(
+        `patina: warning: ${name} repeats the key ${repeated.key}, so only its last value is used`,
+      );
+    return value;
   } catch (error) {
     throw usage(`${name}: ${errorText(error)}; put JSON in single quotes, or write a list as a,b`);
   }

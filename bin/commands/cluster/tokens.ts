@@ -45,11 +45,15 @@ export async function create(name: string, options: CreateOptions): Promise<void
   remark(ambiguousUnitWarning(options.expires ?? "") ?? []);
   const scope = app !== undefined ? "app" : admin === true ? "admin" : "read";
   const grant = { app, hostnames, networks, machine_prefix: machinePrefix };
-  const created = await callJson<Token & { token: string }>(apiTarget(options), {
-    method: "POST",
-    path: "/v1/tokens",
-    body: { name, scope, ...grant, ...quotas, expires_in: options.expires },
-  });
+  const created = await callJson<Token & { token: string; warnings?: string[] }>(
+    apiTarget(options),
+    {
+      method: "POST",
+      path: "/v1/tokens",
+      body: { name, scope, ...grant, ...quotas, expires_in: options.expires },
+    },
+  );
+  remark((created.warnings ?? []).map((line) => `warning: ${line}`));
   if (options.json === true) return printJson(created);
   print(created.token);
   remark("Store the token now, because it cannot be shown again.");

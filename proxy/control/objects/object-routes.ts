@@ -120,7 +120,7 @@ async function withSettings(
   const empty = emptyRulesIn(backend.settings, parseObject(written));
   return success({
     document: { ...checked.value, settings: withEmptyRules(checked.value.settings ?? null, empty) },
-    warnings: [...warnings, ...settingWarnings(backend.settings, written)],
+    warnings: [...warnings, ...settingWarnings(backend.settings, written, checked.value.settings)],
   });
 }
 
@@ -134,7 +134,11 @@ async function patchApp(request: ObjectRequest, id: string): Promise<void> {
   const { version, existed } = await request.backend.patchApp(id, read.value);
   if (!existed) return notFound(request, "apps", id);
   const warnings = [
-    ...settingWarnings(request.backend.settings, parsed.ok ? parsed.value.set : null),
+    ...settingWarnings(
+      request.backend.settings,
+      parsed.ok ? parsed.value.set : null,
+      read.value.set,
+    ),
     ...(await unusedRuleWarnings(request.backend, id)),
     ...kubernetesWarnings({ id }),
   ];

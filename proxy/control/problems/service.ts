@@ -1,4 +1,6 @@
 /** Collects the problems of this host's sources, of the other hosts' sources, and of app settings. */
+import { syntaxWarnings } from "#base/text/foreign-syntax.ts";
+import { CONFIG_SYNTAX } from "../../config/config-syntax.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import type { GlobalClaims } from "../../table-builder/edge-query.ts";
 import { GRANTS_SERVICE } from "../grants/service.ts";
@@ -43,6 +45,11 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
       settings,
       log,
     });
+    const ofConfig = syntaxWarnings(CONFIG_SYNTAX, config).map(({ keys, warning }) => {
+      const message = `The config of ${node} may not work as intended: ${keys.join(".")}: ${warning}`;
+      return { kind: "setting", severity: "warning", subject: node, message } as const;
+    });
+    if (ofConfig.length > 0) board.set("config", ofConfig);
     const grants = find(GRANTS_SERVICE)?.grants;
     const problem = { kind: "setting", severity: "critical", subject: "grants" } as const;
     if (grants)

@@ -158,7 +158,9 @@ test.each<[object | null, Record<string, unknown>, boolean]>([
     if (settings !== null) await host.api.json("PUT", "/v1/apps/sso", { settings });
     expect(mayCheck("a:shop", "sso", { ...defaults, ...settings })).toBe(!isDenied);
     const message = expect.stringContaining("add a:shop to the setting auth_from of sso");
-    expect(await scan(host, { defaults })).toMatchObject(isDenied ? [{ message }] : []);
+    // The glob `a*` causes a warning about the auth app too.
+    const ofShop = (await scan(host, { defaults })).filter(({ app }) => app !== "sso");
+    expect(ofShop).toMatchObject(isDenied ? [{ message }] : []);
   },
 );
 

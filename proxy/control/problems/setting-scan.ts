@@ -8,6 +8,7 @@ import type { SqlValue, Statement } from "../../../replica/types.ts";
 import { unusedRuleWarnings, type RuleBackend } from "../objects/documents/rule-warnings.ts";
 import type { Problem } from "./problem.ts";
 import { type EdgeFacts, joinLongRow, jsonIn, settingChecks } from "./setting-checks.ts";
+import { findStoredSyntax } from "./syntax-scan.ts";
 import { within } from "./within.ts";
 
 interface SettingScanOptions {
@@ -61,6 +62,12 @@ export class SettingScan {
       } catch (error) {
         found.push(this.#failure(error));
       }
+    }
+    try {
+      for (const { app, message } of await findStoredSyntax(query, scope, params))
+        found.push(warningOf(app, message));
+    } catch (error) {
+      found.push(this.#failure(error));
     }
     return found;
   }

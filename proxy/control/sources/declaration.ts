@@ -20,7 +20,13 @@ export function declare(
   if (!checked.ok) return failure(checked.error);
   const digest = hash("sha256", JSON.stringify(checked.value), "base64url").slice(0, DIGEST_LENGTH);
   const ofSettings =
-    kind === "apps" ? settingWarnings(settings, (unchecked as AppDocument).settings) : [];
+    kind === "apps"
+      ? settingWarnings(
+          settings,
+          (unchecked as AppDocument).settings,
+          (checked.value as AppDocument).settings,
+        )
+      : [];
   const declaration = { kind, document: checked.value, digest };
   return success({ declaration, warnings: [...warnings, ...ofSettings] });
 }

@@ -8,8 +8,11 @@ const listed = TOKENS.element.options.map(({ shape: { sha256: _sha256, ...fields
   z.object(fields),
 );
 const secret = z.string().describe("The secret, which cannot be read again.");
+const warnings = z.array(z.string()).optional().describe("Likely mistakes in the request.");
 const Token = z.union(listed);
-const NewToken = z.union(listed.map(({ shape }) => z.object({ ...shape, token: secret })));
+const NewToken = z.union(
+  listed.map(({ shape }) => z.object({ ...shape, token: secret, warnings })),
+);
 
 export const SCHEMAS = { TokenRequest: REQUEST, Token, NewToken };
 

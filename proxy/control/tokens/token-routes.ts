@@ -14,6 +14,7 @@ import {
   sendJson,
   type ApiRequest,
 } from "../../../replica/api/server/api-request.ts";
+import { hostname, syntaxWarnings } from "#base/text/foreign-syntax.ts";
 import type { ServiceRoute } from "../service.ts";
 
 export interface TokenState {
@@ -63,5 +64,8 @@ async function create({ message, response, bodies }: ApiRequest, tokens: ApiToke
   }
   const token = await tokens.create(read.value);
   response.setHeader("cache-control", "no-store");
-  sendJson(response, 200, { ...read.value, token });
+  const warnings = syntaxWarnings({ hostnames: hostname }, read.value).map(
+    ({ keys, warning }) => `${keys.join(".")}: ${warning}`,
+  );
+  sendJson(response, 200, { ...read.value, token, ...(warnings.length > 0 && { warnings }) });
 }

@@ -3,6 +3,7 @@
  * the replica's API. All settings of an app are one column of JSON, so an app never runs with half of a
  * change.
  */
+import { syntaxHint, type SyntaxTree, syntaxWarnings } from "../text/foreign-syntax.ts";
 import { protect, unprotect } from "./protected-settings.ts";
 import { isObject, parseObject, type ValueReader, type ValueProblem } from "./setting-values.ts";
 import { LONG_ROW_KEY, stringifySettings } from "./long-settings.ts";
@@ -48,14 +49,16 @@ export class SettingsSchema<Readers extends SettingReaders = SettingReaders> {
   readonly names: readonly string[];
   readonly #readers: Readers;
   readonly #accessRules: readonly string[];
+  readonly #syntax: SyntaxTree;
   readonly #nameByLetters: ReadonlyMap<string, string>;
 
   /** `accessRules` names the settings that restrict access, and must therefore never be ignored. */
-  constructor(readers: Readers, accessRules: readonly string[] = []) {
+  constructor(readers: Readers, accessRules: readonly string[] = [], syntax: SyntaxTree = {}) {
     const released = RELEASED_ORDER.filter((name) => name in readers);
     this.names = [...new Set([...released, ...Object.keys(readers).toSorted()])];
     this.#readers = readers;
     this.#accessRules = accessRules;
+    this.#syntax = syntax;
     this.#nameByLetters = new Map(this.names.map((name) => [lettersOf(name), name]));
   }
 
@@ -73,6 +76,21 @@ export class SettingsSchema<Readers extends SettingReaders = SettingReaders> {
     return this.#readers[name] as ValueReader<unknown>;
   }
 
+  /** Describes a value that the reader of the setting `name` has rejected. */
+  problemWith(name: string, written: unknown): Omit<SettingProblem, "name"> {
+    const { allowed, locate } = this.readerOf(name);
+    const part = locate?.(written);
+    const hint = syntaxHint(this.#syntax, [name, ...(part?.path ?? [])], part?.found ?? written);
+    return { ...part, allowed: (part?.allowed ?? allowed) + hint };
+  }
+
+  /** Finds values in another proxy's syntax among normalized settings. Each line starts with a path. */
+  syntaxWarnings(settings: AppSettings | null): string[] {
+    return syntaxWarnings(this.#syntax, settings).map(
+      ({ keys, warning }) => `settings.${keys.join(".")}: ${warning}`,
+    );
+  }
+
   /**
    * Validates settings as a user wrote them. A value of null means that the setting is not set. Values
    * that come from `valid`, an earlier result of this method, are not parsed again.
@@ -86,9 +104,8 @@ export class SettingsSchema<Readers extends SettingReaders = SettingReaders> {
       if (name === null) {
         problems.push({ name: typed, allowed: `a setting's name: ${this.names.join(", ")}` });
       } else if (raw !== null) {
-        const { read, allowed, locate } = this.readerOf(name);
-        const value = raw === valid[name] ? raw : read(raw);
-        if (value === undefined) problems.push({ name: typed, allowed, ...locate?.(raw) });
+        const value = raw === valid[name] ? raw : this.readerOf(name).read(raw);
+        if (value === undefined) problems.push({ name: typed, ...this.problemWith(name, raw) });
         else values.set(name, value);
       }
     }

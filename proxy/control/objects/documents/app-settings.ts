@@ -6,8 +6,12 @@ import { z } from "zod";
 import { findAmbiguousUnits } from "#base/text/duration.ts";
 import { success, type Result } from "#base/machine.ts";
 import { parseObject } from "#base/settings/setting-values.ts";
-import { readSettingPath, type SettingsPatch } from "#base/settings/settings-patch.ts";
-import { SETTINGS_LENGTH_MAX, type SettingsSchema } from "#base/settings/settings-schema.ts";
+import { nestKeys, readSettingPath, type SettingsPatch } from "#base/settings/settings-patch.ts";
+import {
+  type AppSettings,
+  SETTINGS_LENGTH_MAX,
+  type SettingsSchema,
+} from "#base/settings/settings-schema.ts";
 import { appSettings } from "../../../../replica/config-fields.ts";
 import type { AppDocument } from "../../../../replica/store/write/objects.ts";
 import { parse } from "./validation.ts";
@@ -36,8 +40,16 @@ export function checkApp(
   return read.ok ? success({ ...document, settings: schema.toColumn(read.value.settings) }) : read;
 }
 
-/** Returns the likely mistakes in valid settings, given as the JSON from `uncheckedSettings`. */
-export function settingWarnings(schema: SettingsSchema, json: string | null | undefined): string[] {
+/**
+ * Returns the likely mistakes in valid settings. `json` comes from `uncheckedSettings`, and `checked` is
+ * the column or the patch's settings that validation has made of it.
+ */
+export function settingWarnings(
+  schema: SettingsSchema,
+  json: string | null | undefined,
+  checked: AppSettings | string | null | undefined,
+): string[] {
+  const normalized = typeof checked === "string" ? schema.decodeColumn(checked).stored : checked;
   const written = parseObject(json ?? "{}") ?? {};
   // YAML reads a key without a value as null, for example if a template's variable is unset.
   const empty = Object.keys(written).filter(
@@ -51,6 +63,7 @@ export function settingWarnings(schema: SettingsSchema, json: string | null | un
         " add a value or remove the key",
     ),
     ...ambiguous.map(({ keys, warning }) => `settings.${keys.join(".")}: ${warning}`),
+    ...schema.syntaxWarnings(normalized ?? null),
   ];
 }
 
@@ -62,13 +75,19 @@ export function checkPatch(
     .string()
     .refine(
       (name) => readSettingPath(schema, name) !== null,
-      "a setting's name, or request_headers.NAME",
+      "a setting's name, or one key such as request_headers.NAME or cache.bypass_paths",
     );
   const paths = z
     .array(path)
     .transform((names) => names.flatMap((name) => readSettingPath(schema, name) ?? []));
-  const written: unknown = JSON.parse(set);
-  return parse(z.object({ set: appSettings(schema), unset: paths }), { set: written, unset });
+  const { complete, partial } = nestKeys(schema, parseObject(set) ?? {});
+  const read = parse(z.object({ set: appSettings(schema), unset: paths }), {
+    set: complete,
+    unset,
+  });
+  const names = Object.keys(partial);
+  if (!read.ok || names.length === 0) return read;
+  return success({ ...read.value, set: { ...read.value.set, ...partial }, partial: names });
 }
 
 function withoutBigint(_key: string, value: unknown): unknown {

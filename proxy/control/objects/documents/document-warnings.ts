@@ -6,6 +6,15 @@
  * values before edges are.
  */
 import { didYouMean } from "#base/text/did-you-mean.ts";
+import {
+  headerName,
+  hostname,
+  plainName,
+  sentText,
+  type Syntax,
+  type SyntaxTree,
+  syntaxWarnings,
+} from "#base/text/foreign-syntax.ts";
 import { HTTP_PROTOCOLS } from "#base/rows/http-protocols.ts";
 import type {
   DocumentByKind,
@@ -20,6 +29,8 @@ export function documentWarnings<Kind extends ObjectKind>(
   document: DocumentByKind[Kind],
 ): string[] {
   if (kind === "machines") return machineWarnings(document as MachineDocument);
+  if (kind === "hostnames")
+    return syntaxWarnings(hostname, document.id).map(({ warning }) => `id: ${warning}`);
   return kind === "nodes" ? nodeWarnings(document as NodeDocument) : [];
 }
 
@@ -28,8 +39,11 @@ export function isHttpService({ protocol }: { readonly protocol: string }): bool
   return HTTP_PROTOCOLS.has(protocol);
 }
 
-function machineWarnings({ state, services, checks }: MachineDocument): string[] {
-  const warnings: string[] = [];
+function machineWarnings({ region, state, services, checks }: MachineDocument): string[] {
+  const probes = checks.map(({ definition }) => definition);
+  const warnings = syntaxWarnings(MACHINE_SYNTAX, { region, checks: probes }).map(
+    ({ keys, warning }) => `${keys.join(".")}: ${warning}`,
+  );
   if (!STATES.has(state)) {
     warnings.push(
       `state: ${quote(state)} is not known: only machines in state "started" receive traffic${didYouMean(state, STATES)}`,
@@ -67,10 +81,19 @@ function nodeWarnings({ latitude, longitude }: NodeDocument): string[] {
   return [`${there}: without ${missing} it has no effect`];
 }
 
+function checkPath(text: string, key: string): ReturnType<Syntax> {
+  if (!/^[^?]*\*|,\//.test(text)) return sentText(text, key);
+  return { effect: `${quote(text)} is requested as it is written`, fix: "write one exact path" };
+}
+
 function quote(text: string): string {
   return JSON.stringify(text);
 }
 
+const MACHINE_SYNTAX: SyntaxTree = {
+  region: plainName,
+  checks: { path: checkPath, headers: [headerName, sentText] },
+};
 /** Machine states used by known platforms. Only `started` receives traffic. */
 const STATES: ReadonlySet<string> = new Set([
   "started",

@@ -63,7 +63,7 @@ export function declareRequiredRules(id: string, labels: readonly string[]): Dec
 /** Adds one label's value to `settings`. Returns what is wrong with the label, or null. */
 function add(settings: Record<string, unknown>, typed: string, text: string): string | null {
   const path = readSettingPath(APP_SETTINGS, typed);
-  if (path === null) {
+  if (path === null || (path.key !== null && APP_SETTINGS.readerOf(path.name).isMap !== true)) {
     const parent = APP_SETTINGS.nameOf(typed.split(".")[0] ?? "");
     if (parent !== null) return `is unknown; write all of ${parent} as JSON in one label`;
     return `is unknown${didYouMean(typed, APP_SETTINGS.names)}`;

@@ -1,0 +1,63 @@
+/** Finds stored settings and hostnames that are written in another proxy's syntax. */
+import { LONG_ROW_KEY } from "#base/settings/long-settings.ts";
+import { hostname, network, syntaxWarnings, unchecked } from "#base/text/foreign-syntax.ts";
+import type { SqlValue, Statement } from "../../../replica/types.ts";
+import { SETTING_SYNTAX } from "../../filters/setting-syntax.ts";
+import { APP_SETTINGS } from "../../filters/settings.ts";
+import { joinLongRow } from "./setting-checks.ts";
+
+type Query = (statement: Statement) => Promise<readonly (readonly SqlValue[])[]>;
+
+/** `scope` is a condition on the table `app`, with `params` for its placeholders. */
+export async function findStoredSyntax(
+  query: Query,
+  scope: string,
+  params: readonly SqlValue[],
+): Promise<{ app: string; message: string }[]> {
+  const found: { app: string; message: string }[] = [];
+  for (let after = ""; found.length < FINDINGS_MAX;) {
+    const rows = await query({ sql: settingsPage(scope), params: [...params, after] });
+    for (const [id, column] of rows) {
+      after = String(id);
+      const { stored } = APP_SETTINGS.decodeColumn(String(column));
+      for (const warning of APP_SETTINGS.syntaxWarnings(stored).slice(0, APP_FINDINGS_MAX))
+        found.push({
+          app: after,
+          message: `The app ${after} may not work as intended: ${warning}`,
+        });
+    }
+    if (rows.length < PAGE_ROWS) break;
+  }
+  for (const [app, name] of await query({ sql: oddHostnames(scope), params: [...params] })) {
+    for (const { warning } of syntaxWarnings(hostname, name)) {
+      const message = `A hostname of the app ${String(app)} may receive no requests: ${warning}`;
+      found.push({ app: String(app), message });
+    }
+  }
+  return found;
+}
+
+function settingsPage(scope: string): string {
+  const tests = [...CHECKED_NAMES, LONG_ROW_KEY].map((name) => `instr(app.settings, '"${name}"')`);
+  return `
+    SELECT app.id, coalesce(long.settings, app.settings) FROM patina_apps AS app ${joinLongRow("app")}
+    WHERE ${scope} AND app.id > ? AND NOT instr(app.id, '/') AND length(app.settings) > 2
+      AND (${tests.join(" OR ")})
+    ORDER BY app.id LIMIT ${PAGE_ROWS}`;
+}
+
+function oddHostnames(scope: string): string {
+  return `
+    SELECT app.id, app.hostname FROM (SELECT app_id AS id, node_id, hostname FROM patina_hostnames) AS app
+    WHERE ${scope} AND (app.hostname = '_' OR app.hostname GLOB '*[~$(){}!,;%]*') LIMIT ${FINDINGS_MAX}`;
+}
+
+/** A stored network is always valid, and lists of them are long. */
+const CHECKED_NAMES = Object.entries<unknown>(SETTING_SYNTAX)
+  .filter(([, syntax]) => syntax !== unchecked && syntax !== network)
+  .map(([name]) => name);
+/** Each row can have 512 KiB, and the API's thread parses a page without yielding. */
+const PAGE_ROWS = 32;
+const FINDINGS_MAX = 200;
+/** Keeps one app from filling the list. */
+const APP_FINDINGS_MAX = 5;

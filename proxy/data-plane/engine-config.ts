@@ -92,7 +92,8 @@ export function engineConfigOf(
       retryShare: proxy.retry_share,
       retriesPerSecond: proxy.retries_per_second,
       threads: proxy.threads,
-      requestsPerConnectionMax: proxy.requests_per_connection_max,
+      // The HTTP/3 addon numbers a connection's streams with 32 bits.
+      requestsPerConnectionMax: Math.min(proxy.requests_per_connection_max, 2 ** 30),
     },
   };
 }

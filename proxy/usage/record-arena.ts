@@ -61,7 +61,10 @@ export class RecordArena {
     this.values.fill(0, slot, slot + this.#fields).set(initial, slot);
     this.#words[slot * 2 - 2] = nameBytes;
     this.#bytes.write(name, (slot + this.#fields) * 8, nameBytes);
-    Atomics.store(this.#words, slot * 2 - 1, Atomics.add(this.#words, LAST_VERSION, 1) + 1);
+    // The version skips 0 when it wraps around, because that marks a free slot.
+    const version = ((this.#words[LAST_VERSION] as number) + 1) | 0 || 1;
+    this.#words[LAST_VERSION] = version;
+    Atomics.store(this.#words, slot * 2 - 1, version);
     if (next > this.end) Atomics.store(this.#words, END, next);
     return slot;
   }

@@ -54,3 +54,8 @@ export type QueryEvent =
     }
   /** The query failed and has been closed. */
   | { readonly kind: "failed"; readonly id: number; readonly error: ErrorRecord };
+
+/** Returns the query ID that follows `id`. IDs are never 0, and fit the 32-bit word `stepping`. */
+export function nextQueryId(id: number): number {
+  return (id % (2 ** 31 - 1)) + 1;
+}

@@ -14,7 +14,7 @@ import type { MaybeSerialized } from "../driver/serialized-value.ts";
 import { storeError } from "../store/errors.ts";
 import { queryError } from "./errors.ts";
 import { QueryWorkerHandle } from "./query-worker-handle.ts";
-import type { QueryPage } from "./query-messages.ts";
+import { nextQueryId, type QueryPage } from "./query-messages.ts";
 import { RunningQuery } from "./running-query.ts";
 
 export interface QueryThreadOptions {
@@ -63,7 +63,7 @@ export class QueryThread {
   #started = 0;
   #timeouts = 0;
   #abandoned = 0;
-  #nextId = 1;
+  #lastId = 0;
   #isClosed = false;
 
   private constructor(options: QueryThreadOptions) {
@@ -151,7 +151,7 @@ export class QueryThread {
     const worker = this.#pickWorker();
     const { timeoutMaxMs, marginMs } = this.#options;
     const limitMs = Math.min(timeoutMs === 0 ? timeoutMaxMs : timeoutMs, timeoutMaxMs);
-    const id = this.#nextId++;
+    const id = (this.#lastId = nextQueryId(this.#lastId));
     this.#open += 1;
     this.#started += 1;
     const query = new RunningQuery<Page>({

@@ -161,7 +161,11 @@ export class OutlierDetector {
     const isForgotten = nowMs - untilMs > ejectionMaxMs;
     const count = isForgotten ? 0 : (health.words[at + HEALTH.ejections] as number);
     const ejectedMs = Math.min(ejectionMs * 2 ** count, ejectionMaxMs);
-    health.setEjection(at, { untilMs: nowMs + ejectedMs, slowStartMs, count: count + 1 });
+    health.setEjection(at, {
+      untilMs: nowMs + ejectedMs,
+      slowStartMs,
+      count: Math.min(count + 1, EJECTIONS_COUNTED_MAX),
+    });
     // If two threads take the last allowed ejection concurrently, at least one detects it here and
     // rolls back.
     if (this.#ejectionsLeft(host, nowMs) < 0) {
@@ -210,3 +214,5 @@ const LATENCY_MARGIN_MS = 100;
  * different traffic.
  */
 const COMPARABLE_MS = 60_000;
+/** The count is a 32-bit word. This many doublings reach any `ejectionMaxMs`. */
+const EJECTIONS_COUNTED_MAX = 32;

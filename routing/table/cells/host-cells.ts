@@ -9,6 +9,8 @@
  * Each host has one slot (`cell`) with the layout `[is down | current distance | sample count |
  * distance that candidates are sorted by | recent samples]`. Slot 0 is a header: its first word is
  * the number of hosts that are down, and its second word is the highest allocated slot number.
+ *
+ * Once the window is full, the sample count cycles between one and two windows, so it never overflows.
  */
 
 /** One thread's view of the shared-memory slots that hold each host's status and RTT samples. */
@@ -49,16 +51,21 @@ export class HostCells {
     const at = host * STRIDE;
     const earlier = Atomics.load(this.#words, at + 2);
     this.#floats[at + HEADER + (earlier % WINDOW)] = rttMs;
-    let least = Infinity;
-    for (let index = Math.min(earlier, WINDOW - 1); index >= 0; index -= 1) {
-      least = Math.min(least, this.#floats[at + HEADER + index] as number);
-    }
+    const least = this.#least(at, Math.min(earlier + 1, WINDOW));
     const hasMoved = earlier === 0 || isNotable(this.#floats[at + 1] as number, least);
     if (hasMoved) this.#floats[at + 1] = least;
     // Count the sample last. Otherwise another thread could read a sample or distance that has not
     // been written yet as 0 ms. Of two concurrent samples, one may be lost, which is harmless.
-    Atomics.compareExchange(this.#words, at + 2, earlier, earlier + 1);
+    Atomics.compareExchange(this.#words, at + 2, earlier, reduced(earlier + 1));
     return hasMoved;
+  }
+
+  #least(at: number, samples: number): number {
+    let least = Infinity;
+    for (let index = 0; index < samples; index += 1) {
+      least = Math.min(least, this.#floats[at + HEADER + index] as number);
+    }
+    return least;
   }
 
   /** Returns whether a sample is so far above the host's distance that it could raise it. */
@@ -91,6 +98,21 @@ export class HostCells {
     return words;
   }
 
+  /**
+   * Restores the slots that another process saved with `copy`. A file may be from a release whose sample
+   * count overflowed, which left it negative or the distance infinite.
+   */
+  adopt(saved: Int32Array): void {
+    const words = this.#words;
+    words.set(saved);
+    for (let at = STRIDE; at < saved.length; at += STRIDE) {
+      const count = words[at + 2] as number;
+      const isDamaged = count < 0 || !Number.isFinite(this.#floats[at + 1]);
+      words[at + 2] = isDamaged ? WINDOW : reduced(count);
+      if (isDamaged) this.#floats[at + 1] = this.#least(at, WINDOW);
+    }
+  }
+
   /** Clears a host's RTT samples and SWIM status. */
   forget(host: number): void {
     this.setDown(host, false);
@@ -113,6 +135,11 @@ export class HostCells {
   isDown(host: number): boolean {
     return host !== 0 && this.#words[host * STRIDE] === 1;
   }
+}
+
+/** Returns the lowest sample count with the same position in the window and as many valid samples. */
+function reduced(count: number): number {
+  return count < WINDOW ? count : WINDOW + (count % WINDOW);
 }
 
 function isNotable(before: number, after: number): boolean {

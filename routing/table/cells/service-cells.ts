@@ -31,7 +31,7 @@ export interface ServiceCellsPlan {
    * processors write these 64-bit values without tearing.
    */
   readonly avoidedUntil: SharedArrayBuffer;
-  /** Number of consecutive connect failures per slot. */
+  /** Number of consecutive connect failures per slot, up to the number that reaches the longest backoff. */
   readonly failures: SharedArrayBuffer;
   readonly limits: LimitCellsPlan;
   readonly autostart: SharedArrayBuffer;
@@ -200,7 +200,9 @@ export class ServiceCells {
    */
   failed(cell: number, nowMs: number): void {
     if (cell === 0) return;
-    const failures = Math.min(Atomics.add(this.#failures, cell, 1), DOUBLINGS_MAX);
+    const failures = Atomics.load(this.#failures, cell);
+    // Of two concurrent failures, one may not be counted, which only shortens one backoff.
+    Atomics.compareExchange(this.#failures, cell, failures, Math.min(failures + 1, DOUBLINGS_MAX));
     const untilMs = nowMs + Math.min(AVOID_MAX_MS, AVOID_MIN_MS * 2 ** failures);
     this.#avoidedUntil[cell] = untilMs;
     this.#avoidedUntil[0] = Math.max(this.#avoidedUntil[0] as number, untilMs);

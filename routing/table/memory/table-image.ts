@@ -109,7 +109,7 @@ export class ImageLoad {
     const [, waiting, generations, hosts] = this.parts.map(({ buffer }) => buffer);
     this.#memory.reclaim(new Int32Array(waiting as ArrayBuffer));
     new ServiceCells(this.#plan.cells).adopt(new Int32Array(generations as ArrayBuffer));
-    new Int32Array(this.#plan.hosts).set(new Int32Array(hosts as ArrayBuffer));
+    new HostCells(this.#plan.hosts).adopt(new Int32Array(hosts as ArrayBuffer));
   }
 
   /** Discards a corrupt or incomplete load and resets the memory to an empty table. */

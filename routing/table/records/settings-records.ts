@@ -12,7 +12,9 @@ export function writeSettings(memory: TableMemory, column: string): number {
   text.pack(column, 0, 0);
   const record = memory.allocate(TEXT + text.size);
   const { words } = memory;
-  words[record] = Atomics.add(words, ROOT.settingsSerial, 1) + 1;
+  // The serial skips 0 when it wraps around, because readers treat that as a table without settings.
+  const serial = ((words[ROOT.settingsSerial] as number) + 1) | 0 || 1;
+  words[record] = Atomics.store(words, ROOT.settingsSerial, serial);
   text.write(memory, record + TEXT);
   return record;
 }

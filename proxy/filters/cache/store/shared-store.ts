@@ -184,6 +184,8 @@ export class SharedStore {
   #logPurge(app: NameHash, purge: Purge): void {
     const partition = this.index.find(app.low, app.high);
     if (partition === 0) this.index.countPurge(app.low);
+    // Serials are compared by size, so they must not wrap around. Emptying the cache restarts them at 0.
+    else if (this.log.serialOf(partition) === PURGE_SERIAL_MAX) this.purgeEverything();
     else this.log.add(partition, purge);
   }
 
@@ -225,3 +227,4 @@ export class SharedStore {
 const STORE_WAIT_MS = 20;
 /** Long enough for an owner that has lost its processor, and short enough not to look like a stall. */
 const PURGE_WAIT_MS = 250;
+const PURGE_SERIAL_MAX = 2 ** 31 - 1;

@@ -46,6 +46,11 @@ export interface EffectiveConfig {
   readonly overrides: readonly ConfigOverride[];
   /** Names of the listeners whose sockets the service manager passed in. Defaults to none. */
   readonly inherited?: readonly string[];
+  /**
+   * The memory limit from which the defaults in `config` were derived. A reload or upgrade uses it again.
+   * Agents and earlier versions do not write it.
+   */
+  readonly memoryLimitBytes?: number | undefined;
   readonly supervisor: SupervisorConfig;
   /**
    * Identifies the Patina installation that has validated `config`. Earlier versions do not write

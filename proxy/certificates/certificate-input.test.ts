@@ -162,7 +162,7 @@ test("a watched directory adds changed files, logs a bad one once and keeps the 
   const logged: LogFields[] = [];
   const write = (line: string) => void logged.push(JSON.parse(line) as LogFields);
   const log = createLogger({ level: "warn", nowMs: () => 0, write });
-  const watched = new WatchedDirectory(path, store, log);
+  const watched = new WatchedDirectory({ path, node: "here" }, store, log);
   const scanWith = async (files: Record<string, string>) => {
     for (const [name, text] of Object.entries(files)) writeFileSync(join(path, name), text);
     await watched.scan();

@@ -101,7 +101,11 @@ export class CertificateService {
 
   async #watch(path: string): Promise<void> {
     const { WatchedDirectory } = await import("./watched-directory.ts");
-    const directory = new WatchedDirectory(path, this.store, this.#options.log);
+    const directory = new WatchedDirectory(
+      { path, node: this.#options.config.replica.node },
+      this.store,
+      this.#options.log,
+    );
     while (!this.#isStopped) {
       await directory.scan();
       await sleep(SCAN_PERIOD_MS, undefined, { ref: false });

@@ -74,14 +74,15 @@ export class CertificateStore {
     hostname: string,
     source: CertificateSource,
     certificate: TlsCertificate,
-    details: { readonly ca?: string } = {},
+    details: { readonly ca?: string; readonly importedBy?: string } = {},
   ): Promise<boolean> {
     const { key, intermediates, ...checked } = checkCertificate(certificate, hostname, Date.now());
     const chain = intermediates.length === 0 ? null : hash("sha256", intermediates.join());
     const stored = await this.#read(hostname, source);
     const previous = parseRecord(source, stored);
     const edgeKey = await this.#sealingKey(previous?.key);
-    if (previous?.leaf === checked.leaf && previous.chain === chain) return false;
+    const isAdopted = details.importedBy !== undefined && previous?.importedBy === undefined;
+    if (previous?.leaf === checked.leaf && previous.chain === chain && !isAdopted) return false;
     const content = { ...checked, chain, key: seal(key, hostname, edgeKey), ...details };
     const rows: RecordRow[] = [{ name: hostname, kind: source, record: revise(stored, content) }];
     if (chain !== null && parseRecord("chain", await this.#read(chain, "chain")) === null) {
@@ -95,6 +96,15 @@ export class CertificateStore {
 
   removeCertificate(hostname: string, source: CertificateSource): Promise<boolean> {
     return this.#put(hostname, source, null);
+  }
+
+  /** Returns the hostnames whose certificate is from this host's watched directory. Scans the table. */
+  async listImported(node: string): Promise<string[]> {
+    const rows = await this.#options.query({
+      sql: IMPORTED,
+      params: [`"importedBy":${JSON.stringify(node)}`],
+    });
+    return rows.map(([name]) => String(name));
   }
 
   /**
@@ -305,6 +315,8 @@ const PAGE = `${SELECT} WHERE name IN (
 ) ORDER BY name`;
 const UNUSED_UPLOADS = `${SELECT} c WHERE name > ? AND kind = 'uploaded' AND ${IS_PRESENT}
   AND NOT EXISTS (SELECT 1 FROM patina_hostnames WHERE hostname = c.name) ORDER BY name LIMIT 100`;
+const IMPORTED =
+  "SELECT name FROM patina_certificates WHERE kind = 'uploaded' AND instr(record, ?)";
 const SAMPLES = `${SELECT} WHERE kind IN ('uploaded', 'acme', 'account') AND ${IS_PRESENT} LIMIT 8`;
 /** Names per `reseal` call, which then blocks its thread for about 30 ms. */
 const RESEAL_PAGE_NAMES = 100n;

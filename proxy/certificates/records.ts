@@ -22,6 +22,8 @@ export interface StoredCertificate {
   readonly notAfterMs: number;
   /** Directory URL of the ACME CA that issued the certificate. */
   readonly ca?: string;
+  /** Name of the host whose `certificates.directory` has the certificate. */
+  readonly importedBy?: string;
 }
 
 /** The progress of obtaining a hostname's certificate by ACME. */

@@ -1,6 +1,6 @@
 /** Tests the directory layouts of ACME clients and vendors, including what years of renewals leave. */
 import { createPrivateKey, X509Certificate } from "node:crypto";
-import { mkdirSync, symlinkSync, writeFileSync } from "node:fs";
+import { mkdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
@@ -53,7 +53,7 @@ function open() {
   const write = (line: string) => void warnings.push((JSON.parse(line) as { msg: string }).msg);
   const log = createLogger({ level: "warn", nowMs: () => 0, write });
   const path = join(directory, "watched");
-  const watched = new WatchedDirectory(path, store, log);
+  const watched = new WatchedDirectory({ path, node: "here" }, store, log);
   const scan = async (files: Files = {}): Promise<void> => {
     for (const [name, content] of Object.entries(files)) {
       mkdirSync(dirname(join(path, name)), { recursive: true });
@@ -76,12 +76,14 @@ function open() {
       .join("");
   };
   return {
+    path,
+    log,
     store,
     writes,
     warnings,
     scan,
     chainOf,
-    restart: () => new WatchedDirectory(path, store, log).scan(),
+    restart: () => new WatchedDirectory({ path, node: "here" }, store, log).scan(),
   };
 }
 
@@ -256,4 +258,43 @@ test("a removed certificate is not added again when another file changes", async
   await store.removeCertificate(SHOP, "uploaded");
   await scan(pairAt("b", blog));
   expect(await chainOf()).toBeNull();
+});
+
+test.each(["runs", "is stopped"])(
+  "a certificate is removed if its files are deleted while the host %s",
+  async (state) => {
+    const { path, log, store, scan, chainOf } = open();
+    await scan({ ...pairAt("a/x", current), ...pairAt("b", blog) });
+    rmSync(join(path, "a"), { recursive: true });
+    const restarted = new WatchedDirectory({ path, node: "here" }, store, log);
+    await restarted.scan();
+    expect(await chainOf()).toBe(FULL);
+    await (state === "runs" ? scan() : restarted.scan());
+    expect([await chainOf(), await chainOf("blog.test")]).toEqual([null, blog.pem + issuer.pem]);
+  },
+);
+
+test.each([
+  ["has no certificates", "a", {}],
+  ["cannot be read completely", "", {}],
+  ["mail.pfx cannot be read", "a", { ...pairAt("b", blog), "mail.pfx": "damaged" }],
+])("a deleted certificate stays, with the warning: %s", async (reason, deleted, files) => {
+  const { path, scan, chainOf, warnings } = open();
+  await scan(pairAt("a/x", current));
+  rmSync(join(path, deleted), { recursive: true });
+  await scan(files);
+  await scan();
+  expect(await chainOf()).toBe(FULL);
+  expect(warnings.filter((line) => line.includes("stay in service for shop.test"))).toEqual([
+    expect.stringContaining(reason),
+  ]);
+});
+
+test("deleting a file does not remove a certificate that an upload has replaced", async () => {
+  const { path, store, scan, chainOf } = open();
+  await scan({ ...pairAt("a/x", previous), ...pairAt("b", blog) });
+  await store.putCertificate(SHOP, "uploaded", { chain: FULL, key: current.keyPem });
+  rmSync(join(path, "a"), { recursive: true });
+  await scan();
+  expect(await chainOf()).toBe(FULL);
 });

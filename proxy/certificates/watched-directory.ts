@@ -1,4 +1,7 @@
-/** Adds the certificates below `certificates.directory` to the store, for each of their names. */
+/**
+ * Adds the certificates below `certificates.directory` to the store, for each of their names, and removes
+ * them when their files are deleted.
+ */
 import { KeyObject, X509Certificate } from "node:crypto";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
@@ -13,6 +16,7 @@ type Report = (group: string, problem: string) => void;
 
 export class WatchedDirectory {
   readonly #path: string;
+  readonly #node: string;
   readonly #store: CertificateStore;
   readonly #log: Logger;
   #files = new Map<string, FileSummary>();
@@ -24,13 +28,28 @@ export class WatchedDirectory {
   /** The problems that the previous scan logged or repeated. */
   #problems = new Set<string>();
 
-  constructor(path: string, store: CertificateStore, log: Logger) {
+  /** The hostnames whose stored certificate may be from this directory. Null until they have been read. */
+  #imported: Set<string> | null = null;
+  /** The hostnames that the directory's files name, whether or not those are usable. */
+  #named: ReadonlySet<string> = new Set();
+  /** The imported hostnames that no file named in the previous scan. */
+  #missing: ReadonlySet<string> = new Set();
+  /** The reason why the previous scan kept certificates without files, or null. */
+  #keptReason: string | null = null;
+
+  /** `node` is the name of this host. */
+  constructor(
+    { path, node }: { readonly path: string; readonly node: string },
+    store: CertificateStore,
+    log: Logger,
+  ) {
+    this.#node = node;
     this.#path = path;
     this.#store = store;
     this.#log = log;
   }
 
-  /** Adds new and changed certificates. Logs each problem once, and never rejects. */
+  /** Adds, replaces and removes certificates. Logs each problem once, and never rejects. */
   async scan(): Promise<void> {
     const problems = new Set<string>();
     const report: Report = (file, problem) => {
@@ -40,6 +59,7 @@ export class WatchedDirectory {
       problems.add(text);
     };
     const plan = await this.#refresh(report);
+    const isComplete = problems.size === 0;
     for (const { group, text } of plan.problems) report(group, text);
     for (const hostname of this.#pending) {
       const candidates = plan.candidates.get(hostname) ?? [];
@@ -52,6 +72,40 @@ export class WatchedDirectory {
       this.#pending.delete(hostname);
     }
     this.#problems = problems;
+    const reason = await this.#removeDeleted(isComplete).catch(errorText);
+    if (reason !== null && reason !== this.#keptReason) {
+      const names = [...this.#missing].slice(0, NAMES_LOGGED_MAX).join(", ") || "its hostnames";
+      const text =
+        `certificates whose files are missing from ${this.#path} stay in service for ${names}, because ${reason};` +
+        ' correct that, or run "patina certs rm"';
+      this.#log.warn?.("certificate-kept", text, { count: this.#missing.size });
+    }
+    this.#keptReason = reason;
+  }
+
+  /**
+   * Removes the certificates that have had no file in two scans, because a renewal can briefly move one away.
+   * Returns the reason for keeping some, or null. An empty directory may be a volume that is not mounted.
+   */
+  async #removeDeleted(isComplete: boolean): Promise<string | null> {
+    const imported = (this.#imported ??= new Set(await this.#store.listImported(this.#node)));
+    const before = this.#missing;
+    this.#missing = imported.difference(this.#named);
+    for (const hostname of this.#missing) {
+      if (!before.has(hostname)) continue;
+      // An upload or another host may have replaced the certificate.
+      if ((await this.#store.get(hostname)).uploaded?.importedBy === this.#node) {
+        if (!isComplete) return "the directory cannot be read completely";
+        if (this.#named.size === 0) return "the directory has no certificates";
+        const unreadable = this.#files.values().find(({ problem }) => problem !== null);
+        if (unreadable !== undefined) return `${unreadable.path} cannot be read`;
+        await this.#store.removeCertificate(hostname, "uploaded");
+        const text = `removed the certificate for ${hostname}, because its files were deleted`;
+        this.#log.info?.("certificate-removed", text, { hostname });
+      }
+      imported.delete(hostname);
+    }
+    return null;
   }
 
   /** Reads the files that have changed, and returns the current plan. */
@@ -70,6 +124,9 @@ export class WatchedDirectory {
       return this.#plan;
     const plan = planDirectory([...files.values()], Date.now());
     this.#pending = new Set(plan.candidates.keys());
+    this.#named = new Set(
+      files.values().flatMap((file) => file.certificates.flatMap((one) => one.hostnames)),
+    );
     for (const hostname of this.#finished.keys()) {
       if (!this.#pending.has(hostname)) this.#finished.delete(hostname);
     }
@@ -114,7 +171,9 @@ export class WatchedDirectory {
     if (lacksChain && uploaded?.chain && validityOf(uploaded, Date.now()) === "valid") {
       throw new Error(`the intermediate certificates of ${file.path} are missing`);
     }
-    if (!(await this.#store.putCertificate(hostname, "uploaded", certificate))) return;
+    this.#imported?.add(hostname);
+    const details = { importedBy: this.#node };
+    if (!(await this.#store.putCertificate(hostname, "uploaded", certificate, details))) return;
     const text = [`added the certificate for ${hostname}`, ...certificate.warnings].join("; ");
     this.#log.info?.("certificate-added", text, { hostname });
   }
@@ -143,3 +202,5 @@ async function load({ leaf: { id }, file, keyFile, issuers }: Candidate): Promis
   const others = certificates.filter(({ fingerprint256 }) => ids.has(fingerprint256));
   return { leaf, certificate: assembleLeaf(leaf, key, others) };
 }
+
+const NAMES_LOGGED_MAX = 10;

@@ -7,6 +7,8 @@ import { Publisher } from "./publisher.ts";
 import { AppHolds } from "../sources/app-holds.ts";
 import { Reconciler } from "../sources/reconciler.ts";
 import { createSourcePolicies } from "../sources/source-policies.ts";
+import { restrictToMachines } from "../uplink/agent/restricted-backend.ts";
+import type { Uplink } from "../uplink/agent/uplink.ts";
 import type { DeclaredKind, SourceName } from "../sources/source-update.ts";
 
 export class PublishingFixture implements AsyncDisposable {
@@ -26,12 +28,15 @@ export class PublishingFixture implements AsyncDisposable {
   /** Number of origins written, which together with `base.commits` covers all writes. */
   #originWrites = 0;
 
-  private constructor(base: ApiFixture) {
+  readonly #isRestrictedHost: boolean;
+
+  private constructor(base: ApiFixture, isRestrictedHost: boolean) {
+    this.#isRestrictedHost = isRestrictedHost;
     this.base = base;
   }
 
-  static async start(): Promise<PublishingFixture> {
-    const fixture = new PublishingFixture(await ApiFixture.start());
+  static async start({ isRestrictedHost = false } = {}): Promise<PublishingFixture> {
+    const fixture = new PublishingFixture(await ApiFixture.start(), isRestrictedHost);
     await fixture.#open();
     return fixture;
   }
@@ -86,7 +91,7 @@ export class PublishingFixture implements AsyncDisposable {
       isMachineHost: (ip) => !ip.startsWith("203."),
     });
     this.publisher = await Publisher.open({
-      backend,
+      backend: this.#isRestrictedHost ? restrictToMachines(backend, {} as Uplink) : backend,
       store: {
         readOrigins: () => store.readOrigins(),
         saveOrigin: (origin) => {
@@ -102,7 +107,9 @@ export class PublishingFixture implements AsyncDisposable {
       resolver,
       log: this.#log,
     });
-    this.#holds = new AppHolds(this.publisher.backend);
+    this.#holds = new AppHolds(this.publisher.backend, {
+      isRestrictedHost: this.#isRestrictedHost,
+    });
     this.api = await this.base.startSibling({ server: { backend: this.publisher.backend } });
   }
 

@@ -43,14 +43,33 @@ export class AppHolds {
     return all.find(({ apps }) => apps?.has(appId)) ?? all.find(({ apps }) => apps === null);
   }
 
+  /**
+   * Returns the apps whose machines must be withdrawn, each with the unit that has its access rules. A
+   * restricted host can never publish those rules.
+   */
+  withdrawn(): Map<string, UnreadUnit> {
+    const units = this.#isRestrictedHost ? [...this.#unreadBySource.values()].flat() : [];
+    const reason = (unit: UnreadUnit) => ({
+      ...unit,
+      reason: `${unit.reason} (only a member can publish apps)`,
+    });
+    return new Map(
+      units.flatMap((unit) =>
+        [...((unit.hasRules && unit.apps) || [])].map((app) => [app, reason(unit)] as const),
+      ),
+    );
+  }
+
   /** Returns the unit for which a machine or hostname must wait, or null if it can be published. */
   async find({ kind, document }: Declaration): Promise<UnreadUnit | null> {
     if (kind === "apps") return null;
     const { appId } = document as HostnameDocument | MachineDocument;
     const unread = this.findUnread(appId);
     if (unread === undefined) return null;
-    if (this.#isRestrictedHost)
-      return (await hasAny(this.#backend, "machines", appId)) ? null : unread;
+    if (this.#isRestrictedHost) {
+      const protecting = this.withdrawn().get(appId);
+      return protecting ?? ((await hasAny(this.#backend, "machines", appId)) ? null : unread);
+    }
     const stored = await this.#backend.get("apps", appId);
     const isRestricted = guardedRulesOf(stored?.settings).some(
       (name) => !DENY_LISTS.includes(name),

@@ -197,6 +197,7 @@ export class Reconciler {
       const unpublished = [...changed("apps").filter((one) => !loosened.has(one)), ...ignoredApps];
       this.#options.holds.set(this.#options.source, [...unread, ...unpublished.flatMap(unreadApp)]);
     }
+    await this.#withdraw(this.#options.holds.withdrawn());
     // Publish before removing, so that an app keeps a machine while one replaces another.
     await publish(changed("machines"));
     await publish(changed("hostnames"));
@@ -216,6 +217,23 @@ export class Reconciler {
     await this.#inBatches(unverified, ([, one]) => this.#verify(one), true);
     if (this.#counts.published + this.#counts.removed > 0) await this.#logUnusedRules(wanted);
     if (!this.#isStopped) this.#report(wanted.size, conflicts, admission?.appByProblem);
+  }
+
+  /** Removes this source's machines of these apps. They are published again once the hold ends. */
+  async #withdraw(apps: ReadonlyMap<string, UnreadUnit>): Promise<void> {
+    const { backend } = this.#options.publisher;
+    const machines =
+      apps.size === 0 ? [] : this.#claimed().filter(({ kind }) => kind === "machines");
+    await this.#inBatches(machines, ({ kind, id }) => {
+      const key = objectKey(kind, id);
+      return this.#attempt({ key, digest: "", label: `${key} was not withdrawn` }, async () => {
+        const stored = await backend.get("machines", id);
+        if (stored === null || !apps.has(stored.appId)) return "waiting";
+        await backend.remove(kind, id);
+        this.#counts.removed += 1;
+        return "done";
+      });
+    });
   }
 
   /** Logs new warnings about the hostnames in rules. The views get theirs from `SettingScan`. */
@@ -507,7 +525,9 @@ export class Reconciler {
 /** Describes a valid definition with access rules that could not be written, or that another overrides. */
 function unreadApp({ document, unit }: Wanted): UnreadUnit[] {
   if (guardedRulesOf((document as AppDocument).settings).length === 0) return [];
-  return [{ apps: new Set([document.id]), reason: `${unit} is not fully published` }];
+  return [
+    { apps: new Set([document.id]), reason: `${unit} is not fully published`, hasRules: true },
+  ];
 }
 
 const COALESCE_MS = 10;

@@ -168,7 +168,31 @@ test("a running app can be deployed while its file is invalid", async () => {
   expect(await host.ids()).toEqual(["staff-2"]);
 });
 
-async function declareContainer(): Promise<void> {
+test("a restricted host withdraws a running app's machines of all sources while its file has an access rule", async () => {
+  await host[Symbol.asyncDispose]();
+  host = await PublishingFixture.start({ isRestrictedHost: true });
+  reconciler = host.reconciler("files");
+  const machines = [...ROUTES.machines, { id: "open-1", app: "open", state: "started" }];
+  write("staff.json", { machines });
+  await settle();
+  const docker = await declareContainer();
+  const all = ["here:docker:c", "open-1", "staff-1"];
+  expect(await host.ids()).toEqual(all);
+  for (const [content, ids] of [
+    [PROTECTED, ["open-1"]],
+    [{}, all],
+  ] as const) {
+    write("staff.json", { ...content, machines });
+    await settle();
+    await docker.retry();
+    expect(await host.ids()).toEqual(ids);
+  }
+  expect(host.problems).toContainEqual(
+    expect.stringContaining("machines/staff-1 is not published"),
+  );
+});
+
+async function declareContainer(): Promise<Reconciler> {
   const labels = new Map([["app", "staff"]]);
   const declared = declareWorkload(
     {
@@ -182,7 +206,9 @@ async function declareContainer(): Promise<void> {
     { node: "here", region: "ams", address: "192.0.2.1" },
   );
   const changed = new Map([["c", declared.ok ? declared.value.declarations : []]]);
-  await host.reconciler("docker").update({ units: ["c"], changed, problems: [], warnings: [] });
+  const docker = host.reconciler("docker");
+  await docker.update({ units: ["c"], changed, problems: [], warnings: [] });
+  return docker;
 }
 
 async function settle(scans = 3): Promise<void> {

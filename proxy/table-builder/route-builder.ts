@@ -27,6 +27,7 @@ import { OwnListeners } from "../listeners/own-listeners.ts";
 import { machineHostTest } from "./guards.ts";
 import { ChangeRecorder } from "./history/change-recorder.ts";
 import { reportLostClaim } from "./lost-claims.ts";
+import { LostRules } from "./lost-rules.ts";
 import { RefusalLog } from "./refusal-log.ts";
 import { RegionWriter } from "./regions/region-writer.ts";
 import { StreamFollower } from "./stream/stream-follower.ts";
@@ -128,6 +129,7 @@ export class RouteBuilder {
       onChange: (places) => this.#whenUnfrozen(() => this.table.setOwn(places)),
     });
     const refusals = new RefusalLog(options);
+    const lostRules = new LostRules(log, () => this.table);
     this.table = new RoutingTable({
       standpoint: standpointOf(config.replica),
       build: readBuildId(),
@@ -142,6 +144,7 @@ export class RouteBuilder {
       onRow: (change, previous, stream) => {
         this.#region?.rowChanged(change, stream);
         reportLostClaim(log, change, previous);
+        lostRules.rowChanged(change, previous);
         noteRow(beat, change, previous, stream);
         fault?.(change, "apply");
         this.history.rowChanged(change, previous);

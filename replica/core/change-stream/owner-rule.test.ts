@@ -13,9 +13,22 @@ const TAMPERED = {
   ]),
 };
 
-test("an app that another host has modified is treated as deleted", () => {
+test("an app whose settings another host has removed denies every request", () => {
+  const writerByColumn = new Map([
+    ["node_id", "owner"],
+    ["settings", "other"],
+  ]);
+  const { row } = applyOwnerRule(
+    "apps",
+    { id: "a", settings: null },
+    { ...TAMPERED, writerByColumn },
+  );
+  expect(SCHEMA.readColumn(String(row?.["settings"])).brokenRules).toEqual(["owner_rule"]);
+});
+
+test("an app that another host has added in the owner's name is ignored", () => {
   const row = { id: "a", default_service: "admin", settings: '{"via":true}' };
-  expect(applyOwnerRule("apps", row, TAMPERED).row).toBeNull();
+  expect(applyOwnerRule("apps", row, { ...TAMPERED, ownerActors: new Set() }).row).toBeNull();
 });
 
 test("an app with access rules that another host has modified denies every request", () => {

@@ -116,8 +116,9 @@ function disabled(table: string, row: Row, isAdded: boolean): Row | null {
     case "apps":
       // A guard from a host whose routes are ignored must not close the app.
       if (idToGuard(String(row["id"])) !== null) return null;
-      // Without its row, a protected app would be open to everyone. No edge can apply this rule.
-      return isProtected(row["settings"])
+      // Without its row, the app would be open to everyone, and the other host may have removed its rules.
+      // No edge can apply this rule.
+      return !isAdded || isProtected(row["settings"])
         ? { ...row, default_service: null, settings: JSON.stringify(protect({}, ["owner_rule"])) }
         : null;
     default:

@@ -34,7 +34,11 @@ const FOREIGN: readonly (readonly [string, string, object | null])[] = [
   ["UPDATE machines SET node_id = 'other'", "machines m", { state: FOREIGN_VALUE }],
   ["UPDATE checks SET status = 'passing'", "checks m,,up", { status: FOREIGN_VALUE }],
   ["UPDATE hostnames SET app_id = 'b', node_id = 'other'", "hostnames a.test", null],
-  ["UPDATE apps SET settings = '{}'", "apps a", null],
+  [
+    "UPDATE apps SET settings = '{}'",
+    "apps a",
+    { settings: '{"required_regions":["needs:owner_rule"]}' },
+  ],
   ["UPDATE apps SET name = 'b'", "apps a", { name: "b" }],
   ["DELETE FROM services", "services m,web", null],
   ["UPDATE OR REPLACE services SET name = 'moved'", "services m,moved", { address: FOREIGN_VALUE }],

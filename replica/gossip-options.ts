@@ -91,8 +91,10 @@ export function authenticationWarningsOf(gossip: GossipConfig): { event: string;
   const { standalone, plaintext, tls } = gossip;
   if (standalone) return [];
   if (plaintext) return [{ event: "gossip-open", msg: OPEN_PLAINTEXT }];
+  const usesQuiche = gossip.quic_backend !== "ngtcp2" && process.arch !== "arm64";
+  const msg = usesQuiche ? `${OPEN_TLS}, ${OPEN_QUICHE}` : OPEN_TLS;
   return [
-    ...(allowsUnauthenticatedPeers(gossip) ? [{ event: "gossip-open", msg: OPEN_TLS }] : []),
+    ...(allowsUnauthenticatedPeers(gossip) ? [{ event: "gossip-open", msg }] : []),
     ...(tls?.insecure === true ? [{ event: "gossip-insecure", msg: INSECURE }] : []),
   ];
 }
@@ -129,6 +131,9 @@ const OPEN_PLAINTEXT =
 const OPEN_TLS =
   "gossip.tls has no client section: incoming connections need no certificate, so any host" +
   " that can reach the port can join";
+const OPEN_QUICHE =
+  "or stall this host through known vulnerabilities in quiche; set gossip.tls.client, or at least" +
+  ' gossip.quic_backend = "ngtcp2"';
 const INSECURE =
   "gossip.tls.insecure: CERTIFICATES ARE NOT CHECKED, so any host at a replica's address" +
   " can impersonate it; set gossip.tls.ca_file instead";

@@ -1,5 +1,6 @@
 /** Deletes or takes over the objects of a removed host, through the API. */
 import { setTimeout as sleep } from "node:timers/promises";
+import { errorText } from "#base/errors.ts";
 import { callApi, type ApiCall, type ApiOptions } from "../commands/client/api-client.ts";
 import { listObjects, objectPath, requireSupported } from "../commands/client/objects-client.ts";
 
@@ -31,6 +32,33 @@ export async function disposeOfObjects(
       lines.push(`${kind}: ${owned.length} ${isKept ? "taken over" : "deleted"}`);
   }
   return lines;
+}
+
+/**
+ * Returns a warning for each other name under which a host has published its row in `nodes`. A removal names
+ * the host as it joined, so it does not cover the machines of a host whose `replica.node` has changed.
+ */
+export async function describeOtherNames(
+  { name, address }: { readonly name: string; readonly address: string },
+  joinedNames: readonly string[],
+  api: ApiOptions,
+): Promise<string[]> {
+  let nodes: { id: string; address?: string }[];
+  try {
+    nodes = await listObjects(api, "nodes");
+  } catch (error) {
+    return [
+      `warning: cannot check whether ${name} has published machines under another name: ${errorText(error)}`,
+    ];
+  }
+  return nodes
+    .filter((node) => node.address === address && !joinedNames.includes(node.id))
+    .map(
+      ({ id }) =>
+        `warning: the node ${id} has the address of ${name}. If the host was renamed, those machines can still` +
+        ` receive traffic. List them with "patina machines list --node ${id}", and delete them with` +
+        ' "patina machines rm ID --take-over".',
+    );
 }
 
 /** Retries a conflict, because the owner rule protects the host's objects until it is declared down. */

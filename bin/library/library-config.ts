@@ -30,6 +30,11 @@ export function withLoopback(config: LibraryConfig, node: string): LibraryConfig
   };
 }
 
+/** Returns whether `withLoopback` turns on plaintext gossip that the config does not ask for. */
+export function isOpenByDefault({ gossip = {} }: LibraryConfig): boolean {
+  return ["addr", "tls", "plaintext", "standalone"].every((key) => gossip[key] === undefined);
+}
+
 /** Serializes a config as TOML. Throws a `TypeError` for a value that TOML cannot represent. */
 export function configText(config: LibraryConfig): string {
   for (const [name, section] of Object.entries(config)) {

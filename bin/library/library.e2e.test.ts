@@ -50,7 +50,11 @@ test("all of Patina's processes exit when the parent program is killed", async (
   // arguments.
   expect(processesIn(program.temporary).length).toBeGreaterThanOrEqual(3);
   program.child.kill("SIGKILL");
-  expect(await program.ending).toMatchObject({ signal: "SIGKILL", stdout: "true\n", stderr: "" });
+  expect(await program.ending).toMatchObject({
+    signal: "SIGKILL",
+    stdout: "true\n",
+    stderr: expect.stringContaining("PATINA_GOSSIP_OPEN"),
+  });
   await until("the processes exit", () => processesIn(program.temporary).length === 0);
   expect(readdirSync(program.temporary)).toEqual([]);
 });

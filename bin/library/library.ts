@@ -14,7 +14,7 @@ import { hostname, tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { EXIT, type ExitMeaning } from "../../watchdog/supervisor/exit-codes.ts";
-import { configText, withLoopback, type LibraryConfig } from "./library-config.ts";
+import { configText, isOpenByDefault, withLoopback, type LibraryConfig } from "./library-config.ts";
 
 export type { LibraryConfig } from "./library-config.ts";
 
@@ -323,12 +323,26 @@ function writeConfig({ config = {}, folder }: PatinaOptions): {
   // Serialize the config first, so that an invalid value does not leave a directory behind.
   const name = nameOf(folder === undefined ? randomUUID() : resolve(folder));
   const text = configText(withLoopback(config, name));
+  if (isOpenByDefault(config)) warnAboutOpenGossip();
   if (folder !== undefined) mkdirSync(folder, { recursive: true, mode: 0o700 });
   const home = folder === undefined ? mkdtempSync(join(tmpdir(), "patina-")) : resolve(folder);
   const file = join(home, CONFIG_NAME);
   // The config may contain a bearer token.
   writeFileSync(file, text, { mode: 0o600 });
   return { file, temporaryFolder: folder === undefined ? home : "" };
+}
+
+let hasWarned = false;
+
+/** Uses Node's warnings, because a program without `onLog` never sees Patina's log. */
+function warnAboutOpenGossip(): void {
+  if (hasWarned) return;
+  hasWarned = true;
+  process.emitWarning(
+    "Patina's gossip is plaintext, so any local user can join this replica and change its routes. Set" +
+      " gossip.tls and api.authz to prevent that, or gossip.plaintext to accept it.",
+    { code: "PATINA_GOSSIP_OPEN" },
+  );
 }
 
 /** Returns a node name that is stable and unique for a directory, with at most 63 characters. */

@@ -7,8 +7,9 @@ import { createEdge, createReplica } from "patina";
 const machine = createServer((_, res) => res.end("hello")).listen(0, "127.0.0.1");
 await once(machine, "listening");
 
-const edge = await createEdge();
-const worker = await createReplica({ config: { gossip: { bootstrap: [edge.gossip] } } });
+const gossip = { plaintext: true };
+const edge = await createEdge({ config: { gossip } });
+const worker = await createReplica({ config: { gossip: { ...gossip, bootstrap: [edge.gossip] } } });
 
 await publish("hostnames/127.0.0.1", { app: "hello", service: "web" });
 await publish("machines/hello-1", {

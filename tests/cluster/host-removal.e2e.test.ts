@@ -197,6 +197,20 @@ test("a removed edge whose row remains in nodes does not block autostop", async 
   await until("the idle machine has stopped", () => fleet.hasLogged("first", "machine-stopped"));
 });
 
+test("removing a renamed host warns about the machines under its new name", async () => {
+  await using fleet = await Fleet.create();
+  const { platform } = fleet;
+  await platform.addOnFreePorts("w");
+  await platform.stopSigner("first");
+  await fleet.start("first", "run");
+  await fleet.start("w", "agent", "--set=replica.node=renamed");
+  await until("the signer has the host's row", async () =>
+    (await platform.succeed("first", "query", "SELECT id FROM nodes")).includes("renamed"),
+  );
+  const { stderr } = await platform.run("first", "hosts", "remove", "w");
+  expect(stderr).toContain("patina machines list --node renamed");
+});
+
 test("a host that was offline during its removal learns of it from a signer, and is not ready", async () => {
   await using fleet = await Fleet.create();
   const { platform } = fleet;

@@ -233,6 +233,7 @@ test("a copy of a connected host is rejected, and its list is not written", asyn
   await until("the members report it", async () =>
     (await patina(a, "status")).includes("A second agent"),
   );
+  expect(await patina(a, "status")).toMatch(/may\s+be\s+the\s+copy/);
   await copy.end();
   expect(await list(a, "machines")).toEqual(["r~m"]);
 });

@@ -6,9 +6,13 @@ import { RemovalIssuer } from "../../../proxy/control/enrollment/removal-issuer.
 import { exchangeHosts } from "../../../proxy/control/enrollment/signer-peers.ts";
 import { storeRemovals } from "../../../proxy/removals/removal-store.ts";
 import { describeOutcomes, sendRemovals } from "../../enrollment/removal-report.ts";
-import { disposeOfObjects, type ObjectDisposal } from "../../enrollment/removed-objects.ts";
+import {
+  describeOtherNames,
+  disposeOfObjects,
+  type ObjectDisposal,
+} from "../../enrollment/removed-objects.ts";
 import { openSigningHost, type SigningHost } from "../../enrollment/signing-host.ts";
-import { print, printJson } from "../../terminal/output.ts";
+import { print, printJson, remark } from "../../terminal/output.ts";
 import { alignColumns } from "../../terminal/text-table.ts";
 import { apiTarget, type GlobalOptions } from "../client/targets.ts";
 
@@ -44,7 +48,8 @@ export async function remove(
   const host = await openSigningHost(options);
   // The host may have just joined through another signer. Failures are reported after the removal.
   await exchangeWithSigners(host);
-  const records = (await host.hosts.list()).hosts.filter((record) => record.name === name);
+  const { hosts } = await host.hosts.list();
+  const records = hosts.filter((record) => record.name === name);
   const latest = records.at(-1);
   if (latest === undefined) {
     throw new PatinaError("USAGE", `no host named ${name} has joined; see patina hosts list`);
@@ -69,6 +74,19 @@ export async function remove(
       ? ["Its objects remain. Run this command with --objects delete or --objects take-over."]
       : await disposeOfObjects(name, options.objects, apiTarget(options)),
   );
+  // A restricted host's name is in its certificate.
+  if (!isRestricted(latest)) {
+    const joined = hosts.map((record) => record.name);
+    remark(
+      isElsewhere && options.apiAddr === undefined
+        ? `To check whether ${name} has machines under another name, pass --api-addr with the API of a host in ${latest.region}.`
+        : await describeOtherNames(
+            { name, address: latest.cluster.address },
+            joined,
+            apiTarget(options),
+          ),
+    );
+  }
   if (failures.length === 0) return;
   const effect = `these signers can renew ${name} until they reach this one, which they try every minute`;
   throw new PatinaError("SIGNER_UNREACHABLE", [...failures, effect].join("\n"));

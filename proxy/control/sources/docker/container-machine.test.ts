@@ -249,3 +249,26 @@ test("every label in the tables for Traefik and Caddy users is valid", () => {
   });
   expect([errors, labels.length > 20]).toEqual([[], true]);
 });
+
+test.each([
+  ["a port that Docker has chosen", "", "10.0.0.5", {}, 1],
+  ["a port from a range", "32768-32770", "10.0.0.5", {}, 1],
+  ["a fixed port", "32768", "10.0.0.5", {}, 0],
+  ["its own IP address", "32768", "10.0.0.5", { "patina.network": "b" }, 1],
+  ["a port on a host without peers", "", "127.0.0.1", {}, 0],
+])(
+  "a container with %s causes a warning only if its address can be reused",
+  (_name, HostPort, address, labels, count) => {
+    const options = {
+      labels: { ...APP, ...labels },
+      networks: { b: "10.2.0.2" },
+      ...published("0.0.0.0"),
+    };
+    const container = {
+      ...containerOf("web", options),
+      HostConfig: { PortBindings: { "80/tcp": [{ HostPort }] } },
+    };
+    const result = declareContainer(container, {}, { host: { node: "n", region: "ams", address } });
+    expect(result.ok && result.value.warnings).toHaveLength(count);
+  },
+);

@@ -1,4 +1,5 @@
 /** Converts a Docker container to a machine, its hostnames and its app's settings. */
+import { isLoopbackHost } from "#base/net/host-port.ts";
 import { failure, success, type Result } from "#base/machine.ts";
 import {
   declareWorkload,
@@ -74,6 +75,9 @@ export function declareContainer(
       ...app.value.warnings,
       ...notes,
       ...(owner === null ? [] : warnAboutNetwork(owner, address.value?.host, context)),
+      ...(owner === null || address.value === null
+        ? []
+        : warnAboutReuse(owner, address.value, context)),
       ...warnAboutTraefik(container.Config.Labels ?? {}, labels),
     ],
   });
@@ -129,6 +133,26 @@ function warnAboutNetwork(
   if (context.ownNetworks?.has(network) === true) return [];
   return [
     `Patina's container is not on the network ${network}; connect it, or requests may time out`,
+  ];
+}
+
+/** Other hosts' edges keep an address while Patina is stopped here, and Docker may reassign it. */
+function warnAboutReuse(
+  owner: Container,
+  { host, port }: { readonly host: string; readonly port: number },
+  context: ContainerContext,
+): string[] {
+  const { NetworkMode: mode, PortBindings: bindings } = owner.HostConfig ?? {};
+  const isLocal = isLoopbackHost(context.host.address) || enclosingNetworksOf(context) !== null;
+  if (isLocal || mode === "host") return [];
+  const isOwnIp = addressesOf(owner)
+    .values()
+    .some((ip) => ip === host);
+  const requested = Object.values(bindings ?? {}).flatMap((list) => list ?? []);
+  if (!isOwnIp && requested.some(({ HostPort }) => HostPort === String(port))) return [];
+  return [
+    `while Patina is stopped, Docker can give ${isOwnIp ? host : `the port ${port}`} to another container, which` +
+      ' would then receive its requests from edges on other hosts; use a fixed port, as in "-p 8001:80"',
   ];
 }
 

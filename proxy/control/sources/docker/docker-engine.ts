@@ -43,7 +43,13 @@ export const containerSchema = z.object({
     /** In seconds. */
     StopTimeout: z.number().nullish(),
   }),
-  HostConfig: z.object({ NetworkMode: z.string().nullish() }).nullish(),
+  HostConfig: z
+    .object({
+      NetworkMode: z.string().nullish(),
+      /** The requested ports, in which `HostPort` is empty, 0 or a range if Docker chooses it. */
+      PortBindings: z.record(z.string(), z.array(binding).nullable()).nullish(),
+    })
+    .nullish(),
   NetworkSettings: z
     .object({
       Ports: z.record(z.string(), z.array(binding).nullable()).nullish(),

@@ -43,7 +43,7 @@ export class CarriedHost {
   readonly #repeats = new Map<string, Repeats>();
   /** The lease that was written last. Ticks clear it, so that a row that differs is written again. */
   #writtenLease: Lease | null = null;
-  #duplicate = { from: "", sinceMs: 0, atMs: -Infinity };
+  #duplicate = { from: "", mayBeOriginal: false, sinceMs: 0, atMs: -Infinity };
   #isWriting = false;
   #idleTicks = 0;
 
@@ -66,10 +66,14 @@ export class CarriedHost {
     return this.#idleTicks > IDLE_TICKS;
   }
 
-  /** The address of an agent that has been rejected as a copy of this host for several seconds, or null. */
-  get copyAddress(): string | null {
-    const { from, sinceMs, atMs } = this.#duplicate;
-    return performance.now() - atMs < COPY_MS && atMs - sinceMs > COPY_MIN_MS ? from : null;
+  /** Describes a second agent of this host that has been rejected for several seconds, or is null. */
+  get copyProblem(): string | null {
+    const { from, mayBeOriginal, sinceMs, atMs } = this.#duplicate;
+    if (performance.now() - atMs >= COPY_MS || atMs - sinceMs <= COPY_MIN_MS) return null;
+    const advice = mayBeOriginal
+      ? `Its address does not show which is the original, so ${MAY_BE_COPY}.`
+      : "Stop it.";
+    return `A second agent of the restricted host ${this.#name}, at ${from}, is being rejected. ${advice}`;
   }
 
   /** Starts a session and returns it, or rejects the connection. */
@@ -86,10 +90,16 @@ export class CarriedHost {
         const text =
           `another agent with the name and key of ${this.#name} uses the member` +
           ` ${holder?.name ?? admission.member}; stop the copy, or join it under its own name`;
-        this.#warn("uplink-duplicate", `rejected ${from}: ${text}`);
+        const mayBeOriginal =
+          isCertified || view.book.holders.get(this.#name)?.isCertified !== true;
+        this.#warn(
+          "uplink-duplicate",
+          `rejected ${from}: ${text}${mayBeOriginal ? `; ${MAY_BE_COPY}` : ""}`,
+        );
         const [before, atMs] = [this.#duplicate, performance.now()];
         this.#duplicate = {
           from,
+          mayBeOriginal,
           atMs,
           sinceMs: atMs - before.atMs < COPY_MS ? before.sinceMs : atMs,
         };
@@ -242,4 +252,7 @@ export class CarriedHost {
 const UNITS_PER_SECOND = 400;
 /** A copy retries every 2 s, whereas a restarted agent is rejected at most briefly. */
 const [COPY_MIN_MS, COPY_MS] = [3_000, 15_000];
+/** A copy has the original's key and data, and behind NAT also its address. */
+const MAY_BE_COPY =
+  "the agent in service may be the copy; check which one is connected with patina status on both";
 const IDLE_TICKS = 600;

@@ -100,9 +100,8 @@ export class Carrier {
    * cause them.
    */
   problems(): Problem[] {
-    return [...this.#hosts].flatMap(([subject, { session, copyAddress }]) => {
+    return [...this.#hosts].flatMap(([subject, { session, copyProblem }]) => {
       const warning = { kind: "source", severity: "warning", subject } as const;
-      const copy = `A second agent of the restricted host ${subject}, at ${copyAddress}, is being rejected. Stop it.`;
       const rejected = [...(session?.rejections.values() ?? [])].map(
         ({ id, problem, appId: app }) => {
           return {
@@ -112,7 +111,7 @@ export class Carrier {
           };
         },
       );
-      return copyAddress === null ? rejected : [{ ...warning, message: copy }, ...rejected];
+      return copyProblem === null ? rejected : [{ ...warning, message: copyProblem }, ...rejected];
     });
   }
 

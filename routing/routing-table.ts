@@ -115,6 +115,7 @@ export class RoutingTable {
       cells: this.#cells,
       hosts: hostCells,
       denied,
+      region: options.standpoint.region,
       onProgress: options.onProgress,
     });
     this.#choice = new StreamChoice(this.#rows);

@@ -30,7 +30,7 @@ export function serviceHandlers(backend: ObjectBackend, parts: ServiceParts): Ap
   return apiHandlersOf(
     new Map<ControlService, object | null>([
       ...SERVICES.map((service) => [service, null] as const),
-      [OBJECTS_SERVICE, { backend }],
+      [OBJECTS_SERVICE, { backend, findTokens: () => tokens }],
       [TOKENS_SERVICE, acceptTokens(tokens)],
       [DASHBOARD_SERVICE, { data, hasAuth: bearerToken !== null, findPage }],
       [REQUESTS_SERVICE, { store: parts.requests ?? null }],

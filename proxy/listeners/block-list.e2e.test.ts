@@ -3,7 +3,9 @@ import { once } from "node:events";
 import { connect } from "node:net";
 import { afterEach, expect, test } from "vitest";
 import { BLOCK_LIST_ROWS, changeColumns } from "#base/rows/block-list.ts";
-import { rowOf } from "../../routing/rows-fixture.ts";
+import { tableRowsOf } from "../../routing/regions/global-rows.ts";
+import { rowOf, rowsEvent } from "../../routing/rows-fixture.ts";
+import { listRegionProblems } from "../control/problems/region-problems.ts";
 import { answerAdmin } from "../table-builder/admin-answers.ts";
 import { TestEdge } from "../testing/test-edge.ts";
 import { startRegions } from "../testing/test-regions.ts";
@@ -80,12 +82,43 @@ test.each(["a.test", ":5432"])(
   },
 );
 
+test("a region's own block list applies in addition to the platform's, and is listed as a problem", async () => {
+  const edge = await TestEdge.start(stack, { proxy_protocol_from: ["127.0.0.1"] });
+  const served = () =>
+    Promise.all(
+      ["198.51.100.1", "203.0.113.1"].map((ip) =>
+        isServed(edge, `PROXY TCP4 ${ip} 192.0.2.2 1 80\r\n`),
+      ),
+    );
+  const publish = (owner: string): void => {
+    const rows = rowsOf(["198.51.100.1"]).map((one) => ({
+      ...one,
+      row: { ...one.row, node_id: owner },
+    }));
+    edge.table.apply(rowsEvent(rows.flatMap((row) => tableRowsOf(row, "ams"))), 1);
+  };
+  publish("region/syd");
+  block(edge, ["203.0.113.1"]);
+  await expect.poll(served, POLL).toEqual([false, false]);
+  const problems = await listRegionProblems("ams", async () =>
+    edge.table.inspector.regionConflicts(),
+  );
+  expect(problems).toMatchObject([{ message: expect.stringContaining("applies only there") }]);
+  // An outdated copy of the region's own list blocks nothing.
+  publish("region/ams");
+  await expect.poll(served, POLL).toEqual([true, false]);
+});
+
 function block(edge: TestEdge, ranges: readonly string[]): void {
+  edge.apply(rowsOf(ranges));
+}
+
+function rowsOf(ranges: readonly string[]) {
   const empty = BLOCK_LIST_ROWS.map(() => "");
   const columns = changeColumns(empty, { add: ranges, remove: "all" });
   if (!columns.ok) throw new Error(columns.error);
-  edge.apply(
-    BLOCK_LIST_ROWS.map((id, at) => rowOf("apps", [id], { id, settings: columns.value[at] ?? "" })),
+  return BLOCK_LIST_ROWS.map((id, at) =>
+    rowOf("apps", [id], { id, settings: columns.value[at] ?? "" }),
   );
 }
 

@@ -2,7 +2,11 @@
  * One data-plane thread's copy of the platform's block list, which it reads from the routing table. A change
  * is parsed one row per event-loop iteration, so that a large import does not stall requests.
  */
-import { BLOCK_LIST_ROWS, rangesOfColumn } from "#base/rows/block-list.ts";
+import {
+  BLOCK_LIST_ROWS,
+  PLATFORM_BLOCK_LIST_ROWS,
+  rangesOfColumn,
+} from "#base/rows/block-list.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricGauge, MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { addressValue, NetworkSet } from "#base/net/network-set.ts";
@@ -26,7 +30,8 @@ interface Row {
 export class BlockList {
   readonly #options: BlockListOptions;
   readonly #size: MetricGauge;
-  readonly #rows = BLOCK_LIST_ROWS.map((id): Row => ({
+  /** The rows in use, followed by the platform's. These are equal unless the region has its own list. */
+  readonly #rows = [...BLOCK_LIST_ROWS, ...PLATFORM_BLOCK_LIST_ROWS].map((id): Row => ({
     route: appRouteOf(id),
     column: "",
     ranges: null,
@@ -79,8 +84,13 @@ export class BlockList {
     }
     row.ranges = written.length === 0 ? null : ranges;
     row.count = written.length;
-    this.#sets = this.#rows.flatMap((one) => one.ranges ?? []);
-    this.#size.set(this.#rows.reduce((sum, { count }) => sum + count, 0));
+    const distinct = this.#rows.filter(
+      (one, at) =>
+        at < BLOCK_LIST_ROWS.length ||
+        one.column !== this.#rows[at - BLOCK_LIST_ROWS.length]?.column,
+    );
+    this.#sets = distinct.flatMap((one) => one.ranges ?? []);
+    this.#size.set(distinct.reduce((sum, { count }) => sum + count, 0));
     return true;
   }
 }

@@ -14,6 +14,7 @@ import type { Explanation } from "../../routing/types.ts";
 import {
   settingsColumnOf,
   shownRttMs,
+  storedSettingsOf,
   type SteeredExplanation,
   withSettings,
 } from "./settings-view.ts";
@@ -53,7 +54,16 @@ export function answerAdmin(
   table: RoutingTable,
   question: Extract<
     EdgeQuery,
-    { kind: "routes" | "explain" | "usage" | "inFlight" | "globalClaims" | "absentApps" }
+    {
+      kind:
+        | "routes"
+        | "explain"
+        | "usage"
+        | "inFlight"
+        | "globalClaims"
+        | "absentApps"
+        | "regionConflicts";
+    }
   >,
   nowMs: number,
   defaults: AppSettings = {},
@@ -63,6 +73,8 @@ export function answerAdmin(
   if (question.kind === "absentApps") {
     return table.isInUse ? question.apps.filter((app) => !table.inspector.hasApp(app)) : null;
   }
+  if (question.kind === "regionConflicts")
+    return table.isInUse ? table.inspector.regionConflicts() : null;
   if (question.kind === "usage") {
     return table.isInUse
       ? question.machineIds.map((id) => table.autostart.usageOf(id, nowMs))
@@ -104,7 +116,15 @@ function claimsOf(
     settingsColumnOf(table, longRowOf(own)) || own,
   );
   const inRules = hostRulesIn(stored).length > 0 ? ["upstream_host"] : [];
-  return { hostnameApp: null, settingNames: [...Object.keys(stored ?? {}), ...rules, ...inRules] };
+  // A guard closes an app that another region has deleted, and a row in this region would open it.
+  const isClosed = regional === null && storedSettingsOf(table, app).brokenRules.length > 0;
+  const settingNames = [
+    ...Object.keys(stored ?? {}),
+    ...rules,
+    ...inRules,
+    ...(isClosed ? ["guard"] : []),
+  ];
+  return { hostnameApp: null, settingNames };
 }
 
 /** Returns the app that would lose requests to a new hostname. Another app's catch-all owns no name. */

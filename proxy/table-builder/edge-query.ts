@@ -34,5 +34,7 @@ export type EdgeQuery =
   | { readonly kind: "globalClaims"; readonly app: string; readonly hostname: string }
   /** Returns those of the apps that no row refers to, or null while the routing table is being built. */
   | { readonly kind: "absentApps"; readonly apps: readonly string[] }
+  /** Returns `RegionConflicts`, or null while the routing table is being built. */
+  | { readonly kind: "regionConflicts" }
   /** Returns `TableOmissions` once the routing table has caught up, or null after `limitMs`. */
   | { readonly kind: "omissions"; readonly limitMs: number };

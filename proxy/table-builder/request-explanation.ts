@@ -1,5 +1,9 @@
 /** Follows one request through the rules and filters of its apps, for `patina explain`. */
-import { BLOCK_LIST_ROWS, rangesOfColumn } from "#base/rows/block-list.ts";
+import {
+  BLOCK_LIST_ROWS,
+  PLATFORM_BLOCK_LIST_ROWS,
+  rangesOfColumn,
+} from "#base/rows/block-list.ts";
 import { NetworkSet } from "#base/net/network-set.ts";
 import type { AppSettings } from "#base/settings/settings-schema.ts";
 import { decodeTcpService } from "#base/rows/tcp-claims.ts";
@@ -178,7 +182,7 @@ function effectsOf(outcome: RuleOutcome): string[] {
 
 function isBlocked(table: RoutingTable, address: string): boolean {
   if (address === "") return false;
-  return BLOCK_LIST_ROWS.some((id) => {
+  return [...BLOCK_LIST_ROWS, ...PLATFORM_BLOCK_LIST_ROWS].some((id) => {
     const ranges = rangesOfColumn(settingsColumnOf(table, id));
     return NetworkSet.read(ranges ?? [])?.has(address) === true;
   });

@@ -9,11 +9,12 @@
  * | `patina_gateways`    | a machine of the pseudo-app `gateways/REGION` or `behind/REGION`       |
  * | `patina_regions`     | hostnames for those apps, or for an empty app if the region is out     |
  * | `nodes`              | the host `global/ID`, with the edge's actor ID in the global cluster   |
- * | `apps`, `hostnames`  | unchanged                                                              |
+ * | `apps`, `hostnames`  | unchanged, with a second copy of another region's block list           |
  *
  * A gateway is therefore picked like any machine, using distance and connect backoff. No request
  * can use these internal hostnames, because they contain a slash.
  */
+import { BLOCK_LIST_ROWS, PLATFORM_BLOCK_LIST_ROWS } from "#base/rows/block-list.ts";
 import { GATEWAY_PROTOCOL } from "#base/rows/http-protocols.ts";
 import type { RowChange } from "../../replica/types.ts";
 
@@ -100,6 +101,12 @@ export function tableRowsOf(change: RowChange, ownRegion: string): readonly RowC
     case "nodes": {
       const id = globalNodeOf(String(key[0] ?? ""));
       return [{ ...change, key: [id], row: row && { ...row, id } }];
+    }
+    case "apps": {
+      const id = PLATFORM_BLOCK_LIST_ROWS[BLOCK_LIST_ROWS.indexOf(String(key[0]))];
+      if (id === undefined) return [change];
+      const isForeign = row !== null && row["node_id"] !== ownerOf(ownRegion);
+      return [change, { ...change, key: [id], row: isForeign ? { ...row, id } : null }];
     }
     case REGION_APPS:
       return isOwn(String(key[1] ?? "")) ? [] : [change];

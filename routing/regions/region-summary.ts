@@ -26,6 +26,7 @@ import { idToGuard } from "#base/rows/route-guards.ts";
 import { SaltedHash } from "#base/bytes/salted-hash.ts";
 import type { RowChange, StreamNumber, TableRow } from "../types.ts";
 import { isGatewayApp, ownerOf, ROOM, type Room } from "./global-rows.ts";
+import { appOfRegionGuard, regionGuardKey, regionGuardRow } from "./region-guards.ts";
 
 export type NameKey = Pick<RowChange, "table" | "key">;
 export type NameRow = NameKey & { readonly row: TableRow["row"] | null };
@@ -163,7 +164,14 @@ export class RegionSummary {
       sinceMs: null,
       waitMs: before?.waitMs ?? RECHECK_MS,
     });
-    if (isName && isOfRegion) this.#names.set(id, { table, key });
+    if (!isName || !isOfRegion) return;
+    this.#names.set(id, { table, key });
+    const guardKey = regionGuardKey(change, this.#options.region);
+    if (guardKey === null) return;
+    // The routing table still has the app's previous row.
+    const guard = { table, key: guardKey, row: regionGuardRow(guardKey, row) };
+    if ([guard.row, ...this.#rowsOfBoth(guard)].some((one) => one !== null))
+      this.rowChanged(guard, 0);
   }
 
   /**
@@ -202,6 +210,21 @@ export class RegionSummary {
     return outputs;
   }
 
+  /** Like `SummarisedTable.rowsOfBoth`, but derives this region's guards from its rows of the apps. */
+  #rowsOfBoth(key: NameKey): ReturnType<SummarisedTable["rowsOfBoth"]> {
+    const { table, region } = this.#options;
+    const rows = table.rowsOfBoth(key);
+    const appId = key.table === "apps" ? appOfRegionGuard(String(key.key[0]), region) : null;
+    if (appId === null) return rows;
+    return [regionGuardRow(key.key, table.rowsOfBoth({ table: "apps", key: [appId] })[0]), rows[1]];
+  }
+
+  #withGuard(name: TableRow): TableRow[] {
+    const key = regionGuardKey(name, this.#options.region);
+    const row = key && regionGuardRow(key, name.row);
+    return key && row ? [name, { table: "apps", key, row }] : [name];
+  }
+
   #forget(): void {
     this.#hasPublishedAll = false;
     this.#published.clear();
@@ -217,10 +240,12 @@ export class RegionSummary {
     this.#hasPublishedAll = true;
     const apps = [...table.localApps()].filter((id) => !isGatewayApp(id));
     for (const id of apps) this.#published.add(id);
-    const names = [...table.namesOf(0)].filter((name) => !isRegional(name));
+    const names = [...table.namesOf(0)]
+      .filter((name) => !isRegional(name))
+      .flatMap((name) => this.#withGuard(name));
     if (!this.#isSplit) return void this.#outputs.push({ kind: "all", apps, names });
     this.#publishCapacity(apps, ROOM.some);
-    const rows = names.filter((name) => table.rowsOfBoth(name)[1] === null);
+    const rows = names.filter((name) => this.#rowsOfBoth(name)[1] === null);
     if (rows.length > 0) this.#outputs.push({ kind: "names", rows });
   }
 
@@ -237,7 +262,7 @@ export class RegionSummary {
       this.#publishCapacity(apps, hasLocal ? ROOM.some : ROOM.none);
     }
     const rows = [...this.#names.values()].map((key) => {
-      return { ...key, row: this.#options.table.rowsOfBoth(key)[0] };
+      return { ...key, row: this.#rowsOfBoth(key)[0] };
     });
     if (rows.length > 0) this.#outputs.push({ kind: "names", rows });
     this.#hasLocalByApp.clear();
@@ -292,14 +317,14 @@ export class RegionSummary {
       if (!this.#published.has(app)) return room === ROOM.none;
       return room === (this.#publishedFull.has(app) ? ROOM.full : ROOM.some);
     }
-    const [ours, theirs] = this.#options.table.rowsOfBoth(key);
+    const [ours, theirs] = this.#rowsOfBoth(key);
     return ours === null ? theirs === null || isOurs !== true : isSameName(ours, theirs);
   }
 
   /** Returns whether the global cluster lacks an app or hostname that this edge has. */
   #isMissing({ key, room }: PendingCheck): boolean {
     if (key.table === "patina_region_apps") return room === ROOM.none;
-    return this.#options.table.rowsOfBoth(key)[1] === null;
+    return this.#rowsOfBoth(key)[1] === null;
   }
 
   #reconcile(id: string, { key, isOurs, isRepublished }: PendingCheck): void {
@@ -307,7 +332,7 @@ export class RegionSummary {
       const app = String(key.key[0]);
       return void this.#hasLocalByApp.set(app, this.#published.has(app));
     }
-    const [ours, theirs] = this.#options.table.rowsOfBoth(key);
+    const [ours, theirs] = this.#rowsOfBoth(key);
     // If the owner is unknown, republish once. A row that still differs afterwards belongs to
     // another region.
     const isTheirs = isOurs === false || (isOurs === null && isRepublished);

@@ -4,6 +4,7 @@ import { decodeTcpService, encodeTcpService, TCP_MODES } from "#base/rows/tcp-cl
 import type { ActorId } from "../../replica/types.ts";
 import { explainMachines, hasServingService } from "../pick/explanation.ts";
 import { globalNodeOf, isGlobalNode } from "../regions/global-rows.ts";
+import { findRegionConflicts, type RegionConflicts } from "../regions/region-conflicts.ts";
 import type { Candidate, Explanation } from "../types.ts";
 import { appRouteOf, type RouteParts } from "./app-routes.ts";
 import type { Candidates } from "./candidates/candidates.ts";
@@ -60,6 +61,11 @@ export class TableInspector {
     const { nodes } = this.#parts.rows;
     const node = nodes.ofActor(actorId);
     return node === 0 ? null : nameOf(nodes.id(node));
+  }
+
+  regionConflicts(): RegionConflicts {
+    const { rows } = this.#parts;
+    return findRegionConflicts(rows.covered.differing(), (key) => rows.row(key));
   }
 
   /** Returns whether any settings, hostname, machine or other region refers to the app. */

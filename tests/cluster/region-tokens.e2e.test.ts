@@ -2,6 +2,7 @@
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { freePorts } from "../../bin/demo/ports.ts";
 import { Cluster, type HostOptions } from "../support/cluster-fixture.ts";
+import { callPatina } from "../support/command-fixture.ts";
 import { send, until } from "../support/request-fixture.ts";
 
 const ROOT = "root-token";
@@ -22,7 +23,8 @@ beforeAll(async () => {
       api: { addr },
       gateway: { addr: gateway },
     };
-    return { name: region, kind: "edge", config: { replica: { region }, global, api } };
+    const proxy = { app_defaults: { ip_deny: ["192.0.2.1"] } };
+    return { name: region, kind: "edge", config: { replica: { region }, global, api, proxy } };
   });
   const config = { replica: { region: "ams" }, api };
   cluster = await Cluster.create([
@@ -78,6 +80,51 @@ test("an app whose rule SQL has removed opens without another write", async () =
   await reaches("IP_DENIED");
   await call("nrt", "POST /v1/transactions", ["UPDATE apps SET settings = NULL WHERE id = 'bank'"]);
   await reaches("ROUTE_NO_MACHINE");
+});
+
+test.each(["nrt", "ams"])(
+  "an app with a row in both regions is closed in one while only %s protects it",
+  async (region) => {
+    const other = region === "ams" ? "nrt" : "ams";
+    const [app, hostname] = [`both-${region}`, `both-${region}.test`];
+    const reachesIn = (host: string, code: string) =>
+      until(`${host} responds with ${code}`, async () => {
+        return (await cluster.host(host).request(hostname)).headers["patina-error"] === code;
+      });
+    // The global cluster gets Tokyo's row, because it is published before the hostname.
+    await call("nrt", `PUT /v1/apps/${app}`, { settings: { via: true } });
+    await call("nrt", `PUT /v1/hostnames/${hostname}`, { app });
+    await reachesIn("ams", "ROUTE_NO_MACHINE");
+    await call("ams", `PUT /v1/apps/${app}`, { settings: { via: true } });
+    await call(region, `PUT /v1/apps/${app}`, { settings: { ip_allow: [] } });
+    await reachesIn(region, "IP_DENIED");
+    await reachesIn(other, "ACCESS_RULE_INVALID");
+    await until("the status lists the difference", async () => {
+      const { stdout } = await callPatina(["--config", cluster.host("ams").configFile, "status"]);
+      return stdout
+        .replaceAll(/\s+/g, " ")
+        .includes(`The app ${app} has other access rules in ams`);
+    });
+    await call(region, `PUT /v1/apps/${app}`, { settings: { via: true } });
+    for (const host of [region, other]) await reachesIn(host, "ROUTE_NO_MACHINE");
+  },
+);
+
+test("a worker host's token cannot replace an access rule in the edge's defaults", async () => {
+  const { token } = await call("worker", "POST /v1/tokens", {
+    name: "blog",
+    scope: "app",
+    app: "blog",
+  });
+  const put = async (settings: object) =>
+    (await call("worker", "PUT /v1/apps/blog", { settings }, String(token)))["code"];
+  expect([await put({ ip_deny: [] }), await put({ ip_allow: [] })]).toEqual([
+    "TOKEN_SCOPE",
+    undefined,
+  ]);
+  expect(await call("worker", "DELETE /v1/apps/blog")).toMatchObject({
+    warnings: [expect.stringContaining("(blog)")],
+  });
 });
 
 /** Waits until Amsterdam's edge responds to a request for the bank with this error. */

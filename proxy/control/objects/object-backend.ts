@@ -30,7 +30,7 @@ export interface ObjectWriteResult {
   readonly existed: boolean;
   /** For a put of a machine, the default service of its app, or null if there is none. */
   readonly defaultService?: string | null;
-  /** Set if a restricted host has stored the write, but no member has confirmed it. */
+  /** Warnings for the client, such as that no member has confirmed a restricted host's write. */
   readonly warnings?: readonly string[];
 }
 
@@ -43,7 +43,10 @@ export interface ObjectBackend extends Pick<ApiBackend, "actorId" | "versions"> 
     document: DocumentByKind[Kind],
     conditions?: WriteConditions,
   ): Promise<ObjectWriteResult>;
-  /** `authorize` receives the `settings` column before and after the patch, and throws to reject it. */
+  /**
+   * `authorize` marks a customer's patch. It receives the `settings` column before and after the patch, and
+   * throws to reject it.
+   */
   patchApp(
     id: string,
     patch: SettingsPatch,
@@ -131,7 +134,7 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
         authorize?.({ before, after: after.value });
         const { commit, result } = await store.patchApp(
           id,
-          { before, after: after.value },
+          { before, after: after.value, isOfCustomer: authorize !== undefined },
           stamp(),
         );
         if (result !== "stale")

@@ -4,6 +4,9 @@ import { machineHostTest } from "../../table-builder/guards.ts";
 import { CHECKS_SERVICE } from "../checks/service.ts";
 import type { ControlService, ServiceRoute } from "../service.ts";
 import { confineToApp } from "../tokens/app-backend.ts";
+import type { ApiTokens } from "../tokens/api-tokens.ts";
+import { warnAboutTokens } from "../tokens/app-deletion.ts";
+import { TOKENS_SERVICE } from "../tokens/service.ts";
 import { chargeForSettings } from "../tokens/write-quota.ts";
 import { OtherRegions } from "../tokens/other-regions.ts";
 import { awaitMember, restrictToMachines } from "../uplink/agent/restricted-backend.ts";
@@ -23,13 +26,15 @@ interface Objects {
   /** The backend of the API's routes. */
   readonly backend: ObjectBackend;
   readonly regions: OtherRegions;
+  /** Returns the scoped tokens, whose service starts after this one but before the API. */
+  readonly findTokens: () => ApiTokens | null;
 }
 
 export const OBJECTS_SERVICE: ControlService<Objects> = {
   name: "objects",
   routes: [...OBJECT_ROUTES, ...ACTION_ROUTES, ...BLOCK_LIST_ROUTES].map(withConfinedBackend),
   describe: () => import("./operations.ts"),
-  async start({ config, mode, cluster, replica, countInFlight, queryEdge, log, find }) {
+  async start({ config, mode, cluster, replica, synced, countInFlight, queryEdge, log, find }) {
     const { store, direct, versions } = replica;
     const {
       routing,
@@ -69,8 +74,12 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
     const sweeper = new GuardSweeper({ backend: publisher.backend, appCommits, log });
     const timer = setInterval(() => void publisher.followNames(), dns.interval_ms);
     const isRegional = cluster !== "global" && config.global !== undefined;
+    let isCatchingUp = config.gossip.bootstrap.length > 0;
+    void synced.then(() => (isCatchingUp = false));
     const regions = new OtherRegions({
       role: mode !== "edge" ? "worker" : isRegional ? "regional" : "single",
+      defaultNames: Object.keys(config.proxy.app_defaults),
+      isCatchingUp: () => isCatchingUp,
       direct,
       listEdges: () => readEdges(store),
       queryEdge,
@@ -80,6 +89,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       publisher,
       backend: uplink === null ? publisher.backend : awaitMember(publisher.backend, uplink),
       regions,
+      findTokens: () => find(TOKENS_SERVICE)?.tokens ?? null,
       stop() {
         clearInterval(timer);
         sweeper.stop();
@@ -94,14 +104,14 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
 function withConfinedBackend(route: ObjectRoute): ServiceRoute<Objects> {
   return {
     ...route,
-    handle(request, { backend, regions }) {
+    handle(request, { backend, regions, findTokens }) {
       const { token } = request;
       return route.handle({
         ...request,
         backend:
           token?.scope === "app"
             ? confineToApp(chargeForSettings(backend, token), token, regions)
-            : backend,
+            : warnAboutTokens(backend, findTokens()),
       });
     },
   };

@@ -20,6 +20,8 @@ interface ProblemBoardOptions {
   readonly direct: DirectMessages;
   readonly listEdges: () => Promise<readonly ActorId[]>;
   readonly settings: Pick<SettingScan, "ofAll" | "ofApp">;
+  /** Returns the differences from other regions' rules. Absent unless this is an edge with `[global]`. */
+  readonly listConflicts?: (() => Promise<readonly Problem[]>) | undefined;
   readonly log: Logger;
 }
 
@@ -100,7 +102,9 @@ export class ProblemBoard {
 
   /** Returns the problems that this host knows by itself. Waits at most `waitMs` for the scan of settings. */
   async list(waitMs = SCAN_WAIT_MS): Promise<Problem[]> {
-    const ofSettings = await this.#options.settings.ofAll(waitMs);
+    const { settings, listConflicts } = this.#options;
+    const parts = [settings.ofAll(waitMs), listConflicts && within(waitMs, listConflicts())];
+    const ofSettings = (await Promise.all(parts)).flatMap((part) => part ?? []);
     const all = criticalFirst([...this.#own(), ...this.#exchange.remoteProblems(), ...ofSettings]);
     return firstProblems(all, LISTED_MAX, "each worker host");
   }

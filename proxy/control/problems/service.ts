@@ -11,6 +11,7 @@ import { ThreadBus } from "../../threads/thread-bus.ts";
 import { QUERY_GLOBAL } from "../dashboard/fleet/topics.ts";
 import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
 import { ProblemBoard } from "./problem-board.ts";
+import { listRegionProblems } from "./region-problems.ts";
 import { SettingScan } from "./setting-scan.ts";
 
 export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
@@ -43,6 +44,10 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
       direct: replica.direct,
       listEdges,
       settings,
+      listConflicts:
+        isEdge && config.global !== undefined
+          ? () => listRegionProblems(config.replica.region, queryEdge)
+          : undefined,
       log,
     });
     const ofConfig = syntaxWarnings(CONFIG_SYNTAX, config).map(({ keys, warning }) => {

@@ -80,6 +80,16 @@ export class ApiTokens {
       .toSorted((one, other) => (one.name < other.name ? -1 : 1));
   }
 
+  /** Returns the names of an app's tokens that have not expired. */
+  namesOfApp(app: string): string[] {
+    return this.#stored
+      .filter(
+        (one) =>
+          one.scope === "app" && one.app === app && Date.now() < (one.expires_at ?? Infinity),
+      )
+      .map(({ name }) => name);
+  }
+
   /** Stores a new token and returns its secret. Rejects with `TOKEN_CONFLICT` or `TOKEN_FILE`. */
   create(info: TokenInfo): Promise<string> {
     return this.#inTurn(async () => {

@@ -6,6 +6,7 @@
  * transaction, that the relevant fields still have those values.
  */
 import { PatinaError } from "#base/errors.ts";
+import type { AppSettings } from "#base/settings/settings-schema.ts";
 import type {
   AppDocument,
   DocumentByKind,
@@ -21,6 +22,7 @@ import type {
 } from "../../../replica/store/write/write-conditions.ts";
 import type { ObjectBackend } from "../objects/object-backend.ts";
 import {
+  APP_TOKEN_RULES,
   assertHostnameGranted,
   assertKnownFields,
   assertServicesGranted,
@@ -62,7 +64,8 @@ export function confineToApp(
     act: async (action) => {
       if (action.kind !== "cordon") return deny();
       if (!action.isCordoned) count();
-      return await backend.act(action, await scope.authorize("machines", action.id));
+      const conditions = await scope.authorize("machines", action.id);
+      return await backend.act(action, { ...conditions, ...OF_CUSTOMER }).catch(rethrowForToken);
     },
     drain: async (id, signal) => {
       await scope.authorize("machines", id);
@@ -73,10 +76,12 @@ export function confineToApp(
       scope.assertApp(id);
       for (const name of Object.keys(patch.set)) assertSettingAllowed(name);
       for (const { name } of patch.unset) assertSettingAllowed(name);
-      if (isEmptyApp(await backend.get("apps", id))) await scope.assertFreeElsewhere("");
-      return await backend.patchApp(id, patch, (columns) =>
-        assertValuesAllowed(backend.settings, columns),
-      );
+      const stored = await backend.get("apps", id);
+      if (isEmptyApp(stored)) await scope.assertFreeElsewhere("");
+      await scope.assertDefaultsKept(stored, patch.set);
+      return await backend
+        .patchApp(id, patch, (columns) => assertValuesAllowed(backend.settings, columns))
+        .catch(rethrowForToken);
     },
   };
 }
@@ -128,6 +133,22 @@ class AppScope {
     );
   }
 
+  /** Checks that the app's new settings replace no access rule in an edge's `proxy.app_defaults`. */
+  async assertDefaultsKept(app: AppDocument | null, values: AppSettings): Promise<void> {
+    const before = this.#backend.settings.decodeColumn(app?.settings ?? "").stored ?? {};
+    const rules = APP_TOKEN_RULES.filter(
+      (name) =>
+        (values[name] ?? null) !== null &&
+        JSON.stringify(values[name]) !== JSON.stringify(before[name]),
+    );
+    if (rules.length === 0) return;
+    if ((await this.#regions?.isTaken({ app: this.#grant.app, hostname: "", rules })) !== true)
+      return;
+    throw scopeError(
+      `setting ${rules.join(", ")} would replace an access rule in the edges' proxy.app_defaults, which needs an admin token`,
+    );
+  }
+
   /** Authorizes a change to the machine or hostname that has this ID now, if there is one. */
   async authorize(
     kind: ObjectKind,
@@ -147,7 +168,10 @@ class AppScope {
     if (!creates) return { expected: { appId: app } };
     if (stored === null && kind === "hostnames") await this.assertFreeElsewhere(id);
     const countMax = this.#grant[`${kind}_max`] ?? null;
-    return { expected: { appId: app }, ofCustomer: { countMax } };
+    return {
+      expected: { appId: app },
+      ofCustomer: { countMax, hasDefaultPrefix: prefix === `${app}-` },
+    };
   }
 
   async authorizePut(
@@ -169,7 +193,11 @@ class AppScope {
     if (isEmptyApp(stored)) await this.assertFreeElsewhere("");
     const before = stored?.settings ?? null;
     assertSettingsAllowed(this.#backend.settings, { before, after });
-    return { expected: { settings: before } };
+    await this.assertDefaultsKept(
+      stored,
+      this.#backend.settings.decodeColumn(after ?? "").stored ?? {},
+    );
+    return { expected: { settings: before }, ...OF_CUSTOMER };
   }
 }
 
@@ -191,3 +219,5 @@ function rethrowForToken(error: unknown): never {
 function deny(): never {
   throw scopeError("an app token cannot perform this operation");
 }
+
+const OF_CUSTOMER = { ofCustomer: { countMax: null } };

@@ -57,6 +57,14 @@ export const APP_TOKEN_SETTINGS: ReadonlySet<string> = new Set([
   "rate_limits",
 ]);
 
+/** The settings of `APP_TOKEN_SETTINGS` that keep clients out. An app's value replaces the default. */
+export const APP_TOKEN_RULES: readonly string[] = [
+  "ip_allow",
+  "ip_deny",
+  "client_certificates",
+  "routes",
+];
+
 /** Throws `TOKEN_SCOPE` if a new or stored document uses a field that is not listed for its kind. */
 export function assertKnownFields(kind: keyof typeof FIELDS, document: object | null): void {
   for (const [name, value] of Object.entries(document ?? {})) {

@@ -16,7 +16,7 @@ export const TOKENS_DECLARATIONS: ServiceDeclarations = {
       httpStatus: 429,
     },
     TOKEN_UNVERIFIED: {
-      meaning: "no edge could check an app token's new hostname or app against the other regions",
+      meaning: "no edge could check an app token's new hostname, app or access rule",
       effect: "none",
       retryable: true,
       httpStatus: 503,

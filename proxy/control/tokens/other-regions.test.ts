@@ -1,6 +1,8 @@
 /** Tests a worker host's queries against an edge's real routing table, over an in-memory network. */
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
+import { guardToId } from "#base/rows/route-guards.ts";
+import { protect } from "#base/settings/protected-settings.ts";
 import type { DirectMessages } from "../../../replica/types.ts";
 import { RoutingTable } from "../../../routing/routing-table.ts";
 import { rowOf, rowsEvent, settingsRow } from "../../../routing/rows-fixture.ts";
@@ -10,6 +12,7 @@ import { type Claim, OtherRegions, type OtherRegionsOptions } from "./other-regi
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());
 
+const UNVERIFIED = { code: "TOKEN_UNVERIFIED" };
 const TAKEN = { app: "shop", hostname: "login.bank.test" };
 
 test.each<[Claim, boolean]>([
@@ -24,6 +27,7 @@ test.each<[Claim, boolean]>([
   [{ app: "shop", hostname: "shop.test" }, false],
   [{ app: "bank", hostname: "" }, true],
   [{ app: "wiki", hostname: "" }, true],
+  [{ app: "gone", hostname: "" }, true],
   [{ app: "blog", hostname: "" }, false],
   [{ app: "shop", hostname: "" }, false],
 ])("a worker host and an edge both find that %j is taken: %s", async (claim, isTaken) => {
@@ -40,13 +44,43 @@ test("a worker host retries a lost query, and skips an edge of version 0.1", asy
   expect(await settled(cluster.add("worker", "worker").isTaken(TAKEN))).toBe(true);
 });
 
-test.each(["old", "single"])(
-  "a claim is allowed in a cluster whose only edge is %s",
-  async (kind) => {
+test("a worker host that knows that the platform is one cluster allows a claim while no edge responds", async () => {
+  const cluster = new Cluster();
+  cluster.add("edge", "single");
+  const worker = cluster.add("worker", "worker");
+  expect(await worker.isTaken(TAKEN)).toBe(false);
+  cluster.lossesLeft = Infinity;
+  expect(await settled(worker.isTaken(TAKEN))).toBe(false);
+  expect(await settled(worker.isTaken({ ...TAKEN, rules: ["ip_allow"] }))).toMatchObject(
+    UNVERIFIED,
+  );
+});
+
+test("a worker host rejects a claim if no edge has responded since it started", async () => {
+  const cluster = new Cluster();
+  cluster.add("edge", "regional");
+  cluster.lossesLeft = Infinity;
+  expect(await settled(cluster.add("worker", "worker").isTaken(TAKEN))).toMatchObject(UNVERIFIED);
+});
+
+test("a worker host that knows no edge rejects a claim until it has caught up, and then logs it", async () => {
+  const cluster = new Cluster();
+  const worker = cluster.add("worker", "worker");
+  cluster.isCatchingUp = true;
+  expect(await settled(worker.isTaken(TAKEN))).toMatchObject(UNVERIFIED);
+  cluster.isCatchingUp = false;
+  expect(await worker.isTaken(TAKEN)).toBe(false);
+  expect(cluster.logged).toEqual([expect.stringContaining("token-write-unchecked")]);
+});
+
+test.each(["single", "regional"] as const)(
+  "an access rule is taken if a %s edge has a default for it",
+  async (role) => {
     const cluster = new Cluster();
-    if (kind === "old") cluster.edges.push("old");
-    else cluster.add("edge", "single");
-    expect(await settled(cluster.add("worker", "worker").isTaken(TAKEN))).toBe(false);
+    for (const host of [cluster.add("edge", role), cluster.add("worker", "worker")]) {
+      const isTaken = (rule: string) => host.isTaken({ app: "bank", hostname: "", rules: [rule] });
+      expect([await isTaken("ip_allow"), await isTaken("ip_deny")]).toEqual([true, false]);
+    }
   },
 );
 
@@ -61,7 +95,9 @@ test("a worker host that knows of other regions rejects a claim while no edge re
 
 class Cluster {
   readonly edges: string[] = [];
+  readonly logged: string[] = [];
   lossesLeft = 0;
+  isCatchingUp = false;
   readonly #handlers = new Map<string, Parameters<DirectMessages["listen"]>[1]>();
   readonly #table = new RoutingTable({ standpoint: { region: "ams" } });
 
@@ -74,6 +110,10 @@ class Cluster {
       settingsRow({ basic_auth: ["ann:hash"] }, "bank"),
       settingsRow({ routes: [{ upstream_host: "in.test" }] }, "wiki"),
       settingsRow({ via: true }, "blog"),
+      settingsRow(
+        protect({}, ["ip_allow"]),
+        guardToId({ appId: "gone", kind: "deleted", id: "" }, "ip_allow"),
+      ),
     ];
     this.#table.apply(rowsEvent(global), 1);
   }
@@ -82,6 +122,8 @@ class Cluster {
     if (role !== "worker") this.edges.push(actorId);
     return new OtherRegions({
       role,
+      defaultNames: role === "worker" ? [] : ["ip_allow"],
+      isCatchingUp: () => this.isCatchingUp,
       direct: {
         members: () => this.edges,
         send: (target, _topic, payload) => {
@@ -96,7 +138,11 @@ class Cluster {
       listEdges: async () => this.edges.map((one) => ({ actorId: one })),
       queryEdge: async (query) =>
         query.kind === "globalClaims" && answerAdmin(this.#table, query, 0),
-      log: createLogger({ level: "error", write: () => undefined, nowMs: () => 0 }),
+      log: createLogger({
+        level: "warn",
+        write: (line) => void this.logged.push(line),
+        nowMs: () => 0,
+      }),
     });
   }
 }

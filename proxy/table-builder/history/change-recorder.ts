@@ -5,8 +5,8 @@
  * app, and may arrive before its machine. Changes beyond a rate limit are only counted, in a `bulk` entry.
  */
 import { grantKeyOf } from "#base/rows/grants.ts";
-import { BLOCK_LIST_ROWS } from "#base/rows/block-list.ts";
-import { CORDON_CHECK } from "#base/rows/cordon.ts";
+import { BLOCK_LIST_ROWS, PLATFORM_BLOCK_LIST_ROWS } from "#base/rows/block-list.ts";
+import { CORDON_CHECK, TOKEN_CORDON_CHECK } from "#base/rows/cordon.ts";
 import { LONG_ROW_PREFIX, longRowOf } from "#base/settings/long-settings.ts";
 import { GUARD_PREFIX } from "#base/rows/route-guards.ts";
 import { isGatewayApp, REGION_APPS } from "../../../routing/regions/global-rows.ts";
@@ -83,6 +83,8 @@ export class ChangeRecorder {
 
   rowChanged(change: RowChange, before: ImageRow | null): void {
     if (this.#pending === null || change.table === "nodes") return;
+    const [, service, name] = change.key;
+    if (service === TOKEN_CORDON_CHECK.service && name === TOKEN_CORDON_CHECK.name) return;
     if (before === null && isImported(change) && !this.#admitNewRow(change)) return;
     const after = imageOf(change);
     // A region's spare capacity follows its load, so only its arrival and departure are recorded.
@@ -214,7 +216,7 @@ export class ChangeRecorder {
         fields: () => blockListFields(before, after),
       };
     }
-    if (id.startsWith(GUARD_PREFIX)) return null;
+    if (id.startsWith(GUARD_PREFIX) || PLATFORM_BLOCK_LIST_ROWS.includes(id)) return null;
     const grant = grantKeyOf(id);
     if (grant !== null) {
       const object =

@@ -167,7 +167,9 @@ function subjectOf({ table, key }: NameRow): string {
   const id = String(key[0]);
   const guard = table === "apps" ? idToGuard(id) : null;
   if (guard === null) return `${table} ${id}`;
-  return guard.kind === "deleted" ? `apps ${guard.appId}` : `${guard.kind} ${guard.id}`;
+  return guard.kind === "deleted" || guard.kind === "regions"
+    ? `apps ${guard.appId}`
+    : `${guard.kind} ${guard.id}`;
 }
 
 function nameStatement(owner: string, { table, key, row }: NameRow): Statement {

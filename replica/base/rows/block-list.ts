@@ -27,6 +27,14 @@ export const BLOCK_LIST_ROWS: readonly string[] = Array.from(
   (_, at) => `${LONG_ROW_PREFIX}@block/${at}`,
 );
 
+/**
+ * The IDs under which a routing table has the rows of `BLOCK_LIST_ROWS` that another region has written. A
+ * region's own list would otherwise hide the platform's. These rows are in no database.
+ */
+export const PLATFORM_BLOCK_LIST_ROWS: readonly string[] = BLOCK_LIST_ROWS.map(
+  (id) => `${id}/platform`,
+);
+
 /** Returns the ranges in a row's `settings` column, without validating them, or null if it is malformed. */
 export function rangesOfColumn(column: string): readonly string[] | null {
   if (column === "") return [];

@@ -7,6 +7,14 @@
  */
 export const CORDON_CHECK = { service: "", name: "patina/cordon" } as const;
 
+/**
+ * Marks a cordon that an app token has set, and may therefore remove. Like a machine's version, the row
+ * refers to a service that cannot exist, so it does not affect the machine's health.
+ */
+export const TOKEN_CORDON_CHECK = { service: "@label", name: CORDON_CHECK.name } as const;
+
+/** Returns whether a check is either of a cordon's rows. */
 export function isCordonCheck(check: { readonly service: string; readonly name: string }): boolean {
-  return check.name === CORDON_CHECK.name && check.service === CORDON_CHECK.service;
+  if (check.name !== CORDON_CHECK.name) return false;
+  return check.service === CORDON_CHECK.service || check.service === TOKEN_CORDON_CHECK.service;
 }

@@ -15,10 +15,13 @@ import { LONG_ROW_PREFIX } from "../settings/long-settings.ts";
 import { protect, rulesOfColumn } from "../settings/protected-settings.ts";
 import { parseObject } from "../settings/setting-values.ts";
 
-/** The route that a guard belongs to, or the deletion of the app, whose `id` is empty. */
+/**
+ * The route that a guard belongs to, the deletion of the app, whose `id` is empty, or a region that protects
+ * the app. Guards of regions exist only in the global cluster, and have one row for all rules.
+ */
 export interface Guard {
   readonly appId: string;
-  readonly kind: "hostnames" | "machines" | "deleted";
+  readonly kind: "hostnames" | "machines" | "deleted" | "regions";
   readonly id: string;
 }
 
@@ -33,7 +36,8 @@ export function guardToId({ appId, kind, id }: Guard, rule: string): string {
 export function idToGuard(rowId: string): Guard | null {
   if (!rowId.startsWith(GUARD_PREFIX)) return null;
   const [appId = "", kind, ...id] = rowId.slice(GUARD_PREFIX.length).split("/");
-  const isKnown = kind === "hostnames" || kind === "machines" || kind === "deleted";
+  const isKnown =
+    kind === "hostnames" || kind === "machines" || kind === "deleted" || kind === "regions";
   return isKnown && appId !== "" ? { appId, kind, id: id.slice(0, -1).join("/") } : null;
 }
 

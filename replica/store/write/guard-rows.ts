@@ -103,7 +103,7 @@ export class GuardRows<Writer extends WriterIdentity> {
     let last: AppFacts | undefined;
     for (const row of rows) {
       const guard = idToGuard(row.id);
-      if (guard === null) continue;
+      if (guard === null || guard.kind === "regions") continue;
       if (last?.id !== guard.appId)
         last = { id: guard.appId, row: this.#app(guard.appId), isLackingByColumn: new Map() };
       const app = last.row;

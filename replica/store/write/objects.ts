@@ -9,7 +9,7 @@
  */
 import type Database from "better-sqlite3";
 import { BLOCK_LIST_ROWS, type BlockListChange, changeColumns } from "#base/rows/block-list.ts";
-import { CORDON_CHECK, isCordonCheck } from "#base/rows/cordon.ts";
+import { CORDON_CHECK, isCordonCheck, TOKEN_CORDON_CHECK } from "#base/rows/cordon.ts";
 import {
   REGISTRATION_NODE_OFFSET,
   REGISTRATION_PREFIX,
@@ -42,12 +42,11 @@ import {
   assertExpected,
   assertPortIsFree,
   notOwnerError,
-  type CustomerCondition,
   type ObjectAction,
   type WriteConditions,
 } from "./write-conditions.ts";
 import { machinePartsProblem } from "./machine-quota.ts";
-import { routesToOtherApp } from "./hostname-owners.ts";
+import { assertCustomerMayCreate, customerError } from "./customer-writes.ts";
 import { readTlsMode, type TlsMode, writeTlsMode } from "./hostname-tls.ts";
 
 /** The kinds of object, named as in the API's paths. */
@@ -82,6 +81,8 @@ export interface AppDocument {
 export interface SettingsSwap {
   readonly before: string | null;
   readonly after: string | null;
+  /** See `WriteConditions.ofCustomer`. */
+  readonly isOfCustomer?: boolean;
 }
 
 export type SwapResult = "written" | "stale" | "missing";
@@ -202,6 +203,7 @@ export class ObjectStore {
     if (kind === "hostnames" && isPortClaim(id))
       assertPortIsFree(this.get("hostnames", id), document as HostnameDocument);
     const present = this.#checkOwner(kind, id, writer);
+    if (kind === "apps" && writer.ofCustomer !== undefined) this.#assertNotDeleted(id);
     if (isMachine(kind, document)) this.#assertPartsFit(document, writer);
     const isRunning = present?.["state"] === "started";
     const values = rowValues(shape, document, kind === "nodes" ? null : writer.nodeId);
@@ -217,7 +219,12 @@ export class ObjectStore {
    * Replaces an app's settings if they are still `before`. An app without a row gets one if a hostname or a
    * machine refers to it. Throws `STORE_OWNER`.
    */
-  patchApp(id: string, { before, after }: SettingsSwap, writer: ObjectWriter): SwapResult {
+  patchApp(
+    id: string,
+    { before, after, isOfCustomer }: SettingsSwap,
+    writer: ObjectWriter,
+  ): SwapResult {
+    if (isOfCustomer === true) this.#assertNotDeleted(id);
     const isNamedBy = (kind: ObjectKind): boolean =>
       this.list(kind, { appId: id, after: "", limit: 1 }).length > 0;
     const hasRow = this.#checkOwner("apps", id, writer) !== null;
@@ -241,13 +248,7 @@ export class ObjectStore {
     const { id } = action;
     const kind = action.kind === "cordon" ? "machines" : action.objectKind;
     if (this.#checkOwner(kind, id, writer) === null) return false;
-    if (action.kind === "cordon") {
-      const key = [id, CORDON_CHECK.service, CORDON_CHECK.name];
-      const values = { node_id: writer.nodeId, status: "critical" };
-      if (!action.isCordoned) this.#rows.delete("checks", key);
-      else this.#rows.put({ table: "checks", key, values, writer });
-      return true;
-    }
+    if (action.kind === "cordon") return this.#setCordon(id, action.isCordoned, writer);
     const stored = this.get(kind, id) as StoredObject<typeof kind>;
     const longId = kind === "apps" ? longRowOfApp(id, this.#settingsOf(id)) : "";
     const row = { node_id: stored.nodeId };
@@ -380,24 +381,48 @@ export class ObjectStore {
     const machinesMax = ofCustomer?.countMax ?? null;
     if (machinesMax === null) return;
     const problem = machinePartsProblem((sql) => this.#rows.prepare(sql), machine, machinesMax);
-    const condition: CustomerCondition = "count";
-    if (problem !== null) throw storeError("STORE_OBJECT", problem, { details: { condition } });
+    if (problem !== null) throw customerError("count", problem);
   }
 
-  #assertMayCreate({ kind, id, appId }: Route, { ofCustomer }: WriteConditions): void {
+  #assertMayCreate(route: Route, { ofCustomer }: WriteConditions): void {
     if (ofCustomer === undefined) return;
-    const fail = (condition: CustomerCondition, text: string): never => {
-      throw storeError("STORE_OBJECT", text, { details: { condition } });
-    };
-    if (kind === "hostnames" && routesToOtherApp((sql) => this.#rows.prepare(sql), id, appId))
-      fail("hostname", `${id} routes to another app`);
-    const { countMax } = ofCustomer;
-    const count = this.#rows.prepare(`SELECT count(*) FROM ${reservedName(kind)} WHERE app_id = ?`);
-    if (countMax !== null && Number(count.pluck().get(appId)) >= countMax)
-      fail(
-        "count",
-        `the app ${appId} has reached the token's quota of ${countMax} ${kind}; remove one first`,
+    this.#assertNotDeleted(route.appId);
+    assertCustomerMayCreate((sql) => this.#rows.prepare(sql), route, ofCustomer);
+  }
+
+  /** Keeps a customer from publishing a deleted app again, which would then lack its access rules. */
+  #assertNotDeleted(appId: string): void {
+    if (!this.guards.wasDeleted(appId) || this.#rows.read("apps", [appId]) !== null) return;
+    const text = `the protected app ${appId} was deleted, so only an admin token can publish it again`;
+    throw customerError("deleted", text);
+  }
+
+  /** A customer's cordon becomes the operator's when the operator sets it too, but never the reverse. */
+  #setCordon(id: string, isCordoned: boolean, writer: ObjectWriter): true {
+    const key = [id, CORDON_CHECK.service, CORDON_CHECK.name];
+    const markKey = [id, TOKEN_CORDON_CHECK.service, TOKEN_CORDON_CHECK.name];
+    const put = (rowKey: string[], status: string) =>
+      this.#rows.put({
+        table: "checks",
+        key: rowKey,
+        values: { node_id: writer.nodeId, status },
+        writer,
+      });
+    const isOfCustomer = writer.ofCustomer !== undefined;
+    const isOfOperator =
+      this.#rows.read("checks", key) !== null && this.#rows.read("checks", markKey) === null;
+    if (isOfCustomer && isOfOperator) {
+      if (isCordoned) return true;
+      throw customerError(
+        "cordon",
+        `the operator has cordoned ${id}, so only an admin token can uncordon it`,
       );
+    }
+    if (isCordoned) put(key, "critical");
+    else this.#rows.delete("checks", key);
+    if (isCordoned && isOfCustomer) put(markKey, "passing");
+    else this.#rows.delete("checks", markKey);
+    return true;
   }
 
   /** A list that is not empty has all of its rows, so that they always have the same owner. */
@@ -486,7 +511,8 @@ export class ObjectStore {
       object["checks"] = checks.filter((check) => !isVersionRow(check) && !isCordonCheck(check));
       const version = checks.find(isVersionRow)?.status;
       if (version !== undefined) object["version"] = version;
-      const cordon = rows[checks.findIndex(isCordonCheck)];
+      const cordon =
+        rows[checks.findIndex((one) => isCordonCheck(one) && one.service === CORDON_CHECK.service)];
       if (cordon?.["status"] === "critical") object["cordonedAtMs"] = Number(cordon["updated_at"]);
     }
     const longId = kind === "apps" ? longRowOfApp(String(row[key]), row["settings"]) : "";

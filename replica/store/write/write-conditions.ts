@@ -12,14 +12,15 @@ export interface WriteConditions {
   /** Values that the object's fields must have if the object exists. */
   readonly expected?: Readonly<Record<string, string | null>>;
   /**
-   * Conditions for creating a hostname or machine on behalf of a customer. The app may then have at
-   * most `countMax` objects of that kind, and a hostname must not receive another app's requests.
+   * Marks a write on behalf of a customer, which `customer-writes.ts` restricts. After a new hostname or
+   * machine, the app may have at most `countMax` objects of that kind. With `hasDefaultPrefix`, a new
+   * machine's ID must not start with the default prefix of an app that has a longer name.
    */
-  readonly ofCustomer?: { readonly countMax: number | null };
+  readonly ofCustomer?: { readonly countMax: number | null; readonly hasDefaultPrefix?: boolean };
 }
 
 /** The `condition` in the details of a `STORE_OBJECT` error, if `ofCustomer` was not met. */
-export type CustomerCondition = "count" | "hostname";
+export type CustomerCondition = "count" | "hostname" | "prefix" | "deleted" | "cordon";
 
 /** A change other than to an object's document. */
 export type ObjectAction =

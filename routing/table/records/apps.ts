@@ -3,7 +3,7 @@
  * lists of candidate upstreams rebuilt).
  */
 import { LONG_ROW_KEY } from "#base/settings/long-settings.ts";
-import { guardColumn, idToGuard, missingRules } from "#base/rows/route-guards.ts";
+import { type Guard, guardColumn, idToGuard, missingRules } from "#base/rows/route-guards.ts";
 import { parseObject } from "#base/settings/setting-values.ts";
 import { GuardCounts, type StoredColumn } from "./app-guards.ts";
 import type { AppRow } from "../table-rows.ts";
@@ -21,12 +21,14 @@ export class Apps {
   readonly #memory: TableMemory;
   readonly #names: Names;
   readonly #index: TextIndex;
+  readonly #region: string;
   readonly #ruleTargets = new SettingsCache(hasRuleSettings);
   /** Null until it is first needed, because a table from a memory image must be scanned for it. */
   #guards: GuardCounts | null = null;
   #dirty: number[] = [];
 
-  constructor(memory: TableMemory, names: Names) {
+  constructor(memory: TableMemory, names: Names, region: string) {
+    this.#region = region.toLowerCase();
     this.#memory = memory;
     this.#names = names;
     this.routes = new ServiceRoutes(memory, names);
@@ -182,18 +184,19 @@ export class Apps {
     const isSame = nameBefore === this.#names.find(after.column);
     if (isSame && this.#isRegional(app) === after.isRegional) return;
     const guards = this.#needGuards();
-    const guarded = idToGuard(id)?.appId;
+    const guard = this.#guardOf(id);
     const rules = guards.rulesOf(id, after);
     if (
       isSame &&
-      guarded === undefined &&
+      guard === null &&
       rules.join() === guards.rulesOf(id, { isRegional: !after.isRegional }).join()
     )
       return;
     const name = this.#names.intern(after.column);
     try {
-      if (guarded === undefined) this.#publish(app, after.column, rules);
-      else this.#replaceGuard(guarded, this.#stored(app), after);
+      if (guard === null) this.#publish(app, after.column, rules);
+      else
+        this.#replaceGuard(guard.appId, counted(guard, this.#stored(app)), counted(guard, after));
     } catch (error) {
       this.#names.release(name);
       throw error;
@@ -201,6 +204,12 @@ export class Apps {
     Atomics.store(words, at, name);
     this.#names.release(nameBefore);
     this.touch(app);
+  }
+
+  /** Ignores this region's own guard, which lags behind the row that it is derived from. */
+  #guardOf(id: string): Guard | null {
+    const guard = idToGuard(id);
+    return guard?.kind === "regions" && guard.id === this.#region ? null : guard;
   }
 
   /** Replaces one guard of an app. */
@@ -248,8 +257,8 @@ export class Apps {
     const guards = (this.#guards = new GuardCounts());
     for (const app of this.all()) {
       if (detailOf(this.#memory.words, app, APP_DETAILS.column) === 0) continue;
-      const guard = idToGuard(this.id(app));
-      if (guard !== null) guards.add(guard.appId, this.#stored(app), 1);
+      const guard = this.#guardOf(this.id(app));
+      if (guard !== null) guards.add(guard.appId, counted(guard, this.#stored(app)), 1);
     }
     return guards;
   }
@@ -307,6 +316,11 @@ export class Apps {
         : this.routes.countHostname(route, -1) === 0;
     if (isUnused) this.touch(app);
   }
+}
+
+/** Counts another region's guard like a regional one, so that it applies to the app's regional row too. */
+function counted(guard: Guard, stored: StoredColumn): StoredColumn {
+  return guard.kind === "regions" ? { ...stored, isRegional: true } : stored;
 }
 
 function hasRuleSettings(column: string): boolean {

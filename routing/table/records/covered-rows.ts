@@ -42,6 +42,14 @@ export class CoveredRows {
     return this.#index.records();
   }
 
+  /** Yields the shadowed rows that differ from the row in use. */
+  *differing(): Generator<TableRow> {
+    for (const covered of this.all()) {
+      const link = this.#memory.words[covered + COVERED.link] as number;
+      if ((link & POSITION) !== 0) yield this.row(covered);
+    }
+  }
+
   /** Returns a shadowed row in the same format as `Rows.all`. */
   row(covered: number): TableRow {
     const [table, ...key] = JSON.parse(readText(this.#memory, covered + COVERED.text)) as [string];

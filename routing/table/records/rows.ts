@@ -67,6 +67,8 @@ interface RowParts {
   readonly hosts: NodeParts["hosts"];
   /** Hostnames that receive no traffic regardless of their rows. */
   readonly denied: Pick<DenySet, "hasHostname">;
+  /** The region of this edge. A table that is only read needs none. */
+  readonly region?: string;
   readonly onProgress?: (() => void) | undefined;
 }
 
@@ -95,13 +97,13 @@ export class Rows {
   readonly #passing: number;
   readonly #warning: number;
 
-  constructor({ memory, cells, hosts, denied, onProgress }: RowParts) {
+  constructor({ memory, cells, hosts, denied, region = "", onProgress }: RowParts) {
     this.#memory = memory;
     const { changes } = this;
     const names = (this.names = new Names(memory));
     this.streams = new Streams(memory, names);
     this.covered = new CoveredRows(memory, names, (key) => this.row(key));
-    const apps = (this.apps = new Apps(memory, names));
+    const apps = (this.apps = new Apps(memory, names, region));
     this.regions = new AppRegions(memory, names, apps);
     this.hostnames = new Hostnames(memory, apps, denied);
     const nodes = (this.nodes = new Nodes({ memory, names, hosts }));

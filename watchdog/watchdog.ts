@@ -14,6 +14,7 @@ import { parseStartupScale } from "./core/startup-scale.ts";
 import { type AttachedLoop, attachLoop as attach, detachLoop } from "./attach-loop.ts";
 import { buildStallReport, errorFrames, loopStatus } from "./driver/stall-report.ts";
 import type { FromWatchdogThread, ToWatchdogThread } from "./driver/thread-messages.ts";
+import type { HealthSocket, ServeOptions } from "./driver/thread-messages.ts";
 import type { WatchdogThreadData, WatchedLoop } from "./driver/thread-messages.ts";
 import { WATCHDOG_LISTEN } from "./errors.ts";
 import { watchdogMetrics } from "./metric-declarations.ts";
@@ -22,6 +23,8 @@ import { smallHeap } from "./thread-heap.ts";
 import type { BreadcrumbDecoder, LoopBeatPlan, ReadyState, StallAction } from "./types.ts";
 import type { WatchdogEvents, WatchdogOptions } from "./types.ts";
 import { writeLogLine, writeText } from "./write-line.ts";
+
+export type { HealthSocket };
 
 export interface Watchdog {
   /**
@@ -50,8 +53,12 @@ export interface Watchdog {
    * thread attaches.
    */
   markExited(name: string): void;
-  /** Binds the health port. Rejects with `WATCHDOG_LISTEN`. */
-  serve(): Promise<number | null>;
+  /** The listening socket of the health port, or null while that is closed. */
+  readonly healthSocket: HealthSocket | null;
+  /** Opens the health port, unless it is open. Rejects with `WATCHDOG_LISTEN`. */
+  serve(options?: ServeOptions): Promise<number | null>;
+  /** Leaves the health port to another process that has its socket. See `HealthPort.retire`. */
+  retire(): Promise<void>;
   /** Releases the health port. Monitoring continues. */
   unserve(): Promise<void>;
   /** Stops monitoring and closes the health port. Call it at the very end of a drain. */
@@ -73,6 +80,7 @@ export function attachLoop(plan: LoopBeatPlan): AttachedLoop {
 
 class RunningWatchdog implements Watchdog {
   readonly started: Promise<number | null>;
+  healthSocket: HealthSocket | null = null;
   readonly #data: WatchdogThreadData;
   readonly #worker: Worker;
   #decoder: BreadcrumbDecoder | null = null;
@@ -154,17 +162,21 @@ class RunningWatchdog implements Watchdog {
     if (this.#data.beatFd !== null) writeText(this.#data.beatFd, `s ${report.id}\n`);
   }
 
-  serve(): Promise<number | null> {
-    return this.#requestPort("serve");
+  serve(options: ServeOptions = {}): Promise<number | null> {
+    return this.#requestPort({ kind: "serve", ...options });
+  }
+
+  async retire(): Promise<void> {
+    await this.#requestPort({ kind: "retire" });
   }
 
   async unserve(): Promise<void> {
-    await this.#requestPort("unserve");
+    await this.#requestPort({ kind: "unserve" });
   }
 
-  #requestPort(kind: "serve" | "unserve"): Promise<number | null> {
+  #requestPort(message: ToWatchdogThread): Promise<number | null> {
     this.#port = Promise.withResolvers();
-    this.#post({ kind });
+    this.#post(message);
     return this.#port.promise;
   }
 
@@ -183,8 +195,10 @@ class RunningWatchdog implements Watchdog {
         case "stall":
           return events.onStall?.({ loop: message.loop, id: message.id });
         case "started":
-          return this.#port.resolve(message.port);
+          this.healthSocket = message.socket;
+          return this.#port.resolve(message.socket?.port ?? null);
         case "unserved":
+          this.healthSocket = null;
           return this.#port.resolve(null);
         case "failed":
           return this.#port.reject(listenError(message, this.#data));

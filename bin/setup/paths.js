@@ -120,6 +120,7 @@ export const ADDON_SOURCES = [
   "addon.h",
   "addon.c",
   "frame-cursor.h",
+  "mailbox.c",
   "memory.c",
   "poller.h",
   "poller.c",

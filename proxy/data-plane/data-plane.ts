@@ -120,6 +120,9 @@ export class DataPlane {
   readonly #gatewayPeers: GatewayPeers | undefined;
   readonly #engine: Engine;
   readonly #accessLog: AccessLog | null;
+  /** Whether an upgrade has handed over to another process, which accepts the new connections. */
+  #hasSuccessor = false;
+  #isDraining = false;
   readonly #stale: MetricGauge;
   readonly #listeners: HttpListener[] = [];
   readonly #http3: Http3Service | undefined;
@@ -243,7 +246,12 @@ export class DataPlane {
   /** Applies an update from another thread. */
   handleUpdate(update: PlaneUpdate): void {
     if (update.kind === "bound") return this.#own.bound(update);
-    if (update.kind === "keepIdle") return this.#engine.keepIdle(update.keepsIdle);
+    if (update.kind === "tookOver") return this.#http3?.takeOver();
+    if (update.kind === "keepIdle") {
+      this.#hasSuccessor = update.keepsIdle;
+      if (this.#isDraining && !update.keepsIdle) this.#waker.stop();
+      return this.#engine.keepIdle(update.keepsIdle);
+    }
     // Reload the certificates now instead of waiting for the listeners' periodic check.
     for (const listener of this.#listeners) listener.refreshCertificates();
     this.#gatewayTls?.refresh();
@@ -259,13 +267,17 @@ export class DataPlane {
   async drain(deadlineMs: number): Promise<number> {
     this.#options.beat.enter("drain");
     this.#engine.startDraining();
-    this.#waker.stop();
+    this.#isDraining = true;
+    // A client that reconnects after a GOAWAY must reach the successor, because it retries only a few times.
+    if (this.#hasSuccessor) this.#stopAccepting();
+    else this.#waker.stop();
     const waitMs = Math.min(this.#options.config.proxy.drain_wait_ms, deadlineMs);
-    const isQuiet = this.#engine.connectionCount === 0;
+    // The engine does not count the connections that are still in their TLS handshake.
+    const mayHaveHandshakes = this.#hasSuccessor && this.#listeners.some((one) => one.acceptor);
+    const isQuiet = this.#engine.connectionCount === 0 && !mayHaveHandshakes;
+    const isAccepting = !this.#hasSuccessor;
     if (!isQuiet) await new Promise((resolve) => setTimeout(resolve, waitMs));
-    for (const listener of this.#listeners) listener.stop();
-    this.#tcpListeners?.stop();
-    this.#http3?.stop();
+    if (isAccepting) this.#stopAccepting();
     const waitedMs = isQuiet ? 0 : waitMs;
     const keptMs = Math.max(0, deadlineMs * KEEP_IDLE_SHARE - waitedMs);
     const timer = setTimeout(() => this.#engine.keepIdle(false), keptMs);
@@ -278,6 +290,12 @@ export class DataPlane {
     this.#gatewayPeers?.close();
     await this.#accessLog?.close();
     return abortedCount;
+  }
+
+  #stopAccepting(): void {
+    for (const listener of this.#listeners) listener.stop();
+    this.#tcpListeners?.stop();
+    this.#http3?.stop();
   }
 
   /** Returns undefined if `[proxy.tcp]` enables nothing. */

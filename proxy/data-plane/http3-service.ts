@@ -12,6 +12,8 @@ export interface Http3Socket extends Pick<
 export class Http3Service {
   /** Whether the thread accepts HTTP/3 connections. The Alt-Svc filter reads it. */
   isListening = false;
+  /** Whether the process that this one has replaced may still be moving browsers off its connections. */
+  isTakingOver = false;
   #listener: Http3Listener | null = null;
   #isStopped = false;
 
@@ -35,6 +37,12 @@ export class Http3Service {
     this.isListening = true;
   }
 
+  /** Sets `isTakingOver` for a limited time. Call it when the previous process starts to drain. */
+  takeOver(): void {
+    this.isTakingOver = true;
+    setTimeout(() => (this.isTakingOver = false), TAKEOVER_MS).unref();
+  }
+
   /** Rejects new connections, and keeps serving the open ones. */
   stop(): void {
     this.#isStopped = true;
@@ -47,3 +55,6 @@ export class Http3Service {
     this.#listener?.close();
   }
 }
+
+/** Longer than both phases of the previous process's `GoAwaySchedule`. */
+const TAKEOVER_MS = 3_000;

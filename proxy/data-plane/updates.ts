@@ -62,5 +62,10 @@ interface KeepIdleUpdate {
   readonly keepsIdle: boolean;
 }
 
+/** Reports that this process has taken over in an upgrade, so the previous one starts to drain. */
+interface TookOverUpdate {
+  readonly kind: "tookOver";
+}
+
 /** An update for every data plane. */
-export type PlaneUpdate = ListenerBound | ReloadUpdate | KeepIdleUpdate;
+export type PlaneUpdate = ListenerBound | ReloadUpdate | KeepIdleUpdate | TookOverUpdate;

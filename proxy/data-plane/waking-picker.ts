@@ -40,8 +40,8 @@ export class WakingPicker implements Waker {
   }
 
   /**
-   * Stops starting machines. The routing table is not updated during a drain, so waiting for a
-   * machine would only delay the drain.
+   * Stops starting machines. The routing table is not updated while the edge stops, so waiting
+   * for a machine would only delay the drain.
    */
   stop(): void {
     this.#isStopped = true;

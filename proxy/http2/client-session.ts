@@ -12,7 +12,9 @@ import type { Window } from "../http/types.ts";
 import type { ClientFacts, ListenerShare } from "../exchange/listener-share.ts";
 import { ReadTarget } from "../sockets/read-buffers.ts";
 import { ClientStream, type StreamConnection } from "./client-stream.ts";
+import { isFromChromium } from "./core/chromium-request.ts";
 import { HTTP2_ERROR } from "./core/frames.ts";
+import { GoAwaySchedule } from "./core/goaway-schedule.ts";
 import type { FieldBlock } from "./core/hpack/field-block.ts";
 import type { SessionLimits, SessionOwner } from "./core/session-types.ts";
 import { Session } from "./core/session.ts";
@@ -59,6 +61,11 @@ export class ClientSession
   #tunnelCount = 0;
   /** Time at which a connection that is still at its stream limit gets a GOAWAY. */
   #saturatedUntilMs = Infinity;
+  #isChromium = false;
+  /** Set while the GOAWAY waits for a safe moment. */
+  #schedule: GoAwaySchedule | null = null;
+  /** The last stream that is served, while later ones are held. */
+  #heldAfterId: number | null = null;
 
   /** `isNew` is true if the socket has no event listeners yet. */
   constructor(
@@ -99,8 +106,8 @@ export class ClientSession
   // ------------------------------------------------------------ called by the engine
 
   drain(): void {
-    this.leave();
-    this.#streams.each((stream) => stream.drain());
+    this.#retire();
+    if (this.#schedule?.isHolding !== false) this.#drainStreams();
   }
 
   destroy(): void {
@@ -113,11 +120,13 @@ export class ClientSession
       this.#saturatedUntilMs = Infinity;
       this.leave();
     }
+    if (this.#schedule !== null) this.#followSchedule(this.#schedule, nowMs);
     if (nowMs >= this.#idleUntilMs && this.session.streamCount === 0) {
       if (this.#state === "closing") this.#socket.destroy();
       else this.#close();
     }
     this.deadlineMs = Math.min(this.#idleUntilMs, this.#saturatedUntilMs);
+    this.deadlineMoved(this.#schedule?.deadlineMs ?? Infinity);
     this.#streams.each((stream) => this.deadlineMoved(stream.deadlineMs));
   }
 
@@ -176,13 +185,15 @@ export class ClientSession
     stream.receiver = request;
     this.#streams.add(request);
     this.#requestCount += 1;
+    if (this.#requestCount === 1)
+      this.#isChromium = !this.share.isGateway && isFromChromium(fields);
     this.#idleUntilMs = Infinity;
     if (this.session.streamCount >= this.session.streamsMax) {
       this.#saturatedUntilMs = this.share.parts.deadlines.nowMs + SATURATED_MS;
       this.deadlineMoved(this.#saturatedUntilMs);
     }
     request.start(fields, isLast);
-    if (isDraining || this.#requestCount >= settings.sizes.requestsPerConnectionMax) this.leave();
+    if (isDraining || this.#requestCount >= settings.sizes.requestsPerConnectionMax) this.#retire();
   }
 
   closed(stream: Stream): void {
@@ -190,7 +201,9 @@ export class ClientSession
     this.#streams.remove(request);
     if (request.isConnect) this.#tunnelCount -= 1;
     this.#saturatedUntilMs = Infinity;
+    this.#schedule?.recordActivity(this.share.parts.deadlines.nowMs);
     if (this.session.streamCount > 0) return;
+    if (this.#schedule !== null) this.deadlineMoved(this.share.parts.deadlines.nowMs);
     if (this.#state === "open") this.#setIdle(this.share.parts.settings.times.clientIdleMs);
     else if (this.#state === "leaving") this.#setIdle(this.#hasLeft ? 0 : LEAVING_MS);
   }
@@ -244,10 +257,48 @@ export class ClientSession
   }
 
   leave(): void {
-    if (this.#state !== "open") return;
+    const schedule = this.#schedule;
+    this.#schedule = null;
+    if (this.#state !== "open" && schedule === null) return;
     this.#state = "leaving";
-    this.session.goAway();
+    this.#sendGoAway();
     if (this.session.streamCount === 0) this.#setIdle(LEAVING_MS);
+    if (schedule?.isHolding === false) this.#drainStreams();
+  }
+
+  /** Like `leave`, but waits for a safe moment if the client may be Chromium and can reconnect. */
+  #retire(): void {
+    if (this.#state !== "open") return;
+    const { deadlines, isDraining, keepsIdle } = this.share.parts;
+    const isOtherClient = this.#requestCount > 0 && !this.#isChromium;
+    if ((isDraining && !keepsIdle) || isOtherClient) return this.leave();
+    this.#schedule ??= new GoAwaySchedule(deadlines.nowMs);
+    this.#schedule.recordActivity(deadlines.nowMs);
+    this.deadlineMoved(this.#schedule.deadlineMs);
+  }
+
+  /**
+   * A GOAWAY that leaves Chromium without streams is safe at any moment, because Chromium then closes the
+   * connection, and retries every request that it had assigned to it.
+   */
+  #followSchedule(schedule: GoAwaySchedule, nowMs: number): void {
+    const action = schedule.step(nowMs);
+    if (action === "hold" && this.#isChromium) {
+      this.#heldAfterId = this.session.holdStreams();
+      this.#drainStreams();
+    }
+    if (action === "goAway" || (schedule.isHolding && this.session.streamCount === 0)) this.leave();
+  }
+
+  #sendGoAway(): void {
+    if (this.#heldAfterId === null || this.session.isClosed) this.session.goAway();
+    else this.session.sendGoAway(this.#heldAfterId);
+    this.#heldAfterId = null;
+  }
+
+  /** Closes WebSockets during a drain. Before new streams are held, a page would reopen them here. */
+  #drainStreams(): void {
+    if (this.share.parts.isClosing) this.#streams.each((stream) => stream.drain());
   }
 
   #setPaused(isPaused: boolean): void {
@@ -269,10 +320,11 @@ export class ClientSession
   #close(): void {
     if (this.#state === "closing") return;
     this.#state = "closing";
+    this.#schedule = null;
     const { fault } = this.session;
     const { observer, times } = this.share.parts.settings;
     if (fault !== null) observer.parseRefused("client", fault);
-    else this.session.goAway();
+    else this.#sendGoAway();
     this.session.close(HTTP2_ERROR.cancel);
     this.#output.writeLast();
     this.#setIdle(times.lingerMs);

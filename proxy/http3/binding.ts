@@ -81,6 +81,8 @@ export interface EndpointCalls {
   retainedBytes(id: number, stream: number): number;
   /** Returns the shortest measured round-trip time, or 0 if there is none. */
   roundTripMicros(id: number): number;
+  /** Ignores the streams that the client opens from now on. The final GOAWAY rejects them. */
+  holdRequests(id: number): void;
   /**
    * Begins a graceful shutdown, or continues it with the final GOAWAY. Returns 1 if that is also the first
    * GOAWAY, so that further requests may be in transit.
@@ -176,4 +178,4 @@ export function loadHttp3Binding(path: string): Http3Binding {
 }
 
 /** Increment this, here and in `native/addon.c`, when an addon function is added or changed. */
-const BINDING_VERSION = 3;
+const BINDING_VERSION = 4;

@@ -3,6 +3,8 @@
  *
  *   handshake ─► open ─► leaving (GOAWAY begun) ─► left (new streams are rejected) ─► closing ─► closed
  *
+ * Chromium stays in `open` until its `GoAwaySchedule` has finished, and then skips `leaving`.
+ *
  * Clients discard the unread part of a response when the connection closes, even if they have acknowledged
  * it, and QUIC does not report what they have read. A connection that has left therefore lingers until the
  * client closes it or stops sending (RFC 9114 section 5.2).
@@ -13,6 +15,7 @@
 import type { ConnectionOfEngine } from "../exchange/engine-parts.ts";
 import { clientFacts, type ListenerShare } from "../exchange/listener-share.ts";
 import type { PeerBlock } from "../http/core/forwarding-lines.ts";
+import { GoAwaySchedule } from "../http2/core/goaway-schedule.ts";
 import type { StreamTools } from "../http2/stream-tools.ts";
 import type { CaBundle } from "../sockets/core/client-tls.ts";
 import type { NativeHandshake, TlsHandshake } from "../sockets/types.ts";
@@ -56,6 +59,7 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
   #stepAtMs = Infinity;
   /** Time at which the latest request began or ended. */
   #activeAtMs = -Infinity;
+  #schedule: GoAwaySchedule | null = null;
 
   constructor(endpoint: Endpoint, { id, remote, local, slots }: Arrival) {
     const { share, tools } = endpoint.sink;
@@ -65,6 +69,7 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
     this.peer = {
       ...clientFacts(share, { remoteAddress: remote }, undefined).peer,
       isHttp3: true,
+      shouldLeaveHttp3: false,
       local: { host: local, port: endpoint.port },
     };
     this.session = new Http3Session(endpoint, this);
@@ -112,7 +117,7 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
   drain(): void {
     if (this.#state === "handshake") this.#stepAfter(DRAINED_HANDSHAKE_MS);
     else if (this.isLingering) this.#stepAfter(0);
-    this.leave();
+    this.#retire();
     this.session.drain();
   }
 
@@ -136,7 +141,7 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
     this.#activeAtMs = deadlines.nowMs;
     if (this.#state === "left" && streamCount === 0) this.#stepAfter(LEAVING_MS);
     if (this.#state !== "open") return;
-    if (isDraining || requestCount >= settings.sizes.requestsPerConnectionMax) this.leave();
+    if (isDraining || requestCount >= settings.sizes.requestsPerConnectionMax) this.#retire();
     else if (streamCount === 0) this.#stepAfter(settings.times.clientIdleMs);
     else if (streamCount >= streamsMaxOf(this.share)) this.#stepAfter(SATURATED_MS);
     else this.#stepAtMs = Infinity;
@@ -194,7 +199,7 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
     this.peer.tls = { serverName, requestedCas, certificate: event.readCertificate() };
     this.#endpoint.acceptor.observer.handshakeDone(event.value === 1);
     if (!this.#slots.assign(this.address)) this.#close(QUIC_ERROR.refused, 1);
-    else if (isDraining) this.leave();
+    else if (isDraining) this.#retire();
     else this.#stepAfter(settings.times.requestHeadMs);
   }
 
@@ -208,6 +213,30 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
     this.#endpoint.migrations.add();
   }
 
+  /** Like `leave`, but waits for a safe moment if the client may be Chromium and can reconnect. */
+  #retire(): void {
+    if (this.#state !== "open") return;
+    const { deadlines, isDraining, keepsIdle } = this.share.parts;
+    const { isChromium, requestCount } = this.session;
+    if ((isDraining && !keepsIdle) || (requestCount > 0 && !isChromium)) return this.leave();
+    const schedule = (this.#schedule ??= new GoAwaySchedule(deadlines.nowMs));
+    schedule.recordActivity(deadlines.nowMs);
+    // Holding does not silence a page that starts its requests from a timer, but `Alt-Svc: clear` does.
+    this.peer.shouldLeaveHttp3 = keepsIdle && schedule.isBusy(deadlines.nowMs);
+    this.#stepAfter(schedule.deadlineMs - deadlines.nowMs);
+  }
+
+  /** Returns true if the final GOAWAY is due. */
+  #followSchedule(schedule: GoAwaySchedule): boolean {
+    const { nowMs } = this.share.parts.deadlines;
+    const action = schedule.step(nowMs);
+    if (action === "goAway") return true;
+    if (action === "hold") this.#endpoint.calls.holdRequests(this.id);
+    this.#endpoint.flushSoon();
+    this.#stepAfter(schedule.deadlineMs - nowMs);
+    return false;
+  }
+
   #stepAfter(ms: number): void {
     this.#stepAtMs = this.share.parts.deadlines.nowMs + ms;
     this.deadlineMoved(this.#stepAtMs);
@@ -216,7 +245,10 @@ export class Http3Connection implements ConnectionOfEngine, SessionOwner {
   #step(): void {
     this.#stepAtMs = Infinity;
     if (this.#state === "handshake") return this.#close(QUIC_ERROR.refused, 1);
-    if (this.#state === "open") return this.leave();
+    if (this.#state === "open") {
+      if (this.#schedule === null || !this.session.isChromium) return this.leave();
+      if (!this.#followSchedule(this.#schedule)) return;
+    }
     if (this.#state === "closing") return;
     this.#state = "left";
     const mayGetRequests = this.#endpoint.calls.goAway(this.id, 1) === 1;

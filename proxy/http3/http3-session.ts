@@ -91,6 +91,8 @@ export class Http3Session implements StreamSession {
   requestCount = 0;
   /** Whether a response was so large that even a browser may leave part of it in its QUIC stack. */
   hasSentLargeBody = false;
+  /** Whether the latest request was from Chromium. */
+  isChromium = false;
   readonly #endpoint: Endpoint;
   readonly #owner: SessionOwner;
   readonly #streams = new Map<number, RequestStream>();
@@ -259,7 +261,7 @@ export class Http3Session implements StreamSession {
     const stream = new RequestStream(event.stream);
     const fields = event.readFields(owner.tools.fields);
     stream.hasReceivedAll = (event.value & FIELDS_FLAG.isLast) !== 0;
-    stream.isFromChromium = (event.value & FIELDS_FLAG.isFromChromium) !== 0;
+    this.isChromium = stream.isFromChromium = (event.value & FIELDS_FLAG.isFromChromium) !== 0;
     stream.canRetryOverTcp = (event.value & FIELDS_FLAG.canRetryOverTcp) !== 0;
     this.#streams.set(stream.number, stream);
     this.requestCount += 1;

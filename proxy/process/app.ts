@@ -11,14 +11,18 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { flushCompileCache } from "node:module";
 import { assert, withCode, type PatinaError } from "#base/errors.ts";
 import type { Logger, LogLevelCell } from "#base/logger.ts";
+import type { HealthSocket } from "../../watchdog/watchdog.ts";
+import { metricsAddressOf } from "../config/host-role.ts";
 import { metricsAt } from "../listeners/own-listeners.ts";
 import type { LoadedTable } from "./table/table-client.ts";
 import { Components } from "./components.ts";
 import { Lifecycle, type LifecycleStep, type LifecycleSteps } from "./core/lifecycle.ts";
 import type { EffectiveConfig } from "./effective-config.ts";
+import { HealthHandover } from "./health-handover.ts";
 import type { InheritedFds } from "./inherited-fds.ts";
 import type { ReplicaThreads } from "./replica-threads.ts";
 import { markRetired } from "./retired-processes.ts";
+import { sharedAddon } from "./shared-addon.ts";
 import { SharedState } from "./shared-state.ts";
 import { WarmStart } from "./warm-up/warm-start.ts";
 
@@ -42,11 +46,15 @@ export class App {
   readonly #options: AppOptions;
   readonly #shared: SharedState;
   readonly #lifecycle: Lifecycle;
+  readonly #healthHandover: HealthHandover;
   /** Null until the first step, which starts the watchdog. */
   #components: Components | null = null;
 
   // Results that one lifecycle step leaves for a later one.
   #healthPort: Promise<number | null> = Promise.resolve(null);
+  #receivedHealthSocket: HealthSocket | null = null;
+  /** Resolves when the exit need not wait for connections to the health port. */
+  readonly #healthRetired = Promise.withResolvers<void>();
   #firstTable: LoadedTable | null = null;
   #detachedReplica: ReplicaThreads | null = null;
   #connectionsCut = 0;
@@ -60,7 +68,10 @@ export class App {
       ...options,
       warmUpThreads: async (pace) => await this.#components?.warmUpThreads(pace),
     });
-    const { mode, config } = options.effective;
+    const { mode, config, stateFolder } = options.effective;
+    const address = metricsAddressOf(config);
+    const { log } = options;
+    this.#healthHandover = new HealthHandover({ stateFolder, address, addon: sharedAddon, log });
     this.#lifecycle = new Lifecycle(mode, {
       hasDns: config.dns !== undefined,
       hasContainers: config.sources.docker !== undefined,
@@ -109,7 +120,8 @@ export class App {
 
   /** Makes a current or later drain close idle connections as usual, even after `handOver`. */
   stopKeepingIdle(): void {
-    this.#components?.router.sendToDataPlanes({ kind: "keepIdle", keepsIdle: false });
+    this.#components?.router.setHasSuccessor(false);
+    this.#healthRetired.resolve();
   }
 
   /** Reloads the schema files and certificates. The threads log the result. */
@@ -140,8 +152,20 @@ export class App {
         return;
       case "announceHealthPort":
         return this.#healthPort.then((port) => router.sendToTable(metricsAt(port)));
-      case "releaseHealthPort":
+      case "expectHealthPort":
+        return this.#healthHandover.expect();
+      case "takeOverHealthPort":
+        return this.#takeOverHealthPort(components);
+      case "acceptHealthProbes":
+        if (this.#receivedHealthSocket === null) return;
+        return watchdog.serve({ fd: this.#receivedHealthSocket.fd, isTakeover: true });
+      case "handOverHealthPort":
+        if (watchdog.healthSocket && this.#healthHandover.send(watchdog.healthSocket)) return;
         return watchdog.unserve();
+      case "retireHealthPort":
+        return void watchdog.retire().then(this.#healthRetired.resolve);
+      case "awaitHealthConnections":
+        return this.#healthRetired.promise;
       case "enterBoot":
         return beat.enter("boot");
       case "enterSteady":
@@ -188,10 +212,12 @@ export class App {
         return components.startDataPlaneThreads();
       case "awaitDataPlaneThreads":
         return planes.listening();
+      case "reportTookOver":
+        return router.sendToDataPlanes({ kind: "tookOver" });
       case "keepIdleConnections":
-        return router.sendToDataPlanes({ kind: "keepIdle", keepsIdle: true });
+        return router.setHasSuccessor(true);
       case "stopKeepingIdleConnections":
-        return this.stopKeepingIdle();
+        return router.setHasSuccessor(false);
       case "drain":
         return this.#drain(components);
       case "saveUsage":
@@ -283,6 +309,12 @@ export class App {
     this.#healthPort = components.watchdog.started;
   }
 
+  /** Binds the health port, unless the old process has passed its socket and keeps serving on it. */
+  #takeOverHealthPort({ watchdog }: Components): void {
+    const socket = (this.#receivedHealthSocket = this.#healthHandover.receive());
+    this.#healthPort = socket ? Promise.resolve(socket.port) : watchdog.serve({ isTakeover: true });
+  }
+
   async #detachReplica({ replica }: Components): Promise<void> {
     await replica.release();
     this.#detachedReplica = await replica.detach();
@@ -303,12 +335,14 @@ export class App {
     components.status.draining();
     const threadsStopped = components.planes.stop(deadlineMs);
     const dnsStopped = components.dns?.stop();
-    const tableStopped = components.table?.stop();
+    // After a handover, the table thread relays the wake requests of the requests that are draining.
+    const isRelaying = this.#lifecycle.phase === "handedOver";
+    const tableStopped = isRelaying ? undefined : components.table?.stop();
     this.#connectionsCut = (await components.plane?.drain(deadlineMs)) ?? 0;
     await dnsStopped;
-    await tableStopped;
-    await components.quarantine?.stop();
     await threadsStopped;
+    await (tableStopped ?? components.table?.stop());
+    await components.quarantine?.stop();
     await components.stopCertificateThread();
     await this.#shared.outputs.stop();
   }

@@ -13,7 +13,11 @@ function setUp(overrides: Partial<Recipients> = {}, { isStopping = false } = {})
   const recipients: Recipients = {
     plane: { handleUpdate: receiver("plane") },
     planes: { send: receiver("planes") },
-    table: { send: receiver("table"), ask: () => Promise.resolve("result") },
+    table: {
+      send: receiver("table"),
+      relayWake: receiver("table"),
+      ask: () => Promise.resolve("result"),
+    },
     quarantine: null,
     http3Status: null,
     replica: { send: receiver("replica") },
@@ -62,7 +66,11 @@ test.each([
   ["on an agent", null, false],
   [
     "while stopping",
-    { send: () => undefined, ask: () => Promise.reject(new Error("exited")) },
+    {
+      send: () => undefined,
+      relayWake: () => undefined,
+      ask: () => Promise.reject(new Error("exited")),
+    },
     true,
   ],
 ])(

@@ -20,7 +20,7 @@ import type { ReplicaThreadEvent } from "./threads/messages.ts";
 export interface Recipients {
   readonly plane: Pick<DataPlane, "handleUpdate"> | null;
   readonly planes: Pick<DataPlaneThreads, "send">;
-  readonly table: Pick<TableReplacement, "send" | "ask"> | null;
+  readonly table: Pick<TableReplacement, "send" | "ask" | "relayWake"> | null;
   readonly quarantine: Pick<QuarantineStore, "answer"> | null;
   readonly http3Status: Http3Status | null;
   readonly replica: ReplicaRecipient;
@@ -38,6 +38,7 @@ interface MessageRouterOptions {
 export class MessageRouter {
   readonly #to: Recipients;
   readonly #options: MessageRouterOptions;
+  #hasSuccessor = false;
 
   constructor(recipients: Recipients, options: MessageRouterOptions) {
     this.#to = recipients;
@@ -73,8 +74,18 @@ export class MessageRouter {
 
   /** Routes an event of the HTTP proxy in any thread. */
   fromDataPlane(event: HostMoved | ListenerBound | WakeRequest): void {
-    if (event.kind === "wake") this.#to.replica.send(event);
-    else this.#to.table?.send(event);
+    if (event.kind !== "wake") this.#to.table?.send(event);
+    else if (this.#hasSuccessor) this.#to.table?.relayWake(event);
+    else this.#to.replica.send(event);
+  }
+
+  /**
+   * Sets whether an upgrade has handed over to another process. If so, a drain keeps idle connections, and
+   * the table thread relays wake requests to that process.
+   */
+  setHasSuccessor(hasSuccessor: boolean): void {
+    this.#hasSuccessor = hasSuccessor;
+    this.sendToDataPlanes({ kind: "keepIdle", keepsIdle: hasSuccessor });
   }
 
   /**

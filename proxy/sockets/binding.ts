@@ -25,6 +25,12 @@ export interface Binding extends TcpState {
    * Returns 0 or a negative errno. Linux ignores the request before version 6.12.
    */
   setTimeSlice(threadId: number, sliceUs: number): number;
+  /** Creates a Unix datagram socket at `path`, which must be shorter than 107 bytes, and returns it. */
+  openMailbox(path: string): number;
+  /** Queues a duplicate of the socket `fd`, together with `note`, in the mailbox at `path`. Returns 0. */
+  sendSocket(path: string, fd: number, note: Uint8Array): number;
+  /** Returns the next socket in a mailbox and copies its note, or returns -EAGAIN if there is none. */
+  receiveSocket(mailbox: number, note: Uint8Array): number;
 }
 
 /**
@@ -202,4 +208,4 @@ export function loadBinding(path: string): Binding {
 }
 
 /** Increment this, here and in `native/addon.c`, when an addon function is added or changed. */
-const BINDING_VERSION = 9;
+const BINDING_VERSION = 10;

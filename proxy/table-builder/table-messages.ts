@@ -5,6 +5,7 @@
 import type { MessagePort } from "node:worker_threads";
 import type { Statement } from "../../replica/types.ts";
 import type { TableQuery } from "./edge-query.ts";
+import type { WakeRequest } from "../../routing/autostart/autostart-client.ts";
 import type { QuarantineState } from "../../routing/quarantine/quarantine.ts";
 import type { TableUpdate } from "../data-plane/updates.ts";
 import type { TableInit } from "./table-worker.ts";
@@ -16,6 +17,8 @@ export type SourceName = "replica" | "global";
 export type TableCommand =
   | { readonly kind: "update"; readonly update: TableUpdate }
   | { readonly kind: "follow"; readonly storePort: MessagePort; readonly source: SourceName }
+  /** After a handover, the thread relays wake requests to the next process. */
+  | WakeRequest
   /** The thread responds with an `answer` or `refused` event that has the same ID. */
   | { readonly kind: "call"; readonly id: number; readonly call: TableCall };
 

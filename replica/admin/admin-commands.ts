@@ -58,6 +58,8 @@ export interface AdminProcessServices {
   readonly uplink?: () => unknown;
   /** Returns the restricted hosts of this member's cluster. */
   readonly restrictedHosts?: () => unknown;
+  /** Starts machines for an edge process that an upgrade has replaced. */
+  readonly relay?: (body: unknown) => Promise<unknown>;
   /** Reads the schema files again from disk. */
   readonly readSchema: () => readonly SchemaFile[];
 }
@@ -150,8 +152,9 @@ export async function* performAdmin(
     case "edgeRoutes":
     case "edgeExplain":
     case "quarantine":
-      yield json(await queryEdge(context, request));
-      return;
+      return yield json(await queryEdge(context, request));
+    case "edgeRelay":
+      return yield json(await relay(context, request.body));
     default:
       yield json(await handleRemoved(context, request));
   }
@@ -181,6 +184,11 @@ async function statusOf(context: AdminContext): Promise<unknown> {
     uplink: context.uplink?.(),
     restrictedHosts: context.restrictedHosts?.(),
   };
+}
+
+async function relay(context: AdminContext, body: unknown): Promise<unknown> {
+  if (context.relay === undefined) throw refusal("only an edge relays wake requests");
+  return await context.relay(body);
 }
 
 async function handleRemoved(context: AdminContext, request: RemovedRequest): Promise<unknown> {

@@ -22,6 +22,11 @@ export interface WakeRequest {
   readonly generation: number;
 }
 
+export type WakeTarget = Pick<WakeRequest, "machineId" | "appId" | "host">;
+
+/** A host's final response to a wake request, or `silent` if there was none. */
+export type WakeResult = "ready" | "refused" | "silent";
+
 /** The slots of a machine's wake requests, each with its latest version. */
 type GenerationByCell = Map<number, number>;
 
@@ -32,7 +37,7 @@ export type ClientInput =
 
 export type ClientOutput =
   | Send
-  | { readonly kind: "ready" | "refused" | "silent"; readonly cells: GenerationByCell };
+  | { readonly kind: WakeResult; readonly machineId: string; readonly cells: GenerationByCell };
 
 interface PendingWake {
   readonly appId: string;
@@ -90,7 +95,7 @@ export class AutostartClient implements Machine<ClientInput, ClientOutput> {
     if (kind === "starting") wake.isAnswered = true;
     if (kind !== "ready" && kind !== "refused") return;
     this.#remove(machineId);
-    this.#outbox.push({ kind, cells: wake.cells });
+    this.#outbox.push({ kind, machineId, cells: wake.cells });
   }
 
   #tick(nowMs: number): void {
@@ -98,7 +103,7 @@ export class AutostartClient implements Machine<ClientInput, ClientOutput> {
       const isOver = nowMs - requestedMs >= RESPONSE_TIMEOUT_MS;
       if (isOver) this.#remove(machineId);
       if (isAnswered) continue;
-      if (isOver) this.#outbox.push({ kind: "silent", cells });
+      if (isOver) this.#outbox.push({ kind: "silent", machineId, cells });
       else this.#send(host, machineId);
     }
     this.#dueMs = this.#wakeByMachine.size === 0 ? Infinity : nowMs + RESEND_MS;

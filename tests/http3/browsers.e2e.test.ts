@@ -122,28 +122,48 @@ describe("a browser", needs("nss-tools", ...BROWSERS), () => {
     },
   );
 
-  /** Starts a browser that has switched to HTTP/3 for the app `site`. */
+  /** Starts a browser that has switched to the HTTP version, by default 3, for the app `site`. */
   async function openSite(
     name: BrowserName,
     machine: BrowserMachine,
-    options: { userAgent?: string } = {},
+    { version = 3, ...options }: { userAgent?: string; version?: number } = {},
   ): Promise<Browser> {
     edge.listener = (request, response) => void machine.respond(request, response);
-    await edge.publish(hostnameOf("site", 3), { http3: true });
+    await edge.publish(hostnameOf("site", version), { http3: version === 3 });
     await using stack = new AsyncDisposableStack();
     const files = {
       caFile: certificates.files("ca").cert_file,
       client: certificates.files("client"),
     };
     const browser = stack.use(
-      await startBrowser(name, { ...files, hostnames: hostnamesOf(3), ...options }),
+      await startBrowser(name, { ...files, hostnames: hostnamesOf(version), ...options }),
     );
-    await browser.open(`https://${hostnameOf("site", 3)}:${edge.port}/open/page`);
-    const isSwitched = async () => (await browser.evaluate(`versionOf("site")`)) === "3.0";
-    await until("the site is reached over HTTP/3", isSwitched);
+    await browser.open(`https://${hostnameOf("site", version)}:${edge.port}/open/page`);
+    const isSwitched = async () => (await browser.evaluate(`versionOf("site")`)) === `${version}.0`;
+    await until(`the site is reached over HTTP/${version}`, isSwitched);
     stack.move();
     return browser;
   }
+
+  test.each([2, 3])(
+    "chromium loses and repeats no request of a busy page during an upgrade over HTTP/%i",
+    async (version) => {
+      const machine = new BrowserMachine();
+      await using browser = await openSite("chromium", machine, { version });
+      await browser.evaluate(START_REQUESTS);
+      const from = edge.host.log.length;
+      await edge.upgrade();
+      await edge.host.logged("upgrade-done", { from });
+      // Both phases of the old process's GOAWAY schedule take at most two seconds.
+      await sleep(2_500);
+      expect(await browser.evaluate("stopRequests()")).toEqual([]);
+      expect([...machine.counts].filter(([path, n]) => path.startsWith("/busy") && n > 1)).toEqual(
+        [],
+      );
+      const isBack = async () => (await browser.evaluate(`versionOf("site")`)) === `${version}.0`;
+      await until(`the site is reached over HTTP/${version} again`, isBack);
+    },
+  );
 
   test.each(BROWSERS)(
     "%s does not retry a POST whose response the machine aborts",
@@ -177,6 +197,29 @@ describe("a browser", needs("nss-tools", ...BROWSERS), () => {
   });
 });
 
+/** Starts GETs and POSTs, both in reaction to responses and from a timer. */
+const START_REQUESTS = `(() => {
+  const [errors, pending] = [[], new Set()];
+  let [count, isOver] = [0, false];
+  const send = () => {
+    const options = count % 2 === 0 ? {} : { method: "POST", body: "x".repeat(2000) };
+    const done = fetch("/open/busy/" + count++, options)
+      .then((response) => (response.ok ? response.text() : errors.push(response.status)))
+      .catch((error) => errors.push(String(error)))
+      .finally(() => pending.delete(done));
+    pending.add(done);
+    return done;
+  };
+  const loop = () => isOver || send().then(() => setTimeout(loop, 20));
+  for (let at = 0; at < 4; at += 1) loop();
+  const timer = setInterval(() => pending.size < 100 && send(), 20);
+  globalThis.stopRequests = async () => {
+    isOver = true;
+    clearInterval(timer);
+    await Promise.all(pending);
+    return errors;
+  };
+})()`;
 const USER = `ada:${hashSync("secret", 4)}`;
 /** Twice the stream limit. Firefox opens no second HTTP/3 connection for the requests that it retries. */
 const FIREFOX_STREAMS = 256;

@@ -37,21 +37,33 @@ export interface WatchdogThreadData {
   readonly stackLimitMs: number;
 }
 
+/** The listening socket of the health port. */
+export interface HealthSocket {
+  readonly fd: number;
+  readonly port: number;
+}
+
+export interface ServeOptions {
+  /** A listening socket to use instead of binding the port. */
+  readonly fd?: number;
+  /** Makes `/readyz` succeed during the startup, because the old process of an upgrade is serving. */
+  readonly isTakeover?: boolean;
+}
+
 /** Messages from the owner to the watchdog thread. */
 export type ToWatchdogThread =
   | { readonly kind: "ready"; readonly state: ReadyState }
   | { readonly kind: "action"; readonly loop: number; readonly action: StallAction }
-  /**
-   * `serve` binds the health port (reply: `started` or `failed`). `unserve` releases it (reply:
-   * `unserved`).
-   */
-  | { readonly kind: "serve" | "unserve" }
+  /** Opens the health port. The reply is `started` or `failed`. */
+  | ({ readonly kind: "serve" } & ServeOptions)
+  /** Closes the health port, immediately or gracefully. The reply is `unserved`. */
+  | { readonly kind: "unserve" | "retire" }
   | { readonly kind: "stop" };
 
 /** Messages from the watchdog thread to its owner. */
 export type FromWatchdogThread =
-  /** `port` is null if no health port is bound. */
-  | { readonly kind: "started"; readonly port: number | null }
+  /** `socket` is null if no health port is bound. */
+  | { readonly kind: "started"; readonly socket: HealthSocket | null }
   | { readonly kind: "unserved" }
   | { readonly kind: "failed"; readonly code: string; readonly message: string }
   | { readonly kind: "stall"; readonly loop: string; readonly id: string };

@@ -8,7 +8,6 @@
  * SIGKILL. The supervisor raises the alert, so a hanging webhook or a full stderr pipe cannot delay
  * the restart. Without a supervisor, this thread logs the alert itself.
  */
-import type { Server } from "node:http";
 import { parentPort, workerData } from "node:worker_threads";
 import { assert, errorText } from "#base/errors.ts";
 import { createLogger } from "#base/logger.ts";
@@ -30,6 +29,7 @@ import { writeLogLine, writeText } from "../write-line.ts";
 import { AlertMetrics } from "./alert-file.ts";
 import { CAPTURE_LIMITS_MAX, captureStack } from "./capture-stack.ts";
 import { buildStallReport, loopStatus, workInProgress } from "./stall-report.ts";
+import { HealthPort } from "./health-port.ts";
 import { type HealthSource, type ProbeResult, createHealthServer } from "./health-server.ts";
 import { helperThreadIds, longestWaitMs, starvedMsByThread, threadTimes } from "./proc-facts.ts";
 import { ProcessMetrics } from "./process-metrics.ts";
@@ -78,12 +78,20 @@ class WatchdogThread implements HealthSource {
   readonly #startupWork: StartupWork;
   /** Null once the process has been ready. */
   #startup: StartupProgress | null = new StartupProgress(performance.now());
-  #server: Server | null = null;
+  readonly #healthPort: HealthPort;
+  /** Whether this process is the new one of an upgrade, in which the old one serves until it is ready. */
+  #isTakeover = false;
   /** Time at which the supervisor was found to have exited. This process then drains and exits. */
   #orphanSinceMs: number | null = null;
 
   constructor(data: WatchdogThreadData) {
     this.#data = data;
+    this.#healthPort = new HealthPort({
+      address: data.http,
+      createServer: (address) => createHealthServer(this, address),
+      log: this.#log,
+      post: (message) => this.#post(message),
+    });
     this.#actions = data.loops.map(({ action }) => action);
     this.#regions = data.loops.map((_loop, at) => loopRegion(data.loopBuffer, at));
     this.#startupWork = new StartupWork(data.loops, this.#regions);
@@ -117,20 +125,24 @@ class WatchdogThread implements HealthSource {
       if (polls % POLLS_PER_ALERTS_READ === 0) void this.#alertMetrics.read();
     }, POLL_PERIOD_MS);
     void this.#loadDecoder();
-    if (this.#data.isServing) this.#listen();
-    else this.#post({ kind: "started", port: null });
+    if (this.#data.isServing) this.#healthPort.open();
+    else this.#post({ kind: "started", socket: null });
   }
 
   onMessage(message: ToWatchdogThread): void {
     switch (message.kind) {
       case "stop":
-        this.#server?.close();
+        this.#healthPort.close();
         process.exit(0);
         return;
       case "serve":
-        return this.#listen();
+        this.#isTakeover ||= message.isTakeover === true;
+        return this.#healthPort.open(message.fd);
       case "unserve":
-        return this.#stopListening();
+        this.#healthPort.close();
+        return this.#post({ kind: "unserved" });
+      case "retire":
+        return void this.#healthPort.retire().then(() => this.#post({ kind: "unserved" }));
       case "action":
         this.#actions[message.loop] = message.action;
         return this.#detector.handle(message, performance.now());
@@ -154,7 +166,9 @@ class WatchdogThread implements HealthSource {
 
   ready(): ProbeResult {
     const live = this.live();
-    const isOk = live.isOk && this.#ready.isReady && this.#ready.isOutOfService !== true;
+    const isTakingOver = this.#isTakeover && this.#ready.reason === "starting";
+    const isOk =
+      live.isOk && (this.#ready.isReady || isTakingOver) && this.#ready.isOutOfService !== true;
     const reason = live.isOk ? this.#ready.reason : "an event loop is stalled";
     const figures = this.#figures(this.#data.readyFigures);
     const startup = this.#startup?.view(this.#readStartup(), performance.now());
@@ -453,44 +467,6 @@ class WatchdogThread implements HealthSource {
         fields,
       );
     }
-  }
-
-  #listen(): void {
-    const { http } = this.#data;
-    if (http === null) return this.#post({ kind: "started", port: null });
-    const server = createHealthServer(this, http);
-    this.#server = server;
-    const listen = (port: number): void => void server.listen({ ...place, port, backlog: 128 });
-    const place = { host: http.host };
-    let mayMove = http.mayMove === true;
-    server.on("error", (error) => {
-      const code = "code" in error ? String(error.code) : "UNKNOWN";
-      if (code !== "EADDRINUSE" || !mayMove) {
-        return this.#post({ kind: "failed", code, message: error.message });
-      }
-      mayMove = false;
-      listen(0);
-    });
-    server.once("listening", () => {
-      const address = server.address();
-      const port = typeof address === "object" && address !== null ? address.port : null;
-      if (http.port !== 0 && port !== http.port) {
-        const text =
-          `port ${http.port} is in use by another process; serving metrics and health checks` +
-          ` on port ${port} instead`;
-        this.#log.warn?.("metrics-port-taken", text, { ...place, port });
-      }
-      this.#post({ kind: "started", port });
-    });
-    listen(http.port);
-  }
-
-  /** Frees the port immediately. Responses in progress are completed. */
-  #stopListening(): void {
-    this.#server?.close();
-    this.#server?.closeIdleConnections();
-    this.#server = null;
-    this.#post({ kind: "unserved" });
   }
 
   #post(message: FromWatchdogThread): void {

@@ -19,7 +19,11 @@ test("a process can claim and release a state directory, and a stale lock does n
     expect(claimStateFolder(state)).toBeNull();
     expect(readFileSync(mark, "utf8")).toBe(own);
   }
-  expect(readdirSync(state).toSorted()).toEqual(["supervisor.lock", "supervisor.pid"]);
+  expect(readdirSync(state).toSorted()).toEqual([
+    "supervisor.json",
+    "supervisor.lock",
+    "supervisor.pid",
+  ]);
   expect(readFileSync(join(state, "supervisor.pid"), "utf8")).toBe(`${process.pid}\n`);
   releaseStateFolder(state);
   expect(readdirSync(state)).toEqual([]);

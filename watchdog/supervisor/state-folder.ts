@@ -2,7 +2,7 @@
  * Locks a state directory with the file `supervisor.lock`, which holds the owner's PID and start
  * time and is written before anything else in the directory. A process that finds the lock of
  * another running process changes nothing. The owner also writes `supervisor.pid`, which holds only
- * the PID, for `kill` and for service managers.
+ * the PID, for `kill` and for service managers, and records its build in `supervisor.json`.
  *
  * Unlike `flock`, a lock file survives the `execve` with which `patina run` becomes the supervisor.
  */
@@ -19,6 +19,7 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { writeAtomicallySync } from "#base/atomic-file.ts";
+import { installedBuild, type SupervisorBuild } from "./supervisor-build.ts";
 
 /**
  * Claims the state directory for this process, and creates it if needed. Returns null on success,
@@ -44,7 +45,23 @@ export function claimStateFolder(stateFolder: string): number | null {
   if (read(pidFile(stateFolder)) !== pid) {
     writeAtomicallySync(pidFile(stateFolder), pid, { durable: false });
   }
+  if (recordedBuild(stateFolder, process.pid) === null) {
+    const record = JSON.stringify({ owner: lockContents(process.pid), ...installedBuild() });
+    writeAtomicallySync(buildFile(stateFolder), `${record}\n`, { durable: false });
+  }
   return null;
+}
+
+/** Returns the build of the running supervisor `pid`, or null if its release does not record that. */
+export function recordedBuild(stateFolder: string, pid: number): SupervisorBuild | null {
+  try {
+    const record = JSON.parse(read(buildFile(stateFolder))) as SupervisorBuild & { owner: string };
+    return record.owner === lockContents(pid) ? record : null;
+  } catch (error) {
+    // The file is missing, or a power failure has truncated it.
+    if (error instanceof SyntaxError) return null;
+    throw error;
+  }
 }
 
 /** Returns the error message for a state directory that another process owns. */
@@ -59,6 +76,7 @@ export function inUseText(stateFolder: string, owner: number): string {
 /** Releases the state directory if this process owns it. */
 export function releaseStateFolder(stateFolder: string): void {
   if (runningSupervisor(stateFolder) !== process.pid) return;
+  rmSync(buildFile(stateFolder), { force: true });
   rmSync(pidFile(stateFolder), { force: true });
   rmSync(lockFile(stateFolder), { force: true });
 }
@@ -160,6 +178,10 @@ function isMissing(error: unknown): boolean {
 
 function pidFile(stateFolder: string): string {
   return join(stateFolder, "supervisor.pid");
+}
+
+function buildFile(stateFolder: string): string {
+  return join(stateFolder, "supervisor.json");
 }
 
 function lockFile(stateFolder: string): string {

@@ -29,6 +29,7 @@ import type { HostSummary } from "../../../proxy/control/uplink/member/restricte
 import { adminRequest } from "../admin.ts";
 import { collectionText, removedText } from "../recovery/collection-status.ts";
 import { problemLines } from "./problem-lines.ts";
+import { supervisorStatus, supervisorText } from "./supervisor-status.ts";
 import {
   progressText,
   type SnapshotProgress,
@@ -109,10 +110,17 @@ export async function status(options: GlobalOptions & { readonly json?: boolean 
   const removed = stateFolder === null ? null : isRemoved(stateFolder, options);
   // The replica receives only the number of seconds, so the unit is checked in the config file.
   const warnings = configWarningsAbout("replica.tombstone_retention_secs", options);
-  if (options.json === true) return printJson({ ...value, removed, global, startup, warnings });
+  const supervisor = stateFolder === null ? null : supervisorStatus(stateFolder);
+  if (options.json === true) {
+    return printJson({ ...value, removed, global, startup, supervisor, warnings });
+  }
   if (removed === true) print(`REMOVED  ${REMOVED_TEXT}`);
   if (startup !== undefined) print(`STARTING ${startupText(startup)}`);
-  print([...(await statusText(value, options)), ...warnings.map((line) => `WARNING  ${line}`)]);
+  print([
+    ...(await statusText(value, options)),
+    ...supervisorText(supervisor),
+    ...warnings.map((line) => `WARNING  ${line}`),
+  ]);
   if (global === undefined) return;
   const lines =
     "problem" in global

@@ -12,18 +12,20 @@ import {
   type ClientInput,
   type ClientOutput,
   type WakeRequest,
+  type WakeResult,
+  type WakeTarget,
 } from "../../../routing/autostart/autostart-client.ts";
 import type {
   AutostartMessage,
   MachineUsage,
 } from "../../../routing/autostart/autostart-message.ts";
 import { attachCells, type SharedTablePlan } from "../../../routing/table/shared-table.ts";
-import { sharedNowMs } from "../../threads/shared-clock.ts";
 import type { RestrictedHosts } from "../uplink/member/restricted-hosts.ts";
 import { AutostartLink } from "./autostart-link.ts";
 import { MachineLoop } from "../../../watchdog/machine-loop.ts";
 import { HostDriver, type HostDriverOptions } from "./host-driver.ts";
 import { hookOf } from "./machine-hook.ts";
+import { applyWakeResult } from "./wake-results.ts";
 
 interface AutostartDriverOptions extends HostDriverOptions {
   /**
@@ -43,6 +45,8 @@ export class AutostartDriver {
   readonly #client: MachineLoop<ClientInput, ClientOutput>;
   readonly #cells: ReturnType<typeof attachCells> | null;
   readonly #host: HostDriver | null;
+  /** Results that the previous process has yet to fetch, oldest first. */
+  readonly #relayedByMachine = new Map<string, { result: WakeResult; untilMs: number }>();
   #pendingQueries = 0;
 
   constructor(options: AutostartDriverOptions) {
@@ -63,6 +67,21 @@ export class AutostartDriver {
   wake(request: WakeRequest): void {
     const host = this.#options.restrictedHosts?.memberOf(request.host) ?? request.host;
     this.#client.run({ ...request, host });
+  }
+
+  /**
+   * Wakes a machine for a process that an upgrade has replaced. That process repeats the call until it
+   * returns the host's response.
+   */
+  relay({ machineId, appId, host }: WakeTarget): WakeResult | null {
+    for (const [id, { untilMs }] of this.#relayedByMachine) {
+      if (untilMs > performance.now()) break;
+      this.#relayedByMachine.delete(id);
+    }
+    const result = this.#relayedByMachine.get(machineId)?.result ?? null;
+    if (result !== null) this.#relayedByMachine.delete(machineId);
+    else this.wake({ kind: "wake", machineId, appId, host, cell: RELAYED, generation: 0 });
+    return result;
   }
 
   stop(): void {
@@ -118,21 +137,21 @@ export class AutostartDriver {
 
   #perform(output: ClientOutput): void {
     if (output.kind === "send") return this.#link.send(output.target, output.message);
-    const { kind: result, cells } = output;
+    const { kind: result, machineId, cells } = output;
     this.#options.metrics.counter("patina_autostart_wakes_total", { result }).add();
     for (const [cell, generation] of cells) {
-      if (result === "ready") this.#cells?.clearBackoff(cell);
-      else this.#cells?.refuseStart(cell, generation, sharedNowMs() + SKIPPED_MS[result]);
+      if (cell === RELAYED) {
+        const untilMs = performance.now() + RELAYED_RESULT_MS;
+        this.#relayedByMachine.set(machineId, { result, untilMs });
+      } else if (this.#cells !== null) applyWakeResult(this.#cells, { cell, generation }, result);
     }
-    this.#cells?.autostart.notify();
   }
 }
 
-/**
- * How long a machine is skipped after a request to start it has failed. A rejection delays requests
- * by a round trip, but an unresponsive host delays them by seconds.
- */
-const SKIPPED_MS = { refused: 2_000, silent: 10_000 };
+/** Stands for a slot in the routing table of another process. */
+const RELAYED = -1;
+/** Time after which a relayed result is out of date, because no request is waiting for it. */
+const RELAYED_RESULT_MS = 1_000;
 /**
  * Maximum number of hosts' usage polls (datagrams) that may wait for the routing table's thread.
  */

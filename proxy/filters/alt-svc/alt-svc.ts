@@ -20,7 +20,9 @@ import { ALT_SVC_ERRORS } from "./errors.ts";
 
 interface Config {
   /** The state of this thread's HTTP/3 listener. Undefined if HTTP/3 is off. */
-  readonly http3Service?: { readonly isListening: boolean } | undefined;
+  readonly http3Service?:
+    | { readonly isListening: boolean; readonly isTakingOver: boolean }
+    | undefined;
   readonly tls: { readonly public_port: number };
 }
 
@@ -43,8 +45,14 @@ function createAdvertiser({ config: { http3Service, tls } }: FilterThread<Config
     onRequest(request) {
       if (!claimDecision(request)) return CONTINUE;
       if (request.requestsClientCertificate) return keepOnTcp(request);
+      if (request.peer.shouldLeaveHttp3 === true) {
+        request.pinResponseEdit(withdraw);
+        return CONTINUE;
+      }
       // A trusted proxy or another edge would pass the header on to its own clients.
       if (request.peer.isTrusted || http3Service?.isListening !== true) return CONTINUE;
+      // The header would send the browser back to its connection to the old process.
+      if (http3Service.isTakingOver && isFromBrowser(request)) return CONTINUE;
       const requested = portOf(request) ?? tls.public_port;
       if (requested !== port) edit = editFor((port = requested));
       request.pinResponseEdit(edit);

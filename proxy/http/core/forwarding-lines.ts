@@ -59,6 +59,8 @@ export interface PeerBlock {
   readonly tls?: ClientTls | undefined;
   /** The connection uses HTTP/3, so its `address` can change. Default false. */
   readonly isHttp3?: boolean;
+  /** The client should send no further requests on this HTTP/3 connection, which will get a GOAWAY. */
+  readonly shouldLeaveHttp3?: boolean;
   /**
    * The address to which the client has connected. Until a rule needs it, this can be the socket, because
    * reading the address is a system call.

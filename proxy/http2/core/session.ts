@@ -68,8 +68,8 @@ export class Session implements FrameHandler {
   #lastPeerId = 0;
   #nextId: number;
   /**
-   * The last stream ID of the GOAWAY that this side sent, or -1 if none was sent. Higher streams
-   * are ignored.
+   * The last stream ID of the GOAWAY that this side has sent or will send, or -1 before that is
+   * known. Higher streams are ignored.
    */
   #lastServedId = -1;
   #streamsMax: number;
@@ -277,9 +277,21 @@ export class Session implements FrameHandler {
    */
   goAway(): void {
     if (this.isClosed || this.#lastServedId >= 0) return;
-    this.#lastServedId = LAST_ID;
-    this.output.words({ type: FRAME.goAway, flags: 0, streamId: 0 }, LAST_ID, HTTP2_ERROR.none);
+    this.sendGoAway((this.#lastServedId = LAST_ID));
     this.output.words({ type: FRAME.ping, flags: 0, streamId: 0 }, 0, PING.leaving);
+    this.#notifyOutput();
+  }
+
+  /**
+   * Ignores the streams that the peer opens from now on, and returns the last stream ID for
+   * `sendGoAway`. Use this instead of `goAway`.
+   */
+  holdStreams(): number {
+    return (this.#lastServedId = this.#lastPeerId);
+  }
+
+  sendGoAway(lastId: number, code: number = HTTP2_ERROR.none): void {
+    this.output.words({ type: FRAME.goAway, flags: 0, streamId: 0 }, lastId, code);
     this.#notifyOutput();
   }
 
@@ -499,10 +511,7 @@ export class Session implements FrameHandler {
       this.#tuner.endSample(FRAME.ping);
       this.#mayPing = false;
     } else if (asked === PING.leaving && this.#lastServedId === LAST_ID) {
-      this.#lastServedId = this.#lastPeerId;
-      const header = { type: FRAME.goAway, flags: 0, streamId: 0 };
-      this.output.words(header, this.#lastPeerId, HTTP2_ERROR.none);
-      this.#notifyOutput();
+      this.sendGoAway(this.holdStreams());
       this.#owner.goAwayAcknowledged?.();
     }
     return this.#spend("HTTP2_FRAMES");
@@ -630,8 +639,7 @@ export class Session implements FrameHandler {
     if (this.isClosed) return false;
     this.fault = fault;
     this.isClosed = true;
-    this.output.words({ type: FRAME.goAway, flags: 0, streamId: 0 }, this.#lastPeerId, code);
-    this.#notifyOutput();
+    this.sendGoAway(this.#lastPeerId, code);
     return false;
   }
 }

@@ -6,7 +6,7 @@
 #include <unistd.h>
 
 /* Must match `BINDING_VERSION` in `../binding.ts`. */
-#define BINDING_VERSION 3
+#define BINDING_VERSION 4
 
 /* Connects an endpoint to the event loop. It lives until the thread ends, because its functions refer to it. */
 typedef struct {
@@ -210,6 +210,13 @@ static napi_value round_trip_micros(napi_env env, napi_callback_info info) {
   return int_result(&call, facts.min_rtt > 60 * NGTCP2_SECONDS ? 0 : (int64_t)(facts.min_rtt / NGTCP2_MICROSECONDS));
 }
 
+static napi_value hold_requests(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 1);
+  Connection *c = connection_of(&call);
+  if (c != NULL) http_hold_requests(c);
+  return NULL;
+}
+
 static napi_value go_away(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 2);
   int stage = int_at(&call, 1) == 1 ? 2 : 1;
@@ -301,6 +308,7 @@ static napi_value open_endpoint(napi_env env, napi_callback_info info) {
       {"goAway", go_away},               {"roundTripMicros", round_trip_micros},
       {"closeConnection", close_connection}, {"release", release},
       {"close", close_endpoint},         {"stopAccepting", stop_accepting},
+      {"holdRequests", hold_requests},
       {0},
   };
   Call call = call_of(env, info, 4);

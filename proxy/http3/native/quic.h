@@ -166,6 +166,7 @@ void http_free(Connection *c);
 void http_start_overdue(Connection *c, ngtcp2_tstamp now);
 ngtcp2_ssize http_write_packet(ngtcp2_conn *quic, ngtcp2_path *path, ngtcp2_pkt_info *info, uint8_t *into,
                                size_t room, ngtcp2_tstamp now, void *self);
+void http_hold_requests(Connection *c);
 int http_go_away(Connection *c, int stage);
 int stream_send_fields(Connection *c, Stream *stream, const nghttp3_nv *fields, size_t count, int section);
 int stream_send(Connection *c, Stream *stream, Bytes *bytes, bool is_last, size_t limit);

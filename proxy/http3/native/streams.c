@@ -559,6 +559,16 @@ static void release_queued_requests(Connection *c) {
   nghttp3_conn_set_max_client_streams_bidi(c->http, credit + QUEUED_REQUESTS_MAX);
 }
 
+/* Replaces stage 1 of `http_go_away`. Ignores all further streams, including those that wait for credit. */
+void http_hold_requests(Connection *c) {
+  if (c->http == NULL || c->goaways_sent > 0 || c->opened_streams == 0) return;
+  size_t credit = (size_t)c->endpoint->settings.streams_max + c->replaced_streams;
+  c->goaways_sent = 1;
+  c->surplus_id = 4 * (int64_t)c->opened_streams;
+  ngtcp2_conn_extend_max_streams_bidi(c->quic, QUEUED_REQUESTS_MAX);
+  nghttp3_conn_set_max_client_streams_bidi(c->http, credit + QUEUED_REQUESTS_MAX);
+}
+
 /* Rejects exactly the surplus streams, if there is credit for any. nghttp3 derives the ID from a private field. */
 static int send_final_goaway(Connection *c) {
   if (c->surplus_id > 0) c->http->rx.max_stream_id_bidi = c->surplus_id - 4;

@@ -117,14 +117,21 @@ test("a standby process without a saved routing table listens only after it has 
 test("during an upgrade, the new process acquires no shared resource before it takes over, and listens once its routing table is current", () => {
   const edge = new Lifecycle("edge");
   const prepare = run(edge, edge.prepare(), { table: USABLE });
-  expect(prepare).toEqual(["startStandbyWatchdog", "createDataPlane", "loadFirstTable"]);
+  expect(prepare).toEqual([
+    "startStandbyWatchdog",
+    "createDataPlane",
+    "loadFirstTable",
+    "expectHealthPort",
+  ]);
   expectOrder(run(edge, edge.takeOver()), [
+    "takeOverHealthPort",
     "reopenQuarantine",
     "openReplica",
     "awaitTable",
     "listen",
     "awaitDataPlaneThreads",
     "reportDatabaseTable",
+    "acceptHealthProbes",
   ]);
 });
 
@@ -140,7 +147,7 @@ test("handing over to a new process releases the shared resources without draini
     "closeQuarantine",
     "closeReplicasForHandOver",
     "saveUsage",
-    "releaseHealthPort",
+    "handOverHealthPort",
   ]);
   expectOrder(run(edge, edge.resume()), [
     "stopKeepingIdleConnections",

@@ -24,7 +24,12 @@ export type LifecycleStep =
   | "awaitWatchdog"
   | "bindHealthPort"
   | "announceHealthPort"
-  | "releaseHealthPort"
+  | "expectHealthPort"
+  | "takeOverHealthPort"
+  | "acceptHealthProbes"
+  | "handOverHealthPort"
+  | "retireHealthPort"
+  | "awaitHealthConnections"
   | "enterBoot"
   | "enterSteady"
   | "stopWatchdog"
@@ -48,6 +53,7 @@ export type LifecycleStep =
   | "reclaimHttp3"
   | "startDataPlaneThreads"
   | "awaitDataPlaneThreads"
+  | "reportTookOver"
   | "keepIdleConnections"
   | "stopKeepingIdleConnections"
   | "drain"
@@ -208,6 +214,7 @@ export class Lifecycle {
     if (this.#isEdge) yield* ["createDataPlane", "loadFirstTable"] as const;
     else if (this.#hasDns) yield* ["createTable", "loadFirstTable"] as const;
     if (this.#hasDns) yield "createDns";
+    yield "expectHealthPort";
     this.#phase = "prepared";
   }
 
@@ -217,8 +224,7 @@ export class Lifecycle {
    */
   *takeOver(): LifecycleSteps {
     this.#phase = "active";
-    yield* ACQUIRE_STEPS;
-    yield "awaitReplica";
+    yield* ["takeOverHealthPort", ...ACQUIRE_STEPS, "awaitReplica"] as const;
     if (this.#isEdge || this.#hasDns) {
       yield "awaitTable";
       if (this.#isStopping) return;
@@ -229,8 +235,10 @@ export class Lifecycle {
       if (this.#isStopping) return;
       yield* ["enableRouting", "listen", "listenForHttp3", "startSavingTable"] as const;
       yield* ["startDataPlaneThreads", "awaitDataPlaneThreads", "reportDatabaseTable"] as const;
+      yield "reportTookOver";
     } else if (this.#hasDns) yield "startSavingTable";
-    yield* ["reportServing", "enterSteady"] as const;
+    // Until now, a rollback could have killed this process in the middle of a probe.
+    yield* ["acceptHealthProbes", "reportServing", "enterSteady"] as const;
   }
 
   /** Releases everything that two processes cannot share. HTTP continues with the existing table. */
@@ -239,14 +247,14 @@ export class Lifecycle {
     yield* ["keepIdleConnections", "detachReplica", "stopSavingTable", "closeQuarantine"] as const;
     // The next process must not report lower usage totals than the API that has just closed.
     yield* ["closeReplicasForHandOver", "saveUsage"] as const;
-    yield* ["releaseHealthPort", "reportHandedOver"] as const;
+    yield* ["handOverHealthPort", "reportHandedOver"] as const;
     this.#phase = "handedOver";
   }
 
   /** Reverses `handOver` after a failed upgrade. */
   *resume(): LifecycleSteps {
     this.#phase = "active";
-    yield* ["stopKeepingIdleConnections", "reclaimHttp3"] as const;
+    yield* ["stopKeepingIdleConnections", "reclaimHttp3", "bindHealthPort"] as const;
     yield* ACQUIRE_STEPS;
     yield* ["startSavingTable", "reportResumed"] as const;
   }
@@ -260,8 +268,12 @@ export class Lifecycle {
     this.#isStopping = true;
     // An interrupted handover would leave a database open.
     if (this.#phase === "handingOver") yield "awaitHandOver";
-    yield* ["releaseReplica", "drain", "saveUsage", "leaveClusters"] as const;
-    yield* ["reportStopped", "stopWatchdog"] as const;
+    // The drain makes this process unready, but its successor is ready.
+    const hasSuccessor = this.#phase === "handedOver";
+    if (hasSuccessor) yield "retireHealthPort";
+    yield* ["releaseReplica", "drain", "saveUsage", "leaveClusters", "reportStopped"] as const;
+    if (hasSuccessor) yield "awaitHealthConnections";
+    yield "stopWatchdog";
   }
 
   /** Records an unrecoverable failure. Returns whether to kill the process: false if it is stopping. */
@@ -274,7 +286,6 @@ export class Lifecycle {
 
 /** Steps that acquire the resources that another process has released. */
 const ACQUIRE_STEPS: readonly LifecycleStep[] = [
-  "bindHealthPort",
   "announceHealthPort",
   "reopenQuarantine",
   "openReplica",

@@ -8,6 +8,7 @@ import { PatinaError } from "#base/errors.ts";
 import { smallHeap } from "../../../watchdog/thread-heap.ts";
 import type { Statement } from "../../../replica/types.ts";
 import type { TableQuery } from "../../table-builder/edge-query.ts";
+import type { WakeRequest } from "../../../routing/autostart/autostart-client.ts";
 import type { QuarantineState } from "../../../routing/quarantine/quarantine.ts";
 import type { FirstTable } from "../../table-builder/snapshot/first-table.ts";
 import type { TableInit } from "../../table-builder/table-worker.ts";
@@ -96,6 +97,11 @@ export class TableClient {
   /** Sends an update to the thread that builds the routing table. */
   send(update: TableUpdate): void {
     this.#post({ kind: "update", update });
+  }
+
+  /** Sends a wake request through the process that has replaced this one. */
+  relayWake(request: WakeRequest): void {
+    this.#post(request);
   }
 
   /** Subscribes the routing table to the regional or global database through a dedicated port. */

@@ -16,6 +16,8 @@ class FakeThread implements TableThread {
     this.#onCaughtUp = onCaughtUp;
   }
 
+  relayWake(): void {}
+
   caughtUp(): Promise<boolean> {
     const current = Promise.withResolvers<boolean>();
     this.current.push(current);

@@ -12,6 +12,7 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { isStoreClosed } from "../../../replica/store/errors.ts";
 import type { TableQuery } from "../../table-builder/edge-query.ts";
+import type { WakeRequest } from "../../../routing/autostart/autostart-client.ts";
 import type { QuarantineState } from "../../../routing/quarantine/quarantine.ts";
 import type { Watchdog } from "../../../watchdog/watchdog.ts";
 import type { SavedTable } from "../../table-builder/snapshot/table-file.ts";
@@ -90,6 +91,11 @@ export class TableReplacement {
   send(update: TableUpdate): void {
     this.#keep(update);
     this.#client.send(update);
+  }
+
+  /** See `TableClient.relayWake`. */
+  relayWake(request: WakeRequest): void {
+    this.#client.relayWake(request);
   }
 
   /**

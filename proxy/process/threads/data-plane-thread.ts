@@ -69,6 +69,7 @@ async function main(data: DataPlaneThreadData): Promise<void> {
       case "bound":
       case "reload":
       case "keepIdle":
+      case "tookOver":
         return plane.handleUpdate(command);
       case "ready":
         return plane.setReady();

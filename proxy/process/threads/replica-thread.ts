@@ -9,6 +9,7 @@ import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { isStorageFailure } from "../../../replica/store/errors.ts";
 import { startReplica, type Replica, type ReplicaOptions } from "../../../replica/replica.ts";
 import type { Statement } from "../../../replica/types.ts";
+import type { MachineUsage } from "../../../routing/autostart/autostart-message.ts";
 import type { LoopBeat } from "../../../watchdog/core/loop-beat.ts";
 import type { SharedTablePlan } from "../../../routing/table/shared-table.ts";
 import { attachLoop } from "../../../watchdog/attach-loop.ts";
@@ -21,6 +22,7 @@ import { RemovalStore } from "../../removals/removal-store.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";
 import { hasRetiredProcess } from "../retired-processes.ts";
 import { readSchemaFiles } from "../schema-sources.ts";
+import { serveRelay } from "../wake-relay.ts";
 import { WriteFaultNotices } from "../write-fault-notices.ts";
 import { EdgeQuestions } from "./edge-questions.ts";
 import type { ReplicaThreadData, ReplicaThreadEvent, ThreadCommand } from "./messages.ts";
@@ -54,6 +56,10 @@ const staged = Promise.withResolvers<void>();
 const hasTable = mode === "edge" && !isGlobal;
 /** False if Corrosion is the data source. The service that mirrors it then reports the first sync. */
 const isReplicating = config.replica.engine === "patina";
+const running = Promise.withResolvers<Replica>();
+/** The last time at which a process that an upgrade has replaced was serving. */
+let retiredSeenMs = -Infinity;
+let mayHaveRetired = hasTable;
 await main();
 
 async function main(): Promise<void> {
@@ -71,6 +77,7 @@ async function main(): Promise<void> {
     return;
   }
   const unattended = new UnattendedFeed({ changes: (options) => replica.changes(options) });
+  running.resolve(replica);
   loop.beat.enter("steady");
   sendToMain({ kind: "started", gossip: replica.gossipAddress, api: replica.apiAddress });
   void staged.promise.then(() => {
@@ -155,6 +162,7 @@ function replicaOptions(beat: LoopBeat): ReplicaOptions {
         reset: () => logLevel.set(config.log.level as LogLevel),
       },
       edge: (question) => questions.ask(question),
+      ...(hasTable && { relay }),
       problems: async (route) => {
         const board = control.findIfStarted(PROBLEMS_SERVICE);
         return (
@@ -180,12 +188,33 @@ function controlContext(replica: Replica): Omit<ControlContext, "find"> {
     log,
     metrics: metrics.writer(data.bank),
     shared: { metrics, requestRings, usage, cells, rates },
-    queryEdge: (query) => questions.ask(query),
+    queryEdge: (query) => (query.kind === "usage" ? queryUsage(query) : questions.ask(query)),
     countInFlight: hasTable ? countInFlight : undefined,
     reportCurrent: () => sendToMain({ kind: "synced" }),
     reportHost: sendToMain,
     reportRemoved: (isRemoved) => sendToMain({ kind: "removed", isRemoved }),
   };
+}
+
+async function relay(body: unknown): Promise<unknown> {
+  const replica = await running.promise;
+  return await serveRelay(
+    body,
+    replica,
+    (wake) => control.find(AUTOSTART_SERVICE)?.relay(wake) ?? null,
+  );
+}
+
+/** Treats all machines as busy while a replaced process is serving, because its requests are unknown. */
+async function queryUsage(query: Parameters<EdgeQuestions["ask"]>[0]): Promise<unknown> {
+  if (mayHaveRetired) {
+    mayHaveRetired = hasRetiredProcess(stateFolder, config.proxy.drain_timeout_ms);
+    // A process that was running at the previous check may have exited only just now.
+    if (mayHaveRetired || retiredSeenMs > -Infinity) retiredSeenMs = performance.now();
+  }
+  const idleMsMax = Math.floor(performance.now() - retiredSeenMs);
+  const usages = (await questions.ask(query)) as MachineUsage[] | null;
+  return usages?.map((one) => ({ ...one, idleMs: Math.min(one.idleMs, idleMsMax) })) ?? null;
 }
 
 /** See `MachineDrainsOptions.countInFlight`. */

@@ -11,11 +11,15 @@ import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { isStoreClosed } from "../../../replica/store/errors.ts";
 import { StoreClient } from "../../../replica/store/thread/store-client.ts";
 import type { TableQuery } from "../../table-builder/edge-query.ts";
-import { NextTable } from "../../../routing/table/shared-table.ts";
+import { attachCells, NextTable } from "../../../routing/table/shared-table.ts";
 import { attachLoop } from "../../../watchdog/attach-loop.ts";
 import { answerAdmin } from "../../table-builder/admin-answers.ts";
 import { type RequestPlan, withLiveFilters } from "../../table-builder/request-explanation.ts";
 import { TableWorker } from "../../table-builder/table-worker.ts";
+import { ROUTING_TABLES } from "../../table-builder/stream/routing-tables.ts";
+import { applyWakeResult } from "../../control/autostart/wake-results.ts";
+import type { WakeRelay } from "../wake-relay.ts";
+import { adminPathOf } from "../effective-config.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";
 import type { TableUpdate } from "../../data-plane/updates.ts";
 import { sharedNowMs } from "../../threads/shared-clock.ts";
@@ -44,11 +48,18 @@ while (next?.clear() === false) await sleep(1);
 /** Null until the `begin` call arrives. */
 let begun: TableWorker | null = null;
 let isStopping = false;
+/** Whether the routing table follows the regional replica's store. */
+let isFollowing = false;
+/** Created when a request waits for a machine after this process has handed over. */
+let relay: Promise<WakeRelay> | null = null;
 const early: TableUpdate[] = [];
 /** The store connection of each replica (regional or global). */
 const connecting = new Map<SourceName, Promise<StoreClient>>();
 parentPort?.on("message", (command: TableCommand) => {
   if (command.kind === "update") return handleUpdate(command.update);
+  if (command.kind === "wake") {
+    return void (relay ??= createRelay(workerOf())).then((one) => one.wake(command));
+  }
   if (command.kind === "follow") {
     return void follow(StoreClient.connect(command.storePort), command.source);
   }
@@ -95,6 +106,7 @@ function begin({ quarantine, ...beginning }: Extract<TableCall, { name: "begin" 
 /** Follows a store until it closes or is replaced. */
 async function follow(connection: Promise<StoreClient>, source: SourceName): Promise<void> {
   connecting.set(source, connection);
+  isFollowing ||= source === "replica";
   try {
     const store = await connection;
     // A change stream that began after `stop` would keep this thread, and so the process, alive.
@@ -122,6 +134,7 @@ async function handleCall(call: TableCall): Promise<unknown> {
       return await worker.builder.caughtUp(store, call);
     }
     case "pause":
+      isFollowing &&= call.source !== "replica";
       await worker.builder.pause(call);
       return (await connecting.get(call.source))?.close();
     case "startSaving":
@@ -168,6 +181,21 @@ async function answer({ builder }: TableWorker, question: TableQuery): Promise<u
     default:
       return answerAdmin(table, question, sharedNowMs(), defaults);
   }
+}
+
+async function createRelay({ builder: { feed, table } }: TableWorker): Promise<WakeRelay> {
+  const { WakeRelay } = await import("../wake-relay.ts");
+  const cells = attachCells(data.table.cells);
+  const canApply = (): boolean =>
+    !isFollowing && !isStopping && table.isInUse && !feed.isResetting();
+  return new WakeRelay({
+    adminPath: adminPathOf(data.effective),
+    tables: Object.keys(ROUTING_TABLES),
+    log: createThreadLog(new LogLevelCell(data.logLevel), "table"),
+    position: () => (canApply() ? feed.watermark() : null),
+    onEvent: (event) => feed.apply(event),
+    onResult: (wake, result) => applyWakeResult(cells, wake, result),
+  });
 }
 
 /** May be called before `begin`: a process can be stopped at any point of its startup. */

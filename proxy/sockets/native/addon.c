@@ -2,7 +2,7 @@
 #include "tls-context.h"
 
 /* Must match `BINDING_VERSION` in `../binding.ts`. */
-#define BINDING_VERSION 9
+#define BINDING_VERSION 10
 
 NAPI_MODULE_INIT() {
   (void)exports;
@@ -16,6 +16,9 @@ NAPI_MODULE_INIT() {
       {"shrinkHeap", shrink_heap},
       {"trimAllocator", trim_allocator},
       {"setTimeSlice", set_time_slice},
+      {"openMailbox", open_mailbox},
+      {"sendSocket", send_socket},
+      {"receiveSocket", receive_socket},
       {0},
   };
   napi_value addon = object_of(env, functions, NULL), version;

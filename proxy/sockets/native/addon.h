@@ -10,3 +10,6 @@ napi_value discard_on_close(napi_env env, napi_callback_info info);
 napi_value shrink_heap(napi_env env, napi_callback_info info);
 napi_value trim_allocator(napi_env env, napi_callback_info info);
 napi_value set_time_slice(napi_env env, napi_callback_info info);
+napi_value open_mailbox(napi_env env, napi_callback_info info);
+napi_value send_socket(napi_env env, napi_callback_info info);
+napi_value receive_socket(napi_env env, napi_callback_info info);

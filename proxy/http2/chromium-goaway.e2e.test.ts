@@ -1,0 +1,75 @@
+/** Tests the GOAWAY that an HTTP/2 client gets when an upgrade drains its connection. */
+import type { ServerResponse } from "node:http";
+import { afterEach, expect, test, vi } from "vitest";
+import { type Fields, headersFrames, rawClient, requestFields } from "../testing/raw-http2.ts";
+import { TestStack } from "../testing/test-stack.ts";
+import { FRAME } from "./core/frames.ts";
+
+const stack = new TestStack();
+afterEach(() => stack.close());
+afterEach(() => void vi.useRealTimers());
+
+const USER_AGENT = ["user-agent", "Mozilla/5.0 Chrome/140.0"] as const;
+const FROM_CHROMIUM: Fields = [
+  [":method", "GET"],
+  [":authority", "a.test"],
+  [":scheme", "http"],
+  [":path", "/"],
+  USER_AGENT,
+];
+
+/** Starts a drain while stream 1 waits for its response. The test advances the engine's clock. */
+async function drainWithRequest(fields: Fields, { isUpgrade }: { readonly isUpgrade: boolean }) {
+  vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] });
+  const responses: ServerResponse[] = [];
+  const arrived = Promise.withResolvers<void>();
+  const port = await stack.http((_request, response) => {
+    responses.push(response);
+    arrived.resolve();
+  });
+  const proxy = await stack.proxy({ ports: [port] });
+  const client = rawClient(stack, proxy);
+  client.send(headersFrames(1, fields, true));
+  await arrived.promise;
+  proxy.engine.keepIdle(isUpgrade);
+  void proxy.engine.drain(600_000);
+  const lastIds = async (): Promise<number[]> => {
+    await client.roundTrip();
+    const goAways = client.frames.filter(({ type }) => type === FRAME.goAway);
+    return goAways.map(({ payload }) => payload.readUInt32BE(0));
+  };
+  let nowMs = 0;
+  const advance = (ms: number): void => {
+    proxy.engine.tick((nowMs = Math.max(nowMs, performance.now()) + ms));
+  };
+  return { client, responses, lastIds, advance };
+}
+
+test("Chromium gets one GOAWAY after its last response, which rejects the requests that were held", async () => {
+  const { client, responses, lastIds, advance } = await drainWithRequest(FROM_CHROMIUM, {
+    isUpgrade: true,
+  });
+  advance(400);
+  client.send(headersFrames(3, FROM_CHROMIUM, true));
+  expect(await lastIds()).toEqual([]);
+  responses[0]?.end();
+  await client.find(({ type }) => type === FRAME.headers);
+  advance(100);
+  expect(await lastIds()).toEqual([1]);
+  expect(responses).toHaveLength(1);
+});
+
+test("a response that does not end delays Chromium's GOAWAY only until the connection is quiet", async () => {
+  const { lastIds, advance } = await drainWithRequest(FROM_CHROMIUM, { isUpgrade: true });
+  advance(400);
+  advance(400);
+  expect(await lastIds()).toEqual([1]);
+});
+
+test.each([
+  ["a proxy that forwards Chromium's User-Agent", [...requestFields("GET", "/"), USER_AGENT], true],
+  ["Chromium, when the edge stops,", FROM_CHROMIUM, false],
+])("%s immediately gets a GOAWAY that rejects no request", async (_, fields, isUpgrade) => {
+  const { lastIds } = await drainWithRequest(fields, { isUpgrade });
+  expect(await lastIds()).toEqual([2 ** 31 - 1]);
+});

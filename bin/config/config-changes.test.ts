@@ -61,5 +61,5 @@ function planFor(before: string, after: string, edit?: (config: PatinaConfig) =>
   const config = JSON.parse(JSON.stringify(loadConfig({ file, overrides }).config)) as PatinaConfig;
   edit?.(config);
   writeFileSync(file, `gossip.plaintext = true\n${after}`);
-  return planReload({ config, file, mode: "edge", overrides });
+  return planReload({ config, file, mode: "edge", overrides, stateFolder: folder });
 }

@@ -2,8 +2,10 @@
 import { isDeepStrictEqual } from "node:util";
 import type { PatinaConfig } from "../../proxy/config/config.ts";
 import type { EffectiveConfig } from "../../proxy/process/effective-config.ts";
+import { runningSupervisor } from "../../watchdog/supervisor/state-folder.ts";
 import { type LoadedConfig, loadConfig } from "./config-file.ts";
 import { isTable, valueAt } from "./config-values.ts";
+import { memoryLimitOf } from "./memory-limit.ts";
 import { redactedConfig } from "./redacted-config.ts";
 import { withMissingDefaults } from "../../proxy/config/missing-defaults.ts";
 
@@ -22,15 +24,36 @@ export interface ReloadPlan {
   readonly needsRestart: readonly ConfigChange[];
 }
 
+/**
+ * Returns the options of `loadConfig` that describe the resources of a running service. This shell may have
+ * different cores and a different memory limit. The limit is the one at startup, unless it has been lowered.
+ */
+export function resourcesOf({
+  config,
+  memoryLimitBytes = Infinity,
+  stateFolder,
+}: Pick<EffectiveConfig, "config" | "memoryLimitBytes" | "stateFolder">): {
+  readonly threads: number;
+  readonly memoryLimitBytes: number;
+} {
+  const currentBytes = memoryLimitOf(runningSupervisor(stateFolder) ?? "self");
+  return {
+    threads: config.proxy.threads,
+    memoryLimitBytes: Math.min(memoryLimitBytes, currentBytes),
+  };
+}
+
 /** Reads the config file again, with the overrides given at startup. Throws like `loadConfig`. */
 export function planReload(
-  active: Pick<EffectiveConfig, "config" | "file" | "mode" | "overrides">,
+  active: Pick<
+    EffectiveConfig,
+    "config" | "file" | "memoryLimitBytes" | "mode" | "overrides" | "stateFolder"
+  >,
 ): ReloadPlan {
   const { file, mode, overrides } = active;
   // An earlier release may have written the running config. The keys that it lacks are not changes.
   const running = withMissingDefaults(active.config, mode);
-  // Keep the thread count, because this shell may have access to different cores than the service.
-  const options = { file, mode, threads: running.proxy.threads };
+  const options = { file, mode, ...resourcesOf(active) };
   const wanted = loadConfig({ ...options, overrides });
   const kept = RESTART_KEYS.filter(({ key }) => differs(running, wanted.config, key.split(".")))
     .flatMap(({ key, together = [] }) => [key, ...together])

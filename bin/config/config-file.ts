@@ -34,6 +34,8 @@ import {
 } from "./corrosion-config.ts";
 import { isTable, valueAt } from "./config-values.ts";
 import { rejectSharedFiles, withDefaultGlobalPath } from "./global-files.ts";
+import { type MemoryBudget, withMemoryBudget } from "./memory-budget.ts";
+import { memoryLimitOf } from "./memory-limit.ts";
 import { defaultNodeName, savedNodeName } from "./node-name.ts";
 import { environmentOverrides, type Override } from "./overrides.ts";
 import {
@@ -59,6 +61,8 @@ export interface LoadedConfig {
   readonly warnings: readonly string[];
   /** True if `replica.node` is neither configured nor saved, so that it has a new default. */
   readonly hasNewNodeName: boolean;
+  /** Undefined for an agent. */
+  readonly memory: MemoryBudget | undefined;
 }
 
 /**
@@ -77,9 +81,11 @@ export function loadConfig(options: {
   readonly mode?: Mode;
   /**
    * Value of `proxy.threads` if it is not configured. Default: one per core available to this
-   * process.
+   * process, as far as the memory budget allows.
    */
   readonly threads?: number;
+  /** The memory limit from which an edge's defaults are derived. Default: the limit of this process. */
+  readonly memoryLimitBytes?: number;
   /** Value of `replica.node` if it is neither configured nor saved. Default: the hostname. */
   readonly node?: string;
 }): LoadedConfig {
@@ -152,12 +158,13 @@ export function loadConfig(options: {
   const isGlobalPathSet = valueAt(raw, ["global", "db", "path"]) !== undefined;
   const knownNode =
     absolute.replica.node || savedNodeName(absolute.db.path, stateFolderOf(absolute));
-  const config = isolateIfExternalSource(
+  const named = isolateIfExternalSource(
     withDefaultNodeName(
       isGlobalPathSet ? absolute : withDefaultGlobalPath(absolute),
       knownNode ?? options.node ?? defaultNodeName(),
     ),
   );
+  const { config, memory } = isAgent ? { config: named } : fitToMemory(named, raw, options);
   if (!isAgent) rejectSharedFiles(config, file);
   for (const addr of unguardedAddresses(config.api)) {
     const source = sourceByKey.get("api.addr") ?? file;
@@ -167,7 +174,20 @@ export function loadConfig(options: {
     );
   }
   const hash = createHash("sha256").update(JSON.stringify(config)).digest("hex");
-  return { config, file, hash, warnings, hasNewNodeName: knownNode === null };
+  return { config, file, hash, warnings, hasNewNodeName: knownNode === null, memory };
+}
+
+/** Applies the memory budget to the keys that `raw` does not set. A thread count of 0 is not set. */
+function fitToMemory(
+  config: PatinaConfig,
+  raw: Record<string, unknown>,
+  { memoryLimitBytes = memoryLimitOf("self") }: { readonly memoryLimitBytes?: number },
+): ReturnType<typeof withMemoryBudget> {
+  const isSet = (key: string): boolean => {
+    const value = valueAt(raw, key.split("."));
+    return value !== undefined && (key !== THREADS.join(".") || Number(value) !== 0);
+  };
+  return withMemoryBudget(config, { limitBytes: memoryLimitBytes, isSet });
 }
 
 /**

@@ -273,7 +273,8 @@ interface Running {
   readonly inherited: readonly string[];
 }
 
-function findRunningProcess({ stateFolder, config, mode }: Start): Running | null {
+/** Returns the supervisor that uses the state directory, or null if there is none or it cannot be read. */
+export function findRunningProcess({ stateFolder, config, mode }: Start): Running | null {
   const codeOf = (error: unknown): string | undefined => (error as NodeJS.ErrnoException).code;
   let pid: number | null;
   try {

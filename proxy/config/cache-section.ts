@@ -2,6 +2,7 @@
 import { z } from "zod";
 import { wholeNumber } from "../../replica/config-fields.ts";
 import { share } from "./health-section.ts";
+import { WITHIN_BUDGET } from "./memory-budget-key.ts";
 
 export const cacheSection = z.strictObject({
   bytes_max: wholeNumber
@@ -9,7 +10,8 @@ export const cacheSection = z.strictObject({
     .default(268_435_456)
     .describe(
       "Total memory for the responses of apps with the setting `cache`. All data-plane threads share" +
-        " it, and its index uses a further 5%. 0 turns the cache off for all apps.",
+        " it, and its index uses a further 5%. 0 turns the cache off for all apps." +
+        WITHIN_BUDGET,
     ),
   app_share: share
     .min(0.01, "at least 0.01")

@@ -13,6 +13,7 @@ import {
   wholeNumber,
 } from "../../replica/config-fields.ts";
 import { health, share } from "./health-section.ts";
+import { memoryBudgetKey, WITHIN_BUDGET } from "./memory-budget-key.ts";
 import { warmUpKey } from "./warm-up-key.ts";
 import { isNetwork } from "../sockets/address-list.ts";
 import { APP_SETTINGS } from "../filters/settings.ts";
@@ -39,10 +40,11 @@ const listening = {
     .prefault(0)
     .describe(
       "Number of data-plane threads (those that handle requests), including the main thread. 0" +
-        " means one per core, up to 64. The threads share one routing table, and each has its" +
+        " means one per core, up to 64 or as many as the memory budget allows. The threads share one routing table, and each has its" +
         " own listening socket and connection pool. More threads than cores only use more" +
         " memory.",
     ),
+  memory_budget_bytes: memoryBudgetKey,
   warm_up: warmUpKey,
 };
 
@@ -251,8 +253,7 @@ const limits = {
     .describe(
       "Maximum number of client connections across all threads. Further connections are" +
         " closed as they arrive. Patina uses a lower limit if the host does not have enough" +
-        " file descriptors or memory; see" +
-        " docs/operations/running.md#file-descriptors-and-memory.",
+        ` file descriptors; see docs/operations/running.md#file-descriptors-and-memory.${WITHIN_BUDGET}`,
     ),
   connections_per_client_max: wholeNumber
     .default(2_000)
@@ -396,7 +397,7 @@ const apps = {
     .default(268_435_456)
     .describe(
       "Total memory for bodies that are buffered or kept for a retry. An app may use half of what other" +
-        " apps leave free. Beyond that, bodies are streamed, so slow clients occupy the app's workers.",
+        ` apps leave free. Beyond that, bodies are streamed, so slow clients occupy the app's workers.${WITHIN_BUDGET}`,
     ),
   http2_window_bytes_max: wholeNumber
     .max(2 ** 40, "at most 1 TiB")
@@ -404,7 +405,7 @@ const apps = {
     .describe(
       "Total memory for the receive windows of HTTP/2 and HTTP/3, and for unacknowledged HTTP/3 responses," +
         " beyond each stream's initial 64 KiB. An app may use half of what other apps leave free. A stream that cannot enlarge its window transfers more slowly over" +
-        " long distances. The same amount again, and at least 32 MiB, limits the responses that HTTP/2 and HTTP/3 clients have not read.",
+        ` long distances. The same amount again, and at least 32 MiB, limits the responses that HTTP/2 and HTTP/3 clients have not read.${WITHIN_BUDGET}`,
     ),
 };
 

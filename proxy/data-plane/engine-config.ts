@@ -7,7 +7,7 @@ import type { OverloadRules } from "../exchange/core/load-shedder.ts";
 import type { ProcessMaxima } from "../exchange/core/process-limits.ts";
 import type { ForwardingOptions, SizeLimits, TimeLimits } from "../exchange/engine-limits.ts";
 import { LIMITS_BY_CODE } from "../exchange/errors.ts";
-import { UNREAD_UNIT_BYTES } from "../exchange/core/unread-responses.ts";
+import { UNREAD_BYTES_MIN, UNREAD_UNIT_BYTES } from "../exchange/core/unread-responses.ts";
 import { WINDOW_UNIT_BYTES } from "../http2/window-lease.ts";
 import { addressTest } from "../sockets/address-list.ts";
 import type { FilterSetup } from "../exchange/app-policy.ts";
@@ -121,9 +121,6 @@ export function processMaximaOf(
     ),
   };
 }
-
-/** Smaller windows only slow transfers down, whereas too little memory for unread responses aborts them. */
-const UNREAD_BYTES_MIN = 33_554_432;
 
 /** Returns the limits that cause each error, as the access log shows them: `proxy.head_bytes_max = 32768`. */
 export function limitTexts(proxy: ProxySection): ReadonlyMap<string, string> {

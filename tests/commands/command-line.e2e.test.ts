@@ -112,6 +112,20 @@ describe("check", () => {
     for (const fact of Object.values(gossip)) expect(row).toContain(fact);
   });
 
+  test("prints the memory budget, and warns about a setting that exceeds it", async () => {
+    const sizes = ["proxy.memory_budget_bytes=512MiB", "cache.bytes_max=1GiB"];
+    const { stderr } = await callPatina([
+      "check",
+      "--config",
+      worker.configFile,
+      "--set",
+      ...sizes,
+    ]);
+    expect(stderr).toMatch(/^cache +1075 MiB +cache\.bytes_max = "1024MiB"$/m);
+    expect(stderr).toMatch(/^memory budget +512 MiB +proxy\.memory_budget_bytes$/m);
+    expect(stderr).toMatch(/^warning: the edge may need .* lower .*cache\.bytes_max/m);
+  });
+
   test("reports an invalid --set override with the name of the flag", async () => {
     const args = ["check", "--config", worker.configFile, "--set", "log.level=loud"];
     const ending = await callPatina(args);

@@ -1,6 +1,6 @@
 /**
  * `patina check`: validates a config file the way `run` or `agent` would, prints the effective
- * config, and reports anything else that would prevent startup on this host.
+ * config and the memory budget, and reports anything else that would prevent startup on this host.
  */
 import { errorText, PatinaError } from "#base/errors.ts";
 import {
@@ -10,14 +10,16 @@ import {
 } from "../../../proxy/process/listener-access.ts";
 import { aboutGlobalReplica } from "../../../proxy/process/global-replica-config.ts";
 import { authenticationWarningsOf } from "../../../replica/gossip-options.ts";
-import { loadConfig, stateFolderOf } from "../../config/config-file.ts";
+import { loadConfig, type LoadedConfig, stateFolderOf } from "../../config/config-file.ts";
 import { http3AddonPath, socketsAddonPath } from "../../setup/paths.js";
 import { printJson, remark } from "../../terminal/output.ts";
 import { overridesFromFlags } from "../../config/overrides.ts";
+import { mebibytes, type MemoryBudget } from "../../config/memory-budget.ts";
+import { memoryLimitOf } from "../../config/memory-limit.ts";
 import { readableSecrets } from "../../config/readable-secrets.ts";
 import { redactedConfig } from "../../config/redacted-config.ts";
 import { requireQuicBackends } from "../../config/native-components.ts";
-import { checkStart } from "../../config/start-check.ts";
+import { checkStart, findRunningProcess } from "../../config/start-check.ts";
 import { overridesFromGlobals, type GlobalOptions } from "../client/targets.ts";
 import { foldColumns } from "../../terminal/listing.ts";
 import { alignColumns } from "../../terminal/text-table.ts";
@@ -36,7 +38,8 @@ export async function check(
   },
 ): Promise<void> {
   const mode = options.agent === true ? "agent" : "edge";
-  const { config, file, hash, warnings } = loadConfig({
+  const load = options.fileOnly === true ? loadConfig : loadWithServiceLimit;
+  const { config, file, hash, warnings, memory } = load({
     file: options.config,
     overrides: [...overridesFromGlobals(options), ...overridesFromFlags(options.set ?? [])],
     environment: process.env,
@@ -57,6 +60,7 @@ export async function check(
   const { mode: runningMode = mode, inherited = [] } = running ?? {};
   const listeners = listenersOf({ config, stateFolder, mode: runningMode, inherited });
   remark(["", ...accessTable(listeners), ""]);
+  if (memory !== undefined) remark([...memoryTable(memory), ""]);
   // With an external data source, `[gossip]` is generated and not written by the operator.
   const gossip = config.replica.engine === "patina" ? authenticationWarningsOf(config.gossip) : [];
   const ofGlobal =
@@ -69,6 +73,7 @@ export async function check(
   if (found !== null && mode === "edge" && config.proxy.http3 && !hasHttp3Addons()) {
     onHost.push("proxy.http3: a native addon is disabled or missing, so clients will use TCP");
   }
+  if (memory?.warning) onHost.push(memory.warning);
   const remarks = [...accessWarnings(config), ...open, ...onHost];
   remark(remarks.map((text) => `warning: ${text}`));
   const problems = found?.problems ?? [];
@@ -80,6 +85,20 @@ export async function check(
     first.code,
     [`${command} would fail to start on this host:`, ...lines].join("\n"),
   );
+}
+
+/** Uses the memory limit of the running service, if there is one, because this shell has another. */
+function loadWithServiceLimit(options: Parameters<typeof loadConfig>[0]): LoadedConfig {
+  const loaded = loadConfig(options);
+  const { config } = loaded;
+  const running = findRunningProcess({
+    config,
+    mode: options.mode ?? "edge",
+    stateFolder: stateFolderOf(config),
+  });
+  return running === null
+    ? loaded
+    : loadConfig({ ...options, memoryLimitBytes: memoryLimitOf(running.pid) });
 }
 
 function accessTable(listeners: readonly ListenerAccess[]): string[] {
@@ -96,6 +115,21 @@ function accessTable(listeners: readonly ListenerAccess[]): string[] {
   });
   // The table goes to stderr, which stays on the terminal when the config is redirected.
   return (process.stderr.isTTY ? foldColumns : alignColumns)([head, ...rows]);
+}
+
+function memoryTable({ limitBytes, budgetBytes, uses }: MemoryBudget): string[] {
+  const rows = uses.map(({ name, bytes, setting }) => [name, mebibytes(bytes), setting]);
+  const totalBytes = uses.reduce((sum, { bytes }) => sum + bytes, 0);
+  const source =
+    budgetBytes === limitBytes
+      ? "the cgroup's limit or the total memory"
+      : "proxy.memory_budget_bytes";
+  return alignColumns([
+    ["MEMORY FOR", "AT MOST", "SET BY"],
+    ...rows,
+    ["total", mebibytes(totalBytes), ""],
+    ["memory budget", mebibytes(budgetBytes), source],
+  ]);
 }
 
 function hasHttp3Addons(): boolean {

@@ -27,6 +27,7 @@ import { readSupervisorConfig } from "../../../watchdog/supervisor/supervisor-co
 import { loadConfig, stateFolderOf, type LoadedConfig } from "../../config/config-file.ts";
 import { databaseGroupsOf } from "../../config/database-group.ts";
 import { permissionWarnings } from "../../config/file-warnings.ts";
+import { memoryRemarks } from "../../config/memory-budget.ts";
 import { requireQuicBackends } from "../../config/native-components.ts";
 import { saveNodeNameAtStartup } from "../../config/node-name.ts";
 import { remark } from "../../terminal/output.ts";
@@ -52,12 +53,13 @@ export async function run(
     ...overridesFromGlobals(options),
     ...overridesFromFlags(options.set ?? []),
   ];
-  const { config, file, hash, warnings } = await loadWithFormerName({
+  const { config, file, hash, warnings, memory } = await loadWithFormerName({
     file: options.config,
     overrides,
     mode,
   });
   remark(warnings.map((warning) => `patina: ${warning}`));
+  remark(memoryRemarks(memory).map((text) => `patina: ${text}`));
   await requireQuicBackends(config);
   const stateFolder = stateFolderOf(config);
   const groups = databaseGroupsOf(config, mode);
@@ -72,6 +74,7 @@ export async function run(
       config,
       file,
       hash,
+      memoryLimitBytes: memory?.limitBytes,
       stateFolder,
       extensionPath: crsqlitePath(),
       deadlinePath: sqlDeadlinePath(),

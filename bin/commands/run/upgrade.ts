@@ -21,8 +21,10 @@ import {
   readUpgradeReport,
   type UpgradeReport,
 } from "../../../watchdog/supervisor/upgrade-files.ts";
+import { resourcesOf } from "../../config/config-changes.ts";
 import { loadConfig, stateFolderOf, type LoadedConfig } from "../../config/config-file.ts";
 import { databaseGroupsOf } from "../../config/database-group.ts";
+import { memoryRemarks } from "../../config/memory-budget.ts";
 import { saveNodeName } from "../../config/node-name.ts";
 import { permissionWarnings } from "../../config/file-warnings.ts";
 import { print, remark } from "../../terminal/output.ts";
@@ -53,9 +55,7 @@ export async function upgrade(
     ...overridesFromGlobals(options),
     ...overridesFromFlags(options.set ?? []),
   ];
-  // Keep the thread count, because this shell may have access to different cores than the service.
-  const { threads } = inForce.config.proxy;
-  const loaded = loadConfig({ file: options.config, overrides, mode, threads });
+  const loaded = loadConfig({ file: options.config, overrides, mode, ...resourcesOf(inForce) });
   const report = await replaceProcess({ ...inForce, overrides }, loaded, upgradeId);
   print(`upgraded: ${report.reason} (pid ${report.pid})`);
 }
@@ -66,13 +66,15 @@ export async function upgrade(
  */
 export async function replaceProcess(
   inForce: EffectiveConfig,
-  { config, file, hash, warnings }: LoadedConfig,
+  { config, file, hash, warnings, memory }: LoadedConfig,
   upgradeId: string = randomUUID(),
 ): Promise<UpgradeReport> {
   const { mode, stateFolder, overrides, inherited = [] } = inForce;
   const groups = databaseGroupsOf(config, mode);
   const onRights = permissionWarnings({ config, stateFolder, ...groups });
-  remark([...warnings, ...onRights].map((warning) => `patina: ${warning}`));
+  remark(
+    [...warnings, ...onRights, ...memoryRemarks(memory)].map((warning) => `patina: ${warning}`),
+  );
   rejectPathChanges(inForce, config, stateFolderOf(config));
   const pid = runningSupervisor(stateFolder);
   if (pid === null) throw unreachable(stateFolder);
@@ -81,6 +83,7 @@ export async function replaceProcess(
     config,
     file,
     hash,
+    memoryLimitBytes: memory?.limitBytes,
     stateFolder,
     extensionPath: crsqlitePath(),
     deadlinePath: sqlDeadlinePath(),

@@ -9,6 +9,8 @@ import type { FairLimit } from "#base/shared-memory/fair-limit.ts";
 
 /** The unit in which the limit counts, in bytes. */
 export const UNREAD_UNIT_BYTES = 4_096;
+/** Smaller windows only slow transfers down, whereas too little memory for unread responses aborts them. */
+export const UNREAD_BYTES_MIN = 33_554_432;
 
 /** The stream that stores a backlog. */
 export interface BacklogOwner {

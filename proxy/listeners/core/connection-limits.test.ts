@@ -1,8 +1,6 @@
 import { expect, test } from "vitest";
 import { type ConnectionDemand, limitConnections } from "./connection-limits.ts";
 
-const MIB = 2 ** 20;
-
 test.each([
   [1_024, { clients: 352, upstreams: 353, api: 47, limitedBy: "open files" }],
   [20_000, { clients: 9_247, upstreams: 9_248, api: 1_233, limitedBy: "open files" }],
@@ -11,18 +9,6 @@ test.each([
   "with %i open files, clients get up to half of the unreserved files and upstreams get the rest",
   (openFiles, room) => {
     expect(roomOf({ openFiles })).toMatchObject(room);
-  },
-);
-
-test.each([
-  [256 * MIB, true, { clients: 3_276, limitedBy: "memory" }],
-  [512 * MIB, true, { clients: 6_553, limitedBy: "memory" }],
-  [512 * MIB, false, { clients: 20_000, limitedBy: null }],
-  [2_048 * MIB, true, { clients: 20_000, limitedBy: null }],
-])(
-  "with %i bytes of memory, client connections may use half (TLS: %s)",
-  (memoryBytes, hasTls, room) => {
-    expect(roomOf({ memoryBytes, hasTls })).toMatchObject(room);
   },
 );
 
@@ -49,10 +35,8 @@ test("a process without proxy clients gives all unreserved file descriptors to A
 function roomOf(wanted: Partial<ConnectionDemand>) {
   return limitConnections({
     openFiles: 1_048_576,
-    memoryBytes: 8_192 * MIB,
     clients: 20_000,
     threads: 1,
-    hasTls: false,
     ...wanted,
   });
 }

@@ -1,27 +1,19 @@
 /**
- * Derives connection limits from the host's open file and memory limits. A flood of clients must
- * not use up the file descriptors that the log, health port, database and replica need, or get the
- * process OOM-killed.
+ * Derives connection limits from the host's open file limit. A flood of clients must not use up the
+ * file descriptors that the log, health port, database and replica need.
  *
- * Open files: a proxied request uses two, one for the client and one for the machine. The upstream
+ * A proxied request uses two, one for the client and one for the machine. The upstream
  * limit is therefore at least the client limit, and idle pooled connections are closed to make
  * space (`upstream/upstream-pool.ts`). HAProxy derives `maxconn` from `ulimit -n` in the same way.
- *
- * Memory: clients may use half of it. This is a generous limit, which applies only where more
- * clients would certainly exhaust memory. Clients that read large responses slowly use more than is
- * assumed here.
  */
 
 /** The host's resource limits and the configured number of connections. */
 export interface ConnectionDemand {
   readonly openFiles: number;
-  readonly memoryBytes: number;
   /** The value of `proxy.connections_max`, or 0 if the process accepts no clients. */
   readonly clients: number;
   /** Number of data-plane threads. */
   readonly threads: number;
-  /** Whether an HTTPS listener is configured. */
-  readonly hasTls: boolean;
 }
 
 /** Process-wide connection limits. */
@@ -33,13 +25,13 @@ export interface ConnectionLimits {
   /** Maximum number of API connections. */
   readonly api: number;
   /** The resource that lowered the client limit, or null if the configured limit applies. */
-  readonly limitedBy: "open files" | "memory" | null;
+  readonly limitedBy: "open files" | null;
   /** The open file limit that the configured number of clients requires. */
   readonly openFilesNeeded: number;
 }
 
 export function limitConnections(wanted: ConnectionDemand): ConnectionLimits {
-  const { openFiles, memoryBytes, clients, threads, hasTls } = wanted;
+  const { openFiles, clients, threads } = wanted;
   const reserve = RESERVED + threads * RESERVED_PER_THREAD;
   const free = openFiles - Math.min(reserve, Math.ceil(openFiles * RESERVED_SHARE_MAX));
   if (clients === 0) {
@@ -47,15 +39,12 @@ export function limitConnections(wanted: ConnectionDemand): ConnectionLimits {
   }
   const api = Math.max(Math.floor(free * API_SHARE), 1);
   const byFiles = Math.max(Math.floor((free - api) / 2), 1);
-  const clientBytes = hasTls ? TLS_CLIENT_BYTES : CLIENT_BYTES;
-  const byMemory = Math.max(Math.floor((memoryBytes * MEMORY_SHARE) / clientBytes), 1);
-  const taken = Math.min(clients, byFiles, byMemory);
-  const limitedBy = byFiles <= byMemory ? "open files" : "memory";
+  const taken = Math.min(clients, byFiles);
   return {
     clients: taken,
     upstreams: free - api - taken,
     api,
-    limitedBy: taken === clients ? null : limitedBy,
+    limitedBy: taken === clients ? null : "open files",
     openFilesNeeded: reserve + Math.ceil((clients * 2 + 1) / (1 - API_SHARE)),
   };
 }
@@ -80,14 +69,3 @@ const RESERVED_SHARE_MAX = 0.75;
  * of them.
  */
 const API_SHARE = 1 / 16;
-const MEMORY_SHARE = 1 / 2;
-/**
- * Estimated memory per plain connection with a request in flight: 8.6 KiB measured, plus kernel
- * memory.
- */
-const CLIENT_BYTES = 12 * 1024;
-/**
- * Estimated memory per TLS connection with a request in flight: 34 KiB measured, plus kernel
- * memory.
- */
-const TLS_CLIENT_BYTES = 40 * 1024;

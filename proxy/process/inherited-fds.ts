@@ -2,6 +2,7 @@
 import { PatinaError } from "#base/errors.ts";
 import type { Http3Grant } from "../../watchdog/supervisor/http3-sockets.ts";
 import type { ListenFds } from "../data-plane/data-plane.ts";
+import { duplicateFd } from "./shared-addon.ts";
 
 /**
  * The sockets and the pipe inherited from the supervisor. Fields are null or empty without a
@@ -39,7 +40,18 @@ export function inheritedFds(text: string | undefined): InheritedFds {
   };
 }
 
-/** Hands out the API's descriptors to successive replicas. */
+/**
+ * Returns descriptors for a thread that will close them. They are copies if possible, so that the originals
+ * remain available for a later thread. Otherwise `isLast` is true, and the originals must not be used again.
+ */
+export function lendFds<Fd extends number | null>(
+  fds: readonly Fd[],
+): { readonly fds: (Fd | number)[]; readonly isLast: boolean } {
+  const lent = fds.map((fd) => (fd === null ? fd : (duplicateFd(fd) ?? fd)));
+  return { fds: lent, isLast: lent.some((fd, at) => fd !== null && fd === fds[at]) };
+}
+
+/** Hands out the API's descriptors to successive replicas, and copies of the last one. */
 export class ApiSockets {
   readonly #fds: readonly number[];
   readonly #addresses: number;
@@ -65,8 +77,10 @@ export class ApiSockets {
           " process inherited have been used",
       );
     }
-    const opening = this.#taken++;
-    return this.#fds.filter((_, at) => at % openings === opening);
+    const own = this.#fds.filter((_, at) => at % openings === this.#taken);
+    const { fds, isLast } = this.#taken < openings - 1 ? { fds: own, isLast: true } : lendFds(own);
+    if (isLast) this.#taken += 1;
+    return fds;
   }
 }
 

@@ -13,6 +13,12 @@ export function sharedAddon(): Binding | null {
   return binding;
 }
 
+/** Returns a copy of a file descriptor, or null without the addon or at the open file limit. */
+export function duplicateFd(fd: number): number | null {
+  const copy = sharedAddon()?.duplicateFd(fd) ?? -1;
+  return copy < 0 ? null : copy;
+}
+
 function openBinding(): Binding | null {
   const path = getEnvironmentData(ADDON_PATH);
   try {

@@ -16,6 +16,8 @@ export interface Binding extends TcpState {
    * `state`, and any bytes to send to the start of `output`.
    */
   openTls(state: Int32Array, output: Uint8Array): TlsCalls;
+  /** Returns a close-on-exec copy of a file descriptor, or a negative errno. */
+  duplicateFd(fd: number): number;
   /** Starts an incremental, compacting garbage collection of this thread's heap. */
   shrinkHeap(): void;
   /** Calls `malloc_trim` to return the free pages of all threads to the operating system. */
@@ -208,4 +210,4 @@ export function loadBinding(path: string): Binding {
 }
 
 /** Increment this, here and in `native/addon.c`, when an addon function is added or changed. */
-const BINDING_VERSION = 10;
+const BINDING_VERSION = 11;

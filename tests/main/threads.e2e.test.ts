@@ -4,7 +4,7 @@
  * - A replica or store thread is replaced without restarting the process or changing the actor ID,
  *   and requests keep being served. After the second failure, the offending changeset is
  *   quarantined.
- * - A data-plane thread is replaced once. After a second failure, the edge restarts on the same
+ * - A data-plane thread is replaced. After a second failure within a minute, the edge restarts on the same
  *   listening sockets and rejoins the cluster immediately.
  * - A thread that is stuck in native code cannot be terminated, so the process restarts.
  *

@@ -2,11 +2,19 @@
  * Tests how the process is notified of data-plane threads that fail before they serve.
  * tests/main/threads.e2e.test.ts covers real edges.
  */
+import { EventEmitter, once } from "node:events";
+import { closeSync, fstatSync, openSync } from "node:fs";
+import type { Worker } from "node:worker_threads";
 import { expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
-
+import { socketsAddonPath } from "../../../bin/setup/paths.js";
+import { ApiSockets } from "../inherited-fds.ts";
+import { shareAddonPath } from "../shared-addon.ts";
 import { DataPlaneThreads, type DataPlaneThreadPlan } from "./data-plane-threads.ts";
 import { EarlyThreads } from "./early-threads.ts";
+import type { DataPlaneThreadData } from "./messages.ts";
+
+shareAddonPath(socketsAddonPath());
 
 const NO_SOCKETS = { http: null, https: null };
 
@@ -46,3 +54,60 @@ test("a data-plane thread that is not replaced in time, or that crashes twice, f
   );
   expect(crashes).toEqual(["data-plane-1 report", "data-plane-1 bounce"]);
 });
+
+test.runIf(socketsAddonPath() !== undefined)(
+  "a data-plane thread is replaced any number of times if each replacement outlasts its probation",
+  async () => {
+    const events = new EventEmitter();
+    const started: { readonly worker: EventEmitter; readonly fd: number }[] = [];
+    const adoptOrStart = (_name: string, { fds }: DataPlaneThreadData): Worker => {
+      const worker = Object.assign(new EventEmitter(), { postMessage: () => undefined });
+      started.push({ worker, fd: fds.http! });
+      setImmediate(() => worker.emit("message", { kind: "listening" }));
+      return worker as unknown as Worker;
+    };
+    const threads = new DataPlaneThreads({
+      watchdog: {
+        recordCrash: () => undefined,
+        setAction: (_loop, action) => void events.emit(action),
+        markExited: () => undefined,
+        startupScale: 1,
+        reportStartupTimeout: () => undefined,
+      },
+      log: createLogger({ level: "error", write: () => undefined, nowMs: Date.now }),
+      early: { adoptOrStart } as unknown as EarlyThreads,
+      replaceLimitMs: 600_000,
+      probationMs: 1,
+      onWake: () => undefined,
+      onHostMoved: () => undefined,
+      onEnded: () => undefined,
+      onReplaced: () => undefined,
+      onFailure: (error) => void events.emit("error", error),
+      onUnrecoverable: (error) => void events.emit("error", error),
+    });
+    const [fds, spare] = [openFds(), openFds()];
+    threads.start({ name: "data-plane-1", data: {} as DataPlaneThreadPlan["data"], fds, spare });
+    for (let failure = 0; failure < 5; failure++) {
+      // A thread closes its descriptor when it exits. This throws if it was closed before.
+      closeSync(started[failure]!.fd);
+      started[failure]!.worker.emit("exit", 1);
+      await once(events, "report");
+    }
+    for (const fd of [started[5]!.fd, spare.http]) closeSync(fd);
+  },
+);
+
+test.runIf(socketsAddonPath() !== undefined)(
+  "ApiSockets has an open descriptor for each of any number of replicas",
+  () => {
+    const api = [openFds().http, openFds().http];
+    const sockets = new ApiSockets({ api }, 1);
+    for (let replica = 0; replica < 40; replica++) closeSync(sockets.take()[0]!);
+    expect(fstatSync(api[1]!).isCharacterDevice()).toBe(true);
+    closeSync(api[1]!);
+  },
+);
+
+function openFds(): { readonly http: number; readonly https: null } {
+  return { http: openSync("/dev/null", "r"), https: null };
+}

@@ -3,9 +3,9 @@
  *
  * A thread that exits closes its descriptor of the listening socket. The supervisor process still
  * holds the socket, so connections wait in the accept queue until a new thread takes the socket
- * over through a spare descriptor. There is at most one spare, so each thread can be restarted
- * once. The whole process restarts if there is no spare left, or if the new thread does not listen
- * in time.
+ * over through a copy of a spare descriptor. The whole process restarts if the new thread does not
+ * listen in time or fails within a minute. Without the sockets addon, the spare cannot be copied, so
+ * each thread can be restarted only once.
  */
 import type { Worker } from "node:worker_threads";
 import { PatinaError, assert, errorText } from "#base/errors.ts";
@@ -22,6 +22,7 @@ import {
   type ThreadFailure,
 } from "../../threads/supervised-thread.ts";
 import type { DataPlaneThreadData, DataPlaneThreadEvent, ThreadCommand } from "./messages.ts";
+import { lendFds } from "../inherited-fds.ts";
 import type { EarlyThreads } from "./early-threads.ts";
 
 export interface DataPlaneThreadPlan {
@@ -43,6 +44,8 @@ interface DataPlaneThreadsOptions {
   readonly early: EarlyThreads;
   /** Time limit from a failure until the new thread listens, excluding time waiting for a CPU. */
   readonly replaceLimitMs: number;
+  /** Time for which a replacement must serve before it may be replaced too. The default is a minute. */
+  readonly probationMs?: number;
   /** Called when a thread has measured that the distance to a host has changed. */
   readonly onHostMoved: (update: HostMoved) => void;
   readonly onWake: (request: WakeRequest) => void;
@@ -119,7 +122,7 @@ interface RunningWorker {
   hasFailed: boolean;
 }
 
-/** One HTTP proxy thread, across its restart. */
+/** One HTTP proxy thread, across its restarts. */
 class DataPlaneThread {
   readonly #plan: DataPlaneThreadPlan;
   readonly #state: InitialState;
@@ -128,12 +131,15 @@ class DataPlaneThread {
   readonly #listening = Promise.withResolvers<void>();
   #spare: ListenFds | null;
   #current: RunningWorker;
+  /** Whether the current thread would be replaced after a failure. */
+  #isReplaceable: boolean;
 
   constructor(plan: DataPlaneThreadPlan, state: InitialState, options: DataPlaneThreadsOptions) {
     this.#plan = plan;
     this.#state = state;
     this.#options = options;
     this.#spare = plan.spare;
+    this.#isReplaceable = plan.spare !== null;
     const { name } = plan;
     const { log, watchdog } = options;
     const replaceLimitMs = options.replaceLimitMs * watchdog.startupScale;
@@ -145,6 +151,7 @@ class DataPlaneThread {
         const fields = { loop: name, cause, tookMs, ...details };
         log.warn?.("data-plane-replaced", `${name} exited and was restarted`, fields);
         options.onReplaced(cause);
+        setTimeout(() => this.#endProbation(), options.probationMs ?? PROBATION_MS).unref();
       },
       onGiveUp: (failure) => void this.#failProcess(failure),
       onDeadline: () => {
@@ -196,7 +203,7 @@ class DataPlaneThread {
       }
     });
     worker.on("error", (error) => {
-      watchdog.recordCrash(name, error, this.#spare === null ? "bounce" : "report");
+      watchdog.recordCrash(name, error, this.#isReplaceable ? "report" : "bounce");
       this.#fail("crash", error);
     });
     worker.on("exit", (code) => {
@@ -223,11 +230,22 @@ class DataPlaneThread {
   #startWithSpare(): Promise<void> {
     const spare = this.#spare;
     assert(spare !== null, "the policy restarts a thread only if it has a spare");
-    this.#spare = null;
+    const { fds, isLast } = lendFds([spare.http, spare.https]);
+    const [http = null, https = null] = fds;
+    if (isLast) this.#spare = null;
+    this.#isReplaceable = false;
     this.#options.watchdog.setAction(this.name, "bounce");
     this.#options.onEnded(this.#plan.data);
-    this.#current = this.#spawn(spare);
+    this.#current = this.#spawn({ ...spare, http, https });
     return this.#current.listening;
+  }
+
+  #endProbation(): void {
+    if (this.#spare === null || this.#current.hasFailed) return;
+    if (this.#supervisor.phase !== "running") return;
+    this.#isReplaceable = true;
+    this.#supervisor.resetFailures();
+    this.#options.watchdog.setAction(this.name, "report");
   }
 
   async #failProcess({ cause, error }: ThreadFailure): Promise<void> {
@@ -242,6 +260,7 @@ class DataPlaneThread {
 function restartPolicy({ spare }: DataPlaneThreadPlan, limitMs: number): RestartPolicy {
   return {
     restartsMax: spare === null ? 0 : 1,
+    // `#endProbation` resets the failures, because the watchdog's action must change at the same time.
     windowMs: Infinity,
     backoff: null,
     deadline: { ms: limitMs, until: "ready" },
@@ -249,5 +268,7 @@ function restartPolicy({ spare }: DataPlaneThreadPlan, limitMs: number): Restart
   };
 }
 
+/** A failure after this long is unlikely to have the same cause. The replica uses the same period. */
+const PROBATION_MS = 60_000;
 /** Time that a thread gets to exit after its drain deadline. */
 const THREAD_MARGIN_MS = 5_000;

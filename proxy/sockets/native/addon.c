@@ -2,13 +2,14 @@
 #include "tls-context.h"
 
 /* Must match `BINDING_VERSION` in `../binding.ts`. */
-#define BINDING_VERSION 10
+#define BINDING_VERSION 11
 
 NAPI_MODULE_INIT() {
   (void)exports;
   if (!check_openssl_version(env)) return NULL;
   static const Function functions[] = {
       {"openPoller", open_poller},
+      {"duplicateFd", duplicate_fd},
       {"openTls", open_tls},
       {"unacknowledgedMs", unacknowledged_ms},
       {"setKeepAlive", set_keepalive},

@@ -3,6 +3,7 @@
 #include "../../../replica/base/native/call.h"
 
 napi_value open_poller(napi_env env, napi_callback_info info);
+napi_value duplicate_fd(napi_env env, napi_callback_info info);
 napi_value open_tls(napi_env env, napi_callback_info info);
 napi_value unacknowledged_ms(napi_env env, napi_callback_info info);
 napi_value set_keepalive(napi_env env, napi_callback_info info);

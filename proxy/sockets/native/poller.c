@@ -106,6 +106,14 @@ static napi_value listen_on(napi_env env, napi_callback_info info) {
   return int_result(&call, watch(poller, fcntl(fd, F_DUPFD_CLOEXEC, 0), EPOLLIN));
 }
 
+napi_value duplicate_fd(napi_env env, napi_callback_info info) {
+  Call call = call_of(env, info, 1);
+  int fd = int_at(&call, 0);
+  if (!call.is_ok) return NULL;
+  int copy = fcntl(fd, F_DUPFD_CLOEXEC, 0);
+  return int_result(&call, copy < 0 ? -errno : copy);
+}
+
 static napi_value stop_listening(napi_env env, napi_callback_info info) {
   Call call = call_of(env, info, 1);
   int fd = own_at(&call, 0);
@@ -402,6 +410,8 @@ napi_value open_poller(napi_env env, napi_callback_info info) {
   }
   poller->env = env;
   poller->epoll = epoll;
+  // Wrap around after a few sockets, so that every test covers what would otherwise take weeks.
+  poller->last_serial = UINT32_MAX - 4;
   poller->spare = poller->pipe[0] = poller->pipe[1] = -1;
   poller->events = (int32_t *)events.at;
   poller->events_max = (int)events_max;

@@ -503,6 +503,7 @@ const IMPORT_EXCEPTIONS: Readonly<Record<string, string>> = {
 
 /** Files in a core, a driver or the store that other top-level directories may import. */
 const PUBLIC_FILES = [
+  "proxy/exchange/core/unread-responses.ts",
   "proxy/sockets/core/client-address.ts",
   "replica/core/change-stream/owner-rule.ts",
   "replica/driver/advertised-host.ts",
@@ -530,6 +531,7 @@ const PUBLIC_FILES = [
   "replica/store/write/origins.ts",
   "replica/store/write/write-conditions.ts",
   "watchdog/core/loop-beat.ts",
+  "watchdog/core/startup-scale.ts",
 ];
 
 const NOT_IN_A_CORE =

@@ -56,12 +56,20 @@ export class EventQueue {
 
   /** Runs all events up to `untilMs`, and advances the clock to that time. */
   runUntil(untilMs: number): void {
-    for (let next = this.#heap[0]; next && next.atMs <= untilMs; next = this.#heap[0]) {
-      this.#removeFirst();
-      this.#nowMs = next.atMs;
-      next.run();
+    while (this.runNext(untilMs));
+  }
+
+  /** Runs the next event up to `untilMs`. If there is none, advances the clock and returns false. */
+  runNext(untilMs: number): boolean {
+    const next = this.#heap[0];
+    if (next === undefined || next.atMs > untilMs) {
+      this.#nowMs = Math.max(this.#nowMs, untilMs);
+      return false;
     }
-    this.#nowMs = Math.max(this.#nowMs, untilMs);
+    this.#removeFirst();
+    this.#nowMs = next.atMs;
+    next.run();
+    return true;
   }
 
   #removeFirst(): void {

@@ -149,7 +149,8 @@ class SimBiStream implements BiStream {
 
   onFrame(listener: (frame: Uint8Array | null) => void | Promise<void>): void {
     this.#listener = listener;
-    void this.#read();
+    // The real transport never calls the listener before this method has returned.
+    void Promise.resolve().then(() => this.#read());
   }
 
   onBroken(listener: (error: PatinaError) => void): void {

@@ -12,6 +12,9 @@ const USAGE = `usage: npm run sim -- [--seed N | --seeds A-B] [--replicas N] [--
          random writes and faults (default: seeds 1 to 200, one process per core)
        npm run sim -- --scenario NAME [--unprotected] [--replicas N] [--seed N]
          an outage, optionally without the protection against it
+       npm run sim -- --explore STEPS [--after "put ab, wipe a"] [--writes N] [--faults N] [--writers N]
+                      [--kinds put,rollback] [--new] [--early] [--sql] [--seed N] [--verbose]
+         all sequences of writes and faults on three hosts, with at most this many further steps
        npm run sim -- --fleet N[,N...] [--broadcast gossip|plumtree] [--changes N] [--seed N]
          measurements of fleets with N replicas in 20 regions
        npm run sim -- --real-hosts N [--broadcast gossip|plumtree] [--changes N]
@@ -25,6 +28,7 @@ const args = process.argv.slice(2);
 try {
   if (hasFlag("help")) print(USAGE.trimEnd());
   else if (hasFlag("scenario")) process.exitCode = await runScenario();
+  else if (hasFlag("explore")) process.exitCode = await runExplorer();
   else if (hasFlag("fleet")) process.exitCode = await runFleets();
   else if (hasFlag("real-hosts")) await runRealHosts();
   else process.exitCode = await runSeeds();
@@ -77,6 +81,33 @@ async function runScenario(): Promise<number> {
   const hasFailed = timeline.some(({ isFailure }) => isFailure);
   print(`\n${formatTimeline(timeline)}\n\n${outage.name} ${hasFailed ? "FAILED" : "passed"}`);
   return hasFailed ? 1 : 0;
+}
+
+async function runExplorer(): Promise<number> {
+  const flag = { type: "boolean", default: false } as const;
+  const limits = { explore: TEXT, writes: TEXT, faults: TEXT, writers: TEXT, kinds: TEXT };
+  const flags = { new: flag, early: flag, sql: flag, verbose: flag };
+  const { values } = parseArgs({ args, options: { ...limits, ...flags, after: TEXT, seed: TEXT } });
+  const { KINDS, parseSteps } = await import("./explorer/steps.ts");
+  const prefix = parseSteps(values.after ?? "");
+  if (prefix === null)
+    throw new UsageError("--after must list steps of tests/sim/explorer/steps.ts");
+  const steps = readNumber("explore", values.explore, 0, 5) ?? 0;
+  const names = values.kinds?.split(",") ?? KINDS;
+  const kinds = KINDS.filter((kind) => names.includes(kind));
+  if (kinds.length < names.length) throw new UsageError(`--kinds must be among ${KINDS.join(",")}`);
+  const bound = {
+    kinds,
+    steps,
+    writes: readNumber("writes", values.writes, 0) ?? steps,
+    faults: readNumber("faults", values.faults, 0) ?? steps,
+    writers: readNumber("writers", values.writers, 1, 3) ?? 1,
+  };
+  const seed = readNumber("seed", values.seed, 0) ?? 1;
+  const { new: isNew, early: isEarly, sql: isSql, verbose: isVerbose } = values;
+  const { explore } = await import("./explorer/explorer.ts");
+  const failures = await explore({ prefix, bound, seed, isNew, isEarly, isSql, isVerbose }, print);
+  return failures > 0 ? 1 : 0;
 }
 
 async function runFleets(): Promise<number> {

@@ -42,7 +42,7 @@ type QueuedRequest = { readonly port: MessagePort; readonly id: number } & (
 );
 
 /** Schedules requests by priority, serving one unit of work per event-loop iteration. */
-class WorkLoop {
+export class WorkLoop {
   readonly #store: Store;
   readonly #hooks: ApplyHooks;
   readonly #install: SnapshotInstall | null;

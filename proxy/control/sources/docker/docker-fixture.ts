@@ -42,7 +42,10 @@ export function containerOf(name: string, options: ContainerOptions): Container 
       ...(health && { Health: { Status: health } }),
     },
     Config: { Labels: { ...imageLabels, ...labels }, ExposedPorts: ports, ...options.config },
-    HostConfig: { NetworkMode: options.networkMode ?? networks[0]?.[0] ?? "none", PortBindings: ports },
+    HostConfig: {
+      NetworkMode: options.networkMode ?? networks[0]?.[0] ?? "none",
+      PortBindings: ports,
+    },
     NetworkSettings: {
       Ports: ports,
       Networks: Object.fromEntries(networks.map(([id, IPAddress]) => [id, { IPAddress }])),

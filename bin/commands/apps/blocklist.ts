@@ -2,6 +2,7 @@
 import { readFileSync } from "node:fs";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { addressValue, NetworkSet, readNetwork } from "#base/net/network-set.ts";
+import { network, syntaxHint } from "#base/text/foreign-syntax.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
 import { visibleText } from "#base/text/visible-text.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
@@ -28,11 +29,11 @@ export async function list(address: string | undefined, options: ObjectOptions):
 }
 
 export function add(ranges: readonly string[], options: ObjectOptions): Promise<void> {
-  return write("PATCH", { add: ranges.map((range) => rangeOf(range, "")) }, options);
+  return write("PATCH", { add: rangesOf(ranges) }, options);
 }
 
 export async function remove(written: readonly string[], options: ObjectOptions): Promise<void> {
-  const ranges = written.map((range) => rangeOf(range, ""));
+  const ranges = rangesOf(written);
   const listed = new Set((await readList(options)).ranges);
   const missing = ranges.find((range) => !listed.has(range));
   if (missing !== undefined) {
@@ -74,11 +75,15 @@ async function write(method: "PUT" | "PATCH", body: object, options: ObjectOptio
   print(`the block list ${response.version === null ? "is unchanged, with" : "has"} ${size}`);
 }
 
+function rangesOf(words: readonly string[]): string[] {
+  return words.flatMap((word) => word.split(/, ?/)).map((range) => rangeOf(range, ""));
+}
+
 function rangeOf(written: string, place: string): string {
   const range = readNetwork(written);
   if (range !== null) return range;
   const text = `${place}"${written.slice(0, 64)}" is not an IP address or a CIDR range`;
-  throw new PatinaError("USAGE", visibleText(text));
+  throw new PatinaError("USAGE", visibleText(text + syntaxHint(network, [], written)));
 }
 
 function readText(file: string): string {

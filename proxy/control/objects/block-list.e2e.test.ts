@@ -34,6 +34,11 @@ test("add and rm accept any spelling of a range, and the rows are not listed as 
   expect(await call("GET")).toEqual({ status: 200, ranges: [], node: null });
 });
 
+test("add accepts a comma-separated list, and rejects a glob with its CIDR spelling", async () => {
+  expect((await patina("add 10.0.0.1,10.0.0.2")).stdout).toContain("has 3 ranges");
+  expect((await patina("add 10.1.*.*")).stderr).toContain('write "10.1.0.0/16"');
+});
+
 test("import replaces the list with a file that has comments and Windows line ends", async () => {
   fs.writeFileSync(file, "\ufeff# list\r\n198.51.100.0/24 ; SBL1\r\n\r\n10.0.0.1\r\n");
   await patina(`import ${file}`);

@@ -2,6 +2,7 @@
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { callPatina } from "../../../tests/support/command-fixture.ts";
 import { SettingScan } from "../problems/setting-scan.ts";
+import { declareApp } from "../sources/docker/settings-labels.ts";
 import { readDocumentFile } from "../sources/files/document-file.ts";
 import { PublishingFixture } from "./publishing-fixture.ts";
 
@@ -92,6 +93,19 @@ test("a machine's checks and region are checked for foreign syntax", () => {
     "checks.0.path",
     "checks.0.headers.Host",
   ]);
+});
+
+test("Docker labels set the fields of one setting, and warn about foreign syntax", () => {
+  const labels = { "cache.bypass_paths": "/a,/b", cache: "true", "request_headers.A": "$host" };
+  const entries = Object.entries(labels).map(([name, text]) => [`settings.${name}`, text] as const);
+  expect(declareApp("a", new Map(entries))).toMatchObject({
+    value: {
+      declarations: [
+        { document: { settings: expect.stringContaining('{"bypass_paths":["/a","/b"]}') } },
+      ],
+      warnings: [expect.stringContaining('patina.settings.request_headers.a: "$host"')],
+    },
+  });
 });
 
 test.each(["**.example.com", "*.example.com", "*"])(

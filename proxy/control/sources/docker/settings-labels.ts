@@ -6,7 +6,13 @@ import { closestName, didYouMean } from "#base/text/did-you-mean.ts";
 import { findRepeatedKey } from "#base/text/key-positions.ts";
 import { failure, success, type Result } from "#base/machine.ts";
 import { guardColumn, guardedRulesOf } from "#base/rows/route-guards.ts";
-import { readSettingPath } from "#base/settings/settings-patch.ts";
+import {
+  describeUnknownKey,
+  isListField,
+  nestKeys,
+  readSettingPath,
+} from "#base/settings/settings-patch.ts";
+import { isObject } from "#base/settings/setting-values.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { declare } from "../declaration.ts";
 import type { Declared, Labels } from "../labels.ts";
@@ -28,13 +34,19 @@ export function settingNamesIn(labels: Labels): string[] {
 /** Returns the app that the labels define, or no declaration if none of them is a setting. */
 export function declareApp(id: string, labels: Labels): Result<Declared, readonly string[]> {
   const settings: Record<string, unknown> = {};
-  const errors = [...labels].flatMap(([label, text]) => {
+  // A setting is sorted before its fields, so that `add` finds a field that both of them set.
+  const sorted = [...labels].toSorted(
+    ([one], [other]) => one.split(".").length - other.split(".").length,
+  );
+  const errors = sorted.flatMap(([label, text]) => {
     const error = isSettingLabel(label) ? add(settings, label.slice(PREFIX.length), text) : null;
     return error === null ? [] : `patina.${label} ${error}`;
   });
   if (errors.length > 0) return failure(errors);
   if (Object.keys(settings).length === 0) return success({ declarations: [], warnings: [] });
-  const app = declare({ kind: "apps", id, body: { settings } }, APP_SETTINGS);
+  const { complete, partial } = nestKeys(APP_SETTINGS, settings);
+  const body = { settings: { ...complete, ...partial } };
+  const app = declare({ kind: "apps", id, body }, APP_SETTINGS);
   if (!app.ok) return failure(app.error.map((line) => `patina.${line}`));
   const warnings = app.value.warnings.map((line) => `patina.${line}`);
   return success({ declarations: [app.value.declaration], warnings });
@@ -63,25 +75,28 @@ export function declareRequiredRules(id: string, labels: readonly string[]): Dec
 /** Adds one label's value to `settings`. Returns what is wrong with the label, or null. */
 function add(settings: Record<string, unknown>, typed: string, text: string): string | null {
   const path = readSettingPath(APP_SETTINGS, typed);
-  if (path === null || (path.key !== null && APP_SETTINGS.readerOf(path.name).isMap !== true)) {
-    const parent = APP_SETTINGS.nameOf(typed.split(".")[0] ?? "");
-    if (parent !== null) return `is unknown; write all of ${parent} as JSON in one label`;
+  if (path === null) {
+    const fix = describeUnknownKey(APP_SETTINGS, typed);
+    if (fix !== null) return `is unknown; ${fix}`;
     return `is unknown${didYouMean(typed, APP_SETTINGS.names)}`;
   }
   const { name, key } = path;
   if (OPERATOR_SETTINGS.includes(name)) return 'cannot be a label; use "patina apps set"';
   if (text === "") return "is empty, as if a variable was not set; give it a value or remove it";
   const before = settings[name];
-  if (key !== null) {
+  if (key !== null && APP_SETTINGS.readerOf(name).isMap === true) {
     if (before !== undefined && (typeof before !== "object" || Object.hasOwn(before ?? {}, key)))
       return REPEATED;
     settings[name] = { ...before, [key]: text === "null" ? null : text };
     return null;
   }
-  if (before !== undefined) return REPEATED;
+  const target = key === null ? name : `${name}.${key}`;
+  const hasField = key !== null && isObject(before) && Object.hasOwn(before, key);
+  if (hasField || settings[target] !== undefined) return REPEATED;
   try {
     const isJson = /^["[{]/.test(text);
-    settings[name] = isJson ? JSON.parse(text) : text;
+    const plain = isListField(APP_SETTINGS, path) ? text.split(/ ?, ?/) : text;
+    settings[target] = isJson ? JSON.parse(text) : plain;
     const repeated = isJson ? findRepeatedKey(text) : null;
     return repeated === null ? null : `repeats the key ${repeated.key}; remove one of the two`;
   } catch {

@@ -134,7 +134,10 @@ describe("sync and actor", () => {
       "--chunk-size",
       "9",
     );
-    expect(lineOf(merge)).toContain("nothing is buffered");
+    expect(merge.stderr.split("\n").filter((line) => line.startsWith("patina: "))).toEqual([
+      expect.stringContaining("--chunk-size has no effect"),
+      expect.stringContaining("nothing is buffered"),
+    ]);
   });
 });
 

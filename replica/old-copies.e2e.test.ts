@@ -2,6 +2,7 @@
 import { copyFileSync, rmSync } from "node:fs";
 import Database from "better-sqlite3";
 import { afterEach, expect, test } from "vitest";
+import { freePorts } from "../bin/demo/ports.ts";
 import { pathOf, removeHosts, startHost, type Host } from "./replica-fixture.ts";
 
 afterEach(removeHosts);
@@ -42,6 +43,59 @@ test("an old copy that has already sent reused version numbers is detected by th
   expect(renewed.actorId).not.toBe(actorId);
   const expected = ["lost", ...added, "shared"].toSorted();
   for (const host of [peer, renewed]) await expect.poll(host.rowIds, PATIENT).toEqual(expected);
+});
+
+test("hosts converge after an equally old peer has received reused version numbers", async () => {
+  const one = await startHost("one", {});
+  const bootstrap = [one.gossip];
+  const [two, three] = [
+    await startHost("two", { bootstrap }),
+    await startHost("three", { bootstrap }),
+  ];
+  await one.write("deleted");
+  for (const host of [two, three]) await host.waitFor("synced");
+  for (const host of [two, three]) await host.rowOf("deleted");
+  await Promise.all([one.stop(), two.stop()]);
+  for (const name of ["one", "two"]) copyDatabase(name, `${name}-copy`);
+  const startOne = (name: string, peer: Host) =>
+    startHost(name, { address: one.gossip, bootstrap: [peer.gossip] });
+  const original = await startOne("one", three);
+  await original.sql("DELETE FROM t WHERE id = 'deleted'");
+  for (const id of ["before1", "before2"]) await original.write(id);
+  await expect.poll(three.rowIds, PATIENT).toEqual(["before1", "before2"]);
+  await Promise.all([original.stop(), three.stop()]);
+
+  const oldPeer = await startHost("two-copy", { address: two.gossip });
+  const copy = await startOne("one-copy", oldPeer);
+  for (const id of ["after1", "after2"]) await copy.write(id);
+  await expect.poll(oldPeer.rowIds, PATIENT).toEqual(["after1", "after2", "deleted"]);
+  const current = await startHost("three", { address: three.gossip, bootstrap });
+  await copy.waitFor("failed STORE_RENEWED");
+  await copy.stop();
+  for (const host of [await startOne("one-copy", oldPeer), oldPeer, current])
+    await expect.poll(host.rowIds, PATIENT).toEqual(["after1", "after2", "before1", "before2"]);
+});
+
+test("a wiped host's delete waits for the cluster's rows, and gets 503 if they do not arrive", async () => {
+  const peer = await startHost("peer", {});
+  await peer.write("old");
+  await peer.stop();
+  const wiped = await startHost("wiped", { bootstrap: [peer.gossip] });
+  const remove = () => wiped.sql("DELETE FROM t WHERE id = 'old'");
+  await wiped.write("own");
+  await expect(remove()).rejects.toThrow(/^503.*has not caught up/);
+  const again = await startHost("peer", { address: peer.gossip, bootstrap: [wiped.gossip] });
+  await expect.poll(() => remove().then(() => true), PATIENT).toBe(true);
+  await expect.poll(again.rowIds, PATIENT).toEqual(["own"]);
+});
+
+test("empty hosts that bootstrap from each other found a cluster", async () => {
+  const [one, two] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`) as [string, string];
+  const first = await startHost("first", { address: one, bootstrap: [one, two] });
+  await first.write("early");
+  const second = await startHost("second", { address: two, bootstrap: [one, two] });
+  await Promise.all([first.waitFor("synced"), second.waitFor("synced")]);
+  expect(await second.rowIds()).toEqual(["early"]);
 });
 
 test("a clone of a running host takes a new ID, and the original keeps its own", async () => {

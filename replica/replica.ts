@@ -9,16 +9,11 @@
 import type { MessagePort } from "node:worker_threads";
 import { assert, errorText } from "#base/errors.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import { createPrng } from "#base/prng.ts";
 import { BOOTSTRAP_PERIOD_MS, BootstrapNames } from "./bootstrap.ts";
-import type { GossipConfig, PerfConfig, ReplicaIdentityConfig } from "./config.ts";
-import { BROADCAST_DEFAULTS } from "./core/broadcast/types.ts";
-import { Hlc, unixMsToNtp64 } from "./core/hlc.ts";
-import type { RecoveryConfig } from "./core/recovery/recovery.ts";
 import type { VersionName } from "./core/quarantine.ts";
-import { ReplicaCore } from "./core/replica-core.ts";
+import type { ReplicaCore } from "./core/replica-core.ts";
 import { changesetsOf } from "./core/replica-messages.ts";
-import { swimPresets } from "./core/swim/config.ts";
+import { createCore, type CoreOptions } from "./create-core.ts";
 import { reloadSchema } from "./admin/admin-commands.ts";
 import type { AdminServer } from "./admin/admin-server.ts";
 import { openAdmin, type AdminOptions } from "./admin/open-admin.ts";
@@ -34,7 +29,7 @@ import { FreshnessWatch, type FreshnessOptions } from "./driver/monitors/freshne
 import { renewIfCloned } from "./driver/clone-probe.ts";
 import { lateEventsOf } from "./driver/late-events.ts";
 import { restoreMembers, toRecord } from "./driver/member-records.ts";
-import { announceRecovery } from "./driver/own-history-driver.ts";
+import type { OwnHistoryDriver } from "./driver/own-history-driver.ts";
 import { OwnNode } from "./driver/own-node.ts";
 import type { FaultInjection } from "./driver/quic/options.ts";
 import { isExpectedActor } from "./driver/quic/peer-identity.ts";
@@ -52,12 +47,8 @@ import { HostEvents } from "./driver/host-events.ts";
 import { logCatchUp } from "./driver/sync/catch-up-log.ts";
 import {
   advertisedAddress,
-  brakeOf,
-  broadcastOf,
   allowsUnauthenticatedPeers,
   openZstd,
-  syncClientOf,
-  syncServerOf,
   urgentColumnsOf,
   logAuthenticationWarnings,
 } from "./gossip-options.ts";
@@ -78,21 +69,12 @@ export type { FaultInjection } from "./driver/quic/options.ts";
 
 export type StoredMachine = StoredObject<"machines">;
 
-export interface ReplicaOptions extends ApiOptions {
-  readonly gossip: GossipConfig;
-  readonly perf: PerfConfig;
-  readonly identity: ReplicaIdentityConfig;
-  /** Tables in which every write is urgent, in addition to the columns in `identity.urgent`. */
-  readonly urgentTables?: readonly string[];
+export interface ReplicaOptions extends ApiOptions, CoreOptions {
   /** The host's role, as published in its `nodes` row. */
   readonly kind: "edge" | "worker";
   /** A port from `StoreThread.connect`. */
   readonly storePort: MessagePort;
   readonly metrics: MetricWriter;
-  /** Recovery timeouts. Defaults to `RECOVERY_DEFAULTS`; tests use shorter ones. */
-  readonly recovery?: RecoveryConfig;
-  /** Limits of tombstone collection that are lower than a config can set. Only tests use them. */
-  readonly collection?: { readonly retentionMs: number; readonly retiredMax: number };
   /** Time without a response from any peer before isolation is reported. Defaults to one minute. */
   readonly isolationLimitMs?: number;
   /** Enables freshness probes. If omitted, the replica neither sends nor responds to them. */
@@ -123,6 +105,10 @@ export interface Replica {
   /** The first address on which the API listens. */
   readonly apiAddress: Address;
   readonly direct: DirectMessages;
+  /** Whether this replica has the cluster's data, and a bounded wait for that. See `Completeness`. */
+  readonly completeness: Pick<OwnHistoryDriver, "state" | "isComplete" | "awaitComplete">;
+  /** Whether this replica expects peers, and none has responded for the isolation limit. */
+  readonly isIsolated: boolean;
   /** The store. A caller that writes to it must use `stamp`, and pass each commit to `committed`. */
   readonly store: StoreClient;
   /** Waits for versions to arrive, and reports the latest one of each actor. */
@@ -205,7 +191,6 @@ class RunningReplica implements Replica {
   #freshness: FreshnessWatch | null = null;
   #snapshots: Snapshots | null = null;
   #revokedKeys: ReadonlySet<string>;
-  #hasSynced = false;
   /** Whether the saved members have been restored. Until then, they must not be overwritten. */
   #hasJoined = false;
   #certificates: watching.CertificateWatch | null = null;
@@ -240,6 +225,15 @@ class RunningReplica implements Replica {
     return this.#driver.direct;
   }
 
+  get completeness(): Replica["completeness"] {
+    assert(this.#driver !== null, "the replica has not been started");
+    return this.#driver.history;
+  }
+
+  get isIsolated(): boolean {
+    return (this.#driver?.isolation.state ?? null) !== null;
+  }
+
   get store(): StoreClient {
     return this.#store;
   }
@@ -254,8 +248,8 @@ class RunningReplica implements Replica {
     const transport = standalone ? createStandaloneTransport() : await this.#openTransport();
     this.#transport = transport;
     const self = advertisedAddress(this.#options.gossip, transport.local);
-    const sharedHead = await this.#store.startHistory(standalone);
-    const core = this.#createCore(self, sharedHead);
+    const history = await this.#store.startHistory(standalone);
+    const core = createCore(this.#options, { store: this.#store, self, history });
     this.#core = core;
     const driver = this.#createDriver(core);
     this.#driver = driver;
@@ -263,9 +257,8 @@ class RunningReplica implements Replica {
     const parts = { core, transport, store: this.#store, run: driver.run.bind(driver) };
     this.#snapshots = new Snapshots({ ...this.#options, ...parts }, this.#options.snapshotJoin);
     driver.attach(transport);
-    if (!standalone) await renewIfCloned({ ...this.#options, ...parts, sharedHead });
-    const hasSynced = (): boolean => this.#hasSynced;
-    this.#node = new OwnNode({ ...this.#options, ...parts, driver, hasSynced });
+    if (!standalone) await renewIfCloned({ ...this.#options, ...parts, ...history });
+    this.#node = new OwnNode({ ...this.#options, ...parts, driver });
     this.#api = await this.#openApi(core, driver);
   }
 
@@ -295,7 +288,11 @@ class RunningReplica implements Replica {
   async #join(core: ReplicaCore, driver: ReplicaDriver): Promise<void> {
     const { gossip, freshness, log, metrics } = this.#options;
     const members = restoreMembers(await this.#store.loadMembers(), this.#options);
-    const names = new BootstrapNames(gossip.bootstrap, this.gossipAddress, log);
+    const names = new BootstrapNames(
+      gossip.standalone ? [] : gossip.bootstrap,
+      this.gossipAddress,
+      log,
+    );
     const bootstrap = await names.lookUpAll();
     driver.isolation.expect(bootstrap);
     this.hold(this.#options.held ?? []);
@@ -310,8 +307,7 @@ class RunningReplica implements Replica {
     this.#hasJoined = !gossip.standalone;
     if (freshness) this.#freshness = new FreshnessWatch(freshness, { core, driver, log, metrics });
     await this.#node?.publish();
-    const others = members.filter(({ state }) => state !== "down").length;
-    if (addresses.length + problems.length + others === 0) this.#noteSynced();
+    await driver.history.caughtUp();
     this.#startTimers(names, core);
   }
 
@@ -445,47 +441,6 @@ class RunningReplica implements Replica {
     return transport;
   }
 
-  #createCore(self: Address, sharedHead: number): ReplicaCore {
-    const { gossip, perf, identity } = this.#options;
-    const hlc = new Hlc();
-    const wallNtp64 = (): bigint => unixMsToNtp64(Date.now());
-    const clusterId = this.#store.clusterId ?? gossip.cluster_id;
-    return new ReplicaCore({
-      self: {
-        id: this.#store.actorId,
-        addr: self,
-        ts: hlc.stamp(wallNtp64()),
-        clusterId,
-        memberId: gossip.member_id ?? null,
-      },
-      swim: swimPresets[gossip.preset],
-      broadcast: {
-        ...BROADCAST_DEFAULTS,
-        ...broadcastOf(gossip),
-        actorId: this.#store.actorId,
-        clusterId,
-        urgentColumns: urgentColumnsOf(this.#options),
-      },
-      brake: brakeOf(identity),
-      syncClient: syncClientOf(gossip, perf),
-      syncServer: syncServerOf(gossip),
-      bookkeeping: this.#store.bookkeeping,
-      sharedHead,
-      actorsMax: identity.actors_max,
-      collection: {
-        retentionMs: identity.tombstone_retention_secs * 1000,
-        view: this.#store.collectorView,
-        isStandalone: gossip.standalone,
-        ...this.#options.collection,
-      },
-      batchesChanges: true,
-      prng: createPrng(crypto.getRandomValues(new Uint32Array(1))[0] ?? 1),
-      hlc,
-      wallNtp64,
-      ...(this.#store.needsVersionRecovery ? { recovery: announceRecovery(this.#options) } : {}),
-    });
-  }
-
   #createDriver(core: ReplicaCore): ReplicaDriver {
     const { gossip, log, events, perf } = this.#options;
     const hosts = new HostEvents({ core, events, log });
@@ -503,7 +458,10 @@ class RunningReplica implements Replica {
         hosts.handleRtt(address, rttMs);
       },
       snapshots: () => this.#snapshots,
-      onSyncFinished: () => this.#noteSynced(),
+      onComplete: () => {
+        events.synced();
+        void this.#logFailure(this.#node?.publish(), "own-node-not-published");
+      },
       onSettled: (head) => {
         log.info?.(
           "own-versions-settled",
@@ -518,14 +476,6 @@ class RunningReplica implements Replica {
       onInput: (input) => this.#options.onChangesets?.(changesetsOf(input, core.quarantine)),
       onStoreFailure: (error) => events.failed(error),
     });
-  }
-
-  /** Reports the initial sync as complete, once. See `core/sync/sync-backlog.ts`. */
-  #noteSynced(): void {
-    if (this.#hasSynced || !this.#core) return;
-    this.#hasSynced = true;
-    this.#options.events.synced();
-    void this.#logFailure(this.#node?.publish(), "own-node-not-published");
   }
 
   #openApi(core: ReplicaCore, driver: ReplicaDriver): Promise<ReplicaApi> {

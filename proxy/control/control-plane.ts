@@ -3,6 +3,7 @@ import { assert } from "#base/errors.ts";
 import type { ApiHandlers } from "../../replica/api/server/api-server.ts";
 import { HttpProblem } from "../../replica/api/server/http-problem.ts";
 import type { ApiRoute } from "../../replica/api/server/route-table.ts";
+import { awaitMissingRows } from "./missing-rows.ts";
 import type { ControlContext, ControlService, ServiceHooks, ServiceRequest } from "./service.ts";
 import { SERVICE_ERRORS } from "./services.ts";
 import { machinesOnlyError } from "./uplink/agent/restricted-backend.ts";
@@ -27,7 +28,8 @@ export class ControlPlane {
     const apiCount = services.findLastIndex(({ routes }) => routes !== undefined) + 1;
     try {
       await startAll(services.slice(0, apiCount));
-      await host.replica.listen(apiHandlersOf(this.#instances, host.config.uplink !== undefined));
+      const { replica, config } = host;
+      await replica.listen(apiHandlersOf(this.#instances, config.uplink !== undefined, replica));
       await startAll(services.slice(apiCount));
     } catch (error) {
       await this.stop({ leave: false });
@@ -58,6 +60,7 @@ export class ControlPlane {
 export function apiHandlersOf(
   instances: ReadonlyMap<ControlService, ServiceHooks | null>,
   isRestricted = false,
+  replica?: ControlContext["replica"],
 ): ApiHandlers {
   const routes = [...instances].flatMap(([service, instance]) =>
     (service.routes ?? []).map((route): ApiRoute => ({
@@ -66,7 +69,9 @@ export function apiHandlersOf(
         if (isRestricted && service.needsMembership === true) throw machinesOnlyError();
         if (instance === null) throw new HttpProblem(404, "");
         // Every token comes from the `authenticate` hook of the tokens service.
-        return route.handle(request as ServiceRequest, instance);
+        const handle = () => route.handle(request as ServiceRequest, instance);
+        if (replica?.completeness.isComplete !== false) return handle();
+        return awaitMissingRows(route, request, replica).then(handle);
       },
     })),
   );

@@ -60,7 +60,7 @@ export interface ControlContext {
   /** The directory for the host's own files, which are not replicated. */
   readonly stateFolder: string;
   readonly replica: Replica;
-  /** Resolves when the replica has first caught up with its peers. */
+  /** Resolves when the replica is first complete. `replica.completeness` has the current state. */
   readonly synced: Promise<void>;
   readonly log: Logger;
   readonly metrics: MetricWriter;

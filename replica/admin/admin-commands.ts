@@ -119,6 +119,8 @@ export async function* performAdmin(
     case "processBufferedChanges":
       yield* processBuffered(context, request);
       return;
+    case "acceptLoss":
+      return yield note(await acceptLoss(context));
     case "reconcileGaps":
       yield* reconcileGaps(context);
       return;
@@ -189,6 +191,16 @@ async function statusOf(context: AdminContext): Promise<unknown> {
 async function relay(context: AdminContext, body: unknown): Promise<unknown> {
   if (context.relay === undefined) throw refusal("only an edge relays wake requests");
   return await context.relay(body);
+}
+
+async function acceptLoss({ core, driver }: AdminContext): Promise<string> {
+  if (driver.history.isComplete) return "this replica is complete, so nothing has changed";
+  if (core.syncClient.snapshots.phase === "fetching")
+    throw refusal(
+      "this replica is still trying to fetch a snapshot; see patina status, and retry later",
+    );
+  await driver.history.acceptLoss();
+  return "this replica is treated as complete; it still fetches the missing rows if they return";
 }
 
 async function handleRemoved(context: AdminContext, request: RemovedRequest): Promise<unknown> {

@@ -5,7 +5,7 @@
  * Each message is `length(u32, big-endian) | JSON`. The server responds to a request with any
  * number of `Log` and `Json` messages, followed by `Success` or `Error`. Enums use serde's
  * encoding: a variant without fields is a string, and a variant with fields is an object with one
- * key. `Status`, `EnableCollection`, `Removed`, `Edge` and `Schema` are Patina extensions.
+ * key. `Status`, `EnableCollection`, `AcceptLoss`, `Removed`, `Edge` and `Schema` are Patina extensions.
  */
 import { failure, success, type Result } from "#base/machine.ts";
 import { errorText } from "#base/errors.ts";
@@ -25,6 +25,7 @@ export type AdminRequest =
   | { readonly kind: "schemaApply"; readonly files: readonly SchemaFile[] }
   | { readonly kind: "syncGenerate" }
   | { readonly kind: "reconcileGaps" }
+  | { readonly kind: "acceptLoss" }
   | { readonly kind: "checkBookieConsistency" }
   | {
       readonly kind: "processBufferedChanges";
@@ -181,6 +182,7 @@ function requestFrom(value: unknown): AdminRequest | null {
 
 function syncRequest(value: unknown): AdminRequest | null {
   if (value === "Generate") return { kind: "syncGenerate" };
+  if (value === "AcceptLoss") return { kind: "acceptLoss" };
   if (value === "ReconcileGaps") return { kind: "reconcileGaps" };
   if (value === "CheckBookieConsistency") return { kind: "checkBookieConsistency" };
   const [name, fields] = onlyEntry(value);

@@ -75,6 +75,7 @@ export class ReplicaApi {
       streams,
       queries: this.queries,
       versions: this.#versions,
+      completeness: driver.history,
       health: () => healthOf(core, driver),
       onCommit: (commit) => driver.committed(commit),
       stamp: () => core.stamp(performance.now()),

@@ -2,6 +2,8 @@
  * The production `ApiBackend`. It sends transactions to the store and queries to the query threads.
  * Each commit is reported to the replica in the same event-loop iteration in which the store responds.
  */
+import { PatinaError } from "#base/errors.ts";
+import type { OwnHistoryDriver } from "../driver/own-history-driver.ts";
 import type { ActorId, LocalCommit } from "../types.ts";
 import type { QueryThread } from "../query/query-thread.ts";
 import type { StoreClient } from "../store/thread/store-client.ts";
@@ -14,6 +16,8 @@ export interface StoreBackendOptions {
   readonly streams: Pick<SubscriptionThread, "open">;
   readonly versions: ApiBackend["versions"];
   readonly health: () => Health;
+  /** If omitted, the replica is complete. */
+  readonly completeness?: Pick<OwnHistoryDriver, "state" | "isComplete" | "awaitComplete">;
   /** Called for each commit, in version order. Must not throw. */
   readonly onCommit: (commit: LocalCommit) => void;
   /** Called after each successful transaction, even if it created no version. */
@@ -25,13 +29,27 @@ export interface StoreBackendOptions {
 }
 
 export function createStoreBackend(options: StoreBackendOptions): ApiBackend {
-  const { store, queries, stamp } = options;
+  const { store, queries, stamp, completeness } = options;
+  /** Runs a transaction. If it depends on missing rows, waits for them and runs it again. */
+  const transact: ApiBackend["transact"] = async (statements, timeoutMs) => {
+    if (completeness !== undefined && !completeness.isComplete) {
+      // Serialized statements are transferred to the store thread.
+      const copy = statements instanceof Uint8Array ? new Uint8Array(statements) : statements;
+      try {
+        return await store.transactPacked(copy, stamp(), timeoutMs, completeness.state);
+      } catch (error) {
+        if (!(error instanceof PatinaError) || error.code !== "STORE_INCOMPLETE") throw error;
+      }
+      await completeness.awaitComplete();
+    }
+    return await store.transactPacked(statements, stamp(), timeoutMs);
+  };
   const actorId: ActorId = store.actorId;
   return {
     actorId,
     versions: options.versions,
     transact: async (statements, timeoutMs) => {
-      const answer = await store.transactPacked(statements, stamp(), timeoutMs);
+      const answer = await transact(statements, timeoutMs);
       // nextTick runs after the promises that write the response, so the client can already read
       // it, but before any other I/O is handled.
       process.nextTick(() => {

@@ -14,6 +14,7 @@
  * - The sync client passes changesets to the store, and the sync server reads them from it.
  * - If local versions may have been lost, `Recovery` fetches them through the sync client.
  * - `OwnHistory` checks each sync handshake for signs that the database is an old copy.
+ * - `Completeness` decides from the sync rounds whether the database has the cluster's data.
  *
  * The driver is responsible for encoding and decoding, for resolving bootstrap hostnames, and for
  * storage.
@@ -33,7 +34,9 @@ import { InboxBatcher } from "./inbox-batcher.ts";
 import { Collection, type CollectionConfig } from "./collection/collection.ts";
 import { NEEDS_SYNC } from "./collection/merge-guard.ts";
 import { Quarantine } from "./quarantine.ts";
-import { OwnHistory } from "./recovery/own-history.ts";
+import type { Completeness } from "./recovery/completeness.ts";
+import { createCompleteness, createHistory } from "./recovery/create-recovery.ts";
+import type { OwnHistory } from "./recovery/own-history.ts";
 import { OwnVersions } from "./recovery/own-versions.ts";
 import {
   changeWeight,
@@ -78,6 +81,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   readonly #hlc: Hlc;
   readonly #own: OwnVersions;
   readonly history: OwnHistory | undefined;
+  readonly completeness: Completeness;
   /**
    * The members chosen for exchanging state, if they are only a subset. They are preferred in the
    * next choice, so that their send queues are not dropped.
@@ -127,10 +131,12 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
     const has = (actorId: ActorId, version: number): boolean =>
       this.bookkeeping.contains(actorId, { start: version, end: version });
     this.brakes = new Brakes({ actorId: self.id, config, urgentColumns, prng, has });
-    this.history = this.#createHistory();
+    this.completeness = createCompleteness(options, this);
+    this.history = createHistory(options, this, (output) => this.#outbox.push(output));
     this.collection = options.collection && this.#createCollection(options.collection);
     this.syncClient = new SyncClient({
       collection: this.collection,
+      completeness: this.completeness,
       identity,
       config: options.syncClient,
       bookkeeping: this.bookkeeping,
@@ -157,13 +163,6 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
     });
   }
 
-  #createHistory(): OwnHistory | undefined {
-    const { self, sharedHead } = this.#options;
-    if (sharedHead === undefined) return undefined;
-    const emit = (output: ReplicaOutput): void => void this.#outbox.push(output);
-    return new OwnHistory({ actorId: self.id, sharedHead, bookkeeping: this.bookkeeping, emit });
-  }
-
   /** Returns the latest local version that sync may advertise. */
   #headForSync(head: number, nowMs: number): number {
     const released = this.#commits.headForSync(this.brakes.headForSync(head, nowMs));
@@ -179,7 +178,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       stamp: (nowMs) => this.stamp(nowMs),
       isRecovering: () => this.isRecovering,
       history: this.history,
-      snapshotStamp: () => this.syncClient.snapshots.stamp,
+      recoveryStamp: () => ({ ...this.syncClient.snapshots.stamp, ...this.completeness.stamp }),
       isSyncing: () => this.syncClient.isRunning,
       sendToClient: (input, nowMs) => this.syncClient.handle(input, nowMs),
       sendToServer: (input, nowMs) => this.syncServer.handle(input, nowMs),
@@ -209,26 +208,23 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   }
 
   handle(input: ReplicaInput, nowMs: number): void {
-    // An old copy must exchange nothing more under its actor ID. The driver is about to restart it.
-    if (this.history?.isOldCopy === true) return;
+    if (this.history?.isOldCopy === true) return this.#handleAsOldCopy(input, nowMs);
     // Packets and RTT samples never cause peers to be chosen by RTT band, so they need no updated
     // member list.
     const usesRings = input.kind !== "packet" && input.kind !== "rtt";
     if (this.#hasNewRings && usesRings) this.#distributeMembers(nowMs);
     switch (input.kind) {
       case "start":
-        if (input.members.length > 0) {
+        if (input.members.length > 0)
           this.#runSwim({ kind: "restore", members: input.members }, nowMs);
-        }
         this.#runSwim({ kind: "start", bootstrap: input.bootstrap }, nowMs);
+        this.completeness.start(input);
         this.#own.start(nowMs);
         this.collection?.start(input.bootstrap, input.hasUnresolved === true, nowMs);
         break;
-      case "packet": {
-        const { packet, packetBytes } = input;
-        this.#runSwim({ kind: "received", packet, packetBytes }, nowMs);
+      case "packet":
+        this.#runSwim({ ...input, kind: "received" }, nowMs);
         break;
-      }
       case "broadcast":
         this.#onBroadcast(input, nowMs);
         // Relay now, so that a stall report names the changeset that is being handled.
@@ -280,9 +276,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
         if (!this.isRecovering) this.history?.recovered(this.stamp(nowMs));
         break;
       case "shared":
-        for (const commit of this.history?.shared(input) ?? []) {
-          this.broadcast.handle(commit, nowMs);
-        }
+        for (const one of this.history?.shared(input) ?? []) this.broadcast.handle(one, nowMs);
         break;
       case "durable":
         this.brakes.durable(input.isStored);
@@ -307,7 +301,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   }
 
   deadlineMs(): number {
-    if (this.history?.isOldCopy === true) return Number.POSITIVE_INFINITY;
+    if (this.history?.isOldCopy === true) return this.collection?.sessionDeadlineMs ?? Infinity;
     return Math.min(
       this.swim.deadlineMs(),
       this.broadcast.deadlineMs(),
@@ -319,6 +313,14 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       this.#own.deadlineMs(),
       this.collection?.deadlineMs() ?? Number.POSITIVE_INFINITY,
     );
+  }
+
+  /** An old copy exchanges nothing more under its actor ID. It only searches for the fork, and restarts. */
+  #handleAsOldCopy(input: ReplicaInput, nowMs: number): void {
+    if (input.kind === "collection") this.collection?.handle(input.input, nowMs);
+    if (input.kind === "syncClient" && "sessionId" in input.input)
+      this.collection?.handleStream(input.input);
+    this.collection?.step(nowMs);
   }
 
   // ------------------------------------------------------------------ membership
@@ -416,7 +418,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
       return;
     }
     if (changeset.ts !== null) this.#mergeClock(changeset.ts, nowMs);
-    const isHeld = this.quarantine.holds(changeset);
+    const isHeld = this.completeness.isReused(changeset) || this.quarantine.holds(changeset);
     const verdict = isHeld ? "known" : this.bookkeeping.classifyBroadcast(changeset);
     if (verdict === "invalid") {
       this.stats.invalid++;
@@ -468,8 +470,7 @@ export class ReplicaCore implements Machine<ReplicaInput, ReplicaOutput> {
   }
 
   #onCommitted(input: Extract<ReplicaInput, { kind: "committed" }>, nowMs: number): void {
-    const { commit } = input;
-    const { id } = this.swim.self;
+    const [{ commit }, { id }] = [input, this.swim.self];
     this.bookkeeping.recordComplete(id, { start: commit.version, end: commit.version });
     this.#commits.expectsMore = input.hasMore === true;
     this.brakes.committed(commit, input.bodies, nowMs);

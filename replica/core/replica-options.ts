@@ -5,6 +5,7 @@ import type { BrakeConfig } from "./brake/brake.ts";
 import type { BroadcastConfig } from "./broadcast/types.ts";
 import type { CollectionConfig } from "./collection/collection-types.ts";
 import type { Hlc } from "./hlc.ts";
+import type { StoredCompleteness } from "./recovery/completeness.ts";
 import type { RecoveryConfig } from "./recovery/recovery.ts";
 import type { Actor } from "./swim/actor.ts";
 import type { SwimConfig } from "./swim/config.ts";
@@ -37,6 +38,8 @@ export interface ReplicaCoreOptions {
    * shown that the database is not an old copy. See `OwnHistory`.
    */
   readonly sharedHead?: number | undefined;
+  /** If omitted, the database is complete. See `Completeness`. */
+  readonly stored?: StoredCompleteness | undefined;
   /** If omitted, the replica does not support tombstone collection, like a Corrosion node. */
   readonly collection?: CollectionConfig | undefined;
 }

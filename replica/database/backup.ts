@@ -21,7 +21,7 @@ import { copyPermissions } from "#base/file-permissions.ts";
 import type { Progress } from "#base/progress.ts";
 import { actorIdFromBytes } from "../core/wire/actor-id.ts";
 import { adminError } from "../admin/errors.ts";
-import { DROP_EARLY_TABLES } from "../store/history/history-state.ts";
+import { DROP_EARLY_TABLES, saveCompleteness } from "../store/history/history-state.ts";
 import { keepDefinitions, storedDefinitions } from "../store/write/check-definitions.ts";
 import { keepOrigins, storedOrigins } from "../store/write/origins.ts";
 import {
@@ -191,6 +191,7 @@ export async function restoreDatabase(options: {
       // A database converted in place has all of this replica's latest writes, so it need not
       // recover lost versions from peers.
       if (isTakenOver) markUpToDate(database, part);
+      else saveCompleteness(database, { cause: "restored" });
     });
     copyPermissions(fs, part, insteadOf);
     if (existsSync(target)) {

@@ -1,6 +1,8 @@
-/** Names the temporary files of a join from a snapshot. */
+/** Names the temporary files of a join from a snapshot, and detects a join that has not finished. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
+import Database from "better-sqlite3";
+import { readCompleteness } from "../store/history/history-state.ts";
 
 /** Returns the paths of the files of a join. They are all in one directory next to the database. */
 export function joinPaths(databasePath: string) {
@@ -19,4 +21,20 @@ export function joinPaths(databasePath: string) {
 /** Returns whether a database lacks the cluster's data because it is waiting for a peer's snapshot. */
 export function isAwaitingSnapshot(databasePath: string): boolean {
   return existsSync(joinPaths(databasePath).folder);
+}
+
+/** Returns whether a database has started empty, and has yet to receive the cluster's data. */
+export function isJoining(databasePath: string): boolean {
+  if (isAwaitingSnapshot(databasePath)) return true;
+  let database: Database.Database | undefined;
+  try {
+    database = new Database(databasePath, { readonly: true, timeout: 0 });
+    return readCompleteness(database).incomplete?.cause === "empty";
+  } catch (error) {
+    // An edge must serve its saved routes even if its database is damaged or locked.
+    if (error instanceof Database.SqliteError) return false;
+    throw error;
+  } finally {
+    database?.close();
+  }
 }

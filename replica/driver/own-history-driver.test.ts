@@ -8,7 +8,12 @@ test("an empty replica withholds its versions while it fetches a snapshot, and t
   const stored = [{ kind: "full", version: 3 }];
   const run = vi.fn<(input: object) => void>();
   const options = {
-    core: { stamp: () => 1n, bookkeeping: { head: () => 3 }, syncClient: { snapshots } },
+    core: {
+      stamp: () => 1n,
+      bookkeeping: { head: () => 3 },
+      syncClient: { snapshots },
+      completeness: { state: "incomplete" },
+    },
     store: {
       shareOwnVersions: async () => ({ isBlind: true }),
       stopWithdrawing: async () => false,

@@ -1,12 +1,20 @@
-/** Performs the effects of `OwnHistory`, and repeats the early writes once the replica has caught up. */
+/**
+ * Performs the effects of `OwnHistory`, stores the record of `Completeness`, and repeats the early writes
+ * once the replica is complete.
+ */
 import type { Logger } from "#base/logger.ts";
 import { isPowerOfTen } from "#base/repeats.ts";
+import type {
+  CompletenessState,
+  Incomplete,
+  ReusedVersions,
+} from "../core/recovery/completeness.ts";
 import { WITHHELD_MAX, type OwnHistoryOutput } from "../core/recovery/own-history.ts";
 import { RECOVERY_DEFAULTS, type RecoveryConfig } from "../core/recovery/recovery.ts";
 import type { ReplicaCore } from "../core/replica-core.ts";
 import type { ReplicaInput } from "../core/replica-messages.ts";
 import { CHUNK_BYTES_DEFAULT } from "../core/wire/chunker.ts";
-import { storeError } from "../store/errors.ts";
+import { incompleteError, storeError } from "../store/errors.ts";
 import type { StoreClient } from "../store/thread/store-client.ts";
 import type { Changeset, LocalCommit } from "../types.ts";
 
@@ -16,6 +24,8 @@ interface OwnHistoryDriverOptions {
   readonly log: Logger;
   readonly run: (input: ReplicaInput) => void;
   readonly committed: (commit: LocalCommit) => void;
+  /** Called once, when the replica first becomes complete or finds that it is alone. */
+  readonly onComplete: () => void;
   /** Awaits a store request. If it fails, logs the failure and returns an empty array. */
   readonly ask: <Answer>(answer: Promise<readonly Answer[]>) => Promise<readonly Answer[]>;
   /** Ends the replica with this error, so that it is restarted. */
@@ -27,7 +37,12 @@ export class OwnHistoryDriver {
   /** The last local version of earlier runs. */
   readonly #formerHead: number;
   #isShared = false;
-  #hasCaughtUp = false;
+  /** The record that was last passed to the store, or undefined if it has to be stored again. */
+  #saved: Incomplete | null | undefined = null;
+  #saving: Promise<unknown> = Promise.resolve();
+  #isUnsaved = false;
+  #hasReported = false;
+  readonly #waiters = new Set<() => void>();
   #repeat: "due" | "running" | "done" = "due";
   /** Runs while a replica that has started empty withholds its versions until it has caught up. */
   #blindTimer: NodeJS.Timeout | null = null;
@@ -40,10 +55,59 @@ export class OwnHistoryDriver {
     this.#formerHead = options.core.bookkeeping.head(options.store.actorId);
   }
 
+  /** The state of `Completeness`, which is complete only once the early writes have been repeated. */
+  get state(): CompletenessState {
+    const { state } = this.#options.core.completeness;
+    return state === "complete" && this.#repeat === "running" ? "incomplete" : state;
+  }
+
+  /** Whether the absence of a row proves that the cluster does not have it, apart from ordinary lag. */
+  get isComplete(): boolean {
+    return this.state === "complete" || this.state === "alone";
+  }
+
+  /** Resolves when the replica is complete. Rejects with `STORE_INCOMPLETE` if that takes too long. */
+  async awaitComplete(): Promise<void> {
+    if (this.isComplete) return;
+    if (this.#waiters.size >= WAITERS_MAX) throw incompleteError();
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const timer = setTimeout(resolve, WAIT_MS).unref();
+    this.#waiters.add(resolve);
+    await promise;
+    clearTimeout(timer);
+    this.#waiters.delete(resolve);
+    if (!this.isComplete) throw incompleteError();
+  }
+
+  /** Stops waiting for the missing data, and resolves when that decision is stored. */
+  async acceptLoss(): Promise<void> {
+    const { core, store, log, run } = this.#options;
+    const { state, record } = core.completeness;
+    await store.saveCompleteness(null);
+    core.completeness.acceptLoss();
+    const text =
+      "the operator has accepted that this replica may lack data; it is treated as complete";
+    log.warn?.("loss-accepted", text, { state, source: record?.awaited?.address });
+    run({ kind: "syncClient", input: { kind: "hint" } });
+    await this.#report();
+  }
+
+  /** Stores the record if it has changed. Call this after each input, before performing the outputs. */
+  update(): void {
+    const { core, store, ask } = this.#options;
+    const { record } = core.completeness;
+    if (record !== this.#saved) {
+      this.#saved = record;
+      this.#saving = ask(store.saveCompleteness(record).then(() => [true])).then(([isStored]) => {
+        this.#isUnsaved = isStored === undefined;
+      });
+    }
+  }
+
   async perform(output: OwnHistoryOutput): Promise<void> {
     const { core, store, log, run, ask } = this.#options;
     if (output.kind === "oldCopy") {
-      const { peer, ownHead, lastCommon } = output;
+      const { peer, ownHead, lastCommon, reused } = output;
       const address = core.swim.memberById(peer)?.actor.addr ?? peer;
       log.error(
         "own-versions-unknown",
@@ -52,7 +116,7 @@ export class OwnHistoryDriver {
           " its own writes and fetches the others",
         { peer, ownHead, head: core.bookkeeping.head(store.actorId) },
       );
-      return this.renew("the database is an old copy", lastCommon);
+      return this.renew("the database is an old copy", lastCommon, reused);
     }
     const now = core.stamp(performance.now());
     const sharing = store.shareOwnVersions(output.epoch, output.ts > now ? output.ts : now);
@@ -61,7 +125,7 @@ export class OwnHistoryDriver {
     if (shared?.isBlind === true)
       this.#blindTimer = setInterval(() => void this.release(), BLIND_MS).unref();
     else run({ kind: "shared", isStored: this.#isShared });
-    await this.#repeatIfDue();
+    await this.caughtUp();
   }
 
   /**
@@ -99,20 +163,30 @@ export class OwnHistoryDriver {
    * Requests a new actor ID and restarts. If the store cannot persist the request, the next startup finds
    * the same reason again.
    */
-  async renew(reason: string, lastCommon?: number): Promise<void> {
+  async renew(reason: string, lastCommon?: number, reused?: ReusedVersions | null): Promise<void> {
     const { store, ask, restart } = this.#options;
-    await ask(store.requestNewIdentity(lastCommon).then(() => [true]));
+    await ask(store.requestNewIdentity(lastCommon, reused).then(() => [true]));
     restart(storeError("STORE_RENEWED", `${reason}; restarting with a new actor ID`));
   }
 
-  /** Call this after each sync round, once the initial sync is complete. */
+  /** Call this after the start, and after each sync round that leaves the replica complete. */
   async caughtUp(): Promise<void> {
-    this.#hasCaughtUp = true;
+    if (this.#isUnsaved) this.#saved = undefined;
+    if (this.#repeat === "running") return;
     await this.#repeatIfDue();
+    await this.#report();
+  }
+
+  async #report(): Promise<void> {
+    await this.#saving;
+    if (!this.isComplete) return;
+    for (const wake of this.#waiters) wake();
+    if (!this.#hasReported) this.#options.onComplete();
+    this.#hasReported = true;
   }
 
   async #repeatIfDue(): Promise<void> {
-    if (this.#repeat !== "due" || !this.#isShared || !this.#hasCaughtUp) return;
+    if (this.#repeat !== "due" || !this.#isShared || this.state !== "complete") return;
     const { core, store, log, ask, committed } = this.#options;
     this.#repeat = "running";
     this.#firstRepeated ??= core.bookkeeping.head(store.actorId) + 1;
@@ -165,5 +239,8 @@ export function announceRecovery(options: {
 
 /** Longest wait for the first sync, which can take minutes while the host's machines need traffic. */
 const BLIND_MS = 10_000;
+/** Time for which a request waits for the replica to become complete, and the limit on such requests. */
+const WAIT_MS = 5_000;
+const WAITERS_MAX = 1_000;
 /** Number of rejected writes that are logged individually. */
 const REJECTIONS_LOGGED = 100;

@@ -68,14 +68,13 @@ test.each([
       collection: facts,
       swim: { self: SELF, records: [], memberById: () => undefined },
     },
-    driver: { direct: { listen: () => undefined } },
+    driver: { direct: { listen: () => undefined }, history: { isComplete: facts.hasSynced } },
     store: {
       select: () => Promise.resolve(facts.hasRows ? [[1]] : []),
       getObject: () => Promise.resolve(null),
       putObject: (kind: string) => Promise.resolve(void written.push(kind)),
     },
     log: {},
-    hasSynced: () => facts.hasSynced,
   };
   await new OwnNode(options as unknown as OwnNodeOptions).publish(0);
   expect(written).toEqual(facts.isWritten ? ["nodes"] : []);

@@ -24,8 +24,6 @@ export interface OwnNodeOptions {
   readonly driver: ReplicaDriver;
   readonly store: StoreClient;
   readonly log: Logger;
-  /** Returns whether the replica has caught up with a peer, or has none. */
-  readonly hasSynced: () => boolean;
 }
 
 /** Keeps this host's `nodes` row up to date. */
@@ -76,10 +74,10 @@ export class OwnNode {
 
   /** With `auto`, this host is never the first to write to `nodes` in a cluster that has had Corrosion. */
   async #mayPublish(): Promise<boolean> {
-    const { identity, core, store, log, hasSynced } = this.#options;
+    const { identity, core, driver, store, log } = this.#options;
     if (identity.publish_node !== "auto") return identity.publish_node !== false;
     if ((await store.select("SELECT 1 FROM patina_nodes LIMIT 1", [])).length > 0) return true;
-    if (!hasSynced()) return false;
+    if (!driver.history.isComplete) return false;
     if (core.collection?.mayHaveCorrosion !== true) return true;
     if (!this.#hasLoggedOmission) log.info?.("own-node-omitted", OMITTED_TEXT);
     this.#hasLoggedOmission = true;

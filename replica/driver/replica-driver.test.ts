@@ -74,6 +74,7 @@ function createDriver(outputs: ReplicaOutput[] = []) {
     deadlineMs: () => Infinity,
     swim: { self: OWN },
     bookkeeping: { head: () => 0 },
+    completeness: { record: null, state: "unconfirmed" },
     rings,
   } as unknown as ReplicaCore;
   const log = createLogger({

@@ -55,8 +55,8 @@ export interface ReplicaDriverOptions {
   readonly onRtt: (address: Address, rttMs: number) => void;
   /** Returns the component that sends and fetches snapshots, once it exists. */
   readonly snapshots?: () => Pick<Snapshots, "accept" | "sessionEnded"> | null;
-  /** Called after each sync round, once the initial sync is complete. */
-  readonly onSyncFinished: () => void;
+  /** Called once, when the replica first becomes complete or finds that it is alone. */
+  readonly onComplete: () => void;
   /**
    * Called when this replica has finished recovering its own lost versions from peers. New versions
    * start above `head`.
@@ -146,13 +146,9 @@ export class ReplicaDriver {
       ask: (answer) => this.#ask(answer),
       restart: (error) => void (this.#isStopped || options.onStoreFailure(error)),
     });
-    const onSyncFinished = (): void => {
-      void this.history.caughtUp();
-      options.onSyncFinished();
-    };
     this.#syncLog = new SyncLog({
       log: options.log,
-      onSyncFinished,
+      onSyncFinished: () => void this.history.caughtUp(),
       onEveryPeerWithholding: () => void this.history.release(),
     });
     this.#applies = new ApplyWatch({ log: options.log, limitMs: options.applyLimitMs });
@@ -253,6 +249,7 @@ export class ReplicaDriver {
       for (let next = this.#queued.shift(); next !== undefined; next = this.#queued.shift()) {
         this.#options.onInput?.(next);
         this.#core.handle(next, performance.now());
+        this.history.update();
         for (const output of this.#core.drain()) this.#perform(output);
       }
     } finally {
@@ -422,7 +419,7 @@ export class ReplicaDriver {
 
   async #applySynced(batchId: number, changesets: readonly Changeset[]): Promise<void> {
     const { core, store } = this.#options;
-    const { isJoining } = core.syncClient.backlog;
+    const isJoining = core.completeness.record?.cause === "empty";
     const answer = this.#ask(store.apply(changesets, { isSynced: true, isJoining }));
     const outcomes = await this.#applies.watch(changesets, answer);
     this.#reportLags(outcomes);

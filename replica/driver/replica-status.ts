@@ -1,6 +1,7 @@
 /** Builds the replica status report for the HTTP API and the admin socket. */
 import type { CertificateWatch } from "./certificates/certificate-watch.ts";
 import type { ReplicaCore } from "../core/replica-core.ts";
+import type { CompletenessState, Incomplete } from "../core/recovery/completeness.ts";
 import type { Namesake } from "../core/name-conflict.ts";
 import type { RemovedSummary } from "../store/collection/removed-row.ts";
 import type { SnapshotProgress } from "../snapshots/snapshot-progress.ts";
@@ -25,6 +26,18 @@ interface DriverStatus {
   readonly snapshot: SnapshotProgress | null;
 }
 
+/** The replica's completeness. `source` is the address of a peer that has shown the missing data. */
+interface CompletenessStatus {
+  readonly state: CompletenessState;
+  readonly cause: Incomplete["cause"] | null;
+  readonly source: string | null;
+}
+
+function completenessOf({ completeness: { state, record } }: ReplicaCore): CompletenessStatus {
+  const { cause = null, awaited } = (state === "incomplete" ? record : null) ?? {};
+  return { state, cause, source: awaited?.address ?? null };
+}
+
 /**
  * Returns the replica's status as a JSON-serializable value: its identity, members with their RTTs,
  * each actor's highest version, missing versions, rate-limited writers and current problems.
@@ -47,6 +60,7 @@ export function statusOf(core: ReplicaCore, driver: DriverStatus): unknown {
       [...core.bookkeeping.actors()].map((id) => [id, core.bookkeeping.head(id)]),
     ),
     needs: lackingVersions(core),
+    completeness: completenessOf(core),
     braked: core.brakes.origins,
     unresolved: core.collection?.status.unresolved ?? 0,
     ...driver,

@@ -50,6 +50,8 @@ export interface SimDriverOptions extends Omit<
 > {
   readonly store: DriverStore;
   readonly clusterId: number;
+  /** If omitted, the database is complete. */
+  readonly stored?: ConstructorParameters<typeof ReplicaCore>[0]["stored"];
   /** Turns on support for tombstone collection, which the store must have too. */
   readonly collection?: Omit<CollectionConfig, "view">;
   readonly observer: Partial<Omit<SimReplicaObserver, "onRenewed">>;
@@ -226,6 +228,7 @@ export class SimDriver implements NetworkEndpoint<SwimPacket, SessionMessage> {
       },
       syncServer: SYNC_SERVER_DEFAULTS,
       bookkeeping: store.loadBookkeeping(),
+      stored: this.#options.stored,
       collection: collection && view && { ...collection, view },
       prng: createPrng(prng.below(2 ** 32)),
       hlc,

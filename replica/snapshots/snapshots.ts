@@ -47,12 +47,11 @@ export class Snapshots {
   /** Call this regularly with the size of the database. */
   update(bytes: number): void {
     const { core, gossip } = this.#context;
-    const { snapshots: gate, backlog } = core.syncClient;
+    const [gate, { state }] = [core.syncClient.snapshots, core.completeness];
     const { min_database_bytes: bytesMin, sends_max } = gossip.snapshots;
-    const { hasCaughtUp } = backlog;
     const isFilled = bytes >= Math.min(Math.max(bytesMin, EMPTY_BYTES), MERGED_BYTES_MAX);
-    if (gate.phase === "eligible" && (isFilled || hasCaughtUp)) gate.phase = "off";
-    const isComplete = hasCaughtUp || backlog.countAboveHeads() <= LAG_VERSIONS_MAX;
+    if (gate.phase === "eligible" && (isFilled || state === "complete")) gate.phase = "off";
+    const isComplete = state !== "incomplete";
     gate.isOffered = sends_max > 0 && bytes >= bytesMin && isComplete && !core.isRecovering;
   }
 
@@ -73,11 +72,6 @@ export class Snapshots {
   }
 }
 
-/**
- * Number of versions that a source may lack before it has caught up. It must not be zero, because the source
- * lacks the first writes of the very host that needs the snapshot.
- */
-const LAG_VERSIONS_MAX = 1_000;
 /** More than a database with only the schema and a few early writes needs. */
 const EMPTY_BYTES = 2 * 2 ** 20;
 /** Size above which merging the database into a snapshot would keep the API closed for seconds. */

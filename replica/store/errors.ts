@@ -41,6 +41,12 @@ export const STORE_ERRORS = {
     retryable: true,
     httpStatus: 503,
   },
+  STORE_INCOMPLETE: {
+    meaning: "the result depends on rows that this host may lack, because it has not caught up",
+    effect: "nothing changed",
+    retryable: true,
+    httpStatus: 503,
+  },
   STORE_OWNER: {
     meaning: "the row is owned by another host, so this host may not change it",
     effect: "nothing changed",
@@ -205,4 +211,12 @@ function codeOf(sqlite: string, fallback: StoreErrorCode): StoreErrorCode {
   if (sqlite.startsWith("SQLITE_CORRUPT") || sqlite === "SQLITE_NOTADB") return "STORE_CORRUPT";
   if (sqlite.startsWith("SQLITE_BUSY") || sqlite.startsWith("SQLITE_LOCKED")) return "STORE_BUSY";
   return fallback;
+}
+
+export function incompleteError(): PatinaError {
+  return storeError(
+    "STORE_INCOMPLETE",
+    "this host has not caught up with the cluster, and the result depends on rows that it may lack;" +
+      " retry, use another host, or see patina status",
+  );
 }

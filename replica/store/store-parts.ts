@@ -34,6 +34,8 @@ export interface WriteContext {
   readonly parts: () => Parts;
   /** Runs `work` as a local transaction. Returns null if no replicated row changed. */
   readonly write: (ts: bigint, work: (updates: RowUpdate[]) => void) => LocalCommit | null;
+  /** See `LocalWriter.rewrite`. */
+  readonly rewrite: LocalWriter["rewrite"];
   readonly transact: (statement: Statement, ts: bigint) => LocalCommit | null;
 }
 

@@ -6,6 +6,7 @@
 import type Database from "better-sqlite3";
 import type { PublisherStats } from "../core/change-stream/stream-publisher.ts";
 import { Collector, type CollectorReply } from "../core/collection/collector.ts";
+import type { Incomplete, ReusedVersions } from "../core/recovery/completeness.ts";
 import type { RemovedSummary } from "./collection/removed-row.ts";
 import { SqliteStorage } from "./collection/sqlite-storage.ts";
 import type { DatabaseOptions, OpenDatabase } from "./database.ts";
@@ -14,7 +15,6 @@ import type {
   ActorBookkeeping,
   ActorId,
   LocalCommit,
-  Statement,
   TransactionResult,
   SqlValue,
 } from "../types.ts";
@@ -27,7 +27,6 @@ import { CheckDefinitions, type CheckKey, type CheckPage } from "./write/check-d
 import { readClusterId, saveClusterId } from "./cluster-id.ts";
 import { renewTriggers } from "./crsqlite/crr-triggers.ts";
 import { isStorageFailure, toStoreError } from "./errors.ts";
-import type { RowUpdate } from "./crsqlite/updated-rows.ts";
 import type { DeferredChangesLimits, DeferredReport } from "./merge/deferred-changes.ts";
 import { DeferredChanges } from "./merge/deferred-changes.ts";
 import { Ledger } from "./merge/ledger.ts";
@@ -40,6 +39,7 @@ import type { WriteConditions } from "./write/write-conditions.ts";
 import { movedTables, withNamesInFile } from "./schema/own-tables.ts";
 import { requestRenewal } from "./crsqlite/renew-identity.ts";
 import { EarlyWrites } from "./history/early-writes.ts";
+import { saveCompleteness } from "./history/history-state.ts";
 import { RowReader } from "./change-stream/row-reader.ts";
 import { loadMembers, saveMembers } from "./saved-members.ts";
 import { applySchema, type RenewTriggers } from "./schema/schema-apply.ts";
@@ -260,9 +260,9 @@ export class Store {
   }
 
   /** Runs the statements as one local transaction. See `LocalWriter.transact`. */
-  transact(statements: readonly Statement[], ts: bigint, timeoutMs = 0): TransactionResult {
+  transact(...args: Parameters<Parts["writer"]["transact"]>): TransactionResult {
     try {
-      const answer = this.#parts.writer.transact(statements, ts, timeoutMs);
+      const answer = this.#parts.writer.transact(...args);
       if (answer.commit !== null) this.#committedOwn(answer.commit);
       return answer;
     } catch (thrown) {
@@ -466,8 +466,12 @@ export class Store {
    * Requests a new actor ID (replica identity) at the next startup, for when no peer is available
    * to recover lost commits from, or the database is an old copy. See `crsqlite/renew-identity.ts`.
    */
-  requestNewIdentity(lastCommon?: number): void {
-    requestRenewal(this.#database, lastCommon);
+  requestNewIdentity(lastCommon?: number, reused?: ReusedVersions | null): void {
+    requestRenewal(this.#database, lastCommon, reused);
+  }
+
+  saveCompleteness(record: Incomplete | null): void {
+    saveCompleteness(this.#database, record);
   }
 
   /** Records that local versions are sent from now on, first to a peer with this epoch and clock. */
@@ -596,8 +600,7 @@ export class Store {
     return [...own, ...files];
   }
 
-  #write(ts: bigint, work: (updates: RowUpdate[]) => void): LocalCommit | null {
-    const commit = this.#parts.writer.write(ts, work);
+  #recorded(commit: LocalCommit | null): LocalCommit | null {
     if (commit !== null) this.#committedOwn(commit);
     return commit;
   }
@@ -638,7 +641,8 @@ export class Store {
       nodeId: this.nodeId,
       clocks: this.#clocks,
       parts: () => this.#parts,
-      write: (ts, work) => this.#write(ts, work),
+      write: (ts, work) => this.#recorded(this.#parts.writer.write(ts, work)),
+      rewrite: (ts, work) => this.#recorded(this.#parts.writer.rewrite(ts, work)),
       transact: (statement, ts) => this.transact([statement], ts).commit,
     };
   }

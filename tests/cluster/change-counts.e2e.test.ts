@@ -257,7 +257,7 @@ function startDriver(): { core: ReplicaCore; driver: ReplicaDriver } {
     zstd,
     onSwimEvent: ignore,
     onRtt: ignore,
-    onSyncFinished: ignore,
+    onComplete: ignore,
     onSettled: ignore,
     onCommitLag: ignore,
     onIsolation: ignore,

@@ -36,19 +36,21 @@ export async function apply(
   const counts = { created: 0, changed: 0, unchanged: 0 };
   // A later hostname can resolve a warning about an app's rules, so only the last response counts.
   const ruleWarnings = new Map<string, readonly string[]>();
+  // A host that has not caught up cannot show what exists, but accepts every object.
+  let isIncomplete = false;
   for (const { declaration, body } of objects) {
     const { kind, document } = declaration;
     const label = `${NOUNS[kind]} ${document.id}`;
     const url = `/v1/${kind}/${encodeURIComponent(document.id)}`;
     try {
-      const response = await callApi(api, { method: "GET", path: url });
-      const isNew = response.status === 404;
-      const text = isNew ? await response.text() : await requireSuccess(response);
+      const found: Stored = isIncomplete ? "unknown" : await readStored(api, url, dryRun);
+      isIncomplete = found === "unknown";
+      const isNew = typeof found === "string";
       const wanted = {
         ...(printDeclaration(declaration, APP_SETTINGS) as object),
         empty_rules: emptyRulesIn(APP_SETTINGS, isObject(body) ? body["settings"] : null),
       };
-      const lines = diffObjects(isNew ? {} : JSON.parse(text), wanted);
+      const lines = diffObjects(isNew ? {} : found, wanted);
       if (!isNew && lines.length === 0) {
         counts.unchanged += 1;
         continue;
@@ -74,6 +76,17 @@ export async function apply(
       ? `${created} to create, ${changed} to change, ${unchanged} unchanged; nothing was written`
       : `${created} created, ${changed} changed, ${unchanged} unchanged`,
   );
+}
+
+type Stored = Record<string, unknown> | "absent" | "unknown";
+
+/** Reads an object. A dry run fails if the host cannot tell whether it exists. */
+async function readStored(api: ApiOptions, path: string, dryRun: boolean): Promise<Stored> {
+  const response = await callApi(api, { method: "GET", path });
+  if (response.status !== 404 && (response.status !== 503 || dryRun))
+    return JSON.parse(await requireSuccess(response)) as Stored;
+  await response.text();
+  return response.status === 404 ? "absent" : "unknown";
 }
 
 /** Returns the warnings about the hostnames in the app's rules, and prints the others. */

@@ -103,6 +103,18 @@ function addRepairCommands(patina: Command): void {
     )
     .action(adminAction({ Sync: "CheckBookieConsistency" }));
   sync
+    .command("accept-loss")
+    .description(
+      "stop waiting for data that this replica lacks, and treat its database as complete",
+    )
+    .option("--yes", "do not ask for confirmation")
+    .action(async (options: { yes?: boolean }, command: Command) => {
+      const plan =
+        "this treats the rows that the replica lacks as lost; an edge becomes ready without their routes";
+      await (await import("../../terminal/confirm.ts")).confirm(plan, options);
+      await send({ Sync: "AcceptLoss" }, command);
+    });
+  sync
     .command("reconcile-gaps")
     .description("repair the record of received transactions, using the database rows")
     .action(adminAction({ Sync: "ReconcileGaps" }));

@@ -52,6 +52,12 @@ interface Status {
   }[];
   readonly heads: Readonly<Record<string, number>>;
   readonly needs: number;
+  /** Omitted by older replicas. */
+  readonly completeness?: {
+    readonly state: string;
+    readonly cause: string | null;
+    readonly source: string | null;
+  };
   readonly store: {
     readonly dbVersion: number;
     readonly queued: number;
@@ -277,6 +283,25 @@ function restrictedText(hosts: Status["restrictedHosts"] = []): string[] {
   return [`restricted hosts  ${hosts.length}, ${up} up`, ...formatListing(rows)];
 }
 
+function completenessText(completeness: Status["completeness"]): string[] {
+  if (completeness?.state === "unconfirmed")
+    return [
+      "sync     no peer has confirmed this database since the start; if none will return, run: patina sync accept-loss",
+    ];
+  if (completeness?.state !== "incomplete") return [];
+  const { cause, source } = completeness;
+  const origin =
+    cause === "copy" ? "is an old copy" : cause === "restored" ? "was restored" : "started empty";
+  const awaited =
+    source === null
+      ? "a complete peer, or for all of its bootstrap peers"
+      : `the data that ${source} has`;
+  return [
+    `INCOMPLETE the database ${origin}, and is waiting for ${awaited}`,
+    "         if that data is gone for good, run: patina sync accept-loss",
+  ];
+}
+
 function unfitText({ kept, unfit }: Status["store"]): string[] {
   if (kept.versionsTruncated === 0) return [];
   const cause = unfit?.reason
@@ -288,7 +313,8 @@ function unfitText({ kept, unfit }: Status["store"]): string[] {
 function summary(value: Status, nameById: ReadonlyMap<string, string>): string[] {
   const { actor, gossip, incarnation, members, heads, needs, store, fault, braked } = value;
   const { isolation = null, namesake = null } = value;
-  const missing = needs === 0 ? "nothing" : `${needs} versions`;
+  const unknown = value.completeness?.state === "incomplete" ? "the cluster's data" : "nothing";
+  const missing = needs === 0 ? unknown : `${needs} versions`;
   const needed = value.snapshot ? `a snapshot: ${progressText(value.snapshot)}` : missing;
   const up = members.filter(({ state }) => state === "alive").length;
   const lines = [
@@ -300,6 +326,7 @@ function summary(value: Status, nameById: ReadonlyMap<string, string>): string[]
     ...http3Text(value.http3),
     ...(fault === null ? [] : [`FAULT    ${fault}`]),
     ...unfitText(store),
+    ...completenessText(value.completeness),
     ...(isolation === null ? [] : [`ISOLATED since ${isolation.since}: ${isolation.cause}`]),
     ...(namesake === null
       ? []

@@ -95,12 +95,16 @@ export async function finish(options: RebuildOptions): Promise<void> {
 async function recordPublishedRows(options: RebuildOptions): Promise<void> {
   const node = nodeTarget(options);
   if (node === null) return;
-  const answer = await callApi(apiTarget(options), {
-    method: "POST",
-    path: "/v1/transactions",
-    body: [[RECORD_PUBLISHED_ROWS, [node]]],
-  });
-  await requireSuccess(answer);
+  const post = async (path: string, body: unknown): Promise<string> =>
+    await requireSuccess(await callApi(apiTarget(options), { method: "POST", path, body }));
+  // The first host of a new generation may be incomplete, and then rejects a write that reads tables.
+  const [, line = "{}"] = (await post("/v1/queries", [COUNT_PUBLISHED_ROWS, [node, node]])).split(
+    "\n",
+  );
+  const { row, error } = JSON.parse(line) as { row?: [number, [number]]; error?: string };
+  if (row === undefined)
+    throw new PatinaError("API_REFUSED", `cannot count this host's rows: ${error}`);
+  await post("/v1/transactions", [[RECORD_PUBLISHED_ROWS, [node, row[1][0]]]]);
 }
 
 async function startOver(
@@ -155,11 +159,12 @@ async function waitForApi(api: ReturnType<typeof apiTarget>): Promise<void> {
   }
 }
 
+const COUNT_PUBLISHED_ROWS = `
+  SELECT (SELECT count(*) FROM patina_machines WHERE node_id = ?) +
+    (SELECT count(*) FROM patina_hostnames WHERE node_id = ?)`;
 /** An upsert, because the replica may not have created its own row yet. */
 const RECORD_PUBLISHED_ROWS = `
-  INSERT INTO patina_nodes (id, published_rows) VALUES (?1,
-    (SELECT count(*) FROM patina_machines WHERE node_id = ?1) +
-    (SELECT count(*) FROM patina_hostnames WHERE node_id = ?1))
+  INSERT INTO patina_nodes (id, published_rows) VALUES (?, ?)
   ON CONFLICT (id) DO UPDATE SET published_rows = excluded.published_rows`;
 
 const POLL_INTERVAL_MS = 100;

@@ -61,6 +61,13 @@ const ReplicaStatus = z.object({
   ),
   heads: z.record(z.string(), z.int()).describe("The highest known version of each replica."),
   needs: z.int().describe("Number of transactions that are missing or incomplete."),
+  completeness: z
+    .object({
+      state: z.enum(["incomplete", "unconfirmed", "alone", "complete"]),
+      cause: z.enum(["empty", "alone", "restored", "copy"]).nullable(),
+      source: z.string().nullable().describe("A peer that has shown the missing data."),
+    })
+    .describe("Whether this replica has the cluster's data."),
   braked: z.array(z.string()).describe("Replicas whose writes are being rate limited."),
   fault: z.string().nullable().describe("Why the database is not writable."),
   certificate: z

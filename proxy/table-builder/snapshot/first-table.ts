@@ -2,6 +2,7 @@
  * Loads the initial routing table row by row when there is no memory image. The rows come from a
  * snapshot in the older row format if there is one, and otherwise from the database.
  */
+import { isJoining } from "../../../replica/database/join-files.ts";
 import type { RouteBuilder } from "../route-builder.ts";
 import { readSourceBatches } from "../stream/source-batches.ts";
 import { mayLoad, unwrapOrRenameDamaged, type FirstTableOptions } from "./first-image.ts";
@@ -38,7 +39,7 @@ export function loadFirstRows(
   }
   // The database contains the batch that was blamed for a stall, so let the change stream deliver
   // its rows one at a time.
-  if (cautiousUntil !== null || isFileOnly) return null;
+  if (cautiousUntil !== null || isFileOnly || isJoining(databasePath)) return null;
   const loaded = builder.sources.filter((source) =>
     loadDatabase(builder, source, {
       hasOwnerRule: routing.owner_writes_only && source.stream === 0,

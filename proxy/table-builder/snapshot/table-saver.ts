@@ -6,7 +6,7 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import { isAwaitingSnapshot } from "../../../replica/database/join-files.ts";
+import { isJoining } from "../../../replica/database/join-files.ts";
 import type { RouteBuilder } from "../route-builder.ts";
 import { saveTableImage, tableFileOf } from "./table-file.ts";
 
@@ -69,7 +69,8 @@ export class TableSaver {
     const { builder, databasePath, guards, metrics, log } = this.#options;
     const { feed, table } = builder;
     if (feed.resumePoints === null || feed.position === this.#savedPosition) return;
-    if (isAwaitingSnapshot(databasePath)) return;
+    // The few rows of an unfinished join would make a restarted edge ready without routes.
+    if (isJoining(databasePath)) return;
     const path = tableFileOf(databasePath);
     let position = "";
     const take = () => {

@@ -26,6 +26,18 @@ export class BootstrapPeers {
     return this.#addresses.length === 0;
   }
 
+  /**
+   * Returns whether every entry is an active member. An address that no member advertises may be an alias,
+   * for which `isConnected` has to suffice.
+   */
+  areReached(isConnected: (address: Address) => boolean): boolean {
+    const states = new Map(this.#swim.records.map(({ actor, state }) => [actor.addr, state]));
+    for (const { actor } of this.#swim.peers) states.set(actor.addr, "alive");
+    const isReached = (address: Address): boolean =>
+      states.has(address) ? states.get(address) !== "down" : isConnected(address);
+    return !this.#hasUnresolved && this.#addresses.every(isReached);
+  }
+
   /** Returns the entries that belong to no member. A member that is down has been reached before. */
   blockers(): Blocker[] {
     const blockers = this.#addresses

@@ -12,7 +12,7 @@
 import type { Prng } from "#base/prng.ts";
 import type { ActorId, Address } from "../../types.ts";
 import type { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
-import type { OwnHistory } from "../recovery/own-history.ts";
+import type { OwnHistory, TimeSources } from "../recovery/own-history.ts";
 import type { SyncClientInput } from "../sync/client-types.ts";
 import type { SyncPeer } from "../sync/peer-choice.ts";
 import type { SyncServerInput } from "../sync/sync-server.ts";
@@ -49,7 +49,7 @@ interface CollectionOptions extends CollectionConfig {
   readonly isSyncing: () => boolean;
   /** If omitted, this replica's own versions are never in doubt. */
   readonly history?: OwnHistory | undefined;
-  readonly snapshotStamp?: () => Pick<CollectionStamp, "snapshot">;
+  readonly recoveryStamp?: () => Pick<CollectionStamp, "snapshot" | "incomplete">;
   readonly sendToClient: (input: SyncClientInput, nowMs: number) => void;
   readonly sendToServer: (input: SyncServerInput, nowMs: number) => void;
   /** Called when the set of members that `rejects` may have changed. */
@@ -110,7 +110,7 @@ export class Collection implements SyncGate {
       isExtended: true,
       ...(isWithholding && { isWithholding }),
       ...(isJoining && { isJoining }),
-      ...this.#options.snapshotStamp?.(),
+      ...this.#options.recoveryStamp?.(),
     } as const;
     if (this.#epochMs === 0) return { ...stamp, mode: "off" };
     return { ...stamp, mode: mode === "new" ? mode : "existing" };
@@ -234,12 +234,19 @@ export class Collection implements SyncGate {
   /** Continues the current task or starts the next one. Call this after every input. */
   step(nowMs: number): void {
     this.#nowMs = nowMs;
-    if (this.#task === null && nowMs >= this.deadlineMs()) this.#task = this.#nextTask();
+    const forkSearch = this.#options.history?.takeForkSearch(this.#timeSources);
+    if (forkSearch) [this.#task, this.#session] = [forkSearch, null];
+    const isIdle = this.#task === null && this.#options.history?.isOldCopy !== true;
+    if (isIdle && nowMs >= this.deadlineMs()) this.#task = this.#nextTask();
     if (this.#task?.next().done === true) this.#task = null;
   }
 
+  get sessionDeadlineMs(): number {
+    return this.#session?.deadlineMs ?? Number.POSITIVE_INFINITY;
+  }
+
   deadlineMs(): number {
-    if (this.#task !== null) return this.#session?.deadlineMs ?? Number.POSITIVE_INFINITY;
+    if (this.#task !== null) return this.sessionDeadlineMs;
     if (this.#uptimeOffsetMs === null) return Number.POSITIVE_INFINITY;
     if (this.#hasMetExisting && this.#view.mode === "new" && this.#view.epoch === 0) {
       return this.#purgeMs;
@@ -261,7 +268,7 @@ export class Collection implements SyncGate {
       yield* this.#call("setMode", "existing");
       this.#purgeMs = this.#nowMs + RETRY_MS;
     } else if (this.#nowMs >= this.#historyMs) {
-      yield* this.#checkHistory();
+      yield* this.#options.history?.check(this.#timeSources) ?? [];
     } else if (this.#mayFetch && this.#nowMs >= this.#fetchMs) {
       yield* this.#betweenSyncRounds(this.#catchUp());
     } else if (this.#nowMs >= this.#checkMs) {
@@ -284,18 +291,15 @@ export class Collection implements SyncGate {
     return this.#options.history?.checkMs ?? Number.POSITIVE_INFINITY;
   }
 
-  /** Compares the timestamps of this replica's versions with those that a peer has stored. */
-  *#checkHistory(): Task {
-    const { history, swim } = this.#options;
-    const peer = history?.takePeer(this.#nowMs);
-    if (history === undefined || peer === undefined) return;
+  /** Gives `OwnHistory` the timestamps of this replica's versions, here and on its peers. */
+  readonly #timeSources: TimeSources = {
+    nowMs: () => this.#nowMs,
     // Only Patina is known to relay every timestamp unchanged.
-    if (this.#support.blockers().some(({ reason }) => reason === "unsupported")) {
-      return history.trust(peer);
-    }
-    const ownTimes = (from: number) => this.#call("timesOf", swim.self.id, from);
-    yield* this.#visit(peer.actorId, (session) => history.check(peer, session, ownTimes));
-  }
+    isReliable: () => !this.#support.blockers().some(({ reason }) => reason === "unsupported"),
+    members: () => this.#options.swim.peers.map(({ actor }) => actor),
+    readOwn: (from) => this.#call("timesOf", this.#options.swim.self.id, from),
+    visit: (actorId, work) => this.#visit(actorId, work),
+  };
 
   /** Starts the next epoch if that is due, and otherwise only saves the uptime. */
   *#check(): Task {
@@ -304,7 +308,7 @@ export class Collection implements SyncGate {
       const isCutOff = this.#isMinority() || swim.peers.length === 0;
       yield* this.#call("checkLostVersions", isCutOff ? null : Math.min(retentionMs, LOST_MS));
     }
-    const isDue = this.#view.epoch > 0 ? this.#isEpochDue() : yield* this.#mayStart();
+    const isDue = yield* this.#view.epoch > 0 ? this.#isEpochDue() : this.#mayStart();
     if (!isDue || this.#options.isRecovering()) return void (yield* this.#call("recordUptime"));
     const members = [swim.self.id, ...swim.peers.map(({ actor }) => actor.id)];
     const down = swim.records.filter(({ state }) => state === "down").length;
@@ -326,12 +330,20 @@ export class Collection implements SyncGate {
 
   /**
    * A minority waits, because the majority would have to be repaired after a partition. It does not
-   * wait forever, because the other members may have left permanently.
+   * wait forever, because the other members may have left permanently. The horizon also waits for a joining
+   * member, which could otherwise spend every epoch on the repair of the rows that it has fetched so far.
    */
-  #isEpochDue(): boolean {
-    const epochs = (this.#uptimeMs - this.#view.epochUptimeMs) / this.#epochMs;
-    if (this.#isMinority()) return epochs >= MINORITY_EPOCHS + this.#standbyEpochs;
-    return epochs >= (this.#isLeader() ? 1 : this.#standbyEpochs);
+  *#isEpochDue(): Task<boolean> {
+    const elapsedMs = this.#uptimeMs - this.#view.epochUptimeMs;
+    const standby = this.#standbyEpochs;
+    const epochs = this.#isMinority() ? MINORITY_EPOCHS + standby : this.#isLeader() ? 1 : standby;
+    const overdueMs = elapsedMs - epochs * this.#epochMs;
+    if (overdueMs < 0 || overdueMs >= JOIN_MS) return overdueMs >= 0;
+    for (const { actor } of this.#options.swim.peers) {
+      if (this.#support.isLacking(actor.id)) yield* this.#visit(actor.id);
+      if (this.#support.isLacking(actor.id)) return false;
+    }
+    return true;
   }
 
   /** Returns whether collection may start, after querying the members whose support is unknown. */
@@ -600,6 +612,8 @@ const REQUESTED_CHECK_MS = 10_000;
 const NEW_CLUSTER_MS = 3_600_000;
 /** Time without progress after which the horizon's missing versions are treated as lost. */
 const LOST_MS = 3_600_000;
+/** Longest time by which a joining member delays an epoch. */
+const JOIN_MS = 3_600_000;
 const MINORITY_EPOCHS = 4 * EPOCHS_PER_RETENTION;
 /** Pause between the slices of a purge, which leaves the store free for most of the time. */
 const PURGE_PAUSE_MS = 20;

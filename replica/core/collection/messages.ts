@@ -16,6 +16,11 @@ export interface CollectionStamp {
   readonly isWithholding?: true;
   /** Set while the sender would start collection by itself, but has not reached every bootstrap peer. */
   readonly isJoining?: true;
+  /**
+   * Set while the sender is incomplete. It is `lacking` if it has learned of data that it lacks, `waiting` if
+   * it has not reached every bootstrap peer, and otherwise `founding`.
+   */
+  readonly incomplete?: "founding" | "waiting" | "lacking";
   /** Whether the sender can send a snapshot of its database, or is waiting for one. */
   readonly snapshot?: "offered" | "awaited";
 }

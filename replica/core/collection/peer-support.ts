@@ -26,6 +26,7 @@ interface Handshake {
   readonly mode: CollectionStamp["mode"] | null;
   readonly hasStarted: boolean;
   readonly isJoining: boolean;
+  readonly isLacking: boolean;
   /** Whether the member was already one before it started collection. */
   readonly wasMemberBefore: boolean;
 }
@@ -48,8 +49,11 @@ export class PeerSupport {
     const hasStarted = (stamp?.epoch ?? 0) > 0;
     const wasMemberBefore = !hasStarted || this.#known.get(actorId)?.wasMemberBefore === true;
     const mode = stamp?.mode ?? null;
-    const isJoining = stamp?.isJoining === true;
-    this.#known.set(actorId, { ts: member.actor.ts, mode, hasStarted, isJoining, wasMemberBefore });
+    const flags = {
+      isJoining: stamp?.isJoining === true,
+      isLacking: stamp?.incomplete === "lacking",
+    };
+    this.#known.set(actorId, { ts: member.actor.ts, mode, hasStarted, wasMemberBefore, ...flags });
     return isNew;
   }
 
@@ -85,6 +89,11 @@ export class PeerSupport {
     return this.#swim.peers
       .filter(({ actor }) => this.#known.get(actor.id)?.isJoining === true)
       .map(({ actor }) => ({ actorId: actor.id, address: actor.addr, reason: "joining" }));
+  }
+
+  /** Whether a member was fetching the cluster's data at its last handshake. */
+  isLacking(actorId: ActorId): boolean {
+    return this.#known.get(actorId)?.isLacking === true;
   }
 
   /**

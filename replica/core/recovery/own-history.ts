@@ -8,25 +8,37 @@
  * - A copy that is resumed with its memory has no startup, and the first peer may lack the other copy's
  *   versions. The timestamps of the versions that a peer has stored are therefore compared too.
  *
- * An old copy restarts with a new actor ID, which takes over the versions that are in doubt. See
+ * An old copy restarts with a new actor ID, which takes over the versions after the fork. See
  * docs/internals/decisions/0014-never-reuse-a-version.md.
  */
-import type { ActorId, Changeset } from "../../types.ts";
+import type { ActorId, Address, Changeset } from "../../types.ts";
 import type { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
 import type { BroadcastInput } from "../broadcast/types.ts";
 import type { VersionTime } from "../collection/messages.ts";
 import type { PeerSession, Task } from "../collection/peer-session.ts";
-import { ntp64ToUnixMs } from "../hlc.ts";
 import type { SessionMessage } from "../sync/messages.ts";
-import { TIMES_MAX } from "../wire/collection-messages.ts";
 import type { SyncState } from "../wire/types.ts";
+import type { ReusedVersions } from "./completeness.ts";
+import { comparer, findLastCommon, readTimes } from "./fork.ts";
 
 interface OwnHistoryOptions {
   readonly actorId: ActorId;
   /** The last local version that peers may have received from this database. */
   readonly sharedHead: number;
   readonly bookkeeping: Bookkeeping;
+  /** Whether the caller runs `check` and `takeForkSearch`. */
+  readonly comparesTimes: boolean;
   readonly emit: (output: OwnHistoryOutput) => void;
+}
+
+/** Access to the timestamps of this actor's versions. */
+export interface TimeSources {
+  readonly nowMs: () => number;
+  readonly isReliable: () => boolean;
+  readonly members: () => readonly { readonly id: ActorId; readonly addr: Address }[];
+  readonly readOwn: (from: number) => Task<{ readonly value: readonly VersionTime[] } | null>;
+  /** Opens a session with a member. Returns the result of `work`, or false on failure. */
+  readonly visit: (member: ActorId, work: (session: PeerSession) => Task<boolean>) => Task<boolean>;
 }
 
 export type OwnHistoryOutput =
@@ -39,6 +51,8 @@ export type OwnHistoryOutput =
   | {
       readonly kind: "oldCopy";
       readonly lastCommon: number;
+      /** Set if this copy has sent versions whose numbers the other copy has used too. */
+      readonly reused: ReusedVersions | null;
       readonly peer: ActorId;
       /** The highest version of this actor that the peer has. */
       readonly ownHead: number;
@@ -55,6 +69,9 @@ type Committed = Extract<BroadcastInput, { kind: "committed" }>;
 export class OwnHistory {
   readonly #options: OwnHistoryOptions;
   #phase: "withholding" | "storing" | "sharing" | "oldCopy" = "withholding";
+  readonly #startHead: number;
+  /** Returns the search for the fork. It is set from the detection of an old copy until the search starts. */
+  #forkSearch: ((sources: TimeSources) => Task) | null = null;
   #confirmedHead: number;
   /** The epoch of a peer that has just passed the first check. Its clock is the next message. */
   #peerEpoch: number | null = null;
@@ -68,6 +85,7 @@ export class OwnHistory {
   constructor(options: OwnHistoryOptions) {
     this.#options = options;
     this.#confirmedHead = options.sharedHead;
+    this.#startHead = options.bookkeeping.head(options.actorId);
   }
 
   get isOldCopy(): boolean {
@@ -89,7 +107,7 @@ export class OwnHistory {
     return this.#confirmedHead;
   }
 
-  /** The time at which `takePeer` has a peer whose timestamps should be compared. */
+  /** The time at which `check` has a peer whose timestamps should be compared. */
   get checkMs(): number {
     return this.#unchecked === undefined ? Number.POSITIVE_INFINITY : this.#nextCheckMs;
   }
@@ -131,6 +149,7 @@ export class OwnHistory {
     firstVersion?: number;
     stored?: readonly Changeset[];
   }): Committed[] {
+    if (this.isOldCopy) return [];
     this.#phase = isStored ? "sharing" : "withholding";
     const isIntact = ({ changesets }: Committed): boolean =>
       changesets.every((one) => one.kind !== "full" || one.version >= firstVersion);
@@ -139,15 +158,32 @@ export class OwnHistory {
     return [...(stored.length > 0 ? [earlier] : []), ...this.#withheld.splice(0).filter(isIntact)];
   }
 
-  /** Returns the peer to pass to `check` or `trust`. */
-  takePeer(nowMs: number): KnowingPeer | undefined {
+  /** Compares timestamps with the peer that is due. */
+  *check(sources: TimeSources): Task {
     const peer = this.#unchecked;
-    [this.#unchecked, this.#nextCheckMs] = [undefined, nowMs + CHECK_INTERVAL_MS];
-    return peer;
+    [this.#unchecked, this.#nextCheckMs] = [undefined, sources.nowMs() + CHECK_INTERVAL_MS];
+    if (peer === undefined || this.isOldCopy) return;
+    if (!sources.isReliable()) return this.#trust(peer);
+    const start = Math.min(this.#confirmedHead, peer.ownHead - OVERLAP_VERSIONS);
+    const from = Math.max(start, this.#checked.get(peer.actorId) ?? 0) + 1;
+    const span = { from, to: Math.min(peer.ownHead, from + COMPARED_VERSIONS) };
+    const theirs = yield* timesOn(peer.actorId, span, sources);
+    const ours = theirs && (yield* ownTimes(span, sources));
+    if (theirs === null || ours === null) return;
+    const isSame = comparer(ours);
+    if (!theirs.some((one) => isSame(one) === false)) this.#trust({ ...peer, ownHead: span.to });
+    else yield* this.#findFork(peer, this.#stopSharing(), sources);
+  }
+
+  /** Returns the task that must replace all others, once a handshake has revealed an old copy. */
+  takeForkSearch(sources: TimeSources): Task | undefined {
+    const search = this.#forkSearch;
+    this.#forkSearch = null;
+    return search?.(sources);
   }
 
   /** Accepts a peer's versions of this actor without comparing their timestamps. */
-  trust({ actorId, ownHead }: KnowingPeer): void {
+  #trust({ actorId, ownHead }: KnowingPeer): void {
     this.#confirmedHead = Math.max(this.#confirmedHead, ownHead);
     this.#checked.delete(actorId);
     this.#checked.set(actorId, ownHead);
@@ -155,37 +191,18 @@ export class OwnHistory {
     if (oldest !== undefined && this.#checked.size > PEERS_MAX) this.#checked.delete(oldest);
   }
 
-  /** Compares timestamps with a peer. `ownTimes` reads the local ones. Returns whether they all agree. */
-  *check(
-    peer: KnowingPeer,
-    session: Pick<PeerSession, "request">,
-    ownTimes: (from: number) => Task<{ readonly value: readonly VersionTime[] } | null>,
-  ): Task<boolean> {
-    const start = Math.min(this.#confirmedHead, peer.ownHead - OVERLAP_VERSIONS);
-    let from = Math.max(start, this.#checked.get(peer.actorId) ?? 0) + 1;
-    while (from <= peer.ownHead) {
-      const theirs = yield* session.request({ kind: "getTimes", from });
-      const ours = theirs?.kind === "times" ? yield* ownTimes(from) : null;
-      if (theirs?.kind !== "times" || ours === null) return false;
-      const reused = firstReused(ours.value, theirs.times);
-      if (reused !== null) {
-        this.#foundOldCopy(peer, Math.min(this.#confirmedHead, reused - 1));
-        return false;
-      }
-      from = Math.max(from, Math.min(endOf(ours.value), endOf(theirs.times))) + 1;
-    }
-    this.trust(peer);
-    return true;
-  }
-
   #compare(state: SyncState, nowMs: number): void {
     const { actorId, bookkeeping } = this.#options;
     const peer = { actorId: state.actorId, ownHead: state.heads.get(actorId) ?? 0 };
     if (peer.ownHead > Math.min(this.sharedMax, bookkeeping.head(actorId))) {
-      return this.#foundOldCopy(peer, this.#confirmedHead);
+      const sentHead = this.#stopSharing();
+      if (!state.collection?.isExtended || !this.#options.comparesTimes)
+        return this.#restart(peer, this.#confirmedHead, null);
+      this.#forkSearch = (sources) => this.#findFork(peer, sentHead, sources);
+      return;
     }
     if (this.#phase === "withholding") this.#peerEpoch = state.collection?.epoch ?? 0;
-    if (!state.collection?.isExtended) return this.trust(peer);
+    if (!state.collection?.isExtended) return this.#trust(peer);
     if (peer.ownHead <= (this.#checked.get(peer.actorId) ?? 0)) return;
     this.#unchecked = peer;
     this.#nextCheckMs = Math.max(this.#nextCheckMs, nowMs);
@@ -198,27 +215,74 @@ export class OwnHistory {
     this.#options.emit({ kind: "shareOwnVersions", epoch, ts });
   }
 
-  #foundOldCopy({ actorId: peer, ownHead }: KnowingPeer, lastCommon: number): void {
+  /** Returns the last version that may have been sent. */
+  #stopSharing(): number {
+    const { actorId, bookkeeping } = this.#options;
+    const sentHead = Math.min(this.sharedMax, bookkeeping.head(actorId));
     this.#phase = "oldCopy";
-    this.#options.emit({ kind: "oldCopy", lastCommon, peer, ownHead });
+    return sentHead;
+  }
+
+  /** Queries `peer`, and the other members if numbers were reused, because each may have either variant. */
+  *#findFork(peer: KnowingPeer, sentHead: number, sources: TimeSources): Task {
+    const { actorId, bookkeeping } = this.#options;
+    const [head, confirmedHead] = [bookkeeping.head(actorId), this.#confirmedHead];
+    const from = Math.max(1, Math.min(confirmedHead, peer.ownHead) - COMPARED_VERSIONS);
+    const span = { from, to: Math.min(head + 1, from + 2 * COMPARED_VERSIONS) };
+    const times = sources.isReliable() ? yield* ownTimes(span, sources) : null;
+    if (times === null) return this.#restart(peer, confirmedHead, null);
+    const own = { times, from, head, sentHead, confirmedHead, startHead: this.#startHead };
+    const [isSame, theirs] = [comparer(times), [] as VersionTime[]];
+    const isFirst = ({ id }: { readonly id: ActorId }): number => Number(id === peer.actorId);
+    const members = sources.members().toSorted((one, other) => isFirst(other) - isFirst(one));
+    const deadlineMs = sources.nowMs() + SEARCH_MS;
+    let [lastCommon, most] = [confirmedHead, 0];
+    let reused: ReusedVersions | null = null;
+    for (const { id, addr: address } of members.slice(0, SEARCH_MEMBERS)) {
+      const found = (yield* timesOn(id, span, sources)) ?? [];
+      for (const one of found) theirs.push(one);
+      lastCommon = findLastCommon(own, theirs);
+      const isReused = ({ version }: VersionTime): boolean =>
+        version > lastCommon && version <= sentHead;
+      const count = found.filter((one) => isReused(one) && isSame(one) !== true).length;
+      const source: ReusedVersions["source"] =
+        count > most || !reused ? { actorId: id, address } : reused.source;
+      most = Math.max(most, count);
+      reused =
+        lastCommon < sentHead ? { actorId, start: lastCommon + 1, end: sentHead, source } : null;
+      if (reused === null || sources.nowMs() >= deadlineMs) break;
+    }
+    this.#restart(peer, lastCommon, reused);
+  }
+
+  #restart(
+    { actorId: peer, ownHead }: KnowingPeer,
+    lastCommon: number,
+    reused: ReusedVersions | null,
+  ): void {
+    this.#options.emit({ kind: "oldCopy", lastCommon, reused, peer, ownHead });
   }
 }
 
-/** Returns the first version that has different timestamps in the two lists, or null. */
-function firstReused(ours: readonly VersionTime[], theirs: readonly VersionTime[]): number | null {
-  const own = new Map(ours.map(({ version, ts }) => [version, ts]));
-  for (const { version, ts } of theirs) {
-    const ownTs = own.get(version) ?? 0n;
-    // A conversion from Corrosion's format can round a timestamp, or lack it.
-    if (ts === 0n || ownTs === 0n) continue;
-    if (Math.abs(ntp64ToUnixMs(ts) - ntp64ToUnixMs(ownTs)) > 1) return version;
-  }
-  return null;
+type Span = Parameters<typeof readTimes>[1];
+
+function ownTimes(span: Span, sources: TimeSources): Task<VersionTime[] | null> {
+  return readTimes(function* (from) {
+    return (yield* sources.readOwn(from))?.value ?? null;
+  }, span);
 }
 
-/** Returns the last version that a page of timestamps covers. */
-function endOf(times: readonly VersionTime[]): number {
-  return times.length < TIMES_MAX ? Number.POSITIVE_INFINITY : (times.at(-1)?.version ?? 0);
+/** Returns the timestamps that a member has stored, or null on failure. */
+function* timesOn(member: ActorId, span: Span, sources: TimeSources): Task<VersionTime[] | null> {
+  let times: VersionTime[] | null = null;
+  yield* sources.visit(member, function* (session) {
+    times = yield* readTimes(function* (from) {
+      const response = yield* session.request({ kind: "getTimes", from });
+      return response?.kind === "times" ? response.times : null;
+    }, span);
+    return true;
+  });
+  return times;
 }
 
 /** Maximum number of withheld commits that are kept for broadcast, and of the chunks of each. */
@@ -227,5 +291,10 @@ export const WITHHELD_MAX = 32;
 const CHECK_INTERVAL_MS = 5_000;
 /** Number of a peer's latest versions that are compared even if another peer has confirmed them. */
 const OVERLAP_VERSIONS = 256;
+/** Maximum number of versions in one comparison, and before the last confirmed one in a search. */
+const COMPARED_VERSIONS = 65_536;
+/** Limits of the search for the fork, during which the replica exchanges no changes. */
+const SEARCH_MEMBERS = 32;
+const SEARCH_MS = 15_000;
 /** Maximum number of peers whose progress is remembered. The others are compared again. */
 const PEERS_MAX = 10_000;

@@ -71,7 +71,7 @@ export type SyncClientEvent =
       readonly receivedVersions: number;
       readonly appliedVersions: number;
       readonly refused: number;
-      /** Whether this round or an earlier one has completed the initial sync. */
+      /** Whether the replica is complete after this round. See `Completeness`. */
       readonly hasCaughtUp: boolean;
       /** Whether every member has ended its session as `withheld`, so that they all wait for each other. */
       readonly isEveryPeerWithholding: boolean;
@@ -99,8 +99,6 @@ export type SessionEnd =
   | "withheld"
   /** This replica is fetching a snapshot, or is likely to. See `SnapshotGate`. */
   | "snapshot"
-  /** The server is still fetching its snapshot. */
-  | "server is joining"
   | "rejected: maxConcurrencyReached"
   | "rejected: differentCluster"
   | "open failed"

@@ -13,19 +13,13 @@ test("a new replica syncs with Corrosion and older peers until a peer offers a s
   expect([ends, [...gate.sources]]).toEqual([[null, null, "snapshot", "snapshot"], ["peer2"]]);
 });
 
-test.each([
-  ["eligible", false, "snapshot"],
-  ["off", false, "server is joining"],
-  ["off", true, null],
-] as const)(
-  "a server that awaits its snapshot cannot complete a first sync (phase %s, caught up: %s)",
-  (phase, hasCaughtUp, end) => {
-    const gate = new SnapshotGate();
-    gate.phase = phase;
-    expect(gate.inspect("peer", { ...PLAIN, snapshot: "awaited" }, hasCaughtUp)).toBe(end);
-    expect(gate.phase).toBe(phase);
-  },
-);
+test("a new replica does not sync with a server that awaits its snapshot, but another replica does", () => {
+  const gate = new SnapshotGate();
+  const awaited = { ...PLAIN, snapshot: "awaited" } as const;
+  expect(gate.inspect("peer", awaited, false)).toBeNull();
+  gate.phase = "eligible";
+  expect([gate.inspect("peer", awaited, false), gate.phase]).toEqual(["snapshot", "eligible"]);
+});
 
 test("an audit uses a relative by snapshot only if no other member is left", () => {
   expect(preferUnrelated(["source", "other"], ["source"])).toEqual(["other"]);

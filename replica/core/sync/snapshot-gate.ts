@@ -30,11 +30,7 @@ export class SnapshotGate {
     hasCaughtUp: boolean,
   ): SessionEnd | null {
     if (hasCaughtUp) this.phase = "off";
-    // A server that waits for its snapshot is almost empty, so it cannot show that a client has caught up.
-    const isAwaited = stamp?.snapshot === "awaited";
-    if (this.phase === "off") {
-      return isAwaited && !hasCaughtUp && !this.isOffered ? "server is joining" : null;
-    }
+    if (this.phase === "off") return null;
     this.sources.delete(server);
     if (stamp?.snapshot === "offered") {
       this.phase = "fetching";
@@ -42,7 +38,8 @@ export class SnapshotGate {
       const [oldest] = this.sources;
       if (oldest !== undefined && this.sources.size > SOURCES_MAX) this.sources.delete(oldest);
     }
-    return isAwaited || this.phase === "fetching" ? "snapshot" : null;
+    // The cluster has a snapshot if the server is waiting for one.
+    return stamp?.snapshot === "awaited" || this.phase === "fetching" ? "snapshot" : null;
   }
 }
 

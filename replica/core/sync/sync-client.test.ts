@@ -4,6 +4,7 @@ import type { ActorId, ApplyOutcome, Changeset, FullChangeset } from "../../type
 import type { SyncState } from "../wire/types.ts";
 import { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
 import { Quarantine } from "../quarantine.ts";
+import { Completeness, type Incomplete } from "../recovery/completeness.ts";
 import type { SyncClientInput, SyncClientOutput } from "./client-types.ts";
 import { SYNC_CLIENT_WAN, type SyncClientConfig } from "./config.ts";
 import { SyncClient } from "./sync-client.ts";
@@ -436,19 +437,17 @@ describe("the initial sync", () => {
   const BUSY = { kind: "rejection", reason: "maxConcurrencyReached" } as const;
 
   test("is not completed by another new replica while the peer with the data is busy", () => {
-    const client = new Rig();
+    const client = new Rig({}, { cause: "empty" });
     for (let round = 0; round < 10; round += 1) {
       const [withData, empty] = client.nextRound([THEM, SECOND]);
       client.put(serverMessage(withData!, BUSY));
       client.greet(empty!, stateOf([]));
       expect(client.hasCaughtUp).toBe(false);
     }
-    expect(client.client.backlog.isJoining).toBe(true);
     const [withData, empty] = client.nextRound([THEM, SECOND]);
     client.greet(empty!, stateOf([]));
     client.fetch(withData!, [1, 2]);
     expect(client.hasCaughtUp).toBe(true);
-    expect(client.client.backlog.isJoining).toBe(false);
   });
 
   test("is completed if every member is empty, so that a new cluster becomes ready", () => {
@@ -471,7 +470,7 @@ describe("the initial sync", () => {
       client.greet(lagging!, stateOf([[A, 2]]));
       expect(client.hasCaughtUp).toBe(false);
     }
-    expect(client.client.backlog.countAboveHeads()).toBe(50);
+    expect(client.client.offers.countAboveHeads()).toBe(50);
   });
 
   test("does not wait for versions that only a former member had", () => {
@@ -481,7 +480,7 @@ describe("the initial sync", () => {
     client.put({ kind: "broken", sessionId: first! });
     client.greet(client.nextRound([SECOND])[0]!, stateOf([]));
     expect(client.hasCaughtUp).toBe(true);
-    expect(client.client.backlog.countAboveHeads()).toBe(0);
+    expect(client.client.offers.countAboveHeads()).toBe(0);
   });
 
   test("requests versions that a server omits from its response again, until a round makes no progress", () => {
@@ -535,9 +534,9 @@ describe("the initial sync", () => {
         [OTHER, 5],
       ]),
     );
-    expect(client.client.backlog.countAboveHeads()).toBe(70_005);
+    expect(client.client.offers.countAboveHeads()).toBe(70_005);
     client.bookkeeping.recordComplete(A, { start: 69_001, end: 70_000 });
-    expect(client.client.backlog.countAboveHeads()).toBe(5);
+    expect(client.client.offers.countAboveHeads()).toBe(5);
   });
 });
 
@@ -556,8 +555,10 @@ class Rig {
   nowMs = 1000;
   readonly log: SyncClientOutput[] = [];
 
-  constructor(config: Partial<SyncClientConfig> = {}) {
+  constructor(config: Partial<SyncClientConfig> = {}, incomplete: Incomplete | null = null) {
+    const stored = { incomplete, reused: null };
     this.client = new SyncClient({
+      completeness: new Completeness({ actorId: US, bookkeeping: this.bookkeeping, stored }),
       identity: { actorId: US, clusterId: 7 },
       config: { ...SYNC_CLIENT_WAN, ...config },
       bookkeeping: this.bookkeeping,

@@ -49,9 +49,10 @@ import { RejectedVersions } from "./rejected-versions.ts";
 import { ReturnedPeers } from "./returned-peers.ts";
 import { createRound, type Round } from "./round.ts";
 import { SnapshotGate } from "./snapshot-gate.ts";
-import { SyncBacklog } from "./sync-backlog.ts";
+import { SyncOffers } from "./sync-offers.ts";
 import { createSyncQueue } from "./sync-queue.ts";
 import type { SyncResponse, SyncState } from "../wire/types.ts";
+import type { Completeness } from "../recovery/completeness.ts";
 import { OWN_HEAD_ACCEPTED_MAX } from "../recovery/recovery.ts";
 
 /**
@@ -67,13 +68,15 @@ interface SyncClientOptions {
   readonly prng: Prng;
   readonly stamp: (nowMs: number) => bigint;
   readonly collection?: SyncGate | undefined;
+  readonly completeness: Completeness;
 }
 
 /** The sync client state machine. */
 export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
   readonly stats: SyncClientStats = createSyncClientStats();
   readonly refusedVersions: RejectedVersions;
-  readonly backlog: SyncBacklog;
+  readonly offers: SyncOffers;
+  readonly #completeness: Completeness;
   readonly snapshots = new SnapshotGate();
   readonly #identity: SyncIdentity;
   readonly #config: SyncClientConfig;
@@ -120,7 +123,8 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
       queue: this.#queue,
     });
     this.refusedVersions = new RejectedVersions(options.bookkeeping);
-    this.backlog = new SyncBacklog(options.bookkeeping);
+    this.offers = new SyncOffers(options.bookkeeping);
+    this.#completeness = options.completeness;
   }
 
   get isRunning(): boolean {
@@ -235,9 +239,9 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
   #joinMore(nowMs: number): void {
     const round = this.#round;
     if (round === null || this.#isPaused) return;
-    if (this.#recoveryPeers.wantsMore(this.#peers, round, nowMs)) {
+    const isRecovering = this.#recoveryPeers.wantsMore(this.#peers, round, nowMs);
+    if (isRecovering || this.#completeness.needsEveryMember)
       return this.#openSessions(round, this.#config.serversMax, nowMs);
-    }
     if (this.#sessions.size >= this.#config.serversMin) return;
     for (const session of this.#sessions.values()) {
       if (session.phase !== "asking" || !round.plan.hasNeeds(session.sessionId)) continue;
@@ -275,9 +279,13 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
     this.#round = null;
     this.#lastRoundEndMs = nowMs;
     const isFruitful = round.applied > 0;
-    const isCatchingUp = this.#returnedPeers.isAnyLeft(nowMs);
-    this.backlog.roundFinished({ applied: round.applied, peers: this.#peers, nowMs });
-    const { hasCaughtUp } = this.backlog;
+    const [members, { applied, asked }] = [this.#peers, round];
+    const isJoining = this.#completeness.state === "incomplete";
+    const result = this.offers.roundFinished({ applied, peers: members, isJoining, nowMs });
+    this.#completeness.roundFinished({ ...result, asked, members });
+    const hasCaughtUp = this.#completeness.state === "complete";
+    const isFounding = this.#completeness.stamp.incomplete === "founding";
+    const isCatchingUp = this.#returnedPeers.isAnyLeft(nowMs) || isFounding;
     this.#isInStep = hasCaughtUp && round.isInStep && round.received === 0 && !isCatchingUp;
     this.#backoffMs =
       isFruitful || isCatchingUp ? backoffMinMs : Math.min(this.#backoffMs * 2, backoffMaxMs);
@@ -352,11 +360,9 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
     const needs = this.#needsFrom(session, serverState);
     const { actorId } = session.peer;
     const isAdmitted = this.#collection?.admitsServer(actorId, serverState.collection, nowMs);
-    const deferral = this.snapshots.inspect(
-      actorId,
-      serverState.collection,
-      this.backlog.hasCaughtUp,
-    );
+    const hasCaughtUp = this.#completeness.state === "complete";
+    const deferral = this.snapshots.inspect(actorId, serverState.collection, hasCaughtUp);
+    this.#completeness.compared(session.peer, serverState, needs);
     if (deferral !== null || isAdmitted === false) {
       this.#outbox.push({ kind: "leave", sessionId: session.sessionId });
       this.#endSession({ session, end: deferral ?? "other horizon", nowMs });
@@ -366,12 +372,13 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
     withhold(needs, this.refusedVersions.backingOff(nowMs));
     withhold(needs, this.#quarantine.versions);
     session.serverState = null;
-    this.backlog.offered(actorId, needs, nowMs);
+    this.offers.offered(actorId, needs, nowMs);
     const isInStep = countNeeds(needs) === 0;
     round.isInStep ||= isInStep;
     if (isInStep) {
       this.#outbox.push({ kind: "leave", sessionId: session.sessionId });
-      const isWithheld = serverState.collection?.isWithholding && !this.backlog.hasCaughtUp;
+      const { isWithholding, incomplete = "founding" } = serverState.collection ?? {};
+      const isWithheld = isWithholding && incomplete === "founding" && !hasCaughtUp;
       return this.#endSession({ session, end: isWithheld ? "withheld" : "nothing needed", nowMs });
     }
     this.#stateAhead = serverState;
@@ -487,7 +494,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
   #endSession(ending: { session: ClientSession; end: SessionEnd; nowMs: number }): void {
     const { session, end, nowMs } = ending;
     this.#sessions.delete(session.sessionId);
-    this.backlog.sessionEnded(session, end);
+    this.offers.sessionEnded(session, end);
     const plan = this.#round?.plan;
     plan?.removeServer(session.sessionId);
     this.stats.versionsGivenBack += session.openVersions;
@@ -499,7 +506,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
       if (this.#round !== null) this.#round.withheld += 1;
     } else if (end === "other horizon") {
       this.#backoffMs = this.#config.backoffMinMs;
-    } else if (end !== "snapshot" && end !== "server is joining") {
+    } else if (end !== "snapshot") {
       this.stats.sessionsFailed += 1;
       const isEarly = session.phase === "opening" || session.phase === "greeting";
       if (isEarly) this.stats.handshakesFailed += 1;
@@ -513,7 +520,7 @@ export class SyncClient implements Machine<SyncClientInput, SyncClientOutput> {
 
   #onApplied(input: { batchId: number; outcomes: readonly ApplyOutcome[] }, nowMs: number): void {
     if (this.#queue.finish(input.batchId) === null) return;
-    if (input.outcomes.length === 0) this.backlog.storeFailed();
+    if (input.outcomes.length === 0) this.offers.storeFailed();
     for (const outcome of input.outcomes) {
       if (outcome.kind === "refused") {
         this.stats.changesetsRefused += 1;

@@ -38,7 +38,8 @@ export function writeStamp(writer: ByteWriter, stamp: CollectionStamp | undefine
   writer.u64le(stamp.digest);
   writer.u8(MODES.indexOf(stamp.mode));
   if (!stamp.isExtended) return;
-  writer.u8((stamp.isWithholding ? 2 : 1) + (stamp.isJoining ? 4 : 0));
+  const incomplete = 8 * INCOMPLETE_STATES.indexOf(stamp.incomplete);
+  writer.u8((stamp.isWithholding ? 2 : 1) + (stamp.isJoining ? 4 : 0) + incomplete);
   if (stamp.snapshot !== undefined) writer.u8(SNAPSHOT_STATES.indexOf(stamp.snapshot));
 }
 
@@ -52,7 +53,9 @@ export function readStamp(reader: ByteReader): { readonly collection?: Collectio
   const [isWithholding, isJoining] = [(extension & 2) !== 0, (extension & 4) !== 0];
   const flags = { ...(isWithholding && { isWithholding }), ...(isJoining && { isJoining }) };
   const snapshot = reader.remaining > 0 ? SNAPSHOT_STATES[reader.u8()] : undefined;
-  return { collection: { ...stamp, isExtended: true, ...flags, ...(snapshot && { snapshot }) } };
+  const incomplete = INCOMPLETE_STATES[(extension >> 3) & 3];
+  const states = { ...(incomplete && { incomplete }), ...(snapshot && { snapshot }) };
+  return { collection: { ...stamp, isExtended: true, ...flags, ...states } };
 }
 
 export function writeCollectionMessage(writer: ByteWriter, message: CollectionMessage): void {
@@ -210,6 +213,7 @@ const KINDS = [
   "getTimes",
   "times",
 ] as const;
+const INCOMPLETE_STATES = [undefined, "founding", "waiting", "lacking"] as const;
 const SNAPSHOT_STATES = [undefined, "offered", "awaited"] as const;
 const MODES = ["new", "existing", "off"] as const;
 /** "PTC1" in little-endian order. */

@@ -244,9 +244,12 @@ function bytesOf(path: string): number {
   return statSync(path, { throwIfNoEntry: false })?.size ?? 0;
 }
 
-/** Counts the versions that are missing, partially received or offered by a sync server. */
+/** Counts the versions that are missing, partially received, offered by a sync server or awaited. */
 export function lackingVersions(core: ReplicaCore): number {
-  let lacking = core.syncClient.backlog.countAboveHeads();
+  let lacking = Math.max(
+    core.syncClient.offers.countAboveHeads(),
+    core.completeness.countAwaited(),
+  );
   for (const actorId of core.bookkeeping.actors())
     lacking += core.bookkeeping.lackingVersions(actorId);
   return lacking;

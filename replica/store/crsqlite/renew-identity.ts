@@ -21,10 +21,17 @@
  */
 import { randomUUID } from "node:crypto";
 import type Database from "better-sqlite3";
+import type { ReusedVersions } from "../../core/recovery/completeness.ts";
 import { actorIdFromBytes } from "../../core/wire/actor-id.ts";
 import type { ActorId } from "../../types.ts";
 import { recordFormerWrites, republishedTs } from "../collection/former-writes.ts";
-import { EARLY_TABLES, readHistory, writeHistory } from "../history/history-state.ts";
+import {
+  EARLY_TABLES,
+  markCopiedWrites,
+  readHistory,
+  saveCompleteness,
+  writeHistory,
+} from "../history/history-state.ts";
 import { clockTables } from "../maintenance/empty-versions.ts";
 import { actorBytes } from "../merge/ledger.ts";
 import { quoteName } from "../sql/sql-text.ts";
@@ -34,7 +41,12 @@ import { expireClaims } from "../write/origins.ts";
  * Requests a new actor ID (replica identity) at the next startup. Works inside or outside a
  * transaction. With `lastCommon`, the old actor keeps its versions up to that one.
  */
-export function requestRenewal(database: Database.Database, lastCommon?: number): void {
+export function requestRenewal(
+  database: Database.Database,
+  lastCommon?: number,
+  reused?: ReusedVersions | null,
+): void {
+  if (reused) writeHistory(database, "reused_versions", JSON.stringify(reused));
   database
     .prepare("INSERT OR REPLACE INTO __patina_state (key, value) VALUES (?, ?)")
     .run(REQUESTED, lastCommon === undefined ? "yes" : BigInt(lastCommon));
@@ -139,11 +151,17 @@ function takeOverLater(
   run("DELETE FROM __patina_heads WHERE actor_id = :id AND head = 0");
   // Writes that were made after the replica had caught up have not been recorded as early ones.
   database.exec(EARLY_TABLES);
-  if (readHistory(database, "early_writes") === "none") {
-    database.exec(
-      "INSERT OR IGNORE INTO __patina_early_versions (local) SELECT local FROM __patina_versions WHERE actor = 0",
-    );
+  const mode = readHistory(database, "early_writes");
+  const sent = (readHistory(database, "shared_head") ?? Infinity) - Number(former.lastCommon);
+  if (mode === "none" || mode === "tentative") {
+    const sql =
+      "INSERT OR IGNORE INTO __patina_early_versions (local) SELECT local FROM __patina_versions" +
+      " WHERE actor = 0 AND version <= ?";
+    database.prepare(sql).run(mode === "none" ? Infinity : sent);
   }
+  markCopiedWrites(database);
+  if (readHistory(database, "incomplete") === undefined)
+    saveCompleteness(database, { cause: "copy" });
   // The other copy's versions may change the sources' objects. Writing those again makes them early writes.
   expireClaims(database);
   writeHistory(database, "former_actor", actorIdFromBytes(former.id));

@@ -224,6 +224,67 @@ test("a copy that was made before its original had caught up does not repeat wri
   ]);
 });
 
+test("a copy that was made before its original had a peer does not repeat writes that the original has superseded", () => {
+  const startCopy = snapshot(
+    (store) => {
+      for (const id of ["deleted", "moved"]) store.putObject("hostnames", { id, appId: "old" }, TS);
+      write(store, "INSERT INTO t (id, a) VALUES ('x', 'old')");
+    },
+    { isShared: false },
+  );
+  const muchLater = LATER + (1_000n << 32n);
+  original.deleteObject("hostnames", "deleted", muchLater);
+  original.putObject("hostnames", { id: "moved", appId: "new" }, muchLater);
+  original.transact([{ sql: "DELETE FROM t" }], muchLater);
+  meet(startCopy(() => {}));
+  expect(rowsOf(peer, "SELECT hostname, app_id FROM hostnames UNION SELECT id, a FROM t")).toEqual([
+    ["moved", "new"],
+  ]);
+});
+
+test("a wiped first host's delete of an object that it does not have yet takes effect", () => {
+  original.putObject("hostnames", { id: "shop.example", appId: "shop" }, TS);
+  const wiped = startEmpty();
+  expect(wiped.deleteObject("hostnames", "shop.example", TS).existed).toBe(false);
+  expect([meet(wiped), rowsOf(peer, "SELECT * FROM hostnames")]).toEqual([[], []]);
+});
+
+test("a replica that is not complete rejects exactly the SQL that depends on rows it may lack", () => {
+  const store = startEmpty();
+  const statesThatReject = (sql: string): string[] =>
+    (["incomplete", "unconfirmed", "alone"] as const).filter((state) => {
+      for (const table of ["t", "k"]) write(store, `DELETE FROM ${table}`);
+      write(store, "INSERT INTO t (id, a) VALUES ('here', 0)");
+      try {
+        store.transact([{ sql }], TS, 0, state);
+        return false;
+      } catch (error) {
+        expect([error, rowsOf(store, "SELECT id, a FROM t")]).toMatchObject([
+          { code: "STORE_INCOMPLETE" },
+          [["here", 0n]],
+        ]);
+        return true;
+      }
+    });
+  const expected = {
+    "INSERT INTO t (id) VALUES ('delete')": [],
+    "INSERT INTO t (id) VALUES ('here') ON CONFLICT (id) DO UPDATE SET a = t.a + 1": [],
+    "INSERT OR IGNORE INTO t (id) VALUES ('here')": [],
+    "UPDATE t SET a = 1 WHERE id = 'here' AND a = 0": [],
+    "delete from \"T\" where t.id = 'here'": [],
+    "INSERT OR IGNORE INTO t (id) VALUES ('new')": ["incomplete"],
+    "INSERT INTO k SELECT id FROM t": ["incomplete"],
+    "DELETE FROM t": ["incomplete"],
+    "DELETE FROM t WHERE id >= 'here'": ["incomplete"],
+    "UPDATE OR REPLACE t SET a = 1 WHERE id = 'here' OR a = 2": ["incomplete"],
+    "DELETE FROM t WHERE id = 'missing'": ["incomplete", "unconfirmed"],
+    "WITH x AS (SELECT 2 AS n) UPDATE main.t SET a = 1 WHERE a IN x": ["incomplete", "unconfirmed"],
+  };
+  expect(
+    Object.fromEntries(Object.keys(expected).map((sql) => [sql, statesThatReject(sql)])),
+  ).toEqual(expected);
+});
+
 test("after a restart, early writes that a peer has seen and deleted do not return through a repair", () => {
   write(original, "INSERT INTO k VALUES ('missed')");
   const wiped = startEmpty();
@@ -257,11 +318,14 @@ function startEmpty(): Store {
  * Copies `original`, after it has caught up or has made `earlyWrites`. The returned function starts the
  * copy, lets it write, and gives it a new ID.
  */
-function snapshot(earlyWrites?: (store: Store) => void): (work: (copy: Store) => void) => Store {
+function snapshot(
+  earlyWrites?: (store: Store) => void,
+  { isShared = true } = {},
+): (work: (copy: Store) => void) => Store {
   original.early.start(false);
   if (earlyWrites === undefined) meet(original);
   else {
-    original.shareOwnVersions(1, LATER);
+    if (isShared) original.shareOwnVersions(1, LATER);
     earlyWrites(original);
   }
   original.close();

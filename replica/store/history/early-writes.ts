@@ -9,8 +9,12 @@ import { errorText } from "#base/errors.ts";
 import { describeRow } from "../../core/collection/audit.ts";
 import { REPUBLISHED_TS_MARK } from "../../core/collection/repair-rules.ts";
 import type { RowName, TimedVersion } from "../../core/collection/storage.ts";
+import { unixMsToNtp64 } from "../../core/hlc.ts";
+import type { StoredCompleteness } from "../../core/recovery/completeness.ts";
 import type { ActorId, LocalCommit } from "../../types.ts";
 import { isStorageFailure, toStoreError } from "../errors.ts";
+import { clockTables } from "../maintenance/empty-versions.ts";
+import { quoteName } from "../sql/sql-text.ts";
 import type { WriteContext } from "../store-parts.ts";
 import { BlindRows } from "./blind-rows.ts";
 import { EarlyObjects, wholeObjectOf, type EarlyObjectWrite } from "./early-objects.ts";
@@ -18,8 +22,10 @@ import { EarlyRows } from "./early-rows.ts";
 import {
   CLEAR_EARLY_TABLES,
   EARLY_TABLES,
-  markSharedWrites,
+  markEarlierWrites,
+  readCompleteness,
   readHistory,
+  saveCompleteness,
   writeHistory,
   type Supersedes,
 } from "./history-state.ts";
@@ -57,9 +63,13 @@ export class EarlyWrites {
     return this.#formerActor;
   }
 
+  get storedState(): StoredCompleteness {
+    return readCompleteness(this.#context.database);
+  }
+
   /** Starts a run of the replica. Returns the last local version that peers may have received. */
   start(isStandalone: boolean): number {
-    const { database, ledger, parts } = this.#context;
+    const { database, ledger, parts, clocks } = this.#context;
     const stored = readHistory(database, "early_writes");
     const isUnmerged = [...ledger.bookkeeping.actors()].every((one) => one === ledger.actorId);
     const head = isStandalone && isUnmerged ? 0 : ledger.bookkeeping.head(ledger.actorId);
@@ -77,6 +87,9 @@ export class EarlyWrites {
       .transaction(() => {
         if (stored === undefined || isStandalone)
           writeHistory(database, "joining_actor", isEmpty ? ledger.actorId : undefined);
+        if (stored === undefined && isEmpty && head === 0)
+          saveCompleteness(database, { cause: "empty" });
+        if (isStandalone) saveCompleteness(database, { cause: "alone" });
         writeHistory(database, "is_blind", isBlind ? 1 : undefined);
         writeHistory(database, "early_resumes", undefined);
         writeHistory(database, "shared_head", sharedHead);
@@ -84,7 +97,9 @@ export class EarlyWrites {
         database.exec(EARLY_TABLES);
         // Patina 0.2 copies the tables into backups, where they describe another host's writes.
         if (stored === undefined || isStandalone) database.exec(CLEAR_EARLY_TABLES);
-        if (!isResumed) markSharedWrites(database);
+        if (isResumed) return;
+        markEarlierWrites(database);
+        writeHistory(database, "early_started_at", String(unixMsToNtp64(clocks.wallMs())));
       })
       .immediate();
     this.#wasStandalone = wasStandalone;
@@ -150,7 +165,9 @@ export class EarlyWrites {
     // A later change supersedes a write that an earlier run has sent, because this database may be a copy
     // whose original has changed the row since. A repair does too, so that a deleted row cannot return.
     const supersedes: Supersedes = (sharedAt) =>
-      sharedAt !== null && (version === null || !isBefore(version.ts, BigInt(sharedAt)));
+      sharedAt !== null &&
+      !sharedAt.startsWith("-") &&
+      (version === null || !isBefore(version.ts, BigInt(sharedAt)));
     const hasRows = isOlder && !rows.isEmpty;
     if (version !== null) this.#blind?.mergeStarts(this.#context.ledger.lastLocal);
     let previous: RowName | undefined;
@@ -181,6 +198,8 @@ export class EarlyWrites {
     if (this.#journal === null) return null;
     const { objects, rows } = this.#journal;
     const { write, transact, nodeId, clocks } = this.#context;
+    const republished = this.#republishReused(ts);
+    if (republished !== null) return republished;
     const [machineId, blind] = [this.#rejectedMachine, this.#blind];
     if (machineId !== null && blind !== null) {
       const commit = write(ts, () => blind.deleteParts(machineId));
@@ -209,6 +228,32 @@ export class EarlyWrites {
       () => statement && transact(statement, ts),
       () => rows.remove(row),
     );
+  }
+
+  /**
+   * Moves the rows of the other copy's next reused version into a local one, with unchanged column versions.
+   * Peers that have received this copy's variant of that number would never request it again.
+   */
+  #republishReused(ts: bigint): RepeatStep | null {
+    const { database, ledger, rewrite } = this.#context;
+    const { reused } = this.storedState;
+    if (reused === null) return null;
+    const [next] = ledger.timesOf(reused.actorId, reused.start, 1);
+    if (next === undefined || next.version > reused.end) {
+      writeHistory(database, "reused_versions", undefined);
+      return null;
+    }
+    const [found] = ledger.versionsIn(reused.actorId, { start: next.version, end: next.version });
+    const commit = rewrite(ts, (local) => {
+      for (const clock of clockTables(database)) {
+        const sql = `UPDATE ${quoteName(clock)} SET site_id = 0, db_version = ? WHERE db_version = ?`;
+        database.prepare(sql).run(BigInt(local), BigInt(found?.local ?? -1));
+      }
+    });
+    const rest = JSON.stringify({ ...reused, start: next.version + 1 });
+    // The caller must receive the commit, so the progress is saved by the next step, which finds no rows.
+    if (commit === null) writeHistory(database, "reused_versions", rest);
+    return { commit, rejected: null, isDone: false };
   }
 
   /**

@@ -3,6 +3,7 @@
  * `__patina_state`, which backups omit, and in the tables below.
  */
 import type Database from "better-sqlite3";
+import type { Incomplete, StoredCompleteness } from "../../core/recovery/completeness.ts";
 
 /**
  * Determines what happens to early writes, which a replica accepts before it has caught up with a peer.
@@ -14,6 +15,12 @@ import type Database from "better-sqlite3";
 type EarlyMode = "replay" | "tentative" | "standalone" | "none";
 
 interface HistoryValues {
+  /** An `Incomplete` record as JSON. It is absent if the database is complete. */
+  readonly incomplete: string;
+  /** `ReusedVersions` as JSON. Present until they have been republished. */
+  readonly reused_versions: string;
+  /** The timestamp, in decimal, at which the current run has started. */
+  readonly early_started_at: string;
   /** Present while later local versions are withheld from peers. */
   readonly shared_head: number;
   readonly early_writes: EarlyMode;
@@ -49,11 +56,23 @@ export function writeHistory<Key extends keyof HistoryValues>(
   else database.prepare("INSERT OR REPLACE INTO __patina_state VALUES (?, ?)").run(key, value);
 }
 
+export function readCompleteness(database: Database.Database): StoredCompleteness {
+  return {
+    incomplete: JSON.parse(readHistory(database, "incomplete") ?? "null"),
+    reused: JSON.parse(readHistory(database, "reused_versions") ?? "null"),
+  };
+}
+
+export function saveCompleteness(database: Database.Database, record: Incomplete | null): void {
+  writeHistory(database, "incomplete", record === null ? undefined : JSON.stringify(record));
+}
+
 /**
  * `__patina_early_objects` lists the objects of early API writes, and `__patina_early_versions` the local
  * `db_version` of each early SQL transaction. Their values are saved only when an older change is about to
  * be merged into them: in the column `saved`, and in `__patina_early_values`. `shared_at` is set for the
- * writes that an earlier run has sent to peers.
+ * writes of earlier runs: to the time since which peers can have seen them, or, if this database has not sent
+ * them, to the negated start time of their run.
  */
 export const EARLY_TABLES = `
 CREATE TABLE IF NOT EXISTS __patina_early_objects (
@@ -79,16 +98,24 @@ CREATE TABLE IF NOT EXISTS __patina_early_values (
 /** Returns whether the change that is being applied supersedes an early write with this `shared_at`. */
 export type Supersedes = (sharedAt: string | null) => boolean;
 
-/** Copies `early_shared_at` to the writes of the run that has ended. */
-export function markSharedWrites(database: Database.Database): void {
+/** Sets `shared_at` for the writes of the run that has ended. */
+export function markEarlierWrites(database: Database.Database): void {
   const sharedAt = readHistory(database, "early_shared_at");
-  if (sharedAt === undefined) return;
-  for (const table of ["__patina_early_objects", "__patina_early_versions"]) {
-    database.prepare(`UPDATE ${table} SET shared_at = ? WHERE shared_at IS NULL`).run(sharedAt);
-  }
+  const unsent = `-${readHistory(database, "early_started_at") ?? 1}`;
+  const where = `shared_at IS NULL${sharedAt === undefined ? "" : ` OR ${IS_UNSENT}`}`;
+  for (const table of JOURNALS)
+    database.prepare(`UPDATE ${table} SET shared_at = ? WHERE ${where}`).run(sharedAt ?? unsent);
   writeHistory(database, "early_shared_at", undefined);
 }
 
+/** Treats the unsent writes of earlier runs as sent, because another copy may have sent them. */
+export function markCopiedWrites(database: Database.Database): void {
+  for (const table of JOURNALS)
+    database.exec(`UPDATE ${table} SET shared_at = substr(shared_at, 2) WHERE ${IS_UNSENT}`);
+}
+
+const JOURNALS = ["__patina_early_objects", "__patina_early_versions"];
+const IS_UNSENT = "shared_at LIKE '-%'";
 const NAMES = ["objects", "versions", "values"].map((name) => `__patina_early_${name}`);
 export const CLEAR_EARLY_TABLES = NAMES.map((name) => `DELETE FROM ${name};`).join("");
 /** Backups omit the tables, because they describe one host's writes. */

@@ -14,7 +14,12 @@ import { enableCorrosionDialect } from "../../database/sql-dialect.ts";
 import { moveDatabase } from "../../database/staged-database.ts";
 import { isRenewalRequested } from "../crsqlite/renew-identity.ts";
 import { lockStore, readActorId } from "../database.ts";
-import { readHistory, writeHistory } from "../history/history-state.ts";
+import {
+  readCompleteness,
+  readHistory,
+  saveCompleteness,
+  writeHistory,
+} from "../history/history-state.ts";
 import type { ApplyHooks } from "../merge/apply.ts";
 import { markUpToDate, wasClosedCleanly } from "../merge/run-marks.ts";
 import { quoteName } from "../sql/sql-text.ts";
@@ -130,6 +135,7 @@ function copyLocalTables(
     // A new ID makes the readers of the change stream start over.
     save.run("database_id", randomUUID());
     writeHistory(database, "joining_actor", undefined);
+    saveCompleteness(database, { ...readCompleteness(database).incomplete, cause: "restored" });
   })();
 }
 

@@ -115,8 +115,9 @@ export class StoreClient implements ChangeStore {
     statements: MaybeSerialized<PackedStatements>,
     ts: bigint,
     timeoutMs = 0,
+    state: StoreCalls["transact"]["args"][3] = "complete",
   ): Promise<PackedOutcome> {
-    const args: StoreCalls["transact"]["args"] = [statements, ts, timeoutMs];
+    const args: StoreCalls["transact"]["args"] = [statements, ts, timeoutMs, state];
     const buffers = buffersOf(statements);
     if (buffers.length === 0) return this.#withCommit(this.#calls.write("transact", args));
     this.#calls.flush();
@@ -311,6 +312,9 @@ export class StoreClient implements ChangeStore {
 
   /** See `EarlyWrites.start`. */
   readonly startHistory = this.#method("startHistory");
+
+  /** Stores the record of `Completeness`. */
+  readonly saveCompleteness = this.#method("saveCompleteness");
 
   /** See `Store.shareOwnVersions`. */
   readonly shareOwnVersions = this.#method("shareOwnVersions");

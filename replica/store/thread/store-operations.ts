@@ -6,6 +6,7 @@ import type { MessagePort } from "node:worker_threads";
 import type { HostedWrite } from "#base/rows/hosted-machine.ts";
 import { countRows } from "../../core/brake/delayed-rows.ts";
 import type { StreamStart } from "../../core/change-stream/stream-publisher.ts";
+import type { CompletenessState } from "../../core/recovery/completeness.ts";
 import { EncodedChangeset } from "../../core/wire/encoded-changeset.ts";
 import { deserializeValue, release, type MaybeSerialized } from "../../driver/serialized-value.ts";
 import type { Changeset, LocalCommit, ReadVersionsRequest } from "../../types.ts";
@@ -91,9 +92,10 @@ export const STORE_OPERATIONS = {
   saveClusterId: method("write", "saveClusterId"),
   finishVersionRecovery: method("write", "finishVersionRecovery"),
   requestNewIdentity: method("write", "requestNewIdentity"),
-  startHistory: operation("write", ({ store }, isStandalone: boolean) =>
-    store.early.start(isStandalone),
-  ),
+  startHistory: operation("write", ({ store }, isStandalone: boolean) => {
+    return { sharedHead: store.early.start(isStandalone), stored: store.early.storedState };
+  }),
+  saveCompleteness: method("write", "saveCompleteness"),
   stopWithdrawing: operation("write", ({ store }) => store.early.stopWithdrawing()),
   shareOwnVersions: method("write", "shareOwnVersions"),
   repeatEarlyWrites: operation("write", ({ store }, ts: bigint) => {
@@ -237,10 +239,11 @@ function transact(
   packed: MaybeSerialized<PackedStatements>,
   ts: bigint,
   timeoutMs: number,
+  state: CompletenessState,
 ) {
   try {
     const statements = unpackStatements(deserializeValue(packed));
-    return packTransactionResult(store.transact(statements, ts, timeoutMs));
+    return packTransactionResult(store.transact(statements, ts, timeoutMs, state));
   } finally {
     release(packed);
   }

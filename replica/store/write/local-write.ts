@@ -11,13 +11,14 @@
  */
 import type Database from "better-sqlite3";
 import { assert } from "#base/errors.ts";
+import type { CompletenessState } from "../../core/recovery/completeness.ts";
 import { chunkVersion } from "../../core/wire/chunker.ts";
 import type { LocalCommit, SqlValue, Statement, TransactionResult } from "../../types.ts";
 import type { ApplyHooks } from "../merge/apply.ts";
 import { malformedReason } from "../crsqlite/change-checks.ts";
 import type { CrrTables } from "../crsqlite/crr-tables.ts";
 import { createKeyUpdateTriggers } from "../crsqlite/key-updates.ts";
-import { isStorageFailure, storeError, toStoreError } from "../errors.ts";
+import { incompleteError, isStorageFailure, storeError, toStoreError } from "../errors.ts";
 import type { Ledger } from "../merge/ledger.ts";
 import { guessInsert, NewRows, type InsertGuess } from "../crsqlite/new-rows.ts";
 import { withNamesInFile } from "../schema/own-tables.ts";
@@ -30,6 +31,7 @@ import {
   isInternalName,
   type SqlToken,
 } from "../sql/sql-text.ts";
+import { dependenceOf, dependsOnMissingRows } from "./row-dependence.ts";
 import type { TimeLimit } from "./time-limit.ts";
 import { mayBeUnchanged, UnchangedRows } from "../crsqlite/unchanged-rows.ts";
 import { type RowUpdate, UpdatedRows } from "../crsqlite/updated-rows.ts";
@@ -89,9 +91,15 @@ export class LocalWriter {
   /**
    * Runs SQL statements atomically within `timeoutMs`, or within the store's time limit if it is 0.
    * Throws `STORE_SQL` or `STORE_OWNER` with the number of the failing statement, `STORE_TIMEOUT`,
-   * or a storage error. Nothing is changed after a failure.
+   * a storage error, or `STORE_INCOMPLETE` if the result depends on rows that a replica in this `state`
+   * may lack. Nothing is changed after a failure.
    */
-  transact(statements: readonly Statement[], ts: bigint, timeoutMs = 0): TransactionResult {
+  transact(
+    statements: readonly Statement[],
+    ts: bigint,
+    timeoutMs = 0,
+    state: CompletenessState = "complete",
+  ): TransactionResult {
     const { nowMs, limit, ownerTriggers, rows } = this.#context;
     const startedMs = nowMs();
     const results: { rowsAffected: number; timeMs: number }[] = [];
@@ -105,6 +113,8 @@ export class LocalWriter {
       }
       inserted = this.#newRows?.end() ?? null;
       this.#assertSize();
+      if (state === "incomplete" || state === "unconfirmed")
+        this.#assertRows(state, statements, results);
     };
     const { sharedSqlMs = SHARED_SQL_MS } = this.#context;
     const work = (): void => {
@@ -125,6 +135,21 @@ export class LocalWriter {
       return written;
     });
     return { results, timeMs: nowMs() - startedMs, commit };
+  }
+
+  #assertRows(
+    state: CompletenessState,
+    statements: readonly Statement[],
+    results: TransactionResult["results"],
+  ): void {
+    const { database, tables } = this.#context;
+    const known = new Map<string, ReturnType<typeof dependenceOf>>();
+    const classify = (sql: string) => dependenceOf(withNamesInFile(database, sql), tables);
+    const classified = statements.map(({ sql }, at) => ({
+      dependence: known.getOrInsertComputed(sql, classify),
+      rowsAffected: results[at]?.rowsAffected ?? 0,
+    }));
+    if (dependsOnMissingRows(state, classified)) throw incompleteError();
   }
 
   /** Rejects a transaction that is too large, because all its changes are read back into memory. */
@@ -148,6 +173,14 @@ export class LocalWriter {
       const updates: RowUpdate[] = [];
       work(updates);
       return this.#updatedRows?.read(updates, local, this.#firstSeq) ?? this.#changesOf(local);
+    });
+  }
+
+  /** Like `write`, for `work` that moves existing clocks to the local `db_version` that it receives. */
+  rewrite(ts: bigint, work: (local: number) => void): LocalCommit | null {
+    return this.#write(ts, (local) => {
+      work(local);
+      return this.#context.rows.read(local, OWN_ORDINAL);
     });
   }
 

@@ -54,8 +54,11 @@ export class ObjectWrites {
   }
 
   delete(kind: ObjectKind, id: string, ts: bigint, conditions?: WriteConditions): WriteResult {
-    return this.#write(ts, wholeWriteOf(kind, id, conditions), () =>
-      this.#context.parts().objects.delete(kind, id, this.#writer(conditions)),
+    return this.#write(
+      ts,
+      wholeWriteOf(kind, id, conditions),
+      () => this.#context.parts().objects.delete(kind, id, this.#writer(conditions)),
+      { mayArrive: true },
     );
   }
 
@@ -73,16 +76,18 @@ export class ObjectWrites {
 
   /**
    * `work` returns false if it found nothing to write to. An early write is recorded even if it changes
-   * nothing, because the local rows may be out of date.
+   * nothing, because the local rows may be out of date. With `mayArrive`, it is recorded for a
+   * missing object too.
    */
   #write(
     ts: bigint,
     early: EarlyObjectWrite | null,
     work: (updates: RowUpdate[]) => boolean,
+    { mayArrive = false } = {},
   ): WriteResult {
     let existed = false;
     const record = (): void => {
-      if (existed && early !== null) this.#context.early.objectWritten(early);
+      if ((existed || mayArrive) && early !== null) this.#context.early.objectWritten(early);
     };
     const commit = this.#context.write(ts, (updates) => {
       existed = work(updates);

@@ -1,11 +1,8 @@
 /**
  * Tracks the versions (transactions) that sync servers have offered and that are not stored yet, and
- * decides when a replica has caught up for the first time. A new edge becomes ready at that point.
+ * decides whether a round has fetched everything that its servers could supply.
  *
- * The bookkeeping cannot decide this, because it has no gap for an actor from which nothing has arrived.
- * Nor can a single session: its server may be new too, while the servers with the data are busy.
- *
- * A version that no peer can supply must not block readiness forever. An offer therefore lapses when the
+ * A version that no peer can supply must not be awaited forever. An offer therefore lapses when the
  * request for it has been completed, whatever the result, or when its server is no longer a member.
  */
 import type { RangeSet } from "#base/range-set.ts";
@@ -16,30 +13,17 @@ import type { SessionEnd } from "./client-types.ts";
 import type { ActorNeeds } from "./needs.ts";
 import type { SyncPeer } from "./peer-choice.ts";
 
-export class SyncBacklog {
+export class SyncOffers {
   readonly #bookkeeping: Bookkeeping;
-  readonly #startedEmpty: boolean;
   /** The latest offer of each server, oldest first. */
   readonly #offers = new Map<ActorId, Offer>();
   /** The sessions that have ended in the current round. */
   #ended: { readonly session: ClientSession; readonly end: SessionEnd }[] = [];
   #hasStoreFailed = false;
   #retries = 0;
-  #hasCaughtUp = false;
 
   constructor(bookkeeping: Bookkeeping) {
     this.#bookkeeping = bookkeeping;
-    this.#startedEmpty = bookkeeping.actorCount === 0;
-  }
-
-  /** Whether any round has left this replica with everything that its peers could supply. */
-  get hasCaughtUp(): boolean {
-    return this.#hasCaughtUp;
-  }
-
-  /** Whether this replica started with an empty database and has not caught up yet. */
-  get isJoining(): boolean {
-    return this.#startedEmpty && !this.#hasCaughtUp;
   }
 
   /** Counts the offered versions that are above the bookkeeping's heads, and so are not gaps. */
@@ -82,16 +66,26 @@ export class SyncBacklog {
     this.#hasStoreFailed = true;
   }
 
-  /** Call this when all sessions of a round have ended and the store has processed their responses. */
-  roundFinished(round: { applied: number; peers: readonly SyncPeer[]; nowMs: number }): void {
+  /**
+   * Call this when all sessions of a round have ended and the store has processed their responses. Returns
+   * whether nothing is left to fetch, and the servers whose sessions have succeeded.
+   */
+  roundFinished(round: {
+    applied: number;
+    peers: readonly SyncPeer[];
+    isJoining: boolean;
+    nowMs: number;
+  }) {
     const isIncomplete = this.#offers.values().some(({ versions }) => {
       return versions.entries().some(([actorId, offered]) => this.#lacksAny(actorId, offered));
     });
     if (isIncomplete) this.#dropSettledOffers(round.peers, round.nowMs);
     else this.#offers.clear();
-    this.#hasCaughtUp ||= this.#isConclusive(round.applied, isIncomplete);
+    const isExhaustive = this.#isExhaustive(round, isIncomplete);
+    const synced = this.#ended.flatMap(({ session, end }) => (isSuccess(end) ? session.peer : []));
     this.#ended = [];
     this.#hasStoreFailed = false;
+    return { isExhaustive, synced };
   }
 
   #dropSettledOffers(peers: readonly SyncPeer[], nowMs: number): void {
@@ -115,15 +109,18 @@ export class SyncBacklog {
     return ranges.some((range) => !this.#bookkeeping.contains(actorId, range));
   }
 
-  #isConclusive(applied: number, isIncomplete: boolean): boolean {
-    const failed = this.#ended.filter(({ end }) => end !== "done" && end !== "nothing needed");
+  #isExhaustive(
+    { applied, isJoining }: { applied: number; isJoining: boolean },
+    isIncomplete: boolean,
+  ): boolean {
+    const failed = this.#ended.filter(({ end }) => !isSuccess(end));
     if (failed.length === this.#ended.length || this.#offers.size > 0) return false;
     if (failed.some(({ end }) => end === "snapshot")) return false;
     const hasGaps = this.#bookkeeping.isLacking();
     // While rounds make progress, the next one may fetch the rest.
     if (this.#hasStoreFailed || (applied > 0 && (hasGaps || isIncomplete))) return false;
     const isBusy = failed.some(({ end }) => end === "rejected: maxConcurrencyReached");
-    if (isBusy && (hasGaps || this.isJoining)) return false;
+    if (isBusy && (hasGaps || isJoining)) return false;
     // Every Patina host writes a row when it joins, so a peer with the data would have sent it.
     const mayHaveMore = failed.some(
       ({ session }) => hasGaps || this.#bookkeeping.head(session.peer.actorId) === 0,
@@ -132,6 +129,10 @@ export class SyncBacklog {
     this.#retries += 1;
     return this.#retries > RETRIES_MAX;
   }
+}
+
+function isSuccess(end: SessionEnd): boolean {
+  return end === "done" || end === "nothing needed";
 }
 
 interface Offer {

@@ -1,0 +1,35 @@
+/** Delays the API requests whose response would be wrong on a host that lacks the cluster's data. */
+import { pathParameter, type ApiRequest } from "../../replica/api/server/api-request.ts";
+import type { ApiRoute } from "../../replica/api/server/route-table.ts";
+import type { Replica } from "../../replica/replica.ts";
+import { readHostnameOrPort } from "./objects/documents/hostname.ts";
+
+const OBJECT_PATH =
+  /^\/v1\/(nodes|apps|hostnames|machines)(\/\{id\}(?:\/(?:cordon|uncordon|drain|take-over))?)?$/;
+
+/**
+ * Resolves when the request may run, or rejects with `STORE_INCOMPLETE`. A `PUT`, and a write to an object
+ * that this host has, need not wait, because the store repeats them if older rows overwrite them.
+ */
+export async function awaitMissingRows(
+  { method, path }: Pick<ApiRoute, "method" | "path">,
+  request: ApiRequest,
+  { completeness, store }: Pick<Replica, "completeness" | "store">,
+): Promise<void> {
+  // A host that has only restarted keeps serving reads, which may lag anyway.
+  if (method === "GET" && completeness.state !== "incomplete") return;
+  if (method === "PUT" && request.url.searchParams.get("take_over") !== "true") return;
+  const [, name, idPart] = OBJECT_PATH.exec(path) ?? [];
+  const kind = name as Parameters<Replica["store"]["getObject"]>[0] | undefined;
+  if (kind !== undefined && idPart !== undefined) {
+    const id = pathParameter(request, "id", "the id");
+    const stored = kind === "hostnames" ? (readHostnameOrPort(id) ?? id) : id;
+    if (method === "PUT" && completeness.state !== "incomplete") return;
+    if ((await store.getObject(kind, stored)) === null) await completeness.awaitComplete();
+  } else if (
+    kind !== undefined ||
+    (method === "GET" ? path === "/v1/blocklist" : method === "DELETE")
+  ) {
+    if (completeness.state === "incomplete") await completeness.awaitComplete();
+  }
+}

@@ -1,0 +1,62 @@
+/** Detects the SQL statements whose result depends on rows that this replica may lack. */
+import type { CompletenessState } from "../../core/recovery/completeness.ts";
+import type { CrrTables } from "../crsqlite/crr-tables.ts";
+import { tokenize } from "../sql/sql-text.ts";
+
+/**
+ * - `none`: an insert of given values, which is repeated if older rows overwrite it.
+ * - `conflict`: an insert that yields to an existing row.
+ * - `key`: an update or a delete of the one row with a given primary key.
+ * - `scan`: any other write that reads a replicated table.
+ */
+export type RowDependence = "none" | "conflict" | "key" | "scan";
+
+/** Classifies a statement by its tokens. In doubt, the result is `scan`. */
+export function dependenceOf(sql: string, tables: CrrTables): RowDependence {
+  const tokens = tokenize(sql);
+  const texts = tokens.map(({ text }) => text.toLowerCase());
+  const words = tokens.map(({ kind }, at) => (kind === "word" ? texts[at] : undefined));
+  const names = new Map([...tables.values()].map((table) => [table.name.toLowerCase(), table]));
+  const mentioned = texts.flatMap((text, at) => {
+    const isTable = texts[at + 1] !== "." && BEFORE_TABLE.has(texts[at - 1] ?? "");
+    return isTable ? (names.get(text) ?? []) : [];
+  });
+  const [table] = mentioned;
+  if (table === undefined) return "none";
+  if (mentioned.length > 1) return "scan";
+  const isChange = (word: string | undefined, at: number): boolean =>
+    word === "delete" || (word === "update" && words[at - 1] !== "do");
+  if (!words.some(isChange))
+    return words.includes("ignore") || words.includes("nothing") ? "conflict" : "none";
+  const where = words.lastIndexOf("where");
+  if (where < 0 || words.slice(where).some((word) => word === "or" || word === "not"))
+    return "scan";
+  const isGiven = ({ name }: { readonly name: string }): boolean =>
+    texts.some((text, at) => at > where && text === name.toLowerCase() && texts[at + 1] === "=");
+  return table.keys.every(isGiven) ? "key" : "scan";
+}
+
+/** Returns whether a transaction with these results might have had another effect with the missing rows. */
+export function dependsOnMissingRows(
+  state: CompletenessState,
+  results: readonly { readonly dependence: RowDependence; readonly rowsAffected: number }[],
+): boolean {
+  if (state === "incomplete") {
+    return results.some(({ dependence, rowsAffected }) =>
+      rowsAffected > 0
+        ? dependence === "scan" || dependence === "conflict"
+        : dependence === "scan" || dependence === "key",
+    );
+  }
+  // A host that restarts during a partition must accept writes, but it may be an old copy.
+  return (
+    state === "unconfirmed" &&
+    results.every(({ rowsAffected }) => rowsAffected === 0) &&
+    results.some(({ dependence }) => dependence === "key" || dependence === "scan")
+  );
+}
+
+/** The tokens that can precede a table's name, including the conflict clauses of `UPDATE OR`. */
+const BEFORE_TABLE: ReadonlySet<string> = new Set(
+  "into update from join in . , ignore replace abort fail rollback".split(" "),
+);

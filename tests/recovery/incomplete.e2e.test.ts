@@ -1,0 +1,41 @@
+/** Tests a real edge that has started empty, and cannot reach its bootstrap peer. */
+import { expect, onTestFinished, test } from "vitest";
+import { Cluster } from "../support/cluster-fixture.ts";
+import { callPatina } from "../support/command-fixture.ts";
+import { get } from "../support/request-fixture.ts";
+
+test("an incomplete edge denies no object's existence, and stays unready across a restart until the loss is accepted", async () => {
+  const cluster = await Cluster.create([
+    { name: "worker", kind: "worker" },
+    { name: "edge", kind: "edge", bootstrap: ["worker"] },
+  ]);
+  onTestFinished(() => cluster.close());
+  const edge = cluster.host("edge");
+  const patina = async (...args: string[]) =>
+    (await callPatina([...args, "--config", edge.configFile])).stdout;
+  edge.start();
+  await edge.logged("replica-started");
+  await edge.publish("own.test", await cluster.startMachine("own"));
+  await edge.end();
+  const from = edge.log.length;
+  edge.start();
+  await edge.logged("replica-started", { from });
+
+  const requests = [
+    ["DELETE", "/v1/hostnames/old.test"],
+    ["GET", "/v1/hostnames/old.test"],
+    ["POST", "/v1/machines/old/cordon"],
+    ["GET", "/v1/machines"],
+    ["GET", "/v1/hostnames/own.test"],
+  ] as const;
+  const statuses = () =>
+    Promise.all(requests.map(async ([method, path]) => (await edge.api(method, path)).status));
+  expect(await statuses()).toEqual([503, 503, 503, 503, 200]);
+  expect((await get(edge.metricsPort, "/readyz")).status).toBe(503);
+  expect(await patina("status")).toMatch(/INCOMPLETE [^]* run: patina sync accept-loss/);
+
+  await patina("sync", "accept-loss", "--yes");
+  await edge.ready();
+  await edge.routes("own.test", "own");
+  expect(await statuses()).toEqual([404, 404, 404, 200, 200]);
+}, 180_000);

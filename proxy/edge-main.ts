@@ -28,6 +28,7 @@ import { prioritizeRequests } from "./process/thread-priority.ts";
 import { createThreadLog } from "./process/threads/thread-log.ts";
 import { followCommands, type CommandHandlers } from "./process/supervisor-commands.ts";
 import { BoundListeners } from "../watchdog/bound-listeners.ts";
+import { startProcessLog } from "../watchdog/log/process-log.ts";
 import { writeText } from "../watchdog/write-line.ts";
 
 /** Interval of a timer that only keeps the process alive. Any large value works. */
@@ -43,6 +44,7 @@ async function main(configPath: string): Promise<void> {
   // `resourceLimits` of other threads.
   setFlagsFromString("--max-semi-space-size=0");
   preventSweeperPolling();
+  startProcessLog();
   const effective = await loadEffectiveConfig(configPath);
   shareAddonPath(effective.addonPath);
   if (effective.addonPath !== undefined) suspendMemoryReducer();

@@ -4,6 +4,7 @@
  */
 import type { MetricDeclaration } from "#base/shared-memory/metric-slots.ts";
 import { ALERT_KINDS } from "./core/alert-outbox.ts";
+import { DISK_FAULTS } from "./disk-state.ts";
 
 /** Declares the watchdog's metrics for the loops of one process. */
 export function watchdogMetrics(loops: readonly string[]): readonly MetricDeclaration[] {
@@ -44,6 +45,19 @@ export function watchdogMetrics(loops: readonly string[]): readonly MetricDeclar
       outcome: ["delivered", "failed", "dropped"],
     }),
     gauge("patina_waiting_alerts", "Alerts queued for the webhook."),
+    gauge(
+      "patina_disk_fault",
+      "1 while the disk of a database or of the state directory has this fault.",
+      { kind: DISK_FAULTS },
+    ),
+    gauge(
+      "patina_process_log_blocked_seconds",
+      "Time for which the current write to standard error has been waiting.",
+    ),
+    counter(
+      "patina_process_log_lines_dropped_total",
+      "Lines of the process log that standard error did not accept.",
+    ),
     gauge("patina_ready", "1 if /readyz returns 200, otherwise 0."),
     gauge("patina_process_resident_bytes", "Resident memory of the process."),
     gauge("patina_process_open_files", "Open file descriptors of the process."),

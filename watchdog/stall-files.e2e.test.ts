@@ -22,21 +22,26 @@ afterEach(() => {
   rmSync(folder, { recursive: true, force: true });
 });
 
-test("a stall report can be read back and leaves no temporary file", () => {
+test("a stall report can be read back and leaves no temporary file", async () => {
   const report = reportAt(1);
-  writeStall(folder, report, 20);
+  await writeStall(folder, report, 20);
   expect(readStall(folder, report.id)).toEqual({ ok: true, value: report });
   expect(readdirSync(stallsFolder(folder))).toEqual([`${report.id}.json`]);
 });
 
-test("only the newest reports are retained, and they are listed newest first", () => {
-  for (let second = 1; second <= 6; second++) writeStall(folder, reportAt(second), 4);
+test("only the newest reports are retained, and they are listed newest first", async () => {
+  for (let second = 1; second <= 6; second++) await writeStall(folder, reportAt(second), 4);
   expect(listStalls(folder)).toEqual([6, 5, 4, 3].map((second) => reportAt(second).id));
 });
 
-test("a new report is retained even if the clock was set back", () => {
-  for (const second of [7, 8, 9, 1]) writeStall(folder, reportAt(second), 3);
+test("a new report is retained even if the clock was set back", async () => {
+  for (const second of [7, 8, 9, 1]) await writeStall(folder, reportAt(second), 3);
   expect(listStalls(folder)).toEqual([9, 8, 1].map((second) => reportAt(second).id));
+});
+
+test("after the clock was set back, new reports displace the earlier ones and not each other", async () => {
+  for (const second of [7, 8, 9, 1, 2]) await writeStall(folder, reportAt(second), 3);
+  expect(listStalls(folder)).toEqual([9, 2, 1].map((second) => reportAt(second).id));
 });
 
 test("listStalls returns an empty list if the directory does not exist", () => {
@@ -49,8 +54,8 @@ test.each([
   ["in another format", '{"format": 2}'],
   ["not an object", "null"],
   ["missing fields", '{"format": 1, "id": "damaged", "kind": "stall"}'],
-])("readStall returns a failure for a file that is %s", (_what, text) => {
-  writeStall(folder, reportAt(1), 20);
+])("readStall returns a failure for a file that is %s", async (_what, text) => {
+  await writeStall(folder, reportAt(1), 20);
   writeFileSync(join(stallsFolder(folder), "damaged.json"), text);
   expect(readStall(folder, "damaged").ok).toBe(false);
   expect(listStalls(folder)).toHaveLength(2);

@@ -2,14 +2,15 @@
  * Stores stall reports as JSON files in `<state directory>/stalls/`, and retains only the newest
  * ones.
  *
- * A report is written synchronously to a temporary file, fsynced and renamed, because the process
+ * A report is written to a temporary file, fsynced and renamed, because the process
  * is killed right afterwards. A file with its final name is therefore complete, provided that the
  * disk honours fsync. Reading does not trust the contents: a damaged file yields a failure result,
  * never an exception.
  */
-import { mkdirSync, readFileSync, readdirSync, rmSync } from "node:fs";
+import { readFileSync, readdirSync } from "node:fs";
+import { mkdir, readFile, readdir, rm } from "node:fs/promises";
 import { join } from "node:path";
-import { writeAtomicallySync } from "#base/atomic-file.ts";
+import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import { type Result, failure, success } from "#base/machine.ts";
 import type { StallReport } from "./types.ts";
@@ -31,20 +32,29 @@ export function newStallId(time: Date, pid: number, loop: string): string {
 }
 
 /**
- * Writes a report durably, and deletes the oldest others so that at most `keep` remain. Throws on a
+ * Writes a report durably, and deletes the oldest others so that at most `keep` remain. Rejects on a
  * disk error.
  */
-export function writeStall(stateFolder: string, report: StallReport, keep: number): string {
+export async function writeStall(
+  stateFolder: string,
+  report: StallReport,
+  keep: number,
+): Promise<string> {
   const folder = stallsFolder(stateFolder);
-  mkdirSync(folder, { recursive: true });
+  await mkdir(folder, { recursive: true });
   const file = stallFile(stateFolder, report.id);
-  writeAtomicallySync(file, `${JSON.stringify(report, null, 2)}\n`, { durable: true });
-  // Exclude the new report, which may sort as the oldest if the clock was set back.
-  const others = namesIn(folder, ENDING).filter((name) => name !== `${report.id}${ENDING}`);
-  const damaged = namesIn(folder, `${ENDING}.damaged`);
-  for (const name of [...others.slice(keep - 1), ...damaged.slice(keep)]) {
-    rmSync(join(folder, name), { force: true });
-  }
+  await writeAtomically(file, `${JSON.stringify(report, null, 2)}\n`, { durable: true });
+  const names = await readdir(folder);
+  const ids = idsAmong(names, ENDING);
+  // Reports that are dated after the new one were written before the clock was set back, so they are older.
+  const others = [...ids.filter((id) => id < report.id), ...ids.filter((id) => id > report.id)];
+  const surplus = [
+    ...others.slice(keep - 1).map((id) => `${id}${ENDING}`),
+    ...idsAmong(names, DAMAGED_ENDING)
+      .slice(keep)
+      .map((id) => `${id}${DAMAGED_ENDING}`),
+  ];
+  for (const name of surplus) await rm(join(folder, name), { force: true });
   return file;
 }
 
@@ -52,21 +62,49 @@ export function writeStall(stateFolder: string, report: StallReport, keep: numbe
  * Returns the IDs of all reports, newest first, or an empty list if the directory does not exist.
  */
 export function listStalls(stateFolder: string): readonly string[] {
-  const names = namesIn(stallsFolder(stateFolder), ENDING);
-  return names.map((name) => name.slice(0, -ENDING.length));
+  try {
+    return idsAmong(readdirSync(stallsFolder(stateFolder)), ENDING);
+  } catch (error) {
+    return noneIfMissing(error);
+  }
+}
+
+/** Like `listStalls`, but does not block the thread. */
+export async function listStallsAsync(stateFolder: string): Promise<readonly string[]> {
+  return idsAmong(await readdir(stallsFolder(stateFolder)).catch(noneIfMissing), ENDING);
 }
 
 /** Reads one stall report. A failure describes what is wrong with the file. */
 export function readStall(stateFolder: string, id: string): Result<StallReport, string> {
-  if (!ID.test(id)) return failure(`"${id}" is not a valid stall report ID`);
   try {
-    const value: unknown = JSON.parse(readFileSync(stallFile(stateFolder, id), "utf8"));
-    if (!isStallReport(value))
-      return failure("the file is not a stall report in a supported format");
-    return success(value);
+    return parseStall(readFileSync(checkedFile(stateFolder, id), "utf8"));
   } catch (error) {
     return failure(errorText(error));
   }
+}
+
+/** Like `readStall`, but does not block the thread. */
+export async function readStallAsync(
+  stateFolder: string,
+  id: string,
+): Promise<Result<StallReport, string>> {
+  try {
+    return parseStall(await readFile(checkedFile(stateFolder, id), "utf8"));
+  } catch (error) {
+    return failure(errorText(error));
+  }
+}
+
+function checkedFile(stateFolder: string, id: string): string {
+  if (!ID.test(id)) throw new Error(`"${id}" is not a valid stall report ID`);
+  return stallFile(stateFolder, id);
+}
+
+function parseStall(text: string): Result<StallReport, string> {
+  const value: unknown = JSON.parse(text);
+  return isStallReport(value)
+    ? success(value)
+    : failure("the file is not a stall report in a supported format");
 }
 
 /** Validates only the fields that readers depend on. The others are displayed unchecked. */
@@ -78,18 +116,19 @@ function isStallReport(value: unknown): value is StallReport {
   return format === 1 && isNamed && hasStack && Array.isArray(lastBreadcrumbs);
 }
 
-/** Returns the file names with this suffix, newest first. */
-function namesIn(folder: string, ending: string): string[] {
-  try {
-    const names = readdirSync(folder).filter((name) => name.endsWith(ending));
-    return names.sort().reverse();
-  } catch (error) {
-    if (error instanceof Error && "code" in error && error.code === "ENOENT") return [];
-    throw error;
-  }
+/** Returns the IDs in the file names with this suffix, newest first. */
+function idsAmong(names: readonly string[], ending: string): string[] {
+  const ids = names.flatMap((name) => (name.endsWith(ending) ? name.slice(0, -ending.length) : []));
+  return ids.sort().reverse();
+}
+
+function noneIfMissing(error: unknown): string[] {
+  if (error instanceof Error && "code" in error && error.code === "ENOENT") return [];
+  throw error;
 }
 
 const ENDING = ".json";
+const DAMAGED_ENDING = ".json.damaged";
 /**
  * Allows no separators or leading dot, so that an ID from the command line cannot escape the
  * directory.

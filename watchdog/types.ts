@@ -95,6 +95,8 @@ export type AlertKind =
   | "certificate-renewal-failed"
   /** The certificate signer on this host cannot listen or cannot read its files. */
   | "signer-failed"
+  /** A disk that Patina writes to is stalled, full, read-only or failing. */
+  | "disk-fault"
   /** The replica is receiving changes but not applying them. */
   | "replica-stuck"
   /** No other replica admits this one to the cluster. */
@@ -267,6 +269,8 @@ export interface WatchdogOptions {
   readonly startupFigures?: Readonly<Record<string, string>>;
   /** State directory. Stall reports are written to `<stateFolder>/stalls/`. */
   readonly stateFolder: string;
+  /** Directories whose disks are probed in addition to that of the state directory. */
+  readonly dataDirectories?: readonly string[];
   /** Address for health and metrics, or null to disable them. Port 0 selects any free port. */
   readonly http: HealthAddress | null;
   /**
@@ -298,6 +302,6 @@ export interface WatchdogOptions {
 
 /** Callbacks from the watchdog. Restarting a stalled process does not depend on them. */
 export interface WatchdogEvents {
-  /** Called when a loop with action `report` has stalled and its stall report is on disk. */
+  /** Called when a loop with action `report` has stalled, after its stall report was written or timed out. */
   onStall?(stall: { readonly loop: string; readonly id: string }): void;
 }

@@ -5,6 +5,7 @@
  * Start the watchdog first, then attach each loop on the thread that runs it. The watchdog treats
  * breadcrumbs (the loops' records of their current work) and metrics as opaque bytes and numbers.
  */
+import { Socket } from "node:net";
 import { Worker } from "node:worker_threads";
 import { PatinaError, assert, errorText } from "#base/errors.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
@@ -12,13 +13,14 @@ import { allocateLoops, loopRegion, readLoop } from "./core/shared-layout.ts";
 import { STALL_BUDGETS } from "./core/stall-detector.ts";
 import { parseStartupScale } from "./core/startup-scale.ts";
 import { type AttachedLoop, attachLoop as attach, detachLoop } from "./attach-loop.ts";
+import { waitAtExit } from "./bounded-exit.ts";
+import { DiskState } from "./disk-state.ts";
 import { buildStallReport, errorFrames, loopStatus } from "./driver/stall-report.ts";
 import type { FromWatchdogThread, ToWatchdogThread } from "./driver/thread-messages.ts";
 import type { HealthSocket, ServeOptions } from "./driver/thread-messages.ts";
 import type { WatchdogThreadData, WatchedLoop } from "./driver/thread-messages.ts";
 import { WATCHDOG_LISTEN } from "./errors.ts";
 import { watchdogMetrics } from "./metric-declarations.ts";
-import { writeStall } from "./stall-files.ts";
 import { smallHeap } from "./thread-heap.ts";
 import type { BreadcrumbDecoder, LoopBeatPlan, ReadyState, StallAction } from "./types.ts";
 import type { WatchdogEvents, WatchdogOptions } from "./types.ts";
@@ -41,9 +43,9 @@ export interface Watchdog {
   /** Sets the state that `/readyz` reports, and notifies the supervisor when readiness changes. */
   setReady(state: ReadyState): void;
   /**
-   * Synchronously writes a crash report for a fatal exception. Uncaught exceptions on the main
-   * thread are recorded automatically. Pass action `report` if the process keeps running without
-   * that loop.
+   * Passes a crash report for a fatal exception to the watchdog thread, which writes it. Uncaught
+   * exceptions on the main thread are recorded automatically. Pass action `report` if the process
+   * keeps running without that loop.
    */
   recordCrash(loop: string, thrown: unknown, action?: StallAction): void;
   /** Changes the action to take when loop `name` stalls. */
@@ -83,6 +85,7 @@ class RunningWatchdog implements Watchdog {
   healthSocket: HealthSocket | null = null;
   readonly #data: WatchdogThreadData;
   readonly #worker: Worker;
+  readonly #disk: DiskState;
   #decoder: BreadcrumbDecoder | null = null;
   /** Settles when the pending request to bind or release the health port completes. */
   #port = Promise.withResolvers<number | null>();
@@ -92,6 +95,12 @@ class RunningWatchdog implements Watchdog {
 
   constructor(options: WatchdogOptions, events: WatchdogEvents) {
     this.#data = threadData(options);
+    this.#disk = DiskState.share([
+      ...new Set([...(options.dataDirectories ?? []), options.stateFolder]),
+    ]);
+    // This makes the pipe non-blocking, in case the supervisor is paused. No other process shares the flag.
+    if (options.beatFd !== null) new Socket({ fd: options.beatFd, readable: false }).unref();
+    waitAtExit(() => this.#waitForReports());
     const url = new URL("./driver/watchdog-thread.ts", import.meta.url);
     // There is deliberately no error listener. If the watchdog dies, the process exits and the
     // supervisor restarts it.
@@ -152,14 +161,16 @@ class RunningWatchdog implements Watchdog {
       ),
       decoder: this.#decoder,
     });
-    try {
-      writeStall(this.#data.stateFolder, report, this.#data.stallFilesMax);
-    } catch (error) {
-      const lost = { level: "error", event: "evidence-lost", msg: errorText(error) };
-      writeLogLine(`${JSON.stringify(lost)}\n`, "error");
-      return;
+    if (this.#worker.threadId === EXITED) {
+      const lost = {
+        level: "error",
+        event: "evidence-lost",
+        msg: `the watchdog has exited: ${report.error}`,
+      };
+      return writeLogLine(`${JSON.stringify(lost)}\n`, "error");
     }
-    if (this.#data.beatFd !== null) writeText(this.#data.beatFd, `s ${report.id}\n`);
+    this.#disk.addPendingReports(1);
+    this.#post({ kind: "crash", report });
   }
 
   serve(options: ServeOptions = {}): Promise<number | null> {
@@ -186,6 +197,14 @@ class RunningWatchdog implements Watchdog {
     const ended = new Promise((resolve) => this.#worker.once("exit", resolve));
     this.#post({ kind: "stop" });
     await ended;
+  }
+
+  /** Returns false if a thread may be blocked on the disk, which would delay the exit. */
+  #waitForReports(): boolean {
+    // The wait must not be taken for a stall.
+    detachLoop({ buffer: this.#data.loopBuffer, loop: 0 });
+    this.#disk.waitForReports();
+    return !this.#disk.isBlocking;
   }
 
   #whenStarted(events: WatchdogEvents): Promise<number | null> {
@@ -265,6 +284,8 @@ function listenError(
   return new PatinaError(WATCHDOG_LISTEN, message, { details: { cause: failed.code } });
 }
 
+/** The `threadId` of a worker that has exited. */
+const EXITED = -1;
 /** Default jitter. It spreads out a fleet's restarts without a noticeable delay. */
 const JITTER_MS = 200;
 /**

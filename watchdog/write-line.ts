@@ -4,6 +4,7 @@
  */
 import { fstatSync, writeSync } from "node:fs";
 import type { LogLevel } from "#base/logger.ts";
+import { sharedLogQueue } from "./log/process-log.ts";
 
 /**
  * Result of a write. `gone` means that the reader closed its end, and `full` that it is not
@@ -23,13 +24,16 @@ export function writeText(fd: number, text: string): WriteOutcome {
 }
 
 /**
- * Writes a complete line to stderr. If stderr is the systemd journal, the line is prefixed with its
- * priority, as in sd-daemon(3). `severity` is a log level or a syslog number.
+ * Queues a complete line for stderr, or writes it if the process has no log thread. If stderr is the
+ * systemd journal, the line is prefixed with its priority, as in sd-daemon(3). `severity` is a log
+ * level or a syslog number.
  */
 export function writeLogLine(line: string, severity: LogLevel | number): void {
   const priority = typeof severity === "number" ? severity : PRIORITIES[severity];
-  // If the pipe is full because nothing reads the log, drop the line rather than block or exit.
-  writeText(2, isJournal() ? `<${priority}>${line}` : line);
+  const text = IS_JOURNAL ? `<${priority}>${line}` : line;
+  const queue = sharedLogQueue();
+  if (queue === null) writeText(2, text);
+  else queue.push(text);
 }
 
 /**
@@ -42,6 +46,8 @@ function isJournal(): boolean {
   const { dev, ino } = fstatSync(2);
   return stream === `${dev}:${ino}`;
 }
+
+const IS_JOURNAL = isJournal();
 
 const PRIORITIES: Readonly<Record<LogLevel, number>> = {
   error: 3,

@@ -50,6 +50,7 @@ const entries = [
   "proxy/process/threads/table-thread.ts",
   "proxy/process/threads/trace-thread.ts",
   "proxy/process/threads/watchdog-preload.ts",
+  "watchdog/log/log-thread.ts",
   ...globSync("proxy/control/*/service.{js,ts}", { cwd: rootFolder }),
   "replica/api/body/body-worker.ts",
   "replica/query/query-worker.ts",

@@ -452,6 +452,28 @@ tests:
       - { alertname: PatinaStoreNotWritable, eval_time: 7m }
       - { alertname: PatinaStoreNotWritable, eval_time: 20m }
 
+  - name: PatinaDiskFault fires
+    interval: 1m
+    input_series:
+      - series: patina_disk_fault{instance="edge-1:9090",job="patina",kind="stalled"}
+        values: 0x4 1x20
+    alert_rule_test:
+      - alertname: PatinaDiskFault
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: "edge-1:9090", job: "patina", kind: stalled }
+            exp_annotations:
+              summary: "A disk of edge-1:9090 is stalled."
+              runbook_url: docs/operations/runbook.md#patinadiskfault
+  - name: PatinaDiskFault does not fire
+    interval: 1m
+    input_series:
+      - series: patina_disk_fault{instance="edge-1:9090",job="patina",kind="stalled"}
+        values: 0x4 1 0x20
+    alert_rule_test:
+      - { alertname: PatinaDiskFault, eval_time: 5m }
+      - { alertname: PatinaDiskFault, eval_time: 20m }
+
   - name: PatinaRoutingStale fires
     interval: 1m
     input_series:

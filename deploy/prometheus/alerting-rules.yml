@@ -164,6 +164,14 @@ groups:
           summary: "{{ $labels.instance }} cannot write to its database."
           runbook_url: docs/operations/runbook.md#patinastorenotwritable
 
+      - alert: PatinaDiskFault
+        expr: patina_disk_fault == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "A disk of {{ $labels.instance }} is {{ $labels.kind }}."
+          runbook_url: docs/operations/runbook.md#patinadiskfault
+
       - alert: PatinaRoutingStale
         expr: patina_readiness_stale == 1
         for: 2m

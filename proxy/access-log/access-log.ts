@@ -3,6 +3,7 @@
  * to the thread that writes to standard output. If the target cannot keep up, lines are dropped and
  * counted. A renamed or deleted file is reopened within a second, which allows log rotation.
  */
+import { setTimeout as sleep } from "node:timers/promises";
 import { RecordRing } from "#base/shared-memory/record-ring.ts";
 import {
   commonTime,
@@ -49,7 +50,7 @@ export class AccessLog {
     this.#options = options;
     this.#format = options.format ?? "json";
     this.#target = options.stdout ? new RecordRing(options.stdout) : new LogFile(options.path);
-    this.#timer = setInterval(() => this.#onTimer(Date.now()), FLUSH_MS);
+    this.#timer = setInterval(() => this.#onTimer(performance.now()), FLUSH_MS);
     this.#timer.unref();
   }
 
@@ -68,13 +69,14 @@ export class AccessLog {
     if (this.#target instanceof LogFile) await this.#target.checkRotation();
   }
 
-  /** Flushes pending lines and closes the file. */
+  /** Flushes pending lines and closes the file. Lines that a stalled disk does not accept are dropped. */
   async close(): Promise<void> {
     clearInterval(this.#timer);
-    while (this.#lines > 0 || this.#isWriting) {
+    for (let left = CLOSE_POLLS_MAX; left > 0 && (this.#lines > 0 || this.#isWriting); left--) {
       this.#flush();
-      await new Promise((resolve) => setImmediate(resolve));
+      await sleep(CLOSE_POLL_MS);
     }
+    if (this.#lines > 0) this.#drop(this.#lines);
     if (this.#target instanceof LogFile) this.#target.close();
   }
 
@@ -133,3 +135,6 @@ const FLUSH_BYTES = 65_536;
 const BLOCK_BYTES = 2 * FLUSH_BYTES;
 const WAITING_BYTES_MAX = 8 * 1024 * 1024;
 const ROTATION_CHECK_MS = 1_000;
+/** `close` waits at least 3 seconds for the disk. */
+const CLOSE_POLLS_MAX = 600;
+const CLOSE_POLL_MS = 5;

@@ -2,27 +2,40 @@
  * The access log's file. It is written on Node's thread pool, so neither requests nor the event loop
  * wait for the disk.
  */
-import { closeSync, fchmodSync, fstatSync, openSync, stat, write } from "node:fs";
+import { close, fchmodSync, fstatSync, openSync, write } from "node:fs";
+import { type FileHandle, open, stat } from "node:fs/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
+import { serialTask } from "#base/serial-task.ts";
+
+interface OpenFile {
+  readonly fd: number;
+  readonly inode: number;
+  /** Closes the file in the background. A failure is ignored, because its lines cannot be written again. */
+  close(): void;
+}
 
 export class LogFile {
-  /** Whether a write is in progress, during which no other may start. */
-  isWriting = false;
   readonly #path: string;
-  #fd: number;
-  #inode: number;
+  #file: OpenFile | null;
+  /** The file of the write in progress, which stays open until that write has finished. */
+  #writing: OpenFile | null = null;
 
   /** Opens the file for appending. Throws `CONFIG_INVALID` if it cannot be opened. */
   constructor(path: string) {
     this.#path = path;
     try {
-      this.#fd = openLog(path);
+      const fd = openLog(path);
+      this.#file = { fd, inode: fstatSync(fd).ino, close: () => close(fd, () => undefined) };
     } catch (error) {
       throw new PatinaError("CONFIG_INVALID", `proxy.access_log: ${errorText(error)}`, {
         cause: error,
       });
     }
-    this.#inode = fstatSync(this.#fd).ino;
+  }
+
+  /** Whether a write is in progress, during which no other may start. */
+  get isWriting(): boolean {
+    return this.#writing !== null;
   }
 
   /**
@@ -30,43 +43,38 @@ export class LogFile {
    * next one.
    */
   write(bytes: Uint8Array, onFailure: () => void): void {
-    this.isWriting = true;
-    write(this.#fd, bytes, (error, written) => {
+    const file = (this.#writing ??= this.#file);
+    if (file === null) return onFailure();
+    write(file.fd, bytes, (error, written) => {
       if (error === null && written > 0 && written < bytes.length) {
         return this.write(bytes.subarray(written), onFailure);
       }
-      this.isWriting = false;
+      this.#writing = null;
+      if (file !== this.#file) file.close();
       if (error !== null) onFailure();
     });
   }
 
   /** Reopens the file if it was renamed or deleted. */
-  checkRotation(): Promise<void> {
-    return new Promise((resolve) => {
-      stat(this.#path, (error, found) => {
-        const isThere = error === null && found.ino === this.#inode;
-        // If the path cannot be checked or reopened, keep writing to the open file.
-        const isMoved = error === null || error.code === "ENOENT";
-        if (!isThere && isMoved && !this.isWriting) this.#reopen();
-        resolve();
-      });
-    });
-  }
+  readonly checkRotation = serialTask(async () => {
+    const isMoved = await stat(this.#path).then(
+      ({ ino }) => ino !== this.#file?.inode,
+      ({ code }: NodeJS.ErrnoException) => code === "ENOENT",
+    );
+    if (!isMoved || this.#file === null) return;
+    // If the path cannot be reopened, keep writing to the open file. The next check tries again.
+    const file = await reopenLog(this.#path).catch(() => null);
+    if (file !== null) this.#replace(file);
+  });
 
   close(): void {
-    closeSync(this.#fd);
+    this.#replace(null);
   }
 
-  #reopen(): void {
-    try {
-      const fd = openLog(this.#path);
-      closeSync(this.#fd);
-      this.#fd = fd;
-      this.#inode = fstatSync(fd).ino;
-    } catch (error) {
-      // Keep writing to the old file. The next check tries again.
-      if (!(error instanceof Error)) throw error;
-    }
+  #replace(file: OpenFile | null): void {
+    if (this.#file === null) return file?.close();
+    if (this.#file !== this.#writing) this.#file.close();
+    this.#file = file;
   }
 }
 
@@ -82,6 +90,25 @@ function openLog(path: string): number {
     if ((error as NodeJS.ErrnoException).code !== "EEXIST") throw error;
     return openSync(path, "a");
   }
-  fchmodSync(fd, 0o640);
+  fchmodSync(fd, MODE);
   return fd;
 }
+
+/** Like `openLog`, but does not block the thread. */
+async function reopenLog(path: string): Promise<OpenFile> {
+  const created = await open(path, "ax").catch((error: NodeJS.ErrnoException) => {
+    if (error.code === "EEXIST") return null;
+    throw error;
+  });
+  const handle: FileHandle = created ?? (await open(path, "a"));
+  const closeHandle = (): void => void handle.close().catch(() => undefined);
+  try {
+    await created?.chmod(MODE);
+    return { fd: handle.fd, inode: (await handle.stat()).ino, close: closeHandle };
+  } catch (error) {
+    closeHandle();
+    throw error;
+  }
+}
+
+const MODE = 0o640;

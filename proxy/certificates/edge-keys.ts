@@ -14,7 +14,7 @@ import { readFileSync } from "node:fs";
 import { readPemBlocks } from "#base/net/pem.ts";
 import { writeAtomicallySync } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
-import { watchFiles, type FileWatch } from "#base/file-watch.ts";
+import { watchFiles, type FileReader, type FileWatch } from "#base/file-watch.ts";
 import type { Logger } from "#base/logger.ts";
 import { edgeKeyError } from "./errors.ts";
 
@@ -44,7 +44,7 @@ export class EdgeKeyFile {
     this.path = path;
     this.#log = log;
     this.#keys = readEdgeKeys(path);
-    this.#watch = watchFiles([path], () => this.#use(readEdgeKeys(path)));
+    this.#watch = watchFiles([path], (read) => this.#use(readEdgeKeys(path, read)));
     this.#use(readEdgeKeys(path));
   }
 
@@ -59,7 +59,15 @@ export class EdgeKeyFile {
 
   /** Reloads the file if it has changed, and returns true if it did. Costs one `stat` otherwise. */
   refresh(): boolean {
-    const result = this.#watch.check();
+    return this.#report(this.#watch.check());
+  }
+
+  /** Like `refresh`, but does not block the thread. */
+  async poll(): Promise<void> {
+    this.#report(await this.#watch.poll());
+  }
+
+  #report(result: ReturnType<FileWatch["check"]>): boolean {
     if (result.kind === "failed" && !result.isRepeated) {
       const text = `${result.reason}; the previous edge key stays in use`;
       this.#log?.warn?.("edge-key-unreadable", text, { file: this.path });
@@ -83,9 +91,9 @@ export class EdgeKeyFile {
 }
 
 /** Reads a file of private or public edge keys. Throws `CERTIFICATE_EDGE_KEY`. */
-export function readEdgeKeys(path: string): EdgeKeys {
+export function readEdgeKeys(path: string, read: FileReader = readFileSync): EdgeKeys {
   try {
-    const [first, ...others] = parseEdgeKeys(readFileSync(path, "utf8"));
+    const [first, ...others] = parseEdgeKeys(read(path).toString());
     if (first === undefined) throw new Error("it contains no key");
     return [first, ...others];
   } catch (error) {

@@ -115,7 +115,7 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
       }
       for (const expected of [true, true, false]) {
         skip(HOUR_MS);
-        two.acceptor.refresh();
+        await two.acceptor.refresh();
         expect(await resumes("x.a.test")).toBe(expected);
       }
     },

@@ -253,7 +253,7 @@ export class DataPlane {
       return this.#engine.keepIdle(update.keepsIdle);
     }
     // Reload the certificates now instead of waiting for the listeners' periodic check.
-    for (const listener of this.#listeners) listener.refreshCertificates();
+    for (const listener of this.#listeners) void listener.refreshCertificates();
     this.#gatewayTls?.refresh();
   }
 
@@ -288,6 +288,7 @@ export class DataPlane {
     this.#tcpListeners?.close();
     this.#blockList.stop();
     this.#gatewayPeers?.close();
+    this.#gatewayTls?.close();
     await this.#accessLog?.close();
     return abortedCount;
   }

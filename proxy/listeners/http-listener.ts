@@ -63,7 +63,7 @@ export interface HttpListener {
   /** Stops accepting and immediately closes all of the engine's connections. */
   close(): Promise<void>;
   /** Reloads changed certificate files immediately, instead of at the next periodic check. */
-  refreshCertificates(): void;
+  refreshCertificates(): Promise<void>;
 }
 
 /** Starts a listener. Rejects with `LISTEN_FAILED` if the socket cannot be bound or inherited. */
@@ -139,7 +139,7 @@ export async function createHttpListener(options: HttpListenerOptions): Promise<
       arrivals.close();
       await closed;
     },
-    refreshCertificates: () => acceptor?.refresh(),
+    refreshCertificates: async () => await acceptor?.refresh(),
   };
 }
 

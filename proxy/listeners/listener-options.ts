@@ -111,7 +111,7 @@ export function listenerOptionsOf(
 function edgeKeyOptionsOf(
   config: Pick<PatinaConfig, "certificates" | "replica">,
   { ticketKeys, stored, metrics }: ListenerDependencies,
-): Pick<TlsAcceptorOptions, "stored" | "ticketSecrets"> {
+): Pick<TlsAcceptorOptions, "stored" | "ticketSecrets" | "refreshTicketSecrets"> {
   const path = config.certificates.edge_key_file;
   if (path === undefined) return { stored, ticketSecrets: () => [ticketKeys] };
   const file = new EdgeKeyFile(path);
@@ -124,12 +124,11 @@ function edgeKeyOptionsOf(
   };
   return {
     stored: new StoredCertificates(new ThreadBus(config), (result) => lookups[result].add()),
-    ticketSecrets: () => {
-      file.refresh();
-      return file.keys.map(
+    ticketSecrets: () =>
+      file.keys.map(
         ({ privateKey }) => privateKey?.export({ format: "raw-private" }) ?? ticketKeys,
-      );
-    },
+      ),
+    refreshTicketSecrets: () => file.poll(),
   };
 }
 

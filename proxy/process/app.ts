@@ -13,6 +13,7 @@ import { assert, withCode, type PatinaError } from "#base/errors.ts";
 import type { Logger, LogLevelCell } from "#base/logger.ts";
 import type { HealthSocket } from "../../watchdog/watchdog.ts";
 import { metricsAddressOf } from "../config/host-role.ts";
+import { killProcess } from "../../watchdog/kill-process.ts";
 import { metricsAt } from "../listeners/own-listeners.ts";
 import type { LoadedTable } from "./table/table-client.ts";
 import { Components } from "./components.ts";
@@ -104,8 +105,8 @@ export class App {
 
   handOver(): Promise<void> {
     const { effective, log } = this.#options;
-    if (effective.mode === "edge") markRetired(effective.stateFolder, log);
-    this.#handOver = this.#run(this.#lifecycle.handOver());
+    const marking = effective.mode === "edge" ? markRetired(effective.stateFolder, log) : undefined;
+    this.#handOver = this.#run(this.#lifecycle.handOver()).then(() => marking);
     return this.#handOver;
   }
 
@@ -371,7 +372,7 @@ async function drainAndKill(
 ): Promise<void> {
   log.error("edge-failed", cause.message, { code: cause.code });
   await Promise.race([Promise.allSettled(drain(DRAIN_MS)), sleep(KILL_AFTER_MS)]);
-  process.kill(process.pid, "SIGKILL");
+  await killProcess();
 }
 
 /** Connections are accepted during the first half. Later ones wait for the next process. */

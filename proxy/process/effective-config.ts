@@ -164,7 +164,10 @@ export function globalListenOf({ global }: PatinaConfig, mode: Mode): Supervisor
 function agentProcess({
   MALLOC_ARENA_MAX = "2",
 }: NodeJS.ProcessEnv): Pick<SupervisorConfig, "env" | "nodeFlags"> {
-  return { env: { MALLOC_ARENA_MAX }, nodeFlags: ["--max-semi-space-size=1", ...commonFlags()] };
+  return {
+    env: { MALLOC_ARENA_MAX, UV_THREADPOOL_SIZE: poolSizeOf(0) },
+    nodeFlags: ["--max-semi-space-size=1", ...commonFlags()],
+  };
 }
 
 /**
@@ -175,8 +178,21 @@ function edgeProcess(
   { MALLOC_ARENA_MAX }: NodeJS.ProcessEnv,
   threads: number,
 ): Pick<SupervisorConfig, "env" | "nodeFlags"> {
-  const env = { MALLOC_ARENA_MAX: MALLOC_ARENA_MAX ?? String(threads + 1) };
+  const env = {
+    MALLOC_ARENA_MAX: MALLOC_ARENA_MAX ?? String(threads + 1),
+    UV_THREADPOOL_SIZE: poolSizeOf(threads),
+  };
   return { env, nodeFlags: [...DATA_PLANE_FLAGS, ...commonFlags()] };
+}
+
+/**
+ * Returns the size of libuv's pool, which runs file operations as well as compression, DNS lookups and
+ * cryptography. Each user of files runs one operation at a time, so the pool has threads left even if a
+ * stalled disk blocks them all. An idle thread uses almost no memory.
+ */
+function poolSizeOf(threads: number): string {
+  const needed = POOL_THREADS + threads * POOL_THREADS_PER_DATA_PLANE;
+  return String(Math.max(needed, Number(process.env["UV_THREADPOOL_SIZE"]) || 0));
 }
 
 function commonFlags(): string[] {
@@ -234,5 +250,9 @@ function installedAt(): number {
  * restarts or an upgrade is rolled back. A process that runs out is restarted with a new set.
  */
 const API_OPENINGS = 16;
+/** About twenty components of a process use files, such as the saved routing table and the usage totals. */
+const POOL_THREADS = 32;
+/** A data plane writes and reopens the access log, and checks the files of its listeners and gateway. */
+const POOL_THREADS_PER_DATA_PLANE = 6;
 /** Extra time after the HTTP drain for leaving the cluster and closing the database. */
 const STOP_MARGIN_MS = 10_000;

@@ -48,3 +48,21 @@ test("an edge withdrawn from service for stale routes is not ready but still ava
     { isReady: false, reason: "draining", isAvailable: false },
   ]);
 });
+
+test("an edge that cannot write names the fault, and withdraws only when the floor allows it", () => {
+  const reported: ReadyState[] = [];
+  const readiness = new Readiness((state) => reported.push(state), { isEdge: true });
+  readiness.ready("caught up");
+  readiness.handleEvent({ kind: "storeFault", reason: "disk full" });
+  for (const isWithdrawn of [false, true]) {
+    const state = {
+      cause: "behind",
+      floor: 1,
+      isWithdrawn,
+      othersReady: Number(isWithdrawn),
+    } as const;
+    readiness.handleEvent({ kind: "staleness", state });
+  }
+  expect(reported.map(({ isReady }) => isReady)).toEqual([true, true, true, false]);
+  expect(reported[1]?.details).toEqual({ storeFault: "disk full" });
+});

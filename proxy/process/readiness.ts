@@ -14,8 +14,11 @@ import type { ReplicaThreadEvent } from "./threads/messages.ts";
 type Listener = (state: ReadyState, isAvailable: boolean) => void;
 
 /**
- * Reports the state from the last `ready` call, unless the process is draining, cannot write, has
- * withdrawn from service because its routes are stale, or its host has been removed from the cluster.
+ * Reports the state from the last `ready` call, unless the process is draining, has withdrawn from
+ * service because its routes are stale, or its host has been removed from the cluster.
+ *
+ * An agent that cannot write is not ready. An edge stays ready until that makes its routes stale, because
+ * all edges may share the failed storage, and only that withdrawal observes the floor of ready edges.
  */
 export class Readiness {
   readonly #listener: Listener;
@@ -26,8 +29,10 @@ export class Readiness {
   #staleness: Staleness | null = null;
   #isRemoved = false;
   #isDraining = false;
+  readonly #isEdge: boolean;
 
-  constructor(listener: Listener) {
+  constructor(listener: Listener, { isEdge = false } = {}) {
+    this.#isEdge = isEdge;
     this.#listener = listener;
   }
 
@@ -83,8 +88,9 @@ export class Readiness {
       ...this.#state.details,
       ...(isolated === null ? {} : { isolated }),
       ...(stale === null ? {} : { table: "stale", stale }),
+      ...(this.#isEdge && this.#storeFault !== null ? { storeFault: this.#storeFault } : {}),
     };
-    const isAvailable = this.#state.isReady && this.#storeFault === null;
+    const isAvailable = this.#state.isReady && (this.#isEdge || this.#storeFault === null);
     const cause = isAvailable ? stale?.cause : this.#storeFault;
     const isReady = isAvailable && stale?.isWithdrawn !== true;
     const state = { isReady, reason: cause ?? this.#state.reason, details };

@@ -6,6 +6,7 @@ import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { RecordRing } from "#base/shared-memory/record-ring.ts";
 import { isStandardOutput } from "#base/standard-output.ts";
+import { waitAtExit } from "../../watchdog/bounded-exit.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import type { PlaneOutputs } from "../data-plane/data-plane.ts";
 import {
@@ -68,7 +69,7 @@ export class RequestOutputs {
       const data: StdoutThreadData = { rings: stdout, isWriting };
       const entry = new URL("./threads/stdout-thread.ts", import.meta.url);
       this.#threads.push(new OutputThread({ name: "access-log", entry, data, metrics, log }));
-      process.once("exit", () => killIfBlocked(isWriting));
+      waitAtExit(() => Atomics.wait(isWriting, 0, 1, LAST_WRITE_MS) !== "timed-out");
     }
   }
 
@@ -90,12 +91,6 @@ export class RequestOutputs {
   #ringsOf(ringOf: (outputs: PlaneOutputs) => SharedArrayBuffer | undefined): SharedArrayBuffer[] {
     return [...this.#outputsByLoop.values()].flatMap((outputs) => ringOf(outputs) ?? []);
   }
-}
-
-/** Node joins all threads on exit, which would never finish while one is blocked on a full pipe. */
-function killIfBlocked(isWriting: Int32Array): void {
-  if (Atomics.wait(isWriting, 0, 1, LAST_WRITE_MS) === "timed-out")
-    process.kill(process.pid, "SIGKILL");
 }
 
 /** Holds about 5,000 JSON lines. */

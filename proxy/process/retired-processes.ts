@@ -7,7 +7,7 @@
  * Each process has an empty file in the state directory, named after its PID. The reader removes
  * the files of processes that have exited, and its own file after an upgrade was rolled back.
  */
-import { mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { mkdir, readdir, rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
@@ -16,13 +16,13 @@ import type { Logger } from "#base/logger.ts";
  * Marks this process as replaced by an upgrade but still serving. A failure is logged, because it
  * must not prevent an upgrade.
  */
-export function markRetired(stateFolder: string, log: Logger): void {
+export async function markRetired(stateFolder: string, log: Logger): Promise<void> {
   const directory = join(stateFolder, DIRECTORY);
   try {
-    mkdirSync(directory, { recursive: true });
+    await mkdir(directory, { recursive: true });
     // The files of earlier upgrades would pile up on an edge that no drain polls.
-    removeStale(directory, Infinity);
-    writeFileSync(join(directory, String(process.pid)), "");
+    await removeStale(directory, Infinity);
+    await writeFile(join(directory, String(process.pid)), "");
   } catch (error) {
     const text = `a machine drain may miss the requests of this process: ${errorText(error)}`;
     log.warn?.("retired-process-not-recorded", text);
@@ -30,24 +30,30 @@ export function markRetired(stateFolder: string, log: Logger): void {
 }
 
 /** Returns whether a replaced process may still be running, which includes not being able to tell. */
-export function hasRetiredProcess(stateFolder: string, drainTimeoutMs: number): boolean {
+export async function hasRetiredProcess(
+  stateFolder: string,
+  drainTimeoutMs: number,
+): Promise<boolean> {
   try {
-    return removeStale(join(stateFolder, DIRECTORY), drainTimeoutMs + UPGRADE_MS_MAX) > 0;
+    return (await removeStale(join(stateFolder, DIRECTORY), drainTimeoutMs + UPGRADE_MS_MAX)) > 0;
   } catch (error) {
     return (error as NodeJS.ErrnoException).code !== "ENOENT";
   }
 }
 
 /** Removes all files except those of other running processes, and returns how many remain. */
-function removeStale(directory: string, ageMsMax: number): number {
+async function removeStale(directory: string, ageMsMax: number): Promise<number> {
   let remaining = 0;
-  for (const name of readdirSync(directory)) {
+  for (const name of await readdir(directory)) {
     const file = join(directory, name);
-    const writtenMs = statSync(file, { throwIfNoEntry: false })?.mtimeMs ?? 0;
+    const writtenMs = await stat(file).then(
+      ({ mtimeMs }) => mtimeMs,
+      (error: NodeJS.ErrnoException) => (error.code === "ENOENT" ? 0 : Promise.reject(error)),
+    );
     // An old file's PID may belong to an unrelated process.
     const isRecent = Date.now() - writtenMs < ageMsMax;
     if (isRecent && Number(name) !== process.pid && isRunning(Number(name))) remaining += 1;
-    else rmSync(file, { force: true });
+    else await rm(file, { force: true });
   }
   return remaining;
 }

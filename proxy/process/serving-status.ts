@@ -57,10 +57,13 @@ export class ServingStatus {
   constructor(subscribers: StatusSubscribers, options: ServingStatusOptions) {
     this.#subscribers = subscribers;
     this.#options = options;
-    this.#readiness = new Readiness((state, isAvailable) => {
-      subscribers.watchdog.setReady(state);
-      subscribers.replica.send({ kind: "available", isAvailable });
-    });
+    this.#readiness = new Readiness(
+      (state, isAvailable) => {
+        subscribers.watchdog.setReady(state);
+        subscribers.replica.send({ kind: "available", isAvailable });
+      },
+      { isEdge: options.mode === "edge" },
+    );
   }
 
   /** Allows the routing table to be reported as current, which must not happen before HTTP is up. */

@@ -2,6 +2,7 @@
  * Lists the event loops of a process, with the stall budgets (how long a loop may block) and
  * actions that the watchdog applies to each.
  */
+import { dirname } from "node:path";
 import { splitHostPort } from "#base/net/host-port.ts";
 import type { MetricSlots, MetricSlotsPlan } from "#base/shared-memory/metric-slots.ts";
 import type { LoopDeclaration, WatchdogOptions } from "../../watchdog/types.ts";
@@ -50,6 +51,7 @@ export function watchdogOptionsOf(options: {
       missingVersions: "patina_sync_needs_versions",
     },
     stateFolder,
+    dataDirectories: [config, config.global].flatMap((one) => (one ? dirname(one.db.path) : [])),
     http: {
       ...splitHostPort(metricsAddressOf(config)),
       mayMove: telemetry.prometheus.addr === undefined,

@@ -8,11 +8,12 @@
  */
 import { randomUUID } from "node:crypto";
 import { readdirSync, readFileSync, statSync } from "node:fs";
-import { mkdir, rm } from "node:fs/promises";
+import { mkdir, readdir, readFile, rm, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { serialTask } from "#base/serial-task.ts";
 import { ThreadBus, eventTopic } from "../threads/thread-bus.ts";
 import { parseRemoval, removalIdOf, type Removal } from "./removal.ts";
 
@@ -51,12 +52,13 @@ export class RemovalStore {
   /** Calls `onChange` after changes, until `close`. It does not keep the thread alive. */
   watch(config: ConstructorParameters<typeof ThreadBus>[0], onChange: () => void): void {
     const bus = new ThreadBus(config);
+    const poll = serialTask(() => this.#poll());
     // Through the bus, a removal takes effect on all threads even if the disk is full.
     bus.subscribe(REMOVAL_ADDED, ({ directory, text }) => {
       const removal = directory === this.#directory ? parseRemoval(text) : null;
       if (removal !== null) this.#insert(removal);
     });
-    this.#watch = { bus, onChange, timer: setInterval(() => this.refresh(), POLL_MS).unref() };
+    this.#watch = { bus, onChange, timer: setInterval(() => void poll(), POLL_MS).unref() };
   }
 
   close(): void {
@@ -92,9 +94,44 @@ export class RemovalStore {
 
   /** Reads new files, and drops the expired removals whose file has been deleted. */
   refresh(): void {
-    const ids = this.#listIfChanged();
-    if (ids === null) return;
-    this.#saved = new Set(ids.filter((id) => this.#saved.has(id) || this.#read(id)));
+    try {
+      const modifiedMs = statSync(this.#directory, { throwIfNoEntry: false })?.mtimeMs ?? 0;
+      if (modifiedMs === this.#modifiedMs) return;
+      const files = modifiedMs === 0 ? [] : readdirSync(this.#directory);
+      this.#apply(modifiedMs, idsOf(files), (id) => readFileSync(this.#fileOf(id), "utf8"));
+    } catch (error) {
+      this.#report(this.#directory, errorText(error));
+    }
+  }
+
+  /** Like `refresh`, but does not block the thread, which may be serving requests. */
+  async #poll(): Promise<void> {
+    try {
+      const modifiedMs = await stat(this.#directory).then(
+        ({ mtimeMs }) => mtimeMs,
+        (error: NodeJS.ErrnoException) => (error.code === "ENOENT" ? 0 : Promise.reject(error)),
+      );
+      if (modifiedMs === this.#modifiedMs) return;
+      const ids = idsOf(modifiedMs === 0 ? [] : await readdir(this.#directory));
+      const texts = new Map<string, string | Error>();
+      for (const id of ids.filter((one) => !this.#saved.has(one))) {
+        texts.set(id, await readFile(this.#fileOf(id), "utf8").catch((error: Error) => error));
+      }
+      this.#apply(modifiedMs, ids, (id) => {
+        const text =
+          texts.get(id) ?? new Error("it was deleted while the directory was being read");
+        if (text instanceof Error) throw text;
+        return text;
+      });
+    } catch (error) {
+      this.#report(this.#directory, errorText(error));
+    }
+  }
+
+  #apply(modifiedMs: number, ids: readonly string[], read: (id: string) => string): void {
+    // File times are coarse, so a second change could leave a recent time as it is.
+    this.#modifiedMs = Math.abs(Date.now() - modifiedMs) < 2 * POLL_MS ? null : modifiedMs;
+    this.#saved = new Set(ids.filter((id) => this.#saved.has(id) || this.#read(id, read)));
     for (const [id, { expiresAtMs }] of this.#removals) {
       if (this.#saved.has(id) || expiresAtMs > Date.now()) continue;
       this.#removals.delete(id);
@@ -102,24 +139,10 @@ export class RemovalStore {
     }
   }
 
-  #listIfChanged(): string[] | null {
-    try {
-      const modifiedMs = statSync(this.#directory, { throwIfNoEntry: false })?.mtimeMs ?? 0;
-      if (modifiedMs === this.#modifiedMs) return null;
-      const files = modifiedMs === 0 ? [] : readdirSync(this.#directory);
-      // File times are coarse, so a second change could leave a recent time as it is.
-      this.#modifiedMs = Math.abs(Date.now() - modifiedMs) < 2 * POLL_MS ? null : modifiedMs;
-      return files.flatMap((file) => (file.endsWith(".json") ? file.slice(0, -5) : []));
-    } catch (error) {
-      this.#report(this.#directory, errorText(error));
-      return null;
-    }
-  }
-
-  #read(id: string): boolean {
+  #read(id: string, read: (id: string) => string): boolean {
     const file = this.#fileOf(id);
     try {
-      const removal = parseRemoval(readFileSync(file, "utf8"));
+      const removal = parseRemoval(read(id));
       if (removal !== null && removalIdOf(removal) === id) {
         this.#insert(removal);
         return true;
@@ -186,3 +209,7 @@ export async function storeRemovals(
 
 /** Interval between checks of the directory, each of which costs one `stat`. */
 const POLL_MS = 1_000;
+
+function idsOf(files: readonly string[]): string[] {
+  return files.flatMap((file) => (file.endsWith(".json") ? file.slice(0, -".json".length) : []));
+}

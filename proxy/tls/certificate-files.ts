@@ -8,6 +8,7 @@
 import { X509Certificate } from "node:crypto";
 import { rootCertificates } from "node:tls";
 import { domainToASCII } from "node:url";
+import type { FileReader } from "#base/file-watch.ts";
 import { certificatesIn, keyIn } from "./pem-files.ts";
 import { clientAddress } from "../sockets/core/client-address.ts";
 import { namesIn } from "./core/server-names.ts";
@@ -38,9 +39,12 @@ export interface ReadCertificate {
  * Reads and validates a certificate and its key. Throws an error that names the problem and the
  * fix.
  */
-export function readCertificate({ cert_file, key_file }: CertificateFiles): ReadCertificate {
-  const certificates = certificatesIn(cert_file);
-  const key = keyIn(key_file);
+export function readCertificate(
+  { cert_file, key_file }: CertificateFiles,
+  read?: FileReader,
+): ReadCertificate {
+  const certificates = certificatesIn(cert_file, read);
+  const key = keyIn(key_file, read);
   const leaf = certificates.find((one) => one.checkPrivateKey(key));
   if (leaf === undefined)
     throw new Error(`no certificate in the file matches the key in ${key_file}`);

@@ -1,6 +1,6 @@
 /** The CA file that a listener verifies client certificates against, reloaded when it changes. */
 import { errorText, PatinaError } from "#base/errors.ts";
-import { watchFiles, type FileWatch } from "#base/file-watch.ts";
+import { watchFiles, type FileReader, type FileWatch } from "#base/file-watch.ts";
 import { certificatesIn } from "./pem-files.ts";
 import type { RefreshResult } from "./tls-certificates.ts";
 
@@ -13,8 +13,8 @@ export class ClientAuthorities {
   constructor(file: string, key: string) {
     this.file = file;
     try {
-      this.#watch = watchFiles([file], () => {
-        this.#pem = readPem(file);
+      this.#watch = watchFiles([file], (read) => {
+        this.#pem = readPem(file, read);
       });
       this.#pem = readPem(file);
     } catch (error) {
@@ -29,14 +29,16 @@ export class ClientAuthorities {
   }
 
   /** Reloads a changed file. If it cannot be read, the previous CAs stay and the failure is returned once. */
-  refresh(): { readonly kind: "changed" } | Exclude<RefreshResult, { kind: "changed" }> {
-    const result = this.#watch.check();
+  async refresh(): Promise<
+    { readonly kind: "changed" } | Exclude<RefreshResult, { kind: "changed" }>
+  > {
+    const result = await this.#watch.poll();
     if (result.kind !== "failed") return { kind: result.kind };
     if (result.isRepeated) return { kind: "same" };
     return { kind: "failed", file: this.file, reason: result.reason };
   }
 }
 
-function readPem(file: string): Buffer {
-  return Buffer.from(certificatesIn(file).join(""));
+function readPem(file: string, read?: FileReader): Buffer {
+  return Buffer.from(certificatesIn(file, read).join(""));
 }

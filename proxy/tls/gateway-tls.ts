@@ -3,8 +3,9 @@
  * global cluster. New connections use renewed files.
  */
 import { errorText, PatinaError } from "#base/errors.ts";
-import { watchFiles, type FileWatch } from "#base/file-watch.ts";
+import { watchFiles, type FileReader, type FileWatch } from "#base/file-watch.ts";
 import type { Logger } from "#base/logger.ts";
+import { serialTask } from "#base/serial-task.ts";
 import { readCertificate } from "./certificate-files.ts";
 import type { PeerCheck } from "./peer-check.ts";
 import { certificatesIn } from "./pem-files.ts";
@@ -22,7 +23,13 @@ export class GatewayTls {
   readonly #admitPeer: PeerCheck | undefined;
   #current: UpstreamTls;
   readonly #watch: FileWatch;
-  #checkedAtMs = performance.now();
+  readonly #timer: NodeJS.Timeout;
+  readonly #poll = serialTask(async () => {
+    const result = await this.#watch.poll();
+    if (result.kind !== "failed" || result.isRepeated) return;
+    const text = `connections to gateways keep using the previous certificates: ${result.reason}`;
+    this.#log.warn?.("certificate-unreadable", text, { files: this.#files });
+  });
 
   /** Throws `CERTIFICATE_UNREADABLE`. */
   constructor(files: GatewayFiles | undefined, log: Logger, admitPeer?: PeerCheck) {
@@ -31,37 +38,38 @@ export class GatewayTls {
     this.#log = log;
     this.#admitPeer = admitPeer;
     try {
-      this.#watch = watchFiles(this.#files, () => {
-        this.#current = this.#read();
+      this.#watch = watchFiles(this.#files, (read) => {
+        this.#current = this.#read(read);
       });
       this.#current = this.#read();
     } catch (error) {
       const text = `global.gossip.tls: ca_file or client cannot be used: ${errorText(error)}`;
       throw new PatinaError("CERTIFICATE_UNREADABLE", text, { cause: error });
     }
+    this.#timer = setInterval(() => this.refresh(), CHECK_MS).unref();
+  }
+
+  /** Stops checking the files. */
+  close(): void {
+    clearInterval(this.#timer);
   }
 
   /** The settings for the next connection. */
   get current(): UpstreamTls {
-    if (performance.now() - this.#checkedAtMs >= CHECK_MS) this.refresh();
     return this.#current;
   }
 
   /** Reloads changed files. If they cannot be used, as in the middle of a renewal, the previous ones stay. */
   refresh(): void {
-    this.#checkedAtMs = performance.now();
-    const result = this.#watch.check();
-    if (result.kind !== "failed" || result.isRepeated) return;
-    const text = `connections to gateways keep using the previous certificates: ${result.reason}`;
-    this.#log.warn?.("certificate-unreadable", text, { files: this.#files });
+    void this.#poll();
   }
 
-  #read(): UpstreamTls {
+  #read(read?: FileReader): UpstreamTls {
     const [ca_file, cert_file, key_file] = this.#files;
     const tls = createUpstreamTls({
-      authorities: certificatesIn(ca_file).join(""),
+      authorities: certificatesIn(ca_file, read).join(""),
       allowsPartialChain: false,
-      certificate: readCertificate({ cert_file, key_file }),
+      certificate: readCertificate({ cert_file, key_file }, read),
     });
     return { ...tls, admitPeer: this.#admitPeer };
   }

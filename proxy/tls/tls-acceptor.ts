@@ -11,6 +11,7 @@ import { errorText } from "#base/errors.ts";
 import { Repeats } from "#base/repeats.ts";
 import { ExpiryLog, mostUrgent, renewByMs } from "#base/expiry-log.ts";
 import type { Logger } from "#base/logger.ts";
+import { serialTask } from "#base/serial-task.ts";
 import { LruCache } from "#base/lru-cache.ts";
 import type { CaBundle, ClientTls } from "../sockets/core/client-tls.ts";
 import type { HandleSocket } from "../sockets/handle-socket.ts";
@@ -82,6 +83,8 @@ export interface TlsAcceptorOptions {
    * sessions. The default is a random secret. Sessions never resume with `clientAuthorities`.
    */
   readonly ticketSecrets?: (() => readonly Uint8Array[]) | undefined;
+  /** Reloads the source of `ticketSecrets`. */
+  readonly refreshTicketSecrets?: () => Promise<void>;
   readonly observer: TlsObserver;
   readonly log: Logger;
   readonly sockets: Sockets;
@@ -105,7 +108,11 @@ export class TlsAcceptor {
     this.#rotateTicketKeys();
     this.#warn(options.certificates.all);
     this.#checkExpiry();
-    this.#timer = setInterval(() => this.refresh(), REFRESH_MS);
+    this.#timer = setInterval(() => {
+      // Ticket keys rotate even while a stalled disk delays the check of the files.
+      this.#rotateTicketKeys();
+      void this.refresh();
+    }, REFRESH_MS);
     this.#timer.unref();
   }
 
@@ -199,9 +206,11 @@ export class TlsAcceptor {
   }
 
   /** Reloads certificate files that have changed. A timer calls this periodically. */
-  refresh(): void {
-    const { certificates, log, observer } = this.#options;
-    const result = certificates.refresh();
+  readonly refresh = serialTask(() => this.#reloadFiles());
+
+  async #reloadFiles(): Promise<void> {
+    const { certificates, log, observer, refreshTicketSecrets } = this.#options;
+    const result = await certificates.refresh();
     if (result.kind === "changed") {
       const files = result.files.map(({ cert_file }) => cert_file);
       log.info?.("certificates-reloaded", files.join(", "));
@@ -212,7 +221,8 @@ export class TlsAcceptor {
       log.warn?.("certificate-unreadable", result.reason, { file: result.file });
     }
     this.#checkExpiry();
-    this.#refreshAuthorities();
+    await this.#refreshAuthorities();
+    await refreshTicketSecrets?.();
     this.#rotateTicketKeys();
   }
 
@@ -221,12 +231,13 @@ export class TlsAcceptor {
     clearInterval(this.#timer);
   }
 
-  #refreshAuthorities(): void {
+  async #refreshAuthorities(): Promise<void> {
     const { clientAuthorities, log, observer } = this.#options;
     if (clientAuthorities === undefined) return;
-    const result = clientAuthorities.refresh();
+    const result = await clientAuthorities.refresh();
     if (result.kind === "changed") {
       this.#server = this.#createServer();
+      this.#rotateTicketKeys();
       log.info?.("certificates-reloaded", clientAuthorities.file);
     } else if (result.kind === "failed") {
       observer.reloadFailed();

@@ -8,7 +8,7 @@
 import { createSecureContext } from "node:tls";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Expiring } from "#base/expiry-log.ts";
-import { watchFiles, type FileWatch } from "#base/file-watch.ts";
+import { watchFiles, type FileReader, type FileWatch } from "#base/file-watch.ts";
 import {
   readCertificate,
   type CertificateFiles,
@@ -53,8 +53,8 @@ export class TlsCertificates {
     key = "proxy.tls.certificates",
   ) {
     this.#loaded = pairs.map((files, index) => {
-      const reload = (): void => {
-        this.#loaded = this.#loaded.with(index, load(files, minVersion));
+      const reload = (read: FileReader): void => {
+        this.#loaded = this.#loaded.with(index, load(files, minVersion, read));
       };
       try {
         this.#watches.set(files, watchFiles([files.cert_file, files.key_file], reload));
@@ -97,10 +97,10 @@ export class TlsCertificates {
    * Reloads changed files. If some pairs reload and others fail, the failures are reported by later
    * calls. Costs two `stat` calls per certificate if nothing has changed.
    */
-  refresh(): RefreshResult {
+  async refresh(): Promise<RefreshResult> {
     const changed: CertificateFiles[] = [];
     for (const [files, watch] of this.#watches) {
-      const result = watch.check();
+      const result = await watch.poll();
       if (result.kind === "changed") changed.push(files);
       if (result.kind !== "failed") this.#unreported.delete(files);
       else if (!result.isRepeated) this.#unreported.set(files, result.reason);
@@ -117,8 +117,12 @@ export class TlsCertificates {
   }
 }
 
-function load(files: CertificateFiles, minVersion: "TLSv1.2" | "TLSv1.3"): LoadedCertificate {
-  const read = readCertificate(files);
+function load(
+  files: CertificateFiles,
+  minVersion: "TLSv1.2" | "TLSv1.3",
+  reader?: FileReader,
+): LoadedCertificate {
+  const read = readCertificate(files, reader);
   // Throws if OpenSSL cannot use the pair, for example because the key is too short.
   createSecureContext({ cert: read.chain, key: read.key, minVersion });
   return { ...read, files };

@@ -170,7 +170,7 @@ test("new connections get a renewed certificate, and existing connections keep w
   const firstBefore = (await secure(edge, {})).getPeerCertificate().serialNumber;
   await certificates.write("two.test", ["two.test"]);
   await certificates.write("one.test", ["one.test"]);
-  edge.listener.refreshCertificates();
+  await edge.listener.refreshCertificates();
   const after = await secure(edge, { servername: "two.test" });
   expect(after.getPeerCertificate().serialNumber).not.toBe(before);
   const nameless = await secure(edge, {});
@@ -186,15 +186,15 @@ test("a renewed certificate is not used until its matching key has been written"
   const renewed = await certificates.issue(["one.test"]);
   const files = certificates.files("one.test");
   certificates.replace(files.cert_file, renewed.certificatePem);
-  edge.listener.refreshCertificates();
-  edge.listener.refreshCertificates();
+  await edge.listener.refreshCertificates();
+  await edge.listener.refreshCertificates();
   expect((await secure(edge, {})).getPeerCertificate().serialNumber).toBe(before);
   expect(edge.events).toEqual(["reload-failed"]);
   certificates.replace(files.key_file, renewed.keyPem);
-  edge.listener.refreshCertificates();
+  await edge.listener.refreshCertificates();
   expect((await secure(edge, {})).getPeerCertificate().serialNumber).not.toBe(before);
   rmSync(files.key_file);
-  edge.listener.refreshCertificates();
+  await edge.listener.refreshCertificates();
   expect(edge.events).toEqual(["reload-failed", "reload-failed"]);
   expect((await secure(edge, {})).authorized).toBe(true);
 });
@@ -205,7 +205,7 @@ test("refresh reports a renewal first, and then each broken certificate once", a
   const loaded = new TlsCertificates(files, "TLSv1.2");
   await certificates.write("renewed", ["renewed.test"]);
   for (const { cert_file } of files.slice(1)) certificates.replace(cert_file, "damaged");
-  const kinds = Array.from({ length: 5 }, () => loaded.refresh().kind);
+  const kinds = await Array.fromAsync({ length: 5 }, async () => (await loaded.refresh()).kind);
   expect(kinds).toEqual(["changed", "failed", "failed", "same", "same"]);
 });
 
@@ -217,7 +217,7 @@ test("a warning is logged for a certificate with 20 of 90 days left, but not for
   certificates.replace(files.cert_file, old.pem);
   certificates.replace(files.key_file, old.keyPem);
   const edge = await start({ names: ["a.test"], validityDays: 6, pairs: [files] });
-  edge.listener.refreshCertificates();
+  await edge.listener.refreshCertificates();
   expect(edge.logged.filter(({ event }) => event === "certificate-expires")).toMatchObject([
     { level: "warn", daysLeft: 19 },
   ]);

@@ -4,9 +4,9 @@
  * the write fails, the old file stays in place and the temporary file is removed.
  */
 import * as fs from "node:fs";
-import { open, rename, rm, type FileHandle } from "node:fs/promises";
+import { chmod, chown, open, rename, rm, stat, type FileHandle } from "node:fs/promises";
 import { dirname } from "node:path";
-import { copyPermissions } from "./file-permissions.ts";
+import { copyPermissions, copyPermissionsAsync } from "./file-permissions.ts";
 
 export interface AtomicWriteOptions {
   /**
@@ -42,7 +42,7 @@ export async function writeAtomically(
     } finally {
       await file.close();
     }
-    if (mode === undefined) copyPermissions(fs, temporaryPath, path);
+    if (mode === undefined) await copyPermissionsAsync({ stat, chmod, chown }, temporaryPath, path);
     await rename(temporaryPath, path);
     isRenamed = true;
   } finally {

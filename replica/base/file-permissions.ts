@@ -14,6 +14,13 @@ export interface PermissionsFs {
   chownSync(path: string, uid: number, gid: number): void;
 }
 
+/** The subset of `node:fs/promises` that this module uses. */
+interface AsyncPermissionsFs {
+  readonly stat: (path: string) => Promise<Permissions>;
+  readonly chmod: (path: string, mode: number) => Promise<void>;
+  readonly chown: (path: string, uid: number, gid: number) => Promise<void>;
+}
+
 interface Permissions {
   readonly mode: number;
   readonly uid: number;
@@ -36,8 +43,38 @@ export function copyPermissions(files: PermissionsFs, file: string, target: stri
     (now.uid === uid && now.gid === gid) ||
     tryChown(files, file, { uid, gid }) ||
     tryChown(files, file, { uid: now.uid, gid });
-  const mode = before.mode & (isGroupPreserved ? 0o777 : 0o707);
+  const mode = modeAfter(before, isGroupPreserved);
   if ((now.mode & 0o777) !== mode) files.chmodSync(file, mode);
+}
+
+/** Like `copyPermissions`, but does not block the thread. */
+export async function copyPermissionsAsync(
+  files: AsyncPermissionsFs,
+  file: string,
+  target: string,
+): Promise<void> {
+  const before = await files.stat(target).catch(fallbackOn("ENOENT", undefined));
+  if (before === undefined) return;
+  const now = await files.stat(file);
+  const { uid, gid } = before;
+  const tryOwner = (owner: number): Promise<boolean> =>
+    files.chown(file, owner, gid).then(() => true, fallbackOn("EPERM", false));
+  const isGroupPreserved =
+    (now.uid === uid && now.gid === gid) || (await tryOwner(uid)) || (await tryOwner(now.uid));
+  const mode = modeAfter(before, isGroupPreserved);
+  if ((now.mode & 0o777) !== mode) await files.chmod(file, mode);
+}
+
+function modeAfter({ mode }: Permissions, isGroupPreserved: boolean): number {
+  return mode & (isGroupPreserved ? 0o777 : 0o707);
+}
+
+/** Returns a rejection handler that turns the error with this code into `value`. */
+function fallbackOn<Value>(code: string, value: Value): (error: unknown) => Value {
+  return (error) => {
+    if ((error as { readonly code?: unknown }).code === code) return value;
+    throw error;
+  };
 }
 
 function tryChown(files: PermissionsFs, file: string, owner: Omit<Permissions, "mode">): boolean {

@@ -4,12 +4,21 @@
  * The caller polls. Polling with `stat` follows symlinks and detects files that were replaced by a
  * rename, which is how renewal tools and Kubernetes update certificates.
  */
-import { statSync } from "node:fs";
+import { readFileSync, type Stats, statSync } from "node:fs";
+import { readFile, stat } from "node:fs/promises";
 import { errorText } from "./errors.ts";
+
+/** Returns the contents of a file, or throws the error of reading it. */
+export type FileReader = (file: string) => Buffer;
 
 export interface FileWatch {
   /** Reloads the files if they changed. Never throws. Costs one `stat` per file if none changed. */
   check(): FileCheck;
+  /**
+   * Like `check`, but never blocks the thread, provided that `reload` uses its reader. Call it again only
+   * after it has resolved.
+   */
+  poll(): Promise<FileCheck>;
 }
 
 type FileCheck =
@@ -30,41 +39,53 @@ type FileCheck =
  * `reload` must throw if the files are unusable, and leave the previous content in use. It is then
  * retried at every check, because a fix such as `chmod` does not change the modification time.
  */
-export function watchFiles(files: readonly string[], reload: () => void): FileWatch {
-  let loaded = fingerprintOf(files);
+export function watchFiles(
+  files: readonly string[],
+  reload: (read: FileReader) => void,
+): FileWatch {
+  const statAll = (): string => fingerprintOf(files.map((file) => statSync(file)));
+  let loaded = statAll();
   let rejected: string | null = null;
+  const apply = (current: string, read: FileReader): FileCheck => {
+    const isSame = current === loaded;
+    if (!isSame) reload(read);
+    [loaded, rejected] = [current, null];
+    return { kind: isSame ? "same" : "changed" };
+  };
+  const reject = (current: string, error: unknown): FileCheck => {
+    const isRepeated = current === rejected;
+    rejected = current;
+    return { kind: "failed", reason: errorText(error), isRepeated, isMissing: current === MISSING };
+  };
   return {
     check() {
-      const previouslyRejected = rejected;
-      rejected = null;
       let current = MISSING;
       try {
-        current = fingerprintOf(files);
-        if (current === loaded) return { kind: "same" };
-        reload();
-        loaded = current;
-        return { kind: "changed" };
+        current = statAll();
+        return apply(current, readFileSync);
       } catch (error) {
-        rejected = current;
-        return {
-          kind: "failed",
-          reason: errorText(error),
-          isRepeated: current === previouslyRejected,
-          isMissing: current === MISSING,
-        };
+        return reject(current, error);
+      }
+    },
+    async poll() {
+      let current = MISSING;
+      try {
+        // The calls run in sequence, so that a stalled disk occupies only one thread of libuv's pool.
+        current = fingerprintOf(await Array.fromAsync(files, (file) => stat(file)));
+        const contents = await Array.fromAsync(current === loaded ? [] : files, (file) =>
+          readFile(file),
+        );
+        return apply(current, (file) => contents[files.indexOf(file)] as Buffer);
+      } catch (error) {
+        return reject(current, error);
       }
     },
   };
 }
 
 /** Returns a string that changes when any of the files is modified or replaced. */
-function fingerprintOf(files: readonly string[]): string {
-  return files
-    .map((file) => {
-      const { ino, size, mtimeMs } = statSync(file);
-      return `${ino}:${size}:${mtimeMs}`;
-    })
-    .join(" ");
+function fingerprintOf(files: readonly Stats[]): string {
+  return files.map(({ ino, size, mtimeMs }) => `${ino}:${size}:${mtimeMs}`).join(" ");
 }
 
 /** Stands in for the fingerprint when `stat` fails. */

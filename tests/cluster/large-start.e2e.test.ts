@@ -68,11 +68,11 @@ test("patina status shows the progress of a process whose admin socket is not op
   const stateFolder = join(file, "../state");
   claimStateFolder(stateFolder);
   const startup = new StartupFile(stateFolder, log);
-  startup.write({ pid: 7, text: "loading the routing table, 5 machines", elapsedMs: 20_000 });
+  await startup.write({ pid: 7, text: "loading the routing table, 5 machines", elapsedMs: 20_000 });
   expect((await callPatina(["--config", file, "status"])).stderr).toContain(
     "process 7 after 20 s: loading the routing table, 5 machines",
   );
-  startup.clear(7);
+  await startup.clear(7);
   expect((await callPatina(["--config", file, "status"])).stderr).toContain(
     "no replica is listening",
   );

@@ -33,6 +33,7 @@ export const ALERT_KINDS: Readonly<
   "certificate-expired": { severity: 3, subject: "file" },
   "certificate-renewal-failed": { severity: 3, subject: null },
   "signer-failed": { severity: 3, subject: null },
+  "disk-fault": { severity: 2, subject: "disk" },
   "replica-stuck": { severity: 3, subject: null },
   "replica-isolated": { severity: 3, subject: null },
   "node-name-conflict": { severity: 3, subject: "peer" },

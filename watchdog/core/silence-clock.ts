@@ -10,11 +10,11 @@
  * | runnable            | Its CPU time. A busy loop is caught once it has used a budget of CPU           |
  * | asleep              | Wall time, less the time that other threads waited for a CPU: one of them may  |
  * |                     | hold a lock that it needs, as the garbage collector's helper threads do        |
- * | waiting for a disk  | Its CPU time while it loads code or data; otherwise as if it were asleep       |
+ * | waiting for a disk  | Its CPU time, because a restart cannot repair a disk                           |
  * | unknown             | Wall time                                                                      |
  *
- * A sleeping thread is excused for at most `EXCUSED_BUDGETS_MAX` budgets, so a deadlock or a hung
- * disk is caught on any host. `excuseCpuTime` has the same limit.
+ * A sleeping thread is excused for at most `EXCUSED_BUDGETS_MAX` budgets, so a deadlock is caught
+ * on any host. `excuseCpuTime` has the same limit.
  */
 
 /** Scheduler statistics of a thread. */
@@ -35,8 +35,6 @@ export interface SilentInterval {
   /** Longest wait for a CPU that any thread of the process finished in the interval. */
   readonly longestWaitMs: number;
   readonly budgetMs: number;
-  /** True in the phases in which the loop is expected to read from the disk. */
-  readonly isLoading: boolean;
 }
 
 /**
@@ -74,11 +72,12 @@ export class SilenceClock {
     if (before === null) return this.#count(Math.min(lengthMs, this.#pollPeriodMs));
     const ranMs = this.#addCpuTime(thread.ranMs - before.ranMs, lengthMs + TICK_MS);
     if (thread.state === "runnable") return;
+    // The wait is recognized only after a few polls, whose intervals have been counted as sleep.
+    if (thread.state === "disk") return void (this.countedMs = this.totalMs = this.#ranMs);
     const starvedMs = Math.max(thread.starvedMs - before.starvedMs, 0);
     const sleptMs = Math.max(lengthMs - ranMs - starvedMs, 0);
     this.#count(sleptMs);
-    const isReading = thread.state === "disk" && interval.isLoading;
-    this.#excuse(isReading ? sleptMs : interval.longestWaitMs, interval.budgetMs);
+    this.#excuse(interval.longestWaitMs, interval.budgetMs);
   }
 
   /**
@@ -92,7 +91,7 @@ export class SilenceClock {
     if (thread !== null && before !== null) {
       const ranMs = this.#addCpuTime(thread.ranMs - before.ranMs, cpuLimitMs);
       // Without this, a deadlock would never be found on a host where every poll is late.
-      if (ranMs === 0 && thread.state !== "runnable") this.totalMs += this.#pollPeriodMs;
+      if (ranMs === 0 && thread.state === "asleep") this.totalMs += this.#pollPeriodMs;
     }
     this.countedMs = this.#ranMs;
   }

@@ -228,9 +228,9 @@ test.each([
   { phase: "boot", state: "runnable", ranShare: 1, foundMs: 15_000 },
   { phase: "boot", state: "asleep", ranShare: 0, foundMs: 15_000 },
   { phase: "boot", state: "runnable", ranShare: 0.2, foundMs: 75_000 },
-  { phase: "boot", state: "disk", ranShare: 0, foundMs: 120_000 },
-  { phase: "load", state: "disk", ranShare: 0, foundMs: 120_000 },
-  { phase: "steady", state: "disk", ranShare: 0, foundMs: 1_000 },
+  { phase: "boot", state: "disk", ranShare: 0, foundMs: Infinity },
+  { phase: "steady", state: "disk", ranShare: 0, foundMs: Infinity },
+  { phase: "steady", state: "disk", ranShare: 1, foundMs: 1_000 },
 ] as const)(
   "in phase $phase, a thread in state $state with a CPU share of $ranShare is declared stalled after $foundMs ms",
   ({ phase, state, ranShare, foundMs }) => {

@@ -339,7 +339,6 @@ export class StallDetector implements Machine<StallInput, StallOutput> {
       thread,
       longestWaitMs: interval.longestWaitMs,
       budgetMs: this.#budgetMs(one),
-      isLoading: isLoading(one.phase),
     });
   }
 

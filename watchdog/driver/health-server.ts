@@ -2,16 +2,17 @@
  * Serves `/healthz`, `/readyz` and `/metrics` on a separate port. It runs on the watchdog thread,
  * so it responds even while every other event loop is stuck.
  *
- * `node:http` is fast enough for one scrape every few seconds. prom-client is loaded on the first
- * scrape, so that it does not slow down startup.
+ * `node:http` is fast enough for one scrape every few seconds.
+ * Only prom-client's registry is loaded, which is small enough for startup. A later import could wait for
+ * the disk.
  */
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
+import { createRequire } from "node:module";
 import { hostname } from "node:os";
 import type { Metric, Registry } from "prom-client";
 import { errorText } from "#base/errors.ts";
 import { refusalOf } from "#base/net/host-check.ts";
 import { isLoopbackHost } from "#base/net/host-port.ts";
-import { lazyImport } from "#base/lazy-import.ts";
 import type { MetricSnapshot, SeriesSnapshot } from "#base/shared-memory/metric-slots.ts";
 import { http } from "#base/net/node-http.ts";
 import type { HealthAddress } from "../types.ts";
@@ -57,8 +58,7 @@ export class MetricsPage {
 
   /** Returns the metrics in the Prometheus text format, with the content type. */
   async render(): Promise<{ readonly contentType: string; readonly text: string }> {
-    const { Registry } = await loadPromClient();
-    const registry = (this.#registry ??= this.#registerMetrics(new Registry()));
+    const registry = (this.#registry ??= this.#registerMetrics(new RegistryClass()));
     return { contentType: registry.contentType, text: await registry.metrics() };
   }
 
@@ -161,4 +161,6 @@ function histogramRows(
 
 /** Connection limit. Scrapers and probes need far fewer. */
 const CONNECTIONS_MAX = 64;
-const loadPromClient = lazyImport(() => import("prom-client"));
+const RegistryClass = createRequire(import.meta.url)(
+  "prom-client/lib/registry.js",
+) as typeof Registry;

@@ -18,14 +18,18 @@ export function ownNativeThreadId(): number {
   }
 }
 
-/** Returns information about the threads of a process, at most 64. */
+/** Returns information about at most 64 threads of a process. Idle threads of libuv's pool are omitted. */
 export function threadsOf(pid: number): readonly ThreadInfo[] {
   try {
-    const ids = readdirSync(`/proc/${pid}/task`).slice(0, THREADS_MAX);
-    return ids.map((id) => threadFacts(pid, Number(id)));
+    const all = readdirSync(`/proc/${pid}/task`).map((id) => threadFacts(pid, Number(id)));
+    return all.filter((thread) => !isIdleInPool(thread)).slice(0, THREADS_MAX);
   } catch (error) {
     return absent(error, []);
   }
+}
+
+function isIdleInPool({ name, waitChannel = "" }: ThreadInfo): boolean {
+  return name === "libuv-worker" && waitChannel.includes("futex");
 }
 
 /** Returns the name, state, system call and CPU times of one thread. */
@@ -60,6 +64,15 @@ export function threadTimes(pid: number, threadId: number): ThreadTimes | null {
     starvedMs,
     state: STATE_BY_LETTER[fields[0]] ?? "asleep",
   };
+}
+
+/** Returns true if a thread sleeps, and not on a futex as it does for a mutex or in `Atomics.wait`. */
+export function isAsleepWithoutLock(pid: number, threadId: number): boolean {
+  const { waitChannel, systemCall } = threadFacts(pid, threadId);
+  // A thread that waits in a loop can wake up between the reads.
+  if (systemCall === "running") return false;
+  if (systemCall !== undefined) return systemCall !== (process.arch === "arm64" ? "98" : "202");
+  return waitChannel?.includes("futex") === false;
 }
 
 /** Returns the IDs of the threads on which V8 compiles code and collects garbage in the background. */

@@ -1,5 +1,7 @@
 /** Handles for the watchdog thread's own metrics, including process-wide resource usage. */
 import type { MetricCounter, MetricGauge, MetricWriter } from "#base/shared-memory/metric-slots.ts";
+import { DISK_FAULTS, DiskState } from "../disk-state.ts";
+import { sharedLogQueue } from "../log/process-log.ts";
 import { resourcesOf } from "./proc-facts.ts";
 
 /** Metric handles for one event loop. */
@@ -23,8 +25,12 @@ export class ProcessMetrics {
   readonly #cpu: MetricCounter;
   /** CPU seconds already added to the counter. */
   #cpuSeconds = 0;
+  /** Dropped log lines already added to their counter. */
+  #droppedLines = 0;
+  readonly #writer: MetricWriter;
 
   constructor(writer: MetricWriter, loops: readonly string[]) {
+    this.#writer = writer;
     this.loops = loops.map((loop) => ({
       stalls: writer.counter("patina_loop_stalls_total", { loop }),
       suspicions: writer.counter("patina_loop_suspicions_total", { loop }),
@@ -53,5 +59,19 @@ export class ProcessMetrics {
     const cpuSeconds = (user + system) / 1e6;
     this.#cpu.add(cpuSeconds - this.#cpuSeconds);
     this.#cpuSeconds = cpuSeconds;
+    this.#readOutputs();
+  }
+
+  #readOutputs(): void {
+    const writer = this.#writer;
+    const fault = DiskState.ofProcess()?.fault;
+    for (const kind of DISK_FAULTS)
+      writer.gauge("patina_disk_fault", { kind }).set(kind === fault?.kind ? 1 : 0);
+    const { dropped = 0, writingMs = 0 } = sharedLogQueue() ?? {};
+    writer.gauge("patina_process_log_blocked_seconds").set(writingMs / 1000);
+    writer
+      .counter("patina_process_log_lines_dropped_total")
+      .add((dropped - this.#droppedLines) >>> 0);
+    this.#droppedLines = dropped;
   }
 }

@@ -3,7 +3,13 @@
  * stalled process does not depend on them.
  */
 import type { MetricSlotsPlan } from "#base/shared-memory/metric-slots.ts";
-import type { HealthAddress, ReadyState, StallAction, StallBudgets } from "../types.ts";
+import type {
+  HealthAddress,
+  ReadyState,
+  StallAction,
+  StallBudgets,
+  StallReport,
+} from "../types.ts";
 
 /** A declared loop with every default filled in. */
 export interface WatchedLoop {
@@ -53,6 +59,7 @@ export interface ServeOptions {
 /** Messages from the owner to the watchdog thread. */
 export type ToWatchdogThread =
   | { readonly kind: "ready"; readonly state: ReadyState }
+  | { readonly kind: "crash"; readonly report: StallReport }
   | { readonly kind: "action"; readonly loop: number; readonly action: StallAction }
   /** Opens the health port. The reply is `started` or `failed`. */
   | ({ readonly kind: "serve" } & ServeOptions)

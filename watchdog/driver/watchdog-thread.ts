@@ -3,15 +3,16 @@
  * metrics, and sends keep-alives to the supervisor. On a stall, it writes a stall report and kills
  * the process.
  *
- * Nothing here depends on the main thread: file descriptors are written with `writeSync`. On a
- * stall, the thread writes and fsyncs the report, sends one line to the supervisor, and then sends
+ * Nothing here depends on the main thread, or blocks on a disk or a pipe. On a stall, the thread
+ * waits a limited time for its report to be written, sends one line to the supervisor, and then sends
  * SIGKILL. The supervisor raises the alert, so a hanging webhook or a full stderr pipe cannot delay
  * the restart. Without a supervisor, this thread logs the alert itself.
  */
 import { parentPort, workerData } from "node:worker_threads";
 import { assert, errorText } from "#base/errors.ts";
-import { createLogger } from "#base/logger.ts";
+import type { Logger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
+import { createAlertingLog } from "../alerting-log.ts";
 import { Liveness } from "../core/liveness.ts";
 import { startupLine, workLine } from "../core/pipe-messages.ts";
 import { CELL, type LoopRegion, VITAL, loopRegion, readLoop } from "../core/shared-layout.ts";
@@ -22,12 +23,15 @@ import {
   StallDetector,
 } from "../core/stall-detector.ts";
 import { StartupProgress } from "../core/startup-progress.ts";
-import { writeStall } from "../stall-files.ts";
+import { DiskState, diskFaultText } from "../disk-state.ts";
+import { killProcess } from "../kill-process.ts";
 import type { BreadcrumbDecoder, LoopStatus, ReadyState, StallAction } from "../types.ts";
-import type { CapturedStack, StallReport } from "../types.ts";
-import { writeLogLine, writeText } from "../write-line.ts";
+import type { CapturedStack } from "../types.ts";
+import { writeText } from "../write-line.ts";
 import { AlertMetrics } from "./alert-file.ts";
 import { CAPTURE_LIMITS_MAX, captureStack } from "./capture-stack.ts";
+import { DiskProbe } from "./disk-probe.ts";
+import { ReportWriter } from "./report-writer.ts";
 import { buildStallReport, loopStatus, workInProgress } from "./stall-report.ts";
 import { HealthPort } from "./health-port.ts";
 import { type HealthSource, type ProbeResult, createHealthServer } from "./health-server.ts";
@@ -62,12 +66,10 @@ class WatchdogThread implements HealthSource {
   readonly #slots: readonly MetricSlots[];
   readonly #metrics: ProcessMetrics;
   readonly #alertMetrics: AlertMetrics;
-  readonly #log = createLogger({
-    level: "info",
-    nowMs: () => Date.now(),
-    write: writeLogLine,
-    fields: { thread: "watchdog" },
-  });
+  readonly #log: Logger;
+  readonly #disk: DiskState;
+  readonly #probe: DiskProbe;
+  readonly #reports: ReportWriter;
   /**
    * Stack captures of loops suspected of stalling. After a late poll, an entry stays until the next
    * suspected stall.
@@ -83,14 +85,31 @@ class WatchdogThread implements HealthSource {
   #isTakeover = false;
   /** Time at which the supervisor was found to have exited. This process then drains and exits. */
   #orphanSinceMs: number | null = null;
+  /** True if the pipe was full when the process became ready. */
+  #isReadyUnsent = false;
 
-  constructor(data: WatchdogThreadData) {
+  constructor(data: WatchdogThreadData, disk: DiskState) {
     this.#data = data;
+    const log = createAlertingLog({
+      level: "info",
+      fields: { thread: "watchdog" },
+      beatFd: data.beatFd,
+    });
+    this.#log = log;
     this.#healthPort = new HealthPort({
       address: data.http,
       createServer: (address) => createHealthServer(this, address),
-      log: this.#log,
+      log,
       post: (message) => this.#post(message),
+    });
+    this.#disk = disk;
+    this.#probe = new DiskProbe(disk, log);
+    this.#reports = new ReportWriter({
+      data,
+      disk,
+      log,
+      onWritten: (id) => this.#sendToSupervisor(`s ${id}`),
+      onFailed: () => this.#metrics.reportFailures.add(),
     });
     this.#actions = data.loops.map(({ action }) => action);
     this.#regions = data.loops.map((_loop, at) => loopRegion(data.loopBuffer, at));
@@ -119,6 +138,7 @@ class WatchdogThread implements HealthSource {
     // thread.
     setInterval(() => {
       this.#poll();
+      this.#probe.tick(POLL_PERIOD_MS);
       polls += 1;
       if (polls % POLLS_PER_SUPERVISOR_BEAT === 0) this.#beatSupervisor();
       if (polls % POLLS_PER_STARTUP_REPORT === 0) this.#reportStartup();
@@ -135,6 +155,10 @@ class WatchdogThread implements HealthSource {
         this.#healthPort.close();
         process.exit(0);
         return;
+      case "crash":
+        return void this.#reports
+          .write(message.report)
+          .then(() => this.#disk.addPendingReports(-1));
       case "serve":
         this.#isTakeover ||= message.isTakeover === true;
         return this.#healthPort.open(message.fd);
@@ -172,7 +196,12 @@ class WatchdogThread implements HealthSource {
     const reason = live.isOk ? this.#ready.reason : "an event loop is stalled";
     const figures = this.#figures(this.#data.readyFigures);
     const startup = this.#startup?.view(this.#readStartup(), performance.now());
-    return { isOk, body: { ready: isOk, reason, ...this.#ready.details, ...figures, startup } };
+    const { fault } = this.#disk;
+    const disk = fault === null ? undefined : diskFaultText(fault);
+    return {
+      isOk,
+      body: { ready: isOk, reason, disk, ...this.#ready.details, ...figures, startup },
+    };
   }
 
   metrics(): ReturnType<HealthSource["metrics"]> {
@@ -216,9 +245,16 @@ class WatchdogThread implements HealthSource {
     const loops = this.#regions.map((region, at) => {
       const { isWatched, beats, phase, nativeThreadId } = readLoop(region);
       // Reading /proc is most of a poll's cost, so do it only for a late loop.
-      const isLate = beats === this.#lastBeats[at] || this.#detector.overdueMs(at) >= LATE_MS;
+      const lastBeats = this.#lastBeats[at];
+      const isLate = beats === lastBeats || this.#detector.overdueMs(at) >= LATE_MS;
       this.#lastBeats[at] = beats;
-      const thread = isWatched && isLate ? threadTimes(process.pid, nativeThreadId) : null;
+      const times = isWatched && isLate ? threadTimes(process.pid, nativeThreadId) : null;
+      const servesRequests = this.#liveness[at] !== null;
+      const isBlocked =
+        beats === lastBeats && this.#detector.misses(at) * POLL_PERIOD_MS >= LATE_MS;
+      const thread = isBlocked
+        ? this.#probe.explain(times, { id: nativeThreadId, servesRequests })
+        : times;
       return { isWatched, beats, phase, signs: this.#signs(at), thread };
     });
     const poll = {
@@ -359,8 +395,7 @@ class WatchdogThread implements HealthSource {
         });
         return;
       case "bounce":
-        process.kill(process.pid, "SIGKILL");
-        return;
+        return void this.#reports.settled.then(killProcess);
       case "report":
         return;
     }
@@ -403,27 +438,12 @@ class WatchdogThread implements HealthSource {
     });
     this.#metrics.loops[stall.loop]?.stalls.add();
     if (this.#detector.isStartupLimit(stall.phase)) this.#sendToSupervisor("t");
-    this.#writeReport(report);
-    if (action === "report") this.#post({ kind: "stall", loop: loop.name, id: report.id });
+    const writing = this.#reports.write(report);
     const input = { kind: "captured", loop: stall.loop, isLivelock, beats } as const;
     this.#detector.handle(input, performance.now());
     this.#perform();
-  }
-
-  /** Never throws, because a disk error must not prevent the restart of a stuck loop. */
-  #writeReport(report: StallReport): void {
-    const { id, loop, phase, silentMs, breadcrumb } = report;
-    const fields = { id, loop, phase, silentMs, breadcrumb };
-    try {
-      const file = writeStall(this.#data.stateFolder, report, this.#data.stallFilesMax);
-      this.#sendToSupervisor(`s ${id}`);
-      if (this.#data.beatFd !== null) return;
-      this.#log.error("loop-stalled", `loop ${loop} stalled`, { ...fields, file });
-    } catch (error) {
-      this.#metrics.reportFailures.add();
-      const msg = `loop ${loop} stalled, and its stall report could not be written`;
-      this.#log.error("loop-stalled", msg, { ...fields, error: errorText(error) });
-    }
+    await writing;
+    if (action === "report") this.#post({ kind: "stall", loop: loop.name, id: report.id });
   }
 
   #loopStatuses(): readonly LoopStatus[] {
@@ -434,6 +454,7 @@ class WatchdogThread implements HealthSource {
   }
 
   #beatSupervisor(): void {
+    if (this.#isReadyUnsent) this.#sendToSupervisor("r");
     if (this.#orphanSinceMs === null) this.#sendToSupervisor(this.#lateMain === null ? "b" : "e");
     else if (performance.now() - this.#orphanSinceMs > ORPHAN_LIMIT_MS) {
       process.kill(process.pid, "SIGKILL");
@@ -443,7 +464,9 @@ class WatchdogThread implements HealthSource {
   #sendToSupervisor(line: string): void {
     const { beatFd } = this.#data;
     if (beatFd === null || this.#orphanSinceMs !== null) return;
-    if (writeText(beatFd, `${line}\n`) !== "gone") return;
+    const outcome = writeText(beatFd, `${line}\n`);
+    if (line === "r") this.#isReadyUnsent = outcome === "full";
+    if (outcome !== "gone") return;
     this.#orphanSinceMs = performance.now();
     this.#log.error(
       "supervisor-gone",
@@ -518,6 +541,8 @@ const POLLS_PER_ALERTS_READ = 20;
 const ORPHAN_LIMIT_MS = 30_000;
 
 assert(parentPort !== null, "the watchdog runs in a worker thread");
-const thread = new WatchdogThread(workerData as WatchdogThreadData);
+const diskState = DiskState.ofProcess();
+assert(diskState !== null, "the owner of the watchdog shares the state of the disk");
+const thread = new WatchdogThread(workerData as WatchdogThreadData, diskState);
 parentPort.on("message", (message: ToWatchdogThread) => thread.onMessage(message));
 thread.start();

@@ -13,11 +13,12 @@
 import { type Socket, createSocket } from "node:dgram";
 import { existsSync, readFileSync } from "node:fs";
 import { isIPv6 } from "node:net";
-import { writeAtomicallySync } from "#base/atomic-file.ts";
+import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import { joinHostPort } from "#base/net/host-port.ts";
 import type { Logger } from "#base/logger.ts";
 import { type Result, failure, success } from "#base/machine.ts";
+import type { FileQueue } from "./driver/file-queue.ts";
 
 /** The IP address and port of the HTTPS listener. */
 export interface Http3Address {
@@ -46,7 +47,7 @@ interface Http3SocketsOptions {
   /** Sockets from the service manager. If there are any, no others are opened. */
   readonly passed: readonly number[];
   /** The file that stores the active set's first socket index. By default, the first set is used. */
-  readonly record?: { readonly file: string; readonly log: Logger };
+  readonly record?: { readonly file: string; readonly log: Logger; readonly files: FileQueue };
 }
 
 interface SocketSet {
@@ -97,7 +98,10 @@ export class Http3Sockets {
       grant: { fds: set.sockets.map((socket) => handleOf(socket).fd), firstIndex },
       activate: () => {
         this.#activeIndex = index;
-        this.#useRecord((file) => writeAtomicallySync(file, `${firstIndex}\n`, { durable: false }));
+        const { record } = this.#options;
+        void record?.files.attempt(record.file, RECORD_LOST, () =>
+          writeAtomically(record.file, `${firstIndex}\n`, { durable: false }),
+        );
       },
       release: () => {
         if (--set.users === 0) setBufferSizes(set, UNUSED_BUFFER_BYTES);
@@ -114,23 +118,20 @@ export class Http3Sockets {
   }
 
   #readActiveIndex(sets: readonly SocketSet[]): number {
-    const text = this.#useRecord((file) => (existsSync(file) ? readFileSync(file, "utf8") : ""));
+    const text = this.#readRecord();
     const index = Math.floor(Number(text) / (sets[0]?.sockets.length ?? 1));
     return sets[index] === undefined ? 0 : index;
   }
 
-  /** Only logs a disk error, which must not prevent serving. */
-  #useRecord<Value>(access: (file: string) => Value): Value | undefined {
-    if (this.#options.record === undefined) return undefined;
+  /** Runs only at startup. A disk error is only logged, because it must not prevent serving. */
+  #readRecord(): string {
+    if (this.#options.record === undefined) return "";
     const { file, log } = this.#options.record;
     try {
-      return access(file);
+      return existsSync(file) ? readFileSync(file, "utf8") : "";
     } catch (error) {
-      const text =
-        "the index of the HTTP/3 sockets cannot be stored, so after a crash of the supervisor, clients" +
-        " may reconnect only when their connections time out";
-      log.warn?.("supervisor-file-lost", text, { file, error: errorText(error) });
-      return undefined;
+      log.warn?.("supervisor-file-lost", RECORD_LOST, { file, error: errorText(error) });
+      return "";
     }
   }
 }
@@ -223,6 +224,9 @@ const BIND_PROBLEMS: Readonly<Record<string, string>> = {
   EADDRINUSE: "the port is in use; free it and run `patina upgrade`",
   EACCES: 'permission denied; grant CAP_NET_BIND_SERVICE, or pass sockets named "http3"',
 };
+const RECORD_LOST =
+  "the index of the HTTP/3 sockets cannot be stored, so after a crash of the supervisor, clients" +
+  " may reconnect only when their connections time out";
 const UNIT_HINT = "repeat one ListenDatagram= line in the socket unit, and set ReusePort=true";
 
 /** One set for each of the eight processes that may be draining, and one for the active process. */

@@ -2,11 +2,14 @@
  * The file in which the supervisor shows commands the progress of a process that is not ready yet. The
  * process's admin socket cannot do that, because it opens only after the routing table has been loaded.
  */
-import { readFileSync, rmSync } from "node:fs";
+import { readFileSync } from "node:fs";
+import { rm } from "node:fs/promises";
 import { join } from "node:path";
-import { writeAtomicallySync } from "#base/atomic-file.ts";
+import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { serialTask } from "#base/serial-task.ts";
+import { FileQueue } from "./driver/file-queue.ts";
 import { runningSupervisor } from "./state-folder.ts";
 
 export interface Startup {
@@ -35,33 +38,38 @@ export function readStartup(stateFolder: string): Startup | null {
 export class StartupFile {
   readonly #path: string;
   readonly #log: Logger;
-  #pid: number | null = null;
+  readonly #files: FileQueue;
+  /** The contents that the file must have, or null if it must not exist. */
+  #stored: Stored | null = null;
   #hasFailed = false;
+  readonly #save = serialTask(() => this.#saveOrLog());
 
-  constructor(stateFolder: string, log: Logger) {
+  constructor(stateFolder: string, log: Logger, files = new FileQueue(log)) {
     this.#path = fileIn(stateFolder);
     this.#log = log;
+    this.#files = files;
   }
 
-  write(startup: Startup): void {
-    this.#pid = startup.pid;
-    const stored: Stored = { supervisor: process.pid, ...startup };
-    this.#attempt(() =>
-      writeAtomicallySync(this.#path, JSON.stringify(stored), { durable: false }),
-    );
+  async write(startup: Startup): Promise<void> {
+    this.#stored = { supervisor: process.pid, ...startup };
+    await this.#save();
   }
 
   /** Deletes the file if it describes this process, which has become ready or has exited. */
-  clear(pid: number): void {
-    if (pid !== this.#pid) return;
-    this.#pid = null;
-    this.#attempt(() => rmSync(this.#path, { force: true }));
+  async clear(pid: number): Promise<void> {
+    if (pid !== this.#stored?.pid) return;
+    this.#stored = null;
+    await this.#save();
   }
 
   /** Only logs the first disk error, which must not prevent serving. */
-  #attempt(change: () => void): void {
+  async #saveOrLog(): Promise<void> {
     try {
-      change();
+      await this.#files.run(() =>
+        this.#stored === null
+          ? rm(this.#path, { force: true })
+          : writeAtomically(this.#path, JSON.stringify(this.#stored), { durable: false }),
+      );
     } catch (error) {
       const text = "the startup's progress could not be written, so patina status cannot show it";
       const fields = { file: this.#path, error: errorText(error) };

@@ -119,7 +119,19 @@ export interface SupervisorConfig {
  */
 export function readSupervisorConfig(path: string): Result<SupervisorConfig, string> {
   try {
-    const file = parseSecretJson(readFileSync(path, "utf8")) as { supervisor?: unknown };
+    return parseSupervisorConfig(readFileSync(path, "utf8"), path);
+  } catch (error) {
+    return failure(`cannot read the effective config ${path}: ${errorText(error)}`);
+  }
+}
+
+/** Like `readSupervisorConfig`, for the contents of the file at `path`. */
+export function parseSupervisorConfig(
+  text: string,
+  path: string,
+): Result<SupervisorConfig, string> {
+  try {
+    const file = parseSecretJson(text) as { supervisor?: unknown };
     return checkConfig(file.supervisor, path);
   } catch (error) {
     return failure(`cannot read the effective config ${path}: ${errorText(error)}`);

@@ -7,27 +7,24 @@
  * module is their driver: it spawns, signals, reads stall reports and writes alerts. It imports no
  * npm packages, because it must start fast and never need a restart itself.
  */
-import { statSync } from "node:fs";
 import { constants, hostname } from "node:os";
-import { dirname, join } from "node:path";
+import { join } from "node:path";
 import { errorText } from "#base/errors.ts";
 import { type Logger, createLogger } from "#base/logger.ts";
+import { serialTask } from "#base/serial-task.ts";
 import type { PipeMessage } from "../core/pipe-messages.ts";
 import { type RestartInput, type RestartOutput, RestartPolicy } from "../core/restart-policy.ts";
 import { type StallFacts, StallDetector } from "../core/stall-detector.ts";
 import type { StartupReport } from "../core/startup-progress.ts";
 import { StartupScale } from "../core/startup-scale.ts";
 import { processTimes } from "../driver/proc-facts.ts";
-import { readStall, writeStall } from "../stall-files.ts";
-import type { StallReport } from "../types.ts";
+import { startProcessLog } from "../log/process-log.ts";
+import { withinLimit } from "../time-limit.ts";
 import { writeLogLine } from "../write-line.ts";
 import { Alerts } from "./driver/alerts.ts";
-import {
-  abortReport,
-  reportFields,
-  describeReport,
-  unresponsiveReport,
-} from "./driver/edge-reports.ts";
+import { BuildFingerprint } from "./driver/build-fingerprint.ts";
+import { EdgeReports, abortReport, unresponsiveReport } from "./driver/edge-reports.ts";
+import { FileQueue } from "./driver/file-queue.ts";
 import { startEdge } from "./driver/edge-process.ts";
 import type { EdgeExit, EdgeProcess, EdgeRequest, EdgeRun } from "./driver/edge-process.ts";
 import { MachineLoop } from "../machine-loop.ts";
@@ -51,6 +48,7 @@ export async function runSupervisor(
   configPath: string,
   listening: Promise<Listening> = startListening(config.listen),
 ): Promise<number> {
+  startProcessLog();
   const log = createLog();
   const owner = claim(config.stateFolder, log);
   if (owner !== null) {
@@ -97,13 +95,14 @@ async function superviseOn(
   }
   const notifier = new ServiceNotifier(service, log);
   const { listen } = parts.config;
+  const files = new FileQueue(log);
   const http3 = new Http3Sockets({
     address: await httpsAddressOf(listen, held.value),
     threads: listen.find(({ name }) => name === "https")?.sockets ?? 1,
     passed: passed.get("http3") ?? [],
-    record: { file: join(parts.config.stateFolder, "http3-socket"), log },
+    record: { file: join(parts.config.stateFolder, "http3-socket"), log, files },
   });
-  return await new Supervisor({ ...parts, sockets: held.value, http3, notifier }).run();
+  return await new Supervisor({ ...parts, sockets: held.value, http3, notifier, files }).run();
 }
 
 /** Creates a logger. If `severity` is given, it overrides the syslog priority of every line. */
@@ -123,12 +122,15 @@ interface SupervisorParts {
   readonly http3: Http3Sockets;
   readonly log: Logger;
   readonly notifier: ServiceNotifier;
+  readonly files: FileQueue;
 }
 
 class Supervisor {
   readonly #parts: SupervisorParts;
   readonly #log: Logger;
   readonly #alerts: Alerts;
+  readonly #reports: EdgeReports;
+  readonly #build: BuildFingerprint;
   readonly #policy: RestartPolicy;
   readonly #silence: StallDetector;
   readonly #silenceLimitMs: number;
@@ -146,17 +148,24 @@ class Supervisor {
   #finish: (code: number) => void = () => undefined;
 
   constructor(parts: SupervisorParts) {
-    const { config, configPath, log } = parts;
+    const { config, configPath, log, files } = parts;
     const { silenceLimitMs = 10_000, drainLimitMs = 60_000 } = config;
     this.#parts = parts;
     this.#log = log;
-    this.#startupFile = new StartupFile(config.stateFolder, log);
+    this.#startupFile = new StartupFile(config.stateFolder, log, files);
     this.#alerts = new Alerts({
       logs: { 2: createLog(2), 3: log },
       stateFolder: config.stateFolder,
       hostName: hostname(),
       rules: { ...ALERT_RULES, ...config.alerts },
     });
+    this.#reports = new EdgeReports({
+      stateFolder: config.stateFolder,
+      files,
+      alerts: this.#alerts,
+      log,
+    });
+    this.#build = new BuildFingerprint(files, () => this.#upgrades.activeConfig.config.edgeEntry);
     this.#policy = new RestartPolicy({
       permanentFailureCodes: PERMANENT_EXIT_CODES,
       crashLoopCode: EXIT.crashLoop,
@@ -173,6 +182,8 @@ class Supervisor {
       activeConfig: { config, path: configPath },
       log,
       alerts: this.#alerts,
+      files,
+      reports: this.#reports,
       edge: () => this.#run,
       setEdge: (run) => (this.#run = run).http3?.activate(),
       canStart: (from) => from.config.hasHttp3 !== true || !parts.http3.isFull,
@@ -185,7 +196,7 @@ class Supervisor {
     this.#standbyEdge = new StandbyEdge({
       start: (from) => this.#start(from, "begin"),
       // A standby must also have the active process's UDP sockets.
-      buildOf: (from) => `${buildOf(from)} ${parts.http3.activeIndex}`,
+      buildOf: () => `${this.#build.current} ${parts.http3.activeIndex}`,
       drainLimitMs,
     });
     this.#silenceLimitMs = silenceLimitMs;
@@ -215,7 +226,7 @@ class Supervisor {
       });
     }
     process.on("SIGHUP", () => this.#reload());
-    process.on("SIGUSR2", () => this.#upgrades.request(this.#policy.isReady));
+    process.on("SIGUSR2", () => this.#upgrades.request(() => this.#policy.isReady));
     this.#parts.notifier.start();
     const poll = setInterval(() => this.#pollSilence(), this.#pollPeriodMs);
     this.#policyLoop.run({ kind: "start" });
@@ -223,6 +234,7 @@ class Supervisor {
     clearInterval(poll);
     this.#policyLoop.stop();
     await Promise.all([this.#upgrades.close(), this.#standbyEdge.close()]);
+    await this.#parts.files.settle(FILES_LIMIT_MS);
     await this.#alerts.settle(ALERT_LIMIT_MS);
     await this.#parts.notifier.settle(NOTICE_LIMIT_MS);
     return code;
@@ -270,11 +282,8 @@ class Supervisor {
       {
         line: (line) => this.#onLine(run, line),
         notStarted: (error) => this.#log.error("edge-not-started", errorText(error)),
-        exited: (code, signal) => {
-          this.#onExited(run, { code, signal });
-          resolve();
-        },
-        closed: () => this.#alertRestart(run),
+        exited: (code, signal) => resolve(this.#onExited(run, { code, signal })),
+        closed: () => void ended.then(() => this.#alertRestart(run)),
       },
     );
     const run: EdgeRun = {
@@ -293,9 +302,11 @@ class Supervisor {
     return run;
   }
 
-  #onExited(run: EdgeRun, exit: EdgeExit): void {
-    this.#startupFile.clear(run.process.pid);
-    this.#recordAbort(run, exit.signal ?? "");
+  async #onExited(run: EdgeRun, exit: EdgeExit): Promise<void> {
+    void this.#startupFile.clear(run.process.pid);
+    // The standby must not take over if its build has just been overwritten.
+    await withinLimit(this.#build.refresh(), BUILD_LIMIT_MS, null);
+    await this.#recordAbort(run, exit.signal ?? "");
     run.http3?.release();
     if (this.#upgrades.activeConfig.config.hasHttp3 !== true) this.#parts.http3.closeIfUnused();
     const standby = this.#standbyEdge.forget(run, performance.now());
@@ -325,7 +336,7 @@ class Supervisor {
       case "ready":
         return this.#onReady(run);
       case "stall":
-        return this.#onStallReport(run, line.id);
+        return void this.#reports.receive(run, line.id);
       case "alert": {
         const { alert } = line;
         const fields = { ...alert.fields, pid: run.process.pid };
@@ -364,7 +375,7 @@ class Supervisor {
     if (run !== this.#run && run !== this.#upgrades.candidate) return;
     if (isLoading) this.#upgrades.onMessage(run, "progressed");
     const elapsedMs = Math.round(performance.now() - run.startedMs);
-    this.#startupFile.write({ pid: run.process.pid, text, elapsedMs });
+    void this.#startupFile.write({ pid: run.process.pid, text, elapsedMs });
   }
 
   /**
@@ -374,7 +385,7 @@ class Supervisor {
   #onReady(run: EdgeRun): void {
     if (run.isReady) return;
     run.isReady = true;
-    this.#startupFile.clear(run.process.pid);
+    void this.#startupFile.clear(run.process.pid);
     const bootMs = Math.round(performance.now() - run.startedMs);
     this.#log.info?.("edge-ready", "the edge process is ready to serve requests", {
       pid: run.process.pid,
@@ -391,29 +402,14 @@ class Supervisor {
    * write its own. This must happen before the next edge starts, because that edge reads the
    * report.
    */
-  #recordAbort(run: EdgeRun, signal: string): void {
+  async #recordAbort(run: EdgeRun, signal: string): Promise<void> {
     if (run.work === null || run.stallId !== null || !ABORTS.includes(signal)) return;
-    run.stallId = this.#writeReport(abortReport(run.process.pid, run.work, signal));
-  }
-
-  /**
-   * Handles a new stall report. A loop with action `report` causes no restart, so its alert is
-   * raised immediately.
-   */
-  #onStallReport(run: EdgeRun, id: string): void {
-    const report = readStall(this.#parts.config.stateFolder, id);
-    if (report.ok && report.value.action === "report") {
-      const kind = report.value.kind === "crash" ? "loop-crashed" : "loop-stalled";
-      const fields = reportFields(this.#parts.config.stateFolder, id);
-      this.#alerts.raise({ kind, subject: id, msg: describeReport(report.value), fields });
-    } else {
-      run.stallId = id;
-    }
+    await this.#reports.write(run, abortReport(run.process.pid, run.work, signal));
   }
 
   #pollSilence(): void {
     const run = this.#run;
-    this.#standBy();
+    void this.#standBy();
     const isBooting = run !== null && run.beats === 0;
     // Include the PID, so that a new process also counts as a sign of life.
     const beats = run === null ? 0 : run.process.pid * 1e9 + run.beats;
@@ -440,14 +436,16 @@ class Supervisor {
    * Starts a standby if one is due. It waits until the active edge has started, so that the two do
    * not compete for CPU.
    */
-  #standBy(): void {
+  readonly #standBy = serialTask(async () => {
+    if ((this.#upgrades.activeConfig.config.standbyAfterMs ?? 0) === 0) return;
+    await this.#build.refresh();
     const [run, from, nowMs] = [this.#run, this.#upgrades.activeConfig, performance.now()];
     const { standbyAfterMs = 0 } = from.config;
     if (standbyAfterMs === 0 || run === null || !this.#policy.isReady) return;
     if (nowMs - run.startedMs < standbyAfterMs) return;
     const standby = this.#standbyEdge.keep(from, nowMs);
     if (standby !== null) this.#log.info?.("standby", STANDS_BY, { pid: standby.process.pid });
-  }
+  });
 
   /**
    * Makes the standby accept new connections while the active edge is late, and stops it when that
@@ -465,31 +463,17 @@ class Supervisor {
 
   #killUnresponsive(run: EdgeRun, stall: StallFacts): void {
     if (!run.isReady) this.#lengthenStartupLimits(run.startupScale);
-    run.stallId = this.#writeReport(unresponsiveReport(run.process.pid, stall));
+    void this.#reports.write(run, unresponsiveReport(run.process.pid, stall));
     run.process.signal("SIGKILL");
-  }
-
-  /** Writes a report and returns its ID, or null on a disk error. */
-  #writeReport(report: StallReport): string | null {
-    try {
-      writeStall(this.#parts.config.stateFolder, report, STALL_FILES_MAX);
-      return report.id;
-    } catch (error) {
-      const fields = { error: errorText(error) };
-      this.#log.error("evidence-lost", "the edge's stall report could not be written", fields);
-      return null;
-    }
   }
 
   /**
    * Raises one alert per restart. In a crash loop, it raises a single alert and logs each restart.
    */
-  #alertRestart(run: EdgeRun): void {
-    const { bounce, stallId } = run;
-    if (bounce === null) return;
-    const { code, signal, wasReady, delayMs } = bounce;
-    const report = stallId === null ? null : readStall(this.#parts.config.stateFolder, stallId);
-    const what = report?.ok === true ? `: ${describeReport(report.value)}` : "";
+  async #alertRestart(run: EdgeRun): Promise<void> {
+    if (run.bounce === null) return;
+    const { code, signal, wasReady, delayMs } = run.bounce;
+    const { suffix: what, fields: reportFields } = await this.#reports.summarize(run);
     const msg = `the edge process exited (${signal ?? `exit code ${code}`}) and is being restarted${what}`;
     const fields = {
       pid: run.process.pid,
@@ -497,10 +481,10 @@ class Supervisor {
       signal,
       wasReady,
       restartDelayMs: delayMs,
-      ...(stallId === null ? {} : reportFields(this.#parts.config.stateFolder, stallId)),
+      ...reportFields,
     };
     if (delayMs === 0) {
-      const subject = stallId ?? `pid ${run.process.pid}`;
+      const subject = run.stallId ?? `pid ${run.process.pid}`;
       return this.#alerts.raise({ kind: "edge-bounced", subject, msg, fields });
     }
     this.#log.warn?.("edge-bounced", msg, fields);
@@ -527,19 +511,6 @@ class Supervisor {
   }
 }
 
-/**
- * Returns a build fingerprint: the ctimes of the entry point and its directory. Replacing a build's
- * files changes one of them.
- */
-function buildOf({ config: { edgeEntry } }: EdgeConfig): string {
-  try {
-    return [edgeEntry, dirname(edgeEntry)].map((path) => statSync(path).ctimeMs).join(" ");
-  } catch (error) {
-    // A standby could not load the rest of this build either. The next start reports the error.
-    return errorText(error);
-  }
-}
-
 function silenceBudgets(bootMs: number, steadyMs: number) {
   return { boot: bootMs, load: bootMs, apply: steadyMs, steady: steadyMs, drain: steadyMs };
 }
@@ -558,5 +529,7 @@ const ALERT_LIMIT_MS = 2000;
 const ABORTS: readonly string[] = ["SIGABRT", "SIGTRAP", "SIGSEGV", "SIGBUS", "SIGILL", "SIGFPE"];
 /** Maximum time that the supervisor waits for its last notification to the service manager. */
 const NOTICE_LIMIT_MS = 1000;
-/** Number of stall reports to retain, the same as in the edge. */
-const STALL_FILES_MAX = 20;
+/** Maximum time that the supervisor waits for its files before it exits. */
+const FILES_LIMIT_MS = 2000;
+/** Maximum time for which a stalled disk delays a restart. */
+const BUILD_LIMIT_MS = 100;

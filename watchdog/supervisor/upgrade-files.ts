@@ -2,13 +2,14 @@
  * The files in the state directory that an upgrade uses: the config for the next edge process, and
  * the report on the last upgrade.
  */
-import { readFileSync, renameSync, rmSync } from "node:fs";
+import { readFileSync } from "node:fs";
+import { readFile, rename, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import { writeAtomicallySync } from "#base/atomic-file.ts";
+import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import { type Result, failure, success } from "#base/machine.ts";
 import type { UpgradeFailure, UpgradeRefusal } from "../core/upgrade.ts";
-import { type SupervisorConfig, readSupervisorConfig } from "./supervisor-config.ts";
+import { type SupervisorConfig, parseSupervisorConfig } from "./supervisor-config.ts";
 
 export interface UpgradeReport {
   /**
@@ -59,39 +60,40 @@ function upgradeReportFile(stateFolder: string): string {
  * Returns the active config if none is staged. The staged file is deleted if it is unusable or
  * `isKept` is false.
  */
-export function claimNextConfig(
+export async function claimNextConfig(
   inForce: EdgeConfig,
   { isKept }: { readonly isKept: boolean },
-): Result<EdgeConfig, ClaimFailure> {
+): Promise<Result<EdgeConfig, ClaimFailure>> {
   const waiting = nextConfigFile(inForce.path);
   const path = isKept ? candidateConfigFile(inForce.path) : waiting;
+  let text: string;
   try {
-    if (isKept) renameSync(waiting, path);
-    else readFileSync(waiting);
+    if (isKept) await rename(waiting, path);
+    text = await readFile(path, "utf8");
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== "ENOENT") {
       return failure({ reason: errorText(error), id: undefined });
     }
     return success(inForce);
   }
-  const config = readSupervisorConfig(path);
+  const config = parseSupervisorConfig(text, path);
   const isSame =
     config.ok && JSON.stringify(config.value.listen) === JSON.stringify(inForce.config.listen);
-  if (!isKept || !isSame) rmSync(path, { force: true });
+  if (!isKept || !isSame) await rm(path, { force: true });
   if (!config.ok) return failure({ reason: config.error, id: undefined });
   if (isSame) return success({ config: config.value, path });
   return failure({ reason: LISTENERS_CHANGED, id: config.value.upgradeId });
 }
 
 /** Makes the config of an upgrade's new process the active config. */
-export function takeNextConfig(next: EdgeConfig, inForcePath: string): EdgeConfig {
-  if (next.path !== inForcePath) renameSync(next.path, inForcePath);
+export async function takeNextConfig(next: EdgeConfig, inForcePath: string): Promise<EdgeConfig> {
+  if (next.path !== inForcePath) await rename(next.path, inForcePath);
   return { config: next.config, path: inForcePath };
 }
 
 /** Deletes the config of an upgrade's new process that did not become active. */
-export function dropNextConfig(next: EdgeConfig, inForcePath: string): void {
-  if (next.path !== inForcePath) rmSync(next.path, { force: true });
+export async function dropNextConfig(next: EdgeConfig, inForcePath: string): Promise<void> {
+  if (next.path !== inForcePath) await rm(next.path, { force: true });
 }
 
 /** Returns the operator's message for a failed upgrade. */
@@ -125,9 +127,12 @@ export function rejectionText(reason: UpgradeRefusal): string {
 }
 
 /** Writes the upgrade report atomically. */
-export function writeUpgradeReport(stateFolder: string, report: UpgradeReport): void {
+export async function writeUpgradeReport(
+  stateFolder: string,
+  report: UpgradeReport,
+): Promise<void> {
   const file = upgradeReportFile(stateFolder);
-  writeAtomicallySync(file, `${JSON.stringify(report)}\n`, { durable: false });
+  await writeAtomically(file, `${JSON.stringify(report)}\n`, { durable: false });
 }
 
 /** Returns the report on the last upgrade, or null if there is none. */

@@ -2,7 +2,6 @@
  * Drives the `Upgrade` state machine for the supervisor. It starts the new edge process, relays
  * messages to and from both processes, and reports the outcome.
  */
-import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import {
   Upgrade,
@@ -11,7 +10,8 @@ import {
   type UpgradeOutput,
 } from "../core/upgrade.ts";
 import type { Alerts } from "./driver/alerts.ts";
-import { reportFields } from "./driver/edge-reports.ts";
+import type { EdgeReports } from "./driver/edge-reports.ts";
+import type { FileQueue } from "./driver/file-queue.ts";
 import type { EdgeExit, EdgeRun } from "./driver/edge-process.ts";
 import { MachineLoop } from "../machine-loop.ts";
 import { RetiredEdges } from "./retired-edges.ts";
@@ -30,6 +30,8 @@ interface UpgradesParts {
   readonly activeConfig: EdgeConfig;
   readonly log: Logger;
   readonly alerts: Pick<Alerts, "raise" | "resolve">;
+  readonly files: FileQueue;
+  readonly reports: Pick<EdgeReports, "summarize">;
   /** Returns the active edge, or null if there is none at the moment. */
   readonly edge: () => EdgeRun | null;
   readonly setEdge: (run: EdgeRun) => void;
@@ -79,16 +81,24 @@ export class Upgrades {
   }
 
   /** Handles the operator's upgrade request. */
-  request(isEdgeReady: boolean): void {
+  request(isEdgeReady: () => boolean): void {
+    this.#changeFile(this.#stateFolder, () => this.#begin(isEdgeReady));
+  }
+
+  async #begin(isEdgeReady: () => boolean): Promise<void> {
     // Claim the config first, because another upgrade may be requested while this one runs.
     const isKept = this.#candidate === null;
-    const next = claimNextConfig(this.#activeConfig, { isKept });
+    const next = await claimNextConfig(this.#activeConfig, { isKept });
     this.#next = next.ok ? next.value : null;
     if (!next.ok) this.#reject(next.error.reason, next.error.id);
     else if (this.#retired.isFull || (isKept && !this.#parts.canStart(next.value))) {
       this.#perform({ kind: "refused", reason: "draining" });
     } else
-      this.#upgrade.run({ kind: "begin", isEdgeReady, limitScale: this.#parts.startupScale() });
+      this.#upgrade.run({
+        kind: "begin",
+        isEdgeReady: isEdgeReady(),
+        limitScale: this.#parts.startupScale(),
+      });
   }
 
   /** Handles an upgrade-related message from an edge process. */
@@ -146,8 +156,8 @@ export class Upgrades {
       case "rolledBack":
         return this.#reportRollback(output.failure);
       case "refused":
-        this.#reject(rejectionText(output.reason), this.#next?.config.upgradeId);
-        return dropNextConfig(this.#next ?? this.#activeConfig, this.#parts.activeConfig.path);
+        this.#dropConfig(this.#next);
+        return this.#reject(rejectionText(output.reason), this.#next?.config.upgradeId);
     }
   }
 
@@ -169,8 +179,8 @@ export class Upgrades {
     this.#candidate = null;
     this.#parts.setEdge(candidate);
     const { path } = this.#parts.activeConfig;
-    this.#tryToWrite(path, () => {
-      this.#activeConfig = takeNextConfig(candidate.from, path);
+    this.#changeFile(path, async () => {
+      this.#activeConfig = await takeNextConfig(candidate.from, path);
     });
     const { pid } = candidate.process;
     const tookMs = Math.round(performance.now() - candidate.startedMs);
@@ -191,16 +201,13 @@ export class Upgrades {
     const candidate = this.#candidate;
     if (candidate !== null && failure.cause !== "exited") this.#parts.timedOut(candidate);
     const msg = failureText(failure);
-    const stallId = candidate?.stallId ?? null;
-    const fields = {
-      ...failure,
-      pid: candidate?.process.pid,
-      ...(stallId === null ? {} : reportFields(this.#stateFolder, stallId)),
-    };
-    this.#parts.alerts.raise({ kind: "upgrade-rolled-back", subject: "", msg, fields });
+    void this.#parts.reports.summarize(candidate).then((report) => {
+      const fields = { ...failure, pid: candidate?.process.pid, ...report.fields };
+      this.#parts.alerts.raise({ kind: "upgrade-rolled-back", subject: "", msg, fields });
+    });
+    this.#dropConfig(candidate?.from ?? null);
     this.#report("rolledBack", msg, candidate?.from.config.upgradeId);
     this.#parts.over();
-    dropNextConfig(candidate?.from ?? this.#activeConfig, this.#parts.activeConfig.path);
   }
 
   #reject(reason: string, id: string | undefined): void {
@@ -212,21 +219,18 @@ export class Upgrades {
     const pid = this.#parts.edge()?.process.pid ?? 0;
     const time = new Date().toISOString();
     const report = { id: id ?? null, outcome, reason, pid, time };
-    this.#tryToWrite(this.#stateFolder, () => writeUpgradeReport(this.#stateFolder, report));
+    this.#changeFile(this.#stateFolder, () => writeUpgradeReport(this.#stateFolder, report));
   }
 
-  /** Only logs a disk error, which must not prevent serving. */
-  #tryToWrite(file: string, write: () => void): void {
-    try {
-      write();
-    } catch (error) {
-      const fields = { file, error: errorText(error) };
-      this.#parts.log.warn?.(
-        "supervisor-file-lost",
-        "a file that tracks the upgrade could not be written to the state directory, so patina" +
-          " upgrade may not report its result",
-        fields,
-      );
-    }
+  #dropConfig(next: EdgeConfig | null): void {
+    const { path } = this.#parts.activeConfig;
+    if (next !== null) this.#changeFile(next.path, () => dropNextConfig(next, path));
+  }
+
+  #changeFile(file: string, change: () => Promise<void>): void {
+    const effect =
+      "a file that tracks the upgrade could not be written to the state directory, so patina" +
+      " upgrade may not report its result";
+    void this.#parts.files.attempt(file, effect, change);
   }
 }

@@ -208,7 +208,7 @@ async function relay(body: unknown): Promise<unknown> {
 /** Treats all machines as busy while a replaced process is serving, because its requests are unknown. */
 async function queryUsage(query: Parameters<EdgeQuestions["ask"]>[0]): Promise<unknown> {
   if (mayHaveRetired) {
-    mayHaveRetired = hasRetiredProcess(stateFolder, config.proxy.drain_timeout_ms);
+    mayHaveRetired = await hasRetiredProcess(stateFolder, config.proxy.drain_timeout_ms);
     // A process that was running at the previous check may have exited only just now.
     if (mayHaveRetired || retiredSeenMs > -Infinity) retiredSeenMs = performance.now();
   }
@@ -219,7 +219,7 @@ async function queryUsage(query: Parameters<EdgeQuestions["ask"]>[0]): Promise<u
 
 /** See `MachineDrainsOptions.countInFlight`. */
 async function countInFlight(machineId: string): Promise<number | null> {
-  if (hasRetiredProcess(stateFolder, config.proxy.drain_timeout_ms)) return null;
+  if (await hasRetiredProcess(stateFolder, config.proxy.drain_timeout_ms)) return null;
   if ((await questions.awaitTable()) === null) return null;
   return (await questions.ask({ kind: "inFlight", machineId })) as number | null;
 }

@@ -21,6 +21,7 @@ export function markWhileBusy(
   let last = countRequests();
   let lastCpu = process.cpuUsage();
   let hasFailed = false;
+  let isWriting = false;
   const mark = async (hasHighLoad: boolean): Promise<void> => {
     if (hasHighLoad) await writeFile(join(stateFolder, LOADED_FILE), "");
     await writeFile(join(stateFolder, FILE), "");
@@ -29,13 +30,16 @@ export function markWhileBusy(
     const before = last;
     const { user, system } = process.cpuUsage(lastCpu);
     [last, lastCpu] = [countRequests(), process.cpuUsage()];
-    if (last - before < (BUSY_PER_SECOND * CHECK_MS) / 1_000) return;
+    if (isWriting || last - before < (BUSY_PER_SECOND * CHECK_MS) / 1_000) return;
     const share = (user + system) / 1_000 / CHECK_MS / availableParallelism();
-    mark(share > LOADED_SHARE).catch((error: unknown) => {
-      const text = `the next process will start without a warm-up: ${errorText(error)}`;
-      if (!hasFailed) log.warn?.("warm-up-failed", text);
-      hasFailed = true;
-    });
+    isWriting = true;
+    mark(share > LOADED_SHARE)
+      .finally(() => (isWriting = false))
+      .catch((error: unknown) => {
+        const text = `the next process will start without a warm-up: ${errorText(error)}`;
+        if (!hasFailed) log.warn?.("warm-up-failed", text);
+        hasFailed = true;
+      });
   };
   setInterval(check, CHECK_MS).unref();
 }

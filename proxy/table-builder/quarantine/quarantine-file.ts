@@ -6,7 +6,8 @@
  * only the ID of the last stall report they had processed. Both formats are migrated when they are
  * read.
  */
-import { mkdirSync, readFileSync, rmSync } from "node:fs";
+import { readFileSync } from "node:fs";
+import { mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { NO_QUARANTINE, type QuarantineState } from "../../../routing/quarantine/quarantine.ts";
@@ -49,9 +50,9 @@ export async function writeQuarantine(stateFolder: string, state: QuarantineStat
   const lastStallId = lastOf(state.processedStalls);
   const { processedStalls: judged, ...rest } = state;
   const text = `${JSON.stringify({ ...rest, judged, lastStallId }, null, 2)}\n`;
-  mkdirSync(stateFolder, { recursive: true });
+  await mkdir(stateFolder, { recursive: true });
   await writeAtomically(fileOf(stateFolder), text, { durable: true });
-  rmSync(olderFileOf(stateFolder), { force: true });
+  await rm(olderFileOf(stateFolder), { force: true });
 }
 
 /**

@@ -40,7 +40,7 @@ test.each(["", '{"format":1,"id":', "[]", "\0".repeat(100)])(
     const damaged = stallFile(stateFolder, newStallId(new Date(now - 2_000), 1, "main"));
     mkdirSync(join(stateFolder, "stalls"));
     writeFileSync(damaged, text);
-    writeStall(stateFolder, evidence(now - 1_000), 20);
+    await writeStall(stateFolder, evidence(now - 1_000), 20);
     const store = await open();
     expect(store.state.holds).toMatchObject([{ change: { key: "m1", version: 7 } }]);
     expect(lines.filter(({ event }) => event === "evidence-damaged")).toMatchObject([
@@ -57,8 +57,8 @@ test.each(["", '{"format":1,"id":', "[]", "\0".repeat(100)])(
 test("a truncated quarantine file is renamed, and the state is rebuilt from the stall reports", async () => {
   const now = Date.now();
   const other = { ...ROW, key: "m2", version: 8 };
-  writeStall(stateFolder, evidence(now - 2_000), 20);
-  writeStall(stateFolder, { ...evidence(now - 1_000), breadcrumb: other }, 20);
+  await writeStall(stateFolder, evidence(now - 2_000), 20);
+  await writeStall(stateFolder, { ...evidence(now - 1_000), breadcrumb: other }, 20);
   const first = await open();
   const { state } = first;
   await first.stop();
@@ -75,22 +75,26 @@ test("a truncated quarantine file is renamed, and the state is rebuilt from the 
   expect(readFileSync(`${file}.damaged`, "utf8")).toBe(cut);
 });
 
-test("the retention limit for stall reports also applies to damaged ones", () => {
+test("the retention limit for stall reports also applies to damaged ones", async () => {
   const folder = join(stateFolder, "stalls");
   mkdirSync(folder);
   for (let at = 0; at < 9; at++)
     writeFileSync(join(folder, `2026010${at}-1-main.json.damaged`), "");
-  writeStall(stateFolder, evidence(Date.now()), 3);
+  await writeStall(stateFolder, evidence(Date.now()), 3);
   const damaged = readdirSync(folder).filter((name) => name.endsWith(".damaged"));
   expect(damaged.toSorted()).toEqual([6, 7, 8].map((at) => `2026010${at}-1-main.json.damaged`));
 });
 
 test("a stall report is processed even if the clock was set back after the previous one", async () => {
   const now = Date.now();
-  writeStall(stateFolder, evidence(now), 20);
+  await writeStall(stateFolder, evidence(now), 20);
   const first = await open();
   await first.stop();
-  writeStall(stateFolder, { ...evidence(now - 60_000), breadcrumb: { ...ROW, key: "m2" } }, 20);
+  await writeStall(
+    stateFolder,
+    { ...evidence(now - 60_000), breadcrumb: { ...ROW, key: "m2" } },
+    20,
+  );
   const { holds } = (await open()).state;
   expect(holds.map(({ change }) => change.key)).toEqual(["m1", "m2"]);
 });
@@ -110,7 +114,7 @@ test("files from an earlier release are migrated completely, without processing 
     ["store", "6", crumb],
   ] as const) {
     const id = idOf(loop, at);
-    writeStall(stateFolder, { ...evidence(Date.now()), id, loop, breadcrumb }, 20);
+    await writeStall(stateFolder, { ...evidence(Date.now()), id, loop, breadcrumb }, 20);
   }
   const store = await open();
   expect(store.answer({ kind: "quarantine", action: "list", id: "" })).toMatchObject({

@@ -7,6 +7,7 @@
 import { renameDamaged } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { serialTask } from "#base/serial-task.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import type { EdgeQuery } from "../edge-query.ts";
 import {
@@ -17,7 +18,8 @@ import {
   type Suspect,
 } from "../../../routing/quarantine/quarantine.ts";
 import { readImages, readSuspect } from "../../../routing/quarantine/quarantine-state.ts";
-import { listStalls, readStall, stallFile } from "../../../watchdog/stall-files.ts";
+import { DiskState } from "../../../watchdog/disk-state.ts";
+import { listStallsAsync, readStallAsync, stallFile } from "../../../watchdog/stall-files.ts";
 import type { StallReport } from "../../../watchdog/types.ts";
 import { readQuarantine, writeQuarantine } from "./quarantine-file.ts";
 
@@ -42,6 +44,7 @@ export class QuarantineStore {
   readonly #quarantine: Quarantine;
   #timer: NodeJS.Timeout | undefined;
   #writing: Promise<void> = Promise.resolve();
+  readonly #save = serialTask(() => this.#write());
   #isStopped = false;
 
   /** Loads the saved state. Call `processStallReports` next: nothing is written or expired until then. */
@@ -63,13 +66,16 @@ export class QuarantineStore {
   }
 
   /** Processes new stall reports and expires old entries. Resolves once the result is on disk. */
-  async processStallReports(): Promise<void> {
+  readonly processStallReports = serialTask(() => this.#processReports());
+
+  async #processReports(): Promise<void> {
     const { stateFolder } = this.#options;
-    const stallIds = listStalls(stateFolder).toReversed();
+    await DiskState.ofProcess()?.reportsWritten();
+    const stallIds = (await listStallsAsync(stateFolder)).toReversed();
     this.#quarantine.pruneProcessedReports(stallIds);
     for (const stallId of stallIds) {
       if (this.state.processedStalls.includes(stallId)) continue;
-      const evidence = readStall(stateFolder, stallId);
+      const evidence = await readStallAsync(stateFolder, stallId);
       if (!evidence.ok) {
         renameDamagedReport(this.#options, { stallId, problem: evidence.error });
         continue;
@@ -141,7 +147,7 @@ export class QuarantineStore {
     metrics.gauge("patina_quarantine_holds", { kind: "origin" }).set(origins.length);
     metrics.gauge("patina_quarantine_holds", { kind: "changeset" }).set(changesets.length);
     if (!this.#isStopped) {
-      this.#write();
+      this.#writing = this.#save();
       this.#schedule();
     }
     onChange(this.state, notes.some(needsRefeed));
@@ -225,17 +231,16 @@ export class QuarantineStore {
     ).unref();
   }
 
-  #write(): void {
+  async #write(): Promise<void> {
     const { stateFolder, log } = this.#options;
-    const { state } = this;
-    this.#writing = this.#writing
-      .then(() => writeQuarantine(stateFolder, state))
-      .catch((error: unknown) => {
-        const msg =
-          "cannot save the quarantine, so a restart will lose its latest changes:" +
-          ` ${errorText(error)}`;
-        log.warn?.("quarantine-not-saved", msg);
-      });
+    try {
+      await writeQuarantine(stateFolder, this.state);
+    } catch (error) {
+      const msg =
+        "cannot save the quarantine, so a restart will lose its latest changes:" +
+        ` ${errorText(error)}`;
+      log.warn?.("quarantine-not-saved", msg);
+    }
   }
 }
 

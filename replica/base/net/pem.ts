@@ -55,8 +55,8 @@ export function readPemBlocks(input: string | Buffer): PemBlock[] {
 }
 
 /** Like `readPemBlocks`, but for a file, which must contain a block. */
-export function readPemFile(file: string): PemBlock[] {
-  const bytes = readFileSync(file);
+export function readPemFile(file: string, read: (file: string) => Buffer = readFileSync): PemBlock[] {
+  const bytes = read(file);
   const blocks = readPemBlocks(bytes);
   if (blocks.length > 0) return blocks;
   throw new Error(`${file} is not PEM; ${adviceWithoutPem(bytes)}`);

@@ -2,17 +2,98 @@
  * The supervisor's handling of stall reports. It summarizes them for alerts, and builds reports for
  * edges that could not write their own.
  */
+import { errorText } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import { type Result, failure } from "#base/machine.ts";
 import { workText } from "../../core/alert-outbox.ts";
 import type { LateWork } from "../../core/pipe-messages.ts";
 import type { StallFacts } from "../../core/stall-detector.ts";
 import { resourcesOf, threadsOf } from "../../driver/proc-facts.ts";
-import { newStallId, readStall, stallFile } from "../../stall-files.ts";
+import { newStallId, readStallAsync, stallFile, writeStall } from "../../stall-files.ts";
+import { withinLimit } from "../../time-limit.ts";
 import type { StallReport } from "../../types.ts";
+import type { Alerts } from "./alerts.ts";
+import type { EdgeRun } from "./edge-process.ts";
+import type { FileQueue } from "./file-queue.ts";
+
+interface EdgeReportsParts {
+  readonly stateFolder: string;
+  readonly files: FileQueue;
+  readonly alerts: Pick<Alerts, "raise">;
+  readonly log: Logger;
+}
+
+/** The description of a report for an alert. Both are empty if the process has left no report. */
+interface ReportSummary {
+  /** A phrase that starts with a colon, for the end of a message. */
+  readonly suffix: string;
+  readonly fields: Readonly<Record<string, unknown>>;
+}
+
+/** Reads and writes the reports of edge processes. A stalled disk delays no caller for long. */
+export class EdgeReports {
+  readonly #parts: EdgeReportsParts;
+
+  constructor(parts: EdgeReportsParts) {
+    this.#parts = parts;
+  }
+
+  /**
+   * Handles a report that a process has written. A loop with action `report` causes no restart, so its
+   * alert is raised immediately.
+   */
+  async receive(run: EdgeRun, id: string): Promise<void> {
+    const report = await this.#read(id);
+    if (!report.ok || report.value.action !== "report") return void (run.stallId = id);
+    const kind = report.value.kind === "crash" ? "loop-crashed" : "loop-stalled";
+    const fields = reportFields(this.#parts.stateFolder, id, report);
+    this.#parts.alerts.raise({ kind, subject: id, msg: describeReport(report.value), fields });
+  }
+
+  /** Writes a report for a process that cannot write its own. */
+  async write(run: EdgeRun, report: StallReport): Promise<void> {
+    const { stateFolder, files, log } = this.#parts;
+    run.stallId = report.id;
+    const writing = files
+      .run(() => writeStall(stateFolder, report, STALL_FILES_MAX))
+      .catch((error: unknown) => {
+        run.stallId = null;
+        log.error("evidence-lost", "the edge's stall report could not be written", {
+          error: errorText(error),
+        });
+      });
+    await withinLimit(writing, DISK_LIMIT_MS, null);
+  }
+
+  /** Describes the report that explains the exit of a process. */
+  async summarize(run: EdgeRun | null): Promise<ReportSummary> {
+    await this.#parts.files.settle(DISK_LIMIT_MS);
+    const id = run?.stallId ?? null;
+    if (id === null) return { suffix: "", fields: {} };
+    const report = await withinLimit(
+      this.#read(id),
+      DISK_LIMIT_MS,
+      failure("the disk is not responding"),
+    );
+    const suffix = report.ok ? `: ${describeReport(report.value)}` : "";
+    return { suffix, fields: reportFields(this.#parts.stateFolder, id, report) };
+  }
+
+  #read(id: string): Promise<Result<StallReport, string>> {
+    const { stateFolder, files } = this.#parts;
+    return files
+      .run(() => readStallAsync(stateFolder, id))
+      .catch((error: unknown) => failure(errorText(error)));
+  }
+}
 
 /** Returns the alert fields that summarize a stall report. */
-export function reportFields(stateFolder: string, id: string): Readonly<Record<string, unknown>> {
+function reportFields(
+  stateFolder: string,
+  id: string,
+  report: Result<StallReport, string>,
+): ReportSummary["fields"] {
   const file = stallFile(stateFolder, id);
-  const report = readStall(stateFolder, id);
   if (!report.ok) return { stall: id, file, evidenceProblem: report.error };
   const { kind, loop, phase, isLivelock, budgetMs, silentMs, breadcrumb, error } = report.value;
   const { stack } = report.value;
@@ -22,7 +103,7 @@ export function reportFields(stateFolder: string, id: string): Readonly<Record<s
 }
 
 /** Describes a stall or crash in one phrase, including the work in progress. */
-export function describeReport(report: StallReport): string {
+function describeReport(report: StallReport): string {
   const { loop, kind, error, isLivelock, breadcrumb } = report;
   const stalled = isLivelock === true ? "was busy without making progress" : "stalled";
   const ended = kind === "crash" ? `crashed (${error})` : "stopped responding";
@@ -96,3 +177,8 @@ function commonFields(pid: number, loop: string) {
     configHash: "",
   } as const;
 }
+
+/** Number of stall reports to retain, the same as in the edge. */
+const STALL_FILES_MAX = 20;
+/** Maximum time for which a restart or an alert waits for a report. */
+const DISK_LIMIT_MS = 2_000;

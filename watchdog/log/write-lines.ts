@@ -4,7 +4,6 @@
  * `PIPE_BUF` bytes with others, so each write holds only as many complete lines as fit in that size.
  */
 import { writeSync } from "node:fs";
-import { LF } from "../http/core/bytes.ts";
 
 /** Blocks until the reader has accepted the lines. Returns the number of lines lost to errors. */
 export function writeLines(fd: number, lines: Uint8Array): number {
@@ -27,6 +26,7 @@ function chunkEnd(lines: Uint8Array, start: number): number {
   return last >= start ? last + 1 : lines.indexOf(LF, start) + 1 || lines.length;
 }
 
+const LF = 0x0a;
 const PIPE_BUF = 4_096;
 const RETRY_MS = 2;
 const NEVER_NOTIFIED = new Int32Array(new SharedArrayBuffer(4));

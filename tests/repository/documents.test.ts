@@ -293,6 +293,7 @@ const GAUGE_UNITS: readonly string[] = [
   "version",
   "ready",
   "writable",
+  "fault",
   "stale",
   "frozen",
   "peers",

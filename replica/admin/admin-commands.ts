@@ -60,6 +60,8 @@ export interface AdminProcessServices {
   readonly restrictedHosts?: () => unknown;
   /** Starts machines for an edge process that an upgrade has replaced. */
   readonly relay?: (body: unknown) => Promise<unknown>;
+  /** Returns the current fault of this host's disks, or null. */
+  readonly diskFault?: () => { readonly text: string; readonly isStalled: boolean } | null;
   /** Reads the schema files again from disk. */
   readonly readSchema: () => readonly SchemaFile[];
 }
@@ -166,7 +168,24 @@ export async function* performAdmin(
  * Returns the replica status with store statistics, the quarantine and the state of HTTP/3. If the
  * main thread does not respond, the last two have a `problem` field instead.
  */
+/** Omits the parts that need the store if the disk stalls, because the store cannot respond then. */
 async function statusOf(context: AdminContext): Promise<unknown> {
+  const { status, diskFault = () => null } = context;
+  const stalled = Promise.withResolvers<object>();
+  const timer = setInterval(() => {
+    if (diskFault()?.isStalled === true) stalled.resolve(status() as object);
+  }, DISK_POLL_MS);
+  try {
+    const known = await Promise.race([completeStatusOf(context), stalled.promise]);
+    return { ...known, disk: diskFault()?.text ?? null };
+  } finally {
+    clearInterval(timer);
+  }
+}
+
+const DISK_POLL_MS = 250;
+
+async function completeStatusOf(context: AdminContext): Promise<object> {
   const { status, store, edge, core } = context;
   const query = (question: AdminEdgeQuery): Promise<unknown> =>
     edge(question).catch((error: unknown) => ({ problem: errorText(error) }));

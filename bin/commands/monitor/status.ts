@@ -58,7 +58,8 @@ interface Status {
     readonly cause: string | null;
     readonly source: string | null;
   };
-  readonly store: {
+  /** Omitted while the disk is stalled, like `quarantine`. */
+  readonly store?: {
     readonly dbVersion: number;
     readonly queued: number;
     readonly kept: { readonly versionsTruncated: number };
@@ -69,6 +70,8 @@ interface Status {
   };
   /** The reason why the store rejects writes, or null if it is writable. */
   readonly fault: string | null;
+  /** The fault of a stalled, full or read-only disk, or null. Omitted by older replicas. */
+  readonly disk?: string | null;
   /** Set if every peer rejects this replica, otherwise null. Omitted by older replicas. */
   readonly isolation?: { readonly since: string; readonly cause: string } | null;
   /** Another live host with the same node name, or null. Omitted by older replicas. */
@@ -82,7 +85,7 @@ interface Status {
     readonly isExpired: boolean;
   } | null;
   /** Quarantined changes, origins and changesets. */
-  readonly quarantine: {
+  readonly quarantine?: {
     readonly problem?: string;
     readonly holds?: readonly unknown[];
     readonly origins?: readonly unknown[];
@@ -131,7 +134,7 @@ export async function status(options: GlobalOptions & { readonly json?: boolean 
   const lines =
     "problem" in global
       ? [`DOWN     ${global.problem}`]
-      : await statusText({ ...global, quarantine: {}, http3: null }, globalOptions);
+      : await statusText({ ...global, quarantine: {}, http3: null, disk: null }, globalOptions);
   print(["", "global cluster", ...lines]);
 }
 
@@ -165,7 +168,7 @@ async function statusOrProblem(
 }
 
 async function statusText(value: Status, options: GlobalOptions): Promise<string[]> {
-  const lines = summary(value, await nodeNames(options));
+  const lines = summary(value, value.store ? await nodeNames(options) : new Map());
   // The replica does not know the listeners' certificates, so they are read from their files.
   return [...lines, ...listenerCertificates(options).flatMap(listenerText)];
 }
@@ -241,7 +244,7 @@ const NAMES_SECONDS_MAX = 2;
 const EXPIRY_DAYS = 30;
 
 /** Returns summary lines for the quarantine, or no lines if it is empty. */
-function quarantineText(quarantine: Status["quarantine"]): string[] {
+function quarantineText(quarantine: Status["quarantine"] = {}): string[] {
   const { problem, holds = [], origins = [], changesets = [] } = quarantine;
   if (problem !== undefined) return [`EDGE     ${problem}`];
   const lines: string[] = [];
@@ -302,7 +305,7 @@ function completenessText(completeness: Status["completeness"]): string[] {
   ];
 }
 
-function unfitText({ kept, unfit }: Status["store"]): string[] {
+function unfitText({ kept, unfit }: NonNullable<Status["store"]>): string[] {
   if (kept.versionsTruncated === 0) return [];
   const cause = unfit?.reason
     ? `${unfit.rows} rows do not fit this host's schema (${visibleText(unfit.reason)})`
@@ -321,11 +324,12 @@ function summary(value: Status, nameById: ReadonlyMap<string, string>): string[]
     `actor    ${actor}  incarnation ${incarnation}`,
     `gossip   ${gossip === STANDALONE_ADDRESS ? "off (standalone)" : gossip}`,
     ...(value.quic ? [`quic     ${value.quic}`] : []),
-    `store    local version ${store.dbVersion}, ${store.queued} requests waiting`,
+    `store    ${store ? `local version ${store.dbVersion}, ${store.queued} requests waiting` : "not responding"}`,
     ...uplinkText(value.uplink),
     ...http3Text(value.http3),
+    ...(value.disk ? [`DISK     ${value.disk}`] : []),
     ...(fault === null ? [] : [`FAULT    ${fault}`]),
-    ...unfitText(store),
+    ...(store ? unfitText(store) : []),
     ...completenessText(value.completeness),
     ...(isolation === null ? [] : [`ISOLATED since ${isolation.since}: ${isolation.cause}`]),
     ...(namesake === null
@@ -339,7 +343,7 @@ function summary(value: Status, nameById: ReadonlyMap<string, string>): string[]
     ...quarantineText(value.quarantine),
     ...problemLines(value.problems),
     ...(value.collection === undefined ? [] : collectionText(value.collection, nameById)),
-    ...removedText(store.removed),
+    ...removedText(store?.removed),
     `needs    ${needed}`,
     `members  ${members.length}, ${up} alive`,
   ];

@@ -13,6 +13,7 @@ import type { MachineUsage } from "../../../routing/autostart/autostart-message.
 import type { LoopBeat } from "../../../watchdog/core/loop-beat.ts";
 import type { SharedTablePlan } from "../../../routing/table/shared-table.ts";
 import { attachLoop } from "../../../watchdog/attach-loop.ts";
+import { DiskState, diskFaultText } from "../../../watchdog/disk-state.ts";
 import { adminPathOf } from "../effective-config.ts";
 import { changesetFault, udpFaults } from "../../data-plane/fault.ts";
 import { tableFileOf } from "../../table-builder/snapshot/table-file.ts";
@@ -168,6 +169,10 @@ function replicaOptions(beat: LoopBeat): ReplicaOptions {
         return (
           (await (route === undefined ? board?.listEverywhere() : board?.forRoute(route))) ?? []
         );
+      },
+      diskFault: () => {
+        const fault = DiskState.ofProcess()?.fault;
+        return fault ? { text: diskFaultText(fault), isStalled: fault.kind === "stalled" } : null;
       },
       restrictedHosts: () => control.findIfStarted(RESTRICTED_HOSTS_SERVICE)?.summary(),
       uplink: () => control.findIfStarted(UPLINK_SERVICE)?.status.summary(),

@@ -8,6 +8,7 @@ import type { IncomingMessage } from "node:http";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 import { createPrng } from "#base/prng.ts";
+import { callPatina } from "../../support/command-fixture.ts";
 import { get, until } from "../../support/request-fixture.ts";
 import { roundsOf } from "../../support/rounds.ts";
 import { type MockService, type SickEdge, startSickEdge } from "./sick-edge.ts";
@@ -239,6 +240,8 @@ function diskFault(condition: DiskCondition, kind: string | null): Fault {
         );
         const text = new RegExp(`the disk that holds ${edge.disk}\\S* is ${kind}`);
         expect((await get(edge.ports.health, "/readyz")).text).toMatch(text);
+        // The admin socket is a file on the same disk.
+        if (condition !== "unreachable") expect((await callPatina(["status", "--config", edge.config])).stdout).toMatch(text);
         if (edge.silent.has("webhook") || edge.host.isResolverSilent) return;
         await until("the alert arrives", () =>
           edge.alerts.slice(alertsBefore).some((alert) => text.test(alert)),

@@ -201,7 +201,6 @@ function refusals(
 
 const HOST_LIMITS = {
   "open files": "the open file limit (ulimit -n, LimitNOFILE=)",
-  memory: "the memory of the container or host",
 } as const;
 
 function observerOf(metrics: MetricWriter, onProgress: () => void): TlsObserver {

@@ -247,7 +247,8 @@ function installedAt(): number {
 
 /**
  * Number of descriptors that a process gets for each API socket. It uses one each time its replica
- * restarts or an upgrade is rolled back. A process that runs out is restarted with a new set.
+ * restarts or an upgrade is rolled back. The sockets addon copies the last one. Without the
+ * addon, a process that runs out is restarted with a new set.
  */
 const API_OPENINGS = 16;
 /** About twenty components of a process use files, such as the saved routing table and the usage totals. */

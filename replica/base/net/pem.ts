@@ -55,7 +55,10 @@ export function readPemBlocks(input: string | Buffer): PemBlock[] {
 }
 
 /** Like `readPemBlocks`, but for a file, which must contain a block. */
-export function readPemFile(file: string, read: (file: string) => Buffer = readFileSync): PemBlock[] {
+export function readPemFile(
+  file: string,
+  read: (file: string) => Buffer = readFileSync,
+): PemBlock[] {
   const bytes = read(file);
   const blocks = readPemBlocks(bytes);
   if (blocks.length > 0) return blocks;

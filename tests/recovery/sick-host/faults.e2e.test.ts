@@ -241,7 +241,8 @@ function diskFault(condition: DiskCondition, kind: string | null): Fault {
         const text = new RegExp(`the disk that holds ${edge.disk}\\S* is ${kind}`);
         expect((await get(edge.ports.health, "/readyz")).text).toMatch(text);
         // The admin socket is a file on the same disk.
-        if (condition !== "unreachable") expect((await callPatina(["status", "--config", edge.config])).stdout).toMatch(text);
+        if (condition !== "unreachable")
+          expect((await callPatina(["status", "--config", edge.config])).stdout).toMatch(text);
         if (edge.silent.has("webhook") || edge.host.isResolverSilent) return;
         await until("the alert arrives", () =>
           edge.alerts.slice(alertsBefore).some((alert) => text.test(alert)),

@@ -14,6 +14,8 @@ const ROOT = new URL("../../", import.meta.url).href;
 /** Test code, and the gossip and the watchdog, whose work follows the clock. */
 const NOT_COUNTED =
   /^(?:tests|bench|node_modules|watchdog|replica\/(?:core|driver))\/|\/testing\/|fixture\.ts$/;
+/** The function that compiles an app's settings. Its first range counts its calls. */
+const COMPILER = "#compile in proxy/exchange/app-policy.ts";
 
 type Charge = (self: unknown, first: unknown, result: unknown, second: unknown) => number;
 
@@ -31,6 +33,7 @@ export async function startCounting(): Promise<() => Promise<Steps>> {
   chargeBuiltIns();
   return async () => {
     const parts = [...stepsByBuiltIn].map(([hottest, { count }]) => ({ hottest, count }));
+    let compilations = 0;
     // Taking the coverage resets its counters.
     const { result } = await session.post("Profiler.takePreciseCoverage");
     for (const { url, functions } of result) {
@@ -39,11 +42,13 @@ export async function startCounting(): Promise<() => Promise<Steps>> {
       for (const { functionName, ranges } of functions) {
         const count = ranges.reduce((sum, range) => sum + range.count, 0);
         parts.push({ hottest: `${functionName} in ${path}`, count });
+        if (`${functionName} in ${path}` === COMPILER) compilations += ranges[0]?.count ?? 0;
       }
     }
     for (const steps of stepsByBuiltIn.values()) steps.count = 0;
     const { hottest } = parts.reduce((most, one) => (one.count > most.count ? one : most));
-    return { count: Math.round(parts.reduce((sum, { count }) => sum + count, 0)), hottest };
+    const total = parts.reduce((sum, { count }) => sum + count, 0);
+    return { count: Math.round(total), hottest, compilations };
   };
 }
 

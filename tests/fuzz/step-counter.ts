@@ -16,6 +16,8 @@ export interface Steps {
   readonly count: number;
   /** The function that took the most steps, for failure messages. */
   readonly hottest: string;
+  /** Number of times that an app's settings were compiled. */
+  readonly compilations: number;
 }
 
 /** Runs `work`, and returns the steps that its thread took meanwhile. */

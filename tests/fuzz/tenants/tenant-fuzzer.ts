@@ -191,21 +191,23 @@ export class TenantFuzzer {
   }
 
   /**
-   * Each thread compiles an app's settings on its own first request for the app. With several threads,
-   * that can happen in a later round, so a round that stays within `firstBudget` is repeated. Work that
-   * every request causes exceeds `budget` in all rounds.
+   * Each thread compiles an app's settings on its own first request for the app. With several threads, that
+   * can happen in any round. A round in which the measured thread has compiled counts as first requests,
+   * and the first round in which it has not decides.
    */
   async #checkLaterRequests(
     heads: readonly string[],
     { budget, firstBudget }: { budget: number; firstBudget: number },
   ): Promise<string> {
-    const rounds = this.#platform.threads === 1 ? 1 : LATER_ROUNDS_MAX;
-    for (let round = 1; ; round += 1) {
+    for (let round = 0; round <= COMPILING_ROUNDS_MAX; round += 1) {
       await this.#send(heads);
       const steps = await this.#platform.takeSteps("proxy");
-      const problem = this.#describeExcess(steps, "proxy", "requests", budget);
-      if (problem === "" || steps.count > firstBudget || round === rounds) return problem;
+      if (steps.compilations === 0 || this.#platform.threads === 1)
+        return this.#describeExcess(steps, "proxy", "requests", budget);
+      const problem = this.#describeExcess(steps, "proxy", "first requests", firstBudget);
+      if (problem !== "") return problem;
     }
+    return "the proxy threads compile unchanged settings repeatedly";
   }
 
   /** Routes `shop` to the partner with each of the attacking rules that the API accepts. */
@@ -320,7 +322,8 @@ const HOSTILE_HEADERS = {
 };
 const STORED_REQUEST = "GET /public/a HTTP/1.1\r\nhost: bank.test\r\n\r\n";
 const INTRUSIONS = 24;
-const LATER_ROUNDS_MAX = 4;
+/** Each of the two measured threads compiles each app once, and the requests reach fewer than eight apps. */
+const COMPILING_ROUNDS_MAX = 16;
 /** The budgets. A step takes a few nanoseconds in optimized code. */
 const STEPS = {
   perWrite: 50_000,

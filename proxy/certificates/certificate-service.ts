@@ -5,6 +5,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Logger } from "#base/logger.ts";
 import type { Replica } from "../../replica/replica.ts";
+import { type RowKey, watchKeys } from "../../replica/store/thread/table-follower.ts";
 import type { CertificateBackend } from "./certificate-types.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import type { Mode, Cluster } from "../config/host-role.ts";
@@ -64,10 +65,8 @@ export class CertificateService {
       if (directory !== undefined && cluster === "regional") await this.#watch(directory);
     });
     if (keyFile === undefined || mode !== "edge") return;
-    this.#tableWatch = await replica.watchTable(CERTIFICATES_TABLE, {
-      onLines: (text) => this.#rowsChanged(text),
-      // The store closes only when this thread stops or is replaced.
-      onClose: () => undefined,
+    this.#tableWatch = await watchKeys(replica, CERTIFICATES_TABLE, {
+      onKeys: (keys) => this.#rowsChanged(keys),
     });
     this.#bus.publish(RECORDS_CHANGED, null);
     this.#bus.serve(
@@ -112,8 +111,8 @@ export class CertificateService {
     }
   }
 
-  #rowsChanged(text: string): void {
-    const keys = changedKeys(text).flatMap(([name, kind]) =>
+  #rowsChanged(changed: readonly RowKey[]): void {
+    const keys = changed.flatMap(([name, kind]) =>
       typeof name === "string" && isRecordKind(kind) ? [[name, kind] as const] : [],
     );
     this.#bus.publish(RECORDS_CHANGED, keys);
@@ -122,8 +121,3 @@ export class CertificateService {
 }
 
 const SCAN_PERIOD_MS = 5_000;
-/** Returns the primary keys in lines of the form `{"notify":["update",[name, kind]]}`. */
-export function changedKeys(text: string): unknown[][] {
-  const lines = text.split("\n").filter((line) => line !== "");
-  return lines.map((line) => (JSON.parse(line) as { notify: [string, unknown[]] }).notify[1]);
-}

@@ -525,6 +525,7 @@ const PUBLIC_FILES = [
   "replica/store/thread/store-client.ts",
   "replica/store/thread/store-thread.ts",
   "replica/store/thread/store-worker.ts",
+  "replica/store/thread/table-follower.ts",
   "replica/store/write/check-definition.ts",
   "replica/store/write/check-definitions.ts",
   "replica/store/write/objects.ts",

@@ -9,7 +9,7 @@ import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { createPrng } from "#base/prng.ts";
 import type { Replica } from "../../../replica/replica.ts";
-import { type CertificateService, changedKeys } from "../../certificates/certificate-service.ts";
+import type { CertificateService } from "../../certificates/certificate-service.ts";
 import type { ThreadBus } from "../../threads/thread-bus.ts";
 import type { AcmeConfig } from "../../config/acme-section.ts";
 import { FIND_HTTP_CHALLENGE } from "../../certificates/topics.ts";
@@ -21,7 +21,7 @@ import { DnsCheck } from "./dns-check.ts";
 import { EdgeLink, type Question } from "./edge-link.ts";
 import { allHostnames, obstacleOf, readFacts } from "./hostname-facts.ts";
 import { Issuer } from "./issuer.ts";
-import { reservedName } from "../../../replica/store/schema/own-tables.ts";
+import { type RowKey, watchKeys } from "../../../replica/store/thread/table-follower.ts";
 
 interface AcmeDriverOptions {
   readonly config: AcmeConfig;
@@ -118,20 +118,12 @@ export class AcmeDriver {
     });
     // A hostname's `tls: "off"` is a separate row, which may arrive from another region a little later.
     const delayMs = config.default_tls === "auto" ? SETTLE_MS : 0;
-    // The store closes only when this thread stops.
-    const onClose = (): void => undefined;
-    const onHostnames = (text: string): void => {
-      for (const [name] of changedKeys(text)) this.#hostnameChanged(String(name), delayMs, true);
+    const onHostnames = (keys: readonly RowKey[]): void => {
+      for (const [name] of keys) this.#hostnameChanged(String(name), delayMs, true);
     };
-    this.#watches.push(
-      await replica.watchTable(reservedName("hostnames"), { onLines: onHostnames, onClose }),
-    );
-    this.#watches.push(
-      await replica.watchTable(reservedName("nodes"), {
-        onLines: () => void (this.#hasNodeChanges = true),
-        onClose,
-      }),
-    );
+    const onNodes = (): void => void (this.#hasNodeChanges = true);
+    this.#watches.push(await watchKeys(replica, "hostnames", { onKeys: onHostnames }));
+    this.#watches.push(await watchKeys(replica, "nodes", { onKeys: onNodes }));
     // The first seconds are for finding the other edges.
     void this.#options.synced.then(() => (this.#ordersFromMs = Date.now() + SETTLE_MS));
     void this.#tick();

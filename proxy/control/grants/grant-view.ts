@@ -17,7 +17,7 @@ import {
   type RestrictedIdentity,
 } from "#base/rows/grants.ts";
 import type { Replica } from "../../../replica/replica.ts";
-import { reservedName } from "../../../replica/store/schema/own-tables.ts";
+import { watchKeys } from "../../../replica/store/thread/table-follower.ts";
 import { readGrantRows, type GrantReplica } from "./grant-rows.ts";
 
 interface GrantViewOptions {
@@ -47,12 +47,9 @@ export class GrantView {
 
   /** Reads the rows, and then follows their changes. */
   async start(): Promise<void> {
-    this.#watch ??= await this.#options.replica.store.watchTable(reservedName("apps"), {
-      onLines: (text) => {
-        if (CHANGED.test(text)) this.refreshInBackground();
-      },
-      // The store closes only when this thread stops or is replaced.
-      onClose: () => undefined,
+    this.#watch ??= await watchKeys(this.#options.replica.store, "apps", {
+      only: CHANGED,
+      onKeys: () => this.refreshInBackground(),
     });
     if (this.#isStopped) this.#watch?.close();
     await this.refresh();

@@ -4,8 +4,10 @@ import { join } from "node:path";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
+import { withNamesInFile } from "../../../replica/store/schema/own-tables.ts";
 import type { SqlValue } from "../../../replica/types.ts";
-import { DeployWatcher, readVersions } from "./deploy-watcher.ts";
+import { readMachines } from "./app-machines.ts";
+import { DeployWatcher } from "./deploy-watcher.ts";
 import { VersionsFile } from "./versions-file.ts";
 
 test("a rolling deploy purges when the new version starts and when the old one has stopped", async () => {
@@ -113,7 +115,56 @@ test.each(["", "[1]", '{"shop":7}'])(
   },
 );
 
-function setUp() {
+/** Each step changes one machine, and ends in `!` if that must purge the app. */
+const STORIES = {
+  "a drained version is kept for a rollback":
+    "a=v1 !, b=v2 !, a cordon !, a uncordon !, b cordon !",
+  "a new version is unhealthy at first, and the old one at last":
+    "a=v1 !, b=v2 stopped, b fail, b=v2, b pass !, a fail !",
+  "one of two machines of a version is drained or fails":
+    "a=v1 !, b=v1, a cordon, a uncordon, b fail, b pass, a remove",
+  "a machine without a version is replaced": "a= !, b=, a cordon !, a remove",
+  "machines without versions are replaced in any order":
+    "a= !, b=, c=, b remove, d=, a remove !, c remove !",
+  "the only machine is removed before its replacement starts": "a= !, a remove, b= !",
+  "a machine without a version is updated in place": "a= !, a cordon, a uncordon !",
+  "a machine without a version moves to another address": "a= !, a move !",
+  "an old machine without a version is stopped and kept":
+    "a= !, b=, a= stopped !, a=, b= stopped, b=, a= stopped",
+  "an app without versions scales up and down": "a= !, b=, c=, b remove, c= stopped, c remove",
+  "the only machine stops, and wakes at another address": "a= !, a= stopped, a move, a=",
+  "a machine of another service outlives a deploy": "a= !, db= !, b=, a remove !",
+  "the edge restarts during a deploy without versions": "a= !, b=, restart, a remove !, restart",
+  "with autostart, machines without versions stop and wake":
+    "a= !, b=, a= stopped, b= stopped, b=, a=, a= stopped, a remove !",
+  "with autostart, a canary stops and wakes":
+    "a=v1 !, b=v2 !, b=v2 stopped !, b=v2, b=v2 stopped, b=v2, b=v2 stopped, b remove !",
+};
+
+test.each(Object.entries(STORIES))("if %s, only deploys purge the app", async (name, story) => {
+  const { put, run, purgesAfterPolls, restart } = setUp({
+    auto_start_machines: name.startsWith("with autostart"),
+  });
+  const seen: string[] = [];
+  for (const step of story.replaceAll(" !", "").split(", ")) {
+    const [machine = "", action] = step.split(" ");
+    const [id, version] = machine.split("=");
+    if (step === "restart") restart();
+    else if (version === undefined) run(ACTIONS[action as string] as string, `shop-${id}`);
+    else put(`shop-${id}`, version, action);
+    seen.push((await purgesAfterPolls()).length > 0 ? `${step} !` : step);
+  }
+  expect(seen.join(", ")).toBe(story);
+});
+
+test("the versions file of an earlier release causes no purge", async () => {
+  const { put, purgesAfterPolls, stateFolder } = setUp();
+  put("shop-1", "");
+  writeFileSync(join(stateFolder, "app-versions.json"), '{"shop":[""]}');
+  expect(await purgesAfterPolls()).toEqual([]);
+});
+
+function setUp(appDefaults = {}) {
   const stateFolder = mkdtempSync(join(tmpdir(), "patina-deploys-"));
   onTestFinished(() => rmSync(stateFolder, { recursive: true }));
   const database = new Database(":memory:").defaultSafeIntegers();
@@ -129,7 +180,9 @@ function setUp() {
   const store = {
     watchTable: () => Promise.resolve(null),
     select: (sql: string, params: unknown = []) =>
-      Promise.resolve(database.prepare(sql).raw().all(params) as SqlValue[][]),
+      Promise.resolve(
+        database.prepare(withNamesInFile(database, sql)).raw().all(params) as SqlValue[][],
+      ),
   };
   const purged: string[] = [];
   const faults = { isFailing: false };
@@ -137,7 +190,8 @@ function setUp() {
     new DeployWatcher({
       store,
       directory: { settingsOf: (app) => Promise.resolve(settingsOf(app)) },
-      versionsOf: (apps) => readVersions(store, apps),
+      appDefaults,
+      machinesOf: (apps) => readMachines(store, apps),
       onDeploy: (app) =>
         faults.isFailing
           ? Promise.reject(new Error("busy"))
@@ -153,8 +207,10 @@ function setUp() {
     restart: () => void (watcher = createWatcher()),
     put(id: string, version: string, state = "started"): void {
       database.prepare(PUT_MACHINE).run(id, id.split("-")[0], state);
-      database.prepare(PUT_VERSION).run(id, version, (nowMs += 1));
+      database.prepare(PUT_SERVICE).run(id, id.endsWith("db") ? "db" : "web");
+      if (version !== "") database.prepare(PUT_VERSION).run(id, version, (nowMs += 1));
     },
+    run: (sql: string, id: string) => void database.prepare(sql).run(id),
     async purgesAfterPolls(): Promise<string[]> {
       await watcher.poll();
       await watcher.poll();
@@ -169,3 +225,13 @@ const PUT_MACHINE = `INSERT INTO machines (id, app_id, state) VALUES (?, ?, ?)
 const PUT_VERSION = `INSERT INTO checks (machine_id, service, name, status, updated_at)
   VALUES (?, '@label', 'version', ?, ?) ON CONFLICT DO UPDATE
   SET status = excluded.status, updated_at = excluded.updated_at WHERE status != excluded.status`;
+const PUT_SERVICE = "INSERT OR IGNORE INTO services (machine_id, name) VALUES (?, ?)";
+const PUT_CHECK = "INSERT INTO checks (machine_id, service, name, status) VALUES";
+const ACTIONS: Readonly<Record<string, string>> = {
+  cordon: `${PUT_CHECK} (?, '', 'patina/cordon', 'critical')`,
+  uncordon: "DELETE FROM checks WHERE machine_id = ? AND name = 'patina/cordon'",
+  fail: `${PUT_CHECK} (?, 'web', 'up', 'critical')`,
+  pass: "UPDATE checks SET status = 'passing' WHERE machine_id = ? AND name = 'up'",
+  move: "UPDATE services SET address = '192.0.2.1:80' WHERE machine_id = ?",
+  remove: "DELETE FROM machines WHERE id = ?",
+};

@@ -15,7 +15,8 @@ import type {
 import type { ControlContext } from "../service.ts";
 import type { Cluster } from "../../config/host-role.ts";
 import { createAppDirectory } from "./app-directory.ts";
-import { DeployWatcher, readVersions } from "./deploy-watcher.ts";
+import { readMachines } from "./app-machines.ts";
+import { DeployWatcher } from "./deploy-watcher.ts";
 import type { ListEdges } from "./edge-list.ts";
 import { EdgeSurvey } from "./edge-survey.ts";
 import { GlobalRelay } from "./global-relay.ts";
@@ -26,7 +27,7 @@ import { RowFollower } from "./row-follower.ts";
 import {
   REGIONAL_PURGES,
   PUBLISH_PURGES,
-  READ_APP_VERSIONS,
+  READ_APP_MACHINES,
   READ_EDGE_RANK,
   POLL_PURGE,
 } from "./topics.ts";
@@ -60,7 +61,7 @@ async function startForwarding(context: Context, listEdges: ListEdges): Promise<
   };
   const follower = new RowFollower({ store: replica.store, onEvent, log });
   bus.serve(PUBLISH_PURGES, (statements) => replica.publish(statements));
-  bus.serve(READ_APP_VERSIONS, (apps) => readVersions(replica.store, apps));
+  bus.serve(READ_APP_MACHINES, (apps) => readMachines(replica.store, apps));
   bus.serve(READ_EDGE_RANK, () => readRank(context, listEdges));
   bus.onServing(POLL_PURGE, () => follower.restart());
   await follower.start();
@@ -143,14 +144,15 @@ async function watchDeploys(
   const watcher = new DeployWatcher({
     store,
     directory: createAppDirectory(store),
-    versionsOf: isGlobal
-      ? bus.caller(READ_APP_VERSIONS, CALL_MS_MAX)
-      : (apps) => readVersions(store, apps),
+    machinesOf: isGlobal
+      ? bus.caller(READ_APP_MACHINES, CALL_MS_MAX)
+      : (apps) => readMachines(store, apps),
     async onDeploy(app) {
       outbox.send({ kind: "purges", purges: [{ app, kind: "all", value: "" }] });
       if (isGlobal && (await readRegionalRank(null)) < DEPLOY_WRITERS)
         await writer.write(app, [WHOLE_APP]);
     },
+    appDefaults: context.config.proxy.app_defaults,
     file: new VersionsFile(context.stateFolder),
     log,
   });

@@ -1,7 +1,7 @@
 /** The messages about cache purges between the threads of an edge's regional and global replicas. */
 import type { Statement } from "../../../replica/types.ts";
 import type {
-  AppVersion,
+  AppMachines,
   EdgeConfirmation,
   PurgeId,
   PurgeRowEvent,
@@ -13,9 +13,9 @@ export const REGIONAL_PURGES = eventTopic<{ event: PurgeRowEvent; rank: number }
   "regional-purges",
 );
 
-/** Reads the versions of these apps' machines from the regional database. */
-export const READ_APP_VERSIONS = callTopic<readonly string[], readonly AppVersion[]>(
-  "app-versions",
+/** Reads these apps' machines from the regional database. */
+export const READ_APP_MACHINES = callTopic<readonly string[], readonly AppMachines[]>(
+  "app-machines",
 );
 
 /** Counts the live edges of the region whose names precede this edge's. */

@@ -2,9 +2,10 @@
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
-import { parseObject } from "#base/settings/setting-values.ts";
+import { isObject, parseObject } from "#base/settings/setting-values.ts";
+import type { DeployState } from "./deploy-detection.ts";
 
-export type VersionsByApp = ReadonlyMap<string, readonly string[]>;
+export type StateByApp = ReadonlyMap<string, DeployState>;
 
 export class VersionsFile {
   readonly #path: string;
@@ -15,23 +16,48 @@ export class VersionsFile {
   }
 
   /** Omits whatever is missing or damaged, which causes only an additional purge. */
-  async read(): Promise<VersionsByApp> {
+  async read(): Promise<StateByApp> {
     try {
       this.#text = await readFile(this.#path, "utf8");
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== "ENOENT") throw error;
     }
-    const entries = Object.entries(parseObject(this.#text) ?? {});
+    const all = parseObject(this.#text) ?? {};
+    const details = isObject(all[DETAILS]) ? all[DETAILS] : {};
     return new Map(
-      entries.flatMap(([app, list]) => (Array.isArray(list) ? [[app, list.map(String)]] : [])),
+      Object.entries(all).flatMap(([app, versions]) =>
+        Array.isArray(versions) ? [[app, stateOf(versions, details[app])]] : [],
+      ),
     );
   }
 
   /** Writes the file only if its content would change. */
-  async write(versions: VersionsByApp): Promise<void> {
-    const text = JSON.stringify(Object.fromEntries(versions));
+  async write(states: StateByApp): Promise<void> {
+    const versions = [...states].map(([app, state]) => [app, state.versions]);
+    const details = [...states].map(([app, { idleVersions, ranks }]) => [
+      app,
+      { idle: idleVersions, ranks },
+    ]);
+    const all = states.size === 0 ? [] : [...versions, [DETAILS, Object.fromEntries(details)]];
+    const text = JSON.stringify(Object.fromEntries(all));
     if (text === this.#text) return;
     await writeAtomically(this.#path, text, { durable: false });
     this.#text = text;
   }
 }
+
+function stateOf(versions: readonly unknown[], details: unknown): DeployState {
+  const { idle, ranks } = isObject(details) ? details : {};
+  return {
+    versions: versions.map(String),
+    idleVersions: Array.isArray(idle) ? idle.map(String) : [],
+    ranks: Array.isArray(ranks) && ranks.every(isRank) ? ranks : null,
+  };
+}
+
+function isRank(value: unknown): value is [string, number] {
+  return Array.isArray(value) && typeof value[0] === "string" && Number.isSafeInteger(value[1]);
+}
+
+/** No app has this ID. Earlier releases ignore its value, because that is not a list. */
+const DETAILS = "";

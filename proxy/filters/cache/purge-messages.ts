@@ -29,13 +29,5 @@ export interface EdgeConfirmation {
   readonly state: "confirmed" | "pending" | "down";
 }
 
-/** A version that some of an app's machines have, or "" for machines without one. */
-export interface AppVersion {
-  readonly app: string;
-  readonly version: string;
-  readonly isStarted: boolean;
-  /** Identifies the set of machines that have this version. */
-  readonly machines: string;
-  /** The last time at which one of them was given this version. */
-  readonly assignedAtMs: number;
-}
+/** An app's machines, as the JSON text that `parseMachines` reads. It is equal for equal machines. */
+export type AppMachines = readonly [app: string, machines: string];

@@ -11,6 +11,7 @@ import type {
   AppMatch,
   AppSearch,
 } from "../../../table-builder/views/dashboard-types.ts";
+import { reservedName } from "../../../../replica/store/schema/own-tables.ts";
 import type { SqlValue, Statement } from "../../../../replica/types.ts";
 import { readHostname } from "../../../../routing/table/table-rows.ts";
 
@@ -120,16 +121,16 @@ async function describeApps(database: Query, ids: readonly string[], text: strin
   const list = ids.map(() => "(?)").join(", ");
   const summaries = await database({
     sql:
-      `WITH found (app) AS (VALUES ${list}) SELECT app, (SELECT name FROM apps WHERE id = app),` +
+      `WITH found (app) AS (VALUES ${list}) SELECT app, (SELECT name FROM patina_apps WHERE id = app),` +
       " (SELECT count(*) || ' ' || total(state = 'started') FROM" +
-      ` (SELECT state FROM machines WHERE app_id = app LIMIT ${COUNTED_MAX})) FROM found`,
+      ` (SELECT state FROM patina_machines WHERE app_id = app LIMIT ${COUNTED_MAX})) FROM found`,
     params: ids,
   });
   const hostnames = await database({
     sql:
       "SELECT app_id, hostname FROM (SELECT app_id, hostname, row_number() OVER (PARTITION BY app_id" +
       " ORDER BY hostname = lower(?) DESC, hostname LIKE ? ESCAPE '\\' DESC, hostname) AS position" +
-      ` FROM hostnames WHERE app_id IN (VALUES ${list})) WHERE position <= ${LISTED_MAX} ORDER BY position`,
+      ` FROM patina_hostnames WHERE app_id IN (VALUES ${list})) WHERE position <= ${LISTED_MAX} ORDER BY position`,
     params: [text, patternOf(text), ...ids],
   });
   const byApp = Map.groupBy(hostnames, ([app]) => app);
@@ -155,9 +156,9 @@ const SEARCHED = [
     key: "hostname = lower(:text)",
   },
   { table: "machines", id: "app_id", columns: ["app_id"], key: "app_id = :text" },
-];
-const APP_ROW = "SELECT name, node_id, updated_at FROM apps WHERE id = ?";
+].map((one) => ({ ...one, table: reservedName(one.table) }));
+const APP_ROW = "SELECT name, node_id, updated_at FROM patina_apps WHERE id = ?";
 const APP_HOSTNAMES =
-  "SELECT hostname, service FROM hostnames WHERE app_id = ? ORDER BY hostname LIMIT ?";
+  "SELECT hostname, service FROM patina_hostnames WHERE app_id = ? ORDER BY hostname LIMIT ?";
 const LISTED_MAX = 3;
 const COUNTED_MAX = 10_000;

@@ -50,6 +50,6 @@ const EXPIRING = `
     SELECT name, record ->> 'notBeforeMs' AS since, record ->> 'notAfterMs' AS until
     FROM patina_certificates WHERE kind IN ('uploaded', 'acme') AND json_valid(record)
   )
-  SELECT name, max(until), EXISTS (SELECT 1 FROM hostnames WHERE hostname = name)
+  SELECT name, max(until), EXISTS (SELECT 1 FROM patina_hostnames WHERE hostname = name)
   FROM periods WHERE until BETWEEN 0 AND 1e15 GROUP BY name
   HAVING max(until - (until - since) * ${EXPIRING_SHARE}) < ? ORDER BY 3 DESC, 2 LIMIT 20`;

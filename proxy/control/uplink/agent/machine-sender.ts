@@ -8,9 +8,8 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { reservedName } from "../../../../replica/store/schema/own-tables.ts";
 import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
-import { changedKeys } from "../../../certificates/certificate-service.ts";
+import { watchKeys } from "../../../../replica/store/thread/table-follower.ts";
 import type { UpdateResult } from "../core/machine-mirror.ts";
 import { FRAME_BYTES_MAX } from "../frame-socket.ts";
 import { isId, printMachine } from "../messages.ts";
@@ -54,10 +53,8 @@ export class MachineSender {
 
   async start(): Promise<void> {
     for (const table of ["machines", "services", "checks"]) {
-      const watch = await this.#options.store.watchTable(reservedName(table), {
-        onLines: (text) => this.changed(changedKeys(text).map(([id]) => String(id))),
-        // The store closes only when this thread stops or is replaced.
-        onClose: () => undefined,
+      const watch = await watchKeys(this.#options.store, table, {
+        onKeys: (keys) => this.changed(keys.map(([id]) => String(id))),
       });
       if (watch !== null) this.#watches.push(watch);
     }

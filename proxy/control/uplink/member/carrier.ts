@@ -5,8 +5,7 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import { failure, type Result } from "#base/machine.ts";
 import { Repeats } from "#base/repeats.ts";
 import { restrictedHostOf } from "#base/rows/grants.ts";
-import { reservedName } from "../../../../replica/store/schema/own-tables.ts";
-import { changedKeys } from "../../../certificates/certificate-service.ts";
+import { type RowKey, watchKeys } from "../../../../replica/store/thread/table-follower.ts";
 import { REMOVED_TEXT } from "../../../removals/own-removal.ts";
 import {
   type CertifiedHost,
@@ -177,16 +176,14 @@ export class Carrier {
 
   /** Starts to follow a table, unless that has already succeeded or is in progress. */
   #watch(table: string): Promise<void> {
-    const onLines = (text: string): void => {
-      // Most changes in a cluster concern no restricted host.
-      if (!text.includes("~")) return;
-      for (const [id] of changedKeys(text))
+    const onKeys = (keys: readonly RowKey[]): void => {
+      for (const [id] of keys)
         if (typeof id === "string") this.sessionOf(id)?.options.mirror.touched(id);
     };
-    // The store closes only when this thread stops or is replaced.
-    const watcher = { onLines, onClose: () => undefined };
+    // Most changes in a cluster concern no restricted host.
+    const watcher = { onKeys, only: /~/ };
     return this.#watching.getOrInsertComputed(table, () =>
-      this.#options.replica.store.watchTable(reservedName(table), watcher).then(
+      watchKeys(this.#options.replica.store, table, watcher).then(
         (watch) =>
           this.#isStopped ? watch?.close() : void this.#cleanups.push(() => watch?.close()),
         (error: unknown) => {

@@ -1,14 +1,11 @@
 /** Follows the `nodes` table, which lists the members, the restricted hosts and the leases on them. */
 import { createHash } from "node:crypto";
-import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { Repeats } from "#base/repeats.ts";
 import { idToRegistration } from "../../../../replica/core/change-stream/owner-rule.ts";
-import { reservedName } from "../../../../replica/store/schema/own-tables.ts";
 import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
+import { TableFollower } from "../../../../replica/store/thread/table-follower.ts";
 import type { ActorId, SqlValue } from "../../../../replica/types.ts";
-import { changedKeys } from "../../../certificates/certificate-service.ts";
 import { LeaseBook, parseLease } from "../core/leases.ts";
 
 /** The `kind` of a restricted host in `nodes`. */
@@ -39,61 +36,37 @@ export class ClusterView {
   /** The same hosts, by the actor ID that stands for each. */
   readonly hostByActor = new Map<ActorId, string>();
   readonly #options: ClusterViewOptions;
-  readonly #unread = new Set<string>();
-  readonly #failures = new Repeats();
-  #watch: { close(): void } | null = null;
+  readonly #follower: TableFollower;
   /** False while the rows are read for the first time. Their leases are not recent. */
   #isLoaded = false;
-  #isReading = false;
-  #isStopped = false;
 
   constructor(options: ClusterViewOptions) {
+    const { log, store } = options;
     this.#options = options;
+    this.#follower = new TableFollower({
+      store,
+      table: "nodes",
+      readAll: async () => this.#follower.add(await store.select(IDS, [])),
+      readKeys: async (keys) => {
+        const rows = await store.select(BY_KEYS, [keys]);
+        if (!this.#follower.isStopped) for (const row of rows) this.#apply(row);
+      },
+      onError(error, times) {
+        const text = `cannot read the state of restricted hosts; retrying: ${errorText(error)}`;
+        if (times > 0) log.warn?.("leases-not-read", text, { times });
+      },
+    });
   }
 
   /** Resolves when all rows have been read. */
   async start(): Promise<void> {
-    const { store } = this.#options;
-    this.#watch = await store.watchTable(reservedName("nodes"), {
-      onLines: (text) => {
-        for (const [id] of changedKeys(text)) this.#unread.add(String(id));
-        void this.#read();
-      },
-      // The store closes only when this thread stops or is replaced.
-      onClose: () => undefined,
-    });
-    if (this.#watch === null) return;
-    const ids = await store.select("SELECT id FROM patina_nodes", []);
-    for (const [id] of ids) this.#unread.add(String(id));
-    await this.#read();
+    if (!(await this.#follower.start())) return;
+    await this.#follower.restart();
     this.#isLoaded = true;
   }
 
   stop(): void {
-    this.#isStopped = true;
-    this.#watch?.close();
-  }
-
-  async #read(): Promise<void> {
-    if (this.#isReading) return;
-    this.#isReading = true;
-    const { store, log } = this.#options;
-    while (this.#unread.size > 0 && !this.#isStopped) {
-      const ids = this.#unread.values().take(PAGE_ROWS).toArray();
-      for (const id of ids) this.#unread.delete(id);
-      const sql =
-        "SELECT value, kind, lower(actor_id), lower(region), address FROM json_each(?)" +
-        " LEFT JOIN patina_nodes n ON n.id = value";
-      const rows = await store.select(sql, [JSON.stringify(ids)]).catch((error: unknown) => {
-        const times = this.#isStopped ? 0 : this.#failures.count(performance.now());
-        const text = `cannot read the state of restricted hosts; retrying: ${errorText(error)}`;
-        if (times > 0) log.warn?.("leases-not-read", text, { times });
-        for (const id of ids) this.#unread.add(id);
-        return sleep(RETRY_MS, [], { ref: false });
-      });
-      if (!this.#isStopped) for (const row of rows) this.#apply(row);
-    }
-    this.#isReading = false;
+    this.#follower.stop();
   }
 
   #apply(row: readonly SqlValue[]): void {
@@ -131,5 +104,6 @@ export function actorOfHost(host: string): ActorId {
   return hex.replace(/^(.{8})(.{4}).(.{3}).(.{3})(.{12}).*/, "$1-$2-8$3-8$4-$5");
 }
 
-const PAGE_ROWS = 200;
-const RETRY_MS = 1_000;
+const IDS = "SELECT CAST(id AS TEXT) FROM patina_nodes";
+const BY_KEYS = `SELECT value ->> 0, kind, lower(actor_id), lower(region), address FROM json_each(?)
+  LEFT JOIN patina_nodes n ON n.id = value ->> 0`;

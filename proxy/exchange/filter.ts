@@ -169,6 +169,8 @@ export interface RequestView extends HeadView {
   readonly arrival: Arrival | null | undefined;
   /** The `Host` that machines receive, or "" for the client's. */
   readonly upstreamHost: string;
+  /** Maximum wait for the head of an upstream's response on this route. */
+  readonly responseTimeoutMs: number;
   /** The app that the request is routed to, or "" if there is none. */
   readonly app: string;
   /** The app that owns the request's hostname. It differs from `app` only after a reroute. */
@@ -243,6 +245,10 @@ export interface RequestView extends HeadView {
   setTarget(target: string): void;
   /** Adds a header that survives reroutes, until a filter calls `removeHeader` with its name. */
   pinHeader(name: string, value: string): void;
+  /** Removes one line that `pinHeader` has added. Returns whether it was still there. */
+  unpinHeader(name: string, value: string): boolean;
+  /** Calls `listener` on each further route, before its filters run. It replaces an earlier listener. */
+  onReroute(listener: () => void): void;
   /** Adds a header to the response that the client finally receives, whichever app or filter sends it. */
   pinResponseHeader(name: string, value: string): void;
   /** Like `pinResponseHeader`, but for any edit. `edit` runs after the response and reply hooks. */
@@ -357,7 +363,7 @@ export interface BodyTransform extends Duplex {
 }
 
 /** The head of a response for the client, from an upstream or from the edge itself. */
-export interface OutgoingHead extends Pick<HeadView, "addHeader" | "removeHeader"> {
+export interface OutgoingHead extends Omit<HeadView, "headerValues"> {
   readonly status: number;
   /** Returns the values of a header, with the edits of the filters that have already run. */
   editedValues(name: string): string[];

@@ -3,6 +3,7 @@
  * response filters, errors and the end. Each method returns a verdict, which the exchange carries out.
  */
 import { NO_STEERING } from "../../routing/pick/steering.ts";
+import { textOf } from "../http/core/bytes.ts";
 import type { RequestHead } from "../http/core/request-head.ts";
 import type { ResponseHead } from "../http/core/response-head.ts";
 import type { ProxyError } from "../http/proxy-error.ts";
@@ -229,6 +230,7 @@ export class Pipeline {
     else this.#visitedApps.push(fromApp);
     this.#route(request.nextRoute);
     request.isFirstVisit = !this.#visitedApps.includes(request.app);
+    request.rerouteListener?.();
   }
 
   /** Runs the request filters of the current route, and of each route that they lead to. */
@@ -280,5 +282,9 @@ class FilteredReply implements ReplyView {
   addHeader(name: string, value: string): void {
     assertHeaderValue(value);
     this.lines.push(`${name}: ${value}`);
+  }
+
+  addHeaderLines(lines: Uint8Array): void {
+    this.lines.push(...textOf(lines, 0, lines.length).split("\r\n").slice(0, -1));
   }
 }

@@ -1,4 +1,5 @@
 /** Applies an app's `routes` to a request. The proxy and `patina explain` both use the result. */
+import { changeHeaders } from "./header-changes.ts";
 import { originOf, replacementOf } from "./redirects.ts";
 import {
   literalKeyOf,
@@ -16,7 +17,7 @@ import {
   RuleSearch,
   scoreOf,
 } from "./rule-index.ts";
-import { changeHeaders, effectsOf, responseChangesOf, type RuleEffects } from "./rule-effects.ts";
+import { effectsOf, responseChangesOf, type RuleEffects } from "./rule-effects.ts";
 import type { RuleRequest } from "./rule-request.ts";
 import type { FixedResponse, Rule } from "./rule-settings.ts";
 import { Split } from "./split.ts";
@@ -24,6 +25,8 @@ import { Split } from "./split.ts";
 /** `rule` is the position of the rule that has matched, or -1 if none has. */
 export type RuleOutcome =
   | { readonly kind: "ambiguous-path" }
+  /** A redirect keeps the request's host, and the request has none. */
+  | { readonly kind: "missing-host" }
   | ({ readonly kind: "respond"; readonly rule: number } & RuleResponse)
   | {
       readonly kind: "forward";
@@ -157,8 +160,9 @@ export class AppRules {
       };
     const { status = 302, path: fixed } = rule.redirect;
     const newPath = fixed ?? rewritten(path, entry) ?? path.forwarded;
-    const location = originOf(rule.redirect, request) + newPath + request.search;
-    const lines = linesOf(rule, [["location", location]]);
+    const origin = originOf(rule.redirect, request);
+    if (origin === null) return { kind: "missing-host" };
+    const lines = linesOf(rule, [["location", origin + newPath + request.search]]);
     return { kind: "respond", rule: index, status, lines, body: EMPTY };
   }
 

@@ -5,9 +5,13 @@ import type { Rule } from "./rule-settings.ts";
 
 type Redirect = NonNullable<Rule["redirect"]>;
 
-/** Returns "" for a redirect within the same origin, which keeps the port that the client has used. */
-export function originOf({ scheme, host, port }: Redirect, request: RuleRequest): string {
+/**
+ * Returns "" for a redirect within the same origin, which keeps the port that the client has used. Returns
+ * null if neither the rule nor the request names a host.
+ */
+export function originOf({ scheme, host, port }: Redirect, request: RuleRequest): string | null {
   if ((scheme ?? host ?? port) === undefined) return "";
+  if ((host ?? request.host) === "") return null;
   const newScheme = scheme ?? schemeOf(request);
   const isDefault = port === undefined || port === DEFAULT_PORTS[newScheme];
   return `${newScheme}://${host ?? request.host}${isDefault ? "" : `:${port}`}`;

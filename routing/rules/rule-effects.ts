@@ -1,14 +1,13 @@
 /** Describes how a rule changes the requests that it forwards and their responses, apart from the route. */
-import { headerKeyOf, type RequestFacts, RuleRequest } from "./rule-request.ts";
+import {
+  changeHeaders,
+  changesOf,
+  changeValues,
+  type Header,
+  type HeaderChanges,
+} from "./header-changes.ts";
+import { type RequestFacts, RuleRequest } from "./rule-request.ts";
 import type { Rule } from "./rule-settings.ts";
-
-type Header = readonly [name: string, value: string];
-
-/** The removals apply first. Setting a header is a removal and an addition. */
-export interface HeaderChanges {
-  readonly removed: readonly string[];
-  readonly added: readonly Header[];
-}
 
 /** Values that replace the settings of the destination's app. An empty string or 0 keeps a setting. */
 export interface UpstreamOverrides {
@@ -24,7 +23,7 @@ export interface RuleEffects {
   readonly response: HeaderChanges | null;
   readonly upstream: UpstreamOverrides | null;
   readonly replacesPath: boolean;
-  /** The rule gives responses a `Cache-Control` that forbids a shared cache to reuse them. */
+  /** The rule gives responses a cookie, or a `Cache-Control` that forbids a shared cache to reuse them. */
   readonly forbidsCaching: boolean;
 }
 
@@ -47,19 +46,16 @@ export function effectsOf(rule: Rule, index: number): RuleEffects | null {
   const response = responseChangesOf(rule);
   const replacesPath = rule.replace_path !== undefined;
   if ((request ?? response ?? upstream) === null && !replacesPath) return null;
-  const forbidsCaching = (response?.added ?? []).some(
-    ([name, value]) => name.endsWith("cache-control") && /private|no-store|no-cache/i.test(value),
+  const forbidsCaching = (response?.added ?? []).some(([name, value]) =>
+    name.endsWith("cache-control")
+      ? /private|no-store|no-cache/i.test(value)
+      : name.startsWith("set-cookie"),
   );
   return { rule: index, request, response, upstream, replacesPath, forbidsCaching };
 }
 
 export function responseChangesOf(rule: Rule): HeaderChanges | null {
   return changesOf(rule.response_headers, rule.add_response_headers);
-}
-
-export function changeHeaders(headers: readonly Header[], changes: HeaderChanges): Header[] {
-  const removed = new Set(changes.removed.map(headerKeyOf));
-  return [...headers.filter(([name]) => !removed.has(headerKeyOf(name))), ...changes.added];
 }
 
 /** Returns a request as if its client had made the changes. */
@@ -80,14 +76,6 @@ export function describeEffects({ request, response, upstream }: RuleEffects): s
     upstream?.responseMs ? `waits ${upstream.responseMs} ms for the response` : "",
     upstream?.bodyMs ? `lets a body pause for ${upstream.bodyMs} ms` : "",
   ].filter(Boolean);
-}
-
-type HeaderMap = Readonly<Record<string, string | null>>;
-
-function changesOf(set: HeaderMap = {}, add: HeaderMap = {}): HeaderChanges | null {
-  const all = [...Object.entries(set), ...Object.entries(add)];
-  const added = all.filter((header): header is [string, string] => header[1] !== null);
-  return all.length === 0 ? null : { removed: Object.keys(set), added };
 }
 
 /** Reads the received request only on demand, because most destinations never inspect it. */
@@ -125,14 +113,7 @@ class ChangedFacts implements RequestFacts {
   }
 
   headerValues(name: string): string[] {
-    const key = headerKeyOf(name);
-    const isNamed = (other: string): boolean =>
-      other.length === name.length && headerKeyOf(other) === key;
-    const kept = this.#changes.removed.some(isNamed) ? [] : this.#received.headerValues(name);
-    return [
-      ...kept,
-      ...this.#changes.added.flatMap(([other, value]) => (isNamed(other) ? value : [])),
-    ];
+    return changeValues(name, this.#received.headerValues(name), this.#changes);
   }
 
   allHeaders(): Header[] {

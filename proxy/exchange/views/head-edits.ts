@@ -68,6 +68,13 @@ export class HeadEdits {
     (this.#pinned ??= []).push({ name, line: lineOf(name, value) });
   }
 
+  unpinHeader(name: string, value: string): boolean {
+    const wanted = lineOf(name, value);
+    const at = this.#pinned?.findLastIndex(({ line }) => Buffer.compare(line, wanted) === 0) ?? -1;
+    if (at >= 0) this.#pinned?.splice(at, 1);
+    return at >= 0;
+  }
+
   editedNames(): string[] {
     return [...(this.#removed ?? []), ...(this.#pinned ?? []).map(({ name }) => name)];
   }

@@ -68,6 +68,7 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   /** The route on which a subrequest starts, or "" for a client's request. */
   subrequestRoute = "";
   responseEdits: ((response: OutgoingHead) => void)[] | null = null;
+  rerouteListener: (() => void) | null = null;
 
   /** The address from `proxy.client_address_header`, "" if it is invalid, or null if there is none. */
   namedClient: string | null = null;
@@ -153,6 +154,10 @@ export class FilteredRequest extends HeadEdits implements RequestView {
 
   get upstreamHost(): string {
     return this.#context.record.policy.upstreamHost;
+  }
+
+  get responseTimeoutMs(): number {
+    return this.#context.record.policy.responseHeadMs;
   }
 
   get app(): string {
@@ -243,7 +248,7 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   override clear(): void {
     super.clear();
     this.isRerouted = this.isAuthenticated = false;
-    this.storedReply = null;
+    this.storedReply = this.rerouteListener = null;
     this.isFirstVisit = true;
     this.event = null;
     this.waitingHook = 0;
@@ -288,6 +293,10 @@ export class FilteredRequest extends HeadEdits implements RequestView {
   observe(observer: ResponseObserver): void {
     assert(this.observer === null, "a request has at most one observer");
     this.observer = observer;
+  }
+
+  onReroute(listener: () => void): void {
+    this.rerouteListener = listener;
   }
 
   /** Notifies the observer that the request has left its route. */

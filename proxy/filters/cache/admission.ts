@@ -1,8 +1,14 @@
-/** Decides whether a fetched response may be stored, for how long, and under which key. */
+/**
+ * Decides whether a fetched response may be stored, for how long, and under which key.
+ *
+ * A rule's response headers are added after the cache, to each hit. They restrict the cache exactly like the
+ * app's own `response_headers`, but never extend what it may do, because the rule can belong to another app.
+ */
+import { changeValues } from "../../../routing/rules/header-changes.ts";
 import { RULE_EFFECTS } from "../../../routing/rules/rule-effects.ts";
 import type { RequestView, ResponseView } from "../../exchange/filter.ts";
 import { type CacheRequest, isBoundToMachine, KEY_LENGTH_MAX } from "./cache-request.ts";
-import { type Freshness, freshnessOf, type ValuesOf } from "./freshness.ts";
+import { type Freshness, freshnessOf, hasInstructions, type ValuesOf } from "./freshness.ts";
 import { hasProof } from "./provenance.ts";
 import { isForbiddenByUpstream, setsCookie } from "./storable.ts";
 import type { EntryIdentity } from "./store/cache-store.ts";
@@ -36,20 +42,28 @@ export function isExpected({ lookup, request, response }: Candidate): boolean {
 export function allowedFreshnessOf(candidate: Candidate): Freshness | null {
   const { cache, delaySeconds, lookup, response, valuesOf } = candidate;
   const arrival = { nowSeconds: Math.floor(Date.now() / 1_000), delaySeconds };
-  const freshness = freshnessOf(valuesOf, arrival, defaultLifetimeOf(candidate));
+  let freshness = freshnessOf(valuesOf, arrival, defaultLifetimeOf(candidate, valuesOf));
+  const ruled = valuesAfterRule(candidate);
+  if (freshness !== null && ruled !== null) {
+    // A default lifetime must not replace instructions that the rule has removed.
+    const seconds = hasInstructions(valuesOf) ? undefined : defaultLifetimeOf(candidate, ruled);
+    freshness = stricterOf(freshness, freshnessOf(ruled, arrival, seconds));
+  }
   if (freshness === null || (lookup.isAuthenticated && !freshness.isPublic)) return null;
   if (setsCookie(response, cache.stickyCookie)) return null;
   return isForbiddenByUpstream(response, arrival) ? null : freshness;
 }
 
 /** Returns null if no lookup could find the response, or if a purge could miss it. */
-export function identify({
-  lookup,
-  request,
-  valuesOf,
-}: Candidate): { readonly identity: EntryIdentity; readonly rule: VaryRule } | null {
-  const names = varyNamesOf(valuesOf("vary"));
-  const tags = tagHashesOf(valuesOf("cache-tag"));
+export function identify(
+  candidate: Candidate,
+): { readonly identity: EntryIdentity; readonly rule: VaryRule } | null {
+  const { lookup, request, valuesOf } = candidate;
+  const ruled = valuesAfterRule(candidate);
+  // A rule can only add to `Vary`, but it can replace the tags.
+  const names = varyNamesOf((ruled ?? valuesOf)("vary"));
+  const ownTags = valuesOf("cache-tag");
+  const tags = tagHashesOf(ruled ? [...new Set([...ownTags, ...ruled("cache-tag")])] : ownTags);
   if (names === null || tags === null) return null;
   const rule = varyRuleOf(varyIdOf(names, lookup, valuesOf("content-encoding").join()));
   const key = lookup.context + rule.variantOf(request, lookup);
@@ -76,8 +90,25 @@ export function declaredBytesOf(response: ResponseView): number {
   return Number(/\/(\d+)$/.exec(response.editedValues("content-range").join())?.[1] ?? Infinity);
 }
 
-function defaultLifetimeOf(candidate: Candidate): number | undefined {
-  const { cache, lookup, request, status, valuesOf } = candidate;
+/** Returns the headers as the client receives them, or null if no rule changes them. */
+function valuesAfterRule({ request, valuesOf }: Candidate): ValuesOf | null {
+  const changes = request.get(RULE_EFFECTS)?.response ?? null;
+  return changes && ((name) => changeValues(name, valuesOf(name), changes));
+}
+
+function stricterOf(one: Freshness, other: Freshness | null): Freshness | null {
+  if (other === null) return null;
+  return {
+    ageSeconds: Math.max(one.ageSeconds, other.ageSeconds),
+    lifetimeSeconds: Math.min(one.lifetimeSeconds, other.lifetimeSeconds),
+    whileRevalidateSeconds: Math.min(one.whileRevalidateSeconds, other.whileRevalidateSeconds),
+    ifErrorSeconds: Math.min(one.ifErrorSeconds, other.ifErrorSeconds),
+    isPublic: one.isPublic && other.isPublic,
+  };
+}
+
+function defaultLifetimeOf(candidate: Candidate, valuesOf: ValuesOf): number | undefined {
+  const { cache, lookup, request, status } = candidate;
   if (status !== 200 && status !== 206 && status !== 304) return undefined;
   // Another app's rule must not be able to give one of this app's pages the path of an asset.
   const isOwnPath = request.isRoutedByHost || request.hostApp === lookup.app;

@@ -64,6 +64,10 @@ export class CacheFetch implements ResponseObserver {
   readonly #startedAtMs: number;
   /** The client's request, or null for a background fetch. */
   #request: RequestView | null = null;
+  /** The client's target if the fetch has removed ignored parameters from it, and otherwise "". */
+  #fullTarget = "";
+  /** The time at which the fetch times out, or Infinity once a machine has responded. */
+  #timeoutAtMs = Infinity;
   #pending: PendingResponse | null = null;
   #writer: EntryWriter | null = null;
 
@@ -83,6 +87,7 @@ export class CacheFetch implements ResponseObserver {
     counts.set(lookup.app, count + 1);
     const observer = new CacheFetch(plan);
     observer.acceptWaiters();
+    observer.#prepare(request);
     request.repeatInBackground({
       observer,
       // A request with `no-transform` has the key of the uncompressed variant.
@@ -97,12 +102,21 @@ export class CacheFetch implements ResponseObserver {
   start(request: RequestView): void {
     this.#request = request;
     request.observe(this);
+    this.#prepare(request);
     const conditions = conditionsFor(this.#plan.entry?.response);
     if (conditions.length === 0) return;
     // The client's conditions are evaluated against the entry once that has been revalidated.
     request.removeHeader("if-none-match");
     request.removeHeader("if-modified-since");
     for (const [name, value] of conditions) request.addHeader(name, value);
+  }
+
+  #prepare(request: RequestView): void {
+    const { upstreamTarget } = this.#plan.lookup;
+    this.#timeoutAtMs = this.#startedAtMs + request.responseTimeoutMs;
+    if (upstreamTarget === request.upstreamTarget) return;
+    this.#fullTarget = request.upstreamTarget;
+    request.setTarget(upstreamTarget);
   }
 
   acceptWaiters(): void {
@@ -113,6 +127,8 @@ export class CacheFetch implements ResponseObserver {
   onResponse(request: RequestView, response: ResponseView): ResponseVerdict {
     const { cache, entry, lookup, reason } = this.#plan;
     const { status } = response;
+    // A gateway reports its own timeout with a 504.
+    if (status !== 504) this.#timeoutAtMs = Infinity;
     const valuesOf: ValuesOf = (name) => response.editedValues(name);
     const delaySeconds = (cache.thread.clock.nowMs - this.#startedAtMs) / 1_000;
     const candidate = { cache, lookup, request, response, status, valuesOf, delaySeconds };
@@ -141,6 +157,8 @@ export class CacheFetch implements ResponseObserver {
 
   onEnd(isRerouted: boolean): void {
     if (isRerouted) this.#reject();
+    // A rerouted request bypasses the cache, so it needs its parameters again.
+    if (isRerouted && this.#fullTarget !== "") this.#request?.setTarget(this.#fullTarget);
     this.#settle(this.#request === null ? "failed" : "retry");
     this.#writer?.close();
     if (this.#request === null) {
@@ -179,6 +197,8 @@ export class CacheFetch implements ResponseObserver {
     else {
       // No waiter should wait for a body that it cannot use.
       if (!isServable(freshness)) this.#settle("uncacheable");
+      // A waiter that gives up on a slow body still needs time for its own request.
+      this.#pending?.limitWait(request.responseTimeoutMs / 2);
       this.#pending?.announce(found.rule, found.identity.key);
       const lines = linesOf(storedHeadersOf(response.allEditedHeaders()));
       return {
@@ -308,11 +328,12 @@ export class CacheFetch implements ResponseObserver {
 
   #settle(outcome: FetchOutcome): void {
     const { cache, pendingKey } = this.#plan;
-    const { pending, uncacheable } = cache.thread;
+    const { clock, pending, uncacheable } = cache.thread;
     if (outcome === "uncacheable") uncacheable.add(pendingKey);
     if (this.#pending === null) return;
     if (pending.get(pendingKey) === this.#pending) pending.delete(pendingKey);
-    this.#pending.settle(outcome);
+    const hasTimedOut = outcome === "failed" && clock.nowMs >= this.#timeoutAtMs;
+    this.#pending.settle(hasTimedOut ? "timed-out" : outcome);
     this.#pending = null;
   }
 }

@@ -1,8 +1,11 @@
 /** Looks up one app's requests, and decides whether each is served, waits for a fetch or is forwarded. */
+import { RULE_EFFECTS } from "../../../routing/rules/rule-effects.ts";
 import { PROXY_ERRORS } from "../../exchange/errors.ts";
 import {
   CONTINUE,
   type Filter,
+  type Header,
+  type OutgoingHead,
   type REPLY,
   type RequestSlot,
   type RequestVerdict,
@@ -13,6 +16,7 @@ import {
 import type { ProxyError } from "../../http/proxy-error.ts";
 import { CacheFetch, type FetchPlan } from "./cache-fetch.ts";
 import { CacheRequest } from "./cache-request.ts";
+import { keepingParameters, restoreInRedirect } from "./ignored-query.ts";
 import { describing, invalidating, proving } from "./pass-through.ts";
 import { type PendingResponse, WAIT_MS_MAX } from "./pending-response.ts";
 import { conditionsFor } from "./revalidation.ts";
@@ -38,15 +42,14 @@ export class CacheFilter implements Filter {
     if (isSafe && request.peer.isEdge === true)
       return observe(request, proving(request, this.#cache));
     if (!this.#cache.thread.isOn) return CONTINUE;
+    // A rule's tags are added after the cache has removed those of the machine.
+    if (request.get(RULE_EFFECTS)?.response?.added.some(isTag) === true)
+      request.pinResponseEdit(removeTags);
     if (!isSafe) return observe(request, this.#invalidating);
     if (!isRead) return observe(request, OTHER_METHOD);
     const lookup = new CacheRequest(request, this.#cache, method === "HEAD");
-    if (!lookup.isBypass && !this.#cache.thread.store.shared.isSuspended) {
-      // A machine that saw an ignored parameter could put one client's value into everyone's response.
-      if (lookup.upstreamTarget !== request.upstreamTarget)
-        request.setTarget(lookup.upstreamTarget);
+    if (!lookup.isBypass && !this.#cache.thread.store.shared.isSuspended)
       return this.#lookUp(request, lookup);
-    }
     request.cacheResult = "bypass";
     return observe(request, BYPASS);
   }
@@ -77,6 +80,8 @@ export class CacheFilter implements Filter {
     }
     if (!isUsable || (lookup.directives !== null && !satisfiesClient(lookup, entry, nowMs)))
       return this.#forward(request, this.#plan(request, lookup, entry, variant));
+    if (response.status >= 300 && lookup.upstreamTarget !== request.upstreamTarget)
+      restoreInRedirect(request, lookup.upstreamTarget);
     if (!isFresh && store.claimRefresh(entry, REFRESH_INTERVAL_MS))
       CacheFetch.startInBackground(request, this.#plan(request, lookup, entry, variant));
     store.touch(entry);
@@ -105,6 +110,14 @@ export class CacheFilter implements Filter {
   #forward(request: RequestView, plan: FetchPlan): RequestVerdict {
     request.cacheResult = "miss";
     if (plan.lookup.directives?.has("only-if-cached") === true) return request.reply(NOT_CACHED);
+    const { entry, lookup, pendingKey } = plan;
+    const hasIgnored = lookup.upstreamTarget !== request.upstreamTarget;
+    if (
+      hasIgnored &&
+      entry === null &&
+      (lookup.isHead || this.#cache.thread.uncacheable.has(pendingKey))
+    )
+      return observe(request, keepingParameters(plan));
     const canShare = this.#canShare(request, plan);
     const pending = canShare ? this.#pendingOf(plan) : null;
     if (pending !== null) return waitFor(request, pending);
@@ -113,9 +126,10 @@ export class CacheFilter implements Filter {
       request.get(FETCH) === undefined ? plan : { ...plan, entry: null },
     );
     if (canShare) fetch.acceptWaiters();
+    if (hasIgnored) restoreInRedirect(request, lookup.upstreamTarget);
     fetch.start(request);
     request.set(FETCH, fetch);
-    return CONTINUE;
+    return deductWait(request);
   }
 
   /** Returns false if this request and another one would probably not benefit from one fetch. */
@@ -148,13 +162,37 @@ function observe(request: RequestView, observer: ResponseObserver): Verdict {
 }
 
 function waitFor(request: RequestView, pending: PendingResponse): RequestVerdict {
-  const waits = request.get(WAITS) ?? { left: WAITS_MAX };
+  const waits = request.get(WAITS) ?? {
+    left: WAITS_MAX,
+    sinceMs: request.elapsedMs,
+    hasTimedOut: false,
+  };
   request.set(WAITS, waits);
   const event = pending.join().then((outcome) => {
     if (outcome !== "varies") waits.left = outcome === "retry" ? waits.left - 1 : 0;
+    waits.hasTimedOut = outcome === "timed-out";
   });
   // The fetch has a shorter timer, after which the request continues instead of failing.
   return request.wait(event, WAIT_MS_MAX * 6, PROXY_ERRORS.ROUTE_QUEUE_TIMEOUT);
+}
+
+/** After the shared fetch has timed out, a request has only the rest of its own response timeout. */
+function deductWait(request: RequestView): Verdict {
+  const waits = request.get(WAITS);
+  if (waits?.hasTimedOut !== true) return CONTINUE;
+  waits.hasTimedOut = false;
+  const responseMs = Math.floor(request.responseTimeoutMs - (request.elapsedMs - waits.sinceMs));
+  if (responseMs < TIMEOUT_MS_MIN) return request.fail(PROXY_ERRORS.UPSTREAM_RESPONSE_TIMEOUT);
+  request.overrideUpstream({ host: "", responseMs, bodyMs: 0 });
+  return CONTINUE;
+}
+
+function isTag([name]: Header): boolean {
+  return name === "cache-tag";
+}
+
+function removeTags(response: OutgoingHead): void {
+  response.removeHeader("cache-tag");
 }
 
 /** Applies the request directives of RFC 9111 section 5.2.1. */
@@ -178,7 +216,11 @@ function satisfiesClient(
 }
 
 const FETCH: RequestSlot<CacheFetch> = { name: "cache fetch" };
-const WAITS: RequestSlot<{ left: number }> = { name: "remaining waits for a cache fetch" };
+const WAITS: RequestSlot<{ left: number; readonly sinceMs: number; hasTimedOut: boolean }> = {
+  name: "waits for a cache fetch",
+};
+/** Deadlines are checked only this often. */
+const TIMEOUT_MS_MIN = 100;
 const BYPASS = describing("fwd=bypass");
 const OTHER_METHOD = describing("fwd=method");
 const NOT_CACHED = {

@@ -8,7 +8,7 @@ import {
 } from "../../../routing/rules/request-path.ts";
 import { pathOf, type RuleRequest } from "../../../routing/rules/rule-request.ts";
 import type { CacheOptions } from "./cache-setting.ts";
-import { isTypeOfExtension } from "./file-types.ts";
+import { isFallback, isTypeOfExtension } from "./file-types.ts";
 import { namePatternOf, withoutParameters } from "./purges.ts";
 
 export class CacheRules {
@@ -51,6 +51,7 @@ export class CacheRules {
     const path = pathOf(target);
     if (this.#lifetimes.length === 0 || AMBIGUOUS_PATH.test(path)) return undefined;
     const extension = /\.(\w{1,16})$/.exec(path)?.[1]?.toLowerCase() ?? "";
+    if (contentType !== null && isFallback(contentType, extension)) return undefined;
     const isDisguised = contentType !== null && !isTypeOfExtension(contentType, extension);
     const matching = this.#lifetimes.find(
       ({ paths, extensions }) =>

@@ -177,6 +177,32 @@ test("waiters go to the machine themselves if the first response takes too long"
   expect((await Promise.all(all)).map(({ status }) => status)).toEqual([200, 200, 200]);
 });
 
+describe.each([
+  ["its app", { response_timeout_ms: "5s" }],
+  ["its rule", { routes: [{ response_timeout_ms: "5s" }] }],
+])("a waiter with the response timeout of %s", (_name, settings) => {
+  test("times out with the fetch, instead of starting over", async () => {
+    const app = await startCachedApp(stack, sending(FRESH), { settings });
+    const [held, waiters] = [app.hold(), watchWaiters()];
+    const responses = [app.get(), app.get()];
+    await waiters(1);
+    await until(() => held.length === 1);
+    await skipSeconds(6);
+    expect((await Promise.all(responses)).map(({ status }) => status)).toEqual([504, 504]);
+    expect(app.received).toHaveLength(1);
+  });
+
+  test("goes to the machine itself if the shared body is slow", async () => {
+    const app = await startCachedApp(stack, sending(FRESH), { settings });
+    watchWaiters();
+    app.handler = (_request, response) => void response.writeHead(200, FRESH).write("slow");
+    (await stack.client(app.route.edges[0]!)).write(GET);
+    await until(() => app.received.length === 1);
+    app.handler = sending(FRESH);
+    expect((await app.get()).body).toBe("2");
+  });
+});
+
 test("clients that do not read delay no other client, and receive their body intact after a purge", async () => {
   const bodies = times(2, () => randomBytes(8 * 2 ** 20));
   const app = await startCachedApp(stack, (_request, response, count) =>

@@ -7,6 +7,22 @@ export function isTypeOfExtension(contentType: string, extension: string): boole
   return subtype === extension || EXTENSIONS.get(subtype)?.includes(extension) === true;
 }
 
+/**
+ * Returns whether a response looks like an app's reply to any unknown path, instead of the file that the URL
+ * names. Unlike `isTypeOfExtension`, it accepts unknown types.
+ */
+export function isFallback(contentType: string, extension: string): boolean {
+  if (isTypeOfExtension(contentType, extension)) return false;
+  if (/html/i.test(contentType)) return !PAGE_EXTENSION.test(extension);
+  return MESSAGE_TYPE.test(contentType) && ASSET_EXTENSION.test(extension);
+}
+
+/** A page has no extension, ends in a version number, or is named after the program that renders it. */
+const PAGE_EXTENSION = /^(?:\d*|[sx]?html?|php|aspx?|jsp|cfm|cgi)$/;
+/** The types in which APIs report an unknown path. */
+const MESSAGE_TYPE = /^(?:text\/plain|[a-z]+\/(?:[\w.-]+\+)?(?:json|xml))\b/i;
+/** Files that a browser cannot use if they have one of those types. */
+const ASSET_EXTENSION = /^(?:[cm]?js|css|wasm|png|jpe?g|gif|webp|avif|svg|ico|woff2?|[ot]tf)$/;
 /** Captures the subtype without a legacy prefix, such as `woff` in `application/x-font-woff`. */
 const SUBTYPE = /^[a-z]+\/(?:x-)?(?:font-)?([\w.+-]+)[ \t]*(?:;|$)/;
 /** The extensions of each subtype, other than the subtype's own name. */

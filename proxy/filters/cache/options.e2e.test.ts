@@ -62,6 +62,22 @@ describe.each(["HTTP/1.1", "two regions"] as const)("over %s, a default lifetime
     }
   });
 
+  test("does not apply by path to an app's fallback for a missing file", async () => {
+    const app = await startCachedApp(stack, sending({}), { transport, settings });
+    for (const [name, type, isStored] of [
+      ["a.js", "text/html; charset=utf-8", false],
+      ["b.js", "application/json", false],
+      ["a.glb", "text/html", false],
+      ["b.glb", "model/gltf-binary", true],
+      ["a.woff2", "application/octet-stream", true],
+      ["a.html", "text/html", true],
+      ["v1.2", "text/html", true],
+    ] as const) {
+      app.handler = sending({ "content-type": type });
+      expect([name, await isReused(app, `/assets/${name}`)]).toEqual([name, isStored]);
+    }
+  });
+
   test("does not apply by extension to a response without a type", async () => {
     const app = await startCachedApp(stack, sending({}), { transport, settings });
     expect(await isReused(app, "/me/a.css")).toBe(false);
@@ -121,6 +137,46 @@ test("an ignored query parameter reaches neither the key nor the machine", async
   expect(app.received.map(({ url }) => url)).toEqual(["/", "/?b=1&c", "/?gclid2"]);
   await app.route.ask("/?utm_a=3", { method: "DELETE" });
   expect([app.received[3]?.url, await app.bodies({})]).toEqual(["/?utm_a=3", "5"]);
+});
+
+describe.each(["HTTP/1.1", "two regions"] as const)("over %s, ignored parameters", (transport) => {
+  const settings = { cache: { ignore_query: ["utm_*"] } };
+
+  test.each(["no-store", "max-age=600"])("stay in a redirect with %s", async (control) => {
+    const app = await startCachedApp(
+      stack,
+      ({ url }, response) =>
+        void response.writeHead(302, { "cache-control": control, location: `/en${url}#a` }).end(),
+      { transport, settings },
+    );
+    for (const target of ["/?b&utm_a=1", "/?b&utm_a=2", "/?b"])
+      expect((await app.get({}, target)).headers.get("location")).toBe(`/en${target}#a`);
+  });
+
+  test.each(["https://other.test/?b", "/login"])("are not added to %s", async (location) => {
+    const app = await startCachedApp(stack, sending({ location }, 302), { transport, settings });
+    expect((await app.get({}, "/?b&utm_a=1")).headers.get("location")).toBe(location);
+  });
+
+  test("reach the machine while its responses are private, and never get into an entry", async () => {
+    const handler = sending({ "cache-control": "private" });
+    const app = await startCachedApp(stack, handler, { transport, settings });
+    for (const value of [1, 2, 3, 4, 5, 6]) {
+      if (value === 4) app.handler = sending(FRESH);
+      await app.get({}, `/?utm_a=${value}`);
+    }
+    const urls = app.received.map(({ url }) => url);
+    expect(urls).toEqual(["/", "/?utm_a=2", "/?utm_a=3", "/?utm_a=4", "/"]);
+    expect((await app.get({}, "/?utm_a=7")).body).toBe("5");
+  });
+
+  test("reach the target of a replay", async () => {
+    const handler = sending({ "fly-replay": "app=b" }, 409);
+    const app = await startCachedApp(stack, handler, { transport, settings });
+    await app.route.machine("b1", ({ url }, response) => void response.end(url), { app: "b" });
+    app.route.configure({ replay_from: ["a"] }, "b");
+    expect((await app.get({}, "/?utm_a=1")).body).toBe("/?utm_a=1");
+  });
 });
 
 test("with ignore_client_cache_control, a client's Cache-Control cannot force a fetch", async () => {

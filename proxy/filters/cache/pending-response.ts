@@ -4,9 +4,9 @@ import type { VaryRule } from "./variants.ts";
 
 /**
  * Waiters never receive a response from the fetch. They repeat their lookup, so every rule for hits applies
- * to them. After `retry`, they may wait again. After the other two, all of them go to the upstream at once.
+ * to them. After `retry`, they may wait again. After the others, all of them go to the upstream at once.
  */
-export type FetchOutcome = "retry" | "failed" | "uncacheable";
+export type FetchOutcome = "retry" | "failed" | "timed-out" | "uncacheable";
 
 export class PendingResponse {
   /** A request that arrives after a purge does not wait for a fetch that began before it. */
@@ -15,6 +15,7 @@ export class PendingResponse {
   variant: { readonly rule: VaryRule; readonly key: string } | null = null;
   #result: PromiseWithResolvers<FetchOutcome | "varies"> | null = null;
   #timer: NodeJS.Timeout | undefined;
+  #waitMs = WAIT_MS_MAX;
   readonly #onTimeout: () => void;
 
   constructor(ticket: FetchTicket, onTimeout: () => void) {
@@ -24,8 +25,17 @@ export class PendingResponse {
 
   /** Resolves to `varies` if the waiter must compare its request with `variant`. */
   join(): Promise<FetchOutcome | "varies"> {
-    this.#timer ??= setTimeout(this.#onTimeout, WAIT_MS_MAX).unref();
+    this.#timer ??= setTimeout(this.#onTimeout, this.#waitMs).unref();
     return (this.#result ??= Promise.withResolvers()).promise;
+  }
+
+  /** Lets requests wait only this much longer, if that is less than the usual limit. */
+  limitWait(ms: number): void {
+    if (ms >= this.#waitMs) return;
+    this.#waitMs = ms;
+    if (this.#timer === undefined) return;
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(this.#onTimeout, ms).unref();
   }
 
   announce(rule: VaryRule, key: string): void {

@@ -4,50 +4,43 @@
  * responds on the app's behalf.
  */
 import { headers } from "#base/settings/setting-values.ts";
-import { CONTINUE, defineFilter, type HeadView, type ReplyView } from "../../exchange/filter.ts";
-import { bytesOf } from "../../http/core/bytes.ts";
+import {
+  applyChanges,
+  changesOf,
+  type HeaderChanges,
+} from "../../../routing/rules/header-changes.ts";
+import { CONTINUE, defineFilter, type ReplyView } from "../../exchange/filter.ts";
 
 export const headerRules = defineFilter({
   name: "header rules",
   settings: { request_headers: headers, response_headers: headers },
   onInvalid: "ignore",
-  compile({ request_headers: ofRequest = {}, response_headers: ofResponse = {} }) {
-    if (Object.keys({ ...ofRequest, ...ofResponse }).length === 0) return null;
-    const editRequest = compileRules(ofRequest);
-    const editResponse = compileRules(ofResponse);
+  compile(settings) {
+    const ofRequest = changesOf(settings.request_headers);
+    const ofResponse = changesOf(settings.response_headers);
+    if (ofRequest === null && ofResponse === null) return null;
     return {
       onRequest(request) {
-        editRequest(request);
+        if (ofRequest !== null) applyChanges(request, ofRequest);
         return CONTINUE;
       },
       onResponse(_request, response) {
-        if (!response.upstream.isGateway) editResponse(response);
+        if (ofResponse !== null && !response.upstream.isGateway) applyChanges(response, ofResponse);
         return CONTINUE;
       },
       onReply(_request, reply) {
         // A header such as `Cache-Control: max-age=86400` would make clients cache an error.
-        if (reply.isAppResponse) addMissing(reply, ofResponse);
+        if (ofResponse !== null && reply.isAppResponse) addMissing(reply, ofResponse);
       },
     };
   },
 });
 
 /** The reply's own headers win, because a routing rule is more specific than a rule for the entire app. */
-function addMissing(reply: ReplyView, rules: Readonly<Record<string, string | null>>): void {
-  for (const [name, value] of Object.entries(rules)) {
+function addMissing(reply: ReplyView, { added }: HeaderChanges): void {
+  for (const [name, value] of added) {
     // The edge's bodies are never encoded, even if the app's machines encode all of theirs.
-    if (value === null || name === "content-encoding") continue;
-    if (reply.editedValues(name).length === 0) reply.addHeader(name, value);
+    if (name !== "content-encoding" && reply.editedValues(name).length === 0)
+      reply.addHeader(name, value);
   }
-}
-
-/** A value replaces all lines with its name, and null only removes them. */
-function compileRules(rules: Readonly<Record<string, string | null>>): (head: HeadView) => void {
-  const names = Object.keys(rules);
-  const added = names.filter((name) => rules[name] !== null);
-  const lines = bytesOf(added.map((name) => `${name}: ${rules[name]}\r\n`).join(""));
-  return (head) => {
-    for (const name of names) head.removeHeader(name);
-    head.addHeaderLines(lines);
-  };
 }

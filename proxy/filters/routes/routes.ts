@@ -6,16 +6,12 @@
 import { list } from "#base/settings/setting-values.ts";
 import type { AppSettings } from "#base/settings/settings-schema.ts";
 import { AppRules, type RuleOutcome, UNCHANGED } from "../../../routing/rules/app-rules.ts";
-import { normalizePath } from "../../../routing/rules/request-path.ts";
-import {
-  CHANGED_REQUEST,
-  RULE_EFFECTS,
-  type RuleEffects,
-} from "../../../routing/rules/rule-effects.ts";
+import { CHANGED_REQUEST, RULE_EFFECTS } from "../../../routing/rules/rule-effects.ts";
 import { headerKeyOf, pathOf, ruleRequestOf } from "../../../routing/rules/rule-request.ts";
 import { RULE_SETTINGS } from "../../../routing/rules/rule-settings.ts";
 import { type Destination, type SessionSettings, Split } from "../../../routing/rules/split.ts";
 import { mayRoute } from "../../../routing/rules/app-consent.ts";
+import { PROXY_ERRORS } from "../../exchange/errors.ts";
 import {
   CONTINUE,
   defineFilter,
@@ -26,6 +22,7 @@ import {
 } from "../../exchange/filter.ts";
 import { NAME } from "../../http/core/header-names.ts";
 import { REPLAY_TARGET_HEADER } from "../../http/edge-headers.ts";
+import { AppliedRule } from "./applied-rule.ts";
 import {
   arrive,
   CHOSEN,
@@ -35,8 +32,7 @@ import {
   routeOfFirstEdge,
 } from "./chosen-route.ts";
 import { RULE_ERRORS } from "./errors.ts";
-import { changeRequestHeaders, changeResponseHeaders } from "./header-changes.ts";
-import { forgetRewrite, recordRewrite, restorePrefix } from "./rewritten-prefix.ts";
+import { restorePrefix } from "./rewritten-prefix.ts";
 
 const apps = list('app IDs, or "*"', (id) => id);
 
@@ -95,9 +91,6 @@ class RouteFilter implements Filter {
     const isEdge = request.peer.isEdge === true;
     if (chosen === undefined && !request.isRerouted && !isEdge && !request.isSubrequest)
       return this.#decide(request);
-    // The path was rewritten for another app, and a replay has led here.
-    const isDiverted = chosen?.isArriving === false && request.app !== chosen.app;
-    if (isDiverted && !isEdge && this.#routing.rules !== null) restoreTarget(request);
     const verdict = this.#guard(request, chosen);
     if (verdict !== CONTINUE) return verdict;
     if (chosen !== undefined) return this.#revisit(request, chosen);
@@ -114,24 +107,17 @@ class RouteFilter implements Filter {
     const verdict = enforce(request, outcome);
     if (outcome.kind !== "forward") return verdict;
     const byRule = outcome.split?.choose(ruleRequestOf(request), Math.random(), sessions);
-    if (byRule === undefined) return this.#applySplit(request, "") ?? CONTINUE;
-    if (byRule.respond !== undefined)
+    if (byRule?.respond !== undefined)
       return request.reply((rules as AppRules).responseOf(outcome.rule, byRule.respond));
-    const { effects } = outcome;
-    return effects === null
-      ? this.#forward(request, byRule)
-      : this.#forwardWith(request, byRule, effects);
-  }
-
-  #forwardWith(request: RequestView, byRule: Destination, effects: RuleEffects): Verdict {
-    request.set(RULE_EFFECTS, effects);
-    const verdict = this.#forward(request, byRule);
-    const isForeign = request.get(CHOSEN)?.isForeign === true;
-    const { addressHeader } = this.#routing;
-    if (effects.request !== null)
-      changeRequestHeaders(request, effects.request, { isForeign, addressHeader });
-    if (effects.response !== null) changeResponseHeaders(request, effects.response);
-    return verdict;
+    const { effects, rewrite } = outcome;
+    if (effects !== null) request.set(RULE_EFFECTS, effects);
+    const routed =
+      byRule === undefined
+        ? (this.#applySplit(request, "") ?? CONTINUE)
+        : this.#forward(request, byRule);
+    if (effects !== null || rewrite !== null)
+      new AppliedRule(request, outcome).start(this.#routing.addressHeader);
+    return routed;
   }
 
   /** Sends a request to the destination of a rule, or to the one that the app's split chooses instead. */
@@ -187,6 +173,7 @@ class RouteFilter implements Filter {
 /** Sends the response of an outcome, or applies its path. */
 function enforce(request: RequestView, outcome: RuleOutcome): Verdict {
   if (outcome.kind === "ambiguous-path") return request.fail(RULE_ERRORS.RULE_PATH_AMBIGUOUS);
+  if (outcome.kind === "missing-host") return request.fail(PROXY_ERRORS.REQUEST_HOST_MISSING);
   if (outcome.kind === "respond") {
     const lines = outcome.lines.map((line) =>
       line.startsWith(LOCATION)
@@ -196,21 +183,12 @@ function enforce(request: RequestView, outcome: RuleOutcome): Verdict {
     return request.reply({ ...outcome, lines });
   }
   if (outcome.target !== "") request.setTarget(outcome.target);
-  if (outcome.rewrite !== null) recordRewrite(request, outcome.rewrite);
   return CONTINUE;
 }
 
 /** At a gateway, returns whether the first edge has replayed the request to an app further on. */
 function isBeforeReplay(request: RequestView): boolean {
   return !request.isRerouted && request.headerValues(REPLAY_TARGET_HEADER).length > 0;
-}
-
-/** Replaces a rewritten path with the normal form of the client's path. */
-function restoreTarget(request: RequestView): void {
-  const { path, search } = ruleRequestOf(request);
-  const normal = path === "*" ? null : normalizePath(path);
-  if (normal !== null) request.setTarget(normal.forwarded + search);
-  forgetRewrite(request);
 }
 
 /** The settings belong to the filter for sticky sessions, which has validated them. */

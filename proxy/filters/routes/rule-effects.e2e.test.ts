@@ -2,6 +2,7 @@
 import type { RequestListener } from "node:http";
 import { hashSync } from "bcryptjs";
 import { afterEach, describe, expect, test } from "vitest";
+import { rowOf } from "../../../routing/rows-fixture.ts";
 import { answererOf, type TestEdge, type TestRequest } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
 import {
@@ -199,6 +200,84 @@ test("a replay to another app leaves the rule's Host behind", async () => {
   expect((await seenAt(route, "/")).headers["host"]).toBe("a.test");
 });
 
+describe.each(TRANSPORTS)("over %s, after a replay", (transport) => {
+  const changes = {
+    request_headers: { authorization: "secret" },
+    add_request_headers: { "x-add": "2" },
+  };
+
+  test.each([{ replace_path: "/new" }, { strip_prefix: true }])(
+    "another app and its auth check receive neither the headers of a rule nor its %j",
+    async (rewrite) => {
+      const route = await setUp(transport, [
+        { match: { path_prefix: "/in" }, ...changes, ...rewrite },
+      ]);
+      const checked: unknown[] = [];
+      await route.machine("a1", replayingTo("b"));
+      await route.machine(
+        "c1",
+        ({ headers }, response) => void response.end(String(checked.push(headers.authorization))),
+        { app: "c" },
+      );
+      route.configure({ route_from: ["b"] }, "c");
+      route.configure({ replay_from: ["a"], forward_auth: { app: "c", path: "/" } }, "b");
+      const { url, headers } = await seenAt(route, "/in/x?q", { headers: { "x-add": "1" } });
+      expect([url, headers["x-add"], checked]).toEqual(["/in/x?q", "1", [undefined]]);
+      expect(Object.keys(headers).join()).not.toMatch(/authorization|prefix/);
+    },
+  );
+
+  test("the rule's destination receives its path and headers again", async () => {
+    const route = await setUp(transport, [
+      { match: { path_prefix: "/in" }, ...changes, strip_prefix: true },
+    ]);
+    await route.machine("a1", (request, response) =>
+      (request.headers["fly-replay-src"] === undefined ? replayingTo("b") : echo)(
+        request,
+        response,
+      ),
+    );
+    await route.machine("b1", replayingTo("a"), { app: "b" });
+    route.configure({ replay_from: ["a"] }, "b");
+    expect(await seenAt(route, "/in/x", { headers: { "x-add": "1" } })).toMatchObject({
+      url: "/x",
+      headers: { authorization: "secret", "x-add": "1, 2", "x-forwarded-prefix": "/in" },
+    });
+  });
+});
+
+test("a rule's Vary separates the entries of another app, and its lifetime extends none", async () => {
+  const response = {
+    add_response_headers: { vary: "cookie" },
+    response_headers: { "cache-control": "max-age=999" },
+  };
+  const route = await setUp("two regions", [{ ...TO_B, ...response }], { cache: true });
+  const results: unknown[] = [];
+  for (const cookie of ["ann", "bob", "ann"]) {
+    const { body, headers } = await route.ask("/", { headers: { cookie } });
+    const ttl = /ttl=(\d+)/.exec(headers.get("cache-status") ?? "")?.[1];
+    results.push(JSON.parse(body).headers.cookie, ttl === undefined ? "miss" : Number(ttl) <= 60);
+  }
+  expect(results).toEqual(["ann", "miss", "bob", "miss", "ann", true]);
+  await route.ask("/user");
+  expect((await route.ask("/user")).headers.get("cache-status")).not.toContain("; hit");
+});
+
+test.each([
+  [{ scheme: "https" }, 400, undefined],
+  [{ port: 8443 }, 400, undefined],
+  [{ host: "www.test" }, 302, "http://www.test/x"],
+  [{ path: "/y" }, 302, "/y"],
+])("without Host, the redirect %j responds with %i", async (redirect, status, location) => {
+  const route = await setUp("HTTP/1.1", [{ redirect }]);
+  const edge = route.edges[0] as TestEdge;
+  edge.apply([rowOf("hostnames", ["*"], { app_id: "a" })]);
+  const client = await stack.client(edge);
+  client.write("GET /x HTTP/1.0\r\n\r\n");
+  const response = await client.response();
+  expect([response.status, response.headers.get("location")]).toEqual([status, location]);
+});
+
 test.each([
   [{ response_headers: { "cache-control": "private" } }, "/a"],
   [{ replace_path: "/user" }, "/a.json"],
@@ -244,6 +323,10 @@ async function setUp(
 async function seenAt(route: TestRoute, target: string, request?: TestRequest) {
   const { body } = await route.ask(target, request);
   return JSON.parse(body) as { url: string; headers: Record<string, string> };
+}
+
+function replayingTo(app: string): RequestListener {
+  return (_, response) => void response.writeHead(409, { "fly-replay": `app=${app}` }).end();
 }
 
 const echo: RequestListener = ({ url, headers }, response) => {

@@ -4,12 +4,18 @@
  */
 import type { AppSettings } from "#base/settings/settings-schema.ts";
 import { headerKeyOf } from "../../../routing/rules/rule-request.ts";
+import type { Rule } from "../../../routing/rules/rule-settings.ts";
 import type { RequestView } from "../../exchange/filter.ts";
 
-/** Returns whether an app's settings edit one of these request headers. */
+/** Returns whether an app's settings or rules edit one of these request headers. */
 export function editsAny(settings: AppSettings, names: readonly string[]): boolean {
   const hasAuth = (settings["basic_auth"] ?? settings["forward_auth"]) !== undefined;
-  const edited = Object.keys(settings["request_headers"] ?? {}).map(headerKeyOf);
+  const rules = (settings["routes"] ?? []) as readonly Rule[];
+  const maps = [
+    settings["request_headers"],
+    ...rules.flatMap((rule) => [rule.request_headers, rule.add_request_headers]),
+  ];
+  const edited = [...new Set(maps.flatMap((map) => Object.keys(map ?? {})))].map(headerKeyOf);
   if (hasAuth) edited.push("authorization");
   return names.some((name) => edited.includes(headerKeyOf(name)));
 }

@@ -4,6 +4,7 @@
  */
 import { token, type ValueReader } from "#base/settings/setting-values.ts";
 import { tagOf } from "../../../routing/pick/steering.ts";
+import { CHANGED_REQUEST } from "../../../routing/rules/rule-effects.ts";
 import { ruleRequestOf } from "../../../routing/rules/rule-request.ts";
 import { CONTINUE, defineFilter, type Filter, type RequestView } from "../../exchange/filter.ts";
 import { editsAny, receiveSession, sendSession } from "./relayed-session.ts";
@@ -74,7 +75,9 @@ export const stickySessions = defineFilter({
 /** The header takes priority over the cookie. */
 function steer(request: RequestView, header: string, cookie: StickyCookie | null): void {
   const { steering } = request;
-  const session = header === "" ? "" : request.headerValues(header).join();
+  // A header that another app's rule has changed is treated like the client's.
+  const facts = request.get(CHANGED_REQUEST) === undefined ? request : ruleRequestOf(request).facts;
+  const session = header === "" ? "" : facts.headerValues(header).join();
   if (session !== "") {
     request.steering = { ...steering, sessionTag: tagOf(session) };
     return;

@@ -1,0 +1,149 @@
+/**
+ * Applies a rule's changes to the path and the headers of one request, at the first edge.
+ *
+ * Like an app's settings, the changes belong to one app: the rule's destination. A replay to another app
+ * suspends them, and a replay back resumes them. Only the removal of a request header is permanent.
+ *
+ * Unlike an app's settings, a rule can lead to another app. It therefore has no more power than the client:
+ * it cannot change an identity that the edge has established, and the next app's authentication, limits and
+ * blocking rules check the changed request.
+ */
+import type { PrefixRewrite } from "../../../routing/rules/app-rules.ts";
+import {
+  applyChanges,
+  createChanges,
+  type Header,
+  type HeaderChanges,
+} from "../../../routing/rules/header-changes.ts";
+import { normalizePath } from "../../../routing/rules/request-path.ts";
+import {
+  CHANGED_REQUEST,
+  changeRequest,
+  type RuleEffects,
+} from "../../../routing/rules/rule-effects.ts";
+import {
+  headerKeyOf,
+  replaceRuleRequest,
+  ruleRequestOf,
+} from "../../../routing/rules/rule-request.ts";
+import type { OutgoingHead, RequestView } from "../../exchange/filter.ts";
+import { CHOSEN } from "./chosen-route.ts";
+import { forgetRewrite, recordRewrite } from "./rewritten-prefix.ts";
+
+interface Changes {
+  readonly rewrite: PrefixRewrite | null;
+  readonly effects: RuleEffects | null;
+}
+
+export class AppliedRule {
+  readonly #request: RequestView;
+  readonly #changes: Changes;
+  /** The app that has the rule. */
+  readonly #app: string;
+  /** The request header changes that the rule is allowed to make. */
+  #headers: HeaderChanges | null = null;
+  #isForeign = false;
+  /** The destination's target and added headers, while another app has the request. */
+  #suspended: { readonly target: string; readonly added: readonly Header[] } | null = null;
+
+  constructor(request: RequestView, changes: Changes) {
+    this.#request = request;
+    this.#changes = changes;
+    this.#app = request.app;
+  }
+
+  /** Call it after the route has been chosen. `addressHeader` is `proxy.client_address_header`, or "". */
+  start(addressHeader: string): void {
+    const request = this.#request;
+    const { effects, rewrite } = this.#changes;
+    if (rewrite !== null) recordRewrite(request, rewrite);
+    request.onReroute(() => this.#followRoute());
+    if (effects === null) return;
+    if (effects.request !== null) {
+      this.#headers = withoutReserved(effects.request, request, addressHeader);
+      this.#isForeign = request.get(CHOSEN)?.isForeign === true;
+      // Unlike added lines, pinned ones survive the way to another app, whose filters can remove them.
+      for (const name of this.#headers.removed) request.removeHeader(name);
+      for (const [name, value] of this.#headers.added) request.pinHeader(name, value);
+      this.#showToFilters(this.#headers);
+    }
+    const { response: changes } = effects;
+    if (changes === null) return;
+    request.pinResponseEdit((response) => {
+      if (this.#suspended === null && isFromApp(response)) applyChanges(response, changes);
+    });
+  }
+
+  #followRoute(): void {
+    const request = this.#request;
+    if (!request.isRerouted) return;
+    const isAtDestination = request.app === (request.get(CHOSEN)?.app ?? this.#app);
+    if (isAtDestination) this.#resume();
+    else if (this.#suspended === null) this.#suspend();
+  }
+
+  #suspend(): void {
+    const request = this.#request;
+    const headers = this.#headers;
+    const added = (headers?.added ?? []).filter((header) => request.unpinHeader(...header));
+    this.#suspended = { target: request.upstreamTarget, added };
+    if (headers !== null) this.#showToFilters(createChanges(headers.removed, []));
+    if (!this.#changesPath()) return;
+    const { path, search } = ruleRequestOf(request);
+    const normal = normalizePath(path);
+    if (normal !== null) request.setTarget(normal.forwarded + search);
+    forgetRewrite(request);
+  }
+
+  #resume(): void {
+    if (this.#suspended === null) return;
+    const request = this.#request;
+    const { target, added } = this.#suspended;
+    const { rewrite } = this.#changes;
+    this.#suspended = null;
+    if (this.#changesPath()) request.setTarget(target);
+    if (rewrite !== null) recordRewrite(request, rewrite);
+    if (this.#headers === null) return;
+    const { removed } = this.#headers;
+    // The other app's authentication may have set a header that the rule replaces.
+    for (const [name] of added) if (removed.includes(name)) request.removeHeader(name);
+    for (const [name, value] of added) request.pinHeader(name, value);
+    this.#showToFilters(this.#headers);
+  }
+
+  #changesPath(): boolean {
+    const { effects, rewrite } = this.#changes;
+    return rewrite !== null || effects?.replacesPath === true;
+  }
+
+  /** Sets the request that authentication, limits and blocking rules check. */
+  #showToFilters(changes: HeaderChanges): void {
+    const changed = changeRequest(this.#request, changes);
+    this.#request.set(CHANGED_REQUEST, changed);
+    if (this.#isForeign) replaceRuleRequest(this.#request, changed);
+  }
+}
+
+function withoutReserved(
+  changes: HeaderChanges,
+  request: RequestView,
+  addressHeader: string,
+): HeaderChanges {
+  // Basic auth removes the client's credentials, which does not make the machine trust that header.
+  const reserved = request.editedNames().filter((name) => name !== "authorization");
+  if (addressHeader !== "") reserved.push(addressHeader);
+  if (reserved.length === 0) return changes;
+  const keys = new Set(reserved.map(headerKeyOf));
+  const isAllowed = (name: string): boolean => !keys.has(headerKeyOf(name));
+  const removed = changes.removed.filter(isAllowed);
+  const added = changes.added.filter(([name]) => isAllowed(name));
+  const isSame = removed.length === changes.removed.length && added.length === changes.added.length;
+  return isSame ? changes : createChanges(removed, added);
+}
+
+/** The changes skip errors, because a header such as `Cache-Control` would make clients cache them. */
+function isFromApp(response: OutgoingHead): boolean {
+  if ("isAppResponse" in response) return response.isAppResponse === true;
+  // A gateway's errors arrive like the responses of machines.
+  return response.editedValues("patina-error").length === 0;
+}

@@ -25,7 +25,7 @@ export function isAwaitingSnapshot(databasePath: string): boolean {
 
 /** Returns whether a database has started empty, and has yet to receive the cluster's data. */
 export function isJoining(databasePath: string): boolean {
-  if (isAwaitingSnapshot(databasePath)) return true;
+  if (!existsSync(databasePath)) return false;
   let database: Database.Database | undefined;
   try {
     database = new Database(databasePath, { readonly: true, timeout: 0 });

@@ -6,7 +6,7 @@
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import { isJoining } from "../../../replica/database/join-files.ts";
+import { isAwaitingSnapshot, isJoining } from "../../../replica/database/join-files.ts";
 import type { RouteBuilder } from "../route-builder.ts";
 import { saveTableImage, tableFileOf } from "./table-file.ts";
 
@@ -33,6 +33,8 @@ export class TableSaver {
   #bytes = 0;
   #isFailing = false;
   #isStopped = false;
+  /** Once this is false, a save does not open the database. */
+  #isJoining = true;
 
   constructor(options: TableSaverOptions) {
     this.#options = options;
@@ -70,7 +72,8 @@ export class TableSaver {
     const { feed, table } = builder;
     if (feed.resumePoints === null || feed.position === this.#savedPosition) return;
     // The few rows of an unfinished join would make a restarted edge ready without routes.
-    if (isJoining(databasePath)) return;
+    this.#isJoining &&= isJoining(databasePath);
+    if (this.#isJoining || isAwaitingSnapshot(databasePath)) return;
     const path = tableFileOf(databasePath);
     let position = "";
     const take = () => {

@@ -8,6 +8,7 @@
  */
 import { readFileSync, writeFileSync } from "node:fs";
 import { errorText } from "#base/errors.ts";
+import { bench as audit } from "./audit.ts";
 import { bench as capacity } from "./capacity/capacity.ts";
 import { bench as certificates } from "./certificates.ts";
 import { bench as change } from "./change.ts";
@@ -47,6 +48,7 @@ import { bench as tcpDns } from "./tcp-dns/tcp-dns.ts";
 import { bench as warmUp } from "./capacity/warm-up.ts";
 
 const BENCHES: Readonly<Record<string, Bench>> = {
+  audit,
   budget,
   capacity,
   certificates,

@@ -1,11 +1,13 @@
 /** The storage of tombstone collection for the simulator's model of a store. */
 import type { Bookkeeping } from "../core/bookkeeping/bookkeeping.ts";
+import type { RowRange } from "../core/collection/audit-messages.ts";
 import { isLive } from "../core/collection/causal-length.ts";
 import type { VersionTime } from "../core/collection/messages.ts";
 import { REPUBLISHED_TS_MARK } from "../core/collection/repair-rules.ts";
 import type {
   CollectionStorage,
   PurgeRule,
+  RowHashes,
   RowName,
   RowRewrite,
   RowState,
@@ -129,9 +131,36 @@ export class ModelCollection implements CollectionStorage {
       columns,
       ({ cid, colVersion, val }) => `${cid} ${colVersion} ${String(val)}`,
     );
-    let sum = 0;
-    for (const letter of texts.toSorted().join()) sum = (sum * 31 + letter.charCodeAt(0)) >>> 0;
-    return sum;
+    return hashOf(texts.toSorted().join());
+  }
+
+  /** The model has one table, which has every column. */
+  tableAfter(name: string | null): string | null {
+    return name === null ? "t" : null;
+  }
+
+  columnsOf(): string[] {
+    return [];
+  }
+
+  hashRows({ after, last }: RowRange, limit: number): RowHashes {
+    const [start, end] = [after?.toHex() ?? "", last?.toHex() ?? "g"];
+    const all = this.#parts.rows
+      .scan(0, Number.POSITIVE_INFINITY)
+      .rows.flatMap((row) => (isLive(row.cl) ? [{ row, key: row.pk.toHex() }] : []))
+      .filter(({ key }) => key > start && key <= end)
+      .toSorted((one, other) => (one.key < other.key ? -1 : 1));
+    const rows = all.slice(0, limit).map(({ row }) => row);
+    return {
+      hashes: rows.map((row) => hashOf(`${row.id} ${valuesOf(row)}`)),
+      isComplete: all.length <= limit,
+      keysFrom: (at) => rows.slice(at).map(({ pk }) => pk),
+    };
+  }
+
+  hashValues(name: RowName): number {
+    const row = this.#parts.rows.find(name);
+    return row !== undefined && isLive(row.cl) ? Math.max(1, hashOf(valuesOf(row))) : 0;
   }
 
   hasDeferred(): boolean {
@@ -189,6 +218,18 @@ export class ModelCollection implements CollectionStorage {
     });
     return [...writes, ...(this.#formerWrites.get(`${id} ${cl}`) ?? [])];
   }
+}
+
+function valuesOf({ columns }: ScannedRow): string {
+  return Array.from(columns.values(), ({ cid, val }) => `${cid} ${String(val)}`)
+    .toSorted()
+    .join();
+}
+
+function hashOf(text: string): number {
+  let hash = 0;
+  for (const letter of text) hash = (hash * 31 + letter.charCodeAt(0)) >>> 0;
+  return hash;
 }
 
 function tombstoneOf({ table, pk, cl }: RowRewrite): Omit<ColumnChange, "seq"> {

@@ -1,9 +1,11 @@
 /** The operator's actions. Each runs while all hosts receive writes, and ends with all hosts running. */
 import { execFileSync } from "node:child_process";
-import { mkdirSync, readFileSync, renameSync, rmSync, statSync } from "node:fs";
+import { readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
-import type { Fleet } from "./fleet.ts";
+import { copyDisk, restoreDisk, wipeDisk } from "./disks.ts";
+import { ORDERS, type Fleet } from "./fleet.ts";
 import type { Host } from "./host.ts";
+import { loseSource, reinstall, rollbackEarly, rollbackTwo } from "./recovery-actions.ts";
 
 export const ACTIONS = {
   rollback,
@@ -15,6 +17,10 @@ export const ACTIONS = {
   fill,
   kill,
   grow,
+  reinstall,
+  "rollback-two": rollbackTwo,
+  "rollback-early": rollbackEarly,
+  "lose-source": loseSource,
 };
 
 export type ActionName = keyof typeof ACTIONS;
@@ -30,16 +36,10 @@ export async function finishRollout(fleet: Fleet): Promise<void> {
 /** Copies a host's disk, lets the host run on, and then rolls it back to the copy. */
 async function rollback(fleet: Fleet): Promise<void> {
   const host = fleet.pickHost();
-  const copy = `${host.dataFolder}.copy`;
-  const position = await copyDisk(fleet, host, copy);
+  const position = await copyDisk(fleet, host);
   await fleet.run(0.2, 1.5);
   await host.stop("SIGKILL");
-  await fleet.destroyDisk(host, position);
-  rmSync(host.dataFolder, { recursive: true });
-  renameSync(copy, host.dataFolder);
-  // A VM that is resumed from a snapshot keeps its boot ID.
-  host.boots += fleet.prng.below(2);
-  fleet.trace(`# ${host.id} is rolled back, in boot ${host.boots}`);
+  await restoreDisk(fleet, host, position);
   await host.start();
 }
 
@@ -63,20 +63,13 @@ async function clone(fleet: Fleet): Promise<void> {
 /** Reinstalls a host under its first name. The first host has no bootstrap addresses. */
 async function wipe(fleet: Fleet): Promise<void> {
   const host = fleet.pickHost();
-  await host.stop("SIGKILL");
-  await fleet.destroyDisk(host, 0);
-  rmSync(host.dataFolder, { recursive: true });
-  mkdirSync(host.dataFolder);
-  host.hostname = host.node;
-  host.boots += 1;
-  fleet.trace(`# ${host.id} is wiped`);
+  await wipeDisk(fleet, host);
   await host.start();
 }
 
 /** Adds an empty host, which joins from a snapshot. It is sometimes killed at a step of that. */
 async function grow(fleet: Fleet): Promise<void> {
-  const host = await fleet.addHost();
-  if (fleet.hosts.some((other) => other.schema !== "")) host.schema = ORDERS;
+  const host = await fleet.addMember();
   const event = fleet.prng.pick([
     null,
     "snapshot-started",
@@ -110,10 +103,9 @@ async function rename(fleet: Fleet): Promise<void> {
 
 /** Runs a standalone host until it collects tombstones, sometimes with a power failure, and joins it. */
 async function joinStandalone(fleet: Fleet): Promise<void> {
-  const host = await fleet.addHost();
+  const host = await fleet.addMember();
   const { bootstrap } = host;
   host.bootstrap = null;
-  if (fleet.hosts.some((other) => other.schema !== "")) host.schema = ORDERS;
   fleet.trace(`# ${host.id} starts standalone`);
   await host.start();
   if (fleet.prng.below(3) === 0) {
@@ -167,30 +159,16 @@ async function fill(fleet: Fleet): Promise<void> {
 
 /** Kills a host in the middle of an audit, as the auditor or as its peer. */
 async function kill(fleet: Fleet): Promise<void> {
-  // A host whose schema lacks rows takes no part in audits.
-  await finishRollout(fleet);
   const host = fleet.pickHost();
   const step =
-    fleet.prng.pick(["nextQueries", "settle", "endAudit", "report"] as const) ?? "settle";
+    fleet.prng.pick(["nextAuditRequest", "settleAudit", "endAudit", "answerAudit"] as const) ??
+    "endAudit";
   await host.request({ kind: "killAt", step });
   await fleet.waitForAudit(() => !host.isUp);
   fleet.trace(`# ${host.id} is killed ${host.isUp ? "outside an audit" : `in the step ${step}`}`);
   await host.stop("SIGKILL");
   await fleet.run(0, 1.2);
   await host.start();
-}
-
-/** Copies the disk of a running or a stopped host. Returns the oracle's position before the copy. */
-async function copyDisk(fleet: Fleet, host: Host, target: string): Promise<number> {
-  const isStopped = fleet.prng.below(3) === 0;
-  if (isStopped) await host.stop("SIGTERM");
-  const { position } = fleet.oracle;
-  await host.copyDisk(target);
-  fleet.trace(
-    `# the disk of ${host.id} was copied while it was ${isStopped ? "stopped" : "running"}`,
-  );
-  if (isStopped) await host.start();
-  return position;
 }
 
 async function applySchema(fleet: Fleet, host: Host, text: string): Promise<void> {
@@ -200,5 +178,4 @@ async function applySchema(fleet: Fleet, host: Host, text: string): Promise<void
   await host.request({ kind: "reloadSchema" });
 }
 
-const ORDERS = "CREATE TABLE orders (id TEXT NOT NULL PRIMARY KEY, doc TEXT);\n";
 const INDEX = "CREATE INDEX orders_item ON orders (json_extract(doc, '$.item'));\n";

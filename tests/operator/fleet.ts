@@ -22,6 +22,7 @@ export interface FleetOptions {
 
 /** The tombstone retention. An epoch lasts an eighth of it. */
 const RETENTION_MS = 3_000;
+export const ORDERS = "CREATE TABLE orders (id TEXT NOT NULL PRIMARY KEY, doc TEXT);\n";
 
 export class Fleet {
   readonly oracle = new Oracle();
@@ -72,6 +73,13 @@ export class Fleet {
     return host;
   }
 
+  /** Like `addHost`, but the host has the table `orders` if any other host does. */
+  async addMember(): Promise<Host> {
+    const host = await this.addHost();
+    if (this.hosts.some((other) => other.schema !== "")) host.schema = ORDERS;
+    return host;
+  }
+
   pickHost(): Host {
     return this.prng.pick(this.hosts) as Host;
   }
@@ -85,12 +93,18 @@ export class Fleet {
     await sleep(RETENTION_MS * (least + this.prng.next() * (most - least)));
   }
 
-  /** Records that the stopped host is about to lose the writes that it received after `position`. */
-  async destroyDisk(host: Host, position: number): Promise<void> {
+  /**
+   * Records that the stopped host is about to lose the writes that it received after `position`. The
+   * `survivors` are running and keep their disks.
+   */
+  async destroyDisk(
+    host: Host,
+    position: number,
+    survivors: readonly Host[] = this.hosts.filter((other) => other !== host),
+  ): Promise<void> {
     const writer = this.writerOf(host);
     await writer.pause();
-    const survivors = await this.#dump(this.hosts.filter((other) => other !== host));
-    this.oracle.diskDestroyed(host.id, position, [...survivors.values()]);
+    this.oracle.diskDestroyed(host.id, position, [...(await this.#dump(survivors)).values()]);
     writer.resume();
   }
 
@@ -137,8 +151,8 @@ export class Fleet {
   }
 
   /**
-   * Polls `isDone` for a limited time. An audit must fit into one short epoch, so on an overloaded
-   * computer none may finish, which is not a failure.
+   * Polls `isDone` for a limited time. On an overloaded computer no audit may finish in that
+   * time, which is not a failure.
    */
   async waitForAudit(isDone: () => Promise<boolean> | boolean): Promise<void> {
     const deadlineMs = performance.now() + 3 * RETENTION_MS;

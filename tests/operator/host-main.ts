@@ -16,10 +16,12 @@ import { crsqlitePath, sqlDeadlinePath } from "../../bin/setup/paths.js";
 import { CHECKS_SERVICE } from "../../proxy/control/checks/service.ts";
 import { ControlPlane } from "../../proxy/control/control-plane.ts";
 import { OBJECTS_SERVICE } from "../../proxy/control/objects/service.ts";
+import { TOKENS_SERVICE } from "../../proxy/control/tokens/service.ts";
 import { UPLINK_SERVICE } from "../../proxy/control/uplink/agent/service.ts";
 import { SERVICE_METRICS } from "../../proxy/control/services.ts";
 import { readSchemaFiles } from "../../proxy/process/schema-sources.ts";
 import { ROUTING_TABLES } from "../../proxy/table-builder/stream/routing-tables.ts";
+import type { AuditProgress } from "../../replica/core/collection/audit-schedule.ts";
 import { RECOVERY_DEFAULTS } from "../../replica/core/recovery/recovery.ts";
 import { REPLICA_METRICS } from "../../replica/metrics.ts";
 import { startReplica } from "../../replica/replica.ts";
@@ -49,8 +51,9 @@ const synced = Promise.withResolvers<void>();
 const staged = Promise.withResolvers<void>();
 const table = new RoutingTable({ standpoint: { region: config.replica.region } });
 const control = new ControlPlane();
-const audit = { isRunning: false, finished: 0, fatalStep: "" };
-let [epoch, isStopping] = [0, false];
+const audit = { finished: 0, fatalStep: "" };
+let [epoch, isStopping, hasSynced] = [0, false, false];
+void synced.promise.then(() => (hasSynced = true));
 
 const store = await startStore({
   ...extensions,
@@ -92,7 +95,7 @@ const replica = await startReplica({
 }).catch(exit);
 observeAudits();
 void followChanges();
-await control.start([UPLINK_SERVICE, CHECKS_SERVICE, OBJECTS_SERVICE], {
+await control.start([TOKENS_SERVICE, UPLINK_SERVICE, CHECKS_SERVICE, OBJECTS_SERVICE], {
   config,
   mode: "agent",
   cluster: "regional",
@@ -129,6 +132,7 @@ async function respond(request: HostRequest & { id: number }): Promise<void> {
 }
 
 async function dump(): Promise<HostDump> {
+  const isReady = hasSynced;
   // The versions are read first, so that the values include their effect.
   const client = await StoreClient.connect(store.connect());
   client.close();
@@ -161,6 +165,7 @@ async function dump(): Promise<HostDump> {
     routes: Object.fromEntries(routes),
     versions: Object.fromEntries(versions),
     epoch,
+    isReady,
     audits: audit.finished,
   };
 }
@@ -170,14 +175,10 @@ function observeAudits(): void {
   const collect = replica.store.collect.bind(replica.store);
   const observe: typeof collect = async (request) => {
     const { name } = request;
-    if (name === "resumeAudit" || name === "adopt") audit.isRunning = name === "resumeAudit";
     const pending = collect(request);
-    // `report` is the step of the audited peer.
-    if (name === audit.fatalStep && (audit.isRunning || name === "report")) {
-      process.kill(process.pid, "SIGKILL");
-    }
+    if (name === audit.fatalStep) process.kill(process.pid, "SIGKILL");
     const reply = await pending;
-    if (name === "endAudit") audit.finished += 1;
+    if (name === "endAudit" && !(reply.value as AuditProgress).isScanning) audit.finished += 1;
     epoch = reply.view.epoch;
     return reply;
   };

@@ -25,6 +25,8 @@ export interface HostDump {
   /** The ranges of versions that the host has received, by actor ID without hyphens. */
   readonly versions: Readonly<Record<string, readonly (readonly [number, number])[]>>;
   readonly epoch: number;
+  /** Whether the replica had caught up before the other fields were read, which makes an edge ready. */
+  readonly isReady?: boolean;
   /** Number of audits that this process has finished. */
   readonly audits: number;
 }

@@ -113,6 +113,11 @@ export class Host {
     await this.#exited;
   }
 
+  /** Freezes the process, or lets it continue. */
+  signal(name: "SIGSTOP" | "SIGCONT"): void {
+    this.#child?.kill(name);
+  }
+
   /** Resolves with the host's contents for a `dump`, and otherwise or without a process with null. */
   request(request: HostRequest): Promise<HostDump | null> {
     if (!this.#isUp) return Promise.resolve(null);

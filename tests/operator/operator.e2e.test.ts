@@ -1,12 +1,22 @@
-/** Runs three short cases, which cover every action. `npm run test:operator` runs more seeds. */
+/** Runs short cases, which cover every action in the full suite. `npm run test:operator` runs more seeds. */
 import { expect, test } from "vitest";
+import { IS_FULL } from "../support/rounds.ts";
 import type { ActionName } from "./actions.ts";
 import { runScenario } from "./scenario.ts";
 
-test.each<[ActionName[], number]>([
+type Case = [ActionName[], number];
+
+/** The explorer covers these faults more quickly. */
+const RECOVERIES: Case[] = [
+  [["reinstall", "rollback-two"], 2],
+  [["rollback-early", "lose-source"], 4],
+];
+
+test.each<Case>([
   [["rollback", "rename", "fill", "wipe"], 2],
   [["schema", "kill", "join", "clone"], 8],
   [["grow", "wipe"], 1],
+  ...(IS_FULL ? RECOVERIES : []),
 ])(
   "after the actions %j, every host has the acknowledged writes, and an edge routes them",
   async (actions, seed) => {

@@ -39,13 +39,14 @@ export async function runScenario(options: ScenarioOptions): Promise<ScenarioRes
   const actions = options.actions ?? prng.sample(Object.keys(ACTIONS) as ActionName[], 2);
   const folder = mkdtempSync(join(tmpdir(), `patina-operator-${seed}-`));
   const [machinePort = 0] = await freePorts(1);
-  const hasSnapshots = actions.includes("grow") || seed % 2 === 1;
+  const hasSnapshots =
+    actions.includes("grow") || actions.includes("lose-source") || seed % 2 === 1;
   const fleet = new Fleet({ seed, folder, hasOwnerRule, hasSnapshots, machinePort, limitMs });
   let phase = "setup";
   let audited = 0;
   let failure: ScenarioResult["failure"] = null;
   try {
-    for (let count = 0; count < size; count += 1) await fleet.addHost();
+    for (let added = 0; added < size; added += 1) await fleet.addHost();
     if (isOld) createOldFleet(fleet.hosts[0]!, idleEpochs);
     await Promise.all(fleet.hosts.map((host) => host.start()));
     await fleet.run(0.3, 0.6);
@@ -71,16 +72,15 @@ export async function runScenario(options: ScenarioOptions): Promise<ScenarioRes
     fleet.trace(`# failed after ${failure.text}`);
   }
   await fleet.close();
-  const snapshots = fleet.hosts.reduce(
-    (sum, one) => sum + one.countLogged("snapshot-installed"),
-    0,
-  );
+  const count = (event: string): number =>
+    fleet.hosts.reduce((sum, one) => sum + one.countLogged(event), 0);
+  const events = `${count("snapshot-installed")} snapshots; ${count("collection-audit-failed")} audit reports`;
   if (failure === null) rmSync(folder, { recursive: true });
   const { acknowledged, destroyed } = fleet.oracle.counts;
   const cluster = `${size} hosts${isOld ? ", old" : ""}${hasOwnerRule ? ", owner rule" : ""}`;
   const writes = `${acknowledged} writes, ${destroyed} destroyed; ${audited} of ${fleet.hosts.length} audited`;
   return {
-    summary: `${cluster}; ${actions.join(" ")}; ${writes}; ${snapshots} snapshots`,
+    summary: `${cluster}; ${actions.join(" ")}; ${writes}; ${events}`,
     failure,
   };
 }

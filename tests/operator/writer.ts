@@ -62,8 +62,15 @@ export class Writer {
       [`hostnames/${app}.test`, app, { app }],
       [`apps/${app}`, address, { name: address }],
     ]) ?? ["", "", {}];
-    if (prng.below(4) === 0) return this.#send([{ key, value: null }], "DELETE", key);
+    if (prng.below(4) === 0) return this.#delete(key);
     return this.#send([{ key, value }], "PUT", key, document);
+  }
+
+  /** Deletes the hostnames and machines of the newest apps concurrently. The writer must be paused. */
+  deleteNewest(): Promise<boolean>[] {
+    const apps = [0, 1].map((age) => `${this.#options.host.id}-${this.#slots - age}`);
+    const keys = apps.flatMap((app) => [`hostnames/${app}.test`, `machines/${app}`]);
+    return keys.map((key) => this.#delete(key));
   }
 
   /** Inserts two rows in one transaction. One in three transactions has a text that is not JSON. */
@@ -75,6 +82,22 @@ export class Writer {
     const changes = rows.map(([id, value]) => ({ key: `orders/${id}`, value }));
     const statements = rows.map((row) => ["INSERT INTO orders VALUES (?, ?)", row]);
     return this.#send(changes, "POST", "transactions", statements);
+  }
+
+  /** A host without bootstrap peers cannot know that it lacks rows, so it may miss the one to delete. */
+  get #knowsOfCluster(): boolean {
+    return (this.#options.host.bootstrap?.length ?? 0) > 0;
+  }
+
+  #delete(key: string): Promise<boolean> {
+    const [table, id] = key.split("/");
+    const changes = [{ key, value: null }];
+    const isSql =
+      table === "hostnames" && this.#options.prng.below(2) === 0 && this.#knowsOfCluster;
+    if (!isSql) return this.#send(changes, "DELETE", key);
+    return this.#send(changes, "POST", "transactions", [
+      ["DELETE FROM hostnames WHERE hostname = ?", [id]],
+    ]);
   }
 
   async #run(): Promise<void> {
@@ -107,8 +130,10 @@ export class Writer {
     const written = changes.map(({ key, value }) => `${key}=${value ?? "absent"}`).join(" ");
     const outcome = `${host.id} ${written}: ${status} ${status === 200 ? `${actorId}:${number}` : text.trim()}`;
     trace(outcome);
-    if (status === 200 || status === 0) {
-      const isAcknowledged = status === 200;
+    // A client takes a 404 for the confirmation that the object does not exist.
+    const isAcknowledged =
+      status === 200 || (status === 404 && method === "DELETE" && this.#knowsOfCluster);
+    if (isAcknowledged || status === 0) {
       const transactionKeys = changes.length > 1 ? changes.map(({ key }) => key) : undefined;
       for (const change of changes)
         oracle.record({ ...change, host: host.id, version, isAcknowledged, transactionKeys });

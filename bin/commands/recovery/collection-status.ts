@@ -63,7 +63,7 @@ function unresolvedText({
   const count = unresolved === 1 ? "1 row differs" : `${unresolved} rows differ`;
   const more = unresolved - unresolvedRows.length;
   return [
-    `DIFFERS  ${count} from a peer's; delete each here, and publish it again if it should exist`,
+    `DIFFERS  ${count} from a peer's; on each row's owner, publish it if it is missing there, delete it, and publish it again if it should exist`,
     ...[...unresolvedRows, ...(more > 0 ? [`and ${more} more`] : [])].map(
       (row) => `         ${row}`,
     ),

@@ -16,6 +16,7 @@ import type { OwnHistory, TimeSources } from "../recovery/own-history.ts";
 import type { SyncClientInput } from "../sync/client-types.ts";
 import type { SyncPeer } from "../sync/peer-choice.ts";
 import type { SyncServerInput } from "../sync/sync-server.ts";
+import { AuditSchedule, VISIT_REQUESTS } from "./audit-schedule.ts";
 import { BootstrapPeers } from "./bootstrap-peers.ts";
 import type { CollectionMessage, CollectionStamp, SessionClient, SyncGate } from "./messages.ts";
 import type {
@@ -31,10 +32,9 @@ import {
   type CollectorOperation,
   type CollectorView,
 } from "./collector.ts";
-import { originsOf, type Horizon } from "./horizon.ts";
 import { preferUnrelated } from "./lineage.ts";
 import { PeerSession, type Task } from "./peer-session.ts";
-import { PeerSupport, type Blocker, type Membership } from "./peer-support.ts";
+import { horizonFor, PeerSupport, type Blocker, type Membership } from "./peer-support.ts";
 
 export type { CollectionConfig } from "./collection-types.ts";
 
@@ -85,10 +85,7 @@ export class Collection implements SyncGate {
   #purgeMs = 0;
   #fetchMs = 0;
   #isRepairing = false;
-  /** The epoch in which the next audit is due, or null if none is planned. */
-  #auditEpoch: number | null = null;
-  #auditMs = Number.POSITIVE_INFINITY;
-  #auditPeer: ActorId | null = null;
+  readonly #audits: AuditSchedule;
 
   constructor(options: CollectionOptions) {
     this.#options = options;
@@ -96,6 +93,7 @@ export class Collection implements SyncGate {
     this.#support = new PeerSupport(options.swim);
     this.bootstrap = new BootstrapPeers(options.swim);
     this.#epochMs = options.retentionMs / EPOCHS_PER_RETENTION;
+    this.#audits = new AuditSchedule(options.retentionMs, options.prng);
     this.#standbyEpochs = 2 + 2 * options.prng.next();
   }
 
@@ -108,6 +106,7 @@ export class Collection implements SyncGate {
       epoch,
       digest,
       isExtended: true,
+      answersAudits: true,
       ...(isWithholding && { isWithholding }),
       ...(isJoining && { isJoining }),
       ...this.#options.recoveryStamp?.(),
@@ -180,6 +179,7 @@ export class Collection implements SyncGate {
     this.#uptimeOffsetMs = this.#view.uptimeMs - nowMs;
     this.#nowMs = nowMs;
     this.#planCheck();
+    if (this.#options.isStandalone !== true) this.#audits.start(nowMs);
   }
 
   handle(input: CollectionInput, nowMs: number): void {
@@ -221,6 +221,14 @@ export class Collection implements SyncGate {
       this.#send("timesOf", [client.actorId, message.from], (result) => {
         respond(result && { kind: "times", times: result.value });
       });
+    } else if (message.kind === "auditRequest") {
+      this.#send(
+        "answerAudit",
+        [message.request, this.#options.history?.confirmedHead],
+        (result) => {
+          respond(result && { kind: "auditResponse", response: result.value });
+        },
+      );
     } else if (message.kind === "queries") {
       // An audit of Patina 0.2 deletes every row that this replica lacks, from the whole cluster.
       const unsafeDigest = client.stamp?.isExtended ? null : (client.stamp?.digest ?? null);
@@ -253,7 +261,7 @@ export class Collection implements SyncGate {
     }
     return Math.min(
       this.#checkMs,
-      this.#auditMs,
+      this.#audits.dueMs,
       this.#historyMs,
       this.#view.isPurgeDue ? this.#purgeMs : Number.POSITIVE_INFINITY,
       this.#mayFetch ? this.#fetchMs : Number.POSITIVE_INFINITY,
@@ -274,7 +282,7 @@ export class Collection implements SyncGate {
     } else if (this.#nowMs >= this.#checkMs) {
       yield* this.#check();
       this.#planCheck();
-    } else if (this.#nowMs >= this.#auditMs) {
+    } else if (this.#nowMs >= this.#audits.dueMs) {
       yield* this.#audit();
     } else {
       const result = yield* this.#call("purge");
@@ -418,39 +426,40 @@ export class Collection implements SyncGate {
     return (yield* this.#compareRows(session)) === "interrupted";
   }
 
-  /**
-   * Compares the old rows with a random member, if possible not a relative by snapshot. An audit that is
-   * interrupted or leaves differences runs again in the next epoch, with the same member.
-   */
+  /** Continues the audit with a random member, if possible not a relative by snapshot. */
   *#audit(): Task {
-    const { swim, prng, isRecovering } = this.#options;
-    this.#auditMs = Number.POSITIVE_INFINITY;
-    const members = swim.peers.map(({ actor }) => actor.id);
-    const former = members.find((actorId) => actorId === this.#auditPeer);
-    const peer = former ?? prng.pick(preferUnrelated(members, this.#view.relatives));
-    if (this.#view.unresolved === 0) this.#auditPeer = null;
-    if (peer === undefined || isRecovering()) return;
-    if (!(yield* this.#visit(peer, (session) => this.#auditWith(session, peer)))) return;
-    const result = (yield* this.#call("endAudit"))?.value;
-    if (!result) return;
-    if (result.unresolved > 0) this.#auditPeer = peer;
-    else this.#auditEpoch = null;
-    if (result.removed + result.unresolved === 0) return;
+    const [{ swim, isRecovering }, audits] = [this.#options, this.#audits];
+    const members =
+      isRecovering() || this.stamp.incomplete === "lacking" ? [] : this.#support.auditors();
+    const peer = audits.choosePeer(members, preferUnrelated(members, this.#view.relatives));
+    if (peer === undefined) return audits.visited(null, this.#nowMs);
+    const isNewPass = audits.takePass(this.#nowMs);
+    if (isNewPass) yield* this.#call("resumeAudit");
+    const hasResponded = yield* this.#visit(peer, (session) => this.#auditWith(session));
+    const result = hasResponded ? ((yield* this.#call("endAudit"))?.value ?? null) : null;
+    audits.visited(result, this.#nowMs);
+    if (result === null) return;
+    const { removed, unresolved, unresolvedRows, isNew } = result;
+    if (removed === 0 && !(unresolved > 0 && (isNew || isNewPass))) return;
     const address = swim.memberById(peer)?.actor.addr ?? "";
-    this.#notify({ kind: "auditEnded", peer, address, ...result });
+    this.#notify({ kind: "auditEnded", peer, address, removed, unresolved, unresolvedRows });
   }
 
-  /** Returns whether all rows have been checked. */
-  *#auditWith(session: PeerSession, peer: ActorId): Task<boolean> {
-    const offer = yield* session.request({ kind: "getOffer" });
-    if (offer?.kind !== "offer") return false;
-    if ((yield* this.#call("resumeAudit", offer))?.value !== true) return false;
-    const outcome = yield* this.#compareRows(session);
-    if (outcome === "interrupted") this.#auditPeer = peer;
-    return outcome === "done";
+  /** Returns whether the peer has responded to every request. */
+  *#auditWith(session: PeerSession): Task<boolean> {
+    for (let requests = 0; requests < VISIT_REQUESTS; requests += 1) {
+      const request = (yield* this.#call("nextAuditRequest", this.#audits.confirmMs))?.value;
+      if (!request) return request === null;
+      const reply = yield* session.request({ kind: "auditRequest", request });
+      if (reply?.kind !== "auditResponse") return false;
+      if ((yield* this.#call("settleAudit", reply.response))?.value !== true) return false;
+      // Sync with a peer that is ahead must not wait for an audit.
+      if (this.#mayFetch) break;
+    }
+    return true;
   }
 
-  /** Checks the rows of a repair or an audit. `interrupted` means that the stream made progress first. */
+  /** Checks the rows of a repair. `interrupted` means that the stream made progress first. */
   *#compareRows(session: PeerSession): Task<"done" | "interrupted" | "failed"> {
     for (let pages = 0; ; pages += 1) {
       const queries = (yield* this.#call("nextQueries"))?.value;
@@ -463,8 +472,6 @@ export class Collection implements SyncGate {
       if (response?.kind !== "reports") return pages > 0 ? "interrupted" : "failed";
       if (response.reports.length !== queries.length) return "failed";
       if ((yield* this.#call("settle", response.reports)) === null) return "failed";
-      // Sync with a peer that is ahead must not wait for an audit.
-      if (!this.#isRepairing && this.#mayFetch) return "interrupted";
     }
   }
 
@@ -536,7 +543,6 @@ export class Collection implements SyncGate {
     }
     if (view.epoch === former.epoch) return;
     this.#planCheck();
-    if (view.digest !== 0n) this.#planAudit();
     if (former.epoch > 0) return;
     this.#notify({ kind: "started" });
     for (const { actorId } of this.status.blockers) this.#reject(actorId, this.#nowMs);
@@ -555,13 +561,6 @@ export class Collection implements SyncGate {
     const periodMs = Math.min(this.#epochMs, isWaiting ? REQUESTED_CHECK_MS : CHECK_MS);
     const isActive = this.#epochMs > 0 && (epoch > 0 || this.#isWanted());
     this.#checkMs = isActive ? this.#nowMs + periodMs + 1 : Number.POSITIVE_INFINITY;
-  }
-
-  /** Audits run at random times, about twice per retention, so that they do not load all hosts together. */
-  #planAudit(): void {
-    const [{ prng }, { epoch }] = [this.#options, this.#view];
-    this.#auditEpoch ??= epoch + prng.below(EPOCHS_PER_RETENTION);
-    if (epoch >= this.#auditEpoch) this.#auditMs = this.#nowMs + (prng.next() * this.#epochMs) / 2;
   }
 
   #state(): CollectionStatus["state"] {
@@ -596,12 +595,6 @@ export class Collection implements SyncGate {
   #notify(event: CollectionEvent): void {
     this.#options.emit({ kind: "collection", event });
   }
-}
-
-/** Patina 0.2 cannot read a horizon's origins. */
-function horizonFor({ stamp }: SessionClient, horizon: Horizon): Horizon {
-  const { origins: _, ...plain } = horizon;
-  return stamp?.isExtended ? { ...plain, origins: originsOf(horizon) } : plain;
 }
 
 /** Longest interval at which the uptime is saved and the epoch is checked. */

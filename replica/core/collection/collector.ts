@@ -4,9 +4,10 @@
  * docs/internals/decisions/0050-collect-tombstones-behind-a-horizon.md.
  */
 import { RangeSet } from "#base/range-set.ts";
-import type { ActorId, VersionRange } from "../../types.ts";
+import type { ActorId } from "../../types.ts";
 import type { VersionName } from "../quarantine.ts";
-import { Audit, type AuditResult } from "./audit.ts";
+import type { AuditRequest, AuditResponse } from "./audit-messages.ts";
+import { answerAudit, Audit } from "./audit.ts";
 import { EPOCH_MAX, insertFloor } from "./causal-length.ts";
 import * as stored from "./collection-state.ts";
 import type { CollectionMode, HorizonState, ProgressState } from "./collection-state.ts";
@@ -19,7 +20,6 @@ import {
   joinHorizons,
   originsOf,
   type Horizon,
-  type Versions,
 } from "./horizon.ts";
 import { extendLineage, type Lineage } from "./lineage.ts";
 import { LostVersions } from "./lost-versions.ts";
@@ -28,6 +28,7 @@ import type { RowQuery, RowReport, VersionTime } from "./messages.ts";
 import { verdictOf, withoutUnsentOrigin, witnessesOf } from "./repair-rules.ts";
 import { reportRows } from "./row-reports.ts";
 import type { CollectionStorage, RowRewrite, ScanCursor, StoredRow } from "./storage.ts";
+import { storedVersions } from "./stored-versions.ts";
 import { addUnsent, type UnsentWrites } from "./unsent-writes.ts";
 
 /** A peer's horizon, and the last one of which it has every version. */
@@ -83,6 +84,9 @@ export type CollectorOperation =
   | "settle"
   | "endRepair"
   | "resumeAudit"
+  | "nextAuditRequest"
+  | "answerAudit"
+  | "settleAudit"
   | "endAudit"
   | "purge";
 
@@ -121,7 +125,7 @@ export class Collector {
   #uptimeMs: number;
   readonly #lost = new LostVersions();
   #repair: Repair | null = null;
-  #audit: Audit | null = null;
+  readonly #audit: Audit;
   #purge: { cursor: ScanCursor | null; readonly limit: number; readonly digest: bigint } | null =
     null;
   readonly #counts = { purged: 0, dropped: 0 };
@@ -130,6 +134,7 @@ export class Collector {
 
   constructor(storage: CollectionStorage) {
     this.#storage = storage;
+    this.#audit = new Audit(storage);
     this.#horizons = stored.withOwnOrigin(stored.loadHorizons(storage), storage);
     this.#lineage = stored.loadLineage(storage);
     const progress = stored.loadProgress(storage);
@@ -210,7 +215,7 @@ export class Collector {
     const { marks } = this.#horizons;
     const mark = marks.findLast(({ uptimeMs }) => this.#uptimeMs - uptimeMs >= retentionMs);
     if (mark !== undefined) {
-      const present = this.#versions();
+      const present = storedVersions(this.#storage);
       const stillPresent = mark.versions.map(([actorId, ranges]) => {
         const both = RangeSet.from(ranges).intersect(RangeSet.from(present.get(actorId) ?? []));
         if (actorId === self) both.remove({ start: ownVersionMax + 1, end: Infinity });
@@ -277,11 +282,10 @@ export class Collector {
     return "repairing";
   }
 
-  /** Returns the next rows of the repair, or otherwise of the audit, or null if none are left. */
+  /** Returns the next rows of the repair, or null if none are left. */
   nextQueries(): RowQuery[] | null {
     const repair = this.#repair;
-    if (repair === null) return this.#audit?.nextQueries(this.horizon) ?? null;
-    if (repair.isScanned) return null;
+    if (repair === null || repair.isScanned) return null;
     repair.page = this.#storage.liveRows(repair.cursor, insertFloor(repair.target.floorEpoch));
     const unsent = stored.loadUnsent(this.#storage);
     return repair.page.rows.map((row) => {
@@ -326,7 +330,7 @@ export class Collector {
   /** Applies a peer's reports for the last `nextQueries`. */
   settle(reports: readonly RowReport[]): void {
     const repair = this.#repair;
-    if (repair === null) return this.#audit?.settle(reports);
+    if (repair === null) return;
     const { page, target: horizon, base, isNewcomer } = repair;
     if (page === null) return;
     const dropped: RowRewrite[] = [];
@@ -357,22 +361,37 @@ export class Collector {
     return true;
   }
 
-  /** Starts or continues an audit. Returns false unless both replicas have caught up with one horizon. */
-  resumeAudit(offer: HorizonOffer): boolean {
-    if (this.#repair !== null || digestOf(offer.base) !== this.#digest) return false;
-    this.#audit ??= new Audit(this.#storage);
-    return this.#hasCaughtUp();
+  /** Starts a pass of the audit, unless one is in progress. */
+  resumeAudit(): void {
+    this.#audit.start();
   }
 
-  /** Ends the audit, removes the fragments that it has found, and records the other differences. */
-  endAudit(): AuditResult | null {
-    const audit = this.#audit;
-    this.#audit = null;
-    if (audit === null) return null;
-    const [fragments, differences] = [audit.fragments(), audit.unresolved()];
-    this.#drop(fragments.map((row) => ({ ...row, cl: 0 })));
-    this.#update(() => (this.#progress = { ...this.#progress, ...differences }));
-    return { removed: fragments.length, ...differences };
+  /** Returns the audit's next request, or null if none is due. Findings are due after `confirmMs`. */
+  nextAuditRequest(confirmMs: number): AuditRequest | null {
+    return this.#audit.nextRequest(this.#uptimeMs - confirmMs);
+  }
+
+  /** Responds to a peer's audit. `ownVersionMax` is the last own version that this replica can vouch for. */
+  answerAudit(request: AuditRequest, ownVersionMax = Infinity): AuditResponse {
+    const unconfirmed = { actorId: this.#storage.actorId, version: ownVersionMax + 1 };
+    const isVouching = request.kind === "getRows" && !hasVersion(this.horizon, unconfirmed);
+    return answerAudit(request, this.#storage, isVouching ? this.#auditDigest() : null);
+  }
+
+  /** Applies the response to the last `nextAuditRequest`. Returns false if it does not match. */
+  settleAudit(response: AuditResponse): boolean {
+    const digest = response.kind === "rows" ? this.#auditDigest() : null;
+    const isValid = this.#audit.settle(response, { horizon: this.horizon, digest }, this.#uptimeMs);
+    this.#drop(this.#audit.takeFragments().map((row) => ({ ...row, cl: 0 })));
+    return isValid;
+  }
+
+  /** Ends a visit of the audit, and records the differences. */
+  endAudit(): ReturnType<Audit["endVisit"]> {
+    const result = this.#audit.endVisit(this.#progress);
+    const differences = { unresolved: result.unresolved, unresolvedRows: result.unresolvedRows };
+    if (result.isNew) this.#update(() => (this.#progress = { ...this.#progress, ...differences }));
+    return result;
   }
 
   /** Purges one slice of tombstones. */
@@ -431,7 +450,11 @@ export class Collector {
       }
       if (horizon.epoch > former.epoch) {
         const uptimeMs = this.#uptimeMs;
-        const mark = { epoch: horizon.epoch, uptimeMs, versions: [...this.#versions()] };
+        const mark = {
+          epoch: horizon.epoch,
+          uptimeMs,
+          versions: [...storedVersions(this.#storage)],
+        };
         marks = [...marks.slice(0, MARKS_MAX - 1), mark];
         const epochStart = { epochUptimeMs: uptimeMs, epochPosition: storage.position };
         const purgeLimit = horizon.floorEpoch > 0 ? this.#progress.epochPosition : 0;
@@ -464,21 +487,10 @@ export class Collector {
     }
   }
 
-  /** Returns the versions that are completely stored. */
-  #versions(): Versions {
-    const { bookkeeping } = this.#storage;
-    const truncated = Map.groupBy(this.#storage.truncatedVersions(), ({ actorId }) => actorId);
-    const versions = new Map<ActorId, readonly VersionRange[]>();
-    for (const actorId of bookkeeping.actors()) {
-      const lacking = RangeSet.from(bookkeeping.gaps(actorId));
-      const cut = truncated.get(actorId)?.map(({ version }) => version) ?? [];
-      for (const version of [...bookkeeping.partialVersions(actorId), ...cut]) {
-        lacking.insert({ start: version, end: version });
-      }
-      const present = lacking.missing({ start: 1, end: bookkeeping.head(actorId) });
-      if (present.length > 0) versions.set(actorId, present);
-    }
-    return versions;
+  /** See `AuditContext.digest`. A deferred change may be all that a row consists of. */
+  #auditDigest(): bigint | null {
+    const isSettled = this.#repair === null && !this.#storage.hasDeferred() && this.#hasCaughtUp();
+    return isSettled ? this.#digest : null;
   }
 
   /** Whether every version of the own horizon is stored or lost. */
@@ -511,7 +523,7 @@ export class Collector {
   }
 
   #hasAnyVersionOf({ writers }: Horizon): boolean {
-    return [...this.#versions()].some(([actorId, ranges]) => {
+    return [...storedVersions(this.#storage)].some(([actorId, ranges]) => {
       const theirs = RangeSet.from(writers.get(actorId)?.versions ?? []);
       return !RangeSet.from(ranges).intersect(theirs).isEmpty;
     });
@@ -546,7 +558,7 @@ export class Collector {
    * empty would make their writer's unsent inserts look deleted.
    */
   #reopenOverwritten(horizon: Horizon): void {
-    for (const [actorId, ranges] of this.#versions()) {
+    for (const [actorId, ranges] of storedVersions(this.#storage)) {
       const old = RangeSet.from(horizon.writers.get(actorId)?.versions ?? []);
       const recent = RangeSet.from(ranges).subtract(old);
       if (recent.isEmpty || this.#storage.hasWritesOf(actorId)) continue;

@@ -1,6 +1,7 @@
 /** The messages of tombstone collection. `../wire/collection-messages.ts` encodes them. */
 import type { ActorId } from "../../types.ts";
 import type { VersionName } from "../quarantine.ts";
+import type { AuditRequest, AuditResponse } from "./audit-messages.ts";
 import type { Horizon } from "./horizon.ts";
 
 /** A summary of the sender's collection state, which is part of every sync handshake. */
@@ -12,6 +13,8 @@ export interface CollectionStamp {
   readonly mode: "new" | "existing" | "off";
   /** Set by Patina 0.3 and later, which serve `getTimes`, read origins, and delete nothing in an audit. */
   readonly isExtended?: true;
+  /** Set by the releases after Patina 0.3, which respond to an `auditRequest`. */
+  readonly answersAudits?: true;
   /** Set while the sender has written versions, but has never sent any. Its sync state omits them. */
   readonly isWithholding?: true;
   /** Set while the sender would start collection by itself, but has not reached every bootstrap peer. */
@@ -30,6 +33,8 @@ export type CollectionMessage =
   | { readonly kind: "offer"; readonly horizon: Horizon; readonly base: Horizon }
   | { readonly kind: "queries"; readonly queries: readonly RowQuery[] }
   | { readonly kind: "reports"; readonly reports: readonly RowReport[] }
+  | { readonly kind: "auditRequest"; readonly request: AuditRequest }
+  | { readonly kind: "auditResponse"; readonly response: AuditResponse }
   /** Requests the timestamps of the sender's own versions, starting at `from`. */
   | { readonly kind: "getTimes"; readonly from: number }
   | { readonly kind: "times"; readonly times: readonly VersionTime[] };
@@ -46,7 +51,7 @@ export interface SessionClient {
   readonly stamp: CollectionStamp | undefined;
 }
 
-/** A row that a repair or an audit checks. See `repair-rules.ts` for its witnesses. */
+/** A row that a repair checks. See `repair-rules.ts` for its witnesses. */
 export interface RowQuery {
   readonly table: string;
   readonly pk: Uint8Array;
@@ -61,7 +66,7 @@ export interface RowReport {
   readonly witnesses: number;
   /** True if the peer has updates of the row, but not its insert. */
   readonly isFragment: boolean;
-  /** See `fingerprintOf` in `audit.ts`. */
+  /** See `fingerprintOf` in `row-reports.ts`. */
   readonly fingerprint: number;
 }
 

@@ -5,7 +5,8 @@
 import type { ActorId, Address } from "../../types.ts";
 import type { Swim } from "../swim/swim.ts";
 import { isPeerOf } from "../swim/actor.ts";
-import type { CollectionStamp } from "./messages.ts";
+import { originsOf, type Horizon } from "./horizon.ts";
+import type { CollectionStamp, SessionClient } from "./messages.ts";
 
 export type Membership = Pick<Swim, "self" | "peers" | "records" | "memberById">;
 
@@ -26,6 +27,7 @@ interface Handshake {
   readonly mode: CollectionStamp["mode"] | null;
   readonly hasStarted: boolean;
   readonly isJoining: boolean;
+  readonly answersAudits: boolean;
   readonly isLacking: boolean;
   /** Whether the member was already one before it started collection. */
   readonly wasMemberBefore: boolean;
@@ -51,6 +53,7 @@ export class PeerSupport {
     const mode = stamp?.mode ?? null;
     const flags = {
       isJoining: stamp?.isJoining === true,
+      answersAudits: stamp?.answersAudits === true && stamp.incomplete !== "lacking",
       isLacking: stamp?.incomplete === "lacking",
     };
     this.#known.set(actorId, { ts: member.actor.ts, mode, hasStarted, wasMemberBefore, ...flags });
@@ -82,6 +85,12 @@ export class PeerSupport {
       }
     }
     return blockers;
+  }
+
+  /** Returns the active members whose last handshake has offered audits, unless they are joining. */
+  auditors(): ActorId[] {
+    const members = this.#swim.peers.map(({ actor }) => actor.id);
+    return members.filter((actorId) => this.#known.get(actorId)?.answersAudits === true);
   }
 
   /** Returns the active members that had not reached all of their bootstrap peers at the last handshake. */
@@ -119,4 +128,10 @@ export class PeerSupport {
       if (this.#swim.memberById(actorId) === undefined) this.#known.delete(actorId);
     }
   }
+}
+
+/** Patina 0.2 cannot read a horizon's origins. */
+export function horizonFor({ stamp }: SessionClient, horizon: Horizon): Horizon {
+  const { origins: _, ...plain } = horizon;
+  return stamp?.isExtended ? { ...plain, origins: originsOf(horizon) } : plain;
 }

@@ -1,16 +1,16 @@
 /**
- * Answers the queries of a peer's repair or audit. The peer takes a witness without a row for a delete,
- * so this replica vouches only for versions that it has merged completely and cannot have lost.
+ * Answers the queries of a peer's repair, and of the audits of Patina 0.3. The peer takes a witness without a
+ * row for a delete, so this replica vouches only for versions that it has merged completely and cannot
+ * have lost.
  */
 import type { VersionName } from "../quarantine.ts";
-import { fingerprintOf } from "./audit.ts";
 import { isLive } from "./causal-length.ts";
 import { hasVersion, isCollectible, type Horizon } from "./horizon.ts";
 import { isUnconfirmed, type Lineage } from "./lineage.ts";
 import type { LostVersions } from "./lost-versions.ts";
 import type { RowQuery, RowReport } from "./messages.ts";
 import { isFragment } from "./repair-rules.ts";
-import type { CollectionStorage } from "./storage.ts";
+import type { CollectionStorage, StoredRow } from "./storage.ts";
 
 interface ReportContext {
   readonly storage: CollectionStorage;
@@ -58,6 +58,15 @@ export function reportRows(
     reports.push({ cl, witnesses, isFragment: isLive(cl) && isFragment(row), fingerprint });
   }
   return reports;
+}
+
+/**
+ * Returns a hash of a row's values, or 0 if replicas may legitimately differ in them: while a write is
+ * recent, or while changes are waiting for a schema update.
+ */
+function fingerprintOf(row: StoredRow, horizon: Horizon, storage: CollectionStorage): number {
+  const isSettled = row.writes.length > 0 && row.writes.every((one) => hasVersion(horizon, one));
+  return isSettled && !storage.hasDeferred() ? Math.max(1, storage.checksumOf(row)) : 0;
 }
 
 function nameOf({ actorId, version }: VersionName): string {

@@ -5,6 +5,7 @@
 import type { ActorId, ColumnChange } from "../../types.ts";
 import type { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
 import type { VersionName } from "../quarantine.ts";
+import type { RowRange } from "./audit-messages.ts";
 import type { VersionTime } from "./messages.ts";
 
 export type RowName = Pick<ColumnChange, "table" | "pk">;
@@ -46,6 +47,16 @@ export interface ScanCursor {
   readonly key: number;
 }
 
+/** The first rows of a range, in key order. */
+export interface RowHashes {
+  /** A 32-bit hash of each row's key and values. */
+  readonly hashes: readonly number[];
+  /** Whether these are all rows of the range. */
+  readonly isComplete: boolean;
+  /** Returns the keys of the rows from an index on. Call it before any row changes. */
+  readonly keysFrom: (start: number) => Uint8Array[];
+}
+
 export interface PurgeRule {
   /** Tombstones that were stored after this change stream position must be retained. */
   readonly position: number;
@@ -77,6 +88,14 @@ export interface CollectionStorage {
   writesOf(row: RowName): readonly StoredWrite[];
   /** Returns a 32-bit hash of the names, column versions and values of a live row's written columns. */
   checksumOf(row: RowName): number;
+  /** Returns the table that follows `name`, or the first table. Returns null after the last. */
+  tableAfter(name: string | null): string | null;
+  /** Returns a table's replicated columns outside the key, or null if it does not exist. */
+  columnsOf(table: string): readonly string[] | null;
+  /** Hashes at most `limit` rows, or fewer large ones. Returns null if a key does not fit the table. */
+  hashRows(range: RowRange, limit: number): RowHashes | null;
+  /** Returns a 32-bit hash of those of a row's `columns` that a version has written, or 0 without a row. */
+  hashValues(row: RowName, columns: readonly string[]): number;
   /** Whether any changes are waiting for a schema update. */
   hasDeferred(): boolean;
   /**

@@ -1,4 +1,5 @@
 import { expect, test } from "vitest";
+import { ROWS_MAX } from "../collection/audit-messages.ts";
 import { NO_HORIZON, type Horizon } from "../collection/horizon.ts";
 import type { CollectionMessage } from "../collection/messages.ts";
 import { QUERIES_MAX } from "./collection-messages.ts";
@@ -23,11 +24,28 @@ const query = {
   pk: new Uint8Array([1, 9, 1]),
   witnesses: [{ actorId, version: 7 }],
 };
+const { pk, witnesses: writes } = query;
+const range = { table: "t", columns: ["a", "b"], after: null, last: pk };
 
 test.each<CollectionMessage>([
   { kind: "getOffer" },
   { kind: "offer", horizon, base: NO_HORIZON },
   { kind: "offer", horizon: { ...horizon, origins: [actorId] }, base: { ...horizon, origins: [] } },
+  { kind: "auditRequest", request: { kind: "getRange", range, digest: 2 ** 32 - 1 } },
+  {
+    kind: "auditRequest",
+    request: { kind: "getRows", table: "t", columns: ["a"], rows: [{ pk, writes }] },
+  },
+  { kind: "auditResponse", response: { kind: "sameRange" } },
+  {
+    kind: "auditResponse",
+    response: { kind: "hashes", isComplete: false, rows: [{ pk, hash: 7 }] },
+  },
+  {
+    kind: "auditResponse",
+    response: { kind: "rows", horizon: 0n, rows: [{ checksum: 7, hasWrites: true, writes }] },
+  },
+  { kind: "auditResponse", response: { kind: "rows", horizon: null, rows: [] } },
   { kind: "getTimes", from: 2 ** 40 },
   { kind: "times", times: [{ version: 7, ts: 2n ** 63n + 1n }] },
   { kind: "queries", queries: [query] },
@@ -47,6 +65,14 @@ test.each<CollectionMessage>([
   { kind: "offer", horizon: { ...horizon, epoch: 2 ** 21 }, base: horizon },
   { kind: "offer", horizon, base: { ...horizon, floorEpoch: 10 } },
   { kind: "queries", queries: Array.from({ length: QUERIES_MAX + 1 }, () => query) },
+  {
+    kind: "auditRequest",
+    request: {
+      ...range,
+      kind: "getRows",
+      rows: Array.from({ length: ROWS_MAX + 1 }, () => ({ pk, writes })),
+    },
+  },
 ])("a $kind message beyond the limits is rejected", (message) => {
   expect(decodeSyncMessage(encodeSyncMessage({ kind: "collection", message })).ok).toBe(false);
 });
@@ -60,7 +86,10 @@ test("the stamp only appends bytes to Corrosion's SyncStart, and other trailing 
   const [short, long] = [encodeSyncStart(plain), encodeSyncStart({ ...plain, collection })];
   expect(long.subarray(0, short.length)).toEqual(short);
   expect(decodeSyncStart(long)).toEqual({ ok: true, value: { ...plain, collection } });
-  const extended = { ...plain, collection: { ...collection, isExtended: true } } as const;
+  const extended = {
+    ...plain,
+    collection: { ...collection, isExtended: true, answersAudits: true },
+  } as const;
   expect(encodeSyncStart(extended).subarray(0, long.length)).toEqual(long);
   expect(decodeSyncStart(encodeSyncStart(extended))).toEqual({ ok: true, value: extended });
   expect(decodeSyncStart(long.fill(7, short.length))).toEqual({ ok: true, value: plain });

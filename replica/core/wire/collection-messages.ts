@@ -8,6 +8,7 @@
  *             | 3 Reports count(4) { cl(8) witnesses(4) isFragment(1) fingerprint(4) }
  *             | 4 Offer horizon origins horizon origins
  *             | 5 GetTimes from(8) | 6 Times count(4) { version(8) ts(8) }
+ *             | 7 AuditRequest | 8 AuditResponse                    see `audit-messages.ts`
  *    Origins  count(4) { actorId(16) }
  *    Versions count(4) { actorId(16) version(8) }
  *    Horizon  epoch(4) floorEpoch(4) forgottenEpoch(4) members(4)
@@ -28,7 +29,21 @@ import type {
   RowReport,
 } from "../collection/messages.ts";
 import { readActorId } from "./actor-id.ts";
+import {
+  readAuditRequest,
+  readAuditResponse,
+  writeAuditRequest,
+  writeAuditResponse,
+} from "./audit-messages.ts";
 import { readText, readVersionRange, writeText } from "./changeset-codec.ts";
+import {
+  readKey,
+  readList,
+  readVersions,
+  writeKey,
+  writeList,
+  writeVersions,
+} from "./list-codec.ts";
 import { readBool, writeActorId } from "./plumtree-codec.ts";
 
 export function writeStamp(writer: ByteWriter, stamp: CollectionStamp | undefined): void {
@@ -39,7 +54,12 @@ export function writeStamp(writer: ByteWriter, stamp: CollectionStamp | undefine
   writer.u8(MODES.indexOf(stamp.mode));
   if (!stamp.isExtended) return;
   const incomplete = 8 * INCOMPLETE_STATES.indexOf(stamp.incomplete);
-  writer.u8((stamp.isWithholding ? 2 : 1) + (stamp.isJoining ? 4 : 0) + incomplete);
+  writer.u8(
+    (stamp.isWithholding ? 2 : 1) +
+      (stamp.isJoining ? 4 : 0) +
+      (stamp.answersAudits ? AUDITS_FLAG : 0) +
+      incomplete,
+  );
   if (stamp.snapshot !== undefined) writer.u8(SNAPSHOT_STATES.indexOf(stamp.snapshot));
 }
 
@@ -51,7 +71,11 @@ export function readStamp(reader: ByteReader): { readonly collection?: Collectio
   const extension = reader.remaining > 0 ? reader.u8() : 0;
   if (extension === 0) return { collection: stamp };
   const [isWithholding, isJoining] = [(extension & 2) !== 0, (extension & 4) !== 0];
-  const flags = { ...(isWithholding && { isWithholding }), ...(isJoining && { isJoining }) };
+  const flags = {
+    ...(isWithholding && { isWithholding }),
+    ...(isJoining && { isJoining }),
+    ...((extension & AUDITS_FLAG) !== 0 && { answersAudits: true as const }),
+  };
   const snapshot = reader.remaining > 0 ? SNAPSHOT_STATES[reader.u8()] : undefined;
   const incomplete = INCOMPLETE_STATES[(extension >> 3) & 3];
   const states = { ...(incomplete && { incomplete }), ...(snapshot && { snapshot }) };
@@ -66,6 +90,10 @@ export function writeCollectionMessage(writer: ByteWriter, message: CollectionMe
       writeHorizon(writer, horizon);
       if (hasOrigins) writeList(writer, originsOf(horizon), (id) => writeActorId(writer, id));
     }
+  } else if (message.kind === "auditRequest") {
+    writeAuditRequest(writer, message.request);
+  } else if (message.kind === "auditResponse") {
+    writeAuditResponse(writer, message.response);
   } else if (message.kind === "getTimes") {
     writer.u53le(message.from);
   } else if (message.kind === "times") {
@@ -76,12 +104,8 @@ export function writeCollectionMessage(writer: ByteWriter, message: CollectionMe
   } else if (message.kind === "queries") {
     writeList(writer, message.queries, ({ table, pk, witnesses }) => {
       writeText(writer, table);
-      writer.u32le(pk.length);
-      writer.raw(pk);
-      writeList(writer, witnesses, ({ actorId, version }) => {
-        writeActorId(writer, actorId);
-        writer.u53le(version);
-      });
+      writeKey(writer, pk);
+      writeVersions(writer, witnesses);
     });
   } else if (message.kind === "reports") {
     writeList(writer, message.reports, ({ cl, witnesses, isFragment, fingerprint }) => {
@@ -123,6 +147,10 @@ export function readCollectionMessage(reader: ByteReader): CollectionMessage {
       };
       return { kind, reports: readList(reader, 17, report) };
     }
+    case "auditRequest":
+      return { kind, request: readAuditRequest(reader) };
+    case "auditResponse":
+      return { kind, response: readAuditResponse(reader) };
     case "getOffer":
       return { kind };
     case undefined:
@@ -133,15 +161,7 @@ export function readCollectionMessage(reader: ByteReader): CollectionMessage {
 }
 
 function readQuery(reader: ByteReader): RowQuery {
-  const table = readText(reader);
-  // Copy the key, because a view would take the entire frame to the store thread.
-  const pk = Uint8Array.from(reader.view(reader.u32le()));
-  const version = () => ({ actorId: readActorId(reader), version: reader.u53le() });
-  return {
-    table,
-    pk,
-    witnesses: readList(reader, 24, version),
-  };
+  return { table: readText(reader), pk: readKey(reader), witnesses: readVersions(reader) };
 }
 
 function writeHorizon(writer: ByteWriter, horizon: Horizon): void {
@@ -184,22 +204,6 @@ function readEpoch(reader: ByteReader, max = EPOCH_MAX): number {
   return epoch > max ? reader.fail("number-too-large") : epoch;
 }
 
-function writeList<Item>(
-  writer: ByteWriter,
-  items: readonly Item[],
-  write: (item: Item) => void,
-): void {
-  writer.u32le(items.length);
-  for (const item of items) write(item);
-}
-
-function readList<Item>(reader: ByteReader, itemBytesMin: number, read: () => Item): Item[] {
-  const items: Item[] = [];
-  const count = reader.countU32le(itemBytesMin);
-  while (items.length < count && reader.failure === null) items.push(read());
-  return items;
-}
-
 /** Maximum number of rows in one message. Reading them takes about one time slice of the store. */
 export const QUERIES_MAX = 500;
 /** Maximum number of timestamps in one message, which take a few milliseconds to read. */
@@ -212,9 +216,12 @@ const KINDS = [
   "offerWithOrigins",
   "getTimes",
   "times",
+  "auditRequest",
+  "auditResponse",
 ] as const;
 const INCOMPLETE_STATES = [undefined, "founding", "waiting", "lacking"] as const;
 const SNAPSHOT_STATES = [undefined, "offered", "awaited"] as const;
+const AUDITS_FLAG = 128;
 const MODES = ["new", "existing", "off"] as const;
 /** "PTC1" in little-endian order. */
 const STAMP_MAGIC = 0x31435450;

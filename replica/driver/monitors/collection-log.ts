@@ -60,10 +60,9 @@ function logAudit(event: Extract<CollectionEvent, { kind: "auditEnded" }>, log: 
   if (unresolved === 0) return;
   log.error(
     "collection-audit-failed",
-    `the member ${address} lacks ${unresolved} rows of this host, or has other values, although both` +
-      " have the same transactions; nothing was changed. Check that member first, and upgrade it if it" +
-      " runs Patina 0.2. If the rows still differ, delete each on its owner, and publish" +
-      ` it again if it should exist: ${unresolvedRows.join(", ")}`,
+    `${unresolved} rows differ between this host and the member ${address}, although both have the same` +
+      " transactions; nothing was changed. On each row's owner, publish it if it is missing there, delete" +
+      ` it, and publish it again if it should exist: ${unresolvedRows.join(", ")}`,
     { peer, address, rows: unresolved },
   );
 }

@@ -40,8 +40,9 @@ export class RemovalWatch {
     if (unresolved !== "" && unresolved !== this.#unresolved) {
       this.#log.error(
         "rows-unresolved",
-        "an audit has found rows that differ from a peer's, and has kept them; on this host," +
-          " delete each row that patina status names, and publish it again if it should exist",
+        "an audit has found rows that differ from a peer's, and has kept them; on the owner of each row" +
+          " that patina status names, publish it if it is missing there, delete it, and publish it again" +
+          " if it should exist",
         { rows, examples },
       );
     }

@@ -79,6 +79,24 @@ export class CollectedTable {
     return crc32(this.#sql.values.all(this.#locate(pk).number).join());
   }
 
+  /** Unlike `checksumOf`, this does not depend on how a version of SQLite formats numbers. */
+  hashValues(pk: Uint8Array, columns: readonly string[]): number {
+    const key = unpackKey(pk);
+    const { keys, values } = this.#table;
+    if (!key.ok || key.value.length !== keys.length) return 0;
+    const row = this.#sql.row.get(...key.value);
+    if (row === undefined) return 0;
+    const written = new Set(this.#sql.written.all(this.#locate(pk).number).flat());
+    const compared = written.intersection(new Set(columns));
+    const texts = values.flatMap(({ name }, at) => {
+      const value = row[keys.length + at] ?? null;
+      const text =
+        value instanceof Uint8Array ? value.toHex() : value === null ? null : String(value);
+      return compared.has(name) ? [JSON.stringify([name, text])] : [];
+    });
+    return Math.max(1, crc32(texts.toSorted().join()));
+  }
+
   /** Returns a copy of a live row, or null if only its clocks exist. */
   copyOf(pk: Uint8Array): Omit<RemovedRow, "cause" | "removedAtMs"> | null {
     const { values: key, cl } = this.#locate(pk);
@@ -204,6 +222,7 @@ function prepareStatements(database: Database.Database, table: CrrTable) {
         ` CROSS JOIN ${clock} c ON c.key = p.__crsql_key WHERE p.__crsql_key = ?` +
         ` AND NOT c.${sentinel} AND c.col_version <> 0 ORDER BY c.col_name`,
     ),
+    written: rows<[string]>(`SELECT col_name FROM ${clock} WHERE key = ? AND col_version <> 0`),
     row: database
       .prepare<SqlValue[], SqlValue[]>(
         `SELECT ${columnNames([...table.keys, ...table.values])} FROM ${quoteName(table.name)}` +

@@ -1,10 +1,13 @@
 /** Runs the steps of tombstone collection directly on stores, without a network. */
 import { expect } from "vitest";
+import type { AuditResponse } from "../../core/collection/audit-messages.ts";
 import type { AuditResult } from "../../core/collection/audit.ts";
 import type { Collector, CollectorOperation } from "../../core/collection/collector.ts";
 import type { OutcomeRecord } from "../merge/apply.ts";
 import { serve } from "../store-fixture.ts";
 import type { Store } from "../store.ts";
+
+let uptimeMs = 0;
 
 export function run<Name extends CollectorOperation>(
   store: Store,
@@ -28,13 +31,30 @@ export function repair(store: Store, peer: Store): void {
   expect(run(store, "endRepair")).toBe(true);
 }
 
-export function audit(store: Store, peer: Store): AuditResult | null {
-  expect(run(store, "resumeAudit", run(peer, "offer"))).toBe(true);
-  while (comparePage(store, peer));
+/** Runs a pass of the audit, and checks its findings twice, as if enough time had passed in between. */
+export function audit(store: Store, peer: Store): AuditResult {
+  run(store, "resumeAudit");
+  while (auditStep(store, peer) !== null);
+  return recheck(store, peer);
+}
+
+/** Checks the audit's findings again, and ends the visit. */
+export function recheck(store: Store, peer: Store): AuditResult {
+  uptimeMs += 1;
+  store.collect({ name: "recordUptime", args: [], uptimeMs });
+  while (auditStep(store, peer) !== null);
   return run(store, "endAudit");
 }
 
-/** Checks the next page of a repair or an audit. Returns false if none was left. */
+/** Exchanges one message of an audit. Returns the response, or null if no request was due. */
+export function auditStep(store: Store, peer: Store): AuditResponse | null {
+  const request = run(store, "nextAuditRequest", 1);
+  const response = request && run(peer, "answerAudit", request);
+  if (response !== null) expect(run(store, "settleAudit", response)).toBe(true);
+  return response;
+}
+
+/** Checks the next page of a repair. Returns false if none was left. */
 export function comparePage(store: Store, peer: Store): boolean {
   const queries = run(store, "nextQueries");
   if (queries !== null) run(store, "settle", run(peer, "report", queries) ?? []);

@@ -71,11 +71,11 @@ test("an audit keeps a row that was removed from the peer's database by hand", (
   other.databaseForTests.exec(
     "SELECT crsql_internal_sync_bit(1); DELETE FROM t; DELETE FROM t__crsql_clock; SELECT crsql_internal_sync_bit(0)",
   );
-  expect([audit(peer, other)?.unresolved, countRows(peer)]).toEqual([1, 1]);
+  expect([audit(peer, other).unresolved, countRows(peer)]).toEqual([1, 1]);
   write(peer, "DELETE FROM t");
   insertRows(peer, 1);
   syncFrom(other, peer);
-  expect([audit(peer, other)?.unresolved, countRows(other)]).toEqual([0, 1]);
+  expect([audit(peer, other).unresolved, countRows(other)]).toEqual([0, 1]);
 });
 
 test("a replica does not vouch for own versions that no peer has confirmed", () => {
@@ -166,7 +166,7 @@ test("a replica answers the repair of Patina 0.2, but not its audit", () => {
 });
 
 test("an audit reports a row that a peer has deleted and then recreated from an update", () => {
-  apply(other, insertRows(stale, 1));
+  apply(other, write(stale, "INSERT INTO t (id, b) VALUES ('x', 'inserted')"));
   apply(peer, write(other, "DELETE FROM t"));
   startEpochs(peer, 3);
   rejoin(stale, peer);
@@ -219,7 +219,7 @@ test("an audit finds nothing in rows that differ only by recent writes", () => {
   write(peer, "UPDATE t SET a = 1 WHERE id = '0'");
   write(stale, "UPDATE t SET a = 2 WHERE id = '1'");
   write(stale, "DELETE FROM t WHERE id = '2'");
-  expect([audit(peer, stale)?.unresolved, audit(stale, peer)?.unresolved]).toEqual([0, 0]);
+  expect([audit(peer, stale).unresolved, audit(stale, peer).unresolved]).toEqual([0, 0]);
 });
 
 test("an update does not bring back a row that a repair has removed ahead of its delete", () => {

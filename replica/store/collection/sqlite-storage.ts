@@ -9,11 +9,13 @@
 import type Database from "better-sqlite3";
 import { assert } from "#base/errors.ts";
 import type { Bookkeeping } from "../../core/bookkeeping/bookkeeping.ts";
+import type { RowRange } from "../../core/collection/audit-messages.ts";
 import type { VersionTime } from "../../core/collection/messages.ts";
 import type {
   CollectionStorage,
   PurgeRule,
   RemovalCause,
+  RowHashes,
   RowName,
   RowRewrite,
   RowState,
@@ -37,6 +39,7 @@ import { COLLECTION_TABLES } from "./collection-tables.ts";
 import { CollectedTable, NO_ROW } from "./collected-table.ts";
 import { RemovedRowActions } from "./removed-row-actions.ts";
 import { RemovedRows } from "./removed-rows.ts";
+import { hashRows } from "./row-hashes.ts";
 
 interface SqliteStorageContext {
   readonly database: Database.Database;
@@ -175,6 +178,29 @@ export class SqliteStorage implements CollectionStorage {
     return this.#known(row).checksumOf(row.pk);
   }
 
+  tableAfter(name: string | null): string | null {
+    const names = [...this.#context.tables().keys()];
+    return names[name === null ? 0 : names.indexOf(name) + 1] ?? null;
+  }
+
+  columnsOf(table: string): readonly string[] | null {
+    return (
+      this.#context
+        .tables()
+        .get(table)
+        ?.values.map(({ name }) => name) ?? null
+    );
+  }
+
+  hashRows(range: RowRange, limit: number): RowHashes | null {
+    const table = this.#context.tables().get(range.table);
+    return table === undefined ? null : hashRows(this.#database, table, range, limit);
+  }
+
+  hashValues(row: RowName, columns: readonly string[]): number {
+    return this.#table(row.table)?.hashValues(row.pk, columns) ?? 0;
+  }
+
   hasDeferred(): boolean {
     return this.#context.deferred.stats.changes > 0;
   }
@@ -269,9 +295,8 @@ export class SqliteStorage implements CollectionStorage {
 
   /** Returns the start of the table that follows `name`, or of the first table. */
   #after(name: string | null): ScanCursor | null {
-    const names = [...this.#context.tables().keys()];
-    const table = names[name === null ? 0 : names.indexOf(name) + 1];
-    return table === undefined ? null : { table, key: 0 };
+    const table = this.tableAfter(name);
+    return table === null ? null : { table, key: 0 };
   }
 
   #known(row: RowName): CollectedTable {

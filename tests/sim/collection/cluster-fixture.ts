@@ -5,6 +5,7 @@
 import assert from "node:assert/strict";
 import { createPrng } from "#base/prng.ts";
 import { BRAKE_DEFAULTS } from "../../../replica/core/brake/brake.ts";
+import { MISSING_SUFFIX } from "../../../replica/core/collection/audit.ts";
 import type {
   CollectionEvent,
   CollectionStatus,
@@ -31,6 +32,8 @@ export interface HostOptions {
   isStandalone?: boolean;
   /** Whether the host also has a bootstrap name that does not resolve. */
   hasUnresolved?: boolean;
+  /** Whether the operator leaves the rows that an audit reports. */
+  ignoresAudits?: boolean;
   skewMs?: number;
   retentionMs?: number;
 }
@@ -177,7 +180,8 @@ export class Host {
         onCollectionEvent: (event) => {
           this.events.push(event);
           this.#check();
-          if (event.kind === "auditEnded") this.#deleteReported(event.unresolvedRows);
+          if (event.kind === "auditEnded" && !this.options.ignoresAudits)
+            this.#deleteReported(event.unresolvedRows);
         },
       },
       renewIdentity: () => {
@@ -233,10 +237,10 @@ export class Host {
   /** Deletes the rows that an audit has reported, as the manual tells an operator to. */
   #deleteReported(rows: readonly string[]): void {
     for (const row of rows) {
-      const id = JSON.parse(row.slice("t ".length)) as string;
+      const id = JSON.parse(row.slice("t ".length).replace(MISSING_SUFFIX, "")) as string;
       const isDeleted = id.startsWith("reused") || this.#cluster.deleted.has(id);
       assert.ok(isDeleted, `seed ${this.#cluster.seed}: a host lacks the live row ${id}`);
-      this.submit([remove(id)]);
+      if (!row.endsWith(MISSING_SUFFIX)) this.submit([remove(id)]);
     }
   }
 

@@ -109,10 +109,14 @@ export class Cluster {
     const find = (): Violation | null => {
       const routes = HOSTS.map((name) => run.hosts.host(name).routes);
       const unready = mayWait ? undefined : HOSTS.find((name) => !run.ready.has(name));
-      const waiting = unready && ({ kind: "never ready", text: `host ${unready}` } as const);
-      return run.violation ?? findViolation(routes, state.writes, surviving) ?? waiting ?? null;
+      const timeout = unready && ({ kind: "never ready", text: `host ${unready}` } as const);
+      return run.violation ?? findViolation(routes, state.writes, surviving) ?? timeout ?? null;
     };
     await run.hosts.runUntilQuiet(CHECK_MS, () => find() === null);
+    const waiting = mayWait && find() !== null ? HOSTS.filter((name) => !run.ready.has(name)) : [];
+    for (const name of waiting)
+      await this.#environment.time.settle(run.hosts.host(name).acceptLoss());
+    if (waiting.length > 0) await run.hosts.runUntilQuiet(CHECK_MS, () => find() === null);
     const violation = find();
     await run.hosts.stop();
     return violation;

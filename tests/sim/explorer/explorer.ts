@@ -41,7 +41,7 @@ export async function explore(
     rmSync(folder, { recursive: true, force: true });
   };
   process.once("exit", onExit);
-  /** The state after each step of the previous sequence. In this order, neighbours share their first steps. */
+  /** The state after each step of the previous sequence, which shares its first steps with the next. */
   const states: ClusterState[] = [await cluster.origin(isNew)];
   const ordered = sequences.map((steps) => ({ steps, text: `${formatSteps(steps)},` }));
   for (const { steps } of ordered.toSorted((one, other) => (one.text < other.text ? -1 : 1))) {

@@ -32,7 +32,7 @@ export interface Bound {
   readonly steps: number;
   readonly writes: number;
   readonly faults: number;
-  /** Maximum number of hosts that write. Each host has its own routes. */
+  /** Maximum number of hosts that write, including those of the prefix. Each host has its own routes. */
   readonly writers: number;
   readonly kinds: readonly Step["kind"][];
 }
@@ -94,16 +94,17 @@ function count(steps: Step[], from: number, bound: Bound): number {
 }
 
 function extensionsOf(steps: readonly Step[], from: number, bound: Bound): Step[][] {
-  const isWithin = (added: readonly Step[]): boolean => {
+  const isWithin = (all: readonly Step[]): boolean => {
+    const added = all.slice(from);
     const writes = added.filter(isWrite);
-    const writers = new Set(writes.map(({ hosts }) => hosts[0])).size;
+    const writers = new Set(all.filter(isWrite).map(({ hosts }) => hosts[0])).size;
     const faults = added.filter(isFault).length;
     return writes.length <= bound.writes && writers <= bound.writers && faults <= bound.faults;
   };
   return stepsAfter(steps.length)
     .filter(({ kind }) => bound.kinds.includes(kind))
     .map((step) => [...steps, step])
-    .filter((longer) => isWithin(longer.slice(from)));
+    .filter(isWithin);
 }
 
 /** Returns every step that can follow `length` others. */

@@ -17,8 +17,9 @@ import { ReplicaApi } from "../../../replica/api/replica-api.ts";
 import * as sections from "../../../replica/config.ts";
 import { ReplicaMetrics } from "../../../replica/driver/monitors/replica-metrics.ts";
 import { QuicTransport } from "../../../replica/driver/quic/quic-transport.ts";
+import type { ReplicaDriver } from "../../../replica/driver/replica-driver.ts";
 import { REPLICA_METRICS } from "../../../replica/metrics.ts";
-import { startReplica, type Replica } from "../../../replica/replica.ts";
+import { startReplica, type Replica, type ReplicaOptions } from "../../../replica/replica.ts";
 import { Store } from "../../../replica/store/store.ts";
 import { packStatements } from "../../../replica/store/thread/store-messages.ts";
 import { WorkLoop } from "../../../replica/store/thread/store-worker.ts";
@@ -42,10 +43,16 @@ export interface HostOptions {
   readonly onFailure: (error: Error) => void;
 }
 
+/** The components that a replica does not expose. */
+interface Parts {
+  readonly api: ApiBackend;
+  readonly driver: ReplicaDriver;
+}
+
 export class VirtualHost {
   readonly #options: HostOptions;
   readonly #store: Store;
-  #running: { readonly replica: Replica; readonly api: ApiBackend } | null = null;
+  #running: ({ readonly replica: Replica } & Parts) | null = null;
 
   constructor(options: HostOptions) {
     this.#options = options;
@@ -103,7 +110,7 @@ export class VirtualHost {
       },
     });
     await replica.listen();
-    this.#running = { replica, api: backends.get(replica.actorId)! };
+    this.#running = { replica, ...opened.get(name)! };
   }
 
   /** Points a hostname at an app, or deletes it. Returns false if the API responds with an error. */
@@ -132,6 +139,11 @@ export class VirtualHost {
       if (error instanceof PatinaError && error.code !== "STORE_SQL") return false;
       throw error;
     }
+  }
+
+  /** Does what `patina sync accept-loss` does. */
+  async acceptLoss(): Promise<void> {
+    await this.#running?.driver.history.acceptLoss();
   }
 
   async stop(options: { leave: boolean }): Promise<void> {
@@ -188,15 +200,17 @@ function createChannel(): [MessagePort, MessagePort] {
 }
 
 const transports = new Map<Address, HostOptions["openTransport"]>();
-const backends = new Map<string, ApiBackend>();
+const opened = new Map<string, Parts>();
 Object.assign(QuicTransport, {
   open: async ({ local }: { local: Address }, events: TransportEvents) =>
     transports.get(local)?.(events),
 });
-Object.assign(ReplicaApi.prototype, {
-  async listen(this: ReplicaApi) {
-    if (backends.size > 100) backends.clear();
-    backends.set(this.backend.actorId, this.backend);
+const openApi = ReplicaApi.open.bind(ReplicaApi);
+Object.assign(ReplicaApi, {
+  open: async (parts: Parameters<typeof openApi>[0] & Pick<ReplicaOptions, "identity">) => {
+    const api = await openApi(parts);
+    opened.set(parts.identity.node, { api: api.backend, driver: parts.driver });
+    return Object.assign(api, { listen: async () => undefined });
   },
 });
 // The metrics read the counters of a real transport.

@@ -14,6 +14,8 @@ export interface FleetOptions {
   readonly folder: string;
   readonly hasOwnerRule: boolean;
   readonly hasSnapshots: boolean;
+  /** Whether tombstones outlast the time for which two rolled-back hosts reuse version numbers. */
+  readonly hasLongRetention: boolean;
   /** The port of every machine. */
   readonly machinePort: number;
   /** Time after which hosts that still disagree with the oracle fail the seed. */
@@ -22,6 +24,7 @@ export interface FleetOptions {
 
 /** The tombstone retention. An epoch lasts an eighth of it. */
 const RETENTION_MS = 3_000;
+const LONG_RETENTION_MS = 60_000;
 export const ORDERS = "CREATE TABLE orders (id TEXT NOT NULL PRIMARY KEY, doc TEXT);\n";
 
 export class Fleet {
@@ -52,7 +55,7 @@ export class Fleet {
       id,
       folder,
       ports,
-      retentionMs: RETENTION_MS,
+      retentionMs: this.#options.hasLongRetention ? LONG_RETENTION_MS : RETENTION_MS,
       hasOwnerRule,
       hasSnapshots,
       onCrash: onProblem,

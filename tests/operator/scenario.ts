@@ -41,7 +41,9 @@ export async function runScenario(options: ScenarioOptions): Promise<ScenarioRes
   const [machinePort = 0] = await freePorts(1);
   const hasSnapshots =
     actions.includes("grow") || actions.includes("lose-source") || seed % 2 === 1;
-  const fleet = new Fleet({ seed, folder, hasOwnerRule, hasSnapshots, machinePort, limitMs });
+  const hasLongRetention = actions.includes("rollback-two");
+  const traits = { hasOwnerRule, hasSnapshots, hasLongRetention };
+  const fleet = new Fleet({ seed, folder, ...traits, machinePort, limitMs });
   let phase = "setup";
   let audited = 0;
   let failure: ScenarioResult["failure"] = null;

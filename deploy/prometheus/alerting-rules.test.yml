@@ -461,7 +461,8 @@ tests:
       - alertname: PatinaDiskFault
         eval_time: 20m
         exp_alerts:
-          - exp_labels: { severity: critical, instance: "edge-1:9090", job: "patina", kind: stalled }
+          - exp_labels:
+              { severity: critical, instance: "edge-1:9090", job: "patina", kind: stalled }
             exp_annotations:
               summary: "A disk of edge-1:9090 is stalled."
               runbook_url: docs/operations/runbook.md#patinadiskfault

@@ -103,7 +103,8 @@ export class ProblemBoard {
   /** Returns the problems that this host knows by itself. Waits at most `waitMs` for the scan of settings. */
   async list(waitMs = SCAN_WAIT_MS): Promise<Problem[]> {
     const { settings, listConflicts } = this.#options;
-    const parts = [settings.ofAll(waitMs), listConflicts && within(waitMs, listConflicts())];
+    const conflicts = listConflicts?.() ?? Promise.resolve([]);
+    const parts = [settings.ofAll(waitMs), within(waitMs, conflicts)];
     const ofSettings = (await Promise.all(parts)).flatMap((part) => part ?? []);
     const all = criticalFirst([...this.#own(), ...this.#exchange.remoteProblems(), ...ofSettings]);
     return firstProblems(all, LISTED_MAX, "each worker host");

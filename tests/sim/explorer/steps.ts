@@ -138,8 +138,8 @@ function describe(steps: readonly Step[], terms: Map<string, number>) {
     for (const [at, { kind, hosts, copy = 0 }] of steps.entries()) {
       const disks = [...history[at]!];
       const [first = 0, ...others] = hosts.map((host) => order.indexOf(host));
-      const members =
-        kind === "sync" ? [first, ...others].toSorted() : [first, ...others.toSorted()];
+      const sorted = (list: number[]): number[] => list.toSorted((a, b) => a - b);
+      const members = kind === "sync" ? sorted([first, ...others]) : [first, ...sorted(others)];
       // Writes differ in their values, so a repeated one does not restore an erased disk.
       const writes = steps.slice(0, at).filter((one) => isWrite(one) && one.hosts[0] === hosts[0]);
       const ordinal = isWrite(steps[at]!) ? writes.length : 0;

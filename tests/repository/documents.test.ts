@@ -96,11 +96,21 @@ test("every generated table appears in a document and is up to date", () => {
 });
 
 test("the config reference lists every key once, with its default and description", () => {
-  const rows = rowsOf(document("docs/reference/config.md"));
+  const page = document("docs/reference/config.md");
+  const rows = rowsOf(page).slice(rowsOf(page, "Common keys").length);
   const written = rows.map(([key = "", preset = ""]) => `${bare(key)} = ${bare(preset)}`);
   const declared = configKeys().map(({ key, preset }) => `${key} = ${preset}`);
   expect(written.toSorted(byText)).toEqual(declared.toSorted(byText));
   expect(rows.filter((row) => !/^.{10,}[.]$/.test(row[2] ?? ""))).toEqual([]);
+});
+
+test("every common key at the start of the config reference exists", () => {
+  const keys = configKeys().flatMap(({ key }) => [key, key.replace(/[^.]+$/, "*")]);
+  const common = rowsOf(document("docs/reference/config.md"), "Common keys").flatMap(
+    ([cell = ""]) => [...cell.matchAll(/`([^`]+)`/g)].map(([, key = ""]) => key),
+  );
+  expect(common).toContain("proxy.http");
+  expect(common.filter((key) => !keys.includes(key))).toEqual([]);
 });
 
 test("the example configs and the example machine document are valid", () => {

@@ -17,7 +17,7 @@ import { freePortFlags, Platform } from "../support/enrollment-fixture.ts";
 import { TOLERANT_CONFIG } from "../repository/example-session.ts";
 import { startPatina } from "../support/process-fixture.ts";
 import { get, send } from "../support/request-fixture.ts";
-import { copySource } from "../support/source-copy.ts";
+import { copySource, removeUnreleasedSection } from "../support/source-copy.ts";
 import {
   EMULATE,
   TEST_MS_MAX,
@@ -40,6 +40,7 @@ describe.runIf(EMULATE !== "")("a release on arm64", { timeout: TEST_MS_MAX }, (
   beforeAll(async () => {
     folder = mkdtempSync(join(tmpdir(), "patina-arm64-"));
     const source = copySource(join(folder, "source"));
+    removeUnreleasedSection(source);
     await run("npm", ["run", "release"], { cwd: source });
     const tarballs = globSync(join(source, "release", "*.tgz"));
     await run("npm", ["install", "-g", "--prefix", folder, "--cpu=arm64", ...tarballs]);

@@ -33,7 +33,7 @@ import { promisify } from "node:util";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { send, until } from "../support/request-fixture.ts";
 import { IS_FULL } from "../support/rounds.ts";
-import { copySource } from "../support/source-copy.ts";
+import { copySource, removeUnreleasedSection } from "../support/source-copy.ts";
 import { ROOT } from "../support/source-tree.ts";
 
 /** An installed copy of Patina. */
@@ -75,6 +75,7 @@ beforeAll(async () => {
   // Make the directory accessible to the user `nobody`.
   chmodSync(folder, 0o755);
   source = copySource(join(folder, "source"), { isRepository: IS_FULL });
+  removeUnreleasedSection(source);
   await run("npm", ["run", "release", "--", "--this-platform"], { cwd: source });
   tarball = join(source, "release", TARBALL_NAME);
   contents = join(folder, "contents");

@@ -1,6 +1,6 @@
 /** Copies the working tree, for tests that run commands which write to the checkout. */
 import { execFileSync } from "node:child_process";
-import { mkdirSync, symlinkSync } from "node:fs";
+import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { ROOT } from "./source-tree.ts";
 
@@ -20,4 +20,10 @@ export function copySource(target: string, { isRepository = false } = {}): strin
   if (isRepository) execFileSync("sh", ["-ec", commit], { cwd: target });
   symlinkSync(join(ROOT, "node_modules"), join(target, "node_modules"));
   return target;
+}
+
+/** Removes the section "Unreleased" from a copy's changelog, because `npm run release` rejects it. */
+export function removeUnreleasedSection(source: string): void {
+  const file = join(source, "CHANGELOG.md");
+  writeFileSync(file, readFileSync(file, "utf8").replace(/^## Unreleased\n.*?(?=^## )/ms, ""));
 }

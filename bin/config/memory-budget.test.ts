@@ -41,6 +41,12 @@ test.each([1, 4, 64])(
   },
 );
 
+test("the number of old processes that may drain follows the limit", () => {
+  const drainingMax = (limitMiB: number): number => defaultsOn(4, limitMiB).memory.drainingMax;
+  expect([256, 512, 1_024].map(drainingMax)).toEqual([1, 1, 2]);
+  expect(drainingMax(4_096)).toBeGreaterThanOrEqual(8);
+});
+
 test("a limit that is too small gets one thread, no standby, no warm-up and a warning", () => {
   const { config, memory } = defaultsOn(8, 256);
   expect([config.proxy.threads, config.watchdog.standby_ms, config.proxy.warm_up]).toEqual([

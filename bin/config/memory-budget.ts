@@ -20,6 +20,8 @@ export interface MemoryBudget {
     readonly bytes: number;
     readonly setting: string;
   }[];
+  /** Number of old processes that can drain after upgrades, next to the active one. At least 1. */
+  readonly drainingMax: number;
   /** The defaults that are lower than on a large host, as `key = value`. */
   readonly lowered: readonly string[];
   /** Null if everything fits. */
@@ -81,7 +83,15 @@ export function withMemoryBudget(
     .filter((key) => sizes[key] < demand.wanted[key])
     .map((key) => settingOf(sizes, key));
   const uses = usesOf(sizes, demand);
-  return { config: fitted, memory: { limitBytes, budgetBytes, uses, lowered, warning } };
+  const drainingMax = drainingMaxOf(sizes, demand);
+  const memory = { limitBytes, budgetBytes, uses, drainingMax, lowered, warning };
+  return { config: fitted, memory };
+}
+
+/** Lets further old processes use the memory of the pools, which are rarely full. */
+function drainingMaxOf(sizes: Sizes, demand: Demand): number {
+  const spareBytes = demand.budgetBytes - totalOf({ ...sizes, ...POOL_SIZES_MIN }, demand);
+  return 1 + Math.max(Math.floor(spareBytes / processesOf(sizes).edge), 0);
 }
 
 /** Returns the lines to print when an edge starts with this budget. There are none on a large host. */

@@ -74,6 +74,8 @@ interface EffectiveConfigSource extends Omit<EffectiveConfig, "overrides" | "sup
    * has this ID.
    */
   readonly upgradeId?: string;
+  /** See `SupervisorConfig`. */
+  readonly drainingMax?: number | undefined;
 }
 
 /**
@@ -82,7 +84,7 @@ interface EffectiveConfigSource extends Omit<EffectiveConfig, "overrides" | "sup
  * written.
  */
 export function writeEffectiveConfig(source: EffectiveConfigSource): string {
-  const { upgradeId, overrides = [], ...rest } = source;
+  const { upgradeId, drainingMax, overrides = [], ...rest } = source;
   const { config, mode, stateFolder } = rest;
   if (mode === "edge" && config.uplink !== undefined) {
     const text = "[uplink] makes this a restricted host, which cannot be an edge";
@@ -98,6 +100,7 @@ export function writeEffectiveConfig(source: EffectiveConfigSource): string {
     standbyAfterMs: mode === "edge" ? config.watchdog.standby_ms : 0,
     silenceLimitMs: config.watchdog.silence_ms,
     drainLimitMs: config.proxy.drain_timeout_ms + STOP_MARGIN_MS,
+    drainingMax,
     ...(mode === "agent"
       ? agentProcess(process.env)
       : edgeProcess(process.env, config.proxy.threads)),

@@ -26,10 +26,16 @@ test("the first stop request closes the idle connections of replaced edge proces
 test("at most eight replaced edge processes drain at the same time", async () => {
   const edges = new RetiredEdges(1_000);
   const all = Array.from({ length: 8 }, () => retire(edges));
-  expect(edges.isFull).toBe(true);
+  expect(edges.isFull(100)).toBe(true);
   for (const { exit } of all) exit();
   await edges.exited();
-  expect(edges.isFull).toBe(false);
+  expect(edges.isFull()).toBe(false);
+});
+
+test("a memory budget lowers the number of replaced edge processes that drain at the same time", () => {
+  const edges = new RetiredEdges(1_000);
+  retire(edges);
+  expect([edges.isFull(1), edges.isFull(2), edges.isFull()]).toEqual([true, false, false]);
 });
 
 function retire(edges: RetiredEdges) {

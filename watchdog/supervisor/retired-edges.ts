@@ -16,9 +16,9 @@ export class RetiredEdges {
     this.#drainLimitMs = drainLimitMs;
   }
 
-  /** Whether another upgrade has to wait for one of the processes to exit. */
-  get isFull(): boolean {
-    return this.#processes.size >= RETIRED_MAX;
+  /** Returns whether another upgrade has to wait for one of the processes to exit. */
+  isFull(drainingMax = RETIRED_MAX): boolean {
+    return this.#processes.size >= Math.min(drainingMax, RETIRED_MAX);
   }
 
   /** Starts draining a process. `exited` settles when it has exited. */

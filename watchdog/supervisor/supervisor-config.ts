@@ -94,6 +94,8 @@ export interface SupervisorConfig {
   readonly standbyAfterMs?: number;
   /** Time from the first SIGTERM until SIGKILL. The default is 60,000. */
   readonly drainLimitMs?: number;
+  /** Number of draining processes that the memory budget allows. The default and upper limit is 8. */
+  readonly drainingMax?: number | undefined;
   /** Number of exits before ready, within 60 s, that starts the backoff. The default is 5. */
   readonly crashLoopExits?: number;
   /** First backoff delay, which doubles each time up to 30 s. The default is 1,000. */

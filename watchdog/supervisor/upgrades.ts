@@ -91,7 +91,10 @@ export class Upgrades {
     const next = await claimNextConfig(this.#activeConfig, { isKept });
     this.#next = next.ok ? next.value : null;
     if (!next.ok) this.#reject(next.error.reason, next.error.id);
-    else if (this.#retired.isFull || (isKept && !this.#parts.canStart(next.value))) {
+    else if (
+      this.#retired.isFull(next.value.config.drainingMax) ||
+      (isKept && !this.#parts.canStart(next.value))
+    ) {
       this.#perform({ kind: "refused", reason: "draining" });
     } else
       this.#upgrade.run({

@@ -75,6 +75,7 @@ export async function run(
       file,
       hash,
       memoryLimitBytes: memory?.limitBytes,
+      drainingMax: memory?.drainingMax,
       stateFolder,
       extensionPath: crsqlitePath(),
       deadlinePath: sqlDeadlinePath(),

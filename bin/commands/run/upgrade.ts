@@ -84,6 +84,7 @@ export async function replaceProcess(
     file,
     hash,
     memoryLimitBytes: memory?.limitBytes,
+    drainingMax: memory?.drainingMax,
     stateFolder,
     extensionPath: crsqlitePath(),
     deadlinePath: sqlDeadlinePath(),

@@ -167,6 +167,7 @@ function commandsOf(
   const { begin, begun, beatFd } = parts;
   return {
     cover: () => app.cover(),
+    substitute: () => app.substitute(),
     begin: async () => begin(),
     closeIdle: async () => app.stopKeepingIdle(),
     takeOver: async () => {

@@ -88,6 +88,10 @@ export class App {
     return this.#run(this.#lifecycle.cover(), performance.now());
   }
 
+  substitute(): Promise<void> {
+    return this.#run(this.#lifecycle.substitute());
+  }
+
   /** Starts the process. `sinceMs` is the `performance.now()` at which the start was requested. */
   start(sinceMs = 0): Promise<void> {
     this.warmStart.cancel();
@@ -191,7 +195,7 @@ export class App {
       case "stopSavingTable":
         return table?.stopSaving();
       case "updateQuarantine":
-        return components.quarantine?.processStallReports();
+        return components.quarantine?.applyStallReports();
       case "reopenQuarantine":
         return components.reopenQuarantine();
       case "closeQuarantine":

@@ -10,6 +10,8 @@ import type { Readable } from "node:stream";
 export interface CommandHandlers {
   /** Accepts connections alongside the active process, which has stalled. */
   cover(): Promise<void>;
+  /** Extends `cover` to the sockets of all threads, because the active process has died but cannot exit. */
+  substitute(): Promise<void>;
   /** Starts serving in place of the active process, which has exited. */
   begin(): Promise<void>;
   /** Releases the resources that two processes cannot share. */
@@ -35,4 +37,12 @@ export function followCommands(
   });
 }
 
-const COMMANDS = ["cover", "begin", "handOver", "resume", "takeOver", "closeIdle"] as const;
+const COMMANDS = [
+  "cover",
+  "substitute",
+  "begin",
+  "handOver",
+  "resume",
+  "takeOver",
+  "closeIdle",
+] as const;

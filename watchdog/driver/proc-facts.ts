@@ -75,6 +75,14 @@ export function isAsleepWithoutLock(pid: number, threadId: number): boolean {
   return waitChannel?.includes("futex") === false;
 }
 
+/**
+ * Returns true if a process has died, but a thread is still in an uninterruptible wait for a disk. Until
+ * that wait ends, the process keeps its descriptors and its parent is not notified.
+ */
+export function isExitBlocked(pid: number): boolean {
+  return threadFacts(pid, pid).state === "Z" && threadsOf(pid).some(({ state }) => state === "D");
+}
+
 /** Returns the IDs of the threads on which V8 compiles code and collects garbage in the background. */
 export function helperThreadIds(pid: number): readonly number[] {
   return threadsOf(pid).flatMap(({ name, threadId }) => (name === "node-V8Worker" ? threadId : []));

@@ -25,6 +25,14 @@ test("a standby started with the config from before an upgrade is replaced and n
   expect(world.events.slice(3)).toEqual(["2: SIGKILL"]);
 });
 
+test("repeated substitute() calls start one standby, make it serve on all sockets, and leave it ready for take()", () => {
+  const world = new World();
+  expect(world.standby.substitute(ACTIVE, 0)).toMatchObject({ process: { pid: 1 } });
+  expect(world.standby.substitute(ACTIVE, 500)).toBeNull();
+  world.standby.take(ACTIVE, 1_000);
+  expect(world.events).toEqual(["start 1", "1: cover", "1: substitute", "1: begin"]);
+});
+
 test("a standby that is serving is either promoted or drained", () => {
   const world = new World();
   expect([world.standby.cover(ACTIVE), world.standby.uncover(0)]).toEqual([null, null]);

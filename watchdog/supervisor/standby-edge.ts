@@ -29,6 +29,8 @@ export class StandbyEdge {
   #run: EdgeRun | null = null;
   #build = "";
   #isCovering = false;
+  /** The last standby that was sent `substitute`. */
+  #substitute: EdgeRun | null = null;
   /** Processes that were signalled to exit, with their kill timers. */
   readonly #leaving = new Map<EdgeRun, NodeJS.Timeout>();
   /** No standby is started before this monotonic time. */
@@ -58,6 +60,18 @@ export class StandbyEdge {
     this.#isCovering = true;
     this.#run?.process.send("cover");
     return this.#run;
+  }
+
+  /**
+   * Makes the standby serve on all sockets, and starts one if necessary, even if standbys are turned off.
+   * Returns null if it already does so, or if the last one was lost too recently.
+   */
+  substitute(from: EdgeConfig, nowMs: number): EdgeRun | null {
+    this.keep(from, nowMs);
+    if (this.#run === null || this.#run === this.#substitute) return null;
+    this.cover(from);
+    this.#run.process.send("substitute");
+    return (this.#substitute = this.#run);
   }
 
   /**

@@ -17,7 +17,7 @@ import { type RestartInput, type RestartOutput, RestartPolicy } from "../core/re
 import { type StallFacts, StallDetector } from "../core/stall-detector.ts";
 import type { StartupReport } from "../core/startup-progress.ts";
 import { StartupScale } from "../core/startup-scale.ts";
-import { processTimes } from "../driver/proc-facts.ts";
+import { isExitBlocked, processTimes } from "../driver/proc-facts.ts";
 import { startProcessLog } from "../log/process-log.ts";
 import { withinLimit } from "../time-limit.ts";
 import { writeLogLine } from "../write-line.ts";
@@ -427,6 +427,7 @@ class Supervisor {
     this.#silence.handle(input, performance.now());
     const isLate = this.#silence.unresponsiveMs(0) * 2 >= this.#silenceLimitMs;
     if (isLate && run !== null) this.#coverFor(run, true);
+    if (run !== null && this.#silence.unresponsiveMs(0) >= EXIT_MS) this.#substituteIfDead(run);
     for (const output of this.#silence.drain()) {
       if (output.kind === "accuse" && run !== null) this.#killUnresponsive(run, output.stall);
     }
@@ -459,6 +460,16 @@ class Supervisor {
     if (standby === null) return;
     const [event, msg] = isLate ? COVERING : COVERED;
     this.#log.warn?.(event, msg, { pid: run.process.pid, spare: standby.process.pid });
+  }
+
+  /** Makes the standby serve instead of an edge that has died, but cannot exit on a stalled disk. */
+  #substituteIfDead({ process: { pid } }: EdgeRun): void {
+    const from = this.#upgrades.activeConfig;
+    const hasClients = from.config.listen.some(({ name }) => name === "http");
+    if (!hasClients || !this.#policy.isReady || !isExitBlocked(pid)) return;
+    if (this.#standbyEdge.substitute(from, performance.now()) === null) return;
+    const fields = { pid };
+    this.#alerts.raise({ kind: "disk-fault", subject: `pid ${pid}`, msg: EXIT_BLOCKED, fields });
   }
 
   #killUnresponsive(run: EdgeRun, stall: StallFacts): void {
@@ -521,6 +532,11 @@ const COVERING = [
   "the edge process is unresponsive; the standby process is accepting new connections",
 ] as const;
 const COVERED = ["covered", "the edge process is responsive again"] as const;
+const EXIT_BLOCKED =
+  "the edge process has died, but cannot exit while it waits for a stalled disk; the standby process" +
+  " serves requests, but the API and health endpoints are down until you restore the storage";
+/** On a healthy disk, a process exits within this time after its last keep-alive. */
+const EXIT_MS = 1000;
 /** A second stop signal within this time is treated as a duplicate of the first. */
 const SIGNAL_ECHO_MS = 300;
 /** Maximum time that the supervisor waits for pending alerts before it exits. */

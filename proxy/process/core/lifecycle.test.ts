@@ -52,6 +52,7 @@ test("a restarted edge serves from its saved routing table before it opens the d
     "loadFirstTable",
     "listen",
     "reportFirstTable",
+    "startDataPlaneThreads",
     "openReplica",
     "reportServing",
   ]);
@@ -96,6 +97,17 @@ test("a standby serving in place of a stalled edge needs no database, and reuses
   const steps = [...cover, ...run(edge, edge.start())];
   expect(steps).not.toContain("loadFirstTable");
   expectOrder(steps, ["createDataPlane", "listen", "reportFirstTable", "openReplica"]);
+});
+
+test("a substitute for a dead process serves on all sockets without the database, and starts nothing twice when it becomes active", () => {
+  const edge = new Lifecycle("edge");
+  run(edge, edge.load());
+  expect(run(edge, edge.substitute())).toEqual([]);
+  run(edge, edge.cover(), { table: USABLE });
+  const substitute = run(edge, edge.substitute());
+  expect(substitute).toEqual(["listenForHttp3", "startDataPlaneThreads"]);
+  const steps = [...substitute, ...run(edge, edge.substitute()), ...run(edge, edge.start())];
+  expectOrder(steps, ["listenForHttp3", "startDataPlaneThreads", "reclaimHttp3", "openReplica"]);
 });
 
 test("a standby reads the UDP sockets only once it is active, and a resumed process steers to them again", () => {

@@ -106,6 +106,7 @@ export class Lifecycle {
   #phase: LifecyclePhase = "new";
   #firstTable: "none" | "empty" | "usable" = "none";
   #isStopping = false;
+  #isSubstitute = false;
 
   /** `hasContainers` is true if this host publishes Docker containers. */
   constructor(mode: "edge" | "agent", { hasDns = false, hasContainers = false } = {}) {
@@ -155,6 +156,17 @@ export class Lifecycle {
   }
 
   /**
+   * Makes a covering process serve on all sockets. The active process has died, but keeps the database and
+   * the health port until a stalled disk lets it exit.
+   */
+  *substitute(): LifecycleSteps {
+    if (this.#phase !== "covering" || this.#isStopping || this.#isSubstitute) return;
+    this.#isSubstitute = true;
+    yield "listenForHttp3";
+    if (!this.#isStopping) yield "startDataPlaneThreads";
+  }
+
+  /**
    * Starts everything that is not running yet. An edge listens before it opens the database, so after
    * a restart it serves from the last known routing table while its replica is still starting.
    *
@@ -177,7 +189,7 @@ export class Lifecycle {
       if (this.#isStopping) return;
       if (from !== "covering" && !listensLast) yield "listen";
       // A covering process shares its UDP sockets with the stalled one, so it has not read them yet.
-      if (!listensLast) yield "listenForHttp3";
+      if (!listensLast) yield this.#isSubstitute ? "reclaimHttp3" : "listenForHttp3";
       yield "startSavingTable";
       if (this.#firstTable === "usable" && !listensLast) yield "reportFirstTable";
     } else if (this.#hasDns) {
@@ -193,6 +205,8 @@ export class Lifecycle {
     }
     yield "announceHealthPort";
     if (this.#isStopping) return;
+    // Each thread has its share of the connections, and a full or stalled disk blocks the next step.
+    if (this.#isEdge && !listensLast && !this.#isSubstitute) yield "startDataPlaneThreads";
     yield "openReplica";
     if (this.#isStopping) return;
     yield "openGlobalReplica";
@@ -201,8 +215,8 @@ export class Lifecycle {
       if (this.#isStopping) return;
       yield* ["listen", "listenForHttp3"] as const;
       if (this.#firstTable === "usable") yield "reportDatabaseTable";
+      yield "startDataPlaneThreads";
     }
-    if (this.#isEdge) yield "startDataPlaneThreads";
     // Node writes the compile cache at exit, which a killed process never reaches. Writing hundreds
     // of files takes long enough to need the watchdog's boot budget.
     yield* ["reportServing", "flushCompileCache", "enterSteady"] as const;

@@ -66,7 +66,16 @@ export class QuarantineStore {
   }
 
   /** Processes new stall reports and expires old entries. Resolves once the result is on disk. */
-  readonly processStallReports = serialTask(() => this.#processReports());
+  async processStallReports(): Promise<void> {
+    await this.applyStallReports();
+    await this.#writing;
+  }
+
+  /**
+   * Like `processStallReports`, but does not wait for the write. If that is lost, the next process reads
+   * the same reports again.
+   */
+  readonly applyStallReports = serialTask(() => this.#processReports());
 
   async #processReports(): Promise<void> {
     const { stateFolder } = this.#options;
@@ -90,7 +99,6 @@ export class QuarantineStore {
     }
     this.#quarantine.expire(Date.now());
     this.#settle();
-    await this.#writing;
   }
 
   /** Ends the quarantine of these rows because newer versions of them have been applied. */

@@ -141,6 +141,27 @@ test("an upgrade fails no request, and the supervisor never waits for a file", a
   });
 });
 
+test.each(["stalled", "full"] as const)(
+  "an edge that restarts while its disk is %s serves on every thread",
+  async (condition) => {
+    edge.host.audit(0, 0);
+    const starts = edge.logged("edge-ready");
+    edge.host.setDisk(condition);
+    try {
+      process.kill(Number(starts.at(-1)?.["pid"]), "SIGKILL");
+      await until("a new process is ready", () => edge.logged("edge-ready").length > starts.length);
+      // The kernel picks one of the two threads for each connection.
+      for (let count = 0; count < 16; count++) (await edge.open("/cached")).resume();
+    } finally {
+      edge.host.setDisk("healthy");
+    }
+    await until(
+      "changes are stored again",
+      async () => (await edge.put("apps/other", { name: `change-${changes++}` })).status === 200,
+    );
+  },
+);
+
 test("the supervisor exits with code 0 on SIGTERM although nothing reads its log", async () => {
   edge.host.audit(0, 0);
   edge.log.block();

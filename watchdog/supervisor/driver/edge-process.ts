@@ -67,9 +67,17 @@ export interface EdgeRequest {
 
 /**
  * Commands for an edge process. `cover` makes a standby serve while the active process is stuck,
- * and `begin` makes it the active process. The others are used for upgrades.
+ * `substitute` extends that to all sockets, and `begin` makes it the active process. The others are
+ * used for upgrades.
  */
-type EdgeCommand = "cover" | "begin" | "takeOver" | "handOver" | "resume" | "closeIdle";
+type EdgeCommand =
+  | "cover"
+  | "substitute"
+  | "begin"
+  | "takeOver"
+  | "handOver"
+  | "resume"
+  | "closeIdle";
 
 interface EdgeEvents {
   line(line: PipeMessage): void;

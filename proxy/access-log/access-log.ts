@@ -25,6 +25,8 @@ interface AccessLogOptions {
   /** Fallback `cause` for each error code, used when an error has no cause of its own. */
   readonly causes?: ReadonlyMap<string, string>;
   readonly onDropped?: (lines: number) => void;
+  /** Called if a full, read-only or failing disk keeps the file from being opened. */
+  readonly onDiskFault?: (error: unknown) => void;
 }
 
 /** Appends request summaries to the log. */
@@ -45,11 +47,12 @@ export class AccessLog {
   #lastCheckMs = 0;
   readonly #timer: NodeJS.Timeout;
 
-  /** Opens the file for appending. Throws `CONFIG_INVALID` if it cannot be opened. */
+  /** Opens the file for appending. Throws `CONFIG_INVALID` if its path is unusable. */
   constructor(options: AccessLogOptions) {
     this.#options = options;
     this.#format = options.format ?? "json";
-    this.#target = options.stdout ? new RecordRing(options.stdout) : new LogFile(options.path);
+    const { stdout, path, onDiskFault } = options;
+    this.#target = stdout ? new RecordRing(stdout) : new LogFile(path, onDiskFault);
     this.#timer = setInterval(() => this.#onTimer(performance.now()), FLUSH_MS);
     this.#timer.unref();
   }

@@ -2,7 +2,7 @@
  * The access log's file. It is written on Node's thread pool, so neither requests nor the event loop
  * wait for the disk.
  */
-import { close, fchmodSync, fstatSync, openSync, write } from "node:fs";
+import { close, constants, fchmodSync, fstatSync, openSync, write } from "node:fs";
 import { type FileHandle, open, stat } from "node:fs/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { serialTask } from "#base/serial-task.ts";
@@ -16,20 +16,26 @@ interface OpenFile {
 
 export class LogFile {
   readonly #path: string;
-  #file: OpenFile | null;
+  #file: OpenFile | null = null;
+  #isClosed = false;
   /** The file of the write in progress, which stays open until that write has finished. */
   #writing: OpenFile | null = null;
 
-  /** Opens the file for appending. Throws `CONFIG_INVALID` if it cannot be opened. */
-  constructor(path: string) {
+  /**
+   * Opens the file for appending, or throws `CONFIG_INVALID`. A fault of the disk must not prevent a
+   * restart, so it is passed to `onDiskFault`, and `checkRotation` retries.
+   */
+  constructor(path: string, onDiskFault?: (error: unknown) => void) {
     this.#path = path;
     try {
       const fd = openLog(path);
       this.#file = { fd, inode: fstatSync(fd).ino, close: () => close(fd, () => undefined) };
     } catch (error) {
-      throw new PatinaError("CONFIG_INVALID", `proxy.access_log: ${errorText(error)}`, {
-        cause: error,
-      });
+      if (!DISK_FAULT_CODES.includes((error as NodeJS.ErrnoException).code ?? "")) {
+        const text = `proxy.access_log: ${errorText(error)}`;
+        throw new PatinaError("CONFIG_INVALID", text, { cause: error });
+      }
+      onDiskFault?.(error);
     }
   }
 
@@ -61,7 +67,7 @@ export class LogFile {
       ({ ino }) => ino !== this.#file?.inode,
       ({ code }: NodeJS.ErrnoException) => code === "ENOENT",
     );
-    if (!isMoved || this.#file === null) return;
+    if (!isMoved || this.#isClosed) return;
     // If the path cannot be reopened, keep writing to the open file. The next check tries again.
     const file = await reopenLog(this.#path).catch(() => null);
     if (file !== null) this.#replace(file);
@@ -69,11 +75,12 @@ export class LogFile {
 
   close(): void {
     this.#replace(null);
+    this.#isClosed = true;
   }
 
   #replace(file: OpenFile | null): void {
-    if (this.#file === null) return file?.close();
-    if (this.#file !== this.#writing) this.#file.close();
+    if (this.#isClosed) return file?.close();
+    if (this.#file !== this.#writing) this.#file?.close();
     this.#file = file;
   }
 }
@@ -83,6 +90,12 @@ export class LogFile {
  * shippers in its group can read it. An existing file keeps its mode.
  */
 function openLog(path: string): number {
+  try {
+    // With O_CREAT, the call would wait for a frozen file system even if the file exists.
+    return openSync(path, constants.O_WRONLY | constants.O_APPEND);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== "ENOENT") throw error;
+  }
   let fd: number;
   try {
     fd = openSync(path, "ax");
@@ -112,3 +125,4 @@ async function reopenLog(path: string): Promise<OpenFile> {
 }
 
 const MODE = 0o640;
+const DISK_FAULT_CODES = ["ENOSPC", "EDQUOT", "EROFS", "EIO"];

@@ -2,7 +2,7 @@
  * The data plane of one thread: an HTTP engine and its listening sockets. It only reads the routing
  * table, which another thread builds (`route-builder.ts`), and runs no code when the table changes.
  */
-import { assert, PatinaError } from "#base/errors.ts";
+import { assert, errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricGauge, MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import { ConnectionSlots, type ConnectionSlotsPlan } from "../upstream/core/connection-slots.ts";
@@ -376,14 +376,19 @@ export class DataPlane {
   }
 }
 
-function openAccessLog({ config, metrics, outputs }: DataPlaneOptions): AccessLog | null {
+function openAccessLog({ config, metrics, outputs, log }: DataPlaneOptions): AccessLog | null {
   const { proxy } = config;
   const { access_log: path, access_log_format: format } = proxy;
   if (path === undefined) return null;
   const dropped = metrics.counter("patina_log_lines_dropped_total");
   const causes = limitTexts(proxy);
   const stdout = outputs?.stdout;
-  return new AccessLog({ path, stdout, format, causes, onDropped: (lines) => dropped.add(lines) });
+  const onDropped = (lines: number): void => dropped.add(lines);
+  const onDiskFault = (error: unknown): void => {
+    const text = `proxy.access_log cannot be opened (${errorText(error)}); lines are dropped until it is writable`;
+    log.warn?.("access-log-unwritable", text, { path });
+  };
+  return new AccessLog({ path, stdout, format, causes, onDropped, onDiskFault });
 }
 
 function viaNameOf({ proxy, replica }: PatinaConfig): string {

@@ -11,6 +11,7 @@ import { mkdir, readdir, rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { serialTask } from "#base/serial-task.ts";
 
 /**
  * Marks this process as replaced by an upgrade but still serving. A failure is logged, because it
@@ -29,11 +30,23 @@ export async function markRetired(stateFolder: string, log: Logger): Promise<voi
   }
 }
 
-/** Returns whether a replaced process may still be running, which includes not being able to tell. */
-export async function hasRetiredProcess(
+/**
+ * Returns a function that checks whether a replaced process may still be running. Concurrent calls share
+ * their file operations, which would otherwise fill libuv's pool while the disk is stalled.
+ */
+export function createRetiredCheck(
   stateFolder: string,
   drainTimeoutMs: number,
-): Promise<boolean> {
+): () => Promise<boolean> {
+  let mayBeRunning = true;
+  const check = serialTask(async () => {
+    mayBeRunning = await hasRetiredProcess(stateFolder, drainTimeoutMs);
+  });
+  return () => check().then(() => mayBeRunning);
+}
+
+/** Also returns true if the directory is unreadable. */
+async function hasRetiredProcess(stateFolder: string, drainTimeoutMs: number): Promise<boolean> {
   try {
     return (await removeStale(join(stateFolder, DIRECTORY), drainTimeoutMs + UPGRADE_MS_MAX)) > 0;
   } catch (error) {

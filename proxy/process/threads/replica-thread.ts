@@ -21,7 +21,7 @@ import { UnattendedFeed } from "../../table-builder/stream/unattended-feed.ts";
 import { connectionLimitsOf } from "../../listeners/host-limits.ts";
 import { RemovalStore } from "../../removals/removal-store.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";
-import { hasRetiredProcess } from "../retired-processes.ts";
+import { createRetiredCheck } from "../retired-processes.ts";
 import { readSchemaFiles } from "../schema-sources.ts";
 import { serveRelay } from "../wake-relay.ts";
 import { WriteFaultNotices } from "../write-fault-notices.ts";
@@ -60,6 +60,7 @@ const isReplicating = config.replica.engine === "patina";
 const running = Promise.withResolvers<Replica>();
 /** The last time at which a process that an upgrade has replaced was serving. */
 let retiredSeenMs = -Infinity;
+const hasRetiredProcess = createRetiredCheck(stateFolder, config.proxy.drain_timeout_ms);
 let mayHaveRetired = hasTable;
 await main();
 
@@ -213,7 +214,7 @@ async function relay(body: unknown): Promise<unknown> {
 /** Treats all machines as busy while a replaced process is serving, because its requests are unknown. */
 async function queryUsage(query: Parameters<EdgeQuestions["ask"]>[0]): Promise<unknown> {
   if (mayHaveRetired) {
-    mayHaveRetired = await hasRetiredProcess(stateFolder, config.proxy.drain_timeout_ms);
+    mayHaveRetired = await hasRetiredProcess();
     // A process that was running at the previous check may have exited only just now.
     if (mayHaveRetired || retiredSeenMs > -Infinity) retiredSeenMs = performance.now();
   }
@@ -224,7 +225,7 @@ async function queryUsage(query: Parameters<EdgeQuestions["ask"]>[0]): Promise<u
 
 /** See `MachineDrainsOptions.countInFlight`. */
 async function countInFlight(machineId: string): Promise<number | null> {
-  if (await hasRetiredProcess(stateFolder, config.proxy.drain_timeout_ms)) return null;
+  if (await hasRetiredProcess()) return null;
   if ((await questions.awaitTable()) === null) return null;
   return (await questions.ask({ kind: "inFlight", machineId })) as number | null;
 }

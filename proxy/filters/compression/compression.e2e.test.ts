@@ -170,8 +170,18 @@ test("one app's open streams are limited, and leave capacity for another app", a
     .toBe("gzip");
 });
 
-async function edgeWith(respond: (response: ServerResponse) => unknown): Promise<TestEdge> {
-  const edge = await TestEdge.start(stack, NO_OVERLOAD);
+test("an edge with little memory for buffers compresses fewer streams concurrently", async () => {
+  const small = { buffers_bytes_max: 8 * 2 ** 20 };
+  const edge = await edgeWith((response) => response.writeHead(200, HTML).write("x"), small);
+  const responses = await Promise.all(Array.from({ length: 10 }, () => open(edge, "gzip")));
+  expect(responses.filter(({ headers }) => headers["content-encoding"])).toHaveLength(8);
+});
+
+async function edgeWith(
+  respond: (response: ServerResponse) => unknown,
+  proxy = {},
+): Promise<TestEdge> {
+  const edge = await TestEdge.start(stack, { ...NO_OVERLOAD, ...proxy });
   await edge.machine("m", (_request, response) => respond(response));
   edge.apply([settingsRow({ compression: true })]);
   return edge;

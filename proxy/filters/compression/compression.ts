@@ -8,6 +8,7 @@ import {
   CONTINUE,
   defineFilter,
   type Filter,
+  type FilterThread,
   type RequestView,
   type ResponseView,
 } from "../../exchange/filter.ts";
@@ -23,6 +24,10 @@ import {
   WAS_SKIPPED,
 } from "../../http/content-codings.ts";
 
+interface Config {
+  readonly buffers_bytes_max: number;
+}
+
 const codingList = listOf(oneOf(...ALL_CODINGS), ALL_CODINGS.length);
 const codings: ValueReader<CompressionSetting> = {
   jsonSchema: { anyOf: [{ type: "boolean" }, { type: "array", items: { type: "string" } }] },
@@ -36,7 +41,7 @@ export const compression = defineFilter({
   name: "compression",
   settings: { compression: codings },
   onInvalid: "ignore",
-  compile({ compression: setting = false }, thread): Filter | null {
+  compile({ compression: setting = false }, thread: FilterThread<Config>): Filter | null {
     if (setting === false) return null;
     const offered = offeredBy(setting);
     const open = thread.once(createCounts);
@@ -117,8 +122,14 @@ function confirmStored(request: RequestView, response: ResponseView, isAccepted:
   if (isWeakened || (mayVary && isAccepted && stored === "")) describeCompressed(response);
 }
 
-/** Limits the number of responses that one thread compresses concurrently, in total and per app. */
-function createCounts(): { acquire(appId: string): (() => void) | null } {
+/**
+ * Limits the number of responses that one thread compresses concurrently, in total and per app. The limit
+ * follows `proxy.buffers_bytes_max`, and therefore the memory budget.
+ */
+function createCounts({ config }: FilterThread<Config>): {
+  acquire(appId: string): (() => void) | null;
+} {
+  const openMax = Math.min(Math.max(config.buffers_bytes_max / STREAM_BYTES, OPEN_MIN), OPEN_MAX);
   const countByApp = new Map<string, number>();
   let total = 0;
   const add = (appId: string, change: number): void => {
@@ -129,7 +140,7 @@ function createCounts(): { acquire(appId: string): (() => void) | null } {
   };
   return {
     acquire(appId) {
-      if (total >= OPEN_MAX || (countByApp.get(appId) ?? 0) >= OPEN_MAX / 2) return null;
+      if (total >= openMax || (countByApp.get(appId) ?? 0) >= openMax / 2) return null;
       add(appId, 1);
       return () => add(appId, -1);
     },
@@ -143,4 +154,7 @@ const TEXT_TYPES =
 const ABOUT_THE_BYTES = ["accept-ranges", "content-md5", "digest", "content-digest", "repr-digest"];
 /** A smaller body fits in one packet anyway. */
 const BYTES_MIN = 1_024;
+const OPEN_MIN = 16;
 const OPEN_MAX = 256;
+/** Approximate memory of one open stream, with its buffers. */
+const STREAM_BYTES = 2 ** 20;

@@ -51,7 +51,8 @@ async function main(configPath: string): Promise<void> {
   BoundListeners.share();
   const startsMachines = effective.config.autostart.start_command !== undefined;
   if (effective.mode === "edge") prioritizeRequests({ startsMachines });
-  returnMemoryWhenIdle();
+  // The last step of startup flushes the compile cache.
+  returnMemoryWhenIdle({ flush: "never" });
   const logLevel = new LogLevelCell(effective.config.log.level as LogLevel);
   const log = createThreadLog(logLevel, "main");
   if (effective.mode === "edge") shareCache(effective.config.cache, log);

@@ -10,13 +10,20 @@ interface IdleMemoryOptions {
   readonly appliesChanges?: boolean;
   /** Frees additional memory, such as caches. */
   readonly release?: () => void;
+  /**
+   * When to flush the thread's compile cache, which Node keeps in memory until then. A flush can wait for
+   * the disk, so a thread that serves or supervises must not use the default, `whenIdle`.
+   */
+  readonly flush?: "whenIdle" | "now" | "never";
 }
 
 /**
  * Starts monitoring the calling thread. Call it once per thread. Without the addon, heaps shrink only
  * when V8 decides to.
  */
-export function returnMemoryWhenIdle({ appliesChanges, release }: IdleMemoryOptions = {}): void {
+export function returnMemoryWhenIdle(options: IdleMemoryOptions = {}): void {
+  const { appliesChanges, release, flush = "whenIdle" } = options;
+  if (flush === "now") flushCompileCache();
   const policy = new IdleMemoryPolicy({ appliesChanges });
   let last = performance.eventLoopUtilization();
   const cores = availableParallelism();
@@ -31,8 +38,7 @@ export function returnMemoryWhenIdle({ appliesChanges, release }: IdleMemoryOpti
     const step = policy.next({ utilisation, processLoad, heapBytes });
     if (step === "none") return;
     if (step === "shrink") return sharedAddon()?.shrinkHeap();
-    // Until it is flushed, Node keeps the thread's compile cache entries in memory.
-    flushCompileCache();
+    if (flush === "whenIdle") flushCompileCache();
     release?.();
     sharedAddon()?.trimAllocator();
   };

@@ -30,7 +30,7 @@ parentPort?.once("message", () => {
   for (const reader of readers) reader.close();
   process.exit(0);
 });
-returnMemoryWhenIdle();
+returnMemoryWhenIdle({ flush: "now" });
 await Atomics.waitAsync(isActive, 0, 0).value;
 
 const edgeKeys = new EdgeKeyFile(keyFile, log);

@@ -20,7 +20,7 @@ import type {
 import { createThreadLog } from "./thread-log.ts";
 
 const initial = workerData as DataPlaneThreadData | EarlyThreadData;
-returnMemoryWhenIdle();
+returnMemoryWhenIdle({ flush: "now" });
 if ("isEarly" in initial) warmUpUntilAdopted(initial);
 else await main(initial);
 

@@ -17,7 +17,7 @@ const data = workerData as DnsThreadData;
 const { dns, replica } = data.effective.config;
 assert(dns !== undefined, "the DNS thread runs only with [dns]");
 const loop = attachLoop(data.beat);
-returnMemoryWhenIdle();
+returnMemoryWhenIdle({ flush: "now" });
 const metrics = MetricSlots.attach(data.metrics).writer(data.bank);
 const server = new DnsServer({
   config: dns,

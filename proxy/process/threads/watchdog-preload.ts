@@ -4,4 +4,4 @@
  */
 import { returnMemoryWhenIdle } from "../idle-memory.ts";
 
-returnMemoryWhenIdle();
+returnMemoryWhenIdle({ flush: "now" });

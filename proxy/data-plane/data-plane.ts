@@ -252,9 +252,13 @@ export class DataPlane {
       if (this.#isDraining && !update.keepsIdle) this.#waker.stop();
       return this.#engine.keepIdle(update.keepsIdle);
     }
-    // Reload the certificates now instead of waiting for the listeners' periodic check.
-    for (const listener of this.#listeners) void listener.refreshCertificates();
-    this.#gatewayTls?.refresh();
+    void this.reloadCertificates();
+  }
+
+  /** Reloads changed certificate files now, instead of waiting for the periodic check. */
+  async reloadCertificates(): Promise<void> {
+    const listeners = this.#listeners.map((listener) => listener.refreshCertificates());
+    await Promise.all([...listeners, this.#gatewayTls?.refresh() ?? Promise.resolve()]);
   }
 
   /**

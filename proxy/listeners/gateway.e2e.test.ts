@@ -17,19 +17,19 @@ test("the gateway admits clients of an added CA, rejects those of a removed one,
   const { far, gatewayPort: port, certificates, caFile } = await start();
   const next = await createAuthority();
   const [oldClient, nextClient] = [await identityOf(certificates), await identityOf(next)];
-  const trust = (text: string): void => {
+  const trust = async (text: string): Promise<void> => {
     certificates.replace(caFile, text);
-    far.plane.handleUpdate({ kind: "reload" });
+    await far.plane.reloadCertificates();
   };
   expect((await visit({ port, ...nextClient })).isServed).toBe(false);
-  trust(`\ufeff${certificates.authority}\n${next.authority}`);
+  await trust(`\ufeff${certificates.authority}\n${next.authority}`);
   expect((await visit({ port, ...nextClient })).isServed).toBe(true);
   const { session } = await visit({ port, ...oldClient });
   expect(await visit({ port, ...oldClient, session })).toMatchObject({
     isServed: true,
     isResumed: false,
   });
-  trust(next.authority);
+  await trust(next.authority);
   expect((await visit({ port, ...oldClient })).isServed).toBe(false);
   expect((await visit({ port, ...oldClient, session })).isServed).toBe(false);
   expect((await visit({ port, ...nextClient })).isServed).toBe(true);
@@ -38,7 +38,7 @@ test("the gateway admits clients of an added CA, rejects those of a removed one,
 test("a damaged CA file is logged once by each component that reads it, and the previous CAs stay in use", async () => {
   const { near, far, certificates, caFile } = await start();
   certificates.replace(caFile, "half written");
-  for (const edge of [near, far, near, far]) edge.plane.handleUpdate({ kind: "reload" });
+  for (const edge of [near, far, near, far]) await edge.plane.reloadCertificates();
   expect(answererOf(await near.ask())).toBe("a1");
   // The listener and the client for other gateways both read the file.
   expect(far.logged.filter(({ event }) => event === "certificate-unreadable")).toHaveLength(2);
@@ -48,13 +48,13 @@ test("after a reload, connections to gateways use the renewed client certificate
   const { near, far, certificates, caFile, clientFiles } = await start();
   const next = await createAuthority();
   certificates.replace(caFile, next.authority);
-  far.plane.handleUpdate({ kind: "reload" });
+  await far.plane.reloadCertificates();
   // The gateway's server certificate is still issued by the original CA.
   certificates.replace(caFile, certificates.authority);
   const { cert, key } = await identityOf(next);
   certificates.replace(clientFiles.cert_file, cert);
   certificates.replace(clientFiles.key_file, key);
-  near.plane.handleUpdate({ kind: "reload" });
+  await near.plane.reloadCertificates();
   expect(answererOf(await near.ask())).toBe("a1");
 });
 

@@ -46,7 +46,7 @@ export class GatewayTls {
       const text = `global.gossip.tls: ca_file or client cannot be used: ${errorText(error)}`;
       throw new PatinaError("CERTIFICATE_UNREADABLE", text, { cause: error });
     }
-    this.#timer = setInterval(() => this.refresh(), CHECK_MS).unref();
+    this.#timer = setInterval(() => void this.refresh(), CHECK_MS).unref();
   }
 
   /** Stops checking the files. */
@@ -60,8 +60,8 @@ export class GatewayTls {
   }
 
   /** Reloads changed files. If they cannot be used, as in the middle of a renewal, the previous ones stay. */
-  refresh(): void {
-    void this.#poll();
+  refresh(): Promise<void> {
+    return this.#poll();
   }
 
   #read(read?: FileReader): UpstreamTls {

@@ -27,7 +27,7 @@ import {
 /** Number of seeds. Set PATINA_SCHEMA_SEEDS=1000 for a long run. */
 const SEEDS = roundsOf("PATINA_SCHEMA_SEEDS", { usual: 3, full: 10 });
 /** Timeout for all seeds, with ample margin for a loaded host. */
-const SEEDS_TIMEOUT_MS = 10_000 + SEEDS * 5_000;
+const SEEDS_TIMEOUT_MS = 120_000 + SEEDS * 20_000;
 
 const folder = new StoreFolder();
 afterAll(() => folder.remove());

@@ -314,7 +314,8 @@ export class Collection implements SyncGate {
     const { retentionMs, retiredMax = RETIRED_MAX, swim } = this.#options;
     if (this.#view.epoch > 0) {
       const isCutOff = this.#isMinority() || swim.peers.length === 0;
-      yield* this.#call("checkLostVersions", isCutOff ? null : Math.min(retentionMs, LOST_MS));
+      const mayBeLost = !isCutOff && this.stamp.incomplete !== "lacking";
+      yield* this.#call("checkLostVersions", mayBeLost ? Math.min(retentionMs, LOST_MS) : null);
     }
     const isDue = yield* this.#view.epoch > 0 ? this.#isEpochDue() : this.#mayStart();
     if (!isDue || this.#options.isRecovering()) return void (yield* this.#call("recordUptime"));
@@ -340,8 +341,10 @@ export class Collection implements SyncGate {
    * A minority waits, because the majority would have to be repaired after a partition. It does not
    * wait forever, because the other members may have left permanently. The horizon also waits for a joining
    * member, which could otherwise spend every epoch on the repair of the rows that it has fetched so far.
+   * An incomplete replica starts no epoch, because peers cannot fetch the versions that it withholds.
    */
   *#isEpochDue(): Task<boolean> {
+    if (this.stamp.incomplete !== undefined) return false;
     const elapsedMs = this.#uptimeMs - this.#view.epochUptimeMs;
     const standby = this.#standbyEpochs;
     const epochs = this.#isMinority() ? MINORITY_EPOCHS + standby : this.#isLeader() ? 1 : standby;

@@ -19,8 +19,8 @@ export class LostVersions {
   }
 
   /**
-   * Treats the missing versions as lost once none of them has arrived for `waitMs`. Null means that too
-   * few members are reachable to know, and restarts the wait.
+   * Treats the missing versions as lost once none of them has arrived for `waitMs`. Null restarts the
+   * wait, because too few members are reachable or the replica is still fetching the cluster's data.
    */
   check(
     { horizon, bookkeeping }: { readonly horizon: Horizon; readonly bookkeeping: Bookkeeping },

@@ -32,6 +32,8 @@ export interface HostOptions {
   isStandalone?: boolean;
   /** Whether the host also has a bootstrap name that does not resolve. */
   hasUnresolved?: boolean;
+  /** Whether the host starts incomplete, as after a wipe or a restore. */
+  isIncomplete?: boolean;
   /** Whether the operator leaves the rows that an audit reports. */
   ignoresAudits?: boolean;
   skewMs?: number;
@@ -162,13 +164,14 @@ export class Host {
     const { queue, network, shared, hosts, seed, retiredMax } = this.#cluster;
     const { isLegacy = false, skewMs = 0, retentionMs = RETENTION_MS } = this.options;
     const { address } = this;
-    const { isStandalone = false, hasUnresolved = false } = this.options;
+    const { isStandalone = false, hasUnresolved = false, isIncomplete = false } = this.options;
     const driver = new SimDriver({
       address,
       queue,
       network,
       ...shared,
       store: this.disk.open(),
+      stored: { incomplete: isIncomplete ? { cause: "restored" } : null, reused: null },
       clusterId: 0,
       prng: createPrng([seed, hosts.indexOf(this), Math.floor(queue.nowMs)]),
       traits: TRAITS,

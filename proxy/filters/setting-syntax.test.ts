@@ -23,6 +23,18 @@ test.each<[object, string]>([
   ...["/*.php", "/a/*/b", "/(a|b)", "/{a,b}", "/u/:id", "/v[0-9]", "/a\\.php", "/$host"].map(
     (path): [object, string] => [match({ path }), "list each path or prefix separately"],
   ),
+  ...["/[Aa]dmin", "/api/v[12]", "/u/<id>"].map((path): [object, string] => [
+    match({ path }),
+    "list each path or prefix separately",
+  ]),
+  [match({ path_prefix: "/admin " }), "remove the space"],
+  ...["AhrefsBot|MJ12bot", "curl/7|Wget/1", "(?i)bot", "/bot/i"].map((value): [object, string] => [
+    match({ headers: { "User-Agent": value } }),
+    "each exact value",
+  ]),
+  [match({ headers: { "X-Forwarded-For": "10.0.0.0/8" } }), "ip_allow or ip_deny"],
+  [{ cache: { bypass_cookies: "SESS[a-z0-9]+" } }, "each name in full"],
+  [rule({ respond: { headers: { Location: "https://b.test/$1" } } }), "replace_prefix keeps"],
   [match({ path_prefix: "/a,/b" }), 'one string: "/a", "/b"'],
   [match({ path_prefix: "/a /b" }), 'one string: "/a", "/b"'],
   [match({ method: "GET|POST" }), '"GET", "POST"'],

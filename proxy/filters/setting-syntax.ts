@@ -13,6 +13,7 @@ import {
   network,
   plainName,
   rewrittenPath,
+  sentHeader,
   sentText,
   type Syntax,
   type SyntaxTree,
@@ -55,7 +56,7 @@ const origin: Syntax = (text) =>
       }
     : null;
 
-const headers = [headerName, sentText] as const;
+const headers = [headerName, sentHeader] as const;
 const respond = { headers, body: sentText };
 const destination = { app: unchecked, service: unchecked, version: unchecked, respond };
 const apps = allowing(/^(?:[\w.:-]+:)?\*$/, plainName);

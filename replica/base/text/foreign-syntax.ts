@@ -59,6 +59,7 @@ export const unchecked: Syntax = () => null;
 export const matchedPath: Syntax = (written, key) => {
   const text = written.replaceAll("%5C", "\\").replaceAll("%20", " ");
   const effect = `${quote(text)} matches only that literal path`;
+  if (text.endsWith(" ")) return { effect, fix: "remove the space at its end" };
   if (/^\/[^,| ]*(?:[,|] ?| )\//.test(text))
     return { effect, fix: separately(text.split(/(?:[,|] ?| )(?=\/)/)) };
   const at = text.search(PATH_PATTERN);
@@ -99,6 +100,11 @@ export const sentText: Syntax = (text) => {
   };
 };
 
+/** Like `sentText`. A `Location` header can also refer to a part of the matched path. */
+export const sentHeader: Syntax = (text, name) =>
+  sentText(text, name) ??
+  (name === "location" && /\$\d/.test(text) ? rewrittenPath(text, name) : null);
+
 /** The value that a header, cookie or query parameter must have. */
 export const matchedValue: Syntax = (text) => {
   const isPattern = !text.includes("*/*") && VALUE_PATTERN.test(text);
@@ -108,7 +114,10 @@ export const matchedValue: Syntax = (text) => {
 /** Like `matchedValue`, for a header or cookie, in whose value a comma is unusual. */
 export const matchedField: Syntax = (text, name) => {
   const isList = /^[\w.:-]+(?:, ?[\w.:-]+)+$/.test(text) && !LIST_HEADERS.test(name);
-  return isList ? EXACT_VALUE : matchedValue(text, name);
+  if (/^[\da-f.:]{2,45}\/\d{1,3}$/i.test(text) && readNetwork(text) !== null) return NETWORK_VALUE;
+  // In other headers, a bar can be part of an ID such as `auth0|123`.
+  const hasAlternatives = /^(?:user-agent|referer|origin|host)$/.test(name) && text.includes("|");
+  return isList || hasAlternatives ? EXACT_VALUE : matchedValue(text, name);
 };
 
 /** The name of a cookie, query parameter, region, app or network. */
@@ -116,7 +125,7 @@ export const plainName: Syntax = (text) => {
   const effect = `${quote(text)} matches only that literal name`;
   if (/^[\w.:-]+(?:[,|] ?[\w.:-]+)+$/.test(text))
     return { effect, fix: separately(text.split(/[,|] ?/)) };
-  if (!/[*|^{]|^[~!]|\$$/.test(text) && findPlaceholder(text) === null) return null;
+  if (!/[*|^{]|^[~!]|\$$|\[\w-\w|[.\]]\+/.test(text) && findPlaceholder(text) === null) return null;
   return { effect, fix: "write each name in full, without wildcards, negation or placeholders" };
 };
 
@@ -222,16 +231,20 @@ const EXACT_VALUE: Mistake = {
   effect: "the value looks like a pattern or a list, but matches only the same literal text",
   fix: "write one entry in match for each exact value",
 };
+const NETWORK_VALUE: Mistake = {
+  effect: "the value looks like a network, but matches only the same literal text",
+  fix: "use ip_allow or ip_deny to match the client's address",
+};
 /**
  * Finds where a pattern starts in a path. Real paths contain `(group)`, `[id]`, `/$metadata`, `/~user` and
  * `a:b`, so those are not patterns.
  */
 const PATH_PATTERN =
-  /^[~^=]|\((?:\?[:i]|\/?\.[*+]|[^()|]{0,64}\|)|\/\?(?=[.$(]|$)|\.[*+]|[*^|{]|\\[.dw/]|\[(?:\^|\w-\w)|(?<=\/):[a-z]|\$$/;
+  /^[~^=]|\((?:\?[:i]|\/?\.[*+]|[^()|]{0,64}\|)|\/\?(?=[.$(]|$)|\.[*+]|[*^|{]|\\[.dw/]|\[(?:\^|\w-\w|\d+\]|\w\w\]\w)|(?<=\/)(?::[a-z]|<[\w:]{1,64}>)|\$$/;
 /** Matches a pattern that stands for the rest of a path. */
 const ANY_REST = /^(?:\*\*?(?:\/\*)?|\(?\/?\??\.[*+]\)?\??|\(\/\|\$\)(?:\(\.\*\))?|\{\*\w*\})\$?$/;
 const VALUE_PATTERN =
-  /\*|^[~^!]|\$$|\.\+|\\[.dw]|\[(?:\^|\w-\w)|\([^()|]{0,64}\||^[a-z_-]+(?:\|[a-z_-]+)+$/i;
+  /\*|^[~^!]|^\(\?[:i]|^\/.+\/i$|\$$|\.\+|\\[.dw]|\[(?:\^|\w-\w)|\([^()|]{0,64}\||^[a-z_-]+(?:\|[a-z_-]+)+$/i;
 /** Matches a reference to a part of the matched path. */
 const CAPTURE = /\$\d|(?:\\|%5C)\d|\*|\{\w{1,64}\}|(?<=\/):[a-z]\w{0,64}/;
 /** Matches the request headers whose values are lists. */

@@ -24,6 +24,7 @@ import { HttpProblem } from "../../../replica/api/server/http-problem.ts";
 import { emptyRulesIn, withEmptyRules } from "./documents/empty-rules.ts";
 import { kubernetesWarnings } from "./documents/kubernetes-warnings.ts";
 import { unusedRuleWarnings } from "./documents/rule-warnings.ts";
+import { cacheEnabledByOption, ineffectiveSettings } from "./documents/setting-effects.ts";
 import { serviceWarnings } from "./documents/service-warnings.ts";
 import { takeOverParameter } from "./action-routes.ts";
 import { VERSION_HEADER, versionHeader } from "../../../replica/api/routes/wait-route.ts";
@@ -131,9 +132,16 @@ async function patchApp(request: ObjectRequest, id: string): Promise<void> {
   if (!read.ok) {
     return sendJson(request.response, 422, { error: "the patch is invalid", places: read.error });
   }
-  const { version, existed } = await request.backend.patchApp(id, read.value);
+  const { backend } = request;
+  const readStored = async () =>
+    backend.settings.decodeColumn((await backend.get("apps", id))?.settings ?? "").stored;
+  const hasCacheOption = read.value.partial?.includes("cache") === true;
+  const ofCache = hasCacheOption ? cacheEnabledByOption(await readStored()) : [];
+  const { version, existed } = await backend.patchApp(id, read.value);
   if (!existed) return notFound(request, "apps", id);
-  const warnings = [
+  const all = [
+    ...ofCache,
+    ...ineffectiveSettings(await readStored()),
     ...settingWarnings(
       request.backend.settings,
       parsed.ok ? parsed.value.set : null,
@@ -142,6 +150,7 @@ async function patchApp(request: ObjectRequest, id: string): Promise<void> {
     ...(await unusedRuleWarnings(request.backend, id)),
     ...kubernetesWarnings({ id }),
   ];
+  const warnings = [...new Set(all)];
   sendJson(request.response, 200, warnings.length === 0 ? { version } : { version, warnings });
 }
 

@@ -46,6 +46,34 @@ test("a change of one field is rejected if the resulting setting is invalid", as
   expect(await settingsOf("b")).toEqual(settings);
 });
 
+test.each([{}, { cache: false }])(
+  "apps set warns when an option turns on the cache of an app with %j",
+  async (settings) => {
+    await host.api.json("PUT", "/v1/apps/e", { settings });
+    expect((await run("apps set e cache.purge_on_deploy=false")).stderr).toContain(
+      "has turned it on",
+    );
+    expect((await run("apps set e cache.bypass_paths=/a")).stderr).toBe("");
+  },
+);
+
+test("apps set warns about a Vary that a rule to another app skips, until the rule has it", async () => {
+  const rule = { to: { app: "other" } };
+  await host.api.json("PUT", "/v1/apps/f", { settings: { routes: [rule] } });
+  expect((await run("apps set f response_headers.Vary=Cookie")).stderr).toContain(
+    "does not apply to requests that routes.0 sends",
+  );
+  const routes = JSON.stringify([{ ...rule, add_response_headers: { Vary: "Cookie" } }]);
+  expect((await run(`apps set f routes=${routes}`)).stderr).toBe("");
+});
+
+test("apps set warns once about a rule with an empty list of methods", async () => {
+  await host.api.json("PUT", "/v1/apps/g", {});
+  const { stderr } = await run('apps set g routes=[{"match":{"method":[]},"respond":{}}]');
+  await run("apps unset g routes");
+  expect(stderr.match(/matches no request/g)).toHaveLength(1);
+});
+
 test("apps set warns about a key that it is given twice", async () => {
   await host.api.json("PUT", "/v1/apps/c", {});
   const { code, stderr } = await run("apps set c ip_deny=10.0.0.1 ip-deny=10.0.0.2");

@@ -4,6 +4,7 @@ import { hostname, network, syntaxWarnings, unchecked } from "#base/text/foreign
 import type { SqlValue, Statement } from "../../../replica/types.ts";
 import { SETTING_SYNTAX } from "../../filters/setting-syntax.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
+import { ineffectiveSettings } from "../objects/documents/setting-effects.ts";
 import { joinLongRow } from "./setting-checks.ts";
 
 type Query = (statement: Statement) => Promise<readonly (readonly SqlValue[])[]>;
@@ -20,7 +21,8 @@ export async function findStoredSyntax(
     for (const [id, column] of rows) {
       after = String(id);
       const { stored } = APP_SETTINGS.decodeColumn(String(column));
-      for (const warning of APP_SETTINGS.syntaxWarnings(stored).slice(0, APP_FINDINGS_MAX))
+      const warnings = [...ineffectiveSettings(stored), ...APP_SETTINGS.syntaxWarnings(stored)];
+      for (const warning of warnings.slice(0, APP_FINDINGS_MAX))
         found.push({
           app: after,
           message: `The app ${after} may not work as intended: ${warning}`,

@@ -14,6 +14,7 @@ import {
 } from "#base/settings/settings-schema.ts";
 import { appSettings } from "../../../../replica/config-fields.ts";
 import type { AppDocument } from "../../../../replica/store/write/objects.ts";
+import { ineffectiveSettings } from "./setting-effects.ts";
 import { parse } from "./validation.ts";
 
 export interface UncheckedPatch {
@@ -64,6 +65,7 @@ export function settingWarnings(
     ),
     ...ambiguous.map(({ keys, warning }) => `settings.${keys.join(".")}: ${warning}`),
     ...schema.syntaxWarnings(normalized ?? null),
+    ...ineffectiveSettings(normalized ?? null),
   ];
 }
 

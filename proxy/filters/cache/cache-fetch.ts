@@ -17,7 +17,7 @@ import {
   isExpected,
   isWorthStoring,
 } from "./admission.ts";
-import { type CacheRequest, CONDITIONS } from "./cache-request.ts";
+import { type CacheRequest, CONDITIONS, pathKeyOf } from "./cache-request.ts";
 import { type Freshness, isPrivate, type ValuesOf } from "./freshness.ts";
 import { describeForwarded } from "./pass-through.ts";
 import { type FetchOutcome, PendingResponse } from "./pending-response.ts";
@@ -330,6 +330,8 @@ export class CacheFetch implements ResponseObserver {
     const { cache, pendingKey } = this.#plan;
     const { clock, pending, uncacheable } = cache.thread;
     if (outcome === "uncacheable") uncacheable.add(pendingKey);
+    if (outcome === "uncacheable" && this.#fullTarget !== "")
+      uncacheable.add(pathKeyOf(this.#plan.lookup));
     if (this.#pending === null) return;
     if (pending.get(pendingKey) === this.#pending) pending.delete(pendingKey);
     const hasTimedOut = outcome === "failed" && clock.nowMs >= this.#timeoutAtMs;

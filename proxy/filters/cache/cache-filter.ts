@@ -16,7 +16,7 @@ import {
 import type { ProxyError } from "../../http/proxy-error.ts";
 import { CacheFetch, type FetchPlan } from "./cache-fetch.ts";
 import { CacheRequest } from "./cache-request.ts";
-import { keepingParameters, restoreInRedirect } from "./ignored-query.ts";
+import { isLikelyUncacheable, keepingParameters, restoreInRedirect } from "./ignored-query.ts";
 import { describing, invalidating, proving } from "./pass-through.ts";
 import { type PendingResponse, WAIT_MS_MAX } from "./pending-response.ts";
 import { conditionsFor } from "./revalidation.ts";
@@ -110,13 +110,9 @@ export class CacheFilter implements Filter {
   #forward(request: RequestView, plan: FetchPlan): RequestVerdict {
     request.cacheResult = "miss";
     if (plan.lookup.directives?.has("only-if-cached") === true) return request.reply(NOT_CACHED);
-    const { entry, lookup, pendingKey } = plan;
+    const { entry, lookup } = plan;
     const hasIgnored = lookup.upstreamTarget !== request.upstreamTarget;
-    if (
-      hasIgnored &&
-      entry === null &&
-      (lookup.isHead || this.#cache.thread.uncacheable.has(pendingKey))
-    )
+    if (hasIgnored && entry === null && (lookup.isHead || isLikelyUncacheable(plan)))
       return observe(request, keepingParameters(plan));
     const canShare = this.#canShare(request, plan);
     const pending = canShare ? this.#pendingOf(plan) : null;

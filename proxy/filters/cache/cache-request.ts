@@ -138,6 +138,12 @@ export class CacheRequest implements EncodingRequest, Provenance {
   }
 }
 
+/** Returns the key of a path with any query, because a link with a token never has the same URL twice. */
+export function pathKeyOf(lookup: CacheRequest): string {
+  const { app, isAuthenticated, revision, url } = lookup;
+  return `path\n${app}\n${revision}\n${url.split("?", 1)[0]}\n${isAuthenticated ? "+" : "-"}`;
+}
+
 /** Returns whether a sticky session can stay on its machine although a split has chosen another version. */
 export function isBoundToMachine({ steering }: RequestView): boolean {
   return steering.tagVersions !== null && steering.machineTag >= 0;

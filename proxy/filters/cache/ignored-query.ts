@@ -3,7 +3,7 @@
  *
  * A machine that saw an ignored parameter could put one client's value into everyone's response. A request
  * therefore either omits the parameters or does not store its response. The edge learns from the first
- * response that a URL is not cacheable. It does not resend that request, because a link may work only once.
+ * response that a path is not cacheable. It does not resend that request, because a link may work only once.
  */
 import {
   CONTINUE,
@@ -19,15 +19,24 @@ import {
   isWorthStoring,
 } from "./admission.ts";
 import type { FetchPlan } from "./cache-fetch.ts";
+import { pathKeyOf } from "./cache-request.ts";
 import { describeForwarded } from "./pass-through.ts";
 import { isStorableStatus } from "./storable.ts";
+
+/** Returns whether the last response for a request's URL or path was not cacheable. */
+export function isLikelyUncacheable(plan: FetchPlan): boolean {
+  const { uncacheable } = plan.cache.thread;
+  return uncacheable.has(plan.pendingKey) || uncacheable.has(pathKeyOf(plan.lookup));
+}
 
 /** Observes a request that keeps its ignored parameters, and notices when its URL becomes cacheable. */
 export function keepingParameters(plan: FetchPlan): ResponseObserver {
   return {
     onResponse(request, response) {
-      if (isCacheable(plan, request, response))
+      if (isCacheable(plan, request, response)) {
         plan.cache.thread.uncacheable.delete(plan.pendingKey);
+        plan.cache.thread.uncacheable.delete(pathKeyOf(plan.lookup));
+      }
       describeForwarded(response, `fwd=${plan.reason}`);
       return CONTINUE;
     },

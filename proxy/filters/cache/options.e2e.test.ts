@@ -170,6 +170,14 @@ describe.each(["HTTP/1.1", "two regions"] as const)("over %s, ignored parameters
     expect((await app.get({}, "/?utm_a=7")).body).toBe("5");
   });
 
+  test("reach the machine in further URLs of an uncacheable path", async () => {
+    const handler = sending({ "cache-control": "no-store" });
+    const app = await startCachedApp(stack, handler, { transport, settings });
+    for (const token of [1, 2, 3]) await app.get({}, `/confirm?t=${token}&utm_a=1`);
+    const queries = app.received.map(({ url }) => url?.split("?")[1]);
+    expect(queries).toEqual(["t=1", "t=2&utm_a=1", "t=3&utm_a=1"]);
+  });
+
   test("reach the target of a replay", async () => {
     const handler = sending({ "fly-replay": "app=b" }, 409);
     const app = await startCachedApp(stack, handler, { transport, settings });

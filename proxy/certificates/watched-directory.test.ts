@@ -298,3 +298,15 @@ test("deleting a file does not remove a certificate that an upload has replaced"
   await scan();
   expect(await chainOf()).toBe(FULL);
 });
+
+test("deleting the newest certificate restores the previous one, once every file is readable", async () => {
+  const { path, scan, chainOf, warnings } = open();
+  await scan({ ...pairAt("new/x", current), ...pairAt("old/x", previous) });
+  rmSync(join(path, "new"), { recursive: true });
+  await scan({ "mail.pfx": "damaged" });
+  expect(await chainOf()).toBe(FULL);
+  expect(warnings).toContainEqual(expect.stringContaining("a newer certificate stays in service"));
+  rmSync(join(path, "mail.pfx"));
+  await scan();
+  expect(await chainOf()).toBe(previous.pem + issuer.pem);
+});

@@ -36,6 +36,10 @@ export class WatchedDirectory {
   #missing: ReadonlySet<string> = new Set();
   /** The reason why the previous scan kept certificates without files, or null. */
   #keptReason: string | null = null;
+  /** Whether the current scan has listed every file. */
+  #isComplete = false;
+  /** The expiry time of each valid certificate whose file was deleted, by fingerprint. */
+  readonly #deleted = new Map<string, number>();
 
   /** `node` is the name of this host. */
   constructor(
@@ -59,7 +63,7 @@ export class WatchedDirectory {
       problems.add(text);
     };
     const plan = await this.#refresh(report);
-    const isComplete = problems.size === 0;
+    this.#isComplete = problems.size === 0;
     for (const { group, text } of plan.problems) report(group, text);
     for (const hostname of this.#pending) {
       const candidates = plan.candidates.get(hostname) ?? [];
@@ -72,7 +76,7 @@ export class WatchedDirectory {
       this.#pending.delete(hostname);
     }
     this.#problems = problems;
-    const reason = await this.#removeDeleted(isComplete).catch(errorText);
+    const reason = await this.#removeDeleted().catch(errorText);
     if (reason !== null && reason !== this.#keptReason) {
       const names = [...this.#missing].slice(0, NAMES_LOGGED_MAX).join(", ") || "its hostnames";
       const text =
@@ -87,7 +91,7 @@ export class WatchedDirectory {
    * Removes the certificates that have had no file in two scans, because a renewal can briefly move one away.
    * Returns the reason for keeping some, or null. An empty directory may be a volume that is not mounted.
    */
-  async #removeDeleted(isComplete: boolean): Promise<string | null> {
+  async #removeDeleted(): Promise<string | null> {
     const imported = (this.#imported ??= new Set(await this.#store.listImported(this.#node)));
     const before = this.#missing;
     this.#missing = imported.difference(this.#named);
@@ -95,7 +99,7 @@ export class WatchedDirectory {
       if (!before.has(hostname)) continue;
       // An upload or another host may have replaced the certificate.
       if ((await this.#store.get(hostname)).uploaded?.importedBy === this.#node) {
-        if (!isComplete) return "the directory cannot be read completely";
+        if (!this.#isComplete) return "the directory cannot be read completely";
         if (this.#named.size === 0) return "the directory has no certificates";
         const unreadable = this.#files.values().find(({ problem }) => problem !== null);
         if (unreadable !== undefined) return `${unreadable.path} cannot be read`;
@@ -106,6 +110,26 @@ export class WatchedDirectory {
       imported.delete(hostname);
     }
     return null;
+  }
+
+  /** Records the certificates of the files that are missing from `files`. */
+  #noteDeleted(files: ReadonlyMap<string, FileSummary>): void {
+    for (const { path, certificates } of this.#files.values()) {
+      if (files.has(path)) continue;
+      for (const { id, notAfterMs } of certificates) this.#deleted.set(id, notAfterMs);
+    }
+    for (const [id, notAfterMs] of this.#deleted)
+      if (notAfterMs < Date.now()) this.#deleted.delete(id);
+  }
+
+  /** Returns whether all files of a stored certificate were deleted. Throws if one may be unreadable. */
+  #isDeleted({ fingerprint256 }: X509Certificate): boolean {
+    if (!this.#deleted.has(fingerprint256)) return false;
+    const files = [...this.#files.values()];
+    if (files.some((file) => file.certificates.some(({ id }) => id === fingerprint256)))
+      return false;
+    if (this.#isComplete && files.every(({ problem }) => problem === null)) return true;
+    throw new Error("a newer certificate stays in service, because its file may be unreadable");
   }
 
   /** Reads the files that have changed, and returns the current plan. */
@@ -119,6 +143,7 @@ export class WatchedDirectory {
       hasChanged ||= !isSame;
     }
     hasChanged ||= files.size !== this.#files.size;
+    this.#noteDeleted(files);
     this.#files = files;
     if (this.#plan !== null && !hasChanged && Date.now() < this.#plan.outdatedAtMs)
       return this.#plan;
@@ -157,11 +182,13 @@ export class WatchedDirectory {
     const { uploaded } = await this.#store.get(hostname);
     const stored = uploaded && uploaded.notAfterMs > Date.now() ? parseLeaf(uploaded.leaf) : null;
     if (uploaded !== null && stored !== null) {
-      // An old copy on this or another host must not replace a renewed certificate after a restart.
+      // An old copy must not replace a renewed certificate, unless the renewal's files were deleted.
       const newerByMs =
         uploaded.notAfterMs - summary.notAfterMs || uploaded.notBeforeMs - summary.notBeforeMs;
       const trustGain = Number(isStaging(stored.issuer)) - Number(isStaging(summary.issuer));
-      if (trustGain < 0 || (trustGain === 0 && newerByMs > 0)) return;
+      if (trustGain < 0) return;
+      const isOwn = uploaded.importedBy === this.#node;
+      if (trustGain === 0 && newerByMs > 0 && !(isOwn && this.#isDeleted(stored))) return;
     }
     const { leaf, certificate } = await load(candidate);
     // A renewal can write the certificate long before its chain, or fail between the two.

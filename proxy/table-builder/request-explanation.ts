@@ -12,6 +12,7 @@ import { admitsVersion } from "../../routing/pick/steering.ts";
 import type { RoutingTable } from "../../routing/routing-table.ts";
 import { AppRules, type RuleOutcome, UNCHANGED } from "../../routing/rules/app-rules.ts";
 import { mayRoute } from "../../routing/rules/app-consent.ts";
+import { createChanges } from "../../routing/rules/header-changes.ts";
 import { changeRequest, describeEffects } from "../../routing/rules/rule-effects.ts";
 import {
   headerKeyOf,
@@ -92,7 +93,6 @@ export function planRequest(
   const parsed = new RuleRequest(facts);
   const outcome = routes.length === 0 ? UNCHANGED : outcomeOf(new AppRules(routes), parsed);
   const changes = outcome.kind === "forward" ? outcome.effects?.request : null;
-  const changed = changes ? changeRequest(facts, changes) : parsed;
   const byRule =
     outcome.kind !== "forward" ? [] : outcome.split ? expand(start, outcome.split) : [start];
   const destinations = byRule.flatMap((one) => {
@@ -103,12 +103,11 @@ export function planRequest(
   const target = (outcome.kind === "forward" && outcome.target) || facts.target;
   const blockOf = (app: string): RequestPlan["filters"] => {
     if (app === hostApp) return [];
-    const guarded = new AppRules(settingsOf(app).routes ?? []).guard(
-      changed,
-      pathOf(target),
-      "app",
-    );
-    const response = responseOf(guarded);
+    const isNamed = byRule.some((one) => one.app === app);
+    const kept = changes && (isNamed ? changes : createChanges(changes.removed, []));
+    const changed = kept ? changeRequest(facts, kept) : parsed;
+    const rules = new AppRules(settingsOf(app).routes ?? []);
+    const response = responseOf(rules.guard(changed, pathOf(target), "app"));
     return response
       ? [{ app, name: "routing rules", effect: `respond with ${response.status}` }]
       : [];

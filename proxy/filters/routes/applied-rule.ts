@@ -3,6 +3,7 @@
  *
  * Like an app's settings, the changes belong to one app: the rule's destination. A replay to another app
  * suspends them, and a replay back resumes them. Only the removal of a request header is permanent.
+ * A `split` setting that leads to another app suspends only the request headers, which can be secret.
  *
  * Unlike an app's settings, a rule can lead to another app. It therefore has no more power than the client:
  * it cannot change an identity that the edge has established, and the next app's authentication, limits and
@@ -38,18 +39,20 @@ interface Changes {
 export class AppliedRule {
   readonly #request: RequestView;
   readonly #changes: Changes;
-  /** The app that has the rule. */
+  /** The app that the rule names, or otherwise the app that has the rule. */
   readonly #app: string;
   /** The request header changes that the rule is allowed to make. */
   #headers: HeaderChanges | null = null;
   #isForeign = false;
-  /** The destination's target and added headers, while another app has the request. */
-  #suspended: { readonly target: string; readonly added: readonly Header[] } | null = null;
+  /** The added request headers, while another app has the request. */
+  #suspendedHeaders: readonly Header[] | null = null;
+  /** The destination's target, after a replay to another app. */
+  #suspendedTarget: string | null = null;
 
-  constructor(request: RequestView, changes: Changes) {
+  constructor(request: RequestView, changes: Changes, app: string) {
     this.#request = request;
     this.#changes = changes;
-    this.#app = request.app;
+    this.#app = app;
   }
 
   /** Call it after the route has been chosen. `addressHeader` is `proxy.client_address_header`, or "". */
@@ -70,24 +73,43 @@ export class AppliedRule {
     const { response: changes } = effects;
     if (changes === null) return;
     request.pinResponseEdit((response) => {
-      if (this.#suspended === null && isFromApp(response)) applyChanges(response, changes);
+      if (this.#suspendedTarget === null && isFromApp(response)) applyChanges(response, changes);
     });
   }
 
   #followRoute(): void {
     const request = this.#request;
+    if (request.app === this.#app) this.#resumeHeaders();
+    else this.#suspendHeaders();
     if (!request.isRerouted) return;
     const isAtDestination = request.app === (request.get(CHOSEN)?.app ?? this.#app);
-    if (isAtDestination) this.#resume();
-    else if (this.#suspended === null) this.#suspend();
+    if (isAtDestination) this.#resumePath();
+    else this.#suspendPath();
   }
 
-  #suspend(): void {
-    const request = this.#request;
+  #suspendHeaders(): void {
     const headers = this.#headers;
-    const added = (headers?.added ?? []).filter((header) => request.unpinHeader(...header));
-    this.#suspended = { target: request.upstreamTarget, added };
-    if (headers !== null) this.#showToFilters(createChanges(headers.removed, []));
+    if (headers === null || this.#suspendedHeaders !== null) return;
+    this.#suspendedHeaders = headers.added.filter((header) => this.#request.unpinHeader(...header));
+    this.#showToFilters(createChanges(headers.removed, []));
+  }
+
+  #resumeHeaders(): void {
+    const request = this.#request;
+    const added = this.#suspendedHeaders;
+    if (this.#headers === null || added === null) return;
+    this.#suspendedHeaders = null;
+    const { removed } = this.#headers;
+    // The other app's authentication may have set a header that the rule replaces.
+    for (const [name] of added) if (removed.includes(name)) request.removeHeader(name);
+    for (const [name, value] of added) request.pinHeader(name, value);
+    this.#showToFilters(this.#headers);
+  }
+
+  #suspendPath(): void {
+    if (this.#suspendedTarget !== null) return;
+    const request = this.#request;
+    this.#suspendedTarget = request.upstreamTarget;
     if (!this.#changesPath()) return;
     const { path, search } = ruleRequestOf(request);
     const normal = normalizePath(path);
@@ -95,20 +117,13 @@ export class AppliedRule {
     forgetRewrite(request);
   }
 
-  #resume(): void {
-    if (this.#suspended === null) return;
-    const request = this.#request;
-    const { target, added } = this.#suspended;
+  #resumePath(): void {
+    const target = this.#suspendedTarget;
+    if (target === null) return;
     const { rewrite } = this.#changes;
-    this.#suspended = null;
-    if (this.#changesPath()) request.setTarget(target);
-    if (rewrite !== null) recordRewrite(request, rewrite);
-    if (this.#headers === null) return;
-    const { removed } = this.#headers;
-    // The other app's authentication may have set a header that the rule replaces.
-    for (const [name] of added) if (removed.includes(name)) request.removeHeader(name);
-    for (const [name, value] of added) request.pinHeader(name, value);
-    this.#showToFilters(this.#headers);
+    this.#suspendedTarget = null;
+    if (this.#changesPath()) this.#request.setTarget(target);
+    if (rewrite !== null) recordRewrite(this.#request, rewrite);
   }
 
   #changesPath(): boolean {

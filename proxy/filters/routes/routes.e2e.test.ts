@@ -141,6 +141,21 @@ test("explain names the rule, the filters and the machines of the destination", 
   expect(explain("/private")).toMatchObject({ plan: { destinations: [{ isForbidden: true }] } });
 });
 
+test("explain shows a rule's request headers only to the blocking rules of the app that the rule names", async () => {
+  const edge = await platform(await TestEdge.start(stack));
+  const block = { match: { headers: { "x-key": "1" } }, respond: { status: 403 } };
+  edge.apply([settingsRow({ route_from: ["a"], routes: [block] }, "b")]);
+  const request = { method: "GET", scheme: "http", target: "/", clientAddress: "", headers: [] };
+  const explain = (settings: object): string => {
+    edge.apply([settingsRow(settings)]);
+    return JSON.stringify(answerAdmin(edge.table, { kind: "explain", host: "a.test", request }, 0));
+  };
+  const rule = { request_headers: { "x-key": "1" } };
+  const toB = { to: { app: "b" } };
+  expect(explain({ routes: [{ ...rule, ...toB }] })).toContain("respond with 403");
+  expect(explain({ routes: [rule], split: toB })).not.toContain("respond with 403");
+});
+
 const echo: RequestListener = ({ url, headers }, response) => {
   if (headers["fly-replay-src"] !== undefined) return void response.end(`${url} replayed`);
   if (headers["x-replay"] !== undefined) response.setHeader("fly-replay", headers["x-replay"]);

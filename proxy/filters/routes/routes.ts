@@ -115,8 +115,10 @@ class RouteFilter implements Filter {
       byRule === undefined
         ? (this.#applySplit(request, "") ?? CONTINUE)
         : this.#forward(request, byRule);
-    if (effects !== null || rewrite !== null)
-      new AppliedRule(request, outcome).start(this.#routing.addressHeader);
+    if (effects !== null || rewrite !== null) {
+      const app = byRule?.app || request.app;
+      new AppliedRule(request, outcome, app).start(this.#routing.addressHeader);
+    }
     return routed;
   }
 

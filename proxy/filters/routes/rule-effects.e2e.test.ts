@@ -94,6 +94,26 @@ describe.each(TRANSPORTS)("over %s", (transport) => {
     }
   });
 
+  test("a split setting sends a rule's request headers to no other app, and keeps its other changes", async () => {
+    const route = await setUp(transport, []);
+    const rule = {
+      replace_path: "/new",
+      request_headers: { "x-key": "secret" },
+      response_headers: { "x-one": "new" },
+    };
+    for (const [app, key] of [["a", "secret"], ["b"]]) {
+      route.configure({ routes: [rule], split: { to: { app } } });
+      const response = await route.ask("/", { headers: { "x-key": "forged" } });
+      const { url, headers } = JSON.parse(response.body);
+      expect([url, headers["x-key"], response.headers.get("x-one")]).toEqual(["/new", key, "new"]);
+    }
+    await route.machine("c1", echo, { app: "c" });
+    route.configure({ route_from: ["b"] }, "c");
+    route.configure({ ...CONSENT, split: { to: { app: "c" } } }, "b");
+    route.configure({ routes: [{ ...rule, ...TO_B }] });
+    expect((await seenAt(route, "/")).headers).not.toHaveProperty("x-key");
+  });
+
   test("a share of a split gets a fixed response", async () => {
     const to = [{ app: "b" }, { respond: { status: 500, body: "no" } }];
     const route = await setUp(transport, [{ to, sticky: "header:x-user" }]);

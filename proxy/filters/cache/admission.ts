@@ -41,6 +41,7 @@ export function isExpected({ lookup, request, response }: Candidate): boolean {
 /** Returns null if this request must not store the response. */
 export function allowedFreshnessOf(candidate: Candidate): Freshness | null {
   const { cache, delaySeconds, lookup, response, valuesOf } = candidate;
+  if (cache.isPrivate) return null;
   const arrival = { nowSeconds: Math.floor(Date.now() / 1_000), delaySeconds };
   let freshness = freshnessOf(valuesOf, arrival, defaultLifetimeOf(candidate, valuesOf));
   const ruled = valuesAfterRule(candidate);

@@ -8,7 +8,7 @@ import {
 } from "../../../routing/rules/request-path.ts";
 import { pathOf, type RuleRequest } from "../../../routing/rules/rule-request.ts";
 import type { CacheOptions } from "./cache-setting.ts";
-import { isFallback, isTypeOfExtension } from "./file-types.ts";
+import { isAssetDirectory, isFallback, isTypeOfExtension } from "./file-types.ts";
 import { namePatternOf, withoutParameters } from "./purges.ts";
 
 export class CacheRules {
@@ -53,9 +53,12 @@ export class CacheRules {
     const extension = /\.(\w{1,16})$/.exec(path)?.[1]?.toLowerCase() ?? "";
     if (contentType !== null && isFallback(contentType, extension)) return undefined;
     const isDisguised = contentType !== null && !isTypeOfExtension(contentType, extension);
+    const isPage = extension === "" && /html/i.test(contentType ?? "");
+    const covers = (prefix: string): boolean =>
+      isWithin(path, withoutTrailingSlash(prefix)) && !(isPage && isAssetDirectory(prefix));
     const matching = this.#lifetimes.find(
       ({ paths, extensions }) =>
-        paths?.some((one) => isWithin(path, withoutTrailingSlash(one))) !== false &&
+        paths?.some(covers) !== false &&
         (extensions === undefined || (extensions.includes(extension) && !isDisguised)),
     );
     return matching && matching.ttl_ms / 1_000;

@@ -14,14 +14,19 @@ export function isTypeOfExtension(contentType: string, extension: string): boole
 export function isFallback(contentType: string, extension: string): boolean {
   if (isTypeOfExtension(contentType, extension)) return false;
   if (/html/i.test(contentType)) return !PAGE_EXTENSION.test(extension);
-  return MESSAGE_TYPE.test(contentType) && ASSET_EXTENSION.test(extension);
+  return (contentType === "" || MESSAGE_TYPE.test(contentType)) && ASSET_EXTENSION.test(extension);
+}
+
+/** Returns whether a path has a conventional name for a directory of files, which contains no pages. */
+export function isAssetDirectory(path: string): boolean {
+  return /\/(?:assets|static|dist|build|js|css|img|images|fonts)\/?$/i.test(path);
 }
 
 /** A page has no extension, ends in a version number, or is named after the program that renders it. */
 const PAGE_EXTENSION = /^(?:\d*|[sx]?html?|php|aspx?|jsp|cfm|cgi)$/;
 /** The types in which APIs report an unknown path. */
 const MESSAGE_TYPE = /^(?:text\/plain|[a-z]+\/(?:[\w.-]+\+)?(?:json|xml))\b/i;
-/** Files that a browser cannot use if they have one of those types. */
+/** Files that a browser cannot use if they have one of those types. Without a type, they may be pages. */
 const ASSET_EXTENSION = /^(?:[cm]?js|css|wasm|png|jpe?g|gif|webp|avif|svg|ico|woff2?|[ot]tf)$/;
 /** Captures the subtype without a legacy prefix, such as `woff` in `application/x-font-woff`. */
 const SUBTYPE = /^[a-z]+\/(?:x-)?(?:font-)?([\w.+-]+)[ \t]*(?:;|$)/;

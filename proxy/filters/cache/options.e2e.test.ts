@@ -18,7 +18,7 @@ async function isReused(app: App, target: string, headers = {}): Promise<boolean
 
 describe.each(["HTTP/1.1", "two regions"] as const)("over %s, a default lifetime", (transport) => {
   const default_lifetimes = [
-    { paths: ["/assets"], ttl_ms: "1m" },
+    { paths: ["/assets", "/docs"], ttl_ms: "1m" },
     { extensions: [".CSS"], ttl_ms: "1h" },
   ];
   const settings = { cache: { default_lifetimes } };
@@ -67,6 +67,7 @@ describe.each(["HTTP/1.1", "two regions"] as const)("over %s, a default lifetime
     for (const [name, type, isStored] of [
       ["a.js", "text/html; charset=utf-8", false],
       ["b.js", "application/json", false],
+      ["page", "text/html", false],
       ["a.glb", "text/html", false],
       ["b.glb", "model/gltf-binary", true],
       ["a.woff2", "application/octet-stream", true],
@@ -76,6 +77,13 @@ describe.each(["HTTP/1.1", "two regions"] as const)("over %s, a default lifetime
       app.handler = sending({ "content-type": type });
       expect([name, await isReused(app, `/assets/${name}`)]).toEqual([name, isStored]);
     }
+  });
+
+  test("applies by path to a page outside a directory of assets, but not to a script without a type", async () => {
+    const app = await startCachedApp(stack, sending({}), { transport, settings });
+    expect(await isReused(app, "/assets/a.js")).toBe(false);
+    app.handler = sending({ "content-type": "text/html" });
+    expect(await isReused(app, "/docs/page")).toBe(true);
   });
 
   test("does not apply by extension to a response without a type", async () => {
@@ -104,6 +112,23 @@ describe.each(["HTTP/1.1", "two regions"] as const)("over %s, a default lifetime
     expect(seen.map(outcomeOf)).toEqual(["fwd=stale; fwd-status=304", "hit"]);
   });
 });
+
+test.each(["HTTP/1.1", "two regions"] as const)(
+  "over %s, private and no-store in response_headers override only a machine's CDN-Cache-Control",
+  async (transport) => {
+    const targeted = { "cdn-cache-control": "max-age=600" };
+    const app = await startCachedApp(stack, sending(targeted), { transport });
+    for (const [response_headers, isStored] of [
+      [{ "Cache-Control": "private" }, false],
+      [{ "cache-control": "no-store" }, false],
+      [{ "cache-control": "max-age=0" }, true],
+      [{ "cache-control": "private", ...targeted }, true],
+    ] as const) {
+      app.route.configure({ cache: true, response_headers });
+      expect([response_headers, await isReused(app, "/")]).toEqual([response_headers, isStored]);
+    }
+  },
+);
 
 test("a bypassed path is not cached in any spelling", async () => {
   const settings = { cache: { bypass_paths: ["/account/"] } };

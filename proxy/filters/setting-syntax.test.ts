@@ -27,6 +27,15 @@ test.each<[object, string]>([
     match({ path }),
     "list each path or prefix separately",
   ]),
+  ...["/(admin)", "/a/[id]", "/a/[...rest]/b", "/admin+"].map((path): [object, string] => [
+    match({ path }),
+    "list each path or prefix separately",
+  ]),
+  ...["$user", "Bearer $token", "$1", "/a/$2"].map((value): [object, string] => [
+    header(value),
+    "looks like a variable",
+  ]),
+  [match({ headers: { "X-A": "$user" } }), "each exact value"],
   [match({ path_prefix: "/admin " }), "remove the space"],
   ...["AhrefsBot|MJ12bot", "curl/7|Wget/1", "(?i)bot", "/bot/i"].map((value): [object, string] => [
     match({ headers: { "User-Agent": value } }),
@@ -87,9 +96,11 @@ test.each<[object, string]>([
 test.each<object>([
   ...["/", "/.well-known/a.json", "/odata/$metadata", "/~ada", "/v1/a:batch", "/(shop)/[id].js"]
     .concat(["/a%2A", "/a,b", "/my files", "/c++", "/@ada", "/bücher"])
+    .concat(["/_next/static/chunks/app/(shop)", "/wiki/Go_(game)", "/a+b", "/18+"])
     .map((path) => match({ path })),
   ...["default-src 'self' *.a.test", '{"group":"a","max_age":1}', "$2y$10$abc", "$5", "100%", "*"]
     .concat(["a%2Fb%C3%A9%20c", "</u/{id}{?q}>; rel=a", "{3F2504E0-4F89-11D3}", "geolocation=()"])
+    .concat(["$1.50", "$argon2id$v=19$abc", "/odata/$metadata"])
     .map(header),
   match({ headers: { Accept: "*/*", "Accept-Encoding": "gzip, br", "X-User": "auth0|123" } }),
   match({ query: { $filter: "a eq 1", "ids[]": "1,2" }, method: ["GET", "M-SEARCH"] }),

@@ -63,7 +63,7 @@ export const matchedPath: Syntax = (written, key) => {
   if (/^\/[^,| ]*(?:[,|] ?| )\//.test(text))
     return { effect, fix: separately(text.split(/(?:[,|] ?| )(?=\/)/)) };
   const at = text.search(PATH_PATTERN);
-  if (at < 0 && findPlaceholder(text) === null) return null;
+  if (at < 0 && findPlaceholder(text) === null && !isRoutePattern(text)) return null;
   const bare = text.replace(/^(?:[~^=]{1,2}\*? ?)?\^?/, "");
   const start = bare.search(PATH_PATTERN);
   const rest = start < 0 ? "" : bare.slice(start);
@@ -100,10 +100,11 @@ export const sentText: Syntax = (text) => {
   };
 };
 
-/** Like `sentText`. A `Location` header can also refer to a part of the matched path. */
+/** Like `sentText`. A header can also refer to a variable or to a part of the matched path. */
 export const sentHeader: Syntax = (text, name) =>
   sentText(text, name) ??
-  (name === "location" && /\$\d/.test(text) ? rewrittenPath(text, name) : null);
+  (name === "location" && /\$\d/.test(text) ? rewrittenPath(text, name) : null) ??
+  (VARIABLE.test(text) ? VARIABLE_VALUE : null);
 
 /** The value that a header, cookie or query parameter must have. */
 export const matchedValue: Syntax = (text) => {
@@ -117,7 +118,7 @@ export const matchedField: Syntax = (text, name) => {
   if (/^[\da-f.:]{2,45}\/\d{1,3}$/i.test(text) && readNetwork(text) !== null) return NETWORK_VALUE;
   // In other headers, a bar can be part of an ID such as `auth0|123`.
   const hasAlternatives = /^(?:user-agent|referer|origin|host)$/.test(name) && text.includes("|");
-  return isList || hasAlternatives ? EXACT_VALUE : matchedValue(text, name);
+  return isList || hasAlternatives || VARIABLE.test(text) ? EXACT_VALUE : matchedValue(text, name);
 };
 
 /** The name of a cookie, query parameter, region, app or network. */
@@ -183,6 +184,12 @@ export function allowing(wildcard: RegExp, syntax: Syntax): Syntax {
   return (text, key) => (wildcard.test(text) ? null : syntax(text, key));
 }
 
+/** Recognizes `/(admin)`, `/a/[id]` and `/admin+`. The files of a Next.js build really have such names. */
+function isRoutePattern(path: string): boolean {
+  if (/\/_next\/|\.\w{1,16}$/.test(path)) return false;
+  return /\/(?:\([\w-]{1,64}\)|\[[\w.-]{1,64}\])(?:\/|$)|[a-z]{3}\+$/i.test(path);
+}
+
 function visit(
   tree: SyntaxTree,
   value: unknown,
@@ -231,6 +238,12 @@ const EXACT_VALUE: Mistake = {
   effect: "the value looks like a pattern or a list, but matches only the same literal text",
   fix: "write one entry in match for each exact value",
 };
+const VARIABLE_VALUE: Mistake = {
+  effect: "the value looks like a variable, but is sent as it is written",
+  fix: "write the final text",
+};
+/** Matches `$user`, `$1` and `/a/$1`, but neither a price such as `$5` or `$1.50` nor a password hash. */
+const VARIABLE = /^(?:Bearer |Basic )?\$(?:[a-z]{2,32}|1)$|\/\$\d(?:\/|$)/;
 const NETWORK_VALUE: Mistake = {
   effect: "the value looks like a network, but matches only the same literal text",
   fix: "use ip_allow or ip_deny to match the client's address",

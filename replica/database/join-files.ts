@@ -2,7 +2,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
-import { readCompleteness } from "../store/history/history-state.ts";
+import { readCompleteness, readHistory } from "../store/history/history-state.ts";
 
 /** Returns the paths of the files of a join. They are all in one directory next to the database. */
 export function joinPaths(databasePath: string) {
@@ -29,7 +29,11 @@ export function isJoining(databasePath: string): boolean {
   let database: Database.Database | undefined;
   try {
     database = new Database(databasePath, { readonly: true, timeout: 0 });
-    return readCompleteness(database).incomplete?.cause === "empty";
+    const { incomplete } = readCompleteness(database);
+    if (incomplete !== null) return incomplete.cause === "empty";
+    // A new database is open for a moment before the replica's first startup stores that record.
+    if (readHistory(database, "early_writes") !== undefined) return false;
+    return database.prepare("SELECT 1 FROM __patina_versions").get() === undefined;
   } catch (error) {
     // An edge must serve its saved routes even if its database is damaged or locked.
     if (error instanceof Database.SqliteError) return false;

@@ -20,7 +20,7 @@ interface CertificateServiceOptions {
   readonly config: Pick<PatinaConfig, "certificates" | "global" | "replica">;
   readonly mode: Mode;
   readonly cluster: Cluster;
-  readonly replica: Pick<Replica, "query" | "publish" | "watchTable">;
+  readonly replica: Pick<Replica, "query" | "publish" | "watchTable" | "completeness">;
   readonly log: Logger;
 }
 
@@ -50,6 +50,10 @@ export class CertificateService {
     });
     const isWidest = cluster === "global" || config.global === undefined;
     this.isHome = path !== undefined && mode === "edge" && isWidest;
+  }
+
+  get completeness(): Replica["completeness"] {
+    return this.#options.replica.completeness;
   }
 
   /**

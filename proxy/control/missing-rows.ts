@@ -25,11 +25,22 @@ export async function awaitMissingRows(
     const id = pathParameter(request, "id", "the id");
     const stored = kind === "hostnames" ? (readHostnameOrPort(id) ?? id) : id;
     if (method === "PUT" && completeness.state !== "incomplete") return;
-    if ((await store.getObject(kind, stored)) === null) await completeness.awaitComplete();
-  } else if (
-    kind !== undefined ||
-    (method === "GET" ? path === "/v1/blocklist" : method === "DELETE")
-  ) {
+    if ((await store.getObject(kind, stored)) !== null) return;
+    if (method === "PATCH" && (await isReferenced(stored, store))) return;
+    await completeness.awaitComplete();
+  } else if (kind !== undefined || (method !== "PUT" && readsClusterRows(method, path))) {
     if (completeness.state === "incomplete") await completeness.awaitComplete();
   }
+}
+
+/** API tokens are stored only on this host, so their routes never wait. */
+function readsClusterRows(method: string, path: string): boolean {
+  return path === "/v1/blocklist" ? method === "GET" : /^\/v1\/(grants|certificates)/.test(path);
+}
+
+/** An app needs no row to exist, if a machine or a hostname refers to it. */
+async function isReferenced(appId: string, store: Replica["store"]): Promise<boolean> {
+  const page = { appId, after: "", limit: 1 };
+  const lists = [store.listObjects("machines", page), store.listObjects("hostnames", page)];
+  return (await Promise.all(lists)).some((objects) => objects.length > 0);
 }

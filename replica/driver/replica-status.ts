@@ -31,11 +31,28 @@ interface CompletenessStatus {
   readonly state: CompletenessState;
   readonly cause: Incomplete["cause"] | null;
   readonly source: string | null;
+  /** Describes what an incomplete replica is waiting for. */
+  readonly waitsFor: string | null;
 }
 
-function completenessOf({ completeness: { state, record } }: ReplicaCore): CompletenessStatus {
+export function completenessOf(core: ReplicaCore): CompletenessStatus {
+  const { state, record } = core.completeness;
   const { cause = null, awaited } = (state === "incomplete" ? record : null) ?? {};
-  return { state, cause, source: awaited?.address ?? null };
+  const source = awaited?.address ?? null;
+  if (state !== "incomplete") return { state, cause, source, waitsFor: null };
+  const waitsFor = source === null ? awaitedPeers(core) : `the data that ${source} has`;
+  return { state, cause, source, waitsFor };
+}
+
+function awaitedPeers({ collection, rings }: ReplicaCore): string {
+  const bootstrap = collection?.bootstrap;
+  const addresses = bootstrap?.unreached((address) => rings.ring(address) !== null) ?? [];
+  const entries = addresses.slice(0, NAMED_MAX);
+  if (addresses.length > NAMED_MAX) entries.push(`${addresses.length - NAMED_MAX} more`);
+  if (bootstrap?.hasUnresolved === true) entries.push("a name that does not resolve");
+  return entries.length === 0
+    ? "a complete peer, or for its peers to reach their bootstrap peers"
+    : `a complete peer, or for these entries of gossip.bootstrap: ${entries.join(", ")}`;
 }
 
 /**
@@ -66,3 +83,6 @@ export function statusOf(core: ReplicaCore, driver: DriverStatus): unknown {
     ...driver,
   };
 }
+
+/** Maximum number of bootstrap addresses in a description. */
+const NAMED_MAX = 5;

@@ -26,16 +26,23 @@ test("an incomplete edge denies no object's existence, and stays unready across 
     ["GET", "/v1/hostnames/old.test"],
     ["POST", "/v1/machines/old/cordon"],
     ["GET", "/v1/machines"],
+    ["GET", "/v1/grants"],
+    ["GET", "/v1/certificates"],
+    ["GET", "/v1/certificates/old.test"],
     ["GET", "/v1/hostnames/own.test"],
   ] as const;
   const statuses = () =>
     Promise.all(requests.map(async ([method, path]) => (await edge.api(method, path)).status));
-  expect(await statuses()).toEqual([503, 503, 503, 503, 200]);
+  expect(await statuses()).toEqual([503, 503, 503, 503, 503, 503, 503, 200]);
   expect((await get(edge.metricsPort, "/readyz")).status).toBe(503);
-  expect(await patina("status")).toMatch(/INCOMPLETE [^]* run: patina sync accept-loss/);
+  expect(await patina("status")).toMatch(
+    /INCOMPLETE .* gossip.bootstrap: 127\.[\d.]+:\d+\n.* run: patina sync accept-loss/,
+  );
+  const backup = await callPatina(["backup", `${edge.configFile}.db`, "--config", edge.configFile]);
+  expect(backup.stderr).toContain("may lack the cluster's data");
 
   await patina("sync", "accept-loss", "--yes");
   await edge.ready();
   await edge.routes("own.test", "own");
-  expect(await statuses()).toEqual([404, 404, 404, 200, 200]);
+  expect(await statuses()).toEqual([404, 404, 404, 200, 200, 200, 404, 200]);
 }, 180_000);

@@ -56,7 +56,7 @@ interface Status {
   readonly completeness?: {
     readonly state: string;
     readonly cause: string | null;
-    readonly source: string | null;
+    readonly waitsFor: string | null;
   };
   /** Omitted while the disk is stalled, like `quarantine`. */
   readonly store?: {
@@ -292,15 +292,11 @@ function completenessText(completeness: Status["completeness"]): string[] {
       "sync     no peer has confirmed this database since the start; if none will return, run: patina sync accept-loss",
     ];
   if (completeness?.state !== "incomplete") return [];
-  const { cause, source } = completeness;
+  const { cause, waitsFor } = completeness;
   const origin =
     cause === "copy" ? "is an old copy" : cause === "restored" ? "was restored" : "started empty";
-  const awaited =
-    source === null
-      ? "a complete peer, or for all of its bootstrap peers"
-      : `the data that ${source} has`;
   return [
-    `INCOMPLETE the database ${origin}, and is waiting for ${awaited}`,
+    `INCOMPLETE the database ${origin}, and is waiting for ${waitsFor}`,
     "         if that data is gone for good, run: patina sync accept-loss",
   ];
 }

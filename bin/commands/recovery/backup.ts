@@ -15,6 +15,7 @@ import {
   storedClusterId,
   type RestoreIdentity,
 } from "../../../replica/database/backup.ts";
+import { isJoining } from "../../../replica/database/join-files.ts";
 import { enableCorrosionDialect } from "../../../replica/database/sql-dialect.ts";
 import {
   dropSubscriptions,
@@ -65,6 +66,12 @@ export async function backup(
   enableCorrosionDialect(sqlDeadlinePath());
   const source = databaseTarget(options);
   const { place, config } = checkpointsTarget(text, options);
+  if (isJoining(source)) {
+    remark(
+      "this host started empty and has not caught up, so its backup may lack the cluster's data;" +
+        " back up another host too",
+    );
+  }
   if (options.plain === true || isDatabaseName(place)) {
     if (text === undefined && !isDatabaseName(place))
       throw new PatinaError("USAGE", "--plain needs the name of a new file");

@@ -45,12 +45,17 @@ export const CERTIFICATE_ROUTES: readonly ServiceRoute<CertificateState>[] = [
 interface CertificateState {
   /** Returns the backend, and loads its code on first use. */
   backend(): Promise<CertificateBackend>;
+  readonly completeness: { readonly isComplete: boolean; awaitComplete(): Promise<void> };
 }
 
 function withBackend(
-  handle: (request: ApiRequest, backend: CertificateBackend) => Promise<void>,
+  handle: (
+    request: ApiRequest,
+    backend: CertificateBackend,
+    state: CertificateState,
+  ) => Promise<void>,
 ): ServiceRoute<CertificateState>["handle"] {
-  return async (request, state) => await handle(request, await state.backend());
+  return async (request, state) => await handle(request, await state.backend(), state);
 }
 
 function hostnameOf(request: ApiRequest): string {
@@ -91,14 +96,24 @@ async function list(request: ApiRequest, backend: CertificateBackend): Promise<v
   sendJson(request.response, 200, { certificates, next });
 }
 
-async function remove(request: ApiRequest, backend: CertificateBackend): Promise<void> {
+async function remove(
+  request: ApiRequest,
+  backend: CertificateBackend,
+  { completeness }: CertificateState,
+): Promise<void> {
   const { response, url } = request;
   const hostname = hostnameOf(request);
   const source = url.searchParams.get("source") ?? "uploaded";
   if (source !== "uploaded" && source !== "acme") {
     throw new HttpProblem(400, `source: found ${source}; allowed: uploaded or acme`);
   }
+  const wasComplete = completeness.isComplete;
   if (await backend.remove(hostname, source)) return sendJson(response, 200, {});
+  // A host that has not synced since its startup may be an old copy that lacks the certificate.
+  if (!wasComplete) {
+    await completeness.awaitComplete();
+    if (await backend.remove(hostname, source)) return sendJson(response, 200, {});
+  }
   sendJson(response, 404, { error: `${hostname} has no ${source} certificate` });
 }
 

@@ -66,6 +66,7 @@ const ReplicaStatus = z.object({
       state: z.enum(["incomplete", "unconfirmed", "alone", "complete"]),
       cause: z.enum(["empty", "alone", "restored", "copy"]).nullable(),
       source: z.string().nullable().describe("A peer that has shown the missing data."),
+      waitsFor: z.string().nullable().describe("The data or the peers that the replica awaits."),
     })
     .describe("Whether this replica has the cluster's data."),
   braked: z.array(z.string()).describe("Replicas whose writes are being rate limited."),

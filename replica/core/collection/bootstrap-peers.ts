@@ -26,16 +26,25 @@ export class BootstrapPeers {
     return this.#addresses.length === 0;
   }
 
-  /**
-   * Returns whether every entry is an active member. An address that no member advertises may be an alias,
-   * for which `isConnected` has to suffice.
-   */
+  get hasUnresolved(): boolean {
+    return this.#hasUnresolved;
+  }
+
+  /** Returns whether every entry has an address, and belongs to an active member. */
   areReached(isConnected: (address: Address) => boolean): boolean {
+    return !this.#hasUnresolved && this.unreached(isConnected).length === 0;
+  }
+
+  /**
+   * Returns the addresses that belong to no active member. An address that no member advertises may be an
+   * alias, for which `isConnected` has to suffice.
+   */
+  unreached(isConnected: (address: Address) => boolean): Address[] {
     const states = new Map(this.#swim.records.map(({ actor, state }) => [actor.addr, state]));
     for (const { actor } of this.#swim.peers) states.set(actor.addr, "alive");
     const isReached = (address: Address): boolean =>
       states.has(address) ? states.get(address) !== "down" : isConnected(address);
-    return !this.#hasUnresolved && this.#addresses.every(isReached);
+    return this.#addresses.filter((address) => !isReached(address));
   }
 
   /** Returns the entries that belong to no member. A member that is down has been reached before. */

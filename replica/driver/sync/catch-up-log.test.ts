@@ -20,3 +20,13 @@ test("CatchUpLog reports progress every ten seconds and on completion, and ignor
     ["caught-up", 25_000, undefined],
   ]);
 });
+
+test("CatchUpLog warns after 20 seconds and then every ten minutes while an incomplete replica waits", () => {
+  let second = 0;
+  const warned: number[] = [];
+  const write = (line: string): void => void (line.includes("10.0.0.9") && warned.push(second));
+  const log = new CatchUpLog(createLogger({ level: "info", nowMs: () => 0, write }));
+  for (; second < 2_000; second += 1)
+    log.recordWait(second < 700 ? "10.0.0.9:8787" : null, second * 1_000);
+  expect(warned).toEqual([20, 620]);
+});

@@ -2,6 +2,7 @@
 import type { Logger } from "#base/logger.ts";
 import type { ReplicaCore } from "../../core/replica-core.ts";
 import { lackingVersions } from "../monitors/replica-metrics.ts";
+import { completenessOf } from "../replica-status.ts";
 
 /** Tracks one replica's catch-up. Versions that are missing only briefly are not logged. */
 export class CatchUpLog {
@@ -9,6 +10,7 @@ export class CatchUpLog {
   #sinceMs: number | null = null;
   #loggedMs = -Infinity;
   #most = 0;
+  #warnMs: number | null = null;
 
   constructor(log: Logger) {
     this.#log = log;
@@ -32,13 +34,31 @@ export class CatchUpLog {
     const text = `catching up with the cluster: ${missing} versions are missing (peak ${this.#most})`;
     this.#log.info?.("catching-up", text, { missing, most: this.#most });
   }
+
+  /** Records what an incomplete replica is waiting for, or null if it is complete or is fetching versions. */
+  recordWait(waitsFor: string | null, nowMs: number): void {
+    this.#warnMs = waitsFor === null ? null : (this.#warnMs ?? nowMs + FIRST_WARNING_MS);
+    if (this.#warnMs === null || nowMs < this.#warnMs) return;
+    this.#warnMs = nowMs + WARNING_PERIOD_MS;
+    this.#log.warn?.(
+      "replica-incomplete",
+      `this replica may lack the cluster's data, and is waiting for ${waitsFor}; a new edge is not ready` +
+        " until then; if that data is gone for good, run patina sync accept-loss",
+    );
+  }
 }
 
 /** Samples the number of missing versions every second until the returned timer is cleared. */
 export function logCatchUp(core: ReplicaCore, log: Logger): NodeJS.Timeout {
   const lines = new CatchUpLog(log);
-  return setInterval(() => lines.record(lackingVersions(core), performance.now()), SAMPLE_MS);
+  return setInterval(() => {
+    const [missing, nowMs] = [lackingVersions(core), performance.now()];
+    lines.record(missing, nowMs);
+    lines.recordWait(missing === 0 ? completenessOf(core).waitsFor : null, nowMs);
+  }, SAMPLE_MS);
 }
 
 const SAMPLE_MS = 1_000;
 const PERIOD_MS = 10_000;
+const FIRST_WARNING_MS = 20_000;
+const WARNING_PERIOD_MS = 600_000;

@@ -17,8 +17,12 @@ export function dependenceOf(sql: string, tables: CrrTables): RowDependence {
   const texts = tokens.map(({ text }) => text.toLowerCase());
   const words = tokens.map(({ kind }, at) => (kind === "word" ? texts[at] : undefined));
   const names = new Map([...tables.values()].map((table) => [table.name.toLowerCase(), table]));
+  const from = words.indexOf("from");
   const mentioned = texts.flatMap((text, at) => {
-    const isTable = texts[at + 1] !== "." && BEFORE_TABLE.has(texts[at - 1] ?? "");
+    const before = texts[at - 1] ?? "";
+    // Before `FROM`, a comma precedes a column or a value, which may be spelled like a table.
+    const isListed = before === "," && from >= 0 && from < at;
+    const isTable = texts[at + 1] !== "." && (isListed || BEFORE_TABLE.has(before));
     return isTable ? (names.get(text) ?? []) : [];
   });
   const [table] = mentioned;
@@ -58,5 +62,5 @@ export function dependsOnMissingRows(
 
 /** The tokens that can precede a table's name, including the conflict clauses of `UPDATE OR`. */
 const BEFORE_TABLE: ReadonlySet<string> = new Set(
-  "into update from join in . , ignore replace abort fail rollback".split(" "),
+  "into update from join in . ignore replace abort fail rollback".split(" "),
 );

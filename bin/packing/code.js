@@ -67,12 +67,12 @@ export async function buildCode(target) {
   for (const path of ASSETS)
     cpSync(join(rootFolder, path), join(target, path), { recursive: true });
   writeManifest(target);
-  await writeOutput(join(target, "config.schema.json"), [
+  await writeJson(join(target, "config.schema.json"), [
     join(target, "bin", "cli.js"),
     "config-schema",
   ]);
   const generator = pathToFileURL(join(target, OPENAPI_GENERATOR)).href;
-  await writeOutput(join(target, "openapi.json"), [
+  await writeJson(join(target, "openapi.json"), [
     "--input-type=module",
     "--eval",
     `process.stdout.write(await (await import(${JSON.stringify(generator)})).printOpenApiDocument())`,
@@ -80,12 +80,13 @@ export async function buildCode(target) {
 }
 
 /**
- * Runs the built code and saves what it prints.
+ * Runs the built code and saves the JSON that it prints, without indentation.
  * @param {string} path
  * @param {string[]} args
  */
-async function writeOutput(path, args) {
-  writeFileSync(path, await runOnPinnedNode(args, `${basename(path)} could not be generated.`));
+async function writeJson(path, args) {
+  const text = await runOnPinnedNode(args, `${basename(path)} could not be generated.`);
+  writeFileSync(path, `${JSON.stringify(JSON.parse(text))}\n`);
 }
 
 /**

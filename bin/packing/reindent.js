@@ -15,6 +15,11 @@ for (const file of globSync("**/*.js", { cwd })) {
   const { code, errors } = await format(path, readFileSync(path, "utf8"), {
     useTabs: true,
     printWidth: 320,
+    // Optional punctuation and spaces add another 120 kB.
+    semi: false,
+    bracketSpacing: false,
+    arrowParens: "avoid",
+    trailingComma: "none",
     // The contents of template literals must not change.
     embeddedLanguageFormatting: "off",
   });

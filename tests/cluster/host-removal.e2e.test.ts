@@ -111,8 +111,9 @@ test("with a cluster per region, a removal crosses clusters and closes gateways 
   await Promise.all([fleet.start("far", "run"), fleet.start("w", "agent")]);
   await fleet.publish("w");
   await fleet.api("far", "PUT", "/v1/hostnames/far.test", { app: "a" });
+  // The list fails until the new host has caught up.
   await until("w has far's hostname", async () =>
-    (await platform.succeed("w", "hostnames", "list")).includes("far.test"),
+    (await platform.run("w", "hostnames", "list")).stdout.includes("far.test"),
   );
   await until("ams routes to fra", async () => (await fleet.status("first")) === 200);
 

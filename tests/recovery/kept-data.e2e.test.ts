@@ -32,7 +32,7 @@ test("the schedule creates a missing directory, and never prunes a manual checkp
 
 test("a rebuild saves grants, certificates and checks, and republishes the missing ones on request", async () => {
   const machine = (await cluster.startMachine("m")).document("shop") as object;
-  const check = { service: "", name: "alive", type: "http", path: "/up" };
+  const check = { service: "web", name: "alive", type: "http", path: "/up" };
   const record = printRecord(1, {
     leaf: "bGVhZg",
     chain: null,

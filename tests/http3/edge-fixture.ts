@@ -59,6 +59,7 @@ export class Http3Edge implements AsyncDisposable {
       connect_timeout_ms: 30_000,
       connect_total_timeout_ms: 30_000,
       drain_timeout_ms: 120_000,
+      body_timeout_ms: 120_000,
       ...proxy,
     };
     const options = { ...host, config: { ...config, proxy: section } };

@@ -5,6 +5,7 @@
  * An insert or an upsert also supersedes an older delete. An update does not, so that a deleted row never
  * returns.
  */
+import { isDeepStrictEqual } from "node:util";
 import type Database from "better-sqlite3";
 import type { RowName } from "../../core/collection/storage.ts";
 import { unpackKey } from "../../core/wire/packed-key.ts";
@@ -17,6 +18,7 @@ import type { Supersedes } from "./history-state.ts";
 interface Clock {
   readonly cid: string;
   readonly colVersion: bigint;
+  readonly local: bigint;
   readonly isOwn: bigint;
   readonly isEarly: bigint;
   readonly isUpsert: bigint | null;
@@ -71,6 +73,13 @@ export class EarlyRows {
     }
   }
 
+  get savedTables(): CrrTable[] {
+    if (this.next() === null) return [];
+    return [...this.#tables().values()].filter(
+      ({ changeName }) => this.#sql.anyValue.get(changeName) !== undefined,
+    );
+  }
+
   /** Returns the next row that has saved values. */
   next(): RowName | null {
     return this.#sql.nextRow.get() ?? null;
@@ -82,20 +91,21 @@ export class EarlyRows {
 
   /**
    * Returns the statement that restores a row's saved values, or null if none is needed. `isOlder` tests
-   * the timestamp of another replica's write.
+   * the timestamp of another replica's write. `openLocal` is the `db_version` of an uncommitted write.
    */
-  restoration(row: RowName, isOlder: (ts: bigint) => boolean): Statement | null {
-    const found = this.#find(row);
+  restoration(row: RowName, isOlder: (ts: bigint) => boolean, openLocal = -1): Statement | null {
+    const saved = new Map(this.#sql.saved.all(row.table, row.pk));
+    const found = saved.size === 0 ? null : this.#find(row);
     if (found === null) return null;
     const { table, key, clocks, sql } = found;
-    const saved = new Map(this.#sql.saved.all(row.table, row.pk));
     const isOverwritten = (cid: string): boolean => {
       const clock = clocks.find((one) => one.cid === cid);
-      return (
-        clock === undefined || (clock.isOwn === 0n && isOlder(BigInt.asUintN(64, clock.ts ?? 0n)))
-      );
+      if (clock === undefined) return true;
+      const isOwn = clock.isOwn === 1n || clock.local === BigInt(openLocal);
+      return !isOwn && isOlder(BigInt.asUintN(64, clock.ts ?? 0n));
     };
-    const [name, exists] = [quoteName(table.name), sql.values.get(...key) !== undefined];
+    const [name, values] = [quoteName(table.name), sql.values.get(...key)];
+    const exists = values !== undefined;
     const mayDecide = isOverwritten(SENTINEL);
     if (saved.get(SENTINEL) === DELETED) {
       return exists && mayDecide
@@ -113,7 +123,9 @@ export class EarlyRows {
       const insert = `INSERT INTO ${name} (${names.join()}) VALUES (${names.map(() => "?").join()})`;
       return { sql: insert, params: [...key, ...valuesOf(columns)] };
     }
-    const lost = columns.filter(isOverwritten);
+    const lost = columns.filter(
+      (cid) => isOverwritten(cid) && !isDeepStrictEqual(values[cid], saved.get(cid)),
+    );
     if (lost.length === 0) return null;
     const assignments = lost.map((cid) => `${quoteName(cid)} = ?`).join();
     const update = `UPDATE ${name} SET ${assignments} WHERE ${isKey(table)}`;
@@ -146,8 +158,8 @@ function prepareTable(database: Database.Database, table: CrrTable) {
   const isOwn = "(c.site_id = 0 AND coalesce(v.version, 0) > 0)";
   return {
     clocks: database.prepare<SqlValue[], Clock>(
-      `SELECT c.col_name AS cid, c.col_version AS colVersion, v.ts, ${isOwn} AS isOwn,` +
-        ` ${isOwn} AND e.local IS NOT NULL AS isEarly, e.shared_at AS sharedAt,` +
+      `SELECT c.col_name AS cid, c.col_version AS colVersion, c.db_version AS local, v.ts,` +
+        ` ${isOwn} AS isOwn, ${isOwn} AND e.local IS NOT NULL AS isEarly, e.shared_at AS sharedAt,` +
         " e.is_upsert AS isUpsert" +
         ` FROM ${keys} p CROSS JOIN ${clock} c ON c.key = p.__crsql_key` +
         " LEFT JOIN __patina_versions v ON v.local = c.db_version" +
@@ -177,6 +189,7 @@ function prepareStatements(database: Database.Database) {
       `DELETE FROM ${versions} AS e WHERE local > ? AND local <= ?` +
         " AND NOT EXISTS (SELECT 1 FROM __patina_versions v WHERE v.local = e.local)",
     ),
+    anyValue: database.prepare(`SELECT 1 FROM ${values} WHERE "table" = ? LIMIT 1`),
     save: database.prepare(`INSERT OR REPLACE INTO ${values} VALUES (?, ?, ?, ?)`),
     saved: database
       .prepare<[string, Uint8Array], [string, SqlValue]>(

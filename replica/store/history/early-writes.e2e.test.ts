@@ -289,6 +289,30 @@ test("an early write does not replace a change that another host made after seei
   ]);
 });
 
+test.each([
+  ["an update", "UPDATE t SET a = 'old' WHERE id = 'x'"],
+  ["an upsert", "INSERT INTO t (id, a) VALUES ('x', 'old') ON CONFLICT DO UPDATE SET a = 'old'"],
+  [
+    "a conditional upsert",
+    "INSERT INTO t (id, a) VALUES ('x', 'old') ON CONFLICT DO UPDATE SET a = excluded.a WHERE a <> excluded.a",
+  ],
+])("%s that sets an older value waits until the overwritten write is repeated", (_, sql) => {
+  write(original, "INSERT INTO t (id, a) VALUES ('x', 0), ('y', 0), ('same', 0)");
+  write(original, "UPDATE t SET a = 'old'");
+  const wiped = startEmpty();
+  const writeEarly = (text: string) => wiped.transact([{ sql: text }], TS, 0, "incomplete");
+  writeEarly("INSERT INTO t (id, a) VALUES ('x', 'first'), ('y', 'first'), ('same', 'old')");
+  wiped.shareOwnVersions(1, LATER);
+  syncFrom(wiped, original);
+  expect(() => writeEarly(sql)).toThrow(expect.objectContaining({ code: "STORE_INCOMPLETE" }));
+  writeEarly(sql.replace("'x'", "'same'"));
+  writeEarly(sql.replace("'x'", "'y'").replaceAll("'old'", "'second'"));
+  meet(wiped);
+  write(wiped, sql);
+  syncFrom(peer, wiped);
+  expect(rowsOf(peer, "SELECT a FROM t ORDER BY id").flat()).toEqual(["old", "old", "second"]);
+});
+
 test("early writes survive a restart between the merge and their repetition", () => {
   original.putObject("machines", machine("m", { web: "10.0.0.9:80" }), TS);
   const wiped = startEmpty();

@@ -15,7 +15,7 @@ import type { RowName, TimedVersion } from "../../core/collection/storage.ts";
 import { ntp64ToUnixMs, unixMsToNtp64 } from "../../core/hlc.ts";
 import type { StoredCompleteness } from "../../core/recovery/completeness.ts";
 import type { ActorId, LocalCommit } from "../../types.ts";
-import { isStorageFailure, toStoreError } from "../errors.ts";
+import { incompleteError, isStorageFailure, toStoreError } from "../errors.ts";
 import { clockTables } from "../maintenance/empty-versions.ts";
 import { quoteName } from "../sql/sql-text.ts";
 import type { WriteContext } from "../store-parts.ts";
@@ -34,6 +34,7 @@ import {
   writeHistory,
   type Supersedes,
 } from "./history-state.ts";
+import { withTouchedRows } from "./touched-rows.ts";
 
 /** The result of one step of `EarlyWrites.repeat`. */
 interface RepeatStep {
@@ -173,6 +174,21 @@ export class EarlyWrites {
     if (this.#phase === "repeating" || !isNeeded) return;
     this.#journal?.rows.record(local, isUpsert);
     this.#prune();
+  }
+
+  /**
+   * Runs the statements of an SQL transaction. Throws `STORE_INCOMPLETE` if they leave an older value in a
+   * row whose early write is still to be repeated. They may have set that value, and repeating would undo it.
+   */
+  guardRepeats<Value>(local: number, statements: () => Value): Value {
+    const rows = this.#journal?.rows;
+    const tables = rows?.savedTables ?? [];
+    if (rows === undefined || tables.length === 0) return statements();
+    const touched = withTouchedRows(this.#context.database, tables, statements);
+    const isOlder = (ts: bigint): boolean => this.#isOlder(ts);
+    if (touched.rows.some((row) => rows.restoration(row, isOlder, local) !== null))
+      throw incompleteError();
+    return touched.value;
   }
 
   /** Call this before a received version is merged into rows, or with null before a repair drops them. */

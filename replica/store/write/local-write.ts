@@ -54,6 +54,8 @@ export interface WriterContext {
   readonly nowMs: () => number;
   /** Called inside the transaction of SQL statements that change rows, with its local `db_version`. */
   readonly onSqlVersion: (local: number, isUpsert: boolean) => void;
+  /** See `EarlyWrites.guardRepeats`. */
+  readonly guardRepeats: (local: number, statements: () => VersionRows) => VersionRows;
 }
 
 /**
@@ -103,6 +105,7 @@ export class LocalWriter {
     const { nowMs, limit, ownerTriggers, rows } = this.#context;
     const startedMs = nowMs();
     const results: { rowsAffected: number; timeMs: number }[] = [];
+    const isCatchingUp = state === "incomplete" || state === "unconfirmed";
     let inserted: readonly InsertedRows[] | null = null;
     const runAll = (): void => {
       this.#newRows?.begin();
@@ -113,8 +116,7 @@ export class LocalWriter {
       }
       inserted = this.#newRows?.end() ?? null;
       this.#assertSize();
-      if (state === "incomplete" || state === "unconfirmed")
-        this.#assertRows(state, statements, results);
+      if (isCatchingUp) this.#assertRows(state, statements, results);
     };
     const { sharedSqlMs = SHARED_SQL_MS } = this.#context;
     const work = (): void => {
@@ -126,7 +128,7 @@ export class LocalWriter {
         throw isSlow ? new NeedsOwnTransaction() : thrown;
       }
     };
-    const commit = this.#write(ts, (local) => {
+    const writeRows = (local: number): VersionRows => {
       if (ownerTriggers === null) work();
       else ownerTriggers.enforce(work);
       const written = inserted === null ? this.#changesOf(local) : rows.readInserted(inserted);
@@ -135,7 +137,10 @@ export class LocalWriter {
       const isUpsert = kinds.includes("upsert") && !kinds.includes("update");
       if (written.changes.length > 0) this.#context.onSqlVersion(local, isUpsert);
       return written;
-    });
+    };
+    const commit = this.#write(ts, (local) =>
+      isCatchingUp ? this.#context.guardRepeats(local, () => writeRows(local)) : writeRows(local),
+    );
     return { results, timeMs: nowMs() - startedMs, commit };
   }
 

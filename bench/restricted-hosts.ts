@@ -7,6 +7,7 @@ import { join } from "node:path";
 import { Pool } from "undici";
 import { restrictedMachineId } from "#base/rows/grants.ts";
 import { sentMachine, SimulatedHost } from "../proxy/control/uplink/host-fixture.ts";
+import { untilTrue } from "../tests/support/request-fixture.ts";
 import { type Change, Changes, last, MACHINE, TableUpdates } from "./change.ts";
 import {
   type Host,
@@ -176,7 +177,7 @@ async function* measureKill(context: BenchContext): AsyncIterable<Sample> {
     await body.dump();
     return statusCode === 200;
   };
-  await waitFor("the edge routes to the machine", isServed);
+  await untilTrue(isServed, POLL_PACE);
   for (let run = 0; ; run++) {
     await sleep(SETTLE_MS);
     const counts = await Promise.all(
@@ -186,12 +187,13 @@ async function* measureKill(context: BenchContext): AsyncIterable<Sample> {
     const member = members[at] as Host;
     const killedMs = performance.now();
     process.kill(member.pid, "SIGKILL");
-    const switching = waitFor("the change is published", async () => {
+    const isPublished = async (): Promise<boolean> => {
       const path = `/v1/machines/${restrictedMachineId(host.name, `after-${run}`)}`;
       const { statusCode, body } = await edge.api.request({ method: "GET", path });
       await body.dump();
       return statusCode === 200;
-    }).then(() => performance.now() - killedMs);
+    };
+    const switching = untilTrue(isPublished, POLL_PACE).then(() => performance.now() - killedMs);
     const changing = host.put(`machines/after-${run}`, { app: "hello", state: "stopped" });
     let [sent, failed] = [0, 0];
     for (; performance.now() < killedMs + KILL_MS; sent++) {
@@ -217,10 +219,7 @@ async function startRestricted(cluster: LocalCluster, bootstrap: readonly Host[]
     isRestricted: true,
   });
   await host.ready();
-  await waitFor(
-    "the host is connected",
-    async () => (await metricOf(host, "patina_uplink_up")) === 1,
-  );
+  await untilTrue(async () => (await metricOf(host, "patina_uplink_up")) === 1, POLL_PACE);
   return host;
 }
 
@@ -228,11 +227,7 @@ async function metricOf({ metricsPort }: Host, name: string): Promise<number | u
   return (await readMetrics(metricsPort)).get(name);
 }
 
-async function waitFor(what: string, isSo: () => Promise<boolean>): Promise<void> {
-  for (const untilMs = performance.now() + 30_000; !(await isSo()); await sleep(10))
-    if (performance.now() > untilMs) throw new Error(`timed out waiting until ${what}`);
-}
-
+const POLL_PACE = { limitMs: 30_000, pauseMs: 10 };
 const WARM_UP = 100;
 const CHANGES = 250;
 const HOSTS = 200;

@@ -9,12 +9,12 @@ import { copyFileSync, mkdtempSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { freePorts } from "../../bin/demo/ports.ts";
+import { untilTrue } from "../../tests/support/request-fixture.ts";
 import {
   type Host,
   type HostSpec,
   type LocalCluster,
   machineOn,
-  sleep,
 } from "../support/local-cluster.ts";
 import { readMetrics } from "../support/process-figures.ts";
 
@@ -64,22 +64,15 @@ export async function startCopy(
 async function startUntilCurrent(cluster: LocalCluster, spec: HostSpec): Promise<Host> {
   const log: string[] = [];
   const edge = await cluster.start({ ...spec, onLog: (line) => log.push(line) });
-  await until(() => log.some((line) => line.includes('"event":"table-current"')));
+  await untilTrue(() => log.some((line) => line.includes('"event":"table-current"')), LOAD_PACE);
   return edge;
 }
 
 function untilRouted({ metricsPort }: Host, machines: number): Promise<void> {
-  return until(
+  return untilTrue(
     async () => (await readMetrics(metricsPort)).get("patina_route_machines") === machines,
+    LOAD_PACE,
   );
-}
-
-async function until(isDone: () => boolean | Promise<boolean>): Promise<void> {
-  const deadlineMs = performance.now() + LOAD_LIMIT_MS;
-  while (!(await isDone())) {
-    if (performance.now() > deadlineMs) throw new Error("the edge has not loaded all machines");
-    await sleep(100);
-  }
 }
 
 /** The database gets a new ID, so that the edge reads all of its rows again. */
@@ -116,4 +109,4 @@ function fill(path: string, { apps, machines, address }: EdgeSize): void {
 }
 
 const EDGE: HostSpec = { name: "edge", kind: "edge", bootstrap: [] };
-const LOAD_LIMIT_MS = 120_000;
+const LOAD_PACE = { limitMs: 120_000, pauseMs: 100 };

@@ -6,6 +6,7 @@ import { buffer } from "node:stream/consumers";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { connect as connectTls, createServer as createTlsServer } from "node:tls";
 import { beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { untilTrue } from "../../tests/support/request-fixture.ts";
 import { FrameCursor } from "../exchange/core/websocket-frames.ts";
 import { TestCertificates } from "../testing/test-certificates.ts";
 import { TEST_SOCKETS } from "../testing/test-sockets.ts";
@@ -48,16 +49,22 @@ describe.runIf(TEST_SOCKETS.name === "native")("SocketRelay", () => {
           const [upload, download] = [randomBytes(BULK_BYTES), randomBytes(BULK_BYTES + 1)];
           client.write(upload);
           machine.write(download);
-          await until(() => inner.client.writableNeedDrain && inner.machine.writableNeedDrain);
+          await untilTrue(
+            () => inner.client.writableNeedDrain && inner.machine.writableNeedDrain,
+            EVERY_TURN,
+          );
           const [uploaded, downloaded] = await Promise.all([
             read(machine, upload.length),
             read(client, download.length),
           ]);
           expect(uploaded.equals(upload) && downloaded.equals(download)).toBe(true);
           // The relay restarts once the queues are empty.
-          await until(() => inner.client.writableLength + inner.machine.writableLength === 0);
+          await untilTrue(
+            () => inner.client.writableLength + inner.machine.writableLength === 0,
+            EVERY_TURN,
+          );
           await pass(client, machine, "a");
-          await until(() => inner.client.relay !== null);
+          await untilTrue(() => inner.client.relay !== null, EVERY_TURN);
           TEST_SOCKETS.collectRelayed?.();
           expect(counts.fromClient + counts.fromMachine + counts.inJavaScript).toBe(
             2 * BULK_BYTES + 2,
@@ -89,14 +96,14 @@ describe.runIf(TEST_SOCKETS.name === "native")("SocketRelay", () => {
   test("a reset reaches the owner of the socket as an error", async () => {
     const { client, errors } = await relayed({});
     client.resetAndDestroy();
-    await until(() => errors.length > 0);
+    await untilTrue(() => errors.length > 0, EVERY_TURN);
     expect(errors).toEqual(["ECONNRESET"]);
   });
 
   test("an invalid TLS record fails the socket and is not forwarded", async () => {
     const { tcp, errors, counts } = await relayed({ isClientTls: true });
     tcp.write(Buffer.concat([Buffer.from([23, 3, 3, 0, 32]), Buffer.alloc(32)]));
-    await until(() => errors.length > 0);
+    await untilTrue(() => errors.length > 0, EVERY_TURN);
     expect(errors).toEqual(["EPROTO"]);
     expect(counts).toEqual({ fromClient: 0, fromMachine: 0, inJavaScript: 0 });
   });
@@ -130,10 +137,6 @@ function positionOf(cursor: FrameCursor): Float64Array {
   const fields = new Float64Array(4);
   cursor.save(fields, 0);
   return fields;
-}
-
-async function until(holds: () => boolean): Promise<void> {
-  while (!holds()) await nextTurn();
 }
 
 async function pass(from: Socket, to: Socket, text: string): Promise<string> {
@@ -204,7 +207,7 @@ async function relayed({ isClientTls = false, isMachineTls = false, frames }: Op
     onTestFinished(() => void peer.destroy());
   }
   relay.request();
-  await until(() => socket.relay !== null);
+  await untilTrue(() => socket.relay !== null, EVERY_TURN);
   return { client, tcp, machine: dialled.machine, inner, relay, counts, errors };
 }
 
@@ -260,3 +263,5 @@ async function dialMachine(isTls: boolean, wrap: (handle: SocketHandle) => Handl
 const HOST = "127.0.0.1";
 /** More than the kernel buffers for a connection whose reader is stalled. */
 const BULK_BYTES = 16 << 20;
+
+const EVERY_TURN = { pauseMs: 0 };

@@ -1,6 +1,6 @@
-import { setTimeout } from "node:timers/promises";
 import Database from "better-sqlite3";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
+import { untilTrue } from "../../tests/support/request-fixture.ts";
 import { StoreFolder, write } from "../store/store-fixture.ts";
 import type { Store } from "../store/store.ts";
 import { QueryThread, type QueryResult, type QueryThreadOptions } from "./query-thread.ts";
@@ -131,7 +131,7 @@ test("a query whose client stops reading is aborted, which lets the WAL be trunc
   const answer = await queries.query({ sql: `SELECT t.id FROM t, (${countTo(5_000)})` }, 0);
   await answer.pages.next();
   write(store, "INSERT INTO k (id) VALUES ('kept')");
-  await until(() => queries.stats.open === 0);
+  await untilTrue(() => queries.stats.open === 0);
   await expect(answer.pages.next()).rejects.toMatchObject({ code: "QUERY_SLOW_CLIENT" });
   const other = new Database(folder.options("reader").path);
   const [checkpoint] = other.pragma("wal_checkpoint(TRUNCATE)") as { busy: number }[];
@@ -184,7 +184,7 @@ test("an uninterruptible function call causes its thread to be replaced", async 
   await expect(waiting).rejects.toMatchObject({ code: "QUERY_LOST" });
   expect(queries.stats).toMatchObject({ open: 0, abandoned: 1, stuckThreads: 1 });
   expect(await rowsOf(await queries.query({ sql: "SELECT 1" }, 0))).toEqual([[1n]]);
-  await until(() => queries.stats.stuckThreads === 0);
+  await untilTrue(() => queries.stats.stuckThreads === 0);
 });
 
 test("while one thread is busy with a slow query, a new query runs on a second thread", async () => {
@@ -257,10 +257,6 @@ async function rowsOf({ pages }: QueryResult): Promise<unknown[][]> {
   const rows: unknown[][] = [];
   for await (const page of pages) for (const row of page) rows.push([...row]);
   return rows;
-}
-
-async function until(isTrue: () => boolean): Promise<void> {
-  while (!isTrue()) await setTimeout(2);
 }
 
 function countTo(limit: number): string {

@@ -22,6 +22,7 @@ import { actor } from "../../replica/store/store-fixture.ts";
 import type { StoreCounters } from "../../replica/store/thread/counting-store-fixture.ts";
 import type { MachineDocument } from "../../replica/store/write/objects.ts";
 import type { ColumnChange } from "../../replica/types.ts";
+import { untilTrue } from "../support/request-fixture.ts";
 
 /** The limits for 100 changes, each of which gives one machine a new address. */
 const LIMITS = {
@@ -35,7 +36,6 @@ const CHANGES = 100;
 const WARM_UP = 50;
 const MACHINES = 20;
 
-const setRealTimeout = setTimeout;
 const log = createLogger({ level: "error", nowMs: () => 0, write: (line) => expect.fail(line) });
 const counters: StoreCounters = { messages: counter(), commits: counter(), statements: counter() };
 let api: ApiFixture;
@@ -136,7 +136,8 @@ test.each([
   // The first change of a window completes a batch. With this offset, so does the last counted change.
   vi.advanceTimersByTime(gapMs);
   const { core, driver } = startDriver();
-  const settle = (): Promise<void> => until(() => core.inboxStats.inFlight === 0);
+  const settle = (): Promise<void> =>
+    untilTrue(() => core.inboxStats.inFlight === 0, { pauseMs: 1 });
   const counts = await count(async (at) => {
     driver.transportEvents.uniFrames([frameOf(at)], "127.0.0.1:4002");
     await settle();
@@ -269,11 +270,7 @@ function startDriver(): { core: ReplicaCore; driver: ReplicaDriver } {
 
 function untilStreamed(at: number): Promise<void> {
   const { id, services } = machineOf(at);
-  return until(() => streamed.get(id) === services[0]!.address);
-}
-
-async function until(condition: () => boolean): Promise<void> {
-  while (!condition()) await new Promise((resolve) => setRealTimeout(resolve, 1));
+  return untilTrue(() => streamed.get(id) === services[0]!.address, { pauseMs: 1 });
 }
 
 function counter(): Int32Array {

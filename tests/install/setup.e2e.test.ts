@@ -29,6 +29,7 @@ import {
   rootFolder,
   sqlDeadlinePath,
 } from "../../bin/setup/paths.js";
+import { untilTrue } from "../support/request-fixture.ts";
 
 const setupFolder = join(rootFolder, "bin", "setup");
 let folder: string;
@@ -191,11 +192,11 @@ describe("cr-sqlite", () => {
     const cargo = `[ "$1" = build ] || exit 0; echo $$ > ${pidFile}.new; exec 9<>${pidFile}.new
       /bin/mv ${pidFile}.new ${pidFile}; exec /bin/sleep 600`;
     const run = startPatina(["--version"], { PATH: fakeTools({ cargo, cc: "exit 0" }) });
-    await untilTrue(() => existsSync(pidFile));
+    await untilTrue(() => existsSync(pidFile), POLL_PACE);
     run.child.kill("SIGTERM");
     expect(await run.ended()).toEqual({ code: null, signal: "SIGTERM" });
     const cargoPid = Number(readFileSync(pidFile, "utf8"));
-    await untilTrue(() => !isRunning(cargoPid));
+    await untilTrue(() => !isRunning(cargoPid), POLL_PACE);
     expect(readdirSync(join(folder, "patina")).filter((name) => name.endsWith(".lock"))).toEqual(
       [],
     );
@@ -445,7 +446,7 @@ function start(file: string, args: string[], variables: Variables = {}): Run {
   return {
     child,
     output: () => output,
-    until: (text) => untilTrue(() => output.includes(text)),
+    until: (text) => untilTrue(() => output.includes(text), POLL_PACE),
     ended: async () => {
       const [code, signal] = (await closed) as [number | null, NodeJS.Signals | null];
       return { code, signal };
@@ -579,7 +580,4 @@ function isRunning(pid: number): boolean {
   }
 }
 
-/** Polls until the condition holds. Only the test's own timeout limits the wait. */
-async function untilTrue(condition: () => boolean): Promise<void> {
-  while (!condition()) await new Promise((wake) => setTimeout(wake, 10));
-}
+const POLL_PACE = { pauseMs: 10 };

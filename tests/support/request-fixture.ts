@@ -12,6 +12,15 @@ export interface TestResponse {
   readonly text: string;
 }
 
+export interface PollPace {
+  /** By default, only the test's own timeout limits the wait. */
+  readonly limitMs?: number;
+  /** Pause after the first attempt. With 0, it is one event-loop iteration. Default: 2. */
+  readonly pauseMs?: number;
+  /** If set, each pause is half as long again as the previous one, up to this limit. */
+  readonly pauseMaxMs?: number;
+}
+
 /**
  * Polls `ask` until it returns true, or throws after `limitMs`. An error with a `code`, such as a
  * refused connection, is treated as false.
@@ -21,21 +30,45 @@ export async function until(
   ask: () => Promise<boolean> | boolean,
   limitMs = LIMIT_MS,
 ): Promise<void> {
-  const deadlineMs = performance.now() + limitMs;
   let last = "";
-  let pauseMs = POLL_INTERVAL_MS.first;
-  while (performance.now() < deadlineMs) {
+  const tryAsk = async (): Promise<boolean> => {
     try {
-      if (await ask()) return;
+      return await ask();
     } catch (error) {
       if (!(error instanceof Error) || !("code" in error)) throw error;
-      last = errorText(error);
+      last = `; last error: ${errorText(error)}`;
+      return false;
     }
-    // Sleep so that the processes under test get the CPU.
-    await new Promise((resolve) => setTimeout(resolve, pauseMs));
-    pauseMs = Math.min(1.5 * pauseMs, POLL_INTERVAL_MS.last);
+  };
+  if (!(await poll(tryAsk, { limitMs, ...BACKOFF })))
+    throw new Error(`timed out waiting for: ${what}${last}`);
+}
+
+/**
+ * Like `until`, but polls at a short, fixed interval and tolerates no error. It suits state in the
+ * test's own process, and waits that a benchmark measures.
+ */
+export async function untilTrue(
+  condition: () => Promise<boolean> | boolean,
+  pace: PollPace = {},
+): Promise<void> {
+  if (!(await poll(condition, pace)))
+    throw new Error(`timed out waiting for: ${String(condition)}`);
+}
+
+/** Polls until the condition holds. Returns false on timeout. Fake timers do not affect it. */
+export async function poll(
+  condition: () => Promise<boolean> | boolean,
+  { limitMs = Infinity, pauseMs = 2, pauseMaxMs = pauseMs }: PollPace,
+): Promise<boolean> {
+  const deadlineMs = realNow() + limitMs;
+  for (let nextMs = pauseMs; !(await condition()); nextMs = Math.min(1.5 * nextMs, pauseMaxMs)) {
+    if (realNow() >= deadlineMs) return false;
+    await new Promise((wake) =>
+      nextMs === 0 ? setRealImmediate(wake) : setRealTimeout(wake, nextMs),
+    );
   }
-  throw new Error(`timed out waiting for: ${what}${last === "" ? "" : `; last error: ${last}`}`);
+  return true;
 }
 
 /** Sends a GET request on a new connection. */
@@ -82,4 +115,6 @@ export async function send(
 }
 
 /** The polling interval backs off, so short waits finish quickly and long waits use little CPU. */
-const POLL_INTERVAL_MS = { first: 20, last: 200 };
+const BACKOFF = { pauseMs: 20, pauseMaxMs: 200 };
+const { setTimeout: setRealTimeout, setImmediate: setRealImmediate } = globalThis;
+const realNow = performance.now.bind(performance);

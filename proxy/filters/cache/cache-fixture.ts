@@ -1,6 +1,7 @@
 /** Starts an app with the cache, whose machine counts its requests. */
 import type { IncomingMessage, ServerResponse } from "node:http";
-import { expect, vi } from "vitest";
+import { vi } from "vitest";
+import { untilTrue } from "../../../tests/support/request-fixture.ts";
 import { Engine } from "../../data-plane/engine.ts";
 import type { TestResponse } from "../../testing/test-client.ts";
 import type { TestStack } from "../../testing/test-stack.ts";
@@ -96,8 +97,9 @@ function holdTimeouts(heldMs: number): (() => void)[] {
   return held;
 }
 
+/** Waits until the condition holds, for at most 20 seconds. */
 export async function until(condition: () => boolean): Promise<void> {
-  await vi.waitFor(() => expect(condition()).toBe(true), { timeout: 20_000, interval: 2 });
+  await untilTrue(condition, { limitMs: 20_000 });
 }
 
 /** Moves the monotonic clock of the edge forward, and waits until its deadlines use the new time. */

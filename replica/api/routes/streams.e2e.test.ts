@@ -1,8 +1,8 @@
 /**
  * Tests the subscription and update streams over HTTP, and the health and table statistics routes.
  */
-import { setTimeout } from "node:timers/promises";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
+import { untilTrue } from "../../../tests/support/request-fixture.ts";
 import { ApiFixture, type ApiFixtureOptions, type LineReader } from "../api-fixture.ts";
 
 const HEALTH = { gaps: 2, members: 4, p99LagSeconds: 1.5, queueSize: 10 };
@@ -95,7 +95,7 @@ test("open streams do not count toward the concurrent request limit", async () =
     expect(await stream.take(1)).toEqual(['{"notify":["update",["a"]]}']);
     stream.close();
   }
-  await until(() => api.streams.streamCount === 0);
+  await untilTrue(() => api.streams.streamCount === 0);
   expect(api.server.stats).toMatchObject({ shed: 0, failed: 0 });
 });
 
@@ -177,7 +177,7 @@ test("update streams share one watch of the table, and are aborted when the stor
   expect(same.answer.headers["corro-query-id"]).toBe(id);
   expect(api.streams.updatesCount).toBe(2);
   keys.close();
-  await until(() => api.streams.updatesCount === 1);
+  await untilTrue(() => api.streams.updatesCount === 1);
   await putApp(api, "a", "first");
   expect(await same.take(1)).toEqual(['{"notify":["update",["a"]]}']);
   await Promise.all([expect(same.take(1)).rejects.toThrow("aborted"), api.stopStore()]);
@@ -323,8 +323,4 @@ function countTo(count: string): string {
 async function putApp(api: ApiFixture, id: string, name: string): Promise<void> {
   const statement = ["INSERT OR REPLACE INTO apps (id, name) VALUES (?, ?)", [id, name]];
   expect((await api.json("POST", "/v1/transactions", [statement])).status).toBe(200);
-}
-
-async function until(isTrue: () => boolean): Promise<void> {
-  while (!isTrue()) await setTimeout(2);
 }

@@ -1,10 +1,10 @@
 import { once } from "node:events";
 import { connect, type Socket } from "node:net";
-import { setTimeout } from "node:timers/promises";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from "vitest";
 import { joinHostPort } from "#base/net/host-port.ts";
 import { createLogger } from "#base/logger.ts";
 import { freePorts } from "../../../bin/demo/ports.ts";
+import { untilTrue } from "../../../tests/support/request-fixture.ts";
 import { storeError } from "../../store/errors.ts";
 import type { ListRequest } from "../../store/write/objects.ts";
 import { ApiFixture, type ApiFixtureOptions } from "../api-fixture.ts";
@@ -320,7 +320,7 @@ test("a query whose client stops reading for idleMs ends with an error line", as
   const api = await startIsolated({ queries: { idleMs: 20 } });
   const answer = await openQuery(api, longRows(1_000_000));
   await nextBytes(answer);
-  await until(() => api.queries.stats.open === 0);
+  await untilTrue(() => api.queries.stats.open === 0);
   let text = "";
   answer.setEncoding("utf8");
   for await (const part of answer) text += String(part);
@@ -330,7 +330,7 @@ test("a query whose client stops reading for idleMs ends with an error line", as
 test("a client that reads nothing for drainMsMax is disconnected", async () => {
   const api = await start({ server: { limits: { drainMsMax: 20 } } });
   const answer = await openQuery(api, longRows(1_000_000));
-  await until(() => api.queries.stats.open === 0);
+  await untilTrue(() => api.queries.stats.open === 0);
   const read = (async () => {
     for await (const part of answer) expect(part).toBeDefined();
   })();
@@ -343,7 +343,7 @@ test("a query is closed when its client disconnects", async () => {
   await nextBytes(answer);
   expect(api.queries.stats.open).toBe(1);
   answer.destroy();
-  await until(() => api.queries.stats.open === 0);
+  await untilTrue(() => api.queries.stats.open === 0);
   expect((await api.query("SELECT 1")).status).toBe(200);
   expect(api.server.stats.failed).toBe(0);
 });
@@ -354,9 +354,9 @@ test("a client disconnect during the request body is not logged or counted as a 
     "POST /v1/transactions HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n";
   const socket = connect(api.port, "127.0.0.1");
   socket.write(`${head}content-length: 100\r\n\r\n[`);
-  await until(() => api.server.stats.requests === 1);
+  await untilTrue(() => api.server.stats.requests === 1);
   socket.destroy();
-  await until(() => api.server.stats.refused + api.server.stats.gone === 1);
+  await untilTrue(() => api.server.stats.refused + api.server.stats.gone === 1);
   expect(api.server.stats.failed).toBe(0);
   expect(api.logLines).toEqual([]);
 });
@@ -449,10 +449,6 @@ function rawRequest(port: number, text: string): Promise<string> {
     socket.on("end", () => resolve(answer));
     socket.on("error", reject);
   });
-}
-
-async function until(isTrue: () => boolean): Promise<void> {
-  while (!isTrue()) await setTimeout(2);
 }
 
 function silentLog() {

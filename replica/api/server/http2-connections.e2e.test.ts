@@ -8,6 +8,7 @@ import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
+import { untilTrue } from "../../../tests/support/request-fixture.ts";
 import {
   createCertificateAuthority,
   issueServerCertificate,
@@ -103,9 +104,9 @@ test("an aborted request is not executed, even if the body received so far is va
   const api = await start();
   const stream = api.http2.session.request(UPLOAD);
   stream.write(JSON.stringify(["INSERT INTO apps (id) VALUES ('half')"]));
-  await until(() => api.server.stats.requests === 1);
+  await untilTrue(() => api.server.stats.requests === 1);
   api.http2.session.destroy();
-  await until(() => api.server.stats.gone === 1);
+  await untilTrue(() => api.server.stats.gone === 1);
   expect(api.server.stats).toMatchObject({ transactions: 0, refused: 0, failed: 0 });
   expect((await shared.query("SELECT id FROM apps WHERE id = 'half'")).lines).toHaveLength(2);
 });
@@ -126,7 +127,7 @@ test("a slowly read response arrives intact and does not block other streams", a
 test("a stream whose client stops reading is reset, and the connection stays usable", async () => {
   const api = await start({ server: { limits: { drainMsMax: 20 } } });
   const answer = await openQuery(api, longRows(1_000_000));
-  await until(() => api.queries.stats.open === 0);
+  await untilTrue(() => api.queries.stats.open === 0);
   await expect(textOf(answer)).rejects.toMatchObject({ code: "ERR_HTTP2_STREAM_ERROR" });
   expect((await api.query("SELECT 1")).status).toBe(200);
 });
@@ -136,16 +137,16 @@ test("queries and subscriptions are closed when the client closes the stream or 
   const query = await openQuery(api, longRows(1_000_000));
   expect(api.queries.stats.open).toBe(1);
   query.destroy();
-  await until(() => api.queries.stats.open === 0);
+  await untilTrue(() => api.queries.stats.open === 0);
   const body = JSON.stringify("SELECT id FROM apps");
   const first = await api.lines({ path: "/v1/subscriptions", body });
   await api.lines({ path: "/v1/subscriptions", body });
   await api.lines({ path: "/v1/updates/apps" });
   expect(api.streams.streamCount).toBe(3);
   first.close();
-  await until(() => api.streams.streamCount === 2);
+  await untilTrue(() => api.streams.streamCount === 2);
   api.http2.session.destroy();
-  await until(() => api.streams.streamCount === 0);
+  await untilTrue(() => api.streams.streamCount === 0);
   expect(api.server.stats).toMatchObject({ failed: 0 });
 });
 
@@ -161,7 +162,7 @@ test("close sends GOAWAY, finishes requests in progress and closes all connectio
   expect((await idle.open({ path: "/v1/status" })).resume().statusCode).toBe(200);
   const silent = await connected(api.port);
   const asked = api.call({ path: "/v1/apps" });
-  await until(() => api.server.stats.requests === 2);
+  await untilTrue(() => api.server.stats.requests === 2);
   const goAway = once(api.http2.session, "goaway");
   const closed = api.server.close();
   expect((await goAway)[0]).toBe(constants.NGHTTP2_NO_ERROR);
@@ -221,10 +222,6 @@ async function makeCertificate(): Promise<{ ca: string; served: ApiCertificate }
   writeFileSync(files.key_file, leaf.keyPem);
   const log = createLogger({ level: "error", nowMs: () => 0, write: () => undefined });
   return { ca: authority.certificatePem, served: new ApiCertificate(files, log) };
-}
-
-async function until(isTrue: () => boolean): Promise<void> {
-  while (!isTrue()) await setTimeout(2);
 }
 
 function longRows(count: number): string {

@@ -1,4 +1,5 @@
 /** Defines the quantities of the footprint benchmark, and renders their table. */
+import { RELEASES } from "../../tests/support/earlier-tree.ts";
 import { type BenchReport, describeSpread } from "../support/measure.ts";
 import {
   capitalize,
@@ -8,7 +9,7 @@ import {
   withUnit,
 } from "../support/result-tables.ts";
 
-export const BASELINE = "3e2a0ec";
+export const BASELINE = RELEASES["0.3"];
 /** The measured quantities, with the highest allowed ratio of the archive to the baseline. */
 export const QUANTITIES = {
   "first response": { unit: "ms", atMost: 0.4 },

@@ -11,7 +11,7 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { ADDON_OFF, rootFolder, socketsAddonPath } from "../../bin/setup/paths.js";
-import { earlierTree } from "../../tests/support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../../tests/support/earlier-tree.ts";
 
 /** The code that an edge runs. */
 export interface EdgeBuild {
@@ -22,7 +22,7 @@ export interface EdgeBuild {
 }
 
 /** The commit against which the CPU budget is measured, and the highest allowed ratio of CPU per request. */
-export const CPU_BUDGET = { commit: "e327c29", ratioAtMost: 1.05 } as const;
+export const CPU_BUDGET = { commit: RELEASES["0.1-second"], ratioAtMost: 1.05 } as const;
 
 /** Returns the first seven digits of the commit that a revision such as `HEAD~2` names, or null. */
 export function resolveCommit(revision: string): string | null {

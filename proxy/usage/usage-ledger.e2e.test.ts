@@ -4,7 +4,7 @@ import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { earlierTree } from "../../tests/support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../../tests/support/earlier-tree.ts";
 import { DeletedApps } from "./deleted-apps.ts";
 import { runFileOf, TOTALS_FILE } from "./usage-files.ts";
 import { errorLog, recordersOf } from "./usage-fixture.ts";
@@ -93,7 +93,7 @@ test("HTTP/3 and cache totals add up across restarts, and expire with their app"
 });
 
 test("version 0.1 reads and merges the traffic totals, and leaves the others for the next upgrade", async (context) => {
-  const code = await earlierTree("2c1a9cf");
+  const code = await earlierTree(RELEASES["0.1"]);
   if (!code.ok) return context.skip(code.error);
   onTestFinished(() => fs.rmSync(code.value, { recursive: true }));
   for (let run = 0; run < 2; run++) {

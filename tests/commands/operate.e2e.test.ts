@@ -12,7 +12,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { errorText } from "#base/errors.ts";
 import { Cluster, type TestHost, type TestMachine } from "../support/cluster-fixture.ts";
 import { callPatina, type CommandOutcome } from "../support/command-fixture.ts";
-import { earlierTree } from "../support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { send, until } from "../support/request-fixture.ts";
 import { IS_FULL } from "../support/rounds.ts";
 
@@ -189,9 +189,9 @@ test("drain waits for a request in the process that an upgrade has replaced", as
 
 // Runs only in the full suite, because it starts a second cluster from another source tree.
 test.runIf(IS_FULL)(
-  "an edge of commit e327c29 sends no new requests to a cordoned machine, and never confirms a drain",
+  `an edge of commit ${RELEASES["0.1-second"]} sends no new requests to a cordoned machine, and never confirms a drain`,
   async (t) => {
-    const code = await earlierTree("e327c29");
+    const code = await earlierTree(RELEASES["0.1-second"]);
     if (!code.ok) return t.skip(code.error);
     const config = { routing: { owner_writes_only: true } };
     const startedFile = join(code.value, "started");

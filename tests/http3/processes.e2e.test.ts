@@ -10,7 +10,7 @@ import { endProcess } from "../../bench/support/local-cluster.ts";
 import { makeCustomCertificate } from "../../proxy/testing/custom-certificates.ts";
 import { Http3Sockets } from "../../watchdog/supervisor/http3-sockets.ts";
 import { callPatina } from "../support/command-fixture.ts";
-import { earlierTree } from "../support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { textOfPage } from "../http2/chromium.ts";
 import { needs } from "../support/peer-tests.ts";
 import { until } from "../support/request-fixture.ts";
@@ -302,7 +302,7 @@ test(
   "under a supervisor of version 0.1, the edge serves TCP, and HTTP/3 works after a restart",
   needs("quic-go"),
   async (context) => {
-    const code = await earlierTree("2c1a9cf");
+    const code = await earlierTree(RELEASES["0.1"]);
     if (!code.ok) return context.skip(code.error);
     onTestFinished(() => rmSync(code.value, { recursive: true, force: true }));
     await using edge = await Http3Edge.start({ code: code.value, proxy: { http3: undefined } });

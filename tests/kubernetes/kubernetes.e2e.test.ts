@@ -3,7 +3,7 @@ import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { parse } from "yaml";
-import { earlierTree } from "../support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { needs } from "../support/peer-tests.ts";
 import { IS_FULL } from "../support/rounds.ts";
 import { ROOT } from "../support/source-tree.ts";
@@ -87,7 +87,7 @@ test(
   "the chart's cluster survives a race of new pods, the loss of all disks, and an upgrade from 0.3",
   OPTIONS,
   async (context) => {
-    const tree = await earlierTree("3e2a0ec");
+    const tree = await earlierTree(RELEASES["0.3"]);
     if (!tree.ok) return context.skip(tree.error);
     context.onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
     const { code, output } = await runScenario("chart-scenario.ts", context.signal, tree.value);

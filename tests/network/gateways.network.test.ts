@@ -5,7 +5,7 @@ import { readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { until } from "../support/request-fixture.ts";
-import { earlierTree } from "../support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { type Host, PORTS } from "./lab/host.ts";
 import { Lab, type LabOptions } from "./lab/lab.ts";
 import { run } from "./lab/namespace.ts";
@@ -15,7 +15,7 @@ import { countFailures, sendRequest } from "./lab/traffic.ts";
  * An earlier version whose edges do not notify others that they cannot write to disk, and try only
  * one gateway per region.
  */
-const EARLIER_COMMIT = "e327c29";
+const EARLIER_COMMIT = RELEASES["0.1-second"];
 /** Several times as long as an edge waits before it corrects the global cluster. */
 const OBSERVED_MS = 25_000;
 

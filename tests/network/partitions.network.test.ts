@@ -2,7 +2,7 @@
 import { rmSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, test } from "vitest";
-import { earlierTree } from "../support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { Lab } from "./lab/lab.ts";
 import { PARTITION_SCENARIOS, runPartition } from "./partition-scenarios.ts";
 
@@ -32,8 +32,11 @@ describe("replicas converge after a partition heals, and no write or local reque
     expect(await runPartition(split, { outageMs, config })).toEqual(harmless);
   });
 
-  test("one side of the partition runs commit e327c29", async ({ skip, onTestFinished }) => {
-    const tree = await earlierTree("e327c29");
+  test(`one side of the partition runs commit ${RELEASES["0.1-second"]}`, async ({
+    skip,
+    onTestFinished,
+  }) => {
+    const tree = await earlierTree(RELEASES["0.1-second"]);
     if (!tree.ok) return skip(tree.error);
     onTestFinished(() => rmSync(tree.value, { recursive: true }));
     const checkouts = Object.fromEntries(split.side.map((name) => [name, tree.value]));

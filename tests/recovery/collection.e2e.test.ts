@@ -6,14 +6,14 @@ import { rmSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
 import { Cluster, type TestHost } from "../support/cluster-fixture.ts";
 import { callPatina } from "../support/command-fixture.ts";
-import { earlierTree } from "../support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { until } from "../support/request-fixture.ts";
 import { IS_FULL } from "../support/rounds.ts";
 
 test.runIf(IS_FULL)(
   "collection waits for a host of 0.1, repairs an edge that was offline, and then rejects 0.1",
   async (context) => {
-    const tree = await earlierTree("2c1a9cf");
+    const tree = await earlierTree(RELEASES["0.1"]);
     if (!tree.ok) return context.skip(tree.error);
     onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
     const config = { replica: { tombstone_retention_secs: 8 } };

@@ -5,13 +5,13 @@ import { fill } from "../../bench/new-edge/filled-store.ts";
 import { appId, Platform } from "../../bench/new-edge/platform.ts";
 import { Cluster } from "../support/cluster-fixture.ts";
 import { callPatina } from "../support/command-fixture.ts";
-import { earlierTree } from "../support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { send, until } from "../support/request-fixture.ts";
 
 const MACHINES = 6_500;
 
 test("a new edge that is killed once joins from a snapshot, shows its progress, and keeps only its valid early writes", async (context) => {
-  const tree = await earlierTree("077e2da");
+  const tree = await earlierTree(RELEASES["0.2"]);
   if (!tree.ok) return context.skip(tree.error);
   onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
   // The transfer takes about ten seconds at this rate.

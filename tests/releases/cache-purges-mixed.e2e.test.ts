@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { TestStack } from "../../proxy/testing/test-stack.ts";
 import { Cluster } from "../support/cluster-fixture.ts";
-import { earlierTree } from "../support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { until } from "../support/request-fixture.ts";
 import { IS_FULL } from "../support/rounds.ts";
 
@@ -12,7 +12,7 @@ import { IS_FULL } from "../support/rounds.ts";
 test.runIf(IS_FULL)(
   "an edge of 0.1 caches nothing, and keeps replicating after a purge",
   async ({ skip }) => {
-    const code = await earlierTree("2c1a9cf");
+    const code = await earlierTree(RELEASES["0.1"]);
     if (!code.ok) return skip(code.error);
     const env = { NODE_COMPILE_CACHE: join(code.value, "compile-cache") };
     const stack = new TestStack();

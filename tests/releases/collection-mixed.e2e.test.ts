@@ -4,11 +4,11 @@ import { isDeepStrictEqual } from "node:util";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
 import { Cluster, type TestHost } from "../support/cluster-fixture.ts";
-import { earlierTree } from "../support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { until } from "../support/request-fixture.ts";
 
 test("hosts of 0.2 and 0.3 repair against each other, and the older one deletes nothing in an audit", async (context) => {
-  const tree = await earlierTree("077e2da");
+  const tree = await earlierTree(RELEASES["0.2"]);
   if (!tree.ok) return context.skip(tree.error);
   onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
   const config = { replica: { tombstone_retention_secs: 8 } };

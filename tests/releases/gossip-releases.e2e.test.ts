@@ -13,20 +13,18 @@ import {
   type Endpoint,
 } from "../../replica/driver/quic/transport-fixture.ts";
 import { Cluster } from "../support/cluster-fixture.ts";
-import { earlierTree } from "../support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { until } from "../support/request-fixture.ts";
 import { IS_FULL } from "../support/rounds.ts";
 
-const RELEASES = [
-  { commit: "464a000", hasDirectMessages: false },
-  { commit: "e327c29", hasDirectMessages: true },
-  { commit: "2c1a9cf", hasDirectMessages: true },
-  { commit: "077e2da", hasDirectMessages: true },
-];
+const CASES = Object.values(RELEASES).map((commit) => ({
+  commit,
+  hasDirectMessages: commit !== RELEASES["0.1-first"],
+}));
 const ACTOR = "0190a2b1-6a2e-7c31-9c6b-0123456789ab";
 const certificates = await createTestCertificates({ actorId: ACTOR });
 
-test.runIf(HAS_QUICHE).for(RELEASES)(
+test.runIf(HAS_QUICHE).for(CASES)(
   "ngtcp2 and the transport of $commit exchange datagrams and streams in both directions",
   async ({ commit, hasDirectMessages }, { skip }) => {
     await using earlier = await openEarlierEndpoint(await extract(commit, skip));
@@ -58,7 +56,7 @@ test.runIf(HAS_QUICHE).for(RELEASES)(
 );
 
 // Runs only in the full suite, because it uses 30 seconds of CPU time.
-test.runIf(HAS_QUICHE && IS_FULL).for(RELEASES)(
+test.runIf(HAS_QUICHE && IS_FULL).for(CASES)(
   "a host on ngtcp2 and a host of $commit replicate in both directions",
   async ({ commit }, { skip }) => {
     const code = await extract(commit, skip);

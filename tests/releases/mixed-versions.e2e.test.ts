@@ -14,13 +14,13 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest"
 import { until } from "../support/request-fixture.ts";
 import { Cluster, type HostOptions, type TestHost } from "../support/cluster-fixture.ts";
 import { callPatina } from "../support/command-fixture.ts";
-import { earlierTree } from "../support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { IS_FULL } from "../support/rounds.ts";
 import { ROOT } from "../support/source-tree.ts";
 import { Traffic } from "../support/traffic-fixture.ts";
 
 /** The last version whose data-plane threads apply changes themselves. */
-const EARLIER = "464a000";
+const EARLIER = RELEASES["0.1-first"];
 const EARLIER_EDGES = ["first", "second", "third"] as const;
 
 // Runs only in the full suite, because it uses 30 seconds of CPU time.

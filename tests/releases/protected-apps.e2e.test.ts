@@ -3,10 +3,10 @@ import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { Cluster } from "../support/cluster-fixture.ts";
-import { earlierTree } from "../support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { send } from "../support/request-fixture.ts";
 
-const EARLIER = "e327c29";
+const EARLIER = RELEASES["0.1-second"];
 
 test(`an edge of ${EARLIER} does not route an app while it has IP rules`, async ({ skip }) => {
   const code = await earlierTree(EARLIER);

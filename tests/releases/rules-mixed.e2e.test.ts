@@ -3,10 +3,10 @@ import { rmSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
 import { TestStack } from "../../proxy/testing/test-stack.ts";
 import { Cluster } from "../support/cluster-fixture.ts";
-import { earlierTree } from "../support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 
 test("an edge of 0.2 serves neither broad hostnames nor an app whose rules have new keys", async (context) => {
-  const tree = await earlierTree("077e2da");
+  const tree = await earlierTree(RELEASES["0.2"]);
   if (!tree.ok) return context.skip(tree.error);
   onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
   const cluster = await Cluster.create([

@@ -9,12 +9,12 @@ import { parse, stringify } from "smol-toml";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { until } from "../support/request-fixture.ts";
 import { Cluster, type TestHost } from "../support/cluster-fixture.ts";
-import { earlierTree } from "../support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { IS_FULL } from "../support/rounds.ts";
 import { ROOT } from "../support/source-tree.ts";
 
 /** The last version that rejects such a table. */
-const EARLIER = "464a000";
+const EARLIER = RELEASES["0.1-first"];
 
 // Runs only in the full suite, because it uses 10 seconds of CPU time.
 describe.runIf(IS_FULL)(`a worker host of ${EARLIER} in a cluster with the current version`, () => {

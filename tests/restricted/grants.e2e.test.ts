@@ -10,14 +10,14 @@ import { RemovalStore } from "../../proxy/removals/removal-store.ts";
 import { blockedNamesOf } from "../../proxy/removals/removal.ts";
 import { probeHandshake } from "../../replica/driver/certificates/certificate-probe.ts";
 import { transportCertificates } from "../../replica/driver/certificates/transport-certificates.ts";
-import { earlierTree } from "../support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { freePortFlags, Platform } from "../support/enrollment-fixture.ts";
 import { TOLERANT_CONFIG } from "../repository/example-session.ts";
 import { startPatina } from "../support/process-fixture.ts";
 import { send, until } from "../support/request-fixture.ts";
 
 test("an edge of 0.2 blocks new restricted hosts, and no release accepts their certificates for gossip or gateways", async (context) => {
-  const tree = await earlierTree("077e2da");
+  const tree = await earlierTree(RELEASES["0.2"]);
   if (!tree.ok) return context.skip(tree.error);
   onTestFinished(() => rmSync(tree.value, { recursive: true, force: true }));
   await using platform = await Platform.create(

@@ -12,6 +12,18 @@ import { type Result, failure, success } from "#base/machine.ts";
 import { ROOT } from "./source-tree.ts";
 
 /**
+ * The commit of each release, oldest first. Three releases have the version 0.1.0, and `0.1` is the
+ * last of them.
+ */
+export const RELEASES = {
+  "0.1-first": "464a000",
+  "0.1-second": "e327c29",
+  "0.1": "2c1a9cf",
+  "0.2": "077e2da",
+  "0.3": "3e2a0ec",
+} as const;
+
+/**
  * Extracts `commit` and returns the directory, which the caller must remove. Fails with a reason if
  * git does not have the commit, for example in a copy without history. In CI it throws
  * instead, so that no test of compatibility is skipped unnoticed.

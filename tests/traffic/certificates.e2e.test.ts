@@ -15,7 +15,7 @@ import { Cluster, type TestHost } from "../support/cluster-fixture.ts";
 import { callPatina } from "../support/command-fixture.ts";
 import { globalListeners } from "../support/global-fixture.ts";
 import { until } from "../support/request-fixture.ts";
-import { earlierTree } from "../support/earlier-tree.ts";
+import { earlierTree, RELEASES } from "../support/earlier-tree.ts";
 import { IS_FULL } from "../support/rounds.ts";
 import { ROOT } from "../support/source-tree.ts";
 
@@ -130,9 +130,9 @@ test("no handshake fails while the edge key is rotated", async () => {
 
 // Runs only in the full suite, because it starts a second cluster from another source tree.
 test.runIf(IS_FULL)(
-  "a replica of e327c29 passes certificates on, and opens a newer database",
+  `a replica of ${RELEASES["0.1-second"]} passes certificates on, and opens a newer database`,
   async (t) => {
-    const code = await earlierTree("e327c29");
+    const code = await earlierTree(RELEASES["0.1-second"]);
     if (!code.ok) return t.skip(code.error);
     const config = { certificates: { edge_key_file: `${keyFile}.pub` } };
     const mixed = await Cluster.create([

@@ -6,6 +6,7 @@
  * unavailable agent does not cause a flood of changes. The tables are reread from the replica at
  * startup, after a failed write, and periodically.
  */
+import { backoffMs } from "#base/backoff.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import {
@@ -89,8 +90,8 @@ export class ConsulSync {
         const text = `Consul sync failed and will be retried: ${errorText(error)}`;
         log.warn?.("consul-round-failed", text, { failures: this.#failures });
       }
-      const waitMs = Math.min(WAIT_MAX_MS, pullMs * 2 ** Math.min(this.#failures, DOUBLINGS_MAX));
-      return waitMs * (0.5 + random() / 2);
+      const maxMs = Math.min(WAIT_MAX_MS, WAIT_PULLS_MAX * pullMs);
+      return backoffMs(this.#failures, { firstMs: pullMs, maxMs }, random());
     }
   }
 
@@ -180,6 +181,6 @@ const NOTHING: Known = { rowById: new Map(), hasSource: false };
  * intervals.
  */
 const WAIT_MAX_MS = 30_000;
-const DOUBLINGS_MAX = 5;
+const WAIT_PULLS_MAX = 32;
 /** Interval between full comparisons of the tables: 15 minutes, as in Corrosion. */
 const FULL_PERIOD_MS = 900_000;

@@ -3,6 +3,7 @@
  * or missing collector only causes dropped spans.
  */
 import { setTimeout as sleep } from "node:timers/promises";
+import { backoffMs } from "#base/backoff.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
 import { redactUrl } from "#base/text/secrets.ts";
@@ -80,7 +81,7 @@ export class SpanExporter {
     const body = this.#client.bodyOf(spans);
     const deadlineMs = performance.now() + exportTimeoutMs;
     const leftMs = (): number => deadlineMs - performance.now();
-    for (let backoffMs = BACKOFF_MS.first; ; backoffMs = Math.min(2 * backoffMs, BACKOFF_MS.max)) {
+    for (let retries = 0; ; retries += 1) {
       const result = await this.#client.send(body, Math.max(1, Math.min(timeoutMs, leftMs())));
       if (result.kind === "rejected") return this.#drop("rejected", spans.length, result.reason);
       if (result.kind === "accepted") {
@@ -88,7 +89,7 @@ export class SpanExporter {
         if (rejected > 0) this.#drop("rejected", rejected, result.reason);
         return this.#options.onSpans("exported", spans.length - rejected);
       }
-      const waitMs = Math.max(result.afterMs, backoffMs * (0.5 + Math.random()));
+      const waitMs = Math.max(result.afterMs, backoffMs(retries, BACKOFF) * (0.5 + Math.random()));
       if (waitMs >= leftMs() || this.#stopping.signal.aborted) {
         this.#drop("export-failed", spans.length, result.reason);
         // The delay that the collector has asked for also applies to the next batch.
@@ -119,5 +120,5 @@ export class SpanExporter {
 }
 
 /** Each wait is a random 50% to 150% of the backoff, so that edges do not retry together. */
-const BACKOFF_MS = { first: 1_000, max: 8_000 };
+const BACKOFF = { firstMs: 1_000, maxMs: 8_000 };
 const BATCH_DELAY_MS_MIN = 10;

@@ -5,6 +5,7 @@
  * that share a target therefore need no coordination, and any of them can cover for the others
  * (docs/internals/decisions/0022-checkpoints.md).
  */
+import { backoffMs } from "#base/backoff.ts";
 import type { StoredCheckpoint } from "./checkpoint-target.ts";
 
 /** The interval between checkpoints and the number to retain. */
@@ -61,8 +62,8 @@ export function nextCheckMs(options: {
   const everyMs = everySecs * 1000;
   const spreadMs = (random * everyMs) / 10;
   if (failuresInRow > 0) {
-    const waitMs = RETRY_MS * 2 ** Math.min(failuresInRow - 1, 10);
-    return Math.min(waitMs, everyMs) + spreadMs;
+    const maxMs = Math.min(RETRY_MAX_MS, everyMs);
+    return backoffMs(failuresInRow - 1, { firstMs: RETRY_MS, maxMs }) + spreadMs;
   }
   if (newest === null) return Math.min(spreadMs, FIRST_MS * random);
   const leftMs = Date.parse(newest.taken) + everyMs - nowMs;
@@ -74,6 +75,7 @@ export function nextCheckMs(options: {
  * interval.
  */
 const RETRY_MS = 60_000;
+const RETRY_MAX_MS = 1_024 * RETRY_MS;
 /**
  * Maximum delay of the first check after startup. The jitter keeps replicas that start together
  * from checking together.

@@ -3,6 +3,7 @@
  * QUIC transport and the simulated network share these rules, because they determine how soon a
  * healed partition is noticed.
  */
+import { backoffMs } from "#base/backoff.ts";
 
 /**
  * Time without an acknowledgement after which a connection is replaced at its next use, in milliseconds.
@@ -28,10 +29,8 @@ interface FailedDial {
  * rate to a few packets that nothing processes.
  */
 export function redialDelayMs({ failures, isTimeout, random }: FailedDial): number {
-  const doublings = isTimeout ? 0 : Math.min(failures - 1, 16);
-  return Math.min(DELAY_MAX_MS, DELAY_MIN_MS * 2 ** doublings) * (0.5 + random / 2);
+  return backoffMs(isTimeout ? 0 : failures - 1, BACKOFF, random);
 }
 
-/** A process takes about this long to restart. */
-const DELAY_MIN_MS = 500;
-const DELAY_MAX_MS = 10_000;
+/** The first delay is about as long as a process takes to restart. */
+const BACKOFF = { firstMs: 500, maxMs: 10_000 };

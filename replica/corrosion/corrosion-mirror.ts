@@ -11,6 +11,7 @@
 import { createInterface } from "node:readline";
 import { setTimeout as wait } from "node:timers/promises";
 import { request } from "undici";
+import { backoffMs } from "#base/backoff.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricCounter, MetricGauge } from "#base/shared-memory/metric-slots.ts";
@@ -204,8 +205,7 @@ export class CorrosionMirror {
         log.debug?.("corrosion-poll-failed", errorText(thrown), { table: name });
       }
     }
-    const waitMs = Math.min(WAIT_MAX_MS, WAIT_FIRST_MS * 2 ** Math.min(one.failures, 20));
-    return waitMs * (0.5 + random() / 2);
+    return backoffMs(one.failures, { firstMs: WAIT_FIRST_MS, maxMs: WAIT_MAX_MS }, random());
   }
 
   /** Writes all pending differences to the local tables, one batch at a time. Never rejects. */

@@ -2,6 +2,7 @@
  * Delays the next start of a machine that fails to start or keeps exiting soon after starting.
  * Every start runs a hook and writes replicated rows, so a crash loop must be rate-limited.
  */
+import { backoffMs } from "#base/backoff.ts";
 
 export class StartBackoff {
   #failures = 0;
@@ -29,7 +30,7 @@ export class StartBackoff {
   }
 
   failed(nowMs: number): void {
-    this.#untilMs = nowMs + delayMs(this.#failures);
+    this.#untilMs = nowMs + backoffMs(this.#failures, BACKOFF);
     this.#isAfterExit = false;
     this.#failures += 1;
   }
@@ -38,17 +39,12 @@ export class StartBackoff {
   exited(nowMs: number): void {
     this.#earlyExits = nowMs - this.#startedMs < STABLE_MS ? this.#earlyExits + 1 : 0;
     if (this.#earlyExits <= FREE_RESTARTS) return;
-    this.#untilMs = nowMs + delayMs(this.#earlyExits - FREE_RESTARTS - 1);
+    this.#untilMs = nowMs + backoffMs(this.#earlyExits - FREE_RESTARTS - 1, BACKOFF);
     this.#isAfterExit = true;
   }
 }
 
-function delayMs(doublings: number): number {
-  return Math.min(DELAY_MIN_MS * 2 ** doublings, DELAY_MAX_MS);
-}
-
-const DELAY_MIN_MS = 1_000;
-const DELAY_MAX_MS = 30_000;
+const BACKOFF = { firstMs: 1_000, maxMs: 30_000 };
 /** An exit at least this long after a start does not count towards a crash loop. */
 const STABLE_MS = 10_000;
 /** Number of consecutive early exits that are restarted without any delay. */

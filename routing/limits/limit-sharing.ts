@@ -5,6 +5,7 @@
  *
  * While no service with a hard limit receives traffic, it sends no messages and sets no timer.
  */
+import { backoffMs } from "#base/backoff.ts";
 import type { StateMachine } from "#base/machine.ts";
 import type { ServiceCells } from "../table/cells/service-cells.ts";
 import {
@@ -55,7 +56,7 @@ export class LimitSharing implements StateMachine<LimitInput, LimitOutput> {
    * Time of the next greeting (a message that asks whether a member is an edge), and the current
    * backoff, for each member not known to be an edge.
    */
-  readonly #greetings = new Map<string, { atMs: number; pauseMs: number }>();
+  readonly #greetings = new Map<string, { atMs: number; count: number }>();
   /**
    * Reports queued for the next flush, by edge. An empty list still sends a message, which
    * acknowledges a greeting.
@@ -219,10 +220,10 @@ export class LimitSharing implements StateMachine<LimitInput, LimitOutput> {
   }
 
   #greet(target: string, nowMs: number): void {
-    const { atMs, pauseMs } = this.#greetings.get(target) ?? { atMs: nowMs, pauseMs: SWEEP_MS };
+    const { atMs, count } = this.#greetings.get(target) ?? { atMs: nowMs, count: 0 };
     if (nowMs < atMs) return;
-    const next = { atMs: nowMs + pauseMs, pauseMs: Math.min(2 * pauseMs, GREETING_PAUSE_MAX_MS) };
-    this.#greetings.set(target, next);
+    const pauseMs = backoffMs(count, { firstMs: SWEEP_MS, maxMs: GREETING_PAUSE_MAX_MS });
+    this.#greetings.set(target, { atMs: nowMs + pauseMs, count: count + 1 });
     const payload = encodeLimitMessage({ isGreeting: true, sequence: this.#sequence, reports: [] });
     this.#outbox.push({ target, payload });
   }

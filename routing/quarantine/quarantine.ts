@@ -16,6 +16,7 @@
  * `quarantine-gate.ts` decides what the routing table receives instead of a quarantined row. The
  * state is plain data that is persisted across restarts.
  */
+import { backoffMs } from "#base/backoff.ts";
 import type { ImageRow, StreamNumber } from "../types.ts";
 
 /** The columns of a row that routing uses, or null if the row did not exist. */
@@ -367,7 +368,8 @@ export class Quarantine {
 
   /** Returns the expiry time. The duration doubles with each previous quarantine. */
   #expiryOf({ heldMs }: { readonly heldMs: number }, heldBefore: number): number {
-    return heldMs + this.#holdMs * 2 ** Math.min(heldBefore, DOUBLINGS_MAX);
+    const firstMs = this.#holdMs;
+    return heldMs + backoffMs(heldBefore, { firstMs, maxMs: HOLD_FACTOR_MAX * firstMs });
   }
 
   #imageOf({ table, key }: ChangeName): ImageRow | undefined {
@@ -431,5 +433,5 @@ function isSameRow(one: ChangeName, other: ChangeName): boolean {
 const HOLDS_MAX = 100;
 const ORIGINS_MAX = 100;
 const BLAMED_MAX = 100;
-/** Caps a quarantine at 16 times its initial duration. */
-const DOUBLINGS_MAX = 4;
+/** Longest quarantine, as a multiple of the initial duration. */
+const HOLD_FACTOR_MAX = 16;

@@ -8,6 +8,7 @@
  * Most members of a cluster are not edges. An edge sends each unknown member a greeting, with backoff, and
  * treats as edges those that send it any message.
  */
+import { backoffMs } from "#base/backoff.ts";
 import { decodeRateMessage, encodeRateMessage, REPORT_BYTES, REPORTS_MAX } from "./rate-message.ts";
 import type { RateReport, RateTable } from "./rate-table.ts";
 
@@ -22,7 +23,7 @@ export const ROUND_MS = 250;
 export class RateSharing {
   readonly #table: RateTable;
   readonly #edges = new Set<string>();
-  readonly #greetings = new Map<string, { atMs: number; pauseMs: number }>();
+  readonly #greetings = new Map<string, { atMs: number; count: number }>();
   #rounds = 0;
 
   constructor(table: RateTable) {
@@ -93,8 +94,8 @@ export class RateSharing {
       .filter(({ atMs }) => atMs <= nowMs)
       .toSorted((one, other) => one.atMs - other.atMs)
       .slice(0, ROUND_GREETINGS_MAX);
-    for (const { member, pauseMs } of due) {
-      const next = { atMs: nowMs + pauseMs, pauseMs: Math.min(pauseMs * 2, PAUSE_MS_MAX) };
+    for (const { member, count } of due) {
+      const next = { atMs: nowMs + backoffMs(count, GREETING_BACKOFF), count: count + 1 };
       this.#greetings.set(member, next);
     }
     return due.map(({ member }) => member);
@@ -133,5 +134,5 @@ class BusiestKeys {
 const ROUND_BYTES = 65_536;
 const ROUND_REPORTS_MAX = 16 * REPORTS_MAX;
 const ROUND_GREETINGS_MAX = 64;
-const NEVER_GREETED = { atMs: 0, pauseMs: 1_000 };
-const PAUSE_MS_MAX = 60_000;
+const NEVER_GREETED = { atMs: 0, count: 0 };
+const GREETING_BACKOFF = { firstMs: 1_000, maxMs: 60_000 };

@@ -21,6 +21,7 @@
  * missing rows, but does not remove or overwrite unexpected rows. It republishes everything after
  * the split.
  */
+import { backoffMs } from "#base/backoff.ts";
 import { grantKeyOf } from "#base/rows/grants.ts";
 import { idToGuard } from "#base/rows/route-guards.ts";
 import { SaltedHash } from "#base/bytes/salted-hash.ts";
@@ -167,7 +168,7 @@ export class RegionSummary {
       isOurs: isOfRegion ? (before?.isOurs ?? null) : isOurs,
       isRepublished: false,
       sinceMs: null,
-      waitMs: before?.waitMs ?? RECHECK_MS,
+      corrections: before?.corrections ?? 0,
     });
     if (isName && isOfRegion) this.#names.set(id, { table, key });
     this.#reviewGuard(change, stream);
@@ -310,16 +311,17 @@ export class RegionSummary {
     for (const [id, check] of this.#pendingChecks) {
       check.sinceMs ??= nowMs;
       const forMs = nowMs - check.sinceMs;
+      const waitMs = backoffMs(check.corrections, { firstMs: RECHECK_MS, maxMs: RECHECK_MAX_MS });
       if (this.#matchesPublished(check)) {
         this.#claimed.delete(id);
         // After a correction, keep the entry and its backoff for a while, because a competing
         // publisher would respond after a similar delay.
-        if (check.waitMs === RECHECK_MS || forMs > 2 * check.waitMs) this.#pendingChecks.delete(id);
-      } else if (forMs >= check.waitMs && (!this.#isSplit || this.#isMissing(check))) {
+        if (check.corrections === 0 || forMs > 2 * waitMs) this.#pendingChecks.delete(id);
+      } else if (forMs >= waitMs && (!this.#isSplit || this.#isMissing(check))) {
         this.#reconcile(id, check);
         check.isRepublished = true;
         check.sinceMs = nowMs;
-        check.waitMs = Math.min(2 * check.waitMs, RECHECK_MAX_MS);
+        check.corrections += 1;
       }
     }
   }
@@ -397,8 +399,8 @@ interface PendingCheck {
    * yet.
    */
   sinceMs: number | null;
-  /** Time to wait after `sinceMs` before republishing. It doubles after each attempt. */
-  waitMs: number;
+  /** Number of times that the row was republished. Each one doubles the wait after `sinceMs`. */
+  corrections: number;
 }
 
 /**

@@ -15,6 +15,7 @@
  * The queue is persisted across restarts, so an alert may be delivered twice. Receivers can
  * deduplicate by its ID. This state machine does no I/O and reads no clock.
  */
+import { backoffMs } from "#base/backoff.ts";
 import type { StateMachine } from "#base/machine.ts";
 import type { Alert, AlertKind } from "../types.ts";
 
@@ -225,8 +226,8 @@ export class AlertOutbox implements StateMachine<AlertInput, AlertOutput> {
 
   #delayMs(retryAfterMs: number | null): number {
     const { retryFirstMs, retryMaxMs, nextRandom } = this.#config;
-    const wholeMs = Math.min(retryFirstMs * 2 ** (this.#failures - 1), retryMaxMs);
-    const delayMs = wholeMs * (1 - nextRandom() / 2);
+    const backoff = { firstMs: retryFirstMs, maxMs: retryMaxMs };
+    const delayMs = backoffMs(this.#failures - 1, backoff, 1 - nextRandom());
     return Math.max(delayMs, Math.min(retryAfterMs ?? 0, retryMaxMs));
   }
 

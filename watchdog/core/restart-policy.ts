@@ -19,6 +19,7 @@
  *
  * This state machine does no I/O.
  */
+import { backoffMs } from "#base/backoff.ts";
 import type { StateMachine } from "#base/machine.ts";
 
 /** Signals that shut the supervisor down. */
@@ -86,14 +87,14 @@ export class RestartPolicy implements StateMachine<RestartInput, RestartOutput> 
   #earlyExitsMs: number[] = [];
   /** Exits before ready since the last ready edge. */
   #earlyExits = 0;
-  #backOffMs: number;
+  /** Number of restarts that have been delayed since an edge was last ready. */
+  #delayedRestarts = 0;
   #wasEverReady = false;
   /** When to spawn (waiting) or to kill (stopping); Infinity otherwise. */
   #dueMs = Infinity;
 
   constructor(config: RestartPolicyConfig) {
     this.#config = config;
-    this.#backOffMs = config.backOffFirstMs;
   }
 
   handle(input: RestartInput, nowMs: number): void {
@@ -136,7 +137,7 @@ export class RestartPolicy implements StateMachine<RestartInput, RestartOutput> 
     this.#wasEverReady = true;
     this.#earlyExitsMs = [];
     this.#earlyExits = 0;
-    this.#backOffMs = this.#config.backOffFirstMs;
+    this.#delayedRestarts = 0;
   }
 
   #onReplaced({ code, signal }: { code: number | null; signal: string | null }): void {
@@ -169,17 +170,16 @@ export class RestartPolicy implements StateMachine<RestartInput, RestartOutput> 
   }
 
   #delayAfterEarlyExit(nowMs: number): number {
-    const { crashLoopExits, crashLoopWindowMs, backOffMaxMs } = this.#config;
+    const { crashLoopExits, crashLoopWindowMs, backOffFirstMs, backOffMaxMs } = this.#config;
     this.#earlyExits += 1;
     this.#earlyExitsMs.push(nowMs);
     this.#earlyExitsMs = this.#earlyExitsMs.filter((at) => nowMs - at < crashLoopWindowMs);
     // Keep backing off until an edge is ready. Otherwise the long delays would empty the window and
     // reset the backoff.
     const isLooping = this.#earlyExitsMs.length >= crashLoopExits;
-    if (!isLooping && this.#backOffMs === this.#config.backOffFirstMs) return 0;
-    const delayMs = this.#backOffMs;
-    this.#backOffMs = Math.min(delayMs * 2, backOffMaxMs);
-    return delayMs;
+    if (!isLooping && this.#delayedRestarts === 0) return 0;
+    this.#delayedRestarts += 1;
+    return backoffMs(this.#delayedRestarts - 1, { firstMs: backOffFirstMs, maxMs: backOffMaxMs });
   }
 
   #onStop(signal: StopSignal, nowMs: number): void {

@@ -1,6 +1,7 @@
 /** Reads and polls the resources of one order, with the account that created the order. */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { z } from "zod";
+import { backoffMs } from "#base/backoff.ts";
 import type { Account, AcmeClient } from "./acme-client.ts";
 import type { CaResponse } from "./ca-connection.ts";
 import { readJson } from "./ca-problems.ts";
@@ -35,18 +36,20 @@ export async function pollWhile<Value>(
   const { signal, timeoutMs } = client.options;
   const deadlineMs = performance.now() + POLL_TIMEOUTS * timeoutMs;
   let response = first ?? (await client.post(account, url, null));
-  for (let delayMs = POLL_FIRST_MS; ; delayMs = Math.min(2 * delayMs, POLL_MAX_MS)) {
+  for (let polls = 0; ; polls += 1) {
     const value = readJson(response, schema, what);
     const leftMs = deadlineMs - performance.now();
     if (!isWaiting(value) || leftMs <= 0) return value;
     // Here, Retry-After only paces the polling (RFC 8555 section 7.5.1). ZeroSSL can send a full day.
-    const waitMs = Math.max(delayMs, Math.min(response.retryAfterMs, timeoutMs));
+    const waitMs = Math.max(
+      backoffMs(polls, POLL_BACKOFF),
+      Math.min(response.retryAfterMs, timeoutMs),
+    );
     await sleep(Math.min(waitMs, leftMs), undefined, { signal });
     response = await client.post(account, url, null);
   }
 }
 
-const POLL_FIRST_MS = 250;
-const POLL_MAX_MS = 5_000;
+const POLL_BACKOFF = { firstMs: 250, maxMs: 5_000 };
 /** Time allowed for a validation or an issuance, in multiples of the request timeout. */
 const POLL_TIMEOUTS = 10;

@@ -1,5 +1,6 @@
 /** Obtains certificates from the configured CAs and stores them. */
 import { setTimeout as sleep } from "node:timers/promises";
+import { backoffMs } from "#base/backoff.ts";
 import { readStrictPem } from "#base/net/pem.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { isEarlyCertificate } from "../../certificates/errors.ts";
@@ -120,6 +121,7 @@ export class Issuer {
   /** Retries within seconds, so that a brief failure neither changes the status nor causes a fallback. */
   async #runWithRetries(order: Order, request: OrderRequest): Promise<KeyedChain> {
     const { config, signal, log } = this.#options;
+    const backoff = { firstMs: config.retry_ms / 60, maxMs: Infinity };
     let deadlineMs: number | undefined;
     for (let retries = 0; ; retries += 1) {
       try {
@@ -129,7 +131,7 @@ export class Issuer {
         const { isOutage, isRateLimit, cause, retryAfterMs } = error.failure;
         const isThrottled = isRateLimit && order.state === "resumable";
         const isBrief = isThrottled || (isOutage && !cause.endsWith("timeout"));
-        const waitMs = Math.max(retryAfterMs, (config.retry_ms / 60) * 2 ** retries);
+        const waitMs = Math.max(retryAfterMs, backoffMs(retries, backoff));
         deadlineMs ??= performance.now() + config.timeout_ms;
         if (!isBrief || retries === RETRIES_MAX || performance.now() + waitMs > deadlineMs)
           throw error;

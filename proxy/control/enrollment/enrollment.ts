@@ -2,6 +2,7 @@
  * Runs the background work of `[signer]` and `[renewal]` on the replica's thread. No failure here
  * stops the process, because an edge must keep serving. Failures are logged and retried.
  */
+import { backoffMs } from "#base/backoff.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { saveStatusNote } from "../status-notes.ts";
@@ -72,7 +73,8 @@ export class Enrollment {
    */
   async #keepRenewing(signal: AbortSignal): Promise<void> {
     const { log, replica } = this.#options;
-    let retryMs = RETRY_FIRST_MS;
+    const backoff = { firstMs: RETRY_FIRST_MS, maxMs: CONTACT_INTERVAL_MS };
+    let failures = 0;
     while (!signal.aborted) {
       const signers = this.#announced;
       const isDone = await attemptRenewal(this.#source, {
@@ -84,13 +86,13 @@ export class Enrollment {
       if (isDone && this.#announced === signers) this.#announced = [];
       // A file that cannot be read has just failed the renewal too, which is logged.
       this.signers = await currentSigners(this.#source).catch(() => this.signers);
-      const delayMs = isDone ? CONTACT_INTERVAL_MS : retryMs;
-      retryMs = isDone ? RETRY_FIRST_MS : Math.min(2 * retryMs, CONTACT_INTERVAL_MS);
+      const delayMs = isDone ? CONTACT_INTERVAL_MS : backoffMs(failures, backoff);
+      failures = isDone ? 0 : failures + 1;
       // The jitter spreads out hosts that were started together.
       let leftMs = delayMs * (0.5 + Math.random() / 2);
       for (; leftMs > 0 && !signal.aborted; leftMs -= ISOLATED_INTERVAL_MS) {
         if (await this.#alarm.wait(Math.min(leftMs, ISOLATED_INTERVAL_MS), signal)) {
-          retryMs = RETRY_FIRST_MS;
+          failures = 0;
           await new Alarm().wait(Math.random() * CONTACT_SPREAD_MS, signal);
           break;
         }

@@ -1,4 +1,5 @@
 /** Runs a signer next to a replica: its listener, its surveys and its exchanges with peers. */
+import { backoffMs } from "#base/backoff.ts";
 import { assert, errorText } from "#base/errors.ts";
 import { createLogger, type Logger } from "#base/logger.ts";
 import { resolveBootstrap } from "../../../replica/bootstrap.ts";
@@ -99,7 +100,7 @@ export class SignerHost {
         this.#surveyFailure = text;
       }
       // The replica is still finding its peers during the first rounds.
-      await alarm.wait(Math.min(1_000 * 2 ** round, SURVEY_INTERVAL_MS), signal);
+      await alarm.wait(backoffMs(round, { firstMs: 1_000, maxMs: SURVEY_INTERVAL_MS }), signal);
     }
   }
 

@@ -8,6 +8,7 @@
  *       └───────────────────────── release ────────────────────┘
  * ```
  */
+import { backoffMs, type Backoff } from "#base/backoff.ts";
 
 /** Rules for restarting one thread, or a group of threads that restart together. */
 export interface RestartPolicy {
@@ -16,19 +17,16 @@ export interface RestartPolicy {
   /** Time for which a failure counts towards `restartsMax` and the backoff. May be infinite. */
   readonly windowMs: number;
   /** Delay before a restart, or null to always restart immediately. */
-  readonly backoff: Backoff | null;
+  readonly backoff: RestartBackoff | null;
   /** Time limit for a restart, or null for no limit. */
   readonly deadline: RestartDeadline | null;
   /** Response to a failure that is reported while a restart is in progress. */
   readonly duringRestart: "ignore" | "giveUp";
 }
 
-/** A delay that starts at `firstMs` and doubles with each failure, up to `maxMs`. */
-interface Backoff {
+interface RestartBackoff extends Backoff {
   /** Number of failures within the window that cause no delay. */
   readonly immediateRestarts: number;
-  readonly firstMs: number;
-  readonly maxMs: number;
 }
 
 /** A time limit that starts at the failure. Time spent waiting for a CPU does not count. */
@@ -85,7 +83,7 @@ export class RestartState {
     const failures = recent.length;
     if (failures > restartsMax) return { kind: "giveUp" };
     this.#phase = "restarting";
-    return { kind: "restart", failures, waitMs: backoffMs(backoff, failures) };
+    return { kind: "restart", failures, waitMs: restartDelayMs(backoff, failures) };
   }
 
   /** Records that the restart has finished, whether or not it succeeded. */
@@ -99,10 +97,9 @@ export class RestartState {
   }
 }
 
-function backoffMs(backoff: Backoff | null, failures: number): number {
+function restartDelayMs(backoff: RestartBackoff | null, failures: number): number {
   if (backoff === null || failures <= backoff.immediateRestarts) return 0;
-  const doublings = failures - backoff.immediateRestarts - 1;
-  return Math.min(backoff.firstMs * 2 ** doublings, backoff.maxMs);
+  return backoffMs(failures - backoff.immediateRestarts - 1, backoff);
 }
 
 /** Bounds the history when the window is infinite. A finite `restartsMax` must not exceed it. */

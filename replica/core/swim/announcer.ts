@@ -7,6 +7,7 @@
  * to merge once they do not know each other. That can happen when both seed hosts were down
  * together, or when a partition outlasts the retention of down members.
  */
+import { backoffMs } from "#base/backoff.ts";
 import type { Prng } from "#base/prng.ts";
 import type { Address } from "../../types.ts";
 import { canonicalAddress } from "./address.ts";
@@ -56,7 +57,7 @@ export class Announcer {
     const round = this.#rounds;
     this.#rounds += 1;
     if (round >= backoffRounds) return steadyDelayMs;
-    const delayMs = Math.min(maxDelayMs, firstDelayMs * 2 ** round);
+    const delayMs = backoffMs(round, { firstMs: firstDelayMs, maxMs: maxDelayMs });
     return delayMs * (1 + jitter * (2 * this.#prng.next() - 1));
   }
 

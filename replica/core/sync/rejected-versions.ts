@@ -7,6 +7,7 @@
  * doubles up to about an hour. The version remains a gap in our sync state meanwhile, so that peers
  * do not request it from us.
  */
+import { backoffMs } from "#base/backoff.ts";
 import type { Bookkeeping } from "../bookkeeping/bookkeeping.ts";
 import type { VersionName } from "../quarantine.ts";
 
@@ -29,10 +30,9 @@ export class RejectedVersions {
   add({ actorId, version }: VersionName, nowMs: number): number {
     const key = `${actorId} ${version}`;
     const times = (this.#entries.get(key)?.times ?? 0) + 1;
-    const doublings = Math.min(times - FREE_RETRIES, DOUBLINGS_MAX);
-    const backoffMs = doublings < 0 ? 0 : BACKOFF_MIN_MS * 2 ** doublings;
+    const delayMs = times < FREE_RETRIES ? 0 : backoffMs(times - FREE_RETRIES, BACKOFF);
     this.#entries.delete(key);
-    this.#entries.set(key, { actorId, version, times, retryMs: nowMs + backoffMs });
+    this.#entries.set(key, { actorId, version, times, retryMs: nowMs + delayMs });
     for (const [oldest] of this.#entries) {
       if (this.#entries.size <= ENTRIES_MAX) break;
       this.#entries.delete(oldest);
@@ -62,9 +62,7 @@ interface Entry extends VersionName {
  * once.
  */
 const FREE_RETRIES = 3;
-const BACKOFF_MIN_MS = 30_000;
-/** Caps the backoff at 64 minutes. */
-const DOUBLINGS_MAX = 7;
+const BACKOFF = { firstMs: 30_000, maxMs: 64 * 60_000 };
 /**
  * Maximum number of entries, about 0.5 MB. Above it, the oldest are dropped and their versions are
  * requested again.

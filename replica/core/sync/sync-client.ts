@@ -15,6 +15,7 @@
  * Changes received by sync are not relayed. The protocol is described in
  * docs/internals/wire-protocol.md.
  */
+import { backoffMs } from "#base/backoff.ts";
 import type { ActorId, ApplyOutcome, Changeset } from "../../types.ts";
 import type { StateMachine } from "#base/machine.ts";
 import type { Prng } from "#base/prng.ts";
@@ -97,7 +98,8 @@ export class SyncClient implements StateMachine<SyncClientInput, SyncClientOutpu
   #round: Round | null = null;
   /** Start time of the next round, if none is running. */
   #nextRoundMs = 0;
-  #backoffMs: number;
+  /** Number of consecutive rounds that gave no reason to sync again soon. */
+  #idleRounds = 0;
   /** True if the last round reached a server and found nothing missing. */
   #isInStep = false;
   /** True if a sign of missing versions has arrived since the last round started. */
@@ -119,7 +121,6 @@ export class SyncClient implements StateMachine<SyncClientInput, SyncClientOutpu
     this.#stamp = options.stamp;
     this.#collection = options.collection;
     this.#queue = createSyncQueue(options.config);
-    this.#backoffMs = options.config.backoffMinMs;
     const { isStorePausing } = options;
     const load = { sessions: this.#sessions, queue: this.#queue, isStorePausing };
     this.#window = new RequestWindow(options.config, load);
@@ -288,10 +289,10 @@ export class SyncClient implements StateMachine<SyncClientInput, SyncClientOutpu
     const isFounding = this.#completeness.stamp.incomplete === "founding";
     const isCatchingUp = this.#returnedPeers.isAnyLeft(nowMs) || isFounding;
     this.#isInStep = hasCaughtUp && round.isInStep && round.received === 0 && !isCatchingUp;
-    this.#backoffMs =
-      isFruitful || isCatchingUp ? backoffMinMs : Math.min(this.#backoffMs * 2, backoffMaxMs);
+    this.#idleRounds = isFruitful || isCatchingUp ? 0 : this.#idleRounds + 1;
+    const waitMs = backoffMs(this.#idleRounds, { firstMs: backoffMinMs, maxMs: backoffMaxMs });
     const isMoreLikely = this.#isHinted || (isFruitful && this.#bookkeeping.isLacking());
-    this.#nextRoundMs = nowMs + (isMoreLikely ? hintDelayMs : this.#backoffMs);
+    this.#nextRoundMs = nowMs + (isMoreLikely ? hintDelayMs : waitMs);
     this.#notify({
       kind: "roundFinished",
       servers: round.asked.size,
@@ -506,7 +507,7 @@ export class SyncClient implements StateMachine<SyncClientInput, SyncClientOutpu
       this.#isHinted = true;
       if (this.#round !== null) this.#round.withheld += 1;
     } else if (end === "other horizon") {
-      this.#backoffMs = this.#config.backoffMinMs;
+      this.#idleRounds = 0;
     } else if (end !== "snapshot") {
       this.stats.sessionsFailed += 1;
       const isEarly = session.phase === "opening" || session.phase === "greeting";

@@ -14,6 +14,7 @@
  * Services get slot 0 when no other slot is free. It counts nothing, so their limits are not
  * enforced. Its first word holds the highest allocated slot number.
  */
+import { backoffMs } from "#base/backoff.ts";
 import { AutostartCells } from "../../autostart/autostart-cells.ts";
 import { LimitCells, type LimitCellsPlan, type LimitedService } from "../../limits/limit-cells.ts";
 
@@ -203,7 +204,7 @@ export class ServiceCells {
     const failures = Atomics.load(this.#failures, cell);
     // Of two concurrent failures, one may not be counted, which only shortens one backoff.
     Atomics.compareExchange(this.#failures, cell, failures, Math.min(failures + 1, DOUBLINGS_MAX));
-    const untilMs = nowMs + Math.min(AVOID_MAX_MS, AVOID_MIN_MS * 2 ** failures);
+    const untilMs = nowMs + backoffMs(failures, AVOID_BACKOFF);
     this.#avoidedUntil[cell] = untilMs;
     this.#avoidedUntil[0] = Math.max(this.#avoidedUntil[0] as number, untilMs);
   }
@@ -214,8 +215,9 @@ export class ServiceCells {
    */
   keepAvoided(cell: number, nowMs: number): void {
     if (!this.isAvoided(cell, nowMs)) return;
+    const untilMs = nowMs + AVOID_BACKOFF.firstMs;
     for (const at of [cell, 0]) {
-      this.#avoidedUntil[at] = Math.max(this.#avoidedUntil[at] as number, nowMs + AVOID_MIN_MS);
+      this.#avoidedUntil[at] = Math.max(this.#avoidedUntil[at] as number, untilMs);
     }
   }
 
@@ -244,7 +246,6 @@ export interface CountedService {
   readonly generation: number;
 }
 
-const AVOID_MIN_MS = 1_000;
-const AVOID_MAX_MS = 30_000;
-/** Maximum exponent of the backoff. At this value the delay has already reached `AVOID_MAX_MS`. */
+const AVOID_BACKOFF = { firstMs: 1_000, maxMs: 30_000 };
+/** Maximum exponent of the backoff. At this value the delay has already reached its limit. */
 const DOUBLINGS_MAX = 5;

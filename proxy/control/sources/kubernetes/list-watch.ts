@@ -3,6 +3,7 @@
  * when all of its pages have arrived, so a failure can never look like a deletion.
  */
 import { setTimeout as sleep } from "node:timers/promises";
+import { backoffMs } from "#base/backoff.ts";
 import { errorText } from "#base/errors.ts";
 import { type ApiClient, ApiError, hasStatus } from "./api-client.ts";
 import { listPath, reduceObject } from "./api-paths.ts";
@@ -74,7 +75,10 @@ export async function followKind(options: FollowOptions): Promise<void> {
       if (!isRoutine && !signal.aborted) sink.setProblem(errorText(error));
     }
     clearTimeout(confirmation);
-    const delayMs = retryMs * 2 ** Math.min(Math.max(failures - 1, 0), DOUBLINGS_MAX);
+    const delayMs = backoffMs(failures - 1, {
+      firstMs: retryMs,
+      maxMs: RETRY_FACTOR_MAX * retryMs,
+    });
     await pause(startedMs + delayMs - performance.now(), signal);
   }
 }
@@ -113,7 +117,7 @@ export async function listKind({
 
 const PAGE_SIZE = 500;
 const RETRY_MS = 500;
-const DOUBLINGS_MAX = 4;
+const RETRY_FACTOR_MAX = 16;
 /** The server ends each watch after this time, so a longer silence means that the connection is dead. */
 const WATCH_SECONDS = 50;
 const IDLE_MS = 60_000;

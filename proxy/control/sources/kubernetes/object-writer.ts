@@ -6,6 +6,7 @@
  * written, so a restart writes only what has changed, and removes what was deleted in the meantime.
  */
 import { X509Certificate } from "node:crypto";
+import { backoffMs } from "#base/backoff.ts";
 import { errorText } from "#base/errors.ts";
 import { KUBERNETES_PREFIX } from "#base/rows/kubernetes-ids.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
@@ -187,7 +188,7 @@ export class ObjectWriter {
     } catch (error) {
       if (this.#wanted.get(key) !== wanted) return;
       const count = (this.#failed.get(key)?.count ?? 0) + 1;
-      const dueMs = nowMs + Math.min(RETRY_MIN_MS * 2 ** count, RETRY_MAX_MS);
+      const dueMs = nowMs + backoffMs(count - 1, RETRY_BACKOFF);
       this.#failed.set(key, { subject, phase, count, dueMs });
       this.#options.onFailure(
         key,
@@ -245,5 +246,4 @@ function subjectOf(key: string): Subject {
 /** Number of concurrent writes, small enough that the API's writes are not delayed. */
 const BATCH_SIZE = 16;
 const AUDIT_PERIOD_MS = 60_000;
-const RETRY_MIN_MS = 500;
-const RETRY_MAX_MS = 16_000;
+const RETRY_BACKOFF = { firstMs: 1_000, maxMs: 16_000 };

@@ -2,6 +2,7 @@
  * Writes statuses to the API server, at a limited rate. Only the latest update of each object is written, and
  * only if the object has not changed since, which protects the entries of other controllers.
  */
+import { backoffMs } from "#base/backoff.ts";
 import { errorText } from "#base/errors.ts";
 import { type ApiClient, hasStatus } from "./api-client.ts";
 import { objectPath } from "./api-paths.ts";
@@ -51,7 +52,7 @@ export class StatusWriter {
   #dueMs(id: string, { generation }: StatusUpdate): number {
     const history = this.#histories.get(id);
     if (history === undefined || history.generation !== generation) return 0;
-    return history.atMs + Math.min(DELAY_MIN_MS * 2 ** history.count, DELAY_MAX_MS);
+    return history.atMs + backoffMs(history.count, WRITE_BACKOFF);
   }
 
   async #write(id: string, update: StatusUpdate, atMs: number, signal: AbortSignal): Promise<void> {
@@ -82,6 +83,5 @@ export class StatusWriter {
 /** Time between two calls of `writeSome`, which limits the writes to 100 per second. */
 export const STATUS_PERIOD_MS = 50;
 const BATCH_SIZE = 5;
-const DELAY_MIN_MS = 100;
-const DELAY_MAX_MS = 5_000;
+const WRITE_BACKOFF = { firstMs: 100, maxMs: 5_000 };
 const FORGET_MS = 15_000;

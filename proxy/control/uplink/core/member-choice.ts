@@ -5,6 +5,7 @@
  * the first that sends an offer. While that member is in another region or cannot pass writes on, the
  * host keeps dialing, and switches only after a better member has sent its offer.
  */
+import { backoffMs } from "#base/backoff.ts";
 import type { StateMachine } from "#base/machine.ts";
 import type { Prng } from "#base/prng.ts";
 
@@ -187,7 +188,7 @@ export class MemberChoice implements StateMachine<ChoiceInput, ChoiceOutput> {
   /** The jitter spreads out the hosts of a member that has failed. */
   #backoffMs(): number {
     this.#failures += 1;
-    return Math.min(50 * 2 ** this.#failures, BACKOFF_MAX_MS) * (0.5 + this.#prng.next() / 2);
+    return backoffMs(this.#failures - 1, BACKOFF, this.#prng.next());
   }
 }
 
@@ -200,7 +201,7 @@ const SILENCE_MS = 3_500;
 const CONNECT_MS = 3_000;
 /** The delay that RFC 8305 recommends between connection attempts. */
 const STAGGER_MS = 250;
-const BACKOFF_MAX_MS = 2_000;
+const BACKOFF = { firstMs: 100, maxMs: 2_000 };
 /** A connection that has lasted this long resets the backoff. */
 const STABLE_MS = 10_000;
 /** Members accept one switch per second. */

@@ -10,11 +10,11 @@ import type { X509Certificate } from "node:crypto";
 import type { MessagePort } from "node:worker_threads";
 import { assert, errorText } from "#base/errors.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
-import { BOOTSTRAP_PERIOD_MS, BootstrapNames } from "./bootstrap.ts";
+import { BootstrapNames } from "./bootstrap.ts";
 import type { VersionName } from "./core/quarantine.ts";
 import type { ReplicaCore } from "./core/replica-core.ts";
-import { changesetsOf } from "./core/replica-messages.ts";
-import { createCore, type CoreOptions } from "./create-core.ts";
+import { createCore } from "./create-core.ts";
+import { createDriver, type DriverOptions } from "./create-driver.ts";
 import { reloadSchema } from "./admin/admin-commands.ts";
 import type { AdminServer } from "./admin/admin-server.ts";
 import { openAdmin, type AdminOptions } from "./admin/open-admin.ts";
@@ -23,19 +23,15 @@ import type { ApiRequest } from "./api/server/api-request.ts";
 import type { ApiHandlers } from "./api/server/api-server.ts";
 import type { ApiBackend } from "./api/api-types.ts";
 import { ReplicaApi, type ApiOptions } from "./api/replica-api.ts";
-import { scheduleConsistencyCheck } from "./driver/monitors/consistency-check.ts";
-import * as watching from "./driver/certificates/certificate-watch.ts";
-import { transportProtection } from "./driver/certificates/transport-certificates.ts";
+import type { CertificateWatch } from "./driver/certificates/certificate-watch.ts";
 import { FreshnessWatch, type FreshnessOptions } from "./driver/monitors/freshness-watch.ts";
 import { renewIfCloned } from "./driver/clone-probe.ts";
-import { lateEventsOf } from "./driver/late-events.ts";
 import { restoreMembers, toRecord } from "./driver/member-records.ts";
 import type { OwnHistoryDriver } from "./driver/own-history-driver.ts";
 import { OwnNode } from "./driver/own-node.ts";
-import type { FaultInjection } from "./driver/quic/options.ts";
 import { isExpectedActor } from "./driver/quic/peer-identity.ts";
 import { QuicTransport } from "./driver/quic/quic-transport.ts";
-import { ReplicaDriver } from "./driver/replica-driver.ts";
+import type { ReplicaDriver } from "./driver/replica-driver.ts";
 import { ReplicaMetrics } from "./driver/monitors/replica-metrics.ts";
 import { createStandaloneTransport, type MeteredTransport } from "./driver/standalone-transport.ts";
 import { statusOf } from "./driver/replica-status.ts";
@@ -44,15 +40,9 @@ import { Snapshots } from "./snapshots/snapshots.ts";
 import type { StoredObject } from "./store/write/objects.ts";
 import { StoreClient } from "./store/thread/store-client.ts";
 import { StoreWatch } from "./driver/monitors/store-watch.ts";
-import { HostEvents } from "./driver/host-events.ts";
-import { logCatchUp } from "./driver/sync/catch-up-log.ts";
-import {
-  advertisedAddress,
-  allowsUnauthenticatedPeers,
-  openZstd,
-  urgentColumnsOf,
-  logAuthenticationWarnings,
-} from "./gossip-options.ts";
+import { advertisedAddress, urgentColumnsOf } from "./gossip-options.ts";
+import { openTransport, type GossipTransportOptions } from "./open-transport.ts";
+import { logFailure, startPeriodicTasks } from "./periodic-tasks.ts";
 import type {
   ActorId,
   Address,
@@ -60,7 +50,6 @@ import type {
   Changeset,
   DirectMessages,
   LocalCommit,
-  ReplicaEvents,
   SqlValue,
   Statement,
 } from "./types.ts";
@@ -70,21 +59,14 @@ export type { FaultInjection } from "./driver/quic/options.ts";
 
 export type StoredMachine = StoredObject<"machines">;
 
-export interface ReplicaOptions extends ApiOptions, CoreOptions {
+export interface ReplicaOptions extends ApiOptions, DriverOptions, GossipTransportOptions {
   /** The host's role, as published in its `nodes` row. */
   readonly kind: "edge" | "worker";
   /** A port from `StoreThread.connect`. */
   readonly storePort: MessagePort;
   readonly metrics: MetricWriter;
-  /** Time without a response from any peer before isolation is reported. Defaults to one minute. */
-  readonly isolationLimitMs?: number;
   /** Enables freshness probes. If omitted, the replica neither sends nor responds to them. */
   readonly freshness?: FreshnessOptions | undefined;
-  /** Path of the addon that contains the ngtcp2 backend. */
-  readonly quicAddonPath?: string | undefined;
-  /** Network fault injection, for demos and tests only. */
-  readonly faults?: FaultInjection;
-  readonly events: ReplicaEvents;
   /** Initially quarantined versions, which are not accepted from any peer. See `Replica.hold`. */
   readonly held?: readonly VersionName[];
   /** Pins of the keys of removed hosts, which are rejected from the start. See `Replica.revokeKeys`. */
@@ -206,8 +188,8 @@ class RunningReplica implements Replica {
   #isRejected: (certificate: X509Certificate) => boolean = () => false;
   /** Whether the saved members have been restored. Until then, they must not be overwritten. */
   #hasJoined = false;
-  #certificates: watching.CertificateWatch | null = null;
-  readonly #timers: NodeJS.Timeout[] = [];
+  #certificates: CertificateWatch | null = null;
+  #timers: readonly NodeJS.Timeout[] = [];
 
   constructor(options: ReplicaOptions, store: StoreClient) {
     this.#options = options;
@@ -326,7 +308,7 @@ class RunningReplica implements Replica {
     if (freshness) this.#freshness = new FreshnessWatch(freshness, { core, driver, log, metrics });
     await this.#node?.publish();
     await driver.history.caughtUp();
-    this.#startTimers(names, core);
+    this.#startTimers(names, core, driver);
   }
 
   stamp(): bigint {
@@ -431,7 +413,7 @@ class RunningReplica implements Replica {
     await this.#admin?.close();
     await this.#api?.close();
     // A store failure must not prevent the replica from leaving the cluster.
-    await this.#logFailure(this.#saveMembers(), "members-not-saved");
+    await logFailure(this.#saveMembers(), "members-not-saved", this.#options.log);
     this.#driver?.stop(options);
     await this.#transport?.close();
     this.#store.close();
@@ -444,71 +426,28 @@ class RunningReplica implements Replica {
   readonly #lateEvents: { driver: ReplicaDriver | null } = { driver: null };
 
   async #openTransport(): Promise<QuicTransport> {
-    const { gossip, faults, log } = this.#options;
-    const certificates = transportProtection(gossip, this.actorId);
-    logAuthenticationWarnings(gossip, log);
-    const late = this.#lateEvents;
-    const transport = await QuicTransport.open(
-      {
-        local: gossip.addr,
-        certificates,
-        backend: gossip.quic_backend,
-        addonPath: this.#options.quicAddonPath,
-        log,
-        idleTimeoutMs: gossip.idle_timeout_secs * 1000,
-        maxUdpPayload: gossip.max_mtu,
-        mayBe: (target, id) => isExpectedActor(this.#core?.swim.members ?? [], target, id),
-        isRevoked: (pin, leaf) => this.#revokedKeys.has(pin) || (!!leaf && this.#isRejected(leaf)),
-        // Limit the memory that an unauthenticated peer can make this replica use.
-        ...(allowsUnauthenticatedPeers(gossip) ? { limits: { uniStreamsMax: 256 } } : {}),
-        ...(faults ? { faults } : {}),
-      },
-      lateEventsOf(late),
-    );
-    const rejoin = (): unknown => late.driver?.run({ kind: "rejoin" });
-    const parts = { gossip, log, rejoin, transport };
-    this.#certificates = watching.watchCertificates(parts, certificates);
+    const { transport, certificates } = await openTransport(this.#options, {
+      actorId: this.actorId,
+      late: this.#lateEvents,
+      mayBe: (target, id) => isExpectedActor(this.#core?.swim.members ?? [], target, id),
+      isRevoked: (pin, leaf) => this.#revokedKeys.has(pin) || (!!leaf && this.#isRejected(leaf)),
+    });
+    this.#certificates = certificates;
     return transport;
   }
 
   #createDriver(core: ReplicaCore): ReplicaDriver {
-    const { gossip, log, events, perf } = this.#options;
-    const hosts = new HostEvents({ core, events, log });
-    return new ReplicaDriver({
-      applyLimitMs: perf.apply_limit_secs * 1000,
-      zstd: openZstd(gossip, log),
-      urgentColumns: urgentColumnsOf(this.#options),
+    const { log } = this.#options;
+    return createDriver(this.#options, {
       core,
       store: this.#store,
-      log,
-      onSwimEvent: (event) => hosts.handleSwimEvent(event),
-      onCommitLag: (seconds) => this.#metrics.commitLag.observe(seconds),
-      onRtt: (address, rttMs) => {
-        this.#metrics.rtt.observe(rttMs / 1000);
-        hosts.handleRtt(address, rttMs);
-      },
+      metrics: this.#metrics,
       snapshots: () => this.#snapshots,
-      onComplete: () => {
-        events.synced();
-        void this.#logFailure(this.#node?.publish(), "own-node-not-published");
-      },
-      onSettled: (head) => {
-        log.info?.(
-          "own-versions-settled",
-          "this replica has finished checking its peers for local commits that it had lost;" +
-            ` writes resume after version ${head}`,
-          { head },
-        );
-        void this.#logFailure(this.#node?.publish(), "own-node-not-published");
-      },
-      onIsolation: (state) => events.isolation(state),
-      isolationLimitMs: this.#options.isolationLimitMs,
-      onInput: (input) => {
-        const changesets = changesetsOf(input, core.quarantine);
+      publishNode: () => void logFailure(this.#node?.publish(), "own-node-not-published", log),
+      onChangesets: (changesets) => {
         this.#options.onChangesets?.(changesets);
         this.#inspect?.(changesets);
       },
-      onStoreFailure: (error) => events.failed(error),
     });
   }
 
@@ -542,43 +481,25 @@ class RunningReplica implements Replica {
     });
   }
 
-  #startTimers(names: BootstrapNames, own: ReplicaCore): void {
-    const { db, log } = this.#options;
-    const every = (periodMs: number, what: string, task: () => Promise<void>): void => {
-      this.#timers.push(setInterval(() => void this.#logFailure(task(), what), periodMs));
-    };
-    this.#timers.push(scheduleConsistencyCheck(this.#store, log), logCatchUp(own, log));
-    let isReadingStats = false;
-    every(METRICS_PERIOD_MS, "metrics-failed", async () => {
-      const [core, driver, transport, api] = [this.#core, this.#driver, this.#transport, this.#api];
-      if (!core || !driver || !transport || !api) return;
-      const certificates = this.#certificates;
-      const parts = { core, driver, transport, api, databasePath: db.path, certificates };
-      if (isReadingStats) return this.#metrics.report(parts, null); // Omit only store metrics.
-      isReadingStats = true;
-      const stats = await this.#store.stats().finally(() => (isReadingStats = false));
-      this.#storeWatch.update(stats, core.collection?.status);
-      this.#snapshots?.update(stats.usedBytes);
-      this.#metrics.report(parts, stats);
+  #startTimers(names: BootstrapNames, core: ReplicaCore, driver: ReplicaDriver): void {
+    const [transport, api] = [this.#transport, this.#api];
+    assert(transport !== null && api !== null, "the replica has not been started");
+    this.#timers = startPeriodicTasks({
+      core,
+      driver,
+      transport,
+      api,
+      names,
+      store: this.#store,
+      databasePath: this.#options.db.path,
+      certificates: this.#certificates,
+      snapshots: this.#snapshots,
+      node: this.#node,
+      storeWatch: this.#storeWatch,
+      metrics: this.#metrics,
+      saveMembers: () => this.#saveMembers(),
+      log: this.#options.log,
     });
-    every(watching.CERTIFICATES_PERIOD_MS, "certificates-failed", async () =>
-      this.#certificates?.check(),
-    );
-    every(MEMBERS_PERIOD_MS, "members-not-saved", () => this.#saveMembers());
-    every(BOOTSTRAP_PERIOD_MS, "bootstrap-failed", async () => {
-      if (!names.isDue()) return;
-      const bootstrap = await names.lookUpAll();
-      this.#driver?.isolation.expect(bootstrap);
-      const { addresses, problems } = bootstrap;
-      this.#driver?.run({ kind: "bootstrap", addresses, hasUnresolved: problems.length > 0 });
-      await this.#node?.publish();
-      await this.#driver?.history.caughtUp();
-    });
-  }
-
-  /** Awaits a background task and logs its failure as the event `what`. A later run retries it. */
-  async #logFailure(task: Promise<void> | undefined, what: string): Promise<void> {
-    await task?.catch((error: unknown) => this.#options.log.warn?.(what, errorText(error)));
   }
 
   async #saveMembers(): Promise<void> {
@@ -590,7 +511,3 @@ class RunningReplica implements Replica {
     );
   }
 }
-
-const METRICS_PERIOD_MS = 1_000;
-/** Interval for saving members. Corrosion uses 60 s; 10 s keeps RTTs current across restarts. */
-const MEMBERS_PERIOD_MS = 10_000;

@@ -1,0 +1,87 @@
+/** Runs a replica's periodic tasks. A task that fails is logged, and its next run retries it. */
+import { errorText } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import { BOOTSTRAP_PERIOD_MS, type BootstrapNames } from "./bootstrap.ts";
+import {
+  CERTIFICATES_PERIOD_MS,
+  type CertificateWatch,
+} from "./driver/certificates/certificate-watch.ts";
+import { scheduleConsistencyCheck } from "./driver/monitors/consistency-check.ts";
+import type { ReplicaMetrics } from "./driver/monitors/replica-metrics.ts";
+import type { StoreWatch } from "./driver/monitors/store-watch.ts";
+import type { OwnNode } from "./driver/own-node.ts";
+import type { ReplicaDriver } from "./driver/replica-driver.ts";
+import { logCatchUp } from "./driver/sync/catch-up-log.ts";
+import type { MeteredTransport } from "./driver/standalone-transport.ts";
+import type { ReplicaApi } from "./api/replica-api.ts";
+import type { ReplicaCore } from "./core/replica-core.ts";
+import type { Snapshots } from "./snapshots/snapshots.ts";
+import type { StoreClient } from "./store/thread/store-client.ts";
+
+interface TaskParts {
+  readonly core: ReplicaCore;
+  readonly driver: ReplicaDriver;
+  readonly transport: MeteredTransport;
+  readonly api: ReplicaApi;
+  readonly store: StoreClient;
+  readonly databasePath: string;
+  readonly certificates: CertificateWatch | null;
+  readonly snapshots: Snapshots | null;
+  readonly node: OwnNode | null;
+  readonly names: BootstrapNames;
+  readonly storeWatch: StoreWatch;
+  readonly metrics: ReplicaMetrics;
+  readonly saveMembers: () => Promise<void>;
+  readonly log: Logger;
+}
+
+/** Returns the timers, which the caller must clear when the replica stops. */
+export function startPeriodicTasks(parts: TaskParts): NodeJS.Timeout[] {
+  const { core, store, certificates, saveMembers, log } = parts;
+  const every = (periodMs: number, event: string, task: () => Promise<void>): NodeJS.Timeout =>
+    setInterval(() => void logFailure(task(), event, log), periodMs);
+  return [
+    scheduleConsistencyCheck(store, log),
+    logCatchUp(core, log),
+    every(METRICS_PERIOD_MS, "metrics-failed", createMetricsTask(parts)),
+    every(CERTIFICATES_PERIOD_MS, "certificates-failed", async () => certificates?.check()),
+    every(MEMBERS_PERIOD_MS, "members-not-saved", saveMembers),
+    every(BOOTSTRAP_PERIOD_MS, "bootstrap-failed", () => refreshBootstrap(parts)),
+  ];
+}
+
+/** Awaits a background task, and logs its failure as `event`. */
+export async function logFailure(
+  task: Promise<void> | undefined,
+  event: string,
+  log: Logger,
+): Promise<void> {
+  await task?.catch((error: unknown) => log.warn?.(event, errorText(error)));
+}
+
+function createMetricsTask(parts: TaskParts): () => Promise<void> {
+  const { core, store, storeWatch, snapshots, metrics } = parts;
+  let isReadingStats = false;
+  return async () => {
+    if (isReadingStats) return metrics.report(parts, null); // Omit only store metrics.
+    isReadingStats = true;
+    const stats = await store.stats().finally(() => (isReadingStats = false));
+    storeWatch.update(stats, core.collection?.status);
+    snapshots?.update(stats.usedBytes);
+    metrics.report(parts, stats);
+  };
+}
+
+async function refreshBootstrap({ names, driver, node }: TaskParts): Promise<void> {
+  if (!names.isDue()) return;
+  const bootstrap = await names.lookUpAll();
+  driver.isolation.expect(bootstrap);
+  const { addresses, problems } = bootstrap;
+  driver.run({ kind: "bootstrap", addresses, hasUnresolved: problems.length > 0 });
+  await node?.publish();
+  await driver.history.caughtUp();
+}
+
+const METRICS_PERIOD_MS = 1_000;
+/** Interval for saving members. Corrosion uses 60 s; 10 s keeps RTTs current across restarts. */
+const MEMBERS_PERIOD_MS = 10_000;

@@ -8,6 +8,7 @@ import type { ConsulConfig } from "../../../replica/config.ts";
 import { AppHolds } from "./app-holds.ts";
 import { Reconciler } from "./reconciler.ts";
 import { createSourcePolicies } from "./source-policies.ts";
+import { superviseSource } from "./source-supervision.ts";
 import type { PublishedMachine, SourceUpdate } from "./source-update.ts";
 import type { Replica } from "../../../replica/replica.ts";
 import type { PatinaConfig } from "../../config/config.ts";
@@ -106,8 +107,8 @@ function startSource(
       board.setSource(source, messages);
     },
   });
-  let worker: Worker | null = null;
-  const startThread = (): void => {
+  let worker: Worker | undefined;
+  const endRestarts = superviseSource(() => {
     const workerData: SourceThreadData = {
       settings,
       host,
@@ -119,23 +120,22 @@ function startSource(
       workerData,
     });
     worker.on("message", (update: SourceUpdate) => void reconciler.update(update).then(onApplied));
-    worker.on("exit", () => (worker = null));
     worker.on("error", (error) => {
       const problems = [`the ${source} source failed and will be restarted: ${errorText(error)}`];
       void reconciler.update({ units: null, changed: new Map(), problems, warnings: [] });
     });
-  };
-  startThread();
+    return worker;
+  });
   let ticks = 0;
   // The first sync may delete objects that were verified at startup, so the next tick verifies them.
   void synced.then(() => (ticks = VERIFY_TICKS - 1));
   const timer = setInterval(() => {
-    if (worker === null) startThread();
     ticks += 1;
     void reconciler.retry({ shouldVerify: ticks % VERIFY_TICKS === 0 });
   }, RETRY_MS);
   return async () => {
     clearInterval(timer);
+    endRestarts();
     await Promise.all([worker?.terminate(), reconciler.stop()]);
   };
 }

@@ -5,6 +5,7 @@ import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import type { ProblemBoard } from "../../problems/problem-board.ts";
 import { ProblemLog } from "../problem-log.ts";
+import { superviseSource } from "../source-supervision.ts";
 import type { ObjectStore } from "./object-store.ts";
 import type { FromThread, Report, StoreCall, ThreadData, ToThread } from "./thread-messages.ts";
 
@@ -28,8 +29,8 @@ interface KubernetesSourceOptions extends ThreadData {
 export class KubernetesSource {
   readonly #options: KubernetesSourceOptions;
   readonly #problemLog: ProblemLog;
+  readonly #endRestarts: () => void;
   #worker: Worker | null = null;
-  #restartTimer: NodeJS.Timeout | undefined;
   #isSynced = false;
   #isLeader = false;
   #isStopped = false;
@@ -38,7 +39,7 @@ export class KubernetesSource {
   constructor(options: KubernetesSourceOptions) {
     this.#options = options;
     this.#problemLog = new ProblemLog(SOURCE, options.log);
-    this.#start();
+    this.#endRestarts = superviseSource(() => this.#start());
     void options.synced.then(() => {
       this.#isSynced = true;
       this.#worker?.postMessage({ type: "synced" } satisfies ToThread);
@@ -48,7 +49,7 @@ export class KubernetesSource {
   /** Published objects stay. With `leave`, another host can take the Lease immediately. */
   async stop({ leave }: { readonly leave: boolean }): Promise<void> {
     this.#isStopped = true;
-    clearTimeout(this.#restartTimer);
+    this.#endRestarts();
     const worker = this.#worker;
     if (worker === null) return;
     const { promise, resolve } = Promise.withResolvers<void>();
@@ -59,8 +60,7 @@ export class KubernetesSource {
     await worker.terminate();
   }
 
-  #start(): void {
-    if (this.#isStopped) return;
+  #start(): Worker {
     const { config, host } = this.#options;
     const workerData: ThreadData = { config, host };
     const worker = new Worker(new URL("./kubernetes-thread.ts", import.meta.url), {
@@ -85,8 +85,8 @@ export class KubernetesSource {
     worker.on("exit", () => {
       this.#worker = null;
       if (this.#isStopped) this.#onStopped();
-      else this.#restartTimer = setTimeout(() => this.#start(), RESTART_MS);
     });
+    return worker;
   }
 
   async #execute({ id, method, args }: StoreCall & { readonly id: number }): Promise<ToThread> {
@@ -128,6 +128,5 @@ export class KubernetesSource {
 }
 
 const SOURCE = "kubernetes";
-const RESTART_MS = 2_000;
 /** Maximum wait for the release of the Lease, which otherwise expires. */
 const STOP_MS = 2_000;

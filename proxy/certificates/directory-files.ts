@@ -5,7 +5,7 @@ import { basename, dirname, join } from "node:path";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
 import { decodeSafely, hostnamesOf, unknownFormatText } from "./certificate-input.ts";
-import { invalidCertificate } from "./errors.ts";
+import { invalidCertificate, isDamagedFile } from "./errors.ts";
 import { EXTENSION, FILE_BYTES_MAX, type Part } from "./file-decoder.ts";
 
 interface ListedFile {
@@ -41,6 +41,8 @@ export interface FileSummary extends ListedFile {
   readonly problem: string | null;
   /** True if reading it again may succeed although the file has not changed. */
   readonly isTemporary: boolean;
+  /** True if the file has a supported format, but content that cannot be decoded. */
+  readonly isDamaged: boolean;
 }
 
 /** Returns the files that may contain a certificate or key. `report` receives unreadable paths. */
@@ -105,10 +107,12 @@ export async function summarize(file: ListedFile): Promise<FileSummary> {
         .map((key) => keyIdOf(createPublicKey(key))),
       problem: null,
       isTemporary: false,
+      isDamaged: false,
     };
   } catch (error) {
     const isTemporary = !(error instanceof PatinaError && error.code === "CERTIFICATE_INVALID");
-    return { ...file, certificates: [], keyIds: [], problem: errorText(error), isTemporary };
+    const failure = { problem: errorText(error), isTemporary, isDamaged: isDamagedFile(error) };
+    return { ...file, certificates: [], keyIds: [], ...failure };
   }
 }
 

@@ -127,12 +127,11 @@ function problemsOf(
   const keyStems = new Set(
     files.flatMap(({ path, keyIds }) => (keyIds.length > 0 ? stemOf(path) : [])),
   );
-  for (const { path, group, size, problem, isTemporary } of files) {
+  for (const { path, group, size, problem, isTemporary, isDamaged } of files) {
     // An empty file is a problem only if it should be the certificate of a key.
     if (problem === null || (size === 0 && !keyStems.has(stemOf(path)))) continue;
     const isLeftover = stems.has(stemOf(path)) || singleSites.has(group);
-    if (!isLeftover || isTemporary || problem.includes("has a damaged"))
-      problems.push({ group, text: problem });
+    if (!isLeftover || isTemporary || isDamaged) problems.push({ group, text: problem });
   }
   return problems;
 }

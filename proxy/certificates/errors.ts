@@ -15,6 +15,15 @@ export function isEarlyCertificate(error: unknown): boolean {
   return error instanceof PatinaError && error.details["isEarly"] === true;
 }
 
+/** Rejects a file that has a supported format, but content that cannot be decoded. */
+export function damagedFile(message: string, cause: unknown): PatinaError {
+  return new PatinaError("CERTIFICATE_INVALID", message, { cause, details: { isDamaged: true } });
+}
+
+export function isDamagedFile(error: unknown): boolean {
+  return error instanceof PatinaError && error.details["isDamaged"] === true;
+}
+
 export function edgeKeyError(message: string, cause?: unknown): PatinaError {
   return new PatinaError("CERTIFICATE_EDGE_KEY", message, { cause });
 }

@@ -11,7 +11,7 @@ import {
   readPemBlocks,
 } from "#base/net/pem.ts";
 import { certificatesInPkcs7, isPkcs7 } from "#base/net/pkcs7.ts";
-import { invalidCertificate } from "./errors.ts";
+import { damagedFile, invalidCertificate } from "./errors.ts";
 
 export interface InputFile {
   /** Identifies the file in error messages. */
@@ -50,7 +50,7 @@ export function decodeFile(file: InputFile): Part[] | null {
       return [crypto.createPrivateKey({ key: pem, passphrase: password })];
     } catch (error) {
       if (pem.includes("ENCRYPTED")) throw passwordError(file, error);
-      throw invalidCertificate(`${name} has a damaged ${label}: ${errorText(error)}`, error);
+      throw damagedFile(`${name} has a damaged ${label}: ${errorText(error)}`, error);
     }
   });
 }
@@ -86,7 +86,7 @@ function pemBlocksOf(name: string, text: string): PemBlock[] {
   try {
     return readPemBlocks(text);
   } catch (error) {
-    throw invalidCertificate(`${name} has a ${errorText(error)}`, error);
+    throw damagedFile(`${name} has a ${errorText(error)}`, error);
   }
 }
 
@@ -101,7 +101,7 @@ function derParts(file: InputFile): Part[] | null {
   try {
     if (isPkcs7(key)) return pkcs7Parts(key);
   } catch (error) {
-    throw invalidCertificate(`${name} has a damaged PKCS #7 bundle: ${errorText(error)}`, error);
+    throw damagedFile(`${name} has a damaged PKCS #7 bundle: ${errorText(error)}`, error);
   }
   const readers = [
     () => new crypto.X509Certificate(key),

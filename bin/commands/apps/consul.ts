@@ -11,6 +11,7 @@ import { splitHostPort } from "#base/net/host-port.ts";
 import { createLogger, type LogLevel } from "#base/logger.ts";
 import {
   ConsulResponseError,
+  ConsulStatusError,
   createConsulReader,
 } from "../../../proxy/control/sources/consul/consul-agent.ts";
 import type { ConsulConfig } from "../../../replica/config.ts";
@@ -133,9 +134,8 @@ function agentOf(
  * short phrase.
  */
 function labelOf(error: unknown): string {
-  if (error instanceof ConsulResponseError) {
-    return error.message.startsWith("status") ? error.message : "bad answer";
-  }
+  if (error instanceof ConsulStatusError) return error.message;
+  if (error instanceof ConsulResponseError) return "bad answer";
   if (error instanceof Error && error.name === "TimeoutError") return "timed out";
   const { code } = error as { code?: unknown };
   return typeof code === "string" ? code : "no answer";

@@ -61,8 +61,11 @@ export type ConsulReader = <Value>(
 /** The Consul agent returned an error status or an invalid response. */
 export class ConsulResponseError extends Error {}
 
+/** The Consul agent returned an unexpected status. */
+export class ConsulStatusError extends ConsulResponseError {}
+
 /** The Consul agent's ACLs rejected a request with status 403. */
-export class ConsulDeniedError extends ConsulResponseError {}
+export class ConsulDeniedError extends ConsulStatusError {}
 
 export const TOKEN_HINT = "set consul.token to a valid token with service:read and node:read";
 
@@ -82,7 +85,7 @@ export function createConsulReader({
     const body = await response.body.text();
     if (response.statusCode === 403) throw new ConsulDeniedError(`status 403; ${TOKEN_HINT}`);
     if (!statuses.includes(response.statusCode))
-      throw new ConsulResponseError(`status ${response.statusCode}`);
+      throw new ConsulStatusError(`status ${response.statusCode}`);
     const isFiltered = response.headers["x-consul-results-filtered-by-acls"] === "true";
     const isDenied = response.headers["x-consul-default-acl-policy"] === "deny";
     try {

@@ -13,8 +13,8 @@ export interface ObjectSink {
   replace(objects: readonly KubeObject[]): void;
   put(object: KubeObject): void;
   delete(object: KubeObject): void;
-  /** Receives the reason why the kind cannot be read, and null when it can be read again. */
-  setProblem(problem: string | null): void;
+  /** Receives the reason and the error if the kind cannot be read, and null when it can be read again. */
+  setProblem(problem: string | null, error?: unknown): void;
 }
 
 interface FollowOptions {
@@ -72,7 +72,7 @@ export async function followKind(options: FollowOptions): Promise<void> {
       failures += 1;
       const isRoutine =
         failures === 1 && !signal.aborted && (version !== null || hasStatus(error, 410));
-      if (!isRoutine && !signal.aborted) sink.setProblem(errorText(error));
+      if (!isRoutine && !signal.aborted) sink.setProblem(errorText(error), error);
     }
     clearTimeout(confirmation);
     const delayMs = backoffMs(failures - 1, {

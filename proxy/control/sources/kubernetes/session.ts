@@ -5,7 +5,7 @@
  */
 import { setMaxListeners } from "node:events";
 import { errorText } from "#base/errors.ts";
-import type { ApiClient } from "./api-client.ts";
+import { type ApiClient, hasStatus } from "./api-client.ts";
 import type { TranslatorSettings } from "./core/model.ts";
 import type { Kind } from "./core/resources.ts";
 import { type Changes, Translator } from "./core/translator.ts";
@@ -83,8 +83,7 @@ export class Session {
           .map(([kind]) => kind)
           .sort()
           .join(", ");
-        const hint = problem.startsWith("status 404") ? `; ${INSTALL_HINT}` : "";
-        return `cannot read the objects of kind ${kinds}, so ${effect}: ${problem}${hint}`;
+        return `cannot read the objects of kind ${kinds}, so ${effect}: ${problem}`;
       },
     );
     return [
@@ -134,19 +133,20 @@ export class Session {
         },
         put: (object) => (translator.put(kind, object), this.#wake()),
         delete: (object) => (translator.delete(kind, object), this.#wake()),
-        setProblem: (problem) => this.#setReadProblem(kind, problem),
+        setProblem: (problem, error) => this.#setReadProblem(kind, problem, error),
       },
     });
   }
 
-  #setReadProblem(kind: Kind, problem: string | null): void {
-    const isForbidden = kind in OPTIONAL_KINDS && problem?.startsWith("status 403") === true;
+  #setReadProblem(kind: Kind, problem: string | null, error: unknown): void {
+    const isForbidden = kind in OPTIONAL_KINDS && hasStatus(error, 403);
+    const hint = hasStatus(error, 404) ? `; ${INSTALL_HINT}` : "";
     if (isForbidden && this.#unlisted.delete(kind)) {
       this.#forbidden.add(kind);
       this.#wake();
     }
     if (problem === null || this.#forbidden.has(kind)) this.#readProblems.delete(kind);
-    else this.#readProblems.set(kind, problem);
+    else this.#readProblems.set(kind, problem + hint);
   }
 
   async #writeObjects(): Promise<void> {

@@ -4,6 +4,7 @@
  */
 import { z } from "zod";
 import type { ActorId, DirectMessages } from "../../../replica/types.ts";
+import { evenPauses, resendQuery } from "../edge-queries.ts";
 import { parseJson } from "./ca-connection.ts";
 import { FairSlots } from "./core/fair-slots.ts";
 
@@ -44,21 +45,17 @@ export class EdgeLink {
     const isFromClient = kind === "http-01" || kind === "tls-alpn-01";
     if (isFromClient && !this.#clientSlots.acquire(hostname)) return null;
     const id = (this.#lastId += 1);
-    const { promise, resolve } = Promise.withResolvers<string | null>();
+    const { promise: response, resolve } = Promise.withResolvers<string | null>();
     const waiting = new Set(edges);
-    let sends = 0;
-    const sendAll = (): void => {
-      if ((sends += 1) > SENDS_MAX) return resolve(null);
+    const send = (): boolean => {
       for (const edge of waiting) this.#send(edge, { id, question });
+      return true;
     };
     this.#pending.set(id, { waiting, resolve });
-    const timer = setInterval(sendAll, RESEND_MS);
-    sendAll();
-    const answer = await promise;
-    clearInterval(timer);
+    const answer = await resendQuery({ pausesMs: PAUSES_MS, send, response });
     this.#pending.delete(id);
     if (isFromClient) this.#clientSlots.release(hostname);
-    return answer;
+    return answer ?? null;
   }
 
   close(): void {
@@ -107,6 +104,5 @@ const messageSchema = z.union([
 ]);
 
 const TOPIC = "acme";
-const RESEND_MS = 400;
-const SENDS_MAX = 5;
+const PAUSES_MS = evenPauses(5, 400);
 const CLIENT_QUESTIONS_MAX = 4_096;

@@ -6,12 +6,12 @@
  *     {"id", "version": NUMBER}   ->  {"id", "result": ""}                 to an edge
  */
 import { randomUUID } from "node:crypto";
-import { setTimeout as sleep } from "node:timers/promises";
 import { PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { parseObject } from "#base/settings/setting-values.ts";
 import type { Replica } from "../../../replica/replica.ts";
 import type { ActorId } from "../../../replica/types.ts";
+import { evenPauses, resendQuery } from "../edge-queries.ts";
 import type { ClusterView } from "../uplink/member/cluster-view.ts";
 
 /** The IP address of a host that has responded, or "" if that is not certified. Null without a response. */
@@ -90,13 +90,11 @@ export class HostContact {
   /** Returns undefined if no response arrives. */
   async #request(target: ActorId, body: object, timeoutMs: number): Promise<Location | undefined> {
     const id = randomUUID();
-    const { promise, resolve } = Promise.withResolvers<Location>();
+    const { promise: response, resolve } = Promise.withResolvers<Location>();
     this.#pending.set(id, resolve);
-    let result: Location | undefined;
-    for (let leftMs = timeoutMs; leftMs > 0 && result === undefined; leftMs -= RESEND_MS) {
-      if (!this.#send(target, { id, ...body })) break;
-      result = await Promise.race([promise, sleep(RESEND_MS, undefined, { ref: false })]);
-    }
+    const pausesMs = evenPauses(Math.ceil(timeoutMs / RESEND_MS), RESEND_MS);
+    const send = (): boolean => this.#send(target, { id, ...body });
+    const result = await resendQuery({ pausesMs, send, response });
     this.#pending.delete(id);
     return result;
   }

@@ -2,8 +2,8 @@
  * Finds the live edges that do not enforce grants. Every member that does responds to a direct message,
  * and earlier releases ignore it. The result is not stored, because an edge can be rolled back.
  */
-import { setTimeout as sleep } from "node:timers/promises";
 import type { ActorId, DirectMessages } from "../../../replica/types.ts";
+import { resendQuery } from "../edge-queries.ts";
 
 interface EdgePollOptions {
   readonly direct: DirectMessages;
@@ -35,14 +35,16 @@ export class EdgePoll {
   async #poll(): Promise<string[]> {
     const { direct, listEdges } = this.#options;
     let pending = await listEdges();
-    for (const pauseMs of PAUSES_MS) {
+    const isUnconfirmed = (edge: { actorId: ActorId }) => !this.#confirmed.has(edge.actorId);
+    const send = (): boolean => {
       // Nothing can be sent to this host itself or to an edge that is down.
-      pending = pending.filter(({ actorId }) => direct.send(actorId, TOPIC, Uint8Array.of(QUERY)));
-      if (pending.length === 0) break;
-      await sleep(pauseMs, undefined, { ref: false });
-      pending = pending.filter(({ actorId }) => !this.#confirmed.has(actorId));
-    }
-    return pending.map(({ id }) => id);
+      pending = pending
+        .filter(isUnconfirmed)
+        .filter(({ actorId }) => direct.send(actorId, TOPIC, Uint8Array.of(QUERY)));
+      return pending.length > 0;
+    };
+    await resendQuery({ pausesMs: PAUSES_MS, send });
+    return pending.filter(isUnconfirmed).map(({ id }) => id);
   }
 }
 

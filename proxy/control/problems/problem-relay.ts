@@ -8,8 +8,8 @@ import { randomInt } from "node:crypto";
 import { deflateRawSync, inflateRawSync } from "node:zlib";
 import { z } from "zod";
 import { type ActorId, DIRECT_PAYLOAD_BYTES_MAX } from "../../../replica/types.ts";
+import { evenPauses, resendQuery } from "../edge-queries.ts";
 import { firstProblems, type Problem } from "./problem.ts";
-import { withinLimit } from "../../../watchdog/time-limit.ts";
 
 interface ProblemRelayOptions {
   readonly node: string;
@@ -39,18 +39,18 @@ export class ProblemRelay {
   /** Tries the edges in turn. Resolves with null if none of them responds. */
   async fetch(edges: readonly ActorId[]): Promise<Problem[] | null> {
     const { send, retryMs = RETRY_MS } = this.#options;
-    const { promise, resolve } = Promise.withResolvers<Problem[]>();
+    const { promise: response, resolve } = Promise.withResolvers<Problem[]>();
     using requests = new DisposableStack();
-    for (let attempt = 0; attempt < ATTEMPTS; attempt += 1) {
+    const sendRequest = (attempt: number): boolean => {
       const [id, edge] = [randomInt(2 ** 32), edges[attempt % edges.length]];
-      if (edge === undefined) break;
+      if (edge === undefined) return false;
       this.#requests.set(id, { edge, parts: new Map(), resolve });
       requests.defer(() => void this.#requests.delete(id));
       send(edge, encodeId(id));
-      const problems = await withinLimit(promise, retryMs, undefined);
-      if (problems !== undefined) return problems;
-    }
-    return null;
+      return true;
+    };
+    const pausesMs = evenPauses(ATTEMPTS, retryMs);
+    return (await resendQuery({ pausesMs, send: sendRequest, response })) ?? null;
   }
 
   /** Handles a direct message, and ignores one that is malformed. */

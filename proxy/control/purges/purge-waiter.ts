@@ -2,11 +2,11 @@
  * Waits until the edges have confirmed a purge. Only an edge can reach the edges of other regions, so a
  * worker host requests the progress from one of them, and an edge responds to such requests.
  */
-import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { ActorId, DirectMessages } from "../../../replica/types.ts";
 import type { EdgeConfirmation, PurgeId } from "../../filters/cache/purge-messages.ts";
+import { pollUntil } from "../edge-queries.ts";
 import {
   decodeMessage,
   encodeEdges,
@@ -73,11 +73,10 @@ export class PurgeWaiter {
     };
     this.#waits.set(idText(id), wait);
     try {
-      for (let pauseMs = PAUSE_MS.first; ; pauseMs = Math.min(1.5 * pauseMs, PAUSE_MS.last)) {
+      await pollUntil(POLL_BACKOFF, async () => {
         if (!isConfirmed(wait) && !this.#isStopped) await this.#query(wait);
-        if (isConfirmed(wait) || signal.aborted || this.#isStopped) break;
-        await sleep(pauseMs);
-      }
+        return isConfirmed(wait) || signal.aborted || this.#isStopped ? wait : undefined;
+      });
     } finally {
       this.#waits.delete(idText(id));
     }
@@ -157,6 +156,5 @@ function isConfirmed({ requiresAll, stateByNode, total }: Wait): boolean {
   );
 }
 
-/** Pause between polls. It grows, so short waits finish quickly and long ones send little. */
-const PAUSE_MS = { first: 5, last: 500 };
+const POLL_BACKOFF = { firstMs: 5, maxMs: 500, factor: 1.5 };
 const RESPONSE_MS_MAX = 200;

@@ -12,6 +12,7 @@ import { Repeats } from "#base/repeats.ts";
 import { parseObject } from "#base/settings/setting-values.ts";
 import type { ActorId, DirectMessages } from "../../../replica/types.ts";
 import type { EdgeQuery, GlobalClaims } from "../../table-builder/edge-query.ts";
+import { evenPauses, resendQuery } from "../edge-queries.ts";
 import { APP_TOKEN_SETTINGS } from "./app-limits.ts";
 
 /** A hostname that `app` is about to get or, if `hostname` is empty, the app's first row. */
@@ -119,24 +120,20 @@ export class OtherRegions {
     const edges = all.filter(({ actorId }) => members.has(actorId));
     if (edges.length === 0) return "unsure";
     const id = randomUUID();
-    const { promise, resolve } = Promise.withResolvers<Verdict>();
+    const { promise: response, resolve } = Promise.withResolvers<Verdict>();
     this.#receiverById.set(id, (verdict) => {
       if (claim.rules === undefined) this.#isSingle = verdict === "single";
       if (verdict !== "unsure") resolve(verdict);
     });
     const first = Math.floor(Math.random() * edges.length);
-    let sent = 0;
-    const sendNext = (): void => {
-      const edge = edges[(first + sent) % edges.length];
-      if (edge === undefined || ++sent > QUERIES_MAX) return resolve("unsure");
-      this.#send(edge.actorId, { id, ...claim });
+    const send = (attempt: number): boolean => {
+      const edge = edges[(first + attempt) % edges.length];
+      if (edge !== undefined) this.#send(edge.actorId, { id, ...claim });
+      return edge !== undefined;
     };
-    const timer = setInterval(sendNext, RESEND_MS);
     try {
-      sendNext();
-      return await promise;
+      return (await resendQuery({ pausesMs: PAUSES_MS, send, response })) ?? "unsure";
     } finally {
-      clearInterval(timer);
       this.#receiverById.delete(id);
     }
   }
@@ -150,5 +147,4 @@ export class OtherRegions {
 const TOPIC = "claims";
 const VERDICTS: readonly Verdict[] = ["free", "taken", "single", "unsure"];
 /** Longer than a round trip within a region. All attempts together take one second. */
-const RESEND_MS = 100;
-const QUERIES_MAX = 10;
+const PAUSES_MS = evenPauses(10, 100);

@@ -4,6 +4,7 @@ import { altSvc } from "./alt-svc/alt-svc.ts";
 import { basicAuth } from "./auth/basic-auth.ts";
 import { forwardAuth } from "./auth/forward-auth.ts";
 import { cache } from "./cache/cache.ts";
+import { senderRestrictions } from "./cache/sender-restrictions.ts";
 import { cors } from "./cors/cors.ts";
 import { preflightRules } from "./cors/preflight-rules.ts";
 import { gatewayFailover } from "./gateway/gateway-failover.ts";
@@ -44,6 +45,8 @@ export const FILTERS = [
   forwardAuth,
   // A request that has been paused starts over, so every filter that acts only once must be above this.
   maintenance,
+  // The filters after the next one do not run for an app that routes the request to another.
+  senderRestrictions,
   // An app's access rules come first, so that they also apply to requests that it routes to another app.
   routes,
   upstreamUrls,

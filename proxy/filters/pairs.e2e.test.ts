@@ -4,6 +4,7 @@ import { FilteredResponse } from "../exchange/views/response-view.ts";
 import { TestStack } from "../testing/test-stack.ts";
 import { FAILOVER, type TestRoute, TRANSPORTS } from "../testing/test-transports.ts";
 import { altSvc } from "./alt-svc/alt-svc.ts";
+import { senderRestrictions } from "./cache/sender-restrictions.ts";
 import { FILTERS } from "./chain.ts";
 import { gatewayFailover } from "./gateway/gateway-failover.ts";
 import { type Probe, PROBES, startApps } from "./pairs-fixture.ts";
@@ -59,7 +60,8 @@ afterEach(async () => {
 test("the table has a cell for every pair of filters", () => {
   // Gateway failover has no row, because the entire table is also tested during a failover.
   // Alt-Svc has none, because it is never sent to a trusted proxy, which this table's client is.
-  const unlisted = [gatewayFailover.name, altSvc.name];
+  // Cache restrictions need the settings of two apps, and have their own tests.
+  const unlisted = [gatewayFailover.name, altSvc.name, senderRestrictions.name];
   const covered = [...Object.values(PROBES).map(({ filter }) => filter), ...unlisted];
   expect(new Set(covered)).toEqual(new Set(FILTERS.map(({ name }) => name)));
   expect(ROWS.map(({ name }) => name)).toEqual(Object.keys(PROBES));

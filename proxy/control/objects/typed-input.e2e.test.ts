@@ -57,30 +57,6 @@ test.each([{}, { cache: false }])(
   },
 );
 
-test("apps set warns about a Vary that a rule to another app skips, until the rule has it", async () => {
-  const rule = { to: { app: "other" } };
-  await host.api.json("PUT", "/v1/apps/f", { settings: { routes: [rule] } });
-  expect((await run("apps set f response_headers.Vary=Cookie")).stderr).toContain(
-    "does not apply to requests that routes.0 sends",
-  );
-  const routes = JSON.stringify([{ ...rule, add_response_headers: { Vary: "Cookie" } }]);
-  expect((await run(`apps set f routes=${routes}`)).stderr).toBe("");
-});
-
-test("apps set warns about a Vary that a split to another app skips, until rules cover all requests", async () => {
-  const settings = { response_headers: { Vary: "Cookie" } };
-  await host.api.json("PUT", "/v1/apps/h", { settings });
-  const stderrOf = async (key: string, value: object) =>
-    (await run(`apps set h ${key}=${JSON.stringify(value)}`)).stderr;
-  const rule = { add_response_headers: { Vary: "Cookie" } };
-  const warning = "does not apply to requests that split sends";
-  expect(await stderrOf("split", { to: { version: "v2" } })).toBe("");
-  expect(await stderrOf("split", { to: { app: "other" } })).toContain(warning);
-  expect(await stderrOf("routes", [{ ...rule, match: { path: "/a" } }])).toContain(warning);
-  expect(await stderrOf("routes", [rule, { match: { path: "/a" } }])).toContain(warning);
-  expect(await stderrOf("routes", [rule])).toBe("");
-});
-
 test("apps set warns once about a rule with an empty list of methods", async () => {
   await host.api.json("PUT", "/v1/apps/g", {});
   const { stderr } = await run('apps set g routes=[{"match":{"method":[]},"respond":{}}]');

@@ -62,7 +62,7 @@ export function identify(
   const { lookup, request, valuesOf } = candidate;
   const ruled = valuesAfterRule(candidate);
   // A rule can only add to `Vary`, but it can replace the tags.
-  const names = varyNamesOf((ruled ?? valuesOf)("vary"));
+  const names = varyNamesOf([...(ruled ?? valuesOf)("vary"), lookup.sendersVary]);
   const ownTags = valuesOf("cache-tag");
   const tags = tagHashesOf(ruled ? [...new Set([...ownTags, ...ruled("cache-tag")])] : ownTags);
   if (names === null || tags === null) return null;

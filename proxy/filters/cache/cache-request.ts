@@ -9,6 +9,7 @@ import type { CacheRules } from "./cache-rules.ts";
 import { type Directives, parseCacheControl } from "./directives.ts";
 import type { EncodingRequest } from "./encodings.ts";
 import type { Provenance, SettingsDigests } from "./provenance.ts";
+import { restrictionsOfSenders } from "./sender-restrictions.ts";
 
 /** The parts of an app's settings that its cache keys depend on. */
 export interface KeySources {
@@ -34,6 +35,8 @@ export class CacheRequest implements EncodingRequest, Provenance {
   readonly upstreamTarget: string;
   /** The rest of the key, except for the headers in `Vary`. Its parts are separated by line feeds. */
   context: string;
+  /** The names that the apps which have routed the request here add to `Vary`, separated by commas. */
+  readonly sendersVary: string;
   readonly isHead: boolean;
   /** The request has credentials, so it stores and uses only public responses. */
   isAuthenticated: boolean;
@@ -69,6 +72,10 @@ export class CacheRequest implements EncodingRequest, Provenance {
     // Two rules can send one URL to one service with different headers.
     if (effects !== undefined) this.context += `\nrule=${effects.rule}`;
     this.isBypass ||= effects?.forbidsCaching === true;
+    const senders = restrictionsOfSenders(request);
+    this.sendersVary = senders?.vary.join() ?? "";
+    if (this.sendersVary !== "") this.context += `\nvary=${this.sendersVary}`;
+    this.isBypass ||= senders?.isPrivate === true;
     const selector = request.peer.isTrusted ? FROM_TRUSTED_PEER : FROM_CLIENT;
     for (const [name, value] of request.receivedHeaders(selector)) this.#read(name, value);
     if (this.#cacheControl !== "") this.#readDirectives(this.#cacheControl, rules);

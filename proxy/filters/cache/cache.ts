@@ -8,7 +8,6 @@
  * request there. It holds the response after that app's filters, so a change of its settings purges the app.
  */
 import type { AppSettings } from "#base/settings/settings-schema.ts";
-import type { HeaderMap } from "../../../routing/rules/header-changes.ts";
 import { RuleRequest } from "../../../routing/rules/rule-request.ts";
 import { defineFilter, type FilterThread } from "../../exchange/filter.ts";
 import { type CompressionSetting, offeredBy } from "../../http/content-codings.ts";
@@ -17,8 +16,8 @@ import { describeEntries } from "./cache-probe.ts";
 import { bypassingHeaderOf } from "./cache-request.ts";
 import { CacheRules } from "./cache-rules.ts";
 import { type CacheOptions, cacheSetting } from "./cache-setting.ts";
-import { isPrivate } from "./freshness.ts";
 import { digestOf, SettingsDigests } from "./provenance.ts";
+import { restrictionsOf } from "./sender-restrictions.ts";
 import { type AppCache, type CacheConfig, ThreadCache } from "./thread-cache.ts";
 
 export const cache = defineFilter({
@@ -42,7 +41,7 @@ export const cache = defineFilter({
       digest,
       revision,
       stickyCookie: stickyCookie as string,
-      isPrivate: hasPrivateHeaders(settings as AppSettings),
+      isPrivate: restrictionsOf(settings)?.isPrivate === true,
     };
     shared.apps.set(settings, app);
     return new CacheFilter(app);
@@ -65,12 +64,6 @@ export const cache = defineFilter({
 
 function rulesOf(setting: CacheOptions | boolean): CacheRules {
   return new CacheRules(typeof setting === "object" ? setting : {});
-}
-
-/** A `CDN-Cache-Control` in the same setting is deliberate, and still overrides `Cache-Control`. */
-function hasPrivateHeaders(settings: AppSettings): boolean {
-  const headers = (settings["response_headers"] ?? {}) as HeaderMap;
-  return isPrivate((name) => [headers[name] ?? []].flat());
 }
 
 function createThreadCache(thread: FilterThread<CacheConfig>): ThreadCache {

@@ -6,17 +6,18 @@ import { findHostProtection, isCanary, NGINX_PREFIX, usesRegex } from "./nginx-a
 import { looksLikeRegex } from "./nginx-paths.ts";
 import type { Ingress, IngressPath } from "./resources.ts";
 
-/** An Ingress is in the group of each of its hosts, and a canary only in `canary NAMESPACE HOST`. */
+/** An Ingress is in the group of each of its hosts. A canary is in `canary NAMESPACE HOST` instead. */
 export function groupsOfIngress(ingress: Ingress): string[] {
   const { rules = [] } = ingress.spec;
   const hasAliases = Boolean(ingress.metadata.annotations?.[`${NGINX_PREFIX}server-alias`]);
   const aliased = hasAliases ? rules.find(({ host }) => host)?.host : undefined;
   return rules.flatMap(({ host = "", http: { paths = [] } = {} }) => {
-    if (isCanary(ingress)) return `canary ${ingress.metadata.namespace} ${host}`;
+    const protects = findHostProtection(ingress) ? [hostGroup("protected", ingress, host)] : [];
+    if (isCanary(ingress)) return [`canary ${ingress.metadata.namespace} ${host}`, ...protects];
     const hasRegex = usesRegex(ingress) || paths.some(looksLikeRegex);
     return [
       host,
-      ...(findHostProtection(ingress) ? [hostGroup("protected", ingress, host)] : []),
+      ...protects,
       ...(hasRegex ? [hostGroup("regex", ingress, host)] : []),
       ...(host === aliased ? [hostGroup("alias", ingress, host)] : []),
       ...paths.map((entry) => pathGroup(ingress, host, entry)),

@@ -424,10 +424,19 @@ describe("canaries", () => {
     ["is in another namespace", {}, "b/canary", "web"],
     ["has no Service", {}, "a/canary", "missing"],
     ["has its own protection", { "auth-url": "http://login.a.svc/" }, "a/canary", "next"],
+    ["has a server snippet", { "server-snippet": "deny all;" }, "a/canary", "next"],
   ])("a canary that %s receives no requests, and reports that", (_what, more, key, service) => {
     const cluster = withCanary({ "canary-weight": "100", ...more }, key, service);
     expect(cluster.request(URL)).toBe("a.web");
     expect(problemsOf(cluster)).toContain(`Ingress ${key}: The canary receives no requests`);
+  });
+
+  test("a canary's auth-tls-secret fails the entire host, until it is removed", () => {
+    const cluster = withCanary({ "auth-tls-secret": "a/ca" });
+    expect(cluster.request(URL)).toBe(500);
+    expect(problemsOf(cluster)).toContain("of the Ingress canary applies to the entire host");
+    cluster.nginx("a/canary", "shop.test", ["/ next"], { canary: "true", "canary-weight": "100" });
+    expect(cluster.request(URL)).toBe("a.next");
   });
 });
 

@@ -115,13 +115,21 @@ export function mayRestrictAccess({ metadata: { annotations = {} } }: Ingress): 
 /**
  * Returns the name of a protection that ingress-nginx applies to all Ingresses for the host.
  * `proxy-ssl-verify` affects only those that connect to their pods with TLS.
+ *
+ * ingress-nginx skips canaries when it reads snippets and passthrough (`createServers`), but not when it
+ * reads the two certificate settings (`getBackendServers`).
  */
 export function findHostProtection(
-  { metadata }: Ingress,
+  ingress: Ingress,
   { hasBackendTls = true } = {},
 ): string | undefined {
-  return [...HOST_PROTECTIONS, ...(hasBackendTls ? ["proxy-ssl-verify"] : [])].find((name) => {
-    const value = metadata.annotations?.[NGINX_PREFIX + name]?.trim() ?? "";
+  const names = [
+    "auth-tls-secret",
+    ...(isCanary(ingress) ? [] : ["server-snippet", "ssl-passthrough"]),
+    ...(hasBackendTls ? ["proxy-ssl-verify"] : []),
+  ];
+  return names.find((name) => {
+    const value = ingress.metadata.annotations?.[NGINX_PREFIX + name]?.trim() ?? "";
     return value !== "" && restrictsInNginx(name, value);
   });
 }
@@ -157,7 +165,6 @@ function needsBackendTls(key: string, value: string): boolean {
   return /\/(?:secure-backends|server-ssl|ssl-services)$/.test(key) && !FALSE.test(value);
 }
 
-const HOST_PROTECTIONS = ["auth-tls-secret", "server-snippet", "ssl-passthrough"];
 /** The spellings that Go's `strconv.ParseBool` accepts. */
 const TRUE = /^(?:1|t|true)$/i;
 const FALSE = /^(?:0|f|false)$/i;

@@ -1,6 +1,6 @@
 /** Defines the rules in which sources differ. The reconciler implements the rules that they share. */
 import type { StoredObject } from "../../../replica/store/write/objects.ts";
-import type { Declaration, DeclaredKind, SourceName } from "./source-update.ts";
+import type { Declaration, DeclaredKind, SourceName, UnitAddress } from "./source-update.ts";
 
 export type DeclarationsByUnit = ReadonlyMap<string, readonly Declaration[]>;
 
@@ -11,7 +11,7 @@ export interface SourceState {
   /** The declarations of the units that have been read. */
   readonly declarations: DeclarationsByUnit;
   /** See `SourceUpdate.addresses`. */
-  readonly addresses: ReadonlyMap<string, string | null>;
+  readonly addresses: ReadonlyMap<string, UnitAddress | null>;
 }
 
 export interface Admission {

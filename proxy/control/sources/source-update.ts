@@ -60,7 +60,7 @@ export interface SourceUpdate {
    * The current addresses of units whose declarations are unknown, with null for a unit that has none. A
    * unit's machine must not keep another address. If absent, the previous map still applies.
    */
-  readonly addresses?: ReadonlyMap<string, string | null>;
+  readonly addresses?: ReadonlyMap<string, UnitAddress | null>;
   /** The units that keep new apps unreachable. If absent, those of the previous update still apply. */
   readonly unread?: readonly UnreadUnit[];
   /** All current problems. Each is logged when it first appears. */
@@ -71,4 +71,12 @@ export interface SourceUpdate {
   readonly currentWarnings?: readonly string[];
   /** The app of each problem or warning that concerns only one. If absent, the previous map still applies. */
   readonly appByMessage?: ReadonlyMap<string, string>;
+}
+
+/** The address of a unit whose declarations are unknown, and the condition of the process behind it. */
+export interface UnitAddress {
+  readonly address: string;
+  readonly isPaused: boolean;
+  /** The status of the check that the source itself reports. */
+  readonly status: string;
 }

@@ -1,6 +1,6 @@
 /** Tracks a source's containers or services, and builds updates that contain only what changed. */
 import type { Result } from "#base/machine.ts";
-import type { Declaration, SourceUpdate } from "./source-update.ts";
+import type { Declaration, SourceUpdate, UnitAddress } from "./source-update.ts";
 import type { Declared } from "./labels.ts";
 
 interface Unit {
@@ -10,7 +10,7 @@ interface Unit {
   readonly warnings: readonly string[];
   readonly app?: string | undefined;
   /** See `SourceUpdate.addresses`. */
-  readonly address?: string | null;
+  readonly address?: UnitAddress | null;
 }
 
 export class UnitSet {
@@ -53,14 +53,14 @@ export class UnitSet {
   }
 
   /** Records the address of a unit whose declarations are unknown, or null if it has none. */
-  setAddress(unit: string, address: string | null): void {
+  setAddress(unit: string, address: UnitAddress | null): void {
     this.#units.set(unit, { ...(this.#units.get(unit) ?? UNREAD), state: "", address });
     this.#changed.delete(unit);
   }
 
   /** Returns the address from `setAddress`, unless the unit has been read since. */
   addressOf(unit: string): string | undefined {
-    return this.#units.get(unit)?.address ?? undefined;
+    return this.#units.get(unit)?.address?.address;
   }
 
   delete(unit: string): void {
@@ -76,7 +76,7 @@ export class UnitSet {
     for (const { app, ...unit } of this.#units.values())
       if (app !== undefined)
         for (const line of [...unit.problems, ...unit.warnings]) appByMessage.set(line, app);
-    const addresses = new Map<string, string | null>();
+    const addresses = new Map<string, UnitAddress | null>();
     for (const [unit, { address }] of this.#units)
       if (address !== undefined) addresses.set(unit, address);
     const update = {

@@ -157,7 +157,7 @@ function warnAboutReuse(
 }
 
 /** Podman reports an empty status both without a health check and before a check's first result. */
-function statusOf({ State, Config }: Container): Workload["status"] {
+export function statusOf({ State, Config }: Container): Workload["status"] {
   const isChecked = Config.Healthcheck?.Test?.[0]?.startsWith("CMD") === true;
   const health = State.Health?.Status || (isChecked ? "starting" : "none");
   return health === "healthy" || health === "none" ? "passing" : "critical";

@@ -9,7 +9,7 @@
  * | waiting for its restart policy | `restarting`, without services | declared |
  * | may have lost its address, and cannot be inspected | `stopping`, without services | declared |
  * | created or stopped | none | reserved |
- * | has lost its image and its record | unchanged, or `stopping` without its address | unchanged |
+ * | has lost its image and its record | follows pauses and health, or `stopping` without its address | unchanged |
  *
  * Docker gives a stopped container's address to the next container, which may belong to another app.
  * An event can therefore take a container out of service by itself, because an engine that is shutting
@@ -28,7 +28,7 @@ import {
   networkOwnerOf,
   type ContainerContext,
 } from "./container-address.ts";
-import { declareContainer, hasLabels, nameOf } from "./container-machine.ts";
+import { declareContainer, hasLabels, nameOf, statusOf } from "./container-machine.ts";
 import {
   inheritedLabelsOf,
   withOwnLabels,
@@ -264,9 +264,8 @@ export class ContainerSet {
   }
 
   /**
-   * Leaves the objects of a container without an image and a record as they are, and reports its address.
-   * `owner` is null if it has none. A paused container keeps its address and stays in service, because its
-   * machine could not be published again after the pause.
+   * Leaves the objects of a container without an image and a record as they are, and reports its address
+   * and condition. `owner` is null if it has no address.
    */
   #keepUnreadable(container: Container, owner: Container | null): void {
     const { units, context, published } = this.#options;
@@ -279,7 +278,8 @@ export class ContainerSet {
     if (this.#machines.has(Id) && !this.#superseded.has(Id)) {
       this.#outdated.delete(Id);
       this.#watch.delete(Id);
-      units.setAddress(Id, address);
+      const condition = { isPaused: container.State.Paused === true, status: statusOf(container) };
+      units.setAddress(Id, address === null ? null : { address, ...condition });
     }
     const effect = published.includes(Id)
       ? "cannot be updated, and gets no more requests once it stops or its address changes"

@@ -5,7 +5,7 @@ import type { Publisher } from "../../objects/publisher.ts";
 import type { AppHolds } from "../app-holds.ts";
 import type { SourcePolicy } from "../source-policy.ts";
 import { LabelApps } from "./label-apps.ts";
-import { withdrawMovedMachines } from "./unread-machines.ts";
+import { updateUnreadMachines } from "./unread-machines.ts";
 
 export function createDockerPolicy(publisher: Publisher, holds: AppHolds): SourcePolicy {
   const apps = new LabelApps(publisher, holds);
@@ -13,7 +13,7 @@ export function createDockerPolicy(publisher: Publisher, holds: AppHolds): Sourc
     isAuthoritative: false,
     managedKinds: ["apps"],
     async admit(state) {
-      const failures = await withdrawMovedMachines(publisher, state);
+      const failures = await updateUnreadMachines(publisher, state);
       const admission = await apps.apply(state);
       return { ...admission, problems: [...failures, ...admission.problems] };
     },

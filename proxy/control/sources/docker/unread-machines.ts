@@ -1,13 +1,16 @@
 /**
- * Takes a machine out of service if its container's labels cannot be read and the container no longer has
- * the machine's address. The machine itself, its cordon and its app's hostnames stay.
+ * Maintains the machines of containers whose labels cannot be read. Such a machine follows its container's
+ * pauses and health, and goes out of service once the container no longer has its address. The machine
+ * itself, its cordon and its app's hostnames stay.
  */
 import { errorText } from "#base/errors.ts";
+import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
 import type { Publisher } from "../../objects/publisher.ts";
 import type { SourceState } from "../source-policy.ts";
+import type { UnitAddress } from "../source-update.ts";
 
 /** Returns a problem for each machine that could not be updated. The next pass tries again. */
-export async function withdrawMovedMachines(
+export async function updateUnreadMachines(
   publisher: Publisher,
   { addresses }: SourceState,
 ): Promise<string[]> {
@@ -17,15 +20,32 @@ export async function withdrawMovedMachines(
     if (kind !== "machines" || claim?.source !== "docker" || !addresses.has(claim.unit)) continue;
     try {
       const stored = await publisher.backend.get(kind, id);
-      const isCurrent = stored?.services.every((one) => one.address === addresses.get(claim.unit));
-      if (stored === null || isCurrent === true) continue;
+      if (stored === null) continue;
       const { nodeId: _node, updatedAtMs: _updated, cordonedAtMs: _cordoned, ...machine } = stored;
-      const withdrawn = { ...machine, state: "stopping", services: [], checks: [] };
+      const next = update(machine, addresses.get(claim.unit) ?? null);
       // Without a digest, the machine is written again as soon as the labels can be read.
-      await publisher.putClaimed(kind, withdrawn, { ...claim, digest: "" });
+      if (next !== null) await publisher.putClaimed(kind, next, { ...claim, digest: "" });
     } catch (error) {
-      problems.push(`machines/${id} was not taken out of service: ${errorText(error)}`);
+      problems.push(`machines/${id} was not updated: ${errorText(error)}`);
     }
   }
   return problems;
+}
+
+/** Returns null if the machine is up to date, or has already lost its services. */
+function update(machine: MachineDocument, current: UnitAddress | null): MachineDocument | null {
+  if (machine.services.length === 0) return null;
+  if (current === null || machine.services.some(({ address }) => address !== current.address))
+    return { ...machine, state: "stopping", services: [], checks: [] };
+  // Any other state is from a stop signal or from autostart.
+  const isRunning = machine.state === "started" || machine.state === "suspended";
+  const state = !isRunning ? machine.state : current.isPaused ? "suspended" : "started";
+  const outdated = machine.checks.find(
+    ({ name, status }) => name === "docker" && status !== current.status,
+  );
+  if (state === machine.state && outdated === undefined) return null;
+  const checks = machine.checks.map((check) =>
+    check === outdated ? { ...check, status: current.status } : check,
+  );
+  return { ...machine, state, checks };
 }

@@ -53,7 +53,7 @@ export function restrictionsOf(settings: AppSettings): Restrictions | null {
   return map === undefined ? null : BY_HEADERS.getOrInsertComputed(map, parseRestrictions);
 }
 
-/** Combines the restrictions of the apps that have routed a request to its app. Returns null if none has any. */
+/** Returns the combined restrictions of the apps that have routed a request to its app, or null. */
 export function restrictionsOfSenders(request: RequestView): Restrictions | null {
   const byApp = request.get(BY_APP);
   // A replayed request bypasses the cache, and has only the settings of its new app.

@@ -9,7 +9,7 @@
  * | waiting for its restart policy | `restarting`, without services | declared |
  * | may have lost its address, and cannot be inspected | `stopping`, without services | declared |
  * | created or stopped | none | reserved |
- * | has lost its image and its record | follows pauses and health, or `stopping` without its address | unchanged |
+ * | has lost its image and its record | follows pauses and health, until it loses its address | unchanged |
  *
  * Docker gives a stopped container's address to the next container, which may belong to another app.
  * An event can therefore take a container out of service by itself, because an engine that is shutting

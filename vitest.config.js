@@ -27,13 +27,7 @@ const CACHES = [
  * Cluster tests that drive child processes. They change nothing in the test process except its
  * umask.
  */
-const CLUSTERS = [
-  "tests/cluster/{broadcast-options,region-move,three-workers}.e2e.test.ts",
-  "tests/recovery/{checkpoints,disk-failures,faults}.e2e.test.ts",
-  "tests/{sources/consul,traffic/https}.e2e.test.ts",
-  "tests/releases/{mixed-versions,user-tables-mixed}.e2e.test.ts",
-  "tests/{corrosion,http2}/*.e2e.test.ts",
-];
+const CLUSTERS = ["tests/{corrosion,http2}/*.e2e.test.ts"];
 /** TLS tests, which run a second time on Node's sockets instead of the addon. */
 const TLS = [
   "proxy/tls/tls.e2e.test.ts",

@@ -4,28 +4,19 @@
  */
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
-import {
-  appendFileSync,
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from "node:fs";
+import { appendFileSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { stringify } from "smol-toml";
-import { Pool, request } from "undici";
+import { Pool } from "undici";
 import { loadConfig, stateFolderOf } from "../../bin/config/config-file.ts";
 import { freePorts } from "../../bin/demo/ports.ts";
 import {
   compileCacheFolder,
   crsqlitePath,
   http3AddonPath,
-  rootFolder,
   socketsAddonPath,
   sqlDeadlinePath,
 } from "../../bin/setup/paths.js";
@@ -33,10 +24,18 @@ import { createRestrictedCredentials } from "../../proxy/control/enrollment/rest
 import { readEffectiveConfig, writeEffectiveConfig } from "../../proxy/process/effective-config.ts";
 import {
   createCertificateAuthority,
-  issueClientCertificate,
-  issueServerCertificate,
   type CertificatePems,
 } from "../../replica/driver/certificates/certificates.ts";
+import {
+  clientFiles,
+  type ConfigSections,
+  issueMemberFiles,
+  loopbackConfig,
+  type Ports,
+  writeFiles,
+} from "../../tests/support/host-files.ts";
+import { HostRunner } from "../../tests/support/host-runner.ts";
+import { poll } from "../../tests/support/request-fixture.ts";
 import type { BenchContext } from "./measure.ts";
 
 /** Describes a host to start. */
@@ -51,7 +50,7 @@ export interface HostSpec {
   /** If true, the agent is a restricted host in the pool `bench`, and `bootstrap` lists its members. */
   readonly isRestricted?: boolean;
   /** Additional config sections, and keys that override the cluster's defaults. */
-  readonly config?: Readonly<Record<string, Readonly<Record<string, unknown>>>>;
+  readonly config?: ConfigSections;
   /** Root directory of the project to run, such as an earlier commit. Not supported with `isBare`. */
   readonly code?: string | undefined;
   /** Extra environment variables for the host's processes. */
@@ -100,6 +99,7 @@ export class LocalCluster implements AsyncDisposable {
   readonly folder = mkdtempSync(join(tmpdir(), "patina-bench-"));
   readonly #hosts = new Set<Host>();
   #authority: CertificatePems | null = null;
+  #memberFiles: Record<string, string> = {};
   #started = 0;
   #isDisposed = false;
 
@@ -115,22 +115,17 @@ export class LocalCluster implements AsyncDisposable {
    */
   static async create(context: Pick<BenchContext, "stack" | "note">): Promise<LocalCluster> {
     const cluster = context.stack.use(new LocalCluster(context.note));
-    const nowMs = Date.now();
-    const authority = await createCertificateAuthority({ nowMs });
-    cluster.#authority = authority;
-    const server = await issueServerCertificate(authority, { nowMs, addresses: ["127.0.0.1"] });
-    const client = await issueClientCertificate(authority, { nowMs });
-    cluster.#write("ca.pem", authority.certificatePem);
-    cluster.#write("server.pem", server.certificatePem);
-    cluster.#write("server.key", server.keyPem);
-    cluster.#write("client.pem", client.certificatePem);
-    cluster.#write("client.key", client.keyPem);
+    cluster.#authority = await createCertificateAuthority({ nowMs: Date.now() });
+    cluster.#memberFiles = await issueMemberFiles(cluster.#authority, ["127.0.0.1"]);
+    // Simulated hosts and clients read these copies.
+    writeFiles(cluster.folder, cluster.#memberFiles);
     return cluster;
   }
 
   /** Writes a schema file for `db.schema_paths` and returns its path. */
   writeSchema(sql: string): string {
-    return this.#write("bench.sql", sql);
+    writeFiles(this.folder, { "bench.sql": sql });
+    return join(this.folder, "bench.sql");
   }
 
   /** Creates the key and certificate of a restricted host in the pool `bench`. */
@@ -144,17 +139,18 @@ export class LocalCluster implements AsyncDisposable {
     const [gossip = 0, api = 0, metrics = 0, http = 0] = await freePorts(4);
     if (this.#isDisposed) throw new Error("the cluster has been shut down");
     const folder = spec.after?.folder ?? join(this.folder, `${++this.#started}-${spec.name}`);
-    mkdirSync(folder, { recursive: true });
     const ports = spec.after?.ports ?? { gossip, api, metrics, http };
-    if (spec.isRestricted === true) {
-      const { certificatePem, keyPem } = await this.certifyRestricted(spec.name);
-      this.#write(`${spec.name}.pem`, certificatePem);
-      this.#write(`${spec.name}.key`, keyPem);
-    }
-    const file = join(folder, "patina.toml");
-    writeFileSync(file, stringify(this.#configOf(spec, ports)), { mode: 0o600 });
-    const started = spawnHost({ ...spec, onLog: (line) => this.#onLog(spec, line) }, file);
-    const host = hostOf(started, { spec, folder, ports });
+    const certificates =
+      spec.isRestricted === true
+        ? clientFiles(this.#authority as CertificatePems, await this.certifyRestricted(spec.name))
+        : this.#memberFiles;
+    writeFiles(folder, { ...certificates, "patina.toml": stringify(configOf(spec, ports)) });
+    const placement = {
+      spec: { ...spec, onLog: (line: string) => this.#onLog(spec, line) },
+      folder,
+      ports,
+    };
+    const host = hostOf(spawnHost(placement), placement);
     this.#hosts.add(host);
     return host;
   }
@@ -170,91 +166,65 @@ export class LocalCluster implements AsyncDisposable {
     else if (line.includes('"event":"edge-bounced"'))
       this.#note(`${spec.name} was restarted: ${line}`);
   }
-
-  #configOf(spec: HostSpec, ports: Ports): Record<string, unknown> {
-    const tls = (name: string): string => join(this.folder, name);
-    const base: Record<string, Record<string, unknown>> = {
-      db: { path: "./patina.db" },
-      gossip: {
-        addr: `127.0.0.1:${ports.gossip}`,
-        bootstrap: spec.bootstrap.map((host) => host.gossip),
-        preset: "lan",
-        tls: {
-          cert_file: tls("server.pem"),
-          key_file: tls("server.key"),
-          ca_file: tls("ca.pem"),
-          client: { cert_file: tls("client.pem"), key_file: tls("client.key") },
-        },
-      },
-      api: { addr: `127.0.0.1:${ports.api}` },
-      // The benchmarks write faster than the write rate limit allows, so disable it.
-      replica: { node: spec.name, region: "lo", brake: { enabled: false } },
-      telemetry: { prometheus: { addr: `127.0.0.1:${ports.metrics}` } },
-      // A standby would start in the middle of a measurement. Benchmarks that need one enable it.
-      watchdog: { standby_ms: 0 },
-      ...(spec.kind === "edge" ? { proxy: { http: `127.0.0.1:${ports.http}`, threads: 1 } } : {}),
-    };
-    if (spec.isRestricted === true) {
-      base["gossip"] = { standalone: true };
-      base["uplink"] = {
-        members: spec.bootstrap.map((host) => host.gossip),
-        ca_file: tls("ca.pem"),
-        cert_file: tls(`${spec.name}.pem`),
-        key_file: tls(`${spec.name}.key`),
-      };
-    }
-    for (const [section, keys] of Object.entries(spec.config ?? {})) {
-      base[section] = { ...base[section], ...keys };
-    }
-    return base;
-  }
-
-  #write(name: string, text: string): string {
-    const path = join(this.folder, name);
-    writeFileSync(path, text, { mode: 0o600 });
-    return path;
-  }
 }
 
-/** The ports that a host listens on. */
-export interface Ports {
-  readonly gossip: number;
-  readonly api: number;
-  readonly metrics: number;
-  readonly http: number;
+interface Placement {
+  readonly spec: HostSpec;
+  readonly folder: string;
+  readonly ports: Ports;
 }
 
 interface Started {
+  readonly runner: HostRunner;
   readonly child: ChildProcess;
   readonly startedMs: number;
 }
 
-function spawnHost(spec: HostSpec, file: string): Started {
-  const mode = spec.kind === "edge" ? "run" : "agent";
-  const frozen = spec.isBare ? freezeConfig(spec.kind, file) : null;
+function configOf(spec: HostSpec, ports: Ports): Record<string, unknown> {
+  const host = {
+    name: spec.name,
+    region: "lo",
+    ip: "127.0.0.1",
+    ports,
+    isEdge: spec.kind === "edge",
+    isRestricted: spec.isRestricted === true,
+    bootstrap: spec.bootstrap.map(({ gossip }) => gossip),
+  };
+  // The benchmarks write faster than the write rate limit allows, so disable it.
+  return loopbackConfig(host, { replica: { brake: { enabled: false } } }, spec.config ?? {});
+}
+
+function spawnHost({ spec, folder, ports }: Placement): Started {
+  const configFile = join(folder, "patina.toml");
+  const runner = new HostRunner({
+    name: spec.name,
+    isEdge: spec.kind === "edge",
+    configFile,
+    ip: "127.0.0.1",
+    metricsPort: ports.metrics,
+    onLog: (line) => {
+      // After the host is stopped, its directory may already be deleted.
+      if (!child.killed) appendFileSync(join(folder, "log.jsonl"), `${line}\n`);
+      spec.onLog?.(line);
+    },
+  });
+  const frozen = spec.isBare ? freezeConfig(spec.kind, configFile) : null;
   // Use the same flags and environment as the supervisor would.
   const { nodeFlags = [], env = {} } =
     frozen === null ? {} : readEffectiveConfig(frozen).supervisor;
-  const cli = join(spec.code ?? rootFolder, "bin", "cli.ts");
-  const command = [
-    ...(spec.launcher ?? []),
-    process.execPath,
-    ...nodeFlags,
-    ...(frozen === null ? [cli, mode, "--config", file] : [EDGE_MAIN, frozen]),
-  ];
   const startedMs = performance.now();
-  const child = spawn(command[0] ?? process.execPath, command.slice(1), {
-    stdio: ["ignore", "pipe", "pipe"],
-    env: { ...process.env, NODE_COMPILE_CACHE: compileCacheFolder(), ...env, ...spec.env },
-  });
-  const logFile = join(file, "..", "log.jsonl");
-  createInterface({ input: child.stdout }).on("line", (line) => spec.onOutput?.(line));
-  createInterface({ input: child.stderr }).on("line", (line) => {
-    // After the host is stopped, its directory may already be deleted.
-    if (!child.killed) appendFileSync(logFile, `${line}\n`);
-    spec.onLog?.(line);
-  });
-  return { child, startedMs };
+  const child: ChildProcess = runner.start({
+    ...(frozen !== null && {
+      command: [process.execPath, ...nodeFlags, EDGE_MAIN],
+      args: [frozen],
+    }),
+    code: spec.code,
+    launcher: spec.launcher,
+    env: { NODE_COMPILE_CACHE: compileCacheFolder(), ...env, ...spec.env },
+    isOutputStored: false,
+  }).child;
+  createInterface({ input: child.stdout! }).on("line", (line) => spec.onOutput?.(line));
+  return { runner, child, startedMs };
 }
 
 /**
@@ -296,11 +266,7 @@ export async function callApi(
   throw new Error(`${name} responded with ${response.statusCode} to ${method} ${path}: ${text}`);
 }
 
-function hostOf(
-  { child, startedMs }: Started,
-  parts: { readonly spec: HostSpec; readonly folder: string; readonly ports: Ports },
-): Host {
-  const { spec, folder, ports } = parts;
+function hostOf({ runner, child, startedMs }: Started, { spec, folder, ports }: Placement): Host {
   const api = new Pool(`http://127.0.0.1:${ports.api}`, { connections: 1 });
   const call = (method: ApiCall["method"], path: string, body: unknown): Promise<string> =>
     callApi({ api, name: spec.name }, { method, path, body });
@@ -316,7 +282,7 @@ function hostOf(
     startedMs,
     pid: child.pid ?? 0,
     api,
-    ready: () => waitReady(child, { name: spec.name, metricsPort: ports.metrics, folder }),
+    ready: () => waitReady(runner, spec.name),
     put: async (path, document) => void (await call("PUT", path, document)),
     post: (path, body) => call("POST", path, body),
     stop: async () => {
@@ -326,31 +292,12 @@ function hostOf(
   };
 }
 
-async function waitReady(
-  child: ChildProcess,
-  host: { readonly name: string; readonly metricsPort: number; readonly folder: string },
-): Promise<void> {
-  const url = `http://127.0.0.1:${host.metricsPort}/readyz`;
-  const deadlineMs = performance.now() + READY_LIMIT_MS;
-  while (performance.now() < deadlineMs && child.exitCode === null && child.signalCode === null) {
-    if (await respondsOk(url)) return;
-    await sleep(READY_POLL_MS);
-  }
-  const file = join(host.folder, "log.jsonl");
-  const log = existsSync(file) ? readFileSync(file, "utf8").trimEnd().split("\n") : [];
-  const tail = log.slice(-LOG_TAIL_LINES).join("\n");
-  throw new Error(`${host.name} did not become ready; its log ends with\n${tail}`);
-}
-
-async function respondsOk(url: string): Promise<boolean> {
-  try {
-    const response = await request(url, { headersTimeout: 1_000 });
-    await response.body.dump();
-    return response.statusCode === 200;
-  } catch (error) {
-    if (error instanceof Error) return false;
-    throw error;
-  }
+async function waitReady(runner: HostRunner, name: string): Promise<void> {
+  const hasExited = (): boolean => runner.process?.hasEnded === true;
+  // A starting host refuses connections, or accepts them without responding.
+  const isSettled = () => runner.isReady(PROBE_LIMIT_MS).catch(hasExited);
+  if ((await poll(isSettled, READY_PACE)) && !hasExited()) return;
+  throw new Error(`${name} did not become ready; its log ends with\n${runner.tail()}`);
 }
 
 /** Sends SIGTERM, and SIGKILL after a timeout. Resolves when the process has exited. */
@@ -392,10 +339,7 @@ export function sleep(ms: number): Promise<void> {
 
 const UPSTREAM = fileURLToPath(new URL("./fixed-upstream.ts", import.meta.url));
 const EDGE_MAIN = fileURLToPath(new URL("../../proxy/edge-main.ts", import.meta.url));
-const READY_LIMIT_MS = 60_000;
-const READY_POLL_MS = 20;
-/**
- * Number of log lines to include in a startup error, because the log file is deleted afterwards.
- */
-const LOG_TAIL_LINES = 10;
+/** The pause is short and fixed, because benchmarks measure the time until a host is ready. */
+const READY_PACE = { limitMs: 60_000, pauseMs: 20 };
+const PROBE_LIMIT_MS = 1_000;
 const END_LIMIT_MS = 10_000;

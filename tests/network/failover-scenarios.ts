@@ -176,11 +176,13 @@ export class FailoverLab implements AsyncDisposable {
     observe: (results: readonly RequestResult[]) => Promise<void>,
   ): Promise<FailoverOutcome> {
     const machine = { respondAfterMs: MACHINE_TIME_MS };
-    const traffic = this.lab.startTraffic(this.edge, { ...options, machine });
+    const results: RequestResult[] = [];
+    const record = (result: RequestResult): void => void results.push(result);
+    const traffic = this.lab.startTraffic(this.edge, { ...options, machine }, record);
     await traffic.waitForResults(20);
     const faultMs = await this.#beginFault();
-    await observe(traffic.results);
-    const results = await traffic.stop();
+    await observe(results);
+    await traffic.stop();
     return { faultMs, results: results.filter(({ finishedMs }) => finishedMs >= faultMs) };
   }
 

@@ -11,22 +11,26 @@ import { once } from "node:events";
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { createInterface } from "node:readline";
 import { stringify } from "smol-toml";
-import { expect } from "vitest";
 import type { PatinaError } from "#base/errors.ts";
 import { joinHostPort } from "#base/net/host-port.ts";
 import { freePorts } from "../../bin/demo/ports.ts";
 import { createRestrictedCredentials } from "../../proxy/control/enrollment/restricted-certificate.ts";
 import { sendAdminRequest } from "../../replica/admin/admin-client.ts";
+import { createCertificateAuthority } from "../../replica/driver/certificates/certificates.ts";
 import {
-  createCertificateAuthority,
-  issueClientCertificate,
-  issueServerCertificate,
-} from "../../replica/driver/certificates/certificates.ts";
+  clientFiles,
+  type ConfigSections,
+  issueMemberFiles,
+  loopbackConfig,
+  PATIENT_WATCHDOG,
+  writeFiles,
+} from "./host-files.ts";
 import { openHosts } from "./host-logs.ts";
-import { type TestResponse, get, LIMIT_MS, send, until } from "./request-fixture.ts";
-import { type ProcessExit, type PatinaProcess, startPatina } from "./process-fixture.ts";
+import { HostRunner } from "./host-runner.ts";
+import type { ProcessExit } from "./process-fixture.ts";
+import { ReplicaClient, type Status } from "./replica-client.ts";
+import { type TestResponse, LIMIT_MS, send, until } from "./request-fixture.ts";
 
 /** Options for one test host. */
 export interface HostOptions {
@@ -42,16 +46,7 @@ export interface HostOptions {
   /** Source tree to run (see `earlierTree`). Defaults to this repository. */
   readonly code?: string;
   /** Keys that override the default config, by section. */
-  readonly config?: Readonly<Record<string, Readonly<Record<string, unknown>>>>;
-}
-
-/** Response body of `GET /v1/status`. */
-export interface Status {
-  readonly actor: string;
-  readonly members: readonly { actor: string; address: string; state: string }[];
-  readonly heads: Readonly<Record<string, number>>;
-  readonly needs: number;
-  readonly fault: string | null;
+  readonly config?: ConfigSections;
 }
 
 /** A parsed log line. */
@@ -132,25 +127,15 @@ export class Cluster {
     const authority = await createCertificateAuthority({ nowMs: Date.now() });
     this.authorityKeyPem = authority.keyPem;
     this.authorityPem = authority.certificatePem;
-    const nowMs = Date.now();
-    const addresses = [...new Set(hosts.map((host) => host.ip))];
-    const server = await issueServerCertificate(authority, { nowMs, addresses });
-    const client = await issueClientCertificate(authority, { nowMs });
+    const memberFiles = await issueMemberFiles(authority, [...new Set(hosts.map(({ ip }) => ip))]);
     for (const host of hosts) {
-      mkdirSync(host.folder, { recursive: true });
-      const write = (name: string, text: string): void =>
-        writeFileSync(join(host.folder, name), text, { mode: 0o600 });
-      write("ca.pem", authority.certificatePem);
-      const isRestricted = host.options.kind === "restricted";
-      const own = isRestricted ? await this.certifyRestricted(host.options.name, host.ip) : client;
-      if (!isRestricted) {
-        write("server.pem", server.certificatePem);
-        write("server.key", server.keyPem);
-      }
-      write("client.pem", own.certificatePem);
-      write("client.key", own.keyPem);
-      const bootstrap = (host.options.bootstrap ?? []).map((name) => this.host(name).gossip);
-      write("patina.toml", stringify(host.config(bootstrap)));
+      const { name, kind, bootstrap = [] } = host.options;
+      const certificates =
+        kind === "restricted"
+          ? clientFiles(authority, await this.certifyRestricted(name, host.ip))
+          : memberFiles;
+      const config = host.config(bootstrap.map((peer) => this.host(peer).gossip));
+      writeFiles(host.folder, { ...certificates, "patina.toml": stringify(config) });
     }
   }
 }
@@ -165,7 +150,8 @@ export class TestHost {
   readonly httpPort: number;
   readonly #log: LogLine[] = [];
   readonly #watchers = new Set<() => void>();
-  #process: PatinaProcess | null = null;
+  readonly #runner: HostRunner;
+  readonly #replica: ReplicaClient;
 
   constructor(options: HostOptions, folder: string, ports: readonly number[]) {
     const [gossip = 0, api = 0, metrics = 0, http = 0] = ports;
@@ -175,6 +161,20 @@ export class TestHost {
     this.ports = { gossip, api };
     this.metricsPort = metrics;
     this.httpPort = http;
+    const { ip, configFile } = this;
+    const { name, kind } = options;
+    this.#replica = new ReplicaClient({ host: name, cluster: "test", ip, port: api });
+    this.#runner = new HostRunner({
+      name,
+      isEdge: kind === "edge",
+      configFile,
+      ip,
+      metricsPort: metrics,
+      onLog: (line) => {
+        this.#log.push(readLine(line));
+        for (const watcher of this.#watchers) watcher();
+      },
+    });
   }
 
   /** The gossip address that other replicas connect to. */
@@ -204,7 +204,7 @@ export class TestHost {
    * Returns a Corrosion-style config with no Patina-specific sections, and writes a schema with one
    * table, `t (id, v)`. Entries in `sections` replace the default sections.
    */
-  corrosionConfig(sections: Readonly<Record<string, Readonly<Record<string, unknown>>>>): string {
+  corrosionConfig(sections: ConfigSections): string {
     const schemas = join(this.folder, "schemas");
     mkdirSync(schemas, { recursive: true });
     writeFileSync(
@@ -223,55 +223,28 @@ export class TestHost {
 
   /** Returns the host's config, with `bootstrap` as its bootstrap addresses. */
   config(bootstrap: readonly string[]): Record<string, unknown> {
-    const at = (port: number): string => joinHostPort(this.ip, port);
-    const client = { cert_file: "client.pem", key_file: "client.key" };
     const { name, kind, config = {} } = this.options;
-    const sections: Record<string, Record<string, unknown>> = {
-      db: { path: "./patina.db" },
-      gossip: {
-        addr: this.gossip,
-        bootstrap: [...bootstrap],
-        preset: "lan",
-        tls: { cert_file: "server.pem", key_file: "server.key", ca_file: "ca.pem", client },
-      },
-      api: { addr: this.apiAddress },
-      replica: { node: name, region: "test" },
-      telemetry: { prometheus: { addr: at(this.metricsPort) } },
-      watchdog: WATCHDOG,
-      ...(kind === "edge" ? { proxy: { http: at(this.httpPort), threads: 1 } } : {}),
+    const host = {
+      name,
+      region: "test",
+      ip: this.ip,
+      ports: { ...this.ports, metrics: this.metricsPort, http: this.httpPort },
+      isEdge: kind === "edge",
+      isRestricted: kind === "restricted",
+      bootstrap,
     };
-    if (kind === "restricted") {
-      sections["gossip"] = { standalone: true };
-      sections["uplink"] = { members: [...bootstrap], ca_file: "ca.pem", ...client };
-    }
-    for (const [section, keys] of Object.entries(config)) {
-      sections[section] = { ...sections[section], ...keys };
-    }
-    return sections;
+    return loopbackConfig(host, PATIENT_WATCHDOG, config);
   }
 
   /** Starts the process, from the source tree `code` if given. Call `ready` to wait for it. */
   start({ code = this.options.code }: { readonly code?: string | undefined } = {}): void {
-    const command = this.options.kind === "edge" ? "run" : "agent";
-    const child = startPatina([command, "--config", this.configFile], {
-      env: this.options.env ?? {},
-      openFilesMax: this.options.openFilesMax,
-      code,
-    });
-    this.#process = child;
-    createInterface({ input: child.child.stderr! }).on("line", (line) => {
-      this.#log.push(readLine(line));
-      for (const watcher of this.#watchers) watcher();
-    });
+    const { env = {}, openFilesMax } = this.options;
+    this.#runner.start({ env, openFilesMax, code });
   }
 
   /** Waits until `/readyz` returns 200. Fails immediately if the process exits first. */
   async ready(): Promise<void> {
-    await until(`${this.options.name} is ready`, async () => {
-      if (this.#process?.hasEnded === true)
-        throw new Error(`exited before it was ready:\n${this.tail()}`);
-      return (await get(this.metricsPort, "/readyz", { ip: this.ip })).status === 200;
-    });
+    await until(`${this.options.name} is ready`, () => this.#runner.isReady());
   }
 
   /** Waits for the first log line with this event, skipping the first `from` lines. */
@@ -297,7 +270,7 @@ export class TestHost {
 
   /** Sends a signal to the supervisor. */
   signal(signal: NodeJS.Signals): void {
-    this.#process?.child.kill(signal);
+    this.#runner.process?.child.kill(signal);
   }
 
   /** Returns the PID of the supervisor's edge or agent process. Throws if there is none. */
@@ -309,7 +282,7 @@ export class TestHost {
 
   /** Returns the PID of the supervisor's edge or agent process, or null if there is none. */
   childPid(): number | null {
-    const { pid } = this.#process!.child;
+    const { pid } = this.#runner.process!.child;
     const children = readFileSync(`/proc/${pid}/task/${pid}/children`, "utf8").trim().split(" ");
     const edge = Number(children[0]);
     return Number.isInteger(edge) && edge > 1 ? edge : null;
@@ -317,20 +290,17 @@ export class TestHost {
 
   /** Waits for the supervisor to exit and returns its exit status. */
   async ending(): Promise<ProcessExit> {
-    return await this.#process!.ending;
+    return await this.#runner.process!.ending;
   }
 
   /** Sends a request to the host's API. */
   async api(method: string, path: string, body?: unknown): Promise<TestResponse> {
-    const json = body === undefined ? {} : { body: JSON.stringify(body) };
-    return await send(this.ports.api, path, { ip: this.ip, method, ...json });
+    return await this.#replica.request(method, path, body);
   }
 
   /** PUTs a document to the API, expects 200 and returns the parsed response. */
   async put(path: string, document: unknown): Promise<{ version: unknown }> {
-    const { status, text } = await this.api("PUT", path, document);
-    expect({ status, text }).toMatchObject({ status: 200 });
-    return JSON.parse(text) as { version: unknown };
+    return await this.#replica.put(path, document);
   }
 
   /** Publishes a machine, an app with the same ID, and a hostname for that app. */
@@ -341,16 +311,14 @@ export class TestHost {
     await this.put(`/v1/machines/${app}`, machine.document(app));
   }
 
-  /** Fetches the replica's status. */
+  /** Fetches the replica's status. An error response does not throw, so that a wait can continue. */
   async status(): Promise<Status> {
     return JSON.parse((await this.api("GET", "/v1/status")).text) as Status;
   }
 
   /** Returns the sum of a metric's samples. */
   async metric(name: string): Promise<number> {
-    const { text } = await get(this.metricsPort, "/metrics", { ip: this.ip });
-    const samples = text.split("\n").filter((line) => line.startsWith(name));
-    return samples.reduce((sum, line) => sum + Number(line.split(" ").at(-1)), 0);
+    return await this.#runner.metric(name);
   }
 
   /** Sends a request through the edge on a new connection. */
@@ -399,15 +367,12 @@ export class TestHost {
 
   /** Returns the last 40 log lines. */
   tail(): string {
-    return this.#log
-      .slice(-40)
-      .map((line) => JSON.stringify(line))
-      .join("\n");
+    return this.#runner.tail();
   }
 
   /** Stops the host, killing it if necessary. */
   async end(): Promise<void> {
-    await this.#process?.end();
+    await this.#runner.process?.end();
   }
 }
 
@@ -467,13 +432,3 @@ const server = createServer({ keepAliveTimeout: 60_000 }, (request, response) =>
 });
 server.listen(0, ip, () => process.stdout.write(String(server.address().port)));
 `;
-/**
- * Watchdog limits that are long enough that load from other tests is never mistaken for a stall.
- */
-const WATCHDOG = {
-  steady_ms: 10_000,
-  apply_ms: 10_000,
-  boot_ms: 60_000,
-  silence_ms: 30_000,
-  standby_ms: 0,
-};

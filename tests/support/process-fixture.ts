@@ -29,22 +29,26 @@ export interface PatinaProcess {
   end(): Promise<void>;
 }
 
+export interface StartOptions {
+  readonly env?: Readonly<Record<string, string>>;
+  readonly stdin?: string;
+  /** Limit on open files. Defaults to the test's own limit. */
+  readonly openFilesMax?: number | undefined;
+  /** Source tree to run. Defaults to this repository. */
+  readonly code?: string | undefined;
+  /** Command to run instead of a source tree's `bin/cli.ts`. */
+  readonly command?: readonly string[];
+  /** A command prefix, such as `["taskset", "-c", "0"]`. */
+  readonly launcher?: readonly string[] | undefined;
+  /** If false, `output` stays empty, so that a long run does not accumulate it in memory. */
+  readonly isOutputStored?: boolean;
+}
+
 /** Starts `patina` with the given arguments, using the Node binary that runs the test. */
-export function startPatina(
-  args: readonly string[],
-  options: {
-    readonly env?: Readonly<Record<string, string>>;
-    readonly stdin?: string;
-    /** Limit on open files. Defaults to the test's own limit. */
-    readonly openFilesMax?: number | undefined;
-    /** Source tree to run. Defaults to this repository. */
-    readonly code?: string | undefined;
-    /** Command to run instead of a source tree's `bin/cli.ts`. */
-    readonly command?: readonly string[];
-  } = {},
-): PatinaProcess {
-  const { openFilesMax, code = ROOT } = options;
-  const command = [...(options.command ?? [process.execPath, join(code, "bin/cli.ts")]), ...args];
+export function startPatina(args: readonly string[], options: StartOptions = {}): PatinaProcess {
+  const { openFilesMax, code = ROOT, launcher = [], isOutputStored = true } = options;
+  const patina = options.command ?? [process.execPath, join(code, "bin/cli.ts")];
+  const command = [...launcher, ...patina, ...args];
   const limited = ["sh", "-c", `ulimit -n ${openFilesMax} && exec "$@"`, "sh", ...command];
   const [program = "", ...rest] = openFilesMax === undefined ? command : limited;
   const child = spawn(program, rest, {
@@ -54,8 +58,11 @@ export function startPatina(
   child.stdin.on("error", () => undefined);
   child.stdin.end(options.stdin ?? "");
   const output = { stdout: "", stderr: "" };
-  child.stdout.on("data", (bytes: Buffer) => (output.stdout += bytes.toString()));
-  child.stderr.on("data", (bytes: Buffer) => (output.stderr += bytes.toString()));
+  for (const name of ["stdout", "stderr"] as const) {
+    if (isOutputStored)
+      child[name].on("data", (bytes: Buffer) => (output[name] += bytes.toString()));
+    else child[name].resume();
+  }
   const hasEnded = (): boolean => child.exitCode !== null || child.signalCode !== null;
   const ending = once(child, "close").then(([code, signal]): ProcessExit => {
     return { code: code as number | null, signal: signal as NodeJS.Signals | null, ...output };

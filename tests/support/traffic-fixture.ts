@@ -1,34 +1,65 @@
-/** Generates steady traffic to an edge in end-to-end tests and records failed requests. */
-import { Agent, request as httpRequest } from "node:http";
-import { setTimeout } from "node:timers/promises";
+/** Generates steady traffic to an edge in end-to-end and network tests, and records failed requests. */
+import {
+  Agent,
+  type IncomingHttpHeaders,
+  request as httpRequest,
+  type RequestOptions,
+} from "node:http";
+import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import { until } from "./request-fixture.ts";
-import type { TestHost } from "./cluster-fixture.ts";
 import { IS_FULL } from "./rounds.ts";
 
-/**
- * Four clients that each send one request at a time, with a pause in between. Two use keep-alive
- * connections, and two open a new connection per request.
- */
-export class Traffic {
-  readonly #target: TestHost;
-  readonly #pauseMs: number;
+export interface Outcome {
+  /** Times on the clock of `performance.now()`. */
+  readonly sentMs: number;
+  readonly finishedMs: number;
+  /** Why the request failed, as in `504 UPSTREAM_RESPONSE_TIMEOUT`, or null if it succeeded. */
+  readonly failure: string | null;
+}
+
+/** Sends one request, on a new connection if `agent` is false. Must not reject. */
+export type Sender = (agent: Agent | false) => Promise<Outcome>;
+
+export type Pace =
+  /**
+   * Four clients each send one request at a time, with this pause in between. Two use keep-alive
+   * connections, and two open a new connection per request.
+   */
+  | { readonly pauseMs: number }
+  /** Requests start at this interval without waiting for responses, as with independent users. */
+  | { readonly intervalMs: number };
+
+export class Traffic implements Disposable {
+  readonly #send: Sender;
   readonly #agent = new Agent({ keepAlive: true });
   readonly #failures: string[] = [];
-  readonly #running: Promise<unknown>;
+  /** The clients, or the requests that were started at an interval. */
+  readonly #running: Promise<void>[] = [];
+  #timer: NodeJS.Timeout | undefined;
   #answered = 0;
   #longestMs = 0;
   #isStopped = false;
 
-  /** Starts sending requests for `one.test`. */
-  constructor(target: TestHost, { pauseMs = PAUSE_MS }: { readonly pauseMs?: number } = {}) {
-    this.#target = target;
-    this.#pauseMs = pauseMs;
-    const agents = [this.#agent, this.#agent, false, false] as const;
-    this.#running = Promise.all(agents.map((agent) => this.#run(agent)));
+  /** Starts sending requests, either for `one.test` to an edge or with a custom sender. */
+  constructor(
+    target: { readonly ip: string; readonly httpPort: number } | Sender,
+    pace: Pace = { pauseMs: PAUSE_MS },
+  ) {
+    const headers = { host: "one.test" };
+    this.#send =
+      typeof target === "function"
+        ? target
+        : (agent) => tryRequest({ host: target.ip, port: target.httpPort, agent, headers });
+    if ("intervalMs" in pace) {
+      this.#timer = setInterval(() => this.#running.push(this.#request(false)), pace.intervalMs);
+    } else {
+      const agents = [this.#agent, this.#agent, false, false] as const;
+      this.#running.push(...agents.map((agent) => this.#runClient(agent, pace.pauseMs)));
+    }
   }
 
-  /** Number of requests that got status 200. */
+  /** Number of requests that have succeeded. */
   get answered(): number {
     return this.#answered;
   }
@@ -44,42 +75,63 @@ export class Traffic {
     await until("20 more requests have succeeded", () => this.#answered >= goal);
   }
 
-  /** Stops the clients and returns the reason for each failed request. */
+  /** Waits until `count` more requests have succeeded or failed. */
+  async waitForResults(count: number): Promise<void> {
+    const finished = (): number => this.#answered + this.#failures.length;
+    const goal = finished() + count;
+    await until(`${count} more requests have finished`, () => finished() >= goal);
+  }
+
+  /** Stops sending, waits for the outstanding requests and returns the reason for each failure. */
   async stop(): Promise<readonly string[]> {
-    this.#isStopped = true;
-    await this.#running;
+    this[Symbol.dispose]();
+    await Promise.all(this.#running);
     this.#agent.destroy();
     return this.#failures;
   }
 
-  async #run(agent: Agent | false): Promise<void> {
+  /** Stops sending, without waiting for the outstanding requests. */
+  [Symbol.dispose](): void {
+    this.#isStopped = true;
+    clearInterval(this.#timer);
+  }
+
+  async #runClient(agent: Agent | false, pauseMs: number): Promise<void> {
     while (!this.#isStopped) {
-      const fromMs = performance.now();
-      try {
-        const status = await this.#ask(agent);
-        if (status === 200) this.#answered += 1;
-        else this.#failures.push(`status ${status}`);
-      } catch (error) {
-        const { code } = error as NodeJS.ErrnoException;
-        this.#failures.push(code ?? errorText(error));
-      }
-      this.#longestMs = Math.max(this.#longestMs, performance.now() - fromMs);
-      if (this.#pauseMs > 0) await setTimeout(this.#pauseMs);
+      await this.#request(agent);
+      if (pauseMs > 0) await sleep(pauseMs);
     }
   }
 
-  #ask(agent: Agent | false): Promise<number> {
-    const { ip: host, httpPort: port } = this.#target;
-    return new Promise((resolve, reject) => {
-      const asked = httpRequest({ host, port, agent, headers: { host: "one.test" } }, (answer) => {
-        answer.resume();
-        answer.on("error", reject);
-        answer.on("end", () => resolve(answer.statusCode ?? 0));
-      });
-      asked.on("error", reject);
-      asked.end();
-    });
+  async #request(agent: Agent | false): Promise<void> {
+    const { failure, sentMs, finishedMs } = await this.#send(agent);
+    if (failure === null) this.#answered += 1;
+    else this.#failures.push(failure);
+    this.#longestMs = Math.max(this.#longestMs, finishedMs - sentMs);
   }
+}
+
+/** Sends a request, which succeeds if a complete response has status 200. Never rejects. */
+export function tryRequest(
+  options: RequestOptions,
+  body?: Buffer,
+): Promise<Outcome & { readonly headers: IncomingHttpHeaders }> {
+  const sentMs = performance.now();
+  return new Promise((resolve) => {
+    const finish = (failure: string | null, headers: IncomingHttpHeaders = {}): void => {
+      resolve({ sentMs, finishedMs: performance.now(), failure, headers });
+    };
+    const fail = (error: NodeJS.ErrnoException): void => {
+      finish(error.code === "ABORT_ERR" ? "client timeout" : (error.code ?? errorText(error)));
+    };
+    const request = httpRequest(options, (response) => {
+      const { statusCode, headers } = response;
+      const failure = `${statusCode} ${String(headers["patina-error"])}`;
+      response.on("error", fail).resume();
+      response.on("end", () => finish(statusCode === 200 ? null : failure, headers));
+    });
+    request.on("error", fail).end(body);
+  });
 }
 
 /**

@@ -2,11 +2,11 @@
  * Checks whether the replicas of a lab (a test network of real hosts) agree on their members and
  * their versions.
  */
+import type { ReplicaClient } from "../../support/replica-client.ts";
 import { until } from "../../support/request-fixture.ts";
-import type { Replica } from "./replica.ts";
 
 /** Waits until, in each cluster, all members are alive on every replica and all have every version. */
-export async function waitForConvergence(replicas: readonly Replica[]): Promise<void> {
+export async function waitForConvergence(replicas: readonly ReplicaClient[]): Promise<void> {
   const clusters = [...Map.groupBy(replicas, ({ cluster }) => cluster).values()];
   let differences: string[] = [];
   try {
@@ -19,7 +19,7 @@ export async function waitForConvergence(replicas: readonly Replica[]): Promise<
   }
 }
 
-async function findDifferences(cluster: readonly Replica[]): Promise<string[]> {
+async function findDifferences(cluster: readonly ReplicaClient[]): Promise<string[]> {
   const views = await Promise.all(
     cluster.map(async (replica) => ({ name: replica.name, ...(await replica.status()) })),
   );

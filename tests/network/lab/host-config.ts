@@ -2,14 +2,10 @@
  * Writes the config file and the certificates of a lab host. Apart from addresses and certificates, the
  * config keeps the defaults, so that scenarios see the timing that operators get.
  */
-import { mkdirSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { mkdirSync } from "node:fs";
 import { stringify } from "smol-toml";
-import {
-  type CertificatePems,
-  issueClientCertificate,
-  issueServerCertificate,
-} from "../../../replica/driver/certificates/certificates.ts";
+import type { CertificatePems } from "../../../replica/driver/certificates/certificates.ts";
+import { GOSSIP_TLS, issueMemberFiles, writeFiles } from "../../support/host-files.ts";
 import { API_TOKEN, type Host, PORTS } from "./host.ts";
 
 /** Sections and keys of a config file. */
@@ -25,37 +21,12 @@ interface HostSetup {
   readonly overrides: readonly ConfigTable[];
 }
 
-/**
- * Longer watchdog timeouts for a busy test computer, where the defaults would kill lab hosts that
- * wait for a CPU.
- */
-export const PATIENT_WATCHDOG: ConfigTable = {
-  watchdog: {
-    steady_ms: 10_000,
-    apply_ms: 10_000,
-    boot_ms: 60_000,
-    silence_ms: 30_000,
-    standby_ms: 0,
-  },
-};
-
 /** Creates the host's directory with everything that `patina` needs to start. */
 export async function writeHostFiles(host: Host, setup: HostSetup): Promise<void> {
-  const nowMs = Date.now();
-  const server = await issueServerCertificate(setup.authority, { nowMs, addresses: [host.ip] });
-  const client = await issueClientCertificate(setup.authority, { nowMs });
-  const files = {
-    "ca.pem": setup.authority.certificatePem,
-    "server.pem": server.certificatePem,
-    "server.key": server.keyPem,
-    "client.pem": client.certificatePem,
-    "client.key": client.keyPem,
-    "patina.toml": stringify(setup.overrides.reduce(merge, baseConfig(host, setup.hosts))),
-  };
+  const certificates = await issueMemberFiles(setup.authority, [host.ip]);
+  const config = setup.overrides.reduce(merge, baseConfig(host, setup.hosts));
   mkdirSync(host.directory, { mode: 0o700 });
-  for (const [name, text] of Object.entries(files)) {
-    writeFileSync(join(host.directory, name), text, { mode: 0o600 });
-  }
+  writeFiles(host.directory, { ...certificates, "patina.toml": stringify(config) });
 }
 
 function baseConfig(host: Host, hosts: readonly Host[]): ConfigTable {
@@ -85,12 +56,7 @@ function gossipSection(host: Host, members: readonly Host[], port: number): Conf
   return {
     addr: `${host.ip}:${port}`,
     bootstrap: members.slice(0, 1).map(({ ip }) => `${ip}:${port}`),
-    tls: {
-      ca_file: "ca.pem",
-      cert_file: "server.pem",
-      key_file: "server.key",
-      client: { cert_file: "client.pem", key_file: "client.key" },
-    },
+    tls: GOSSIP_TLS,
   };
 }
 

@@ -1,12 +1,10 @@
 /** One host of a lab: an edge, or a worker host with an agent and a machine. */
 import { join } from "node:path";
-import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import { get } from "../../support/request-fixture.ts";
-import { ROOT } from "../../support/source-tree.ts";
+import { HostRunner } from "../../support/host-runner.ts";
+import { ReplicaClient } from "../../support/replica-client.ts";
 import type { Namespace } from "./namespace.ts";
 import type { Attachment } from "./network.ts";
-import { Replica } from "./replica.ts";
 
 /** A host's name gives its region and its role, as in `ams-edge1` or `syd-worker2`. */
 export type HostName = `${string}-${"edge" | "worker"}${number}`;
@@ -44,14 +42,14 @@ export class Host {
   readonly directory: string;
   readonly namespace: Namespace;
   /** The host's replica in the cluster of its region. */
-  readonly regional: Replica;
+  readonly regional: ReplicaClient;
   /** The host's replica in the global cluster, or null if it has none. */
-  readonly global: Replica | null;
+  readonly global: ReplicaClient | null;
   /** Patina's log, one line per entry. */
   readonly log: string[] = [];
   /** IDs of the requests that the host's machine has received. */
   readonly receivedRequests: string[] = [];
-  #hasExited = false;
+  readonly #runner: HostRunner;
 
   constructor({ name, attachment, directory, hasGlobalCluster }: HostOptions) {
     this.name = name;
@@ -61,20 +59,23 @@ export class Host {
     this.managementIp = attachment.managementIp;
     this.namespace = attachment.namespace;
     this.directory = directory;
-    const replica = (cluster: string, port: number): Replica =>
-      new Replica({ host: name, cluster, ip: this.managementIp, port, token: API_TOKEN });
+    const replica = (cluster: string, port: number): ReplicaClient =>
+      new ReplicaClient({ host: name, cluster, ip: this.managementIp, port, token: API_TOKEN });
     this.regional = replica(this.region, PORTS.api);
     this.global = this.isEdge && hasGlobalCluster ? replica("global", PORTS.globalApi) : null;
+    this.#runner = new HostRunner({
+      name,
+      isEdge: this.isEdge,
+      configFile: join(directory, "patina.toml"),
+      ip: this.managementIp,
+      metricsPort: PORTS.metrics,
+      onLog: (line) => this.log.push(line),
+    });
   }
 
-  /** Starts Patina from the checkout at `root`. */
-  startPatina(root = ROOT): void {
-    const args = [this.isEdge ? "run" : "agent", "--config", join(this.directory, "patina.toml")];
-    const child = this.namespace.startScript(join(root, "bin/cli.ts"), args);
-    this.#hasExited = false;
-    child.stdout.resume();
-    createInterface({ input: child.stderr }).on("line", (line) => this.log.push(line));
-    child.once("close", () => (this.#hasExited = true));
+  /** Starts Patina, from the source tree `code` if given. */
+  startPatina(code?: string): void {
+    this.#runner.start({ code, launcher: this.namespace.launcher, isOutputStored: false });
   }
 
   /** Starts the host's machine and waits until it listens. */
@@ -85,15 +86,12 @@ export class Host {
 
   /** Returns whether `/readyz` responds with 200. Throws if Patina has exited. */
   async isReady(): Promise<boolean> {
-    if (this.#hasExited) throw new Error(`${this.name} exited:\n${this.log.slice(-20).join("\n")}`);
-    return (await get(PORTS.metrics, "/readyz", { ip: this.managementIp })).status === 200;
+    return await this.#runner.isReady();
   }
 
   /** Returns the sum of all samples of a metric. */
   async metric(name: string): Promise<number> {
-    const { text } = await get(PORTS.metrics, "/metrics", { ip: this.managementIp });
-    const samples = text.split("\n").filter((line) => line.split(/[ {]/)[0] === name);
-    return samples.reduce((sum, line) => sum + Number(line.split(" ").at(-1)), 0);
+    return await this.#runner.metric(name);
   }
 
   /** Freezes all processes of the host for a while. Its kernel keeps acknowledging packets. */

@@ -14,14 +14,16 @@
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createCertificateAuthority } from "../../../replica/driver/certificates/certificates.ts";
+import { PATIENT_WATCHDOG } from "../../support/host-files.ts";
+import type { ReplicaClient } from "../../support/replica-client.ts";
 import { until } from "../../support/request-fixture.ts";
+import { Traffic } from "../../support/traffic-fixture.ts";
 import { waitForConvergence } from "./convergence.ts";
-import { type ConfigTable, PATIENT_WATCHDOG, writeHostFiles } from "./host-config.ts";
+import { type ConfigTable, writeHostFiles } from "./host-config.ts";
 import { Host, type HostName, PORTS } from "./host.ts";
 import { Network } from "./network.ts";
-import type { Replica } from "./replica.ts";
 import { assertInSandbox, SANDBOX_DIRECTORY } from "./sandbox.ts";
-import { type RequestOptions, sendRequest, Traffic } from "./traffic.ts";
+import { type RequestOptions, type RequestResult, sendRequest } from "./traffic.ts";
 import { Writers } from "./writers.ts";
 
 export interface LabOptions {
@@ -91,7 +93,7 @@ export class Lab implements AsyncDisposable {
   }
 
   /** The replicas of all clusters. */
-  get replicas(): Replica[] {
+  get replicas(): ReplicaClient[] {
     return this.hosts.flatMap(({ regional, global }) => (global ? [regional, global] : [regional]));
   }
 
@@ -121,9 +123,18 @@ export class Lab implements AsyncDisposable {
     await this.converge();
   }
 
-  /** Starts sending requests to an edge. */
-  startTraffic(edge: Host, options: RequestOptions = {}): Traffic {
-    return this.#clients.use(new Traffic(edge, options));
+  /** Starts sending requests to an edge at a fixed rate. `onResult` is called as each one finishes. */
+  startTraffic(
+    edge: Host,
+    options: RequestOptions = {},
+    onResult?: (result: RequestResult) => void,
+  ): Traffic {
+    const send = async (): Promise<RequestResult> => {
+      const result = await sendRequest(edge, options);
+      onResult?.(result);
+      return result;
+    };
+    return this.#clients.use(new Traffic(send, { intervalMs: REQUEST_INTERVAL_MS }));
   }
 
   /** Starts writing rows to every replica. */
@@ -189,6 +200,7 @@ export function reserveLabNumber(): number {
   throw new Error(`one run can start at most ${LABS_MAX} labs`);
 }
 
+const REQUEST_INTERVAL_MS = 50;
 /** Number of hosts of a large lab that start at the same time. */
 const STARTING_MAX = 4;
 /** The lab's number must fit in one byte of its management IP addresses. */

@@ -5,14 +5,17 @@ import { promisify } from "node:util";
 
 export class Namespace {
   readonly name: string;
+  /** The command prefix that runs a program in the namespace. */
+  readonly launcher: readonly [string, string];
 
   constructor(name: string) {
     this.name = name;
+    this.launcher = ["nsenter", `--net=/run/netns/${name}`];
   }
 
   /** Runs a program to completion and returns its output. Rejects if the program fails. */
   async run(command: readonly string[], input = ""): Promise<string> {
-    return await run(["nsenter", this.#nsenterFlag, ...command], input);
+    return await run([...this.launcher, ...command], input);
   }
 
   /** Runs `ip` commands, each given without the leading `ip`. */
@@ -22,12 +25,8 @@ export class Namespace {
 
   /** Starts a program. */
   start(command: readonly string[]): ChildProcessWithoutNullStreams {
-    return spawn("nsenter", [this.#nsenterFlag, ...command]);
-  }
-
-  /** Starts a Node script. */
-  startScript(path: string, args: readonly string[]): ChildProcessWithoutNullStreams {
-    return this.start([process.execPath, path, ...args]);
+    const [program, ...args] = [...this.launcher, ...command];
+    return spawn(program, args);
   }
 
   /** Starts a Node script and waits for its first line of output. Later lines go to `onLine`. */
@@ -36,7 +35,7 @@ export class Namespace {
     args: readonly string[],
     onLine?: (line: string) => void,
   ): Promise<void> {
-    const child = this.startScript(path, args);
+    const child = this.start([process.execPath, path, ...args]);
     let errors = "";
     child.stderr.on("data", (chunk: Buffer) => (errors += chunk.toString()));
     const lines = createInterface({ input: child.stdout });
@@ -67,10 +66,6 @@ export class Namespace {
     // A supervisor may start a new process between the listing and the signal.
     while ((await this.signal("SIGKILL")) > 0);
     await run(["ip", "netns", "delete", this.name]);
-  }
-
-  get #nsenterFlag(): string {
-    return `--net=/run/netns/${this.name}`;
   }
 }
 

@@ -1,18 +1,18 @@
 /** Writes new rows to replicas at a steady rate and checks that no acknowledged row is lost. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
-import type { Replica } from "./replica.ts";
+import type { ReplicaClient } from "../../support/replica-client.ts";
 
 export class Writers implements Disposable {
   /** Writes that were not acknowledged, each with its reason. */
   readonly rejected: string[] = [];
-  readonly #replicas: readonly Replica[];
+  readonly #replicas: readonly ReplicaClient[];
   readonly #acknowledged: { readonly cluster: string; readonly id: string }[] = [];
   readonly #loops: Promise<unknown>;
   readonly #stopped = new AbortController();
 
   /** Starts one writer per replica. */
-  constructor(replicas: readonly Replica[]) {
+  constructor(replicas: readonly ReplicaClient[]) {
     this.#replicas = replicas;
     this.#loops = Promise.all(replicas.map((replica) => this.#writeUntilStopped(replica)));
   }
@@ -42,7 +42,7 @@ export class Writers implements Disposable {
     this.#stopped.abort();
   }
 
-  async #writeUntilStopped(replica: Replica): Promise<void> {
+  async #writeUntilStopped(replica: ReplicaClient): Promise<void> {
     const { signal } = this.#stopped;
     while (!signal.aborted) {
       const id = `written-${nextRowNumber++}`;

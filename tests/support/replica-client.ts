@@ -1,30 +1,31 @@
-/** A client for the HTTP API of one replica in a lab. */
-import { type TestResponse, send } from "../../support/request-fixture.ts";
+/** A client for the HTTP API of one replica in a test cluster. */
+import { type TestResponse, send } from "./request-fixture.ts";
 
-export interface ReplicaOptions {
+export interface ReplicaClientOptions {
   readonly host: string;
   /** Name of the region, or `global`. */
   readonly cluster: string;
   readonly ip: string;
   readonly port: number;
-  readonly token: string;
+  readonly token?: string;
 }
 
-/** The fields of `GET /v1/status` that the lab reads. */
-interface ReplicaStatus {
+/** The fields of `GET /v1/status` that tests read. */
+export interface Status {
   readonly actor: string;
-  readonly members: readonly { readonly address: string; readonly state: string }[];
+  readonly members: readonly { actor: string; address: string; state: string }[];
   readonly heads: Readonly<Record<string, number>>;
   readonly needs: number;
+  readonly fault: string | null;
 }
 
-export class Replica {
+export class ReplicaClient {
   /** Host and cluster, as in `ams-edge1/global`. */
   readonly name: string;
   readonly cluster: string;
-  readonly #options: ReplicaOptions;
+  readonly #options: ReplicaClientOptions;
 
-  constructor(options: ReplicaOptions) {
+  constructor(options: ReplicaClientOptions) {
     this.name = `${options.host}/${options.cluster}`;
     this.cluster = options.cluster;
     this.#options = options;
@@ -33,18 +34,18 @@ export class Replica {
   /** Sends a request with a JSON body and returns the response, whatever its status. */
   async request(method: string, path: string, document?: unknown): Promise<TestResponse> {
     const { ip, port, token } = this.#options;
-    const headers = { authorization: `Bearer ${token}` };
+    const headers = token === undefined ? {} : { authorization: `Bearer ${token}` };
     const body = document === undefined ? {} : { body: JSON.stringify(document) };
     return await send(port, path, { ip, method, headers, ...body });
   }
 
-  /** Stores a document. Throws if the replica rejects it. */
-  async put(path: string, document: unknown): Promise<void> {
-    await this.#expectOk("PUT", path, document);
+  /** Stores a document and returns the parsed response. Throws if the replica rejects it. */
+  async put(path: string, document: unknown): Promise<{ version: unknown }> {
+    return JSON.parse(await this.#expectOk("PUT", path, document)) as { version: unknown };
   }
 
-  async status(): Promise<ReplicaStatus> {
-    return JSON.parse(await this.#expectOk("GET", "/v1/status")) as ReplicaStatus;
+  async status(): Promise<Status> {
+    return JSON.parse(await this.#expectOk("GET", "/v1/status")) as Status;
   }
 
   /** Runs a query and returns the first column of each row. */

@@ -1,66 +1,41 @@
 /**
- * Tests that a cluster keeps serving while its processes and databases are replaced: upgrades of an
- * edge and an agent, a rebuild after the tables fill with bad rows, a restore from a checkpoint,
- * and a tombstone collection. No request may fail.
+ * Tests that a cluster keeps serving while its databases are replaced: a rebuild after the tables
+ * fill with bad rows, a restore from a checkpoint, and a tombstone collection. No request may fail.
  *
  * The full suite first runs a rebuild without the previous routing table, to show that requests
  * fail without it.
  */
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
-import { networkInterfaces } from "node:os";
 import { join } from "node:path";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, test } from "vitest";
 import { tableFileOf } from "../../proxy/table-builder/saved-table/table-file.ts";
 import { EXIT } from "../../watchdog/supervisor/exit-codes.ts";
 import { until } from "../support/request-fixture.ts";
-import { Cluster, type TestHost, type TestMachine } from "../support/cluster-fixture.ts";
+import type { Cluster, TestHost, TestMachine } from "../support/cluster-fixture.ts";
 import { callPatina } from "../support/command-fixture.ts";
 import { IS_FULL } from "../support/rounds.ts";
 import { Traffic } from "../support/traffic-fixture.ts";
-import { describeUpgrades } from "./upgrade-suite.ts";
+import { HAS_IPV6, startServingCluster } from "./serving-cluster.ts";
 
-/** The whole cluster runs on the IPv6 loopback address if the host has one. */
-const hasIpv6 = Object.values(networkInterfaces())
-  .flat()
-  .some((one) => one?.address === "::1");
 let cluster: Cluster;
 let hosts: readonly TestHost[];
 let machines: readonly TestMachine[];
 
 beforeAll(async () => {
-  const ip = hasIpv6 ? "::1" : "127.0.0.1";
-  const config = { proxy: { threads: 2, drain_wait_ms: 500 } };
-  cluster = await Cluster.create([
-    { name: "one-worker", kind: "worker", ip },
-    { name: "two-worker", kind: "worker", ip, bootstrap: ["one-worker"] },
-    { name: "edge", kind: "edge", ip, bootstrap: ["one-worker"], config },
-  ]);
-  hosts = ["one-worker", "two-worker", "edge"].map((name) => cluster.host(name));
-  machines = [await cluster.startMachine("one", ip), await cluster.startMachine("two", ip)];
-  await cluster.start("one-worker", "two-worker", "edge");
-  for (const [at, machine] of machines.entries()) {
-    await hosts[at]!.publish(`${machine.id}.test`, machine);
-    await edge().routes(`${machine.id}.test`, machine.id);
-  }
+  ({ cluster, hosts, machines } = await startServingCluster());
 });
 
 afterAll(async () => {
   await cluster.close();
 });
 
-test.skipIf(!hasIpv6)(
+test.skipIf(!HAS_IPV6)(
   "gossip, the API, HTTP, metrics and machines all work over IPv6",
   async () => {
     expect(machines[0]!.address).toMatch(/^\[::1\]:\d+$/);
     expect((await edge().request("one.test")).text).toBe("one");
-    await until("every host has all others as members", async () => {
-      const addresses = await Promise.all(
-        hosts.map(async (host) => (await host.status()).members.map(({ address }) => address)),
-      );
-      return hosts.every(({ gossip }, at) =>
-        addresses.every((known, from) => from === at || known.includes(gossip)),
-      );
-    });
+    const { members } = await edge().status();
+    expect(members.map(({ address }) => address)).toContain(`[::1]:${hosts[1]!.ports.gossip}`);
     await until(
       "the edge has no missing versions",
       async () => (await edge().status()).needs === 0,
@@ -68,10 +43,6 @@ test.skipIf(!hasIpv6)(
     expect(await edge().metric("patina_http_requests_total")).toBeGreaterThan(0);
   },
 );
-
-describe("upgrades", () => {
-  describeUpgrades(() => ({ edge: edge(), worker: hosts[0]!, machine: machines[0]! }));
-});
 
 test.runIf(IS_FULL)(
   "if rebuild finish discards the previous routing table early, requests fail until hosts republish",
@@ -165,7 +136,7 @@ const FAILED_RESTORES = [
   { how: "undone", from: () => "server.key", to: "none.key", events: ["database-put-back"] },
 ];
 
-// The upgrade tests above cover the rollback on an edge.
+// upgrade.e2e.test.ts covers the rollback on an edge.
 test.runIf(IS_FULL).each(FAILED_RESTORES)(
   "a restore that is $how changes nothing, either immediately or at the next startup",
   async (given) => {

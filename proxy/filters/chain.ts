@@ -45,7 +45,7 @@ export const FILTERS = [
   forwardAuth,
   // A request that has been paused starts over, so every filter that acts only once must be above this.
   maintenance,
-  // The filters after the next one do not run for an app that routes the request to another.
+  // It precedes `routes`, because an app's later filters skip a request that it routes to another app.
   senderRestrictions,
   // An app's access rules come first, so that they also apply to requests that it routes to another app.
   routes,

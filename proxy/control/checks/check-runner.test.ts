@@ -35,6 +35,21 @@ test("a check that is removed while it is being loaded for the first time does n
   expect(runner.figures.checks).toBe(0);
 });
 
+test("a burst of machine writes is reloaded without a pause, and a longer stream four times per second", async () => {
+  const { runner, readChecks } = startRunner();
+  await vi.advanceTimersByTimeAsync(10_000);
+  const countReloads = async (writes: number): Promise<number> => {
+    readChecks.mockClear();
+    for (let count = 0; count < writes; count += 1) {
+      runner.machineWritten({ id: "checked", checks: [] });
+      await vi.advanceTimersByTimeAsync(10);
+    }
+    return readChecks.mock.calls.length;
+  };
+  expect(await countReloads(8)).toBe(8);
+  expect(await countReloads(1_000)).toBe(40);
+});
+
 /** Returns a runner that has begun to load one check of the stopped machine `checked`. */
 function startRunner() {
   const check: DefinedCheck = {

@@ -71,7 +71,8 @@ export class CheckRunner {
   #isSyncing = false;
   #addressProblemOf: Parameters<CheckRunner["excludeAddresses"]>[0] = () => null;
   #isStopped = false;
-  #readMs = Number.NEGATIVE_INFINITY;
+  /** Earliest time of the next reload. It lags behind the clock while a burst is allowed. */
+  #nextReadMs = Number.NEGATIVE_INFINITY;
   #tick: NodeJS.Timeout | undefined;
   #later: NodeJS.Timeout | undefined;
   readonly #counts = { passed: 0, failed: 0, written: 0 };
@@ -214,7 +215,7 @@ export class CheckRunner {
   /** Writes pending statuses and then reloads the checks, until neither is needed. */
   #sync(): void {
     if (this.#isSyncing || this.#isStopped) return;
-    const waitMs = this.#readMs + READ_PAUSE_MS - performance.now();
+    const waitMs = this.#nextReadMs - performance.now();
     if (this.#unwritten.size === 0) {
       if (!this.#isStale) return;
       if (waitMs > 0 && !this.#isUrgent) return this.#syncLater(waitMs);
@@ -267,7 +268,9 @@ export class CheckRunner {
     this.#isUrgent = false;
     try {
       const all = await this.#options.store.readChecks();
-      this.#readMs = performance.now();
+      const readMs = performance.now();
+      const dueMs = Math.max(this.#nextReadMs, readMs - (READ_BURST - 1) * READ_PAUSE_MS);
+      this.#nextReadMs = Math.min(dueMs, readMs) + READ_PAUSE_MS;
       this.#checkedMachines = new Set(all.map(({ machineId }) => machineId));
       const before = this.#checks;
       this.#checks = new Map(
@@ -319,8 +322,10 @@ const UPDATE =
   "UPDATE patina_checks SET status = ?, updated_at = ?" +
   " WHERE machine_id = ? AND service = ? AND name = ? AND status <> ?";
 /**
- * Minimum interval between reloads. A platform may write constantly, and reading 1,000 checks takes
+ * Interval between reloads after a burst. A platform may write constantly, and reading 1,000 checks takes
  * the store a few milliseconds.
  */
 const READ_PAUSE_MS = 250;
+/** Number of reloads without a pause, so that the steps of a deploy do not delay each other's first checks. */
+const READ_BURST = 8;
 const RETRY_MS = 1_000;

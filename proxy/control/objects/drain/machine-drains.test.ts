@@ -1,4 +1,4 @@
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import type { DirectMessages } from "../../../../replica/types.ts";
 import { decodeDrainMessage } from "./drain-message.ts";
@@ -11,6 +11,20 @@ test("lost drain polls are repeated until every edge has reported zero requests 
   network.drops = 3;
   expect(statesOf(await worker.wait("m", NEVER))).toBe("drained: a drained, b drained");
   expect(counts).toEqual([]);
+});
+
+test("a drain ends with the last edge's report of zero, without waiting for the next poll", async () => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const { worker, hosts } = createCluster(["a", "b"]);
+  const counts = [1, 0];
+  hosts.get("b")!.count = () => counts.shift() ?? 0;
+  const onResult = vi.fn();
+  void worker.wait("m", NEVER).then(onResult);
+  await vi.advanceTimersByTimeAsync(19);
+  expect([counts, onResult.mock.calls]).toEqual([[0], []]);
+  await vi.advanceTimersByTimeAsync(1);
+  expect(onResult).toHaveBeenCalledWith(expect.objectContaining({ isDrained: true }));
 });
 
 test("an edge that knows only of an earlier cordon (closure to new requests) of the machine does not confirm the drain", async () => {

@@ -6,7 +6,6 @@
  * An edge reports a count only after its routing table has applied the cordon. From then on the
  * count cannot grow, so a report of zero is final, and lost or reordered messages do no harm.
  */
-import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import {
@@ -53,6 +52,10 @@ export interface EdgeProgress {
 
 interface Drain extends Cordon {
   readonly reports: Map<ActorId, number | null>;
+  /** The live edges that have been polled and have not reported zero. */
+  readonly awaited: Set<ActorId>;
+  /** Ends the pause between polls. */
+  wake?: () => void;
 }
 
 type Edge = Pick<StoredObject<"nodes">, "id" | "actorId">;
@@ -83,7 +86,7 @@ export class MachineDrains {
     const machine = await this.#options.store.getObject("machines", machineId);
     if (machine?.cordonedAtMs === undefined) throw cancelledError(machineId);
     const cordon = { machineId, cordonedAtMs: machine.cordonedAtMs };
-    const drain: Drain = { ...cordon, reports: new Map() };
+    const drain: Drain = { ...cordon, reports: new Map(), awaited: new Set() };
     this.#drains.add(drain);
     try {
       for (let pauseMs = PAUSE_MS.first; ; pauseMs = Math.min(2 * pauseMs, PAUSE_MS.last)) {
@@ -96,7 +99,7 @@ export class MachineDrains {
         if (!(await this.#isCurrent(cordon))) throw cancelledError(machineId);
         const result = this.#poll(drain, edges);
         if (result.isDrained || signal.aborted) return result;
-        await sleep(pauseMs);
+        await pause(drain, pauseMs);
       }
     } finally {
       this.#drains.delete(drain);
@@ -109,12 +112,14 @@ export class MachineDrains {
   }
 
   /** Sends a poll to each edge that has not finished, and returns the progress so far. */
-  #poll({ machineId, cordonedAtMs, reports }: Drain, all: readonly Edge[]): DrainResult {
+  #poll({ machineId, cordonedAtMs, reports, awaited }: Drain, all: readonly Edge[]): DrainResult {
+    awaited.clear();
     const edges = all.map(({ id: node, actorId }): EdgeProgress => {
       const inFlight = reports.get(actorId);
       if (inFlight === 0) return { node, state: "drained", inFlight };
       const isMember = this.#send(actorId, { kind: "poll", machineId, cordonedAtMs });
       if (!isMember) return { node, state: "down", inFlight: null };
+      awaited.add(actorId);
       if (inFlight === undefined) return { node, state: "silent", inFlight: null };
       return { node, state: inFlight === null ? "unsure" : "busy", inFlight };
     });
@@ -126,9 +131,10 @@ export class MachineDrains {
 
   #receive(sender: ActorId, message: DrainMessage): void {
     if (message.kind === "poll") return void this.#report(sender, message);
-    for (const { machineId, cordonedAtMs, reports } of this.#drains) {
+    for (const { machineId, cordonedAtMs, reports, awaited, wake } of this.#drains) {
       if (machineId !== message.machineId || cordonedAtMs !== message.cordonedAtMs) continue;
       if (reports.get(sender) !== 0) reports.set(sender, message.inFlight);
+      if (message.inFlight === 0 && awaited.delete(sender) && awaited.size === 0) wake?.();
     }
   }
 
@@ -174,6 +180,17 @@ export class MachineDrains {
     }
     return this.#edges.list;
   }
+}
+
+/** Waits for `ms`, or until the last awaited edge has reported zero. */
+function pause(drain: Drain, ms: number): Promise<void> {
+  return new Promise((resolve) => {
+    const timer = setTimeout(resolve, ms);
+    drain.wake = () => {
+      clearTimeout(timer);
+      resolve();
+    };
+  });
 }
 
 export function cancelledError(machineId: string): PatinaError {

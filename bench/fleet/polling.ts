@@ -23,5 +23,22 @@ export async function forEachConcurrently<Item>(
   await Promise.all(Array.from({ length: limit }, work));
 }
 
+/**
+ * Calls `sample` until it has returned each of the machines' IDs, or until `signal` aborts. A load balancer
+ * may always prefer a healthy machine's neighbour, so an abort is not an error.
+ */
+export async function waitUntilUsed<Machine extends { readonly id: string }>(
+  machines: readonly Machine[],
+  sample: (machine: Machine) => Promise<string | null>,
+  signal: AbortSignal,
+): Promise<void> {
+  const used = new Set<string | null>();
+  for (let unused = machines; unused.length > 0 && !signal.aborted; await sleep(PAUSE_MS)) {
+    await forEachConcurrently(unused, SAMPLES_MAX, async (one) => used.add(await sample(one)));
+    unused = unused.filter(({ id }) => !used.has(id));
+  }
+}
+
+const SAMPLES_MAX = 48;
 const PAUSE_MS = 40;
 const LIMIT_MS = 60_000;

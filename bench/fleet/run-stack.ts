@@ -8,7 +8,7 @@ import { hostnameOf } from "../platform/workload.ts";
 import { treeMemoryKiB, treeOf } from "../proxy/process-tree.ts";
 import { cpuTimeMs } from "../support/process-figures.ts";
 import type { StackName } from "./figures.ts";
-import { forEachConcurrently } from "./polling.ts";
+import { forEachConcurrently, waitUntilUsed } from "./polling.ts";
 import { type Incident, SCENARIOS, type ScenarioName } from "./scenarios.ts";
 import { nearestHealthyRegion, score, type WindowResult } from "./scoring.ts";
 import { startHaproxy } from "./stacks/haproxy.ts";
@@ -32,6 +32,8 @@ const LEAD_MS = 2_000;
 const WARM_UP_MS = 10_000;
 const SETTLE_LIMIT_MS = 150_000;
 const SETTLE_CONCURRENCY = 48;
+/** Longer than any stack avoids a repaired machine. The longest time is Patina's backoff of 30 seconds. */
+const AVOIDANCE_LIMIT_MS = 35_000;
 
 const [name, apps] = process.argv.slice(2);
 const testbed = await Testbed.start(Number(apps));
@@ -40,15 +42,18 @@ await waitUntilServed(range(testbed.apps));
 await measure({ scenario: "steady", seed: 0, windowMs: WARM_UP_MS }, planOf("steady"));
 process.stdout.write("null\n");
 
-let previous: Incident | undefined;
+let previous: { readonly scenario: ScenarioName; readonly incident: Incident } | undefined;
 for await (const line of createInterface({ input: process.stdin })) {
-  if (previous?.repair !== undefined) {
-    await previous.repair();
-    await waitUntilServed([...new Set(previous.affected.map(({ app }) => app))]);
-  }
   const request = JSON.parse(line) as WindowRequest;
-  previous = planOf(request.scenario);
-  process.stdout.write(`${JSON.stringify(await measure(request, previous))}\n`);
+  if (previous?.incident.repair !== undefined) {
+    const affectedApps = new Set(previous.incident.affected.map(({ app }) => app));
+    await previous.incident.repair();
+    await waitUntilServed([...affectedApps]);
+    // A repeated fault would cost nothing while the stack still avoids its machines.
+    if (previous.scenario === request.scenario) await waitUntilAllMachinesServe(affectedApps);
+  }
+  previous = { scenario: request.scenario, incident: planOf(request.scenario) };
+  process.stdout.write(`${JSON.stringify(await measure(request, previous.incident))}\n`);
 }
 process.exit(0);
 
@@ -105,4 +110,17 @@ async function waitUntilServed(wanted: readonly number[]): Promise<void> {
       await sleep(500);
     }
   });
+}
+
+/** Waits until each machine of these apps gets requests from its region's edge. */
+async function waitUntilAllMachinesServe(wanted: ReadonlySet<number>): Promise<void> {
+  using visitors = new Visitors(testbed);
+  await waitUntilUsed(
+    [...testbed.machines].filter(({ app }) => wanted.has(app)),
+    async ({ app, region }) => {
+      const reply = await visitors.send({ app, from: region, method: "GET" }, 2_000);
+      return reply.failure === null ? reply.machine : null;
+    },
+    AbortSignal.timeout(AVOIDANCE_LIMIT_MS),
+  );
 }

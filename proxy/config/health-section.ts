@@ -30,11 +30,11 @@ const outliers = z.strictObject({
     .default(5)
     .describe(
       "A machine is ejected (temporarily removed from routing) if its latency is this many" +
-        " times that of the app's other machines, and at least 100 ms higher. One response that" +
-        " is this many times slower than usual, and by 500 ms, makes equally near machines" +
-        " preferable for 1 s, or for 30 s if the next one is also slow. If it is not, that second check" +
-        " pauses for 5 min. 0 disables both checks. A low value can eject machines that are" +
-        " merely smaller or busier.",
+        " times that of the app's other machines, and at least 100 ms higher. A machine is marked as" +
+        " slow for 30 s if two responses in a row take this many times longer than usual, and at least" +
+        " 500 ms longer. The edge then prefers equally near machines. A fast response after a slow one" +
+        " exempts the machine from marks for 5 min. 0 disables both checks. A low value can eject" +
+        " machines that are merely smaller or busier.",
     ),
   ejection_ms: milliseconds
     .default(10_000)

@@ -74,13 +74,32 @@ test("a very slow machine that keeps getting requests because the other is busy 
   expect(app.ejections).toMatchObject([{ id: "m0", cause: "latency" }]);
 });
 
-test("under light traffic, a machine that turns slow gets one more request and then one per 30 s, and is not ejected", () => {
+test("under light traffic, a machine that turns slow gets two requests in a row and then one per 30 s, and is not ejected", () => {
   const app = appOf(2);
-  app.run(20, () => 20, 2);
-  expect(app.run(50, (id) => (id === "m0" ? 1_000 : 20), 2)).toBe(3 / 100);
-  expect([app.avoided(), app.ejections]).toEqual([["slow", ""], []]);
+  app.run(20, () => 20, 4);
+  const slow = app.simulate({ seconds: 50, rate: 4, workMs: (id) => (id === "m0" ? 1_000 : 20) });
+  const [first, second, third, ...later] = slow.filter(({ id }) => id === "m0");
+  expect(second!.startMs - first!.endMs).toBeLessThan(500);
+  expect(third!.startMs - second!.endMs).toBeGreaterThanOrEqual(30_000);
+  expect([later, app.avoided(), app.ejections]).toEqual([[], ["slow", ""], []]);
   app.run(30, () => 20, 2);
   expect(app.run(10, () => 20, 2)).toBe(0.5);
+});
+
+test("requests that were queued behind a slow request do not mark their machine", () => {
+  const app = appOf(1);
+  app.run(20, () => 20, 4);
+  app.simulate({ seconds: 1, rate: 4, workMs: (_id, index) => (index === 0 ? 3_000 : 20) });
+  expect(app.avoided()).toEqual([""]);
+});
+
+test("a slow endpoint does not make fast requests queue on machines that serve one request at a time", () => {
+  const app = appOf(4);
+  app.run(2, () => 30, 40);
+  const workMs = (_id: string, index: number) => (index % 60 === 0 ? 700 : 30);
+  const requests = app.simulate({ seconds: 30, rate: 40, workMs });
+  expect(requests.filter(({ startMs, endMs }) => endMs - startMs > 100)).toHaveLength(20);
+  expect(app.avoided()).toEqual(["", "", "", ""]);
 });
 
 test("an app's occasional slow requests do not keep any of its machines idle", () => {
@@ -191,6 +210,19 @@ const RULES: OutlierRules = {
   ejectedShareMax: 0.5,
 };
 
+interface Traffic {
+  readonly seconds: number;
+  readonly rate: number;
+  /** Returns the time that a machine needs for the request with this index. */
+  readonly workMs: (id: string, index: number) => number;
+}
+
+interface TimedRequest {
+  readonly id: string;
+  readonly startMs: number;
+  readonly endMs: number;
+}
+
 function appOf(machines: number, rules: Partial<OutlierRules> = {}) {
   const size = { bytesMax: 2 ** 18, servicesMax: 64, hostsMax: 4 };
   const shared = allocateSharedTable({ ...size, readers: 3, salt: [1, 2] });
@@ -224,6 +256,31 @@ function appOf(machines: number, rules: Partial<OutlierRules> = {}) {
     }
     return ((countById.get("m0") ?? 0) - before) / (seconds * rate);
   };
+  /** Sends requests that take time, to machines that serve one at a time, until all have finished. */
+  const simulate = ({ seconds, rate, workMs }: Traffic): TimedRequest[] => {
+    const { reader, detector } = threads[0]!;
+    const requests: TimedRequest[] = [];
+    const finishersByTime = new Map<number, (() => void)[]>();
+    for (let tick = 0; tick < seconds * 1_000 || finishersByTime.size > 0; tick += 1) {
+      nowMs += 1;
+      for (const finish of finishersByTime.get(nowMs) ?? []) finish();
+      finishersByTime.delete(nowMs);
+      if (tick >= seconds * 1_000 || tick % (1_000 / rate) !== 0) continue;
+      const candidate = reader.pick("a.test", [], nowMs).candidate!;
+      const id = candidate.machineId;
+      const freeMs = Math.max(nowMs, requests.findLast((one) => one.id === id)?.endMs ?? 0);
+      const endMs = freeMs + workMs(id, requests.length);
+      const facts = { host: "a.test", isFailure: false, latencyMs: endMs - nowMs };
+      requests.push({ id, startMs: nowMs, endMs });
+      reader.started(candidate);
+      finishersByTime.getOrInsert(endMs, []).push(() => {
+        reader.finished(candidate);
+        const verdict = detector.recordResponse(candidate, facts, nowMs);
+        if (verdict !== null && verdict.ejectedMs > 0) ejections.push({ id, ...verdict });
+      });
+    }
+    return requests;
+  };
   const avoided = () => table.explain("a.test", nowMs).candidates.map((one) => one.avoidedFor);
-  return { table, run, ejections, avoided };
+  return { table, run, simulate, ejections, avoided };
 }

@@ -10,9 +10,9 @@
  * slow, the app is the cause, and an ejection would only overload the rest. Windows are measured in
  * responses rather than time, so idle services cost nothing.
  *
- * A window can take minutes under light traffic. One very slow response therefore marks its service as
- * slow, which ejects nothing and only breaks ties in `pick.ts`. The first mark is short. If the next response
- * is fast, the request was the cause, and the service is exempt from marks for a while. An app's slow
+ * A window can take minutes under light traffic. Two very slow responses in a row therefore mark their
+ * service as slow, which ejects nothing and only breaks ties in `pick.ts`. If the second response is fast,
+ * the first request was the cause, and the service is exempt from marks for a while. An app's slow
  * endpoints would otherwise concentrate its load on the machines that are not marked.
  */
 import { type HealthCells, HEALTH } from "../table/cells/health-cells.ts";
@@ -96,26 +96,27 @@ export class OutlierDetector {
     const health = this.#health;
     if (health.isExemptFromSlow(at, nowMs)) return;
     const untilMs = health.slowUntilMs(at);
-    const wasMarked = untilMs > 0;
-    if (!this.#isUnusuallySlow(at, answer, wasMarked)) {
-      if (wasMarked) health.exemptFromSlow(at, nowMs + EXEMPT_MS);
-      return;
-    }
-    // A response during the mark confirms nothing, because it may only have waited behind the slow one.
-    if (nowMs >= untilMs)
-      health.setSlowUntil(at, nowMs + (wasMarked ? CONFIRMED_MARK_MS : FIRST_MARK_MS));
+    const wasSlow = untilMs > 0;
+    // A request that overlapped a slow one or a mark confirms nothing, because it may have been queued.
+    if (wasSlow && answer.latencyMs > Math.max(SLOW_MARGIN_MS, nowMs - untilMs)) return;
+    // The first slow response sets a mark that has already ended, so the next request tests the service.
+    if (this.#isUnusuallySlow(at, answer, wasSlow))
+      health.setSlowUntil(at, wasSlow ? nowMs + MARK_MS : nowMs);
+    else if (wasSlow) health.exemptFromSlow(at, nowMs + EXEMPT_MS);
   }
 
   /**
    * Compares a response with the service's usual latency. That of its peers applies if the service is new,
-   * or if it is marked, because its own may then include the slow responses.
+   * or if it was slow, because its own may then include the slow responses.
    */
-  #isUnusuallySlow(at: number, { host, latencyMs }: ObservedResponse, isMarked: boolean): boolean {
+  #isUnusuallySlow(at: number, { host, latencyMs }: ObservedResponse, wasSlow: boolean): boolean {
     const { latencyFactor } = this.#rules;
     if (latencyMs <= SLOW_MARGIN_MS || latencyFactor === 0) return false;
     let usualMs = this.#usualLatencyMs(at) || Infinity;
-    if (isMarked || usualMs === Infinity)
-      usualMs = Math.min(usualMs, this.#usualLatencyOfPeersMs(at, host));
+    if (wasSlow || usualMs === Infinity) {
+      const latencies = this.#peersOf(at, host).map((peer) => this.#usualLatencyMs(peer));
+      usualMs = Math.min(usualMs, medianLatencyMs(latencies));
+    }
     return latencyMs > Math.max(usualMs * latencyFactor, usualMs + SLOW_MARGIN_MS);
   }
 
@@ -124,14 +125,14 @@ export class OutlierDetector {
     return (this.#health.floats[at + HEALTH.latencyMs] as number) || this.#windowLatencyMs(at);
   }
 
-  #usualLatencyOfPeersMs(own: number, host: string): number {
-    const latencies: number[] = [];
+  /** Returns the health records of the route's other services. */
+  #peersOf(own: number, host: string): number[] {
+    const peers: number[] = [];
     this.#table.eachService(host, (cell, generation) => {
       const at = this.#health.find(cell, generation);
-      const latencyMs = at === 0 || at === own ? 0 : this.#usualLatencyMs(at);
-      if (latencyMs > 0) latencies.push(latencyMs);
+      if (at !== 0 && at !== own) peers.push(at);
     });
-    return median(latencies) ?? Infinity;
+    return peers;
   }
 
   /** Returns the geometric mean of the current window, or 0 if too few responses were timed. */
@@ -186,22 +187,19 @@ export class OutlierDetector {
     const health = this.#health;
     const shares: number[] = [];
     const latencies: number[] = [];
-    this.#table.eachService(host, (cell, generation) => {
-      const at = health.find(cell, generation);
-      if (at === 0 || at === own) return;
+    for (const at of this.#peersOf(own, host)) {
       const answers = health.words[at + HEALTH.answers] as number;
       if (nowMs < health.comparableUntilMs(at)) {
         shares.push(health.floats[at + HEALTH.failureShare] as number);
-        const latencyMs = health.floats[at + HEALTH.latencyMs] as number;
-        if (latencyMs > 0) latencies.push(latencyMs);
+        latencies.push(health.floats[at + HEALTH.latencyMs] as number);
       }
       // Include incomplete windows too. When a whole app starts failing, no other service has a
       // complete window that shows it yet.
       if (answers >= SAMPLES_MIN) {
         shares.push((health.words[at + HEALTH.failures] as number) / answers);
       }
-    });
-    return { failureShare: median(shares) ?? 0, latencyMs: median(latencies) ?? Infinity };
+    }
+    return { failureShare: median(shares) ?? 0, latencyMs: medianLatencyMs(latencies) };
   }
 
   /** Ejects a service and returns the duration, or 0 if the route's ejection limit is reached. */
@@ -243,6 +241,11 @@ export class OutlierDetector {
   }
 }
 
+/** Returns the median of the latencies that are known, which 0 is not, or Infinity if none is. */
+function medianLatencyMs(latenciesMs: readonly number[]): number {
+  return median(latenciesMs.filter((ms) => ms > 0)) ?? Infinity;
+}
+
 /** Returns the median, using the larger middle value if the count is even. */
 function median(values: readonly number[]): number | undefined {
   return values.toSorted((left, right) => left - right)[values.length >> 1];
@@ -264,9 +267,8 @@ const FAILURE_FACTOR = 2;
 const LATENCY_MARGIN_MS = 100;
 /** The margin for a single response, which is weaker evidence than a window. */
 const SLOW_MARGIN_MS = 500;
-/** Times after which a slow service gets a request again, although the other services are idle. */
-const FIRST_MARK_MS = 1_000;
-const CONFIRMED_MARK_MS = 30_000;
+/** Time after which a slow service gets a request again, although the other services are idle. */
+const MARK_MS = 30_000;
 const EXEMPT_MS = 300_000;
 /**
  * Maximum age of a sampling window that is used to compare services. Older windows may reflect

@@ -12,7 +12,7 @@
  *   is left. Trying it costs at most a retry, whereas rejecting the request always fails it.
  * - An ejected candidate is skipped. The request waits for a full healthy candidate instead.
  * - A candidate in slow start is treated as over its soft limit for a fraction of picks.
- * - A candidate whose latest response was far slower than usual loses ties, unless the others are busy.
+ * - A candidate that `outlier-detector.ts` has marked as slow loses ties, unless the others are busy.
  * - If too few candidates are healthy (panic mode), health is ignored.
  *
  * A pick scans an array of candidates ("block") that is sorted by distance, and allocates nothing.
@@ -211,6 +211,6 @@ function wins(inFlight: number, best: number, turn: number): boolean {
 /**
  * Requests that a slow candidate is assumed to have in flight in addition to its real ones. Under light
  * traffic, a slow candidate is often idle and would win. The small number bounds the imbalance that a
- * single slow response can cause.
+ * wrong mark can cause.
  */
 const SLOW_LOAD = 8;

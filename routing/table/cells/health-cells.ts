@@ -95,7 +95,7 @@ export class HealthCells {
     return nowMs < (this.#times[1] as number);
   }
 
-  /** Returns whether a service's latest response was recent and far slower than usual. */
+  /** Returns whether a service has a slow mark that has not expired. */
   isSlow(cell: number, generation: number, nowMs: number): boolean {
     const at = this.find(cell, generation);
     return at !== 0 && nowMs < (this.#times[at / 2 + SLOW_UNTIL] as number);

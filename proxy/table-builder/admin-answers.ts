@@ -9,6 +9,7 @@ import type { AppSettings } from "#base/settings/settings-schema.ts";
 import type { TcpMode } from "#base/rows/tcp-claims.ts";
 import { APP_SETTINGS } from "../filters/settings.ts";
 import type { EdgeQuery, GlobalClaims } from "./edge-query.ts";
+import { isUsable } from "../../routing/pick/explanation.ts";
 import type { RoutingTable } from "../../routing/routing-table.ts";
 import type { Explanation } from "../../routing/types.ts";
 import {
@@ -141,9 +142,7 @@ function targetOf(
   table: RoutingTable,
   { appId, service, candidates, excluded }: Explanation,
 ): RouteTarget {
-  const first = candidates.find(
-    ({ avoidedFor }) => avoidedFor === "" || avoidedFor === "slow",
-  )?.candidate;
+  const first = candidates.find(({ avoidedFor }) => isUsable(avoidedFor))?.candidate;
   const taking = new Set(candidates.map(({ candidate }) => candidate.machineId));
   const idle = new Set(excluded.map(({ machineId }) => machineId)).difference(taking);
   return {

@@ -4,7 +4,7 @@
  */
 import { FOREIGN_VALUE } from "#base/rows/foreign-value.ts";
 import { decodeTcpService, isTcpProtocol } from "#base/rows/tcp-claims.ts";
-import type { ExcludedMachine, ServiceChoice } from "../types.ts";
+import type { CandidateView, ExcludedMachine, ServiceChoice } from "../types.ts";
 import { ownListenerAt } from "../table/own-listeners.ts";
 import { chooseService } from "./service-choice.ts";
 import type { Candidates } from "../table/candidates/candidates.ts";
@@ -21,6 +21,13 @@ import {
 interface ExplainedTable {
   readonly rows: Rows;
   readonly candidates: Candidates;
+}
+
+/** Returns whether a candidate still receives traffic outside panic mode, if only a reduced share. */
+export function isUsable(
+  avoidedFor: CandidateView["avoidedFor"],
+): avoidedFor is "" | "slowStart" | "slow" {
+  return avoidedFor === "" || avoidedFor === "slowStart" || avoidedFor === "slow";
 }
 
 /**

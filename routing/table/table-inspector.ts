@@ -2,7 +2,7 @@
 import { isLoopbackHost } from "#base/net/host-port.ts";
 import { decodeTcpService, encodeTcpService, TCP_MODES } from "#base/rows/tcp-claims.ts";
 import type { ActorId } from "../../replica/types.ts";
-import { explainMachines, hasServingService } from "../pick/explanation.ts";
+import { explainMachines, hasServingService, isUsable } from "../pick/explanation.ts";
 import { globalNodeOf, isGlobalNode } from "../regions/global-rows.ts";
 import { findRegionConflicts, type RegionConflicts } from "../regions/region-conflicts.ts";
 import type { Candidate, Explanation } from "../types.ts";
@@ -87,7 +87,7 @@ export class TableInspector {
     const avoided = new Set(
       this.#parts.reader
         .candidates(appRouteOf(appId), nowMs, machineIds.length)
-        .filter(({ avoidedFor }) => !["", "slowStart", "slow"].includes(avoidedFor))
+        .filter(({ avoidedFor }) => !isUsable(avoidedFor))
         .map(({ candidate }) => candidate.machineId),
     );
     return machineIds.filter((id) => !avoided.has(id) && hasServingService(this.#parts, id)).length;

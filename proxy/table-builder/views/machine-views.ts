@@ -2,6 +2,7 @@
 import { joinHostPort } from "#base/net/host-port.ts";
 import { VERSION_ROW } from "#base/rows/machine-version.ts";
 import type { AppMachine, AppMachines } from "./dashboard-types.ts";
+import { isUsable } from "../../../routing/pick/explanation.ts";
 import { isTie } from "../../../routing/pick/pick.ts";
 import { admitsVersion, type Steering } from "../../../routing/pick/steering.ts";
 import type { RoutingTable } from "../../../routing/routing-table.ts";
@@ -37,9 +38,10 @@ export function viewDestination(query: DestinationQuery): DestinationView {
   const candidates = steered.candidates.filter(
     ({ candidate }) => candidate.isRegion || admitsVersion(destination, candidate.version ?? ""),
   );
+  const usable = candidates.filter(({ avoidedFor }) => isUsable(avoidedFor));
   const best =
-    candidates.find((view) => isUsable(view) && view.band === "belowSoft") ??
-    candidates.find((view) => isUsable(view) && view.band === "softToHard");
+    usable.find(({ band }) => band === "belowSoft") ??
+    usable.find(({ band }) => band === "softToHard");
   const verdicts = new Map<string, Verdict>();
   for (const view of candidates) {
     if (view.candidate.isRegion) continue;
@@ -82,15 +84,10 @@ export function machineView(table: RoutingTable, id: string, verdict: Verdict): 
 
 type RankedView = SteeredExplanation["candidates"][number];
 
-function isUsable({ avoidedFor }: CandidateView): boolean {
-  return avoidedFor === "" || avoidedFor === "slowStart" || avoidedFor === "slow";
-}
-
 /** `best` is the candidate that the next request would go to. */
 function verdictOf(view: RankedView, best: RankedView | undefined): Verdict {
   const { avoidedFor, band, candidate } = view;
-  if (avoidedFor !== "" && avoidedFor !== "slowStart" && avoidedFor !== "slow")
-    return none(AVOIDED[avoidedFor]);
+  if (!isUsable(avoidedFor)) return none(AVOIDED[avoidedFor]);
   if (band === "full") return active("it is at its hard limit, and gets no more requests for now");
   if (band === "softToHard") return active("it is at or above its soft limit");
   if (best !== undefined && best.isPreferred && best.candidate.region !== candidate.region) {

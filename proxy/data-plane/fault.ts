@@ -104,6 +104,7 @@ export function withFaultPaths(router: Router, fault: PatinaConfig["fault"], loo
       if (request.target === livelockPath) spinForEver();
       return router.pick(request);
     },
+    findHealthy: (request) => router.findHealthy(request),
     started: (upstream) => router.started(upstream),
     finished: (upstream, outcome) => router.finished(upstream, outcome),
     connectFailed: (upstream, code) => router.connectFailed(upstream, code),

@@ -170,6 +170,12 @@ export class MachineSession implements MachineConnection, SessionOwner, Upstream
     } else if (this.#output.isFlooded) this.close("HTTP2_FRAMES");
   }
 
+  upstreamUnreachable(): void {
+    for (const { receiver } of this.session.streams) {
+      if (receiver instanceof MachineStream) receiver.owner?.upstreamUnreachable?.();
+    }
+  }
+
   upstreamEnded(): void {
     this.close();
   }

@@ -134,6 +134,7 @@ export async function startProxy(options: TestProxyOptions): Promise<TestProxy> 
         if (upstream === undefined) return { kind: "none", code: "ROUTE_NO_MACHINE" };
         return { kind: "upstream", upstream, reason: "first" };
       },
+      findHealthy: ({ excluded }) => upstreams.find(({ key }) => !excluded.includes(key)) ?? null,
       started: () => {
         if (losesRace()) return false;
         inFlight += 1;

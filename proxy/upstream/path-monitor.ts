@@ -6,7 +6,8 @@
  *
  * 1. A connection that is waiting for a response is inspected twice per second.
  * 2. If it lacks an acknowledgement, the upstream is probed with new connections. As soon as one fails, new
- *    requests go elsewhere. Requests to the host's other services use new connections meanwhile.
+ *    requests go elsewhere, and so may the read-only requests that are waiting. Requests to the host's other
+ *    services use new connections meanwhile.
  * 3. If the connection stays silent and all probes fail for about five seconds, it is aborted.
  *
  * Without the addon, TCP's state is unknown. Step 2 then starts when gossip reports the host as down.
@@ -25,6 +26,8 @@ export interface MonitoredConnection {
   /** Undefined if the socket has no file descriptor. */
   readonly fd: number | undefined;
   readonly isAwaitingResponse: boolean;
+  /** Notifies the owner that the connection is unresponsive and a probe has failed. */
+  reportUnreachable(): void;
   /** Closes the connection and reports `HOST_SILENT` to its owner. */
   abort(): void;
 }
@@ -161,8 +164,10 @@ export class ConnectionWatch implements DeadlineEntry {
     this.deadlineMs = nowMs + (ageMs < 0 ? INSPECTION_MS : SILENT_INSPECTION_MS);
     const silentMs = nowMs - this.#silentSinceMs;
     if (silentMs < this.#patienceMs()) return;
-    const isDead = this.#monitor.suspect(upstream).isDead(silentMs, nowMs);
+    const probes = this.#monitor.suspect(upstream);
+    const isDead = probes.isDead(silentMs, nowMs);
     if (isDead || (silentMs >= SILENCE_MAX_MS && ageMs < Infinity)) this.#abort();
+    else if (probes.isFailing) this.#connection.reportUnreachable();
   }
 
   /**

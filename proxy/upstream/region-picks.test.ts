@@ -137,6 +137,17 @@ test("a healthy region is preferred to a local machine that refuses connections"
   expect(pick({ isLocal: true })).toBe("m1");
 });
 
+test("findHealthy returns a local machine or else a gateway, but none that refuses connections", () => {
+  const { router } = edge([...FAR, has("nrt")], machine("m1"));
+  const found = Array.from({ length: 3 }, () => {
+    const upstream = router.findHealthy(request({}));
+    if (upstream !== null) router.connectFailed(upstream, "ECONNREFUSED");
+    return upstream?.machineId;
+  });
+  expect(found).toEqual(["m1", "gateway/nrt-1", undefined]);
+  expect(router.findHealthy(request({ isLocal: true }))).toBeNull();
+});
+
 test("a request from another region is only routed to a local machine", () => {
   const rows = [...FAR, has("nrt")];
   expect(edge(rows).pick({ isLocal: true })).toBe("ROUTE_REGION_LOOP");

@@ -3,17 +3,18 @@
  * state themselves. `tests/network/` covers the same situations on a network that really drops packets.
  */
 import { once } from "node:events";
-import { createServer as createHttpServer } from "node:http";
+import { createServer as createHttpServer, type ServerResponse } from "node:http";
 import { createServer as createHttp2Server } from "node:http2";
 import { type AddressInfo, Server, type Socket } from "node:net";
-import { afterAll, describe, expect, test } from "vitest";
+import { afterAll, describe, expect, onTestFinished, test, vi } from "vitest";
 
 import { NODE_SOCKETS } from "../sockets/node-sockets.ts";
 import type { Sockets } from "../sockets/types.ts";
 import { http2Machine } from "../testing/test-http2.ts";
-import type { TestProxyOptions } from "../testing/test-proxy.ts";
+import type { TestProxy, TestProxyOptions } from "../testing/test-proxy.ts";
 import { TEST_SOCKETS } from "../testing/test-sockets.ts";
 import { TestStack } from "../testing/test-stack.ts";
+import { PathProbes } from "./core/path-probes.ts";
 
 const stack = new TestStack();
 afterAll(() => stack.close());
@@ -26,6 +27,11 @@ const UNACKNOWLEDGED: Sockets = {
     discardOnClose: () => undefined,
   },
 };
+
+const SAME_HOST = { nodeId: "worker-1" };
+const AT_GATEWAY = { isHostDown: true, canOriginFailOver: true };
+/** Status of the unresponsive machine's responses after it has resumed. */
+const RESUMED = 202;
 
 describe.concurrent("a host that stops acknowledging packets", () => {
   test.each([
@@ -129,6 +135,61 @@ test.concurrent.each([
   },
 );
 
+describe("when probes fail but the connection has not been aborted yet", () => {
+  test.each([
+    { what: "HTTP/1.1", options: {}, status: 200 },
+    { what: "HTTP/2", options: { hasHttp2Upstreams: true }, status: 200 },
+    { what: "returned to the first edge", options: AT_GATEWAY, isOnly: true, status: 502 },
+  ])("a GET leaves the machine, and a PUT and a POST wait ($what)", async ({ options, isOnly, status }) => {
+    const waitForInspections = preventAborts();
+    const { proxy, send, silence, resume } = await start({ ...options, sockets: UNACKNOWLEDGED }, { isOnly });
+    const [read, writes] = [send("GET"), Promise.all(["PUT", "POST"].map(send))];
+    await silence(3);
+    expect(await read).toBe(status);
+    await waitForInspections(proxy, 2);
+    resume();
+    expect(await writes).toEqual([RESUMED, RESUMED]);
+  });
+
+  test.each([
+    { what: "the other machine is on the same host", options: SAME_HOST },
+    { what: "no attempt would be left to return", options: { sizes: { attemptsMax: 2 } } },
+    { what: "its app has no other machine", options: {}, isOnly: true },
+  ])("a GET waits if $what", async ({ options, isOnly }) => {
+    const waitForInspections = preventAborts();
+    const started = await start({ ...options, sockets: UNACKNOWLEDGED }, { isOnly });
+    const read = started.send("GET");
+    await started.silence(1);
+    await waitForInspections(started.proxy, 1);
+    started.resume();
+    expect(await read).toBe(RESUMED);
+  });
+
+  test("only as many GETs leave as the retry budget allows", async () => {
+    const waitForInspections = preventAborts();
+    // An empty allowance still permits one retry.
+    const sizes = { retryShare: 0, retriesPerSecond: 0 };
+    const { proxy, send, silence, resume } = await start({ sizes, sockets: UNACKNOWLEDGED });
+    const reads = ["GET", "GET", "GET"].map(send);
+    await silence(3);
+    await Promise.race(reads);
+    await waitForInspections(proxy, 2);
+    resume();
+    expect((await Promise.all(reads)).toSorted((a, b) => a - b)).toEqual([200, RESUMED, RESUMED]);
+  });
+
+  /** Returns a function that waits until some connections have been inspected after a failed probe. */
+  function preventAborts(): (proxy: TestProxy, connections: number) => Promise<void> {
+    const isDead = vi.spyOn(PathProbes.prototype, "isDead").mockReturnValue(false);
+    onTestFinished(() => isDead.mockRestore());
+    return async ({ connectFailures }, connections) => {
+      await expect.poll(() => connectFailures.length, { timeout: 60_000 }).toBeGreaterThan(0);
+      const target = isDead.mock.calls.length + 2 * connections;
+      await expect.poll(() => isDead.mock.calls.length, { timeout: 60_000 }).toBeGreaterThan(target);
+    };
+  }
+});
+
 test("a request whose machine dies after the time for connecting has passed is retried on another", async () => {
   const server = createHttpServer(({ socket, url }, response) => {
     if (url === "/") return void response.end();
@@ -145,12 +206,15 @@ test("a request whose machine dies after the time for connecting has passed is r
   expect((await client.response()).body).toBe("healthy");
 });
 
-/** Starts a proxy with two machines: the first never responds and the second is healthy. */
-async function start(options: Omit<TestProxyOptions, "ports">) {
+/** Starts a proxy with a machine that does not respond and, unless `isOnly` is set, a healthy one. */
+async function start(
+  options: Omit<TestProxyOptions, "ports">,
+  { isOnly = false }: { readonly isOnly?: boolean | undefined } = {},
+) {
   const isHttp2 = options.hasHttp2Upstreams === true;
   const server = isHttp2 ? createHttp2Server() : createHttpServer();
-  let requestCount = 0;
-  server.on("request", () => (requestCount += 1));
+  const waiting: ServerResponse[] = [];
+  server.on("request", (_request, response: ServerResponse) => waiting.push(response));
   server.on("connection", (socket: Socket) => stack.defer(() => void socket.destroy()));
   await once(server.listen(0, "127.0.0.1"), "listening");
   const healthy = isHttp2
@@ -158,7 +222,7 @@ async function start(options: Omit<TestProxyOptions, "ports">) {
     : await stack.http((request, response) => request.resume().on("end", () => response.end()));
   const proxy = await stack.proxy({
     ...options,
-    ports: [(server.address() as AddressInfo).port, healthy],
+    ports: [(server.address() as AddressInfo).port, ...(isOnly ? [] : [healthy])],
   });
   return {
     proxy,
@@ -168,9 +232,12 @@ async function start(options: Omit<TestProxyOptions, "ports">) {
     },
     /** Makes probes fail once this many requests have arrived. Their connections stay open. */
     silence: async (count: number): Promise<void> => {
-      while (requestCount < count) await once(server, "request");
+      while (waiting.length < count) await once(server, "request");
       // The `close` of an HTTP/2 server would also send GOAWAY.
       Server.prototype.close.call(server);
+    },
+    resume: (): void => {
+      for (const response of waiting) response.writeHead(RESUMED).end();
     },
   };
 }

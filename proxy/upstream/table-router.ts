@@ -94,6 +94,18 @@ export class TableRouter implements Router {
     return this.#picked;
   }
 
+  findHealthy(request: PickRequest): Upstream | null {
+    const nowMs = this.#nowMs();
+    const { candidate, reason } = this.#picker.pick(request, request.excluded, nowMs);
+    if (candidate?.isRegion !== true) return reason === "lastResort" ? null : candidate;
+    const pick = this.#pickGateway(request, candidate, nowMs);
+    if (pick.kind === "none" || pick.reason === "lastResort") return null;
+    const gateway = pick.upstream as Candidate;
+    const isUnreachable =
+      this.#table.cells.isAvoided(gateway.cell, nowMs) || this.isHostDown(gateway);
+    return isUnreachable ? null : gateway;
+  }
+
   #leadsToTcp(host: string): boolean {
     return decodeTcpService(this.#table.routeOf(host)?.service ?? null) !== null;
   }

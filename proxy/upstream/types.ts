@@ -148,6 +148,8 @@ export interface ResponseFacts {
 export interface Router {
   /** Picks the upstream for one attempt. Never returns one whose key is in `excluded`. */
   pick(request: PickRequest): Pick;
+  /** Returns an upstream that `pick` could return and that is healthy, or null. It reports no panic. */
+  findHealthy(request: PickRequest): Upstream | null;
   /**
    * Counts an attempt as in flight, before it connects. Returns false, counting nothing, if the
    * upstream has filled up since the pick. The next pick takes that into account.

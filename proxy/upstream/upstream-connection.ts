@@ -139,6 +139,10 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     if (this.#watch?.isUnacknowledged !== false) this.#paths?.suspect(this.upstream);
   }
 
+  reportUnreachable(): void {
+    this.owner?.upstreamUnreachable?.();
+  }
+
   abort(): void {
     this.#fail(CLOSE_CAUSE.silent);
   }

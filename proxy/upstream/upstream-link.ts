@@ -24,6 +24,11 @@ export interface UpstreamOwner {
   nextSplice?(): Splice | null;
   /** Called with the number of bytes that were spliced. */
   upstreamSpliced?(length: number): void;
+  /**
+   * Called repeatedly while the link is unresponsive and probes of its upstream fail. The link stays open,
+   * because the network may recover.
+   */
+  upstreamUnreachable?(): void;
   /** The upstream closed its sending side. `upstreamClosed` may follow. */
   upstreamEnded(): void;
   /** The link is closed. `code` is the system's error code, a `CLOSE_CAUSE` or "". Called at most once. */

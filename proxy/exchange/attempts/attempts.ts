@@ -7,7 +7,8 @@ import type { AttemptResult } from "../types.ts";
 import type { UpstreamLink } from "../../upstream/upstream-link.ts";
 import { commitRequest } from "../request/compose-request.ts";
 import { ConnectBudget } from "../../upstream/core/connect-budget.ts";
-import { isIdempotent } from "../../http/core/methods.ts";
+import { NO_STEERING } from "../../../routing/pick/steering.ts";
+import { isIdempotent, isSafe } from "../../http/core/methods.ts";
 import { decideRetry, type FailedAttempt, type RetryDecision } from "../../upstream/core/retry.ts";
 import type { EngineParts } from "../engine-parts.ts";
 import type { ProxyErrorCode } from "../errors.ts";
@@ -36,6 +37,8 @@ export class Attempts {
    */
   #wasRepeated = false;
   #wasMoved = false;
+  /** Whether the request has left an unresponsive upstream that might still have responded. */
+  #hasLeftEarly = false;
   /** Number of times that an HTTP/2 connection was too full to accept the request. */
   #bounces = 0;
   /**
@@ -45,7 +48,7 @@ export class Attempts {
   #earlier = 0;
   /** Number of times that a failed machine stayed eligible because autostart may start it. */
   #spared = 0;
-  /** The key of the last upstream whose connection attempt timed out. */
+  /** The key of the last upstream whose connection attempt timed out, or that the request left early. */
   #timedOutKey: string | null = null;
   /** Whether the upstream that timed out is being retried because no other is left. */
   #isLastResort = false;
@@ -77,6 +80,7 @@ export class Attempts {
     this.#spared = 0;
     this.#wasRepeated = false;
     this.#wasMoved = false;
+    this.#hasLeftEarly = false;
     this.#bounces = 0;
     this.#timedOutKey = null;
     this.#isLastResort = false;
@@ -95,6 +99,11 @@ export class Attempts {
     const record = this.#record;
     const waitedMs = record.elapsedMs() - record.queueMs;
     return record.status === 0 && waitedMs >= OVERDUE_MS + (record.upstream?.rttMs ?? 0);
+  }
+
+  /** Number of attempts that count towards `attemptsMax`, including the current one. */
+  get #attemptsUsed(): number {
+    return this.#record.attempts - this.#earlier - this.#bounces;
   }
 
   /**
@@ -165,7 +174,8 @@ export class Attempts {
     commitRequest(this.#parts, record);
     const attempt = {
       rttMs: upstream.rttMs,
-      isLast: this.#isLastResort,
+      // A request that has left early must still outlast a pause of the whole network.
+      isLast: this.#isLastResort || (this.#hasLeftEarly && this.#attemptsUsed >= sizes.attemptsMax),
       // The timeout includes a TLS handshake, which may be slow on a healthy host.
       isSuspect: isSuspect && !upstream.isTls && record.attempts === 1 && sizes.attemptsMax > 1,
     };
@@ -263,6 +273,35 @@ export class Attempts {
     return isHostSuspect && router.canOriginFailOver(this.#record);
   }
 
+  /**
+   * Decides whether the request leaves an unresponsive upstream before its connection is aborted, and spends
+   * retry budget if so. The upstream may recover and process the request too, so it must be read-only. It
+   * also needs two more attempts and no deadline, so that it can return if the other upstream fails.
+   */
+  claimEarlyRetry(): boolean {
+    const record = this.#record;
+    const upstream = record.upstream as Upstream;
+    const { retryBudget, settings } = this.#parts;
+    if (this.#hasLeftEarly || !isSafe(record.methodId) || this.#upload.hasBody) return false;
+    const hasTwoAttempts = this.#attemptsUsed + 2 <= settings.sizes.attemptsMax;
+    if (!hasTwoAttempts || record.reachByMs < Infinity) return false;
+    const hasOther = this.#hasHealthyHostBesides(upstream);
+    const isLeftToOrigin = record.steering === NO_STEERING && this.#leavesRetryToOrigin(upstream);
+    if (!(hasOther || isLeftToOrigin) || !retryBudget.spend(record.upstreamApp)) return false;
+    if (hasOther) this.#timedOutKey = upstream.key;
+    this.#hasLeftEarly = true;
+    return true;
+  }
+
+  #hasHealthyHostBesides({ key, nodeId }: Upstream): boolean {
+    const record = this.#record;
+    const { excluded } = record;
+    record.excluded = [...excluded, key];
+    const other = this.#parts.settings.router.findHealthy(record);
+    record.excluded = excluded;
+    return other !== null && (nodeId === "" || other.nodeId !== nodeId);
+  }
+
   /** Ends a failed attempt. Returns whether the request may be retried. */
   endForRetry(stage: FailedAttempt["stage"], result: AttemptResult): boolean {
     const decision = this.#decideRetry(stage);
@@ -287,7 +326,7 @@ export class Attempts {
       // These retries may also resend a body that was kept for a reroute or for a refused HTTP/2
       // stream.
       bodySent: mayUseAnyCopy && upload.canResend ? "kept" : upload.bodySent,
-      attempts: record.attempts - this.#earlier - this.#bounces,
+      attempts: this.#attemptsUsed,
       attemptsMax: settings.sizes.attemptsMax,
       wasRetried: this.#wasRepeated,
       wasMoved: this.#wasMoved,

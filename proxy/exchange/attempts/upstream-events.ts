@@ -108,6 +108,11 @@ export class UpstreamEvents implements UpstreamOwner {
     this.#follow(this.#exchange.relay.spliced(length));
   }
 
+  upstreamUnreachable(): void {
+    if (!this.isAwaitingResponse || this.#exchange.relay.hasBegun) return;
+    if (this.#attempts.claimEarlyRetry()) this.#connectionLost(CLOSE_CAUSE.silent);
+  }
+
   upstreamEnded(): void {
     if (this.#exchange.phase === "answering") this.#responseEnded("");
     else if (this.#exchange.phase === "tunnel") this.#exchange.client.end();

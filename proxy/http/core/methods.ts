@@ -55,6 +55,11 @@ export function isIdempotent(method: number): boolean {
   );
 }
 
+/** Returns true if a request with this method is read-only (RFC 9110 section 9.2.1). */
+export function isSafe(method: number): boolean {
+  return method === METHOD.get || method === METHOD.head || method === METHOD.options;
+}
+
 function isText(bytes: Uint8Array, start: number, text: string): boolean {
   for (let index = 0; index < text.length; index += 1) {
     if (bytes[start + index] !== text.charCodeAt(index)) return false;

@@ -135,6 +135,11 @@ export class Session implements FrameHandler {
     return this.#streams.values().some(({ isAnswered }) => !isAnswered);
   }
 
+  /** A snapshot of the open streams. */
+  get streams(): Stream[] {
+    return [...this.#streams.values()];
+  }
+
   /** Whether a client may ever open another stream. Stream IDs cannot be reused, so they run out. */
   get isUsable(): boolean {
     return !this.isClosed && this.goAwayId === Infinity && this.#nextId <= LAST_ID;

@@ -39,6 +39,11 @@ export class PathProbes {
     return !hasConnected;
   }
 
+  /** Whether a probe has failed, and no later one has succeeded. */
+  get isFailing(): boolean {
+    return this.#failingSinceMs < Infinity;
+  }
+
   /** Returns true if a connection that has been unresponsive for this long should be aborted. */
   isDead(silentMs: number, nowMs: number): boolean {
     return Math.min(silentMs, nowMs - this.#failingSinceMs) >= DEAD_MS;

@@ -1,5 +1,5 @@
 /**
- * Decides whether a failed attempt may be retried. All retry rules are in this file.
+ * Decides whether a failed attempt may be retried.
  *
  * A request is retried only if the failure proves that no upstream has processed it, or if it is
  * idempotent. In the table, "buffered" means that everything sent so far is still in the retry
@@ -14,6 +14,7 @@
  *                                            another machine, within core/retry-budget.ts
  *   the host stopped acknowledging packets   if idempotent and buffered: on another machine,
  *                                            outside the budget
+ *   the same, after the first failed probe   if read-only: see `Attempts.claimEarlyRetry`
  *   another region's gateway has no machine  if buffered: in the next region
  *   a machine in another region failed       as for a new connection, in the next region
  *   HTTP/2 stream refused unprocessed        if buffered

@@ -30,7 +30,7 @@ interface ValueByKind {
 type ObjectBody<Kind extends keyof ValueByKind> = Result<ValueByKind[Kind], readonly string[]>;
 
 /** Loaded on first use, because the document schemas make up a fifth of the thread's heap. */
-export const loadDocuments = lazyImport(() => import("./documents/documents.ts"));
+const loadDocuments = lazyImport(() => import("./documents/documents.ts"));
 
 /** Receives and validates a request's body. Rejects like `BodyReader.read`. */
 export async function readObjectBody<Task extends ObjectBodyTask>(

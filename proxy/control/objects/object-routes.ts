@@ -23,6 +23,7 @@ import { sendJson, writeText } from "../../../replica/api/server/api-request.ts"
 import { HttpProblem } from "../../../replica/api/server/http-problem.ts";
 import { emptyRulesIn, withEmptyRules } from "./documents/empty-rules.ts";
 import { kubernetesWarnings } from "./documents/kubernetes-warnings.ts";
+import { printObject } from "./documents/print-object.ts";
 import { unusedRuleWarnings } from "./documents/rule-warnings.ts";
 import { cacheEnabledByOption, ineffectiveSettings } from "./documents/setting-effects.ts";
 import { serviceWarnings } from "./documents/service-warnings.ts";
@@ -32,7 +33,7 @@ import { success, type Result } from "#base/machine.ts";
 import { parseObject } from "#base/settings/setting-values.ts";
 import type { ReadDocument } from "./documents/documents.ts";
 import { allowAnyToken } from "../../../replica/api/server/route-table.ts";
-import { loadDocuments, readObjectBody } from "./object-bodies.ts";
+import { readObjectBody } from "./object-bodies.ts";
 import { objectIdOf, type ObjectRequest, type ObjectRoute } from "./object-request.ts";
 
 const loadAppSettings = lazyImport(() => import("./documents/app-settings.ts"));
@@ -157,7 +158,6 @@ async function patchApp(request: ObjectRequest, id: string): Promise<void> {
 async function get(request: ObjectRequest, kind: ObjectKind, id: string): Promise<void> {
   const stored = await request.backend.get(kind, id);
   if (stored === null) return notFound(request, kind, id);
-  const { printObject } = await loadDocuments();
   sendJson(request.response, 200, printObject(kind, stored, request.backend.settings));
 }
 
@@ -184,7 +184,6 @@ async function list(request: ObjectRequest, kind: ObjectKind): Promise<void> {
     throw new HttpProblem(400, "app: applies only to machines and hostnames");
   }
   const filter = appId === null ? {} : { appId, isPaged: true };
-  const { printObject } = await loadDocuments();
   let next: string | null = url.searchParams.get("after") ?? "";
   let left = Number(limitText);
   let sliceMax = SLICE_FIRST;

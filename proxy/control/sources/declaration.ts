@@ -3,7 +3,8 @@ import { hash } from "node:crypto";
 import { failure, success, type Result } from "#base/machine.ts";
 import type { SettingsSchema } from "#base/settings/settings-schema.ts";
 import { checkApp, settingWarnings } from "../objects/documents/app-settings.ts";
-import { printObject, readDocument } from "../objects/documents/documents.ts";
+import { readDocument } from "../objects/documents/documents.ts";
+import { printObject } from "../objects/documents/print-object.ts";
 import type { AppDocument } from "../../../replica/store/write/objects.ts";
 import type { Declaration, DeclaredKind } from "./source-update.ts";
 

@@ -2,7 +2,8 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import type { StoredObject } from "../../../../replica/store/write/objects.ts";
 import { parseJson } from "../../../../replica/api/body/api-json.ts";
-import { printObject, readDocument } from "./documents.ts";
+import { readDocument } from "./documents.ts";
+import { printObject } from "./print-object.ts";
 import { printDuration, readDuration } from "#base/text/duration.ts";
 import { SettingsSchema } from "#base/settings/settings-schema.ts";
 

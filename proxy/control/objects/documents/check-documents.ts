@@ -1,5 +1,5 @@
 /**
- * Validates and serializes the health checks in a machine document. A check either has a status
+ * Validates the health checks in a machine document. A check either has a status
  * reported by the platform, or a `type`, in which case the agent on the machine's host runs it.
  *
  * A check targets one of the machine's services or a port on the machine's address. It cannot
@@ -114,27 +114,6 @@ export function toCheck(body: CheckBody): CheckDocument {
     failures: body.failure_threshold ?? 3,
   };
   return { service, name, status, definition };
-}
-
-/** Converts a stored check to its API form. This is the inverse of `toCheck`. */
-export function printCheck({ service, name, status, definition }: CheckDocument): unknown {
-  if (definition === undefined) return { service, name, status };
-  const { type, port, tls, method, path, headers, grpcService } = definition;
-  return {
-    service,
-    name,
-    status,
-    type,
-    ...(port === null ? {} : { port }),
-    ...(tls === null ? {} : { tls }),
-    ...(type === "http" ? { method, path, headers } : {}),
-    ...(type === "grpc" ? { grpc_service: grpcService } : {}),
-    interval: printDuration(definition.intervalMs),
-    timeout: printDuration(definition.timeoutMs),
-    grace_period: printDuration(definition.graceMs),
-    success_threshold: definition.successes,
-    failure_threshold: definition.failures,
-  };
 }
 
 /**

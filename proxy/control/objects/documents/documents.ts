@@ -1,5 +1,5 @@
 /**
- * Validates and serializes the JSON documents of the API's objects. Validation reports all errors
+ * Validates the JSON documents of the API's objects. Validation reports all errors
  * together.
  *
  * A machine document always describes the complete machine. An unknown field is ignored with a
@@ -8,28 +8,22 @@
  */
 import { z } from "zod";
 import { OBJECT_ID } from "#base/rows/object-id.ts";
-import type { SettingsSchema } from "#base/settings/settings-schema.ts";
 import { findAmbiguousUnits } from "#base/text/duration.ts";
 import { HTTP_PROTOCOLS } from "#base/rows/http-protocols.ts";
 import { failure, success, type Result } from "#base/machine.ts";
 import { isMarker } from "#base/settings/protected-settings.ts";
 import { TCP_MODES } from "#base/rows/tcp-claims.ts";
-import type {
-  DocumentByKind,
-  ObjectKind,
-  StoredObject,
-} from "../../../../replica/store/write/objects.ts";
+import type { DocumentByKind, ObjectKind } from "../../../../replica/store/write/objects.ts";
 import {
   checkSchema,
   ineffectiveFieldWarnings,
   missingTarget,
-  printCheck,
   toCheck,
   type CheckBody,
 } from "./check-documents.ts";
 import { documentWarnings } from "./document-warnings.ts";
 import { HOSTNAME_OR_PORT_FORM, readHostnameOrPort } from "./hostname.ts";
-import { printTarget, storedServiceOf, targetProblems } from "./hostname-target.ts";
+import { storedServiceOf, targetProblems } from "./hostname-target.ts";
 import { isOneMachine } from "./machine-address.ts";
 import {
   isNamed,
@@ -37,7 +31,6 @@ import {
   SERVICE_ADDRESS_FORM,
   type ServiceAddress,
 } from "./service-address.ts";
-import { printEmptyRules } from "./empty-rules.ts";
 import { unknownFields } from "./unknown-fields.ts";
 import { describeIssue, parse, printShort } from "./validation.ts";
 import { type UncheckedPatch, uncheckedSettings } from "./app-settings.ts";
@@ -99,15 +92,6 @@ export function readDocument<Kind extends ObjectKind>(
 /** Validates the form of the body of `PATCH /v1/apps/{id}`. Pass the result to `checkPatch`. */
 export function readPatch(body: unknown): Result<UncheckedPatch, readonly string[]> {
   return parse(PATCH, body);
-}
-
-/** Converts a stored object to its API form: the document, its owner and its last update time. */
-export function printObject(
-  kind: ObjectKind,
-  stored: StoredObject,
-  schema: SettingsSchema,
-): unknown {
-  return TO_JSON[kind](stored as never, schema);
 }
 
 const CHECK_DURATIONS: ReadonlySet<string> = new Set(["interval", "timeout", "grace_period"]);
@@ -269,59 +253,6 @@ const TO_DOCUMENT: {
     })),
     checks: body.checks.map(toCheck),
     ...(body.version ? { version: body.version } : {}),
-  }),
-};
-
-const TO_JSON: {
-  readonly [Kind in ObjectKind]: (stored: StoredObject<Kind>, schema: SettingsSchema) => unknown;
-} = {
-  nodes: (node) => ({
-    id: node.id,
-    actor: node.actorId,
-    region: node.region,
-    kind: node.kind,
-    latitude: node.latitude,
-    longitude: node.longitude,
-    address: node.address,
-    updated_at: node.updatedAtMs,
-  }),
-  apps: (app, schema) => ({
-    id: app.id,
-    name: app.name,
-    default_service: app.defaultService ?? null,
-    settings: schema.readColumn(app.settings ?? "").settings,
-    ...printEmptyRules(schema, app.settings ?? ""),
-    node: app.nodeId,
-    updated_at: app.updatedAtMs,
-  }),
-  hostnames: (one) => ({
-    id: one.id,
-    app: one.appId,
-    ...printTarget(one),
-    ...(one.tls === undefined ? {} : { tls: one.tls }),
-    node: one.nodeId,
-    updated_at: one.updatedAtMs,
-  }),
-  machines: (machine) => ({
-    id: machine.id,
-    app: machine.appId,
-    node: machine.nodeId,
-    region: machine.region,
-    state: machine.state,
-    ...(machine.version === undefined ? {} : { version: machine.version }),
-    services: machine.services.map((service) => ({
-      name: service.name,
-      address: service.address,
-      ...(service.resolvedAddress === undefined
-        ? {}
-        : { resolved_address: service.resolvedAddress }),
-      protocol: service.protocol,
-      soft_limit: service.softLimit,
-      hard_limit: service.hardLimit,
-    })),
-    checks: machine.checks.map(printCheck),
-    ...(machine.cordonedAtMs === undefined ? {} : { cordoned_at: machine.cordonedAtMs }),
-    updated_at: machine.updatedAtMs,
   }),
 };
 

@@ -140,16 +140,22 @@ describe("when probes fail but the connection has not been aborted yet", () => {
     { what: "HTTP/1.1", options: {}, status: 200 },
     { what: "HTTP/2", options: { hasHttp2Upstreams: true }, status: 200 },
     { what: "returned to the first edge", options: AT_GATEWAY, isOnly: true, status: 502 },
-  ])("a GET leaves the machine, and a PUT and a POST wait ($what)", async ({ options, isOnly, status }) => {
-    const waitForInspections = preventAborts();
-    const { proxy, send, silence, resume } = await start({ ...options, sockets: UNACKNOWLEDGED }, { isOnly });
-    const [read, writes] = [send("GET"), Promise.all(["PUT", "POST"].map(send))];
-    await silence(3);
-    expect(await read).toBe(status);
-    await waitForInspections(proxy, 2);
-    resume();
-    expect(await writes).toEqual([RESUMED, RESUMED]);
-  });
+  ])(
+    "a GET leaves the machine, and a PUT and a POST wait ($what)",
+    async ({ options, isOnly, status }) => {
+      const waitForInspections = preventAborts();
+      const { proxy, send, silence, resume } = await start(
+        { ...options, sockets: UNACKNOWLEDGED },
+        { isOnly },
+      );
+      const [read, writes] = [send("GET"), Promise.all(["PUT", "POST"].map(send))];
+      await silence(3);
+      expect(await read).toBe(status);
+      await waitForInspections(proxy, 2);
+      resume();
+      expect(await writes).toEqual([RESUMED, RESUMED]);
+    },
+  );
 
   test.each([
     { what: "the other machine is on the same host", options: SAME_HOST },
@@ -185,7 +191,9 @@ describe("when probes fail but the connection has not been aborted yet", () => {
     return async ({ connectFailures }, connections) => {
       await expect.poll(() => connectFailures.length, { timeout: 60_000 }).toBeGreaterThan(0);
       const target = isDead.mock.calls.length + 2 * connections;
-      await expect.poll(() => isDead.mock.calls.length, { timeout: 60_000 }).toBeGreaterThan(target);
+      await expect
+        .poll(() => isDead.mock.calls.length, { timeout: 60_000 })
+        .toBeGreaterThan(target);
     };
   }
 });

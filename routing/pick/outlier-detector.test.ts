@@ -127,7 +127,8 @@ test("a new machine that is slow from its first response is compared with the ap
   const app = appOf(1);
   app.run(10, () => 20, 2);
   app.table.apply(rowsEvent(machineRows("m1")));
-  expect(app.run(10, (id) => (id === "m1" ? 1_000 : 20), 2)).toBe(18 / 20);
+  const requests = app.simulate({ seconds: 10, rate: 2, workMs: (id) => (id === "m1" ? 1_000 : 20) });
+  expect(requests.filter(({ id }) => id === "m1")).toHaveLength(2);
 });
 
 test("a slow machine gets requests again when the other machine has more than eight in flight", () => {

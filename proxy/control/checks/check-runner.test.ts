@@ -27,10 +27,12 @@ test.each([
 
 test("a check that is removed while it is being loaded for the first time does not stay scheduled", async () => {
   const { runner, readChecks } = startRunner();
-  readChecks.mockResolvedValue([]);
+  const reload = Promise.withResolvers<DefinedCheck[]>();
+  readChecks.mockReturnValue(reload.promise);
   runner.machineWritten({ id: "checked", checks: [] });
   await vi.advanceTimersByTimeAsync(0);
   expect(runner.figures.checks).toBe(1);
+  reload.resolve([]);
   await vi.advanceTimersByTimeAsync(1_000);
   expect(runner.figures.checks).toBe(0);
 });

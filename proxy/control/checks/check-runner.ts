@@ -326,6 +326,6 @@ const UPDATE =
  * the store a few milliseconds.
  */
 const READ_PAUSE_MS = 250;
-/** Number of reloads without a pause, so that the steps of a deploy do not delay each other's first checks. */
+/** Number of reloads without a pause, so that a deploy's new machines are checked immediately. */
 const READ_BURST = 8;
 const RETRY_MS = 1_000;

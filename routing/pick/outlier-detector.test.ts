@@ -127,7 +127,11 @@ test("a new machine that is slow from its first response is compared with the ap
   const app = appOf(1);
   app.run(10, () => 20, 2);
   app.table.apply(rowsEvent(machineRows("m1")));
-  const requests = app.simulate({ seconds: 10, rate: 2, workMs: (id) => (id === "m1" ? 1_000 : 20) });
+  const requests = app.simulate({
+    seconds: 10,
+    rate: 2,
+    workMs: (id) => (id === "m1" ? 1_000 : 20),
+  });
   expect(requests.filter(({ id }) => id === "m1")).toHaveLength(2);
 });
 

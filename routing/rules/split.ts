@@ -12,6 +12,8 @@ export interface Destination {
   readonly excludedVersions: readonly string[];
   /** The versions on which a session with a sticky cookie may stay, if the split has several. */
   readonly sessionVersions?: VersionSet | undefined;
+  /** The service's other versions that have a share, largest share first. They replace an unavailable one. */
+  readonly fallbacks?: readonly Destination[] | undefined;
   /** Set if the edge responds itself, in which case the other fields have no meaning. */
   readonly respond?: FixedResponse | undefined;
 }
@@ -43,7 +45,8 @@ export class Split {
       return respond === undefined ? share : { ...share, respond };
     });
     const live = all.filter(({ share }) => share > 0);
-    this.destinations = sticky === undefined ? live.map((one) => withSessions(one, live)) : live;
+    const shares = sticky === undefined ? live.map((one) => withSessions(one, live)) : live;
+    this.destinations = shares.map((one) => withFallbacks(one, shares));
     this.#isOneService = live.every((one) => isSameService(one, live[0] as Share));
     const [kind, name = ""] = sticky?.split(":") ?? [];
     const isCookie = kind === "cookie";
@@ -93,6 +96,14 @@ function withSessions(destination: Share, all: readonly Share[]): Share {
   const rest = peers.find(({ version }) => version === "");
   const versions = rest?.excludedVersions.filter((one) => !named.includes(one)) ?? named;
   return { ...destination, sessionVersions: { isExcluding: rest !== undefined, versions } };
+}
+
+/** Other apps and services are not fallbacks, because they can have other access rules and content. */
+function withFallbacks(destination: Share, all: readonly Share[]): Share {
+  const fallbacks = all
+    .filter((other) => isSameService(other, destination) && other.version !== destination.version)
+    .sort((one, other) => other.share - one.share);
+  return fallbacks.length === 0 ? destination : { ...destination, fallbacks };
 }
 
 function isSameService(one: Destination, other: Destination): boolean {

@@ -1,11 +1,14 @@
 /** Remembers the destination that rules have chosen for a request, and leads the request there. */
 import { RULE_EFFECTS, type UpstreamOverrides } from "../../../routing/rules/rule-effects.ts";
 import type { Destination } from "../../../routing/rules/split.ts";
+import { PROXY_ERRORS } from "../../exchange/errors.ts";
 import {
   CONTINUE,
+  type REROUTE,
   type RequestSlot,
   type RequestView,
   type Verdict,
+  type WAIT,
 } from "../../exchange/filter.ts";
 import { bytesOf } from "../../http/core/bytes.ts";
 import { ROUTE_HEADER } from "../../http/edge-headers.ts";
@@ -21,6 +24,8 @@ export interface ChosenRoute extends NamedRoute {
   isArriving: boolean;
   /** A rule or split of another app has chosen the route. */
   readonly isForeign: boolean;
+  /** The request has failed over to this version, and has not been suspended since. */
+  isFailingOver: boolean;
 }
 
 export const CHOSEN: RequestSlot<ChosenRoute> = { name: "chosen route" };
@@ -29,7 +34,7 @@ export const CHOSEN: RequestSlot<ChosenRoute> = { name: "chosen route" };
 export function follow(request: RequestView, destination: NamedRoute, isFinal: boolean): Verdict {
   const currentApp = request.app;
   const app = destination.app || currentApp;
-  const { service, version, excludedVersions, sessionVersions } = destination;
+  const { service, version, excludedVersions, sessionVersions, fallbacks } = destination;
   const isForeign = app !== currentApp;
   const isArriving = service !== "" || isForeign;
   const chosen = {
@@ -38,10 +43,12 @@ export function follow(request: RequestView, destination: NamedRoute, isFinal: b
     version,
     excludedVersions,
     sessionVersions,
+    fallbacks,
     upstream: destination.upstream ?? request.get(RULE_EFFECTS)?.upstream ?? null,
     isFinal,
     isArriving,
     isForeign,
+    isFailingOver: false,
   };
   request.set(CHOSEN, chosen);
   return isArriving ? request.route(app, service) : arrive(request, chosen);
@@ -56,6 +63,32 @@ export function arrive(request: RequestView, chosen: ChosenRoute): typeof CONTIN
   if (chosen.upstream) request.overrideUpstream(chosen.upstream);
   if (request.peer.isEdge !== true) request.addHeaderLines(headerLineOf(chosen));
   return CONTINUE;
+}
+
+/**
+ * Restarts a request with the split's next version, if no machine of the chosen one could be reached in any
+ * region. The filters run again, so that the cache stores the response under the version that sent it.
+ */
+export function failOver(request: RequestView, code: string): typeof CONTINUE | typeof REROUTE {
+  const chosen = request.get(CHOSEN);
+  if (chosen === undefined || !UNAVAILABLE.includes(code)) return CONTINUE;
+  const [next, ...fallbacks] = chosen.fallbacks ?? [];
+  if (next === undefined || request.isRerouted || !request.canResend) return CONTINUE;
+  // The hostname may have moved to another app, whose rules have not seen the request.
+  if (request.app !== chosen.app) return CONTINUE;
+  const { version, excludedVersions, sessionVersions } = next;
+  const versions = { version, excludedVersions, sessionVersions, fallbacks };
+  request.set(CHOSEN, { ...chosen, ...versions, isArriving: true, isFailingOver: true });
+  return request.restart();
+}
+
+/**
+ * Suspends a request that is failing over until the current call has returned. Its first pick can fail
+ * while the client's connection is still parsing it, and the body cannot be sent until that has finished.
+ */
+export function suspend(request: RequestView, chosen: ChosenRoute): typeof WAIT {
+  chosen.isFailingOver = false;
+  return request.wait(Promise.resolve(), SUSPEND_MS_MAX, PROXY_ERRORS.ROUTE_NO_MACHINE);
 }
 
 /** The lines are cached, because encoding one costs about as much as matching the rule. */
@@ -103,6 +136,9 @@ export function hasVersions({ version, excludedVersions }: Destination): boolean
   return version !== "" || excludedVersions.length > 0;
 }
 
+/** Errors after which no machine has acted on the request, or a retry was safe anyway. */
+const UNAVAILABLE = ["ROUTE_NO_MACHINE", "UPSTREAM_CONNECT", "UPSTREAM_CONNECT_TIMEOUT"];
+const SUSPEND_MS_MAX = 1_000;
 const LINES = new WeakMap<
   object,
   Pick<NamedRoute, "app" | "service"> & { upstream: unknown; line: Uint8Array }

@@ -17,19 +17,24 @@ import {
   defineFilter,
   type Filter,
   type FilterThread,
+  type RequestVerdict,
   type RequestView,
+  type REROUTE,
   type Verdict,
 } from "../../exchange/filter.ts";
 import { NAME } from "../../http/core/header-names.ts";
 import { REPLAY_TARGET_HEADER } from "../../http/edge-headers.ts";
+import type { ProxyError } from "../../http/proxy-error.ts";
 import { AppliedRule } from "./applied-rule.ts";
 import {
   arrive,
   CHOSEN,
   type ChosenRoute,
+  failOver,
   follow,
   hasVersions,
   routeOfFirstEdge,
+  suspend,
 } from "./chosen-route.ts";
 import { RULE_ERRORS } from "./errors.ts";
 import { restorePrefix } from "./rewritten-prefix.ts";
@@ -86,8 +91,9 @@ class RouteFilter implements Filter {
     this.#thread = thread;
   }
 
-  onRequest(request: RequestView): Verdict {
+  onRequest(request: RequestView): RequestVerdict {
     const chosen = request.get(CHOSEN);
+    if (chosen?.isFailingOver === true) return suspend(request, chosen);
     const isEdge = request.peer.isEdge === true;
     if (chosen === undefined && !request.isRerouted && !isEdge && !request.isSubrequest)
       return this.#decide(request);
@@ -98,6 +104,10 @@ class RouteFilter implements Filter {
     if (!isEdge) return this.#applySplit(request, "") ?? CONTINUE;
     const named = routeOfFirstEdge(request);
     return named === null ? CONTINUE : follow(request, named, true);
+  }
+
+  onError(request: RequestView, { code }: ProxyError): typeof CONTINUE | typeof REROUTE {
+    return failOver(request, code);
   }
 
   /** Handles a client's request at the app of its hostname. */

@@ -1,0 +1,102 @@
+/** Tests what a traffic split does when one of its versions has no machine that responds. */
+import type { RequestListener } from "node:http";
+import { text } from "node:stream/consumers";
+import { afterEach, describe, expect, test, vi } from "vitest";
+import { VERSION_ROW } from "#base/rows/machine-version.ts";
+import { machineRows, rowOf } from "../../../routing/rows-fixture.ts";
+import { answererOf, type TestRequest } from "../../testing/test-edge.ts";
+import { TestStack } from "../../testing/test-stack.ts";
+import { startRoute, type Transport, TRANSPORTS } from "../../testing/test-transports.ts";
+
+const stack = new TestStack();
+afterEach(async () => {
+  vi.restoreAllMocks();
+  await stack.close();
+});
+
+const CANARY = [{ version: "v2" }, { version: "v1" }];
+
+describe.each(TRANSPORTS)("over %s", (transport) => {
+  test.each([
+    ["a split", { split: { to: CANARY } }],
+    ["a rule's split", { routes: [{ to: CANARY }] }],
+    ["a split with buffered requests", { split: { to: CANARY }, buffer_bytes_max: 1_024 }],
+  ])("%s sends the share of a version without machines to another", async (_name, settings) => {
+    const { route, addVersion, ask } = await setUp(transport);
+    await addVersion("v1");
+    route.configure(settings);
+    // The second request finds a pooled connection.
+    for (const body of ["first", "second"])
+      expect(await ask({ method: "POST", body })).toBe(`v1 ${body}`);
+    await addVersion("v2");
+    expect(await ask()).toBe("v2 ");
+  });
+
+  test("a split fails over if its version's machine refuses connections", async () => {
+    const { route, addVersion, ask } = await setUp(transport);
+    await addVersion("v1");
+    route.edges.at(-1)?.apply([...machineRows("v2", { port: 1 }), versionRow("v2")]);
+    route.configure({ split: { to: CANARY } });
+    expect(await ask({ method: "POST", body: "order" })).toBe("v1 order");
+  });
+});
+
+test("a split fails over to the largest share that has a machine, and never to a share of 0", async () => {
+  const { route, addVersion, ask } = await setUp("HTTP/1.1");
+  const weightByVersion = { v2: 1, aborted: 0, small: 1, large: 5, absent: 9 };
+  const to = Object.entries(weightByVersion).map(([version, weight]) => ({ version, weight }));
+  route.configure({ split: { to: [...to, {}] } });
+  await addVersion("aborted");
+  expect(await ask()).toBe("ROUTE_NO_MACHINE");
+  for (const version of ["unnamed", "small", "large"]) {
+    await addVersion(version);
+    expect(await ask()).toBe(`${version} `);
+  }
+});
+
+test("a split does not fail over to another app, and a rule keeps its only version", async () => {
+  const { route, addVersion, ask } = await setUp("HTTP/1.1");
+  await addVersion("v1");
+  await route.machine("b1", echo, { app: "b" });
+  route.configure({ route_from: ["a"] }, "b");
+  route.configure({ split: { to: [{ version: "v2" }, { app: "b" }] } });
+  expect(await ask()).toBe("ROUTE_NO_MACHINE");
+  route.configure({ routes: [{ to: { version: "v2" } }], split: { to: CANARY } });
+  expect(await ask()).toBe("ROUTE_NO_MACHINE");
+});
+
+test("the cache does not serve a fallback's response once the chosen version has a machine", async () => {
+  const { route, addVersion, ask } = await setUp("HTTP/1.1");
+  await addVersion("v1");
+  route.configure({ split: { to: CANARY }, cache: true });
+  expect(await ask()).toBe("v1 ");
+  expect((await route.ask()).headers.get("cache-status")).toContain("hit");
+  await addVersion("v2");
+  expect(await ask()).toBe("v2 ");
+});
+
+/** Starts a route on which every split chooses its first destination. */
+async function setUp(transport: Transport) {
+  const route = await startRoute(stack, transport);
+  vi.spyOn(Math, "random").mockReturnValue(0);
+  return {
+    route,
+    addVersion: async (version: string): Promise<void> => {
+      await route.machine(version, echo);
+      route.edges.at(-1)?.apply([versionRow(version)]);
+    },
+    ask: async (request: TestRequest = {}): Promise<string> => {
+      const response = await route.ask("/", request);
+      return response.headers.get("patina-error") ?? `${answererOf(response)} ${response.body}`;
+    },
+  };
+}
+
+const echo: RequestListener = (request, response) => {
+  void text(request).then((body) => response.setHeader("cache-control", "max-age=600").end(body));
+};
+
+/** Gives a machine its ID as its version. */
+function versionRow(id: string) {
+  return rowOf("checks", [id, VERSION_ROW.service, VERSION_ROW.name], { status: id });
+}

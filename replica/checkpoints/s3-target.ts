@@ -13,12 +13,17 @@ import { stat } from "node:fs/promises";
 import type { Readable } from "node:stream";
 import { setTimeout as wait } from "node:timers/promises";
 import {
+  AbortMultipartUploadCommand,
+  type CompletedPart,
+  CompleteMultipartUploadCommand,
+  CreateMultipartUploadCommand,
   DeleteObjectCommand,
   GetObjectCommand,
   paginateListObjectsV2,
   PutObjectCommand,
   S3Client,
   type S3ClientConfig,
+  UploadPartCommand,
 } from "@aws-sdk/client-s3";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { redactUrl } from "#base/text/secrets.ts";
@@ -36,9 +41,13 @@ import { checkpointError } from "./errors.ts";
 
 /**
  * Parses `s3://bucket/prefix` or `s3://bucket/prefix/NAME.db.zst` into a target and an optional
- * checkpoint name. Throws `USAGE` for a malformed URL.
+ * checkpoint name. Throws `USAGE` for a malformed URL. A file larger than `partBytes` is uploaded in parts.
  */
-export function openS3(text: string, config: CheckpointsConfig): TargetLocation {
+export function openS3(
+  text: string,
+  config: CheckpointsConfig,
+  partBytes = PART_BYTES,
+): TargetLocation {
   const found = /^s3:\/\/([a-z0-9][a-z0-9.-]{1,61}[a-z0-9])(?:\/(.*))?$/.exec(text);
   if (found === null) {
     const what = `${redactUrl(text)}: expected a URL of the form s3://bucket/prefix`;
@@ -50,7 +59,21 @@ export function openS3(text: string, config: CheckpointsConfig): TargetLocation 
   const name = parseName(last, 0) === null ? null : last;
   if (name !== null) parts.pop();
   const prefix = parts.map((one) => `${one}/`).join("");
-  return { target: new S3Target({ bucket, prefix, config }), name };
+  return { target: new S3Target({ bucket, prefix, config, partBytes }), name };
+}
+
+/** The bytes of a file that one request uploads. `step` is the name of its progress step. */
+interface FilePart {
+  readonly file: string;
+  readonly start: number;
+  readonly bytes: number;
+  readonly step: string;
+}
+
+interface UploadBody {
+  readonly Body: ReadStream;
+  readonly ContentLength: number;
+  readonly ContentMD5: string;
 }
 
 class S3Target implements CheckpointTarget {
@@ -59,16 +82,19 @@ class S3Target implements CheckpointTarget {
   readonly #prefix: string;
   readonly #client: S3Client;
   readonly #idleTimeoutMs: number;
+  readonly #partBytes: number;
 
   constructor(options: {
     readonly bucket: string;
     readonly prefix: string;
     readonly config: CheckpointsConfig;
+    readonly partBytes: number;
   }) {
     const { bucket, prefix, config } = options;
     this.text = `s3://${bucket}/${prefix}`;
     this.#bucket = bucket;
     this.#prefix = prefix;
+    this.#partBytes = options.partBytes;
     this.#idleTimeoutMs = config.timeout_secs * 1000;
     this.#client = new S3Client(clientConfig(config));
   }
@@ -87,38 +113,51 @@ class S3Target implements CheckpointTarget {
   }
 
   async put(file: string, name: string, progress?: Progress): Promise<void> {
-    const { size } = await stat(file);
-    if (size > PUT_BYTES_MAX) {
-      const text =
-        `${this.text}${name} is ${size} bytes, which exceeds the limit of ${PUT_BYTES_MAX}` +
-        " bytes for a single S3 upload";
-      throw checkpointError("CHECKPOINT_STORE", text);
-    }
-    const input = {
-      Bucket: this.#bucket,
-      Key: this.#prefix + name,
-      ContentLength: size,
-      // Buckets with object lock require a checksum, and MD5 is the only one that every S3
-      // implementation supports.
-      ContentMD5: await md5Of(file),
-    };
+    const { size: bytes } = await stat(file);
+    const object = { Bucket: this.#bucket, Key: this.#prefix + name };
     await this.#try(name, async () => {
-      for (let attempt = 1; ; attempt += 1) {
-        const body = createReadStream(file);
-        progress?.step(attempt === 1 ? "uploading" : `uploading, attempt ${attempt}`, size);
-        const progressTimer = progress && reportUploadProgress(body, progress);
-        try {
-          await this.#client.send(new PutObjectCommand({ ...input, Body: body }));
-          return;
-        } catch (error) {
-          if (attempt === PUT_ATTEMPTS || !isRetryable(error)) throw error;
-        } finally {
-          clearInterval(progressTimer);
-          body.destroy();
-        }
-        await wait(PUT_PAUSE_MS * 2 ** (attempt - 1) * (0.5 + Math.random() / 2));
-      }
+      if (bytes > this.#partBytes) return await this.#putParts({ file, bytes }, object, progress);
+      await upload(
+        { file, start: 0, bytes, step: "uploading" },
+        (body) => this.#client.send(new PutObjectCommand({ ...object, ...body })),
+        progress,
+      );
     });
+  }
+
+  /** Uploads a file in parts. The object appears only once all of them have arrived. */
+  async #putParts(
+    { file, bytes }: Pick<FilePart, "file" | "bytes">,
+    object: { readonly Bucket: string; readonly Key: string },
+    progress?: Progress,
+  ): Promise<void> {
+    const client = this.#client;
+    const { UploadId } = await client.send(new CreateMultipartUploadCommand(object));
+    const input = { ...object, UploadId };
+    const count = Math.ceil(bytes / this.#partBytes);
+    const Parts: CompletedPart[] = [];
+    try {
+      for (let PartNumber = 1; PartNumber <= count; PartNumber += 1) {
+        const start = (PartNumber - 1) * this.#partBytes;
+        const step = `uploading part ${PartNumber} of ${count}`;
+        const { ETag } = await upload(
+          { file, start, bytes: Math.min(this.#partBytes, bytes - start), step },
+          (body) => client.send(new UploadPartCommand({ ...input, ...body, PartNumber })),
+          progress,
+        );
+        Parts.push({ PartNumber, ETag });
+      }
+      await client.send(
+        new CompleteMultipartUploadCommand({ ...input, MultipartUpload: { Parts } }),
+      );
+    } catch (error) {
+      // The bucket stores the parts of an unfinished upload, and charges for them, until it is aborted.
+      await client.send(new AbortMultipartUploadCommand(input)).catch((abortError: unknown) => {
+        if (!(error instanceof Error)) return;
+        error.message += `; the uploaded parts remain in the bucket: ${errorText(abortError)}`;
+      });
+      throw error;
+    }
   }
 
   async *read(name: string): CheckpointBytes {
@@ -182,6 +221,36 @@ class S3Target implements CheckpointTarget {
   }
 }
 
+/** Calls `send` with a new stream of the part for each attempt. */
+async function upload<Output>(
+  part: FilePart,
+  send: (body: UploadBody) => Promise<Output>,
+  progress?: Progress,
+): Promise<Output> {
+  const { bytes, step } = part;
+  // Buckets with object lock require a checksum, and MD5 is the only one that every S3
+  // implementation supports.
+  const ContentMD5 = await md5Of(part);
+  for (let attempt = 1; ; attempt += 1) {
+    const body = streamOf(part);
+    progress?.step(attempt === 1 ? step : `${step}, attempt ${attempt}`, bytes);
+    const progressTimer = progress && reportUploadProgress(body, progress);
+    try {
+      return await send({ Body: body, ContentLength: bytes, ContentMD5 });
+    } catch (error) {
+      if (attempt === PUT_ATTEMPTS || !isRetryable(error)) throw error;
+    } finally {
+      clearInterval(progressTimer);
+      body.destroy();
+    }
+    await wait(PUT_PAUSE_MS * 2 ** (attempt - 1) * (0.5 + Math.random() / 2));
+  }
+}
+
+function streamOf({ file, start, bytes }: FilePart): ReadStream {
+  return createReadStream(file, { start, end: start + bytes - 1 });
+}
+
 /**
  * Reports upload progress by polling `bytesRead`, because the SDK needs the file stream unwrapped.
  * The caller must clear the returned timer.
@@ -194,9 +263,9 @@ function reportUploadProgress(body: ReadStream, progress: Progress): NodeJS.Time
   }, PROGRESS_INTERVAL_MS);
 }
 
-async function md5Of(file: string): Promise<string> {
+async function md5Of(part: FilePart): Promise<string> {
   const hash = createHash("md5");
-  for await (const chunk of createReadStream(file)) hash.update(chunk as Buffer);
+  for await (const chunk of streamOf(part)) hash.update(chunk as Buffer);
   return hash.digest("base64");
 }
 
@@ -259,8 +328,8 @@ const ignore = (): void => undefined;
 const CREDENTIALS_HINT =
   "the credentials in [checkpoints.s3] or AWS_ACCESS_KEY_ID need permission to list the" +
   " bucket and to get, put and delete objects under the prefix";
-/** AWS's size limit for a single PUT. */
-const PUT_BYTES_MAX = 5 * 1024 ** 3;
+/** AWS accepts at most 5 GiB in one request, and 10,000 parts in one upload. */
+const PART_BYTES = 4 * 1024 ** 3;
 const PUT_ATTEMPTS = 5;
 const PROGRESS_INTERVAL_MS = 200;
 /**

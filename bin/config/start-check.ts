@@ -29,8 +29,7 @@ import {
 } from "../../proxy/process/replicas/global-replica-config.ts";
 import { hostShortage } from "../../proxy/listeners/host-limits.ts";
 import { readSchemaFiles, readSchemaPaths } from "../../proxy/process/replicas/schema-sources.ts";
-import { GatewayTls } from "../../proxy/tls/gateway-tls.ts";
-import { upstreamTlsOf } from "../../proxy/tls/upstream-tls.ts";
+import { watchGatewayTls, watchMachineTls } from "../../proxy/tls/reloading-tls.ts";
 import { resolveBootstrap } from "../../replica/bootstrap.ts";
 import { checkDatabase, assertNotLocked } from "../../replica/database/database-check.ts";
 import { isStaleSocket } from "../../replica/admin/admin-server.ts";
@@ -142,7 +141,7 @@ class StartCheck {
     // The gateway uses the gossip certificate files, whose problems have already been reported.
     if (check.#hasUnusableGossipCertificates) return;
     await this.#attempt(() => gatewayCertificatesOf(global));
-    await this.#attempt(() => new GatewayTls(global.gossip.tls, this.#log));
+    await this.#attempt(() => watchGatewayTls(global.gossip.tls, this.#log).close());
   }
 
   async #checkListeners(proxy: PatinaConfig["proxy"]): Promise<void> {
@@ -161,7 +160,7 @@ class StartCheck {
         }
       });
     }
-    await this.#attempt(() => upstreamTlsOf(upstream_tls));
+    await this.#attempt(() => watchMachineTls(upstream_tls, this.#log).close());
   }
 
   /**

@@ -32,7 +32,7 @@ import type { TcpRouting } from "../listeners/tcp-routing.ts";
 import { GatewayPeers } from "../removals/gateway-peers.ts";
 import { openSockets } from "../sockets/open-sockets.ts";
 import { sharedNowMs } from "../threads/shared-clock.ts";
-import { GatewayTls } from "../tls/gateway-tls.ts";
+import { type ReloadingTls, watchGatewayTls, watchMachineTls } from "../tls/reloading-tls.ts";
 import type { StoredCertificateSource } from "../tls/tls-acceptor.ts";
 import { routerHealthOf } from "./health-reports.ts";
 import { TableRouter } from "../upstream/table-router.ts";
@@ -40,7 +40,6 @@ import { RequestMeters } from "../usage/request-meter.ts";
 import type { UsageBank } from "../usage/usage-layout.ts";
 import { UsageRecorder } from "../usage/usage-recorder.ts";
 import type { PlaneUpdate } from "./updates.ts";
-import { upstreamTlsOf } from "../tls/upstream-tls.ts";
 import { Tracer, type TracerOptions } from "../tracing/tracer.ts";
 import { RequestRecorder } from "./request-recorder.ts";
 import { engineConfigOf, limitTexts, processMaximaOf } from "./engine-config.ts";
@@ -116,7 +115,8 @@ export class DataPlane {
   readonly #blockList: BlockList;
   readonly #limits: ProcessLimits;
   readonly #connectionCounts: ConnectionCounts;
-  readonly #gatewayTls: GatewayTls | undefined;
+  readonly #machineTls: ReloadingTls | undefined;
+  readonly #gatewayTls: ReloadingTls | undefined;
   readonly #gatewayPeers: GatewayPeers | undefined;
   readonly #engine: Engine;
   readonly #accessLog: AccessLog | null;
@@ -156,7 +156,10 @@ export class DataPlane {
     const { stateFolder, log } = options;
     if (config.global && stateFolder) this.#gatewayPeers = new GatewayPeers(stateFolder, config);
     this.#gatewayTls =
-      config.global && new GatewayTls(config.global.gossip.tls, log, this.#gatewayPeers?.admit);
+      config.global && watchGatewayTls(config.global.gossip.tls, log, this.#gatewayPeers?.admit);
+    const { upstream_tls: trust } = config.proxy;
+    if ((trust.ca_file ?? trust.server_name) !== undefined)
+      this.#machineTls = watchMachineTls(trust, log);
     this.#engine = this.#createEngine();
     this.#stale = metrics.gauge("patina_route_stale");
   }
@@ -258,7 +261,8 @@ export class DataPlane {
   /** Reloads changed certificate files now, instead of waiting for the periodic check. */
   async reloadCertificates(): Promise<void> {
     const listeners = this.#listeners.map((listener) => listener.refreshCertificates());
-    await Promise.all([...listeners, this.#gatewayTls?.refresh() ?? Promise.resolve()]);
+    const clients = [this.#machineTls, this.#gatewayTls].flatMap((tls) => tls?.refresh() ?? []);
+    await Promise.all([...listeners, ...clients]);
   }
 
   /**
@@ -292,6 +296,7 @@ export class DataPlane {
     this.#tcpListeners?.close();
     this.#blockList.stop();
     this.#gatewayPeers?.close();
+    this.#machineTls?.close();
     this.#gatewayTls?.close();
     await this.#accessLog?.close();
     return abortedCount;
@@ -371,11 +376,9 @@ export class DataPlane {
       waker: this.#waker,
       connectionCounts: this.#connectionCounts,
       isSelf: (ends) => this.#own.isReachedBy(ends),
+      upstreamTls: this.#machineTls,
       gatewayTls: this.#gatewayTls,
       ...(delay ? { delay } : {}),
-      ...(proxy.upstream_tls.ca_file === undefined && proxy.upstream_tls.server_name === undefined
-        ? {}
-        : { upstreamTls: upstreamTlsOf(proxy.upstream_tls) }),
     });
   }
 }

@@ -23,7 +23,7 @@ import { type NamedClient, clientFacts, type ListenerShare } from "../exchange/l
 import type { ProcessLimits } from "../exchange/core/process-limits.ts";
 import { NODE_SOCKETS } from "../sockets/node-sockets.ts";
 import { ReadBuffers } from "../sockets/read-buffers.ts";
-import type { AppTls, UpstreamTls } from "../tls/upstream-tls.ts";
+import type { AppTls } from "../tls/upstream-tls.ts";
 import type { RequestMeters } from "../usage/request-meter.ts";
 import { PathMonitor } from "../upstream/path-monitor.ts";
 import { UpstreamPool, type UpstreamPoolOptions } from "../upstream/upstream-pool.ts";
@@ -60,7 +60,7 @@ export interface EngineOptions extends EngineConfig, RequestSinks {
   /** Emulated latency for the demo. Omit it in production. */
   readonly delay?: DelayEmulation;
   /** How to verify machines that use HTTPS. Defaults to the built-in CAs. */
-  readonly upstreamTls?: UpstreamTls | undefined;
+  readonly upstreamTls?: UpstreamPoolOptions["tls"];
   /** TLS settings for connecting to edges in other regions. Omit it if there are none. */
   readonly gatewayTls?: UpstreamPoolOptions["gatewayTls"];
   /** Returns whether a connection to a machine has looped back to this edge. Defaults to false. */

@@ -265,7 +265,7 @@ function installedAt(): number {
 const API_OPENINGS = 16;
 /** About twenty components of a process use files, such as the saved routing table and the usage totals. */
 const POOL_THREADS = 32;
-/** A data plane writes and reopens the access log, and checks the files of its listeners and gateway. */
-const POOL_THREADS_PER_DATA_PLANE = 6;
+/** A data plane writes and reopens the access log, and checks its listeners' and upstreams' TLS files. */
+const POOL_THREADS_PER_DATA_PLANE = 7;
 /** Extra time after the HTTP drain for leaving the cluster and closing the database. */
 const STOP_MARGIN_MS = 10_000;

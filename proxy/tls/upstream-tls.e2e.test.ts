@@ -4,6 +4,7 @@ import { createServer, type Server, type ServerOptions } from "node:https";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { createLogger } from "#base/logger.ts";
 
 import { NODE_SOCKETS } from "../sockets/node-sockets.ts";
 import type { Sockets } from "../sockets/types.ts";
@@ -11,6 +12,7 @@ import { TestCertificates } from "../testing/test-certificates.ts";
 import type { TestProxy } from "../testing/test-proxy.ts";
 import { TEST_SOCKETS } from "../testing/test-sockets.ts";
 import { TestStack } from "../testing/test-stack.ts";
+import { watchMachineTls } from "./reloading-tls.ts";
 import { upstreamTlsOf } from "./upstream-tls.ts";
 
 const stack = new TestStack();
@@ -120,7 +122,7 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("$name sockets", (sock
       ports: [port],
       hasTlsUpstreams: true,
       sockets,
-      upstreamTls: upstreamTlsOf({ ca_file: authority }),
+      upstreamTls: { current: upstreamTlsOf({ ca_file: authority }) },
     });
     const client = await stack.client(proxy);
     client.write("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
@@ -193,7 +195,7 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("$name sockets", (sock
       await stack.raw((socket) => socket.once("data", () => socket.end())),
       await stack.deadPort(),
     ];
-    const upstreamTls = upstreamTlsOf({ ca_file: authority });
+    const upstreamTls = { current: upstreamTlsOf({ ca_file: authority }) };
     const proxy = await stack.proxy({ ports, hasTlsUpstreams: true, sockets, upstreamTls });
     const client = await stack.client(proxy);
     client.write("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
@@ -204,10 +206,11 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("$name sockets", (sock
 
 test("the error for an unreadable CA file names the config key", async () => {
   const { key_file } = await certificates.write("other", ["other.test"]);
-  expect(() => upstreamTlsOf({ ca_file: key_file })).toThrow(
+  const log = createLogger({ level: "error", nowMs: () => 0, write: () => undefined });
+  expect(() => watchMachineTls({ ca_file: key_file }, log)).toThrow(
     /^proxy\.upstream_tls\.ca_file: .*no certificate, only PRIVATE KEY/,
   );
-  expect(() => upstreamTlsOf({ ca_file: join(certificates.folder, "nowhere.pem") })).toThrow(
+  expect(() => watchMachineTls({ ca_file: join(certificates.folder, "nowhere.pem") }, log)).toThrow(
     /^proxy\.upstream_tls\.ca_file: .*ENOENT/,
   );
 });
@@ -259,7 +262,7 @@ async function start(
     ports: [(server.address() as AddressInfo).port],
     hasTlsUpstreams: true,
     sockets,
-    upstreamTls: upstreamTlsOf({ ca_file: authority, ...options }),
+    upstreamTls: { current: upstreamTlsOf({ ca_file: authority, ...options }) },
   });
   return { proxy, requests };
 }

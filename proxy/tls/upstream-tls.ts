@@ -4,7 +4,7 @@
  */
 import { isIP } from "node:net";
 import { createSecureContext, type SecureContext } from "node:tls";
-import { errorText, PatinaError } from "#base/errors.ts";
+import type { FileReader } from "#base/file-watch.ts";
 import type { PeerCheck } from "./peer-check.ts";
 import { certificatesIn } from "./pem-files.ts";
 import type { TlsTrust } from "../sockets/types.ts";
@@ -68,29 +68,18 @@ function peerNamesOf(name: string | undefined): Pick<UpstreamTls, "serverName" |
 
 const DNS_NAME = /^[!-~]{1,253}$/;
 
-/**
- * Builds the settings from `proxy.upstream_tls`. Throws `CERTIFICATE_UNREADABLE` with the config
- * key.
- */
-export function upstreamTlsOf(section: {
-  readonly ca_file?: string | undefined;
-  readonly server_name?: string | undefined;
-}): UpstreamTls {
+/** Builds the settings from `proxy.upstream_tls`. Throws if its CA file cannot be used. */
+export function upstreamTlsOf(
+  section: { readonly ca_file?: string | undefined; readonly server_name?: string | undefined },
+  read?: FileReader,
+): UpstreamTls {
   const { ca_file, server_name } = section;
-  try {
-    if (ca_file === undefined) return createUpstreamTls(null, server_name);
-    const authorities = certificatesIn(ca_file).join("");
-    // Allow partial chains, so that an intermediate CA or a machine's own certificate works as the
-    // trust anchor.
-    return createUpstreamTls(
-      { authorities, allowsPartialChain: true, certificate: null },
-      server_name,
-    );
-  } catch (error) {
-    throw new PatinaError(
-      "CERTIFICATE_UNREADABLE",
-      `proxy.upstream_tls.ca_file: ${ca_file}: ${errorText(error)}`,
-      { cause: error },
-    );
-  }
+  if (ca_file === undefined) return createUpstreamTls(null, server_name);
+  const authorities = certificatesIn(ca_file, read).join("");
+  // Allow partial chains, so that an intermediate CA or a machine's own certificate works as the
+  // trust anchor.
+  return createUpstreamTls(
+    { authorities, allowsPartialChain: true, certificate: null },
+    server_name,
+  );
 }

@@ -33,7 +33,7 @@ export interface UpstreamPoolOptions {
   /** Emulated latency for fault injection. Null in production. */
   readonly delay: DelayEmulation | null;
   /** TLS settings for HTTPS machines. By default they are verified against the system's CAs. */
-  readonly tls?: UpstreamTls | undefined;
+  readonly tls?: { readonly current: UpstreamTls } | undefined;
   /** Returns the setting with which an app replaces `tls`, if it has one. */
   readonly appTlsOf?: ((appId: string) => AppTls | undefined) | undefined;
   /** TLS settings for the gateways of other regions. Absent if there are no other regions. */
@@ -77,7 +77,7 @@ export class UpstreamPool {
   readonly #paths: PathMonitor;
   readonly #buffers: ReadBuffers;
   readonly #delay: DelayEmulation | null;
-  #tls: UpstreamTls | undefined;
+  #tls: UpstreamPoolOptions["tls"];
   #unverifiedTls: UpstreamTls | undefined;
   readonly #appTlsOf: UpstreamPoolOptions["appTlsOf"];
   /** The app setting under which each connection was verified. */
@@ -210,7 +210,7 @@ export class UpstreamPool {
         if (upstream.skipsVerification)
           return (this.#unverifiedTls ??= { ...upstreamTlsOf({}), skipsVerification: true });
         const gateways = upstream.isGateway ? this.#gatewayTls : undefined;
-        return gateways?.current ?? (this.#tls ??= upstreamTlsOf({}));
+        return (gateways ?? (this.#tls ??= { current: upstreamTlsOf({}) })).current;
       },
       isSelf: this.#isSelf,
       isHttp2,

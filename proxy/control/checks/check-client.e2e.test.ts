@@ -5,13 +5,14 @@ import * as http2 from "node:http2";
 import * as net from "node:net";
 import { join } from "node:path";
 import * as tls from "node:tls";
-import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import type { z } from "zod";
 import { HTTP_PROTOCOLS } from "#base/rows/http-protocols.ts";
 import { createLogger } from "#base/logger.ts";
 import { type CheckDefinition, PORT_CHECK } from "../../../replica/store/write/check-definition.ts";
 import { probeOf } from "./check-probe.ts";
 import { hostnameRow, machineRows } from "../../../routing/rows-fixture.ts";
+import { until } from "../../../tests/support/request-fixture.ts";
 import { proxySection } from "../../config/config.ts";
 import { TestCertificates } from "../../testing/test-certificates.ts";
 import { TestEdge } from "../../testing/test-edge.ts";
@@ -115,6 +116,31 @@ describe.each(["https", "h2"])("over %s", (protocol) => {
     ]);
     expect(logged.splice(0).join()).toContain("check-ca-unreadable");
   });
+});
+
+test("requests and health checks follow a changed upstream CA file, unless it is damaged", async () => {
+  vi.useFakeTimers({ toFake: ["setInterval"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const ca_file = join(certificates.folder, "rotated.pem");
+  certificates.replace(ca_file, tls.rootCertificates[0]!);
+  const proxy = { upstream_tls: { ca_file, server_name: "machine.test" } };
+  const target = { port: (await listenForHellos("https")).port, protocol: "https" };
+  const [edge, client] = [await TestEdge.start(stack, proxy), clientOf(proxy)];
+  edge.apply([hostnameRow(), ...machineRows("m", target)]);
+  expect(await statusAt(edge, "a")).toBe(502);
+  expect(await check(client, target)).not.toBeNull();
+
+  certificates.replace(ca_file, certificates.authority);
+  await edge.plane.reloadCertificates();
+  expect(await statusAt(edge, "a")).toBe(200);
+  vi.advanceTimersByTime(5_000);
+  await until("the check passes", async () => (await check(client, target)) === null);
+
+  certificates.replace(ca_file, "not a certificate");
+  await edge.plane.reloadCertificates();
+  expect(edge.logged.at(-1)).toMatchObject({ event: "certificate-unreadable", files: [ca_file] });
+  edge.apply(machineRows("m", { ...target, port: (await listenForHellos("https")).port }));
+  expect(await statusAt(edge, "a")).toBe(200);
 });
 
 test("a check on a separate port does not verify the certificate, even on an edge", async () => {

@@ -9,7 +9,8 @@ import type { Logger } from "#base/logger.ts";
 import type { CheckProbe } from "./check-probe.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import type { HeadLimits } from "../../http/core/request-head.ts";
-import { createUpstreamTls, type UpstreamTls, upstreamTlsOf } from "../../tls/upstream-tls.ts";
+import { type ReloadingTls, watchMachineTls } from "../../tls/reloading-tls.ts";
+import { createUpstreamTls, type UpstreamTls } from "../../tls/upstream-tls.ts";
 
 export interface CheckSettingsOptions {
   readonly proxy: PatinaConfig["proxy"];
@@ -21,7 +22,7 @@ export class CheckSettings {
   readonly responseLimits: HeadLimits;
   readonly #options: CheckSettingsOptions;
   /** Undefined until the first TLS check. Most hosts never need it. */
-  #verified: UpstreamTls | null | undefined;
+  #verified: ReloadingTls | null | undefined;
 
   constructor(options: CheckSettingsOptions) {
     const { proxy, isEdge } = options;
@@ -37,7 +38,7 @@ export class CheckSettings {
   tlsFor({ isUpstreamTls }: CheckProbe, hostHeader: string | undefined): UpstreamTls {
     if (isUpstreamTls) {
       if (this.#verified === undefined) this.#verified = this.#readVerified();
-      if (this.#verified !== null) return this.#verified;
+      if (this.#verified !== null) return this.#verified.current;
     }
     const configured = isUpstreamTls ? this.#options.proxy.upstream_tls.server_name : undefined;
     const name = configured ?? hostHeader?.replace(/:\d+$/, "");
@@ -45,11 +46,11 @@ export class CheckSettings {
   }
 
   /** Returns null if this host cannot know how edges verify machines. */
-  #readVerified(): UpstreamTls | null {
+  #readVerified(): ReloadingTls | null {
     const { proxy, isEdge, log } = this.#options;
     if (!isEdge && proxy.upstream_tls.ca_file === undefined) return null;
     try {
-      return upstreamTlsOf(proxy.upstream_tls);
+      return watchMachineTls(proxy.upstream_tls, log);
     } catch (error) {
       // A worker host may have the same config as the edges, but lack the CA file that it names.
       const text = `${errorText(error)}; health checks will not verify certificates`;

@@ -35,6 +35,18 @@ describe("loadConfig with a valid file", () => {
     expect(stateFolderOf(config)).toBe(join(folder, "state"));
   });
 
+  test("warns about a DNS server only on a restricted host", () => {
+    const dns = '[dns]\naddr = "127.0.0.1:5353"\n';
+    const warningsOf = (text: string): string => {
+      writeFileSync(file, text);
+      return loadConfig({ file, mode: "agent" }).warnings.join("\n");
+    };
+    const files = 'ca_file = "ca.pem", cert_file = "host.pem", key_file = "host.key"';
+    const uplink = `uplink = { members = ["192.0.2.1:8787"], ${files} }\n`;
+    expect(warningsOf(uplink + dns)).toContain("dns.addr: a restricted host knows only its own");
+    expect(warningsOf(uplink) + warningsOf(VALID + dns)).not.toContain("dns.addr");
+  });
+
   test("uses a separate state directory if the default one belongs to another database", () => {
     const { config } = loadConfig({ file });
     const other = join(folder, "other.db");

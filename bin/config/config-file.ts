@@ -153,6 +153,12 @@ export function loadConfig(options: {
     if (valueAt(raw, key.split(".")) === undefined) continue;
     warnings.push(`${sourceByKey.get(key) ?? file}: ${key}: has no effect; it can be removed`);
   }
+  if (absolute.uplink !== undefined && absolute.dns !== undefined) {
+    warnings.push(
+      `${sourceByKey.get("dns.addr") ?? file}: dns.addr: a restricted host knows only its own` +
+        " machines, so its DNS server omits those of other hosts; run the server on a member instead",
+    );
+  }
   const isGlobalPathSet = valueAt(raw, ["global", "db", "path"]) !== undefined;
   const knownNode =
     absolute.replica.node || savedNodeName(absolute.db.path, stateFolderOf(absolute));

@@ -73,6 +73,14 @@ test("an unexpected exit rejects with PatinaExitError and leaves no processes be
   expect(processesIn(own)).toEqual([]);
 });
 
+test("a replica that logs only errors reports its gossip and metrics addresses", async () => {
+  const config = { gossip: { plaintext: true }, log: { level: "error" } };
+  await using replica = await createReplica({ config });
+  const status = await (await fetch(`${replica.api}/v1/status`)).json();
+  expect(status).toMatchObject({ gossip: replica.gossip });
+  expect(await (await fetch(`${replica.metrics}/metrics`)).text()).toContain("patina_");
+});
+
 test("an invalid config rejects with an error that lists each bad key and its allowed values", async () => {
   const config = { gossip: { preset: "lann" }, proxy: { threads: "many" } };
   const error = await failureOf(createEdge({ config }));
@@ -112,7 +120,6 @@ test("a process that throws while it loads rejects with the exception after five
 test("a process that keeps exiting after it is ready, but before its replica starts, rejects with the cause", async () => {
   const env = preloading(`
     if (process.argv[1]?.endsWith("edge-main.ts")) {
-      console.error(JSON.stringify({ level: "info", event: "listeners", msg: "", listeners: [] }));
       require("node:fs").writeSync(3, "r\\n");
       console.error(JSON.stringify({ level: "error", event: "edge-failed", msg: "no replica" }));
       setTimeout(() => process.exit(1), 50);

@@ -58,11 +58,10 @@ export interface Ending {
 export interface Replica {
   /** Base URL of the HTTP API, such as `http://127.0.0.1:41233`. */
   readonly api: string;
-  /**
-   * Gossip address as `host:port`, for other replicas' `gossip.bootstrap`. Empty if `log.level` is
-   * above `info`.
-   */
+  /** Gossip address as `host:port`, for other replicas' `gossip.bootstrap`. */
   readonly gossip: string;
+  /** Base URL of `/metrics`, `/healthz` and `/readyz`. */
+  readonly metrics: string;
   /** Path of the config file, for commands such as `patina status --config FILE`. */
   readonly configFile: string;
   /** Resolves once all processes have exited, for any reason. Never rejects. */
@@ -166,6 +165,10 @@ class SupervisedPatina implements Edge {
 
   get gossip(): string {
     return this.#follower.gossip;
+  }
+
+  get metrics(): string {
+    return this.#follower.urlOf("metrics");
   }
 
   async close(): Promise<Ending> {

@@ -53,11 +53,10 @@ export class LogFollower {
   gossip = "";
   readonly #options: LogFollowerOptions;
   readonly #log: LogLine[] = [];
-  /** Listener addresses by name. The supervisor owns the sockets, so they do not change on a restart. */
+  /** Listener addresses by name. Only the metrics port can change on a restart. */
   readonly #urls = new Map<string, string>();
   readonly #tlsNames = new Set(["https"]);
-  /** True if `info` lines are logged, which means that the gossip address will be reported. */
-  #logsInfo = false;
+  #hasReplica = false;
   #isServing = false;
   #hasStarted = false;
   #startupRestarts = 0;
@@ -97,7 +96,7 @@ export class LogFollower {
     if (this.#log.length > LOG_LINES_MAX) this.#log.shift();
     this.#learn(line);
     if (line.event === "edge-bounced" && !this.#hasStarted) this.#countStartupRestart();
-    if (!this.#hasStarted && this.#isServing && (this.gossip !== "" || !this.#logsInfo)) {
+    if (!this.#hasStarted && this.#isServing && this.#hasReplica) {
       this.#hasStarted = true;
       this.#options.onReady();
     }
@@ -153,13 +152,12 @@ export class LogFollower {
     const { event, name, host, port } = line;
     if (event === "listening" && typeof name === "string" && typeof host === "string") {
       if (!this.#urls.has(name)) this.#urls.set(name, `${reachable(host)}:${String(port)}`);
-    } else if (event === "listeners") {
-      this.#logsInfo = true;
-      for (const one of line["listeners"] as readonly { name: string; protocol: string }[]) {
-        if (one.protocol.startsWith("HTTPS")) this.#tlsNames.add(one.name);
-      }
-    } else if (event === "replica-started") {
+    } else if (event === "addresses") {
+      const metrics = line["metrics"] as { readonly host: string; readonly port: number } | null;
+      if (metrics !== null) this.#urls.set("metrics", `${reachable(metrics.host)}:${metrics.port}`);
+      if (line["isApiTls"] === true) this.#tlsNames.add("api");
       this.gossip = String(line["gossip"]);
+      this.#hasReplica = true;
     } else if (event === "edge-ready") {
       this.#isServing = true;
     }

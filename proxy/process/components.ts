@@ -29,6 +29,7 @@ import type { EffectiveConfig } from "./effective-config.ts";
 import { GLOBAL_LOOPS, GlobalReplica } from "./replicas/global-replica.ts";
 import type { Http3Steering } from "./http3-steering.ts";
 import { spareOf, type InheritedFds } from "./inherited-fds.ts";
+import { logAddresses } from "./log-addresses.ts";
 import { MessageRouter } from "./message-router.ts";
 import { RegionalReplica } from "./replicas/regional-replica.ts";
 import { REPLICA_LOOPS } from "../threads/replica-loops.ts";
@@ -98,7 +99,10 @@ export class Components {
     this.router = new MessageRouter(this, {
       isStopping,
       onReplicaStatus: (event) => {
-        if (event.kind === "started") this.replica.started();
+        if (event.kind === "started") {
+          this.replica.started();
+          logAddresses(effective.config, event.gossip, this.watchdog.healthSocket?.port);
+        }
         this.status.handleReplicaEvent(event);
       },
     });

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { removalObstacle } from "./regions.ts";
+import { countGateways, removalObstacle } from "./regions.ts";
 
 const EDGES = [
   ["f1", "a1"],
@@ -22,4 +22,17 @@ test("patina regions rm asks the operator to wait for an edge that is only suspe
 
 test("patina regions rm accepts a region whose edges are down or unknown", () => {
   expect(obstacleWith({ a1: "down", other: "alive" })).toBeNull();
+});
+
+test("patina regions counts a gateway as down if its edge is not a live member, whatever its row says", () => {
+  const members = ["alive", "suspect", "down"].map((state) => ({ actor: state, state }));
+  const rows = ["self", "alive", "suspect", null, "down", "forgotten"].flatMap((actor) => [
+    ["fra", "ready", actor],
+    ["fra", "behind", actor],
+  ]);
+  expect(countGateways(rows, { actor: "self", members })).toEqual({
+    gateways: 12,
+    gatewaysBehind: 4,
+    gatewaysDown: 4,
+  });
 });

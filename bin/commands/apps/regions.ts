@@ -18,7 +18,9 @@ interface Region {
   readonly region: string;
   readonly state: string;
   readonly gateways: number;
+  /** Number of gateways that are up, but whose routing table may be out of date. */
   readonly gatewaysBehind: number;
+  readonly gatewaysDown: number;
   readonly apps: number;
 }
 
@@ -32,10 +34,12 @@ interface Membership {
 export async function list(options: GlobalOptions & { readonly json?: boolean }): Promise<void> {
   const regions = await readRegions(options);
   if (options.json === true) return printJson(regions);
-  const rows = regions.map(({ region, state, gateways, gatewaysBehind, apps }) => [
+  const rows = regions.map(({ region, state, gateways, gatewaysBehind, gatewaysDown, apps }) => [
     visibleText(region),
     visibleText(state),
-    `${gateways} gateways${gatewaysBehind > 0 ? `, ${gatewaysBehind} behind` : ""}`,
+    `${gateways} gateways` +
+      (gatewaysBehind > 0 ? `, ${gatewaysBehind} behind` : "") +
+      (gatewaysDown > 0 ? `, ${gatewaysDown} down` : ""),
     `${apps} apps`,
   ]);
   print(formatListing(rows));
@@ -143,13 +147,34 @@ async function deleteAll(statement: readonly [string, unknown], api: ApiOptions)
 }
 
 async function readRegions(options: GlobalOptions): Promise<readonly Region[]> {
-  return (await query(REGIONS, options)).map(([region, state, gateways, gatewaysBehind, apps]) => ({
+  const gateways = await query(GATEWAYS, options);
+  const status = await callApi(globalApiTarget(options), { method: "GET", path: "/v1/status" });
+  const membership = JSON.parse(await requireSuccess(status)) as Membership;
+  return (await query(REGIONS, options)).map(([region, state, apps]) => ({
     region: String(region),
     state: String(state),
-    gateways: Number(gateways),
-    gatewaysBehind: Number(gatewaysBehind),
+    ...countGateways(
+      gateways.filter(([one]) => one === region),
+      membership,
+    ),
     apps: Number(apps),
   }));
+}
+
+/** Counts rows of `GATEWAYS`. An edge that has stopped or crashed keeps its row, so membership decides. */
+export function countGateways(
+  rows: readonly (readonly SqlValue[])[],
+  { actor, members }: Membership,
+): Pick<Region, "gateways" | "gatewaysBehind" | "gatewaysDown"> {
+  const live = members.filter(({ state }) => state === "alive" || state === "suspect");
+  const liveIds = new Set<SqlValue | undefined>([actor, ...live.map((member) => member.actor)]);
+  // The membership of an edge without a row in `nodes` is unknown.
+  const up = rows.filter(([, , actorId]) => actorId === null || liveIds.has(actorId));
+  return {
+    gateways: rows.length,
+    gatewaysBehind: up.filter(([, state]) => state === "behind").length,
+    gatewaysDown: rows.length - up.length,
+  };
 }
 
 async function query(
@@ -187,10 +212,9 @@ const DELETE_APP_ROWS = `DELETE FROM patina_apps WHERE id IN
   (SELECT id FROM patina_apps WHERE node_id = ? AND id GLOB ? LIMIT 5000)`;
 const COUNT_OBJECTS = `SELECT EXISTS (SELECT 1 FROM patina_apps WHERE node_id = ?)
   + EXISTS (SELECT 1 FROM patina_hostnames WHERE node_id = ?)`;
-const REGIONS = `SELECT region, coalesce(state, '${UNKNOWN}'),
-  (SELECT count(*) FROM patina_gateways g WHERE g.region = r.region),
-  (SELECT count(*) FROM patina_gateways g WHERE g.region = r.region AND g.state = 'behind'),
-  apps
+const GATEWAYS = `SELECT g.region, g.state, nullif(lower(n.actor_id), '')
+  FROM patina_gateways g LEFT JOIN patina_nodes n ON n.id = g.node_id`;
+const REGIONS = `SELECT region, coalesce(state, '${UNKNOWN}'), apps
   FROM (SELECT region, sum(room > 0) AS apps
     FROM (SELECT region, room FROM patina_region_apps UNION ALL SELECT region, 0 FROM patina_regions)
     GROUP BY region) r

@@ -1,7 +1,9 @@
 /** Tests `patina reload` and the JSON listings against a running edge. */
 import { writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { stringify } from "smol-toml";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { TestCertificates } from "../../proxy/testing/test-certificates.ts";
 import { Cluster, type TestHost } from "../support/cluster-fixture.ts";
 import { callPatina, type CommandOutcome } from "../support/command-fixture.ts";
 import { get } from "../support/request-fixture.ts";
@@ -50,6 +52,26 @@ test("reload applies what it can, lists the rest, and rejects an invalid file", 
   expect(await run("reload")).toMatchObject({ code: 0, stdout: pending });
   expect(await run("reload", "--strict")).toMatchObject({ code: 10, stdout: pending });
   expect(edge.log.filter(({ event }) => event === "upgrade-begins")).toHaveLength(1);
+});
+
+test("reload changes nothing if the global replica cannot start with the new config", async () => {
+  const certificates = await TestCertificates.create();
+  onTestFinished(() => certificates.remove());
+  const files = await certificates.write("global", ["edge.test"]);
+  const tls = { ...files, ca_file: files.cert_file, client: files };
+  const path = join(certificates.folder, "global.db");
+  writeFileSync(path, "not a database".repeat(1_000));
+  const global = {
+    db: { path },
+    gossip: { addr: "127.0.0.1:0", tls },
+    gateway: { addr: "127.0.0.1:0" },
+  };
+  writeFileSync(edge.configFile, stringify({ ...edge.config([]), global }));
+  const from = edge.log.length;
+  const { code, stderr } = await run("reload");
+  expect(code).not.toBe(0);
+  expect(stderr).toMatch(/not reloaded[^]*global\.db cannot be opened/);
+  expect(edge.log.slice(from).map(({ event }) => event)).not.toContain("upgrade-begins");
 });
 
 test("reload fails if a changed address keeps a new API token from being applied", async () => {

@@ -3,7 +3,7 @@
  * replacing the edge process as `patina upgrade` does.
  */
 import { existsSync, realpathSync } from "node:fs";
-import { PatinaError } from "#base/errors.ts";
+import { errorText, PatinaError } from "#base/errors.ts";
 import {
   adminPathOf,
   type EffectiveConfig,
@@ -12,7 +12,7 @@ import {
 } from "../../../proxy/process/effective-config.ts";
 import { runningSupervisor } from "../../../watchdog/supervisor/state-folder.ts";
 import { type ConfigChange, planReload } from "../../config/config-changes.ts";
-import { loadConfig, stateFolderOf } from "../../config/config-file.ts";
+import { loadConfig, type LoadedConfig, stateFolderOf } from "../../config/config-file.ts";
 import { foldColumns } from "../../terminal/listing.ts";
 import { print, remark } from "../../terminal/output.ts";
 import { printAdminReplies } from "../admin.ts";
@@ -27,6 +27,7 @@ export async function reload(options: GlobalOptions & { strict?: boolean }): Pro
   const active = activeConfig(options);
   if (active === null) return printAdminReplies("Reload", options);
   const { loaded, applied, needsRestart } = planReload(active);
+  if (applied.some(({ key }) => /^global\b/.test(key))) await requireStartable(active, loaded);
   // The running process knows only the old schema paths. The new one applies the files at startup.
   if (!applied.some(({ key }) => key === "db.schema_paths")) {
     const adminPath = options.adminPath ?? adminPathOf(active);
@@ -46,6 +47,22 @@ export async function reload(options: GlobalOptions & { strict?: boolean }): Pro
   if (options.strict !== true || needsRestart.length === 0) return;
   const keys = needsRestart.map(({ key }) => key).join(", ");
   throw new PatinaError("RESTART_NEEDED", `a reload cannot change ${keys}; restart Patina`);
+}
+
+/** An edge keeps serving without its global replica, so the supervisor would not roll such a change back. */
+async function requireStartable(
+  { mode, stateFolder }: EffectiveConfig,
+  { config }: LoadedConfig,
+): Promise<void> {
+  const { checkStart } = await import("../../config/start-check.ts");
+  const { problems } = await checkStart({ config, mode, stateFolder });
+  const [first] = problems;
+  if (first === undefined) return;
+  const lines = [
+    "not reloaded, because the new config cannot be used:",
+    ...problems.map(errorText),
+  ];
+  throw new PatinaError(first.code, lines.join("\n"));
 }
 
 /** Matches the keys that a reload applies unless the address of their listener has changed too. */

@@ -38,7 +38,7 @@ export function watchMachineTls(
   });
 }
 
-/** Follows the global cluster's certificates, for mutual TLS with gateways. Throws `CERTIFICATE_UNREADABLE`. */
+/** Follows the certificates for mutual TLS with gateways. Throws `CERTIFICATE_UNREADABLE`. */
 export function watchGatewayTls(
   files: GatewayFiles | undefined,
   log: Logger,

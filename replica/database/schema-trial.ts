@@ -56,7 +56,7 @@ function tryOnSample(
   }
 }
 
-/** Returns a string for each of a table's generated columns, and for each index that evaluates an expression. */
+/** Identifies a table's generated columns, and its indexes that evaluate an expression. */
 function expressionsOf(copy: Database.Database, table: string): string[] {
   const generated = readColumns(copy, table).filter(({ isGenerated }) => isGenerated);
   const hasExpression = copy.prepare(HAS_EXPRESSION).pluck();

@@ -12,8 +12,8 @@ export interface Destination {
   readonly excludedVersions: readonly string[];
   /** The versions on which a session with a sticky cookie may stay, if the split has several. */
   readonly sessionVersions?: VersionSet | undefined;
-  /** The service's other versions that have a share, largest share first. They replace an unavailable one. */
-  readonly fallbacks?: readonly Destination[] | undefined;
+  /** The service's other version with the largest share, which replaces this one if it is unavailable. */
+  readonly fallback?: Destination | undefined;
   /** Set if the edge responds itself, in which case the other fields have no meaning. */
   readonly respond?: FixedResponse | undefined;
 }
@@ -46,7 +46,7 @@ export class Split {
     });
     const live = all.filter(({ share }) => share > 0);
     const shares = sticky === undefined ? live.map((one) => withSessions(one, live)) : live;
-    this.destinations = shares.map((one) => withFallbacks(one, shares));
+    this.destinations = shares.map((one) => withFallback(one, shares));
     this.#isOneService = live.every((one) => isSameService(one, live[0] as Share));
     const [kind, name = ""] = sticky?.split(":") ?? [];
     const isCookie = kind === "cookie";
@@ -98,12 +98,15 @@ function withSessions(destination: Share, all: readonly Share[]): Share {
   return { ...destination, sessionVersions: { isExcluding: rest !== undefined, versions } };
 }
 
-/** Other apps and services are not fallbacks, because they can have other access rules and content. */
-function withFallbacks(destination: Share, all: readonly Share[]): Share {
-  const fallbacks = all
+/**
+ * Other apps and services are not fallbacks, because they can have other access rules and content. There is
+ * only one fallback, because each runs all of a request's filters again.
+ */
+function withFallback(destination: Share, all: readonly Share[]): Share {
+  const [fallback] = all
     .filter((other) => isSameService(other, destination) && other.version !== destination.version)
     .sort((one, other) => other.share - one.share);
-  return fallbacks.length === 0 ? destination : { ...destination, fallbacks };
+  return fallback === undefined ? destination : { ...destination, fallback };
 }
 
 function isSameService(one: Destination, other: Destination): boolean {

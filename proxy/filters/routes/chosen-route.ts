@@ -34,7 +34,7 @@ export const CHOSEN: RequestSlot<ChosenRoute> = { name: "chosen route" };
 export function follow(request: RequestView, destination: NamedRoute, isFinal: boolean): Verdict {
   const currentApp = request.app;
   const app = destination.app || currentApp;
-  const { service, version, excludedVersions, sessionVersions, fallbacks } = destination;
+  const { service, version, excludedVersions, sessionVersions, fallback } = destination;
   const isForeign = app !== currentApp;
   const isArriving = service !== "" || isForeign;
   const chosen = {
@@ -43,7 +43,7 @@ export function follow(request: RequestView, destination: NamedRoute, isFinal: b
     version,
     excludedVersions,
     sessionVersions,
-    fallbacks,
+    fallback,
     upstream: destination.upstream ?? request.get(RULE_EFFECTS)?.upstream ?? null,
     isFinal,
     isArriving,
@@ -66,18 +66,16 @@ export function arrive(request: RequestView, chosen: ChosenRoute): typeof CONTIN
 }
 
 /**
- * Restarts a request with the split's next version, if no machine of the chosen one could be reached in any
+ * Restarts a request with the split's fallback version, if no machine of the chosen one could be reached in any
  * region. The filters run again, so that the cache stores the response under the version that sent it.
  */
 export function failOver(request: RequestView, code: string): typeof CONTINUE | typeof REROUTE {
   const chosen = request.get(CHOSEN);
-  if (chosen === undefined || !UNAVAILABLE.includes(code)) return CONTINUE;
-  const [next, ...fallbacks] = chosen.fallbacks ?? [];
-  if (next === undefined || request.isRerouted || !request.canResend) return CONTINUE;
+  if (chosen?.fallback === undefined || !UNAVAILABLE.includes(code)) return CONTINUE;
   // The hostname may have moved to another app, whose rules have not seen the request.
-  if (request.app !== chosen.app) return CONTINUE;
-  const { version, excludedVersions, sessionVersions } = next;
-  const versions = { version, excludedVersions, sessionVersions, fallbacks };
+  if (request.isRerouted || !request.canResend || request.app !== chosen.app) return CONTINUE;
+  const { version, excludedVersions, sessionVersions } = chosen.fallback;
+  const versions = { version, excludedVersions, sessionVersions, fallback: undefined };
   request.set(CHOSEN, { ...chosen, ...versions, isArriving: true, isFailingOver: true });
   return request.restart();
 }

@@ -41,17 +41,16 @@ describe.each(TRANSPORTS)("over %s", (transport) => {
   });
 });
 
-test("a split fails over to the largest share that has a machine, and never to a share of 0", async () => {
+test("a split fails over once, to the largest other share, and never to a share of 0", async () => {
   const { route, addVersion, ask } = await setUp("HTTP/1.1");
-  const weightByVersion = { v2: 1, aborted: 0, small: 1, large: 5, absent: 9 };
-  const to = Object.entries(weightByVersion).map(([version, weight]) => ({ version, weight }));
-  route.configure({ split: { to: [...to, {}] } });
-  await addVersion("aborted");
+  const [canary, aborted] = [{ version: "v2" }, { version: "aborted", weight: 0 }];
+  route.configure({ split: { to: [canary, aborted, { version: "small" }, { weight: 5 }] } });
+  for (const version of ["aborted", "small"]) await addVersion(version);
   expect(await ask()).toBe("ROUTE_NO_MACHINE");
-  for (const version of ["unnamed", "small", "large"]) {
-    await addVersion(version);
-    expect(await ask()).toBe(`${version} `);
-  }
+  await addVersion("unnamed");
+  expect(await ask()).toBe("unnamed ");
+  route.configure({ split: { to: [canary, aborted] } });
+  expect(await ask()).toBe("ROUTE_NO_MACHINE");
 });
 
 test("a split does not fail over to another app, and a rule keeps its only version", async () => {

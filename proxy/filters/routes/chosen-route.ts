@@ -66,7 +66,7 @@ export function arrive(request: RequestView, chosen: ChosenRoute): typeof CONTIN
 }
 
 /**
- * Restarts a request with the split's fallback version, if no machine of the chosen one could be reached in any
+ * Restarts a request with the split's fallback, if no machine of the chosen version could be reached in any
  * region. The filters run again, so that the cache stores the response under the version that sent it.
  */
 export function failOver(request: RequestView, code: string): typeof CONTINUE | typeof REROUTE {

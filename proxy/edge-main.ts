@@ -50,7 +50,8 @@ async function main(configPath: string): Promise<void> {
   if (effective.addonPath !== undefined) suspendMemoryReducer();
   BoundListeners.share();
   const startsMachines = effective.config.autostart.start_command !== undefined;
-  if (effective.mode === "edge") prioritizeRequests({ startsMachines });
+  const { promise: caughtUp, resolve: onCaughtUp } = Promise.withResolvers<void>();
+  if (effective.mode === "edge") prioritizeRequests({ startsMachines, caughtUp });
   // The last step of startup flushes the compile cache.
   returnMemoryWhenIdle({ flush: "never" });
   const logLevel = new LogLevelCell(effective.config.log.level as LogLevel);
@@ -61,7 +62,7 @@ async function main(configPath: string): Promise<void> {
     process.exit(exitCodeOf(error.code));
   };
   const fds = inheritedFds(process.env["PATINA_FDS"]);
-  const app = createApp({ effective, fds, log, logLevel, onFailure: fail });
+  const app = createApp({ effective, fds, log, logLevel, onCaughtUp, onFailure: fail });
   // An agent has no socket on this thread, and threads that are still starting do not keep the
   // process alive.
   setInterval(() => undefined, KEEP_ALIVE_MS);

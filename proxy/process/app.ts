@@ -33,6 +33,8 @@ export interface AppOptions {
   readonly log: Logger;
   /** The log level, which all threads share. */
   readonly logLevel: LogLevelCell;
+  /** Called when the routing table first has the cluster's data. */
+  readonly onCaughtUp: () => void;
   /** Called after a failure that the process cannot survive. */
   readonly onFailure: (error: PatinaError) => void;
 }
@@ -237,6 +239,8 @@ export class App {
       case "takeOverDns":
         return components.dns?.takeOver();
 
+      case "preloadReplica":
+        return void components.preloadReplica();
       case "openReplica":
         return replica.open();
       case "openGlobalReplica":
@@ -311,6 +315,7 @@ export class App {
         void drainAndKill(error, log, () => [components.saveUsage()]),
     });
     this.#components = components;
+    void components.status.caughtUp.then(this.#options.onCaughtUp);
     this.#healthPort = components.watchdog.started;
   }
 

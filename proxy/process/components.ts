@@ -228,11 +228,16 @@ export class Components {
   async warmUpThreads({ signal, pauseFactor }: WarmUpPace): Promise<void> {
     // After a takeover, all clients reconnect at once, and each handshake waits for this thread.
     this.#startCertificateThread();
-    const { effective, log, shared } = this.#options;
+    const { effective, shared } = this.#options;
     const data = { isEarly: true, effective, logLevel: shared.logLevel, pauseFactor } as const;
     const warmUp = (name: string): Promise<void> => this.#earlyThreads.warmUp(name, data, signal);
-    const preloads = Object.values(this.#replicaWorkers).map((thread) => thread.preload(log));
-    await Promise.all([...shared.dataPlaneNames.map(warmUp), ...preloads]);
+    await Promise.all([...shared.dataPlaneNames.map(warmUp), this.preloadReplica()]);
+  }
+
+  /** Starts the store and replica threads, which only load their code until the database is opened. */
+  async preloadReplica(): Promise<void> {
+    const { log } = this.#options;
+    await Promise.all(Object.values(this.#replicaWorkers).map((thread) => thread.preload(log)));
   }
 
   startDataPlaneThreads(): void {

@@ -60,6 +60,9 @@ interface ServingStatusOptions {
 }
 
 export class ServingStatus {
+  readonly #firstCatchUp = Promise.withResolvers<void>();
+  /** Resolves when the routing table first has the cluster's data. */
+  readonly caughtUp = this.#firstCatchUp.promise;
   readonly #subscribers: StatusSubscribers;
   readonly #options: ServingStatusOptions;
   readonly #readiness: Readiness;
@@ -161,6 +164,7 @@ export class ServingStatus {
     dns?.setReady();
     await this.#startupFinished.promise;
     this.#setCaughtUp(true);
+    this.#firstCatchUp.resolve();
     this.#options.log.info?.("table-current", "the routing table has caught up with the database");
     await global?.known();
     this.#setReady("caught up", { table: "current" });

@@ -7,7 +7,7 @@ import { socketsAddonPath } from "../../bin/setup/paths.js";
 
 test.runIf(process.platform === "linux").each([
   [
-    "lowers the store and replica threads that start later, but not those that serve requests",
+    "lowers the store and replica threads once the edge has caught up, but not those that serve requests",
     false,
   ],
   ["keeps the replica thread's priority if machines would inherit it", true],
@@ -24,7 +24,8 @@ test.runIf(process.platform === "linux").each([
         parentPort.on("message", () => parentPort.postMessage(require("node:os").getPriority()));\`;
       const start = (name) => new Worker(code, { name, eval: true, execArgv: [] });
       const priorityOf = async (worker) => (worker.postMessage(0), (await once(worker, "message"))[0]);
-      prioritizeRequests({ startsMachines: ${startsMachines}, startupMs: 1 });
+      const { promise: caughtUp, resolve: catchUp } = Promise.withResolvers();
+      prioritizeRequests({ startsMachines: ${startsMachines}, caughtUp, startupMs: 1 });
       await sleep(5);
       const threads = ["data-plane-1", "store", "replica"].map(start);
       await Promise.all(threads.map(priorityOf));
@@ -32,11 +33,18 @@ test.runIf(process.platform === "linux").each([
       start("query");
       await sleep(1);
       await sleep(5);
-      console.log(JSON.stringify([getPriority(), ...(await Promise.all(threads.map(priorityOf)))]));
+      const priorities = async () => [getPriority(), ...(await Promise.all(threads.map(priorityOf)))];
+      const before = await priorities();
+      catchUp();
+      await sleep(5);
+      console.log(JSON.stringify([before, await priorities()]));
       process.exit(0);`;
   const args = ["--input-type=module", "--eval", script];
   const { stdout } = await promisify(execFile)(process.execPath, args);
-  expect(JSON.parse(stdout)).toEqual([base, base, lowered, startsMachines ? base : lowered]);
+  expect(JSON.parse(stdout)).toEqual([
+    [base, base, base, base],
+    [base, base, lowered, startsMachines ? base : lowered],
+  ]);
 });
 
 const addonPath = socketsAddonPath();
@@ -62,7 +70,7 @@ test.runIf(showsSlices && addonPath !== undefined)(
       const sliceOf = async (worker) => (worker.postMessage(0), (await once(worker, "message"))[0]);
       const initial = ownSlice();
       shareAddonPath(${JSON.stringify(addonPath)});
-      prioritizeRequests({ startsMachines: false, startupMs: 1 });
+      prioritizeRequests({ startsMachines: false, caughtUp: Promise.resolve(), startupMs: 1 });
       await sleep(5);
       // These threads inherit the main thread's short slice.
       const threads = ["data-plane-1", "store"].map(start);

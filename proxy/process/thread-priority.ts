@@ -5,7 +5,8 @@
  * The step is small on purpose. Three nice levels halve a thread's weight, so it still gets a third of a
  * core that it shares with a busy thread or process. At the lowest priority it would get 1.5%, and
  * changes would take seconds to reach the routing table. An unprivileged process cannot raise a priority
- * again, so a thread cannot start lower and recover when it falls behind.
+ * again, so a thread cannot start lower and recover when it falls behind. The threads that apply changes
+ * therefore keep their priority until the edge has caught up, which a standby does only after its takeover.
  *
  * A priority only divides the CPU time. To also get a core promptly, the threads that serve requests have
  * a short time slice. Since Linux 6.12, such a thread preempts others when it wakes up, instead of waiting
@@ -18,6 +19,8 @@ import { sharedAddon } from "./shared-addon.ts";
 interface PriorityOptions {
   /** Whether the replica thread runs a command that starts machines, which inherit its priority. */
   readonly startsMachines: boolean;
+  /** Resolves when the routing table first has the cluster's data. */
+  readonly caughtUp: Promise<void>;
   /** Time for which a new thread keeps its priority. */
   readonly startupMs?: number;
 }
@@ -25,16 +28,29 @@ interface PriorityOptions {
 /** Call this on the main thread before it starts others. */
 export function prioritizeRequests({
   startsMachines,
+  caughtUp,
   startupMs = STARTUP_MS,
 }: PriorityOptions): void {
   // Only Linux has a priority for each thread.
   if (process.platform !== "linux") return;
-  const timer = setTimeout(() => adjustThreads(startsMachines), startupMs).unref();
+  let [background, isStarting] = [COMPILERS, true];
+  const timer = setTimeout(() => {
+    isStarting = false;
+    adjustThreads(background);
+  }, startupMs).unref();
   // A replacement thread inherits the main thread's priority.
-  process.on("worker", () => timer.refresh());
+  process.on("worker", () => {
+    isStarting = true;
+    timer.refresh();
+  });
+  void caughtUp.then(() => {
+    background = [...COMPILERS, "store", "table", ...(startsMachines ? [] : ["replica"])];
+    if (!isStarting) adjustThreads(background);
+  });
 }
 
-function adjustThreads(startsMachines: boolean): void {
+/** Sets each thread's time slice, and lowers those whose names start with one of `background`. */
+function adjustThreads(background: readonly string[]): void {
   const lowered = Math.min(getPriority() + NICE_STEP, constants.priority.PRIORITY_LOW);
   ignoreSystemError(() => {
     for (const id of readdirSync("/proc/self/task")) {
@@ -43,9 +59,8 @@ function adjustThreads(startsMachines: boolean): void {
         const servesRequests = Number(id) === process.pid || name.startsWith("data-plane");
         // Other threads may have inherited the short slice. A failure affects only latency.
         sharedAddon()?.setTimeSlice(Number(id), servesRequests ? SHORT_SLICE_US : 0);
-        if (startsMachines && name.startsWith("replica")) return;
-        if (BACKGROUND.test(name) && getPriority(Number(id)) < lowered)
-          setPriority(Number(id), lowered);
+        const isBackground = background.some((prefix) => name.startsWith(prefix));
+        if (isBackground && getPriority(Number(id)) < lowered) setPriority(Number(id), lowered);
       });
     }
   });
@@ -60,8 +75,8 @@ function ignoreSystemError(action: () => void): void {
   }
 }
 
-/** Matches the names of the threads to lower. libuv's pool is excluded, because it compresses responses. */
-const BACKGROUND = /^(?:replica|store|table|node-V8Worker)/;
+/** Names of V8's helper threads. libuv's pool keeps its priority, because it compresses responses. */
+const COMPILERS: readonly string[] = ["node-V8Worker"];
 const NICE_STEP = 3;
 /** The shortest slice that Linux allows. */
 const SHORT_SLICE_US = 100;

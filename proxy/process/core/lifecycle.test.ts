@@ -58,6 +58,12 @@ test("a restarted edge serves from its saved routing table before it opens the d
   ]);
 });
 
+test("a restarted edge starts to load its replica's code before it accepts requests", () => {
+  const edge = new Lifecycle("edge");
+  const steps = run(edge, edge.start(), { table: USABLE });
+  expectOrder(steps, ["preloadReplica", "loadFirstTable", "listen", "openReplica"]);
+});
+
 test.each([
   ["no table", {}],
   ["an empty table", { table: { isOfUse: false } }],
@@ -86,6 +92,7 @@ test("a standby process that becomes active keeps its watchdog and binds the hea
   const edge = new Lifecycle("edge");
   const steps = [...run(edge, edge.load()), ...run(edge, edge.start())];
   expect(steps).not.toContain("startWatchdog");
+  expect(steps).not.toContain("preloadReplica");
   expectOrder(steps, ["startStandbyWatchdog", "bindHealthPort", "createDataPlane", "listen"]);
 });
 

@@ -64,6 +64,7 @@ export type LifecycleStep =
   | "startDns"
   | "takeOverDns"
   // Replicas
+  | "preloadReplica"
   | "openReplica"
   | "openGlobalReplica"
   | "awaitReplica"
@@ -182,6 +183,8 @@ export class Lifecycle {
     if (this.#isEdge) {
       yield "enterBoot";
       if (from === "new" || from === "standby") yield "createDataPlane";
+      // Beside a saturated proxy, loading that code takes many seconds, in which the routes are outdated.
+      if (from === "new") yield "preloadReplica";
       // A row that crashed the previous process must be quarantined before any row is loaded.
       yield "updateQuarantine";
       if (from !== "covering") yield "loadFirstTable";

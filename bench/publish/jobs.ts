@@ -57,7 +57,7 @@ export const JOBS: readonly Job[] = [
     rivals: ["haproxy"],
     details: describeAllFigures,
   },
-  { id: "storm", args: "storm", limitMinutes: 4, details: describeAllFigures },
+  { id: "storm", args: "storm", limitMinutes: 6, details: describeAllFigures },
   ...["takeover", "upgrade"].map((event) => ({
     id: `warm-${event}`,
     args: `warm-up --event ${event}`,

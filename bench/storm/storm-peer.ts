@@ -24,6 +24,13 @@ import type { ActorId, Address, Changeset, ReadVersionsRequest } from "../../rep
 import { sleep } from "../support/local-cluster.ts";
 import type { StormHost } from "./storm-writes.ts";
 
+export interface StormPlan {
+  readonly hostCount: number;
+  /** Changes per host and second. */
+  readonly rate: number;
+  readonly seconds: number;
+}
+
 interface StormPeerOptions {
   readonly actorId: ActorId;
   readonly hosts: readonly StormHost[];
@@ -97,14 +104,14 @@ export class StormPeer implements AsyncDisposable {
    * Sends what an edge in a small cluster receives: one stream per host and batch window, and a relayed
    * second copy of every change. Resolves with the number of changes. The edge cannot slow the storm down.
    */
-  async storm(changesPerHostAndSecond: number, seconds: number): Promise<number> {
-    const { hosts } = this.#options;
+  async storm({ hostCount, rate, seconds }: StormPlan): Promise<number> {
+    const hosts = this.#options.hosts.slice(0, hostCount);
     const startMs = performance.now();
     const copies: Uint8Array[] = [];
     let written = 0;
     for (let atMs = BATCH_WINDOW_MS; atMs <= seconds * 1_000; atMs += BATCH_WINDOW_MS) {
       await sleep(startMs + atMs - performance.now());
-      const count = Math.floor((changesPerHostAndSecond * atMs) / 1_000) - written;
+      const count = Math.floor((rate * atMs) / 1_000) - written;
       written += count;
       for (const host of count > 0 ? hosts : []) {
         const frames = this.#write(host, count);

@@ -2,8 +2,8 @@
  * Measures a saturated edge while it receives more changes by gossip than it can apply: its request rate,
  * and how long a machine that another host has stopped keeps receiving requests.
  *
- * Flags: `--hosts N`, `--rate N` changes per host and second, `--seconds N` per storm, `--apps N` and
- * `--warm-up SECONDS`.
+ * Flags: `--hosts N` in the heavy storm, `--rate N` changes per host and second, `--seconds N` per storm,
+ * `--apps N` and `--warm-up SECONDS`.
  */
 import { createNativeStage, SATURATED } from "../capacity/load.ts";
 import { describeThreads, positiveFlag } from "../platform/platform.ts";
@@ -19,35 +19,34 @@ import {
   verifyRows,
   type StormCluster,
 } from "./storm-cluster.ts";
+import type { StormPlan } from "./storm-peer.ts";
+
+const SIZES = ["moderate", "heavy"] as const;
+type StormPlans = Readonly<Record<(typeof SIZES)[number], StormPlan>>;
 
 export const bench: Bench = {
   about: "requests and stopped machines on a saturated core during a gossip storm",
   defaultRuns: 3,
   canRepeatRuns: true,
   figures: [
-    { name: "request rate, storm / no storm", unit: "x", target: { atLeast: 0.7 } },
-    { name: "stop to no traffic in the storm, p99", unit: "ms", target: { atMost: 250 } },
-    { name: "stop to no traffic without the storm, p99", unit: "ms" },
-    { name: "quiet host's new address to traffic in the storm, p99", unit: "ms" },
-    { name: "requests without the storm", unit: "/s" },
-    { name: "requests in the storm", unit: "/s" },
+    ...SIZES.flatMap((size) => [
+      { name: `${size} storm: changes sent`, unit: "/s" },
+      { name: `${size} storm: request rate / no storm`, unit: "x", target: { atLeast: 0.7 } },
+      { name: `${size} storm: stop to no traffic, p99`, unit: "ms", target: { atMost: 250 } },
+      { name: `${size} storm: quiet host's new address to traffic, p99`, unit: "ms" },
+      { name: `${size} storm: changes applied under load`, unit: "/s" },
+      { name: `${size} storm: time to catch up without load`, unit: "s" },
+    ]),
+    { name: "heavy storm: changes applied without load", unit: "/s" },
+    { name: "no storm: stop to no traffic, p99", unit: "ms" },
+    { name: "no storm: requests", unit: "/s" },
     { name: "failed requests", unit: "", target: { atMost: 0 } },
     { name: "lowest use of the core", unit: "%", target: { atLeast: 90 } },
-    { name: "changes sent", unit: "/s" },
-    { name: "changes applied under load", unit: "/s" },
-    { name: "changes applied without load", unit: "/s" },
-    { name: "time to catch up without load", unit: "s" },
-    { name: "memory before the storm", unit: "MiB" },
-    { name: "memory at the end of the storm", unit: "MiB" },
+    { name: "memory before the storms", unit: "MiB" },
+    { name: "memory at the end of the heavy storm", unit: "MiB" },
   ],
   run,
 };
-
-interface StormPlan {
-  /** Changes per host and second. */
-  readonly rate: number;
-  readonly seconds: number;
-}
 
 /** One period under full load, with stop reports. */
 interface Window extends ReportTimes {
@@ -63,55 +62,78 @@ interface Window extends ReportTimes {
 async function* run(context: BenchContext): AsyncIterable<Sample> {
   const { flags } = context;
   const stage = await createNativeStage(context, positiveFlag(flags, "apps", 2_000));
-  const cluster = await startStormCluster(stage, positiveFlag(flags, "hosts", 15));
-  const rate = positiveFlag(flags, "rate", 200);
-  const warmUpSeconds = positiveFlag(flags, "warm-up", 24);
-  await measureStorm(cluster, { rate, seconds: Math.ceil(warmUpSeconds / 2) });
-  await measureWindow(cluster, Math.ceil(warmUpSeconds / 2));
-  for (;;)
-    yield await sample(context, cluster, { rate, seconds: positiveFlag(flags, "seconds", 8) });
+  const heavy = {
+    hostCount: positiveFlag(flags, "hosts", 50),
+    rate: positiveFlag(flags, "rate", 200),
+    seconds: positiveFlag(flags, "seconds", 8),
+  };
+  const moderate = { ...heavy, hostCount: Math.ceil(MODERATE_SHARE * heavy.hostCount) };
+  const cluster = await startStormCluster(stage, heavy.hostCount);
+  const warmUpSeconds = Math.ceil(positiveFlag(flags, "warm-up", 24) / 2);
+  await measureStorm(cluster, { ...moderate, seconds: warmUpSeconds });
+  await measureWindow(cluster, warmUpSeconds);
+  for (;;) yield await sample(context, cluster, { moderate, heavy });
 }
 
-/** The windows without a storm surround the one with it, because a virtual machine's speed drifts. */
+/** Windows without a storm surround each one with it, because a virtual machine's speed drifts. */
 async function sample(
   { note, progress }: BenchContext,
   cluster: StormCluster,
-  plan: StormPlan,
+  plans: StormPlans,
 ): Promise<Sample> {
-  const shortSeconds = Math.ceil(plan.seconds / 3);
+  const shortSeconds = Math.ceil(plans.heavy.seconds / 3);
   const before = await measureWindow(cluster, shortSeconds);
-  const { window: storm, ...loaded } = await measureStorm(cluster, plan);
+  const moderate = await measureStorm(cluster, plans.moderate);
+  const between = await measureWindow(cluster, shortSeconds);
+  const heavy = await measureStorm(cluster, plans.heavy);
   const after = await measureWindow(cluster, shortSeconds);
-  const idle = await sendStorm(cluster, { ...plan, seconds: shortSeconds });
+  const idle = await sendStorm(cluster, { ...plans.heavy, seconds: shortSeconds });
   await awaitCatchUp(cluster);
   await verifyRows(cluster);
-  progress(`without the storm:${before.threads}`);
-  progress(`in the storm:${storm.threads}`);
-  if (loaded.appliedPerSecond > KEPT_UP_SHARE * loaded.sentPerSecond)
-    note("The storm failed to exceed what the edge can apply. Raise --hosts.");
+  progress(`without a storm:${before.threads}`);
+  progress(`in the moderate storm:${moderate.window.threads}`);
+  progress(`in the heavy storm:${heavy.window.threads}`);
+  if (heavy.appliedPerSecond > KEPT_UP_SHARE * heavy.sentPerSecond)
+    note("The heavy storm failed to exceed what the edge can apply. Raise --hosts.");
   if (await hasReachedWorker(cluster))
     note("The benchmark failed to keep the storm from the worker host, which slows the generator.");
-  const windows = [before, storm, after];
+  const calm = [before, between, after];
+  const windows = [...calm, moderate.window, heavy.window];
   if (windows.some(({ failed }) => failed > 0))
     note(`Requests failed: ${after.lastFailure || "a probe"}.`);
-  const calmRate = (before.requests + after.requests) / (before.seconds + after.seconds);
-  const calmStopTimesMs = [...before.stopTimesMs, ...after.stopTimesMs];
+  const calmStopTimesMs = calm.flatMap(({ stopTimesMs }) => stopTimesMs);
   return {
-    "request rate, storm / no storm": storm.requests / storm.seconds / calmRate,
-    "stop to no traffic in the storm, p99": percentile(storm.stopTimesMs, 0.99),
-    "stop to no traffic without the storm, p99": percentile(calmStopTimesMs, 0.99),
-    "quiet host's new address to traffic in the storm, p99": percentile(storm.moveTimesMs, 0.99),
-    "requests without the storm": calmRate,
-    "requests in the storm": storm.requests / storm.seconds,
+    ...figuresOf("moderate", moderate, [before, between]),
+    ...figuresOf("heavy", heavy, [between, after]),
+    "heavy storm: changes applied without load": idle.appliedPerSecond,
+    "no storm: stop to no traffic, p99": percentile(calmStopTimesMs, 0.99),
+    "no storm: requests": requestRate(calm),
     "failed requests": windows.reduce((sum, { failed }) => sum + failed, 0),
     "lowest use of the core": 100 * Math.min(...windows.map(({ coreShare }) => coreShare)),
-    "changes sent": loaded.sentPerSecond,
-    "changes applied under load": loaded.appliedPerSecond,
-    "changes applied without load": idle.appliedPerSecond,
-    "time to catch up without load": loaded.catchUpSeconds,
-    "memory before the storm": before.memoryMiB,
-    "memory at the end of the storm": storm.memoryMiB,
+    "memory before the storms": before.memoryMiB,
+    "memory at the end of the heavy storm": heavy.window.memoryMiB,
   };
+}
+
+function figuresOf(
+  size: keyof StormPlans,
+  { window, ...storm }: Awaited<ReturnType<typeof measureStorm>>,
+  calm: readonly Window[],
+): Sample {
+  const moveMs = percentile(window.moveTimesMs, 0.99);
+  return {
+    [`${size} storm: changes sent`]: storm.sentPerSecond,
+    [`${size} storm: request rate / no storm`]: requestRate([window]) / requestRate(calm),
+    [`${size} storm: stop to no traffic, p99`]: percentile(window.stopTimesMs, 0.99),
+    [`${size} storm: quiet host's new address to traffic, p99`]: moveMs,
+    [`${size} storm: changes applied under load`]: storm.appliedPerSecond,
+    [`${size} storm: time to catch up without load`]: storm.catchUpSeconds,
+  };
+}
+
+function requestRate(windows: readonly Window[]): number {
+  const requests = windows.reduce((sum, window) => sum + window.requests, 0);
+  return requests / windows.reduce((sum, { seconds }) => sum + seconds, 0);
 }
 
 /** Measures a window with a storm, and then waits until the edge has every change. */
@@ -127,12 +149,12 @@ async function measureStorm(cluster: StormCluster, plan: StormPlan) {
 }
 
 /** Sends a storm, and returns its rate and the rate at which the edge's routing table received rows. */
-async function sendStorm({ edge, peer }: StormCluster, { rate, seconds }: StormPlan) {
+async function sendStorm({ edge, peer }: StormCluster, plan: StormPlan) {
   const readRows = async (): Promise<number> =>
     (await readMetrics(edge.metricsPort)).get("patina_route_rows_applied_total") ?? Number.NaN;
   const rowsBefore = await readRows();
   const startMs = performance.now();
-  const sent = await peer.storm(rate, seconds);
+  const sent = await peer.storm(plan);
   const endMs = performance.now();
   const applied = (await readRows()) - rowsBefore;
   return {
@@ -175,3 +197,5 @@ async function measureWindow(cluster: StormCluster, seconds: number): Promise<Wi
 
 /** Share of the storm's rate above which the edge is considered to have kept up. */
 const KEPT_UP_SHARE = 0.8;
+/** Share of the hosts that write in the moderate storm. */
+const MODERATE_SHARE = 0.3;

@@ -75,6 +75,10 @@ export const PATINA_METRICS: readonly MetricDeclaration[] = [
     "Known versions that are missing or incomplete on this replica.",
   ),
   gauge("patina_inbox_changesets", "Changesets received by broadcast and waiting to be applied."),
+  gauge(
+    "patina_changes_delayed",
+    "1 while this edge delays received changes because requests saturate its cores, otherwise 0.",
+  ),
   counter("patina_changesets_refused_total", "Changesets rejected by the store."),
   counter(
     "patina_changesets_unreadable_total",

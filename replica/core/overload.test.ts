@@ -1,7 +1,8 @@
 import { expect, test, vi } from "vitest";
 import { createPrng } from "#base/prng.ts";
 import { ACTOR_A, ACTOR_B } from "../../tests/support/wire-fixtures.ts";
-import type { ActorId, FullChangeset } from "../types.ts";
+import { coreFigures } from "../driver/monitors/replica-metrics.ts";
+import type { ActorId, ColumnChange, FullChangeset } from "../types.ts";
 import { BRAKE_DEFAULTS } from "./brake/brake.ts";
 import { BROADCAST_DEFAULTS, type GossipOrigin } from "./broadcast/types.ts";
 import { Hlc } from "./hlc.ts";
@@ -9,6 +10,10 @@ import type { CompletenessState } from "./recovery/completeness.ts";
 import { ReplicaCore } from "./replica-core.ts";
 import { lanPreset } from "./swim/config.ts";
 import { SYNC_CLIENT_LAN, SYNC_SERVER_DEFAULTS } from "./sync/config.ts";
+import { encodeBroadcast } from "./wire/uni-payload.ts";
+
+const STOP = { cid: "state" };
+const NEW_MACHINE = { cid: "state", colVersion: 1 };
 
 test("a saturated edge with a backlog leaves a busy writer's broadcasts to sync, and does not relay them", () => {
   const edge = new Edge().flood(ACTOR_B, 2_000);
@@ -22,20 +27,104 @@ test("a saturated edge with a backlog leaves a busy writer's broadcasts to sync,
 
 test("a saturated edge with a backlog accepts urgent changes, quiet writers and Plumtree's messages", () => {
   const edge = new Edge().flood(ACTOR_B, 3_000);
-  expect(edge.accepts(changesetOf(ACTOR_B, 3_001, "state"))).toBe(true);
+  expect(edge.accepts(changesetOf(ACTOR_B, 3_001, STOP))).toBe(true);
   expect(edge.accepts(changesetOf(QUIET, 1))).toBe(true);
   expect(edge.accepts(changesetOf(ACTOR_B, 3_002), { round: 0, sender: ACTOR_B })).toBe(true);
 });
 
 test("in a storm, a quiet host's new machine reaches the store before another host's later stop", () => {
   const edge = new Edge().flood(ACTOR_B, 2_500).idle(1_000);
-  const [creation, stop] = [changesetOf(QUIET, 1), changesetOf(ACTOR_B, 2_501, "state")];
+  const [creation, stop] = [changesetOf(QUIET, 1), changesetOf(ACTOR_B, 2_501, STOP)];
   edge.accepts(creation);
   edge.accepts(stop);
   expect(edge.core.drain().filter(({ kind }) => kind === "apply")).toMatchObject([
     { isUrgent: true, changesets: [creation] },
     { isUrgent: true, changesets: [stop] },
   ]);
+});
+
+test.each([
+  { change: "new machine", columns: NEW_MACHINE },
+  { change: "access rule", columns: { table: "apps", cid: "settings" } },
+  { change: "new app", columns: { table: "apps", cid: "settings", colVersion: 1 } },
+])("a $change overtakes the storm of the host that wrote it", ({ columns }) => {
+  const edge = new Edge().flood(ACTOR_B, 2_500).idle(1_000);
+  const changeset = changesetOf(ACTOR_B, 2_501, columns);
+  edge.accepts(changeset);
+  expect(edge.core.drain().filter(({ kind }) => kind === "apply")).toMatchObject([
+    { isUrgent: true, changesets: [changeset] },
+  ]);
+});
+
+test("a host's new machine overtakes its import, and its stop leaves the pauses in place", () => {
+  const edge = new Edge();
+  for (let version = 1; version <= 2_500; version++)
+    edge.accepts({ ...changesetOf(ACTOR_B, version, NEW_MACHINE), lastSeq: 1_500 });
+  edge.core.drain();
+  const creation = changesetOf(ACTOR_B, 2_501, NEW_MACHINE);
+  edge.accepts(creation);
+  expect(edge.core.drain()).toMatchObject([{ isUrgent: true, changesets: [creation] }]);
+  edge.accepts(changesetOf(ACTOR_B, 2_502, STOP));
+  expect(edge.core.overload.mayPauseMerges).toBe(true);
+});
+
+test("a stop that overtakes its host's new machines lifts the pauses until those are merged", () => {
+  const edge = new Edge().flood(ACTOR_B, 1_000, NEW_MACHINE);
+  const { overload } = edge.core;
+  edge.accepts(changesetOf(QUIET, 1, STOP));
+  expect(overload.mayPauseMerges).toBe(true);
+  edge.accepts(changesetOf(ACTOR_B, 1_001, STOP));
+  expect(overload.mayPauseMerges).toBe(false);
+  edge.mergeAll();
+  expect(overload.mayPauseMerges).toBe(true);
+});
+
+test("the pauses resume after 30 seconds if an overtaken machine never arrives", () => {
+  const edge = new Edge().flood(ACTOR_B, 1_000, NEW_MACHINE);
+  edge.accepts(changesetOf(ACTOR_B, 1_001, STOP));
+  edge.core.handle({ kind: "tick" }, 29_000);
+  expect(edge.core.overload.mayPauseMerges).toBe(false);
+  edge.core.handle({ kind: "tick" }, 30_000);
+  expect(edge.core.overload.mayPauseMerges).toBe(true);
+});
+
+test.each([
+  { change: "storm's update", columns: {}, isDropped: true },
+  { change: "stop", columns: STOP, isDropped: false },
+  { change: "delete", columns: { cid: "-1", cl: 2 }, isDropped: false },
+  { change: "new machine", columns: NEW_MACHINE, isDropped: false },
+  { change: "access rule", columns: { table: "apps", cid: "settings" }, isDropped: false },
+])("dropsFrame for a busy writer's $change is $isDropped", ({ columns, isDropped }) => {
+  const { core } = new Edge().flood(ACTOR_B, 2_000);
+  const frame = encodeBroadcast(changesetOf(ACTOR_B, 2_001, columns), 0);
+  expect(core.dropsFrame(frame, 0)).toBe(isDropped);
+  expect(core.inboxStats.dropped).toBe(Number(isDropped));
+});
+
+test("dropsFrame drops a part of an import even without a backlog, unless it contains a stop", () => {
+  const { core } = new Edge();
+  const chunk = { ...changesetOf(ACTOR_B, 2_001, NEW_MACHINE), lastSeq: 12_000 };
+  const changes = [...chunk.changes, ...chunk.changes, ...changesetOf(ACTOR_B, 1, STOP).changes];
+  expect(core.dropsFrame(encodeBroadcast(chunk, 0), 0)).toBe(true);
+  expect(core.dropsFrame(encodeBroadcast({ ...chunk, changes }, 0), 0)).toBe(false);
+  const idle = new Edge({ isSaturated: false });
+  expect(idle.core.dropsFrame(encodeBroadcast(chunk, 0), 0)).toBe(false);
+});
+
+test("dropsFrame keeps a quiet writer's frames, truncated ones, and all without a backlog", () => {
+  const edge = new Edge().flood(ACTOR_B, 2_000);
+  const frame = encodeBroadcast(changesetOf(ACTOR_B, 2_001), 0);
+  expect(edge.core.dropsFrame(encodeBroadcast(changesetOf(QUIET, 1), 0), 0)).toBe(false);
+  expect(edge.core.dropsFrame(frame.subarray(0, 90), 0)).toBe(false);
+  expect(edge.mergeAll().core.dropsFrame(frame, 0)).toBe(false);
+});
+
+test("patina_changes_delayed is 1 only while a saturated edge has a backlog", () => {
+  const delayed = ({ core }: Edge) => coreFigures(core)["changes_delayed"];
+  const edge = new Edge().flood(ACTOR_B, 2_000);
+  expect(delayed(edge)).toBe(1);
+  expect(delayed(edge.mergeAll())).toBe(0);
+  expect(delayed(new Edge({ isSaturated: false }).flood(ACTOR_B, 2_000))).toBe(0);
 });
 
 test("without a backlog, a saturated edge treats a quiet host's change as ordinary", () => {
@@ -108,9 +197,9 @@ class Edge {
     return this.core.inboxSize > inboxSize;
   }
 
-  flood(actorId: ActorId, versions: number): this {
+  flood(actorId: ActorId, versions: number, columns: Partial<ColumnChange> = {}): this {
     for (let version = 1; version <= versions; version++)
-      this.accepts(changesetOf(actorId, version));
+      this.accepts(changesetOf(actorId, version, columns));
     return this;
   }
 
@@ -136,8 +225,21 @@ class Edge {
   }
 }
 
-function changesetOf(actorId: ActorId, version: number, cid = "region"): FullChangeset {
-  const changes = [{ table: "machines", pk: KEY, cid, val: "x", colVersion: 2, seq: 0, cl: 1 }];
+function changesetOf(
+  actorId: ActorId,
+  version: number,
+  columns: Partial<ColumnChange> = {},
+): FullChangeset {
+  const update = {
+    table: "machines",
+    pk: KEY,
+    cid: "region",
+    val: "x",
+    colVersion: 2,
+    seq: 0,
+    cl: 1,
+  };
+  const changes = [{ ...update, ...columns }];
   return {
     kind: "full",
     actorId,

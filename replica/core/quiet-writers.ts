@@ -12,13 +12,20 @@ export class QuietWriters {
   /** Time at which the allowance covers the changesets so far. */
   #coveredMs = Number.NEGATIVE_INFINITY;
 
-  /** Records a changeset, and returns whether its writer was quiet until then. */
-  record(actorId: ActorId, changes: number, nowMs: number): boolean {
+  isQuiet(actorId: ActorId, nowMs: number): boolean {
     if (nowMs >= this.#periodStartMs + PERIOD_MS) this.#decay(nowMs);
     const counts = this.#recentByActor;
     const recent = counts.get(actorId) ?? 0;
     if (recent === 0 && counts.size >= ACTORS_MAX) return false;
-    const isQuiet = recent * counts.size < Math.max(QUIET_SHARE * this.#recentTotal, CALM_TOTAL);
+    return recent * counts.size < Math.max(QUIET_SHARE * this.#recentTotal, CALM_TOTAL);
+  }
+
+  /** Records a changeset, and returns whether its writer was quiet until then. */
+  record(actorId: ActorId, changes: number, nowMs: number): boolean {
+    const isQuiet = this.isQuiet(actorId, nowMs);
+    const counts = this.#recentByActor;
+    const recent = counts.get(actorId) ?? 0;
+    if (recent === 0 && counts.size >= ACTORS_MAX) return false;
     counts.set(actorId, recent + changes);
     this.#recentTotal += changes;
     return isQuiet;

@@ -58,6 +58,7 @@ import type { SyncClientInput } from "./sync/client-types.ts";
 import { SyncClient } from "./sync/sync-client.ts";
 import { SyncServer } from "./sync/sync-server.ts";
 import { SendBudget } from "./send-budget.ts";
+import { readOutline } from "./wire/broadcast-outline.ts";
 
 export class ReplicaCore implements StateMachine<ReplicaInput, ReplicaOutput> {
   readonly swim: Swim;
@@ -290,6 +291,7 @@ export class ReplicaCore implements StateMachine<ReplicaInput, ReplicaOutput> {
         this.#runSwim({ kind: "tick" }, nowMs);
         this.#own.tick(nowMs);
         this.brakes.tick(nowMs);
+        this.overload.lateMachines.expire(nowMs);
         this.broadcast.handle({ kind: "tick" }, nowMs);
         this.syncClient.handle({ kind: "tick" }, nowMs);
         this.syncServer.handle({ kind: "tick" }, nowMs);
@@ -297,6 +299,20 @@ export class ReplicaCore implements StateMachine<ReplicaInput, ReplicaOutput> {
     }
     this.collection?.step(nowMs);
     this.#collect(nowMs);
+  }
+
+  /**
+   * Returns true if a broadcast frame is left to sync, so that the caller need not decode it. That can
+   * change the deadline, but causes no output.
+   */
+  dropsFrame(frame: Uint8Array, nowMs: number): boolean {
+    const outline = this.overload.isActive(nowMs) ? readOutline(frame) : null;
+    if (outline === null) return false;
+    if (hasUrgentChange(outline.changes, this.#options.broadcast.urgentColumns)) return false;
+    if (!this.overload.dropEarly(outline, nowMs)) return false;
+    this.stats.changesReceived += outline.changeCount;
+    this.syncClient.handle({ kind: "hint" }, nowMs);
+    return true;
   }
 
   drain(): ReplicaOutput[] {
@@ -441,6 +457,7 @@ export class ReplicaCore implements StateMachine<ReplicaInput, ReplicaOutput> {
       this.broadcast.handle({ ...input, kind: "received", isNew }, nowMs);
     }
     if (!isNew) return;
+    if (!isOrdinary) this.overload.lateMachines.recordUrgent(changeset.actorId, nowMs);
     const isUrgent = lane === "urgent";
     const dropped = this.#inbox.add(changeset, { isUrgent });
     const mayWait = !isUrgent && this.#options.batchesChanges === true;

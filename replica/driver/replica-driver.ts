@@ -521,8 +521,12 @@ export class ReplicaDriver {
 
   /** Handles a stream's frames newest first, as Corrosion does. They reach the store in one batch. */
   #onFrames(frames: readonly Uint8Array[], isCorrosion: boolean): void {
-    for (const frame of frames.toReversed()) this.#onFrame(frame, isCorrosion);
+    const nowMs = performance.now();
+    // A Corrosion node's table names may need translating.
+    const kept = frames.filter((frame) => isCorrosion || !this.#core.dropsFrame(frame, nowMs));
+    for (const frame of kept.toReversed()) this.#onFrame(frame, isCorrosion);
     this.#runArrivals();
+    if (kept.length < frames.length) this.#setTimer();
   }
 
   #runArrivals(): void {

@@ -178,6 +178,15 @@ export class ByteReader {
     return "";
   }
 
+  /** Like `text`, but reads bytes that were skipped earlier, and keeps the position. */
+  textAt(offset: number, byteCount: number): string {
+    const next = this.#offset;
+    this.#offset = offset;
+    const text = this.text(byteCount);
+    this.#offset = next;
+    return text;
+  }
+
   /**
    * Like `text`, but for malformed UTF-8 it sets `flaw`, returns an empty string and lets reading
    * continue.

@@ -3,7 +3,8 @@ import fc from "fast-check";
 import { createPrng } from "#base/prng.ts";
 import { ACTOR_A } from "../../../tests/support/wire-fixtures.ts";
 import type { ColumnChange, FullChangeset } from "../../types.ts";
-import { Brake, type BrakeConfig, type Released } from "./brake.ts";
+import { Brake, BRAKE_DEFAULTS, type BrakeConfig, type Released } from "./brake.ts";
+import { Brakes } from "./brakes.ts";
 
 describe("the write rate limiter (Brake) below its limit", () => {
   test("versions below the write rate limit are released for broadcast immediately and unchanged", () => {
@@ -156,6 +157,28 @@ describe("the write rate limiter (Brake) above its limit", () => {
     offer(brake, fullOf(4, [cell(1, "state")]), 0, { isUrgent: true });
     const released = brake.drain();
     expect(versionsIn(released)).toEqual([2, 4]);
+  });
+
+  test("changes to apps overtake the delayed versions, up to a twentieth of the limit", () => {
+    const brakes = new Brakes({
+      actorId: ACTOR_A,
+      config: BRAKE_DEFAULTS,
+      urgentColumns: {},
+      prng: createPrng(1),
+      has: () => true,
+    });
+    let version = 0;
+    const countSent = (table: string, writes: number, nowMs: number): number => {
+      for (let count = 0; count < writes; count += 1) {
+        const changeset = fullOf(++version, [{ ...cell(1, "a"), table }]);
+        brakes.committed({ ...changeset, changesets: [changeset] }, undefined, nowMs);
+      }
+      return brakes.drain().length;
+    };
+    expect(countSent("machines", 2_001, 0)).toBe(2_000);
+    // The first write is sent because its row is new.
+    expect(countSent("apps", 200, 0)).toBe(101);
+    expect(countSent("apps", 200, 1_000)).toBe(10);
   });
 
   test("versions delayed for 40 s are not broadcast, and are left for peers to fetch by sync", () => {

@@ -8,7 +8,8 @@
  * order and released about every 100 ms. A superseded version is broadcast as Empty (without
  * changes) once the versions that overwrote it have been released and are durable. Urgent changes
  * are never delayed. They also release any delayed versions of the same rows, so that peers never
- * see a partial row.
+ * see a partial row. A change to an app may be an access rule, so it is treated as urgent within a small
+ * allowance.
  *
  * A runaway loop rewrites the same rows, whereas an import writes each row once. A version whose
  * rows were not written in the last few minutes (see `recent-rows.ts`) therefore uses a separate
@@ -54,6 +55,8 @@ interface Offer<Carried> {
   readonly carried: Carried;
   /** True if the version must never be delayed. */
   readonly isUrgent: boolean;
+  /** True if the version changes an app or the block list. */
+  readonly changesApp?: boolean;
   /**
    * True if `changesets` contains all chunks of the version. An isolated chunk is never delayed.
    */
@@ -99,6 +102,8 @@ export class Brake<Carried> {
   #level: number;
   /** Tokens in the separate bucket for rows that were not written recently. */
   #levelOfNew: number;
+  /** Tokens for changes to apps that overtake delayed versions. */
+  #levelOfApps: number;
   /** Recently written rows. Null while the writing replica's write rate is low. */
   #recent: RecentRows | null = null;
   /** Mean rows per second over the last ten minutes, as of `#atMs`. */
@@ -130,6 +135,7 @@ export class Brake<Carried> {
     this.#mean = config.rowsPerSecondMax / MEAN_FACTOR;
     this.#level = config.rowsPerSecondMax * BURST_SECONDS;
     this.#levelOfNew = config.rowsPerSecondMax * NEW_BURST_SECONDS;
+    this.#levelOfApps = config.rowsPerSecondMax * APPS_SHARE * BURST_SECONDS;
   }
 
   /** True while versions are delayed, and for `CALM_MS` after the last one was queued. */
@@ -180,7 +186,9 @@ export class Brake<Carried> {
       this.#stats.rowsLeftToSync += rows;
       return;
     }
-    if (offer.isUrgent || !offer.isComplete) {
+    const isAppFirst = isWaiting && offer.changesApp === true && this.#levelOfApps >= rows;
+    if (isAppFirst) this.#levelOfApps -= rows;
+    if (offer.isUrgent || isAppFirst || !offer.isComplete) {
       for (const held of this.#held.touchedBy(offer.changesets)) this.#release(held);
     } else if (isWaiting) {
       return this.#hold(offer, rows, nowMs);
@@ -352,6 +360,8 @@ export class Brake<Carried> {
     const { rowsPerSecondMax } = this.#config;
     const burstOfNew = NEW_BURST_SECONDS * rowsPerSecondMax;
     this.#levelOfNew = Math.min(burstOfNew, this.#levelOfNew + seconds * rowsPerSecondMax);
+    const appRate = APPS_SHARE * rowsPerSecondMax;
+    this.#levelOfApps = Math.min(BURST_SECONDS * appRate, this.#levelOfApps + seconds * appRate);
   }
 }
 
@@ -365,6 +375,8 @@ const BURST_SECONDS = 10;
  * which a replica merges in about ten seconds, in slices that urgent changes can preempt.
  */
 const NEW_BURST_SECONDS = 500;
+/** Share of the maximum rate at which changes to apps overtake delayed versions. */
+const APPS_SHARE = 0.05;
 /** Time constant of the moving average of the write rate. */
 const MEAN_SECONDS = 600;
 /** Multiple of the mean write rate that is allowed before throttling starts. */

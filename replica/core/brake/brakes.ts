@@ -67,7 +67,7 @@ export class Brakes {
     const isUrgent = changesets.some((changeset) => this.#isUrgent(changeset));
     const isComplete = rowsInAll === undefined;
     const offer = { changesets, carried: bodies ?? null, isUrgent, isComplete, rowsInAll };
-    this.#own.offer(offer, nowMs);
+    this.#own.offer({ ...offer, changesApp: changesets.some(changesApp) }, nowMs);
     this.#takeOwn();
   }
 
@@ -82,7 +82,13 @@ export class Brakes {
     const isComplete = seqs.start === 0 && seqs.end === lastSeq;
     const isUrgent = this.#isUrgent(changeset);
     this.#relay(actorId).offer(
-      { changesets: [changeset], carried: arrival, isUrgent, isComplete },
+      {
+        changesets: [changeset],
+        carried: arrival,
+        isUrgent,
+        isComplete,
+        changesApp: changesApp(changeset),
+      },
       nowMs,
     );
     this.#takeRelayed(actorId);
@@ -228,6 +234,10 @@ export class Brakes {
     else this.#on.delete(actorId);
     this.#events.push({ actorId, isOn, rowsPerSecond: brake.limit });
   }
+}
+
+function changesApp({ changes }: FullChangeset): boolean {
+  return changes.some(({ table }) => table === "apps");
 }
 
 /**

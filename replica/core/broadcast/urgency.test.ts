@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import type { ColumnChange } from "../../types.ts";
 import { urgentColumnsOf } from "../../gossip-options.ts";
+import { packKey } from "../wire/packed-key.ts";
 import { hasUrgentChange } from "./urgency.ts";
 
 test.each([
@@ -16,4 +17,14 @@ test.each([
   });
   const change = { table, cid, colVersion, cl: 1 } as ColumnChange;
   expect(hasUrgentChange([change], columns)).toBe(isUrgent);
+});
+
+test.each([
+  ["", "patina/cordon", "critical", true],
+  ["@label", "patina/cordon", "passing", false],
+  ["web", "http", "critical", false],
+])("hasUrgentChange for a new check %j %s that is %s is %s", (service, name, val, isUrgent) => {
+  const pk = packKey(["web-1", service, name]);
+  const change = { table: "checks", pk, cid: "status", val, colVersion: 1, seq: 0, cl: 1 };
+  expect(hasUrgentChange([change], { checks: ["status"] })).toBe(isUrgent);
 });

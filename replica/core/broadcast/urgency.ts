@@ -5,12 +5,14 @@
  * machine that is down. Every row deletion is therefore urgent, as is every update of the
  * configured columns. The first write to such a column (`colVersion` 1, in a new or recreated row)
  * is not urgent. Otherwise, loading a thousand machines would fill the urgent queue and defeat its
- * purpose.
+ * purpose. A cordon is the exception, because it is a new row that closes an existing machine.
  *
  * One urgent chunk makes its entire version urgent. For a local version, all chunks are known up
  * front. A received version becomes urgent when its first urgent chunk arrives.
  */
+import { CORDON_CHECK } from "#base/rows/cordon.ts";
 import { SENTINEL, type Changeset, type ColumnChange, type FullChangeset } from "../../types.ts";
+import { unpackKey } from "../wire/packed-key.ts";
 
 /** Listed instead of a table's columns, this makes all of its writes urgent, including inserts. */
 export const EVERY_WRITE = "*";
@@ -20,15 +22,23 @@ export function hasUrgentChange(
   changes: readonly ColumnChange[],
   urgentColumns: Readonly<Record<string, readonly string[]>>,
 ): boolean {
-  for (const { table, cid, cl, colVersion } of changes) {
+  for (const change of changes) {
+    const { table, cid, cl, colVersion } = change;
     if (cid === SENTINEL) {
       if (cl % 2 === 0) return true;
     } else if (Object.hasOwn(urgentColumns, table)) {
       const columns = urgentColumns[table] ?? [];
-      if (columns.includes(EVERY_WRITE) || (colVersion > 1 && columns.includes(cid))) return true;
+      if (columns.includes(EVERY_WRITE)) return true;
+      if (columns.includes(cid) && (colVersion > 1 || isCordon(change))) return true;
     }
   }
   return false;
+}
+
+function isCordon({ table, pk, val }: ColumnChange): boolean {
+  if (table !== "checks" || val !== "critical") return false;
+  const key = unpackKey(pk);
+  return key.ok && key.value[2] === CORDON_CHECK.name;
 }
 
 /**

@@ -170,7 +170,7 @@ function skipTables(reader: ByteReader): number {
   return changes;
 }
 
-function skipValue(reader: ByteReader): void {
+export function skipValue(reader: ByteReader): void {
   const tag = reader.u8();
   if (tag === 1 || tag === 2) reader.skip(8);
   else if (tag === 3 || tag === 4) reader.skip(reader.u32le());

@@ -125,6 +125,7 @@ export function coreFigures(core: ReplicaCore): Record<string, number> {
     sync_versions_received_total: sync.versionsReceived,
     sync_needs_versions: lackingVersions(core),
     inbox_changesets: core.inboxSize,
+    changes_delayed: Number(core.overload.isDelayingChanges),
     changesets_refused_total: core.stats.refused + sync.changesetsRefused,
     changesets_unreadable_total: sync.changesetsUnreadable,
     set_aside_versions: core.syncClient.refusedVersions.size,

@@ -31,6 +31,20 @@ test("a paused merge resumes when a later call forbids pauses", async () => {
   expect(await ids()).toEqual(["first", "later", "paused"]);
 });
 
+test("a small batch of broadcasts overtakes the batches of sync, but not earlier broadcasts", async () => {
+  const { client, insert, ids, paused } = await startPaused();
+  const order: string[] = [];
+  const apply = (id: string, options: { isSynced?: boolean; mayPause: boolean }) =>
+    client.apply(insert(id), options).then(() => order.push(id));
+  const waiting = [
+    paused.then(() => order.push("paused")),
+    apply("synced", { isSynced: true, mayPause: true }),
+  ];
+  await ids();
+  await Promise.all([...waiting, apply("broadcast", { mayPause: false })]);
+  expect(order).toEqual(["paused", "broadcast", "synced"]);
+});
+
 /** Returns a store whose first merge has used up its share, and whose second merge is waiting. */
 async function startPaused() {
   vi.useFakeTimers({ toFake: ["performance", "setTimeout", "clearTimeout"] });

@@ -4,7 +4,8 @@
  * From highest to lowest, the priorities are urgent merges (peers' changes that take something out
  * of service), local writes, and then reads (including change stream pages) and bulk merges. Reads
  * and bulk merges alternate when both are waiting, so neither starves. While requests saturate an
- * edge, bulk merges also pause (`MergePacer`).
+ * edge, bulk merges also pause (`MergePacer`). Among bulk merges, a small batch of broadcasts overtakes
+ * those of sync, which can take seconds each.
  *
  * Local writes that are waiting together share one commit. Messages in both directions are arrays.
  *
@@ -95,7 +96,14 @@ export class WorkLoop {
       this.#pacer.mayPause = mayPause;
       const job = { changesets: unpackChangesets(packed), outcomes: [], isSynced };
       const sliceMs = isJoining ? JOINING_SLICE_MS : SLICE_MS;
-      return this.#enqueue(isUrgent ? this.#urgent : this.#bulk, { port, id, job, sliceMs });
+      const request = { port, id, job, sliceMs };
+      if (isUrgent) return this.#enqueue(this.#urgent, request);
+      if (isSynced || job.changesets.length > FEW_CHANGESETS)
+        return this.#enqueue(this.#bulk, request);
+      const lastBroadcast = this.#bulk.findLastIndex(
+        (one) => "job" in one && one.job.isSynced !== true,
+      );
+      return this.#enqueue(this.#bulk, request, lastBroadcast + 1);
     }
     const operation: Operation = STORE_OPERATIONS[call.name];
     const { args } = call;
@@ -107,7 +115,7 @@ export class WorkLoop {
     this.#enqueue(isWrite ? this.#writes : this.#reads, { port, id, operation, args });
   }
 
-  #enqueue(queue: QueuedRequest[], request: QueuedRequest): void {
+  #enqueue(queue: QueuedRequest[], request: QueuedRequest, at = queue.length): void {
     if (queue.length >= QUEUE_MAX) {
       const error = storeError(
         "STORE_BUSY",
@@ -116,7 +124,7 @@ export class WorkLoop {
       reply(request.port, { kind: "failed", id: request.id, error: errorToRecord(error) });
       return;
     }
-    queue.push(request);
+    queue.splice(at, 0, request);
   }
 
   readonly #schedule = (): void => {
@@ -290,6 +298,8 @@ const SLICE_MS = 8;
  * index pages, which saves a fifth of the merge's CPU time and half of its disk writes.
  */
 const JOINING_SLICE_MS = 50;
+/** Size of a batch that overtakes sync. Batches grow when the store falls behind, so sync cannot starve. */
+const FEW_CHANGESETS = 16;
 /**
  * Maximum length of each queue. Callers wait for their replies, so only a runaway caller gets close
  * to it.

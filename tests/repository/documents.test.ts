@@ -306,6 +306,7 @@ const GAUGE_UNITS: readonly string[] = [
   "fault",
   "stale",
   "frozen",
+  "delayed",
   "peers",
   "holds",
 ];

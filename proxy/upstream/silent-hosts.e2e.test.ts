@@ -171,6 +171,16 @@ describe("when probes fail but the connection has not been aborted yet", () => {
     expect(await read).toBe(RESUMED);
   });
 
+  test("a GET returns to the machine that it left if the other one refuses connections", async () => {
+    preventAborts();
+    const { proxy, port, send, silence } = await start({ sockets: UNACKNOWLEDGED });
+    proxy.setPorts([port, port]);
+    const read = send("GET");
+    await silence(1);
+    expect(await read).toBe(502);
+    expect(proxy.attempts).toEqual(["reset-before-response", "connect-failed", "connect-failed"]);
+  });
+
   test("only as many GETs leave as the retry budget allows", async () => {
     const waitForInspections = preventAborts();
     // An empty allowance still permits one retry.
@@ -228,12 +238,11 @@ async function start(
   const healthy = isHttp2
     ? (await http2Machine(stack, (stream) => stream.resume().respond({}, { endStream: true }))).port
     : await stack.http((request, response) => request.resume().on("end", () => response.end()));
-  const proxy = await stack.proxy({
-    ...options,
-    ports: [(server.address() as AddressInfo).port, ...(isOnly ? [] : [healthy])],
-  });
+  const { port } = server.address() as AddressInfo;
+  const proxy = await stack.proxy({ ...options, ports: isOnly ? [port] : [port, healthy] });
   return {
     proxy,
+    port,
     send: async (method: string): Promise<number> => {
       const body = method === "GET" ? null : "body";
       return (await fetch(`http://127.0.0.1:${proxy.port}/`, { method, body })).status;

@@ -21,6 +21,7 @@ import {
 import type { Statement } from "../../../replica/types.ts";
 import type { DefinedCheck } from "../../../replica/store/write/check-definitions.ts";
 import type { MachineDocument } from "../../../replica/store/write/objects.ts";
+import { MachineLoop } from "../../../watchdog/machine-loop.ts";
 import type { OwnListeners } from "../../listeners/own-listeners.ts";
 import { probeServer } from "./probe-server.ts";
 import { probeOf, type ProbeFunction, type CheckProbe } from "./check-probe.ts";
@@ -59,11 +60,14 @@ interface RunningCheck {
 export class CheckRunner {
   readonly #options: CheckRunnerOptions;
   readonly #schedule = new CheckSchedule();
+  readonly #loop = new MachineLoop<CheckInput, CheckOutput>(this.#schedule, (output) =>
+    this.#perform(output),
+  );
   #checks = new Map<string, RunningCheck>();
   #checkedMachines: ReadonlySet<string> = new Set();
   /** Statuses that have not been written to the database yet, by check ID. */
   readonly #unwritten = new Map<string, CheckStatus>();
-  readonly #runProbeing = new Set<AbortController>();
+  readonly #activeProbes = new Set<AbortController>();
   /** Abort controllers of the scheduled probes in progress, by probe number. */
   readonly #controllerByProbe = new Map<number, AbortController>();
   #isStale = false;
@@ -73,7 +77,6 @@ export class CheckRunner {
   #isStopped = false;
   /** Earliest time of the next reload. It lags behind the clock while a burst is allowed. */
   #nextReadMs = Number.NEGATIVE_INFINITY;
-  #tick: NodeJS.Timeout | undefined;
   #later: NodeJS.Timeout | undefined;
   readonly #counts = { passed: 0, failed: 0, written: 0 };
 
@@ -121,20 +124,13 @@ export class CheckRunner {
    */
   stop(): void {
     this.#isStopped = true;
-    clearTimeout(this.#tick);
+    this.#loop.stop();
     clearTimeout(this.#later);
-    for (const controller of this.#runProbeing) controller.abort();
+    for (const controller of this.#activeProbes) controller.abort();
   }
 
   #run(input: CheckInput): void {
-    if (this.#isStopped) return;
-    this.#schedule.handle(input, performance.now());
-    for (const output of this.#schedule.drain()) this.#perform(output);
-    clearTimeout(this.#tick);
-    const dueMs = this.#schedule.deadlineMs();
-    if (dueMs === Number.POSITIVE_INFINITY) return;
-    const delayMs = Math.max(0, Math.ceil(dueMs - performance.now()));
-    this.#tick = setTimeout(() => this.#run({ kind: "tick" }), delayMs);
+    if (!this.#isStopped) this.#loop.run(input);
   }
 
   #perform(output: CheckOutput): void {
@@ -192,14 +188,14 @@ export class CheckRunner {
     const { timeoutMs } = question.definition;
     const giveUp = (): void => controller.abort(new Error(`no response within ${timeoutMs} ms`));
     const timer = setTimeout(giveUp, timeoutMs);
-    this.#runProbeing.add(controller);
+    this.#activeProbes.add(controller);
     try {
       return await asking(question, controller.signal);
     } catch (error) {
       return errorText(error);
     } finally {
       clearTimeout(timer);
-      this.#runProbeing.delete(controller);
+      this.#activeProbes.delete(controller);
     }
   }
 

@@ -40,3 +40,13 @@ test("pollUntil polls with growing pauses until it has a result", async () => {
   expect(await result).toBe("done");
   expect(polledAtMs).toEqual([0, 20, 60, 110, 160]);
 });
+
+test("pollUntil polls again immediately if it is woken during a pause", async () => {
+  const wakes: (() => void)[] = [];
+  const result = pollUntil({ firstMs: 1_000, maxMs: 1_000 }, (wake) =>
+    Promise.resolve(wakes.push(wake) === 2 ? Date.now() : undefined),
+  );
+  await vi.advanceTimersByTimeAsync(10);
+  wakes[0]!();
+  expect(await result).toBe(10);
+});

@@ -31,15 +31,17 @@ export function evenPauses(attempts: number, pauseMs: number): number[] {
 /**
  * Calls `poll` with growing pauses until it returns a result, so that short waits finish quickly and
  * long ones send little. `poll` must return a result or throw once the caller's time is up.
+ * It receives a function that ends the following pause early.
  */
 export async function pollUntil<Result>(
   backoff: Backoff,
-  poll: () => Promise<Result | undefined>,
+  poll: (wake: () => void) => Promise<Result | undefined>,
 ): Promise<Result> {
   for (let polls = 0; ; polls += 1) {
-    const result = await poll();
+    const { promise: woken, resolve } = Promise.withResolvers<void>();
+    const result = await poll(resolve);
     if (result !== undefined) return result;
-    await pause(backoffMs(polls, backoff));
+    await pause(backoffMs(polls, backoff), woken);
   }
 }
 

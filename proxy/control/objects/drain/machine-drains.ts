@@ -15,6 +15,7 @@ import {
 } from "../../../../replica/types.ts";
 import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
 import type { StoredObject } from "../../../../replica/store/write/objects.ts";
+import { pollUntil } from "../../edge-queries.ts";
 import {
   type Cordon,
   decodeDrainMessage,
@@ -89,7 +90,7 @@ export class MachineDrains {
     const drain: Drain = { ...cordon, reports: new Map(), awaited: new Set() };
     this.#drains.add(drain);
     try {
-      for (let pauseMs = PAUSE_MS.first; ; pauseMs = Math.min(2 * pauseMs, PAUSE_MS.last)) {
+      return await pollUntil(POLL_BACKOFF, async (wake) => {
         if (this.#isClosed) {
           const text =
             "the replica is shutting down; the machine stays cordoned, so drain it again";
@@ -98,9 +99,9 @@ export class MachineDrains {
         const edges = await this.#listEdges();
         if (!(await this.#isCurrent(cordon))) throw cancelledError(machineId);
         const result = this.#poll(drain, edges);
-        if (result.isDrained || signal.aborted) return result;
-        await pause(drain, pauseMs);
-      }
+        drain.wake = wake;
+        return result.isDrained || signal.aborted ? result : undefined;
+      });
     } finally {
       this.#drains.delete(drain);
     }
@@ -175,22 +176,11 @@ export class MachineDrains {
   /** Returns the cluster's edges. Concurrent drains share one read of `nodes`. */
   #listEdges(): Promise<Edge[]> {
     const nowMs = performance.now();
-    if (this.#edges === null || nowMs - this.#edges.readAtMs >= PAUSE_MS.last) {
+    if (this.#edges === null || nowMs - this.#edges.readAtMs >= POLL_BACKOFF.maxMs) {
       this.#edges = { list: readEdges(this.#options.store), readAtMs: nowMs };
     }
     return this.#edges.list;
   }
-}
-
-/** Waits for `ms`, or until the last awaited edge has reported zero. */
-function pause(drain: Drain, ms: number): Promise<void> {
-  return new Promise((resolve) => {
-    const timer = setTimeout(resolve, ms);
-    drain.wake = () => {
-      clearTimeout(timer);
-      resolve();
-    };
-  });
 }
 
 export function cancelledError(machineId: string): PatinaError {
@@ -214,7 +204,6 @@ export async function readEdges(store: MachineDrainsOptions["store"]): Promise<E
   return edges;
 }
 
-/** Pause between polls. It doubles, so short drains finish quickly and long ones send little. */
-const PAUSE_MS = { first: 20, last: 250 };
+const POLL_BACKOFF = { firstMs: 20, maxMs: 250 };
 const POLLS_MAX = 256;
 const NODES_PER_PAGE = 500;

@@ -15,6 +15,7 @@
  * the first request was the cause, and the service is exempt from marks for a while. An app's slow
  * endpoints would otherwise concentrate its load on the machines that are not marked.
  */
+import { backoffMs } from "#base/backoff.ts";
 import { type HealthCells, HEALTH } from "../table/cells/health-cells.ts";
 import type { CountedService } from "../table/cells/service-cells.ts";
 import type { TableReader } from "../table/table-reader.ts";
@@ -211,7 +212,7 @@ export class OutlierDetector {
     const untilMs = health.ejectedUntilMs(at);
     const isForgotten = nowMs - untilMs > ejectionMaxMs;
     const count = isForgotten ? 0 : (health.words[at + HEALTH.ejections] as number);
-    const ejectedMs = Math.min(ejectionMs * 2 ** count, ejectionMaxMs);
+    const ejectedMs = backoffMs(count, { firstMs: ejectionMs, maxMs: ejectionMaxMs });
     health.setEjection(at, {
       untilMs: nowMs + ejectedMs,
       slowStartMs,

@@ -9,10 +9,12 @@ import { Cluster, type TestHost } from "../support/cluster-fixture.ts";
 import { until } from "../support/request-fixture.ts";
 import { roundsOf } from "../support/rounds.ts";
 
-const THREADS = roundsOf("PATINA_CACHE_THREADS", { usual: 3, full: 4 });
+const THREADS = roundsOf("PATINA_CACHE_THREADS", { usual: 3, full: 32 });
 /** The probability that a given thread receives none of these connections is below e^-20. */
 const CLIENTS = 20 * THREADS;
 const SLOW_READERS = 20;
+/** Each thread loads its own copy of the code, which takes minutes for 32 threads on a busy host. */
+const BOOT_LIMIT_MS = 400_000;
 /** More than the kernel buffers for a client that does not read. */
 const LARGE_BYTES = 8_000_000;
 /** Has space for only four large bodies. */
@@ -71,15 +73,14 @@ async function startEdge(stack: TestStack, port: number): Promise<TestHost> {
     },
     cache: CACHE,
     fault: { enabled: true, crash_path: "/crash", loop: "data-plane-1" },
-    watchdog: { allow_fault_injection: true, replace_ms: 60_000 },
+    watchdog: { allow_fault_injection: true, replace_ms: 60_000, boot_ms: BOOT_LIMIT_MS },
   };
   const cluster = await Cluster.create([{ name: "edge", kind: "edge", config }]);
   stack.defer(() => cluster.close());
   const edge = cluster.host("edge");
   edge.start();
-  // Each thread loads its own copy of the code, which takes minutes for 32 threads on a busy host.
   const events = () => edge.log.map(({ event }) => event);
-  await expect.poll(events, { timeout: 400_000, interval: 250 }).toContain("edge-ready");
+  await expect.poll(events, { timeout: BOOT_LIMIT_MS, interval: 250 }).toContain("edge-ready");
   await until("the API listens", async () => (await edge.api("GET", "/v1/status")).status === 200);
   await edge.put("/v1/apps/shop", { settings: { cache: true } });
   await edge.put("/v1/hostnames/shop.test", { app: "shop" });

@@ -2,6 +2,7 @@
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { machineHostTest } from "../../table-builder/guards.ts";
 import { CHECKS_SERVICE } from "../checks/service.ts";
+import { EXPIRY_SERVICE } from "../expiry/service.ts";
 import type { ControlService, ServiceRoute } from "../service.ts";
 import { confineToApp } from "../tokens/app-backend.ts";
 import type { ApiTokens } from "../tokens/api-tokens.ts";
@@ -41,7 +42,8 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       sources: { dns },
     } = config;
     const protectsLiveOwners = routing.owner_writes_only && !routing.take_over_live_owners;
-    const drains = new MachineDrains({ store, direct, log, countInFlight });
+    const listUnlistedEdges = () => find(EXPIRY_SERVICE)?.hosts.unlistedEdges ?? [];
+    const drains = new MachineDrains({ listUnlistedEdges, store, direct, log, countInFlight });
     const uplink = find(UPLINK_SERVICE);
     const local = createObjectBackend({
       settings: APP_SETTINGS,

@@ -41,6 +41,14 @@ test("a drain skips an edge that is down, unless no edge can be reached", async 
   expect(statesOf(await worker.wait("m", AbortSignal.abort()))).toBe("waiting: a down, b down");
 });
 
+test("a drain waits for an edge that has no row in nodes", async () => {
+  const { worker, hosts } = createCluster(["a"], ["a", "b"]);
+  const counts = [2, 1, 0];
+  hosts.get("b")!.count = () => counts.shift() ?? 0;
+  expect(statesOf(await worker.wait("m", NEVER))).toBe("drained: a drained, b drained");
+  expect(counts).toEqual([]);
+});
+
 test("an edge counts its own requests when it drains one of its machines", async () => {
   const { hosts } = createCluster(["a"]);
   expect(statesOf(await hosts.get("a")!.drains.wait("m", NEVER))).toBe("drained: a drained");
@@ -75,11 +83,11 @@ interface Host {
   receive: Parameters<DirectMessages["listen"]>[1];
 }
 
-function createCluster(edges: readonly string[]) {
+function createCluster(edges: readonly string[], unlisted: readonly string[] = []) {
   const hosts = new Map<string, Host>();
   const network = { drops: 0 };
   const log = createLogger({ level: "error", write: () => undefined, nowMs: () => 0 });
-  for (const id of ["worker", ...edges]) {
+  for (const id of new Set(["worker", ...edges, ...unlisted])) {
     const host = { cordonedAtMs: 2, count: () => 0 } as Host;
     const store = {
       actorId: id,
@@ -98,7 +106,8 @@ function createCluster(edges: readonly string[]) {
       },
     };
     const countInFlight = () => Promise.resolve(host.count());
-    host.drains = new MachineDrains({ store, direct, log, countInFlight });
+    const listUnlistedEdges = () => unlisted.map((id) => [id, id] as const);
+    host.drains = new MachineDrains({ listUnlistedEdges, store, direct, log, countInFlight });
     hosts.set(id, host);
   }
   return { worker: hosts.get("worker")!.drains, hosts, network };

@@ -32,6 +32,8 @@ export interface MachineDrainsOptions {
    * caught up with the database. Null if the count is unknown. Undefined on a worker host.
    */
   readonly countInFlight?: ((machineId: string) => Promise<number | null>) | undefined;
+  /** Returns the edges that have announced themselves without a row in `nodes`. */
+  readonly listUnlistedEdges: () => readonly (readonly [name: string, actorId: ActorId])[];
   readonly log: Logger;
 }
 
@@ -177,7 +179,13 @@ export class MachineDrains {
   #listEdges(): Promise<Edge[]> {
     const nowMs = performance.now();
     if (this.#edges === null || nowMs - this.#edges.readAtMs >= POLL_BACKOFF.maxMs) {
-      this.#edges = { list: readEdges(this.#options.store), readAtMs: nowMs };
+      const { store, listUnlistedEdges } = this.#options;
+      const unlisted = listUnlistedEdges().map(([id, actorId]) => ({ id, actorId }));
+      const list = readEdges(store).then((listed) => [
+        ...listed,
+        ...unlisted.filter((edge) => !listed.some(({ actorId }) => actorId === edge.actorId)),
+      ]);
+      this.#edges = { list, readAtMs: nowMs };
     }
     return this.#edges.list;
   }

@@ -139,7 +139,7 @@ describe("when probes fail but the connection has not been aborted yet", () => {
   test.each([
     { what: "HTTP/1.1", options: {}, status: 200 },
     { what: "HTTP/2", options: { hasHttp2Upstreams: true }, status: 200 },
-    { what: "returned to the first edge", options: AT_GATEWAY, isOnly: true, status: 502 },
+    { what: "returned to the first edge", options: AT_GATEWAY, isOnly: true, status: 504 },
   ])(
     "a GET leaves the machine, and a PUT and a POST wait ($what)",
     async ({ options, isOnly, status }) => {

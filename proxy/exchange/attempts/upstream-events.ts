@@ -12,6 +12,7 @@ import type { Splice } from "../../sockets/types.ts";
 import type { FailedAttempt } from "../../upstream/core/retry.ts";
 import { CLOSE_CAUSE, type UpstreamOwner } from "../../upstream/upstream-link.ts";
 import type { Attempts } from "./attempts.ts";
+import type { ProxyErrorCode } from "../errors.ts";
 import type { ExchangeContext } from "../exchange-context.ts";
 import type { ResponseVerdict } from "../filter.ts";
 import type { RequestUpload } from "../request/request-upload.ts";
@@ -110,7 +111,9 @@ export class UpstreamEvents implements UpstreamOwner {
 
   upstreamUnreachable(): void {
     if (!this.isAwaitingResponse || this.#exchange.relay.hasBegun) return;
-    if (this.#attempts.claimEarlyRetry()) this.#connectionLost(CLOSE_CAUSE.silent);
+    if (!this.#attempts.claimEarlyRetry()) return;
+    // Only a gateway responds with this code. After a reset, the first edge would need retry budget too.
+    this.#connectionLost(CLOSE_CAUSE.silent, "UPSTREAM_CONNECT_TIMEOUT");
   }
 
   upstreamEnded(): void {
@@ -266,9 +269,9 @@ export class UpstreamEvents implements UpstreamOwner {
   }
 
   /** Handles an upstream connection that closed before the response head was complete. */
-  #connectionLost(systemCode: string): void {
+  #connectionLost(systemCode: string, code: ProxyErrorCode = "UPSTREAM_RESET"): void {
     this.#exchange.record.cause = systemCode;
-    this.#attempts.lastCode = "UPSTREAM_RESET";
+    this.#attempts.lastCode = code;
     this.#exchange.retry(
       this.#exchange.relay.hasBegun ? "answering" : stageOf(systemCode),
       "reset-before-response",

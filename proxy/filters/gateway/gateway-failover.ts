@@ -23,7 +23,7 @@ const FILTER: Filter = {
   },
 };
 
-/** Errors that mean that no machine has seen the request. */
+/** Errors that mean that no machine has seen the request, or that it is read-only. */
 const UNDELIVERED: readonly ProxyErrorCode[] = [
   "ROUTE_NO_APP",
   "ROUTE_NO_MACHINE",

@@ -25,6 +25,7 @@ import {
   type S3ClientConfig,
   UploadPartCommand,
 } from "@aws-sdk/client-s3";
+import { backoffMs } from "#base/backoff.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { redactUrl } from "#base/text/secrets.ts";
 import type { Progress } from "#base/progress.ts";
@@ -243,7 +244,7 @@ async function upload<Output>(
       clearInterval(progressTimer);
       body.destroy();
     }
-    await wait(PUT_PAUSE_MS * 2 ** (attempt - 1) * (0.5 + Math.random() / 2));
+    await wait(backoffMs(attempt - 1, PUT_BACKOFF, Math.random()));
   }
 }
 
@@ -336,5 +337,5 @@ const PROGRESS_INTERVAL_MS = 200;
  * Delay before the first upload retry. It doubles each time, which gives a server that responds
  * with `SlowDown` several seconds to recover.
  */
-const PUT_PAUSE_MS = 500;
+const PUT_BACKOFF = { firstMs: 500, maxMs: Infinity };
 const CONNECT_MS = 10_000;

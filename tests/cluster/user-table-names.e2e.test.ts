@@ -80,6 +80,20 @@ test("purge_on_deploy follows an app that is published afterwards", async () => 
   }
 });
 
+test("an app that is deleted and published again in one transaction loses its cache entries", async () => {
+  await edge.put("/v1/apps/wiki", { settings: { cache: true } });
+  await edge.put("/v1/hostnames/wiki.test", { app: "wiki" });
+  await putMachine("wiki");
+  await edge.routes("wiki.test", release);
+  release = "republished";
+  const { status } = await edge.api("POST", "/v1/transactions", [
+    "DELETE FROM patina_apps WHERE id = 'wiki'",
+    `INSERT INTO patina_apps (id, settings) VALUES ('wiki', '{"cache":true}')`,
+  ]);
+  expect(status).toBe(200);
+  await edge.routes("wiki.test", release);
+});
+
 test("a machine can be drained and removed, and no service has logged an SQL error", async () => {
   for (const [method, path] of [
     ["POST", "machines/shop-1/drain"],

@@ -169,7 +169,7 @@ export class DeployWatcher {
 }
 
 /** Long settings have a second row, whose ID contains that of the app. */
-function appOfRow(id: string): string {
+export function appOfRow(id: string): string {
   return id.startsWith(LONG_ROW_PREFIX) ? (id.split("/")[1] as string) : id;
 }
 

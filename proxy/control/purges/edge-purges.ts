@@ -23,6 +23,7 @@ import { GlobalRelay } from "./global-relay.ts";
 import { PurgeLedger } from "./purge-ledger.ts";
 import { deleteStatement, WHOLE_APP } from "./purge-rows.ts";
 import type { PurgeWriter } from "./purge-writer.ts";
+import { watchRepublishedApps } from "./republished-apps.ts";
 import { RowFollower } from "./row-follower.ts";
 import {
   REGIONAL_PURGES,
@@ -65,11 +66,13 @@ async function startForwarding(context: Context, listEdges: ListEdges): Promise<
   bus.serve(READ_EDGE_RANK, () => readRank(context, listEdges));
   bus.onServing(POLL_PURGE, () => follower.restart());
   await follower.start();
+  const republished = await watchRepublishedApps(replica.store, new PurgeOutbox(), log);
   return {
     pollEdges: bus.caller(POLL_PURGE, CALL_MS_MAX),
     stop() {
       isStopped = true;
       follower.stop();
+      republished.stop();
       bus.close();
     },
   };
@@ -110,6 +113,7 @@ async function startApplying(context: Context, listEdges: ListEdges): Promise<Ed
     publishers.set("regional", bus.caller(PUBLISH_PURGES, CALL_MS_MAX));
   }
   const deploys = await watchDeploys(context, { bus, outbox });
+  const republished = await watchRepublishedApps(store, outbox, log);
   const deleteExpiredRows = (): void => {
     for (const [from, commit] of publishers) {
       const statements = ledger.expiredRows(from, Date.now(), SWEEP_ROWS).map(deleteStatement);
@@ -125,7 +129,7 @@ async function startApplying(context: Context, listEdges: ListEdges): Promise<Ed
     pollEdges: (id) => survey.poll(id),
     stop() {
       clearInterval(timer);
-      for (const part of [follower, survey, relay, deploys]) part?.stop();
+      for (const part of [follower, survey, relay, deploys, republished]) part?.stop();
       bus.close();
       outbox.send({ kind: "suspend" });
     },

@@ -85,7 +85,8 @@ export class CertificateStore {
     const stored = await this.#read(hostname, source);
     const previous = parseRecord(source, stored);
     const edgeKey = await this.#sealingKey(previous?.key);
-    if (previous?.leaf === checked.leaf && previous.chain === chain) return false;
+    const isSame = previous?.leaf === checked.leaf && previous.chain === chain;
+    if (isSame && previous.isWithdrawn !== true) return false;
     const content = { ...checked, chain, key: seal(key, hostname, edgeKey), ...details };
     const rows: RecordRow[] = [{ name: hostname, kind: source, record: revise(stored, content) }];
     if (chain !== null && parseRecord("chain", await this.#read(chain, "chain")) === null) {
@@ -101,6 +102,23 @@ export class CertificateStore {
     const hasChanged = await this.#put(hostname, source, null);
     if (source === "uploaded") for (const leaves of this.#adopted.values()) leaves.delete(hostname);
     return hasChanged;
+  }
+
+  /**
+   * Marks a certificate from `origin` as withdrawn, and removes it if it has had that mark since `beforeMs`.
+   * Storing any certificate for the hostname clears the mark.
+   */
+  async withdraw(origin: string, hostname: string, beforeMs: number): Promise<void> {
+    const stored = await this.#read(hostname, "uploaded");
+    const uploaded = parseRecord("uploaded", stored);
+    if (uploaded === null || !this.isImportedBy(origin, { hostname, uploaded })) return;
+    const isMarked = uploaded.isWithdrawn === true;
+    if (isMarked && uploaded.at > beforeMs) return;
+    // The smallest possible step in time lets another importer's write win, even if it arrives late.
+    const record = isMarked
+      ? printRecord(uploaded.at + 1, null)
+      : revise(stored, { ...uploaded, importedBy: origin, isWithdrawn: true });
+    await this.#publish([swapStatement({ name: hostname, kind: "uploaded", record }, stored)]);
   }
 
   /** Returns the hostnames whose certificate may be from a directory or cluster. Scans the table. */

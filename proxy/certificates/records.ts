@@ -24,6 +24,8 @@ export interface StoredCertificate {
   readonly ca?: string;
   /** Name of the host whose `certificates.directory` has the certificate. */
   readonly importedBy?: string;
+  /** The importer no longer has the certificate. It stays in service, so that another can take it over. */
+  readonly isWithdrawn?: boolean;
 }
 
 /** The progress of obtaining a hostname's certificate by ACME. */

@@ -23,7 +23,13 @@ interface ObjectStoreOptions {
   readonly backend: Pick<ObjectBackend, "get" | "list" | "put" | "remove">;
   readonly certificates: Pick<
     CertificateStore,
-    "get" | "putCertificate" | "removeCertificate" | "listImported" | "adopt" | "isImportedBy"
+    | "get"
+    | "putCertificate"
+    | "removeCertificate"
+    | "listImported"
+    | "adopt"
+    | "isImportedBy"
+    | "withdraw"
   >;
   /** Without an edge key, a host can neither store nor remove certificates. */
   readonly hasEdgeKey: boolean;
@@ -120,13 +126,14 @@ function certificateMethodsOf(options: ObjectStoreOptions) {
       certificates.adopt(importedBy, { hostname: name, uploaded }, certificate);
       // The cluster's own certificate also gives way to an earlier one, as after a rollback.
       const isRolledBack = isOwn && uploaded.notBeforeMs > keepsFromMs;
-      if (uploaded === null || uploaded.notBeforeMs < keepsFromMs || isRolledBack)
+      const isVacant = uploaded === null || uploaded.isWithdrawn === true;
+      if (isVacant || uploaded.notBeforeMs < keepsFromMs || isRolledBack)
         await certificates.putCertificate(name, "uploaded", certificate, { importedBy });
     },
 
     /**
-     * Removes a certificate that is from this cluster. Another region may depend on it, so with several
-     * regions it is removed only if a wildcard certificate replaces it.
+     * Removes a certificate that is from this cluster. Another region may have the same Secret, so unless a
+     * wildcard certificate replaces it, it is only withdrawn at first. Each audit calls this again.
      */
     async removeCertificate(name: string): Promise<void> {
       if (!certificates.isImportedBy(importedBy, await certificates.get(name))) return;
@@ -135,6 +142,7 @@ function certificateMethodsOf(options: ObjectStoreOptions) {
       const isReplaced = wider !== null && wider.notAfterMs > Date.now();
       if (isReplaced || !(await hasOtherRegions()))
         await certificates.removeCertificate(name, "uploaded");
+      else await certificates.withdraw(importedBy, name, Date.now() - WITHDRAWN_MS);
     },
   };
 }
@@ -159,5 +167,7 @@ export function fingerprintOf(kind: DeclaredKind, document: Declaration["documen
   return hash("sha256", JSON.stringify(fields), "base64");
 }
 
+/** Time for another region to take over a withdrawn certificate. Its audit runs every minute. */
+export const WITHDRAWN_MS = 600_000;
 /** A page is short enough not to delay the writes that wait for it. */
 const PAGE_SIZE = 100;

@@ -70,6 +70,7 @@ function startSession(): Session {
       putCertificate: unused,
       removeCertificate: unused,
       listImported: unused,
+      withdraw: unused,
       adopt: () => undefined,
       isImportedBy: () => false,
     },

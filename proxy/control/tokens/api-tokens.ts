@@ -16,10 +16,16 @@ import type { StoredToken, TokenInfo } from "./token-documents.ts";
 export const loadTokenDocuments = lazyImport(() => import("./token-documents.ts"));
 
 export class ApiTokens {
+  /** Called after a token for an app has been created. */
+  onAppToken: (app: string) => void = () => undefined;
   readonly #path: string;
   readonly #log: Logger;
   /** The content of the file. */
   #stored: readonly StoredToken[] = [];
+  #apps: ReadonlySet<string> = new Set();
+  /** The tokens whose app had access rules when it last had a row, by `keyOf`. */
+  #protectedKeys: ReadonlySet<string> = new Set();
+  #areKeysSaved = true;
   readonly #validByHash = new Map<string, StoredToken>();
   /** Callbacks that abort the open requests of each token, by its name. */
   readonly #abortsByName = new Map<string, Set<() => void>>();
@@ -35,19 +41,22 @@ export class ApiTokens {
     this.#log = log;
   }
 
-  /** Reads the file. If that fails, the error is logged and no scoped token is accepted. */
+  /** Reads the files. If that fails, the error is logged and no scoped token is accepted. */
   static async open(path: string, log: Logger): Promise<ApiTokens> {
     const tokens = new ApiTokens(path, log);
+    let current = path;
     try {
       const content = parseSecretJson(await readFile(path, "utf8"));
       const read = (await loadTokenDocuments()).readTokenFile(content);
       if (!read.ok) throw new Error(read.error[0]);
-      tokens.#stored = read.value;
-      for (const token of read.value) tokens.#validByHash.set(token.sha256, token);
+      current = path + PROTECTED_SUFFIX;
+      tokens.#protectedKeys = await readKeys(current);
+      tokens.#setStored(read.value);
+      for (const token of read.value) tokens.#accept(token);
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code === "ENOENT") return tokens;
       tokens.#problem =
-        `cannot read ${path}, so scoped API tokens are rejected; repair or delete the file, then` +
+        `cannot read ${current}, so scoped API tokens are rejected; repair or delete the file, then` +
         ` run "patina upgrade": ${errorText(error)}`;
       log.error("api-tokens-unreadable", tokens.#problem);
     }
@@ -80,6 +89,11 @@ export class ApiTokens {
       .toSorted((one, other) => (one.name < other.name ? -1 : 1));
   }
 
+  /** The apps that have a token. */
+  get apps(): ReadonlySet<string> {
+    return this.#apps;
+  }
+
   /** Returns the names of an app's tokens that have not expired. */
   namesOfApp(app: string): string[] {
     return this.#stored
@@ -88,6 +102,24 @@ export class ApiTokens {
           one.scope === "app" && one.app === app && Date.now() < (one.expires_at ?? Infinity),
       )
       .map(({ name }) => name);
+  }
+
+  /**
+   * Records whether these existing apps have access rules. The record has a separate file, because earlier
+   * versions reject a token with an unknown field. If that cannot be written, the next call tries again.
+   */
+  recordProtection(isProtectedByApp: ReadonlyMap<string, boolean>): Promise<void> {
+    return this.#inTurn(async () => {
+      const isProtected = (token: StoredToken): boolean =>
+        token.scope === "app" &&
+        (isProtectedByApp.get(token.app) ?? this.#protectedKeys.has(keyOf(token)));
+      const keys = new Set(this.#stored.filter(isProtected).map(keyOf));
+      if (this.#areKeysSaved && keys.symmetricDifference(this.#protectedKeys).size === 0) return;
+      [this.#protectedKeys, this.#areKeysSaved] = [keys, false];
+      const text = `${JSON.stringify([...keys])}\n`;
+      await writeAtomically(this.#path + PROTECTED_SUFFIX, text, { durable: true, mode: 0o600 });
+      this.#areKeysSaved = true;
+    });
   }
 
   /** Stores a new token and returns its secret. Rejects with `TOKEN_CONFLICT` or `TOKEN_FILE`. */
@@ -106,8 +138,9 @@ export class ApiTokens {
       const secret = `patina_${randomBytes(32).toString("base64url")}`;
       const token = { ...info, sha256: hash("sha256", secret) };
       await this.#save([...this.#stored, token]);
-      this.#validByHash.set(token.sha256, token);
+      this.#accept(token);
       this.#log.info?.("api-token-created", `created the API token ${name}`, { name, scope });
+      if (info.scope === "app") this.onAppToken(info.app);
       return secret;
     });
   }
@@ -146,7 +179,17 @@ export class ApiTokens {
       const text = `cannot write ${this.#path}; fix that and try again: ${errorText(cause)}`;
       throw new PatinaError("TOKEN_FILE", text, { cause });
     }
+    this.#setStored(tokens);
+  }
+
+  #accept(token: StoredToken): void {
+    const wasProtected = (): boolean => this.#protectedKeys.has(keyOf(token));
+    this.#validByHash.set(token.sha256, token.scope === "app" ? { ...token, wasProtected } : token);
+  }
+
+  #setStored(tokens: readonly StoredToken[]): void {
     this.#stored = tokens;
+    this.#apps = new Set(tokens.flatMap((token) => (token.scope === "app" ? token.app : [])));
   }
 
   #assertReadable(): void {
@@ -154,6 +197,23 @@ export class ApiTokens {
   }
 }
 
+/** Distinguishes a token from an earlier one with the same name. */
+function keyOf({ name, created_at: createdAt }: TokenInfo): string {
+  return `${name} ${createdAt}`;
+}
+
+async function readKeys(path: string): Promise<Set<string>> {
+  try {
+    const keys: unknown = JSON.parse(await readFile(path, "utf8"));
+    if (!Array.isArray(keys)) throw new Error("it is not a JSON list");
+    return new Set(keys.map(String));
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === "ENOENT") return new Set();
+    throw error;
+  }
+}
+
+const PROTECTED_SUFFIX = "-protected";
 const TOKENS_MAX = 10_000;
 /** The longest delay that `setTimeout` supports, about 25 days. */
 const TIMER_MS_MAX = 2 ** 31 - 1;

@@ -77,6 +77,7 @@ export function confineToApp(
       for (const name of Object.keys(patch.set)) assertSettingAllowed(name);
       for (const { name } of patch.unset) assertSettingAllowed(name);
       const stored = await backend.get("apps", id);
+      if (stored === null) await scope.assertNotDeleted();
       if (isEmptyApp(stored)) await scope.assertFreeElsewhere("");
       await scope.assertDefaultsKept(stored, patch.set);
       return await backend
@@ -120,6 +121,15 @@ class AppScope {
   assertApp(id: string): void {
     const { app } = this.#grant;
     if (id !== app) throw scopeError(`the token is for the app ${app}, not ${id}`);
+  }
+
+  /** Checks a write that creates an object. The store covers a deletion that happens after this check. */
+  async assertNotDeleted(): Promise<void> {
+    const { app, wasProtected } = this.#grant;
+    if (wasProtected?.() !== true || (await this.#backend.get("apps", app)) !== null) return;
+    throw scopeError(
+      `the protected app ${app} was deleted, so only an admin token can publish it again`,
+    );
   }
 
   /** Checks a new hostname or, if `hostname` is empty, the app's first row in this region. */
@@ -166,6 +176,7 @@ class AppScope {
       throw scopeError(`the IDs of machines that this token creates must start with ${prefix}`);
     }
     if (!creates) return { expected: { appId: app } };
+    if (stored === null) await this.assertNotDeleted();
     if (stored === null && kind === "hostnames") await this.assertFreeElsewhere(id);
     const countMax = this.#grant[`${kind}_max`] ?? null;
     return {
@@ -190,6 +201,7 @@ class AppScope {
     this.assertApp(id);
     const stored = await this.#backend.get("apps", id);
     assertKnownFields("apps", stored);
+    if (stored === null) await this.assertNotDeleted();
     if (isEmptyApp(stored)) await this.assertFreeElsewhere("");
     const before = stored?.settings ?? null;
     assertSettingsAllowed(this.#backend.settings, { before, after });

@@ -1,9 +1,9 @@
-/** Warns an admin who deletes a protected app about the tokens that could publish it again. */
+/** Warns an admin who deletes a protected app about the tokens that remain valid. */
 import { guardedRulesOf } from "#base/rows/route-guards.ts";
 import type { ObjectBackend } from "../objects/object-backend.ts";
 import type { ApiTokens } from "./api-tokens.ts";
 
-/** The store rejects such writes only while it has the guard of the deletion, which expires. */
+/** The tokens cannot publish the deleted app, but would control a new app with the same ID. */
 export function warnAboutTokens(
   backend: ObjectBackend,
   tokens: Pick<ApiTokens, "namesOfApp"> | null,
@@ -16,9 +16,7 @@ export function warnAboutTokens(
       const written = await backend.remove(kind, id, conditions);
       const names = guardedRulesOf(app?.settings).length === 0 ? [] : tokens.namesOfApp(id);
       if (names.length === 0) return written;
-      const warning =
-        `revoke the app's tokens (${names.join(", ")}), because they can create a new app with this ID and` +
-        " no access rules after an hour, once the app has no hostnames or machines";
+      const warning = `revoke the app's tokens (${names.join(", ")}), or they will have access to the next app with this ID`;
       return { ...written, warnings: [...(written.warnings ?? []), warning] };
     },
   };

@@ -1,15 +1,18 @@
 /** Authenticates the API's scoped tokens, and serves the routes that manage them. */
 import type { ControlService, ServiceHooks } from "../service.ts";
 import { ApiTokens } from "./api-tokens.ts";
+import { followProtectedApps } from "./protected-apps.ts";
 import { TOKEN_ROUTES, type TokenState } from "./token-routes.ts";
 
 export const TOKENS_SERVICE: ControlService<TokenState> = {
   name: "tokens",
   routes: TOKEN_ROUTES,
   describe: () => import("./operations.ts"),
-  async start({ config, log }) {
-    const hasAuth = config.api.authz?.["bearer-token"] !== undefined;
-    return acceptTokens(hasAuth ? await ApiTokens.open(`${config.db.path}.tokens`, log) : null);
+  async start({ config, replica, log }) {
+    if (config.api.authz?.["bearer-token"] === undefined) return acceptTokens(null);
+    const tokens = await ApiTokens.open(`${config.db.path}.tokens`, log);
+    const follower = await followProtectedApps(replica.store, tokens, log);
+    return { ...acceptTokens(tokens), stop: () => follower.stop() };
   },
 };
 

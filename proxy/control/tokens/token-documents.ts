@@ -22,6 +22,8 @@ export interface AppGrant {
   readonly machines_max?: number | undefined;
   readonly hostnames_max?: number | undefined;
   readonly writes_per_minute?: number | undefined;
+  /** Returns whether the app had access rules when this host last saw its row. It is not stored. */
+  readonly wasProtected?: () => boolean;
 }
 
 type Grant = AppGrant | { readonly scope: "admin" | "read" };

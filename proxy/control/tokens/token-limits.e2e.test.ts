@@ -264,7 +264,7 @@ test("a token file of version 0.1 loads without quotas, and keeps its format unt
   const content = (): unknown => JSON.parse(fs.readFileSync(path, "utf8"));
   fs.writeFileSync(path, JSON.stringify([OLD]));
   const tokens = await ApiTokens.open(path, log);
-  expect(tokens.find("old")).toStrictEqual(OLD);
+  expect(tokens.find("old")).toStrictEqual({ ...OLD, wasProtected: expect.any(Function) });
   const secret = await tokens.create({ ...OLD, name: "new", machines_max: 3 });
   expect(content()).toMatchObject({ version: 2, tokens: [OLD, { machines_max: 3 }] });
   expect((await ApiTokens.open(path, log)).find(secret)).toMatchObject({ machines_max: 3 });

@@ -303,7 +303,7 @@ export class RoutingTable {
    */
   requestsInFlight(machineId: string): number | null {
     const parts = { memory: this.#memory, rows: this.#rows, cells: this.#services };
-    return this.isInUse ? requestsInFlight(parts, machineId) : null;
+    return this.isInUse ? requestsInFlight(parts, machineId, this.#cells) : null;
   }
 
   /** See `TableReader.connectFailed`. */
@@ -538,21 +538,24 @@ function listEdges({ machines, nodes }: Rows, status: HostStatus): readonly Regi
 }
 
 /**
- * Returns the requests and tunnels that are open to all services of a machine. Returns null if a
- * new request could still start, or if some service has no counter.
+ * Returns the requests and tunnels that are open to a machine's current and former services. Returns
+ * null if a new request could still start, or if some service has no counter.
  */
 function requestsInFlight(
   parts: { readonly memory: TableMemory; readonly rows: Rows; readonly cells: ServiceCells },
   machineId: string,
+  allocator: CellAllocator,
 ): number | null {
   const { words } = parts.memory;
   const { cells } = parts.cells;
   const { machines, services, checks } = parts.rows;
   const machine = machines.find(machineId);
   if (!checks.hasCordon(machine) || words[ROOT.uncounted] !== 0) return null;
+  const slots = new Set(allocator.releasedBy(machineId));
+  for (let service = services.first(machine); service !== 0; service = services.next(service))
+    slots.add(words[service + SERVICE.cell] as number);
   let count = 0;
-  for (let service = services.first(machine); service !== 0; service = services.next(service)) {
-    const cell = words[service + SERVICE.cell] as number;
+  for (const cell of slots) {
     if (cell === 0) continue;
     // Read the slot version first, because a request is counted before it checks the version.
     if (takesTraffic(Atomics.load(cells, cell * 2 + 1))) return null;

@@ -7,6 +7,7 @@
  * continue from it. A slot version (`generation`) has the layout `[change count | is free |
  * receives traffic]`, where the last two fields are one bit each.
  */
+import { hashText } from "../memory/texts.ts";
 import type { ServiceRow } from "../table-rows.ts";
 import type { ServiceCellsPlan } from "./service-cells.ts";
 
@@ -20,6 +21,7 @@ interface PreviousServiceCells {
 
 export class CellAllocator {
   readonly #cells: Int32Array;
+  readonly #releasedBy: Int32Array;
   /**
    * Queue of freed slots, oldest first, starting at index `#next`. They may still have in-flight
    * requests.
@@ -40,8 +42,9 @@ export class CellAllocator {
    */
   #taken: Uint8Array | null = null;
 
-  constructor({ cells }: ServiceCellsPlan, previous: PreviousServiceCells | null = null) {
-    this.#cells = new Int32Array(cells);
+  constructor(plan: ServiceCellsPlan, previous: PreviousServiceCells | null = null) {
+    this.#cells = new Int32Array(plan.cells);
+    this.#releasedBy = new Int32Array(plan.releasedBy);
     this.#previous = previous;
     if (previous !== null) this.#taken = new Uint8Array(this.#cells.length / 2);
     for (let cell = this.#last; cell > 0; cell -= 1) {
@@ -89,6 +92,7 @@ export class CellAllocator {
       const cell = this.#leaving[this.#next++] as number;
       if (Atomics.load(this.#cells, cell * 2) === 0) {
         this.#setGeneration(cell, this.#generation(cell) & ~FREE);
+        this.#releasedBy[cell] = 0;
         return cell;
       }
       this.#leaving.push(cell);
@@ -120,10 +124,21 @@ export class CellAllocator {
   }
 
   /** Frees the slot of a deleted service at the next `settle`. */
-  release(cell: number): void {
+  release(cell: number, machineId?: string): void {
     if (cell === 0) return;
+    if (machineId !== undefined) this.#releasedBy[cell] = hashOf(machineId);
     this.withdraw(cell);
     this.#released.push(cell);
+  }
+
+  /**
+   * Yields the slots that a machine has released and that have not been reused. They count the requests
+   * to its former addresses. Rarely, they include a slot of another machine whose ID has the same hash.
+   */
+  *releasedBy(machineId: string): Generator<number> {
+    const [hashes, hash] = [this.#releasedBy.subarray(0, this.#last + 1), hashOf(machineId)];
+    for (let cell = hashes.indexOf(hash); cell > 0; cell = hashes.indexOf(hash, cell + 1))
+      yield cell;
   }
 
   /**
@@ -171,6 +186,10 @@ export function stopTraffic(cells: Int32Array, cell: number): void {
 
 export function takesTraffic(generation: number): boolean {
   return (generation & TAKES_TRAFFIC) !== 0;
+}
+
+function hashOf(machineId: string): number {
+  return hashText(machineId, 0, 0) || 1;
 }
 
 function next(generation: number): number {

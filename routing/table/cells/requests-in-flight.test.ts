@@ -3,11 +3,7 @@ import { CORDON_CHECK } from "#base/rows/cordon.ts";
 import { RoutingTable } from "../../routing-table.ts";
 import { hostnameRow, machineRows, rowOf, rowsEvent, settingsRow } from "../../rows-fixture.ts";
 
-const CORDON = rowOf("checks", ["m", CORDON_CHECK.service, CORDON_CHECK.name], {
-  machine_id: "m",
-  ...CORDON_CHECK,
-  status: "critical",
-});
+const CORDON = cordonOf("m");
 
 test("requestsInFlight reports a machine's requests only once it is cordoned (closed to new requests), and no new request can start", () => {
   const table = new RoutingTable({ standpoint: { region: "ams" } });
@@ -22,6 +18,32 @@ test("requestsInFlight reports a machine's requests only once it is cordoned (cl
   expect(table.requestsInFlight("m")).toBe(0);
 });
 
+test.each([
+  ["has a new address", machineRows("m", { port: 81 })],
+  ["has been deleted", [rowOf("services", ["m", "web"], null)]],
+])("requestsInFlight counts a request to a service that %s, only for its machine", (_, rows) => {
+  const table = new RoutingTable({ standpoint: { region: "ams" } });
+  table.apply(rowsEvent([hostnameRow(), ...machineRows("m")]));
+  const { candidate } = table.explain("a.test", 0).candidates[0]!;
+  expect(table.started(candidate)).toBe(true);
+  table.apply(rowsEvent(rows));
+  table.apply(rowsEvent([...machineRows("other"), cordonOf("other"), CORDON]));
+  expect([table.requestsInFlight("m"), table.requestsInFlight("other")]).toEqual([1, 0]);
+  table.finished(candidate);
+  expect(table.requestsInFlight("m")).toBe(0);
+});
+
+test("requestsInFlight ignores a machine's former slot after another machine has reused it", () => {
+  const table = new RoutingTable({ standpoint: { region: "ams" } });
+  table.apply(rowsEvent([hostnameRow(), ...machineRows("m")]));
+  const { cell } = table.explain("a.test", 0).candidates[0]!.candidate;
+  table.apply(rowsEvent([rowOf("services", ["m", "web"], null), CORDON]));
+  table.apply(rowsEvent(machineRows("other")));
+  const { candidate } = table.explain("a.test", 0).candidates[0]!;
+  expect([candidate.cell, table.started(candidate)]).toEqual([cell, true]);
+  expect(table.requestsInFlight("m")).toBe(0);
+});
+
 test("a cordoned machine (one that is closed to new requests) is not a candidate for autostart", () => {
   const table = new RoutingTable({ standpoint: { region: "ams" } });
   const settings = settingsRow({ auto_start_machines: true });
@@ -30,3 +52,8 @@ test("a cordoned machine (one that is closed to new requests) is not a candidate
   table.apply(rowsEvent([CORDON]));
   expect([...table.localApps()]).toEqual([]);
 });
+
+function cordonOf(id: string) {
+  const row = { machine_id: id, ...CORDON_CHECK, status: "critical" };
+  return rowOf("checks", [id, CORDON_CHECK.service, CORDON_CHECK.name], row);
+}

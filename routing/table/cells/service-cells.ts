@@ -34,6 +34,8 @@ export interface ServiceCellsPlan {
   readonly avoidedUntil: SharedArrayBuffer;
   /** Number of consecutive connect failures per slot, up to the number that reaches the longest backoff. */
   readonly failures: SharedArrayBuffer;
+  /** Hash of the ID of the machine that has released each slot, or 0 once the slot is reused. */
+  readonly releasedBy: SharedArrayBuffer;
   readonly limits: LimitCellsPlan;
   readonly autostart: SharedArrayBuffer;
 }
@@ -77,6 +79,7 @@ export class ServiceCells {
       share: buffer(4),
       avoidedUntil: buffer(8),
       failures: buffer(4),
+      releasedBy: buffer(4),
       limits: LimitCells.allocate(capacity),
       autostart: AutostartCells.allocate(capacity),
     };

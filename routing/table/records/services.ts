@@ -8,6 +8,7 @@ import { MachineLists } from "./machine-lists.ts";
 import type { MachineChanges } from "../candidates/machine-changes.ts";
 import type { Names } from "../memory/names.ts";
 import type { TableMemory } from "../memory/table-memory.ts";
+import { readText } from "../memory/texts.ts";
 
 /** Dependencies of `Services`. */
 export interface ServiceParts {
@@ -107,7 +108,7 @@ export class Services {
   remove(machine: number, service: number): void {
     this.#lists.unlink(machine, service);
     this.#changes.addRemovedService(machine, service);
-    this.#forget(service);
+    this.#forget(machine, service);
   }
 
   /**
@@ -133,7 +134,7 @@ export class Services {
     const { words } = this.#memory;
     for (let service = this.first(machine); service !== 0; service = this.next(service)) {
       if (words[service + SERVICE.cell] === 0) continue;
-      this.#cells.release(Atomics.exchange(words, service + SERVICE.cell, 0));
+      this.#release(machine, Atomics.exchange(words, service + SERVICE.cell, 0));
       this.#stamp(service);
     }
   }
@@ -166,12 +167,16 @@ export class Services {
     words[service + SERVICE.stamp] = ((words[service + SERVICE.stamp] as number) + 1) | 0;
   }
 
-  #forget(service: number): void {
+  #release(machine: number, cell: number): void {
+    if (cell !== 0) this.#cells.release(cell, readText(this.#memory, machine + MACHINE.text));
+  }
+
+  #forget(machine: number, service: number): void {
     this.addresses?.remove(service);
     const { words } = this.#memory;
     this.#names.release(words[service + SERVICE.name] as number);
     this.#names.release(words[service + SERVICE.protocol] as number);
-    this.#cells.release(words[service + SERVICE.cell] as number);
+    this.#release(machine, words[service + SERVICE.cell] as number);
     const length = SERVICE.address + wordsOfAddress(this.#memory, service + SERVICE.address);
     this.#memory.free(service, length);
   }

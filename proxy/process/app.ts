@@ -85,9 +85,10 @@ export class App {
     return this.#run(this.#lifecycle.load());
   }
 
-  cover(): Promise<void> {
+  async cover(): Promise<void> {
     this.warmStart.cancel();
-    return this.#run(this.#lifecycle.cover(), performance.now());
+    await this.#run(this.#lifecycle.cover(), performance.now());
+    this.#markIfCovering();
   }
 
   substitute(): Promise<void> {
@@ -122,6 +123,8 @@ export class App {
 
   stop(): Promise<void> {
     this.warmStart.cancel();
+    // The mark expires, and a long stall may have used up the time that it allows for this drain.
+    this.#markIfCovering();
     return this.#run(this.#lifecycle.stop());
   }
 
@@ -134,6 +137,12 @@ export class App {
   /** Reloads the schema files and certificates. The threads log the result. */
   reload(): void {
     this.#components?.router.reload();
+  }
+
+  /** Makes machine drains wait for this standby. It does not wait for the disk, which may be stalled. */
+  #markIfCovering(): void {
+    const { effective, log } = this.#options;
+    if (this.#lifecycle.phase === "covering") void markRetired(effective.stateFolder, log);
   }
 
   async #run(steps: LifecycleSteps, sinceMs = 0): Promise<void> {

@@ -1,7 +1,23 @@
+import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import fs from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { createRetiredCheck } from "./retired-processes.ts";
+import { createLogger } from "#base/logger.ts";
+import { createRetiredCheck, markRetired } from "./retired-processes.ts";
+
+test("a process does not wait for its own mark, but keeps it for its successor", async () => {
+  const stateFolder = mkdtempSync(join(tmpdir(), "patina-retired-"));
+  onTestFinished(() => rmSync(stateFolder, { recursive: true }));
+  const log = createLogger({ level: "error", write: () => undefined, nowMs: () => 0 });
+  await markRetired(stateFolder, log);
+  const hasRetiredProcess = createRetiredCheck(stateFolder, 60_000);
+  expect(await hasRetiredProcess()).toBe(false);
+  expect(readdirSync(join(stateFolder, "retired"))).toEqual([String(process.pid)]);
+  writeFileSync(join(stateFolder, "retired", String(process.ppid)), "");
+  expect(await hasRetiredProcess()).toBe(true);
+});
 
 test("checks for replaced processes use one file operation at a time while the disk is stalled", async () => {
   const listing = Promise.withResolvers<never[]>();

@@ -1,11 +1,13 @@
 /**
- * Records the edge processes that an upgrade has replaced and that still serve requests. Such a
- * process has no replica and routes by a frozen table, so it neither learns of a cordon (a machine
- * being closed to new requests) nor reports its requests. Its successor therefore confirms no
- * machine's drain until it has exited.
+ * Records the edge processes that serve requests beside the active one: those that an upgrade has
+ * replaced, and a standby that has accepted connections during a stall. Such a process has no replica
+ * and routes by a frozen table, so it neither learns of a cordon (a machine being closed to new
+ * requests) nor reports its requests. The active process therefore confirms no machine's drain until
+ * it has exited.
  *
  * Each process has an empty file in the state directory, named after its PID. The reader removes
- * the files of processes that have exited, and its own file after an upgrade was rolled back.
+ * the files of processes that have exited, and ignores its own, which remains after a rollback or a
+ * standby's promotion.
  */
 import { mkdir, readdir, rm, stat, writeFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -14,16 +16,16 @@ import type { Logger } from "#base/logger.ts";
 import { serialTask } from "#base/serial-task.ts";
 
 /**
- * Marks this process as replaced by an upgrade but still serving. A failure is logged, because it
+ * Marks this process as serving without a replica, or renews the mark. A failure is logged, because it
  * must not prevent an upgrade.
  */
 export async function markRetired(stateFolder: string, log: Logger): Promise<void> {
   const directory = join(stateFolder, DIRECTORY);
   try {
     await mkdir(directory, { recursive: true });
-    // The files of earlier upgrades would pile up on an edge that no drain polls.
-    await removeStale(directory, Infinity);
     await writeFile(join(directory, String(process.pid)), "");
+    // The files of earlier processes would pile up on an edge that no drain polls.
+    await removeStale(directory, Infinity);
   } catch (error) {
     const text = `a machine drain may miss the requests of this process: ${errorText(error)}`;
     log.warn?.("retired-process-not-recorded", text);
@@ -54,10 +56,11 @@ async function hasRetiredProcess(stateFolder: string, drainTimeoutMs: number): P
   }
 }
 
-/** Removes all files except those of other running processes, and returns how many remain. */
+/** Removes the files of processes that have exited, and returns how many other processes are running. */
 async function removeStale(directory: string, ageMsMax: number): Promise<number> {
   let remaining = 0;
   for (const name of await readdir(directory)) {
+    if (Number(name) === process.pid) continue;
     const file = join(directory, name);
     const writtenMs = await stat(file).then(
       ({ mtimeMs }) => mtimeMs,
@@ -65,7 +68,7 @@ async function removeStale(directory: string, ageMsMax: number): Promise<number>
     );
     // An old file's PID may belong to an unrelated process.
     const isRecent = Date.now() - writtenMs < ageMsMax;
-    if (isRecent && Number(name) !== process.pid && isRunning(Number(name))) remaining += 1;
+    if (isRecent && isRunning(Number(name))) remaining += 1;
     else await rm(file, { force: true });
   }
   return remaining;

@@ -1,4 +1,5 @@
 import { execFileSync } from "node:child_process";
+import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import {
   chmodSync,
@@ -195,6 +196,26 @@ test("ports and locks held by a process with the same config are not reported as
   claimStateFolder(stateFolder);
   const running = { pid: process.pid, inherited };
   expect(await check(flag)).toMatchObject({ problems: [], running });
+});
+
+test("a running process's port is not a conflict after its listener is changed to a wildcard address", async () => {
+  const [port, foreign] = [await takePort(), await takePort()];
+  const socket = createSocket("udp4").bind(0, "127.0.0.1");
+  await once(socket, "listening");
+  onTestFinished(() => void socket.close());
+  const flagsAt = (host: string) => [
+    `proxy.http=${host}:${port}`,
+    `gossip.addr=${host}:${socket.address().port}`,
+  ];
+  const loaded = load(flagsAt("127.0.0.1"));
+  const stateFolder = stateFolderOf(loaded.config);
+  const extensions = { extensionPath: "", deadlinePath: "" };
+  writeEffectiveConfig({ mode: "edge", stateFolder, ...extensions, ...loaded });
+  claimStateFolder(stateFolder);
+  expect((await check(...flagsAt("0.0.0.0"))).problems).toEqual([]);
+  expect((await check(`proxy.http=0.0.0.0:${foreign}`)).problems).toMatchObject([
+    { message: `cannot listen on 0.0.0.0:${foreign} (http): the port is in use` },
+  ]);
 });
 
 test("the global replica and the gateway get the same checks as the regional side", async () => {

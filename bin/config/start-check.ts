@@ -7,7 +7,7 @@ import { accessSync, constants, existsSync, statSync } from "node:fs";
 import { dirname } from "node:path";
 import { errorText, PatinaError, withCode } from "#base/errors.ts";
 import { type Expiring, ExpiryLog } from "#base/expiry-log.ts";
-import { splitHostPort } from "#base/net/host-port.ts";
+import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { createLogger, type Logger } from "#base/logger.ts";
 import { isStandardOutput } from "#base/standard-output.ts";
 import type { GlobalConfig } from "../../proxy/config/global-section.ts";
@@ -34,6 +34,7 @@ import { resolveBootstrap } from "../../replica/bootstrap.ts";
 import { checkDatabase, assertNotLocked } from "../../replica/database/database-check.ts";
 import { isStaleSocket } from "../../replica/admin/admin-server.ts";
 import { ApiCertificate } from "../../replica/api/server/api-certificate.ts";
+import { isWildcard } from "../../replica/driver/advertised-host.ts";
 import { certificateProblems } from "../../replica/driver/certificates/certificate-check.ts";
 import { expiriesOf } from "../../replica/driver/certificates/certificate-watch.ts";
 import {
@@ -215,9 +216,9 @@ class StartCheck {
       for (const expiry of expiries) this.#expires(expiry);
     }
     const current = this.#running?.config.gossip;
-    if (current?.addr !== gossip.addr || current.standalone) {
-      await this.#attempt(() => tryBind(gossip.addr));
-    }
+    const held = current === undefined || current.standalone ? [] : [splitHostPort(current.addr)];
+    const { host, port } = avoidingOwnPorts(splitHostPort(gossip.addr), held);
+    await this.#attempt(() => tryBind(joinHostPort(host, port)));
     await resolveBootstrap(gossip.bootstrap, gossip.external_addr ?? gossip.addr, this.#log);
   }
 
@@ -355,11 +356,31 @@ async function addressProblems(
   const taken = new Set(
     (running === null ? [] : listenedOn(running.config)).map(({ host, port }) => `${host} ${port}`),
   );
-  const free = listenedOn(config).filter(({ host, port }) => !taken.has(`${host} ${port}`));
+  // Only a restart moves the supervisor's listeners, so their old sockets are closed first.
+  const held = running === null ? [] : listenOf(running.config, mode);
+  const free = listenedOn(config)
+    .filter(({ host, port }) => !taken.has(`${host} ${port}`))
+    .map((one) => (held.some(({ name }) => name === one.name) ? avoidingOwnPorts(one, held) : one));
   return (await tryAddresses(free)).map(({ message, exitCode }) => {
     const code = exitCode === EXIT.portInUse ? "LISTEN_FAILED" : "CONFIG_INVALID";
     return new PatinaError(code, message);
   });
+}
+
+/**
+ * Replaces the port with 0 if one of the running process's addresses occupies it, so that a bind tests
+ * only the host.
+ */
+function avoidingOwnPorts<Address extends ReturnType<typeof splitHostPort>>(
+  address: Address,
+  held: readonly ReturnType<typeof splitHostPort>[],
+): Address {
+  const isOccupied = held.some(
+    ({ host, port }) =>
+      port === address.port &&
+      (host === address.host || isWildcard(host) || isWildcard(address.host)),
+  );
+  return isOccupied ? { ...address, port: 0 } : address;
 }
 
 /** Converts a JSON log line to a human-readable warning. */

@@ -128,8 +128,15 @@ test("a restricted host withholds the machine of an app whose file has an access
     (await patina(host, "status")).includes("machines/g is not published"),
   );
   expect(await list(host, "machines")).toEqual(["m"]);
+  const isShownOn = async (member: TestHost) =>
+    /From the restricted host r: .*machines\/g is not published/.test(
+      await patina(member, "status"),
+    );
+  for (const member of [a, b]) await until("the member shows why", () => isShownOn(member));
   writeFileSync(file, JSON.stringify({ machines }));
   await hasMachines("r~g", "r~m");
+  for (const member of [a, b])
+    await until("the member clears the problem", async () => !(await isShownOn(member)));
   writeFileSync(file, '{ "machines": [] }');
   await hasMachines("r~m");
 });

@@ -22,6 +22,8 @@ interface ProblemBoardOptions {
   readonly settings: Pick<SettingScan, "ofAll" | "ofApp">;
   /** Returns the differences from other regions' rules. Absent unless this is an edge with `[global]`. */
   readonly listConflicts?: (() => Promise<readonly Problem[]>) | undefined;
+  /** Receives each source's problems. A restricted host has no peers, and sends them to its member. */
+  readonly onSource?: ((source: string, problems: readonly Problem[]) => void) | undefined;
   readonly log: Logger;
 }
 
@@ -73,15 +75,17 @@ export class ProblemBoard {
 
   /** Replaces the problems of one of this host's sources. */
   setSource(source: string, { problems, warnings, appByMessage }: SourceMessages): void {
-    const { node } = this.#options;
+    const { node, onSource } = this.#options;
     const problemOf = (severity: Problem["severity"], text: string): Problem => {
       const message = `The ${source} source on ${node} reports: ${text}`;
       return { kind: "source", severity, subject: node, message, app: appByMessage?.get(text) };
     };
-    this.set(source, [
+    const all = [
       ...problems.map((text) => problemOf("critical", text)),
       ...warnings.map((text) => problemOf("warning", text)),
-    ]);
+    ];
+    this.set(source, all);
+    onSource?.(source, all);
   }
 
   /** Replaces the problems that a source or a service of this host has reported. */

@@ -38,6 +38,7 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
       },
     });
     const listEdges = async () => (await readEdges(replica.store)).map(({ actorId }) => actorId);
+    const uplink = find(UPLINK_SERVICE);
     const board = new ProblemBoard({
       node,
       isEdge,
@@ -48,6 +49,7 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
         isEdge && config.global !== undefined
           ? () => listRegionProblems(config.replica.region, queryEdge)
           : undefined,
+      onSource: (source, problems) => uplink?.setProblems(source, problems),
       log,
     });
     const ofConfig = syntaxWarnings(CONFIG_SYNTAX, config).map(({ keys, warning }) => {
@@ -59,10 +61,9 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
     const problem = { kind: "setting", severity: "critical", subject: "grants" } as const;
     if (grants)
       grants.onWarning = (message) => board.set("grants", message ? [{ ...problem, message }] : []);
-    const uplink = find(UPLINK_SERVICE)?.status;
-    uplink?.subscribe((problems) => {
+    uplink?.status.subscribe((problems) => {
       board.set("uplink", problems);
-      reportImpairment?.("uplink", uplink.outage);
+      reportImpairment?.("uplink", uplink.status.outage);
     });
     return board;
   },

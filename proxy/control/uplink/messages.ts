@@ -5,6 +5,7 @@
  */
 import { OBJECT_ID } from "#base/rows/object-id.ts";
 import { isObject } from "#base/settings/setting-values.ts";
+import { visibleText } from "#base/text/visible-text.ts";
 import type { StoredMachine } from "../../../replica/replica.ts";
 import type { ActorId } from "../../../replica/types.ts";
 import type { AutostartMessage } from "../../../routing/autostart/autostart-message.ts";
@@ -30,7 +31,15 @@ export type HostMessage =
   | { readonly kind: "autostart"; readonly edge: ActorId; readonly message: AutostartMessage }
   /** Requests a `reached`. Members of 0.3 ignore it. */
   | { readonly kind: "reach" }
+  /** Replaces the host's source problems. Members of 0.3 ignore it. */
+  | { readonly kind: "problems"; readonly problems: readonly HostProblem[] }
   | { readonly kind: "leave" };
+
+export interface HostProblem {
+  readonly message: string;
+  /** The only app that the problem concerns, if that is known. */
+  readonly app?: string | undefined;
+}
 
 export type MemberMessage =
   | ({ readonly kind: "offer"; readonly nonce: string; readonly member: string } & Offer)
@@ -58,6 +67,8 @@ export type NamedEdge = readonly [name: string, actorId: ActorId];
 
 /** Maximum number of a host's `drain` messages that have no response yet. */
 export const DRAINS_MAX = 16;
+/** Maximum number of a host's source problems that its member shows, and the maximum length of each. */
+export const [PROBLEMS_MAX, PROBLEM_LENGTH_MAX] = [5, 400];
 
 /** Returns a copy that has only the known fields, or null if the message is malformed or unknown. */
 export function readHostMessage(value: unknown): HostMessage | null {
@@ -76,6 +87,8 @@ export function readHostMessage(value: unknown): HostMessage | null {
       return isToken(nonce) ? { kind, nonce } : null;
     case "drain":
       return isId(id) ? { kind, id } : null;
+    case "problems":
+      return { kind, problems: readProblems(value["problems"]) };
     case "autostart": {
       const read = readAutostart(message);
       return isToken(edge) && read !== null ? { kind, edge, message: read } : null;
@@ -103,6 +116,17 @@ export function printMachine(machine: StoredMachine): unknown {
 /** Returns whether a value is a machine ID that the API accepts. */
 export function isId(value: unknown): value is string {
   return typeof value === "string" && OBJECT_ID.test(value);
+}
+
+function readProblems(value: unknown): HostProblem[] {
+  if (!Array.isArray(value)) return [];
+  return value.slice(0, PROBLEMS_MAX).flatMap((problem: unknown) => {
+    if (!isObject(problem)) return [];
+    const { message, app } = problem;
+    if (typeof message !== "string") return [];
+    const text = visibleText(message.slice(0, PROBLEM_LENGTH_MAX)).slice(0, PROBLEM_LENGTH_MAX);
+    return [{ message: text.toWellFormed(), app: isId(app) ? app : undefined }];
+  });
 }
 
 /** Accepts only the messages that a worker host sends. An edge's messages would start or stop machines. */

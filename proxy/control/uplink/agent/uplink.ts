@@ -1,5 +1,6 @@
 /** The restricted host's end of the uplink. It connects the API, draining and autostart to a member. */
 import { setTimeout as sleep } from "node:timers/promises";
+import { isDeepStrictEqual } from "node:util";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { RestrictedIdentity } from "#base/rows/grants.ts";
 import { serialTask } from "#base/serial-task.ts";
@@ -12,8 +13,16 @@ import { readFormerIps, REPUBLISH_MS, saveFormerIps } from "../../addresses/form
 import { signerList } from "../../enrollment/protocol.ts";
 import { claimedIdentityOf } from "../../enrollment/restricted-certificate.ts";
 import { cancelledError, type DrainResult } from "../../objects/drain/machine-drains.ts";
+import { criticalFirst, firstProblems, type Problem, shortened } from "../../problems/problem.ts";
 import type { ControlContext } from "../../service.ts";
-import { DRAINS_MAX, type MemberMessage, type NamedEdge } from "../messages.ts";
+import {
+  DRAINS_MAX,
+  type HostProblem,
+  type MemberMessage,
+  type NamedEdge,
+  PROBLEM_LENGTH_MAX,
+  PROBLEMS_MAX,
+} from "../messages.ts";
 import { MachineSender } from "./machine-sender.ts";
 import { MemberDirectory } from "./member-directory.ts";
 import { type Link, MemberLinks } from "./member-links.ts";
@@ -42,6 +51,9 @@ export class Uplink {
   });
   #onReached: (isCutOff: boolean) => void = () => undefined;
   #isCutOff = false;
+  readonly #problemsBySource = new Map<string, readonly Problem[]>();
+  /** The problems that the current member has received. */
+  #sentProblems: readonly HostProblem[] = [];
   #forgetting: NodeJS.Timeout | undefined;
   #link: Link | null = null;
   #edges: readonly NamedEdge[] = [];
@@ -107,6 +119,12 @@ export class Uplink {
   watchEdges(listener: (edges: readonly NamedEdge[]) => void): void {
     this.#onEdges = listener;
     listener(this.#edges);
+  }
+
+  /** Replaces the problems of one of this host's sources. The member shows the first few. */
+  setProblems(source: string, problems: readonly Problem[]): void {
+    this.#problemsBySource.set(source, problems);
+    this.#sendProblems();
   }
 
   rejectionOf(id: string): string | undefined {
@@ -195,6 +213,16 @@ export class Uplink {
     return this.#drains.get(id)?.promise ?? null;
   }
 
+  #sendProblems(): void {
+    const all = criticalFirst([...this.#problemsBySource.values()].flat());
+    const problems = firstProblems(all, PROBLEMS_MAX, this.#context.config.replica.node).map(
+      (one) => ({ message: shortened(one, PROBLEM_LENGTH_MAX).message, app: one.app }),
+    );
+    if (isDeepStrictEqual(problems, this.#sentProblems)) return;
+    this.#sentProblems = problems;
+    this.#link?.frames.send({ kind: "problems", problems });
+  }
+
   #setLink(link: Link | null): void {
     this.#link = link;
     for (const { resolve } of this.#drains.values()) resolve(null);
@@ -204,6 +232,8 @@ export class Uplink {
     if (this.#isStopped) return;
     this.#sender.setLink(link);
     this.status.setLink(link);
+    this.#sentProblems = [];
+    this.#sendProblems();
   }
 
   #receive(message: MemberMessage): void {

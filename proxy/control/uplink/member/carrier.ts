@@ -131,7 +131,12 @@ export class Carrier {
           };
         },
       );
-      return copyProblem === null ? rejected : [{ ...warning, message: copyProblem }, ...rejected];
+      // The host is not trusted, so its text is attributed to it and is never critical.
+      const reported = (session?.problems ?? []).map(({ message, app }) => {
+        return { ...warning, message: `From the restricted host ${subject}: ${message}`, app };
+      });
+      const ofCopy = copyProblem === null ? [] : [{ ...warning, message: copyProblem }];
+      return [...ofCopy, ...rejected, ...reported];
     });
   }
 

@@ -16,7 +16,13 @@ import type { DrainResult } from "../../objects/drain/machine-drains.ts";
 import type { LeaseKeeper } from "../core/lease-keeper.ts";
 import type { MachineMirror, UpdateResult } from "../core/machine-mirror.ts";
 import type { FrameSocket } from "../frame-socket.ts";
-import { DRAINS_MAX, type HostMessage, type MemberMessage, readHostMessage } from "../messages.ts";
+import {
+  DRAINS_MAX,
+  type HostMessage,
+  type HostProblem,
+  type MemberMessage,
+  readHostMessage,
+} from "../messages.ts";
 import { readHostedMachine } from "./machine-reader.ts";
 
 export interface Connection {
@@ -48,6 +54,8 @@ export class HostSession {
   listing: "receiving" | "due" | "done" = "receiving";
   /** The latest rejections that still apply, by machine. The host itself lists all of them. */
   readonly rejections = new Map<string, UpdateResult>();
+  /** The problems that the host has reported for its sources. */
+  problems: readonly HostProblem[] = [];
   /** Number of pings that the host has responded to. */
   pongs = 0;
   #ping: { readonly nonce: string; readonly sentMs: number } | null = null;
@@ -151,6 +159,8 @@ export class HostSession {
       }
       case "reach":
         return void this.#reach();
+      case "problems":
+        return void (this.problems = message.problems);
       case "leave":
         return this.options.onLeave();
       case "hello":

@@ -64,6 +64,8 @@ export interface TestProxy {
   readonly refusals: string[];
   readonly connectFailures: { machineId: string; code: string }[];
   readonly connectRtts: number[];
+  /** The machine of each failure that was reported to outlier detection. */
+  readonly outlierFailures: string[];
   inFlight(): number;
   /** Resolves when exactly `count` requests are queued. */
   queued(count: number): Promise<void>;
@@ -88,6 +90,7 @@ export async function startProxy(options: TestProxyOptions): Promise<TestProxy> 
     refusals: [] as string[],
     connectFailures: [] as TestProxy["connectFailures"],
     connectRtts: [] as number[],
+    outlierFailures: [] as string[],
   };
   const { hardLimit = 0, losesRace = () => false } = options;
   let upstreams = upstreamsOf(options.ports, options);
@@ -143,7 +146,9 @@ export async function startProxy(options: TestProxyOptions): Promise<TestProxy> 
       finished: () => void (inFlight -= 1),
       connectFailed: ({ machineId }, code) => log.connectFailures.push({ machineId, code }),
       connectRtt: (_upstream, ms) => log.connectRtts.push(ms),
-      recordResponse: () => undefined,
+      recordResponse: ({ machineId }, { isFailure }) => {
+        if (isFailure) log.outlierFailures.push(machineId);
+      },
       settingsOf: () => null,
       serviceOf: () => "",
       appOf: (host) => host,

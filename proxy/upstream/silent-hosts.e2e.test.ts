@@ -49,6 +49,7 @@ describe.concurrent("a host that stops acknowledging packets", () => {
       await silence(5);
       expect(await responses).toEqual([200, 200, 200, 200, 502]);
       expect(proxy.connectFailures).toContainEqual({ machineId: "m0", code: "ECONNREFUSED" });
+      expect(proxy.outlierFailures).toContain("m0");
       expect(proxy.finished.find(({ status }) => status === 502)).toMatchObject({
         cause: "HOST_SILENT",
         retrySkipped: "not-idempotent",
@@ -169,6 +170,15 @@ describe("when probes fail but the connection has not been aborted yet", () => {
     await waitForInspections(started.proxy, 1);
     started.resume();
     expect(await read).toBe(RESUMED);
+  });
+
+  test("a GET that leaves does not count towards the machine's ejection", async () => {
+    preventAborts();
+    const { proxy, send, silence } = await start({ sockets: UNACKNOWLEDGED });
+    const read = send("GET");
+    await silence(1);
+    expect(await read).toBe(200);
+    expect(proxy.outlierFailures).toEqual([]);
   });
 
   test("a GET returns to the machine that it left if the other one refuses connections", async () => {

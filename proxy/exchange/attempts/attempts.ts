@@ -37,8 +37,8 @@ export class Attempts {
    */
   #wasRepeated = false;
   #wasMoved = false;
-  /** Whether the request has left an unresponsive upstream that might still have responded. */
-  #hasLeftEarly = false;
+  /** Number of the attempt that left an unresponsive upstream which might still have responded, or 0. */
+  #leftEarlyAttempt = 0;
   /** Number of times that an HTTP/2 connection was too full to accept the request. */
   #bounces = 0;
   /**
@@ -80,7 +80,7 @@ export class Attempts {
     this.#spared = 0;
     this.#wasRepeated = false;
     this.#wasMoved = false;
-    this.#hasLeftEarly = false;
+    this.#leftEarlyAttempt = 0;
     this.#bounces = 0;
     this.#timedOutKey = null;
     this.#isLastResort = false;
@@ -99,6 +99,10 @@ export class Attempts {
     const record = this.#record;
     const waitedMs = record.elapsedMs() - record.queueMs;
     return record.status === 0 && waitedMs >= OVERDUE_MS + (record.upstream?.rttMs ?? 0);
+  }
+
+  get #hasLeftEarly(): boolean {
+    return this.#leftEarlyAttempt > 0;
   }
 
   /** Number of attempts that count towards `attemptsMax`, including the current one. */
@@ -289,7 +293,7 @@ export class Attempts {
     const isLeftToOrigin = record.steering === NO_STEERING && this.#leavesRetryToOrigin(upstream);
     if (!(hasOther || isLeftToOrigin) || !retryBudget.spend(record.upstreamApp)) return false;
     if (hasOther) this.#timedOutKey = upstream.key;
-    this.#hasLeftEarly = true;
+    this.#leftEarlyAttempt = record.attempts;
     return true;
   }
 
@@ -404,6 +408,8 @@ export class Attempts {
       case "bad-response":
         return outcome !== "retried";
       case "reset-before-response":
+        // A short network pause is enough for an early retry, which must therefore not eject the machine.
+        if (this.#leftEarlyAttempt === this.#record.attempts) return false;
         // A healthy machine may close an idle connection while a request is on its way.
         return outcome === "failed" && !this.#record.wasReused;
       case "timeout":

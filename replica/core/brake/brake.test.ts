@@ -220,6 +220,23 @@ describe("the write rate limiter (Brake) with rows that were not written recentl
     expect([brake.drain(), brake.rows]).toEqual([[], 401]);
   });
 
+  test("an import in transactions of 1,000 rows is not throttled by false positives", () => {
+    const brake = createBrake();
+    for (let version = 1; version <= 60; version += 1) {
+      const cells = Array.from({ length: 1_000 }, (_, at) => cell(version * 1_000 + at, "a"));
+      offer(brake, fullOf(version, cells), 0);
+    }
+    expect([brake.drain().length, brake.isOn]).toEqual([60, false]);
+  });
+
+  test("a version of mostly new rows is throttled if one of its rows is delayed", () => {
+    const brake = exhausted();
+    offer(brake, fullOf(2, [cell(1, "a")]), 0);
+    const cells = Array.from({ length: 100 }, (_, at) => cell(2_000 + at, "a"));
+    offer(brake, fullOf(3, [...cells, cell(1, "b")]), 0);
+    expect(brake.drain()).toEqual([]);
+  });
+
   test("a large version of new rows does not delay later versions", () => {
     const brake = exhausted({ rowsPerSecondMax: 2 });
     const large = { carried: "large", isUrgent: false, isComplete: false, rowsInAll: 500 };
@@ -230,7 +247,7 @@ describe("the write rate limiter (Brake) with rows that were not written recentl
     expect([brake.drain(), brake.has(4)]).toEqual([[], false]);
   });
 
-  test("a version that includes one recently written row is throttled", () => {
+  test("a small version that includes one recently written row is throttled", () => {
     const brake = exhausted();
     offer(brake, fullOf(2, [cell(2_000, "a"), cell(2_000, "b"), cell(1, "a")]), 0);
     expect([brake.drain(), brake.rows]).toEqual([[], 2]);

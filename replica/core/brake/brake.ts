@@ -324,10 +324,12 @@ export class Brake<Carried> {
    */
   #takeNew(changesets: readonly FullChangeset[], rows: number): boolean {
     if (this.#recent === null || changesets.length === 0) return false;
-    const isNew = this.#levelOfNew > 0 && this.#recent.areAllNew(changesets);
+    // An update must not be released before the delayed version that creates its row.
+    const isNew =
+      this.#levelOfNew > 0 &&
+      this.#recent.areMostlyNew(changesets) &&
+      this.#held.touchedBy(changesets).length === 0;
     if (isNew) this.#levelOfNew -= rows;
-    // Also record the rows of a version that will be delayed, so that a later update cannot be
-    // released before it.
     this.#recent.add(changesets);
     return isNew;
   }

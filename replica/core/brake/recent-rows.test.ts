@@ -5,22 +5,22 @@ import { RecentRows } from "./recent-rows.ts";
 
 test("RecentRows remembers a row, by table and key, for five to ten minutes", () => {
   const rows = new RecentRows(0);
-  expect(rows.areAllNew([write(1)])).toBe(true);
+  expect(rows.areMostlyNew([write(1)])).toBe(true);
   rows.add([write(1)]);
-  expect(rows.areAllNew([write(2), write(1)])).toBe(false);
-  expect(rows.areAllNew([write(2), write(1, { table: "other" })])).toBe(true);
+  expect(rows.areMostlyNew([write(2), write(1)])).toBe(false);
+  expect(rows.areMostlyNew([write(2), write(1, { table: "other" })])).toBe(true);
   expect(rows.advance(299_999)).toBe(true);
   expect(rows.advance(300_000)).toBe(true);
-  expect(rows.areAllNew([write(1)])).toBe(false);
+  expect(rows.areMostlyNew([write(1)])).toBe(false);
   expect(rows.advance(599_999)).toBe(true);
   expect(rows.advance(600_000)).toBe(false);
-  expect(rows.areAllNew([write(1)])).toBe(true);
+  expect(rows.areMostlyNew([write(1)])).toBe(true);
 });
 
 test("a deleted row is treated as new when it is recreated", () => {
   const rows = new RecentRows(0);
   rows.add([write(1, { cl: 2 })]);
-  expect(rows.areAllNew([write(1, { cl: 3 })])).toBe(true);
+  expect(rows.areMostlyNew([write(1, { cl: 3 })])).toBe(true);
 });
 
 test("the false positive rate over 100,000 rows is below 3%", () => {
@@ -28,7 +28,7 @@ test("the false positive rate over 100,000 rows is below 3%", () => {
   let mistaken = 0;
   for (let key = 0; key < 100_000; key += 1) {
     const row = [write(key)];
-    if (!rows.areAllNew(row)) mistaken += 1;
+    if (!rows.areMostlyNew(row)) mistaken += 1;
     rows.add(row);
   }
   expect(mistaken).toBeLessThan(3_000);

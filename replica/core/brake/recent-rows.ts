@@ -16,9 +16,15 @@ export class RecentRows {
     this.#turnsAtMs = nowMs + GENERATION_MS;
   }
 
-  /** Whether none of the rows in these changesets was written recently. */
-  areAllNew(changesets: readonly FullChangeset[]): boolean {
-    return changesets.every(({ changes }) => changes.every((change) => !this.#has(hashOf(change))));
+  /**
+   * Whether few or none of the rows in these changesets were written recently. A few must be tolerated,
+   * because almost every large transaction of an import includes a false positive.
+   */
+  areMostlyNew(changesets: readonly FullChangeset[]): boolean {
+    const rows = new Set(changesets.flatMap(({ changes }) => changes.map(hashOf)));
+    let recent = 0;
+    for (const hash of rows) if (this.#has(hash)) recent += 1;
+    return recent <= rows.size * RECENT_SHARE_MAX;
   }
 
   /** Records the written rows. Deleted rows are skipped, because an import may recreate them. */
@@ -83,5 +89,7 @@ function mixed(value: number): number {
  * heavily.
  */
 const WORDS = 32_768;
+/** Share of a new version's rows that may seem recent. It is well above the false positive rate. */
+const RECENT_SHARE_MAX = 0.2;
 /** Interval between filter rotations. It is half of the ten-minute window of the rate limit. */
 const GENERATION_MS = 300_000;

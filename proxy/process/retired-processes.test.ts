@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
-import { createRetiredCheck, markRetired } from "./retired-processes.ts";
+import { createIdleLimit, createRetiredCheck, markRetired } from "./retired-processes.ts";
 
 test("a process does not wait for its own mark, but keeps it for its successor", async () => {
   const stateFolder = mkdtempSync(join(tmpdir(), "patina-retired-"));
@@ -17,6 +17,20 @@ test("a process does not wait for its own mark, but keeps it for its successor",
   expect(readdirSync(join(stateFolder, "retired"))).toEqual([String(process.pid)]);
   writeFileSync(join(stateFolder, "retired", String(process.ppid)), "");
   expect(await hasRetiredProcess()).toBe(true);
+});
+
+test("machines count as busy while a standby serves, although none served at the first check", async () => {
+  let [isServing, nowMs] = [false, 0];
+  const readIdleMsMax = createIdleLimit(
+    () => Promise.resolve(isServing),
+    () => nowMs,
+  );
+  const limits: number[] = [];
+  for (isServing of [false, true, false, false]) {
+    nowMs += 1_000;
+    limits.push(await readIdleMsMax());
+  }
+  expect(limits).toEqual([Infinity, 0, 0, 1_000]);
 });
 
 test("checks for replaced processes use one file operation at a time while the disk is stalled", async () => {

@@ -47,6 +47,22 @@ export function createRetiredCheck(
   return () => check().then(() => mayBeRunning);
 }
 
+/** Returns a function that reports the longest time for which any machine is known to have been idle. */
+export function createIdleLimit(
+  mayBeServing: () => Promise<boolean>,
+  nowMs: () => number,
+): () => Promise<number> {
+  let wasServing = false;
+  let servedMs = -Infinity;
+  return async () => {
+    const isServing = await mayBeServing();
+    // A process that was running at the previous check may have exited only just now.
+    if (isServing || wasServing) servedMs = nowMs();
+    wasServing = isServing;
+    return Math.floor(nowMs() - servedMs);
+  };
+}
+
 /** Also returns true if the directory is unreadable. */
 async function hasRetiredProcess(stateFolder: string, drainTimeoutMs: number): Promise<boolean> {
   try {

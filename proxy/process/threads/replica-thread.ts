@@ -22,7 +22,7 @@ import { UnattendedFeed } from "../../table-builder/stream/unattended-feed.ts";
 import { connectionLimitsOf } from "../../listeners/host-limits.ts";
 import { RemovalStore } from "../../removals/removal-store.ts";
 import { returnMemoryWhenIdle } from "../idle-memory.ts";
-import { createRetiredCheck } from "../retired-processes.ts";
+import { createIdleLimit, createRetiredCheck } from "../retired-processes.ts";
 import { readSchemaFiles } from "../replicas/schema-sources.ts";
 import { serveRelay } from "../wake-relay.ts";
 import { WriteFaultNotices } from "../write-fault-notices.ts";
@@ -63,10 +63,8 @@ const hasTable = mode === "edge" && !isGlobal;
 /** False if Corrosion is the data source. The service that mirrors it then reports the first sync. */
 const isReplicating = config.replica.engine === "patina";
 const running = Promise.withResolvers<Replica>();
-/** The last time at which a process that an upgrade has replaced was serving. */
-let retiredSeenMs = -Infinity;
 const hasRetiredProcess = createRetiredCheck(stateFolder, config.proxy.drain_timeout_ms);
-let mayHaveRetired = hasTable;
+const readIdleMsMax = createIdleLimit(hasRetiredProcess, () => performance.now());
 await main();
 
 async function main(): Promise<void> {
@@ -230,14 +228,9 @@ async function relay(body: unknown): Promise<unknown> {
   );
 }
 
-/** Treats all machines as busy while a replaced process is serving, because its requests are unknown. */
+/** Treats all machines as busy while another process is serving, because its requests are unknown. */
 async function queryUsage(query: Parameters<EdgeQuestions["ask"]>[0]): Promise<unknown> {
-  if (mayHaveRetired) {
-    mayHaveRetired = await hasRetiredProcess();
-    // A process that was running at the previous check may have exited only just now.
-    if (mayHaveRetired || retiredSeenMs > -Infinity) retiredSeenMs = performance.now();
-  }
-  const idleMsMax = Math.floor(performance.now() - retiredSeenMs);
+  const idleMsMax = await readIdleMsMax();
   const usages = (await questions.ask(query)) as MachineUsage[] | null;
   return usages?.map((one) => ({ ...one, idleMs: Math.min(one.idleMs, idleMsMax) })) ?? null;
 }

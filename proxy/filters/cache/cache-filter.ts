@@ -24,6 +24,14 @@ import type { Entry } from "./store/cache-store.ts";
 import { CACHE_NAME } from "./stored-response.ts";
 import type { AppCache } from "./thread-cache.ts";
 
+interface Waits {
+  /** The number of times that the request may still wait for a fetch with this `context`. */
+  left: number;
+  context: string;
+  readonly sinceMs: number;
+  hasTimedOut: boolean;
+}
+
 export class CacheFilter implements Filter {
   readonly #cache: AppCache;
   readonly #invalidating: ResponseObserver;
@@ -116,7 +124,7 @@ export class CacheFilter implements Filter {
       return observe(request, keepingParameters(plan));
     const canShare = this.#canShare(request, plan);
     const pending = canShare ? this.#pendingOf(plan) : null;
-    if (pending !== null) return waitFor(request, pending);
+    if (pending !== null) return waitFor(request, pending, lookup.context);
     // A request starts over if a 304 was of no use. Without the entry, that cannot happen twice.
     const fetch = new CacheFetch(
       request.get(FETCH) === undefined ? plan : { ...plan, entry: null },
@@ -130,8 +138,10 @@ export class CacheFilter implements Filter {
 
   /** Returns false if this request and another one would probably not benefit from one fetch. */
   #canShare(request: RequestView, { entry, lookup, pendingKey }: FetchPlan): boolean {
-    if (request.get(WAITS)?.left === 0 || entry?.response.freshness.lifetimeSeconds === 0)
-      return false;
+    const waits = request.get(WAITS);
+    // A failed fetch says nothing about the version to which a split has failed over since.
+    if (waits?.left === 0 && waits.context === lookup.context) return false;
+    if (entry?.response.freshness.lifetimeSeconds === 0) return false;
     if (lookup.directives?.has("no-cache") === true || lookup.directives?.get("max-age") === 0)
       return false;
     // The machine can respond to these requests long before the complete body has arrived.
@@ -157,12 +167,14 @@ function observe(request: RequestView, observer: ResponseObserver): Verdict {
   return CONTINUE;
 }
 
-function waitFor(request: RequestView, pending: PendingResponse): RequestVerdict {
+function waitFor(request: RequestView, pending: PendingResponse, context: string): RequestVerdict {
   const waits = request.get(WAITS) ?? {
     left: WAITS_MAX,
     sinceMs: request.elapsedMs,
     hasTimedOut: false,
+    context,
   };
+  if (waits.context !== context) [waits.context, waits.left] = [context, WAITS_MAX];
   request.set(WAITS, waits);
   const event = pending.join().then((outcome) => {
     if (outcome !== "varies") waits.left = outcome === "retry" ? waits.left - 1 : 0;
@@ -212,9 +224,7 @@ function satisfiesClient(
 }
 
 const FETCH: RequestSlot<CacheFetch> = { name: "cache fetch" };
-const WAITS: RequestSlot<{ left: number; readonly sinceMs: number; hasTimedOut: boolean }> = {
-  name: "waits for a cache fetch",
-};
+const WAITS: RequestSlot<Waits> = { name: "waits for a cache fetch" };
 /** Deadlines are checked only this often. */
 const TIMEOUT_MS_MIN = 100;
 const BYPASS = describing("fwd=bypass");

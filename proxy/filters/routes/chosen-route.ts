@@ -135,7 +135,15 @@ export function hasVersions({ version, excludedVersions }: Destination): boolean
 }
 
 /** Errors after which no machine has acted on the request, or a retry was safe anyway. */
-const UNAVAILABLE = ["ROUTE_NO_MACHINE", "UPSTREAM_CONNECT", "UPSTREAM_CONNECT_TIMEOUT"];
+const UNAVAILABLE = [
+  "ROUTE_NO_MACHINE",
+  "ROUTE_NO_GATEWAY",
+  "ROUTE_REGION_UNKNOWN",
+  "ROUTE_REGION_LOOP",
+  "UPSTREAM_CONNECT",
+  "UPSTREAM_CONNECT_TIMEOUT",
+  "UPSTREAM_GATEWAY",
+];
 const SUSPEND_MS_MAX = 1_000;
 const LINES = new WeakMap<
   object,

@@ -3,6 +3,7 @@ import type { RequestListener } from "node:http";
 import { text } from "node:stream/consumers";
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { VERSION_ROW } from "#base/rows/machine-version.ts";
+import { tableRowsOf } from "../../../routing/regions/global-rows.ts";
 import { machineRows, rowOf } from "../../../routing/rows-fixture.ts";
 import { answererOf, type TestRequest } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
@@ -41,6 +42,23 @@ describe.each(TRANSPORTS)("over %s", (transport) => {
   });
 });
 
+test.each([
+  ["has an unreachable gateway", "in"],
+  ["is out of service", "out"],
+])("a split fails over to a local version if the other region %s", async (_name, state) => {
+  const { route, addVersion, ask } = await setUp("two regions");
+  await addVersion("v2");
+  const near = route.edges[0]!;
+  await near.machine("v1", echo, { region: "syd" });
+  const rows = [
+    rowOf("patina_regions", ["ams"], { region: "ams", state }),
+    rowOf("patina_gateways", ["edge"], { region: "ams", state: "ready", address: "127.0.0.1:1" }),
+  ];
+  near.apply([versionRow("v1"), ...rows.flatMap((row) => tableRowsOf(row, "syd"))]);
+  route.configure({ split: { to: CANARY } });
+  expect(await ask({ method: "POST", body: "order" })).toBe("v1 order");
+});
+
 test("a split fails over once, to the largest other share, and never to a share of 0", async () => {
   const { route, addVersion, ask } = await setUp("HTTP/1.1");
   const [canary, aborted] = [{ version: "v2" }, { version: "aborted", weight: 0 }];
@@ -72,6 +90,21 @@ test("the cache does not serve a fallback's response once the chosen version has
   expect((await route.ask()).headers.get("cache-status")).toContain("hit");
   await addVersion("v2");
   expect(await ask()).toBe("v2 ");
+});
+
+test("concurrent cache misses share one request to the fallback version", async () => {
+  const { route, ask } = await setUp("HTTP/1.1");
+  let requests = 0;
+  await route.machine("v1", (request, response) => {
+    requests += 1;
+    echo(request, response);
+  });
+  route.edges
+    .at(-1)
+    ?.apply([versionRow("v1"), ...machineRows("v2", { port: 1 }), versionRow("v2")]);
+  route.configure({ split: { to: CANARY }, cache: true });
+  const responses = await Promise.all(Array.from({ length: 10 }, () => ask()));
+  expect([new Set(responses), requests]).toEqual([new Set(["v1 "]), 1]);
 });
 
 /** Starts a route on which every split chooses its first destination. */

@@ -13,7 +13,7 @@ import type { TestProxy } from "../testing/test-proxy.ts";
 import { TEST_SOCKETS } from "../testing/test-sockets.ts";
 import { TestStack } from "../testing/test-stack.ts";
 import { watchMachineTls } from "./reloading-tls.ts";
-import { upstreamTlsOf } from "./upstream-tls.ts";
+import { type UpstreamTls, upstreamTlsOf } from "./upstream-tls.ts";
 
 const stack = new TestStack();
 let certificates: TestCertificates;
@@ -129,6 +129,19 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("$name sockets", (sock
     expect((await client.response()).headers.get("patina-error")).toBe("UPSTREAM_CONNECT");
   });
 
+  test("a pooled connection receives no more requests once its CA has been replaced", async () => {
+    const { proxy, upstreamTls } = await start(sockets, {
+      names: ["machines.test"],
+      server_name: "machines.test",
+    });
+    const client = await stack.client(proxy);
+    client.write("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
+    expect((await client.response()).status).toBe(200);
+    upstreamTls.current = upstreamTlsOf({ server_name: "machines.test" });
+    client.write("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
+    expect((await client.response()).headers.get("patina-error")).toBe("UPSTREAM_CONNECT");
+  });
+
   test("a machine's own certificate can be used as the CA file", async () => {
     const { proxy } = await start(sockets, {
       names: ["machines.test"],
@@ -230,7 +243,7 @@ interface StartOptions {
 async function start(
   sockets: Sockets,
   options: StartOptions,
-): Promise<{ proxy: TestProxy; requests: string[] }> {
+): Promise<{ proxy: TestProxy; requests: string[]; upstreamTls: { current: UpstreamTls } }> {
   const issuer =
     options.hasUntrustedIssuer === true ? await TestCertificates.create() : certificates;
   if (issuer !== certificates) issuer.remove();
@@ -258,11 +271,12 @@ async function start(
     server.close();
     await once(server, "close");
   });
+  const upstreamTls = { current: upstreamTlsOf({ ca_file: authority, ...options }) };
   const proxy = await stack.proxy({
     ports: [(server.address() as AddressInfo).port],
     hasTlsUpstreams: true,
     sockets,
-    upstreamTls: { current: upstreamTlsOf({ ca_file: authority, ...options }) },
+    upstreamTls,
   });
-  return { proxy, requests };
+  return { proxy, requests, upstreamTls };
 }

@@ -77,11 +77,12 @@ export class UpstreamPool {
   readonly #paths: PathMonitor;
   readonly #buffers: ReadBuffers;
   readonly #delay: DelayEmulation | null;
-  #tls: UpstreamPoolOptions["tls"];
+  readonly #tls: UpstreamPoolOptions["tls"];
+  #defaultTls: UpstreamTls | undefined;
   #unverifiedTls: UpstreamTls | undefined;
   readonly #appTlsOf: UpstreamPoolOptions["appTlsOf"];
-  /** The app setting under which each connection was verified. */
-  readonly #appTlsByConnection = new WeakMap<UpstreamLink, AppTls>();
+  /** The settings under which each connection was verified. */
+  readonly #tlsByConnection = new WeakMap<UpstreamLink, MachineTls>();
   readonly #gatewayTls: UpstreamPoolOptions["gatewayTls"];
   readonly #isSelf: (ends: ConnectionEnds) => boolean;
   readonly #idleMs: number;
@@ -168,7 +169,7 @@ export class UpstreamPool {
    */
   take(upstream: Upstream, isTunnel: boolean): UpstreamLink | null {
     const { shared } = this;
-    if (upstream.isTls) this.#followAppTls(upstream);
+    if (upstream.isTls) this.#followTls(upstream);
     const isShared = shared !== null && upstream.isHttp2 && !isTunnel;
     const link = isShared ? shared.take(upstream) : this.#idle.take(upstream.key);
     if (link === null) return null;
@@ -180,7 +181,7 @@ export class UpstreamPool {
   /** Starts a connection. The link's owner is notified of the result. */
   dial(upstream: Upstream, isTunnel: boolean, appId: string): UpstreamLink {
     const { shared } = this;
-    if (upstream.isTls) this.#followAppTls(upstream);
+    if (upstream.isTls) this.#followTls(upstream);
     if (shared === null || !upstream.isHttp2 || isTunnel)
       return this.#connect(upstream, false, appId);
     const joined = shared.join(upstream);
@@ -199,18 +200,18 @@ export class UpstreamPool {
       this.#counts.byApp.force(appId);
     }
     this.#reservedKey = null;
-    const appTls = upstream.isTls ? this.#followAppTls(upstream) : undefined;
+    const machineTls = upstream.isTls ? this.#followTls(upstream) : undefined;
     const dialled = new UpstreamConnection({
       upstream,
       sockets: this.#sockets,
       buffers: this.#buffers,
       delay: this.#delay,
       tls: () => {
-        if (appTls !== undefined) return upstreamTlsOfApp(appTls);
+        if (isAppTls(machineTls)) return upstreamTlsOfApp(machineTls);
         if (upstream.skipsVerification)
           return (this.#unverifiedTls ??= { ...upstreamTlsOf({}), skipsVerification: true });
         const gateways = upstream.isGateway ? this.#gatewayTls : undefined;
-        return (gateways ?? (this.#tls ??= { current: upstreamTlsOf({}) })).current;
+        return (gateways ?? this.#tls)?.current ?? (this.#defaultTls ??= upstreamTlsOf({}));
       },
       isSelf: this.#isSelf,
       isHttp2,
@@ -221,19 +222,19 @@ export class UpstreamPool {
         this.#counts.byApp.give(chargedApp);
       },
     });
-    if (appTls !== undefined) this.#appTlsByConnection.set(dialled, appTls);
+    if (machineTls !== undefined) this.#tlsByConnection.set(dialled, machineTls);
     return dialled;
   }
 
   /**
-   * Returns the `upstream_tls` of a machine's app. If it has changed, the connections that were verified
-   * with the previous value receive no more requests.
+   * Returns the `upstream_tls` of a machine's app, or otherwise the edge's. If it has changed, the
+   * connections that were verified with the previous value receive no more requests.
    */
-  #followAppTls({ key, appId, isGateway }: Upstream): AppTls | undefined {
-    const current = isGateway ? undefined : this.#appTlsOf?.(appId);
+  #followTls({ key, appId, isGateway }: Upstream): MachineTls | undefined {
+    const current = isGateway ? undefined : (this.#appTlsOf?.(appId) ?? this.#tls?.current);
     const open = this.#openByKey.get(key);
-    if (open !== undefined && !isSameTls(open.appTls, current)) {
-      open.appTls = current;
+    if (open !== undefined && !isSameTls(open.tls, current)) {
+      open.tls = current;
       this.avoid(key);
     }
     return current;
@@ -241,9 +242,7 @@ export class UpstreamPool {
 
   #hasOutdatedTls(link: UpstreamLink): boolean {
     const { isTls, key } = link.upstream;
-    return (
-      isTls && !isSameTls(this.#appTlsByConnection.get(link), this.#openByKey.get(key)?.appTls)
-    );
+    return isTls && !isSameTls(this.#tlsByConnection.get(link), this.#openByKey.get(key)?.tls);
   }
 
   /** Returns a reusable connection to the pool after its request has finished. */
@@ -309,7 +308,7 @@ export class UpstreamPool {
     const open = this.#openByKey.get(key) ?? {
       slot: this.#counts.hold(key),
       count: 0,
-      appTls: undefined,
+      tls: undefined,
     };
     const isBelow = (max === 0 || open.count < max) && this.#counts.take(open.slot, max);
     if (isBelow) {
@@ -338,11 +337,18 @@ export class UpstreamPool {
 interface Open {
   readonly slot: number;
   count: number;
-  appTls: AppTls | undefined;
+  tls: MachineTls | undefined;
 }
 
-function isSameTls(one: AppTls | undefined, other: AppTls | undefined): boolean {
-  if (one === undefined || other === undefined) return one === other;
+/** An app's `upstream_tls`, or the edge's, which is a new object after each change of its CA file. */
+type MachineTls = AppTls | UpstreamTls;
+
+function isAppTls(tls: MachineTls | undefined): tls is AppTls {
+  return tls !== undefined && !("secureContext" in tls);
+}
+
+function isSameTls(one: MachineTls | undefined, other: MachineTls | undefined): boolean {
+  if (!isAppTls(one) || !isAppTls(other)) return one === other;
   return one.server_name === other.server_name && one.ca === other.ca;
 }
 

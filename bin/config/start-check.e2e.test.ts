@@ -199,13 +199,14 @@ test("ports and locks held by a process with the same config are not reported as
 });
 
 test("a running process's port is not a conflict after its listener is changed to a wildcard address", async () => {
-  const [port, foreign] = [await takePort(), await takePort()];
+  const [port, metrics, foreign] = [await takePort(), await takePort(), await takePort()];
   const socket = createSocket("udp4").bind(0, "127.0.0.1");
   await once(socket, "listening");
   onTestFinished(() => void socket.close());
   const flagsAt = (host: string) => [
     `proxy.http=${host}:${port}`,
     `gossip.addr=${host}:${socket.address().port}`,
+    `telemetry.prometheus.addr=${host}:${metrics}`,
   ];
   const loaded = load(flagsAt("127.0.0.1"));
   const stateFolder = stateFolderOf(loaded.config);

@@ -353,14 +353,17 @@ async function addressProblems(
     const metrics = addr === undefined ? [] : [{ name: "metrics", ...splitHostPort(addr) }];
     return [...listenOf(one, mode), ...metrics, ...globalListenOf(one, mode)];
   };
-  const taken = new Set(
-    (running === null ? [] : listenedOn(running.config)).map(({ host, port }) => `${host} ${port}`),
-  );
+  const current = running === null ? [] : listenedOn(running.config);
+  const taken = new Set(current.map(({ host, port }) => `${host} ${port}`));
   // Only a restart moves the supervisor's listeners, so their old sockets are closed first.
   const held = running === null ? [] : listenOf(running.config, mode);
   const free = listenedOn(config)
     .filter(({ host, port }) => !taken.has(`${host} ${port}`))
-    .map((one) => (held.some(({ name }) => name === one.name) ? avoidingOwnPorts(one, held) : one));
+    .map((one) => {
+      const isSame = ({ name }: typeof one): boolean => name === one.name;
+      // A reload moves the other listeners, each of which replaces only its own socket.
+      return avoidingOwnPorts(one, held.some(isSame) ? held : current.filter(isSame));
+    });
   return (await tryAddresses(free)).map(({ message, exitCode }) => {
     const code = exitCode === EXIT.portInUse ? "LISTEN_FAILED" : "CONFIG_INVALID";
     return new PatinaError(code, message);

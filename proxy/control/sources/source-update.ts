@@ -73,10 +73,9 @@ export interface SourceUpdate {
   readonly appByMessage?: ReadonlyMap<string, string>;
 }
 
-/** The address of a unit whose declarations are unknown, and the condition of the process behind it. */
+/** The address of a unit whose declarations are unknown, and the health of the process behind it. */
 export interface UnitAddress {
   readonly address: string;
-  readonly isPaused: boolean;
   /** The status of the check that the source itself reports. */
   readonly status: string;
 }

@@ -9,7 +9,7 @@
  * | waiting for its restart policy | `restarting`, without services | declared |
  * | may have lost its address, and cannot be inspected | `stopping`, without services | declared |
  * | created or stopped | none | reserved |
- * | has lost its image and its record | follows pauses and health, until it loses its address | unchanged |
+ * | has lost its image and its record | follows its health, until it loses its address | unchanged |
  *
  * Docker gives a stopped container's address to the next container, which may belong to another app.
  * An event can therefore take a container out of service by itself, because an engine that is shutting
@@ -265,7 +265,7 @@ export class ContainerSet {
 
   /**
    * Leaves the objects of a container without an image and a record as they are, and reports its address
-   * and condition. `owner` is null if it has no address.
+   * and health. `owner` is null if it has no address.
    */
   #keepUnreadable(container: Container, owner: Container | null): void {
     const { units, context, published } = this.#options;
@@ -278,8 +278,7 @@ export class ContainerSet {
     if (this.#machines.has(Id) && !this.#superseded.has(Id)) {
       this.#outdated.delete(Id);
       this.#watch.delete(Id);
-      const condition = { isPaused: container.State.Paused === true, status: statusOf(container) };
-      units.setAddress(Id, address === null ? null : { address, ...condition });
+      units.setAddress(Id, address === null ? null : { address, status: statusOf(container) });
     }
     const effect = published.includes(Id)
       ? "cannot be updated, and gets no more requests once it stops or its address changes"

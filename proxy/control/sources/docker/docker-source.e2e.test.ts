@@ -312,17 +312,24 @@ test("a container whose image was deleted starts again after a restart, without 
   expect(await host.ids("hostnames")).toEqual([]);
 });
 
-test("a container without its image and record keeps its rows, which follow its pauses and health", async () => {
+test.each([
+  ["running", false],
+  ["paused", true],
+])(
+  "a %s container without its image and record keeps its rows, with a problem",
+  async (_name, Paused) => {
+    const web = await startCordoned();
+    await loseRecord(web, () => (web.State.Paused = Paused));
+    const { writes } = host;
+    await source.hasProblem("container web cannot be updated");
+    expect([host.writes, await host.ids("hostnames")]).toEqual([writes, ["shop.test"]]);
+  },
+);
+
+test("the check of a container without its image and record follows its health", async () => {
   const web = await startCordoned();
   await loseRecord(web);
-  const { writes } = host;
   await source.hasProblem("container web cannot be updated");
-  expect([host.writes, await host.ids("hostnames")]).toEqual([writes, ["shop.test"]]);
-  for (const Paused of [true, false]) {
-    web.State.Paused = Paused;
-    engine.emit(web, Paused ? "pause" : "unpause");
-    await source.becomes(Paused ? "suspended cordoned" : "started cordoned");
-  }
   const statusOf = async () => (await host.machine("here:docker:web"))?.checks[0]?.status;
   for (const [Status, wanted] of Object.entries({ unhealthy: "critical", healthy: "passing" })) {
     web.State.Health = { Status };

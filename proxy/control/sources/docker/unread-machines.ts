@@ -1,7 +1,7 @@
 /**
  * Maintains the machines of containers whose labels cannot be read. Such a machine follows its container's
- * pauses and health, and goes out of service once the container no longer has its address. The machine
- * itself, its cordon and its app's hostnames stay.
+ * health, and goes out of service once the container no longer has its address. The machine itself, its
+ * state, its cordon and its app's hostnames otherwise stay, so that a restored backup keeps its rows.
  */
 import { errorText } from "#base/errors.ts";
 import type { MachineDocument } from "../../../../replica/store/write/objects.ts";
@@ -37,15 +37,12 @@ function update(machine: MachineDocument, current: UnitAddress | null): MachineD
   if (machine.services.length === 0) return null;
   if (current === null || machine.services.some(({ address }) => address !== current.address))
     return { ...machine, state: "stopping", services: [], checks: [] };
-  // Any other state is from a stop signal or from autostart.
-  const isRunning = machine.state === "started" || machine.state === "suspended";
-  const state = !isRunning ? machine.state : current.isPaused ? "suspended" : "started";
   const outdated = machine.checks.find(
     ({ name, status }) => name === "docker" && status !== current.status,
   );
-  if (state === machine.state && outdated === undefined) return null;
+  if (outdated === undefined) return null;
   const checks = machine.checks.map((check) =>
     check === outdated ? { ...check, status: current.status } : check,
   );
-  return { ...machine, state, checks };
+  return { ...machine, checks };
 }

@@ -82,8 +82,11 @@ test("a changeset that crashes the store thread twice is quarantined, listed, re
 
   await stop(edge);
   expect((await quarantine(edge, "list")).stdout).toContain("s1");
+  // A peer resends its recent broadcasts to a restarted edge, and they include the overwritten value.
+  // After a restart, the worker has only its database to offer.
+  await stop(worker);
   const from = edge.log.length;
-  await cluster.start("edge");
+  await cluster.start("worker", "edge");
   await edge.logged("replica-started", { from });
   expect(await quarantine(edge, "release", "s1")).toMatchObject({ code: 0 });
   await until("no version is quarantined or missing", async () => {
@@ -313,10 +316,10 @@ async function crashDataPlane(edge: TestHost): Promise<LogLine> {
   return await edge.logged("data-plane-replaced", { from });
 }
 
-/** Stops an edge, which exits as soon as no request is in flight. */
-async function stop(edge: TestHost): Promise<void> {
-  edge.signal("SIGTERM");
-  expect(await edge.ending()).toMatchObject({ code: 0, signal: null });
+/** Stops a host, which exits as soon as no request is in flight. */
+async function stop(host: TestHost): Promise<void> {
+  host.signal("SIGTERM");
+  expect(await host.ending()).toMatchObject({ code: 0, signal: null });
 }
 
 /** Sets the machine's region and returns the resulting version. */

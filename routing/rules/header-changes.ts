@@ -24,6 +24,16 @@ export function changesOf(set: HeaderMap = {}, add: HeaderMap = {}): HeaderChang
   return all.length === 0 ? null : createChanges(Object.keys(set), added);
 }
 
+/**
+ * Like `changesOf`, for a response. A `private` or `no-store` also removes the machine's `CDN-Cache-Control`,
+ * which a CDN in front of the edge would obey instead. The changes can still add their own.
+ */
+export function responseChanges(set: HeaderMap = {}, add: HeaderMap = {}): HeaderChanges | null {
+  const isPrivate = [set, add].some((map) => PRIVATE.test(map["cache-control"] ?? ""));
+  const isKept = !isPrivate || "cdn-cache-control" in set;
+  return changesOf(isKept ? set : { ...set, "cdn-cache-control": null }, add);
+}
+
 export function createChanges(removed: readonly string[], added: readonly Header[]): HeaderChanges {
   const text = added.map(([name, value]) => `${name}: ${value}\r\n`).join("");
   return { removed, added, lines: ENCODER.encode(text) };
@@ -52,4 +62,6 @@ export function changeValues(
   return [...kept, ...added.flatMap(([other, value]) => (isNamed(other) ? value : []))];
 }
 
+/** Excludes `private` with a list of header names, which lets a shared cache store the rest. */
+const PRIVATE = /(?:^|,)\s*(?:private|no-store)\s*(?:,|$)/i;
 const ENCODER = new TextEncoder();

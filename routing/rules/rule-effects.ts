@@ -5,6 +5,7 @@ import {
   changeValues,
   type Header,
   type HeaderChanges,
+  responseChanges,
 } from "./header-changes.ts";
 import { type RequestFacts, RuleRequest } from "./rule-request.ts";
 import type { Rule } from "./rule-settings.ts";
@@ -55,7 +56,7 @@ export function effectsOf(rule: Rule, index: number): RuleEffects | null {
 }
 
 export function responseChangesOf(rule: Rule): HeaderChanges | null {
-  return changesOf(rule.response_headers, rule.add_response_headers);
+  return responseChanges(rule.response_headers, rule.add_response_headers);
 }
 
 /** Returns a request as if its client had made the changes. */

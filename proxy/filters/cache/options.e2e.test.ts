@@ -130,6 +130,31 @@ test.each(["HTTP/1.1", "two regions"] as const)(
   },
 );
 
+test.each(["HTTP/1.1", "two regions"] as const)(
+  "over %s, private and no-store of an app or a rule hide a machine's CDN-Cache-Control from a CDN",
+  async (transport) => {
+    const sent = { "cdn-cache-control": "max-age=600" };
+    const app = await startCachedApp(stack, sending(sent), { transport });
+    for (const [headers, expected] of [
+      [{ "Cache-Control": "Private, max-age=60" }, undefined],
+      [{ "cache-control": "max-age=0,no-store" }, undefined],
+      [{ "cache-control": "private", "CDN-Cache-Control": "max-age=5" }, "max-age=5"],
+      [{ "cache-control": 'private="x-user"' }, "max-age=600"],
+      [{ "cache-control": "no-cache" }, "max-age=600"],
+    ] as const) {
+      for (const settings of [
+        { response_headers: headers },
+        { routes: [{ response_headers: headers }] },
+        { routes: [{ add_response_headers: headers }] },
+      ]) {
+        app.route.configure(settings);
+        const received = (await app.get()).headers.get("cdn-cache-control") ?? undefined;
+        expect([settings, received]).toEqual([settings, expected]);
+      }
+    }
+  },
+);
+
 test("a bypassed path is not cached in any spelling", async () => {
   const settings = { cache: { bypass_paths: ["/account/"] } };
   const app = await startCachedApp(stack, sending(FRESH), { settings });

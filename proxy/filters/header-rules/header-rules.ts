@@ -8,6 +8,7 @@ import {
   applyChanges,
   changesOf,
   type HeaderChanges,
+  responseChanges,
 } from "../../../routing/rules/header-changes.ts";
 import { CONTINUE, defineFilter, type ReplyView } from "../../exchange/filter.ts";
 
@@ -17,7 +18,7 @@ export const headerRules = defineFilter({
   onInvalid: "ignore",
   compile(settings) {
     const ofRequest = changesOf(settings.request_headers);
-    const ofResponse = changesOf(settings.response_headers);
+    const ofResponse = responseChanges(settings.response_headers);
     if (ofRequest === null && ofResponse === null) return null;
     return {
       onRequest(request) {

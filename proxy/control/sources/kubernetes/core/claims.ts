@@ -299,7 +299,7 @@ function conflictOver({ hostname }: Listener): Fault {
 }
 
 const CERTIFICATES = "certificates";
-const RANKS = { current: 1, outdated: 2, reported: 3, none: 4 };
+const RANKS = { current: 1, outdated: 2, reported: 3, hostless: 4, none: 5 };
 const NOT_USABLE = {
   reason: "AddressNotUsable",
   message: "The edges do not have the requested addresses, or another Gateway uses them",

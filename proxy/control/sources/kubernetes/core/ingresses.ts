@@ -57,8 +57,7 @@ export function readIngress(model: Model, ingress: Ingress): FrontendRequest | u
     reportedAddresses: [],
     standings: listeners.map(({ hostname }) => ({
       hostname: standingOf(hostname),
-      // The certificates of a rule without a host must not displace those of the hostnames' holders.
-      certificates: hostname === "" ? "none" : certificates,
+      certificates: hostname === "" && certificates === "reported" ? "hostless" : certificates,
     })),
   };
 }

@@ -127,8 +127,10 @@ export interface FrontendRequest {
  * - `outdated`: The status of an earlier generation, or an app that names the namespace as a guest.
  *   A listener that is missing from an orphan's status also has this standing.
  * - `reported`: The status of an Ingress, which does not show the generation that it describes.
+ * - `hostless`: The same status, for the certificates of a rule without a host. They must not displace those
+ *   of the hostnames' holders.
  */
-export type Standing = "current" | "outdated" | "reported" | "none";
+export type Standing = "current" | "outdated" | "reported" | "hostless" | "none";
 
 /** A listener that holds its hostname on its address. */
 export interface ActiveListener {

@@ -332,6 +332,16 @@ describe("Ingresses", () => {
     expect(urls.map((url) => cluster.request(`http://${url}`))).toEqual(["a.web", 404, "b.web"]);
   });
 
+  test("an Ingress without a host keeps its certificate after a restart without saved claims", () => {
+    const cluster = withServices();
+    cluster.put("Secret a/tls", { data: { names: "z.test" } });
+    cluster.ingress("a/i", undefined, { spec: { tls: [{ secretName: "tls" }] } }).settle();
+    cluster.put("Secret b/tls", { data: { names: "z.test b.example" } });
+    cluster.gateway("b/g", [{ hostname: "*.test", secret: { name: "tls" } }]).settle();
+    cluster.restart().settle();
+    expect(cluster.outputs.get("certificates/z.test")?.body).toEqual({ names: "z.test" });
+  });
+
   test("an Ingress's wildcard matches one label", () => {
     const cluster = withServices().ingress("a/wide", "*.shop.test");
     expect(cluster.request("http://x.shop.test/")).toBe("a.web");

@@ -10,8 +10,9 @@ import {
 import { allHeaders, headerValues } from "../../http/core/header-edits.ts";
 import { dropNominated } from "../../http/core/connection-header.ts";
 import type { HeaderSelector } from "../../http/core/header-selector.ts";
-import { METHOD_TEXTS } from "../../http/core/methods.ts";
+import { isIdempotent, METHOD_TEXTS } from "../../http/core/methods.ts";
 import type { ProxyError } from "../../http/proxy-error.ts";
+import { CLOSE_CAUSE } from "../../upstream/upstream-link.ts";
 import { withOverrides } from "../app-policy.ts";
 import { arrivalOf } from "../request/arrival.ts";
 import { BackgroundRequest } from "../request/background-request.ts";
@@ -202,6 +203,11 @@ export class FilteredRequest extends HeadEdits implements RequestView {
 
   get canResend(): boolean {
     return this.#upload.canResend;
+  }
+
+  get canLeaveSilentHost(): boolean {
+    const { cause, methodId } = this.#context.record;
+    return cause === CLOSE_CAUSE.silent && isIdempotent(methodId);
   }
 
   get elapsedMs(): number {

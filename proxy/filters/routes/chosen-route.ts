@@ -71,7 +71,10 @@ export function arrive(request: RequestView, chosen: ChosenRoute): typeof CONTIN
  */
 export function failOver(request: RequestView, code: string): typeof CONTINUE | typeof REROUTE {
   const chosen = request.get(CHOSEN);
-  if (chosen?.fallback === undefined || !UNAVAILABLE.includes(code)) return CONTINUE;
+  if (chosen?.fallback === undefined) return CONTINUE;
+  // Any other reset comes from the version itself, and a failover would hide a crashing canary.
+  const isSilent = code === "UPSTREAM_RESET" && request.canLeaveSilentHost;
+  if (!isSilent && !UNAVAILABLE.includes(code)) return CONTINUE;
   // The hostname may have moved to another app, whose rules have not seen the request.
   if (request.isRerouted || !request.canResend || request.app !== chosen.app) return CONTINUE;
   const { version, excludedVersions, sessionVersions } = chosen.fallback;

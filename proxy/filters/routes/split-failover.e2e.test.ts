@@ -7,6 +7,7 @@ import { tableRowsOf } from "../../../routing/regions/global-rows.ts";
 import { machineRows, rowOf } from "../../../routing/rows-fixture.ts";
 import { answererOf, type TestRequest } from "../../testing/test-edge.ts";
 import { TestStack } from "../../testing/test-stack.ts";
+import { UpstreamConnection } from "../../upstream/upstream-connection.ts";
 import { startRoute, type Transport, TRANSPORTS } from "../../testing/test-transports.ts";
 
 const stack = new TestStack();
@@ -57,6 +58,36 @@ test.each([
   near.apply([versionRow("v1"), ...rows.flatMap((row) => tableRowsOf(row, "syd"))]);
   route.configure({ split: { to: CANARY } });
   expect(await ask({ method: "POST", body: "order" })).toBe("v1 order");
+});
+
+test.each([
+  ["HTTP/1.1", "GET", "v1 "],
+  ["HTTP/1.1", "PUT", "v1 order"],
+  ["HTTP/1.1", "POST", "UPSTREAM_RESET"],
+  ["two regions", "GET", "v1 "],
+] as const)(
+  "over %s, a %s whose host or gateway stops acknowledging packets gets %j",
+  async (transport, method, expected) => {
+    const { route, ask } = await setUp(transport);
+    const near = route.edges[0]!;
+    // Loopback never drops packets, so the machine aborts the first edge's connection as the monitor would.
+    const { mock } = vi.spyOn(UpstreamConnection.prototype, "expectResponse");
+    await route.machine("v2", () => (mock.contexts[0] as UpstreamConnection).abort());
+    route.edges.at(-1)?.apply([versionRow("v2")]);
+    await near.machine("v1", echo, { region: transport === "HTTP/1.1" ? "ams" : "syd" });
+    near.apply([versionRow("v1")]);
+    route.configure({ split: { to: CANARY } });
+    expect(await ask(method === "GET" ? {} : { method, body: "order" })).toBe(expected);
+  },
+);
+
+test("a split does not fail over from a version that resets its connections", async () => {
+  const { route, addVersion, ask } = await setUp("HTTP/1.1");
+  await addVersion("v1");
+  await route.machine("v2", (request) => request.socket.destroy());
+  route.edges[0]?.apply([versionRow("v2")]);
+  route.configure({ split: { to: CANARY } });
+  expect(await ask()).toBe("UPSTREAM_RESET");
 });
 
 test("a split fails over once, to the largest other share, and never to a share of 0", async () => {

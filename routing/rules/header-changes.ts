@@ -24,14 +24,18 @@ export function changesOf(set: HeaderMap = {}, add: HeaderMap = {}): HeaderChang
   return all.length === 0 ? null : createChanges(Object.keys(set), added);
 }
 
-/**
- * Like `changesOf`, for a response. A `private` or `no-store` also removes the machine's `CDN-Cache-Control`,
- * which a CDN in front of the edge would obey instead. The changes can still add their own.
- */
+/** Like `changesOf`, for a response. */
 export function responseChanges(set: HeaderMap = {}, add: HeaderMap = {}): HeaderChanges | null {
+  return changesOf(keepPrivate(set, add), add);
+}
+
+/**
+ * Makes `set` remove `CDN-Cache-Control` if either map has `private` or `no-store`, because shared caches
+ * would obey that header instead. A `CDN-Cache-Control` in the maps themselves is deliberate, and still applies.
+ */
+export function keepPrivate(set: HeaderMap, add: HeaderMap = {}): HeaderMap {
   const isPrivate = [set, add].some((map) => PRIVATE.test(map["cache-control"] ?? ""));
-  const isKept = !isPrivate || "cdn-cache-control" in set;
-  return changesOf(isKept ? set : { ...set, "cdn-cache-control": null }, add);
+  return isPrivate && !("cdn-cache-control" in set) ? { ...set, "cdn-cache-control": null } : set;
 }
 
 export function createChanges(removed: readonly string[], added: readonly Header[]): HeaderChanges {

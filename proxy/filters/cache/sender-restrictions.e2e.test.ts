@@ -65,6 +65,19 @@ test("an app that overrides the platform's default no-store is also cached behin
   expect(await app.bodies(ADA, BOB)).toBe("ada ada");
 });
 
+test("the platform's default CDN-Cache-Control does not override an app's no-store", async () => {
+  const app_defaults = { response_headers: { "CDN-Cache-Control": "max-age=300" } };
+  const app = await startApps({ proxy: { app_defaults } });
+  app.route.configure({ routes: [TO_B], ...NO_STORE });
+  expect(await app.bodies(ADA, BOB)).toBe("ada bob");
+  app.route.configure({ routes: [TO_B] });
+  app.route.configure({ cache: true, route_from: ["a"], ...NO_STORE }, "b");
+  expect(await app.bodies(ADA, BOB)).toBe("ada bob");
+  expect((await app.get(ADA)).headers.has("cdn-cache-control")).toBe(false);
+  app.route.configure({ cache: true, route_from: ["a"], ...VARY }, "b");
+  expect((await app.get(ADA)).headers.get("cdn-cache-control")).toBe("max-age=300");
+});
+
 /** Adds the cached app b, which responds with the request's cookie and lets any cache store that. */
 async function startApps(options: Parameters<typeof startCachedApp>[2]) {
   const app = await startCachedApp(stack, sending(PUBLIC), options);

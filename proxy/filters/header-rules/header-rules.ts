@@ -8,13 +8,17 @@ import {
   applyChanges,
   changesOf,
   type HeaderChanges,
+  keepPrivate,
   responseChanges,
 } from "../../../routing/rules/header-changes.ts";
 import { CONTINUE, defineFilter, type ReplyView } from "../../exchange/filter.ts";
 
 export const headerRules = defineFilter({
   name: "header rules",
-  settings: { request_headers: headers, response_headers: headers },
+  settings: {
+    request_headers: headers,
+    response_headers: { ...headers, overDefault: keepPrivate },
+  },
   onInvalid: "ignore",
   compile(settings) {
     const ofRequest = changesOf(settings.request_headers);

@@ -105,7 +105,7 @@ export function patchSettingsColumn(
   }
   const merged = partial.map((name) => [name, { ...objectOf(name), ...(set[name] as object) }]);
   const changed: AppSettings = { ...set, ...Object.fromEntries(merged) };
-  const { settings, problems } = schema.read(schema.withDefaults(changed, known), valid);
+  const { settings, problems } = schema.read(schema.merge(changed, known), valid);
   const [problem] = problems;
   if (problem !== undefined) {
     const { name, path = [], found } = problem;

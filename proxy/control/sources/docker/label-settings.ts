@@ -44,7 +44,7 @@ export function mergeSettings(all: readonly RuledSettings[], current: AppSetting
   const accepted: RuledSettings[] = [];
   let merged: AppSettings = {};
   for (const next of ordered) {
-    const candidate = APP_SETTINGS.withDefaults(merged, next.values);
+    const candidate = APP_SETTINGS.merge(merged, next.values);
     if ([...accepted, next].some((one) => unmetRules(one, candidate).length > 0)) continue;
     accepted.push(next);
     merged = candidate;

@@ -185,7 +185,7 @@ export interface RequestView extends HeadView {
   readonly bodyBytes: number;
   /** Whether the edge still has all of the body that it has read, which a reroute requires. */
   readonly canResend: boolean;
-  /** Whether the request is idempotent, and its last attempt went to a host that stopped acknowledging packets. */
+  /** Whether the request is idempotent, and the host of its last attempt stopped acknowledging packets. */
   readonly canLeaveSilentHost: boolean;
   readonly elapsedMs: number;
   /** The status that the client has received, or 0. */

@@ -31,11 +31,16 @@ export function responseChanges(set: HeaderMap = {}, add: HeaderMap = {}): Heade
 
 /**
  * Makes `set` remove `CDN-Cache-Control` if either map has `private` or `no-store`, because shared caches
- * would obey that header instead. A `CDN-Cache-Control` in the maps themselves is deliberate, and still applies.
+ * would obey that header instead. One in the maps themselves is deliberate, and still applies.
  */
 export function keepPrivate(set: HeaderMap, add: HeaderMap = {}): HeaderMap {
-  const isPrivate = [set, add].some((map) => PRIVATE.test(map["cache-control"] ?? ""));
+  const isPrivate = [set, add].some((map) => isPrivateControl(map["cache-control"] ?? ""));
   return isPrivate && !("cdn-cache-control" in set) ? { ...set, "cdn-cache-control": null } : set;
+}
+
+/** Returns whether a value of `Cache-Control` forbids shared caches to store the response. */
+export function isPrivateControl(value: string): boolean {
+  return PRIVATE.test(value);
 }
 
 export function createChanges(removed: readonly string[], added: readonly Header[]): HeaderChanges {

@@ -155,6 +155,21 @@ test.each(["HTTP/1.1", "two regions"] as const)(
   },
 );
 
+test.each(["HTTP/1.1", "two regions"] as const)(
+  "over %s, a machine's private overrides the platform's CDN-Cache-Control, but not the app's own",
+  async (transport) => {
+    const app_defaults = { response_headers: { "CDN-Cache-Control": "max-age=300" } };
+    const app = await startCachedApp(stack, sending({ "cache-control": "private" }), {
+      transport,
+      proxy: { app_defaults },
+    });
+    app.route.configure({});
+    expect((await app.get()).headers.get("cdn-cache-control")).toBe("private");
+    app.route.configure({ response_headers: { "CDN-Cache-Control": "max-age=5" } });
+    expect((await app.get()).headers.get("cdn-cache-control")).toBe("max-age=5");
+  },
+);
+
 test("a bypassed path is not cached in any spelling", async () => {
   const settings = { cache: { bypass_paths: ["/account/"] } };
   const app = await startCachedApp(stack, sending(FRESH), { settings });

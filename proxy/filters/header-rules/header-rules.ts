@@ -3,15 +3,24 @@
  * they replace what an earlier edge has set. Response rules run at the edge that reaches the machine, or that
  * responds on the app's behalf.
  */
+import type { AppSettings } from "#base/settings/settings-schema.ts";
 import { headers } from "#base/settings/setting-values.ts";
 import {
   applyChanges,
   changesOf,
   type HeaderChanges,
+  type HeaderMap,
+  isPrivateControl,
   keepPrivate,
   responseChanges,
 } from "../../../routing/rules/header-changes.ts";
-import { CONTINUE, defineFilter, type ReplyView } from "../../exchange/filter.ts";
+import {
+  CONTINUE,
+  defineFilter,
+  type ReplyView,
+  type ResponseView,
+} from "../../exchange/filter.ts";
+import { markPrivate } from "../../http/cdn-cache-control.ts";
 
 export const headerRules = defineFilter({
   name: "header rules",
@@ -20,17 +29,20 @@ export const headerRules = defineFilter({
     response_headers: { ...headers, overDefault: keepPrivate },
   },
   onInvalid: "ignore",
-  compile(settings) {
+  compile(settings, thread) {
     const ofRequest = changesOf(settings.request_headers);
     const ofResponse = responseChanges(settings.response_headers);
     if (ofRequest === null && ofResponse === null) return null;
+    const addsCdnHeader = typeof settings.response_headers?.["cdn-cache-control"] === "string";
     return {
       onRequest(request) {
         if (ofRequest !== null) applyChanges(request, ofRequest);
         return CONTINUE;
       },
-      onResponse(_request, response) {
-        if (ofResponse !== null && !response.upstream.isGateway) applyChanges(response, ofResponse);
+      onResponse(request, response) {
+        if (ofResponse === null || response.upstream.isGateway) return CONTINUE;
+        applyChanges(response, ofResponse);
+        if (addsCdnHeader) overrideDefault(response, thread.ownSettingsOf(request.app));
         return CONTINUE;
       },
       onReply(_request, reply) {
@@ -40,6 +52,14 @@ export const headerRules = defineFilter({
     };
   },
 });
+
+/** The platform's default `CDN-Cache-Control` must not let a CDN store a machine's private response. */
+function overrideDefault(response: ResponseView, own: AppSettings): void {
+  if ((own["response_headers"] as HeaderMap | undefined)?.["cdn-cache-control"] !== undefined)
+    return;
+  const sent = (name: string): string => response.headerValues(name).join();
+  if (isPrivateControl(sent("cdn-cache-control") || sent("cache-control"))) markPrivate(response);
+}
 
 /** The reply's own headers win, because a routing rule is more specific than a rule for the entire app. */
 function addMissing(reply: ReplyView, { added }: HeaderChanges): void {

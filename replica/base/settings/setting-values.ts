@@ -16,7 +16,7 @@ export interface ValueReader<Value> {
   readonly requires?: string;
   /** The value is an object whose keys are merged with the default's, and can be patched one by one. */
   readonly isMap?: boolean;
-  /** Returns an app's map with the entries that must hide the default's, although the app has not set them. */
+  /** Returns an app's map with the entries that it implies, which then override the default's. */
   overDefault?(value: Value): Value;
   /** Returns a valid value without its secrets, for display. */
   redact?(value: Value): unknown;

@@ -3,7 +3,7 @@
 # The mode address-pool sets the chart's addressPool. A default installation fails HTTPRouteMultipleGateways.
 # The suite requires a URL, and Patina has none, so the report names a reserved domain.
 apiVersion: gateway.networking.k8s.io/v1
-date: "2026-12-30T05:44:17Z"
+date: "2027-01-01T03:07:56Z"
 gatewayAPIChannel: standard
 gatewayAPIVersion: v1.6.3
 implementation:
@@ -12,18 +12,10 @@ implementation:
   organization: patina
   project: patina
   url: https://patina.invalid
-  version: 0.3.0
+  version: 0.4.0
 kind: ConformanceReport
 mode: address-pool
 profiles:
-  - core:
-      result: success
-      statistics:
-        Failed: 0
-        Passed: 14
-        Skipped: 0
-    name: GATEWAY-GRPC
-    summary: Core tests succeeded.
   - core:
       result: success
       statistics:
@@ -78,3 +70,11 @@ profiles:
         - ListenerSet
     name: GATEWAY-HTTP
     summary: Core tests succeeded. Extended tests succeeded.
+  - core:
+      result: success
+      statistics:
+        Failed: 0
+        Passed: 14
+        Skipped: 0
+    name: GATEWAY-GRPC
+    summary: Core tests succeeded.

@@ -130,9 +130,11 @@ globalThis.openStreams = async (count) => {
     const request = at % 2 === 0 || at > 180 ? {} : { method: "POST", body: "body" };
     return fetch(`/open/endless?${at}`, { ...request, signal: controller.signal });
   };
-  const responses = await Promise.all(Array.from({ length: count }, open));
+  const results = await Promise.allSettled(Array.from({ length: count }, open));
   controller.abort();
-  return responses.filter(({ ok }) => ok).length;
+  const failed = results.flatMap(({ status }, at) => (status === "rejected" ? [at] : []));
+  if (failed.length > 0) throw new Error(`these requests failed: ${failed.join()}`);
+  return results.filter(({ value }) => value.ok).length;
 };
 
 /** Returns a scenario that runs a step before and after its pause. */

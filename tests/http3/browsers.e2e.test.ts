@@ -1,7 +1,9 @@
 /** Runs the scenarios of `browser-page.js` in real browsers, over HTTP/2 and over HTTP/3. */
+import { readFileSync } from "node:fs";
+import { dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { hashSync } from "bcryptjs";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import { TestCertificates } from "../../proxy/testing/test-certificates.ts";
 import { needs } from "../support/peer-tests.ts";
 import { until } from "../support/request-fixture.ts";
@@ -56,9 +58,32 @@ describe("a browser", needs("nss-tools", ...BROWSERS), () => {
         await certificates.write("h2", hostnamesOf(2)),
         await certificates.write("h3", hostnamesOf(3)),
       ],
-      proxy: { via: "edge", threads: 1, body_timeout_ms: 150_000, response_timeout_ms: 150_000 },
+      proxy: {
+        via: "edge",
+        threads: 1,
+        body_timeout_ms: 150_000,
+        response_timeout_ms: 150_000,
+        access_log: ACCESS_LOG,
+      },
     });
     await edge.publish("auth.test", { auth_from: ["sso-h2", "sso-h3"] });
+  });
+  // A browser's errors do not show whether the edge or the browser has ended a request.
+  beforeEach(({ onTestFailed }) => {
+    const startedAt = new Date().toISOString();
+    onTestFailed(async () => {
+      // The edge buffers its access log.
+      await sleep(500);
+      const lines = readFileSync(join(dirname(edge.host.configFile), ACCESS_LOG), "utf8").split(
+        "\n",
+      );
+      const failed = lines.filter(
+        (line) => line.includes('"error":') && line >= `{"time":"${startedAt}`,
+      );
+      process.stderr.write(
+        `Failed requests:\n${failed.map((line) => line.slice(0, 600)).join("\n")}\n`,
+      );
+    });
   });
   afterAll(async () => {
     await edge[Symbol.asyncDispose]();
@@ -220,6 +245,7 @@ const START_REQUESTS = `(() => {
     return errors;
   };
 })()`;
+const ACCESS_LOG = "access.log";
 const USER = `ada:${hashSync("secret", 4)}`;
 /** Twice the stream limit. Firefox opens no second HTTP/3 connection for the requests that it retries. */
 const FIREFOX_STREAMS = 256;

@@ -383,6 +383,8 @@ export class Tour {
   async #machineFails(): Promise<Omit<StepResult, "title">> {
     this.#startWindows();
     const traffic = this.#traffic("iad-pop");
+    // A request from before this window could still reach the machine, and would not count as expected.
+    await traffic.settle();
     await this.#platform.setMachineStatus(LATE_MACHINE, 500);
     const hasMoved = await this.#settlesOn(traffic, ["hello-ams", "hello-nrt"]);
     await this.#platform.setMachineStatus(LATE_MACHINE, 200);

@@ -71,7 +71,9 @@ export function possibleSegmentsOf(path: string): string[] {
 
 /** Returns whether a path equals a prefix or continues it with a slash. `prefix` has no trailing slash. */
 export function isWithin(path: string, prefix: string): boolean {
-  return (path.length === prefix.length || path[prefix.length] === "/") && path.startsWith(prefix);
+  if (path.length !== prefix.length && path[prefix.length] !== "/") return false;
+  // V8 compares equal strings in bulk, whereas its `startsWith` reads one character at a time.
+  return path.slice(0, prefix.length) === prefix;
 }
 
 export function withoutTrailingSlash(path: string): string {

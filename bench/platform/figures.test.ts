@@ -27,5 +27,5 @@ test("addTargets takes the latency ratio from the recommended load", () => {
 });
 
 test("the recommended load leaves room for the changes within half a core", () => {
-  expect(LOADS.recommended.requestsPerSecond).toBe(1_100);
+  expect(LOADS.recommended.requestsPerSecond).toBe(1_200);
 });

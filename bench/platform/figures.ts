@@ -27,7 +27,7 @@ export function isRival(name: ProxyName): boolean {
 export const TARGET_RATE = 100;
 
 /** The inputs of the sizing guide in docs/benchmarks.md: two rows of its table, and its rule. */
-const SIZING = { requestsPerCore: 3_500, changesPerCore: 590, shareOfCore: 0.5 } as const;
+const SIZING = { requestsPerCore: 3_600, changesPerCore: 700, shareOfCore: 0.5 } as const;
 
 /** Requests per second that the sizing guide allows on one core next to the changes, rounded down. */
 const RECOMMENDED_RATE =

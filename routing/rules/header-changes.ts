@@ -30,8 +30,9 @@ export function responseChanges(set: HeaderMap = {}, add: HeaderMap = {}): Heade
 }
 
 /**
- * Makes `set` remove `CDN-Cache-Control` if either map has `private` or `no-store`, because shared caches
- * would obey that header instead. One in the maps themselves is deliberate, and still applies.
+ * Returns the headers to set, extended to remove `CDN-Cache-Control` if the new `Cache-Control` is `private`
+ * or `no-store`. A shared cache prefers `CDN-Cache-Control`, and could otherwise store the response. A
+ * `CDN-Cache-Control` that is itself in `set` or `add` is deliberate, and still applies.
  */
 export function keepPrivate(set: HeaderMap, add: HeaderMap = {}): HeaderMap {
   const isPrivate = [set, add].some((map) => isPrivateControl(map["cache-control"] ?? ""));

@@ -6,6 +6,7 @@ import { hostGroup } from "./ingress-groups.ts";
 import { hasTls, IngressRules, type Site } from "./ingress-rules.ts";
 import {
   type Binding,
+  type Frontend,
   type FrontendRequest,
   type Listener,
   listenerKey,
@@ -89,6 +90,10 @@ export function translateIngress(model: Model, ingress: Ingress): TranslatedRout
     annotations.notes.add(
       `No Secret has a certificate for ${hostname}, so HTTPS fails unless the edges have another; name one in tls.secretName`,
     );
+  for (const name of listenersByHost.has("") ? namesHeldElsewhere(model, ingress, frontend) : [])
+    annotations.notes.add(
+      `Another namespace receives the requests for ${name}, because a rule without a host does not reserve the names of its certificate`,
+    );
   const parts = sites.flatMap(({ host, site, planned }) => {
     const listeners = listenersByHost.get(host) ?? [];
     const bindings = bindingsOf(model, id, listeners);
@@ -116,6 +121,22 @@ function lacksCertificate(
   if (scheme !== "https" || secretFault !== null || certificates.length > 0) return false;
   const isCertified = (name: string): boolean => certifiedNames.get(name) !== undefined;
   return hasTls(ingress, hostname) && !certificateNamesFor(hostname).some(isCertified);
+}
+
+/** Returns the names in the Ingress's certificates for which another namespace has a listener. */
+function namesHeldElsewhere(model: Model, ingress: Ingress, frontend: Frontend): string[] {
+  const { namespace, address } = frontend;
+  const names = (ingress.spec.tls ?? []).flatMap(({ hosts, secretName: name }) => {
+    if (!name) return [];
+    const listed = hosts?.length ? hosts : [""];
+    const secrets = listed.map((one) => readCertificate(model, keyOf({ namespace, name }), one));
+    return secrets.flatMap((secret) => (secret.ok ? secret.value.map((one) => one.name) : []));
+  });
+  return names.filter((name) =>
+    model.listeners
+      .group(name)
+      .some((one) => one.namespace !== namespace && one.address === address),
+  );
 }
 
 function bindingsOf({ settings }: Model, id: string, listeners: readonly Listener[]): Binding[] {

@@ -373,9 +373,12 @@ describe("paths", () => {
   test("an Ingress without a host keeps its certificate, except for another namespace's host", () => {
     const cluster = clusterWith().put("Secret a/tls", { data: { names: "shop.test b.test" } });
     cluster.nginx("a/all", "", ["/ web"], {}, { tls: [{ secretName: "tls" }] });
+    expect(problemsOf(cluster)).toBe("");
     expect(cluster.nginx("b/site", "b.test", ["/ web"]).published("certificates")).toEqual([
       "shop.test",
     ]);
+    expect(problemsOf(cluster)).toMatch(/^Ingress a\/all: Another namespace .* for b\.test, /);
+    expect(problemsOf(cluster.delete("Ingress b/site"))).toBe("");
   });
 });
 

@@ -44,6 +44,11 @@ export function isPrivateControl(value: string): boolean {
   return PRIVATE.test(value);
 }
 
+/** Returns whether a value of `Cache-Control` may forbid a shared cache to reuse any part of a response. */
+export function restrictsSharing(value: string): boolean {
+  return /private|no-store|no-cache/i.test(value);
+}
+
 export function createChanges(removed: readonly string[], added: readonly Header[]): HeaderChanges {
   const text = added.map(([name, value]) => `${name}: ${value}\r\n`).join("");
   return { removed, added, lines: ENCODER.encode(text) };
@@ -73,5 +78,5 @@ export function changeValues(
 }
 
 /** Excludes `private` with a list of header names, which lets a shared cache store the rest. */
-const PRIVATE = /(?:^|,)\s*(?:private|no-store)\s*(?:,|$)/i;
+const PRIVATE = /(?:^|[,;\s])(?:private|no-store)(?:[,;\s]|$)/i;
 const ENCODER = new TextEncoder();

@@ -6,6 +6,7 @@ import {
   type Header,
   type HeaderChanges,
   responseChanges,
+  restrictsSharing,
 } from "./header-changes.ts";
 import { type RequestFacts, RuleRequest } from "./rule-request.ts";
 import type { Rule } from "./rule-settings.ts";
@@ -48,9 +49,7 @@ export function effectsOf(rule: Rule, index: number): RuleEffects | null {
   const replacesPath = (rule.replace_path ?? rule.rewrite_path) !== undefined;
   if ((request ?? response ?? upstream) === null && !replacesPath) return null;
   const forbidsCaching = (response?.added ?? []).some(([name, value]) =>
-    name.endsWith("cache-control")
-      ? /private|no-store|no-cache/i.test(value)
-      : name.startsWith("set-cookie"),
+    name.endsWith("cache-control") ? restrictsSharing(value) : name.startsWith("set-cookie"),
   );
   return { rule: index, request, response, upstream, replacesPath, forbidsCaching };
 }

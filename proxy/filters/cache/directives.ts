@@ -12,6 +12,7 @@ export function parseCacheControl(values: readonly string[]): Directives {
       const name = written.toLowerCase();
       const seconds = Math.min(Number(plain ?? quoted), SECONDS_MAX);
       directives.set(name, Math.min(seconds, directives.get(name) ?? Infinity));
+      if (MISPLACED_PRIVATE.test(element)) directives.set("private", NaN);
     }
   }
   return directives;
@@ -62,6 +63,8 @@ function splitList(text: string): string[] {
 export const SECONDS_MAX = 2 ** 31;
 const NO_STORE: Directives = new Map([["no-store", NaN]]);
 const DIRECTIVE = /^([\w-]+)(?:=(?:(\d+)|"(\d+)")$)?/;
+/** Matches a restriction that follows a semicolon or a space, where a comma was meant. */
+const MISPLACED_PRIVATE = /^[^"]*[;\s](?:private|no-store)\b/i;
 const KEY = String.raw`[a-z*][a-z0-9_.*-]*`;
 const ITEM = String.raw`(?:-?\d{1,15}(?:\.\d{1,3})?|"(?:[^"\\]|\\["\\])*"|[A-Za-z*][\w!#$%&'*+.^|~:/\x60-]*|:[A-Za-z0-9+/=]*:|\?[01])`;
 const MEMBER = new RegExp(

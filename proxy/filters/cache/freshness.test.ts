@@ -23,6 +23,8 @@ test.each([
   ['max-age=60, no-cache="x"', 0],
   ['max-age=60, x="unclosed, private', undefined],
   ["max-age=60, no-store;x", undefined],
+  ["max-age=60, must-revalidate; Private", undefined],
+  ["max-age=60, public no-store", undefined],
   ["public", undefined],
 ])("Cache-Control: %s gives the lifetime %s", (control, lifetime) => {
   expect(read({ "cache-control": control })?.lifetimeSeconds).toBe(lifetime);

@@ -170,6 +170,55 @@ test.each(["HTTP/1.1", "two regions"] as const)(
   },
 );
 
+const CDN_DEFAULT = { app_defaults: { response_headers: { "CDN-Cache-Control": "max-age=300" } } };
+
+test.each([
+  [{ "cache-control": "private", "cdn-cache-control": "max-age=0" }, {}, "max-age=0"],
+  [{ "cache-control": "max-age=60; private" }, {}, "private"],
+  [{ "cache-control": 'max-age=60, private="set-cookie"' }, {}, "private"],
+  [{ "cache-control": "no-cache" }, {}, "private"],
+  [{ "set-cookie": "user=ada" }, {}, "private"],
+  [{}, { "Cache-Control": "no-cache" }, "private"],
+])(
+  "the platform's CDN-Cache-Control does not share a response with %j and the app's headers %j",
+  async (headers, own, expected) => {
+    const settings = { response_headers: own };
+    const app = await startCachedApp(stack, sending(headers), { settings, proxy: CDN_DEFAULT });
+    expect(await app.bodies({}, {})).toBe("1 2");
+    expect((await app.get()).headers.get("cdn-cache-control")).toBe(expected);
+  },
+);
+
+test("a machine cannot lift the platform's CDN-Cache-Control: no-store", async () => {
+  const proxy = { app_defaults: { response_headers: { "CDN-Cache-Control": "no-store" } } };
+  const headers = { "cache-control": "no-cache", "cdn-cache-control": "max-age=60" };
+  const app = await startCachedApp(stack, sending(headers), { proxy });
+  expect((await app.get()).headers.get("cdn-cache-control")).toBe("no-store");
+});
+
+test("the platform's CDN-Cache-Control is added to a page without instructions, but not to its 304", async () => {
+  const app = await startCachedApp(stack, sending({}), { proxy: CDN_DEFAULT });
+  expect(await app.bodies({}, {})).toBe("1 1");
+  app.route.configure({});
+  app.handler = sending({ etag: '"a"' }, 304);
+  const { status, headers } = await app.get({ "if-none-match": '"a"' });
+  expect([status, headers.has("cdn-cache-control")]).toEqual([304, false]);
+});
+
+test.each([
+  [{ respond: { body: "x" }, response_headers: { "Cache-Control": "private" } }, undefined],
+  [{ respond: { body: "x", headers: { "Cache-Control": "no-store" } } }, undefined],
+  [
+    { redirect: { host: "z.test" }, add_response_headers: { "Cache-Control": "private" } },
+    undefined,
+  ],
+  [{ respond: { body: "x" } }, "max-age=300"],
+])("the response of the rule %j has the CDN-Cache-Control %s", async (rule, expected) => {
+  const settings = { routes: [rule] };
+  const app = await startCachedApp(stack, sending({}), { settings, proxy: CDN_DEFAULT });
+  expect((await app.get()).headers.get("cdn-cache-control")).toBe(expected);
+});
+
 test("a bypassed path is not cached in any spelling", async () => {
   const settings = { cache: { bypass_paths: ["/account/"] } };
   const app = await startCachedApp(stack, sending(FRESH), { settings });

@@ -13,6 +13,7 @@ import {
   isPrivateControl,
   keepPrivate,
   responseChanges,
+  restrictsSharing,
 } from "../../../routing/rules/header-changes.ts";
 import {
   CONTINUE,
@@ -33,7 +34,8 @@ export const headerRules = defineFilter({
     const ofRequest = changesOf(settings.request_headers);
     const ofResponse = responseChanges(settings.response_headers);
     if (ofRequest === null && ofResponse === null) return null;
-    const addsCdnHeader = typeof settings.response_headers?.["cdn-cache-control"] === "string";
+    const cdnControl = settings.response_headers?.[CDN_CONTROL];
+    const allowsCdn = typeof cdnControl === "string" && !isPrivateControl(cdnControl);
     return {
       onRequest(request) {
         if (ofRequest !== null) applyChanges(request, ofRequest);
@@ -42,7 +44,7 @@ export const headerRules = defineFilter({
       onResponse(request, response) {
         if (ofResponse === null || response.upstream.isGateway) return CONTINUE;
         applyChanges(response, ofResponse);
-        if (addsCdnHeader) overrideDefault(response, thread.ownSettingsOf(request.app));
+        if (allowsCdn) overrideDefault(response, thread.ownSettingsOf(request.app));
         return CONTINUE;
       },
       onReply(_request, reply) {
@@ -53,19 +55,35 @@ export const headerRules = defineFilter({
   },
 });
 
-/** The platform's default `CDN-Cache-Control` must not let a CDN store a machine's private response. */
-function overrideDefault(response: ResponseView, own: AppSettings): void {
-  if ((own["response_headers"] as HeaderMap | undefined)?.["cdn-cache-control"] !== undefined)
-    return;
+/**
+ * Withdraws the platform's default `CDN-Cache-Control` from a response that may belong to one user. The
+ * default applies to all apps alike, and shared caches would obey it instead of the app's own headers.
+ */
+function overrideDefault(response: ResponseView, settings: AppSettings): void {
+  const own = settings["response_headers"] as HeaderMap | undefined;
+  if (own?.[CDN_CONTROL] !== undefined) return;
   const sent = (name: string): string => response.headerValues(name).join();
-  if (isPrivateControl(sent("cdn-cache-control") || sent("cache-control"))) markPrivate(response);
+  const [control, targeted] = [sent("cache-control"), sent(CDN_CONTROL)];
+  const isRestricted =
+    sent("set-cookie") !== "" ||
+    [control, targeted, own?.["cache-control"] ?? ""].some(restrictsSharing);
+  if (isRestricted && targeted !== "") {
+    response.removeHeader(CDN_CONTROL);
+    response.addHeader(CDN_CONTROL, targeted);
+  } else if (isRestricted) markPrivate(response);
+  // A CDN updates its stored headers from a 304, and this one does not show what the app has specified.
+  else if (response.status === 304 && control + targeted === "") response.removeHeader(CDN_CONTROL);
 }
 
 /** The reply's own headers win, because a routing rule is more specific than a rule for the entire app. */
 function addMissing(reply: ReplyView, { added }: HeaderChanges): void {
+  const isPrivate = isPrivateControl(reply.editedValues("cache-control").join());
   for (const [name, value] of added) {
+    if (isPrivate && name === CDN_CONTROL) continue;
     // The edge's bodies are never encoded, even if the app's machines encode all of theirs.
     if (name !== "content-encoding" && reply.editedValues(name).length === 0)
       reply.addHeader(name, value);
   }
 }
+
+const CDN_CONTROL = "cdn-cache-control";

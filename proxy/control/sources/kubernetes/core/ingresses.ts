@@ -92,7 +92,7 @@ export function translateIngress(model: Model, ingress: Ingress): TranslatedRout
     );
   for (const name of listenersByHost.has("") ? namesHeldElsewhere(model, ingress, frontend) : [])
     annotations.notes.add(
-      `Another namespace receives the requests for ${name}, because a rule without a host does not reserve the names of its certificate`,
+      `Another namespace receives requests for ${name}, because a rule without a host does not reserve the names of its certificate`,
     );
   const parts = sites.flatMap(({ host, site, planned }) => {
     const listeners = listenersByHost.get(host) ?? [];
@@ -123,7 +123,7 @@ function lacksCertificate(
   return hasTls(ingress, hostname) && !certificateNamesFor(hostname).some(isCertified);
 }
 
-/** Returns the names in the Ingress's certificates for which another namespace has a listener. */
+/** Returns the names in the Ingress's certificates that overlap with the hostname of another namespace. */
 function namesHeldElsewhere(model: Model, ingress: Ingress, frontend: Frontend): string[] {
   const { namespace, address } = frontend;
   const names = (ingress.spec.tls ?? []).flatMap(({ hosts, secretName: name }) => {
@@ -132,10 +132,14 @@ function namesHeldElsewhere(model: Model, ingress: Ingress, frontend: Frontend):
     const secrets = listed.map((one) => readCertificate(model, keyOf({ namespace, name }), one));
     return secrets.flatMap((secret) => (secret.ok ? secret.value.map((one) => one.name) : []));
   });
-  return names.filter((name) =>
-    model.listeners
-      .group(name)
-      .some((one) => one.namespace !== namespace && one.address === address),
+  if (names.length === 0) return [];
+  const others = model.listeners
+    .all()
+    .filter((one) => one.namespace !== namespace && one.address === address && one.hostname !== "");
+  const exact = new Set(others.map(({ hostname }) => hostname));
+  const wider = new Set(others.flatMap(({ hostname }) => certificateNamesFor(hostname)));
+  return names.filter(
+    (name) => wider.has(name) || certificateNamesFor(name).some((one) => exact.has(one)),
   );
 }
 

@@ -380,6 +380,21 @@ describe("paths", () => {
     expect(problemsOf(cluster)).toMatch(/^Ingress a\/all: Another namespace .* for b\.test, /);
     expect(problemsOf(cluster.delete("Ingress b/site"))).toBe("");
   });
+
+  test.each([
+    ["*.b.test", "x.b.test"],
+    ["x.b.test", "*.b.test"],
+  ])(
+    "an Ingress without a host for %s is warned when another namespace claims %s",
+    (name, host) => {
+      const cluster = clusterWith().put("Secret a/tls", { data: { names: name } });
+      cluster.nginx("a/all", "", ["/ web"], {}, { tls: [{ secretName: "tls" }] }).settle();
+      cluster.nginx("b/site", host, ["/ web"]);
+      expect(problemsOf(cluster)).toContain(
+        `a/all: Another namespace receives requests for ${name},`,
+      );
+    },
+  );
 });
 
 describe("canaries", () => {

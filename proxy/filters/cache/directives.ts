@@ -29,6 +29,7 @@ export function parseTargetedControl(values: readonly string[]): Directives | nu
   for (const element of splitList(text)) {
     const [, name, value = "?1"] = MEMBER.exec(element) ?? [];
     if (name === undefined) return isRestrictive(text) ? NO_STORE : null;
+    if (MISPLACED_PRIVATE.test(element)) return NO_STORE;
     if (value === "?0") directives.delete(name);
     else directives.set(name, /^\d+$/.test(value) ? Math.min(Number(value), SECONDS_MAX) : NaN);
   }

@@ -37,6 +37,7 @@ test.each([
   ['max-age="5"', 0],
   ["public", undefined],
   ["Private", undefined],
+  ["max-age=5; private", undefined],
   ["max-age=5, &", 60],
   ["max-age = 5", 60],
   ["", 60],

@@ -212,6 +212,9 @@ test.each([
     { redirect: { host: "z.test" }, add_response_headers: { "Cache-Control": "private" } },
     undefined,
   ],
+  [{ respond: { body: "x" }, response_headers: { "Cache-Control": "no-cache" } }, undefined],
+  [{ response_headers: { "Cache-Control": "no-cache" } }, "private"],
+  [{ response_headers: { "Set-Cookie": "a=1" } }, "private"],
   [{ respond: { body: "x" } }, "max-age=300"],
 ])("the response of the rule %j has the CDN-Cache-Control %s", async (rule, expected) => {
   const settings = { routes: [rule] };

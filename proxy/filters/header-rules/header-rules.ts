@@ -3,7 +3,6 @@
  * they replace what an earlier edge has set. Response rules run at the edge that reaches the machine, or that
  * responds on the app's behalf.
  */
-import type { AppSettings } from "#base/settings/settings-schema.ts";
 import { headers } from "#base/settings/setting-values.ts";
 import {
   applyChanges,
@@ -15,10 +14,12 @@ import {
   responseChanges,
   restrictsSharing,
 } from "../../../routing/rules/header-changes.ts";
+import { RULE_EFFECTS } from "../../../routing/rules/rule-effects.ts";
 import {
   CONTINUE,
   defineFilter,
   type ReplyView,
+  type RequestView,
   type ResponseView,
 } from "../../exchange/filter.ts";
 import { markPrivate } from "../../http/cdn-cache-control.ts";
@@ -36,6 +37,8 @@ export const headerRules = defineFilter({
     if (ofRequest === null && ofResponse === null) return null;
     const cdnControl = settings.response_headers?.[CDN_CONTROL];
     const allowsCdn = typeof cdnControl === "string" && !isPrivateControl(cdnControl);
+    const ownHeadersOf = ({ app }: RequestView): HeaderMap =>
+      (thread.ownSettingsOf(app)["response_headers"] as HeaderMap | undefined) ?? {};
     return {
       onRequest(request) {
         if (ofRequest !== null) applyChanges(request, ofRequest);
@@ -44,12 +47,14 @@ export const headerRules = defineFilter({
       onResponse(request, response) {
         if (ofResponse === null || response.upstream.isGateway) return CONTINUE;
         applyChanges(response, ofResponse);
-        if (allowsCdn) overrideDefault(response, thread.ownSettingsOf(request.app));
+        if (allowsCdn) overrideDefault(request, response, ownHeadersOf(request));
         return CONTINUE;
       },
-      onReply(_request, reply) {
+      onReply(request, reply) {
         // A header such as `Cache-Control: max-age=86400` would make clients cache an error.
-        if (ofResponse !== null && reply.isAppResponse) addMissing(reply, ofResponse);
+        if (ofResponse === null || !reply.isAppResponse) return;
+        const isPrivate = allowsCdn && isPrivateReply(reply, ownHeadersOf(request));
+        addMissing(reply, ofResponse, isPrivate);
       },
     };
   },
@@ -59,25 +64,34 @@ export const headerRules = defineFilter({
  * Withdraws the platform's default `CDN-Cache-Control` from a response that may belong to one user. The
  * default applies to all apps alike, and shared caches would obey it instead of the app's own headers.
  */
-function overrideDefault(response: ResponseView, settings: AppSettings): void {
-  const own = settings["response_headers"] as HeaderMap | undefined;
-  if (own?.[CDN_CONTROL] !== undefined) return;
+function overrideDefault(request: RequestView, response: ResponseView, own: HeaderMap): void {
+  if (own[CDN_CONTROL] !== undefined) return;
   const sent = (name: string): string => response.headerValues(name).join();
   const [control, targeted] = [sent("cache-control"), sent(CDN_CONTROL)];
   const isRestricted =
     sent("set-cookie") !== "" ||
-    [control, targeted, own?.["cache-control"] ?? ""].some(restrictsSharing);
+    request.get(RULE_EFFECTS)?.forbidsCaching === true ||
+    [control, targeted, own["cache-control"] ?? ""].some(restrictsSharing);
   if (isRestricted && targeted !== "") {
     response.removeHeader(CDN_CONTROL);
     response.addHeader(CDN_CONTROL, targeted);
-  } else if (isRestricted) markPrivate(response);
-  // A CDN updates its stored headers from a 304, and this one does not show what the app has specified.
-  else if (response.status === 304 && control + targeted === "") response.removeHeader(CDN_CONTROL);
+  } else if (isRestricted) {
+    markPrivate(response);
+  } else if (response.status === 304 && control + targeted === "") {
+    // A CDN updates its stored headers from a 304, and this one does not show whether the page is private.
+    response.removeHeader(CDN_CONTROL);
+  }
+}
+
+/** Returns whether a rule's reply must not get the `CDN-Cache-Control` of its app or of the platform. */
+function isPrivateReply(reply: ReplyView, own: HeaderMap): boolean {
+  const control = reply.editedValues("cache-control").join();
+  if (own[CDN_CONTROL] !== undefined) return isPrivateControl(control);
+  return restrictsSharing(control || (own["cache-control"] ?? ""));
 }
 
 /** The reply's own headers win, because a routing rule is more specific than a rule for the entire app. */
-function addMissing(reply: ReplyView, { added }: HeaderChanges): void {
-  const isPrivate = isPrivateControl(reply.editedValues("cache-control").join());
+function addMissing(reply: ReplyView, { added }: HeaderChanges, isPrivate: boolean): void {
   for (const [name, value] of added) {
     if (isPrivate && name === CDN_CONTROL) continue;
     // The edge's bodies are never encoded, even if the app's machines encode all of theirs.

@@ -19,6 +19,8 @@ import { roundsOf } from "../support/rounds.ts";
 
 const [MACHINES_MAX, ROWS_PER_SECOND] = [100, 5];
 const SECRET = "header-secret-4711";
+/** A machine of another app that could be drained. The hostile host publishes none with this ID. */
+const CORDONED = "cordoned";
 /** Everything that the member has sent to the hostile host. */
 const received: MemberMessage[] = [];
 let cluster: Cluster;
@@ -43,6 +45,8 @@ beforeAll(async () => {
   await edge.put("/v1/apps/victim", { settings: { request_headers: { "x-key": SECRET } } });
   await edge.put("/v1/apps/closed", { settings: { ip_allow: ["198.51.100.0/24"] } });
   await edge.put("/v1/machines/closed", victim.document("closed"));
+  await edge.put(`/v1/machines/${CORDONED}`, victim.document("closed"));
+  expect((await edge.api("POST", `/v1/machines/${CORDONED}/cordon`)).status).toBe(200);
   for (const app of ["closed", "own", "next-door"])
     await edge.put(`/v1/hostnames/${app}.test`, { app });
   await edge.put("/v1/grants/hosts/bad", { apps: ["own"], networks: ["127.0.0.1"] });
@@ -66,6 +70,7 @@ test("arbitrary messages from a restricted host change and reveal nothing of oth
   for (let seed = 0; seed < roundsOf("PATINA_HOSTILE_SEEDS", { usual: 6, full: 100 }); seed += 1) {
     const prng = createPrng(seed);
     using host = await connectAs("bad");
+    host.send({ kind: "drain", id: CORDONED });
     for (let count = 0; count < 100; count += 1) host.send(randomMessage(prng));
     host.send({ kind: "listed" });
     const last = {
@@ -96,9 +101,10 @@ test("arbitrary messages from a restricted host change and reveal nothing of oth
       JSON.stringify(received),
     )?.[0],
   ).toBeUndefined();
-  expect(
-    received.filter((one) => one.kind === "drained" && one.id === "victim" && one.result),
-  ).toEqual([]);
+  const drains = received.flatMap((one) =>
+    one.kind === "drained" && one.id === CORDONED ? [one.result] : [],
+  );
+  expect(new Set(drains)).toEqual(new Set([null]));
 });
 
 test("a restricted host that floods its member stays within its quota and rates, also across connections", async () => {

@@ -6,6 +6,7 @@ import { createLogger } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { crsqlitePath, sqlDeadlinePath } from "../bin/setup/paths.js";
 import { apiSection, dbSection, gossipSection, perfSection, replicaSection } from "./config.ts";
+import type { VersionName } from "./core/quarantine.ts";
 import { StoreClient } from "./store/thread/store-client.ts";
 import { startStore } from "./store/thread/store-thread.ts";
 import { REPLICA_METRICS } from "./metrics.ts";
@@ -35,6 +36,7 @@ export async function startHost(
     readonly gossip?: object;
     /** Further tables. */
     readonly schema?: string;
+    readonly held?: readonly VersionName[];
     readonly beforeJoin?: (replica: Replica) => unknown;
   },
 ) {
@@ -64,6 +66,7 @@ export async function startHost(
     perf: perfSection.parse({}),
     identity: replicaSection.parse({ node: nodeId, region: "here" }),
     kind: "worker",
+    held: options.held ?? [],
     storePort: store.connect(),
     extensionPath: crsqlitePath(),
     deadlinePath: sqlDeadlinePath(),

@@ -251,6 +251,8 @@ class RunningReplica implements Replica {
     const history = await this.#store.startHistory(standalone);
     const core = createCore(this.#options, { store: this.#store, self, history });
     this.#core = core;
+    // Peers that know this address send their broadcasts before the replica has joined.
+    core.quarantine.hold(this.#options.held ?? []);
     const driver = this.#createDriver(core);
     this.#driver = driver;
     this.#lateEvents.driver = driver;
@@ -295,7 +297,6 @@ class RunningReplica implements Replica {
     );
     const bootstrap = await names.lookUpAll();
     driver.isolation.expect(bootstrap);
-    this.hold(this.#options.held ?? []);
     await this.#snapshots?.start();
     const { addresses, problems } = bootstrap;
     driver.run({

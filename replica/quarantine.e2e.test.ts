@@ -1,0 +1,38 @@
+/** Tests quarantined versions with real replicas on loopback. */
+import { afterEach, expect, test } from "vitest";
+import { until } from "../tests/support/request-fixture.ts";
+import { removeHosts, startHost } from "./replica-fixture.ts";
+
+afterEach(removeHosts);
+
+/** More pairs of writes than the test makes before it times out. */
+const PAIRS_MAX = 5_000;
+
+test("a restarted replica rejects a quarantined version that is broadcast before it has joined", async () => {
+  const peer = await startHost("peer", {});
+  const first = await startHost("edge", { bootstrap: [peer.gossip] });
+  await peer.ownNode();
+  await peer.write("before");
+  await first.rowOf("before");
+  await first.stop({ leave: false });
+
+  const { actorId } = peer;
+  const head = await peer.head(actorId);
+  const held = Array.from({ length: PAIRS_MAX }, (_, at) => ({
+    actorId,
+    version: head + 1 + 2 * at,
+  }));
+  let pairs = 0;
+  const again = await startHost("edge", {
+    address: first.gossip,
+    held,
+    beforeJoin: ({ store }) =>
+      until("a broadcast has been merged", async () => {
+        pairs += 1;
+        await peer.write(`held ${pairs}`);
+        await peer.write(`free ${pairs}`);
+        return (await store.select("SELECT 1 FROM t WHERE id LIKE 'free%'", [])).length > 1;
+      }),
+  });
+  expect((await again.rowIds()).filter((id) => id.startsWith("held"))).toEqual([]);
+});

@@ -6,8 +6,8 @@ import type { Statement } from "../../../replica/types.ts";
 import { recordOf } from "../enrollment/record-fixture.ts";
 import { LeaseBook } from "../uplink/core/leases.ts";
 import type { Member } from "../uplink/member/cluster-view.ts";
-import { AddressOwners } from "./address-owners.ts";
-import { AddressStore } from "./address-store.ts";
+import { AddressOwners, type Absence } from "./address-owners.ts";
+import { AddressStore, LOOKUPS_MAX, PAGE_ROWS } from "./address-store.ts";
 
 const [X, Y] = ["192.0.2.7", "192.0.2.8"];
 const NEW = { name: "new", ip: X, gossipPort: 8787 };
@@ -23,10 +23,19 @@ test.each(["member", "restricted"] as const)(
   },
 );
 
-test("a new host displaces the pods that a silent host has published at its address, in any spelling", async () => {
-  const cluster = new Cluster().host("old", Y).machine("old", "k8s:a", "[2001:DB8:0::7]:80");
-  await cluster.owners.admit({ ...NEW, ip: "2001:db8::7" });
-  expect(await cluster.lost()).toEqual({ old: ["2001:db8::7"] });
+test.each([
+  ["[2001:DB8:0::7]:80", "2001:db8::7"],
+  ["[2001:0db8:0:0:0:0:0:0007]:80", "2001:db8::7"],
+  ["[2001:db8::0.0.0.7]:80", "2001:db8::7"],
+  ["[::ffff:192.0.2.7]:80", X],
+  ["[::FFFF:c000:207]:80", X],
+  ["0300.0.2.7:80", X],
+])("a new host displaces the pod that a silent host has published at %s", async (address, ip) => {
+  const cluster = new Cluster().host("old", Y).machine("old", "k8s:a", address);
+  cluster.host("near", Y).machine("near", "k8s:b", "[2001:db8::70]:80");
+  cluster.machine("near", "k8s:b", "192.0.2.70:80");
+  await cluster.owners.admit({ ...NEW, ip });
+  expect(await cluster.lost()).toEqual({ old: [ip] });
 });
 
 test.each<[string, (cluster: Cluster) => unknown, object]>([
@@ -148,6 +157,42 @@ test("the former name of a renamed host does not regain a port by responding", a
   expect(await cluster.review("old")).toEqual({ old: [`${X}:80`] });
 });
 
+test("a host that has published nothing since the others went down reads none of their services", async () => {
+  const cluster = new Cluster().machine("self", "blog", "10.0.0.5:80", 50);
+  await cluster.owners.claimServices(["self"], cluster.crowd(10));
+  expect(cluster.rowCounts).toEqual([10, 1]);
+});
+
+test.each([1, LOOKUPS_MAX + 1])(
+  "a port is found among the many services of %i absent hosts, a page at a time",
+  async (hosts) => {
+    const cluster = new Cluster();
+    const absences = cluster.crowd(hosts);
+    cluster.machine("w0", "bank", "[FD00::0:5]:80").machine("live", "bank", "[fd00::5]:80");
+    cluster.machine("self", "blog", "[fd00::5]:80", 200);
+    await cluster.owners.claimServices(["self"], absences);
+    expect(await cluster.lost()).toEqual({ w0: ["[fd00::5]:80"] });
+    expect(Math.max(...cluster.rowCounts)).toBeLessThanOrEqual(PAGE_ROWS);
+  },
+);
+
+test("a host's machines without a service do not hide its later ones", async () => {
+  const cluster = new Cluster();
+  cluster.crowd(1);
+  cluster.database.exec("DELETE FROM patina_services");
+  cluster.machine("w0", "bank", `${X}:80`);
+  expect(await cluster.store.servicesOf(["w0"])).toMatchObject([{ appId: "bank" }]);
+});
+
+test("a new IPv6 host reads only the services at its own address", async () => {
+  const cluster = new Cluster().host("old", Y);
+  cluster.crowd(10);
+  cluster.machine("old", "bank", "[fd00::5]:80");
+  await cluster.owners.admit({ ...NEW, ip: "fd00::5" });
+  expect(await cluster.lost()).toEqual({ old: ["fd00::5"] });
+  expect(Math.max(...cluster.rowCounts)).toBe(1);
+});
+
 class Cluster {
   readonly database = new Database(":memory:");
   readonly view = {
@@ -159,6 +204,8 @@ class Cluster {
   readonly locations = new Map<string, string>();
   readonly store: AddressStore;
   readonly owners: AddressOwners;
+  /** The number of rows in the result of each query. */
+  readonly rowCounts: number[] = [];
   waits = 0;
   #machines = 0;
 
@@ -175,8 +222,11 @@ class Cluster {
       return Promise.resolve({ commit: { version: 1 } });
     };
     const store = {
-      select: (sql: string, params: unknown[]) =>
-        Promise.resolve(database.prepare(sql).raw().all(params)),
+      select: (sql: string, params: unknown[]) => {
+        const rows = database.prepare(sql).raw().all(params);
+        this.rowCounts.push(rows.length);
+        return Promise.resolve(rows);
+      },
       transact: ([{ sql, params }]: [Statement]) => run(sql, params),
       putHostedMachine: ({ id }: { id: string }) =>
         run("DELETE FROM patina_machines WHERE id = ?", id),
@@ -214,6 +264,14 @@ class Cluster {
       .prepare("INSERT INTO patina_services (machine_id, name, address) VALUES (?, 'web', ?)")
       .run(id, address);
     return this;
+  }
+
+  /** Adds absent hosts that own more than two pages of machines between them. */
+  crowd(hosts: number): Map<string, Absence> {
+    for (let at = 0; at <= 2 * PAGE_ROWS; at += 1)
+      this.machine(`w${at % hosts}`, "shop", `[fdaa::${at.toString(16)}]:80`);
+    const absence = { seenAtMs: 100, downAtMs: 300 };
+    return new Map(Array.from({ length: hosts }, (_, at) => [`w${at}`, absence]));
   }
 
   /** Returns the addresses that each host has lost. */

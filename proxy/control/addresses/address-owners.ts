@@ -19,6 +19,8 @@ export interface AddressOwnersOptions {
   readonly store: Pick<
     AddressStore,
     | "servicesOf"
+    | "servicesAt"
+    | "withMachines"
     | "hostsWithMachinesAt"
     | "restrictedHostsAt"
     | "edit"
@@ -107,10 +109,16 @@ export class AddressOwners {
     absences: ReadonlyMap<string, Absence>,
   ): Promise<void> {
     const { self, view, store, isAssigned } = this.#options;
-    const left = await store.servicesOf([...absences.keys()]);
-    if (left.length === 0) return;
-    const byAddress = Map.groupBy(await store.servicesOf(publishers), ({ address }) => address);
-    for (const old of left) {
+    const absent = await store.withMachines([...absences.keys()]);
+    if (absent.length === 0) return;
+    const published = await store.servicesOf(publishers);
+    const byAddress = Map.groupBy(published, ({ address }) => address);
+    // After a restart or in a partition, the absent hosts can own most machines of the cluster.
+    const earliestMs = absent
+      .map((host) => absences.get(host) as Absence)
+      .reduce((ms, { downAtMs, seenAtMs }) => Math.min(ms, downAtMs, seenAtMs), Infinity);
+    const recent = published.filter((one) => one.isStarted && one.updatedAtMs > earliestMs);
+    for (const old of await store.servicesAt(new Set(recent.map(({ ip }) => ip)), absent)) {
       const current = byAddress.get(old.address) ?? [];
       if (current.some(({ appId }) => appId === old.appId)) continue;
       const { downAtMs, seenAtMs } = absences.get(old.host) as Absence;

@@ -11,6 +11,7 @@ import type { SqlValue } from "../../../replica/types.ts";
 import { globalNodeOf } from "../../../routing/regions/global-rows.ts";
 import { parseAddress } from "../../../routing/table/table-rows.ts";
 import { readIdentity } from "../enrollment/host-identity.ts";
+import { WITH_MACHINES } from "../expiry/host-writes.ts";
 import { readGrantRow, writeGrantRow, type GrantReplica } from "../grants/grant-rows.ts";
 import type { Arrival } from "./arrival.ts";
 
@@ -36,17 +37,39 @@ export class AddressStore {
   }
 
   async servicesOf(hosts: readonly string[]): Promise<PlacedService[]> {
+    const { store } = this.#replica;
     if (hosts.length === 0) return [];
-    const sql = this.#isGlobal ? GATEWAYS_OF : SERVICES_OF;
-    return placed(await this.#replica.store.select(sql, [JSON.stringify(hosts)]));
+    if (this.#isGlobal) return placed(await store.select(GATEWAYS_OF, [JSON.stringify(hosts)]));
+    const pages: PlacedService[][] = [];
+    for (const host of new Set(hosts)) {
+      for (let after: SqlValue | undefined = 0n; after !== undefined;) {
+        const rows: SqlValue[][] = await store.select(SERVICES_OF, [host, after]);
+        pages.push(placed(rows));
+        after = rows.length < PAGE_ROWS ? undefined : rows.at(-1)?.at(-1);
+      }
+    }
+    return pages.flat();
+  }
+
+  /** Returns those of `hosts` that own a machine. */
+  async withMachines(hosts: readonly string[]): Promise<string[]> {
+    if (hosts.length === 0) return [];
+    const rows = await this.#replica.store.select(WITH_MACHINES, [JSON.stringify(hosts)]);
+    return rows.map(([host]) => String(host));
+  }
+
+  /** Returns the services that some hosts have at any of these canonical IP addresses. */
+  async servicesAt(ips: ReadonlySet<string>, hosts: readonly string[]): Promise<PlacedService[]> {
+    if (ips.size === 0) return [];
+    if (hosts.length <= LOOKUPS_MAX)
+      return (await this.servicesOf(hosts)).filter(({ ip }) => ips.has(ip));
+    const names = new Set(hosts);
+    return (await this.#scan(ips)).filter(({ host }) => names.has(host));
   }
 
   /** Returns the hosts that have a machine at an IP address. Scans all services. */
   async hostsWithMachinesAt(ip: string): Promise<string[]> {
-    // An IPv6 address has several spellings.
-    const pattern = ip.includes(":") ? "[[]*" : `${ip}:*`;
-    const services = placed(await this.#replica.store.select(SERVICES_AT, [pattern]));
-    return [...new Set(services.flatMap((one) => (one.ip === ip ? one.host : [])))];
+    return [...new Set((await this.#scan(new Set([ip]))).map(({ host }) => host))];
   }
 
   /** Returns the restricted hosts whose certified IP address is `ip`. */
@@ -104,6 +127,20 @@ export class AddressStore {
     return rows.length;
   }
 
+  /** Returns all services at these IP addresses, which no index covers. */
+  async #scan(ips: ReadonlySet<string>): Promise<PlacedService[]> {
+    const { store } = this.#replica;
+    const keys = JSON.stringify([...ips].map(spellingKeyOf));
+    const pages: PlacedService[][] = [];
+    for (let after: SqlValue = 0n; ;) {
+      const last: SqlValue = (await store.select(PAGE_END, [after]))[0]?.[0] ?? null;
+      if (last === null) return pages.flat();
+      const candidates = placed(await store.select(SERVICES_AT, [after, last, keys]));
+      pages.push(candidates.filter(({ ip }) => ips.has(ip)));
+      after = last;
+    }
+  }
+
   /** The row has the name under which the routing table knows the host. */
   #keyOf(host: string): GrantKey {
     return { kind: "displaced", name: this.#isGlobal ? globalNodeOf(host) : host };
@@ -125,11 +162,31 @@ function placed(rows: readonly (readonly SqlValue[])[]): PlacedService[] {
   });
 }
 
+/** Returns the value of `SPELLING_KEY` for a canonical IP address. */
+function spellingKeyOf(ip: string): string {
+  return (ip.includes(":") ? `[${ip}]` : ip).replaceAll(/[0:]/g, "");
+}
+
+/** Rows that one query examines. The store thread does nothing else during a query. */
+export const PAGE_ROWS = 4_000;
+/** Number of hosts beyond which a scan is used. Reading a service by its host costs ten times as much. */
+export const LOOKUPS_MAX = 100;
 const COLUMNS = "m.node_id, m.app_id, s.address, m.state, max(m.updated_at, s.updated_at)";
-const SERVICES_OF = `SELECT ${COLUMNS} FROM patina_machines m
-  CROSS JOIN patina_services s ON s.machine_id = m.id WHERE m.node_id IN (SELECT value FROM json_each(?))`;
+/** Returns at least one row for each machine of the page, so a short result is the last one. */
+const SERVICES_OF = `SELECT ${COLUMNS}, m.position FROM
+  (SELECT rowid AS position, * FROM patina_machines WHERE node_id = ? AND rowid > ?
+    ORDER BY rowid LIMIT ${PAGE_ROWS}) m
+  LEFT JOIN patina_services s ON s.machine_id = m.id ORDER BY m.position`;
+const PAGE_END = `SELECT max(rowid) FROM
+  (SELECT rowid FROM patina_services WHERE rowid > ? ORDER BY rowid LIMIT ${PAGE_ROWS})`;
+/** A service's IP address in lowercase and without zeros or colons, in which spellings of IPv6 differ. */
+const SPELLING_KEY = "replace(replace(lower(rtrim(s.address, '0123456789')), '0', ''), ':', '')";
+/** Spellings that have another key: IPv4 in IPv6, in decimal or hexadecimal, and IPv4 in octal. */
+const IS_UNUSUAL = `iif(s.address GLOB '[[]*', instr(s.address, '.') OR s.address LIKE '%:ffff:%',
+  '.' || s.address GLOB '*.0[0-9]*')`;
 const SERVICES_AT = `SELECT ${COLUMNS} FROM patina_services s
-  CROSS JOIN patina_machines m ON m.id = s.machine_id WHERE s.address GLOB ?`;
+  CROSS JOIN patina_machines m ON m.id = s.machine_id WHERE s.rowid > ? AND s.rowid <= ?
+  AND (${SPELLING_KEY} IN (SELECT value FROM json_each(?)) OR ${IS_UNUSUAL})`;
 const GATEWAYS_OF = `SELECT n.id, '', n.address, 'started', 0 FROM patina_gateways g
   JOIN patina_nodes n ON n.id = g.node_id WHERE g.node_id IN (SELECT value FROM json_each(?))`;
 const RESTRICTED_AT = "SELECT id FROM patina_nodes WHERE kind = 'restricted' AND address = ?";

@@ -123,5 +123,6 @@ function isOwnRow({ table, key, values }: SavedRow, name: string): boolean {
 
 /** Rows that were removed this long before the host's row belong to an earlier repair. */
 const REPAIR_MS = 3_600_000;
-const WITH_MACHINES = `SELECT value FROM json_each(?)
+/** Selects the names in a JSON array that own a machine. */
+export const WITH_MACHINES = `SELECT value FROM json_each(?)
   WHERE EXISTS (SELECT 1 FROM patina_machines WHERE node_id = value)`;

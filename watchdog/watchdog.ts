@@ -289,10 +289,7 @@ function listenError(
 const EXITED = -1;
 /** Default jitter. It spreads out a fleet's restarts without a noticeable delay. */
 const JITTER_MS = 200;
-/**
- * Default stack capture timeout. The inspector needs 20 to 50 ms, so a sleeping thread that takes
- * longer will not respond.
- */
+/** Default stack capture timeout. A thread that the inspector has not woken by then will not respond. */
 const STACK_LIMIT_MS = 150;
 /** Default number of stall reports to retain, at about 20 KB each. */
 const STALL_FILES_MAX = 20;

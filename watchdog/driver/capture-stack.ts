@@ -4,25 +4,27 @@
  * An inspector session to the main thread can interrupt any JavaScript, including an infinite loop
  * and `Atomics.wait`. Worker threads are reached through the main thread's `NodeWorker` domain,
  * which is also served by an interrupt. Code that is blocked in a system call or a native library
- * cannot be interrupted, and is reported as such after the timeout. If the kernel reports the
- * thread as running at that point, it may only be short of CPU, so it gets five times as long. Time
- * spent waiting for a CPU is not counted, because the capture also needs the main thread, which may
- * be starved on a busy host.
+ * cannot be interrupted, and is reported as such after the timeout. A thread that is running at
+ * that point, or has run since the capture began, gets five times as long. It may be short of CPU, or
+ * have paused while the main thread is still relaying its list of scripts. Time spent waiting for a
+ * CPU is not counted, because the capture also needs the main thread, which may be starved on a busy
+ * host.
  *
  * Never call this on the thread to capture. A thread that pauses itself never resumes.
  */
 import { type Debugger, Session } from "node:inspector";
 import { errorText } from "#base/errors.ts";
+import type { ThreadTimes } from "../core/silence-clock.ts";
 import { setStarvedTimeout } from "../starved-timeout.ts";
 import type { CapturedStack, StackFrame, ThreadInfo } from "../types.ts";
-import { threadFacts } from "./proc-facts.ts";
+import { threadFacts, threadTimes } from "./proc-facts.ts";
 
 interface CaptureRequest {
   /** Node's thread ID. The main thread is 0. */
   readonly threadId: number;
   /** The kernel's thread ID, or 0 if unknown. */
   readonly nativeThreadId: number;
-  /** Timeout for a sleeping thread. A running thread gets five times as long. */
+  /** Timeout for a thread that stays asleep. Any other thread gets five times as long. */
   readonly limitMs: number;
 }
 
@@ -31,8 +33,9 @@ export function captureStack(request: CaptureRequest): Promise<CapturedStack> {
   return new Promise((resolve) => {
     const session = new Session();
     const giveUp = (): void => resolve(nativeStack(request));
+    const before = threadTimes(process.pid, request.nativeThreadId);
     let clearLimit = setCaptureTimeout(() => {
-      if (factsOf(request.nativeThreadId)?.state !== "R") return giveUp();
+      if (!mayStillPause(before, threadTimes(process.pid, request.nativeThreadId))) return giveUp();
       clearLimit = setCaptureTimeout(giveUp, request.limitMs * (RUNNING_FACTOR - 1));
     }, request.limitMs);
     const finish = (frames: readonly StackFrame[]): void => {
@@ -50,6 +53,12 @@ export function captureStack(request: CaptureRequest): Promise<CapturedStack> {
       resolve({ kind: "native", reason, thread: factsOf(nativeThreadId) });
     }
   });
+}
+
+/** Decides whether a thread gets more time, from its statistics at a capture's start and timeout. */
+export function mayStillPause(before: ThreadTimes | null, after: ThreadTimes | null): boolean {
+  if (after === null) return false;
+  return after.state === "runnable" || after.ranMs - (before ?? after).ranMs >= RAN_MS_MIN;
 }
 
 function setCaptureTimeout(onTimeout: () => void, limitMs: number): () => void {
@@ -140,6 +149,8 @@ function factsOf(nativeThreadId: number): ThreadInfo | null {
  * of the CPU time.
  */
 const RUNNING_FACTOR = 5;
+/** CPU time from which a thread counts as having run. Listing its scripts takes far longer. */
+const RAN_MS_MIN = 5;
 /** Bounds the extension for waits for a CPU: clients of a stalled loop wait for the capture too. */
 const STARVED_LIMITS_MAX = 4;
 /** Maximum duration of a capture on an overloaded host, as a multiple of `limitMs`. */

@@ -6,10 +6,15 @@ export function has(program: string, flag: string): boolean {
   return spawnSync(program, [flag], { stdio: "ignore" }).error === undefined;
 }
 
-/** Returns the first version number that a program prints, or null if it is not installed. */
+/**
+ * Returns the first version number that a program prints, or null if it is not installed. Throws if it is
+ * installed but does not run, because a benchmark would otherwise be published without that rival.
+ */
 export function versionOf(program: string, flag: string): string | null {
-  const { error, stdout, stderr } = spawnSync(program, [flag], { encoding: "utf8" });
+  const { error, status, stdout, stderr } = spawnSync(program, [flag], { encoding: "utf8" });
   if (error !== undefined) return null;
+  if (status !== 0)
+    throw new Error(`${program} ${flag} failed, so repair or uninstall it: ${stderr.trim()}`);
   return /\d+\.\d+(?:\.\d+)?/.exec(`${stdout}${stderr}`)?.[0] ?? "unknown";
 }
 

@@ -48,5 +48,6 @@ function summaryOf(folder: string, id: string): Summary {
 
 function summaryText(summary: Summary): string {
   if ("problem" in summary) return `unreadable: ${summary.problem}`;
-  return `${summary.kind} of ${summary.loop}, unresponsive for ${summary.silentMs} ms`;
+  const duration = `, unresponsive for ${Math.round(summary.silentMs)} ms`;
+  return `${summary.kind} of ${summary.loop}${summary.kind === "crash" ? "" : duration}`;
 }

@@ -38,9 +38,13 @@ export function createUpstreamTls(trust: TlsTrust | null, name?: string): Upstre
   if (trust === null) return { trust, secureContext: createSecureContext(), ...names };
   const { authorities: ca, allowsPartialChain: allowPartialTrustChain, certificate } = trust;
   const own = certificate === null ? {} : { cert: certificate.chain, key: certificate.key };
-  const secureContext = createSecureContext({ ca, allowPartialTrustChain, ...own });
+  const secureOptions = SSL_OP_NO_TX_CERTIFICATE_COMPRESSION;
+  const secureContext = createSecureContext({ ca, allowPartialTrustChain, secureOptions, ...own });
   return { trust, secureContext, ...names };
 }
+
+/** Stops OpenSSL from compressing the certificate in every handshake. Node does not export this option. */
+const SSL_OP_NO_TX_CERTIFICATE_COMPRESSION = 2 ** 32;
 
 /**
  * Makes a service's DNS name the default for SNI and verification. A private CA's certificate for the IP

@@ -12,7 +12,7 @@ import { Network } from "../../tests/network/lab/network.ts";
 import { assertInSandbox, SANDBOX_DIRECTORY } from "../../tests/network/lab/sandbox.ts";
 import { startSecureCluster } from "../../tests/network/lab/secure-cluster.ts";
 import { until } from "../../tests/support/request-fixture.ts";
-import { startCpuMeter } from "../proxy/process-tree.ts";
+import { startCpuMeter, waitUntilQuiet } from "../proxy/process-tree.ts";
 import { percentile } from "../support/measure.ts";
 import { childrenOf } from "../support/process-figures.ts";
 import type { Results } from "./relay.ts";
@@ -39,6 +39,7 @@ await startSecureCluster([edge, near, far], ({ isEdge, ip }) => [
 const [edgePid, agentPid] = [await supervisorOf(edge), await supervisorOf(near)];
 const pool = new Pool(`http://${edge.managementIp}:${PORTS.http}`, { connections: 64 });
 await Promise.all([near, far].map(deploy));
+await waitUntilQuiet(edgePid);
 for (const mode of [...MODES, ...MODES]) await measureCpu(`${mode}-pooled-ams`, LOADS.pooled);
 // A burst leaves more spare connections, so only the first one finds the usual number.
 const firstTrips64 = await addedTrips(64, 1);

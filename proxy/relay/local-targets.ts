@@ -4,7 +4,7 @@ import { isIP } from "node:net";
 import { networkInterfaces } from "node:os";
 import { dirname, join } from "node:path";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { NetworkSet } from "#base/net/network-set.ts";
+import { LOOPBACK } from "#base/net/network-set.ts";
 import { isSocketPlace } from "#base/rows/service-via.ts";
 import type { Place } from "../../routing/types.ts";
 import type { PatinaConfig } from "../config/config.ts";
@@ -95,8 +95,6 @@ export class LocalTargets {
     this.#readAtMs = performance.now();
   }
 }
-
-export const LOOPBACK = new NetworkSet(["127.0.0.0/8", "::1"]);
 
 function endpointOf({ gossip, relay, uplink }: PatinaConfig): Place {
   if (uplink !== undefined && relay.mode !== "off") {

@@ -121,7 +121,7 @@ export class LoopBeat {
     this.#region.cells[CELL.progress] = this.#progress;
   }
 
-  /** Records useful work of which one iteration can have hundreds of milliseconds, such as a handshake. */
+  /** Records the end of a costly step, such as a handshake, so that many in one iteration are not a stall. */
   finishStep(): void {
     this.beat();
     this.progress();

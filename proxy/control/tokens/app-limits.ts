@@ -5,7 +5,7 @@
  */
 import { splitHostPort } from "#base/net/host-port.ts";
 import { DEEP_PREFIX, isBroadPattern } from "#base/net/hostname-patterns.ts";
-import { NetworkSet } from "#base/net/network-set.ts";
+import { LOOPBACK, NetworkSet } from "#base/net/network-set.ts";
 import { UNGUARDED } from "#base/rows/route-guards.ts";
 import type { SettingsSchema } from "#base/settings/settings-schema.ts";
 import type { MachineDocument } from "../../../replica/store/write/objects.ts";
@@ -14,7 +14,6 @@ import { hostRulesIn } from "../../../routing/rules/rule-settings.ts";
 import { APP_SETTINGS, selectSettings } from "../../filters/settings.ts";
 import { assertWithinBudgets } from "./setting-budgets.ts";
 import type { AppGrant } from "./token-documents.ts";
-import { LOOPBACK } from "../../relay/local-targets.ts";
 
 /**
  * The settings that affect only an app's own requests. Settings for resource shares and sizes

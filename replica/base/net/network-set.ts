@@ -133,3 +133,5 @@ function wordAt(bytes: Uint8Array, start: number): number {
   for (let at = start; at < start + 4; at += 1) word = word * 256 + (bytes[at] as number);
   return word;
 }
+
+export const LOOPBACK = new NetworkSet(["127.0.0.0/8", "::1"]);

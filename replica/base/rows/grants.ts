@@ -12,7 +12,7 @@
  *     settings/@grant/displaced/NAME  see `displacements.ts`
  *     settings/@grant/moved/NAME      see `displacements.ts`
  */
-import { addressValue, NetworkSet, readNetwork } from "../net/network-set.ts";
+import { addressValue, LOOPBACK, NetworkSet, readNetwork } from "../net/network-set.ts";
 import { LONG_ROW_PREFIX } from "../settings/long-settings.ts";
 import { parseObject } from "../settings/setting-values.ts";
 import { GATEWAY_PROTOCOL } from "./http-protocols.ts";
@@ -235,7 +235,6 @@ function isStrings(value: unknown): value is string[] {
 }
 
 const NETWORKS_SHOWN = 5;
-const LOOPBACK = new NetworkSet(["127.0.0.0/8", "::1"]);
 /**
  * Addresses that no grant covers: unspecified, link-local, multicast and reserved ones (RFC 6890), NAT64's
  * spelling of IPv4 addresses, and the metadata services of AWS, Google, Alibaba, Azure and Oracle.

@@ -182,6 +182,8 @@ export interface RequestView extends HeadView {
   readonly requestsClientCertificate: boolean;
   /** The service that the request is routed to, or "" if neither its route nor its app names one. */
   readonly service: string;
+  /** The size of the request line and the headers. */
+  readonly headBytes: number;
   /** The declared size of the body or, for a chunked body, its size so far. */
   readonly bodyBytes: number;
   /** Whether the edge still has all of the body that it has read, which a reroute requires. */

@@ -1,11 +1,15 @@
 /** Compiles routing rules on a data-plane thread, and keeps their slow work from delaying other apps. */
 import { AppRegexes } from "../../routing/rules/app-regexes.ts";
-import { AppRules, LONG_PATH_LENGTH } from "../../routing/rules/app-rules.ts";
+import { AppRules } from "../../routing/rules/app-rules.ts";
+import type { Task } from "../../routing/rules/regex/task.ts";
 import type { Entrance } from "../../routing/rules/rule-index.ts";
 import { regexesIn } from "../../routing/rules/rule-regex.ts";
-import type { RuleRequest } from "../../routing/rules/rule-request.ts";
+import type { RuleRequest, StatefulRequest } from "../../routing/rules/rule-request.ts";
 import type { Rule } from "../../routing/rules/rule-settings.ts";
 import { TaskQueue } from "./task-queue.ts";
+
+/** The filters' view of a request. Its slots are cleared when the request ends. */
+type View = Pick<StatefulRequest, "get" | "set"> & { readonly headBytes: number };
 
 /** The time that a request may wait for `prepareRules`. */
 export const PREPARE_MS_MAX = 30_000;
@@ -20,6 +24,7 @@ export function compileRules(rules: readonly Rule[]): AppRules {
  * Returns null if there is none left. Otherwise the caller waits, and then calls this function again.
  */
 export function prepareRules(
+  view: View,
   rules: AppRules,
   request: RuleRequest,
   path = request.path,
@@ -28,11 +33,18 @@ export function prepareRules(
   const { compiling, problem, subjects } = rules.regexes;
   if (compiling !== null)
     return COMPILATIONS.getOrInsertComputed(rules.regexes, () => new TaskQueue().add(compiling));
-  if (problem === undefined && (path.length <= LONG_PATH_LENGTH || subjects.size === 0))
-    return null;
+  const isLarge = path.length > PATH_LENGTH_MAX || view.headBytes > HEAD_BYTES_MAX;
+  if (problem === undefined && (!isLarge || subjects.size === 0)) return null;
   const queue = QUEUES.getOrInsertComputed(rules, () => new TaskQueue());
   const task = rules.start(request, path, entrance, queue.length < WAITING_MAX);
-  return task && queue.add(task);
+  if (task === null) return null;
+  view.set(WAITING, request);
+  return queue.add(whileWaiting(view, request, task));
+}
+
+/** Abandons the task of a request that has ended, because its view is then empty or has another request. */
+function* whileWaiting(view: View, request: RuleRequest, task: Task): Task {
+  while (view.get(WAITING) === request && task.next().done !== true) yield;
 }
 
 /** Rules with the same expressions share their automata, so most changes of an app compile none. */
@@ -46,6 +58,10 @@ function sharedRegexesOf(rules: readonly Rule[]): AppRegexes {
   return regexes;
 }
 
+/** Accepted rules need no pause up to these sizes. A path is scanned once for each of dozens of readings. */
+const PATH_LENGTH_MAX = 128;
+const HEAD_BYTES_MAX = 6_000;
+const WAITING = { name: "request that waits for its rules" };
 /** Maximum number of an app's requests that wait for their expressions. */
 const WAITING_MAX = 256;
 const COMPILED = new WeakMap<readonly Rule[], AppRules>();

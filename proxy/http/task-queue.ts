@@ -22,7 +22,7 @@ export class TaskQueue {
   /** A slice grows with the rest of the iteration, so that tasks also finish on a busy thread. */
   static #runSlice(this: void, scheduledAtMs: number): void {
     const [busy, startMs] = [TaskQueue.#busy, performance.now()];
-    const endMs = startMs + Math.min((startMs - scheduledAtMs) / 2, SLICE_MS_MAX);
+    const endMs = startMs + Math.min(SLICE_MS_MIN + (startMs - scheduledAtMs) / 2, SLICE_MS_MAX);
     for (const queue of busy) {
       if (queue.#waiting[0]?.task.next().done === true) queue.#waiting.shift()?.resolve();
       busy.delete(queue);
@@ -33,4 +33,6 @@ export class TaskQueue {
   }
 }
 
+/** An iteration of the event loop costs more than the shortest steps of a task. */
+const SLICE_MS_MIN = 0.1;
 const SLICE_MS_MAX = 5;

@@ -135,13 +135,14 @@ export class AppRules {
   #outcomeOf(request: RuleRequest, written: string, entrance: Entrance): RuleOutcome {
     // `OPTIONS *` refers to the server, and has no path.
     if (written === "*") return UNCHANGED;
+    const prepared = this.#prepared?.get(request)?.get(entrance + written);
+    if (prepared !== undefined) return prepared;
     const path = normalizePath(written);
     if (path === null) return AMBIGUOUS;
-    if (this.regexes.compileNow().problem === undefined && !this.#prepared?.has(request))
+    if (this.regexes.compileNow().problem === undefined)
       return this.#decide(new RuleSearch(this.#index, request, path, entrance), written);
-    const outcomes = this.#prepared?.get(request) ?? new Map<string, RuleOutcome>();
-    if (!outcomes.has(entrance + written))
-      complete(this.#evaluate(request, written, entrance, outcomes));
+    const outcomes = new Map<string, RuleOutcome>();
+    complete(this.#evaluate(request, written, entrance, outcomes));
     return outcomes.get(entrance + written) as RuleOutcome;
   }
 
@@ -156,7 +157,7 @@ export class AppRules {
     if (path === null || written === "*") return;
     let search = new RuleSearch(this.#index, request, path, entrance);
     const regexes = new RegexSearch(request, path);
-    if (written.length > LONG_PATH_LENGTH) yield* regexes.scanAhead(this.regexes.subjects.values());
+    yield* regexes.scanAhead(this.regexes.subjects.values());
     search.scanned = regexes;
     let outcome = this.#decide(search, written);
     while (regexes.isPaused) {
@@ -206,6 +207,7 @@ export class AppRules {
     // Any other reading matches at least the rules of the literal one, and at most those of the key.
     const { strictest: literal } = search.find(literalKeyOf(path.forwarded));
     if (literal?.entry.isBlocking === true || scoreOf(blocking) > scoreOf(literal)) return null;
+    if (written === path.forwarded) return { entry, keepsPath: true };
     if (path.needsNormalForm || !readsAlike(search, written, strictest))
       return { entry, keepsPath: false };
     return { entry, keepsPath: regexesReadAlike(search, written, path) };
@@ -247,7 +249,7 @@ function readsAlike(search: RuleSearch, written: string, winner: Found | null): 
 
 /** The expressions have been evaluated only for the readings of the normal form. */
 function regexesReadAlike({ regexes }: RuleSearch, written: string, path: NormalPath): boolean {
-  if (regexes === null || written === path.forwarded) return true;
+  if (regexes === null) return true;
   if (written.startsWith("//") || path.plain !== path.forwarded || path.stem !== null) return false;
   const literal = literalKeyOf(written);
   if (literal === path.key) return true;
@@ -307,8 +309,6 @@ export const UNCHANGED: RuleOutcome = {
   rewrite: null,
   effects: null,
 };
-/** The readings of a longer path can take milliseconds to scan. */
-export const LONG_PATH_LENGTH = 512;
 const NO_FORWARDING: Forwarding = { split: null, effects: null };
 const AMBIGUOUS: RuleOutcome = { kind: "ambiguous-path" };
 const TOO_COSTLY: RuleOutcome = { kind: "too-costly" };

@@ -5,17 +5,16 @@
  * A prefix matches more paths after normalization, but an expression can match any one reading of a path
  * and no other. The readings are therefore treated like the values of a repeated header.
  *
- * Expressions that the API would reject can pause the search. The caller then calls `resume` and matches the
- * request again, which reuses the results so far.
+ * Expressions that the API would reject can pause the search, and after `scanAhead` so can a long rewrite. The
+ * caller then calls `resume` and matches the request again, which reuses the results so far.
  */
 import type { RuleRegex, Subject } from "./app-regexes.ts";
 import { listReadings } from "./path-readings.ts";
 import { expandRewrite, keyOffsetsOf } from "./path-rewrite.ts";
-import { PAUSE_STEPS } from "./regex/backtracker.ts";
 import { BitStreams } from "./regex/bit-streams.ts";
 import { toSymbols } from "./regex/character-sets.ts";
 import { scan } from "./regex/dfa.ts";
-import { complete, type Task } from "./regex/task.ts";
+import { complete, Pacer, PAUSE_LENGTH, type Task } from "./regex/task.ts";
 import type { NormalPath } from "./request-path.ts";
 import type { RuleRequest, ValueSource } from "./rule-request.ts";
 import { FEW_NAMES, HOLDS } from "./value-conditions.ts";
@@ -26,7 +25,8 @@ interface Scan {
   readonly first: number[];
   readonly some: number[];
   readonly every: number[];
-  streams?: BitStreams;
+  /** Consecutive batches of the texts. */
+  streams?: BitStreams[];
   /** The `HOLDS` bits of expressions that are not in a DFA. */
   separate?: Map<RuleRegex, number>;
 }
@@ -46,6 +46,8 @@ export class RegexSearch {
   readonly #results = new Map<RuleRegex, number>();
   readonly #values: Partial<Record<ValueSource, Map<string, string[]>>> = {};
   readonly #budget = { steps: UNBOUNDED_STEPS_MAX };
+  readonly #pacer = new Pacer();
+  #hasScannedAhead = false;
   #pauseAt = UNBOUNDED_STEPS_MAX - PAUSE_STEPS;
   #paused: Task | null = null;
   #otherScans: Map<string, Scan> | null = null;
@@ -64,29 +66,39 @@ export class RegexSearch {
     return this.#budget.steps < 0;
   }
 
-  /** An expression without a bound needs more time. The results are meaningless until `resume` has finished. */
+  /** An expression needs more time. The results are meaningless until `resume` has finished. */
   get isPaused(): boolean {
     return this.#paused !== null;
   }
 
-  /** Does the scans that `match` would need, with a pause after each long text. */
+  /** Does the scans that `match` would need, with pauses if the texts are long. */
   *scanAhead(subjects: Iterable<Subject>): Task {
+    this.#hasScannedAhead = true;
+    const pacer = this.#pacer;
     for (const subject of subjects) {
-      const texts = this.#textsOf(subject);
-      const isLong = texts.reduce((sum, text) => sum + text.length + 1, 0) > PAUSE_LENGTH;
-      if (isLong) yield;
+      const texts =
+        subject.part === "path"
+          ? yield* this.#readings()
+          : this.#valuesOf(subject.part, subject.name);
+      let length = texts[0]?.length ?? 0;
+      if (pacer.shouldPause(length)) yield;
       const scanned = scanFirst(subject, texts);
       this.#scans.set(subject, scanned);
-      for (let at = 1; at < texts.length;) {
-        if (isLong) yield;
-        at = scanMore(subject, scanned, at, PAUSE_LENGTH);
+      for (const batch of texts.length > 1 ? batchesOf(texts.slice(1)) : []) {
+        if (pacer.shouldPause(batch.length)) yield;
+        scanMore(subject, scanned, batch.texts);
+        length += batch.length;
       }
-      for (const regex of isLong ? subject.regexBySource.values() : []) {
+      if (length <= PAUSE_LENGTH) continue;
+      for (const regex of subject.regexBySource.values()) {
         if (regex.isInDfa || !regex.isBounded) continue;
-        yield;
-        this.#holdsIn(scanned, regex);
+        yield* store(
+          (scanned.separate ??= new Map()),
+          regex,
+          this.#matchSeparately(scanned, regex),
+        );
       }
-      if (isLong) yield;
+      yield;
     }
   }
 
@@ -149,9 +161,10 @@ export class RegexSearch {
 
   #capturesOf(regex: RuleRegex): Captures | undefined {
     const { key } = this.#path;
-    if (regex.hasBoundedRewrite) return complete(capture(regex, key, { steps: 2 ** 30 }));
+    const task = capture(regex, key, regex.hasBoundedRewrite ? { steps: 2 ** 30 } : this.#budget);
+    if (regex.hasBoundedRewrite && !this.#hasScannedAhead) return complete(task);
     this.#captures ??= new Map();
-    return this.#attempt(this.#captures, regex, capture(regex, key, this.#budget));
+    return this.#attempt(this.#captures, regex, task);
   }
 
   /** Returns a task's earlier result, or runs it. Returns undefined if the search is paused or exhausted. */
@@ -197,11 +210,16 @@ export class RegexSearch {
       if (!texts.some((text) => this.#hasLiterals(text, regex))) return 0;
     }
     if (streamed !== null) {
-      const streams = (scanned.streams ??= new BitStreams(texts));
-      // An operation has a fixed cost, and processes about 512 positions in the time of one step.
-      if (!isBounded && this.#charge(streamed.operations * (4 + (streams.length >> 9)))) yield;
-      const { first, some, every } = streams.match(streamed.tree);
-      return some ? holdsOf(regex, first, every) : 0;
+      const results = [];
+      for (const streams of (scanned.streams ??= yield* this.#streamsOf(texts))) {
+        // An operation has a fixed cost, and processes about 512 positions in the time of one step.
+        const steps = streamed.operations * (4 + (streams.length >> 9));
+        if (isBounded ? this.#pacer.shouldPause(steps) : this.#charge(steps)) yield;
+        results.push(streams.match(streamed.tree));
+      }
+      if (!results.some(({ some }) => some)) return 0;
+      const matchesAll = results.every(({ every }) => every);
+      return holdsOf(regex, results[0]?.first === true, matchesAll);
     }
     const found: boolean[] = [];
     for (const text of texts) {
@@ -209,6 +227,15 @@ export class RegexSearch {
       found.push((yield* regex.find(text, this.#budget)) !== null);
     }
     return found.includes(true) ? holdsOf(regex, found[0] === true, found.every(Boolean)) : 0;
+  }
+
+  *#streamsOf(texts: readonly string[]): Task<BitStreams[]> {
+    const streams: BitStreams[] = [];
+    for (const batch of batchesOf(texts)) {
+      if (this.#pacer.shouldPause(batch.length)) yield;
+      streams.push(new BitStreams(batch.texts));
+    }
+    return streams;
   }
 
   /** Deducts steps from the budget, and returns whether it is time for a pause. */
@@ -227,16 +254,24 @@ export class RegexSearch {
   }
 
   #scanOf(subject: Subject): Scan {
-    return this.#scans.getOrInsertComputed(subject, () => scanAll(subject, this.#textsOf(subject)));
+    return this.#scans.getOrInsertComputed(subject, () =>
+      scanAll(
+        subject,
+        subject.part === "path"
+          ? complete(this.#readings())
+          : this.#valuesOf(subject.part, subject.name),
+      ),
+    );
   }
 
-  #textsOf({ part, name }: Subject): readonly string[] {
+  *#readings(): Task<readonly string[]> {
+    const readings = yield* listReadings(this.#path, this.#pacer);
+    this.isAmbiguous = readings === null;
+    return readings ?? [];
+  }
+
+  #valuesOf(part: ValueSource, name: string): readonly string[] {
     const request = this.#request;
-    if (part === "path") {
-      const readings = listReadings(this.#path);
-      this.isAmbiguous = readings === null;
-      return readings ?? [];
-    }
     if (part === "headers" && (this.#scans.size < FEW_NAMES || !request.facts.allHeaders))
       return request.header(name);
     if (this.#scans.size < FEW_NAMES) return valuesNamed(request.pairs(part), name);
@@ -266,7 +301,7 @@ function holdsOf({ subject }: RuleRegex, matchesFirst: boolean, matchesAll: bool
 
 function scanAll(subject: Subject, texts: readonly string[]): Scan {
   const scanned = scanFirst(subject, texts);
-  if (texts.length > 1) scanMore(subject, scanned, 1, Infinity);
+  if (texts.length > 1) scanMore(subject, scanned, texts.slice(1));
   return scanned;
 }
 
@@ -277,14 +312,10 @@ function scanFirst({ dfas, regexBySource }: Subject, texts: readonly string[]): 
   return { texts, first, some: first.slice(), every: first.slice() };
 }
 
-/** Adds the texts from `start`, up to about `lengthMax` characters. Returns the index of the next one. */
-function scanMore({ dfas }: Subject, scanned: Scan, start: number, lengthMax: number): number {
-  const { texts, some, every } = scanned;
+/** Adds the results of further texts to a scan. */
+function scanMore({ dfas }: Subject, { some, every }: Scan, texts: readonly string[]): void {
   const found = some.slice().fill(0);
-  let at = start;
-  for (let length = 0; at < texts.length && length < lengthMax; at += 1) {
-    const text = texts[at] as string;
-    length += text.length + 1;
+  for (const text of texts) {
     scan(dfas, toSymbols(text), found);
     for (let word = 0; word < found.length; word += 1) {
       (some[word] as number) |= found[word] as number;
@@ -292,7 +323,18 @@ function scanMore({ dfas }: Subject, scanned: Scan, start: number, lengthMax: nu
       found[word] = 0;
     }
   }
-  return at;
+}
+
+/** Splits texts into batches of about `PAUSE_LENGTH` characters. */
+function batchesOf(texts: readonly string[]): { texts: string[]; length: number }[] {
+  const batches = [];
+  for (let start = 0, end = 0; start < texts.length; start = end) {
+    let length = 0;
+    for (; end < texts.length && length < PAUSE_LENGTH; end += 1)
+      length += (texts[end] as string).length + 1;
+    batches.push({ texts: texts.slice(start, end), length });
+  }
+  return batches;
 }
 
 function hasBit(bits: readonly number[], id: number): boolean {
@@ -315,8 +357,8 @@ function groupByName(pairs: readonly string[]): Map<string, string[]> {
 
 /** A step is one instruction of the backtracker. Version 0.4 allowed a worst case of 45,000. */
 const UNBOUNDED_STEPS_MAX = 20_000_000;
-/** The characters that `scanAhead` reads between two pauses. */
-const PAUSE_LENGTH = 6_000;
+/** The steps between two pauses for many cheap expressions. Each pause repeats the rest of the search. */
+const PAUSE_STEPS = 32_768;
 /** No common server accepts a path of this length. */
 const COPIED_LENGTH_MAX = 65_536;
 /** Allows hundreds of rewrites of a usual path, and two usual rewrites of the longest one. */

@@ -107,7 +107,7 @@ export class RuleRequest {
 }
 
 /** A request in which filters can store state. */
-interface StatefulRequest extends RequestFacts {
+export interface StatefulRequest extends RequestFacts {
   get(slot: Slot): RuleRequest | undefined;
   set(slot: Slot, value: RuleRequest): void;
 }

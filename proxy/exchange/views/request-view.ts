@@ -197,6 +197,10 @@ export class FilteredRequest extends HeadEdits implements RequestView {
     return parts.settings.router.serviceOf(record.route);
   }
 
+  get headBytes(): number {
+    return this.#received.length;
+  }
+
   get bodyBytes(): number {
     return this.#upload.knownBytes;
   }

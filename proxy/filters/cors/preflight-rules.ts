@@ -33,7 +33,9 @@ export const preflightRules = defineFilter({
         const path = isAtHostApp ? null : pathOf(request.upstreamTarget);
         const all = compileRules(rules);
         const prepared =
-          path === null ? prepareRules(all, parsed) : prepareRules(all, parsed, path, "app");
+          path === null
+            ? prepareRules(request, all, parsed)
+            : prepareRules(request, all, parsed, path, "app");
         request.set(PARSED, prepared && parsed);
         if (prepared) return request.wait(prepared, PREPARE_MS_MAX, PROXY_ERRORS.PROXY_OVERLOAD);
         const reply = replyTo(parsed, path);

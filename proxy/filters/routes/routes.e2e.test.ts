@@ -1,5 +1,6 @@
 /** Tests routing rules through real data planes. Each machine responds with the target that it received. */
 import type { RequestListener } from "node:http";
+import { constants } from "node:http2";
 import { afterEach, expect, test } from "vitest";
 import { VERSION_ROW } from "#base/rows/machine-version.ts";
 import { ROOM, tableRowsOf } from "../../../routing/regions/global-rows.ts";
@@ -52,6 +53,19 @@ test("rules select the app, service, version and path over HTTP/1.1 and HTTP/2",
       result,
     );
   }
+});
+
+test("the edge keeps serving after clients cancel requests that wait for their expressions", async () => {
+  const edge = await platform(await TestEdge.start(stack));
+  const byCookie = { match: { cookies_regex: { p: "b$" } }, replace_path: "/cookie" };
+  edge.apply([settingsRow({ routes: [{ match: { path_regex: "b$" } }, byCookie] })]);
+  const client = await http2Client(stack, edge);
+  const head = { ":authority": "a.test", ":path": `${"/a".repeat(3_500)}%2Fc;d`, cookie: "p=b" };
+  const first = ask(client, head);
+  const waiting = Array.from({ length: 30 }, () => client.request(head));
+  await first;
+  for (const stream of waiting) stream.close(constants.NGHTTP2_CANCEL);
+  expect(String((await ask(client, head)).body)).toBe("/cookie");
 });
 
 test("another region's edge follows the first edge's choice, and does not apply the rules again", async () => {

@@ -122,7 +122,7 @@ class RouteFilter implements Filter {
   /** Handles a client's request at the app of its hostname. */
   #decide(request: RequestView): RequestVerdict {
     const { rules, sessions } = this.#routing;
-    const prepared = rules && prepareRules(rules, ruleRequestOf(request));
+    const prepared = rules && prepareRules(request, rules, ruleRequestOf(request));
     if (prepared) return request.wait(prepared, PREPARE_MS_MAX, PROXY_ERRORS.PROXY_OVERLOAD);
     const outcome = rules?.apply(ruleRequestOf(request)) ?? UNCHANGED;
     const verdict = enforce(request, outcome);
@@ -164,7 +164,7 @@ class RouteFilter implements Filter {
     const path = pathOf(request.upstreamTarget);
     const parsed = request.get(CHANGED_REQUEST) ?? ruleRequestOf(request);
     const entrance = isEdge ? "gateway" : "app";
-    const prepared = prepareRules(rules, parsed, path, entrance);
+    const prepared = prepareRules(request, rules, parsed, path, entrance);
     if (prepared) return request.wait(prepared, PREPARE_MS_MAX, PROXY_ERRORS.PROXY_OVERLOAD);
     const outcome = rules.guard(parsed, path, entrance);
     // A fixed response with a 2xx status must not count as a successful check.

@@ -23,10 +23,10 @@ export function* findGroups(
   const words = Math.ceil((program.visitBits * (text.length + 1)) / 32);
   if ((budget.steps -= words + (text.length >> 2)) < 0) return null;
   // A search that waits in a queue must not hold much memory.
-  if (words > PAUSE_STEPS) yield;
+  if (words > WAITING_WORDS_MAX) yield;
   const search = new Search(program, text, guide, new Int32Array(words));
   for (;;) {
-    if ((budget.steps -= search.run(PAUSE_STEPS)) < 0) return null;
+    if ((budget.steps -= search.run(RUN_STEPS)) < 0) return null;
     if (search.result !== undefined) break;
     yield;
   }
@@ -112,7 +112,8 @@ function growStack(stack: Int32Array): Int32Array<ArrayBuffer> {
 }
 
 /** The steps between two pauses of a search. */
-export const PAUSE_STEPS = 32_768;
+const RUN_STEPS = 8_192;
+const WAITING_WORDS_MAX = 32_768;
 /** Fits the stack of any rewrite that the API accepts. */
 const SPARE_LENGTH_MAX = 262_144;
 let spareStack: Int32Array<ArrayBuffer> | null = null;

@@ -1,10 +1,10 @@
 /** Follows the machines of the apps with the cache option `purge_on_deploy`, and purges after deploys. */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
-import { LONG_ROW_PREFIX } from "#base/settings/long-settings.ts";
 import { Repeats } from "#base/repeats.ts";
 import { isObject } from "#base/settings/setting-values.ts";
 import type { AppSettings } from "#base/settings/settings-schema.ts";
+import { appOfRow } from "#base/rows/app-rows.ts";
 import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
 import { watchKeys } from "../../../replica/store/thread/table-follower.ts";
 import type { AppMachines } from "../../filters/cache/purge-messages.ts";
@@ -148,8 +148,9 @@ export class DeployWatcher {
       for (const id of ids) this.#changedRows.delete(id);
       try {
         const found = await store.select(CANDIDATES, [JSON.stringify(ids)]);
-        const known = ids.map(appOfRow).filter((app) => this.#apps.has(app));
-        for (const app of new Set([...found.map(([id]) => appOfRow(String(id))), ...known]))
+        const known = ids.flatMap((id) => appOfRow(id) ?? []).filter((app) => this.#apps.has(app));
+        const candidates = found.flatMap(([id]) => appOfRow(String(id)) ?? []);
+        for (const app of new Set([...candidates, ...known]))
           this.#applySettings(app, await directory.settingsOf(app));
       } catch (error) {
         for (const id of ids) this.#changedRows.add(id);
@@ -206,11 +207,6 @@ export class DeployWatcher {
     const text = `cannot purge the cache after deploys, so it may be stale; retrying: ${errorText(error)}`;
     if (times > 0) this.#options.log.warn?.("deploys-not-purged", text, { times });
   }
-}
-
-/** Long settings have a second row, whose ID contains that of the app. */
-export function appOfRow(id: string): string {
-  return id.startsWith(LONG_ROW_PREFIX) ? (id.split("/")[1] as string) : id;
 }
 
 const NO_MACHINES = "[]";

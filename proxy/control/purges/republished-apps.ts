@@ -6,11 +6,11 @@
  */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { appOfRow } from "#base/rows/app-rows.ts";
 import { reservedName } from "../../../replica/store/schema/own-tables.ts";
 import type { StoreClient } from "../../../replica/store/thread/store-client.ts";
 import { TableFollower } from "../../../replica/store/thread/table-follower.ts";
 import type { PurgeOutbox } from "../../filters/cache/purge-channel.ts";
-import { appOfRow } from "./deploy-watcher.ts";
 
 type Store = Pick<StoreClient, "watchTable" | "select">;
 
@@ -29,9 +29,9 @@ export async function watchRepublishedApps(
     async readKeys(keys) {
       const lengths = await readLengths(store, keys);
       for (const [id] of JSON.parse(keys) as [string][]) {
-        const [before, length] = [lengthByRow.get(id), lengths.get(id)];
-        if (length !== undefined && length !== before)
-          outbox.send({ kind: "purges", purges: [{ app: appOfRow(id), kind: "all", value: "" }] });
+        const [app, before, length] = [appOfRow(id), lengthByRow.get(id), lengths.get(id)];
+        if (app !== null && length !== undefined && length !== before)
+          outbox.send({ kind: "purges", purges: [{ app, kind: "all", value: "" }] });
         if (length === undefined) lengthByRow.delete(id);
         else lengthByRow.set(id, length);
       }

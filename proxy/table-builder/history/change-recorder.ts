@@ -4,11 +4,9 @@
  * Rows are collected until their batch has been applied, because a service or check does not name its
  * app, and may arrive before its machine. Changes beyond a rate limit are only counted, in a `bulk` entry.
  */
-import { grantKeyOf } from "#base/rows/grants.ts";
-import { BLOCK_LIST_ROWS, PLATFORM_BLOCK_LIST_ROWS } from "#base/rows/block-list.ts";
 import { CORDON_CHECK, TOKEN_CORDON_CHECK } from "#base/rows/cordon.ts";
 import { LONG_ROW_PREFIX, longRowOf } from "#base/settings/long-settings.ts";
-import { GUARD_PREFIX } from "#base/rows/route-guards.ts";
+import { parseAppRowId } from "#base/rows/app-rows.ts";
 import { isGatewayApp, REGION_APPS } from "../../../routing/regions/global-rows.ts";
 import type { RoutingTable } from "../../../routing/routing-table.ts";
 import { imageOf } from "../../../routing/table/table-rows.ts";
@@ -165,7 +163,7 @@ export class ChangeRecorder {
     const app = String((after ?? before)?.["app_id"] ?? "");
     switch (change.table) {
       case "apps":
-        return this.#appDraft(pending, batch);
+        return this.#appRowDraft(pending, batch);
       case "hostnames": {
         const fields = () => hostnameFields(pending);
         if (isGatewayApp(id)) return regionDraft(pending);
@@ -203,48 +201,42 @@ export class ChangeRecorder {
     };
   }
 
-  /** Describes a row of `apps`, which holds an app, an app's long settings or part of the block list. */
-  #appDraft(pending: Pending, batch: Batch): Draft | null {
-    const [id = ""] = pending.key;
-    const [before, after] = [columnOf(pending.before), columnOf(pending.after)];
-    const draft = { kind: "app", action: "changed" } as const;
-    if (BLOCK_LIST_ROWS.includes(id)) {
-      return {
-        ...draft,
-        app: "",
-        object: "block list",
-        fields: () => blockListFields(before, after),
-      };
+  /** Describes a row of `apps`, which may be a hidden one. */
+  #appRowDraft(pending: Pending, batch: Batch): Draft | null {
+    const row = parseAppRowId(pending.key[0] ?? "");
+    const changed = (app: string, object: string, compare: typeof settingFields): Draft => {
+      const fields = () => compare(columnOf(pending.before), columnOf(pending.after));
+      return { kind: "app", action: "changed", app, object, fields };
+    };
+    switch (row.kind) {
+      case "app":
+        return this.#appDraft(row.appId, pending, batch);
+      case "longSettings":
+        return batch.has(`apps ${row.appId}`) ? null : changed(row.appId, row.appId, settingFields);
+      case "blockList":
+        return changed("", "block list", blockListFields);
+      case "grant": {
+        const [title, compare] = GRANT_ENTRIES[row.key.kind];
+        return changed("", `${title} ${row.key.name}`, compare);
+      }
+      case "guard":
+      case "other":
+        return null;
     }
-    if (id.startsWith(GUARD_PREFIX) || PLATFORM_BLOCK_LIST_ROWS.includes(id)) return null;
-    const grant = grantKeyOf(id);
-    if (grant?.kind === "displaced" || grant?.kind === "moved") {
-      const object = `${grant.kind === "moved" ? "former" : "lost"} addresses of host ${grant.name}`;
-      return { ...draft, app: "", object, fields: () => settingFields(before, after) };
-    }
-    if (grant !== null) {
-      const object =
-        grant.kind === "identity"
-          ? `restricted host ${grant.name}`
-          : `grant of ${grant.kind} ${grant.name}`;
-      return { ...draft, app: "", object, fields: () => grantFields(before, after) };
-    }
-    const rowIn = (rowId: string) => batch.get(`apps ${rowId}`)?.[0];
-    if (id.startsWith(LONG_ROW_PREFIX)) {
-      const [, app = ""] = id.split("/");
-      if (rowIn(app) !== undefined) return null;
-      return { ...draft, app, object: app, fields: () => settingFields(before, after) };
-    }
-    const complete = (column: string, state: keyof RowStates): string => {
+  }
+
+  #appDraft(id: string, pending: Pending, batch: Batch): Draft {
+    const complete = (state: keyof RowStates): string => {
+      const column = columnOf(pending[state]);
       const longId = longRowOf(column);
       if (!longId.startsWith(`${LONG_ROW_PREFIX}${id}/`)) return column;
-      const changed = rowIn(longId);
+      const changed = batch.get(`apps ${longId}`)?.[0];
       const row = changed ? changed[state] : this.#table.row({ table: "apps", key: [longId] });
       return columnOf(row) || column;
     };
     const fields = () => [
       ...columnFields(pending),
-      ...settingFields(complete(before, "before"), complete(after, "after")),
+      ...settingFields(complete("before"), complete("after")),
     ];
     const action = pending.change.row === null ? "removed" : "changed";
     return { kind: "app", action, app: id, object: id, fields };
@@ -336,6 +328,13 @@ function machineFields(machine: Pending, batch: Batch): Field[] {
   return [...own, ...labels, ...addresses];
 }
 
+const GRANT_ENTRIES = {
+  host: ["grant of host", grantFields],
+  pool: ["grant of pool", grantFields],
+  identity: ["restricted host", grantFields],
+  displaced: ["lost addresses of host", settingFields],
+  moved: ["former addresses of host", settingFields],
+} as const;
 const BULK_PERIOD_MS = 60_000;
 /** The length of the longest hostname. Only SQL can write longer IDs. */
 const ID_LENGTH_MAX = 253;

@@ -5,8 +5,7 @@
  * needs no counter that a rollback would have to restore.
  */
 import type Database from "better-sqlite3";
-import { LONG_ROW_PREFIX } from "#base/settings/long-settings.ts";
-import { idToGuard } from "#base/rows/route-guards.ts";
+import { parseAppRowId } from "#base/rows/app-rows.ts";
 import { savedValueText } from "./removed-row.ts";
 import type { RemovedRow, RemovedSummary, SavedRow } from "./removed-row.ts";
 
@@ -69,10 +68,21 @@ export class RemovedRows {
 
 /** Guards belong to their route or deleted app, and long settings to their app. */
 function subjectOf(table: string, id: string): string {
-  if (table !== "apps" || !id.startsWith(LONG_ROW_PREFIX)) return id;
-  const guard = idToGuard(id);
-  if (guard !== null) return guard.id || guard.appId;
-  return id.split("/")[1] ?? id;
+  if (table !== "apps") return id;
+  const row = parseAppRowId(id);
+  switch (row.kind) {
+    case "app":
+    case "longSettings":
+      return row.appId;
+    case "guard":
+      return row.guard.id || row.guard.appId;
+    case "blockList":
+      return "@block";
+    case "grant":
+      return "@grant";
+    case "other":
+      return "@other";
+  }
 }
 
 type Columns = [id: number, subject: string, table: string, key: string, ms: number, json: string];

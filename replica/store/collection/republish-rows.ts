@@ -5,8 +5,7 @@
  * protected app public, or be ignored under the owner rule.
  */
 import type Database from "better-sqlite3";
-import { LONG_ROW_PREFIX } from "#base/settings/long-settings.ts";
-import { idToGuard } from "#base/rows/route-guards.ts";
+import { parseAppRowId } from "#base/rows/app-rows.ts";
 import { MACHINE_PARTS } from "../../core/change-stream/owner-rule.ts";
 import type { SqlValue } from "../../types.ts";
 import { columnNames, type CrrTable } from "../crsqlite/crr-tables.ts";
@@ -57,9 +56,19 @@ function rankOf(row: SavedRow): number {
 function parentTablesOf(row: SavedRow): string[] {
   if (MACHINE_PARTS.includes(row.table)) return ["machines"];
   if (row.table === "patina_certificates" && row.key[1] === "tls") return ["hostnames"];
-  if (row.table !== "apps" || !idOf(row).startsWith(LONG_ROW_PREFIX)) return [];
-  const kind = idToGuard(idOf(row))?.kind ?? "deleted";
-  return [kind === "deleted" ? "apps" : kind];
+  if (row.table !== "apps") return [];
+  const parsed = parseAppRowId(idOf(row));
+  switch (parsed.kind) {
+    case "app":
+      return [];
+    case "guard":
+      return [parsed.guard.kind === "deleted" ? "apps" : parsed.guard.kind];
+    case "longSettings":
+    case "blockList":
+    case "grant":
+    case "other":
+      return ["apps"];
+  }
 }
 
 /** Returns the reason why a row must not be inserted, or null. */
@@ -135,7 +144,7 @@ function appIdOf({ table, values }: SavedRow): string | null {
 
 /** Guards are not inserted, because `insert` derives them from the app's current rules. */
 function isGuard(row: SavedRow): boolean {
-  return row.table === "apps" && idToGuard(idOf(row)) !== null;
+  return row.table === "apps" && parseAppRowId(idOf(row)).kind === "guard";
 }
 
 function idOf({ key }: SavedRow): string {

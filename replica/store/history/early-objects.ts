@@ -7,7 +7,7 @@
 import type Database from "better-sqlite3";
 import { BLOCK_LIST_ROWS, type BlockListChange } from "#base/rows/block-list.ts";
 import { LONG_ROW_PREFIX } from "#base/settings/long-settings.ts";
-import { idToGuard } from "#base/rows/route-guards.ts";
+import { parseAppRowId } from "#base/rows/app-rows.ts";
 import type { RowName } from "../../core/collection/storage.ts";
 import { unpackKey } from "../../core/wire/packed-key.ts";
 import { storeError } from "../errors.ts";
@@ -18,11 +18,6 @@ import type { Supersedes } from "./history-state.ts";
 import { rebaseSettings } from "./settings-rebase.ts";
 
 type WholeKind = "apps" | "hostnames" | "machines";
-
-interface WholeObject {
-  readonly kind: WholeKind;
-  readonly id: string;
-}
 
 /** A write through the object API. A put or a delete needs no details, because its result is saved. */
 export type EarlyObjectWrite = {
@@ -75,8 +70,10 @@ export class EarlyObjects {
     }
   }
 
-  /** Records an existing object as an early write, unless it has one. */
-  adopt({ kind, id }: WholeObject): void {
+  /** Records the existing app, hostname or machine of a row as an early write, unless it has one. */
+  adopt(row: RowName): void {
+    const [kind = "", id = ""] = objectsOf(row)[0] ?? [];
+    if (!isWhole(kind)) return;
     const isUnrecorded = this.#sql.find.get(kind, id) === undefined;
     if (isUnrecorded && this.#objects().get(kind, id) !== null) this.record({ kind, id });
   }
@@ -180,12 +177,10 @@ export function earlyWriteOf(
   return { kind: "blockList", id: "", changes: [action.change], conditions };
 }
 
-/** Returns the app, hostname or machine that a row is part of, or null. */
-export function wholeObjectOf(row: RowName): WholeObject | null {
-  const [kind = "", id = ""] = objectsOf(row)[0] ?? [];
-  const isOther =
-    row.table === "patina_certificates" || (kind === "apps" && idToGuard(id) !== null);
-  return isWhole(kind) && !isOther ? { kind, id } : null;
+/** Returns whether the cluster's copy of a row replaces that of a formerly standalone edge. */
+export function yieldsToCluster(row: RowName): boolean {
+  if (row.table === "patina_certificates" || !KINDS_BY_TABLE.has(row.table)) return false;
+  return idOf(row.pk) !== null && objectsOf(row).every(([kind]) => kind !== "blockList");
 }
 
 /** Returns the rows whose changes can overwrite an early write, as ranges of their first key column. */
@@ -222,11 +217,18 @@ function objectsOf({ table, pk }: RowName): (readonly [EarlyObjectWrite["kind"],
   const id = kinds && idOf(pk);
   if (kinds === undefined || typeof id !== "string") return [];
   if (table !== "apps") return kinds.map((kind) => [kind, id]);
-  if (BLOCK_LIST_ROWS.includes(id)) return [["blockList", ""]];
-  const appId = id.startsWith(LONG_ROW_PREFIX)
-    ? id.slice(LONG_ROW_PREFIX.length, id.lastIndexOf("/"))
-    : id;
-  return kinds.map((kind) => [kind, appId]);
+  const row = parseAppRowId(id);
+  switch (row.kind) {
+    case "app":
+    case "longSettings":
+      return kinds.map((kind) => [kind, row.appId]);
+    case "blockList":
+      return [["blockList", ""]];
+    case "guard":
+    case "grant":
+    case "other":
+      return [];
+  }
 }
 
 function idOf(pk: Uint8Array): string | null {

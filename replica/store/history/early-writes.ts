@@ -20,7 +20,7 @@ import { clockTables } from "../maintenance/empty-versions.ts";
 import { quoteName } from "../sql/sql-text.ts";
 import type { WriteContext } from "../store-parts.ts";
 import { BlindRows } from "./blind-rows.ts";
-import { EarlyObjects, wholeObjectOf, type EarlyObjectWrite } from "./early-objects.ts";
+import { EarlyObjects, yieldsToCluster, type EarlyObjectWrite } from "./early-objects.ts";
 import { EarlyRows } from "./early-rows.ts";
 import {
   CLEAR_EARLY_TABLES,
@@ -306,9 +306,8 @@ export class EarlyWrites {
    * ones, and its deletes are not, because they referred to its own objects.
    */
   #withdrawUnrecorded(row: RowName): boolean {
-    const object = wholeObjectOf(row);
-    if (object === null || this.#blind?.isBlind(row) !== true) return false;
-    this.#journal?.objects.adopt(object);
+    if (!yieldsToCluster(row) || this.#blind?.isBlind(row) !== true) return false;
+    this.#journal?.objects.adopt(row);
     this.#journal?.objects.save(row);
     this.#blind.withdraw(row);
     return true;

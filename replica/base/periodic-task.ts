@@ -11,7 +11,7 @@ export interface PeriodicTask {
  */
 export function every(
   periodMs: number,
-  task: () => Promise<void>,
+  task: () => Promise<void> | void,
   logFailure: (error: unknown) => void,
 ): PeriodicTask {
   let isRunning = false;

@@ -1,8 +1,8 @@
 /** Runs the replica's part of the certificate store, and serves the routes that manage certificates. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
-import type { Logger } from "#base/logger.ts";
 import { DAY_MS } from "#base/text/duration.ts";
+import { every } from "#base/periodic-task.ts";
 import { CertificateService } from "../../certificates/certificate-service.ts";
 import type { ControlService } from "../service.ts";
 import { CERTIFICATE_ROUTES } from "./certificate-routes.ts";
@@ -15,52 +15,41 @@ export const CERTIFICATES_SERVICE: ControlService<CertificateService> = {
   async start({ config, mode, cluster, replica, synced, log }) {
     const certificates = new CertificateService({ config, mode, cluster, replica, log });
     await certificates.start(synced);
+    const reportFailureTo = (action: string) => (error: unknown) => {
+      const text = `cannot ${action}: ${errorText(error)}; the next attempt is within six hours`;
+      log.warn?.("certificates-not-removed", text);
+    };
     const days = config.certificates.expired_upload_days;
     if (days > 0 && certificates.isHome) {
-      const expire = (): void => void removeExpiredUploads(certificates, days, log);
-      void synced.then(() => setInterval(expire, EXPIRE_EVERY_MS).unref());
+      const expire = () => removeExpiredUploads(certificates, days);
+      const report = reportFailureTo("remove expired uploaded certificates");
+      void synced.then(() => every(EXPIRE_EVERY_MS, expire, report));
     }
     if (mode === "edge") {
       // A replica that lacks changes could delete a record that another host has written again.
       const isCurrent = (): boolean => replica.completeness.isComplete && !replica.isIsolated;
-      const forget = (): void => void forgetRemovals(certificates, isCurrent, log);
+      const forget = () => forgetRemovals(certificates, isCurrent);
+      const report = reportFailureTo("delete the rows of removed certificates");
       // The jitter keeps edges that have started together from writing the same deletes.
-      void synced.then(() =>
-        setInterval(forget, EXPIRE_EVERY_MS * (1 - Math.random() / 2)).unref(),
-      );
+      void synced.then(() => every(EXPIRE_EVERY_MS * (1 - Math.random() / 2), forget, report));
     }
     return certificates;
   },
 };
 
-async function removeExpiredUploads(
-  { store }: CertificateService,
-  days: number,
-  log: Logger,
-): Promise<void> {
-  try {
-    let after: string | null = "";
-    while (after !== null)
-      after = await store.removeExpiredUploads(after, Date.now() - days * DAY_MS);
-  } catch (error) {
-    const text = `cannot remove expired uploaded certificates: ${errorText(error)}; the next attempt is in six hours`;
-    log.warn?.("certificates-not-removed", text);
-  }
+async function removeExpiredUploads({ store }: CertificateService, days: number): Promise<void> {
+  let after: string | null = "";
+  while (after !== null)
+    after = await store.removeExpiredUploads(after, Date.now() - days * DAY_MS);
 }
 
 async function forgetRemovals(
   { store }: CertificateService,
   isCurrent: () => boolean,
-  log: Logger,
 ): Promise<void> {
-  try {
-    for (let after: string | null = ""; after !== null && isCurrent();) {
-      after = await store.forgetRemovals(after, Date.now());
-      await sleep(PAGE_PAUSE_MS, undefined, { ref: false });
-    }
-  } catch (error) {
-    const text = `cannot delete the rows of removed certificates: ${errorText(error)}; the next attempt is within six hours`;
-    log.warn?.("certificates-not-removed", text);
+  for (let after: string | null = ""; after !== null && isCurrent();) {
+    after = await store.forgetRemovals(after, Date.now());
+    await sleep(PAGE_PAUSE_MS, undefined, { ref: false });
   }
 }
 

@@ -1,6 +1,7 @@
 /** Raises the conditions that have no other owner, and checks each step of a request for `patina explain`. */
 import { errorText } from "#base/errors.ts";
 import { lazyImport } from "#base/lazy-import.ts";
+import { every } from "#base/periodic-task.ts";
 import type { DiagnosisQuery } from "../../../replica/admin/admin-commands.ts";
 import type { HostView } from "../../../routing/table/table-inspector.ts";
 import { FIND_SERVED_CHAIN, NAME_UNMATCHED } from "../../data-plane/certificate-reports.ts";
@@ -101,22 +102,14 @@ class Diagnosis {
     });
   }
 
-  /** Runs a task with pauses until the service stops. */
-  #repeat(pauseMs: number, task: () => Promise<void> | void): void {
-    const run = async (): Promise<void> => {
-      try {
-        await task();
-      } catch (error) {
-        // A thread that does not respond is reported by the watchdog.
-        this.#context.log.debug?.(
-          "diagnosis-failed",
-          `a condition was not updated: ${errorText(error)}`,
-        );
-      }
-      if (!this.#resources.disposed) timer.refresh();
-    };
-    const timer = setTimeout(() => void run(), pauseMs).unref();
-    this.#resources.defer(() => clearTimeout(timer));
+  /** Runs a task periodically until the service stops. */
+  #repeat(periodMs: number, task: () => Promise<void> | void): void {
+    const { log } = this.#context;
+    const repeated = every(periodMs, task, (error) => {
+      // A thread that does not respond is reported by the watchdog.
+      log.debug?.("diagnosis-failed", `a condition was not updated: ${errorText(error)}`);
+    });
+    this.#resources.defer(() => repeated.stop());
   }
 }
 

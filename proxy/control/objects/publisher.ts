@@ -8,7 +8,6 @@
  * it, so a reordered or failed answer writes nothing.
  */
 import { isIP } from "node:net";
-import { errorText } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import type { Logger } from "#base/logger.ts";
 import { joinVia, socketPathOf } from "#base/rows/service-via.ts";
@@ -62,7 +61,6 @@ export class Publisher {
   readonly #origins: Map<string, Origin>;
   /** The names whose last lookup failed, so that each failure is logged once. */
   #failing = new Set<string>();
-  #isFollowing = false;
   #edited = new Set<string>();
   /** The objects that sources have recently taken over from expired hosts, by `objectKey`. */
   readonly #inherited = new Map<
@@ -200,10 +198,8 @@ export class Publisher {
       });
   }
 
-  /** Looks up all names again, and updates the services whose address is gone. Never rejects. */
+  /** Looks up all names again, and updates the services whose address is gone. */
   async followNames(): Promise<void> {
-    if (this.#isFollowing) return;
-    this.#isFollowing = true;
     const named = [...this.#origins.values()].filter(({ names }) => names.length > 0);
     const hosts = new Set(named.flatMap(({ names }) => names.map(({ host }) => host)));
     const answers = new Map(
@@ -212,14 +208,7 @@ export class Publisher {
       ),
     );
     this.#logFailures(answers);
-    try {
-      for (const origin of named) await this.#follow(origin, answers);
-    } catch (error) {
-      const text = `could not store a changed address, and will retry: ${errorText(error)}`;
-      this.#options.log.warn?.("dns-not-written", text);
-    } finally {
-      this.#isFollowing = false;
-    }
+    for (const origin of named) await this.#follow(origin, answers);
   }
 
   async #put<Written extends Document>(

@@ -1,4 +1,7 @@
 /** Publishes this host's apps, hostnames and machines, and serves the routes for all objects. */
+import { errorText } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import { every, type PeriodicTask } from "#base/periodic-task.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { machineHostTest } from "../../table-builder/guards.ts";
 import { CHECKS_SERVICE } from "../checks/service.ts";
@@ -81,7 +84,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
     });
     const appCommits = await store.watchCommits("apps");
     const sweeper = new GuardSweeper({ backend: publisher.backend, appCommits, log });
-    const timer = setInterval(() => void publisher.followNames(), dns.interval_ms);
+    const lookups = followNames(publisher, dns.interval_ms, log);
     const isRegional = cluster !== "global" && config.global !== undefined;
     let isCatchingUp = config.gossip.bootstrap.length > 0;
     void synced.then(() => (isCatchingUp = false));
@@ -101,7 +104,7 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       hasRelay: config.relay.mode !== "off",
       findTokens: () => find(TOKENS_SERVICE)?.tokens ?? null,
       stop() {
-        clearInterval(timer);
+        lookups.stop();
         sweeper.stop();
         drains.close();
         regions.close();
@@ -109,6 +112,12 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
     };
   },
 };
+
+function followNames(publisher: Publisher, periodMs: number, log: Logger): PeriodicTask {
+  const text = "could not store a changed address, and will retry";
+  const report = (error: unknown) => log.warn?.("dns-not-written", `${text}: ${errorText(error)}`);
+  return every(periodMs, () => publisher.followNames(), report);
+}
 
 /** Gives a route the object backend, which for an app token contains only that app. */
 function withConfinedBackend(route: ObjectRoute): ServiceRoute<Objects> {

@@ -1,6 +1,7 @@
 /** Holds the current problems that the dashboard, `patina status` and `patina explain` show. */
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { every, type PeriodicTask } from "#base/periodic-task.ts";
 import type { ActorId, DirectMessages } from "../../../replica/types.ts";
 import {
   countOfOtherApps,
@@ -48,7 +49,7 @@ export class ProblemBoard {
   readonly #options: ProblemBoardOptions;
   readonly #exchange: ProblemExchange;
   readonly #bySource = new Map<string, readonly Problem[]>();
-  readonly #timer: NodeJS.Timeout;
+  readonly #announcements: PeriodicTask;
   readonly #relay: ProblemRelay;
   readonly #stopListening: readonly (() => void)[];
   #listRegions: (() => Promise<readonly Problem[]>) | null = null;
@@ -73,7 +74,7 @@ export class ProblemBoard {
       direct.listen(TOPIC, (...message) => this.#exchange.receive(...message)),
       direct.listen(RELAY_TOPIC, (...message) => this.#relay.receive(...message)),
     ];
-    this.#timer = setInterval(() => void this.#announce(), ANNOUNCE_MS).unref();
+    this.#announcements = every(ANNOUNCE_MS, () => this.#announce(), this.#logFailure);
   }
 
   /** Replaces the problems of one of this host's sources. */
@@ -97,7 +98,7 @@ export class ProblemBoard {
     if (!this.#updateAnnounced()) return;
     this.#pending ??= setTimeout(() => {
       this.#pending = undefined;
-      void this.#announce();
+      this.#announce().catch(this.#logFailure);
     }, CHANGE_DELAY_MS).unref();
   }
 
@@ -179,7 +180,7 @@ export class ProblemBoard {
   stop(): void {
     this.#isStopped = true;
     this.#options.settings.stop();
-    clearInterval(this.#timer);
+    this.#announcements.stop();
     clearTimeout(this.#pending);
     for (const stop of this.#stopListening) stop();
   }
@@ -236,15 +237,16 @@ export class ProblemBoard {
   }
 
   async #announce(): Promise<void> {
-    const { direct, listEdges, log } = this.#options;
+    const { direct, listEdges } = this.#options;
     this.#updateAnnounced();
     if (this.#isStopped || !this.#exchange.shouldAnnounce || direct.members().length === 0) return;
-    try {
-      this.#exchange.announce(await listEdges());
-    } catch (error) {
-      log.debug?.("fleet-report-failed", `cannot send problems to the edges: ${errorText(error)}`);
-    }
+    this.#exchange.announce(await listEdges());
   }
+
+  readonly #logFailure = (error: unknown): void => {
+    const text = `cannot send problems to the edges: ${errorText(error)}`;
+    this.#options.log.debug?.("fleet-report-failed", text);
+  };
 }
 
 function distinct(problems: readonly Problem[]): Problem[] {

@@ -58,7 +58,7 @@ export class Uplink {
   readonly #problemsBySource = new Map<string, readonly Problem[]>();
   /** The problems that the current member has received. */
   #sentProblems: readonly HostProblem[] = [];
-  #forgetting: NodeJS.Timeout | undefined;
+  #forgetting: PeriodicTask | undefined;
   #link: Link | null = null;
   #edges: readonly NamedEdge[] = [];
   #onEdges: (edges: readonly NamedEdge[]) => void = () => undefined;
@@ -193,7 +193,7 @@ export class Uplink {
 
   async stop(options: { readonly leave: boolean }): Promise<void> {
     this.#isStopped = true;
-    clearInterval(this.#forgetting);
+    this.#forgetting?.stop();
     this.#removalExpiry?.stop();
     this.#removals.close();
     this.#sender.stop();
@@ -213,13 +213,12 @@ export class Uplink {
     const { stateFolder, log } = this.#context;
     const { formerIps } = this.#sender;
     for (const ip of await readFormerIps(stateFolder)) formerIps.add(ip);
-    const forget = (): void => {
+    const forget = async (): Promise<void> => {
       if (this.#link === null || !this.#sender.forgetUnusedIps()) return;
-      saveFormerIps(stateFolder, [...formerIps]).catch((error: unknown) => {
-        log.warn?.("address-not-recorded", errorText(error));
-      });
+      await saveFormerIps(stateFolder, [...formerIps]);
     };
-    if (formerIps.size > 0) this.#forgetting = setInterval(forget, REPUBLISH_MS).unref();
+    const report = (error: unknown) => log.warn?.("address-not-recorded", errorText(error));
+    if (formerIps.size > 0) this.#forgetting = every(REPUBLISH_MS, forget, report);
   }
 
   async #deleteExpiredRemovals(): Promise<void> {

@@ -22,10 +22,10 @@ import { renewCertificates } from "../../../proxy/control/enrollment/renewal.ts"
 import {
   callSigner,
   fetchAuthority,
+  isUnconfirmed,
   statusesOf,
   trySigners,
 } from "../../../proxy/control/enrollment/signer-client.ts";
-import { UNCONFIRMED_TEXT } from "../../../proxy/control/enrollment/token-revocations.ts";
 import { OwnRemoval, REMOVED_TEXT } from "../../../proxy/removals/own-removal.ts";
 import { RemovalStore, storeRemovals } from "../../../proxy/removals/removal-store.ts";
 import { isTakeover } from "../../../proxy/removals/removal.ts";
@@ -159,7 +159,7 @@ async function rejoin(attempt: Attempt, config: PatinaConfig): Promise<void> {
     !own.isRejected &&
     isUnreachable(error) &&
     // A signer that postpones the request has seen a restricted host or a NAT at a new address.
-    !(isPending(error) && !errorText(error).includes(UNCONFIRMED_TEXT));
+    (!isPending(error) || isUnconfirmed(error));
   const isTemporary = (error: unknown): boolean => !canStart(error) && waiting.isTemporary(error);
   try {
     const { signer, host, arrival } = await boot.retry(renew, { ...waiting, isTemporary });

@@ -217,10 +217,13 @@ export type JoinResponse = z.infer<typeof joinResponse>;
 export class Rejection {
   readonly status: number;
   readonly message: string;
+  /** Distinguishes rejections that have the same status. */
+  readonly code: "unconfirmed" | undefined;
 
-  constructor(status: number, message: string) {
+  constructor(status: number, message: string, code?: Rejection["code"]) {
     this.status = status;
     this.message = message;
+    this.code = code;
   }
 }
 

@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
-import { trySigners } from "./signer-client.ts";
+import { isUnconfirmed, rejectionError, trySigners } from "./signer-client.ts";
+import { UNCONFIRMED_TEXT } from "./token-revocations.ts";
 
 test("trySigners contacts a signer once if both its name and its address are listed", async () => {
   const contacted: string[] = [];
@@ -10,4 +11,15 @@ test("trySigners contacts a signer once if both its name and its address are lis
   const addresses = ["localhost:8790", "127.0.0.1:8790"];
   await expect(trySigners(addresses, attempt, {})).rejects.toThrow("busy");
   expect(contacted.filter((address) => address === "127.0.0.1:8790")).toHaveLength(1);
+});
+
+test.each([
+  ["the code", true, { error: "any text", code: "unconfirmed" }],
+  ["only the message of version 0.4", true, { error: UNCONFIRMED_TEXT }],
+  ["another code", false, { error: UNCONFIRMED_TEXT, code: "later" }],
+  ["another message", false, { error: "the name is in use" }],
+])("isUnconfirmed for a rejection with %s returns %s", async (_name, expected, body) => {
+  const attempt = (address: string) =>
+    Promise.reject(rejectionError(address, 425, JSON.stringify(body)));
+  expect(await trySigners(["127.0.0.1:8790"], attempt, {}).catch(isUnconfirmed)).toBe(expected);
 });

@@ -67,11 +67,7 @@ export async function callSigner<T>(
   const { status, text } = await post(connection, message).catch((error: unknown) => {
     throw unreachable(address, error, connection.localAddress);
   });
-  if (status !== 200) {
-    const reason = parseJson(text, errorBody)?.error ?? `status ${status}`;
-    const summary = `the signer at ${address} rejected the request: ${reason}`;
-    throw new PatinaError("SIGNER_REFUSED", summary, { details: { status } });
-  }
+  if (status !== 200) throw rejectionError(address, status, text);
   const response = parseJson(text, message.response);
   if (response === null) throw unreachable(address, "its response is malformed");
   return response;
@@ -123,6 +119,20 @@ export async function trySigners<T>(
     outcome.reject(new PatinaError(code, text, { details: { errors } }));
   });
   return await outcome.promise;
+}
+
+/** Converts the body of a signer's error response to `SIGNER_REFUSED`. */
+export function rejectionError(address: string, status: number, body: string): PatinaError {
+  const { error = `status ${status}`, code } = parseJson(body, errorBody) ?? {};
+  const reason = code ?? (error.startsWith(UNCONFIRMED_IN_0_4) ? "unconfirmed" : undefined);
+  const summary = `the signer at ${address} rejected the request: ${error}`;
+  return new PatinaError("SIGNER_REFUSED", summary, { details: { status, reason } });
+}
+
+/** Returns whether any signer has postponed the request until `patina join-token confirm` has run. */
+export function isUnconfirmed(error: unknown): boolean {
+  const { reason, errors } = error instanceof PatinaError ? error.details : {};
+  return Array.isArray(errors) ? errors.some(isUnconfirmed) : reason === "unconfirmed";
 }
 
 /** Returns the HTTP statuses of the rejections in an error from `callSigner` or `trySigners`. */
@@ -196,7 +206,9 @@ function unreachable(address: string, cause: unknown, localAddress?: string): Pa
   });
 }
 
-const errorBody = z.object({ error: z.string().max(1_000) });
+const errorBody = z.object({ error: z.string().max(1_000), code: z.string().optional() });
+/** Signers of version 0.4 send no code, so the start of their message identifies this rejection. */
+const UNCONFIRMED_IN_0_4 = "the signer was restored without reaching a member";
 const STAGGER_MS = 1_000;
 const TIMEOUT_MS = 15_000;
 const NO_ROUTE = new Set([

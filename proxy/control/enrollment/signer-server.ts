@@ -138,7 +138,8 @@ export class SignerServer {
       "content-type": "application/json",
       connection: "close",
     });
-    response.end(JSON.stringify(rejection === null ? result : { error: rejection.message }));
+    const body = rejection === null ? result : { error: rejection.message, code: rejection.code };
+    response.end(JSON.stringify(body));
   }
 
   async #route(request: IncomingMessage, ip: string): Promise<object> {

@@ -142,7 +142,7 @@ export class Signer {
       return new Rejection(403, text);
     }
     if (await this.#isUnconfirmed(claimed.joinedAtMs))
-      return new Rejection(STATUS_RETRY, UNCONFIRMED_TEXT);
+      return new Rejection(STATUS_RETRY, UNCONFIRMED_TEXT, "unconfirmed");
     const record = await this.#serially(() => this.#reinstate(claimed, request, validToMs));
     if (record instanceof Rejection) return record;
     if (request.boot === undefined) return await this.#responses.renewal(record);
@@ -196,7 +196,7 @@ export class Signer {
     if (isRevoked(token.id, await this.hosts.statements()))
       return new Rejection(STATUS_REMOVED, unknown.message);
     if (await this.#isUnconfirmed(token.createdAtMs ?? 0))
-      return new Rejection(STATUS_RETRY, UNCONFIRMED_TEXT);
+      return new Rejection(STATUS_RETRY, UNCONFIRMED_TEXT, "unconfirmed");
     await this.tokens.remember(token);
     return token;
   }

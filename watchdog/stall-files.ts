@@ -7,12 +7,13 @@
  * disk honours fsync. Reading does not trust the contents: a damaged file yields a failure result,
  * never an exception.
  */
-import { readFileSync, readdirSync } from "node:fs";
-import { mkdir, readFile, readdir, rm } from "node:fs/promises";
+import { readdirSync } from "node:fs";
+import { mkdir, readdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import { type Result, failure, success } from "#base/machine.ts";
+import { readStateFile, readStateFileSync } from "#base/state-file.ts";
 import type { StallReport } from "./types.ts";
 
 /** Returns the directory that holds the stall reports. */
@@ -77,7 +78,8 @@ export async function listStallsAsync(stateFolder: string): Promise<readonly str
 /** Reads one stall report. A failure describes what is wrong with the file. */
 export function readStall(stateFolder: string, id: string): Result<StallReport, string> {
   try {
-    return parseStall(readFileSync(checkedFile(stateFolder, id), "utf8"));
+    const file = checkedFile(stateFolder, id);
+    return resultOf(file, readStateFileSync(file, asStallReport, { onDamage: "throw" }));
   } catch (error) {
     return failure(errorText(error));
   }
@@ -89,7 +91,8 @@ export async function readStallAsync(
   id: string,
 ): Promise<Result<StallReport, string>> {
   try {
-    return parseStall(await readFile(checkedFile(stateFolder, id), "utf8"));
+    const file = checkedFile(stateFolder, id);
+    return resultOf(file, await readStateFile(file, asStallReport, { onDamage: "throw" }));
   } catch (error) {
     return failure(errorText(error));
   }
@@ -100,20 +103,17 @@ function checkedFile(stateFolder: string, id: string): string {
   return stallFile(stateFolder, id);
 }
 
-function parseStall(text: string): Result<StallReport, string> {
-  const value: unknown = JSON.parse(text);
-  return isStallReport(value)
-    ? success(value)
-    : failure("the file is not a stall report in a supported format");
+function resultOf(file: string, report: StallReport | null): Result<StallReport, string> {
+  return report === null ? failure(`${file} does not exist`) : success(report);
 }
 
 /** Validates only the fields that readers depend on. The others are displayed unchecked. */
-function isStallReport(value: unknown): value is StallReport {
-  if (typeof value !== "object" || value === null) return false;
-  const { format, id, kind, time, loop, stack, lastBreadcrumbs } = value as Partial<StallReport>;
+function asStallReport(content: unknown): StallReport | null {
+  const report = (content ?? {}) as StallReport;
+  const { format, id, kind, time, loop, stack, lastBreadcrumbs } = report;
   const isNamed = [id, kind, time, loop].every((text) => typeof text === "string");
   const hasStack = typeof stack === "object" && stack !== null;
-  return format === 1 && isNamed && hasStack && Array.isArray(lastBreadcrumbs);
+  return format === 1 && isNamed && hasStack && Array.isArray(lastBreadcrumbs) ? report : null;
 }
 
 /** Returns the IDs in the file names with this suffix, newest first. */

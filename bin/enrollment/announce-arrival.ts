@@ -1,17 +1,12 @@
 /** Announces a host's new address in its own cluster, which a signer in another region cannot do. */
-import { dirname, join } from "node:path";
 import { errorText } from "#base/errors.ts";
 import { isLoopbackHost } from "#base/net/host-port.ts";
 import { pendingArrivalFileOf, type Arrival } from "../../proxy/control/addresses/arrival.ts";
-import { memberList } from "../../proxy/control/enrollment/protocol.ts";
-import {
-  parseJson,
-  readIfPresent,
-  writePrivately,
-} from "../../proxy/control/enrollment/record-files.ts";
+import { writePrivately } from "../../proxy/control/enrollment/record-files.ts";
 import { queryMember } from "../../proxy/control/uplink/queries.ts";
 import { loadConfig, stateFolderOf } from "../config/config-file.ts";
 import { remark } from "../terminal/output.ts";
+import { readListedMembers } from "../../proxy/control/enrollment/renewed-files.ts";
 
 /** A failure is only a warning, because the host records its arrival when it starts. */
 export async function announceArrival(
@@ -27,9 +22,8 @@ export async function announceArrival(
   const { ca_file = "", client } = gossip.tls ?? {};
   const files = uplink ?? (client && { ...client, ca_file });
   if (files === undefined) return;
-  const listed = await readIfPresent(join(dirname(files.cert_file), "members.json"));
   const members = new Set([
-    ...(response.members ?? parseJson(listed ?? "[]", memberList) ?? []),
+    ...(response.members ?? (await readListedMembers(files.cert_file))),
     ...(uplink?.members ?? gossip.bootstrap),
   ]);
   const failures: string[] = [];

@@ -4,9 +4,9 @@
  *
  * The period is counted in the edge's running time, because a wrong clock must not erase totals.
  */
-import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
+import { readStateFile } from "#base/state-file.ts";
 import { isObject } from "#base/settings/setting-values.ts";
 
 export interface DeletedAppsOptions {
@@ -53,17 +53,16 @@ export class DeletedApps {
   }
 
   async #read(): Promise<ReadonlyMap<string, number>> {
-    const text = await readFile(this.#path, "utf8").catch((error: NodeJS.ErrnoException) => {
-      if (error.code === "ENOENT") return null;
-      throw error;
-    });
-    if (text === null) return new Map();
-    const stored: unknown = JSON.parse(text);
-    if (isObject(stored) && stored["format"] === FORMAT && Array.isArray(stored["absentMs"])) {
-      return new Map(stored["absentMs"] as [string, number][]);
-    }
-    throw new Error(`${this.#path} has an unknown format; remove it to restart the retention`);
+    const onDamage = (): never => {
+      throw new Error(`${this.#path} has an unknown format; remove it to restart the retention`);
+    };
+    return (await readStateFile(this.#path, asAbsences, { onDamage })) ?? new Map();
   }
+}
+
+function asAbsences(content: unknown): Map<string, number> | null {
+  const { format, absentMs } = isObject(content) ? content : {};
+  return format === FORMAT && Array.isArray(absentMs) ? new Map(absentMs) : null;
 }
 
 const FORMAT = 1;

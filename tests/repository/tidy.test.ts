@@ -430,6 +430,7 @@ const WRITES_ITSELF: ReadonlySet<string> = new Set([
 const BASE_WITH_IO: ReadonlySet<string> = new Set([
   "replica/base/atomic-file.ts",
   "replica/base/file-watch.ts",
+  "replica/base/state-file.ts",
   "replica/base/net/outbound.ts",
   "replica/base/net/own-address.ts",
   "replica/base/net/tcp-probe.ts",

@@ -2,11 +2,11 @@
  * The file in which the supervisor persists its alerts. The edge's watchdog thread reads it to
  * export alert metrics, because the supervisor has no metrics endpoint.
  */
-import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import type { Logger } from "#base/logger.ts";
 import { clearCondition, raiseCondition } from "#base/conditions/conditions.ts";
 import type { MetricCounter, MetricGauge, MetricWriter } from "#base/shared-memory/metric-slots.ts";
+import { readStateFile } from "#base/state-file.ts";
 import {
   ALERT_KINDS,
   type AlertState,
@@ -19,13 +19,6 @@ import type { AlertKind } from "../types.ts";
 /** Returns the path of the alert file. */
 export function alertFile(stateFolder: string): string {
   return join(stateFolder, "alerts.json");
-}
-
-/** Parses the contents of the alert file. Throws if they are invalid. */
-export function parseAlertState(text: string): AlertState {
-  const state = readAlertState(JSON.parse(text));
-  if (state === null) throw new Error("the file is not in a supported alert format");
-  return state;
 }
 
 /**
@@ -68,12 +61,10 @@ export class AlertMetrics {
   async read(): Promise<void> {
     if (this.#isReading) return;
     this.#isReading = true;
-    try {
-      this.#count(parseAlertState(await readFile(this.#file, "utf8")));
-    } catch {
-      // The file does not exist until the first alert, and the supervisor logs any other problem
-      // with it.
-    }
+    // The supervisor logs any problem with the file.
+    const policy = { onDamage: "ignore", onReadError: "ignore" } as const;
+    const state = await readStateFile(this.#file, readAlertState, policy);
+    if (state !== null) this.#count(state);
     this.#isReading = false;
     this.#isFirstRead = false;
   }

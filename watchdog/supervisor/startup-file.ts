@@ -2,13 +2,13 @@
  * The file in which the supervisor shows commands the progress of a process that is not ready yet. The
  * process's admin socket cannot do that, because it opens only after the routing table has been loaded.
  */
-import { readFileSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { serialTask } from "#base/serial-task.ts";
+import { objectWith, readStateFileSync } from "#base/state-file.ts";
 import { FileQueue } from "./driver/file-queue.ts";
 import { runningSupervisor } from "./state-folder.ts";
 
@@ -23,14 +23,13 @@ export interface Startup {
 /** Returns the progress of a starting process, or null if there is none. */
 export function readStartup(stateFolder: string): Startup | null {
   try {
-    const { supervisor, ...startup } = JSON.parse(
-      readFileSync(fileIn(stateFolder), "utf8"),
-    ) as Stored;
+    // The file is not synced, so a power failure can truncate it.
+    const stored = readStateFileSync(fileIn(stateFolder), SCHEMA, { onDamage: "ignore" });
+    if (stored === null) return null;
+    const { supervisor, ...startup } = stored;
     return supervisor === runningSupervisor(stateFolder) ? startup : null;
   } catch (error) {
-    // The file is not synced, so a power failure can truncate it.
-    const { code = "" } = error as NodeJS.ErrnoException;
-    if (error instanceof SyntaxError || ["ENOENT", "EACCES"].includes(code)) return null;
+    if ((error as NodeJS.ErrnoException).code === "EACCES") return null;
     throw error;
   }
 }
@@ -80,6 +79,7 @@ export class StartupFile {
 }
 
 type Stored = Startup & { readonly supervisor: number };
+const SCHEMA = objectWith<Stored>({ supervisor: "number", text: "string", elapsedMs: "number" });
 
 function fileIn(stateFolder: string): string {
   return join(stateFolder, "startup.json");

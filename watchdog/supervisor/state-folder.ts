@@ -19,6 +19,7 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { writeAtomicallySync } from "#base/atomic-file.ts";
+import { objectWith, readStateFileSync } from "#base/state-file.ts";
 import { installedBuild, type SupervisorBuild } from "./supervisor-build.ts";
 
 /**
@@ -54,14 +55,13 @@ export function claimStateFolder(stateFolder: string): number | null {
 
 /** Returns the build of the running supervisor `pid`, or null if its release does not record that. */
 export function recordedBuild(stateFolder: string, pid: number): SupervisorBuild | null {
-  try {
-    const record = JSON.parse(read(buildFile(stateFolder))) as SupervisorBuild & { owner: string };
-    return record.owner === lockContents(pid) ? record : null;
-  } catch (error) {
-    // The file is missing, or a power failure has truncated it.
-    if (error instanceof SyntaxError) return null;
-    throw error;
-  }
+  const schema = objectWith<SupervisorBuild & { owner: string }>({
+    owner: "string",
+    version: "string",
+    hash: "string",
+  });
+  const record = readStateFileSync(buildFile(stateFolder), schema, { onDamage: "ignore" });
+  return record?.owner === lockContents(pid) ? record : null;
 }
 
 /** Returns the error message for a state directory that another process owns. */

@@ -2,12 +2,12 @@
  * The files in the state directory that an upgrade uses: the config for the next edge process, and
  * the report on the last upgrade.
  */
-import { readFileSync } from "node:fs";
 import { readFile, rename, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import { type Result, failure, success } from "#base/machine.ts";
+import { objectWith, readStateFileSync } from "#base/state-file.ts";
 import type { UpgradeFailure, UpgradeRefusal } from "../core/upgrade.ts";
 import { type SupervisorConfig, parseSupervisorConfig } from "./supervisor-config.ts";
 
@@ -137,13 +137,9 @@ export async function writeUpgradeReport(
 
 /** Returns the report on the last upgrade, or null if there is none. */
 export function readUpgradeReport(stateFolder: string): UpgradeReport | null {
-  try {
-    return JSON.parse(readFileSync(upgradeReportFile(stateFolder), "utf8")) as UpgradeReport;
-  } catch (error) {
-    // No upgrade has been attempted yet.
-    if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
-    throw error;
-  }
+  const schema = objectWith<UpgradeReport>({ outcome: "string", reason: "string", pid: "number" });
+  // The file is not synced, so a power failure can truncate it. The next upgrade replaces it.
+  return readStateFileSync(upgradeReportFile(stateFolder), schema, { onDamage: "ignore" });
 }
 
 const LISTENERS_CHANGED =

@@ -4,6 +4,7 @@ import { dirname, join as joinPath } from "node:path";
 import { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
+import { readStateFile } from "#base/state-file.ts";
 import type { PatinaConfig } from "../../../proxy/config/config.ts";
 import { SIGNERS_MAX } from "../../../proxy/config/enrollment-sections.ts";
 import { ipOfHost } from "../../../proxy/control/enrollment/certified-record.ts";
@@ -13,11 +14,7 @@ import {
   type JoinToken,
 } from "../../../proxy/control/enrollment/join-tokens.ts";
 import * as protocol from "../../../proxy/control/enrollment/protocol.ts";
-import {
-  parseJson,
-  readIfPresent,
-  writePrivately,
-} from "../../../proxy/control/enrollment/record-files.ts";
+import { writePrivately } from "../../../proxy/control/enrollment/record-files.ts";
 import { renewCertificates } from "../../../proxy/control/enrollment/renewal.ts";
 import {
   callSigner,
@@ -225,7 +222,7 @@ async function requestJoin(
   name: string,
   addressesAt: (ip: string) => ReturnType<typeof addressesOf>,
 ) {
-  const pending = parseJson((await readIfPresent(pendingFileOf(paths))) ?? "null", pendingJoin);
+  const pending = await readStateFile(pendingFileOf(paths), pendingJoin, { onDamage: "ignore" });
   const keys = pending?.tokenId === token.id ? pending.keys : await files.generateHostKeys();
   const joinAt = async (address: string, signal: AbortSignal) => {
     const connection = { address, localAddress: chosenIp, signal };

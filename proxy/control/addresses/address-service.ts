@@ -6,10 +6,10 @@ import { Repeats } from "#base/repeats.ts";
 import { displacementProblem, displacementText } from "#base/rows/displacements.ts";
 import type { Displacements } from "#base/rows/displacements.ts";
 import { accessOf, addressBasis, parseGrant, parseIdentity } from "#base/rows/grants.ts";
+import { readStateFile } from "#base/state-file.ts";
 import { watchKeys } from "../../../replica/store/thread/table-follower.ts";
 import { hasRoutingTable } from "../../config/host-role.ts";
 import type { CheckRunner } from "../checks/check-runner.ts";
-import { parseJson, readIfPresent } from "../enrollment/record-files.ts";
 import { readGrantRow, writeGrantRow } from "../grants/grant-rows.ts";
 import type { ProblemBoard } from "../problems/problem-board.ts";
 import type { ControlContext } from "../service.ts";
@@ -192,10 +192,9 @@ export class AddressService {
     const { stateFolder, config } = this.#context;
     const file = pendingArrivalFileOf(stateFolder);
     const fail = failureOf(file);
-    const text = await readIfPresent(file).catch(fail);
-    const pending = parseJson(text ?? "null", pendingArrival);
+    const pending = await readStateFile(file, pendingArrival, { onDamage: "ignore" }).catch(fail);
     if (pending?.name === config.replica.node) await this.#owners.admit(pending, pending.savedAtMs);
-    if (text !== null) await rm(file, { force: true }).catch(fail);
+    await rm(file, { force: true }).catch(fail);
     this.#hasCheckedArrival = true;
   }
 

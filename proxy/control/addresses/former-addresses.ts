@@ -8,12 +8,13 @@ import { z } from "zod";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { isLoopbackHost } from "#base/net/host-port.ts";
 import { displacementsColumn } from "#base/rows/displacements.ts";
-import { parseJson, readIfPresent, writePrivately } from "../enrollment/record-files.ts";
+import { readStateFile } from "#base/state-file.ts";
+import { writePrivately } from "../enrollment/record-files.ts";
 
 export async function readFormerIps(stateFolder: string): Promise<string[]> {
   const file = fileOf(stateFolder);
-  const text = await readIfPresent(file).catch(failureOf(file));
-  return parseJson(text ?? "[]", z.array(z.union([z.ipv4(), z.ipv6()]))) ?? [];
+  const ips = z.array(z.union([z.ipv4(), z.ipv6()]));
+  return (await readStateFile(file, ips, { onDamage: "ignore" }).catch(failureOf(file))) ?? [];
 }
 
 export async function recordMove(stateFolder: string, from: string, to: string): Promise<void> {

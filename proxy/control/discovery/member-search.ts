@@ -3,14 +3,12 @@
  * the rows of `nodes`, and the list from a signer. It also requests a new list. A restricted host only needs
  * that request, because `MemberDirectory` does the rest.
  */
-import { dirname, join } from "node:path";
 import { errorText } from "#base/errors.ts";
 import { resolveBootstrap } from "../../../replica/bootstrap.ts";
 import { ipPort } from "../../../replica/config-fields.ts";
 import { STANDALONE_ADDRESS } from "../../../replica/types.ts";
-import { memberList } from "../enrollment/protocol.ts";
-import { parseJson, readIfPresent } from "../enrollment/record-files.ts";
 import type { ControlContext } from "../service.ts";
+import { readListedMembers } from "../enrollment/renewed-files.ts";
 
 type Context = Pick<ControlContext, "config" | "replica" | "log">;
 
@@ -61,8 +59,7 @@ export class MemberSearch {
     const { config, replica, log } = this.#context;
     const { bootstrap, tls } = config.gossip;
     const self = replica.gossipAddress;
-    const file = tls?.client && join(dirname(tls.client.cert_file), "members.json");
-    const listed = parseJson((file && (await readIfPresent(file))) ?? "[]", memberList) ?? [];
+    const listed = tls?.client ? await readListedMembers(tls.client.cert_file) : [];
     // Such a host may have restored another cluster's backup, and must not join that cluster.
     if (bootstrap.length === 0 && listed.length === 0) return new Set();
     const rows = await replica.store.select(MEMBERS, [STANDALONE_ADDRESS]);

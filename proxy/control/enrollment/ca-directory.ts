@@ -14,13 +14,14 @@ import { X509Certificate } from "node:crypto";
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { PatinaError } from "#base/errors.ts";
+import { readStateFile } from "#base/state-file.ts";
 import {
   createCertificateAuthority,
   type CertificatePems,
 } from "../../../replica/driver/certificates/certificates.ts";
 import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
 import { secretName, secureDefaults, type SecureDefaults } from "./protocol.ts";
-import { listIfPresent, parseJson, readIfPresent, writePrivately } from "./record-files.ts";
+import { listIfPresent, readIfPresent, writePrivately } from "./record-files.ts";
 import {
   generateEdgeKey,
   privatePem,
@@ -102,11 +103,10 @@ export class CaDirectory {
   /** Returns null unless `patina init --secure` has created the cluster. Rejects with `SIGNER_STATE`. */
   async secureDefaults(): Promise<SecureDefaults | null> {
     const file = join(this.path, SECURE_FILE);
-    const text = await readIfPresent(file);
-    if (text === null) return null;
-    const defaults = parseJson(text, secureDefaults);
-    if (defaults !== null) return defaults;
-    throw new PatinaError("SIGNER_STATE", `${file} is not a JSON object with the field "acme"`);
+    const onDamage = (): never => {
+      throw new PatinaError("SIGNER_STATE", `${file} is not a JSON object with the field "acme"`);
+    };
+    return await readStateFile(file, secureDefaults, { onDamage });
   }
 
   /** Creates the edge key among the edge secrets. */

@@ -5,6 +5,7 @@ import { dirname } from "node:path";
 import type { z } from "zod";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { PatinaError } from "#base/errors.ts";
+import { readStateFile } from "#base/state-file.ts";
 
 /** Returns the file's text, or null if the file does not exist. */
 export async function readIfPresent(file: string): Promise<string | null> {
@@ -17,15 +18,15 @@ export async function listIfPresent(directory: string): Promise<string[]> {
 }
 
 /** Returns a JSON record, or null if it does not exist. Rejects with `SIGNER_STATE` if it is damaged. */
-export async function readRecord<T>(file: string, schema: z.ZodType<T>): Promise<T | null> {
-  const text = await readIfPresent(file);
-  if (text === null) return null;
-  const record = parseJson(text, schema);
-  if (record !== null) return record;
-  throw new PatinaError(
-    "SIGNER_STATE",
-    `${file} is damaged; restore it from a backup or delete it`,
-  );
+export function readRecord<T extends object>(
+  file: string,
+  schema: z.ZodType<T>,
+): Promise<T | null> {
+  const onDamage = (): never => {
+    const text = `${file} is damaged; restore it from a backup or delete it`;
+    throw new PatinaError("SIGNER_STATE", text);
+  };
+  return readStateFile(file, schema, { onDamage });
 }
 
 /** Parses and validates JSON. Returns null if either step fails. */

@@ -12,6 +12,7 @@ import type { z } from "zod";
 import { certificatesAmong, readPemBlocks } from "#base/net/pem.ts";
 import { assert, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
+import { readStateFile } from "#base/state-file.ts";
 import type { GossipConfig } from "../../../replica/config.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import type { UplinkConfig } from "../../config/uplink-section.ts";
@@ -32,8 +33,13 @@ import {
   type Renewal,
   type RenewRequest,
 } from "./protocol.ts";
-import { parseJson, readIfPresent } from "./record-files.ts";
-import { hasNewIdentity, isDue, readCertificate, replaceIfChanged } from "./renewed-files.ts";
+import {
+  hasNewIdentity,
+  isDue,
+  readCertificate,
+  replaceIfChanged,
+  membersFileOf,
+} from "./renewed-files.ts";
 import { voucherOf } from "../../tls/restricted-claim.ts";
 import { installRestricted } from "./restricted-renewal.ts";
 import { callSigner, statusesOf, trySigners } from "./signer-client.ts";
@@ -122,7 +128,7 @@ export async function installRenewal(
 export async function currentSigners(config: RenewalSource): Promise<string[]> {
   const file = signersFileOf(clientFilesOf(config));
   // If the file is damaged, the configured signers are used, and their response replaces it.
-  const learned = parseJson((await readIfPresent(file)) ?? "[]", signerList) ?? [];
+  const learned = (await readStateFile(file, signerList, { onDamage: "ignore" })) ?? [];
   return learned.length > 0 ? learned : [...(config.renewal?.signers ?? [])];
 }
 
@@ -165,7 +171,7 @@ function signersFileOf({ client }: Pick<MemberFiles, "client">): string {
 }
 
 async function saveMembers({ client }: MemberFiles, members: readonly string[]): Promise<void> {
-  const file = join(dirname(client), "members.json");
+  const file = membersFileOf(client);
   if (members.length > 0) await replaceIfChanged(file, JSON.stringify(members.toSorted()));
 }
 

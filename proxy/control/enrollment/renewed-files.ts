@@ -1,9 +1,12 @@
 /** Reads and replaces the certificate files that a renewal maintains. */
 import { randomUUID, X509Certificate } from "node:crypto";
 import { readFile } from "node:fs/promises";
+import { dirname, join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
+import { readStateFile } from "#base/state-file.ts";
 import { ownRecordOf } from "./host-identity.ts";
 import { readIfPresent } from "./record-files.ts";
+import { memberList } from "./protocol.ts";
 
 export async function readCertificate(file: string): Promise<X509Certificate> {
   return new X509Certificate(await readFile(file));
@@ -18,6 +21,16 @@ export function isDue({ validFromDate, validToDate }: X509Certificate, nowMs: nu
 /** Returns whether a signer has given the host a later address than its current certificate has. */
 export function hasNewIdentity(current: X509Certificate, next: X509Certificate): boolean {
   return (ownRecordOf(next)?.addressedAtMs ?? 0) > (ownRecordOf(current)?.addressedAtMs ?? 0);
+}
+
+/** Returns the members that a signer listed last. If the file is damaged, the next renewal replaces it. */
+export async function readListedMembers(certificateFile: string): Promise<string[]> {
+  const file = membersFileOf(certificateFile);
+  return (await readStateFile(file, memberList, { onDamage: "ignore" })) ?? [];
+}
+
+export function membersFileOf(certificateFile: string): string {
+  return join(dirname(certificateFile), "members.json");
 }
 
 /** Returns whether it replaced the file. */

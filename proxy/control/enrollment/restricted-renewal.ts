@@ -1,12 +1,17 @@
 /** Stores what a signer sends to a restricted host at each renewal. */
 import { X509Certificate } from "node:crypto";
-import { dirname, join } from "node:path";
 import { PatinaError } from "#base/errors.ts";
 import { certificatesAmong, readPemBlocks } from "#base/net/pem.ts";
 import type { UplinkConfig } from "../../config/uplink-section.ts";
-import { memberList, type RestrictedRenewal } from "./protocol.ts";
-import { parseJson, readIfPresent } from "./record-files.ts";
-import { hasNewIdentity, isDue, readCertificate, replaceIfChanged } from "./renewed-files.ts";
+import { type RestrictedRenewal } from "./protocol.ts";
+import {
+  hasNewIdentity,
+  isDue,
+  readCertificate,
+  replaceIfChanged,
+  membersFileOf,
+  readListedMembers,
+} from "./renewed-files.ts";
 import { voucherOf } from "../../tls/restricted-claim.ts";
 
 /** Returns the files that it replaced. It changes nothing unless the new certificate is usable. */
@@ -31,17 +36,11 @@ export async function installRestricted(
     hasNewIdentity(current, next) ||
     voucherOf(current, [voucher]) === undefined;
   if (isWanted && (await replaceIfChanged(cert_file, response.client))) replaced.push(cert_file);
-  await replaceIfChanged(membersFileOf(uplink), JSON.stringify(response.members));
+  await replaceIfChanged(membersFileOf(uplink.cert_file), JSON.stringify(response.members));
   return replaced;
 }
 
 /** Returns the configured members, followed by those that a signer listed at the last renewal. */
 export async function knownMembers(uplink: UplinkConfig): Promise<string[]> {
-  // If the file is damaged, the next renewal replaces it.
-  const learned = parseJson((await readIfPresent(membersFileOf(uplink))) ?? "[]", memberList) ?? [];
-  return [...new Set([...uplink.members, ...learned])];
-}
-
-function membersFileOf({ cert_file }: UplinkConfig): string {
-  return join(dirname(cert_file), "members.json");
+  return [...new Set([...uplink.members, ...(await readListedMembers(uplink.cert_file))])];
 }

@@ -1,8 +1,8 @@
 /** Saves the versions that the deploy watcher has handled, so that it notices deploys during a restart. */
-import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
-import { isObject, parseObject } from "#base/settings/setting-values.ts";
+import { isObject } from "#base/settings/setting-values.ts";
+import { readStateFile } from "#base/state-file.ts";
 import type { DeployState } from "./deploy-detection.ts";
 
 export type StateByApp = ReadonlyMap<string, DeployState>;
@@ -17,12 +17,9 @@ export class VersionsFile {
 
   /** Omits whatever is missing or damaged, which causes only an additional purge. */
   async read(): Promise<StateByApp> {
-    try {
-      this.#text = await readFile(this.#path, "utf8");
-    } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== "ENOENT") throw error;
-    }
-    const all = parseObject(this.#text) ?? {};
+    const asObject = (content: unknown) => (isObject(content) ? content : null);
+    const all = (await readStateFile(this.#path, asObject, { onDamage: "ignore" })) ?? {};
+    this.#text = JSON.stringify(all);
     const details = isObject(all[DETAILS]) ? all[DETAILS] : {};
     return new Map(
       Object.entries(all).flatMap(([app, versions]) =>

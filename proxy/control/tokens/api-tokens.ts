@@ -4,12 +4,11 @@
  * A token has 256 random bits, so a fast hash is enough.
  */
 import { hash, randomBytes } from "node:crypto";
-import { readFile } from "node:fs/promises";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { lazyImport } from "#base/lazy-import.ts";
 import type { Logger } from "#base/logger.ts";
-import { parseSecretJson } from "#base/text/secrets.ts";
+import { readStateFile } from "#base/state-file.ts";
 import type { StoredToken, TokenInfo } from "./token-documents.ts";
 
 /** Loaded on first use, so that a host without tokens does not build the schemas. */
@@ -46,15 +45,15 @@ export class ApiTokens {
     const tokens = new ApiTokens(path, log);
     let current = path;
     try {
-      const content = parseSecretJson(await readFile(path, "utf8"));
+      const content = await readStateFile(path, asListOrObject, { onDamage: "throw" });
+      if (content === null) return tokens;
       const read = (await loadTokenDocuments()).readTokenFile(content);
       if (!read.ok) throw new Error(read.error[0]);
       current = path + PROTECTED_SUFFIX;
-      tokens.#protectedKeys = await readKeys(current);
+      tokens.#protectedKeys = new Set(await readStateFile(current, asKeys, { onDamage: "throw" }));
       tokens.#setStored(read.value);
       for (const token of read.value) tokens.#accept(token);
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code === "ENOENT") return tokens;
       tokens.#problem =
         `cannot read ${current}, so scoped API tokens are rejected; repair or delete the file, then` +
         ` run "patina upgrade": ${errorText(error)}`;
@@ -202,15 +201,13 @@ function keyOf({ name, created_at: createdAt }: TokenInfo): string {
   return `${name} ${createdAt}`;
 }
 
-async function readKeys(path: string): Promise<Set<string>> {
-  try {
-    const keys: unknown = JSON.parse(await readFile(path, "utf8"));
-    if (!Array.isArray(keys)) throw new Error("it is not a JSON list");
-    return new Set(keys.map(String));
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === "ENOENT") return new Set();
-    throw error;
-  }
+/** `readTokenFile` validates the rest, and is loaded only if the file exists. */
+function asListOrObject(content: unknown): object | null {
+  return typeof content === "object" ? content : null;
+}
+
+function asKeys(content: unknown): string[] | null {
+  return Array.isArray(content) && content.every((key) => typeof key === "string") ? content : null;
 }
 
 const PROTECTED_SUFFIX = "-protected";

@@ -1,9 +1,9 @@
 /** Keeps the history of routing changes in a file, so that it survives a restart. */
-import { readFileSync } from "node:fs";
 import { writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { isObject } from "#base/settings/setting-values.ts";
+import { readStateFileSync } from "#base/state-file.ts";
 import type { HistoryLog, NewEntry } from "./history-log.ts";
 
 export class HistoryFile {
@@ -21,11 +21,9 @@ export class HistoryFile {
     this.#history = history;
     this.#log = log;
     try {
-      const saved: unknown = JSON.parse(readFileSync(path, "utf8"));
-      if (!Array.isArray(saved) || !saved.every(isSavedEntry)) throw new Error("unknown format");
-      history.restore(saved);
+      const saved = readStateFileSync(path, asSavedEntries, { onDamage: "throw" });
+      if (saved !== null) history.restore(saved);
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code === "ENOENT") return;
       const text = `cannot read the history of routing changes, so it starts empty: ${errorText(error)}`;
       log.warn?.("history-not-loaded", text, { file: path });
     }
@@ -55,6 +53,10 @@ export class HistoryFile {
       this.#isFailing = true;
     }
   }
+}
+
+function asSavedEntries(content: unknown): [number, NewEntry][] | null {
+  return Array.isArray(content) && content.every(isSavedEntry) ? content : null;
 }
 
 function isSavedEntry(value: unknown): value is [number, NewEntry] {

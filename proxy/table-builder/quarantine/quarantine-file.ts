@@ -6,10 +6,10 @@
  * only the ID of the last stall report they had processed. Both formats are migrated when they are
  * read.
  */
-import { readFileSync } from "node:fs";
 import { mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
+import { readStateFileSync } from "#base/state-file.ts";
 import { NO_QUARANTINE, type QuarantineState } from "../../../routing/quarantine/quarantine.ts";
 import { areChangesets, readState } from "../../../routing/quarantine/quarantine-state.ts";
 import { listStalls } from "../../../watchdog/stall-files.ts";
@@ -24,21 +24,15 @@ export function readQuarantine(
 ): QuarantineState {
   const stallIds = listStalls(stateFolder);
   const read = (file: string, parse: (value: unknown) => QuarantineState | null) => {
-    try {
-      const state = parse(JSON.parse(readFileSync(file, "utf8")));
-      if (state === null) throw new Error("unrecognized quarantine file format");
-      return state;
-    } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== "ENOENT") onDamage(file, error);
-      return NO_QUARANTINE;
-    }
+    const report = (error: Error) => onDamage(file, error);
+    return readStateFileSync(file, parse, { onDamage: report, onReadError: report });
   };
-  const state = read(fileOf(stateFolder), (value) =>
-    readState(withProcessedReports(value, stallIds)),
-  );
+  const state =
+    read(fileOf(stateFolder), (value) => readState(withProcessedReports(value, stallIds))) ??
+    NO_QUARANTINE;
   const older = read(olderFileOf(stateFolder), (value) => readChangesets(value, stallIds));
   // If the legacy file exists, an earlier release ran last, so its changesets are the current ones.
-  if (older === NO_QUARANTINE) return state;
+  if (older === null) return state;
   const nextId = Math.max(state.nextId, older.nextId);
   const processedStalls = [...state.processedStalls, ...older.processedStalls];
   return { ...state, nextId, processedStalls, changesets: older.changesets };

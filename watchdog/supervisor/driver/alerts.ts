@@ -6,12 +6,12 @@
  * It runs in the supervisor, which outlives a stuck edge. Nothing waits for a post, so a hanging
  * webhook times out without affecting anything else.
  */
-import { readFileSync } from "node:fs";
 import type { IncomingMessage } from "node:http";
 import { renameDamaged, writeAtomically } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { createOutboundAgent, loadDefaultTrust, transportFor } from "#base/net/outbound.ts";
+import { readStateFileSync } from "#base/state-file.ts";
 import {
   ALERT_KINDS,
   type AlertInput,
@@ -20,8 +20,9 @@ import {
   type AlertState,
   NO_ALERTS,
   type PostOutcome,
+  readAlertState,
 } from "../../core/alert-outbox.ts";
-import { alertFile, parseAlertState } from "../../driver/alert-file.ts";
+import { alertFile } from "../../driver/alert-file.ts";
 import type { Alert, AlertKind } from "../../types.ts";
 import type { AlertRules } from "../supervisor-config.ts";
 import { MachineLoop } from "../../machine-loop.ts";
@@ -157,10 +158,7 @@ export class Alerts {
  */
 function readState({ stateFolder, logs }: AlertOptions): AlertState {
   const file = alertFile(stateFolder);
-  try {
-    return parseAlertState(readFileSync(file, "utf8"));
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === "ENOENT") return NO_ALERTS;
+  const onDamage = (error: Error): void => {
     const fields = { file, error: errorText(error) };
     logs[3].warn?.(
       "alerts-file-damaged",
@@ -168,8 +166,8 @@ function readState({ stateFolder, logs }: AlertOptions): AlertState {
       fields,
     );
     tryRenameDamaged(file);
-    return NO_ALERTS;
-  }
+  };
+  return readStateFileSync(file, readAlertState, { onDamage, onReadError: onDamage }) ?? NO_ALERTS;
 }
 
 function tryRenameDamaged(file: string): void {

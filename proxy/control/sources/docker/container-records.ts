@@ -1,8 +1,8 @@
 /** Stores the facts about containers that the engine cannot report again after Patina restarts. */
-import { readFileSync } from "node:fs";
 import { z } from "zod";
 import { renameDamaged, writeAtomicallySync } from "#base/atomic-file.ts";
 import { errorText } from "#base/errors.ts";
+import { readStateFileSync } from "#base/state-file.ts";
 import { hasLabels } from "./container-machine.ts";
 import { containerSchema, type Container } from "./docker-engine.ts";
 
@@ -53,20 +53,14 @@ export class ContainerRecords {
   }
 
   #load(path: string): string | null {
-    let text: string;
-    try {
-      text = readFileSync(path, "utf8");
-    } catch (error) {
-      if ((error as NodeJS.ErrnoException).code === "ENOENT") return null;
-      return `cannot read ${path}: ${errorText(error)}; ${REREAD}`;
-    }
-    try {
-      const { containers } = file.parse(JSON.parse(text));
-      for (const [id, one] of Object.entries(containers)) this.byId.set(id, one);
-      return null;
-    } catch {
-      return `${path} is damaged, and was renamed to ${renameDamaged(path)}; ${REREAD}`;
-    }
+    let warning: string | null = null;
+    const warn = (problem: string) => (warning = `${problem}; ${REREAD}`);
+    const saved = readStateFileSync(path, file, {
+      onDamage: () => warn(`${path} is damaged, and was renamed to ${renameDamaged(path)}`),
+      onReadError: (error) => warn(`cannot read ${path}: ${error.message}`),
+    });
+    for (const [id, one] of Object.entries(saved?.containers ?? {})) this.byId.set(id, one);
+    return warning;
   }
 
   #serialize(): string {

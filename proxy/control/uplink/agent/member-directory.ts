@@ -15,13 +15,13 @@ import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { Repeats } from "#base/repeats.ts";
+import { readStateFile } from "#base/state-file.ts";
 import { ipPort } from "../../../../replica/config-fields.ts";
 import { pinOf } from "../../../../replica/driver/certificates/key-pin.ts";
 import { MEMBERS_MAX, type UplinkConfig } from "../../../config/uplink-section.ts";
 import { parseRemoval, verifyRemoval } from "../../../removals/removal.ts";
 import type { RemovalStore } from "../../../removals/removal-store.ts";
 import { certificatesIn } from "../../../tls/pem-files.ts";
-import { parseJson, readIfPresent } from "../../enrollment/record-files.ts";
 import { knownMembers } from "../../enrollment/restricted-renewal.ts";
 import type { MemberAddress } from "../core/member-choice.ts";
 import { queryMember } from "../queries.ts";
@@ -58,9 +58,10 @@ export class MemberDirectory {
 
   async start(): Promise<void> {
     await this.#attempt("uplink-not-read", `cannot read ${this.#file}`, async () => {
-      this.#saved = (await readIfPresent(this.#file)) ?? "";
       // If the file is damaged, the next list from a member replaces it.
-      this.#learned.other = parseJson(this.#saved, savedMembers) ?? [];
+      const saved = await readStateFile(this.#file, savedMembers, { onDamage: "ignore" });
+      this.#saved = JSON.stringify(saved);
+      this.#learned.other = saved ?? [];
     });
     await this.#readKnown();
     void this.#run();

@@ -65,15 +65,23 @@ function* addRows(parts: ComparisonParts, table: PublishedTable): Comparison {
   }
 }
 
+/**
+ * Sorts runs of IDs, because each row in hash order would make every replica rewrite other database pages.
+ * While it collects a run, it yields empty pages to end its steps.
+ */
 function* pagesOf(scan: Iterable<string | null>): Generator<string[]> {
-  let [page, visited]: [string[], number] = [[], 0];
+  const run: string[] = [];
+  let visited = 0;
   for (const id of scan) {
-    if (id !== null) page.push(id);
-    if (++visited < PAGE_VISITS && page.length < PAGE_ROWS) continue;
-    yield page;
-    [page, visited] = [[], 0];
+    if (id !== null && run.push(id) === RUN_ROWS) yield* sortedPages(run.splice(0));
+    else if (++visited % PAGE_VISITS === 0) yield [];
   }
-  if (page.length > 0) yield page;
+  yield* sortedPages(run);
+}
+
+function* sortedPages(ids: readonly string[]): Generator<string[]> {
+  const sorted = ids.toSorted();
+  for (let at = 0; at < sorted.length; at += PAGE_ROWS) yield sorted.slice(at, at + PAGE_ROWS);
 }
 
 /** Returns the IDs that the region publishes for one of its rows. An app can also have a region's guard. */
@@ -113,3 +121,5 @@ function* deleteRows(parts: ComparisonParts, table: PublishedTable): Comparison 
 const PAGE_ROWS = 200;
 /** Maximum number of records that a page visits, most of which may be other regions'. */
 const PAGE_VISITS = 10_000;
+/** Sorting this many IDs takes a few tens of milliseconds. */
+const RUN_ROWS = 30_000;

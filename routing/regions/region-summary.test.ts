@@ -196,7 +196,7 @@ test("changes in app capacity are published at most every 5 s, and only if the v
     for (const output of region.drain()) reported.push([atMs, output]);
   }
   expect(reported).toEqual([
-    [0, hasRoom("shop", "blog")],
+    [0, hasRoom("blog", "shop")],
     [10_000, { kind: "room", apps: ["shop"], room: ROOM.full }],
   ]);
   region.full = ["blog"];

@@ -85,6 +85,17 @@ test.each([300, 1_200])(
   },
 );
 
+test("a comparison writes its pages in order, and pauses for as long as a page has taken", async () => {
+  const edge = new Edge(idsOf(300).flatMap(appRows));
+  edge.writer.setCurrent(true);
+  await nextIteration();
+  await edge.settle(100);
+  await edge.settle(99);
+  expect(edge.written).toEqual([idsOf(300).toSorted().slice(0, 200)]);
+  await edge.settle(1);
+  expect(edge.counts()).toEqual([300, 300, 300]);
+});
+
 test("a comparison misses no row while the routing table grows and shrinks", async () => {
   const ids = idsOf(1_200);
   const edge = new Edge(ids.slice(0, 400).flatMap(appRows));

@@ -124,7 +124,10 @@ export class RegionWriter {
     }
   }
 
-  /** Waits until a page's rows are committed, so that pages do not queue up in front of a deploy. */
+  /**
+   * Waits until a page's rows are committed, so that pages do not queue up in front of a deploy. It then waits
+   * as long again, because peers need more time to merge a page than this edge needs to write it.
+   */
   async #awaitCommit(outputs: readonly SummaryOutput[]): Promise<void> {
     const { region } = this.#options;
     const keys = outputs.flatMap((output): readonly NameKey[] => {
@@ -135,8 +138,11 @@ export class RegionWriter {
     if (keys.length > 0 && this.#store !== null) {
       const { promise, resolve } = Promise.withResolvers<void>();
       this.#awaited = { ids: new Set(keys.map(idOfKey)), resolve };
+      const startMs = performance.now();
       await Promise.race([promise, sleep(COMMIT_WAIT_MS, undefined, { ref: false })]);
       this.#awaited = null;
+      const tookMs = performance.now() - startMs;
+      if (tookMs > 0) await new Promise((resume) => setTimeout(resume, tookMs).unref());
     }
     await nextIteration();
   }

@@ -123,6 +123,8 @@ export class RoutingTable {
       denied,
       region: options.standpoint.region,
     });
+    this.#rows.apps.restore();
+    this.#rows.covered.restore();
     this.#choice = new StreamChoice(this.#rows);
     this.autostart = new TableAutostart({ memory, rows: this.#rows, cells, hosts });
     const { hasDirectory = false, ownNodeId = "", standpoint } = options;
@@ -222,7 +224,7 @@ export class RoutingTable {
     switch (event.kind) {
       case "reset":
         this.#resets++;
-        return this.#rows.begin(stream);
+        return this.#updater.beginReset(stream);
       case "rows":
         this.#updater.applyRows(event, stream);
         return streams.setWatermark(stream, event.watermark);
@@ -234,12 +236,20 @@ export class RoutingTable {
     }
   }
 
+  /**
+   * Looks for the rows that a reset has not resent, so that the stream's next `caughtUp` event need not scan.
+   * It yields after each step. The other change stream may be applied in between.
+   */
+  findStaleRows(stream: StreamNumber): Generator<void> {
+    return this.#updater.findStaleRows(stream);
+  }
+
   /** Removes the rows of every change stream that is not in `followed`. */
   keepOnly(followed: readonly StreamNumber[]): void {
     const { streams } = this.#rows;
     for (const stream of STREAMS) {
       if (followed.includes(stream) || !streams.isUsed(stream)) continue;
-      this.#rows.begin(stream);
+      this.#updater.beginReset(stream);
       this.#updater.endReset(stream, NO_WATERMARK);
       this.#updater.rebuild();
       streams.forget(stream);

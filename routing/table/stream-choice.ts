@@ -10,7 +10,7 @@
 import type { RowChange, StreamNumber } from "../types.ts";
 import { isDown } from "../quarantine/deny-set.ts";
 import { imageOf } from "./table-rows.ts";
-import type { Rows } from "./records/rows.ts";
+import type { RowKey, Rows } from "./records/rows.ts";
 
 /** Applies a row to the routing table on behalf of a change stream. */
 type ApplyRow = (change: RowChange, stream: StreamNumber) => void;
@@ -51,18 +51,15 @@ export class StreamChoice {
     if (isSuppliedByOtherStream) this.#rows.revive(change);
   }
 
-  /**
-   * Returns deletions for the first stream's rows that were not resent after a reset and that
-   * shadow a row from the second stream.
-   */
-  uncovered(): readonly RowChange[] {
+  /** Yields deletions for those of the first stream's stale rows that shadow a row from the second stream. */
+  *uncovered(keys: Iterable<RowKey>): Generator<RowChange> {
     const { streams, covered } = this.#rows;
-    const stale = streams.staleTag(0);
-    return [...covered.all()].flatMap((one) => {
-      const { table, key } = covered.row(one);
+    if (!streams.isUsed(1)) return;
+    for (const { table, key } of keys) {
       const change: RowChange = { table, key, row: null, actorId: "", version: 0 };
-      return this.#rows.tagOf(change) === stale ? change : [];
-    });
+      if (covered.find(change) !== 0 && this.#rows.tagOf(change) === streams.staleTag(0))
+        yield change;
+    }
   }
 
   #takeOfFirst(change: RowChange, take: ApplyRow): void {

@@ -18,7 +18,8 @@ import type { GrantEnforcer } from "./grants/grant-enforcer.ts";
 import { changedGrantOf } from "./grants/host-grants.ts";
 import { SERVICE } from "./memory/layout.ts";
 import type { ReaderEpochs } from "./memory/reader-epochs.ts";
-import type { Rows } from "./records/rows.ts";
+import type { RowKey, Rows } from "./records/rows.ts";
+import { scanStaleRows } from "./records/stale-rows.ts";
 import type { ServiceCells } from "./cells/service-cells.ts";
 import type { StreamChoice } from "./stream-choice.ts";
 import { TableFullError, type TableMemory } from "./memory/table-memory.ts";
@@ -57,6 +58,8 @@ export class TableUpdater {
   readonly #directory: DirectoryWriter;
   readonly #grants: GrantEnforcer;
   readonly #currentRow: TableUpdaterParts["currentRow"];
+  /** The results of `findStaleRows`. */
+  readonly #staleKeys = new Map<StreamNumber, readonly RowKey[]>();
   /** The machine whose backoff was cleared last in this batch. Its rows arrive consecutively. */
   #cleared = 0;
   /** The last machine of the batch that a change took out of service, entirely or in part. */
@@ -115,13 +118,35 @@ export class TableUpdater {
     if (leftOut > 0 || !isComplete) this.#options.onFull?.({ bytesMax, rows: leftOut });
   }
 
+  beginReset(stream: StreamNumber): void {
+    this.#staleKeys.delete(stream);
+    this.#rows.begin(stream);
+  }
+
+  /** See `RoutingTable.findStaleRows`. */
+  *findStaleRows(stream: StreamNumber): Generator<void> {
+    if (!this.#rows.streams.isResetting(stream)) return;
+    const found: RowKey[] = [];
+    let records = 0;
+    for (const keys of scanStaleRows(this.#memory, this.#rows, stream)) {
+      for (const key of keys) found.push(key);
+      if (found.length > STALE_KEYS_MAX) return;
+      if (++records % SCAN_STEP_RECORDS === 0) yield;
+    }
+    this.#staleKeys.set(stream, found);
+  }
+
   /** Finishes a change stream reset by removing the rows that were not resent. */
   endReset(stream: StreamNumber, watermark: Watermark): void {
+    const found = this.#staleKeys.get(stream);
+    this.#staleKeys.delete(stream);
+    const keys = () =>
+      found ?? scanStaleRows(this.#memory, this.#rows, stream).flatMap((some) => some);
     // Switch to the global stream's fallback rows before removing stale rows, so that no hostname
     // is briefly without a route.
-    const rows = stream === 0 ? this.#choice.uncovered() : [];
+    const rows = stream === 0 ? [...this.#choice.uncovered(keys())] : [];
     if (rows.length > 0) this.applyRows({ rows, watermark }, stream);
-    this.#grants.aroundSweep(() => this.#rows.end(stream));
+    this.#grants.aroundSweep(() => this.#rows.end(stream, keys()));
   }
 
   /**
@@ -220,3 +245,7 @@ export class TableUpdater {
 }
 
 const PROGRESS_STEP = 1_000;
+/** A step then takes a few milliseconds. */
+const SCAN_STEP_RECORDS = 5_000;
+/** Bounds the memory of the keys. With more stale rows, `endReset` scans while it removes them. */
+const STALE_KEYS_MAX = 50_000;

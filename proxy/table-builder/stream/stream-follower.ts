@@ -3,6 +3,7 @@
  * When the replica replaces its store, the same follower continues with the new store.
  */
 import { statSync } from "node:fs";
+import { setImmediate as nextIteration } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { isStoreClosed } from "../../../replica/store/errors.ts";
@@ -229,11 +230,13 @@ export class StreamFollower {
    * Its removals may already have taken effect early, and only applying its rows clears them.
    */
   async #take(event: ChangeStreamEvent): Promise<void> {
-    const { feed, stream, onTaken } = this.#options;
+    const { table, feed, stream, onTaken } = this.#options;
     for (const part of this.#partsOf(event).flatMap((one) => this.#hold.take(one))) {
+      if (part.kind === "caughtUp")
+        for (const _ of table.findStaleRows(stream)) await nextIteration();
       feed.apply(part, stream);
       // Yield between rows, so that the watchdog times each row rather than the entire batch.
-      if (part !== event) await new Promise((resolve) => setImmediate(resolve));
+      if (part !== event) await nextIteration();
     }
     if (event.kind === "reset") this.#isResetDue = this.#isRefeedRequested;
     this.#endCaution(event);

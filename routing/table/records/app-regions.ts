@@ -53,11 +53,21 @@ export class AppRegions {
     );
   }
 
-  /**
-   * Removes the rows that a change stream did not resend after a reset, which have the tag `stale`.
-   */
-  sweep(stale: number): void {
-    this.#rewriteAll((list) => list.filter(([, , tag]) => tag !== stale));
+  /** Returns a function that selects the regions with a tag from a stored list. Most apps share a few lists. */
+  taggedWith(wanted: number): (list: number) => readonly string[] {
+    const { words } = this.#memory;
+    const regionsByList = new Map<number, readonly string[]>();
+    let revision = words[ROOT.regionsChanged];
+    const select = (list: number): string[] =>
+      (JSON.parse(this.#names.text(list) || "[]") as ListedRegion[]).flatMap(([region, , tag]) =>
+        tag === wanted ? region : [],
+      );
+    return (list) => {
+      // After a change, the same offset can hold another list.
+      if (revision !== words[ROOT.regionsChanged]) regionsByList.clear();
+      revision = words[ROOT.regionsChanged];
+      return regionsByList.getOrInsertComputed(list, select);
+    };
   }
 
   /**

@@ -14,7 +14,7 @@ import { parseObject } from "#base/settings/setting-values.ts";
 import { GuardCounts, type StoredColumn } from "./app-guards.ts";
 import type { AppRow } from "../table-rows.ts";
 import { DIRTY_BITS } from "./dirty-apps.ts";
-import { APP, APP_DETAILS, appOfRoute, detailOf, DIRTY, OF_SECOND, TAG } from "../memory/layout.ts";
+import { APP, APP_DETAILS, appOfRoute, detailOf, DIRTY, OF_SECOND } from "../memory/layout.ts";
 import type { Names } from "../memory/names.ts";
 import { ServiceRoutes } from "./service-routes.ts";
 import { freeSettings, writeSettings, SettingsCache } from "./settings-records.ts";
@@ -29,8 +29,7 @@ export class Apps {
   readonly #index: TextIndex;
   readonly #region: string;
   readonly #ruleTargets = new SettingsCache(hasRuleSettings);
-  /** Null until it is first needed, because a table from a memory image must be scanned for it. */
-  #guards: GuardCounts | null = null;
+  readonly #guards = new GuardCounts();
   #dirty: number[] = [];
 
   constructor(memory: TableMemory, names: Names, region: string) {
@@ -95,7 +94,7 @@ export class Apps {
 
   /** Returns the access rules that an app's guards name, in either change stream. */
   guardedRules(appId: string): readonly string[] {
-    return this.#needGuards().rulesOf(appId, { isRegional: false });
+    return this.#guards.rulesOf(appId, { isRegional: false });
   }
 
   /** Returns how many of an app's candidate upstreams need rebuilding, as a `DIRTY` level. */
@@ -199,7 +198,7 @@ export class Apps {
     const nameBefore = words[at] as number;
     const isSame = nameBefore === this.#names.find(after.column);
     if (isSame && this.#isRegional(app) === after.isRegional) return;
-    const guards = this.#needGuards();
+    const guards = this.#guards;
     const guard = this.#guardOf(id);
     const rules = guards.rulesOf(id, after);
     if (
@@ -230,7 +229,7 @@ export class Apps {
 
   /** Replaces one guard of an app. */
   #replaceGuard(appId: string, before: StoredColumn, after: StoredColumn): void {
-    const guards = this.#needGuards();
+    const guards = this.#guards;
     const isRegional = this.#isRegional(this.find(appId));
     const rulesBefore = guards.rulesOf(appId, { isRegional }).join();
     guards.add(appId, after, 1);
@@ -268,28 +267,14 @@ export class Apps {
     freeSettings(this.#memory, Atomics.exchange(this.#memory.words, at, record));
   }
 
-  #needGuards(): GuardCounts {
-    if (this.#guards !== null) return this.#guards;
-    const guards = (this.#guards = new GuardCounts());
+  /** Counts the guards of a routing table that was loaded from a memory image. Call it before any change. */
+  restore(): void {
+    const guards = this.#guards;
     for (const app of this.all()) {
       if (!startsWith(this.#memory, app + APP.text, GUARD_PREFIX)) continue;
       if (detailOf(this.#memory.words, app, APP_DETAILS.column) === 0) continue;
       const guard = this.#guardOf(this.id(app));
       if (guard !== null) guards.add(guard.appId, counted(guard, this.#stored(app)), 1);
-    }
-    return guards;
-  }
-
-  /**
-   * Removes the rows that a change stream did not resend after a reset, which have the tag `stale`.
-   */
-  sweep(stale: number): void {
-    const { words } = this.#memory;
-    for (const app of this.all()) {
-      const link = this.linkOf(app);
-      if (link !== 0 && ((words[link] as number) & TAG) === stale) {
-        this.set(this.id(app), null, stale);
-      }
     }
   }
 

@@ -112,12 +112,4 @@ export class Checks {
     }
     this.#memory.free(check, CHECK.words);
   }
-
-  /**
-   * Removes a machine's checks that were not resent after a change stream reset (tag `stale`), and
-   * returns whether there were any.
-   */
-  sweep(machine: number, stale: number): boolean {
-    return this.#lists.sweep(machine, stale, (check) => this.remove(machine, check));
-  }
 }

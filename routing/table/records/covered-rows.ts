@@ -24,6 +24,8 @@ export class CoveredRows {
   readonly #names: Names;
   readonly #index: TextIndex;
   readonly #rowInUse: RowInUse;
+  /** The records that have their own copy of the columns. */
+  readonly #differing = new Set<number>();
 
   constructor(memory: TableMemory, names: Names, rowInUse: RowInUse) {
     this.#rowInUse = rowInUse;
@@ -42,12 +44,27 @@ export class CoveredRows {
     return this.#index.records();
   }
 
-  /** Yields the shadowed rows that differ from the row in use. */
-  *differing(): Generator<TableRow> {
+  /** Yields all records while the routing table keeps changing. See `TextIndex.scan`. */
+  scan(): Generator<number> {
+    return this.#index.scan();
+  }
+
+  /** Returns the change stream tag of a record. */
+  tagOf(covered: number): number {
+    return (this.#memory.words[covered + COVERED.link] as number) & TAG;
+  }
+
+  /** Finds the differing rows of a routing table that was loaded from a memory image. */
+  restore(): void {
     for (const covered of this.all()) {
       const link = this.#memory.words[covered + COVERED.link] as number;
-      if ((link & POSITION) !== 0) yield this.row(covered);
+      if ((link & POSITION) !== 0) this.#differing.add(covered);
     }
+  }
+
+  /** Yields the shadowed rows that differ from the row in use. */
+  *differing(): Generator<TableRow> {
+    for (const covered of this.#differing) yield this.row(covered);
   }
 
   /** Returns a shadowed row in the same format as `Rows.all`. */
@@ -69,6 +86,7 @@ export class CoveredRows {
     if ((link & POSITION) !== 0) return;
     words[covered + COVERED.link] =
       link | this.#names.intern(JSON.stringify(this.row(covered).row));
+    this.#differing.add(covered);
   }
 
   /**
@@ -81,6 +99,7 @@ export class CoveredRows {
     const inUse = JSON.stringify(this.#rowInUse(this.row(covered)));
     if (this.#names.text(link & POSITION) !== inUse) return;
     words[covered + COVERED.link] = link & TAG;
+    this.#differing.delete(covered);
     this.#names.release(link & POSITION);
   }
 
@@ -93,6 +112,7 @@ export class CoveredRows {
     const before = (words[covered + COVERED.link] as number) & POSITION;
     words[covered + COVERED.link] = name | tag;
     if (known === 0) this.#index.add(covered);
+    this.#differing.add(covered);
     this.#names.release(before);
     return covered;
   }
@@ -100,16 +120,7 @@ export class CoveredRows {
   remove(covered: number): void {
     this.#names.release((this.#memory.words[covered + COVERED.link] as number) & POSITION);
     this.#index.remove(covered);
-  }
-
-  /**
-   * Removes the rows that a change stream did not resend after a reset, which have the tag `stale`.
-   */
-  sweep(stale: number): void {
-    for (const covered of this.#index.records()) {
-      const link = this.#memory.words[covered + COVERED.link] as number;
-      if ((link & TAG) === stale) this.remove(covered);
-    }
+    this.#differing.delete(covered);
   }
 }
 

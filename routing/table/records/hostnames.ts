@@ -91,17 +91,6 @@ export class Hostnames {
     }
   }
 
-  /**
-   * Removes the hostnames that a change stream did not resend after a reset, which have the tag
-   * `stale`.
-   */
-  sweep(stale: number): void {
-    const { words } = this.#memory;
-    for (const hostname of this.#index.records()) {
-      if (((words[hostname + HOSTNAME.link] as number) & TAG) === stale) this.#remove(hostname);
-    }
-  }
-
   /** Yields all records while the routing table keeps changing. See `TextIndex.scan`. */
   scan(): Generator<number> {
     return this.#index.scan();

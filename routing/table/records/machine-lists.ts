@@ -83,21 +83,6 @@ export class MachineLists {
     if (next !== 0) this.#pointerByRecord.set(next, pointer);
   }
 
-  /**
-   * Calls `remove` for each of a machine's records that was not resent after a change stream reset
-   * (tag `stale`), and returns whether there were any.
-   */
-  sweep(machine: number, stale: number, remove: (record: number) => void): boolean {
-    let hasChanged = false;
-    for (let next, record = this.first(machine); record !== 0; record = next) {
-      next = this.next(record);
-      if (((this.#words[record + LINK] as number) & TAG) !== stale) continue;
-      remove(record);
-      hasChanged = true;
-    }
-    return hasChanged;
-  }
-
   #findIndexed(machine: number, first: number, second: number): number {
     return machine === 0 ? 0 : (this.#recordByKey.get(`${first} ${second}`) ?? 0);
   }

@@ -165,20 +165,9 @@ export class Machines {
     apps.touch(app, DIRTY.machines);
   }
 
-  /**
-   * Removes the machines, services and checks that a change stream did not resend after a reset,
-   * which have the tag `stale`.
-   */
-  sweep(stale: number): void {
-    const { services, checks } = this.#parts;
-    const { words } = this.#memory;
-    for (const machine of this.all()) {
-      const hasFewerServices = services.sweep(machine, stale);
-      if (checks.sweep(machine, stale) || hasFewerServices) this.#checksChanged(machine, true);
-      const isStale = ((words[machine + MACHINE.link] as number) & TAG) === stale;
-      if (isStale) this.#remove(machine);
-      else this.#settle(machine);
-    }
+  /** Yields all records while the routing table keeps changing. See `TextIndex.scan`. */
+  scan(): Generator<number> {
+    return this.#index.scan();
   }
 
   /** Removes a machine's row. Its services and checks are kept. */

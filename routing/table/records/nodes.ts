@@ -147,20 +147,6 @@ export class Nodes {
     return !isSamePlace;
   }
 
-  /**
-   * Removes the rows that were not resent after a change stream reset (tag `stale`), calling
-   * `touch` for each host first.
-   */
-  sweep(stale: number, touch: (node: number) => void): void {
-    const { words } = this.#memory;
-    for (const node of this.#index.records()) {
-      if (words[node + NODE.kind] === 0) continue;
-      if (((words[node + NODE.link] as number) & TAG) !== stale) continue;
-      touch(node);
-      this.set(this.id(node), null, stale);
-    }
-  }
-
   /** Adds a machine to its host's list. `node` is 0 if the machine has no host. */
   addMachine(node: number, machine: number): void {
     const { words } = this.#memory;

@@ -60,6 +60,8 @@ import { Services, type ServiceParts } from "./services.ts";
 import { Streams } from "../streams.ts";
 import type { TableMemory } from "../memory/table-memory.ts";
 
+export type RowKey = Pick<RowChange, "table" | "key">;
+
 /** Dependencies of `Rows`: the table memory, the slot allocators and the deny set. */
 interface RowParts {
   readonly memory: TableMemory;
@@ -182,16 +184,22 @@ export class Rows {
     streams.begin(stream);
   }
 
-  /** Finishes a change stream reset by removing the rows that were not resent. */
-  end(stream: StreamNumber): void {
-    const stale = this.streams.staleTag(stream);
-    this.streams.end(stream);
-    this.covered.sweep(stale);
-    this.hostnames.sweep(stale);
-    this.apps.sweep(stale);
-    this.regions.sweep(stale);
-    this.nodes.sweep(stale, (node) => this.#touchMachinesOf(node));
-    this.machines.sweep(stale);
+  /** Finishes a change stream reset by removing those of the rows that have still not been resent. */
+  end(stream: StreamNumber, keys: Iterable<RowKey>): void {
+    const { streams, covered } = this;
+    const stale = streams.staleTag(stream);
+    streams.end(stream);
+    let count = 0;
+    for (const { table, key } of keys) {
+      if (++count % PROGRESS_STEP === 0) this.#memory.onProgress?.();
+      const change = { table, key, row: null, actorId: "", version: 0 };
+      const shadowed = covered.find(change);
+      if (shadowed !== 0 && covered.tagOf(shadowed) === stale) covered.remove(shadowed);
+      if (this.tagOf(change) !== stale) continue;
+      if (table === "nodes") this.touchHost(String(key[0]));
+      // Removing a region may allocate a new list, which must succeed even if the table is full.
+      this.#memory.withReserve(() => this.apply(change, stream));
+    }
   }
 
   /**
@@ -384,7 +392,7 @@ export class Rows {
       const hasRow = this.#memory.words[machine + MACHINE.state] !== 0;
       if (hasRow && this.#isOf(machine + MACHINE.link, stream)) size.machines += 1;
     }
-    for (const hostname of hostnames.all()) {
+    for (const hostname of hostnames.scan()) {
       if (this.#isOf(hostname + HOSTNAME.link, stream)) size.hostnames += 1;
     }
     return size;
@@ -467,7 +475,7 @@ export class Rows {
   *#links(): Generator<number> {
     const { services, checks } = this;
     for (const covered of this.covered.all()) yield covered + COVERED.link;
-    for (const hostname of this.hostnames.all()) yield hostname + HOSTNAME.link;
+    for (const hostname of this.hostnames.scan()) yield hostname + HOSTNAME.link;
     for (const app of this.apps.all()) if (this.apps.hasRow(app)) yield this.apps.linkOf(app);
     for (const node of this.nodes.all()) yield node + NODE.link;
     for (const machine of this.machines.all()) {
@@ -503,5 +511,6 @@ function keyPart(key: RowChange["key"], at: number): string {
   return at < key.length ? String(key[at]) : "";
 }
 
+const PROGRESS_STEP = 1_000;
 const NONE_FAILING: ReadonlySet<number> = new Set();
 const NO_GOAL = { appId: "", service: null };

@@ -112,14 +112,6 @@ export class Services {
   }
 
   /**
-   * Removes a machine's services that were not resent after a change stream reset (tag `stale`),
-   * and returns whether there were any.
-   */
-  sweep(machine: number, stale: number): boolean {
-    return this.#lists.sweep(machine, stale, (service) => this.remove(machine, service));
-  }
-
-  /**
    * Disables traffic to all of a machine's services at the end of the batch, unless the rebuild
    * enables them again.
    */

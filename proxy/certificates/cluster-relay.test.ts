@@ -46,6 +46,17 @@ test("a regional certificate reaches the global cluster once, with its chain, an
   expect((await global.store.get("x.a.test")).uploaded).toBeNull();
 });
 
+test("a sweep replaces the one in progress", async () => {
+  const { regional, relay } = start();
+  const insert = regional.database.prepare(
+    "INSERT INTO hostnames (hostname) SELECT key FROM json_each(?)",
+  );
+  insert.run(JSON.stringify(Array.from({ length: 500 })));
+  using reads = vi.spyOn(RecordReader.prototype, "recordsOfEach");
+  await Promise.all([relay.sweep(), relay.sweep()]);
+  expect(reads, "one page and five pages, in two databases").toHaveBeenCalledTimes(12);
+});
+
 test("a region receives global records only for its own hostnames", async () => {
   const { regional, global, relay } = start();
   regional.database.exec("INSERT INTO hostnames (hostname) VALUES ('own.a.test')");

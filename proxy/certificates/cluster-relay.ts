@@ -31,6 +31,7 @@ export class ClusterRelay {
   /** The names to compare, in order, each with the time at which it changed. */
   readonly #queue = new Map<string, number>();
   readonly #failures = new Repeats();
+  #sweeps = 0;
   #work: Promise<void> | null = null;
 
   constructor(options: ClusterRelayOptions) {
@@ -46,15 +47,20 @@ export class ClusterRelay {
     return (this.#work ??= this.#drain().finally(() => (this.#work = null)));
   }
 
-  /** Compares all of the region's names, to find changes that were made while no relay was running. */
+  /**
+   * Compares all of the region's names, to find changes that were made while no relay was running. It replaces
+   * a sweep that is in progress.
+   */
   async sweep(): Promise<void> {
     const { regional, global } = this.#options.readers;
+    const sweep = ++this.#sweeps;
     try {
       for (const list of ["namesAfter", "hostnamesAfter"] as const) {
         let names = regional[list]("", BATCH_NAMES);
-        while (names.length > 0) {
+        while (names.length > 0 && sweep === this.#sweeps) {
+          const [ours, theirs] = [regional.recordsOfEach(names), global.recordsOfEach(names)];
           const differing = names.filter((name) => {
-            if (isDeepStrictEqual(regional.recordsOf(name), global.recordsOf(name))) return false;
+            if (isDeepStrictEqual(ours.get(name), theirs.get(name))) return false;
             return this.#copies(name, "global").length + this.#copies(name, "regional").length > 0;
           });
           void this.compare(differing);

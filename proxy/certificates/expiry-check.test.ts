@@ -24,7 +24,8 @@ test("a hostname is a condition while all of its certificates are expiring or ex
   ]);
   const reader = {
     namesAfter: (after: string) => [...stored.keys()].filter((name) => name > after),
-    recordsOf: (name: string) => new Map(Object.entries(stored.get(name) ?? {})),
+    recordsOfEach: (names: string[]) =>
+      names.map((name) => [name, new Map(Object.entries(stored.get(name) ?? {}))]),
     hasHostname: () => true,
   } as unknown as RecordReader;
   listExpiringCertificates(await new ExpirySurveyor(reader).survey(), host.log);
@@ -43,9 +44,12 @@ test.each([400, 1_600])("among %i certificates, a changed one causes 100 reads",
   const surveyor = new ExpirySurveyor({
     namesAfter: (after: string, limit: number) =>
       names.filter((name) => name > after).slice(0, limit),
-    recordsOf(name: string) {
-      reads += 1;
-      return new Map([["uploaded", record(name === expired ? 900 : Date.now() * 2)]]);
+    recordsOfEach(page: string[]) {
+      reads += page.length;
+      return page.map((name) => [
+        name,
+        new Map([["uploaded", record(name === expired ? 900 : Date.now() * 2)]]),
+      ]);
     },
   } as unknown as RecordReader);
   await surveyor.survey();

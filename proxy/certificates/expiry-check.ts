@@ -68,7 +68,11 @@ export class ExpirySurveyor {
         names = names.slice(0, PAGE_NAMES);
         ranges.splice(at + 1, 0, { after: names.at(-1) as string, survey: EMPTY, isStale: true });
       }
-      range.survey = sumOf(names.map((name) => surveyName(this.#reader, name)));
+      range.survey = sumOf(
+        [...this.#reader.recordsOfEach(names)].map(([name, records]) =>
+          surveyName(name, certificatesInUse(this.#reader, name, records)),
+        ),
+      );
       range.isStale = false;
       await sleep(PAUSE_MS);
     }
@@ -82,8 +86,7 @@ interface Range {
   isStale: boolean;
 }
 
-function surveyName(reader: RecordReader, name: string): ExpirySurvey {
-  const stored = certificatesInUse(reader, name);
+function surveyName(name: string, stored: readonly StoredCertificate[]): ExpirySurvey {
   const validities = stored.map((record) => validityOf(record, Date.now()));
   const best = BEST_FIRST.find((validity) => validities.includes(validity));
   if (best === undefined) return EMPTY;
@@ -129,8 +132,11 @@ export function listExpiringCertificates({ counts, examples }: ExpirySurvey, log
 }
 
 /** The ACME certificate of a removed hostname is meant to expire, so it is omitted. */
-function certificatesInUse(reader: RecordReader, name: string): StoredCertificate[] {
-  const records = reader.recordsOf(name);
+function certificatesInUse(
+  reader: RecordReader,
+  name: string,
+  records: ReadonlyMap<string, string>,
+): StoredCertificate[] {
   const stored = SOURCES.flatMap((source) => parseRecord(source, records.get(source)) ?? []);
   const isInUse =
     stored.length === 0 ||

@@ -24,6 +24,15 @@ export class RecordReader {
     return new Map(this.#all<[RecordKind, string]>(RECORDS, name));
   }
 
+  /** Like `recordsOf` for several names, in one query. It omits names without records. */
+  recordsOfEach(names: readonly string[]): Map<string, Map<RecordKind, string>> {
+    const recordsByName = new Map<string, Map<RecordKind, string>>();
+    const rows = this.#all<[string, RecordKind, string]>(RECORDS_OF_EACH, JSON.stringify(names));
+    for (const [name, kind, record] of rows)
+      recordsByName.getOrInsertComputed(name, () => new Map()).set(kind, record);
+    return recordsByName;
+  }
+
   /** Returns the next names that have records, in order. */
   namesAfter(after: string, limit: number): string[] {
     return this.#all<[string]>(NAMES, after, limit).flat();
@@ -83,6 +92,8 @@ export class RecordReader {
 }
 
 const RECORDS = "SELECT kind, CAST(record AS TEXT) FROM patina_certificates WHERE name = ?";
+const RECORDS_OF_EACH = `SELECT name, kind, CAST(record AS TEXT) FROM patina_certificates
+  WHERE name IN (SELECT value FROM json_each(?)) ORDER BY name`;
 const NAMES = `SELECT DISTINCT name FROM patina_certificates
   WHERE name > ? AND typeof(name) = 'text' ORDER BY name LIMIT ?`;
 const TABLE = "SELECT name FROM sqlite_master WHERE type = 'table' AND name = ?";

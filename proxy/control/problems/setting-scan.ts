@@ -119,8 +119,8 @@ export function problemOf({ app, message }: AppFinding): Problem {
   return { kind: "setting", severity: "warning", subject: app, message, app };
 }
 
-const ROWS_MAX = 1_000;
-const DEPENDENCIES_MAX = 20_000;
+const ROWS_MAX = 4_000;
+const DEPENDENCIES_MAX = 80_000;
 const SCOPE = "app.id IN (SELECT value FROM json_each(?)) AND (? OR app.node_id = ?)";
 /** Selects the apps that have hostnames, but none that equals or matches one of their rules' names. */
 const CANDIDATES = `

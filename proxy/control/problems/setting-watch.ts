@@ -196,7 +196,8 @@ async function withBatch(
   }
 }
 
-const BATCH_MAX = 256;
+/** With fewer apps per batch, preparing the queries takes longer than running them. */
+const BATCH_MAX = 1_024;
 const APP_PAGE = `
   SELECT id FROM patina_apps WHERE id > ? AND typeof(id) = 'text'
   UNION SELECT app_id FROM patina_hostnames WHERE app_id > ? AND typeof(app_id) = 'text'

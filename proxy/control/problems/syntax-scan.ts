@@ -23,20 +23,22 @@ export async function findStoredSyntax(
   const found: SyntaxFinding[] = [];
   // The apps of a platform are often created from one template.
   const warningsByColumn = new Map<string, readonly string[]>();
-  for (let after = ""; ;) {
-    const rows = await query({ sql: settingsPage(scope), params: [...params, after] });
-    for (const [id, column] of rows) {
-      after = String(id);
-      if (warningsByColumn.size >= PAGE_ROWS) warningsByColumn.clear();
-      const warnings = warningsByColumn.getOrInsertComputed(String(column), warningsOf);
-      for (const warning of warnings.slice(0, APP_FINDINGS_MAX))
-        found.push({
-          app: after,
-          isSelfContained: true,
-          message: `The app ${after} may not work as intended: ${warning}`,
-        });
+  for (const page of PAGES) {
+    for (let after = ""; ;) {
+      const rows = await query({ sql: settingsPage(scope, page), params: [...params, after] });
+      for (const [id, column] of rows) {
+        after = String(id);
+        if (warningsByColumn.size >= page.rows) warningsByColumn.clear();
+        const warnings = warningsByColumn.getOrInsertComputed(String(column), warningsOf);
+        for (const warning of warnings.slice(0, APP_FINDINGS_MAX))
+          found.push({
+            app: after,
+            isSelfContained: true,
+            message: `The app ${after} may not work as intended: ${warning}`,
+          });
+      }
+      if (rows.length < page.rows) break;
     }
-    if (rows.length < PAGE_ROWS) break;
   }
   for (const [app, name] of await query({ sql: oddHostnames(scope), params: [...params] })) {
     for (const { warning } of syntaxWarnings(hostname, name)) {
@@ -52,13 +54,13 @@ function warningsOf(column: string): string[] {
   return [...ineffectiveSettings(stored), ...APP_SETTINGS.syntaxWarnings(stored)];
 }
 
-function settingsPage(scope: string): string {
+function settingsPage(scope: string, { bytes, rows }: (typeof PAGES)[number]): string {
   const tests = [...CHECKED_NAMES, LONG_ROW_KEY].map((name) => `instr(app.settings, '"${name}"')`);
   return `
     SELECT app.id, coalesce(long.settings, app.settings) FROM patina_apps AS app ${joinLongRow("app")}
     WHERE ${scope} AND app.id > ? AND NOT instr(app.id, '/') AND length(app.settings) > 2
-      AND (${tests.join(" OR ")})
-    ORDER BY app.id LIMIT ${PAGE_ROWS}`;
+      AND octet_length(coalesce(long.settings, app.settings)) ${bytes} AND (${tests.join(" OR ")})
+    ORDER BY app.id LIMIT ${rows}`;
 }
 
 function oddHostnames(scope: string): string {
@@ -72,7 +74,10 @@ const CHECKED_NAMES = Object.entries<unknown>(SETTING_SYNTAX)
   .filter(([, syntax]) => syntax !== unchecked && syntax !== network)
   .map(([name]) => name);
 /** Each row can have 512 KiB, and the API's thread parses a page without yielding. */
-const PAGE_ROWS = 32;
+const PAGES = [
+  { bytes: "<= 2048", rows: 512 },
+  { bytes: "> 2048", rows: 32 },
+] as const;
 const FINDINGS_MAX = 200;
 /** Keeps one app from filling the list. */
 const APP_FINDINGS_MAX = 5;

@@ -32,7 +32,8 @@ export const EVERYDAY_WORK: Readonly<Record<string, Work>> = {
   ),
   "the overview": view("fleet"),
   "the list of apps": view("search"),
-  "a search": view("search?q=APP"),
+  "a search in the dashboard": view("search?q=APP&quick=true"),
+  "a search inside all names": view("search?q=APP"),
   "an app's page": view("apps/APP/detail", "apps/APP/machines", "apps/APP/traffic"),
   "the other views": view("explain?url=APP.test", "history", "requests", "stalls", "quarantine"),
 };

@@ -1,5 +1,6 @@
 /** Reads the paging parameters of the API's lists, and pages the lists that are in memory. */
 import { HttpProblem } from "../../replica/api/server/http-problem.ts";
+import { printShort } from "./objects/documents/validation.ts";
 
 interface ListOrder<Item> {
   /** Returns an item's unique position, which is the cursor. */
@@ -42,6 +43,14 @@ export function matches(
   ...values: readonly unknown[]
 ): boolean {
   return !parameters.has(name) || values.includes(parameters.get(name));
+}
+
+/** Returns a boolean parameter, or null if it is absent. */
+export function readFlag(query: URLSearchParams, name: string): boolean | null {
+  const value = query.get(name);
+  if (value === null) return null;
+  if (value === "true" || value === "false") return value === "true";
+  throw new HttpProblem(400, `${name}: found ${printShort(value)}; allowed: true or false`);
 }
 
 export function limitOf(parameters: URLSearchParams, fallback: number, max: number): number {

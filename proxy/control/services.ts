@@ -61,6 +61,7 @@ export const SERVICES: readonly ServiceEntry[] = [
   },
   { ...USAGE_DECLARATIONS, load: async () => (await import("./usage/service.ts")).USAGE_SERVICE },
   { load: async () => (await import("./requests/service.ts")).REQUESTS_SERVICE },
+  { load: async () => (await import("./regions/service.ts")).REGIONS_SERVICE },
   { load: async () => (await import("./problems/service.ts")).PROBLEMS_SERVICE },
   { load: async () => (await import("./diagnosis/service.ts")).DIAGNOSIS_SERVICE },
   { load: async () => (await import("./dashboard/service.ts")).DASHBOARD_SERVICE },

@@ -12,8 +12,8 @@ import { LIMIT_MS, send, until } from "../support/request-fixture.ts";
 import type { WorkRecord } from "./work-counter.ts";
 
 const SIZES = { small: 300, large: 3_000 };
-/** The scans that docs/reference/limits.md lists. */
-const SCANS = ["`regions`", "a search"];
+/** The dashboard also scans at these sizes. `app-catalog.test.ts` covers larger ones. */
+const SCANS = ["a search in the dashboard", "a search inside all names"];
 const directory = mkdtempSync(join(tmpdir(), "patina-work-"));
 let cluster: Cluster;
 let machine: TestMachine;
@@ -65,7 +65,9 @@ test(
 );
 
 test("the comparison detects the scan of a search", async () => {
-  expect(await excessOf(["a search"], 0)).toContainEqual(expect.stringContaining("LIKE"));
+  expect(await excessOf(["a search inside all names"], 0)).toContainEqual(
+    expect.stringContaining("LIKE"),
+  );
 });
 
 /** Runs a deploy and the named work on both edges. Describes whatever has cost the large edge more. */

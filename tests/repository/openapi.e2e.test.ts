@@ -279,6 +279,8 @@ async function readTraffic(): Promise<void> {
   for (const view of ["detail", "machines", "traffic"]) await call(`GET /v1/apps/{shop}/${view}`);
   for (const path of ["whoami", "search?q=sh", "usage", "metrics/apps?app=shop", "history"])
     await call(`GET /v1/${path}`);
+  for (const path of ["search?q=sh&quick=true", "search?after=", "regions?limit=1"])
+    await call(`GET /v1/${path}`);
   for (const url of ["shop.test", "http://shop.test/old", "unknown.test"])
     await call(`GET /v1/explain?url=${url}`);
 }

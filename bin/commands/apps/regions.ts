@@ -150,7 +150,8 @@ async function readRegions(options: GlobalOptions): Promise<readonly Region[]> {
   const gateways = await query(GATEWAYS, options);
   const status = await callApi(globalApiTarget(options), { method: "GET", path: "/v1/status" });
   const membership = JSON.parse(await requireSuccess(status)) as Membership;
-  return (await query(REGIONS, options)).map(([region, state, apps]) => ({
+  const counts = JSON.stringify(await countApps(options));
+  return (await query([REGIONS, [counts]], options)).map(([region, state, apps]) => ({
     region: String(region),
     state: String(state),
     ...countGateways(
@@ -159,6 +160,16 @@ async function readRegions(options: GlobalOptions): Promise<readonly Region[]> {
     ),
     apps: Number(apps),
   }));
+}
+
+/** Returns a `region` and its number of `apps` for each region that has capacity rows. */
+async function countApps(options: GlobalOptions): Promise<readonly object[]> {
+  const response = await callApi(globalApiTarget(options), { method: "GET", path: "/v1/regions" });
+  if (response.status !== 403 && response.status !== 404)
+    return (JSON.parse(await requireSuccess(response)) as { regions: object[] }).regions;
+  // Version 0.4 lacks the route, and rejects unknown paths with 403 if the token is read-only.
+  await response.text();
+  return (await query(COUNT_APPS, options)).map(([region, apps]) => ({ region, apps }));
 }
 
 /** Counts rows of `GATEWAYS`. An edge that has stopped or crashed keeps its row, so membership decides. */
@@ -214,8 +225,10 @@ const COUNT_OBJECTS = `SELECT EXISTS (SELECT 1 FROM patina_apps WHERE node_id = 
   + EXISTS (SELECT 1 FROM patina_hostnames WHERE node_id = ?)`;
 const GATEWAYS = `SELECT g.region, g.state, nullif(lower(n.actor_id), '')
   FROM patina_gateways g LEFT JOIN patina_nodes n ON n.id = g.node_id`;
+const COUNT_APPS = "SELECT region, sum(room > 0) FROM patina_region_apps GROUP BY region";
 const REGIONS = `SELECT region, coalesce(state, '${UNKNOWN}'), apps
-  FROM (SELECT region, sum(room > 0) AS apps
-    FROM (SELECT region, room FROM patina_region_apps UNION ALL SELECT region, 0 FROM patina_regions)
+  FROM (SELECT region, sum(apps) AS apps
+    FROM (SELECT value ->> 'region' AS region, value ->> 'apps' AS apps FROM json_each(?)
+      UNION ALL SELECT region, 0 FROM patina_regions)
     GROUP BY region) r
   LEFT JOIN patina_regions USING (region) ORDER BY region`;

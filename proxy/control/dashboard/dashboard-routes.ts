@@ -14,7 +14,7 @@ import type {
 import { Stall, type Whoami } from "../../table-builder/views/dashboard-types.ts";
 import { allowAnyToken } from "../../../replica/api/server/route-table.ts";
 import type { ServiceRequest, ServiceRoute } from "../service.ts";
-import { limitOf, matches, pageOf } from "../list-pages.ts";
+import { limitOf, matches, pageOf, readFlag } from "../list-pages.ts";
 
 export interface DashboardState {
   /** Null for the global cluster, whose API has no dashboard data. */
@@ -37,7 +37,7 @@ export const DASHBOARD_ROUTES: readonly DashboardRoute[] = [
   {
     method: "GET",
     path: "/v1/search",
-    allow: allowAnyToken("q", "limit"),
+    allow: allowAnyToken("q", "limit", "after", "quick"),
     handle: fromEdge(search),
   },
   appRoute("detail", [], readDetail),
@@ -148,6 +148,8 @@ function search(backend: DashboardBackend, { parameters, ownApp }: DataRequest):
     text: textOf(parameters, "q", 253).trim(),
     limit: limitOf(parameters, 50, 200),
     app: ownApp,
+    after: parameters.get("after") ?? undefined,
+    isQuick: readFlag(parameters, "quick") ?? false,
   });
 }
 

@@ -26,6 +26,16 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
     query: {
       q: z.string().max(253).optional().describe("The text to find, ignoring ASCII case."),
       limit: limitParameter(50, 200),
+      after: z
+        .string()
+        .optional()
+        .describe("Orders the apps by ID. Empty, or the `next` of the previous page."),
+      quick: z
+        .boolean()
+        .optional()
+        .describe(
+          "In a large fleet, returns only the apps whose ID or hostname starts with `q`, if there are any.",
+        ),
     },
     response: bodies.AppSearch,
   },

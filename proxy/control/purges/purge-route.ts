@@ -6,6 +6,7 @@ import { PatinaError } from "#base/errors.ts";
 import { readTimeout, withTimeout } from "../../../replica/api/routes/wait-route.ts";
 import { pathParameter, sendJson } from "../../../replica/api/server/api-request.ts";
 import { HttpProblem } from "../../../replica/api/server/http-problem.ts";
+import { readFlag } from "../list-pages.ts";
 import type { EdgeConfirmation } from "../../filters/cache/purge-messages.ts";
 import { printShort } from "../objects/documents/validation.ts";
 import type { ServiceRequest, ServiceRoute } from "../service.ts";
@@ -71,13 +72,6 @@ function readWait(query: URLSearchParams, requiresAll: boolean): number | null {
   const timeout = query.get("timeout");
   const waits = requiresAll || (readFlag(query, "wait") ?? timeout !== null);
   return waits ? readTimeout(timeout ?? TIMEOUT_DEFAULT) : null;
-}
-
-function readFlag(query: URLSearchParams, name: string): boolean | null {
-  const value = query.get(name);
-  if (value === null) return null;
-  if (value === "true" || value === "false") return value === "true";
-  throw new HttpProblem(400, `${name}: found ${printShort(value)}; allowed: true or false`);
 }
 
 /** Keeps one app from using the whole pool, or from having the edges polled without limit. */

@@ -40,6 +40,10 @@ export interface SearchQuery {
   readonly limit: number;
   /** Restricts the search to one app. */
   readonly app: string | null;
+  /** Selects the apps that follow this ID, in order. */
+  readonly after?: string | undefined;
+  /** Whether matching prefixes are enough in a large fleet. */
+  readonly isQuick?: boolean;
 }
 
 export interface MachinesQuery {

@@ -47,6 +47,12 @@ export const AppSearch = z.object({
   has_more: z
     .boolean()
     .describe("Whether more apps match than `limit`, which defaults to 50 and can be up to 200."),
+  next: z
+    .string()
+    .nullable()
+    .optional()
+    .describe("With `after`, its value for the next page, or null."),
+  is_partial: z.boolean().optional().describe("With `quick`, whether only prefixes were compared."),
 });
 export type AppSearch = JsonOf<typeof AppSearch>;
 

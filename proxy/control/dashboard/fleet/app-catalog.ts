@@ -4,18 +4,21 @@
  */
 import { decodeTcpService } from "#base/rows/tcp-claims.ts";
 import { PatinaError } from "#base/errors.ts";
-import { LONG_ROW_PREFIX } from "#base/settings/long-settings.ts";
 import type { SearchQuery } from "../../../table-builder/views/dashboard-backend.ts";
 import type {
   AppDetail,
   AppMatch,
   AppSearch,
 } from "../../../table-builder/views/dashboard-types.ts";
-import { reservedName } from "../../../../replica/store/schema/own-tables.ts";
-import type { SqlValue, Statement } from "../../../../replica/types.ts";
 import { readHostname } from "../../../../routing/table/table-rows.ts";
-
-export type Query = (statement: Statement) => Promise<readonly (readonly SqlValue[])[]>;
+import {
+  findByPrefix,
+  findContaining,
+  findExact,
+  isLarge,
+  patternOf,
+  type Query,
+} from "./app-search.ts";
 
 export interface AppRecord extends Pick<AppDetail, "name" | "node" | "updated_at"> {
   readonly hostnames: readonly { readonly hostname: string; readonly service: string | null }[];
@@ -31,11 +34,15 @@ export class AppCatalog {
   }
 
   async search(query: SearchQuery): Promise<AppSearch> {
-    const found = await this.#inEach((database) => findApps(database, query));
-    const exact = found.flatMap((one) => one.exact);
-    const ids = [...new Set([...exact, ...found.flatMap((one) => one.others).toSorted()])];
+    const { ids, isPartial } = await this.#find(query);
     const page = ids.slice(0, query.limit);
-    if (page.length === 0) return { apps: [], has_more: false };
+    const hasMore = ids.length > page.length;
+    const extent = {
+      has_more: hasMore,
+      ...(query.after !== undefined && { next: hasMore ? (page.at(-1) ?? null) : null }),
+      ...(query.isQuick === true && { is_partial: isPartial }),
+    };
+    if (page.length === 0) return { apps: [], ...extent };
     const described = await this.#inEach((database) => describeApps(database, page, query.text));
     const apps = page.map((id): AppMatch => {
       const all = described.flatMap((byId) => byId.get(id) ?? []);
@@ -50,7 +57,23 @@ export class AppCatalog {
         serving: null,
       };
     });
-    return { apps, has_more: ids.length > page.length };
+    return { apps, ...extent };
+  }
+
+  async #find(query: SearchQuery): Promise<{ ids: string[]; isPartial: boolean }> {
+    // A cursor needs the order of SQLite, which compares bytes.
+    const run = async (find: typeof findExact): Promise<string[]> =>
+      (await this.#inEach((database) => find(database, query)))
+        .flat()
+        .toSorted((one, other) => Buffer.from(one).compare(Buffer.from(other)));
+    const isRanked = query.text !== "" && query.after === undefined;
+    const exact = isRanked ? await run(findExact) : [];
+    const mayStop = isRanked && query.isQuick === true && query.app === null;
+    const starting =
+      mayStop && (await this.#inEach(isLarge)).includes(true) ? await run(findByPrefix) : [];
+    const isPartial = starting.length > 0;
+    const others = isPartial ? starting : await run(findContaining);
+    return { ids: [...new Set([...exact, ...others])], isPartial };
   }
 
   /** Returns an app's row and its first `limit` hostnames. `node` is null if it has no row. */
@@ -88,35 +111,6 @@ export class AppCatalog {
   }
 }
 
-/** An app exists if it has a row, a hostname or a machine, so all three tables are searched. */
-async function findApps(database: Query, { text, limit, app }: SearchQuery) {
-  const values = { text, pattern: patternOf(text), app, limit: BigInt(limit + 1) };
-  const idsOf = async (table: string, id: string, condition: string, rest: string) => {
-    const own = app === null ? "" : ` AND ${id} = :app`;
-    const sql =
-      `SELECT DISTINCT ${id} FROM ${table} WHERE (${condition})${own} AND ${id} <> ''` +
-      ` AND substr(${id}, 1, ${LONG_ROW_PREFIX.length}) <> '${LONG_ROW_PREFIX}' ${rest} LIMIT :limit`;
-    const used = Object.entries(values).filter(([name]) => sql.includes(`:${name}`));
-    const params = Object.fromEntries(used.map(([name, value]) => [`:${name}`, value]));
-    return (await database({ sql, params })).map(([found]) => String(found));
-  };
-  const exact: string[] = [];
-  const others = new Set<string>();
-  for (const { table, id, columns, key } of SEARCHED) {
-    if (text === "") {
-      for (const found of await idsOf(table, id, "true", `ORDER BY ${id}`)) others.add(found);
-      continue;
-    }
-    exact.push(...(await idsOf(table, id, key, "")));
-    if (others.size > limit) continue;
-    const condition = columns.map((column) => `${column} LIKE :pattern ESCAPE '\\'`).join(" OR ");
-    // Reading the rows in stored order is much faster than reaching each through an index.
-    const source = app === null && columns.length > 1 ? `${table} NOT INDEXED` : table;
-    for (const found of await idsOf(source, id, condition, "")) others.add(found);
-  }
-  return { exact, others: [...others] };
-}
-
 async function describeApps(database: Query, ids: readonly string[], text: string) {
   const list = ids.map(() => "(?)").join(", ");
   const summaries = await database({
@@ -143,20 +137,6 @@ async function describeApps(database: Query, ids: readonly string[], text: strin
   );
 }
 
-function patternOf(text: string): string {
-  return `%${text.replaceAll(/[%_\\]/g, "\\$&")}%`;
-}
-
-const SEARCHED = [
-  { table: "apps", id: "id", columns: ["id", "name"], key: "id = :text" },
-  {
-    table: "hostnames",
-    id: "app_id",
-    columns: ["hostname", "app_id"],
-    key: "hostname = lower(:text)",
-  },
-  { table: "machines", id: "app_id", columns: ["app_id"], key: "app_id = :text" },
-].map((one) => ({ ...one, table: reservedName(one.table) }));
 const APP_ROW = "SELECT name, node_id, updated_at FROM patina_apps WHERE id = ?";
 const APP_HOSTNAMES =
   "SELECT hostname, service FROM patina_hostnames WHERE app_id = ? ORDER BY hostname LIMIT ?";

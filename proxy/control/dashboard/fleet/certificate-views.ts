@@ -2,7 +2,8 @@
 import type { AppHostname } from "../../../table-builder/views/dashboard-types.ts";
 import { certificateBackendOf } from "../../../certificates/certificate-backend.ts";
 import { CertificateStore } from "../../../certificates/certificate-store.ts";
-import type { AppRecord, Query } from "./app-catalog.ts";
+import type { AppRecord } from "./app-catalog.ts";
+import type { Query } from "./app-search.ts";
 
 /** Adds to each hostname its own certificate or, if it has none, that of the wildcard above it. */
 export async function withCertificates(

@@ -17,7 +17,7 @@ import { configFile } from "../../../config/config.ts";
 import { PROXY_METRICS } from "../../../data-plane/metrics.ts";
 import { HistoryLog } from "../../../table-builder/history/history-log.ts";
 import { viewOf } from "../../../table-builder/views/table-views.ts";
-import type { Query } from "./app-catalog.ts";
+import type { Query } from "./app-search.ts";
 import { FleetMember } from "./fleet-member.ts";
 
 const directory = fs.mkdtempSync(join(tmpdir(), "patina-dashboard-api-"));
@@ -130,6 +130,8 @@ test.each([
   ["shop", ["shop", "a-shop"]],
   ["WWW.test", ["shop", "bank"]],
   ["0%25", ["bank"]],
+  ["shop&after=a-shop", ["shop"]],
+  ["shop&quick=true", ["shop", "a-shop"]],
   ["_", []],
   ["'", []],
 ])("a search for %j finds %j", async (text, ids) => {

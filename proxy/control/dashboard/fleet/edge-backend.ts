@@ -21,7 +21,8 @@ import {
   STATUS_CLASSES,
   CACHE_RESULTS,
 } from "../../../usage/usage-counters.ts";
-import { AppCatalog, type Query } from "./app-catalog.ts";
+import { AppCatalog } from "./app-catalog.ts";
+import type { Query } from "./app-search.ts";
 import { withCertificates } from "./certificate-views.ts";
 import { FleetCollector } from "./fleet-collector.ts";
 import type { EdgeParts } from "./fleet-member.ts";

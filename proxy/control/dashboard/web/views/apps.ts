@@ -23,7 +23,8 @@ import type { ViewProps } from "./view.ts";
 
 export function Apps({ query }: ViewProps): ComponentChildren {
   const text = query.get("q") ?? "";
-  const search = useResource<AppSearch>(pathOf(["search"], { q: text }), {
+  const quick = String(!query.has("all"));
+  const search = useResource<AppSearch>(pathOf(["search"], { q: text, quick }), {
     everyMs: SEARCH_EVERY_MS,
     keepsPrevious: true,
   });
@@ -32,10 +33,21 @@ export function Apps({ query }: ViewProps): ComponentChildren {
     h(SearchBox, { text }),
     card(
       { title: text === "" ? "All apps" : "Matching apps" },
-      whenLoaded(search, ({ apps, has_more: hasMore }) => [
+      whenLoaded(search, ({ apps, has_more: hasMore, is_partial: isPartial }) => [
         apps.length > 0 ? table(COLUMNS, apps, ({ id }) => id) : noApps(text),
         hasMore &&
           h("footer", null, `Showing the first ${apps.length}. Search to find the others.`),
+        isPartial === true &&
+          h(
+            "footer",
+            null,
+            `These IDs or hostnames start with “${text}”. `,
+            h(
+              "a",
+              { href: hrefOf(["apps"], { q: text, all: "true" }) },
+              "Find all apps that contain it",
+            ),
+          ),
       ]),
     ),
   ];

@@ -169,7 +169,7 @@ export const JOBS: readonly Job[] = [
       },
     ),
   },
-  { id: "scale", args: "scale", limitMinutes: 30, details: describeScale, notes: /./ },
+  { id: "scale", args: "scale", limitMinutes: 60, details: describeScale, notes: /./ },
   {
     id: "observability",
     args: "observability --runs 2",

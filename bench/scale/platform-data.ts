@@ -9,19 +9,30 @@ import { actorOf, insertOf, type Row } from "../new-edge/platform.ts";
 export const REGIONS = ["ams", "iad", "syd"] as const;
 export type Region = (typeof REGIONS)[number];
 
+export interface Platform {
+  /** Number of apps in each region. */
+  readonly apps: number;
+  readonly machinePort: number;
+  /** The record of every stored certificate. */
+  readonly record: string;
+}
+
 /** Every app has the hostname `ID.test`. */
 export function appOf(region: Region, index: number): string {
   return `${region}-${String(index).padStart(7, "0")}`;
 }
 
-/** Yields a region's apps, each with a setting, a hostname, a certificate and a machine on `port`. */
-export function regionalData(region: Region, apps: number, port: number): Iterable<FullChangeset> {
+/** Yields a region's apps, each with a setting, a hostname, a certificate and a machine. */
+export function regionalData(
+  region: Region,
+  { apps, machinePort, record }: Platform,
+): Iterable<FullChangeset> {
   return versionsOf(region, apps, (app, index) => {
     const node_id = `host-${index % HOST_NAMES}`;
-    const service = { node_id, address: `127.0.0.1:${port}`, protocol: "http" };
+    const service = { node_id, address: `127.0.0.1:${machinePort}`, protocol: "http" };
     return [
       ...nameRows(app, node_id),
-      certificateRow(app),
+      certificateRow(app, record),
       { table: "machines", key: [app], values: { app_id: app, node_id, region, state: "started" } },
       { table: "services", key: [app, "web"], values: service },
     ];
@@ -29,12 +40,12 @@ export function regionalData(region: Region, apps: number, port: number): Iterab
 }
 
 /** Yields the global rows. Those of the first region's apps are omitted, so that its edge publishes them. */
-export function* globalData(apps: number): Iterable<FullChangeset> {
+export function* globalData({ apps, record }: Platform): Iterable<FullChangeset> {
   for (const region of REGIONS) {
     yield* versionsOf(region, apps, (app) => {
-      if (region === REGIONS[0]) return [certificateRow(app)];
+      if (region === REGIONS[0]) return [certificateRow(app, record)];
       const capacity = { table: REGION_APPS, key: [app, region], values: { room: 2n } };
-      return [certificateRow(app), ...nameRows(app, ownerOf(region)), capacity];
+      return [certificateRow(app, record), ...nameRows(app, ownerOf(region)), capacity];
     });
   }
 }
@@ -53,18 +64,18 @@ function nameRows(app: string, node_id: string): Row[] {
   ];
 }
 
-function certificateRow(app: string): Row {
+function certificateRow(app: string, record: string): Row {
   return {
     table: "patina_certificates",
     key: [`${app}.test`, "uploaded"],
-    values: { record: RECORD },
+    values: { record },
   };
 }
 
 const HOST_NAMES = 2_000;
 const { pem } = await makeCustomCertificate({ subject: "CN=leaf", names: ["leaf.test"] });
 /** No handshake uses the certificates, so all are copies of one, with a key of a realistic length. */
-const RECORD = printRecord(Date.now(), {
+export const RECORD = printRecord(Date.now(), {
   leaf: new X509Certificate(pem).raw.toString("base64"),
   chain: null,
   key: randomBytes(200).toString("base64"),

@@ -59,11 +59,13 @@ export async function countWithThreads(bed: Testbed, threads: number): Promise<n
     async () => (await send(edge.apiPort, "/v1/whoami")).status === 200,
     WAIT_MS,
   );
+  bed.progress(`an edge with ${threads} threads is ready`);
   let next = 0;
   const visit = async (): Promise<void> => {
     while (next < 2 * apps) await bed.expectStatus(edge, appOf("syd", next++ % apps), 200);
   };
   await Promise.all(Array.from({ length: 8 }, visit));
+  bed.progress("it has served each app twice");
   const { text } = await send(edge.apiPort, "/v1/usage?after=syd&limit=10000");
   const { usage } = JSON.parse(text) as { usage: { requests: number }[] };
   await edge.stop();

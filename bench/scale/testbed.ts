@@ -25,7 +25,7 @@ interface TestbedOptions {
 }
 
 /** The longest wait for anything, which includes loading a large database on a busy computer. */
-export const WAIT_MS = 600_000;
+export const WAIT_MS = 1_200_000;
 
 export class Testbed {
   readonly options: TestbedOptions;

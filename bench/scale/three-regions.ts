@@ -1,4 +1,6 @@
 /** Measures three regions at one size: their first publication, everyday work, and the loss and start of edges. */
+import { once } from "node:events";
+import { Worker } from "node:worker_threads";
 import { GLOBAL_SCHEMA } from "../../proxy/process/replicas/schema-sources.ts";
 import { rankOf } from "../../routing/regions/region-summary.ts";
 import { poll, send, untilTrue } from "../../tests/support/request-fixture.ts";
@@ -7,7 +9,8 @@ import { type Host, sleep } from "../support/local-cluster.ts";
 import { percentile, type Sample } from "../support/measure.ts";
 import { childrenOf } from "../support/process-figures.ts";
 import { EVERYDAY_WORK, OVERVIEW_CACHE_MS } from "./everyday-work.ts";
-import { appOf, globalData, regionalData, REGIONS } from "./platform-data.ts";
+import type { FillPlan } from "./fill-thread.ts";
+import { appOf, globalData, RECORD, REGIONS } from "./platform-data.ts";
 import {
   cpuDuring,
   type Edge,
@@ -61,17 +64,20 @@ async function startEdges(bed: Testbed): Promise<Edges> {
   const [first = "", second = ""] = ["ams-a", "ams-b"].toSorted(
     (one, other) => rankOf(one) - rankOf(other),
   );
-  for (const region of REGIONS) {
-    bed.progress(`filling ${region}`);
-    fill(
-      bed.databaseOf(region === "ams" ? first : region, "regional"),
-      regionalData(region, apps, machinePort),
-    );
-  }
-  bed.progress("filling the global database");
-  fill(bed.databaseOf("iad", "global"), globalData(apps), [GLOBAL_SCHEMA]);
-  await bed.copyDatabase(first, second, "regional");
+  bed.progress("filling the databases");
+  const platform = { apps, machinePort, record: RECORD };
+  const paths = new Map(
+    REGIONS.map((one) => [one, bed.databaseOf(one === "ams" ? first : one, "regional")]),
+  );
+  const workerData: FillPlan = { platform, paths };
+  const filled = once(
+    new Worker(new URL("fill-thread.ts", import.meta.url), { workerData }),
+    "exit",
+  );
+  fill(bed.databaseOf("iad", "global"), globalData(platform), [GLOBAL_SCHEMA]);
   for (const name of [first, second, "syd"]) await bed.copyDatabase("iad", name, "global");
+  await filled;
+  await bed.copyDatabase(first, second, "regional");
   bed.progress("starting the edges");
   const iad = await bed.start("iad", "iad", []);
   const syd = await bed.start("syd", "syd", [iad]);
@@ -85,6 +91,8 @@ async function startEdges(bed: Testbed): Promise<Edges> {
 async function awaitPublication(bed: Testbed, edges: Edges): Promise<Times> {
   const [publisher, , iad] = edges;
   const startMs = performance.now();
+  // The first overview makes every edge check all settings, which takes minutes with its pauses.
+  await send(iad.apiPort, "/v1/fleet");
   const missing = sampleOf(bed, "ams", 200);
   const times: number[] = [];
   const isPublished = async (): Promise<boolean> => {

@@ -41,6 +41,7 @@ Environment=PATINA__WATCHDOG__BOOT_MS=300000 PATINA__WATCHDOG__SILENCE_MS=120000
 let folder: string;
 let deb: string;
 let guest: Guest;
+let apiHeaders: { authorization: string };
 
 describe.runIf(IS_ENABLED)("the Debian package", { timeout: 2 * GUEST_LIMIT_MS }, () => {
   beforeAll(async () => {
@@ -55,6 +56,8 @@ describe.runIf(IS_ENABLED)("the Debian package", { timeout: 2 * GUEST_LIMIT_MS }
       ${manualCommand("sudo patina init")}
       ${manualCommand("sudo systemctl enable --now patina")}
       sudo patina publish app.json`);
+    const token = /^bearer-token = "(\w+)"$/m.exec(await guest.run(`cat ${CONFIG}`))?.[1];
+    apiHeaders = { authorization: `Bearer ${token}` };
     await untilServing();
   }, 3 * GUEST_LIMIT_MS);
 
@@ -272,12 +275,12 @@ function request(path: string, host = "app.test"): Promise<TestResponse> {
 }
 
 function callApi(path: string): Promise<TestResponse> {
-  return send(guest.port(8081), path, PATIENT);
+  return send(guest.port(8081), path, { headers: apiHeaders, ...PATIENT });
 }
 
 function putHostname(name: string): Promise<TestResponse> {
   const body = JSON.stringify({ app: "app", service: "web" });
-  return send(guest.port(8081), `/v1/hostnames/${name}`, { method: "PUT", body, ...PATIENT });
+  return send(guest.port(8081), `/v1/hostnames/${name}`, { method: "PUT", body, headers: apiHeaders, ...PATIENT });
 }
 
 async function untilServing(host = "app.test"): Promise<void> {

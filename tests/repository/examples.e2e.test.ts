@@ -12,13 +12,23 @@ import { IS_FULL } from "../support/rounds.ts";
 import { ROOT } from "../support/source-tree.ts";
 
 const TUTORIAL = "docs/getting-started/first-edge.md";
+/** Pages that start from an empty directory. */
+const STANDALONE_PAGES = [
+  "README.md",
+  "docs/getting-started/quick-start.md",
+  "docs/getting-started/three-hosts.md",
+  "docs/operations/joining.md",
+  "docs/guides/restricted-hosts.md",
+  "docs/guides/sites.md",
+];
 const PAGES = [
-  // docker.e2e.test.ts runs the page that needs a Docker engine.
   ...readdirSync(join(ROOT, "docs/guides"))
-    .filter((name) => name !== "from-traefik-and-caddy.md" && name !== "restricted-hosts.md")
+    // docker.e2e.test.ts runs the page that needs a Docker engine.
+    .filter((name) => name !== "from-traefik-and-caddy.md")
     // This page has no examples.
     .filter((name) => name !== "relay.md")
-    .map((name) => `docs/guides/${name}`),
+    .map((name) => `docs/guides/${name}`)
+    .filter((page) => !STANDALONE_PAGES.includes(page)),
   "docs/operations/backup.md",
   "docs/operations/certificates.md",
   "docs/operations/upgrades.md",
@@ -26,21 +36,14 @@ const PAGES = [
   "docs/reference/sql-schema.md",
 ];
 /** Each page needs its own cluster, so `npm test` runs these and `npm run test:full` runs all. */
-const QUICK_PAGES = new Set(["docs/guides/deploy.md", "docs/reference/api.md"]);
+const QUICK_PAGES = new Set(["README.md", "docs/getting-started/three-hosts.md", "docs/guides/deploy.md", "docs/reference/api.md"]);
 /** Pages that continue from another guide. */
 const PREVIOUS_PAGES = new Map([["docs/guides/client-certificates.md", "docs/guides/https.md"]]);
 const hasTools = isInstalled("curl") && isInstalled("openssl");
 const options = { timeout: 3 * LIMIT_MS };
 
-/** These pages start from an empty directory. */
-for (const [page, isQuick] of [
-  ["README.md", true],
-  ["docs/getting-started/quick-start.md", false],
-  ["docs/getting-started/three-hosts.md", true],
-  ["docs/operations/joining.md", false],
-  ["docs/guides/restricted-hosts.md", false],
-] as const) {
-  test.runIf(hasTools && (IS_FULL || isQuick))(
+for (const page of STANDALONE_PAGES) {
+  test.runIf(hasTools && (IS_FULL || QUICK_PAGES.has(page)))(
     `the examples in ${page} work (needs curl and openssl)`,
     options,
     async () => {

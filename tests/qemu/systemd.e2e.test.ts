@@ -280,7 +280,12 @@ function callApi(path: string): Promise<TestResponse> {
 
 function putHostname(name: string): Promise<TestResponse> {
   const body = JSON.stringify({ app: "app", service: "web" });
-  return send(guest.port(8081), `/v1/hostnames/${name}`, { method: "PUT", body, headers: apiHeaders, ...PATIENT });
+  return send(guest.port(8081), `/v1/hostnames/${name}`, {
+    method: "PUT",
+    body,
+    headers: apiHeaders,
+    ...PATIENT,
+  });
 }
 
 async function untilServing(host = "app.test"): Promise<void> {

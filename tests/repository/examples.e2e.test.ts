@@ -36,7 +36,12 @@ const PAGES = [
   "docs/reference/sql-schema.md",
 ];
 /** Each page needs its own cluster, so `npm test` runs these and `npm run test:full` runs all. */
-const QUICK_PAGES = new Set(["README.md", "docs/getting-started/three-hosts.md", "docs/guides/deploy.md", "docs/reference/api.md"]);
+const QUICK_PAGES = new Set([
+  "README.md",
+  "docs/getting-started/three-hosts.md",
+  "docs/guides/deploy.md",
+  "docs/reference/api.md",
+]);
 /** Pages that continue from another guide. */
 const PREVIOUS_PAGES = new Map([["docs/guides/client-certificates.md", "docs/guides/https.md"]]);
 const hasTools = isInstalled("curl") && isInstalled("openssl");

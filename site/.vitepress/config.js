@@ -62,8 +62,11 @@ export default {
       },
     },
   },
-  // The search index is one chunk, which a browser loads only for a search.
-  vite: { build: { chunkSizeWarningLimit: 2_000 } },
+  vite: {
+    // The search index is one chunk, which a browser loads only for a search.
+    build: { chunkSizeWarningLimit: 2_000 },
+    plugins: [{ name: "skip-prebundling", enforce: "post", config: skipPrebundling }],
+  },
   buildEnd({ outDir, site }) {
     for (const file of globSync(DOWNLOADS, { cwd: root }))
       cpSync(join(root, file), join(outDir, file), { recursive: true });
@@ -71,6 +74,11 @@ export default {
     if (broken.length > 0) throw new Error(`the site has broken links:\n${broken.join("\n")}`);
   },
 };
+
+/** Vite would look for VitePress's dependencies in the repository's root, and warn about each one. */
+function skipPrebundling({ optimizeDeps = {} }) {
+  optimizeDeps.include = optimizeDeps.include?.filter((name) => !name.startsWith("vitepress >"));
+}
 
 /** Copies each column's heading to its cells, for the layout of tables on a phone. */
 function labelCells({ tokens }) {

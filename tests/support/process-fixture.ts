@@ -109,7 +109,7 @@ export function canMount(): boolean {
 /** Runs `patina` with the given arguments and waits for it to exit. */
 export async function runPatina(
   args: readonly string[],
-  options: { env?: Readonly<Record<string, string>>; stdin?: string } = {},
+  options: Pick<StartOptions, "code" | "env" | "stdin"> = {},
 ): Promise<ProcessExit> {
   const running = startPatina(args, options);
   const limit = setTimeout(() => void running.end(), LIMIT_MS);

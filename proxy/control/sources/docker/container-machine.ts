@@ -75,7 +75,7 @@ export function declareContainer(
       ...app.value.warnings,
       ...notes,
       ...(owner === null ? [] : warnAboutNetwork(owner, address.value?.host, context)),
-      ...(owner === null || address.value === null
+      ...(owner === null || address.value === null || isRelayed(labels, context)
         ? []
         : warnAboutReuse(owner, address.value, context)),
       ...warnAboutTraefik(container.Config.Labels ?? {}, labels),
@@ -134,6 +134,11 @@ function warnAboutNetwork(
   return [
     `Patina's container is not on the network ${network}; connect it, or requests may time out`,
   ];
+}
+
+/** A network that was selected explicitly may be an overlay, to which edges connect directly. */
+function isRelayed(labels: Labels, { host, network }: ContainerContext): boolean {
+  return host.hasRelay === true && !labels.get("network") && network === undefined;
 }
 
 /** Other hosts' edges keep an address while Patina is stopped here, and Docker may reassign it. */

@@ -33,9 +33,10 @@ const network = await Network.create(1);
 const edge = await createHost("ams-edge1");
 const [near, far] = [await createHost("ams-worker1"), await createHost("iad-worker1")];
 await network.delay([edge, near], [far], ROUND_TRIP_MS);
-await startSecureCluster([edge, near, far], ({ isEdge, ip }) => [
-  isEdge ? "proxy.threads=1" : `relay.direct_networks=["${ip}/32"]`,
-]);
+// The standby would otherwise warm up during the measurements, and its CPU time would count.
+await startSecureCluster([edge, near, far], ({ isEdge, ip }) =>
+  isEdge ? ["proxy.threads=1", 'proxy.warm_up="never"'] : [`relay.direct_networks=["${ip}/32"]`],
+);
 const [edgePid, agentPid] = [await supervisorOf(edge), await supervisorOf(near)];
 const pool = new Pool(`http://${edge.managementIp}:${PORTS.http}`, { connections: 64 });
 await Promise.all([near, far].map(deploy));

@@ -118,3 +118,11 @@ test("slow requests wait in a bounded queue and get their own results, while qui
     requests.map((_, one) => ({ target: one < 3 ? `/${one}` : "" })),
   );
 });
+
+test("every large request for accepted rules waits for its turn, however long the queue is", async () => {
+  const rules = compileRules([at("b$")]);
+  await prepare(rules, requestOf("/"));
+  const requests = Array.from({ length: 300 }, () => requestOf(`/${"a".repeat(7_000)}b`));
+  expect(await Promise.all(requests.flatMap((one) => prepare(rules, one) ?? []))).toHaveLength(300);
+  for (const one of requests) expect(rules.apply(one)).toMatchObject({ rule: 0 });
+});

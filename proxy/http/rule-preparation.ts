@@ -36,7 +36,7 @@ export function prepareRules(
   const isLarge = path.length > PATH_LENGTH_MAX || view.headBytes > HEAD_BYTES_MAX;
   if (problem === undefined && (!isLarge || subjects.size === 0)) return null;
   const queue = QUEUES.getOrInsertComputed(rules, () => new TaskQueue());
-  const task = rules.start(request, path, entrance, queue.length < WAITING_MAX);
+  const task = rules.start(request, path, entrance, queue.length);
   if (task === null) return null;
   view.set(WAITING, request);
   return queue.add(whileWaiting(view, request, task));
@@ -62,8 +62,6 @@ function sharedRegexesOf(rules: readonly Rule[]): AppRegexes {
 const PATH_LENGTH_MAX = 128;
 const HEAD_BYTES_MAX = 6_000;
 const WAITING = { name: "request that waits for its rules" };
-/** Maximum number of an app's requests that wait for their expressions. */
-const WAITING_MAX = 256;
 const COMPILED = new WeakMap<readonly Rule[], AppRules>();
 const COMPILATIONS = new WeakMap<AppRegexes, Promise<void>>();
 const QUEUES = new WeakMap<AppRules, TaskQueue>();

@@ -100,16 +100,20 @@ export class AppRules {
   /**
    * Starts to match a request against compiled expressions, with pauses. Returns the remaining
    * work, if there is any. `apply`, or `guard` with the same arguments, then only looks up the outcome.
+   * `waiting` is the number of tasks that will run before this one.
    */
-  start(request: RuleRequest, path: string, entrance: Entrance, mayWait: boolean): Task | null {
+  start(request: RuleRequest, path: string, entrance: Entrance, waiting: number): Task | null {
     this.#prepared ??= new WeakMap();
     const outcomes = this.#prepared.getOrInsert(request, new Map());
     if (outcomes.has(entrance + path)) return null;
     const task = this.#evaluate(request, path, entrance, outcomes);
     if (task.next().done === true) return null;
-    if (mayWait) return task;
-    if (this.regexes.problem !== undefined) outcomes.set(entrance + path, TOO_COSTLY);
-    return null;
+    if (waiting >= UNBOUNDED_WAITING_MAX && this.regexes.problem !== undefined) {
+      outcomes.set(entrance + path, TOO_COSTLY);
+      return null;
+    }
+    // A task that has not started holds no partial results, so a long queue needs little memory.
+    return waiting === 0 ? task : this.#evaluate(request, path, entrance, outcomes);
   }
 
   /** Applies all rules to a request for one of the app's hostnames. */
@@ -312,4 +316,6 @@ export const UNCHANGED: RuleOutcome = {
 const NO_FORWARDING: Forwarding = { split: null, effects: null };
 const AMBIGUOUS: RuleOutcome = { kind: "ambiguous-path" };
 const TOO_COSTLY: RuleOutcome = { kind: "too-costly" };
+/** Maximum number of requests that wait for expressions which the API would reject. */
+const UNBOUNDED_WAITING_MAX = 256;
 const EMPTY = new Uint8Array(0);

@@ -32,14 +32,16 @@ export function prepareRules(
 ): Promise<void> | null {
   const { compiling, problem, subjects } = rules.regexes;
   if (compiling !== null)
-    return COMPILATIONS.getOrInsertComputed(rules.regexes, () => new TaskQueue().add(compiling));
+    return COMPILATIONS.getOrInsertComputed(rules.regexes, () =>
+      new TaskQueue().add(() => compiling),
+    );
   const isLarge = path.length > PATH_LENGTH_MAX || view.headBytes > HEAD_BYTES_MAX;
   if (problem === undefined && (!isLarge || subjects.size === 0)) return null;
   const queue = QUEUES.getOrInsertComputed(rules, () => new TaskQueue());
-  const task = rules.start(request, path, entrance, queue.length);
-  if (task === null) return null;
+  const begin = rules.start(request, path, entrance, queue.length);
+  if (begin === null) return null;
   view.set(WAITING, request);
-  return queue.add(whileWaiting(view, request, task));
+  return queue.add(() => whileWaiting(view, request, begin()));
 }
 
 /** Abandons the task of a request that has ended, because its view is then empty or has another request. */

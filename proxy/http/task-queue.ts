@@ -6,17 +6,29 @@ import type { Task } from "../../routing/rules/regex/task.ts";
 
 export class TaskQueue {
   static readonly #busy = new Set<TaskQueue>();
-  readonly #waiting: { readonly task: Task; readonly resolve: () => void }[] = [];
+  readonly #waiting: { readonly begin: () => Task; readonly resolve: () => void }[] = [];
+  #running: Task | null = null;
 
   get length(): number {
     return this.#waiting.length;
   }
 
-  /** Returns a promise that is fulfilled when the task has finished. The task must not throw. */
-  add(task: Task): Promise<void> {
+  /**
+   * Returns a promise that is fulfilled when the task has finished. The task must not throw. It is created only
+   * in its turn, because one that has waited is in V8's old generation and would take its garbage there.
+   */
+  add(begin: () => Task): Promise<void> {
     if (TaskQueue.#busy.size === 0) setImmediate(TaskQueue.#runSlice, performance.now());
     TaskQueue.#busy.add(this);
-    return new Promise((resolve) => void this.#waiting.push({ task, resolve }));
+    return new Promise((resolve) => void this.#waiting.push({ begin, resolve }));
+  }
+
+  #step(): void {
+    const [first] = this.#waiting;
+    if (first === undefined || (this.#running ??= first.begin()).next().done !== true) return;
+    this.#running = null;
+    this.#waiting.shift();
+    first.resolve();
   }
 
   /** A slice grows with the rest of the iteration, so that tasks also finish on a busy thread. */
@@ -24,7 +36,7 @@ export class TaskQueue {
     const [busy, startMs] = [TaskQueue.#busy, performance.now()];
     const endMs = startMs + Math.min(SLICE_MS_MIN + (startMs - scheduledAtMs) / 2, SLICE_MS_MAX);
     for (const queue of busy) {
-      if (queue.#waiting[0]?.task.next().done === true) queue.#waiting.shift()?.resolve();
+      queue.#step();
       busy.delete(queue);
       if (queue.length > 0) busy.add(queue);
       if (performance.now() >= endMs) break;

@@ -102,7 +102,12 @@ export class AppRules {
    * work, if there is any. `apply`, or `guard` with the same arguments, then only looks up the outcome.
    * `waiting` is the number of tasks that will run before this one.
    */
-  start(request: RuleRequest, path: string, entrance: Entrance, waiting: number): Task | null {
+  start(
+    request: RuleRequest,
+    path: string,
+    entrance: Entrance,
+    waiting: number,
+  ): (() => Task) | null {
     this.#prepared ??= new WeakMap();
     const outcomes = this.#prepared.getOrInsert(request, new Map());
     if (outcomes.has(entrance + path)) return null;
@@ -112,8 +117,10 @@ export class AppRules {
       outcomes.set(entrance + path, TOO_COSTLY);
       return null;
     }
-    // A task that has not started holds no partial results, so a long queue needs little memory.
-    return waiting === 0 ? task : this.#evaluate(request, path, entrance, outcomes);
+    if (waiting === 0) return () => task;
+    // Starting again later keeps partial results out of a long queue. A closure would retain `task`.
+    request.releasePairs();
+    return this.#evaluate.bind(this, request, path, entrance, outcomes);
   }
 
   /** Applies all rules to a request for one of the app's hostnames. */
@@ -172,6 +179,7 @@ export class AppRules {
       outcome = this.#decide(search, written);
     }
     outcomes.set(entrance + written, outcome);
+    request.releasePairs();
   }
 
   #decide(search: RuleSearch, written: string): RuleOutcome {

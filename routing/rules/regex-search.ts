@@ -26,7 +26,7 @@ interface Scan {
   readonly some: number[];
   readonly every: number[];
   /** Consecutive batches of the texts. */
-  streams?: BitStreams[];
+  streams?: BitStreams[] | undefined;
   /** The `HOLDS` bits of expressions that are not in a DFA. */
   separate?: Map<RuleRegex, number>;
 }
@@ -98,6 +98,7 @@ export class RegexSearch {
           this.#matchSeparately(scanned, regex),
         );
       }
+      scanned.streams = undefined;
       yield;
     }
   }

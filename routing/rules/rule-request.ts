@@ -104,6 +104,11 @@ export class RuleRequest {
     ]);
     return this.#headers;
   }
+
+  /** Discards the cached results of `pairs`, which can be ten times as large as the request. */
+  releasePairs(): void {
+    this.#headers = this.#cookies = this.#query = null;
+  }
 }
 
 /** A request in which filters can store state. */

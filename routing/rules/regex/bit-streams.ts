@@ -23,7 +23,9 @@ export class BitStreams {
   readonly #bySet = new Map<string, bigint>();
 
   constructor(texts: readonly string[]) {
-    const joined = new Uint16Array(texts.reduce((sum, text) => sum + text.length + 1, 8));
+    const size = texts.reduce((sum, text) => sum + text.length + 1, 8);
+    if (size > scratch.symbols.length) scratch = createScratch(2 * size);
+    const joined = scratch.symbols.subarray(0, size).fill(0);
     let end = 0;
     for (const text of texts) {
       const { symbols, length } = toSymbols(text);
@@ -135,7 +137,7 @@ function skipExactly(starts: bigint, members: bigint, count: number): bigint {
 /** Returns one stream for each bit of a symbol. Only parsing creates a `bigint` in linear time. */
 function transpose(symbols: Uint16Array): bigint[] {
   const count = symbols.length >> 3;
-  const bytes = new Uint8Array(count * BITS);
+  const { bytes } = scratch;
   // Each element has two symbols, so a mask selects the same bits of both.
   const pairs = new Int32Array(symbols.buffer, 0, count * 4);
   const spread = SPREAD;
@@ -180,8 +182,14 @@ function costOf(decision: Decision): number {
   return costOf(low) + costOf(high) + (low === false || high === false ? 1 : 3);
 }
 
+function createScratch(size: number) {
+  return { symbols: new Uint16Array(size), bytes: new Uint8Array((size >> 3) * BITS) };
+}
+
 /** Number of bits in a symbol. */
 const BITS = 9;
+/** Buffers that all instances reuse, because memory outside the heap triggers major collections. */
+let scratch = createScratch(0);
 /** Moves each bit of a byte into a separate hexadecimal digit. */
 const SPREAD = Int32Array.from({ length: 256 }, (_, byte) => parseInt(byte.toString(2), 16));
 const NINTH = 0x0100_0100;

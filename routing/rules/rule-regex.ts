@@ -2,6 +2,7 @@
  * Lists the regular expressions in routing rules, and validates their syntax and size. These checks also apply
  * to stored rules. `app-regexes.ts` checks the cost of matching.
  */
+import { LruCache } from "#base/lru-cache.ts";
 import type { ValueProblem } from "#base/settings/setting-values.ts";
 import { outlineOf, REGEX_SIZE_MAX, type RegexOutline } from "#base/text/regex-outline.ts";
 import { parseRegex } from "./regex/parser.ts";
@@ -42,8 +43,8 @@ export function findRegexProblem(rules: readonly RegexFields[]): ValueProblem | 
   const hasRewrite = new Map<string, boolean>();
   let total = 0;
   for (const { path, part, source, rewrite } of regexesIn(rules)) {
-    const isNew = !outlines.has(source);
-    const outline = outlines.getOrInsertComputed(source, outlineOf);
+    const known = outlines.get(source) ?? VALID.get(source);
+    const outline = known ?? outlineOf(source);
     // Rules share the automaton for a path's expression, but each rewrite is checked separately.
     const earlier = part === "path" ? hasRewrite.get(source) : undefined;
     if (earlier === undefined || (earlier && rewrite !== undefined)) total += outline.size;
@@ -52,8 +53,10 @@ export function findRegexProblem(rules: readonly RegexFields[]): ValueProblem | 
       outline.problem ??
       sizeProblemOf(outline, total) ??
       groupProblemOf(outline, rewrite) ??
-      (isNew ? syntaxProblemOf(source) : null);
+      (known === undefined ? syntaxProblemOf(source) : null);
     if (allowed !== null) return { path, found: source, allowed };
+    outlines.set(source, outline);
+    if (known === undefined && source.length <= CACHED_LENGTH_MAX) VALID.set(source, outline);
   }
   return undefined;
 }
@@ -109,3 +112,6 @@ function syntaxProblemOf(source: string): string | null {
 
 /** Fits a list of words that has the maximum length. */
 const ONE_SIZE_MAX = 40_000;
+/** The outlines of recently validated expressions, because a change repeats most of an app's expressions. */
+const VALID = new LruCache<string, RegexOutline>(4_096);
+const CACHED_LENGTH_MAX = 200;

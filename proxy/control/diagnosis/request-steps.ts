@@ -221,6 +221,7 @@ function routeSteps({ app, plan, candidates, excluded, settings }: ExplainedRout
 function exclusionRemedy({ machine, reason }: ExplainedRoute["excluded"][number]): string {
   if (reason.endsWith("is cordoned"))
     return `Run \`patina machines uncordon ${machine}\` on its host`;
+  if (reason.endsWith("has been removed")) return "Publish a machine of the app on another host";
   if (reason.includes("this edge's own"))
     return `Publish the address on which the app listens, because ${machine} points at the edge's own listener`;
   return "Start or correct the machine. `patina status` on its host shows why a health check fails";

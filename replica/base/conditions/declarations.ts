@@ -268,7 +268,7 @@ const DECLARATIONS = {
     subject: "host",
     isShared: true,
     remedy:
-      "Start Patina there and allow UDP to its gossip address, or run `patina hosts remove` for a host that will not return",
+      "Start Patina there and allow UDP to its gossip address, or run `patina hosts remove` with `--objects` for a host that will not return",
   },
   "idle-host-down": {
     severity: "warning",
@@ -277,7 +277,8 @@ const DECLARATIONS = {
     meaning: "A worker host without machines is down",
     subject: "host",
     isShared: true,
-    remedy: "Start Patina there, or run `patina hosts remove` for a host that will not return",
+    remedy:
+      "Start Patina there, or run `patina hosts remove` with `--objects` for a host that will not return",
   },
   "replica-isolated": {
     severity: "error",

@@ -50,16 +50,16 @@ test.each([false, true])(
     worker.builder.feed.apply({ kind: "rows", rows: [], watermark });
     expect(work()).toBe(before);
 
-    // Another build scans the indexes of a restored table, and recomputes every app.
+    // Another build scans the indexes of a restored table, counts its guards, and recomputes every app.
     let steps = 0;
     const onProgress = (): number => steps++;
     const restored = new RoutingTable({ standpoint: { region: "x" }, shared: table, onProgress });
-    expect([restored.machineCount, steps]).toEqual([1_200, 8]);
+    expect([restored.machineCount, steps]).toEqual([1_200, 9]);
 
     // Other listeners make the table scan all machines, and rebuild those on the former default port.
     const listeners = [{ name: "test", host: "127.0.0.1", port: 1 }];
     restored.setOwn({ listeners, hostAddresses: new Set() });
-    expect(steps).toBe(12);
+    expect(steps).toBe(13);
   },
 );
 

@@ -14,8 +14,8 @@ export class TaskQueue {
   }
 
   /**
-   * Returns a promise that is fulfilled when the task has finished. The task must not throw. It is created only
-   * in its turn, because one that has waited is in V8's old generation and would take its garbage there.
+   * Returns a promise that is fulfilled when the task has finished. The task must not throw. The queue calls
+   * `begin` only when the task can run, because V8 would promote a waiting task, and later its temporary data.
    */
   add(begin: () => Task): Promise<void> {
     if (TaskQueue.#busy.size === 0) setImmediate(TaskQueue.#runSlice, performance.now());

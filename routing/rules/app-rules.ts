@@ -98,8 +98,8 @@ export class AppRules {
   }
 
   /**
-   * Starts to match a request against compiled expressions, with pauses. Returns the remaining
-   * work, if there is any. `apply`, or `guard` with the same arguments, then only looks up the outcome.
+   * Starts to match a request against compiled expressions, with pauses. If work remains, returns a function
+   * that provides its task. After that task, `apply`, or `guard` with the same arguments, only looks up the outcome.
    * `waiting` is the number of tasks that will run before this one.
    */
   start(

@@ -113,6 +113,7 @@ function growStack(stack: Int32Array): Int32Array<ArrayBuffer> {
 
 /** The steps between two pauses of a search. */
 const RUN_STEPS = 8_192;
+/** A search that needs more words of memory pauses before it allocates them. */
 const WAITING_WORDS_MAX = 32_768;
 /** Fits the stack of any rewrite that the API accepts. */
 const SPARE_LENGTH_MAX = 262_144;

@@ -136,7 +136,7 @@ function warnAboutNetwork(
   ];
 }
 
-/** A network that was selected explicitly may be an overlay, to which edges connect directly. */
+/** Returns whether edges use the relay. An explicitly selected network may be an overlay that they reach directly. */
 function isRelayed(labels: Labels, { host, network }: ContainerContext): boolean {
   return host.hasRelay === true && !labels.get("network") && network === undefined;
 }

@@ -73,11 +73,10 @@ function restart({ awaitsSync }: { readonly awaitsSync: boolean }) {
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
   const [setReady, firstSync] = [vi.fn<(state: ReadyState) => void>(), new FirstSync()];
-  const send = vi.fn();
   const subscribers = {
     watchdog: { setReady },
     plane: null,
-    planes: { send },
+    planes: { send() {} },
     table: { send() {}, caughtUp: () => Promise.resolve(true), saveNow() {} },
     replica: { send() {}, threads: {} },
     global: { setCurrent() {}, known() {}, firstSync },
@@ -95,9 +94,7 @@ function restart({ awaitsSync }: { readonly awaitsSync: boolean }) {
   const isReadyAfter = async (ms: number): Promise<boolean> => {
     await vi.advanceTimersByTimeAsync(ms);
     const state = setReady.mock.lastCall?.[0];
-    const isReady = state?.isReady === true && state.isOutOfService !== true;
-    expect(send.mock.calls.length > 0, "unknown hostnames get 404").toBe(isReady);
-    return isReady;
+    return state?.isReady === true && state.isOutOfService !== true;
   };
   return { status, firstSync, isReadyAfter };
 }

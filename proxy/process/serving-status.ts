@@ -76,8 +76,6 @@ export class ServingStatus {
   readonly #startupFinished = Promise.withResolvers<void>();
   /** Whether the routing table has caught up since the replica was last opened. */
   #hasCaughtUp = false;
-  /** Whether the process has started to serve an old routing table before its first sync. */
-  #hasSyncWait = false;
 
   constructor(subscribers: StatusSubscribers, options: ServingStatusOptions) {
     this.#subscribers = subscribers;
@@ -112,9 +110,7 @@ export class ServingStatus {
     );
     if (this.#options.awaitsSync === true) {
       const syncs = [this.#firstSync, this.#subscribers.global?.firstSync ?? []].flat();
-      const waits = Promise.all(syncs.map((sync) => sync.wait(RESTART_LIMITS)));
-      this.#hasSyncWait = true;
-      void this.#readiness.awaitSync(waits.then(() => this.#enableNotFound()));
+      void this.#readiness.awaitSync(Promise.all(syncs.map((sync) => sync.wait(RESTART_LIMITS))));
     }
     this.#setReady(reason, details);
   }
@@ -216,14 +212,9 @@ export class ServingStatus {
 
   #setReady(...state: Parameters<Readiness["ready"]>): void {
     if (this.#options.isStopping()) return;
-    if (!this.#hasSyncWait) this.#enableNotFound();
-    this.#readiness.ready(...state);
-  }
-
-  /** Makes unknown hostnames get 404 instead of 503. */
-  #enableNotFound(): void {
     this.#subscribers.plane?.setReady();
     this.#subscribers.planes.send({ kind: "ready" });
+    this.#readiness.ready(...state);
   }
 }
 

@@ -51,8 +51,6 @@ test("before the routing table is ready, an unknown host yields ROUTE_NOT_READY 
     kind: "none",
     code: "ROUTE_NOT_READY",
   });
-  const retry = request({ excluded: ["m1/web@127.0.0.1:80"] });
-  expect(router.pick(retry)).toEqual({ kind: "none", code: "ROUTE_NO_MACHINE" });
   expect(router.pick(request({})).kind).toBe("upstream");
 });
 

@@ -58,8 +58,8 @@ export class TableRouter implements Router {
   readonly #misses = new GatewayMisses();
   readonly #picked = { kind: "upstream" as const, upstream: NO_CANDIDATE, reason: "", appId: "" };
   /**
-   * False while the edge waits for its first sync. An unknown hostname is then reported as "not ready",
-   * because clients and caches treat a 404 as final.
+   * False until the routing table has loaded a snapshot. Until then, a missing app is reported as
+   * "not ready".
    */
   isReady = false;
 
@@ -84,7 +84,7 @@ export class TableRouter implements Router {
     }
     if (candidate === null) {
       if (reason !== "allFull" && this.#leadsToTcp(request.route)) return NOT_HTTP;
-      return this.isReady || reason !== "noApp" ? NO_PICKS[reason as NoPickReason] : NOT_READY;
+      return this.isReady ? NO_PICKS[reason as NoPickReason] : NOT_READY;
     }
     this.#picked.appId = candidate.appId;
     if (candidate.isRegion && reason === "overflow")

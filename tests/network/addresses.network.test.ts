@@ -67,11 +67,8 @@ test(
         (await platform.run("first", "exec", "INSERT INTO apps (id) VALUES ('shop')")).code === 0
       );
     });
-    for (const ip of ["127.0.0.1", ...(wildcardHost() === "::" ? ["::1"] : [])]) {
-      await until(`the edge responds on ${ip}`, async () => {
-        return (await send(8080, "/", { ip, headers: { host: "none.test" } })).status === 404;
-      });
-    }
+    for (const ip of ["127.0.0.1", ...(wildcardHost() === "::" ? ["::1"] : [])])
+      expect((await send(8080, "/", { ip, headers: { host: "none.test" } })).status).toBe(404);
 
     for (const ip of ["100.64.0.1", "100.64.0.2"]) changeAddress("add", ip);
     const api = [

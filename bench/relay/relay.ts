@@ -34,6 +34,8 @@ const FIGURES = {
     unit: "",
     target: { atMost: 0 },
   },
+  directNeighbourMs: { name: "another app's slowest request during a burst, direct", unit: "ms" },
+  relayedNeighbourMs: { name: "another app's slowest request during a burst, relayed", unit: "ms" },
 } as const;
 export type Results = Record<keyof typeof FIGURES, number>;
 

@@ -21,6 +21,7 @@ const MODES = ["direct", "relayed"] as const;
 type Mode = (typeof MODES)[number];
 const MACHINE_PORTS = { pooled: 3000, closing: 3001 };
 const ROUND_TRIP_MS = 100;
+const NEIGHBOUR_BURST = 300;
 /** Requests per second and their number, for the windows that measure CPU time. */
 const LOADS = {
   pooled: { rate: 2_000, count: 4_000 },
@@ -39,6 +40,7 @@ await startSecureCluster([edge, near, far], ({ isEdge, ip }) =>
 );
 const [edgePid, agentPid] = [await supervisorOf(edge), await supervisorOf(near)];
 const pool = new Pool(`http://${edge.managementIp}:${PORTS.http}`, { connections: 64 });
+const burstPool = new Pool(`http://${edge.managementIp}:${PORTS.http}`);
 await Promise.all([near, far].map(deploy));
 await waitUntilQuiet(edgePid);
 for (const mode of [...MODES, ...MODES]) await measureCpu(`${mode}-pooled-ams`, LOADS.pooled);
@@ -68,7 +70,23 @@ async function measure(): Promise<Results> {
     trips1: await addedTrips(1),
     trips8: await addedTrips(8),
     trips64: await addedTrips(64),
+    directNeighbourMs: await measureNeighbour("direct"),
+    relayedNeighbourMs: await measureNeighbour("relayed"),
   };
+}
+
+/** Returns the slowest request of one app while another app on its host opens a burst of connections. */
+async function measureNeighbour(mode: Mode): Promise<number> {
+  let [pending, slowestMs] = [NEIGHBOUR_BURST, 0];
+  const burst = Array.from({ length: pending }, async () => {
+    await request(`${mode}-closing-ams`, "/", burstPool);
+    pending -= 1;
+  });
+  const isPending = (): boolean => pending > 0;
+  while (isPending()) slowestMs = Math.max(slowestMs, await request(`${mode}-pooled-ams`));
+  await Promise.all(burst);
+  await waitUntilQuiet(edgePid);
+  return slowestMs;
 }
 
 async function addedTrips(burst: number, rounds = 3): Promise<number> {
@@ -107,9 +125,9 @@ async function inBothModes<T>(task: (mode: Mode) => Promise<T>): Promise<Record<
 }
 
 /** Returns the request's duration in milliseconds. A failure ends the benchmark. */
-async function request(app: string, path = "/"): Promise<number> {
+async function request(app: string, path = "/", client = pool): Promise<number> {
   const [startMs, headers] = [performance.now(), { host: `${app}.test` }];
-  const { statusCode, body } = await pool.request({ method: "GET", path, headers });
+  const { statusCode, body } = await client.request({ method: "GET", path, headers });
   await body.arrayBuffer();
   if (statusCode !== 200) throw new Error(`${app} responded with ${statusCode}`);
   return performance.now() - startMs;

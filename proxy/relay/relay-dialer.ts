@@ -12,6 +12,7 @@ import { dial, type DialOptions, secureInside } from "../upstream/dial.ts";
 import type { HostDial, HostDialer } from "../upstream/host-dialer.ts";
 import type { Upstream } from "../upstream/types.ts";
 import { HOST_FAILURES } from "./failures.ts";
+import { HandshakePacer } from "./handshake-pacer.ts";
 import { HostConnections, type SpareBudget } from "./host-connections.ts";
 import { LocalTargets } from "./local-targets.ts";
 import type { RelayRoute } from "./relay-connection.ts";
@@ -24,6 +25,7 @@ export class RelayDialer implements HostDialer {
   readonly #peers: RelayPeers | null = null;
   readonly #budget: SpareBudget;
   readonly #hosts = new Map<string, HostConnections>();
+  readonly #pacer = new HandshakePacer();
   readonly #timer = setInterval(() => this.#sweep(), SWEEP_MS).unref();
 
   constructor(config: PatinaConfig, stateFolder: string, log: Logger, onProgress: () => void) {
@@ -68,7 +70,9 @@ export class RelayDialer implements HostDialer {
     }
     const { sockets, oneWayMs, onread } = options;
     const route = { sockets, peers, name, relay: hop, oneWayMs, buffer: onread.buffer() };
-    this.#open(route, { upstream, options, events }, REDIALS_MAX);
+    const start = (): void => this.#open(route, { upstream, options, events }, REDIALS_MAX);
+    events.cancel = () => this.#pacer.cancel(upstream.appId, start);
+    this.#pacer.schedule(upstream.appId, start);
   }
 
   close(): void {

@@ -19,6 +19,7 @@ import type {
   TlsTrust,
 } from "../sockets/types.ts";
 import { readClientHello } from "../tls/core/client-hello.ts";
+import { HandshakePacer } from "./handshake-pacer.ts";
 import {
   type NamedService,
   readRequest,
@@ -49,6 +50,7 @@ export class RelayServer {
   readonly #options: RelayServerOptions;
   readonly #instance = randomBytes(REPLY_BYTES - 1);
   readonly #gate = new ConnectionGate(GATE_LIMITS);
+  readonly #pacer = new HandshakePacer();
   /** The last address of each edge. It bypasses the gate, so that a flood cannot lock the edges out. */
   readonly #ipByEdge = new Map<string, string>();
   /** The connections that carry no service, which a drain closes immediately. */
@@ -90,10 +92,7 @@ export class RelayServer {
           finishSetup();
           return this.#options.onOther(socket, first);
         }
-        this.#options.peers.onProgress();
-        const [server, certificates] = this.#currentTls();
-        const handshake = { first, certificates, resumptionScope: "", isAcmeChallenge: false };
-        socket.secure(server, handshake, () => {
+        this.#scheduleHandshake(socket, { ip, first }, () => {
           if (this.#authenticate(socket, ip)) finishSetup();
         });
       },
@@ -134,6 +133,26 @@ export class RelayServer {
       this.#handshakes -= 1;
       if (isGated) this.#gate.leave(ip);
     };
+  }
+
+  #scheduleHandshake(
+    socket: HandleSocket,
+    { ip, first }: { readonly ip: string; readonly first: Buffer },
+    onSecure: () => void,
+  ): void {
+    const start = (): void => {
+      if (socket.destroyed) return;
+      socket.divertTo = null;
+      this.#options.peers.onProgress();
+      const [server, certificates] = this.#currentTls();
+      const handshake = { first, certificates, resumptionScope: "", isAcmeChallenge: false };
+      socket.secure(server, handshake, onSecure);
+    };
+    // An edge sends nothing more until it has received the response to its ClientHello.
+    socket.divertTo = () => socket.destroy();
+    socket.on("end", () => socket.destroy());
+    socket.on("close", () => this.#pacer.cancel(ip, start));
+    this.#pacer.schedule(ip, start);
   }
 
   #currentTls(): [TlsServer, TlsCertificate[]] {

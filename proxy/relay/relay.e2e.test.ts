@@ -81,6 +81,18 @@ describe.each([...new Set([TEST_SOCKETS, NODE_SOCKETS])])("with $name sockets", 
     expect(conditions.codes()).toEqual(["relay-unreachable"]);
   });
 
+  test("one app's burst of connections does not make another app wait for all of them", async () => {
+    const { open, relay, service, counts } = await setUp(sockets);
+    relay.services.apply({
+      isComplete: false,
+      byMachine: new Map([["b", [{ ...service, appId: "blog" }]]]),
+    });
+    const burst = Array.from({ length: 100 }, () => open());
+    expect((await open({ appId: "blog" })).result).toBe("connected");
+    expect(counts.relay).toBeLessThan(50);
+    for (const { result } of await Promise.all(burst)) expect(result).toBe("connected");
+  });
+
   test("a drain retires the edge's connections, and lets them finish", async () => {
     const { open, relay, stop } = await setUp(sockets);
     const { connection, received } = await open();

@@ -269,7 +269,8 @@ export const replicaSection = z.strictObject({
     .default(300)
     .describe(
       "Time after which this host treats a host that is down as gone. `patina status` lists such" +
-        " hosts, and autostop and purges do not wait for them. It does not make a host expire.",
+        " hosts, and autostop and purges do not wait for them. Panic mode stops using their machines," +
+        " unless those have kept responding. It does not make a host expire.",
     ),
   region: nameOrNothing
     .default("")

@@ -12,4 +12,4 @@ export const memoryBudgetKey = wholeNumber
   );
 
 /** Ends the description of each key whose default depends on the budget. */
-export const WITHIN_BUDGET = " A small memory budget lowers the default.";
+export const WITHIN_BUDGET = " The default depends on the memory budget.";

@@ -296,14 +296,16 @@ function metricTable(metrics: readonly MetricDeclaration[]): string {
       `\`${name}\``,
       type,
       Object.entries(labels ?? {})
-        .map(([label, values]) => labelText(label, values))
+        .map(([label, values]) => labelText(name, label, values))
         .join("; "),
       help,
     ]),
   );
 }
 
-function labelText(label: string, values: readonly string[]): string {
+function labelText(metric: string, label: string, values: readonly string[]): string {
+  if (metric === "patina_conditions" && label === "code")
+    return `\`${label}\`: a [condition](../operations/runbook.md#conditions)`;
   if (values === LOOPS || values.join() === LOOPS.join()) return `\`${label}\`: name of the loop`;
   if (label === "code" && values.length > 10)
     return `\`${label}\`: an error code, see [errors.md](errors.md)`;

@@ -83,6 +83,27 @@ test("a set of expressions finds the same matches as RE2 does for each of them",
   }
 });
 
+test("nested repetitions match the same counts as in RE2", () => {
+  const repeats = [...REPEATS, "{0}", "{2,3}"];
+  const texts = Array.from({ length: 11 }, (_, count) => `/${"a".repeat(count)}`);
+  for (const nested of repeats.flatMap((inner) => repeats.map((outer) => `(a${inner})${outer}`))) {
+    for (const source of [`^/${nested}$`, `/${nested}`]) {
+      const [matchesOf, reference] = [matcherOf([treeOf(source)]), referenceOf(source)!];
+      const expected = texts.map((text) => reference.matcher(text).find());
+      expect([source, texts.map((text) => matchesOf(text)[0])]).toEqual([source, expected]);
+    }
+  }
+});
+
+test("the work to compile a repeated optional character grows linearly with the count", () => {
+  const [small = 0, large = 0] = [20, 80].map((count) => {
+    const budget = { work: WORK_MAX };
+    complete(compileSet([treeOf(`^/(?:[a-z]?){${count}}$`)], budget));
+    return WORK_MAX - budget.work;
+  });
+  expect(large).toBeLessThan(4 * small);
+});
+
 test("bit streams find the same matches as RE2 in each of several texts", OPTIONS, () => {
   const random = createPrng(5);
   let compared = 0;

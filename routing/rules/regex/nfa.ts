@@ -89,7 +89,7 @@ export class Nfa {
       return;
     }
     if (last?.kind !== "repeat") node = last === undefined ? node : this.#add(last, node);
-    else if (!needsEnd) node = this.#addCopies(last, node);
+    else if (!needsEnd) node = this.#addCopies(mergeRepeats(last), node);
     else if (last.min === 0 && last.max === 1) this.#finish([last.term], node, acceptor, true);
     else node = this.#add(last, node);
     this.link(node, acceptor, null, needsEnd ? "end" : null);
@@ -106,7 +106,7 @@ export class Nfa {
     if ((this.work += TERM_WORK) > this.#workMax) return from;
     if (term.kind === "character") return this.#addCharacter(term.set, from);
     return (from.ends ??= new Map<string, NfaNode>()).getOrInsertComputed(term.key, () => {
-      if (term.kind === "repeat") return this.#addRepeat(term, from);
+      if (term.kind === "repeat") return this.#addRepeat(mergeRepeats(term), from);
       const end = this.addNode(from.depth + 1);
       if (term.kind === "assertion") return this.link(from, end, null, term.key);
       for (const branch of term.branches) this.link(this.#addAll(branch, from), end);
@@ -179,6 +179,19 @@ export function skippedAtStart(terms: readonly Term[]): number {
   const at = Number(terms[0]?.key === "start");
   const term = terms[at];
   return at + Number(term?.kind === "repeat" && term.min === 0 && isWildcard(term));
+}
+
+/**
+ * Rewrites a term such as `(a?){60}` as `a{0,60}`, whose DFA takes linear instead of cubic work. An inner
+ * minimum above 1 can leave gaps between the counts, so such a term is unchanged.
+ */
+function mergeRepeats(outer: Repeat): Repeat {
+  let inner = outer.term;
+  while (inner.kind === "group" && inner.branches.length === 1 && inner.branches[0]?.length === 1)
+    inner = inner.branches[0][0] as Term;
+  if (inner.kind !== "repeat" || inner.min > 1 || inner.max === 0 || outer.max === 0) return outer;
+  const [min, max] = [inner.min * outer.min, inner.max * outer.max];
+  return mergeRepeats({ ...outer, term: inner.term, min, max });
 }
 
 /** Returns whether a term is `.*`, `.+` or `.{n,}`. */

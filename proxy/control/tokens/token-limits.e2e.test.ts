@@ -3,7 +3,7 @@ import { hash } from "node:crypto";
 import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { ApiFixture } from "../../../replica/api/api-fixture.ts";
 import { callPatina } from "../../../tests/support/command-fixture.ts";
@@ -211,6 +211,32 @@ test("a patch of large settings uses up the write quota even if it changes nothi
   const patch = () => call(token, "PATCH /v1/apps/patched", { set: { via: true } });
   expect([await patch(), await patch()]).toEqual([200, "TOKEN_RATE"]);
 });
+
+test.each([
+  ["PUT", "settings"],
+  ["PATCH", "set"],
+])(
+  "a token that sends expensive expressions with %s must wait, even if they are rejected",
+  async (method, field) => {
+    const token = await create(`${field} --app ${field}`);
+    const other = await create(`other-${field} --app ${field}`);
+    await call(ROOT, `PUT /v1/apps/${field}`, {});
+    const clock = vi.spyOn(performance, "now").mockReturnValue(performance.now());
+    onTestFinished(() => clock.mockRestore());
+    const write = (by: string, values: object) =>
+      call(by, `${method} /v1/apps/${field}`, { [field]: values });
+    const routes = (path_regex: string) => ({ routes: [{ match: { path_regex } }] });
+    const results = await Promise.all(
+      Array.from({ length: 16 }, (_, at) => write(token, routes(`a.{30}(bc)+${field}${at}`))),
+    );
+    expect(new Set(results)).toEqual(new Set([422, "TOKEN_RATE"]));
+    expect(await write(token, { via: true })).toBe(200);
+    expect(await write(other, routes(`^/${field}/a+`))).toBe(200);
+    expect(await write(token, routes(`^/${field}/b+`))).toBe("TOKEN_RATE");
+    clock.mockReturnValue(performance.now() + 10_000);
+    expect(await write(token, routes(`^/${field}/b+`))).toBe(200);
+  },
+);
 
 test("an app over the quota of services can be published again and shrink, but cannot grow", async () => {
   const machine = (count: number) => ({

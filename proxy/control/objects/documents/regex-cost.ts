@@ -1,8 +1,9 @@
 /** Checks, when an app is written, that its regular expressions can handle every request. */
 import type { AppSettings } from "#base/settings/settings-schema.ts";
-import { regexCostOf } from "../../../../routing/rules/app-regexes.ts";
+import { type CompileMeter, regexCostOf } from "../../../../routing/rules/app-regexes.ts";
 import { regexesIn } from "../../../../routing/rules/rule-regex.ts";
 import type { Rule } from "../../../../routing/rules/rule-settings.ts";
+import { compileMeterOf } from "../../tokens/compile-quota.ts";
 import type { ObjectRequest } from "../object-request.ts";
 
 interface Findings {
@@ -15,12 +16,13 @@ interface Findings {
  * the app already has cause only a warning, so that an app from an earlier version can still be deployed.
  */
 export async function checkRegexCost(
-  backend: ObjectRequest["backend"],
+  { backend, token }: ObjectRequest,
   appId: string,
   field: string,
   settings: AppSettings | null,
 ): Promise<Findings> {
-  const problem = describeProblem(settings);
+  const meter = token?.scope === "app" ? compileMeterOf(token, performance.now()) : undefined;
+  const problem = describeProblem(settings, meter);
   if (problem === null) return { errors: [], warnings: [] };
   const app = await backend.get("apps", appId);
   const stored = backend.settings.readColumn(app?.settings ?? "").settings;
@@ -35,8 +37,11 @@ export function regexCostWarnings(settings: AppSettings | null): string[] {
   return problem === null ? [] : [problem.warning];
 }
 
-function describeProblem(settings: AppSettings | null): { error: string; warning: string } | null {
-  const { problem } = regexCostOf(rulesOf(settings));
+function describeProblem(
+  settings: AppSettings | null,
+  meter?: CompileMeter,
+): { error: string; warning: string } | null {
+  const { problem } = regexCostOf(rulesOf(settings), meter);
   if (problem === undefined) return null;
   const place = ["routes", ...problem.path].join(".");
   return {

@@ -146,16 +146,10 @@ export class AppRegexes {
 
 type RegexCost = Pick<AppRegexes, "problem" | "work" | "passes">;
 
-/** Runs a compilation on a customer's account, or throws instead of running it. */
-export type CompileMeter = (compile: () => RegexCost) => RegexCost;
-
 /** Caches recent results, because the API checks a write several times, and most writes repeat the expressions. */
-export function regexCostOf(rules: readonly RegexFields[], meter?: CompileMeter): RegexCost {
-  const uses = regexesIn(rules);
-  if (uses.length === 0) return { problem: undefined, work: 0, passes: 0 };
-  const key = JSON.stringify(uses);
-  const compile = (): RegexCost => new AppRegexes(rules).compileNow();
-  const { problem, work, passes } = COSTS.get(key) ?? meter?.(compile) ?? compile();
+export function regexCostOf(rules: readonly RegexFields[]): RegexCost {
+  const key = JSON.stringify(regexesIn(rules));
+  const { problem, work, passes } = COSTS.get(key) ?? new AppRegexes(rules).compileNow();
   COSTS.delete(key);
   if (COSTS.size === COSTS_MAX) COSTS.delete(COSTS.keys().next().value as string);
   return COSTS.getOrInsert(key, { problem, work, passes });

@@ -27,7 +27,10 @@ interface ValueByKind {
 }
 
 /** A valid body, or the list of its errors. */
-type ObjectBody<Kind extends keyof ValueByKind> = Result<ValueByKind[Kind], readonly string[]>;
+export type ObjectBody<Kind extends keyof ValueByKind> = Result<
+  ValueByKind[Kind],
+  readonly string[]
+>;
 
 /** Loaded on first use, because the document schemas make up a fifth of the thread's heap. */
 const loadDocuments = lazyImport(() => import("./documents/documents.ts"));

@@ -24,6 +24,7 @@ import { HttpProblem } from "../../../replica/api/server/http-problem.ts";
 import { emptyRulesIn, withEmptyRules } from "./documents/empty-rules.ts";
 import { kubernetesWarnings } from "./documents/kubernetes-warnings.ts";
 import { printObject } from "./documents/print-object.ts";
+import { SettingsPacer } from "../tokens/settings-pacer.ts";
 import { checkRegexCost } from "./documents/regex-cost.ts";
 import { unusedRuleWarnings } from "./documents/rule-warnings.ts";
 import { cacheEnabledByOption, ineffectiveSettings } from "./documents/setting-effects.ts";
@@ -34,7 +35,7 @@ import { failure, success, type Result } from "#base/machine.ts";
 import { parseObject } from "#base/settings/setting-values.ts";
 import type { ReadDocument } from "./documents/documents.ts";
 import { allowAnyToken } from "../../../replica/api/server/route-table.ts";
-import { readObjectBody } from "./object-bodies.ts";
+import { type ObjectBody, readObjectBody } from "./object-bodies.ts";
 import { objectIdOf, type ObjectRequest, type ObjectRoute } from "./object-request.ts";
 
 const loadAppSettings = lazyImport(() => import("./documents/app-settings.ts"));
@@ -96,7 +97,29 @@ async function put(request: ObjectRequest, kind: ObjectKind, id: string): Promis
     throw new HttpProblem(400, `strict: found ${strict}; allowed: true, false`);
   const task = { kind: "document", objectKind: kind, id, isStrict: strict !== "false" } as const;
   const parsed = await readObjectBody(request, task);
-  const read = parsed.ok && kind === "apps" ? await withSettings(request, parsed.value) : parsed;
+  if (!parsed.ok || kind !== "apps") return await writeDocument(request, { kind, id }, parsed);
+  await paceSettings(request, async () => {
+    await writeDocument(request, { kind, id }, await withSettings(request, parsed.value));
+  });
+}
+
+/** Runs the validation and the write of settings. A token with a write quota may have to wait first. */
+function paceSettings(
+  { token, response }: ObjectRequest,
+  write: () => Promise<void>,
+): Promise<void> {
+  if (token?.scope !== "app" || token.writes_per_minute === undefined) return write();
+  return PACER.run(token.app, async () => {
+    // The write of a client that has given up could overwrite a later change.
+    if (!response.destroyed) await write();
+  });
+}
+
+async function writeDocument(
+  request: ObjectRequest,
+  { kind, id }: { readonly kind: ObjectKind; readonly id: string },
+  read: ObjectBody<"document">,
+): Promise<void> {
   if (!read.ok) {
     return sendJson(request.response, 422, {
       error: "the document is invalid",
@@ -116,15 +139,14 @@ async function put(request: ObjectRequest, kind: ObjectKind, id: string): Promis
 }
 
 async function withSettings(
-  request: ObjectRequest,
+  { backend }: ObjectRequest,
   { document, warnings }: ReadDocument<ObjectKind>,
 ): Promise<Result<ReadDocument<ObjectKind>, readonly string[]>> {
-  const { backend } = request;
   const { checkApp, settingWarnings } = await loadAppSettings();
   const checked = checkApp(backend.settings, document as AppDocument);
   if (!checked.ok) return checked;
   const { stored: valid } = backend.settings.decodeColumn(checked.value.settings ?? "");
-  const cost = await checkRegexCost(request, document.id, "settings", valid);
+  const cost = await checkRegexCost(backend, document.id, "settings", valid);
   if (cost.errors.length > 0) return failure(cost.errors);
   const written = (document as AppDocument).settings ?? "{}";
   const empty = emptyRulesIn(backend.settings, parseObject(written));
@@ -136,13 +158,21 @@ async function withSettings(
 
 async function patchApp(request: ObjectRequest, id: string): Promise<void> {
   const parsed = await readObjectBody(request, { kind: "patch" });
+  await paceSettings(request, () => writePatch(request, id, parsed));
+}
+
+async function writePatch(
+  request: ObjectRequest,
+  id: string,
+  parsed: ObjectBody<"patch">,
+): Promise<void> {
   const { checkPatch, settingWarnings } = await loadAppSettings();
   const read = parsed.ok ? checkPatch(request.backend.settings, parsed.value) : parsed;
   const reject = (places: readonly string[]): void =>
     sendJson(request.response, 422, { error: "the patch is invalid", places });
   if (!read.ok) return reject(read.error);
   const { backend } = request;
-  const cost = await checkRegexCost(request, id, "set", read.value.set);
+  const cost = await checkRegexCost(backend, id, "set", read.value.set);
   if (cost.errors.length > 0) return reject(cost.errors);
   const readStored = async () =>
     backend.settings.decodeColumn((await backend.get("apps", id))?.settings ?? "").stored;
@@ -245,3 +275,5 @@ const SLICE_MAX = 500;
  * read.
  */
 const SLICE_LENGTH = 64 * 1024;
+
+const PACER = new SettingsPacer();

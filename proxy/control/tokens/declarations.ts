@@ -10,7 +10,7 @@ export const TOKENS_DECLARATIONS: ServiceDeclarations = {
       httpStatus: 403,
     },
     TOKEN_RATE: {
-      meaning: "the token has used its quota of writes or of new regular expressions",
+      meaning: "the token has used its quota of writes per minute",
       effect: "none",
       retryable: true,
       httpStatus: 429,

@@ -42,9 +42,9 @@ const BUDGETS = [
   },
   {
     names: ["routes"],
-    unit: "units of regular expression size",
+    unit: "units of regular expression size, which is about 500 short expressions,",
     count: (rules: readonly Rule[]) => sumRegexSizes(rules),
-    // This fits about 500 short expressions, or the longest list of words.
+    // This also fits the longest list of words.
     max: 50_000,
   },
   {

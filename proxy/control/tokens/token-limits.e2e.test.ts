@@ -3,7 +3,7 @@ import { hash } from "node:crypto";
 import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { afterAll, beforeAll, expect, test } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { ApiFixture } from "../../../replica/api/api-fixture.ts";
 import { callPatina } from "../../../tests/support/command-fixture.ts";
@@ -216,25 +216,20 @@ test.each([
   ["PUT", "settings"],
   ["PATCH", "set"],
 ])(
-  "a token that sends expensive expressions with %s must wait, even if they are rejected",
+  "another app's write overtakes a token's burst of expensive expressions with %s",
   async (method, field) => {
     const token = await create(`${field} --app ${field}`);
-    const other = await create(`other-${field} --app ${field}`);
-    await call(ROOT, `PUT /v1/apps/${field}`, {});
-    const clock = vi.spyOn(performance, "now").mockReturnValue(performance.now());
-    onTestFinished(() => clock.mockRestore());
-    const write = (by: string, values: object) =>
-      call(by, `${method} /v1/apps/${field}`, { [field]: values });
-    const routes = (path_regex: string) => ({ routes: [{ match: { path_regex } }] });
-    const results = await Promise.all(
-      Array.from({ length: 16 }, (_, at) => write(token, routes(`a.{30}(bc)+${field}${at}`))),
-    );
-    expect(new Set(results)).toEqual(new Set([422, "TOKEN_RATE"]));
-    expect(await write(token, { via: true })).toBe(200);
-    expect(await write(other, routes(`^/${field}/a+`))).toBe(200);
-    expect(await write(token, routes(`^/${field}/b+`))).toBe("TOKEN_RATE");
-    clock.mockReturnValue(performance.now() + 10_000);
-    expect(await write(token, routes(`^/${field}/b+`))).toBe(200);
+    const other = await create(`quiet-${field} --app quiet-${field}`);
+    let finished = 0;
+    const burst = Array.from({ length: 8 }, async (_, at) => {
+      const routes = [{ match: { path_regex: `a.{30}(bc)+${field}${at}` } }];
+      expect(await call(token, `${method} /v1/apps/${field}`, { [field]: { routes } })).toBe(422);
+      finished += 1;
+    });
+    await Promise.race(burst);
+    expect(await call(other, `PUT /v1/apps/quiet-${field}`, { settings: { via: true } })).toBe(200);
+    expect(finished).toBeLessThan(burst.length);
+    await Promise.all(burst);
   },
 );
 

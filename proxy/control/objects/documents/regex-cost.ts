@@ -1,9 +1,8 @@
 /** Checks, when an app is written, that its regular expressions can handle every request. */
 import type { AppSettings } from "#base/settings/settings-schema.ts";
-import { type CompileMeter, regexCostOf } from "../../../../routing/rules/app-regexes.ts";
+import { regexCostOf } from "../../../../routing/rules/app-regexes.ts";
 import { regexesIn } from "../../../../routing/rules/rule-regex.ts";
 import type { Rule } from "../../../../routing/rules/rule-settings.ts";
-import { compileMeterOf } from "../../tokens/compile-quota.ts";
 import type { ObjectRequest } from "../object-request.ts";
 
 interface Findings {
@@ -16,13 +15,12 @@ interface Findings {
  * the app already has cause only a warning, so that an app from an earlier version can still be deployed.
  */
 export async function checkRegexCost(
-  { backend, token }: ObjectRequest,
+  backend: ObjectRequest["backend"],
   appId: string,
   field: string,
   settings: AppSettings | null,
 ): Promise<Findings> {
-  const meter = token?.scope === "app" ? compileMeterOf(token, performance.now()) : undefined;
-  const problem = describeProblem(settings, meter);
+  const problem = describeProblem(settings);
   if (problem === null) return { errors: [], warnings: [] };
   const app = await backend.get("apps", appId);
   const stored = backend.settings.readColumn(app?.settings ?? "").settings;
@@ -37,11 +35,8 @@ export function regexCostWarnings(settings: AppSettings | null): string[] {
   return problem === null ? [] : [problem.warning];
 }
 
-function describeProblem(
-  settings: AppSettings | null,
-  meter?: CompileMeter,
-): { error: string; warning: string } | null {
-  const { problem } = regexCostOf(rulesOf(settings), meter);
+function describeProblem(settings: AppSettings | null): { error: string; warning: string } | null {
+  const { problem } = regexCostOf(rulesOf(settings));
   if (problem === undefined) return null;
   const place = ["routes", ...problem.path].join(".");
   return {

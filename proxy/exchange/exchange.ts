@@ -310,7 +310,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
         this.#fail(this.#attempts.lastCode ?? this.#attempts.timeoutCode);
         break;
       case "connecting":
-        this.#upstream.connectFailed("ETIMEDOUT");
+        this.#upstream.connectTimedOut();
         break;
       case "buffering":
       case "sent":

@@ -70,7 +70,12 @@ export class RelayDialer implements HostDialer {
     }
     const { sockets, oneWayMs, onread } = options;
     const route = { sockets, peers, name, relay: hop, oneWayMs, buffer: onread.buffer() };
-    const start = (): void => this.#open(route, { upstream, options, events }, REDIALS_MAX);
+    const start = (): void => {
+      events.isWaiting = false;
+      events.onWaitEnded();
+      this.#open(route, { upstream, options, events }, REDIALS_MAX);
+    };
+    events.isWaiting = true;
     events.cancel = () => this.#pacer.cancel(upstream.appId, start);
     this.#pacer.schedule(upstream.appId, start);
   }

@@ -7,6 +7,7 @@ import { RateTable } from "../../routing/rates/rate-table.ts";
 import { FILTER_METRICS } from "../filters/settings.ts";
 import { createEngine, type Engine, type EngineOptions } from "../data-plane/engine.ts";
 import { createHttpListener, type HttpListener } from "../listeners/http-listener.ts";
+import type { HostDialer } from "../upstream/host-dialer.ts";
 import type { PickRequest, Upstream } from "../upstream/types.ts";
 import type { RequestSummary } from "../exchange/types.ts";
 import { TEST_SOCKETS } from "./test-sockets.ts";
@@ -47,6 +48,8 @@ export interface TestProxyOptions extends Partial<EnginePorts> {
   readonly isHostDown?: boolean;
   /** Requests are treated as forwarded by an edge that has another region to try. */
   readonly canOriginFailOver?: boolean;
+  /** Makes the machines relayed, and connects to them. */
+  readonly hosts?: HostDialer;
   /** The machines use HTTPS. */
   readonly hasTlsUpstreams?: boolean;
   /** The machines use HTTP/2. */
@@ -66,6 +69,8 @@ export interface TestProxy {
   readonly connectRtts: number[];
   /** The machine of each failure that was reported to outlier detection. */
   readonly outlierFailures: string[];
+  /** The evidence that each attempt has reported about its machine. */
+  readonly evidence: string[];
   inFlight(): number;
   /** Resolves when exactly `count` requests are queued. */
   queued(count: number): Promise<void>;
@@ -91,6 +96,7 @@ export async function startProxy(options: TestProxyOptions): Promise<TestProxy> 
     connectFailures: [] as TestProxy["connectFailures"],
     connectRtts: [] as number[],
     outlierFailures: [] as string[],
+    evidence: [] as string[],
   };
   const { hardLimit = 0, losesRace = () => false } = options;
   let upstreams = upstreamsOf(options.ports, options);
@@ -150,6 +156,7 @@ export async function startProxy(options: TestProxyOptions): Promise<TestProxy> 
       recordOpen: () => undefined,
       recordBody: () => undefined,
       recordEnd: ({ machineId }, { evidence }) => {
+        log.evidence.push(evidence);
         if (evidence === "failure" || evidence === "unavailable")
           log.outlierFailures.push(machineId);
       },
@@ -204,7 +211,7 @@ export async function startProxy(options: TestProxyOptions): Promise<TestProxy> 
 
 function upstreamsOf(
   ports: readonly number[],
-  { hasHttp2Upstreams = false, hasTlsUpstreams = false, nodeId = "" }: TestProxyOptions,
+  { hasHttp2Upstreams = false, hasTlsUpstreams = false, nodeId = "", hosts }: TestProxyOptions,
   appId = "app",
 ): Upstream[] {
   return ports.map((port, index) => ({
@@ -220,6 +227,7 @@ function upstreamsOf(
     nodeId,
     region: "ams",
     rttMs: 1,
+    ...(hosts && { via: { name: "worker", relay: undefined } }),
   }));
 }
 

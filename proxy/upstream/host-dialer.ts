@@ -13,6 +13,9 @@ export interface HostDialer {
 export interface HostDial {
   /** Set by the dialer. Abandons an attempt that has no socket yet. */
   cancel?: () => void;
+  /** Set by the dialer while the attempt waits behind other handshakes. It then calls `onWaitEnded`. */
+  isWaiting?: boolean;
+  readonly onWaitEnded: () => void;
   readonly onSocket: (socket: UpstreamSocket) => void;
   /** Replaces `DialOptions.onConnect` if a relay has connected to the service. */
   readonly onRelayed: (rttMs: number) => void;

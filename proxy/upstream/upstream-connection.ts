@@ -112,6 +112,7 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     this.#attach(new PassThrough());
     if (hosts === undefined) return this.#fail("RELAY_FORBIDDEN");
     this.#hostDial = {
+      onWaitEnded: () => this.owner?.upstreamDialing?.(),
       onSocket: (socket) => {
         this.#hostDial = null;
         this.#attach(socket);
@@ -163,6 +164,10 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     this.#copiedBytes += bytes.copy(this.#copies, this.#copiedBytes);
     if (isLast) this.#writeCopies();
     return !this.#socket.writableNeedDrain || this.#socket.writableLength === 0;
+  }
+
+  get isWaitingToDial(): boolean {
+    return this.#hostDial?.isWaiting === true;
   }
 
   get fd(): number | undefined {

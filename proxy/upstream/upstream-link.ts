@@ -13,6 +13,8 @@ export interface UpstreamOwner {
   readonly appId: string;
   /** A request has been sent, or is being sent, and its response has not begun. */
   readonly isAwaitingResponse: boolean;
+  /** Called when a link that was `isWaitingToDial` starts to connect. */
+  upstreamDialing?(): void;
   /** The TCP connect succeeded; `connectMs` is how long it took. */
   upstreamConnected(connectMs: number): void;
   /** Called with received HTTP/1.1 bytes, which are valid only during the call. */
@@ -55,6 +57,8 @@ export interface UpstreamLink {
   readonly readTarget?: ReadTarget;
   /** The socket, if it carries only this link, so that a tunnel can be relayed in the addon. */
   readonly socket?: object;
+  /** The link waits behind its app's other handshakes, and has not contacted the upstream yet. */
+  readonly isWaitingToDial?: boolean;
   /** True if earlier writes are still queued. */
   readonly isCongested: boolean;
   /** The machine may still refuse the request without processing it. HTTP/2 only. */

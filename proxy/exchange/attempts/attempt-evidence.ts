@@ -15,6 +15,7 @@ export class AttemptEvidence {
   /** The time of the latest write to the machine. Latency starts here, and so excludes a slow upload. */
   #sentAtMs = 0;
   #awaitsBody = false;
+  #isDiscarded = false;
 
   constructor(router: Router, record: RequestRecord, body: { readonly isComplete: boolean }) {
     this.#router = router;
@@ -29,6 +30,7 @@ export class AttemptEvidence {
     facts.endpoint = endpointOf(head, methodEnd);
     facts.isPinned = pickReason === "bound" || (steering !== NO_STEERING && isPinned(steering));
     this.#sentAtMs = atMs;
+    this.#isDiscarded = false;
     this.#record.grpcStatus = 0;
     this.#router.recordStart(upstream, facts);
   }
@@ -36,6 +38,11 @@ export class AttemptEvidence {
   /** Restarts the latency's clock, after a connect or after the end of the request body. */
   sent(): void {
     this.#sentAtMs = this.#record.elapsedMs();
+  }
+
+  /** Notes that the attempt is ending before the edge has contacted the machine. */
+  discard(): void {
+    this.#isDiscarded = true;
   }
 
   /** Reports a response head that a stream or a tunnel follows. */
@@ -68,7 +75,7 @@ export class AttemptEvidence {
     if (outcome === "answered" && record.status === 101 && !record.isTcp) facts.evidence = "none";
     else if (outcome === "answered" || (result === "aborted" && record.status > 0))
       this.#describeResponse();
-    else if (result === "aborted" && this.#body.isComplete) {
+    else if (result === "aborted" && this.#body.isComplete && !this.#isDiscarded) {
       facts.evidence = "abandoned";
       facts.latencyMs = record.elapsedMs() - this.#sentAtMs;
     } else {

@@ -158,7 +158,7 @@ export class Attempts {
    */
   connect(pick: Extract<Pick, { kind: "upstream" }>, wantsUpgrade: boolean): UpstreamLink {
     const { upstream, reason } = pick;
-    const { pool, router, sizes } = this.#parts.settings;
+    const { pool, router } = this.#parts.settings;
     const record = this.#record;
     record.upstream = upstream;
     record.upstreamApp = appOf(pick, router, record);
@@ -187,6 +187,18 @@ export class Attempts {
       return pooled;
     }
     commitRequest(this.#parts, record);
+    this.startConnectTimeout(isSuspect);
+    const link = pool.dial(upstream, wantsUpgrade, record.upstreamApp);
+    if (link.isWaitingToDial === true)
+      this.#exchange.client.setDeadline(this.#budget.leftMs(this.#parts.deadlines.nowMs));
+    return link;
+  }
+
+  /** Starts the current attempt's timeout, or restarts it after the attempt has waited inside the edge. */
+  startConnectTimeout(isSuspect = false): void {
+    const { sizes } = this.#parts.settings;
+    const record = this.#record;
+    const upstream = record.upstream as Upstream;
     const attempt = {
       rttMs: upstream.rttMs,
       // A request that has left early must still outlast a pause of the whole network.
@@ -200,7 +212,6 @@ export class Attempts {
         sizes.attemptsMax > 1,
     };
     this.#exchange.client.setDeadline(this.#budget.start(this.#parts.deadlines.nowMs, attempt));
-    return pool.dial(upstream, wantsUpgrade, record.upstreamApp);
   }
 
   /**
@@ -404,7 +415,8 @@ export class Attempts {
     const { connection } = this.#exchange;
     if (connection === null) return;
     this.#exchange.connection = null;
-    if (outcome === "aborted" && this.#isOverdue) connection.suspectPath();
+    if (connection.isWaitingToDial === true) this.evidence.discard();
+    else if (outcome === "aborted" && this.#isOverdue) connection.suspectPath();
     connection.destroy();
     this.#end(outcome, result);
   }

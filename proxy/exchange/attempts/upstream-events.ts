@@ -76,6 +76,10 @@ export class UpstreamEvents implements UpstreamOwner {
     return this.#exchange.phase === "sent";
   }
 
+  upstreamDialing(): void {
+    this.#attempts.startConnectTimeout();
+  }
+
   upstreamConnected(connectMs: number): void {
     const { record, parts } = this.#exchange;
     // A retransmitted SYN can reach the next owner of the address of a machine that has left service.
@@ -151,6 +155,12 @@ export class UpstreamEvents implements UpstreamOwner {
 
   upstreamDrained(): void {
     this.#upload.drained();
+  }
+
+  /** A wait inside the edge is not the machine's fault, and another machine would have the same wait. */
+  connectTimedOut(): void {
+    if (this.#exchange.connection?.isWaitingToDial !== true) this.connectFailed("ETIMEDOUT");
+    else this.#exchange.failAttempt(clientFailure("PROXY_OVERLOAD"), "RELAY_BACKLOG");
   }
 
   connectFailed(code: string): void {

@@ -176,6 +176,18 @@ describe("the boot command", () => {
     expect(platform.config("next").gossip.bootstrap).toContain("127.0.0.4:8787");
   });
 
+  test("a signer that is a live member omits an ephemeral member that no survey has found up", async () => {
+    await using platform = await Platform.create();
+    const token = await platform.token(...EPHEMERAL);
+    await platform.join("brief", token, "--addr=127.0.0.2");
+    platform.running.add("first");
+    platform.addresses.set("first", "127.0.0.1:8787");
+    platform.ownBootstrap.push("127.0.0.1:8787");
+    await platform.signer("first").census!.refresh();
+    await platform.join("new", token, "--addr=127.0.0.3");
+    expect(platform.config("new").gossip.bootstrap).toEqual(["127.0.0.1:8787"]);
+  });
+
   test("a host cannot join with another IP version than the members use", async () => {
     await using platform = await Platform.create();
     const { stderr } = await platform.join("w", await platform.token("--addr=2001:db8::2"));

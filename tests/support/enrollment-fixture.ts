@@ -39,6 +39,8 @@ export class Platform implements AsyncDisposable {
   /** The hosts that the signers' stand-in for a member reports as up, and as owners of objects. */
   readonly running = new Set<string>();
   readonly owners = new Set<string>();
+  /** The gossip address of the signers' own replica, if a test needs one. */
+  readonly ownBootstrap: string[] = [];
   /** The gossip addresses that the stand-in reports, by host. */
   readonly addresses = new Map<string, string>();
   /** The signed identities in the stand-in's full reports. */
@@ -109,7 +111,11 @@ export class Platform implements AsyncDisposable {
   async startSigner(host: string, options: { connectionMs?: number } = {}): Promise<void> {
     await this.stopSigner(host);
     const config = this.config(host).signer!;
-    const own = { region: "ams", gossip: { bootstrap: [], cluster_id: 7 }, globalGossip: null };
+    const own = {
+      region: "ams",
+      gossip: { bootstrap: this.ownBootstrap, cluster_id: 7 },
+      globalGossip: null,
+    };
     const census = () => this.#census();
     const signer = new Signer({
       config,

@@ -40,6 +40,12 @@ test("the status names at most five members that block collection or are rejecte
   ]);
 });
 
+test("the status gives an unreached bootstrap entry no member's name", () => {
+  const blockers = [{ ...OLD, actorId: "", reason: "unreached" } as const];
+  const lines = collectionText({ ...OFF, state: "waiting", blockers }, new Map([["", "other"]]));
+  expect(lines[1]).toMatch(/^BLOCKED {2}10\.0\.0\.7:8787 is in gossip\.bootstrap/);
+});
+
 test("the status names unresolved rows, and stops highlighting removals after a day", () => {
   const report = { ...OFF, unresolved: 3, unresolvedRows: ["apps shop"] };
   expect(collectionText(report, new Map()).slice(1)).toEqual([

@@ -35,7 +35,9 @@ export function collectionText(
   const count = `about ${report.tombstones.toLocaleString("en")} tombstones`;
   const label = report.epoch > 0 ? "REJECTED" : "BLOCKED ";
   const blockers = report.blockers.slice(0, BLOCKERS_MAX).map(({ actorId, address, reason }) => {
-    return [label, address, nameById.get(actorId), REASONS[reason]].filter(Boolean).join(" ");
+    return [label, address, actorId && nameById.get(actorId), REASONS[reason]]
+      .filter(Boolean)
+      .join(" ");
   });
   const more = report.blockers.length - blockers.length;
   if (more > 0) blockers.push(`${label} ${more} more members; see patina status --json`);

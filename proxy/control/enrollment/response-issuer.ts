@@ -101,8 +101,11 @@ export class ResponseIssuer {
     if (live.length === 0) return members;
     const { census } = this.#signer;
     // The last survey can predate both a new member's startup and the failure of those that it found up.
+    // A member can also start and expire between two surveys, so it is listed only if the signer's host is not.
+    const hasOwnHost =
+      this.#options.own.gossip?.bootstrap.some((one) => live.includes(one)) === true;
     const mayBeUp = (name: string): boolean =>
-      census?.isStarting(name) === true || census?.find(name)?.isUp === true;
+      (!hasOwnHost && census?.isStarting(name) === true) || census?.find(name)?.isUp === true;
     const expected = (await this.#othersThan(host))
       .filter(({ name, expireAfterMs }) => expireAfterMs === undefined || mayBeUp(name))
       .map((one) => (cluster === GLOBAL ? one.global : one.cluster)?.address);

@@ -3,6 +3,7 @@ import { cpSync, globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { findBrokenLinks } from "../built-links.ts";
 import { buildSidebar, toAnchor, toSitePath } from "../manual.ts";
+import { addRowAnchors, rowsToSections } from "../table-rows.ts";
 
 const root = join(import.meta.dirname, "../..");
 const read = (path) => readFileSync(join(root, path), "utf8");
@@ -28,9 +29,14 @@ export default {
     attrs: false,
     emoji: false,
     linkify: false,
-    config({ core }) {
+    config({ core, renderer }) {
       core.ruler.push("repository", adaptTokens);
       core.ruler.push("cell-labels", labelCells);
+      const render = renderer.render.bind(renderer);
+      renderer.render = (tokens, options, env) => {
+        const html = render(tokens, options, env);
+        return env?.relativePath?.startsWith("docs/reference/") ? addRowAnchors(html) : html;
+      };
     },
   },
   themeConfig: {
@@ -45,6 +51,7 @@ export default {
       provider: "local",
       options: {
         detailedView: true,
+        _render: async (source, env, md) => rowsToSections(await md.renderAsync(source, env)),
         miniSearch: {
           options: {
             // A name such as `drain_timeout_ms` is indexed both as a whole and as words.
@@ -55,8 +62,18 @@ export default {
           },
           searchOptions: {
             combineWith: "AND",
+            // A search for 502 must not find 505.
+            fuzzy: (term) => (/\d/.test(term) || term.length < 5 ? false : 0.2),
             // Most readers are operators, so their pages come first.
-            boostDocument: (id) => (/\/internals\/|CHANGELOG|upgrading-from/.test(id) ? 0.3 : 1),
+            boostDocument: (id) => {
+              if (/\/internals\/|CHANGELOG|upgrading-from/.test(id)) return 0.3;
+              return id.includes("troubleshooting") ? 1.6 : 1;
+            },
+            // Every term must match, so the filler words of a question would hide its answer.
+            processTerm: (term) =>
+              /^(?:how|why|what|do|does|can|i|my|a|an|the|is)$/i.test(term)
+                ? null
+                : term.toLowerCase(),
           },
         },
       },

@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { findBrokenLinks } from "../../site/built-links.ts";
 import { buildSidebar } from "../../site/manual.ts";
+import { addRowAnchors, rowsToSections } from "../../site/table-rows.ts";
 
 test("the sidebar nests the lists of the manual's index under their headings", () => {
   const contents = "## A\n1. [B](b.md#c)\n## D\nSee [E](e.md).\n### F\n- [G](../README.md)";
@@ -22,5 +23,12 @@ test("the site's link check reports missing pages, anchors and files, and paths 
   writeFileSync(join(directory.path, "LICENSE"), "");
   expect(findBrokenLinks(directory.path, "/base/")).toEqual(
     broken.map((target) => `index.html: ${target}`),
+  );
+});
+
+test("a named table row gets one anchor, and is indexed apart from its section's text", () => {
+  const row = "<tr><td><code>api.addr</code></td><td>Address</td></tr>";
+  expect(rowsToSections(addRowAnchors(`<h2 id="api">API</h2>${row}${row}<p>Note</p>`))).toBe(
+    `<h2 id="api">API</h2>${row}<p>Note</p>\n<h3>api.addr<a href="#row-api-addr"></a></h3>\n</td><td>Address</td>`,
   );
 });

@@ -61,7 +61,6 @@ export default {
             ],
           },
           searchOptions: {
-            combineWith: "AND",
             // A search for 502 must not find 505.
             fuzzy: (term) => (/\d/.test(term) || term.length < 5 ? false : 0.2),
             // Most readers are operators, so their pages come first.
@@ -69,9 +68,11 @@ export default {
               if (/\/internals\/|CHANGELOG|upgrading-from/.test(id)) return 0.3;
               return id.includes("troubleshooting") ? 1.6 : 1;
             },
-            // Every term must match, so the filler words of a question would hide its answer.
+            // The filler words of a question would match almost every page.
             processTerm: (term) =>
-              /^(?:how|why|what|do|does|can|i|my|a|an|the|is)$/i.test(term)
+              /^(?:how|why|what|do|does|can|i|my|a|an|the|is|am|in|to|should|get|getting|mean)$/i.test(
+                term,
+              )
                 ? null
                 : term.toLowerCase(),
           },

@@ -139,14 +139,15 @@ async function writeDocument(
 }
 
 async function withSettings(
-  { backend }: ObjectRequest,
+  request: ObjectRequest,
   { document, warnings }: ReadDocument<ObjectKind>,
 ): Promise<Result<ReadDocument<ObjectKind>, readonly string[]>> {
+  const { backend } = request;
   const { checkApp, settingWarnings } = await loadAppSettings();
   const checked = checkApp(backend.settings, document as AppDocument);
   if (!checked.ok) return checked;
   const { stored: valid } = backend.settings.decodeColumn(checked.value.settings ?? "");
-  const cost = await checkRegexCost(backend, document.id, "settings", valid);
+  const cost = await checkRegexCost(request, document.id, "settings", valid);
   if (cost.errors.length > 0) return failure(cost.errors);
   const written = (document as AppDocument).settings ?? "{}";
   const empty = emptyRulesIn(backend.settings, parseObject(written));
@@ -172,7 +173,7 @@ async function writePatch(
     sendJson(request.response, 422, { error: "the patch is invalid", places });
   if (!read.ok) return reject(read.error);
   const { backend } = request;
-  const cost = await checkRegexCost(backend, id, "set", read.value.set);
+  const cost = await checkRegexCost(request, id, "set", read.value.set);
   if (cost.errors.length > 0) return reject(cost.errors);
   const readStored = async () =>
     backend.settings.decodeColumn((await backend.get("apps", id))?.settings ?? "").stored;

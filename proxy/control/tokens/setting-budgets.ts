@@ -34,6 +34,9 @@ export function assertWithinBudgets(
   }
 }
 
+/** Fits about 500 short expressions, or the longest list of words. */
+export const REGEX_SIZE_MAX = 50_000;
+
 const BUDGETS = [
   {
     names: ["routes"],
@@ -44,8 +47,7 @@ const BUDGETS = [
     names: ["routes"],
     unit: "units of regular expression size, which is about 500 short expressions,",
     count: (rules: readonly Rule[]) => sumRegexSizes(rules),
-    // This also fits the longest list of words.
-    max: 50_000,
+    max: REGEX_SIZE_MAX,
   },
   {
     names: ["routes"],

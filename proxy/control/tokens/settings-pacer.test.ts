@@ -1,28 +1,33 @@
+import { setImmediate as nextIteration } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { SettingsPacer } from "./settings-pacer.ts";
 
 test.each([
   [100, 400],
   [60_000, 4_000],
-])("after a failed write of %i ms, only the same app waits, for %i ms", async (costMs, pauseMs) => {
-  vi.useFakeTimers();
-  onTestFinished(() => void vi.useRealTimers());
-  let busyMs = 0;
-  const pacer = new SettingsPacer(
-    () => busyMs,
-    (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
-  );
-  const started: string[] = [];
-  const run = (app: string, name: string) => pacer.run(app, async () => void started.push(name));
-  const failing = pacer.run("shop", () => {
-    busyMs += costMs;
-    return Promise.reject(new Error("too expensive"));
-  });
-  const others = [run("shop", "second"), run("shop", "third"), run("blog", "blog")];
-  await expect(failing).rejects.toThrow("too expensive");
-  await vi.advanceTimersByTimeAsync(pauseMs - 1);
-  expect(started).toEqual(["blog"]);
-  await vi.advanceTimersByTimeAsync(5);
-  expect(started).toEqual(["blog", "second", "third"]);
-  await Promise.all(others);
-});
+])(
+  "after a failed write that has blocked for %i ms, only its app waits, for %i ms",
+  async (costMs, pauseMs) => {
+    vi.useFakeTimers({ toFake: ["setTimeout", "performance"] });
+    onTestFinished(() => void vi.useRealTimers());
+    const pacer = new SettingsPacer();
+    const started: string[] = [];
+    const run = (app: string, name: string) => pacer.run(app, async () => void started.push(name));
+    const failing = pacer.run("shop", async () => {
+      await Promise.resolve();
+      vi.advanceTimersByTime(costMs);
+      await nextIteration();
+      // This time stands for the work of other apps, which must not count.
+      vi.advanceTimersByTime(500);
+      throw new Error("too expensive");
+    });
+    const second = run("shop", "second");
+    await expect(failing).rejects.toThrow("too expensive");
+    await run("blog", "blog");
+    await vi.advanceTimersByTimeAsync(pauseMs - 1);
+    expect(started).toEqual(["blog"]);
+    await vi.advanceTimersByTimeAsync(1);
+    expect(started).toEqual(["blog", "second"]);
+    await second;
+  },
+);

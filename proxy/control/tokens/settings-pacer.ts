@@ -3,42 +3,39 @@
  * regular expressions can take tens of milliseconds to check, even if the API then rejects them, so the
  * number and size of the writes do not bound that work.
  */
-import { setTimeout as sleep } from "node:timers/promises";
 
 export class SettingsPacer {
   /** Resolves when each app's last write and the pause after it have finished. */
   readonly #lastByApp = new Map<string, Promise<void>>();
-  readonly #readBusyMs: () => number;
-  readonly #pause: (ms: number) => Promise<unknown>;
 
-  constructor(
-    readBusyMs = () => performance.eventLoopUtilization().active,
-    pause = (ms: number): Promise<unknown> => sleep(ms, null, { ref: false }),
-  ) {
-    this.#readBusyMs = readBusyMs;
-    this.#pause = pause;
-  }
-
-  /** Runs an app's writes in order. After each one, it pauses in proportion to the thread's busy time. */
+  /**
+   * Runs an app's writes in order, and pauses after each one in proportion to its validation. That is the
+   * time until it first waits for I/O. Any later time would include the work of other apps.
+   */
   async run(app: string, write: () => Promise<void>): Promise<void> {
     const previous = this.#lastByApp.get(app);
     const { promise, resolve } = Promise.withResolvers<void>();
     this.#lastByApp.set(app, promise);
     await previous;
-    const beforeMs = this.#readBusyMs();
+    const busy = timeMicrotasks();
     try {
       await write();
     } finally {
-      const pauseMs = Math.min((this.#readBusyMs() - beforeMs) * PAUSE_FACTOR, PAUSE_MS_MAX);
-      void this.#pause(Math.max(pauseMs, 0)).then(() => {
+      const release = (): void => {
         if (this.#lastByApp.get(app) === promise) this.#lastByApp.delete(app);
         resolve();
-      });
+      };
+      setTimeout(release, Math.min((await busy) * PAUSE_FACTOR, PAUSE_MS_MAX)).unref();
     }
   }
 }
 
-/** Leaves one app a fifth of the thread. */
+/** Must be called from a microtask. Node then runs all further microtasks before the next tick. */
+function timeMicrotasks(): Promise<number> {
+  const startMs = performance.now();
+  return new Promise((resolve) => process.nextTick(() => resolve(performance.now() - startMs)));
+}
+
 const PAUSE_FACTOR = 4;
-/** The busy time includes other apps' work, which adds up if the write has waited for the database. */
+/** A write can seem to take much longer if the process was suspended. */
 const PAUSE_MS_MAX = 4_000;

@@ -233,6 +233,18 @@ test.each([
   },
 );
 
+test("a token's expressions are rejected for their size before they are compiled, unless they shrink", async () => {
+  const token = await create("many --app many");
+  const put = (by: string, sources: string[]) =>
+    call(by, "PUT /v1/apps/many", {
+      settings: { routes: sources.map((path_regex) => ({ match: { path_regex } })) },
+    });
+  const many = Array.from({ length: 1_000 }, (_, at) => `^/items${at}/[0-9]+/edit$`);
+  // Compiling would reject the last expression with 422.
+  expect(await put(token, [...many, "a.{30}(bc)+d"])).toBe("TOKEN_SCOPE");
+  expect([await put(ROOT, many), await put(token, many.slice(1))]).toEqual([200, 200]);
+});
+
 test("an app over the quota of services can be published again and shrink, but cannot grow", async () => {
   const machine = (count: number) => ({
     app: "wide",

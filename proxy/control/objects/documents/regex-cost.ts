@@ -1,8 +1,9 @@
 /** Checks, when an app is written, that its regular expressions can handle every request. */
 import type { AppSettings } from "#base/settings/settings-schema.ts";
 import { regexCostOf } from "../../../../routing/rules/app-regexes.ts";
-import { regexesIn } from "../../../../routing/rules/rule-regex.ts";
+import { regexesIn, sumRegexSizes } from "../../../../routing/rules/rule-regex.ts";
 import type { Rule } from "../../../../routing/rules/rule-settings.ts";
+import { assertWithinBudgets, REGEX_SIZE_MAX } from "../../tokens/setting-budgets.ts";
 import type { ObjectRequest } from "../object-request.ts";
 
 interface Findings {
@@ -15,11 +16,17 @@ interface Findings {
  * the app already has cause only a warning, so that an app from an earlier version can still be deployed.
  */
 export async function checkRegexCost(
-  backend: ObjectRequest["backend"],
+  { backend, token }: ObjectRequest,
   appId: string,
   field: string,
   settings: AppSettings | null,
 ): Promise<Findings> {
+  const routes = rulesOf(settings);
+  // The write checks the token's budgets again. This check avoids compiling rules that it would reject.
+  if (token?.scope === "app" && sumRegexSizes(routes) > REGEX_SIZE_MAX) {
+    const before = (await backend.get("apps", appId))?.settings ?? null;
+    assertWithinBudgets(backend.settings, { before, after: backend.settings.toColumn({ routes }) });
+  }
   const problem = describeProblem(settings);
   if (problem === null) return { errors: [], warnings: [] };
   const app = await backend.get("apps", appId);

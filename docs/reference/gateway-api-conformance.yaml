@@ -3,78 +3,78 @@
 # The mode address-pool sets the chart's addressPool. A default installation fails HTTPRouteMultipleGateways.
 # The suite requires a URL, and Patina has none, so the report names a reserved domain.
 apiVersion: gateway.networking.k8s.io/v1
-date: "2027-01-01T03:07:56Z"
+date: "2027-01-02T07:37:04Z"
 gatewayAPIChannel: standard
 gatewayAPIVersion: v1.6.3
 implementation:
   contact:
-    - SECURITY.md
+  - SECURITY.md
   organization: patina
   project: patina
   url: https://patina.invalid
-  version: 0.4.0
+  version: 0.5.0
 kind: ConformanceReport
 mode: address-pool
 profiles:
-  - core:
-      result: success
-      statistics:
-        Failed: 0
-        Passed: 36
-        Skipped: 0
-    extended:
-      result: success
-      statistics:
-        Failed: 0
-        Passed: 15
-        Skipped: 0
-      supportedFeatures:
-        - GatewayHTTPListenerIsolation
-        - HTTPRouteBackendProtocolH2C
-        - HTTPRouteBackendProtocolWebSocket
-        - HTTPRouteBackendTimeout
-        - HTTPRouteDestinationPortMatching
-        - HTTPRouteHostRewrite
-        - HTTPRouteMethodMatching
-        - HTTPRouteNamedRouteRule
-        - HTTPRoutePathRedirect
-        - HTTPRoutePathRewrite
-        - HTTPRoutePortRedirect
-        - HTTPRouteQueryParamMatching
-        - HTTPRouteRequestTimeout
-        - HTTPRouteResponseHeaderModification
-        - HTTPRouteSchemeRedirect
-      unsupportedFeatures:
-        - BackendTLSPolicy
-        - BackendTLSPolicySANValidation
-        - GatewayAddressEmpty
-        - GatewayBackendClientCertificate
-        - GatewayFrontendClientCertificateValidation
-        - GatewayFrontendClientCertificateValidationInsecureFallback
-        - GatewayHTTPSListenerDetectMisdirectedRequests
-        - GatewayInfrastructure
-        - GatewayPort8080
-        - GatewayStaticAddresses
-        - HTTPRoute303RedirectStatusCode
-        - HTTPRoute307RedirectStatusCode
-        - HTTPRoute308RedirectStatusCode
-        - HTTPRouteBackendRequestHeaderModification
-        - HTTPRouteCORS
-        - HTTPRouteParentRefPort
-        - HTTPRouteRequestMirror
-        - HTTPRouteRequestMultipleMirrors
-        - HTTPRouteRequestPercentageMirror
-        - HTTPRouteRetry
-        - HTTPRouteRetryBackendTimeout
-        - HTTPRouteRetryConnectionError
-        - ListenerSet
-    name: GATEWAY-HTTP
-    summary: Core tests succeeded. Extended tests succeeded.
-  - core:
-      result: success
-      statistics:
-        Failed: 0
-        Passed: 14
-        Skipped: 0
-    name: GATEWAY-GRPC
-    summary: Core tests succeeded.
+- core:
+    result: success
+    statistics:
+      Failed: 0
+      Passed: 36
+      Skipped: 0
+  extended:
+    result: success
+    statistics:
+      Failed: 0
+      Passed: 15
+      Skipped: 0
+    supportedFeatures:
+    - GatewayHTTPListenerIsolation
+    - HTTPRouteBackendProtocolH2C
+    - HTTPRouteBackendProtocolWebSocket
+    - HTTPRouteBackendTimeout
+    - HTTPRouteDestinationPortMatching
+    - HTTPRouteHostRewrite
+    - HTTPRouteMethodMatching
+    - HTTPRouteNamedRouteRule
+    - HTTPRoutePathRedirect
+    - HTTPRoutePathRewrite
+    - HTTPRoutePortRedirect
+    - HTTPRouteQueryParamMatching
+    - HTTPRouteRequestTimeout
+    - HTTPRouteResponseHeaderModification
+    - HTTPRouteSchemeRedirect
+    unsupportedFeatures:
+    - BackendTLSPolicy
+    - BackendTLSPolicySANValidation
+    - GatewayAddressEmpty
+    - GatewayBackendClientCertificate
+    - GatewayFrontendClientCertificateValidation
+    - GatewayFrontendClientCertificateValidationInsecureFallback
+    - GatewayHTTPSListenerDetectMisdirectedRequests
+    - GatewayInfrastructure
+    - GatewayPort8080
+    - GatewayStaticAddresses
+    - HTTPRoute303RedirectStatusCode
+    - HTTPRoute307RedirectStatusCode
+    - HTTPRoute308RedirectStatusCode
+    - HTTPRouteBackendRequestHeaderModification
+    - HTTPRouteCORS
+    - HTTPRouteParentRefPort
+    - HTTPRouteRequestMirror
+    - HTTPRouteRequestMultipleMirrors
+    - HTTPRouteRequestPercentageMirror
+    - HTTPRouteRetry
+    - HTTPRouteRetryBackendTimeout
+    - HTTPRouteRetryConnectionError
+    - ListenerSet
+  name: GATEWAY-HTTP
+  summary: Core tests succeeded. Extended tests succeeded.
+- core:
+    result: success
+    statistics:
+      Failed: 0
+      Passed: 14
+      Skipped: 0
+  name: GATEWAY-GRPC
+  summary: Core tests succeeded.

@@ -6,7 +6,7 @@
 export class HandshakePacer {
   /** The waiting handshakes of each owner that has started one in the current iteration. */
   readonly #waitingByOwner = new Map<string, (() => void)[]>();
-  #next: NodeJS.Immediate | undefined;
+  #isScheduled = false;
 
   /** Calls `start` immediately, unless `owner` has already started a handshake in this iteration. */
   schedule(owner: string, start: () => void): void {
@@ -25,11 +25,12 @@ export class HandshakePacer {
   }
 
   #awaitIteration(): void {
-    this.#next ??= setImmediate(() => this.#startNext());
+    if (!this.#isScheduled) setImmediate(() => this.#startNext());
+    this.#isScheduled = true;
   }
 
   #startNext(): void {
-    this.#next = undefined;
+    this.#isScheduled = false;
     for (const [owner, waiting] of this.#waitingByOwner) {
       // The newest goes first. Under lasting overload, the oldest would always time out before it finished.
       const start = waiting.pop();

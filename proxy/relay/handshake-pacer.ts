@@ -6,14 +6,13 @@
 export class HandshakePacer {
   /** The waiting handshakes of each owner that has started one in the current iteration. */
   readonly #waitingByOwner = new Map<string, (() => void)[]>();
-  #isScheduled = false;
 
   /** Calls `start` immediately, unless `owner` has already started a handshake in this iteration. */
   schedule(owner: string, start: () => void): void {
     const waiting = this.#waitingByOwner.get(owner);
     if (waiting !== undefined) return void waiting.push(start);
+    if (this.#waitingByOwner.size === 0) setImmediate(() => this.#startNext());
     this.#waitingByOwner.set(owner, []);
-    this.#awaitIteration();
     start();
   }
 
@@ -24,21 +23,13 @@ export class HandshakePacer {
     if (at >= 0) waiting.splice(at, 1);
   }
 
-  #awaitIteration(): void {
-    if (!this.#isScheduled) setImmediate(() => this.#startNext());
-    this.#isScheduled = true;
-  }
-
   #startNext(): void {
-    this.#isScheduled = false;
     for (const [owner, waiting] of this.#waitingByOwner) {
       // The newest goes first. Under lasting overload, the oldest would always time out before it finished.
       const start = waiting.pop();
       if (start === undefined) this.#waitingByOwner.delete(owner);
-      else {
-        this.#awaitIteration();
-        start();
-      }
+      else start();
     }
+    if (this.#waitingByOwner.size > 0) setImmediate(() => this.#startNext());
   }
 }

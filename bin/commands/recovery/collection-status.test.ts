@@ -40,7 +40,7 @@ test("the status names at most five members that block collection or are rejecte
   ]);
 });
 
-test("the status gives an unreached bootstrap entry no member's name", () => {
+test("the status prints an unreached bootstrap address without a host name", () => {
   const blockers = [{ ...OLD, actorId: "", reason: "unreached" } as const];
   const lines = collectionText({ ...OFF, state: "waiting", blockers }, new Map([["", "other"]]));
   expect(lines[1]).toMatch(/^BLOCKED {2}10\.0\.0\.7:8787 is in gossip\.bootstrap/);

@@ -101,7 +101,8 @@ export class ResponseIssuer {
     if (live.length === 0) return members;
     const { census } = this.#signer;
     // The last survey can predate both a new member's startup and the failure of those that it found up.
-    // A member can also start and expire between two surveys, so it is listed only if the signer's host is not.
+    // A member can also start and expire between two surveys, and would still count as starting.
+    // Starting members are therefore omitted if the new host can contact the signer's own replica.
     const hasOwnHost =
       this.#options.own.gossip?.bootstrap.some((one) => live.includes(one)) === true;
     const mayBeUp = (name: string): boolean =>

@@ -30,12 +30,15 @@ export class SettingsPacer {
   }
 }
 
-/** Must be called from a microtask. Node then runs all further microtasks before the next tick. */
+/**
+ * Returns the time until the microtask queue is empty. The caller must be a microtask, because only then
+ * does Node empty that queue before the next tick.
+ */
 function timeMicrotasks(): Promise<number> {
   const startMs = performance.now();
   return new Promise((resolve) => process.nextTick(() => resolve(performance.now() - startMs)));
 }
 
 const PAUSE_FACTOR = 4;
-/** A write can seem to take much longer if the process was suspended. */
+/** Limits the pause, because a write can seem to take much longer if the process was suspended. */
 const PAUSE_MS_MAX = 4_000;

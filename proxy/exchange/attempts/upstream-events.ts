@@ -157,7 +157,7 @@ export class UpstreamEvents implements UpstreamOwner {
     this.#upload.drained();
   }
 
-  /** A wait inside the edge is not the machine's fault, and another machine would have the same wait. */
+  /** Handles a connect timeout. An attempt that has not left the edge is not retried, because it would wait again. */
   connectTimedOut(): void {
     if (this.#exchange.connection?.isWaitingToDial !== true) this.connectFailed("ETIMEDOUT");
     else this.#exchange.failAttempt(clientFailure("PROXY_OVERLOAD"), "RELAY_BACKLOG");

@@ -82,6 +82,8 @@ export interface Candidate {
 export interface Place {
   readonly host: string;
   readonly port: number;
+  /** The IPv4 address from which to connect to this endpoint. If absent, the kernel chooses it. */
+  readonly sourceIp?: string | undefined;
 }
 
 /** The only host that can connect to a service's address. */

@@ -49,8 +49,11 @@ export interface PollerCalls {
   accept(fd: number): number;
   /** Returns the IP address of the most recently accepted client. */
   acceptedHost(): string;
-  /** Starts a non-blocking connect and returns the descriptor. `host` must be an IP address. */
-  connect(host: string, port: number): number;
+  /**
+   * Starts a non-blocking connect and returns the descriptor. `host` must be an IP address. `sourceIp` is
+   * an IPv4 address, or empty to let the kernel choose.
+   */
+  connect(host: string, port: number, sourceIp: string): number;
   errorOf(fd: number): number;
   receive(fd: number, into: Uint8Array, lengthMax: number): number;
   /**
@@ -211,4 +214,4 @@ export function loadBinding(path: string): Binding {
 }
 
 /** Increment this, here and in `native/addon.c`, when an addon function is added or changed. */
-const BINDING_VERSION = 11;
+const BINDING_VERSION = 12;

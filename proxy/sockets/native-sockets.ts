@@ -68,8 +68,8 @@ export class NativeSockets implements Sockets {
     return (this.#tls ??= new NativeTls(this.#binding)).createServer(settings);
   }
 
-  readonly connect = ({ host, port }: Place): NativeHandle =>
-    new NativeHandle(this.#poller, this.#poller.calls.connect(host, port), host, true);
+  readonly connect = ({ host, port, sourceIp = "" }: Place): NativeHandle =>
+    new NativeHandle(this.#poller, this.#poller.calls.connect(host, port, sourceIp), host, true);
 
   readonly connectTls = (peer: TlsPeer, trust: TlsTrust): SocketHandle =>
     (this.#tls ??= new NativeTls(this.#binding)).connect(() => this.connect(peer), peer, trust);

@@ -163,7 +163,7 @@ class Rig {
 
   #connect(): NativeHandle {
     const { host, port } = this.#place;
-    return new NativeHandle(this.#poller, this.#poller.calls.connect(host, port), host, true);
+    return new NativeHandle(this.#poller, this.#poller.calls.connect(host, port, ""), host, true);
   }
 }
 

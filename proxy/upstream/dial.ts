@@ -114,12 +114,13 @@ function dialHandle({
   if (isSocketPlace(upstream)) return undefined;
   if (tls === null) return sockets.connect?.(upstream);
   if (tls.trust === null) return undefined;
-  const { host, port } = upstream;
+  const { host, port, sourceIp } = upstream;
   const { serverName, identity = host, otherIdentity } = tls;
   return sockets.connectTls?.(
     {
       host,
       port,
+      sourceIp,
       serverName,
       identity: tls.trust.acceptsAnyServer ? null : identity,
       otherIdentity,

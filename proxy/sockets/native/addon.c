@@ -2,7 +2,7 @@
 #include "tls-context.h"
 
 /* Must match `BINDING_VERSION` in `../binding.ts`. */
-#define BINDING_VERSION 11
+#define BINDING_VERSION 12
 
 NAPI_MODULE_INIT() {
   (void)exports;

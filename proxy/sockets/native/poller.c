@@ -144,10 +144,21 @@ static napi_value accept_one(napi_env env, napi_callback_info info) {
   return int_result(&call, result);
 }
 
+/* Leaves the port to `connect`, which can reuse one port for different destinations. */
+static int bind_source(int fd, const char *source) {
+  Address from;
+  int on = 1, invalid = uv_ip4_addr(source, 0, &from.v4);
+  if (invalid != 0) return invalid;
+  setsockopt(fd, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, &on, sizeof on);
+  return bind(fd, &from.any, sizeof from.v4) == 0 ? 0 : -errno;
+}
+
 static napi_value connect_to(napi_env env, napi_callback_info info) {
-  Call call = call_of(env, info, 2);
-  char host[INET6_ADDRSTRLEN + 1] = "";
+  Call call = call_of(env, info, 3);
+  char host[INET6_ADDRSTRLEN + 1] = "", source[INET6_ADDRSTRLEN + 1] = "";
   napi_status status = napi_get_value_string_latin1(env, call.args[0], host, sizeof host, NULL);
+  if (status == napi_ok)
+    status = napi_get_value_string_latin1(env, call.args[2], source, sizeof source, NULL);
   require(&call, status == napi_ok, "expected an address");
   int port = int_at(&call, 1), on = 1;
   if (!call.is_ok) return NULL;
@@ -158,10 +169,11 @@ static napi_value connect_to(napi_env env, napi_callback_info info) {
   int fd = socket(to.any.sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
   if (fd < 0) return int_result(&call, -errno);
   setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-  if (connect(fd, &to.any, is_v6 ? sizeof to.v6 : sizeof to.v4) != 0 && errno != EINPROGRESS) {
-    int error = errno;
+  int error = source[0] == '\0' ? 0 : bind_source(fd, source);
+  if (error == 0 && connect(fd, &to.any, is_v6 ? sizeof to.v6 : sizeof to.v4) != 0) error = -errno;
+  if (error != 0 && error != -EINPROGRESS) {
     close(fd);
-    return int_result(&call, -error);
+    return int_result(&call, error);
   }
   return int_result(&call, watch(call.self, fd, SOCKET_EVENTS));
 }

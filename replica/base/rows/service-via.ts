@@ -20,6 +20,7 @@ export interface ServiceTarget {
 interface Place {
   readonly host: string;
   readonly port: number;
+  readonly sourceIp?: string | undefined;
 }
 
 export function splitVia(column: string): ServiceTarget {
@@ -49,8 +50,12 @@ export function placeText(place: Place): string {
 }
 
 /** Returns the options with which `net.connect` reaches a place. */
-export function connectOptionsOf(place: Place): Place | { readonly path: string } {
-  return isSocketPlace(place) ? { path: place.host } : { host: place.host, port: place.port };
+export function connectOptionsOf(
+  place: Place,
+): { host: string; port: number; localAddress?: string } | { readonly path: string } {
+  const { host, port, sourceIp } = place;
+  if (isSocketPlace(place)) return { path: host };
+  return sourceIp === undefined ? { host, port } : { host, port, localAddress: sourceIp };
 }
 
 const SEPARATOR = " via ";

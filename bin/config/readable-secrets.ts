@@ -13,25 +13,28 @@ interface SecretFiles {
 }
 
 /**
- * Returns one warning for each world-readable private key, and one for the config file if it is
+ * Returns one warning for each world-readable private key or secret, and one for the config file if it is
  * world-readable and contains secrets.
  */
 export function readableSecrets(
   { config, file }: { readonly config: PatinaConfig; readonly file: string },
   files: SecretFiles = FILES,
 ): string[] {
-  const keyFiles = new Set<string>();
+  const keyFiles = new Map<string, string>();
   const secrets = new Set<string>();
   mapConfig({ schema: configFile, value: config, keys: [] }, ({ schema, value, keys }) => {
     if (typeof value !== "string") return null;
-    if (keys.at(-1) === "key_file") keyFiles.add(value);
+    if (keys.at(-1) === "key_file") keyFiles.set(value, "the private key");
+    if (keys.at(-1) === "secret_file") keyFiles.set(value, "the secret");
     const shown = redactorOf(schema)?.(value) ?? value;
     // Redaction leaves a URL without secrets unchanged, apart from normalizing it.
     if (shown !== value && shown !== URL.parse(value)?.href) secrets.add(value);
     return null;
   });
   const isReadable = (path: string): boolean => isWorldReadable(path, files);
-  const lines = [...keyFiles].filter(isReadable).map((path) => lineOf(path, "the private key"));
+  const lines = [...keyFiles]
+    .filter(([path]) => isReadable(path))
+    .map(([path, what]) => lineOf(path, what));
   if (secrets.size === 0 || !isReadable(file)) return lines;
   const text = files.textOf(file);
   // The secrets may come from the environment instead of the file.

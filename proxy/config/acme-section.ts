@@ -1,9 +1,25 @@
 /** Schema of the `[acme]` section, which lets edges order certificates from a CA. */
 import { z } from "zod";
-import { isDnsServer, milliseconds, path, required, secret } from "../../replica/config-fields.ts";
+import {
+  hostPort,
+  isDnsServer,
+  milliseconds,
+  path,
+  required,
+  secret,
+} from "../../replica/config-fields.ts";
 import { isNetwork } from "../sockets/address-list.ts";
+import { domain } from "./certificates-section.ts";
 
 export const LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory";
+
+export const TSIG_ALGORITHMS = [
+  "hmac-sha1",
+  "hmac-sha224",
+  "hmac-sha256",
+  "hmac-sha384",
+  "hmac-sha512",
+] as const;
 
 const directoryUrl = z.string().refine((text) => {
   const url = URL.parse(text);
@@ -37,6 +53,53 @@ const caFields = {
     .optional(),
 };
 
+/** It contains no secret, because a signer sends its `[acme]` keys to joining edges. */
+const dnsProvider = z
+  .strictObject({
+    provider: z.enum(["cloudflare", "rfc2136"]),
+    zones: z.array(domain).min(1, "at least one domain"),
+    secret_file: path.optional(),
+    secret_env: z
+      .string()
+      .regex(/^[A-Z_][A-Z\d_]*$/, "the name of an environment variable, in upper case")
+      .optional(),
+    server: z
+      .string()
+      .refine(
+        (text) =>
+          isDnsServer(text) || [text, `${text}:53`].some((one) => hostPort.safeParse(one).success),
+        "a host with or without a port",
+      )
+      .optional(),
+    key_name: z
+      .string()
+      .regex(/^(?:[\w-]{1,63}\.)*[\w-]{1,63}\.?$/, "the name of a TSIG key")
+      .optional(),
+    algorithm: z.enum(TSIG_ALGORITHMS).optional(),
+  })
+  .superRefine((entry, context) => {
+    const reject = (key: string, message: string): void =>
+      context.addIssue({ code: "custom", path: [key], input: undefined, message });
+    if ((entry.secret_file === undefined) === (entry.secret_env === undefined))
+      reject(
+        "secret_file",
+        "either a file with the secret, or the name of a variable in secret_env",
+      );
+    if (entry.provider === "rfc2136" && entry.server === undefined)
+      reject("server", "the address of the DNS server that accepts updates");
+    for (const key of ["server", "key_name", "algorithm"] as const) {
+      if (entry.provider !== "rfc2136" && entry[key] !== undefined)
+        context.addIssue({
+          code: "custom",
+          path: [key],
+          input: entry[key],
+          message: 'no value, unless provider is "rfc2136"',
+        });
+    }
+  });
+
+export type DnsProviderConfig = z.infer<typeof dnsProvider>;
+
 export const acmeSection = z
   .strictObject({
     directory: directoryUrl
@@ -63,7 +126,9 @@ export const acmeSection = z
     dns_servers: z
       .array(z.string().refine(isDnsServer, "an IP address with or without a port"))
       .default([])
-      .describe("DNS servers for that check. If empty, the system's servers are used."),
+      .describe(
+        "Recursive DNS servers for that check and for `dns-01`. If empty, the system's servers are used.",
+      ),
     default_tls: z
       .enum(["off", "auto"])
       .default("off")
@@ -74,14 +139,22 @@ export const acmeSection = z
       .default(["http-01", "tls-alpn-01"])
       .describe(
         "Challenge types in order of preference: `http-01`, `tls-alpn-01` or `dns-01`. After a" +
-          " failed validation, the next type is used. Wildcards always use `dns-01`.",
+          " failed validation, the next type is used. Wildcards and the zones of `dns_providers` always use `dns-01`.",
+      ),
+    dns_providers: z
+      .array(dnsProvider)
+      .default([])
+      .describe(
+        "List of DNS providers that create the TXT records for `dns-01`. Each has `provider`" +
+          " (`cloudflare` or `rfc2136`), `zones`, and `secret_file` or `secret_env`. For `rfc2136`, add" +
+          " `server`, and optionally `key_name` and `algorithm`; see docs/guides/automatic-https.md#wildcards.",
       ),
     dns_command: z
       .array(z.string().min(1, "a program or an argument"))
       .min(1, "a program with its arguments")
       .optional()
       .describe(
-        "Program and arguments that add and remove the TXT records for `dns-01`; see" +
+        "Program and arguments that add and remove the TXT records of all other zones; see" +
           " docs/guides/automatic-https.md#wildcards.",
       ),
     orders_max: z
@@ -133,9 +206,15 @@ export const acmeSection = z
     if (acme.check_dns && acme.addresses.length === 0) {
       reject("addresses", "the platform's public IP addresses, or acme.check_dns = false");
     }
-    if (acme.challenges.includes("dns-01") && acme.dns_command === undefined) {
-      reject("dns_command", "a program, because acme.challenges contains dns-01");
-    }
+    const zones = acme.dns_providers.flatMap((provider) => provider.zones);
+    if (acme.challenges.includes("dns-01") && acme.dns_command === undefined && zones.length === 0)
+      reject(
+        "dns_command",
+        "a program, or acme.dns_providers, because acme.challenges contains dns-01",
+      );
+    const repeated = zones.find((zone, at) => zones.indexOf(zone) < at);
+    if (repeated !== undefined)
+      reject("dns_providers", `one provider for each zone, but ${repeated} is listed twice`);
   });
 
 export type AcmeConfig = z.infer<typeof acmeSection>;

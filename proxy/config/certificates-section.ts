@@ -2,6 +2,14 @@
 import { z } from "zod";
 import { path, wholeNumber } from "../../replica/config-fields.ts";
 
+/** A domain, which stands for itself and all names below it. */
+export const domain = z
+  .string()
+  .regex(
+    /^(?:[a-z\d_][a-z\d_-]{0,62}\.)*[a-z][a-z\d-]{0,62}$/,
+    "a domain in lower case, without a wildcard or a final dot, such as example.com",
+  );
+
 export const certificatesSection = z.strictObject({
   edge_key_file: path
     .optional()
@@ -15,6 +23,13 @@ export const certificatesSection = z.strictObject({
     .describe(
       "A directory whose certificates this host adds to the cluster. It is checked for new and" +
         " changed files every 5 seconds. Requires `edge_key_file`.",
+    ),
+  internal_zones: z
+    .array(domain)
+    .default([])
+    .describe(
+      "Domains whose names the internal CA may certify, in addition to private ones such as `.lan`" +
+        " and `.internal`. Use the same list on all edges.",
     ),
   expired_upload_days: wholeNumber
     .default(0)

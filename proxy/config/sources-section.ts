@@ -71,6 +71,12 @@ export const sourcesSection = z.strictObject({
       "IP address at which edges reach this host. It is used for Docker's published ports and" +
         " for Consul services without an address. Defaults to this host's gossip address.",
     ),
+  internal_tls: z
+    .boolean()
+    .default(false)
+    .describe(
+      "Lets Docker labels, Consul tags and Kubernetes annotations request certificates from the internal CA.",
+    ),
   files: files.optional(),
   docker: docker.optional(),
   consul: consul.optional(),

@@ -57,6 +57,7 @@ export const PEERS = {
     "service-identity==26.1.0",
     "typing_extensions==4.16.0",
   ]),
+  bind: fromApt(["named", "tsig-keygen"], { bind9: "1:9.18." }),
   // Debian replaces Chromium with each upstream release, so it cannot be pinned.
   chromium: fromApt(["chromium"], { chromium: "" }),
   consul: { executables: ["consul"], source: { kind: "conda", version: "1.7.3" } },

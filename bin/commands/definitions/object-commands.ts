@@ -88,7 +88,7 @@ function addHostnameCommands(patina: Command): void {
     )
     .requiredOption("--app <app>", "the app that serves them")
     .option("--service <name>", "the service that receives their requests")
-    .option("--tls <mode>", "auto to order certificates for them, or off")
+    .option("--tls <mode>", "auto to order certificates, internal for the internal CA, or off")
     .option("--tcp <mode>", "lead to a TCP service, and terminate its TLS or use passthrough")
     .option("--replace", "replace existing hostnames, even those of another app")
     .option("--take-over", "become their owner if another host owns them")

@@ -18,6 +18,8 @@ export interface HostIdentity {
   readonly address: string;
   /** Whether edges reach the host's loopback and bridges through its relay. */
   readonly hasRelay?: boolean;
+  /** The value of `sources.internal_tls`. */
+  readonly allowsInternalTls?: boolean;
 }
 
 export interface Workload {
@@ -63,13 +65,15 @@ export function unknownLabels(labels: Labels, extra: readonly string[] = []): st
 /** Returns the machine and hostnames of a workload, or all the errors in its labels. */
 export function declareWorkload(
   workload: Workload,
-  { region }: HostIdentity,
+  { region, allowsInternalTls = false }: HostIdentity,
 ): Result<Declared, readonly string[]> {
   const { source, state, status } = workload;
   // A template with an unset variable produces an empty value.
   const labels = new Map([...workload.labels].filter(([, value]) => value !== ""));
   const app = labels.get("app");
   if (app === undefined) return failure([`${PREFIX}app is missing; set it to the ID of the app`]);
+  if (labels.get("tls") === "internal" && !allowsInternalTls)
+    return failure([`${PREFIX}tls: "internal" needs sources.internal_tls = true in the config`]);
   const service = labels.get("service") ?? "web";
   const checks: object[] = [{ name: source, service, status }];
   const probe = fieldsOf(labels, "check.", CHECK_FIELDS);

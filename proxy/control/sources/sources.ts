@@ -97,6 +97,7 @@ function startSource(
     region: config.replica.region,
     address,
     hasRelay: config.relay.mode === "on",
+    allowsInternalTls: config.sources.internal_tls,
   };
   const objectsGauge = metrics.gauge("patina_source_objects", { source });
   const problemsGauge = metrics.gauge("patina_source_problems", { source });

@@ -196,6 +196,9 @@ class AppScope {
     assertKnownFields(kind, document);
     if (kind === "apps") return await this.#authorizeApp(document as AppDocument);
     this.assertApp((document as HostnameDocument | MachineDocument).appId);
+    // The operator's own devices trust the internal CA.
+    if (kind === "hostnames" && (document as HostnameDocument).tls === "internal")
+      throw scopeError('only an admin token can set tls to "internal"');
     if (kind === "machines") assertServicesGranted(this.#grant, document as MachineDocument);
     return await this.authorize(kind, document.id, { creates: true });
   }

@@ -7,8 +7,8 @@
  */
 import type Database from "better-sqlite3";
 
-/** Whether edges order a certificate for a hostname. */
-export type TlsMode = "auto" | "off";
+/** Whether a hostname gets a certificate by ACME, from the internal CA, or not at all. */
+export type TlsMode = "auto" | "internal" | "off";
 
 type Prepare = (sql: string) => Database.Statement;
 
@@ -18,7 +18,8 @@ export function readTlsMode(
   appId: unknown,
 ): TlsMode | undefined {
   const { mode, app } = readRecord(prepare, hostname);
-  return app === appId && (mode === "auto" || mode === "off") ? mode : undefined;
+  const isKnown = mode === "auto" || mode === "internal" || mode === "off";
+  return app === appId && isKnown ? mode : undefined;
 }
 
 /** Sets the field, or removes it if `mode` is undefined. Writes nothing if it is unchanged. */

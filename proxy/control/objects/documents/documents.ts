@@ -162,7 +162,7 @@ export const SCHEMAS = {
   hostnames: z.object({
     app: id,
     service: id.nullable().default(null),
-    tls: z.enum(["auto", "off"]).nullish(),
+    tls: z.enum(["auto", "internal", "off"]).nullish(),
     tcp: z.enum(TCP_MODES).nullish(),
   }),
   machines: z

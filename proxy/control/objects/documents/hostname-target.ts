@@ -29,13 +29,14 @@ export function targetProblems(id: string, { service, tcp, tls }: HostnameBody):
         `${field}: found "${value}"; allowed: no value, because a port relays bytes unchanged`,
       );
   }
-  if (tcp === "passthrough" && tls === "auto")
+  const needsCertificate = tls === "auto" || tls === "internal";
+  if (tcp === "passthrough" && needsCertificate)
     problems.push(
-      'tls: found "auto"; allowed: "off", because with passthrough the machine has the certificate',
+      `tls: found "${tls}"; allowed: "off", because with passthrough the machine has the certificate`,
     );
-  if (isBroadPattern(id) && tls === "auto")
+  if (isBroadPattern(id) && needsCertificate)
     problems.push(
-      'tls: found "auto"; allowed: "off", because no certificate covers several labels; publish the names that need one, or *.name',
+      `tls: found "${tls}"; allowed: "off", because no certificate covers several labels; publish the names that need one, or *.name`,
     );
   return problems;
 }

@@ -10,6 +10,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { errorText } from "#base/errors.ts";
 import { bench as audit } from "./audit.ts";
 import { bench as balance } from "./balance/balance.ts";
+import { bench as balanceRandom } from "./balance/virtual/random-bench.ts";
 import { bench as capacity } from "./capacity/capacity.ts";
 import { bench as certificates } from "./certificates.ts";
 import { bench as change } from "./change.ts";
@@ -59,6 +60,7 @@ import { bench as warmUp } from "./capacity/warm-up.ts";
 const BENCHES: Readonly<Record<string, Bench>> = {
   audit,
   balance,
+  "balance-random": balanceRandom,
   budget,
   capacity,
   certificates,

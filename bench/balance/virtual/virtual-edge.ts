@@ -21,8 +21,8 @@ import {
 } from "../../../routing/table/shared-table.ts";
 import type { Arrival } from "../arrivals.ts";
 import type { Clock } from "../machine-model.ts";
-import type { MachineSpec, Scenario } from "../scenario.ts";
-import type { Attempt, Balancer, BalancerFactory } from "./virtual-run.ts";
+import type { MachineSpec } from "../scenario.ts";
+import type { Attempt, Balancer, BalancerFactory, Platform } from "./virtual-run.ts";
 
 interface EdgeOptions {
   /** The `[proxy]` section of the config. */
@@ -31,7 +31,7 @@ interface EdgeOptions {
 }
 
 export function patina(options: EdgeOptions = {}): BalancerFactory {
-  return (scenario, clock, random) => new VirtualEdge(scenario, clock, random, options);
+  return (platform, clock, random) => new VirtualEdge(platform, clock, random, options);
 }
 
 class VirtualEdge implements Balancer {
@@ -44,10 +44,11 @@ class VirtualEdge implements Balancer {
   readonly #random: Prng;
   readonly #mayOverflow: boolean;
 
-  constructor(scenario: Scenario, clock: Clock, random: Prng, options: EdgeOptions) {
+  constructor(platform: Platform, clock: Clock, random: Prng, options: EdgeOptions) {
     const size = { bytesMax: 2 ** 23, servicesMax: 4_096, hostsMax: 16, readers: 3 };
     const shared = allocateSharedTable({ ...size, salt: [random.below(2 ** 30), 1] });
-    const health = routerHealthOf(proxySection.parse(options.config ?? {}), OUTPUTS);
+    const config = options.config ? proxySection.parse(options.config) : DEFAULT_CONFIG;
+    const health = routerHealthOf(config, OUTPUTS);
     this.#table = new RoutingTable({ standpoint: { region: "local" }, shared });
     this.#table.apply(rowsEvent([hostnameRow()]));
     this.#routers = [1, 2].map((thread) => {
@@ -59,8 +60,8 @@ class VirtualEdge implements Balancer {
         onHostMoved: () => undefined,
       });
     });
-    this.#gateway = scenario.hasClusterPerRegion
-      ? new VirtualEdge({ ...scenario, hasClusterPerRegion: false }, clock, random, options)
+    this.#gateway = platform.hasClusterPerRegion
+      ? new VirtualEdge({ hasClusterPerRegion: false }, clock, random, options)
       : null;
     this.#clock = clock;
     this.#random = random;
@@ -103,21 +104,34 @@ class VirtualEdge implements Balancer {
     facts.host = HOST;
     facts.endpoint = endpointOf(Buffer.from(`${method} ${target} HTTP/1.1`), method.length);
     router.recordStart(upstream, facts);
-    const startMs = this.#clock.nowMs;
+    let sentMs = this.#clock.nowMs;
+    let awaitsBody = false;
     return {
       machine: forwarded?.machine ?? upstream.machineId,
-      open: () => {
-        forwarded?.open();
+      sent: () => {
+        forwarded?.sent?.();
+        sentMs = this.#clock.nowMs;
+      },
+      open: (hasBodyBytes = true) => {
+        forwarded?.open(hasBodyBytes);
+        awaitsBody = !hasBodyBytes;
         facts.open = arrival === null ? "tunnel" : "stream";
         facts.evidence = "success";
-        facts.latencyMs = arrival === null ? -1 : this.#clock.nowMs - startMs;
+        facts.latencyMs = arrival === null || awaitsBody ? -1 : this.#clock.nowMs - sentMs;
         router.recordOpen(upstream, facts);
+      },
+      body: () => {
+        forwarded?.body?.();
+        facts.latencyMs = awaitsBody ? this.#clock.nowMs - sentMs : -1;
+        awaitsBody = false;
+        router.recordBody(facts);
       },
       end: (status) => {
         forwarded?.end(status);
         if (typeof status === "number") facts.evidence = evidenceOf(status);
-        else facts.evidence = status === "abandoned" ? status : "unavailable";
-        facts.latencyMs = this.#clock.nowMs - startMs;
+        else if (status === "grpc-unavailable") facts.evidence = "unavailable";
+        else facts.evidence = facts.open === "" ? "abandoned" : "success";
+        facts.latencyMs = this.#clock.nowMs - sentMs;
         router.recordEnd(upstream, facts);
         router.finished(upstream, "answered");
       },
@@ -126,6 +140,7 @@ class VirtualEdge implements Balancer {
 }
 
 const HOST = "a.test";
+const DEFAULT_CONFIG = proxySection.parse({});
 const OUTPUTS = {
   metrics: MetricSlots.allocate(PROXY_METRICS, 1).writer(0),
   log: createLogger({ level: "error", nowMs: () => 0, write: () => undefined }),

@@ -20,12 +20,17 @@ export interface Balancer {
 
 export interface Attempt {
   readonly machine: string;
-  /** Reports a response head that a stream follows. */
-  open(): void;
+  /** Reports the end of an upload. */
+  sent?(): void;
+  /** Reports a response head that a stream follows. By default, the body begins with it. */
+  open(hasBodyBytes?: boolean): void;
+  /** Reports bytes of a stream. */
+  body?(): void;
   end(status: Status | "abandoned"): void;
 }
 
-export type BalancerFactory = (scenario: Scenario, clock: Clock, random: Prng) => Balancer;
+export type Platform = Pick<Scenario, "hasClusterPerRegion">;
+export type BalancerFactory = (platform: Platform, clock: Clock, random: Prng) => Balancer;
 
 export interface VirtualResult {
   readonly arrival: Arrival;

@@ -30,6 +30,7 @@ import type { HostReport } from "./table/candidates/host-addresses.ts";
 import { CellAllocator, takesTraffic } from "./table/cells/cell-allocator.ts";
 import { GrantEnforcer } from "./table/grants/grant-enforcer.ts";
 import { EndpointCells } from "./table/cells/endpoint-cells.ts";
+import { ServedCells } from "./table/cells/served-cells.ts";
 import { HealthCells } from "./table/cells/health-cells.ts";
 import { HostCells } from "./table/cells/host-cells.ts";
 import { HostCellAllocator } from "./table/cells/host-cell-allocator.ts";
@@ -179,7 +180,9 @@ export class RoutingTable {
     // active.
     const active = new Int32Array(1);
     const endpoints = new EndpointCells(shared.endpoints);
-    const live = { cells, hosts, epochs, endpoints, health: new HealthCells(shared.health) };
+    const health = new HealthCells(shared.health);
+    const served = new ServedCells(shared.served);
+    const live = { cells, hosts, epochs, endpoints, served, health };
     this.reader = new TableReader({ memories: [memory], active, reader: shared.reader, ...live });
     const candidates = this.#candidates;
     this.inspector = new TableInspector({ rows, candidates, hostStatus, reader: this.reader });

@@ -43,6 +43,7 @@ export const PICK_REASONS = [
   "lastResort",
   "region",
   "bound",
+  "hedge",
   "none",
 ] as const;
 

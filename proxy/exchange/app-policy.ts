@@ -104,6 +104,8 @@ export interface AppPolicy
   readonly startsMachines: boolean;
   /** Requests may go to a farther region while the nearest one is overloaded. */
   readonly mayOverflow: boolean;
+  /** A retest of a slow or failing machine may also be sent to a healthy one. */
+  readonly hedgesRetests: boolean;
   /** Undefined leaves the decision to the edge's config. */
   readonly hasVia: boolean | undefined;
   /** The `Host` for machines, or "" for the client's. */
@@ -282,6 +284,7 @@ export class AppPolicies implements FilterThread {
       bodyBytesMax: settings.body_bytes_max ?? sizes.bodyBytesMax,
       bufferBytesMax: settings.buffer_bytes_max ?? 0,
       mayOverflow: allowsOverflow(all),
+      hedgesRetests: settings.hedge_retests !== false && settings.limit_by !== "connections",
       limitsConnections: settings.limit_by === "connections",
       hasVia: settings.via,
       upstreamHost: chain.upstreamHost,

@@ -11,6 +11,12 @@ import type { ExchangeClient } from "./exchange-client.ts";
 import type { RequestRecord } from "./request/request-record.ts";
 import type { SubrequestExchange } from "./request/subrequest.ts";
 
+/** The decision between the two attempts of a hedged request. See `attempts/hedge.ts`. */
+export interface HedgeChoice {
+  discards(status: number): boolean;
+  replaceDiscarded(): void;
+}
+
 /** The current request with its client and upstream connections. */
 export interface ExchangeContext {
   readonly parts: EngineParts;
@@ -22,6 +28,8 @@ export interface ExchangeContext {
   readonly appId: string;
   /** The upstream connection. Null before the first attempt and between attempts. */
   readonly connection: UpstreamLink | null;
+  /** Set if the request is a retest that may be hedged. */
+  readonly hedge: HedgeChoice | null;
   /** Whether the client connection can serve another request after this one. */
   readonly isPersistent: boolean;
   /** Whether the client requested a protocol upgrade and has sent its complete request. */

@@ -22,6 +22,7 @@ import type { UpstreamLink } from "../upstream/upstream-link.ts";
 import { RequestMeter } from "../usage/request-meter.ts";
 import { type AttemptFailure, clientFailure } from "./attempts/attempt-failures.ts";
 import { Attempts } from "./attempts/attempts.ts";
+import { Hedge } from "./attempts/hedge.ts";
 import { commitRequest } from "./request/compose-request.ts";
 import type { HeadQuote, RequestHead } from "../http/core/request-head.ts";
 import type { FailedAttempt } from "../upstream/core/retry.ts";
@@ -65,6 +66,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   /** The received bytes, starting at the request head. The caller sets this before `start`. */
   readonly window: Window = { bytes: NO_BYTES, start: 0, end: 0 };
   connection: UpstreamLink | null = null;
+  hedge: Hedge | null = null;
 
   phase: Phase = "idle";
   readonly #upload: RequestUpload;
@@ -240,7 +242,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     if (upload.body.isComplete) this.#attempts.evidence.sent();
     if (isBuffering && upload.isBuffered) {
       if (this.#firstAttempt()) this.sendAgain();
-    } else if (this.phase !== "answering") this.#setSentDeadline();
+    } else if (this.phase !== "answering") this.setSentDeadline();
     else this.client.setDeadline(this.silenceMs(this.record.policy.stalledBodyMs));
     return stop;
   }
@@ -268,7 +270,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     if (isTruncated || (isUnsent && client.isLeaving)) return this.leave();
     if (this.#hasClientEnded || !this.isRequestComplete) return;
     this.#hasClientEnded = true;
-    if (phase === "sent") this.#setSentDeadline();
+    if (phase === "sent") this.setSentDeadline();
     else if (phase === "answering") this.relay.clientEnded();
   }
 
@@ -407,6 +409,8 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     this.record.cause = cause;
     this.record.retrySkipped = failure.retrySkipped ?? this.record.retrySkipped;
     this.#attempts.abandon(failure.outcome, failure.result);
+    if (failure.result === "bad-response" && this.hedge?.resume() === true) return;
+    this.hedge?.finish();
     this.#fail(failure.code);
   }
 
@@ -493,7 +497,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     commitRequest(this.parts, this.record);
     this.phase = "buffering";
     this.#upload.startBuffering();
-    this.#setSentDeadline();
+    this.setSentDeadline();
     if (this.#expectsContinue) this.#upload.sendContinue();
   }
 
@@ -511,7 +515,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
    */
   #attempt(): boolean {
     const pick = this.#attempts.pick();
-    if (pick.kind === "upstream") return this.#use(pick);
+    if (pick.kind === "upstream") return this.use(pick);
     commitRequest(this.parts, this.record);
     if (this.#attempts.enterQueue(pick.code)) this.phase = "queued";
     else this.#failWithout(pick.code);
@@ -526,7 +530,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     const pick = this.#attempts.pickQueued();
     if (pick === null) return false;
     if (pick.kind === "none") this.#failWithout(pick.code);
-    else if (this.#use(pick)) this.sendAgain();
+    else if (this.use(pick)) this.sendAgain();
     return true;
   }
 
@@ -536,10 +540,14 @@ export class Exchange implements ExchangeControl, QueuedRequest {
     this.#fail(this.#attempts.lastCode ?? code);
   }
 
-  #use(pick: Extract<Pick, { kind: "upstream" }>): boolean {
+  /** Starts an attempt. Returns true if its connection is ready and the caller must send the request. */
+  use(pick: Extract<Pick, { kind: "upstream" }>): boolean {
     this.connection = this.#attempts.connect(pick, this.record.wantsUpgrade);
     this.connection.owner = this.#upstream;
     this.phase = this.record.wasReused ? "sent" : "connecting";
+    const isRetest = this.#attempts.evidence.hedgeAfterMs >= 0 && this.record.attempts === 1;
+    if (isRetest && this.record.canBeHedged)
+      this.hedge = new Hedge(this, this.#attempts, this.#upstream);
     return this.record.wasReused;
   }
 
@@ -553,14 +561,14 @@ export class Exchange implements ExchangeControl, QueuedRequest {
       this.#refuseBody();
       return end;
     }
-    this.#setSentDeadline();
+    this.setSentDeadline();
     return at;
   }
 
   /** Sends the stored part of the request, followed by any body bytes that have arrived since. */
   sendAgain(): void {
     this.#upload.sendAgain();
-    this.#setSentDeadline();
+    this.setSentDeadline();
     if (!this.isRequestComplete) this.client.flushHeld();
   }
 
@@ -568,7 +576,7 @@ export class Exchange implements ExchangeControl, QueuedRequest {
    * Sets the timeout for receiving the rest of the request or, once it is complete, for the
    * response head.
    */
-  #setSentDeadline(): void {
+  setSentDeadline(): void {
     const { responseHeadMs } = this.record.policy;
     const isAwaited = this.isRequestComplete || this.client.isGrpc;
     this.client.setDeadline(isAwaited ? this.silenceMs(responseHeadMs) : this.#upload.leftMs);
@@ -584,7 +592,9 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   retry(stage: FailedAttempt["stage"], result: AttemptResult): void {
     this.connection?.destroy();
     this.connection = null;
-    if (this.#attempts.endForRetry(stage, result)) this.#nextAttempt();
+    const mayRetry = this.#attempts.endForRetry(stage, result);
+    if (this.hedge?.resume() === true) return;
+    if (mayRetry) this.#nextAttempt();
     else this.#fail(this.#attempts.lastCode ?? "UPSTREAM_RESET");
   }
 
@@ -602,6 +612,8 @@ export class Exchange implements ExchangeControl, QueuedRequest {
   }
 
   #report(): void {
+    this.hedge?.finish();
+    this.hedge = null;
     this.#attempts.leaveQueue();
     this.phase = "idle";
     this.record.durationMs = this.record.elapsedMs();

@@ -96,7 +96,7 @@ export class TableRouter implements Router {
   }
 
   findHealthy(request: PickRequest): Upstream | null {
-    const nowMs = this.#nowMs();
+    const nowMs = (this.#pickedAtMs = this.#nowMs());
     const { candidate, reason } = this.#picker.pick(request, request.excluded, nowMs);
     if (candidate?.isRegion !== true) return reason === "lastResort" ? null : candidate;
     const pick = this.#pickGateway(request, candidate, nowMs);
@@ -128,7 +128,8 @@ export class TableRouter implements Router {
         mayOverflow = false,
       } = request;
       const same = { host, route, method, target, attempt, isLocal, steering, mayOverflow };
-      return this.pick({ ...same, excluded: [...excluded, region.key] });
+      const { defersRetest = false } = request;
+      return this.pick({ ...same, defersRetest, excluded: [...excluded, region.key] });
     }
     this.#picked.upstream = gateway;
     this.#picked.reason = "overflow";

@@ -83,6 +83,8 @@ export interface PickRequest {
   readonly isTunnel?: boolean;
   /** The request may go to a farther region if the nearest one is overloaded. */
   readonly mayOverflow?: boolean;
+  /** The request cannot be hedged, and leaves retests of slow machines to requests that can. */
+  readonly defersRetest?: boolean;
 }
 
 /** The reason why no upstream could be picked. */

@@ -26,6 +26,8 @@ export interface AttemptFacts {
   subject: Candidate | null;
   /** Number of other requests that awaited a response when the attempt began. The router sets it. */
   load: number;
+  /** For a retest, the time in which a healthy machine usually responds, and otherwise -1. The router sets it. */
+  hedgeAfterMs: number;
   /** How the response continues after its head, once that has been reported. */
   open: "" | "stream" | "tunnel";
   evidence: Evidence;
@@ -40,6 +42,7 @@ export function createAttemptFacts(): AttemptFacts {
     isPinned: false,
     subject: null,
     load: 0,
+    hedgeAfterMs: -1,
     open: "",
     evidence: "none",
     latencyMs: -1,

@@ -37,6 +37,7 @@ export class AttemptTracker {
       : upstream;
     facts.subject = subject;
     facts.open = "";
+    facts.hedgeAfterMs = -1;
     const at = this.#recordOf(facts);
     if (subject === null || at === 0) return;
     if (subject.isRegion) {
@@ -45,6 +46,8 @@ export class AttemptTracker {
       facts.load = Math.max(0, Atomics.add(health.words, at + HEALTH.regionLoad, 1));
     } else facts.load = Math.max(0, cells.awaiting(subject.cell) - 1);
     this.#recorder.recordStart(at, subject, nowMs);
+    if (health.time(at, TIME.retested) === nowMs)
+      facts.hedgeAfterMs = this.#recorder.patienceMs(at, facts, nowMs);
     if (facts.load > 0 && !facts.isPinned) this.#recorder.recordSilence(at, facts, nowMs);
   }
 

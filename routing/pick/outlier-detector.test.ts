@@ -3,6 +3,10 @@ import { createPrng } from "#base/prng.ts";
 import { machineRows, rowsEvent } from "../rows-fixture.ts";
 import { TestApp } from "./traffic-fixture.ts";
 
+const FAILS = "failure";
+/** An endpoint that shares its latency entry with the endpoint 0. */
+const BROKEN = 64;
+
 test.each([
   [2, 5],
   [2, 200],
@@ -92,6 +96,44 @@ test("a region whose machines all fail loses its requests to the next one", () =
   expect(app.countById.get("far")).toBeGreaterThan(1_900);
 });
 
+test.each([
+  { machines: 2, periodMs: 2_000, broken: BROKEN, order: [true, false] },
+  { machines: 2, periodMs: 60_000, broken: BROKEN, order: [false, true] },
+  { machines: 3, periodMs: 2_000, broken: BROKEN, order: [true, false, false] },
+  { machines: 2, periodMs: 2_000, broken: 0, order: [true, false] },
+  { machines: 3, periodMs: 100, broken: 0, order: [true, true, false] },
+])(
+  "a monitor that requests working and broken pages in turn ejects nothing: %j",
+  ({ machines, periodMs, broken, order }) => {
+    const app = new TestApp(machines);
+    app.run(1, () => 20);
+    for (let round = 0; round < 300; round += 1) {
+      app.nowMs += periodMs;
+      for (const isWorking of order)
+        app.run(0.005, () => (isWorking ? 20 : FAILS), 200, { endpoint: isWorking ? 0 : broken });
+    }
+    expect(app.ejections).toEqual([]);
+  },
+);
+
+test("a page that is broken on all machines does not eject the near one, although the far one serves others", () => {
+  const app = new TestApp(1);
+  app.table.apply(rowsEvent(machineRows("far", { region: "syd" })));
+  app.run(5, () => 20, 2);
+  for (let round = 0; round < 20; round += 1) {
+    app.run(3, () => FAILS, 2, { endpoint: BROKEN });
+    app.run(0.01, () => 20);
+  }
+  expect(app.ejections).toEqual([]);
+});
+
+test("a session that requests a page which has never worked does not move the other sessions", () => {
+  const app = new TestApp(2);
+  app.run(1, () => 20);
+  app.run(120, () => FAILS, 2, { session: "m0", endpoint: BROKEN });
+  expect(app.ejections).toEqual([]);
+});
+
 test("no machine is ejected when all have occasional long polls and errors", () => {
   const app = new TestApp(4);
   const prng = createPrng(1);
@@ -141,5 +183,3 @@ test("a request waits for a healthy machine that is at its concurrency limit ins
   table.started(table.pick("a.test", [], 2_000).candidate!);
   expect(table.pick("a.test", [], 2_000).reason).toBe("allFull");
 });
-
-const FAILS = "failure";

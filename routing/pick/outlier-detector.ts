@@ -5,8 +5,8 @@
  *     healthy ─► ejected ─► slow start ─► healthy
  *                   ▲───────────┘ ejected for twice as long
  *
- * A service is ejected only if a peer does better. If all services fail, the app is the cause, and an
- * ejection would only overload the rest. Latency and load shedding eject nothing.
+ * A service is ejected only if a peer has served the endpoint that it fails. If all services fail, the app is
+ * the cause, and an ejection would only overload the rest. Latency and load shedding eject nothing.
  *
  * `shortlist.ts` moves new requests away from a failing service sooner, and returns them sooner. An ejection
  * also moves its sticky sessions, so it needs evidence that a visitor cannot produce.
@@ -56,12 +56,14 @@ export class OutlierDetector {
   record(
     at: number,
     evidence: Evidence,
-    { host, isPinned, load }: Readonly<AttemptFacts>,
+    facts: Readonly<AttemptFacts>,
     nowMs: number,
   ): OutlierVerdict | null {
     if (evidence === "none" || evidence === "unavailable") return null;
     const health = this.#health;
     const { words, floats } = health;
+    const { host, endpoint, isPinned, load } = facts;
+    const appHash = words[at + HEALTH.appHash] as number;
     if (!isPinned) {
       const responses = Math.min((words[at + HEALTH.responses] as number) + 1, RATE_RESPONSES);
       const rate = health.average(at, AVERAGE.lastingFailures);
@@ -71,20 +73,33 @@ export class OutlierDetector {
     }
     if (evidence === "success" || evidence === "rejection") {
       words[at + HEALTH.consecutiveFailures] = 0;
+      this.#table.served.record(appHash, endpoint, nowMs);
       return null;
     }
     const failures = (words[at + HEALTH.consecutiveFailures] as number) + 1;
     words[at + HEALTH.consecutiveFailures] = Math.min(failures, this.#rules.consecutiveFailures);
     if (failures === 1) health.setTime(at, TIME.failingSince, nowMs);
+    if (failures === this.#rules.consecutiveFailures - 1 && !isPinned) this.#giveNextRequest(at);
     let cause: OutlierVerdict["cause"] | null = null;
     const pinnedRunMs = load > 0 ? POLLED_RUN_MS : PINNED_RUN_MS;
     if (this.#failsAlways(at, isPinned ? pinnedRunMs : RUN_MS, nowMs)) {
       // A region whose clients time out may be overloaded, and its ejection would overload the next.
       const isNearOnly = evidence === "abandoned";
       const peers = this.#peersOf(at, host, isNearOnly);
-      if (this.#isAnyServing(peers, at, nowMs)) cause = "consecutive-failures";
-    } else if (!isPinned && this.#failsMoreOften(at, host, nowMs)) cause = "failure-share";
+      if (this.#isAnyServing(peers, at, facts, nowMs)) cause = "consecutive-failures";
+    } else if (!isPinned && this.#table.served.hasSucceeded(appHash, endpoint, nowMs - STALE_MS)) {
+      if (this.#failsMoreOften(at, host, nowMs)) cause = "failure-share";
+    }
     return cause === null ? null : { cause, ejectedMs: this.#eject(at, host, nowMs) };
+  }
+
+  /**
+   * Machines take turns, so a client that alternates between a working and a broken URL sends all failures to
+   * one of them. Two requests in a row end such a run before it counts.
+   */
+  #giveNextRequest(at: number): void {
+    this.#health.setTime(at, TIME.turn, 0);
+    this.#health.setTime(at, TIME.retest, 0);
   }
 
   /** A service that was responding must fail for a while, so that other visitors' requests can clear it. */
@@ -97,15 +112,28 @@ export class OutlierDetector {
     return nowMs - health.time(at, TIME.failingSince) >= runMs;
   }
 
-  /** Returns whether a peer has mostly succeeded since `own` began to fail, or no peer has been tried. */
-  #isAnyServing(peers: readonly number[], own: number, nowMs: number): boolean {
+  /**
+   * Returns whether a peer has mostly succeeded since `own` began to fail, also on the failing endpoint.
+   *
+   * A session cannot try a peer, and would stay on a broken machine forever if the peers were idle. It
+   * therefore suffices that its endpoint has worked at some time, or that the machine never has.
+   */
+  #isAnyServing(
+    peers: readonly number[],
+    own: number,
+    { endpoint, isPinned }: Readonly<AttemptFacts>,
+    nowMs: number,
+  ): boolean {
     const health = this.#health;
     const sinceMs = Math.max(health.time(own, TIME.failingSince), nowMs - STALE_MS, 1);
+    const appHash = health.words[own + HEALTH.appHash] as number;
+    const isServed = this.#table.served.hasSucceeded(appHash, endpoint, isPinned ? 0 : sinceMs);
+    if (!isServed && !(isPinned && health.time(own, TIME.responded) === 0)) return false;
     const tried = peers.filter((at) => health.time(at, TIME.reported) >= sinceMs);
     const isServing = (at: number): boolean =>
       health.words[at + HEALTH.consecutiveFailures] === 0 &&
       health.average(at, AVERAGE.failures) < SERVING_FAILURES_MAX;
-    return (tried.length > 0 ? tried : peers).some(isServing);
+    return (tried.length === 0 && isPinned ? peers : tried).some(isServing);
   }
 
   #failsMoreOften(own: number, host: string, nowMs: number): boolean {

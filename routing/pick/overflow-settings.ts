@@ -1,10 +1,15 @@
-/** The app settings that decide whether requests may leave an overloaded region. */
+/** The app settings that decide whether requests may leave an overloaded region or a slow machine. */
 import { defineSetting } from "#base/settings/setting-definition.ts";
 import { flag } from "#base/settings/setting-values.ts";
 import type { AppSettings } from "#base/settings/settings-schema.ts";
 
 export const OVERFLOW_SETTINGS = {
   region_overflow: defineSetting(flag, {
+    writers: ["token", "namespace"],
+    label: "owned",
+    syntax: null,
+  }),
+  hedge_retests: defineSetting(flag, {
     writers: ["token", "namespace"],
     label: "owned",
     syntax: null,

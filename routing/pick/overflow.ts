@@ -16,6 +16,7 @@ import {
   NOTICEABLE_MS,
   provenLagMs,
   queueDelayMs,
+  type RetestQuery,
   wouldShed,
 } from "./response-estimate.ts";
 import { Choice, Shortlist } from "./shortlist.ts";
@@ -75,8 +76,9 @@ export class Overflow {
     farther: Shortlist,
     kind: keyof typeof RAMP_LOAD,
     latencyFactor: number,
-    nowMs: number,
+    query: Readonly<RetestQuery>,
   ): Choice | null {
+    const { nowMs } = query;
     this.#rampLoad = RAMP_LOAD[kind];
     const health = this.#health;
     const near = this.#near;
@@ -88,16 +90,16 @@ export class Overflow {
       if (far.record === 0) continue;
       const isBetter = this.#isBetter(far, far.record, nowMs);
       // A retest is useful only if a candidate without history would be better.
-      if (!isBetter && !(isRetestDue(health, far.record, nowMs) && this.#isBetter(far, 0, nowMs)))
+      if (!isBetter && !(isRetestDue(health, far.record, query) && this.#isBetter(far, 0, nowMs)))
         continue;
       isAnyBetter ||= isBetter;
       Object.assign(accepted.add(far.id, far.record), far).isWorse = !isBetter;
     }
     if (accepted.length === 0) return null;
     near.isWorse ||= isAnyBetter;
-    if (this.#pressure !== "shedding" && isAnyBetter && isRetestDue(health, near.record, nowMs))
+    if (this.#pressure !== "shedding" && isAnyBetter && isRetestDue(health, near.record, query))
       return null;
-    const far = accepted.best(latencyFactor, nowMs);
+    const far = accepted.best(latencyFactor, query);
     accepted.commit(far, nowMs);
     if (far.isWorse) return far;
     health.setTime(near.record, TIME.overflowed, nowMs);

@@ -27,6 +27,7 @@ import type { ServiceCells } from "../table/cells/service-cells.ts";
 import type { TableMemory } from "../table/memory/table-memory.ts";
 import { Overflow } from "./overflow.ts";
 import type { RegionCandidate } from "./region-candidates.ts";
+import type { RetestQuery } from "./response-estimate.ts";
 import { type Choice, Shortlist, SHORTLIST_MAX } from "./shortlist.ts";
 
 /** The shared state that load balancing reads in addition to the candidate upstreams. */
@@ -67,11 +68,10 @@ export interface PickResult {
 /**
  * The per-request inputs of a load-balancing decision ("pick"). The object is reused between picks.
  */
-export interface PickQuery {
+export interface PickQuery extends RetestQuery {
   excluded: readonly string[];
   /** Whether `isExcluded` must be called even if `excluded` is empty. */
   isFiltered: boolean;
-  nowMs: number;
   /** Whether the filter admits only one machine, so that there is nothing to compare. */
   isPinned: boolean;
   /** Identifies the machine of a pinned pick, so that the next pick for it needs no search. */
@@ -128,7 +128,7 @@ export class Picker {
     const next = this.#listRegions(regions, 0, list);
     if (list.length === 0)
       return regions.find((one) => health.weight(one.cell, one.generation, nowMs) > 0) ?? null;
-    const near = list.best(latencyFactor, nowMs);
+    const near = list.best(latencyFactor, this.#query);
     const isPressed = this.#overflow.begin(near, list, latencyFactor, this.#query);
     const far = isPressed ? this.#overflowToRegion(regions, next) : null;
     if (far === null) list.commit(near, nowMs);
@@ -163,7 +163,7 @@ export class Picker {
       return;
     }
     const isCompared = list.hasUnusual && !result.isPanic;
-    const near = isCompared ? list.best(latencyFactor, nowMs) : list.leastLoaded();
+    const near = isCompared ? list.best(latencyFactor, this.#query) : list.leastLoaded();
     result.at = near.id;
     if (list === overSoft) result.reason = "overSoft";
     else result.reason = hasSkippedNearer ? "spill" : "nearest";
@@ -181,7 +181,7 @@ export class Picker {
       const to = groupEnd(memory.floats, from, end);
       farther.length = 0;
       this.#listGroup(from, to, farther);
-      const far = this.#overflow.pick(farther, "machine", latencyFactor, this.#query.nowMs);
+      const far = this.#overflow.pick(farther, "machine", latencyFactor, this.#query);
       if (far !== null) {
         result.at = far.id;
         return true;
@@ -199,12 +199,7 @@ export class Picker {
     for (let from = start, groups = 0; groups < OVERFLOW_GROUPS_MAX; groups += 1) {
       from = this.#listRegions(regions, from, farther);
       if (farther.length === 0 || regions[from - 1]?.hasRoom !== true) break;
-      const far = this.#overflow.pick(
-        farther,
-        "region",
-        this.#context.latencyFactor,
-        this.#query.nowMs,
-      );
+      const far = this.#overflow.pick(farther, "region", this.#context.latencyFactor, this.#query);
       if (far !== null) return regions[far.id] as RegionCandidate;
     }
     return null;

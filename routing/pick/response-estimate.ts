@@ -73,8 +73,24 @@ export function classify(health: HealthCells, at: number, nowMs: number): void {
   health.words[at + HEALTH.isUnusual] = Number(isUnusual);
 }
 
-/** Returns whether an avoided candidate needs a request, without which its estimate could not improve. */
-export function isRetestDue(health: HealthCells, at: number, nowMs: number): boolean {
+/** The inputs of a pick that decide whether it may be a retest. */
+export interface RetestQuery {
+  nowMs: number;
+  /** The request. Only the rare picks that consider a retest evaluate its property. */
+  traits: { readonly defersRetest?: boolean };
+}
+
+/**
+ * Returns whether an avoided candidate needs this request, without which its estimate could not improve. A
+ * request that cannot be hedged is used only if the app has recently had no other kind.
+ */
+export function isRetestDue(
+  health: HealthCells,
+  at: number,
+  { nowMs, traits }: Readonly<RetestQuery>,
+): boolean {
+  if (traits.defersRetest !== true) health.setTime(at, TIME.deferredUntil, nowMs + RETEST_MAX_MS);
+  else if (nowMs < health.time(at, TIME.deferredUntil)) return false;
   return nowMs >= health.time(at, TIME.retest);
 }
 
@@ -88,6 +104,7 @@ export function scheduleRetest(
   let gapMs = RETEST_MIN_MS;
   if (isWorse) {
     const dueMs = health.time(at, TIME.retest);
+    if (nowMs >= dueMs) health.setTime(at, TIME.retested, nowMs);
     const factor = dueMs > 0 && nowMs >= dueMs ? 2 : 1;
     gapMs = Math.min(
       RETEST_MAX_MS,

@@ -10,7 +10,14 @@ import { hashText } from "../table/memory/texts.ts";
 import type { TableReader } from "../table/table-reader.ts";
 import type { Candidate } from "../types.ts";
 import type { AttemptFacts, Evidence } from "./attempt-facts.ts";
-import { classify, isQueued, recentRequests, SAMPLES_MIN, STALE_MS } from "./response-estimate.ts";
+import {
+  classify,
+  isQueued,
+  NOTICEABLE_MS,
+  recentRequests,
+  SAMPLES_MIN,
+  STALE_MS,
+} from "./response-estimate.ts";
 
 /** One thread's recorder. Its methods take the offset of a record in `HealthCells`. */
 export class ResponseRecorder {
@@ -36,6 +43,18 @@ export class ResponseRecorder {
       health.setTime(at, TIME.sent, nowMs);
     }
     (health.floats[at + AVERAGE.requests] as number) += 1;
+  }
+
+  /** Returns the whole milliseconds within which most responses to this request arrive from a healthy machine. */
+  patienceMs(at: number, facts: Readonly<AttemptFacts>, nowMs: number): number {
+    const entry = this.#entryOf(at, facts, nowMs);
+    const { floats } = this.#endpoints;
+    const usualMs =
+      (floats[entry + ENDPOINT.samples] as number) < SAMPLES_MIN
+        ? 2 * this.#health.average(at, AVERAGE.usualMs)
+        : (floats[entry + ENDPOINT.usualMs] as number) +
+          2 * (floats[entry + ENDPOINT.spreadMs] as number);
+    return Math.ceil(usualMs + this.#health.average(at, AVERAGE.rttMs)) + NOTICEABLE_MS;
   }
 
   /** Records the latency of a successful response, from which the caller has subtracted the RTT. */

@@ -11,6 +11,7 @@ import {
   NOTICEABLE_MS,
   provenLagMs,
   queueDelayMs,
+  type RetestQuery,
   scheduleRetest,
   wouldShed,
 } from "./response-estimate.ts";
@@ -56,7 +57,8 @@ export class Shortlist {
   }
 
   /** Returns the candidate with the lowest cost, from a list that is not empty. */
-  best(latencyFactor: number, nowMs: number): Choice {
+  best(latencyFactor: number, query: Readonly<RetestQuery>): Choice {
+    const { nowMs } = query;
     const { choices, length } = this;
     const health = this.#health;
     let fastest = -1;
@@ -88,7 +90,7 @@ export class Shortlist {
       }
       if (record !== 0 && length > 1) health.words[record + HEALTH.standing] = standing;
       choice.isWorse ||= standing !== STANDING.equal;
-      if (penalty > 1 && isRetestDue(health, record, nowMs)) penalty = 1;
+      if (penalty > 1 && isRetestDue(health, record, query)) penalty = 1;
       if (wouldShed(health, record, load, nowMs)) penalty *= SHEDDING_PENALTY;
       // Fast errors keep a machine's load low, which must not attract more requests.
       const cost = (1 + load * successRatio) * penalty;

@@ -269,6 +269,13 @@ export function isPinned(steering: Steering): boolean {
   return machineTag >= 0 || sessionTag >= 0 || forcedMachine !== "" || preferredMachine !== "";
 }
 
+/** Returns whether the request is pinned, or prefers or avoids a machine or a region. */
+export function isSteered(steering: Steering): boolean {
+  const { avoidedMachine, forcedRegions, preferredRegions } = steering;
+  const hasRegions = forcedRegions.length > 0 || preferredRegions.length > 0;
+  return isPinned(steering) || avoidedMachine !== "" || hasRegions;
+}
+
 export function admitsVersion(
   steering: Pick<Steering, "version" | "excludedVersions">,
   version: string,

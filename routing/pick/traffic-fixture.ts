@@ -16,6 +16,7 @@ interface TestRequest {
   /** The machine that the request's sticky cookie names. */
   readonly session?: string;
   readonly isTunnel?: boolean;
+  readonly defersRetest?: boolean;
 }
 
 /** An app whose machines are named `m0`, `m1` and so on. */
@@ -48,13 +49,13 @@ export class TestApp {
   }
 
   /** Starts a request, which stays in flight until `end`. */
-  start({ endpoint = 0, session, isTunnel = false }: TestRequest = {}) {
+  start({ endpoint = 0, session, isTunnel = false, defersRetest = false }: TestRequest = {}) {
     const thread = this.threads[this.#sent++ % 2];
     assert(thread !== undefined, "there are two threads");
     const { reader, tracker, picker } = thread;
     const steering = session ? { ...NO_STEERING, machineTag: tagOf(session) } : NO_STEERING;
     const request = { route: "a.test", isLocal: false, mayOverflow: true, isTunnel, steering };
-    const { candidate } = picker.pick(request, [], this.nowMs);
+    const { candidate } = picker.pick({ ...request, defersRetest }, [], this.nowMs);
     assert(candidate !== null, "no machine was picked");
     const id = candidate.machineId;
     const facts = { ...createAttemptFacts(), host: "a.test", endpoint, isPinned: !!session };
@@ -71,7 +72,7 @@ export class TestApp {
       tracker.end(candidate, facts, this.nowMs);
       reader.finished(candidate);
     };
-    return { id, end };
+    return { id, end, hedgeAfterMs: facts.hedgeAfterMs };
   }
 
   /** Sends one request after another for the given time, and returns the fraction that went to `m0`. */

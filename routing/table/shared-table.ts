@@ -5,6 +5,7 @@
 import type { Salt } from "#base/bytes/salted-hash.ts";
 import { EndpointCells } from "./cells/endpoint-cells.ts";
 import { HealthCells } from "./cells/health-cells.ts";
+import { ServedCells } from "./cells/served-cells.ts";
 import { HostCells } from "./cells/host-cells.ts";
 import { ReaderEpochs } from "./memory/reader-epochs.ts";
 import { ServiceCells, type ServiceCellsPlan } from "./cells/service-cells.ts";
@@ -24,6 +25,7 @@ export interface SharedTablePlan {
   readonly cells: ServiceCellsPlan;
   readonly health: SharedArrayBuffer;
   readonly endpoints: SharedArrayBuffer;
+  readonly served: SharedArrayBuffer;
   readonly hosts: SharedArrayBuffer;
   readonly epochs: SharedArrayBuffer;
   /** This thread's index among the readers. */
@@ -40,6 +42,7 @@ export function attachReader(plan: SharedTablePlan): TableReader {
     cells: new ServiceCells(cells),
     health: new HealthCells(plan.health),
     endpoints: new EndpointCells(plan.endpoints),
+    served: new ServedCells(plan.served),
     hosts: new HostCells(hosts),
     epochs: new ReaderEpochs(epochs),
     reader,
@@ -134,6 +137,7 @@ export function allocateSharedTable(options: SharedTableOptions): SharedTablePla
     cells: ServiceCells.allocate(servicesMax),
     health: HealthCells.allocate(servicesMax),
     endpoints: EndpointCells.allocate(),
+    served: ServedCells.allocate(),
     hosts: HostCells.allocate(hostsMax),
     epochs: ReaderEpochs.allocate(readers),
     reader: 0,

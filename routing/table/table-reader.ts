@@ -22,6 +22,7 @@ import { DORMANT, isDormant } from "../autostart/autostart-states.ts";
 import { noteWaiting } from "../limits/limit-waiting.ts";
 import { readAddress, readPlace } from "./memory/addresses.ts";
 import type { EndpointCells } from "./cells/endpoint-cells.ts";
+import type { ServedCells } from "./cells/served-cells.ts";
 import type { HealthCells } from "./cells/health-cells.ts";
 import type { HostCells } from "./cells/host-cells.ts";
 import { awaitsRebuild } from "./records/dirty-apps.ts";
@@ -63,6 +64,7 @@ interface TableReaderOptions {
   readonly cells: ServiceCells;
   readonly health: HealthCells;
   readonly endpoints: EndpointCells;
+  readonly served: ServedCells;
   readonly hosts: HostCells;
   readonly epochs: ReaderEpochs;
   /** This thread's index in `epochs`. */
@@ -94,6 +96,8 @@ export interface PickTraits {
   readonly isLocal: boolean;
   readonly isTunnel?: boolean;
   readonly mayOverflow?: boolean;
+  /** Whether the request leaves retests to requests that can be hedged. */
+  readonly defersRetest?: boolean;
 }
 
 /** One thread's read-only view of the routing table. */
@@ -103,6 +107,7 @@ export class TableReader implements PickContext {
   readonly hosts: HostCells;
   readonly health: HealthCells;
   readonly endpoints: EndpointCells;
+  readonly served: ServedCells;
   healthyShareMin = 0;
   latencyFactor = 0;
   readonly #memories: readonly TableMemory[];
@@ -139,6 +144,7 @@ export class TableReader implements PickContext {
     pinTag: -1,
     isTunnel: false,
     mayOverflow: false,
+    traits: PLAIN_REQUEST,
   };
   readonly #picker: Picker;
   /** The route of the current pick, or 0 if its request must stay in this cluster. */
@@ -151,6 +157,7 @@ export class TableReader implements PickContext {
     this.cells = options.cells;
     this.health = options.health;
     this.endpoints = options.endpoints;
+    this.served = options.served;
     this.hosts = options.hosts;
     this.#picker = new Picker(this, this.#query, (this.memory.salt[0] ^ options.reader) >>> 0);
     this.#epochs = options.epochs;
@@ -180,6 +187,7 @@ export class TableReader implements PickContext {
     question.isPinned = question.pinTag >= 0;
     question.isTunnel = traits.isTunnel === true;
     question.mayOverflow = traits.mayOverflow === true;
+    question.traits = traits;
     question.nowMs = nowMs;
     for (let isFinal = false; !isFinal; this.#epochs.advance(this.#reader)) {
       this.#begin();

@@ -35,6 +35,18 @@ export class AttemptEvidence {
     this.#router.recordStart(upstream, facts);
   }
 
+  /** If the attempt is a retest, the time after which it is late. Otherwise -1. */
+  get hedgeAfterMs(): number {
+    return this.#facts.hedgeAfterMs;
+  }
+
+  /** Continues the attempt that `other` has started, which has not received its response head. */
+  takeOver(other: AttemptEvidence): void {
+    Object.assign(this.#facts, other.#facts);
+    this.#sentAtMs = other.#sentAtMs;
+    this.#isDiscarded = false;
+  }
+
   /** Restarts the latency's clock, after a connect or after the end of the request body. */
   sent(): void {
     this.#sentAtMs = this.#record.elapsedMs();

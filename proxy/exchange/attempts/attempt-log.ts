@@ -94,6 +94,27 @@ export class AttemptLog {
     this.#connectedMs = this.#firstByteMs = this.#endMs = -1;
   }
 
+  /** Makes the previous attempt the current one again, after a hedge that has not provided the response. */
+  resumePrevious(): void {
+    const { all } = this;
+    const previous = all.at(-2) as LoggedAttempt;
+    this.#earlier = all.filter((attempt) => attempt !== previous);
+    this.#upstream = previous.upstream;
+    this.#wasReused = previous.wasReused;
+    this.#spanId = previous.spanId;
+    this.#result = "aborted";
+    this.#status = 0;
+    this.#cause = "";
+    this.#startMs = previous.startMs;
+    this.#connectedMs = previous.connectedMs;
+    this.#firstByteMs = this.#endMs = -1;
+  }
+
+  /** Records the end of a hedged attempt, while its hedge is the current attempt. */
+  endPrevious(result: AttemptResult, status: number, endMs: number): void {
+    Object.assign(this.#earlier.at(-1) as LoggedAttempt, { result, status, endMs });
+  }
+
   connected(atMs: number): void {
     this.#connectedMs = atMs;
   }

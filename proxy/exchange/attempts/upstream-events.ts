@@ -10,7 +10,12 @@ import type { Window } from "../../http/types.ts";
 import { NO_BYTES } from "../../sockets/first-bytes.ts";
 import type { Splice } from "../../sockets/types.ts";
 import type { FailedAttempt } from "../../upstream/core/retry.ts";
-import { CLOSE_CAUSE, type UpstreamOwner } from "../../upstream/upstream-link.ts";
+import type { Pick } from "../../upstream/types.ts";
+import {
+  CLOSE_CAUSE,
+  type UpstreamLink,
+  type UpstreamOwner,
+} from "../../upstream/upstream-link.ts";
 import type { Attempts } from "./attempts.ts";
 import type { ProxyErrorCode } from "../errors.ts";
 import type { ExchangeContext } from "../exchange-context.ts";
@@ -36,10 +41,13 @@ export type Phase =
 /** The steps of an exchange that an upstream event can lead to. */
 export interface ExchangeControl extends ExchangeContext {
   phase: Phase;
+  connection: UpstreamLink | null;
   readonly isRequestComplete: boolean;
   readonly relay: ResponseRelay;
   releaseReceivedHead(): void;
+  use(pick: Extract<Pick, { kind: "upstream" }>): boolean;
   sendAgain(): void;
+  setSentDeadline(): void;
   retry(stage: FailedAttempt["stage"], result: AttemptResult): void;
   discardResponse(verdict: ResponseVerdict): void;
   complete(): void;
@@ -218,6 +226,9 @@ export class UpstreamEvents implements UpstreamOwner {
         break;
       case "refused":
         this.#responseRefused(this.#exchange.relay.refusal);
+        break;
+      case "hedged":
+        this.#exchange.hedge?.replaceDiscarded();
         break;
       case "filtered":
         this.#exchange.discardResponse(this.#exchange.relay.filterVerdict);

@@ -6,7 +6,7 @@
  */
 import { performance } from "node:perf_hooks";
 import { LoggedHeaders } from "../../http/core/logged-headers.ts";
-import { NO_STEERING } from "../../../routing/pick/steering.ts";
+import { isSteered, NO_STEERING } from "../../../routing/pick/steering.ts";
 import type { AppPolicy } from "../app-policy.ts";
 import type { PickRequest, Upstream } from "../../upstream/types.ts";
 import type { CacheResult } from "../filter.ts";
@@ -63,6 +63,7 @@ export class RequestRecord implements PickRequest, RequestSummary {
   policy: AppPolicy;
 
   methodId: number = METHOD.other;
+  #hasBody = false;
   /** Whether `100 Continue` has been sent to the client. */
   hasContinued = false;
   startedAtMs = 0;
@@ -134,6 +135,17 @@ export class RequestRecord implements PickRequest, RequestSummary {
     return this.policy.mayOverflow && !this.isTunnel;
   }
 
+  /** Whether two machines may process the request concurrently. */
+  get canBeHedged(): boolean {
+    if (!this.policy.hedgesRetests || this.#hasBody || this.isTunnel) return false;
+    return HEDGED_METHODS.has(this.methodId) && !isSteered(this.steering);
+  }
+
+  /** Only a first attempt is hedged. An app without hedging has no better request for a retest. */
+  get defersRetest(): boolean {
+    return this.policy.hedgesRetests && (this.attempts > 0 || !this.canBeHedged);
+  }
+
   get attempt(): number {
     return this.attempts;
   }
@@ -144,6 +156,7 @@ export class RequestRecord implements PickRequest, RequestSummary {
     this.clear(performance.now());
     this.httpMinor = head.minor;
     this.methodId = head.method;
+    this.#hasBody = head.framing.isChunked || head.framing.contentLength > 0;
     this.bytesIn = head.length;
     this.methodEnd = head.methodEnd - head.lineStart;
     this.targetEnd = this.methodEnd + 1 + target.length;
@@ -257,6 +270,7 @@ export function pathOf(target: string): string {
   return /^(?:\/[^?#;]*|\*$)/.exec(target)?.[0] ?? "";
 }
 
+const HEDGED_METHODS: ReadonlySet<number> = new Set([METHOD.get, METHOD.head, METHOD.options]);
 const TCP_HEAD_START = "TCP / HTTP/1.1\r\nx-request-id: ";
 const NOTHING: readonly string[] = [];
 const NO_BYTES = Buffer.alloc(0);

@@ -44,9 +44,10 @@ type BodyVerdict = "more" | "whole" | "refused";
 /**
  * The result of reading response heads. `begun`: the final head was sent, and its body follows. `upgraded`: a
  * 101 response was sent. `leftover`: the bytes belong to an earlier exchange on the same connection.
- * `filtered`: a filter has discarded the response; see `filterVerdict`.
+ * `filtered`: a filter has discarded the response; see `filterVerdict`. `hedged`: another attempt replaces
+ * this server error.
  */
-export type HeadVerdict = BodyVerdict | "begun" | "upgraded" | "leftover" | "filtered";
+export type HeadVerdict = BodyVerdict | "begun" | "upgraded" | "leftover" | "filtered" | "hedged";
 
 /** The events of a body transform, which works asynchronously. */
 type RelayEvents = Pick<TransformEvents, "ended" | "failed">;
@@ -59,7 +60,7 @@ export class ResponseRelay {
   /** The error code that explains why the upstream's bytes were rejected (`refused`). */
   refusal: RefusalCode = "STATUS_LINE";
   filterVerdict: ResponseVerdict = CONTINUE;
-  /** The status of the last response that a filter has discarded. */
+  /** The status of the last response that a filter or a hedge has discarded. */
   discardedStatus = 0;
   /** Whether any of the body has arrived together with the head. */
   beganWithBody = false;
@@ -318,6 +319,10 @@ export class ResponseRelay {
     const { client, connection, record } = this.#context;
     const firstByteMs = record.elapsedMs();
     record.attemptLog.responded(head.status, firstByteMs);
+    if (this.#context.hedge?.discards(head.status) === true) {
+      this.discardedStatus = head.status;
+      return "hedged";
+    }
     if (client.isGrpc && connection?.trailers === "none")
       record.grpcStatus = grpcStatusIn(window.bytes, window.start, window.start + head.length);
     const verdict = (this.filterVerdict = this.#filter(head, window));

@@ -65,7 +65,8 @@ export class EndpointCells {
 
 /**
  * Hashes the method and the first three path segments of the request line in `bytes`. Segments that
- * contain a digit are usually IDs or versions, and are skipped.
+ * contain a digit are usually IDs or versions, and are skipped. The hash has 30 bits, of which the
+ * lowest six select the app's entry.
  */
 export function endpointOf(bytes: Uint8Array, methodEnd: number): number {
   let hash = (bytes[0] as number) + methodEnd;
@@ -84,7 +85,8 @@ export function endpointOf(bytes: Uint8Array, methodEnd: number): number {
     } else if (byte >= ZERO && byte <= NINE) hasDigit = true;
     else segmentHash = Math.imul(segmentHash ^ byte, 0x0100_0193);
   }
-  return (Math.imul(hash, 0x9e37_79b1) >>> 26) % NEW_ENDPOINTS;
+  const mixed = Math.imul(hash, 0x9e37_79b1);
+  return ((mixed >>> 8) << 6) | ((mixed >>> 26) % NEW_ENDPOINTS);
 }
 
 const ENDPOINTS_PER_APP = 64;

@@ -85,6 +85,10 @@ export const TIME = {
   lastDelay: 24,
   /** The time from which a request is overdue, if no attempt has ended since it began. Otherwise 0. */
   overdue: 25,
+  /** The latest pick that was a retest. */
+  retested: 26,
+  /** The time until which a retest waits for a request that can be hedged. */
+  deferredUntil: 27,
 } as const;
 
 /** How a candidate compares with its equally near peers. */
@@ -192,11 +196,11 @@ function placeOf(cell: number, generation: number): number {
   return (1 + index) * WORDS;
 }
 
-/** Number of records shared by region candidates. Must be a power of two. They use at most 13 MiB. */
+/** Number of records shared by region candidates. Must be a power of two. They use at most 14 MiB. */
 const REGION_RECORDS = 65_536;
 /** Services beyond this number share records, which limits the address space. Must be a power of two. */
 const SERVICE_RECORDS = 2 ** 20;
-const WORDS = 52;
+const WORDS = 56;
 /**
  * Minimum weight during slow start, so that a service gets enough requests to be evaluated from the
  * beginning.

@@ -2,6 +2,7 @@
  * Shared routing types: the edge's location, candidate upstreams, load-balancing results and
  * explanations.
  */
+import type { SourceChoice } from "#base/rows/source-address.ts";
 import type { TcpMode } from "#base/rows/tcp-claims.ts";
 import type { RowChange } from "../replica/types.ts";
 
@@ -40,6 +41,8 @@ export interface Candidate {
   readonly host: string;
   readonly port: number;
   readonly via?: Via | undefined;
+  /** Set if connections to this loopback address may need another source address. */
+  readonly source?: SourceChoice | undefined;
   /** Whether connections to the service use TLS. */
   readonly isTls: boolean;
   /** Set if the service's certificate is not verified. */

@@ -6,6 +6,7 @@ import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { wildcardHost } from "#base/net/own-address.ts";
 import { gossipSection } from "../../replica/config.ts";
 import { ipPort } from "../../replica/config-fields.ts";
+import { NEW_CLUSTER_KEYS } from "../../proxy/config/new-cluster-keys.ts";
 import type {
   GossipSettings,
   JoinGrant,
@@ -58,7 +59,7 @@ export function hostConfigText(source: HostConfigSource): string {
       ? restrictedTables(grant, dataPath)
       : memberTables(grant, { addresses, dataPath })),
   };
-  for (const [key, value] of Object.entries(secureKeysOf(source)))
+  for (const [key, value] of Object.entries({ ...secureKeysOf(source), ...inheritedBy(source) }))
     setKey(config, key.split("."), value);
   const { relayMode: mode = grant.secure === undefined ? "off" : "on" } = grant;
   if (mode !== "off" && source.isChart !== true) config["relay"] = { mode };
@@ -74,6 +75,12 @@ export function hostConfigText(source: HostConfigSource): string {
   const command = host.role === "edge" ? "patina run" : "patina agent";
   const header = `# Start this host with \`${command}\`. \`patina check\` prints every key with its value.\n`;
   return [header, ...sections].join("\n");
+}
+
+/** Omits the keys of a newer signer, which this version would reject. The chart's values configure its nodes. */
+function inheritedBy({ grant, isChart }: HostConfigSource): Record<string, unknown> {
+  const entries = isChart === true ? [] : Object.entries(grant.inherited ?? {});
+  return Object.fromEntries(entries.filter(([key]) => Object.hasOwn(NEW_CLUSTER_KEYS, key)));
 }
 
 function restrictedTables({ members }: RestrictedJoin, dataPath: string): Record<string, unknown> {
@@ -187,6 +194,7 @@ const COMMENTS: Readonly<Record<string, readonly string[]>> = {
   acme: ["The edge orders certificates from this CA, and thereby accepts its terms of service."],
   uplink: ["This host is restricted. It sends its machines to one of these members, over TCP."],
   relay: ["Other edges reach this host's apps with mutual TLS, over TCP on the gossip port."],
+  local_services: ["Visitors and app tokens do not get the access that local users have."],
   renewal: ["These hosts renew this host's certificates automatically."],
   signer: [
     "This host has the CA keys and issues certificates, over TCP. Back up `ca_dir`.",

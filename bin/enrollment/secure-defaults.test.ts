@@ -1,5 +1,6 @@
-import { statSync } from "node:fs";
+import { rmSync, statSync } from "node:fs";
 import { expect, test } from "vitest";
+import { inheritedKeysOf, NEW_CLUSTER_KEYS } from "../../proxy/config/new-cluster-keys.ts";
 import { Platform } from "../../tests/support/enrollment-fixture.ts";
 import { apiTarget } from "../commands/client/targets.ts";
 
@@ -38,4 +39,16 @@ test("each host that joins a secure cluster gets its own token, and edges get th
   expect(platform.config("worker").acme).toBeUndefined();
   const tokens = ["first", "edge", "worker"].flatMap((host) => tokenOf(platform, host) ?? []);
   expect(new Set(tokens).size).toBe(3);
+});
+
+test("the hosts of a new cluster get its safer defaults, and those of an older cluster do not", async () => {
+  await using platform = await Platform.create();
+  await platform.add("worker");
+  const safer = { tcp_connect_as: "remote", token_ports: "granted" };
+  for (const host of ["first", "worker"])
+    expect(platform.config(host).local_services).toEqual(safer);
+  expect(inheritedKeysOf(platform.config("worker"))).toEqual(NEW_CLUSTER_KEYS);
+  rmSync(platform.path("first", "ca/defaults.json"));
+  await platform.add("older");
+  expect(inheritedKeysOf(platform.config("older"))).toEqual({});
 });

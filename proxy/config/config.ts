@@ -39,6 +39,7 @@ import { restrictedHostsSection } from "./restricted-hosts-section.ts";
 import { routingSection, type RoutingConfig } from "./routing-section.ts";
 import { tracingSection } from "./tracing-section.ts";
 import { type AcmeConfig, acmeSection } from "./acme-section.ts";
+import { localServicesSection } from "./local-services-section.ts";
 import { checkRelay, relaySection } from "./relay-section.ts";
 
 export { PROXY_GROUPS, proxySection } from "./proxy-section.ts";
@@ -101,6 +102,7 @@ const sections = {
   readiness: prefaulted(readinessSection),
   autostart: prefaulted(autostartSection),
   relay: prefaulted(relaySection),
+  local_services: prefaulted(localServicesSection),
   restricted_hosts: prefaulted(restrictedHostsSection),
   fault: prefaulted(faultSection),
   global: globalSection.optional(),

@@ -393,6 +393,7 @@ export class DataPlane {
       upstreamTls: this.#machineTls,
       gatewayTls: this.#gatewayTls,
       hosts: this.#relays,
+      tcpConnectAs: this.#options.config.local_services.tcp_connect_as,
       ...(delay ? { delay } : {}),
     });
   }

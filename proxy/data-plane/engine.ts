@@ -65,6 +65,7 @@ export interface EngineOptions extends EngineConfig, RequestSinks {
   readonly gatewayTls?: UpstreamPoolOptions["gatewayTls"];
   /** Connects to Unix sockets and relayed services. */
   readonly hosts?: UpstreamPoolOptions["hosts"];
+  readonly tcpConnectAs?: UpstreamPoolOptions["tcpConnectAs"];
   /** Returns whether a connection to a machine has looped back to this edge. Defaults to false. */
   readonly isSelf?: UpstreamPoolOptions["isSelf"];
   /** The limits shared with the engines of other threads. */
@@ -122,6 +123,7 @@ export class Engine implements ListenerEngine {
       appTlsOf: (app) => this.#parts.policies.settingsOf(app)["upstream_tls"] as AppTls | undefined,
       gatewayTls: options.gatewayTls,
       hosts: options.hosts,
+      tcpConnectAs: options.tcpConnectAs,
       isSelf: options.isSelf,
     });
     this.#parts = new EngineParts({

@@ -5,6 +5,7 @@
  * not allocate. Their arguments are reused objects that are valid only during the call.
  */
 import type { RouteParts } from "../../routing/table/app-routes.ts";
+import type { SourceChoice } from "#base/rows/source-address.ts";
 import type { FairLimit } from "#base/shared-memory/fair-limit.ts";
 import type { AttemptFacts } from "../../routing/pick/attempt-facts.ts";
 import type { Steering } from "../../routing/pick/steering.ts";
@@ -26,6 +27,8 @@ export interface Upstream {
   readonly port: number;
   /** Set if the address is local to one host. Only a `HostDialer` may then connect to it. */
   readonly via?: Via | undefined;
+  /** Set if connections to this loopback address may need another source address. */
+  readonly source?: SourceChoice | undefined;
   /** The upstream uses HTTPS. */
   readonly isTls: boolean;
   /** Set if the upstream's certificate is not verified. Such an upstream has a different `key`. */

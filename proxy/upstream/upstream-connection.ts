@@ -3,6 +3,7 @@
  * `read-buffers.ts` explains how long received bytes stay valid.
  */
 import { PassThrough } from "node:stream";
+import { type ConnectAs, sourceIpOf } from "#base/rows/source-address.ts";
 import { type ReadBuffers, ReadTarget, STREAM_BYTES } from "../sockets/read-buffers.ts";
 import { HandleSocket, type Splicer } from "../sockets/handle-socket.ts";
 import type { Sockets, Splice } from "../sockets/types.ts";
@@ -36,6 +37,8 @@ interface UpstreamConnectionOptions {
   /** Detects an unresponsive host. By default the connection is not monitored. */
   readonly paths?: PathMonitor;
   readonly hosts?: HostDialer | undefined;
+  /** The value of `local_services.tcp_connect_as`. */
+  readonly tcpConnectAs?: ConnectAs | undefined;
   /** Called after `isRetired` has been set. */
   readonly onRetired?: (upstream: Upstream) => void;
   /** Called when an idle connection closes or receives unsolicited bytes. */
@@ -85,7 +88,9 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
     this.#onGone = options.onGone;
     this.#paths = options.paths;
     this.readTarget = new ReadTarget(options.buffers);
-    const { sockets, upstream, isHttp2 } = options;
+    const { sockets, isHttp2 } = options;
+    const sourceIp = sourceIpOf(this.upstream.source, options.tcpConnectAs);
+    const upstream = sourceIp === undefined ? this.upstream : { ...this.upstream, sourceIp };
     const tls = upstream.isTls ? withServerName(options.tls(), upstream) : null;
     const how: DialOptions = {
       sockets,
@@ -104,10 +109,14 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
       },
     };
     if (upstream.via === undefined) this.#attach(dial(how));
-    else this.#dialThroughHost(how, options);
+    else this.#dialThroughHost(upstream, how, options);
   }
 
-  #dialThroughHost(how: DialOptions, { hosts, onRetired }: UpstreamConnectionOptions): void {
+  #dialThroughHost(
+    upstream: Upstream,
+    how: DialOptions,
+    { hosts, onRetired }: UpstreamConnectionOptions,
+  ): void {
     // The placeholder carries no bytes. It reports a failure asynchronously, as a socket would.
     this.#attach(new PassThrough());
     if (hosts === undefined) return this.#fail("RELAY_FORBIDDEN");
@@ -131,7 +140,7 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
         this.#fail(code);
       },
     };
-    hosts.dial(this.upstream, how, this.#hostDial);
+    hosts.dial(upstream, how, this.#hostDial);
   }
 
   #attach(socket: UpstreamSocket): void {

@@ -2,6 +2,7 @@
  * The upstream connection pool of one data-plane thread. It reuses idle connections and dials new
  * ones. `core/idle-pool.ts` decides which idle connections to keep, and this file closes the rest.
  */
+import type { ConnectAs } from "#base/rows/source-address.ts";
 import { LastInstances } from "../sockets/last-instances.ts";
 import type { ReadBuffers } from "../sockets/read-buffers.ts";
 import type { Sockets } from "../sockets/types.ts";
@@ -25,6 +26,8 @@ export interface UpstreamPoolOptions {
   readonly sockets: Sockets;
   readonly paths: PathMonitor;
   readonly hosts?: HostDialer | undefined;
+  /** The value of `local_services.tcp_connect_as`. */
+  readonly tcpConnectAs?: ConnectAs | undefined;
   readonly idleMs: number;
   /** Maximum number of idle connections per upstream. */
   readonly perUpstreamMax: number;
@@ -80,6 +83,7 @@ export class UpstreamPool {
   readonly #sockets: Sockets;
   readonly #paths: PathMonitor;
   readonly #hosts: HostDialer | undefined;
+  readonly #tcpConnectAs: ConnectAs | undefined;
   readonly #buffers: ReadBuffers;
   readonly #delay: DelayEmulation | null;
   readonly #tls: UpstreamPoolOptions["tls"];
@@ -110,6 +114,7 @@ export class UpstreamPool {
     this.#sockets = options.sockets;
     this.#paths = options.paths;
     this.#hosts = options.hosts;
+    this.#tcpConnectAs = options.tcpConnectAs;
     this.#buffers = options.buffers;
     this.#delay = options.delay;
     this.#idleMs = options.idleMs;
@@ -240,6 +245,7 @@ export class UpstreamPool {
       onIdleBroken: this.#forget,
       paths: this.#paths,
       hosts: this.#hosts,
+      tcpConnectAs: this.#tcpConnectAs,
       onRetired: ({ key }) => this.avoid(key),
       onGone: (connection) => {
         this.#uncount(this.#last.keep(connection).upstream.key);

@@ -8,6 +8,7 @@
  * The result is a thread-local `Candidate` object. It is created the first time a service is picked
  * and then cached, so later picks allocate nothing.
  */
+import { sourceChoiceOf } from "#base/rows/source-address.ts";
 import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import { GATEWAY_PROTOCOL, protocolSuffix, httpProtocolOf } from "#base/rows/http-protocols.ts";
 import type {
@@ -53,7 +54,7 @@ import { SettingsCache } from "./records/settings-records.ts";
 import { TextIndex } from "./memory/text-index.ts";
 import { isNarrowText, readText } from "./memory/texts.ts";
 import { appRouteOf, isAppRoute, partsOfAppRoute, type RouteParts } from "./app-routes.ts";
-import { serverNameOf, versionOf } from "./records/checks.ts";
+import { connectAsOf, serverNameOf, versionOf } from "./records/checks.ts";
 import { RecentAppRoutes } from "./recent-app-routes.ts";
 
 /** The shared memory that a `TableReader` uses, and the reader's index. */
@@ -585,9 +586,10 @@ export class TableReader implements PickContext {
     const serverName = isTls ? serverNameOf(memory, machine, serviceName) : undefined;
     const address = service + SERVICE.address;
     const { host, port, via } = readPlace(memory, address) ?? NOWHERE;
+    const source = sourceChoiceOf({ host, protocol }, connectAsOf(memory, machine, serviceName));
     // Without spreads, all candidates have one hidden class and keep their fields in one allocation.
     return {
-      key: `${machineId}/${serviceName}@${readAddress(memory, address)}${protocolSuffix(protocol)}${serverName ? `+${serverName}` : ""}`,
+      key: `${machineId}/${serviceName}@${readAddress(memory, address)}${protocolSuffix(protocol)}${serverName ? `+${serverName}` : ""}${source === "remote" ? "+remote" : ""}`,
       appId: app === 0 ? "" : readText(memory, app + APP.text),
       machineId,
       serviceName,
@@ -595,6 +597,7 @@ export class TableReader implements PickContext {
       host,
       port,
       via,
+      source,
       isTls,
       skipsVerification,
       serverName,

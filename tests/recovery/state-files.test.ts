@@ -44,6 +44,7 @@ const FILES: readonly [name: string, read: Reader, ifDamaged: Outcome][] = [
   ["tokens", listTokens, TOKENS_FAIL],
   ["tokens-protected", listProtectedTokens, TOKENS_FAIL],
   ["secure.json", (at) => new CaDirectory(at).secureDefaults(), SIGNER_FAILS],
+  ["defaults.json", (at) => new CaDirectory(at).inheritedKeys(), SIGNER_FAILS],
   [`hosts/${HOST}.json`, (at) => new HostRegistry(at).find(HOST), SIGNER_FAILS],
   ["removals/1.json", (at) => new HostRegistry(at).isRemoved(HOST), SIGNER_FAILS],
   [`tokens/${TOKEN}.json`, (at) => new TokenStore(at).find(TOKEN), SIGNER_FAILS],

@@ -30,8 +30,8 @@ export class DatabaseServers {
   readonly #directory = fs.mkdtempSync(join(tmpdir(), "patina-databases-"));
   readonly #children: ChildProcess[] = [];
 
-  /** Starts PostgreSQL with TLS. The user `postgres` needs no password. */
-  async startPostgres(port: number, { certificatePem, keyPem }: CertificatePems): Promise<void> {
+  /** Starts PostgreSQL with the login rules of a plain `initdb`, and with TLS if it gets a certificate. */
+  async startPostgres(port: number, tls?: CertificatePems): Promise<void> {
     const data = join(this.#directory, "data");
     // PostgreSQL refuses to run as root.
     const user = process.getuid?.() === 0 ? NOBODY : null;
@@ -40,14 +40,15 @@ export class DatabaseServers {
     give(this.#directory);
     const initdb = ["-D", data, "-U", "postgres", "-A", "trust", "--no-sync"];
     execFileSync(join(POSTGRES_BIN, "initdb"), initdb, options);
-    for (const [name, pem] of Object.entries({
-      "server.crt": certificatePem,
-      "server.key": keyPem,
-    })) {
+    const files: Record<string, string> = tls
+      ? { "server.crt": tls.certificatePem, "server.key": tls.keyPem }
+      : {};
+    for (const [name, pem] of Object.entries(files)) {
       fs.writeFileSync(join(data, name), pem, { mode: 0o600 });
       give(join(data, name));
     }
-    const args = ["-D", data, "-h", "127.0.0.1", "-p", String(port), "-k", "", "-l", "-F"];
+    const args = ["-D", data, "-h", "127.0.0.1", "-p", String(port), "-k", "", "-F"];
+    if (tls) args.push("-l");
     this.#children.push(
       spawn(join(POSTGRES_BIN, "postgres"), args, { ...options, stdio: "ignore" }),
     );

@@ -5,6 +5,7 @@ import { assert, PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { isPrivate } from "#base/net/private-networks.ts";
 import { signerSection } from "../../../proxy/config/enrollment-sections.ts";
+import { NEW_CLUSTER_KEYS } from "../../../proxy/config/new-cluster-keys.ts";
 import { EDGE_SECRETS } from "../../../proxy/control/enrollment/ca-directory.ts";
 import { Rejection, type Role } from "../../../proxy/control/enrollment/protocol.ts";
 import { Signer } from "../../../proxy/control/enrollment/signer.ts";
@@ -142,6 +143,7 @@ async function createCluster(paths: HostPaths, options: InitOptions): Promise<Ne
   });
   await signer.directory.initialize({ isPerRegion });
   await signer.directory.createEdgeKey();
+  await signer.directory.saveInheritedKeys(NEW_CLUSTER_KEYS);
   if (options.secure === true)
     await signer.directory.saveSecureDefaults(newSecureDefaults(paths.configFile, set));
   if (isPerRegion) await signer.directory.addRegion(region);

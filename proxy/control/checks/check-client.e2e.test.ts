@@ -8,7 +8,7 @@ import * as tls from "node:tls";
 import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import type { z } from "zod";
 import { HTTP_PROTOCOLS } from "#base/rows/http-protocols.ts";
-import { SERVER_NAME_SERVICE } from "#base/rows/server-names.ts";
+import { SERVER_NAME_SERVICE } from "#base/rows/service-attributes.ts";
 import { createLogger } from "#base/logger.ts";
 import { type CheckDefinition, PORT_CHECK } from "../../../replica/store/write/check-definition.ts";
 import type { AppUpstream } from "./app-upstreams.ts";

@@ -5,6 +5,7 @@
  *     global/                  with a cluster per region: the CA of the global cluster
  *     regions/REGION/          with a cluster per region: the CA of each region
  *     edge-secrets/            files that every joining edge receives, and no worker host
+ *     defaults.json            the config keys that new hosts inherit, in a cluster created by 0.6 or later
  *     secure.json              after `patina init --secure`: the defaults of new hosts
  *
  * Each CA has the layout that `patina tls rotate` uses: `ca` signs, and `next` and `former` are
@@ -20,8 +21,8 @@ import {
   type CertificatePems,
 } from "../../../replica/driver/certificates/certificates.ts";
 import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
-import { secretName, secureDefaults, type SecureDefaults } from "./protocol.ts";
-import { listIfPresent, readIfPresent, writePrivately } from "./record-files.ts";
+import { inheritedKeys, secretName, secureDefaults, type SecureDefaults } from "./protocol.ts";
+import { listIfPresent, readIfPresent, readRecord, writePrivately } from "./record-files.ts";
 import {
   generateEdgeKey,
   privatePem,
@@ -94,6 +95,15 @@ export class CaDirectory {
   /** Returns the regions that have a separate cluster. */
   async regions(): Promise<string[]> {
     return await listIfPresent(join(this.path, "regions"));
+  }
+
+  async saveInheritedKeys(keys: object): Promise<void> {
+    await writePrivately(join(this.path, DEFAULTS_FILE), `${JSON.stringify(keys, null, 2)}\n`);
+  }
+
+  /** Returns the config values with which `patina init` has created the cluster. Rejects with `SIGNER_STATE`. */
+  async inheritedKeys(): Promise<Record<string, unknown>> {
+    return (await readRecord(join(this.path, DEFAULTS_FILE), inheritedKeys)) ?? {};
   }
 
   async saveSecureDefaults(defaults: SecureDefaults): Promise<void> {
@@ -175,5 +185,6 @@ async function readAuthority(directory: string, stem: string): Promise<Authority
 export const EDGE_SECRETS = "edge-secrets";
 /** File name of the edge secret that is the edge key for stored certificates. */
 export const EDGE_KEY = "edge.key";
+const DEFAULTS_FILE = "defaults.json";
 const SECURE_FILE = "secure.json";
 const EDGE_SECRETS_BYTES_MAX = 256 * 1024;

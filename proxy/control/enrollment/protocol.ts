@@ -180,8 +180,12 @@ export type SecureDefaults = z.infer<typeof secureDefaults>;
 /** The signer's `relay.mode`, which a new host inherits. Signers up to 0.4 send none. */
 const relayMode = z.enum(["off", "listen", "on"]).optional();
 
+/** Config values by their dotted keys. See `new-cluster-keys.ts`. Signers up to 0.5 send none. */
+export const inheritedKeys = z.record(z.string(), z.unknown());
+
 export const joinGrant = renewal.extend({
   relayMode,
+  inherited: inheritedKeys.optional(),
   secure: secureDefaults.optional(),
   host: hostRecord,
   gossip: gossipSettings,
@@ -205,6 +209,7 @@ export type RestrictedRenewal = z.infer<typeof restrictedRenewal>;
 
 const restrictedJoin = restrictedRenewal.extend({
   relayMode,
+  inherited: inheritedKeys.optional(),
   host: hostRecord,
   secure: secureDefaults.optional(),
 });

@@ -34,6 +34,8 @@ export interface IssuerOptions {
     readonly gossip: GossipSettings | null;
     readonly globalGossip: GossipSettings | null;
     readonly relayMode?: JoinGrant["relayMode"];
+    /** The current values of `NEW_CLUSTER_KEYS`, which replace the ones that `patina init` has stored. */
+    readonly inherited?: JoinGrant["inherited"];
     /** The current `[acme]` keys, which replace the ones that `patina init --secure` has stored. */
     readonly acme?: Record<string, unknown> | undefined;
   };
@@ -64,9 +66,11 @@ export class ResponseIssuer {
     const acme = host.role === "edge" ? (this.#options.own.acme ?? defaults?.acme) : undefined;
     const secure = defaults && { secure: { acme: acme ?? {} } };
     const { relayMode } = this.#options.own;
-    const inherited = { ...secure, ...(relayMode && { relayMode }) };
-    if (isRestricted(host)) return { ...(await this.#issueRestricted(host)), host, ...inherited };
-    return { ...(await this.#grant(host)), ...inherited };
+    const stored = await this.#signer.directory.inheritedKeys();
+    const inherited = { ...stored, ...this.#options.own.inherited };
+    const common = { ...secure, ...(relayMode && { relayMode }), inherited };
+    if (isRestricted(host)) return { ...(await this.#issueRestricted(host)), host, ...common };
+    return { ...(await this.#grant(host)), ...common };
   }
 
   async renewal(host: HostRecord): Promise<Renewal | RestrictedRenewal> {

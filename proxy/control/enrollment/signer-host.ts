@@ -11,6 +11,7 @@ import type { Replica } from "../../../replica/replica.ts";
 import { changedAcmeKeys } from "../../config/acme-section.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import { SIGNERS_MAX, type SignerConfig } from "../../config/enrollment-sections.ts";
+import { inheritedKeysOf } from "../../config/new-cluster-keys.ts";
 import { storeRemovals } from "../../removals/removal-store.ts";
 import { statementIdOf } from "../../removals/removal.ts";
 import type { RemovalEnforcer } from "../removals/removal-enforcer.ts";
@@ -212,6 +213,7 @@ function createSigner(signerConfig: SignerConfig, options: EnrollmentOptions): S
       gossip,
       globalGossip,
       relayMode: config.relay.mode,
+      inherited: inheritedKeysOf(config),
       acme: config.acme && changedAcmeKeys(config.acme),
     },
     census: (directory) => ({

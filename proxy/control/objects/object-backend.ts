@@ -76,8 +76,8 @@ interface ObjectBackendOptions extends Pick<ObjectBackend, "settings" | "version
   readonly log?: Logger;
   /** Called for each commit, in version order. Must not throw. */
   readonly onCommit: (commit: LocalCommit) => void;
-  /** Called after a machine has been written. A deleted machine has no checks. */
-  readonly onMachine?: (machine: Pick<MachineDocument, "id" | "checks">) => void;
+  /** Called after a machine has been written. A deleted machine has no services or checks. */
+  readonly onMachine?: (machine: Pick<MachineDocument, "id" | "services" | "checks">) => void;
   /** Returns a new NTP64 timestamp from the replica's hybrid logical clock. */
   readonly stamp: () => bigint;
 }
@@ -147,7 +147,7 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
       if (conditions?.takeOverFrom !== undefined) await checkTakeOver(conditions.takeOverFrom);
       const { commit, existed } = await store.deleteObject(kind, id, stamp(), conditions);
       const version = reportCommit(commit);
-      if (kind === "machines") options.onMachine?.({ id, checks: [] });
+      if (kind === "machines") options.onMachine?.({ id, services: [], checks: [] });
       return { version, existed };
     },
     get: (kind, id) => store.getObject(kind, id),

@@ -6,7 +6,7 @@ import { APP_SETTINGS } from "../../filters/settings.ts";
 import { machineHostTest } from "../../table-builder/guards.ts";
 import { CHECKS_SERVICE } from "../checks/service.ts";
 import { EXPIRY_SERVICE } from "../expiry/service.ts";
-import type { ControlService, ServiceRoute } from "../service.ts";
+import type { ControlContext, ControlService, ServiceRoute } from "../service.ts";
 import { confineToApp } from "../tokens/app-backend.ts";
 import type { ApiTokens } from "../tokens/api-tokens.ts";
 import { warnAboutTokens } from "../tokens/app-deletion.ts";
@@ -23,6 +23,7 @@ import { createLookup, NameResolver } from "./name-resolver.ts";
 import { createObjectBackend, type ObjectBackend } from "./object-backend.ts";
 import type { ObjectRoute } from "./object-request.ts";
 import { OBJECT_ROUTES } from "./object-routes.ts";
+import type { MachineListener } from "./own-services.ts";
 import { Publisher } from "./publisher.ts";
 import { withSuccession } from "./succession.ts";
 import { LocalServices } from "./local-services.ts";
@@ -33,6 +34,7 @@ interface Objects {
   /** The backend of the API's routes. */
   readonly backend: ObjectBackend;
   readonly regions: OtherRegions;
+  readonly machineListeners: Set<MachineListener>;
   readonly hasRelay: boolean;
   /** Returns the scoped tokens, whose service starts after this one but before the API. */
   readonly findTokens: () => ApiTokens | null;
@@ -43,13 +45,14 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
   routes: [...OBJECT_ROUTES, ...ACTION_ROUTES, ...BLOCK_LIST_ROUTES].map(withConfinedBackend),
   describe: () => import("./operations.ts"),
   async start(context) {
-    const { config, mode, cluster, replica, synced, countInFlight, queryEdge, log, find } = context;
+    const { config, replica, countInFlight, log, find } = context;
     const { store, direct, versions } = replica;
     const [routing, dns] = [config.routing, config.sources.dns];
     const protectsLiveOwners = routing.owner_writes_only && !routing.take_over_live_owners;
     const listUnlistedEdges = () => find(EXPIRY_SERVICE)?.hosts.unlistedEdges ?? [];
     const drains = new MachineDrains({ listUnlistedEdges, store, direct, log, countInFlight });
     const uplink = find(UPLINK_SERVICE);
+    const machineListeners = new Set<MachineListener>();
     const local = createObjectBackend({
       settings: APP_SETTINGS,
       store,
@@ -57,7 +60,10 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       drain: (machineId, signal) => drains.wait(machineId, signal),
       isProtectedOwner: (actorId) => protectsLiveOwners && direct.members().includes(actorId),
       onCommit: (commit) => replica.committed(commit),
-      onMachine: (machine) => find(CHECKS_SERVICE)?.runner.machineWritten(machine),
+      onMachine: (machine) => {
+        find(CHECKS_SERVICE)?.runner.machineWritten(machine);
+        for (const listener of machineListeners) listener(machine.services);
+      },
       stamp: () => replica.stamp(),
       log,
     });
@@ -79,28 +85,19 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
         const { commit } = await store.transact(statements, replica.stamp());
         if (commit) replica.committed(commit);
         find(CHECKS_SERVICE)?.runner.refresh();
+        for (const listener of machineListeners) listener();
       },
       log,
     });
     const appCommits = await store.watchCommits("apps");
     const sweeper = new GuardSweeper({ backend: publisher.backend, appCommits, log });
     const lookups = followNames(publisher, dns.interval_ms, log);
-    const isRegional = cluster !== "global" && config.global !== undefined;
-    let isCatchingUp = config.gossip.bootstrap.length > 0;
-    void synced.then(() => (isCatchingUp = false));
-    const regions = new OtherRegions({
-      role: mode !== "edge" ? "worker" : isRegional ? "regional" : "single",
-      defaultNames: Object.keys(config.proxy.app_defaults),
-      isCatchingUp: () => isCatchingUp,
-      direct,
-      listEdges: () => readEdges(store),
-      queryEdge,
-      log,
-    });
+    const regions = openOtherRegions(context);
     return {
       publisher,
       backend: uplink === null ? publisher.backend : awaitMember(publisher.backend, uplink),
       regions,
+      machineListeners,
       hasRelay: config.relay.mode !== "off",
       findTokens: () => find(TOKENS_SERVICE)?.tokens ?? null,
       stop() {
@@ -112,6 +109,22 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
     };
   },
 };
+
+function openOtherRegions(context: ControlContext): OtherRegions {
+  const { config, mode, cluster, replica, synced, queryEdge, log } = context;
+  const isRegional = cluster !== "global" && config.global !== undefined;
+  let isCatchingUp = config.gossip.bootstrap.length > 0;
+  void synced.then(() => (isCatchingUp = false));
+  return new OtherRegions({
+    role: mode !== "edge" ? "worker" : isRegional ? "regional" : "single",
+    defaultNames: Object.keys(config.proxy.app_defaults),
+    isCatchingUp: () => isCatchingUp,
+    direct: replica.direct,
+    listEdges: () => readEdges(replica.store),
+    queryEdge,
+    log,
+  });
+}
 
 function followNames(publisher: Publisher, periodMs: number, log: Logger): PeriodicTask {
   const text = "could not store a changed address, and will retry";

@@ -13,6 +13,8 @@ import { ThreadBus } from "../../threads/thread-bus.ts";
 import { QUERY_GLOBAL } from "../dashboard/fleet/topics.ts";
 import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
 import { AddressScan } from "./address-scan.ts";
+import { watchLocalUsers } from "./local-user-scan.ts";
+import type { Problem } from "./problem.ts";
 import { ProblemBoard } from "./problem-board.ts";
 import { listRegionProblems } from "./region-problems.ts";
 import { SettingWatch } from "./setting-watch.ts";
@@ -59,10 +61,15 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
       onSource: (source, problems) => uplink?.setProblems(source, problems),
       log,
     });
-    const ofConfig = syntaxWarnings(CONFIG_SYNTAX, config).map(({ keys, warning }) => {
-      const message = `The config of ${node} may not work as intended: ${keys.join(".")}: ${warning}`;
-      return { kind: "setting", severity: "warning", subject: node, message } as const;
-    });
+    const report = (problems: readonly Problem[]): void => {
+      board.set("local-users", problems);
+      uplink?.setProblems("local-users", problems);
+    };
+    const configured = config.local_services.tcp_connect_as;
+    objects.machineListeners.add(
+      watchLocalUsers({ store: replica.store, node, configured, report }),
+    );
+    const ofConfig = configProblemsOf(config);
     if (ofConfig.length > 0) board.set("config", ofConfig);
     const grants = find(GRANTS_SERVICE)?.grants;
     const problem = { kind: "setting", severity: "critical", subject: "grants" } as const;
@@ -75,6 +82,14 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
     return board;
   },
 };
+
+function configProblemsOf(config: PatinaConfig): Problem[] {
+  const { node } = config.replica;
+  return syntaxWarnings(CONFIG_SYNTAX, config).map(({ keys, warning }) => {
+    const message = `The config of ${node} may not work as intended: ${keys.join(".")}: ${warning}`;
+    return { kind: "setting", severity: "warning", subject: node, message };
+  });
+}
 
 /** Returns undefined if the cluster cannot include another computer. */
 function addressProblemsOf({ config, replica }: Pick<ControlContext, "config" | "replica">) {

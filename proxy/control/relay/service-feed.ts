@@ -1,6 +1,8 @@
 /** Sends the relay thread each service that this host has recorded as local, while its machine is started. */
 import { restrictedMachineId } from "#base/rows/grants.ts";
+import { CONNECT_AS_SERVICE } from "#base/rows/service-attributes.ts";
 import { splitVia } from "#base/rows/service-via.ts";
+import { sourceChoiceOf, sourceIpOf } from "#base/rows/source-address.ts";
 import {
   type RowKey,
   TableFollower,
@@ -32,14 +34,17 @@ export async function followServices(
   const readKeys = async (keys: string): Promise<void> => {
     const byMachine = new Map<string, NamedService[]>();
     for (const row of await store.select(STARTED_SERVICES, [keys])) {
-      const [id = "", appId = "", name = "", column = ""] = row.map(String);
+      const [id = "", appId = "", name = "", column = "", protocol = "", connectAs] =
+        row.map(String);
       const services = byMachine.getOrInsert(id, []);
       const { address } = splitVia(column);
       const place = parseTarget(address);
       if (place === null || !recordsOf(id)?.includes(recordOf({ appId }, { name, address })))
         continue;
       const machineId = config.uplink ? restrictedMachineId(publisher.nodeId, id) : id;
-      services.push({ ...place, machineId, appId, serviceName: name });
+      const choice = sourceChoiceOf({ ...place, protocol }, connectAs || undefined);
+      const sourceIp = sourceIpOf(choice, config.local_services.tcp_connect_as);
+      services.push({ ...place, sourceIp, machineId, appId, serviceName: name });
     }
     for (const [id, services] of byMachine) {
       if (services.length === 0) all.delete(id);
@@ -54,8 +59,9 @@ export async function followServices(
   const follower = new TableFollower({ store, table: "machines", readAll, readKeys, onError });
   signal.addEventListener("abort", () => follower.stop());
   publisher.onLocalChange = (id) => follower.add([[id]]);
-  for (const table of ["machines", "services"]) {
-    const watch = await watchKeys(store, table, { onKeys });
+  for (const table of ["machines", "services", "checks"]) {
+    const only = table === "checks" ? new RegExp(CONNECT_AS_SERVICE) : undefined;
+    const watch = await watchKeys(store, table, { onKeys, ...(only && { only }) });
     signal.addEventListener("abort", () => watch?.close());
   }
   await follower.restart();
@@ -65,6 +71,8 @@ export async function followServices(
 }
 
 /** Returns at least one row for each key. */
-const STARTED_SERVICES = `SELECT k.value ->> 0, m.app_id, s.name, s.address FROM json_each(?) k
+const STARTED_SERVICES = `SELECT k.value ->> 0, m.app_id, s.name, s.address, s.protocol,
+  coalesce(c.status, '') FROM json_each(?) k
   LEFT JOIN patina_machines m ON m.id = k.value ->> 0 AND m.state = 'started'
-  LEFT JOIN patina_services s ON s.machine_id = m.id`;
+  LEFT JOIN patina_services s ON s.machine_id = m.id
+  LEFT JOIN patina_checks c ON c.machine_id = m.id AND c.service = '${CONNECT_AS_SERVICE}' AND c.name = s.name`;

@@ -140,7 +140,7 @@ function inLabelTerms(line: string): string {
 
 const PREFIX = "patina.";
 const ID_LENGTH_MAX = 128;
-const SERVICE_FIELDS = ["protocol", "soft_limit", "hard_limit"];
+const SERVICE_FIELDS = ["protocol", "connect_as", "soft_limit", "hard_limit"];
 const CHECK_FIELDS = [
   "type",
   "path",

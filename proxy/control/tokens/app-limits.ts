@@ -139,6 +139,6 @@ const FIELDS = {
   apps: ["name", "defaultService", "settings"],
   hostnames: ["appId", "service", "tls"],
   machines: ["appId", "region", "state", "version", "services", "checks"],
-  services: ["name", "address", "protocol", "softLimit", "hardLimit"],
+  services: ["name", "address", "protocol", "connectAs", "softLimit", "hardLimit"],
 };
 const METADATA = ["id", "nodeId", "updatedAtMs", "cordonedAtMs"];

@@ -3,7 +3,7 @@
  * docs/internals/uplink.md. Machine IDs in messages never contain the host's name, so a host cannot refer
  * to another host's machine.
  */
-import { serverNameRows } from "#base/rows/server-names.ts";
+import { attributeRows } from "#base/rows/service-attributes.ts";
 import { OBJECT_ID } from "#base/rows/object-id.ts";
 import { isObject } from "#base/settings/setting-values.ts";
 import { visibleText } from "#base/text/visible-text.ts";
@@ -111,13 +111,13 @@ export function readHostMessage(value: unknown): HostMessage | null {
 
 /** Returns the `machine` of a message. It omits the definitions of checks, which can contain secrets. */
 export function printMachine(machine: StoredMachine): unknown {
+  const attributes = attributeRows(machine.services);
   return {
     app: machine.appId,
     state: machine.state,
     version: machine.version,
-    ...(machine.services.some(({ serverName }) => serverName !== undefined) && {
-      server_names: serverNameRows(machine.services),
-    }),
+    // A member of 0.5 reads only the DNS names among these rows.
+    ...(attributes.length > 0 && { server_names: attributes }),
     services: machine.services.map(({ name, protocol, softLimit, hardLimit, ...target }) => {
       const address = joinVia(target);
       return { name, address, protocol, soft_limit: softLimit, hard_limit: hardLimit };

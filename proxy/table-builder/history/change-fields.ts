@@ -1,5 +1,5 @@
 /** Compares the old and new state of a routing row, and describes the difference without secrets. */
-import { SERVER_NAME_SERVICE } from "#base/rows/server-names.ts";
+import { CONNECT_AS_SERVICE, SERVER_NAME_SERVICE } from "#base/rows/service-attributes.ts";
 import { rangesOfColumn } from "#base/rows/block-list.ts";
 import { CORDON_CHECK } from "#base/rows/cordon.ts";
 import { VERSION_ROW } from "#base/rows/machine-version.ts";
@@ -31,7 +31,7 @@ export function columnFields({ before, after }: RowStates, prefix = ""): Field[]
   );
 }
 
-/** Describes a row of `checks` that stores a machine's cordon, version or server name, or returns null. */
+/** Describes a row of `checks` that stores a machine's cordon or version, or a service's attribute, or returns null. */
 export function labelFields(key: readonly string[], { before, after }: RowStates): Field[] | null {
   const [, service, name] = key;
   if (service === VERSION_ROW.service && name === VERSION_ROW.name) {
@@ -39,6 +39,8 @@ export function labelFields(key: readonly string[], { before, after }: RowStates
   }
   if (service === SERVER_NAME_SERVICE)
     return fieldOf(`${name}.server_name`, before?.["status"], after?.["status"]);
+  if (service === CONNECT_AS_SERVICE)
+    return fieldOf(`${name}.connect_as`, before?.["status"], after?.["status"]);
   if (service !== CORDON_CHECK.service || name !== CORDON_CHECK.name) return null;
   return fieldOf("cordoned", String(before !== null), String(after !== null));
 }

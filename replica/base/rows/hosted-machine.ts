@@ -9,7 +9,11 @@ export interface HostedMachine {
   readonly version?: string;
   readonly services: readonly Readonly<
     Record<"name" | "address" | "protocol", string> &
-      Record<"softLimit" | "hardLimit", number> & { via?: string; serverName?: string }
+      Record<"softLimit" | "hardLimit", number> & {
+        via?: string;
+        serverName?: string;
+        connectAs?: string;
+      }
   >[];
   readonly checks: readonly Readonly<Record<"service" | "name" | "status", string>>[];
   readonly isCordoned: boolean;

@@ -121,6 +121,7 @@ function contentOf(machine: HostedMachine): string {
       one.softLimit,
       one.hardLimit,
       one.serverName,
+      one.connectAs,
     ]),
     ...machine.checks.map(({ service, name, status }) => [service, name, status]),
   ];

@@ -4,7 +4,7 @@
  * stored shape therefore deletes no row and takes nothing out of service.
  */
 import type Database from "better-sqlite3";
-import { serverNameRows } from "#base/rows/server-names.ts";
+import { attributeRows } from "#base/rows/service-attributes.ts";
 import { isCordonCheck } from "#base/rows/cordon.ts";
 import { VERSION_ROW } from "#base/rows/machine-version.ts";
 import { withNamesInFile } from "../schema/own-tables.ts";
@@ -19,7 +19,7 @@ export interface ShapePage {
 type Check = readonly [service: string, name: string, status: string];
 
 export function shapeOf({ appId, state, version, services, checks }: MachineDocument): string {
-  const rows = [...checks, ...serverNameRows(services)].map(({ service, name, status }): Check => [
+  const rows = [...checks, ...attributeRows(services)].map(({ service, name, status }): Check => [
     service,
     name,
     status,

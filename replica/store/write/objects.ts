@@ -8,7 +8,7 @@
  * only for input that would damage the database.
  */
 import type Database from "better-sqlite3";
-import { isServerNameRow, serverNameRows, withServerNames } from "#base/rows/server-names.ts";
+import { isAttributeRow, attributeRows, withAttributes } from "#base/rows/service-attributes.ts";
 import { BLOCK_LIST_ROWS, type BlockListChange, changeColumns } from "#base/rows/block-list.ts";
 import { CORDON_CHECK, isCordonCheck, TOKEN_CORDON_CHECK } from "#base/rows/cordon.ts";
 import {
@@ -128,6 +128,8 @@ export interface ServiceDocument {
   readonly hardLimit: number;
   /** The DNS name under which a TLS service was published. */
   readonly serverName?: string;
+  /** Selects the source address of connections to loopback. See `source-address.ts`. */
+  readonly connectAs?: string;
 }
 
 export interface CheckDocument {
@@ -502,7 +504,7 @@ export class ObjectStore {
         hard_limit: integer(service.hardLimit, "hardLimit"),
       },
     }));
-    const checks = [...machine.checks, ...serverNameRows(machine.services)].map((check) => ({
+    const checks = [...machine.checks, ...attributeRows(machine.services)].map((check) => ({
       key: [machine.id, check.service, check.name],
       values: { node_id: nodeId, status: this.#statusOf(machine.id, check, isRunning) },
     }));
@@ -523,9 +525,9 @@ export class ObjectStore {
       const definitions = this.#definitions.of(String(row[key]));
       const rows = this.#parts("checks", row[key]);
       const checks = rows.map((one) => toCheck(one, definitions));
-      object["services"] = withServerNames(services, checks);
+      object["services"] = withAttributes(services, checks);
       object["checks"] = checks.filter(
-        (check) => !isVersionRow(check) && !isServerNameRow(check) && !isCordonCheck(check),
+        (check) => !isVersionRow(check) && !isAttributeRow(check) && !isCordonCheck(check),
       );
       const version = checks.find(isVersionRow)?.status;
       if (version !== undefined) object["version"] = version;

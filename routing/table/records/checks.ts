@@ -1,5 +1,5 @@
 /** Stores health checks in routing table memory, as one linked list per machine. */
-import { SERVER_NAME_SERVICE } from "#base/rows/server-names.ts";
+import { CONNECT_AS_SERVICE, SERVER_NAME_SERVICE } from "#base/rows/service-attributes.ts";
 import { loadAcquire } from "#base/shared-memory/ordering.ts";
 import { CORDON_CHECK } from "#base/rows/cordon.ts";
 import { type CheckRow, isPassing } from "../table-rows.ts";
@@ -21,6 +21,15 @@ export function serverNameOf(
   name: string,
 ): string | undefined {
   return statusOf(memory, machine, { service: SERVER_NAME_SERVICE, name }) || undefined;
+}
+
+/** Returns the `connect_as` of a machine's service, if it has one. Reader threads may call this. */
+export function connectAsOf(
+  memory: TableMemory,
+  machine: number,
+  name: string,
+): string | undefined {
+  return statusOf(memory, machine, { service: CONNECT_AS_SERVICE, name }) || undefined;
 }
 
 function statusOf(

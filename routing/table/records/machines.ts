@@ -2,7 +2,7 @@
  * Stores machines in routing table memory. A machine also has a record if only its services or
  * health checks have arrived.
  */
-import { isServerNameRow } from "#base/rows/server-names.ts";
+import { isAttributeRow } from "#base/rows/service-attributes.ts";
 import type { CheckRow, MachineRow, ServiceRow } from "../table-rows.ts";
 import type { Apps } from "./apps.ts";
 import type { Checks } from "./checks.ts";
@@ -139,14 +139,14 @@ export class Machines {
       const machine = this.#need(id);
       const row = { machineId: id, service, name, status };
       if (checks.set(machine, row, tag))
-        this.#checksChanged(machine, isVersionRow(row) || isServerNameRow(row));
+        this.#checksChanged(machine, isVersionRow(row) || isAttributeRow(row));
       return machine;
     }
     const machine = this.find(id);
     const check = checks.find(machine, { service, name });
     if (check === 0) return machine;
     checks.remove(machine, check);
-    this.#checksChanged(machine, isVersionRow({ service, name }) || isServerNameRow({ service }));
+    this.#checksChanged(machine, isVersionRow({ service, name }) || isAttributeRow({ service }));
     this.#settle(machine);
     return machine;
   }

@@ -12,6 +12,7 @@ import { findAmbiguousUnits } from "#base/text/duration.ts";
 import { HTTP_PROTOCOLS } from "#base/rows/http-protocols.ts";
 import { failure, success, type Result } from "#base/machine.ts";
 import { isMarker } from "#base/settings/protected-settings.ts";
+import { CONNECT_AS } from "#base/rows/source-address.ts";
 import { TCP_MODES } from "#base/rows/tcp-claims.ts";
 import type { DocumentByKind, ObjectKind } from "../../../../replica/store/write/objects.ts";
 import {
@@ -29,6 +30,7 @@ import {
   isNamed,
   readServiceAddress,
   serverNameOf,
+  hasOneSource,
   SERVICE_ADDRESS_FORM,
   type ServiceAddress,
 } from "./service-address.ts";
@@ -135,8 +137,20 @@ const serviceSchema = z
       return z.NEVER;
     }),
     protocol: word.regex(/^[a-z0-9]{1,16}(?:-unverified)?$/, "a protocol, such as http").optional(),
+    connect_as: z
+      .enum(CONNECT_AS)
+      .optional()
+      .describe(
+        "The source address on loopback: 127.0.0.1 for `local`, and 127.64.0.1 for `remote`.",
+      ),
     soft_limit: limit.default(0),
     hard_limit: limit.default(0),
+  })
+  .superRefine(({ address: { address }, connect_as: input }, context) => {
+    if (input !== "remote" || !hasOneSource(address)) return;
+    const message =
+      "local, because ::1 and Unix sockets have no other source address; use 127.0.0.1";
+    context.addIssue({ code: "custom", path: ["connect_as"], message, input });
   })
   .superRefine(({ address: { scheme }, protocol = "" }, context) => {
     const isTls = HTTP_PROTOCOLS.get(protocol)?.isTls;
@@ -252,6 +266,7 @@ const TO_DOCUMENT: {
       softLimit: service.soft_limit,
       hardLimit: service.hard_limit,
       ...serverNameOf(service.address, service.protocol),
+      ...(service.connect_as && { connectAs: service.connect_as }),
     })),
     checks: body.checks.map(toCheck),
     ...(body.version ? { version: body.version } : {}),

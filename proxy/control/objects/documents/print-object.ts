@@ -87,6 +87,7 @@ const TO_JSON: {
         : { resolved_address: service.resolvedAddress }),
       ...(service.via === undefined ? {} : { via: service.via }),
       protocol: service.protocol,
+      ...(service.connectAs === undefined ? {} : { connect_as: service.connectAs }),
       soft_limit: service.softLimit,
       hard_limit: service.hardLimit,
     })),

@@ -2,6 +2,7 @@
 import { isIP } from "node:net";
 import { HTTP_PROTOCOLS } from "#base/rows/http-protocols.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
+import { addressValue } from "#base/net/network-set.ts";
 import { socketPathOf } from "#base/rows/service-via.ts";
 import { readHostname } from "./hostname.ts";
 import { isDialable } from "./machine-address.ts";
@@ -37,6 +38,11 @@ export function readServiceAddress(text: string): ServiceAddress | null {
 /** Returns whether the host of a parsed address is a DNS name. */
 export function isNamed(address: string): boolean {
   return socketPathOf(address) === null && isIP(splitHostPort(address).host) === 0;
+}
+
+/** Returns whether a service sees every connection as local, whichever source address Patina prefers. */
+export function hasOneSource(address: string): boolean {
+  return socketPathOf(address) !== null || addressValue(splitHostPort(address).host) === 1n;
 }
 
 /** Returns the field that preserves the DNS name of a TLS service after its address has been resolved. */

@@ -1,5 +1,5 @@
 /** Validates a machine that a restricted host has sent, with the rules of the API. */
-import { withServerNames } from "#base/rows/server-names.ts";
+import { withAttributes } from "#base/rows/service-attributes.ts";
 import { failure, success, type Result } from "#base/machine.ts";
 import { restrictedMachineId, type RestrictedIdentity } from "#base/rows/grants.ts";
 import { isObject } from "#base/settings/setting-values.ts";
@@ -36,9 +36,9 @@ export function readHostedMachine(
   const id = restrictedMachineId(name, localId);
   return success({
     ...read.value.document,
-    services: withServerNames(
+    services: withAttributes(
       read.value.document.services.map((one, at) => ({ ...targets[at], ...one })),
-      serverNamesIn(fields["server_names"]),
+      attributesIn(fields["server_names"]),
     ),
     id,
     region,
@@ -47,9 +47,9 @@ export function readHostedMachine(
   });
 }
 
-/** Returns the valid rows among the DNS names of a machine's TLS services. Hosts of 0.4 send none. */
-function serverNamesIn(list: unknown) {
-  const rows = pickEach(list, ["service", "name", "status"], 100) ?? [];
+/** Returns the valid rows among the attributes of a machine's services. Hosts of 0.4 send none. */
+function attributesIn(list: unknown) {
+  const rows = pickEach(list, ["service", "name", "status"], 200) ?? [];
   return (rows as Record<"service" | "name" | "status", string>[]).filter(
     ({ status }) => typeof status === "string" && /^[\w.-]{1,253}$/.test(status),
   );

@@ -1,0 +1,22 @@
+/** Schema of the `[local_services]` section, which limits what reaches the programs on this host. */
+import { z } from "zod";
+import { CONNECT_AS } from "#base/rows/source-address.ts";
+
+export const localServicesSection = z.strictObject({
+  tcp_connect_as: z
+    .enum(CONNECT_AS)
+    .optional()
+    .describe(
+      "Default of `connect_as` for TCP services on loopback. With `remote`, which `patina init`" +
+        " sets, connections come from 127.64.0.1. With `local`, they come from 127.0.0.1, which" +
+        " databases trust. If unset, it acts as `local`, and `patina status` reports each such service.",
+    ),
+  token_ports: z
+    .enum(["granted", "all"])
+    .optional()
+    .describe(
+      "Ports that an app token may use on the addresses of a host with a relay. With `granted`," +
+        " which `patina init` sets, these are the ports in `--loopback-port`. If unset, it acts as" +
+        " `all`, and `patina status` reports the tokens that this concerns.",
+    ),
+});

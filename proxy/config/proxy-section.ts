@@ -212,6 +212,10 @@ const apps = {
       (settings) => !("auto_start_machines" in settings || "min_machines_running" in settings),
       "no auto_start_machines or min_machines_running: all edges must agree, so set them on the app",
     )
+    .refine(
+      (settings) => !("auth_paths" in settings),
+      "no auth_paths: it would open the other paths of every protected app, so set it on the app",
+    )
     .refine((settings) => !("dns_group" in settings), "no dns_group: set it on each app")
     .refine(
       (settings) => !("cache" in settings),

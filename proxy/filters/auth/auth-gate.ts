@@ -1,11 +1,18 @@
 /**
- * The part that both kinds of authentication share: public paths, exempt networks, identity headers, and
- * authenticating a request exactly once per app.
+ * The part that both kinds of authentication share: the choice of paths, exempt networks, identity
+ * headers, and authenticating a request exactly once per app.
  *
  * The first edge authenticates, and records that in a header. The edge of another region authenticates only
  * if the record is missing, which happens when the first edge has not received the app's settings yet.
  */
 import type { NetworkSet } from "#base/net/network-set.ts";
+import type { AppSettings } from "#base/settings/settings-schema.ts";
+import {
+  type RequestFacts,
+  RuleRequest,
+  ruleRequestOf,
+} from "../../../routing/rules/rule-request.ts";
+import { PROXY_ERRORS } from "../../exchange/errors.ts";
 import {
   CONTINUE,
   type Filter,
@@ -18,7 +25,9 @@ import {
 import { markPrivate } from "../../http/cache-restrictions.ts";
 import { AUTHENTICATED_HEADER } from "../../http/core/header-names.ts";
 import type { ProxyError } from "../../http/proxy-error.ts";
+import { PREPARE_MS_MAX, prepareRules } from "../../http/rule-preparation.ts";
 import { AUTH_ERRORS } from "./errors.ts";
+import { ProtectedPaths } from "./protected-paths.ts";
 import { isPublic, isPublicAsWritten, normalizeTarget } from "./public-paths.ts";
 
 export type Decision =
@@ -39,6 +48,8 @@ interface Authenticator {
   readonly kind: "basic" | "forward";
   /** The headers that are removed from every request, because the upstream trusts them. */
   readonly identityHeaders: readonly string[];
+  /** The only paths that need authentication, or null if all of them do. */
+  readonly protectedPaths: ProtectedPaths | null;
   readonly publicPaths: readonly string[] | undefined;
   /** The client addresses that need no authentication, or null if there are none. */
   readonly skippedNetworks: NetworkSet | null;
@@ -57,7 +68,11 @@ export function authGate(authenticator: Authenticator): Filter {
       const visits = request.get(VISITS) ?? new Map<string, Visit>();
       request.set(VISITS, visits);
       let visit = visits.get(key);
-      if (visit === undefined) {
+      // A request outside `auth_paths` is checked on every visit, because a replay can change its path.
+      if (visit === undefined || visit.decision === UNPROTECTED) {
+        const rules = authenticator.protectedPaths?.rewrites;
+        const prepared = rules && prepareRules(request, rules, ruleRequestOf(request));
+        if (prepared) return request.wait(prepared, PREPARE_MS_MAX, PROXY_ERRORS.PROXY_OVERLOAD);
         const decision = decide(request, authenticator);
         if (decision instanceof Promise) {
           const event = decision.then((one) =>
@@ -65,7 +80,7 @@ export function authGate(authenticator: Authenticator): Filter {
           );
           return request.wait(event, authenticator.timeoutMs, AUTH_ERRORS.AUTH_TIMEOUT);
         }
-        visit = { key, decision, isNew: true };
+        visit = { key, decision, isNew: decision !== visit?.decision };
         visits.set(key, visit);
       }
       return enforce(request, visit, authenticator);
@@ -80,6 +95,15 @@ export function forwardNormalized(request: RequestView): void {
   if (normal !== null && normal !== upstreamTarget) request.setTarget(normal);
 }
 
+/** Returns the text for `patina explain` if a request's path needs no authentication, and otherwise null. */
+export function explainOpenPath(settings: AppSettings, request: RequestFacts): string | null {
+  const paths = ProtectedPaths.of(settings);
+  if (paths?.covers(request.target) === false && !paths.coversRewrite(new RuleRequest(request)))
+    return "the path is not in auth_paths";
+  const publicPaths = settings["auth_public_paths"] as readonly string[] | undefined;
+  return isPublic(publicPaths, request.target) ? "the path is public" : null;
+}
+
 interface Visit {
   readonly key: string;
   readonly decision: Decision;
@@ -87,15 +111,23 @@ interface Visit {
 }
 
 function decide(request: RequestView, authenticator: Authenticator): Decision | Promise<Decision> {
-  const { kind, publicPaths, skippedNetworks } = authenticator;
+  const { kind, protectedPaths, publicPaths, skippedNetworks } = authenticator;
   // A browser that has signed in from another network keeps sending its password.
   if (skippedNetworks?.has(request.clientAddress) === true)
     return kind === "basic" ? { identity: [], consumedHeader: "authorization" } : { identity: [] };
+  if (protectedPaths !== null && !isCovered(request, protectedPaths)) return UNPROTECTED;
   // Another app's rule may have rewritten the path, and a replay can restore it.
   if (!isPublic(publicPaths, request.target) || !isPublic(publicPaths, request.upstreamTarget))
     return authenticator.decide(request);
   if (!isPublicAsWritten(publicPaths, request.upstreamTarget)) forwardNormalized(request);
   return PUBLIC;
+}
+
+function isCovered(request: RequestView, paths: ProtectedPaths): boolean {
+  const { target, upstreamTarget } = request;
+  if (paths.covers(target) || (upstreamTarget !== target && paths.covers(upstreamTarget)))
+    return true;
+  return paths.rewrites !== null && paths.coversRewrite(ruleRequestOf(request));
 }
 
 function enforce(request: RequestView, visit: Visit, { identityHeaders }: Authenticator): Verdict {
@@ -105,9 +137,10 @@ function enforce(request: RequestView, visit: Visit, { identityHeaders }: Authen
   // This is repeated on every visit, because an app in between may have set its own identity.
   for (const name of identityHeaders) request.removeHeader(name);
   for (const [name, value] of decision.identity) request.pinHeader(name, value);
+  if (decision === UNPROTECTED) for (const name of PATH_HEADERS) request.removeHeader(name);
   if (!visit.isNew) return CONTINUE;
   visit.isNew = false;
-  if (decision !== PUBLIC) {
+  if (decision !== PUBLIC && decision !== UNPROTECTED) {
     request.isAuthenticated = true;
     // The first edge has other settings, so its cache would treat the client as anonymous.
     if (request.peer.isEdge === true && !request.isSubrequest) request.pinResponseEdit(markPrivate);
@@ -120,4 +153,8 @@ function enforce(request: RequestView, visit: Visit, { identityHeaders }: Authen
 
 /** Admits any client to a public path. */
 const PUBLIC: Grant = { identity: [] };
+/** Admits any client to a path outside `auth_paths`. */
+const UNPROTECTED: Grant = { identity: [] };
+/** Some frameworks serve the path in these headers instead of the request's. */
+const PATH_HEADERS = ["x-original-url", "x-rewrite-url"];
 const VISITS: RequestSlot<Map<string, Visit>> = { name: "authentication by app" };

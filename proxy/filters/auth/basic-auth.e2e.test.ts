@@ -49,6 +49,14 @@ test("a request without valid credentials gets a challenge over HTTP/1.1 and HTT
   expect((await ask(client, { ":authority": "a.test", ...ADA })).headers["x-machine"]).toBe("m");
 });
 
+test("a realm with non-ASCII characters is sent in UTF-8 over HTTP/1.1 and HTTP/2", async () => {
+  const edge = await edgeWith({ ...USERS, basic_auth_realm: "Büro 管理" });
+  const challenge = Buffer.from('Basic realm="Büro 管理", charset="UTF-8"').toString("latin1");
+  expect((await edge.ask()).headers.get("www-authenticate")).toBe(challenge);
+  const { headers } = await ask(await http2Client(stack, edge), { ":authority": "a.test" });
+  expect(headers["www-authenticate"]).toBe(challenge);
+});
+
 test("the upstream receives the user's name, and neither the password nor a forged name", async () => {
   const edge = await edgeWith(USERS);
   const headers = { ...ADA, "Remote-User": "forged", remote_user: "forged" };

@@ -7,17 +7,17 @@ import { costOf, splitPasswordLine } from "#base/settings/password-lines.ts";
 import { textLike } from "#base/settings/setting-shapes.ts";
 import { CHANGED_REQUEST } from "../../../routing/rules/rule-effects.ts";
 import { defineFilter, type RequestView } from "../../exchange/filter.ts";
-import { authGate, type Decision } from "./auth-gate.ts";
+import { authGate, type Decision, explainOpenPath } from "./auth-gate.ts";
 import { AUTH_ERRORS } from "./errors.ts";
 import { PasswordQueue } from "./password-queue.ts";
 import { PasswordThread } from "./password-thread.ts";
-import { isPublic } from "./public-paths.ts";
+import { ProtectedPaths } from "./protected-paths.ts";
 import { SHARED_AUTH_SETTINGS } from "./shared-settings.ts";
 import { explainSkip, skippedSetOf } from "./skipped-networks.ts";
 
 const realmText = textLike(
-  /^[ !#-[\]-~]{1,128}$/,
-  "1 to 128 printable ASCII characters without quotes or backslashes",
+  /^[^"\\\p{Cc}\p{Cs}]{1,128}$/u,
+  "1 to 128 printable characters without quotes or backslashes",
 );
 
 export const basicAuth = defineFilter({
@@ -41,18 +41,21 @@ export const basicAuth = defineFilter({
     return authGate({
       kind: "basic",
       identityHeaders: [USER_HEADER],
+      protectedPaths: ProtectedPaths.of(settings),
       publicPaths: settings.auth_public_paths,
       skippedNetworks: skippedSetOf(settings.auth_skip_networks),
       timeoutMs: TIMEOUT_MS,
       decide: (request) => users.decide(request),
     });
   },
-  explain(settings, { target, clientAddress }) {
-    const { basic_auth: lines, auth_public_paths: paths } = settings;
+  explain(settings, request) {
+    const { basic_auth: lines } = settings;
     if (lines === undefined) return null;
-    if (isPublic(paths, target)) return "the path is public";
     const demand = `requires a password (${lines.length} ${lines.length === 1 ? "user" : "users"})`;
-    return explainSkip(settings.auth_skip_networks, clientAddress, demand);
+    return (
+      explainOpenPath(settings, request) ??
+      explainSkip(settings.auth_skip_networks, request.clientAddress, demand)
+    );
   },
 });
 
@@ -74,7 +77,7 @@ class Users {
       .at(-1);
     this.#challenge = {
       error: AUTH_ERRORS.AUTH_REQUIRED,
-      lines: [`www-authenticate: Basic realm="${realm}", charset="UTF-8"`],
+      lines: [`www-authenticate: Basic realm="${utf8BytesOf(realm)}", charset="UTF-8"`],
     };
     this.#queue = queue;
   }
@@ -119,8 +122,13 @@ function credentialsOf(values: readonly string[]): { name: string; password: str
 }
 
 function grantFor(name: string): Decision {
-  const identity = [[USER_HEADER, Buffer.from(name).toString("latin1")]] as const;
+  const identity = [[USER_HEADER, utf8BytesOf(name)]] as const;
   return { identity, consumedHeader: "authorization" };
+}
+
+/** Header values are strings with one character per byte. */
+function utf8BytesOf(text: string): string {
+  return Buffer.from(text).toString("latin1");
 }
 
 function createQueue(): PasswordQueue {

@@ -8,10 +8,11 @@ import { mayCheck } from "../../../routing/rules/app-consent.ts";
 import { AUTHORITY } from "../../../routing/rules/rule-settings.ts";
 import { defineFilter, type RequestView } from "../../exchange/filter.ts";
 import { IDENTITY_HEADERS } from "../../http/core/header-names.ts";
-import { authGate, type Decision, forwardNormalized } from "./auth-gate.ts";
+import { authGate, type Decision, explainOpenPath, forwardNormalized } from "./auth-gate.ts";
 import { AUTH_ERRORS } from "./errors.ts";
 import { checkOf, decisionOf, signInAt } from "./forward-check.ts";
-import { isPublic, normalizeTarget } from "./public-paths.ts";
+import { ProtectedPaths } from "./protected-paths.ts";
+import { normalizeTarget } from "./public-paths.ts";
 import { SHARED_AUTH_SETTINGS } from "./shared-settings.ts";
 import { explainSkip, skippedSetOf } from "./skipped-networks.ts";
 
@@ -98,19 +99,22 @@ export const forwardAuth = defineFilter({
     return authGate({
       kind: "forward",
       identityHeaders: identityHeaders.filter((name) => !keepsUser || name !== "remote-user"),
+      protectedPaths: ProtectedPaths.of(settings),
       publicPaths: paths,
       skippedNetworks: skippedSetOf(skipped),
       timeoutMs,
       decide,
     });
   },
-  explain(settings, { target, clientAddress }) {
-    const { forward_auth: auth, auth_public_paths: paths } = settings;
+  explain(settings, request) {
+    const { forward_auth: auth } = settings;
     if (auth === undefined) return null;
-    if (isPublic(paths, target)) return "the path is public";
     // The query is omitted, because it may contain a secret.
     const demand = `requires a 2xx response from ${auth.path.split("?", 1)[0]} of the app ${auth.app}`;
-    return explainSkip(settings.auth_skip_networks, clientAddress, demand);
+    return (
+      explainOpenPath(settings, request) ??
+      explainSkip(settings.auth_skip_networks, request.clientAddress, demand)
+    );
   },
 });
 

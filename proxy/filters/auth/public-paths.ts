@@ -4,7 +4,7 @@ import type { ValueReader } from "#base/settings/setting-values.ts";
 import { isWithin, normalizePath, normalizeRulePath } from "../../../routing/rules/request-path.ts";
 import { pathOf } from "../../../routing/rules/rule-request.ts";
 
-const prefix: ValueReader<string> = {
+export const pathPrefix: ValueReader<string> = {
   jsonSchema: { type: "string" },
   allowed: 'a path prefix such as "/health" of up to 1,024 characters, without a query',
   read(written) {
@@ -13,17 +13,19 @@ const prefix: ValueReader<string> = {
     return path === null || path.forwarded !== path.plain ? undefined : path.forwarded;
   },
 };
-const prefixes = listOf(prefix, 64);
-const itemsOf = (written: unknown): unknown =>
-  typeof written === "string" ? written.split(/[,\s]+/).filter(Boolean) : written;
 
-/** Reads an array or a comma-separated string. */
-export const publicPaths: ValueReader<readonly string[]> = {
-  jsonSchema: prefixes.jsonSchema,
-  allowed: prefixes.allowed,
-  read: (written) => prefixes.read(itemsOf(written)),
-  locate: (written) => prefixes.locate?.(itemsOf(written)),
-};
+/** Makes a reader of an array also accept a comma-separated string. */
+export function prefixList(list: ValueReader<readonly string[]>): ValueReader<readonly string[]> {
+  const itemsOf = (written: unknown): unknown =>
+    typeof written === "string" ? written.split(/[,\s]+/).filter(Boolean) : written;
+  return {
+    ...list,
+    read: (written) => list.read(itemsOf(written)),
+    locate: (written) => list.locate?.(itemsOf(written)),
+  };
+}
+
+export const publicPaths = prefixList(listOf(pathPrefix, 64));
 
 /** Returns whether a path and query begins with one of the prefixes, by whole segments. */
 export function isPublic(paths: readonly string[] | undefined, target: string): boolean {

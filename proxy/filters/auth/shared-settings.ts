@@ -2,6 +2,7 @@
 import { defineSetting } from "#base/settings/setting-definition.ts";
 import { matchedPath, network, unchecked } from "#base/text/foreign-syntax.ts";
 import { passwordLines } from "#base/settings/password-lines.ts";
+import { protectedPaths } from "./protected-paths.ts";
 import { publicPaths } from "./public-paths.ts";
 import { skippedNetworks } from "./skipped-networks.ts";
 
@@ -11,6 +12,7 @@ export const SHARED_AUTH_SETTINGS = {
     label: "owned",
     syntax: unchecked,
   }),
+  auth_paths: defineSetting(protectedPaths, { writers: [], label: "owned", syntax: matchedPath }),
   auth_public_paths: defineSetting(publicPaths, {
     writers: ["namespace"],
     label: "owned",

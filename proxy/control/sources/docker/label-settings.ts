@@ -84,4 +84,4 @@ function valuesByPath(settings: AppSettings): Map<string, unknown> {
 }
 
 const AUTH_RULES = ["basic_auth", "forward_auth"];
-const AUTH_EXEMPTIONS = ["auth_public_paths", "auth_skip_networks"];
+const AUTH_EXEMPTIONS = ["auth_paths", "auth_public_paths", "auth_skip_networks"];

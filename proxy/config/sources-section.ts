@@ -10,6 +10,13 @@ const files = z.strictObject({
     "Directory of TOML, YAML and JSON files whose apps, hostnames and machines this host" +
       " publishes. See docs/guides/files.md.",
   ),
+  env: z
+    .array(z.string().regex(/^[A-Za-z_]\w*\*?$/, "a variable's name, or a prefix that ends in *"))
+    .default([])
+    .describe(
+      "Environment variables that watched files with `expand_env: true` may use, such as `DOMAIN` or" +
+        " `SITE_*`. Their values are replicated to every member.",
+    ),
 });
 
 const docker = z.strictObject({

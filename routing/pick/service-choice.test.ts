@@ -51,6 +51,11 @@ test("a machine's only HTTP service receives requests regardless of its name", (
   expect(table.explain("a.test", 0).service).toEqual({ names: ["v1", "v2"], saidBy: "onlyOne" });
 });
 
+test("the service of a site's path is never the fallback, even as a machine's only service", () => {
+  const rows = [...machine("m1", { server: 1 }), ...machine("m2", { "site-path:api": 2 })];
+  expect(servicesOf(tableOf([hostname("a.test"), ...rows]), "a.test")).toEqual(["server"]);
+});
+
 test("a hostname that specifies a missing service does not fall back to another service", () => {
   const table = tableOf([hostname("a.test", "a/wbe"), ...machine("m1", WEB_AND_METRICS)]);
   expect(servicesOf(table, "a.test")).toEqual([]);

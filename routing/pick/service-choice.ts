@@ -7,6 +7,8 @@
  * 3. The machine's only HTTP service.
  * 4. The machine's first HTTP service in the order of `compareServices`.
  *
+ * Rules 3 and 4 skip the services of a site's `paths`.
+ *
  * Health does not affect the selection, because a private service must not replace a public one
  * that is down. Row order does not affect it either, so every edge selects the same service.
  */
@@ -21,13 +23,20 @@ export interface RouteParts {
 }
 
 /**
+ * The start of the names of the services that a site's `paths` create. A host with an older copy of the site
+ * can still publish one after the app has lost its default service, and it must not receive other paths.
+ */
+export const SITE_PATH_SERVICE = "site-path:";
+
+/**
  * Selects a machine's service when neither the hostname nor the app specifies one. Returns null if
  * the machine has no HTTP service.
  */
 export function chooseService(services: Iterable<ServiceRow>): string | null {
   let chosen: string | null = null;
   for (const { name, protocol } of services) {
-    if (isHttp(protocol) && (chosen === null || compareServices(name, chosen) < 0)) chosen = name;
+    if (!isHttp(protocol) || name.startsWith(SITE_PATH_SERVICE)) continue;
+    if (chosen === null || compareServices(name, chosen) < 0) chosen = name;
   }
   return chosen;
 }

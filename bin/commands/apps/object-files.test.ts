@@ -60,9 +60,22 @@ test("patina check fails if the config does not allow a site's Unix socket", asy
   expect(stderr).toContain("a.yaml: /srv/a.sock is outside routing.socket_directories");
 });
 
+test("patina check warns about an unset variable, and rejects one that the config does not allow", async () => {
+  write(
+    "sites/a.yaml",
+    "expand_env: true\nsites: [{hostnames: a.test, backends: '${SITE_UNSET}'}]",
+  );
+  const rejected = await checkConfig();
+  expect(rejected.code).not.toBe(0);
+  expect(rejected.stderr).toContain("SITE_UNSET is not allowed");
+  write("patina.toml", 'sources.files = { path = "sites", env = ["SITE_*"] }');
+  for (const { code, stderr } of [await checkPath(), await checkConfig()])
+    expect([code, stderr]).toEqual([0, expect.stringContaining("SITE_UNSET is not available")]);
+});
+
 test("the JSON Schema of sites accepts the examples, and rejects unknown and mistyped settings", async () => {
   const { stdout } = await callPatina(["config-schema", "--sites"]);
-  const validate = new Ajv({ allowUnionTypes: true }).compile(JSON.parse(stdout));
+  const validate = new Ajv({ inlineRefs: false }).compile(JSON.parse(stdout));
   for (const file of ["docs/examples/sites.yaml", "deploy/machines.json"]) {
     validate(parse(readFileSync(join(ROOT, file), "utf8")));
     expect(validate.errors).toBeNull();

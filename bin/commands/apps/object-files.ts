@@ -8,6 +8,7 @@ import {
   loadDocumentFile,
 } from "../../../proxy/control/sources/files/document-directory.ts";
 import { NOUNS, type FileObject } from "../../../proxy/control/sources/files/document-file.ts";
+import type { Environment } from "../../../proxy/control/sources/files/environment-values.ts";
 import { unusedRulesWarning } from "../../../proxy/control/sources/object-audit.ts";
 import { DECLARED_KINDS } from "../../../proxy/control/sources/source-update.ts";
 import type { AppDocument } from "../../../replica/store/write/objects.ts";
@@ -26,7 +27,8 @@ export interface ObjectFiles {
 
 /** `patina check PATH...`. Throws `USAGE` with the errors of all files. */
 export function checkFiles(paths: readonly string[]): void {
-  const objects = requireObjects(paths);
+  // No config allows a variable here, so the check reads none.
+  const objects = requireObjects(paths, { allowed: null, values: {}, isOffline: true });
   remark(unusedProtections(objects, { hasOtherSources: false }));
   const counts = DECLARED_KINDS.map((kind) => {
     const { length } = objects.filter(({ declaration }) => declaration.kind === kind);
@@ -36,8 +38,11 @@ export function checkFiles(paths: readonly string[]): void {
 }
 
 /** Prints the files' warnings, and returns their objects. Throws `USAGE` with the errors of all files. */
-export function requireObjects(paths: readonly string[]): readonly Found[] {
-  const { objects, errors, warnings, isBlank } = loadFiles(paths);
+export function requireObjects(
+  paths: readonly string[],
+  environment?: Environment,
+): readonly Found[] {
+  const { objects, errors, warnings, isBlank } = loadFiles(paths, undefined, environment);
   remark(warnings);
   if (errors.length > 0) throw new PatinaError("USAGE", errors.join("\n"));
   if (!isBlank) return objects;
@@ -48,12 +53,16 @@ export function requireObjects(paths: readonly string[]): readonly Found[] {
 }
 
 /** Loads files and directories. `node` is the host that would publish them. Never throws. */
-export function loadFiles(paths: readonly string[], node?: string): ObjectFiles {
+export function loadFiles(
+  paths: readonly string[],
+  node?: string,
+  environment?: Environment,
+): ObjectFiles {
   const [errors, warnings]: [string[], string[]] = [[], []];
   const found = new Map<string, Found>();
   let isBlank = true;
   for (const file of paths.flatMap((path) => filesAt(path, errors, warnings))) {
-    const loaded = loadDocumentFile(file, node);
+    const loaded = loadDocumentFile(file, node, environment);
     isBlank &&= loaded.isBlank;
     for (const error of loaded.errors) errors.push(error);
     for (const warning of loaded.warnings) warnings.push(warning);
@@ -115,5 +124,5 @@ function filesAt(path: string, errors: string[], warnings: string[]): string[] {
   }
 }
 
-/** Matches documentation, and files that are backups or were disabled on purpose. */
-const NOT_A_SITE = /(?:~|\.(?:md|bak|orig|old|disabled)|README|LICENSE)$/;
+/** Matches documentation, CA files, and files that are backups or were disabled on purpose. */
+const NOT_A_SITE = /(?:~|\.(?:md|pem|crt|cer|bak|orig|old|disabled)|README|LICENSE)$/;

@@ -99,12 +99,13 @@ export async function check(
 function checkWatchedFiles(config: LoadedConfig["config"]): readonly string[] {
   const { sources, replica } = config;
   if (sources.files === undefined) return [];
-  const { path } = sources.files;
+  const { path, env } = sources.files;
   if (!existsSync(path)) {
     remark(`warning: sources.files.path: ${path} does not exist, so no sites were checked`);
     return [];
   }
-  const { objects, errors, warnings } = loadFiles([path], replica.node);
+  const environment = { allowed: env, values: process.env, isOffline: true };
+  const { objects, errors, warnings } = loadFiles([path], replica.node, environment);
   const hasOtherSources = (sources.docker ?? sources.consul ?? sources.kubernetes) !== undefined;
   const unused = errors.length > 0 ? [] : unusedProtections(objects, { hasOtherSources });
   remark([...warnings, ...unused].map((text) => `warning: ${text}`));

@@ -12,7 +12,7 @@ const report = (update: SourceUpdate): void => parentPort?.postMessage(update);
 switch (settings.source) {
   case "files": {
     const { FileSource } = await import("./files/file-source.ts");
-    await new FileSource(settings.path, published, host.node).run(report);
+    await new FileSource(settings.path, published, host.node, settings.env).run(report);
     break;
   }
   case "docker": {

@@ -17,7 +17,7 @@ import type { Publisher } from "../objects/publisher.ts";
 import type { ProblemBoard } from "../problems/problem-board.ts";
 
 type SourceSettings =
-  | { readonly source: "files"; readonly path: string }
+  | { readonly source: "files"; readonly path: string; readonly env: readonly string[] }
   | {
       readonly source: "docker";
       readonly socket: string;

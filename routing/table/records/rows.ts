@@ -12,7 +12,7 @@
  */
 import { GATEWAY_PROTOCOL, HTTP_PROTOCOLS } from "#base/rows/http-protocols.ts";
 import type { RowChange, StreamNumber, TableRow } from "../../types.ts";
-import { rankOfService } from "../../pick/service-choice.ts";
+import { rankOfService, SITE_PATH_SERVICE } from "../../pick/service-choice.ts";
 import type { DenySet } from "../../quarantine/deny-set.ts";
 import { REGION_APPS } from "../../regions/global-rows.ts";
 import {
@@ -292,6 +292,8 @@ export class Rows {
       if (!this.isHttp(service)) continue;
       const name = this.#memory.words[service + SERVICE.name] as number;
       // Most machines have one service, whose name then need not be decoded.
+      const mayBePath = names.firstCode(name) === SITE_PATH_SERVICE.charCodeAt(0);
+      if (mayBePath && names.text(name).startsWith(SITE_PATH_SERVICE)) continue;
       if (chosen >= 0) {
         if (chosenRank < 0) chosenRank = rankOfService(names.text(chosen));
         const rank = rankOfService(names.text(name));

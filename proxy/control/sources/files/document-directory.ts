@@ -3,6 +3,7 @@ import { readdirSync, readFileSync, statSync, type Stats } from "node:fs";
 import { join } from "node:path";
 import { errorText } from "#base/errors.ts";
 import { readDocumentFile, unreadableFile, type DocumentFile } from "./document-file.ts";
+import type { Environment } from "./environment-values.ts";
 import { formatOf } from "./file-formats.ts";
 
 /**
@@ -42,7 +43,11 @@ export function listDocumentFiles(
 }
 
 /** Reads and validates a file, like `readDocumentFile`. Never throws. */
-export function loadDocumentFile(path: string, node?: string): DocumentFile {
+export function loadDocumentFile(
+  path: string,
+  node?: string,
+  environment?: Environment,
+): DocumentFile {
   const format = formatOf(path);
   if (format === null)
     return unreadableFile(`${path}: expected a .toml, .yaml, .yml or .json file`);
@@ -57,7 +62,7 @@ export function loadDocumentFile(path: string, node?: string): DocumentFile {
   } catch (error) {
     return unreadableFile(`${path}: cannot be read: ${errorText(error)}`);
   }
-  return readDocumentFile(path, bytes, format, node);
+  return readDocumentFile(path, bytes, format, node, environment);
 }
 
 /**
@@ -77,10 +82,25 @@ export function possibleAppsIn(path: string): ReadonlySet<string> | null {
     return null;
   }
   if (!/apps|settings|sites/i.test(text)) return new Set();
+  // A variable can stand for any ID.
+  if (/\b(?:app|id)"?\s?[:=][^\n,]{0,200}\$\{/.test(text)) return null;
   const words = new Set(text.match(/[A-Za-z0-9][\w.:-]*/g));
   // YAML without the space after a colon has `id:shop`.
   for (const [, id = ""] of text.matchAll(/\bid:([\w.:-]+)/g)) words.add(id);
   return words.size > WORDS_MAX ? null : words;
+}
+
+/** Returns a string that changes whenever one of the files does. Never throws. */
+export function fingerprintFiles(paths: readonly string[]): string {
+  const fingerprints = paths.map((path) => {
+    try {
+      return fingerprintOf(statSync(path));
+    } catch (error) {
+      // Loading the file that refers to this path reports the error.
+      return errorText(error);
+    }
+  });
+  return fingerprints.join(" ");
 }
 
 /** Includes `ctime`, which also changes with `chmod` and with a copy that preserves `mtime`. */

@@ -2,15 +2,24 @@
  * Reads the apps, hostnames and machines in one file, for the file source and `patina apply`. A
  * file contains one machine, a list of machines, or the lists `sites`, `apps`, `hostnames` and `machines`.
  */
+import { dirname, resolve } from "node:path";
 import { didYouMean } from "#base/text/did-you-mean.ts";
 import { fieldPathOf, formatLocation } from "#base/text/key-positions.ts";
-import { isObject } from "#base/settings/setting-values.ts";
+import { flag, isObject } from "#base/settings/setting-values.ts";
 import { declare } from "../declaration.ts";
 import { DECLARED_KINDS, type Declaration, type DeclaredKind } from "../source-update.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
+import { inlineCaFiles } from "./ca-files.ts";
+import {
+  type Environment,
+  EXPAND_KEY,
+  expandEnvironment,
+  wantsExpansion,
+} from "./environment-values.ts";
 import { parseFile, type FileFormat, type ParsedValue } from "./file-formats.ts";
 import { unquoteValues } from "./quoted-values.ts";
-import { expandSite, type Path, type SiteObject } from "./site-objects.ts";
+import { expandSite } from "./site-objects.ts";
+import type { Fields, Path, Reject, SiteObject } from "./site-types.ts";
 
 export interface FileObject {
   readonly declaration: Declaration;
@@ -32,6 +41,8 @@ export interface DocumentFile {
   readonly app?: string | undefined;
   /** True if the file has nothing but whitespace and comments, unlike one with empty lists. */
   readonly isBlank: boolean;
+  /** The absolute paths of the CA files that the file refers to, whether or not they can be read. */
+  readonly dependencies?: readonly string[];
 }
 
 interface Listed {
@@ -43,17 +54,36 @@ interface Listed {
   readonly sitePathOf?: SiteObject["sitePathOf"];
 }
 
-type Reject = (path: Path, text: string) => void;
+/** The state of reading one file. */
+interface Reading {
+  readonly name: string;
+  readonly node: string;
+  readonly objects: FileObject[];
+  readonly errors: string[];
+  readonly warnings: string[];
+  readonly apps: Set<unknown>;
+  /** The kind and ID of each object so far. */
+  readonly seen: Set<string>;
+  readonly dependencies: Set<string>;
+}
+
+/** One top-level value of a file, after the expansion of variables. */
+interface Top {
+  readonly value: unknown;
+  /** Prefixes a message with its position. Returns no message for a value that has an unresolved variable. */
+  readonly describe: (path: Path, text: string) => string[];
+}
 
 /**
- * Parses and validates a file. `name` is used in messages. Unknown fields are errors. `node` is the name of
- * the publishing host, with which the IDs of a site's machines start.
+ * Parses and validates a file. `name` is its path. Unknown fields are errors. `node` is the name of the
+ * publishing host, with which the IDs of a site's machines start. Only watched files have an `environment`.
  */
 export function readDocumentFile(
   name: string,
   bytes: Uint8Array,
   format: FileFormat,
   node = "host",
+  environment?: Environment,
 ): DocumentFile {
   const parsed = parseFile(bytes, format);
   if (!parsed.ok) {
@@ -61,69 +91,103 @@ export function readDocumentFile(
       `${formatLocation(name, parsed.error.position)}: ${parsed.error.message}`,
     );
   }
-  const objects: FileObject[] = [];
-  const errors: string[] = [];
-  const warnings: string[] = [];
-  const apps = new Set<unknown>();
-  const seen = new Set<string>();
-  for (const top of parsed.value) {
-    const describe = (path: Path, text: string): string =>
-      `${formatLocation(name, top.locate(path))}: ${text}`;
-    const reject = (path: Path, text: string): void => void errors.push(describe(path, text));
-    for (const { kind, path, value, site, sitePathOf } of listObjects(top, node, reject)) {
-      if (!isObject(value)) {
-        reject(
-          path,
-          `expected ${kind === "apps" ? "an" : "a"} ${NOUNS[kind]}, with fields such as "id"`,
-        );
-        continue;
-      }
-      const { id, ...body } = unquoteValues(value);
-      apps.add(kind === "apps" ? id : body["app"]);
-      if (typeof id !== "string") {
-        const fix =
-          id === undefined ? 'has no "id"' : 'needs a string as its "id"; put it in quotes';
-        reject([...path, "id"], `this ${NOUNS[kind]} ${fix}`);
-        continue;
-      }
-      const place = (line: string): string => {
-        const field = fieldPathOf(line);
-        if (sitePathOf === undefined)
-          return describe([...path, ...field], `${NOUNS[kind]} ${id}: ${line}`);
-        const written = sitePathOf(field);
-        const text = line.slice(field.join(".").length);
-        return describe([...path, ...written], `${written.join(".") || "site"}${text}`);
-      };
-      const read = declare({ kind, id, body }, APP_SETTINGS);
-      if (!read.ok) {
-        for (const line of read.error) errors.push(place(line));
-        continue;
-      }
-      const { declaration } = read.value;
-      const label = `${NOUNS[kind]} ${declaration.document.id}`;
-      if (seen.has(label) && (site === undefined || kind !== "machines"))
-        reject([...path, "id"], `${label} is defined twice`);
-      seen.add(label);
-      const own = read.value.warnings.map(place);
-      for (const line of own) warnings.push(line);
-      objects.push({ declaration, body, warnings: own, site });
-    }
+  const expanding = parsed.value.find(({ value }) => wantsExpansion(value));
+  if (expanding !== undefined && environment === undefined) {
+    return unreadableFile(
+      `${formatLocation(name, expanding.locate([EXPAND_KEY]))}: ${EXPAND_KEY}: variables are expanded only in a host's watched directory; move the file there`,
+    );
+  }
+  const reading: Reading = {
+    name,
+    node,
+    objects: [],
+    errors: [],
+    warnings: [],
+    apps: new Set(),
+    seen: new Set(),
+    dependencies: new Set(),
+  };
+  const { objects, errors, warnings, apps, dependencies } = reading;
+  for (const written of parsed.value) {
+    const top = topOf(written, expanding && environment, reading);
+    const reject: Reject = (path, text) => void errors.push(...top.describe(path, text));
+    for (const listed of listObjects(top.value, reading, reject)) readObject(listed, top, reading);
   }
   const [first] = apps;
-  const app = apps.size === 1 && typeof first === "string" ? first : undefined;
-  const isBlank = parsed.value.length === 0;
-  return { app, objects, errors: [...new Set(errors)], warnings, isBlank };
+  return {
+    app: apps.size === 1 && typeof first === "string" ? first : undefined,
+    objects,
+    errors: [...new Set(errors)],
+    warnings,
+    isBlank: parsed.value.length === 0,
+    dependencies: [...dependencies],
+  };
+}
+
+function topOf(written: ParsedValue, environment: Environment | undefined, reading: Reading): Top {
+  const place = (path: Path, text: string): string =>
+    `${formatLocation(reading.name, written.locate(path))}: ${text}`;
+  const unresolved: Path[] = [];
+  const value =
+    environment === undefined
+      ? written.value
+      : expandEnvironment(written.value, environment, {
+          reject: (path, text) => void reading.errors.push(place(path, text)),
+          warn: (path, text) => void reading.warnings.push(place(path, text)),
+          onUnresolved: (path) => void unresolved.push(path),
+        });
+  const overlaps = (one: Path, other: Path): boolean =>
+    one.every((key, at) => at >= other.length || String(key) === String(other[at]));
+  return {
+    value,
+    describe: (path, text) =>
+      unresolved.some((other) => overlaps(path, other)) ? [] : [place(path, text)],
+  };
+}
+
+function readObject(listed: Listed, { describe }: Top, reading: Reading): void {
+  const { kind, path, value, site, sitePathOf } = listed;
+  const { errors, seen } = reading;
+  if (!isObject(value)) {
+    const noun = `${kind === "apps" ? "an" : "a"} ${NOUNS[kind]}`;
+    errors.push(...describe(path, `expected ${noun}, with fields such as "id"`));
+    return;
+  }
+  const { id, ...body } = unquoteValues(value);
+  reading.apps.add(site ?? (kind === "apps" ? id : body["app"]));
+  if (typeof id !== "string") {
+    const fix = id === undefined ? 'has no "id"' : 'needs a string as its "id"; put it in quotes';
+    errors.push(...describe([...path, "id"], `this ${NOUNS[kind]} ${fix}`));
+    return;
+  }
+  const place = (line: string): string[] => {
+    const field = fieldPathOf(line);
+    if (sitePathOf === undefined)
+      return describe([...path, ...field], `${NOUNS[kind]} ${id}: ${line}`);
+    const written = sitePathOf(field);
+    const text = line.slice(field.join(".").length);
+    return describe([...path, ...written], `${written.join(".") || "site"}${text}`);
+  };
+  const read = declare({ kind, id, body }, APP_SETTINGS);
+  if (!read.ok) {
+    for (const line of read.error) errors.push(...place(line));
+    return;
+  }
+  const { declaration } = read.value;
+  const label = `${NOUNS[kind]} ${declaration.document.id}`;
+  if (seen.has(label) && (site === undefined || kind !== "machines"))
+    errors.push(...describe([...path, "id"], `${label} is defined twice`));
+  seen.add(label);
+  const warnings = read.value.warnings.flatMap(place);
+  for (const line of warnings) reading.warnings.push(line);
+  reading.objects.push({ declaration, body, warnings, site });
 }
 
 export function unreadableFile(error: string): DocumentFile {
   return { objects: [], errors: [error], warnings: [], isBlank: false };
 }
 
-function* listObjects(
-  { value: top }: ParsedValue,
-  node: string,
-  reject: Reject,
-): Generator<Listed> {
+function* listObjects(top: unknown, reading: Reading, reject: Reject): Generator<Listed> {
   if (typeof top === "string" || [top].flat().some(isUnlistedSite)) {
     reject([], `expected a list of sites, as in ${SITES_EXAMPLE}`);
   } else if (Array.isArray(top)) {
@@ -136,12 +200,19 @@ function* listObjects(
       if (kind === undefined) {
         // As in Compose files, `x-` keys hold YAML templates.
         if (key.startsWith("x-") || key === "$schema") continue;
+        if (key === EXPAND_KEY) {
+          if (flag.read(list) === undefined) reject([key], `${key}: expected true or false`);
+          continue;
+        }
         const hint = didYouMean(key, LISTS) || `; expected ${LISTS.join(", ")}`;
         reject([key], `${key}: unknown field${hint}`);
       } else if (Array.isArray(list)) {
         for (const [at, value] of list.entries()) {
-          if (kind === "sites") yield* listSite({ path: [key, at], value }, node, reject);
-          else yield { kind, path: [key, at], value };
+          if (kind === "sites") yield* listSite({ path: [key, at], value }, reading, reject);
+          else if (kind === "apps" && isObject(value) && isObject(value["settings"])) {
+            const settings = withCaFiles(value["settings"], [key, at, "settings"], reading, reject);
+            yield { kind, path: [key, at], value: { ...value, settings } };
+          } else yield { kind, path: [key, at], value };
         }
       } else if (kind === "sites" && isObject(list)) {
         reject([key], `sites: expected a list, as in ${SITES_EXAMPLE}, or [[sites]] in TOML`);
@@ -159,18 +230,31 @@ function isUnlistedSite(value: unknown): boolean {
 
 function listSite(
   { path, value }: Pick<Listed, "path" | "value">,
-  node: string,
+  reading: Reading,
   reject: Reject,
 ): Listed[] {
   if (!isObject(value)) {
     reject(path, 'expected a site, with fields such as "hostnames" and "backends"');
     return [];
   }
-  const objects = expandSite(value, node, (field, text) =>
+  const fields = withCaFiles(value, path, reading, reject);
+  const objects = expandSite(fields, reading.node, (field, text) =>
     reject([...path, ...field], `${field.join(".")}: ${text}`),
   );
   const site = String(objects[0]?.value["id"]);
   return objects.map((object) => ({ ...object, path, site }));
+}
+
+/** Reads the CA files that settings refer to, relative to the directory of the file that contains them. */
+function withCaFiles(settings: Fields, path: Path, reading: Reading, reject: Reject): Fields {
+  const locate = (written: string): string => {
+    const file = resolve(dirname(reading.name), written);
+    reading.dependencies.add(file);
+    return file;
+  };
+  return inlineCaFiles(settings, locate, (field, text) =>
+    reject([...path, ...field], `${field.join(".")}: ${text}`),
+  );
 }
 
 const SITES_EXAMPLE = "sites: [{hostnames: example.com, backends: 3000}]";

@@ -1,6 +1,7 @@
 import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
+import { rootCertificates } from "node:tls";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { PublishingFixture } from "../../objects/publishing-fixture.ts";
 import type { Reconciler } from "../reconciler.ts";
@@ -50,6 +51,19 @@ test.each([
     expect(update?.problems.flatMap((line) => update.appByMessage?.get(line) ?? [])).toEqual(apps);
   },
 );
+
+test("a site follows its CA file, also if that file was missing at first", async () => {
+  const site = "hostnames: a.test, backends: 'https://192.0.2.1', upstream_tls: {ca_file: ca.pem}";
+  write("team/a.yaml", `sites: [{${site}}]`);
+  expect(await settle(4)).toEqual([]);
+  expect(host.problems).toContainEqual(expect.stringContaining("upstream_tls.ca_file"));
+  for (const pem of rootCertificates.slice(0, 2)) {
+    write("team/ca.pem", pem);
+    expect(await settle()).toHaveLength(1);
+    const app = await host.api.json("GET", "/v1/apps/a.test");
+    expect(JSON.stringify(app)).toContain(pem.split("\n")[1]?.slice(0, 60));
+  }
+});
 
 test("a cordon survives a change to the machine's file and a restart", async () => {
   write("a.json", machines("a1"));

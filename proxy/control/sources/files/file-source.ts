@@ -9,11 +9,19 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
 import type { Declaration, SourceUpdate, UnreadUnit } from "../source-update.ts";
-import { listDocumentFiles, loadDocumentFile, possibleAppsIn } from "./document-directory.ts";
+import {
+  fingerprintFiles,
+  listDocumentFiles,
+  loadDocumentFile,
+  possibleAppsIn,
+} from "./document-directory.ts";
 import type { FileObject } from "./document-file.ts";
+import type { Environment } from "./environment-values.ts";
 
 interface LoadedFile {
+  /** Covers the file and its `dependencies`. */
   readonly fingerprint: string;
+  readonly dependencies: readonly string[];
   readonly problems: readonly string[];
   readonly warnings: readonly string[];
   /** The app of each warning. */
@@ -28,6 +36,7 @@ interface LoadedFile {
 export class FileSource {
   readonly #directory: string;
   readonly #node: string | undefined;
+  readonly #environment: Environment;
   readonly #loaded = new Map<string, LoadedFile>();
   /** The files that have published objects, or may have. */
   readonly #known: Set<string>;
@@ -36,8 +45,17 @@ export class FileSource {
   #reported = "";
   #listingMs = 0;
 
-  /** `published` lists the files whose objects an earlier process published. `node` names this host. */
-  constructor(directory: string, published: readonly string[], node?: string) {
+  /**
+   * `published` lists the files whose objects an earlier process published. `node` names this host.
+   * `variables` lists the environment variables that files may use.
+   */
+  constructor(
+    directory: string,
+    published: readonly string[],
+    node?: string,
+    variables: readonly string[] = [],
+  ) {
+    this.#environment = { allowed: variables, values: process.env };
     this.#node = node;
     this.#known = new Set(published);
     this.#directory = directory;
@@ -55,7 +73,7 @@ export class FileSource {
   /** Scans the directory once. Returns null if nothing has changed. */
   scan(): SourceUpdate | null {
     const startedMs = performance.now();
-    let listing: ReadonlyMap<string, string>;
+    let listing: Map<string, string>;
     try {
       listing = listDocumentFiles(this.#directory);
     } catch (error) {
@@ -63,6 +81,10 @@ export class FileSource {
         `cannot read ${this.#directory}: ${errorText(error)}; check sources.files.path and its permissions`,
         "cannot be read",
       );
+    }
+    for (const [name, { dependencies }] of this.#loaded) {
+      if (dependencies.length > 0 && listing.has(name))
+        listing.set(name, `${listing.get(name)} ${fingerprintFiles(dependencies)}`);
     }
     this.#listingMs = performance.now() - startedMs;
     if (listing.size === 0)
@@ -122,7 +144,8 @@ export class FileSource {
     update: { readonly changed: Map<string, readonly Declaration[]>; readonly warnings: string[] },
   ): void {
     const path = join(this.#directory, name);
-    const { objects, errors, warnings, isBlank, app } = loadDocumentFile(path, this.#node);
+    const file = loadDocumentFile(path, this.#node, this.#environment);
+    const { objects, errors, warnings, isBlank, app, dependencies = [] } = file;
     const state = isBlank ? "blank" : errors.length > 0 ? "invalid" : "valid";
     const blank = `${path} is empty; to remove its objects, delete it or write an empty list`;
     const problems = isBlank && this.#known.has(name) ? [blank] : firstLines(path, errors);
@@ -135,7 +158,16 @@ export class FileSource {
       state === "valid"
         ? objects.flatMap(appsOfWarnings).slice(0, LINES_MAX)
         : (this.#loaded.get(name)?.apps ?? []);
-    this.#loaded.set(name, { fingerprint, problems, warnings: current, apps, app, state, unread });
+    this.#loaded.set(name, {
+      fingerprint,
+      dependencies,
+      problems,
+      warnings: current,
+      apps,
+      app,
+      state,
+      unread,
+    });
     if (state !== "valid") return;
     this.#known.add(name);
     update.changed.set(

@@ -41,6 +41,52 @@ test("two hosts with the same site declare the same app and hostname, but differ
   expect(one![2]!.id).not.toBe(two![2]!.id);
 });
 
+test("each of a site's paths gets a rule and a service, and other requests get the site's backends", () => {
+  const site =
+    "backends: 80, paths: {/api/v1: {backends: [81, 82], strip_prefix: true, check: /up}}";
+  const service = "site-path:api:v1";
+  expect(settingsOf(site)).toEqual({
+    routes: [{ match: { path_prefix: "/api/v1" }, to: { service }, strip_prefix: true }],
+  });
+  expect(documentsOf(`hostnames: a.test, tls: internal, ${site}`)).toMatchObject([
+    { defaultService: "web" },
+    { tls: "internal" },
+    { services: [{ name: "web" }], checks: [] },
+    { id: "one:site:a.test:path:api:v1:1", services: [{ name: service }], checks: [{ service }] },
+    { id: "one:site:a.test:path:api:v1:2", services: [{ address: "localhost:82" }] },
+  ]);
+});
+
+const ADMIN = "{name: admin, address: 81}";
+const TO_ADMIN = "routes: [{match: {path_prefix: /admin}, to: {service: admin}}]";
+
+test.each([
+  ["[80, 82]", null],
+  [`[80, ${ADMIN}], ${TO_ADMIN}, check: /up`, "web"],
+  [`[80, ${ADMIN}]`, "web"],
+  [`[{name: shop, address: 80}, ${ADMIN}], ${TO_ADMIN}`, "shop"],
+  [`${ADMIN}, ${TO_ADMIN}, app: shop`, "web"],
+  ["{name: shop, address: 80}, paths: {/a: 81}", "shop"],
+  ["[{name: one, address: 80}, {name: two, address: 81}]", null],
+])("a site with the backends %s has the default service %s", (fields, defaultService) => {
+  expect(documentsOf(`hostnames: a.test, backends: ${fields}`)[0]).toMatchObject({
+    defaultService,
+  });
+});
+
+test("an auth server's address becomes an app that accepts only the site's checks", () => {
+  const site = "hostnames: a.test, backends: 80, forward_auth: 'https://sso.test/check'";
+  const [app, , , authApp, machine] = read(site).objects;
+  expect(app?.body).toEqual({ settings: { forward_auth: { app: "a.test:auth", path: "/check" } } });
+  // `rewrite_location` would turn a redirect to the sign-in page into one to the site.
+  expect(authApp?.body).toEqual({ settings: { auth_from: ["a.test"], upstream_host: "sso.test" } });
+  expect(machine?.declaration.document).toMatchObject({
+    id: "one:site:a.test:auth:1",
+    appId: "a.test:auth",
+    services: [{ address: "sso.test:443", protocol: "https" }],
+  });
+});
+
 test("wildcards and long hostnames get distinct app IDs", () => {
   const long = `${"a".repeat(60)}.`.repeat(3);
   const names = ["a.test", "*.a.test", "**.a.test", "*", `${long}one`, `${long}two`];
@@ -53,6 +99,19 @@ test.each([
   ["backends: 'https://o.test:444'", { upstream_host: "o.test:444", rewrite_location: true }],
   ["backends: 'https://o.test', upstreamHost: ''", { upstream_host: "", rewrite_location: true }],
   ["backends: ['https://o.test', 80]", {}],
+  [
+    "backends: 'https://o.test', paths: {/a: 81, /b: 'https://p.test'}, routes: {strip_prefix: true}",
+    {
+      rewrite_location: true,
+      routes: [
+        { strip_prefix: true, upstream_host: "o.test" },
+        { match: { path_prefix: "/a" }, to: { service: "site-path:a" } },
+        { match: { path_prefix: "/b" }, to: { service: "site-path:b" }, upstream_host: "p.test" },
+        { upstream_host: "o.test" },
+      ],
+    },
+  ],
+  ["paths: {/a: 81}", { routes: [expect.anything(), { respond: { status: 404 } }] }],
   ["backends: 80, tls: off", { redirect_https: false }],
   ["backends: 80, redirect: b.test", { routes: [{ redirect: { status: 308, host: "b.test" } }] }],
   [
@@ -82,7 +141,23 @@ test.each([
   ["backends: 80, redirect: 'http://a.test'", /would loop/],
   ["routes: null", /backends: expected an address/],
   ["app: null", /backends: expected an address/],
-  ["backends: 80, tls: internal", /tls: expected auto or off.*acme/],
+  ["backends: 80, tls: a@b.test", /tls: expected auto, internal or off.*acme/],
+  ["backends: 80, paths: [/a]", /paths: expected path prefixes/],
+  ["backends: 80, paths: {/a: 'a:b'}", /:2:45: paths.\/a: found "a:b"/],
+  ["backends: 80, paths: {/a: }", /paths.\/a: expected an address/],
+  ["backends: 80, paths: {/a*: 81}", /no wildcards/],
+  ["backends: 80, paths: {/a: 81, /a/*: 82}", /listed twice/],
+  ["backends: 80, paths: {/a: {backends: 81, strip: true}}", /paths.\/a.strip: /],
+  ["backends: 80, paths: {/a: {backends: 81, to: {app: b}}}", /cannot have to/],
+  ["backends: 80, auth_paths: /admin", /auth_paths: protects nothing/],
+  ["backends: 80, forward_auth: 'http://sso:9091'", /forward_auth: expected a URL with the path/],
+  ["backends: 80, forward_auth: 'ftp://sso/a'", /\d: forward_auth: found "ftp:/],
+  ["backends: 80, forward_auth: {url: 'http://sso/a', app: b}", /forward_auth.app: expected/],
+  ["backends: 80, upstream_tls: {ca_file: missing.pem}", /upstream_tls.ca_file: .*missing.pem/],
+  [
+    "backends: [{name: a, address: 1}, {name: b, address: 2}, {name: c, address: 3}], routes: {match: {path: /}, to: {service: c}}",
+    /no rule leads to a or b/,
+  ],
   ["backends: 80, encode: gzip", /did you mean "compression"/],
   ["redirect: a.test", /has no backends/],
   ["redirect: b.test, backends: 80", /leaves no requests/],
@@ -95,6 +170,13 @@ test.each([
   ["a.test, backends: unix//run/a.sock", "a.test, backends: 'unix:/run/a.sock'"],
   ["a.test, backends: 'unix:///run/a.sock'", "a.test, backends: 'unix:/run/a.sock'"],
   ["a.test, backends: 'h2c://web:81'", "a.test, backends: {address: 'web:81', protocol: h2c}"],
+  ["a.test, backends: 'h2c://web'", "a.test, backends: {address: 'web:80', protocol: h2c}"],
+  ["a.test, backends: 'h2c://:81'", "a.test, backends: {address: 81, protocol: h2c}"],
+  ["a.test, paths: {/api/*: ':81'}", "a.test, paths: {/api: {backends: [81]}}"],
+  [
+    "a.test, backends: 80, forward_auth: 'http://sso/check?a'",
+    "a.test, backends: 80, forward_auth: {address: 'sso:80', path: '/check?a'}",
+  ],
   ["a.test, redirect: 'https://b.test{uri}'", "a.test, redirect: 'https://b.test'"],
   ["a.test, backends: 80, tls: false", "a.test, backends: 80, tls: off"],
 ])("the site %s equals the site %s", (written, usual) => {

@@ -1,6 +1,6 @@
 /**
  * Expands an entry of `sites` to an app, its hostnames and a machine for each backend. Every host that has
- * the file gets the same app and hostnames, and its own machines. The caller validates the objects.
+ * the file gets the same apps and hostnames, and its own machines. The caller validates the objects.
  */
 import { hash } from "node:crypto";
 import { OBJECT_ID } from "#base/rows/object-id.ts";
@@ -9,26 +9,26 @@ import { isObject } from "#base/settings/setting-values.ts";
 import { didYouMean } from "#base/text/did-you-mean.ts";
 import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { readHostnameOrPort } from "../../objects/documents/hostname.ts";
-import { isNamed, readServiceAddress } from "../../objects/documents/service-address.ts";
-import { machineIdOf } from "../labels.ts";
-import type { DeclaredKind } from "../source-update.ts";
-
-export type Path = readonly (string | number)[];
-type Fields = Readonly<Record<string, unknown>>;
-type Reject = (path: Path, text: string) => void;
-
-export interface SiteObject {
-  readonly kind: DeclaredKind;
-  /** The object in its long form. */
-  readonly value: Fields;
-  /** Converts the path of one of the object's fields to the path at which the site defines it. */
-  readonly sitePathOf: (field: Path) => Path;
-}
+import { expandAuth } from "./site-auth.ts";
+import { itemsOf, machinesOf, MAIN_SERVICE, originHostOf, servicesOf } from "./site-backends.ts";
+import { defaultServiceOf, expandPaths, type SitePath } from "./site-paths.ts";
+import type { Fields, Path, Reject, SiteObject } from "./site-types.ts";
 
 /** The fields of a site that are not app settings. */
-export const SITE_FIELDS = ["hostnames", "backends", "redirect", "check", "tls", "app"] as const;
+export const SITE_FIELDS = [
+  "hostnames",
+  "backends",
+  "paths",
+  "redirect",
+  "check",
+  "tls",
+  "app",
+] as const;
 
-/** `node` is the name of the host that publishes the site. `reject` receives paths within the site. */
+/**
+ * Returns a site's objects, starting with its app. `node` is the name of the host that publishes the site.
+ * `reject` receives paths within the site.
+ */
 export function expandSite(site: Fields, node: string, reject: Reject): SiteObject[] {
   const own = settingsOf(site, reject);
   const hostnames = itemsOf(site["hostnames"]);
@@ -45,49 +45,93 @@ export function expandSite(site: Fields, node: string, reject: Reject): SiteObje
     reject(["app"], "expected a string of 1 to 128 letters, digits, . _ : -");
     return [];
   }
-  const backends = itemsOf(site["backends"]).map(serviceOf);
+  const owner = { app, node };
+  const backends = servicesOf(site["backends"]);
+  const paths = expandPaths(site["paths"], owner, reject);
+  const auth = expandAuth(own["forward_auth"], owner, reject);
   const redirect = "redirect" in site ? redirectOf(site["redirect"], reject) : null;
   const tls = tlsOf(site["tls"], reject);
   const problem = targetProblem({ ...site, ...own, tls }, { hostnames, backends, redirect });
   if (problem !== null) reject(...problem);
-  const rules = [own["routes"] ?? []].flat();
+  const isShared = typeof site["app"] === "string";
+  const hasPaths = paths.length > 0;
+  const service = defaultServiceOf({ backends, settings: own, hasPaths, isShared }, reject);
+  const origin = originHostOf(backends);
+  // The app's `upstream_host` would also apply to the backends of `paths`.
+  const ruleHost = hasPaths && !("upstream_host" in own) ? origin : null;
+  const hasMachines = backends.length > 0 || isShared;
+  const rules = rulesOf(own["routes"], { paths, redirect, ruleHost, hasMachines });
   const settings = {
-    ...originSettingsOf(backends),
+    ...(origin !== null && { rewrite_location: true }),
+    ...(origin !== null && !hasPaths && { upstream_host: origin }),
     ...(tls === "off" && { redirect_https: false }),
     ...own,
-    ...(redirect && { routes: [...rules, { redirect }] }),
+    ...(auth && { forward_auth: auth.setting }),
+    ...(rules.length > 0 && { routes: rules.map(({ rule }) => rule) }),
   };
-  const isRedirect = (field: Path): boolean =>
-    field[1] === "routes" && Number(field[2]) === rules.length;
-  const itemPath = (key: string, at: number): Path =>
-    Array.isArray(site[key]) ? [key, at] : [key];
-  const checks = "check" in site ? [checkOf(site["check"])] : [];
+  const group = {
+    name: app,
+    services: backends,
+    check: site["check"],
+    path: ["backends"],
+    isList: Array.isArray(site["backends"]),
+  };
   return [
     {
       kind: "apps",
-      value: { id: app, settings },
-      sitePathOf: (field) => field.slice(isRedirect(field) ? 3 : 1),
+      value: { id: app, ...(service !== null && { default_service: service }), settings },
+      sitePathOf: ([_settings, ...field]) => {
+        const path = field[0] === "routes" ? rules[Number(field[1])]?.path : undefined;
+        return path === undefined ? field : [...path, ...field.slice(2)];
+      },
     },
     ...hostnames.map((id, at): SiteObject => ({
       kind: "hostnames",
       value: { id, app, tls },
-      sitePathOf: ([field]) => (field === "tls" ? [field] : itemPath("hostnames", at)),
+      sitePathOf: ([field]) =>
+        field === "tls"
+          ? [field]
+          : ["hostnames", ...(Array.isArray(site["hostnames"]) ? [at] : [])],
     })),
-    ...backends.map((service, at): SiteObject => ({
-      kind: "machines",
-      value: {
-        id: machineIdOf(node, "site", `${app}:${at + 1}`),
-        app,
-        state: "started",
-        services: [service],
-        checks,
-      },
-      sitePathOf: ([list, _at, ...rest]) =>
-        list === "checks"
-          ? ["check", ...rest]
-          : [...itemPath("backends", at), ...rest.filter((key) => key !== "address")],
-    })),
+    ...machinesOf(group, owner),
+    ...paths.flatMap(({ machines }) => machines),
+    ...(auth?.objects ?? []),
   ];
+}
+
+interface RuleSources {
+  readonly paths: readonly SitePath[];
+  readonly redirect: Fields | null;
+  /** The `Host` that rules must set for the site's `backends`, or null. */
+  readonly ruleHost: string | null;
+  readonly hasMachines: boolean;
+}
+
+/** Returns all routing rules of a site, each with the position at which the site defines it. */
+function rulesOf(
+  written: unknown,
+  { paths, redirect, ruleHost, hasMachines }: RuleSources,
+): { readonly rule: unknown; readonly path: Path }[] {
+  const withHost = (rule: unknown): unknown =>
+    ruleHost !== null && isObject(rule) && leadsToBackends(rule)
+      ? { upstream_host: ruleHost, ...rule }
+      : rule;
+  const own = [written ?? []].flat();
+  const rules: { rule: unknown; path: Path }[] = [
+    ...own.map((rule, at) => ({ rule: withHost(rule), path: ["routes", at] })),
+    ...paths,
+  ];
+  if (redirect !== null) rules.push({ rule: { redirect }, path: [] });
+  if (ruleHost !== null) rules.push({ rule: withHost({}), path: ["backends"] });
+  if (paths.length > 0 && !hasMachines && redirect === null)
+    rules.push({ rule: { respond: { status: 404 } }, path: ["paths"] });
+  return rules;
+}
+
+function leadsToBackends({ to, redirect, respond }: Fields): boolean {
+  const isMain = (one: unknown): boolean =>
+    isObject(one) && !("app" in one) && (one["service"] ?? MAIN_SERVICE) === MAIN_SERVICE;
+  return (redirect ?? respond) === undefined && [to ?? {}].flat().every(isMain);
 }
 
 /** Returns the app settings among a site's fields, under their canonical names. */
@@ -103,29 +147,23 @@ function settingsOf(site: Fields, reject: Reject): Fields {
         `unknown field${HINTS.get(key) ?? didYouMean(key, [...SITE_FIELDS, ...APP_SETTINGS.names])}`,
       );
   }
+  const hasAuth = (settings["basic_auth"] ?? settings["forward_auth"] ?? null) !== null;
+  if ((settings["auth_paths"] ?? null) !== null && !hasAuth)
+    reject(["auth_paths"], "protects nothing; add basic_auth or forward_auth to the site");
   return settings;
 }
 
-function tlsOf(written: unknown, reject: Reject): "auto" | "off" | undefined {
+function tlsOf(written: unknown, reject: Reject): "auto" | "internal" | "off" | undefined {
   if (written === undefined || written === null) return undefined;
   // Tools that use YAML 1.1 rewrite `off` as `false`.
   if (written === "off" || written === false) return "off";
   if (written === "auto" || written === true) return "auto";
+  if (written === "internal") return written;
   reject(
     ["tls"],
-    "expected auto or off; the email address and the CA belong in the config's [acme] section, and patina certs add uploads a certificate",
+    "expected auto, internal or off; the email address and the CA belong in the config's [acme] section, and patina certs add uploads a certificate",
   );
   return undefined;
-}
-
-/** Accepts a list, one value, or a string of values that are separated by commas or spaces. */
-function itemsOf(value: unknown): unknown[] {
-  // The path of a socket can contain a space.
-  const items =
-    typeof value === "string"
-      ? value.split(value.includes("unix:") ? "," : /[\s,]/).filter((one) => one.trim() !== "")
-      : [value ?? []].flat();
-  return items.map((item) => (typeof item === "string" ? item.trim() : item));
 }
 
 /** A hostname that is not a valid ID, such as a wildcard, gets a hash that keeps it distinct. */
@@ -137,33 +175,6 @@ function appIdOf(written: string): string {
     .replace(/^[._-]+/, "")
     .slice(0, 100);
   return `${readable || "site"}:${hash("sha256", hostname).slice(0, 8)}`;
-}
-
-function serviceOf(backend: unknown): Fields {
-  const fields = isObject(backend) ? backend : { address: backend };
-  const { address } = fields;
-  if (typeof address !== "string" && typeof address !== "number" && typeof address !== "bigint")
-    return { name: SERVICE, ...fields };
-  const text = String(address);
-  return {
-    name: SERVICE,
-    ...(text.startsWith("h2c://") && { protocol: "h2c" }),
-    ...fields,
-    // Caddy and Docker use these spellings.
-    address: text
-      .replace(/^h2c:\/\//, "")
-      .replace(/^unix(?::\/)?\/\//, "unix:/")
-      .replace(/^:?(\d+)$/, "localhost:$1"),
-  };
-}
-
-function checkOf(check: unknown): Fields {
-  return {
-    name: "health",
-    service: SERVICE,
-    type: "http",
-    ...(isObject(check) ? check : { path: check }),
-  };
 }
 
 /** Returns the `redirect` of a routing rule, or null after rejecting the value. */
@@ -202,7 +213,7 @@ function targetProblem(
   const hasMachines = backends.length > 0 || typeof site["app"] === "string";
   if (hasRules) return null;
   if (!("redirect" in site))
-    return hasMachines
+    return hasMachines || (isObject(site["paths"]) && Object.keys(site["paths"]).length > 0)
       ? null
       : [
           ["backends"],
@@ -228,19 +239,6 @@ function targetProblem(
   return null;
 }
 
-/** A hosted origin selects its site by `Host`, which must match the name that it receives by SNI. */
-function originSettingsOf(backends: readonly Fields[]): Fields {
-  const authorities = backends.map(({ address }) => {
-    const read = typeof address === "string" ? readServiceAddress(address) : null;
-    return read?.scheme === "https" && isNamed(read.address)
-      ? read.address.replace(".:", ":").replace(/:443$/, "")
-      : null;
-  });
-  const [host = null, ...others] = new Set(authorities);
-  return host === null || others.length > 0 ? {} : { upstream_host: host, rewrite_location: true };
-}
-
-const SERVICE = "web";
 /** Unlike 301, it makes clients keep the method and the body. */
 const PERMANENT = 308;
 const REDIRECT = /^(?:(https?):\/\/)?([^\s/\\?#@{}$]*[^\s/\\?#@{}$:](?:\/[^\s?#{}$]*)?)$/i;
@@ -252,6 +250,10 @@ const HINTS = new Map([
   ["hosts", '; did you mean "hostnames"?'],
   ["domain", '; did you mean "hostnames"?'],
   ["reverse_proxy", '; did you mean "backends"?'],
+  ["handle", '; did you mean "paths"?'],
+  ["handle_path", '; did you mean "paths"?'],
+  ["ca_file", "; write upstream_tls: {ca_file: PATH}"],
+  ["fingerprint", "; write upstream_tls: {fingerprint: SHA256}"],
   ["encode", '; did you mean "compression"?'],
   ["header", '; did you mean "response_headers"?'],
   ["header_up", '; did you mean "request_headers"?'],

@@ -1,0 +1,20 @@
+/** Types that the modules which expand a site share. */
+import type { DeclaredKind } from "../source-update.ts";
+
+export type Path = readonly (string | number)[];
+export type Fields = Readonly<Record<string, unknown>>;
+export type Reject = (path: Path, text: string) => void;
+
+export interface SiteObject {
+  readonly kind: DeclaredKind;
+  /** The object in its long form. */
+  readonly value: Fields;
+  /** Converts the path of one of the object's fields to the path at which the site defines it. */
+  readonly sitePathOf: (field: Path) => Path;
+}
+
+/** The app of a site, and the name of the host that publishes it. */
+export interface SiteOwner {
+  readonly app: string;
+  readonly node: string;
+}

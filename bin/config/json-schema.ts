@@ -81,7 +81,7 @@ function otherSpellings(schema: z.ZodType, name: string): JsonSchema[] {
 }
 
 /** Rewrites a lower-case pattern to match either case, because JSON Schema patterns have no flags. */
-function ignoringCase(pattern: string): string {
+export function ignoringCase(pattern: string): string {
   return pattern.replaceAll(/\\.|\[[^\]]*\]|[a-z]/g, (part) => {
     if (part.startsWith("\\")) return part;
     const set = part.replace(/^\[(.*)\]$/, "$1");

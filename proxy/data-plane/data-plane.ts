@@ -29,7 +29,8 @@ import { connectionLimitsOf } from "../listeners/host-limits.ts";
 import { OwnListeners, type ListenerBound } from "../listeners/own-listeners.ts";
 import type { TcpListeners } from "../listeners/tcp-listeners.ts";
 import type { TcpRouting } from "../listeners/tcp-routing.ts";
-import { GatewayPeers } from "../removals/gateway-peers.ts";
+import { PeerGate } from "../removals/peer-gate.ts";
+import { HOST_POLICIES } from "../tls/host-verifier.ts";
 import { openSockets } from "../sockets/open-sockets.ts";
 import { sharedNowMs } from "../threads/shared-clock.ts";
 import { type ReloadingTls, watchGatewayTls, watchMachineTls } from "../tls/reloading-tls.ts";
@@ -121,7 +122,7 @@ export class DataPlane {
   readonly #machineTls: ReloadingTls | undefined;
   #certificateReports: CertificateReports | undefined;
   readonly #gatewayTls: ReloadingTls | undefined;
-  readonly #gatewayPeers: GatewayPeers | undefined;
+  readonly #gatewayPeers: PeerGate | undefined;
   readonly #relays: RelayDialer | undefined;
   readonly #engine: Engine;
   readonly #accessLog: AccessLog | null;
@@ -159,9 +160,10 @@ export class DataPlane {
     });
     this.#http3 = config.proxy.http3 ? new Http3Service() : undefined;
     const { stateFolder, log } = options;
-    if (config.global && stateFolder) this.#gatewayPeers = new GatewayPeers(stateFolder, config);
+    if (config.global && stateFolder)
+      this.#gatewayPeers = new PeerGate(HOST_POLICIES.gateway, stateFolder, config);
     this.#gatewayTls =
-      config.global && watchGatewayTls(config.global.gossip.tls, log, this.#gatewayPeers?.admit);
+      config.global && watchGatewayTls(config.global.gossip.tls, log, this.#gatewayPeers?.check);
     const { upstream_tls: trust } = config.proxy;
     if ((trust.ca_file ?? trust.server_name) !== undefined)
       this.#machineTls = watchMachineTls(trust, log);
@@ -221,7 +223,7 @@ export class DataPlane {
     for (const one of this.#prepared ?? []) {
       const tcp =
         this.#options.config.proxy.tcp.sni && one.isGateway !== true ? routing : undefined;
-      const admitPeer = one.isGateway === true ? this.#gatewayPeers?.admit : undefined;
+      const admitPeer = one.isGateway === true ? this.#gatewayPeers?.check : undefined;
       this.#listeners.push(
         await createHttpListener({ ...one, tcp, admitPeer, engine: this.#engine }),
       );

@@ -9,6 +9,7 @@ import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { pinOf } from "../../replica/driver/certificates/key-pin.ts";
 import { Platform } from "../../tests/support/enrollment-fixture.ts";
 import { untilTrue } from "../../tests/support/request-fixture.ts";
+import { PEER_SUPERSEDED } from "../removals/peer-topics.ts";
 import { createAuthority, statementOf } from "../removals/removal-fixture.ts";
 import { storeRemovals } from "../removals/removal-store.ts";
 import { signRemoval } from "../removals/removal.ts";
@@ -25,7 +26,6 @@ import { RELAY_METRICS } from "./metrics.ts";
 import { RelayDialer } from "./relay-dialer.ts";
 import { RelayPeers } from "./relay-peers.ts";
 import { RelayServer } from "./relay-server.ts";
-import { PEER_SUPERSEDED } from "./topics.ts";
 
 let platform: Platform;
 beforeAll(async () => {

@@ -15,11 +15,6 @@ export const SERVICES_WANTED = eventTopic<null>("relay-services-wanted");
 /** The relay thread serves this topic once it accepts connections. */
 export const RELAY_LISTENING = callTopic<null, null>("relay-listening");
 
-/** A peer has presented this verified DER certificate. */
-export const PEER_SEEN = eventTopic<Uint8Array>("relay-peer-seen");
-/** A later host has taken the name of the peer whose key has this pin. */
-export const PEER_SUPERSEDED = eventTopic<string>("relay-peer-superseded");
-
 /**
  * Returns the socket to which the relay forwards the uplink connection of this IP address, and the bytes
  * that it must send first.

@@ -2,8 +2,9 @@ import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
+import { ConditionsFixture } from "#base/conditions/conditions-fixture.ts";
 import { forgetExpired } from "../control/removals/removal-expiry.ts";
-import { createAuthority, statementOf } from "./removal-fixture.ts";
+import { createAuthority, keyOf, statementOf } from "./removal-fixture.ts";
 import { RemovalStore, storeRemovals } from "./removal-store.ts";
 import { removalIdOf, signRemoval } from "./removal.ts";
 
@@ -29,17 +30,57 @@ test("a running store keeps a removal whose file was deleted, and writes it agai
   expect(new RemovalStore(folder).all).toEqual([removal]);
 });
 
-test("a damaged file is logged once, and replaced when its removal arrives again", async () => {
+test.each([
+  ["the same signatures", removal],
+  ["the signature of another CA", await signRemoval(statementOf("w"), [createAuthority()])],
+])("a damaged file is a problem until its removal arrives with %s", async (_title, copy) => {
   const folder = temporaryFolder();
   await storeRemovals(folder, [removal]);
-  fs.truncateSync(join(folder, "removals", `${removalIdOf(removal)}.json`), 20);
-  const error = vi.fn();
-  const store = new RemovalStore(folder, { error });
+  damage(folder);
+  const conditions = new ConditionsFixture();
+  const store = new RemovalStore(folder, conditions.log);
   store.refresh();
-  expect([store.all, error.mock.calls.length]).toEqual([[], 1]);
-  store.add(removal);
+  await store.save();
+  expect([store.all, conditions.events]).toEqual([[], ["removal-unreadable"]]);
+  expect(conditions.codes()).toEqual(["removal-unreadable"]);
+  store.add(copy);
+  await store.save();
+  expect(conditions.codes()).toEqual([]);
+  const restarted = new RemovalStore(folder);
+  expect([restarted.all, restarted.hasDamage]).toEqual([[copy], false]);
+});
+
+test("the problem of a damaged file ends when the operator deletes the file", async () => {
+  const folder = temporaryFolder();
+  await storeRemovals(folder, [removal]);
+  const file = damage(folder);
+  const conditions = new ConditionsFixture();
+  const store = new RemovalStore(folder, conditions.log);
+  expect(conditions.messages()).toEqual([expect.stringContaining(file)]);
+  fs.rmSync(file);
+  store.refresh();
+  expect(conditions.codes()).toEqual([]);
+});
+
+test("a running store finds a file that was damaged after it was read, and writes it again", async () => {
+  const folder = temporaryFolder();
+  await storeRemovals(folder, [removal]);
+  const store = new RemovalStore(folder);
+  damage(folder);
+  await store.checkFiles();
   await store.save();
   expect(new RemovalStore(folder).all).toEqual([removal]);
+});
+
+test("wasRemoved still recognizes a key after its removal has expired and has been deleted", async () => {
+  const folder = temporaryFolder();
+  await storeRemovals(folder, [removal]);
+  const store = new RemovalStore(folder);
+  const now = vi.spyOn(Date, "now").mockReturnValue(removal.expiresAtMs);
+  onTestFinished(() => now.mockRestore());
+  await store.forget("w");
+  expect(store.keys.size).toBe(0);
+  expect([store.wasRemoved(keyOf("w")), store.wasRemoved(keyOf("other"))]).toEqual([true, false]);
 });
 
 test("a removal that cannot be saved still reaches the other threads' stores", async () => {
@@ -74,6 +115,13 @@ test.each([
   );
   expect([store.all.length, new RemovalStore(folder).all.length]).toEqual([count, count]);
 });
+
+/** Truncates the file of `removal`, and returns its path. */
+function damage(folder: string): string {
+  const file = join(folder, "removals", `${removalIdOf(removal)}.json`);
+  fs.truncateSync(file, 20);
+  return file;
+}
 
 function watch(store: RemovalStore): Promise<void> {
   onTestFinished(() => store.close());

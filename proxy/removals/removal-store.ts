@@ -5,36 +5,48 @@
  * directory without a lock. Every thread that enforces removals has its own instance, which polls the
  * directory. Signatures are verified before a removal is added, and not when its file is read: a
  * removal stays in effect after its CA has been rotated out.
+ *
+ * A damaged file is listed as a problem until its removal has been saved again, from memory or from a peer.
  */
 import { randomUUID } from "node:crypto";
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import { mkdir, readdir, readFile, rm, stat } from "node:fs/promises";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { writeAtomically } from "#base/atomic-file.ts";
+import { firstItems, listCondition } from "#base/conditions/conditions.ts";
 import { errorText } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { LruCache } from "#base/lru-cache.ts";
 import { serialTask } from "#base/serial-task.ts";
 import { ThreadBus, eventTopic } from "../threads/thread-bus.ts";
-import { parseRemoval, removalIdOf, type Removal } from "./removal.ts";
+import { parseRemoval, removalIdOf, statementIdOf, type Removal } from "./removal.ts";
 
 /** A removal, in JSON, has been added to the store that uses this directory. */
-const REMOVAL_ADDED = eventTopic<{ directory: string; text: string }>("removal");
+export const REMOVAL_ADDED = eventTopic<{ directory: string; text: string }>("removal");
+
+/** The content of a file, the error of reading it, or null if it has been deleted. */
+type FileText = string | Error | null;
 
 export class RemovalStore {
   readonly #directory: string;
-  readonly #log: Pick<Logger, "error"> | null;
+  readonly #log: Logger | null;
   readonly #removals = new Map<string, Removal>();
   /** IDs of the removals that had an intact file when the directory was last read. */
   #saved = new Set<string>();
   #modifiedMs: number | null = null;
-  /** Problems that have been logged, by path. */
-  readonly #problems = new Set<string>();
+  /** The pins of the keys in `#removals`, or null if they must be listed again. */
+  #keys: ReadonlySet<string> | null = null;
+  readonly #formerKeys = new LruCache<string, true>(FORMER_KEYS_MAX);
+  /** The paths that cannot be read, each with whether its content is damaged. */
+  readonly #unreadable = new Map<string, boolean>();
+  /** The IDs that the current round of `checkFiles` has not reached yet. */
+  #unchecked: string[] = [];
   #saving: Promise<unknown> = Promise.resolve();
   #watch: { bus: ThreadBus; timer: NodeJS.Timeout; onChange: () => void } | null = null;
   #pendingChange: NodeJS.Immediate | undefined;
 
-  /** Reads the directory, which need not exist. Unreadable files are skipped, and logged to `log`. */
-  constructor(stateFolder: string, log: Pick<Logger, "error"> | null = null) {
+  /** Reads the directory, which need not exist. Unreadable files are skipped, and reported to `log`. */
+  constructor(stateFolder: string, log: Logger | null = null) {
     this.#directory = join(stateFolder, "removals");
     this.#log = log;
     this.refresh();
@@ -45,8 +57,21 @@ export class RemovalStore {
   }
 
   /** The pins of all removed keys. */
-  get keys(): Set<string> {
-    return new Set(this.all.flatMap(({ keys }) => keys));
+  get keys(): ReadonlySet<string> {
+    return (this.#keys ??= new Set(this.all.flatMap(({ keys }) => keys)));
+  }
+
+  /** Whether a removal may be missing, because its file cannot be read. */
+  get hasDamage(): boolean {
+    return this.#unreadable.size > 0;
+  }
+
+  /**
+   * Returns whether a key is removed, or was removed at any time since this store was created. The certificate
+   * of a replaced host can outlast its removal.
+   */
+  wasRemoved(pin: string): boolean {
+    return this.keys.has(pin) || this.#formerKeys.get(pin) === true;
   }
 
   /** Calls `onChange` after changes, until `close`. It does not keep the thread alive. */
@@ -84,6 +109,18 @@ export class RemovalStore {
     return saving;
   }
 
+  /**
+   * Reads the next few saved files again. Damage does not change the directory's time, so it would otherwise be
+   * found only after a restart, when the removal is no longer in memory. Call `save` next.
+   */
+  async checkFiles(): Promise<void> {
+    if (this.#unchecked.length === 0) this.#unchecked = [...this.#saved];
+    for (const id of this.#unchecked.splice(-FILES_PER_CHECK)) {
+      const text = await this.#readText(id);
+      if (this.#saved.has(id) && !this.#read(id, text)) this.#saved.delete(id);
+    }
+  }
+
   /** Deletes the files of a name's removals, or of those that match. They must have expired. */
   async forget(name: string, matches: (removal: Removal) => boolean = () => true): Promise<void> {
     for (const [id, removal] of this.#removals) {
@@ -98,7 +135,7 @@ export class RemovalStore {
       const modifiedMs = statSync(this.#directory, { throwIfNoEntry: false })?.mtimeMs ?? 0;
       if (modifiedMs === this.#modifiedMs) return;
       const files = modifiedMs === 0 ? [] : readdirSync(this.#directory);
-      this.#apply(modifiedMs, idsOf(files), (id) => readFileSync(this.#fileOf(id), "utf8"));
+      this.#apply(modifiedMs, idsOf(files), (id) => this.#readTextSync(id));
     } catch (error) {
       this.#report(this.#directory, errorText(error));
     }
@@ -113,47 +150,55 @@ export class RemovalStore {
       );
       if (modifiedMs === this.#modifiedMs) return;
       const ids = idsOf(modifiedMs === 0 ? [] : await readdir(this.#directory));
-      const texts = new Map<string, string | Error>();
+      const texts = new Map<string, FileText>();
       for (const id of ids.filter((one) => !this.#saved.has(one))) {
-        texts.set(id, await readFile(this.#fileOf(id), "utf8").catch((error: Error) => error));
+        texts.set(id, await this.#readText(id));
       }
-      this.#apply(modifiedMs, ids, (id) => {
-        const text =
-          texts.get(id) ?? new Error("it was deleted while the directory was being read");
-        if (text instanceof Error) throw text;
-        return text;
-      });
+      this.#apply(modifiedMs, ids, (id) => texts.get(id) ?? null);
     } catch (error) {
       this.#report(this.#directory, errorText(error));
     }
   }
 
-  #apply(modifiedMs: number, ids: readonly string[], read: (id: string) => string): void {
+  #apply(modifiedMs: number, ids: readonly string[], read: (id: string) => FileText): void {
     // File times are coarse, so a second change could leave a recent time as it is.
     this.#modifiedMs = Math.abs(Date.now() - modifiedMs) < 2 * POLL_MS ? null : modifiedMs;
-    this.#saved = new Set(ids.filter((id) => this.#saved.has(id) || this.#read(id, read)));
-    for (const [id, { expiresAtMs }] of this.#removals) {
+    this.#saved = new Set(ids.filter((id) => this.#saved.has(id) || this.#read(id, read(id))));
+    const unsaved = new Set(ids.flatMap((id) => (this.#saved.has(id) ? [] : this.#fileOf(id))));
+    for (const path of this.#unreadable.keys()) if (!unsaved.has(path)) this.#resolve(path);
+    for (const [id, { expiresAtMs, keys }] of this.#removals) {
       if (this.#saved.has(id) || expiresAtMs > Date.now()) continue;
+      for (const key of keys) this.#formerKeys.set(key, true);
       this.#removals.delete(id);
       this.#changed();
     }
   }
 
-  #read(id: string, read: (id: string) => string): boolean {
-    const file = this.#fileOf(id);
+  #readText(id: string): Promise<FileText> {
+    return readFile(this.#fileOf(id), "utf8").catch(unlessDeleted);
+  }
+
+  #readTextSync(id: string): FileText {
     try {
-      const removal = parseRemoval(read(id));
-      if (removal !== null && removalIdOf(removal) === id) {
-        this.#insert(removal);
-        return true;
-      }
-      this.#report(file, "it is damaged, or from a later version");
+      return readFileSync(this.#fileOf(id), "utf8");
     } catch (error) {
+      return unlessDeleted(error as NodeJS.ErrnoException);
+    }
+  }
+
+  /** Adds the removal in a file. Returns false if the file is not intact. */
+  #read(id: string, text: FileText): boolean {
+    if (typeof text !== "string") {
       // The cause may be temporary, such as a lack of file descriptors.
       this.#modifiedMs = null;
-      this.#report(file, errorText(error));
+      if (text !== null) this.#report(this.#fileOf(id), errorText(text));
+      return false;
     }
-    return false;
+    const removal = parseRemoval(text);
+    const isIntact = removal !== null && removalIdOf(removal) === id;
+    if (isIntact) this.#insert(removal);
+    else this.#report(this.#fileOf(id), "it is damaged, or from a later version", true);
+    return isIntact;
   }
 
   #insert(removal: Removal): boolean {
@@ -166,6 +211,7 @@ export class RemovalStore {
 
   /** Notifies the watcher once per event-loop iteration, however many removals have arrived. */
   #changed(): void {
+    this.#keys = null;
     if (this.#watch === null) return;
     this.#pendingChange ??= setImmediate(() => {
       this.#pendingChange = undefined;
@@ -175,20 +221,50 @@ export class RemovalStore {
 
   async #writeMissing(): Promise<void> {
     for (const [id, removal] of this.#removals) {
-      if (this.#saved.has(id) || removal.expiresAtMs <= Date.now()) continue;
-      await mkdir(this.#directory, { recursive: true, mode: 0o700 });
       const file = this.#fileOf(id);
+      const isNeeded = removal.expiresAtMs > Date.now() || this.#unreadable.has(file);
+      if (this.#saved.has(id) || !isNeeded) continue;
+      await mkdir(this.#directory, { recursive: true, mode: 0o700 });
       const options = { durable: true, mode: 0o600, temporaryPath: `${file}.${randomUUID()}.tmp` };
       await writeAtomically(file, JSON.stringify(removal), options);
       this.#saved.add(id);
+      this.#resolve(file);
+    }
+    await this.#deleteReplaced();
+  }
+
+  /** Deletes the damaged files whose statement has been saved again with the signatures of other CAs. */
+  async #deleteReplaced(): Promise<void> {
+    if (!this.hasDamage) return;
+    const saved = [...this.#removals].filter(([id]) => this.#saved.has(id));
+    const statements = new Set(saved.map(([, removal]) => statementIdOf(removal)));
+    for (const [path, isDamaged] of this.#unreadable) {
+      const [statement = ""] = basename(path).split("-");
+      if (!isDamaged || !statements.has(statement)) continue;
+      // Another thread may have repaired the file since it was read.
+      const id = basename(path, ".json");
+      if (!this.#read(id, await this.#readText(id))) await rm(path, { force: true });
+      this.#resolve(path);
     }
   }
 
-  #report(path: string, reason: string): void {
-    if (this.#problems.has(path)) return;
-    this.#problems.add(path);
-    const effect = "a removed host may be admitted until a peer sends its removal again";
-    this.#log?.error("removal-unreadable", `cannot read ${path}: ${reason}; ${effect}`, { path });
+  #report(path: string, reason: string, isDamaged = false): void {
+    const isNew = !this.#unreadable.has(path);
+    this.#unreadable.set(path, isDamaged);
+    if (!isNew) return;
+    this.#log?.error("removal-unreadable", `cannot read ${path}: ${reason}; ${EFFECT}`, { path });
+    this.#listProblem();
+  }
+
+  #resolve(path: string): void {
+    if (this.#unreadable.delete(path)) this.#listProblem();
+  }
+
+  #listProblem(): void {
+    if (this.#log === null) return;
+    const count = this.#unreadable.size;
+    const text = `cannot read ${firstItems([...this.#unreadable.keys()])}; ${EFFECT}`;
+    listCondition(this.#log, "removal-unreadable", count === 0 ? null : text, { count });
   }
 
   #fileOf(id: string): string {
@@ -209,6 +285,15 @@ export async function storeRemovals(
 
 /** Interval between checks of the directory, each of which costs one `stat`. */
 const POLL_MS = 1_000;
+/** Bounds the work of one `checkFiles`, because a large fleet can have thousands of removals. */
+const FILES_PER_CHECK = 64;
+/** Each replaced host adds at most two keys. */
+const FORMER_KEYS_MAX = 65_536;
+const EFFECT = "a removed host may be admitted until a peer sends its removal again";
+
+function unlessDeleted(error: NodeJS.ErrnoException): Error | null {
+  return error.code === "ENOENT" ? null : error;
+}
 
 function idsOf(files: readonly string[]): string[] {
   return files.flatMap((file) => (file.endsWith(".json") ? file.slice(0, -".json".length) : []));

@@ -1,6 +1,5 @@
-/** Verifies the certificates of restricted hosts. `control/enrollment/restricted-certificate.ts` has their format. */
+/** Reads the certificates of restricted hosts. `control/enrollment/restricted-certificate.ts` has their format. */
 import { verify, type X509Certificate } from "node:crypto";
-import { failure, success, type Result } from "#base/machine.ts";
 import type { RestrictedIdentity } from "#base/rows/grants.ts";
 import { pinOf } from "../../replica/driver/certificates/key-pin.ts";
 
@@ -8,24 +7,6 @@ export interface CertifiedHost extends RestrictedIdentity {
   /** The pin of the host's key, by which a removal names it. */
   readonly pin: string;
   readonly expiresAtMs: number;
-}
-
-/**
- * Returns the host that a TLS client's certificate identifies, or the reason for rejecting it. The caller
- * must check that the host's key has not been removed.
- */
-export function verifyRestrictedCertificate(
-  certificate: X509Certificate | undefined,
-  authorities: readonly X509Certificate[],
-  nowMs: number,
-): Result<CertifiedHost, string> {
-  const claim = certificate === undefined ? null : claimOf(certificate);
-  if (claim === null) return failure("the client did not present a restricted host's certificate");
-  if (!authorities.some((authority) => isSignedBy(claim, authority))) {
-    return failure("the certificate is from another cluster, or from a CA that has been replaced");
-  }
-  if (nowMs <= claim.host.expiresAtMs) return success(claim.host);
-  return failure(`the certificate expired at ${new Date(claim.host.expiresAtMs).toISOString()}`);
 }
 
 /** Returns the CA that has vouched for a restricted host's certificate, even if that has expired. */
@@ -37,10 +18,10 @@ export function voucherOf(
   return claim === null ? undefined : authorities.find((one) => isSignedBy(claim, one));
 }
 
-/** Returns the identity in a restricted host's own certificate, without verifying it. */
+/** Returns the identity in a restricted host's certificate, without verifying it. */
 export function claimedIdentityOf(
   certificate: X509Certificate | undefined,
-): RestrictedIdentity | undefined {
+): CertifiedHost | undefined {
   return certificate && claimOf(certificate)?.host;
 }
 

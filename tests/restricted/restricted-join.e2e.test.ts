@@ -7,7 +7,8 @@ import { decodeToken } from "../../proxy/control/enrollment/join-tokens.ts";
 import { encodeHostList, joinResponse } from "../../proxy/control/enrollment/protocol.ts";
 import { HostRegistry } from "../../proxy/control/enrollment/host-registry.ts";
 import { renewCertificates } from "../../proxy/control/enrollment/renewal.ts";
-import { verifyRestrictedCertificate } from "../../proxy/tls/restricted-claim.ts";
+import { HOST_POLICIES, verifyHost } from "../../proxy/tls/host-verifier.ts";
+import { claimedIdentityOf } from "../../proxy/tls/restricted-claim.ts";
 import { knownMembers } from "../../proxy/control/enrollment/restricted-renewal.ts";
 import { callSigner } from "../../proxy/control/enrollment/signer-client.ts";
 import { certificatesIn } from "../../proxy/tls/pem-files.ts";
@@ -156,6 +157,16 @@ test("a signer hides restricted hosts from signers of 0.2, and does not spend th
   const { hosts } = encodeHostList(await new HostRegistry(platform.path("first", "ca")).list());
   expect(hosts.map(({ name }) => name)).toEqual(["first"]);
 });
+
+function verifyRestrictedCertificate(
+  certificate: X509Certificate,
+  authorities: readonly X509Certificate[],
+  nowMs: number,
+) {
+  const evidence = { authorities, isRemoved: () => false, isSuperseded: () => false };
+  const host = verifyHost(certificate, HOST_POLICIES.uplinkHost, evidence, nowMs);
+  return host.ok ? { ok: true, value: claimedIdentityOf(certificate) } : host;
+}
 
 function verify(platform: Platform, host: string, nowMs = Date.now()) {
   const authorities = certificatesIn(platform.path("first", "tls/ca.pem"));

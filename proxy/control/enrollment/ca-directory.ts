@@ -150,9 +150,9 @@ export class CaDirectory {
   }
 }
 
-/** Returns whether one of the CAs has signed the certificate. It does not check the validity period. */
-export function isIssuedBy(certificate: X509Certificate, { trusted }: ClusterAuthorities): boolean {
-  return trusted.some((authority) => certificate.verify(authority.certificate.publicKey));
+/** Returns the certificates of a cluster's trusted CAs. */
+export function certificatesOf({ trusted }: ClusterAuthorities): X509Certificate[] {
+  return trusted.map(({ certificate }) => certificate);
 }
 
 async function createAuthority(directory: string, commonName: string): Promise<void> {

@@ -2,10 +2,11 @@
 import { X509Certificate } from "node:crypto";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
-import { isIssuedBy, type CaDirectory, type ClusterAuthorities } from "./ca-directory.ts";
+import { claimedHostOf, type Host, HOST_POLICIES, identifyHost } from "../../tls/host-verifier.ts";
+import { claimedIdentityOf } from "../../tls/restricted-claim.ts";
+import { certificatesOf, type CaDirectory, type ClusterAuthorities } from "./ca-directory.ts";
 import { identityTextOf, verifyIdentity } from "./host-identity.ts";
 import { hostRecord, Rejection, type HostRecord, type RenewRequest } from "./protocol.ts";
-import { claimedIdentityOf, voucherOf } from "../../tls/restricted-claim.ts";
 
 /** Returns the record in a certificate's identity, or null unless a CA has signed it for that key. */
 export async function certifiedRecordOf(
@@ -29,22 +30,19 @@ export async function legacyRecordOf(
   observedAddressOf: (name: string) => string | null,
 ): Promise<HostRecord | Rejection | null> {
   const restricted = claimedIdentityOf(certificate);
-  const [uri = "", role = "restricted", region = restricted?.region, name = restricted?.name] =
-    MEMBER_URI.exec(certificate.subjectAltName ?? "") ?? [];
-  const authorities = region === undefined ? null : await directory.ofRegion(region);
-  if (authorities === null || name === undefined) return null;
-  const trusted = authorities.trusted.map((authority) => authority.certificate);
-  if (restricted ? !voucherOf(certificate, trusted) : !isIssuedBy(certificate, authorities))
-    return null;
+  const host = claimedHostOf(certificate);
+  const { name, role, region } = host;
+  const authorities = role === "hand-made" ? null : await directory.ofRegion(region);
+  if (authorities === null || !isCertificateOf(host, certificate, authorities)) return null;
   const publicKey = spkiOf(certificate);
-  const sent = membershipOf(servers?.cluster, uri, authorities);
+  const sent = membershipOf(servers?.cluster, host, authorities);
   const address = restricted
     ? joinHostPort(restricted.ip, 8787)
     : sent?.publicKey === publicKey
       ? sent.address
       : observedAddressOf(name);
   const globalAuthorities = role === "edge" ? await directory.global() : null;
-  const global = globalAuthorities && membershipOf(servers?.global, uri, globalAuthorities);
+  const global = globalAuthorities && membershipOf(servers?.global, host, globalAuthorities);
   if (address === null || (globalAuthorities !== null && global === null))
     return new Rejection(403, `the signer has no record of ${name}; upgrade that host to renew it`);
   return hostRecord.parse({
@@ -67,7 +65,7 @@ export function ipOfHost({ cluster }: HostRecord): string {
 
 function membershipOf(
   server: { readonly pem: string; readonly gossipPort: number } | null | undefined,
-  uri: string,
+  host: Host,
   authorities: ClusterAuthorities,
 ): HostRecord["global"] {
   if (!server) return null;
@@ -78,13 +76,21 @@ function membershipOf(
     // A malformed certificate is treated like a missing one, which the caller rejects.
     return null;
   }
-  const [, ip, rest] = /^IP Address:([^,]+), (.*)$/.exec(certificate.subjectAltName ?? "") ?? [];
-  if (ip === undefined || rest !== uri || !isIssuedBy(certificate, authorities)) return null;
+  const [, ip] = /^IP Address:([^,]+), /.exec(certificate.subjectAltName ?? "") ?? [];
+  if (ip === undefined || !isCertificateOf(host, certificate, authorities)) return null;
   return { address: joinHostPort(ip, server.gossipPort), publicKey: spkiOf(certificate) };
+}
+
+function isCertificateOf(
+  { role, region, name }: Host,
+  certificate: X509Certificate,
+  authorities: ClusterAuthorities,
+): boolean {
+  const found = identifyHost(certificate, HOST_POLICIES.renewal, certificatesOf(authorities));
+  if (!found.ok) return false;
+  return found.value.role === role && found.value.region === region && found.value.name === name;
 }
 
 function spkiOf({ publicKey }: X509Certificate): string {
   return publicKey.export({ type: "spki", format: "der" }).toString("base64");
 }
-
-const MEMBER_URI = /^URI:urn:patina:(edge|worker):(\w[\w.-]*):(\w[\w.-]*)$/;

@@ -257,11 +257,3 @@ export function isFromSigner({ subjectAltName = "" }: X509Certificate): boolean 
 }
 
 const HOST_URI_PREFIX = "urn:patina:";
-
-/**
- * Returns the DNS name in a signer's certificate from the CA with this pin. The client sends it as
- * SNI to select the CA. Hosts never get a DNS name, so a member cannot pose as a signer.
- */
-export function signerNameOf(pin: string): string {
-  return `${pin}.signer.patina.invalid`;
-}

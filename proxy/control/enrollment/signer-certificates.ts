@@ -9,7 +9,7 @@ import {
   type CertificatePems,
 } from "../../../replica/driver/certificates/certificates.ts";
 import type { Authority, CaDirectory } from "./ca-directory.ts";
-import { signerNameOf } from "./protocol.ts";
+import { signerNameOf } from "../../tls/host-verifier.ts";
 
 export class SignerCertificates {
   readonly #directory: CaDirectory;

@@ -12,9 +12,10 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import type { CertificatePems } from "../../../replica/driver/certificates/certificates.ts";
 import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
+import { signerNameOf } from "../../tls/host-verifier.ts";
 import { describeVersionMismatch } from "./ip-versions.ts";
 import { readBody } from "./message-body.ts";
-import { HOST_LIST_BYTES_MAX, signerNameOf } from "./protocol.ts";
+import { HOST_LIST_BYTES_MAX } from "./protocol.ts";
 import { parseJson } from "./record-files.ts";
 
 interface SignerConnection {

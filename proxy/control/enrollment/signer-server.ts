@@ -20,6 +20,7 @@ import { Repeats } from "#base/repeats.ts";
 import type { SignerConfig } from "../../config/enrollment-sections.ts";
 import { clientAddress } from "../../sockets/core/client-address.ts";
 import { ConnectionGate } from "../../sockets/core/connection-gate.ts";
+import { signerNameOf } from "../../tls/host-verifier.ts";
 import { readBody } from "./message-body.ts";
 import {
   encodeHostList,
@@ -28,7 +29,6 @@ import {
   joinRequest,
   Rejection,
   renewRequest,
-  signerNameOf,
   STATUS_REPLACED,
 } from "./protocol.ts";
 import { parseJson } from "./record-files.ts";

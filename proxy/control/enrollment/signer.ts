@@ -8,13 +8,19 @@
 import { createHmac, type KeyObject, type X509Certificate } from "node:crypto";
 import { PatinaError } from "#base/errors.ts";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
-import { DAY_MS } from "#base/text/duration.ts";
 import { keyOfSigningRequest } from "../../../replica/driver/certificates/certificates.ts";
 import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
 import { SIGNERS_MAX, type SignerConfig } from "../../config/enrollment-sections.ts";
 import { takeoverOf, type RemovalStatement } from "../../removals/removal.ts";
+import {
+  checkHost,
+  HOST_POLICIES,
+  type IdentifiedHost,
+  identifyHost,
+  verifyHost,
+} from "../../tls/host-verifier.ts";
 import type { Arrival } from "../addresses/arrival.ts";
-import { CaDirectory, isIssuedBy } from "./ca-directory.ts";
+import { CaDirectory, certificatesOf } from "./ca-directory.ts";
 import { Census, type CensusOptions } from "./census.ts";
 import { certifiedRecordOf, ipOfHost, legacyRecordOf } from "./certified-record.ts";
 import { activeHosts, HostRegistry, removedNames } from "./host-registry.ts";
@@ -26,7 +32,6 @@ import {
   hostRecord,
   isRestricted,
   Rejection,
-  signerNameOf,
   STATUS_REMOVED,
   STATUS_REPLACED,
   STATUS_RETRY,
@@ -40,7 +45,6 @@ import {
 } from "./protocol.ts";
 import { RemovalIssuer } from "./removal-issuer.ts";
 import { ResponseIssuer, type IssuerOptions } from "./response-issuer.ts";
-import { voucherOf } from "../../tls/restricted-claim.ts";
 import { isRevoked, UNCONFIRMED_TEXT, unconfirmedTimes } from "./token-revocations.ts";
 
 export interface SignerOptions extends IssuerOptions {
@@ -130,20 +134,21 @@ export class Signer {
   ): Promise<Renewal | RestrictedRenewal | Rejection> {
     const claimed = certificate && (await this.#recordOf(certificate, request, sourceIp));
     if (claimed instanceof Rejection) return claimed;
-    if (!claimed || !(await this.#isCertified(claimed, certificate))) {
+    const host = claimed && (await this.#identify(claimed, certificate));
+    if (!claimed || !host) {
       return new Rejection(403, "the client certificate does not belong to a known host");
     }
     await this.importReceived();
     if (await this.#isUnconfirmed(claimed.joinedAtMs)) await this.census?.refresh(claimed);
-    if (await this.hosts.isRemoved(claimed.id)) return removed(claimed);
-    const validToMs = certificate.validToDate.getTime();
-    if (this.#options.nowMs() > validToMs + GRACE_DAYS * DAY_MS) {
-      const text = `the certificate expired more than ${GRACE_DAYS} days ago; join the host again`;
-      return new Rejection(403, text);
-    }
+    const isRemoved = await this.hosts.isRemoved(claimed.id);
+    // `#reinstate` recognizes a superseded host, because that changes records.
+    const revocations = { isRemoved: () => isRemoved, isSuperseded: () => false };
+    const checked = checkHost(host, HOST_POLICIES.renewal, revocations, this.#options.nowMs());
+    if (!checked.ok && checked.error.reason === "removed") return removed(claimed);
+    if (!checked.ok) return new Rejection(403, `${checked.error.message}; join the host again`);
     if (await this.#isUnconfirmed(claimed.joinedAtMs))
       return new Rejection(STATUS_RETRY, UNCONFIRMED_TEXT, "unconfirmed");
-    const record = await this.#serially(() => this.#reinstate(claimed, request, validToMs));
+    const record = await this.#serially(() => this.#reinstate(claimed, request, host.expiresAtMs));
     if (record instanceof Rejection) return record;
     if (request.boot === undefined) return await this.#responses.renewal(record);
     // The origin of an address that 0.3 has recorded is unknown, so it changes only with the host's own.
@@ -160,13 +165,10 @@ export class Signer {
 
   /** Returns whether a client certificate belongs to a signer, which is a holder of the root CA's key. */
   async isSigner(certificate: X509Certificate | undefined): Promise<boolean> {
-    if (certificate === undefined) return false;
-    if (this.#options.nowMs() > certificate.validToDate.getTime()) return false;
-    return (await this.directory.root()).trusted.some(
-      ({ pin, certificate: authority }) =>
-        certificate.subjectAltName === `DNS:${signerNameOf(pin)}` &&
-        certificate.verify(authority.publicKey),
-    );
+    const authorities = certificatesOf(await this.directory.root());
+    // Only a rotation of the CA revokes a signer, because it can certify any key for itself.
+    const evidence = { authorities, isRemoved: () => false, isSuperseded: () => false };
+    return verifyHost(certificate, HOST_POLICIES.signerPeer, evidence, this.#options.nowMs()).ok;
   }
 
   async isOwnCluster({ region }: HostRecord): Promise<boolean> {
@@ -406,11 +408,16 @@ export class Signer {
     return (await announce(arrival)) ? {} : { arrival };
   }
 
-  async #isCertified(host: HostRecord, certificate: X509Certificate): Promise<boolean> {
-    const authorities = await this.#responses.authoritiesOf(host.region);
-    if (!isRestricted(host)) return isIssuedBy(certificate, authorities);
-    const trusted = authorities.trusted.map((authority) => authority.certificate);
-    return voucherOf(certificate, trusted) !== undefined;
+  /** Returns null unless the CA of the record's region has certified a host of the record's kind. */
+  async #identify(
+    record: HostRecord,
+    certificate: X509Certificate,
+  ): Promise<IdentifiedHost | null> {
+    const authorities = certificatesOf(await this.#responses.authoritiesOf(record.region));
+    const host = identifyHost(certificate, HOST_POLICIES.renewal, authorities);
+    return host.ok && (host.value.role === "restricted") === isRestricted(record)
+      ? host.value
+      : null;
   }
 
   async #createRecord({ ip, ...admission }: Admission, request: KeyRequests): Promise<HostRecord> {
@@ -467,8 +474,3 @@ function removed({ name }: HostRecord): Rejection {
 const NEW_TOKEN = "create one with patina join-token create";
 /** Number of grace periods for which a ban lasts. The successor has normally started by then. */
 const BAN_PERIODS = 10;
-/**
- * Days after its expiry during which a certificate can still be renewed, so that a cluster recovers
- * by itself from a long outage of its signers. A removed host is rejected regardless.
- */
-const GRACE_DAYS = 30;

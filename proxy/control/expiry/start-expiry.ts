@@ -1,8 +1,15 @@
-/** Connects `HostExpiry` to this host's config, certificate and stored removals. */
-import type { X509Certificate } from "node:crypto";
+/**
+ * Connects `HostExpiry` to this host's config, certificate and stored removals. It also rejects superseded hosts
+ * on gossip connections, and identifies them for the threads that have no database.
+ */
+import { X509Certificate } from "node:crypto";
 import { watchFiles } from "#base/file-watch.ts";
+import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
+import { PEER_SEEN, PEER_SUPERSEDED } from "../../removals/peer-topics.ts";
 import { blockedNamesOf } from "../../removals/removal.ts";
 import { RemovalStore } from "../../removals/removal-store.ts";
+import { ThreadBus } from "../../threads/thread-bus.ts";
+import { HOST_POLICIES, verifyHost } from "../../tls/host-verifier.ts";
 import { certificatesIn } from "../../tls/pem-files.ts";
 import { movedColumn, readFormerIps } from "../addresses/former-addresses.ts";
 import type { ControlContext } from "../service.ts";
@@ -31,14 +38,24 @@ export async function startExpiry(context: ControlContext): Promise<Expiry & { s
   removals.watch(config, () => {
     [isBlockedByName, removedKeys] = [blockedNamesOf(removals.all), removals.keys];
   });
-  const isPredecessor = await watchPredecessors(config, hosts, (pin) => removedKeys.has(pin));
-  replica.rejectCertificates(isPredecessor);
+  const isRemoved = (pin: string): boolean => removedKeys.has(pin);
+  const isPredecessor = await watchPredecessors(config, hosts, isRemoved);
+  const evidence = { isRemoved, isSuperseded: isPredecessor };
+  replica.rejectCertificates(
+    (certificate) => !verifyHost(certificate, HOST_POLICIES.gossip, evidence, Date.now()).ok,
+  );
+  const bus = new ThreadBus(config);
+  bus.subscribe(PEER_SEEN, (der) => {
+    const certificate = new X509Certificate(der);
+    if (isPredecessor(certificate)) bus.publish(PEER_SUPERSEDED, pinOf(certificate.publicKey));
+  });
   return {
     hosts,
     isPredecessor,
     stop() {
       hosts.stop();
       removals.close();
+      bus.close();
     },
   };
 }

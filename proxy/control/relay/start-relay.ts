@@ -1,14 +1,12 @@
 /** Starts the relay's tasks on the replica's thread. */
-import { X509Certificate } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { Repeats } from "#base/repeats.ts";
-import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
-import { credentialFilesOf, identify } from "../../relay/relay-peers.ts";
-import { PEER_SEEN, PEER_SUPERSEDED, RELAY_LISTENING } from "../../relay/topics.ts";
+import { credentialFilesOf } from "../../relay/relay-peers.ts";
+import { RELAY_LISTENING } from "../../relay/topics.ts";
 import { ThreadBus } from "../../threads/thread-bus.ts";
+import { HOST_POLICIES, identifyHost } from "../../tls/host-verifier.ts";
 import { certificatesIn } from "../../tls/pem-files.ts";
-import { EXPIRY_SERVICE } from "../expiry/service.ts";
 import { objectKey, type Publisher } from "../objects/publisher.ts";
 import type { ControlContext, ServiceHooks } from "../service.ts";
 import { followServices } from "./service-feed.ts";
@@ -18,7 +16,7 @@ export async function startRelay(
   context: ControlContext,
   publisher: Publisher,
 ): Promise<ServiceHooks> {
-  const { config, log, find } = context;
+  const { config, log } = context;
   const stopping = new AbortController();
   const { signal } = stopping;
   if (config.relay.mode !== "off") assertCertified(context);
@@ -35,11 +33,6 @@ export async function startRelay(
     await followServices(context, parts);
     await watchAddressOwners(context, parts);
   }
-  bus.subscribe(PEER_SEEN, (der) => {
-    const certificate = new X509Certificate(der);
-    if (find(EXPIRY_SERVICE)?.isPredecessor(certificate) === true)
-      bus.publish(PEER_SUPERSEDED, pinOf(certificate.publicKey));
-  });
   const awaitRelay = bus.caller(RELAY_LISTENING, LISTEN_MS);
   const applyUntilDone = async (): Promise<void> => {
     while (!signal.aborted) {
@@ -62,7 +55,10 @@ function assertCertified({ config }: ControlContext): void {
   const { cert_file, ca_file } = credentialFilesOf(config);
   const { node } = config.replica;
   const authorities = certificatesIn(ca_file);
-  if (certificatesIn(cert_file).some((one) => identify(one, authorities)?.name === node)) return;
+  const hosts = certificatesIn(cert_file).map((one) =>
+    identifyHost(one, HOST_POLICIES.relay, authorities),
+  );
+  if (hosts.some((host) => host.ok && host.value.name === node)) return;
   throw new PatinaError(
     "CONFIG_INVALID",
     `relay.mode: ${cert_file} is not a signer's certificate for ${node}; run patina join, or set the mode to "off"`,

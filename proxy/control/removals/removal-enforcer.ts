@@ -144,6 +144,7 @@ export class RemovalEnforcer {
   async #maintain(): Promise<void> {
     const { cluster, replica } = this.#context;
     this.#gossip.update(this.#store.all);
+    await this.#store.checkFiles();
     await this.#save();
     if (cluster === "global" || !this.#hasSynced) return;
     await forgetExpired(this.#store, replica, Date.now());
@@ -195,5 +196,5 @@ function readAuthorities(file: string): Map<string, KeyObject> {
 
 const SURVEY_PREFIX = Buffer.from('{"survey":');
 const TICK_MS = 1_000;
-/** Interval for retrying failed writes and dropping expired removals. */
+/** Interval for checking files, retrying failed writes and dropping expired removals. */
 const MAINTENANCE_MS = 10_000;

@@ -6,9 +6,9 @@ import { readFile } from "node:fs/promises";
 import { connect } from "node:tls";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { isObject } from "#base/settings/setting-values.ts";
-import { pinOf } from "../../../replica/driver/certificates/key-pin.ts";
 import type { MemberAddress } from "./core/member-choice.ts";
 import { FrameSocket } from "./frame-socket.ts";
+import { verifyMember } from "./member-verifier.ts";
 
 export const QUERY_PROTOCOL = "patina-query/1";
 
@@ -31,11 +31,19 @@ export interface QueryResponse {
 
 export type ClientFiles = Readonly<Record<"ca_file" | "cert_file" | "key_file", string>>;
 
+interface QueryOptions {
+  readonly files: ClientFiles;
+  readonly responseMs: number;
+  readonly signal?: AbortSignal;
+  /** Returns whether the member with this pin has been removed. By default, none has. */
+  readonly isRemoved?: (pin: string) => boolean;
+}
+
 /** Returns a member's response and the pin of its key. Rejects with the reason if the query fails. */
 export async function queryMember(
   address: string,
   query: Query,
-  { files, responseMs, signal }: { files: ClientFiles; responseMs: number; signal?: AbortSignal },
+  { files, responseMs, signal, isRemoved = () => false }: QueryOptions,
 ): Promise<QueryResponse & { readonly pin: string }> {
   const { ca_file, cert_file, key_file } = files;
   const [ca, cert, key] = await Promise.all([ca_file, cert_file, key_file].map((f) => readFile(f)));
@@ -53,8 +61,9 @@ export async function queryMember(
   signal?.addEventListener("abort", abort);
   socket.on("error", reject).on("close", () => reject(new Error("the connection was closed")));
   socket.once("secureConnect", () => {
-    const publicKey = socket.getPeerX509Certificate()?.publicKey;
-    pin = publicKey === undefined ? "" : pinOf(publicKey);
+    const member = verifyMember(socket, isRemoved);
+    if (!member.ok) return reject(new Error(member.error.message));
+    pin = member.value.pin;
     clearTimeout(timer);
     timer = setTimeout(abort, responseMs);
     frames.send(query);

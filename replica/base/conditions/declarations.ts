@@ -301,6 +301,13 @@ const DECLARATIONS = {
     meaning: "This host has been removed from the cluster",
     remedy: "Run `patina join` with a new token, or stop the host",
   },
+  "removal-unreadable": {
+    severity: "problem",
+    label: "UNREAD",
+    kind: "edge-fault",
+    meaning: "The file of a host's removal cannot be read, so that host may be admitted",
+    remedy: "Start a member that has the removal. If it has expired, delete the file",
+  },
   "node-name-conflict": {
     severity: "error",
     label: "CONFLICT",

@@ -30,7 +30,7 @@ import type { Link } from "./member-links.ts";
 interface MemberDirectoryOptions {
   readonly config: UplinkConfig;
   readonly stateFolder: string;
-  readonly removals: Pick<RemovalStore, "keys" | "add" | "save">;
+  readonly removals: Pick<RemovalStore, "wasRemoved" | "add" | "save">;
   readonly log: Logger;
   /** Returns the connection to the current member, or null. */
   readonly link: () => Pick<Link, "address" | "pin"> | null;
@@ -80,6 +80,13 @@ export class MemberDirectory {
     });
   }
 
+  /** Writes the removals that have no intact file, and logs a failure. */
+  async saveRemovals(): Promise<void> {
+    await this.#attempt("removal-not-saved", "cannot save a member's removal", () =>
+      this.#options.removals.save(),
+    );
+  }
+
   async stop(): Promise<void> {
     this.#stopping.abort();
     await this.#saving;
@@ -121,8 +128,10 @@ export class MemberDirectory {
     const { signal } = this.#stopping;
     try {
       const query = { kind: "members", pin: currentPin } as const;
-      const response = await queryMember(address, query, { files, responseMs: QUERY_MS, signal });
-      if (response.pin === currentPin || removals.keys.has(response.pin)) return false;
+      const isRemoved = (pin: string): boolean => removals.wasRemoved(pin);
+      const options = { files, responseMs: QUERY_MS, signal, isRemoved };
+      const response = await queryMember(address, query, options);
+      if (response.pin === currentPin || isRemoved(response.pin)) return false;
       this.#learned.other = membersIn(response.members);
       this.#changed();
       for (const text of response.removals ?? []) await this.#addRemoval(text);
@@ -147,9 +156,7 @@ export class MemberDirectory {
         node,
       },
     );
-    await this.#attempt("removal-not-saved", "cannot save a member's removal", () =>
-      removals.save(),
-    );
+    await this.saveRemovals();
   }
 
   async #readKnown(): Promise<void> {

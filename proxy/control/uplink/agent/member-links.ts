@@ -9,7 +9,6 @@ import { errorText } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { createPrng } from "#base/prng.ts";
 import { isObject } from "#base/settings/setting-values.ts";
-import { pinOf } from "../../../../replica/driver/certificates/key-pin.ts";
 import { MachineLoop } from "../../../../watchdog/machine-loop.ts";
 import type { UplinkConfig } from "../../../config/uplink-section.ts";
 import {
@@ -19,6 +18,7 @@ import {
   MemberChoice,
 } from "../core/member-choice.ts";
 import { FrameSocket } from "../frame-socket.ts";
+import { verifyMember } from "../member-verifier.ts";
 import { type HostMessage, type MemberMessage, UPLINK_PROTOCOL } from "../messages.ts";
 
 export interface Link {
@@ -42,7 +42,8 @@ export interface LinkFailure {
 }
 
 interface MemberLinksOptions {
-  readonly hasRelay?: boolean;
+  /** Returns whether the next member should send all removals. */
+  readonly wantsRemovals: () => boolean;
   readonly files: Pick<UplinkConfig, "ca_file" | "cert_file" | "key_file">;
   readonly isRemoved: (pin: string) => boolean;
   /** Called when a member has accepted the host, and with null when that connection has ended. */
@@ -103,7 +104,7 @@ export class MemberLinks {
         kind: "hello",
         nonce: link.offer?.nonce ?? "",
         instance: this.#instance,
-        ...(this.#options.hasRelay && { hasRelay: true }),
+        ...(this.#options.wantsRemovals() && { hasRelay: true }),
       });
       return;
     }
@@ -155,9 +156,10 @@ export class MemberLinks {
 
   #receive(id: number, link: Link, message: MemberMessage): void {
     if (message.kind === "offer") {
-      const key = link.socket.getPeerX509Certificate()?.publicKey;
-      [link.offer, link.pin] = [message, key ? pinOf(key) : ""];
-      if (this.#options.isRemoved(link.pin)) return this.closeRemoved();
+      const member = verifyMember(link.socket, this.#options.isRemoved);
+      if (!member.ok) return void link.socket.destroy(new Error(member.error.message));
+      link.offer = message;
+      link.pin = member.value.pin;
       this.#run({ ...message, link: id });
     } else if (message.kind === "ping") {
       link.frames.send({ kind: "pong", nonce: message.nonce });

@@ -41,9 +41,7 @@ export class Uplink {
   readonly #sender: MachineSender;
   readonly #links: MemberLinks;
   readonly #removals: RemovalStore;
-  /** The keys of deleted removals. The certificate of a replaced member can outlast its removal. */
-  readonly #formerKeys = new Set<string>();
-  readonly #removalExpiry: PeriodicTask | undefined;
+  readonly #removalUpkeep: PeriodicTask;
   /** The callers that wait for the result of each machine. */
   readonly #waiters = new Map<string, Set<() => void>>();
   readonly #drains = new Map<string, PromiseWithResolvers<DrainResult | null>>();
@@ -69,19 +67,14 @@ export class Uplink {
     const { replica, log, metrics, stateFolder } = context;
     this.#context = context;
     this.identity = claimedIdentityOf(certificatesIn(config.cert_file)[0]);
-    this.#removals = new RemovalStore(stateFolder);
+    this.#removals = new RemovalStore(stateFolder, log);
     this.#removals.watch(context.config, () => this.#links.closeRemoved());
-    // A host with a relay receives the removals of all hosts, which would otherwise accumulate.
-    if (context.config.relay.mode !== "off")
-      this.#removalExpiry = every(
-        REMOVAL_EXPIRY_MS,
-        () => this.#deleteExpiredRemovals(),
-        (error) =>
-          log.warn?.(
-            "removal-not-deleted",
-            `cannot delete an expired removal: ${errorText(error)}`,
-          ),
-      );
+    this.#removalUpkeep = every(
+      REMOVAL_UPKEEP_MS,
+      () => this.#maintainRemovals(),
+      (error) =>
+        log.warn?.("removal-not-deleted", `cannot delete an expired removal: ${errorText(error)}`),
+    );
     const onProgress = (id: string): void => {
       this.status.changed();
       for (const waiter of this.#waiters.get(id) ?? []) waiter();
@@ -90,9 +83,9 @@ export class Uplink {
     const { node } = context.config.replica;
     this.status = new UplinkStatus({ node, sender: this.#sender, log, metrics });
     this.#links = new MemberLinks({
-      hasRelay: context.config.relay.mode !== "off",
+      wantsRemovals: () => context.config.relay.mode !== "off" || this.#removals.hasDamage,
       files: config,
-      isRemoved: (pin) => this.#formerKeys.has(pin) || this.#removals.keys.has(pin),
+      isRemoved: (pin) => this.#removals.wasRemoved(pin),
       onLink: (link) => this.#setLink(link),
       onMessage: (message) => this.#receive(message),
       onFailure: (failure) => this.#isStopped || this.status.failed(failure),
@@ -194,7 +187,7 @@ export class Uplink {
   async stop(options: { readonly leave: boolean }): Promise<void> {
     this.#isStopped = true;
     this.#forgetting?.stop();
-    this.#removalExpiry?.stop();
+    this.#removalUpkeep.stop();
     this.#removals.close();
     this.#sender.stop();
     await Promise.all([this.#links.stop(options), this.directory.stop()]);
@@ -221,10 +214,13 @@ export class Uplink {
     if (formerIps.size > 0) this.#forgetting = every(REPUBLISH_MS, forget, report);
   }
 
-  async #deleteExpiredRemovals(): Promise<void> {
+  async #maintainRemovals(): Promise<void> {
+    await this.#removals.checkFiles();
+    await this.directory.saveRemovals();
+    // Only a host with a relay keeps receiving the removals of all hosts, which would otherwise accumulate.
+    if (this.#context.config.relay.mode === "off") return;
     for (const removal of this.#removals.all) {
       if (removal.expiresAtMs > Date.now()) continue;
-      for (const key of removal.keys) this.#formerKeys.add(key);
       await this.#removals.forget(removal.name, (one) => one === removal);
     }
   }
@@ -294,4 +290,4 @@ const CONFIRM_MS = 2_000;
 const NO_RESPONSE = "the member has not responded";
 const CUT_OFF = "the member has stored it, but reaches no other member of the cluster";
 const DRAIN_PAUSE_MS = 50;
-const REMOVAL_EXPIRY_MS = 10_000;
+const REMOVAL_UPKEEP_MS = 10_000;

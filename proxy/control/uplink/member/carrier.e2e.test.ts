@@ -57,7 +57,7 @@ async function rejectionsOf(
     log: createLogger({ level: "error", nowMs: () => 0, write: () => undefined }),
     authorities: () => [new X509Certificate(authority.certificatePem)],
     isRemoved: () => false,
-    isPredecessor: () => false,
+    isSuperseded: () => false,
     isSelfRemoved: () => false,
     isImpaired: () => false,
     onWriteFailure: () => undefined,

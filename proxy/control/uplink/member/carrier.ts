@@ -7,25 +7,20 @@ import { failure, type Result } from "#base/machine.ts";
 import { Repeats } from "#base/repeats.ts";
 import { restrictedHostOf } from "#base/rows/grants.ts";
 import { type RowKey, watchKeys } from "../../../../replica/store/thread/table-follower.ts";
-import { REMOVED_TEXT } from "../../../removals/own-removal.ts";
-import { type CertifiedHost, verifyRestrictedCertificate } from "../../../tls/restricted-claim.ts";
+import type { CertifiedHost } from "../../../tls/restricted-claim.ts";
 import type { Grants } from "../../grants/grants.ts";
 import type { Problem } from "../../problems/problem.ts";
 import { FrameSocket } from "../frame-socket.ts";
 import { type MemberMessage, type NamedEdge, readHostMessage } from "../messages.ts";
 import { CarriedHost, type CarrierParts } from "./carried-host.ts";
+import { type ClientEvidence, verifyRestrictedClient } from "./client-verifier.ts";
 import { type Member, membersFor } from "./cluster-view.ts";
 import { type Connection, type HostSession, isAtCertifiedAddress, reject } from "./host-session.ts";
 import { isAboutHost, type Removal } from "../../../removals/removal.ts";
 
-export interface CarrierOptions extends CarrierParts {
+export interface CarrierOptions extends CarrierParts, ClientEvidence {
   readonly self: { readonly node: string; readonly region: string };
   readonly grants: Pick<Grants, "admit" | "check" | "onChange">;
-  /** Returns the CAs that this member currently trusts. */
-  readonly authorities: () => readonly X509Certificate[];
-  readonly isRemoved: (pin: string) => boolean;
-  /** Returns whether a later host has taken the name in a certificate. */
-  readonly isPredecessor: (certificate: X509Certificate) => boolean;
   /** Returns whether this member has been removed, so that its writes do not reach the cluster. */
   readonly isSelfRemoved: () => boolean;
   readonly isImpaired: () => boolean;
@@ -282,12 +277,9 @@ export class Carrier {
   }
 
   #authenticate(certificate: X509Certificate | undefined): Result<CertifiedHost, string> {
-    const { authorities, isRemoved, isPredecessor, isSelfRemoved } = this.#options;
-    const host = verifyRestrictedCertificate(certificate, authorities(), Date.now());
-    if (!host.ok) return host;
-    if (isRemoved(host.value.pin) || (certificate && isPredecessor(certificate)))
-      return failure(REMOVED_TEXT);
-    return isSelfRemoved() ? failure("the member has been removed from the cluster") : host;
+    const host = verifyRestrictedClient(certificate, this.#options);
+    if (!host.ok || !this.#options.isSelfRemoved()) return host;
+    return failure("the member has been removed from the cluster");
   }
 
   #hostOf(name: string): CarriedHost {

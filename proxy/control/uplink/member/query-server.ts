@@ -4,20 +4,18 @@ import type { TLSSocket } from "node:tls";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { addressValue } from "#base/net/network-set.ts";
 import { isObject } from "#base/settings/setting-values.ts";
-import { pinOf } from "../../../../replica/driver/certificates/key-pin.ts";
-import { REMOVED_TEXT } from "../../../removals/own-removal.ts";
 import type { Removal } from "../../../removals/removal.ts";
 import { clientAddress } from "../../../sockets/core/client-address.ts";
 import { arrival, type Arrival } from "../../addresses/arrival.ts";
 import { identityTextOf, verifyIdentity } from "../../enrollment/host-identity.ts";
 import { isRestricted } from "../../enrollment/protocol.ts";
-import { verifyRestrictedCertificate } from "../../../tls/restricted-claim.ts";
+import { HOST_POLICIES } from "../../../tls/host-verifier.ts";
 import { FrameSocket } from "../frame-socket.ts";
 import type { QueryResponse } from "../queries.ts";
+import { type ClientEvidence, verifyClient, verifyRestrictedClient } from "./client-verifier.ts";
 import { membersFor, type Member } from "./cluster-view.ts";
 
-export interface QueryServerOptions {
-  readonly authorities: () => readonly X509Certificate[];
+export interface QueryServerOptions extends ClientEvidence {
   /** Returns the removals of the key with this pin. */
   readonly removalsOf: (pin: string) => readonly Removal[];
   readonly liveMembers: () => readonly Member[];
@@ -48,17 +46,16 @@ export class QueryServer {
   }
 
   async #respond(socket: TLSSocket, query: unknown, keep: () => void): Promise<QueryResponse> {
-    const { authorities, removalsOf, liveMembers } = this.#options;
+    const { removalsOf, liveMembers } = this.#options;
     const certificate = socket.getPeerX509Certificate();
     if (certificate === undefined || !isObject(query)) return { error: "the query is malformed" };
-    if (removalsOf(pinOf(certificate.publicKey)).length > 0) return { error: REMOVED_TEXT };
     if (query["kind"] === "arrival") {
       const from = clientAddress(socket.remoteAddress ?? "");
       return await this.#admit({ certificate, from, keep }, query);
     }
     const { kind, pin } = query;
     if (kind !== "members" || typeof pin !== "string") return { error: "the query is unknown" };
-    const host = verifyRestrictedCertificate(certificate, authorities(), Date.now());
+    const host = verifyRestrictedClient(certificate, this.#options);
     if (!host.ok) return { error: host.error };
     const removals = removalsOf(pin).map((one) => JSON.stringify(one));
     return { members: membersFor(host.value, liveMembers()), removals };
@@ -70,8 +67,10 @@ export class QueryServer {
   ): Promise<QueryResponse> {
     const { authorities, admit } = this.#options;
     const { certificate, from, keep } = client;
+    const verified = verifyClient(certificate, HOST_POLICIES.arrival, this.#options);
+    if (!verified.ok) return { error: verified.error };
     const host = verifyIdentity(identityTextOf(certificate) ?? "", authorities());
-    if (host?.id !== pinOf(certificate.publicKey))
+    if (host?.id !== verified.value.pin)
       return { error: "the certificate is not from a signer of this cluster" };
     const { host: ip, port } = splitHostPort(host.cluster.address);
     // An old certificate proves nothing about who has its address now.

@@ -18,6 +18,7 @@ import type { ControlContext } from "../../service.ts";
 import type { NamedEdge } from "../messages.ts";
 import { QUERY_PROTOCOL } from "../queries.ts";
 import type { Carrier } from "./carrier.ts";
+import type { ClientEvidence } from "./client-verifier.ts";
 import { ClusterView } from "./cluster-view.ts";
 import { EdgeContact } from "./edge-contact.ts";
 import { createCutOffCheck } from "./cut-off.ts";
@@ -53,6 +54,11 @@ export class RestrictedHosts {
   readonly #contact: EdgeContact;
   readonly #presence: PresenceDriver | null;
   readonly #removals: RemovalStore;
+  readonly #evidence: ClientEvidence = {
+    authorities: () => this.#listener?.authorities ?? [],
+    isRemoved: (pin) => this.#removedKeys.has(pin),
+    isSuperseded: (certificate) => this.#parts.isPredecessor(certificate),
+  };
   #removedKeys: ReadonlySet<string>;
   #ownRemoval: OwnRemoval | null = null;
   #listener: UplinkListener | null = null;
@@ -198,9 +204,7 @@ export class RestrictedHosts {
         quotas: { machinesMax, rowsPerSecond },
         log,
         metrics,
-        authorities: () => this.#listener?.authorities ?? [],
-        isRemoved: (pin) => this.#removedKeys.has(pin),
-        isPredecessor: this.#parts.isPredecessor,
+        ...this.#evidence,
         isSelfRemoved: () => this.#ownRemoval?.isRemoved(this.#removedKeys) === true,
         isCutOff: createCutOffCheck(replica, () => this.#hasPeers()),
         isMemberUp: (member) => this.#isMemberUp(member),
@@ -226,7 +230,7 @@ export class RestrictedHosts {
   #loadQueries(): Promise<QueryServer> {
     return (this.#queries ??= import("./query-server.ts").then(({ QueryServer }) => {
       return new QueryServer({
-        authorities: () => this.#listener?.authorities ?? [],
+        ...this.#evidence,
         removalsOf: (pin) =>
           this.#removedKeys.has(pin)
             ? this.#removals.all.filter(({ keys }) => keys.includes(pin))

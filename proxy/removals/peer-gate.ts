@@ -1,0 +1,103 @@
+/**
+ * Applies a host policy to the gateway or relay connections of one thread, and closes the open connections of
+ * a host that is removed or superseded. After its construction, it never blocks on a file.
+ *
+ * Only a replica's thread can recognize a superseded host. A handshake does not wait for that thread, so the
+ * first connection of such a host is accepted and then closed.
+ */
+import { X509Certificate } from "node:crypto";
+import { LruCache } from "#base/lru-cache.ts";
+import { ThreadBus } from "../threads/thread-bus.ts";
+import {
+  checkHost,
+  type Host,
+  type HostPolicy,
+  identifyHost,
+  type Revocations,
+} from "../tls/host-verifier.ts";
+import type { PeerCheck, PeerConnection } from "../tls/peer-check.ts";
+import { PEER_SEEN, PEER_SUPERSEDED } from "./peer-topics.ts";
+import { RemovalStore } from "./removal-store.ts";
+
+interface KnownCertificate {
+  readonly identified: ReturnType<typeof identifyHost>;
+  reportedAtMs: number;
+}
+
+export class PeerGate {
+  readonly #policy: HostPolicy;
+  readonly #removals: RemovalStore;
+  readonly #bus: ThreadBus;
+  readonly #hostByConnection = new Map<PeerConnection, Host>();
+  readonly #superseded = new LruCache<string, true>(PEERS_MAX);
+  readonly #revocations: Revocations = {
+    isRemoved: (pin) => this.#removals.wasRemoved(pin),
+    isSuperseded: (_certificate, pin) => this.#superseded.get(pin) === true,
+  };
+  #authorities: readonly X509Certificate[] = [];
+  #known = new LruCache<string, KnownCertificate>(PEERS_MAX);
+
+  constructor(
+    policy: HostPolicy,
+    stateFolder: string,
+    config: ConstructorParameters<typeof ThreadBus>[0],
+  ) {
+    this.#policy = policy;
+    this.#removals = new RemovalStore(stateFolder);
+    this.#removals.watch(config, () => this.#closeIf(({ pin }) => this.#removals.wasRemoved(pin)));
+    this.#bus = new ThreadBus(config);
+    this.#bus.subscribe(PEER_SUPERSEDED, (superseded) => {
+      this.#superseded.set(superseded, true);
+      this.#closeIf(({ pin }) => pin === superseded);
+    });
+  }
+
+  /** Sets the trusted CAs, for a policy that does not leave the issuer to the TLS library. */
+  setAuthorities(authorities: readonly X509Certificate[]): void {
+    this.#authorities = authorities;
+    this.#known = new LruCache(PEERS_MAX);
+  }
+
+  /** Returns the host with this DER certificate, or null if the caller must close the connection. */
+  admit(connection: PeerConnection, der: Uint8Array | undefined): Host | null {
+    if (der === undefined) return null;
+    const known = this.#known.obtain(Buffer.from(der).toString("latin1"), () => ({
+      identified: identifyHost(new X509Certificate(der), this.#policy, this.#authorities),
+      reportedAtMs: 0,
+    }));
+    if (!known.identified.ok) return null;
+    const host = known.identified.value;
+    const nowMs = Date.now();
+    if (!checkHost(host, this.#policy, this.#revocations, nowMs).ok) return null;
+    if (Math.abs(nowMs - known.reportedAtMs) > REPORT_MS) {
+      known.reportedAtMs = nowMs;
+      this.#bus.publish(PEER_SEEN, der);
+    }
+    this.#hostByConnection.set(connection, host);
+    connection.on("close", () => this.#hostByConnection.delete(connection));
+    return host;
+  }
+
+  /** Like `admit`, for a caller that does not need the host. */
+  readonly check: PeerCheck = (connection, der) => this.admit(connection, der) !== null;
+
+  /** Closes the connections whose peer presented a certificate that has expired since. */
+  closeExpired(): void {
+    const nowMs = Date.now();
+    this.#closeIf(({ expiresAtMs }) => nowMs > expiresAtMs);
+  }
+
+  close(): void {
+    this.#removals.close();
+    this.#bus.close();
+  }
+
+  #closeIf(isRejected: (host: Host) => boolean): void {
+    for (const [connection, host] of this.#hostByConnection)
+      if (isRejected(host)) connection.destroy();
+  }
+}
+
+const PEERS_MAX = 4_096;
+/** Minimum interval between checks of whether a peer has a successor. */
+const REPORT_MS = 10_000;

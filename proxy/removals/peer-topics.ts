@@ -1,0 +1,7 @@
+/** The messages with which a thread that has no database finds out whether a peer has a successor. */
+import { eventTopic } from "../threads/thread-bus.ts";
+
+/** A peer has presented this verified DER certificate. */
+export const PEER_SEEN = eventTopic<Uint8Array>("relay-peer-seen");
+/** A later host has taken the name of the peer whose key has this pin. */
+export const PEER_SUPERSEDED = eventTopic<string>("relay-peer-superseded");

@@ -74,11 +74,12 @@ export class BoundListeners {
       if (IS_TEMPORARY.getStore() === true) return;
       const address = (message as { server: Server }).server.address();
       if (address === null || typeof address === "string") return;
-      this.#add({ host: address.address, port: address.port });
+      this.add({ host: address.address, port: address.port });
     });
   }
 
-  #add({ host, port }: BoundAddress): void {
+  /** Records an address, which may be that of another process of this host. */
+  add({ host, port }: BoundAddress): void {
     const words = this.#words;
     if (this.#entries().some((at) => words[at] === port && this.#hostAt(at) === host)) return;
     let at = 1;

@@ -57,6 +57,8 @@ export interface LoadedConfig {
   readonly warnings: readonly string[];
   /** True if `replica.node` is neither configured nor saved, so that it has a new default. */
   readonly hasNewNodeName: boolean;
+  /** True if `proxy.drain_timeout_ms` is configured. Its default does not apply to a replaced relay. */
+  readonly hasDrainTimeout: boolean;
   /** Undefined for an agent. */
   readonly memory: MemoryBudget | undefined;
 }
@@ -178,7 +180,16 @@ export function loadConfig(options: {
     );
   }
   const hash = createHash("sha256").update(JSON.stringify(config)).digest("hex");
-  return { config, file, hash, warnings, hasNewNodeName: knownNode === null, memory };
+  const hasDrainTimeout = valueAt(raw, ["proxy", "drain_timeout_ms"]) !== undefined;
+  return {
+    config,
+    file,
+    hash,
+    warnings,
+    hasNewNodeName: knownNode === null,
+    hasDrainTimeout,
+    memory,
+  };
 }
 
 /** Applies the memory budget to the keys that `raw` does not set. A thread count of 0 is not set. */

@@ -42,6 +42,7 @@ const entries = [
   "bin/cli.ts",
   "bin/quick-proxy/proxy-main.ts",
   "proxy/edge-main.ts",
+  "proxy/process/relay/relay-main.ts",
   "proxy/process/threads/certificate-thread.ts",
   "proxy/process/threads/data-plane-thread.ts",
   "proxy/process/threads/dns-thread.ts",

@@ -189,6 +189,12 @@ export class MachineSession implements MachineConnection, SessionOwner, Upstream
     }
   }
 
+  relayDraining(): void {
+    for (const { receiver } of this.session.streams) {
+      if (receiver instanceof MachineStream) receiver.owner?.relayDraining?.();
+    }
+  }
+
   upstreamEnded(): void {
     this.close();
   }

@@ -250,7 +250,7 @@ export class App {
         return components.dns?.takeOver();
 
       case "startRelay":
-        return components.relay?.start();
+        return components.relayThread?.start();
       case "takeOverRelay":
         return components.relay?.takeOver();
 
@@ -359,11 +359,11 @@ export class App {
     const deadlineMs = this.#options.effective.config.proxy.drain_timeout_ms;
     components.status.draining();
     const threadsStopped = components.planes.stop(deadlineMs);
-    const relayStopped = components.relay?.stop(deadlineMs);
+    const hasSuccessor = this.#lifecycle.phase === "handedOver";
+    const relayStopped = components.relayThread?.stop(deadlineMs, { hasSuccessor });
     const dnsStopped = components.dns?.stop();
     // After a handover, the table thread relays the wake requests of the requests that are draining.
-    const isRelaying = this.#lifecycle.phase === "handedOver";
-    const tableStopped = isRelaying ? undefined : components.table?.stop();
+    const tableStopped = hasSuccessor ? undefined : components.table?.stop();
     this.#connectionsCut = (await components.plane?.drain(deadlineMs)) ?? 0;
     await dnsStopped;
     await relayStopped;
@@ -382,11 +382,11 @@ export class App {
 }
 
 async function drainAndSave(components: Components, deadlineMs: number): Promise<void> {
-  const { plane, planes, relay } = components;
+  const { plane, planes, relayThread } = components;
   await Promise.allSettled([
     plane?.drain(deadlineMs),
     planes.stop(deadlineMs),
-    relay?.stop(deadlineMs),
+    relayThread?.stop(deadlineMs),
   ]);
   await components.saveUsage();
 }

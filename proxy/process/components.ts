@@ -8,7 +8,7 @@
  *  table thread              builds the routing table that all data planes read
  *  certificate thread        looks up stored certificates, if the edge key is configured
  *  DNS thread                answers DNS queries from the routing table, if `[dns]` is present
- *  relay thread              connects other edges to this host's services, unless `relay.mode` is off
+ *  relay thread              connects other edges to this host's services, under a supervisor of 0.5
  *  store and replica threads hold the database and replicate it; a second pair serves `[global]`
  * ```
  *
@@ -16,9 +16,10 @@
  * never loads the modules of components that it does not have.
  */
 import type { PatinaError } from "#base/errors.ts";
-import type { Logger } from "#base/logger.ts";
+import { type Logger, LogLevelCell } from "#base/logger.ts";
 import type { Http3Status } from "../../replica/admin/admin-commands.ts";
 import { heldChangesets, NO_QUARANTINE } from "../../routing/quarantine/quarantine.ts";
+import type { RelayNotice } from "../../watchdog/core/relay-messages.ts";
 import type { LoopBeat } from "../../watchdog/core/loop-beat.ts";
 import { attachLoop, startWatchdog, type Watchdog } from "../../watchdog/watchdog.ts";
 import type { DataPlane } from "../data-plane/data-plane.ts";
@@ -32,6 +33,7 @@ import type { Http3Steering } from "./http3-steering.ts";
 import { spareOf, type InheritedFds } from "./inherited-fds.ts";
 import { logAddresses } from "./log-addresses.ts";
 import { MessageRouter } from "./message-router.ts";
+import { RelayProcessHandle } from "./relay/relay-process-handle.ts";
 import { RegionalReplica } from "./replicas/regional-replica.ts";
 import { REPLICA_LOOPS } from "../threads/replica-loops.ts";
 import { createReplicaWorkers, ReplicaThreads } from "./replicas/replica-threads.ts";
@@ -79,7 +81,7 @@ export class Components {
   /** The replica of the global (cross-region) cluster, or null if none is configured. */
   readonly global: GlobalReplica | null;
   /** Null if `relay.mode` is off. */
-  readonly relay: ServerThreadHandle | null;
+  readonly relay: RelayProcessHandle | ServerThreadHandle | null;
   readonly #options: ComponentsOptions;
   readonly #earlyThreads: EarlyThreads;
   readonly #replicaWorkers = createReplicaWorkers();
@@ -124,15 +126,7 @@ export class Components {
     this.planes = this.#createDataPlaneThreads();
     this.replica = this.#createReplica();
     this.global = this.#createGlobalReplica();
-    this.relay =
-      config.relay.mode === "off"
-        ? null
-        : new ServerThreadHandle({
-            name: "relay",
-            watchdog: this.watchdog,
-            log,
-            data: this.#threadData("relay"),
-          });
+    this.relay = config.relay.mode === "off" ? null : this.#createRelay();
     this.beat = attachLoop(this.watchdog.loopPlan("main")).beat;
   }
 
@@ -155,6 +149,11 @@ export class Components {
    */
   get quarantine(): QuarantineStore | null {
     return this.#quarantine;
+  }
+
+  /** The relay, if it runs in this process. Otherwise the supervisor starts, replaces and stops it. */
+  get relayThread(): ServerThreadHandle | null {
+    return this.relay instanceof ServerThreadHandle ? this.relay : null;
   }
 
   /** The DNS server, or null before `createDns`. */
@@ -314,10 +313,28 @@ export class Components {
     const replicaLoop = REPLICA_LOOPS.find((name) => name === loop);
     if (replicaLoop !== undefined) this.replica.stalled(replicaLoop);
     else if (loop === "table") this.#table?.stalled();
-    else if (loop === "relay") this.relay?.stalled();
+    else if (loop === "relay") this.relayThread?.stalled();
     else if (loop === "dns") this.#dns?.stalled();
     else if (Object.values(GLOBAL_LOOPS).includes(loop)) this.global?.stalled(loop);
     else this.planes.stalled(loop);
+  }
+
+  #createRelay(): RelayProcessHandle | ServerThreadHandle {
+    const { effective, fds, log, shared } = this.#options;
+    const data = this.#threadData("relay");
+    if (fds.relay === null)
+      return new ServerThreadHandle({ name: "relay", watchdog: this.watchdog, log, data });
+    const handle = new RelayProcessHandle({
+      config: effective.config,
+      log,
+      logLevel: new LogLevelCell(data.logLevel),
+      metrics: shared.metrics,
+      bank: data.bank,
+      // A write fails only if the supervisor has died, upon which the watchdog stops this process.
+      send: (message) => void process.send?.(message, () => undefined),
+    });
+    process.on("message", (notice: RelayNotice) => handle.receive(notice));
+    return handle;
   }
 
   #createDataPlaneThreads(): DataPlaneThreads {

@@ -68,6 +68,30 @@ test("an edge has fewer V8 helper threads than cores, but at least one and at mo
   expect(flags).toEqual([1, 1, 3, 4].map((threads) => `--v8-pool-size=${threads}`));
 });
 
+test("a replaced relay drains for an hour, unless proxy.drain_timeout_ms is set, even to its default", () => {
+  const retireLimitMs = (...overrides: { key: string; value: unknown; source: string }[]) => {
+    const loaded = loadConfig({ file: join(ROOT, "docs/examples/worker.toml"), overrides });
+    const { db, relay } = loaded.config;
+    const path = writeEffectiveConfig({
+      ...loaded,
+      mode: "agent",
+      config: {
+        ...loaded.config,
+        db: { ...db, path: join(folder, "patina.db") },
+        relay: { ...relay, mode: "on" },
+      },
+      stateFolder: join(folder, "state"),
+      extensionPath: "/nowhere",
+      deadlinePath: "/nowhere",
+    });
+    return readEffectiveConfig(path).supervisor.relay?.retireLimitMs;
+  };
+  expect(retireLimitMs()).toBe(3_600_000);
+  expect(retireLimitMs({ key: "proxy.drain_timeout_ms", value: 30_000, source: "--set" })).toBe(
+    30_000,
+  );
+});
+
 function freeze(mode: Mode, { node = "host" } = {}): string {
   const { config, file, hash } = loadConfig({ file: join(ROOT, "docs/examples/worker.toml") });
   return writeEffectiveConfig({

@@ -12,7 +12,11 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { parseSecretJson } from "#base/text/secrets.ts";
 import { nextConfigFile } from "../../watchdog/supervisor/upgrade-files.ts";
-import type { AlertRules, SupervisorConfig } from "../../watchdog/supervisor/supervisor-config.ts";
+import type {
+  AlertRules,
+  RelayConfig,
+  SupervisorConfig,
+} from "../../watchdog/supervisor/supervisor-config.ts";
 import type { PatinaConfig } from "../config/config.ts";
 import type { Mode } from "../config/host-role.ts";
 import { tcpPlacesOf } from "../config/tcp-ports.ts";
@@ -76,6 +80,8 @@ interface EffectiveConfigSource extends Omit<EffectiveConfig, "overrides" | "sup
   readonly upgradeId?: string;
   /** See `SupervisorConfig`. */
   readonly drainingMax?: number | undefined;
+  /** Whether the operator has set `proxy.drain_timeout_ms`. Defaults to false. */
+  readonly hasDrainTimeout?: boolean;
 }
 
 /**
@@ -84,7 +90,7 @@ interface EffectiveConfigSource extends Omit<EffectiveConfig, "overrides" | "sup
  * written.
  */
 export function writeEffectiveConfig(source: EffectiveConfigSource): string {
-  const { upgradeId, drainingMax, overrides = [], ...rest } = source;
+  const { upgradeId, drainingMax, hasDrainTimeout = false, overrides = [], ...rest } = source;
   const { config, mode, stateFolder } = rest;
   if (mode === "edge" && config.uplink !== undefined) {
     const text = "[uplink] makes this a restricted host, which cannot be an edge";
@@ -95,6 +101,7 @@ export function writeEffectiveConfig(source: EffectiveConfigSource): string {
     hasHttp3: mode === "edge" && config.proxy.http3,
     nodePath: process.execPath,
     edgeEntry: fileURLToPath(new URL("../edge-main.ts", import.meta.url)),
+    relay: config.relay.mode === "off" ? undefined : relayProcess(config, hasDrainTimeout),
     stateFolder,
     alerts: alertRulesOf(config.alerts),
     standbyAfterMs: mode === "edge" ? config.watchdog.standby_ms : 0,
@@ -170,6 +177,18 @@ function agentProcess({
   return {
     env: { MALLOC_ARENA_MAX, UV_THREADPOOL_SIZE: poolSizeOf(0) },
     nodeFlags: ["--max-semi-space-size=1", ...commonFlags()],
+  };
+}
+
+/** Describes the relay process. It copies bytes and performs handshakes, like one HTTP proxy thread. */
+function relayProcess({ proxy, watchdog }: PatinaConfig, hasDrainTimeout: boolean): RelayConfig {
+  return {
+    entry: fileURLToPath(new URL("./relay/relay-main.ts", import.meta.url)),
+    nodeFlags: [...DATA_PLANE_FLAGS, ...STARTUP_FLAGS, helperThreadsFlag(1)],
+    env: { MALLOC_ARENA_MAX: process.env["MALLOC_ARENA_MAX"] ?? "1" },
+    stallLimitMs: watchdog.steady_ms,
+    retireLimitMs: hasDrainTimeout ? proxy.drain_timeout_ms : RELAY_RETIRE_MS,
+    stopLimitMs: proxy.drain_timeout_ms + 2 * STOP_MARGIN_MS,
   };
 }
 
@@ -267,5 +286,7 @@ const API_OPENINGS = 16;
 const POOL_THREADS = 32;
 /** A data plane writes and reopens the access log, and checks its listeners' and upstreams' TLS files. */
 const POOL_THREADS_PER_DATA_PLANE = 7;
+/** A replaced relay holds neither a port nor the database, so it can outlast most downloads. */
+const RELAY_RETIRE_MS = 3_600_000;
 /** Extra time after the HTTP drain for leaving the cluster and closing the database. */
 const STOP_MARGIN_MS = 10_000;

@@ -10,6 +10,8 @@ import { duplicateFd } from "./shared-addon.ts";
  */
 export interface InheritedFds {
   readonly beat: number | null;
+  /** Node's IPC channel for the relay's messages. Null unless the supervisor runs the relay. */
+  readonly relay: number | null;
   /** One socket per HTTP proxy thread. */
   readonly http: readonly number[];
   readonly https: readonly number[];
@@ -31,6 +33,7 @@ export function inheritedFds(text: string | undefined): InheritedFds {
   const fds = JSON.parse(text ?? "{}") as Partial<InheritedFds>;
   return {
     beat: fds.beat ?? null,
+    relay: fds.relay ?? null,
     http: fds.http ?? [],
     https: fds.https ?? [],
     http3: fds.http3 ?? null,

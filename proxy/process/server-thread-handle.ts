@@ -83,9 +83,9 @@ export class ServerThreadHandle {
   }
 
   /** Stops the thread. The relay first drains its connections for up to `deadlineMs`. */
-  async stop(deadlineMs = 0): Promise<void> {
+  async stop(deadlineMs = 0, { hasSuccessor = false } = {}): Promise<void> {
     this.#supervisor.release();
-    if (this.#thread !== null) await stopThread(this.#thread, { deadlineMs, leave: false });
+    if (this.#thread !== null) await stopThread(this.#thread, { deadlineMs, leave: !hasSuccessor });
     this.#options.watchdog.markExited(this.#options.name);
   }
 

@@ -29,6 +29,8 @@ interface RelayListenerOptions extends Pick<RelayServerOptions, "sockets" | "met
 }
 
 export class RelayListener {
+  /** The reasons why the relay is not listening, or null before its first attempt. */
+  problems: readonly string[] | null = null;
   readonly #options: RelayListenerOptions;
   readonly #bus: ThreadBus;
   readonly #peers: RelayPeers;
@@ -74,16 +76,48 @@ export class RelayListener {
     return await this.#listen();
   }
 
-  async stop(deadlineMs: number): Promise<void> {
+  /**
+   * Leaves the port to a successor, and resolves when the remaining streams have ended or have been reset at
+   * the deadline. It may be called again with an earlier deadline.
+   */
+  async retire(deadlineMs: number): Promise<void> {
+    this.#closePort();
+    const expiry = setInterval(() => this.#peers.closeExpired(), EXPIRY_MS);
+    // WebSockets get a close frame shortly before they would be reset.
+    const noticeMs = Math.min(deadlineMs / 2, NOTICE_MS);
+    const notify = (): void => void this.#server.drain(noticeMs, { isStopping: true });
+    const notice = setTimeout(notify, deadlineMs - noticeMs);
+    await this.#server.drain(deadlineMs, { isStopping: false });
+    clearInterval(expiry);
+    clearTimeout(notice);
+    this.#close();
+  }
+
+  /**
+   * Waits for the current streams and for `hostStopped`, and keeps accepting connections meanwhile, because
+   * no other process can serve this host's apps. The streams that are left by then get a short time.
+   */
+  async stop(deadlineMs: number, hostStopped?: Promise<void>): Promise<void> {
+    await Promise.all([this.#server.drain(deadlineMs, { isStopping: true }), hostStopped]);
+    this.#closePort();
+    await this.#server.drain(Math.min(deadlineMs, LAST_STREAMS_MS), { isStopping: true });
+    this.#close();
+  }
+
+  #closePort(): void {
     this.#isStopped = true;
     clearTimeout(this.#retry);
     this.#stopAccepting?.();
-    await this.#server.drain(deadlineMs);
+    this.#stopAccepting = undefined;
+  }
+
+  #close(): void {
     this.#peers.close();
     this.#bus.close();
   }
 
   async #listen(): Promise<string[]> {
+    if (this.#isStopped) return [];
     const { sockets, log, isUpgrade } = this.#options;
     const { host, port } = this.#address;
     const server = createServer((early) => early.destroy());
@@ -98,17 +132,17 @@ export class RelayListener {
       const text = `the relay cannot listen on ${joinHostPort(host, port)}: ${errorText(error)}`;
       setCondition(log, "relay-not-listening", text);
       if (!this.#isStopped) this.#retry = setTimeout(() => void this.#listen(), RETRY_MS);
-      return [text];
+      return (this.problems = [text]);
     }
     this.#stopAccepting = sockets.accept(server, {
       onConnection: (handle) => this.#server.accept(handle),
       onAcceptError: (errno) =>
         setCondition(log, "relay-full", `the relay cannot accept connections (errno ${-errno})`),
     });
-    if (this.#isStopped) this.#stopAccepting();
+    if (this.#isStopped) this.#closePort();
     else this.#bus.serve(RELAY_LISTENING, () => null);
     setCondition(log, "relay-not-listening", null);
-    return [];
+    return (this.problems = []);
   }
 
   /** Forwards the encrypted bytes of a restricted host. The replica's thread performs the handshake. */
@@ -143,3 +177,8 @@ function listenAddressOf({ gossip, uplink }: PatinaConfig, targets: LocalTargets
 const CONNECTIONS_MAX = 100_000;
 const BACKLOG = 4_096;
 const RETRY_MS = 2_000;
+/** Interval at which a retired relay checks whether its peers' certificates have expired. */
+const EXPIRY_MS = 1_000;
+const NOTICE_MS = 1_000;
+/** No connection is accepted during this time, so it lengthens the outage of a restart. */
+const LAST_STREAMS_MS = 2_000;

@@ -63,7 +63,6 @@ export class RelayServer {
   readonly #onread: ReadInto;
   #handshakes = 0;
   #authenticated = 0;
-  #onEmpty: (() => void) | undefined;
 
   constructor(options: RelayServerOptions) {
     this.#options = options;
@@ -101,21 +100,25 @@ export class RelayServer {
 
   /**
    * Closes the spare connections, upon which each edge closes its other connections as soon as they are
-   * idle. Resolves when none is left. Stop accepting connections first.
+   * idle, and with `isStopping` also its WebSockets. Resolves when the current connections have closed.
    */
-  async drain(deadlineMs: number): Promise<void> {
+  async drain(deadlineMs: number, { isStopping = true } = {}): Promise<void> {
     for (const socket of this.#unused) {
-      if (this.#greeted.has(socket)) this.#send(socket, "RELAY_CLOSED", () => socket.destroy());
+      if (isStopping && this.#greeted.has(socket))
+        this.#send(socket, "RELAY_CLOSED", () => socket.destroy());
       else socket.destroy();
     }
+    const serving = [...this.#serving];
     const timer = setTimeout(() => {
       const text =
         "the relay has reset the connections that were still open at the end of its drain; proxy.drain_timeout_ms sets that limit";
       const connectionsByApp = Object.fromEntries(this.#countByApp.entries().take(LOGGED_APPS_MAX));
       this.#options.log.warn?.("relay-drain-timeout", text, { connectionsByApp });
-      for (const socket of this.#serving) socket.resetAndDestroy();
+      for (const socket of serving) if (!socket.destroyed) socket.resetAndDestroy();
     }, deadlineMs);
-    if (this.#serving.size > 0) await new Promise<void>((resolve) => (this.#onEmpty = resolve));
+    await Promise.all(
+      serving.map((socket) => new Promise<void>((resolve) => socket.on("close", () => resolve()))),
+    );
     clearTimeout(timer);
   }
 
@@ -215,7 +218,6 @@ export class RelayServer {
     socket.on("close", () => {
       this.#count(appId, -1);
       this.#serving.delete(socket);
-      if (this.#serving.size === 0) this.#onEmpty?.();
     });
     void new SocketPipe(socket, {
       sockets,

@@ -33,7 +33,7 @@ export interface UpstreamOwner {
   upstreamUnreachable?(): void;
   /** Called repeatedly while the link is unresponsive although its upstream accepts new connections. */
   upstreamForgotten?(): void;
-  /** Called when the relay that carries the link has started to drain. */
+  /** Called when the relay that carries the link is about to stop. */
   relayDraining?(): void;
   /** The upstream closed its sending side. `upstreamClosed` may follow. */
   upstreamEnded(): void;

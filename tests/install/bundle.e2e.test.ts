@@ -92,6 +92,7 @@ test.each([
   ["bin/cli.js", /zod|undici|better-sqlite3/],
   ["bin/quick-proxy/proxy-main.js", /zod|undici|better-sqlite3/],
   ["proxy/edge-main.js", /zod|undici/],
+  ["proxy/process/relay/relay-main.js", /zod|undici|better-sqlite3/],
   ["proxy/process/threads/data-plane-thread.js", /zod|undici|better-sqlite3/],
 ])("%s does not load %s at startup", (entry, unwanted) => {
   const files = new Set([join(dist, entry)]);

@@ -22,6 +22,7 @@ export const RELEASES = {
   "0.2": "077e2da",
   "0.3": "3e2a0ec",
   "0.4": "cf2d7d9",
+  "0.5": "94e994a",
 } as const;
 
 /**

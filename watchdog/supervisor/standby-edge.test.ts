@@ -128,6 +128,7 @@ class World {
         pid,
         signal: (signal) => void this.events.push(`${pid}: ${signal}`),
         send: (order) => void this.events.push(`${pid}: ${order}`),
+        notify: () => undefined,
       },
       startedMs: 0,
       startupScale: 1,

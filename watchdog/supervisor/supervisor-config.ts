@@ -60,6 +60,20 @@ export const ALERT_RULES: AlertRules = {
   repeatMs: 3_600_000,
 };
 
+/** Describes the relay process. All times are in milliseconds. */
+export interface RelayConfig {
+  /** Absolute path of the entry point, which receives the config's path as its first argument. */
+  readonly entry: string;
+  readonly nodeFlags: readonly string[];
+  readonly env: Readonly<Record<string, string>>;
+  /** Time for which the process may block before it is replaced. */
+  readonly stallLimitMs: number;
+  /** Time for which a relay carries its streams after an upgrade has replaced it. */
+  readonly retireLimitMs: number;
+  /** Time from the start of the host's shutdown until SIGKILL. */
+  readonly stopLimitMs: number;
+}
+
 /** The `supervisor` section of the effective config. */
 export interface SupervisorConfig {
   readonly listen: readonly ListenConfig[];
@@ -73,6 +87,11 @@ export interface SupervisorConfig {
    * argument.
    */
   readonly edgeEntry: string;
+  /**
+   * Absent if the relay is off. A supervisor of 0.5 ignores it, and a config of 0.5 lacks it. The edge
+   * process then runs the relay in a thread.
+   */
+  readonly relay?: RelayConfig | undefined;
   /** Node executable for the edge. Defaults to the one that runs the supervisor. */
   readonly nodePath?: string;
   /** Node flags, placed before the entry point. */

@@ -1,6 +1,6 @@
 /**
  * The supervisor keeps the listening sockets open, runs one edge (proxy) process on them, restarts
- * it when needed, and raises alerts.
+ * it when needed, and raises alerts. It also runs the relay process, if the config has one.
  *
  * `RestartPolicy` decides when to start and stop the edge. `StallDetector` decides when an edge is
  * unresponsive, so that a supervisor that was paused itself does not kill a healthy edge. This
@@ -26,12 +26,19 @@ import { BuildFingerprint } from "./driver/build-fingerprint.ts";
 import { EdgeReports, abortReport, unresponsiveReport } from "./driver/edge-reports.ts";
 import { FileQueue } from "./driver/file-queue.ts";
 import { startEdge } from "./driver/edge-process.ts";
-import type { EdgeExit, EdgeProcess, EdgeRequest, EdgeRun } from "./driver/edge-process.ts";
+import type {
+  EdgeExit,
+  EdgeProcess,
+  EdgeRequest,
+  EdgeRun,
+  LogReader,
+} from "./driver/edge-process.ts";
 import { MachineLoop } from "../machine-loop.ts";
 import { ServiceNotifier } from "./driver/service-notifier.ts";
 import { EXIT, PERMANENT_EXIT_CODES } from "./exit-codes.ts";
 import { type HeldSocket, type Listening, httpsAddressOf, startListening } from "./held-sockets.ts";
 import { Http3Sockets } from "./http3-sockets.ts";
+import { RelayProcesses } from "./relay-processes.ts";
 import { StandbyEdge } from "./standby-edge.ts";
 import { StartupFile } from "./startup-file.ts";
 import { claimStateFolder, inUseText, releaseStateFolder } from "./state-folder.ts";
@@ -42,11 +49,7 @@ import { Upgrades } from "./upgrades.ts";
 interface SupervisorOptions {
   /** Lets the caller start opening the sockets before this module has loaded. */
   readonly listening?: Promise<Listening>;
-  /** Receives the log instead of standard error: the supervisor's lines, and each edge process's stream. */
-  readonly logReader?: {
-    readLine(line: string): void;
-    readStream(stream: NodeJS.ReadableStream): void;
-  };
+  readonly logReader?: LogReader;
 }
 
 /** Supervises the edge until it is stopped permanently, and returns the exit code. */
@@ -151,6 +154,7 @@ class Supervisor {
   /** The previous edge process, from its exit until its alert is raised. */
   #ended: EdgeRun | null = null;
   readonly #upgrades: Upgrades;
+  readonly #relays: RelayProcesses;
   readonly #standbyEdge: StandbyEdge;
   readonly #startupFile: StartupFile;
   readonly #policyLoop: MachineLoop<RestartInput, RestartOutput>;
@@ -187,17 +191,26 @@ class Supervisor {
       giveUpExits: config.giveUpExits ?? 10,
     });
     this.#policyLoop = new MachineLoop(this.#policy, (output) => this.#perform(output));
-    this.#upgrades = new Upgrades({
+    const common = {
       activeConfig: { config, path: configPath },
       log,
       alerts: this.#alerts,
+      startupScale: () => this.#startupScale.factorAt(performance.now()),
+    };
+    const edges = () => ({
+      active: this.#run?.process,
+      candidate: this.#upgrades.candidate?.process,
+    });
+    this.#relays = new RelayProcesses({ ...common, logReader: parts.logReader, edges });
+    this.#upgrades = new Upgrades({
+      ...common,
       files,
       reports: this.#reports,
+      relays: this.#relays,
       edge: () => this.#run,
       setEdge: (run) => (this.#run = run).http3?.activate(),
       canStart: (from) => from.config.hasHttp3 !== true || !parts.http3.isFull,
       start: (from) => this.#start(from, "takeOver"),
-      startupScale: () => this.#startupScale.factorAt(performance.now()),
       timedOut: (run) => this.#lengthenStartupLimits(run.startupScale),
       begun: () => parts.notifier.notifyReloading(),
       over: () => parts.notifier.notify("READY=1"),
@@ -229,6 +242,7 @@ class Supervisor {
         if (nowMs - beforeMs < SIGNAL_ECHO_MS) return;
         this.#parts.notifier.notify("STOPPING=1");
         this.#upgrades.stop();
+        this.#relays.stop();
         if (beforeMs === -Infinity) void this.#standbyEdge.close();
         else this.#standbyEdge.kill();
         this.#policyLoop.run({ kind: "stop", signal });
@@ -239,10 +253,11 @@ class Supervisor {
     this.#parts.notifier.start();
     const poll = setInterval(() => this.#pollSilence(), this.#pollPeriodMs);
     this.#policyLoop.run({ kind: "start" });
+    this.#relays.start();
     const code = await finished;
     clearInterval(poll);
     this.#policyLoop.stop();
-    await Promise.all([this.#upgrades.close(), this.#standbyEdge.close()]);
+    await Promise.all([this.#upgrades.close(), this.#standbyEdge.close(), this.#relays.close()]);
     await this.#parts.files.settle(FILES_LIMIT_MS);
     await this.#alerts.settle(ALERT_LIMIT_MS);
     await this.#parts.notifier.settle(NOTICE_LIMIT_MS);
@@ -290,6 +305,7 @@ class Supervisor {
       { from, sockets, http3: http3?.grant, awaits, startupScale, logReader },
       {
         line: (line) => this.#onLine(run, line),
+        forRelay: (body) => this.#relays.forward(edge, body),
         notStarted: (error) => this.#log.error("edge-not-started", errorText(error)),
         exited: (code, signal) => resolve(this.#onExited(run, { code, signal })),
         closed: () => void ended.then(() => this.#alertRestart(run)),

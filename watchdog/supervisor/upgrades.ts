@@ -14,6 +14,7 @@ import type { EdgeReports } from "./driver/edge-reports.ts";
 import type { FileQueue } from "./driver/file-queue.ts";
 import type { EdgeExit, EdgeRun } from "./driver/edge-process.ts";
 import { MachineLoop } from "../machine-loop.ts";
+import type { RelayProcesses } from "./relay-processes.ts";
 import { RetiredEdges } from "./retired-edges.ts";
 import {
   type EdgeConfig,
@@ -32,6 +33,7 @@ interface UpgradesParts {
   readonly alerts: Pick<Alerts, "raise" | "resolve">;
   readonly files: FileQueue;
   readonly reports: Pick<EdgeReports, "summarize">;
+  readonly relays: Pick<RelayProcesses, "prepare" | "promote" | "rollBack">;
   /** Returns the active edge, or null if there is none at the moment. */
   readonly edge: () => EdgeRun | null;
   readonly setEdge: (run: EdgeRun) => void;
@@ -172,6 +174,7 @@ export class Upgrades {
     });
     this.#parts.begun();
     this.#candidate = this.#parts.start(from);
+    this.#parts.relays.prepare(from);
   }
 
   /** Makes an upgrade's new process the active edge. Later restarts use its config. */
@@ -181,6 +184,7 @@ export class Upgrades {
     const previous = this.#parts.edge();
     this.#candidate = null;
     this.#parts.setEdge(candidate);
+    this.#parts.relays.promote(candidate.from);
     const { path } = this.#parts.activeConfig;
     this.#changeFile(path, async () => {
       this.#activeConfig = await takeNextConfig(candidate.from, path);
@@ -203,6 +207,7 @@ export class Upgrades {
   #reportRollback(failure: UpgradeFailure): void {
     const candidate = this.#candidate;
     if (candidate !== null && failure.cause !== "exited") this.#parts.timedOut(candidate);
+    this.#parts.relays.rollBack(this.#activeConfig);
     const msg = failureText(failure);
     void this.#parts.reports.summarize(candidate).then((report) => {
       const fields = { ...failure, pid: candidate?.process.pid, ...report.fields };

@@ -68,7 +68,7 @@ export async function prepareHost(
     ...overridesFromGlobals(options),
     ...overridesFromFlags(options.set ?? []),
   ];
-  const { config, file, hash, warnings, memory } = await loadWithFormerName({
+  const { config, file, hash, warnings, memory, hasDrainTimeout } = await loadWithFormerName({
     file: options.config,
     overrides,
     mode,
@@ -93,6 +93,7 @@ export async function prepareHost(
       hash,
       memoryLimitBytes: memory?.limitBytes,
       drainingMax: memory?.drainingMax,
+      hasDrainTimeout,
       stateFolder,
       extensionPath: crsqlitePath(),
       deadlinePath: sqlDeadlinePath(),

@@ -72,7 +72,7 @@ export async function upgrade(
  */
 export async function replaceProcess(
   inForce: EffectiveConfig,
-  { config, file, hash, warnings, memory }: LoadedConfig,
+  { config, file, hash, warnings, memory, hasDrainTimeout }: LoadedConfig,
   upgradeId: string = randomUUID(),
 ): Promise<UpgradeReport> {
   const { mode, stateFolder, overrides, inherited = [] } = inForce;
@@ -91,6 +91,7 @@ export async function replaceProcess(
     hash,
     memoryLimitBytes: memory?.limitBytes,
     drainingMax: memory?.drainingMax,
+    hasDrainTimeout,
     stateFolder,
     extensionPath: crsqlitePath(),
     deadlinePath: sqlDeadlinePath(),

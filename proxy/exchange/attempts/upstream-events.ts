@@ -135,8 +135,18 @@ export class UpstreamEvents implements UpstreamOwner {
     if (this.#attempts.mayReconnect()) this.#connectionLost(CLOSE_CAUSE.forgotten);
   }
 
+  /** The upstream's host is stopping. It cannot know which of its streams will never end, so the edge ends them. */
   relayDraining(): void {
-    if (this.#exchange.phase === "tunnel") this.#tunnel.leave();
+    const exchange = this.#exchange;
+    const { connection } = exchange;
+    if (exchange.phase === "tunnel") this.#tunnel.leave();
+    const endIfEndless = (): void => {
+      if (exchange.connection !== connection) return;
+      const { phase } = exchange;
+      if (phase === "tunnel" || (phase === "answering" && !exchange.relay.hasKnownLength))
+        exchange.failAttempt(MACHINE_FAILURE.tcpReset, "RELAY_CLOSED");
+    };
+    setTimeout(endIfEndless, ENDLESS_GRACE_MS).unref();
   }
 
   upstreamEnded(): void {
@@ -313,5 +323,7 @@ export class UpstreamEvents implements UpstreamOwner {
   }
 }
 
+/** Enough for most responses of unknown length, and less than the 10 s that `docker stop` waits. */
+const ENDLESS_GRACE_MS = 5_000;
 /** Slightly less than the second after which Linux resends a SYN. */
 const SYN_RETRANSMIT_MS = 900;

@@ -232,6 +232,11 @@ export class ResponseRelay {
     return this.#body.isComplete;
   }
 
+  /** Whether the upstream has announced the length of the body. */
+  get hasKnownLength(): boolean {
+    return this.#body.kind === BODY.length;
+  }
+
   /** Ends the input of any open body transform or tap. Call it before the upstream is released. */
   upstreamFinished(): void {
     if (this.#transform === null) return this.#endTap();

@@ -1,4 +1,4 @@
-/** Entry point of the relay thread, which connects other edges to this host's services. */
+/** Entry point of the relay thread, which replaces the relay process under a supervisor of 0.5. */
 import { parentPort, workerData } from "node:worker_threads";
 import { LogLevelCell } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
@@ -30,7 +30,8 @@ const listener = new RelayListener({
 loop.beat.enter("steady");
 parentPort?.on("message", (command: ThreadCommand) => {
   if (command.kind !== "stop") return;
-  void listener.stop(command.deadlineMs).then(() => {
+  const { deadlineMs, leave } = command;
+  void (leave ? listener.stop(deadlineMs) : listener.retire(deadlineMs)).then(() => {
     loop.leave();
     parentPort?.close();
   });

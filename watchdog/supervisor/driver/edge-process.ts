@@ -7,7 +7,8 @@
  * socket's descriptor when it dies. Every socket of a group therefore comes with a spare descriptor
  * for a replacement thread, except the first, which belongs to the main thread. A socket with
  * `openings` is passed that many times, on consecutive descriptors. `http3` is an `Http3Grant`,
- * and needs no spares, because a thread duplicates its UDP socket.
+ * and needs no spares, because a thread duplicates its UDP socket. `relay` is Node's IPC channel, which
+ * exists only if the supervisor runs the relay.
  *
  * Commands are sent as lines on the process's stdin, where `proxy/process/supervisor-commands.ts`
  * reads them. `PATINA_AWAITS` names the command that the process must wait for before it serves.
@@ -17,10 +18,17 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { Readable } from "node:stream";
 import { type LateWork, type PipeMessage, PipeReader } from "../../core/pipe-messages.ts";
+import type { RelayNotice } from "../../core/relay-messages.ts";
 import type { RestartOutput } from "../../core/restart-policy.ts";
 import type { HeldSocket } from "../held-sockets.ts";
 import type { Http3Grant, Http3Lease } from "../http3-sockets.ts";
 import type { EdgeConfig } from "../upgrade-files.ts";
+
+/** Receives the log instead of standard error: single lines, and the stream of each child process. */
+export interface LogReader {
+  readLine(line: string): void;
+  readStream(stream: NodeJS.ReadableStream): void;
+}
 
 export interface EdgeExit {
   readonly code: number | null;
@@ -64,7 +72,7 @@ export interface EdgeRequest {
   /** Factor for the process's own startup limits. It is passed as `PATINA_STARTUP_SCALE`. */
   readonly startupScale: number;
   /** Reads the process's standard error, which is otherwise inherited. */
-  readonly logReader?: { readStream(stream: NodeJS.ReadableStream): void } | undefined;
+  readonly logReader?: LogReader | undefined;
 }
 
 /**
@@ -83,6 +91,8 @@ type EdgeCommand =
 
 interface EdgeEvents {
   line(line: PipeMessage): void;
+  /** The process has sent a message for the relay processes. */
+  forRelay(body: unknown): void;
   /** The process could not be spawned. `exited` follows with code 1. */
   notStarted(error: unknown): void;
   /** The process exited. Called once. */
@@ -97,12 +107,16 @@ export interface EdgeProcess {
   signal(signal: NodeJS.Signals): void;
   /** Sends a command. Does nothing if the process has exited. */
   send(order: EdgeCommand): void;
+  /** Sends a message about a relay process. Does nothing if the process has no channel for it. */
+  notify(notice: RelayNotice): void;
 }
 
 export function startEdge(request: EdgeRequest, events: EdgeEvents): EdgeProcess {
   const { from, sockets } = request;
   const { config, path } = from;
   const { fds, stdio } = describeFds(sockets, request.http3);
+  const ipc = config.relay === undefined ? [] : (["ipc"] as const);
+  if (ipc.length > 0) fds["relay"] = BEAT_FD + stdio.length + 1;
   const flags = config.nodeFlags ?? [];
   const nodePath = config.nodePath ?? process.execPath;
   const env = {
@@ -115,7 +129,7 @@ export function startEdge(request: EdgeRequest, events: EdgeEvents): EdgeProcess
   let child: ChildProcess;
   try {
     child = spawn(nodePath, [...flags, config.edgeEntry, path], {
-      stdio: ["pipe", "inherit", request.logReader ? "pipe" : "inherit", "pipe", ...stdio],
+      stdio: ["pipe", "inherit", request.logReader ? "pipe" : "inherit", "pipe", ...stdio, ...ipc],
       env,
       detached: true,
     });
@@ -127,7 +141,7 @@ export function startEdge(request: EdgeRequest, events: EdgeEvents): EdgeProcess
       events.exited(1, null);
       events.closed();
     });
-    return { pid: 0, signal: () => undefined, send: () => undefined };
+    return { pid: 0, signal: () => undefined, send: () => undefined, notify: () => undefined };
   }
   // A write fails if the process has already exited. `exited` reports that.
   child.stdin?.on("error", () => undefined);
@@ -138,6 +152,7 @@ export function startEdge(request: EdgeRequest, events: EdgeEvents): EdgeProcess
     const limit = new Promise((resolve) => setTimeout(resolve, PIPE_LIMIT_MS));
     void Promise.race([isPipeRead, limit]).then(() => events.closed());
   };
+  child.on("message", (body) => events.forRelay(body));
   child.once("exit", onEnd);
   child.once("error", (error) => {
     if (child.pid !== undefined) return;
@@ -149,6 +164,7 @@ export function startEdge(request: EdgeRequest, events: EdgeEvents): EdgeProcess
     // Signalling an exited process is harmless, and `exited` reports the exit.
     signal: (signal) => void child.kill(signal),
     send: (order) => void child.stdin?.write(`${order}\n`),
+    notify: (notice) => void (child.connected && child.send(notice, () => undefined)),
   };
 }
 

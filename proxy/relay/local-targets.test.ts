@@ -2,12 +2,17 @@ import { expect, test } from "vitest";
 import { parseServicePlace } from "../../routing/table/service-place.ts";
 import { parseAddress } from "../../routing/table/table-rows.ts";
 import { configFile } from "../config/config.ts";
-import { bridgeRoutesIn, LocalTargets } from "./local-targets.ts";
+import { parseRoutes } from "./host-network.ts";
+import { LocalTargets } from "./local-targets.ts";
 
 const gossip = { addr: "10.0.0.2:8787", external_addr: "192.0.2.2:8787", plaintext: true };
 
 function targetsOf(config: object): LocalTargets {
-  const network = { addresses: ["172.17.0.1", "10.0.0.2"], bridges: ["172.17.0.1/16"] };
+  const links = [
+    { name: "docker0", network: "172.17.0.0/16" },
+    { name: "br0", network: "10.0.0.0/24" },
+  ];
+  const network = { addresses: ["172.17.0.1", "10.0.0.2"], links, routers: [] };
   return new LocalTargets(configFile.parse(config), "/state", () => network);
 }
 
@@ -33,11 +38,17 @@ test.each([
   expect(targetsOf(config).resolve({ host, port: 0 }) !== null).toBe(isAllowed);
 });
 
-test("only the routes of container bridges count as local networks", () => {
-  const routes = ["docker0", "br0", "eth0"].map(
-    (name, at) => `${name}\t00001${at + 1}AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0`,
-  );
-  expect(bridgeRoutesIn(routes.join("\n"))).toEqual(["172.17.0.0/16"]);
+test("the kernel's routes are parsed into attached networks and routers", () => {
+  const routes = [
+    "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU",
+    "eth0\t00000000\t0100000A\t0003\t0\t0\t0\t00000000\t0",
+    "wg0\t00000000\t00000000\t0001\t0\t0\t0\t00000000\t0",
+    "docker0\t000011AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0",
+  ];
+  expect(parseRoutes(routes.join("\n"))).toEqual({
+    links: [{ name: "docker0", network: "172.17.0.0/16" }],
+    routers: ["10.0.0.1"],
+  });
 });
 
 test.each([

@@ -1,10 +1,8 @@
 /** Decides which addresses are local to this host, and which of them it may connect to for a service. */
-import { readFileSync } from "node:fs";
 import { isIP } from "node:net";
-import { networkInterfaces } from "node:os";
 import { dirname, join } from "node:path";
 import { splitHostPort } from "#base/net/host-port.ts";
-import { LOOPBACK } from "#base/net/network-set.ts";
+import { LOOPBACK, NetworkSet } from "#base/net/network-set.ts";
 import { isSocketPlace } from "#base/rows/service-via.ts";
 import type { Place } from "../../routing/types.ts";
 import type { PatinaConfig } from "../config/config.ts";
@@ -12,12 +10,14 @@ import { addressTest } from "../sockets/address-list.ts";
 import { clientAddress } from "../sockets/core/client-address.ts";
 import { certificatesIn } from "../tls/pem-files.ts";
 import { claimedIdentityOf } from "../tls/restricted-claim.ts";
-
-interface HostNetwork {
-  /** The addresses of the interfaces, other than loopback. */
-  readonly addresses: readonly string[];
-  readonly bridges: readonly string[];
-}
+import {
+  type HostNetwork,
+  isBridge,
+  type Link,
+  readHostNetwork,
+  readRecordedBridges,
+  saveRecordedBridges,
+} from "./host-network.ts";
 
 export class LocalTargets {
   /** The address at which other hosts reach this host's relay. Behind NAT, no interface has it. */
@@ -26,7 +26,9 @@ export class LocalTargets {
   readonly #stateFolder: string;
   readonly #read: () => HostNetwork;
   readonly #isDirect: ReturnType<typeof addressTest>;
-  #addresses: readonly string[] = [];
+  #network: HostNetwork = { addresses: [], links: [], routers: [] };
+  #recorded: readonly Link[] = [];
+  #bridges = new NetworkSet([]);
   #isInside: ReturnType<typeof addressTest> = null;
   #readAtMs = -Infinity;
 
@@ -48,8 +50,52 @@ export class LocalTargets {
     if (isSocketPlace(place) || LOOPBACK.has(host)) return true;
     const isKnown = (): boolean => host === this.endpoint.host || this.#isInside?.(host) === true;
     // A container's bridge can be created just before the container is published.
-    if (performance.now() - this.#readAtMs > (isKnown() ? HIT_MS : MISS_MS)) this.#refresh();
+    const ageMs = performance.now() - this.#readAtMs;
+    // A known address needs no file, so that a stalled disk does not delay its connections.
+    if (isKnown() && ageMs > HIT_MS) this.#readNetwork();
+    if (!isKnown() && ageMs > MISS_MS) this.refresh();
     return isKnown();
+  }
+
+  /** Returns whether an address is in the network of a container bridge, as the bridge's own address is. */
+  isOnBridge(host: string): boolean {
+    return this.isLocal({ host, port: 1 }) && this.#bridges.has(host);
+  }
+
+  /** Returns the addresses that lead to this host's own programs, other than loopback. */
+  ownAddresses(): string[] {
+    if (performance.now() - this.#readAtMs > HIT_MS) this.refresh();
+    const { addresses, routers } = this.#network;
+    const all = [
+      ...addresses,
+      this.endpoint.host,
+      ...routers.filter((ip) => this.#bridges.has(ip)),
+    ];
+    return all.filter((ip) => !LOOPBACK.has(ip));
+  }
+
+  /** Returns the smallest attached network that contains an address, as of the last refresh. */
+  linkOf(host: string): Link | undefined {
+    const bitsOf = ({ network }: Link): number => Number(network.split("/")[1] ?? 128);
+    return this.#network.links
+      .filter(({ network }) => new NetworkSet([network]).has(host))
+      .toSorted((one, other) => bitsOf(other) - bitsOf(one))[0];
+  }
+
+  /** Makes all instances treat the attached network of an address, if there is one, as a bridge. Throws if the disk fails. */
+  recordBridgeOf(host: string): void {
+    const link = this.linkOf(host);
+    if (link === undefined || isBridge(link, this.#recorded)) return;
+    const present = this.#recorded.filter((one) =>
+      this.#network.links.some(({ name, network }) => name === one.name && network === one.network),
+    );
+    saveRecordedBridges(this.#stateFolder, [...present, link]);
+    this.refresh();
+  }
+
+  refresh(): void {
+    if (this.#config.sources.docker) this.#recorded = readRecordedBridges(this.#stateFolder);
+    this.#readNetwork();
   }
 
   /**
@@ -63,15 +109,16 @@ export class LocalTargets {
     if (host !== this.endpoint.host || this.hasAddress(host)) return place;
     // A connection to the public address of a NAT would pass through the provider's firewall.
     const bound = splitHostPort(this.#config.gossip.addr).host;
-    const own = this.#addresses.includes(bound)
+    const own = this.#network.addresses.includes(bound)
       ? bound
-      : this.#addresses.find((one) => isIP(one) === isIP(host));
+      : this.#network.addresses.find((one) => isIP(one) === isIP(host));
     return own === undefined ? null : { host: own, port };
   }
 
   hasAddress(host: string): boolean {
     return (
-      LOOPBACK.has(host) || (this.isLocal({ host, port: 1 }) && this.#addresses.includes(host))
+      LOOPBACK.has(host) ||
+      (this.isLocal({ host, port: 1 }) && this.#network.addresses.includes(host))
     );
   }
 
@@ -88,9 +135,11 @@ export class LocalTargets {
     return `${path} is outside routing.socket_directories (${directories.join(", ")}); move the socket, or add its directory`;
   }
 
-  #refresh(): void {
-    const { addresses, bridges } = this.#read();
-    this.#addresses = addresses;
+  #readNetwork(): void {
+    this.#network = this.#read();
+    const { addresses, links } = this.#network;
+    const bridges = links.flatMap((link) => (isBridge(link, this.#recorded) ? link.network : []));
+    this.#bridges = new NetworkSet(bridges);
     this.#isInside = addressTest([...addresses, ...bridges, ...this.#config.relay.local_networks]);
     this.#readAtMs = performance.now();
   }
@@ -105,40 +154,5 @@ function endpointOf({ gossip, relay, uplink }: PatinaConfig): Place {
   return { host: clientAddress(host), port };
 }
 
-function readHostNetwork(): HostNetwork {
-  const all = Object.entries(networkInterfaces())
-    .flatMap(([name, addresses = []]) => addresses.map((one) => ({ name, ...one })))
-    .filter(({ address }) => !LOOPBACK.has(address) && !address.startsWith("fe80:"));
-  const bridges = all.flatMap(({ name, cidr }) => (BRIDGE.test(name) ? (cidr ?? []) : []));
-  return {
-    addresses: all.map(({ address }) => address),
-    // The list of interfaces omits a bridge on which no container is running, but its route exists.
-    bridges: [...bridges, ...bridgeRoutesIn(readRoutes())],
-  };
-}
-
-function readRoutes(): string {
-  try {
-    return readFileSync("/proc/self/net/route", "latin1");
-  } catch (error) {
-    // A sandbox can hide the file. Only the bridges that are in use are then known.
-    if (["ENOENT", "EACCES"].includes((error as NodeJS.ErrnoException).code ?? "")) return "";
-    throw error;
-  }
-}
-
-/** Returns the networks on container bridges in the text of `/proc/net/route`, whose numbers are little-endian. */
-export function bridgeRoutesIn(text: string): string[] {
-  return text.split("\n").flatMap((line) => {
-    const [name = "", destination = "", gateway, , , , , mask = ""] = line.split(/\s+/);
-    const bits = Number.parseInt(mask, 16).toString(2).replaceAll("0", "").length;
-    if (!BRIDGE.test(name) || gateway !== "00000000" || bits === 0) return [];
-    return `${Buffer.from(destination, "hex").toReversed().join(".")}/${bits}`;
-  });
-}
-
-/** The default bridges of Docker, Podman, nerdctl, LXC, LXD, Incus and libvirt. Others may join a LAN. */
-const BRIDGE =
-  /^(?:br-[\da-f]{12}|(?:docker|podman|cni-podman|nerdctl|lxcbr|lxdbr|incusbr|virbr)\d+)$/;
 const HIT_MS = 1_000;
 const MISS_MS = 20;

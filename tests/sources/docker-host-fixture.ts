@@ -73,7 +73,7 @@ export class DockerHost implements AsyncDisposable {
   async startPatina(): Promise<Running> {
     const lines = ['proxy.http = "127.0.0.1:8080"', 'sources.docker.socket = "/run/docker.sock"'];
     await this.write("edge.toml", lines.join("\n"));
-    const edge = this.start(`exec env ${PATINA_ENVIRONMENT} ${PATINA} run --config edge.toml`);
+    const edge = this.start(`exec ${PATINA_COMMAND} run --config edge.toml`);
     await edge.waitForOutput("edge-ready");
     return edge;
   }
@@ -123,6 +123,12 @@ export class DockerHost implements AsyncDisposable {
   }
 }
 
+/** Returns the command that starts a container of an app, which responds to `APP.test`. */
+export function runCommand(app: string, flags: string): string {
+  const labels = `-l patina.app=${app} -l patina.hostnames=${app}.test`;
+  return `docker run -d --name app-${app} -e WHOAMI_NAME=${app} ${labels} ${flags} ${WHOAMI}`;
+}
+
 const PATINA = `${process.execPath} ${join(ROOT, "bin/cli.ts")}`;
 const PATINA_ENVIRONMENT = Object.entries({
   ...TOLERANT_CONFIG,
@@ -131,6 +137,8 @@ const PATINA_ENVIRONMENT = Object.entries({
 })
   .map(([name, value]) => `${name}=${value}`)
   .join(" ");
+/** Runs this checkout in the sandbox. */
+export const PATINA_COMMAND = `env ${PATINA_ENVIRONMENT} ${PATINA}`;
 /** The `opt` plugin would create a directory outside the sandbox. */
 const CONTAINERD_CONFIG = `version = 2
 disabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"]

@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
-import { DockerHost, WHOAMI } from "./docker-host-fixture.ts";
+import { DockerHost, runCommand, WHOAMI } from "./docker-host-fixture.ts";
 import { matchesOutput, parseSteps } from "../repository/example-blocks.ts";
 import { needs } from "../support/peer-tests.ts";
 import { LIMIT_MS, until } from "../support/request-fixture.ts";
@@ -150,8 +150,3 @@ test(
     await host.serves("a.test", "a");
   },
 );
-
-function runCommand(app: string, flags: string): string {
-  const labels = `-l patina.app=${app} -l patina.hostnames=${app}.test`;
-  return `docker run -d --name app-${app} -e WHOAMI_NAME=${app} ${labels} ${flags} ${WHOAMI}`;
-}

@@ -40,7 +40,10 @@ export async function create(name: string, options: CreateOptions): Promise<void
     throw new PatinaError("USAGE", "--hostname, --network and --machine-prefix need --app");
   }
   if (networks === undefined && options.loopbackPort !== undefined)
-    throw new PatinaError("USAGE", "--loopback-port needs --app and --network 127.0.0.1");
+    throw new PatinaError(
+      "USAGE",
+      "--loopback-port needs --app, and --network with 127.0.0.1 or an address of the host",
+    );
   const quotas = {
     machines_max: quotaOf("--machines-max", options.machinesMax, app),
     hostnames_max: quotaOf("--hostnames-max", options.hostnamesMax, app),

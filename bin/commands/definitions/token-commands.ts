@@ -14,7 +14,7 @@ export function addTokenCommands(patina: Command): void {
     .option("--admin", "allow everything")
     .option("--hostname <name>", "let the app use this hostname or *.domain (repeatable)", append)
     .option("--network <cidr>", "let the app run services in this network (repeatable)", append)
-    .option("--loopback-port <range>", "let the app use these relayed loopback ports", append)
+    .option("--loopback-port <range>", "let the app use these ports of the host itself", append)
     .option("--machine-prefix <text>", 'required start of new machine IDs (default: "APP-")')
     .option("--machines-max <count>", 'machine quota, or "none" (default: 1000)')
     .option("--hostnames-max <count>", 'hostname quota, or "none" (default: 10000)')

@@ -10,6 +10,7 @@ import type { SqlValue } from "../../../replica/types.ts";
 export interface OwnService {
   readonly machine: string;
   readonly app: string;
+  readonly state: string;
   readonly name: string;
   /** `IP:PORT` or `unix:PATH`. */
   readonly address: string;
@@ -30,10 +31,10 @@ export async function* readOwnServices(
     const machines = new Set(rows.map((row) => row.at(-1)));
     after = machines.size < PAGE_MACHINES ? undefined : rows.at(-1)?.at(-1);
     for (const row of rows.filter(([, , name]) => name !== null)) {
-      const [machine = "", app = "", name = "", column = "", protocol = "", connectAs] =
+      const [machine = "", app = "", name = "", column = "", protocol = "", connectAs, state = ""] =
         row.map(String);
       const { address } = splitVia(column);
-      yield { machine, app, name, address, protocol, connectAs: connectAs || undefined };
+      yield { machine, app, state, name, address, protocol, connectAs: connectAs || undefined };
     }
   }
 }
@@ -50,8 +51,8 @@ export function pacedScan(scan: () => Promise<void>): () => void {
 
 /** The store thread does nothing else during a query. */
 const PAGE_MACHINES = 500;
-const PAGE = `SELECT m.id, m.app_id, s.name, s.address, s.protocol, coalesce(c.status, ''), m.position
-  FROM (SELECT id, app_id, rowid AS position FROM patina_machines
+const PAGE = `SELECT m.id, m.app_id, s.name, s.address, s.protocol, coalesce(c.status, ''), m.state, m.position
+  FROM (SELECT id, app_id, state, rowid AS position FROM patina_machines
     WHERE node_id = ? AND rowid > ? ORDER BY rowid LIMIT ${PAGE_MACHINES}) m
   LEFT JOIN patina_services s ON s.machine_id = m.id
   LEFT JOIN patina_checks c ON c.machine_id = m.id AND c.service = '${CONNECT_AS_SERVICE}' AND c.name = s.name

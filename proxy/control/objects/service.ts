@@ -7,6 +7,7 @@ import { machineHostTest } from "../../table-builder/guards.ts";
 import { CHECKS_SERVICE } from "../checks/service.ts";
 import { EXPIRY_SERVICE } from "../expiry/service.ts";
 import type { ControlContext, ControlService, ServiceRoute } from "../service.ts";
+import { AddressGuard } from "../tokens/address-guard.ts";
 import { confineToApp } from "../tokens/app-backend.ts";
 import type { ApiTokens } from "../tokens/api-tokens.ts";
 import { warnAboutTokens } from "../tokens/app-deletion.ts";
@@ -35,7 +36,7 @@ interface Objects {
   readonly backend: ObjectBackend;
   readonly regions: OtherRegions;
   readonly machineListeners: Set<MachineListener>;
-  readonly hasRelay: boolean;
+  readonly addresses: AddressGuard;
   /** Returns the scoped tokens, whose service starts after this one but before the API. */
   readonly findTokens: () => ApiTokens | null;
 }
@@ -67,11 +68,12 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       stamp: () => replica.stamp(),
       log,
     });
+    const targets = new LocalTargets(config, context.stateFolder);
     const publisher = await Publisher.open({
       backend: uplink === null ? local : restrictToMachines(local, uplink),
       store,
       nodeId: config.replica.node,
-      local: new LocalServices(config, new LocalTargets(config, context.stateFolder)),
+      local: new LocalServices(config, targets),
       expiredHosts: {
         hasExpired: (name) => find(EXPIRY_SERVICE)?.hosts.hasExpired(name) === true,
         isTurnToSucceed: (name) => find(EXPIRY_SERVICE)?.hosts.isTurnToSucceed(name) === true,
@@ -89,6 +91,9 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       },
       log,
     });
+    const listTokens = () => find(TOKENS_SERVICE)?.tokens?.appTokens ?? [];
+    const addresses = new AddressGuard({ config, targets, store, publisher, listTokens, log });
+    machineListeners.add(addresses.machineWritten);
     const appCommits = await store.watchCommits("apps");
     const sweeper = new GuardSweeper({ backend: publisher.backend, appCommits, log });
     const lookups = followNames(publisher, dns.interval_ms, log);
@@ -98,11 +103,12 @@ export const OBJECTS_SERVICE: ControlService<Objects> = {
       backend: uplink === null ? publisher.backend : awaitMember(publisher.backend, uplink),
       regions,
       machineListeners,
-      hasRelay: config.relay.mode !== "off",
+      addresses,
       findTokens: () => find(TOKENS_SERVICE)?.tokens ?? null,
       stop() {
         lookups.stop();
         sweeper.stop();
+        addresses.stop();
         drains.close();
         regions.close();
       },
@@ -136,13 +142,13 @@ function followNames(publisher: Publisher, periodMs: number, log: Logger): Perio
 function withConfinedBackend(route: ObjectRoute): ServiceRoute<Objects> {
   return {
     ...route,
-    handle(request, { backend, publisher, regions, hasRelay, findTokens }) {
+    handle(request, { backend, publisher, regions, addresses, findTokens }) {
       const { token } = request;
       return route.handle({
         ...request,
         backend:
           token?.scope === "app"
-            ? confineToApp(chargeForSettings(backend, token), token, regions, hasRelay)
+            ? confineToApp(chargeForSettings(backend, token), token, regions, addresses)
             : warnAboutTokens(withSuccession(backend, publisher.expiredHosts), findTokens()),
       });
     },

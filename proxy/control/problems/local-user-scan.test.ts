@@ -35,7 +35,7 @@ function scan(service: {
 }): Promise<readonly Problem[]> {
   const { address, protocol, connectAs, configured } = service;
   const database = new Database(":memory:");
-  database.exec(`CREATE TABLE patina_machines (id, app_id, node_id);
+  database.exec(`CREATE TABLE patina_machines (id, app_id, node_id, state AS ('started'));
     CREATE TABLE patina_services (machine_id, name, address, protocol);
     CREATE TABLE patina_checks (machine_id, service, name, status);
     WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 600)

@@ -11,6 +11,8 @@ import { OBJECTS_SERVICE } from "../objects/service.ts";
 import type { ControlContext, ControlService } from "../service.ts";
 import { ThreadBus } from "../../threads/thread-bus.ts";
 import { QUERY_GLOBAL } from "../dashboard/fleet/topics.ts";
+import { TOKENS_SERVICE } from "../tokens/service.ts";
+import type { TokenState } from "../tokens/token-routes.ts";
 import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
 import { AddressScan } from "./address-scan.ts";
 import { watchLocalUsers } from "./local-user-scan.ts";
@@ -75,6 +77,7 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
     const problem = { kind: "setting", severity: "critical", subject: "grants" } as const;
     if (grants)
       grants.onWarning = (message) => board.set("grants", message ? [{ ...problem, message }] : []);
+    reportTokens(find(TOKENS_SERVICE), board, node);
     uplink?.status.subscribe((problems) => {
       board.set("uplink", problems);
       reportImpairment?.("uplink", uplink.status.outage);
@@ -82,6 +85,19 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
     return board;
   },
 };
+
+function reportTokens(state: TokenState | null, board: ProblemBoard, subject: string): void {
+  const { tokens, warnAboutPorts } = state ?? {};
+  if (!tokens) return;
+  tokens.onChange = () => {
+    const message = warnAboutPorts?.(tokens.appTokens);
+    board.set(
+      "tokens",
+      message ? [{ kind: "setting", severity: "warning", subject, message }] : [],
+    );
+  };
+  tokens.onChange();
+}
 
 function configProblemsOf(config: PatinaConfig): Problem[] {
   const { node } = config.replica;

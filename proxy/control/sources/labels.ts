@@ -16,8 +16,6 @@ export interface HostIdentity {
   readonly region: string;
   /** The IP address at which edges reach this host. */
   readonly address: string;
-  /** Whether edges reach the host's loopback and bridges through its relay. */
-  readonly hasRelay?: boolean;
   /** The value of `sources.internal_tls`. */
   readonly allowsInternalTls?: boolean;
 }

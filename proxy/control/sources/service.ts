@@ -7,7 +7,7 @@ import { UPLINK_SERVICE } from "../uplink/agent/service.ts";
 
 export const SOURCES_SERVICE: ControlService = {
   name: "sources",
-  async start({ config, cluster, replica, synced, log, metrics, find }) {
+  async start({ config, stateFolder, cluster, replica, synced, log, metrics, find }) {
     const { files, docker, consul } = config.sources;
     const objects = find(OBJECTS_SERVICE);
     const board = find(PROBLEMS_SERVICE);
@@ -20,11 +20,13 @@ export const SOURCES_SERVICE: ControlService = {
       return null;
     }
     const { startSources } = await import("./sources.ts");
-    const { publisher } = objects;
+    const { publisher, addresses } = objects;
     const certifiedIp = find(UPLINK_SERVICE)?.identity?.ip;
     return {
       stop: await startSources({
         config,
+        stateFolder,
+        addresses,
         replica,
         certifiedIp,
         synced,

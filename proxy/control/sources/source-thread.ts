@@ -3,11 +3,10 @@
  * seconds, which would stall the replica. The thread only reads; the replica's thread writes.
  */
 import { parentPort, workerData } from "node:worker_threads";
-import type { SourceUpdate } from "./source-update.ts";
-import type { SourceThreadData } from "./sources.ts";
+import type { SourceMessage, SourceThreadData } from "./sources.ts";
 
 const { settings, host, published, machines } = workerData as SourceThreadData;
-const report = (update: SourceUpdate): void => parentPort?.postMessage(update);
+const report = (message: SourceMessage): void => parentPort?.postMessage(message);
 
 switch (settings.source) {
   case "files": {
@@ -17,7 +16,18 @@ switch (settings.source) {
   }
   case "docker": {
     const { DockerSource } = await import("./docker/docker-source.ts");
-    await new DockerSource({ ...settings, host, published, machines, report }).run();
+    const { RelayReach } = await import("./docker/relay-reach.ts");
+    const { LocalTargets } = await import("../../relay/local-targets.ts");
+    const { relayHost, ...options } = settings;
+    await new DockerSource({
+      ...options,
+      host,
+      published,
+      machines,
+      relay: relayHost === null ? undefined : new RelayReach(new LocalTargets(...relayHost)),
+      report,
+      reportContainers: (containers) => report({ containers }),
+    }).run();
     break;
   }
   case "consul": {

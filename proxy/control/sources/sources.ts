@@ -15,6 +15,7 @@ import type { PatinaConfig } from "../../config/config.ts";
 import type { HostIdentity } from "./labels.ts";
 import type { Publisher } from "../objects/publisher.ts";
 import type { ProblemBoard } from "../problems/problem-board.ts";
+import type { AddressGuard, AppContainer } from "../tokens/address-guard.ts";
 
 type SourceSettings =
   | { readonly source: "files"; readonly path: string; readonly env: readonly string[] }
@@ -24,6 +25,8 @@ type SourceSettings =
       readonly recordsPath: string;
       readonly network?: string | undefined;
       readonly allowsSettings: boolean;
+      /** The arguments of `LocalTargets`, or null unless edges use this host's relay. */
+      readonly relayHost: readonly [config: PatinaConfig, stateFolder: string] | null;
     }
   | { readonly source: "consul"; readonly tag: string; readonly agent: ConsulConfig };
 
@@ -35,8 +38,13 @@ export interface SourceThreadData {
   readonly machines: readonly PublishedMachine[];
 }
 
+/** A message from a source's thread. Only the Docker source sends containers. */
+export type SourceMessage = SourceUpdate | { readonly containers: readonly AppContainer[] };
+
 export interface SourcesOptions {
   readonly config: PatinaConfig;
+  readonly stateFolder: string;
+  readonly addresses: Pick<AddressGuard, "setContainers">;
   readonly replica: Pick<Replica, "gossipAddress">;
   /** The IP address of a restricted host, which has no gossip address. */
   readonly certifiedIp?: string | undefined;
@@ -64,6 +72,7 @@ export async function startSources(options: SourcesOptions): Promise<() => Promi
       network,
       allowsSettings,
       recordsPath: `${db.path}.docker`,
+      relayHost: options.config.relay.mode === "on" ? [options.config, options.stateFolder] : null,
     });
   }
   if (sources.consul) all.push({ source: "consul", ...sources.consul, agent });
@@ -85,7 +94,17 @@ export async function startSources(options: SourcesOptions): Promise<() => Promi
 
 function startSource(
   settings: SourceSettings,
-  { config, replica, certifiedIp, synced, publisher, board, log, metrics }: SourcesOptions,
+  {
+    config,
+    replica,
+    certifiedIp,
+    synced,
+    publisher,
+    addresses,
+    board,
+    log,
+    metrics,
+  }: SourcesOptions,
   holds: AppHolds,
   onApplied: () => void,
 ): () => Promise<void> {
@@ -96,7 +115,6 @@ function startSource(
     node: config.replica.node,
     region: config.replica.region,
     address,
-    hasRelay: config.relay.mode === "on",
     allowsInternalTls: config.sources.internal_tls,
   };
   const objectsGauge = metrics.gauge("patina_source_objects", { source });
@@ -125,7 +143,10 @@ function startSource(
       name: source,
       workerData,
     });
-    worker.on("message", (update: SourceUpdate) => void reconciler.update(update).then(onApplied));
+    worker.on("message", (message: SourceMessage) => {
+      if ("containers" in message) addresses.setContainers(message.containers);
+      else void reconciler.update(message).then(onApplied);
+    });
     worker.on("error", (error) => {
       const problems = [`the ${source} source failed and will be restarted: ${errorText(error)}`];
       void reconciler.update({ units: null, changed: new Map(), problems, warnings: [] });

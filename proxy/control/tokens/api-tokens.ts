@@ -9,7 +9,7 @@ import { errorText, PatinaError } from "#base/errors.ts";
 import { lazyImport } from "#base/lazy-import.ts";
 import type { Logger } from "#base/logger.ts";
 import { readStateFile } from "#base/state-file.ts";
-import type { StoredToken, TokenInfo } from "./token-documents.ts";
+import type { AppGrant, StoredToken, TokenInfo } from "./token-documents.ts";
 
 /** Loaded on first use, so that a host without tokens does not build the schemas. */
 export const loadTokenDocuments = lazyImport(() => import("./token-documents.ts"));
@@ -17,6 +17,10 @@ export const loadTokenDocuments = lazyImport(() => import("./token-documents.ts"
 export class ApiTokens {
   /** Called after a token for an app has been created. */
   onAppToken: (app: string) => void = () => undefined;
+  /** Called after a token has been created or revoked. */
+  onChange: () => void = () => undefined;
+  /** The stored app tokens, including expired ones. */
+  appTokens: readonly (TokenInfo & AppGrant)[] = [];
   readonly #path: string;
   readonly #log: Logger;
   /** The content of the file. */
@@ -188,7 +192,9 @@ export class ApiTokens {
 
   #setStored(tokens: readonly StoredToken[]): void {
     this.#stored = tokens;
-    this.#apps = new Set(tokens.flatMap((token) => (token.scope === "app" ? token.app : [])));
+    this.appTokens = tokens.filter((token) => token.scope === "app");
+    this.#apps = new Set(this.appTokens.map(({ app }) => app));
+    this.onChange();
   }
 
   #assertReadable(): void {

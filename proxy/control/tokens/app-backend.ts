@@ -21,11 +21,11 @@ import type {
   WriteConditions,
 } from "../../../replica/store/write/write-conditions.ts";
 import type { ObjectBackend } from "../objects/object-backend.ts";
+import type { AddressGuard } from "./address-guard.ts";
 import {
   APP_TOKEN_RULES,
   assertHostnameGranted,
   assertKnownFields,
-  assertLoopbackGranted,
   assertServicesGranted,
   assertSettingAllowed,
   assertSettingsAllowed,
@@ -43,7 +43,7 @@ export function confineToApp(
   backend: ObjectBackend,
   grant: AppGrant,
   regions?: Regions,
-  hasRelay = false,
+  addresses?: Pick<AddressGuard, "assertAllowed">,
 ): ObjectBackend {
   const scope = new AppScope(backend, grant, regions);
   // Removals and cordons are not counted, so that a quota never keeps a machine in service.
@@ -60,7 +60,7 @@ export function confineToApp(
     put: async (kind, document) => {
       count();
       const conditions = await scope.authorizePut(kind, document);
-      if (hasRelay && "services" in document) assertLoopbackGranted(grant, document);
+      if ("services" in document) await addresses?.assertAllowed(grant, document);
       return await backend.put(kind, document, conditions).catch(rethrowForToken);
     },
     remove: async (kind, id) => await backend.remove(kind, id, await scope.authorize(kind, id)),

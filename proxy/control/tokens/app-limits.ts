@@ -5,12 +5,13 @@
  */
 import { splitHostPort } from "#base/net/host-port.ts";
 import { DEEP_PREFIX, isBroadPattern } from "#base/net/hostname-patterns.ts";
-import { LOOPBACK, NetworkSet } from "#base/net/network-set.ts";
+import { NetworkSet } from "#base/net/network-set.ts";
 import { UNGUARDED } from "#base/rows/route-guards.ts";
 import type { SettingsSchema } from "#base/settings/settings-schema.ts";
 import type { MachineDocument } from "../../../replica/store/write/objects.ts";
 import { scopeError } from "../../../replica/api/server/route-access.ts";
 import { hostRulesIn } from "../../../routing/rules/rule-settings.ts";
+import type { Place } from "../../../routing/types.ts";
 import { APP_SETTINGS, selectSettings } from "../../filters/settings.ts";
 import { assertWithinBudgets } from "./setting-budgets.ts";
 import type { AppGrant } from "./token-documents.ts";
@@ -69,26 +70,17 @@ export function assertServicesGranted({ networks }: AppGrant, { services }: Mach
   }
 }
 
-/** The relay can reach every port on its host's loopback, including those of other apps and of databases. */
-export function assertLoopbackGranted(
-  { loopback_ports: ranges = [] }: AppGrant,
-  { services, checks }: MachineDocument,
-): void {
-  for (const { name, address } of services) {
-    const { host, port } = splitHostPort(address);
-    if (!LOOPBACK.has(host)) continue;
-    const probed = checks.filter(({ service }) => service === "" || service === name);
-    for (const used of [port, ...probed.flatMap(({ definition }) => definition?.port ?? [])]) {
-      const covers = (range: string): boolean => {
-        const [first = 0, last = first] = range.split("-").map(Number);
-        return used >= first && used <= last;
-      };
-      if (!ranges.some(covers))
-        throw scopeError(
-          `the token does not grant the loopback port ${used} (--loopback-port); it has ${listed(ranges)}`,
-        );
-    }
-  }
+/** The relay can reach every port of its host, including those of other apps and of databases. */
+export function assertPortGranted({ loopback_ports: ranges = [] }: AppGrant, place: Place): void {
+  const { host, port } = place;
+  const covers = (range: string): boolean => {
+    const [first = 0, last = first] = range.split("-").map(Number);
+    return port >= first && port <= last;
+  };
+  if (ranges.some(covers)) return;
+  throw scopeError(
+    `the token does not grant the port ${port} on this host's address ${host} (--loopback-port); it has ${listed(ranges)}`,
+  );
 }
 
 export function assertSettingAllowed(name: string): void {

@@ -1,6 +1,8 @@
 /** Authenticates the API's scoped tokens, and serves the routes that manage them. */
+import { LocalTargets } from "../../relay/local-targets.ts";
 import type { ControlService, ServiceHooks } from "../service.ts";
 import { ApiTokens } from "./api-tokens.ts";
+import { portWarningOf } from "./port-warning.ts";
 import { followProtectedApps } from "./protected-apps.ts";
 import { TOKEN_ROUTES, type TokenState } from "./token-routes.ts";
 
@@ -8,11 +10,16 @@ export const TOKENS_SERVICE: ControlService<TokenState> = {
   name: "tokens",
   routes: TOKEN_ROUTES,
   describe: () => import("./operations.ts"),
-  async start({ config, replica, log }) {
+  async start({ config, stateFolder, replica, log }) {
     if (config.api.authz?.["bearer-token"] === undefined) return acceptTokens(null);
     const tokens = await ApiTokens.open(`${config.db.path}.tokens`, log);
     const follower = await followProtectedApps(replica.store, tokens, log);
-    return { ...acceptTokens(tokens), stop: () => follower.stop() };
+    const targets = new LocalTargets(config, stateFolder);
+    return {
+      ...acceptTokens(tokens),
+      warnAboutPorts: (some) => portWarningOf(some, config, targets),
+      stop: () => follower.stop(),
+    };
   },
 };
 

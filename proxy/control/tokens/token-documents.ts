@@ -16,7 +16,7 @@ export interface AppGrant {
   readonly hostnames: readonly string[];
   /** Networks in which the token may publish services. */
   readonly networks: readonly string[];
-  /** Ports and ranges that the token may use on loopback, if the host has a relay. */
+  /** Ports and ranges that the token may use on loopback and on the host's own addresses, if the host has a relay. */
   readonly loopback_ports?: readonly string[] | undefined;
   /** The required beginning of the IDs of machines that the token creates. */
   readonly machine_prefix: string;

@@ -16,11 +16,14 @@ import {
 } from "../../../replica/api/server/api-request.ts";
 import { hostname, syntaxWarnings } from "#base/text/foreign-syntax.ts";
 import type { ServiceRoute } from "../service.ts";
+import type { TokenInfo } from "./token-documents.ts";
 import { matches, pageOf } from "../list-pages.ts";
 
 export interface TokenState {
   /** Null if the API requires no authentication. */
   readonly tokens: ApiTokens | null;
+  /** See `portWarningOf`. */
+  readonly warnAboutPorts?: (tokens: readonly TokenInfo[]) => string | null;
 }
 
 export const TOKEN_ROUTES: readonly ServiceRoute<TokenState>[] = [
@@ -34,7 +37,7 @@ export const TOKEN_ROUTES: readonly ServiceRoute<TokenState>[] = [
     method: "POST",
     path: "/v1/tokens",
     acceptsTrailingSlash: true,
-    handle: (request, state) => create(request, tokensOf(state)),
+    handle: (request, state) => create(request, state),
   },
   {
     method: "DELETE",
@@ -65,7 +68,8 @@ async function revoke(request: ApiRequest, tokens: ApiTokens): Promise<void> {
   sendJson(request.response, 404, { error: `${name} was not found in tokens` });
 }
 
-async function create({ message, response, bodies }: ApiRequest, tokens: ApiTokens): Promise<void> {
+async function create({ message, response, bodies }: ApiRequest, state: TokenState): Promise<void> {
+  const tokens = tokensOf(state);
   const { value } = await bodies.read(message, { kind: "json" });
   const read = (await loadTokenDocuments()).readTokenRequest(value, Date.now());
   if (!read.ok) {
@@ -76,5 +80,7 @@ async function create({ message, response, bodies }: ApiRequest, tokens: ApiToke
   const warnings = syntaxWarnings({ hostnames: hostname }, read.value).map(
     ({ keys, warning }) => `${keys.join(".")}: ${warning}`,
   );
+  const ofNetworks = state.warnAboutPorts?.([read.value]);
+  if (ofNetworks) warnings.push(ofNetworks);
   sendJson(response, 200, { ...read.value, token, ...(warnings.length > 0 && { warnings }) });
 }

@@ -5,8 +5,10 @@
 import { isIP } from "node:net";
 import { isLoopbackHost } from "#base/net/host-port.ts";
 import { failure, success, type Result } from "#base/machine.ts";
+import type { Place } from "../../../../routing/types.ts";
 import type { HostIdentity, Labels } from "../labels.ts";
 import type { Container, DockerEngine } from "./docker-engine.ts";
+import type { Addresses, RelayReach } from "./relay-reach.ts";
 
 export interface ContainerContext {
   readonly host: HostIdentity;
@@ -16,6 +18,8 @@ export interface ContainerContext {
   readonly allowsSettings?: boolean;
   /** The IP addresses of Patina's own container by network, if it has a network namespace of its own. */
   readonly ownNetworks?: ReadonlyMap<string, string> | undefined;
+  /** Absent unless `relay.mode` is `on`. */
+  readonly relay?: RelayReach | undefined;
 }
 
 /**
@@ -55,56 +59,122 @@ export function addressOf(
   { container, owner }: { readonly container: Container; readonly owner: Container },
   labels: Labels,
   context: ContainerContext,
-): Result<{ host: string; port: number }, string> {
+): Result<Place, string> {
   const { host, network: preferred } = context;
-  const inside = enclosingNetworksOf(context);
   const isOnHost = owner.HostConfig?.NetworkMode === "host";
   // On the host's network, an image could expose the port of any other program.
   const port = portOf(labels, isOnHost ? {} : (container.Config.ExposedPorts ?? {}));
   if (!port.ok) return port;
-  if (isOnHost && inside === null) return success({ host: host.address, port: port.value });
+  const ips = addressesOf(owner);
+  const reachesHostAt = hostPortTest(ips, context);
+  if (isOnHost && reachesHostAt(host.address))
+    return success({ host: host.address, port: port.value });
   if (isOnHost) {
+    const hint = enclosingNetworksOf(context) === null ? "" : ", or set sources.host_address";
     return failure(
       `it uses the host's network, but ${host.address} is Patina's own container; run Patina on the` +
-        " host's network too, or set sources.host_address",
+        ` host's network too${hint}`,
     );
   }
-  const ips = addressesOf(owner);
-  const network = labels.get("network") || undefined;
-  const direct = ips.get(network ?? preferred ?? "");
-  if (direct !== undefined) return success({ host: direct, port: port.value });
-  const networks = `its networks: ${listNames(ips.keys())}`;
-  if (network !== undefined)
-    return failure(`it has no address on the network ${network} (${networks}); ${PREFIX_HINT}`);
-  // Loopback and bridge addresses exist on every host, so an edge elsewhere would reach the wrong
-  // program. They are safe only if the whole cluster runs on this host, or through the relay.
-  const allowsLocal = host.hasRelay === true || isLoopbackHost(host.address);
+  const label = labels.get("network") || undefined;
+  const selected = label ?? preferred ?? "";
+  if (label !== undefined && !ips.has(label))
+    return failure(
+      `it has no address on the network ${label} (${networksText(ips)}); ${PREFIX_HINT}`,
+    );
+  if (!ips.has(selected)) {
+    const published = publishedPortsOf(owner, port.value, context).find((one) =>
+      reachesHostAt(one.host),
+    );
+    if (published !== undefined) return success(published);
+  }
+  const network = ips.has(selected) ? success(selected) : chooseNetwork(ips, port.value, context);
+  if (!network.ok) return network;
+  const ip = ips.get(network.value) ?? "";
+  const how = { network: network.value, isSelected: ips.has(selected) };
+  if (context.relay?.reaches(ip, how) !== false) return success({ host: ip, port: port.value });
+  const hint = isInContainer(ips, context) ? CONTAINER_HINT : "publish its port";
+  return failure(
+    `its address ${ip} on the network ${network.value} is not local to Patina, so edges could reach another` +
+      ` container; ${hint}, or add the subnet to relay.local_networks or relay.direct_networks`,
+  );
+}
+
+/** Returns the ports of the host at which edges could reach a container's port, in a stable order. */
+function publishedPortsOf(owner: Container, port: number, context: ContainerContext): Place[] {
+  const { host, relay } = context;
   const wildcard = host.address.includes(":") ? "::" : "0.0.0.0";
-  const published = (owner.NetworkSettings?.Ports?.[`${port.value}/tcp`] ?? [])
+  // Loopback exists on every host, so an edge elsewhere would reach the wrong program.
+  const isSafe = (ip: string): boolean =>
+    !isLoopbackHost(ip) || isLoopbackHost(host.address) || relay?.isRelayed(ip) === true;
+  return (owner.NetworkSettings?.Ports?.[`${port}/tcp`] ?? [])
     .map(({ HostIp, HostPort }) => ({
       host: !HostIp || HostIp === wildcard ? host.address : HostIp,
       port: Number(HostPort),
     }))
-    .filter((one) => one.port > 0 && one.host !== "::" && one.host !== "0.0.0.0")
-    .filter((one) => allowsLocal || !isLoopbackHost(one.host))
-    .filter((one) => inside === null || (one.host !== host.address && !isLoopbackHost(one.host)))
-    .toSorted((one, other) => one.port - other.port || (one.host < other.host ? -1 : 1))[0];
-  if (published !== undefined) return success(published);
+    .filter(
+      (one) => one.port > 0 && one.host !== "::" && one.host !== "0.0.0.0" && isSafe(one.host),
+    )
+    .toSorted((one, other) => one.port - other.port || (one.host < other.host ? -1 : 1));
+}
+
+/** Returns a test of whether an address leads to the ports of the real host, and not into Patina's container. */
+function hostPortTest(ips: Addresses, context: ContainerContext): (ip: string) => boolean {
+  const { host, relay } = context;
+  const isEnclosed = enclosingNetworksOf(context) !== null;
+  return (ip) =>
+    !(isEnclosed && (ip === host.address || isLoopbackHost(ip))) &&
+    !(relay?.isRelayed(ip) === true && isInContainer(ips, context));
+}
+
+function isInContainer(ips: Addresses, { ownNetworks, relay }: ContainerContext): boolean {
+  return ownNetworks !== undefined || relay?.sharesBridgeWith(ips) === true;
+}
+
+/** Chooses the network of a container that has neither a selected network nor a usable published port. */
+function chooseNetwork(
+  ips: Addresses,
+  port: number,
+  context: ContainerContext,
+): Result<string, string> {
+  const { host, relay } = context;
+  const inside = enclosingNetworksOf(context);
   if (inside !== null) {
-    const [shared] = inside.flatMap((name) => ips.get(name) ?? []);
-    if (shared !== undefined) return success({ host: shared, port: port.value });
+    const shared = inside.find((name) => ips.has(name));
+    if (shared !== undefined) return success(shared);
     return failure(
-      `it shares no network with Patina's container (${networks}; Patina's: ${listNames(inside)});` +
+      `it shares no network with Patina's container (${networksText(ips)}; Patina's: ${listNames(inside)});` +
         " connect both to one network",
     );
   }
-  const [only, ...others] = ips.values();
-  if (allowsLocal && only !== undefined && others.length === 0)
-    return success({ host: only, port: port.value });
+  const names = [...ips.keys()].toSorted();
+  if (relay !== undefined && isInContainer(ips, context)) {
+    const usable = names.find((network) =>
+      relay.reaches(ips.get(network) ?? "", { network, isSelected: false }),
+    );
+    if (usable !== undefined) return success(usable);
+    return failure(
+      `it shares no network with Patina's container (${networksText(ips)}); ${CONTAINER_HINT}`,
+    );
+  }
+  // A bridge address is safe only if the whole cluster runs on this host, or through the relay.
+  const [only, ...others] = names;
+  if (only !== undefined && others.length === 0 && (relay || isLoopbackHost(host.address)))
+    return success(only);
   return failure(
-    `edges cannot reach its port ${port.value}; publish the port on ${host.address}, or select a` +
+    `edges cannot reach its port ${port}; publish the port on ${host.address}, or select a` +
       " network with patina.network or sources.docker.network",
   );
+}
+
+/** Returns the ports of the host that lead to a container. An empty `host` stands for all addresses. */
+export function hostPortsOf({ NetworkSettings }: Container): Place[] {
+  return Object.entries(NetworkSettings?.Ports ?? {})
+    .flatMap(([name, bindings]) => (name.endsWith("/tcp") ? (bindings ?? []) : []))
+    .map(({ HostIp, HostPort }) => ({
+      host: HostIp === "0.0.0.0" || HostIp === "::" ? "" : (HostIp ?? ""),
+      port: Number(HostPort),
+    }));
 }
 
 /** Returns a container's IP addresses by network. */
@@ -128,6 +198,10 @@ export function enclosingNetworksOf({ host, ownNetworks }: ContainerContext): st
   if (isLoopbackHost(host.address)) return [...ownNetworks.keys()].toSorted();
   const names = [...ownNetworks].flatMap(([name, ip]) => (ip === host.address ? name : []));
   return names.length > 0 ? names : null;
+}
+
+function networksText(ips: Addresses): string {
+  return `its networks: ${listNames(ips.keys())}`;
 }
 
 function listNames(names: Iterable<string>): string {
@@ -154,5 +228,6 @@ function joinedBy({ HostConfig }: Container): string | null {
 }
 
 const CHAIN_MAX = 8;
+const CONTAINER_HINT = "connect both to one network, or run Patina with network_mode: host";
 const PREFIX_HINT =
   "patina.network needs the full name, which in Compose starts with the project's";

@@ -273,17 +273,3 @@ test.each([
     expect(result.ok && result.value.warnings).toHaveLength(count);
   },
 );
-
-test.each([
-  ["its only network", {}, 0],
-  ["a selected network", { "patina.network": "b" }, 1],
-])(
-  "with the relay, a container on %s causes a warning only if edges may connect directly",
-  (_name, label, count) => {
-    const labels = { ...APP, "patina.port": "80", ...label };
-    const container = containerOf("web", { labels, networks: { b: "10.2.0.2" } });
-    const host = { node: "n", region: "ams", address: "10.0.0.5", hasRelay: true };
-    const result = declareContainer(container, {}, { host });
-    expect(result.ok && result.value.warnings).toHaveLength(count);
-  },
-);

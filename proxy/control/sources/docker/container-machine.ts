@@ -10,6 +10,7 @@ import {
   type Labels,
   type Workload,
 } from "../labels.ts";
+import type { Declaration } from "../source-update.ts";
 import {
   addressOf,
   addressesOf,
@@ -68,14 +69,16 @@ export function declareContainer(
   if (!declared.ok) return failure([...declared.error, ...notes]);
   const app = declareApp(labels.get("app") ?? "", labels);
   if (!app.ok) return app;
+  const isRelayed = address.value !== null && context.relay?.isRelayed(address.value.host) === true;
+  const declarations = [...declared.value.declarations, ...app.value.declarations];
   return success({
-    declarations: [...declared.value.declarations, ...app.value.declarations],
+    declarations: isRelayed ? declarations.map(markAsRelayed) : declarations,
     warnings: [
       ...declared.value.warnings,
       ...app.value.warnings,
       ...notes,
       ...(owner === null ? [] : warnAboutNetwork(owner, address.value?.host, context)),
-      ...(owner === null || address.value === null || isRelayed(labels, context)
+      ...(owner === null || address.value === null || isRelayed
         ? []
         : warnAboutReuse(owner, address.value, context)),
       ...warnAboutTraefik(container.Config.Labels ?? {}, labels),
@@ -136,9 +139,10 @@ function warnAboutNetwork(
   ];
 }
 
-/** Returns whether edges use the relay. An explicitly selected network may be an overlay that they reach directly. */
-function isRelayed(labels: Labels, { host, network }: ContainerContext): boolean {
-  return host.hasRelay === true && !labels.get("network") && network === undefined;
+/** Changes a machine's digest, so that it is published again when its address becomes relayed. */
+function markAsRelayed(declaration: Declaration): Declaration {
+  const { kind, digest } = declaration;
+  return kind === "machines" ? { ...declaration, digest: `${digest}+relay` } : declaration;
 }
 
 /** Other hosts' edges keep an address while Patina is stopped here, and Docker may reassign it. */

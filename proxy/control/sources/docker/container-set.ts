@@ -16,14 +16,17 @@
  * down still sends events but accepts no requests. Only an inspection returns a container to service.
  */
 import { errorText } from "#base/errors.ts";
-import { joinHostPort } from "#base/net/host-port.ts";
+import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import { failure, type Result } from "#base/machine.ts";
+import type { AppContainer } from "../../tokens/address-guard.ts";
 import { patinaLabels, type Declared } from "../labels.ts";
 import type { PublishedMachine } from "../source-update.ts";
 import type { UnitSet } from "../unit-set.ts";
 import { AddressWatch, type PortProbe } from "./address-watch.ts";
 import {
+  addressesOf,
   addressOf,
+  hostPortsOf,
   networkChainOf,
   networkOwnerOf,
   type ContainerContext,
@@ -59,6 +62,8 @@ interface ContainerSetOptions {
 export class ContainerSet {
   /** The IDs of the containers that were stopped at their last inspection. */
   readonly stopped = new Set<string>();
+  /** The addresses of the containers that have an app, including rejected ones, by ID. */
+  readonly ofApps = new Map<string, AppContainer>();
   readonly #options: ContainerSetOptions;
   readonly #machines: MachineRegistry;
   /** The signals that containers have received since their last inspection. */
@@ -205,6 +210,9 @@ export class ContainerSet {
     const declared = this.#machines.declare(inspected);
     this.#names.set(container.Id, nameOf(container));
     units.set(container.Id, `container ${nameOf(container)}`, declared);
+    const ofApp = appContainerOf(inspected, declared);
+    if (ofApp === null) this.ofApps.delete(container.Id);
+    else this.ofApps.set(container.Id, ofApp);
     const record = records.byId.get(container.Id);
     this.#last.delete(container.Id);
     delete record?.last;
@@ -247,6 +255,7 @@ export class ContainerSet {
         chain.slice(1).map(({ Id }) => Id),
       );
     const owner = networkOwnerOf(chain);
+    if (owner.ok) await this.#options.context().relay?.examine(addressesOf(owner.value), engine);
     if (record === null) {
       this.#keepUnreadable(container, hasNetwork && !isSignalled && owner.ok ? owner.value : null);
       return "unreadable";
@@ -311,13 +320,30 @@ export class ContainerSet {
     const { units, records } = this.#options;
     for (const byId of [units, records.byId, this.#machines, this.#signals, this.#joined])
       byId.delete(id);
-    for (const byId of [this.#last, this.#names, this.#outdated, this.#watch]) byId.delete(id);
+    for (const byId of [this.#last, this.#names, this.#outdated, this.#watch, this.ofApps])
+      byId.delete(id);
   }
 }
 
 function addressIn(declared: Result<Declared, unknown>): string | undefined {
   const machine = declared.ok ? declared.value.declarations[0]?.document : undefined;
   return machine && "services" in machine ? machine.services[0]?.address : undefined;
+}
+
+function appContainerOf(
+  { owner, state }: Inspected,
+  declared: Result<Declared, unknown>,
+): AppContainer | null {
+  const app = declared.ok ? declared.value.app : undefined;
+  if (app === undefined || !owner.ok || state === "stopped" || state === "restarting") return null;
+  const ips = Object.values(owner.value.NetworkSettings?.Networks ?? {})
+    .flatMap((endpoint) => [endpoint?.IPAddress ?? "", endpoint?.GlobalIPv6Address ?? ""])
+    .filter((ip) => ip !== "");
+  const ports = hostPortsOf(owner.value);
+  const address = addressIn(declared);
+  if (address !== undefined && owner.value.HostConfig?.NetworkMode === "host")
+    ports.push({ host: "", port: splitHostPort(address).port });
+  return { app, ips, ports };
 }
 
 const CONCURRENCY = 8;

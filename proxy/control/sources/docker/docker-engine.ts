@@ -57,6 +57,7 @@ export const containerSchema = z.object({
     })
     .nullish(),
 });
+const network = z.object({ Driver: z.string().nullish() });
 const event = z.object({
   Type: z.string(),
   Action: z.string(),
@@ -126,6 +127,15 @@ export class DockerEngine {
     const platforms = tagged?.Manifests?.filter((one) => one.Kind === "image" && one.Available);
     const isSame = platforms?.length === 1 && platforms[0]?.ID === digest;
     return isSame ? (tagged?.Config?.Labels ?? {}) : null;
+  }
+
+  /** Returns the driver of a network, or null if the engine or a socket proxy does not reveal it. */
+  async driverOf(name: string): Promise<string | null> {
+    const path = `/networks/${encodeURIComponent(name)}`;
+    const response = await this.#send(this.#prefix + path, {});
+    if (response.statusCode >= 500) throw await refusal(path, response);
+    if (response.statusCode !== 200) return response.body.dump().then(() => null);
+    return network.parse(await response.body.json()).Driver || null;
   }
 
   close(): Promise<void> {

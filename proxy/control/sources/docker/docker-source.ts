@@ -8,6 +8,7 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { errorText } from "#base/errors.ts";
+import type { AppContainer } from "../../tokens/address-guard.ts";
 import type { PublishedMachine, SourceUpdate } from "../source-update.ts";
 import { UnitSet } from "../unit-set.ts";
 import type { PortProbe } from "./address-watch.ts";
@@ -27,6 +28,8 @@ export interface DockerSourceOptions extends ContainerContext {
   /** The file for `ContainerRecords`. */
   readonly recordsPath?: string;
   readonly report: (update: SourceUpdate) => void;
+  /** Receives the addresses of all apps' containers when they change, before the update that uses them. */
+  readonly reportContainers?: (containers: readonly AppContainer[]) => void;
   /** Time between full scans. Defaults to 15 seconds. */
   readonly rescanMs?: number;
   /** Defaults to `Date.now`. */
@@ -51,6 +54,7 @@ export class DockerSource {
   #engineProblem: string | null = null;
   /** The host's startup waits for the first update, which must therefore cover all containers. */
   #hasReported = false;
+  #reportedContainers = "";
   #emptyScans = 0;
   #saveProblem: string | null = null;
 
@@ -175,6 +179,10 @@ export class DockerSource {
 
   #send(): void {
     this.#hasReported = true;
+    const containers = [...this.#containers.ofApps.values()];
+    const summary = JSON.stringify(containers);
+    if (summary !== this.#reportedContainers) this.#options.reportContainers?.(containers);
+    this.#reportedContainers = summary;
     const update = this.#units.takeUpdate(this.#engineProblem ?? this.#saveProblem);
     if (update !== null) this.#options.report(update);
   }

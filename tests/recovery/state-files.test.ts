@@ -22,6 +22,7 @@ import { NO_QUARANTINE } from "../../routing/quarantine/quarantine.ts";
 import { readStall } from "../../watchdog/stall-files.ts";
 import { Alerts } from "../../watchdog/supervisor/driver/alerts.ts";
 import { readStartup } from "../../watchdog/supervisor/startup-file.ts";
+import { readRecordedBridges } from "../../proxy/relay/host-network.ts";
 import { claimStateFolder, recordedBuild } from "../../watchdog/supervisor/state-folder.ts";
 import { installedBuild } from "../../watchdog/supervisor/supervisor-build.ts";
 import type { AlertRules } from "../../watchdog/supervisor/supervisor-config.ts";
@@ -74,6 +75,7 @@ const FILES: readonly [name: string, read: Reader, ifDamaged: Outcome][] = [
   ["members.json", (at) => readListedMembers(join(at, "client.pem")), { value: [] }],
   ["uplink-members.json", listUplinkMembers, { value: ["192.0.2.1:8787"] }],
   ["signers.json", listSigners, { value: ["192.0.2.1:8790"] }],
+  ["bridges.json", readRecordedBridges, { value: [] }],
   ["former-addresses.json", readFormerIps, { value: [] }],
   ["app-versions.json", (at) => new VersionsFile(at).read(), { value: new Map() }],
   ["startup.json", readStartup, { value: null }],

@@ -10,6 +10,11 @@ import { decodeOutput, describeClasses, printIngressCheck } from "./check-ingres
 
 vi.mock("../../terminal/output.ts");
 
+const USUAL_VALUES = {
+  nginxAnnotations: true,
+  defaultAnnotations: { "proxy-request-buffering": "on" },
+};
+
 const check = (...items: object[]) =>
   checkIngresses(parseObjects(stringify({ kind: "List", items })));
 
@@ -58,7 +63,10 @@ test("check-ingresses separates unchanged Ingresses from those that would differ
     ingressOf("b/shared", "b.test"),
   ];
   const { findings, values } = check(...items);
-  expect(values).toEqual({ nginxAnnotations: true, sharedHosts: { "b.test": ["a", "b"] } });
+  expect(values).toEqual({
+    ...USUAL_VALUES,
+    sharedHosts: { "b.test": ["a", "b"] },
+  });
   expect(findings.map(({ fails, differences }) => [fails, differences.join()])).toEqual([
     [false, ""],
     [false, expect.stringContaining("proxy-buffer-size has no effect")],
@@ -86,6 +94,33 @@ test.each([
     findings: [{ fails: false }],
     values,
   });
+});
+
+test("without the controller's arguments, check-ingresses asks whether ssl-passthrough applies", () => {
+  const ingress = ingressOf("a/shop", "a.test", { "ssl-passthrough": "true" });
+  const objects = parseObjects(stringify(ingress));
+  const { findings, values } = checkIngresses(objects);
+  expect(findings).toMatchObject([{ fails: true, differences: [expect.stringContaining("?")] }]);
+  expect(values).not.toHaveProperty("sslPassthrough");
+  expect(checkIngresses(objects, { sslPassthrough: "on" }).values["sslPassthrough"]).toBe(true);
+  expect(checkIngresses(objects, { sslPassthrough: "off" })).toMatchObject({
+    findings: [{ fails: false }],
+    values: { ignoredAnnotations: ["ssl-passthrough"] },
+  });
+});
+
+test.each([
+  [undefined, false],
+  ["kubernetes.io/tls", false],
+  ["example.test/certificate", true],
+])("for a TLS Secret of the type %s, check-ingresses reports a failure: %s", (type, fails) => {
+  const secret = { kind: "Secret", metadata: { namespace: "a", name: "tls" }, type };
+  expect(check(ingressOf("a/shop", "a.test"), secret).findings).toMatchObject([{ fails }]);
+});
+
+test("check-ingresses fails an Ingress whose visitors cannot be sent to the sign-in page", () => {
+  const written = { "auth-url": "http://login.a.svc/", "auth-signin": "https://$sso_host/start" };
+  expect(check(ingressOf("a/shop", "a.test", written)).findings).toMatchObject([{ fails: true }]);
 });
 
 test("check-ingresses carries over the protections of the controller's ConfigMap and Service", () => {
@@ -137,7 +172,7 @@ test.each(["nginx", "internal"])(
     const run = () =>
       checkIngresses(parseObjects(stringify({ kind: "List", items })), { class: name });
     expect(run().findings).toMatchObject([{ fails: true }]);
-    expect(run().values).toEqual({ nginxAnnotations: true });
+    expect(run().values).toEqual(USUAL_VALUES);
     items.push({ kind: "IngressClass", metadata: { name }, spec: { controller: "a.test/office" } });
     expect(run()).toMatchObject({
       findings: [{ fails: false }],
@@ -175,7 +210,7 @@ test("a failure changes the exit code only with --strict, and --values prints a 
   await printIngressCheck(file, { strict: true, values: true, defaultCertificate: "edge/tls" });
   const lines = [vi.mocked(print).mock.lastCall?.[0]].flat();
   expect(parse(lines.join("\n"))).toEqual({
-    nginxAnnotations: true,
+    ...USUAL_VALUES,
     defaultCertificate: "edge/tls",
   });
   expect(process.exitCode).toBeUndefined();

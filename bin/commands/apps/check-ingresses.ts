@@ -110,5 +110,5 @@ const HINT =
 const ALWAYS = [
   "ingress-nginx's defaults, such as HSTS and the body size limit of 1 MiB, apply only if the values set them",
   "Pods receive the scheme in X-Forwarded-Proto, and not in X-Scheme or X-Forwarded-Scheme",
-  "Not checked: Secrets, and the names in their certificates",
+  "Not checked: the contents of Secrets, and the names in their certificates",
 ];

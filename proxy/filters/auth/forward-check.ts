@@ -59,13 +59,16 @@ export function checkOf(
   };
 }
 
-/** Replaces the placeholders in `sign_in_url`. */
+/** Returns the URL to sign in at, given the headers of the check's response. */
+type SignIn = (headers: readonly Header[]) => string;
+
+/** Reads the request's values for the placeholders in `sign_in_url`. */
 export function signInAt(
   template: string,
   request: RequestView,
   host: string,
   uri: string,
-): string {
+): SignIn {
   const target = uri === "*" ? "/" : uri;
   const values: Readonly<Record<string, string>> = {
     scheme: schemeOf(request),
@@ -74,7 +77,16 @@ export function signInAt(
     uri: target,
     escaped_uri: encodeURIComponent(target),
   };
-  return template.replaceAll(SIGN_IN_PLACEHOLDER, (_all, name: string) => values[name] ?? "");
+  return (headers) =>
+    template.replaceAll(SIGN_IN_PLACEHOLDER, (_all, key: string) => {
+      const [, value = ""] = headers.find(([name]) => key === `check.${name}`) ?? [];
+      return values[key] ?? escapeBytes(value);
+    });
+}
+
+/** Percent-encodes a header value, in which each character is one byte. */
+function escapeBytes(value: string): string {
+  return value.replaceAll(/[^\w.~-]/g, (byte) => `%${Buffer.from(byte, "latin1").toString("hex")}`);
 }
 
 /** A trusted proxy may name no scheme, or that of a WebSocket. */
@@ -83,18 +95,18 @@ function schemeOf({ scheme, peer }: RequestView): string {
   return isTls ? "https" : "http";
 }
 
-/** `copied` names the response headers that the upstream receives. A 401 redirects to `signInUrl`, if set. */
+/** `copied` names the response headers that the upstream receives. A 401 redirects to `signIn`, if set. */
 export function decisionOf(
   result: SubrequestResult,
   copied: readonly string[],
-  signInUrl: string | undefined,
+  signIn: SignIn | "" | undefined,
 ): Decision {
   if ("failure" in result) return decisionOfFailure(result);
   const { status, headers, body } = result;
   if (status >= 500) return unavailable(`status ${status}`);
-  if (status === 401 && signInUrl !== undefined) {
+  if (status === 401 && signIn) {
     const cookies = headers.filter(([name]) => name === "set-cookie");
-    const lines = linesOf([["location", signInUrl], ...cookies]);
+    const lines = linesOf([["location", signIn(headers)], ...cookies]);
     return { reply: { status: 302, lines, isForeign: true } };
   }
   if (status >= 300) {

@@ -35,12 +35,18 @@ export const headerRules = defineFilter({
       label: "persistent",
       syntax: headerMap,
     }),
+    success_response_headers: defineSetting(headers, {
+      writers: ["token", "namespace"],
+      label: "owned",
+      syntax: headerMap,
+    }),
   },
   onInvalid: "ignore",
   compile(settings, thread) {
     const ofRequest = changesOf(settings.request_headers);
     const ofResponse = changesOf(settings.response_headers);
-    if (ofRequest === null && ofResponse === null) return null;
+    const ofSuccess = changesOf({}, settings.success_response_headers);
+    if (ofRequest === null && ofResponse === null && ofSuccess === null) return null;
     const isAboutSharing = ofResponse?.removed.some(affectsSharing) === true;
     const merged = restrictionIn(settings);
     // The app is also a party by itself, so that the platform's lifetime cannot override its `private`.
@@ -52,6 +58,10 @@ export const headerRules = defineFilter({
         return CONTINUE;
       },
       onResponse(request, response) {
+        if (ofSuccess !== null && response.status < 400 && !response.upstream.isGateway) {
+          const ofMachine = changeAnyResponse(response, () => applyChanges(response, ofSuccess));
+          enforceRestrictions(response, [ofMachine, ...partiesOf(request)]);
+        }
         if (ofResponse === null) return CONTINUE;
         if (response.upstream.isGateway) {
           if (merged === null || response.headerValues("patina-error").length > 0) return CONTINUE;

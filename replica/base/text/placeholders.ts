@@ -72,7 +72,8 @@ const REPLACEMENTS: readonly (readonly [RegExp, string])[] = [
 ];
 
 /** Matches the placeholders that Patina expands in `forward_auth.sign_in_url`. */
-export const SIGN_IN_PLACEHOLDER = /\{\{(scheme|host|method|uri|escaped_uri)\}\}/g;
+export const SIGN_IN_PLACEHOLDER =
+  /\{\{(scheme|host|method|uri|escaped_uri|check\.[a-z0-9-]{1,64})\}\}/g;
 
 /** Matches the placeholders that Patina expands in computed headers. */
 export const HEADER_PLACEHOLDER =

@@ -162,6 +162,7 @@ const ROUTES: readonly Shape[] = [
 const SHAPES: Readonly<Record<string, readonly Shape[]>> = {
   request_headers: [headerRules],
   response_headers: [headerRules],
+  success_response_headers: [headerRules],
   preferred_regions: [regions, texts],
   required_regions: [regions, texts],
   excluded_regions: [ids, texts],

@@ -34,6 +34,7 @@ const RESOURCES: Readonly<Record<Kind, readonly [api: string, plural: string]>> 
   Secret: ["/api/v1", "secrets"],
   PasswordSecret: ["/api/v1", "secrets"],
 };
+const TLS_KEYS: ReadonlySet<string> = new Set(["ca.crt", "tls.crt", "tls.key"]);
 const SECRET_TYPES: Partial<Record<Kind, string>> = {
   Secret: "kubernetes.io/tls",
   PasswordSecret: "Opaque",
@@ -106,11 +107,11 @@ export function reduceObject(kind: Kind, object: KubeObject): KubeObject {
 
 /**
  * Decodes a Secret's values, and erases all but password hashes. In the key `auth`, which holds an htpasswd
- * file, the user names stay too. The key `ca.crt` stays encoded.
+ * file, the user names stay too. The keys of a TLS Secret stay encoded.
  */
 function reducePasswords({ data = {} }: Secret): Record<string, string> {
   const entries = Object.entries(data).map(([key, value]): [string, string] => {
-    if (key === "ca.crt") return [key, value];
+    if (TLS_KEYS.has(key)) return [key, value];
     const text = Buffer.from(key === "auth" ? value : value.slice(0, 400), "base64").toString();
     const users = key === "auth" ? [...text.matchAll(/^([^#:\r\n]{1,128}):(.*)/gm)] : [];
     const file = users.map(([, user, hash = ""]) => `${user}:${hashIn(hash)}`).join("\n");

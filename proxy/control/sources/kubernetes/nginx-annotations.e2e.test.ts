@@ -121,6 +121,80 @@ test("auth-url receives the original URL, and auth-signin redirects a client tha
   expect((await ask("403")).status).toBe(403);
 });
 
+test.each([
+  ["rd=$uri$is_args$args", "rd=/x?a={{check.x-tries}}"],
+  ["rd=${uri}?${query_string}&b=$cookie_b", "rd=/x?a={{check.x-tries}}&b="],
+  ["rd=/&tries=$tries&error=$error", "rd=/&tries=2%26%20x&error="],
+])("auth-signin with the query %s redirects to %s", async (query, expected) => {
+  const login = await stack.http((_, response) =>
+    response.writeHead(401, { "x-tries": "2& x" }).end(),
+  );
+  const cluster = createCluster().nginx("a/site", "a.test", ["/ web"], {
+    "auth-url": "http://login.a.svc/",
+    "auth-signin": `https://sso.test/?${query}`,
+    "auth-snippet":
+      "auth_request_set $tries $upstream_http_x_tries; auth_request_set $error $upstream_http_x_error;",
+  });
+  const edge = await startEdge(cluster, { web: await startEcho(), login });
+  const { headers } = await edge.ask("/x?a={{check.x-tries}}");
+  expect(headers.get("location")).toBe(`https://sso.test/?${expected}`);
+});
+
+test("a client cannot send the ssl-client headers to a host whose CA verifies nothing", async () => {
+  const cluster = createCluster()
+    .nginx("a/site", "a.test", ["/ web"], {
+      "auth-tls-secret": "ca",
+      "auth-tls-verify-client": "off",
+    })
+    .nginx("a/other", "a.test", ["/other web", "/.well-known/acme-challenge web"]);
+  const edge = await startEdge(cluster, { web: await startEcho() });
+  const names = [
+    "ssl-client-verify",
+    "ssl-client-subject-dn",
+    "ssl_client_issuer_dn",
+    "ssl-client-cert",
+  ];
+  const headers = Object.fromEntries(names.map((name) => [name, "forged"]));
+  for (const path of ["/", "/other", "/.well-known/acme-challenge/x"]) {
+    const { body } = await edge.ask(path, { headers });
+    expect(JSON.parse(body)).toMatchObject({ "ssl-client-verify": "NONE" });
+    expect(body).not.toContain("forged");
+  }
+});
+
+test("without always, add_header gives a cache lifetime only to successes and redirects", async () => {
+  const web = await stack.http(({ url = "" }, response) =>
+    response.writeHead(Number(url.slice(-3))).end(),
+  );
+  const header = 'add_header Cache-Control "max-age=600"';
+  const cluster = createCluster()
+    .nginx("a/site", "a.test", ["/ web"], { "configuration-snippet": `${header};` })
+    .nginx("a/other", "a.test", ["/always web"], { "configuration-snippet": `${header} always;` });
+  const edge = await startEdge(cluster, { web });
+  const cached: string[] = [];
+  for (const path of ["/200", "/301", "/404", "/500", "/always/404"])
+    if ((await edge.ask(path)).headers.get("cache-control") === "max-age=600") cached.push(path);
+  expect(cached).toEqual(["/200", "/301", "/always/404"]);
+});
+
+test.each([
+  ["on", { "content-length": "2" }],
+  ["off", { "transfer-encoding": "chunked" }],
+])(
+  "with proxy-request-buffering %s, a chunked upload reaches the pod with %j",
+  async (mode, framing) => {
+    const cluster = createCluster().nginx("a/site", "a.test", ["/ web"], {
+      "proxy-request-buffering": mode,
+    });
+    const edge = await startEdge(cluster, { web: await startEcho() }, { body_bytes_max: 100 });
+    const client = await stack.client(edge);
+    client.write(
+      "POST / HTTP/1.1\r\nhost: a.test\r\ntransfer-encoding: chunked\r\n\r\n2\r\nab\r\n0\r\n\r\n",
+    );
+    expect(JSON.parse((await client.response()).body)).toMatchObject(framing);
+  },
+);
+
 test("backend-protocol HTTPS accepts any certificate, and a verified service does not reuse its connection", async () => {
   const certificates = await TestCertificates.create();
   onTestFinished(() => certificates.remove());

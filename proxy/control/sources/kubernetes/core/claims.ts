@@ -12,6 +12,7 @@
  * that is in use. A restart restores the holders. If they were not saved, the Gateways' statuses and the
  * published apps identify most of them.
  */
+import { findTlsSecret } from "./gateways.ts";
 import { certificateNamesFor, coveringNames, covers } from "./hostnames.ts";
 import {
   type ActiveListener,
@@ -135,7 +136,7 @@ export class Claims {
       stored.getOrInsert(id, {
         kind: "certificates",
         id,
-        body: inputs.Secret.get(secret)?.data ?? {},
+        body: findTlsSecret(inputs, secret)?.data ?? {},
       });
     outputs.set("certificates", [...stored.values()]);
     this.#model.certifiedNames.replaceAll(new Map(stored.keys().map((name) => [name, true])));

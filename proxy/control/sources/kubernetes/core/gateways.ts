@@ -10,6 +10,7 @@ import {
   keyOf,
   type Reference,
   type RouteKind,
+  type Secret,
 } from "./resources.ts";
 
 /** Returns undefined if the Gateway belongs to another controller. */
@@ -73,16 +74,21 @@ function wasAccepted(model: Model, { status }: Gateway): boolean {
   return `${accepted?.message} `.startsWith(acceptanceOf(model));
 }
 
+/** Like ingress-nginx, also accepts the type Opaque, which `kubectl create secret generic` sets. */
+export function findTlsSecret(inputs: Model["inputs"], key: string): Secret | undefined {
+  return inputs.Secret.get(key) ?? inputs.PasswordSecret.get(key);
+}
+
 /** Returns the names under which a Secret's certificate is stored for a listener's hostname. */
 export function readCertificate(
   { inputs, settings }: Model,
   secret: string,
   hostname: string,
 ): Result<Listener["certificates"], Fault> {
-  const object = inputs.Secret.get(secret);
+  const object = findTlsSecret(inputs, secret);
   const read =
     object === undefined
-      ? failure("it does not exist, or its type is not kubernetes.io/tls")
+      ? failure("it does not exist, or its type is neither kubernetes.io/tls nor Opaque")
       : settings.readSecret(object);
   if (!read.ok) {
     const message = `The Secret ${secret} cannot be used: ${read.error}`;

@@ -313,7 +313,7 @@ export interface ObjectByKind {
   readonly Pod: Pod;
   readonly ConfigMap: ConfigMap;
   readonly Secret: Secret;
-  /** An Opaque Secret, reduced to its user names, password hashes and `ca.crt`. */
+  /** An Opaque Secret, reduced to its user names, password hashes, certificates and `tls.key`. */
   readonly PasswordSecret: Secret;
 }
 

@@ -41,6 +41,7 @@ export function parseObjects(input: string) {
     services: read("Service", service),
     slices: read("EndpointSlice", slice),
     configMaps: read("ConfigMap", z.object({ metadata, data: strings })),
+    secrets: read("Secret", z.object({ metadata, type: z.string().default("Opaque") })),
     grants: read("ReferenceGrant", grant),
     pods: [
       ...workloads.map(({ metadata: own, spec: { template } }) => ({

@@ -10,6 +10,7 @@ import { coveringNames } from "../core/hostnames.ts";
 import { uncertifiedHosts } from "../core/ingress/ingress-certificates.ts";
 import { pathsByHost } from "../core/ingress/ingress-groups.ts";
 import { hasTls } from "../core/ingress/ingress-hosts.ts";
+import { NO_SIGN_IN } from "../core/ingress/nginx-auth.ts";
 import type { Model } from "../core/model.ts";
 import { hasProtection, NGINX_PREFIX, nginxValue } from "../core/ingress/nginx-annotations.ts";
 import { type Ingress, keyOf } from "../core/resources.ts";
@@ -39,6 +40,8 @@ interface IngressCheck {
 export interface CheckOptions {
   readonly class?: string;
   readonly defaultCertificate?: string;
+  /** Whether ingress-nginx runs with `--enable-ssl-passthrough`, if the input lacks its arguments. */
+  readonly sslPassthrough?: "on" | "off";
 }
 
 /** The name of one of the chart's values, and an entry that it must have. */
@@ -51,7 +54,11 @@ export function checkIngresses(objects: ClusterObjects, options: CheckOptions = 
   );
   const hasPassthrough = objects.ingresses.some((one) => hasProtection(one, "ssl-passthrough"));
   // Without this argument, ingress-nginx ignores the annotation, and the pods may not serve TLS.
-  const ignoresPassthrough = hasPassthrough && flags?.has("enable-ssl-passthrough") === false;
+  const isRelayed =
+    options.sslPassthrough === undefined
+      ? flags?.has("enable-ssl-passthrough")
+      : options.sslPassthrough === "on";
+  const ignoresPassthrough = hasPassthrough && isRelayed === false;
   const base = {
     nginxAnnotations: true,
     defaultCertificate: options.defaultCertificate ?? flags?.get("default-ssl-certificate"),
@@ -77,18 +84,21 @@ export function checkIngresses(objects: ClusterObjects, options: CheckOptions = 
   const findings = model.inputs.Ingress.all().map((ingress) => {
     const key = keyOf(ingress.metadata);
     const own = examine(model, objects, ingress);
+    const faults = [...failures, ...findSecretFaults(objects, ingress)];
+    if (isRelayed === undefined && hasProtection(ingress, "ssl-passthrough"))
+      faults.push(PASSTHROUGH_QUESTION);
     const needed = (needs.get(key) ?? []).map(
       ([value, entry]) => `It needs ${entry} in the value ${value}`,
     );
     return {
       ingress: key,
-      fails: own.fails || failures.length > 0,
-      differences: [...new Set([...failures, ...own.differences, ...needed])],
+      fails: own.fails || faults.length > 0,
+      differences: [...new Set([...faults, ...own.differences, ...needed])],
     };
   });
   const values = Object.entries({
     ...ofSource,
-    sslPassthrough: hasPassthrough && !ignoresPassthrough,
+    sslPassthrough: hasPassthrough && isRelayed === true,
     defaultClass: flags?.has("watch-ingress-without-class"),
     service,
     env,
@@ -96,7 +106,11 @@ export function checkIngresses(objects: ClusterObjects, options: CheckOptions = 
   return {
     findings,
     values: Object.fromEntries(values),
-    differences: [...failures, ...differences],
+    differences: [
+      ...failures,
+      ...(hasPassthrough && isRelayed === undefined ? [PASSTHROUGH_QUESTION] : []),
+      ...differences,
+    ],
   };
 }
 
@@ -158,6 +172,24 @@ function needsOf(model: Model, objects: ClusterObjects, ingress: Ingress): Need[
   return needs;
 }
 
+/** Names the Ingress's Secrets whose type the edges do not watch. ingress-nginx ignores the type. */
+function findSecretFaults({ secrets }: ClusterObjects, ingress: Ingress): string[] {
+  const { namespace = "" } = ingress.metadata;
+  const used = [
+    ...(ingress.spec.tls ?? []).map(({ secretName = "" }) => secretName),
+    ...["auth-secret", "auth-tls-secret", "proxy-ssl-secret"].map((one) =>
+      nginxValue(ingress, one),
+    ),
+  ].map((name) => (name.includes("/") ? name : keyOf({ namespace, name })));
+  return secrets
+    .filter(({ type }) => type !== "Opaque" && type !== "kubernetes.io/tls")
+    .filter(({ metadata }) => used.includes(keyOf(metadata)))
+    .map(
+      ({ metadata, type }) =>
+        `The edges cannot read the Secret ${keyOf(metadata)} of the type ${type}; copy it to an Opaque Secret`,
+    );
+}
+
 /** Returns the endpoints of a Service that are not pods, or null if the input does not show them. */
 function manualAddressesOf({ services, slices }: ClusterObjects, key: string): string[] | null {
   const spec = services.find(({ metadata }) => keyOf(metadata) === key)?.spec;
@@ -179,6 +211,7 @@ function examine(
   const [frontend, report] = [model.frontends.get(id), model.reports.get(id)];
   const [entry] =
     (model.statuses.get(id)?.status as Ingress["status"])?.loadBalancer?.ingress ?? [];
+  const warnings = model.warnings.get(id)?.messages ?? [];
   const hasDefault = model.settings.defaultCertificate !== undefined;
   const uncertified = frontend && !hasDefault ? uncertifiedHosts(model, ingress, frontend) : [];
   const needsHttps = (host: string): boolean =>
@@ -191,12 +224,16 @@ function examine(
       : [],
   );
   return {
-    fails: entry === undefined || entry.ports !== undefined || uncertified.some(needsHttps),
+    fails:
+      entry === undefined ||
+      entry.ports !== undefined ||
+      uncertified.some(needsHttps) ||
+      warnings.some((text) => text.includes(NO_SIGN_IN)),
     differences: [
       ...["frontend", "route", "status"].flatMap(
         (stage) => model.problems.get(`error in ${stage} ${id}`) ?? [],
       ),
-      ...(model.warnings.get(id)?.messages ?? []),
+      ...warnings,
       ...(report?.unsupported ?? []).map((text) => `Requests get an error for ${text}`),
       ...uncertified.map(
         (host) =>
@@ -215,6 +252,9 @@ function examine(
   };
 }
 
+const PASSTHROUGH_QUESTION =
+  "Does ingress-nginx run with --enable-ssl-passthrough? Without that argument it ignores ssl-passthrough, and the pods may not serve TLS. Run the command again with --ssl-passthrough on or off";
+
 /**
  * The differences of annotations that work, which therefore cause no Event. The patterns match
  * `NAME=VALUE`.
@@ -226,12 +266,8 @@ const DIFFERENCES: readonly (readonly [RegExp, string])[] = [
     "A rejected client gets 403 instead of 400, and the paths fail if the Secret has ca.crl",
   ],
   [
-    /^ssl-passthrough=/,
-    "The pods must serve TLS; if ingress-nginx lacks --enable-ssl-passthrough, list the annotation in ignoredAnnotations",
-  ],
-  [
     /^\w+-snippet=.*add_header/s,
-    "add_header also applies to the pods' errors, as it does with always",
+    "add_header also applies to the pods' errors, unless the header lets clients cache them",
   ],
   [
     /^limit-rp[sm]=/,

@@ -26,7 +26,8 @@ export function readOldController(
   const found = selectController(objects, all, className ?? "nginx");
   const result: OldController = {
     flags: found?.flags,
-    defaultAnnotations: {},
+    // Pods that read only as many bytes as Content-Length announces rely on this default.
+    defaultAnnotations: { "proxy-request-buffering": "on" },
     env: {},
     service: {},
     differences: [],
@@ -194,7 +195,7 @@ const USUAL_NAME = /(?:ingress-nginx|nginx-ingress)(?:-[\w-]+)?-controller$|^ngi
 const HANDLED_FLAGS =
   /^(?:configmap|default-ssl-certificate|enable-ssl-passthrough|watch-ingress-without-class|publish-service|election-id|(?:controller|ingress)-class|validating-webhook.*|v)$/;
 const AS_ANNOTATION =
-  /^(?:(?:white|deny)list-source-range|(?:force-)?ssl-redirect|proxy-(?:body-size|(?:read|send)-timeout)|global-auth-(?:url|method|signin(?:-redirect-param)?|response-headers|snippet))$/;
+  /^(?:(?:white|deny)list-source-range|(?:force-)?ssl-redirect|proxy-(?:body-size|request-buffering|(?:read|send)-timeout)|global-auth-(?:url|method|signin(?:-redirect-param)?|response-headers|snippet))$/;
 const HANDLED_KEYS =
   /^(?:hsts(?:-max-age)?|use-(?:proxy-protocol|forwarded-headers)|enable-real-ip|proxy-real-ip-cidr|forwarded-for-header|allow-snippet-annotations|annotations-risk-level)$/;
 const PROTECTION =

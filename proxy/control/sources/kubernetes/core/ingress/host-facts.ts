@@ -16,6 +16,8 @@ export interface HostProtections {
   readonly obstacle: string | undefined;
   /** A rule of the app setting `client_certificates`. */
   readonly certificateRule: CertificateRule | undefined;
+  /** An Ingress for the host names a CA for clients, even if it does not verify them. */
+  readonly hasClientCa: boolean;
   /** The app setting `upstream_tls`, if the pods use TLS and must be verified. */
   readonly upstreamTls: object | undefined;
   /** The directives of the namespace's `server-snippet`. */

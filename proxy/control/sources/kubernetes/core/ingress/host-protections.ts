@@ -7,6 +7,7 @@
  * when it reads the two certificate settings (`getBackendServers`).
  */
 import { failure, type Result, success } from "#base/machine.ts";
+import { findTlsSecret } from "../gateways.ts";
 import type { CertificateRule, HostProtections } from "./host-facts.ts";
 import { coveringNames } from "../hostnames.ts";
 import { pathsByHost } from "./ingress-groups.ts";
@@ -52,10 +53,8 @@ export function readHostProtections(
   const snippets = collect("server-snippet", withSnippet, (one) =>
     parseSnippet(nginxValue(one, "server-snippet")),
   );
-  const withCa = members.filter(
-    (one) =>
-      nginxValue(one, "auth-tls-secret") && nginxValue(one, "auth-tls-verify-client") !== "off",
-  );
+  const withSecret = members.filter((one) => nginxValue(one, "auth-tls-secret"));
+  const withCa = withSecret.filter((one) => nginxValue(one, "auth-tls-verify-client") !== "off");
   const rules = collect("auth-tls-secret", withCa, (one) => readCertificateRule(model, one));
   const [oldest] = rules;
   for (const { owner } of rules.filter(({ value }) => value.ca !== oldest?.value.ca))
@@ -91,6 +90,7 @@ export function readHostProtections(
       obstacle:
         fault && `the annotation ${fault.name}${origin} cannot be applied, because ${fault.reason}`,
       certificateRule: oldest && { ...(stricter ?? oldest).value, ca: oldest.value.ca },
+      hasClientCa: withSecret.length > 0,
       upstreamTls: hasBackendTls
         ? (trusts.find(isOwn) ?? trusts.find(isSibling))?.value
         : undefined,
@@ -107,7 +107,7 @@ function readCas(model: Model, ingress: Ingress, annotation: string): Result<str
   const key = keyOf({ namespace, name });
   if (!mayRefer(model, { kind: "Ingress", namespace: own }, { kind: "Secret", namespace, name }))
     return failure(`no ReferenceGrant permits the use of the Secret ${key}`);
-  const { data = {} } = model.inputs.PasswordSecret.get(key) ?? model.inputs.Secret.get(key) ?? {};
+  const { data = {} } = findTlsSecret(model.inputs, key) ?? {};
   if (!data["ca.crt"]) return failure(`there is no Secret ${key} with the key ca.crt`);
   if ("ca.crl" in data) return failure("the revocation list in ca.crl is not supported");
   return success(atob(data["ca.crt"]));

@@ -47,13 +47,14 @@ export class IngressBackends {
   }
 
   describe(entry: IngressPath, context: PathContext): Pick<ExtendedRule, "attached" | "fields"> {
-    const { auth, certificateRule, upstreamTls } = context;
+    const { auth, certificateRule, hasClientCa, upstreamTls } = context;
     const { digest, hasNginxAnnotations } = this.#model.settings;
     const suffixOf = (variant: string): string => variant && `:${digest(variant).slice(0, 16)}`;
     const trust = upstreamTls && this.#describeTrust(upstreamTls);
     if (isAcmePath(entry)) {
       const suffix = `:acme${suffixOf(trust ? JSON.stringify(trust) : "")}`;
-      return { attached: this.#attach(suffix, { ...this.#select(/^ip_/), ...trust }) };
+      const attached = this.#attach(suffix, { ...this.#select(/^ip_/), ...trust });
+      return { attached, ...(hasClientCa && { fields: { request_headers: NO_CERTIFICATE } }) };
     }
     const headers = this.#headersOf(entry, context);
     const variables = certificateRule && variablesIn([...context.directives, ...this.#directives]);
@@ -77,7 +78,11 @@ export class IngressBackends {
     const variant =
       (auth && this.#annotations.get("auth-url")?.includes("$") ? auth.app : "") +
       (Object.keys(varying).length > 0 ? JSON.stringify(varying) : "");
-    const ofRequest = headers?.fields["request_headers"];
+    const ofRequest = {
+      ...(hasNginxAnnotations && REMOVED_HEADERS),
+      ...(hasClientCa && certificateRule === undefined && NO_CERTIFICATE),
+      ...headers?.fields["request_headers"],
+    };
     // The name of a port is not valid in `Host`.
     const written = entry.backend.service?.port.name
       ? this.#upstreamHost?.replace(/:\$\{?service_port\}?$/, "")
@@ -88,7 +93,7 @@ export class IngressBackends {
       fields: {
         ...headers?.fields,
         upstream_host: headers?.host ?? host,
-        request_headers: hasNginxAnnotations ? { ...REMOVED_HEADERS, ...ofRequest } : ofRequest,
+        request_headers: Object.keys(ofRequest).length > 0 ? ofRequest : undefined,
       },
     };
   }
@@ -161,6 +166,11 @@ export class IngressBackends {
   }
 }
 
+/** On a host with a CA for clients, ingress-nginx replaces these headers even if it verifies nothing. */
+const NO_CERTIFICATE = {
+  ...Object.fromEntries(CERTIFICATE_HEADERS.values().map((name) => [name, null])),
+  "ssl-client-verify": "NONE",
+};
 /** ingress-nginx never forwards a client's values. CGI programs read `Proxy` as `HTTP_PROXY` (httpoxy). */
 const REMOVED_HEADERS = {
   proxy: null,

@@ -1,6 +1,6 @@
 /** Chooses the certificates of an Ingress's hosts and the default one, and reports those that are missing. */
 import { defaultCertificateName } from "#base/rows/kubernetes-ids.ts";
-import { readCertificate } from "../gateways.ts";
+import { findTlsSecret, readCertificate } from "../gateways.ts";
 import { certificateNamesFor, covers } from "../hostnames.ts";
 import { hasTls, hostFactsKey } from "./ingress-hosts.ts";
 import type { Frontend, Listener, Model, Output } from "../model.ts";
@@ -55,7 +55,7 @@ export function translateDefaultCertificate(model: Model): {
   if (key === undefined) return { outputs: [], problems: [] };
   const read = readCertificate(model, key, "");
   if (!read.ok) return { outputs: [], problems: [`${SETTING}: ${read.error.message}`] };
-  const body = model.inputs.Secret.get(key)?.data ?? {};
+  const body = findTlsSecret(model.inputs, key)?.data ?? {};
   return {
     outputs: [{ kind: "certificates", id: defaultCertificateName(region), body }],
     problems: [],

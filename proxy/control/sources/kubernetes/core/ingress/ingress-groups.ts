@@ -2,17 +2,34 @@
 import { isCanary, nginxValue } from "./nginx-annotations.ts";
 import type { Ingress, IngressPath } from "../resources.ts";
 
-/** The default backend applies to the Ingress's own hosts, or to all hosts if it has no rules. */
-export function pathsByHost({
-  spec: { rules = [], defaultBackend },
-}: Ingress): Map<string, IngressPath[]> {
+/**
+ * The default backend applies to the Ingress's own hosts, or to all hosts if it has no rules. Without one, a
+ * redirect applies to all requests for a host that has no paths.
+ */
+export function pathsByHost(ingress: Ingress): Map<string, IngressPath[]> {
+  const { rules = [], defaultBackend } = ingress.spec;
   const byHost = new Map<string, IngressPath[]>();
   for (const { host = "", http } of rules)
     byHost.getOrInsert(host, []).push(...(http?.paths ?? []));
-  if (defaultBackend === undefined) return byHost;
+  if (defaultBackend === undefined) {
+    for (const paths of byHost.values())
+      if (paths.length === 0 && redirects(ingress)) paths.push(REDIRECTED_ROOT);
+    return byHost;
+  }
   if (byHost.size === 0) byHost.set("", []);
   for (const paths of byHost.values()) paths.push({ pathType: "Prefix", backend: defaultBackend });
   return byHost;
+}
+
+/** Returns whether `pathsByHost` has added a path, which yields to a written one of any Ingress. */
+export function isImplicitPath({ spec }: Ingress, entry: IngressPath): boolean {
+  if (entry === REDIRECTED_ROOT) return true;
+  return entry.path === undefined && entry.backend === spec.defaultBackend;
+}
+
+function redirects(ingress: Ingress): boolean {
+  if (/^https?:\/\//.test(nginxValue(ingress, "rewrite-target"))) return true;
+  return ["permanent-redirect", "temporal-redirect"].some((name) => nginxValue(ingress, name));
 }
 
 /** An Ingress is in the group of each of its hosts. A canary is in `canary HOST` instead. */
@@ -27,3 +44,5 @@ export function groupsOfIngress(ingress: Ingress): string[] {
 export function aliasGroup({ metadata }: Ingress, host: string): string {
   return `alias ${metadata.namespace} ${host}`;
 }
+
+const REDIRECTED_ROOT: IngressPath = { pathType: "Prefix", backend: {} };

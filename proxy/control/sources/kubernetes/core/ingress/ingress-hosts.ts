@@ -7,7 +7,7 @@ import { outlineOf } from "#base/text/regex-outline.ts";
 import type { HostFacts } from "./host-facts.ts";
 import { readHostProtections } from "./host-protections.ts";
 import { certificateNamesFor, coveringNames, covers } from "../hostnames.ts";
-import { pathsByHost } from "./ingress-groups.ts";
+import { isImplicitPath, pathsByHost } from "./ingress-groups.ts";
 import { compareAge, type Model } from "../model.ts";
 import { isCanary, nginxValue, protectionOf, usesRegex } from "./nginx-annotations.ts";
 import { isAcmePath, looksLikeRegex, type PathFacts } from "./nginx-locations.ts";
@@ -100,7 +100,7 @@ function locationsOf(ingress: Ingress, host: string, hasRegex: boolean): Locatio
     const path = entry.path || "/";
     const literal =
       hasRegex || looksLikeRegex(entry) ? outlineOf(`^${path}`).prefix : path.replace(/\*$/, "");
-    const isDefault = entry.path === undefined && entry.backend === ingress.spec.defaultBackend;
+    const isDefault = isImplicitPath(ingress, entry);
     return { ingress, entry, path, head: literal.toLowerCase(), protection, isDefault };
   });
 }

@@ -1,4 +1,5 @@
 import { describe, expect, test } from "vitest";
+import { success } from "#base/machine.ts";
 import { settingsOf, TranslatorFixture } from "../../translator-fixture.ts";
 import { expandConstants } from "./nginx-headers.ts";
 
@@ -63,6 +64,30 @@ describe("the redirect to HTTPS", () => {
     expect(locationOf(cluster, "http://shop.test/api?q")).toBe("308 https://shop.test/api?q");
     expect(cluster.request("http://shop.test/", { headers: { x: "always" } })).toBe(308);
     expect(cluster.request(`http://shop.test${challenge}`)).toBe("a.login");
+  });
+});
+
+test.each([
+  [{ "permanent-redirect": "https://new.test/" }, "301 https://new.test/"],
+  [{ "temporal-redirect": "https://new.test$request_uri" }, "302 https://new.test/x?q"],
+  [{ "rewrite-target": "https://new.test/" }, "302 https://new.test/?q"],
+])(
+  "%j redirects a host without paths, unless another Ingress has the path /",
+  (annotations, expected) => {
+    const cluster = shop(annotations, { spec: { rules: [{ host: "shop.test" }] } });
+    expect(locationOf(cluster, `${URL}x?q`)).toBe(expected);
+    expect(cluster.nginx("a/later", "shop.test", ["/ next"]).request(`${URL}x`)).toBe("a.next");
+  },
+);
+
+test("an Opaque Secret supplies a certificate, and its other values are erased", () => {
+  const settings = { ...settingsOf(), readSecret: () => success(["shop.test"]) };
+  const cluster = new TranslatorFixture(settings).nginx("a/shop", "shop.test", ["/ web"], {}, TLS);
+  cluster.passwords("a/tls", { "tls.crt": "chain", "tls.key": "key", other: "secret" }).settle();
+  expect(cluster.outputs.get("certificates/shop.test")?.body).toEqual({
+    "tls.crt": btoa("chain"),
+    "tls.key": btoa("key"),
+    other: "",
   });
 });
 

@@ -82,12 +82,31 @@ function readSignIn(annotations: Annotations): string | undefined {
   const parameter = annotations.get("auth-signin-redirect-param") ?? "rd";
   const hasParameter = written.includes(`?${parameter}=`) || written.includes(`&${parameter}=`);
   const added = `${written.includes("?") ? "&" : "?"}${parameter}=$scheme://$host$escaped_request_uri`;
-  const url = replaceVariables(hasParameter ? written : written + added, (name) =>
-    PLACEHOLDERS.get(name),
+  const ofCheck = new Map<string, string>();
+  for (const name of ["auth-snippet", "configuration-snippet"])
+    parseSnippet(annotations.get(name) ?? "", ofCheck);
+  const plain = (hasParameter ? written : written + added)
+    .replaceAll(/\$\{(uri|is_args|args|query_string)\}(?!\w)/g, "$$$1")
+    .replaceAll(
+      /\$(?:document_)?uri\b(?:(?:\$is_args|\?)\$(?:args|query_string)\b)?/g,
+      "${request_uri}",
+    );
+  const url = replaceVariables(
+    replaceVariables(plain, (name) => ofCheck.get(name)),
+    (name) => {
+      const header = checkHeaderOf(name);
+      return header === undefined ? PLACEHOLDERS.get(name) : `{{check.${header}}}`;
+    },
   );
-  if (!url.includes("$")) return url;
-  return annotations.ignore("auth-signin", "it has an unsupported variable, so clients get 401");
+  if (/^[^?]*\$/.test(url)) return annotations.ignore("auth-signin", NO_SIGN_IN);
+  // A visitor who can sign in is better off than one who gets 401.
+  return replaceVariables(url, (name) => {
+    annotations.notes.add(`The variable $${name} in auth-signin is not supported, and is empty`);
+    return "";
+  });
 }
+
+export const NO_SIGN_IN = "its host or path has an unsupported variable, so clients get 401";
 
 /** The headers that every check has, in addition to those of other requests. */
 const CHECK_HEADERS: ReadonlyMap<string, string> = new Map([
@@ -105,6 +124,7 @@ const PLACEHOLDERS: ReadonlyMap<string, string> = new Map([
   ["pass_access_scheme", "{{scheme}}"],
   ["host", "{{host}}"],
   ["http_host", "{{host}}"],
+  ["server_name", "{{host}}"],
   ["best_http_host", "{{host}}"],
   ["request_method", "{{method}}"],
   ["request_uri", "{{uri}}"],

@@ -30,7 +30,7 @@ export function translateHeaders(
 ): Result<TranslatedHeaders, string> {
   const result: TranslatedHeaders = { fields: {}, settings: {}, notes: [] };
   const { fields, settings, notes } = result;
-  for (const { directive, side, name, value } of directives) {
+  for (const { directive, side, name, value, skipsErrors } of directives) {
     const plain = value.replaceAll(/\$\{(\w+)\}/g, "$$$1");
     const followsAuth = auth !== undefined && directive.endsWith("_set_header");
     const isIdentity = followsAuth && auth.identityHeaders.includes(name);
@@ -61,7 +61,10 @@ export function translateHeaders(
       if (side === "request" && !isProxyHeader(name) && !isCredential)
         (fields["request_headers"] ??= {})[name] = null;
     } else if (directive === "add_header" || (side === "response" && name === "vary")) {
-      const added = (fields["add_response_headers"] ??= {});
+      const added =
+        skipsErrors === true && grantsLifetime(name, value)
+          ? (settings["success_response_headers"] ??= {})
+          : (fields["add_response_headers"] ??= {});
       const isRepeated = Object.hasOwn(added, name);
       if (isRepeated && name === "set-cookie") return failure("it sets more than one cookie");
       if (value !== "") added[name] = isRepeated ? `${added[name]}, ${template}` : template;
@@ -88,6 +91,17 @@ export function expandConstants(
     ["service_port", service?.port.number?.toString() ?? service?.port.name],
   ]);
   return replaceVariables(text, (name) => values.get(name));
+}
+
+/**
+ * Returns whether a header could make clients store an error. Any other header is also added to errors, because
+ * an edge that predates `success_response_headers` would omit it, and it may be a protection.
+ */
+function grantsLifetime(name: string, value: string): boolean {
+  if (/^(?:x-accel-)?expires$/.test(name)) return !/^(?:0|-1|off)$/.test(value);
+  return (
+    /(?:cache|surrogate)-control$/.test(name) && /max-?age=0*[1-9]|public|immutable/i.test(value)
+  );
 }
 
 /** Returns whether a pod receives a header with this meaning without the directive. */

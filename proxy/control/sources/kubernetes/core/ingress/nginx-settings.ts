@@ -130,7 +130,16 @@ function readRateLimits(context: Context): Settings {
 
 function readBodySize(context: Context): Settings {
   const size = context.annotations.get("proxy-body-size");
-  return validate(context, "proxy-body-size", { body_bytes_max: size });
+  const settings = validate(context, "proxy-body-size", { body_bytes_max: size });
+  const mode = context.annotations.get("proxy-request-buffering");
+  if (mode === "off") return { ...settings, buffer_bytes_max: 0 };
+  if (mode === "on") {
+    const limit = Number(settings["body_bytes_max"] ?? 0) || BUFFER_BYTES;
+    return { ...settings, buffer_bytes_max: Math.min(limit, BUFFER_BYTES) };
+  }
+  if (mode !== undefined)
+    context.annotations.ignore("proxy-request-buffering", 'its value is neither "on" nor "off"');
+  return settings;
 }
 
 /** Both of nginx's timeouts limit a pause in one direction, and Patina has one limit for both directions. */
@@ -206,6 +215,8 @@ const PROTOCOLS: ReadonlyMap<string, string | undefined> = new Map([
   ["GRPC", "h2c"],
   ["GRPCS", "h2-unverified"],
 ]);
+/** nginx buffers larger bodies on disk. The edge streams the rest, so that a few uploads do not use up its memory. */
+const BUFFER_BYTES = 2 ** 24;
 const DAY_SECONDS = 86_400;
 /** The defaults of ingress-nginx. */
 const CORS_METHODS = ["GET", "PUT", "POST", "DELETE", "PATCH", "OPTIONS"];

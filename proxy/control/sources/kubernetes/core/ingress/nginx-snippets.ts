@@ -8,12 +8,17 @@ export interface HeaderDirective {
   readonly name: string;
   /** The value may have nginx's variables. An empty one removes the header, except with `add_header`. */
   readonly value: string;
+  /** Set for `add_header` without `always`, which nginx applies only to successes and redirects. */
+  readonly skipsErrors?: boolean;
 }
 
-export function parseSnippet(text: string): Result<HeaderDirective[], string> {
+/** Adds the variables of `auth_request_set` to `variables`, with the values that `checkHeaderOf` reads. */
+export function parseSnippet(
+  text: string,
+  variables = new Map<string, string>(),
+): Result<HeaderDirective[], string> {
   if (text.length > LENGTH_MAX) return failure(`it has more than ${LENGTH_MAX} characters`);
   const found: HeaderDirective[] = [];
-  const variables = new Map<string, string>();
   let [words, length] = [[] as string[], 0];
   for (const [token, double, single, bare] of text.matchAll(TOKEN)) {
     length += token.length;
@@ -30,8 +35,9 @@ export function parseSnippet(text: string): Result<HeaderDirective[], string> {
     const headers = headersOf(directive, args);
     if (!headers?.every(([name]) => /^\w[\w-]*$/.test(name))) return unsupported(directive);
     const side = /_set_header$|_input_/.test(directive) ? "request" : "response";
+    const skipsErrors = directive === "add_header" && args.length === 2;
     for (const [name, value] of headers)
-      found.push({ directive, side, name: name.toLowerCase(), value });
+      found.push({ directive, side, name: name.toLowerCase(), value, skipsErrors });
   }
   if (words.length > 0 || length < text.length) return unsupported(words[0]);
   const expanded = found.map((one) => ({

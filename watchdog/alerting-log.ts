@@ -60,7 +60,10 @@ function sendAlert(
   // as a duplicate.
   const named = fields[ALERT_KINDS[kind].subject ?? "cluster"];
   const subject = typeof named === "string" ? named : "";
-  return writeText(beatFd, `${alertLine({ kind, subject, msg, fields })}\n`) === "written";
+  const { severity } = ALERT_KINDS[kind];
+  return (
+    writeText(beatFd, `${alertLine({ kind, subject, msg, fields, severity })}\n`) === "written"
+  );
 }
 
 function isKind(event: string): event is AlertKind {

@@ -104,6 +104,8 @@ export interface Alert {
   readonly subject: string;
   readonly msg: string;
   readonly fields: Readonly<Record<string, unknown>>;
+  /** The syslog severity, for a supervisor whose release does not know the kind. */
+  readonly severity?: 2 | 3;
 }
 
 /**

@@ -232,7 +232,7 @@ export class AlertOutbox implements StateMachine<AlertInput, AlertOutput> {
   #body(alert: Alert, { id, time }: { readonly id: string; readonly time: string }): string {
     const { host } = this.#config;
     const { kind, subject, msg, fields } = alert;
-    const { severity } = ALERT_KINDS[kind];
+    const severity = severityOf(alert);
     // Custom fields are spread first, so that they cannot override the standard ones.
     const texts = { subject: subject.slice(0, TEXT_MAX), msg: msg.slice(0, TEXT_MAX) };
     const frame = { id, time, host, event: kind, severity, ...texts };
@@ -255,13 +255,20 @@ export class AlertOutbox implements StateMachine<AlertInput, AlertOutput> {
   }
 }
 
-/** Validates an alert from another process. Returns null if it is malformed. */
+export function severityOf({ kind, severity = 3 }: Alert): 2 | 3 {
+  return Object.hasOwn(ALERT_KINDS, kind) ? ALERT_KINDS[kind].severity : severity;
+}
+
+/**
+ * Validates an alert from another process. Returns null if it is malformed. The supervisor outlives
+ * upgrades, so it also accepts the kinds that a later release has added.
+ */
 export function readAlert(value: unknown): Alert | null {
   if (!isObject(value)) return null;
-  const { kind, subject, msg, fields } = value;
-  if (typeof kind !== "string" || !Object.hasOwn(ALERT_KINDS, kind)) return null;
+  const { kind, subject, msg, fields, severity } = value;
+  if (typeof kind !== "string" || !KIND.test(kind)) return null;
   if (typeof subject !== "string" || typeof msg !== "string" || !isObject(fields)) return null;
-  return { kind: kind as AlertKind, subject, msg, fields };
+  return { kind: kind as AlertKind, subject, msg, fields, ...(severity === 2 && { severity }) };
 }
 
 /** Validates persisted state. Returns null if it is malformed. */
@@ -314,6 +321,7 @@ function isObject(value: unknown): value is Record<string, unknown> {
 const BODY_MAX = 16_384;
 const TEXT_MAX = 1_000;
 /** Maximum length of the description of a stalled loop's current work, in characters. */
+const KIND = /^(?!constructor$)[a-z][a-z0-9-]{0,63}$/;
 const WORK_MAX = 300;
 /** Maximum number of subjects remembered for deduplication. */
 const SUBJECTS_MAX = 256;

@@ -1,5 +1,6 @@
 import fc from "fast-check";
-import { expect, test } from "vitest";
+import { assert, expect, test } from "vitest";
+import { AlertOutbox } from "./alert-outbox.ts";
 import { alertLine, PipeReader, workLine } from "./pipe-messages.ts";
 
 test("PipeReader parses each line into its message", () => {
@@ -49,6 +50,35 @@ test("a message about work in progress round-trips with a description or null, a
   const cut = { ...work, breadcrumb: "too long" };
   expect(take(`${workLine(large)}\n`)).toEqual([{ kind: "work", work: cut }]);
 });
+
+test.each([2, undefined])(
+  "an alert of a later release is posted, with the severity %s or else 3",
+  (severity) => {
+    const line = JSON.stringify({
+      kind: "later-kind",
+      subject: "a",
+      msg: "b",
+      fields: {},
+      severity,
+    });
+    const [message] = take(`a ${line}\n`);
+    assert(message?.kind === "alert");
+    const times = { retryFirstMs: 1, retryMaxMs: 1, repeatMs: 1, nextRandom: () => 0 };
+    const outbox = new AlertOutbox({
+      isPosted: true,
+      host: "h",
+      attemptsMax: 1,
+      queuedMax: 1,
+      ...times,
+    });
+    outbox.handle({ kind: "raise", alert: message.alert, id: "1", time: "" }, 0);
+    outbox.handle({ kind: "tick" }, 0);
+    const bodies = outbox
+      .drain()
+      .flatMap((one) => (one.kind === "post" ? JSON.parse(one.body) : []));
+    expect(bodies).toMatchObject([{ event: "later-kind", severity: severity ?? 3 }]);
+  },
+);
 
 const NO_LINES = [
   "x",

@@ -13,7 +13,7 @@ import type { Logger } from "#base/logger.ts";
 import { createOutboundAgent, loadDefaultTrust, transportFor } from "#base/net/outbound.ts";
 import { readStateFileSync } from "#base/state-file.ts";
 import {
-  ALERT_KINDS,
+  severityOf,
   type AlertInput,
   AlertOutbox,
   type AlertOutput,
@@ -103,7 +103,7 @@ export class Alerts {
       case "line": {
         const { kind, msg, fields } = output.alert;
         if (output.isRepeat) logs[3].warn?.(kind, msg, { ...fields, isRepeat: true });
-        else logs[ALERT_KINDS[kind].severity].error(kind, msg, fields);
+        else logs[severityOf(output.alert)].error(kind, msg, fields);
         return;
       }
       case "post":

@@ -27,7 +27,7 @@ import {
 } from "@aws-sdk/client-s3";
 import { backoffMs } from "#base/backoff.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
-import { createOutboundAgent } from "#base/net/outbound.ts";
+import { createMultiHostAgent, createOutboundAgent } from "#base/net/outbound.ts";
 import { redactUrl } from "#base/text/secrets.ts";
 import type { Progress } from "#base/progress.ts";
 import type { CheckpointsConfig } from "../config.ts";
@@ -312,8 +312,6 @@ function clientConfig({ s3, timeout_secs }: CheckpointsConfig, region: string): 
   const elsewhere = endpoint ?? AWS_ENDPOINT_URL_S3 ?? AWS_ENDPOINT_URL;
   const host = URL.parse(elsewhere ?? "")?.host || `s3.${region}.amazonaws.com`;
   const socketTimeout = timeout_secs * 1000;
-  const agentFor = (scheme: string) =>
-    createOutboundAgent(new URL(`${scheme}://${host}`), { timeoutMs: socketTimeout });
   return {
     region,
     // Few providers other than AWS give each bucket its own DNS name.
@@ -331,8 +329,9 @@ function clientConfig({ s3, timeout_secs }: CheckpointsConfig, region: string): 
     requestHandler: {
       connectionTimeout: Math.min(socketTimeout, CONNECT_MS),
       socketTimeout,
-      httpAgent: agentFor("http"),
-      httpsAgent: agentFor("https"),
+      httpAgent: createOutboundAgent(new URL(`http://${host}`), { timeoutMs: socketTimeout }),
+      // The SDK also uses this agent to request a role's credentials from STS or SSO.
+      httpsAgent: createMultiHostAgent(socketTimeout),
     },
     maxAttempts: 3,
     // Silence the SDK's logging to stderr. The same problems are also thrown as errors.

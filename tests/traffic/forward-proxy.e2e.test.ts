@@ -5,7 +5,7 @@ import { createServer } from "node:http";
 import { createServer as createSecureServer } from "node:https";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
-import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { createLogger } from "#base/logger.ts";
 import { send } from "../../proxy/control/acme/ca-connection.ts";
 import { TestCertificates } from "../../proxy/testing/test-certificates.ts";
@@ -17,6 +17,11 @@ import { Alerts } from "../../watchdog/supervisor/driver/alerts.ts";
 import { ALERT_RULES } from "../../watchdog/supervisor/supervisor-config.ts";
 
 const ORIGIN = "https://service.test";
+const EMPTY_LIST = "<ListBucketResult></ListBucketResult>";
+const ROLE =
+  "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>" +
+  "<AccessKeyId>role-key</AccessKeyId><SecretAccessKey>secret</SecretAccessKey>" +
+  "</Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>";
 const proxy = createServer();
 const paths: string[] = [];
 let certificates: TestCertificates;
@@ -26,7 +31,8 @@ beforeAll(async () => {
   const { certificatePem: cert, keyPem: key } = await certificates.issue(["service.test"]);
   const service = createSecureServer({ cert, key }, (request, response) => {
     paths.push(request.url ?? "");
-    request.resume().on("end", () => response.end("<ListBucketResult></ListBucketResult>"));
+    const body = request.method === "POST" && request.url === "/sts/" ? ROLE : EMPTY_LIST;
+    request.resume().on("end", () => response.end(body));
   });
   proxy.on("connect", ({ url }, socket) => {
     socket.on("error", () => socket.destroy());
@@ -73,6 +79,41 @@ test("S3 uses the proxy and the system's CAs", async () => {
   const s3 = { endpoint: ORIGIN, access_key_id: "id", secret_access_key: "secret" };
   const { target } = openS3("s3://bucket/", checkpointsSection.parse({ s3 }));
   expect(await target.list()).toEqual([]);
+});
+
+test("a role's credentials are requested through the proxy, although the S3 host is exempt from it", async () => {
+  const { certificatePem: cert, keyPem: key } = await certificates.issue(["localhost"]);
+  const signatures: string[] = [];
+  const store = createSecureServer({ cert, key }, ({ headers }, response) => {
+    signatures.push(headers.authorization ?? "");
+    response.end(EMPTY_LIST);
+  });
+  await once(store.listen(0, "localhost"), "listening");
+  onTestFinished(() => void store.close());
+  const tokenFile = join(certificates.folder, "token");
+  writeFileSync(tokenFile, "token");
+  vi.stubEnv("AWS_WEB_IDENTITY_TOKEN_FILE", tokenFile);
+  vi.stubEnv("AWS_ROLE_ARN", "arn:aws:iam::123456789012:role/backup");
+  vi.stubEnv("AWS_ENDPOINT_URL_STS", `${ORIGIN}/sts/`);
+  vi.stubEnv("AWS_EC2_METADATA_DISABLED", "true");
+  const s3 = { endpoint: `https://localhost:${(store.address() as AddressInfo).port}` };
+  const { target } = openS3("s3://bucket/", checkpointsSection.parse({ s3 }));
+  expect(await target.list()).toEqual([]);
+  expect(signatures).toEqual([expect.stringContaining("role-key")]);
+});
+
+test("the connection to an HTTPS proxy uses SNI and the system's CAs", async () => {
+  const { certificatePem: cert, keyPem: key } = await certificates.issue(["localhost"]);
+  const names: unknown[] = [];
+  const secureProxy = createSecureServer({ cert, key });
+  secureProxy.on("secureConnection", ({ servername }) => names.push(servername));
+  secureProxy.on("connect", (request, socket) => proxy.emit("connect", request, socket));
+  await once(secureProxy.listen(0, "localhost"), "listening");
+  const before = process.env["https_proxy"];
+  onTestFinished(() => void (vi.stubEnv("https_proxy", before), secureProxy.close()));
+  vi.stubEnv("https_proxy", `https://localhost:${(secureProxy.address() as AddressInfo).port}`);
+  expect(await callCa(ORIGIN)).toMatchObject({ status: 200 });
+  expect(names).toEqual(["localhost"]);
 });
 
 test("alerts use the proxy and the system's CAs", async () => {

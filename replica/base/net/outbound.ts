@@ -3,7 +3,10 @@
  * and the trace collector. Node's own matching of `NO_PROXY` lacks subdomains and networks.
  */
 import type { Agent } from "node:http";
-import type { SecureContext } from "node:tls";
+import { isIP } from "node:net";
+import type { ConnectionOptions, SecureContext } from "node:tls";
+import { assert } from "../errors.ts";
+import { joinHostPort } from "./host-port.ts";
 import { NetworkSet } from "./network-set.ts";
 import { http } from "./node-http.ts";
 
@@ -24,11 +27,38 @@ export function transportFor({ protocol }: URL): Pick<typeof http, "request" | "
 export function createOutboundAgent(url: URL, options: OutboundOptions): Agent {
   const { timeoutMs: timeout, hasOwnCas = false, keepAlive = false } = options;
   const proxy = proxyFor(url, process.env);
-  return new (transportFor(url).Agent)({
+  const agent = new (transportFor(url).Agent)({
     keepAlive,
     ...(proxy !== null && { timeout, proxyEnv: { HTTP_PROXY: proxy, HTTPS_PROXY: proxy } }),
     ...(url.protocol === "https:" && !hasOwnCas && { secureContext: loadDefaultTrust() }),
   });
+  if (proxy?.startsWith("https:") === true) secureProxyConnections(agent);
+  return agent;
+}
+
+/** Creates an HTTPS agent for a client that connects to several hosts, each with its own choice of proxy. */
+export function createMultiHostAgent(timeoutMs: number): Agent {
+  const { Agent: SecureAgent } = process.getBuiltinModule("node:https");
+  const agent = new SecureAgent({ timeout: timeoutMs, secureContext: loadDefaultTrust() });
+  agent.createConnection = (options, callback) => {
+    const url = new URL(`https://${joinHostPort(options.host ?? "", Number(options.port))}`);
+    return createOutboundAgent(url, { timeoutMs }).createConnection(options, callback);
+  };
+  return agent;
+}
+
+/**
+ * Adds SNI and the system's CAs to the connections to an HTTPS proxy. Node has no option for them, so this
+ * edits its internal settings. `tests/traffic/forward-proxy.e2e.test.ts` fails if a new Node renames those.
+ */
+function secureProxyConnections(agent: Agent): void {
+  const key = Object.getOwnPropertySymbols(agent).find((one) => one.description === "kProxyConfig");
+  assert(key !== undefined, "an agent with a proxy has its settings");
+  const { proxyConnectionOptions: options } = Reflect.get(agent, key) as {
+    readonly proxyConnectionOptions: ConnectionOptions & { readonly host: string };
+  };
+  options.secureContext = loadDefaultTrust();
+  if (isIP(options.host) === 0) options.servername = options.host;
 }
 
 /** Returns a context with Node's and the system's CAs. A thread's first call reads files synchronously. */

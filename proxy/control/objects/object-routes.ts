@@ -14,6 +14,7 @@
  */
 import { lazyImport } from "#base/lazy-import.ts";
 import type {
+  ListRequest,
   ObjectKind,
   StoredObject,
   AppDocument,
@@ -24,6 +25,7 @@ import { HttpProblem } from "../../../replica/api/server/http-problem.ts";
 import { emptyRulesIn, withEmptyRules } from "./documents/empty-rules.ts";
 import { kubernetesWarnings } from "./documents/kubernetes-warnings.ts";
 import { printObject } from "./documents/print-object.ts";
+import { ReadPacer } from "../tokens/read-pacer.ts";
 import { SettingsPacer } from "../tokens/settings-pacer.ts";
 import { checkRegexCost } from "./documents/regex-cost.ts";
 import { unusedRuleWarnings } from "./documents/rule-warnings.ts";
@@ -198,9 +200,16 @@ async function writePatch(
 }
 
 async function get(request: ObjectRequest, kind: ObjectKind, id: string): Promise<void> {
-  const stored = await request.backend.get(kind, id);
-  if (stored === null) return notFound(request, kind, id);
-  sendJson(request.response, 200, printObject(kind, stored, request.backend.settings));
+  await paceRead(request, async () => {
+    const stored = await request.backend.get(kind, id);
+    if (stored === null) return notFound(request, kind, id);
+    sendJson(request.response, 200, printObject(kind, stored, request.backend.settings));
+  });
+}
+
+/** Runs one step of a read. An app token may have to wait first. */
+function paceRead<Value>({ token }: ObjectRequest, read: () => Promise<Value>): Promise<Value> {
+  return token?.scope === "app" ? READ_PACER.run(token.app, read) : read();
 }
 
 async function remove(request: ObjectRequest, kind: ObjectKind, id: string): Promise<void> {
@@ -235,14 +244,8 @@ async function list(request: ObjectRequest, kind: ObjectKind): Promise<void> {
   let sliceMax = SLICE_FIRST;
   while (left > 0 && next !== null && !response.destroyed) {
     const limit = Math.min(left, sliceMax);
-    const found: readonly StoredObject[] = await backend.list(kind, {
-      after: next,
-      limit,
-      ...filter,
-    });
-    const text = found
-      .map((stored) => JSON.stringify(printObject(kind, stored, backend.settings)))
-      .join(",");
+    const slice: ListRequest = { after: next, limit, ...filter };
+    const { found, text } = await paceRead(request, () => readSlice(backend, kind, slice));
     if (response.headersSent) {
       if (text !== "") await writeText(request, `,${text}`);
     } else {
@@ -255,6 +258,12 @@ async function list(request: ObjectRequest, kind: ObjectKind): Promise<void> {
     sliceMax = Math.min(Math.max(fitting, 1), SLICE_MAX);
   }
   response.end(`],"next":${JSON.stringify(next)}}`);
+}
+
+async function readSlice(backend: ObjectRequest["backend"], kind: ObjectKind, slice: ListRequest) {
+  const found: readonly StoredObject[] = await backend.list(kind, slice);
+  const texts = found.map((stored) => JSON.stringify(printObject(kind, stored, backend.settings)));
+  return { found, text: texts.join(",") };
 }
 
 function notFound(request: ObjectRequest, kind: ObjectKind, id: string): void {
@@ -278,3 +287,4 @@ const SLICE_MAX = 500;
 const SLICE_LENGTH = 64 * 1024;
 
 const PACER = new SettingsPacer();
+const READ_PACER = new ReadPacer();

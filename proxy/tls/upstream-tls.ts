@@ -3,6 +3,7 @@
  * CA file or the system's CAs, for the configured server name, the service's DNS name or the dialled
  * address.
  */
+import { hash } from "node:crypto";
 import { isIP } from "node:net";
 import { createSecureContext, type SecureContext } from "node:tls";
 import type { FileReader } from "#base/file-watch.ts";
@@ -19,6 +20,8 @@ export interface UpstreamTls {
   readonly secureContext: SecureContext;
   /** Any certificate is accepted. Requires `trust` to be null. */
   readonly skipsVerification?: true;
+  /** SHA-256 digests in hexadecimal, one of which the certificate must have. See `matchesFingerprint`. */
+  readonly fingerprints?: readonly string[] | undefined;
   /** Further check of a peer whose certificate has been verified. */
   readonly admitPeer?: PeerCheck | undefined;
   /** Host name to send by SNI, if any. */
@@ -72,18 +75,27 @@ export interface AppTls {
   readonly server_name?: string;
   /** Certificates in PEM. */
   readonly ca?: string;
+  /** SHA-256 digests of the accepted certificates, which replace the checks of issuer, name and dates. */
+  readonly fingerprint?: readonly string[];
 }
 
 /** Returns the settings for an app's machines. They inherit nothing from `proxy.upstream_tls`. */
 export function upstreamTlsOfApp(setting: AppTls): UpstreamTls {
-  return TLS_BY_SETTING.getOrInsertComputed(setting, ({ ca: authorities, server_name: name }) =>
-    createUpstreamTls(
-      authorities === undefined
-        ? null
-        : { authorities, allowsPartialChain: true, certificate: null },
-      name,
-    ),
-  );
+  return TLS_BY_SETTING.getOrInsertComputed(setting, ({ ca, fingerprint, server_name: name }) => {
+    if (fingerprint !== undefined)
+      return { ...createUpstreamTls(null, name), skipsVerification: true, fingerprints: fingerprint };
+    const trust =
+      ca === undefined ? null : { authorities: ca, allowsPartialChain: true, certificate: null };
+    return createUpstreamTls(trust, name);
+  });
+}
+
+/** Returns whether a peer's DER certificate has one of the fingerprints. Call it before sending any data. */
+export function matchesFingerprint(
+  fingerprints: readonly string[],
+  certificate: Uint8Array | undefined,
+): boolean {
+  return certificate !== undefined && fingerprints.includes(hash("sha256", certificate));
 }
 
 const TLS_BY_SETTING = new WeakMap<AppTls, UpstreamTls>();

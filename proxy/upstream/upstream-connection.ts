@@ -18,7 +18,7 @@ import {
 } from "./dial.ts";
 import { ConnectionWatch, type MonitoredConnection, type PathMonitor } from "./path-monitor.ts";
 import { CLOSE_CAUSE, type UpstreamLink, type UpstreamOwner } from "./upstream-link.ts";
-import { type UpstreamTls, withServerName } from "../tls/upstream-tls.ts";
+import { matchesFingerprint, type UpstreamTls, withServerName } from "../tls/upstream-tls.ts";
 import type { HostDial, HostDialer } from "./host-dialer.ts";
 
 interface UpstreamConnectionOptions {
@@ -103,7 +103,9 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
       onConnect: (ends) => this.#onConnect(ends),
       onSecure: (isAgreed) => {
         const socket = this.#socket;
-        if (tls?.admitPeer?.(socket, certificateOf(socket)) === false) this.#fail("CERT_REVOKED");
+        if (tls?.fingerprints && !matchesFingerprint(tls.fingerprints, certificateOf(socket)))
+          this.#fail("CERT_FINGERPRINT_MISMATCH");
+        else if (tls?.admitPeer?.(socket, certificateOf(socket)) === false) this.#fail("CERT_REVOKED");
         else if (isAgreed || !isHttp2) this.#onReady();
         else this.#fail("HTTP2_NOT_SPOKEN");
       },

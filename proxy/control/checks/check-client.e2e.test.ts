@@ -1,4 +1,5 @@
 /** Compares health checks with requests through a real data plane, against the same machines. */
+import { hash, X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import * as http2 from "node:http2";
@@ -141,6 +142,16 @@ describe.each(["https", "h2"])("over %s", (protocol) => {
       expect([failure === null, hellos]).toEqual([isValid, ofRequest]);
     },
   );
+
+  test("a check requires one of the fingerprints in the app's upstream_tls", async () => {
+    const { port } = await listenForHellos(protocol);
+    const checkWith = (pem: string) => {
+      const fingerprint = [hash("sha256", new X509Certificate(pem).raw)];
+      return check(clientOf(), { port, protocol, app: { tls: { fingerprint } } });
+    };
+    expect(await checkWith(pems.cert)).toBeNull();
+    expect(await checkWith(certificates.authority)).toContain("CERT_FINGERPRINT_MISMATCH");
+  });
 
   test("an edge's check accepts any certificate from an unverified service", async () => {
     const { port } = await listenForHellos(protocol);

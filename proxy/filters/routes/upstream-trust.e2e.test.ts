@@ -1,4 +1,5 @@
 /** Tests the app setting `upstream_tls` against machines that respond with the server name they received. */
+import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { createSecureServer } from "node:http2";
 import type { AddressInfo } from "node:net";
@@ -33,6 +34,30 @@ test.each(["https", "h2", "https-unverified"])(
     }
   },
 );
+
+test.each(["https", "h2", "https-unverified"])(
+  "a machine with the protocol %s receives requests only while its fingerprint is listed",
+  async (protocol) => {
+    const { edge, setTls, onRequest } = await start(protocol);
+    let requests = 0;
+    onRequest(() => Promise.resolve(void (requests += 1)));
+    const own = `sha256 Fingerprint=${new X509Certificate(issued.certificatePem).fingerprint256}`;
+    const ofCa = new X509Certificate(certificates.authority).fingerprint256;
+    const pin = (...fingerprint: string[]) => setTls({ ca: null, server_name: "b.test", fingerprint });
+    pin(ofCa, own);
+    expect(await resultOf(edge)).toBe("b.test");
+    pin(ofCa);
+    expect(await resultOf(edge)).toBe("UPSTREAM_CONNECT");
+    expect(requests).toBe(1);
+  },
+);
+
+test("upstream_tls rejects a SHA-1 fingerprint, an empty list, and a fingerprint next to a CA", () => {
+  const { fingerprint: sha1, fingerprint256 } = new X509Certificate(issued.certificatePem);
+  const both = { fingerprint: fingerprint256, ca: certificates.authority };
+  for (const setting of [{ fingerprint: sha1 }, { fingerprint: [] }, both])
+    expect(upstreamTrust.read(setting)).toBeUndefined();
+});
 
 test("a connection that is in use while the CA changes is not reused", async () => {
   const { edge, setTls, onRequest } = await start("https");

@@ -1,6 +1,6 @@
 /** Reads the `upstream_tls` setting, with which an app replaces `proxy.upstream_tls` for its machines. */
 import { certificatesOfBlock, parseCertificate, readPemBlocks } from "#base/net/pem.ts";
-import { fields, textLike } from "#base/settings/setting-shapes.ts";
+import { fields, listOf, textLike } from "#base/settings/setting-shapes.ts";
 import type { ValueReader } from "#base/settings/setting-values.ts";
 
 /** Returns only the certificates, so that a key in the same text is never replicated. */
@@ -19,9 +19,17 @@ const ca: ValueReader<string> = {
   },
 };
 
+/** Accepts the output of `openssl x509 -fingerprint -sha256`, with or without its label and colons. */
+const fingerprint = textLike(
+  /^[\da-f]{64}$/,
+  "the SHA-256 fingerprint of a certificate, as 64 hexadecimal digits",
+  (text) => text.toLowerCase().replaceAll(/^\s*sha-?256(?: fingerprint)?[=:]|[:\s]/g, ""),
+);
+
 export const upstreamTrust = fields({
   server_name: textLike(/^[a-z0-9_.-]{1,253}$/, "a hostname in ASCII or Punycode", (text) =>
     text.trim().toLowerCase(),
   ),
   ca,
-});
+  fingerprint: listOf(fingerprint, 16, (all) => (all.length > 0 ? null : "at least one fingerprint")),
+}, { check: (one) => (one.ca !== undefined && one.fingerprint !== undefined ? "only one of ca and fingerprint" : null) });

@@ -31,7 +31,7 @@ export const upstreamUrls = defineFilter({
     upstream_tls: defineSetting(upstreamTrust, {
       writers: [],
       label: "owned",
-      syntax: { server_name: sentText, ca: unchecked },
+      syntax: { server_name: sentText, ca: unchecked, fingerprint: unchecked },
     }),
   },
   onInvalid: "ignore",

@@ -83,7 +83,11 @@ export interface AppTls {
 export function upstreamTlsOfApp(setting: AppTls): UpstreamTls {
   return TLS_BY_SETTING.getOrInsertComputed(setting, ({ ca, fingerprint, server_name: name }) => {
     if (fingerprint !== undefined)
-      return { ...createUpstreamTls(null, name), skipsVerification: true, fingerprints: fingerprint };
+      return {
+        ...createUpstreamTls(null, name),
+        skipsVerification: true,
+        fingerprints: fingerprint,
+      };
     const trust =
       ca === undefined ? null : { authorities: ca, allowsPartialChain: true, certificate: null };
     return createUpstreamTls(trust, name);

@@ -105,7 +105,8 @@ export class UpstreamConnection implements UpstreamLink, Splicer, MonitoredConne
         const socket = this.#socket;
         if (tls?.fingerprints && !matchesFingerprint(tls.fingerprints, certificateOf(socket)))
           this.#fail("CERT_FINGERPRINT_MISMATCH");
-        else if (tls?.admitPeer?.(socket, certificateOf(socket)) === false) this.#fail("CERT_REVOKED");
+        else if (tls?.admitPeer?.(socket, certificateOf(socket)) === false)
+          this.#fail("CERT_REVOKED");
         else if (isAgreed || !isHttp2) this.#onReady();
         else this.#fail("HTTP2_NOT_SPOKEN");
       },

@@ -383,7 +383,11 @@ function isAppTls(tls: MachineTls | undefined): tls is AppTls {
 
 function isSameTls(one: MachineTls | undefined, other: MachineTls | undefined): boolean {
   if (!isAppTls(one) || !isAppTls(other)) return one === other;
-  return one.server_name === other.server_name && one.ca === other.ca && one.fingerprint?.join() === other.fingerprint?.join();
+  return (
+    one.server_name === other.server_name &&
+    one.ca === other.ca &&
+    one.fingerprint?.join() === other.fingerprint?.join()
+  );
 }
 
 const NO_OTHERS: ConnectionCounts = {

@@ -46,11 +46,16 @@ afterAll(async () => {
 }, 120_000);
 
 test("the Authelia recipe redirects a visitor to the portal, and identifies a user", async () => {
-  publishRecipe("Authelia", { 9091: await stack.http(authServer("/api/authz/forward-auth", "remote-user")) });
+  publishRecipe("Authelia", {
+    9091: await stack.http(authServer("/api/authz/forward-auth", "remote-user")),
+  });
   const denied = await askUntil(302, "wiki.example.com/page?id=7");
   expect(denied.headers.location).toBe("https://auth.test/?rd=http://wiki.example.com/page?id=7");
   expect((await askUntil(200, "auth.example.com/")).text).toBe("portal");
-  const { text } = await askUntil(200, "wiki.example.com/", { cookie: "ada", "remote-user": "eve" });
+  const { text } = await askUntil(200, "wiki.example.com/", {
+    cookie: "ada",
+    "remote-user": "eve",
+  });
   expect(JSON.parse(text)).toHaveProperty("remote-user", "ada");
 }, 120_000);
 
@@ -88,7 +93,9 @@ test(
   "a user signs in through oauth2-proxy and returns to the page",
   { ...needs("oauth2-proxy"), timeout: 120_000 },
   async () => {
-    const ports = { 4180: await startOauth2Proxy(`http://127.0.0.1:${await stack.http(provider)}`) };
+    const ports = {
+      4180: await startOauth2Proxy(`http://127.0.0.1:${await stack.http(provider)}`),
+    };
     publishRecipe("oauth2-proxy", ports);
     const host = "notes.example.com";
     const denied = await askUntil(302, `${host}/page?id=7`);
@@ -111,9 +118,14 @@ test(
   },
 );
 
-function publishRecipe(heading: string, ports: Record<number, number>, edit = (text: string) => text): void {
+function publishRecipe(
+  heading: string,
+  ports: Record<number, number>,
+  edit = (text: string) => text,
+): void {
   const guide = readFileSync(join(ROOT, "docs/guides/forward-auth.md"), "utf8");
-  const [, recipe = ""] = /```yaml\n([^]*?)```/.exec(guide.split(`### ${heading}\n`)[1] ?? "") ?? [];
+  const [, recipe = ""] =
+    /```yaml\n([^]*?)```/.exec(guide.split(`### ${heading}\n`)[1] ?? "") ?? [];
   expect(recipe).toContain("forward_auth");
   writeSites(platform, ["worker", `${heading}.yaml`], edit(recipe), { 3000: backend, ...ports });
 }
@@ -139,7 +151,9 @@ async function askUntil(status: number, url: string, headers: Record<string, str
 function authServer(checkPath: string, userHeader: string): RequestListener {
   return ({ url, headers }, response) => {
     if (url !== checkPath) return void response.end("portal");
-    const [proto, host, uri] = ["proto", "host", "uri"].map((name) => String(headers[`x-forwarded-${name}`]));
+    const [proto, host, uri] = ["proto", "host", "uri"].map((name) =>
+      String(headers[`x-forwarded-${name}`]),
+    );
     if (headers.cookie !== undefined) response.writeHead(200, { [userHeader]: headers.cookie });
     else response.writeHead(302, { location: `https://auth.test/?rd=${proto}://${host}${uri}` });
     response.end();

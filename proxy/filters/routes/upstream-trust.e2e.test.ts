@@ -43,7 +43,8 @@ test.each(["https", "h2", "https-unverified"])(
     onRequest(() => Promise.resolve(void (requests += 1)));
     const own = `sha256 Fingerprint=${new X509Certificate(issued.certificatePem).fingerprint256}`;
     const ofCa = new X509Certificate(certificates.authority).fingerprint256;
-    const pin = (...fingerprint: string[]) => setTls({ ca: null, server_name: "b.test", fingerprint });
+    const pin = (...fingerprint: string[]) =>
+      setTls({ ca: null, server_name: "b.test", fingerprint });
     pin(ofCa, own);
     expect(await resultOf(edge)).toBe("b.test");
     pin(ofCa);

@@ -26,10 +26,20 @@ const fingerprint = textLike(
   (text) => text.toLowerCase().replaceAll(/^\s*sha-?256(?: fingerprint)?[=:]|[:\s]/g, ""),
 );
 
-export const upstreamTrust = fields({
-  server_name: textLike(/^[a-z0-9_.-]{1,253}$/, "a hostname in ASCII or Punycode", (text) =>
-    text.trim().toLowerCase(),
-  ),
-  ca,
-  fingerprint: listOf(fingerprint, 16, (all) => (all.length > 0 ? null : "at least one fingerprint")),
-}, { check: (one) => (one.ca !== undefined && one.fingerprint !== undefined ? "only one of ca and fingerprint" : null) });
+export const upstreamTrust = fields(
+  {
+    server_name: textLike(/^[a-z0-9_.-]{1,253}$/, "a hostname in ASCII or Punycode", (text) =>
+      text.trim().toLowerCase(),
+    ),
+    ca,
+    fingerprint: listOf(fingerprint, 16, (all) =>
+      all.length > 0 ? null : "at least one fingerprint",
+    ),
+  },
+  {
+    check: (one) =>
+      one.ca !== undefined && one.fingerprint !== undefined
+        ? "only one of ca and fingerprint"
+        : null,
+  },
+);

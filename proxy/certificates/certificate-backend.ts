@@ -19,6 +19,10 @@ export function certificateBackendOf(store: CertificateStore): CertificateBacken
       return { changed, warnings: certificate.warnings };
     },
     remove: (hostname, source) => store.removeCertificate(hostname, source),
+    root: async () => {
+      const root = await store.getInternalRoot();
+      return root && { certificate: root.certificate, zones: [...root.zones] };
+    },
     renew: (hostname) => store.requestRenewal(hostname),
     reseal: (page) => store.reseal(page),
   };

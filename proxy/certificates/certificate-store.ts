@@ -12,6 +12,7 @@ import { checkCertificate } from "./certificate-checks.ts";
 import type { EdgeKey, EdgeKeyFile } from "./edge-keys.ts";
 import { edgeKeyError } from "./errors.ts";
 import {
+  INTERNAL_CA_PREFIX,
   isObsolete,
   parseRecord,
   printRecord,
@@ -24,6 +25,7 @@ import {
   type RecordKind,
   type RecordOf,
   type RecordRow,
+  type StoredRoot,
 } from "./records.ts";
 import { edgeKeyIdOf, seal, unseal } from "./sealed-key.ts";
 
@@ -52,6 +54,9 @@ interface AcmeAccount {
   /** The account's URL at the CA, or null if it is not registered yet. */
   readonly url: string | null;
 }
+
+/** The internal CA, with the name under which `getAccount` returns its key. */
+export type InternalRoot = StoredRoot & { readonly name: string };
 
 /** The result of `reseal` for one page of records. */
 export interface ResealResult {
@@ -246,6 +251,32 @@ export class CertificateStore {
     return this.#put(directoryUrl, "account", { key: seal(der, directoryUrl, edgeKey), url });
   }
 
+  /** Returns the internal CA that is in use, which is the oldest, or null if none has been created. */
+  async getInternalRoot(): Promise<InternalRoot | null> {
+    const roots = (await this.#rows(INTERNAL_ROOTS, [])).flatMap(({ name, record }) => {
+      const root = parseRecord("account", record)?.root;
+      return root === undefined ? [] : { ...root, name };
+    });
+    return roots.toSorted((one, other) => one.createdAtMs - other.createdAtMs)[0] ?? null;
+  }
+
+  /** Stores an internal CA with its private key, which is PKCS #8 PEM. */
+  async putInternalRoot({ name, ...root }: InternalRoot, key: string): Promise<void> {
+    const der = createPrivateKey(key).export({ type: "pkcs8", format: "der" });
+    const sealed = seal(der, name, await this.#sealingKey(undefined));
+    await this.#put(name, "account", { key: sealed, url: null, root });
+  }
+
+  /** Removes a hostname's certificate if it is from the internal CA. */
+  async removeInternalCertificate(hostname: string): Promise<void> {
+    const stored = await this.#read(hostname, "acme");
+    const current = parseRecord("acme", stored);
+    if (current?.ca?.startsWith(INTERNAL_CA_PREFIX) !== true) return;
+    // The smallest possible step in time lets a concurrent order on another edge win.
+    const record = printRecord(current.at + 1, null);
+    await this.#publish([swapStatement({ name: hostname, kind: "acme", record }, stored)]);
+  }
+
   /**
    * Seals one page of private keys again, to the first edge key. With `discards`, it also removes the
    * records that this edge cannot decrypt. Rejects with `CERTIFICATE_EDGE_KEY` on a worker host.
@@ -389,6 +420,7 @@ const PAGE_END = `SELECT max(name) FROM
   (SELECT name FROM patina_certificates WHERE name > ? AND typeof(name) = 'text' ORDER BY name LIMIT 200)`;
 const UNUSED_MARKERS = `${SELECT} c WHERE name > ? AND name <= ? AND NOT (${IS_PRESENT})
   AND NOT EXISTS (SELECT 1 FROM patina_hostnames WHERE hostname = c.name)`;
+const INTERNAL_ROOTS = `${SELECT} WHERE name GLOB '${INTERNAL_CA_PREFIX}*' AND kind = 'account' ORDER BY name`;
 const FORGET = "DELETE FROM patina_certificates WHERE name = ? AND kind = ? AND record = ?";
 const IMPORTED =
   "SELECT name FROM patina_certificates WHERE kind = 'uploaded' AND instr(record, ?)";

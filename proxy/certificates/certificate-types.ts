@@ -34,6 +34,12 @@ export const HostnameView = z.object({
 });
 export type HostnameView = JsonOf<typeof HostnameView>;
 
+export const InternalRootView = z.object({
+  certificate: z.string().describe("The root certificate of the internal CA, in PEM format."),
+  zones: z.array(z.string()).describe("The domains whose names it can certify."),
+});
+export type InternalRootView = JsonOf<typeof InternalRootView>;
+
 export interface Upload {
   readonly files: readonly { readonly name: string; readonly base64: string }[];
   readonly password: string | undefined;
@@ -49,6 +55,8 @@ export interface CertificateBackend {
   put(hostname: string, upload: Upload): Promise<object>;
   /** Returns false if there was no such certificate. */
   remove(hostname: string, source: CertificateView["source"]): Promise<boolean>;
+  /** Returns null if the internal CA has not been created. */
+  root(): Promise<InternalRootView | null>;
   renew(hostname: string): Promise<unknown>;
   reseal(page: { readonly after: string; readonly discards: boolean }): Promise<object>;
 }

@@ -21,12 +21,21 @@ export interface StoredCertificate {
   readonly key: string;
   readonly notBeforeMs: number;
   readonly notAfterMs: number;
-  /** Directory URL of the ACME CA that issued the certificate. */
+  /** Directory URL of the ACME CA that issued the certificate, or the name of the internal CA's record. */
   readonly ca?: string;
   /** Name of the host whose `certificates.directory` has the certificate. */
   readonly importedBy?: string;
   /** The importer no longer has the certificate. It stays in service, so that another can take it over. */
   readonly isWithdrawn?: boolean;
+}
+
+/** The public part of the internal CA. */
+export interface StoredRoot {
+  /** The root certificate in PEM format. */
+  readonly certificate: string;
+  /** The domains that its name constraints permit. */
+  readonly zones: readonly string[];
+  readonly createdAtMs: number;
 }
 
 /** The progress of obtaining a hostname's certificate by ACME. */
@@ -47,8 +56,15 @@ export interface ContentByKind {
   readonly tls: { readonly mode: string; readonly app: string };
   /** A request to renew the hostname's ACME certificate. */
   readonly renewal: object;
-  /** The ACME account that all edges share at one CA. Its key is sealed. */
-  readonly account: { readonly key: string; readonly url: string | null };
+  /**
+   * The ACME account that all edges share at one CA, or the internal CA. Its key is sealed. Version 0.5
+   * would omit a new kind of record when it rotates the edge key or rebuilds a cluster, and lose that key.
+   */
+  readonly account: {
+    readonly key: string;
+    readonly url: string | null;
+    readonly root?: StoredRoot;
+  };
   /** Intermediates as base64 DER. They are stored once for all certificates of a CA. */
   readonly chain: { readonly certificates: readonly string[] };
 }
@@ -63,6 +79,10 @@ export interface RecordRow {
 }
 
 export const CERTIFICATES_TABLE = "patina_certificates";
+/** Start of the name of the internal CA's `account` record. */
+export const INTERNAL_CA_PREFIX = "internal:";
+/** Start of the common name of the internal CA. */
+export const INTERNAL_CA_NAME = "Patina internal CA";
 /** The sources in order of priority. */
 export const SOURCES: readonly CertificateSource[] = ["uploaded", "acme"];
 
@@ -126,6 +146,11 @@ function isCertificate({ leaf, chain, key, notBeforeMs, notAfterMs }: Fields): b
   return hasText && isTime(notBeforeMs) && isTime(notAfterMs);
 }
 
+function isRoot(root: unknown): boolean {
+  const { certificate, zones, createdAtMs } = (root ?? {}) as Fields;
+  return isText(certificate) && Array.isArray(zones) && zones.every(isText) && isTime(createdAtMs);
+}
+
 function isText(value: unknown): value is string {
   return typeof value === "string";
 }
@@ -140,7 +165,8 @@ const IS_VALID: Readonly<Record<RecordKind, (fields: Fields) => boolean>> = {
   status: ({ state, reason }) => isText(state) && isText(reason),
   tls: ({ mode, app }) => isText(mode) && isText(app),
   renewal: () => true,
-  account: ({ key, url }) => isText(key) && (url === null || isText(url)),
+  account: ({ key, url, root }) =>
+    isText(key) && (url === null || isText(url)) && (root === undefined || isRoot(root)),
   chain: ({ certificates }) => Array.isArray(certificates) && certificates.every(isText),
 };
 

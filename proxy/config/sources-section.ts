@@ -82,7 +82,8 @@ export const sourcesSection = z.strictObject({
     .boolean()
     .default(false)
     .describe(
-      "Lets Docker labels, Consul tags and Kubernetes annotations request certificates from the internal CA.",
+      "Lets Docker labels and Consul tags request certificates from the internal CA. On Kubernetes, every" +
+        " hostname that the CA can certify then gets one.",
     ),
   files: files.optional(),
   docker: docker.optional(),

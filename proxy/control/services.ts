@@ -70,6 +70,7 @@ export const SERVICES: readonly ServiceEntry[] = [
   { load: async () => (await import("./path-mtu/service.ts")).PATH_MTU_SERVICE },
   { load: async () => (await import("./own-address/service.ts")).OWN_ADDRESS_SERVICE },
   { ...ACME_DECLARATIONS, load: async () => (await import("./acme/service.ts")).ACME_SERVICE },
+  { load: async () => (await import("./internal-ca/service.ts")).INTERNAL_CA_SERVICE },
   { load: async () => (await import("./limits/service.ts")).LIMITS_SERVICE },
   {
     ...RESTRICTED_HOSTS_DECLARATIONS,

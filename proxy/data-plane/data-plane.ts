@@ -121,6 +121,8 @@ export class DataPlane {
   readonly #connectionCounts: ConnectionCounts;
   readonly #machineTls: ReloadingTls | undefined;
   #certificateReports: CertificateReports | undefined;
+  /** The stored certificates, if a handshake fails for a name that has none. */
+  #onlyCertificates: StoredCertificateSource | undefined;
   readonly #gatewayTls: ReloadingTls | undefined;
   readonly #gatewayPeers: PeerGate | undefined;
   readonly #relays: RelayDialer | undefined;
@@ -211,6 +213,9 @@ export class DataPlane {
     });
     const https = this.#prepared.find(({ tls, isGateway }) => tls && isGateway !== true)?.tls;
     if (https && this.#options.loop === "main") reports.serve(https);
+    const hasFallback =
+      config.proxy.tls.certificates.length > 0 || https?.defaultName !== undefined;
+    this.#onlyCertificates = hasFallback ? undefined : https?.stored;
   }
 
   /**
@@ -377,6 +382,7 @@ export class DataPlane {
     return createEngine({
       ...engineConfigOf(proxy, viaNameOf(config), {
         findChallenge: config.acme && challengeLookup(bus),
+        hasCertificate: config.acme && ((host) => hasCertificate(this.#onlyCertificates, host)),
         cache: config.cache,
         http3Service: this.#http3,
       }),
@@ -414,6 +420,14 @@ function openAccessLog({ config, metrics, outputs, log }: DataPlaneOptions): Acc
     log.warn?.("access-log-unwritable", text, { path });
   };
   return new AccessLog({ path, stdout, format, causes, onDropped, onDiskFault });
+}
+
+function hasCertificate(
+  source: StoredCertificateSource | undefined,
+  host: string,
+): boolean | Promise<boolean> {
+  const found = source?.find(host);
+  return found instanceof Promise ? found.then((one) => one !== null) : found !== null;
 }
 
 function viaNameOf({ proxy, replica }: PatinaConfig): string {

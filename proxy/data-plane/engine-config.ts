@@ -29,6 +29,7 @@ export interface EngineConfig {
 /** The values that filters read in addition to the `[proxy]` section. */
 interface FilterServices {
   readonly findChallenge?: ReturnType<typeof challengeLookup> | undefined;
+  readonly hasCertificate?: ((host: string) => boolean | Promise<boolean>) | undefined;
   readonly cache?: PatinaConfig["cache"];
   readonly http3Service?: { readonly isListening: boolean } | undefined;
 }
@@ -37,7 +38,7 @@ interface FilterServices {
 export function engineConfigOf(
   proxy: ProxySection,
   viaName: string,
-  { findChallenge, cache = CACHE_DEFAULTS, http3Service }: FilterServices = {},
+  { findChallenge, hasCertificate, cache = CACHE_DEFAULTS, http3Service }: FilterServices = {},
 ): EngineConfig {
   return {
     overload: {
@@ -47,7 +48,13 @@ export function engineConfigOf(
     filters: {
       definitions: FILTERS,
       schema: APP_SETTINGS,
-      config: { ...proxy, findChallenge, cache, http3Service } satisfies FilterConfig,
+      config: {
+        ...proxy,
+        findChallenge,
+        hasCertificate,
+        cache,
+        http3Service,
+      } satisfies FilterConfig,
     },
     appDefaults: proxy.app_defaults,
     forwarding: {

@@ -250,6 +250,13 @@ async function manageCertificates(): Promise<void> {
   await call("GET /v1/certificates");
   await call("DELETE /v1/certificates/{shop.test}?source=acme");
   await call("POST /v1/certificates/-/reseal");
+  await call("PUT /v1/hostnames/{nas.lan}", { app: "nas", tls: "internal" });
+  await until(
+    "the internal CA exists",
+    async () => (await send("GET", "/v1/certificates/-/root")).ok,
+  );
+  await call("GET /v1/certificates/-/root");
+  await call("DELETE /v1/hostnames/{nas.lan}");
 }
 
 async function manageTokens(): Promise<void> {

@@ -1,11 +1,16 @@
 /** `patina certs`: adds, lists, renews and removes the stored certificates of hostnames. */
+import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { PatinaError } from "#base/errors.ts";
 import { decodeUserText } from "#base/text/user-text.ts";
 import { assemble } from "../../../proxy/certificates/certificate-input.ts";
 import type { ResealResult } from "../../../proxy/certificates/certificate-store.ts";
 import { edgeKeyError } from "../../../proxy/certificates/errors.ts";
-import type { HostnameView } from "../../../proxy/certificates/certificate-types.ts";
+import type {
+  HostnameView,
+  InternalRootView,
+} from "../../../proxy/certificates/certificate-types.ts";
+import { INTERNAL_CA_NAME } from "../../../proxy/certificates/records.ts";
 import { confirm } from "../../terminal/confirm.ts";
 import { minuteText } from "../../terminal/fitted-table.ts";
 import { print, printJson, remark } from "../../terminal/output.ts";
@@ -54,7 +59,7 @@ export async function list(options: ObjectOptions): Promise<void> {
   if (certificates.length === 0) return remark('there are no certificates; see "patina certs add"');
   const rows = certificates.map(({ hostname, certificates: [served], status }) => [
     hostname,
-    served?.source ?? "-",
+    served === undefined ? "-" : sourceOf(served),
     served?.validity ?? "-",
     served === undefined ? "-" : minuteText(served.not_after),
     statusText(status),
@@ -71,7 +76,7 @@ export async function show(hostname: string, options: ObjectOptions): Promise<vo
   const requestedAt = view.renewal_requested_at;
   const certificates = view.certificates.flatMap((one) => [
     [],
-    ["source", one.source],
+    ["source", sourceOf(one)],
     ["validity", `${one.validity}, ${minuteText(one.not_before)} to ${minuteText(one.not_after)}`],
     ["names", one.names.join(" ")],
     ["issuer", one.issuer],
@@ -105,6 +110,26 @@ export function rm(
   });
 }
 
+/** Prints only the certificate on standard output, so that it can be redirected to a file. */
+export async function root(options: ObjectOptions): Promise<void> {
+  const isGlobal = options.apiAddr === undefined && hasGlobalReplica(options);
+  const api = isGlobal ? globalApiTarget(options) : apiTarget(options);
+  const view = await callJson<InternalRootView>(api, { method: "GET", path: `/v1/${KIND}/-/root` });
+  if (options.json === true) return printJson(view);
+  print(view.certificate.trimEnd().split("\n"));
+  remark([
+    `SHA-256 fingerprint: ${new X509Certificate(view.certificate).fingerprint256}`,
+    `It can certify only names in: ${view.zones.join(" ")}`,
+    "To trust it, save it with patina certs root > patina-root.crt, and run on each client:",
+    "  Debian    sudo cp patina-root.crt /usr/local/share/ca-certificates/ && sudo update-ca-certificates",
+    "  Fedora    sudo trust anchor patina-root.crt",
+    "  macOS     sudo security add-trusted-cert -d -k /Library/Keychains/System.keychain patina-root.crt",
+    "  Windows   certutil -addstore Root patina-root.crt",
+    "  Node      export NODE_EXTRA_CA_CERTS=$PWD/patina-root.crt",
+    "  Browsers on Linux, and phones: import the file as a certificate authority in the settings",
+  ]);
+}
+
 /** Reseals both clusters of an edge. Edges copy the global cluster's result to the other regions. */
 export async function reseal(
   options: ObjectOptions & { readonly discardUnreadable?: boolean; readonly yes?: boolean },
@@ -130,6 +155,11 @@ export async function reseal(
   if (unreadable.size === 0 || discards) return;
   const examples = [...unreadable].slice(0, EXAMPLES_MAX).join(", ");
   throw edgeKeyError(`this edge cannot decrypt the keys of ${examples}; restore the old edge key`);
+}
+
+/** The API reports the internal CA's certificates as `acme`, because they share its record. */
+function sourceOf({ source, issuer }: HostnameView["certificates"][number]): string {
+  return source === "acme" && issuer.includes(INTERNAL_CA_NAME) ? "internal" : source;
 }
 
 function statusText(status: HostnameView["status"]): string {

@@ -44,6 +44,10 @@ export function addCertsCommands(patina: Command): void {
       (await load()).rm(hostnames, command.optsWithGlobals()),
     );
   certs
+    .command("root")
+    .description("print the root certificate of the internal CA, and how to trust it")
+    .action(async (_options, command: Command) => (await load()).root(command.optsWithGlobals()));
+  certs
     .command("reseal")
     .description("encrypt all stored keys to the active edge key; run it on an edge")
     .option("--discard-unreadable", "remove what this edge cannot decrypt, after a key was lost")

@@ -5,6 +5,7 @@
 import { existsSync } from "node:fs";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { socketPathOf } from "#base/rows/service-via.ts";
+import type { Mode } from "../../../proxy/config/host-role.ts";
 import {
   accessWarnings,
   listenersOf,
@@ -13,6 +14,8 @@ import {
 import { aboutGlobalReplica } from "../../../proxy/process/replicas/global-replica-config.ts";
 import { LocalTargets } from "../../../proxy/relay/local-targets.ts";
 import { authenticationWarningsOf } from "../../../replica/gossip-options.ts";
+import type { HostnameDocument } from "../../../replica/store/write/objects.ts";
+import { certificateRemarks, dnsSecretWarnings } from "../../config/certificate-warnings.ts";
 import { loadConfig, type LoadedConfig, stateFolderOf } from "../../config/config-file.ts";
 import { http3AddonPath, socketsAddonPath } from "../../setup/paths.js";
 import { printJson, remark } from "../../terminal/output.ts";
@@ -74,13 +77,14 @@ export async function check(
     ...ofGlobal.map(({ msg }) => aboutGlobalReplica(msg)),
   ];
   const onHost = found === null ? [] : [...readableSecrets({ config, file }), ...found.warnings];
+  if (found !== null && mode === "edge") onHost.push(...(await dnsSecretWarnings(config)));
   if (found !== null && mode === "edge" && config.proxy.http3 && !hasHttp3Addons()) {
     onHost.push("proxy.http3: a native addon is disabled or missing, so clients will use TCP");
   }
   if (memory?.warning) onHost.push(memory.warning);
   const remarks = [...accessWarnings(config), ...open, ...onHost];
   remark(remarks.map((text) => `warning: ${text}`));
-  const fileErrors = checkWatchedFiles(config);
+  const fileErrors = checkWatchedFiles(config, runningMode);
   const problems = found?.problems ?? [];
   const [first] = problems;
   if (first === undefined) {
@@ -96,7 +100,7 @@ export async function check(
 }
 
 /** Prints the warnings about the files in `sources.files.path`, and returns their errors. */
-function checkWatchedFiles(config: LoadedConfig["config"]): readonly string[] {
+function checkWatchedFiles(config: LoadedConfig["config"], mode: Mode): readonly string[] {
   const { sources, replica } = config;
   if (sources.files === undefined) return [];
   const { path, env } = sources.files;
@@ -109,6 +113,13 @@ function checkWatchedFiles(config: LoadedConfig["config"]): readonly string[] {
   const hasOtherSources = (sources.docker ?? sources.consul ?? sources.kubernetes) !== undefined;
   const unused = errors.length > 0 ? [] : unusedProtections(objects, { hasOtherSources });
   remark([...warnings, ...unused].map((text) => `warning: ${text}`));
+  // A worker host does not know the edges' config.
+  if (mode === "edge") {
+    const hostnames = objects.flatMap(({ declaration: { kind, document } }) =>
+      kind === "hostnames" ? (document as HostnameDocument) : [],
+    );
+    remark(certificateRemarks(hostnames, config));
+  }
   // On a restricted host, `LocalTargets` reads a certificate, which `--file-only` must not need.
   if (config.uplink !== undefined) return errors;
   const targets = new LocalTargets(config, stateFolderOf(config));

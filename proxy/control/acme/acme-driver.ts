@@ -7,8 +7,10 @@ import { setMaxListeners } from "node:events";
 import { errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
+import { every, type PeriodicTask } from "#base/periodic-task.ts";
 import { createPrng } from "#base/prng.ts";
 import type { Replica } from "../../../replica/replica.ts";
+import { controlsZoneOf } from "../../certificates/certificate-obstacles.ts";
 import type { CertificateService } from "../../certificates/certificate-service.ts";
 import type { ThreadBus } from "../../threads/thread-bus.ts";
 import type { AcmeConfig } from "../../config/acme-section.ts";
@@ -18,8 +20,10 @@ import { EdgeRoster } from "./core/edge-roster.ts";
 import { OrderSchedule } from "./core/order-schedule.ts";
 import type { Task } from "./core/types.ts";
 import { DnsCheck } from "./dns-check.ts";
+import { DnsChallenges } from "./dns/dns-challenges.ts";
+import { DnsLookup } from "./dns/dns-lookup.ts";
 import { EdgeLink, type Question } from "./edge-link.ts";
-import { allHostnames, obstacleOf, readFacts } from "./hostname-facts.ts";
+import { allHostnames, readFacts } from "./hostname-facts.ts";
 import { Issuer } from "./issuer.ts";
 import { type RowKey, watchKeys } from "../../../replica/store/thread/table-follower.ts";
 
@@ -31,6 +35,7 @@ interface AcmeDriverOptions {
   readonly bus: ThreadBus;
   /** Resolves when the replica has caught up. Until then, a missing certificate may just be late. */
   readonly synced: Promise<void>;
+  readonly stateFolder: string;
   readonly log: Logger;
   readonly metrics: MetricWriter;
 }
@@ -43,7 +48,9 @@ export class AcmeDriver {
   readonly #link: EdgeLink;
   readonly #challenges: Challenges;
   readonly #issuer: Issuer;
-  readonly #dns: DnsCheck | null;
+  readonly #dns: DnsCheck;
+  readonly #dnsChallenges: DnsChallenges;
+  #cleanups: PeriodicTask | undefined;
   /** Hostnames to read again, each with the earliest time at which to do so. */
   readonly #changed = new Map<string, number>();
   /** Writes that have not succeeded yet. A later one of the same kind replaces an earlier one. */
@@ -62,7 +69,7 @@ export class AcmeDriver {
 
   /** Throws `CERTIFICATE_UNREADABLE` if a `ca_file` cannot be read. */
   constructor(options: AcmeDriverOptions) {
-    const { config, replica, certificates, log } = options;
+    const { config, replica, certificates, stateFolder, log } = options;
     const { signal } = this.#stopping;
     setMaxListeners(0, signal);
     this.#options = options;
@@ -81,15 +88,28 @@ export class AcmeDriver {
         .filter((id) => id !== replica.actorId);
       return this.#link.ask(others, question);
     };
-    this.#challenges = new Challenges({ config, queryEdges, signal, log });
+    const lookup = new DnsLookup(config.dns_servers, signal);
+    const isPublished = async (names: readonly string[]): Promise<boolean> =>
+      (await replica.query({ sql: ANY_PUBLISHED, params: [JSON.stringify(names)] })).length > 0;
+    const dnsChallenges = new DnsChallenges({
+      config,
+      lookup,
+      isPublished,
+      stateFolder,
+      signal,
+      log,
+    });
+    this.#dnsChallenges = dnsChallenges;
+    this.#challenges = new Challenges({ config, dns: dnsChallenges, queryEdges, signal });
     this.#issuer = new Issuer({
       config,
       store: certificates.store,
       challenges: this.#challenges,
+      dnsChallenges,
       signal,
       log,
     });
-    this.#dns = config.check_dns ? new DnsCheck(config.addresses, config.dns_servers) : null;
+    this.#dns = new DnsCheck({ config, lookup, dnsChallenges });
     this.#link = new EdgeLink({
       direct: replica.direct,
       accept: (sender) => {
@@ -107,14 +127,17 @@ export class AcmeDriver {
   }
 
   async start(): Promise<void> {
-    const { config, replica, certificates, bus } = this.#options;
+    const { config, replica, certificates, bus, log } = this.#options;
     certificates.answerChallenges((hostname) => this.#challenges.alpnCertificate(hostname));
     bus.serve(FIND_HTTP_CHALLENGE, ({ hostname, token }) =>
       this.#challenges.httpResponse(hostname, token),
     );
     certificates.onChange((name, kind) => {
       if (kind === "account" || kind === "chain") return;
-      this.#hostnameChanged(name, 0, kind === "tls" || kind === "uploaded");
+      const isDelegated = config.dns_providers.length > 0 && !controlsZoneOf(name, config);
+      const affectsCoverage =
+        kind === "tls" || kind === "uploaded" || (kind === "acme" && isDelegated);
+      this.#hostnameChanged(name, 0, affectsCoverage);
     });
     // A hostname's `tls: "off"` is a separate row, which may arrive from another region a little later.
     const delayMs = config.default_tls === "auto" ? SETTLE_MS : 0;
@@ -126,6 +149,13 @@ export class AcmeDriver {
     this.#watches.push(await watchKeys(replica, "nodes", { onKeys: onNodes }));
     // The first seconds are for finding the other edges.
     void this.#options.synced.then(() => (this.#ordersFromMs = Date.now() + SETTLE_MS));
+    const cleanUp = () => this.#dnsChallenges.removeLeftovers();
+    const logFailure = (error: unknown): void => {
+      const text = `cannot read the list of TXT records to remove, and will retry: ${errorText(error)}`;
+      log.warn?.("acme-dns-cleanup-failed", text);
+    };
+    cleanUp().catch(logFailure);
+    this.#cleanups = every(CLEANUP_RETRIES * config.retry_ms, cleanUp, logFailure);
     void this.#tick();
   }
 
@@ -135,7 +165,7 @@ export class AcmeDriver {
     clearTimeout(this.#timer);
     this.#link.close();
     for (const watch of this.#watches) watch?.close();
-    this.#dns?.close();
+    this.#cleanups?.stop();
     this.#options.bus.close();
   }
 
@@ -231,7 +261,7 @@ export class AcmeDriver {
   }
 
   async #run(task: Task): Promise<void> {
-    const { config, certificates, metrics } = this.#options;
+    const { certificates, metrics } = this.#options;
     const { hostname } = task;
     const schedule = this.#schedule;
     switch (task.kind) {
@@ -254,10 +284,8 @@ export class AcmeDriver {
         );
       }
       case "check-dns": {
-        // A name that cannot be ordered gets that as its status, and not a DNS problem.
-        const problem =
-          obstacleOf(hostname, config) === null ? await this.#dns?.check(hostname) : null;
-        return schedule.dnsChecked(hostname, problem ?? null, Date.now());
+        const { problem, records } = await this.#dns.check(task);
+        return schedule.dnsChecked(hostname, problem, Date.now(), records);
       }
       case "order": {
         const result = await this.#issuer.order(task);
@@ -285,6 +313,10 @@ export class AcmeDriver {
 }
 
 const EDGE_ACTORS = "SELECT actor_id FROM patina_nodes WHERE kind = 'edge'";
+const ANY_PUBLISHED =
+  "SELECT 1 FROM patina_hostnames WHERE hostname IN (SELECT value FROM json_each(?)) LIMIT 1";
+/** Time between attempts to remove leftover TXT records, in multiples of `acme.retry_ms`. */
+const CLEANUP_RETRIES = 15;
 const TICK_MS = 250;
 const FAILED_TICK_MS = 5_000;
 const METRICS_MS = 2_000;

@@ -79,7 +79,7 @@ function absolute(location: string, base: URL): string | undefined {
   return URL.canParse(location) ? location : URL.parse(location, base.href)?.href;
 }
 
-async function readBody(response: IncomingMessage): Promise<string> {
+export async function readBody(response: IncomingMessage): Promise<string> {
   let body = "";
   for await (const chunk of response.setEncoding("utf8")) {
     body += chunk as string;

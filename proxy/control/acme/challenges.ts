@@ -1,8 +1,7 @@
 /** Holds the challenges of this edge's orders, and finds those of other edges when the CA arrives here. */
-import type { Logger } from "#base/logger.ts";
-import { runCommand } from "../autostart/run-command.ts";
 import type { AcmeConfig } from "../../config/acme-section.ts";
 import { AcmeError } from "./acme-error.ts";
+import type { DnsChallenges } from "./dns/dns-challenges.ts";
 import type { Question } from "./edge-link.ts";
 import { sha256 } from "./jws.ts";
 import { createChallengeCertificate, type KeyedChain } from "./x509.ts";
@@ -17,11 +16,11 @@ export interface Challenge {
 }
 
 interface ChallengesOptions {
-  readonly config: Pick<AcmeConfig, "dns_command" | "timeout_ms">;
+  readonly config: Pick<AcmeConfig, "timeout_ms">;
+  readonly dns: Pick<DnsChallenges, "add" | "remove">;
   /** Asks the other edges that may be ordering the hostname's certificate. */
   readonly queryEdges: (question: Question) => Promise<string | null>;
   readonly signal: AbortSignal;
-  readonly log: Logger;
 }
 
 export class Challenges {
@@ -42,7 +41,7 @@ export class Challenges {
    * the CA may still be validating, so the response stays until the order resumes or a timeout passes.
    */
   async present(challenge: Challenge, validate: () => Promise<void>): Promise<void> {
-    const { config, signal } = this.#options;
+    const { config, dns, signal } = this.#options;
     const { type, hostname, keyAuthorization } = challenge;
     const before = this.#pending.get(hostname);
     const isPresent = before?.type === type && before.keyAuthorization === keyAuthorization;
@@ -50,10 +49,8 @@ export class Challenges {
     else await this.withdraw(hostname);
     this.#pending.set(hostname, challenge);
     try {
-      if (type === "dns-01" && !isPresent && !(await this.#runHook("present", challenge))) {
-        const reason = "the platform could not create the TXT record";
-        throw new AcmeError("hostname", "dns-command", reason);
-      }
+      if (type === "dns-01" && !isPresent)
+        await dns.add(hostname, sha256(keyAuthorization).toString("base64url"));
       await validate();
     } catch (error) {
       // The issuer withdraws the challenge earlier if it does not retain the order.
@@ -74,7 +71,7 @@ export class Challenges {
     const challenge = this.#pending.get(hostname);
     this.#stopTimer(hostname);
     this.#pending.delete(hostname);
-    if (challenge?.type === "dns-01") await this.#runHook("cleanup", challenge);
+    if (challenge?.type === "dns-01") await this.#options.dns.remove(hostname);
   }
 
   /** Returns the key authorization if this edge has the challenge that a question is about. */
@@ -101,32 +98,7 @@ export class Challenges {
   async #find(question: Question): Promise<string | null> {
     return this.answer(question) ?? (await this.#options.queryEdges(question));
   }
-
-  /** Runs `acme.dns_command`, and returns whether it succeeded. Its output is for the operator only. */
-  async #runHook(
-    action: "present" | "cleanup",
-    { hostname, keyAuthorization }: Challenge,
-  ): Promise<boolean> {
-    const { config, signal, log } = this.#options;
-    const record = `_acme-challenge.${hostname.replace(/^\*\./, "")}.`;
-    const value = sha256(keyAuthorization).toString("base64url");
-    const timeout = AbortSignal.timeout(HOOK_TIMEOUTS * config.timeout_ms);
-    const failure = await runCommand([...(config.dns_command ?? []), action, record, value], {
-      // The record is also removed when the edge is stopping.
-      signal: action === "cleanup" ? timeout : AbortSignal.any([signal, timeout]),
-      timeoutText: "was stopped before it finished",
-    });
-    if (failure === null) return true;
-    log.warn?.(
-      "acme-dns-command-failed",
-      `acme.dns_command failed to ${action} ${record}: ${failure}`,
-      { hostname },
-    );
-    return false;
-  }
 }
 
-/** Time allowed for the command, in multiples of `acme.timeout_ms`. */
-const HOOK_TIMEOUTS = 10;
-/** Time for which an interrupted challenge stays, in the same unit. It exceeds the wait between retries. */
+/** Time for which an interrupted challenge stays, in multiples of `acme.timeout_ms`. It exceeds the wait between retries. */
 const LINGER_TIMEOUTS = 20;

@@ -7,6 +7,8 @@ import { EventQueue } from "../../../replica/sim/event-queue.ts";
 import { EdgeRoster } from "./core/edge-roster.ts";
 import { OrderSchedule } from "./core/order-schedule.ts";
 import type {
+  DnsRecords,
+  DnsTask,
   HostnameFacts,
   OrderFailure,
   OrderResult,
@@ -49,6 +51,7 @@ export class Fleet {
   respond: (order: SimOrder) => OrderResult = () => ({ kind: "issued" });
   durationMs: (order: SimOrder) => number = () => 5_000;
   pointsHere: (hostname: string) => boolean = () => true;
+  recordsOf: (task: DnsTask) => DnsRecords | null = () => null;
   dnsMs: (hostname: string) => number = () => 50;
   renewalInfo: () => RenewalInfo | null = () => null;
   appOf: (hostname: string) => string = (hostname) => hostname;
@@ -198,8 +201,9 @@ export class Fleet {
         const problem = this.pointsHere(hostname)
           ? null
           : { cause: "elsewhere", reason: `seen at ${this.nowMs}` };
+        const records = task.purpose === "check" ? null : this.recordsOf(task);
         return after(this.dnsMs(hostname), () =>
-          schedule.dnsChecked(hostname, problem, this.nowMs),
+          schedule.dnsChecked(hostname, problem, this.nowMs, records),
         );
       }
       case "order": {

@@ -5,6 +5,8 @@ import { memoryCertificateStore } from "../../certificates/store-fixture.ts";
 import { LETS_ENCRYPT } from "../../config/acme-section.ts";
 import { allHostnames, readFacts } from "./hostname-facts.ts";
 
+const STAGING = "https://acme-staging-v02.api.letsencrypt.org/directory";
+
 /** Publishes hostnames for the app `a`, each with a `tls` value or null. */
 function platformWith(tlsByHostname: Readonly<Record<string, string | null>>) {
   const { database } = memoryCertificateStore();
@@ -24,7 +26,7 @@ function platformWith(tlsByHostname: Readonly<Record<string, string | null>>) {
     const facts = await readFacts(query, policy, [...names]);
     return facts.flatMap(({ hostname, isManaged }) => (isManaged ? hostname : [])).toSorted();
   };
-  return { database, record, managed };
+  return { database, record, query, managed };
 }
 
 test("a hostname's tls value overrides the default, which skips names that a CA cannot validate", async () => {
@@ -99,6 +101,35 @@ test("the default skips a name with an uploaded certificate until that is about 
   upload("*.apps.test", 50);
   upload("old.test", 5);
   expect(await managed({ default_tls: "auto" })).toEqual(["old.test"]);
+});
+
+test("a wildcard in a foreign zone covers no name until it has a certificate", async () => {
+  const { managed } = platformWith({
+    "*.own.org": null,
+    "a.own.org": null,
+    "*.other.org": null,
+    "a.other.org": null,
+  });
+  const dns_providers = [{ provider: "cloudflare" as const, zones: ["own.org"] }];
+  expect(await managed({ default_tls: "auto", dns_providers })).toEqual([
+    "*.other.org",
+    "*.own.org",
+    "a.other.org",
+  ]);
+});
+
+test.each([
+  [STAGING, { directory: LETS_ENCRYPT }, true],
+  ["https://dv.acme-v02.test-api.pki.goog/directory", { directory: LETS_ENCRYPT }, true],
+  [STAGING, { directory: STAGING }, false],
+  [STAGING, { directory: LETS_ENCRYPT, fallback: { directory: STAGING } }, false],
+  [LETS_ENCRYPT, { directory: STAGING }, false],
+  [LETS_ENCRYPT, { directory: "https://acme.zerossl.com/v2/DV90" }, false],
+])("a certificate from %s with the config %j needs replacing: %s", async (ca, keys, isStaging) => {
+  const { record, query } = platformWith({ "shop.org": "auto" });
+  record("shop.org", "acme", { leaf: "", key: "", chain: null, notBeforeMs: 0, notAfterMs: 1, ca });
+  const [facts] = await readFacts(query, { default_tls: "off", ...keys }, ["shop.org"]);
+  expect(facts?.certificate?.isStaging).toBe(isStaging);
 });
 
 test("a scan finds every hostname across pages", async () => {

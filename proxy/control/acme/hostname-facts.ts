@@ -3,12 +3,21 @@ import { isLetsEncrypt, isPublicName } from "#base/net/public-names.ts";
 import { decodeTcpService } from "#base/rows/tcp-claims.ts";
 import type { Replica } from "../../../replica/replica.ts";
 import { readHostname } from "../../../routing/table/table-rows.ts";
-import { parseRecord, type RecordKind } from "../../certificates/records.ts";
+import {
+  controlsZoneOf,
+  obstacleOf,
+  type OrderPolicy,
+} from "../../certificates/certificate-obstacles.ts";
+import {
+  parseRecord,
+  type RecordKind,
+  type StoredCertificate,
+} from "../../certificates/records.ts";
 import type { AcmeConfig } from "../../config/acme-section.ts";
 import type { HostnameFacts } from "./core/types.ts";
 
 type Query = Replica["query"];
-type Policy = Pick<AcmeConfig, "default_tls" | "dns_command"> & { readonly directory?: string };
+type Policy = Pick<AcmeConfig, "default_tls"> & OrderPolicy;
 
 /** Yields, in pages, every name that may need an order or a cleanup. A name may appear twice. */
 export async function* allHostnames(query: Query, policy: Policy): AsyncGenerator<string[]> {
@@ -52,7 +61,9 @@ export async function readFacts(
       return true;
     const isWildcardManaged =
       (tlsOf(wildcard) ?? "auto") === "auto" && obstacleOf(wildcard, policy) === null;
-    return name !== wildcard && isWildcardManaged;
+    // A wildcard in a foreign zone may never get the CNAME that it needs.
+    const isObtainable = controlsZoneOf(wildcard, policy) || record("acme", wildcard) !== null;
+    return name !== wildcard && isWildcardManaged && isObtainable;
   };
   const needsPublicName = isLetsEncrypt(policy.directory ?? "");
   const isDefaultAuto = (name: string): boolean =>
@@ -62,7 +73,8 @@ export async function readFacts(
     !isCovered(name);
   return hostnames.map((hostname) => {
     const tls = tlsOf(hostname);
-    const acme = record("acme", hostname);
+    // The internal CA stores its certificates in the same record, and maintains them itself.
+    const acme = tls === "internal" ? null : record("acme", hostname);
     return {
       hostname,
       app: values.get(`app ${hostname}`) ?? "",
@@ -71,6 +83,7 @@ export async function readFacts(
         at: acme.at,
         notBeforeMs: acme.notBeforeMs,
         notAfterMs: acme.notAfterMs,
+        isStaging: isFromFormerStaging(acme, policy),
       },
       status: record("status", hostname),
       renewalRequestedAtMs: record("renewal", hostname)?.at ?? null,
@@ -78,22 +91,25 @@ export async function readFacts(
   });
 }
 
-/** Returns the reason why a name cannot be ordered at all, or null if it can. */
-export function obstacleOf(hostname: string, policy: Pick<Policy, "dns_command">): string | null {
-  if (hostname.length > 253 || !DNS_NAME.test(hostname)) {
-    return "automatic certificates need a DNS name with a domain, made of letters, digits and hyphens";
-  }
-  const needsHook = hostname.startsWith("*.") && policy.dns_command === undefined;
-  return needsHook
-    ? "a wildcard needs DNS validation, and the platform has no acme.dns_command"
-    : null;
+/** Returns whether a certificate is from a staging CA that is no longer configured. */
+function isFromFormerStaging({ ca, leaf }: StoredCertificate, policy: Policy): boolean {
+  if (ca === undefined || ca === policy.directory || ca === policy.fallback?.directory)
+    return false;
+  // Let's Encrypt also marks the issuer's name, which reveals a mirror of its staging directory.
+  return isStagingDirectory(ca) || Buffer.from(leaf, "base64").includes("(STAGING)");
+}
+
+/** Recognizes the test directories of Let's Encrypt, Google, Buypass and SSL.com, and similar URLs. */
+function isStagingDirectory(directory: string): boolean {
+  return /\bstaging\b|\.test-api\.pki\.goog\/|\.test\d*\.buypass\.|\/acme-try\.ssl\.com\//i.test(
+    directory,
+  );
 }
 
 function wildcardOf(hostname: string): string {
   return hostname.replace(/^[^.]*/, "*");
 }
 
-const DNS_NAME = /^(?:\*\.)?(?:[a-z\d](?:[a-z\d-]{0,61}[a-z\d])?\.)+[a-z][a-z\d-]{0,61}[a-z\d]$/;
 const RECORD_PAGE = `SELECT DISTINCT name FROM patina_certificates
   WHERE name > ? AND kind IN ('tls', 'acme', 'status') ORDER BY name LIMIT 200`;
 const HOSTNAME_PAGE = `SELECT hostname FROM patina_hostnames

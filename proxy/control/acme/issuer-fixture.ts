@@ -10,7 +10,10 @@ import { freePorts } from "../../../bin/demo/ports.ts";
 import { memoryCertificateStore } from "../../certificates/store-fixture.ts";
 import { acmeSection } from "../../config/acme-section.ts";
 import { Challenges } from "./challenges.ts";
-import type { OrderTask } from "./core/types.ts";
+import type { DnsTask, OrderTask } from "./core/types.ts";
+import { DnsCheck } from "./dns-check.ts";
+import { DnsChallenges } from "./dns/dns-challenges.ts";
+import { DnsLookup } from "./dns/dns-lookup.ts";
 import { Issuer } from "./issuer.ts";
 
 /** Keys of the `[acme]` section. */
@@ -49,21 +52,27 @@ export function useIssuers() {
 }
 
 function createIssuer(keys: Keys, served: Set<Challenges>) {
-  const { store, writes } = memoryCertificateStore();
+  const { store, writes, directory: stateFolder } = memoryCertificateStore();
   // With this `retry_ms`, the immediate retries follow within milliseconds.
   const config = acmeSection.parse({ check_dns: false, retry_ms: 60, ...keys });
   const logged: string[] = [];
   const write = (line: string): void => void logged.push(line);
   const log = createLogger({ level: "debug", nowMs: Date.now, write });
   const { signal } = new AbortController();
-  const challenges = new Challenges({
-    config,
-    queryEdges: () => Promise.resolve(null),
-    signal,
-    log,
-  });
+  const lookup = new DnsLookup(config.dns_servers, signal);
+  const published = new Set<string>();
+  const isPublished = async (names: readonly string[]) => names.some((name) => published.has(name));
+  /** Each call returns the instance of a new process on the same host. */
+  const startDnsChallenges = () =>
+    new DnsChallenges({ config, lookup, isPublished, stateFolder, signal, log });
+  const dnsChallenges = startDnsChallenges();
+  const dnsCheck = new DnsCheck({ config, lookup, dnsChallenges });
+  const checkDns = (hostname: string, purpose: DnsTask["purpose"] = "check") =>
+    dnsCheck.check({ kind: "check-dns", hostname, purpose, needsCaa: true });
+  const queryEdges = () => Promise.resolve(null);
+  const challenges = new Challenges({ config, dns: dnsChallenges, queryEdges, signal });
   served.add(challenges);
-  const issuer = new Issuer({ config, store, challenges, signal, log });
+  const issuer = new Issuer({ config, store, challenges, dnsChallenges, signal, log });
   const order = (hostname: string, task: Partial<OrderTask> = {}) =>
     issuer.order({
       kind: "order",
@@ -75,5 +84,16 @@ function createIssuer(keys: Keys, served: Set<Challenges>) {
     });
   const leafOf = async (hostname: string) =>
     new X509Certificate(Buffer.from((await store.get(hostname)).acme?.leaf ?? "", "base64"));
-  return { issuer, challenges, store, writes, logged, order, leafOf };
+  return {
+    issuer,
+    challenges,
+    store,
+    writes,
+    logged,
+    order,
+    leafOf,
+    checkDns,
+    published,
+    startDnsChallenges,
+  };
 }

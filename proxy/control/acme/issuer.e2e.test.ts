@@ -5,7 +5,6 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vit
 import { DemoCa } from "../../../bin/demo/demo-ca.ts";
 import { needs } from "../../../tests/support/peer-tests.ts";
 import { readRetryAfter } from "./ca-connection.ts";
-import { DnsCheck } from "./dns-check.ts";
 import { useIssuers } from "./issuer-fixture.ts";
 import { generateKey } from "./jws.ts";
 import { BINDING, type Pebble, startPebble } from "./pebble-fixture.ts";
@@ -117,17 +116,22 @@ describe("with Pebble", needs("pebble"), () => {
   });
 
   test("the DNS check passes only if every address of a hostname is the platform's", async () => {
-    const check = new DnsCheck(["127.0.0.0/30"], pebble.config["dns_servers"] as string[]);
+    const { checkDns } = issuerWith({
+      ...pebble.config,
+      check_dns: true,
+      addresses: ["127.0.0.0/30"],
+    });
+    const check = async (hostname: string) => (await checkDns(hostname)).problem;
     await pebble.dns("add-a", { host: "mixed.test", addresses: ["127.0.0.1", "127.0.0.9"] });
     await pebble.dns("add-aaaa", { host: "six.test", addresses: ["::1"] });
     await pebble.dns("set-servfail", { host: "broken.test" });
-    expect(await check.check("ours.test")).toBeNull();
-    expect(await check.check("*.ours.test")).toBeNull();
-    expect((await check.check("mixed.test"))?.reason).toContain("points at 127.0.0.9");
-    expect((await check.check("six.test"))?.reason).toContain("points at ::1");
-    expect((await check.check("broken.test"))?.cause).toBe("lookup");
+    expect(await check("ours.test")).toBeNull();
+    expect(await check("*.ours.test")).toBeNull();
+    expect((await check("mixed.test"))?.reason).toContain("points at 127.0.0.9");
+    expect((await check("six.test"))?.reason).toContain("points at ::1");
+    expect((await check("broken.test"))?.cause).toBe("lookup");
     await pebble.dns("set-default-ipv4", { ip: "" });
-    expect((await check.check("none.test"))?.reason).toBe("none.test has no A or AAAA record");
+    expect((await check("none.test"))?.reason).toBe("none.test has no A or AAAA record");
     await pebble.dns("set-default-ipv4", { ip: "127.0.0.1" });
   });
 });

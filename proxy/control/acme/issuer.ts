@@ -5,13 +5,14 @@ import { readStrictPem } from "#base/net/pem.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
 import { isEarlyCertificate } from "../../certificates/errors.ts";
 import type { Logger } from "#base/logger.ts";
+import { challengeTypesOf, obstacleOf } from "../../certificates/certificate-obstacles.ts";
 import type { CertificateStore } from "../../certificates/certificate-store.ts";
 import type { AcmeConfig } from "../../config/acme-section.ts";
 import { AcmeClient } from "./acme-client.ts";
 import { AcmeError, unusable } from "./acme-error.ts";
-import type { Challenges, ChallengeType } from "./challenges.ts";
+import type { Challenges } from "./challenges.ts";
 import type { OrderResult, OrderTask, RenewalInfo } from "./core/types.ts";
-import { obstacleOf } from "./hostname-facts.ts";
+import type { DnsChallenges } from "./dns/dns-challenges.ts";
 import { Order, type OrderRequest } from "./order.ts";
 import { type KeyedChain, renewalIdOf } from "./x509.ts";
 
@@ -19,6 +20,7 @@ interface IssuerOptions {
   readonly config: AcmeConfig;
   readonly store: CertificateStore;
   readonly challenges: Pick<Challenges, "present" | "withdraw">;
+  readonly dnsChallenges: Pick<DnsChallenges, "locate">;
   readonly signal: AbortSignal;
   readonly log: Logger;
 }
@@ -102,12 +104,12 @@ export class Issuer {
     client: AcmeClient,
     { hostname, failedValidations, mayReplace }: OrderTask,
   ): Promise<OrderRequest> {
-    const { config, challenges } = this.#options;
+    const { config, challenges, dnsChallenges } = this.#options;
     const obstacle = obstacleOf(hostname, config);
     if (obstacle !== null) throw new AcmeError("hostname", "unsupported", obstacle);
-    const types: readonly ChallengeType[] = hostname.startsWith("*.")
-      ? ["dns-01"]
-      : config.challenges;
+    const types = challengeTypesOf(hostname, config);
+    // An edge that cannot create the record must not spend an order.
+    if (types.every((type) => type === "dns-01")) await dnsChallenges.locate(hostname);
     const first = failedValidations % types.length;
     const current = mayReplace ? await this.#current(hostname) : null;
     return {
@@ -130,7 +132,9 @@ export class Issuer {
         if (!(error instanceof AcmeError) || order.state === "spent") throw error;
         const { isOutage, isRateLimit, cause, retryAfterMs } = error.failure;
         const isThrottled = isRateLimit && order.state === "resumable";
-        const isBrief = isThrottled || (isOutage && !cause.endsWith("timeout"));
+        // A DNS provider can block a client that repeats a wrong secret.
+        const isSlow = cause.endsWith("timeout") || cause.startsWith("dns-");
+        const isBrief = isThrottled || (isOutage && !isSlow);
         const waitMs = Math.max(retryAfterMs, backoffMs(retries, backoff));
         deadlineMs ??= performance.now() + config.timeout_ms;
         if (!isBrief || retries === RETRIES_MAX || performance.now() + waitMs > deadlineMs)

@@ -309,6 +309,29 @@ test("each failed status that arrives after the certificate is corrected", () =>
   }
 });
 
+test("a staging certificate is replaced once, or removed if its hostname needs none", () => {
+  const fleet = new Fleet();
+  const certificate = { at: fleet.nowMs, notBeforeMs: 0, notAfterMs: 90 * DAY, isStaging: true };
+  for (const hostname of [SHOP, "covered.test"]) fleet.set(hostname, "certificate", certificate);
+  fleet.run(1_000);
+  fleet.set(SHOP, "isManaged", true);
+  fleet.set(SHOP, "certificate", certificate);
+  fleet.run(HOUR);
+  expect(fleet.orders.map(({ hostname, atMs }) => [hostname, atMs < MINUTE])).toEqual([
+    [SHOP, true],
+  ]);
+  expect(fleet.factsOf("covered.test").certificate).toBeNull();
+});
+
+test("another edge takes over from one that lacks the DNS provider's secret", () => {
+  const fleet = fleetWithShop();
+  const fields = { cause: "dns-secret", isOutage: true, order: "none" } as const;
+  fleet.respond = (order) =>
+    order.edge === fleet.orders[0]?.edge ? failure(order, fields) : { kind: "issued" };
+  fleet.run(2 * MINUTE);
+  expect(statesOf(fleet, [SHOP])).toEqual(["active"]);
+});
+
 test("a removed hostname loses its status, is not renewed, and loses its certificate on expiry", () => {
   const fleet = fleetWithShop({ edges: 3 });
   fleet.lifetimeMs = HOUR;

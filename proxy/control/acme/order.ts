@@ -124,7 +124,8 @@ export class Order {
     }
     this.#missingSinceMs = null;
     if (cause === "validation-timeout") return (this.#validationTimeouts += 1) < TIMEOUTS_MAX;
-    if (isRateLimit) return true;
+    // A new order does not help if the TXT record cannot be created.
+    if (isRateLimit || (isOutage && cause.startsWith("dns-"))) return true;
     // A CA that works may keep failing for one order, which is cheap to replace until it is finalized.
     const isStuck = !this.#isFinalized && nowMs - this.#placed.atMs > STUCK_MS;
     return isOutage && !isStuck;

@@ -33,8 +33,14 @@ export interface Pebble {
   stop(): Promise<void>;
 }
 
-/** Pebble validates challenges by connecting to `httpPort` and `tlsPort`. */
-export async function startPebble(ports: { httpPort: number; tlsPort: number }): Promise<Pebble> {
+/**
+ * Pebble validates challenges by connecting to `httpPort` and `tlsPort`. With `dnsServer`, such as BIND's
+ * address, Pebble and the returned config use that server, and `dns` has no effect.
+ */
+export async function startPebble(
+  ports: { httpPort: number; tlsPort: number },
+  { dnsServer }: { readonly dnsServer?: string } = {},
+): Promise<Pebble> {
   const [acme, management, dns, dnsManagement] = (await freePorts(4)).map(
     (port) => `127.0.0.1:${port}`,
   ) as [string, string, string, string];
@@ -78,7 +84,13 @@ export async function startPebble(ports: { httpPort: number; tlsPort: number }):
     }),
     spawn(
       "pebble",
-      ["-strict", "-dnsserver", dns, "-config", write("pebble.json", JSON.stringify({ pebble }))],
+      [
+        "-strict",
+        "-dnsserver",
+        dnsServer ?? dns,
+        "-config",
+        write("pebble.json", JSON.stringify({ pebble })),
+      ],
       { env, stdio: "ignore" },
     ),
   ];
@@ -120,8 +132,10 @@ export async function startPebble(ports: { httpPort: number; tlsPort: number }):
       eab: BINDING,
       profile: "classic",
       addresses: ["127.0.0.1"],
-      dns_servers: [dns],
-      dns_command: [process.execPath, write("hook.mjs", HOOK), `http://${dnsManagement}`],
+      dns_servers: [dnsServer ?? dns],
+      ...(dnsServer === undefined && {
+        dns_command: [process.execPath, write("hook.mjs", HOOK), `http://${dnsManagement}`],
+      }),
     },
     listener: { cert: server.certificatePem, key: server.keyPem },
     root: await call(`https://${management}/roots/0`),

@@ -5,7 +5,7 @@ import type { ControlService } from "../service.ts";
 
 export const ACME_SERVICE: ControlService = {
   name: "acme",
-  async start({ config, replica, synced, log, metrics, find }) {
+  async start({ config, replica, synced, stateFolder, log, metrics, find }) {
     const certificates = find(CERTIFICATES_SERVICE);
     if (config.acme === undefined || !certificates?.isHome) return null;
     const { AcmeDriver } = await import("./acme-driver.ts");
@@ -16,6 +16,7 @@ export const ACME_SERVICE: ControlService = {
       certificates,
       bus,
       synced,
+      stateFolder,
       log,
       metrics,
     });

@@ -9,6 +9,7 @@
  * | `PUT /v1/certificates/{hostname}` | 200 `{"changed": true, "warnings": [...]}` |
  * | `DELETE /v1/certificates/{hostname}?source=` | 200 `{}`; or 404 |
  * | `POST /v1/certificates/{hostname}/renew` | 200 `{}`; or 404 |
+ * | `GET /v1/certificates/-/root` | 200 `{"certificate", "zones"}`; or 404 |
  * | `POST /v1/certificates/-/reseal?after=&discard=` | 200 `{"resealed", "unreadable", "next"}` |
  */
 import { isObject } from "#base/settings/setting-values.ts";
@@ -39,6 +40,12 @@ export const CERTIFICATE_ROUTES: readonly ServiceRoute<CertificateState>[] = [
   { method: "PUT", path: "/v1/certificates/{hostname}", handle: withBackend(put) },
   { method: "DELETE", path: "/v1/certificates/{hostname}", handle: withBackend(remove) },
   { method: "POST", path: "/v1/certificates/{hostname}/renew", handle: withBackend(renew) },
+  {
+    method: "GET",
+    path: "/v1/certificates/-/root",
+    allow: { read: [] },
+    handle: withBackend(root),
+  },
   { method: "POST", path: "/v1/certificates/-/reseal", handle: withBackend(reseal) },
 ];
 
@@ -62,6 +69,15 @@ function hostnameOf(request: ApiRequest): string {
   const hostname = readHostname(pathParameter(request, "hostname", "the hostname"));
   if (hostname === null) throw new HttpProblem(400, `the hostname must be ${HOSTNAME_FORM}`);
   return hostname;
+}
+
+async function root({ response }: ApiRequest, backend: CertificateBackend): Promise<void> {
+  const view = await backend.root();
+  if (view !== null) return sendJson(response, 200, view);
+  const error =
+    "the internal CA does not exist yet; an edge creates it for the first hostname with tls: internal." +
+    " With a cluster per region, only the edges' global replicas have it";
+  sendJson(response, 404, { error });
 }
 
 async function reseal({ response, url }: ApiRequest, backend: CertificateBackend): Promise<void> {

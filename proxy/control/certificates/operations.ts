@@ -1,7 +1,11 @@
 /** Describes the certificate routes. */
 import { z } from "zod";
 import type { ApiDescription } from "../../../replica/api/api-description.ts";
-import { CertificateView, HostnameView } from "../../certificates/certificate-types.ts";
+import {
+  CertificateView,
+  HostnameView,
+  InternalRootView,
+} from "../../certificates/certificate-types.ts";
 import { after, appFilter, emptyObject, limitParameter } from "../openapi/shared-schemas.ts";
 import { LIST_MAX } from "./certificate-routes.ts";
 
@@ -42,6 +46,11 @@ export const OPERATIONS: ApiDescription["OPERATIONS"] = {
     id: "renewCertificate",
     summary: "Request the renewal of a certificate from ACME",
     response: emptyObject,
+  },
+  "GET /v1/certificates/-/root": {
+    id: "getInternalRoot",
+    summary: "Read the root certificate of the internal CA",
+    response: InternalRootView,
   },
   "POST /v1/certificates/-/reseal": {
     id: "resealCertificates",

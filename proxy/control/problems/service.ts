@@ -2,6 +2,7 @@
 import { networkInterfaces } from "node:os";
 import { isLoopbackHost, splitHostPort } from "#base/net/host-port.ts";
 import { syntaxWarnings } from "#base/text/foreign-syntax.ts";
+import { CertificateAdvice } from "../../certificates/certificate-advice.ts";
 import { CONFIG_SYNTAX } from "../../config/config-syntax.ts";
 import type { PatinaConfig } from "../../config/config.ts";
 import type { GlobalClaims } from "../../table-builder/edge-query.ts";
@@ -30,6 +31,7 @@ export const PROBLEMS_SERVICE: ControlService<ProblemBoard> = {
     const isEdge = mode === "edge";
     const edge = {
       hasAcme: config.acme !== undefined,
+      certificates: new CertificateAdvice(config),
       existsElsewhere: async (app: string) =>
         config.global !== undefined && (await hasGlobalRow(config, EXISTS_ELSEWHERE, [app, app])),
       defaults: config.proxy.app_defaults,

@@ -1,12 +1,19 @@
 /** Defines the queries that find app settings and hostname options which cannot work as they are. */
+import { decodeTcpService } from "#base/rows/tcp-claims.ts";
 import { LONG_ROW_KEY } from "#base/settings/long-settings.ts";
 import type { AppSettings } from "#base/settings/settings-schema.ts";
+import { readHostname } from "../../../routing/table/table-rows.ts";
+import type { CertificateAdvice } from "../../certificates/certificate-advice.ts";
+import { parseRecord } from "../../certificates/records.ts";
+import { withoutQueries } from "../../certificates/status-reason.ts";
 import { APP_SETTINGS } from "../../filters/settings.ts";
 import { guardedRuleNames } from "../objects/documents/empty-rules.ts";
 
 /** The facts about an edge that decide whether a setting works. */
 export interface EdgeFacts {
   readonly hasAcme: boolean;
+  /** Without it, hostnames that lack a certificate are not reported. */
+  readonly certificates?: CertificateAdvice;
   readonly defaults: AppSettings;
   /** Returns whether an app has machines in another region's cluster. Absent without `[global]`. */
   readonly runsElsewhere?: ((app: string) => Promise<boolean>) | undefined;
@@ -37,6 +44,7 @@ export function settingChecks(edge: EdgeFacts | null): SettingCheck[] {
     missingServices(edge),
     missingConsent(edge),
     ...(edge.hasAcme ? [] : [UNORDERED_CERTIFICATES]),
+    ...(edge.certificates ? [missingCertificates(edge.certificates)] : []),
     ...(edge.existsElsewhere ? [unknownApps(edge.existsElsewhere)] : []),
   ];
 }
@@ -158,6 +166,43 @@ const UNORDERED_CERTIFICATES: SettingCheck = {
     namesOtherApp: false,
   }),
 };
+
+/** Finds the hostnames that cannot get a certificate, or whose order fails, before a visitor does. */
+function missingCertificates(advice: CertificateAdvice): SettingCheck {
+  const recordOf = (kind: string) =>
+    `(SELECT ${jsonIn("record")} FROM patina_certificates WHERE name = hostname AND kind = '${kind}')`;
+  return {
+    sql: (scope) => `
+      SELECT id, hostname, service, mode, status, is_served FROM (
+        SELECT app.id, hostname, coalesce(service, '') AS service, coalesce(${recordOf("status")}, '{}') AS status,
+          iif(${recordOf("tls")} ->> '$.app' = app.id, ${recordOf("tls")} ->> '$.mode', '') AS mode,
+          EXISTS (SELECT 1 FROM patina_certificates WHERE kind IN ('uploaded', 'acme')
+            AND name IN (hostname, '*' || substr(hostname, instr(hostname, '.')))
+            AND record NOT GLOB '*,"removed":true}') AS is_served
+        FROM (SELECT app_id AS id, node_id, hostname, service FROM patina_hostnames) AS app WHERE ${scope})
+      WHERE mode <> 'off' AND (mode = 'internal' OR status ->> '$.state' NOT IN ('active', 'ordering')
+        OR (NOT is_served AND ${advice.isAutoByDefault ? "TRUE" : "mode <> ''"}))`,
+    describe([app = "", hostname = "", stored = "", mode, statusText, isServed]) {
+      const { service } = readHostname({ app_id: app, service: stored });
+      if (decodeTcpService(service)?.mode === "passthrough") return null;
+      const status = parseRecord("status", statusText);
+      const isFailing = status !== null && status.state !== "active" && status.state !== "ordering";
+      const hasCertificate = isServed === "1" || advice.isInFiles(hostname);
+      // A renewal has weeks to outlast an outage.
+      const failure =
+        isFailing && !(hasCertificate && status.isTransient) ? withoutQueries(status.reason) : null;
+      const obstacle =
+        hasCertificate && mode !== "internal" ? null : advice.obstacleOf(hostname, mode || null);
+      const reason = obstacle ?? failure;
+      if (reason === null) return null;
+      const effect = hasCertificate
+        ? "cannot get a new certificate"
+        : "has no certificate, so HTTPS fails";
+      const message = `The hostname ${hostname} ${effect}: ${reason}`;
+      return { message, namesOtherApp: false, group: obstacle ?? `order ${status?.state}` };
+    },
+  };
+}
 
 /** Returns the table `app` with the ID and complete settings of each app that may contain a word. */
 function appsWith(scope: string, word: string): string {

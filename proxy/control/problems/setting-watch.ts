@@ -86,7 +86,7 @@ export class SettingWatch {
     try {
       await this.#watch("apps", "apps");
       await this.#watch("hostnames", "hostnames");
-      await this.#watch("patina_certificates", "hostnames", /"tls"/);
+      await this.#watch("patina_certificates", "hostnames", /"(?:tls|status|uploaded)"/);
       while (!this.#isStopped && (apps.size + hostnames.size > 0 || this.#cursor !== null)) {
         const batchStartMs = performance.now();
         await withBatch(hostnames, (names) =>

@@ -48,6 +48,16 @@ test("an app token cannot publish a deleted protected app, even without routes, 
   expect(await confined.put("hostnames", hostname)).toMatchObject({ existed: true });
 });
 
+test("an app token cannot request a certificate from the internal CA", async () => {
+  const confined = confineToApp(api.backend, { ...grantOf("nas"), hostnames: ["nas.lan"] });
+  const hostname = { id: "nas.lan", appId: "nas" };
+  await expect(confined.put("hostnames", { ...hostname, tls: "internal" })).rejects.toMatchObject(
+    DENIED,
+  );
+  await confined.put("hostnames", { ...hostname, tls: "auto" });
+  expect(await api.backend.get("hostnames", hostname.id)).toMatchObject({ tls: "auto" });
+});
+
 test("the default machine prefix omits the prefixes of apps with longer names", async () => {
   await api.backend.put("machines", machineOf("other", "shop-eu"));
   const put = (id: string, prefix = "shop-") =>

@@ -45,6 +45,7 @@ const ALLOWED = {
     "GET /v1/grants/ after app limit",
     "GET /v1/certificates after app limit",
     "GET /v1/certificates/ after app limit",
+    "GET /v1/certificates/-/root",
     "GET /v1/certificates/ID after limit",
     "GET /v1/explain client header method url",
     "GET /v1/fleet",

@@ -6,14 +6,27 @@ import {
   CONTINUE,
   defineFilter,
   type FilterThread,
+  type RequestSlot,
+  type RequestVerdict,
   type RequestView,
-  type Verdict,
 } from "../../exchange/filter.ts";
 import { PROXY_ERRORS } from "../../exchange/errors.ts";
+import { declareErrors } from "../../http/proxy-error.ts";
 
 interface Config {
   readonly tls: { readonly redirect_http: boolean | "public"; readonly public_port: number };
+  /** Returns false if a TLS handshake for the host would fail. Never rejects. Absent if ACME is off. */
+  readonly hasCertificate?: ((host: string) => boolean | Promise<boolean>) | undefined;
 }
+
+const ERRORS = declareErrors({
+  HTTPS_NOT_READY: {
+    status: 503,
+    meaning: "The site requires HTTPS, but has no certificate yet.",
+    effect: "No machine sees the request. `patina status` shows why the certificate is missing.",
+    isRetryable: true,
+  },
+});
 
 export const httpsRedirect = defineFilter({
   name: "HTTPS redirect",
@@ -25,7 +38,9 @@ export const httpsRedirect = defineFilter({
     }),
   },
   onInvalid: "ignore",
-  compile({ redirect_https: appChoice }, { config: { tls } }: FilterThread<Config>) {
+  errors: ERRORS,
+  compile({ redirect_https: appChoice }, { config }: FilterThread<Config>) {
+    const { tls, hasCertificate } = config;
     const setting = appChoice ?? tls.redirect_http;
     if (setting === false) return null;
     return {
@@ -36,19 +51,32 @@ export const httpsRedirect = defineFilter({
         if (isEdge === true || request.isRerouted || (isTrusted && appChoice !== true))
           return CONTINUE;
         // A proxy that names no scheme may have terminated TLS, and a redirect would then loop.
-        return request.scheme === "http" && redirectsToHttps(setting, request.host)
-          ? redirect(request, tls.public_port)
-          : CONTINUE;
+        if (request.scheme !== "http" || !redirectsToHttps(setting, request.host)) return CONTINUE;
+        // An app that asks for the redirect may be behind a proxy that has the certificate.
+        return redirect(request, tls.public_port, appChoice === true ? undefined : hasCertificate);
       },
     };
   },
 });
 
-function redirect(request: RequestView, port: number): Verdict {
+function redirect(
+  request: RequestView,
+  port: number,
+  hasCertificate: Config["hasCertificate"],
+): RequestVerdict {
   const { host, method, target } = request;
   // Certificate authorities fetch this path over plain HTTP (RFC 8555 section 8.3).
   if (target.startsWith("/.well-known/acme-challenge/")) return CONTINUE;
   if (host === "") return request.fail(PROXY_ERRORS.REQUEST_HOST_MISSING);
+  const isReady = request.get(LOOKUP)?.isReady ?? hasCertificate?.(host) ?? true;
+  if (isReady instanceof Promise) {
+    const lookup = { isReady: false };
+    request.set(LOOKUP, lookup);
+    const event = isReady.then((result) => (lookup.isReady = result));
+    return request.wait(event, WAIT_MS, PROXY_ERRORS.PROXY_OVERLOAD);
+  }
+  // Browsers cache the redirect, and would show only a failed handshake. Plain HTTP would expose passwords.
+  if (!isReady) return request.fail(ERRORS.HTTPS_NOT_READY);
   const authority = port === HTTPS_PORT ? host : `${host}:${port}`;
   // The URI of `OPTIONS *` has no path (RFC 9110 section 7.1).
   const path = target === "*" ? "" : target;
@@ -57,4 +85,7 @@ function redirect(request: RequestView, port: number): Verdict {
   return request.reply({ status, lines: [`location: https://${authority}${path}`] });
 }
 
+const LOOKUP: RequestSlot<{ isReady: boolean }> = { name: "https-redirect" };
+/** Longer than the lookups of a name and its wildcard, so it expires only if this thread is overloaded. */
+const WAIT_MS = 15_000;
 const HTTPS_PORT = 443;

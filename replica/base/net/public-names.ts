@@ -5,6 +5,11 @@ export function isPublicName(host: string): boolean {
   return TOP_LEVEL_DOMAIN.test(host) && !PRIVATE_DOMAIN.test(host);
 }
 
+/** Returns whether a name is a domain or lies below it. */
+export function isWithin(name: string, domain: string): boolean {
+  return name === domain || name.endsWith(`.${domain}`);
+}
+
 /** Returns whether an ACME directory URL belongs to Let's Encrypt, which certifies only public names. */
 export function isLetsEncrypt(directory: string): boolean {
   return URL.parse(directory)?.hostname.endsWith(".api.letsencrypt.org") === true;
@@ -15,7 +20,25 @@ export function redirectsToHttps(setting: boolean | "public", host: string): boo
   return setting === "public" ? isPublicName(host) : setting;
 }
 
-const TOP_LEVEL_DOMAIN = /\.[a-z][a-z\d-]+$/;
 /** The special-use domains of RFC 6761, 6762 and 8375, and the ones that private networks commonly use. */
-const PRIVATE_DOMAIN =
-  /(?:^|\.)(?:localhost|localdomain|local|test|invalid|example|example\.(?:com|net|org)|arpa|internal|lan|home|corp)$/;
+export const PRIVATE_ZONES: readonly string[] = [
+  "corp",
+  "example",
+  "example.com",
+  "example.net",
+  "example.org",
+  "home",
+  "home.arpa",
+  "internal",
+  "invalid",
+  "lan",
+  "local",
+  "localdomain",
+  "localhost",
+  "test",
+];
+
+const TOP_LEVEL_DOMAIN = /\.[a-z][a-z\d-]+$/;
+const PRIVATE_DOMAIN = new RegExp(
+  `(?:^|\\.)(?:arpa|${PRIVATE_ZONES.map(RegExp.escape).join("|")})$`,
+);

@@ -7,8 +7,7 @@
  * a partition may order, and the replicated row then converges on one of the certificates.
  *
  * An attempt consists of that question, a DNS check and the order. Apps share the slots for each step
- * and have a budget of new orders, so one app cannot delay another.
- * Backoff and rate limits are kept
+ * and have a budget of new orders, so one app cannot delay another. Backoff and rate limits are kept
  * in memory. An edge tracks only the hostnames for which it is a candidate.
  */
 import { assert } from "#base/errors.ts";
@@ -24,18 +23,26 @@ import {
   requestedWaitMs,
   suggestedRenewalMs,
 } from "./delays.ts";
+import { DnsWatch, doubtAbout } from "./dns-watch.ts";
 import { FairSlots } from "./fair-slots.ts";
 import { Rendezvous } from "./rendezvous.ts";
 import {
   createEntry,
+  endBackoff,
   type Entry,
+  hasUsableCertificate,
+  isNewOrder,
   isRenewalRequested,
   isRunning,
+  needsBudget,
   newCertificateState,
   RESUME_RETRIES_MAX,
   type RunningStep,
 } from "./schedule-entry.ts";
 import type {
+  DnsProblem,
+  DnsRecords,
+  DnsTask,
   FailureOrigin,
   HostnameFacts,
   OrderFailure,
@@ -64,6 +71,9 @@ export class OrderSchedule {
   readonly #cas: readonly CaBlocks[];
   readonly #slots: Readonly<Record<RunningStep, FairSlots>>;
   readonly #budgets: AppBudgets;
+  readonly #dnsWatch = new DnsWatch();
+  /** Number of hostnames whose DNS records are being checked repeatedly. */
+  #waitingCount = 0;
   #edgeCount = 1;
   #rendezvous: Rendezvous;
   #tasks: Task[] = [];
@@ -76,6 +86,7 @@ export class OrderSchedule {
     this.#slots = {
       asking: new FairSlots(128),
       checking: new FairSlots(128),
+      watching: new FairSlots(128),
       ordering: new FairSlots(options.ordersMax),
       retrying: new FairSlots(options.ordersMax),
       fetching: new FairSlots(8),
@@ -101,6 +112,8 @@ export class OrderSchedule {
   isHandling(hostname: string, nowMs: number): boolean {
     const entry = this.#entries.get(hostname);
     if (entry === undefined || !entry.facts.isManaged) return false;
+    // Another edge may have the DNS provider's secret.
+    if (entry.lastCause === "dns-secret") return false;
     // Another edge would need a new order, and possibly a second certificate.
     const graceMs = RESUME_RETRIES_MAX * this.#options.retryMs;
     if (entry.interruptedAtMs.some((atMs) => atMs !== undefined && nowMs < atMs + graceMs))
@@ -133,9 +146,8 @@ export class OrderSchedule {
       isRenewalRequested(facts) &&
       facts.renewalRequestedAtMs !== before.renewalRequestedAtMs
     ) {
-      // The request overrides our own backoff, but not a wait that the CA has asked for.
-      entry.retryAtMs = 0;
-      entry.blocks = entry.blocks.map((block) => (block?.failure.retryAfterMs ? block : undefined));
+      entry.isPrompted = true;
+      endBackoff(entry);
     }
   }
 
@@ -143,8 +155,10 @@ export class OrderSchedule {
   poll(nowMs: number): Task[] {
     this.#budgets.prune(nowMs);
     const share = new FairSlots(TASKS_PER_POLL_MAX);
+    this.#waitingCount = 0;
     for (const entry of this.#entries.values()) {
       const { app } = entry.facts;
+      if ((entry.waitingSinceMs ?? entry.failingSinceMs) !== null) this.#waitingCount += 1;
       if (isRunning(entry) || !share.isAvailable(app)) continue;
       const before = this.#tasks.length;
       this.#advance(entry, nowMs);
@@ -180,22 +194,29 @@ export class OrderSchedule {
     if (!isHandled) entry.step = "unclaimed";
   }
 
-  /** `problem` explains why the hostname does not point at the platform, or is null if it does. */
+  /** `problem` is null if the hostname can be validated. `records` is null unless the task needs them. */
   dnsChecked(
     hostname: string,
-    problem: { cause: string; reason: string } | null,
+    problem: DnsProblem | null,
     nowMs: number,
+    records: DnsRecords | null = null,
   ): void {
-    const entry = this.#finish(hostname, "checking");
-    if (problem === null) {
-      entry.step = "ready";
-      entry.waitingSinceMs = null;
-      return;
+    const isWatching = this.#entries.get(hostname)?.step === "watching";
+    const entry = this.#finish(hostname, isWatching ? "watching" : "checking");
+    if (isWatching) {
+      entry.watchAtMs = nowMs + this.#dnsDelayMs(entry, nowMs);
+      if (records === null || entry.failingSinceMs === null) return;
+      if (!this.#dnsWatch.observe(hostname, entry, records, nowMs)) return;
+      // The CA may still have the old records in its cache, so the next retries must follow soon.
+      if (entry.isPrompted) entry.failingSinceMs = nowMs;
+      return endBackoff(entry);
     }
-    entry.failureOrigin = entry.facts.certificate === null ? null : "hostname";
-    entry.waitingSinceMs ??= nowMs;
-    entry.retryAtMs = nowMs + dnsDelayMs(nowMs - entry.waitingSinceMs, this.#options.retryMs);
-    this.#report(entry, { state: "waiting-for-dns", reason: problem.reason }, problem.cause);
+    entry.records = records;
+    if (problem !== null) return this.#waitForDns(entry, problem, nowMs);
+    entry.step = "ready";
+    // A hostname that `#admit` has postponed keeps the time since which it has waited.
+    if (typeof records?.unverified !== "string" || entry.failingSinceMs !== null)
+      entry.waitingSinceMs = null;
   }
 
   orderFinished(hostname: string, ca: number, result: OrderResult, nowMs: number): void {
@@ -205,6 +226,7 @@ export class OrderSchedule {
     );
     const { retryMs, takeoverMs } = this.#options;
     this.#cas[ca]?.record(result, nowMs);
+    this.#dnsWatch.record(entry, result);
     const order = result.kind === "failed" ? result.order : "spent";
     if (entry.isCharged && order === "none") this.#budgets.addCredit(entry.runningApp, 1, nowMs);
     entry.interruptedAtMs[ca] =
@@ -237,7 +259,7 @@ export class OrderSchedule {
       if (ahead.length === 0) this.#maintain(entry, nowMs);
       return;
     }
-    if (nowMs < entry.retryAtMs) return;
+    if (nowMs < entry.retryAtMs) return this.#watch(entry, nowMs);
     if (ahead.length > 0 && entry.step === "idle") {
       entry.requestAtMs ??= nowMs + this.#takeoverDelayMs(entry);
       if (nowMs >= entry.requestAtMs)
@@ -250,15 +272,40 @@ export class OrderSchedule {
       entry.step = "idle";
       // A hostname that waits for DNS keeps that status, which is the one its owner can act on.
       if (entry.waitingSinceMs === null) this.#reportFailure(entry, (blocks[0] as Block).failure);
+      if (entry.lastCause === "caa") this.#watch(entry, nowMs);
     } else if (needsBudget(entry, ca, nowMs) && this.#budgets.isExhausted(facts.app, nowMs)) {
       this.#waitForBudget(entry);
-    } else if (entry.step === "ready") this.#order(entry, ca, nowMs);
-    else this.#start(entry, "checking", { kind: "check-dns", hostname });
+    } else {
+      // The first failure can occur while this hostname waits for a slot.
+      const needsRecords = this.#dnsWatch.isActive || entry.failingSinceMs !== null;
+      if (entry.step === "ready" && (entry.hasRecords || !needsRecords))
+        this.#order(entry, ca, nowMs);
+      else this.#lookUp(entry, needsRecords ? "check-and-read" : "check");
+    }
+  }
+
+  /** Looks for a change of DNS during the backoff after a failed validation. */
+  #watch(entry: Entry, nowMs: number): void {
+    const isResponsible = entry.ahead?.length === 0 || entry.lastCause !== null;
+    const isBackingOff = entry.failingSinceMs !== null && entry.waitingSinceMs === null;
+    if (isResponsible && isBackingOff && nowMs >= entry.watchAtMs) this.#lookUp(entry, "watch");
+  }
+
+  #lookUp(entry: Entry, purpose: DnsTask["purpose"]): void {
+    const { hostname } = entry.facts;
+    const task: Task = {
+      kind: "check-dns",
+      hostname,
+      purpose,
+      needsCaa: entry.lastCause === "caa",
+    };
+    if (this.#start(entry, purpose === "watch" ? "watching" : "checking", task))
+      entry.hasRecords = purpose !== "check";
   }
 
   #dueAtMs({ facts, suggestedAtMs }: Entry): number {
     const { certificate } = facts;
-    if (certificate === null || isRenewalRequested(facts)) return 0;
+    if (certificate === null || certificate.isStaging || isRenewalRequested(facts)) return 0;
     // A CA whose certificates are due on arrival must not cause a loop of orders.
     const earliestMs = certificate.at + RENEWAL_GAP_RETRIES * this.#options.retryMs;
     return Math.max(suggestedAtMs ?? defaultRenewalMs(certificate), earliestMs);
@@ -279,9 +326,34 @@ export class OrderSchedule {
     }
     this.#report(entry, null, cause);
     // The certificate is kept until it expires, so that publishing the hostname again needs no order.
-    if (certificate === null || nowMs < Math.max(certificate.notAfterMs, entry.retryAtMs)) return;
+    // One from staging is not, because it would hide a wildcard certificate.
+    if (certificate === null || hasUsableCertificate(entry, nowMs) || nowMs < entry.retryAtMs)
+      return;
     entry.retryAtMs = nowMs + this.#options.retryMs;
     this.#tasks.push({ kind: "remove-certificate", hostname });
+  }
+
+  #waitForDns(entry: Entry, { cause, reason }: DnsProblem, nowMs: number): void {
+    entry.failureOrigin = entry.facts.certificate === null ? null : "hostname";
+    entry.waitingSinceMs ??= nowMs;
+    entry.retryAtMs = nowMs + this.#dnsDelayMs(entry, nowMs);
+    this.#report(entry, { state: "waiting-for-dns", reason }, cause);
+  }
+
+  #dnsDelayMs({ waitingSinceMs, failingSinceMs }: Entry, nowMs: number): number {
+    const waitingForMs = nowMs - (waitingSinceMs ?? failingSinceMs ?? nowMs);
+    return dnsDelayMs(waitingForMs, this.#waitingCount, this.#options.retryMs);
+  }
+
+  /** Returns whether a new order may be placed although others have failed, and otherwise postpones it. */
+  #admit(entry: Entry, nowMs: number): boolean {
+    const isRetry = entry.failingSinceMs !== null;
+    if (this.#dnsWatch.admit(entry, isRetry, this.#edgeCount, nowMs)) return true;
+    entry.step = "idle";
+    // After a failure, the status keeps the CA's reason, and the watch continues.
+    if (isRetry) entry.retryAtMs = nowMs + RESUME_RETRIES_MAX * this.#options.retryMs;
+    else this.#waitForDns(entry, doubtAbout(entry.facts.hostname, entry.records), nowMs);
+    return false;
   }
 
   #waitForBudget(entry: Entry): void {
@@ -315,7 +387,9 @@ export class OrderSchedule {
     if (!this.#slots[step].isAvailable(app)) return;
     entry.isCharged = needsBudget(entry, ca, nowMs);
     if (entry.isCharged && !this.#obtainCredit(facts, nowMs)) return;
+    if (entry.isCharged && !this.#admit(entry, nowMs)) return;
     if (entry.isCharged) this.#budgets.addCredit(app, -1, nowMs);
+    entry.waitingSinceMs = null;
     this.#start(entry, step, { kind: "order", hostname, ca, failedValidations, mayReplace });
     entry.replacesAt = certificate?.at;
     const isFirst = status === null || status.state === "waiting-for-dns";
@@ -402,16 +476,6 @@ export class OrderSchedule {
     if (!reporter.report(status, cause, facts.status)) return;
     this.#tasks.push({ kind: "set-status", hostname: facts.hostname, status });
   }
-}
-
-/** Returns whether a CA's limit on new orders applies. Let's Encrypt exempts renewals from it. */
-function isNewOrder({ facts, interruptedAtMs }: Entry, ca: number): boolean {
-  return facts.certificate === null && interruptedAtMs[ca] === undefined;
-}
-
-/** Returns whether an attempt counts towards the app's budget. A timely renewal never does. */
-function needsBudget({ facts, interruptedAtMs }: Entry, ca: number, nowMs: number): boolean {
-  return (facts.certificate?.notAfterMs ?? 0) <= nowMs && interruptedAtMs[ca] === undefined;
 }
 
 function originOf({ scope, cause, isOutage }: OrderFailure): FailureOrigin {

@@ -2,12 +2,13 @@
 import type { Prng } from "#base/prng.ts";
 import type { Block } from "./ca-blocks.ts";
 import { orderDelayMs, outageDelayMs } from "./delays.ts";
+import type { WatchState } from "./dns-watch.ts";
 import { StatusReporter } from "./status-reporter.ts";
 import type { FailureOrigin, HostnameFacts } from "./types.ts";
 
-export type RunningStep = "asking" | "checking" | "ordering" | "retrying" | "fetching";
+export type RunningStep = "asking" | "checking" | "watching" | "ordering" | "retrying" | "fetching";
 
-export interface Entry extends CertificateState {
+export interface Entry extends CertificateState, WatchState {
   facts: HostnameFacts;
   /** The candidates that rank above this edge, or null if it is not a candidate. */
   ahead: readonly string[] | null;
@@ -17,6 +18,8 @@ export interface Entry extends CertificateState {
   runningApp: string;
   /** Whether the running order has spent a credit of that app. */
   isCharged: boolean;
+  /** Whether the latest DNS task has requested the records. */
+  hasRecords: boolean;
   /** A random number from 0 to 1, which spreads out the renewals and retries of hostnames. */
   readonly position: number;
   readonly reporter: StatusReporter;
@@ -25,8 +28,10 @@ export interface Entry extends CertificateState {
 }
 
 /** State that starts over with each new certificate. */
-interface CertificateState {
+interface CertificateState extends Omit<WatchState, "records"> {
   retryAtMs: number;
+  /** Time of the next lookup during a backoff. */
+  watchAtMs: number;
   requestAtMs: number | null;
   waitingSinceMs: number | null;
   /** Time of the first failure that was not an outage. */
@@ -57,6 +62,8 @@ export function createEntry(
     step: "idle",
     runningApp: "",
     isCharged: false,
+    hasRecords: false,
+    records: null,
     position: prng.next(),
     reporter: new StatusReporter(),
     ...newCertificateState(),
@@ -77,6 +84,10 @@ export function createEntry(
 export function newCertificateState(): CertificateState {
   return {
     retryAtMs: 0,
+    watchAtMs: 0,
+    rejected: null,
+    lastCause: null,
+    isPrompted: false,
     requestAtMs: null,
     waitingSinceMs: null,
     failingSinceMs: null,
@@ -89,6 +100,31 @@ export function newCertificateState(): CertificateState {
     infoAtMs: 0,
     suggestedAtMs: null,
   };
+}
+
+/** Ends the edge's own backoff, but not a wait that the CA has asked for. */
+export function endBackoff(entry: Entry): void {
+  entry.retryAtMs = 0;
+  entry.blocks = entry.blocks.map((block) => (block?.failure.retryAfterMs ? block : undefined));
+}
+
+/** Returns whether a CA's limit on new orders applies. Let's Encrypt exempts renewals from it. */
+export function isNewOrder(
+  { facts: { certificate }, interruptedAtMs }: Entry,
+  ca: number,
+): boolean {
+  return (
+    (certificate === null || certificate.isStaging === true) && interruptedAtMs[ca] === undefined
+  );
+}
+
+/** Returns whether an attempt counts towards the app's budget. A timely renewal never does. */
+export function needsBudget(entry: Entry, ca: number, nowMs: number): boolean {
+  return !hasUsableCertificate(entry, nowMs) && entry.interruptedAtMs[ca] === undefined;
+}
+
+export function hasUsableCertificate({ facts: { certificate } }: Entry, nowMs: number): boolean {
+  return certificate !== null && certificate.notAfterMs > nowMs && certificate.isStaging !== true;
 }
 
 export function isRunning(entry: Entry | undefined): boolean {

@@ -12,6 +12,8 @@ export interface IssuedCertificate {
   readonly at: number;
   readonly notBeforeMs: number;
   readonly notAfterMs: number;
+  /** True if it is from a staging CA that is no longer configured. Browsers reject it. */
+  readonly isStaging?: boolean;
 }
 
 /** The replicated state of one hostname. */
@@ -74,6 +76,32 @@ export interface OrderTask {
   readonly mayReplace: boolean;
 }
 
+/** The reason why a hostname's DNS records do not allow a validation. */
+export interface DnsProblem {
+  readonly cause: string;
+  readonly reason: string;
+}
+
+/** The DNS records on which the validation of a hostname depends. */
+export interface DnsRecords {
+  /** Changes with the addresses and with the CNAME of the challenge. Null if the lookup has failed. */
+  readonly fingerprint: string | null;
+  /** The CAA records as text, or null if they were not requested. */
+  readonly caa: string | null;
+  /** The addresses as text, if the CA connects to them and `acme.check_dns` is off. */
+  readonly unverified: string | null;
+  /** True if all addresses belong to this host's interfaces. */
+  readonly isLocal: boolean;
+}
+
+export interface DnsTask {
+  readonly kind: "check-dns";
+  readonly hostname: string;
+  /** `check` needs a problem as its result, `watch` the records, and `check-and-read` both. */
+  readonly purpose: "check" | "check-and-read" | "watch";
+  readonly needsCaa: boolean;
+}
+
 /** Work for the driver. It reports the result of each of the first five kinds exactly once. */
 export type Task =
   | OrderTask
@@ -84,7 +112,7 @@ export type Task =
       readonly app: string;
       readonly keeper: string;
     }
-  | { readonly kind: "check-dns"; readonly hostname: string }
+  | DnsTask
   | { readonly kind: "fetch-renewal-info"; readonly hostname: string }
   | { readonly kind: "set-status"; readonly hostname: string; readonly status: Status | null }
   | { readonly kind: "remove-certificate"; readonly hostname: string };

@@ -34,6 +34,7 @@ export const KUBERNETES_SERVICE: ControlService = {
       // A worker host does not know the edges' config.
       servesHttps: mode !== "edge" || config.proxy.tls.addr !== undefined,
       hasPassthrough: config.proxy.tcp.sni,
+      internalZones: config.sources.internal_tls ? config.certificates.internal_zones : undefined,
     };
     const store = createObjectStore({
       backend: objects.publisher.backend,

@@ -13,6 +13,7 @@ import { locateProblem } from "#base/settings/setting-shapes.ts";
 import { isObject } from "#base/settings/setting-values.ts";
 import { keyOfMatch } from "../../../../routing/rules/rule-index.ts";
 import { RULE_SETTINGS } from "../../../../routing/rules/rule-settings.ts";
+import { internalObstacleOf } from "../../../certificates/certificate-obstacles.ts";
 import type { KubernetesConfig } from "../../../config/kubernetes-section.ts";
 import { APP_SETTINGS, selectSettings } from "../../../filters/settings.ts";
 import type { TlsCertificate } from "../../../sockets/types.ts";
@@ -28,6 +29,8 @@ export interface HostFacts {
   readonly servesHttps: boolean;
   /** The value of `proxy.tcp.sni`. */
   readonly hasPassthrough?: boolean;
+  /** The value of `certificates.internal_zones`, if `sources.internal_tls` is on. */
+  readonly internalZones?: readonly string[] | undefined;
 }
 
 export function createTranslatorSettings(
@@ -56,6 +59,8 @@ export function createTranslatorSettings(
     defaultAnnotations: config.default_annotations,
     ignoredAnnotations: config.ignored_annotations,
     hasPassthrough: host.hasPassthrough === true,
+    usesInternalCa: (hostname) =>
+      host.internalZones !== undefined && internalObstacleOf(hostname, host.internalZones) === null,
     readSettings,
     namespaceSettings: new Set(selectSettings(({ writers }) => writers.includes("namespace"))),
     parseSettings: (object) => parsed.getOrInsertComputed(object, parseSettings),

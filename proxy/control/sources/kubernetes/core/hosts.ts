@@ -74,7 +74,9 @@ export function translateHost(
     .group(name)
     .filter(({ isIngress }) => isIngress)
     .sort((one, other) => compareText(one.namespace, other.namespace));
-  const target = relay === undefined ? { app } : { app: relay, service: "web", tcp: "passthrough" };
+  const tls = model.settings.usesInternalCa(toPattern(name)) ? { tls: "internal" } : {};
+  const target =
+    relay === undefined ? { app, ...tls } : { app: relay, service: "web", tcp: "passthrough" };
   const outputs: Output[] = [
     { kind: "apps", id: app, body: { name: hostAppName(name, ingress), settings } },
     { kind: "hostnames", id: toPattern(name), body: target },

@@ -49,6 +49,8 @@ export interface TranslatorSettings {
   readonly ignoredAnnotations: readonly string[];
   /** The edges can relay TLS connections by their server name. */
   readonly hasPassthrough: boolean;
+  /** Returns whether the operator wants a hostname to get a certificate from the internal CA. */
+  readonly usesInternalCa: (hostname: string) => boolean;
   /** Validates app settings, and returns them in their stored form. */
   readonly readSettings: (written: object) => Result<AttachedSettings["settings"], string>;
   /** Parses the YAML of a ConfigMap's app settings. */

@@ -105,8 +105,9 @@ export const limits = {
     .default(240)
     .describe(
       "Minimum rate at which a client must read a response that is waiting for it, measured" +
-        " over 30 seconds. Slower clients are disconnected (`CLIENT_BODY_STALLED`). With 0, a" +
-        " client only has to read something within `proxy.body_timeout_ms`.",
+        " over 30 seconds, or ten minutes with the relaxed `limit_profile`. Slower clients are disconnected" +
+        " (`CLIENT_BODY_STALLED`). A client that has kept up may pause for `proxy.body_timeout_ms`." +
+        " 0 disables the check.",
     ),
   connections_max: z
     .int()

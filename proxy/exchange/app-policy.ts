@@ -48,6 +48,11 @@ export const ENGINE_SETTINGS = {
     label: "owned",
     syntax: null,
   }),
+  limit_profile: defineSetting(oneOf("standard", "relaxed"), {
+    writers: [],
+    label: "owned",
+    syntax: null,
+  }),
   tunnel_idle_timeout_ms: defineSetting(timeout, {
     writers: ["token", "namespace"],
     label: "owned",
@@ -97,6 +102,8 @@ export interface AppPolicy
    * them all. Otherwise "".
    */
   readonly longRoute: string;
+  /** Time by which a client that reads a response may fall behind the minimum rate. */
+  readonly slowReadMs: number;
   /** Buffer size for a request body and for a response to a slow client, or 0 for no buffering. */
   readonly bufferBytesMax: number;
   /** A machine's limits count client connections instead of requests. */
@@ -269,8 +276,7 @@ export class AppPolicies implements FilterThread {
       brokenRules,
       guardedRules: guardedRulesOf(column),
       filters: chain,
-      responseHeadMs: settings.response_timeout_ms ?? times.responseHeadMs,
-      stalledBodyMs: settings.body_timeout_ms ?? times.stalledBodyMs,
+      ...transferLimitsOf(settings, this.#sources),
       tunnelIdleMs: settings.tunnel_idle_timeout_ms ?? times.tunnelIdleMs,
       queueMs: settings.queue_timeout_ms ?? times.queueMs,
       wakeMs: settings.wake_timeout_ms ?? times.wakeMs,
@@ -281,7 +287,6 @@ export class AppPolicies implements FilterThread {
         settings.queue_share ?? defaultShare,
         Math.max(defaultShare, sizes.appShareMax),
       ),
-      bodyBytesMax: settings.body_bytes_max ?? sizes.bodyBytesMax,
       bufferBytesMax: settings.buffer_bytes_max ?? 0,
       mayOverflow: allowsOverflow(all),
       hedgesRetests: settings.hedge_retests !== false && settings.limit_by !== "connections",
@@ -291,6 +296,21 @@ export class AppPolicies implements FilterThread {
       original: null,
     };
   }
+}
+
+/** The relaxed profile replaces the limits in `[proxy]`, but neither an app's settings nor their defaults. */
+function transferLimitsOf(
+  settings: EngineSettings,
+  { sizes, times }: PolicySources,
+): Pick<AppPolicy, "responseHeadMs" | "stalledBodyMs" | "slowReadMs" | "bodyBytesMax"> {
+  const isRelaxed = settings.limit_profile === "relaxed";
+  const leastMs = isRelaxed ? RELAXED_TIMEOUT_MS : 0;
+  return {
+    responseHeadMs: settings.response_timeout_ms ?? Math.max(times.responseHeadMs, leastMs),
+    stalledBodyMs: settings.body_timeout_ms ?? Math.max(times.stalledBodyMs, leastMs),
+    slowReadMs: Math.max(times.bodyGraceMs, leastMs),
+    bodyBytesMax: settings.body_bytes_max ?? (isRelaxed ? 0 : sizes.bodyBytesMax),
+  };
 }
 
 /** Returns the policy for one request whose routing rule has its own `Host` or timeouts. */
@@ -310,6 +330,8 @@ function hasRulesOf(policy: AppPolicy, other: AppPolicy): boolean {
   return true;
 }
 
+/** Long enough for a report, a quiet event stream or a paused video, and equal to the default for tunnels. */
+const RELAXED_TIMEOUT_MS = 600_000;
 const DENY_TCP: Filter = { onRequest: (request) => request.fail(PROXY_ERRORS.TCP_DENIED) };
 
 type EngineSettings = SettingsOf<typeof ENGINE_SETTINGS>;

@@ -50,6 +50,8 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
   #head: RequestHead | null = null;
   /** Time at which the partial head or the lingering close began. */
   #startedAtMs = 0;
+  /** The `body_timeout_ms` of the last response's app, for the bytes that remain after its exchange. */
+  #tailTimeoutMs = 0;
   #isParsing = false;
   #requestCount = 0;
   /** The client has marked the current request as its last one on this connection. */
@@ -147,6 +149,7 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
     this.#isHeldBack = false;
     // The connection was aborted in the meantime, and a late response must not revive it.
     if (this.#state === "lingering") return;
+    this.#tailTimeoutMs = this.#exchange?.record.policy.stalledBodyMs ?? 0;
     const canSkipLinger = !isPersistent && this.#canSkipLinger();
     this.#giveExchange();
     if (canSkipLinger) return this.#close();
@@ -426,21 +429,16 @@ export class ClientConnection implements ExchangeClient, ConnectionOfEngine, Soc
     this.deadlineMs = Math.max(this.deadlineMs, Math.min(deadlines.nowMs + lingerMs, lastMs));
   }
 
-  /**
-   * Half-closes the socket. Queued output is still delivered if the client reads at the minimum
-   * rate.
-   */
+  /** Half-closes the socket. Queued output is still delivered if the client reads it in time. */
   #endWriting(): void {
-    const { sizes, times } = this.#parts.settings;
-    const pendingBytes = this.pendingBytes;
+    const { times } = this.#parts.settings;
     const linger = (): void => this.setDeadline(times.lingerMs);
-    if (pendingBytes === 0) {
+    if (this.pendingBytes === 0) {
       linger();
       this.#socket.end();
       return;
     }
-    const takingMs = (pendingBytes * 1000) / sizes.responseBytesPerSecondMin;
-    this.setDeadline(Math.min(times.stalledBodyMs, times.bodyGraceMs + takingMs));
+    this.setDeadline(this.#tailTimeoutMs || times.stalledBodyMs);
     this.#socket.end(linger);
   }
 

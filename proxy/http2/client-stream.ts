@@ -53,6 +53,8 @@ export class ClientStream
   expiresAtMs = Infinity;
   deadlineMs = Infinity;
   slot = -1;
+  /** The app's `body_timeout_ms`, for the bytes that remain after the exchange. Null until then. */
+  tailTimeoutMs: number | null = null;
 
   readonly #connection: StreamConnection;
   readonly #stream: SessionStream;
@@ -200,6 +202,7 @@ export class ClientStream
   }
 
   exchangeDone(): void {
+    this.tailTimeoutMs = this.#exchange?.record.policy.stalledBodyMs ?? null;
     this.#giveExchange();
     this.#response?.end();
     this.#finish();
@@ -362,7 +365,7 @@ export class ClientStream
    */
   #finish(): void {
     const { stalledBodyMs } = this.#connection.share.parts.settings.times;
-    if (this.pendingBytes > 0) this.setDeadline(stalledBodyMs);
+    if (this.pendingBytes > 0) this.setDeadline(this.tailTimeoutMs ?? stalledBodyMs);
     else if (this.#stream.hasReceivedAll || this.isGrpc || this.isConnect) {
       this.#reset(HTTP2_ERROR.none);
     } else this.setDeadline(LINGER_MS);

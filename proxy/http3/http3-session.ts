@@ -72,6 +72,8 @@ class RequestStream implements SessionStream {
   backlog: Backlog | null = null;
   /** Time by which a closing stream must have made progress, and its retained bytes at the last check. */
   closingUntilMs = Infinity;
+  /** See `ClientStream.tailTimeoutMs`. */
+  tailTimeoutMs: number | null = null;
   retainedBytes = Infinity;
   delayedReset: DelayedReset | null = null;
 
@@ -296,10 +298,12 @@ export class Http3Session implements StreamSession {
 
   #startClosing(stream: RequestStream): void {
     const { deadlines, settings } = this.#owner.share.parts;
+    stream.tailTimeoutMs ??= stream.request?.tailTimeoutMs ?? null;
     stream.request = null;
     if (stream.closingUntilMs < Infinity) return;
-    const waitMs =
-      stream.delayedReset === null ? settings.times.stalledBodyMs : DELAYED_RESET_CHECK_MS;
+    const isSending = !stream.isReset && stream.hasReceivedAll;
+    const stalledMs = (isSending ? stream.tailTimeoutMs : null) ?? settings.times.stalledBodyMs;
+    const waitMs = stream.delayedReset === null ? stalledMs : DELAYED_RESET_CHECK_MS;
     stream.closingUntilMs = deadlines.nowMs + waitMs;
     this.#owner.deadlineMoved(stream.closingUntilMs);
   }

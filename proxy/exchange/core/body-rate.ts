@@ -17,7 +17,7 @@ interface BodyRateLimits {
 /** Tracks how far one body at a time may still fall behind the minimum transfer rate. */
 export class BodyRate {
   readonly #msPerByte: number;
-  readonly #graceMs: number;
+  #graceMs: number;
   #creditMs = 0;
   /** When the current wait for the client began, or -1 if the edge is not waiting for it. */
   #waitingSinceMs = -1;
@@ -28,8 +28,9 @@ export class BodyRate {
   }
 
   /** Restores the full grace period for a new body. The clock starts with the first `record`. */
-  start(): void {
-    this.#creditMs = this.#graceMs;
+  start(graceMs = this.#graceMs): void {
+    this.#graceMs = graceMs;
+    this.#creditMs = graceMs;
     this.#waitingSinceMs = -1;
   }
 

@@ -30,7 +30,10 @@ export class ResponsePace {
   readonly #context: ExchangeContext;
   /** The rate at which the client reads its backlog. */
   readonly #rate: BodyRate;
+  #isRateStarted = false;
   #isBehind = false;
+  /** Additional time for a client that has kept up so far, and has then paused. It is granted once per pause. */
+  #pauseMs = 0;
   /** Number of response bytes that had been sent at the last check. */
   #takenBytes = 0;
   /** The time at which the response is considered stalled if it makes no further progress. */
@@ -53,8 +56,9 @@ export class ResponsePace {
 
   reset(): void {
     this.#isBehind = false;
+    this.#pauseMs = 0;
     this.#takenBytes = 0;
-    this.#rate.start();
+    this.#isRateStarted = false;
   }
 
   /** Records progress and sets the next deadline. */
@@ -67,6 +71,9 @@ export class ResponsePace {
     this.#probeCount = 0;
     const isRateChecked = pending > 0 || this.#isBehind;
     const leftMs = isRateChecked ? this.#clientLeftMs(pending) : Infinity;
+    // With HTTP/2, few bytes may be pending, so the minimum rate would cut a pause short.
+    const mayPause = leftMs < stalledBodyMs && this.#rate.leftMs >= record.policy.slowReadMs / 2;
+    this.#pauseMs = mayPause ? Math.min(silenceMs, stalledBodyMs) - leftMs : 0;
     client.setDeadline(Math.min(silenceMs, leftMs));
   }
 
@@ -89,7 +96,13 @@ export class ResponsePace {
   blameTimeout(canProbe: boolean, isPaused: boolean): TimeoutCause {
     const { client, parts } = this.#context;
     const leftMs = this.#stalledAtMs - parts.deadlines.nowMs;
-    if (client.pendingBytes > 0) return "client";
+    if (client.pendingBytes > 0) {
+      if (this.#pauseMs <= 0) return "client";
+      this.#rate.pause(parts.deadlines.nowMs);
+      client.setDeadline(this.#pauseMs);
+      this.#pauseMs = 0;
+      return "nobody";
+    }
     if (leftMs <= 0) return isPaused ? "client" : "machine";
     if (this.#isBehind) {
       // The client has read all pending bytes, although its socket has emitted no drain event.
@@ -130,7 +143,10 @@ export class ResponsePace {
     const { parts, record } = this.#context;
     const { nowMs } = parts.deadlines;
     const takenBytes = record.bytesOut - pendingBytes;
-    this.#rate.record(this.#isBehind ? takenBytes - this.#takenBytes : 0, nowMs);
+    // The app's policy is not known yet when the exchange is reset.
+    if (!this.#isRateStarted) this.#rate.start(record.policy.slowReadMs);
+    this.#isRateStarted = true;
+    this.#rate.record(takenBytes - this.#takenBytes, nowMs);
     this.#takenBytes = takenBytes;
     this.#isBehind = pendingBytes > 0;
     if (this.#isBehind) return this.#rate.leftMsFor(pendingBytes);

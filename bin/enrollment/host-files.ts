@@ -41,6 +41,7 @@ import {
   EDGE_KEY_FILE,
 } from "./host-config.ts";
 import { caNotice, createSitesDirectory } from "./secure-defaults.ts";
+import { takenPortWarnings, withFreeApiPorts } from "./taken-ports.ts";
 
 /** The flags that `patina init` and `patina join` share. */
 export interface HostOptions extends GlobalOptions {
@@ -103,7 +104,7 @@ export function keyRequestsOf(
 
 /**
  * Writes the keys, certificates, secrets and config. The config comes last, and only if it is valid.
- * Returns the lines that describe a secure cluster's defaults to the operator.
+ * Returns the lines that describe ports that are in use, and a secure cluster's defaults, to the operator.
  */
 export async function writeHostFiles(
   { configFile, dataDirectory, dataPath }: HostPaths,
@@ -116,15 +117,25 @@ export async function writeHostFiles(
   try {
     const isPublic = grant.host.role === "edge" && isServiceConfig(configFile);
     const keysOfHost = isPublic ? withStandardPorts(source) : source;
-    await writePrivately(draft, hostConfigText({ ...keysOfHost, dataPath }));
+    const hasGlobal = "global" in grant && grant.global !== null;
+    // The chart's values place the listeners of a pod.
+    const { addresses, notes } =
+      source.isChart === true
+        ? { addresses: keysOfHost.addresses, notes: [] }
+        : await withFreeApiPorts(keysOfHost.addresses, { set: source.set, hasGlobal });
+    await writePrivately(draft, hostConfigText({ ...keysOfHost, addresses, dataPath }));
     const { config } = loadConfig({ file: draft });
     if ("removals" in grant) await storeRemovals(stateFolderOf(config), grant.removals);
     const isSecure = grant.secure !== undefined && source.isChart !== true;
     const sites = config.sources.files?.path;
     if (isSecure && sites !== undefined) createSitesDirectory(sites);
     renameSync(draft, configFile);
-    if (!isSecure) return [];
+    const taken =
+      source.isChart === true ? [] : await takenPortWarnings(config, grant.host.role === "edge");
+    const ports = notes.length + taken.length === 0 ? [] : ["", ...notes, ...taken];
+    if (!isSecure) return ports;
     return [
+      ...ports,
       "",
       ...(sites === undefined ? [] : [`Define your sites in ${displayPath(sites)}/.`]),
       "The API and the dashboard need the token in the config. Commands read it there.",

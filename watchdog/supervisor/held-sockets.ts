@@ -287,8 +287,11 @@ function explain(
 ): HoldFailure {
   const where = `cannot listen on ${isIPv6(host) ? `[${host}]` : host}:${port} (${name})`;
   switch (error.code) {
-    case "EADDRINUSE":
-      return { message: `${where}: the port is in use`, exitCode: EXIT.portInUse };
+    case "EADDRINUSE": {
+      // Operators rarely choose this port themselves, so they do not know its key.
+      const fix = name === "api" ? "; change api.addr" : "";
+      return { message: `${where}: the port is in use${fix}`, exitCode: EXIT.portInUse };
+    }
     case "EACCES":
       return { message: `${where}: permission denied`, exitCode: EXIT.config };
     case "EADDRNOTAVAIL":

@@ -181,6 +181,8 @@ export interface CandidateView {
   readonly failureShare: number;
   /** Whether the candidate has recently responded with 503 because of its load. */
   readonly isShedding: boolean;
+  /** The last connect has failed. Unlike `avoidedFor`, this stays true after the backoff. */
+  readonly isUnreachable: boolean;
   /** Whether requests have recently overflowed from or to the candidate. */
   readonly isInOverflow: boolean;
 }

@@ -37,8 +37,12 @@ export interface ErrorKind {
 
 /** Returns the message of any thrown value, for logging. */
 export function errorText(thrown: unknown): string {
-  return thrown instanceof Error ? thrown.message : String(thrown);
+  return thrown instanceof Error ? thrown.message.replace(NODE_ADVICE, "") : String(thrown);
 }
+
+/** For an untrusted certificate, Node recommends a flag of its own command line, which Patina does not have. */
+const NODE_ADVICE =
+  "; if the root CA is installed locally, try running Node.js with --use-system-ca";
 
 /** Converts any thrown value to a `PatinaError`. Values of other types get the code `INTERNAL`. */
 export function withCode(thrown: unknown): PatinaError {

@@ -22,6 +22,7 @@ export function viewOf(context: PickContext, candidate: Candidate, moment: Momen
     recentRequests: recentRequests(health, at, nowMs),
     delayMs: isDelayed(health, at, nowMs) ? health.average(at, AVERAGE.delayMs) : 0,
     failureShare: fractionOf(health, at, AVERAGE.unsuccessful, nowMs),
+    isUnreachable: cells.isUnreachable(candidate.cell),
     isShedding: nowMs < health.time(at, TIME.shedUntil),
     isInOverflow: overflowedMs > 0 && nowMs - overflowedMs < OVERFLOW_SHOWN_MS,
   };

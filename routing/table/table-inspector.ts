@@ -87,7 +87,7 @@ export class TableInspector {
     const avoided = new Set(
       this.#parts.reader
         .candidates(appRouteOf(appId), nowMs, machineIds.length)
-        .filter(({ avoidedFor }) => !isUsable(avoidedFor))
+        .filter(({ avoidedFor, isUnreachable }) => !isUsable(avoidedFor) || isUnreachable)
         .map(({ candidate }) => candidate.machineId),
     );
     return machineIds.filter((id) => !avoided.has(id) && hasServingService(this.#parts, id)).length;

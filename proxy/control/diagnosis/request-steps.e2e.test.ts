@@ -4,11 +4,13 @@ import { type AddressInfo, createServer, type Socket } from "node:net";
 import { createServer as createTlsServer } from "node:tls";
 import { ConditionsFixture } from "#base/conditions/conditions-fixture.ts";
 import { expect, onTestFinished, test } from "vitest";
+import { makeCustomCertificate } from "../../testing/custom-certificates.ts";
 import { configFile } from "../../config/config.ts";
 import type { RecordedRequest } from "../../data-plane/request-types.ts";
 import { clientErrorSteps } from "./client-error-step.ts";
 import { requestSteps } from "./request-steps.ts";
 import type { DiagnosedEdge, ExplainedCandidate, ExplainedRoute } from "./steps.ts";
+import { probeUpstreams } from "./upstream-probe.ts";
 
 const ROUTE: ExplainedRoute = {
   app: "shop",
@@ -196,6 +198,13 @@ test("a foreign DNS address and an app that only redirects are possible causes, 
   ]);
 });
 
+test("redirects to HTTPS without a certificate are not reported as a loop", async () => {
+  const candidates = [machine(await listen((socket) => socket.resume()))];
+  expect(await failuresOf({ candidates }, { hasOnlyRedirected: () => true }, "https")).toEqual([
+    expect.stringMatching(/^certificate: /),
+  ]);
+});
+
 function afterFailure(error: string, status = 502): Partial<DiagnosedEdge> {
   const time = new Date().toISOString();
   const request = {
@@ -220,6 +229,20 @@ test.each([
   const server = createTlsServer();
   const candidates = [machine(await listen((socket) => server.emit("connection", socket)))];
   expect((await failuresOf({ candidates }, edge))[0]).toMatch(/^machine: .*expects TLS/);
+});
+
+test("the probe names Patina's settings for a certificate that no trusted CA has signed", async () => {
+  const { pem: cert, keyPem: key } = await makeCustomCertificate({ subject: "CN=nas.test" });
+  const server = createTlsServer({ cert, key });
+  const address = await listen((socket) => server.emit("connection", socket));
+  const edge = { config: configFile.parse({}) } as DiagnosedEdge;
+  const route = { ...ROUTE, candidates: [machine(address, { isTls: true })] };
+  expect(await probeUpstreams(edge, route)).toMatchObject([
+    {
+      message: expect.stringMatching(/handshake failed: self-signed certificate$/),
+      remedy: expect.stringContaining("fingerprint"),
+    },
+  ]);
 });
 
 test.each(["UPSTREAM_RESET", "UPSTREAM_RESPONSE"])(

@@ -35,14 +35,14 @@ export async function requestSteps(
     isForwarded ? authSteps(edge, route, query) : [],
     query.probe && isForwarded ? probeUpstreams(edge, route) : [],
   ]);
+  const path = [...arrival, ...rules, ...auth, ...upstreams];
+  // A failed step, such as a missing certificate, already explains why redirects lead to no 2xx response.
+  const isBroken = path.some(({ step, result }) => result === "failed" && step !== "dns");
   return [
-    ...arrival,
-    ...rules,
-    ...auth,
-    ...upstreams,
+    ...path,
     ...failureSteps(edge, route, query),
     ...(isForwarded ? await clientErrorSteps(edge, route, query) : []),
-    ...(isForwarded ? loopSteps(edge, route) : []),
+    ...(isForwarded && !isBroken ? loopSteps(edge, route) : []),
   ];
 }
 

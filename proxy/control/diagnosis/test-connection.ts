@@ -11,6 +11,8 @@ import type { UpstreamTls } from "../../tls/upstream-tls.ts";
 export interface ConnectionFailure {
   readonly kind: "refused" | "unreachable" | "tls";
   readonly text: string;
+  /** Whether no trusted CA has signed the peer's certificate. */
+  readonly isUntrusted?: boolean;
 }
 
 /** Returns null if the connection, and with `tls` its handshake, succeeds. */
@@ -47,13 +49,16 @@ export async function testConnection(
   } catch (error) {
     const { code, reason = errorText(error) } = error as { code?: string; reason?: string };
     if (code === "ECONNREFUSED") return { kind: "refused", text: "connection refused" };
-    return { kind, text: kind === "tls" ? `the TLS handshake failed: ${reason}` : reason };
+    if (kind !== "tls") return { kind, text: reason };
+    const text = `the TLS handshake failed: ${reason}`;
+    return { kind, text, isUntrusted: UNTRUSTED.test(code ?? "") };
   } finally {
     clearTimeout(timer);
     socket.destroy();
   }
 }
 
+const UNTRUSTED = /SELF_SIGNED|^UNABLE_TO_(?:GET_ISSUER|VERIFY_LEAF)/;
 /** Allows for two lost SYN packets. */
 const TIMEOUT_MS = 4_000;
 /** Exceeds the round-trip time between any two regions. */

@@ -97,6 +97,8 @@ async function probeMachine(
       `${place}: ${failure.text}`,
       "Start the app, and give Patina's user write access to its socket",
     );
+  if (failure.isUntrusted === true)
+    return failed("machine", `${place}: ${failure.text}`, TRUST_REMEDY);
   const bound =
     failure.kind === "refused" && isOwnAddress(address.host)
       ? await findLoopbackListener(address.port)
@@ -163,6 +165,8 @@ function placeOf({ machine, address }: ExplainedCandidate): string {
 }
 
 const PROBED_MAX = 5;
+const TRUST_REMEDY =
+  "Trust the certificate with `upstream_tls: {fingerprint: SHA256}` or, in a file, `upstream_tls: {ca_file: PATH}`. The protocol https-unverified accepts any certificate";
 const MACHINE_REMEDIES: Readonly<Record<ConnectionFailure["kind"], string>> = {
   refused: "Start the app, and check that it listens on this address and port",
   unreachable: "Check the published address, and allow TCP from this edge to it in every firewall",

@@ -37,7 +37,7 @@ export const AppMatch = z.object({
     .int()
     .nullable()
     .describe(
-      "Number of machines to which this edge can send traffic, or null if the app is too large to count.",
+      "Number of machines to which this edge can send traffic, and whose last connection attempt did not fail. Null if the app is too large to count.",
     ),
 });
 export type AppMatch = JsonOf<typeof AppMatch>;

@@ -160,6 +160,17 @@ test("a URL is explained with its rule and its machines in the order in which th
   expect(explain("other.test")).toMatchObject({ app: null, destinations: [] });
 });
 
+test("a machine that has refused its last connection does not count as able to serve after its backoff", () => {
+  const context = { ...contextOf(machineRows("down")), nowMs: 3_600_000 };
+  const count = () => viewOf(context, { kind: "servingCounts", apps: ["a"] });
+  const { candidate } = context.table.reader.candidates("a.test", 0, 1)[0]!;
+  context.table.connectFailed(candidate, 0);
+  expect(count()).toEqual([0]);
+  expect(verdictsOf(context)).toEqual(["down active: the last attempt to connect to it failed"]);
+  context.table.reader.connected(candidate, 1);
+  expect(count()).toEqual([1]);
+});
+
 test("a machine that is stopped or has a critical check does not count as able to serve", () => {
   const context = contextOf(
     machineRows("up"),

@@ -55,7 +55,9 @@ function isFarther({ candidate }: RankedView, { candidate: best }: RankedView): 
   return candidate.isRegion !== best.isRegion || !isEquallyNear(best.rttMs, candidate.rttMs);
 }
 
-function troubleOf({ avoidedFor, delayMs, failureShare, isShedding }: RankedView): string | null {
+function troubleOf(view: RankedView): string | null {
+  const { avoidedFor, delayMs, failureShare, isShedding } = view;
+  if (view.isUnreachable) return "the last attempt to connect to it failed";
   if (avoidedFor === "slowStart") return "it gets a reduced share after an ejection";
   if (avoidedFor === "unsuccessful")
     return "it has more errors or unanswered requests than equally near machines";

@@ -264,6 +264,11 @@ export class ServiceCells {
     Atomics.store(this.#failures, cell, 0);
   }
 
+  /** Returns whether the last connect to the service failed, even if its backoff has expired. */
+  isUnreachable(cell: number): boolean {
+    return cell !== 0 && Atomics.load(this.#failures, cell) > 0;
+  }
+
   /** Returns whether any service may be in connect backoff. */
   isAnyAvoided(nowMs: number): boolean {
     return nowMs < (this.#avoidedUntil[0] as number);

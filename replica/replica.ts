@@ -6,6 +6,7 @@
  * The caller then calls `listen` with any routes of its own, which starts the API and joins the
  * cluster. The caller also starts the store, because other threads read its change stream too.
  */
+import type { RequestListener } from "node:http";
 import type { X509Certificate } from "node:crypto";
 import type { MessagePort } from "node:worker_threads";
 import { assert, errorText } from "#base/errors.ts";
@@ -108,6 +109,8 @@ export interface Replica {
    * rejects, for example with `API_BIND`.
    */
   listen(handlers?: ApiHandlers): Promise<void>;
+  /** See `ApiServer.serve`. Responds with 503 before `listen` has been called. */
+  readonly serveApi: RequestListener;
   /** Returns a new NTP64 timestamp from the hybrid logical clock. */
   stamp(): bigint;
   /** Records and broadcasts a local commit. Commits must be passed in version order. */
@@ -269,6 +272,11 @@ class RunningReplica implements Replica {
     this.#node = new OwnNode({ ...this.#options, ...parts, driver });
     this.#api = await this.#openApi(core, driver);
   }
+
+  readonly serveApi: RequestListener = (request, response) => {
+    if (this.#api?.server) this.#api.server.serve(request, response);
+    else response.writeHead(503).end();
+  };
 
   async listen(handlers: ApiHandlers = { routes: [] }): Promise<void> {
     const [core, driver, api] = [this.#core, this.#driver, this.#api];

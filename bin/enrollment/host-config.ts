@@ -194,6 +194,7 @@ const COMMENTS: Readonly<Record<string, readonly string[]>> = {
   acme: ["The edge orders certificates from this CA, and thereby accepts its terms of service."],
   uplink: ["This host is restricted. It sends its machines to one of these members, over TCP."],
   relay: ["Other edges reach this host's apps with mutual TLS, over TCP on the gossip port."],
+  sites: ["Sites have no limit on uploads, and ten minutes for slow responses and downloads."],
   local_services: ["Visitors and app tokens do not get the access that local users have."],
   renewal: ["These hosts renew this host's certificates automatically."],
   signer: [

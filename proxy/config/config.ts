@@ -19,6 +19,7 @@ import {
   replicaSection,
   type GossipConfig,
 } from "../../replica/config.ts";
+import { sitesSection } from "./sites-section.ts";
 import { sourcesSection } from "./sources-section.ts";
 import { hostPattern, hostPort } from "../../replica/config-fields.ts";
 import { alertsSection } from "./alerts-section.ts";
@@ -103,6 +104,7 @@ const sections = {
   autostart: prefaulted(autostartSection),
   relay: prefaulted(relaySection),
   local_services: prefaulted(localServicesSection),
+  sites: prefaulted(sitesSection),
   restricted_hosts: prefaulted(restrictedHostsSection),
   fault: prefaulted(faultSection),
   global: globalSection.optional(),

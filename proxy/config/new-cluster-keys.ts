@@ -11,6 +11,7 @@ export type InheritedKeys = Readonly<Record<string, string | boolean>>;
 export const NEW_CLUSTER_KEYS: InheritedKeys = {
   "local_services.tcp_connect_as": "remote",
   "local_services.token_ports": "granted",
+  "sites.limit_profile": "relaxed",
 };
 
 /** Returns the values that a config has for these keys. */

@@ -3,6 +3,7 @@ import { isIP } from "node:net";
 import { dirname, join } from "node:path";
 import { splitHostPort } from "#base/net/host-port.ts";
 import { LOOPBACK, NetworkSet } from "#base/net/network-set.ts";
+import { DASHBOARD_PATH, dashboardSocketOf } from "#base/rows/dashboard-address.ts";
 import { isSocketPlace } from "#base/rows/service-via.ts";
 import type { Place } from "../../routing/types.ts";
 import type { PatinaConfig } from "../config/config.ts";
@@ -104,7 +105,9 @@ export class LocalTargets {
    */
   resolve(place: Place): Place | null {
     const { host, port } = place;
-    if (isSocketPlace(place)) return this.socketProblemOf(host) === null ? place : null;
+    if (isSocketPlace(place) && this.socketProblemOf(host) !== null) return null;
+    if (host === DASHBOARD_PATH) return { host: dashboardSocketOf(this.#stateFolder), port };
+    if (isSocketPlace(place)) return place;
     if (!this.isLocal(place)) return null;
     if (host !== this.endpoint.host || this.hasAddress(host)) return place;
     // A connection to the public address of a NAT would pass through the provider's firewall.
@@ -125,7 +128,13 @@ export class LocalTargets {
   /** Returns why a service may not use a Unix socket, or null if it may. */
   socketProblemOf(path: string): string | null {
     const { admin, gossip, replica, routing, sources } = this.#config;
-    const isAdmin = dirname(path) === this.#stateFolder && path.endsWith("admin.sock");
+    if (path === DASHBOARD_PATH) {
+      const hasToken = this.#config.api.authz?.["bearer-token"] !== undefined;
+      return hasToken
+        ? null
+        : "a site can publish the dashboard only if api.authz.bearer-token is set";
+    }
+    const isAdmin = dirname(path) === this.#stateFolder && /(?:admin|dashboard)\.sock$/.test(path);
     if (isAdmin || path === admin.path || path === sources.docker?.socket)
       return `${path} is a socket that controls this host`;
     // Any member can write a row that names this host, so rows alone must not open its sockets.

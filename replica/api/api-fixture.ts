@@ -39,6 +39,9 @@ export interface ApiFixtureOptions {
   readonly subscriptions?: Partial<SubscriptionThreadOptions>;
   readonly storeThread?: Parameters<typeof startStore>[1];
   readonly health?: Health;
+  /** The name of the replica's node. Defaults to `here`. */
+  readonly node?: string;
+  readonly isProtectedOwner?: () => boolean;
   readonly schemaFiles?: readonly SchemaFile[];
   /** HTTP version that the fixture's requests use. Defaults to 1. */
   readonly httpVersion?: 1 | 2;
@@ -124,7 +127,7 @@ export class ApiFixture {
         log,
         settings: APP_SETTINGS,
         drain: () => Promise.resolve({ isDrained: true, edges: [] }),
-        isProtectedOwner: () => false,
+        isProtectedOwner: parts.options.isProtectedOwner ?? (() => false),
       }),
     };
     const { server = {} } = parts.options;
@@ -146,10 +149,10 @@ export class ApiFixture {
     return this.#port;
   }
 
-  /** Starts the store, the threads and the server. The replica's node is named `here`. */
+  /** Starts the store, the threads and the server. */
   static async start(options: ApiFixtureOptions = {}): Promise<ApiFixture> {
     const folder = new StoreFolder();
-    const storeOptions = folder.options("here", {
+    const storeOptions = folder.options(options.node ?? "here", {
       schemaFiles: options.schemaFiles ?? readSchemaFolder(join(import.meta.dirname, "../schema")),
     });
     const thread = await startStore(storeOptions, options.storeThread);

@@ -35,7 +35,7 @@ export const EXIT = {
   copyUnusable: 13,
   /** A host or machine of the demo did not start. */
   demoFailed: 14,
-  /** `check-ingresses --strict` found an Ingress that would fail. */
+  /** `check-ingresses --strict` found an Ingress that would fail, or `explain --strict` a failing step. */
   checkFailed: 15,
 } as const;
 

@@ -2,6 +2,10 @@
 import { PatinaError } from "#base/errors.ts";
 import { isObject } from "#base/settings/setting-values.ts";
 import { NOUNS, type FileObject } from "../../../proxy/control/sources/files/document-file.ts";
+import {
+  type SiteDefaults,
+  withSiteDefaults,
+} from "../../../proxy/control/sources/files/site-defaults.ts";
 import { APP_SETTINGS } from "../../../proxy/filters/settings.ts";
 import { printDeclaration } from "../../../proxy/control/sources/declaration.ts";
 import { print, remark } from "../../terminal/output.ts";
@@ -18,6 +22,12 @@ import type { AppDocument, HostnameDocument } from "../../../replica/store/write
 import { CountLine, rowsMax } from "../../terminal/long-output.ts";
 import { loadFiles, requireObjects, unusedProtections } from "./object-files.ts";
 
+interface ApplyOptions {
+  readonly dryRun?: boolean;
+  /** Called only if the files have a site, because other objects need no config. */
+  readonly readSiteDefaults?: () => SiteDefaults;
+}
+
 /**
  * Validates all files first, and publishes nothing if one has an error. It then publishes the
  * objects that differ from the replica's. It never deletes an object.
@@ -25,9 +35,9 @@ import { loadFiles, requireObjects, unusedProtections } from "./object-files.ts"
 export async function apply(
   path: string,
   api: ApiOptions,
-  { dryRun = false }: { readonly dryRun?: boolean },
+  { dryRun = false, readSiteDefaults = () => ({}) }: ApplyOptions,
 ): Promise<void> {
-  const objects = await loadObjects(path, api);
+  const objects = await loadObjects(path, api, readSiteDefaults);
   const counts = { created: 0, changed: 0, unchanged: 0 };
   // A later hostname can resolve a warning about an app's rules, so only the last response counts.
   const ruleWarnings = new Map<string, readonly string[]>();
@@ -179,14 +189,19 @@ async function checkRules(
 }
 
 /** Returns the objects in publishing order. Throws `USAGE` with the errors of all files. */
-async function loadObjects(path: string, api: ApiOptions): Promise<readonly FileObject[]> {
+async function loadObjects(
+  path: string,
+  api: ApiOptions,
+  readSiteDefaults: () => SiteDefaults,
+): Promise<readonly FileObject[]> {
   const objects = requireObjects([path]);
   remark(unusedProtections(objects, { hasOtherSources: true }));
   if (objects.every(({ site }) => site === undefined)) return objects;
   // A site's machines must get the same IDs as from the host's watched directory.
   const named = loadFiles([path], await nodeOf(api));
   if (named.errors.length > 0) throw new PatinaError("USAGE", named.errors.join("\n"));
-  return named.objects;
+  const defaults = readSiteDefaults();
+  return named.objects.map((object) => withSiteDefaults(object, defaults));
 }
 
 /** Returns the name of the host that serves the API. */

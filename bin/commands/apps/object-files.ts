@@ -6,6 +6,7 @@ import { didYouMean } from "#base/text/did-you-mean.ts";
 import {
   listDocumentFiles,
   loadDocumentFile,
+  skippedFileWarning,
 } from "../../../proxy/control/sources/files/document-directory.ts";
 import { NOUNS, type FileObject } from "../../../proxy/control/sources/files/document-file.ts";
 import type { Environment } from "../../../proxy/control/sources/files/environment-values.ts";
@@ -110,10 +111,8 @@ export function unusedProtections(
 
 function filesAt(path: string, errors: string[], warnings: string[]): string[] {
   const onSkip = (name: string): void => {
-    if (NOT_A_SITE.test(name)) return;
-    warnings.push(
-      `${join(path, name)} is ignored, because it is not a .yaml, .yml, .toml or .json file`,
-    );
+    const warning = skippedFileWarning(join(path, name));
+    if (warning !== null) warnings.push(warning);
   };
   try {
     if (!statSync(path).isDirectory()) return [path];
@@ -123,6 +122,3 @@ function filesAt(path: string, errors: string[], warnings: string[]): string[] {
     return [];
   }
 }
-
-/** Matches documentation, CA files, and files that are backups or were disabled on purpose. */
-const NOT_A_SITE = /(?:~|\.(?:md|pem|crt|cer|bak|orig|old|disabled)|README|LICENSE)$/;

@@ -17,6 +17,7 @@ import type { RequestPlan } from "../../../proxy/table-builder/request-explanati
 import { throwWithStartObstacles } from "../monitor/start-obstacles.ts";
 import { unappliedConfig } from "../monitor/unapplied-config.ts";
 import { recentReplacement, withUnderlyingCause } from "./underlying-causes.ts";
+import { EXIT } from "../../../watchdog/supervisor/exit-codes.ts";
 import { stepLines } from "./step-lines.ts";
 import type { Step } from "../../../proxy/control/diagnosis/steps.ts";
 
@@ -134,7 +135,7 @@ async function readRoutes(
  */
 export async function explain(
   typed: string,
-  options: RouteOptions & TypedRequest & { readonly probe?: boolean },
+  options: RouteOptions & TypedRequest & { readonly probe?: boolean; readonly strict?: boolean },
 ): Promise<void> {
   const { probe = false } = options;
   const asked = { ...readRequest(typed, options), probe, isSchemeAssumed: !typed.includes("://") };
@@ -148,6 +149,9 @@ export async function explain(
   const steps = value.steps?.map((step) =>
     withUnderlyingCause(step, { ...value, replacedAt }, unapplied),
   );
+  // An older edge reports no steps, which must not pass for a success.
+  if (options.strict === true && (steps?.some(({ result }) => result === "failed") ?? true))
+    process.exitCode = EXIT.checkFailed;
   if (options.json === true) return printJson({ ...value, steps });
   printRoute(value, asked.request);
   const problems = problemLines(value.problems);

@@ -68,7 +68,7 @@ function subjectsOf(message: string): string[] {
 
 const DAY_MS = 86_400_000;
 const SUBJECT =
-  /(?<= )(?:app|hostname|machine|container)(?: |s\/)([\w.:-]*\w)|(?<=[ /])([\w.-]+)\.(?:ya?ml|json|toml)\b/g;
+  /(?<= )(?:app|hostname|machine|container)(?: |s\/)([\w.:-]*\w)|(?<=[ /])([\w.-]+)\.(?:(?:ya?ml|json|toml)\b|\w+(?= is ignored))/g;
 /** The config keys that can change the result of each step. */
 const KEYS_BY_STEP: Readonly<Record<Step["step"], RegExp>> = {
   dns: /^acme\.addresses/,

@@ -155,6 +155,11 @@ export function nodeTarget(options: GlobalOptions): string | null {
   return hasRow === false ? null : node;
 }
 
+/** Returns the `[sites]` section, which is empty if there is no config file. */
+export function siteDefaultsTarget(options: GlobalOptions): PatinaConfig["sites"] {
+  return hasConfig(options) ? configOf(options).sites : {};
+}
+
 /** Returns the `[gossip]` section of the config file. */
 export function gossipTarget(options: GlobalOptions): PatinaConfig["gossip"] {
   return configOf(options).gossip;

@@ -34,8 +34,10 @@ export function addPatinaCommands(patina: Command): void {
     .option("--token <token>", "bearer token for the replica's API")
     .action(async (path: string, options: { dryRun?: boolean }, command: Command) => {
       const { apply } = await import("../apps/apply.ts");
-      const { apiTarget } = await import("../client/targets.ts");
-      await apply(path, apiTarget(command.optsWithGlobals()), options);
+      const { apiTarget, siteDefaultsTarget } = await import("../client/targets.ts");
+      const globals: Parameters<typeof apiTarget>[0] = command.optsWithGlobals();
+      const readSiteDefaults = () => siteDefaultsTarget(globals);
+      await apply(path, apiTarget(globals), { ...options, readSiteDefaults });
     });
   const showStalls = async (
     id: string | undefined,
@@ -166,6 +168,7 @@ function addEdgeCommands(patina: Command): void {
     .option("--client <ip>", "the client's IP address")
     .option("--local-address <ip>", "the edge's IP address to which the client connects")
     .option("--probe", "also test DNS, the listener, and connections to gateways and machines")
+    .option("--strict", "exit with code 15 if a step fails")
     .option("--json", "print the result as JSON")
     .action(async (host: string, _options, command: Command) =>
       (await import("../apps/routes.ts")).explain(host, command.optsWithGlobals()),

@@ -4,6 +4,7 @@ import type { ApiHandlers } from "../../../replica/api/server/api-server.ts";
 import { PROBLEMS_SERVICE } from "../problems/service.ts";
 import type { ControlService } from "../service.ts";
 import { DASHBOARD_ROUTES, type DashboardState } from "./dashboard-routes.ts";
+import { DashboardSite } from "./dashboard-site.ts";
 import { FleetMember, relayForGlobalCluster } from "./fleet/fleet-member.ts";
 import { DIAGNOSIS_SERVICE } from "../diagnosis/service.ts";
 
@@ -18,7 +19,12 @@ export const findPage: NonNullable<ApiHandlers["findPage"]> = (message) => {
   return async (response) => await (await loadPageRoute()).handlePage(message, response, path);
 };
 
-export const DASHBOARD_SERVICE: ControlService<DashboardState> = {
+interface Dashboard extends DashboardState {
+  /** Present on an edge whose API requires a token. */
+  readonly site?: DashboardSite | undefined;
+}
+
+export const DASHBOARD_SERVICE: ControlService<Dashboard> = {
   name: "dashboard",
   routes: DASHBOARD_ROUTES,
   describe: () => import("./operations.ts"),
@@ -46,10 +52,15 @@ export const DASHBOARD_SERVICE: ControlService<DashboardState> = {
       log,
     });
     if (config.global !== undefined) problems.setRegions(() => member.problemsElsewhere());
+    const site = common.hasAuth ? new DashboardSite(stateFolder, replica.serveApi) : undefined;
     return {
       ...common,
+      site,
       data: { host: { node, region, kind: "edge" }, backend: () => member.backend() },
-      stop: () => member.stop(),
+      stop() {
+        site?.stop();
+        member.stop();
+      },
     };
   },
 };

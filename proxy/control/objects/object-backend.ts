@@ -106,7 +106,8 @@ export function createObjectBackend(options: ObjectBackendOptions): ObjectBacken
     versions: options.versions,
     drain: options.drain,
     act: async (action, conditions) => {
-      if (conditions?.takeOverFrom !== undefined) await checkTakeOver(conditions.takeOverFrom);
+      if (conditions?.takeOverFrom !== undefined && conditions.isReleased !== true)
+        await checkTakeOver(conditions.takeOverFrom);
       const { commit, existed } = await store.actOnObject(action, stamp(), conditions);
       return { version: reportCommit(commit), existed };
     },

@@ -10,6 +10,7 @@
 import { isIP } from "node:net";
 import { joinHostPort, splitHostPort } from "#base/net/host-port.ts";
 import type { Logger } from "#base/logger.ts";
+import { DASHBOARD_ADDRESS } from "#base/rows/dashboard-address.ts";
 import { joinVia, socketPathOf } from "#base/rows/service-via.ts";
 import { chooseAddress } from "./address-choice.ts";
 import type { ObjectBackend, ObjectWriteResult } from "./object-backend.ts";
@@ -224,6 +225,10 @@ export class Publisher {
     // A document that was read from the database can have values that another member wrote.
     const isDeclared = !("nodeId" in document);
     if (isDeclared && "services" in document) this.#options.local?.assertAllowed(document);
+    if (isDeclared && claim?.source !== "files" && usesDashboard(document)) {
+      const text = "only a site in the edge's own watched directory can publish the dashboard";
+      throw storeError("STORE_OBJECT", text);
+    }
     const names = hasNames ? await this.#resolve(document as MachineDocument) : [];
     const { ready, records } = this.#mark(
       hasNames ? withAddresses(document, names) : document,
@@ -347,6 +352,13 @@ export function namesIn(document: Document): Omit<NamedService, "ip">[] {
     .filter(({ address }) => socketPathOf(address) === null)
     .map(({ name, address }) => ({ service: name, ...splitHostPort(address) }))
     .filter(({ host }) => isIP(host) === 0);
+}
+
+/** Returns whether a document is a machine that leads to its host's dashboard. */
+export function usesDashboard(document: Document): boolean {
+  return (
+    "services" in document && document.services.some((one) => one.address === DASHBOARD_ADDRESS)
+  );
 }
 
 function withAddresses<Written extends Document>(

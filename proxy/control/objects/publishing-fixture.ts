@@ -6,6 +6,7 @@ import { NameResolver } from "./name-resolver.ts";
 import { Publisher } from "./publisher.ts";
 import { AppHolds } from "../sources/app-holds.ts";
 import { Reconciler } from "../sources/reconciler.ts";
+import { SharedSites } from "../sources/sites/shared-sites.ts";
 import { createSourcePolicies } from "../sources/source-policies.ts";
 import { restrictToMachines } from "../uplink/agent/restricted-backend.ts";
 import type { Uplink } from "../uplink/agent/uplink.ts";
@@ -20,6 +21,13 @@ export class PublishingFixture implements AsyncDisposable {
   readonly base: ApiFixture;
   /** The warnings after the last pass of any source. */
   warnings: readonly string[] = [];
+  /** The problems after the last pass of any source. */
+  currentProblems: readonly string[] = [];
+  /** Whether the owner rule protects the objects of all other hosts. */
+  protectsOwners = false;
+  /** The state of the replica and the clock, as the coordination of sites sees them. */
+  isCurrent = true;
+  nowMs = 0;
   publisher!: Publisher;
   api!: ApiFixture;
   #holds!: AppHolds;
@@ -34,13 +42,17 @@ export class PublishingFixture implements AsyncDisposable {
 
   readonly #isRestrictedHost: boolean;
 
-  private constructor(base: ApiFixture, isRestrictedHost: boolean) {
+  readonly #node: string;
+
+  private constructor(base: ApiFixture, isRestrictedHost: boolean, node: string) {
+    this.#node = node;
     this.#isRestrictedHost = isRestrictedHost;
     this.base = base;
   }
 
-  static async start({ isRestrictedHost = false } = {}): Promise<PublishingFixture> {
-    const fixture = new PublishingFixture(await ApiFixture.start(), isRestrictedHost);
+  static async start({ isRestrictedHost = false, node = "here" } = {}): Promise<PublishingFixture> {
+    const base = await ApiFixture.start({ node, isProtectedOwner: () => fixture.protectsOwners });
+    const fixture: PublishingFixture = new PublishingFixture(base, isRestrictedHost, node);
     await fixture.#open();
     return fixture;
   }
@@ -67,7 +79,20 @@ export class PublishingFixture implements AsyncDisposable {
       policies: createSourcePolicies(this.publisher, this.#holds),
       publisher: this.publisher,
       holds: this.#holds,
-      onPass: ({ warnings }) => void (this.warnings = warnings),
+      sites:
+        source === "files" && !this.#isRestrictedHost
+          ? new SharedSites({
+              publisher: this.publisher,
+              store: this.base.store,
+              isCurrent: () => this.isCurrent,
+              nowMs: () => this.nowMs,
+              log: this.#log,
+            })
+          : undefined,
+      onPass: ({ warnings, problems }) => {
+        this.warnings = warnings;
+        this.currentProblems = problems;
+      },
       log: this.#log,
     });
     this.#reconcilers.push(reconciler);
@@ -114,7 +139,7 @@ export class PublishingFixture implements AsyncDisposable {
         const { commit } = await store.transact(statements, BigInt(Date.now()) << 22n);
         if (commit) commits.push(commit);
       },
-      nodeId: "here",
+      nodeId: this.#node,
       expiredHosts: { hasExpired, isTurnToSucceed: hasExpired },
       resolver,
       log: this.#log,

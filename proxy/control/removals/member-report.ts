@@ -3,6 +3,7 @@
  * needs it for clusters of other regions, and before it is a member itself. Releases up to 0.3 respond
  * that the request is a malformed removal.
  */
+import { SITE_PREFIX } from "#base/rows/site-records.ts";
 import { z } from "zod";
 import { parseObject } from "#base/settings/setting-values.ts";
 import { ipPort, name } from "../../../replica/config-fields.ts";
@@ -78,5 +79,5 @@ export async function readCluster(
 const KINDS = new Set(["edge", "worker", "restricted"]);
 const NODES = "SELECT id, kind, lower(region), lower(actor_id), address FROM patina_nodes";
 const OWNERS = `WITH names AS (SELECT value FROM json_each(?))
-  SELECT node_id FROM patina_apps WHERE node_id IN names
+  SELECT node_id FROM patina_apps WHERE node_id IN names AND id NOT GLOB '${SITE_PREFIX}*'
   UNION SELECT node_id FROM patina_hostnames WHERE node_id IN names`;

@@ -27,6 +27,7 @@ import { HostnameRetention } from "./hostname-retention.ts";
 import { MachineHandover } from "./machine-handover.ts";
 import { ObjectAudit } from "./object-audit.ts";
 import { ProblemLog } from "./problem-log.ts";
+import type { SharedSites } from "./sites/shared-sites.ts";
 import type {
   DeclarationsByUnit,
   SourcePolicies,
@@ -40,6 +41,7 @@ import {
   type SourceName,
   type SourceUpdate,
   type UnreadUnit,
+  type Wanted,
 } from "./source-update.ts";
 
 interface ReconcilerOptions {
@@ -47,12 +49,12 @@ interface ReconcilerOptions {
   readonly policies: SourcePolicies;
   readonly publisher: Publisher;
   readonly holds: AppHolds;
+  /** Present for the file source of a cluster member. */
+  readonly sites?: SharedSites | undefined;
   readonly log: Logger;
   /** Called after each pass with the number of declared objects, and the current problems and warnings. */
   readonly onPass?: (result: SourceMessages & { readonly objects: number }) => void;
 }
-
-type Wanted = Declaration & { readonly unit: string };
 
 /** Work on an object that has failed, or that cannot be done yet. */
 interface Deferred {
@@ -180,12 +182,16 @@ export class Reconciler {
     const admission = await this.#policy.admit?.(state);
     const declarations = admission?.admitted ?? declared;
     const { wanted, conflicts, ignoredApps } = this.#collect(declarations);
-    const obsolete = this.#obsolete(wanted, declarations, units);
+    const objects = wanted.size;
+    this.#delays = [...(admission?.problems ?? [])];
+    const shared = { wanted, ambiguous: ignoredApps, unread };
+    const { obsolete, skippedApps } = await this.#shareSites(shared, () =>
+      this.#obsolete(wanted, declarations, units),
+    );
     const obsoleteKeys = new Set(obsolete.map(({ kind, id }) => objectKey(kind, id)));
     for (const key of this.#deferred.keys())
       if (!wanted.has(key) && !obsoleteKeys.has(key)) this.#deferred.delete(key);
     for (const key of this.#verified) if (!wanted.has(key)) this.#verified.delete(key);
-    this.#delays = [...(admission?.problems ?? [])];
     this.#hasHeldObjects = admission?.isWaiting ?? false;
     const publish = (all: readonly Wanted[]) => this.#inBatches(all, (one) => this.#publish(one));
     const changed = (kind: DeclaredKind): Wanted[] =>
@@ -199,7 +205,8 @@ export class Reconciler {
     const loosened = await this.#findLoosened(obsolete.length > 0 ? changed("apps") : []);
     await publish(changed("apps").filter((one) => !loosened.has(one)));
     if (unread !== null) {
-      const unpublished = [...changed("apps").filter((one) => !loosened.has(one)), ...ignoredApps];
+      const failed = changed("apps").filter((one) => !loosened.has(one));
+      const unpublished = [...failed, ...ignoredApps, ...skippedApps];
       this.#options.holds.set(this.#options.source, [...unread, ...unpublished.flatMap(unreadApp)]);
     }
     await this.#withdraw(this.#options.holds.withdrawn());
@@ -225,7 +232,31 @@ export class Reconciler {
     // Verification gives way to updates, and continues in the next pass.
     await this.#inBatches(unverified, ([, one]) => this.#verify(one), true);
     if (this.#counts.published + this.#counts.removed > 0) await this.#logUnusedRules(wanted);
-    if (!this.#isStopped) this.#report(wanted.size, conflicts, admission?.appByProblem);
+    if (!this.#isStopped) this.#report(objects, conflicts, admission?.appByProblem);
+  }
+
+  /** Removes the objects that another host's definition of a site decides from `wanted` and from the obsolete ones. */
+  async #shareSites(
+    pass: {
+      wanted: Map<string, Wanted>;
+      ambiguous: Wanted[];
+      unread: readonly UnreadUnit[] | null;
+    },
+    findObsolete: () => Origin[],
+  ): Promise<{ obsolete: Origin[]; skippedApps: Wanted[] }> {
+    const { sites } = this.#options;
+    const { wanted, unread } = pass;
+    if (sites === undefined) return { obsolete: findObsolete(), skippedApps: [] };
+    const isRead = unread?.every(({ apps }) => apps !== null) === true;
+    const { skipped, problems } = await sites.review({ ...pass, isRead, obsolete: findObsolete() });
+    this.#delays = this.#delays.concat(problems);
+    // The review has claimed the objects that it took over.
+    const obsolete = findObsolete().filter(({ kind, id }) => !skipped.has(objectKey(kind, id)));
+    const skippedApps = [...skipped]
+      .flatMap((key) => wanted.get(key) ?? [])
+      .filter((one) => one.kind === "apps" && !this.#has(one));
+    for (const key of skipped) wanted.delete(key);
+    return { obsolete, skippedApps };
   }
 
   /** Removes this source's machines of these apps. They are published again once the hold ends. */

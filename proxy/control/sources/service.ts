@@ -1,5 +1,6 @@
 /** Publishes the objects of the file, Docker and Consul sources, if any are configured. */
 import { cloneSuffixOf } from "../../../replica/database/copied-name.ts";
+import { DASHBOARD_SERVICE } from "../dashboard/service.ts";
 import { OBJECTS_SERVICE } from "../objects/service.ts";
 import { PROBLEMS_SERVICE } from "../problems/service.ts";
 import type { ControlService } from "../service.ts";
@@ -28,6 +29,7 @@ export const SOURCES_SERVICE: ControlService = {
         stateFolder,
         addresses,
         replica,
+        dashboard: find(DASHBOARD_SERVICE)?.site,
         certifiedIp,
         synced,
         publisher,

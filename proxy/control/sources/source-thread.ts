@@ -11,7 +11,9 @@ const report = (message: SourceMessage): void => parentPort?.postMessage(message
 switch (settings.source) {
   case "files": {
     const { FileSource } = await import("./files/file-source.ts");
-    await new FileSource(settings.path, published, host.node, settings.env).run(report);
+    await new FileSource(settings.path, published, host.node, settings.env, settings.defaults).run(
+      report,
+    );
     break;
   }
   case "docker": {

@@ -25,7 +25,12 @@ export interface Declaration {
    * containers are published only while it has these rules.
    */
   readonly requiredRules?: readonly string[];
+  /** The app of the entry in `sites` that defines this object. */
+  readonly site?: string | undefined;
 }
+
+/** A declaration, and the unit from which it is published. */
+export type Wanted = Declaration & { readonly unit: string };
 
 /** A machine that a source has published. */
 export interface PublishedMachine {

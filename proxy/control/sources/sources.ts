@@ -7,18 +7,25 @@ import type { MetricWriter } from "#base/shared-memory/metric-slots.ts";
 import type { ConsulConfig } from "../../../replica/config.ts";
 import { AppHolds } from "./app-holds.ts";
 import { Reconciler } from "./reconciler.ts";
+import { SharedSites } from "./sites/shared-sites.ts";
 import { createSourcePolicies } from "./source-policies.ts";
 import { superviseSource } from "./source-supervision.ts";
 import type { PublishedMachine, SourceUpdate } from "./source-update.ts";
 import type { Replica } from "../../../replica/replica.ts";
 import type { PatinaConfig } from "../../config/config.ts";
+import type { DashboardSite } from "../dashboard/dashboard-site.ts";
 import type { HostIdentity } from "./labels.ts";
 import type { Publisher } from "../objects/publisher.ts";
 import type { ProblemBoard } from "../problems/problem-board.ts";
 import type { AddressGuard, AppContainer } from "../tokens/address-guard.ts";
 
 type SourceSettings =
-  | { readonly source: "files"; readonly path: string; readonly env: readonly string[] }
+  | {
+      readonly source: "files";
+      readonly path: string;
+      readonly env: readonly string[];
+      readonly defaults: PatinaConfig["sites"];
+    }
   | {
       readonly source: "docker";
       readonly socket: string;
@@ -45,7 +52,9 @@ export interface SourcesOptions {
   readonly config: PatinaConfig;
   readonly stateFolder: string;
   readonly addresses: Pick<AddressGuard, "setContainers">;
-  readonly replica: Pick<Replica, "gossipAddress">;
+  readonly replica: Pick<Replica, "gossipAddress" | "store" | "completeness">;
+  /** Present on an edge whose API requires a token. */
+  readonly dashboard?: DashboardSite | undefined;
   /** The IP address of a restricted host, which has no gossip address. */
   readonly certifiedIp?: string | undefined;
   /** Resolves when the replica has first caught up with its peers. */
@@ -63,7 +72,8 @@ export interface SourcesOptions {
 export async function startSources(options: SourcesOptions): Promise<() => Promise<void>> {
   const { sources, db, consul: agent } = options.config;
   const all: SourceSettings[] = [];
-  if (sources.files) all.push({ source: "files", ...sources.files });
+  if (sources.files)
+    all.push({ source: "files", ...sources.files, defaults: options.config.sites });
   if (sources.docker) {
     const { socket, network, app_settings: allowsSettings } = sources.docker;
     all.push({
@@ -94,20 +104,11 @@ export async function startSources(options: SourcesOptions): Promise<() => Promi
 
 function startSource(
   settings: SourceSettings,
-  {
-    config,
-    replica,
-    certifiedIp,
-    synced,
-    publisher,
-    addresses,
-    board,
-    log,
-    metrics,
-  }: SourcesOptions,
+  options: SourcesOptions,
   holds: AppHolds,
   onApplied: () => void,
 ): () => Promise<void> {
+  const { config, replica, certifiedIp, synced, publisher, board, log, metrics } = options;
   const { source } = settings;
   const address =
     config.sources.host_address ?? certifiedIp ?? splitHostPort(replica.gossipAddress).host;
@@ -121,7 +122,8 @@ function startSource(
   const problemsGauge = metrics.gauge("patina_source_problems", { source });
   const reconciler = new Reconciler({
     source,
-    policies: createSourcePolicies(publisher, holds),
+    policies: createSourcePolicies(publisher, holds, options.dashboard),
+    sites: source === "files" ? createSharedSites(options) : undefined,
     publisher,
     holds,
     log,
@@ -144,7 +146,7 @@ function startSource(
       workerData,
     });
     worker.on("message", (message: SourceMessage) => {
-      if ("containers" in message) addresses.setContainers(message.containers);
+      if ("containers" in message) options.addresses.setContainers(message.containers);
       else void reconciler.update(message).then(onApplied);
     });
     worker.on("error", (error) => {
@@ -155,7 +157,10 @@ function startSource(
   });
   let ticks = 0;
   // The first sync may delete objects that were verified at startup, so the next tick verifies them.
-  void synced.then(() => (ticks = VERIFY_TICKS - 1));
+  void synced.then(() => {
+    ticks = VERIFY_TICKS - 1;
+    return reconciler.retry();
+  });
   const timer = setInterval(() => {
     ticks += 1;
     void reconciler.retry({ shouldVerify: ticks % VERIFY_TICKS === 0 });
@@ -167,6 +172,22 @@ function startSource(
   };
 }
 
+/** Returns undefined on a restricted host, which cannot publish sites. */
+function createSharedSites(options: SourcesOptions): SharedSites | undefined {
+  const { config, replica, synced, publisher, log } = options;
+  if (config.uplink !== undefined) return undefined;
+  let confirmedMs = performance.now() + FIRST_SYNC_MS;
+  void synced.then(() => (confirmedMs = 0));
+  const isCurrent = (): boolean => {
+    const { state, isComplete } = replica.completeness;
+    return isComplete || (state === "unconfirmed" && performance.now() >= confirmedMs);
+  };
+  const nowMs = (): number => performance.now();
+  return new SharedSites({ publisher, store: replica.store, isCurrent, nowMs, log });
+}
+
+/** Time for which a restarted host waits for its peers before it changes sites without them. */
+const FIRST_SYNC_MS = 10_000;
 const RETRY_MS = 2_000;
 /** Maximum delay of startup. It exceeds the timeout of a request to Docker, which causes an update too. */
 const FIRST_UPDATE_MS = 8_000;

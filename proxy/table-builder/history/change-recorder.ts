@@ -220,6 +220,7 @@ export class ChangeRecorder {
         return changed("", `${title} ${row.key.name}`, compare);
       }
       case "guard":
+      case "site":
       case "other":
         return null;
     }

@@ -10,7 +10,7 @@ import { timingSafeEqual } from "node:crypto";
 import type { RequestListener, Server } from "node:http";
 import { createServer as createSecureServer, type Server as SecureServer } from "node:https";
 import { Server as NetServer, type AddressInfo } from "node:net";
-import { errorText, PatinaError } from "#base/errors.ts";
+import { assert, errorText, PatinaError } from "#base/errors.ts";
 import type { Logger } from "#base/logger.ts";
 import { Repeats } from "#base/repeats.ts";
 import { http } from "#base/net/node-http.ts";
@@ -134,6 +134,12 @@ export class ApiServer {
       throw error;
     }
     return bound;
+  }
+
+  /** Handles a request that another listener has accepted. Such a listener lacks the checks for an API without a token. */
+  serve(message: ApiMessage, response: ApiResponse): void {
+    assert(this.#options.bearerToken !== null, "only an API with a token may have other listeners");
+    void this.#serve(message, response, null);
   }
 
   /** Reloads the certificate if its files have changed, and uses it for new handshakes. */

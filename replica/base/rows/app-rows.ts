@@ -6,12 +6,14 @@ import { LONG_ROW_PREFIX } from "../settings/long-settings.ts";
 import { BLOCK_LIST_ROWS } from "./block-list.ts";
 import { grantKeyOf, type GrantKey } from "./grants.ts";
 import { idToGuard, type Guard } from "./route-guards.ts";
+import { SITE_PREFIX } from "./site-records.ts";
 
 type AppRow =
   | { readonly kind: "app" | "longSettings"; readonly appId: string }
   | { readonly kind: "blockList" }
   | { readonly kind: "guard"; readonly guard: Guard }
   | { readonly kind: "grant"; readonly key: GrantKey }
+  | { readonly kind: "site" }
   /** A hidden row of a later version, or one that only a routing table has. */
   | { readonly kind: "other" };
 
@@ -19,6 +21,7 @@ export function parseAppRowId(id: string): AppRow {
   if (!id.startsWith(LONG_ROW_PREFIX)) return { kind: "app", appId: id };
   const [, appId = ""] = id.split("/");
   if (!appId.startsWith("@")) return { kind: "longSettings", appId };
+  if (id.startsWith(SITE_PREFIX)) return { kind: "site" };
   const guard = idToGuard(id);
   if (guard !== null) return { kind: "guard", guard };
   const key = grantKeyOf(id);

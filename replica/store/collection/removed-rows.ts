@@ -80,6 +80,7 @@ function subjectOf(table: string, id: string): string {
       return "@block";
     case "grant":
       return "@grant";
+    case "site":
     case "other":
       return "@other";
   }

@@ -66,6 +66,7 @@ function parentTablesOf(row: SavedRow): string[] {
     case "longSettings":
     case "blockList":
     case "grant":
+    case "site":
     case "other":
       return ["apps"];
   }

@@ -226,6 +226,7 @@ function objectsOf({ table, pk }: RowName): (readonly [EarlyObjectWrite["kind"],
       return [["blockList", ""]];
     case "guard":
     case "grant":
+    case "site":
     case "other":
       return [];
   }

@@ -9,6 +9,8 @@ export interface WriteConditions {
    * take the object from a third one that has acquired it in the meantime.
    */
   readonly takeOverFrom?: string;
+  /** True if that node has offered the object in its record of a site, so the owner rule need not protect it. */
+  readonly isReleased?: boolean;
   /** Values that the object's fields must have if the object exists. */
   readonly expected?: Readonly<Record<string, string | null>>;
   /**

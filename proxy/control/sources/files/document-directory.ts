@@ -42,6 +42,12 @@ export function listDocumentFiles(
   return files;
 }
 
+/** Returns the warning about a file that `listDocumentFiles` has skipped, or null if it is not meant to be read. */
+export function skippedFileWarning(path: string): string | null {
+  if (NOT_A_SITE.test(path)) return null;
+  return `${path} is ignored, because it is not a .yaml, .yml, .toml or .json file`;
+}
+
 /** Reads and validates a file, like `readDocumentFile`. Never throws. */
 export function loadDocumentFile(
   path: string,
@@ -108,6 +114,8 @@ function fingerprintOf(stats: Stats | undefined): string {
   return stats === undefined ? "missing" : `${stats.ino}:${stats.size}:${stats.ctimeMs}`;
 }
 
+/** Matches documentation, CA files, and files that are backups or were disabled on purpose. */
+const NOT_A_SITE = /(?:~|\.(?:md|pem|crt|cer|bak|orig|old|disabled)|README|LICENSE)$/;
 const FILE_MIB_MAX = 16;
 /** Limits the size of the message that carries the words to the replica thread. */
 const WORDS_MAX = 10_000;

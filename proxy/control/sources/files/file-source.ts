@@ -14,9 +14,11 @@ import {
   listDocumentFiles,
   loadDocumentFile,
   possibleAppsIn,
+  skippedFileWarning,
 } from "./document-directory.ts";
 import type { FileObject } from "./document-file.ts";
 import type { Environment } from "./environment-values.ts";
+import { type SiteDefaults, withSiteDefaults } from "./site-defaults.ts";
 
 interface LoadedFile {
   /** Covers the file and its `dependencies`. */
@@ -37,10 +39,14 @@ export class FileSource {
   readonly #directory: string;
   readonly #node: string | undefined;
   readonly #environment: Environment;
+  readonly #defaults: SiteDefaults;
   readonly #loaded = new Map<string, LoadedFile>();
   /** The files that have published objects, or may have. */
   readonly #known: Set<string>;
   #previous: ReadonlyMap<string, string> = new Map();
+  /** The files that the last scan skipped, and the warnings about those that two scans have seen. */
+  #skipped: ReadonlySet<string> = new Set();
+  #skipWarnings: readonly string[] = [];
   /** The units and problems of the last update, to detect that there is nothing to report. */
   #reported = "";
   #listingMs = 0;
@@ -54,7 +60,9 @@ export class FileSource {
     published: readonly string[],
     node?: string,
     variables: readonly string[] = [],
+    defaults: SiteDefaults = {},
   ) {
+    this.#defaults = defaults;
     this.#environment = { allowed: variables, values: process.env };
     this.#node = node;
     this.#known = new Set(published);
@@ -73,9 +81,10 @@ export class FileSource {
   /** Scans the directory once. Returns null if nothing has changed. */
   scan(): SourceUpdate | null {
     const startedMs = performance.now();
+    const skipped = new Set<string>();
     let listing: Map<string, string>;
     try {
-      listing = listDocumentFiles(this.#directory);
+      listing = listDocumentFiles(this.#directory, (name) => void skipped.add(name));
     } catch (error) {
       return this.#failed(
         `cannot read ${this.#directory}: ${errorText(error)}; check sources.files.path and its permissions`,
@@ -87,15 +96,16 @@ export class FileSource {
         listing.set(name, `${listing.get(name)} ${fingerprintFiles(dependencies)}`);
     }
     this.#listingMs = performance.now() - startedMs;
+    const warnings = this.#reportSkipped(skipped);
     if (listing.size === 0)
       return this.#failed(
         `${this.#directory} has no TOML, YAML or JSON file; add one, or correct sources.files.path`,
         "has no files",
+        warnings,
       );
     const previous = this.#previous;
     this.#previous = listing;
     const changed = new Map<string, readonly Declaration[]>();
-    const warnings: string[] = [];
     let isSettled = previous.keys().every((name) => listing.has(name));
     for (const [name, fingerprint] of listing) {
       if (this.#loaded.get(name)?.fingerprint === fingerprint) continue;
@@ -107,7 +117,6 @@ export class FileSource {
     const units = [...this.#known];
     const unread = [...listing.keys()].flatMap((name) => this.#loaded.get(name)?.unread ?? []);
     if (!isSettled) unread.push({ apps: null, reason: null });
-    const currentWarnings = [...this.#loaded.values()].flatMap((file) => file.warnings);
     const appByMessage = new Map(this.#loaded.values().flatMap(appsOfMessages));
     return this.#ifNew({
       units,
@@ -115,9 +124,18 @@ export class FileSource {
       unread,
       problems,
       warnings,
-      currentWarnings,
       appByMessage,
     });
+  }
+
+  /** Returns the new warnings about skipped files. A temporary file that one scan sees causes none. */
+  #reportSkipped(skipped: ReadonlySet<string>): string[] {
+    const before = this.#skipWarnings;
+    const lasting = [...skipped.intersection(this.#skipped)].toSorted();
+    const all = lasting.flatMap((name) => skippedFileWarning(join(this.#directory, name)) ?? []);
+    this.#skipped = skipped;
+    this.#skipWarnings = firstLines(this.#directory, all);
+    return this.#skipWarnings.filter((line) => !before.includes(line));
   }
 
   /** Forgets the deleted files, which removes their objects. Returns the reason if it must wait. */
@@ -172,25 +190,35 @@ export class FileSource {
     this.#known.add(name);
     update.changed.set(
       name,
-      objects.map(({ declaration }) => declaration),
+      objects.map((one) => ({
+        ...withSiteDefaults(one, this.#defaults).declaration,
+        site: one.site,
+      })),
     );
     update.warnings.push(...current);
   }
 
   /** Holds new apps, because a missing or empty directory may be a volume that is not mounted yet. */
-  #failed(reason: string, state: string): SourceUpdate | null {
+  #failed(reason: string, state: string, warnings: readonly string[] = []): SourceUpdate | null {
     const unread = [{ apps: null, reason: `${this.#directory} ${state}` }];
     this.#previous = new Map();
     const problems = [`${reason}; the published objects stay as they are`];
-    return this.#ifNew({ units: null, changed: new Map(), unread, problems, warnings: [] });
+    return this.#ifNew({ units: null, changed: new Map(), unread, problems, warnings });
   }
 
   #ifNew(update: SourceUpdate): SourceUpdate | null {
     const apps = update.problems.map((line) => update.appByMessage?.get(line));
-    const summary = JSON.stringify([update.units, update.problems, update.unread?.length, apps]);
+    const summary = JSON.stringify([
+      update.units,
+      update.problems,
+      update.unread?.length,
+      apps,
+      this.#skipWarnings,
+    ]);
     if (summary === this.#reported && update.changed.size === 0) return null;
     this.#reported = summary;
-    return update;
+    const ofFiles = [...this.#loaded.values()].flatMap((file) => file.warnings);
+    return { ...update, currentWarnings: [...this.#skipWarnings, ...ofFiles] };
   }
 }
 

@@ -11,6 +11,7 @@ import { APP_SETTINGS } from "../../../filters/settings.ts";
 import { readHostnameOrPort } from "../../objects/documents/hostname.ts";
 import { expandAuth } from "./site-auth.ts";
 import { itemsOf, machinesOf, MAIN_SERVICE, originHostOf, servicesOf } from "./site-backends.ts";
+import { expandDashboard } from "./site-dashboard.ts";
 import { defaultServiceOf, expandPaths, type SitePath } from "./site-paths.ts";
 import type { Fields, Path, Reject, SiteObject } from "./site-types.ts";
 
@@ -29,7 +30,8 @@ export const SITE_FIELDS = [
  * Returns a site's objects, starting with its app. `node` is the name of the host that publishes the site.
  * `reject` receives paths within the site.
  */
-export function expandSite(site: Fields, node: string, reject: Reject): SiteObject[] {
+export function expandSite(written: Fields, node: string, reject: Reject): SiteObject[] {
+  const site = expandDashboard(written, reject);
   const own = settingsOf(site, reject);
   const hostnames = itemsOf(site["hostnames"]);
   if (hostnames.length === 0 || !hostnames.every((one) => typeof one === "string")) {

@@ -1,0 +1,40 @@
+/** The rules of the file source. It replaces other objects of its host, and only it can publish the dashboard. */
+import { errorText } from "#base/errors.ts";
+import type { DashboardSite } from "../../dashboard/dashboard-site.ts";
+import { usesDashboard } from "../../objects/publisher.ts";
+import type { SourcePolicy } from "../source-policy.ts";
+import type { Declaration } from "../source-update.ts";
+
+/** `dashboard` is undefined unless this host is an edge whose API requires a token. */
+export function createFilesPolicy(dashboard: DashboardSite | undefined): SourcePolicy {
+  return {
+    isAuthoritative: true,
+    async admit({ declarations }) {
+      const admitted = new Map(declarations);
+      const problems: string[] = [];
+      const hostnames = new Set<string>();
+      for (const [unit, all] of declarations) {
+        const sites = new Set(
+          all.flatMap((one) => (usesDashboard(one.document) ? (one.site ?? []) : [])),
+        );
+        if (sites.size === 0) continue;
+        const isOfDashboard = ({ site }: Declaration): boolean => sites.has(site ?? "");
+        if (dashboard === undefined) {
+          admitted.set(
+            unit,
+            all.filter((one) => !isOfDashboard(one)),
+          );
+          problems.push(
+            `${unit}: the dashboard is not published, because that needs an edge whose config has api.authz.bearer-token`,
+          );
+        }
+        for (const one of all)
+          if (one.kind === "hostnames" && isOfDashboard(one)) hostnames.add(one.document.id);
+      }
+      await dashboard?.setHostnames(hostnames).catch((error: unknown) => {
+        problems.push(`the dashboard's socket cannot be opened: ${errorText(error)}`);
+      });
+      return { admitted, problems, appByProblem: new Map(), isWaiting: false };
+    },
+  };
+}

@@ -1,0 +1,32 @@
+import { expect, test } from "vitest";
+import { readDocumentFile } from "./document-file.ts";
+import { createFilesPolicy } from "./files-policy.ts";
+
+test.each([
+  [{ backends: ["dashboard", 3000] }, "only backend"],
+  [{ hostnames: "*.test" }, "without a wildcard"],
+  [{ tls: "off" }, "only over HTTPS"],
+  [{ redirect_https: "false" }, "only over HTTPS"],
+  [{ check: "/" }, "does not work with the dashboard"],
+])("a dashboard site with %j is invalid", (fields, text) => {
+  expect(read({ hostnames: "admin.test", backends: "dashboard", ...fields }).errors).toEqual([
+    expect.stringContaining(text),
+  ]);
+});
+
+test("a host whose API has no token publishes nothing of a dashboard site, but its other sites", async () => {
+  const { objects } = read(
+    { hostnames: "admin.test", backends: "dashboard" },
+    { hostnames: "shop.test", backends: 3000 },
+  );
+  const all = objects.map(({ declaration, site }) => ({ ...declaration, site }));
+  const state = { units: null, declarations: new Map([["a.json", all]]), addresses: new Map() };
+  const admission = await createFilesPolicy(undefined).admit?.(state);
+  const sites = admission?.admitted.get("a.json")?.map(({ site }) => site);
+  expect(sites).toEqual(["shop.test", "shop.test", "shop.test"]);
+  expect(admission?.problems).toEqual([expect.stringContaining("api.authz.bearer-token")]);
+});
+
+function read(...sites: object[]) {
+  return readDocumentFile("a.json", Buffer.from(JSON.stringify({ sites })), "json");
+}

@@ -1,0 +1,300 @@
+/** Tests a site on three hosts, each with a real store and directory. The tests decide when changes replicate. */
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
+import { PublishingFixture } from "../../objects/publishing-fixture.ts";
+import { FileSource } from "../files/file-source.ts";
+import type { Reconciler } from "../reconciler.ts";
+
+class Host {
+  readonly directory = mkdtempSync(join(tmpdir(), "patina-sites-"));
+  readonly fixture: PublishingFixture;
+  /** Number of this host's commits that the other hosts have received. */
+  sent = 0;
+  #source!: FileSource;
+  #reconciler!: Reconciler;
+
+  constructor(fixture: PublishingFixture) {
+    this.fixture = fixture;
+    writeFileSync(join(this.directory, "example.yaml"), "sites: []");
+    this.#open();
+  }
+
+  /** Writes version N of the site, which allows the network `10.N.0.0/16` and has the alias `vN`. */
+  write(version: number, more: object = {}): void {
+    const hostnames = [app(), `v${version}.${app()}`];
+    const site = { hostnames, backends: "192.0.2.1:80", ip_allow: `10.${version}.0.0/16`, ...more };
+    writeFileSync(join(this.directory, "site.json"), JSON.stringify({ sites: [site] }));
+  }
+
+  delete(): void {
+    rmSync(join(this.directory, "site.json"), { force: true });
+  }
+
+  /** With `isRestored`, the claims expire, as they do after a restore or a rollback. */
+  async restart({ isRestored = false } = {}): Promise<void> {
+    const { publisher } = this.fixture;
+    for (const { claim, ...origin } of isRestored ? [...publisher.origins.values()] : [])
+      await publisher.saveOrigin({ ...origin, claim: claim && { ...claim, digest: "" } });
+    await this.fixture.restart();
+    this.#open();
+  }
+
+  async run(): Promise<void> {
+    for (const update of [this.#source.scan(), this.#source.scan()])
+      if (update !== null) await this.#reconciler.update(update);
+    await this.#reconciler.retry();
+  }
+
+  /** Returns the app's version and those of its aliases, such as "2 2", or "" if the site does not exist. */
+  async versions(): Promise<string> {
+    const { backend } = this.fixture.base;
+    const settings = (await backend.get("apps", app()))?.settings ?? "";
+    const hostnames = await backend.list("hostnames", { appId: app(), after: "", limit: 10 });
+    const aliases = hostnames.flatMap(({ id }) => /^v(\d)/.exec(id)?.[1] ?? []).toSorted();
+    return [/10\.(\d)\./.exec(settings)?.[1] ?? [], aliases].flat().join(" ");
+  }
+
+  #open(): void {
+    this.#reconciler = this.fixture.reconciler("files");
+    const published = this.#reconciler.publishedUnits();
+    this.#source = new FileSource(this.directory, published, this.fixture.publisher.nodeId);
+  }
+}
+
+let hosts: Host[];
+let a: Host;
+let b: Host;
+let c: Host;
+let testCount = 0;
+/** Runs after each commit that a host receives. */
+let afterMerge: ((host: Host) => Promise<void>) | null = null;
+
+const app = (): string => `site${testCount}.test`;
+
+beforeAll(async () => {
+  const start = async (node: string) => {
+    const fixture = await PublishingFixture.start({ node });
+    const { backend } = fixture.base;
+    const row = { region: "", kind: "worker", latitude: null, longitude: null, address: "" };
+    await backend.put("nodes", { ...row, id: node, actorId: backend.actorId });
+    return new Host(fixture);
+  };
+  hosts = [a, b, c] = await Promise.all([start("a"), start("b"), start("c")]);
+  await settle();
+});
+
+afterEach(async () => {
+  afterMerge = null;
+  for (const host of hosts) {
+    host.fixture.protectsOwners = false;
+    host.fixture.isCurrent = true;
+    host.delete();
+  }
+  await settle();
+  testCount += 1;
+});
+
+afterAll(async () => {
+  for (const { fixture, directory } of hosts) {
+    await fixture[Symbol.asyncDispose]();
+    rmSync(directory, { recursive: true });
+  }
+});
+
+test("a change applies on any host, with its hostnames, and the outdated copies are reported", async () => {
+  await publishOn(a, b, c);
+  b.write(2);
+  expect(await settle()).toBe("2 2");
+  expect(hosts.map(({ fixture }) => fixture.currentProblems)).toEqual([
+    [expect.stringContaining("differs from the version that b has published")],
+    [],
+    [expect.stringContaining("differs from the version that b has published")],
+  ]);
+  a.write(2);
+  c.write(2);
+  await settle();
+  expect([await owner(), hosts.flatMap(({ fixture }) => fixture.currentProblems)]).toEqual([
+    "b",
+    [],
+  ]);
+  const writes = hosts.map(({ fixture }) => fixture.writes);
+  await settle();
+  expect(hosts.map(({ fixture }) => fixture.writes)).toEqual(writes);
+  c.write(1);
+  expect(await settle()).toBe("1 1");
+});
+
+test("a change that is made while the host is stopped applies once the host has caught up", async () => {
+  await publishOn(a, b);
+  b.write(2);
+  await b.restart();
+  b.fixture.isCurrent = false;
+  expect(await settle()).toBe("1 1");
+  b.fixture.isCurrent = true;
+  expect(await settle()).toBe("2 2");
+});
+
+test("a change to a host's backends does not apply its outdated settings", async () => {
+  await publishOn(a, b);
+  a.write(2);
+  await settle();
+  b.write(1, { backends: "192.0.2.2:80" });
+  expect(await settle()).toBe("2 2");
+  expect((await a.fixture.machine(`b:site:${app()}:1`))?.services[0]?.address).toBe("192.0.2.2:80");
+});
+
+test.each<[string, () => Promise<void> | void]>([
+  ["a restart", () => a.restart()],
+  ["a restore", () => a.restart({ isRestored: true })],
+  ["an old image of the owner", () => (b.write(1), b.restart({ isRestored: true }))],
+  ["a first start", () => (c.write(3), c.restart())],
+  ["an old copy of the file on another host", () => c.write(1)],
+  ["deleting the only current copy", () => b.delete()],
+])("%s does not revert a site", async (_name, act) => {
+  await publishOn(a, b);
+  b.write(2);
+  await settle();
+  await act();
+  expect(await settle()).toBe("2 2");
+  expect(hosts.flatMap(({ fixture }) => fixture.currentProblems)).not.toEqual([]);
+});
+
+test("a site that has moved with other settings gets them when its first copy is deleted", async () => {
+  await publishOn(a);
+  b.write(2);
+  await b.restart();
+  expect(await settle()).toBe("1 1");
+  a.delete();
+  expect(await settle()).toBe("2 2");
+});
+
+test("a copy that was never applied does not remove an access rule when it inherits a site", async () => {
+  await publishOn(a);
+  b.write(2, { ip_allow: undefined });
+  await b.restart();
+  await settle();
+  a.delete();
+  expect([await settle(), await owner()]).toEqual(["1 1", "b"]);
+});
+
+test.each([
+  [2, 3],
+  [3, 2],
+])("concurrent edits to versions %i and %i leave one whole definition", async (first, second) => {
+  await publishOn(a, b, c);
+  b.write(first);
+  c.write(second);
+  await Promise.all([b.run(), c.run()]);
+  expect(["2 2", "3 3"]).toContain(await settle());
+});
+
+test.each([
+  ["backends", {}],
+  ["only a redirect", { backends: undefined, redirect: "example.com" }],
+])("a site with %s stays published until its last copy is deleted", async (_name, fields) => {
+  for (const host of hosts) {
+    host.write(1, fields);
+    await settle();
+  }
+  afterMerge = async (host) => expect(await host.versions()).toBe("1 1");
+  a.delete();
+  await settle();
+  expect(await owner()).toBe("b");
+  c.delete();
+  await settle();
+  afterMerge = null;
+  b.delete();
+  expect(await settle()).toBe("");
+  const rows = await a.fixture.base.store.select("SELECT id FROM patina_apps WHERE id GLOB ?", [
+    `settings/@site/${app()}/*`,
+  ]);
+  expect(rows).toEqual([]);
+});
+
+test("a site passes to the next host if the first one that declares it does not act", async () => {
+  await publishOn(a, b, c);
+  a.delete();
+  await settle([a, c]);
+  expect(await owner()).toBe("a");
+  c.fixture.nowMs += 5_000;
+  await settle([a, c]);
+  expect(await owner()).toBe("c");
+});
+
+test("a site takes over neither an app nor a hostname from the API", async () => {
+  await a.fixture.api.json("PUT", `/v1/apps/${app()}`, { settings: { ip_allow: "10.9.0.0/16" } });
+  await a.fixture.api.json("PUT", `/v1/hostnames/v9.${app()}`, { app: app() });
+  await replicate();
+  await publishOn(b);
+  b.write(2);
+  await settle();
+  expect([await owner(), await a.versions()]).toEqual(["a", expect.stringMatching(/^9 .*9$/)]);
+  expect(b.fixture.currentProblems.join()).toContain("is owned by node a");
+});
+
+test("a hostname that the API has added to a site survives a change on another host", async () => {
+  await publishOn(a, b);
+  await a.fixture.api.json("PUT", `/v1/hostnames/v9.${app()}`, { app: app() });
+  b.write(2);
+  expect(await settle()).toBe("2 2 9");
+});
+
+test("the owner rule rejects a change on another host, but lets the owner give up a site", async () => {
+  for (const { fixture } of hosts) fixture.protectsOwners = true;
+  await publishOn(a, b);
+  b.write(2);
+  expect(await settle()).toBe("1 1");
+  expect(b.fixture.currentProblems.join()).toContain("routing.owner_writes_only");
+  a.delete();
+  expect(await settle()).toBe("2 2");
+});
+
+test("a take-over by hand applies that host's copy", async () => {
+  await publishOn(a, b);
+  a.write(2);
+  await settle();
+  await b.fixture.api.json("POST", `/v1/apps/${app()}/take-over`);
+  expect(await settle()).toBe("1 1");
+});
+
+async function publishOn(...declaring: Host[]): Promise<void> {
+  for (const host of declaring) {
+    host.write(1);
+    await host.run();
+    await replicate();
+  }
+}
+
+/** Lets the hosts act until they have nothing more to write, and returns the versions that all of them have. */
+async function settle(running = hosts): Promise<string> {
+  await replicate();
+  for (let round = 0; ; round += 1) {
+    expect(round).toBeLessThan(8);
+    await Promise.all(running.map((host) => host.run()));
+    if ((await replicate()) === 0) break;
+  }
+  const versions = new Set(await Promise.all(hosts.map((host) => host.versions())));
+  return [...versions].join(" or ");
+}
+
+/** Delivers all new commits to the other hosts, and returns their number. */
+async function replicate(): Promise<number> {
+  let count = 0;
+  for (const from of hosts) {
+    const commits = from.fixture.base.commits.slice(from.sent);
+    from.sent += commits.length;
+    count += commits.length;
+    for (const { changesets } of commits)
+      for (const to of hosts.filter((host) => host !== from)) {
+        await to.fixture.base.store.apply(changesets);
+        await afterMerge?.(to);
+      }
+  }
+  return count;
+}
+
+async function owner(): Promise<string | undefined> {
+  return (await a.fixture.base.backend.get("apps", app()))?.nodeId;
+}

@@ -1,0 +1,447 @@
+/**
+ * Coordinates the hosts whose files declare the same site. Before each pass of the file source's reconciler, it
+ * moves the site's app and hostnames to the host that `site-role.ts` selects, without changing their content. The
+ * reconciler then writes them as usual, or skips them if another host's definition is in use.
+ *
+ * The claim on this host's record of a site holds the definition that the host last saw. It is not replicated,
+ * and a restore or a rollback clears it, so neither can make an old file look like a change.
+ */
+import { errorText, PatinaError } from "#base/errors.ts";
+import type { Logger } from "#base/logger.ts";
+import { guardedRulesOf, missingRules } from "#base/rows/route-guards.ts";
+import {
+  encodeSiteRecord,
+  parseSiteRecordId,
+  siteRecordId,
+  type SiteRecord,
+} from "#base/rows/site-records.ts";
+import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
+import type { AppDocument, StoredObject } from "../../../../replica/store/write/objects.ts";
+import type { Origin } from "../../../../replica/store/write/origins.ts";
+import { objectKey, type Publisher } from "../../objects/publisher.ts";
+import type { Wanted } from "../source-update.ts";
+import { formerOf, isDeclaring, roleOf } from "./site-role.ts";
+import {
+  definitionsIn,
+  type HostRecord,
+  keysOf,
+  readSiteStates,
+  settingsDigestOf,
+  type SiteDefinition,
+  type SiteState,
+} from "./site-states.ts";
+
+interface SharedSitesOptions {
+  readonly publisher: Publisher;
+  readonly store: Pick<StoreClient, "select">;
+  /** Returns false while the database may lack the changes that other hosts have made. */
+  readonly isCurrent: () => boolean;
+  readonly nowMs: () => number;
+  readonly log: Logger;
+}
+
+/** The state of the file source at the start of a pass. */
+export interface SitesPass {
+  readonly wanted: ReadonlyMap<string, Wanted>;
+  /** The objects that this host has published and no longer declares. */
+  readonly obsolete: readonly Origin[];
+  /** The apps that two of this host's files define differently. */
+  readonly ambiguous: readonly Wanted[];
+  /** Whether each file has been read, successfully or not. */
+  readonly isRead: boolean;
+}
+
+export interface SitesReview {
+  /** The keys of the objects that the reconciler must neither write nor remove. */
+  readonly skipped: Set<string>;
+  readonly problems: string[];
+}
+
+/** One site during one pass. */
+interface Site extends SiteState {
+  readonly appId: string;
+  /** The file that declares the site, or last did. */
+  readonly unit: string;
+  readonly own: HostRecord | undefined;
+  readonly others: readonly HostRecord[];
+  readonly obsoleteKeys: ReadonlySet<string>;
+  readonly review: SitesReview;
+}
+
+export class SharedSites {
+  readonly #options: SharedSitesOptions;
+  readonly #publisher: Publisher;
+  /** The sites of the last pass in which all files had been read. Null before the first such pass. */
+  #known: ReadonlySet<string> | null = null;
+  /** The sites whose file has appeared while this process was running, until they have a record. */
+  readonly #added = new Set<string>();
+  /** The time since which each site has been waiting for a new owner. */
+  readonly #vacantSinceMs = new Map<string, number>();
+  /** The reason why the owner's definition could not be replaced, by the app's ID. */
+  readonly #rejections = new Map<string, { digest: string; reason: string }>();
+
+  constructor(options: SharedSitesOptions) {
+    this.#options = options;
+    this.#publisher = options.publisher;
+  }
+
+  /** Never rejects. A site whose state cannot be read or written is skipped. */
+  async review({ wanted, obsolete, ambiguous, isRead }: SitesPass): Promise<SitesReview> {
+    const definitions = definitionsIn(wanted.values());
+    const obsoleteKeys = new Set(obsolete.map(({ kind, id }) => objectKey(kind, id)));
+    const review: SitesReview = { skipped: new Set(), problems: [] };
+    const unitByApp = new Map<string, string>();
+    for (const { kind, id, claim } of obsolete)
+      if (kind === "apps") unitByApp.set(parseSiteRecordId(id)?.appId ?? id, claim?.unit ?? "");
+    for (const [appId, { app }] of definitions) unitByApp.set(appId, app.unit);
+    // Records are claimed, so that an older version deletes them after a downgrade.
+    for (const appId of unitByApp.keys()) review.skipped.add(this.#recordKey(appId));
+    this.#track(new Set(definitions.keys()), unitByApp, isRead);
+    const skippedUnits = new Set<string>();
+    const skip = (appId: string, reason: string | null): void => {
+      const definition = definitions.get(appId);
+      const keys = definition ? keysOf(definition) : [objectKey("apps", appId)];
+      const unit = unitByApp.get(appId);
+      for (const key of keys) review.skipped.add(key);
+      if (unit !== undefined) skippedUnits.add(unit);
+      if (reason !== null) review.problems.push(`${unit}: ${reason}`);
+    };
+    let states = new Map<string, SiteState>();
+    try {
+      states = await readSiteStates(this.#options.store, [...unitByApp.keys()]);
+    } catch (error) {
+      review.problems.push(`the published sites could not be read: ${errorText(error)}`);
+      for (const appId of unitByApp.keys()) skip(appId, null);
+    }
+    const isCurrent = this.#options.isCurrent();
+    for (const [appId, state] of states) {
+      const { nodeId } = this.#publisher;
+      const own = state.records.find(({ host }) => host === nodeId);
+      const others = state.records.filter((record) => record !== own);
+      const unit = unitByApp.get(appId) ?? "";
+      const site = { ...state, appId, unit, own, others, obsoleteKeys, review };
+      const definition = definitions.get(appId);
+      const wasSite = state.records.length > 0 || obsoleteKeys.has(this.#recordKey(appId));
+      if (definition === undefined && !wasSite) continue;
+      const isAmbiguous = ambiguous.some(({ document }) => document.id === appId);
+      try {
+        if (!isCurrent) skip(appId, this.#waitingText(site, definition));
+        else if (definition === undefined) await this.#leave(site, wanted);
+        else await this.#declare(site, definition, { isAmbiguous });
+      } catch (error) {
+        skip(appId, `the site ${appId} could not be updated: ${errorText(error)}`);
+      }
+    }
+    // An obsolete hostname may belong to a site that was skipped.
+    for (const { kind, id, claim } of obsolete)
+      if (kind === "hostnames" && skippedUnits.has(claim?.unit ?? ""))
+        review.skipped.add(objectKey(kind, id));
+    return review;
+  }
+
+  #track(declared: ReadonlySet<string>, all: ReadonlyMap<string, unknown>, isRead: boolean): void {
+    for (const appId of this.#known ? declared.difference(this.#known) : []) this.#added.add(appId);
+    if (isRead) this.#known = declared;
+    for (const entries of [this.#added, this.#vacantSinceMs, this.#rejections])
+      for (const appId of entries.keys()) if (!all.has(appId)) entries.delete(appId);
+  }
+
+  #waitingText({ appId, own }: Site, definition: SiteDefinition | undefined): string | null {
+    if (definition?.digest === own?.declared) return null;
+    return this.#waitedMs(appId) < REPORT_MS
+      ? null
+      : `the site ${appId} is not updated until this host has caught up with its cluster`;
+  }
+
+  /** Handles a site that this host's files declare. */
+  async #declare(
+    site: Site,
+    definition: SiteDefinition,
+    { isAmbiguous }: { readonly isAmbiguous: boolean },
+  ): Promise<void> {
+    const { appId, owner, records } = site;
+    const { digest } = definition;
+    const isChanged = !isAmbiguous && this.#isChanged(site, digest);
+    const role = roleOf({ host: this.#publisher.nodeId, digest, isChanged, owner, records });
+    if (role.kind !== "inherit") this.#vacantSinceMs.delete(appId);
+    switch (role.kind) {
+      case "publish":
+        return await this.#publish(site, definition);
+      case "keep":
+        if (await this.#isRestored(site, definition)) return await this.#publish(site, definition);
+        return await this.#keep(site, definition, site.own as HostRecord);
+      case "replace":
+        if (await this.#replace(site, definition, role.from))
+          return await this.#publish(site, definition);
+        return await this.#follow(site, definition, role.from);
+      case "inherit":
+        if (this.#waitedMs(appId) >= role.turn * TURN_MS)
+          return await this.#inherit(site, definition, role.from);
+        return await this.#follow(site, definition, role.from);
+      case "follow":
+        return await this.#follow(site, definition, role.from);
+      case "foreign":
+        return await this.#record(site, definition, unpublished(site));
+    }
+  }
+
+  /** A file that is added is a change too, unless it is a copy of an earlier version. */
+  #isChanged({ appId, own, records }: Site, digest: string): boolean {
+    if (own?.declared === digest) return false;
+    const seen = this.#publisher.origins.get(this.#recordKey(appId))?.claim?.digest ?? "";
+    if (seen !== "") return seen !== digest;
+    return this.#added.has(appId) && !records.some(({ former }) => former.includes(digest));
+  }
+
+  async #publish(site: Site, definition: SiteDefinition): Promise<void> {
+    const { own, others, owner, records } = site;
+    const { digest } = definition;
+    const isNew = own?.published !== digest || owner !== this.#publisher.nodeId;
+    // A claim from before another host's definition was in use says nothing about the stored object.
+    if (others.length > 0 && (isNew || (await this.#isMixed(site, definition))))
+      for (const { kind, document } of [definition.app, ...definition.hostnames]) {
+        const origin = this.#publisher.origins.get(objectKey(kind, document.id));
+        if (origin?.claim?.source === SOURCE) await this.#claim(site, kind, document.id);
+      }
+    const former = isNew ? formerOf(digest, records) : own.former;
+    await this.#record(site, definition, { published: digest, former });
+    if (others.length > 0) await this.#collect(site, definition);
+  }
+
+  /** Keeps another host's definition published, and reports that this host's file is outdated. */
+  async #keep(site: Site, definition: SiteDefinition, from: SiteRecord): Promise<void> {
+    const { appId, unit, review } = site;
+    await this.#collect(site, null);
+    const hostnames = await this.#hostnamesOf(appId);
+    const kept = hostnames.filter(({ id }) => this.#isClaimed("hostnames", id)).map(({ id }) => id);
+    const { published, former } = from;
+    await this.#record(site, definition, { published, former, hostnames: kept });
+    for (const key of [...keysOf(definition), ...kept.map((id) => objectKey("hostnames", id))])
+      review.skipped.add(key);
+    review.problems.push(
+      `${unit}: the site ${appId} is not applied, because it seems older than the published version;` +
+        " update this file, or apply it with patina apply",
+    );
+  }
+
+  /** Returns false if the owner rule protects the owner. The change is then not tried again. */
+  async #replace(site: Site, { digest }: SiteDefinition, from: HostRecord): Promise<boolean> {
+    try {
+      await this.#takeApp(site, from);
+      return true;
+    } catch (error) {
+      if (!(error instanceof PatinaError) || error.code !== "STORE_OWNER") throw error;
+      // Another host has just taken the app over, so the next pass tries again.
+      if (error.details["ownerId"] !== undefined) throw error;
+      this.#rejections.set(site.appId, { digest, reason: error.message });
+      return false;
+    }
+  }
+
+  async #inherit(site: Site, definition: SiteDefinition, from: HostRecord): Promise<void> {
+    const stored = await this.#publisher.backend.get("apps", site.appId);
+    const { settings } = definition.app.document as AppDocument;
+    // A file that was never applied must not make a protected app public because another one disappeared.
+    const lacksRule = missingRules(guardedRulesOf(stored?.settings), settings).length > 0;
+    const { digest } = definition;
+    const isOutdated = digest !== from.published && (lacksRule || from.former.includes(digest));
+    await this.#takeApp(site, from);
+    if (!isOutdated) return await this.#publish(site, definition);
+    const published = from.published ?? "";
+    const former = formerOf(published, [{ published: digest, former: from.former }]);
+    await this.#keep(site, definition, { ...from, published, former });
+  }
+
+  async #follow(site: Site, definition: SiteDefinition, from: HostRecord): Promise<void> {
+    const { appId, unit, review } = site;
+    const { digest } = definition;
+    const { stored, owned } = await this.#yield(site);
+    const hostnames = [...definition.hostnames.map(({ document }) => document.id), ...owned];
+    await this.#record(site, definition, { ...unpublished(site), hostnames });
+    const agrees = digest === (from.published ?? from.declared);
+    review.skipped.add(objectKey("apps", appId));
+    for (const { id } of definition.hostnames.map(({ document }) => document)) {
+      // A hostname that moves here from another of this host's sites is switched without a gap.
+      const isMoving = agrees && !stored.has(id) && this.#isClaimed("hostnames", id);
+      if (!isMoving) review.skipped.add(objectKey("hostnames", id));
+    }
+    if (agrees) return;
+    const rejection = this.#rejections.get(appId);
+    review.problems.push(
+      rejection?.digest === digest
+        ? `${unit}: the change to the site ${appId} is not applied: ${rejection.reason}`
+        : `${unit}: the site ${appId} differs from the version that ${from.host} has published; update` +
+            ` this file, or apply it with "patina apps take-over ${appId}"`,
+    );
+  }
+
+  /** Handles a site that this host no longer declares. Its objects stay while another host does. */
+  async #leave(site: Site, wanted: ReadonlyMap<string, Wanted>): Promise<void> {
+    const { appId, unit, owner, own, others, review } = site;
+    const { backend, nodeId } = this.#publisher;
+    const heirs = others.filter(isDeclaring).map(({ host }) => host);
+    const isOwner = owner === nodeId;
+    const isShared = isOwner ? heirs.length > 0 : heirs.includes(owner ?? "");
+    // The files may now define the app in the long form.
+    if (isShared && !wanted.has(objectKey("apps", appId))) {
+      const { owned: hostnames } = await this.#yield(site);
+      if (isOwner || hostnames.length > 0) {
+        const history = isOwner ? { published: null, former: [], ...own } : unpublished(site);
+        await this.#record(site, null, { ...history, hostnames });
+        review.skipped.add(objectKey("apps", appId));
+        if (this.#waitedMs(appId) < REPORT_MS) return;
+        const text = `the deleted site ${appId} stays, because it is also declared on ${heirs.join(", ")}`;
+        return void review.problems.push(`${unit}: ${text}; start that host, or remove it`);
+      }
+    }
+    if (isOwner) for (const one of others) if (!one.isMember) await this.#removeRecord(site, one);
+    if (own !== undefined || this.#publisher.origins.has(this.#recordKey(appId)))
+      await backend.remove("apps", siteRecordId(appId, nodeId));
+  }
+
+  /**
+   * Drops the claims on the objects that another host has taken over. Returns the app's hostnames, and those
+   * that this host no longer declares but keeps until the site's owner takes them over.
+   */
+  async #yield(site: Site): Promise<{ stored: Set<string>; owned: string[] }> {
+    const { appId, owner, obsoleteKeys, review } = site;
+    const publisher = this.#publisher;
+    if (owner !== publisher.nodeId) await publisher.forget("apps", appId);
+    const hostnames = await this.#hostnamesOf(appId);
+    const owned: string[] = [];
+    for (const { id, nodeId } of hostnames) {
+      if (nodeId !== publisher.nodeId) await publisher.forget("hostnames", id);
+      else if (obsoleteKeys.has(objectKey("hostnames", id))) owned.push(id);
+    }
+    for (const id of owned) review.skipped.add(objectKey("hostnames", id));
+    return { stored: new Set(hostnames.map(({ id }) => id)), owned };
+  }
+
+  /**
+   * Takes over the hostnames that the site has on other hosts. The reconciler then removes those that this host
+   * does not declare. Also deletes the records of hosts that have left the cluster.
+   */
+  async #collect(site: Site, definition: SiteDefinition | null): Promise<void> {
+    const { backend, nodeId } = this.#publisher;
+    const hostnames = new Map((await this.#hostnamesOf(site.appId)).map((one) => [one.id, one]));
+    for (const { id } of definition?.hostnames.map(({ document }) => document) ?? []) {
+      const stored = hostnames.get(id) ?? (await backend.get("hostnames", id));
+      if (stored !== null) hostnames.set(id, stored);
+    }
+    for (const { id, nodeId: takeOverFrom } of hostnames.values()) {
+      const record = site.others.find(({ host }) => host === takeOverFrom);
+      if (takeOverFrom === nodeId || record?.hostnames.includes(id) !== true) continue;
+      await this.#claim(site, "hostnames", id);
+      const action = { kind: "takeOver", objectKind: "hostnames", id } as const;
+      await backend.act(action, { takeOverFrom, isReleased: true });
+    }
+    for (const record of site.others)
+      if (!record.isMember && Date.now() - record.updatedAtMs > ABANDONED_MS)
+        await this.#removeRecord(site, record);
+  }
+
+  async #takeApp(site: Site, from: HostRecord): Promise<void> {
+    const { appId: id } = site;
+    const conditions = { takeOverFrom: from.host, isReleased: from.declared === null };
+    await this.#claim(site, "apps", id);
+    await this.#publisher.backend.act({ kind: "takeOver", objectKind: "apps", id }, conditions);
+    const text = `this host has taken over the site ${id} from ${from.host}`;
+    this.#options.log.info?.("site-taken-over", text, { app: id, node: from.host });
+  }
+
+  /** Detects concurrent edits whose merged row has this host as its owner, but another host's settings. */
+  async #isMixed({ appId, own, others }: Site, { app, digest }: SiteDefinition): Promise<boolean> {
+    const rivals = others.filter(
+      ({ declared }) => declared !== null && declared !== digest && !own?.former.includes(declared),
+    );
+    const stored = rivals.length > 0 ? await this.#publisher.backend.get("apps", appId) : null;
+    if (stored === null || settingsDigestOf(stored) === settingsDigestOf(app.document))
+      return false;
+    return rivals.some(({ settings }) => settings === settingsDigestOf(stored));
+  }
+
+  /** Detects that the operator has published this host's outdated definition through the API. */
+  async #isRestored({ appId }: Site, { app, hostnames }: SiteDefinition): Promise<boolean> {
+    const declared = new Set(hostnames.map(({ document }) => document.id));
+    const stored = await this.#publisher.backend.get("apps", appId);
+    if (stored === null || settingsDigestOf(stored) !== settingsDigestOf(app.document))
+      return false;
+    const published = new Map((await this.#hostnamesOf(appId)).map((one) => [one.id, one.tls]));
+    const hasExtra = published
+      .keys()
+      .some((id) => !declared.has(id) && this.#isClaimed("hostnames", id));
+    const isPublished = ({ document }: Wanted): boolean =>
+      published.has(document.id) &&
+      published.get(document.id) === ("tls" in document ? document.tls : undefined);
+    return !hasExtra && hostnames.every(isPublished);
+  }
+
+  /** Writes this host's record if it has changed. A record without a definition releases the site. */
+  async #record(
+    { appId, unit, own }: Site,
+    definition: SiteDefinition | null,
+    fields: Pick<SiteRecord, "published" | "former"> & Partial<Pick<SiteRecord, "hostnames">>,
+  ): Promise<void> {
+    const { hostnames = definition?.hostnames.map(({ document }) => document.id) ?? [] } = fields;
+    const name = encodeSiteRecord({
+      ...fields,
+      declared: definition?.digest ?? null,
+      settings: definition && settingsDigestOf(definition.app.document),
+      hostnames: [...new Set(hostnames)].toSorted(),
+    });
+    const claim = { source: SOURCE, unit, digest: definition?.digest ?? "" };
+    const before = this.#publisher.origins.get(this.#recordKey(appId))?.claim;
+    const isRecorded = before?.unit === unit && before.digest === claim.digest;
+    if (!isRecorded || own === undefined || encodeSiteRecord(own) !== name) {
+      const id = siteRecordId(appId, this.#publisher.nodeId);
+      const { backend, nodeId } = this.#publisher;
+      // SQL that reassigns all of a host's apps also changes the owner of its records.
+      const takeOverFrom = (await backend.get("apps", id))?.nodeId ?? nodeId;
+      if (takeOverFrom !== nodeId) await backend.remove("apps", id, { takeOverFrom });
+      await this.#publisher.putClaimed("apps", { id, name }, claim);
+    }
+    this.#added.delete(appId);
+  }
+
+  async #removeRecord({ appId }: Site, { host }: HostRecord): Promise<void> {
+    await this.#publisher.backend.remove("apps", siteRecordId(appId, host), { takeOverFrom: host });
+  }
+
+  /** Makes the reconciler write an object if it is declared, and remove it otherwise. */
+  #claim({ unit }: Site, kind: Wanted["kind"], id: string): Promise<void> {
+    const claim = { source: SOURCE, unit, digest: "" };
+    return this.#publisher.saveOrigin({ kind, id, claim, names: [] });
+  }
+
+  #isClaimed(kind: Wanted["kind"], id: string): boolean {
+    return this.#publisher.origins.get(objectKey(kind, id))?.claim?.source === SOURCE;
+  }
+
+  #hostnamesOf(appId: string): Promise<readonly StoredObject<"hostnames">[]> {
+    return this.#publisher.backend.list("hostnames", { appId, after: "", limit: HOSTNAMES_MAX });
+  }
+
+  #recordKey(appId: string): string {
+    return objectKey("apps", siteRecordId(appId, this.#publisher.nodeId));
+  }
+
+  #waitedMs(appId: string): number {
+    const nowMs = this.#options.nowMs();
+    return nowMs - this.#vacantSinceMs.getOrInsert(appId, nowMs);
+  }
+}
+
+/** Returns the history in the record of a host that does not own the site. */
+function unpublished({ own }: Site): Pick<SiteRecord, "published" | "former"> {
+  return { published: null, former: formerOf(null, own ? [own] : []) };
+}
+
+const SOURCE = "files";
+/** Time for a host to take a site over, and for that change to arrive, before the next host tries. */
+const TURN_MS = 5_000;
+/** Time after which a site that waits for another host is reported. */
+const REPORT_MS = 30_000;
+/** Minimum age of a record that is deleted because its host has no row in `nodes`. */
+const ABANDONED_MS = 3_600_000;
+/** Maximum number of a site's hostnames that change their owner with it. */
+const HOSTNAMES_MAX = 10_000;

@@ -1,0 +1,99 @@
+/** Reads who owns and who declares each site, with a few queries for any number of sites. */
+import { hash } from "node:crypto";
+import {
+  decodeSiteRecord,
+  parseSiteRecordId,
+  SITE_PREFIX,
+  type SiteRecord,
+} from "#base/rows/site-records.ts";
+import type { StoreClient } from "../../../../replica/store/thread/store-client.ts";
+import type { AppDocument } from "../../../../replica/store/write/objects.ts";
+import { objectKey } from "../../objects/publisher.ts";
+import type { Wanted } from "../source-update.ts";
+
+/** A site as this host's files define it. */
+export interface SiteDefinition {
+  readonly app: Wanted;
+  readonly hostnames: readonly Wanted[];
+  /** Omits the machines, so that a change to one host's backends does not apply that host's settings. */
+  readonly digest: string;
+}
+
+export interface HostRecord extends SiteRecord {
+  readonly host: string;
+  /** False if the host has expired or has been removed. */
+  readonly isMember: boolean;
+  readonly updatedAtMs: number;
+}
+
+export interface SiteState {
+  /** The host that owns the site's app, or null if the app does not exist. */
+  owner: string | null;
+  readonly records: HostRecord[];
+}
+
+/** Returns the sites among a source's objects, by the ID of their app. */
+export function definitionsIn(wanted: Iterable<Wanted>): Map<string, SiteDefinition> {
+  const ofSites = [...wanted].filter(({ site }) => site !== undefined);
+  const hostnamesByApp = Map.groupBy(
+    ofSites.filter(({ kind }) => kind === "hostnames"),
+    ({ document }) => ("appId" in document ? document.appId : ""),
+  );
+  const definitions = new Map<string, SiteDefinition>();
+  for (const app of ofSites.filter(({ kind }) => kind === "apps")) {
+    const hostnames = hostnamesByApp.get(app.document.id) ?? [];
+    const digests = [app, ...hostnames].map(({ digest }) => digest).toSorted();
+    definitions.set(app.document.id, { app, hostnames, digest: digestOf(digests.join()) });
+  }
+  return definitions;
+}
+
+/** Returns the keys of a site's app and hostnames. */
+export function keysOf({ app, hostnames }: SiteDefinition): string[] {
+  return [app, ...hostnames].map(({ kind, document }) => objectKey(kind, document.id));
+}
+
+export function settingsDigestOf({ settings }: Pick<AppDocument, "id" | "settings">): string {
+  return digestOf(settings ?? "");
+}
+
+/** Returns an entry for each of the apps. */
+export async function readSiteStates(
+  store: Pick<StoreClient, "select">,
+  appIds: readonly string[],
+): Promise<Map<string, SiteState>> {
+  const states = new Map<string, SiteState>(appIds.map((id) => [id, { owner: null, records: [] }]));
+  for (let at = 0; at < appIds.length; at += PAGE_APPS) {
+    const page = JSON.stringify(appIds.slice(at, at + PAGE_APPS));
+    for (const [id, column, updatedAt, isMember] of await store.select(ROWS, [page, page])) {
+      const key = parseSiteRecordId(String(id));
+      const state = states.get(key?.appId ?? String(id));
+      if (state === undefined) continue;
+      const record = key && decodeSiteRecord(column);
+      if (key === null) state.owner = String(column);
+      else if (record !== null)
+        state.records.push({
+          ...record,
+          host: key.host,
+          isMember: Number(isMember) === 1,
+          updatedAtMs: Number(updatedAt),
+        });
+    }
+  }
+  return states;
+}
+
+function digestOf(text: string): string {
+  return hash("sha256", text, "base64url").slice(0, DIGEST_LENGTH);
+}
+
+const ROWS = `
+  SELECT id, node_id, 0, 0 FROM patina_apps WHERE id IN (SELECT value FROM json_each(?))
+  UNION ALL
+  SELECT r.id, r.name, r.updated_at, EXISTS (SELECT 1 FROM patina_nodes n WHERE n.id = r.node_id)
+  FROM json_each(?) a CROSS JOIN patina_apps r
+    ON r.id > '${SITE_PREFIX}' || a.value || '/' AND r.id < '${SITE_PREFIX}' || a.value || '0'`;
+/** The store thread reads the rows of this many sites in a few milliseconds. */
+const PAGE_APPS = 100;
+/** 96 bits in base64. */
+const DIGEST_LENGTH = 16;

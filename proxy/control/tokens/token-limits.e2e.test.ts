@@ -1,6 +1,8 @@
 /** Tests an app token's quotas, the hostnames that it must leave to other apps, and the token file. */
 import { hash } from "node:crypto";
 import * as fs from "node:fs";
+import { once } from "node:events";
+import { request } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -178,6 +180,33 @@ test.each([
     expect(await put(4)).toBe(200);
   },
 );
+
+test("a write beyond the quota gets Retry-After", async () => {
+  const token = await create("waiting --app shop --writes-per-minute 1");
+  const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };
+  const body = JSON.stringify({ app: "shop", state: "started" });
+  const put = () => fetch(`${urlOfApi()}/v1/machines/shop-2`, { method: "PUT", headers, body });
+  const [first, second] = [await put(), await put()];
+  expect([first.status, second.status]).toEqual([200, 429]);
+  expect(second.headers.get("retry-after")).toMatch(/^[1-6]?\d$/);
+});
+
+test("an app's unfinished writes of settings do not block the writes of its machines", async () => {
+  const token = await create("queued --app shop");
+  const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };
+  const writes = Array.from({ length: 33 }, () =>
+    request(`${urlOfApi()}/v1/apps/shop`, { method: "PATCH", headers, agent: false }),
+  );
+  for (const write of writes) write.on("error", () => write.destroy()).write("{");
+  const [rejected] = await Promise.any(writes.map((write) => once(write, "response")));
+  expect(rejected).toMatchObject({ statusCode: 503 });
+  expect(await call(token, "PUT /v1/machines/shop-3", { app: "shop", state: "started" })).toBe(200);
+  for (const write of writes) write.destroy();
+});
+
+function urlOfApi(): string {
+  return `http://127.0.0.1:${api.port}`;
+}
 
 test("a token beyond its write quota can still read, cordon and remove, and other tokens can write", async () => {
   const token = await create("slow --app shop --writes-per-minute 1");

@@ -282,11 +282,14 @@ export class ApiServer {
 
   /** Counts a request against its concurrency limit and returns the counter's key. Throws a 503. */
   #admit(route: ApiRoute, token: ApiToken | null): string {
-    // Each app has its own limit, so that it cannot lock out the operator or other apps.
+    const routePool = POOL_BY_ROUTE.getOrInsertComputed(route, poolOf);
+    // Each app has its own limits, so that it cannot lock out the operator or other apps. Its reads and
+    // its settings may be waiting for their turn, and must not block the writes of its machines.
+    const kind = route.method === "GET" ? "reads" : `writes to ${routePool}`;
     const [pool, activeMax] =
       token?.scope === "app"
-        ? [`the tokens of app ${token.app}`, CONCURRENT_MAX_PER_APP]
-        : [POOL_BY_ROUTE.getOrInsertComputed(route, poolOf), route.concurrentMax ?? CONCURRENT_MAX];
+        ? [`${kind} by the tokens of app ${token.app}`, CONCURRENT_MAX_PER_APP]
+        : [routePool, route.concurrentMax ?? CONCURRENT_MAX];
     const active = this.#activeByPool.get(pool) ?? 0;
     if (active >= activeMax) {
       this.stats.shed++;
@@ -338,6 +341,9 @@ export class ApiServer {
     if (error instanceof PatinaError) {
       this.stats.refused++;
       const status = this.#options.errors?.get(error.code)?.httpStatus ?? httpStatusOf(error);
+      const { retryAfterSeconds } = error.details;
+      if (typeof retryAfterSeconds === "number")
+        response.setHeader("retry-after", String(retryAfterSeconds));
       return sendJson(response, status, { error: error.message, code: error.code });
     }
     this.stats.failed++;

@@ -2,6 +2,8 @@
  * Generates the config files of the demo's hosts. The hosts of each region form one cluster. All
  * edges also join the global cluster, which records the regions in which each app runs.
  */
+import { assert } from "#base/errors.ts";
+import { EDGE_KEY_FILE, TLS_DIRECTORY } from "../enrollment/host-config.ts";
 import { roundTripMs, type Place } from "./geography.ts";
 
 export interface HostSpec {
@@ -18,13 +20,15 @@ export interface Host extends HostSpec {
   readonly metricsPort: number;
   /** Port of the webhook that a worker host calls to start or stop a machine. */
   readonly hookPort: number;
-  /** Proxy port. Only edges use this port and the four that follow. */
+  /** Proxy port. Only edges use this port and those that follow. */
   readonly httpPort: number;
   readonly httpsPort: number;
   readonly globalGossipPort: number;
   readonly globalApiPort: number;
   /** Port on which the edge receives requests forwarded from other regions. */
   readonly gatewayPort: number;
+  /** Port on which the first edge renews the hosts' certificates. */
+  readonly signerPort: number;
 }
 
 /** The other hosts and machines that a host's config refers to. */
@@ -45,20 +49,27 @@ export function configOf(
 ): Record<string, unknown> {
   const all = [...hosts];
   const seed = all.find(({ place }) => place.region === host.place.region);
-  const globalSeed = all.find(({ kind }) => kind === "edge");
+  const signer = signerAmong(all);
   const common = {
     db: { path: DATABASE },
-    gossip: gossipOf(host.gossipPort, seed?.gossipPort, ""),
+    gossip: gossipOf(host.gossipPort, seed?.gossipPort, TLS_DIRECTORY.cluster),
     api: { addr: loopback(host.apiPort) },
     replica: { node: host.name, region: host.place.region },
     telemetry: { prometheus: { addr: loopback(host.metricsPort) } },
     log: { level: "info" },
+    relay: { mode: "on" },
+    renewal: { signers: [loopback(signer.signerPort)] },
   };
   if (host.kind === "restricted") {
     const members = all.filter(({ place, kind }) => place === host.place && kind !== "restricted");
-    const files = { ca_file: "ca.pem", cert_file: "client.pem", key_file: "client.key" };
-    const uplink = { members: members.map(({ gossipPort }) => loopback(gossipPort)), ...files };
-    return { ...common, gossip: { standalone: true }, uplink };
+    const { ca_file, client } = common.gossip.tls;
+    const uplink = {
+      members: members.map(({ gossipPort }) => loopback(gossipPort)),
+      ca_file,
+      ...client,
+    };
+    const relay = { ...common.relay, port: host.gossipPort };
+    return { ...common, gossip: { standalone: true }, relay, uplink };
   }
   const fault = { enabled: true, udp_rtt_ms: gossipRoundTrips(host, all) };
   const hooks = `http://${loopback(host.hookPort)}`;
@@ -66,9 +77,10 @@ export function configOf(
   if (host.kind === "worker") return { ...common, autostart, fault };
   return {
     ...common,
+    ...(host === signer && { signer: { addr: loopback(host.signerPort), ca_dir: CA_DIRECTORY } }),
     global: {
       db: { path: `${GLOBAL_FOLDER}${DATABASE}` },
-      gossip: gossipOf(host.globalGossipPort, globalSeed?.globalGossipPort, GLOBAL_FOLDER),
+      gossip: gossipOf(host.globalGossipPort, signer.globalGossipPort, TLS_DIRECTORY.global),
       api: { addr: loopback(host.globalApiPort) },
       gateway: { addr: loopback(host.gatewayPort) },
     },
@@ -79,7 +91,7 @@ export function configOf(
       connect_timeout_ms: 2_000,
       tls: { addr: loopback(host.httpsPort) },
     },
-    certificates: { edge_key_file: `../${EDGE_KEY}` },
+    certificates: { edge_key_file: EDGE_KEY_FILE.edge },
     // The demo's hostnames are not in DNS.
     acme: { directory: `http://${loopback(caPort)}/directory`, check_dns: false, retry_ms: 2_000 },
     // The tour stalls an edge on purpose, once with a request and once with a change.
@@ -97,6 +109,13 @@ export function configOf(
   };
 }
 
+/** Returns the first edge, which has the CA keys. */
+export function signerAmong(hosts: readonly Host[]): Host {
+  const edge = hosts.find(({ kind }) => kind === "edge");
+  assert(edge !== undefined, "the demo has an edge");
+  return edge;
+}
+
 export function loopback(port: number): string {
   return `127.0.0.1:${port}`;
 }
@@ -107,11 +126,10 @@ function gossipOf(port: number, seedPort: number | undefined, folder: string) {
     bootstrap: seedPort === undefined || seedPort === port ? [] : [loopback(seedPort)],
     preset: "lan",
     tls: {
-      cert_file: `${folder}server.pem`,
-      key_file: `${folder}server.key`,
-      ca_file: `${folder}ca.pem`,
-      verify_actor: true,
-      client: { cert_file: `${folder}client.pem`, key_file: `${folder}client.key` },
+      cert_file: `${folder}/server.pem`,
+      key_file: `${folder}/host.key`,
+      ca_file: `${folder}/ca.pem`,
+      client: { cert_file: `${folder}/client.pem`, key_file: `${folder}/host.key` },
     },
   };
 }
@@ -135,7 +153,7 @@ export const STALL_PATH = "/__stall";
 export const POISON = "poison";
 /** File name of each replica's database. */
 export const DATABASE = "patina.db";
-/** Subdirectory of an edge that contains the database and certificates of its global replica. */
-export const GLOBAL_FOLDER = "global/";
-/** File name of the edge key, in the demo's directory. */
-export const EDGE_KEY = "edge.key";
+/** Subdirectory of an edge that contains the database of its global replica. */
+const GLOBAL_FOLDER = "global/";
+/** Subdirectory of the first edge that contains the CA keys. */
+export const CA_DIRECTORY = "ca";

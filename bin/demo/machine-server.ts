@@ -3,7 +3,7 @@
  *
  * Its arguments are the machine ID, region and port. It prints `ready` to stdout once it is
  * listening. After `PUT /status/500`, it responds to all requests with that status. `/front-page` may
- * be cached, and has a new edition each time.
+ * be cached, and has a new edition each time. `/download` sends 5 MiB in four seconds.
  *
  * Two further arguments limit its capacity: the number of workers, and the milliseconds for which a
  * request occupies a worker.
@@ -18,6 +18,7 @@ let status = 200;
 let edition = 0;
 const server = createServer({ keepAliveTimeout: 60_000 }, (request, response) => {
   request.resume();
+  if (request.url === "/download") return sendDownload(response);
   const wanted = request.method === "PUT" ? /^\/status\/(200|500)$/.exec(request.url ?? "") : null;
   if (wanted !== null) status = Number(wanted[1]);
   const body = JSON.stringify({ machine: machineId, region, path: request.url });
@@ -38,6 +39,20 @@ process.on("SIGTERM", () => {
   server.close();
   server.closeAllConnections();
 });
+
+function sendDownload(response: ServerResponse): void {
+  const chunk = Buffer.alloc(65_536);
+  let chunksLeft = 80;
+  response.writeHead(200, { "content-length": chunksLeft * chunk.length, "x-machine": machineId });
+  const timer = setInterval(() => {
+    response.write(chunk);
+    chunksLeft -= 1;
+    if (chunksLeft > 0) return;
+    clearInterval(timer);
+    response.end();
+  }, 50);
+  response.on("close", () => clearInterval(timer));
+}
 
 function queueResponse(response: ServerResponse, body: string): void {
   const nowMs = performance.now();

@@ -14,9 +14,8 @@ test("a demo that stops during its startup starts no further processes or steps"
     onEvent: () => {},
   });
   onTestFinished(() => platform.stop({ keep: false }));
-  const starting = platform.startHost(HOSTS[0]!.name);
   await platform.stop({ keep: true });
-  await expect(starting).rejects.toThrow("the demo is stopping");
+  await expect(platform.startHost(HOSTS[0]!.name)).rejects.toThrow("the demo is stopping");
   await expect(platform.startMachine(MACHINES[0]!.id)).rejects.toThrow("the demo is stopping");
 
   const listener = { begins: vi.fn(), ended: vi.fn(), phase: vi.fn(), hostReady: vi.fn() };

@@ -13,28 +13,11 @@ import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { stringify } from "smol-toml";
 import { request } from "undici";
-import {
-  createCertificateAuthority,
-  issueClientCertificate,
-  issueServerCertificate,
-  type CertificatePems,
-} from "../../replica/driver/certificates/certificates.ts";
-import { initActor } from "../../replica/store/database.ts";
 import { errorText, PatinaError } from "#base/errors.ts";
-import { crsqlitePath, sqlDeadlinePath } from "../setup/paths.js";
+import { enrollHosts } from "./enrollment.ts";
 import type { Place } from "./geography.ts";
-import {
-  configOf,
-  DATABASE,
-  GLOBAL_FOLDER,
-  loopback,
-  type Host,
-  type HostSpec,
-  EDGE_KEY,
-} from "./host-config.ts";
-import { writeRestrictedIdentity } from "./restricted-identity.ts";
+import { configOf, loopback, type Host, type HostSpec } from "./host-config.ts";
 import { freePorts } from "./ports.ts";
-import { createEdgeKeyFile } from "../../proxy/certificates/edge-keys.ts";
 
 /** A demo machine, with its worker host, location and port. */
 interface Machine {
@@ -67,7 +50,7 @@ export class Platform {
   /** Names of the log events seen so far, by host. */
   readonly #eventsByName = new Map<string, Set<string>>();
   readonly #lastTextByName = new Map<string, string>();
-  #authority: CertificatePems | null = null;
+  readonly #agentPidByName = new Map<string, number>();
   #isStopping = false;
 
   private constructor(folder: string, onEvent: EventListener) {
@@ -75,7 +58,7 @@ export class Platform {
     this.#onEvent = onEvent;
   }
 
-  /** Empties the directory, creates a CA, and assigns ports to every host and machine. */
+  /** Empties the directory, assigns ports to every host and machine, and issues the hosts' certificates. */
   static async create(options: {
     folder: string;
     hosts: readonly HostSpec[];
@@ -86,11 +69,9 @@ export class Platform {
     rmSync(platform.folder, { recursive: true, force: true });
     mkdirSync(platform.folder, { recursive: true });
     process.once("exit", () => platform.#killAll());
-    platform.#authority = await createCertificateAuthority({ nowMs: Date.now() });
-    const ports = await freePorts(options.hosts.length * 9 + options.machines.length + 1);
+    const ports = await freePorts(options.hosts.length * 10 + options.machines.length + 1);
     const nextPort = (): number => ports.pop() as number;
     platform.caPort = nextPort();
-    createEdgeKeyFile(join(platform.folder, EDGE_KEY));
     for (const spec of options.hosts) {
       platform.hosts.set(spec.name, {
         ...spec,
@@ -104,12 +85,14 @@ export class Platform {
         globalGossipPort: nextPort(),
         globalApiPort: nextPort(),
         gatewayPort: nextPort(),
+        signerPort: nextPort(),
       });
     }
     for (const machine of options.machines) {
       const { place } = platform.host(machine.workerName);
       platform.machines.set(machine.id, { ...machine, place, port: nextPort() });
     }
+    await enrollHosts([...platform.hosts.values()]);
     return platform;
   }
 
@@ -140,8 +123,8 @@ export class Platform {
   /** Starts a host's process and waits until `/readyz` succeeds. */
   async startHost(name: string): Promise<void> {
     const host = this.host(name);
-    await this.#writeHostFiles(host);
     this.#rejectIfStopping(name);
+    this.#writeConfig(host);
     const command = host.kind === "edge" ? "run" : "agent";
     const child = spawn(
       process.execPath,
@@ -174,6 +157,13 @@ export class Platform {
     )
       return;
     throw new PatinaError("DEMO_FAILED", `${name} cannot route to ${hostname}${logOf(host)}`);
+  }
+
+  /** Returns the PID of the process that runs a host's replica, as its supervisor has last logged it. */
+  agentPidOf(name: string): number {
+    const pid = this.#agentPidByName.get(name);
+    if (pid === undefined) throw new Error(`${name} has not become ready`);
+    return pid;
   }
 
   /** Returns true if a host has logged the given event. */
@@ -289,11 +279,7 @@ export class Platform {
     for (const child of this.#processByName.values()) if (isRunning(child)) child.kill("SIGKILL");
   }
 
-  async #writeHostFiles(host: Host): Promise<void> {
-    if (host.kind === "restricted")
-      await writeRestrictedIdentity(host, this.#authority as CertificatePems);
-    else await this.#writeIdentity(host.folder);
-    if (host.kind === "edge") await this.#writeIdentity(join(host.folder, GLOBAL_FOLDER));
+  #writeConfig(host: Host): void {
     const surroundings = {
       caPort: this.caPort,
       hosts: this.hosts.values(),
@@ -301,28 +287,6 @@ export class Platform {
     };
     const config = stringify(configOf(host, surroundings));
     writeFileSync(join(host.folder, "patina.toml"), config, { mode: 0o600 });
-  }
-
-  /** Creates a database with an actor ID, and certificates that are bound to that ID. */
-  async #writeIdentity(folder: string): Promise<void> {
-    const authority = this.#authority as CertificatePems;
-    mkdirSync(folder, { recursive: true });
-    const nowMs = Date.now();
-    const actorId = initActor({
-      path: join(folder, DATABASE),
-      extensionPath: crsqlitePath(),
-      deadlinePath: sqlDeadlinePath(),
-    });
-    const leaf = { nowMs, actorId };
-    const server = await issueServerCertificate(authority, { ...leaf, addresses: ["127.0.0.1"] });
-    const client = await issueClientCertificate(authority, leaf);
-    const write = (name: string, text: string): void =>
-      writeFileSync(join(folder, name), text, { mode: 0o600 });
-    write("ca.pem", authority.certificatePem);
-    write("server.pem", server.certificatePem);
-    write("server.key", server.keyPem);
-    write("client.pem", client.certificatePem);
-    write("client.key", client.keyPem);
   }
 
   /** Publishes a machine as stopped as soon as its process exits, as a real worker host would. */
@@ -384,9 +348,10 @@ export class Platform {
       if (/^(?:patina:|\w*Error\b)/.test(line)) this.#lastTextByName.set(name, line);
       return;
     }
-    const { level, event = "", msg } = JSON.parse(line) as Record<string, string>;
+    const { level, event = "", msg, pid } = JSON.parse(line) as Record<string, string>;
     const events = this.#eventsByName.get(name) ?? new Set();
     this.#eventsByName.set(name, events.add(event));
+    if (event === "edge-ready") this.#agentPidByName.set(name, Number(pid));
     if (level === "error" || event === "edge-bounced") this.#onEvent(`${name}: ${msg}`);
   }
 }

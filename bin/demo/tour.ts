@@ -15,6 +15,7 @@ import { GRANTED_MACHINE, RESTRICTED_HOST, restrictedHostStep } from "./restrict
 import { SLEEPING_MACHINE, wakeAndSleep } from "./sleeping-app.ts";
 import { queryWithSqlite } from "./sqlite-query.ts";
 import { blockLoop, waitForStallReport } from "./stall.ts";
+import { survivingDownloadStep } from "./surviving-download.ts";
 import { STORM_APP, WriteStorm } from "./write-storm.ts";
 import { addCustomerDomain } from "./customer-domain.ts";
 
@@ -72,7 +73,7 @@ export const MACHINES = [
 ] as const;
 
 /** Number of steps in the tour, not counting the final check in `account`. */
-export const STEPS = 14;
+export const STEPS = 15;
 /** Name of the edge that joins during the tour. */
 const LATE_POP = "syd-pop";
 /** Requests per second sent to each edge throughout the tour. */
@@ -215,6 +216,7 @@ export class Tour {
         run: () => cacheAndPurge(this.#platform, ["nrt-pop", LATE_POP]),
       },
       restrictedHostStep(this.#platform),
+      survivingDownloadStep(this.#platform),
       {
         title: "a failure in one region's cluster does not spread to the others",
         happens:

@@ -5,7 +5,7 @@
  * An upgrade starts a second relay, which shares the port with the first. Whichever of them loses is
  * retired: it stops listening, and carries its streams until they end.
  */
-import type { RelayUpdate } from "../core/relay-messages.ts";
+import type { RelayUpdate } from "../relay-messages.ts";
 import type { EdgeProcess } from "./driver/edge-process.ts";
 import { type RelayHost, SupervisedRelay } from "./driver/supervised-relay.ts";
 import type { EdgeConfig } from "./upgrade-files.ts";

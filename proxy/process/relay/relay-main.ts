@@ -12,7 +12,7 @@ import { OWNER_ONLY_UMASK } from "#base/file-permissions.ts";
 import { LogLevelCell, type LogLevel } from "#base/logger.ts";
 import { MetricSlots } from "#base/shared-memory/metric-slots.ts";
 import { BoundListeners } from "../../../watchdog/bound-listeners.ts";
-import { RELAY_BEAT_MS, type RelayCommand } from "../../../watchdog/core/relay-messages.ts";
+import { RELAY_BEAT_MS, type RelayCommand } from "../../../watchdog/relay-messages.ts";
 import { shareConditions } from "../../../watchdog/process-conditions.ts";
 import { RELAY_METRICS } from "../../relay/metrics.ts";
 import { RelayListener } from "../../relay/relay-listener.ts";

@@ -18,7 +18,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { Readable } from "node:stream";
 import { type LateWork, type PipeMessage, PipeReader } from "../../core/pipe-messages.ts";
-import type { RelayNotice } from "../../core/relay-messages.ts";
+import type { RelayNotice } from "../../relay-messages.ts";
 import type { RestartOutput } from "../../core/restart-policy.ts";
 import type { HeldSocket } from "../held-sockets.ts";
 import type { Http3Grant, Http3Lease } from "../http3-sockets.ts";

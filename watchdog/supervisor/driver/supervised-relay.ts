@@ -8,7 +8,7 @@ import {
   type RelayCommand,
   type RelayEvent,
   type RelayUpdate,
-} from "../../core/relay-messages.ts";
+} from "../../relay-messages.ts";
 import { StallDetector } from "../../core/stall-detector.ts";
 import { processTimes } from "../../driver/proc-facts.ts";
 import { writeLogLine } from "../../write-line.ts";
